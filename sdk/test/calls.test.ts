@@ -346,3 +346,13 @@ test('in a query with LIMIT, a new row and the row that it displaces change in o
     [5, 4],
   ]);
 });
+
+test('a timestamp that is passed back unchanged is exact', async () => {
+  for (const text of ['2026-01-31 12:00:00.123006', '1969-12-31 23:59:59.999999', '9000-01-01 00:00:00.000001']) {
+    const [{ at }] = await client.sql<{ at: Date }>`SELECT ${text}::timestamp AS at`;
+    const echo = async () => (await client.sql`SELECT ${at}::timestamp::text AS text`)[0].text;
+    assert.equal(await echo(), text);
+    at.setTime(0);
+    assert.equal(await echo(), '1970-01-01 00:00:00');
+  }
+});

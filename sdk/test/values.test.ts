@@ -407,7 +407,7 @@ test('numbers in JSON keep every digit, and timestamps work over the whole suppo
     times,
   );
   await client.query('UPDATE default.far SET at = $1 WHERE id = 3', [found[3]!.at]);
-  assert.equal(await root.value('SELECT at::TEXT FROM default.far WHERE id = 3'), '9999-12-31 23:59:59.999');
+  assert.equal(await root.value('SELECT at::TEXT FROM default.far WHERE id = 3'), '9999-12-31 23:59:59.999999');
   await client.disconnect();
 });
 

@@ -84,7 +84,7 @@ function toCell(input: unknown, type?: DataType, jsonStrings?: boolean): Cell {
   switch (typeof type === 'object' ? 'BigInt' : type) {
     case 'Timestamp':
     case 'DateTime':
-      return Number(toDate(value)) * 1000;
+      return Number(toDate(value)) * 1000 + Number(/:\d\d\.\d{3}(\d{3})/.exec(String(value))?.[1] ?? 0);
     case 'Date':
       return Number(toDay(value)) / 86_400_000;
     case 'Json':

@@ -23,6 +23,10 @@ function cellOf(cell: Cell, type: DataType): unknown {
     return cell.map((item) => cellOf(item, 'Json'));
   }
   const value = plainValue(cell, type);
+  if (value instanceof Date && Object.hasOwn(value, 'toJSON')) {
+    // Drizzle sends a date with toISOString(), which would drop its microseconds.
+    Object.defineProperty(value, 'toISOString', { value: value.toJSON });
+  }
   return type === 'Json' && typeof value === 'string' ? cell : value;
 }
 

@@ -39,6 +39,18 @@ function toMillis(value: unknown, n: number): number {
   return Math.floor(n / 1000);
 }
 
+/** Makes the JSON of a date include the microseconds of `value`, until the date is modified. */
+function withMicros(date: Date | null, value: unknown): Date | null {
+  const ms = Number(date);
+  const rest = typeof value === 'number' ? value % 1000 : Number((toBigInt(value) ?? 0n) % 1000n);
+  if (!date || !Math.trunc(rest)) {
+    return date;
+  }
+  const digits = String((Math.trunc(rest) + 1000) % 1000).padStart(3, '0');
+  const toJSON = () => (+date === ms ? new Date(ms).toJSON().replace('Z', `${digits}Z`) : new Date(+date).toJSON());
+  return Object.defineProperty(date, 'toJSON', { value: toJSON });
+}
+
 /** Converts a timestamp in microseconds or milliseconds, a DATE, or an ISO string to a `Date`. */
 export function toDate(value: unknown, type?: DataType): Date | null {
   if (type === 'Date') {
@@ -50,7 +62,8 @@ export function toDate(value: unknown, type?: DataType): Date | null {
   }
   if (n !== null) {
     // Without a type, the magnitude decides the unit: 1e14 is the year 5138 in milliseconds, but 1973 in microseconds.
-    return valid(new Date(isTimestamp(type) || Math.abs(n) >= 1e14 ? toMillis(value, n) : n));
+    const isMicros = isTimestamp(type) || Math.abs(n) >= 1e14;
+    return isMicros ? withMicros(valid(new Date(toMillis(value, n))), value) : valid(new Date(n));
   }
   const text = String(value);
   if (!/^\d{4}-\d\d-\d\d/.test(text)) {
