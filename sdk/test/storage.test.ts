@@ -47,6 +47,22 @@ test('a transaction has committed if the write of the index fails after taking e
   assert.equal(await database.change('writes', (all) => all.get(key)), 'a');
 });
 
+test('an unreadable row cache is discarded, and the session and the queue remain', async () => {
+  for (const read of [async () => '{"cou', async () => 'null', () => Promise.reject(new Error('row too big'))]) {
+    const disk = new Map([['kalamdb:session:user', 'ann']]);
+    const items = createItems(disk);
+    const before = (await openAsyncStorage(items)).openDatabase!('test');
+    const key = await before.change('writes', (all) => all.add('queued'));
+    await before.change('rows', (all) => all.add('cached'));
+
+    const getItem = (name: string) => (disk.has(name) && name.endsWith(' rows') ? read() : items.getItem(name));
+    const storage = await openAsyncStorage({ ...items, getItem });
+    const { change } = storage.openDatabase!('test');
+    assert.deepEqual([storage.getItem('user'), await change('writes', (all) => all.get(key))], ['ann', 'queued']);
+    assert.deepEqual([await change('rows', (all) => all.keys()), disk.size], [[], 3]);
+  }
+});
+
 test('a corrupt write is reported, and later writes are sent', async (t) => {
   const send = t.mock.method(globalThis, 'fetch', (..._: unknown[]) => new Promise<Response>(() => {}));
   async function start(disk: Map<string, string>) {

@@ -106,7 +106,7 @@ async function transact<T>(items: AsyncItems, store: string, work: (records: Rec
   return result;
 }
 
-/** Removes the chunks that a crash has left, and returns the stored sessions. */
+/** Removes the chunks that a crash has left and any unreadable row cache, and returns the stored sessions. */
 async function recover(items: AsyncItems): Promise<Map<string, string | null>> {
   const names = await items.getAllKeys();
   const unused = new Set(names.filter((name) => name.startsWith(CHUNK)));
@@ -116,7 +116,14 @@ async function recover(items: AsyncItems): Promise<Map<string, string | null>> {
       sessions.set(name.slice(SESSION.length), await items.getItem(name));
     } else if (name.startsWith(INDEX)) {
       const store = name.slice(INDEX.length);
-      chunksOf(await readIndex(items, store)).forEach((n) => unused.delete(chunkName(store, n)));
+      try {
+        chunksOf(await readIndex(items, store)).forEach((n) => unused.delete(chunkName(store, n)));
+      } catch (error) {
+        if (!store.endsWith(' rows')) {
+          throw error; // unlike the row cache, the queue must not be discarded
+        }
+        await items.removeItem(name);
+      }
     }
   }
   await Promise.allSettled([...unused].map((name) => items.removeItem(name)));
