@@ -2,9 +2,11 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { createClient, type Client, type Snapshot, type Watch } from '@kalamdb/client';
+import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
 import { eventually, scaled, seeded } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { Socket } from '../../tests/it/lib/ws.js';
+import { createItems } from './lib/native.js';
 
 let server: Server;
 let client: Client;
@@ -293,4 +295,26 @@ test('a join shows pending rows with their defaults, and keeps their keys', asyn
   const removing = watches[2].remove($key);
   assert.deepEqual(shown(), []);
   assert.equal((await removing)!.body, 'b');
+});
+
+test('the first write to a STREAM table is one request, and is not repeated if its response is lost', async (t) => {
+  await client.query("CREATE TABLE w.signals (n INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)");
+  const send = fetch;
+  let statuses: number[] = [];
+  let isLost = false;
+  t.mock.method(globalThis, 'fetch', async (url: string, init: RequestInit) => {
+    const response = await send(url, init);
+    return statuses.push(response.status) === 1 && isLost ? Promise.reject(new TypeError('lost')) : response;
+  });
+  for (const n of [0, 1, 2, 3]) {
+    const device = n % 2 === 1 && { queue: createQueue(), storage: await openAsyncStorage(createItems(new Map())) };
+    const own = createClient({ url: server.url, auth: { type: 'jwt', token: server.rootToken() }, ...device });
+    [statuses, isLost] = [[], n > 1];
+    const sending = own.watch('w.signals').insert({ n });
+    await (isLost ? assert.rejects(sending) : sending.then(() => assert.deepEqual(statuses, [200])));
+  }
+  assert.deepEqual(
+    (await client.sql`SELECT n FROM w.signals ORDER BY n`).map(({ n }) => n),
+    [0, 1, 2, 3],
+  );
 });

@@ -98,8 +98,6 @@ export interface Core {
   logout(): Promise<void>;
 }
 
-/** The maximum number of statements that are remembered as not accepting an idempotency key. */
-const KEYLESS_MAX = 100;
 // Matches a single statement that changes rows.
 const WRITES = /^\s*(insert|update|delete)\b[^;]*;?\s*$/i;
 
@@ -130,8 +128,6 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     }
   }
 
-  /** The SQL of writes that do not accept an idempotency key, because their target is a STREAM table. */
-  const keyless = new Set<string>();
   async function run(statements: SqlRequest, more?: RequestOptions): Promise<SqlResponse> {
     const { sql = '' } = statements;
     const params = statements.params && (await Promise.all(statements.params));
@@ -144,29 +140,19 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     const send = async (idempotencyKey?: string) => {
       // The server decides whether a statement can be repeated. It would certainly reject a batch or a plain write.
       const readRetry: PostOptions['readRetry'] = sql && !isForm && !WRITES.test(sql) ? {} : undefined;
-      const response = await request<SqlResponse>('/v1/api/sql', body, { ...more, idempotencyKey, readRetry }).catch(
-        (error: KalamError) => {
-          // The failure of a retry reveals nothing about the outcome of the first attempt.
-          throw error.code === 'ABORTED' ? error : (readRetry?.after ?? error);
-        },
-      );
+      const sending = { ...more, idempotencyKey, readRetry, isKeyOptional: true };
+      const response = await request<SqlResponse>('/v1/api/sql', body, sending).catch((error: KalamError) => {
+        // The failure of a retry reveals nothing about the outcome of the first attempt.
+        throw error.code === 'ABORTED' ? error : (readRetry?.after ?? error);
+      });
       await keys?.confirm(isForm ? values : body);
       return response;
     };
     try {
-      const key = ownKey ? newKey() : more?.idempotencyKey;
-      return await send(keyless.has(sql) ? undefined : key);
-    } catch (cause) {
-      const error = cause as KalamError;
-      if (isKeyless(error)) {
-        if (keyless.size >= KEYLESS_MAX) {
-          // Limit the size of the set of statements that cannot use an idempotency key. Each forgotten statement only
-          // costs one extra request, in which the server rejects the key again.
-          keyless.clear();
-        }
-        keyless.add(sql);
-      } else if (!ownKey || !(cause as { key_rejected?: boolean }).key_rejected) {
-        // The request is retried without its idempotency key only if the client generated the key and the key caused
+      return await send(ownKey ? newKey() : more?.idempotencyKey);
+    } catch (error) {
+      if (!isKeyless(error as KalamError) && !(ownKey && (error as { key_rejected?: boolean }).key_rejected)) {
+        // The request is retried without its idempotency key only for a STREAM table, or if a generated key caused
         // the error. This happens if the response is too large to store, or if the statement reads a system table.
         throw error;
       }

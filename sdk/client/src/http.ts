@@ -40,6 +40,8 @@ export interface PostOptions extends RequestOptions {
    * cannot write. `after` receives the error of the last attempt that could have written. @internal
    */
   readRetry?: { after?: KalamError };
+  /** Lets an SQL request for a STREAM table run without its key, unless it may already have run. @internal */
+  isKeyOptional?: boolean;
 }
 
 const RETRIES = 3;
@@ -138,14 +140,20 @@ export const isKeyless = (error: KalamError): boolean => !!(error as Partial<Sql
 const isUnsent = ({ cause }: KalamError): boolean =>
   /CONNREFUSED|NOTFOUND|UNREACH|CONNECT_TIMEOUT/.test((cause as { cause?: { code?: string } })?.cause?.code ?? '');
 
+/** Returns true if a failed request may nevertheless have run. */
+export const mayHaveRun = (error: KalamError): boolean => isUnavailable(error) && !isUnsent(error);
+
 /**
  * Posts JSON or a form, and returns the parsed JSON response. Every failure is a `KalamError`. If a server is
  * unreachable or unavailable, the client switches to the next one, and retries the request if that is safe.
  */
 export async function post<T>(servers: Servers, path: string, body: unknown, options: PostOptions = {}): Promise<T> {
   const { readRetry } = options;
+  const isKeyOptional = options.isKeyOptional && options.idempotencyKey && !(body instanceof FormData);
+  let uncertain: KalamError | undefined;
   for (let repeat = 0; ; repeat++) {
-    const content = readRetry?.after ? { ...(body as SqlRequest), read_only: true } : body;
+    const flags = readRetry?.after ? { read_only: true } : isKeyOptional && !uncertain && { key_optional: true };
+    const content = flags ? { ...(body as SqlRequest), ...flags } : body;
     const { url, others, prefix } = servers;
     const isRouted = path === '/v1/api/sql';
     const learn = (headers: Headers) => isRouted && servers.learn(prefix, headers);
@@ -153,6 +161,10 @@ export async function post<T>(servers: Servers, path: string, body: unknown, opt
       return await send<T>(url + (isRouted ? prefix : '') + path + servers.query, content, options, learn);
     } catch (cause) {
       const error = cause as KalamError;
+      if (isKeyOptional && uncertain && isKeyless(error)) {
+        throw uncertain;
+      }
+      uncertain ??= mayHaveRun(error) ? error : undefined;
       const { retryable, retryAfterMs = 250 * 2 ** repeat * (1 + Math.random()) } = error;
       const hasNext = isUnavailable(error) && repeat < others;
       // After a serialization failure the whole transaction must restart, so its statement is not retried.

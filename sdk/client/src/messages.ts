@@ -84,6 +84,8 @@ export interface SqlRequest {
   max_staleness_ms?: number;
   /** The reason for the write, in at most 500 bytes. It is shown in `system.changes`. */
   reason?: string;
+  /** If true, a request for a STREAM table ignores its `Idempotency-Key`. */
+  key_optional?: boolean;
 }
 
 /** One entry of `statements`. */
@@ -105,6 +107,8 @@ export interface SqlResponse {
   transaction_id?: string;
   /** The change id with which `UNDO` can revert the request's last commit. Absent if the commit recorded no history. */
   change_id?: string;
+  /** True if `key_optional` took effect. */
+  key_ignored?: boolean;
 }
 
 /** The result of one statement: either rows or a message. */

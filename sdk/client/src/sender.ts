@@ -5,7 +5,7 @@ import { claims } from './auth.js';
 import type { Core } from './core.js';
 import type { Database } from './database.js';
 import { KalamError, notify } from './errors.js';
-import { isKeyless, newKey, pause, post, type PostOptions } from './http.js';
+import { isKeyless, mayHaveRun, newKey, pause, post, type PostOptions } from './http.js';
 import type { Row, SqlResponse } from './messages.js';
 import type { QueueOptions } from './offline.js';
 import { packed, readWrite, tablesOf, type Outbox, type Stored } from './outbox.js';
@@ -127,6 +127,7 @@ export function createSender(
   const me = newKey();
   let isSending = false;
   let isNew = false; // a write was queued since this tab last tried to claim one for sending
+  let uncertainKey: string | undefined; // the last write that may have run although it has failed
   let wake = () => {};
   globalThis.addEventListener?.('online', () => wake());
 
@@ -160,15 +161,21 @@ export function createSender(
     });
   }
 
-  /**
-   * Removes a write to a STREAM table from the queue. Such rows are transient, so the write is sent only if it is
-   * recent and its caller is still waiting.
-   */
-  async function sendUnqueued({ key, id, request, row, createdAt }: Stored): Promise<void> {
-    outbox.streams = [...new Set([...outbox.streams, ...tablesOf(request)])];
+  /** Returns true if a write may be sent to a STREAM table, whose rows are transient and must not be repeated. */
+  const isRecent = ({ key, createdAt }: Stored) =>
+    callers.has(key) && key !== uncertainKey && Date.now() - createdAt.getTime() <= CLAIM_MS;
+
+  function rememberStreams({ request }: Stored): void {
+    outbox.streams = [...new Set([...outbox.streams, ...tablesOf(request)])].filter(Boolean);
     database.write('streams', outbox.streams).catch(() => undefined);
+  }
+
+  /** Removes a write to a STREAM table from the queue, and sends it only if it is recent. */
+  async function sendUnqueued(write: Stored): Promise<void> {
+    const { key, id, request, row } = write;
+    rememberStreams(write);
     await database.change('writes', (all) => all.delete(id!));
-    const isLate = !callers.has(key) || Date.now() - createdAt.getTime() > CLAIM_MS;
+    const isLate = !isRecent(write);
     const sending = isLate
       ? Promise.reject(new KalamError('DROPPED', 'the queued write to a STREAM table expired before it could be sent'))
       : run(request, { row });
@@ -185,7 +192,12 @@ export function createSender(
     const request = (body: unknown, more?: PostOptions) =>
       post<SqlResponse>(servers, '/v1/api/sql', body, { ...more, token, repeatable: false });
     const body = await toBody(write.request, write, request);
-    return request(body, { idempotencyKey: write.key, fetch: callers.get(write.key)?.fetch });
+    const { fetch } = callers.get(write.key) ?? {};
+    const response = await request(body, { idempotencyKey: write.key, isKeyOptional: isRecent(write), fetch });
+    if (response.key_ignored) {
+      rememberStreams(write);
+    }
+    return response;
   }
 
   /** Sends one write. Returns true if the outcome is final, and false if the write must be retried. */
@@ -206,6 +218,7 @@ export function createSender(
       } else if (isPermanent(error)) {
         notify(onConflict, await markRejected(outbox, write, error, nameOf), error);
       } else {
+        uncertainKey = mayHaveRun(error) ? write.key : uncertainKey;
         await (error.status === 401 && tokens.renew(token));
         return false;
       }

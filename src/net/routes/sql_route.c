@@ -30,6 +30,13 @@ static bool can_forward(const struct kl_net__request *r) {
     return !r->forwarded && (r->sql.sql.ptr || r->sql.n_statements > 0) && (r->forward_body.ptr || !r->whole.data);
 }
 
+static void execute(struct kl_net__request *r);
+
+static bool can_ignore_key(const struct kl_net__request *r) {
+    return r->exec.rc != KL_OK && r->exec.err.mark == KL_MARK_KEY_UNSUPPORTED && r->sql.key_optional &&
+           r->headers.idempotency_key.ptr != NULL && r->sql.transaction_id.len == 0;
+}
+
 void kl_net__sql_done(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
     int64_t now_ns = kl_clock_mono_ns();
@@ -43,6 +50,12 @@ void kl_net__sql_done(struct kl_exec *x) {
         kl_net__forward(r);
         return;
     }
+    if (can_ignore_key(r)) { /* the request was one transaction, so it has written nothing */
+        r->headers.idempotency_key = KL_SLICE_NONE;
+        kl_net__clear_exec(r);
+        execute(r);
+        return;
+    }
     if (x->rc != KL_OK) {
         kl_net__respond_failure(r, x->rc, &x->err);
         return;
@@ -50,6 +63,7 @@ void kl_net__sql_done(struct kl_exec *x) {
     char digits[24];
     struct kl_buf change = kl_buf_on(digits, sizeof(digits));
     struct kl_msg_sql_response response = {.took = kl_net__stop_clock(r, now_ns), .transaction_id = x->transaction_id};
+    response.key_ignored = r->sql.key_optional && x->idempotency_key.len == 0;
     if (x->change != 0) {
         kl_buf_i64(&change, x->change);
         response.change_id = kl_buf_view(&change);
