@@ -1,7 +1,9 @@
 /* Handles subscribe and unsubscribe requests, including the checks before a subscription starts. Everything here runs
  * on the client's event loop. */
 #include "live/internal.h"
+#include "messages/messages.h"
 #include "request/home.h"
+#include "storage/writer/closed_tables.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -135,6 +137,19 @@ static void report_failure(struct kl_live_client *c, const struct kl_live_subscr
     kl_engine_request_ended(c->hub->live->engine, &end);
 }
 
+/* Rejects a request that may succeed once a restore has reopened its tables. */
+static void report_closed(struct kl_live_client *c, struct kl_slice id, const struct kl_err *err) {
+    const char *code = kl_live__error_code(KL_E_PERMISSION_DENIED);
+    const struct kl_msg_live_error error = {.subscription_id = id,
+        .code = kl_slice_str(code),
+        .sqlstate = kl_slice_str(kl_live_sqlstate(code)),
+        .message = kl_slice_str(err->msg),
+        .retryable = true};
+    kl_auto_buf text = {0};
+    kl_msg_put_live_error(&text, &error);
+    kl_live__output_append(c, kl_live__frame_of(&text), true);
+}
+
 /* Binds the request's query and creates its subscription. The caller owns both. */
 static enum kl_rc bind_sub(struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_live__sub **ret,
     struct kl_live__query **ret_query, struct kl_err *err) {
@@ -194,6 +209,7 @@ void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe 
     struct kl_live__query *q;
     struct kl_err err;
     kl_err_clear(&err);
+    kl_auto_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->hub->live->engine));
     enum kl_rc rc = bind_sub(c, req, &s, &q, &err);
     struct kl_live__sub *old = kl_live__sub_find(c, req->id);
     if (rc == KL_OK && req->keeps_rows && can_keep_rows(old, s, q) &&
@@ -204,6 +220,10 @@ void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe 
     }
 
     kl_live_unsubscribe(c, req->id);
+    if (rc != KL_OK && kl__awaits_reopening(c->hub->live->engine, cat, rc)) {
+        report_closed(c, req->id, &err);
+        return;
+    }
     if (rc != KL_OK) {
         err.rc = rc;
         report_failure(c, req, &err);

@@ -1080,6 +1080,8 @@ export interface LiveError {
   message: string;
   /** With the code `WRONG_GROUP`, the Raft group that owns the data. Subscribe again at `/g/N/v1/ws`. */
   group?: number;
+  /** True if a restore may have closed the table temporarily. */
+  retryable?: boolean;
 }
 
 /** Confirms that all changes committed before the `sync` arrived have been sent. */

@@ -56,6 +56,8 @@ interface Read {
 }
 
 const REDIRECT_MS = 100;
+/** The delay before a subscription is retried whose table a restore has closed. */
+const CLOSED_MS = 1000;
 const MAX_REDIRECTS = 100;
 
 type DataEvent = SubscriptionAck | InitialDataBatch | Change;
@@ -162,14 +164,14 @@ export function createConnection(
   }
 
   /** Resumes a subscription in another group. The delay gives that group time to apply the move of the shard. */
-  async function redirect(shared: Shared, group?: number): Promise<void> {
+  async function redirect(shared: Shared, group?: number, delayMs = REDIRECT_MS): Promise<void> {
     const pinned = { ...options, prefix: `/g/${group}`, onConnect: undefined, onDisconnect: undefined };
     const socket = group === undefined ? main : (groupSockets[group] ??= addSocket(createSocket, pinned));
     detach(shared);
     if (shared.ack) {
       notifyAll(shared, { type: 'reconnecting' });
     }
-    await pause(REDIRECT_MS);
+    await pause(delayMs);
     if (all.has(shared.id) && !shared.socket) {
       attach(shared, socket);
     }
@@ -219,6 +221,8 @@ export function createConnection(
     }
     if (message.type === 'error' && message.code === 'WRONG_GROUP' && shared.redirects++ < MAX_REDIRECTS) {
       redirecting = redirect(shared, message.group);
+    } else if (message.type === 'error' && message.retryable) {
+      redirecting = redirect(shared, undefined, CLOSED_MS); // the server sets the flag for a limited time
     } else if (message.type === 'error') {
       end(shared, new KalamError(message.code, message.message, { sqlstate: message.sqlstate }));
     } else if (message.type === 'subscription_ack') {

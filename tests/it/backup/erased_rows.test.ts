@@ -1,6 +1,7 @@
 // Tests that a restore shows the SHARED rows of an erased user to no client, and leaves them in no file.
 import assert from 'node:assert/strict';
 import { randomBytes, randomUUID } from 'node:crypto';
+import { Auth, createClient } from '@kalamdb/client';
 import { awaitJob, flush } from '../lib/cold.js';
 import { erase } from '../lib/erasure.js';
 import { filesWith } from '../lib/files.js';
@@ -107,12 +108,25 @@ test('live queries wait for closed tables, and receive no erased row', async (t)
   const all = 'SELECT id, body, _seq FROM c.posts';
   const queries = [all, `${all} ORDER BY id DESC LIMIT 2`, 'SELECT count(*) AS n, max(body) AS last FROM c.bodies'];
   queries.push('SELECT id, label, _seq FROM d.links');
-  const watcher = await Watcher.open(await server.createUser('ben'), queries);
+  const ben = await server.createUser('ben');
+  const client = createClient({ url: server.url, auth: Auth.jwt(ben.token!) });
+  t.after(() => client.disconnect());
+  const pages = client.watch('c.posts', { orderBy: 'id', last: 1 });
+  pages.subscribe(() => undefined);
+  await pages.ready();
+  const watcher = await Watcher.open(ben, queries);
   watcher.socket.subscribe('changes', all);
   await watcher.check('subscribing');
 
   await run(root, `RESTORE DATABASE c FROM '${backup}'`, 'failed');
+  const loading = pages.loadMore();
+  await eventually(() => assert.equal(pages.getSnapshot().status, 'reconnecting'));
   await run(root, `RESTORE DATABASE c FROM '${backup}'`);
+  await loading;
+  assert.deepEqual(
+    pages.getSnapshot().rows.map(({ id }) => id),
+    [2],
+  );
   await watcher.check('the restore');
   await root.ok('INSERT INTO c.posts (id) VALUES (6)');
   await watcher.check('an insert');
