@@ -1,7 +1,7 @@
 CREATE NAMESPACE IF NOT EXISTS e2e;
-CREATE TABLE IF NOT EXISTS e2e.slots (
+CREATE USER TABLE IF NOT EXISTS e2e.slots (
   kind TEXT PRIMARY KEY CHECK (kind IN ('recovery', 'passphrase', 'pairing')),
   key_id TEXT NOT NULL,
   data BYTES NOT NULL,
   created_at TIMESTAMP NOT NULL DEFAULT NOW()
-) WITH (TYPE = 'USER');
+);
