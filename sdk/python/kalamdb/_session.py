@@ -14,7 +14,7 @@ import aiohttp
 import msgspec
 
 from ._errors import KalamError
-from ._http import Login, Request, T, read_retry_delay
+from ._http import Login, Request, T, json_request, read_retry_delay
 from ._live import AsyncWatch, open_watch
 from ._sql import SQL_PATH, AsyncBatch, AsyncQueries, AsyncTransaction, Attempt, Statements, name_parts, statement
 from ._streams import AsyncStreamWriter, open_writer, read_text, stream_url
@@ -39,13 +39,28 @@ class AsyncSession(AsyncQueries):
         self._login = login
         self._user = user
 
+    async def _post_with_key(self, body: Json) -> Json:
+        """Sends a write with an idempotency key. A STREAM table ignores the key, and then permits no second attempt."""
+        key = secrets.token_hex(16)
+        first = json_request(SQL_PATH, {**body, "key_optional": True}, key=key)
+        first.repeatable = False
+        try:
+            return (await self._login.send(first)).json()
+        except KalamError as error:
+            if not error.retryable or error.sqlstate == "40001":
+                raise
+            try:
+                return await self._login.post(SQL_PATH, body, key=key)
+            except KalamError as later:
+                raise (error if later.key_unsupported else later) from None
+
     async def _run(self, sql: str, params: Sequence[object]) -> Json:
         body = {**statement(sql, params, self._user), "json_strings": True}
         if self._login.servers.repeat_writes and _WRITES.fullmatch(sql):
             try:
-                return await self._login.post(SQL_PATH, body, key=secrets.token_hex(16))
+                return await self._post_with_key(body)
             except KalamError as error:
-                # STREAM tables and large responses do not support a key. A rejected request has written nothing.
+                # Large responses do not support a key. A rejected request has written nothing.
                 if error.unavailable or not (error.key_unsupported or error.key_rejected):
                     raise
         try:

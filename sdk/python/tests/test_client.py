@@ -127,6 +127,11 @@ async def test_a_lost_response_never_repeats_a_write(proxy: Proxy, table: str, a
         assert await db.as_user("ann").sql(f"SELECT body FROM {table}") == [{"body": "b"}]
         admin.execute(f"CREATE STREAM TABLE {table}_s (id INT PRIMARY KEY) WITH (TTL_SECONDS = 60)")
         assert await db.execute(f"INSERT INTO {table}_s VALUES (1)") == 1
+        assert proxy.sent.count(b"_s VALUES (1)") == 1
+        proxy.lose_response_to = b"INSERT"
+        with pytest.raises(KalamError) as caught:
+            await db.execute(f"INSERT INTO {table}_s VALUES (2)")
+        assert caught.value.unavailable
 
 
 async def test_the_server_repeats_only_queries_that_cannot_write(proxy: Proxy, table: str, admin: Kalam) -> None:
