@@ -929,7 +929,7 @@ export interface SubscriptionAck {
   /** The default values of the table's columns, for clients that display a new row before it is written. */
   defaults?: Record<string, Cell | { function: "NOW()" | "CURRENT_USER()" }>;
   /** For a join, the tables whose primary key is selected. */
-  tables?: Record<string, { keys: string[]; defaults?: SubscriptionAck["defaults"] }>;
+  tables?: Record<string, { keys: string[]; defaults?: Record<string, Cell | { function: "NOW()" | "CURRENT_USER()" }> }>;
   /** True if the client must discard its rows, because a full snapshot follows. */
   resync?: boolean;
 }
