@@ -1,5 +1,5 @@
-// Measures the CPU time of the writes in examples/chat, and of a message in a room's account. The schemas are those of
-// the guides. Each room has eight members, and each member has a subscription to its messages.
+// Measures the CPU time of the writes in a group chat, and of a message in a room's account.
+// Each room has eight members, and each member has a subscription to its messages.
 //
 //   make bench NAME=chat [ARGS='writes queries effects sustained']
 //
@@ -7,6 +7,7 @@
 // The first run of `writes` uses one server. In the second, all users are in group 1 of two groups with one node each.
 import assert from 'node:assert/strict';
 import { blocks } from '../../sdk/test/lib/documents.js';
+import { chatWithAssistant } from '../../tests/it/lib/chat_schema.js';
 import { addGroup, stopGroups } from '../../tests/it/lib/groups.js';
 import type { Client } from '../../tests/it/lib/http.js';
 import { startEightShards } from '../../tests/it/lib/moves.js';
@@ -33,7 +34,7 @@ interface Member {
 async function run(title: string, nodes: Server[]): Promise<void> {
   const node = nodes.at(-1)!;
   const root = node.root();
-  await root.all(blocks('docs/guides/group-chat.md', 'sql') + blocks('docs/guides/room-accounts.md', 'sql'));
+  await root.all(chatWithAssistant + blocks('docs/guides/room-accounts.md', 'sql'));
   const backend = await node.login('backend', 'Change-Me-7!');
 
   let delivered = 0;

@@ -7,7 +7,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { blocks } from '../../sdk/test/lib/documents.js';
+import { chatWithAssistant } from '../../tests/it/lib/chat_schema.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { cpuNs, releaseBinary, type Server } from '../../tests/it/lib/server.js';
 import { Socket } from '../../tests/it/lib/ws.js';
@@ -36,7 +36,7 @@ function insertInto({ server }: Target, rooms: number, target: string): Run {
 
 async function withSubscribers(target: Target): Promise<Run> {
   const root = target.server.root();
-  await root.all(blocks('docs/guides/group-chat.md', 'sql'));
+  await root.all(chatWithAssistant);
   let delivered = 0;
   for (let i = 0; i < ROOMS * MEMBERS; i++) {
     const socket = await Socket.open(await target.server.createUser(`u${i}`), { path: '/v1/ws' });

@@ -1,6 +1,6 @@
 // Measures the live queries of a chat under the policies of the group chat guide.
 import assert from 'node:assert/strict';
-import { blocks } from '../../sdk/test/lib/documents.js';
+import { chatWithAssistant } from '../../tests/it/lib/chat_schema.js';
 import type { Client } from '../../tests/it/lib/http.js';
 import { scrape } from '../../tests/it/lib/metrics.js';
 import { Random, sleep } from '../../tests/it/lib/random.js';
@@ -38,7 +38,7 @@ async function startChat(size: { users: number; online: number; rooms: number; m
   const { users, online, rooms, messagesPerRoom } = size;
   const server = await Server.start({ binary: releaseBinary });
   const root = server.root();
-  await root.all(`${blocks('docs/guides/group-chat.md', 'sql')}
+  await root.all(`${chatWithAssistant}
     ALTER TABLE team.members ADD COLUMN seen BIGINT;
     DROP INDEX team.messages_by_room;
     CREATE INDEX ON team.messages (room, id);

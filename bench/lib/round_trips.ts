@@ -1,6 +1,6 @@
 // Measures latencies, as numbers of round trips, in a cluster of three nodes whose links are delayed. The connections
 // of the clients are not delayed.
-import { blocks } from '../../sdk/test/lib/documents.js';
+import { chatWithAssistant } from '../../tests/it/lib/chat_schema.js';
 import { findLeader, startCluster, untilHealthy } from '../../tests/it/lib/cluster.js';
 import { delayed } from '../../tests/it/lib/links.js';
 import { sleep } from '../../tests/it/lib/random.js';
@@ -62,7 +62,7 @@ export async function measureRoundTrips(seconds: number): Promise<void> {
   const follower = nodes.find((node) => node !== leader)!;
   const users = Array.from({ length: BROWSERS }, (_, i) => `u${i}`);
   await Promise.all([leader.createUser('postgres', 'dba'), ...users.map((user) => leader.createUser(user))]);
-  await leader.root().all(`${blocks('docs/guides/group-chat.md', 'sql')}
+  await leader.root().all(`${chatWithAssistant}
     INSERT INTO team.members SELECT r, 'u' || u
       FROM generate_series(0, ${ROOMS - 1}) AS a(r), generate_series(0, ${BROWSERS - 1}) AS b(u)`);
 

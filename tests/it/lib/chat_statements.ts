@@ -1,9 +1,9 @@
-// Generates whole statements for the schema of docs/guides/group-chat.md.
+// Generates whole statements for the schema in chat_schema.ts.
 //
 // The generator tracks types and the names in scope, so most statements pass the binder and reach an executor. Every
 // expression can contain a query, and every query can appear in any clause of any statement or routine. A few choices
 // are deliberately wrong. Add each new clause or kind of statement here.
-import { readFileSync } from 'node:fs';
+import { chatTables } from './chat_schema.js';
 import type { Random } from './random.js';
 
 const TYPES = ['bigint', 'text', 'boolean', 'timestamp', 'jsonb', 'bigint[]', 'numeric', 'record'] as const;
@@ -49,11 +49,8 @@ export const storedTables = [
   notes,
 ];
 
-const guide = readFileSync(new URL('../../../docs/guides/group-chat.md', import.meta.url), 'utf8');
-const guideSql = [...guide.split('## Add an assistant')[0].matchAll(/```sql\n(.*?)```/gs)].map((block) => block[1]);
-
-/** The guide's schema, followed by the kinds of objects that it lacks. */
-export const chatSchema = `${guideSql.join('')}
+/** The chat's schema, followed by the kinds of objects that it lacks. */
+export const chatSchema = `${chatTables}
   CREATE TABLE team.notes (id BIGINT PRIMARY KEY, room BIGINT, body TEXT, data JSONB, refs BIGINT[]);
   CREATE INDEX ON team.notes (room, id);
   CREATE POLICY edit ON team.notes USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
