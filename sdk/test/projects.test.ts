@@ -178,7 +178,6 @@ test("the README's three commands lead to a streamed reply in Chromium", {
   await page.goto(site);
   await click('Create an account');
   await page.getByLabel('Email').fill('ada@example.org');
-  await click('Continue');
   await page.getByLabel('Password', { exact: true }).fill(password);
   await click('Sign up');
   await click('Explain database indexes');

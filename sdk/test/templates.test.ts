@@ -264,8 +264,7 @@ async function worksInChromium(t: TestContext, language: string) {
     await page.goto(site);
     await button('Create an account').click();
     await screenshot(page, 'signup');
-    await submit('Continue', { Email: 'ada@example.org' });
-    await submit('Sign up', { Password: password });
+    await submit('Sign up', { Email: 'ada@example.org', Password: password });
     await sees('0 of 100 daily messages');
     await screenshot(page, 'empty');
     await button('Explain database indexes').click();
@@ -487,7 +486,7 @@ async function worksInChromium(t: TestContext, language: string) {
       await page.goto(`${site}#${type}=${messages.findLast(({ payload }) => payload.type === type)!.payload.token}`);
     }
     await button('Create an account').click();
-    await submit('Continue', { Email: 'grace@example.org' });
+    await submit('Sign up', { Email: 'grace@example.org', Password: password });
     await followLink('confirm');
     await submit('Continue', { 'New password': password });
     await sees('No conversations yet');

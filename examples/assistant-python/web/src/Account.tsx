@@ -1,9 +1,11 @@
 // Sign-up, login, the pages that account emails open, and the account settings.
-import { KalamError } from '@kalamdb/client';
 import { type ReactNode, useState } from 'react';
 import { client } from './client';
 import { Field, Form, Logo } from './ui';
 
+// Mirrors auth.confirm_email in deploy/server.toml and kalam.toml. If it is true, a new user chooses a password on the
+// page that the confirmation email opens.
+const CONFIRMS_EMAIL = import.meta.env.PROD;
 const MAILED = 'Check your inbox for a link to continue.';
 const goHome = () => location.replace('#');
 
@@ -21,31 +23,15 @@ const Welcome = ({ title, children }: { title: string; children: ReactNode }) =>
   </main>
 );
 
-/**
- * Asks only for the address, because the user chooses a password on the page that the confirmation email opens. A server
- * that sends no such emails rejects that request, and the form then asks for the password.
- */
 function SignUp() {
-  const [address, setAddress] = useState<string>();
-  async function start({ email }: Record<string, string>) {
-    try {
-      await client.signUp({ email });
-      return MAILED;
-    } catch (error) {
-      if (!(error instanceof KalamError && error.code === 'WEAK_PASSWORD')) {
-        throw error;
-      }
-      setAddress(email);
-    }
+  async function signUp({ email, next }: Record<string, string>) {
+    const { session } = await client.signUp({ email, password: next });
+    return session ?? MAILED;
   }
-  return address ? (
-    <Form key="password" button="Sign up" submit={({ next }) => client.signUp({ email: address, password: next })}>
-      <Field label="Email" value={address} autoComplete="email" readOnly />
-      <NewPassword label="Password" />
-    </Form>
-  ) : (
-    <Form button="Continue" submit={start}>
+  return (
+    <Form button={CONFIRMS_EMAIL ? 'Continue' : 'Sign up'} submit={signUp}>
       <Email />
+      {!CONFIRMS_EMAIL && <NewPassword label="Password" />}
     </Form>
   );
 }
