@@ -1,257 +1,431 @@
-// Tests examples/chat with three users in a browser, on a single server and with each user on a different cluster node.
+// Tests the template team-chat. If SCREENSHOTS names a directory, the slow test saves pictures of the pages there.
 import assert from 'node:assert/strict';
-import { readdirSync, readFileSync } from 'node:fs';
+import { execFileSync } from 'node:child_process';
+import { readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { after, before } from 'node:test';
-import { gunzipSync } from 'node:zlib';
-import { createClient, type KalamError } from '@kalamdb/client';
-import type { Browser } from 'playwright-core';
+import type { TestContext } from 'node:test';
+import { Auth, type Client, createClient, type KalamError } from '@kalamdb/client';
 import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
+import { runJob } from '../../tests/it/lib/standing.js';
 import { test } from '../../tests/it/lib/test.js';
 import { openBrowser } from './lib/browser.js';
 import { blocks } from './lib/documents.js';
-import { startExample } from './lib/example.js';
+import { startModel } from './lib/openai.js';
+import { createChat, password, signUp } from './lib/team_chat.js';
 
-const dir = resolve(import.meta.dirname, '../../examples/chat');
-const picture = resolve(import.meta.dirname, '../../docs/pictures/live.png');
-const config = { 'auth.allow_signup': true, 'auth.confirm_email': false };
+const repository = resolve(import.meta.dirname, '../..');
+const read = (path: string) => readFileSync(join(repository, path), 'utf8');
+const config = { 'auth.allow_signup': true, 'auth.confirm_email': false, 'logging.requests': 'failed' };
+const PHONE = { viewport: { width: 375, height: 700 }, isMobile: true, hasTouch: true, colorScheme: 'dark' } as const;
 
-let browser: Browser;
-before(async () => void (browser = await openBrowser()));
-after(() => browser.close());
+async function start(t: TestContext) {
+  const server = await Server.start({ config });
+  t.after(() => server.stop());
+  return { server, chat: await createChat(t, server) };
+}
 
-test('the chat example stays short, and its documentation page has the same SQL', () => {
-  const all = (ending: RegExp) =>
-    readdirSync(dir)
-      .filter((name) => ending.test(name))
-      .map((name) => readFileSync(join(dir, name), 'utf8'))
-      .join('');
-  const lines = (text: string) => text.trimEnd().split('\n');
-  assert.ok(lines(all(/\.sql$/)).length < 60);
-  assert.ok(lines(all(/\.tsx?$/)).length < 150);
-  const statements = (sql: string) => lines(sql).filter((line) => line && !line.startsWith('--'));
-  assert.deepEqual(statements(blocks('docs/guides/group-chat.md', 'sql')), statements(all(/\.sql$/)));
-});
+async function startBrowser(t: TestContext) {
+  const browser = await openBrowser();
+  t.after(() => browser.close());
+  return browser;
+}
 
-test('the users in the README can log in to a server with the default settings', async (t) => {
-  const server = await Server.start();
-  const example = await startExample('chat', server);
-  t.after(async () => {
-    example.stop();
-    await server.stop();
-  });
-  for (const email of ['maya@example.org', 'theo@example.org']) {
-    const { user } = await createClient({ url: server.url }).login({ email, password: 'Change-Me-7!' });
-    assert.equal(user.role, 'user');
+test('the guide has the SQL of the template, and the versions are those of the other templates', () => {
+  const lines = (sql: string) => sql.split('\n').filter((line) => line && !line.startsWith('--'));
+  const migration = read('examples/team-chat/migrations/0001_start.sql');
+  assert.deepEqual(lines(blocks('docs/guides/group-chat.md', 'sql')), lines(migration));
+  for (const pin of read('examples/team-chat/web/package.json').match(/".*": "\d.*"/g)!) {
+    assert.ok(read('examples/assistant-python/web/package.json').includes(pin), pin);
   }
 });
 
-/**
- * Signs up a user in a new page. The page's script contains the URL of the server `named`, which is rewritten so that
- * the page connects to `node`.
- */
-async function signUp(name: string, site: string, named: Server, node: Server) {
-  const account = { email: `${name}@example.org`, password: 'a long password' };
-  const page = await (await browser.newContext()).newPage();
-  const pageErrors: string[] = [];
-  let received = ''; // all WebSocket messages that the page has received
-  page.on('pageerror', (error) => pageErrors.push(String(error)));
-  page.on('websocket', (socket) =>
-    socket.on(
-      'framereceived',
-      ({ payload }) => (received += typeof payload === 'string' ? payload : gunzipSync(payload)),
-    ),
+test('the generated types are current, and the project passes the type check', async (t) => {
+  const { chat } = await start(t);
+  assert.equal(chat.kalam('types', '--format', 'ts'), read('examples/team-chat/web/src/kalam.ts'));
+  symlinkSync(join(repository, 'node_modules'), join(chat.dir, 'node_modules'));
+  writeFileSync(join(chat.dir, 'vite.d.ts'), 'interface ImportMeta { env: Record<string, string> }');
+  const tsconfig = {
+    extends: join(repository, 'tsconfig.json'),
+    compilerOptions: { module: 'preserve', moduleResolution: 'bundler', incremental: false },
+    include: ['web/src', 'backend', 'vite.d.ts'],
+  };
+  writeFileSync(join(chat.dir, 'tsconfig.json'), JSON.stringify(tsconfig));
+  execFileSync(join(repository, 'node_modules/.bin/tsc'), ['-p', chat.dir], { stdio: ['ignore', 2, 2] });
+});
+
+test('the policies resist a hostile member, a removed member and an outsider', async (t) => {
+  const { server } = await start(t);
+  const [ada, ben, eve] = await Promise.all(
+    ['ada', 'ben', 'eve'].map(async (name) => {
+      await server.createUser(name);
+      const client = createClient({ url: server.url, auth: Auth.basic(name, password) });
+      await client.insert('team.people', { name });
+      return client;
+    }),
   );
-  await page.route('**/page.js', async (route) => {
-    const response = await route.fetch();
-    await route.fulfill({ response, body: (await response.text()).replaceAll(named.url, node.url) });
-  });
-  const enter = async (label: string, text: string) => {
-    await page.getByPlaceholder(label).fill(text);
-    await page.getByPlaceholder(label).press('Enter');
-  };
-  await page.goto(site);
-  await page.getByPlaceholder('Email').fill(account.email);
-  await page.getByPlaceholder('Password').fill(account.password);
-  await page.getByText('Sign up').click();
-  await enter('Your name', name);
+  const room = await ada.call('team.create_room', { title: 'Private' });
+  const other = await eve.call('team.create_room', { title: 'Other' });
+  const [{ code }] = await ada.sql`SELECT invitation AS code FROM team.rooms`;
+  assert.equal(await ben.call('team.join_room', { code }), room);
+  assert.equal(await ben.call('team.join_room', { code }), room);
+  const [{ id }] = await ada.sql`INSERT INTO team.messages (room, body) VALUES (${room}, 'Secret') RETURNING id`;
+  await ada.insert('team.reactions', { room, message: id, emoji: '👍' });
+  await ben.insert('team.reactions', { room, message: id, emoji: '🎉' });
+  await ada.insert('team.marks', { room, seen: id });
 
-  /** A client for the same user that bypasses the page. */
-  const client = createClient({ url: node.url });
-  const {
-    user: { id },
-  } = await client.login(account);
-  const shows = (selector: string, ...texts: string[]) =>
-    eventually(async () => assert.deepEqual(await page.locator(selector).allTextContents(), texts, name), 20_000);
-  await eventually(async () => assert.equal((await client.sql`SELECT 1 FROM team.people WHERE id = ${id}`).length, 1));
-  return {
-    id,
-    page,
-    client,
-    pageErrors,
-    enter,
-    shows,
-    received: () => received,
-    send: (text: string) => enter('Message', text),
-    reads: (...texts: string[]) => shows('li[aria-busy=false] p', ...texts),
-    open: () => page.locator('nav > button').click(),
-    /** Resolves to the URL of the photo after the browser has loaded the image. */
-    photo: async () =>
-      (
-        await page.waitForFunction(() => {
-          const image = document.querySelector('img');
-          return image?.naturalWidth && image.src;
-        })
-      ).jsonValue() as Promise<string>,
-  };
-}
-type Person = Awaited<ReturnType<typeof signUp>>;
-
-/**
- * Checks that the policies block unauthorized statements. `owner` and `member` are in the room, and `outsider` is not.
- */
-async function checkPolicies(owner: Person, member: Person, outsider: Person): Promise<void> {
-  const [{ id: room }] = await owner.client.sql<{ id: string }>`SELECT id FROM team.rooms`;
-  const outcome = ({ client }: Person, sql: string) =>
-    client.query(sql).then(
-      ({ results }) => results[0]!.row_count,
-      (error: KalamError) => error.sqlstate,
-    );
-  const attempts: [Person, string, string | number][] = [
-    [member, `INSERT INTO team.messages (room, sender, body) VALUES (${room}, '${owner.id}', 'x')`, '42501'],
-    [member, `INSERT INTO team.messages (room, sender, body) VALUES (${room}, 'assistant', 'x')`, '42501'],
-    [member, `INSERT INTO team.typing (room, sender) VALUES (${room}, '${owner.id}')`, '42501'],
-    [member, `INSERT INTO team.people VALUES ('somebody', 'Else')`, '42501'],
-    [member, `INSERT INTO team.rooms (name, owner) VALUES ('x', '${owner.id}')`, '42501'],
-    [member, `UPDATE team.people SET name = 'x' WHERE id = '${owner.id}'`, 0],
-
-    [member, `INSERT INTO team.messages (room, sent_at, body) VALUES (${room}, '2020-01-01', 'x')`, '42501'],
-    [member, `UPDATE team.messages SET body = 'x' WHERE TRUE`, 0],
-    [owner, 'DELETE FROM team.messages WHERE TRUE', 0],
-    [
-      owner,
-      `INSERT INTO team.messages (id, room) SELECT id, room FROM team.messages
-      ON CONFLICT (id) DO UPDATE SET body = 'x'`,
-      '42501',
-    ],
-
-    [outsider, `INSERT INTO team.members (room, user_id) VALUES (${room}, '${outsider.id}')`, '42501'],
-    [member, `INSERT INTO team.members (room, user_id) VALUES (${room}, '${outsider.id}')`, '42501'],
-    [member, 'DELETE FROM team.members WHERE TRUE', 0],
-    [member, `UPDATE team.members SET room = 0 WHERE TRUE`, 0],
-    [member, `UPDATE team.rooms SET owner = '${member.id}' WHERE TRUE`, 0],
-    [outsider, `INSERT INTO team.rooms (id, name) VALUES (${room}, 'x')`, '23505'],
-    [outsider, `INSERT INTO team.messages (room, body) VALUES (${room}, 'x')`, '42501'],
-    [outsider, `INSERT INTO team.typing (room) VALUES (${room})`, '42501'],
-    ...['rooms', 'members', 'messages', 'marks', 'typing'].map((table): [Person, string, number] => [
-      outsider,
-      `SELECT * FROM team.${table}`,
+  /** Expects an SQLSTATE or a number of rows from each statement. */
+  async function expect(client: Client, expected: string | number, ...statements: string[]) {
+    for (const sql of statements) {
+      const outcome = await client.query(sql).then(
+        ({ results }) => results[0]!.row_count,
+        (error: KalamError) => error.sqlstate,
+      );
+      assert.equal(outcome, expected, sql);
+    }
+  }
+  async function isOutside(client: Client) {
+    await ada.insert('team.typing', { room });
+    await expect(
+      client,
       0,
-    ]),
-  ];
-  for (const [user, sql, expected] of attempts) {
-    assert.equal(await outcome(user, sql), expected, sql);
+      ...['typing', 'members', 'messages', 'reactions', 'marks'].map(
+        (name) => `SELECT 1 FROM team.${name} WHERE room = ${room}`,
+      ),
+      `SELECT * FROM team.rooms WHERE id = ${room}`,
+      "SELECT * FROM team.people WHERE id = 'ada'",
+      'DELETE FROM team.reactions WHERE TRUE',
+    );
+    await expect(
+      client,
+      '42501',
+      `INSERT INTO team.members (room) VALUES (${room})`,
+      `INSERT INTO team.rooms (id, name) VALUES (${room}, 'x')`,
+      `INSERT INTO team.messages (room, body) VALUES (${room}, 'x')`,
+      `INSERT INTO team.reactions VALUES (${room}, ${id}, '👀')`,
+      `INSERT INTO team.typing (room) VALUES (${room})`,
+    );
   }
+
+  await expect(
+    ben,
+    '42501',
+    ...Object.entries({ sender: 'backend', sent_at: '2020-01-01', id: 1 }).map(
+      ([column, value]) => `INSERT INTO team.messages (room, body, ${column}) VALUES (${room}, 'x', '${value}')`,
+    ),
+    `INSERT INTO team.typing (room, sender) VALUES (${room}, 'ada')`,
+    `INSERT INTO team.typing (room, draft) VALUES (${room}, 'x')`,
+    `INSERT INTO team.reactions VALUES (${room}, ${id}, '👀', 'ada')`,
+    "UPDATE team.reactions SET sender = 'ada' WHERE TRUE",
+    `INSERT INTO team.members (room, user_id) VALUES (${room}, 'eve')`,
+    "INSERT INTO team.people VALUES ('somebody', 'Else')",
+    'CONSUME FROM team.questions FROM EARLIEST LIMIT 1',
+  );
+  await expect(
+    ben,
+    0,
+    "UPDATE team.people SET name = 'x' WHERE TRUE",
+    "UPDATE team.messages SET body = 'x' WHERE TRUE",
+    "UPDATE team.rooms SET invitation = 'x' WHERE TRUE",
+    'UPDATE team.members SET since = 0 WHERE TRUE',
+    "DELETE FROM team.reactions WHERE sender = 'ada'",
+    ...['people', 'rooms', 'members', 'messages'].map((name) => `DELETE FROM team.${name} WHERE TRUE`),
+  );
+  await expect(ben, '23514', `INSERT INTO team.reactions VALUES (${room}, ${id}, 'spam')`);
+  await expect(ben, '53400', `INSERT INTO team.messages (room, body) SELECT ${room}, 'x' FROM generate_series(1, 61)`);
+  await expect(eve, '53400', "SELECT team.create_room('x') FROM generate_series(1, 101)");
+  await expect(eve, '23503', `INSERT INTO team.reactions VALUES (${other}, ${id}, '👀')`);
+  for (const guess of [null, '', '%', room]) {
+    assert.equal(await eve.call('team.join_room', { code: guess }), null);
+  }
+  await isOutside(eve);
+
+  const remove = (client: Client, member: string | null) =>
+    client.call('team.remove_member', { room_id: room, member });
+  await Promise.all([remove(ben, 'ada'), remove(ben, null), remove(eve, 'ben'), remove(eve, 'eve')]);
+  await expect(ada, 2, `SELECT 1 FROM team.members, team.rooms WHERE invitation = '${code}'`);
+  await remove(ada, 'ben');
+  assert.equal(await ben.call('team.join_room', { code }), null);
+  await isOutside(ben);
+});
+
+/** Two users chat, each on their own node if there are several. */
+async function chatBriefly(t: TestContext, nodes: Server[]) {
+  const browser = await startBrowser(t);
+  t.after(() => Promise.all(nodes.map((node) => node.stop())));
+  const chat = await createChat(t, nodes[0]);
+  const logged = nodes[0].log().length;
+  await chat.startBackend();
+  const ada = await signUp(browser, await chat.serve(), 'Ada');
+  await ada.enter('New room', 'Lisbon');
+  const ben = await signUp(browser, (await chat.serve(nodes.at(-1))) + (await ada.invite()), 'Ben', PHONE);
+  await ben.button('Join the room').click();
+  await ben.send('Hello @assistant');
+  await ada.shows('article b', 'Ben', 'Assistant');
+  await ada.act('Hello @assistant', '👍');
+  await ben.shows('.reaction', '👍 1');
+  await ada.shows('.unread');
+  assert.deepEqual([...ada.errors, ...ben.errors], []);
+  return nodes[0].log().slice(logged);
 }
 
-async function chat(nodes: Server[], site: string): Promise<void> {
-  const people = await Promise.all(
-    ['Ada', 'Ben', 'Cleo'].map((name, i) => signUp(name, site, nodes[0]!, nodes[i % nodes.length]!)),
-  );
-  const [ada, ben, cleo] = people as [Person, Person, Person];
+test('two users chat in Chromium without a failed request', { singleGroup: 'server internals' }, async (t) => {
+  assert.doesNotMatch(await chatBriefly(t, [await Server.start({ config })]), /warn/i);
+});
 
-  // Ada creates a room and invites Ben, whose page counts the unread messages.
-  await ada.enter('New room', 'Lisbon');
-  await ada.enter('Invite', 'Ben');
-  await ada.shows('header button:enabled', 'Ben');
-  await ada.send('Are you coming?');
-  await ada.reads('Are you coming?');
-  await ada.page.setInputFiles('input[type=file]', picture);
-  await ben.shows('nav mark', '2');
-  await ben.open();
-  const link = await ben.photo();
-  await ben.send('Yes');
-  const history = ['Are you coming?', '', 'Yes'];
-  await Promise.all([ada.reads(...history), ben.reads(...history)]);
-  for (const { client } of [ada, ben]) {
-    await eventually(async () => {
-      const marks = await client.sql`SELECT seen = (SELECT max(_seq) FROM team.messages) AS is_read FROM team.marks`;
-      assert.deepEqual(marks, [{ is_read: true }]);
+test('two users chat on different nodes of a cluster', { tier: 'long' }, async (t) => {
+  const nodes = await startCluster({ config });
+  await findLeader(nodes);
+  await chatBriefly(t, nodes);
+});
+
+const slow = { tier: 'slow', singleGroup: 'server internals' } as const;
+test('three users use every feature in a room with 100,000 messages', slow, async (t) => {
+  const browser = await startBrowser(t);
+  const { server, chat } = await start(t);
+  const model = await startModel();
+  t.after(model.stop);
+  await chat.startBackend({ OPENAI_BASE_URL: model.url, OPENAI_MODEL: 'small' });
+  const site = await chat.serve();
+  const value = (sql: string) => server.root().value(sql);
+
+  const ada = await signUp(browser, site, 'Ada');
+  for (const [room, text] of [
+    ['Design', 'The new icons are ready'],
+    ['Lisbon offsite', 'Welcome aboard'],
+  ]) {
+    await ada.enter('New room', room);
+    await ada.shows('main h2', room);
+    await ada.send(text);
+    await ada.reads(text);
+  }
+  const invitation = site + (await ada.invite());
+  const ben = await signUp(browser, invitation, 'Ben');
+  await ben.button('Join the room').click();
+  const cleo = await signUp(browser, invitation, 'Cleo', PHONE);
+  await cleo.button('Join the room').click();
+  await cleo.button('Back').click();
+  let users = [ada, ben, cleo];
+  const room = await value("SELECT id FROM team.rooms WHERE name = 'Lisbon offsite'");
+  const allRead = (...texts: string[]) => Promise.all(users.map((user) => user.reads(...texts)));
+
+  /** Runs a step that depends on the previous ones, so a failure ends the test. */
+  async function step(name: string, body: () => Promise<unknown>) {
+    console.log(name);
+    await body().catch(async (cause) => {
+      const pages = users.map(async ({ page, errors }) => `${errors}\n${(await page.innerText('body')).slice(-400)}`);
+      throw new Error([`failed: ${name}`, ...(await Promise.all(pages))].join('\n---\n'), { cause });
     });
   }
-  await ben.page.reload();
-  await ben.shows('nav > button', 'Lisbon');
-  await ada.send('Good');
-  history.push('Good');
-  await ben.shows('nav mark', '1');
-  await ben.open();
-
-  await eventually(async () => {
-    await ada.page.getByPlaceholder('Message').press('x');
-    assert.deepEqual(await ben.page.locator('.typing b').allTextContents(), ['Ada']);
-  });
-  await checkPolicies(ada, ben, cleo);
-  assert.doesNotMatch(cleo.received(), /Lisbon|coming/);
-
-  // Cleo joins and can read the history. Ben is removed and loses access to all rows and files of the room.
-  await ada.enter('Invite', 'Cleo');
-  await cleo.open();
-  await cleo.reads(...history);
-  assert.equal((await fetch(link)).status, 200);
-  const [{ room }] = await ben.client.sql<{ room: string }>`SELECT room FROM team.members`;
-  const watches = ['messages', 'typing', 'members'].map((table) => ben.client.watch(`team.${table}`));
-  let shown = '';
-  watches.forEach((watch) => watch.subscribe(({ rows }) => (shown += JSON.stringify(rows))));
-  await Promise.all(watches.map((watch) => watch.ready()));
-  await ada.page.locator('header button', { hasText: 'Ben' }).click();
-  await ben.shows('nav > button, main');
-  assert.equal((await fetch(link)).status, 404);
-  assert.equal((await fetch(await cleo.photo())).status, 200);
-  await assert.rejects(ben.client.insert('team.messages', { room, body: 'Wait' }), { sqlstate: '42501' });
-
-  // The assistant's reply is streamed as a draft, and is then stored as a message.
-  const answer = 'You asked "a secret". I am a stand-in: a model would know.';
-  await cleo.send('@assistant a secret');
-  history.push('@assistant a secret', answer);
-  await Promise.all([ada.reads(...history), cleo.reads(...history)]);
-  assert.ok(new Set(ada.received().match(/"draft":"You(\\.|[^"])*/g)).size > 2);
-  await ada.shows('.typing');
-  assert.deepEqual(
-    watches.map((watch) => watch.getSnapshot().rows),
-    [[], [], []],
-  );
-  assert.doesNotMatch(ben.received() + shown, /secret|You asked/);
-
-  await cleo.page.context().setOffline(true);
-  await cleo.send('From the tunnel');
-  await cleo.shows('li[aria-busy=true] p', 'From the tunnel');
-  await cleo.page.context().setOffline(false);
-  history.push('From the tunnel');
-  await Promise.all([ada.reads(...history), cleo.reads(...history)]);
-
-  assert.equal(Number(await nodes[0]!.root().value('SELECT count(*) FROM team.messages')), history.length);
-  assert.deepEqual(
-    people.flatMap(({ pageErrors }) => pageErrors),
-    [],
-  );
-  await Promise.all(people.flatMap(({ page, client }) => [page.context().close(), client.disconnect()]));
-}
-
-for (const [where, tier] of [
-  ['one server', 'slow'],
-  ['a cluster', 'long'],
-] as const) {
-  test(`three users chat on ${where}`, { tier }, async () => {
-    const nodes = where === 'a cluster' ? await startCluster({ config }) : [await Server.start({ config })];
-    await (nodes.length > 1 && findLeader(nodes));
-    const example = await startExample('chat', nodes[0]!);
-    try {
-      await chat(nodes, example.url);
-    } finally {
-      example.stop();
-      await Promise.all(nodes.map((node) => node.stop()));
+  /** Compares all messages and reactions on each page with the tables. */
+  async function pagesAreCorrect() {
+    for (const user of users) {
+      await user.shows('footer [role=status], [role=alert]');
+      await eventually(async () => {
+        const shown = await user.texts('article p');
+        const stored = await server.root().rows(`SELECT body FROM team.messages WHERE room = ${room}
+          ORDER BY id DESC LIMIT ${Math.max(shown.length, user === ben ? 100 : 50)}`);
+        assert.deepEqual(shown, stored.flat().reverse());
+      }, 40_000);
+      const reactions = await server.root().rows("SELECT emoji || ' ' || count(*) FROM team.reactions GROUP BY emoji");
+      await user.shows('.reaction', ...reactions.flat().map(String));
+      await user.shows('.unread');
     }
+  }
+
+  await step('the inbox counts unread messages', async () => {
+    await server.root().ok(`INSERT INTO team.messages (room, sender, body)
+      SELECT ${room}, (SELECT id FROM team.people WHERE name = CASE WHEN i % 10 = 0 THEN 'Ada' ELSE 'Ben' END), 'Old ' || i
+      FROM generate_series(1, 100000) i`);
+    await cleo.shows('.unread', '99+');
+    await cleo.page.getByRole('link', { name: 'Lisbon' }).click();
+    await allRead('Old 100000');
+    await cleo.shows('.unread');
+    await cleo.button('Back').click();
+    await ada.send('Flights are booked. We land on Thursday at 10.');
+    await cleo.shows('.unread', '1');
+    await cleo.shows('nav .list small', 'Flights are booked. We land on Thursday at 10.');
+    await cleo.screenshot('phone-inbox');
+    await cleo.page.getByRole('link', { name: 'Lisbon' }).click();
+    await cleo.shows('.unread');
   });
-}
+
+  const logged = server.log().length;
+  const maintenance = () =>
+    server.root().rows(`SELECT live_id, maintenance, fallback_reason, complete_runs FROM system.live
+      WHERE query LIKE '%team.messages%' AND user_id IN (SELECT id FROM team.people WHERE name <> 'Ada') ORDER BY 1`);
+  const before = await maintenance();
+  const question = 'Who wants to see the castle on Friday?';
+
+  await step('typing indicators, replies and reactions', async () => {
+    await eventually(async () => {
+      await ada.field('Message').press('x');
+      assert.deepEqual(await ben.texts('.typing'), ['Ada is typing…']);
+    }, 40_000);
+    await ada.send(question);
+    await cleo.act(question, 'Reply');
+    await cleo.send('Count me in!');
+    await ben.shows('article blockquote', question);
+    for (const user of users) {
+      await user.act('Count me in!', '🎉');
+    }
+    await cleo.button('🎉 3').click();
+    await ada.shows('.reaction', '🎉 2');
+  });
+
+  await step('a message with a file is sent offline', async () => {
+    await cleo.page.context().setOffline(true);
+    await cleo
+      .field('Attach a file')
+      .setInputFiles({ name: 'agenda.txt', mimeType: 'text/plain', buffer: Buffer.from('9:00') });
+    await cleo.send('Here is the plan for both days.');
+    await cleo.shows('[aria-busy=true] :is(p, a)', 'Here is the plan for both days.', 'agenda.txt');
+    await cleo.screenshot('phone-offline');
+    await cleo.page.context().setOffline(false);
+    await allRead('Count me in!', 'Here is the plan for both days.');
+    assert.equal(await (await fetch((await ben.page.getAttribute('.attachment', 'href'))!)).text(), '9:00');
+  });
+
+  await step('the assistant streams its reply', async () => {
+    await ben.send('@assistant How do we get to the castle?');
+    const call = await model.next();
+    assert.equal(call.body.messages.at(-1)!.content, 'Ben: @assistant How do we get to the castle?');
+    call.write('Take tram 28');
+    await ada.shows('[aria-busy=true] p', 'Take tram 28');
+    call.end(' to Santa Luzia, then walk uphill for five minutes.');
+    await allRead('Take tram 28 to Santa Luzia, then walk uphill for five minutes.');
+    await ada.shows('[aria-busy=true], .unread');
+    await ada.screenshot('chat');
+    await cleo.screenshot('phone');
+  });
+
+  const photoAt = async ({ page }: typeof ada) => {
+    await page.waitForFunction(() => document.querySelector('img')?.naturalWidth);
+    return (await page.getAttribute('img', 'src'))!;
+  };
+  await step('a photo keeps its link, and the inbox and the messages are maintained incrementally', async () => {
+    await ben.field('Attach a file').setInputFiles(join(repository, 'docs/pictures/live.png'));
+    await ben.button('Send').click();
+    const link = await photoAt(cleo);
+    await ada.send('Nice <img src=x> picture');
+    await allRead('', 'Nice <img src=x> picture');
+    assert.equal(await photoAt(cleo), link);
+    assert.deepEqual(
+      before.map((row) => row.slice(1, 3)),
+      Array(4).fill(['join', null]),
+    );
+    assert.deepEqual(await maintenance(), before);
+    assert.doesNotMatch(server.log().slice(logged), /warn(?!.*slow)/i);
+  });
+
+  await step('a search finds the oldest message, and escapes HTML', async () => {
+    await ben.button('Search').click();
+    await ben.enter('Search this room', 'aboard or pictures or icons');
+    await ben.shows('aside p', 'Nice <img src=x> picture', 'Welcome aboard');
+    await ben.screenshot('search');
+    await ben.button('Close').click();
+  });
+
+  await step('loading older messages keeps the scroll position, and transfers only the new page', async () => {
+    for (let pages = 1; pages <= 2; pages++) {
+      const shown = await ben.texts('article p');
+      assert.equal(shown.length, pages * 50);
+      ben.received = '';
+      const top = await ben.message(shown[0]).evaluate((element) => {
+        element.scrollIntoView();
+        return element.getBoundingClientRect().y;
+      });
+      await ben.page
+        .locator('article')
+        .nth(shown.length + 49)
+        .waitFor();
+      assert.ok(Math.abs((await ben.message(shown[0]).boundingBox())!.y - top) <= 1);
+      const transferred = ben.received.match(/Old \d+/g)!;
+      assert.equal(transferred.length, 50);
+      assert.ok(transferred.every((text) => !shown.includes(text)));
+    }
+    const anchor = ben.message((await ben.texts('article p'))[50]);
+    const { y } = (await anchor.boundingBox())!;
+    await ada.send('While you read');
+    await allRead('While you read');
+    assert.ok(Math.abs((await anchor.boundingBox())!.y - y) <= 1);
+    await ben.shows('.unread', '1');
+    await ben.send('I am back');
+    await allRead('I am back');
+    await pagesAreCorrect();
+  });
+
+  await step('a migration, whose constraint rejects a message', async () => {
+    writeFileSync(
+      join(chat.dir, 'migrations/0002_pins.sql'),
+      `ALTER TABLE team.messages ADD pinned BOOLEAN NOT NULL DEFAULT false;
+      ALTER TABLE team.messages ADD CONSTRAINT polite CHECK (body <> 'Rude');
+      UPDATE team.messages SET pinned = true WHERE body = 'Old 7';`,
+    );
+    chat.kalam('migrate');
+    await cleo.send('Rude');
+    await cleo.shows('.refused blockquote', 'Rude');
+    await cleo.screenshot('phone-refused');
+    await cleo.button('Discard').click();
+    await cleo.send('After the migration');
+    await allRead('After the migration');
+    await pagesAreCorrect();
+  });
+
+  await step('a restart', async () => {
+    await server.kill();
+    await ben.send('During the restart');
+    await ben.shows('[aria-busy=true] p', 'During the restart');
+    await server.start();
+    await allRead('After the migration', 'During the restart');
+    await pagesAreCorrect();
+  });
+
+  await step('a restore', async () => {
+    await runJob(server.root(), "BACKUP DATABASE TO 'backups/chat'");
+    await ada.send('After the backup');
+    await cleo.act('After the backup', '👀');
+    await ben.shows('.reaction', '🎉 2', '👀 1');
+    await runJob(server.root(), "RESTORE DATABASE FROM 'backups/chat'");
+    await allRead('During the restart');
+    await ada.send('Still there, @assistant?');
+    (await model.next()).end('Yes');
+    await allRead('During the restart', 'Still there, @assistant?', 'Yes');
+    await pagesAreCorrect();
+  });
+
+  await step("the erasure of the room's creator", async () => {
+    const id = await value("SELECT id FROM team.people WHERE name = 'Ada'");
+    await ada.page.getByRole('link', { name: 'Settings' }).click();
+    await ada.screenshot('settings');
+    await ada.page.locator('.danger input').fill(password);
+    await ada.button('Delete account').click();
+    await ada.button('Log in').waitFor();
+    users = [ben, cleo];
+    await runJob(server.root(), `DROP USER '${id}' IMMEDIATELY`);
+    await allRead('During the restart', 'Yes');
+    await cleo.message('Count me in!').getByText('Deleted message').waitFor();
+    await cleo.shows('.reaction', '🎉 1');
+    assert.equal(Number(await value(`SELECT count(*) FROM team.messages WHERE sender = '${id}'`)), 0);
+    await pagesAreCorrect();
+  });
+
+  await step('the next member becomes the admin, and a removed member loses all access', async () => {
+    const link = await photoAt(cleo);
+    assert.equal((await fetch(link)).status, 200);
+    await ben.button('Members').click();
+    await ben.shows('aside .row div', 'BenAdmin', 'Cleo');
+    await ben.screenshot('members');
+    await ben.button('Remove').click();
+    await cleo.shows('nav .list a, main');
+    assert.equal((await fetch(link)).status, 404);
+    await ben.send('A secret');
+    await ben.reads('A secret');
+    await cleo.page.goto(invitation);
+    await cleo.button('Join the room').click();
+    await cleo.page.getByText('no longer valid').waitFor();
+    assert.doesNotMatch(cleo.received, /secret|icons/);
+  });
+  assert.deepEqual([...ada.errors, ...ben.errors, ...cleo.errors], []);
+});

@@ -1,4 +1,4 @@
-// Runs examples/chat while its server is stopped and killed at random times. The assistant and the clients are never
+// Runs team-chat while its server is stopped and killed at random times. The assistant and the clients are never
 // restarted. Afterward, every message must exist exactly once, every question must have one reply, and all watches must
 // be correct, including those of a user who was repeatedly invited and removed.
 //
@@ -9,7 +9,7 @@ import { test } from 'node:test';
 import { Auth, createClient, LogLevel, type KalamError } from '@kalamdb/client';
 import { eventually, scaled, seeded, sleep, type Random } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
-import { startExample } from './lib/example.js';
+import { createChat } from './lib/team_chat.js';
 
 const restarts = scaled(1);
 
@@ -60,26 +60,30 @@ function createPerson(url: string, name: string, random: Random) {
   };
 }
 
-test('the chat loses and duplicates no messages across server restarts', { timeout: 900_000 }, async () => {
+test('the chat loses and duplicates no messages across server restarts', { timeout: 900_000 }, async (t) => {
   const random = seeded('chat');
   const server = await Server.start();
   const root = server.root();
-  const example = await startExample('chat', server);
+  const backend = await (await createChat(t, server)).startBackend();
   const names = ['ada', 'ben', 'cleo'];
   await Promise.all(names.map((name) => server.createUser(name)));
-  await root.all(`INSERT INTO team.rooms VALUES (1, 'Lisbon', 'ada');
+  await root.all(`INSERT INTO team.rooms VALUES (1, 'Lisbon');
+    INSERT INTO team.people VALUES ('ada', 'Ada'), ('ben', 'Ben'), ('cleo', 'Cleo');
+    ALTER TABLE team.messages SET (USER_WRITES = 'off');
+    ALTER TABLE team.members SET (USER_WRITES = 'off');
     INSERT INTO team.members (room, user_id) VALUES (1, 'ada'), (1, 'ben')`);
   const people = names.map((name) => createPerson(server.url, name, random));
-  const [ada, ben] = people;
+  const [ada, ben, cleo] = people;
   let isDone = false;
   let isInvited = false;
   async function inviteOrRemove(): Promise<void> {
     isInvited = !isInvited;
-    await ada.runWithRetries(
-      isInvited
-        ? "INSERT INTO team.members (room, user_id) VALUES (1, 'cleo')"
-        : "DELETE FROM team.members WHERE user_id = 'cleo'",
-    );
+    if (isInvited) {
+      const [{ code }] = await eventually(() => ada.client.sql`SELECT invitation AS code FROM team.rooms`, 60_000);
+      await cleo.runWithRetries('SELECT team.join_room($1)', code);
+    } else {
+      await ada.runWithRetries("SELECT team.remove_member(1, 'cleo')");
+    }
     await sleep(random.int(600)); // simulates the user's pause between actions
   }
   try {
@@ -102,16 +106,16 @@ test('the chat loses and duplicates no messages across server restarts', { timeo
     isDone = true;
     await chats;
     await ben.write();
-    assert.ok(example.isRunning(), 'the assistant has exited');
+    assert.equal(backend.exitCode, null, 'the assistant has exited');
 
     const sent = people.flatMap((person) => person.sent);
-    const answers = sent
-      .filter((body) => body.startsWith('@'))
-      .map((body) => `You asked "${body.replace('@assistant ', '')}". I am a stand-in: a model would know.`);
+    const bodies = `SELECT coalesce('Re ' || q.body, m.body)
+      FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to`;
+    const answers = sent.filter((body) => body.startsWith('@')).map((body) => `Re ${body}`);
     await eventually(
       async () =>
         assert.deepEqual(
-          (await root.rows('SELECT body FROM team.messages')).flat().sort(),
+          (await root.rows(bodies)).flat().sort(),
           // Allow five minutes, because the assistant has a backlog and the machine may be busy.
           [...sent, ...answers].sort(),
         ),
@@ -138,7 +142,7 @@ test('the chat loses and duplicates no messages across server restarts', { timeo
     console.log(`${ids.length} messages`);
   } finally {
     isDone = true;
-    example.stop();
+    backend.kill();
     await Promise.all(people.map((person) => person.leave()));
   }
   await server.stop();

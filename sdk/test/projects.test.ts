@@ -13,6 +13,7 @@ import { openBrowser } from './lib/browser.js';
 import { blocks } from './lib/documents.js';
 import { startModel } from './lib/openai.js';
 import { python } from './lib/python.js';
+import { signUp } from './lib/team_chat.js';
 
 const root = resolve(import.meta.dirname, '../..');
 const GUIDE = 'docs/guides/projects.md';
@@ -52,6 +53,16 @@ test('the TypeScript template replaces only the backend', async (t) => {
   const expected = `cp -r ${root}/examples/assistant-python expected && rm -r expected/backend &&
     cp -r ${root}/examples/assistant-typescript/{backend,deploy,kalam.toml} expected`;
   await p.run(`${expected} && kalam init --template assistant-typescript app && diff -r -x vendor expected app`);
+});
+
+test('the blank template runs without any programs', async (t) => {
+  const p = createProject(t);
+  await p.run(`kalam init --template blank && diff -r -x vendor . ${root}/examples/blank`);
+  const dev = p.start(`exec kalam dev -p ${await freePort()}`);
+  await dev.prints(/0001_start/);
+  await p.run('kalam -c "CREATE USER TABLE app.notes (body TEXT)"');
+  assert.equal(await dev.stop('SIGINT'), 130);
+  assert.doesNotMatch(dev.output, /warn|error/i);
 });
 
 test('dev prepares the database, runs the programs, and stops them', async (t) => {
@@ -191,4 +202,27 @@ test("the README's three commands lead to a streamed reply in Chromium", {
   console.log(dev.output);
   await assert.rejects(fetch(site));
   await p.run('cd my-app/web && npx tsc'); // checks the declarations in the embedded packages
+});
+
+test('the team chat runs in kalam dev without warnings, and builds for production', { tier: 'long' }, async (t) => {
+  const p = createProject(t, {}, { ...process.env, OPENAI_MODEL: '', BACKEND_PORT: String(await freePort()) });
+  const commands = blocks('docs/guides/group-chat.md', 'sh');
+  const dev = p.start(commands.replace('kalam dev', `exec kalam dev --port ${await freePort()}`));
+  const [, site] = await dev.prints(/Local: +(\S+)/, 600_000);
+  const browser = await openBrowser();
+  t.after(() => browser.close());
+  const ada = await signUp(browser, site, 'Ada');
+  await ada.enter('New room', 'Lisbon');
+  await ada.send('Hello @assistant');
+  await ada.shows('article b', 'Ada', 'Assistant');
+  await ada.page.reload();
+  await ada.shows('article b', 'Ada', 'Assistant');
+  await ada.button('Log out').click();
+  await ada.button('Log in').waitFor();
+  assert.deepEqual(ada.errors, []);
+  assert.doesNotMatch(dev.output, /^server .*(warn|error)/im);
+
+  await dev.stop('SIGINT');
+  console.log(dev.output);
+  await p.run('cd my-chat && sed -i s/example.com/example.org/ deploy/* && sh deploy/release.sh');
 });

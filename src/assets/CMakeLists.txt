@@ -13,24 +13,35 @@ add_custom_command(OUTPUT ${out}/sdk.c
     DEPENDS ${sdk} ${root}/scripts/embed.sh ${root}/package-lock.json
     WORKING_DIRECTORY ${root} COMMENT "Building the SDK packages" VERBATIM)
 
-# The files are listed, because a template that has been run in place also has untracked files with secrets.
-# Both templates get the shared files from examples/assistant-python.
-set(shared_files
-    .dockerignore .env.example .gitignore README.md deploy/Caddyfile deploy/Dockerfile deploy/activate.sh
-    deploy/assistant.service deploy/backups.sql deploy/compose.yml deploy/release.sh deploy/server.toml
-    migrations/0001_start.sql screenshot.png web/index.html web/package.json web/src/Account.tsx web/src/Chat.tsx
-    web/src/Memory.tsx web/src/Notes.tsx web/src/Sidebar.tsx web/src/client.ts web/src/kalam.ts web/src/main.tsx
-    web/src/style.css web/src/ui.tsx web/tsconfig.json web/vite.config.ts)
-set(python_files backend/llm.py backend/main.py backend/models.py backend/requirements.txt)
-set(typescript_files backend/llm.ts backend/main.ts backend/package.json backend/stream.ts backend/tsconfig.json)
-foreach(language python typescript)
-    foreach(file ${shared_files})
-        list(APPEND templates assistant-${language}/${file}=assistant-python/${file})
+# add_files(TEMPLATES SOURCE FILE...) adds files from examples/SOURCE to each of the templates. The files are listed,
+# because a template that has been run in place also has untracked files with secrets.
+function(add_files names source)
+    foreach(name ${names})
+        foreach(file ${ARGN})
+            list(APPEND templates ${name}/${file}=${source}/${file})
+        endforeach()
     endforeach()
-    foreach(file kalam.toml deploy/backend.sh ${${language}_files})
-        list(APPEND templates assistant-${language}/${file})
-    endforeach()
-endforeach()
+    set(templates ${templates} PARENT_SCOPE)
+endfunction()
+
+add_files("assistant-python;assistant-typescript;team-chat" assistant-python
+    .dockerignore .gitignore deploy/Caddyfile deploy/Dockerfile deploy/activate.sh deploy/assistant.service
+    deploy/backups.sql deploy/compose.yml deploy/release.sh deploy/server.toml web/src/Account.tsx web/src/base.css
+    web/src/ui.tsx web/tsconfig.json web/vite.config.ts)
+add_files("assistant-python;assistant-typescript" assistant-python
+    .env.example README.md migrations/0001_start.sql screenshot.png web/index.html web/package.json web/src/Chat.tsx
+    web/src/Memory.tsx web/src/Notes.tsx web/src/Sidebar.tsx web/src/client.ts web/src/icons.tsx web/src/kalam.ts
+    web/src/main.tsx web/src/style.css)
+add_files("assistant-typescript;team-chat" assistant-typescript
+    backend/llm.ts backend/package.json backend/tsconfig.json deploy/backend.sh kalam.toml)
+add_files(assistant-python assistant-python
+    backend/llm.py backend/main.py backend/models.py backend/requirements.txt deploy/backend.sh kalam.toml)
+add_files(assistant-typescript assistant-typescript backend/main.ts backend/stream.ts)
+add_files(team-chat team-chat
+    .env.example README.md backend/main.ts migrations/0001_start.sql web/index.html web/package.json
+    web/src/Composer.tsx web/src/Inbox.tsx web/src/Message.tsx web/src/Panels.tsx web/src/Room.tsx web/src/client.ts
+    web/src/icons.tsx web/src/kalam.ts web/src/main.tsx web/src/queries.ts web/src/style.css)
+add_files(blank blank .gitignore README.md kalam.toml migrations/0001_start.sql)
 list(TRANSFORM templates REPLACE ".*=" "" OUTPUT_VARIABLE template_paths)
 list(TRANSFORM template_paths PREPEND ${root}/examples/)
 add_custom_command(OUTPUT ${out}/templates.c

@@ -31,7 +31,8 @@ static enum kl_rc extract(
     }
     if (!found) {
         kl_fail(err, KL_E_NOT_FOUND, "template \"%.*s\" does not exist", (int)strlen(prefix) - 1, prefix);
-        kl_err_hint(err, "The available templates are " DEFAULT_TEMPLATE " and assistant-typescript.");
+        kl_err_hint(
+            err, "The available templates are " DEFAULT_TEMPLATE ", assistant-typescript, team-chat and blank.");
         return KL_E_NOT_FOUND;
     }
     return KL_OK;

@@ -14,5 +14,9 @@ export function useUser(client?: Client): ReturnType<Client['currentUser']> {
 
 /** Returns the queued writes that the server has rejected, including those of pages that have since been closed. */
 export function useRefusedWrites(queue: WriteQueue): readonly RefusedWrite[] {
-  return useSyncExternalStore(queue.subscribe, () => queue.refused, () => NONE);
+  return useSyncExternalStore(
+    queue.subscribe,
+    () => queue.refused,
+    () => NONE,
+  );
 }

@@ -1,7 +1,8 @@
 // Sign-up, login, the pages that account emails open, and the account settings.
 import { type ReactNode, useState } from 'react';
 import { client } from './client';
-import { Field, Form, Logo } from './ui';
+import { Logo } from './icons';
+import { Field, Form } from './ui';
 
 // Mirrors auth.confirm_email in deploy/server.toml and kalam.toml. If it is true, a new user chooses a password on the
 // page that the confirmation email opens.
@@ -15,7 +16,7 @@ const NewPassword = ({ label = 'New password' }) => (
   <Field label={label} name="next" type="password" autoComplete="new-password" minLength={8} />
 );
 
-const Welcome = ({ title, children }: { title: string; children: ReactNode }) => (
+export const Welcome = ({ title, children }: { title: string; children: ReactNode }) => (
   <main className="welcome">
     <Logo />
     <h1>{title}</h1>
@@ -59,7 +60,7 @@ export function Login() {
     );
   }
   return (
-    <Welcome title="Welcome to Assistant">
+    <Welcome title={`Welcome to ${document.title}`}>
       <Form button="Log in" submit={({ email, password }) => client.login({ email, password })}>
         <Email />
         <Password />

@@ -6,7 +6,8 @@ import { type KeyboardEvent, memo, useEffect, useRef, useState } from 'react';
 import Markdown from 'react-markdown';
 import remarkGfm from 'remark-gfm';
 import { client } from './client';
-import { Alert, Logo, useAction } from './ui';
+import { Logo } from './icons';
+import { Alert, useAction } from './ui';
 
 type Exchange = { id: string; question: string; reply: string | null; error: string | null; stopped: boolean | null };
 

@@ -3,7 +3,8 @@ import { Brain, FileText, LogOut, Settings, SquarePen, Trash2 } from 'lucide-rea
 import { useEffect, useState } from 'react';
 import { client } from './client';
 import type { AppConversations } from './kalam';
-import { Alert, Logo, useAction } from './ui';
+import { Logo } from './icons';
+import { Alert, useAction } from './ui';
 
 export function Sidebar({ route, email }: { route: string; email: string }) {
   const chats = useLiveQuery<AppConversations>('SELECT * FROM app.conversations ORDER BY updated_at DESC');

@@ -1,13 +1,6 @@
 // Components that several pages use.
 import { KalamError } from '@kalamdb/client';
-import { Sparkles } from 'lucide-react';
 import { type ComponentProps, type ReactNode, useState } from 'react';
-
-export const Logo = () => (
-  <span className="logo">
-    <Sparkles />
-  </span>
-);
 
 export const Field = ({ label, ...input }: { label: string } & ComponentProps<'input'>) => (
   <label>

@@ -1,4 +1,0 @@
-import { servePage } from '../serve.js';
-
-await servePage('examples/chat');
-await import('./assistant.js');

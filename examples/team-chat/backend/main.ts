@@ -1,0 +1,72 @@
+// The assistant, which replies to messages that mention it. Its service account bypasses the policies, so each query
+// must name the room of the question.
+import { createServer } from 'node:http';
+import { Auth, type Change, createConsumerClient, type RunContext, runConsumer } from '@kalamdb/consumer';
+import type { TeamMessages } from '../web/src/kalam';
+import { complete, ModelError, type Prompt } from './llm';
+
+const INSTRUCTIONS = 'You are the assistant in a team chat. Reply to the last message concisely, in plain text.';
+
+const { KALAMDB_URL: url, KALAMDB_USER, KALAMDB_PASSWORD, OPENAI_MODEL, BACKEND_PORT = 8000 } = process.env;
+if (!url || !KALAMDB_USER || !KALAMDB_PASSWORD) {
+  throw new Error('set KALAMDB_URL, KALAMDB_USER and KALAMDB_PASSWORD');
+}
+const db = createConsumerClient({ url, auth: Auth.basic(KALAMDB_USER, KALAMDB_PASSWORD) });
+
+/** Returns the model's reply or error message. Meanwhile, sends the draft to the room up to four times per second. */
+async function generate({ id, room }: TeamMessages): Promise<string> {
+  if (!OPENAI_MODEL) {
+    return 'No language model is configured yet. Copy .env.example to .env, fill it in, and restart the backend.';
+  }
+  const history = await db.sql<Prompt[number]>`
+    SELECT CASE WHEN m.sender = CURRENT_USER() THEN 'assistant' ELSE 'user' END AS role,
+      concat(p.name || ': ', m.body) AS content
+    FROM team.messages m LEFT JOIN team.people p ON p.id = m.sender AND p.id <> CURRENT_USER()
+    WHERE m.room = ${room} AND m.id <= ${id} ORDER BY m.id DESC LIMIT 20`;
+  const prompt: Prompt = [{ role: 'system', content: INSTRUCTIONS }, ...history.reverse()];
+  const timeout = AbortSignal.timeout(120_000);
+
+  let draft = '';
+  let sentAt = 0;
+  try {
+    for await (const piece of complete(prompt, timeout)) {
+      draft += piece;
+      if (Date.now() - sentAt >= 250) {
+        sentAt = Date.now();
+        await db.sql`INSERT INTO team.typing (room, draft) VALUES (${room}, ${draft})`.catch(console.warn);
+      }
+    }
+  } catch (error) {
+    if (error instanceof ModelError) {
+      return error.message;
+    }
+    throw error;
+  }
+  return timeout.aborted ? 'The model did not finish its reply in time.' : draft;
+}
+
+/** Stores the reply in the transaction that acknowledges the question, so each question gets exactly one. */
+async function reply(job: RunContext, { data: question, message }: Change<TeamMessages>): Promise<void> {
+  const body = message.delivery_count > 3 ? 'The assistant could not reply.' : await generate(question);
+  await job.once(
+    (tx) => tx.sql`INSERT INTO team.messages (room, reply_to, body)
+      SELECT room, id, left(${body}, 8000) FROM team.messages WHERE id = ${question.id}`,
+  );
+}
+
+// deploy/activate.sh waits for this port. Requests to /api/ arrive here too, if you need routes of your own.
+createServer((_, response) => response.writeHead(404).end()).listen(Number(BACKEND_PORT), '127.0.0.1');
+
+const shutdown = new AbortController();
+process.once('SIGTERM', () => shutdown.abort());
+runConsumer({
+  client: db,
+  name: 'backend',
+  topic: 'team.questions',
+  groupId: 'replies',
+  start: 'earliest',
+  concurrency: 20,
+  orderBy: ({ payload }) => payload.room, // A room has one draft at a time.
+  stopSignal: shutdown.signal,
+  onChange: reply,
+}).then(() => process.exit());

@@ -1,0 +1,106 @@
+-- The browser connects directly to the database and can send any SQL, so this file contains all access rules.
+CREATE NAMESPACE team;
+
+-- OWNER_COLUMN includes a row in its owner's export, and deletes it when the account is erased.
+CREATE TABLE team.people (
+  id TEXT PRIMARY KEY DEFAULT CURRENT_USER(),
+  name TEXT NOT NULL CHECK (length(name) BETWEEN 1 AND 40)
+) WITH (OWNER_COLUMN = 'id');
+CREATE TABLE team.rooms (
+  id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(),
+  name TEXT NOT NULL CHECK (length(name) BETWEEN 1 AND 40),
+  invitation TEXT NOT NULL UNIQUE DEFAULT gen_random_uuid()::text
+);
+-- `since` sorts like the id of a message that was sent when the member joined.
+CREATE TABLE team.members (
+  user_id TEXT DEFAULT CURRENT_USER() REFERENCES team.people ON DELETE CASCADE,
+  room BIGINT REFERENCES team.rooms,
+  since BIGINT NOT NULL DEFAULT SNOWFLAKE_ID(),
+  PRIMARY KEY (user_id, room)
+) WITH (OWNER_COLUMN = 'user_id', USER_WRITES = '100 per day');
+CREATE INDEX ON team.members (room, since);
+
+CREATE POLICY see ON team.members FOR SELECT
+  USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+CREATE POLICY see ON team.rooms FOR SELECT
+  USING (id IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+-- The subquery finds only the memberships that the caller can see. 'backend' is the assistant's account.
+CREATE POLICY see ON team.people FOR SELECT
+  USING (id IN (CURRENT_USER(), 'backend') OR EXISTS (SELECT FROM team.members WHERE user_id = people.id));
+CREATE POLICY introduce ON team.people FOR INSERT WITH CHECK (id = CURRENT_USER());
+
+-- No policy allows writes to rooms or members, so only these functions change them. Each call is one transaction.
+-- Returns the room, or NULL if the invitation is invalid.
+CREATE FUNCTION team.join_room(code TEXT) RETURNS BIGINT LANGUAGE sql SECURITY DEFINER AS $$
+  INSERT INTO team.members (room) SELECT id FROM team.rooms WHERE invitation = code ON CONFLICT DO NOTHING;
+  SELECT id FROM team.rooms WHERE invitation = code;
+$$;
+
+CREATE FUNCTION team.create_room(title TEXT) RETURNS BIGINT LANGUAGE plpgsql SECURITY DEFINER AS $$
+DECLARE code TEXT;
+BEGIN
+  INSERT INTO team.rooms (name) VALUES (title) RETURNING invitation INTO code;
+  RETURN team.join_room(code);
+END $$;
+
+-- Any member can leave, and the earliest member can remove others. A new invitation keeps them from returning.
+CREATE FUNCTION team.remove_member(room_id BIGINT, member TEXT) RETURNS VOID LANGUAGE plpgsql SECURITY DEFINER AS $$
+BEGIN
+  DELETE FROM team.members WHERE room = room_id AND user_id = member
+    AND CURRENT_USER IN (member, (SELECT user_id FROM team.members WHERE room = room_id ORDER BY since LIMIT 1));
+  IF FOUND THEN
+    UPDATE team.rooms SET invitation = DEFAULT WHERE id = room_id;
+  END IF;
+END $$;
+GRANT EXECUTE ON FUNCTION team.join_room, team.create_room, team.remove_member TO authenticated;
+
+-- `reply_to` has no foreign key, because a reply outlives the message that it quotes.
+CREATE TABLE team.messages (
+  id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(),
+  room BIGINT NOT NULL REFERENCES team.rooms,
+  sender TEXT NOT NULL DEFAULT CURRENT_USER(),
+  sent_at TIMESTAMP NOT NULL DEFAULT NOW(),
+  body TEXT NOT NULL CHECK (length(body) <= 8000),
+  reply_to BIGINT,
+  attachment FILE,
+  UNIQUE (room, id)
+) WITH (OWNER_COLUMN = 'sender', USER_WRITES = '60 per minute, 2000 per day');
+CREATE POLICY see ON team.messages FOR SELECT
+  USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+CREATE POLICY send ON team.messages FOR INSERT
+  WITH CHECK (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+-- The other columns always get their defaults, so a user cannot forge a sender, a time or a position.
+REVOKE INSERT ON team.messages FROM authenticated;
+GRANT INSERT (room, body, reply_to, attachment) ON team.messages TO authenticated;
+
+-- The foreign key includes the room, so the policies do not have to read the message.
+CREATE TABLE team.reactions (
+  room BIGINT,
+  message BIGINT,
+  emoji TEXT CHECK (emoji IN ('👍', '🎉', '😂', '👀')),
+  sender TEXT DEFAULT CURRENT_USER(),
+  PRIMARY KEY (room, message, emoji, sender),
+  FOREIGN KEY (room, message) REFERENCES team.messages (room, id) ON DELETE CASCADE
+) WITH (OWNER_COLUMN = 'sender', USER_WRITES = '60 per minute');
+CREATE POLICY see ON team.reactions FOR SELECT
+  USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+CREATE POLICY own ON team.reactions
+  USING (sender = CURRENT_USER() AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+
+-- `seen` is the last message that the user has read. A USER table is private, and needs no policy.
+CREATE USER TABLE team.marks (room BIGINT PRIMARY KEY, seen BIGINT NOT NULL) WITH (USER_BYTES = '1 MB');
+
+-- These rows are stored in memory, where they expire. `draft` is the assistant's unfinished reply.
+CREATE TABLE team.typing (
+  room BIGINT, sender TEXT DEFAULT CURRENT_USER(), typed_at TIMESTAMP NOT NULL DEFAULT NOW(), draft TEXT,
+  PRIMARY KEY (room, sender)
+) WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 3);
+CREATE POLICY see ON team.typing FOR SELECT
+  USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+CREATE POLICY send ON team.typing FOR INSERT WITH CHECK (sender = CURRENT_USER() AND draft IS NULL
+  AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+
+-- The assistant's queue delivers a question again 10 seconds after a worker crashes.
+INSERT INTO team.people VALUES ('backend', 'Assistant');
+CREATE TOPIC team.questions WITH (visibility_timeout_seconds = 10);
+ALTER TOPIC team.questions ADD SOURCE team.messages ON INSERT WHERE body ILIKE '%@assistant%' AND sender <> 'backend';

@@ -1,0 +1,70 @@
+// The panels beside a room: its members with the invitation link, and the search.
+import { useState } from 'react';
+import { client, ignore } from './client';
+import { Avatar } from './icons';
+import type { TeamPeople, TeamRooms } from './kalam';
+import { SEARCH, type SearchRow } from './queries';
+import { Field, Form } from './ui';
+
+export function Members({ me, room, members }: { me: TeamPeople; room: TeamRooms; members: readonly TeamPeople[] }) {
+  const link = new URL(`#join=${room.invitation}`, location.href).href;
+  const [admin] = members;
+  function remove({ id, name }: TeamPeople) {
+    if (confirm(`Remove ${name} from ${room.name}? The current invitation link will stop working.`)) {
+      client.call('team.remove_member', { room_id: room.id, member: id }).catch(ignore);
+    }
+  }
+  return (
+    <>
+      <Form key={link} button="Copy link" submit={() => navigator.clipboard.writeText(link).then(() => 'Copied.')}>
+        <Field label="Invitation link" value={link} readOnly />
+        <small>Anyone with this link can join and read all messages.</small>
+      </Form>
+      <div className="list">
+        {members.map((member) => (
+          <div key={member.id} className="row">
+            <Avatar {...member} />
+            <div>
+              <b>{member.name}</b>
+              {member === admin && <small>Admin</small>}
+            </div>
+            {[admin.id, member.id].includes(me.id) && (
+              <button onClick={() => remove(member)}>{member.id === me.id ? 'Leave' : 'Remove'}</button>
+            )}
+          </div>
+        ))}
+      </div>
+    </>
+  );
+}
+
+export function Search({ room }: { room: string }) {
+  const [found, setFound] = useState<SearchRow[]>([]);
+  async function search({ words }: Record<string, string>) {
+    const rows = await client.sql<SearchRow>(SEARCH, [room, words]);
+    setFound(rows);
+    return rows.length === 0 && `No messages match "${words}".`;
+  }
+  return (
+    <>
+      <Form className="inline" button="Find" submit={search}>
+        <input
+          name="words"
+          type="search"
+          aria-label="Search this room"
+          placeholder="Search this room"
+          autoFocus
+          required
+        />
+      </Form>
+      <div className="list">
+        {found.map(({ id, author, sent_at, html }) => (
+          <section key={id}>
+            <b>{author ?? 'Former member'}</b> <small>{sent_at.toLocaleDateString([], { dateStyle: 'medium' })}</small>
+            <p dangerouslySetInnerHTML={{ __html: html }} />
+          </section>
+        ))}
+      </div>
+    </>
+  );
+}

@@ -1,0 +1,86 @@
+// An open room: its messages, read mark and typing indicators.
+import { useLiveQuery, WhenVisible } from '@kalamdb/react';
+import { useRef, useState } from 'react';
+import { Composer, Refused } from './Composer';
+import { client, ignore } from './client';
+import { Back } from './Inbox';
+import { IconButton } from './icons';
+import type { TeamPeople, TeamTyping } from './kalam';
+import { ASSISTANT, Draft, Message } from './Message';
+import { Members, Search } from './Panels';
+import { type InboxRow, MARK_READ, MEMBERS, MESSAGES, type MessageRow, TYPING } from './queries';
+import { Alert, useAction } from './ui';
+
+export function Room({ me, room }: { me: TeamPeople; room: InboxRow }) {
+  const messages = useLiveQuery<MessageRow>(MESSAGES, [room.id], { table: 'team.messages' });
+  const members = useLiveQuery<TeamPeople>(MEMBERS, [room.id]).rows;
+  const indicators = useLiveQuery<TeamTyping>(TYPING, [room.id]).rows;
+  const [panel, setPanel] = useState<'Search' | 'Members'>();
+  const [quoted, setQuoted] = useState<MessageRow>();
+  const paging = useAction();
+  const thread = useRef<HTMLDivElement>(null);
+
+  const live = messages.status === 'live';
+  const rows = messages.rows.toReversed();
+  const newest = rows.findLast((row) => !row.$pending);
+  // A message ends its sender's typing indicator before that expires.
+  const typing = indicators.filter(
+    (one) => !rows.some((row) => row.sender === one.sender && row.sent_at >= one.typed_at),
+  );
+  const typists = members.filter(({ id }) => id !== me.id && typing.some(({ sender }) => sender === id));
+  const draft = typing.find(({ sender }) => sender === ASSISTANT)?.draft;
+
+  function send(body: string, attachment: File | null) {
+    messages.insert({ room: room.id, body, reply_to: quoted?.id ?? null, attachment }).catch(ignore);
+    setQuoted(undefined);
+    thread.current!.scrollTop = 0;
+  }
+  const loadOlder = () => paging.run(messages.loadMore);
+  const markRead = () => client.sql(MARK_READ, [room.id, newest!.id]).catch(ignore);
+
+  return (
+    <>
+      <main>
+        <header>
+          <Back />
+          <h2>{room.name}</h2>
+          <IconButton icon="search" title="Search" onClick={() => setPanel('Search')} />
+          <IconButton icon="people" title="Members" onClick={() => setPanel('Members')} />
+        </header>
+        <div className="thread" ref={thread}>
+          <div role="log">
+            <Alert error={paging.error} />
+            {live && messages.hasMore && <WhenVisible key={rows.length} className="older" run={loadOlder} />}
+            {live && !messages.hasMore && (
+              <div className="empty">
+                <h1>Welcome to {room.name}</h1>
+                <button onClick={() => setPanel('Members')}>Invite your team</button>
+              </div>
+            )}
+            {rows.map((row, i) => (
+              <Message key={row.$key} me={me} message={row} previous={rows[i - 1]} onReply={setQuoted} />
+            ))}
+            {draft && <Draft text={draft} />}
+            {newest && room.unread > 0 && <WhenVisible key={`read ${newest.id}`} run={markRead} />}
+          </div>
+        </div>
+        <footer>
+          <small className="typing">{live && typists.map(({ name }) => `${name} is typing…`).join(' ')}</small>
+          {messages.status === 'reconnecting' && <p role="status">Reconnecting. Your messages will be sent later.</p>}
+          <Alert error={messages.error} />
+          <Refused />
+          <Composer room={room.id} quoted={quoted} onUnquote={() => setQuoted(undefined)} onSend={send} />
+        </footer>
+      </main>
+      {panel && (
+        <aside>
+          <header>
+            <h2>{panel}</h2>
+            <IconButton icon="close" title="Close" onClick={() => setPanel(undefined)} />
+          </header>
+          {panel === 'Search' ? <Search room={room.id} /> : <Members me={me} room={room} members={members} />}
+        </aside>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,13 @@
+import { createClient } from '@kalamdb/client';
+import { createQueue } from '@kalamdb/client/offline';
+import type { Schema } from './kalam';
+
+/** `kalam dev` sets KALAMDB_URL. In production, deploy/Caddyfile serves the database at the page's own origin. */
+export const url = import.meta.env.KALAMDB_URL || location.origin;
+
+/** Stores each write on the device until the server has committed it, and caches the rows of live queries. */
+export const queue = createQueue();
+export const client = createClient<Schema>({ url, queue });
+
+/** Handles the failure of a write that needs no error message of its own, because <Refused> lists it. */
+export const ignore = () => {};

@@ -1,0 +1,38 @@
+import type { ComponentProps } from 'react';
+
+const PATHS = {
+  back: 'M15 5l-7 7 7 7',
+  chat: 'M4 5h16v12H10l-6 4zM9 11h6',
+  close: 'M6 6l12 12M18 6L6 18',
+  exit: 'M10 4H5v16h5M10 12h10m-4-4l4 4-4 4',
+  file: 'M18 8v8a6 6 0 01-12 0V6a4 4 0 018 0v10a2 2 0 01-4 0V8',
+  people: 'M9 4a4 4 0 100 8 4 4 0 000-8M2 21c0-7 14-7 14 0M17 5c3 1 3 5 0 6m2 5q3 1 3 5',
+  reply: 'M9 5l-5 5 5 5M4 10h9q7 0 7 9',
+  search: 'M10 3a7 7 0 100 14 7 7 0 000-14m5 12l6 6',
+  send: 'M12 20V5m-6 6l6-6 6 6',
+};
+type IconProps = { icon: keyof typeof PATHS };
+
+export const Icon = ({ icon }: IconProps) => (
+  <svg viewBox="0 0 24 24" aria-hidden>
+    <path d={PATHS[icon]} />
+  </svg>
+);
+
+export const IconButton = ({ icon, ...button }: IconProps & { title: string } & ComponentProps<'button'>) => (
+  <button type="button" className="icon" {...button}>
+    <Icon icon={icon} />
+  </button>
+);
+
+export const Logo = () => (
+  <span className="logo">
+    <Icon icon="chat" />
+  </span>
+);
+
+/** Shows an initial. The color depends on the id, because names are not unique. */
+export function Avatar({ id, name }: { id: string; name: string }) {
+  const hue = [...id].reduce((sum, letter) => (sum * 31 + letter.charCodeAt(0)) % 360, 0);
+  return <span className="avatar" style={{ background: `oklch(58% 0.13 ${hue})` }} data-initial={[...name][0]} />;
+}

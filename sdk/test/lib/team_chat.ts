@@ -1,0 +1,129 @@
+// Runs the template team-chat with the SDK's sources, so that no packages have to be downloaded.
+import assert from 'node:assert/strict';
+import { execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { join, resolve } from 'node:path';
+import type { TestContext } from 'node:test';
+import { gunzipSync } from 'node:zlib';
+import { build } from 'esbuild';
+import type { Browser, BrowserContextOptions } from 'playwright-core';
+import { eventually } from '../../../tests/it/lib/random.js';
+import { cleanEnv, cliBinary, makeTempDir, type Server } from '../../../tests/it/lib/server.js';
+
+const root = resolve(import.meta.dirname, '../../..');
+const bundling = { bundle: true, tsconfig: join(root, 'tsconfig.json'), nodePaths: [join(root, 'node_modules')] };
+const WAIT_MS = 40_000;
+export const password = 'Long-Enough-7!';
+
+/** Creates a project, and applies its migration to the server. */
+export async function createChat(t: TestContext, server: Server) {
+  const dir = makeTempDir();
+  const read = (path: string) => readFileSync(join(dir, path), 'utf8');
+  const env = cleanEnv(dir, { KALAMDB_URL: server.url, KALAMDB_TOKEN: server.rootToken() });
+  const kalam = (...args: string[]) => String(execFileSync(cliBinary, args, { cwd: dir, env }));
+  kalam('init', '--template', 'team-chat');
+  await server.createUser('backend', 'service');
+  kalam('migrate');
+
+  async function startBackend(more: Record<string, string> = {}) {
+    const outfile = join(dir, 'backend.cjs');
+    await build({ ...bundling, entryPoints: [join(dir, 'backend/main.ts')], platform: 'node', outfile });
+    const login = { KALAMDB_URL: server.url, KALAMDB_USER: 'backend', KALAMDB_PASSWORD: password, BACKEND_PORT: '0' };
+    const child = spawn(process.execPath, [outfile], { env: { ...login, ...more }, stdio: ['ignore', 2, 2] });
+    t.after(() => child.kill('SIGKILL'));
+    return child;
+  }
+
+  /** Serves a page that connects to `node`, and returns its URL. */
+  async function serve(node = server): Promise<string> {
+    const { outputFiles } = await build({
+      ...bundling,
+      entryPoints: ['main.tsx', 'style.css'].map((name) => join(dir, 'web/src', name)),
+      define: { 'import.meta.env': JSON.stringify({ KALAMDB_URL: node.url }) },
+      jsx: 'automatic',
+      outdir: dir,
+      write: false,
+    });
+    const files: Record<string, string[]> = {
+      '/src/main.tsx': ['text/javascript', outputFiles[0].text],
+      '/src/style.css': ['text/css', outputFiles[1].text],
+    };
+    const http = createServer((request, response) => {
+      const [type, text] = files[request.url!] ?? ['text/html', read('web/index.html')];
+      response.writeHead(200, { 'content-type': type }).end(text);
+    }).listen(0, '127.0.0.1');
+    await once(http, 'listening');
+    t.after(() => http.close().closeAllConnections());
+    return `http://127.0.0.1:${(http.address() as AddressInfo).port}/`;
+  }
+  return { dir, read, kalam, startBackend, serve };
+}
+
+/** Signs up a user in a new page. */
+export async function signUp(browser: Browser, url: string, name: string, options: BrowserContextOptions = {}) {
+  const page = await browser.newPage({ viewport: { width: 1040, height: 650 }, ...options });
+  const button = (label: string) => page.getByRole('button', { name: label, exact: true });
+  const field = (label: string) => page.getByLabel(label, { exact: true });
+  const user = {
+    page,
+    button,
+    field,
+    /** Uncaught exceptions, and errors in the console other than those of the network. */
+    errors: [] as string[],
+    /** The WebSocket messages that the page has received. */
+    received: '',
+    async enter(label: string, text: string) {
+      await field(label).fill(text);
+      await field(label).press('Enter');
+    },
+    send: (text: string) => user.enter('Message', text),
+    message: (text: string) => page.locator('article', { has: page.locator('p').getByText(text, { exact: true }) }),
+    /** Presses a button in the toolbar of a message. */
+    async act(text: string, action: string) {
+      await user.message(text).locator('b').click();
+      await user.message(text).getByRole('button', { name: action, exact: true }).click();
+    },
+    texts: (selector: string) => page.locator(selector).allTextContents(),
+    shows: (selector: string, ...texts: string[]) =>
+      eventually(async () => assert.deepEqual(await user.texts(selector), texts), WAIT_MS),
+    /** Waits until the newest stored messages have these texts. */
+    reads: (...texts: string[]) =>
+      user.shows(`article:nth-last-child(-n + ${texts.length} of [aria-busy=false]) p`, ...texts),
+    /** Returns the fragment of the open room's invitation link. */
+    async invite() {
+      await button('Members').click();
+      const { hash } = new URL(await field('Invitation link').inputValue());
+      await button('Close').click();
+      return hash;
+    },
+    async screenshot(file: string) {
+      if (process.env.SCREENSHOTS) {
+        await page.mouse.click(200, 2);
+        await page.screenshot({ path: join(process.env.SCREENSHOTS, `${file}.png`) });
+      }
+    },
+  };
+  page.setDefaultTimeout(WAIT_MS);
+  page.on('dialog', (dialog) => dialog.accept());
+  page.on('pageerror', (error) => user.errors.push(String(error)));
+  page.on('console', (line) => {
+    if (line.type() === 'error' && !/^(Failed to load resource|WebSocket connection)/.test(line.text())) {
+      user.errors.push(line.text());
+    }
+  });
+  page.on('websocket', (socket) =>
+    socket.on('framereceived', ({ payload }) => {
+      user.received += typeof payload === 'string' ? payload : gunzipSync(payload);
+    }),
+  );
+
+  await page.goto(url);
+  await button('Create an account').click();
+  await field('Email').fill(`${name}@example.org`);
+  await user.enter('Password', password);
+  await user.enter('Your name', name);
+  return user;
+}
