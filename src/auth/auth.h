@@ -95,6 +95,8 @@ struct kl_session {
     enum kl_cause cause;
     struct kl_slice reason;         /* the caller's stated reason for writing, shown in system.changes; may be empty */
     struct kl_allowance *allowance; /* counts the rows that an agent's call writes; NULL if they are not counted */
+    /* in a live query, file_url() lowers this to the time at which its link must be renewed; otherwise NULL */
+    int64_t *links_due_us;
 };
 
 /* Returns the number of the session's namespace for temporary tables, or 0 if it has none or is resolving names in a

@@ -37,10 +37,11 @@ struct run {
 static enum kl_rc execute(struct run *r, const struct kl_live__viewer *viewer, struct kl_query_run query) {
     struct kl_live__refresh *f = r->refresh;
     const struct kl_plan *plan = f->query->plan;
-    const struct kl_session session = kl_live__query_session(viewer != NULL ? viewer->query : f->query);
+    struct kl_session session = kl_live__query_session(viewer != NULL ? viewer->query : f->query);
     const struct kl_bound bound = {.plan = plan->query, .vals = f->query->vals, .n_vals = f->query->n_vals};
     kl_reads_deinit(&r->reads);
     r->reads = (struct kl_reads){.clock_adds_rows = plan->uses & KL_USES_CLOCK && !plan->is_window};
+    session.links_due_us = &f->links_due_us;
     query.session = &session;
     query.bound = &bound;
     query.turns_us = &f->until_change_us;
@@ -249,7 +250,10 @@ static enum kl_rc compute_result(struct run *r) {
     if (f->admits_only) {
         return KL_E_END;
     }
-    if (f->maintained == NULL) {
+    if (f->maintained == NULL || kl_clock_wall_us() >= f->links_due_us) { /* maintained rows keep their links */
+        kl_maintained_free(f->maintained);
+        f->maintained = NULL;
+        f->links_due_us = INT64_MAX;
         start_maintaining(f);
     }
     if (f->maintained != NULL) {

@@ -22,6 +22,7 @@ struct kl_live__refresh {
     const struct kl_live__viewer *runner; /* viewer in whose session `maintained` was computed, or NULL */
     unsigned n_failures;                  /* number of times that maintenance has failed */
     uint64_t n_paused_runs;               /* number of complete runs before it is tried again */
+    int64_t links_due_us;                 /* time at which a link from file_url() must be renewed, or INT64_MAX */
 
     /* Output. */
     enum kl_rc rc; /* KL_E_PERMISSION_DENIED if no viewer is admitted; KL_E_END after a successful admits_only */

@@ -23,7 +23,7 @@
  * its client has already seen.
  *
  * A query that reads the clock also runs when time may have changed its result. If time can only remove rows, it runs
- * when the first row expires; otherwise it runs every second.
+ * when the first row expires; otherwise it runs every second. A query also runs to renew the links of file_url().
  *
  * A result has no history. A subscriber whose output queue was full, or that resumes with `from`, receives the whole
  * result again ("resync").
@@ -70,6 +70,7 @@ struct kl_live__rerun {
 static void schedule_run(struct kl_live__rerun *r);
 static void begin_rerun(struct kl_live__group *g, struct kl_slice payer);
 static void start_sharing(struct kl_live__rerun *r);
+static void set_clock(struct kl_live__rerun *r);
 
 static void set_run_state(struct kl_live__rerun *r, enum run_state to) {
     static const uint8_t allowed[] = {
@@ -524,18 +525,30 @@ static void schedule_eviction(struct kl_live__hub *h) {
 static void run_clock(struct kl_task *t) {
     struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, clock.task);
     r->ticking = false;
-    r->dirty = true;
-    schedule_run(r);
+    if (r->state == IDLE && !(query_of(r)->plan->uses & KL_USES_CLOCK) && kl_clock_wall_us() < r->run.links_due_us) {
+        set_clock(r);
+    } else {
+        r->dirty = true;
+        schedule_run(r);
+    }
     kl_live__group_unhold(r->group);
 }
 
 /* Sets the timer that runs a time-dependent query again, replacing any pending one. */
 static void set_clock(struct kl_live__rerun *r) {
     const struct kl_plan *p = query_of(r)->plan;
-    if (!(p->uses & KL_USES_CLOCK) || r->group->n_subs == 0 || (p->is_window && r->run.until_change_us == INT64_MAX)) {
-        /* no timer is needed if the query ignores the clock, has no subscribers, or has no row that can expire */
+    int64_t delay_ms = INT64_MAX;
+    if (p->uses & KL_USES_CLOCK && !(p->is_window && r->run.until_change_us == INT64_MAX)) {
+        delay_ms = p->is_window ? r->run.until_change_us / 1000 + 1 : CLOCK_MS;
+    }
+    if (r->run.links_due_us != INT64_MAX) {
+        int64_t left_us = KL_MAX(r->run.links_due_us - kl_clock_wall_us(), (int64_t)0);
+        delay_ms = KL_MIN(delay_ms, left_us / 1000 + 1);
+    }
+    if (delay_ms == INT64_MAX || r->group->n_subs == 0) {
         return;
     }
+
     if (r->ticking) {
         kl_loop_cancel(r->group->hub->loop, &r->clock);
     } else {
@@ -543,8 +556,7 @@ static void set_clock(struct kl_live__rerun *r) {
     }
     r->ticking = true;
     r->clock.task.run = run_clock;
-    kl_loop_post_later(r->group->hub->loop, &r->clock,
-        p->is_window ? KL_MIN(r->run.until_change_us / 1000 + 1, (int64_t)CLOCK_MAX_MS) : CLOCK_MS);
+    kl_loop_post_later(r->group->hub->loop, &r->clock, KL_MIN(delay_ms, (int64_t)CLOCK_MAX_MS));
 }
 
 static void on_watch_reply(struct kl_task *t) {

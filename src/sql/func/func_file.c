@@ -7,6 +7,25 @@
 
 #define MAX_SECONDS (7 * 24 * 3600)
 
+/* Returns the time in seconds from which a link's lifetime counts. In a live query, that time advances only once in
+ * half a lifetime, so every evaluation, subscription and node returns the same link. Each user has a different phase,
+ * which spreads the renewals. */
+static int64_t link_start_s(const struct kl_eval *ev, int64_t lifetime_s) {
+    const struct kl_session *s = ev->session;
+    int64_t now_s = kl_eval_statement_us(ev) / KL_US_PER_SEC;
+    if (s->links_due_us == NULL) {
+        return now_s;
+    }
+
+    uint32_t phase_s = 0;
+    for (size_t i = 0; i < s->user.len; i++) {
+        phase_s = phase_s * 31 + (uint8_t)s->user.ptr[i];
+    }
+    int64_t period_s = KL_MAX(lifetime_s / 2, (int64_t)1), start_s = now_s - (now_s + phase_s) % period_s;
+    *s->links_due_us = KL_MIN(*s->links_due_us, (start_s + period_s) * KL_US_PER_SEC);
+    return start_s;
+}
+
 /* Implements file_url(reference, seconds). Returns NULL if the first argument is not a file reference. */
 enum kl_rc kl_func__file_url(KL_FUNC_ARGS) {
     struct kl_slice json = kl_val_slice(&args[0]);
@@ -22,7 +41,7 @@ enum kl_rc kl_func__file_url(KL_FUNC_ARGS) {
         return KL_OK;
     }
     KL_TRY(kl_json_unquote(kl_json_member(json, KL_S("name")), ev->arena, &f.name, err));
-    kl_file_column_put_link(ev->session->user, &f, kl_eval_statement_us(ev) / 1000000 + args[1].i, &out);
+    kl_file_column_put_link(ev->session->user, &f, link_start_s(ev, args[1].i) + args[1].i, &out);
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 

@@ -374,7 +374,7 @@ enum kl_plan_uses {
     KL_USES_INLINED_VOLATILE = 4096, /* contains the query of a VOLATILE function */
     KL_USES_SEVERAL_CALLS = 8192,    /* a write has more than one call that runs statements */
     KL_USES_POLICY_SESSION = 16384,  /* in a SELECT, only its policies read the session; set with KL_USES_SESSION */
-    KL_USES_FILE_URL = 32768,        /* calls file_url(), whose result differs in each run; set with KL_USES_SESSION */
+    KL_USES_FILE_URL = 32768,        /* calls file_url(), whose links must be renewed; set with KL_USES_SESSION */
 };
 
 /* The types below describe statements about topics. Options that were not specified are zero. */
