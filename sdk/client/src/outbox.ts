@@ -14,6 +14,8 @@ export interface Stored extends QueuedWrite {
   error?: KalamError;
   claimedBy?: string;
   claimedUntil?: number;
+  /** The COMMIT request and the response of a transaction that may have committed; see queued_transaction.ts. */
+  attempt?: { path: string; body: unknown; answer: SqlResponse };
 }
 
 /** A change to one write in the outbox. If `write` is absent, the write was removed. */

@@ -9,6 +9,7 @@ import { isKeyless, mayHaveRun, newKey, pause, post, type PostOptions } from './
 import type { Row, SqlResponse } from './messages.js';
 import type { QueueOptions } from './offline.js';
 import { packed, readWrite, tablesOf, type Outbox, type Stored } from './outbox.js';
+import { sendInTransaction } from './queued_transaction.js';
 import { keysOf } from './rows.js';
 import { toBody } from './uploads.js';
 import { rowRequest, writtenRow, type RowWrite, type Writes } from './writes.js';
@@ -200,6 +201,31 @@ export function createSender(
     return response;
   }
 
+  /** Sends a write so that it commits at most once. A renewed token is not used, because its user could differ. */
+  async function sendIdempotent(write: Stored, token: string): Promise<SqlResponse> {
+    const request: Core['request'] = (path, body, more) =>
+      post(servers, path, body, { ...more, token, repeatable: false });
+    let rejection: unknown;
+    if (!write.attempt) {
+      try {
+        return await postWrite(write, token);
+      } catch (error) {
+        if (isKeyless(error as KalamError) || !(error as { key_rejected?: boolean }).key_rejected) {
+          throw error;
+        }
+        rejection = error;
+      }
+    }
+    const body = await toBody(write.request, write, (lookup) => request('/v1/api/sql', lookup));
+    if (body instanceof FormData) {
+      throw rejection ?? new KalamError('UNSUPPORTED', 'a transaction cannot upload files', { status: 400 });
+    }
+    return sendInTransaction({ ...write, request: body }, request, (attempt) => {
+      const claim = database.isShared && { claimedBy: me, claimedUntil: Date.now() + CLAIM_MS };
+      return outbox.change([{ key: write.key, write: { ...write, ...claim, attempt } }], 'strict');
+    });
+  }
+
   /** Sends one write. Returns true if the outcome is final, and false if the write must be retried. */
   async function send({ write, token }: { write: Stored; token: string }): Promise<boolean> {
     try {
@@ -207,8 +233,7 @@ export function createSender(
         throw new KalamError('NOT_FOUND', 'the write depends on a queued insert that did not succeed', { status: 404 });
       }
       await keys?.verify(write.request);
-      // Use exactly this token, because a renewed one could belong to a different user.
-      const response = await postWrite(write, token);
+      const response = await sendIdempotent(write, token);
       await keys?.confirm(write.request);
       await finish(outbox, write, response);
     } catch (cause) {
