@@ -235,7 +235,7 @@ enum kl_rc kl_agent_verify(
     ret->role = ret->actor_role = KL_ROLE_USER;
     ret->ns = token->ns;
     ret->agent = &token->agent;
-    kl_auth__record_use(t, token->user, token->agent.id);
+    kl_auth__record_use(t, token->user, token->agent.id, 0);
     return KL_OK;
 }
 

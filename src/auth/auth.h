@@ -342,6 +342,7 @@ struct kl_token_claims {
     char session[33];
     uint32_t epoch; /* the user's token_epoch when the token was issued */
     int64_t issued_s, expires_s;
+    uint32_t rotation; /* number of refreshes between the login and this token */
 };
 /* Adds the root user and a generated signing secret to the batch, unless they exist already. Every data directory
  * starts with both. */
@@ -372,12 +373,13 @@ void kl_token_id_new(char ret[33]);
 /* Issues a token and appends it to `out` as a compact JWT. Sets id, issued_s and expires_s in `claims`, and starts a
  * new session if `claims` has none. Returns KL_E_INTERNAL if the token cannot be built or signed. */
 enum kl_rc kl_tokens_issue(struct kl_tokens *t, struct kl_token_claims *claims, struct kl_buf *out);
-/* Issues a token like kl_tokens_issue, in exchange for the refresh token `used`, which was first used at `used_s`. The
+/* Issues a token like kl_tokens_issue, in exchange for the refresh token `used`, which was exchanged at `used_s`. The
  * result is deterministic, so repeating the exchange produces the same token. */
 enum kl_rc kl_tokens_exchange(struct kl_tokens *t, const struct kl_token_claims *used, int64_t used_s,
     struct kl_token_claims *claims, struct kl_buf *out);
-/* Marks a refresh token as used and sets *ret_used_s to the time of its first use. The token may be used again within a
- * minute of that time. A later use revokes its session in the batch and returns KL_E_INVALID_CREDENTIALS. */
+/* Marks a refresh token as used and sets *ret_used_s to the time of the exchange. The token may be used again within a
+ * minute of that time, or until a newer token of its session has been used. A later use revokes the session in the
+ * batch and returns KL_E_INVALID_CREDENTIALS. */
 enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct kl_token_claims *claims,
     int64_t *ret_used_s, struct kl_err *err);
 /* Verifies a JWT's signature, issuer, timestamps (with 60 seconds of leeway) and revocation status, and returns its
@@ -405,6 +407,7 @@ enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_kv *s, struct kl_slice j
 /* The part of a token that a long-lived connection keeps, so that it can check later whether the token is still
  * valid. */
 struct kl_grant {
+    uint32_t rotation; /* see kl_token_claims; in a kl_login, the highest that has been used */
     uint8_t session[16];
     uint32_t epoch;
     uint8_t role; /* an enum kl_role value */

@@ -28,7 +28,8 @@ struct kl_tokens {
     /* maps each session or agent token used since the last kl_logins_save to its time of last use in seconds;
      * protected by lock */
     struct kl_map in_use;
-    /* set of id | user for the entries of in_use that have not been stored or reported yet; protected by lock */
+    /* maps id | user to 1 + the highest rotation used, for the entries of in_use that have not been stored or reported
+     * yet; protected by lock */
     struct kl_map unsaved;
     /* earliest time at which expired entries are next purged from `revoked`; protected by lock */
     int64_t next_purge_s;
@@ -63,11 +64,17 @@ enum kl_rc kl_auth__get(
 
 /* ---- last_use.c ---- */
 /* Records in memory that the session or agent token with this 16-byte id was used. `user` is empty if unknown. */
-void kl_auth__record_use(struct kl_tokens *t, struct kl_slice user, const void *id);
+void kl_auth__record_use(struct kl_tokens *t, struct kl_slice user, const void *id, uint32_t rotation);
+/* Returns the highest rotation of a session whose use has not been stored yet, or 0. */
+uint32_t kl_auth__unsaved_rotation(struct kl_tokens *t, struct kl_slice user, const void *id);
 
 /* ---- login.c ---- */
 /* Deletes a session's record, in the batch. `session` is the session id in hex. */
 void kl_auth__login_remove(struct kl_batch *b, struct kl_slice user, const char session[33]);
+/* Sets *ret to whether a newer token of the same session is known to have been used. Returns KL_E_NOT_FOUND if the
+ * session has no record. */
+enum kl_rc kl_auth__login_is_superseded(
+    struct kl_tokens *t, struct kl_batch *b, const struct kl_token_claims *claims, bool *ret, struct kl_err *err);
 
 /* ---- agent.c: the part of kl_logins_save that handles agent tokens ---- */
 /* Advances the time of last use of an agent token, in the batch. Ignores a missing or corrupt record. */

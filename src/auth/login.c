@@ -2,13 +2,14 @@
  *
  *   key 15 user, 0, session (16 bytes)
  *     u8 format 1 | u8 role | u32 token epoch | i64 opened | i64 used | i64 expires | s address | s agent
+ *     | u32 highest rotation of a token that has been used; omitted if 0
  *
  * Times are microseconds since 1970. The role and epoch are those of the session's newest tokens. A session's validity
  * depends on its tokens, not on its record. The next refresh therefore recreates a missing record, and the record of a
  * session that was invalidated (by a new password or role) is hidden, and removed when it expires.
  *
- * A request does not write to the store when it uses a session. The time of use is kept in memory, and kl_logins_save
- * stores it in the record.
+ * A request does not write to the store when it uses a session. The time and rotation are kept in memory, and
+ * kl_logins_save stores them in the record.
  *
  * A function that takes a write batch must be called on the thread that owns that batch. The other functions may be
  * called from any thread. */
@@ -43,6 +44,7 @@ static void make_key(struct key *k, struct kl_slice user, const uint8_t session[
     k->len += SESSION_BYTES;
 }
 
+/* Adds a session's record to the batch. */
 static void put(struct kl_batch *b, struct kl_slice key, const struct kl_login *l) {
     struct kl_buf out = {0};
     kl_buf_u8(&out, FORMAT);
@@ -53,6 +55,9 @@ static void put(struct kl_batch *b, struct kl_slice key, const struct kl_login *
     kl_buf_le64(&out, (uint64_t)l->expires_us);
     kl_buf_lstr(&out, l->address);
     kl_buf_lstr(&out, l->agent);
+    if (l->grant.rotation > 0) {
+        kl_buf_le32(&out, l->grant.rotation);
+    }
     kl_batch_put(b, KL_CF_META, key, kl_buf_view(&out));
     kl_buf_deinit(&out);
 }
@@ -69,6 +74,7 @@ static enum kl_rc decode(struct kl_slice key, struct kl_slice rec, struct kl_log
     ret->expires_us = (int64_t)kl_read_le64(&r);
     ret->address = kl_read_lstr(&r);
     ret->agent = kl_read_lstr(&r);
+    ret->grant.rotation = r.ptr != r.end ? kl_read_le32(&r) : 0;
     if (r.failed || r.ptr != r.end || format != FORMAT || key.len < 3 + SESSION_BYTES) {
         return kl_fail(err, KL_E_CORRUPT, "the record of a session is corrupt");
     }
@@ -85,6 +91,7 @@ enum kl_rc kl_login_put(struct kl_tokens *t, struct kl_batch *b, const struct kl
     enum kl_rc rc = kl_batch_get(b, KL_CF_META, view(&key), &bytes, err);
     if (rc == KL_OK && decode(view(&key), kl_buf_view(&bytes), &old, NULL) == KL_OK) {
         l.opened_us = old.opened_us;
+        l.grant.rotation = KL_MAX(l.grant.rotation, old.grant.rotation);
     }
     l.expires_us = l.used_us + t->refresh_s * 1000000;
     if (rc == KL_OK || rc == KL_E_NOT_FOUND) {
@@ -93,6 +100,19 @@ enum kl_rc kl_login_put(struct kl_tokens *t, struct kl_batch *b, const struct kl
     }
     kl_buf_deinit(&bytes);
     return rc;
+}
+
+enum kl_rc kl_auth__login_is_superseded(
+    struct kl_tokens *t, struct kl_batch *b, const struct kl_token_claims *claims, bool *ret, struct kl_err *err) {
+    const struct kl_grant g = kl_grant_of(claims);
+    kl_auto_buf bytes = {0};
+    struct kl_login l;
+    struct key key;
+    make_key(&key, claims->subject, g.session);
+    KL_TRY(kl_batch_get(b, KL_CF_META, view(&key), &bytes, err));
+    KL_TRY(decode(view(&key), kl_buf_view(&bytes), &l, err));
+    *ret = l.grant.rotation > g.rotation || kl_auth__unsaved_rotation(t, l.user, g.session) > g.rotation;
+    return KL_OK;
 }
 
 void kl_auth__login_remove(struct kl_batch *b, struct kl_slice user, const char session[33]) {
@@ -155,12 +175,13 @@ enum kl_rc kl_login_each(struct kl_tokens *t, struct kl_slice user,
 
 /* ---- storing times of last use ---- */
 
-/* Each change is encoded as an i64 time of last use, followed by a length-prefixed key of `unsaved`. */
+/* Each change is encoded as an i64 time of last use, a u32 rotation and a length-prefixed key of `unsaved`. */
 void kl_logins_apply_changes(struct kl_batch *b, struct kl_slice changes) {
     struct kl_reader r;
     struct kl_buf bytes = {0};
     for (kl_reader_init(&r, changes); r.ptr != r.end;) {
         int64_t used = (int64_t)kl_read_le64(&r);
+        uint32_t rotation = kl_read_le32(&r);
         const struct kl_slice use = kl_read_lstr(&r), user = kl_slice_from(use, SESSION_BYTES);
         struct kl_login l;
         struct key key;
@@ -168,8 +189,10 @@ void kl_logins_apply_changes(struct kl_batch *b, struct kl_slice changes) {
         make_key(&key, user, (const uint8_t *)use.ptr);
         if (kl_batch_get(b, KL_CF_META, view(&key), &bytes, NULL) != KL_OK) {
             kl_auth__agent_save_use(b, user, kl_slice_head(use, SESSION_BYTES), used);
-        } else if (decode(view(&key), kl_buf_view(&bytes), &l, NULL) == KL_OK && used > l.used_us) {
-            l.used_us = used;
+        } else if (decode(view(&key), kl_buf_view(&bytes), &l, NULL) == KL_OK &&
+                   (used > l.used_us || rotation > l.grant.rotation)) {
+            l.used_us = KL_MAX(l.used_us, used);
+            l.grant.rotation = KL_MAX(l.grant.rotation, rotation);
             put(b, view(&key), &l);
         }
     }
@@ -187,7 +210,8 @@ enum kl_rc kl_logins_save(struct kl_tokens *t, kl_logins_commit *commit, void *c
     const struct kl_map_entry *e;
     enum kl_rc rc = KL_OK;
     for (size_t it = 0, n = 1; rc == KL_OK && (e = kl_map_next(&unsaved, &it)) != NULL; n++) {
-        kl_buf_le64(&changes, (uint64_t)(intptr_t)e->value * KL_US_PER_SEC);
+        kl_buf_le64(&changes, (uintptr_t)kl_map_get(&in_use, kl_slice(e->key, SESSION_BYTES)) * KL_US_PER_SEC);
+        kl_buf_le32(&changes, (uint32_t)((uintptr_t)e->value - 1));
         kl_buf_lstr(&changes, kl_slice(e->key, e->key_len));
         if (n % CHANGES_PER_BATCH == 0 || n == unsaved.count) {
             rc = commit(ctx, kl_buf_view(&changes), err);

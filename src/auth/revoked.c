@@ -4,15 +4,16 @@
  *   KL_META_REVOKED u8 | id (32 hex digits)
  *     u8 1 | i64 expiry              a revoked session, all of whose tokens are invalid
  *   KL_META_USED_TOKEN u8 | id
- *     u8 2 | i64 expiry | i64 used   a refresh token and the time of its first use
+ *     u8 2 | i64 expiry | i64 used   a refresh token and the time of its exchange
  *
  * Times are seconds since 1970. An entry is needed only until its tokens have expired, so the list is bounded by the
  * number of tokens that can be issued in one refresh lifetime. Expired sessions are purged when another one is revoked,
  * at most once a minute. Used tokens are purged through the due list (expiry.h).
  *
- * A refresh token is single-use. It may be presented again within a minute, for example from a second browser tab or
- * because the response was lost, and then yields the same new tokens. A later reuse means that the token was copied.
- * The server cannot tell the legitimate client from the attacker, so it revokes the session.
+ * A refresh token is single-use. It may be presented again within a minute, as by a second browser tab, and then yields
+ * the same new tokens. After that, it is accepted until a newer token of its session has been used, because the
+ * response may have been lost. The new tokens then have the same ids, but later times. Any other reuse means that the
+ * token was copied. The server cannot tell the legitimate client from the attacker, so it revokes the session.
  *
  * Only the owner of the batch may revoke or use a token; the other functions may be called from any thread. */
 #include "auth/internal.h"
@@ -173,28 +174,35 @@ void kl_tokens_revoke(struct kl_tokens *t, struct kl_batch *b, const struct kl_t
 
 enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct kl_token_claims *claims,
     int64_t *ret_used_s, struct kl_err *err) {
-    struct kl_buf bytes = {0};
-    struct kl_slice id = kl_slice_str(claims->id);
-    struct record rec = {.format = FORMAT_USED, .expires_s = claims->expires_s, .used_s = now_s()};
+    kl_auto_buf bytes = {0};
+    const struct kl_slice id = kl_slice_str(claims->id);
+    const int64_t now = now_s();
     if (kl_auth__is_revoked(t, kl_slice_str(claims->session))) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
     }
+
     enum kl_rc rc = get_use(b, id, &bytes, err);
-    if (rc == KL_E_NOT_FOUND) {
-        put_record(b, id, &rec);
-        rc = KL_OK;
-    } else if (rc == KL_OK) {
-        int64_t now = rec.used_s;
-        rc = decode(id, kl_buf_view(&bytes), &rec, err);
-        if (rc == KL_OK && (now - rec.used_s > REUSE_GRACE_S || rec.used_s - now > REUSE_GRACE_S)) {
-            kl_tokens_revoke(t, b, claims);
-            rc = kl_fail(err, KL_E_INVALID_CREDENTIALS,
-                "the refresh token was already used, so its session was revoked; log in again");
+    if (rc != KL_E_NOT_FOUND) {
+        struct record rec;
+        KL_TRY(rc);
+        KL_TRY(decode(id, kl_buf_view(&bytes), &rec, err));
+        if (rec.used_s >= now - REUSE_GRACE_S && rec.used_s <= now + REUSE_GRACE_S) {
+            *ret_used_s = rec.used_s;
+            return KL_OK;
         }
     }
-    kl_buf_deinit(&bytes);
-    *ret_used_s = rec.used_s;
-    return rc;
+
+    bool is_superseded = rc == KL_OK; /* assumed for a used token whose session has no record */
+    rc = kl_auth__login_is_superseded(t, b, claims, &is_superseded, err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    if (is_superseded) {
+        kl_tokens_revoke(t, b, claims);
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS,
+            "the refresh token was already used, so its session was revoked; log in again");
+    }
+    put_record(b, id, &(struct record){.format = FORMAT_USED, .expires_s = claims->expires_s, .used_s = now});
+    *ret_used_s = now;
+    return KL_OK;
 }
 
 enum kl_rc kl_tokens_use_once(

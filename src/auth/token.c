@@ -5,6 +5,7 @@
  *   claims  sub: user id | iss: "kalamdb" | exp, iat: seconds | email, or null | role
  *           | token_type: access or refresh | jti: 32 hex digits
  *           | sid: id of the session from login to logout, 32 hex digits | epoch: the user's token_epoch at issue
+ *           | rotation: number of refreshes since the login; omitted if 0
  *   mac     HMAC-SHA-256(secret, everything before the last dot)
  *
  * Verification computes the encoded signature and compares it in constant time before parsing anything. The JSON parser
@@ -228,6 +229,9 @@ static void put_claims(struct kl_buf *out, const struct kl_token_claims *c) {
     } else {
         kl_buf_puts(out, "null");
     }
+    if (c->rotation > 0) {
+        kl_buf_printf(out, ",\"rotation\":%u", c->rotation);
+    }
     kl_buf_printf(out, ",\"role\":\"%s\",\"token_type\":\"%s\",\"jti\":\"%s\",\"sid\":\"%s\",\"epoch\":%u}",
         kl_role_name(c->role), c->kind == KL_TOKEN_ACCESS ? "access" : "refresh", c->id, c->session, c->epoch);
 }
@@ -283,6 +287,7 @@ enum kl_rc kl_tokens_exchange(struct kl_tokens *t, const struct kl_token_claims 
     hex_id(mac, claims->id);
     memcpy(claims->session, used->session, sizeof(used->session));
     claims->issued_s = used_s;
+    claims->rotation = used->rotation + 1;
     return write_token(t, claims, out);
 }
 
@@ -397,7 +402,7 @@ static void resolve_token_id(struct kl_slice jti, struct kl_slice signed_text, c
  * the error may safely name the missing or invalid claims. */
 static enum kl_rc extract_claims(struct kl_slice claims, struct kl_slice signed_text, struct kl_arena *arena,
     struct kl_token_claims *ret, struct kl_err *err) {
-    int64_t epoch = 0;
+    int64_t epoch = 0, rotation;
     ret->subject = kl_json_text(claims, "sub", arena);
     ret->email = kl_json_text(claims, "email", arena);
     bool has_sub = ret->subject.ptr && kl_user_id_check(ret->subject, NULL) == KL_OK;
@@ -413,6 +418,7 @@ static enum kl_rc extract_claims(struct kl_slice claims, struct kl_slice signed_
             has_kind ? "" : " token_type (access)", good_epoch ? "" : " epoch (a number, if present)");
     }
     ret->epoch = (uint32_t)epoch;
+    ret->rotation = kl_json_int(claims, "rotation", &rotation) ? (uint32_t)rotation : 0;
     resolve_token_id(kl_json_text(claims, "jti", arena), signed_text, ret->id);
     struct kl_slice session = kl_json_text(claims, "sid", arena);
     memcpy(ret->session, is_our_id(session) ? session.ptr : ret->id, sizeof(ret->id));
@@ -499,7 +505,7 @@ enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_kv *s, struct kl_slice j
 /* ---- grants ---- */
 
 struct kl_grant kl_grant_of(const struct kl_token_claims *claims) {
-    struct kl_grant g = {.epoch = claims->epoch, .role = (uint8_t)claims->role};
+    struct kl_grant g = {.rotation = claims->rotation, .epoch = claims->epoch, .role = (uint8_t)claims->role};
     char buffer[sizeof g.session + 1];
     struct kl_buf id = kl_buf_on(buffer, sizeof buffer);
     KL_ASSERT(kl_hex_decode(&id, kl_slice_str(claims->session)) && id.len == sizeof g.session);

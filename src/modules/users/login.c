@@ -35,7 +35,7 @@ struct op_run {
     char hash[KL_PASSWORD_HASH_MAX], root_hash[KL_PASSWORD_HASH_MAX];
     struct kl_token_claims claims[2]; /* claims of the tokens that the client presented */
     size_t n_claims;
-    int64_t used_s;   /* for REFRESH, the time when the refresh token was first used */
+    int64_t used_s;   /* for REFRESH, the time when the refresh token was exchanged */
     char session[33]; /* session id for the tokens to issue; empty until a session is created */
     int64_t now_us;
 };

@@ -1,0 +1,58 @@
+// Tests repeated refreshes: a lost response can be requested again, but a copied token revokes its session.
+import assert from 'node:assert/strict';
+import { adjustableClock } from '../lib/clock.js';
+import { addGroup, startGroups, stopGroups } from '../lib/groups.js';
+import { eventually } from '../lib/random.js';
+import { Server } from '../lib/server.js';
+import { authOk, clientOf, type Session } from '../lib/signup.js';
+import { test } from '../lib/test.js';
+
+const clock = adjustableClock();
+const options = { env: clock.env, config: { 'auth.allow_anonymous': true } };
+let hours = 0;
+const advance = (more = 0.02) => clock.set((hours += more));
+
+async function refresh({ url }: Server, { refresh_token }: Session): Promise<Session & { status: number }> {
+  const headers = { authorization: `Bearer ${refresh_token}` };
+  const response = await fetch(`${url}/v1/api/auth/refresh`, { method: 'POST', headers });
+  return { ...((await response.json()) as Session), status: response.status };
+}
+
+test('a refresh can be repeated until one of the new tokens has been used', {
+  singleGroup: 'clock jump',
+}, async (t) => {
+  const server = await Server.start(options);
+  t.after(() => server.stop());
+  for (const used of ['access', 'refresh']) {
+    const first = await authOk(server, 'anonymous', {});
+    await refresh(server, first);
+    advance();
+    await clientOf(server, first).ok('SELECT 1');
+    advance(48); // the lost access token has expired
+    const second = await refresh(server, first);
+    assert.equal(second.status, 200);
+    if (used === 'access') {
+      await clientOf(server, second).ok('SELECT 1');
+    } else {
+      await refresh(server, second);
+      await server.restart();
+    }
+    advance();
+    assert.equal((await refresh(server, first)).status, 401);
+    assert.equal((await clientOf(server, second).sql('SELECT 1')).http, 401);
+  }
+});
+
+test('the use of an access token in another group counts', { tier: 'slow' }, async (t) => {
+  const cluster = await startGroups([1], options.config, options);
+  t.after(() => stopGroups(cluster));
+  const other = (await addGroup(cluster, 1, { env: clock.env }))[0]!;
+  const first = await authOk(other, 'anonymous', {});
+  await refresh(other, first);
+  advance();
+  await clientOf(other, await refresh(other, first)).ok('SELECT 1');
+  await eventually(async () => {
+    advance();
+    assert.equal((await refresh(other, first)).status, 401);
+  }, 20_000);
+});
