@@ -182,7 +182,7 @@ static enum kl_rc fail_invalid(struct kl_err *err) {
 }
 
 static bool is_current(const struct kl_agent_token *t, const struct kl_user *u) {
-    return u->deleted_us == 0 && u->token_epoch == t->epoch && u->role >= KL_ROLE_USER;
+    return kl_user_can_login(u) && u->token_epoch == t->epoch && u->role >= KL_ROLE_USER;
 }
 
 static enum kl_rc check_token(struct kl_kv *s, const struct kl_agent_token *t, struct kl_arena *arena,

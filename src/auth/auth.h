@@ -139,6 +139,7 @@ struct kl_user {
     uint32_t token_epoch; /* incremented to invalidate all of the user's tokens */
     /* CREATEROLE: the service account may create and drop users that match acts_for and have the role user */
     bool create_role;
+    bool is_suspended; /* NOLOGIN: no credential of the account is accepted */
     enum kl_all_users all_users;
     /* true if the account was created by a sign-up or an anonymous login, and so has a default storage quota */
     bool signed_up;
@@ -146,6 +147,10 @@ struct kl_user {
     uint64_t storage_limit; /* storage quota in bytes; 0 means no limit */
 };
 
+/* Returns true if the account is neither dropped nor suspended. */
+static inline bool kl_user_can_login(const struct kl_user *u) { return u->deleted_us == 0 && !u->is_suspended; }
+/* Returns KL_E_INVALID_CREDENTIALS for a suspended account. The error reveals that, so verify the credential first. */
+enum kl_rc kl_user_reject_suspended(const struct kl_user *u, struct kl_err *err);
 /* Validates a user id: 1 to 128 bytes of valid UTF-8, without "..", slashes, backslashes, NUL or other control
  * characters. Returns KL_E_INVALID_INPUT otherwise. */
 enum kl_rc kl_user_id_check(struct kl_slice id, struct kl_err *err);
@@ -399,7 +404,7 @@ enum kl_rc kl_tokens_apply_replicated(
 /* Invalidates the cached authentication results of all users. For one user, call kl_tokens_touch_user. */
 void kl_tokens_touch(struct kl_tokens *t);
 /* Authenticates a request by its JWT. In addition to the checks of kl_tokens_verify, the token must be of the given
- * kind, and its user must exist, not be dropped, and still have the token's role and epoch. Returns the claims and the
+ * kind, and its user must be able to log in, and still have the token's role and epoch. Returns the claims and the
  * user's record, with strings in the arena. */
 enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_kv *s, struct kl_slice jwt, enum kl_token_kind kind,
     struct kl_arena *arena, struct kl_token_claims *ret_claims, struct kl_user *ret_user, struct kl_err *err);
@@ -419,7 +424,7 @@ struct kl_grant kl_grant_of(const struct kl_token_claims *claims);
 enum kl_grant_state {
     KL_GRANT_VALID,
     KL_GRANT_STALE,      /* the user's role or password has changed, so a new token is needed */
-    KL_GRANT_ENDED,      /* the token was revoked, or the user was dropped or cannot be read */
+    KL_GRANT_ENDED,      /* the token was revoked, or the user is dropped, suspended or unreadable */
     KL_GRANT_UNVERIFIED, /* this node cannot tell, because it has long been cut off from the accounts */
 };
 /* Returns whether the token that `g` was taken from is still valid, according to the revocation list and the user's

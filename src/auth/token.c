@@ -471,9 +471,9 @@ enum kl_rc kl_tokens_verify(
     return KL_OK;
 }
 
-/* Returns true if the user has not been dropped and still has the role and epoch with which the token was issued. */
+/* Returns true if the user can log in, and still has the role and epoch with which the token was issued. */
 static bool user_matches(const struct kl_user *user, enum kl_role role, uint32_t epoch) {
-    return user->deleted_us == 0 && user->role == role && user->token_epoch == epoch;
+    return kl_user_can_login(user) && user->role == role && user->token_epoch == epoch;
 }
 
 enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_kv *s, struct kl_slice jwt, enum kl_token_kind kind,
@@ -525,7 +525,7 @@ enum kl_grant_state kl_grant_check(
     kl_arena_init(&arena, 0);
     enum kl_rc rc = kl_user_get(s, user, &arena, &now, NULL);
     kl_arena_deinit(&arena);
-    if (rc != KL_OK || now.deleted_us != 0) {
+    if (rc != KL_OK || !kl_user_can_login(&now)) {
         return KL_GRANT_ENDED;
     }
     return user_matches(&now, (enum kl_role)g->role, g->epoch) ? KL_GRANT_VALID : KL_GRANT_STALE;

@@ -157,6 +157,7 @@ static enum kl_rc create_user(
         .auth_data = p->auth_data,
         .acts_for = p->acts_for,
         .create_role = p->create_role,
+        .is_suspended = p->is_suspended,
         .all_users = p->all_users,
         .created_us = u->now_us,
         .updated_us = u->now_us,
@@ -178,7 +179,7 @@ static enum kl_rc create_user(
 }
 
 /* Applies ALTER USER to the record `old` and saves it. Changing the password, the role or the users that the account
- * acts for invalidates the account's tokens. */
+ * acts for invalidates the account's tokens, and so does a suspension. */
 static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl_err *err) {
     const struct kl_plan_user *p = u->stmt->bound.plan->user;
     KL_TRY(check_role(u, old, err));
@@ -188,6 +189,9 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
     }
     if (p->set_role && is_root(p->id) && p->role != KL_ROLE_SYSTEM) {
         return kl_fail(err, KL_E_EXEC, "user \"root\" must keep the System role");
+    }
+    if (p->is_suspended && is_root(p->id)) {
+        return kl_fail(err, KL_E_EXEC, "user \"root\" cannot be suspended");
     }
     if (p->set_password &&
         (u->hash[0] == '\0' || (u->old_hash[0] != '\0' && !kl_slice_eq_str(old->password_hash, u->old_hash)))) {
@@ -207,6 +211,10 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
         old->acts_for = p->acts_for;
         /* invalidating the tokens also ends live queries on behalf of users that the account no longer acts for */
         u->ends_sessions = true;
+    }
+    if (p->set_login && old->is_suspended != p->is_suspended) {
+        old->is_suspended = p->is_suspended;
+        u->ends_sessions = true; /* after LOGIN, the new epoch shows a lagging node that its record is outdated */
     }
     old->token_epoch += u->ends_sessions;
     if (p->set_email) {
@@ -363,6 +371,9 @@ static struct kl_slice describe_change(const struct kl_plan *plan, struct kl_are
     }
     if (p->set_all_users) {
         kl_buf_printf(&text, ", all users %s", kl_all_users_name(p->all_users));
+    }
+    if (p->set_login) {
+        kl_buf_puts(&text, p->is_suspended ? ", nologin" : ", login");
     }
     if (p->set_create_role) {
         kl_buf_puts(&text, p->create_role ? ", createrole" : ", nocreaterole");

@@ -77,8 +77,8 @@ enum kl_rc kl_oidc_account(struct kl_tokens *t, struct kl_kv *s, struct kl_oidc_
         !kl_oidc__is_issuer(kl_json_text(user.auth_data, "issuer", arena), identity->issuer)) {
         return reject_account(identity, "does not belong to this provider", err);
     }
-    if (user.deleted_us != 0) {
-        return reject_account(identity, "was dropped", err);
+    if (!kl_user_can_login(&user)) {
+        return reject_account(identity, user.deleted_us != 0 ? "was dropped" : "is suspended", err);
     }
     identity->has_new_email = kl_email_is_newer(&user, identity->token.email, issued_us(identity));
     identity->token.role = user.role;

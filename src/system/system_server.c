@@ -41,6 +41,7 @@ static enum kl_rc user_row(struct kl__sys *r, const struct kl_user *u) {
     kl__sys_i32(r, kl_shard_of_user(u->id, r->engine->user_shards) - KL_SHARD_USER0);
     const struct kl_tag_placement *placement = kl_tag_map_match(kl_tag_map(), u->id);
     kl__sys_text(r, placement != NULL ? placement->tag : NULL);
+    kl__sys_bool(r, u->is_suspended);
     return kl__sys_rc(r);
 }
 

@@ -29,6 +29,11 @@ test('an account is created, changed, dropped, restored and erased', async () =>
 
   await dora.sql('EXPORT USER DATA').catch(() => undefined);
   await assertAccessible(page, 'detail');
+  await panel.getByRole('button', { name: 'Suspend' }).click();
+  await act('Suspend');
+  await page.getByRole('row', { name: /o'dora service suspended/ }).waitFor();
+  await panel.getByRole('button', { name: 'Allow login' }).click();
+  await act('Allow login');
   await panel.getByRole('button', { name: 'Drop user' }).click();
   await dialog.getByText('The account can be restored for 30 days').waitFor();
   await act('Drop user');

@@ -185,7 +185,7 @@ static enum kl_rc put_tables(struct job *j, struct kl__ddl_change *c, struct kl_
 
 static bool same_rights(const struct kl_user *a, const struct kl_user *b) {
     return a->role == b->role && a->auth_type == b->auth_type && (a->deleted_us != 0) == (b->deleted_us != 0) &&
-           kl_slice_eq(a->password_hash, b->password_hash);
+           a->is_suspended == b->is_suspended && kl_slice_eq(a->password_hash, b->password_hash);
 }
 
 /* Restores one account, and invalidates its logins if its role or credentials change. root keeps its current password

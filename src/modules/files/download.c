@@ -284,7 +284,7 @@ static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address 
     struct kl_file_column_record *ret, struct kl_err *err) {
     struct kl_user u;
     enum kl_rc rc = kl_user_get(e->options.store, a->user, arena, &u, err);
-    if (rc == KL_E_NOT_FOUND || (rc == KL_OK && u.deleted_us != 0)) {
+    if (rc == KL_E_NOT_FOUND || (rc == KL_OK && !kl_user_can_login(&u))) {
         return no_file(err);
     }
     KL_TRY(rc);

@@ -163,7 +163,7 @@ static bool refresh_topic(struct topic_run *r) {
 static enum kl_rc check_role(const struct topic_run *r, struct kl_arena *arena, struct kl_err *err) {
     struct kl_user now;
     enum kl_rc rc = kl_user_get(r->engine->options.store, r->request->session->user, arena, &now, err);
-    return kl_auth_may(rc == KL_OK && now.deleted_us == 0 ? now.role : KL_ROLE_USER, KL_MAY_CONSUME, err);
+    return kl_auth_may(rc == KL_OK && kl_user_can_login(&now) ? now.role : KL_ROLE_USER, KL_MAY_CONSUME, err);
 }
 
 static bool is_cancelled(const struct kl_topic_request *x) { return x->cancelled != NULL && *x->cancelled; }

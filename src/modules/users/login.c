@@ -271,6 +271,10 @@ static void op_applied(struct kl_task *t) {
  * arrives at a follower. */
 static enum kl_rc submit_to_writer(struct op_run *r) {
     struct kl__audit_entry e;
+    struct kl_err err = {0};
+    if (r->op->kind == KL_AUTH_LOGIN && kl_user_reject_suspended(&r->op->record, &err) != KL_OK) {
+        return reject_login(r->op, KL_E_INVALID_CREDENTIALS, "unauthorized", "%s", err.msg);
+    }
     if (r->op->verify_only && (r->engine->follows || !kl__owns_global_data(r->engine))) {
         if (!r->op->prepares && audit_of_login(r->op, &r->op->record, r->op->arena, &e)) {
             kl__audit_post(r->engine, &e);

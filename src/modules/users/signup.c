@@ -103,7 +103,9 @@ static enum kl_rc send_mail(
 
 /* Returns true if the account's password may be reset by email. Any consumer of auth.mails can use the tokens in it, so
  * resets are limited to password accounts with the role user. */
-static bool may_reset(const struct kl_user *u) { return u->role == KL_ROLE_USER && u->auth_type == KL_AUTH_PASSWORD; }
+static bool may_reset(const struct kl_user *u) {
+    return u->role == KL_ROLE_USER && u->auth_type == KL_AUTH_PASSWORD && !u->is_suspended;
+}
 
 /* Stores a password reset token and requests its email. `holder` is the account that has the address, or NULL. No email
  * is sent if there is no account or it may not be reset. */
@@ -138,7 +140,7 @@ static enum kl_rc find_anonymous(
         return KL_OK;
     }
     KL_TRY(rc);
-    return t->user_exists && ret->auth_type == KL_AUTH_ANONYMOUS && ret->deleted_us == 0 ? KL_OK : KL_E_NOT_FOUND;
+    return t->user_exists && ret->auth_type == KL_AUTH_ANONYMOUS && kl_user_can_login(ret) ? KL_OK : KL_E_NOT_FOUND;
 }
 
 static enum kl_rc save_user(struct signup *x, struct kl__writer *w, struct kl_user *u) {

@@ -34,15 +34,21 @@ static enum kl_rc take_all_users(struct kl_parser *p) {
     return kl_sql__syntax_error(p);
 }
 
-/* Consumes CREATEROLE or NOCREATEROLE. Returns false if neither is next, or if one was already specified. */
-static bool take_create_role(struct kl_parser *p) {
-    struct kl_plan_user *u = p->plan->user;
-    if (u->set_create_role) {
+/* Consumes the keyword `on` or `off`. Returns false if neither is next, or if *is_set shows a repetition. */
+static bool take_switch(struct kl_parser *p, const char *on, const char *off, bool *is_set, bool *ret) {
+    if (*is_set) {
         return false;
     }
-    u->create_role = kl_sql__take(p, "createrole");
-    u->set_create_role = u->create_role || kl_sql__take(p, "nocreaterole");
-    return u->set_create_role;
+    *ret = kl_sql__take(p, on);
+    *is_set = *ret || kl_sql__take(p, off);
+    return *is_set;
+}
+
+/* Consumes CREATEROLE, LOGIN or one of their negations. */
+static bool take_flag(struct kl_parser *p) {
+    struct kl_plan_user *u = p->plan->user;
+    return take_switch(p, "createrole", "nocreaterole", &u->set_create_role, &u->create_role) ||
+           take_switch(p, "nologin", "login", &u->set_login, &u->is_suspended);
 }
 
 /* Consumes and validates a user name. Its case is preserved even without quotes, because logins, tokens and directories
@@ -128,7 +134,7 @@ enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
         KL_TRY(take_oauth(p));
     } else if (kl_sql__take(p, "internal")) {
         u->auth_type = KL_AUTH_INTERNAL;
-    } else if (with && !take_create_role(p)) {
+    } else if (with && !take_flag(p)) {
         return kl_sql__syntax_error(p);
     }
     u->role = KL_ROLE_USER;
@@ -144,7 +150,7 @@ enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
             KL_TRY(take_all_users(p));
         } else if (!p->plan->replace && kl_sql__take(p, "reuse name")) {
             p->plan->replace = true;
-        } else if (!take_create_role(p)) {
+        } else if (!take_flag(p)) {
             return kl_sql__syntax_error(p);
         }
     }
@@ -219,7 +225,7 @@ static enum kl_rc take_change(struct kl_parser *p) {
     if (!u->set_all_users && kl_sql__take(p, "all users")) {
         return take_all_users(p);
     }
-    if (take_create_role(p)) {
+    if (take_flag(p)) {
         return KL_OK;
     }
     if (!u->set_storage_limit && kl_sql__take(p, "storage limit")) {
@@ -240,7 +246,7 @@ static enum kl_rc may_alter(struct kl_parser *p) {
     const struct kl_plan_user *u = p->plan->user;
     bool own_password = s->role > KL_ROLE_ANONYMOUS && kl_slice_eq(u->id, s->user) && u->set_password &&
                         !(u->set_role || u->set_email || u->set_storage || u->set_acts_for || u->set_create_role ||
-                            u->set_storage_limit || u->set_all_users);
+                            u->set_storage_limit || u->set_all_users || u->set_login);
     if (!own_password || kl_role_is_admin(s->role)) {
         return kl_auth_may(s->role, KL_MAY_USER_DDL, p->err);
     }

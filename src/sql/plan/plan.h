@@ -349,6 +349,7 @@ struct kl_plan_user {
     enum kl_role role;
     bool set_password, set_role, set_email, set_storage, set_acts_for, if_exists, immediately;
     bool set_create_role, create_role;
+    bool set_login, is_suspended;
     bool set_all_users;
     enum kl_all_users all_users;
     bool set_storage_limit, has_storage_limit; /* has_storage_limit is false if the limit is set to DEFAULT */

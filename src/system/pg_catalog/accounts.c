@@ -59,7 +59,7 @@ static void put_account(struct kl__pg_rows *r, const struct kl_user *u) {
             .kind = KL__PG_ROLE,
             .letter = 'a',
             .name = a->name,
-            .account = {u->role, kl_user_acts_for_all(u), u->create_role}};
+            .account = {u->role, kl_user_acts_for_all(u), u->create_role, u->is_suspended}};
         r->failed |= role.oid == 0;
         a->put_row(r, &role);
     } else if (listed->letter == 'a' && !kl_slice_eq(u->id, r->catalog->session->user)) {

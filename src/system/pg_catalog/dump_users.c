@@ -37,6 +37,7 @@ static enum kl_rc add_user(void *ctx, const struct kl_user *u) {
     }
     put_clause(d, " ROLE ", kl_slice_str(kl_role_name(u->role)));
     put_clause(d, " EMAIL ", u->email);
+    kl_buf_puts(d->text, u->is_suspended ? " NOLOGIN" : "");
     kl_buf_puts(d->text, u->create_role ? " CREATEROLE" : "");
     kl_buf_puts(d->text, u->all_users == KL_ALL_USERS_READ ? " ALL USERS READ" : "");
     kl_buf_puts(d->text, u->all_users == KL_ALL_USERS_WRITE ? " ALL USERS WRITE" : "");

@@ -82,7 +82,7 @@ struct kl__pg_object {
         uint32_t returns;               /* OID of a function's return type */
         struct {
             enum kl_role role;
-            bool acts_for_all, create_role;
+            bool acts_for_all, create_role, is_suspended;
         } account;
     };
 };

@@ -244,7 +244,7 @@ static void add_roles(struct kl__pg_catalog *c) {
     if (s->user.len > 0 && in_schema(c, KL__PG_ROLE, NULL, s->user) == NULL) {
         bool found = kl_user_get(c->engine->options.store, s->user, &c->arena, &self, &ignored) == KL_OK;
         ADD(c, ROLE, .letter = 'a', .name = checked_name(c, kl_arena_dup(&c->arena, s->user).ptr),
-            .account = {s->role, s->acts_for_all, found && self.create_role});
+            .account = {s->role, s->acts_for_all, found && self.create_role, found && self.is_suspended});
     }
 }
 
@@ -252,7 +252,7 @@ static enum kl_rc add_account(void *ctx, const struct kl_user *u) {
     struct kl__pg_catalog *c = ctx;
     if (u->deleted_us == 0 && in_schema(c, KL__PG_ROLE, NULL, u->id) == NULL) {
         ADD(c, ROLE, .letter = 'a', .name = checked_name(c, kl_arena_dup(&c->arena, u->id).ptr),
-            .account = {u->role, kl_user_acts_for_all(u), u->create_role});
+            .account = {u->role, kl_user_acts_for_all(u), u->create_role, u->is_suspended});
     }
     return c->failed ? KL_E_TOO_LARGE : KL_OK;
 }

@@ -71,8 +71,8 @@ static void role_row(struct kl__pg_rows *r, const struct kl__pg_object *o) {
     bool admin = kl_role_is_admin(o->account.role);
     ROW(r, COL(rolname, o->name), COL(rolsuper, admin), COL(rolinherit, true),
         COL(rolcreaterole, admin || o->account.create_role), COL(rolcreatedb, false),
-        COL(rolcanlogin, o->letter == 'a'), COL(rolreplication, false), COL(rolconnlimit, -1),
-        COL(rolpassword, "********"), COL(rolbypassrls, passes_policies(o)), COL(oid, o->oid));
+        COL(rolcanlogin, o->letter == 'a' && !o->account.is_suspended), COL(rolreplication, false),
+        COL(rolconnlimit, -1), COL(rolpassword, "********"), COL(rolbypassrls, passes_policies(o)), COL(oid, o->oid));
 }
 
 static enum kl_rc fill_roles(struct kl__pg_rows *r, struct kl_err *err) { return kl__pg_fill_roles(r, role_row); }
@@ -80,7 +80,7 @@ static enum kl_rc fill_roles(struct kl__pg_rows *r, struct kl_err *err) { return
 static void user_row(struct kl__pg_rows *r, const struct kl__pg_object *o) {
     /* The role that owns all objects is listed too, because tools find a table's owner by an inner join with this
          * view. */
-    if (o->letter == 'a' || o->oid == KL__OID_OWNER) {
+    if ((o->letter == 'a' && !o->account.is_suspended) || o->oid == KL__OID_OWNER) {
         ROW(r, COL(usename, o->name), COL(usesysid, o->oid), COL(usecreatedb, false),
             COL(usesuper, kl_role_is_admin(o->account.role)), COL(userepl, false),
             COL(usebypassrls, passes_policies(o)), COL(passwd, "********"));

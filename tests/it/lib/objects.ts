@@ -36,9 +36,9 @@ export const SAMPLES: Record<string, Sample> = {
   user: {
     create: [
       `CREATE USER 'acme' ROLE 'service' EMAIL 'it@acme.example' FOR 'acme-%' CREATEROLE;
-      CREATE USER 'report' ROLE 'service' ALL USERS READ`,
+      CREATE USER 'report' ROLE 'service' ALL USERS READ NOLOGIN`,
     ],
-    read: ['SELECT user_id, role, email, acts_for, create_role, all_users FROM system.users'],
+    read: ['SELECT user_id, role, email, acts_for, create_role, all_users, suspended FROM system.users'],
   },
   namespace: {
     create: ["CREATE NAMESPACE o; ALTER NAMESPACE o SET OPTIONS (team = 'blue')"],

@@ -26,7 +26,7 @@ const expected: Record<string, string> = {
     'user_id* T!, password_hash T!, role T!, email T, auth_type T!, auth_data J, storage_mode T!, ' +
     'storage_id T, failed_login_attempts I!, locked_until TS, last_login_at TS, created_at TS!, ' +
     'updated_at TS!, last_seen TS, deleted_at TS, acts_for T, create_role Bo!, all_users T!, shard_id I!, ' +
-    'placement T',
+    'placement T, suspended Bo!',
   'system.namespaces': 'namespace_id* T!, name T!, created_at TS!, options J, table_count I!',
   'system.schemas':
     'table_id* T!, table_name T!, namespace_id T!, table_type T!, created_at TS!, schema_version I!, ' +

@@ -46,6 +46,7 @@ export function Detail({ user, act }: { user: User; act: (step: Step) => void })
         of={{
           ID: name === id ? undefined : <code>{id}</code>,
           Role: user.role,
+          Status: user.suspended ? <span class="bad">suspended</span> : undefined,
           Email: user.email,
           Created: <Timestamp at={user.created_at} />,
           'Last login': <Timestamp at={user.last_login_at} />,

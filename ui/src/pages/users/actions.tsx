@@ -92,6 +92,14 @@ export function actionsFor(user: User, graceDays: string, storages: readonly str
             sql: ({ storage }: StepValues) => `ALTER USER ${name} SET STORAGE ${storage ? text(storage) : 'DEFAULT'}`,
           },
         ]),
+    user.suspended
+      ? { title: 'Allow login', about: 'The user can log in again.', sql: () => `ALTER USER ${name} LOGIN` }
+      : {
+          title: 'Suspend',
+          danger: true,
+          about: 'The user is logged out immediately, and cannot log in. All data is kept.',
+          sql: () => `ALTER USER ${name} NOLOGIN`,
+        },
     {
       title: 'Drop user',
       danger: true,

@@ -79,7 +79,9 @@ export default function Users() {
                       dropped <Ago at={user.deleted_at} />
                     </span>
                   ) : (
-                    user.role
+                    <>
+                      {user.role} {user.suspended && <span class="bad">suspended</span>}
+                    </>
                   ),
               },
               {

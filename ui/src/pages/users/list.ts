@@ -10,6 +10,7 @@ interface Account {
   last_login_at: Date | null;
   created_at: Date;
   deleted_at: Date | null;
+  suspended: boolean;
   storage_id: string | null;
 }
 export interface User extends Account {
@@ -19,7 +20,8 @@ export interface User extends Account {
 }
 
 export const PAGE_ROWS = 100;
-const ACCOUNTS = 'SELECT user_id, role, email, last_login_at, created_at, deleted_at, storage_id FROM system.users';
+const ACCOUNTS =
+  'SELECT user_id, role, email, last_login_at, created_at, deleted_at, suspended, storage_id FROM system.users';
 const LIMIT = `LIMIT ${PAGE_ROWS + 1}`;
 
 async function withActivity(accounts: Account[], signal: AbortSignal): Promise<User[]> {
