@@ -365,7 +365,7 @@ static bool end_statement(struct kl__run *r) {
         return false;
     }
 
-    kl__slow_check(r, &r->stmts[r->current], r->rc);
+    kl__run_record_statement(r, &r->stmts[r->current], r->rc);
     if (r->rc != KL_OK) {
         fail_statement(r, r->rc);
         return false;
@@ -912,7 +912,7 @@ static void after_read_barrier(struct kl__run *r) {
 static bool is_status_table(uint32_t relation) {
     static const uint32_t status_tables[] = {KL_SYS_CLUSTER, KL_SYS_CLUSTER_GROUPS, KL_SYS_PROBLEMS, KL_SYS_SERVER_LOGS,
         KL_SYS_STATS, KL_SYS_STATS_HISTORY, KL_SYS_REQUESTS, KL_SYS_QUERIES, KL_SYS_TRANSACTIONS, KL_SYS_LIVE,
-        KL_SYS_SETTINGS, KL_SYS_SHARDS, KL_SYS_RAFT_GROUPS, KL_SYS_PLACEMENTS, KL_SYS_LOCK_WAITS};
+        KL_SYS_SETTINGS, KL_SYS_SHARDS, KL_SYS_RAFT_GROUPS, KL_SYS_PLACEMENTS, KL_SYS_LOCK_WAITS, KL_SYS_STATEMENTS};
     for (size_t i = 0; i < KL_LEN(status_tables); i++) {
         if (status_tables[i] == relation) {
             return true;

@@ -144,6 +144,9 @@ bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__
 uint32_t kl_live__query_hash(const struct kl_live__query *q);
 /* Appends the query's SQL to `out`, with the values substituted for the parameters. */
 void kl_live__query_text(const struct kl_live__query *q, struct kl_buf *out);
+/* Adds a run or a load to system.statements, and logs it if it was slow. Any thread. */
+void kl_live__query_record(
+    struct kl_live *l, const struct kl_live__query *q, int64_t took_us, uint64_t rows, enum kl_rc rc);
 
 /* Returns the range under which the writer thread indexes a query, or the watcher of `subquery` if that is not NULL. */
 const struct kl_predicate_range *kl_live__query_range(

@@ -74,6 +74,8 @@ static void run_load(struct kl_task *t) {
 
     /* The post hands the load to the event loop, which may free it at once, so it must be the last access. */
     ld->run_us = (uint64_t)(kl_clock_mono_ns() - began_ns) / 1000;
+    ld->total_us += ld->run_us;
+    ld->total_rows += ld->n_rows;
     ld->task.run = on_page_read;
     kl_loop_post(ld->hub->loop, &ld->task);
 }
@@ -93,6 +95,7 @@ static void free_slot(struct kl_live__load *ld) {
 }
 
 static void end_load(struct kl_live__load *ld) {
+    kl_live__query_record(ld->live, ld->group->query, (int64_t)ld->total_us, ld->total_rows, ld->rc);
     free_slot(ld);
     ld->done(ld);
 }

@@ -76,7 +76,8 @@ struct kl_live__load {
     struct kl_live__index_lookup index_lookup;
     struct kl_live__frames page; /* messages that have been read but not yet queued for the client */
     size_t page_bytes;
-    uint64_t n_rows, run_us; /* statistics that the event loop has not yet added to the subscription */
+    uint64_t n_rows, run_us;       /* statistics that the event loop has not yet added to the subscription */
+    uint64_t total_rows, total_us; /* the same statistics for all pages */
     enum kl_rc rc;
     struct kl_err err;
     /* The following fields are used in the query pool. */

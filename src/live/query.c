@@ -8,6 +8,7 @@
 #include "sql/plan/plan_cache.h"
 #include "sql/sql.h"
 #include "types/packed.h"
+#include "system/statements.h"
 
 #include <stdlib.h>
 
@@ -123,11 +124,14 @@ struct kl_live__query *kl_live__query_copy(const struct kl_live__query *q) {
     return copy;
 }
 
+static struct kl_slice query_ns(const struct kl_live__query *q) {
+    return kl_slice(end_of_values(q) + q->user_len + q->claims_len, q->ns_len);
+}
+
 enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_live__query *q,
     const struct kl_session *session, struct kl_live__query **ret, struct kl_err *err) {
     struct kl_session rebind_session = *session;
-    rebind_session.ns =
-        q->ns_len > 0 ? kl_slice(end_of_values(q) + q->user_len + q->claims_len, q->ns_len) : session->ns;
+    rebind_session.ns = q->ns_len > 0 ? query_ns(q) : session->ns;
     struct kl_buf text;
     kl_buf_init(&text, 2 * KL_LIVE__QUERY_MAX);
     kl_live__query_text(q, &text);
@@ -224,6 +228,23 @@ struct kl_session kl_live__query_session(const struct kl_live__query *q) {
         session.actor = query_delegate(q);
     }
     return session;
+}
+
+void kl_live__query_record(
+    struct kl_live *l, const struct kl_live__query *q, int64_t took_us, uint64_t rows, enum kl_rc rc) {
+    struct kl_session session = kl_live__query_session(q);
+    kl_auto_buf text = {0};
+    session.ns = q->ns_len > 0 ? query_ns(q) : session.ns;
+    kl_live__query_text(q, &text);
+    const struct kl_execution x = {.session = &session,
+        .sql = kl_buf_view(&text),
+        .fingerprint = q->plan->text,
+        .took_ns = took_us * 1000,
+        .rows = rows,
+        .rc = rc,
+        .is_live = true};
+    kl_statements_log_if_slow(l->engine, &x);
+    kl_statements_add(l->engine, &x);
 }
 
 void kl_live__evaluation_init(

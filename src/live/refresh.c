@@ -339,6 +339,9 @@ void kl_live__refresh(struct kl_live__refresh *f) {
     free((void *)r.delta.changes);
     kl_reads_deinit(&r.reads);
     f->run_us = (kl_clock_mono_ns() - f->began_ns) / 1000;
+    if (f->rc != KL_E_END && f->rc != KL_E_STALE_PLAN) {
+        kl_live__query_record(f->live, f->query, f->run_us, kl_live__result_count(f->result), f->rc);
+    }
 }
 
 size_t kl_live__refresh_bytes(const struct kl_live__refresh *f) {

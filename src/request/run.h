@@ -44,6 +44,7 @@ struct kl__stmt {
     struct kl_session session; /* session in which the statement runs */
     struct kl_bound bound;
     bool is_bound;
+    int64_t recorded_ns;      /* time that has been added to system.statements */
     uint64_t serial;          /* orders the statements of a request by their first attempt; 0 before that */
     bool all_users;           /* the statement runs over all users, and the session is permitted to do that */
     struct kl_slice acts_for; /* if all_users is set: the FOR pattern of the session's account */
@@ -208,8 +209,8 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
 #define KL__ONE_REQUEST_HINT                                                                                           \
     "Send BEGIN, the statements and COMMIT in one request, separated by semicolons, or set \"keep_transaction\" in "   \
     "each request."
-/* Logs the statement that has just ended if it exceeded the slow statement threshold. Defined in slow_log.c. */
-void kl__slow_check(struct kl__run *r, const struct kl__stmt *s, enum kl_rc rc);
+/* Adds the statement that has just ended to system.statements, and logs it if it was slow. */
+void kl__run_record_statement(struct kl__run *r, struct kl__stmt *s, enum kl_rc rc);
 
 /* Implements kl__write.with_subqueries. The subqueries read the state from before the statement. Defined in read.c. */
 enum kl_rc kl__write_with_subqueries(struct kl__dml *d, enum kl_rc (*write)(struct kl__dml *d));

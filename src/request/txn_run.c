@@ -201,7 +201,7 @@ static enum kl_rc run_timed(
     r->row_locker = x->ws != NULL && kl__statement_takes_locks(s) ? &x->row_locker : NULL;
     enum kl_rc rc = run_statement(x, s, w, q, err);
     r->row_locker = NULL;
-    kl__slow_check(r, s, rc);
+    kl__run_record_statement(r, s, rc);
     r->started_ns = kl_clock_mono_ns();
     x->entry.active_ns = r->started_ns;
     return rc;

@@ -2,6 +2,7 @@
 #include "storage/writer/module.h"
 #include "system/remote.h"
 #include "system/state.h"
+#include "system/statements.h"
 #include "system/system.h"
 #include "system/system_internal.h"
 
@@ -12,6 +13,7 @@ static void init(struct kl_engine *e) {
     pthread_mutex_init(&e->system->logged_lock, NULL);
     e->system->stats_history = kl__stats_history_new();
     e->system->requests = kl__request_log_new();
+    e->system->statements = kl__statement_stats_new();
     e->system->sizes = kl__size_cache_new();
     e->system->digests = kl__digests_new();
 }
@@ -21,6 +23,7 @@ static void deinit(struct kl_engine *e) {
     kl_map_deinit(&e->system->logged);
     kl__stats_history_free(e->system->stats_history);
     kl__request_log_free(e->system->requests);
+    kl__statement_stats_free(e->system->statements);
     kl__size_cache_free(e->system->sizes);
     kl__digests_free(e);
 }
@@ -30,6 +33,11 @@ static void deinit(struct kl_engine *e) {
 static enum kl_rc apply_digest(struct kl__replicated *r, const struct kl_op *op, struct kl_err *err) {
     kl__digest_mark(r->engine, op->key);
     return KL_OK;
+}
+
+static void forget_user(struct kl_engine *e, struct kl_slice user) {
+    kl__request_log_forget_user(e, user);
+    kl__statement_stats_forget_user(e, user);
 }
 
 const struct kl__module kl__system_module = {
@@ -44,5 +52,5 @@ const struct kl__module kl__system_module = {
     .services = {&kl__digest_requests, &kl__list_requests, &kl__kill_requests},
     .init = init,
     .deinit = deinit,
-    .forget_user = kl__request_log_forget_user,
+    .forget_user = forget_user,
 };

@@ -11,6 +11,7 @@ struct kl__system_layer {
     struct kl_map logged;
     struct kl__stats_history *stats_history;
     struct kl__request_log *requests;
+    struct kl__statement_stats *statements;
     struct kl__size_cache *sizes;
     struct kl__digests *digests;
 };

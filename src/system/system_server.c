@@ -8,6 +8,7 @@
 #include "storage/jobs/jobs.h"
 #include "storage/jobs/running.h"
 #include "storage/writer/locks.h"
+#include "system/statements.h"
 #include "system/system_internal.h"
 
 #include <stdio.h>
@@ -310,6 +311,8 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
         return kl__sys_digests(r, err);
     case KL_SYS_PROBLEMS:
         return kl__sys_problems(r);
+    case KL_SYS_STATEMENTS:
+        return kl__sys_statements(r);
     case KL_SYS_REQUESTS:
         return kl__sys_requests(r);
     case KL_SYS_STATS_HISTORY:

@@ -1,4 +1,4 @@
-// Parses and aggregates slow statements. The server logs each one as a line of this form:
+// Parses slow statements. The server logs each one as a line of this form:
 //   statement took 1200 ms: user alice, rows 3, request 7c1…, ok: SELECT …
 import { openSql } from '../app/openSql.js';
 
@@ -16,28 +16,11 @@ export interface SlowRun {
   sql: string;
 }
 
-export interface SlowStatement {
-  sql: string;
-  /** Duration of the slowest execution, in milliseconds. */
-  maxMs: number;
-  runs: number;
-}
-
 const LINE = /^statement took (\d+) ms: user (.*?), rows (\d+), request [^,]*, ([^:]*): (.*)$/s;
 
 export function parseSlowRun({ message }: SlowLine): SlowRun | undefined {
   const [, ms, user, rows, end, sql] = LINE.exec(message) ?? [];
   return sql === undefined ? undefined : { ms: Number(ms), user: user!, rows: Number(rows), end: end!, sql };
-}
-
-/** Groups executions by statement text, and returns the groups with the slowest first. */
-export function slowest(runs: readonly Pick<SlowRun, 'ms' | 'sql'>[]): SlowStatement[] {
-  const found = new Map<string, SlowStatement>();
-  for (const { ms, sql } of runs) {
-    const { maxMs = 0, runs: before = 0 } = found.get(sql) ?? {};
-    found.set(sql, { sql, maxMs: Math.max(maxMs, ms), runs: before + 1 });
-  }
-  return [...found.values()].sort((a, b) => b.maxMs - a.maxMs);
 }
 
 export const hasPlan = (sql: string) => /^\s*(select|with|values|insert|update|delete|merge)\b/i.test(sql);

@@ -52,7 +52,7 @@ function Detail({ line }: { line: Line }) {
         of={{
           ...(slow && {
             Duration: <b>{duration(slow.ms)}</b>,
-            User: <a href={href('users', slow.user)}>{userName(slow.user)}</a>,
+            User: slow.user ? <a href={href('users', slow.user)}>{userName(slow.user)}</a> : undefined,
             Rows: count(slow.rows),
             Result: slow.end,
           }),
