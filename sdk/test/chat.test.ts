@@ -5,6 +5,7 @@ import { readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { TestContext } from 'node:test';
 import { Auth, type Client, createClient, type KalamError } from '@kalamdb/client';
+import { createConsumerClient } from '@kalamdb/consumer';
 import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
@@ -180,6 +181,39 @@ test('two users chat on different nodes of a cluster', { tier: 'long' }, async (
   await chatBriefly(t, nodes);
 });
 
+test('an invitation survives the confirmation email, and each write is one request', { tier: 'slow' }, async (t) => {
+  const browser = await startBrowser(t);
+  const { server, chat } = await start(t);
+  const site = await chat.serve();
+  const ada = await signUp(browser, site, 'Ada');
+  await ada.enter('New room', 'Lisbon');
+  const invitation = site + (await ada.invite());
+  await ada.button('Log out').click();
+  await ada.page.waitForURL(`${site}#`);
+  server.configure({ 'auth.confirm_email': true });
+  await server.restart();
+
+  const { page, button, field, enter, send, reads } = ada; // Ben uses the same browser.
+  await page.goto(invitation);
+  await button('Create an account').click();
+  await field('Email').fill('ben@example.org');
+  await enter('Password', password);
+  await page.getByText('Check your inbox').waitFor();
+  const mailer = createConsumerClient({ url: server.url, auth: Auth.basic('backend', password) });
+  const mails = await mailer.consumeBatch<{ token: string }>({ topic: 'auth.mails', group_id: 'a', start: 'earliest' });
+  await page.goto(`${site}?reload#confirm=${mails.messages.at(-1)!.payload.token}`);
+  await enter('New password', password);
+
+  const statements: string[] = [];
+  page.on('request', (request) => request.url().endsWith('/sql') && statements.push(request.postDataJSON().sql));
+  await enter('Your name', 'Ben');
+  await button('Join the room').click();
+  await send('Hello');
+  await reads('Hello');
+  const targets = statements.map((sql) => /team\W+(\w+)/.exec(sql)?.[1] ?? sql);
+  assert.deepEqual(targets.sort(), ['join_room', 'messages', 'people', 'typing']);
+});
+
 const slow = { tier: 'slow', singleGroup: 'server internals' } as const;
 test('three users use every feature in a room with 100,000 messages', slow, async (t) => {
   const browser = await startBrowser(t);
@@ -343,6 +377,7 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
       assert.ok(Math.abs((await ben.message(shown[0]).boundingBox())!.y - top) <= 1);
       const transferred = ben.received.match(/Old \d+/g)!;
       assert.equal(transferred.length, 50);
+      assert.doesNotMatch(ben.received, /agenda|live\.png/);
       assert.ok(transferred.every((text) => !shown.includes(text)));
     }
     const anchor = ben.message((await ben.texts('article p'))[50]);
