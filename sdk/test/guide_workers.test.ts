@@ -90,6 +90,7 @@ test("a push notification reaches only its user's devices, and is retried", asyn
   const service = createServer(async (request, response) => {
     const { to, body } = (await json(request)) as { to: string; body: string };
     if (requests++ === 0) return response.writeHead(503).end();
+    if (to === 'bad') return response.writeHead(400).end('{}');
     if (to !== 'old') delivered.push(`${to}: ${body}`);
     const data = to === 'old' ? { status: 'error', details: { error: 'DeviceNotRegistered' } } : { status: 'ok' };
     response.end(JSON.stringify({ data }));
@@ -98,12 +99,16 @@ test("a push notification reaches only its user's devices, and is retried", asyn
   const server = await Server.start();
   t.after(() => server.stop());
   await server.root().all(blocks(PUSH, 'sql'));
-  const [ada, ben] = await Promise.all(['ada', 'ben'].map((name) => server.createUser(name)));
+  const [ada, ben, gone] = await Promise.all(['ada', 'ben', 'gone'].map((name) => server.createUser(name)));
+  await gone.ok("INSERT INTO app.messages (body) VALUES ('Bye')");
+  await server.root().ok("DROP USER 'gone'");
   await ben.ok("INSERT INTO app.devices VALUES ('tablet')");
-  await ada.all("INSERT INTO app.devices VALUES ('old'), ('phone'); INSERT INTO app.messages (body) VALUES ('Hello')");
+  await ada.all(
+    "INSERT INTO app.devices VALUES ('bad'), ('old'), ('phone'); INSERT INTO app.messages (body) VALUES ('Hello')",
+  );
 
   t.after(await startWorker(PUSH, server, (code) => code.replace('https://exp.host', `http://127.0.0.1:${port}`)));
   await untilAcknowledged(server.root());
   assert.deepEqual(delivered, ['phone: Hello']);
-  assert.deepEqual(await ada.rows('SELECT token FROM app.devices'), [['phone']]);
+  assert.deepEqual(await ada.rows('SELECT token FROM app.devices'), [['bad'], ['phone']]);
 });
