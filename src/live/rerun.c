@@ -40,7 +40,7 @@
 #define CLOCK_MAX_MS (60 * 1000)
 /* Maximum size of a result that an event loop copies for a viewer. Above it, the viewer receives a resync instead. */
 #define COPY_BYTES_MAX ((size_t)256 << 10)
-/* The same limit for new parameters. It is higher, because each request causes only one copy. */
+/* The same limit for new parameters. It is higher, because a subscription makes only one copy per run. */
 #define REPLACE_BYTES_MAX ((size_t)8 << 20)
 
 enum run_state { IDLE, DELAYED, QUEUED, RUNNING };
@@ -312,19 +312,24 @@ void kl_live__rerun_replace(struct kl_live__sub *s, struct kl_live__query *q) {
     struct kl_live__group *g = s->group;
     kl_live__query_free(s->next_query);
     s->next_query = q;
-    if (g->rerun->state != RUNNING) { /* during a run, the query pool owns the result */
+
+    /* During a run, the query pool owns the result. Waiting for the group's first run coalesces a burst of requests,
+     * each of which would otherwise copy the result on the event loop. Like any new query, the replacement does not
+     * wait for the minimum interval. */
+    if (g->rerun->state != RUNNING && g->rerun->sent_began_ns != 0) {
         kl_live__group_hold(g);
         separate_sub(g->rerun, s, g->rerun->run.result);
         kl_live__group_unhold(g);
     }
 }
 
-/* Performs the replacements that have waited for the end of a run. */
-static void replace_queries(struct kl_live__rerun *r) {
+/* Performs the replacements that have waited for the end of a run. `visible` is the result that the subscribers have
+ * received, or NULL if they need a resync. */
+static void replace_queries(struct kl_live__rerun *r, const struct kl_live__result *visible) {
     for (uint32_t i = r->group->n_subs; i > 0; i--) {
         struct kl_live__sub *s = kl_live__group_sub(r->group, i - 1);
         if (s->next_query != NULL) {
-            separate_sub(r, s, r->run.rc == KL_OK ? r->run.result : NULL);
+            separate_sub(r, s, visible);
         }
     }
 }
@@ -579,25 +584,9 @@ static void post_watches(struct kl_live__rerun *r) {
     r->n_pending += kl_live__watches_post(&r->run.watches, on_watch_reply);
 }
 
-/* Handles the end of a run on the event loop. Delivers the result, binds a stale plan again or reports the error, and
- * then schedules further runs. */
-static void finish_run(struct kl_live__turn *t) {
-    struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, turn);
-    struct kl_live__hub *h = r->group->hub;
-    kl_count(&h->runs, 1);
-    set_run_state(r, IDLE);
-    if (r->run.rc != KL_OK) {
-        replace_queries(r);
-    }
-    if (r->run.rc == KL_OK) {
-        separate_viewers(r, false);
-        charge_result(r);
-        publish_method(r);
-        post_watches(r);
-        notify_subscribers(r);
-        replace_queries(r);
-        set_clock(r);
-    } else if (r->run.admits_only && r->run.rc == KL_E_END) {
+/* Handles a run that has produced no result: prepares another attempt if possible, and otherwise reports the error. */
+static void handle_failed_run(struct kl_live__rerun *r) {
+    if (r->run.admits_only && r->run.rc == KL_E_END) {
         start_sharing(r);
     } else if (r->run.rc == KL_E_STALE_PLAN) {
         rebind_query(r);
@@ -610,6 +599,26 @@ static void finish_run(struct kl_live__turn *t) {
     } else {
         kl_log_if_internal("live", "rerun", r->run.rc, &r->run.err);
         end_subscribers(r, kl_live__error_code(r->run.rc), r->run.err.msg);
+    }
+}
+
+/* Handles the end of a run on the event loop, and schedules further runs. */
+static void finish_run(struct kl_live__turn *t) {
+    struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, turn);
+    struct kl_live__hub *h = r->group->hub;
+    kl_count(&h->runs, 1);
+    set_run_state(r, IDLE);
+    if (r->run.rc == KL_OK) {
+        separate_viewers(r, false);
+        charge_result(r);
+        publish_method(r);
+        post_watches(r);
+        notify_subscribers(r);
+        replace_queries(r, r->run.result); /* only now do the subscribers have this result */
+        set_clock(r);
+    } else {
+        replace_queries(r, NULL); /* first, because an error of the old parameters must not end the subscription */
+        handle_failed_run(r);
     }
     if (r->charge.taken > 0) {
         schedule_eviction(h);
