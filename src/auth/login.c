@@ -199,6 +199,17 @@ void kl_logins_apply_changes(struct kl_batch *b, struct kl_slice changes) {
     kl_buf_deinit(&bytes);
 }
 
+/* Copies the entries of `from` to `to`, unless that has a greater integer for the key. */
+static void merge_greatest(struct kl_map *to, struct kl_map *from) {
+    const struct kl_map_entry *e;
+    for (size_t it = 0; (e = kl_map_next(from, &it)) != NULL;) {
+        const struct kl_slice key = kl_slice(e->key, e->key_len);
+        if ((uintptr_t)kl_map_get(to, key) < (uintptr_t)e->value) {
+            kl_map_put(to, key, e->value);
+        }
+    }
+}
+
 enum kl_rc kl_logins_save(struct kl_tokens *t, kl_logins_commit *commit, void *ctx, struct kl_err *err) {
     pthread_mutex_lock(&t->lock);
     struct kl_map in_use = t->in_use, unsaved = t->unsaved;
@@ -217,6 +228,12 @@ enum kl_rc kl_logins_save(struct kl_tokens *t, kl_logins_commit *commit, void *c
             rc = commit(ctx, kl_buf_view(&changes), err);
             kl_buf_clear(&changes);
         }
+    }
+    if (rc != KL_OK) { /* the next call or the next leader stores them; applying a change is idempotent */
+        pthread_mutex_lock(&t->lock);
+        merge_greatest(&t->in_use, &in_use);
+        merge_greatest(&t->unsaved, &unsaved);
+        pthread_mutex_unlock(&t->lock);
     }
     kl_buf_deinit(&changes);
     kl_map_deinit(&in_use);

@@ -75,7 +75,12 @@ static void set_root_password(struct kl_engine *e) {
     }
 }
 
-static void stop(struct kl_engine *e) { kl__hashing_stop(e->modules->hashing); }
+static void stop(struct kl_engine *e) {
+    kl__hashing_stop(e->modules->hashing);
+    if (e->cluster == NULL && e->options.tokens != NULL) { /* in a cluster, the commit could wait for a quorum */
+        kl__logins_save(e);
+    }
+}
 
 static void deinit(struct kl_engine *e) {
     kl_throttle_free(e->modules->login_throttle);

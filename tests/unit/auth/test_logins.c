@@ -88,6 +88,8 @@ static void lists_logins_of_one_user_or_of_all(void **state) {
     kl_tokens_free(tokens);
 }
 
+static enum kl_rc fail_commit(void *ctx, struct kl_slice changes, struct kl_err *err) { return KL_E_NOT_LEADER; }
+
 /* Checks that the sweep persists the time of a session's last use, so that the time survives a restart. */
 static void sweep_persists_last_use(void **state) {
     open_tokens();
@@ -97,6 +99,7 @@ static void sweep_persists_last_use(void **state) {
     struct kl_grant g = kl_grant_of(&c);
     world.now_us += 100 * SECOND;
     kl_login_used(tokens, KL_S("ann"), &g);
+    assert_int_equal(kl_logins_save(tokens, fail_commit, NULL, &world.err), KL_E_NOT_LEADER); /* loses nothing */
     assert_int_equal(count_logins("ann"), 1);
     assert_int_equal(used_us, start + 100 * SECOND);
     assert_int_equal(records_after_a_sweep(), 1);
