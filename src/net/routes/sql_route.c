@@ -63,7 +63,7 @@ void kl_net__sql_done(struct kl_exec *x) {
     char digits[24];
     struct kl_buf change = kl_buf_on(digits, sizeof(digits));
     struct kl_msg_sql_response response = {.took = kl_net__stop_clock(r, now_ns), .transaction_id = x->transaction_id};
-    response.key_ignored = r->sql.key_optional && x->idempotency_key.len == 0;
+    response.key_ignored = r->sql.key_optional && r->headers.idempotency_key.ptr == NULL;
     if (x->change != 0) {
         kl_buf_i64(&change, x->change);
         response.change_id = kl_buf_view(&change);
@@ -144,6 +144,7 @@ static enum kl_rc set_sql_text(struct kl_net__request *r, struct kl_slice body, 
 static void parse_body(struct kl_net__request *r) {
     struct kl_slice text = r->sql_text;
     r->exec.rc = kl_msg_read_sql_request((char *)text.ptr, text.len, &r->arena, &r->sql, &r->exec.err);
+    r->sql.key_optional &= r->headers.idempotency_key.ptr != NULL; /* an absent key is not reported as ignored */
 }
 
 /* Copies the statements and the transaction options of the request body into r->exec. */

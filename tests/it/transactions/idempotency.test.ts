@@ -45,6 +45,24 @@ async function send(client: Client, key: string, request: string | object): Prom
 const count = async (client: Client, table: string, where = 'TRUE') =>
   Number(await client.value(`SELECT count(*) FROM ${table} WHERE ${where}`));
 
+test('key_optional ignores only a key that a STREAM table would reject', async () => {
+  await root.all(`CREATE USER TABLE i.stored (id INT);
+    CREATE TABLE i.events (id INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)`);
+  for (const [table, key, isIgnored, rows] of [
+    ['i.stored', 'optional-1', false, 1],
+    ['i.stored', 'optional-1', false, 1],
+    ['i.stored', '', false, 2],
+    ['i.events', 'optional-2', true, 1],
+    ['i.events', 'optional-2', true, 2],
+    ['i.events', '', false, 3],
+  ] as const) {
+    const request = { sql: `INSERT INTO ${table} VALUES (1)`, key_optional: true };
+    const reply = await ann.post('/v1/api/sql', request, key ? { 'idempotency-key': key } : {});
+    const { key_ignored = false } = (await reply.json()) as { key_ignored?: boolean };
+    assert.deepEqual([reply.status, key_ignored, await count(ann, table)], [200, isIgnored, rows]);
+  }
+});
+
 test('a retry with the same key gets the original response and changes nothing', async () => {
   const insert = { sql: 'INSERT INTO i.ours (text) VALUES ($1) RETURNING id, text', params: ['once'] };
   const first = await send(root, 'k1', insert);
