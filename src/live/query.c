@@ -235,6 +235,7 @@ void kl_live__query_record(
     struct kl_session session = kl_live__query_session(q);
     kl_auto_buf text = {0};
     session.ns = q->ns_len > 0 ? query_ns(q) : session.ns;
+    session.user = session.user.len > 0 ? session.user : KL_S("(shared)");
     kl_live__query_text(q, &text);
     const struct kl_execution x = {.session = &session,
         .sql = kl_buf_view(&text),

@@ -1,4 +1,4 @@
-/* Implements statements.h.
+/* Logs slow statements, and keeps the totals of system.statements in a hash table of fixed size. Any thread.
  *
  * A statement is identified by a hash of its redacted text. Redaction needs the lexer, so each thread caches the ids of
  * recent fingerprints, and a repeated statement costs only a hash and the lock of one bucket.
@@ -12,6 +12,7 @@
 #include "system/state.h"
 #include "system/system_internal.h"
 
+#include <ctype.h>
 #include <stdlib.h>
 
 #define BUCKETS 64
@@ -131,12 +132,24 @@ void kl_statements_add(struct kl_engine *e, const struct kl_execution *x) {
     }
 }
 
+/* Returns true if `name` occurs in `sql` other than inside a longer word. Case is ignored, as in an identifier. An
+ * underscore separates words, because a name such as notes_ann also identifies the user. */
+static bool contains_name(const char *sql, struct kl_slice name) {
+    for (const char *at = sql; *at != '\0'; at++) {
+        if ((at == sql || !isalnum((unsigned char)at[-1])) && strncasecmp(at, name.ptr, name.len) == 0 &&
+            !isalnum((unsigned char)at[name.len])) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void kl__statement_stats_forget_user(struct kl_engine *e, struct kl_slice user) {
     for (size_t i = 0; i < BUCKETS; i++) {
         struct bucket *b = &e->system->statements->buckets[i];
         pthread_mutex_lock(&b->lock);
         for (struct entry *at = b->entries; at < b->entries + BUCKET_ENTRIES; at++) {
-            if (at->id != 0 && memmem(at->sql, strlen(at->sql), user.ptr, user.len) != NULL) {
+            if (at->id != 0 && contains_name(at->sql, user)) {
                 clear_entry(at);
             }
         }

@@ -1,5 +1,5 @@
-/* The slow statement log, and the totals of system.statements. Neither contains literals, because they may be user data
- * or secrets. Any thread. */
+/* Shows operators which statements take the most time, in the slow statement log and in system.statements. Neither
+ * contains literals, because they may be user data or secrets. Any thread. */
 #ifndef KL_SYSTEM_STATEMENTS_H
 #define KL_SYSTEM_STATEMENTS_H
 

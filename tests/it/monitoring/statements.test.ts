@@ -48,14 +48,33 @@ test('both kinds of live query are ranked and logged', async () => {
     socket.subscribe(list.slice(0, 2), sql.replace('?', "'SECRET'"), { batch_size: 100 });
     await eventually(async () => {
       assert.deepEqual(await totals(sql), [[sql, true, 1]]);
-      assert.ok(server.log().includes(`request live, ok: ${sql}`));
+      const lines = server.log().split('\n');
+      assert.match(lines.find((line) => line.includes(`request live, ok: ${sql}`)) ?? '', /user ann,/);
     });
   }
   await socket.close();
 });
 
+test('a live query that does not depend on its user is logged as shared', async () => {
+  await root.all('CREATE TABLE ours (id INT PRIMARY KEY); INSERT INTO ours SELECT generate_series(1, 100)');
+  const socket = await Socket.open(root);
+  socket.subscribe('q', 'SELECT max(md5(repeat(id::text, 20000))) FROM ours', {});
+  await eventually(async () => assert.match(server.log(), /user \(shared\), rows 1, request live/));
+  await socket.close();
+});
+
+test('an erasure removes only the statements that name the user', async () => {
+  await server.createUser('han');
+  await root.all(['han', 'HAN', 'of_han', 'channel', 'hand'].map((name) => `SELECT 1 AS ${name}`).join(';'));
+  await root.ok("DROP USER 'han' IMMEDIATELY");
+  await eventually(async () => {
+    const remaining = (await totals('SELECT ? AS %')).map(([sql]) => sql);
+    assert.deepEqual(remaining.sort(), ['SELECT ? AS channel', 'SELECT ? AS hand']);
+  });
+});
+
 test('many cheap statements neither grow the table nor evict an expensive one', async () => {
   await ann.all(Array.from({ length: 3000 }, (_, i) => `SELECT 1 AS c${i}`).join(';'));
   assert.equal(await root.value('SELECT count(*)::int FROM system.statements'), 1024);
-  assert.equal((await totals('%generate_series%')).length, 1);
+  assert.equal((await totals('%FROM generate_series%')).length, 1);
 });
