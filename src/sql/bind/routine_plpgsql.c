@@ -425,8 +425,11 @@ enum kl_rc kl_compiler__plpgsql(struct kl_compiler *c) {
     }
     KL_TRY(kl_sql__check_depth(body, c->err));
 
+    char *plain; /* in PostgreSQL's syntax, which has no CURRENT_USER() */
+    KL_TRY(kl_sql__plain_text(body, c->arena, &plain, c->err));
+
     struct kl_pl p = {.c = c};
-    kl_sql__scan_init(&p.lexer, body);
+    kl_sql__scan_init(&p.lexer, kl_slice_str(plain));
     kl_pl__advance(&p);
     while (kl_pl__take(&p, "#")) {
         if (!kl_pl__take(&p, "variable_conflict")) {

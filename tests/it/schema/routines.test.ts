@@ -668,3 +668,13 @@ test("a policy stores the value of a function's timestamp argument", async () =>
   assert.match(String(await root.value("SELECT qual FROM pg_policies WHERE tablename = 'cutoffs'")), /12-31.15:00/);
   wire.close();
 });
+
+test('a PL/pgSQL body accepts CURRENT_USER with parentheses', async () => {
+  await root.ok(`CREATE FUNCTION caller_twice() RETURNS TEXT LANGUAGE plpgsql AS $$
+    DECLARE a TEXT := CURRENT_USER(); b TEXT;
+    BEGIN SELECT current_user ( ) INTO b WHERE CURRENT_USER() IN (a); RETURN a || b || ' CURRENT_USER()'; END $$`);
+  assert.equal(await root.value('SELECT caller_twice()'), 'rootroot CURRENT_USER()');
+  for (const unterminated of ["'", '`', '/*', '$a$', 'CURRENT_USER(']) {
+    assert.equal((await root.fail(`DO $$ BEGIN PERFORM ${unterminated} $$`)).sqlstate, '42601');
+  }
+});
