@@ -47,12 +47,15 @@ static enum kl_rc inspect_token(void *ctx, const struct kl_agent_token *t) {
     return KL_OK;
 }
 
-/* Checks that the owner has not been dropped and may hold the requested scopes, and that the caller may create a token
+/* Checks that the owner can log in and may hold the requested scopes, and that the caller may create a token
  * with the requested lifetime. */
 static enum kl_rc check_owner(const struct token_stmt *x, const struct kl_user *u, struct kl_err *err) {
     const struct kl_plan_token *p = x->stmt->bound.plan->token;
     if (u->deleted_us != 0) {
         return kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' not found", KL_FMT(u->id));
+    }
+    if (u->is_suspended) { /* not an authentication error, because the caller's own credentials are valid */
+        return kl_fail(err, KL_E_EXEC, "cannot create a token for suspended user \"%.*s\"", KL_FMT(u->id));
     }
     if (p->scopes & ~kl_agent_scopes_of_user(u)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,

@@ -193,6 +193,9 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
     if (p->is_suspended && is_root(p->id)) {
         return kl_fail(err, KL_E_EXEC, "user \"root\" cannot be suspended");
     }
+    if (p->is_suspended && kl_slice_eq(p->id, u->stmt->session.actor)) { /* it may be the last administrator */
+        return kl_fail(err, KL_E_EXEC, "the current user cannot be suspended");
+    }
     if (p->set_password &&
         (u->hash[0] == '\0' || (u->old_hash[0] != '\0' && !kl_slice_eq_str(old->password_hash, u->old_hash)))) {
         return fail_concurrent_change(p, err);

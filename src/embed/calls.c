@@ -65,6 +65,9 @@ static enum kl_rc put_token(kalam *db, const char *id, struct kl_buf *out, struc
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && user.deleted_us != 0)) {
         rc = kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" does not exist", KL_FMT(name));
     } else if (rc == KL_OK) {
+        rc = kl_user_reject_suspended(&user, err);
+    }
+    if (rc == KL_OK) {
         struct kl_token_claims claims = {
             .subject = user.id, .email = user.email, .role = user.role, .epoch = user.token_epoch};
         memcpy(claims.session, db->session, sizeof claims.session);

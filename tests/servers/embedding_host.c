@@ -118,6 +118,8 @@ static void users(void) {
     exec("ann", "SELECT body, current_user FROM notes", "[[\"mine\",\"ann\"]]");
     assert(exec("ann", "DROP TABLE notes", "42501") == KALAM_ERROR);
     assert(exec("bob", "SELECT 1", "user \\\"bob\\\" does not exist") == KALAM_ERROR);
+    assert(exec(NULL, "CREATE USER sue PASSWORD 'Long-Enough-7!' NOLOGIN", "success") == KALAM_OK);
+    assert(exec("sue", "SELECT 1", "is suspended") == KALAM_ERROR);
     assert(exec("", "SELECT 1", "\"status\":\"error\"") == KALAM_ERROR);
     expect_subscription_error("ann", NOTES, "\"type\":\"error\""); /* drops the user */
     assert(exec("ann", "SELECT 1", "does not exist") == KALAM_ERROR);
