@@ -132,3 +132,34 @@ test('the limit becomes a parameter of its own', () => {
   assert.deepEqual(sent('$1 ORDER BY a LIMIT $1', 5), ['$1 ORDER BY a LIMIT $2', 5, 6]);
   assert.deepEqual(sent('ORDER BY a -- LIMIT 5'), ['ORDER BY a -- LIMIT 5']);
 });
+
+for (const sql of [
+  'SELECT id, row_number() OVER (ORDER BY id) FROM p.messages LIMIT 3',
+  'SELECT DISTINCT ON (id + 1) id FROM p.messages ORDER BY id + 1 LIMIT 3',
+]) {
+  test(`a query without pages has its rows when it is ready: ${sql}`, async (t) => {
+    const { watch } = await open(t, (client) => client.watch<Message>(sql));
+    assert.deepEqual(ids(watch), range(1, 3));
+    await assert.rejects(watch.loadMore(), /loadMore (requires|does not support)/);
+  });
+}
+
+test('loadMore waits for the first page, and the pages survive changes to all sort keys', async (t) => {
+  const client = createClient({ url: server.url, auth: { type: 'jwt', token: server.rootToken() } });
+  t.after(() => client.disconnect());
+  await server.root().all(`CREATE TABLE p.scores (id INT PRIMARY KEY, body INT DEFAULT 5);
+    INSERT INTO p.scores (id) SELECT generate_series(1, 200)`);
+  const watch = client.watch<Message>('SELECT id, body FROM p.scores ORDER BY body, id LIMIT 5');
+  watch.subscribe(() => undefined);
+  await watch.loadMore();
+  assert.deepEqual(ids(watch), range(1, 10));
+  for (const [sql, body] of [
+    ['UPDATE p.scores SET body = 4 WHERE true', 4],
+    ['ALTER TABLE p.scores ALTER body TYPE TEXT', '4'],
+  ] as const) {
+    await server.root().ok(sql);
+    await eventually(() => assert.equal(watch.getSnapshot().rows[0].body, body));
+    assert.deepEqual(ids(watch), range(1, 10));
+  }
+  await assert.rejects(client.watch('SELECT id FROM p.missing ORDER BY id LIMIT 5').loadMore(), /missing/);
+});

@@ -7,7 +7,7 @@
 // After `loadMore`, all rows up to the last visible one (the anchor) stay visible. If new rows use up the spare rows,
 // the previous result is displayed until a higher limit has taken effect.
 import { KalamError } from './errors.js';
-import type { OrderKey } from './messages.js';
+import type { OrderKey, SubscriptionAck } from './messages.js';
 import { compareRows } from './order.js';
 import type { Entry, Rows } from './rows.js';
 import type { Select } from './statements.js';
@@ -54,11 +54,16 @@ export function createPages<T>(source: Rows<T>, query: Select, host: PagesHost):
   let [requested, confirmed] = [pageSize + 1, pageSize + 1];
   let minVisible = pageSize;
   let anchor: Entry<T> | undefined;
+  let nVisible = pageSize;
+  /** The sort keys and their types, with which the anchor can be compared. */
+  let sorting = '';
   /** The number of times that the limit was raised without covering all pages. */
   let attempts = 0;
   let loading: Load | undefined;
   let resizing: Promise<void> | undefined;
   let order: readonly OrderKey[] = [];
+  /** The acknowledgement whose order applies once its rows have arrived. */
+  let nextAck: SubscriptionAck | undefined;
   let compareColumns = compareRows(order, []);
   /** False while `source` has received only a part of a change or of a load. */
   let isConsistent = false;
@@ -71,6 +76,11 @@ export function createPages<T>(source: Rows<T>, query: Select, host: PagesHost):
   const countVisible = (all: readonly Entry<T>[]) =>
     Math.max(minVisible, anchor ? all.filter((entry) => compare(entry, anchor!) <= 0).length : 0);
   const params = () => query.params.map((value, i) => (i === query.limitAt ? requested : value));
+
+  /** Retains the number of visible rows instead of their range, until `update` chooses a new anchor. */
+  function dropAnchor(): void {
+    [minVisible, anchor] = [anchor ? nVisible : minVisible, undefined];
+  }
 
   function resize(limit: number): void {
     requested = limit;
@@ -97,7 +107,11 @@ export function createPages<T>(source: Rows<T>, query: Select, host: PagesHost):
     const all = source.entries;
     if (order.length === 0 && confirmed > pageSize && all.length > pageSize) {
       // The spare row cannot be identified, because the server has not reported the sort keys.
+      entries = all.slice(0, pageSize);
       return void (resizing ?? resize(pageSize));
+    }
+    if (anchor && all.some((entry) => entry.key === anchor!.key && compareColumns(entry.row, anchor!.row) !== 0)) {
+      dropAnchor(); // after a bulk update, the whole table may sort before the old value
     }
     const covers = (count: number) => all.length > count || all.length < confirmed || order.length === 0;
     let count = countVisible(all);
@@ -109,7 +123,8 @@ export function createPages<T>(source: Rows<T>, query: Select, host: PagesHost):
 
     if (covers(count)) {
       entries = all.slice();
-      hasMore = all.length > count;
+      hasMore = order.length > 0 && all.length > count;
+      nVisible = count;
       source.retainDeleted();
       if (loading || minVisible > pageSize) {
         anchor = all.slice().sort(compare).slice(0, count).at(-1) ?? anchor;
@@ -125,12 +140,23 @@ export function createPages<T>(source: Rows<T>, query: Select, host: PagesHost):
     }
   }
 
-  const apply: Rows<T>['apply'] = (event) => {
-    if (event.type === 'subscription_ack') {
-      order = event.order ?? [];
-      compareColumns = compareRows(order, event.schema);
+  function setOrder({ order: keys = [], schema }: SubscriptionAck): void {
+    const before = sorting;
+    order = keys;
+    compareColumns = compareRows(order, schema);
+    sorting = JSON.stringify(order.map((key) => [key, schema.find(({ name }) => name === key.column)?.data_type]));
+    if (sorting !== before) {
+      dropAnchor();
     }
+  }
+
+  const apply: Rows<T>['apply'] = (event) => {
+    nextAck = event.type === 'subscription_ack' ? event : nextAck;
     isConsistent = source.apply(event);
+    if (isConsistent && nextAck) {
+      setOrder(nextAck);
+      nextAck = undefined;
+    }
     update();
     return isConsistent;
   };
@@ -162,6 +188,9 @@ export function createPages<T>(source: Rows<T>, query: Select, host: PagesHost):
       if (!Number.isSafeInteger(count) || count < 1) {
         throw new KalamError('INVALID_INPUT', `invalid number of rows: ${count}`);
       }
+      if (isConsistent && order.length === 0) {
+        throw new KalamError('UNSUPPORTED', 'loadMore does not support the order of this query');
+      }
       if (loading || !hasMore) {
         return loading?.promise;
       }
@@ -177,7 +206,7 @@ export function createPages<T>(source: Rows<T>, query: Select, host: PagesHost):
     },
     shrink() {
       const before = requested;
-      if (!loading || requested === confirmed) {
+      if (!loading || requested === confirmed || minVisible === pageSize) {
         [minVisible, confirmed, anchor] = [pageSize, pageSize + 1, undefined];
       }
       [requested, resizing, attempts, isConsistent] = [confirmed, undefined, 0, false];

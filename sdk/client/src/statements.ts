@@ -86,7 +86,16 @@ export function selectFrom(table: string, { where = {}, orderBy, limit, last }: 
   return { ...selectOf(sql, params), where, reverse };
 }
 
-/** Describes a SELECT. If it ends in ORDER BY and LIMIT, the limit becomes a parameter that has no other use. */
+/** Replaces strings, comments and the contents of parentheses with spaces. */
+function outermost(sql: string): string {
+  let depth = 0;
+  return sql.replace(/"[^"]*"|'[^']*'|--.*|\/\*[^]*?\*\/|[^]/g, (token) => {
+    depth += Number(token === '(') - Number(token === ')');
+    return depth > 0 || (token.length > 1 && token[0] !== '"') ? ' ' : token;
+  });
+}
+
+/** Describes a SELECT. If it ends in ORDER BY and LIMIT, the limit gets its own parameter, which paging can change. */
 export function selectOf(sql: string, params: readonly unknown[]): Select {
   const [, head = '', mark, digits] = /^([^]*\blimit\s+)(\$?)(\d+)[\s;]*$/i.exec(sql) ?? [];
   const limit = Number((mark ? params[Number(digits) - 1] : digits) ?? NaN);
@@ -94,7 +103,7 @@ export function selectOf(sql: string, params: readonly unknown[]): Select {
   if (!Number.isSafeInteger(limit) || limit < 0 || isInComment) {
     return { sql, params };
   }
-  if (limit === 0 || !/\border\s+by\b/i.test(head)) {
+  if (limit === 0 || !/\border\s+by\b/i.test(outermost(head))) {
     return { sql, params, limit };
   }
   const limitAt = mark && !new RegExp(`\\$${digits}\\b`).test(head) ? Number(digits) - 1 : params.length;
@@ -123,11 +132,7 @@ export const selects = (sql: string, columns: readonly string[]): boolean =>
  * `table`. It omits those that it cannot recognize with certainty.
  */
 export function conditionsOf({ sql, params }: Select, table: string): Select['where'] {
-  let depth = 0;
-  const outer = sql.replace(/'[^']*'|--.*|\/\*[^]*?\*\/|[^]/g, (token) => {
-    depth += Number(token === '(') - Number(token === ')');
-    return depth > 0 || token.length > 1 ? ' ' : token;
-  });
+  const outer = outermost(sql);
   const [, from = '', where = ''] =
     /\bfrom\b([^]*?)\bwhere\b([^]*?)(?:\b(?:group|order|limit)\b|;|$)/i.exec(outer) ?? [];
   if (/\b(or|case|between)\b/i.test(where) || /\bunion\b/i.test(outer)) {

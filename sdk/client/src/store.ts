@@ -174,7 +174,7 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
     pages = createPages(all, spec, {
       setParams(values) {
         subscription?.setParams?.(values);
-        return live.sync();
+        return subscription ? live.sync() : Promise.resolve();
       },
       changed: () => refresh(),
     });
@@ -456,7 +456,9 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
       if (change.after) {
         throw new KalamError('NOT_FOUND', `no row has the key ${$key}`);
       }
-      return source.run(rowRequest(change), { idempotencyKey: id, row: change }); // the key makes retries safe
+      // The key makes retries safe, but the server rejects it if the response is too large to store.
+      const run = (idempotencyKey?: string) => source.run(rowRequest(change), { idempotencyKey, row: change });
+      return run(id).catch((error) => (error.key_rejected ? run() : Promise.reject(error)));
     }
 
     const change = describe();
@@ -512,7 +514,17 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
         throw new KalamError('INVALID_INPUT', 'loadMore requires a query that ends in ORDER BY and LIMIT');
       }
       const end = subscribe(() => undefined); // starts the subscription if necessary, and keeps it running
-      await pages.loadMore(count).finally(end);
+      try {
+        if (snapshot.status === 'loading') {
+          await watch.ready();
+        }
+        if (snapshot.error) {
+          throw snapshot.error;
+        }
+        await pages.loadMore(count);
+      } finally {
+        end();
+      }
     },
     insert: (row) => write('insert', row) as Promise<Watched<T>>,
     update: (target, changes) => write('update', changes, target),
