@@ -1,8 +1,9 @@
 // Tests queued calls of functions that cannot run with an idempotency key.
 import assert from 'node:assert/strict';
-import { after, test } from 'node:test';
-import { Auth, createClient } from '@kalamdb/client';
+import { after, test, type TestContext } from 'node:test';
+import { Auth, core, createClient } from '@kalamdb/client';
 import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
+import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { createItems } from './lib/native.js';
 
@@ -48,4 +49,104 @@ test('a queued write can return a large binary value', async () => {
   await ann.ok('CREATE USER TABLE blobs (content BYTES)');
   await client.query('INSERT INTO blobs VALUES ($1) RETURNING *', [new Uint8Array(100_000)]);
   assert.equal(await ann.value('SELECT sum(length(content))::int FROM blobs'), 100_000);
+});
+
+await ann.all(`CREATE USER TABLE own (name TEXT, id TEXT DEFAULT gen_random_uuid()::text, doc JSON);
+  CREATE SHARED TABLE common (name TEXT, id TEXT DEFAULT gen_random_uuid()::text);
+  CREATE USER TABLE sizes (n INT); INSERT INTO sizes VALUES (0);
+  CREATE TABLE pings (n INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60);
+  CREATE FUNCTION add_own(who TEXT) RETURNS TEXT LANGUAGE sql AS $$
+    INSERT INTO own (name) VALUES (who) RETURNING id || repeat(' ', (SELECT n FROM sizes)) $$;
+  CREATE FUNCTION add_common(who TEXT) RETURNS TEXT LANGUAGE sql AS $$
+    INSERT INTO common (name) VALUES (who) RETURNING id || repeat(' ', 100000) $$`);
+
+/** Opens a client. Clients with the same items act like tabs whose claims have expired and whose messages are late. */
+async function openTab(items = createItems(new Map())) {
+  const queue = createQueue();
+  const storage = await openAsyncStorage(items);
+  return { queue, tab: createClient({ url: server.url, auth: Auth.jwt(ann.token!), storage, queue }) };
+}
+
+/** Delays the response to the first request that contains `text`. Resolves to a function that delivers it. */
+function holdResponse(t: TestContext, text: string) {
+  const { fetch } = globalThis;
+  return new Promise<(error?: Error) => void>((held) => {
+    const { mock } = t.mock.method(globalThis, 'fetch', async (url: string, init: RequestInit) => {
+      const response = await fetch(url, init);
+      if (String(init.body).includes(text)) {
+        mock.restore();
+        await new Promise<void>((done, fail) => held((error) => (error ? fail(error) : done())));
+      }
+      return response;
+    });
+  });
+}
+
+for (const [size, last] of [
+  [0, 'add_own'],
+  [100_000, '"COMMIT"'],
+] as const) {
+  test(`two tabs commit a call once if the second gets ${size} more bytes`, async (t) => {
+    const who = `tabs ${size}`;
+    const items = createItems(new Map());
+    await ann.ok('UPDATE sizes SET n = 100000 WHERE true');
+    const calling = (await openTab(items)).tab.call('add_own', { who });
+    const resumeFirst = await holdResponse(t, 'add_own');
+    await ann.ok(`UPDATE sizes SET n = ${size} WHERE true`);
+    const [resumeSecond] = await Promise.all([holdResponse(t, last), openTab(items)]);
+    resumeFirst();
+    const id = String(await calling).trim();
+    resumeSecond();
+    assert.deepEqual(await ann.rows('SELECT id FROM own WHERE name = $1', [who]), [[id]]);
+  });
+}
+
+test('a reload completes the stored attempt', async (t) => {
+  const disk = new Map<string, string>();
+  void (await openTab(createItems(disk))).tab.call('add_common', { who: 'before' });
+  await holdResponse(t, '"COMMIT"');
+  const { tab, queue } = await openTab(createItems(new Map(disk)));
+  await tab.call('add_common', { who: 'after' });
+  assert.deepEqual(await ann.rows('SELECT name FROM common ORDER BY name'), [['after'], ['before']]);
+  assert.deepEqual([queue.pending, queue.refused], [0, []]);
+});
+
+for (const name of ['visit', 'missing']) {
+  test(`a discarded call of ${name} is not stored again`, async (t) => {
+    const disk = new Map<string, string>();
+    const { tab, queue } = await openTab(createItems(disk));
+    const calling = tab.call(name, { who: 'secret' }, { idempotencyKey: name });
+    const resume = await holdResponse(t, 'secret');
+    await Promise.all([queue.discard({ key: name } as never), assert.rejects(calling, { code: 'DISCARDED' })]);
+    resume();
+    await tab.insert('visits', { name: 'next' });
+    assert.doesNotMatch([...disk.values()].join(), /secret/);
+    assert.deepEqual(await ann.rows("SELECT name FROM visits WHERE name = 'secret'"), []);
+  });
+}
+
+test('a write to a stream reports a lost response', async (t) => {
+  const writing = (await openTab()).tab.insert('pings', { n: 1 });
+  (await holdResponse(t, 'pings'))(new TypeError('fetch failed'));
+  await assert.rejects(writing, { code: 'NETWORK' });
+});
+
+test('a table is still queued after a batch that also writes to a stream', async (t) => {
+  const { tab, queue } = await openTab();
+  const statements = [{ sql: 'INSERT INTO pings VALUES (2)' }, { sql: "INSERT INTO visits VALUES ('batch')" }];
+  await tab[core].run({ statements });
+  void tab.query(statements[1].sql);
+  const resume = await holdResponse(t, 'visits');
+  assert.equal(queue.pending, 1);
+  resume();
+  await eventually(() => assert.equal(queue.pending, 0));
+});
+
+test('a watch inserts large rows and JSON that resembles a file, with and without a queue', async (t) => {
+  for (const one of [client, createClient({ url: server.url, auth: Auth.jwt(ann.token!) })]) {
+    t.after(() => one.disconnect());
+    for (const doc of [{ $kalamFile: 'aGk=' }, ['x'.repeat(100_000)]]) {
+      assert.deepEqual((await one.watch<{ doc: unknown }>('own', {}).insert({ doc })).doc, doc);
+    }
+  }
 });

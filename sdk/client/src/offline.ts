@@ -13,7 +13,7 @@ import { createOutbox, packed, tablesOf, UNKNOWN_USER, unpacked, type Outbox, ty
 import { createSender, MAX_QUEUED } from './sender.js';
 import type { DeviceStorage } from './storage.js';
 import type { Device } from './store.js';
-import { sizeOfFiles, toStoredFile, type StoredFile, type WithFiles } from './uploads.js';
+import { fileColumnsOf, sizeOfFiles, toStoredFile, withValues, type StoredFile, type WithFiles } from './uploads.js';
 import { createWrites, rowRequest, type RowWrite } from './writes.js';
 
 export { openAsyncStorage, type AsyncItems } from './async_storage.js';
@@ -109,7 +109,14 @@ async function toStored(
     request,
     createdAt: new Date(),
     ...(files && { files: stored }),
-    ...(row && { row: { ...row, values: take(row.values), keys: take(row.keys) } }),
+    ...(row && {
+      row: {
+        ...row,
+        fileColumns: fileColumnsOf(row, statements.params),
+        values: take(row.values),
+        keys: take(row.keys),
+      },
+    }),
   };
 }
 
@@ -269,7 +276,7 @@ function attachQueue(
       const { row: old, request } = rejected;
       const isResealed = old && (changes || rejected.error!.code === 'LOCKED');
       const revised = isResealed && core.keys ? await core.keys.revise(old, changes ?? {}) : changes;
-      const row = old && { ...old, id: key, values: { ...old.values, ...revised }, at: Date.now() };
+      const row = old && { ...withValues(old, { values: { ...revised } }), id: key, at: Date.now() };
       await add(
         row ? rowRequest(row, request.sql!.endsWith('RETURNING *')) : request,
         key,

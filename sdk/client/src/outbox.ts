@@ -14,9 +14,17 @@ export interface Stored extends QueuedWrite {
   error?: KalamError;
   claimedBy?: string;
   claimedUntil?: number;
+  /** True if more than one tab has claimed the write, so that another tab's request may be in progress. */
+  isTakenOver?: boolean;
   /** The COMMIT request and the response of a transaction that may have committed; see queued_transaction.ts. */
-  attempt?: { path: string; body: unknown; answer: SqlResponse };
+  attempt?: { path: string; body: SqlRequest; key: string; answer: SqlResponse };
 }
+
+/** Thrown if a write was removed, or changed by another tab, while this tab was sending it. */
+export class Superseded extends Error {}
+
+const versionOf = (write?: Stored) =>
+  String([write?.key, write?.attempt?.body.transaction_id, write?.isTakenOver, write?.error?.code]);
 
 /** A change to one write in the outbox. If `write` is absent, the write was removed. */
 export interface Update {
@@ -55,7 +63,8 @@ export interface Outbox {
   uid(): Promise<string>;
   /** Loads the writes and metadata that earlier pages have stored. */
   load(): Promise<void>;
-  change(updates: readonly Update[], durability?: 'strict'): Promise<void>;
+  /** Stores and announces the updates. Throws `Superseded` instead if the device no longer holds `expected`. */
+  change(updates: readonly Update[], durability?: 'strict', expected?: Stored): Promise<void>;
   /** Announces changes that are already stored to this tab and the others. */
   emit(updates: readonly Update[]): void;
 }
@@ -178,11 +187,18 @@ export function createOutbox(
       }
     },
 
-    async change(updates, durability) {
+    async change(updates, durability, expected) {
       const ids = await database.change(
         'writes',
-        (all) =>
-          Promise.all(
+        async (all) => {
+          // A corrupt record is replaced.
+          if (
+            expected &&
+            versionOf((await all.get(expected.id!).catch(() => expected)) as Stored) !== versionOf(expected)
+          ) {
+            return undefined;
+          }
+          return Promise.all(
             updates.map(async ({ key, write, id = write?.id ?? known.get(key)?.id }) => {
               if (!id) {
                 return write && all.add(write);
@@ -190,9 +206,13 @@ export function createOutbox(
               await (write ? all.put(id, write) : all.delete(id));
               return id;
             }),
-          ),
+          );
+        },
         durability,
       );
+      if (!ids) {
+        throw new Superseded();
+      }
       outbox.emit(updates.map((one, i) => (one.write ? { ...one, write: { ...one.write, id: ids[i] } } : one)));
     },
 

@@ -75,7 +75,7 @@ function toCell(input: unknown, type?: DataType, jsonStrings?: boolean): Cell {
   if (type === 'File' && isUpload(value)) {
     return encode({ id: '', sub: '', name: value.name ?? '', size: value.size, mime: value.type, sha256: '' });
   }
-  if (isStoredFile(value)) {
+  if (type === 'Bytes' && isStoredFile(value)) {
     return value.$kalamFile;
   }
   if (elementOf(type) && Array.isArray(value)) {

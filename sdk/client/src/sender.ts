@@ -5,19 +5,26 @@ import { claims } from './auth.js';
 import type { Core } from './core.js';
 import type { Database } from './database.js';
 import { KalamError, notify } from './errors.js';
-import { isKeyless, mayHaveRun, newKey, pause, post, type PostOptions } from './http.js';
-import type { Row, SqlResponse } from './messages.js';
+import { isKeyless, mayHaveRun, newKey, pause, post } from './http.js';
+import type { SqlResponse } from './messages.js';
 import type { QueueOptions } from './offline.js';
-import { packed, readWrite, tablesOf, type Outbox, type Stored } from './outbox.js';
+import { packed, readWrite, Superseded, tablesOf, type Outbox, type Stored } from './outbox.js';
 import { sendInTransaction } from './queued_transaction.js';
 import { keysOf } from './rows.js';
-import { toBody } from './uploads.js';
+import { toBody, withValues } from './uploads.js';
 import { rowRequest, writtenRow, type RowWrite, type Writes } from './writes.js';
 
 /** The maximum number of waiting writes per user, and of rejected writes that are retained. */
 export const MAX_QUEUED = 1000;
 const CLAIM_MS = 5000; // how long a tab's claim on a write lasts; it is safe for two tabs to send the same write
 const MAX_DELAY_MS = 5000;
+
+interface Claim {
+  write: Stored;
+  token: string;
+  /** True if the write is no longer stored, and is sent only to obtain its response. */
+  isRemoved?: boolean;
+}
 
 /** Returns the columns that identify the row in a response. */
 function keyColumns({ results: [result] }: SqlResponse): string[] {
@@ -99,17 +106,21 @@ async function markRejected(
 ): Promise<Stored> {
   const { key, id, row } = write;
   const later = row?.kind === 'insert' ? changesTo(write, outbox, nameOf) : [];
-  const values = Object.assign({}, row?.values, ...later.map((other) => other.row!.values)) as Row;
-  const rejected = { ...(later.length > 0 ? withRow(write, { ...row!, values }) : write), id, error: packed(error) };
+  const revised = later.reduce((all, other) => withRow(all, withValues(all.row!, other.row!)), write);
+  const rejected = { ...revised, attempt: undefined, error: packed(error) };
   const isRemoved = later.some((other) => other.row!.kind === 'remove');
   const before = outbox.refused();
   // After a unique violation, a row with this key may exist, so the changes that name the key are still sent.
   const merged = later.filter((other) => other.row!.after || error.sqlstate !== '23505');
   const dropped = [...merged, ...(before.length < MAX_QUEUED ? [] : before.slice(0, 1))];
-  await outbox.change([
-    { key, id, error: rejected.error, ...(!isRemoved && { write: rejected }) },
-    ...dropped.map((other) => ({ key: other.key, error: rejected.error })),
-  ]);
+  await outbox.change(
+    [
+      { key, id, error: rejected.error, ...(!isRemoved && { write: rejected }) },
+      ...dropped.map((other) => ({ key: other.key, error: rejected.error })),
+    ],
+    undefined,
+    write,
+  );
   return rejected;
 }
 
@@ -128,15 +139,18 @@ export function createSender(
   const me = newKey();
   let isSending = false;
   let isNew = false; // a write was queued since this tab last tried to claim one for sending
-  let uncertainKey: string | undefined; // the last write that may have run although it has failed
+  let uncertain: { key: string; error: KalamError } | undefined; // the last write that may have run although it has failed
   let wake = () => {};
   globalThis.addEventListener?.('online', () => wake());
+
+  const claimed = (write: Stored): Stored =>
+    database.isShared ? { ...write, claimedBy: me, claimedUntil: Date.now() + CLAIM_MS } : write;
 
   /**
    * Claims the next write for this tab to send. Returns `busy` if another tab holds the claim, or undefined if there is
    * no write.
    */
-  async function claim(): Promise<{ write: Stored; token: string } | 'busy' | undefined> {
+  async function claim(): Promise<Claim | 'busy' | undefined> {
     if (callers.size === 0 && !outbox.all().some((write) => !write.error)) {
       return undefined; // nothing to send, so do not request credentials
     }
@@ -150,7 +164,8 @@ export function createSender(
             return 'busy';
           }
           if (database.isShared) {
-            await all.put(id, { ...write, claimedBy: me, claimedUntil: Date.now() + CLAIM_MS });
+            write.isTakenOver ||= (write.claimedBy ?? me) !== me;
+            await all.put(id, claimed(write));
           }
           return { write, token };
         }
@@ -158,28 +173,33 @@ export function createSender(
       // Another tab may have sent one of this tab's writes without announcing the response. Send the write again: its
       // idempotency key makes the server return the stored response.
       const write = outbox.all().find((one) => callers.has(one.key) && one.user === owner && !one.error);
-      return write && { write, token };
+      return write && { write, token, isRemoved: true };
     });
   }
 
   /** Returns true if a write may be sent to a STREAM table, whose rows are transient and must not be repeated. */
   const isRecent = ({ key, createdAt }: Stored) =>
-    callers.has(key) && key !== uncertainKey && Date.now() - createdAt.getTime() <= CLAIM_MS;
+    callers.has(key) && key !== uncertain?.key && Date.now() - createdAt.getTime() <= CLAIM_MS;
 
-  function rememberStreams({ request }: Stored): void {
-    outbox.streams = [...new Set([...outbox.streams, ...tablesOf(request)])].filter(Boolean);
-    database.write('streams', outbox.streams).catch(() => undefined);
+  /** Records the request's table as a stream. If it has several tables, some of them may be ordinary ones. */
+  function rememberStream({ request }: Stored): void {
+    const [table, ...others] = new Set(tablesOf(request));
+    if (table && others.length === 0 && !outbox.streams.includes(table)) {
+      outbox.streams = [...outbox.streams, table];
+      database.write('streams', outbox.streams).catch(() => undefined);
+    }
   }
 
   /** Removes a write to a STREAM table from the queue, and sends it only if it is recent. */
   async function sendUnqueued(write: Stored): Promise<void> {
     const { key, id, request, row } = write;
-    rememberStreams(write);
+    rememberStream(write);
     await database.change('writes', (all) => all.delete(id!));
-    const isLate = !isRecent(write);
-    const sending = isLate
-      ? Promise.reject(new KalamError('DROPPED', 'the queued write to a STREAM table expired before it could be sent'))
-      : run(request, { row });
+    const reason =
+      key === uncertain?.key
+        ? uncertain.error
+        : new KalamError('DROPPED', 'the queued write to a STREAM table has expired');
+    const sending = isRecent(write) ? run(request, { row }) : Promise.reject(reason);
     outbox.emit([
       await sending.then(
         (answer) => ({ key, answer }),
@@ -188,46 +208,35 @@ export function createSender(
     ]);
   }
 
-  /** Sends a write in one request with its idempotency key. */
-  async function postWrite(write: Stored, token: string): Promise<SqlResponse> {
-    const request = (body: unknown, more?: PostOptions) =>
-      post<SqlResponse>(servers, '/v1/api/sql', body, { ...more, token, repeatable: false });
-    const body = await toBody(write.request, write, request);
-    const { fetch } = callers.get(write.key) ?? {};
-    const response = await request(body, { idempotencyKey: write.key, isKeyOptional: isRecent(write), fetch });
-    if (response.key_ignored) {
-      rememberStreams(write);
-    }
-    return response;
-  }
-
   /** Sends a write so that it commits at most once. A renewed token is not used, because its user could differ. */
   async function sendIdempotent(write: Stored, token: string): Promise<SqlResponse> {
     const request: Core['request'] = (path, body, more) =>
       post(servers, path, body, { ...more, token, repeatable: false });
-    let rejection: unknown;
-    if (!write.attempt) {
+    const body = await toBody(write.request, write, (lookup) => request('/v1/api/sql', lookup));
+    const isForm = body instanceof FormData; // a transaction cannot upload files
+    if (!write.attempt || isForm) {
       try {
-        return await postWrite(write, token);
+        const { fetch } = callers.get(write.key) ?? {};
+        const options = { idempotencyKey: write.key, isKeyOptional: isRecent(write), fetch };
+        const response = await request<SqlResponse>('/v1/api/sql', body, options);
+        if (response.key_ignored) {
+          rememberStream(write);
+        }
+        return response;
       } catch (error) {
-        if (isKeyless(error as KalamError) || !(error as { key_rejected?: boolean }).key_rejected) {
+        if (isForm || isKeyless(error as KalamError) || !(error as { key_rejected?: boolean }).key_rejected) {
           throw error;
         }
-        rejection = error;
       }
     }
-    const body = await toBody(write.request, write, (lookup) => request('/v1/api/sql', lookup));
-    if (body instanceof FormData) {
-      throw rejection ?? new KalamError('UNSUPPORTED', 'a transaction cannot upload files', { status: 400 });
-    }
-    return sendInTransaction({ ...write, request: body }, request, (attempt) => {
-      const claim = database.isShared && { claimedBy: me, claimedUntil: Date.now() + CLAIM_MS };
-      return outbox.change([{ key: write.key, write: { ...write, ...claim, attempt } }], 'strict');
+    return sendInTransaction({ ...write, request: body }, request, async (attempt) => {
+      await outbox.change([{ key: write.key, write: claimed({ ...write, attempt }) }], 'strict', write);
+      write.attempt = attempt;
     });
   }
 
-  /** Sends one write. Returns true if the outcome is final, and false if the write must be retried. */
-  async function send({ write, token }: { write: Stored; token: string }): Promise<boolean> {
+  /** Sends one write. Returns true if the outcome is final. Otherwise returns false or throws, and must be retried. */
+  async function send({ write, token, isRemoved }: Claim): Promise<boolean> {
     try {
       if (write.row?.after) {
         throw new KalamError('NOT_FOUND', 'the write depends on a queued insert that did not succeed', { status: 404 });
@@ -237,13 +246,21 @@ export function createSender(
       await keys?.confirm(write.request);
       await finish(outbox, write, response);
     } catch (cause) {
-      const error = cause as KalamError;
+      if (cause instanceof Superseded && !isRemoved) {
+        return false;
+      }
+      const error =
+        cause instanceof Superseded
+          ? new KalamError('DISCARDED', 'another tab has removed the write', { status: 409 })
+          : (cause as KalamError);
       if (isKeyless(error)) {
         await sendUnqueued(write);
+      } else if (isPermanent(error) && isRemoved) {
+        outbox.emit([{ key: write.key, error: packed(error) }]);
       } else if (isPermanent(error)) {
         notify(onConflict, await markRejected(outbox, write, error, nameOf), error);
       } else {
-        uncertainKey = mayHaveRun(error) ? write.key : uncertainKey;
+        uncertain = mayHaveRun(error) ? { key: write.key, error } : uncertain;
         await (error.status === 401 && tokens.renew(token));
         return false;
       }

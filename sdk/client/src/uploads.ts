@@ -27,15 +27,30 @@ export interface WithFiles {
 
 const CHUNK_BYTES = 3 << 12; // a multiple of 3, so that the base64 of the chunks can be joined
 
+/** The value must be known to be binary, because a JSON value can have the same keys. */
 export const isStoredFile = (value: unknown): value is StoredFile =>
   typeof (value as StoredFile)?.$kalamFile === 'string';
 
 export const isUpload = (value: unknown): value is Upload => value instanceof Blob || isStoredFile(value);
 
+/** Returns the columns of a row whose values are files. `params` starts with those values. */
+export const fileColumnsOf = (row?: RowWrite, params: readonly unknown[] = Object.values(row?.values ?? {})) =>
+  Object.keys(row?.values ?? {}).filter((name, i) => params[i] instanceof Blob || row!.fileColumns?.includes(name));
+
+/** Returns a copy of a queued row in which some values are replaced. */
+export function withValues(row: RowWrite, changes: Pick<RowWrite, 'values' | 'fileColumns'>): RowWrite {
+  const values = { ...row.values, ...changes.values };
+  const retained = row.fileColumns?.filter((name) => isStoredFile(values[name])) ?? [];
+  return { ...row, values, fileColumns: [...retained, ...(changes.fileColumns ?? [])] };
+}
+
 /** Returns the total size of the files of these requests. */
 export const sizeOfFiles = (requests: readonly WithFiles[]) =>
   requests
-    .flatMap(({ files = {}, row }) => [...Object.values(files), ...Object.values(row?.values ?? {}).filter(isUpload)])
+    .flatMap(({ files = {}, row }) => [
+      ...Object.values(files),
+      ...fileColumnsOf(row).map((name) => row!.values[name] as Upload),
+    ])
     .reduce((sum, file) => sum + ('size' in file ? file.size : file.byteLength), 0);
 
 export async function toStoredFile(file: Upload | Uint8Array): Promise<StoredFile> {
@@ -78,7 +93,7 @@ export async function toBody(
   // The first parameters of a single-row write are its column values.
   const { sql = '', params = [], namespace_id } = request;
   const columns = Object.keys(row?.values ?? {});
-  const candidates = columns.filter((_, i) => isUpload(params[i]));
+  const candidates = fileColumnsOf(row, params);
   if (candidates.length === 0) {
     const json = await withParams(request);
     return files ? toForm(json, files) : json;

@@ -11,6 +11,8 @@ export interface RowWrite {
   readonly table: string;
   /** The values to write, by column, as the caller passed them. */
   readonly values: Readonly<Record<string, unknown>>;
+  /** The columns whose `Blob` the queue has replaced with a `StoredFile`. */
+  readonly fileColumns?: readonly string[];
   /** The key columns and values that identify an existing row. */
   readonly keys: Readonly<Record<string, unknown>>;
   /**
