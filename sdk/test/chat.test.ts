@@ -21,8 +21,8 @@ const read = (path: string) => readFileSync(join(repository, path), 'utf8');
 const config = { 'auth.allow_signup': true, 'auth.confirm_email': false, 'logging.requests': 'failed' };
 const PHONE = { viewport: { width: 375, height: 700 }, isMobile: true, hasTouch: true, colorScheme: 'dark' } as const;
 
-async function start(t: TestContext) {
-  const server = await Server.start({ config });
+async function start(t: TestContext, more = {}) {
+  const server = await Server.start({ config: { ...config, ...more } });
   t.after(() => server.stop());
   return { server, chat: await createChat(t, server) };
 }
@@ -62,6 +62,7 @@ test('the policies resist a hostile member, a removed member and an outsider', a
     ['ada', 'ben', 'eve'].map(async (name) => {
       await server.createUser(name);
       const client = createClient({ url: server.url, auth: Auth.basic(name, password) });
+      await assert.rejects(client.insert('team.people', { name: 'Assistant ' }), { sqlstate: '23514' });
       await client.insert('team.people', { name });
       return client;
     }),
@@ -116,6 +117,7 @@ test('the policies resist a hostile member, a removed member and an outsider', a
       ([column, value]) => `INSERT INTO team.messages (room, body, ${column}) VALUES (${room}, 'x', '${value}')`,
     ),
     `INSERT INTO team.typing (room, sender) VALUES (${room}, 'ada')`,
+    `INSERT INTO team.typing (room, typed_at) VALUES (${room}, '2100-01-01')`,
     `INSERT INTO team.typing (room, draft) VALUES (${room}, 'x')`,
     `INSERT INTO team.reactions VALUES (${room}, ${id}, '👀', 'ada')`,
     "UPDATE team.reactions SET sender = 'ada' WHERE TRUE",
@@ -212,6 +214,22 @@ test('an invitation survives the confirmation email, and each write is one reque
   await reads('Hello');
   const targets = statements.map((sql) => /team\W+(\w+)/.exec(sql)?.[1] ?? sql);
   assert.deepEqual(targets.sort(), ['join_room', 'messages', 'people', 'typing']);
+});
+
+test('scrolling stops at the limit on the size of a result', { tier: 'slow' }, async (t) => {
+  const browser = await startBrowser(t);
+  const { server, chat } = await start(t, { 'live.max_result_bytes': 300_000 });
+  const ada = await signUp(browser, await chat.serve(), 'Ada');
+  await ada.enter('New room', 'Lisbon');
+  await ada.shows('main h2', 'Lisbon');
+  await server.root().ok(`INSERT INTO team.messages (room, body)
+    SELECT id, repeat('x', CASE WHEN i < 60 THEN 8000 ELSE 1 END) FROM team.rooms, generate_series(1, 110) i`);
+  await ada.page.locator('.older').evaluate((element) => element.scrollIntoView());
+  await ada.button('Try again').waitFor();
+  await ada.send('Still live');
+  await ada.reads('Still live');
+  await ada.shows('.older');
+  assert.equal(ada.received.match(/SUBSCRIPTION_FAILED/g)!.length, 1);
 });
 
 const slow = { tier: 'slow', singleGroup: 'server internals' } as const;

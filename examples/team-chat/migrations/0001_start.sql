@@ -4,7 +4,7 @@ CREATE NAMESPACE team;
 -- OWNER_COLUMN includes a row in its owner's export, and deletes it when the account is erased.
 CREATE TABLE team.people (
   id TEXT PRIMARY KEY DEFAULT CURRENT_USER(),
-  name TEXT NOT NULL CHECK (length(name) BETWEEN 1 AND 40)
+  name TEXT NOT NULL CHECK (length(name) BETWEEN 1 AND 40 AND (id = 'backend' OR name !~* '^\W*assistant\W*$'))
 ) WITH (OWNER_COLUMN = 'id');
 CREATE TABLE team.rooms (
   id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(),
@@ -97,8 +97,10 @@ CREATE TABLE team.typing (
 ) WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 3);
 CREATE POLICY see ON team.typing FOR SELECT
   USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
-CREATE POLICY send ON team.typing FOR INSERT WITH CHECK (sender = CURRENT_USER() AND draft IS NULL
-  AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+CREATE POLICY send ON team.typing FOR INSERT
+  WITH CHECK (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+REVOKE INSERT ON team.typing FROM authenticated;
+GRANT INSERT (room) ON team.typing TO authenticated;
 
 -- The assistant's queue delivers a question again 10 seconds after a worker crashes.
 INSERT INTO team.people VALUES ('backend', 'Assistant');

@@ -50,7 +50,10 @@ export function Room({ me, room }: { me: TeamPeople; room: InboxRow }) {
         <div className="thread" ref={thread}>
           <div role="log">
             <Alert error={paging.error} />
-            {live && messages.hasMore && <WhenVisible key={rows.length} className="older" run={loadOlder} />}
+            {!!paging.error && <button onClick={loadOlder}>Try again</button>}
+            {live && messages.hasMore && !paging.error && (
+              <WhenVisible key={rows.length} className="older" run={loadOlder} />
+            )}
             {live && !messages.hasMore && (
               <div className="empty">
                 <h1>Welcome to {room.name}</h1>

@@ -27,7 +27,7 @@ export interface MessageRow extends TeamMessages {
   reactions: [emoji: string, sender: string][] | null;
 }
 export const MESSAGES = `
-  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.reply_to, m.attachment, FILE_URL(m.attachment, 3600) AS link,
+  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.reply_to, m.attachment, FILE_URL(m.attachment, 86400) AS link,
     p.name AS author, left(coalesce(nullif(q.body, ''), q.attachment ->> 'name'), 120) AS quote,
     (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions
       WHERE room = m.room AND message = m.id) AS reactions
