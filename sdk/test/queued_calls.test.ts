@@ -111,6 +111,23 @@ test('a reload completes the stored attempt', async (t) => {
   assert.deepEqual([queue.pending, queue.refused], [0, []]);
 });
 
+test('a tab that takes over a call commits it, unless sharding has reserved its key', async (t) => {
+  async function open(disk: Map<string, string>) {
+    const own = await openAsyncStorage(createItems(disk));
+    const storage = { ...own, openDatabase: (name: string) => ({ ...own.openDatabase!(name), isShared: true }) };
+    const queue = createQueue();
+    return { queue, tab: createClient({ url: server.url, auth: Auth.jwt(ann.token!), storage, queue }) };
+  }
+  const disk = new Map<string, string>();
+  (await open(disk)).tab.call('add_common', { who: 'taken' }).catch(() => undefined);
+  await holdResponse(t, 'add_common');
+  const expired = [...disk].map(([name, text]) => [name, text.replace(/(?<="claimedUntil":)\d+/, '0')] as const);
+  const { tab, queue } = await open(new Map(expired));
+  await tab.insert('visits', { name: 'next' });
+  const count = await ann.value("SELECT count(*)::int FROM common WHERE name = 'taken'");
+  assert.deepEqual([count, queue.refused.length], process.env.KL_IT_GROUPS === '2' ? [0, 1] : [1, 0]);
+});
+
 for (const name of ['visit', 'missing']) {
   test(`a discarded call of ${name} is not stored again`, async (t) => {
     const disk = new Map<string, string>();
