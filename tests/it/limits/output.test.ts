@@ -9,15 +9,15 @@ import { Wire } from '../lib/wire.js';
 
 /** Returns a small value whose text has about 4^depth bytes. */
 const nested = (depth: number) => `${'ARRAY[ROW('.repeat(depth)}'"'${')]'.repeat(depth)}`;
-/** Returns an array whose elements take microseconds to print. */
-const floats = (n: number) => `ARRAY(SELECT 1e-300::float8 / 3 FROM generate_series(1, ${n}))`;
+/** Returns an array that takes long to print, although its text is short. */
+const floats = (n: number) => `ARRAY(SELECT 0.5::float8 FROM generate_series(1, ${n}))`;
 
 let server: Server, eve: Client, wire: Wire, agent: Agent;
 before(async () => {
   server = await Server.start();
   await server.root().ok('CREATE USER TABLE t (id INT PRIMARY KEY, n INT, v FLOAT8[])');
   eve = await server.createUser('eve');
-  await eve.ok(`INSERT INTO t SELECT i, 0, ${floats(150)} FROM generate_series(1, 8) g(i)`);
+  await eve.ok(`INSERT INTO t SELECT i, 0, ${floats(10_000)} FROM generate_series(1, 8) g(i)`);
   wire = await Wire.connect(server, { user: 'eve' });
   agent = await Agent.create(eve);
 });
@@ -60,12 +60,12 @@ test('a result that exhausts the budget after some rows has each row once', asyn
     }
   }
   assert.deepEqual(await eve.rows('SELECT DISTINCT n FROM t'), [[4]]);
-  assert.deepEqual(ids(await agent.rows('SELECT id, v[1:40] FROM t')), all);
+  assert.deepEqual(ids(await agent.rows('SELECT id, v[1:300] FROM t')), all);
 });
 
 test('the timeout interrupts the encoding, and the error states if the write has committed', async () => {
   const columns = Array(1200).fill('v').join();
-  await eve.ok(`INSERT INTO t VALUES (9, 0, ${floats(2000)})`);
+  await eve.ok(`INSERT INTO t VALUES (9, 0, ${floats(20_000)})`);
   await wire.rows('SET statement_timeout = 500');
   await assert.rejects(wire.rows(`SELECT ${columns} FROM t WHERE id = 9`), /57014/);
   await assert.rejects(
