@@ -22,7 +22,7 @@ static void boot(void **state) {
     t = kl_cat_table(cat, KL_S("system"), KL_S("users"));
     assert_int_equal(t->id, KL_SYS_USERS);
     assert_int_equal(t->type, KL_TABLE_SYSTEM);
-    assert_int_equal(t->n_cols, 20);
+    assert_int_equal(t->n_cols, 21);
     assert_int_equal(t->n_pk, 1);
     assert_int_equal(t->pk[0], 0);
     assert_true(t->cols[3].nullable);
