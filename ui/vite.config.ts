@@ -24,7 +24,7 @@ export default defineConfig({
           groups: [
             { name: 'start', tags: ['$initial'] },
             { name: 'shared', test: /ui\/src\/(parts|data)\/\w+\.tsx?$/, minShareCount: 2 },
-            { name: 'small_pages', test: /ui\/src\/pages\/(?!(sql|data|metrics|agents)\/)/ },
+            { name: 'small_pages', test: /ui\/src\/pages\/(?!(sql|data|metrics)\/)/ },
           ],
         },
       },
