@@ -526,8 +526,10 @@ static void *writer_main(void *arg) {
     current_writer = w;
     pthread_mutex_lock(&w->busy);
     kl__writer_refresh(w);
+    const void *last_task = NULL;
     for (;;) {
         if (!kl__pipeline_is_empty(w)) {
+            kl__watchdog_progress(watchdog, "ending commits", last_task);
             kl__pipeline_wait(w);
             kl__writer_end_due_commits(w);
         }
@@ -554,7 +556,8 @@ static void *writer_main(void *arg) {
         uint64_t n = 0;
         for (struct kl_task *next; list != NULL; list = next, n++) {
             next = list->next;
-            kl__watchdog_progress(watchdog, "running a task", function_of(list));
+            last_task = function_of(list);
+            kl__watchdog_progress(watchdog, "running a task", last_task);
             list->run(list);
         }
         if (n > w->engine->stats.batch_max) {
