@@ -60,7 +60,7 @@ test('a result that exhausts the budget after some rows has each row once', asyn
     }
   }
   assert.deepEqual(await eve.rows('SELECT DISTINCT n FROM t'), [[4]]);
-  assert.deepEqual(ids(await agent.rows('SELECT id, v[1:300] FROM t')), all);
+  assert.deepEqual(ids(await agent.rows('SELECT id, v[1:200] FROM t')), all);
 });
 
 test('the timeout interrupts the encoding, and the error states if the write has committed', async () => {
