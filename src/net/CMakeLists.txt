@@ -1,6 +1,6 @@
 # Subdirectories, lowest layer first. Each may use only those before it, and the files of this directory may use
 # all of them. scripts/layers.ts enforces this.
-set(folders parts core ws pg routes)
+set(folders parts core ws pg routes supabase)
 
 # The code that needs no server. Unit tests and fuzz targets link only this library.
 file(GLOB parts CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/parts/*.c)
@@ -8,7 +8,7 @@ add_library(kl_net_parts STATIC ${parts})
 target_include_directories(kl_net_parts PUBLIC ${CMAKE_SOURCE_DIR}/src)
 target_link_libraries(kl_net_parts PUBLIC kl_messages kl_auth kl_types kl_base xxhash OpenSSL::Crypto)
 
-file(GLOB sources CONFIGURE_DEPENDS *.c core/*.c ws/*.c pg/*.c routes/*.c)
+file(GLOB sources CONFIGURE_DEPENDS *.c core/*.c ws/*.c pg/*.c supabase/*.c routes/*.c)
 
 # The Admin UI is rebuilt when its sources change. It also depends on build/deps, because it cannot be built until
 # scripts/setup.sh has installed its tools there.
@@ -30,5 +30,5 @@ set_source_files_properties(routes/oauth_consent.c PROPERTIES COMPILE_DEFINITION
 set_source_files_properties(routes/openapi.c PROPERTIES COMPILE_DEFINITIONS KL_OPENAPI="${CMAKE_SOURCE_DIR}/api/openapi.json"
     OBJECT_DEPENDS ${CMAKE_SOURCE_DIR}/api/openapi.json)
 target_include_directories(kl_net PUBLIC ${CMAKE_SOURCE_DIR}/src)
-target_link_libraries(kl_net PUBLIC kl_net_parts kl_assets_sdk kl_pgwire kl_mcp kl_live kl_engine kl_oidc kl_auth kl_http kl_messages kl_types kl_crypto kl_os kl_base
+target_link_libraries(kl_net PUBLIC kl_net_parts kl_assets_sdk kl_pgwire kl_mcp kl_supabase kl_live kl_engine kl_oidc kl_auth kl_http kl_messages kl_types kl_crypto kl_os kl_base
     PkgConfig::UV ZLIB::ZLIB OpenSSL::SSL)

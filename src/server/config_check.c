@@ -254,8 +254,50 @@ static enum kl_rc check_mail(struct kl_config_loader *l) {
     return KL_OK;
 }
 
+static bool is_internal_schema(const char *name) {
+    static const char *const others[] = {"auth", "cron", "dba", "information_schema", "storage"};
+    for (size_t i = 0; i < KL_LEN(others); i++) {
+        if (strcasecmp(name, others[i]) == 0) {
+            return true;
+        }
+    }
+    return kl_namespace_is_system(kl_slice_str(name)) || strncasecmp(name, "pg_", 3) == 0;
+}
+
+/* Checks the [supabase] section, if it is enabled. No error repeats a key. */
+static enum kl_rc check_supabase(struct kl_config_loader *l) {
+    const struct kl_config *c = l->config;
+    if (!c->supabase_enabled) {
+        return KL_OK;
+    }
+
+    const char *secret = c->supabase_secret_key;
+    if (c->supabase_publishable_key[0] == '\0') {
+        return FAIL(l, supabase_publishable_key, NULL, "is required if supabase.enabled is true");
+    }
+    if (secret[0] != '\0' && (strlen(secret) < MIN_SECRET || strcmp(secret, c->supabase_publishable_key) == 0)) {
+        return FAIL(l, supabase_secret_key, NULL,
+            "must have at least %d bytes and differ from the publishable key; generate one with `openssl rand -hex 32`",
+            MIN_SECRET);
+    }
+    if (c->supabase_url[0] != '\0' && !is_origin(c->supabase_url, true)) {
+        return FAIL(l, supabase_url, c->supabase_url, "must be http(s)://host[:port] without a path");
+    }
+
+    if (c->supabase_schemas.count == 0) {
+        return FAIL(l, supabase_schemas, NULL, "must name at least one schema");
+    }
+    for (size_t i = 0; i < c->supabase_schemas.count; i++) {
+        if (is_internal_schema(c->supabase_schemas.items[i])) {
+            return FAIL(l, supabase_schemas, c->supabase_schemas.items[i], "must not name a schema of the server");
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_config__check(struct kl_config_loader *l) {
     KL_TRY(check_mail(l));
+    KL_TRY(check_supabase(l));
     KL_TRY(check_host(l));
     if (l->config->storage_data_path[0] == '\0') {
         return FAIL(l, storage_data_path, NULL, "must name a directory");

@@ -452,10 +452,11 @@ static bool cannot_have_committed(const struct kl_net__request *r) {
     return body->transaction_id.len > 0 && !may_commit;
 }
 
-/* Returns true if the request is idempotent. Streams use producer ids for this instead of an Idempotency-Key. */
+/* Returns true if the request is idempotent. Streams use producer ids for this instead of an Idempotency-Key, and
+ * the Supabase API has neither. */
 static bool is_idempotent(const struct kl_net__request *r) {
     if (!kl_slice_starts_with(r->path, KL_NET__STREAMS)) {
-        return r->headers.idempotency_key.len > 0;
+        return r->headers.idempotency_key.len > 0 && r->put_error == NULL;
     }
     const struct kl_slice method = r->head.method;
     return kl_slice_eq_str(method, "PUT") ||
@@ -473,7 +474,7 @@ static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *
     bool consumer = kl_slice_starts_with(f->request->path, KL_S("/v1/api/topics/")) &&
                     !kl_slice_eq_str(f->request->path, "/v1/api/topics/publish");
     bool refused = rc == KL_OK && (is_error(c->response, KL_E_NOT_LEADER) || (consumer && c->response->status == 503));
-    refused |= rc == KL_OK && f->is_sharded && kl_http_header(c->response, "x-kalam-not-leader").ptr != NULL;
+    refused |= rc == KL_OK && kl_http_header(c->response, "x-kalam-not-leader").ptr != NULL;
     if (is_for_other_group(f) && (refused || rc != KL_OK)) {
         kl__group_skip_node(kl_net__engine(f->request), f->group, f->target);
     }

@@ -389,7 +389,12 @@ struct kl_net__request {
     struct kl_net__forward *forward; /* forwarding state while another node handles the request, else NULL */
     /* cancels the operation that currently holds the request; may be NULL */
     void (*on_cancel)(struct kl_net__request *r);
-    struct kl_net__mcp *mcp;       /* state of an MCP request (mcp_route.c); NULL for other paths */
+    struct kl_net__mcp *mcp; /* state of an MCP request (mcp_route.c); NULL for other paths */
+    /* Set only under the prefixes of the Supabase API (net/supabase/). Appends an error to `out` in the format of that
+     * protocol, and returns its HTTP status. `status` is the one that the native API would send. */
+    int (*put_error)(struct kl_net__request *r, int status, const struct kl_err *err);
+    void (*on_identified)(struct kl_net__request *r); /* callback of kl_net__supabase_identify */
+    void *supabase;                                   /* state of the endpoint; allocated in the arena */
     struct kl_net__stream *stream; /* state of a durable stream request (stream.h); NULL for other paths */
     /* Called four times per second while an asynchronous operation holds the request, unless NULL. It must not release
      * the request. */

@@ -31,8 +31,13 @@ static void respond_rate_limited(struct kl_task *t) {
     if (!kl_net__request_release(r)) {
         return;
     }
+    if (r->put_error != NULL) {
+        struct kl_err err = {0};
+        kl_net__respond_failure(r, kl_fail(&err, KL_E_RATE_LIMIT, "too many requests from this address"), &err);
+        return;
+    }
     char reset[24];
-    snprintf(reset, sizeof reset, "%lld", (long long)(kl_clock_wall_us() / 1000000 + 1));
+    snprintf(reset, sizeof reset, "%lld", (long long)kl_clock_wall_us() / 1000000 + 1);
     kl_net__add_retry(r);
     kl_net__add_header(r, "x-ratelimit-reset", kl_slice_str(reset));
     kl_buf_clear(&r->out);

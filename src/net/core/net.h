@@ -25,6 +25,15 @@ struct kl_net_postgres {
     size_t max_params, max_sql_bytes;
     struct kl_temp_space *temp_space; /* for large results; must outlive the server */
 };
+/* The settings of the API for Supabase's clients (net/supabase/). */
+struct kl_net_supabase {
+    bool enabled, public_access;
+    const char *url;                             /* an origin, or empty */
+    struct kl_slice publishable_key, secret_key; /* the secret key may be empty */
+    const char *const *schemas, *const *redirect_urls;
+    size_t n_schemas, n_redirect_urls;
+    int64_t max_rows, session_days;
+};
 struct kl_net_options {
     struct kl_engine *engine;
     struct kl_live *live;
@@ -55,6 +64,7 @@ struct kl_net_options {
     size_t n_trusted_proxies;
     struct kl_net_cors cors;
     struct kl_net_postgres postgres;
+    struct kl_net_supabase supabase;
     const char *public_origin; /* URL under which clients reach the server, or NULL */
     bool ui;                   /* serve the Admin UI */
     const char *ui_path;       /* directory with the UI files, or NULL to use those embedded in the binary */

@@ -74,6 +74,8 @@ static void add_cors(struct kl_net__request *r) {
     }
     if (kl_slice_starts_with(r->path, KL_NET__STREAMS)) {
         add_header_str(r, "access-control-expose-headers", STREAM_HEADERS_OUT);
+    } else if (r->put_error != NULL) {
+        add_header_str(r, "access-control-expose-headers", "Content-Range");
     }
 }
 
@@ -93,7 +95,7 @@ void kl_net__preflight(struct kl_net__request *r) {
     const struct kl_net_cors *cors = &r->loop->net->options.cors;
     if (r->headers.origin.len && kl_net__origin_allowed(r->loop->net, r->headers.origin)) {
         struct kl_slice requested = kl_net__header(r, "access-control-request-headers");
-        bool any = cors->headers && strcmp(cors->headers, "*") == 0;
+        bool any = r->put_error != NULL || (cors->headers && strcmp(cors->headers, "*") == 0);
         char age[16];
         snprintf(age, sizeof age, "%u", cors->max_age_s);
         add_header_str(r, "access-control-allow-methods", cors->methods ? cors->methods : "");
@@ -112,13 +114,13 @@ static const char *reason_of(int status) {
         int status;
         const char *reason;
     } reasons[] = {{200, "OK"}, {101, "Switching Protocols"}, {201, "Created"}, {202, "Accepted"}, {204, "No Content"},
-        {206, "Partial Content"}, {302, "Found"}, {303, "See Other"}, {304, "Not Modified"},
+        {206, "Partial Content"}, {300, "Multiple Choices"}, {302, "Found"}, {303, "See Other"}, {304, "Not Modified"},
         {308, "Permanent Redirect"}, {400, "Bad Request"}, {401, "Unauthorized"}, {403, "Forbidden"},
-        {404, "Not Found"}, {405, "Method Not Allowed"}, {409, "Conflict"}, {410, "Gone"}, {413, "Payload Too Large"},
-        {415, "Unsupported Media Type"}, {416, "Range Not Satisfiable"}, {422, "Unprocessable Content"},
-        {426, "Upgrade Required"}, {428, "Precondition Required"}, {429, "Too Many Requests"},
-        {431, "Request Header Fields Too Large"}, {500, "Internal Server Error"}, {501, "Not Implemented"},
-        {502, "Bad Gateway"}, {503, "Service Unavailable"}, {507, "Insufficient Storage"}};
+        {404, "Not Found"}, {405, "Method Not Allowed"}, {406, "Not Acceptable"}, {409, "Conflict"}, {410, "Gone"},
+        {413, "Payload Too Large"}, {415, "Unsupported Media Type"}, {416, "Range Not Satisfiable"},
+        {422, "Unprocessable Content"}, {426, "Upgrade Required"}, {428, "Precondition Required"},
+        {429, "Too Many Requests"}, {431, "Request Header Fields Too Large"}, {500, "Internal Server Error"},
+        {501, "Not Implemented"}, {502, "Bad Gateway"}, {503, "Service Unavailable"}, {507, "Insufficient Storage"}};
     for (size_t i = 0; i < sizeof reasons / sizeof reasons[0]; i++) {
         if (reasons[i].status == status) {
             return reasons[i].reason;
@@ -285,7 +287,22 @@ void kl_net__log_request(struct kl_net__request *r, int status, const char *code
                                           .ended_ns = end_ns});
 }
 
+/* Responds with an error in the format of r->put_error. */
+static void respond_translated(struct kl_net__request *r, int status, const char *code, const struct kl_err *err) {
+    kl_net__trim_out(r);
+    kl_buf_clear(&r->out);
+    status = r->put_error(r, status, err);
+    kl_net__log_request(r, status, code, err->msg);
+    kl_net__respond_json(r, status);
+}
+
 void kl_net__respond_error(struct kl_net__request *r, int status, const char *code, const char *message) {
+    if (r->put_error != NULL) {
+        struct kl_err err = {0};
+        kl_fail(&err, KL_E_INVALID_INPUT, "%s", message);
+        respond_translated(r, status, code, &err);
+        return;
+    }
     kl_net__log_request(r, status, code, message);
     kl_buf_clear(&r->out);
     kl_msg_put_error_response(
@@ -345,7 +362,7 @@ void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const str
         }
         rc = err.rc;
     }
-    if (rc == KL_E_NOT_LEADER && r->forwarded && kl__has_other_groups(kl_net__engine(r))) {
+    if (rc == KL_E_NOT_LEADER && r->forwarded && (r->put_error != NULL || kl__has_other_groups(kl_net__engine(r)))) {
         add_header_str(r, "x-kalam-not-leader", "true"); /* not every response has a body with the error code */
     }
     if (rc == KL_E_NOMEM && r->charge.refused > 0) {
@@ -366,6 +383,11 @@ void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const str
         kl_net__add_header(r, "accept-encoding", KL_S("gzip"));
     }
     kl_net__count_error(r, rc);
+    if (r->put_error != NULL) {
+        err.rc = rc;
+        respond_translated(r, status, kl_rc_wire(rc), &err);
+        return;
+    }
     if (r->auth_envelope) {
         const char *code = "internal_error";
         if (status == 401) {
@@ -393,6 +415,10 @@ void kl_net__respond_body_too_large(struct kl_net__request *r, size_t max_bytes)
     /* Report the server's general limit if the body exceeds that too, because no other endpoint would accept it. */
     if (r->head.content_length > r->loop->net->options.max_body_bytes) {
         max_bytes = r->loop->net->options.max_body_bytes;
+    }
+    if (r->put_error != NULL) {
+        kl_net__respond_error(r, 413, "BODY_TOO_LARGE", "request body is too large");
+        return;
     }
     kl_msg_put_error_response(&r->out, &(struct kl_msg_error_response){.error = KL_S("BODY_TOO_LARGE"),
                                            .message = KL_S("request body is too large"),

@@ -110,7 +110,7 @@ void kl_net__openapi(struct kl_net__request *r); /* Handles GET /openapi.json (o
 void kl_net__sdk(struct kl_net__request *r);     /* Handles GET /sdk/... (sdk.c). */
 void kl_net__ui(struct kl_net__request *r);      /* Handles GET /ui/... (ui.c). */
 
-/* ==== routes.c: mapping of paths to endpoints ==== */
+/* ==== net/routes.c: mapping of paths to endpoints ==== */
 /* Returns true if the request's endpoint accepts a long body. Implements kl_net__handlers.accept_long_body. */
 bool kl_net__accept_long_body(struct kl_net__request *r);
 /* Applies the common checks and dispatches the request to its endpoint. Implements kl_net__handlers.route. */

@@ -377,10 +377,10 @@ const PROBES: Record<string, Probe[]> = {
 };
 
 // Routes that this test does not request: pages, health checks, logins (which have their own tests) and aliases. Agents
-// send all their statements to /mcp, and subscriptions use /v1/ws.
+// send all their statements to /mcp, and subscriptions use /v1/ws. The Supabase API is disabled here.
 const ROUTES_WITHOUT_PROBE = new RegExp(
   '^/($|openapi|ui|sdk/|health|oauth/|\\.well-known/|mcp/?$|(v1/)?ws$|api/' +
-    '|v1/api/(auth/|healthcheck$|cluster/health$))',
+    '|(auth|rest|realtime|storage)/v1/|v1/api/(auth/|healthcheck$|cluster/health$))',
 );
 
 const source = (path: string) => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8');
@@ -661,7 +661,7 @@ function checkPermission(probe: (typeof probes)[number], caller: Caller, { error
 test('every statement kind, route and documented operation has a probe', () => {
   assert.deepEqual([...new Set(probes.flatMap((probe) => probe.kind ?? []))].sort(), [...KINDS].sort());
   assert.deepEqual(Object.keys(PROBES), [...permissions.keys()]);
-  const routes = [...source('src/net/routes/routes.c').matchAll(/^ {4}\{"(\/[^"]*)", [A-Z]/gm)].map((m) => m[1]);
+  const routes = [...source('src/net/routes.c').matchAll(/^ {4}\{"(\/[^"]*)", [A-Z]/gm)].map((m) => m[1]);
   assert.ok(routes.includes('/metrics'));
   assert.deepEqual(
     routes.filter(

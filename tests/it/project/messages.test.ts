@@ -131,9 +131,9 @@ test('the OpenAPI document lists every route with its authentication and respons
     assert.equal(reply.status === 401, !operation.security && path !== '/metrics', info);
     assert.ok(reply.status in operation.responses, info);
   }
-  const routes = [...read('src/net/routes/routes.c').matchAll(/\{"([^"]+)", (\w+), (\w+),/g)]
+  const routes = [...read('src/net/routes.c').matchAll(/\{"([^"]+)", (\w+), (\w+),/g)]
     .map(([, path, method, run]) => ({ path: path!, method, run }))
-    .filter(({ run }) => !/^kl_net__(oauth_|mcp)/.test(run!)); // OAuth and MCP have their own specifications.
+    .filter(({ run }) => !/^kl_net__(oauth_|mcp|supabase_)/.test(run!)); // These have their own specifications.
   assert.ok(routes.length > 20);
   const isListed = (route: (typeof routes)[0]) =>
     described.some(

@@ -1,6 +1,7 @@
 /* Maps paths to endpoints. One function serves every path, because the table is short and all paths need the same
  * checks in the same order: limits, preflight, method. */
 #include "net/core/feed_wait.h"
+#include "net/supabase/supabase.h"
 #include "system/system.h"
 #include "net/core/oauth.h"
 #include "net/core/routing.h"
@@ -8,7 +9,7 @@
 #include "net/routes/routes.h"
 #include "net/ws/ws.h"
 
-enum method { GET = 1, POST = 2, PUT = 4, DELETE = 8 };
+enum method { GET = 1, POST = 2, PUT = 4, DELETE = 8, PATCH = 16 };
 
 struct route {
     const char *path; /* exact path, or a prefix if it ends in '/' */
@@ -29,6 +30,7 @@ struct route {
  *     STREAMS_BODY    the endpoint reads an uncompressed long body in pieces
  *     STREAMS_FORM    the endpoint reads an uncompressed long body in pieces if it is multipart/form-data
  *     GLOBAL_DATA     a Raft group other than 0 first catches up with the feed, if group 0 is available
+ *     SUPABASE        exists only if supabase.enabled is true
  *
  * LEADER and STORE_HERE routes also wait for the read barrier. LEADER routes with AUTH_ENVELOPE change accounts or
  * sessions, so they run in Raft group 0. */
@@ -44,6 +46,7 @@ enum {
     STREAMS_BODY = 256,
     STREAMS_FORM = 512,
     GLOBAL_DATA = 1024,
+    SUPABASE = 2048,
 };
 
 static const struct route routes[] = {
@@ -112,18 +115,22 @@ static unsigned method_of(const struct kl_net__request *r) {
     if (kl_slice_eq(m, KL_S("POST"))) {
         return POST;
     }
+    if (kl_slice_eq(m, KL_S("PATCH"))) {
+        return PATCH;
+    }
     if (kl_slice_eq(m, KL_S("PUT")) || kl_slice_eq(m, KL_S("DELETE"))) {
         return m.ptr[0] == 'P' ? PUT : DELETE;
     }
     return kl_slice_eq(m, KL_S("GET")) || kl_slice_eq(m, KL_S("HEAD")) ? GET : 0;
 }
 
-static const struct route *find_route(struct kl_slice path) {
+static const struct route *find_route(const struct kl_net__request *r) {
+    const struct kl_slice path = r->path;
     for (size_t i = 0; i < sizeof routes / sizeof routes[0]; i++) {
         struct kl_slice known = kl_slice_str(routes[i].path);
         bool is_prefix = known.len > 1 && known.ptr[known.len - 1] == '/' && !(routes[i].flags & EXACT);
         if (is_prefix ? kl_slice_starts_with(path, known) : kl_slice_eq(path, known)) {
-            return &routes[i];
+            return routes[i].flags & SUPABASE && !r->loop->net->options.supabase.enabled ? NULL : &routes[i];
         }
     }
     return NULL;
@@ -164,11 +171,11 @@ static void run_route(const struct route *route, struct kl_net__request *r) {
     }
 }
 
-static void run_again(struct kl_net__request *r) { run_route(find_route(r->path), r); }
+static void run_again(struct kl_net__request *r) { run_route(find_route(r), r); }
 
 bool kl_net__accept_long_body(struct kl_net__request *r) {
-    const struct route *route = find_route(r->path);
-    if (!route || !(route->flags & LONG_BODY) || !(method_of(r) & route->methods & (POST | PUT))) {
+    const struct route *route = find_route(r);
+    if (!route || !(route->flags & LONG_BODY) || !(method_of(r) & route->methods & (POST | PUT | PATCH))) {
         return false;
     }
     const struct kl_slice encoding = r->headers.content_encoding;
@@ -190,12 +197,13 @@ void kl_net__route(struct kl_net__request *r) {
             "match");
         return;
     }
-    const struct route *route = find_route(r->path);
+    const struct route *route = find_route(r);
+    kl_net__supabase_select_protocol(r);
     bool is_probe = route && route->flags & UNLIMITED;
     if (r->hides_client && !is_probe && !r->forwarded) {
         kl_engine_note_hidden_client(kl_net__engine(r));
     }
-    if (!is_probe && !kl_net__is_known_service(r) && !kl_net__admit(r)) {
+    if (!is_probe && !kl_net__is_known_service(r) && !kl_net__supabase_has_secret_key(r) && !kl_net__admit(r)) {
         return;
     }
     if (!is_probe && lacks_tls(r)) {

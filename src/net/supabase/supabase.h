@@ -1,0 +1,31 @@
+/* The endpoints for Supabase's client libraries. They only translate: each access to rows or accounts is an ordinary
+ * request of the engine in the caller's session. All functions run on the request's event loop. */
+#ifndef KL_NET_SUPABASE_SUPABASE_H
+#define KL_NET_SUPABASE_SUPABASE_H
+
+#include "net/core/internal.h"
+
+/* ==== caller.c ==== */
+enum kl_net__api_key { KL_NET__NO_KEY, KL_NET__PUBLISHABLE_KEY, KL_NET__SECRET_KEY };
+/* Returns the key that `text` equals. The time does not depend on the content of the keys. */
+enum kl_net__api_key kl_net__supabase_key(const struct kl_net *n, struct kl_slice text);
+/* Returns the key in the header or query parameter `apikey`. */
+enum kl_net__api_key kl_net__supabase_request_key(struct kl_net__request *r);
+/* Returns true if the request is for this API, and its `apikey` is the secret key. */
+bool kl_net__supabase_has_secret_key(struct kl_net__request *r);
+/* Returns the session of a valid key, without a request id and an address. Its strings are static. */
+struct kl_session kl_net__supabase_key_session(enum kl_net__api_key key);
+/* Responds with 401 and returns false unless the request has a valid `apikey`. */
+bool kl_net__supabase_check_key(struct kl_net__request *r);
+/* Checks `apikey`, fills in r->session, reads the body and calls `next`, or responds with an error. A bearer token that
+ * is not a key determines the caller. The role is KL_ROLE_USER for such a token, KL_ROLE_ANONYMOUS for the publishable
+ * key, and KL_ROLE_SERVICE for the secret key. */
+void kl_net__supabase_identify(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
+/* Does the same for a request for data, for which the publishable key alone needs supabase.public_access. */
+void kl_net__supabase_admit(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
+
+/* ==== protocols.c ==== */
+/* Sets r->put_error if the API is enabled and the path has one of its prefixes. */
+void kl_net__supabase_select_protocol(struct kl_net__request *r);
+
+#endif

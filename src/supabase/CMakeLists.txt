@@ -1,0 +1,1 @@
+kl_library(supabase DEPS sql catalog types base)

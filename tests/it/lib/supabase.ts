@@ -1,0 +1,20 @@
+// The settings that enable the API for Supabase's clients, and unmodified clients for it.
+import { createClient, type SupabaseClient } from '@supabase/supabase-js';
+import type { Config } from './server.js';
+
+export const publishableKey = 'sb_publishable_for_tests';
+export const secretKey = 'sb_secret_0123456789abcdef0123456789abcdef';
+
+export const supabaseConfig: Config = {
+  'supabase.enabled': true,
+  'supabase.publishable_key': publishableKey,
+  'supabase.secret_key': secretKey,
+};
+
+/** Returns a client without timers or storage. With `token`, it sends that token and has no `auth` member. */
+export function connect(server: { url: string }, key = publishableKey, token?: string): SupabaseClient {
+  return createClient(server.url, key, {
+    auth: { persistSession: false, autoRefreshToken: false },
+    accessToken: token === undefined ? undefined : async () => token,
+  });
+}
