@@ -5,6 +5,7 @@
  *   key 1c | u8 2 | user, 0 | id   -> u8 format 1 | SHA-256 of the secret, 32 bytes | u8 scopes | u32 token epoch
  *       | u64 max reads | u64 max writes | i64 expires | i64 created | i64 used | i64 kept
  *       | s name | s namespace | s created by
+ *   128 is added to the scopes if a service account or an administrator created the token.
  *
  * Integers are little-endian, `s` is a length-prefixed string, and times are microseconds since 1970. Using a token
  * does not write to the store. The time of use is recorded in memory under the token's id, as it is for login sessions,
@@ -17,6 +18,7 @@
 #include <openssl/sha.h>
 
 #define FORMAT 1
+#define FROM_BACKEND 128u
 #define BY_ID 1
 #define BY_USER KL_AGENT_BY_USER
 #define PREFIX_BYTES (sizeof(KL_AGENT_PREFIX) - 1)
@@ -54,7 +56,7 @@ void kl_agent_token_put(struct kl_batch *b, const struct kl_agent_token *t) {
     struct key key;
     kl_buf_u8(&record, FORMAT);
     kl_buf_append(&record, t->hash, sizeof(t->hash));
-    kl_buf_u8(&record, (uint8_t)a->scopes);
+    kl_buf_u8(&record, (uint8_t)(a->scopes | (a->is_from_backend ? FROM_BACKEND : 0)));
     kl_buf_le32(&record, t->epoch);
     kl_buf_le64(&record, a->max_reads);
     kl_buf_le64(&record, a->max_writes);
@@ -95,7 +97,9 @@ enum kl_rc kl_agent_token_decode(
     kl_reader_init(&r, record);
     uint8_t format = kl_read_u8(&r);
     struct kl_slice hash = kl_read_bytes(&r, sizeof(t.hash));
-    t.agent.scopes = kl_read_u8(&r);
+    uint8_t scopes = kl_read_u8(&r);
+    t.agent.scopes = scopes & ~FROM_BACKEND;
+    t.agent.is_from_backend = scopes & FROM_BACKEND;
     t.epoch = kl_read_le32(&r);
     t.agent.max_reads = kl_read_le64(&r);
     t.agent.max_writes = kl_read_le64(&r);

@@ -61,6 +61,7 @@ struct kl_agent {
     enum kl_role user_role;
     /* true if the token's user is a service account that may act for every user; used with user_role to check scopes */
     bool acts_for_all;
+    bool is_from_backend; /* true if a service account or an administrator created the token */
 };
 #define KL_REASON_MAX 500 /* maximum length of kl_session.reason in bytes */
 

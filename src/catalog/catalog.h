@@ -455,6 +455,7 @@ struct kl_namespace {
     uint32_t n_tables;
     struct kl_user_types *types;    /* enums and domains of the namespace, or NULL if it has none */
     struct kl_functions *functions; /* functions of the namespace (routine.h), or NULL if it has none */
+    struct kl_allow_list *allowed;  /* allowed statements (allow_list.h), or NULL if it has none */
     /* Default privileges for this namespace and, only in the namespace "default", for all namespaces (privilege.h). */
     struct kl_default_privileges own_privileges, global_privileges;
     uint8_t usage; /* mask of the grantees that have the USAGE privilege */

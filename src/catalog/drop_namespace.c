@@ -1,6 +1,7 @@
 /* Drops a namespace: first its tables, topics and enum types, and then the namespace itself. Runs on the thread that
  * changes the catalog. */
 #include "catalog/internal.h"
+#include "catalog/allow_list.h"
 
 enum kl_rc kl_cat_empty_namespace(struct kl_catalog *c, struct kl_slice name, struct kl_err *err) {
     const struct kl_namespace *ns;
@@ -23,6 +24,8 @@ enum kl_rc kl_cat_empty_namespace(struct kl_catalog *c, struct kl_slice name, st
     struct kl_catalog__ns *next = kl_catalog__ns_with_objects(
         kl_catalog__ns_new(kl_slice_str(ns->name), kl_slice_str(ns->options_json), ns->created_us, ns->n_tables), ns);
     next->pub.own_privileges = (struct kl_default_privileges){0};
+    kl_catalog__allow_list_unref(next->pub.allowed);
+    next->pub.allowed = NULL;
     kl_catalog__store_namespace(c, next);
     return kl_catalog__drop_types(c, name, err);
 }

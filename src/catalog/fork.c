@@ -29,7 +29,7 @@ static enum kl_rc fail_changed(const struct merge *m, const char *kind, const ch
 
 static bool same_namespace(const struct kl_namespace *a, const struct kl_namespace *b) {
     return a == b || (a != NULL && b != NULL && a->created_us == b->created_us && a->types == b->types &&
-                         a->functions == b->functions && a->usage == b->usage &&
+                         a->functions == b->functions && a->allowed == b->allowed && a->usage == b->usage &&
                          memcmp(&a->own_privileges, &b->own_privileges, sizeof(a->own_privileges)) == 0 &&
                          memcmp(&a->global_privileges, &b->global_privileges, sizeof(a->global_privileges)) == 0 &&
                          kl_slice_eq(kl_slice_str(a->options_json), kl_slice_str(b->options_json)));

@@ -11,6 +11,7 @@
  *   With default privileges, 4 is added to the format, and they directly follow the options: first those of the
  *   namespace and then the global ones, each: 4 u8 granted | 4 u8 revoked (see struct kl_default_privileges).
  *   Unless exactly PUBLIC has USAGE, 8 is added, and `u8 grantees` precedes the functions.
+ *   With allowed statements, 16 is added, and `s list` (see allow_list_record.c) precedes the functions.
  *
  * storage, key 0b id
  *   u8 format 1 | u8 flags (1 description, 2 credentials, 4 config) | i64 created | i64 updated | s name | s type
@@ -23,12 +24,14 @@
 #include "catalog/internal.h"
 #include "base/format.h"
 #include "catalog/privilege.h"
+#include "catalog/allow_list.h"
 #include <stdlib.h>
 
 #define FORMAT 1
 #define FORMAT_FUNCTIONS 2
 #define FORMAT_PRIVILEGES 4 /* a flag that is added to FORMAT or FORMAT_FUNCTIONS */
 #define FORMAT_USAGE 8      /* a flag: the record includes the grantees of USAGE */
+#define FORMAT_ALLOWED 16   /* another such flag */
 
 /* ---- keys ---- */
 
@@ -82,7 +85,7 @@ void kl_catalog__ns_encode(struct kl_buf *out, const struct kl_namespace *ns) {
     bool has_privileges = memcmp(privileges, none, sizeof(none)) != 0;
     bool has_usage = ns->usage != KL_GRANTED_TO_PUBLIC;
     kl_buf_u8(out, (ns->functions ? FORMAT_FUNCTIONS : FORMAT) | (has_privileges ? FORMAT_PRIVILEGES : 0) |
-                       (has_usage ? FORMAT_USAGE : 0));
+                       (has_usage ? FORMAT_USAGE : 0) | (ns->allowed != NULL ? FORMAT_ALLOWED : 0));
     kl_buf_le64(out, (uint64_t)ns->created_us);
     kl_buf_lstr(out, kl_slice_str(ns->options_json));
     if (has_privileges) {
@@ -90,6 +93,9 @@ void kl_catalog__ns_encode(struct kl_buf *out, const struct kl_namespace *ns) {
     }
     if (has_usage) {
         kl_buf_u8(out, ns->usage);
+    }
+    if (ns->allowed != NULL) {
+        kl_buf_lstr(out, kl_buf_view(&ns->allowed->record));
     }
     if (ns->functions) {
         kl_buf_lstr(out, ns->functions->record);
@@ -114,7 +120,9 @@ enum kl_rc kl_catalog__ns_decode(
     }
     uint8_t usage = format & FORMAT_USAGE ? kl_read_u8(&r) : KL_GRANTED_TO_PUBLIC;
     fits &= usage <= KL_ALL_GRANTEES && !(format & FORMAT_USAGE && usage == KL_GRANTED_TO_PUBLIC);
-    format &= (uint8_t) ~(FORMAT_PRIVILEGES | FORMAT_USAGE);
+    struct kl_allow_list *allowed = format & FORMAT_ALLOWED ? kl_catalog__allow_list_decode(kl_read_lstr(&r)) : NULL;
+    fits &= allowed != NULL || !(format & FORMAT_ALLOWED);
+    format &= (uint8_t) ~(FORMAT_PRIVILEGES | FORMAT_USAGE | FORMAT_ALLOWED);
 
     struct kl_user_types *types = NULL;
     struct kl_functions *functions = NULL;
@@ -123,6 +131,7 @@ enum kl_rc kl_catalog__ns_decode(
     if (r.failed || !is_valid || !fits || name.len == 0 || name.len > 64 || memchr(name.ptr, 0, name.len) ||
         (r.ptr != r.end && kl_catalog__user_types_decode(kl_slice(r.ptr, (size_t)(r.end - r.ptr)), &types) != KL_OK)) {
         kl_catalog__functions_unref(functions);
+        kl_catalog__allow_list_unref(allowed);
         return kl_fail(err, KL_E_CORRUPT, "a namespace record in the catalog is corrupt");
     }
     *ret = kl_catalog__ns_new(name, options, created_us, 0);
@@ -131,6 +140,7 @@ enum kl_rc kl_catalog__ns_decode(
     (*ret)->pub.usage = usage;
     (*ret)->pub.types = types;
     (*ret)->pub.functions = functions;
+    (*ret)->pub.allowed = allowed;
     return KL_OK;
 }
 

@@ -7,6 +7,7 @@
  * The metadata shard's writer modifies a snapshot while it is a draft. A published snapshot is immutable. */
 #include "catalog/internal.h"
 #include "catalog/sequence.h"
+#include "catalog/allow_list.h"
 #include <stdlib.h>
 
 /* private snapshots, such as a transaction's, have versions above this */
@@ -35,6 +36,10 @@ struct kl_catalog__ns *kl_catalog__ns_with_objects(struct kl_catalog__ns *ns, co
     ns->pub.usage = source->usage;
     ns->pub.types = source->types;
     ns->pub.functions = kl_catalog__functions_ref(source->functions);
+    ns->pub.allowed = source->allowed;
+    if (source->allowed != NULL) {
+        atomic_fetch_add_explicit(&source->allowed->refs, 1, memory_order_relaxed);
+    }
     if (source->types) {
         atomic_fetch_add_explicit(&source->types->refs, 1, memory_order_relaxed);
     }
@@ -45,6 +50,7 @@ void kl_catalog__ns_unref(struct kl_catalog__ns *ns) {
     if (ns && atomic_fetch_sub_explicit(&ns->refs, 1, memory_order_acq_rel) == 1) {
         kl_catalog__user_types_unref(ns->pub.types);
         kl_catalog__functions_unref(ns->pub.functions);
+        kl_catalog__allow_list_unref(ns->pub.allowed);
         free(ns);
     }
 }

@@ -47,6 +47,9 @@ static kl__ddl_op *operation_of(enum kl_plan_kind k) {
     case KL_PLAN_GRANT:
     case KL_PLAN_REVOKE:
         return kl__ddl_change_privileges;
+    case KL_PLAN_ALLOW_STATEMENT:
+    case KL_PLAN_DROP_ALLOWED_STATEMENT:
+        return kl__ddl_change_allow_list;
     case KL_PLAN_DROP_VIEW:
         return kl__ddl_drop_view;
     case KL_PLAN_CREATE_INDEX:

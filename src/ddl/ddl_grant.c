@@ -1,6 +1,7 @@
-/* Applies GRANT and REVOKE to the catalog. All objects of a statement change in one commit. */
+/* Applies GRANT, REVOKE and changes of the allowed statements. All objects of a statement change in one commit. */
 #include "ddl/ddl_internal.h"
 #include "sql/plan/grant.h"
+#include "catalog/allow_list.h"
 
 /* Each change_* function sets *ret_is_public if PUBLIC has one of the named privileges afterward. */
 
@@ -69,4 +70,16 @@ enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
     kl__ddl_set_message(d, "Privileges %s successfully", p->kind == KL_PLAN_GRANT ? "granted" : "revoked");
     kl__ddl_add_notice(d, notice);
     return kl__ddl_audit(d, p->text.ptr);
+}
+
+enum kl_rc kl__ddl_change_allow_list(struct kl__ddl *d, struct kl_err *err) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    enum kl_rc rc = kl_cat_change_allow_list(d->catalog, p->allowed, err);
+    if ((rc == KL_E_EXISTS && p->if_not_exists) || (rc == KL_E_NOT_FOUND && p->if_exists)) {
+        kl__ddl_set_notice(d, "%s, skipping", err->msg);
+        return KL_E_UNCHANGED;
+    }
+    KL_TRY(rc);
+    kl__ddl_set_message(d, "Allowed statement %.*s %s", KL_FMT(p->name), p->allowed->drops ? "dropped" : "created");
+    return kl__ddl_audit(d, "");
 }

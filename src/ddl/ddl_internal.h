@@ -131,6 +131,6 @@ void kl__ddl_storage_start(struct kl__ddl *d);
 
 /* ---- ddl_routine.c ---- */
 kl__ddl_op kl__ddl_change_function, kl__ddl_change_trigger;
-kl__ddl_op kl__ddl_change_privileges;
+kl__ddl_op kl__ddl_change_privileges, kl__ddl_change_allow_list;
 
 #endif

@@ -10,6 +10,7 @@
 #include "txn/open.h"
 #include "catalog/stored_sql.h"
 #include "sql/bind/stored_columns.h"
+#include "catalog/allow_list.h"
 
 #include <stdio.h>
 
@@ -59,6 +60,7 @@ static enum kl_rc check_is_empty(const struct kl_cat *cat, struct kl_slice ns, s
     const struct kl_namespace *space = kl_cat_namespace(cat, ns);
     size_t n = space != NULL && space->types != NULL ? space->types->n : 0;
     n += space != NULL && space->functions != NULL ? space->functions->n : 0;
+    n += space != NULL && space->allowed != NULL ? space->allowed->n : 0;
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         n += kl_slice_eq_str(ns, kl_cat_table_at(cat, i)->ns);
     }

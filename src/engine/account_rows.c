@@ -291,6 +291,7 @@ static void on_request_done(struct kl_exec *exec) {
 static void submit_request(struct row_write *x) {
     prepare_request(x);
     x->exec.arena = &x->arena;
+    x->exec.is_server_sql = true;
     x->exec.done = on_request_done;
     kl_engine_exec(x->change->loop, &x->exec);
 }

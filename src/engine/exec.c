@@ -7,7 +7,7 @@
  * A request passes through these functions, which appear below roughly in reverse order:
  *
  *   kl_engine_resume   in a cluster, waits for the read barrier unless the request may skip it
- *   begin_request      attaches the request's open transaction, and checks its limits
+ *   begin_request      checks the allowed statements and the limits, and attaches the open transaction
  *   prepare_request    splits and binds the statements (request/bind.c)
  *   begin_statements   checks that this Raft group can run the first statement or transaction
  *   run_bound          looks for a stored response to the request's Idempotency-Key
@@ -48,6 +48,7 @@
 #include "txn/transfer.h"
 #include "modules/users/users.h"
 #include "request/backfill.h"
+#include "request/user_statements.h"
 
 /* ---- steps that run in the query pool ---- */
 
@@ -846,6 +847,13 @@ static void prepare_in_pool(struct kl__run *r) {
 
 /* Attaches the request's open transaction, checks that this node can run the request, and prepares it. */
 static void begin_request(struct kl__run *r) {
+    /* A rejected request ends here, because later steps may replace an error or prepare the request again. */
+    r->rc = kl_user_statements_check(r->engine, r->request, r->err);
+    if (r->rc != KL_OK) {
+        kl__run_end(r, r->rc);
+        return;
+    }
+
     r->rc = r->engine->stopping ? kl_fail(r->err, KL_E_SHUTTING_DOWN, "the server is shutting down")
                                 : kl__run_acquire_open(r);
     if (kl__commit_needs_search(r, r->rc)) {
@@ -924,6 +932,10 @@ static bool is_status_table(uint32_t relation) {
 /* Returns true if the request is a single SELECT from a status table such as system.cluster. Such a query skips the
  * read barrier, because it is needed most when the cluster has no leader. */
 static bool is_status_query(struct kl__run *r) {
+    if (kl_user_statements_apply(r->engine, &r->request->session)) {
+        return false; /* the request must not be bound before begin_request has checked it */
+    }
+
     struct kl_stmt_text *texts;
     struct kl_slice sql = r->request->n_parts == 1 ? r->request->parts[0].sql : KL_SLICE_NONE;
     size_t n;

@@ -78,6 +78,7 @@ enum kl_rc kl__request_runner_commit(struct kl__request_runner *runner, struct k
     struct kl_arena arena;
     kl_arena_init(&arena, REQUEST_BYTES);
     x->transaction |= x->commit_hook != NULL;
+    x->is_server_sql = true;
     x->max_staleness_ms = -1;
     x->sink = x->sink != NULL ? x->sink : &sink;
     x->arena = &arena;

@@ -16,6 +16,7 @@ struct kl_live_client *kl_live_client_new(
     c->role = (uint8_t)session->role;
     c->acts_for_all = session->acts_for_all;
     c->by_agent = session->agent != NULL;
+    c->by_backend_agent = c->by_agent && session->agent->is_from_backend;
     c->user_len = (uint16_t)session->user.len;
     memcpy(c->user, session->user.ptr, session->user.len);
     pthread_mutex_lock(&h->lock);

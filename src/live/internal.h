@@ -310,11 +310,12 @@ struct kl_live_client {
     uint8_t session[16]; /* id of the login session, or all zeros; modified under hub->lock */
     uint16_t user_len;
     uint8_t role;
-    bool acts_for_all, by_agent;
-    bool to_wake;   /* the client is listed in hub->to_wake */
-    bool stalled;   /* a subscription or its storage read is waiting for space in the output queue */
-    bool overrun;   /* a message was dropped, so the connection must be closed */
-    bool has_moved; /* `overrun` is set because of a shard move */
+    bool acts_for_all : 1, by_agent : 1;
+    bool by_backend_agent : 1; /* the agent's token is exempt from the allowed statements */
+    bool to_wake;              /* the client is listed in hub->to_wake */
+    bool stalled;              /* a subscription or its storage read is waiting for space in the output queue */
+    bool overrun;              /* a message was dropped, so the connection must be closed */
+    bool has_moved;            /* `overrun` is set because of a shard move */
     bool closed;
     char user[];
 };

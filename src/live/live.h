@@ -117,6 +117,7 @@ struct kl_live_subscribe {
     struct kl_params params;
     struct kl_slice client_ip; /* address for the audit log; empty if unknown */
     bool from_number;          /* `from` was sent as a number, so it may have been rounded to a double */
+    bool is_server_sql;        /* as in struct kl_exec */
 };
 /* Starts a subscription, replacing any with the same id on this connection. The response is queued as a
  * subscription_ack or error frame. */

@@ -4,6 +4,7 @@
 #include "messages/messages.h"
 #include "request/home.h"
 #include "storage/writer/closed_tables.h"
+#include "request/user_statements.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -154,6 +155,12 @@ static void report_closed(struct kl_live_client *c, struct kl_slice id, const st
 static enum kl_rc bind_sub(struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_live__sub **ret,
     struct kl_live__query **ret_query, struct kl_err *err) {
     struct kl_engine *e = c->hub->live->engine;
+    if (!req->is_server_sql && !c->by_backend_agent) {
+        struct kl_session caller = kl_live__client_session(c);
+        caller.ns = req->ns.len > 0 ? req->ns : caller.ns;
+        KL_TRY(kl_user_statements_check_text(e, &caller, req->sql, err));
+    }
+
     kl_auto_arena arena;
     kl_arena_init(&arena, 2 * KL_LIVE__QUERY_MAX);
     struct kl_session session;

@@ -48,7 +48,7 @@ static void put_words(struct kl_slice text, struct kl_buf *out) {
     static const char *const long_tags[] = {"SET CONSTRAINTS", "ALTER DEFAULT PRIVILEGES", "DROP ACCESS METHOD",
         "DROP EVENT TRIGGER", "DROP FOREIGN DATA WRAPPER", "DROP FOREIGN TABLE", "DROP MATERIALIZED VIEW",
         "DROP OPERATOR CLASS", "DROP OPERATOR FAMILY", "DROP TEXT SEARCH CONFIGURATION", "DROP TEXT SEARCH DICTIONARY",
-        "DROP TEXT SEARCH PARSER", "DROP TEXT SEARCH TEMPLATE"};
+        "DROP TEXT SEARCH PARSER", "DROP TEXT SEARCH TEMPLATE", "ALLOW STATEMENT", "DROP ALLOWED STATEMENT"};
     struct kl_lexer scan;
     struct kl_tok t, next;
     kl_sql__scan_init(&scan, text);

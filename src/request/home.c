@@ -122,6 +122,8 @@ static int home_of(const struct kl_engine *e, const struct kl__stmt *s) {
     case KL_PLAN_DROP_CONNECTOR:
     case KL_PLAN_GRANT:
     case KL_PLAN_REVOKE:
+    case KL_PLAN_ALLOW_STATEMENT:
+    case KL_PLAN_DROP_ALLOWED_STATEMENT:
         return KL_SHARD_META;
 
     /* These need no group, or find theirs while they run. */

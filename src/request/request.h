@@ -90,6 +90,8 @@ struct kl_exec {
     size_t n_parts;          /* number of SQL texts in `parts`; at least 1 */
     bool transaction;        /* runs all statements as one transaction, without a BEGIN */
     bool must_be_repeatable; /* rejects the request unless it is one query that cannot write */
+    /* True if the server generated the SQL, which exempts it from the allow list. No client input may set this. */
+    bool is_server_sql;
     /* If true, a transaction that is open at the end of the request stays open for later requests of the same actor.
      * Otherwise it is rolled back and the request fails. */
     bool keep_transaction;

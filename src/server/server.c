@@ -315,6 +315,7 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .snapshot_max_age_ms = c->execution_snapshot_max_age_ms,
         .max_open_transactions = (unsigned)c->execution_max_open_transactions,
         .slow_statement_ms = c->logging_slow_statement_ms,
+        .user_statements = {(enum kl_user_statements)c->security_user_statements, "security.user_statements"},
         .log_requests = (enum kl_log_requests)c->logging_requests,
         .flush_check_ms = c->flush_check_interval_seconds * 1000,
         .flush_rows = (uint32_t)c->flush_default_row_limit,

@@ -5,6 +5,7 @@
 #include "system/statements.h"
 #include "system/system.h"
 #include "system/system_internal.h"
+#include "system/allow_log.h"
 
 #define DIGESTS_MS (10 * 1000)
 #define REPORT_MS 1000
@@ -14,6 +15,7 @@ static void init(struct kl_engine *e) {
     e->system->stats_history = kl__stats_history_new();
     e->system->requests = kl__request_log_new();
     e->system->statements = kl__statement_stats_new();
+    e->system->allow_log = kl__allow_log_new();
     e->system->sizes = kl__size_cache_new();
     e->system->digests = kl__digests_new();
 }
@@ -24,6 +26,7 @@ static void deinit(struct kl_engine *e) {
     kl__stats_history_free(e->system->stats_history);
     kl__request_log_free(e->system->requests);
     kl__statement_stats_free(e->system->statements);
+    kl__allow_log_free(e->system->allow_log);
     kl__size_cache_free(e->system->sizes);
     kl__digests_free(e);
 }
@@ -38,6 +41,7 @@ static enum kl_rc apply_digest(struct kl__replicated *r, const struct kl_op *op,
 static void forget_user(struct kl_engine *e, struct kl_slice user) {
     kl__request_log_forget_user(e, user);
     kl__statement_stats_forget_user(e, user);
+    kl__allow_log_forget_user(e, user);
 }
 
 const struct kl__module kl__system_module = {

@@ -27,7 +27,7 @@ struct kl__remote_rows {
 
 bool kl__system_is_cluster_wide(uint32_t relation) {
     return relation == KL_SYS_QUERIES || relation == KL_SYS_TRANSACTIONS || relation == KL_SYS_LIVE ||
-           relation == KL_SYS_ENCRYPTION || relation == KL_SYS_LOCK_WAITS;
+           relation == KL_SYS_ENCRYPTION || relation == KL_SYS_LOCK_WAITS || relation == KL_SYS_UNLISTED_STATEMENTS;
 }
 
 static bool is_text(uint8_t type) { return type == KL_T_TEXT || type == KL_T_JSON; }

@@ -12,6 +12,7 @@ struct kl__system_layer {
     struct kl__stats_history *stats_history;
     struct kl__request_log *requests;
     struct kl__statement_stats *statements;
+    struct kl__allow_log *allow_log;
     struct kl__size_cache *sizes;
     struct kl__digests *digests;
 };

@@ -10,6 +10,7 @@
 #include "storage/writer/locks.h"
 #include "system/statements.h"
 #include "system/system_internal.h"
+#include "system/allow_log.h"
 
 #include <stdio.h>
 
@@ -313,6 +314,10 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
         return kl__sys_problems(r);
     case KL_SYS_STATEMENTS:
         return kl__sys_statements(r);
+    case KL_SYS_ALLOWED_STATEMENTS:
+        return kl__sys_allowed_statements(r);
+    case KL_SYS_UNLISTED_STATEMENTS:
+        return kl__sys_unlisted_statements(r);
     case KL_SYS_REQUESTS:
         return kl__sys_requests(r);
     case KL_SYS_STATS_HISTORY:

@@ -9,6 +9,7 @@
 #include "cluster/sharding/sharding.h"
 #include "base/json.h"
 #include "net/pg/pg.h"
+#include "request/user_statements.h"
 
 #include <stdlib.h>
 
@@ -84,11 +85,19 @@ static void admit(struct kl_net__pg *c) {
 
 /* Starts the session here, in a created database, or in the Raft group of its user. */
 static void route_session(struct kl_net__pg *c) {
+    struct kl_engine *e = c->loop->net->options.engine;
+    const struct kl_session caller = {
+        .actor = kl_net__login_user(c->login), .actor_role = (enum kl_role)c->login->grant.role};
+    struct kl_err err = {0};
+    enum kl_rc rc = kl_user_statements_check_feature(e, &caller, KL_USER_STATEMENTS_POSTGRES, &err);
+    if (rc != KL_OK) {
+        kl_net__pg_reject(c, rc, &err);
+        return;
+    }
     if (kl_net__pg_enter_database(c)) {
         return;
     }
 
-    struct kl_engine *e = c->loop->net->options.engine;
     uint16_t group = kl__has_other_groups(e) ? kl__group_of_user(e, kl_net__login_user(c->login)) : 0;
     if (group == kl__own_group(e)) {
         admit(c);

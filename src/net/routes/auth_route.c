@@ -473,6 +473,7 @@ static void change_password(struct kl_net__request *r) {
     r->exec.session = r->session;
     r->exec.sink = &r->sink;
     r->exec.arena = &r->arena;
+    r->exec.is_server_sql = true;
     r->exec.done = log_in_again;
     r->exec.ctx = r;
     kl_net__request_hold(r);

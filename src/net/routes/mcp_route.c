@@ -8,6 +8,7 @@
 
 #include "auth/agent.h"
 #include "mcp/mcp.h"
+#include "request/user_statements.h"
 
 struct kl_net__mcp {
     struct kl_mcp_request request;
@@ -150,6 +151,10 @@ static void handle_request(struct kl_net__request *r) {
     enum kl_rc rc = kl_media_type_is(r->headers.content_type, "application/json")
                         ? kl_net__body(r, KL_MCP_BODY_MAX, &body, err)
                         : kl_fail(err, KL_E_INVALID_INPUT, "Content-Type must be application/json");
+    if (rc == KL_OK) { /* the tools bind their arguments, and build statements from them */
+        rc = kl_user_statements_check_feature(
+            kl_net__engine(r), &r->session, "MCP requires an agent token that a backend has created", err);
+    }
     if (rc != KL_OK) {
         kl_net__respond_failure(r, rc, err);
         return;

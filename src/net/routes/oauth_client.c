@@ -7,6 +7,7 @@
 #include "net/core/oauth.h"
 #include "net/core/page.h"
 #include "net/routes/routes.h"
+#include "request/user_statements.h"
 
 #include <openssl/crypto.h>
 
@@ -216,6 +217,7 @@ static void run_statement(struct kl_redeem *redeem) {
     x->sink = (struct kl_sink){find_secret_column, copy_secret, ignore_end, ignore_message};
     kl_net__clear_exec(r);
     r->exec.session = r->session;
+    r->exec.is_server_sql = true;
     r->exec.parts = &x->statement;
     r->exec.n_parts = 1;
     r->exec.sink = &x->sink;
@@ -278,7 +280,7 @@ static enum kl_rc act_as_user(struct exchange *x, struct kl_err *err) {
         .ns = KL_S("default"),
         .request_id = kl_slice_str(r->id),
         .client_ip = kl_slice_str(r->ip_text)};
-    return KL_OK;
+    return kl_user_statements_check_feature(r->loop->net->options.engine, &r->session, KL_USER_STATEMENTS_AGENT, err);
 }
 
 void kl_net__oauth_token(struct kl_net__request *r) {

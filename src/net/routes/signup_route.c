@@ -223,6 +223,7 @@ static void apply_change(struct kl_net__request *r, struct account_change *c) {
     kl_net__sink_init(r);
     r->exec.session = r->session;
     r->exec.session.role = KL_ROLE_DBA;
+    r->exec.is_server_sql = true;
     r->exec.parts = &c->drop;
     r->exec.n_parts = 1;
     r->exec.sink = &r->sink;

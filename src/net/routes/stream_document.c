@@ -70,6 +70,7 @@ static void run_statement(struct kl_net__document *d, struct kl_exec *x, const s
     struct kl_net__request *r = d->request;
     x->parts = statement;
     x->n_parts = 1;
+    x->is_server_sql = true;
     x->forwarded = r->forwarded;
     x->charge = &r->charge;
     x->sink = &d->sink;

@@ -267,6 +267,7 @@ static struct kl_exec *prepare_exec(
     }
     x->parts = part;
     x->n_parts = 1;
+    x->is_server_sql = true;
     x->forwarded = r->forwarded;
     x->charge = &r->charge;
     x->sink = &w->sink;

@@ -10,6 +10,7 @@
  * The request is held throughout, so its memory stays valid if the client disconnects. */
 #include "net/core/routing.h"
 #include "net/routes/routes.h"
+#include "request/user_statements.h"
 
 #include <fcntl.h>
 #include <stdio.h>
@@ -240,6 +241,7 @@ static enum kl_rc read_texts(struct kl_net__upload *u, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Parses a piece of the body. After the last one, checks the statement and stores the files. */
 static enum kl_rc process_piece(struct kl_net__upload *u, struct kl_err *err) {
     KL_TRY(kl_multipart_feed(&u->parser, kl_buf_view(&u->piece), err));
     if (u->needs_spool) {
@@ -251,6 +253,10 @@ static enum kl_rc process_piece(struct kl_net__upload *u, struct kl_err *err) {
     KL_TRY(kl_multipart_end(&u->parser, err));
     KL_TRY(read_texts(u, err));
     KL_TRY(kl_net__use_namespace(u->http_request, u->request.namespace_id, err));
+
+    /* Storing the files binds the statement, so it is checked here. The engine receives the server's rewritten text. */
+    KL_TRY(kl_user_statements_check_text(engine_of(u), &u->http_request->session, u->request.sql, err));
+    u->http_request->exec.is_server_sql = true;
     return store_files(u, err);
 }
 

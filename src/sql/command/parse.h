@@ -127,6 +127,10 @@ enum kl_rc kl_sql__parse_drop_namespace(struct kl_parser *p);
 enum kl_rc kl_sql__parse_drop_schema(struct kl_parser *p);
 /* Parses USE [NAMESPACE] or SET NAMESPACE. Fails if the namespace does not exist. */
 enum kl_rc kl_sql__parse_use(struct kl_parser *p);
+/* Parses ALLOW STATEMENT. */
+enum kl_rc kl_sql__parse_allow(struct kl_parser *p);
+/* Parses DROP ALLOWED STATEMENT. */
+enum kl_rc kl_sql__parse_drop_allowed(struct kl_parser *p);
 /* Parses GRANT. */
 enum kl_rc kl_sql__parse_grant(struct kl_parser *p);
 /* Parses REVOKE. */

@@ -548,6 +548,7 @@ struct kl_plan {
         struct kl_plan_cluster *cluster;
         struct kl_type_change *type_change;
         struct kl_plan_constraints *constraints;
+        struct kl_allow_change *allowed;     /* defined in catalog/allow_list.h */
         struct kl_plan_merge *merge;         /* defined in sql/plan/merge.h */
         struct kl_plan_token *token;         /* defined in sql/plan/token.h */
         struct kl_plan_undo *undo;           /* defined in sql/plan/undo.h */

@@ -45,6 +45,7 @@ static void put_agent(const struct kl_agent *a, struct kl_buf *out) {
     kl_buf_varint(out, (uint64_t)a->expires_us);
     kl_buf_varint(out, a->user_role);
     kl_buf_varint(out, a->acts_for_all);
+    kl_buf_varint(out, a->is_from_backend);
 }
 
 void kl_session_encode(const struct kl_session *s, struct kl_buf *out) {
@@ -132,8 +133,9 @@ static const struct kl_agent *read_agent(struct kl_reader *in, struct kl_agent *
     const int64_t expires_us = (int64_t)kl_read_varint(in);
     const enum kl_role user_role = read_role(in);
     const bool acts_for_all = read_bool(in);
+    const bool is_from_backend = read_bool(in);
 
-    *a = (struct kl_agent){"", "", scopes, max_reads, max_writes, expires_us, user_role, acts_for_all};
+    *a = (struct kl_agent){"", "", scopes, max_reads, max_writes, expires_us, user_role, acts_for_all, is_from_backend};
     snprintf(a->id, sizeof(a->id), "%.*s", KL_FMT(id));
     snprintf(a->name, sizeof(a->name), "%.*s", KL_FMT(name));
     return a;

@@ -117,6 +117,11 @@ struct kl_sharding_options {
     int64_t max_isolation_ms;                                 /* 0 means no limit */
     const char *local_url, *local_credentials, *local_config; /* NULL or empty if not set */
 };
+/* Which SQL accounts with the role `user` may send (request/user_statements.h). */
+struct kl_user_statement_options {
+    enum kl_user_statements { KL_USER_STATEMENTS_ANY, KL_USER_STATEMENTS_LOG, KL_USER_STATEMENTS_LISTED } mode;
+    const char *setting; /* the setting that has selected the mode, for error messages; must outlive the engine */
+};
 struct kl_engine_options {
     struct kl_kv *store;
     struct kl_catalog *catalog;
@@ -176,6 +181,7 @@ struct kl_engine_options {
     struct kl_quota_options quotas;
     struct kl_durable_options durable;
     struct kl_sharding_options sharding;
+    struct kl_user_statement_options user_statements;
     /* Initial password of root, used only if root has none. If empty, no password is set. Must outlive the engine. */
     struct kl_slice root_password;
     struct kl_file_column_rules files; /* rules for uploaded files; their strings must outlive the engine */

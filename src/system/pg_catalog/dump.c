@@ -12,6 +12,7 @@
 #include "sql/command/check_routine.h"
 #include "sql/command/show_create.h"
 #include "sql/depend/depend.h"
+#include "catalog/allow_list.h"
 
 /* ---- namespaces, types and functions ---- */
 
@@ -63,6 +64,13 @@ static void add_namespace_privileges(struct kl__dump *d, const struct kl_namespa
     kl_usage_text(d->cat, ns, d->text);
     kl_default_privileges_text(d->cat, ns, d->text);
     if (d->text->len > 0) {
+        kl__dump_add(d, ns->name, ns->name);
+    }
+}
+
+static void add_allowed_statements(struct kl__dump *d, const struct kl_namespace *ns) {
+    for (size_t i = 0; ns->allowed != NULL && i < ns->allowed->n; i++) {
+        kl_allowed_text(kl_cat_schema_name(d->cat, ns->name), &ns->allowed->entries[i], false, d->text);
         kl__dump_add(d, ns->name, ns->name);
     }
 }

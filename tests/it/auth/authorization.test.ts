@@ -357,6 +357,8 @@ const PROBES: Record<string, Probe[]> = {
     sql('ALTER_BACKUP_SCHEDULE', 'ALTER BACKUP SCHEDULE {n} PAUSE', schedule),
     sql('DROP_BACKUP_SCHEDULE', 'DROP BACKUP SCHEDULE {n}', schedule),
     sql('SELECT', 'SHOW BACKUP SCHEDULES'),
+    sql('ALLOW_STATEMENT', "ALLOW STATEMENT app.{n} AS 'SELECT 1'"),
+    sql('DROP_ALLOWED_STATEMENT', 'DROP ALLOWED STATEMENT IF EXISTS app.{n}'),
     sql('ALTER_ENCRYPTION', 'ALTER ENCRYPTION ROTATE', { fails: /master_key is not set/ }),
     sql('ALTER_ENCRYPTION', "ALTER ENCRYPTION SET KEYRING TO '{dir}/keys'", { fails: /master_key is not set/ }),
     sql('RESTORE', "RESTORE DATABASE FROM '{dir}/missing'", { fails: MISSING }),

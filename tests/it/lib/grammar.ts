@@ -232,6 +232,8 @@ const rules: Record<string, string[]> = {
     "CREATE BACKUP SCHEDULE {name} FOR DATABASE made TO {place} EVERY '1 second' KEEP 1",
     'ALTER BACKUP SCHEDULE {name} RUN',
     'DROP BACKUP SCHEDULE {name}',
+    "ALLOW STATEMENT {name} WITH (TRANSACTION, REPEAT) AS 'SELECT 1', 'VALUES ($1)'",
+    'DROP ALLOWED STATEMENT {name}',
     'EXPORT USER DATA',
   ],
   storage: [

@@ -194,6 +194,13 @@ export const SAMPLES: Record<string, Sample> = {
     create: USERS.map((user, i) => `ALTER USER '${user}' SET STORAGE LIMIT '${i + 5} MB'`),
     read: [read('SELECT limit_bytes FROM system.quotas WHERE table_name IS NULL')],
   },
+  allowed_statement: {
+    create: [
+      `ALLOW STATEMENT o.pages AS $$SELECT 'a;' FROM pages WHERE id = $1$$;
+      ALLOW STATEMENT o.batch WITH (TRANSACTION, REPEAT) AS 'DELETE FROM pages WHERE id IN ($1)', 'SELECT $$b$$'`,
+    ],
+    read: ['SELECT namespace_id, name, sql, definition FROM system.allowed_statements'],
+  },
   standing_query: {
     create: [write('ALTER TOPIC o.work ADD QUERY mine (SELECT id FROM o.pages WHERE id > 5)')],
     read: [read('SELECT topic, name, user_id, query FROM system.topic_queries')],

@@ -1,0 +1,74 @@
+/* Looks up, changes and prints allowed statements. See allow_list.h. */
+#include "catalog/allow_list.h"
+#include "catalog/internal.h"
+
+struct kl_allowed *kl_allowed_find(const struct kl_namespace *ns, struct kl_slice key) {
+    return ns != NULL && ns->allowed != NULL ? kl_map_get(&ns->allowed->by_key, key) : NULL;
+}
+
+enum kl_rc kl_cat_change_allow_list(struct kl_catalog *c, const struct kl_allow_change *change, struct kl_err *err) {
+    const struct kl_namespace *old;
+    KL_TRY(kl_catalog__find_namespace(c, change->ns, &old, err));
+
+    kl_auto_buf record = {.limit = KL_ALLOW_LIST_BYTES};
+    struct kl_slice name = change->entry.name;
+    size_t n = old->allowed != NULL ? old->allowed->n : 0;
+    bool exists = false;
+    for (size_t i = 0; i < n; i++) {
+        if (kl_slice_ieq(old->allowed->entries[i].name, name)) {
+            exists = true;
+        } else {
+            kl_catalog__allowed_encode(&old->allowed->entries[i], &record);
+        }
+    }
+    if (change->drops && !exists) {
+        return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT,
+            "allowed statement \"%s.%.*s\" does not exist", old->name, KL_FMT(name));
+    }
+    if (!change->drops && exists) {
+        return kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_OBJECT,
+            "allowed statement \"%s.%.*s\" already exists", old->name, KL_FMT(name));
+    }
+    if (!change->drops) {
+        kl_catalog__allowed_encode(&change->entry, &record);
+    }
+
+    struct kl_namespace changed = *old;
+    changed.allowed = record.failed ? NULL : kl_catalog__allow_list_decode(kl_buf_view(&record));
+    if (record.failed || (changed.allowed == NULL && record.len > 0)) {
+        return kl_fail(err, KL_E_TOO_LARGE, "namespace \"%s\" exceeds the limit of %d allowed statements or %u MB",
+            old->name, KL_ALLOW_LIST_MAX, KL_ALLOW_LIST_BYTES >> 20);
+    }
+    struct kl_catalog__ns *next =
+        kl_catalog__ns_new(kl_slice_str(old->name), kl_slice_str(old->options_json), old->created_us, old->n_tables);
+    kl_catalog__store_namespace(c, kl_catalog__ns_with_objects(next, &changed));
+    kl_catalog__allow_list_unref(changed.allowed);
+    return KL_OK;
+}
+
+void kl_allowed_text(const char *ns, const struct kl_allowed *entry, bool if_not_exists, struct kl_buf *out) {
+    kl_autofree char *name = kl_xprintf("%.*s", KL_FMT(entry->name));
+    kl_buf_puts(out, if_not_exists ? "ALLOW STATEMENT IF NOT EXISTS " : "ALLOW STATEMENT ");
+    kl_name_print(ns, out);
+    kl_buf_putc(out, '.');
+    kl_name_print(name, out);
+    if (entry->is_transaction) {
+        kl_buf_puts(out, entry->repeats ? " WITH (TRANSACTION, REPEAT)" : " WITH (TRANSACTION)");
+    } else if (entry->repeats) {
+        kl_buf_puts(out, " WITH (REPEAT)");
+    }
+
+    struct kl_reader texts;
+    kl_reader_init(&texts, entry->texts);
+    for (const char *separator = " AS "; texts.ptr != texts.end; separator = ", ") {
+        struct kl_slice sql = kl_read_lstr(&texts);
+        kl_buf_puts(out, separator);
+
+        /* A user may have written the text, and an administrator will run the result, so it must not end its quotes. */
+        if (memmem(sql.ptr, sql.len, "$$", 2) != NULL || sql.ptr[sql.len - 1] == '$') {
+            kl_text_to_sql(sql, out);
+        } else {
+            kl_buf_printf(out, "$$%.*s$$", KL_FMT(sql));
+        }
+    }
+}

@@ -1,0 +1,48 @@
+/* The allowed statements of a namespace: the requests that users may send with it as their default namespace.
+ *
+ * A list is stored in its namespace's record, so that it shares that record's transactions, replication and backups.
+ * Snapshots share it, and any thread may read it. The catalog treats the keys (sql/lex/request_key.h) as opaque. */
+#ifndef KL_CATALOG_ALLOW_LIST_H
+#define KL_CATALOG_ALLOW_LIST_H
+
+#include "catalog/catalog.h"
+
+#define KL_ALLOW_LIST_MAX 4096
+#define KL_ALLOW_LIST_BYTES (4u << 20)
+
+struct kl_allowed {
+    struct kl_slice name, key;
+    struct kl_slice texts; /* the request's SQL strings, each written with kl_buf_lstr */
+    bool is_transaction, repeats;
+    _Atomic int64_t noted_s; /* the second in which a use was last recorded; the only mutable field */
+};
+struct kl_allow_list {
+    _Atomic uint32_t refs;
+    struct kl_buf record; /* owns the entries' strings */
+    struct kl_map by_key;
+    struct kl_allowed *entries;
+    size_t n, cap;
+};
+/* The arguments of ALLOW STATEMENT or DROP ALLOWED STATEMENT. */
+struct kl_allow_change {
+    struct kl_slice ns;
+    struct kl_allowed entry; /* only the name is used if `drops` is set */
+    bool drops;
+};
+
+/* Returns an entry with this key, preferably one that repeats, or NULL. `ns` may be NULL. */
+struct kl_allowed *kl_allowed_find(const struct kl_namespace *ns, struct kl_slice key);
+/* Appends the statement that creates the entry. */
+void kl_allowed_text(const char *ns, const struct kl_allowed *entry, bool if_not_exists, struct kl_buf *out);
+/* Adds or drops an entry. Returns KL_E_EXISTS if its name is taken, or KL_E_NOT_FOUND if it or its namespace is
+ * missing. Runs on the thread that changes the catalog. */
+enum kl_rc kl_cat_change_allow_list(struct kl_catalog *c, const struct kl_allow_change *change, struct kl_err *err);
+
+/* Appends the encoding of an entry. */
+void kl_catalog__allowed_encode(const struct kl_allowed *entry, struct kl_buf *out);
+/* Decodes a list, or returns NULL if it is corrupt or empty. The caller owns the only reference. */
+struct kl_allow_list *kl_catalog__allow_list_decode(struct kl_slice record);
+/* Releases a reference to the list. Accepts NULL. */
+void kl_catalog__allow_list_unref(struct kl_allow_list *list);
+
+#endif

@@ -1,0 +1,214 @@
+/* Implements allow_log.h.
+ *
+ * A row belongs to the user who sent its request first. If the log is full, a new row replaces the least recent row of
+ * the user with the most rows, so a user who floods the log displaces only rows beyond the others' equal share. */
+#include "system/allow_log.h"
+#include "system/state.h"
+#include "system/system_internal.h"
+
+#include <stdlib.h>
+
+#define ROWS_MAX 1024
+
+struct sender {
+    size_t n_rows;
+};
+struct row {
+    struct kl__unlisted request; /* its strings are stored in `text` */
+    struct sender *sender;
+    uint64_t id;
+    int64_t calls, first_us, last_us;
+    char text[];
+};
+struct kl__allow_log {
+    pthread_mutex_t lock; /* leaf lock that protects everything below */
+    struct row *rows[ROWS_MAX];
+    size_t n_rows;
+    struct kl_map senders; /* user -> owned struct sender */
+    /* id_of an entry -> time of its last use. The catalog cannot keep it, because every change rebuilds the list. */
+    struct kl_map used_us;
+};
+
+static uint64_t id_of(struct kl_slice ns, struct kl_slice key) { return kl_slice_hash(ns) * 31 + kl_slice_hash(key); }
+
+static void remove_row(struct kl__allow_log *log, size_t i) {
+    struct row *row = log->rows[i];
+    if (--row->sender->n_rows == 0) {
+        free(kl_map_del(&log->senders, row->request.user));
+    }
+    free(row);
+    log->rows[i] = log->rows[--log->n_rows];
+}
+
+struct kl__allow_log *kl__allow_log_new(void) {
+    struct kl__allow_log *log = kl_xcalloc(1, sizeof(*log));
+    pthread_mutex_init(&log->lock, NULL);
+    return log;
+}
+
+void kl__allow_log_free(struct kl__allow_log *log) {
+    if (log == NULL) {
+        return;
+    }
+    while (log->n_rows > 0) {
+        remove_row(log, 0);
+    }
+    kl_map_deinit(&log->senders);
+    kl_map_deinit(&log->used_us);
+    pthread_mutex_destroy(&log->lock);
+    free(log);
+}
+
+/* ---- allowed statements ---- */
+
+void kl__allow_log_add_use(struct kl_engine *e, const struct kl_namespace *ns, struct kl_allowed *entry) {
+    int64_t now_us = kl_clock_wall_us();
+    if (atomic_load_explicit(&entry->noted_s, memory_order_relaxed) == now_us / KL_US_PER_SEC) {
+        return;
+    }
+    atomic_store_explicit(&entry->noted_s, now_us / KL_US_PER_SEC, memory_order_relaxed);
+
+    struct kl__allow_log *log = e->system->allow_log;
+    uint64_t id = id_of(kl_slice_str(ns->name), entry->key);
+    pthread_mutex_lock(&log->lock);
+    kl_map_put(&log->used_us, kl_slice(&id, sizeof(id)), (void *)(intptr_t)now_us);
+    pthread_mutex_unlock(&log->lock);
+}
+
+/* Appends the row of one entry. */
+static void put_allowed(struct kl__sys *r, const struct kl_namespace *ns, const struct kl_allowed *entry) {
+    kl_auto_buf text = {0};
+    struct kl_reader texts;
+    for (kl_reader_init(&texts, entry->texts); texts.ptr != texts.end;) {
+        kl_buf_puts(&text, text.len > 0 ? ";\n" : "");
+        kl_buf_slice(&text, kl_read_lstr(&texts));
+    }
+    kl__sys_copy(r, KL_T_TEXT, kl_slice_str(ns->name));
+    kl__sys_copy(r, KL_T_TEXT, entry->name);
+    kl__sys_buf(r, KL_T_TEXT, &text);
+    kl__sys_bool(r, entry->is_transaction);
+    kl__sys_bool(r, entry->repeats);
+    kl_allowed_text(ns->name, entry, false, &text);
+    kl__sys_buf(r, KL_T_TEXT, &text);
+
+    struct kl__allow_log *log = r->engine->system->allow_log;
+    uint64_t id = id_of(kl_slice_str(ns->name), entry->key);
+    pthread_mutex_lock(&log->lock);
+    int64_t used_us = (intptr_t)kl_map_get(&log->used_us, kl_slice(&id, sizeof(id)));
+    pthread_mutex_unlock(&log->lock);
+    kl__sys_time(r, used_us);
+}
+
+enum kl_rc kl__sys_allowed_statements(struct kl__sys *r) {
+    for (size_t i = 0; i < kl_cat_n_namespaces(r->cat); i++) {
+        const struct kl_namespace *ns = kl_cat_namespace_at(r->cat, i);
+        for (size_t k = 0; ns->allowed != NULL && k < ns->allowed->n; k++) {
+            put_allowed(r, ns, &ns->allowed->entries[k]);
+        }
+    }
+    return kl__sys_rc(r);
+}
+
+/* ---- unlisted requests ---- */
+
+static void evict_row(struct kl__allow_log *log) {
+    size_t victim = 0;
+    for (size_t i = 1; i < log->n_rows; i++) {
+        const struct row *a = log->rows[i], *b = log->rows[victim];
+        if (a->sender->n_rows != b->sender->n_rows ? a->sender->n_rows > b->sender->n_rows : a->last_us < b->last_us) {
+            victim = i;
+        }
+    }
+    remove_row(log, victim);
+}
+
+/* Copies the request into a new row, and returns it. The caller holds the lock. */
+static struct row *add_row(struct kl__allow_log *log, const struct kl__unlisted *request, uint64_t id) {
+    if (log->n_rows == ROWS_MAX) {
+        evict_row(log);
+    }
+    struct kl__unlisted copy = *request;
+    struct kl_slice *const strings[] = {&copy.ns, &copy.user, &copy.sql, &copy.key, &copy.allow_sql};
+    size_t bytes = 0;
+    for (size_t i = 0; i < KL_LEN(strings); i++) {
+        bytes += strings[i]->len;
+    }
+    struct row *row = log->rows[log->n_rows++] = kl_xcalloc(1, sizeof(*row) + bytes);
+    char *at = row->text;
+    for (size_t i = 0; i < KL_LEN(strings); i++) {
+        strings[i]->ptr = strings[i]->len > 0 ? memcpy(at, strings[i]->ptr, strings[i]->len) : at;
+        at += strings[i]->len;
+    }
+
+    row->request = copy;
+    row->id = id;
+    row->first_us = kl_clock_wall_us();
+    row->sender = kl_map_get(&log->senders, copy.user);
+    if (row->sender == NULL) {
+        row->sender = kl_xcalloc(1, sizeof(*row->sender));
+        kl_map_put(&log->senders, copy.user, row->sender);
+    }
+    row->sender->n_rows++;
+    return row;
+}
+
+void kl__allow_log_add_unlisted(struct kl_engine *e, const struct kl__unlisted *request) {
+    struct kl__allow_log *log = e->system->allow_log;
+    uint64_t id = id_of(request->ns, request->reason == NULL ? request->key : request->sql);
+    pthread_mutex_lock(&log->lock);
+    size_t i = 0;
+    while (i < log->n_rows && (log->rows[i]->id != id || log->rows[i]->request.reason != request->reason)) {
+        i++;
+    }
+    struct row *row = i < log->n_rows ? log->rows[i] : add_row(log, request, id);
+    row->calls++;
+    row->last_us = kl_clock_wall_us();
+    row->request.needs_repeat |= request->needs_repeat;
+    pthread_mutex_unlock(&log->lock);
+}
+
+static bool contains(struct kl_slice text, struct kl_slice name) {
+    for (size_t i = 0; i + name.len <= text.len; i++) {
+        if (kl_slice_ieq(kl_slice(text.ptr + i, name.len), name)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void kl__allow_log_forget_user(struct kl_engine *e, struct kl_slice user) {
+    struct kl__allow_log *log = e->system->allow_log;
+    pthread_mutex_lock(&log->lock);
+    for (size_t i = log->n_rows; i-- > 0;) {
+        const struct kl__unlisted *request = &log->rows[i]->request;
+        if (kl_slice_eq(request->user, user) || contains(request->sql, user) || contains(request->allow_sql, user)) {
+            remove_row(log, i);
+        }
+    }
+    pthread_mutex_unlock(&log->lock);
+}
+
+enum kl_rc kl__sys_unlisted_statements(struct kl__sys *r) {
+    struct kl__allow_log *log = r->engine->system->allow_log;
+    kl_auto_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
+    pthread_mutex_lock(&log->lock);
+    for (size_t i = 0; i < log->n_rows; i++) {
+        const struct row *row = log->rows[i];
+        const struct kl__unlisted *request = &row->request;
+        const struct kl_allowed *entry = kl_allowed_find(kl_cat_namespace(cat, request->ns), request->key);
+        if (entry != NULL && (entry->repeats || !request->needs_repeat)) {
+            continue;
+        }
+        kl__sys_copy(r, KL_T_TEXT, request->ns);
+        kl__sys_copy(r, KL_T_TEXT, request->sql);
+        kl__sys_optional(r, KL_T_TEXT, request->allow_sql);
+        kl__sys_text(r, request->reason);
+        kl__sys_copy(r, KL_T_TEXT, request->user);
+        kl__sys_i64(r, row->calls);
+        kl__sys_time(r, row->first_us);
+        kl__sys_time(r, row->last_us);
+        kl__sys_i64(r, KL_MAX(r->engine->options.server_info.node_id, 1u));
+    }
+    pthread_mutex_unlock(&log->lock);
+    return kl__sys_rc(r);
+}
