@@ -138,7 +138,7 @@ const sections: [string, string, string[]][] = [
   [
     'HTTP and WebSocket',
     'reference',
-    ['http', 'http-auth', 'http-data', 'http-topics', 'http-health', 'websocket', 'messages'],
+    ['http', 'http-auth', 'http-data', 'http-topics', 'http-health', 'supabase-auth', 'websocket', 'messages'],
   ],
   ['Internals', 'internals', ['architecture', 'threads', 'formats', 'recipes', 'release', 'adr/README']],
 ];

@@ -21,6 +21,8 @@ interface Mail {
   type: keyof typeof templates;
   email: string;
   token: string;
+  /** Present if a Supabase client has requested the email. */
+  link?: string;
   expires_at: string;
 }
 
@@ -56,11 +58,15 @@ await runConsumer<Mail>({
   groupId: 'mailer',
   start: 'earliest',
   stopSignal: stop.signal,
-  async onChange(_, { data: { type, email, token, expires_at } }) {
+  async onChange(_, { data: { type, email, token, link, expires_at } }) {
     if (Date.parse(expires_at) < Date.now()) {
       return; // the link has already expired
     }
-    await send(smtp, { from, to: email, ...templates[type](token) }).catch((error: Error) => {
+    const content = templates[type](token);
+    if (link) {
+      content.text = `To continue at ${app}, open\n\n${link}\n\n${ignore}\n`;
+    }
+    await send(smtp, { from, to: email, ...content }).catch((error: Error) => {
       if (!(error instanceof Undeliverable)) {
         throw error; // the worker retries the message
       }

@@ -5,6 +5,7 @@
  * token from auth.jwt_trusted_issuers adds its own claims. All functions may be called from any thread. */
 #include "auth/claims.h"
 #include "auth/internal.h"
+#include "auth/supabase.h"
 #include "base/json.h"
 
 enum kl_rc kl_user_claims(const struct kl_user *u, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err) {
@@ -60,6 +61,23 @@ bool kl_claims_email_is_verified(struct kl_slice claims) {
 /* Appends a member to an unterminated JSON object. `name` already includes its quotes. */
 static void put_claim(struct kl_buf *json, struct kl_slice name, struct kl_slice value) {
     kl_buf_printf(json, "%s%.*s:%.*s", json->len > 1 ? "," : "", KL_FMT(name), KL_FMT(value));
+}
+
+enum kl_rc kl_claims_of_session(
+    struct kl_slice claims, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err) {
+    static const char *const names[] = {"session_id", "aal", "iat", "exp"};
+    kl_auto_buf json = {0};
+    *ret = KL_SLICE_NONE;
+    for (size_t i = 0; i < KL_LEN(names); i++) {
+        const struct kl_slice value = kl_json_member(claims, kl_slice_str(names[i]));
+        if (value.ptr == NULL) {
+            return KL_OK;
+        }
+        kl_buf_printf(&json, "%c\"%s\":%.*s", i == 0 ? '{' : ',', names[i], KL_FMT(value));
+    }
+    kl_buf_putc(&json, '}');
+    *ret = json.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&json));
+    return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
 enum kl_rc kl_session_claims(const struct kl_user *u, const struct kl_token_claims *token, struct kl_arena *arena,

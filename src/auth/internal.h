@@ -7,8 +7,8 @@
 #include <pthread.h>
 
 #define KL_AUTH_RECORD_FORMAT 1
-#define KL_AUTH_LEEWAY_S 60          /* tolerated clock skew between machines */
-#define KL_AUTH_TOKEN_MAX (8u << 10) /* maximum size of a token in bytes */
+#define KL_AUTH_LEEWAY_S 60           /* tolerated clock skew between machines */
+#define KL_AUTH_TOKEN_MAX (16u << 10) /* maximum size of a token in bytes */
 
 struct kl_tokens {
     struct kl_kv *store;        /* constant after creation */
@@ -20,6 +20,8 @@ struct kl_tokens {
     EVP_MAC_CTX *previous_mac;   /* HMAC context for the previous secret, or NULL; constant */
     char *trusted_issuers;       /* comma-separated list of issuers, or NULL; constant */
     int64_t access_s, refresh_s; /* token lifetimes in seconds; constant */
+    int64_t user_refresh_s;      /* replaces refresh_s for the role user; constant */
+    char *supabase_url;          /* see kl_tokens_supabase_url; constant */
     /* the current generation, and those of the latest change to all users and to each slot; written under lock */
     _Atomic uint64_t generation, all_changed_at, changed_at[KL_USER_SLOTS];
     _Atomic size_t n_revoked; /* number of revoked sessions; lets verification skip the lock while there are none */
@@ -34,6 +36,11 @@ struct kl_tokens {
     /* earliest time at which expired entries are next purged from `revoked`; protected by lock */
     int64_t next_purge_s;
 };
+
+/* Returns the lifetime of a role's refresh tokens in seconds. */
+static inline int64_t kl_auth__refresh_s(const struct kl_tokens *t, enum kl_role role) {
+    return role == KL_ROLE_USER ? t->user_refresh_s : t->refresh_s;
+}
 
 struct kl_auth__key {
     char data[1 + KL_USER_ID_MAX];

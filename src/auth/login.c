@@ -15,6 +15,7 @@
  * called from any thread. */
 #include "auth/internal.h"
 #include "auth/expiry.h"
+#include "auth/supabase.h"
 
 #define FORMAT 1
 #define SESSION_BYTES 16
@@ -93,13 +94,24 @@ enum kl_rc kl_login_put(struct kl_tokens *t, struct kl_batch *b, const struct kl
         l.opened_us = old.opened_us;
         l.grant.rotation = KL_MAX(l.grant.rotation, old.grant.rotation);
     }
-    l.expires_us = l.used_us + t->refresh_s * 1000000;
+    l.expires_us = l.used_us + kl_auth__refresh_s(t, (enum kl_role)l.grant.role) * 1000000;
     if (rc == KL_OK || rc == KL_E_NOT_FOUND) {
         put(b, view(&key), &l);
         rc = KL_OK;
     }
     kl_buf_deinit(&bytes);
     return rc;
+}
+
+enum kl_rc kl_login_get(
+    struct kl_kv *s, struct kl_slice user, const struct kl_grant *g, struct kl_login *ret, struct kl_err *err) {
+    kl_auto_buf bytes = {0};
+    struct key key;
+    make_key(&key, user, g->session);
+    KL_TRY(kl_auth__get(s, NULL, view(&key), &bytes, err));
+    KL_TRY(decode(view(&key), kl_buf_view(&bytes), ret, err));
+    ret->user = ret->address = ret->agent = KL_SLICE_NONE;
+    return KL_OK;
 }
 
 enum kl_rc kl_auth__login_is_superseded(

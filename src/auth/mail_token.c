@@ -8,7 +8,8 @@
  *   'r' | first 16 bytes of SHA-256 of its account     the latest request, which enforces the pause between emails
  *
  *   u8 format 1 | SHA-256 of the secret, 32 bytes | s email | s user | s password hash | u32 token epoch
- *     | u8 the user exists | i64 sent | i64 expires | optional, in the token's record: s metadata of the sign-up
+ *     | u8 the user exists | i64 sent | i64 expires | optional: s metadata of the sign-up
+ *     | only for a link: s PKCE challenge
  *
  * The sign-up of an anonymous user also writes the value under a third key, which limits such emails per address:
  *
@@ -20,7 +21,7 @@
  *
  * Any thread may read; only the owner of the batch may write. */
 #include "auth/internal.h"
-#include "auth/mail_metadata.h"
+#include "auth/mail_details.h"
 
 #include <openssl/crypto.h>
 #include <openssl/sha.h>
@@ -28,6 +29,7 @@
 #define SECRET_BYTES 16
 #define SUFFIX_HASH_BYTES 16
 #define ANONYMOUS_MAILS 5 /* maximum sign-up emails for anonymous users to one address within KL_MAIL_PAUSE_S */
+#define RESEND_US (86400 * KL_US_PER_SEC) /* a sign-up stays pending for this long after its link has expired */
 
 /* Builds the prefix of the keys of one purpose and address. */
 static void address_key(enum kl_mail_purpose purpose, const char digest[KL_AUTH_EMAIL_DIGEST], struct kl_auth__key *k) {
@@ -82,8 +84,24 @@ static void encode_token(const struct kl_mail_token *t, const void *hash, struct
 
 /* The parts of a record that struct kl_mail_token lacks. */
 struct details {
-    struct kl_slice hash, metadata;
+    struct kl_slice hash;
+    struct kl_mail_details mail;
 };
+
+static void encode_details(const struct kl_mail_details *d, struct kl_buf *record) {
+    if (d->metadata.len > 0 || d->is_link) {
+        kl_buf_lstr(record, d->metadata);
+    }
+    if (d->is_link) {
+        kl_buf_lstr(record, d->challenge);
+    }
+    KL_ASSERT(!record->failed);
+}
+
+/* Returns the time from which a record is no longer needed. */
+static int64_t end_us(const struct kl_mail_token *t, const struct details *d) {
+    return t->expires_us + (d->mail.is_link ? RESEND_US : 0);
+}
 
 /* Decodes a token record. The results point into `record`. */
 static enum kl_rc decode_token(
@@ -99,7 +117,9 @@ static enum kl_rc decode_token(
     ret->user_exists = kl_read_u8(&r) != 0;
     ret->sent_us = (int64_t)kl_read_le64(&r);
     ret->expires_us = (int64_t)kl_read_le64(&r);
-    ret_details->metadata = r.ptr != r.end ? kl_read_lstr(&r) : KL_SLICE_NONE;
+    ret_details->mail.metadata = r.ptr != r.end ? kl_read_lstr(&r) : KL_SLICE_NONE;
+    ret_details->mail.is_link = r.ptr != r.end;
+    ret_details->mail.challenge = r.ptr != r.end ? kl_read_lstr(&r) : KL_SLICE_NONE;
     if (r.failed || r.ptr != r.end || format != KL_AUTH_RECORD_FORMAT || ret->email.len > KL_EMAIL_MAX ||
         (ret->user.len > 0 && kl_user_id_check(ret->user, NULL) != KL_OK)) {
         return kl_fail(err, KL_E_CORRUPT, "the record of an email token is corrupt");
@@ -150,9 +170,10 @@ static enum kl_rc claim_slot(struct kl_batch *b, const struct kl_mail_token *t, 
 }
 
 /* Combines `t` with the pending request under `key`, so that both have the latest password that an anonymous user has
- * given. Writes the record even if it is unchanged, so that the timing does not reveal the kind of the request. */
+ * given, or no password if sign-ups for a new account disagree. Writes the record even if it is unchanged, so that the
+ * timing does not reveal the kind of the request. Sets *ret_pending if that request is still pending. */
 static enum kl_rc merge_request(struct kl_batch *b, const struct kl_auth__key *key, struct kl_mail_token *t,
-    struct kl_arena *arena, struct kl_err *err) {
+    struct kl_arena *arena, struct kl_mail_details *ret_pending, struct kl_err *err) {
     struct kl_mail_token before;
     struct details details;
     struct kl_buf record = {0};
@@ -163,8 +184,15 @@ static enum kl_rc merge_request(struct kl_batch *b, const struct kl_auth__key *k
     if (t->user_exists && kl_slice_eq(before.user, t->user) && t->sent_us < before.expires_us) {
         before.password_hash = t->password_hash.len > 0 ? t->password_hash : before.password_hash;
         t->password_hash = before.password_hash;
+    } else if (!t->user_exists && t->sent_us < end_us(&before, &details) &&
+               !kl_slice_eq(before.password_hash, t->password_hash)) {
+        before.password_hash = t->password_hash = KL_SLICE_NONE;
+    }
+    if (t->sent_us < end_us(&before, &details)) {
+        *ret_pending = details.mail;
     }
     encode_token(&before, details.hash.ptr, &record);
+    encode_details(&details.mail, &record);
     kl_batch_put(b, KL_CF_META, kl_auth__key_view(key), kl_buf_view(&record));
     kl_buf_deinit(&record);
     return KL_OK;
@@ -174,20 +202,22 @@ enum kl_rc kl_mail_token_put(
     struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err) {
     const struct kl_auth__key key = request_key(t);
     struct kl_mail_token request = *t;
-    KL_TRY(merge_request(b, &key, &request, arena, err));
+    struct kl_mail_details pending = {0};
+    KL_TRY(merge_request(b, &key, &request, arena, &pending, err));
     KL_TRY(check_pause(b, &key, t->sent_us, arena, err));
     unsigned char secret[SECRET_BYTES], hash[SHA256_DIGEST_LENGTH];
     struct kl_buf record = {0};
     kl_random_bytes(secret, sizeof(secret));
     SHA256(secret, sizeof(secret), hash);
     encode_token(&request, hash, &record);
-    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
     enum kl_rc rc = KL_OK;
     const struct kl_auth__key token_key = with_suffix(address_key_of(t), 't', hash);
     kl_batch_put(b, KL_CF_META, kl_auth__key_view(&token_key), kl_buf_view(&record));
     if (t->user_exists) {
         rc = claim_slot(b, t, kl_buf_view(&record), arena, err);
     }
+    encode_details(&pending, &record); /* a request without a link must not end that of an earlier one */
+    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
     kl_buf_deinit(&record);
     kl_hex_encode(out, kl_slice(key.data + 2, KL_AUTH_EMAIL_DIGEST));
     kl_hex_encode(out, kl_slice(secret, sizeof(secret)));
@@ -216,29 +246,41 @@ enum kl_rc kl_mail_token_check(struct kl_kv *s, struct kl_batch *b, struct kl_sl
     return is_valid ? KL_OK : KL_E_NOT_FOUND;
 }
 
-enum kl_rc kl_mail_token_add_metadata(
-    struct kl_batch *b, struct kl_slice token, struct kl_slice metadata, struct kl_arena *arena, struct kl_err *err) {
-    struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM};
+enum kl_rc kl_mail_token_add_details(struct kl_batch *b, enum kl_mail_purpose purpose, struct kl_slice token,
+    const struct kl_mail_details *details, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_mail_token t = {.purpose = purpose};
     KL_TRY(kl_mail_token_check(NULL, b, token, arena, &t, err));
 
-    struct kl_buf record = {0};
+    kl_auto_buf record = {0};
     encode_token(&t, t.secret_hash, &record);
-    kl_buf_lstr(&record, metadata);
-    KL_ASSERT(!record.failed);
-    const struct kl_auth__key key = with_suffix(address_key_of(&t), 't', t.secret_hash);
+    encode_details(details, &record);
+    const struct kl_auth__key request = request_key(&t), key = with_suffix(address_key_of(&t), 't', t.secret_hash);
     kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
-    kl_buf_deinit(&record);
+    if (details->is_link) {
+        kl_batch_put(b, KL_CF_META, kl_auth__key_view(&request), kl_buf_view(&record));
+    }
     return KL_OK;
 }
 
-enum kl_rc kl_mail_token_metadata(struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena,
-    struct kl_slice *ret, struct kl_err *err) {
+enum kl_rc kl_mail_token_details(struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena,
+    struct kl_mail_details *ret, struct kl_err *err) {
     const struct kl_auth__key key = with_suffix(address_key_of(t), 't', t->secret_hash);
     struct kl_mail_token found;
     struct details details;
     KL_TRY(read_token(NULL, b, kl_auth__key_view(&key), arena, &found, &details, err));
-    *ret = details.metadata;
+    *ret = details.mail;
     return KL_OK;
+}
+
+enum kl_rc kl_pending_signup_get(struct kl_kv *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
+    struct kl_pending_signup *ret, struct kl_err *err) {
+    struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM, .email = email};
+    const struct kl_auth__key key = request_key(&t);
+    struct details details;
+    enum kl_rc rc = read_token(s, b, kl_auth__key_view(&key), arena, &t, &details, err);
+    bool is_pending = rc == KL_OK && kl_clock_wall_us() < end_us(&t, &details);
+    *ret = is_pending ? (struct kl_pending_signup){t, details.mail} : (struct kl_pending_signup){0};
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
 enum kl_rc kl_mail_token_requested(
@@ -273,7 +315,7 @@ enum kl_rc kl_mail_tokens_sweep(struct kl_kv *s, struct kl_batch *b, const struc
         struct kl_mail_token t;
         struct details details;
         rc = decode_token(kl_iter_value(it), &t, &details, err);
-        bool should_delete = rc == KL_OK && (now_us >= t.expires_us || belongs_to_user(&t, erased));
+        bool should_delete = rc == KL_OK && (now_us >= end_us(&t, &details) || belongs_to_user(&t, erased));
         if (should_delete && !kl_batch_has(b, KL_CF_META, kl_iter_key(it))) {
             /* keys that the batch already contains are skipped, because their records are being replaced */
             kl_batch_del(b, KL_CF_META, kl_iter_key(it));

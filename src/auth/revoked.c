@@ -166,7 +166,8 @@ static void add(struct kl_tokens *t, struct kl_batch *b, struct kl_slice id, con
 
 void kl_tokens_revoke(struct kl_tokens *t, struct kl_batch *b, const struct kl_token_claims *claims) {
     /* The session may have tokens that were issued just now, so keep the entry for a full refresh lifetime. */
-    struct record rec = {.format = FORMAT_ENDED, .expires_s = KL_MAX(claims->expires_s, now_s() + t->refresh_s)};
+    int64_t lifetime_s = KL_MAX(t->refresh_s, t->user_refresh_s);
+    struct record rec = {.format = FORMAT_ENDED, .expires_s = KL_MAX(claims->expires_s, now_s() + lifetime_s)};
     add(t, b, kl_slice_str(claims->session), &rec);
     kl_auth__login_remove(b, claims->subject, claims->session);
     kl_tokens_touch_user(t, claims->subject);

@@ -6,6 +6,7 @@
  *           | token_type: access or refresh | jti: 32 hex digits
  *           | sid: id of the session from login to logout, 32 hex digits | epoch: the user's token_epoch at issue
  *           | rotation: number of refreshes since the login; omitted if 0
+ *           | for Supabase's clients: the role "authenticated", which means user, and the claims of put_profile
  *   mac     HMAC-SHA-256(secret, everything before the last dot)
  *
  * Verification computes the encoded signature and compares it in constant time before parsing anything. The JSON parser
@@ -20,6 +21,7 @@
  *
  * All functions may be called from any thread, because each call works on a copy of the keyed MAC context. */
 #include "auth/internal.h"
+#include "auth/supabase.h"
 #include "base/json.h"
 #include <openssl/core_names.h>
 #include <openssl/crypto.h>
@@ -30,6 +32,7 @@
 #define MAC_BYTES 32
 #define MAC_TEXT 43 /* length of the token's signature in base64url characters */
 #define ISSUER "kalamdb"
+#define FOREIGN_TOKEN_MAX (8u << 10) /* another issuer's claims become the session's, whose size is limited */
 #define HEADER "{\"alg\":\"HS256\",\"typ\":\"JWT\"}"
 #define SECONDS_MAX (1LL << 53) /* limit of the integers that JSON parsers in all languages represent exactly */
 
@@ -82,7 +85,7 @@ enum kl_rc kl_tokens_new(
     struct kl_tokens *t = kl_xcalloc(1, sizeof(*t));
     t->store = s;
     t->access_s = (int64_t)o->access_hours * 3600;
-    t->refresh_s = t->access_s * 7;
+    t->user_refresh_s = t->refresh_s = t->access_s * 7;
     t->trusted_issuers = kl_xprintf("%.*s", KL_FMT(o->trusted_issuers));
     atomic_init(&t->generation, 1);
     atomic_init(&t->all_changed_at, 1);
@@ -102,6 +105,14 @@ enum kl_rc kl_tokens_new(
     return KL_OK;
 }
 
+void kl_tokens_enable_supabase(struct kl_tokens *t, const char *url, uint32_t session_days) {
+    size_t len = strlen(url);
+    t->supabase_url = kl_xprintf("%.*s/auth/v1", (int)len - (len > 0 && url[len - 1] == '/'), url);
+    t->user_refresh_s = (int64_t)session_days * 86400;
+}
+
+const char *kl_tokens_supabase_url(const struct kl_tokens *t) { return t != NULL ? t->supabase_url : NULL; }
+
 void kl_tokens_free(struct kl_tokens *t) {
     if (!t) {
         return;
@@ -119,6 +130,7 @@ void kl_tokens_free(struct kl_tokens *t) {
     kl_map_deinit(&t->in_use);
     pthread_mutex_destroy(&t->lock);
     free(t->trusted_issuers);
+    free(t->supabase_url);
     free(t);
 }
 
@@ -215,8 +227,19 @@ static void hex_id(const unsigned char bytes[16], char ret[33]) {
     ret[32] = 0;
 }
 
-/* Appends the claims to `out` as the JSON payload of a token. */
-static void put_claims(struct kl_buf *out, const struct kl_token_claims *c) {
+/* Appends the claims that Supabase's clients read. The server itself takes the metadata from the account. */
+static void put_profile(struct kl_buf *out, const char *session, const struct kl_user *u) {
+    const struct kl_slice app = u->app_metadata.len > 0 ? u->app_metadata : KL_S("{}");
+    const struct kl_slice own = u->user_metadata.len > 0 ? u->user_metadata : KL_S("{}");
+    kl_buf_printf(out, ",\"aud\":\"authenticated\",\"aal\":\"aal1\",\"phone\":\"\",\"is_anonymous\":%s",
+        u->auth_type == KL_AUTH_ANONYMOUS ? "true" : "false");
+    kl_buf_printf(out, ",\"session_id\":\"%.8s-%.4s-%.4s-%.4s-%s\"", session, session + 8, session + 12, session + 16,
+        session + 20);
+    kl_buf_printf(out, ",\"app_metadata\":%.*s,\"user_metadata\":%.*s", KL_FMT(app), KL_FMT(own));
+}
+
+/* Appends the claims to `out` as the JSON payload of a token. `profile` may be NULL. */
+static void put_claims(struct kl_buf *out, const struct kl_token_claims *c, const struct kl_user *profile) {
     kl_buf_puts(out, "{\"sub\":");
     kl_json_str(out, c->subject);
     kl_buf_puts(out, ",\"iss\":\"" ISSUER "\",\"exp\":");
@@ -227,22 +250,28 @@ static void put_claims(struct kl_buf *out, const struct kl_token_claims *c) {
     if (c->email.len) {
         kl_json_str(out, c->email);
     } else {
-        kl_buf_puts(out, "null");
+        kl_buf_puts(out, profile != NULL ? "\"\"" : "null");
+    }
+    if (profile != NULL) {
+        put_profile(out, c->session, profile);
     }
     if (c->rotation > 0) {
         kl_buf_printf(out, ",\"rotation\":%u", c->rotation);
     }
     kl_buf_printf(out, ",\"role\":\"%s\",\"token_type\":\"%s\",\"jti\":\"%s\",\"sid\":\"%s\",\"epoch\":%u}",
-        kl_role_name(c->role), c->kind == KL_TOKEN_ACCESS ? "access" : "refresh", c->id, c->session, c->epoch);
+        profile != NULL ? "authenticated" : kl_role_name(c->role), c->kind == KL_TOKEN_ACCESS ? "access" : "refresh",
+        c->id, c->session, c->epoch);
 }
 
 /* Sets claims->expires_s, and then encodes and signs the token and appends it to `out`. Returns KL_E_INTERNAL if the
  * token is too large or cannot be signed. */
-static enum kl_rc write_token(struct kl_tokens *t, struct kl_token_claims *claims, struct kl_buf *out) {
-    claims->expires_s = claims->issued_s + (claims->kind == KL_TOKEN_ACCESS ? t->access_s : t->refresh_s);
+static enum kl_rc write_token(
+    struct kl_tokens *t, struct kl_token_claims *claims, const struct kl_user *profile, struct kl_buf *out) {
+    claims->expires_s =
+        claims->issued_s + (claims->kind == KL_TOKEN_ACCESS ? t->access_s : kl_auth__refresh_s(t, claims->role));
     struct kl_buf json = {0}, text = {0};
     char mac[MAC_TEXT];
-    put_claims(&json, claims);
+    put_claims(&json, claims, profile);
     kl_base64_encode(&text, KL_S(HEADER), true);
     kl_buf_putc(&text, '.');
     kl_base64_encode(&text, kl_buf_view(&json), true);
@@ -270,7 +299,7 @@ enum kl_rc kl_tokens_issue(struct kl_tokens *t, struct kl_token_claims *claims, 
         memcpy(claims->session, claims->id, sizeof(claims->id));
     }
     claims->issued_s = kl_clock_wall_us() / 1000000;
-    return write_token(t, claims, out);
+    return write_token(t, claims, NULL, out);
 }
 
 enum kl_rc kl_tokens_exchange(struct kl_tokens *t, const struct kl_token_claims *used, int64_t used_s,
@@ -288,7 +317,13 @@ enum kl_rc kl_tokens_exchange(struct kl_tokens *t, const struct kl_token_claims 
     memcpy(claims->session, used->session, sizeof(used->session));
     claims->issued_s = used_s;
     claims->rotation = used->rotation + 1;
-    return write_token(t, claims, out);
+    return write_token(t, claims, NULL, out);
+}
+
+enum kl_rc kl_tokens_add_profile(
+    struct kl_tokens *t, struct kl_token_claims *claims, const struct kl_user *u, struct kl_buf *out) {
+    KL_ASSERT(claims->role == KL_ROLE_USER && claims->kind == KL_TOKEN_ACCESS);
+    return write_token(t, claims, u, out);
 }
 
 /* Derives a key as the HMAC of the purpose string `use`. That string never equals the signed text of a token, so a
@@ -406,7 +441,9 @@ static enum kl_rc extract_claims(struct kl_slice claims, struct kl_slice signed_
     ret->subject = kl_json_text(claims, "sub", arena);
     ret->email = kl_json_text(claims, "email", arena);
     bool has_sub = ret->subject.ptr && kl_user_id_check(ret->subject, NULL) == KL_OK;
-    bool has_role = kl_auth__role_exact(kl_json_text(claims, "role", arena), &ret->role);
+    const struct kl_slice role = kl_json_text(claims, "role", arena);
+    bool has_profile = ret->issuer_claims.len == 0 && kl_slice_eq_str(role, "authenticated");
+    bool has_role = kl_auth__role_exact(has_profile ? KL_S("user") : role, &ret->role);
     struct kl_slice kind = kl_json_text(claims, "token_type", arena);
     ret->kind = kl_slice_eq_str(kind, "access") ? KL_TOKEN_ACCESS : KL_TOKEN_REFRESH;
     bool has_kind = ret->kind == KL_TOKEN_ACCESS || kl_slice_eq_str(kind, "refresh");
@@ -422,14 +459,14 @@ static enum kl_rc extract_claims(struct kl_slice claims, struct kl_slice signed_
     resolve_token_id(kl_json_text(claims, "jti", arena), signed_text, ret->id);
     struct kl_slice session = kl_json_text(claims, "sid", arena);
     memcpy(ret->session, is_our_id(session) ? session.ptr : ret->id, sizeof(ret->id));
-    return KL_OK;
+    return has_profile ? kl_claims_of_session(claims, arena, &ret->issuer_claims, err) : KL_OK;
 }
 
 static enum kl_rc read_claims(struct kl_tokens *t, const struct parts *p, struct kl_arena *arena,
     struct kl_token_claims *ret, struct kl_err *err) {
     struct kl_slice claims = decode_part(p->claims, arena);
     struct kl_slice issuer = kl_json_text(claims, "iss", arena);
-    if (!issuer_trusted(t, issuer)) {
+    if (!issuer_trusted(t, issuer) || (p->text.len > FOREIGN_TOKEN_MAX && !kl_slice_eq_str(issuer, ISSUER))) {
         return invalid(err);
     }
     ret->issuer_claims = kl_slice_eq_str(issuer, ISSUER) ? KL_SLICE_NONE : claims;
@@ -471,9 +508,34 @@ enum kl_rc kl_tokens_verify(
     return KL_OK;
 }
 
-/* Returns true if the user can log in, and still has the role and epoch with which the token was issued. */
-static bool user_matches(const struct kl_user *user, enum kl_role role, uint32_t epoch) {
-    return kl_user_can_login(user) && user->role == role && user->token_epoch == epoch;
+/* Returns true if the user can log in and still has the token's role, and either has the token's epoch or has exempted
+ * its session from the latest increment. */
+static bool user_matches(const struct kl_user *user, const struct kl_grant *g) {
+    if (!kl_user_can_login(user) || user->role != g->role) {
+        return false;
+    }
+    if (g->epoch >= user->token_epoch || user->auth_type != KL_AUTH_PASSWORD) {
+        return g->epoch == user->token_epoch;
+    }
+    char session[33];
+    int64_t epoch;
+    hex_id(g->session, session);
+    return kl_json_int(user->auth_data, "epoch", &epoch) && epoch == user->token_epoch &&
+           kl_json_string_is(kl_json_member(user->auth_data, KL_S("kept_session")), kl_slice_str(session));
+}
+
+enum kl_rc kl_user_end_other_sessions(
+    struct kl_user *u, const struct kl_grant *kept, struct kl_arena *arena, struct kl_err *err) {
+    KL_ASSERT(u->auth_type == KL_AUTH_PASSWORD);
+    if (!user_matches(u, kept)) {
+        return invalid(err);
+    }
+    char session[33];
+    hex_id(kept->session, session);
+    u->token_epoch++;
+    u->auth_data =
+        kl_slice_str(kl_arena_printf(arena, "{\"kept_session\":\"%s\",\"epoch\":%u}", session, u->token_epoch));
+    return u->auth_data.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
 enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_kv *s, struct kl_slice jwt, enum kl_token_kind kind,
@@ -494,9 +556,11 @@ enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_kv *s, struct kl_slice j
     if (rc != KL_OK) {
         return rc;
     }
-    if (!user_matches(&user, claims.role, claims.epoch)) {
+    const struct kl_grant grant = kl_grant_of(&claims);
+    if (!user_matches(&user, &grant)) {
         return invalid(err);
     }
+    claims.epoch = user.token_epoch;
     *ret_claims = claims;
     *ret_user = user;
     return KL_OK;
@@ -516,17 +580,16 @@ struct kl_grant kl_grant_of(const struct kl_token_claims *claims) {
 enum kl_grant_state kl_grant_check(
     struct kl_tokens *t, struct kl_kv *s, struct kl_slice user, const struct kl_grant *g) {
     char id[33];
-    struct kl_arena arena;
     struct kl_user now;
     hex_id(g->session, id);
     if (kl_auth__is_revoked(t, kl_slice_str(id))) {
         return KL_GRANT_ENDED;
     }
+    kl_auto_arena arena;
     kl_arena_init(&arena, 0);
     enum kl_rc rc = kl_user_get(s, user, &arena, &now, NULL);
-    kl_arena_deinit(&arena);
     if (rc != KL_OK || !kl_user_can_login(&now)) {
         return KL_GRANT_ENDED;
     }
-    return user_matches(&now, (enum kl_role)g->role, g->epoch) ? KL_GRANT_VALID : KL_GRANT_STALE;
+    return user_matches(&now, g) ? KL_GRANT_VALID : KL_GRANT_STALE;
 }

@@ -4,6 +4,7 @@
  * their own rows as soon as the table exists, and each batch commits only if its accounts are unchanged. The table gets
  * its comment after the last batch. Until then, every statement that would have created it repeats the fill. */
 #include "engine/account_rows.h"
+#include "auth/supabase.h"
 #include "base/json.h"
 #include "engine/request_runner.h"
 #include "modules/state.h"
@@ -11,6 +12,7 @@
 #include "request/account_request.h"
 #include "sql/sql.h"
 #include "storage/writer/erased.h"
+#include "storage/writer/module.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
@@ -22,6 +24,7 @@
 #define ERASURE_TIMEOUT_MS (600 * 1000)
 #define BATCH_ATTEMPTS 16
 #define CREATORS_MAX 8 /* fewer than the spare threads of the query pool, which their requests may need */
+#define APP_SIZE_CHECK "users_raw_app_meta_data_size"
 #define SIZE_CHECK "users_raw_user_meta_data_size"
 
 static const char definition[] =
@@ -32,7 +35,7 @@ static const char definition[] =
     "phone TEXT, phone_confirmed_at TIMESTAMPTZ, invited_at TIMESTAMPTZ, banned_until TIMESTAMPTZ, "
     "is_sso_user BOOLEAN NOT NULL DEFAULT FALSE, "
     "CONSTRAINT " SIZE_CHECK " CHECK (octet_length(raw_user_meta_data::text) <= 4096), "
-    "CONSTRAINT users_raw_app_meta_data_size CHECK (octet_length(raw_app_meta_data::text) <= 3072)) "
+    "CONSTRAINT " APP_SIZE_CHECK " CHECK (octet_length(raw_app_meta_data::text) <= 3072)) "
     "WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PRIVATE', OWNER_COLUMN = 'id', ON_ERASE = 'DELETE')";
 _Static_assert(KL_ACCOUNT_METADATA_MAX == 4096, "the definition repeats the limit");
 _Static_assert(4096 + 3072 + 1024 <= KL_CLAIMS_MAX, "the claims contain both kinds of metadata");
@@ -112,7 +115,7 @@ static void print_insert(size_t n_rows, struct kl_buf *sql) {
 }
 
 /* Prints an update of only the changed columns, so that triggers with UPDATE OF fire only for those. Returns the
- * number of parameters, the last of which lists the keys to remove from the metadata. */
+ * number of parameters, of which those after the columns list the keys to remove from the metadata. */
 static size_t print_update(const struct kl__account_row *row, struct kl_buf *sql) {
     kl_buf_puts(sql, "UPDATE auth.users SET updated_at = $8");
     if (row->signed_in_us != 0) {
@@ -121,16 +124,18 @@ static size_t print_update(const struct kl__account_row *row, struct kl_buf *sql
     }
     kl_buf_puts(sql, row->sets_email ? ", email = $2, email_confirmed_at = $6, confirmed_at = $6" : "");
     kl_buf_puts(sql, row->sets_deleted ? ", deleted_at = $9" : "");
-    if (row->sets_anonymous) {
-        kl_buf_puts(sql, ", is_anonymous = $5, raw_app_meta_data = coalesce(raw_app_meta_data, '{}') || $4::jsonb");
+    kl_buf_puts(sql, row->sets_anonymous ? ", is_anonymous = $5" : "");
+    size_t n_params = row->sets_deleted ? DELETED_AT + 1 : UPDATED_AT + 1;
+    if (row->metadata[0] != '\0') {
+        kl_buf_puts(sql, ", raw_user_meta_data = (coalesce(raw_user_meta_data, '{}') || $3::jsonb) - $12::text[]");
+        n_params = COLUMNS + 1;
     }
-    if (row->metadata[0] == '\0') {
-        kl_buf_puts(sql, " WHERE id = $1");
-        return row->sets_deleted ? DELETED_AT + 1 : UPDATED_AT + 1;
+    if (row->sets_anonymous || kl_json_length(kl_slice_str(row->app_metadata)) > 0) {
+        kl_buf_puts(sql, ", raw_app_meta_data = (coalesce(raw_app_meta_data, '{}') || $4::jsonb) - $13::text[]");
+        n_params = COLUMNS + 2;
     }
-    kl_buf_puts(sql, ", raw_user_meta_data = (coalesce(raw_user_meta_data, '{}') || $3::jsonb) - $12::text[] "
-                     "WHERE id = $1");
-    return COLUMNS + 1;
+    kl_buf_puts(sql, " WHERE id = $1");
+    return n_params;
 }
 
 /* Prints the keys of an object whose values are null, as a JSON array. */
@@ -157,8 +162,8 @@ struct row_write {
     struct kl_task task;
     struct kl_arena arena; /* unused by a blocking write */
     struct kl_exec_part parts[2];
-    struct kl_val params[COLUMNS + 1], confirmation[2];
-    struct kl_buf sql, null_keys;
+    struct kl_val params[COLUMNS + 2], confirmation[2];
+    struct kl_buf sql, null_keys, null_app_keys, app_data;
     bool inserts;
     bool lacks_row;        /* an update has found no row, because a fill has not reached the account yet */
     enum kl_rc command_rc; /* the result of the change's command in the hook */
@@ -189,6 +194,14 @@ static void prepare_request(struct row_write *x) {
     size_t n_params = COLUMNS;
     kl_buf_clear(&x->sql);
     list_values(row, x->params);
+    if (kl_json_length(kl_slice_str(row->app_metadata)) > 0) {
+        /* The change's members follow the defaults, because JSONB keeps the last value of a key. */
+        const char *defaults = x->inserts || row->sets_anonymous ? app_metadata(row->auth_type) : "{}";
+        int len = (int)strlen(defaults) - 1;
+        kl_buf_clear(&x->app_data);
+        kl_buf_printf(&x->app_data, "%.*s%s%s", len, defaults, len > 1 ? "," : "", row->app_metadata + 1);
+        x->params[APP_DATA] = kl_pg_untyped_text(KL_TYPE(TEXT), kl_buf_view(&x->app_data));
+    }
     if (x->inserts) {
         print_insert(1, &x->sql);
         kl_buf_puts(&x->sql, row->is_new ? on_conflict : "");
@@ -196,6 +209,8 @@ static void prepare_request(struct row_write *x) {
         n_params = print_update(row, &x->sql);
         print_null_keys(kl_slice_str(row->metadata), &x->null_keys);
         x->params[COLUMNS] = kl_pg_untyped_text(KL_TYPE(TEXT), kl_buf_view(&x->null_keys));
+        print_null_keys(kl_slice_str(row->app_metadata), &x->null_app_keys);
+        x->params[COLUMNS + 1] = kl_pg_untyped_text(KL_TYPE(TEXT), kl_buf_view(&x->null_app_keys));
     }
     if (x->change->arena != NULL) {
         kl_buf_puts(&x->sql, " RETURNING raw_user_meta_data");
@@ -235,6 +250,8 @@ static void end_write(struct row_write *x) {
         c->cmd.rc = KL_E_DECLINED;
     } else if (x->exec.err.state == KL_STATE_CHECK_VIOLATION && strstr(x->exec.err.msg, SIZE_CHECK) != NULL) {
         c->cmd.rc = kl__account_metadata_too_large(&c->cmd.err);
+    } else if (x->exec.err.state == KL_STATE_CHECK_VIOLATION && strstr(x->exec.err.msg, APP_SIZE_CHECK) != NULL) {
+        c->cmd.rc = kl_fail(&c->cmd.err, KL_E_INVALID_INPUT, "app metadata exceeds the limit of 3072 bytes");
     } else {
         c->cmd.rc = rc;
         c->cmd.err = x->exec.err;
@@ -246,6 +263,8 @@ static void end_write(struct row_write *x) {
     c->row = NULL;
     kl_buf_deinit(&x->sql);
     kl_buf_deinit(&x->null_keys);
+    kl_buf_deinit(&x->null_app_keys);
+    kl_buf_deinit(&x->app_data);
     kl_arena_deinit(&x->arena);
     free(x);
 }
@@ -481,6 +500,21 @@ static enum kl_rc create_table(struct kl_engine *e, const _Atomic bool *stop, st
     e->modules->n_account_fills--;
     return rc;
 }
+
+/* Creates the table if Supabase's API is enabled. A failure only warns, so that the server starts on a full disk. */
+static enum kl_rc create_for_supabase(struct kl_engine *e, struct kl_err *err) {
+    if (kl_tokens_supabase_url(e->options.tokens) == NULL || !kl__owns_global_data(e) ||
+        !kl__lacks_account_table(e->options.catalog)) {
+        return KL_OK;
+    }
+    struct kl_err failure = {0};
+    if (create_and_fill(e, &e->stopping, &failure) != KL_OK) {
+        kl_log_warn("auth", "could not create table auth.users: %s", failure.msg);
+    }
+    return KL_OK;
+}
+
+const struct kl__module kl__account_rows_module = {.name = "account rows", .resume = create_for_supabase};
 
 /* ---- erasures ---- */
 

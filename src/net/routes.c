@@ -1,6 +1,7 @@
 /* Maps paths to endpoints. One function serves every path, because the table is short and all paths need the same
  * checks in the same order: limits, preflight, method. */
 #include "net/core/feed_wait.h"
+#include "net/supabase/auth.h"
 #include "net/supabase/supabase.h"
 #include "system/system.h"
 #include "net/core/oauth.h"
@@ -100,6 +101,7 @@ static const struct route routes[] = {
     {"/v1/api/auth/me", GET, kl_net__auth_me, AUTH_ENVELOPE | STORE},
     {"/v1/api/auth/setup", POST, kl_net__auth_setup, AUTH_ENVELOPE | LEADER},
     {"/v1/api/auth/status", GET, kl_net__auth_status, AUTH_ENVELOPE | STORE},
+    {"/auth/v1/", GET | POST | PUT | DELETE, kl_net__account_route, SUPABASE},
     {"/.well-known/oauth-protected-resource", GET, kl_net__oauth_resource, 0},
     {"/.well-known/oauth-protected-resource/mcp", GET, kl_net__oauth_resource, 0},
     {"/.well-known/oauth-protected-resource/mcp/", GET, kl_net__oauth_resource, EXACT},

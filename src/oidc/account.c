@@ -107,3 +107,27 @@ enum kl_rc kl_oidc_new_account(
     kl_buf_deinit(&data);
     return ret->auth_data.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
+
+enum kl_rc kl_oidc_add_profile(struct kl_oidc_job *job, struct kl_user *u) {
+    /* A longer claim is omitted. The limits keep the result below KL_ACCOUNT_METADATA_MAX. */
+    static const struct {
+        const char *key, *claim;
+        size_t max_bytes;
+    } copies[] = {{"name", "name", 300}, {"full_name", "name", 300}, {"picture", "picture", 1300},
+        {"avatar_url", "picture", 1300}, {"email", "email", 300}, {"sub", "sub", 300}};
+    kl_auto_buf json = {0};
+    kl_buf_putc(&json, '{');
+    for (size_t i = 0; i < KL_LEN(copies); i++) {
+        const struct kl_slice value = kl_json_member(job->identity.claims, kl_slice_str(copies[i].claim));
+        if (kl_json_kind(value) == KL_JSON_STRING && value.len <= copies[i].max_bytes) {
+            kl_buf_printf(&json, "%s\"%s\":%.*s", json.len > 1 ? "," : "", copies[i].key, KL_FMT(value));
+        }
+    }
+    kl_buf_putc(&json, '}');
+
+    const char *name = job->provider_->config.name;
+    u->user_metadata = json.failed ? KL_SLICE_NONE : kl_arena_dup(job->arena, kl_buf_view(&json));
+    u->app_metadata =
+        kl_slice_str(kl_arena_printf(job->arena, "{\"provider\":\"%s\",\"providers\":[\"%s\"]}", name, name));
+    return u->user_metadata.ptr && u->app_metadata.ptr ? KL_OK : kl_fail(&job->err, KL_E_NOMEM, "out of memory");
+}

@@ -81,6 +81,8 @@ struct kl_oidc_job {
     /* Inputs of an authorization code login. `challenge` is a PKCE S256 challenge, and `issuer` is the `iss` parameter
      * of the redirect. */
     struct kl_slice provider, redirect_uri, state, challenge, code, verifier, issuer;
+    bool wants_profile;          /* the login also requests the user's name and picture, for a new account */
+    struct kl_slice extra_query; /* encoded parameters for the login URL, each preceded by '&' */
     /* Results, valid when `done` runs. */
     enum kl_rc rc;
     struct kl_err err;
@@ -91,12 +93,14 @@ struct kl_oidc_job {
     struct kl_oidc__provider *provider_;
 };
 /* Verifies job->token like kl_oidc_verify, and sets job->identity. If the token's key is unknown, fetches the
- * provider's keys first, subject to a rate limit. */
+ * provider's keys first, subject to a rate limit. If job->provider is not empty, the token must come from it. */
 void kl_oidc_verify_async(struct kl_oidc *o, struct kl_oidc_job *job);
 /* Sets job->url to the provider's login URL. Reads the job's provider, redirect_uri, state and challenge. */
 void kl_oidc_authorize(struct kl_oidc *o, struct kl_oidc_job *job);
 /* Exchanges an authorization code for an ID token, verifies it, and sets job->identity. Reads the job's provider,
  * redirect_uri, code, verifier and issuer. */
 void kl_oidc_exchange(struct kl_oidc *o, struct kl_oidc_job *job);
+/* Sets the metadata of a new account to the provider, name and picture of a completed job, in the job's arena. */
+enum kl_rc kl_oidc_add_profile(struct kl_oidc_job *job, struct kl_user *u);
 
 #endif

@@ -203,6 +203,8 @@ void kl_oidc_verify_async(struct kl_oidc *o, struct kl_oidc_job *job) {
     enum kl_rc rc = read_token(o, job->token, job->arena, &jwt, &job->provider_, &job->err);
     if (rc != KL_OK) {
         kl_oidc__finish(job, rc);
+    } else if (job->provider.len > 0 && !kl_slice_eq_str(job->provider, job->provider_->config.name)) {
+        kl_oidc__finish(job, kl_fail(&job->err, KL_E_INVALID_CREDENTIALS, "the token comes from another provider"));
     } else if (kl_oidc__key_for(job->provider_, &jwt, &key, NULL) == KL_OK) {
         EVP_PKEY_free(key);
         kl_oidc__finish(job, verify_bearer(job->provider_, &jwt, job->arena, &job->identity, &job->err));

@@ -30,9 +30,7 @@ const struct kl__account_hook *kl__account_hook_of(const struct kl_exec *x) {
 
 /* ---- other statements ---- */
 
-/* Returns true if a catalog has no relation named auth.users, or the server's table before the end of its first fill,
- * which sets its comment. */
-static bool lacks_table(struct kl_catalog *catalog) {
+bool kl__lacks_account_table(struct kl_catalog *catalog) {
     struct kl_cat *cat = kl_catalog_acquire(catalog);
     const struct kl_table *t = kl_cat_auth_users(cat);
     bool lacks = t == NULL || (kl_table_has_accounts(t) && t->comment == NULL);
@@ -50,5 +48,5 @@ bool kl__needs_account_table(const struct kl__run *r, const struct kl__stmt *s, 
         return false;
     }
     /* The transaction's own catalog may have the application's table, or may predate the server's. */
-    return lacks_table(r->engine->options.catalog) && lacks_table(catalog);
+    return kl__lacks_account_table(r->engine->options.catalog) && kl__lacks_account_table(catalog);
 }

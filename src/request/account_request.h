@@ -17,6 +17,9 @@ void kl__account_request_init(struct kl_exec *x, struct kl__account_hook *hook);
 /* Returns the hook of such a request, or NULL. */
 const struct kl__account_hook *kl__account_hook_of(const struct kl_exec *x);
 
+/* Returns true if a catalog has no relation named auth.users, or the server's table before the end of its first fill,
+ * which sets its comment. */
+bool kl__lacks_account_table(struct kl_catalog *catalog);
 /* Returns true if the server must create or fill auth.users before the statement runs. `catalog` is the request's. */
 bool kl__needs_account_table(const struct kl__run *r, const struct kl__stmt *s, struct kl_catalog *catalog);
 

@@ -10,6 +10,7 @@
  *
  * Only one process can use a data directory. An advisory lock, which is released when the process exits, enforces
  * this. */
+#include "auth/supabase.h"
 #include "server/server.h"
 #include "engine/scheduler.h"
 #include "request/temp_file.h"
@@ -192,7 +193,11 @@ static enum kl_rc open_tokens(struct kl_server *s, struct kl_err *err) {
         .trusted_issuers = kl_slice_str(c->auth_jwt_trusted_issuers),
         .access_hours = (uint32_t)c->auth_jwt_expiry_hours,
     };
-    return kl_tokens_new(s->store, &o, &s->tokens, err);
+    KL_TRY(kl_tokens_new(s->store, &o, &s->tokens, err));
+    if (c->supabase_enabled) {
+        kl_tokens_enable_supabase(s->tokens, c->supabase_url, (uint32_t)c->supabase_session_days);
+    }
+    return KL_OK;
 }
 
 /* Sets up OIDC for the enabled identity providers. Leaves s->oidc NULL if there are none. */

@@ -52,7 +52,7 @@ struct kl__account_row *kl__account_row_new(const struct kl_user *u) {
 /* Describes the row for step 1, or compares it in step 3. `old` is NULL for a new account. */
 static enum kl_rc stage_row(struct kl__account_change *c, const struct kl_table *t, const struct kl_user *old,
     const struct kl_user *u, struct kl_slice metadata) {
-    if (metadata.len > KL_ACCOUNT_METADATA_MAX) {
+    if (metadata.len > KL_ACCOUNT_METADATA_MAX || c->app_metadata.len > KL_ACCOUNT_METADATA_MAX) {
         return kl__account_metadata_too_large(&c->cmd.err);
     }
     struct kl__account_row *row = kl__account_row_new(u);
@@ -67,9 +67,10 @@ static enum kl_rc stage_row(struct kl__account_change *c, const struct kl_table 
         row->sets_deleted = old->deleted_us != u->deleted_us;
     }
     snprintf(row->metadata, sizeof(row->metadata), "%.*s", KL_FMT(metadata));
+    snprintf(row->app_metadata, sizeof(row->app_metadata), "%.*s", KL_FMT(c->app_metadata));
 
     bool is_needed = row->is_new || row->sets_email || row->sets_anonymous || row->sets_deleted || metadata.len > 0 ||
-                     c->signed_in_us != 0;
+                     c->app_metadata.len > 0 || c->signed_in_us != 0;
     if (is_needed && c->row == NULL) {
         c->row = row;
         return KL_E_DECLINED;

@@ -23,16 +23,18 @@ struct kl__account_row {
     int64_t created_us, updated_us, deleted_us;
     int64_t signed_in_us; /* 0 in a change other than a login */
     bool is_new, sets_email, sets_anonymous, sets_deleted;
-    char metadata[KL_ACCOUNT_METADATA_MAX + 1]; /* a JSON object to merge into raw_user_meta_data, or empty */
+    char metadata[KL_ACCOUNT_METADATA_MAX + 1];     /* a JSON object to merge into raw_user_meta_data, or empty */
+    char app_metadata[KL_ACCOUNT_METADATA_MAX + 1]; /* likewise for raw_app_meta_data */
 };
 /* Returns a new row with the values of an account that has a UUID. The caller frees it. */
 struct kl__account_row *kl__account_row_new(const struct kl_user *u);
 
 struct kl__account_change {
-    struct kl__cmd cmd;          /* the caller sets engine and apply; for an event loop, also loop and finish */
-    struct kl_engine_loop *loop; /* the event loop of cmd.finish */
-    struct kl_arena *arena;      /* optional; receives `metadata` */
-    int64_t signed_in_us;        /* the time of a login, if the change is one */
+    struct kl__cmd cmd;           /* the caller sets engine and apply; for an event loop, also loop and finish */
+    struct kl_engine_loop *loop;  /* the event loop of cmd.finish */
+    struct kl_arena *arena;       /* optional; receives `metadata` */
+    int64_t signed_in_us;         /* the time of a login, if the change is one */
+    struct kl_slice app_metadata; /* optional; a normalized JSON object to merge into raw_app_meta_data */
     /* results */
     bool is_rejected;         /* cmd.err comes from a trigger or constraint, and may reveal other users' data */
     struct kl_slice metadata; /* raw_user_meta_data after an update */

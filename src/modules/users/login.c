@@ -12,6 +12,7 @@
 #include "modules/users/account_change.h"
 #include "modules/users/audit.h"
 #include "modules/users/hashing.h"
+#include "modules/users/logout.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/replicate.h"
@@ -35,6 +36,7 @@ struct op_run {
     char hash[KL_PASSWORD_HASH_MAX], root_hash[KL_PASSWORD_HASH_MAX];
     struct kl_token_claims claims[2]; /* claims of the tokens that the client presented */
     size_t n_claims;
+    enum kl_logout_scope scope;
     int64_t used_s;   /* for REFRESH, the time when the refresh token was exchanged */
     char session[33]; /* session id for the tokens to issue; empty until a session is created */
     int64_t now_us;
@@ -157,7 +159,8 @@ static enum kl_rc apply_login(struct op_run *r, struct kl__shard *s, struct kl_a
     if (r->op->verify_only) {
         return KL_OK;
     }
-    r->claims[0] = (struct kl_token_claims){.subject = u.id, .role = u.role, .epoch = u.token_epoch};
+    /* The epoch is that of the verified password, so that a concurrent password change ends this session too. */
+    r->claims[0] = (struct kl_token_claims){.subject = u.id, .role = u.role, .epoch = r->op->record.token_epoch};
     kl_token_id_new(r->claims[0].session);
     memcpy(r->session, r->claims[0].session, sizeof(r->session));
     return record_session(r, s, r->now_us);
@@ -220,6 +223,18 @@ static enum kl_rc apply_refresh(struct op_run *r, struct kl__shard *s) {
                        : kl_fail_state(&r->change.cmd.err, rc, err.state, "%s", err.msg);
 }
 
+/* Revokes a session, unless it is the caller's. */
+static enum kl_rc revoke_other(void *ctx, const struct kl_login *l) {
+    struct op_run *r = ctx;
+    struct kl_token_claims other = {.subject = l->user, .expires_s = l->expires_us / KL_US_PER_SEC};
+    struct kl_buf id = kl_buf_on(other.session, sizeof(other.session));
+    kl_hex_encode(&id, kl_slice(l->grant.session, sizeof(l->grant.session)));
+    if (strcmp(other.session, r->claims[0].session) != 0) {
+        kl_tokens_revoke(r->engine->options.tokens, kl__shard(r->engine, KL_SHARD_META)->batch, &other);
+    }
+    return KL_OK;
+}
+
 /* Applies the operation's changes to the metadata shard's batch. Runs on the metadata writer thread. */
 static enum kl_rc apply_op(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct op_run *r = KL_CONTAINER_OF(c, struct op_run, change.cmd);
@@ -231,7 +246,10 @@ static enum kl_rc apply_op(struct kl__cmd *c, struct kl__writer *w, struct kl__s
     case KL_AUTH_REFRESH:
         return apply_refresh(r, s);
     case KL_AUTH_LOGOUT:
-        for (size_t i = 0; i < r->n_claims; i++) {
+        if (r->scope != KL_LOGOUT_LOCAL) {
+            KL_TRY(kl_login_each(r->engine->options.tokens, r->claims[0].subject, revoke_other, r, &c->err));
+        }
+        for (size_t i = 0; r->scope != KL_LOGOUT_OTHERS && i < r->n_claims; i++) {
             kl_tokens_revoke(r->engine->options.tokens, s->batch, &r->claims[i]);
         }
         return KL_OK;
@@ -397,7 +415,7 @@ static bool is_in_use(struct kl_engine *e) {
     struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     for (size_t i = 0; !is_used && i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
-        is_used = t->type != KL_TABLE_SYSTEM && strcmp(t->ns, "dba") != 0;
+        is_used = t->type != KL_TABLE_SYSTEM && strcmp(t->ns, "dba") != 0 && !kl_table_has_accounts(t);
     }
     kl_cat_release(cat);
     return is_used;
@@ -529,6 +547,10 @@ static enum kl_rc start_logout(struct op_run *r) {
 }
 
 void kl_engine_auth(struct kl_engine_loop *l, struct kl_auth_op *op) {
+    kl_engine_auth_with_scope(l, op, KL_LOGOUT_LOCAL);
+}
+
+void kl_engine_auth_with_scope(struct kl_engine_loop *l, struct kl_auth_op *op, enum kl_logout_scope scope) {
     struct op_run *r = KL_ARENA_NEW(op->arena, struct op_run);
     op->rc = KL_OK;
     op->code = NULL;
@@ -539,6 +561,7 @@ void kl_engine_auth(struct kl_engine_loop *l, struct kl_auth_op *op) {
         return;
     }
     r->op = op;
+    r->scope = scope;
     r->engine_loop = l;
     r->engine = l->engine;
     r->now_us = kl_clock_wall_us();

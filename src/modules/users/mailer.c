@@ -3,6 +3,7 @@
  * The mailer thread is a consumer of auth.mails on the leader, so requests never wait for the relay. A message
  * is acknowledged after the relay has accepted it, and may be sent twice after a crash. A failure is recorded as the
  * reason of a nack, which system.problems shows if it persists. */
+#include "auth/supabase.h"
 #include "base/json.h"
 #include "http/curl/mail.h"
 #include "modules/state.h"
@@ -35,18 +36,32 @@ struct kl__mailer {
 /* The token is in the fragment of the link, which browsers do not send, so it stays out of server logs. */
 static const struct mail_type {
     const char *name, *fragment, *subject, *text;
+    const char *link_text; /* if not NULL, replaces `text` for a link to /auth/v1/verify */
 } types[] = {
-    {"confirm", "confirm", "Confirm your address", "To finish signing up and choose your password, open this link:"},
-    {"reset", "reset", "Choose a new password", "To choose a new password, open this link:"},
+    {"confirm", "confirm", "Confirm your address",
+        "To finish signing up and choose your password, open this link:", "To finish signing up, open this link:"},
+    {"reset", "reset", "Choose a new password", "To choose a new password, open this link:", NULL},
     {"exists", "reset", "You already have an account",
-        "You tried to sign up, but have an account. Log in, or choose a new password:"},
-    {"change", "change", "Confirm your new address",
-        "To use this address for your account, log in and open this link:"},
+        "You tried to sign up, but have an account. Log in, or choose a new password:", NULL},
+    {"change", "change", "Confirm your new address", "To use this address for your account, log in and open this link:",
+        "To use this address for your account, open this link:"},
 };
 
 static const char *member(struct kl__mailer *m, const char *name) {
     const char *text = kl_arena_dup(&m->arena, kl_json_text(m->message.payload, name, &m->arena)).ptr;
     return text != NULL ? text : "";
+}
+
+/* Returns true if the link leads to this server's /auth/v1/verify, and can add no other text to an email. */
+static bool is_own_link(const struct kl__mailer *m, const char *link) {
+    const char *base = kl_tokens_supabase_url(m->engine->options.tokens);
+    for (const char *c = link; *c != '\0'; c++) {
+        if (*c <= ' ' || *c > '~') {
+            return false;
+        }
+    }
+    return base != NULL && strncmp(link, base, strlen(base)) == 0 &&
+           kl_slice_starts_with(kl_slice_str(link + strlen(base)), KL_S("/verify?"));
 }
 
 /* Builds the recipient and the text of the current message. Returns KL_E_DECLINED if it has expired or is malformed,
@@ -55,20 +70,28 @@ static enum kl_rc compose(struct kl__mailer *m, struct kl_curl_mail *mail, struc
     if (!kl_json_valid(m->message.payload)) {
         return kl_fail(err, KL_E_DECLINED, "the message is not JSON");
     }
-    const char *name = member(m, "type"), *token = member(m, "token");
+    const char *name = member(m, "type"), *token = member(m, "token"), *link = member(m, "link");
     const struct mail_type *type = NULL;
     struct kl_val expires;
     for (size_t i = 0; i < KL_LEN(types); i++) {
         type = strcmp(types[i].name, name) == 0 ? &types[i] : type;
     }
     mail->to = member(m, "email");
-    if (type == NULL || strlen(token) > TOKEN_MAX || token[strspn(token, "0123456789abcdef")] != '\0' ||
-        kl_email_check(kl_slice_str(mail->to), err) != KL_OK ||
+    if (type == NULL || (link[0] != '\0' && !is_own_link(m, link)) || strlen(token) > TOKEN_MAX ||
+        token[strspn(token, "0123456789abcdef")] != '\0' || kl_email_check(kl_slice_str(mail->to), err) != KL_OK ||
         kl_val_parse(KL_TYPE(DATETIME), kl_slice_str(member(m, "expires_at")), &m->arena, &expires, err) != KL_OK) {
         return kl_fail(err, KL_E_DECLINED, "the message does not describe an account email");
     }
     if (expires.i <= kl_clock_wall_us()) {
         return kl_fail(err, KL_E_DECLINED, "the token has expired");
+    }
+
+    const char *text = link[0] != '\0' && type->link_text != NULL ? type->link_text : type->text;
+    if (link[0] == '\0') {
+        link = kl_arena_printf(&m->arena, "%s#%s=%s", m->engine->options.signup.app_url, type->fragment, token);
+    }
+    if (link == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
 
     char date[40];
@@ -77,10 +100,9 @@ static enum kl_rc compose(struct kl__mailer *m, struct kl_curl_mail *mail, struc
     mail->message = kl_slice_str(kl_arena_printf(&m->arena,
         "From: %s\r\nTo: %s\r\nSubject: %s\r\nDate: %s\r\nMessage-ID: <%lld.%llu%s>\r\n"
         "Auto-Submitted: auto-generated\r\n\r\n"
-        "%s\r\n\r\n%s#%s=%s\r\n\r\nIf you did not request this, you can ignore this email.\r\n",
+        "%s\r\n\r\n%s\r\n\r\nIf you did not request this, you can ignore this email.\r\n",
         mail->from, mail->to, type->subject, date, (long long)m->message.timestamp_ms,
-        (unsigned long long)m->message.offset, strchr(mail->from, '@'), type->text, m->engine->options.signup.app_url,
-        type->fragment, token));
+        (unsigned long long)m->message.offset, strchr(mail->from, '@'), text, link));
     return mail->message.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 

@@ -1,6 +1,7 @@
 /* Provisions accounts for users of identity providers (see provision.h). The request to the leader is:
  *
  *   s id | s email | s auth data | i64 le issue time of the token      s: LEB128 length, bytes
+ *     | optional, for a new account: s user metadata | s app metadata
  *
  * The same request may arrive twice, or from several nodes concurrently. The metadata writer thread serializes them. */
 #include "auth/changes.h"
@@ -15,9 +16,10 @@
 struct provision {
     struct kl__account_change change;
     struct kl_user user;
-    const char *details; /* for the audit log */
-    int64_t issued_us;   /* issue time of the token; if 0, an existing account is left unchanged */
-    bool updated;        /* set if the email address of an existing account was changed */
+    struct kl_slice metadata, app_metadata; /* for the row of a new account */
+    const char *details;                    /* for the audit log */
+    int64_t issued_us;                      /* issue time of the token; if 0, an existing account is left unchanged */
+    bool updated;                           /* set if the email address of an existing account was changed */
 };
 
 /* Creates the account, or updates its address. Runs on the metadata writer. */
@@ -38,7 +40,8 @@ static enum kl_rc apply_provision(struct kl__cmd *c, struct kl__writer *w, struc
         return rc;
     }
     if (!kl__was_erased(c->engine, u->id)) {
-        KL_TRY(kl__account_save(&p->change, w, u, KL_SLICE_NONE));
+        p->change.app_metadata = p->app_metadata;
+        KL_TRY(kl__account_save(&p->change, w, u, p->metadata));
         kl__audit(s->batch, &(struct kl__audit_entry){.actor = u->id,
                                 .action = KL_S("CREATE_USER"),
                                 .target = kl_slice_str(kl_arena_printf(&w->scratch, "user:%.*s", KL_FMT(u->id))),
@@ -75,6 +78,10 @@ static enum kl_rc handle_provision(
     p.user.email = kl_read_lstr(&r);
     p.user.auth_data = kl_read_lstr(&r);
     p.issued_us = (int64_t)kl_read_le64(&r);
+    if (r.ptr != r.end) {
+        p.metadata = kl_read_lstr(&r);
+        p.app_metadata = kl_read_lstr(&r);
+    }
     r.failed = r.failed || request.len > KL_CLAIMS_MAX;
     KL_TRY(kl__check_read(&r, err));
     KL_TRY(kl_user_id_check(p.user.id, err));
@@ -133,6 +140,10 @@ enum kl_rc kl_engine_provision(struct kl_engine *e, const struct kl_user *u, str
     kl_buf_lstr(&request, u->email);
     kl_buf_lstr(&request, u->auth_data);
     kl_buf_le64(&request, (uint64_t)u->updated_us);
+    if (u->app_metadata.len > 0) {
+        kl_buf_lstr(&request, u->user_metadata);
+        kl_buf_lstr(&request, u->app_metadata);
+    }
     enum kl_rc rc;
     if (!kl__owns_global_data(e)) {
         rc = provision_in_group0(e, kl_buf_view(&request), &response, err);

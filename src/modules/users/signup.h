@@ -16,12 +16,27 @@ enum kl_signup_kind {
     KL_SIGNUP_CHANGE_EMAIL,   /* requests the address `email`; the caller must have verified the user's password */
     KL_SIGNUP_CONFIRM_CHANGE, /* completes that request with `token` */
     KL_SIGNUP_SET_METADATA,   /* merges `metadata` into that of the authenticated `user` */
+    /* The remaining kinds accept only accounts with the role user. */
+    KL_SIGNUP_CREATE,    /* creates a confirmed account with `email` for an administrator; `user` may choose its id */
+    KL_SIGNUP_UPDATE,    /* changes any of `email`, `password` and the metadata of `user` in one commit */
+    KL_SIGNUP_RESEND,    /* sends another link for the pending sign-up of `email` */
+    KL_SIGNUP_OPEN_LINK, /* uses the `token` of a link with link.purpose, and returns link.challenge */
+};
+/* An email link that logs its user in without further input (ADR 089). */
+struct kl_signup_link {
+    bool is_requested;                      /* the operation's emails contain such links */
+    struct kl_slice redirect_to, challenge; /* either may be empty */
+    enum kl_mail_purpose purpose;
 };
 struct kl_signup_op {
     enum kl_signup_kind kind;
     struct kl_slice email, password, token;
     /* JSON for raw_user_meta_data in auth.users, or empty. KL_SIGNUP_SET_METADATA replaces it with the result. */
     struct kl_slice metadata;
+    struct kl_slice app_metadata; /* JSON for raw_app_meta_data, or empty; only for an administrator */
+    /* For KL_SIGNUP_UPDATE, the caller's session, which survives a new password. NULL for an administrator. */
+    const struct kl_grant *session;
+    struct kl_signup_link link;
     struct kl_slice placement; /* for KL_SIGNUP_EMAIL, the tag of the new account's placement; ptr is NULL for none */
     /* On input, the user whose access token came with the request and whose id the account keeps, or empty. On output,
      * the user to log in next, or empty if there is none. */
@@ -34,7 +49,8 @@ struct kl_signup_op {
     void *ctx;
     /* output fields, valid when `done` runs */
     enum kl_rc rc;
-    const char *code; /* error code of the sign-up API, such as "weak_password"; if NULL, `rc` determines the code */
+    char future_id[37]; /* after a sign-up that has requested a link, the id that the account will have */
+    const char *code;   /* error code of the sign-up API, such as "weak_password"; if NULL, `rc` determines the code */
     struct kl_err err;
 };
 /* Starts a sign-up operation and calls op->done when it has finished. Call it on the event loop; `op` must stay valid

@@ -50,6 +50,9 @@ static void write_account(struct kl_task *t) {
     struct kl_oidc_job *job = &in->job;
     struct kl_user user;
     enum kl_rc rc = kl_oidc_new_account(&job->identity, &in->arena, &user, &job->err);
+    if (rc == KL_OK && job->wants_profile) {
+        rc = kl_oidc_add_profile(job, &user);
+    }
     if (rc == KL_OK) {
         rc = kl_engine_provision(in->loop->net->options.engine, &user, &job->err);
     }

@@ -56,6 +56,10 @@ struct kl_msg_login_response kl_net__login_response(
 void kl_net__respond_auth_error(struct kl_net__request *r, enum kl_rc rc, const char *code, struct kl_err *err);
 
 /* ==== signup_route.c ==== */
+struct kl_signup_op;
+/* Holds the request and submits a copy of the operation, whose `done` is NULL for the standard response. Applies the
+ * hourly limit if a visitor or user can create an account or cause an email with it. */
+void kl_net__submit_signup(struct kl_net__request *r, const struct kl_signup_op *request);
 /* Handles POST /v1/api/auth/signup: registers an account with an email address and a password. */
 void kl_net__auth_signup(struct kl_net__request *r);
 /* Handles POST /v1/api/auth/anonymous: creates an anonymous account and logs it in. */

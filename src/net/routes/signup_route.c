@@ -104,10 +104,10 @@ static bool admit_hourly(struct kl_net__request *r) {
     return false;
 }
 
-/* Submits a copy of the sign-up operation to the engine. Those that can create an account or send an email without a
- * token count against the hourly limit. */
-static void submit_signup(struct kl_net__request *r, const struct kl_signup_op *request) {
-    if (request->token.ptr == NULL && request->kind != KL_SIGNUP_SET_METADATA && !admit_hourly(r)) {
+void kl_net__submit_signup(struct kl_net__request *r, const struct kl_signup_op *request) {
+    bool is_admin =
+        request->kind == KL_SIGNUP_CREATE || (request->kind == KL_SIGNUP_UPDATE && request->session == NULL);
+    if ((request->kind == KL_SIGNUP_ANONYMOUS || request->email.ptr != NULL) && !is_admin && !admit_hourly(r)) {
         return;
     }
     struct kl_signup_op *op = KL_ARENA_NEW(&r->arena, struct kl_signup_op);
@@ -120,7 +120,7 @@ static void submit_signup(struct kl_net__request *r, const struct kl_signup_op *
     op->client_ip = kl_slice_str(r->ip_text);
     op->cancelled = &r->exec.cancelled;
     op->arena = &r->arena;
-    op->done = on_signup_done;
+    op->done = op->done != NULL ? op->done : on_signup_done;
     op->ctx = r;
     kl_net__request_hold(r);
     kl_engine_signup(r->loop->engine, op);
@@ -149,18 +149,18 @@ void kl_net__auth_signup(struct kl_net__request *r) {
     struct kl_msg_signup_request m;
     struct kl_slice user;
     if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_signup_request(), &m) && identify_caller(r, &user)) {
-        submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_EMAIL,
-                             .email = m.email,
-                             .password = m.password,
-                             .metadata = m.data,
-                             .placement = m.placement,
-                             .user = user});
+        kl_net__submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_EMAIL,
+                                     .email = m.email,
+                                     .password = m.password,
+                                     .metadata = m.data,
+                                     .placement = m.placement,
+                                     .user = user});
     }
 }
 
 void kl_net__auth_anonymous(struct kl_net__request *r) {
     if (kl_net__admit_login(r)) {
-        submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_ANONYMOUS});
+        kl_net__submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_ANONYMOUS});
     }
 }
 
@@ -168,7 +168,7 @@ void kl_net__auth_confirm(struct kl_net__request *r) {
     struct kl_msg_confirm_request m;
     struct kl_slice user;
     if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_confirm_request(), &m) && identify_caller(r, &user)) {
-        submit_signup(r,
+        kl_net__submit_signup(r,
             &(struct kl_signup_op){.kind = KL_SIGNUP_CONFIRM, .token = m.token, .password = m.password, .user = user});
     }
 }
@@ -176,14 +176,15 @@ void kl_net__auth_confirm(struct kl_net__request *r) {
 void kl_net__auth_recover(struct kl_net__request *r) {
     struct kl_msg_recover_request m;
     if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_recover_request(), &m)) {
-        submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_RECOVER, .email = m.email});
+        kl_net__submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_RECOVER, .email = m.email});
     }
 }
 
 void kl_net__auth_reset(struct kl_net__request *r) {
     struct kl_msg_reset_request m;
     if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_reset_request(), &m)) {
-        submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_RESET, .token = m.token, .password = m.password});
+        kl_net__submit_signup(
+            r, &(struct kl_signup_op){.kind = KL_SIGNUP_RESET, .token = m.token, .password = m.password});
     }
 }
 
@@ -213,7 +214,7 @@ struct account_change {
 /* Performs the change. DROP USER runs in the caller's name, with the role that the statement requires. */
 static void apply_change(struct kl_net__request *r, struct account_change *c) {
     if (!c->deletes) {
-        submit_signup(
+        kl_net__submit_signup(
             r, &(struct kl_signup_op){.kind = KL_SIGNUP_CHANGE_EMAIL, .email = c->email, .user = r->session.user});
         return;
     }
@@ -310,7 +311,7 @@ void kl_net__auth_change_email(struct kl_net__request *r) {
 static void confirm_change(struct kl_net__request *r) {
     struct kl_msg_confirm_change_request m;
     if (read_body(r, kl_msg_shape_confirm_change_request(), &m)) {
-        submit_signup(
+        kl_net__submit_signup(
             r, &(struct kl_signup_op){.kind = KL_SIGNUP_CONFIRM_CHANGE, .token = m.token, .user = r->session.user});
     }
 }
@@ -324,7 +325,7 @@ void kl_net__auth_confirm_change(struct kl_net__request *r) {
 static void set_metadata(struct kl_net__request *r) {
     struct kl_msg_metadata_request m;
     if (read_body(r, kl_msg_shape_metadata_request(), &m)) {
-        submit_signup(
+        kl_net__submit_signup(
             r, &(struct kl_signup_op){.kind = KL_SIGNUP_SET_METADATA, .metadata = m.data, .user = r->session.user});
     }
 }

@@ -1,4 +1,5 @@
 /* Selects the error format of a request by its path, because each of Supabase's services has its own. */
+#include "net/supabase/auth.h"
 #include "net/supabase/supabase.h"
 #include "supabase/rest_error.h"
 
@@ -10,6 +11,7 @@ static const struct {
     const char *prefix;
     int (*put_error)(struct kl_net__request *r, int status, const struct kl_err *err);
 } protocols[] = {
+    {KL_NET__ACCOUNT_PREFIX, kl_net__account_put_error},
     {"/rest/v1/", put_rest_error},
 };
 

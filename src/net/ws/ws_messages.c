@@ -6,6 +6,7 @@
  *
  * The live client exists while the login is valid. It is closed when the user's role or password changes, and the
  * connection then waits for a new token of the same user. */
+#include "auth/supabase.h"
 #include "base/json.h"
 #include "cluster/sharding/sharding.h"
 #include "net/core/routing.h"
@@ -187,13 +188,16 @@ static void refresh_claims(struct kl_net__ws *ws) {
     struct kl_arena arena;
     struct kl_user user;
     struct kl_slice claims;
+    struct kl_token_claims token = {0};
     if (kl_claims_are_foreign(kl_net__login_claims(ws->login))) {
         return;
     }
     kl_arena_init(&arena, 0);
     if (kl_user_get(ws->transport.loop->net->options.store, kl_net__login_user(ws->login), &arena, &user, NULL) ==
             KL_OK &&
-        user.auth_type != KL_AUTH_OAUTH && kl_user_claims(&user, &arena, &claims, NULL) == KL_OK) {
+        user.auth_type != KL_AUTH_OAUTH &&
+        kl_claims_of_session(kl_net__login_claims(ws->login), &arena, &token.issuer_claims, NULL) == KL_OK &&
+        kl_session_claims(&user, &token, &arena, &claims, NULL) == KL_OK) {
         kl_live_client_set_session(ws->client, ws->login->grant.session, claims);
     }
     kl_arena_deinit(&arena);

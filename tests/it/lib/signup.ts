@@ -21,6 +21,7 @@ export interface Mail {
   user_id: string;
   token: string;
   expires_at: string;
+  link?: string;
 }
 
 export async function callAuth(

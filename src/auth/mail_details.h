@@ -1,0 +1,28 @@
+/* The optional details in the record of an email token. Only the owner of a batch may pass it to these functions. */
+#ifndef KL_AUTH_MAIL_DETAILS_H
+#define KL_AUTH_MAIL_DETAILS_H
+
+#include "auth/auth.h"
+
+struct kl_mail_details {
+    struct kl_slice metadata;  /* of a sign-up; may be empty */
+    bool is_link;              /* the token alone logs its user in, through /auth/v1/verify */
+    struct kl_slice challenge; /* the PKCE challenge of a link; may be empty */
+};
+/* Adds details to the token that kl_mail_token_put has just returned. */
+enum kl_rc kl_mail_token_add_details(struct kl_batch *b, enum kl_mail_purpose purpose, struct kl_slice token,
+    const struct kl_mail_details *details, struct kl_arena *arena, struct kl_err *err);
+/* Reads the details of a token that kl_mail_token_check has returned into the arena. */
+enum kl_rc kl_mail_token_details(struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena,
+    struct kl_mail_details *ret, struct kl_err *err);
+
+/* The latest sign-up for a new account. Its password hash is empty unless all pending sign-ups have the same one. */
+struct kl_pending_signup {
+    struct kl_mail_token token;
+    struct kl_mail_details details;
+};
+/* Reads the pending sign-up for an address from `b`, or from `s` if `b` is NULL. Zeroes *ret if there is none. */
+enum kl_rc kl_pending_signup_get(struct kl_kv *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
+    struct kl_pending_signup *ret, struct kl_err *err);
+
+#endif

@@ -1,0 +1,27 @@
+/* The properties of tokens and sessions that Supabase's clients need. Any thread. */
+#ifndef KL_AUTH_SUPABASE_H
+#define KL_AUTH_SUPABASE_H
+
+#include "auth/auth.h"
+
+/* Records the API's URL, and sets the lifetime of refresh tokens with the role user. Call it before `t` is shared. */
+void kl_tokens_enable_supabase(struct kl_tokens *t, const char *url, uint32_t session_days);
+/* Returns the URL of /auth/v1, without a trailing slash, or NULL if the API is disabled. Accepts NULL. */
+const char *kl_tokens_supabase_url(const struct kl_tokens *t);
+/* Appends an access token that is equivalent to the one with `claims`, and also describes its user. */
+enum kl_rc kl_tokens_add_profile(
+    struct kl_tokens *t, struct kl_token_claims *claims, const struct kl_user *u, struct kl_buf *out);
+/* Copies the claims of such a token that describe its session into an object in the arena, for use as
+ * kl_token_claims.issuer_claims. The result is empty for the claims of other tokens. */
+enum kl_rc kl_claims_of_session(
+    struct kl_slice claims, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err);
+
+/* Reads a session's record, without its strings. Returns KL_E_NOT_FOUND if there is none. */
+enum kl_rc kl_login_get(
+    struct kl_kv *s, struct kl_slice user, const struct kl_grant *g, struct kl_login *ret, struct kl_err *err);
+/* Increments the token epoch of a password account, and exempts one session in its auth_data, which is allocated in the
+ * arena. Returns KL_E_INVALID_CREDENTIALS if an earlier change has invalidated that session. */
+enum kl_rc kl_user_end_other_sessions(
+    struct kl_user *u, const struct kl_grant *kept, struct kl_arena *arena, struct kl_err *err);
+
+#endif

@@ -1,0 +1,219 @@
+/* The grants of /auth/v1/token, and /auth/v1/logout.
+ *
+ * A PKCE code is a signed kl_oauth_code, under other keys than those for MCP. Only its redemption is stored, so it
+ * works on any node, and the session begins only when the client has presented the verifier. */
+#include "modules/users/logout.h"
+#include "modules/users/redeem.h"
+#include "net/core/feed_wait.h"
+#include "net/routes/routes.h"
+#include "net/supabase/auth.h"
+#include "supabase/redirect.h"
+
+#include <openssl/crypto.h>
+#include <openssl/sha.h>
+
+#define CODE_KEYS "supabase code"
+#define CODE_LIFETIME_S 300
+
+struct kl_oauth_keys kl_net__account_keys(const struct kl_net__request *r, const char *purpose) {
+    struct kl_oauth_keys keys;
+    kl_tokens_derive(r->loop->net->options.tokens, purpose, keys.key[0], keys.key[1]);
+    return keys;
+}
+
+bool kl_net__account_read_challenge(
+    struct kl_net__request *r, struct kl_slice challenge, struct kl_slice method, struct kl_slice *ret) {
+    *ret = challenge;
+    bool is_plain = challenge.len > 0 && kl_slice_ieq_str(method, "plain"); /* React Native lacks SHA-256 */
+    if (is_plain) {
+        uint8_t digest[SHA256_DIGEST_LENGTH];
+        kl_auto_buf text = {0};
+        SHA256((const uint8_t *)challenge.ptr, challenge.len, digest);
+        kl_base64_encode(&text, kl_slice(digest, sizeof(digest)), true);
+        *ret = kl_arena_dup(&r->arena, kl_buf_view(&text));
+    }
+    if (challenge.len > 0 &&
+        !((is_plain || kl_slice_ieq_str(method, "s256")) && ret->ptr && kl_oauth_is_challenge(*ret))) {
+        return kl_net__account_reject(r, 400, "validation_failed", "invalid code_challenge or code_challenge_method");
+    }
+    return true;
+}
+
+bool kl_net__account_select_target(struct kl_net__request *r, struct kl_slice requested, struct kl_slice *ret) {
+    const struct kl_net_supabase *o = &r->loop->net->options.supabase;
+    if (o->url[0] == '\0' || o->n_redirect_urls == 0) {
+        return kl_net__account_reject(
+            r, 400, "validation_failed", "email links and providers require supabase.url and supabase.redirect_urls");
+    }
+    *ret = kl_supabase_redirect_select(requested, o->redirect_urls, o->n_redirect_urls);
+    return true;
+}
+
+/* ---- logins ---- */
+
+static void reject_credential(struct kl_net__request *r) {
+    kl_net__count_error(r, KL_E_INVALID_CREDENTIALS);
+    if (r->auth.kind == KL_AUTH_REFRESH) {
+        kl_net__account_reject(r, 400, "refresh_token_not_found", "the refresh token is invalid, used or expired");
+    } else {
+        /* Applications compare this message. */
+        kl_net__account_reject(r, 400, "invalid_credentials", "Invalid login credentials");
+    }
+}
+
+/* Completes a login or a refresh: wipes the password, and responds with the session or the error. */
+static void on_login(struct kl_auth_op *op) {
+    struct kl_net__request *r = op->ctx;
+    if (op->password.len > 0) {
+        OPENSSL_cleanse((char *)op->password.ptr, op->password.len);
+    }
+    if (!kl_net__request_release(r)) {
+        return;
+    }
+    if (op->rc == KL_OK && !op->verify_only && kl_net__account_is_visible(&op->record)) {
+        kl_net__account_respond_session(r);
+    } else if (op->rc == KL_OK || op->rc == KL_E_INVALID_CREDENTIALS || op->rc == KL_E_TOKEN_EXPIRED) {
+        reject_credential(r);
+    } else {
+        r->retry_s = op->retry_s;
+        kl_net__respond_failure(r, op->rc, &op->err);
+    }
+}
+
+void kl_net__account_log_in(struct kl_net__request *r, struct kl_slice user) {
+    const struct kl_net__account *a = kl_net__account(r);
+    struct kl_user u;
+    if (!kl_net__account_find(r, user, &u)) {
+        return;
+    }
+    if (a->redirect_to.len == 0 || a->challenge.len == 0) {
+        r->auth = (struct kl_auth_op){
+            .kind = KL_AUTH_LOGIN, .user = u.id, .proof = "by sign-up, an email link or a provider", .done = on_login};
+        kl_net__submit_auth(r);
+        return;
+    }
+
+    const struct kl_oauth_keys keys = kl_net__account_keys(r, CODE_KEYS);
+    struct kl_oauth_code code = {.expires_s = kl_clock_wall_us() / KL_US_PER_SEC + CODE_LIFETIME_S,
+        .user = u.id,
+        .user_created_us = u.created_us,
+        .epoch = u.token_epoch,
+        .challenge = a->challenge};
+    kl_auto_buf query = {0};
+    kl_token_id_new(code.id);
+    kl_buf_puts(&query, "code=");
+    kl_oauth_code_seal(&keys, &code, &query);
+    kl_net__account_redirect(r, kl_buf_view(&query), KL_SLICE_NONE);
+}
+
+void kl_net__account_password_grant(struct kl_net__request *r) {
+    r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
+        .email = kl_net__account_text(r, "email"),
+        .password = kl_net__account_text(r, "password"),
+        .done = on_login};
+    if (r->auth.password.len == 0 || r->auth.email.len == 0 || kl_email_check(r->auth.email, &r->exec.err) != KL_OK) {
+        reject_credential(r);
+        return;
+    }
+
+    /* An account that this API does not handle is treated like an unknown one, in the same time. */
+    struct kl_user u;
+    enum kl_rc rc = kl_user_by_email(r->loop->net->options.store, NULL, r->auth.email, &r->arena, &u, &r->exec.err);
+    r->auth.verify_only = rc != KL_OK || !kl_net__account_is_visible(&u);
+    kl_net__submit_auth(r);
+}
+
+void kl_net__account_refresh_grant(struct kl_net__request *r) {
+    const struct kl_slice token = kl_net__account_text(r, "refresh_token");
+    struct kl_token_claims claims;
+    r->auth = (struct kl_auth_op){.kind = KL_AUTH_REFRESH, .token = token, .done = on_login};
+    if (kl_tokens_verify(r->loop->net->options.tokens, token, &r->arena, &claims, NULL) == KL_OK &&
+        !kl_net__account_is_visible(&(struct kl_user){.id = claims.subject, .role = claims.role})) {
+        reject_credential(r);
+    } else {
+        kl_net__submit_auth(r);
+    }
+}
+
+static void reject_code(struct kl_net__request *r) {
+    kl_net__account_reject(r, 404, "flow_state_not_found", "the code is invalid or already used");
+}
+
+static void on_redeemed(struct kl_redeem *x) {
+    struct kl_net__request *r = x->ctx;
+    const struct kl_oauth_code *code = &kl_net__account(r)->code;
+    struct kl_user u;
+    if (!kl_net__request_release(r) || !kl_net__check_serving(r) || !kl_net__account_find(r, code->user, &u)) {
+        return;
+    }
+    if (x->rc == KL_E_EXISTS || u.created_us != code->user_created_us || u.token_epoch != code->epoch) {
+        reject_code(r);
+    } else if (x->rc != KL_OK) {
+        kl_net__respond_failure(r, x->rc, &x->err);
+    } else {
+        kl_net__account_log_in(r, u.id);
+    }
+}
+
+void kl_net__account_pkce_grant(struct kl_net__request *r) {
+    const struct kl_oauth_keys keys = kl_net__account_keys(r, CODE_KEYS);
+    struct kl_oauth_code *code = &kl_net__account(r)->code;
+    struct kl_redeem *x = KL_ARENA_NEW(&r->arena, struct kl_redeem);
+    if (x == NULL) {
+        kl_net__account_check(r, KL_E_NOMEM);
+    } else if (!kl_oauth_code_open(&keys, kl_net__account_text(r, "auth_code"), &r->arena, code)) {
+        reject_code(r);
+    } else if (code->expires_s < kl_clock_wall_us() / KL_US_PER_SEC) {
+        kl_net__account_reject(r, 422, "flow_state_expired", "the code has expired");
+    } else if (!kl_oauth_check_verifier(kl_net__account_text(r, "code_verifier"), code->challenge)) {
+        kl_net__account_reject(r, 400, "bad_code_verifier", "the verifier does not match the code's challenge");
+    } else {
+        *x = (struct kl_redeem){
+            .id = kl_slice_str(code->id), .expires_s = code->expires_s, .done = on_redeemed, .ctx = r};
+        kl_net__request_hold(r);
+        kl_engine_redeem(r->loop->engine, x);
+    }
+}
+
+/* ---- logouts ---- */
+
+static void respond_logged_out(struct kl_net__request *r) { kl_net__respond(r, 204, NULL); }
+
+static void on_logout(struct kl_auth_op *op) {
+    struct kl_net__request *r = op->ctx;
+    if (!kl_net__request_release(r)) {
+        return;
+    }
+    if (op->rc == KL_OK) {
+        kl_net__after_feed(r, KL_FEED_CONFIRMED, respond_logged_out);
+    } else {
+        kl_net__respond_failure(r, op->rc, &op->err);
+    }
+}
+
+void kl_net__account_logout(struct kl_net__request *r) {
+    const struct kl_slice name = kl_query_get(r->query, "scope");
+    enum kl_logout_scope scope = KL_LOGOUT_GLOBAL;
+    if (kl_slice_eq_str(name, "local")) {
+        scope = KL_LOGOUT_LOCAL;
+    } else if (kl_slice_eq_str(name, "others")) {
+        scope = KL_LOGOUT_OTHERS;
+    } else if (name.len > 0 && !kl_slice_eq_str(name, "global")) {
+        kl_net__account_reject(r, 400, "validation_failed", "scope must be global, local or others");
+        return;
+    }
+
+    const struct kl_net__identity *caller = &kl_net__account(r)->caller;
+    struct kl_token_claims *claims = KL_ARENA_NEW(&r->arena, struct kl_token_claims);
+    if (claims == NULL) {
+        kl_net__account_check(r, KL_E_NOMEM);
+        return;
+    }
+    *claims = (struct kl_token_claims){.subject = caller->user, .expires_s = caller->expires_s};
+    struct kl_buf id = kl_buf_on(claims->session, sizeof(claims->session));
+    kl_hex_encode(&id, kl_slice(caller->grant.session, sizeof(caller->grant.session)));
+    r->auth = (struct kl_auth_op){
+        .kind = KL_AUTH_LOGOUT, .verified = claims, .arena = &r->arena, .done = on_logout, .ctx = r};
+    kl_net__request_hold(r);
+    kl_engine_auth_with_scope(r->loop->engine, &r->auth, scope);
+}

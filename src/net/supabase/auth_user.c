@@ -1,0 +1,173 @@
+/* The endpoints of /auth/v1 with which users create, confirm, recover and change their accounts. */
+#include "auth/supabase.h"
+#include "net/core/feed_wait.h"
+#include "net/core/routing.h"
+#include "net/routes/routes.h"
+#include "net/supabase/auth.h"
+
+#define RECENT_LOGIN_US (86400 * KL_US_PER_SEC)
+
+struct kl_slice kl_net__account_metadata(const struct kl_net__request *r, const char *name) {
+    const struct kl_slice json = kl_json_member(kl_net__account(r)->body, kl_slice_str(name));
+    return kl_json_length(json) > 0 ? json : KL_SLICE_NONE;
+}
+
+/* Submits an operation, with the parameters of its link if it may send an email. */
+static void submit(struct kl_net__request *r, struct kl_signup_op *op) {
+    bool confirms = op->email.len > 0 && kl_net__engine(r)->options.signup.confirm_email;
+    op->link.is_requested = confirms || op->kind == KL_SIGNUP_RECOVER || op->kind == KL_SIGNUP_RESEND;
+    if (op->link.is_requested &&
+        (!kl_net__account_select_target(r, kl_net__form_value(r, r->query, "redirect_to"), &op->link.redirect_to) ||
+            !kl_net__account_read_challenge(r, kl_net__account_text(r, "code_challenge"),
+                kl_net__account_text(r, "code_challenge_method"), &op->link.challenge))) {
+        return;
+    }
+    kl_net__submit_signup(r, op);
+}
+
+/* ---- sign-up ---- */
+
+/* Logs the new account in, or describes the account that the confirmation will create. */
+static void on_signup(struct kl_signup_op *op) {
+    struct kl_net__request *r = op->ctx;
+    if (!kl_net__account_resume(op)) {
+        return;
+    }
+    if (op->user.len > 0) {
+        kl_net__account_log_in(r, op->user);
+        return;
+    }
+    int64_t now_us = kl_clock_wall_us();
+    const struct kl_user future = {.id = kl_slice_str(op->future_id),
+        .auth_type = KL_AUTH_PASSWORD,
+        .email = op->email,
+        .app_metadata = KL_S("{\"provider\":\"email\",\"providers\":[\"email\"]}"),
+        .user_metadata = kl_net__account_metadata(r, "data"),
+        .created_us = now_us,
+        .updated_us = now_us};
+    kl_net__account_put_user(r, &future, false);
+    kl_net__respond_json(r, 200);
+}
+
+void kl_net__account_signup(struct kl_net__request *r) {
+    struct kl_signup_op op = {.email = kl_net__account_text(r, "email"),
+        .password = kl_net__account_text(r, "password"),
+        .metadata = kl_net__account_metadata(r, "data"),
+        .done = on_signup};
+    op.kind = op.email.ptr == NULL && op.password.ptr == NULL ? KL_SIGNUP_ANONYMOUS : KL_SIGNUP_EMAIL;
+    if (op.kind == KL_SIGNUP_EMAIL && (op.email.len == 0 || op.password.len == 0)) {
+        kl_net__account_reject(r, 400, "validation_failed", "a sign-up requires an address and a password");
+    } else {
+        submit(r, &op);
+    }
+}
+
+/* ---- changes ---- */
+
+void kl_net__account_changed(struct kl_signup_op *op) {
+    struct kl_net__request *r = op->ctx;
+    if (kl_net__account_resume(op)) {
+        kl_net__account(r)->user = op->user;
+        kl_net__after_feed(r, KL_FEED_CONFIRMED, kl_net__account_respond_user);
+    }
+}
+
+void kl_net__account_update(struct kl_net__request *r) {
+    struct kl_net__account *a = kl_net__account(r);
+    struct kl_user u;
+    if (!kl_net__account_find(r, a->user, &u)) {
+        return;
+    }
+    const struct kl_slice email = kl_net__account_text(r, "email");
+    a->new_email = email.len == 0 || kl_slice_ieq(email, u.email) ? KL_SLICE_NONE : email;
+    struct kl_signup_op op = {.kind = KL_SIGNUP_UPDATE,
+        .user = u.id,
+        .email = a->new_email,
+        .password = kl_net__account_text(r, "password"),
+        .metadata = kl_net__account_metadata(r, "data"),
+        .session = &a->caller.grant,
+        .done = kl_net__account_changed};
+
+    /* A new address is as sensitive as a new password, because it can receive a recovery link. */
+    if (u.auth_type == KL_AUTH_PASSWORD && (op.password.ptr != NULL || op.email.len > 0)) {
+        struct kl_login login = {0};
+        enum kl_rc rc = kl_login_get(r->loop->net->options.store, u.id, op.session, &login, &r->exec.err);
+        if (rc != KL_E_NOT_FOUND && !kl_net__account_check(r, rc)) {
+            return;
+        }
+        if (login.opened_us < kl_clock_wall_us() - RECENT_LOGIN_US) {
+            kl_net__account_reject(
+                r, 400, "reauthentication_needed", "a new password or address requires a login within the last day");
+            return;
+        }
+    }
+    submit(r, &op);
+}
+
+/* ---- links ---- */
+
+static void on_link_requested(struct kl_signup_op *op) {
+    struct kl_net__request *r = op->ctx;
+    if (kl_net__account_resume(op)) {
+        kl_buf_puts(&r->out, "{}");
+        kl_net__respond_json(r, 200);
+    }
+}
+
+static void request_link(struct kl_net__request *r, enum kl_signup_kind kind) {
+    struct kl_signup_op op = {.kind = kind, .email = kl_net__account_text(r, "email"), .done = on_link_requested};
+    if (op.email.len == 0) {
+        kl_net__account_reject(r, 400, "validation_failed", "an email address is required");
+    } else {
+        submit(r, &op);
+    }
+}
+
+void kl_net__account_recover(struct kl_net__request *r) { request_link(r, KL_SIGNUP_RECOVER); }
+
+void kl_net__account_resend(struct kl_net__request *r) {
+    if (kl_slice_eq_str(kl_net__account_text(r, "type"), "signup")) {
+        request_link(r, KL_SIGNUP_RESEND);
+    } else {
+        kl_net__account_reject(r, 400, "validation_failed",
+            "resending is supported only for the type signup; to confirm a new address, request the change again");
+    }
+}
+
+static void on_link_used(struct kl_signup_op *op) {
+    struct kl_net__request *r = op->ctx;
+    if (kl_net__account_resume(op)) {
+        kl_net__account(r)->challenge = op->link.challenge;
+        kl_net__account_log_in(r, op->user);
+    }
+}
+
+/* Submits a link's token, and then logs its user in. */
+static void use_link(struct kl_net__request *r, struct kl_slice type, struct kl_slice token) {
+    static const struct {
+        const char *name;
+        enum kl_mail_purpose purpose;
+    } types[] = {{"signup", KL_MAIL_CONFIRM}, {"email", KL_MAIL_CONFIRM}, {"recovery", KL_MAIL_RESET},
+        {"email_change", KL_MAIL_CHANGE}};
+    for (size_t i = 0; i < KL_LEN(types); i++) {
+        if (kl_slice_eq_str(type, types[i].name)) {
+            const struct kl_signup_op op = {
+                .kind = KL_SIGNUP_OPEN_LINK, .token = token, .link.purpose = types[i].purpose, .done = on_link_used};
+            kl_net__account(r)->link_type = type;
+            kl_net__submit_signup(r, &op);
+            return;
+        }
+    }
+    kl_net__account_reject(r, 400, "validation_failed", "links of the type \"%.*s\" are not supported", KL_FMT(type));
+}
+
+void kl_net__account_open_link(struct kl_net__request *r) {
+    const struct kl_slice requested = kl_net__form_value(r, r->query, "redirect_to");
+    if (kl_net__account_select_target(r, requested, &kl_net__account(r)->redirect_to)) {
+        use_link(r, kl_net__form_value(r, r->query, "type"), kl_net__form_value(r, r->query, "token"));
+    }
+}
+
+void kl_net__account_verify(struct kl_net__request *r) {
+    use_link(r, kl_net__account_text(r, "type"), kl_net__account_text(r, "token_hash"));
+}

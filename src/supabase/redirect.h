@@ -1,0 +1,16 @@
+/* The targets to which email links and logins with a provider redirect. Any thread. */
+#ifndef KL_SUPABASE_REDIRECT_H
+#define KL_SUPABASE_REDIRECT_H
+
+#include "base/buf.h"
+
+#define KL_SUPABASE_REDIRECT_MAX 512 /* maximum length of a requested target in bytes */
+
+/* Returns `requested` if it equals one of the n > 0 allowed URLs, or has the HTTP origin of the first. Otherwise
+ * returns the first. */
+struct kl_slice kl_supabase_redirect_select(struct kl_slice requested, const char *const *allowed, size_t n);
+/* Appends the target, extended with encoded query parameters and with another fragment. Either may be empty. */
+void kl_supabase_redirect_put(
+    struct kl_slice target, struct kl_slice query, struct kl_slice fragment, struct kl_buf *out);
+
+#endif

@@ -1,0 +1,73 @@
+// Tests confirmation, recovery and a provider's login in Chromium, with PKCE and with emails that arrive by SMTP.
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { createServer } from 'node:tls';
+import { bundle, openBrowser, Site } from '../../../sdk/test/lib/browser.js';
+import { createCertificate } from '../lib/certificate.js';
+import { freePort, listen } from '../lib/ports.js';
+import { CLIENT_SECRET, startProvider } from '../lib/providers.js';
+import { eventually } from '../lib/random.js';
+import { Server } from '../lib/server.js';
+import { received, serveSmtp } from '../lib/smtp.js';
+import { publishableKey } from '../lib/supabase.js';
+import { authConfig, newPassword, password } from '../lib/supabase_auth.js';
+import { test } from '../lib/test.js';
+
+test('a page confirms, recovers and logs in with a provider', { tier: 'slow' }, async (t) => {
+  const port = await freePort();
+  const url = `http://127.0.0.1:${port}`;
+  const script = await bundle(`
+    import { createBrowserClient } from '@supabase/ssr';
+    window.auth = createBrowserClient('${url}', '${publishableKey}').auth;
+    auth.onAuthStateChange((event, session) => document.body.append(event + ' ' + session?.user.email + '; '));`);
+  const site = await Site.start({ 'index.html': '<script type=module src=app.js></script>', 'app.js': script }, url);
+  t.after(() => site.stop());
+  const { key, cert } = createCertificate();
+  const smtp = createServer({ key: readFileSync(key), cert: readFileSync(cert) }, serveSmtp);
+  t.after(() => void smtp.close());
+  const server = await Server.start({
+    port,
+    env: { KALAMDB_MAIL_PASSWORD: 'p@ss' },
+    config: {
+      ...authConfig,
+      'supabase.url': url,
+      'supabase.redirect_urls': [site.url],
+      'mail.smtp_url': `smtps://localhost:${await listen(smtp)}`,
+      'mail.user': 'app',
+      'mail.from': 'app@example.org',
+      'mail.app_url': site.url,
+      'mail.ca_file': cert,
+      'oauth.providers.google.issuer': await startProvider([`${url}/auth/v1/callback`]),
+      'oauth.providers.google.client_id': 'console',
+      'oauth.providers.google.client_secret': CLIENT_SECRET,
+      'oauth.providers.google.uuid_ids': true,
+    },
+  });
+  t.after(() => server.stop());
+  const browser = await openBrowser();
+  t.after(() => browser.close());
+  const page = await site.open(browser);
+  const call = async (method: string, argument?: unknown) =>
+    assert.ifError(await page.evaluate(`auth.${method}(${JSON.stringify(argument)}).then((r) => r.error?.message)`));
+  const openMail = async (index: number) =>
+    await page.goto(await eventually(() => /^http\S+/m.exec(received[index].text)![0], 30_000));
+
+  const email = 'ann@example.org';
+  await call('signUp', { email, password });
+  await openMail(0);
+  await page.getByText(`SIGNED_IN ${email}`).waitFor();
+  await call('signOut');
+
+  await call('resetPasswordForEmail', email);
+  await openMail(1);
+  await page.getByText(`PASSWORD_RECOVERY ${email}`).waitFor();
+  await call('updateUser', { password: newPassword });
+  await call('signInWithPassword', { email, password: newPassword });
+  await call('signOut');
+
+  await page.evaluate(`void auth.signInWithOAuth({ provider: 'google' })`);
+  await page.getByLabel('Person').fill('ben');
+  await page.getByRole('button').click();
+  await page.getByText('SIGNED_IN ben@example.org').waitFor();
+  assert.deepEqual(site.errors, []);
+});
