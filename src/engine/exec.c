@@ -7,7 +7,8 @@
  * A request passes through these functions, which appear below roughly in reverse order:
  *
  *   kl_engine_resume   in a cluster, waits for the read barrier unless the request may skip it
- *   begin_request      checks the allowed statements and the limits, and attaches the open transaction
+ *   match_request      rejects a user's request if it must be an allowed statement and is not
+ *   begin_request      attaches the request's open transaction, and checks its limits
  *   prepare_request    splits and binds the statements (request/bind.c)
  *   begin_statements   checks that this Raft group can run the first statement or transaction
  *   run_bound          looks for a stored response to the request's Idempotency-Key
@@ -848,7 +849,6 @@ static void prepare_in_pool(struct kl__run *r) {
 /* Attaches the request's open transaction, checks that this node can run the request, and prepares it. */
 static void begin_request(struct kl__run *r) {
     /* A rejected request ends here, because later steps may replace an error or prepare the request again. */
-    r->rc = kl_user_statements_check(r->engine, r->request, r->err);
     if (r->rc != KL_OK) {
         kl__run_end(r, r->rc);
         return;
@@ -871,6 +871,25 @@ static void begin_request(struct kl__run *r) {
         r->rc = kl_fail(r->err, KL_E_CLUSTER_UNAVAILABLE, "this node's group is still joining the cluster");
     }
     prepare_request(r);
+}
+
+static void match_in_pool(struct kl__run *r) {
+    r->rc = kl_user_statements_check(r->engine, r->request, r->err);
+    kl__run_to_loop(r, begin_request);
+}
+
+/* Compares the request with the allowed statements, in the query pool if it is long, and then begins it. */
+static void match_request(struct kl__run *r) {
+    if (!kl_user_statements_apply(r->engine, &r->request->session)) {
+        r->rc = KL_OK;
+    } else if (!kl__must_bind_in_pool(r)) {
+        r->rc = kl_user_statements_check(r->engine, r->request, r->err);
+    } else if (start_in_pool(r, match_in_pool)) {
+        kl_fail(r->err, r->rc, "the server is overloaded; try again");
+    } else {
+        return;
+    }
+    begin_request(r);
 }
 
 static void prepare_request(struct kl__run *r) {
@@ -910,7 +929,7 @@ static void after_read_barrier(struct kl__run *r) {
         rc = x->check_caller(x);
     }
     if (rc == KL_OK) {
-        begin_request(r);
+        match_request(r);
     } else {
         kl__run_end(r, rc);
     }
@@ -933,7 +952,7 @@ static bool is_status_table(uint32_t relation) {
  * read barrier, because it is needed most when the cluster has no leader. */
 static bool is_status_query(struct kl__run *r) {
     if (kl_user_statements_apply(r->engine, &r->request->session)) {
-        return false; /* the request must not be bound before begin_request has checked it */
+        return false; /* the request must not be bound before match_request has checked it */
     }
 
     struct kl_stmt_text *texts;
@@ -1008,6 +1027,6 @@ void kl_engine_resume(struct kl_engine_loop *l, struct kl_exec *x, const struct 
     if (!can_skip_read_barrier(l->engine->cluster, x) && !is_status_query(r)) {
         kl__run_after_read_barrier(r, after_read_barrier);
     } else {
-        begin_request(r);
+        match_request(r);
     }
 }

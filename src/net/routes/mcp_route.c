@@ -152,8 +152,7 @@ static void handle_request(struct kl_net__request *r) {
                         ? kl_net__body(r, KL_MCP_BODY_MAX, &body, err)
                         : kl_fail(err, KL_E_INVALID_INPUT, "Content-Type must be application/json");
     if (rc == KL_OK) { /* the tools bind their arguments, and build statements from them */
-        rc = kl_user_statements_check_feature(
-            kl_net__engine(r), &r->session, "MCP requires an agent token that a backend has created", err);
+        rc = kl_user_statements_check_feature(kl_net__engine(r), &r->session, KL_USER_STATEMENTS_AGENT, err);
     }
     if (rc != KL_OK) {
         kl_net__respond_failure(r, rc, err);

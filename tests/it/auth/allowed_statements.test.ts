@@ -61,6 +61,7 @@ test('only lists of parameters repeat, and only with REPEAT', async () => {
   const many = Array.from({ length: 9000 }, (_, i) => `$${i + 1}`);
   const find = (value: string, list: string) => `SELECT abs(${value}) FROM t WHERE id IN (${list})`;
   await assertMatches(true, find('$2', '$1'), find('$9001', many.join()));
+  await assertMatches(false, find('$9000', many.join()));
   await assertMatches(false, find('$2', '$1, $2'), find('$2, $3', '$1'), find('$2', '$1, 5'), find('$2', ''));
   await assertMatches(false, find('$3', '$1, /* kalam: postgres */ $2'), 'DELETE FROM t WHERE id IN ($1, $2)');
   await assertMatches(false, 'INSERT INTO t VALUES ($1, $2), ($3)', 'INSERT INTO t VALUES ($1, $2), ($3, $4 + 1)');
