@@ -1,6 +1,6 @@
-// Measures costs that must not grow with the number of shards or sessions.
+// Measures costs that must not grow with the number of shards or sessions, and the cost of the Supabase API.
 //
-//   make bench NAME=overheads [ARGS='shards sessions']
+//   make bench NAME=overheads [ARGS='shards sessions supabase']
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
@@ -9,6 +9,7 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { build, makeTempDir, releaseBinary, Server } from '../../tests/it/lib/server.js';
+import { publishableKey, supabaseConfig } from '../../tests/it/lib/supabase.js';
 import { compare } from '../lib/compare.js';
 
 const CLIENTS = 64;
@@ -82,7 +83,47 @@ async function sessions(): Promise<void> {
   await server.stop();
 }
 
-const parts: Record<string, () => Promise<void>> = { shards, sessions };
+async function supabase(): Promise<void> {
+  const config = { ...supabaseConfig, 'supabase.user_sql': true };
+  const server = await Server.start({ binary: releaseBinary, config });
+  await server.root().all(`
+    CREATE SHARED TABLE messages (id BIGSERIAL PRIMARY KEY, sender TEXT DEFAULT auth.uid(), room INT, body TEXT,
+      sent_at TIMESTAMPTZ DEFAULT now());
+    CREATE POLICY own ON messages USING (sender = auth.uid())`);
+  const agent = new Agent({ keepAlive: true, maxSockets: 16 });
+  const { token } = await server.createUser('ada');
+  const common = { apikey: publishableKey, authorization: `Bearer ${token}`, 'content-type': 'application/json' };
+
+  const cpuUs =
+    (path: string, body?: object, more = {}) =>
+    async () => {
+      const options = { agent, method: body ? 'POST' : 'GET', headers: { ...common, ...more } };
+      const send = () =>
+        new Promise<string>((resolve, reject) => {
+          request(server.url + path, options, (response) => resolve(text(response)))
+            .on('error', reject)
+            .end(JSON.stringify(body));
+        });
+      const before = server.threadCpuNs();
+      await Promise.all(Array.from({ length: SESSIONS }, async () => assert.match(await send(), /hello/)));
+      return (server.threadCpuNs() - before) / 1000 / SESSIONS;
+    };
+  await compare('CPU time per INSERT (target: 1.5)', {
+    SQL: cpuUs('/v1/api/sql', {
+      sql: 'INSERT INTO messages (room, body) VALUES ($1, $2) RETURNING *',
+      params: [1, 'hello'],
+    }),
+    REST: cpuUs('/rest/v1/messages?select=*', { room: 1, body: 'hello' }, { prefer: 'return=representation' }),
+  });
+  await compare('CPU time per key lookup (target: 1.5)', {
+    SQL: cpuUs('/v1/api/sql', { sql: 'SELECT * FROM messages WHERE id = $1', params: [100] }),
+    REST: cpuUs('/rest/v1/messages?select=*&id=eq.100'),
+  });
+  agent.destroy();
+  await server.stop();
+}
+
+const parts: Record<string, () => Promise<void>> = { shards, sessions, supabase };
 for (const name of process.argv.length > 2 ? process.argv.slice(2) : Object.keys(parts)) {
   assert.ok(name in parts, `the parts are ${Object.keys(parts).join(', ')}`);
   await parts[name]();

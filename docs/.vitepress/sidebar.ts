@@ -138,7 +138,17 @@ const sections: [string, string, string[]][] = [
   [
     'HTTP and WebSocket',
     'reference',
-    ['http', 'http-auth', 'http-data', 'http-topics', 'http-health', 'supabase-auth', 'websocket', 'messages'],
+    [
+      'http',
+      'http-auth',
+      'http-data',
+      'http-topics',
+      'http-health',
+      'supabase-auth',
+      'supabase-rest',
+      'websocket',
+      'messages',
+    ],
   ],
   ['Internals', 'internals', ['architecture', 'threads', 'formats', 'recipes', 'release', 'adr/README']],
 ];

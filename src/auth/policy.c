@@ -1,6 +1,7 @@
 /* Decides which callers are subject to a table's row-level security policies. The functions are stateless and may be
  * called from any thread. */
 #include "auth/internal.h"
+#include "auth/api_key.h"
 #include "auth/privilege.h"
 
 bool kl_user_acts_for_all(const struct kl_user *u) {
@@ -41,6 +42,10 @@ enum kl_role kl_auth_role_for_table(const struct kl_session *s, const struct kl_
     if (kl_auth_needs_no_grant(s, t) && (kl_table_is_shared(t) || t->type == KL_TABLE_VIEW)) {
         return KL_MAX(s->role, KL_ROLE_SERVICE);
     }
+    if (kl_user_is_api_key(s->user) && !kl_table_is_shared(t) && t->type != KL_TABLE_SYSTEM) {
+        /* An API key has no partition. A view is as accessible as its tables. */
+        return t->type == KL_TABLE_VIEW ? KL_MAX(s->role, KL_ROLE_USER) : KL_ROLE_ANONYMOUS;
+    }
     bool is_restricted = t->type == KL_TABLE_USER
                              ? kl_auth_has_policy_filter(s, t)
                              : t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSET;
@@ -54,7 +59,7 @@ bool kl_auth_policies_restrict(const struct kl_session *s, const struct kl_table
     if (t->type != KL_TABLE_USER) {
         return true;
     }
-    if (s->role == KL_ROLE_ANONYMOUS) {
+    if (s->role == KL_ROLE_ANONYMOUS || kl_user_is_api_key(s->user)) {
         return false; /* the caller has no partition, and must fail the role check that a policy filter replaces */
     }
     for (const struct kl_policy *p = t->policies; p < t->policies + t->n_policies; p++) {

@@ -137,6 +137,8 @@ enum kl_rc kl_auth_may_drop(enum kl_role role, const struct kl_table *t, struct 
         t->type == KL_TABLE_VIEW ? "view" : "table");
 }
 
+#define NO_PARTITION_HINT "Each user has a partition of this table, but an API key has none. Send a user's token."
+
 /* Sets the error for denied access to a table and returns KL_E_PERMISSION_DENIED. For a shared table, the message
  * includes `verb` ("read" or "write"), and a hint may explain how to grant access. */
 static enum kl_rc deny(enum kl_role role, const struct kl_table *t, const char *verb, struct kl_err *err) {
@@ -156,8 +158,12 @@ static enum kl_rc deny(enum kl_role role, const struct kl_table *t, const char *
         }
         return KL_E_PERMISSION_DENIED;
     }
-    return kl_fail(err, KL_E_PERMISSION_DENIED,
-        "Permission denied: Access denied: Role '%s' cannot access table '%s.%s'", title(role), t->ns, t->name);
+    kl_fail(err, KL_E_PERMISSION_DENIED, "Permission denied: Access denied: Role '%s' cannot access table '%s.%s'",
+        title(role), t->ns, t->name);
+    if (role == KL_ROLE_ANONYMOUS && kl_table_has_owners(t)) {
+        kl_err_hint(err, NO_PARTITION_HINT);
+    }
+    return KL_E_PERMISSION_DENIED;
 }
 
 /* Returns true for the system tables that the role user may read. Most of them show a non-administrator only that
@@ -208,9 +214,12 @@ enum kl_rc kl_auth_may_read(enum kl_role role, const struct kl_table *t, struct 
 
 enum kl_rc kl_auth_may_write(enum kl_role role, const struct kl_table *t, struct kl_err *err) {
     if (role == KL_ROLE_ANONYMOUS) {
-        return kl_fail(err, KL_E_PERMISSION_DENIED,
+        kl_fail(err, KL_E_PERMISSION_DENIED,
             "Anonymous users can only SELECT from public tables. Please authenticate to perform "
             "write operations.");
+        kl_err_hint(
+            err, kl_table_has_owners(t) ? NO_PARTITION_HINT : "CREATE POLICY can allow writes for the role anon.");
+        return KL_E_PERMISSION_DENIED;
     }
     if (t->type == KL_TABLE_SYSTEM) {
         return kl_fail(

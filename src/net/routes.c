@@ -60,6 +60,7 @@ static const struct route routes[] = {
     {"/api/sql", POST, kl_net__sql, NODE_HEADER | LONG_BODY | STREAMS_FORM},
     {"/api/v1/query", POST, kl_net__sql, NODE_HEADER | LONG_BODY | STREAMS_FORM},
     {"/v1/api/copy", POST, kl_net__copy, LEADER | LONG_BODY | STREAMS_BODY},
+    {"/rest/v1/", GET | POST | PUT | DELETE | PATCH, kl_net__supabase_rest, SUPABASE | LEADER | STORE | LONG_BODY},
     {"/mcp", POST, kl_net__mcp, LONG_BODY},
     {"/mcp/", POST, kl_net__mcp, EXACT | LONG_BODY},
     {"/v1/ws", GET, kl_net__ws_upgrade, STORE_HERE | GLOBAL_DATA},
@@ -151,8 +152,9 @@ static void run_again(struct kl_net__request *r);
 static void run_route(const struct route *route, struct kl_net__request *r) {
     struct kl_err err = {0};
     bool lacks_store = route->flags & (STORE | STORE_HERE) && kl_net__awaits_snapshot(r->loop->net);
-    /* A stream's long body is read here first, because more than one Raft group may need to receive it. */
-    bool keeps_body = route->run == kl_net__stream && r->body.has_more && kl__has_other_groups(kl_net__engine(r));
+    /* These routes read a long body here first, because more than one Raft group may need to receive it. */
+    bool keeps_body = (route->run == kl_net__stream || route->run == kl_net__supabase_rest) && r->body.has_more &&
+                      kl__has_other_groups(kl_net__engine(r));
     if (lacks_store && (route->flags & STORE_HERE || r->forwarded)) {
         kl_fail(
             &err, KL_E_CLUSTER_UNAVAILABLE, "this server is still receiving the cluster's data; use another server");

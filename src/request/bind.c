@@ -290,7 +290,8 @@ static enum kl_rc check_plan(
 /* Returns the dialect of the statements in r->stmts. */
 static enum kl_dialect dialect_of(const struct kl__run *r) {
     bool is_stored = r->do_block != NULL || kl__migration_is_marked(r);
-    return is_stored || r->request->session.connection != NULL ? KL_DIALECT_POSTGRES : KL_DIALECT_HTTP;
+    bool is_postgres_client = r->request->session.connection != NULL || r->request->is_translated;
+    return is_stored || is_postgres_client ? KL_DIALECT_POSTGRES : KL_DIALECT_HTTP;
 }
 
 /* Returns true if `s` defines a function after its migration has turned check_function_bodies off. That statement may

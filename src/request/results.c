@@ -95,6 +95,14 @@ const struct kl__rows *kl__results_last_rows(const struct kl__results *a) {
     return a->first != NULL ? KL_CONTAINER_OF(a->end, struct kl__buffered_result, next)->rows : NULL;
 }
 
+uint64_t kl__results_last_count(const struct kl__results *a) {
+    if (a->first == NULL) {
+        return 0;
+    }
+    const struct kl__buffered_result *last = KL_CONTAINER_OF(a->end, struct kl__buffered_result, next);
+    return last->rows != NULL ? last->rows->n : last->n;
+}
+
 void kl__results_init(struct kl__results *a, struct kl_exec *x, struct kl_arena *arena) {
     *a = (struct kl__results){
         .sink = {results_begin, results_row, results_end, results_message}, .request = x, .arena = arena};

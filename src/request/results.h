@@ -26,6 +26,8 @@ void kl__results_init(struct kl__results *a, struct kl_exec *x, struct kl_arena 
 size_t kl__result_weight(const struct kl__rows *rows);
 /* Returns the rows of the last result, or NULL if it has none. */
 const struct kl__rows *kl__results_last_rows(const struct kl__results *a);
+/* Returns the number of rows that the last statement has returned or written. */
+uint64_t kl__results_last_count(const struct kl__results *a);
 /* Returns the sum of kl__result_weight over the buffered results. */
 size_t kl__results_weight(const struct kl__results *a);
 size_t kl__results_bytes(const struct kl__results *a); /* Returns the number of bytes that the buffered rows occupy. */

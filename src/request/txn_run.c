@@ -310,6 +310,10 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
         }
     }
 
+    if (w != NULL && r->request->check_row_count != NULL && r->do_block == NULL) {
+        KL_TRY(r->request->check_row_count(r->request, kl__results_last_count(&x->results), err));
+    }
+
     r->current = x->to;
     if (x->ws != NULL && r->open == NULL && !x->rollback) {
         KL_TRY(kl__keys_check_deferred(w, &r->ctx, true, err));

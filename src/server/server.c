@@ -274,6 +274,16 @@ static void start_file_links(struct kl_server *s) {
     kl_file_column_links_start(key, previous, origin[0] ? origin : NULL);
 }
 
+/* Returns the restriction of users' SQL. Schemas for Supabase assume that users can neither roll back nor send SQL. */
+static struct kl_user_statement_options user_statements_of(const struct kl_config *c) {
+    if (c->supabase_enabled && !c->supabase_user_sql) {
+        return (struct kl_user_statement_options){
+            KL_USER_STATEMENTS_LISTED, "security.user_statements is listed unless supabase.user_sql is set"};
+    }
+    return (struct kl_user_statement_options){
+        (enum kl_user_statements)c->security_user_statements, "security.user_statements"};
+}
+
 /* Starts the engine with the configured options, attaches the live queries, and joins the cluster if there is one. */
 static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
@@ -320,7 +330,7 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .snapshot_max_age_ms = c->execution_snapshot_max_age_ms,
         .max_open_transactions = (unsigned)c->execution_max_open_transactions,
         .slow_statement_ms = c->logging_slow_statement_ms,
-        .user_statements = {(enum kl_user_statements)c->security_user_statements, "security.user_statements"},
+        .user_statements = user_statements_of(c),
         .log_requests = (enum kl_log_requests)c->logging_requests,
         .flush_check_ms = c->flush_check_interval_seconds * 1000,
         .flush_rows = (uint32_t)c->flush_default_row_limit,

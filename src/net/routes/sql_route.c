@@ -105,6 +105,8 @@ bool kl_net__check_query_rate(struct kl_net__request *r) {
          * collide with a user id. */
         agents[key.len] = '\0';
         key = kl_slice(agents, key.len + 1);
+    } else if (r->session.role == KL_ROLE_ANONYMOUS) { /* visitors share one session, but not one limit */
+        key = kl_ip_limit_key(&r->ip);
     }
     if ((r->conn != NULL && r->conn->in_process) ||
         kl_limiter_take(kl_net__rates_of(r->loop->net, &r->session)->queries, key, r->start_ns)) {

@@ -103,3 +103,17 @@ void kl_net__supabase_identify(struct kl_net__request *r, void (*next)(struct kl
 void kl_net__supabase_admit(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
     identify(r, r->loop->net->options.supabase.public_access, next);
 }
+
+void kl_net__supabase_prepare(struct kl_net__request *r, struct kl_sink *sink, void (*done)(struct kl_exec *x)) {
+    struct kl_exec *x = &r->exec;
+    x->session = r->session;
+    x->is_server_sql = x->is_translated = true;
+    x->forwarded = kl_net__is_for_leader(r);
+    x->max_staleness_ms = r->caught_up ? -1 : 0; /* one read barrier is enough */
+    x->sink = sink;
+    x->arena = &r->arena;
+    x->charge = &r->charge;
+    x->check_caller = kl_net__check_caller;
+    x->done = done;
+    x->ctx = r;
+}

@@ -23,6 +23,11 @@ bool kl_net__supabase_check_key(struct kl_net__request *r);
 void kl_net__supabase_identify(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
 /* Does the same for a request for data, for which the publishable key alone needs supabase.public_access. */
 void kl_net__supabase_admit(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
+/* Prepares the cleared r->exec for SQL that an endpoint has generated, in the caller's session. */
+void kl_net__supabase_prepare(struct kl_net__request *r, struct kl_sink *sink, void (*done)(struct kl_exec *x));
+
+/* ==== rest_route.c ==== */
+void kl_net__supabase_rest(struct kl_net__request *r); /* Handles all methods of /rest/v1/... */
 
 /* ==== protocols.c ==== */
 /* Sets r->put_error if the API is enabled and the path has one of its prefixes. */

@@ -400,8 +400,10 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
     enum kl_rc rc = kl_compiler__function(c, f, &call->header);
     if (!kl_auth_may_execute(ctx->session, roles_of_call(call))) {
         kl_err_clear(err);
-        return kl_fail(err, KL_E_PERMISSION_DENIED,
-            "permission denied for function %s: the EXECUTE privilege is required", f->name);
+        kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for function %s: the EXECUTE privilege is required",
+            f->name);
+        kl_err_hint(err, "An administrator can allow the call with GRANT EXECUTE ON FUNCTION.");
+        return KL_E_PERMISSION_DENIED;
     }
     if (rc == KL_E_UNSUPPORTED && n_callers == 0) {
         return kl_fail_state(err, kl_call__is_inlining() ? rc : KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED,

@@ -23,7 +23,10 @@ static enum kl_rc compile_sql_body(struct kl_compiler *c, bool is_void) {
     struct kl_instruction *in;
     size_t n;
     enum kl_rc rc = kl_sql_split(kl_slice_str(c->header->body), c->arena, &texts, &n, c->err);
-    if (rc != KL_OK) {
+    if (rc == KL_E_EMPTY_SQL && is_void) {
+        kl_err_clear(c->err);
+        n = 0;
+    } else if (rc != KL_OK) {
         return rc == KL_E_EMPTY_SQL ? kl_sql__unavailable(c->err, "an SQL function without statements") : rc;
     }
     for (size_t i = 0; i < n; i++) {

@@ -1,5 +1,6 @@
 /* Implements caller.h. */
 #include "sql/expr/caller.h"
+#include "auth/api_key.h"
 #include "auth/database_role.h"
 #include "base/random.h"
 #include "catalog/account_table.h"
@@ -17,7 +18,7 @@ static char unequal_uuid[16];
 static void init_unequal_uuid(void) { kl_random_bytes(unequal_uuid, sizeof(unequal_uuid)); }
 
 struct kl_val kl_caller_uid(const struct kl_session *s) {
-    if (s == NULL || s->role == KL_ROLE_ANONYMOUS) {
+    if (s == NULL || s->role == KL_ROLE_ANONYMOUS || kl_user_is_api_key(s->user)) {
         return kl_val_null(KL_T_TEXT);
     }
     struct kl_val v = kl_val_text(s->user);

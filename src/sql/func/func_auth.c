@@ -40,7 +40,7 @@ enum kl_rc kl_func__auth_role(KL_FUNC_ARGS) {
 }
 
 static struct kl_slice claims_of(const struct kl_eval *ev) {
-    return caller(ev) != NULL && ev->session->claims.len > 0 ? ev->session->claims : KL_S("{}");
+    return ev->session != NULL && ev->session->claims.len > 0 ? ev->session->claims : KL_S("{}");
 }
 
 enum kl_rc kl_func__auth_jwt(KL_FUNC_ARGS) {

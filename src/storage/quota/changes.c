@@ -3,6 +3,7 @@
  * The check runs on the writer thread, after all earlier commands of its batch, so concurrent statements cannot exceed
  * a limit together. If another writer thread owns the user's second ledger, the check sees only its committed state. */
 #include "auth/changes.h"
+#include "auth/api_key.h"
 #include "storage/history/history.h"
 #include "storage/quota/file_records.h"
 #include "storage/quota/ledger.h"
@@ -79,7 +80,7 @@ enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enu
     uint64_t stamp;
     _Atomic uint64_t *slot = untracked_slot(w->engine, s->user, &stamp);
     q->is_tracked = false;
-    q->obeys_table_quotas = kind != KL__QUOTA_DELETE && s->role == KL_ROLE_USER;
+    q->obeys_table_quotas = kind != KL__QUOTA_DELETE && kl_session_obeys_quotas(s);
     q->measured_table = 0;
     q->cancelled = cancelled;
     if (*slot == stamp) {
@@ -144,7 +145,7 @@ enum kl_rc kl__quota_count_row(
     struct kl__writer *w, const struct kl_session *s, const struct kl_change *c, struct kl_err *err) {
     const struct kl_table_quotas *quotas = &c->table->options.quotas;
     /* Rows that a DELETE updates through a foreign key do not count toward USER_WRITES, so they return nothing. */
-    bool is_write = c->op != KL_CHANGE_DELETE && (w->quota.obeys_table_quotas || s->role != KL_ROLE_USER);
+    bool is_write = c->op != KL_CHANGE_DELETE && (w->quota.obeys_table_quotas || !kl_session_obeys_quotas(s));
     unsigned used_ids = is_write ? kl__unused_ids_per_row(s, c->table) : 0;
     if ((!w->quota.is_tracked && !kl_quotas_any(quotas) && used_ids == 0) || !kl_table_is_stored(c->table)) {
         return KL_OK;

@@ -1,6 +1,7 @@
 /* Implements unused_ids.h. */
 #include "storage/quota/unused_ids.h"
 
+#include "auth/api_key.h"
 #include "base/map.h"
 #include "storage/quota/ledger.h"
 
@@ -84,7 +85,7 @@ unsigned kl__unused_ids_per_row(const struct kl_session *s, const struct kl_tabl
 }
 
 static bool has_write_quota(const struct kl_session *s, const struct kl_table *t) {
-    return s->role == KL_ROLE_USER && kl_quotas_limit_writes(&t->options.quotas);
+    return kl_session_obeys_quotas(s) && kl_quotas_limit_writes(&t->options.quotas);
 }
 
 /* Returns the number of rows whose values may remain unused in a period, or 0 if there is no limit. */

@@ -4,6 +4,7 @@
  * users. Writes that add data wait for the measurement, so only a concurrent DELETE can make its result too high. For a
  * user without a storage quota, only the tables with USER_BYTES are measured. */
 #include "storage/history/history.h"
+#include "auth/api_key.h"
 #include "storage/quota/ledger.h"
 #include "storage/quota/unused_ids.h"
 #include "storage/scan/user_records.h"
@@ -53,6 +54,11 @@ uint64_t kl__quota_limit(const struct kl_engine *e, const struct kl_user *u) {
 }
 
 enum kl_rc kl__quota_limit_of(struct kl_engine *e, struct kl_slice user, uint64_t *ret, struct kl_err *err) {
+    if (kl_slice_eq(user, KL_ANON_USER)) { /* all visitors share the quota of one anonymous account */
+        *ret = kl__quota_limit(e, &(struct kl_user){.signed_up = true, .auth_type = KL_AUTH_ANONYMOUS});
+        return KL_OK;
+    }
+
     struct kl_arena arena;
     struct kl_user u;
     struct kl_err get_err;

@@ -1,4 +1,5 @@
 // The settings that enable the API for Supabase's clients, and unmodified clients for it.
+import assert from 'node:assert/strict';
 import { createClient, type SupabaseClient } from '@supabase/supabase-js';
 import type { Config } from './server.js';
 
@@ -17,4 +18,17 @@ export function connect(server: { url: string }, key = publishableKey, token?: s
     auth: { persistSession: false, autoRefreshToken: false },
     accessToken: token === undefined ? undefined : async () => token,
   });
+}
+
+/** Returns the data of a response that must have succeeded. */
+export async function dataOf<T>(request: PromiseLike<{ data: T; error: unknown }>): Promise<NonNullable<T>> {
+  const { data, error } = await request;
+  assert.deepEqual(error, null);
+  return data!;
+}
+
+/** Returns the status and the error code of a query's response. */
+export async function failureOf(request: PromiseLike<{ status: number; error: { code: string } | null }>) {
+  const { status, error } = await request;
+  return [status, error?.code];
 }

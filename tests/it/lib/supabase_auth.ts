@@ -14,6 +14,7 @@ export const authConfig: Config = {
   ...supabaseConfig,
   'auth.allow_signup': true,
   'auth.allow_anonymous': true,
+  'supabase.user_sql': true,
 };
 
 /** Each function returns the nodes of a new deployment. Clients use the first. */
