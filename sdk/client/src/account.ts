@@ -220,7 +220,7 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
           // because it is the only access to an anonymous account. The timeout lets an offline application start.
           const timeout = new AbortController(); // React Native lacks AbortSignal.timeout
           const timer = setTimeout(() => timeout.abort(), 3000);
-          await request('/v1/api/sql', { sql: 'SELECT 1' }, { signal: timeout.signal }).catch(() => undefined);
+          await request('/v1/api/auth/me', undefined, { method: 'GET', signal: timeout.signal }).catch(() => undefined);
           clearTimeout(timer);
         }
         return (

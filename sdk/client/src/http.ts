@@ -33,6 +33,8 @@ export const newKey = () => [1, 2, 3].map(() => Math.random().toString(36).slice
 
 export interface PostOptions extends RequestOptions {
   token?: string;
+  /** Replaces POST for a request without a body. */
+  method?: 'GET';
   /** Whether the request may be retried automatically. The default is true if the request has an idempotency key. */
   repeatable?: boolean;
   /**
@@ -168,7 +170,7 @@ export async function post<T>(servers: Servers, path: string, body: unknown, opt
       const { retryable, retryAfterMs = 250 * 2 ** repeat * (1 + Math.random()) } = error;
       const hasNext = isUnavailable(error) && repeat < others;
       // After a serialization failure the whole transaction must restart, so its statement is not retried.
-      const isLost = error.sqlstate === '40001' && (body as SqlRequest).transaction_id;
+      const isLost = error.sqlstate === '40001' && (body as SqlRequest | undefined)?.transaction_id;
       const may = options.repeatable ?? (options.idempotencyKey || (hasNext && isUnsent(error)));
       if (isUnavailable(error)) {
         servers.leave(url);
@@ -191,7 +193,7 @@ async function send<T>(
   options: PostOptions,
   onSuccess: (headers: Headers) => void,
 ): Promise<T> {
-  const { signal, token, idempotencyKey, fetch = globalThis.fetch } = options;
+  const { signal, token, idempotencyKey, method = 'POST', fetch = globalThis.fetch } = options;
   const isForm = body instanceof FormData;
   const headers = {
     ...(!isForm && { 'content-type': 'application/json' }),
@@ -202,7 +204,7 @@ async function send<T>(
   let response: Response;
   let text: string;
   try {
-    response = await fetch(url, { method: 'POST', headers, body: content, signal });
+    response = await fetch(url, { method, headers, body: content, signal });
     text = await response.text();
   } catch (cause) {
     if (signal?.aborted) {

@@ -11,6 +11,7 @@ import { aborted, encode, newKey, withParams, type RequestOptions } from './http
 import type { SqlRequest, SqlResponse } from './messages.js';
 import { createOutbox, packed, tablesOf, UNKNOWN_USER, unpacked, type Outbox, type Stored } from './outbox.js';
 import { createSender, MAX_QUEUED } from './sender.js';
+import { namesOf } from './statements.js';
 import type { DeviceStorage } from './storage.js';
 import type { Device } from './store.js';
 import { fileColumnsOf, sizeOfFiles, toStoredFile, withValues, type StoredFile, type WithFiles } from './uploads.js';
@@ -102,7 +103,7 @@ async function toStored(
 
   // The parameters of a single-row write are the column values followed by the key values.
   const params = [...(request.params ?? [])];
-  const take = (of: object) => Object.fromEntries(Object.keys(of).map((name) => [name, params.shift()]));
+  const take = (of: object) => Object.fromEntries(namesOf(of).map((name) => [name, params.shift()]));
   return {
     key,
     user,

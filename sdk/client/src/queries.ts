@@ -12,7 +12,7 @@ import type {
   TableName,
   Tables,
 } from './schema.js';
-import { quote, quoteTable, tableParts } from './statements.js';
+import { namesOf, quote, quoteTable, tableParts, valuesOf } from './statements.js';
 import { inTransaction, type TransactionOptions } from './transaction.js';
 import { toColumnValues, wrapper, type JsonValue, type RowData } from './values/cell.js';
 import { byColumn } from './values/columns.js';
@@ -194,8 +194,8 @@ export function createQueryCalls<S extends Tables<S>>(
   /** Runs the query that `select` builds from the SQL of a function call. */
   function invoke<T>(select: (call: string) => string, name: string, args: unknown, more?: RequestOptions) {
     const values = toColumnValues(args as object);
-    const sql = select(`${quoteTable(name)}(${Object.keys(values).map((key, i) => `${quote(key)} => $${i + 1}`)})`);
-    return rows(read<T>, send({ sql, params: Object.values(values), json_strings: true }, { ...more, isCall: true }));
+    const sql = select(`${quoteTable(name)}(${namesOf(values).map((key, i) => `${quote(key)} => $${i + 1}`)})`);
+    return rows(read<T>, send({ sql, params: valuesOf(values), json_strings: true }, { ...more, isCall: true }));
   }
 
   function contextOf(table: string) {

@@ -15,6 +15,18 @@ import { inTransaction } from './transaction.js';
 /** Returns true if the transaction has ended without a commit, so that a new one may succeed. */
 const isRolledBack = ({ sqlstate = '' }: KalamError) => ['25P01', '25P03', '40001'].includes(sqlstate);
 
+/** Rethrows the error of BEGIN, with an explanation if the server restricts users to allowed statements. */
+function failToBegin(cause: KalamError): never {
+  if (cause.sqlstate !== '42501') {
+    throw cause;
+  }
+  throw new KalamError('UNSUPPORTED', 'the queued write was not applied, because the user cannot open a transaction', {
+    cause,
+    status: cause.status,
+    hint: 'With allowed statements, a queued write cannot return over 64 KiB or read a system table.',
+  });
+}
+
 type Save = (attempt: Stored['attempt']) => Promise<void>;
 
 /** Runs the write, or completes its earlier attempt. `save` must store its argument as `write.attempt`. */
@@ -55,6 +67,9 @@ async function commitWithKey(write: Stored, key: string, send: Core['request'], 
   }
 
   async function request<T>(path: string, body: unknown, more?: PostOptions): Promise<T> {
+    if ((body as SqlRequest).sql === 'BEGIN') {
+      return send<T>(path, body, more).catch(failToBegin);
+    }
     if ((body as SqlRequest).sql !== 'COMMIT') {
       return send<T>(path, body, more);
     }

@@ -16,6 +16,11 @@ export function tableParts(table: string): string[] {
 export const quote = (name: string) => `"${name.replaceAll('"', '""')}"`;
 export const quoteTable = (table: string) => tableParts(table).map(quote).join('.');
 
+/** Returns the keys of an object in sorted order, so that generated SQL always matches the same allowed statement. */
+export const namesOf = (values: object = {}) => Object.keys(values).sort();
+/** Returns the values of an object in the order of `namesOf`. */
+export const valuesOf = (values: object = {}): unknown[] => namesOf(values).map((name) => values[name as never]);
+
 /** Returns a table as `namespace.table` without quotes, which is its form in the path of a stream. */
 export function tablePath(table: string, namespace = 'default'): string {
   return [namespace, ...tableParts(table)].slice(-2).join('.');
@@ -62,7 +67,8 @@ function orderTerms(orderBy: string, reverse: boolean): string {
 
 export function selectFrom(table: string, { where = {}, orderBy, limit, last }: TableQuery): Select {
   const params: unknown[] = [];
-  const conditions = Object.entries(where).map(([column, value]) => {
+  const conditions = namesOf(where).map((column) => {
+    const value = where[column];
     if (value === undefined) {
       throw new TypeError(`where.${column} is undefined; use null for NULL`);
     }
@@ -156,14 +162,14 @@ export function writeRow(
   values: object,
   keys: object = {},
 ): SqlRequest {
-  const names = Object.keys(values).map(quote);
+  const names = namesOf(values).map(quote);
   if (kind === 'update' && names.length === 0) {
     throw new TypeError('update() requires at least one column value');
   }
-  const params = [...Object.values(values), ...Object.values(keys)];
+  const params = [...valuesOf(values), ...valuesOf(keys)];
   // NaN and the infinities are sent as strings. The cast to DOUBLE keeps a JSON column from storing them as strings.
   const marks = params.map((value, i) => `$${i + 1}${typeof value === 'number' && !isFinite(value) ? '::DOUBLE' : ''}`);
-  const equal = (columns: object) => Object.keys(columns).map((name) => `${quote(name)} = ${marks.shift()}`);
+  const equal = (columns: object) => namesOf(columns).map((name) => `${quote(name)} = ${marks.shift()}`);
   const target = quoteTable(table);
   if (kind === 'insert') {
     return { sql: `INSERT INTO ${target} ${names.length ? `(${names}) VALUES (${marks})` : 'DEFAULT VALUES'}`, params };

@@ -5,7 +5,7 @@
 import { KalamError } from './errors.js';
 import { encode, withParams } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
-import { quote, quoteTable } from './statements.js';
+import { namesOf, quote, quoteTable, valuesOf } from './statements.js';
 import { toBytes } from './values/convert.js';
 import type { RowWrite } from './writes.js';
 
@@ -34,8 +34,8 @@ export const isStoredFile = (value: unknown): value is StoredFile =>
 export const isUpload = (value: unknown): value is Upload => value instanceof Blob || isStoredFile(value);
 
 /** Returns the columns of a row whose values are files. `params` starts with those values. */
-export const fileColumnsOf = (row?: RowWrite, params: readonly unknown[] = Object.values(row?.values ?? {})) =>
-  Object.keys(row?.values ?? {}).filter((name, i) => params[i] instanceof Blob || row!.fileColumns?.includes(name));
+export const fileColumnsOf = (row?: RowWrite, params: readonly unknown[] = valuesOf(row?.values)) =>
+  namesOf(row?.values).filter((name, i) => params[i] instanceof Blob || row!.fileColumns?.includes(name));
 
 /** Returns a copy of a queued row in which some values are replaced. */
 export function withValues(row: RowWrite, changes: Pick<RowWrite, 'values' | 'fileColumns'>): RowWrite {
@@ -92,7 +92,7 @@ export async function toBody(
 ): Promise<SqlRequest | FormData> {
   // The first parameters of a single-row write are its column values.
   const { sql = '', params = [], namespace_id } = request;
-  const columns = Object.keys(row?.values ?? {});
+  const columns = namesOf(row?.values);
   const candidates = fileColumnsOf(row, params);
   if (candidates.length === 0) {
     const json = await withParams(request);

@@ -39,6 +39,11 @@ def _qualified(name: str) -> str:
     return ".".join(map(quote, name_parts(name)))
 
 
+def _sorted(values: Json) -> Json:
+    """Sorts keyword arguments by name, so that generated SQL always matches the same allowed statement."""
+    return {name: values[name] for name in sorted(values)}
+
+
 def _insert_sql(table: str, columns: Iterable[str]) -> str:
     names = [quote(column) for column in columns]
     if not names:
@@ -90,14 +95,17 @@ class AsyncQueries(ABC):
 
     async def insert(self, table: str, /, **values: object) -> None:
         """Inserts one row. Omitted columns get their defaults."""
+        values = _sorted(values)
         await self._run(_insert_sql(table, values), list(values.values()))
 
     async def call(self, function: str, /, **arguments: object) -> Any:
         """Calls an SQL function with named arguments, and returns its result."""
+        arguments = _sorted(arguments)
         return await self.value(f"SELECT {_call_sql(function, arguments)}", *arguments.values())
 
     async def call_rows(self, function: str, model: type[Model] | None = None, /, **arguments: object) -> list[Model]:
         """Calls an SQL function that returns a set or a row. Returns dicts or instances of `model`."""
+        arguments = _sorted(arguments)
         return await self.sql(f"SELECT * FROM {_call_sql(function, arguments)}", *arguments.values(), model=model)
 
 
@@ -217,7 +225,7 @@ async def _is_vector_column(login: Login, table: str, column: str, user: str | N
     except KalamError as error:
         if error.retryable:
             raise
-        return False  # The user may only insert, or the batch creates the table.
+        return False  # The user may not run this query, or the batch creates the table.
     return type_name(response["results"][0]["schema"][0]["data_type"]) in ("Embedding", "Vector")
 
 
@@ -240,6 +248,7 @@ class Statements:
         self._list.append(statement(sql, params, user))
 
     def add_insert(self, table: str, values: Json, user: str | None) -> None:
+        values = _sorted(values)
         self.add(_insert_sql(table, values), list(values.values()), user)
         self._targets[len(self._list) - 1] = table, list(values), user
 

@@ -113,6 +113,16 @@ def test_gevent_sees_no_event_loop(table: str) -> None:
     subprocess.run([sys.executable, "-c", program, table], check=True, timeout=60)
 
 
+async def test_generated_sql_ignores_the_order_of_arguments(proxy: Proxy, table: str, admin: Kalam) -> None:
+    admin.execute(f"CREATE FUNCTION {table}_minus(a INT, b INT) RETURNS INT RETURN a - b")
+    async with AsyncKalam(proxy.url) as db:
+        await db.insert(table, id=1, body="a")
+        await db.insert(table, body="b", id=2)
+        assert await db.call(f"{table}_minus", b=1, a=3) == 2
+    assert proxy.sent.count(rb"(\"body\", \"id\")") == 2
+    assert rb"\"a\" => $1" in proxy.sent
+
+
 async def test_a_lost_response_never_repeats_a_write(proxy: Proxy, table: str, admin: Kalam) -> None:
     async with AsyncKalam(proxy.url) as single, AsyncKalam([DEAD_SERVER, proxy.url]) as db:
         proxy.lose_response_to = b"INSERT"

@@ -105,6 +105,6 @@ export function toSelect(
     `SELECT ${columns} FROM ${from}` +
     (where ? ` WHERE ${text(where)}` : '') +
     (orderBy.length > 0 ? ` ORDER BY ${orderBy.map(text)}` : '') +
-    (limit === undefined ? '' : ` LIMIT ${Number(limit)}`);
+    (limit === undefined ? '' : ` LIMIT $${params.push(Number(limit))}`);
   return { sql, params };
 }
