@@ -53,6 +53,7 @@ const sections: [string, string, string[]][] = [
       'auth-users',
       'sharing',
       'rules',
+      'allowed-statements',
       'quotas',
       'multi-tenancy',
       'all-users',

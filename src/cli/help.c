@@ -4,8 +4,8 @@
 
 #include <ctype.h>
 
-static const char *const commands[] = {"init", "dev", "migrate", "import", "export", "dump", "types", "ui", "token",
-    "show-users", "show-storage", "delete-user", "mcp", "cluster", "query", "subscribe", "connect", "help"};
+static const char *const commands[] = {"init", "dev", "migrate", "allow", "import", "export", "dump", "types", "ui",
+    "token", "show-users", "show-storage", "delete-user", "mcp", "cluster", "query", "subscribe", "connect", "help"};
 
 /* Returns the first line of *text, including its newline, and advances *text past it. */
 static struct kl_slice next_line(struct kl_slice *text) {

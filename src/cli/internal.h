@@ -65,8 +65,8 @@ struct kl_users_options {
     bool immediately;
 };
 
-/* Options of `kalam init`, `kalam dev` and `kalam migrate`. */
-enum kl_project_command { KL_PROJECT_NOTHING, KL_PROJECT_INIT, KL_PROJECT_DEV, KL_PROJECT_MIGRATE };
+/* Options of `kalam init`, `kalam dev`, `kalam migrate` and `kalam allow`. */
+enum kl_project_command { KL_PROJECT_NOTHING, KL_PROJECT_INIT, KL_PROJECT_DEV, KL_PROJECT_MIGRATE, KL_PROJECT_ALLOW };
 struct kl_project_options {
     enum kl_project_command command;
     const char *words[2]; /* the arguments after the command */
@@ -402,7 +402,7 @@ bool kl_cli__consume(
 bool kl_cli__types(struct kl_cli *cli);
 
 /* ---- project.c: project commands ---- */
-/* Runs `kalam init`, `dev` or `migrate`, and connects if necessary. Returns false after reporting an error. */
+/* Runs `kalam init`, `dev`, `migrate` or `allow`, and connects if necessary. Returns false after reporting an error. */
 bool kl_cli__project(struct kl_cli *cli);
 /* Returns the URL of the `kalam dev` that runs in the current project, or NULL. The caller frees it. */
 char *kl_cli__project_url(void);

@@ -281,6 +281,16 @@ bool kl_migrate__apply(struct kl_cli *cli) {
     return ok;
 }
 
+bool kl_migrate__pending_text(struct kl_cli *cli, struct kl_buf *out) {
+    struct runner r = {.cli = cli};
+    bool ok = start_runner(&r);
+    for (size_t i = r.applied; ok && i < r.list.n; i++) {
+        kl_buf_slice(out, kl_buf_view(&r.list.files[i].text));
+    }
+    kl_migrations_deinit(&r.list);
+    return ok;
+}
+
 static bool resolve(struct kl_cli *cli, bool done) {
     struct runner r = {.cli = cli};
     bool ok = start_runner(&r);
@@ -317,7 +327,7 @@ static bool show_status(struct kl_cli *cli) {
 bool kl_project__migrate(struct kl_cli *cli, const struct kl_project *project) {
     const struct kl_project_options *o = &cli->options.project;
     if (o->n_words > 0 && strcmp(o->words[0], "new") == 0) {
-        return kl_migrate__new(cli, o->words[1]);
+        return kl_migrate__new(cli, o->words[1], KL_S(""));
     }
     if (!kl_path_exists("migrations")) {
         const char *hint = "Create a migration with \"kalam migrate new NAME\".";

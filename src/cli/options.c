@@ -10,6 +10,7 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "       kalam init [--template NAME] [DIRECTORY]\n"
                              "       kalam dev [OPTION]...\n"
                              "       kalam migrate [OPTION]... [new NAME|status|resolve done|resolve retry]\n"
+                             "       kalam allow [OPTION]...\n"
                              "       kalam import [OPTION]... FILE TABLE\n"
                              "       kalam export [OPTION]... TABLE|QUERY FILE\n"
                              "       kalam dump [OPTION]... [NAMESPACE]\n"
@@ -82,6 +83,9 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "      new NAME           create the next file\n"
                              "      status, --dry-run  list the applied and pending files, and change nothing\n"
                              "      resolve done|retry skip or repeat an interrupted statement, and continue\n"
+                             "\n"
+                             "kalam allow: write a migration that allows the statements that users have sent\n"
+                             "      --dry-run          print the migration instead\n"
                              "\n"
                              "kalam import: load a file or URL into a table; - is standard input\n"
                              "      --format FORMAT    csv, tsv, json, jsonl, parquet or text (PostgreSQL's\n"
@@ -683,14 +687,14 @@ static bool is_migrate_subcommand(const struct kl_project_options *p) {
     return strcmp(p->words[0], "new") == 0 || (strcmp(p->words[0], "resolve") == 0 && is_outcome);
 }
 
-/* Validates the options and arguments of init, dev and migrate. */
+/* Validates the options and arguments of init, dev, migrate and allow. */
 static enum kl_rc check_project(const struct kl_cli_options *o, struct kl_err *err) {
     const struct kl_project_options *p = &o->project;
     bool is_local = p->command == KL_PROJECT_INIT || p->command == KL_PROJECT_DEV || p->check;
     bool accepts_port = p->command == KL_PROJECT_DEV && !p->test;
     const char *text = NULL;
     if (p->command != KL_PROJECT_NOTHING && (o->n_runs > 0 || o->subscribe || o->consume || o->format_name)) {
-        text = "init, dev and migrate do not accept statements or output formats";
+        text = "init, dev, migrate and allow do not accept statements or output formats";
     } else if (p->template_name && p->command != KL_PROJECT_INIT) {
         text = "--template is an option of kalam init";
     } else if ((p->reset || p->test) && p->command != KL_PROJECT_DEV) {
@@ -699,8 +703,8 @@ static enum kl_rc check_project(const struct kl_cli_options *o, struct kl_err *e
         text = "--reset cannot be combined with --test";
     } else if (p->check && p->command != KL_PROJECT_MIGRATE) {
         text = "--check is an option of kalam migrate";
-    } else if (p->dry_run && (p->command != KL_PROJECT_MIGRATE || p->check)) {
-        text = "--dry-run is an option of kalam migrate, and cannot be combined with --check";
+    } else if (p->dry_run && p->command != KL_PROJECT_ALLOW && (p->command != KL_PROJECT_MIGRATE || p->check)) {
+        text = "--dry-run is an option of kalam migrate and kalam allow, and cannot be combined with --check";
     } else if (is_local && (o->url || o->host || o->user || o->token || o->provider || (o->port && !accepts_port))) {
         text = "init, dev and migrate --check do not connect to an existing server";
     } else if (p->command == KL_PROJECT_MIGRATE && p->n_words > 0 && !is_migrate_subcommand(p)) {
@@ -790,10 +794,10 @@ static bool parse_users_argument(struct kl_users_options *u, const char *word) {
     return false;
 }
 
-/* Parses the subcommand init, dev or migrate, or one of its arguments. Returns false for any other word. */
+/* Parses the subcommand init, dev, migrate or allow, or one of its arguments. Returns false for any other word. */
 static bool parse_project_argument(struct kl_project_options *p, const char *word) {
-    static const char *const commands[] = {"init", "dev", "migrate", NULL};
-    static const size_t words_max[] = {[KL_PROJECT_INIT] = 1, [KL_PROJECT_MIGRATE] = 2};
+    static const char *const commands[] = {"init", "dev", "migrate", "allow", NULL};
+    static const size_t words_max[] = {[KL_PROJECT_INIT] = 1, [KL_PROJECT_MIGRATE] = 2, [KL_PROJECT_ALLOW] = 0};
     int at;
     if (p->command == KL_PROJECT_NOTHING && find_name(commands, word, &at)) {
         p->command = (enum kl_project_command)(KL_PROJECT_INIT + at);

@@ -145,7 +145,9 @@ bool kl_cli__project(struct kl_cli *cli) {
         .env = json_object(),
         .services = json_array()};
     bool ok = !found || load(cli, &p);
-    if (ok) {
+    if (ok && command == KL_PROJECT_ALLOW) {
+        ok = kl_project__allow(cli);
+    } else if (ok) {
         ok = command == KL_PROJECT_DEV ? kl_project__dev(cli, &p) : kl_project__migrate(cli, &p);
     }
     json_decref(p.types);

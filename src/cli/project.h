@@ -1,4 +1,4 @@
-/* Internal interfaces of `kalam init`, `kalam dev` and `kalam migrate`. Paths are relative to the project's directory,
+/* Internal interfaces of `kalam init`, `dev`, `migrate` and `allow`. Paths are relative to the project's directory,
  * which is the current directory after kl_cli__project has found it. */
 #ifndef KL_CLI_PROJECT_H
 #define KL_CLI_PROJECT_H
@@ -91,8 +91,8 @@ bool kl_migrate__expand(struct kl_cli *cli, const struct kl_migration *m, struct
 /* Reports an error at a byte offset of a migration. */
 bool kl_migrate__fail_at(
     struct kl_cli *cli, const struct kl_migration *m, size_t offset, const char *message, const char *hint);
-/* Runs `kalam migrate new`. */
-bool kl_migrate__new(struct kl_cli *cli, const char *name);
+/* Creates the next migration file with this text, and prints its path. */
+bool kl_migrate__new(struct kl_cli *cli, const char *name, struct kl_slice text);
 
 /* ---- migrate_check.c ---- */
 /* Returns an object that maps each qualified table or function name to its column definitions by name. The
@@ -104,6 +104,8 @@ size_t kl_migrate__compare(struct kl_cli *cli, json_t *before, json_t *after);
 /* ---- the commands; they return false after reporting an error ---- */
 /* Applies the pending migrations to the connected server. With --check, also reports breaking changes. */
 bool kl_migrate__apply(struct kl_cli *cli);
+/* Appends the text of the migrations that the connected server has not applied. */
+bool kl_migrate__pending_text(struct kl_cli *cli, struct kl_buf *out);
 /* Runs `kalam migrate` and its subcommands. */
 bool kl_project__migrate(struct kl_cli *cli, const struct kl_project *project);
 /* Connects to the server that the options name, or else to that of a running `kalam dev`, or else to KALAMDB_URL. The
@@ -111,6 +113,8 @@ bool kl_project__migrate(struct kl_cli *cli, const struct kl_project *project);
 bool kl_project__connect(struct kl_cli *cli);
 /* Returns the URL of the `kalam dev` that runs in a project's directory, or NULL. The caller frees it. */
 char *kl_project__dev_url(const char *dir);
+/* Runs `kalam allow`. */
+bool kl_project__allow(struct kl_cli *cli);
 /* Runs `kalam init`. */
 bool kl_project__init(struct kl_cli *cli);
 /* Runs `kalam dev` until a signal arrives or a program fails. */

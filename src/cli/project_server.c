@@ -166,6 +166,7 @@ static enum kl_rc write_config(const char *path, const struct kl_project *projec
         put_default(&config, "auth.bcrypt_cost", "4"); /* hashing would take most of a test's time */
     } else {
         put_default(&config, "logging.requests", "'failed'");
+        put_default(&config, "security.user_statements", "'log'");
     }
     enum kl_rc rc = kl_file_write_atomic(path, kl_buf_view(&config), 0600, err);
     kl_buf_deinit(&config);

@@ -1,0 +1,121 @@
+// Tests `kalam allow`, and that the SDK's rare paths send the statements that one ordinary run records.
+import assert from 'node:assert/strict';
+import type { TestContext } from 'node:test';
+import { Auth, createClient, sql } from '@kalamdb/client';
+import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
+import { freePort } from '../../tests/it/lib/ports.js';
+import { createProject } from '../../tests/it/lib/project.js';
+import { eventually } from '../../tests/it/lib/random.js';
+import { Server } from '../../tests/it/lib/server.js';
+import { test } from '../../tests/it/lib/test.js';
+import { blocks } from './lib/documents.js';
+import { createItems } from './lib/native.js';
+
+const GUIDE = 'docs/guides/allowed-statements.md';
+const files = {
+  'kalam.toml': '[server.auth]\nbcrypt_cost = 4\nallow_anonymous = true',
+  'migrations/1_start.sql': `CREATE USER TABLE app.notes (id SERIAL PRIMARY KEY, body TEXT, n INT, scan FILE);
+    CREATE FUNCTION app.add(word TEXT, times INT) RETURNS TEXT LANGUAGE sql AS $$
+      INSERT INTO app.notes (body) VALUES (word) RETURNING repeat(body, times) $$`,
+};
+
+test('adding a query takes one run under kalam dev and one command', async (t) => {
+  const allow = blocks(GUIDE, 'sh').trim();
+  const p = createProject(t, files);
+  const port = await freePort();
+  const dev = p.start(`exec kalam dev -p ${port}`);
+  await dev.prints(/1_start/);
+  const client = createClient({ url: `http://127.0.0.1:${port}` });
+  await client.loginAnonymously();
+  await client.loginAnonymously(); // validates the session
+  assert.match(await p.run(allow), /no new statements/);
+
+  async function useApplication(n: number) {
+    await client.sql`SELECT body FROM app.notes WHERE id = ${n}`;
+    await client.call('app.add', { word: 'a', times: n });
+    await client.transaction([sql`DELETE FROM app.notes WHERE n = ${n}`, sql`SELECT count(*) FROM app.notes`]);
+    await client.sql("SELECT 1 FROM app.notes WHERE body = '\x1b[2J\u202e\r\n$$;\\ '' :''HOME'''");
+  }
+  await useApplication(1);
+  await client.transaction((tx) => tx.sql`SELECT 2`);
+  const preview = await p.run(`${allow} --dry-run`);
+  const output = await p.run(allow);
+  const migration = p.read('migrations/0002_allow.sql');
+  assert.ok(preview.endsWith(migration));
+  const names = migration.match(/\w+(?=_[\da-f]{12})/g)!;
+  assert.deepEqual(names.sort(), ['add_select', 'notes_delete', 'notes_select', 'notes_select']);
+  assert.equal(output.match(/^warning .*matches only the value/gm)!.length, 1);
+  assert.match(output, /^skipped +BEGIN/m);
+  assert.match(output + migration, /^[ -~\n]*$/);
+  assert.match(await p.run(allow), /no new statements/);
+
+  await dev.stop();
+  p.write('kalam.toml', `${files['kalam.toml']}\n${/\[server\.[^]*/.exec(blocks(GUIDE, 'toml'))}`);
+  await p.start(`exec kalam dev -p ${port}`).prints(/0002_allow/);
+  await useApplication(2);
+  await assert.rejects(client.sql`SELECT * FROM app.notes`, { sqlstate: '42501' });
+  assert.match(await p.run(allow, 1), /does not record statements/);
+});
+
+async function openDevice(t: TestContext, url: string, token: string, disk = new Map<string, string>()) {
+  const queue = createQueue();
+  const storage = await openAsyncStorage(createItems(disk));
+  const client = createClient({ url, auth: Auth.jwt(token), storage, queue });
+  t.after(() => client.disconnect());
+  return { client, queue, disk };
+}
+
+test('other values, key orders, pages and a reloaded queue match the recorded statements', async (t) => {
+  const server = await Server.start({ config: { 'security.user_statements': 'log' } });
+  t.after(() => server.stop());
+  const p = createProject(t, files, { KALAMDB_URL: server.url, KALAMDB_TOKEN: server.rootToken() });
+  await p.run('kalam migrate');
+  const token = (await server.createUser('ann')).token!;
+  const first = await openDevice(t, server.url, token);
+  const recorded = first.client.watch('app.notes', { where: { body: 'a', n: 1 }, orderBy: 'id', limit: 5 });
+  await recorded.ready();
+  await recorded.update(await recorded.insert({ body: 'a', n: 1 }), { body: 'b', n: 1 });
+  await first.client.insert('app.notes', { body: 'a', n: 1, scan: new File(['a'], 'a.txt') });
+  await first.client.call('app.add', { word: 'a', times: 1 });
+  await p.run('kalam allow && kalam migrate');
+
+  await server.kill();
+  const writes = [
+    recorded.insert({ n: 1, body: 'a' }),
+    first.client.insert('app.notes', { scan: new File(['bc'], 'b.txt'), n: 2, body: 'c' }),
+    first.client.call('app.add', { times: 2, word: 'offline' }),
+  ];
+  const pending = await eventually(() => recorded.getSnapshot().rows.find((row) => row.$pending) ?? assert.fail());
+  void Promise.allSettled([...writes, recorded.update(pending, { n: 2, body: 'c' })]);
+  await eventually(() => assert.equal(first.queue.pending, 4));
+  const disk = new Map(first.disk);
+  await first.client.logout().catch(() => undefined); // discards this copy of the queue
+  server.configure({ 'security.user_statements': 'listed' });
+  await server.start();
+
+  const { client, queue } = await openDevice(t, server.url, token, disk);
+  await client.call('app.add', { times: 1, word: 'last' });
+  const notes = client.watch<{ n: number; body: string; scan: { name: string } | null }>('app.notes', {
+    limit: 1,
+    orderBy: 'id',
+    where: { n: 2, body: 'c' },
+  });
+  await notes.loadMore();
+  assert.deepEqual(
+    notes.getSnapshot().rows.map(({ scan }) => scan?.name),
+    [undefined, 'b.txt'],
+  );
+  assert.equal(queue.refused.length, 0);
+  assert.deepEqual(await server.root().rows('SELECT sql FROM system.unlisted_statements'), []);
+
+  // Writes that cannot run have no effect, and remain on the device.
+  const count = (body: string) =>
+    server.root().value(`EXECUTE AS USER 'ann' (SELECT count(*)::int FROM app.notes WHERE body = '${body}')`);
+  const large = client.call('app.add', { word: 'large', times: 20_000 });
+  await assert.rejects(large, { code: 'UNSUPPORTED', message: /was not applied/ });
+  await assert.rejects(client.insert('app.notes', { body: 'new' }), { sqlstate: '42501' });
+  assert.deepEqual([await count('offline'), await count('large'), queue.refused.length], [1, 0, 2]);
+  await server.root().ok(`ALLOW STATEMENT added AS '${queue.refused[1].request.sql}'`);
+  await queue.retry(queue.refused[1]);
+  await eventually(async () => assert.equal(await count('new'), 1));
+});
