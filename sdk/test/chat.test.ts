@@ -18,7 +18,12 @@ import { createChat, password, signUp } from './lib/team_chat.js';
 
 const repository = resolve(import.meta.dirname, '../..');
 const read = (path: string) => readFileSync(join(repository, path), 'utf8');
-const config = { 'auth.allow_signup': true, 'auth.confirm_email': false, 'logging.requests': 'failed' };
+const config = {
+  'auth.allow_signup': true,
+  'auth.confirm_email': false,
+  'logging.requests': 'failed',
+  'security.user_statements': 'listed',
+};
 const PHONE = { viewport: { width: 375, height: 700 }, isMobile: true, hasTouch: true, colorScheme: 'dark' } as const;
 
 async function start(t: TestContext, more = {}) {
@@ -57,7 +62,7 @@ test('the generated types are current, and the project passes the type check', a
 });
 
 test('the policies resist a hostile member, a removed member and an outsider', async (t) => {
-  const { server } = await start(t);
+  const { server } = await start(t, { 'security.user_statements': 'any' });
   const [ada, ben, eve] = await Promise.all(
     ['ada', 'ben', 'eve'].map(async (name) => {
       await server.createUser(name);
@@ -411,7 +416,7 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
 
   await step('a migration, whose constraint rejects a message', async () => {
     writeFileSync(
-      join(chat.dir, 'migrations/0002_pins.sql'),
+      join(chat.dir, 'migrations/0003_pins.sql'),
       `ALTER TABLE team.messages ADD pinned BOOLEAN NOT NULL DEFAULT false;
       ALTER TABLE team.messages ADD CONSTRAINT polite CHECK (body <> 'Rude');
       UPDATE team.messages SET pinned = true WHERE body = 'Old 7';`,
@@ -427,6 +432,7 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
   });
 
   await step('a restart', async () => {
+    assert.deepEqual(await server.root().rows('SELECT sql FROM system.unlisted_statements'), []);
     await server.kill();
     await ben.send('During the restart');
     await ben.shows('[aria-busy=true] p', 'During the restart');
@@ -481,4 +487,5 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
     assert.doesNotMatch(cleo.received, /secret|icons/);
   });
   assert.deepEqual([...ada.errors, ...ben.errors, ...cleo.errors], []);
+  assert.deepEqual(await server.root().rows('SELECT sql FROM system.unlisted_statements'), []);
 });

@@ -127,7 +127,7 @@ test('the pytest fixture runs the example of the guide, and generated models acc
   const p = await initialized(t);
   p.write('conftest.py', 'pytest_plugins = ["kalamdb.testing"]');
   p.write(
-    'migrations/0002_types.sql',
+    'migrations/0003_types.sql',
     `CREATE SHARED TABLE app.odd (id INT PRIMARY KEY, "from" TEXT, "a b" FILE);
      INSERT INTO app.odd (id) VALUES (1);
      CREATE SHARED TABLE app.wide (id BIGINT PRIMARY KEY, a BOOLEAN, b DOUBLE, c DECIMAL(4, 1), d TIMESTAMP, date DATE,
@@ -220,6 +220,7 @@ test('the team chat runs in kalam dev without warnings, and builds for productio
   await ada.button('Log out').click();
   await ada.button('Log in').waitFor();
   assert.deepEqual(ada.errors, []);
+  assert.match(await p.run('cd my-chat && kalam allow'), /no new statements/);
   assert.doesNotMatch(dev.output, /^server .*(warn|error)/im);
 
   await dev.stop('SIGINT');

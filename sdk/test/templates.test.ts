@@ -38,11 +38,12 @@ const PLAN = `Here is a relaxed plan, with **vegetarian** food on both days.
 - Book the monastery online to skip the line.
 - Wear shoes with a good grip, because the hills are steep.`;
 
-async function startServer(t: TestContext): Promise<Server> {
-  const server = await Server.start({ config: { 'auth.allow_signup': true, 'auth.confirm_email': false } });
+async function startServer(t: TestContext, mode = 'any'): Promise<Server> {
+  const config = { 'auth.allow_signup': true, 'auth.confirm_email': false, 'security.user_statements': mode };
+  const server = await Server.start({ config });
   t.after(() => server.stop());
   await server.createUser('backend', 'service');
-  await server.root().all(`BEGIN; ${read('migrations/0001_start.sql')} COMMIT`);
+  await server.root().all(`BEGIN; ${read('migrations/0001_start.sql')} ${read('migrations/0002_allow.sql')} COMMIT`);
   return server;
 }
 
@@ -191,7 +192,9 @@ async function worksInChromium(t: TestContext, language: string) {
   t.after(model.stop);
   const browser = await openBrowser();
   t.after(() => browser.close());
-  const server = await startServer(t);
+  const server = await startServer(t, 'listed');
+  await server.createUser('bob');
+  const asBob = (sql: string) => server.root().ok(`EXECUTE AS USER 'bob' (${sql})`);
   await server.root().ok("ALTER TABLE app.questions SET (USER_WRITES = '100 per day')");
   const env = {
     KALAMDB_URL: server.url,
@@ -274,8 +277,12 @@ async function worksInChromium(t: TestContext, language: string) {
   });
 
   await step("a search finds only the caller's memories", async () => {
-    await (await server.createUser('bob')).ok("INSERT INTO app.memories (body) VALUES ('Bob is a vegetarian')");
+    await asBob("INSERT INTO app.memories (body) VALUES ('Bob is a vegetarian')");
     await open('Memory');
+    await submit('Remember', { 'New memory': 'A mistake' });
+    await button('Remember').click({ trial: true });
+    await button('Forget').click();
+    await shows('.memory');
     await submit('Remember', { 'New memory': 'I am a vegetarian' });
     await button('Remember').click({ trial: true });
     await submit('Remember', { 'New memory': 'I live in Oslo' });
@@ -307,6 +314,7 @@ async function worksInChromium(t: TestContext, language: string) {
     await page.reload();
     await shows('article', 'Un,');
     call.write(' deux,');
+    assert.deepEqual(await server.root().rows('SELECT sql FROM system.unlisted_statements'), []);
     await server.kill();
     call.write(' trois,');
     await sees('Reconnecting');
@@ -402,7 +410,7 @@ async function worksInChromium(t: TestContext, language: string) {
       await stored('Noted');
       return call.body.messages[0].content.split('\nFrom the note ').slice(1);
     }
-    await (await server.login('bob')).ok("INSERT INTO app.notes (name, body) VALUES ('bob.txt', 'My key is lost')");
+    await asBob("INSERT INTO app.notes (name, body) VALUES ('bob.txt', 'My key is lost')");
     await upload('key.txt', 'The spare key is with Mrs Okafor.');
     await shows('.note small', 'Searched by words');
     assert.deepEqual(await sources('Who has my keys?'), ['"key.txt": The spare key is with Mrs Okafor.']);
@@ -473,6 +481,7 @@ async function worksInChromium(t: TestContext, language: string) {
   });
 
   await step('the links in account emails work', async () => {
+    assert.deepEqual(await server.root().rows('SELECT sql FROM system.unlisted_statements'), []);
     server.configure({ 'auth.confirm_email': true });
     await server.restart();
     const mailer = createConsumerClient({ url: server.url, auth: Auth.basic('backend', password) });

@@ -31,7 +31,7 @@ add_files("assistant-python;assistant-typescript;team-chat" assistant-python
 add_files("assistant-python;assistant-typescript" assistant-python
     .env.example README.md migrations/0001_start.sql screenshot.png web/index.html web/package.json web/src/Chat.tsx
     web/src/Memory.tsx web/src/Notes.tsx web/src/Sidebar.tsx web/src/client.ts web/src/icons.tsx web/src/kalam.ts
-    web/src/main.tsx web/src/style.css)
+    web/src/main.tsx web/src/style.css migrations/0002_allow.sql)
 add_files("assistant-typescript;team-chat" assistant-typescript
     backend/llm.ts backend/package.json backend/tsconfig.json deploy/backend.sh kalam.toml)
 add_files(assistant-python assistant-python
@@ -40,7 +40,7 @@ add_files(assistant-typescript assistant-typescript backend/main.ts backend/stre
 add_files(team-chat team-chat
     .env.example README.md backend/main.ts migrations/0001_start.sql web/index.html web/package.json
     web/src/Composer.tsx web/src/Inbox.tsx web/src/Message.tsx web/src/Panels.tsx web/src/Room.tsx web/src/client.ts
-    web/src/icons.tsx web/src/kalam.ts web/src/main.tsx web/src/queries.ts web/src/style.css)
+    web/src/icons.tsx web/src/kalam.ts web/src/main.tsx web/src/queries.ts web/src/style.css migrations/0002_allow.sql)
 add_files(blank blank .gitignore README.md kalam.toml migrations/0001_start.sql)
 list(TRANSFORM templates REPLACE ".*=" "" OUTPUT_VARIABLE template_paths)
 list(TRANSFORM template_paths PREPEND ${root}/examples/)

@@ -45,7 +45,7 @@ CREATE USER TABLE app.passages (
 );
 CREATE INDEX ON app.passages (note);
 
--- A user can send any SQL. These rules reserve the text of replies and passages for the backend, and prevent changes
+-- Users connect directly. These rules reserve the text of replies and passages for the backend, and prevent changes
 -- to a question or a note.
 CREATE POLICY backend_inserts ON app.replies AS RESTRICTIVE FOR INSERT
   WITH CHECK (auth.actor() = 'backend' OR (stopped AND body = '' AND error IS NULL));

@@ -102,7 +102,7 @@ async function index(job: RunContext, { data: { id }, user }: Change<Pick<AppNot
 const words = (text: string) => text.match(/[\p{L}\p{N}]+/gu)?.join(' ') ?? '';
 
 /** Returns the memories that share the most words with the text. */
-const recall = (sql: Sql, text: string) => sql<AppMemories>`SELECT id, body FROM app.memories
+const recall = (sql: Sql, text: string) => sql<AppMemories>`SELECT * FROM app.memories
   WHERE body @@ question_to_tsquery('english', ${words(text)}) ORDER BY RANK() DESC LIMIT 20`;
 
 /** Returns the passages that match the text. The embedding model is called only if the user has embeddings. */
@@ -143,7 +143,8 @@ async function route(request: IncomingMessage): Promise<[number, unknown]> {
     return [401, { detail: 'Not authenticated' }];
   }
   const caller = createClient({ url: url!, auth: Auth.jwt(token) });
-  return [200, await recall(caller.sql, searchParams.get('q') ?? '')];
+  const memories = await recall(caller.sql, searchParams.get('q') ?? '');
+  return [200, memories.map(({ id, body }) => ({ id, body }))];
 }
 
 const http = createServer(async (request, response) => {

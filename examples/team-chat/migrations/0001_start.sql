@@ -1,4 +1,4 @@
--- The browser connects directly to the database and can send any SQL, so this file contains all access rules.
+-- The browser connects directly to the database and chooses all parameters, so this file contains all access rules.
 CREATE NAMESPACE team;
 
 -- OWNER_COLUMN includes a row in its owner's export, and deletes it when the account is erased.
