@@ -101,6 +101,14 @@ export const pages: PageInfo[] = [
     admin: true,
     load: () => import('../pages/users/index.js'),
   },
+  {
+    path: 'allowed',
+    title: 'Allowed statements',
+    icon: 'allowed',
+    key: 'p',
+    admin: true,
+    load: () => import('../pages/allowed.js'),
+  },
   { path: 'requests', title: 'Requests', icon: 'requests', key: 'q', load: () => import('../pages/requests.js') },
   {
     path: 'metrics',
