@@ -55,6 +55,9 @@ test('adding a query takes one run under kalam dev and one command', async (t) =
   await useApplication(2);
   await assert.rejects(client.sql`SELECT * FROM app.notes`, { sqlstate: '42501' });
   assert.match(await p.run(allow, 1), /does not record statements/);
+
+  p.write('migrations/3_drop.sql', `DROP ALLOWED STATEMENT ${/add_select\w+/.exec(migration)}`);
+  assert.match(await p.run('kalam migrate --check', 1), /^breaking .*add_select/m);
 });
 
 async function openDevice(t: TestContext, url: string, token: string, disk = new Map<string, string>()) {

@@ -13,7 +13,9 @@ json_t *kl_migrate__schema(struct kl_cli *cli) {
     json_t *tables = kl_project__rows(cli, "SHOW TABLES");
     json_t *functions =
         tables != NULL ? kl_project__rows(cli, "SELECT * FROM system.routines WHERE result_type <> 'trigger'") : NULL;
-    json_t *schema = functions != NULL ? json_object() : NULL, *row, *column;
+    json_t *allowed =
+        functions != NULL ? kl_project__rows(cli, "SELECT definition FROM system.allowed_statements") : NULL;
+    json_t *schema = allowed != NULL ? json_object() : NULL, *row, *column;
     size_t i, k;
     json_array_foreach(tables, i, row) {
         json_t *list = json_loads(kl_project__text(row, "columns"), 0, NULL), *columns = json_object();
@@ -28,6 +30,10 @@ json_t *kl_migrate__schema(struct kl_cli *cli) {
         char *name = kl_xprintf("%s.%s()", kl_project__text(row, "namespace_id"), kl_project__text(row, "name"));
         add_object(schema, name, json_object());
     }
+    json_array_foreach(allowed, i, row) {
+        add_object(schema, kl_xstrdup(kl_project__text(row, "definition")), json_object());
+    }
+    json_decref(allowed);
     json_decref(tables);
     json_decref(functions);
     return schema;

@@ -95,7 +95,7 @@ bool kl_migrate__fail_at(
 bool kl_migrate__new(struct kl_cli *cli, const char *name, struct kl_slice text);
 
 /* ---- migrate_check.c ---- */
-/* Returns an object that maps each qualified table or function name to its column definitions by name. The
+/* Returns an object that maps each table, function or allowed statement to its column definitions by name. The
  * caller owns it. Returns NULL after reporting an error. */
 json_t *kl_migrate__schema(struct kl_cli *cli);
 /* Prints the differences between two schemas that can break existing clients, and returns their number. */
