@@ -1,6 +1,6 @@
 // Tests the TypeScript examples in the documentation. The `ts` blocks of a page are concatenated into one program,
 // which is type-checked and then run after the page's SQL. A comment after `console.log(…);` is the expected output. A
-// `tsx` block is run in a browser. Boolean settings in a `toml` block are applied to the server.
+// `tsx` block is run in a browser. Boolean settings and API keys in a `toml` block are applied to the server.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
@@ -8,7 +8,7 @@ import { join, resolve } from 'node:path';
 import { after, before, test } from 'node:test';
 import { promisify } from 'node:util';
 import type { Browser } from 'playwright-core';
-import { cleanEnv, cliBinary, Server } from '../../tests/it/lib/server.js';
+import { type Config, cleanEnv, cliBinary, Server } from '../../tests/it/lib/server.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 import { blocks } from './lib/documents.js';
 
@@ -51,11 +51,14 @@ globalThis.expect = (line, text) => (value) => {
 process.on('exit', () => console.log('checked ' + count));
 `;
 
-function parseSettings(toml: string): Record<string, boolean> {
-  const [, section] = /^\[(\w+)\]$/m.exec(toml) ?? [];
-  return Object.fromEntries(
-    [...toml.matchAll(/^(\w+) = (true|false)$/gm)].map(([, key, value]) => [`${section}.${key}`, value === 'true']),
-  );
+function parseSettings(toml: string): Config {
+  const config: Config = {};
+  for (const [, section, lines] of toml.matchAll(/^\[(\w+)\]\n((?:\w.*\n?)*)/gm)) {
+    for (const [, key, value] of lines.matchAll(/^(\w+) = (true|false|"sb_\w+")$/gm)) {
+      config[`${section}.${key}`] = JSON.parse(value);
+    }
+  }
+  return config;
 }
 
 let browser: Browser;
