@@ -1,4 +1,5 @@
 // Tests confirmation, recovery and a provider's login in Chromium, with PKCE and with emails that arrive by SMTP.
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:tls';
@@ -13,7 +14,7 @@ import { publishableKey } from '../lib/supabase.js';
 import { authConfig, newPassword, password } from '../lib/supabase_auth.js';
 import { test } from '../lib/test.js';
 
-test('a page confirms, recovers and logs in with a provider', { tier: 'slow' }, async (t) => {
+test('a page confirms, recovers and logs in with a provider', async (t) => {
   const port = await freePort();
   const url = `http://127.0.0.1:${port}`;
   const script = await bundle(`
