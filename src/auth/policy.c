@@ -35,7 +35,9 @@ bool kl_auth_bypasses_policies_of(const struct kl_session *s, const struct kl_ta
     if (s->in_definer) {
         return true; /* only administrators define functions */
     }
-    return t->options.force_row_security ? kl_role_is_admin(s->role) : kl_auth_bypasses_policies(s);
+    /* Supabase's service_role has BYPASSRLS, on which FORCE has no effect. */
+    bool is_forced = t->options.force_row_security && !kl_user_is_api_key(s->user);
+    return is_forced ? kl_role_is_admin(s->role) : kl_auth_bypasses_policies(s);
 }
 
 enum kl_role kl_auth_role_for_table(const struct kl_session *s, const struct kl_table *t) {

@@ -92,6 +92,26 @@ test('users have their partitions, and keys have none', async () => {
   }
 });
 
+test('the secret key bypasses forced policies, and shares no plan with a service account', async () => {
+  await root.all(`
+    CREATE USER TABLE drafts (body TEXT);
+    CREATE FUNCTION add_draft() RETURNS void LANGUAGE sql AS $$INSERT INTO drafts VALUES ('')$$;
+    CREATE SHARED TABLE forced (id INT); INSERT INTO forced VALUES (1);
+    CREATE POLICY nobody ON forced USING (false); ALTER TABLE forced FORCE ROW LEVEL SECURITY;
+    CREATE FUNCTION n_forced() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) FROM forced); END'`);
+  const worker = await server.createUser('worker', 'service');
+  // Each thread has its own cache.
+  for (let i = 0; i < 8; i++) {
+    await worker.ok('SELECT add_draft()');
+    assert.deepEqual(await failureOf(backend.rpc('add_draft')), [403, '42501']);
+  }
+  for (let i = 0; i < 8; i++) {
+    assert.equal(await dataOf(backend.rpc('n_forced')), 1);
+    assert.equal(await worker.value('SELECT n_forced()'), 0);
+  }
+  assert.deepEqual(await dataOf(backend.from('forced').delete().eq('id', 1).select()), [{ id: 1 }]);
+});
+
 test('only exposed schemas, granted functions and tables with policies are accessible', async () => {
   await root.all(`
     CREATE NAMESPACE other; CREATE NAMESPACE hidden; CREATE SHARED TABLE closed (id INT);
