@@ -442,8 +442,9 @@ static bool special_word(struct kl_time_settings time, uint8_t id, struct kl_sli
         *ret = kl_val_int(KL_T_TIMESTAMP, 0);
         return true;
     }
+    bool is_now = kl_slice_ieq_str(s, "now") || kl_slice_ieq_str(s, "now()"); /* PostgreSQL skips punctuation */
     if (id == KL_T_TIME) {
-        return kl_slice_ieq_str(s, "now");
+        return is_now;
     }
 
     int64_t today = kl_floor_div(kl_val_local_us(time, ret), KL_US_PER_DAY);
@@ -458,7 +459,7 @@ static bool special_word(struct kl_time_settings time, uint8_t id, struct kl_sli
     } else if (kl_slice_ieq_str(s, "infinity") || kl_slice_ieq_str(s, "-infinity")) {
         *ret = kl_val_infinite(id, s.ptr[0] == '-' ? -1 : 1);
     } else {
-        return kl_slice_ieq_str(s, "now");
+        return is_now;
     }
     return true;
 }

@@ -154,8 +154,8 @@ enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write,
 /* ---- immutable expressions ---- */
 bool kl_sql__is_clock_word(struct kl_slice s) {
     s = kl_slice_trim(s);
-    return kl_slice_ieq_str(s, "now") || kl_slice_ieq_str(s, "today") || kl_slice_ieq_str(s, "tomorrow") ||
-           kl_slice_ieq_str(s, "yesterday");
+    return kl_slice_ieq_str(s, "now") || kl_slice_ieq_str(s, "now()") || kl_slice_ieq_str(s, "today") ||
+           kl_slice_ieq_str(s, "tomorrow") || kl_slice_ieq_str(s, "yesterday");
 }
 
 /* Returns true if e casts a string to a date or time. Also counts the string constants such as 'now' in *words. */

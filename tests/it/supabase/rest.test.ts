@@ -185,6 +185,14 @@ test('rows without an order appear as they were written', async () => {
   assert.deepEqual(await dataOf(ada.from('lines').select('n')), rows);
 });
 
+test('the string now() is the current time, as in PostgreSQL', async () => {
+  await define('visits', 'at TIMESTAMPTZ');
+  const started = Date.now();
+  await dataOf(ada.from('visits').insert({ at: 'now()' }));
+  const { at } = await dataOf(ada.from('visits').select().lte('at', 'NOW()').single());
+  assert.ok(Date.parse(at) >= started);
+});
+
 test('inserts and upserts apply their options', async () => {
   await define('tags', "id SERIAL PRIMARY KEY, name TEXT UNIQUE, color TEXT DEFAULT 'red'");
   const tags = () => ada.from('tags');
