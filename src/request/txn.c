@@ -506,7 +506,7 @@ void kl__txn_start_whole(struct kl__run *r) {
     if (one_by_one && !ends && r->idempotency == NULL) {
         kl__open_start_whole(r);
     } else {
-        start_implicit(r, 0, r->n_stmts, false);
+        start_implicit(r, 0, r->n_stmts, r->request->block.read_committed);
     }
 }
 

@@ -196,7 +196,7 @@ enum kl_rc kl_rest__translate_call(struct kl_rest__translator *t) {
     r->is_array &= c.header.returns_set;
     r->has_body = strcmp(c.header.result, "void") != 0;
     r->is_read_only |= c.header.volatility != 'v';
-    r->needs_transaction = r->must_be_single && !r->is_read_only;
+    r->needs_transaction = r->must_be_single && !r->is_read_only && (c.header.returns_set || q->n_cols > 0);
     if (!c.header.returns_set) {
         KL_TRY(kl_rest_check_row_count(r, 1, t->err)); /* the page may exclude the only row */
     }

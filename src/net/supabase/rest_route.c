@@ -186,6 +186,7 @@ static void execute(struct kl_net__request *r) {
     x->n_parts = t->n_statements;
     x->transaction = t->needs_transaction;
     x->block.read_only = t->is_read_only;
+    x->block.read_committed = !t->is_read_only; /* these clients do not retry after a conflict */
     x->check_row_count = t->needs_transaction && !t->is_read_only ? check_row_count : NULL;
 
     kl_net__request_hold(r);

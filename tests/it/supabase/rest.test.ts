@@ -275,6 +275,32 @@ test('single() rolls back unless there is exactly one row, and GET cannot write'
   assert.deepEqual([data, count], [{ id: 1, n: 2 }, 2]);
 });
 
+test('concurrent writes wait for each other instead of failing', async () => {
+  await define('totals', 'id INT PRIMARY KEY, n INT');
+  await define('events', 'id SERIAL PRIMARY KEY, is_read BOOLEAN DEFAULT false');
+  await root.all(`
+    INSERT INTO totals VALUES (1, 0);
+    CREATE FUNCTION read_all() RETURNS int LANGUAGE plpgsql AS $$BEGIN
+      UPDATE totals SET n = n + 1 WHERE id = 1; UPDATE events SET is_read = true WHERE NOT is_read; RETURN 1; END$$;
+    CREATE FUNCTION read_all_rows() RETURNS SETOF int LANGUAGE plpgsql
+      AS 'BEGIN PERFORM read_all(); RETURN NEXT 1; END'`);
+  const requests = () => [
+    ada.rpc('read_all'),
+    ada.rpc('read_all').single(),
+    ada.rpc('read_all_rows').single(),
+    ben.from('events').insert({}),
+    ben.from('totals').update({ id: 1 }).eq('id', 1).select().single(),
+  ];
+  await Promise.all(
+    Array.from({ length: 3 }, async () => {
+      for (let i = 0; i < 10; i++) {
+        await Promise.all(requests().map((request) => dataOf<unknown>(request)));
+      }
+    }),
+  );
+  assert.equal(await root.value('SELECT n FROM totals'), 90);
+});
+
 test('functions take named arguments, and return scalars, rows and sets', async () => {
   await root.all(`
     CREATE FUNCTION f(a int, b int DEFAULT 10) RETURNS int LANGUAGE sql AS 'SELECT a + b';
