@@ -1,6 +1,7 @@
 /* Translates a request for rpc/NAME to a call with named arguments. Only the functions that the catalog stores in the
  * request's schema are candidates, and the names of the arguments select one of them. */
 #include "base/json.h"
+#include "catalog/domain.h"
 #include "sql/bind/routine.h"
 #include "supabase/rest_query.h"
 #include "types/pg_type.h"
@@ -13,6 +14,28 @@ struct callee {
 };
 
 static bool is_json_type(const char *type) { return strcmp(type, "json") == 0 || strcmp(type, "jsonb") == 0; }
+
+static struct kl_slice without_quotes(struct kl_slice name) {
+    return name.len >= 2 && name.ptr[0] == '"' ? kl_slice(name.ptr + 1, name.len - 2) : name;
+}
+
+/* Resolves a built-in type or a domain in a function's header. Returns TEXT for others, which do not affect the SQL. */
+static struct kl_type base_type(const struct kl_rest__translator *t, const char *text) {
+    struct kl_slice brackets = kl_slice_str(text), name = kl_rest_take_part(&brackets, '[');
+    unsigned built_in = kl_pg_type_named(name);
+    struct kl_type type = built_in != 0 ? kl_pg_type(built_in) : KL_TYPE(TEXT);
+
+    if (built_in == 0) {
+        struct kl_slice ns = t->result->ns;
+        if (memchr(name.ptr, '.', name.len) != NULL) {
+            ns = kl_cat_resolve_namespace(t->cat, without_quotes(kl_rest_take_part(&name, '.')));
+        }
+        const struct kl_user_type *named = kl_cat_user_type(t->cat, ns, without_quotes(name));
+        named = named != NULL ? named : kl_cat_user_type(t->cat, KL_S("default"), without_quotes(name));
+        type = named != NULL && named->domain != NULL ? named->domain->base : type;
+    }
+    return brackets.len > 0 ? kl_array_type(kl_type_scalar(type)) : type;
+}
 
 /* ---- choosing the function ---- */
 
@@ -124,9 +147,7 @@ static enum kl_rc describe_result(struct kl_rest__translator *t, const struct ca
     for (size_t i = 0; i < h->n_parameters; i++) {
         const struct kl_function_parameter *p = &h->parameters[i];
         if (kl_parameter_is_output(p)) {
-            unsigned type = kl_pg_type_named(kl_slice_str(p->type)); /* other types do not affect the SQL */
-            cols[t->root.n_cols++] =
-                (struct kl_column){.name = p->name, .type = type ? kl_pg_type(type) : KL_TYPE(TEXT)};
+            cols[t->root.n_cols++] = (struct kl_column){.name = p->name, .type = base_type(t, p->type)};
         }
     }
     return KL_OK;
@@ -163,7 +184,7 @@ static enum kl_rc put_call(struct kl_rest__translator *t, const struct callee *c
         kl_rest__put_name(t, NULL, h->names[i]);
         kl_buf_puts(&t->sql, " => ");
         if (has_body) {
-            KL_TRY(kl_rest__put_member(t, a->value, is_json_type(h->types[i])));
+            KL_TRY(kl_rest__put_member(t, a->value, base_type(t, h->types[i])));
         } else {
             kl_rest__put_param(t, a->value);
         }

@@ -180,6 +180,23 @@ static enum kl_rc parse_element(struct parser *p, struct kl_slice *ret) {
     return KL_OK;
 }
 
+void kl_rest__add_element(struct kl_buf *array, struct kl_slice element) {
+    kl_buf_puts(array, array->len > 1 ? "," : "");
+    if (element.ptr == NULL) {
+        kl_buf_puts(array, "NULL");
+        return;
+    }
+
+    kl_buf_putc(array, '"');
+    for (size_t i = 0; i < element.len; i++) {
+        if (element.ptr[i] == '"' || element.ptr[i] == '\\') {
+            kl_buf_putc(array, '\\');
+        }
+        kl_buf_putc(array, element.ptr[i]);
+    }
+    kl_buf_putc(array, '"');
+}
+
 /* Converts the list of `in` to an array literal, so that its length does not affect the statement. */
 static enum kl_rc parse_list(struct parser *p, struct kl_slice *ret) {
     kl_auto_buf array = {0};
@@ -191,14 +208,7 @@ static enum kl_rc parse_list(struct parser *p, struct kl_slice *ret) {
     for (bool has_more = !is_at(p, ")"); has_more; has_more = take(p, ",")) {
         struct kl_slice element = KL_SLICE_NONE;
         KL_TRY(parse_element(p, &element));
-        kl_buf_puts(&array, array.len > 1 ? ",\"" : "\"");
-        for (size_t i = 0; i < element.len; i++) {
-            if (element.ptr[i] == '"' || element.ptr[i] == '\\') {
-                kl_buf_putc(&array, '\\');
-            }
-            kl_buf_putc(&array, element.ptr[i]);
-        }
-        kl_buf_putc(&array, '"');
+        kl_rest__add_element(&array, element);
     }
     kl_buf_putc(&array, '}');
 

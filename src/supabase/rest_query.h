@@ -110,6 +110,8 @@ struct kl_rest__translator {
 /* ==== rest_parse.c ==== */
 /* Counts a node of the tree, and returns zeroed memory for it. Returns NULL after setting t->err. */
 void *kl_rest__new_node(struct kl_rest__translator *t, size_t size);
+/* Appends an element to a buffer that holds an unfinished array literal. The element is NULL if its `ptr` is. */
+void kl_rest__add_element(struct kl_buf *array, struct kl_slice element);
 /* Returns the item with this key that embeds a table, or else the first one that embeds this name, or NULL. */
 struct kl_rest__item *kl_rest__find_embedded(const struct kl_rest__query *q, struct kl_slice name);
 /* Sets and returns the error for a name that kl_rest__find_embedded has not found. */
@@ -132,8 +134,8 @@ enum kl_rc kl_rest__resolve(struct kl_rest__translator *t, struct kl_rest__query
 /* Appends a parameter that takes its type from the context. It is NULL if text.ptr is. */
 void kl_rest__put_param(struct kl_rest__translator *t, struct kl_slice text);
 /* Appends a parameter for a member of the body, which is NULL if the member is absent. Converts it as
- * json_populate_record() does for a field that has a JSON type, or another one. */
-enum kl_rc kl_rest__put_member(struct kl_rest__translator *t, struct kl_slice json, bool has_json_type);
+ * json_populate_record() does for a field of this type. */
+enum kl_rc kl_rest__put_member(struct kl_rest__translator *t, struct kl_slice json, struct kl_type type);
 /* Appends a name of the catalog in quotes. `ns` may be NULL. */
 void kl_rest__put_name(struct kl_rest__translator *t, const char *ns, const char *name);
 /* Appends the select list of t->root, and sets the keys of the response. */

@@ -30,11 +30,27 @@ void kl_rest__put_param(struct kl_rest__translator *t, struct kl_slice text) {
     put_value(t, v);
 }
 
-enum kl_rc kl_rest__put_member(struct kl_rest__translator *t, struct kl_slice json, bool has_json_type) {
+/* Converts a JSON array to a literal of the type json[]. A cast would parse each string element as JSON again. */
+static enum kl_rc quote_json_elements(struct kl_rest__translator *t, struct kl_json_walk *items, struct kl_slice *ret) {
+    kl_auto_buf array = {0};
+    kl_buf_putc(&array, '{');
+    for (struct kl_slice key, item; kl_json_next(items, &key, &item);) {
+        kl_rest__add_element(&array, kl_json_kind(item) == KL_JSON_NULL ? KL_SLICE_NONE : kl_slice_trim(item));
+    }
+    kl_buf_putc(&array, '}');
+    *ret = kl_arena_dup(t->arena, kl_buf_view(&array));
+    return array.failed || ret->ptr == NULL ? kl_fail_memory_limit(t->err) : KL_OK;
+}
+
+enum kl_rc kl_rest__put_member(struct kl_rest__translator *t, struct kl_slice json, struct kl_type type) {
     enum kl_json_kind kind = kl_json_kind(json);
     struct kl_slice text = kind == KL_JSON_NONE || kind == KL_JSON_NULL ? KL_SLICE_NONE : kl_slice_trim(json);
-    if (kind == KL_JSON_STRING && !has_json_type) {
+    bool is_json = type.id == KL_T_JSON;
+    struct kl_json_walk items;
+    if (kind == KL_JSON_STRING && !is_json) {
         KL_TRY(kl_json_unquote(text, t->arena, &text, t->err));
+    } else if (!is_json && kl_type_scalar(type).id == KL_T_JSON && kl_json_walk(&items, json, false)) {
+        KL_TRY(quote_json_elements(t, &items, &text));
     }
     kl_rest__put_param(t, text);
     return KL_OK;

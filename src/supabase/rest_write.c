@@ -98,7 +98,7 @@ static enum kl_rc put_cell(struct kl_rest__translator *t, const struct row *row,
         kl_buf_puts(&t->sql, "DEFAULT");
         return KL_OK;
     }
-    return kl_rest__put_member(t, row->values[i], row->cols[i]->type.id == KL_T_JSON);
+    return kl_rest__put_member(t, row->values[i], row->cols[i]->type);
 }
 
 /* ---- statements ---- */

@@ -159,6 +159,18 @@ test('values keep their digits, and have the form of to_json', async () => {
   );
 });
 
+test('a string remains a string in an array or a domain of JSON', async () => {
+  await define('documents', 'parts JSONB[]');
+  await root.all(`
+    CREATE DOMAIN payload AS jsonb; CREATE DOMAIN other."Parts" AS json[];
+    CREATE FUNCTION wrap(a payload, b jsonb[], c other."Parts") RETURNS json LANGUAGE sql
+      AS 'SELECT json_build_array(a, b, c)'`);
+  for (const parts of [['1', '{}'], ['a "b" \\', { a: [1] }, null, 'NULL', 2], []]) {
+    assert.deepEqual(await dataOf(ada.from('documents').insert({ parts }).select()), [{ parts }]);
+    assert.deepEqual(await dataOf(ada.rpc('wrap', { a: '12', b: parts, c: parts })), ['12', parts, parts]);
+  }
+});
+
 test('an embedded table can be wide, or the table itself', async () => {
   const columns = Array.from({ length: 120 }, (_, i) => `c${i}`);
   await define('wide', `room INT PRIMARY KEY REFERENCES rooms, ${columns.map((c, i) => `${c} INT DEFAULT ${i}`)}`);
