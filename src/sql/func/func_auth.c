@@ -62,6 +62,24 @@ static enum kl_rc claim_text(struct kl_eval *ev, struct kl_slice name, struct kl
 
 enum kl_rc kl_func__auth_email(KL_FUNC_ARGS) { return claim_text(ev, KL_S("email"), ret, err); }
 
+/* Rejects the parameters in which PostgREST describes a request. NULL would skip a check such as IF header <> secret
+ * THEN RAISE. They remain unset for administrators and PostgreSQL connections, which do not use PostgREST either. */
+static enum kl_rc reject_request_setting(const struct kl_session *s, struct kl_slice name, struct kl_err *err) {
+    static const char *const names[] = {"request.headers", "request.cookies", "request.method", "request.path"};
+    if (s == NULL || s->connection != NULL || kl_role_is_admin(s->actor_role)) {
+        return KL_OK;
+    }
+
+    for (size_t i = 0; i < KL_LEN(names); i++) {
+        if (kl_slice_ieq_str(name, names[i])) {
+            kl_fail(err, KL_E_UNSUPPORTED, "current_setting('%s') is not supported", names[i]);
+            kl_err_hint(err, "Pass the value as an argument, or use auth.jwt() or inet_client_addr().");
+            return KL_E_UNSUPPORTED;
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
     const struct kl_slice name = kl_val_slice(&args[0]), claim_prefix = KL_S("request.jwt.claim.");
     if (kl_slice_ieq_str(name, "request.jwt.claims")) {
@@ -71,6 +89,7 @@ enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
     if (name.len > claim_prefix.len && kl_slice_eq(kl_slice_head(name, claim_prefix.len), claim_prefix)) {
         return claim_text(ev, kl_slice_from(name, claim_prefix.len), ret, err);
     }
+    KL_TRY(reject_request_setting(ev->session, name, err));
     KL_TRY(kl_set_clauses_check(name, err));
     if (kl_func__settings(ev) == NULL && kl_setting_is_allowed_in_routine(name)) { /* changes are not recorded */
         return kl_fail(

@@ -313,6 +313,20 @@ test('concurrent writes wait for each other instead of failing', async () => {
   assert.equal(await root.value('SELECT n FROM totals'), 90);
 });
 
+test('a check of a request header fails instead of passing on NULL', async () => {
+  await root.all(`
+    CREATE FUNCTION has_code() RETURNS boolean LANGUAGE plpgsql STABLE AS $$BEGIN
+      IF current_setting('request.headers', true)::json ->> 'x-client-info' <> 'secret' THEN RETURN false; END IF;
+      RETURN true; END$$;
+    CREATE SHARED TABLE invites (id INT); INSERT INTO invites VALUES (1);
+    CREATE POLICY with_code ON invites USING (has_code())`);
+  for (const client of [ada, anon]) {
+    assert.deepEqual(await failureOf(client.rpc('has_code')), [400, '0A000']);
+    assert.deepEqual(await failureOf(client.from('invites').select()), [400, '0A000']);
+  }
+  assert.equal(await root.value("SELECT current_setting('request.headers', true)"), null);
+});
+
 test('functions take named arguments, and return scalars, rows and sets', async () => {
   await root.all(`
     CREATE FUNCTION f(a int, b int DEFAULT 10) RETURNS int LANGUAGE sql AS 'SELECT a + b';
