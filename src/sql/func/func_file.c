@@ -1,6 +1,7 @@
 /* file_url(), which creates an expiring link that lets any holder download a file without logging in, and
  * kalam_document_bytes(), which request/read_document.c executes. */
 #include "auth/agent.h"
+#include "auth/api_key.h"
 #include "file_column/file_column.h"
 #include "sql/func/family.h"
 #include "sql/func/host.h"
@@ -33,6 +34,11 @@ enum kl_rc kl_func__file_url(KL_FUNC_ARGS) {
     struct kl_file_column_record f = {0};
     KL_ASSERT(ev->session != NULL);
     KL_TRY(kl_agent_reject(ev->session, "FILE_URL, which creates a public link to the file,", err));
+    if (kl_user_is_api_key(ev->session->user)) {
+        kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for FILE_URL: an API key cannot sign a link");
+        kl_err_hint(err, "A link has the access of the account that created it. Send a user's token.");
+        return KL_E_PERMISSION_DENIED;
+    }
     if (args[1].i < 1 || args[1].i > MAX_SECONDS) {
         return kl_fail(err, KL_E_INVALID_INPUT, "FILE_URL lifetime must be between 1 and %d seconds", MAX_SECONDS);
     }

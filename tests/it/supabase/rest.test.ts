@@ -112,6 +112,13 @@ test('the secret key bypasses forced policies, and shares no plan with a service
   assert.deepEqual(await dataOf(backend.from('forced').delete().eq('id', 1).select()), [{ id: 1 }]);
 });
 
+test('a key cannot sign a link, which no account could open', async () => {
+  await root.all(`CREATE VIEW links AS SELECT file_url('{"id": "1", "name": "a", "size": 1}', 60) AS link`);
+  assert.match((await dataOf(ada.from('links').select().single())).link, /^\/v1\/files/);
+  assert.deepEqual(await failureOf(anon.from('links').select()), [401, '42501']);
+  assert.deepEqual(await failureOf(backend.from('links').select()), [403, '42501']);
+});
+
 test('only exposed schemas, granted functions and tables with policies are accessible', async () => {
   await root.all(`
     CREATE NAMESPACE other; CREATE NAMESPACE hidden; CREATE SHARED TABLE closed (id INT);
