@@ -161,8 +161,13 @@ static enum kl_rc put_values(struct kl_rest__translator *t, struct kl_slice obje
 }
 
 /* Appends an INSERT of the body, which has at least one row. */
-static enum kl_rc put_insert(struct kl_rest__translator *t, struct row *row) {
+static enum kl_rc put_insert(struct kl_rest__translator *t, int64_t n_rows, struct row *row) {
     put_target(t, "INSERT INTO ");
+    if (n_rows == 1 && row->n_cols == 0) { /* VALUES (DEFAULT) would need the privilege on the first column */
+        kl_buf_puts(&t->sql, " DEFAULT VALUES");
+        return put_on_conflict(t, row);
+    }
+
     for (size_t i = 0; i < row->n_cols; i++) {
         kl_buf_puts(&t->sql, i == 0 ? " (" : "");
         put_list_item(t, i, row->cols[i]);
@@ -240,7 +245,7 @@ enum kl_rc kl_rest__translate_write(struct kl_rest__translator *t) {
     if (r->method != KL_REST_DELETE && n_rows > 0) {
         const struct kl_slice first = is_list ? kl_json_element(body, 0) : body;
         KL_TRY(choose_columns(t, first, &row));
-        KL_TRY(is_insert ? KL_OK : read_row(t, first, &row));
+        KL_TRY(is_insert && row.n_cols > 0 ? KL_OK : read_row(t, first, &row));
     }
     if (n_rows == 0 || (r->method == KL_REST_PATCH && row.n_cols == 0)) {
         return KL_OK;
@@ -248,7 +253,7 @@ enum kl_rc kl_rest__translate_write(struct kl_rest__translator *t) {
 
     bool has_query = t->returns_rows && needs_query(t);
     kl_buf_puts(&t->sql, has_query ? "WITH written AS (" : "");
-    KL_TRY(is_insert ? put_insert(t, &row) : put_change(t, &row));
+    KL_TRY(is_insert ? put_insert(t, n_rows, &row) : put_change(t, &row));
     if (t->returns_rows) {
         kl_buf_puts(&t->sql, has_query ? " RETURNING *) SELECT " : " RETURNING ");
         KL_TRY(kl_rest__put_outputs(t));

@@ -212,6 +212,15 @@ test('the string now() is the current time, as in PostgreSQL', async () => {
   assert.ok(Date.parse(at) >= started);
 });
 
+test('an empty row needs the privilege on any column', async () => {
+  await define('chats', 'id SERIAL PRIMARY KEY, title TEXT');
+  await root.all('REVOKE INSERT ON chats FROM anon, authenticated; GRANT INSERT (title) ON chats TO authenticated');
+  assert.deepEqual(await dataOf(ada.from('chats').insert({}).select('id')), [{ id: 1 }]);
+  assert.deepEqual(await dataOf(ada.from('chats').upsert([{}]).select('id')), [{ id: 2 }]);
+  assert.deepEqual(await failureOf(anon.from('chats').insert({})), [401, '42501']);
+  assert.deepEqual(await send('chats', {}, 'POST', '[1]'), [400, 'PGRST102']);
+});
+
 test('inserts and upserts apply their options', async () => {
   await define('tags', "id SERIAL PRIMARY KEY, name TEXT UNIQUE, color TEXT DEFAULT 'red'");
   const tags = () => ada.from('tags');
