@@ -15,6 +15,7 @@
 #include "net/routes/stream.h"
 #include "request/shared_write.h"
 #include "request/stream_row.h"
+#include "request/user_statements.h"
 
 #define PRODUCER_NUMBER_MAX ((UINT64_C(1) << 53) - 1) /* limit defined by the durable streams protocol */
 #define CLOSE_ATTEMPTS 8 /* maximum attempts to close a stream into a row while other clients append to it */
@@ -248,6 +249,13 @@ static void end_write(struct kl_net__stream_write *w, enum kl_rc rc) {
 
 /* ---- the target row of a stream under into/ ---- */
 
+/* Resolves the target row. The stream has the effect of an upsert, so a restricted user needs an entry for that. */
+static enum kl_rc find_row(struct kl_net__stream_write *w) {
+    struct kl_net__request *r = w->request;
+    KL_TRY(kl_durable_row_find(kl_net__engine(r), &w->write, &r->arena, &w->row));
+    return kl_user_statements_check_text(kl_net__engine(r), &r->session, w->row.upsert.sql, &w->write.err);
+}
+
 static void submit_write(struct kl_net__stream_write *w) {
     kl_durable_write(w->request->loop->engine, &w->write, &w->request->arena);
 }
@@ -358,7 +366,7 @@ static void on_written(struct kl_durable_write *x) {
     bool needs_row = x->rc == KL_E_STREAM_REJECTED && x->refusal == KL_DURABLE_NEEDS_ROW;
     enum kl_rc rc = x->rc;
     if (needs_row && w->attempts++ < CLOSE_ATTEMPTS) {
-        rc = kl_durable_row_find(r->loop->net->options.engine, x, &r->arena, &w->row);
+        rc = find_row(w);
     } else if (needs_row) {
         rc = kl_fail(&x->err, KL_E_STREAM_REJECTED, "could not close the stream because of concurrent appends");
     }
@@ -413,7 +421,7 @@ static void check_target(struct kl_net__stream_write *w) {
         submit_write(w);
         return;
     }
-    enum kl_rc rc = kl_durable_row_find(r->loop->net->options.engine, &w->write, &r->arena, &w->row);
+    enum kl_rc rc = find_row(w);
     if (rc != KL_OK) {
         end_write(w, rc);
         return;

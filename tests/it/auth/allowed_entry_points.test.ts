@@ -89,8 +89,9 @@ const TEXTS = [
 
 /** Creates the user ann, and the schema with its allowed statements. */
 async function prepare(server: Server): Promise<Client> {
+  const upsert = '("body", "id") VALUES ($1, $2) ON CONFLICT ("id") DO UPDATE SET "body" = excluded."body"';
   await server.root().all(`CREATE NAMESPACE app;
-    CREATE USER TABLE notes (id SERIAL PRIMARY KEY, body TEXT, scan FILE, page DOCUMENT);
+    CREATE USER TABLE notes (id SERIAL PRIMARY KEY, title TEXT, body TEXT, scan FILE, page DOCUMENT);
     CREATE SHARED TABLE app.guesses (id SERIAL PRIMARY KEY, body TEXT);
     CREATE POLICY everyone ON app.guesses USING (true);
     CREATE FUNCTION guess(code int) RETURNS text LANGUAGE plpgsql AS $$ BEGIN
@@ -103,6 +104,8 @@ async function prepare(server: Server): Promise<Client> {
     ALLOW STATEMENT guess AS 'SELECT guess($1) FROM notes';
     ALLOW STATEMENT guess_alone AS 'SELECT guess($1)';
     ALLOW STATEMENT divide WITH (TRANSACTION) AS 'SELECT 1; SELECT guess(1); SELECT 1 / $1::int';
+    ALLOW STATEMENT into_note AS $$INSERT INTO "default"."notes" ${upsert}$$;
+    ALLOW STATEMENT into_guess AS $$INSERT INTO "app"."guesses" ${upsert}$$;
     ALLOW STATEMENT drop_token AS $$DROP TOKEN 'own'$$;
     ALLOW STATEMENT token AS $$CREATE TOKEN 'own' WITH (SCOPE = 'read, write')$$`);
   return await server.createUser('ann');
@@ -147,6 +150,8 @@ async function checkPermitted(user: Client, id: number): Promise<void> {
     await streams.create(`into/${table}/body/${id}`, 'a');
     await streams.append(`into/${table}/body/${id}`, 'b', CLOSE);
   }
+  const unlisted = await streams.fetch('PUT', `into/default.notes/title/${id}`, 'a', CLOSE);
+  assert.match(await unlisted.text(), UNLISTED);
   const document = `_documents/default.notes/page/${id}`;
   assert.ok((await streams.fetch('POST', document, 'text')).ok);
   assert.match(await streams.read(document), /text/);
