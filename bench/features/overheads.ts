@@ -1,6 +1,7 @@
-// Measures costs that must not grow with the number of shards or sessions, and the cost of the Supabase API.
+// Measures costs that must not grow with the number of shards or sessions, and those of allowed statements and the
+// Supabase API.
 //
-//   make bench NAME=overheads [ARGS='shards sessions supabase']
+//   make bench NAME=overheads [ARGS='shards sessions listed supabase']
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
@@ -83,6 +84,31 @@ async function sessions(): Promise<void> {
   await server.stop();
 }
 
+async function startWithStatements(mode: string) {
+  const server = await Server.start({ binary: releaseBinary, config: { 'security.user_statements': mode } });
+  const sql = 'SELECT id, body FROM notes WHERE id = $1';
+  await server.root().all(`CREATE USER TABLE notes (id INT PRIMARY KEY, body TEXT);
+    ALLOW STATEMENT one_note AS $$${sql}$$`);
+  const tokens = join(makeTempDir(), 'tokens');
+  writeFileSync(tokens, (await server.createUser('ada')).token!);
+  await server.root().ok("EXECUTE AS USER 'ada' (INSERT INTO notes VALUES (1, 'hello'))");
+
+  async function lookUp(): Promise<number> {
+    const load = { port: server.port, tokens, connections: 8, 'warmup-ms': 0, requests: 5000 };
+    const body = JSON.stringify({ sql, params: [1] });
+    const before = server.threadCpuNs();
+    await run('kl_load', { ...load, mode: 'raw', path: '/v1/api/sql', body, expect: 'hello' });
+    return (server.threadCpuNs() - before) / 1000 / (load.connections * load.requests);
+  }
+  return { server, lookUp };
+}
+
+async function listed(): Promise<void> {
+  const [open, restricted] = await Promise.all(['any', 'listed'].map(startWithStatements));
+  await compare('CPU time per key lookup (target: 1.03)', { any: open.lookUp, listed: restricted.lookUp });
+  await Promise.all([open.server.stop(), restricted.server.stop()]);
+}
+
 async function supabase(): Promise<void> {
   const config = { ...supabaseConfig, 'supabase.user_sql': true };
   const server = await Server.start({ binary: releaseBinary, config });
@@ -123,7 +149,7 @@ async function supabase(): Promise<void> {
   await server.stop();
 }
 
-const parts: Record<string, () => Promise<void>> = { shards, sessions, supabase };
+const parts: Record<string, () => Promise<void>> = { shards, sessions, listed, supabase };
 for (const name of process.argv.length > 2 ? process.argv.slice(2) : Object.keys(parts)) {
   assert.ok(name in parts, `the parts are ${Object.keys(parts).join(', ')}`);
   await parts[name]();
