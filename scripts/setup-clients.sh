@@ -72,13 +72,13 @@ install_set() {
 
 [ $# -gt 0 ] || set -- node python mcp mcp-python mcp-python1 durable-streams prisma prisma6 dbt pgx sqlx jdbc \
     psql17 postgres18 kafka flink tink aws python-sdk assistant-web programs-node programs-python lobehub activerecord \
-    react-native nextjs synapse
+    react-native nextjs synapse supabase-python supabase-kotlin
 for name in "$@"; do
     case "$name" in
     node | mcp | durable-streams | prisma | prisma6 | assistant-web | programs-node | react-native | nextjs)
         install_set "$name" npm from_npm
         ;;
-    python | python-sdk | dbt | mcp-python | mcp-python1 | tink | aws | programs-python | synapse)
+    python | python-sdk | dbt | mcp-python | mcp-python1 | tink | aws | programs-python | synapse | supabase-python)
         install_set "$name" python3 from_pypi
         ;;
     lobehub) install_set lobehub npm from_npm_archive ;;
@@ -86,7 +86,7 @@ for name in "$@"; do
     pgx) install_set pgx go from_go ;;
     sqlx) install_set sqlx cargo from_crates ;;
     jdbc) install_set jdbc mvn from_maven ;;
-    kafka | flink) install_set "$name" mvn from_pom ;;
+    kafka | flink | supabase-kotlin) install_set "$name" mvn from_pom ;;
     psql17 | postgres18) install_set "$name" micromamba from_conda ;;
     *)
         echo "unknown set \"$name\": the sets are the directories in tests/clients/pins" >&2

@@ -1,0 +1,44 @@
+<!-- Supabase's Kotlin client, and the compiler for the programs in tests/clients/slow/supabase. -->
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>kalamdb</groupId>
+  <artifactId>supabase-kotlin</artifactId>
+  <version>1</version>
+  <dependencies>
+    <dependency>
+      <groupId>io.github.jan-tennert.supabase</groupId>
+      <artifactId>auth-kt-jvm</artifactId>
+      <version>3.7.0</version>
+    </dependency>
+    <dependency>
+      <groupId>io.github.jan-tennert.supabase</groupId>
+      <artifactId>postgrest-kt-jvm</artifactId>
+      <version>3.7.0</version>
+    </dependency>
+    <dependency>
+      <groupId>io.github.jan-tennert.supabase</groupId>
+      <artifactId>realtime-kt-jvm</artifactId>
+      <version>3.7.0</version>
+    </dependency>
+    <dependency>
+      <groupId>io.github.jan-tennert.supabase</groupId>
+      <artifactId>storage-kt-jvm</artifactId>
+      <version>3.7.0</version>
+    </dependency>
+    <dependency>
+      <groupId>io.ktor</groupId>
+      <artifactId>ktor-client-cio-jvm</artifactId>
+      <version>3.5.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.jetbrains.kotlin</groupId>
+      <artifactId>kotlin-compiler-embeddable</artifactId>
+      <version>2.4.0</version>
+    </dependency>
+    <dependency>
+      <groupId>org.jetbrains.kotlin</groupId>
+      <artifactId>kotlin-stdlib</artifactId>
+      <version>2.4.0</version>
+    </dependency>
+  </dependencies>
+</project>

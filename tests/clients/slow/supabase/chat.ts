@@ -1,0 +1,37 @@
+// Uses the chat with supabase-js. The arguments are the URL and the publishable key.
+import { connect, dataOf } from '../../../it/lib/supabase.js';
+import { ok, password } from '../../../it/lib/supabase_auth.js';
+
+const [url, key] = process.argv.slice(2);
+const [ada, ben] = [connect({ url }, key), connect({ url }, key)];
+
+const email = 'ada@example.org';
+const { user } = await ok(ada.auth.signUp({ email, password, options: { data: { name: 'Ada' } } }));
+console.log('signed up:', user!.email, user!.user_metadata.name);
+console.log('wrong password:', (await ben.auth.signInWithPassword({ email, password: 'wrong' })).error?.code);
+await ok(ben.auth.signInAnonymously());
+await ok(ada.auth.signOut());
+const first = (await ok(ada.auth.signInWithPassword({ email, password }))).session;
+const second = (await ok(ada.auth.refreshSession())).session!;
+console.log('refreshed:', first.refresh_token !== second.refresh_token, (await ok(ada.auth.getUser())).user.email);
+
+const room = await dataOf(ada.rpc('open_room', { wanted: 'lobby' }));
+const rows = ['one', 'two'].map((body) => ({ room, body }));
+console.log('inserted:', (await dataOf(ada.from('messages').insert(rows).select())).length);
+await dataOf(ada.from('messages').update({ body: 'edited' }).eq('body', 'two'));
+const newest = await dataOf(
+  ada.from('messages').select('*, profiles(name), rooms(title)').order('id', { ascending: false }).limit(1).single(),
+);
+console.log('embedded:', newest.body, newest.profiles.name, newest.rooms.title);
+await dataOf(ada.from('messages').delete().in('body', ['one', 'a,b']));
+console.log('after deletion:', (await ada.from('messages').select('*', { count: 'exact' })).count);
+const denied = await ben.from('messages').insert(rows);
+console.log('stranger:', (await dataOf(ben.from('messages').select())).length, denied.error?.code);
+
+await dataOf(ada.from('folders').insert({ id: 1, title: 'letters' }));
+for (const body of ['first', 'second']) {
+  await dataOf(ada.from('drafts').upsert({ id: 1, folder: 1, body }));
+}
+const [folder] = await dataOf(ada.from('folders').select('title, drafts(body)'));
+const counts = await Promise.all([ada, ben].map((client) => dataOf(client.rpc('count_drafts'))));
+console.log('drafts:', folder.title, folder.drafts[0].body, ...counts);
