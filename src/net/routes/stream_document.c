@@ -7,6 +7,7 @@
 #include "modules/users/users.h"
 #include "net/routes/stream.h"
 #include "request/stream_row.h"
+#include "request/user_statements.h"
 
 #define ATTEMPTS_MAX 8
 #define COLUMN_NAME_MAX 256
@@ -166,6 +167,8 @@ static void update_row(struct kl_net__request *r, const struct kl_document *foun
         rc = kl_fail(err, KL_E_OVERLOADED, "could not write the document because of concurrent snapshots");
     } else if (!kl_document_row_prepare(&d->row, d->text_column, d->text, &r->arena)) {
         rc = kl_fail(err, KL_E_NOMEM, "out of memory");
+    } else if (d->text_column != NULL) { /* the client can name any column */
+        rc = kl_user_statements_check_text(r->loop->net->options.engine, &r->session, d->row.update.sql, err);
     }
     if (rc != KL_OK) {
         fail_request(d, rc, err);

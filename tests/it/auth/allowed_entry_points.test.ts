@@ -155,6 +155,8 @@ async function checkPermitted(user: Client, id: number): Promise<void> {
   const document = `_documents/default.notes/page/${id}`;
   assert.ok((await streams.fetch('POST', document, 'text')).ok);
   assert.match(await streams.read(document), /text/);
+  const withText = await streams.fetch('POST', `${document}?text_column=title&text_bytes=1`, 'text');
+  assert.match(await withText.text(), UNLISTED);
 
   const divide = (by: number) =>
     post(user, '/v1/api/sql', {
