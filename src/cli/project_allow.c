@@ -11,7 +11,9 @@
 #define DECODED_MAX_BYTES (1 << 20) /* far above the server's limit on an entry */
 #define HEADER "-- Every user can run these statements with any parameters. Review them before you apply this file.\n"
 #define RECORDED "SELECT DISTINCT sql, allow_sql, reason FROM system.unlisted_statements ORDER BY sql, allow_sql"
-#define IS_RECORDING "SELECT 1 FROM system.settings WHERE name = 'security.user_statements' AND value = 'log'"
+#define IS_RECORDING                                                                                                   \
+    "SELECT 1 FROM system.settings HAVING bool_or(name = 'security.user_statements' AND value = 'log') AND "           \
+    "bool_or(name || '=' || value IN ('supabase.enabled=false', 'supabase.user_sql=true'))"
 
 static bool is_one_of(struct kl_slice token, const char *const *words) {
     while (*words != NULL && !kl_slice_ieq_str(token, *words)) {
@@ -181,7 +183,8 @@ static bool put_entry(struct kl_cli *cli, const json_t *row, struct kl_slice pen
 bool kl_project__allow(struct kl_cli *cli) {
     int64_t recording = kl_project__connect(cli) ? kl_project__execute(cli, IS_RECORDING) : -1;
     if (recording == 0) {
-        const char *hint = "Use the application under \"kalam dev\", or set security.user_statements to \"log\".";
+        const char *hint = "Use the application under \"kalam dev\", or set security.user_statements to \"log\" "
+                           "and supabase.user_sql to true.";
         return kl_project__fail(cli, hint, "the server does not record statements");
     }
 

@@ -167,6 +167,7 @@ static enum kl_rc write_config(const char *path, const struct kl_project *projec
     } else {
         put_default(&config, "logging.requests", "'failed'");
         put_default(&config, "security.user_statements", "'log'");
+        put_default(&config, "supabase.user_sql", "true"); /* otherwise that API would override the mode */
     }
     enum kl_rc rc = kl_file_write_atomic(path, kl_buf_view(&config), 0600, err);
     kl_buf_deinit(&config);
