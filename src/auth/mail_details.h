@@ -8,6 +8,7 @@ struct kl_mail_details {
     struct kl_slice metadata;  /* of a sign-up; may be empty */
     bool is_link;              /* the token alone logs its user in, through /auth/v1/verify */
     struct kl_slice challenge; /* the PKCE challenge of a link; may be empty */
+    struct kl_slice session;   /* the id of the session that has requested a link; may be empty */
 };
 /* Adds details to the token that kl_mail_token_put has just returned. */
 enum kl_rc kl_mail_token_add_details(struct kl_batch *b, enum kl_mail_purpose purpose, struct kl_slice token,
@@ -24,5 +25,17 @@ struct kl_pending_signup {
 /* Reads the pending sign-up for an address from `b`, or from `s` if `b` is NULL. Zeroes *ret if there is none. */
 enum kl_rc kl_pending_signup_get(struct kl_kv *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
     struct kl_pending_signup *ret, struct kl_err *err);
+
+/* What all pending requests to take an address agree on. A field is empty if they disagree. The mailbox's owner cannot
+ * tell their emails apart, so anything else may come from an attacker. */
+struct kl_address_claim {
+    struct kl_slice user, metadata;
+};
+/* Adds the request for `t` to the claim on its address, even if its email is dropped. */
+enum kl_rc kl_address_claim_add(struct kl_batch *b, const struct kl_mail_token *t, struct kl_slice metadata,
+    struct kl_arena *arena, struct kl_err *err);
+/* Reads the claim on an address into the arena. Returns KL_E_NOT_FOUND and zeroes *ret if there is none. */
+enum kl_rc kl_address_claim_get(struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
+    struct kl_address_claim *ret, struct kl_err *err);
 
 #endif

@@ -9,11 +9,15 @@
  *
  *   u8 format 1 | SHA-256 of the secret, 32 bytes | s email | s user | s password hash | u32 token epoch
  *     | u8 the user exists | i64 sent | i64 expires | optional: s metadata of the sign-up
- *     | only for a link: s PKCE challenge
+ *     | only for a link: s PKCE challenge | s session id
  *
  * The sign-up of an anonymous user also writes the value under a third key, which limits such emails per address:
  *
  *   's' | u8 slot below ANONYMOUS_MAILS                the latest email that has used this slot
+ *
+ * If links are enabled, the purpose KL_MAIL_CONFIRM has one more key, whose value has no secret or password:
+ *
+ *   'c'                                                the claim on the address (kl_address_claim)
  *
  * A token's account is the existing account that it is bound to, together with the token epoch, or none. A request is
  * therefore dropped only if an equivalent token has just been sent, and a request never invalidates a token. Using a
@@ -94,6 +98,7 @@ static void encode_details(const struct kl_mail_details *d, struct kl_buf *recor
     }
     if (d->is_link) {
         kl_buf_lstr(record, d->challenge);
+        kl_buf_lstr(record, d->session);
     }
     KL_ASSERT(!record->failed);
 }
@@ -120,6 +125,7 @@ static enum kl_rc decode_token(
     ret_details->mail.metadata = r.ptr != r.end ? kl_read_lstr(&r) : KL_SLICE_NONE;
     ret_details->mail.is_link = r.ptr != r.end;
     ret_details->mail.challenge = r.ptr != r.end ? kl_read_lstr(&r) : KL_SLICE_NONE;
+    ret_details->mail.session = ret_details->mail.is_link ? kl_read_lstr(&r) : KL_SLICE_NONE;
     if (r.failed || r.ptr != r.end || format != KL_AUTH_RECORD_FORMAT || ret->email.len > KL_EMAIL_MAX ||
         (ret->user.len > 0 && kl_user_id_check(ret->user, NULL) != KL_OK)) {
         return kl_fail(err, KL_E_CORRUPT, "the record of an email token is corrupt");
@@ -283,6 +289,45 @@ enum kl_rc kl_pending_signup_get(struct kl_kv *s, struct kl_batch *b, struct kl_
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
+static struct kl_auth__key claim_key(struct kl_slice email) {
+    struct kl_auth__key key = address_key_of(&(struct kl_mail_token){.purpose = KL_MAIL_CONFIRM, .email = email});
+    key.data[key.len++] = 'c';
+    return key;
+}
+
+enum kl_rc kl_address_claim_get(struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
+    struct kl_address_claim *ret, struct kl_err *err) {
+    const struct kl_auth__key key = claim_key(email);
+    struct kl_mail_token t;
+    struct details details;
+    *ret = (struct kl_address_claim){0};
+    KL_TRY(read_token(NULL, b, kl_auth__key_view(&key), arena, &t, &details, err));
+    if (kl_clock_wall_us() >= end_us(&t, &details)) {
+        return KL_E_NOT_FOUND;
+    }
+    *ret = (struct kl_address_claim){t.user, details.mail.metadata};
+    return KL_OK;
+}
+
+enum kl_rc kl_address_claim_add(struct kl_batch *b, const struct kl_mail_token *t, struct kl_slice metadata,
+    struct kl_arena *arena, struct kl_err *err) {
+    struct kl_address_claim before;
+    enum kl_rc rc = kl_address_claim_get(b, t->email, arena, &before, err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    bool same_user = rc != KL_OK || kl_slice_eq(before.user, t->user);
+    bool same_metadata = rc != KL_OK || (same_user && kl_slice_eq(before.metadata, metadata));
+    const struct kl_mail_token claim = {
+        .email = t->email, .user = same_user ? t->user : KL_SLICE_NONE, .expires_us = t->expires_us};
+    const struct kl_mail_details details = {.metadata = same_metadata ? metadata : KL_SLICE_NONE, .is_link = true};
+
+    const struct kl_auth__key key = claim_key(t->email);
+    kl_auto_buf record = {0};
+    encode_token(&claim, (char[SHA256_DIGEST_LENGTH]){0}, &record);
+    encode_details(&details, &record);
+    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
+    return KL_OK;
+}
+
 enum kl_rc kl_mail_token_requested(
     struct kl_kv *s, struct kl_batch *b, struct kl_mail_token *t, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_auth__key key = request_key(t);
@@ -300,6 +345,10 @@ void kl_mail_token_remove(struct kl_batch *b, const struct kl_mail_token *t) {
     const struct kl_auth__key request = request_key(t), key = with_suffix(address_key_of(t), 't', t->secret_hash);
     kl_batch_del(b, KL_CF_META, kl_auth__key_view(&request));
     kl_batch_del(b, KL_CF_META, kl_auth__key_view(&key));
+    if (t->purpose != KL_MAIL_RESET) {
+        const struct kl_auth__key claim = claim_key(t->email);
+        kl_batch_del(b, KL_CF_META, kl_auth__key_view(&claim));
+    }
 }
 
 static bool belongs_to_user(const struct kl_mail_token *t, const struct kl_user *u) {

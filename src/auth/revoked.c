@@ -19,6 +19,7 @@
 #include "auth/internal.h"
 #include "auth/single_use.h"
 #include "auth/expiry.h"
+#include "auth/supabase.h"
 
 #define PURGE_EVERY_S 60
 #define REUSE_GRACE_S 60
@@ -131,6 +132,13 @@ bool kl_auth__is_revoked(struct kl_tokens *t, struct kl_slice session) {
     return found;
 }
 
+bool kl_session_is_revoked(struct kl_tokens *t, struct kl_slice id) {
+    char storage[ID_BYTES + 1];
+    struct kl_buf hex = kl_buf_on(storage, sizeof(storage));
+    kl_hex_encode(&hex, id);
+    return kl_auth__is_revoked(t, kl_buf_view(&hex));
+}
+
 /* Removes expired entries from the map and deletes their records in the batch. The caller holds the lock. The ids are
  * collected first, because the map must not change during iteration. */
 static void purge_map(struct kl_map *m, struct kl_batch *b, int64_t now) {
@@ -168,6 +176,11 @@ void kl_tokens_revoke(struct kl_tokens *t, struct kl_batch *b, const struct kl_t
     /* The session may have tokens that were issued just now, so keep the entry for a full refresh lifetime. */
     int64_t lifetime_s = KL_MAX(t->refresh_s, t->user_refresh_s);
     struct record rec = {.format = FORMAT_ENDED, .expires_s = KL_MAX(claims->expires_s, now_s() + lifetime_s)};
+    const struct kl_grant grant = kl_grant_of(claims);
+    struct kl_login login;
+    if (kl_login_get(t->store, claims->subject, &grant, &login, NULL) == KL_OK) { /* the lifetime may have shrunk */
+        rec.expires_s = KL_MAX(rec.expires_s, login.expires_us / KL_US_PER_SEC);
+    }
     add(t, b, kl_slice_str(claims->session), &rec);
     kl_auth__login_remove(b, claims->subject, claims->session);
     kl_tokens_touch_user(t, claims->subject);

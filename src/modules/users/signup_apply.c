@@ -24,6 +24,10 @@ enum kl_rc kl__signup_reject_token(struct kl__signup *x) {
         x, KL_E_INVALID_INPUT, "invalid_token", "the token is invalid, already used or expired; request a new one");
 }
 
+static struct kl_slice session_of(const struct kl_signup_op *op) {
+    return op->session != NULL ? kl_slice(op->session->session, sizeof(op->session->session)) : KL_SLICE_NONE;
+}
+
 /* ---- emails ---- */
 
 /* Appends the JSON payload of a message in auth.mails. */
@@ -57,10 +61,15 @@ static enum kl_rc send_mail(
     }
     t->sent_us = x->now_us;
     t->expires_us = x->now_us + (int64_t)w->engine->options.signup.mail_token_minutes * 60 * KL_US_PER_SEC;
-    enum kl_rc rc = kl_mail_token_put(s->batch, t, &w->scratch, &token, &x->change.cmd.err);
     const struct kl_mail_details details = {.metadata = t->purpose == KL_MAIL_CONFIRM ? x->metadata : KL_SLICE_NONE,
         .is_link = x->op->link.is_requested,
-        .challenge = x->op->link.challenge};
+        .challenge = x->op->link.challenge,
+        .session = session_of(x->op)};
+    if (t->purpose != KL_MAIL_RESET && kl_tokens_supabase_url(w->engine->options.tokens) != NULL) {
+        KL_TRY(kl_address_claim_add(s->batch, t, details.metadata, &w->scratch, &x->change.cmd.err));
+    }
+
+    enum kl_rc rc = kl_mail_token_put(s->batch, t, &w->scratch, &token, &x->change.cmd.err);
     if (rc == KL_OK && t->user.len > 0 && (details.metadata.len > 0 || details.is_link)) {
         rc = kl_mail_token_add_details(
             s->batch, t->purpose, kl_buf_view(&token), &details, &w->scratch, &x->change.cmd.err);
@@ -277,8 +286,10 @@ static enum kl_rc erase_predecessor(
     return KL_OK;
 }
 
-/* Uses a confirmation token, and completes its account with the metadata of the token's sign-up. */
-static enum kl_rc apply_confirm(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
+/* Uses a confirmation token, and completes its account with `metadata`, or if that is NULL, with the metadata of the
+ * token's sign-up. */
+static enum kl_rc apply_confirm(
+    struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const struct kl_slice *metadata) {
     struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM};
     struct kl_user u;
     enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->change.cmd.err);
@@ -292,7 +303,7 @@ static enum kl_rc apply_confirm(struct kl__signup *x, struct kl__writer *w, stru
         if (kl_cat_account_table(w->cat) != NULL) {
             struct kl_mail_details details;
             KL_TRY(kl_mail_token_details(s->batch, &t, &w->scratch, &details, &x->change.cmd.err));
-            x->metadata = details.metadata;
+            x->metadata = metadata != NULL ? *metadata : details.metadata;
         }
         kl_mail_token_remove(s->batch, &t);
         KL_TRY(find_signup(x, w, s, &t));
@@ -432,17 +443,23 @@ static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct 
     if (x->user.ptr == NULL || x->op->link.challenge.ptr == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
+
+    struct kl_address_claim claim;
+    rc = kl_address_claim_get(s->batch, t.email, &w->scratch, &claim, err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    bool is_contested = !kl_slice_eq(claim.user, t.user);
     if (t.purpose == KL_MAIL_CONFIRM) {
-        const struct kl_slice hash =
-            kl_slice_eq(t.password_hash, pending.token.password_hash) ? t.password_hash : KL_S("");
+        is_contested |= t.password_hash.len == 0 || !kl_slice_eq(t.password_hash, pending.token.password_hash);
+        const struct kl_slice hash = is_contested ? KL_S("") : t.password_hash;
         snprintf(x->hash, sizeof(x->hash), "%.*s", KL_FMT(hash));
-        return apply_confirm(x, w, s);
+        return apply_confirm(x, w, s, is_contested ? &claim.metadata : NULL);
     }
 
     struct kl_user u;
     rc = kl_user_get_in_batch(s->batch, t.user, &w->scratch, &u, err);
     KL_TRY(rc == KL_E_NOT_FOUND ? kl__signup_reject_token(x) : rc);
-    if (u.token_epoch != t.token_epoch || u.role != KL_ROLE_USER || !kl_user_can_login(&u)) {
+    if (u.token_epoch != t.token_epoch || u.role != KL_ROLE_USER || !kl_user_can_login(&u) ||
+        kl_session_is_revoked(w->engine->options.tokens, details.session)) {
         return kl__signup_reject_token(x);
     }
     kl_mail_token_remove(s->batch, &t);
@@ -455,6 +472,11 @@ static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct 
         return kl__signup_reject(x, KL_E_EXISTS, "user_exists", "a sign-up with this address awaits its confirmation");
     }
     u.password_hash = u.auth_type == KL_AUTH_ANONYMOUS ? t.password_hash : u.password_hash;
+    if (is_contested) { /* the account may be an attacker's, so only this link and recovery may open it */
+        u.password_hash = KL_SLICE_NONE;
+        u.token_epoch++;
+        x->ends_sessions = true;
+    }
     KL_TRY(set_email(x, w, s, t.email, &u));
     return save_user(x, w, &u);
 }
@@ -477,6 +499,9 @@ static enum kl_rc apply_update(struct kl__signup *x, struct kl__writer *w, struc
     KL_TRY(kl_user_get_in_batch(s->batch, op->user, &w->scratch, &u, &x->change.cmd.err));
     if (u.deleted_us != 0 || u.role != KL_ROLE_USER) {
         return kl__signup_reject(x, KL_E_PERMISSION_DENIED, "forbidden", "the account was deleted or has another role");
+    }
+    if (kl_session_is_revoked(w->engine->options.tokens, session_of(op))) { /* while the password was being hashed */
+        return kl__signup_reject(x, KL_E_PERMISSION_DENIED, "forbidden", "the session has ended; log in again");
     }
     bool is_anonymous = u.auth_type == KL_AUTH_ANONYMOUS, has_password = x->hash[0] != '\0';
     bool has_email = op->email.len > 0 && !kl_slice_ieq(op->email, u.email);
@@ -548,7 +573,7 @@ enum kl_rc kl__signup_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__
         KL_TRY(x->op->placement.ptr != NULL ? place_new_id(x) : KL_OK);
         return apply_email(x, w, s);
     case KL_SIGNUP_CONFIRM:
-        return apply_confirm(x, w, s);
+        return apply_confirm(x, w, s, NULL);
     case KL_SIGNUP_RECOVER:
         return apply_recover(x, w, s);
     case KL_SIGNUP_RESET:

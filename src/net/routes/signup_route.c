@@ -269,6 +269,8 @@ static void begin_change(struct kl_net__request *r, struct kl_slice password, co
         kl_net__respond_failure(r, rc, err);
     } else if (u.role != KL_ROLE_USER) {
         kl_net__respond_error(r, 403, "forbidden", "this request requires the role user; use ALTER USER or DROP USER");
+    } else if (u.password_hash.len == 0 && u.auth_type == KL_AUTH_PASSWORD) {
+        kl_net__respond_error(r, 403, "wrong_password", "this account has no password yet; set one first");
     } else if (u.password_hash.len == 0) {
         apply_change(r, c);
     } else {

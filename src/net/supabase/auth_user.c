@@ -88,8 +88,10 @@ void kl_net__account_update(struct kl_net__request *r) {
         .session = &a->caller.grant,
         .done = kl_net__account_changed};
 
-    /* A new address is as sensitive as a new password, because it can receive a recovery link. */
-    if (u.auth_type == KL_AUTH_PASSWORD && (op.password.ptr != NULL || op.email.len > 0)) {
+    /* A new address is as sensitive as a new password, because it can receive a recovery link. An anonymous user
+     * who has only added an unconfirmed address cannot log in again, and is therefore exempt. */
+    bool can_log_in = u.password_hash.len > 0 || kl_net__engine(r)->options.signup.confirm_email;
+    if (u.auth_type == KL_AUTH_PASSWORD && can_log_in && (op.password.ptr != NULL || op.email.len > 0)) {
         struct kl_login login = {0};
         enum kl_rc rc = kl_login_get(r->loop->net->options.store, u.id, op.session, &login, &r->exec.err);
         if (rc != KL_E_NOT_FOUND && !kl_net__account_check(r, rc)) {

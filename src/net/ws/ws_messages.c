@@ -195,8 +195,8 @@ static void refresh_claims(struct kl_net__ws *ws) {
     kl_arena_init(&arena, 0);
     if (kl_user_get(ws->transport.loop->net->options.store, kl_net__login_user(ws->login), &arena, &user, NULL) ==
             KL_OK &&
-        user.auth_type != KL_AUTH_OAUTH &&
         kl_claims_of_session(kl_net__login_claims(ws->login), &arena, &token.issuer_claims, NULL) == KL_OK &&
+        (user.auth_type != KL_AUTH_OAUTH || token.issuer_claims.len > 0) &&
         kl_session_claims(&user, &token, &arena, &claims, NULL) == KL_OK) {
         kl_live_client_set_session(ws->client, ws->login->grant.session, claims);
     }

@@ -136,6 +136,37 @@ for (const [name, start] of Object.entries(deployments)) {
       assert.equal(fragment(await open(server, new URL(mail.link!))).error_code, 'email_exists');
     });
 
+    test("an attacker's link for a contested address keeps no password, session or metadata", async () => {
+      const [attacker, victim] = [connect(server).auth, connect(server).auth];
+      await Promise.all([ok(attacker.signInAnonymously()), ok(victim.signInAnonymously())]);
+      const attacks = {
+        signup: (email: string) =>
+          connect(server).auth.signUp({ email, password, options: { data: { team: 'evil' } } }),
+        change: (email: string) => attacker.updateUser({ email, password }),
+      };
+      for (const [kind, attack] of Object.entries(attacks)) {
+        const email = `${kind}@example.org`;
+        assert.ifError((await attack(email)).error);
+        const link = await lastLink(server, email);
+        await ok(victim.updateUser({ email, password: newPassword }));
+        const { access_token } = fragment(await open(server, link));
+        assert.deepEqual((await ok(victim.getUser(access_token))).user.user_metadata, {});
+        await fails(connect(server).auth.signInWithPassword({ email, password }), 400, 'invalid_credentials');
+
+        // Without a password, the native API cannot confirm the caller.
+        await assert.rejects(authOk(server, 'delete', {}, { authorization: `Bearer ${access_token}` }), /no password/);
+      }
+      assert.ok((await attacker.refreshSession()).error);
+    });
+
+    test('a link for a new address ends with its session', async () => {
+      const { auth } = connect(server);
+      await ok(auth.signInAnonymously());
+      await ok(auth.updateUser({ email: 'thief@example.org' }));
+      await ok(auth.signOut());
+      assert.equal(fragment(await openMail(server, 'thief@example.org')).error_code, 'otp_expired');
+    });
+
     test('a link redirects only to allowed targets', async () => {
       const allowed = ['https://example.org/other?a=1', 'myapp://login'];
       const suffixes = ['.evil.org', '@evil.org', ':444/', '\\@evil.org', '/\r\nx: y', `/${'x'.repeat(600)}`];
