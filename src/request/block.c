@@ -58,7 +58,9 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
     if (x->must_be_repeatable && !is_repeatable_query(r, p)) {
         return kl_fail_state(r->err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
-            "a read_only request must consist of one query that cannot write");
+            x->is_translated ? "a function that might write requires POST without filters, casts or an offset; declare "
+                               "it STABLE if it only reads"
+                             : "a read_only request must consist of one query that cannot write");
     }
     if (x->block.read_only && s->bound.explain == KL_EXPLAIN_NONE && kl_plan_is_write(p)) {
         const char *verb = kl_plan_is_dml(p) ? kl_write_keyword(p) : kl_plan_kind_name(p->kind);

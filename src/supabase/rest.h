@@ -40,8 +40,9 @@ struct kl_rest_translation {
     size_t n_statements;
     struct kl_slice ns;
     bool is_read_only;
-    bool needs_transaction; /* run them as one transaction, and call kl_rest_check_row_count before its commit */
-    struct kl_sink sink;    /* receives their results */
+    bool forbids_writing_calls; /* reject the request before it runs if its function might write */
+    bool needs_transaction;     /* run them as one transaction, and call kl_rest_check_row_count before its commit */
+    struct kl_sink sink;        /* receives their results */
 
     /* The other fields are private. */
     enum kl_rest_method method;

@@ -196,6 +196,15 @@ static enum kl_rc put_call(struct kl_rest__translator *t, const struct callee *c
     return KL_OK;
 }
 
+/* Returns true if the query can raise an error or drop a row, depending on the values of its input. */
+static bool depends_on_values(const struct kl_rest__query *q) {
+    bool depends = q->conditions != NULL || q->is_inner || q->offset > 0;
+    for (const struct kl_rest__item *item = q->items; item != NULL; item = item->next) {
+        depends |= item->cast != NULL || (item->kind == KL_REST__EMBEDDED && depends_on_values(item->embedded));
+    }
+    return depends;
+}
+
 enum kl_rc kl_rest__translate_call(struct kl_rest__translator *t) {
     struct kl_rest_translation *r = t->result;
     const struct kl_rest__query *q = &t->root;
@@ -211,6 +220,9 @@ enum kl_rc kl_rest__translate_call(struct kl_rest__translator *t) {
     }
     KL_TRY(choose_function(t, &c));
     KL_TRY(describe_result(t, &c));
+
+    /* A caller who can make the request fail for chosen results could learn them, and have the writes rolled back. */
+    r->forbids_writing_calls = c.header.volatility == 'v' && (r->is_read_only || depends_on_values(q));
 
     /* The function must run only once, so the sink counts its rows. */
     r->is_unpaged = r->wants_count || !c.header.returns_set;

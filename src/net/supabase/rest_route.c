@@ -185,6 +185,7 @@ static void execute(struct kl_net__request *r) {
     x->parts = state->parts;
     x->n_parts = t->n_statements;
     x->transaction = t->needs_transaction;
+    x->must_be_repeatable = t->forbids_writing_calls;
     x->block.read_only = t->is_read_only;
     x->block.read_committed = !t->is_read_only; /* these clients do not retry after a conflict */
     x->check_row_count = t->needs_transaction && !t->is_read_only ? check_row_count : NULL;

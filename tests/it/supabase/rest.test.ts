@@ -379,6 +379,23 @@ test('functions take named arguments, and return scalars, rows and sets', async 
   assert.deepEqual(await failureOf(ada.rpc('evens').eq('n', 2)), [400, '42703']);
 });
 
+test('a caller cannot roll back a function depending on its result', async () => {
+  await root.all(`CREATE SHARED TABLE attempts (id SERIAL PRIMARY KEY);
+    CREATE FUNCTION guess(code int) RETURNS TABLE (verdict text) LANGUAGE plpgsql SECURITY DEFINER AS $$ BEGIN
+      IF code <> 7 THEN INSERT INTO attempts DEFAULT VALUES; END IF;
+      RETURN QUERY SELECT (code = 7)::text; END $$;
+    GRANT EXECUTE ON FUNCTION guess TO authenticated;
+    CREATE FUNCTION reads() RETURNS SETOF rooms LANGUAGE plpgsql AS $$ BEGIN RETURN QUERY SELECT * FROM rooms; END $$`);
+  for (const code of [1, 7]) {
+    const guess = (get = false) => ada.rpc('guess', { code }, { get });
+    for (const probe of [guess(true), guess().select('verdict::int'), guess().eq('verdict', 'true').single()]) {
+      assert.deepEqual(await failureOf(probe), [405, '25006']);
+    }
+    assert.deepEqual(await dataOf(guess().select('verdict').single()), { verdict: `${code === 7}` });
+  }
+  assert.deepEqual(await dataOf(ada.rpc('reads').select('id').eq('id', 1)), [{ id: 1 }]);
+});
+
 test('invalid and unsupported requests are rejected, and change nothing', async () => {
   const nested = (open: string, inner: string, n: number) => open.repeat(n) + inner + ')'.repeat(n);
   const rejected: [number, string, ...Parameters<typeof send>][] = [
