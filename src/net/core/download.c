@@ -160,7 +160,9 @@ void kl_net__download(struct kl_net__request *r, struct kl_net__download *d, con
     d->request = r;
     d->source = source;
     d->payer = d->payer.len ? d->payer : r->session.user;
-    kl_charge_begin(&r->charge, r->loop->net->options.budget, d->payer);
+    if (r->charge.budget == NULL) {
+        kl_charge_begin(&r->charge, r->loop->net->options.budget, d->payer);
+    }
     d->wants_body = kl_net__wants_body(r);
     /* The Range header applies only to GET, so ignore it for HEAD. */
     d->range = d->wants_body ? kl_net__header(r, "range") : KL_SLICE_NONE;

@@ -118,7 +118,7 @@ static void read_header(struct kl_multipart *m, struct kl_slice line) {
     }
 }
 
-/* Parses the headers of a part and calls the `begin` callback. Fails if the part has no name. */
+/* Parses the headers of a part and calls the `begin` callback. Fails if a text part has no name. */
 static enum kl_rc begin_part(struct kl_multipart *m, struct kl_slice head, struct kl_err *err) {
     kl_buf_clear(&m->name);
     kl_buf_clear(&m->filename);
@@ -129,7 +129,7 @@ static enum kl_rc begin_part(struct kl_multipart *m, struct kl_slice head, struc
         read_header(m, up_to(head, eol));
         head = kl_slice_from(head, (size_t)(eol + 2 - head.ptr));
     }
-    if (!m->name.len) {
+    if (!m->name.len && !m->is_file) {
         return bad(err, "a part has no name");
     }
     const struct kl_multipart_head h = {.name = kl_buf_view(&m->name),

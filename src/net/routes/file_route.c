@@ -5,13 +5,14 @@
  * Users supply the content, so browsers must not execute it in this server's origin. The content type is derived from
  * the content, MIME sniffing is disabled, and types that could be executed are served only as attachments. */
 #include "net/core/routing.h"
+#include "net/routes/files.h"
 #include "net/routes/routes.h"
 
 #include <stdio.h>
 
 struct file {
     struct kl_net__download download;
-    struct kl_file_address address;
+    struct kl_net__file_response response;
     struct kl_open_file open;
     struct kl_slice if_none_match; /* value of the If-None-Match header */
     struct kl_slice if_range;
@@ -38,7 +39,7 @@ static bool matches_etag(const struct file *f) {
 static enum kl_rc open_file(struct kl_net__download *d, struct kl_err *err) {
     struct file *f = file_of(d);
     struct kl_engine *e = d->request->loop->net->options.engine;
-    KL_TRY(kl_engine_file_open(e, &f->address, &d->request->arena, &f->open, err));
+    KL_TRY(kl_engine_file_open(e, &f->response.address, &d->request->arena, &f->open, err));
     format_etag(f);
     if (matches_etag(f)) {
         kl_engine_file_close(e, &f->open);
@@ -65,7 +66,8 @@ static void close_file(struct kl_net__download *d) {
 
 static void add_tag(struct file *f) {
     kl_net__add_header(f->download.request, "etag", kl_slice_str(f->tag));
-    kl_net__add_header(f->download.request, "cache-control", KL_S("private, no-cache"));
+    const struct kl_slice caching = f->response.cache_control;
+    kl_net__add_header(f->download.request, "cache-control", caching.len > 0 ? caching : KL_S("private, no-cache"));
 }
 
 /* Adds the disposition, security and caching headers of the file, and returns its content type. */
@@ -74,12 +76,13 @@ static const char *describe_file(struct kl_net__download *d) {
     struct kl_buf text = {0};
     bool show;
     struct kl_slice type = kl_arena_dup(&d->request->arena, kl_file_column_served_type(f->open.about.mime, &show));
+    show &= f->response.attachment.ptr == NULL;
     /* The original name goes in filename*, which browsers prefer (RFC 6266), and the plain ASCII stored name goes in
      * filename. */
     kl_buf_puts(&text, show ? "inline; filename=\"" : "attachment; filename=\"");
     kl_file_column_put_stored_name(&f->open.about, &text);
     kl_buf_puts(&text, "\"; filename*=UTF-8''");
-    kl_percent_encode(&text, f->open.about.name, "");
+    kl_percent_encode(&text, f->response.attachment.len > 0 ? f->response.attachment : f->open.about.name, "");
     kl_net__add_header(d->request, "content-disposition", kl_buf_view(&text));
     kl_buf_deinit(&text);
     kl_net__add_header(d->request, "x-content-type-options", KL_S("nosniff"));
@@ -105,6 +108,8 @@ static void fail_file(struct kl_net__download *d, enum kl_rc rc, const struct kl
     if (rc == KL_E_UNCHANGED) {
         add_tag(file_of(d));
         kl_net__respond(d->request, 304, NULL);
+    } else if ((rc == KL_E_NOT_FOUND || rc == KL_E_FILE_NOT_FOUND) && file_of(d)->response.on_missing != NULL) {
+        file_of(d)->response.on_missing(d->request);
     } else if (rc == KL_E_NOT_FOUND) {
         not_found(d->request, err->msg, NULL);
     } else if (rc == KL_E_FILE_NOT_FOUND) {
@@ -138,24 +143,33 @@ static bool read_address(struct kl_net__request *r, struct kl_file_address *a) {
            (!user.len || kl_net__path_part(r, &user, &a->user));
 }
 
-/* Parses the file's address from the URL with `read`, and starts the download. */
-static void open_address(
-    struct kl_net__request *r, bool (*read)(struct kl_net__request *r, struct kl_file_address *a)) {
+void kl_net__send_file(struct kl_net__request *r, const struct kl_net__file_response *response) {
     static const struct kl_net__source source = {open_file, read_file, close_file, describe_file, fail_file};
     struct file *f = KL_ARENA_NEW(&r->arena, struct file);
     struct kl_err err = {0};
     kl_net__clear_exec(r);
     if (!f) {
         kl_net__respond_failure(r, kl_fail(&err, KL_E_NOMEM, "out of memory"), &err);
-    } else if (!read(r, &f->address)) {
-        kl_net__respond_failure(r, kl_fail(&err, KL_E_INVALID_INPUT, "Invalid file path"), &err);
     } else if (kl_net__check_serving(r)) {
-        f->address.lacks_global_data = !kl__owns_global_data(kl_net__engine(r)) && r->missing_group >= 0;
+        f->response = *response;
+        f->response.address.lacks_global_data = !kl__owns_global_data(kl_net__engine(r)) && r->missing_group >= 0;
         f->if_none_match = kl_net__header(r, "if-none-match");
         f->if_range = kl_net__header(r, "if-range");
         /* the memory for a download through a signed link is charged to the user who created the link */
-        f->download.payer = f->address.session ? KL_SLICE_NONE : f->address.user;
+        f->download.payer = response->address.session ? KL_SLICE_NONE : response->address.user;
         kl_net__download(r, &f->download, &source);
+    }
+}
+
+/* Parses the file's address from the URL with `read`, and starts the download. */
+static void open_address(
+    struct kl_net__request *r, bool (*read)(struct kl_net__request *r, struct kl_file_address *a)) {
+    struct kl_net__file_response response = {0};
+    struct kl_err err = {0};
+    if (read(r, &response.address)) {
+        kl_net__send_file(r, &response);
+    } else {
+        kl_net__respond_failure(r, kl_fail(&err, KL_E_INVALID_INPUT, "Invalid file path"), &err);
     }
 }
 

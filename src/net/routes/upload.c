@@ -1,4 +1,4 @@
-/* Multipart SQL requests: parses their text parts, and moves their files into the storage of their table.
+/* Requests with files: parses their text parts, and moves their files into the storage of their table.
  *
  *   loop  authenticate
  *   pool  parse a piece of the body and stage its files   (repeated; the loop reads each piece)
@@ -9,6 +9,7 @@
  *
  * The request is held throughout, so its memory stays valid if the client disconnects. */
 #include "net/core/routing.h"
+#include "net/routes/files.h"
 #include "net/routes/routes.h"
 #include "request/user_statements.h"
 
@@ -27,7 +28,8 @@ struct kl_net__upload {
     struct kl_buf piece; /* chunk of the request body that is being parsed */
     bool last;           /* `piece` is the last chunk of the request body */
     struct kl_multipart parser;
-    bool needs_spool;
+    struct kl_net__form form;
+    bool is_raw; /* the body is the content of one file */
     uint64_t file_bytes;
     FILE *spool; /* unlinked copy of the request body, or NULL */
     /* State of the multipart part that is being parsed. */
@@ -38,11 +40,11 @@ struct kl_net__upload {
     size_t n_parts;
     struct kl_charge staged; /* accounts for the staged files' bytes on disk */
     /* The multipart parts that have been received so far. */
-    struct kl_slice sql, params, namespace_id, json_strings;
     struct kl_file_part *files;
     size_t n_files;
-    struct kl_msg_sql_request request;
     struct kl_upload stored;
+    /* Used only for SQL requests. */
+    struct kl_msg_sql_request request;
     struct kl_buf fingerprint; /* content that identifies an idempotent request: its SQL and the digests of its files */
 };
 
@@ -53,7 +55,7 @@ static struct kl_engine *engine_of(const struct kl_net__upload *u) {
 /* ---- parsing parts, in the pool ---- */
 
 static enum kl_rc begin_file(struct kl_net__upload *u, const struct kl_multipart_head *h, struct kl_err *err) {
-    const struct kl_file_column_rules *rules = kl_engine_file_rules(engine_of(u));
+    const struct kl_file_column_rules *rules = &u->form.rules;
     struct kl_slice key = kl_slice_starts_with(u->name, KL_S("file:")) ? kl_slice_from(u->name, 5) : u->name;
     if (u->n_files >= rules->max_files) {
         return kl_fail(err, KL_E_TOO_MANY_FILES, "Too many files: maximum %u allowed", rules->max_files);
@@ -61,8 +63,17 @@ static enum kl_rc begin_file(struct kl_net__upload *u, const struct kl_multipart
     if (!u->files) {
         u->files = KL_ARENA_ARRAY(&u->http_request->arena, struct kl_file_part, rules->max_files);
     }
-    if (!u->files) {
+    u->form.declared_type = h->type.len > 0 ? kl_arena_dup(&u->http_request->arena, h->type) : KL_S("");
+    if (!u->files || !u->form.declared_type.ptr) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+
+    if (u->form.file_name.len > 0) {
+        u->name = KL_S("file");
+        return kl_staged_new(rules, u->form.file_name, h->type, &u->file, err);
+    }
+    if (u->name.len == 0) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid multipart payload: a part has no name");
     }
     u->name = key;
     return kl_staged_new(rules, h->filename.len ? h->filename : key, h->type, &u->file, err);
@@ -70,18 +81,11 @@ static enum kl_rc begin_file(struct kl_net__upload *u, const struct kl_multipart
 
 /* Selects the field that receives a text part. Fails if a known part is repeated or if there are too many parts. */
 static enum kl_rc begin_text(struct kl_net__upload *u, struct kl_err *err) {
-    if (kl_slice_eq_str(u->name, "sql")) {
-        u->target = &u->sql;
-    } else if (kl_slice_eq_str(u->name, "params")) {
-        u->target = &u->params;
-    } else if (kl_slice_eq_str(u->name, "namespace_id")) {
-        u->target = &u->namespace_id;
-    } else if (kl_slice_eq_str(u->name, "json_strings")) {
-        u->target = &u->json_strings;
-    } else if (kl_slice_eq_str(u->name, "reason")) {
-        u->target = &u->request.reason;
-    } else {
-        u->target = NULL;
+    u->target = NULL;
+    for (size_t i = 0; i < KL_NET__FORM_FIELDS && u->form.ops->fields[i] != NULL; i++) {
+        if (kl_slice_eq_str(u->name, u->form.ops->fields[i])) {
+            u->target = &u->form.values[i];
+        }
     }
     if (u->target && u->target->ptr) {
         return kl_fail(
@@ -96,7 +100,7 @@ static enum kl_rc begin_text(struct kl_net__upload *u, struct kl_err *err) {
 static enum kl_rc begin_part(void *ctx, const struct kl_multipart_head *h, struct kl_err *err) {
     struct kl_net__upload *u = ctx;
     kl_buf_clear(&u->text);
-    u->name = kl_arena_dup(&u->http_request->arena, h->name);
+    u->name = h->name.len > 0 ? kl_arena_dup(&u->http_request->arena, h->name) : KL_S("");
     if (!u->name.ptr) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
@@ -201,62 +205,33 @@ static void end_spool(struct kl_net__upload *u) {
 
 /* ---- the complete request, in the pool ---- */
 
-/* Records the content that identifies this request for idempotency. It uses the digests of the files, because their
- * references differ on each attempt. */
-static void set_fingerprint(struct kl_net__upload *u) {
-    struct kl_exec *x = &u->http_request->exec;
-    kl_buf_slice(&u->fingerprint, u->request.sql);
-    for (size_t i = 0; i < u->n_files; i++) {
-        kl_buf_append(&u->fingerprint, kl_staged_file(u->files[i].content)->sha256, KL_FILE_COLUMN_SHA_BYTES);
-    }
-    x->idempotency_content = kl_buf_view(&u->fingerprint);
-}
-
 static enum kl_rc store_files(struct kl_net__upload *u, struct kl_err *err) {
-    u->stored = (struct kl_upload){.session = &u->http_request->session,
-        .sql = u->request.sql,
-        .params = u->request.params.vals,
-        .n_params = u->request.params.n,
+    struct kl_net__request *r = u->http_request;
+    u->stored = (struct kl_upload){.session = &r->session,
         .parts = u->files,
         .n_parts = u->n_files,
-        .arena = &u->http_request->arena,
-        .cancelled = &u->http_request->exec.cancelled};
-    set_fingerprint(u);
+        .arena = &r->arena,
+        .cancelled = &r->exec.cancelled};
+    KL_TRY(u->form.ops->choose_statement(r, &u->form, &u->stored, err));
     KL_TRY(kl_engine_upload(engine_of(u), &u->stored, err));
-    u->request.sql = u->stored.text;
-    u->http_request->exec.has_uploads = u->n_files > 0;
-    return KL_OK;
-}
-
-static enum kl_rc read_texts(struct kl_net__upload *u, struct kl_err *err) {
-    struct kl_slice params = u->params;
-    u->request.sql = u->sql;
-    u->request.namespace_id = kl_slice_trim(u->namespace_id);
-    if (kl_slice_trim(params).len > 0) {
-        KL_TRY(kl_msg_read_params((char *)params.ptr, params.len, &u->http_request->arena, &u->request.params, err));
-    }
-    if (kl_slice_eq_str(u->json_strings, "true")) {
-        kl_msg_mark_json_strings(&u->request.params);
-    }
+    r->exec.has_uploads = u->n_files > 0;
     return KL_OK;
 }
 
 /* Parses a piece of the body. After the last one, checks the statement and stores the files. */
 static enum kl_rc process_piece(struct kl_net__upload *u, struct kl_err *err) {
-    KL_TRY(kl_multipart_feed(&u->parser, kl_buf_view(&u->piece), err));
-    if (u->needs_spool) {
+    const struct kl_slice piece = kl_buf_view(&u->piece);
+    if (u->is_raw && u->file == NULL) {
+        KL_TRY(begin_file(u, &(struct kl_multipart_head){.type = u->http_request->headers.content_type}, err));
+    }
+    KL_TRY(u->is_raw ? add_bytes(u, piece, err) : kl_multipart_feed(&u->parser, piece, err));
+    if (u->form.keeps_body) {
         KL_TRY(spool_piece(u, err));
     }
     if (!u->last) {
         return KL_OK;
     }
-    KL_TRY(kl_multipart_end(&u->parser, err));
-    KL_TRY(read_texts(u, err));
-    KL_TRY(kl_net__use_namespace(u->http_request, u->request.namespace_id, err));
-
-    /* Storing the files binds the statement, so it is checked here. The engine receives the server's rewritten text. */
-    KL_TRY(kl_user_statements_check_text(engine_of(u), &u->http_request->session, u->request.sql, err));
-    u->http_request->exec.is_server_sql = true;
+    KL_TRY(u->is_raw ? end_part(u, err) : kl_multipart_end(&u->parser, err));
     return store_files(u, err);
 }
 
@@ -276,7 +251,7 @@ static void to_pool(struct kl_net__upload *u, void (*run)(struct kl_task *t)) {
 
 static void on_cleaned_up(struct kl_task *t) {
     struct kl_net__upload *u = KL_CONTAINER_OF(t, struct kl_net__upload, turn.task);
-    kl_net__sql_done(&u->http_request->exec);
+    u->form.ops->done(&u->http_request->exec);
 }
 
 /* Removes the unreferenced files and frees the upload. Runs in the query pool. */
@@ -309,7 +284,7 @@ static void on_executed(struct kl_exec *x) {
 
 static void run_statement(struct kl_net__upload *u) {
     struct kl_exec *x = &u->http_request->exec;
-    x->rc = kl_net__sql_prepare(u->http_request, &u->request, &x->err);
+    x->rc = u->form.ops->prepare(u->http_request, u->stored.text, &x->err);
     if (x->rc != KL_OK) {
         end_upload(u);
         return;
@@ -366,11 +341,14 @@ static enum kl_rc begin(struct kl_net__upload *u, struct kl_slice body, struct k
         kl_buf_slice(&u->piece, body);
     }
     kl_charge_begin(&u->staged, u->http_request->loop->net->staging, u->http_request->session.user);
-    return u->piece.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")
-                           : kl_multipart_init(&u->parser, kl_header_param(type, "boundary"), &ops, u, err);
+    if (u->piece.failed) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    u->is_raw = !kl_media_type_is(type, "multipart/form-data");
+    return u->is_raw ? KL_OK : kl_multipart_init(&u->parser, kl_header_param(type, "boundary"), &ops, u, err);
 }
 
-void kl_net__multipart(struct kl_net__request *r, struct kl_slice body) {
+void kl_net__receive_form(struct kl_net__request *r, const struct kl_net__form *form, struct kl_slice body) {
     struct kl_net__upload *u = KL_ARENA_NEW(&r->arena, struct kl_net__upload);
     struct kl_exec *x = &r->exec;
     if (!u) {
@@ -379,7 +357,7 @@ void kl_net__multipart(struct kl_net__request *r, struct kl_slice body) {
     }
     u->http_request = r;
     r->upload = u;
-    u->needs_spool = r->body.has_more && !r->forwarded && kl__has_other_groups(engine_of(u));
+    u->form = *form;
     kl_net__charge(r);
     x->ctx = r;
     x->rc = begin(u, body, &x->err);
@@ -391,4 +369,59 @@ void kl_net__multipart(struct kl_net__request *r, struct kl_slice body) {
     } else {
         kl_net__body_next(r, &u->piece, on_piece);
     }
+}
+
+/* ---- multipart SQL requests ---- */
+
+enum sql_field { SQL, PARAMS, NAMESPACE_ID, JSON_STRINGS, REASON };
+
+/* Records the content that identifies this request for idempotency. It uses the digests of the files, because their
+ * references differ on each attempt. */
+static void set_fingerprint(struct kl_net__upload *u) {
+    struct kl_exec *x = &u->http_request->exec;
+    kl_buf_slice(&u->fingerprint, u->request.sql);
+    for (size_t i = 0; i < u->n_files; i++) {
+        kl_buf_append(&u->fingerprint, kl_staged_file(u->files[i].content)->sha256, KL_FILE_COLUMN_SHA_BYTES);
+    }
+    x->idempotency_content = kl_buf_view(&u->fingerprint);
+}
+
+/* Reads the statement from the text parts. Implements kl_net__form_ops.choose_statement. */
+static enum kl_rc read_sql(
+    struct kl_net__request *r, const struct kl_net__form *form, struct kl_upload *upload, struct kl_err *err) {
+    struct kl_msg_sql_request *request = &r->upload->request;
+    const struct kl_slice params = form->values[PARAMS];
+    request->sql = form->values[SQL];
+    request->reason = form->values[REASON];
+    request->namespace_id = kl_slice_trim(form->values[NAMESPACE_ID]);
+    if (kl_slice_trim(params).len > 0) {
+        KL_TRY(kl_msg_read_params((char *)params.ptr, params.len, &r->arena, &request->params, err));
+    }
+    if (kl_slice_eq_str(form->values[JSON_STRINGS], "true")) {
+        kl_msg_mark_json_strings(&request->params);
+    }
+    KL_TRY(kl_net__use_namespace(r, request->namespace_id, err));
+
+    /* Storing the files binds the statement, so it is checked here. The engine receives the server's rewritten text. */
+    KL_TRY(kl_user_statements_check_text(kl_net__engine(r), &r->session, request->sql, err));
+    r->exec.is_server_sql = true;
+    set_fingerprint(r->upload);
+    upload->sql = request->sql;
+    upload->params = request->params.vals;
+    upload->n_params = request->params.n;
+    return KL_OK;
+}
+
+static enum kl_rc prepare_sql(struct kl_net__request *r, struct kl_slice sql, struct kl_err *err) {
+    r->upload->request.sql = sql;
+    return kl_net__sql_prepare(r, &r->upload->request, err);
+}
+
+void kl_net__multipart(struct kl_net__request *r, struct kl_slice body) {
+    static const struct kl_net__form_ops ops = {
+        {"sql", "params", "namespace_id", "json_strings", "reason"}, read_sql, prepare_sql, kl_net__sql_done};
+    const struct kl_net__form form = {.ops = &ops,
+        .rules = *kl_engine_file_rules(kl_net__engine(r)),
+        .keeps_body = r->body.has_more && !r->forwarded && kl__has_other_groups(kl_net__engine(r))};
+    kl_net__receive_form(r, &form, body);
 }
