@@ -147,6 +147,7 @@ const sections: [string, string, string[]][] = [
       'http-health',
       'supabase-auth',
       'supabase-rest',
+      'supabase-storage',
       'websocket',
       'messages',
     ],

@@ -1,7 +1,7 @@
 /* Signed links, which give access to a file without a login until they expire. The URL contains the user who created
  * the link, the file id, the expiration time, and an HMAC over all three. A link gives access only if its creator can
  * see the file at the time of use. */
-#include "file_column/file_column.h"
+#include "file_column/link.h"
 
 #include <openssl/crypto.h>
 #include <openssl/hmac.h>
@@ -32,17 +32,21 @@ static void sign(const uint8_t key[KL_FILE_COLUMN_KEY_BYTES], struct kl_slice us
     kl_buf_deinit(&text);
 }
 
+void kl_file_column_put_signature(struct kl_slice subject, int64_t id, int64_t expires_s, struct kl_buf *out) {
+    uint8_t mac[MAC_BYTES];
+    sign(links.key, subject, id, expires_s, mac);
+    kl_base64_encode(out, kl_slice(mac, sizeof(mac)), true);
+}
+
 void kl_file_column_put_link(
     struct kl_slice user, const struct kl_file_column_record *f, int64_t expires_s, struct kl_buf *out) {
-    uint8_t mac[MAC_BYTES];
-    sign(links.key, user, f->id, expires_s, mac);
     kl_buf_puts(out, links.origin != NULL ? links.origin : "");
     kl_buf_puts(out, "/v1/files/signed/");
     kl_file_column_put_stored_name(f, out);
     kl_buf_puts(out, "?user=");
     kl_percent_encode(out, user, "");
     kl_buf_printf(out, "&expires=%lld&signature=", (long long)expires_s);
-    kl_base64_encode(out, kl_slice(mac, sizeof(mac)), true);
+    kl_file_column_put_signature(user, f->id, expires_s, out);
 }
 
 bool kl_file_column_check_link(struct kl_slice user, int64_t id, int64_t expires_s, struct kl_slice signature) {

@@ -2,6 +2,7 @@
  * checks in the same order: limits, preflight, method. */
 #include "net/core/feed_wait.h"
 #include "net/supabase/auth.h"
+#include "net/supabase/bucket_route.h"
 #include "net/supabase/supabase.h"
 #include "system/system.h"
 #include "net/core/oauth.h"
@@ -70,6 +71,8 @@ static const struct route routes[] = {
     {"/v1/exports/", GET, kl_net__export, STORE_HERE},
     {"/v1/files/", GET, kl_net__file, STORE_HERE | GLOBAL_DATA},
     {"/api/v1/files/", GET, kl_net__file, STORE_HERE | GLOBAL_DATA},
+    {"/storage/v1/", GET | POST | PUT | DELETE | PATCH, kl_net__bucket_route,
+        SUPABASE | LEADER | STORE_HERE | LONG_BODY | STREAMS_BODY},
     {"/v1/api/topics/consume", POST, kl_net__topic_consume, LEADER | LONG_BODY},
     {"/v1/api/topics/ack", POST, kl_net__topic_ack, LEADER | LONG_BODY},
     {"/v1/api/topics/nack", POST, kl_net__topic_nack, LEADER | LONG_BODY},
@@ -155,13 +158,14 @@ static void run_route(const struct route *route, struct kl_net__request *r) {
     /* These routes read a long body here first, because more than one Raft group may need to receive it. */
     bool keeps_body = (route->run == kl_net__stream || route->run == kl_net__supabase_rest) && r->body.has_more &&
                       kl__has_other_groups(kl_net__engine(r));
+    bool needs_group_0 = (route->flags & LEADER && route->flags & AUTH_ENVELOPE) || route->run == kl_net__bucket_route;
     if (lacks_store && (route->flags & STORE_HERE || r->forwarded)) {
         kl_fail(
             &err, KL_E_CLUSTER_UNAVAILABLE, "this server is still receiving the cluster's data; use another server");
         kl_net__respond_failure(r, KL_E_CLUSTER_UNAVAILABLE, &err);
     } else if (route->run == kl_net__auth_login && !r->forwarded && !kl__owns_global_data(kl_net__engine(r))) {
         route->run(r); /* hashes the password, and then forwards the request */
-    } else if (route->flags & LEADER && route->flags & AUTH_ENVELOPE && !kl__owns_global_data(kl_net__engine(r))) {
+    } else if (needs_group_0 && !kl__owns_global_data(kl_net__engine(r))) {
         kl_net__respond_failure(r, kl__fence_shard(kl_net__engine(r), KL_SHARD_META, NULL, NULL, &err), &err);
     } else if (lacks_store || (route->flags & LEADER && !keeps_body && kl_net__may_forward(r))) {
         kl_net__cache_token(r);
@@ -179,7 +183,8 @@ static void run_again(struct kl_net__request *r) { run_route(find_route(r), r); 
 
 bool kl_net__accept_long_body(struct kl_net__request *r) {
     const struct route *route = find_route(r);
-    if (!route || !(route->flags & LONG_BODY) || !(method_of(r) & route->methods & (POST | PUT | PATCH))) {
+    unsigned with_body = POST | PUT | PATCH | (route && route->run == kl_net__bucket_route ? DELETE : 0);
+    if (!route || !(route->flags & LONG_BODY) || !(method_of(r) & route->methods & with_body)) {
         return false;
     }
     const struct kl_slice encoding = r->headers.content_encoding;

@@ -1,1 +1,1 @@
-kl_library(supabase DEPS sql catalog types base)
+kl_library(supabase DEPS sql auth file_column catalog types base)

@@ -159,5 +159,7 @@ enum kl_rc kl_rest__translate_call(struct kl_rest__translator *t);
 
 /* ==== rest_result.c ==== */
 extern const struct kl_sink kl_rest__sink; /* the value of kl_rest_translation.sink */
+/* Returns an error if the buffer of a response has reached its limit. */
+enum kl_rc kl_rest__check_size(const struct kl_buf *out, struct kl_err *err);
 
 #endif

@@ -15,7 +15,7 @@ static int64_t rows_in_page(const struct kl_rest_translation *t, int64_t n) {
 /* Returns the number of columns for the body. An object without members has a placeholder. */
 static size_t count_values(const struct kl_rest_translation *t) { return KL_MAX(t->n_keys, (size_t)1); }
 
-static enum kl_rc check_size(const struct kl_buf *out, struct kl_err *err) {
+enum kl_rc kl_rest__check_size(const struct kl_buf *out, struct kl_err *err) {
     if (out->failed) {
         return kl_fail(
             err, KL_E_TOO_LARGE, "the result exceeds the limit of %zu bytes (limits.max_result_bytes)", out->limit);
@@ -58,7 +58,7 @@ static enum kl_rc sink_row(struct kl_sink *s, const struct kl_val *vals, struct 
     }
     if (t->keys == NULL) {
         KL_TRY(put_value(&vals[0], t->out, err));
-        return check_size(t->out, err);
+        return kl_rest__check_size(t->out, err);
     }
 
     kl_buf_putc(t->out, '{');
@@ -72,7 +72,7 @@ static enum kl_rc sink_row(struct kl_sink *s, const struct kl_val *vals, struct 
         KL_TRY(put_value(&vals[i], t->out, err));
     }
     kl_buf_putc(t->out, '}');
-    return check_size(t->out, err);
+    return kl_rest__check_size(t->out, err);
 }
 
 static void sink_end(struct kl_sink *s, uint64_t row_count) { owner(s)->awaits_count = false; }
@@ -124,7 +124,7 @@ enum kl_rc kl_rest_finish(struct kl_rest_translation *t, struct kl_rest_response
     } else if (n == 0) {
         kl_buf_puts(t->out, "null");
     }
-    KL_TRY(check_size(t->out, err));
+    KL_TRY(kl_rest__check_size(t->out, err));
 
     *ret = (struct kl_rest_response){.status = 204};
     if (t->has_body) {

@@ -8,6 +8,7 @@
 #include "sql/settings/created_database.h"
 #include "auth/directory.h"
 #include "catalog/account_table.h"
+#include "catalog/bucket_tables.h"
 #include "modules/state.h"
 #include "modules/users/account_change.h"
 #include "modules/users/audit.h"
@@ -415,7 +416,8 @@ static bool is_in_use(struct kl_engine *e) {
     struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     for (size_t i = 0; !is_used && i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
-        is_used = t->type != KL_TABLE_SYSTEM && strcmp(t->ns, "dba") != 0 && !kl_table_has_accounts(t);
+        is_used = t->type != KL_TABLE_SYSTEM && strcmp(t->ns, "dba") != 0 && !kl_table_has_accounts(t) &&
+                  !kl_cat_is_bucket_table(cat, t);
     }
     kl_cat_release(cat);
     return is_used;

@@ -54,6 +54,7 @@ static struct kl_engine *engine_of(const struct kl_net__upload *u) {
 
 /* ---- parsing parts, in the pool ---- */
 
+/* Starts to stage a file, and sets the name by which the statement refers to it. */
 static enum kl_rc begin_file(struct kl_net__upload *u, const struct kl_multipart_head *h, struct kl_err *err) {
     const struct kl_file_column_rules *rules = &u->form.rules;
     struct kl_slice key = kl_slice_starts_with(u->name, KL_S("file:")) ? kl_slice_from(u->name, 5) : u->name;

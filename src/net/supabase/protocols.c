@@ -1,7 +1,12 @@
 /* Selects the error format of a request by its path, because each of Supabase's services has its own. */
 #include "net/supabase/auth.h"
 #include "net/supabase/supabase.h"
+#include "supabase/bucket.h"
 #include "supabase/rest_error.h"
+
+static int put_bucket_error(struct kl_net__request *r, int status, const struct kl_err *err) {
+    return kl_bucket_put_error(err, status, &r->out);
+}
 
 static int put_rest_error(struct kl_net__request *r, int status, const struct kl_err *err) {
     return kl_rest_put_error(err, status, r->session.role == KL_ROLE_ANONYMOUS, &r->out);
@@ -11,6 +16,7 @@ static const struct {
     const char *prefix;
     int (*put_error)(struct kl_net__request *r, int status, const struct kl_err *err);
 } protocols[] = {
+    {KL_BUCKET_PREFIX, put_bucket_error},
     {KL_NET__ACCOUNT_PREFIX, kl_net__account_put_error},
     {"/rest/v1/", put_rest_error},
 };

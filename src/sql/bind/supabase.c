@@ -6,7 +6,8 @@ static const struct feature {
     const char *name, *hint;
     const char *objects[KL_SUPABASE_EXTENSION + 1]; /* for each kind, the names between spaces */
 } features[] = {
-    {"Supabase Storage", "Store files in FILE columns, which the policies of their table protect.",
+    {"Supabase Storage without the Supabase API",
+        "Set supabase.enabled and restart the server, or store files in FILE columns.",
         {" storage.objects storage.buckets ", " storage.foldername storage.filename storage.extension ", ""}},
     {"Supabase Vault", "Keep secrets in a worker's environment, or in the options of a webhook connector.",
         {" vault.secrets vault.decrypted_secrets ", " vault.create_secret vault.update_secret ",

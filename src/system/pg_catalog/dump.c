@@ -5,6 +5,7 @@
 #include "system/pg_catalog/dump.h"
 #include "base/json.h"
 #include "catalog/account_table.h"
+#include "catalog/bucket_tables.h"
 #include "catalog/cron_tables.h"
 #include "catalog/privilege.h"
 #include "catalog/sequence.h"
@@ -26,6 +27,14 @@ static void put_json_literal(struct kl__dump *d, struct kl_slice json) {
     }
 }
 
+/* A new server with the Supabase API already has these tables. The dump replaces them if they are empty. */
+static const char drop_empty_buckets[] =
+    ";\nDO $$BEGIN IF to_regclass('storage.objects') IS NOT NULL THEN\n"
+    "  IF NOT EXISTS (SELECT 1 FROM storage.buckets) AND NOT EXISTS (SELECT 1 FROM storage.objects) THEN\n"
+    "    DROP TABLE storage.objects; DROP TABLE storage.buckets;\n"
+    "  END IF;\n"
+    "END IF; END$$";
+
 /* Adds a namespace with its options. The namespaces "default" and "dba" exist on every server. */
 static void add_namespace(struct kl__dump *d, const struct kl_namespace *ns) {
     if (kl_cat_is_cron_namespace(d->cat, ns->name)) { /* the extension creates it */
@@ -35,6 +44,9 @@ static void add_namespace(struct kl__dump *d, const struct kl_namespace *ns) {
     if (strcmp(ns->name, "default") != 0 && strcmp(ns->name, "dba") != 0) {
         kl_buf_puts(d->text, "CREATE NAMESPACE IF NOT EXISTS ");
         kl_name_print(ns->name, d->text);
+    }
+    if (strcmp(ns->name, KL_BUCKET_NAMESPACE) == 0 && kl_cat_has_buckets(d->cat)) {
+        kl_buf_puts(d->text, drop_empty_buckets);
     }
 
     struct kl_json_walk options;

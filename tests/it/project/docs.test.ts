@@ -10,6 +10,7 @@ import { findLeader, startCluster } from '../lib/cluster.js';
 import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { supabaseConfig } from '../lib/supabase.js';
 
 const root = join(import.meta.dirname ?? new URL('.', import.meta.url).pathname, '../../..');
 const directories = ['start', 'concepts', 'guides', 'operating', 'reference', 'reference/sql', 'internals'];
@@ -58,7 +59,7 @@ describe('documentation examples', { concurrency: false }, () => {
     found += texts.length;
     if (texts.length > 0) {
       test(`${path} (${texts.length})`, async () => {
-        const server = await Server.start();
+        const server = await Server.start({ config: path.endsWith('from-supabase.md') ? supabaseConfig : {} });
         try {
           for (const text of texts) {
             const reply = isRequest(text)
