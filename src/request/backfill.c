@@ -303,6 +303,35 @@ static bool may_store(const struct kl__run *r, const struct kl_routine *routine)
     return s->is_bound && kl_plan_is_write(s->bound.plan);
 }
 
+/* Returns true if the routine assigns the column, and otherwise names it only before IS, as in a test for NULL. */
+static bool only_assigns(const struct kl_routine *routine, const struct kl_column *c) {
+    for (const struct kl_variable *v = routine->variables; v < routine->variables + routine->n_variables; v++) {
+        if (v->source == KL_VARIABLE_FIELD && has_word(v->column.name, c->name)) {
+            return false; /* the statements refer to a record's field as a parameter */
+        }
+    }
+
+    bool assigns = false;
+    for (const struct kl_instruction *in = routine->first; in != NULL; in = in->next) {
+        struct kl_lexer lexer;
+        struct kl_tok previous = {0}, t, next;
+        kl_sql__scan_init(&lexer, kl_slice_str(in->sql != NULL ? in->sql : ""));
+        for (kl_sql__scan(&lexer, &t); t.kind != KL_TOK_END && t.kind != KL_TOK_BAD; previous = t, t = next) {
+            kl_sql__scan(&lexer, &next);
+            bool is_name = t.kind == KL_TOK_WORD || t.kind == KL_TOK_IDENT;
+            if (!is_name || !kl_slice_ieq_str(kl_sql__tok_body(&t), c->name) || kl_slice_ieq_str(next.text, "is")) {
+                continue;
+            }
+            if (!kl_slice_eq_str(next.text, "=") ||
+                (previous.punct != ',' && !kl_slice_ieq_str(previous.text, "set"))) {
+                return false;
+            }
+            assigns = true;
+        }
+    }
+    return assigns;
+}
+
 enum kl_rc kl__backfill_note_query(
     struct kl__run *r, const struct kl_routine *routine, const struct kl_plan *p, struct kl_err *err) {
     if (p->kind != KL_PLAN_SELECT || p->access.pk != NULL || routine->is_trigger || !has_implicit_user(r)) {
@@ -313,15 +342,15 @@ enum kl_rc kl__backfill_note_query(
     AUTO_BACKFILLS sources = {0};
     const struct kl_table *t;
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        if (is_user_table(t)) {
-            add_all_columns(&sources, t);
+        bool is_partial =
+            is_user_table(t) && may_store(r, routine) && !kl__has_chosen_users(&r->stmts[r->current].session);
+        for (size_t k = 0; is_partial && k < t->n_cols; k++) {
+            add_column(&sources, t, t->cols[k].id);
+            sources.items[sources.n - 1].fingerprint =
+                only_assigns(routine, &t->cols[k]) ? KL__BACKFILL_ROUTINE_TARGET : KL__BACKFILL_ANY_TARGET;
         }
     }
-    for (size_t i = 0; i < sources.n; i++) {
-        sources.items[i].fingerprint = KL__BACKFILL_ANY_TARGET;
-    }
-    bool is_partial = sources.n > 0 && may_store(r, routine) && !kl__has_chosen_users(&r->stmts[r->current].session);
-    return is_partial ? store_partial(r, sources, err) : KL_OK;
+    return sources.n > 0 ? store_partial(r, sources, err) : KL_OK;
 }
 
 /* ---- statements over all users ---- */
@@ -477,11 +506,12 @@ static bool drops_source(const struct kl_plan *p, const struct kl_table *t, uint
         return p->table->id == t->id;
     }
     for (size_t i = 0; i < t->n_cols; i++) {
-        if (t->cols[i].id == column) {
-            return drops_column(p, t, &t->cols[i]);
+        if ((t->cols[i].id == column || column == KL__BACKFILL_LOST) && drops_column(p, t, &t->cols[i])) {
+            return true;
         }
     }
-    return p->kind == KL_PLAN_DROP_NAMESPACE && column == KL__BACKFILL_EXPORTED && kl_slice_eq_str(p->name, t->ns);
+    return p->kind == KL_PLAN_DROP_NAMESPACE && (column == KL__BACKFILL_EXPORTED || column == KL__BACKFILL_LOST) &&
+           kl_slice_eq_str(p->name, t->ns);
 }
 
 bool kl__backfill_concerns(const struct kl_plan *p) {
@@ -494,7 +524,8 @@ bool kl__backfill_concerns(const struct kl_plan *p) {
 }
 
 /* Fails because of a record, unless only the caller has rows left in its table. */
-static enum kl_rc reject_drop(struct kl__run *r, const struct kl_table *t, int64_t job, struct kl_err *err) {
+static enum kl_rc reject_drop(
+    struct kl__run *r, const struct kl_table *t, const struct kl__backfill *b, struct kl_err *err) {
     char bytes[8];
     struct kl_buf table = kl_buf_on(bytes, sizeof(bytes));
     kl_buf_le32(&table, t->id);
@@ -503,7 +534,17 @@ static enum kl_rc reject_drop(struct kl__run *r, const struct kl_table *t, int64
         return rc;
     }
 
-    bool is_running = job != 0 && kl__all_users_job_is_active(r->engine, job);
+    if (b->column == KL__BACKFILL_LOST) {
+        kl_fail_state(err, KL_E_UNSUPPORTED, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "cannot drop data of USER table %s, because a Raft group may have lost a backfill or its record",
+            t->qualified.ptr);
+        kl_err_hint(err,
+            "Check that the table's migrations have covered all users, and run ALTER TABLE %s DISMISS BACKFILL.",
+            t->qualified.ptr);
+        return KL_E_UNSUPPORTED;
+    }
+
+    bool is_running = b->job != 0 && kl__all_users_job_is_active(r->engine, b->job);
     kl_fail_state(err, KL_E_UNSUPPORTED, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
         "cannot drop data of USER table %s, because %s", t->qualified.ptr,
         is_running ? "an unfinished write over all users uses it"
@@ -541,7 +582,7 @@ enum kl_rc kl__backfill_check(struct kl__run *r, const struct kl_plan *p, struct
         const struct kl_table *t = kl_cat_table_by_id(cat, list.items[i].table);
         if (t != NULL && t != checked && drops_source(p, t, list.items[i].column) &&
             !is_repeated(r->open, &list.items[i])) {
-            rc = reject_drop(r, t, list.items[i].job, err);
+            rc = reject_drop(r, t, &list.items[i], err);
             checked = t;
         }
     }
@@ -568,7 +609,7 @@ static bool may_precede(
     }
 
     bool copies = read.n > 0 || (p->kind != KL_PLAN_DELETE && p->write->query != NULL);
-    bool is_recorded = later->fingerprint == KL__BACKFILL_ANY_TARGET;
+    bool is_recorded = later->fingerprint == KL__BACKFILL_ROUTINE_TARGET;
     for (size_t i = 0; !is_recorded && i < records->n; i++) { /* a rejected attempt of this write does not count */
         is_recorded = (records->items[i].fingerprint & (KL__BACKFILL_TARGET_MASK | KL__BACKFILL_UNCOMMITTED)) ==
                       kl__backfill_target(p);
@@ -605,7 +646,7 @@ enum kl_rc kl__backfill_check_write(struct kl__run *r, const struct kl__stmt *s,
     for (size_t i = 0; i < list.n; i++) {
         if (overwrites_source(p, &list.items[i]) && !is_repeated(r->open, &list.items[i]) &&
             !may_precede(p, &list.items[i], &list)) {
-            return reject_drop(r, p->table, list.items[i].job, err);
+            return reject_drop(r, p->table, &list.items[i], err);
         }
     }
     return KL_OK;

@@ -77,7 +77,8 @@ static bool reads_only(const struct kl_expr *e, unsigned slot) {
     return does;
 }
 
-/* Returns true if the filter of a simple write skips only rows that are already filled or have nothing to copy. */
+/* Returns true if the filter of a simple write skips only rows that have nothing to copy. A target that is not NULL
+ * may hold a default or a stale value. */
 static bool skips_no_values(const struct kl_plan *p, const struct kl_expr *e) {
     if (is_true(e)) {
         return true;
@@ -92,13 +93,28 @@ static bool skips_no_values(const struct kl_plan *p, const struct kl_expr *e) {
     if (p->kind != KL_PLAN_UPDATE || e->kind != KL_EXPR_KIND_IS || e->args[0]->kind != KL_EXPR_KIND_SLOT) {
         return false;
     }
-    if (e->op == KL_EXPR_IS_NULL) {
-        return kl__plan_assigns(p, e->args[0]->index);
-    }
     for (size_t i = 0; holds && i < p->dml->n_set; i++) {
         holds = reads_only(p->dml->set_exprs[i], e->args[0]->index);
     }
     return holds && e->op == KL_EXPR_IS_NOT_NULL;
+}
+
+static bool has_case_or_slot(const struct kl_expr *e, unsigned slot) {
+    bool has = e != NULL && (e->kind == KL_EXPR_KIND_CASE || (e->kind == KL_EXPR_KIND_SLOT && e->index == slot));
+    for (size_t i = 0; !has && e != NULL && i < e->n_args; i++) {
+        has = has_case_or_slot(e->args[i], slot);
+    }
+    return has;
+}
+
+/* Returns true if an assignment of a simple write may ignore its source in some rows. */
+static bool has_conditional_assignment(const struct kl_plan_dml *dml) {
+    for (size_t i = 0; i < dml->n_set; i++) {
+        if (!reads_only(dml->set_exprs[i], dml->set_cols[i]) && has_case_or_slot(dml->set_exprs[i], dml->set_cols[i])) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* Returns true if a query has a filter, which may be that of a view. */
@@ -111,8 +127,8 @@ static bool has_filter(const struct kl_plan *query) {
 }
 
 static bool begins_condition(const struct kl_tok *t, struct kl_lexer rest) {
-    static const char *const words[] = {
-        "where", "join", "using", "having", "limit", "offset", "fetch", "except", "intersect", "tablesample"};
+    static const char *const words[] = {"where", "join", "using", "having", "limit", "offset", "fetch", "except",
+        "intersect", "tablesample", "case", "coalesce"};
     for (size_t i = 0; t->kind == KL_TOK_WORD && i < KL_LEN(words); i++) {
         if (kl_slice_ieq_str(t->text, words[i])) {
             struct kl_tok next;
@@ -131,7 +147,9 @@ static uint64_t hash_statement(const struct kl__stmt *s, bool is_whole) {
     struct kl_tok t;
     kl_sql__scan_init(&lexer, s->inner);
     for (kl_sql__scan(&lexer, &t); t.kind != KL_TOK_END && t.kind != KL_TOK_BAD; kl_sql__scan(&lexer, &t)) {
-        if (t.punct != ';' && (hash != 0 || begins_condition(&t, lexer))) {
+        if (t.kind == KL_TOK_WORD && kl_slice_ieq_str(t.text, "where") && !begins_condition(&t, lexer)) {
+            kl_sql__scan(&lexer, &t); /* a repetition may add WHERE true */
+        } else if (t.punct != ';' && (hash != 0 || begins_condition(&t, lexer))) {
             hash = hash_text(hash, t.text, t.kind == KL_TOK_WORD);
             has_params |= t.kind == KL_TOK_PARAM;
         }
@@ -152,12 +170,13 @@ uint64_t kl__backfill_fingerprint(const struct kl__stmt *s, const struct kl_plan
         query = kl_plan_is_dml(p) ? p->write->query : p->query;
     }
     bool is_simple = query == NULL && p->kind != KL_PLAN_INSERT;
+    bool is_conditional = is_simple && has_conditional_assignment(p->dml);
     if (target == KL__BACKFILL_ANY_TARGET ||
-        (is_simple && p->access.pk == NULL && skips_no_values(p, p->dml->filter))) {
+        (is_simple && !is_conditional && p->access.pk == NULL && skips_no_values(p, p->dml->filter))) {
         return target;
     }
 
-    uint64_t hash = hash_statement(s, false);
+    uint64_t hash = hash_statement(s, is_conditional);
     if (hash == 0 && (query == NULL || has_filter(query))) {
         hash = hash_statement(s, true);
     }

@@ -200,6 +200,9 @@ static enum kl_rc remove_group(
         KL_TRY(p->force ? abandon_shards(e, b, p->group, err) : err->rc);
         kl_err_clear(err);
     }
+    if (p->force && kl__raft_group(e, p->group).state > KL__GROUP_JOINING) {
+        kl__backfills_put_lost(e, b);
+    }
     kl__raft_group_put(b, p->group, &(struct kl__raft_group){.state = KL__GROUP_ABSENT});
     return KL_OK;
 }

@@ -13,6 +13,7 @@
  *                         feed position | count u16 | (group u16 | state u8 | identity u32 | recoveries u32), ... |
  *                         own status | directory                                                  (see directory.c) */
 #include "raft/history.h"
+#include "storage/jobs/backfill_record.h"
 #include "cluster/sharding/move_internal.h"
 #include "commit/format_record.h"
 #include "storage/writer/cursors.h"
@@ -235,6 +236,7 @@ static enum kl_rc put_outcome(const struct survey *s, struct kl_batch *b, struct
     struct kl__raft_group own = kl__raft_group(e, 0);
     own.n_recoveries = s->number;
     kl__raft_group_put(b, 0, &own);
+    kl__backfills_put_lost(e, b);
     for (uint16_t group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
         if (s->record.is_removed[group]) {
             kl__raft_group_put(b, group, &(struct kl__raft_group){.state = KL__GROUP_ABSENT});

@@ -17,6 +17,7 @@
  *     groups/recovered   recoveries u32 | for each user shard: epoch u32 | is lost u8
  *     repair record      KL_META_TASK_STATE u8 | 0 u8 | table u32 be  ->  nothing */
 #include "cluster/sharding/move_internal.h"
+#include "storage/jobs/backfill_record.h"
 #include "commit/filter.h"
 #include "ddl/ddl_groups.h"
 #include "cluster/replica/replica.h"
@@ -260,6 +261,7 @@ static enum kl_rc admit_group(struct kl_engine *e, struct kl_batch *b, void *ctx
         record.n_recoveries = n_recoveries;
         kl__raft_group_put(b, call->group, &record);
         kl__cursors_begin_history(e, b);
+        kl__backfills_put_lost(e, b);
     }
     return kl__check_read(&call->body, err);
 }

@@ -21,7 +21,7 @@ bool kl__backfill_releases(const struct kl__backfill *done, const struct kl__bac
     bool covers_all = (done->fingerprint & ~KL__BACKFILL_TARGET_MASK) == 0;
     bool is_repetition = done->fingerprint == (record->fingerprint & ~KL__BACKFILL_UNCOMMITTED) ||
                          done->fingerprint == (record->fingerprint & KL__BACKFILL_TARGET_MASK) ||
-                         (record->fingerprint == KL__BACKFILL_ANY_TARGET && covers_all);
+                         ((record->fingerprint & KL__BACKFILL_TARGET_MASK) == KL__BACKFILL_ANY_TARGET && covers_all);
     return done->table == record->table &&
            (done->fingerprint == 0 || (is_repetition && done->column == record->column));
 }
@@ -234,6 +234,22 @@ enum kl_rc kl__backfills_gather(struct kl_engine *e, const struct kl_deadline *u
         all.items[i].job = 0; /* keeps an existing record unchanged */
     }
     return kl__backfills_store(e, &all, err);
+}
+
+void kl__backfills_put_lost(struct kl_engine *e, struct kl_batch *b) {
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        if (t->type == KL_TABLE_USER && kl_temporary_number(kl_slice_str(t->ns)) == 0) {
+            const struct kl__backfill lost = {
+                .table = t->id, .fingerprint = KL__BACKFILL_ANY_TARGET, .column = KL__BACKFILL_LOST};
+            char bytes[2 * RECORD_BYTES];
+            struct kl_buf record = kl_buf_on(bytes, sizeof(bytes));
+            encode(&lost, &record);
+            kl_batch_put(b, KL_CF_META, kl_slice(bytes, KEY_BYTES), kl_slice_from(kl_buf_view(&record), KEY_BYTES));
+        }
+    }
+    kl_cat_release(cat);
 }
 
 /* ---- backups ---- */

@@ -10,12 +10,15 @@
 
 #define KL__BACKFILL_TABLE UINT64_MAX          /* instead of a column: the statement uses the table's rows */
 #define KL__BACKFILL_EXPORTED (UINT64_MAX - 1) /* instead of a column: it copies them out of the namespace */
+#define KL__BACKFILL_LOST (UINT64_MAX - 2)     /* instead of a column: a group may have lost records of the table */
 
 /* The upper half of a fingerprint identifies the statement's target. The lower half is a hash of its conditions, or 0
  * if it covers every row. */
 #define KL__BACKFILL_TARGET_MASK (UINT64_MAX << 32)
 #define KL__BACKFILL_UNCOMMITTED 2ULL /* a flag in the lower half: the statement over all users has not committed */
 #define KL__BACKFILL_ANY_TARGET (1ULL << 32) /* the fingerprint of a query whose rows go to an unknown or new table */
+/* The same for a column that the query's routine only assigns, so that a repetition may overwrite it. */
+#define KL__BACKFILL_ROUTINE_TARGET (KL__BACKFILL_ANY_TARGET | 4)
 
 struct kl__backfill {
     uint32_t table;
@@ -46,6 +49,8 @@ enum kl_rc kl__backfills_delete(
 enum kl_rc kl__backfills_complete_job(struct kl_engine *e, int64_t number, struct kl_err *err);
 /* Stores the records of all groups in group 0, before a group is removed. */
 enum kl_rc kl__backfills_gather(struct kl_engine *e, const struct kl_deadline *until, struct kl_err *err);
+/* Adds a KL__BACKFILL_LOST record for each USER table to a batch of group 0. Does not block. */
+void kl__backfills_put_lost(struct kl_engine *e, struct kl_batch *b);
 
 /* Returns true if a key of KL_CF_META is that of a record. Does not block. */
 bool kl__backfill_is_key(struct kl_slice key);

@@ -232,6 +232,7 @@ async function loseFiles(t: TestContext) {
   }
   await one.kill();
   await soon(() => root.ok('CLUSTER REMOVE GROUP 1 FORCE'));
+  await root.all('ALTER TABLE a.by_user DISMISS BACKFILL; ALTER TABLE a.by_table DISMISS BACKFILL');
   await root.all('DROP TABLE a.by_user; DROP TABLE a.by_table; CREATE USER TABLE a.by_table (id INT)');
   assert.deepEqual(storages().sort(), ['by_table', 'by_user']);
   return { root, shard, storages };
@@ -335,6 +336,20 @@ test('writes for all users and DDL do not treat lost shards as empty', { tier: '
   await root.ok("RESTORE USER 'ann'");
   await runJob(root, `RESTORE USER 'ann' FROM '${backup}'`);
   await untilIds(await zero.login('ann'), [1, 2]);
+});
+
+test('the loss of a group does not release the source of its backfill', { tier: 'slow' }, async (t) => {
+  const { zero, one, root, move } = await start(t);
+  await (await zero.createUser('bob')).ok('INSERT INTO a.t VALUES (1, 1)');
+  await root.all("ALTER USER 'ann' SET ROLE dba; ALTER TABLE a.t ADD fresh INT");
+  await move(1);
+  await (await zero.login('ann')).ok('UPDATE a.t SET fresh = n WHERE true');
+  await one.kill();
+  await soon(() => root.ok('CLUSTER REMOVE GROUP 1 FORCE'));
+  for (const sql of ['ALTER TABLE a.t DROP n', 'DROP TABLE a.t', 'DROP NAMESPACE a CASCADE']) {
+    await root.fail(sql, undefined, /may have lost a backfill/);
+  }
+  await root.all('ALTER TABLE a.t DISMISS BACKFILL; DROP TABLE a.t');
 });
 
 for (const heir of [0, 2]) {

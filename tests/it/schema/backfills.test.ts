@@ -120,6 +120,9 @@ for (const script of [
   ['CREATE TEMP TABLE saved AS SELECT * FROM t'],
   ['SELECT * INTO rejected FROM t'],
   [fill, "EXECUTE AS ALL USERS (UPDATE t SET fresh = '' WHERE fresh IS NULL)"],
+  [fill, fillAll.replace('true', 'fresh IS NULL')],
+  [fill, fillAll.replace('= old', '= CASE WHEN id > 1 THEN old END')],
+  [fill, fillAll.replace('= old', '= coalesce(fresh, old)')],
   [fill, fillAll.replace('true', 'id = 9')],
   [fill, fillAll.replace('true', 'id < 1')],
   [fill, fillAll.replace('true', 'unused IS NOT NULL')],
@@ -174,6 +177,35 @@ test('a write over all users cannot destroy the source', { singleGroup: 'wide tr
   await isBlocked(clear.replace('NULL', 'fresh'));
 });
 
+test('a conditional backfill is released by its exact repetition', async () => {
+  for (const [sql, suffix] of [
+    ['UPDATE t SET fresh = old WHERE fresh IS NULL', ''],
+    ['UPDATE t SET fresh = CASE WHEN id > 0 THEN old END', 'WHERE true'],
+  ] as const) {
+    await setUp();
+    await db.rows(sql);
+    await root.ok(`EXECUTE AS ALL USERS (${sql} ${suffix})`);
+    await root.ok(drop);
+  }
+});
+
+test("a write over all users can overwrite a loop's target, but not its source", async () => {
+  for (const body of [
+    loop,
+    loop.replace('id, old FROM t', '* FROM t WHERE fresh IS NULL'),
+    loop.replace('id, old', '*').replace('r.old', 'r.old, old = NULL'),
+  ]) {
+    await setUp();
+    await db.rows(`DO ${body}`);
+    await isBlocked('EXECUTE AS ALL USERS (UPDATE t SET old = fresh WHERE true)');
+
+    await setUp(); // the rejected write has a record too
+    await db.rows(`DO ${body}`);
+    await root.ok(fillAll);
+    await root.ok(drop);
+  }
+});
+
 test('a backup contains the records', async () => {
   await setUp();
   await root.ok(fill);
@@ -195,7 +227,7 @@ test('a record survives a crash, a rename and other backfills', async () => {
   await root.ok('ALTER TABLE t RENAME old TO former');
   await isBlocked('ALTER TABLE t DROP former');
 
-  await root.ok('EXECUTE AS ALL USERS (UPDATE t SET fresh = former WHERE fresh IS NULL)');
+  await root.ok('EXECUTE AS ALL USERS (UPDATE t SET fresh = former WHERE former IS NOT NULL)');
   await root.ok('ALTER TABLE t DROP former');
   assert.equal(await ann.value('SELECT fresh FROM t'), 'text');
 });
