@@ -591,7 +591,15 @@ enum kl_rc kl__check_unfetched_rows(const struct kl__txn *x, const struct kl__st
     const struct kl__run *r = x->run;
     const struct kl_plan *p = s->bound.plan;
     uint32_t limit = r->request->block.max_rows;
-    if (limit == 0 || r->ctx.routines == NULL || r->do_block != NULL || s->step != NULL) {
+    if (limit == 0 || r->do_block != NULL || s->step != NULL) {
+        return KL_OK;
+    }
+    if (kl__plan_locks_rows(p) && count_result_rows(x) > limit) {
+        kl_fail(err, KL_E_UNSUPPORTED, "a query that locks rows cannot exceed the driver's row limit of %u", limit);
+        kl_err_hint(err, "Add LIMIT to the query, or fetch all rows at once.");
+        return KL_E_UNSUPPORTED;
+    }
+    if (r->ctx.routines == NULL) {
         return KL_OK;
     }
 

@@ -216,3 +216,18 @@ test("a function never writes for rows beyond a driver's row limit", async () =>
     assert.equal(await here.value('SELECT count(*) FROM log'), `${writes}`, sql);
   }
 });
+
+test('a query does not lock rows that the client may never fetch', async () => {
+  await here.rows(RESET);
+  const sql = 'SELECT id FROM plans FOR UPDATE SKIP LOCKED';
+  for (const [text, limit, expected] of [
+    [sql, 1, 'E 0A000'],
+    [sql, 2, 's'],
+    [`${sql} LIMIT 1`, 1, 's'],
+    [`DECLARE c CURSOR FOR ${sql}`, 0, 'E 0A000'],
+  ] as const) {
+    await here.rows('BEGIN');
+    assert.equal((await here.exec(parse(text), bind(), execute('', limit), sync)).at(-2), expected, text);
+    await here.rows('ROLLBACK');
+  }
+});
