@@ -6,9 +6,10 @@
 
 /* Returns a strictly increasing timestamp for a change, and raises the shard's highest _seq to match that timestamp.
  * The highest _seq survives a restart and is replicated, and the next leader's first_id exceeds it. Later timestamps
- * are therefore higher even if the clock is set back. */
+ * are therefore higher even if the clock is set back. A standalone server sets its floor at startup (module.c). */
 int64_t kl__history_time(struct kl_engine *e, struct kl__shard *s) {
-    int64_t now = KL_MAX(kl_clock_wall_us(), (kl_snowflake_ms(e->first_id) + 1) * 1000), last = e->last_change_us;
+    int64_t floor_us = e->options.follows ? (kl_snowflake_ms(e->first_id) + 1) * 1000 : 0;
+    int64_t now = KL_MAX(kl_clock_wall_us(), floor_us), last = e->last_change_us;
     while (!atomic_compare_exchange_weak(&e->last_change_us, &last, KL_MAX(now, last + 1))) {
     }
     now = KL_MAX(now, last + 1);

@@ -71,6 +71,16 @@ test('each start from a copy and each restore of a topic skips ahead', async (t)
   assert.equal(await publish(server, 2), 1);
 });
 
+test('row history follows the clock after a restart with ids that are ahead', async (t) => {
+  const server = await start(t);
+  await server.root().all("CREATE TABLE a.h (id INT PRIMARY KEY) WITH (HISTORY = '1 day'); INSERT INTO a.h VALUES (1)");
+  const revert = await save(server, true);
+  await revert();
+  await server.restart();
+  await server.root().ok('INSERT INTO a.h VALUES (2)');
+  assert.equal(Number(await server.root().value('SELECT count(*) FROM system.changes WHERE changed_at <= now()')), 2);
+});
+
 for (const durability of ['sync', 'async']) {
   const event = durability === 'sync' ? 'a start from a copy' : 'a crash with "async"';
   test(`${event} invalidates the cursors that follow a lost large commit`, { tier: 'slow' }, async (t) => {
