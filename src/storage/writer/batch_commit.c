@@ -11,6 +11,7 @@
  * (matcher.h). */
 #include "storage/writer/batch_commit.h"
 
+#include "base/fault.h"
 #include "storage/writer/account_metadata.h"
 #include "storage/writer/channels.h"
 #include "storage/writer/feed.h"
@@ -415,6 +416,21 @@ static void flush_batch(struct kl__writer *w, enum flush_mode mode) {
         c.rc = kl__replicate(w->engine, c.commits, c.n, &c.err);
     }
     end_commit(w, &c, mode);
+}
+
+bool kl__writer_commit_messages(struct kl__writer *w) {
+    KL_ASSERT(w->first == NULL && kl__pipeline_is_empty(w));
+    struct kl__batch_commit c;
+    begin_commit(w, FLUSH_OWN, &c);
+    w->n_changes = 0;
+    if (c.rc == KL_OK && kl_fault("stream.publish")) {
+        c.rc = kl_fail(&c.err, KL_E_DISK_FULL, "the disk is full");
+    }
+    if (c.rc == KL_OK && c.n > 0) {
+        c.rc = kl__replicate(w->engine, c.commits, c.n, &c.err);
+    }
+    end_commit(w, &c, FLUSH_OWN);
+    return c.rc == KL_OK;
 }
 
 void kl__writer_submit(struct kl__writer *w) { flush_batch(w, FLUSH_DEFERRED); }

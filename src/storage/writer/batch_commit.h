@@ -1,4 +1,4 @@
-/* The functions of batch_commit.c that only writer.c uses. writer.h declares the others. */
+/* The functions of batch_commit.c that only this directory uses. writer.h declares the others. */
 #ifndef KL_STORAGE_WRITER_BATCH_COMMIT_H
 #define KL_STORAGE_WRITER_BATCH_COMMIT_H
 
@@ -9,6 +9,9 @@ void kl__writer_end_due_commits(struct kl__writer *w);
 /* Finishes the batch's commands, except those that still wait for work caused by the commit (n_holds). Posts one list
  * per event loop, so that many clients cost only one lock and one wakeup. */
 void kl__finish_commands(struct kl__cmd *c);
+/* Commits only the topic messages of the recorded changes, and discards those changes. The caller must have flushed the
+ * writer before it recorded them. Returns false if the commit has failed, or its outcome is unknown. */
+bool kl__writer_commit_messages(struct kl__writer *w);
 /* Wakes the thread that waits for a kl__awaited. This is the `finish` callback of such a command. */
 void kl__awaited_finish(struct kl_task *t);
 

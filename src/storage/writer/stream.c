@@ -17,6 +17,7 @@
  * full, and rows of the largest holders are evicted afterwards (stream_evict.c).
  *
  * In a cluster, only the leader expires and evicts rows, and the followers apply its changes (stream_relay.c). */
+#include "storage/writer/batch_commit.h"
 #include "storage/writer/shard_map.h"
 #include "storage/writer/stream_cursor.h"
 #include "storage/writer/stream_rows.h"
@@ -33,6 +34,7 @@
 #define GUARANTEED_PARTS 16 /* every user is guaranteed at least stream_max_bytes divided by this value */
 /* Until eviction catches up, STREAM tables may exceed their memory limit by stream_max_bytes divided by this value. */
 #define EXCESS_PARTS 8
+#define RETRY_NS 500000000 /* pause after a failed commit of the topic messages for expired rows */
 
 struct share {
     uint64_t rows, bytes;
@@ -72,7 +74,9 @@ void kl__streams_free(struct kl__streams *s) {
 
 /* ---- the expiry heap, ordered by the deadline of each partition's first row ---- */
 
-static int64_t part_due(struct kl__ring *p) { return p->count > 0 ? kl__ring_at(p, 0)->deadline_ns : INT64_MAX; }
+static int64_t part_due(struct kl__ring *p) {
+    return p->count > 0 ? KL_MAX(kl__ring_at(p, 0)->deadline_ns, p->retry_ns) : INT64_MAX;
+}
 
 static void heap_swap(struct kl__streams *s, size_t a, size_t b) {
     struct kl__ring *t = s->heap[a];
@@ -278,13 +282,17 @@ static void record_deletion(struct kl__writer *w, struct kl_change c, const stru
     (void)kl__writer_change(w, &c, NULL);
 }
 
-/* Records the deletion of an expired or evicted row, and relays it to the followers. */
-static void record_eviction(
-    struct kl__streams *s, struct kl__writer *w, struct kl__ring *p, const struct kl__ring_row *r) {
-    const struct kl_change c = {.table = p->table,
+static struct kl_change eviction_from(struct kl__streams *s, struct kl__writer *w, const struct kl__ring *p) {
+    return (struct kl_change){.table = p->table,
         .shard = s->shard,
         .user = kl_arena_dup(&w->drain, kl_slice(p->user, p->user_len)),
         .seq = kl_snowflake_next(s->engine->options.ids)};
+}
+
+/* Records the deletion of an expired or evicted row, and relays it to the followers. */
+static void record_eviction(
+    struct kl__streams *s, struct kl__writer *w, struct kl__ring *p, const struct kl__ring_row *r) {
+    const struct kl_change c = eviction_from(s, w, p);
     record_deletion(w, c, r);
     if (s->listener != NULL) {
         s->listener->removed(s, p, r->seq, c.seq);
@@ -629,6 +637,79 @@ int64_t kl__stream_gc_horizon(struct kl__streams *s, uint32_t table, struct kl_s
     return seq;
 }
 
+/* ---- expiry and eviction ---- */
+
+/* Rows of tables with a source ON DELETE. No client would learn of a failed commit, so they are removed only after
+ * their messages have been committed. Until then, the followers keep them too. */
+struct removals {
+    struct removal {
+        struct kl__ring *ring; /* holds a reference */
+        int64_t seq;
+    } * items;
+    size_t n, cap;
+};
+
+static bool publishes_deletions(const struct kl__writer *w, const struct kl__ring *p) {
+    return kl_publisher_wants_op(w->publisher, p->table_id, KL_CHANGE_DELETE);
+}
+
+static void add_removal(struct removals *list, struct kl__ring *p, const struct kl__ring_row *r) {
+    KL_GROW(list->items, list->cap, list->n + 1);
+    list->items[list->n++] = (struct removal){p, r->seq};
+    p->refs++;
+}
+
+/* Commits the messages, removes the rows if that succeeds, and frees the list. The caller holds no lock. */
+static bool publish_and_remove(struct kl__streams *s, struct kl__writer *w, struct removals list) {
+    kl__writer_flush(w);
+    for (const struct removal *x = list.items; x < list.items + list.n; x++) {
+        record_deletion(w, eviction_from(s, w, x->ring), find_row(x->ring, x->seq));
+    }
+    bool is_committed = kl__writer_commit_messages(w);
+
+    pthread_rwlock_wrlock(&s->lock);
+    for (const struct removal *x = list.items; x < list.items + list.n; x++) {
+        struct kl__ring_row *r = find_row(x->ring, x->seq);
+        if (is_committed) {
+            record_eviction(s, w, x->ring, r);
+            drop_row(s, x->ring, r);
+        } else {
+            x->ring->retry_ns = kl_clock_mono_ns() + RETRY_NS;
+        }
+        heap_fix(s, x->ring->heap_at);
+        if (x->ring->count == 0) {
+            part_remove(s, x->ring);
+        }
+    }
+    pthread_rwlock_unlock(&s->lock);
+
+    w->no_messages = true;
+    kl__writer_flush(w);
+    w->no_messages = false;
+    for (size_t i = 0; i < list.n; i++) {
+        kl__ring_unref(list.items[i].ring);
+    }
+    free(list.items);
+    return is_committed;
+}
+
+/* Lists the expired rows that need messages, in the partitions at and below position `at` of the heap. */
+static void list_expired(
+    struct kl__streams *s, struct kl__writer *w, size_t at, int64_t now_ns, struct removals *list) {
+    if (at >= s->n_heap || part_due(s->heap[at]) > now_ns || list->n == KL__STREAM_STEP_ROWS) {
+        return;
+    }
+    struct kl__ring *p = s->heap[at];
+    size_t count = publishes_deletions(w, p) ? p->count : 0;
+    for (size_t i = 0; i < count && list->n < KL__STREAM_STEP_ROWS && kl__ring_at(p, i)->deadline_ns <= now_ns; i++) {
+        if (kl__ring_at(p, i)->bytes != NULL) {
+            add_removal(list, p, kl__ring_at(p, i));
+        }
+    }
+    list_expired(s, w, 2 * at + 1, now_ns, list);
+    list_expired(s, w, 2 * at + 2, now_ns, list);
+}
+
 /* Removes up to KL__STREAM_STEP_ROWS expired rows, and returns the shard's next deadline. */
 static int64_t expire_shard(struct kl__streams *s, struct kl__writer *w, int64_t now_ns) {
     if (s->n_heap == 0 || s->engine->follows || !kl__serves_shard(s->engine, s->shard)) {
@@ -637,6 +718,13 @@ static int64_t expire_shard(struct kl__streams *s, struct kl__writer *w, int64_t
     size_t left = KL__STREAM_STEP_ROWS;
     while (left > 0 && s->n_heap > 0 && part_due(s->heap[0]) <= now_ns) {
         struct kl__ring *p = s->heap[0];
+        if (publishes_deletions(w, p)) {
+            struct removals list = {0};
+            list_expired(s, w, 0, now_ns, &list);
+            left -= KL_MIN(left, list.n);
+            publish_and_remove(s, w, list);
+            continue;
+        }
         pthread_rwlock_wrlock(&s->lock);
         for (; left > 0 && p->count > 0 && kl__ring_at(p, 0)->deadline_ns <= now_ns; left--) {
             record_eviction(s, w, p, kl__ring_at(p, 0));
@@ -725,10 +813,11 @@ struct eviction {
     struct kl__writer *writer;
     uint64_t above, target;
     size_t rows_left;
+    struct removals removals; /* the rows of one user in one partition, with which the call ends */
 };
 
 static bool wants_more(const struct kl__streams *s, const struct eviction *x) {
-    return x->rows_left > 0 && s->engine->streams.bytes > x->target;
+    return x->rows_left > 0 && x->removals.n == 0 && s->engine->streams.bytes > x->target;
 }
 
 /* Evicts rows of one user from a partition. `name` is copied first, because evicting a row may free it. */
@@ -737,12 +826,25 @@ static void evict_user(struct kl__streams *s, struct eviction *x, struct kl__rin
     KL_ASSERT(name.len <= sizeof(copy));
     struct kl_slice user = kl_slice(memcpy(copy, name.ptr, name.len), name.len);
     struct kl_slice author = p->user_len == 0 ? user : KL_SLICE_NONE;
+    if (publishes_deletions(x->writer, p)) {
+        uint64_t held = kl__stream_held(s, user), total = s->engine->streams.bytes, freed = 0;
+        size_t i = wants_more(s, x) ? kl__ring_first_from(p, share_of(p, author).from_seq) : p->count;
+        for (; i < p->count && x->removals.n < x->rows_left && held > x->above + freed && total > x->target + freed;
+             i++) {
+            const struct kl__ring_row *r = kl__ring_at(p, i);
+            if (r->bytes != NULL && kl_slice_eq(kl__ring_author(r), author)) {
+                add_removal(&x->removals, p, r);
+                freed += r->len + r->key_len + r->author_len + sizeof(*r);
+            }
+        }
+        return;
+    }
     for (; wants_more(s, x) && kl__stream_held(s, user) > x->above && share_of(p, author).rows > 0; x->rows_left--) {
         evict_oldest(s, x->writer, p, author);
     }
 }
 
-void kl__streams_evict(struct kl__streams *s, struct kl__writer *w, uint64_t above, uint64_t target) {
+bool kl__streams_evict(struct kl__streams *s, struct kl__writer *w, uint64_t above, uint64_t target) {
     struct eviction x = {.writer = w, .above = above, .target = target, .rows_left = KL__STREAM_STEP_ROWS};
     const struct kl_map_entry *en, *share;
     pthread_rwlock_wrlock(&s->lock);
@@ -767,6 +869,7 @@ void kl__streams_evict(struct kl__streams *s, struct kl__writer *w, uint64_t abo
         }
     }
     pthread_rwlock_unlock(&s->lock);
+    return x.removals.n == 0 || publish_and_remove(s, w, x.removals);
 }
 
 bool kl__streams_any(struct kl__streams *s, uint32_t table) {

@@ -40,6 +40,7 @@ struct kl__ring {
     struct kl_map shares;
     uint64_t bytes;                         /* memory used by the rows, as counted against stream_max_bytes */
     int64_t gc_horizon;                     /* highest _seq of any removed row */
+    int64_t retry_ns;                       /* no row is swept before this time, because a commit has failed */
     size_t heap_at;                         /* position in the expiry heap */
     struct kl__ring *next_removed;          /* next in the list of detached partitions that are waiting to be freed */
     LIST_HEAD(, kl__stream_cursor) cursors; /* open cursors; see stream_cursor.c */
@@ -107,8 +108,8 @@ void kl__ring_unref(struct kl__ring *p);
 uint64_t kl__stream_held(const struct kl__streams *s, struct kl_slice user);
 /* Evicts the oldest rows of users who hold more than `above` bytes in this shard. Stops when no user exceeds that
  * amount, the server's total is down to `target` bytes, or KL__STREAM_STEP_ROWS rows have been evicted. Notifies the
- * listener. */
-void kl__streams_evict(struct kl__streams *s, struct kl__writer *w, uint64_t above, uint64_t target);
+ * listener. Returns false if rows remain because their topic messages could not be committed. */
+bool kl__streams_evict(struct kl__streams *s, struct kl__writer *w, uint64_t above, uint64_t target);
 
 /* ---- stream_evict.c ---- */
 

@@ -25,13 +25,17 @@ static void run_round(struct kl_shard_call *call) {
     struct kl__writer *w = kl__writer_current();
     struct kl_engine *e = w->engine;
     uint64_t limit = e->options.stream_max_bytes;
+    bool may_continue = true; /* otherwise, the next write tries again */
     if (!e->follows && kl__serves_shard(e, call->shard)) {
-        kl__streams_evict(kl__shard(e, call->shard)->streams, w, r->largest * 3 / 4, limit - limit / SPARE_PARTS);
+        may_continue =
+            kl__streams_evict(kl__shard(e, call->shard)->streams, w, r->largest * 3 / 4, limit - limit / SPARE_PARTS);
         kl__writer_flush(w);
     }
     free(r);
     e->streams.evicting = false;
-    kl__streams_start_eviction(e);
+    if (may_continue) {
+        kl__streams_start_eviction(e);
+    }
 }
 
 /* Finds the user who holds the most memory, and stores that user's shard and size in *r. */
