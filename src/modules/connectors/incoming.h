@@ -41,6 +41,7 @@ struct kl_connector__message {
     struct kl_slice key, value; /* ptr is NULL if absent */
     bool has_new_key;           /* Debezium has marked this deletion as the first half of a change of the key */
     bool keeps_key;             /* Debezium's headers are present, and this is not the second half */
+    bool has_insertion;         /* this deletion is applied together with the second half */
     bool joins_previous;        /* the message is applied or rejected together with the previous one of its batch */
 };
 /* Finds the target of an incoming connector, and checks it against the options. Sets one of the results to an object

@@ -87,6 +87,7 @@ void kl_connector__join_key_changes(struct kl_connector__message *messages, size
         for (size_t i = 0; i < n; i++) {
             for (struct entry *e = is_ready(&entries[i]) ? &entries[i] : NULL; e != NULL; e = e->next_part) {
                 e->is_placed = true;
+                e->message.has_insertion = e->next_part != NULL;
                 messages[n_placed++] = e->message;
             }
         }

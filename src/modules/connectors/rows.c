@@ -22,14 +22,16 @@
 #define STATEMENT_PARAMS 4000
 /* PostgreSQL moves the largest values out of a row that exceeds 2 kB, which rarely includes a smaller one than this. */
 #define LARGE_VALUE_BYTES 256
-#define FILLER_BYTES_MAX 64 /* instead of an old value, a deletion can have NULL, an empty value or the default */
+#define INLINE_VALUE_BYTES 20 /* it never moves a value of this size, because the pointer would save no space */
+#define FILLER_BYTES_MAX 64   /* instead of an old value, a deletion can have NULL, an empty value or the default */
 
 /* How a partial change treats a column. */
 enum availability {
     AVAILABLE,
     UNCHANGED,
-    UNCHANGED_OR_NULL, /* can be applied only if the stored value is NULL, because both meanings then agree */
-    OMITTED_IF_LARGE,  /* a deletion can be applied only if the stored value is not large */
+    UNCHANGED_OR_NULL,     /* can be applied only if the stored value is NULL, because both meanings then agree */
+    OMITTED_IF_LARGE,      /* a deletion can be applied only if the stored value is not large */
+    OMITTED_UNLESS_INLINE, /* the same, if no insertion in the transaction would reveal the loss of a smaller value */
 };
 
 struct change {
@@ -47,6 +49,7 @@ struct image {
     bool may_be_partial;     /* placeholders are not ordinary values */
     bool has_ambiguous_null; /* see kl_connector__lacks_placeholder */
     bool has_new_key;        /* the row is deleted because its key has changed */
+    bool has_insertion;      /* see struct kl_connector__message */
     bool may_have_new_key;   /* the row is deleted, and the headers do not rule out that reason */
 };
 
@@ -251,6 +254,17 @@ static bool protects_large_value(const struct kl_connector__rows *rows, const st
     return is_omitted && (image->has_new_key || kl_connector__lacks_placeholder(column, rows->field_schemas[i]));
 }
 
+/* Returns true if the first half of a key change has arrived alone, and has no value for a column of variable size. */
+static bool protects_small_value(const struct kl_connector__rows *rows, const struct image *image, size_t i) {
+    const struct kl_copy_cell *cell = &rows->reader.cells[i];
+    unsigned type = rows->table->cols[i].type.id;
+    bool is_variable = type == KL_T_TEXT || type == KL_T_BYTES || type == KL_T_JSON || type == KL_T_ARRAY;
+    /* The text of a real value has at most twice the length of its string, so a longer stored value differs from it. */
+    bool is_short_string = cell->text.len > 0 && cell->text.ptr[0] == '"' && cell->text.len <= INLINE_VALUE_BYTES / 2;
+    return image->has_new_key && !image->has_insertion && is_variable &&
+           (cell->kind == KL_COPY_NULL || kl_slice_eq_str(cell->text, "[]") || is_short_string);
+}
+
 /* Adds the values that the change does not have yet, and sets its key if that is then complete. */
 static enum kl_rc parse_values(struct kl_connector__rows *rows, const struct image *image, bool only_key,
     struct change *change, struct kl_err *err) {
@@ -262,7 +276,8 @@ static enum kl_rc parse_values(struct kl_connector__rows *rows, const struct ima
     for (size_t i = 0; i < table->n_cols; i++) {
         const struct kl_copy_cell *cell = &rows->reader.cells[i];
         if (protects_large_value(rows, image, i)) {
-            KL_TRY(mark_partial(rows, change, i, OMITTED_IF_LARGE, err));
+            bool is_strict = protects_small_value(rows, image, i);
+            KL_TRY(mark_partial(rows, change, i, is_strict ? OMITTED_UNLESS_INLINE : OMITTED_IF_LARGE, err));
         }
         bool is_needed =
             !only_key || table->cols[i].pk_pos > 0 || (image->has_ambiguous_null && cell->kind == KL_COPY_NULL);
@@ -397,6 +412,7 @@ static enum kl_rc parse_envelope(struct kl_connector__rows *rows, const struct k
         after.may_be_partial &= op.ptr[1] != 'c' || !message->keeps_key;
         after.has_ambiguous_null = op.ptr[1] == 'u' && kl_json_kind(before.object) != KL_JSON_OBJECT;
         before.has_ambiguous_null = before.has_new_key = op.ptr[1] == 'd' && message->has_new_key;
+        before.has_insertion = message->has_insertion;
         before.may_have_new_key = op.ptr[1] == 'd' && (message->has_new_key || !message->keeps_key);
     }
 
@@ -498,9 +514,10 @@ static void put_check(struct builder *b, const struct change *change) {
         if (change->partial[i] == UNCHANGED_OR_NULL) {
             put_name(b->sql, " AND ", b->table->cols[i].name);
             kl_buf_puts(b->sql, " IS NULL");
-        } else if (change->partial[i] == OMITTED_IF_LARGE) {
+        } else if (change->partial[i] == OMITTED_IF_LARGE || change->partial[i] == OMITTED_UNLESS_INLINE) {
             put_name(b->sql, " AND coalesce(octet_length(", b->table->cols[i].name);
-            kl_buf_printf(b->sql, "::text), 0) <= %d", LARGE_VALUE_BYTES);
+            kl_buf_printf(b->sql, "::text), 0) <= %d",
+                change->partial[i] == OMITTED_IF_LARGE ? LARGE_VALUE_BYTES : INLINE_VALUE_BYTES);
         }
     }
     kl_buf_putc(b->sql, ')');

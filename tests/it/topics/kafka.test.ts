@@ -234,6 +234,16 @@ describe('Kafka', { concurrency: true }, () => {
   const keyTable = `CREATE SHARED TABLE k.t (id INT PRIMARY KEY, body TEXT);
     INSERT INTO k.t SELECT i, 'old' FROM generate_series(1, 4) AS g(i)`;
 
+  test('half of a key change does not delete a value that the other half may omit', async (t) => {
+    const body = 'x'.repeat(21);
+    const { kafka, root, create, until } = await setUp(t, keyTable.replace('old', body));
+    const messages = [envelope('d', 1, 1), envelope('c', 1, 11, body), envelope('d', 2, 2, body), envelope('d', 3, 3)];
+    await kafka.produce('t', messages, '-H', '__debezium.newkey={"id":9}', '-X', 'linger.ms=100');
+    await create('FROM KAFKA TO TABLE k.t', "format = 'debezium'");
+    await until({ state: 'failed', last_error: /offset 3 .*REPLICA IDENTITY FULL/ });
+    assert.deepEqual(await root.rows('SELECT id FROM k.t ORDER BY id'), [[3], [4], [11]]);
+  });
+
   test('a connector stops before the deletion of a rejected key change, also at the end of a batch', async (t) => {
     const { kafka, root, create, until } = await setUp(t, keyTable);
     const ids = async () => (await root.rows('SELECT id FROM k.t WHERE id < 100 ORDER BY id')).join();
