@@ -8,6 +8,8 @@
 #include "sql/depend/function_body.h"
 #include "sql/settings/settings.h"
 
+#include <ctype.h>
+
 static bool is_exempt(const struct kl_parser *p) {
     return kl_slice_starts_with(p->stmt, KL_S(KL_SQL_CREATE_UNCHECKED));
 }
@@ -181,6 +183,8 @@ enum kl_rc kl_sql__check_new_function(struct kl_parser *p, const struct kl_funct
 
 /* ---- the type of auth.uid() ---- */
 
+#define CALLERS_MAX 256 /* the body is compiled for each call */
+
 static bool yields_user_id(const struct kl_expr *e) {
     return kl_expr_is_user_id(e->kind == KL_EXPR_KIND_CAST ? e->args[0] : e);
 }
@@ -202,7 +206,8 @@ static enum kl_rc compile_for_trigger(struct kl_compiler *c, const struct kl_fun
     for (size_t i = 0; i < kl_cat_n_tables(c->ctx->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(c->ctx->cat, i);
         for (size_t k = 0; k < t->n_triggers; k++) {
-            if (kl_cat_function(c->ctx->cat, t->triggers[k].function, "") == f) {
+            const struct kl_function *stored = kl_cat_function(c->ctx->cat, t->triggers[k].function, "");
+            if (stored != NULL && stored->name == f->name) { /* f may be a shallow copy */
                 c->table = t;
                 c->event = KL_TRIGGER_UPDATE;
                 c->is_trigger = true;
@@ -214,23 +219,20 @@ static enum kl_rc compile_for_trigger(struct kl_compiler *c, const struct kl_fun
     return KL_E_NOT_FOUND;
 }
 
-bool kl_sql_function_has_uuid_caller(const struct kl_cat *cat, const char *ns, const struct kl_function *f) {
+/* Returns KL_CALLER_UUID if any call in the body is a UUID, and KL_CALLER_UNKNOWN if no call can be bound. */
+static enum kl_caller_type bind_callers(const struct kl_cat *cat, const char *ns, const struct kl_function *f) {
     const struct kl_session admin = {.role = KL_ROLE_SYSTEM, .actor_role = KL_ROLE_SYSTEM, .ns = kl_slice_str(ns)};
     const struct kl_sql_ctx ctx = {.cat = (struct kl_cat *)cat, .session = &admin, .dialect = KL_DIALECT_POSTGRES};
     __attribute__((cleanup(kl_arena_deinit))) struct kl_arena arena;
     struct kl_err ignored = {0};
     struct kl_function_header h;
     kl_arena_init(&arena, 0);
-    if (strcasestr(f->definition, "auth") == NULL ||
-        kl_sql_function_header(f->definition, &arena, &h, &ignored) != KL_OK) {
-        return false;
+    if (kl_sql_function_header(f->definition, &arena, &h, &ignored) != KL_OK) {
+        return KL_CALLER_UNKNOWN;
     }
 
-    /* The binder does not see the conversions of an SQL function's result and of defaults. */
+    /* The binder does not see the conversion of an SQL function's result. */
     bool is_uuid = false, returns_user_id = false;
-    for (const struct kl_function_parameter *p = h.parameters; p < h.parameters + h.n_parameters; p++) {
-        is_uuid |= strcasecmp(p->type, "uuid") == 0 && kl_slice_ieq_str(p->default_sql, "auth.uid()");
-    }
 
     struct kl_compiler c = {.ctx = &ctx, .ns = ns, .bind_expr = kl_sql__bind_expr, .arena = &arena, .err = &ignored};
     struct kl_uses uses;
@@ -254,6 +256,60 @@ bool kl_sql_function_has_uuid_caller(const struct kl_cat *cat, const char *ns, c
     for (size_t i = 0; i < uses.n_user_ids; i++) {
         is_uuid |= uses.user_ids[i].is_uuid;
     }
+    enum kl_caller_type other = uses.n_user_ids > 0 ? KL_CALLER_TEXT : KL_CALLER_UNKNOWN;
     kl_uses_deinit(&uses);
-    return is_uuid;
+    return is_uuid ? KL_CALLER_UUID : other;
+}
+
+/* Consumes *text through its next auth.uid(), even one in a string, and returns that call or an empty slice. */
+static struct kl_slice next_caller(struct kl_slice *text) {
+    for (; text->len > 0; *text = kl_slice_from(*text, 1)) {
+        const char *wanted = "auth.uid()";
+        size_t n = text->ptr[0] == '"';
+        for (size_t first = n; n < text->len && *wanted != '\0'; n++) {
+            unsigned char c = (unsigned char)text->ptr[n];
+            if (tolower(c) == *wanted) {
+                wanted++;
+            } else if (n == first || (c != '"' && !isspace(c))) {
+                break;
+            }
+        }
+        if (*wanted == '\0') {
+            struct kl_slice call = kl_slice_head(*text, n);
+            *text = kl_slice_from(*text, n);
+            return call;
+        }
+    }
+    return KL_SLICE_NONE;
+}
+
+static size_t count_callers(struct kl_slice text) {
+    size_t n = 0;
+    while (next_caller(&text).len > 0) {
+        n++;
+    }
+    return n;
+}
+
+enum kl_caller_type kl_sql_caller_type(
+    const struct kl_cat *cat, const char *ns, const struct kl_function *f, struct kl_slice rest) {
+    size_t n = count_callers(kl_slice_str(f->definition)), n_later = count_callers(rest);
+    if (n > CALLERS_MAX) {
+        return KL_CALLER_UNKNOWN;
+    }
+    if (bind_callers(cat, ns, f) != KL_CALLER_UUID) {
+        return KL_CALLER_TEXT;
+    }
+
+    /* The compiler reports no positions in the body, so it receives a copy in which the other calls are NULL. */
+    kl_autofree char *definition = kl_xstrdup(f->definition);
+    for (struct kl_slice text = kl_slice_str(definition); n-- > 0;) {
+        struct kl_slice call = next_caller(&text);
+        if (n != n_later) {
+            memcpy(memset(definition + (call.ptr - definition), ' ', call.len), "NULL", 4);
+        }
+    }
+    struct kl_function copy = *f;
+    copy.definition = definition;
+    return bind_callers(cat, ns, &copy);
 }

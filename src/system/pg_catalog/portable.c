@@ -51,7 +51,8 @@ struct rewriter {
     const struct kl__pg_catalog *catalog;
     const struct kl_definition *definition;
     bool is_definer;
-    bool has_uuids;   /* every call of auth.uid() is a UUID */
+    const struct kl_function *function; /* set if the text is its body */
+    bool has_uuids;                     /* every call of auth.uid() is a UUID */
     int next_user_id; /* in a WHEN condition, the lowest bound_location of the remaining calls of auth.uid() */
     struct kl_uses uses;
     size_t next_use; /* the uses before this index precede the current token */
@@ -121,6 +122,17 @@ static bool is_uuid_at(struct rewriter *w, const struct kl_tok *token) {
         is_uuid = w->uses.user_ids[i].is_uuid && w->uses.user_ids[i].location == location_of(w, token);
     }
     return is_uuid;
+}
+
+/* Returns the replacement for the call of auth.uid() that starts at the token and has just been consumed. */
+static const char *user_id_at(struct rewriter *w, const struct kl_tok *token) {
+    if (w->function == NULL) {
+        return is_uuid_at(w, token) ? USER_UUID : USER_ID;
+    }
+    /* If the type is unknown, an id that is not a UUID must raise an error instead of becoming NULL. */
+    static const char *const sql[] = {
+        [KL_CALLER_UNKNOWN] = "CAST(" USER_ID " AS uuid)", [KL_CALLER_TEXT] = USER_ID, [KL_CALLER_UUID] = USER_UUID};
+    return sql[kl_sql_caller_type(w->catalog->cat, w->definition->ns, w->function, kl_slice_str(w->lexer.cur))];
 }
 
 /* Returns the use of a relation, column or sequence that starts at the token, or NULL. Tokens must arrive in order. */
@@ -202,9 +214,9 @@ static bool put_function(struct rewriter *w, const struct name *name) {
     bool has_no_arguments = kl_sql__scan_punct(&after, '(') && kl_sql__scan_punct(&after, ')');
     for (size_t i = 0; has_no_arguments && i < KL_LEN(replacements); i++) {
         if (kl_slice_ieq_str(schema, replacements[i].schema) && kl_slice_eq_str(name->last, replacements[i].name)) {
-            bool is_uuid = kl_slice_eq_str(name->last, "uid") && is_uuid_at(w, &name->parts[0]);
-            kl_buf_puts(w->out, is_uuid ? USER_UUID : replacements[i].sql);
             w->lexer = after;
+            kl_buf_puts(
+                w->out, kl_slice_eq_str(name->last, "uid") ? user_id_at(w, &name->parts[0]) : replacements[i].sql);
             return true;
         }
     }
@@ -376,19 +388,32 @@ void kl__pg_write_sql(const struct kl__pg_catalog *c, struct kl_definition d, st
     rewrite(&w);
 }
 
-void kl__pg_write_body(const struct kl__pg_catalog *c, const struct kl__pg_object *function, struct kl_slice text,
-    bool is_definer, struct kl_buf *out) {
+/* Writes a text of a function or domain with a rewriter that has no definition yet. */
+static void write_unbound(struct rewriter *w, const struct kl__pg_object *function, struct kl_slice text) {
+    const struct kl__pg_catalog *c = w->catalog;
     if (!c->for_dump) {
-        kl_buf_slice(out, text);
+        kl_buf_slice(w->out, text);
         return;
     }
     const struct kl_definition d = {.kind = KL_DEFINITION_FUNCTION,
         .ns = kl_cat_resolve_namespace(c->cat, kl_slice_str(function->schema->name)).ptr,
         .text = text};
-    bool has_uuids = function->function != NULL ? kl_sql_function_has_uuid_caller(c->cat, d.ns, function->function)
-                                                : function->domain->base.id == KL_T_UUID;
-    rewrite(&(struct rewriter){
-        .catalog = c, .definition = &d, .is_definer = is_definer, .has_uuids = has_uuids, .out = out});
+    w->definition = &d;
+    rewrite(w);
+    w->definition = NULL;
+}
+
+void kl__pg_write_body(const struct kl__pg_catalog *c, const struct kl__pg_object *function, struct kl_slice text,
+    bool is_definer, struct kl_buf *out) {
+    struct rewriter w = {.catalog = c, .is_definer = is_definer, .function = function->function, .out = out};
+    w.has_uuids = w.function == NULL && function->domain->base.id == KL_T_UUID;
+    write_unbound(&w, function, text);
+}
+
+void kl__pg_write_argument_default(const struct kl__pg_catalog *c, const struct kl__pg_object *function,
+    struct kl_slice text, const char *type, struct kl_buf *out) {
+    struct rewriter w = {.catalog = c, .has_uuids = strcasecmp(type, "uuid") == 0, .out = out};
+    write_unbound(&w, function, text);
 }
 
 /* ---- views ---- */

@@ -28,6 +28,8 @@ const SUPABASE = `CREATE DOMAIN app.recent AS TEXT CHECK (VALUE::DATETIME > '202
   CREATE TRIGGER sign BEFORE INSERT ON app.chats FOR EACH ROW EXECUTE FUNCTION app.sign();
   CREATE TRIGGER resign BEFORE UPDATE ON app.chats FOR EACH ROW
     WHEN (new.owner = auth.uid() AND old.name = auth.uid() AND auth.uid() <> old.editor) EXECUTE FUNCTION app.sign();
+  CREATE FUNCTION app.mixed(who TEXT DEFAULT auth.uid(), key UUID DEFAULT auth.uid()) RETURNS TEXT LANGUAGE plpgsql AS $$
+    BEGIN PERFORM FROM app.chats WHERE owner = "auth"."uid"() OR name = auth.uid(); RETURN who || auth.uid(); END $$;
   CREATE FUNCTION app.me() RETURNS UUID LANGUAGE sql AS 'SELECT auth.uid()';
   CREATE FUNCTION app.member() RETURNS UUID LANGUAGE sql AS 'SELECT auth.uid() FROM app.chats';
   CREATE FUNCTION app.named() RETURNS UUID LANGUAGE sql AS 'SELECT owner FROM app.chats WHERE name = auth.uid()';
@@ -188,6 +190,7 @@ export function testPgDump(bin: string, hasVectors: boolean): void {
     await pg.ok(`SET ROLE ann; SET request.jwt.claims = '{"sub": "${id}"}'`);
     assert.deepEqual(await rows(insert(2)), [[null, null, 'ann']]);
     assert.deepEqual(await rows('SELECT id FROM app.chats'), [['2']]);
+    assert.deepEqual(await rows('SELECT app.mixed()'), [['annann']]);
     await pg.ok('SET ROLE anon');
     assert.equal((await pg.query(insert(3))).error?.code, '42501');
   });
