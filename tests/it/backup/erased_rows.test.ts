@@ -147,3 +147,19 @@ test('restores scrub erased rows on every node', { tier: 'slow' }, async (t) => 
   assert.deepEqual(filesWithNoise(nodes), []);
   await restoreAll(root, backup, nodes);
 });
+
+test('a restore in place changes nothing if its rows reference an erased row of another table', async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const [root, backup] = [server.root(), `${makeTempDir()}/backup`];
+  await root.all(`CREATE USER '${ann}';
+    CREATE TABLE posts (id INT PRIMARY KEY, author UUID REFERENCES auth.users ON DELETE CASCADE);
+    CREATE TABLE likes (id INT PRIMARY KEY, post INT REFERENCES posts ON DELETE CASCADE);
+    INSERT INTO posts VALUES (1, '${ann}'); INSERT INTO likes VALUES (1, 1)`);
+  await run(root, `BACKUP DATABASE TO '${backup}'`);
+  await erase(root, ann);
+  await root.ok('INSERT INTO likes VALUES (2, NULL)');
+  await run(root, `RESTORE TABLE likes FROM '${backup}'`, 'failed');
+  assert.match(String(await root.rows("SELECT * FROM system.jobs WHERE status = 'failed'")), /foreign key/);
+  assert.deepEqual(await root.rows('SELECT id FROM likes'), [[2]]);
+});
