@@ -311,7 +311,8 @@ test('writes for all users and DDL do not treat lost shards as empty', { tier: '
   await root.ok('ALTER TABLE a.t ALTER n SET NOT NULL');
   await one.kill();
 
-  const write = root.sql('EXECUTE AS ALL USERS (UPDATE a.t SET n = n + 1 WHERE true)');
+  // An UPDATE would wait for the group's backfill records before it starts its job.
+  const write = root.sql('EXECUTE AS ALL USERS (INSERT INTO a.t SELECT id + 10, n + 1 FROM a.t)');
   const id = await soon(() => root.value("SELECT job_id FROM system.jobs WHERE message = 'Waiting for group 1'"));
   const pinned = await root.sql(
     `SET statement_timeout = 300; CLUSTER MOVE SHARD ${await shardOf(root, 'bob')} TO GROUP 1`,
@@ -319,7 +320,8 @@ test('writes for all users and DDL do not treat lost shards as empty', { tier: '
   assert.match(JSON.stringify(pinned.error), new RegExp(`until job ${id} has ended`));
   await soon(() => root.ok('CLUSTER REMOVE GROUP 1 FORCE'));
   assert.match(String((await write).error?.message), /only the users of other shards were changed/);
-  assert.deepEqual(await bob.rows('DELETE FROM a.t WHERE true RETURNING n'), [[2]]);
+  assert.deepEqual(await bob.rows('DELETE FROM a.t WHERE true RETURNING n'), [[1], [2]]);
+  await root.ok('ALTER TABLE a.t DISMISS BACKFILL');
 
   for (const sql of [
     'ALTER TABLE a.t ADD CHECK (n > 5)',
