@@ -15,6 +15,7 @@
 #include "modules/connectors/debezium.h"
 #include "modules/connectors/incoming.h"
 #include "copy/json.h"
+#include "types/array.h"
 
 #include <stdlib.h>
 
@@ -254,15 +255,13 @@ static bool protects_large_value(const struct kl_connector__rows *rows, const st
     return is_omitted && (image->has_new_key || kl_connector__lacks_placeholder(column, rows->field_schemas[i]));
 }
 
-/* Returns true if the first half of a key change has arrived alone, and has no value for a column of variable size. */
+/* Returns true if the first half of a key change has arrived alone, and PostgreSQL can omit values of column i. */
 static bool protects_small_value(const struct kl_connector__rows *rows, const struct image *image, size_t i) {
     const struct kl_copy_cell *cell = &rows->reader.cells[i];
     unsigned type = rows->table->cols[i].type.id;
     bool is_variable = type == KL_T_TEXT || type == KL_T_BYTES || type == KL_T_JSON || type == KL_T_ARRAY;
-    /* The text of a real value has at most twice the length of its string, so a longer stored value differs from it. */
-    bool is_short_string = cell->text.len > 0 && cell->text.ptr[0] == '"' && cell->text.len <= INLINE_VALUE_BYTES / 2;
-    return image->has_new_key && !image->has_insertion && is_variable &&
-           (cell->kind == KL_COPY_NULL || kl_slice_eq_str(cell->text, "[]") || is_short_string);
+    return image->has_new_key && !image->has_insertion && is_variable && rows->table->cols[i].pk_pos == 0 &&
+           cell->kind != KL_COPY_ABSENT;
 }
 
 /* Adds the values that the change does not have yet, and sets its key if that is then complete. */
@@ -275,9 +274,13 @@ static enum kl_rc parse_values(struct kl_connector__rows *rows, const struct ima
     KL_TRY(kl_copy_json_object(&rows->reader, image->object, err));
     for (size_t i = 0; i < table->n_cols; i++) {
         const struct kl_copy_cell *cell = &rows->reader.cells[i];
-        if (protects_large_value(rows, image, i)) {
-            bool is_strict = protects_small_value(rows, image, i);
-            KL_TRY(mark_partial(rows, change, i, is_strict ? OMITTED_UNLESS_INLINE : OMITTED_IF_LARGE, err));
+        if (protects_small_value(rows, image, i)) {
+            KL_TRY(mark_partial(rows, change, i, OMITTED_UNLESS_INLINE, err));
+            if (parse_value(rows, image, i, change, &(struct kl_err){0}) != KL_OK) { /* a filler need not be valid */
+                change->values[i] = kl_val_null(table->cols[i].type.id);
+            }
+        } else if (protects_large_value(rows, image, i)) {
+            KL_TRY(mark_partial(rows, change, i, OMITTED_IF_LARGE, err));
         }
         bool is_needed =
             !only_key || table->cols[i].pk_pos > 0 || (image->has_ambiguous_null && cell->kind == KL_COPY_NULL);
@@ -515,9 +518,19 @@ static void put_check(struct builder *b, const struct change *change) {
             put_name(b->sql, " AND ", b->table->cols[i].name);
             kl_buf_puts(b->sql, " IS NULL");
         } else if (change->partial[i] == OMITTED_IF_LARGE || change->partial[i] == OMITTED_UNLESS_INLINE) {
-            put_name(b->sql, " AND coalesce(octet_length(", b->table->cols[i].name);
+            put_name(b->sql, " AND (coalesce(octet_length(", b->table->cols[i].name);
             kl_buf_printf(b->sql, "::text), 0) <= %d",
                 change->partial[i] == OMITTED_IF_LARGE ? LARGE_VALUE_BYTES : INLINE_VALUE_BYTES);
+            if (!change->values[i].null) { /* the message may have the real value instead of a filler */
+                struct kl_type type = b->table->cols[i].type;
+                const char *as_jsonb = type.id == KL_T_ARRAY ? "::jsonb[]" : "::jsonb"; /* json has no equality */
+                const char *cast = kl_type_scalar(type).id == KL_T_JSON ? as_jsonb : "";
+                put_name(b->sql, " OR ", b->table->cols[i].name);
+                kl_buf_puts(b->sql, cast);
+                put_param(b, " = ", change->values[i]);
+                kl_buf_puts(b->sql, cast);
+            }
+            kl_buf_putc(b->sql, ')');
         }
     }
     kl_buf_putc(b->sql, ')');

@@ -237,11 +237,39 @@ describe('Kafka', { concurrency: true }, () => {
   test('half of a key change does not delete a value that the other half may omit', async (t) => {
     const body = 'x'.repeat(21);
     const { kafka, root, create, until } = await setUp(t, keyTable.replace('old', body));
-    const messages = [envelope('d', 1, 1), envelope('c', 1, 11, body), envelope('d', 2, 2, body), envelope('d', 3, 3)];
+    const messages = [
+      envelope('d', 1, 1),
+      envelope('c', 1, 11, body),
+      envelope('d', 2, 2, body),
+      envelope('d', 3, 3, 'the default of the column'),
+    ];
     await kafka.produce('t', messages, '-H', '__debezium.newkey={"id":9}', '-X', 'linger.ms=100');
     await create('FROM KAFKA TO TABLE k.t', "format = 'debezium'");
     await until({ state: 'failed', last_error: /offset 3 .*REPLICA IDENTITY FULL/ });
     assert.deepEqual(await root.rows('SELECT id FROM k.t ORDER BY id'), [[3], [4], [11]]);
+  });
+
+  test('half of a key change is applied if it has all old values', async (t) => {
+    const { kafka, root, create, until } = await setUp(
+      t,
+      'CREATE SHARED TABLE k.t (id INT PRIMARY KEY, a JSONB, b JSON, c TEXT[], d BYTEA, e CHAR(30), f NUMERIC(9, 2)[], g JSON[])',
+    );
+    const text = 'x'.repeat(24);
+    const json = `{"z":1,  "a":"${text}"}`;
+    const row = { id: 1, a: json, b: json, c: [text], d: text, e: text.padEnd(30), f: [1, 2, 3, 4, 5], g: [json] };
+    const source = { connector: 'postgresql' };
+    await kafka.produce(
+      't',
+      [
+        { op: 'r', after: row, source },
+        { op: 'd', before: row, source },
+      ],
+      '-H',
+      '__debezium.newkey=2',
+    );
+    await create('FROM KAFKA TO TABLE k.t', "format = 'debezium'");
+    await until({ done: 2 });
+    assert.deepEqual(await root.rows('SELECT id FROM k.t'), []);
   });
 
   test('a connector stops before the deletion of a rejected key change, also at the end of a batch', async (t) => {
