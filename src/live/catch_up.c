@@ -31,8 +31,10 @@ static void on_synced(struct kl_live__sync_point *p);
 /* ---- advancing a subscription ---- */
 
 /* Returns true if rows must be read from storage for the subscription, because the client requested the initial rows or
- * the subscription has already started. */
-static bool needs_load(const struct kl_live__sub *s) { return s->snapshot || s->flags & KL_LIVE__SUB_STARTED; }
+ * the subscription has already started. With an observer, catching up only renews the policy sets. */
+static bool needs_load(const struct kl_live__sub *s) {
+    return s->observer == NULL && (s->snapshot || s->flags & KL_LIVE__SUB_STARTED);
+}
 
 static void on_slot(struct kl_live__sub *s) {
     if (s->state != KL_LIVE__ENDED) {
@@ -200,6 +202,11 @@ static enum kl_rc bind_again(const struct kl_live__sub *s, struct kl_live__query
  * possible, ends the subscription and returns false. While a restore denies access, the subscription keeps its stale
  * plan, which no sync point accepts. */
 static bool rebind_query(struct kl_live__sub *s) {
+    if (s->observer != NULL) { /* it would miss operations until it has joined again */
+        kl_live__sub_end(s, "SCHEMA_CHANGED", KL_S("the table was altered"));
+        return false;
+    }
+
     struct kl_live_client *c = s->client;
     const struct kl_live__query *old = s->group->query;
     struct kl_table *table = old->plan->table;
@@ -383,7 +390,12 @@ static void start_sending(struct kl_live__sub *s, struct kl_live__sync_point *p)
         const struct kl_plan_live *plan = s->group->query->plan->live;
         struct kl_live__ack ack = {
             .cols = plan->desc, .n_cols = plan->n_cols, .plan = s->group->query->plan, .last_seq = p->upto};
-        kl_live__sub_send_ack(s, &ack);
+        if (!started) {
+            kl_live__sub_send_ack(s, &ack);
+        }
+        if (!started && s->observer != NULL) {
+            kl_live__observer_attach(s);
+        }
         kl_live__sub_set_state(s, KL_LIVE__LIVE);
         kl_live__hub_free_slot(p->hub, p->sub);
         if (s->group->policy_sets != NULL) {

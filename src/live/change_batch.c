@@ -46,18 +46,34 @@ void kl_live__batch_mark_lost(struct kl_live__registry *r, struct kl_live__group
 }
 
 void kl_live__batch_sets_changed(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq) {
-    if (!g->lost) {
-        g->lost = true;
+    if (!g->lost && g->policy_sets->active != NULL) {
+        g->lost = g->query->operations == 0; /* observers receive undecided events meanwhile */
         add_event(r, &(struct kl_live__event){.kind = KL_LIVE__SETS_CHANGED, .group = g, .seq = seq});
     }
 }
 
-void kl_live__batch_change(struct kl_live__registry *r, struct kl_live__group *g, struct kl_frame *event, int64_t seq) {
-    if (backlog_of(r, g->hub) > r->live->options.max_backlog_bytes) {
-        kl_live__batch_mark_lost(r, g, seq);
-    } else if (!g->lost) {
-        kl_frame_ref(event);
-        add_event(r, &(struct kl_live__event){.kind = KL_LIVE__CHANGED, .group = g, .text = event, .seq = seq});
+void kl_live__event_retain(const struct kl_live__event *e) {
+    kl_frame_ref(e->text);
+    if (e->keyed_text != NULL) {
+        kl_frame_ref(e->keyed_text);
+    }
+    if (e->undecided != NULL) {
+        e->undecided->refs++;
+    }
+}
+
+void kl_live__event_release(const struct kl_live__event *e) {
+    kl_frame_unref(e->text);
+    kl_frame_unref(e->keyed_text);
+    kl_live__change_unref(e->undecided);
+}
+
+void kl_live__batch_change(struct kl_live__registry *r, const struct kl_live__event *e) {
+    if (backlog_of(r, e->group->hub) > r->live->options.max_backlog_bytes) {
+        kl_live__batch_mark_lost(r, e->group, e->seq);
+    } else if (!e->group->lost) {
+        kl_live__event_retain(e);
+        add_event(r, e);
     }
 }
 

@@ -68,8 +68,19 @@ static void end_group(const struct kl_live__event *e) {
     kl_live__group_unhold(g);
 }
 
+/* Passes an event to the observers of its group. It starts with the last member, because each may leave. */
+static void deliver_to_observers(const struct kl_live__event *e) {
+    for (uint32_t i = e->group->n_subs; i-- > 0;) {
+        kl_live__observer_deliver(kl_live__group_sub(e->group, i), e);
+    }
+}
+
 /* Applies one event of a change batch to the subscriptions of its group. */
 static void deliver_event(struct kl_live__hub *h, const struct kl_live__event *e) {
+    if ((e->kind == KL_LIVE__CHANGED || e->kind == KL_LIVE__LOST) && e->group->query->operations != 0) {
+        deliver_to_observers(e);
+        return;
+    }
     switch (e->kind) {
     case KL_LIVE__CHANGED:
         deliver_change(h, e);
@@ -103,7 +114,7 @@ void kl_live__deliver(struct kl_task *t) {
     kl_live__hub_begin(h);
     for (size_t i = 0; i < b->n; i++) {
         deliver_event(h, &b->events[i]);
-        kl_frame_unref(b->events[i].text);
+        kl_live__event_release(&b->events[i]);
     }
 
     atomic_fetch_sub_explicit(&h->backlog, b->bytes, memory_order_relaxed);

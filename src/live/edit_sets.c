@@ -63,7 +63,8 @@ bool kl_live__edit_set(
     struct kl_live__policy_sets *x = watcher->policy_sets;
     const struct kl_plan *plan = watcher->query->plan;
     const struct kl_subquery *q = plan->subqueries[watcher->subquery - 1];
-    if (!x->is_live || x->group->lost || q->link == NULL || plan->table->type != KL_TABLE_SHARED || *edit->steps <= 0) {
+    if (!x->is_live || x->group->lost || x->active == NULL || q->link == NULL || plan->table->type != KL_TABLE_SHARED ||
+        *edit->steps <= 0) {
         return false;
     }
     const struct kl_val *key = &edit->row[q->slots[q->key_slot]];

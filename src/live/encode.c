@@ -17,6 +17,9 @@
 #include "live/internal.h"
 #include "live/order.h"
 #include "messages/messages.h"
+#include "types/pg_type.h"
+
+#include <time.h>
 
 /* ---- members of a row object; `out` must end with '{' or a previous member ---- */
 
@@ -198,6 +201,65 @@ void kl_live__encode_delete(
     put_prev_seq(out, q, deleted_row->prev_seq);
     kl_buf_putc(out, '}');
     kl_msg_put_delete_event_after_old_values(out, NULL);
+}
+
+/* Appends the selected columns of a row, or only those of its key, with the values of to_json(). */
+static void put_record(struct kl_buf *out, const struct kl_plan *p, const struct kl_val *vals, bool key_only) {
+    const char *separator = "";
+    kl_buf_putc(out, '{');
+    for (size_t i = 0; i < p->live->n_cols; i++) {
+        int col = p->live->cols[i];
+        if (col >= 0 && (!key_only || p->table->cols[col].pk_pos > 0)) {
+            kl_buf_puts(out, separator);
+            kl_json_str(out, kl_slice_str(p->table->cols[col].name));
+            kl_buf_putc(out, ':');
+            kl_val_put_json(KL_TIME_DEFAULTS, &vals[col], out);
+            separator = ",";
+        }
+    }
+    kl_buf_putc(out, '}');
+}
+
+/* Appends the name of a type as in pg_type, as a JSON string. */
+static void put_type_name(struct kl_buf *out, struct kl_type type) {
+    if (type.labels != NULL && !kl_pg_is_array(type)) {
+        kl_json_str(out, kl_slice_str(type.labels->name));
+    } else {
+        kl_buf_printf(
+            out, "\"%s%s\"", kl_pg_is_array(type) ? "_" : "", kl_pg_types[kl_pg_type_id(type) & ~KL_PG_ARRAY].name);
+    }
+}
+
+void kl_live__encode_operation(
+    struct kl_buf *out, const struct kl_plan *p, const struct kl_live__versions *v, bool shows_old) {
+    static const char *const names[] = {
+        [KL_CHANGE_INSERT] = "INSERT", [KL_CHANGE_UPDATE] = "UPDATE", [KL_CHANGE_DELETE] = "DELETE"};
+    int64_t now_ms = kl_clock_wall_us() / 1000;
+    char seconds[32];
+    strftime(seconds, sizeof(seconds), "%FT%T", gmtime_r(&(time_t){now_ms / 1000}, &(struct tm){0}));
+    kl_buf_printf(out, "\"type\":\"%s\",\"commit_timestamp\":\"%s.%03dZ\",\"columns\":[", names[v->change->op], seconds,
+        (int)(now_ms % 1000));
+
+    for (size_t i = 0, n = 0; i < p->live->n_cols; i++) {
+        if (p->live->cols[i] >= 0) {
+            const struct kl_column *c = &p->table->cols[p->live->cols[i]];
+            kl_buf_puts(out, n++ > 0 ? ",{\"name\":" : "{\"name\":");
+            kl_json_str(out, kl_slice_str(c->name));
+            kl_buf_puts(out, ",\"type\":");
+            put_type_name(out, c->type);
+            kl_buf_putc(out, '}');
+        }
+    }
+    kl_buf_putc(out, ']');
+
+    if (v->new_row.vals != NULL) {
+        kl_buf_puts(out, ",\"record\":");
+        put_record(out, p, v->new_row.vals, false);
+    }
+    if (v->old.vals != NULL) {
+        kl_buf_puts(out, ",\"old_record\":");
+        put_record(out, p, v->old.vals, !shows_old);
+    }
 }
 
 void kl_live__encode_flush(struct kl_buf *out, const struct kl_flushed *f) {

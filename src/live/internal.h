@@ -22,6 +22,7 @@
  * - A query has a *policy filter* if row-level policies decide which rows it sees. The results of the policies'
  *   subqueries are held in memory as *policy sets*. A subscription with policy sets has a group of its own (sets.c,
  *   policies.c).
+ * - An *observer* receives the operations that a subscription matches (observer.h). That subscription never loads.
  *
  * In this directory, "the writer thread" stands for a writer's matching stage (storage/writer/matcher.h). Under load,
  * that stage has its own thread, and the store may be several commits ahead of it.
@@ -35,7 +36,7 @@
  *     client, subscribe, deliver
  *     act_as, system_live, sync
  *     catch_up
- *     rerun, flush_events, sets                match_changes, table_changed
+ *     rerun, flush_events, sets, observer      match_changes, table_changed
  *     refresh
  *     rerun_watches, rerun_scheduler
  *     sync_point
@@ -45,7 +46,7 @@
 #ifndef KL_LIVE_INTERNAL_H
 #define KL_LIVE_INTERNAL_H
 
-#include "live/live.h"
+#include "live/observer.h"
 #include "sql/exec/reads.h"
 
 #include <stdlib.h>
@@ -106,6 +107,8 @@ struct kl_live__query {
     bool has_viewers : 1;  /* users whom the policies admit share the result; see struct kl_live__viewer */
     bool by_agent : 1;
     bool acts_for_all : 1;
+    uint8_t operations : 7;  /* the operations that its observers receive, or 0 for an ordinary query */
+    bool omits_policies : 1; /* its observers must test the policies themselves */
     /* parameter values, followed by their string data, the user name, the claims, the namespace and the delegate */
     struct kl_val vals[];
 };
@@ -243,6 +246,9 @@ void kl_live__encode_delta(
  * `key_only` is set, the primary key is sent without the other values. */
 void kl_live__encode_delete(
     struct kl_buf *out, const struct kl_plan *p, const struct kl_live__row *deleted, bool key_only);
+/* Appends the event for an observer. Unless `shows_old` is set, it has only the key of the old row. */
+void kl_live__encode_operation(
+    struct kl_buf *out, const struct kl_plan *p, const struct kl_live__versions *v, bool shows_old);
 /* Appends an event that reports that rows were flushed to a storage. */
 void kl_live__encode_flush(struct kl_buf *out, const struct kl_flushed *f);
 /* Appends a change message that carries `event` to subscription `id`. `has_more` announces that further changes of the
@@ -381,9 +387,11 @@ struct kl_live__sub {
     /* entry in client->subs; link.tag is the subscription's index in its group's member array */
     struct kl_live__map_link link;
     struct kl_live_client *client;
-    struct kl_live__group *group;   /* group of subscriptions to the same query; counted in group->holds */
-    struct kl_live__load *load;     /* read of rows from storage that is in progress, or NULL */
-    struct kl_live__viewer *viewer; /* set while the subscription is a member of a group with viewers */
+    struct kl_live__group *group;      /* group of subscriptions to the same query; counted in group->holds */
+    struct kl_live__load *load;        /* read of rows from storage that is in progress, or NULL */
+    struct kl_live__viewer *viewer;    /* set while the subscription is a member of a group with viewers */
+    struct kl_live_observer *observer; /* receives the events instead of the client, or NULL; borrowed */
+    struct kl_live__query *policies;   /* with an observer: the user's query for the whole table; owned */
     /* re-run query that replaces that of the group when the current run ends, or NULL; owned */
     struct kl_live__query *next_query;
     /* state of an interrupted storage read until the next one ends, or NULL; owned */
@@ -443,6 +451,8 @@ void kl_live__sub_set_state(struct kl_live__sub *s, enum kl_live__state to);
 struct kl_live__sub *kl_live__sub_find(const struct kl_live_client *c, struct kl_slice id);
 /* Queues a change message for the client, taking over the caller's reference to `f`. */
 void kl_live__sub_send(struct kl_live__sub *s, struct kl_frame *f);
+/* Counts a delivered change in the statistics. */
+void kl_live__sub_count_change(struct kl_live__sub *s);
 /* Encodes an acknowledgement and queues it for the client. */
 void kl_live__sub_send_ack(struct kl_live__sub *s, const struct kl_live__ack *ack);
 /* Makes `g` the subscription's group, and moves the subscription's counted reference from the previous group to `g`. */
@@ -761,10 +771,16 @@ enum kl_live__event_kind {
 struct kl_live__event {
     struct kl_live__group *group;
     struct kl_frame *text; /* encoded message of the event, with a reference held; may be NULL */
+    /* For observers: the row if they must test it, and then for an update also `text` with only the old row's key. Each
+     * is a counted reference or NULL. */
+    struct kl_live__change *undecided;
+    struct kl_frame *keyed_text;
     int64_t seq;
     const char *code;
     enum kl_live__event_kind kind;
 };
+void kl_live__event_retain(const struct kl_live__event *e);  /* Adds a reference to its frames and its row. */
+void kl_live__event_release(const struct kl_live__event *e); /* Releases those references. */
 struct kl_live__change_batch {
     struct kl_task task;
     struct kl_live__hub *hub;
@@ -772,9 +788,9 @@ struct kl_live__change_batch {
     size_t n, cap, bytes;
     struct kl_live__event events[];
 };
-/* Adds a change event for the group to the current batch; the caller keeps its reference to `event`. If the event
+/* Adds a change event to the current batch; the caller keeps its references. If the event
  * loop's backlog is too large, marks the group as lost instead. */
-void kl_live__batch_change(struct kl_live__registry *r, struct kl_live__group *g, struct kl_frame *event, int64_t seq);
+void kl_live__batch_change(struct kl_live__registry *r, const struct kl_live__event *e);
 /* Stops sending changes to the group. Its subscriptions read the changes from `seq` onward from storage. */
 void kl_live__batch_mark_lost(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq);
 /* Stops sending changes to the subscription group, because the commit that starts at `seq` changes the result of one of
@@ -793,6 +809,15 @@ void kl_live__batches_begin(struct kl_live__registry *r);
 void kl_live__batches_post(struct kl_live__registry *r);
 /* Delivers a change batch on its event loop, and frees the batch. Called through live->deliver. */
 void kl_live__deliver(struct kl_task *t);
+
+/* ---- observers (observer.c); on the event loop ---- */
+/* Prepares a new subscription and its query for an observer. May replace *query, which the caller always owns. */
+enum kl_rc kl_live__observer_bind(
+    struct kl_live_observer *o, struct kl_live__sub *s, struct kl_live__query **query, struct kl_err *err);
+/* Makes `s` the subscription whose events its observer accepts, and ends the previous one. */
+void kl_live__observer_attach(struct kl_live__sub *s);
+/* Handles KL_LIVE__CHANGED or KL_LIVE__LOST for a subscription with an observer, which this call may end. */
+void kl_live__observer_deliver(struct kl_live__sub *s, const struct kl_live__event *e);
 
 /* ---- global state (live.c) ---- */
 struct kl_live {

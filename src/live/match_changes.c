@@ -8,7 +8,8 @@
  *     matches  matches  update
  *     matches  -        delete
  *
- * The event is encoded once for each plan and kind. The event loop adds the subscription id.
+ * The event is encoded once for each plan and kind. The event loop adds the subscription id. Observers receive
+ * the operation instead (match_operation).
  *
  * A leaky bucket limits the filtering and encoding for one user to a fifth of the writer thread's time, with bursts of
  * 25 ms. Beyond that, the user's subscriptions fall behind and catch up in the query pool, which schedules users
@@ -34,7 +35,7 @@
 #define SUMMARY_ROW_STEPS 150
 #define SUMMARY_VISIT_STEPS 10
 
-enum kind { KIND_INSERT = 1, KIND_UPDATE, KIND_DELTA, KIND_DELETE };
+enum kind { KIND_INSERT = 1, KIND_UPDATE, KIND_DELTA, KIND_DELETE, KIND_OPERATION, KIND_KEYED_OPERATION };
 
 /* ---- encoding, once for each plan and kind ---- */
 
@@ -51,6 +52,8 @@ static enum kl_rc encode_event(
         kl_live__encode_update(&r->text, p, &v->new_row, &v->old);
     } else if (kind == KIND_DELTA) {
         kl_live__encode_delta(&r->text, p, &v->new_row, &v->old);
+    } else if (kind == KIND_OPERATION || kind == KIND_KEYED_OPERATION) {
+        kl_live__encode_operation(&r->text, p, v, kind == KIND_OPERATION);
     } else {
         struct kl_live__row gone = {.vals = v->old.vals, .seq = v->change->seq, .prev_seq = v->change->prev_seq};
         kl_live__encode_delete(&r->text, p, &gone, false);
@@ -89,13 +92,19 @@ static enum kl_rc find_event(struct kl_live__registry *r, const struct kl_live__
 
 /* ---- matching ---- */
 
+/* Returns true if the writer thread cannot test the policies for the observers of a group. */
+static bool defers_policies(const struct kl_live__group *g) {
+    return g->query->omits_policies ||
+           (g->query->operations != 0 && g->policy_sets != NULL && g->policy_sets->active == NULL);
+}
+
 /* Sets *ret to whether a row version exists and passes both the policy filter and the query's filter. Returns
  * KL_E_DECLINED if the policies take too long for the writer thread. */
 static enum kl_rc test_row(struct kl_live__registry *r, const struct kl_live__group *g, const struct kl_live__row *row,
     bool *ret, struct kl_err *err) {
     struct kl_arena_mark mark = kl_arena_mark(&r->arena);
     *ret = row->vals != NULL;
-    if (*ret && g->query->plan->policy_filter != NULL) {
+    if (*ret && g->query->plan->policy_filter != NULL && !defers_policies(g)) {
         struct kl_sets *sets = g->policy_sets != NULL ? g->policy_sets->active : NULL;
         enum kl_rc rc = kl_live__policy_test(g->query, sets, row->vals, NULL, &r->arena, ret, err);
         if (rc != KL_OK) {
@@ -110,11 +119,15 @@ static enum kl_rc test_row(struct kl_live__registry *r, const struct kl_live__gr
     return KL_OK;
 }
 
+static bool has_time_left(const struct kl_live__registry *r, const struct kl_live__group *g, int64_t now_ns) {
+    return r->paid_until_ns[g->lane] - now_ns <= TIME_SHARE * BURST_NS;
+}
+
 /* Tests both versions of a row. Returns KL_E_DECLINED as test_row does, or if the group's lane has no time left. */
 static enum kl_rc test_versions(struct kl_live__registry *r, const struct kl_live__group *g,
     const struct kl_live__versions *v, bool *ret_old_matches, bool *ret_new_matches, struct kl_err *err) {
     int64_t *paid_until_ns = &r->paid_until_ns[g->lane], began_ns = kl_clock_mono_ns();
-    if (*paid_until_ns - began_ns > TIME_SHARE * BURST_NS) {
+    if (!has_time_left(r, g, began_ns)) {
         return KL_E_DECLINED;
     }
 
@@ -126,6 +139,54 @@ static enum kl_rc test_versions(struct kl_live__registry *r, const struct kl_liv
     int64_t took_ns = KL_MIN(kl_clock_mono_ns() - began_ns, TEST_NS_MAX);
     *paid_until_ns = KL_MAX(*paid_until_ns, began_ns) + TIME_SHARE * took_ns;
     return rc;
+}
+
+/* Returns a new reference to the result of find_event, or NULL if that fails. */
+static struct kl_frame *take_event(
+    struct kl_live__registry *r, const struct kl_live__group *g, const struct kl_live__versions *v, int kind) {
+    struct kl_frame *event = NULL;
+    if (find_event(r, g, v, kind, &event) == KL_OK && event != NULL) {
+        kl_frame_ref(event);
+    }
+    return event;
+}
+
+/* Adds the event for a group of observers. It is undecided if a test fails, because the row may be hidden, and also if
+ * only the new version of an updated row matches, because the policies alone decide whether the old one is sent. */
+static void match_operation(struct kl_live__registry *r, const struct kl_live__versions *v, struct kl_live__group *g) {
+    enum kl_change_op op = v->change->op;
+    if (!(g->query->operations & 1u << op)) {
+        return;
+    }
+    struct kl_err ignored;
+    bool old_matches = false, new_matches = false, is_update = op == KL_CHANGE_UPDATE;
+    kl_err_clear(&ignored);
+    enum kl_rc rc = test_versions(r, g, v, &old_matches, &new_matches, &ignored);
+    if (rc == KL_OK && !(op == KL_CHANGE_DELETE ? old_matches : new_matches)) {
+        return;
+    }
+
+    struct kl_live__event e = {.kind = KL_LIVE__CHANGED, .group = g, .seq = v->change->seq};
+    if (rc == KL_OK || has_time_left(r, g, kl_clock_mono_ns())) {
+        e.text = take_event(r, g, v, is_update ? KIND_OPERATION : KIND_KEYED_OPERATION);
+    }
+    bool is_complete = e.text != NULL;
+    if (is_complete && (rc != KL_OK || defers_policies(g) || (is_update && !old_matches))) {
+        if (r->undecided == NULL && (r->undecided = kl_live__change_new(r->live, v)) != NULL) {
+            r->undecided->snap = kl_snapshot_take(r->live->store);
+        }
+        e.undecided = r->undecided;
+        e.keyed_text = is_update ? take_event(r, g, v, KIND_KEYED_OPERATION) : NULL;
+        is_complete = e.undecided != NULL && (!is_update || e.keyed_text != NULL);
+    }
+
+    if (is_complete) {
+        kl_live__batch_change(r, &e);
+    } else {
+        kl_live__batch_mark_lost(r, g, e.seq);
+    }
+    kl_frame_unref(e.text);
+    kl_frame_unref(e.keyed_text);
 }
 
 /* Tests both versions of a changed row against one subscription group's query, and adds the resulting event to the
@@ -140,6 +201,10 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
     kl_live__decode_versions(&r->arena, v, g->query->plan->table);
     if (v->broken) {
         kl_live__batch_error(r, g, "SUBSCRIPTION_FAILED", "a changed row could not be read");
+        return;
+    }
+    if (g->query->operations != 0) {
+        match_operation(r, v, g);
         return;
     }
 
@@ -179,7 +244,8 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
             r, g, "SUBSCRIPTION_FAILED", "a changed row exceeds the maximum size of a subscription message");
         return;
     }
-    kl_live__batch_change(r, g, event, v->change->seq);
+    kl_live__batch_change(
+        r, &(struct kl_live__event){.kind = KL_LIVE__CHANGED, .group = g, .text = event, .seq = v->change->seq});
 }
 
 static void mark_matches_lost(struct kl_live__registry *r, int64_t seq) {
@@ -285,6 +351,8 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c)
         r->encoded[i].event = NULL;
     }
     r->n_encoded = 0;
+    kl_live__change_unref(r->undecided);
+    r->undecided = NULL;
 }
 
 void kl_live__committed(void *ctx, unsigned writer, const struct kl_change *changes, size_t n) {

@@ -1,4 +1,5 @@
 /* Live queries on a moving shard; see moves.h. Everything here runs on the event loop, except where noted. */
+#include "auth/api_key.h"
 #include "live/internal.h"
 #include "live/moves.h"
 #include "storage/writer/shard_map.h"
@@ -62,7 +63,8 @@ static void run_release(struct kl_task *t) {
     struct release *x = KL_CONTAINER_OF(t, struct release, task);
     kl_live__hub_begin(x->hub);
     for (struct kl_live_client *c = x->hub->clients; c != NULL; c = c->next) {
-        if (kl_shard_of_user(kl_live__client_user(c), x->hub->live->engine->user_shards) == x->shard) {
+        const struct kl_slice user = kl_live__client_user(c);
+        if (!kl_user_is_api_key(user) && kl_shard_of_user(user, x->hub->live->engine->user_shards) == x->shard) {
             kl_live__output_set_moved(c);
         } else {
             end_delegated(c, x);

@@ -105,6 +105,14 @@ void kl_live_client_send(struct kl_live_client *c, struct kl_slice json) {
     kl_live__output_append(c, kl_live__frame_new(json), false);
 }
 
+bool kl_live_client_offer(struct kl_live_client *c, struct kl_slice json) {
+    bool fits = c->bytes <= OVERRUN_FACTOR * c->hub->live->options.max_output_bytes;
+    if (fits) {
+        kl_live_client_send(c, json);
+    }
+    return fits;
+}
+
 bool kl_live_client_has_space(const struct kl_live_client *c) { return kl_live__output_has_space(c); }
 
 static void queue_error(

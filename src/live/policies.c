@@ -128,7 +128,7 @@ void kl_live__policies_sync(struct kl_live__registry *r, struct kl_live__group *
     p->sets_edited_after = x->edited_after;
     x->edited_after = 0;
     x->is_live = x->is_stale = false;
-    g->lost = p->sets == NULL;
+    g->lost = p->sets == NULL && g->query->operations == 0;
     kl_live__registry_set_sets(r, g, p->sets);
 }
 
@@ -219,6 +219,14 @@ static void track_change(
         }
     }
     kl_live__change_unref(tracked.copy);
+
+    /* An observer's group continues to match, so it must not stay indexed by its old sets. This resets r->arena. */
+    for (size_t i = 0; i < r->n_matches; i++) {
+        const struct kl_live__group *w = r->matches[i];
+        if (w->subquery > 0 && w->query->operations != 0 && w->policy_sets->is_stale) {
+            kl_live__registry_set_sets(r, w->policy_sets->group, NULL);
+        }
+    }
 }
 
 void kl_live__policies_commit(struct kl_live__registry *r, const struct kl_change *changes, size_t n) {

@@ -188,8 +188,8 @@ uint32_t kl_live__query_hash(const struct kl_live__query *q) {
 
 bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__query *b) {
     if (a->plan != b->plan || a->n_vals != b->n_vals || a->has_viewers != b->has_viewers ||
-        a->sends_deltas != b->sends_deltas || a->by_agent != b->by_agent ||
-        !kl_slice_eq(query_delegate(a), query_delegate(b))) {
+        a->sends_deltas != b->sends_deltas || a->by_agent != b->by_agent || a->operations != b->operations ||
+        a->omits_policies != b->omits_policies || !kl_slice_eq(query_delegate(a), query_delegate(b))) {
         return false;
     }
     if (!a->has_viewers && (!kl_slice_eq(kl_live__query_user(a), kl_live__query_user(b)) ||

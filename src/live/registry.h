@@ -82,6 +82,7 @@ struct kl_live__registry {
         struct kl_frame *event;
     } encoded[4];
     size_t n_encoded;
+    struct kl_live__change *undecided; /* its copy for observers, or NULL; a counted reference */
 };
 /* Initializes a registry, which must be zeroed. */
 void kl_live__registry_init(struct kl_live__registry *r, struct kl_live *l);

@@ -206,18 +206,26 @@ static bool can_keep_rows(
            kl_slice_eq(old->group->query->plan->text, q->plan->text);
 }
 
-void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe *req) {
+uint32_t kl_live_max_per_connection(const struct kl_live *l) { return l->options.max_per_connection; }
+
+void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe *req) { kl_live_observe(c, req, NULL); }
+
+void kl_live_observe(struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_live_observer *o) {
     atomic_store_explicit(&c->active_cs, kl_live__now_cs(c->hub->live), memory_order_relaxed);
     if (!check_request(c, req)) {
         return;
     }
 
-    struct kl_live__sub *s;
+    struct kl_live__sub *s = NULL;
     struct kl_live__query *q;
     struct kl_err err;
     kl_err_clear(&err);
     kl_auto_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->hub->live->engine));
     enum kl_rc rc = bind_sub(c, req, &s, &q, &err);
+    if (rc == KL_OK && o != NULL && (rc = kl_live__observer_bind(o, s, &q, &err)) != KL_OK) {
+        kl_live__query_free(q);
+        kl_live__sub_free(s);
+    }
     struct kl_live__sub *old = kl_live__sub_find(c, req->id);
     if (rc == KL_OK && req->keeps_rows && can_keep_rows(old, s, q) &&
         kl_live__sub_count_bytes(old, kl_live__query_bytes(q), NULL) == KL_OK) {

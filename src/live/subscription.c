@@ -10,6 +10,7 @@
  * A client has every change up to some _seq and none after it. While the subscription is LIVE, that is the _seq of the
  * latest change sent. Otherwise it is `cursor`, from which the subscription continues in storage. catch_up.c decides
  * when the state changes. */
+#include "auth/api_key.h"
 #include "live/load.h"
 
 #include <stdlib.h>
@@ -46,8 +47,12 @@ void kl_live__sub_set_state(struct kl_live__sub *s, enum kl_live__state to) {
 /* ---- sending ---- */
 
 void kl_live__sub_send(struct kl_live__sub *s, struct kl_frame *f) {
-    struct kl_live__hub *h = s->client->hub;
     kl_live__output_append(s->client, f, false);
+    kl_live__sub_count_change(s);
+}
+
+void kl_live__sub_count_change(struct kl_live__sub *s) {
+    struct kl_live__hub *h = s->client->hub;
     kl_count(&s->changes, 1);
     kl_count(&h->delivered, 1);
     atomic_store_explicit(&s->updated_cs, kl_live__now_cs(h->live), memory_order_relaxed);
@@ -78,7 +83,7 @@ void kl_live__sub_set_group(struct kl_live__sub *s, struct kl_live__group *g) {
 bool kl_live__sub_count(struct kl_live__sub *s) {
     struct kl_live *l = s->client->hub->live;
     struct kl_slice user = kl_live__client_user(s->client);
-    if (l->options.max_per_user == 0) {
+    if (l->options.max_per_user == 0 || kl_user_is_api_key(user)) { /* a key stands for many callers */
         return true;
     }
     pthread_mutex_lock(&l->lock);
@@ -161,6 +166,7 @@ static void unwatch_flushes(struct kl_live__sub *s) {
 
 void kl_live__sub_free(struct kl_live__sub *s) {
     kl_live__query_free(s->next_query);
+    kl_live__query_free(s->policies);
     free(s->options);
     free(s->remainder);
     free(s);
