@@ -1,7 +1,7 @@
 // Measures costs that must not grow with the number of shards or sessions, and those of allowed statements and the
 // Supabase API.
 //
-//   make bench NAME=overheads [ARGS='shards sessions listed supabase']
+//   make bench NAME=overheads [ARGS='shards sessions listed supabase realtime']
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
@@ -9,13 +9,18 @@ import { Agent, request } from 'node:http';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
+import { Client } from '../../tests/it/lib/http.js';
+import { becomes, openSocket } from '../../tests/it/lib/realtime.js';
 import { build, makeTempDir, releaseBinary, Server } from '../../tests/it/lib/server.js';
 import { publishableKey, supabaseConfig } from '../../tests/it/lib/supabase.js';
+import { Socket } from '../../tests/it/lib/ws.js';
 import { compare } from '../lib/compare.js';
 
 const CLIENTS = 64;
 const INSERTS = 500; // for each client in one round
 const SESSIONS = 8000;
+const SUBSCRIBERS = 1000;
+const CHANGES = 20; // in one round
 
 async function run(program: string, options: Record<string, string | number>): Promise<void> {
   const args = Object.entries(options).flatMap(([name, value]) => [`--${name}`, `${value}`]);
@@ -149,7 +154,52 @@ async function supabase(): Promise<void> {
   await server.stop();
 }
 
-const parts: Record<string, () => Promise<void>> = { shards, sessions, listed, supabase };
+async function realtime(): Promise<void> {
+  const config = { ...supabaseConfig, 'supabase.user_sql': true, 'auth.allow_anonymous': true };
+  const server = await Server.start({ binary: releaseBinary, config });
+  const root = server.root();
+  await root.all(`CREATE SHARED TABLE members (login TEXT DEFAULT auth.uid(), room INT, PRIMARY KEY (login, room));
+    CREATE POLICY own ON members USING (login = auth.uid())`);
+  for (const table of ['native', 'channels']) {
+    await root.all(`CREATE SHARED TABLE ${table} (id BIGSERIAL PRIMARY KEY, room INT, body TEXT, sent_at TIMESTAMPTZ DEFAULT now());
+      CREATE POLICY joined ON ${table} USING (room IN (SELECT room FROM members))`);
+  }
+
+  let received = 0;
+  for (let i = 0; i < SUBSCRIBERS; i++) {
+    const login = await fetch(`${server.url}/v1/api/auth/anonymous`, { method: 'POST' });
+    const { access_token } = JSON.parse(await login.text());
+    const user = new Client(
+      () => server.url,
+      () => access_token,
+      'visitor',
+    );
+    await user.ok('INSERT INTO members (room) VALUES (1)');
+    const [native, channel] = [await Socket.open(user), await openSocket(server)];
+    native.subscribe('room', 'SELECT * FROM native');
+    await Promise.all([native.sync(), channel.subscribe(user.token, 'channels'), channel.find('event', 'system')]);
+    for (const { ws } of [native, channel]) {
+      ws.removeAllListeners('message').on('message', () => received++);
+    }
+  }
+
+  const cpuUs = (table: string) => async () => {
+    const before = server.threadCpuNs();
+    for (let i = 0; i < CHANGES; i++) {
+      received = 0;
+      await root.ok(`INSERT INTO ${table} (room, body) VALUES (1, 'hello')`);
+      await becomes(() => received, SUBSCRIBERS);
+    }
+    return (server.threadCpuNs() - before) / 1000 / CHANGES;
+  };
+  await compare(`CPU time per change with ${SUBSCRIBERS} subscribers (target: 1.5)`, {
+    'live queries': cpuUs('native'),
+    channels: cpuUs('channels'),
+  });
+  await server.stop();
+}
+
+const parts: Record<string, () => Promise<void>> = { shards, sessions, listed, supabase, realtime };
 for (const name of process.argv.length > 2 ? process.argv.slice(2) : Object.keys(parts)) {
   assert.ok(name in parts, `the parts are ${Object.keys(parts).join(', ')}`);
   await parts[name]();

@@ -146,6 +146,7 @@ const sections: [string, string, string[]][] = [
       'http-topics',
       'http-health',
       'supabase-auth',
+      'supabase-realtime',
       'supabase-rest',
       'supabase-storage',
       'websocket',

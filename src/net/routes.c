@@ -3,6 +3,7 @@
 #include "net/core/feed_wait.h"
 #include "net/supabase/auth.h"
 #include "net/supabase/bucket_route.h"
+#include "net/supabase/realtime.h"
 #include "net/supabase/supabase.h"
 #include "system/system.h"
 #include "net/core/oauth.h"
@@ -66,6 +67,7 @@ static const struct route routes[] = {
     {"/mcp/", POST, kl_net__mcp, EXACT | LONG_BODY},
     {"/v1/ws", GET, kl_net__ws_upgrade, STORE_HERE | GLOBAL_DATA},
     {"/ws", GET, kl_net__ws_upgrade, STORE_HERE | GLOBAL_DATA},
+    {"/realtime/v1/websocket", GET, kl_net__realtime_upgrade, SUPABASE | STORE_HERE | GLOBAL_DATA},
     {KL_NET__PG_PROXY_PATH, GET, kl_net__pg_upgrade, STORE_HERE},
     {KL_NET__MUX_PATH, GET, kl_net__mux_upgrade, UNLIMITED},
     {"/v1/exports/", GET, kl_net__export, STORE_HERE},

@@ -336,6 +336,21 @@ static enum kl_rc parse_operands(struct parser *p, unsigned depth, struct kl_res
     return expect_close(p);
 }
 
+enum kl_rc kl_rest__parse_change_filter(struct kl_rest__translator *t, struct kl_slice text) {
+    struct parser p = parser_for(t, "filter", text);
+    struct kl_rest__condition **end = &t->root.conditions;
+    for (bool has_more = text.len > 0; has_more; has_more = take(&p, ",")) {
+        struct kl_rest__condition *c = *end = kl_rest__new_node(t, sizeof(*c));
+        if (c == NULL) {
+            return t->err->rc;
+        }
+        KL_TRY(parse_field(&p, &c->field));
+        KL_TRY(take(&p, "=") ? parse_operation(&p, true, c) : fail_expecting(&p, "an equals sign"));
+        end = &c->next;
+    }
+    return expect_end(&p);
+}
+
 /* Adds a filter or a group to the query. `name` is at the part of the parameter's name that follows the tables. */
 static enum kl_rc parse_filter(struct parser *name, struct kl_slice value, struct kl_rest__query *q) {
     struct parser p = parser_for(name->t, "filter", value);

@@ -116,6 +116,8 @@ void kl_rest__add_element(struct kl_buf *array, struct kl_slice element);
 struct kl_rest__item *kl_rest__find_embedded(const struct kl_rest__query *q, struct kl_slice name);
 /* Sets and returns the error for a name that kl_rest__find_embedded has not found. */
 enum kl_rc kl_rest__fail_not_embedded(struct kl_slice name, struct kl_err *err);
+/* Parses a list of filters, each of the form field=operation, into t->root. The list may be empty. */
+enum kl_rc kl_rest__parse_change_filter(struct kl_rest__translator *t, struct kl_slice text);
 /* Parses the request's parameters into t->root, t->columns, t->on_conflict and t->arguments. */
 enum kl_rc kl_rest__parse(struct kl_rest__translator *t);
 

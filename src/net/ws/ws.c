@@ -58,6 +58,9 @@ static void destroy(struct kl_net__ws *ws) {
         kl_net__ws_proxy_stop(ws);
     }
     kl_net__ws_drop_client(ws);
+    if (ws->has_protocol) {
+        kl_net__ws_protocol(ws)->clean_up(ws);
+    }
     kl_net__ws_drop_output(ws);
     kl_net__ws_drop_queue(ws);
     drop_parser(ws);
@@ -71,6 +74,9 @@ static void destroy(struct kl_net__ws *ws) {
 }
 
 void kl_net__ws_finish_event(struct kl_net__ws *ws) {
+    if (ws->has_protocol) {
+        kl_net__ws_protocol(ws)->clean_up(ws);
+    }
     kl_net__ws_flush(ws);
     kl_net__ws_feed_consumers(ws);
     kl_net__ws_feed_reads(ws);
@@ -108,6 +114,17 @@ static size_t message_limit(const struct kl_net__ws *ws) {
     return ws->login ? max_bytes : KL_MIN(max_bytes, ANONYMOUS_BYTES);
 }
 
+static void on_binary(struct kl_net__ws *ws, struct kl_slice bytes) {
+    kl_auto_buf text = {0};
+    if (!ws->has_protocol) {
+        kl_net__ws_error(ws, KL_S("protocol"), "UNSUPPORTED_DATA", "binary messages are not supported; send JSON text");
+    } else if (kl_net__ws_protocol(ws)->binary_to_text(bytes, &text)) {
+        kl_net__ws_handle_message(ws, kl_buf_view(&text), message_limit(ws));
+    } else {
+        kl_net__ws_close(ws, 1007, "invalid binary message");
+    }
+}
+
 /* Handles one event of the frame parser: a message, a control frame or a protocol error. */
 static void on_event(struct kl_net__ws *ws, const struct kl_ws_parser *parser, enum kl_ws_event event) {
     struct kl_slice payload = kl_ws_payload(parser, event);
@@ -116,7 +133,7 @@ static void on_event(struct kl_net__ws *ws, const struct kl_ws_parser *parser, e
         kl_net__ws_handle_message(ws, payload, message_limit(ws));
         break;
     case KL_WS_ON_BINARY:
-        kl_net__ws_error(ws, KL_S("protocol"), "UNSUPPORTED_DATA", "binary messages are not supported; send JSON text");
+        on_binary(ws, payload);
         break;
     case KL_WS_ON_TOO_LARGE:
         kl_net__ws_error(ws, KL_S("protocol"), "MESSAGE_TOO_LARGE", "message exceeds the maximum size");
@@ -278,11 +295,10 @@ static bool find_token(const struct kl_net__request *r, struct kl_buf *ret) {
     return header.len || raw.ptr;
 }
 
-/* Creates a WebSocket with the client details and options of the handshake request, and schedules its first check. */
-static struct kl_net__ws *ws_new(const struct kl_net__request *r) {
+/* Copies the client details and options of the handshake request to a WebSocket, and schedules its first check. */
+static void init_ws(struct kl_net__ws *ws, const struct kl_net__request *r) {
     struct kl_net__loop *l = r->loop;
     struct kl_slice compress = kl_query_get(r->query, "compress"), compression = kl_query_get(r->query, "compression");
-    struct kl_net__ws *ws = kl_xcalloc(1, sizeof *ws);
     ws->transport.loop = l;
     ws->transport.ops = &transport_ops;
     ws->ip = r->ip;
@@ -300,14 +316,12 @@ static struct kl_net__ws *ws_new(const struct kl_net__request *r) {
     kl_net__list_init(&ws->link);
     kl_net__ws_start_timer(l);
     kl_net__ws_schedule(ws);
-    return ws;
 }
 
-/* Starts the WebSocket once the handshake response has been sent, and ends the request. */
-static void on_upgraded(struct kl_net__request *r) {
+void kl_net__ws_start(struct kl_net__ws *ws, struct kl_net__request *r) {
     struct kl_buf token = {0}, early_frames = {0};
-    bool has_token = find_token(r, &token);
-    struct kl_net__ws *ws = ws_new(r);
+    bool has_token = !ws->has_protocol && find_token(r, &token);
+    init_ws(ws, r);
     kl_net__conn_hand_over(r->conn, &ws->transport, &early_frames);
     ws->dead = early_frames.failed;
 
@@ -366,7 +380,7 @@ static bool origin_ok(const struct kl_net__request *r) {
     return is_same_origin(r) || kl_net__origin_allowed(n, r->headers.origin);
 }
 
-void kl_net__ws_upgrade(struct kl_net__request *r) {
+void kl_net__ws_accept(struct kl_net__request *r, void (*upgraded)(struct kl_net__request *r)) {
     char accept[29];
     int status;
     if (r->loop->phase != KL_NET_SERVING) {
@@ -386,7 +400,11 @@ void kl_net__ws_upgrade(struct kl_net__request *r) {
     }
     kl_net__add_header(r, "upgrade", KL_S("websocket"));
     kl_net__add_header(r, "sec-websocket-accept", kl_slice(accept, 28));
-    r->on_sent = on_upgraded;
+    r->on_sent = upgraded;
     kl_net__start_response(r, 101, NULL, 0);
     kl_net__send(r, KL_SLICE_NONE, false);
 }
+
+static void on_upgraded(struct kl_net__request *r) { kl_net__ws_start(kl_xcalloc(1, sizeof(struct kl_net__ws)), r); }
+
+void kl_net__ws_upgrade(struct kl_net__request *r) { kl_net__ws_accept(r, on_upgraded); }

@@ -33,8 +33,29 @@ struct kl_net__ws {
     bool has_proxy : 1;     /* another Raft group serves the connection, which has an entry in loop->proxies */
     bool forwarded : 1;     /* the peer is another node's proxy */
     bool is_pinned : 1;     /* `group` serves the connection, regardless of its user */
+    bool has_protocol : 1;  /* the connection is the start of a struct kl_net__protocol_ws */
     uint8_t group;
 };
+/* Handlers that replace the messages and the authentication of the native protocol. */
+struct kl_net__ws_protocol {
+    void (*message)(struct kl_net__ws *ws, struct kl_slice text);
+    bool (*binary_to_text)(struct kl_slice bytes, struct kl_buf *out); /* returns false for an invalid message */
+    void (*resolved)(struct kl_net__ws *ws); /* called when kl_net__ws_await_resolution completes or fails */
+    void (*recheck)(struct kl_net__ws *ws);  /* replaces kl_net__ws_recheck */
+    /* Called after each event, and before the connection is freed. Must free everything once ws->client is NULL. */
+    void (*clean_up)(struct kl_net__ws *ws);
+};
+/* A connection with such handlers. It has a live query client even without a login. */
+struct kl_net__protocol_ws {
+    struct kl_net__ws ws;
+    const struct kl_net__ws_protocol *protocol;
+    const char *target; /* the static path and query that a proxy requests */
+};
+/* Returns the handlers of a connection that has `has_protocol` set. */
+static inline const struct kl_net__ws_protocol *kl_net__ws_protocol(const struct kl_net__ws *ws) {
+    return ((const struct kl_net__protocol_ws *)ws)->protocol;
+}
+
 /* Queues a WebSocket frame ahead of the queued live query messages. It is sent by the next flush. */
 void kl_net__ws_put(struct kl_net__ws *ws, enum kl_ws_opcode opcode, struct kl_slice payload);
 /* Works like kl_net__ws_put for a message of any size. The caller limits the output. */
@@ -106,6 +127,9 @@ void kl_net__ws_proxy_stop(struct kl_net__ws *ws);
 /* Handles a text message, or queues it until this node has caught up with the cluster. `limit` is the maximum message
  * size, from which the queue's limit is derived. */
 void kl_net__ws_handle_message(struct kl_net__ws *ws, struct kl_slice text, size_t limit);
+/* Starts fetching the keys and creating the account that an OIDC token needs, and queues later messages until that
+ * completes. */
+void kl_net__ws_await_resolution(struct kl_net__ws *ws, struct kl_slice token);
 /* Discards the queued messages of a connection that is being destroyed. */
 void kl_net__ws_drop_queue(struct kl_net__ws *ws);
 /* Queues an `error` message for the subscription `id`. */
@@ -140,7 +164,11 @@ void kl_net__ws_stop_all(struct kl_net__loop *l);
 void kl_net__ws_hang_up(struct kl_net__loop *l); /* Destroys the loop's WebSockets that have no output left to send. */
 /* Destroys all WebSockets of the loop immediately. */
 void kl_net__ws_free_all(struct kl_net__loop *l);
-/* Handles GET /v1/ws: validates the handshake and upgrades the connection to a WebSocket. */
+/* Validates a handshake and responds to it. After a success, `upgraded` must call kl_net__ws_start. */
+void kl_net__ws_accept(struct kl_net__request *r, void (*upgraded)(struct kl_net__request *r));
+/* Moves the request's connection to a new WebSocket, takes ownership of that heap block, and ends the request. */
+void kl_net__ws_start(struct kl_net__ws *ws, struct kl_net__request *r);
+/* Handles GET /v1/ws. */
 void kl_net__ws_upgrade(struct kl_net__request *r);
 
 #endif

@@ -34,6 +34,10 @@ static enum kl_rc read_message(
 }
 
 void kl_net__ws_error(struct kl_net__ws *ws, struct kl_slice id, const char *code, const char *message) {
+    if (ws->has_protocol) { /* its client would not understand the message */
+        kl_net__ws_close(ws, 1008, message);
+        return;
+    }
     if (ws->client) {
         kl_live_client_error(ws->client, id, code, kl_slice_str(message));
         return;
@@ -113,8 +117,6 @@ static void set_login(struct kl_net__ws *ws, struct kl_net__login *login) {
     send_auth_success(ws);
 }
 
-static void await_resolution(struct kl_net__ws *ws, struct kl_slice token);
-
 /* Rejects a token. For an identity provider's token, the client is given the reason. A temporary failure does not mean
  * that the token is invalid, so the connection closes with status 1013 and the client reconnects. */
 static void reject_token(struct kl_net__ws *ws, struct kl_slice token, enum kl_rc rc, const struct kl_err *err) {
@@ -161,7 +163,7 @@ static void log_in_with_token(struct kl_net__ws *ws, struct kl_slice token, bool
     struct kl_err err = {0};
     enum kl_rc rc = kl_net__login_new(ws->transport.loop, token, ws->local, &login, &err);
     if (rc != KL_OK && !resolved && kl_oidc_is_provider_token(ws->transport.loop->net->options.oidc, token)) {
-        await_resolution(ws, token);
+        kl_net__ws_await_resolution(ws, token);
     } else if (rc != KL_OK) {
         reject_token(ws, token, rc, &err);
     } else if (ws->login && !kl_slice_eq(kl_net__login_user(ws->login), kl_net__login_user(login))) {
@@ -555,9 +557,13 @@ static void handle_message(struct kl_net__ws *ws, struct kl_slice text) {
         return;
     }
     /* A user's read of a stream has the rate limits of an HTTP request instead, and always gets its own response. */
-    bool is_read = ws->client != NULL && is_stream_read(text);
+    bool is_read = !ws->has_protocol && ws->client != NULL && is_stream_read(text);
     if (!is_read && over_rate(ws)) {
         kl_net__ws_error(ws, KL_S("rate_limit"), "RATE_LIMIT_EXCEEDED", "too many messages per second");
+        return;
+    }
+    if (ws->has_protocol) {
+        kl_net__ws_protocol(ws)->message(ws, text);
         return;
     }
     if (!kl_json_valid(text)) {
@@ -678,7 +684,9 @@ static void on_barrier_done(struct kl_task *t) {
 static void on_resolved(struct kl_net__oidc_task *in) {
     struct kl_net__ws_queue *q = in->ctx;
     bool is_open = q->ws && !q->ws->closing && !q->ws->dead;
-    if (is_open && in->job.rc == KL_OK) {
+    if (is_open && q->ws->has_protocol) {
+        kl_net__ws_protocol(q->ws)->resolved(q->ws);
+    } else if (is_open && in->job.rc == KL_OK) {
         log_in_with_token(q->ws, in->job.token, true);
     } else if (is_open) {
         reject_token(q->ws, in->job.token, in->job.rc, &in->job.err);
@@ -689,10 +697,8 @@ static void on_resolved(struct kl_net__oidc_task *in) {
     on_barrier_done(&q->barrier);
 }
 
-/* Starts fetching the keys and creating the account that an OIDC token needs, and queues later messages until that
- * completes. An existing message queue can be reused, because the caller is then the only operation that is processing
- * it. */
-static void await_resolution(struct kl_net__ws *ws, struct kl_slice token) {
+/* An existing message queue can be reused, because the caller is then the only operation that is processing it. */
+void kl_net__ws_await_resolution(struct kl_net__ws *ws, struct kl_slice token) {
     if (!ws->queue) {
         ws->queue = kl_xcalloc(1, sizeof *ws->queue);
         ws->queue->ws = ws;

@@ -146,7 +146,8 @@ static void put_handshake(struct proxy *p, struct kl_slice token) {
     const struct kl_net__ws *ws = p->ws;
     kl_autofree char *prefix = kl_xprintf("/g/%u", p->group);
     kl_autofree char *target =
-        kl_xprintf("%s/v1/ws?compress=%s", ws->is_pinned ? prefix : "", ws->gzip ? "true" : "false");
+        ws->has_protocol ? kl_xprintf("%s", ((const struct kl_net__protocol_ws *)ws)->target)
+                         : kl_xprintf("%s/v1/ws?compress=%s", ws->is_pinned ? prefix : "", ws->gzip ? "true" : "false");
     kl_autofree char *authorization = kl_xprintf("Bearer %.*s", KL_FMT(token));
     struct kl_net__request r = {.loop = p->call.loop,
         .head = {.method = KL_S("GET"), .target = kl_slice_str(target), .host = KL_S("kalamdb")},

@@ -70,7 +70,7 @@ void kl_net__ws_schedule(struct kl_net__ws *ws) {
     struct kl_net__wheel *w = ws->transport.loop->wheel;
     uint32_t now = kl_net__now_s(ws->transport.loop), due = due_s(ws);
     int64_t in_s = due > now ? KL_MIN(due - now, WHEEL_S - 2u) : 0;
-    if (ws->client) {
+    if (ws->client && ws->login) {
         in_s = KL_MIN(in_s, KL_MAX(ws->login->expires_s - kl_clock_wall_us() / 1000000, 0));
     }
     unsigned spread = (unsigned)((uintptr_t)ws >> 7) % TICKS_PER_S;
@@ -84,7 +84,9 @@ void kl_net__ws_schedule(struct kl_net__ws *ws) {
 static void check_open(struct kl_net__ws *ws, uint32_t now) {
     const struct kl_net_options *o = &ws->transport.loop->net->options;
     uint32_t heartbeat = heartbeat_s(ws);
-    if (ws->client) {
+    if (ws->has_protocol) {
+        kl_net__ws_protocol(ws)->recheck(ws);
+    } else if (ws->client) {
         kl_net__ws_recheck(ws);
     }
     if (ws->closing) {

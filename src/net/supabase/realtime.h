@@ -1,0 +1,82 @@
+/* The WebSocket of Supabase's Realtime clients. Everything runs on the connection's event loop.
+ *
+ *     socket          one connection, whose live query client serves only as its output queue
+ *       channel       one join, with its own login and its own live query client
+ *         binding     one element of `postgres_changes`, with an observer (live/observer.h)
+ *
+ * A channel that ends is only marked. The socket frees it at the end of the current or the next event, so that the
+ * callback of an observer can end it. */
+#ifndef KL_NET_SUPABASE_REALTIME_H
+#define KL_NET_SUPABASE_REALTIME_H
+
+#include "live/observer.h"
+#include "net/supabase/supabase.h"
+#include "net/ws/ws.h"
+#include "supabase/phoenix.h"
+
+#define KL_NET__REALTIME_ARENA_BYTES ((size_t)4 << 20) /* memory for handling one message */
+
+struct kl_net__socket {
+    struct kl_net__protocol_ws base;
+    enum kl_phoenix_version version;
+    enum kl_net__api_key key;
+    LIST_HEAD(, kl_net__channel) channels; /* owned */
+    size_t n_channels, n_bindings;
+    bool has_ended_channels;
+    bool is_routed;   /* a user's token has chosen the Raft group that serves the connection */
+    char *unresolved; /* the message whose token waits for its identity provider, or NULL; owned */
+};
+
+/* The caller of a channel, which is a user or else a key. */
+struct kl_net__caller {
+    struct kl_net__login *login; /* owned; NULL for a key */
+    enum kl_net__api_key key;
+};
+
+struct kl_net__channel {
+    LIST_ENTRY(kl_net__channel) link;
+    struct kl_net__socket *socket;
+    struct kl_net__caller caller;
+    char *topic, *join_ref, *ref, *config; /* owned copies from the join; all but the topic are JSON or empty */
+    enum { KL_NET__CHANNEL_JOINING, KL_NET__CHANNEL_JOINED, KL_NET__CHANNEL_ENDED } state;
+
+    struct kl_net__binding *bindings; /* owned */
+    size_t n_bindings;
+    /* After a change of the caller, `previous` keeps its subscriptions until those of `client` have replaced them. */
+    struct kl_live_client *client, *previous;
+    size_t n_unacknowledged;
+    bool has_new_caller; /* the caller has changed since `client` was created */
+};
+
+/* ==== realtime_send.c ==== */
+/* Responds to a message with the status ok. `response` is a JSON object. */
+void kl_net__socket_reply(struct kl_net__socket *s, const struct kl_phoenix_message *to, struct kl_slice response);
+/* Responds to a message with the status error. */
+void kl_net__socket_reject(struct kl_net__socket *s, const struct kl_phoenix_message *to, const char *reason);
+/* Returns the topic and the references of the channel's join, which are borrowed. */
+struct kl_phoenix_message kl_net__channel_join_message(const struct kl_net__channel *c);
+/* Sends a `system` message. */
+void kl_net__channel_notify(struct kl_net__channel *c, const char *extension, const char *status, const char *text);
+/* Ends a channel without a message. Like the next two functions, it does nothing if the channel has ended. */
+void kl_net__channel_end(struct kl_net__channel *c);
+/* Ends a channel with an error, after which the client joins again. */
+void kl_net__channel_fail(struct kl_net__channel *c, const char *reason);
+/* Ends a channel permanently. `reason` is NULL if the client has requested that. */
+void kl_net__channel_close(struct kl_net__channel *c, const char *reason);
+/* Ends the channel if its login has expired or was revoked. Returns false if the channel has ended. */
+bool kl_net__channel_check(struct kl_net__channel *c);
+/* Sends an encoded message if the channel is joined and its login is valid. Fails the channel of a slow client. */
+void kl_net__channel_deliver(struct kl_net__channel *c, const struct kl_buf *message);
+
+/* ==== realtime_channel.c ==== */
+/* Adds a channel to the socket, and responds to the join once it receives changes. Takes ownership of the login. */
+void kl_net__channel_join(struct kl_net__socket *s, const struct kl_phoenix_message *m, struct kl_net__caller caller);
+/* Replaces the caller without losing a change. Takes ownership of the login. */
+void kl_net__channel_set_caller(struct kl_net__channel *c, struct kl_net__caller caller);
+/* Removes a channel from its socket, and frees it. */
+void kl_net__channel_free(struct kl_net__channel *c);
+
+/* ==== realtime_socket.c ==== */
+void kl_net__realtime_upgrade(struct kl_net__request *r); /* Handles GET /realtime/v1/websocket. */
+
+#endif

@@ -1,0 +1,225 @@
+/* /realtime/v1/websocket: identifies the caller of each channel, and dispatches the client's messages.
+ *
+ * A channel checks its login before each message that it delivers. The connection also has a copy of the newest login,
+ * so that the timer closes idle channels promptly when that user is changed. */
+#include "base/json.h"
+#include "net/core/routing.h"
+#include "net/supabase/realtime.h"
+
+#include <stdlib.h>
+
+static struct kl_net__socket *socket_of(struct kl_net__ws *ws) {
+    return KL_CONTAINER_OF(ws, struct kl_net__socket, base.ws);
+}
+
+/* ---- channels ---- */
+
+static struct kl_net__channel *find_channel(struct kl_net__socket *s, struct kl_slice topic) {
+    struct kl_net__channel *c = LIST_FIRST(&s->channels);
+    while (c != NULL && (c->state == KL_NET__CHANNEL_ENDED || !kl_slice_eq_str(topic, c->topic))) {
+        c = LIST_NEXT(c, link);
+    }
+    return c;
+}
+
+/* Frees the channels that have ended, or all of them if the connection is closing. */
+static void free_ended(struct kl_net__ws *ws) {
+    struct kl_net__socket *s = socket_of(ws);
+    if (!s->has_ended_channels && ws->client != NULL) {
+        return;
+    }
+    s->has_ended_channels = false;
+    for (struct kl_net__channel *c = LIST_FIRST(&s->channels), *next; c != NULL; c = next) {
+        next = LIST_NEXT(c, link);
+        if (c->state == KL_NET__CHANNEL_ENDED || ws->client == NULL) {
+            kl_net__channel_free(c);
+        }
+    }
+    if (ws->client == NULL) {
+        free(s->unresolved);
+        s->unresolved = NULL;
+    }
+}
+
+/* Checks the logins of all channels, and gives the connection their earliest expiry. */
+static void check_logins(struct kl_net__ws *ws) {
+    int64_t expires_s = INT64_MAX;
+    for (struct kl_net__channel *c = LIST_FIRST(&socket_of(ws)->channels); c != NULL; c = LIST_NEXT(c, link)) {
+        if (kl_net__channel_check(c) && c->caller.login != NULL) {
+            expires_s = KL_MIN(expires_s, c->caller.login->expires_s);
+        }
+    }
+    if (ws->login != NULL) {
+        ws->login->expires_s = expires_s;
+    }
+}
+
+/* ---- callers ---- */
+
+/* Finds the caller for a token, or for the connection's key if there is none. An invalid token never falls back. */
+static enum kl_rc identify(
+    struct kl_net__socket *s, struct kl_slice token, struct kl_net__caller *ret, struct kl_err *err) {
+    struct kl_net__ws *ws = &s->base.ws;
+    struct kl_net__loop *l = ws->transport.loop;
+    *ret = (struct kl_net__caller){.key = token.ptr != NULL ? kl_net__supabase_key(l->net, token) : s->key};
+    if (ret->key == KL_NET__PUBLISHABLE_KEY && !l->net->options.supabase.public_access) {
+        return kl_fail(
+            err, KL_E_PERMISSION_DENIED, "permission denied for the role anon; log in, or set supabase.public_access");
+    }
+    if (ret->key != KL_NET__NO_KEY) {
+        return KL_OK;
+    }
+
+    KL_TRY(kl_net__login_new(l, token, ws->local, &ret->login, err));
+    if (ret->login->grant.role != KL_ROLE_USER) {
+        free(ret->login);
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "this API accepts only tokens of the role user");
+    }
+    size_t bytes = sizeof(*ret->login) + ret->login->user_len + ret->login->claims_len;
+    kl_net__ws_replace_login(ws, memcpy(kl_xmalloc(bytes), ret->login, bytes));
+    return KL_OK;
+}
+
+/* Hands a connection without channels to the Raft group of its user. Returns false if this node serves it. */
+static bool route_to_group(struct kl_net__socket *s, struct kl_slice join) {
+    static const struct kl_net__proxy_ops ops = {kl_net__ws_close, kl_net__ws_finish_event};
+    struct kl_net__ws *ws = &s->base.ws;
+    const struct kl_net_options *o = &ws->transport.loop->net->options;
+    if (s->n_channels > 0 || ws->forwarded || !kl__has_other_groups(o->engine)) {
+        return false;
+    }
+    s->is_routed = true;
+    uint16_t group = kl__group_of_user(o->engine, kl_net__login_user(ws->login));
+    if (group == kl__own_group(o->engine)) {
+        return false;
+    }
+
+    s->base.target = s->version == KL_PHOENIX_V1 ? "/realtime/v1/websocket" : "/realtime/v1/websocket?vsn=2.0.0";
+    kl_net__ws_proxy_start(
+        ws, group, s->key == KL_NET__SECRET_KEY ? o->supabase.secret_key : o->supabase.publishable_key, &ops);
+    kl_net__ws_proxy_send(ws, join);
+    return true;
+}
+
+/* ---- messages ---- */
+
+/* A message of the client. */
+struct incoming {
+    struct kl_slice text;
+    struct kl_phoenix_message message;
+    struct kl_arena *arena;
+    bool is_resolved; /* the identity provider of its token has been contacted */
+};
+
+/* Handles a new token for channel `c`, or a join if `c` is NULL. */
+static void authenticate(struct kl_net__socket *s, struct kl_net__channel *c, const struct incoming *in) {
+    struct kl_net__ws *ws = &s->base.ws;
+    const struct kl_slice token = kl_json_text(in->message.payload, "access_token", in->arena);
+    struct kl_net__caller caller;
+    struct kl_err err = {0};
+    enum kl_rc rc = identify(s, token, &caller, &err);
+    if (rc != KL_OK && !in->is_resolved && token.len > 0 &&
+        kl_oidc_is_provider_token(ws->transport.loop->net->options.oidc, token)) {
+        s->unresolved = kl_xprintf("%.*s", KL_FMT(in->text));
+        kl_net__ws_await_resolution(ws, token);
+    } else if (rc != KL_OK && c == NULL) {
+        kl_net__socket_reject(s, &in->message, err.msg);
+    } else if (rc != KL_OK && kl_rc_http_status(rc) >= 500) {
+        kl_net__channel_fail(c, err.msg);
+    } else if (rc != KL_OK) {
+        kl_net__channel_close(c, err.msg);
+    } else if (c != NULL) {
+        kl_net__channel_set_caller(c, caller);
+    } else if (caller.login != NULL && route_to_group(s, in->text)) {
+        free(caller.login);
+    } else {
+        kl_net__channel_join(s, &in->message, caller);
+    }
+    check_logins(ws);
+    kl_net__ws_schedule(ws);
+}
+
+/* Handles a message. A join replaces the channel of its topic, and a leave for an earlier join has no effect. */
+static void dispatch(struct kl_net__socket *s, const struct incoming *in) {
+    const struct kl_phoenix_message *m = &in->message;
+    struct kl_net__channel *c = find_channel(s, m->topic);
+    if (kl_slice_eq_str(m->event, "heartbeat")) {
+        kl_net__socket_reply(s, m, KL_S("{}"));
+    } else if (kl_slice_eq_str(m->event, "phx_join") && kl_slice_starts_with(m->topic, KL_PHOENIX_TOPIC_PREFIX)) {
+        if (c != NULL) {
+            kl_net__channel_end(c);
+        }
+        free_ended(&s->base.ws);
+        authenticate(s, NULL, in);
+    } else if (kl_slice_eq_str(m->event, "phx_leave")) {
+        kl_net__socket_reply(s, m, KL_S("{}"));
+        if (c != NULL &&
+            (m->join_ref.len == 0 || c->join_ref[0] == '\0' || kl_slice_eq_str(m->join_ref, c->join_ref))) {
+            kl_net__channel_close(c, NULL);
+        }
+    } else if (c == NULL) {
+        kl_net__socket_reject(s, m, "unmatched topic");
+    } else if (kl_slice_eq_str(m->event, "access_token")) {
+        authenticate(s, c, in);
+    } else {
+        kl_autofree char *reason = kl_xprintf("the event %.*s is not supported", KL_FMT(m->event));
+        kl_net__socket_reject(s, m, reason);
+        kl_net__channel_notify(c, "system", "error", reason);
+    }
+}
+
+static void handle_text(struct kl_net__ws *ws, struct kl_slice text, bool is_resolved) {
+    kl_auto_arena arena;
+    kl_arena_init(&arena, KL_NET__REALTIME_ARENA_BYTES + 2 * text.len);
+    struct incoming in = {.text = text, .arena = &arena, .is_resolved = is_resolved};
+    if (kl_phoenix_decode(socket_of(ws)->version, text, &arena, &in.message)) {
+        dispatch(socket_of(ws), &in);
+    } else {
+        kl_net__ws_close(ws, 1007, "invalid message for this version of the protocol");
+    }
+}
+
+static void on_message(struct kl_net__ws *ws, struct kl_slice text) { handle_text(ws, text, false); }
+
+static void on_resolved(struct kl_net__ws *ws) {
+    kl_autofree char *text = socket_of(ws)->unresolved;
+    socket_of(ws)->unresolved = NULL;
+    handle_text(ws, kl_slice_str(text), true);
+}
+
+/* ---- the handshake ---- */
+
+/* Returns the key of the handshake. Another node's proxy sends it as a bearer token. */
+static enum kl_net__api_key key_of(struct kl_net__request *r) {
+    return r->forwarded ? kl_net__supabase_key(r->loop->net, kl_auth_scheme(r->headers.authorization, "Bearer"))
+                        : kl_net__supabase_request_key(r);
+}
+
+/* Creates the socket once the response to the handshake has been sent. */
+static void on_upgraded(struct kl_net__request *r) {
+    static const struct kl_net__ws_protocol protocol = {.message = on_message,
+        .binary_to_text = kl_phoenix_binary_to_text,
+        .resolved = on_resolved,
+        .recheck = check_logins,
+        .clean_up = free_ended};
+    struct kl_net__socket *s = kl_xcalloc(1, sizeof(*s));
+    s->base = (struct kl_net__protocol_ws){.ws.has_protocol = true, .protocol = &protocol};
+    s->version = kl_slice_eq_str(kl_query_get(r->query, "vsn"), "2.0.0") ? KL_PHOENIX_V2 : KL_PHOENIX_V1;
+    s->key = key_of(r);
+
+    const struct kl_session session = kl_net__supabase_key_session(s->key);
+    const struct kl_live_client_ops ops = {&s->base.ws, kl_net__ws_ops.ready};
+    s->base.ws.client = kl_live_client_new(r->loop->net->options.live, r->loop->loop, &session, &ops);
+    kl_net__ws_start(&s->base.ws, r);
+}
+
+void kl_net__realtime_upgrade(struct kl_net__request *r) {
+    const struct kl_slice version = kl_query_get(r->query, "vsn");
+    if (key_of(r) == KL_NET__NO_KEY) {
+        kl_net__respond_error(r, 401, "unauthorized", "missing or invalid API key");
+    } else if (version.ptr != NULL && !kl_slice_eq_str(version, "1.0.0") && !kl_slice_eq_str(version, "2.0.0")) {
+        kl_net__respond_error(r, 400, "bad_handshake", "vsn must be 1.0.0 or 2.0.0");
+    } else {
+        kl_net__ws_accept(r, on_upgraded);
+    }
+}

@@ -1,0 +1,209 @@
+// Tests postgres_changes: messages, callers, limits and rejections. changes_random.test.ts compares policies with
+// PostgreSQL.
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { after, afterEach, before } from 'node:test';
+import type { SupabaseClient } from '@supabase/supabase-js';
+import type { Client } from '../lib/http.js';
+import { becomes, disconnect, join, openSocket, watch } from '../lib/realtime.js';
+import { Server } from '../lib/server.js';
+import { connect, dataOf, publishableKey, secretKey } from '../lib/supabase.js';
+import { authConfig, ok, password } from '../lib/supabase_auth.js';
+import { test } from '../lib/test.js';
+
+let server: Server;
+let root: Client;
+let token: string;
+let ada: SupabaseClient, backend: SupabaseClient;
+
+before(async () => {
+  server = await Server.start({
+    config: { ...authConfig, 'auth.confirm_email': false, 'websocket.max_subscriptions_per_connection': 12 },
+  });
+  root = server.root();
+  token = (await server.createUser('ada')).token;
+  ada = connect(server, publishableKey, token);
+  backend = connect(server, secretKey);
+});
+afterEach(() => disconnect([ada, backend]));
+after(() => server.stop());
+
+const define = (table: string, columns = 'body TEXT', policy = 'true') =>
+  root.all(
+    `CREATE SHARED TABLE ${table} (id INT PRIMARY KEY, ${columns}); CREATE POLICY p ON ${table} USING (${policy})`,
+  );
+
+test('a change has the fields that typed clients need, and the values of /rest/v1', async () => {
+  await define('typed', 'n BIGINT, at TIMESTAMPTZ, tags TEXT[], doc JSONB');
+  const socket = await openSocket(server);
+  assert.deepEqual(await socket.subscribe(token, 'typed'), {
+    status: 'ok',
+    response: { postgres_changes: [{ id: 1, event: '*', schema: 'public', table: 'typed' }] },
+  });
+  assert.equal((await socket.find('event', 'system')).status, 'ok');
+  const row = { id: 1, n: 2, at: new Date(), tags: ['a'], doc: { a: [1] } };
+  const record = await dataOf(ada.from('typed').insert(row).select().single());
+
+  const { commit_timestamp, ...data } = (await socket.find('event', 'postgres_changes')).data;
+  const types = { id: 'int4', n: 'int8', at: 'timestamptz', tags: '_text', doc: 'jsonb' };
+  const columns = Object.entries(types).map(([name, type]) => ({ name, type }));
+  assert.deepEqual(data, { schema: 'public', table: 'typed', type: 'INSERT', errors: null, columns, record });
+  assert.equal(new Date(commit_timestamp).toISOString(), commit_timestamp);
+
+  assert.equal((await socket.find('ref', socket.send('heartbeat', {}))).status, 'ok');
+  socket.send('phx_leave', {});
+  await socket.find('event', 'phx_close');
+  assert.deepEqual(await root.rows('SELECT * FROM system.live'), []);
+  socket.ws.send('[]');
+  assert.equal((await once(socket.ws, 'close'))[0], 1007);
+});
+
+test('filters convert their values, and select limits the columns', async () => {
+  await define('filtered', 'body TEXT, u UUID, b BOOLEAN, at TIMESTAMPTZ');
+  const u = crypto.randomUUID();
+  const filters = [
+    'id=in.(2,3)',
+    `u=eq.${u}`,
+    `u=in.(${u})`,
+    'b=eq.true',
+    'at=gt.2020-01-01T00:00:00Z',
+    'u=not.is.null',
+    `body=eq."it's, $1"`,
+    'body=ilike.IT%',
+    'id=gt.0,id=neq.1',
+  ];
+  const all = await Promise.all(filters.map((filter) => watch(ada, 'filtered', { filter, select: ['b'] })));
+  await root.ok(
+    `INSERT INTO filtered VALUES (1, '', NULL, false, '2019-01-01'), (2, 'it''s, $1', '${u}', true, now())`,
+  );
+  await becomes(
+    () => all.map((one) => one.events),
+    filters.map(() => [['INSERT', { id: 2, b: true }, {}]]),
+  );
+});
+
+test('a membership applies from its own commit until its removal', async () => {
+  await define('members', 'login TEXT');
+  await define('messages', 'room INT', 'room IN (SELECT id FROM members WHERE login = auth.uid())');
+  const { ids, states } = await watch(ada, 'messages');
+  const all = await watch(backend, 'messages');
+  await root.all(`INSERT INTO messages VALUES (1, 1);
+    BEGIN; INSERT INTO members VALUES (1, 'ada'), (2, 'ada'); INSERT INTO messages VALUES (2, 1); COMMIT`);
+  await becomes(ids, [2]);
+  await root.all(`BEGIN; DELETE FROM members WHERE id = 1; INSERT INTO messages VALUES (3, 1); COMMIT;
+    INSERT INTO messages VALUES (4, 1); DELETE FROM messages WHERE id = 2; INSERT INTO messages VALUES (5, 2)`);
+  await becomes(ids, [2, 5]);
+  await becomes(all.ids, [1, 2, 3, 4, undefined, 5]);
+  assert.deepEqual(states, []);
+});
+
+test('a new token applies without a lost or repeated change', async () => {
+  await define('busy', 'reader TEXT', 'reader IS NULL OR reader = auth.uid()');
+  const tokens = [token, (await server.createUser('ben')).token];
+  const socket = await openSocket(server);
+  await socket.subscribe(token, 'busy');
+  const ids = Array.from({ length: 100 }, (_, i) => i);
+  for (const id of ids) {
+    setImmediate(() => socket.send('access_token', { access_token: tokens[id % 2] }));
+    await root.ok(`INSERT INTO busy VALUES (${id})`);
+  }
+  await socket.find('ref', socket.send('heartbeat', {}));
+  await becomes(() => root.rows('SELECT user_id FROM system.live'), [['ben']]);
+  await root.ok(`INSERT INTO busy VALUES (100, 'ada'), (101, 'ben')`);
+  await becomes(socket.ids, [...ids, 101]);
+
+  socket.send('access_token', { access_token: 'invalid' });
+  await socket.find('event', 'phx_close');
+  socket.ws.close();
+});
+
+test('a logout closes only the channels of its session', async () => {
+  await define('shared');
+  const eve = connect(server);
+  const { session } = await ok(eve.auth.signUp({ email: 'eve@example.org', password }));
+  const [socket, idle] = [await openSocket(server), await openSocket(server)];
+  await idle.subscribe(session!.access_token, 'shared');
+  await socket.subscribe(session!.access_token, 'shared', 'eve');
+  await socket.subscribe(token, 'shared', 'ada');
+  await eve.auth.signOut({ scope: 'local' });
+  await idle.find('event', 'phx_close');
+
+  await root.ok('INSERT INTO shared VALUES (1), (2)');
+  await socket.find('event', 'phx_close');
+  await becomes(socket.ids, [1, 2]);
+  socket.ws.close();
+  idle.ws.close();
+});
+
+test('a revoked privilege or a new policy ends the channel', async () => {
+  await define('grants');
+  await root.all(`INSERT INTO grants VALUES (1); CREATE FUNCTION is_granted() RETURNS boolean LANGUAGE plpgsql STABLE AS
+    'BEGIN FOR i IN 1..1 LOOP RETURN EXISTS (SELECT FROM grants); END LOOP; END'`);
+  const statements = [
+    'REVOKE SELECT ON guarded0 FROM authenticated',
+    'ALTER POLICY p ON guarded1 USING (false)',
+    'ALTER POLICY p ON grants USING (false)',
+    `CREATE OR REPLACE FUNCTION is_granted() RETURNS boolean LANGUAGE sql STABLE AS 'SELECT false'`,
+    'REVOKE USAGE ON SCHEMA public FROM PUBLIC, authenticated',
+  ];
+  for (const [i, sql] of statements.entries()) {
+    await define(`guarded${i}`, 'body TEXT', 'is_granted()');
+    const socket = await openSocket(server);
+    await socket.subscribe(token, `guarded${i}`);
+    await root.all(`${sql}; INSERT INTO guarded${i} VALUES (1)`);
+    await socket.find('event', 'phx_error');
+    assert.deepEqual(socket.ids(), []);
+    socket.ws.close();
+  }
+  await root.ok('GRANT USAGE ON SCHEMA public TO PUBLIC');
+});
+
+test('a slow client receives a prefix of the changes, and then an error', async () => {
+  await define('large');
+  const socket = await openSocket(server);
+  await socket.subscribe(token, 'large');
+  socket.ws.pause();
+  for (let id = 0; (await root.rows('SELECT 1 FROM system.live')).length > 0; id++) {
+    assert.ok(id < 500);
+    await root.ok(`INSERT INTO large VALUES (${id}, repeat('x', 200000))`);
+  }
+  socket.ws.resume();
+  await socket.find('event', 'phx_error');
+  assert.deepEqual(socket.ids(), [...socket.ids().keys()]);
+  assert.equal((await socket.subscribe(token, 'large')).status, 'ok');
+  socket.ws.close();
+});
+
+test('unauthorized and unsupported joins are rejected', async () => {
+  await define('plain');
+  await root.all(`CREATE SHARED TABLE closed (id INT PRIMARY KEY); CREATE VIEW viewed AS SELECT * FROM plain;
+    CREATE USER TABLE own (id INT PRIMARY KEY)`);
+  for (const [options, reason] of [
+    [{ table: undefined }, /without a schema and a table/],
+    [{ table: 'closed' }, /CREATE POLICY/],
+    [{ table: 'viewed' }, /view/],
+    [{ table: 'plain; --' }, /does not exist/],
+    [{ schema: 'auth', table: 'users' }, /supabase.schemas/],
+    [{ filter: 'nope=eq.1' }, /nope/],
+    [{ filter: 'id=eq.x' }, /x/],
+    [{ filter: 'body=match.a' }, /match/],
+    [{ select: ['nope'] }, /nope/],
+    [{ event: 'TRUNCATE' }, /event/],
+    [{ where: 'id=eq.1' }, /where/],
+  ] as const) {
+    await assert.rejects(watch(ada, 'plain', options), reason, JSON.stringify(options));
+  }
+  await assert.rejects(watch(backend, 'own'), /Permission denied/);
+  await assert.rejects(join(ada.channel('secret', { config: { private: true } })), /private channels/);
+  await assert.rejects(openSocket(server, 'apikey=wrong'), /401/);
+  await assert.rejects(openSocket(server, `apikey=${publishableKey}&vsn=3.0.0`), /400/);
+
+  const socket = await openSocket(server, `apikey=${secretKey}`);
+  assert.match((await socket.subscribe(publishableKey, 'plain')).response.reason, /public_access/);
+  assert.match((await socket.subscribe(root.token, 'plain')).response.reason, /role user/);
+  assert.equal((await socket.subscribe('invalid', 'plain')).status, 'error');
+  for (let i = 0; i <= 12; i++) {
+    assert.equal((await socket.subscribe(token, 'plain', `${i}`)).status, i < 12 ? 'ok' : 'error');
+  }
+  socket.ws.close();
+});
