@@ -29,6 +29,7 @@ export class Copy {
   readonly anomalies: string[] = [];
   readonly history: Message[] = [];
   keepHistory = false;
+  params: unknown[] | undefined; // values of the query's parameters
   cursor: bigint | undefined;
   // Rows with a _seq up to this value were never sent, because the options requested only changes or only the newest
   // rows.
@@ -90,7 +91,10 @@ export class Copy {
     if (this.roundsCursor && options?.from !== undefined) {
       options.from = Number(options.from);
     }
-    this.socket!.send({ type: 'subscribe', subscription: { id: this.id, sql: this.sql, options } });
+    this.socket!.send({
+      type: 'subscribe',
+      subscription: { id: this.id, sql: this.sql, params: this.params, options },
+    });
   }
   async untilReady(ms = 15_000): Promise<void> {
     const end = Date.now() + ms;
@@ -113,8 +117,19 @@ export class Copy {
     const copy = new Copy(this.client, id, this.sql, this.mode, this.options, this.open);
     this.rows.forEach((row, key) => copy.rows.set(key, row));
     this.equals.forEach((n, key) => copy.equals.set(key, n));
-    const { cursor, floor, stream, hasPolicy, roundsCursor, by, keys, names } = this;
-    return Object.assign(copy, { cursor, floor, stream, hasPolicy, roundsCursor, by, keys, names, resumed: true });
+    const { params, cursor, floor, stream, hasPolicy, roundsCursor, by, keys, names } = this;
+    return Object.assign(copy, {
+      params,
+      cursor,
+      floor,
+      stream,
+      hasPolicy,
+      roundsCursor,
+      by,
+      keys,
+      names,
+      resumed: true,
+    });
   }
 
   // ---- rows ----
