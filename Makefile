@@ -68,10 +68,8 @@ docs-serve: docs ## build the documentation site, and serve it on port 4173
 bench: ## run a benchmark with its baselines; NAME=live selects one (see bench/README.md), and ARGS passes options
 	@scripts/bench.sh '$(NAME)' $(ARGS)
 
-bench-page: ## update the benchmarks page with the results of `make bench` and `make bench NAME=live`
-	@scripts/setup.sh test
-	@node_modules/.bin/tsx bench/results/publish.ts
-	@node_modules/.bin/tsx scripts/generate.ts
+bench-page: ## measure and update the benchmarks page, resuming an incomplete run; ONLY=chat repeats a part
+	@scripts/bench.sh page $(ONLY)
 
 fuzz: ## run each fuzz target for FUZZ_SECONDS (60); FUZZ=name selects one
 	@scripts/setup.sh fuzz

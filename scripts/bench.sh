@@ -15,6 +15,7 @@ prepare() {
 
 case "$name" in
 sql) prepare && bench/run.sh "${arguments[@]}" ;;
+page) prepare && tsx bench/results/publish.ts "${arguments[@]}" && tsx scripts/generate.ts ;;
 live | cold) prepare && bench/run.sh "--$name" "${arguments[@]}" ;;
 cluster)
     prepare

@@ -1,5 +1,8 @@
 // Measures the live queries of a chat under the policies of the group chat guide.
 import assert from 'node:assert/strict';
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { dirname } from 'node:path';
+import { CHAT_OUTPUT, type ChatResults } from '../../scripts/docs/benchmark_chat.js';
 import { chatWithAssistant } from '../../tests/it/lib/chat_schema.js';
 import type { Client } from '../../tests/it/lib/http.js';
 import { scrape } from '../../tests/it/lib/metrics.js';
@@ -170,7 +173,7 @@ export async function measureSustained(): Promise<void> {
     `${users} users with an inbox and one room: messages per second, p99 delivery time, CPU time per message`,
   );
   const random = new Random(1);
-  let sustained = 0;
+  const steps: ChatResults['steps'] = [];
   for (let rate = 100; ; rate = Math.round(rate * 1.25)) {
     const [began, cpuMs, total] = [performance.now(), server.cpuMs(), rate * STEP_SECONDS];
     const writes: Promise<unknown>[] = [];
@@ -186,10 +189,20 @@ export async function measureSustained(): Promise<void> {
     const p99 = delays.sort((a, b) => a - b)[Math.floor(0.99 * total * members)] ?? Infinity;
     const cpu = (server.cpuMs() - cpuMs) / total;
     console.log(`${String(rate).padStart(8)}${p99.toFixed(0).padStart(10)} ms${cpu.toFixed(2).padStart(8)} ms`);
+    steps.push({ rate, p99_ms: Number.isFinite(p99) ? p99 : null, cpu_ms: cpu });
     if (p99 >= P99_MS) break;
-    sustained = rate;
   }
-  console.log(`  sustained: ${sustained} messages per second`);
+  console.log(`  sustained: ${steps.at(-2)?.rate ?? 0} messages per second`);
+  const results: ChatResults = {
+    users,
+    rooms_per_user: ROOMS_PER_USER,
+    members,
+    seconds: STEP_SECONDS,
+    limit_ms: P99_MS,
+    steps,
+  };
+  mkdirSync(dirname(CHAT_OUTPUT), { recursive: true });
+  writeFileSync(CHAT_OUTPUT, `${JSON.stringify(results, null, 2)}\n`);
   sockets.forEach((socket) => socket.drop());
   await server.stop();
 }

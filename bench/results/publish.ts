@@ -1,20 +1,80 @@
-// Imports the results of `make bench` and `make bench NAME=live` into bench/results/published.json. `make bench-page`
-// runs it.
-import { existsSync, readFileSync, writeFileSync } from 'node:fs';
-import { join, resolve } from 'node:path';
-import { DATA_FILE, importResults, RUNS, type RunOutput } from '../../scripts/docs/benchmark_data.js';
+// Measures the parts of the benchmarks page that have no publishable results yet, or else the named parts. If all parts
+// then have such results, it copies them to this directory.
+//
+//   make bench-page [ONLY='chat live']
+import { execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync, mkdirSync, readFileSync, realpathSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { resolve } from 'node:path';
+import {
+  INTERVAL_SECONDS,
+  PART_NAMES,
+  PARTS,
+  type PartName,
+  type PartRun,
+  problemOf,
+  publishedFiles,
+} from '../../scripts/docs/benchmark_parts.js';
+import { summarize, takeSample } from '../lib/disturbance.js';
 
-const root = resolve(import.meta.dirname, '../..');
+const RUNS_DIR = 'build/bench/page';
+const TMPFS_MAGIC = 0x01021994;
 
-function readOutput({ file, command }: { file: string; command: string }): RunOutput {
-  if (!existsSync(join(root, file))) throw new Error(`${file} does not exist: run ${command}`);
-  return JSON.parse(readFileSync(join(root, file), 'utf8')) as RunOutput;
+const runFile = (name: PartName) => `${RUNS_DIR}/${name}.json`;
+const readJson = (file: string) => JSON.parse(readFileSync(file, 'utf8'));
+const writeJson = (file: string, value: unknown) => writeFileSync(file, `${JSON.stringify(value, null, 2)}\n`);
+const readRun = (name: PartName): PartRun | undefined =>
+  existsSync(runFile(name)) ? readJson(runFile(name)) : undefined;
+
+/** Runs a part, and stores its results with their conditions. If the part fails, it has no results afterward. */
+async function measure(name: PartName): Promise<void> {
+  const { command, output } = PARTS[name];
+  console.log(`== ${name}: ${command}`);
+  for (const file of [output, runFile(name)]) rmSync(file, { force: true });
+  const when = new Date().toISOString();
+  const commit = execFileSync('git', ['rev-parse', '--short', 'HEAD'], { encoding: 'utf8' }).trim();
+
+  // The page describes the default workloads, which these variables would change.
+  const env = Object.fromEntries(Object.entries(process.env).filter(([key]) => !/^KL_(BENCH|IT)_/.test(key)));
+  const dataDir = realpathSync('build/bench');
+  const samples = [takeSample(dataDir)];
+  const timer = setInterval(() => samples.push(takeSample(dataDir)), INTERVAL_SECONDS * 1000).unref();
+  const [program, ...args] = command.split(' ');
+  const [status, signal] = await once(spawn(program, args, { env, stdio: 'inherit' }), 'exit');
+  clearInterval(timer);
+  if (status !== 0) {
+    console.log(`== ${name} failed with ${signal ?? `status ${status}`}`);
+    return;
+  }
+
+  const disturbance = summarize([...samples, takeSample(dataDir)]);
+  const run = { conditions: { when, commit, ...disturbance }, results: readJson(output) };
+  writeJson(runFile(name), run);
+  console.log(`== ${name} ${problemOf(run) ?? 'can be published'}: ${JSON.stringify(disturbance)}`);
 }
 
 try {
-  const data = importResults({ sql: readOutput(RUNS.sql), live: readOutput(RUNS.live) });
-  writeFileSync(join(root, DATA_FILE), `${JSON.stringify(data, null, 2)}\n`);
+  const named = process.argv.slice(2) as PartName[];
+  const unknown = named.find((name) => !PART_NAMES.includes(name));
+  if (unknown) throw new Error(`unknown part "${unknown}": the parts are ${PART_NAMES.join(', ')}`);
+  if (statfsSync(tmpdir()).type === TMPFS_MAGIC) {
+    throw new Error(`${tmpdir()} is in memory, where a sync costs nothing: set TMPDIR to a directory on a disk`);
+  }
+  process.chdir(resolve(import.meta.dirname, '../..'));
+  mkdirSync(RUNS_DIR, { recursive: true });
+
+  for (const name of PART_NAMES) {
+    const run = readRun(name);
+    if (named.length > 0 ? named.includes(name) : problemOf(run)) {
+      await measure(name);
+    } else if (!problemOf(run)) {
+      console.log(`== ${name}: reusing the run of ${run!.conditions.when} at commit ${run!.conditions.commit}`);
+    }
+  }
+  const files = publishedFiles(Object.fromEntries(PART_NAMES.map((name) => [name, readRun(name)])));
+  for (const [file, content] of Object.entries(files)) writeJson(file, content);
 } catch (error) {
-  console.error((error as Error).message);
+  console.error(`nothing was published:\n${(error as Error).message}`);
   process.exitCode = 1;
 }

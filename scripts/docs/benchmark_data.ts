@@ -4,8 +4,8 @@ import { COSTS, KALAMDB, type RunName, SECTIONS } from './benchmark_workloads.js
 export const DATA_FILE = 'bench/results/published.json';
 
 export const RUNS = {
-  sql: { file: 'build/bench/results.json', command: 'make bench' },
-  live: { file: 'build/bench/live.json', command: 'make bench NAME=live' },
+  sql: { file: 'build/bench/results.json', command: 'make bench-page ONLY=sql' },
+  live: { file: 'build/bench/live.json', command: 'make bench-page ONLY=live' },
 };
 
 /** One run of bench/run.sh. */
@@ -40,7 +40,7 @@ const CONNECTIONS = [
 /** Returns a measured value. Throws if it is missing, or if it is not positive and therefore cannot be compared. */
 export function valueOf(runs: Published['runs'], run: RunName, name: string, key: string): number {
   const value = runs[run].measurements[name]?.[key];
-  const advice = `run ${RUNS[run].command} without ARGS, and then make bench-page`;
+  const advice = `run ${RUNS[run].command}`;
   if (value === undefined) throw new Error(`measurement ${name} has no value for ${key}: ${advice}`);
   if (!(value > 0)) throw new Error(`measurement ${name} has the invalid value ${value} for ${key}: ${advice}`);
   return value;
@@ -60,7 +60,7 @@ export function shownValues(): { run: RunName; name: string; key: string }[] {
 function importRun(outputs: Record<RunName, RunOutput>, run: RunName): Run {
   const { when, version, commit, rounds, busy_percent_before, quick, machine } = outputs[run];
   const { file, command } = RUNS[run];
-  const reject = (problem: string) => new Error(`${file} ${problem}: run ${command} without ARGS`);
+  const reject = (problem: string) => new Error(`${file} ${problem}: run ${command}`);
   if (quick === undefined) throw reject('is from an older version of the benchmark');
   if (quick) throw reject('is from a run with --quick');
   if (/^(tmpfs|ramfs)$/.test(machine.filesystem)) throw reject('is from a run that kept its data in memory');

@@ -3,8 +3,10 @@ import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join, relative } from 'node:path';
 import { type Bar, barChart } from './bar_chart.js';
 import { APPLICATIONS_FILE, type ApplicationResults, applicationsSection } from './benchmark_applications.js';
+import { CHAT_FILE, type ChatResults, chatSection } from './benchmark_chat.js';
 import { DATA_FILE, type Published, type Run, valueOf } from './benchmark_data.js';
 import { GROUPS_FILE, type GroupResults, groupsSection } from './benchmark_groups.js';
+import { CONDITIONS_FILE, type Conditions, conditionsSection } from './benchmark_parts.js';
 import { SCALE_FILE, type Scale, scaleSection } from './benchmark_users.js';
 import { COSTS, KALAMDB, type Metric, SECTIONS, type System, type Workload } from './benchmark_workloads.js';
 import { slugify } from './markdown.js';
@@ -148,14 +150,14 @@ function describeWorkload(data: Published, workload: Workload): string[] {
 }
 
 /** Returns the paragraphs of the page. */
-function page(data: Published, comparisons: Comparison[], applications: string[], scale: string[]): string[] {
+function page(data: Published, comparisons: Comparison[], leading: string[], trailing: string[]): string[] {
   return [
     '# Benchmarks',
     `<!-- Generated from ${DATA_FILE} by \`make generate\`. Do not edit. -->`,
     `This page compares KalamDB with PostgreSQL and Redis on one machine with ${data.machine.cores} cores. The ` +
       "systems in each chart were measured in the same run. KalamDB's developers chose the workloads, so also " +
       '[run the benchmarks](#reproduce-the-results) on your hardware, and test your own queries.',
-    ...applications,
+    ...leading,
     ...summary(comparisons),
     ...setup(data),
     ...Object.entries(SECTIONS).flatMap(([section, workloads]) => [
@@ -171,40 +173,42 @@ function page(data: Published, comparisons: Comparison[], applications: string[]
         `${format(valueOf(data.runs, run, `${part}.${KALAMDB.id}`, key) * scale)} ${unit}`,
       ]),
     ),
-    ...scale,
+    ...trailing,
     '## Reproduce the results',
-    'Run these commands in the source directory, on an idle Debian 12 machine. The first command also installs ' +
-      'PostgreSQL and Redis. Each benchmark takes 8 to 15 minutes, and prints a report with further measurements.',
-    [
-      '```sh',
-      'make bench            # writes and reads',
-      'make bench NAME=live  # live queries',
-      'make bench-page       # updates this page',
-      '```',
-    ].join('\n'),
+    'Run `make bench-page` in the source directory, on an idle Debian 12 machine. It installs PostgreSQL and Redis, ' +
+      'runs all benchmarks in about an hour, and updates this page. It also prints further measurements.',
     "The [benchmark's documentation](../../bench/README.md) describes the methodology, and further benchmarks for " +
       'archived rows, clusters and randomly generated queries.',
   ];
 }
 
+/** The results that do not come from bench/run.sh. The page omits a section that has none. */
+interface OtherResults {
+  chat?: ChatResults;
+  applications?: ApplicationResults;
+  scale?: Scale;
+  groups?: GroupResults;
+  conditions?: Record<string, Conditions>;
+}
+
 /** Returns the page, followed by its charts, with paths relative to the repository. Throws if a value is missing. */
 export function renderBenchmarks(
   data: Published,
-  scale?: Scale,
-  groups?: GroupResults,
-  applications?: ApplicationResults,
+  { chat, applications, scale, groups, conditions }: OtherResults = {},
 ): { path: string; text: string }[] {
   const comparisons = Object.values(SECTIONS)
     .flat()
     .flatMap((workload) => compare(data, workload));
   const { paragraphs = [], charts = [] } = scale ? scaleSection(scale) : {};
   if (groups) paragraphs.push(...groupsSection(groups));
-  const first = applications && applicationsSection(applications);
+  if (conditions) paragraphs.push(...conditionsSection(conditions));
+  const transactions = applications && applicationsSection(applications);
+  const leading = [...(chat ? chatSection(chat) : []), ...(transactions?.paragraphs ?? [])];
   return [
-    { path: PAGE, text: `${page(data, comparisons, first?.paragraphs ?? [], paragraphs).join('\n\n')}\n` },
+    { path: PAGE, text: `${page(data, comparisons, leading, paragraphs).join('\n\n')}\n` },
     ...comparisons.map((c) => ({ path: chartPath(c), text: barChart(captionOf(c.metric), barsOf(c)) })),
     ...charts,
-    ...(first ? [first.chart] : []),
+    ...(transactions ? [transactions.chart] : []),
   ];
 }
 
@@ -212,7 +216,13 @@ export function renderBenchmarks(
 export function benchmarkFiles(root: string): { path: string; text: string }[] {
   if (!existsSync(join(root, DATA_FILE))) throw new Error(`${DATA_FILE} does not exist: run make bench-page`);
   const read = <T>(file: string) => JSON.parse(readFileSync(join(root, file), 'utf8')) as T;
-  const groups = existsSync(join(root, GROUPS_FILE)) ? read<GroupResults>(GROUPS_FILE) : undefined;
-  const files = renderBenchmarks(read<Published>(DATA_FILE), read<Scale>(SCALE_FILE), groups, read(APPLICATIONS_FILE));
+  const readOptional = <T>(file: string) => (existsSync(join(root, file)) ? read<T>(file) : undefined);
+  const files = renderBenchmarks(read(DATA_FILE), {
+    chat: readOptional(CHAT_FILE),
+    applications: read(APPLICATIONS_FILE),
+    scale: read(SCALE_FILE),
+    groups: read(GROUPS_FILE),
+    conditions: readOptional(CONDITIONS_FILE),
+  });
   return files.map(({ path, text }) => ({ path: join(root, path), text }));
 }

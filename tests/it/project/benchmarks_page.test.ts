@@ -1,7 +1,12 @@
 // Tests the import of benchmark results, and the page and charts that are generated from them.
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
+import { parseTicks, summarize } from '../../../bench/lib/disturbance.js';
+import { APPLICATIONS_FILE } from '../../../scripts/docs/benchmark_applications.js';
+import { CHAT_FILE, type ChatResults } from '../../../scripts/docs/benchmark_chat.js';
 import { importResults, type RunOutput, shownValues } from '../../../scripts/docs/benchmark_data.js';
+import { CONDITIONS_FILE, type Conditions, PART_NAMES, publishedFiles } from '../../../scripts/docs/benchmark_parts.js';
 import { renderBenchmarks } from '../../../scripts/docs/benchmarks.js';
 import { checkFile } from '../../../scripts/prose/rules.js';
 
@@ -69,18 +74,20 @@ test('the page follows the prose rules', () => {
 
 test('the section on groups appears only with results, and marks a missed target', () => {
   assert.doesNotMatch(render({})[0]!.text, /number of groups/);
-  const { path, text } = renderBenchmarks(importResults(outputs()), undefined, {
-    date: '2026-01-02',
-    cores: 2,
-    users: 100,
-    rows: 1000,
-    rate: 500,
-    stages: [
-      { groups: 1, cpu_us: 100, store_mb: 20 },
-      { groups: 4, cpu_us: 110, store_mb: 30 },
-    ],
-    idle: { alone_percent: 0.5, others_busy_percent: 1 },
-    moves: { count: 10, longest_ms: 40, p99_before_ms: 2, p99_during_ms: 3 },
+  const { path, text } = renderBenchmarks(importResults(outputs()), {
+    groups: {
+      date: '2026-01-02',
+      cores: 2,
+      users: 100,
+      rows: 1000,
+      rate: 500,
+      stages: [
+        { groups: 1, cpu_us: 100, store_mb: 20 },
+        { groups: 4, cpu_us: 110, store_mb: 30 },
+      ],
+      idle: { alone_percent: 0.5, others_busy_percent: 1 },
+      moves: { count: 10, longest_ms: 40, p99_before_ms: 2, p99_during_ms: 3 },
+    },
   })[0]!;
   assert.ok(text.includes('| 1.1× | 1.25× | Yes |'));
   assert.ok(text.includes('| 1.5× | 1.35× | No |'));
@@ -102,4 +109,64 @@ test('runs that do not match the description on the page are rejected', () => {
   assert.throws(withLive({ machine: { ...live.machine, filesystem: 'tmpfs' } }), /kept its data in memory/);
   assert.throws(withLive({ machine: { ...live.machine, cores: 4 } }), /different machines/);
   assert.throws(() => render({ 'fanout9000.kalamdb': { p50_us: 1, subscribers: 3096 } }), /3096 subscribers/);
+});
+
+const chat: ChatResults = {
+  users: 2000,
+  rooms_per_user: 30,
+  members: 15,
+  seconds: 5,
+  limit_ms: 200,
+  steps: [
+    { rate: 100, p99_ms: 50, cpu_ms: 1 },
+    { rate: 125, p99_ms: null, cpu_ms: 1 },
+  ],
+};
+const quiet: Conditions = {
+  when: new Date().toISOString(),
+  commit: 'abc1234',
+  stolen: { mean: 2, peak: 10 },
+  others: { mean: 0, peak: 0.5 },
+};
+
+test('nothing is published if any part is disturbed, old or missing', () => {
+  const results: Record<string, unknown> = { ...outputs(), chat };
+  const runs = Object.fromEntries(PART_NAMES.map((name) => [name, { conditions: quiet, results: results[name] }]));
+  const files = publishedFiles(runs);
+  assert.equal(files[CHAT_FILE], chat);
+  assert.deepEqual(Object.keys(files[CONDITIONS_FILE]!), PART_NAMES);
+
+  for (const name of PART_NAMES) {
+    const rejects = (change: Partial<Conditions> | undefined, problem: string) => {
+      const run = change && { ...runs[name], conditions: { ...quiet, ...change } };
+      assert.throws(() => publishedFiles({ ...runs, [name]: run }), { message: RegExp(`^part ${name} ${problem}.*$`) });
+    };
+    rejects({ stolen: { mean: 2.1, peak: 3 } }, 'was disturbed: the hypervisor took 2.1%');
+    rejects({ stolen: { mean: 1, peak: 11 } }, 'was disturbed: .* 11% in the worst 10 seconds');
+    rejects({ others: { mean: 5, peak: 5 } }, 'was disturbed: other processes took 5%');
+    rejects({ when: '2020-01-01T00:00:00Z' }, 'is older than 24 hours');
+    rejects(undefined, 'has no results');
+  }
+});
+
+test('a burst of stolen time is the peak, but a short last interval is not', () => {
+  const samples = [
+    { ...parseTicks('cpu  100 0 0 100 0 0 0 50 0 0\ncpu0 1 2'), others: 500 },
+    { ...parseTicks('cpu  900 0 0 100 0 0 0 250 70 0\ncpu0 1 2'), others: 520 },
+    { ...parseTicks('cpu  900 0 0 1090 0 0 0 250 70 0\ncpu0 1 2'), others: 0 }, // a process has exited
+    { ...parseTicks('cpu  900 0 0 1090 0 0 0 260 70 0\ncpu0 1 2'), others: 0 },
+  ];
+  assert.deepEqual(summarize(samples), { stolen: { mean: 10.5, peak: 20 }, others: { mean: 1, peak: 2 } });
+});
+
+test('the page begins with the highest rate that the chat sustained, and reports the load', () => {
+  const applications = JSON.parse(readFileSync(new URL(`../../../${APPLICATIONS_FILE}`, import.meta.url), 'utf8'));
+  const [{ path, text }] = renderBenchmarks(importResults(outputs()), {
+    chat,
+    applications,
+    conditions: { chat: quiet },
+  });
+  assert.match(text.split('\n## ')[1], /^Group chat with live inboxes.*100 messages per second.*125 \| over 200 ms/s);
+  assert.ok(text.includes('| `abc1234` | 2% (10%) | 0% (0.5%) |'));
+  assert.deepEqual(checkFile(path, text, new Set()), []);
 });

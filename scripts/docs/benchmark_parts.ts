@@ -1,0 +1,96 @@
+// Defines the benchmarks that feed the benchmarks page, and the conditions under which their results are published.
+import { APPLICATIONS_FILE, APPLICATIONS_OUTPUT } from './benchmark_applications.js';
+import { CHAT_FILE, CHAT_OUTPUT, type ChatResults, chatSection } from './benchmark_chat.js';
+import { DATA_FILE, importResults, RUNS, type RunOutput } from './benchmark_data.js';
+import { GROUPS_FILE, GROUPS_OUTPUT } from './benchmark_groups.js';
+import { SCALE_FILE, SCALE_OUTPUT } from './benchmark_users.js';
+import { table } from './reference.js';
+
+export const CONDITIONS_FILE = 'bench/results/published-conditions.json';
+
+/** The command of each part, and the file that the command writes. */
+export const PARTS = {
+  chat: { command: 'tsx bench/features/chat.ts sustained', output: CHAT_OUTPUT },
+  groups: { command: 'tsx bench/features/groups.ts', output: GROUPS_OUTPUT },
+  applications: {
+    command: 'tsx bench/features/applications.ts tpcb-like simple-update oltp_read_write chat-shared chat-user archive',
+    output: APPLICATIONS_OUTPUT,
+  },
+  sql: { command: 'bench/run.sh', output: RUNS.sql.file },
+  live: { command: 'bench/run.sh --live', output: RUNS.live.file },
+  million: { command: 'tsx bench/features/million.ts --messages 5 scale', output: SCALE_OUTPUT },
+};
+export type PartName = keyof typeof PARTS;
+export const PART_NAMES = Object.keys(PARTS) as PartName[];
+
+/** Percentages of the time of all cores: over the whole run, and in its worst interval. */
+export interface Loss {
+  mean: number;
+  peak: number;
+}
+
+export interface Disturbance {
+  stolen: Loss;
+  others: Loss;
+}
+
+export interface Conditions extends Disturbance {
+  when: string;
+  commit: string;
+}
+
+export interface PartRun {
+  conditions: Conditions;
+  results: unknown;
+}
+
+export const INTERVAL_SECONDS = 10;
+const LIMIT: Loss = { mean: 2, peak: 10 };
+const MAX_AGE_HOURS = 24;
+
+/** Returns the reason why a run cannot be published, or undefined if it can. */
+export function problemOf(run: PartRun | undefined): string | undefined {
+  if (!run) return 'has no results';
+  const { when, stolen, others } = run.conditions;
+  if (Date.now() - Date.parse(when) > MAX_AGE_HOURS * 3_600_000) return `is older than ${MAX_AGE_HOURS} hours`;
+  for (const [cause, { mean, peak }] of Object.entries({ 'the hypervisor': stolen, 'other processes': others })) {
+    if (mean <= LIMIT.mean && peak <= LIMIT.peak) continue;
+    return (
+      `was disturbed: ${cause} took ${mean}% of the CPU time (limit ${LIMIT.mean}%), and ${peak}% in the worst ` +
+      `${INTERVAL_SECONDS} seconds (limit ${LIMIT.peak}%)`
+    );
+  }
+  return undefined;
+}
+
+/** Returns the content of each data file of the page, by its path. Throws unless every part can be published. */
+export function publishedFiles(runs: Partial<Record<PartName, PartRun>>): Record<string, unknown> {
+  const rejected = PART_NAMES.filter((name) => problemOf(runs[name]));
+  if (rejected.length > 0) throw new Error(rejected.map((name) => `part ${name} ${problemOf(runs[name])}`).join('\n'));
+  const { chat, groups, applications, sql, live, million } = runs as Record<PartName, PartRun>;
+  chatSection(chat.results as ChatResults); // throws if the page cannot show the results
+  return {
+    [DATA_FILE]: importResults({ sql: sql.results as RunOutput, live: live.results as RunOutput }),
+    [CHAT_FILE]: chat.results,
+    [GROUPS_FILE]: groups.results,
+    [APPLICATIONS_FILE]: applications.results,
+    [SCALE_FILE]: million.results,
+    [CONDITIONS_FILE]: Object.fromEntries(PART_NAMES.map((name) => [name, runs[name]!.conditions])),
+  };
+}
+
+/** Returns the paragraphs that report the conditions of each part. */
+export const conditionsSection = (parts: Record<string, Conditions>) => [
+  '## Load on the machine',
+  `A run is not published if the hypervisor or other processes take more than ${LIMIT.mean}% of the CPU time, or more ` +
+    `than ${LIMIT.peak}% in an interval of ${INTERVAL_SECONDS} seconds. The worst interval is in parentheses.`,
+  table(
+    ['Benchmark', 'Date', 'Commit', 'Stolen CPU time', 'Other processes'],
+    Object.entries(parts).map(([name, { when, commit, stolen, others }]) => [
+      `\`${name}\``,
+      when.slice(0, 10),
+      `\`${commit}\``,
+      ...[stolen, others].map(({ mean, peak }) => `${mean}% (${peak}%)`),
+    ]),
+  ),
+];
