@@ -10,6 +10,7 @@
  * `id` starts with the timestamp, so expired rows form a key range. A large range is deleted in steps, because each
  * DELETE is a single command that occupies a writer thread. */
 #include "admin/dba_tables.h"
+#include "auth/supabase.h"
 #include "ddl/change.h"
 #include "sql/sql.h"
 #include "storage/writer/module.h"
@@ -25,6 +26,7 @@
 /* time span that one DELETE of expired rows covers, which is 20 metrics samples */
 #define PRUNE_STEP_MS (10 * 60 * 1000)
 #define PRUNE_STEPS 50 /* maximum number of DELETE statements after each sample */
+#define ENSURE_MS 5000
 #define TIME_DIGITS 13
 
 static const char *const tables[] = {
@@ -37,6 +39,14 @@ static const char *const tables[] = {
     "is_read BOOLEAN NOT NULL DEFAULT FALSE, created_at TIMESTAMP NOT NULL, updated_at TIMESTAMP "
     "NOT NULL) "
     "WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'DBA')",
+};
+
+/* The broadcasts and presences of Supabase's channels (net/supabase/realtime_write.c). */
+static const char *const channel_tables[] = {
+    "CREATE TABLE dba.realtime_broadcasts (channel TEXT, topic TEXT, payload TEXT) "
+    "WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 10)",
+    "CREATE TABLE dba.realtime_presences (channel TEXT PRIMARY KEY, topic TEXT, key TEXT, payload TEXT) "
+    "WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 30, MAX_BUFFER = 100000)",
 };
 
 static struct kl_session server_session(void) {
@@ -59,14 +69,13 @@ static enum kl_rc bind_sql(struct kl_engine *e, const struct kl_session *session
 
 static const char mark_key[] = {KL_META_DBA_TABLES};
 
-/* Creates dba.stats and dba.notifications, and adds the record that marks them as created to the same batch. Runs on
- * the writer thread that commits catalog changes. */
-static enum kl_rc create_tables(struct kl__ddl_change *c, struct kl_err *err) {
+/* Creates the missing tables of a list. Runs on the writer thread that commits catalog changes. */
+static enum kl_rc create_missing(struct kl__ddl_change *c, const char *const *list, size_t n, struct kl_err *err) {
     struct kl_session session = server_session();
-    for (size_t i = 0; i < KL_LEN(tables); i++) {
+    for (size_t i = 0; i < n; i++) {
         struct kl_bound b;
         uint32_t id;
-        KL_TRY(bind_sql(c->engine, &session, kl_slice_str(tables[i]), c->ctx, &b, err));
+        KL_TRY(bind_sql(c->engine, &session, kl_slice_str(list[i]), c->ctx, &b, err));
         struct kl_table_def def = *b.plan->create;
         def.options.deleted_retention_hours = c->engine->options.deleted_retention_hours;
         enum kl_rc rc = kl_cat_create_table(c->engine->options.catalog, &def, kl_clock_wall_us(), &id, err);
@@ -75,15 +84,45 @@ static enum kl_rc create_tables(struct kl__ddl_change *c, struct kl_err *err) {
             return rc;
         }
     }
-    kl_batch_put(c->batch, KL_CF_META, kl_slice(mark_key, sizeof(mark_key)), KL_S("\x01"));
     kl_err_clear(err);
     return KL_OK;
+}
+
+/* Creates dba.stats and dba.notifications, and adds the record that marks them as created to the same batch. */
+static enum kl_rc create_tables(struct kl__ddl_change *c, struct kl_err *err) {
+    KL_TRY(create_missing(c, tables, KL_LEN(tables), err));
+    kl_batch_put(c->batch, KL_CF_META, kl_slice(mark_key, sizeof(mark_key)), KL_S("\x01"));
+    return KL_OK;
+}
+
+static enum kl_rc create_channel_tables(struct kl__ddl_change *c, struct kl_err *err) {
+    return create_missing(c, channel_tables, KL_LEN(channel_tables), err);
+}
+
+/* Creates the tables for channels if the Supabase API lacks them, as it may after a restore. A failure only warns. */
+static void ensure_channel_tables(struct kl_engine *e) {
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    bool exist = kl_cat_table(cat, KL_S("dba"), KL_S("realtime_broadcasts")) != NULL &&
+                 kl_cat_table(cat, KL_S("dba"), KL_S("realtime_presences")) != NULL;
+    kl_cat_release(cat);
+    if (exist || e->stopping || kl_tokens_supabase_url(e->options.tokens) == NULL || !kl__owns_global_data(e)) {
+        return;
+    }
+
+    struct kl_err err = {0};
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    if (kl__ddl_change_blocking(
+            &(struct kl__ddl_change){.engine = e, .op = create_channel_tables, .ctx = &arena}, &err) != KL_OK) {
+        kl_log_warn(TARGET, "could not create the tables for broadcasts and presence: %s", err.msg);
+    }
 }
 
 enum kl_rc kl__dba_create_tables(struct kl_engine *e, struct kl_err *err) {
     if (!kl__owns_global_data(e)) {
         return KL_OK;
     }
+    ensure_channel_tables(e);
     struct kl_pinned found = {0};
     enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, kl_slice(mark_key, sizeof(mark_key)), &found, err);
     if (rc == KL_OK) {
@@ -243,7 +282,10 @@ void kl__dba_sample(struct kl_engine *e) {
     kl_cat_release(cat);
 }
 
-static enum kl_rc start_sampling(struct kl_engine *e, struct kl_err *err) {
+static enum kl_rc start_timers(struct kl_engine *e, struct kl_err *err) {
+    if (kl_tokens_supabase_url(e->options.tokens) != NULL) {
+        kl__timer_add(e, ensure_channel_tables, ENSURE_MS, ENSURE_MS, KL__ON_LEADER);
+    }
     if (e->options.dba_stats) {
         /* The first run follows the first sample of the metrics, which it stores. */
         kl__timer_add(e, kl__dba_sample, KL__STARTED_MS + 1, SAMPLE_MS, KL__ON_LEADER);
@@ -254,6 +296,6 @@ static enum kl_rc start_sampling(struct kl_engine *e, struct kl_err *err) {
 const struct kl__module kl__dba_module = {
     .name = "dba",
     .records = {{.id = KL_META_DBA_TABLES}},
-    .start = start_sampling,
+    .start = start_timers,
     .resume = kl__dba_create_tables,
 };

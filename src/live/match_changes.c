@@ -37,6 +37,11 @@
 
 enum kind { KIND_INSERT = 1, KIND_UPDATE, KIND_DELTA, KIND_DELETE, KIND_OPERATION, KIND_KEYED_OPERATION };
 
+/* Returns false for the server's own observers. They serve all users, so one user must not exhaust their lane. */
+static bool is_metered(const struct kl_live__group *g) {
+    return g->query->operations == 0 || g->query->omits_policies || g->query->role < KL_ROLE_DBA;
+}
+
 /* ---- encoding, once for each plan and kind ---- */
 
 /* Encodes an event in r->text, and charges the group's user for a long one. Returns KL_E_COSTLY if that takes too long
@@ -60,7 +65,7 @@ static enum kl_rc encode_event(
     }
 
     int64_t spent = EVENT_STEPS_MAX - steps.left + (int64_t)r->text.len;
-    if (spent > LONG_EVENT_STEPS) {
+    if (spent > LONG_EVENT_STEPS && is_metered(g)) {
         int64_t *paid_until_ns = &r->paid_until_ns[g->lane], now_ns = kl_clock_mono_ns();
         *paid_until_ns = KL_MAX(*paid_until_ns, now_ns) + TIME_SHARE * spent;
     }
@@ -120,7 +125,7 @@ static enum kl_rc test_row(struct kl_live__registry *r, const struct kl_live__gr
 }
 
 static bool has_time_left(const struct kl_live__registry *r, const struct kl_live__group *g, int64_t now_ns) {
-    return r->paid_until_ns[g->lane] - now_ns <= TIME_SHARE * BURST_NS;
+    return !is_metered(g) || r->paid_until_ns[g->lane] - now_ns <= TIME_SHARE * BURST_NS;
 }
 
 /* Tests both versions of a row. Returns KL_E_DECLINED as test_row does, or if the group's lane has no time left. */
@@ -136,7 +141,7 @@ static enum kl_rc test_versions(struct kl_live__registry *r, const struct kl_liv
         rc = test_row(r, g, &v->old, ret_old_matches, err);
     }
 
-    int64_t took_ns = KL_MIN(kl_clock_mono_ns() - began_ns, TEST_NS_MAX);
+    int64_t took_ns = is_metered(g) ? KL_MIN(kl_clock_mono_ns() - began_ns, TEST_NS_MAX) : 0;
     *paid_until_ns = KL_MAX(*paid_until_ns, began_ns) + TIME_SHARE * took_ns;
     return rc;
 }

@@ -68,6 +68,9 @@ static const struct route routes[] = {
     {"/v1/ws", GET, kl_net__ws_upgrade, STORE_HERE | GLOBAL_DATA},
     {"/ws", GET, kl_net__ws_upgrade, STORE_HERE | GLOBAL_DATA},
     {"/realtime/v1/websocket", GET, kl_net__realtime_upgrade, SUPABASE | STORE_HERE | GLOBAL_DATA},
+    {"/realtime/v1/api/broadcast", POST, kl_net__realtime_broadcast, SUPABASE | LEADER | STORE},
+    {"/realtime/v1/api/broadcast/", POST, kl_net__realtime_broadcast, SUPABASE | LEADER | STORE},
+    {KL_NET__REALTIME_WRITE_PATH, POST, kl_net__realtime_write, SUPABASE}, /* must not be forwarded unchecked */
     {KL_NET__PG_PROXY_PATH, GET, kl_net__pg_upgrade, STORE_HERE},
     {KL_NET__MUX_PATH, GET, kl_net__mux_upgrade, UNLIMITED},
     {"/v1/exports/", GET, kl_net__export, STORE_HERE},

@@ -5,6 +5,7 @@
 
 #define CLIENT_BROADCAST 3
 #define JSON_PAYLOAD 1
+#define BROADCAST_BYTES_MAX 61440 /* with its topic and sender, it fits into the short body of a request */
 
 static bool is_absent(struct kl_slice json) { return json.len == 0 || kl_json_kind(json) == KL_JSON_NULL; }
 
@@ -109,12 +110,24 @@ void kl_phoenix_encode(enum kl_phoenix_version version, const struct kl_phoenix_
     kl_phoenix_end(version, out);
 }
 
+enum kl_rc kl_phoenix_check_broadcast(struct kl_slice payload, struct kl_err *err) {
+    if (payload.len > BROADCAST_BYTES_MAX || kl_json_kind(kl_json_member(payload, KL_S("event"))) != KL_JSON_STRING) {
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "a broadcast needs an event, and can have at most %d bytes", BROADCAST_BYTES_MAX);
+    }
+    return KL_OK;
+}
+
 /* ---- joins ---- */
 
 /* Returns true unless the member is absent, null or false, so that no spelling of `private` is ignored. */
 static bool is_set(struct kl_slice json, const char *name) {
     const struct kl_slice value = kl_json_member(json, kl_slice_str(name));
     return !is_absent(value) && kl_json_kind(value) != KL_JSON_FALSE;
+}
+
+enum kl_rc kl_phoenix_check_public(struct kl_slice json, struct kl_err *err) {
+    return is_set(json, "private") ? kl_fail(err, KL_E_UNSUPPORTED, "private channels are not supported") : KL_OK;
 }
 
 static unsigned operations_of(struct kl_slice event) {
@@ -166,15 +179,14 @@ enum kl_rc kl_phoenix_read_config(
     struct kl_slice json, struct kl_arena *arena, struct kl_phoenix_config *ret, struct kl_err *err) {
     const struct kl_slice broadcast = kl_json_member(json, KL_S("broadcast"));
     const struct kl_slice presence = kl_json_member(json, KL_S("presence"));
-    if (is_set(json, "private")) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "private channels are not supported");
-    }
+    KL_TRY(kl_phoenix_check_public(json, err));
     if (is_set(broadcast, "replay") || is_set(broadcast, "replication_ready")) {
         return kl_fail(err, KL_E_UNSUPPORTED, "the options replay and replication_ready are not supported");
     }
     *ret = (struct kl_phoenix_config){.receives_own = is_set(broadcast, "self"),
         .wants_ack = is_set(broadcast, "ack"),
-        .has_presence = is_set(presence, "enabled")};
+        .has_presence =
+            !is_absent(presence) && kl_json_kind(kl_json_member(presence, KL_S("enabled"))) != KL_JSON_FALSE};
     if (!read_name(kl_json_member(presence, KL_S("key")), arena, &ret->presence_key)) {
         return kl_fail(
             err, KL_E_INVALID_INPUT, "the presence key must be a string of at most %d bytes", KL_PHOENIX_NAME_MAX);

@@ -35,6 +35,11 @@ void kl_phoenix_end(enum kl_phoenix_version version, struct kl_buf *out);
 /* Appends a whole message. */
 void kl_phoenix_encode(enum kl_phoenix_version version, const struct kl_phoenix_message *m, struct kl_buf *out);
 
+/* Fails if the member `private` of a configuration or of a broadcast is set. */
+enum kl_rc kl_phoenix_check_public(struct kl_slice json, struct kl_err *err);
+/* Fails unless the payload of a `broadcast` message names an event and is small enough. */
+enum kl_rc kl_phoenix_check_broadcast(struct kl_slice payload, struct kl_err *err);
+
 /* An element of `postgres_changes`. */
 struct kl_phoenix_binding {
     struct kl_slice json; /* as the client has sent it */

@@ -164,6 +164,8 @@ struct kl_net__loop {
     struct kl_net__wheel *wheel;           /* timer wheel that holds every WebSocket (ws_timer.c) */
     struct kl_map consumers;               /* maps a WebSocket to its first topic consumer (ws_consume.c) */
     struct kl_map stream_reads;            /* maps a WebSocket to its reads of streams (ws_streams.c) */
+    struct kl_map rooms;                   /* maps a topic to its Realtime channels (realtime_room.c) */
+    size_t outbox_bytes;                   /* queued writes of those channels (realtime_outbox.c) */
     struct kl_map proxies;                 /* maps a WebSocket to its connection to another group (ws_proxy.c) */
     uv_timer_t watch;                      /* timer that detects disconnected and stalled clients (waiting.c) */
     bool watching;

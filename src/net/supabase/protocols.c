@@ -16,9 +16,8 @@ static const struct {
     const char *prefix;
     int (*put_error)(struct kl_net__request *r, int status, const struct kl_err *err);
 } protocols[] = {
-    {KL_BUCKET_PREFIX, put_bucket_error},
-    {KL_NET__ACCOUNT_PREFIX, kl_net__account_put_error},
-    {"/rest/v1/", put_rest_error},
+    {KL_BUCKET_PREFIX, put_bucket_error}, {KL_NET__ACCOUNT_PREFIX, kl_net__account_put_error},
+    {"/rest/v1/", put_rest_error}, {"/realtime/v1/", put_rest_error}, /* its clients read only `message` */
 };
 
 void kl_net__supabase_select_protocol(struct kl_net__request *r) {

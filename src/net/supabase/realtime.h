@@ -3,6 +3,8 @@
  *     socket          one connection, whose live query client serves only as its output queue
  *       channel       one join, with its own login and its own live query client
  *         binding     one element of `postgres_changes`, with an observer (live/observer.h)
+ *         outbox      its broadcasts and its presence, until they have been written
+ *     room            the channels of one topic, to which it delivers those of all nodes
  *
  * A channel that ends is only marked. The socket frees it at the end of the current or the next event, so that the
  * callback of an observer can end it. */
@@ -46,6 +48,13 @@ struct kl_net__channel {
     struct kl_live_client *client, *previous;
     size_t n_unacknowledged;
     bool has_new_caller; /* the caller has changed since `client` was created */
+
+    char id[33];        /* 128 random bits in hexadecimal */
+    char *presence_key; /* owned; if it is empty, the id is used */
+    struct kl_net__room *room;
+    LIST_ENTRY(kl_net__channel) in_room;
+    struct kl_net__outbox *outbox; /* NULL until it is needed */
+    bool receives_own, wants_ack, wants_presence, has_presence_state;
 };
 
 /* ==== realtime_send.c ==== */
@@ -63,10 +72,33 @@ void kl_net__channel_end(struct kl_net__channel *c);
 void kl_net__channel_fail(struct kl_net__channel *c, const char *reason);
 /* Ends a channel permanently. `reason` is NULL if the client has requested that. */
 void kl_net__channel_close(struct kl_net__channel *c, const char *reason);
+/* Returns the user, the role and the claims of a caller, which are borrowed. */
+struct kl_session kl_net__caller_session(const struct kl_net__caller *caller);
 /* Ends the channel if its login has expired or was revoked. Returns false if the channel has ended. */
 bool kl_net__channel_check(struct kl_net__channel *c);
 /* Sends an encoded message if the channel is joined and its login is valid. Fails the channel of a slow client. */
 void kl_net__channel_deliver(struct kl_net__channel *c, const struct kl_buf *message);
+
+/* ==== realtime_room.c ==== */
+/* Sets c->room. Unless that room is ready, it later calls `on_ready` or fails the channel. */
+void kl_net__room_enter(struct kl_net__channel *c, void (*on_ready)(struct kl_net__channel *c));
+bool kl_net__room_is_ready(const struct kl_net__room *room); /* Returns true once the room receives broadcasts. */
+/* Sends presence_state now or after loading it, if the channel has joined, wants it and does not have it. */
+void kl_net__room_send_state(struct kl_net__channel *c);
+void kl_net__room_leave(struct kl_net__channel *c); /* Removes the channel from its room, which this may free. */
+
+/* ==== realtime_write.c ==== */
+/* The body for this path: kind u8 | user | channel id | topic | payload | presence key, each with a length prefix. */
+#define KL_NET__REALTIME_WRITE_PATH "/realtime/v1/write"
+enum kl_net__realtime_write { KL_NET__BROADCAST, KL_NET__TRACK, KL_NET__UNTRACK };
+void kl_net__realtime_write(struct kl_net__request *r);     /* Handles that path, which only an outbox may request. */
+void kl_net__realtime_broadcast(struct kl_net__request *r); /* Handles POST /realtime/v1/api/broadcast. */
+
+/* ==== realtime_outbox.c ==== */
+/* Queues a `broadcast` or `presence` message, and responds to it later if the client expects that. */
+enum kl_rc kl_net__outbox_send(struct kl_net__channel *c, const struct kl_phoenix_message *m, struct kl_err *err);
+/* Deletes the presence, and frees the outbox after its last write. Accepts NULL. */
+void kl_net__outbox_close(struct kl_net__outbox *o);
 
 /* ==== realtime_channel.c ==== */
 /* Adds a channel to the socket, and responds to the join once it receives changes. Takes ownership of the login. */

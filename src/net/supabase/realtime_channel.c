@@ -2,6 +2,7 @@
 #include "base/json.h"
 #include "net/supabase/realtime.h"
 
+#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -18,14 +19,6 @@ struct kl_net__binding {
 static void subscribe(struct kl_net__channel *c);
 
 static struct kl_net__loop *loop_of(const struct kl_net__channel *c) { return c->socket->base.ws.transport.loop; }
-
-static struct kl_session session_of(const struct kl_net__caller *caller) {
-    if (caller->login == NULL) {
-        return kl_net__supabase_key_session(caller->key);
-    }
-    return (struct kl_session){
-        .user = kl_net__login_user(caller->login), .role = KL_ROLE_USER, .claims = kl_net__login_claims(caller->login)};
-}
 
 static void close_client(struct kl_live_client **client) {
     if (*client != NULL) {
@@ -129,6 +122,7 @@ static void confirm_join(struct kl_net__channel *c) {
     if (c->n_bindings > 0) {
         kl_net__channel_notify(c, "postgres_changes", "ok", "Subscribed to PostgreSQL");
     }
+    kl_net__room_send_state(c);
 }
 
 /* Completes the join or the change of the caller, if all subscriptions have started. */
@@ -139,7 +133,7 @@ static void advance(struct kl_net__channel *c) {
     close_client(&c->previous);
     if (c->has_new_caller) {
         subscribe(c);
-    } else if (c->state == KL_NET__CHANNEL_JOINING) {
+    } else if (c->state == KL_NET__CHANNEL_JOINING && kl_net__room_is_ready(c->room)) {
         confirm_join(c);
     }
 }
@@ -177,7 +171,7 @@ static void on_responses(void *ctx) {
 static void subscribe(struct kl_net__channel *c) {
     static const uint8_t no_session[16];
     struct kl_net__loop *l = loop_of(c);
-    const struct kl_session session = session_of(&c->caller);
+    const struct kl_session session = kl_net__caller_session(&c->caller);
     c->has_new_caller = false;
     c->previous = c->client;
     c->client =
@@ -210,9 +204,6 @@ static enum kl_rc check_join(const struct kl_net__socket *s, struct kl_slice jso
         return kl_fail(err, KL_E_TOO_LARGE, "the channel's configuration exceeds %d bytes", CONFIG_BYTES_MAX);
     }
     KL_TRY(kl_phoenix_read_config(json, arena, ret, err));
-    if (ret->has_presence) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "presence is not supported");
-    }
 
     uint32_t limit = kl_live_max_per_connection(s->base.ws.transport.loop->net->options.live);
     if (s->n_channels >= CHANNELS_MAX) {
@@ -244,18 +235,25 @@ void kl_net__channel_join(struct kl_net__socket *s, const struct kl_phoenix_mess
         .ref = kl_xprintf("%.*s", KL_FMT(m->ref)),
         .config = kl_xprintf("%.*s", KL_FMT(json)),
         .bindings = kl_xcalloc(config.n_bindings + 1, sizeof(*c->bindings)),
-        .n_bindings = config.n_bindings};
+        .n_bindings = config.n_bindings,
+        .presence_key = kl_xprintf("%.*s", KL_FMT(config.presence_key)),
+        .receives_own = config.receives_own,
+        .wants_ack = config.wants_ack,
+        .wants_presence = config.has_presence};
+    snprintf(c->id, sizeof(c->id), "%016" PRIx64 "%016" PRIx64, kl_random_u64(), kl_random_u64());
+
     LIST_INSERT_HEAD(&s->channels, c, link);
     s->n_channels++;
     s->n_bindings += c->n_bindings;
     for (size_t i = 0; i < c->n_bindings; i++) {
         init_binding(c, config.bindings, i);
     }
+    kl_net__room_enter(c, advance);
     subscribe(c);
 }
 
 void kl_net__channel_set_caller(struct kl_net__channel *c, struct kl_net__caller caller) {
-    const struct kl_session old = session_of(&c->caller), now = session_of(&caller);
+    const struct kl_session old = kl_net__caller_session(&c->caller), now = kl_net__caller_session(&caller);
     c->has_new_caller |= !kl_slice_eq(old.user, now.user) || !kl_claims_same(old.claims, now.claims);
     free(c->caller.login);
     c->caller = caller;
@@ -263,6 +261,8 @@ void kl_net__channel_set_caller(struct kl_net__channel *c, struct kl_net__caller
 }
 
 void kl_net__channel_free(struct kl_net__channel *c) {
+    kl_net__outbox_close(c->outbox);
+    kl_net__room_leave(c);
     LIST_REMOVE(c, link);
     c->socket->n_channels--;
     c->socket->n_bindings -= c->n_bindings;
@@ -279,5 +279,6 @@ void kl_net__channel_free(struct kl_net__channel *c) {
     free(c->join_ref);
     free(c->ref);
     free(c->config);
+    free(c->presence_key);
     free(c);
 }

@@ -75,6 +75,14 @@ void kl_net__channel_close(struct kl_net__channel *c, const char *reason) {
     kl_net__channel_end(c);
 }
 
+struct kl_session kl_net__caller_session(const struct kl_net__caller *caller) {
+    if (caller->login == NULL) {
+        return kl_net__supabase_key_session(caller->key);
+    }
+    return (struct kl_session){
+        .user = kl_net__login_user(caller->login), .role = KL_ROLE_USER, .claims = kl_net__login_claims(caller->login)};
+}
+
 bool kl_net__channel_check(struct kl_net__channel *c) {
     struct kl_net__login *login = c->caller.login;
     if (login != NULL && c->state != KL_NET__CHANNEL_ENDED) {

@@ -139,6 +139,18 @@ static void authenticate(struct kl_net__socket *s, struct kl_net__channel *c, co
     kl_net__ws_schedule(ws);
 }
 
+/* Handles a broadcast or a presence. An error is also a `system` message, because the client may await no response. */
+static void publish(struct kl_net__channel *c, const struct kl_phoenix_message *m) {
+    struct kl_err err = {0};
+    enum kl_rc rc = kl_slice_eq_str(m->event, "broadcast") || kl_slice_eq_str(m->event, "presence")
+                        ? kl_net__outbox_send(c, m, &err)
+                        : kl_fail(&err, KL_E_UNSUPPORTED, "the event %.*s is not supported", KL_FMT(m->event));
+    if (rc != KL_OK) {
+        kl_net__socket_reject(c->socket, m, err.msg);
+        kl_net__channel_notify(c, "system", "error", err.msg);
+    }
+}
+
 /* Handles a message. A join replaces the channel of its topic, and a leave for an earlier join has no effect. */
 static void dispatch(struct kl_net__socket *s, const struct incoming *in) {
     const struct kl_phoenix_message *m = &in->message;
@@ -161,10 +173,8 @@ static void dispatch(struct kl_net__socket *s, const struct incoming *in) {
         kl_net__socket_reject(s, m, "unmatched topic");
     } else if (kl_slice_eq_str(m->event, "access_token")) {
         authenticate(s, c, in);
-    } else {
-        kl_autofree char *reason = kl_xprintf("the event %.*s is not supported", KL_FMT(m->event));
-        kl_net__socket_reject(s, m, reason);
-        kl_net__channel_notify(c, "system", "error", reason);
+    } else if (kl_net__channel_check(c)) {
+        publish(c, m);
     }
 }
 

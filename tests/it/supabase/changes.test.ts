@@ -5,6 +5,7 @@ import { once } from 'node:events';
 import { after, afterEach, before } from 'node:test';
 import type { SupabaseClient } from '@supabase/supabase-js';
 import type { Client } from '../lib/http.js';
+import { FakeProvider, now } from '../lib/providers.js';
 import { becomes, disconnect, join, openSocket, watch } from '../lib/realtime.js';
 import { Server } from '../lib/server.js';
 import { connect, dataOf, publishableKey, secretKey } from '../lib/supabase.js';
@@ -14,11 +15,20 @@ import { test } from '../lib/test.js';
 let server: Server;
 let root: Client;
 let token: string;
+let provider: FakeProvider;
 let ada: SupabaseClient, backend: SupabaseClient;
 
 before(async () => {
+  provider = await FakeProvider.start();
   server = await Server.start({
-    config: { ...authConfig, 'auth.confirm_email': false, 'websocket.max_subscriptions_per_connection': 12 },
+    config: {
+      ...authConfig,
+      ...provider.settings('idp'),
+      'oauth.enabled': true,
+      'oauth.auto_provision': true,
+      'auth.confirm_email': false,
+      'websocket.max_subscriptions_per_connection': 12,
+    },
   });
   root = server.root();
   token = (await server.createUser('ada')).token;
@@ -108,13 +118,43 @@ test('a new token applies without a lost or repeated change', async () => {
     await root.ok(`INSERT INTO busy VALUES (${id})`);
   }
   await socket.find('ref', socket.send('heartbeat', {}));
-  await becomes(() => root.rows('SELECT user_id FROM system.live'), [['ben']]);
+  await becomes(() => root.rows(`SELECT user_id FROM system.live WHERE table_name = 'busy'`), [['ben']]);
   await root.ok(`INSERT INTO busy VALUES (100, 'ada'), (101, 'ben')`);
   await becomes(socket.ids, [...ids, 101]);
 
   socket.send('access_token', { access_token: 'invalid' });
   await socket.find('event', 'phx_close');
   socket.ws.close();
+});
+
+test("a provider's token supplies the claims until it expires", { tier: 'slow' }, async () => {
+  await define('teams', 'team TEXT', `team = auth.jwt() ->> 'team'`);
+  const socket = await openSocket(server);
+  assert.equal((await socket.subscribe(provider.token('kim', { team: 'a' }), 'teams')).status, 'ok');
+  await root.ok(`INSERT INTO teams VALUES (1, 'b'), (2, 'a')`);
+  await becomes(socket.ids, [2]);
+
+  socket.send('access_token', { access_token: provider.token('kim', { team: 'b', exp: now() + 4 }) });
+  await becomes(() => root.rows(`SELECT changes::int FROM system.live WHERE table_name = 'teams'`), [[0]]);
+  await root.ok(`INSERT INTO teams VALUES (3, 'a'), (4, 'b')`);
+  await socket.find('event', 'phx_close');
+  assert.deepEqual(socket.ids(), [2, 4]);
+  socket.ws.close();
+});
+
+test('no change is lost while memberships keep changing', async () => {
+  await define('seats', 'login TEXT');
+  await define('posts', 'room INT', 'EXISTS (SELECT FROM seats s WHERE s.id = room AND login = auth.uid())');
+  const { ids, states } = await watch(ada, 'posts');
+  const expected = Array.from({ length: 1200 }, (_, i) => i);
+  const steps = expected.slice(0, 200).map(
+    (i) => `INSERT INTO posts VALUES (-1 - ${i}, ${i});
+    INSERT INTO seats VALUES (${i}, 'ada'); INSERT INTO posts VALUES (${i}, ${i});
+    DELETE FROM seats WHERE id = ${i}; UPDATE posts SET room = 0 WHERE id = ${i};`,
+  );
+  await root.all(`${steps.join('')} BEGIN; INSERT INTO seats VALUES (0, 'ada');
+    INSERT INTO posts SELECT i, 0 FROM generate_series(200, 1199) i; COMMIT`);
+  await becomes(() => [states, ids()], [[], expected]);
 });
 
 test('a logout closes only the channels of its session', async () => {

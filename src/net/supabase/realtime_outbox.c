@@ -1,0 +1,208 @@
+/* Sends the broadcasts and the presence of one channel, in order.
+ *
+ * Each write is a request of KL_NET__REALTIME_WRITE_PATH in a tunnel, so it reaches the leader like any other request.
+ * The outbox renews the presence, which therefore expires if this node fails. It outlives its channel until it has
+ * deleted that presence. */
+#include "base/json.h"
+#include "net/supabase/realtime.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+
+#define RENEWAL_MS 10000 /* a third of the table's TTL_SECONDS */
+#define PRESENCE_BYTES_MAX 8192
+#define SOCKET_BYTES_MAX ((size_t)2 << 20) /* queued writes of the channels of one connection */
+#define LOOP_BYTES_MAX ((size_t)64 << 20)  /* those of an event loop, including closed channels */
+
+struct write {
+    STAILQ_ENTRY(write) link;
+    struct kl_buf request;
+    char *ref; /* the message to respond to, or NULL; owned */
+};
+
+struct kl_net__outbox {
+    struct kl_net__loop *loop;
+    struct kl_net__channel *channel; /* NULL once it has been freed */
+    struct kl_ip ip;
+    STAILQ_HEAD(, write) writes; /* owned; the first one is in the tunnel, or waits for `start` */
+    size_t bytes;
+    struct kl_net__tunnel tunnel;
+    bool has_succeeded; /* the response in the tunnel reports success */
+    struct kl_task start;
+    struct kl_delayed renewal;
+    char *presence; /* the tracked JSON object, or NULL; owned */
+};
+
+/* ---- the queue ---- */
+
+static bool read_response(struct kl_net__tunnel *t, struct iovec *head, struct iovec *content, bool is_last) {
+    struct kl_net__outbox *o = KL_CONTAINER_OF(t, struct kl_net__outbox, tunnel);
+    o->has_succeeded |= kl_slice_starts_with(kl_slice(head->iov_base, head->iov_len), KL_S("HTTP/1.1 202"));
+    return true;
+}
+
+static void respond(struct kl_net__channel *c, const char *ref, bool has_succeeded) {
+    struct kl_phoenix_message to = kl_net__channel_join_message(c);
+    to.ref = kl_slice_str(ref);
+    if (has_succeeded) {
+        kl_net__socket_reply(c->socket, &to, KL_S("{}"));
+    } else {
+        kl_net__socket_reject(c->socket, &to, "the message could not be sent; try again");
+    }
+}
+
+/* Completes the first write, and schedules the next one. After a failure, a closed channel abandons the others. */
+static void finish_write(struct kl_net__tunnel *t) {
+    struct kl_net__outbox *o = KL_CONTAINER_OF(t, struct kl_net__outbox, tunnel);
+    bool abandons = o->loop->phase != KL_NET_SERVING || (o->channel == NULL && !o->has_succeeded);
+    do {
+        struct write *w = STAILQ_FIRST(&o->writes);
+        STAILQ_REMOVE_HEAD(&o->writes, link);
+        if (o->channel != NULL && w->ref != NULL) {
+            respond(o->channel, w->ref, o->has_succeeded);
+        }
+        o->has_succeeded = false;
+        o->bytes -= w->request.len;
+        o->loop->outbox_bytes -= w->request.len;
+        kl_buf_deinit(&w->request);
+        free(w->ref);
+        free(w);
+    } while (abandons && !STAILQ_EMPTY(&o->writes));
+
+    if (!STAILQ_EMPTY(&o->writes)) {
+        kl_loop_post(o->loop->loop, &o->start);
+    } else if (o->channel == NULL) {
+        free(o);
+    }
+}
+
+/* Opens the tunnel. It counts as local, because the limits of the WebSocket replace those of its address. */
+static void start_write(struct kl_task *t) {
+    struct kl_net__outbox *o = KL_CONTAINER_OF(t, struct kl_net__outbox, start);
+    const struct kl_buf *request = &STAILQ_FIRST(&o->writes)->request;
+    const struct kl_net__transport no_carrier = {.loop = o->loop, .fd = -1};
+    if (o->loop->phase == KL_NET_SERVING && !request->failed) {
+        kl_net__tunnel_open(&o->tunnel, &no_carrier, &o->ip, true, kl_buf_view(request));
+    } else {
+        finish_write(&o->tunnel);
+    }
+}
+
+/* Queues a write, after which the client receives a response unless `ref` is empty. */
+static void enqueue(
+    struct kl_net__outbox *o, enum kl_net__realtime_write kind, struct kl_slice payload, struct kl_slice ref) {
+    const struct kl_net__channel *c = o->channel;
+    if (o->loop->phase != KL_NET_SERVING) {
+        return;
+    }
+    kl_auto_buf body = {0};
+    kl_buf_putc(&body, (char)kind);
+    kl_buf_lstr(&body, kl_net__caller_session(&c->caller).user);
+    kl_buf_lstr(&body, kl_slice_str(c->id));
+    kl_buf_lstr(&body, kl_slice_from(kl_slice_str(c->topic), KL_PHOENIX_TOPIC_PREFIX.len));
+    kl_buf_lstr(&body, payload);
+    kl_buf_lstr(&body, kl_slice_str(c->presence_key[0] != '\0' ? c->presence_key : c->id));
+
+    struct write *w = kl_xcalloc(1, sizeof(*w));
+    w->ref = ref.len > 0 ? kl_xprintf("%.*s", KL_FMT(ref)) : NULL;
+    kl_buf_printf(&w->request,
+        "POST " KL_NET__REALTIME_WRITE_PATH " HTTP/1.0\r\nhost: kalamdb\r\ncontent-length: %zu\r\n\r\n", body.len);
+    kl_buf_slice(&w->request, kl_buf_view(&body));
+    o->bytes += w->request.len;
+    o->loop->outbox_bytes += w->request.len;
+    if (STAILQ_EMPTY(&o->writes)) {
+        kl_loop_post(o->loop->loop, &o->start);
+    }
+    STAILQ_INSERT_TAIL(&o->writes, w, link);
+}
+
+/* ---- presence ---- */
+
+static void renew(struct kl_task *t) {
+    struct kl_net__outbox *o = KL_CONTAINER_OF(t, struct kl_net__outbox, renewal.task);
+    if (o->bytes <= SOCKET_BYTES_MAX && kl_net__channel_check(o->channel)) {
+        enqueue(o, KL_NET__TRACK, kl_slice_str(o->presence), KL_SLICE_NONE);
+    }
+    kl_loop_post_later(o->loop->loop, &o->renewal, RENEWAL_MS);
+}
+
+static void forget_presence(struct kl_net__outbox *o) {
+    kl_loop_cancel(o->loop->loop, &o->renewal);
+    free(o->presence);
+    o->presence = NULL;
+}
+
+/* Queues a track or an untrack. Clients distinguish the versions of a presence by its member phx_ref. */
+static enum kl_rc update_presence(struct kl_net__outbox *o, const struct kl_phoenix_message *m, struct kl_err *err) {
+    const struct kl_slice event = kl_json_member(m->payload, KL_S("event")),
+                          state = kl_json_member(m->payload, KL_S("payload"));
+    if (kl_slice_ieq_str(event, "\"untrack\"")) {
+        forget_presence(o);
+        enqueue(o, KL_NET__UNTRACK, KL_S(""), m->ref);
+        return KL_OK;
+    }
+    struct kl_json_walk walk;
+    if (!kl_slice_ieq_str(event, "\"track\"") || state.len > PRESENCE_BYTES_MAX || !kl_json_walk(&walk, state, true)) {
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "a presence must track an object of at most %d bytes", PRESENCE_BYTES_MAX);
+    }
+
+    kl_auto_buf members = {0};
+    for (struct kl_slice key, value; kl_json_next(&walk, &key, &value);) {
+        if (!kl_json_string_is(key, KL_S("phx_ref"))) {
+            kl_buf_printf(&members, ",%.*s:%.*s", KL_FMT(key), KL_FMT(value));
+        }
+    }
+    forget_presence(o);
+    o->presence = kl_xprintf("{\"phx_ref\":\"%016" PRIx64 "\"%.*s}", kl_random_u64(), KL_FMT(kl_buf_view(&members)));
+    enqueue(o, KL_NET__TRACK, kl_slice_str(o->presence), m->ref);
+    kl_loop_post_later(o->loop->loop, &o->renewal, RENEWAL_MS);
+
+    o->channel->wants_presence = true;
+    kl_net__room_send_state(o->channel);
+    return KL_OK;
+}
+
+/* ---- interface ---- */
+
+enum kl_rc kl_net__outbox_send(struct kl_net__channel *c, const struct kl_phoenix_message *m, struct kl_err *err) {
+    const struct kl_net__ws *ws = &c->socket->base.ws;
+    size_t socket_bytes = 0;
+    for (const struct kl_net__channel *at = LIST_FIRST(&c->socket->channels); at != NULL; at = LIST_NEXT(at, link)) {
+        socket_bytes += at->outbox != NULL ? at->outbox->bytes : 0;
+    }
+    if (socket_bytes > SOCKET_BYTES_MAX || ws->transport.loop->outbox_bytes > LOOP_BYTES_MAX) {
+        return kl_fail(err, KL_E_RATE_LIMIT, "too many messages are waiting to be sent");
+    }
+    if (c->outbox == NULL) {
+        c->outbox = kl_xmalloc(sizeof(*c->outbox));
+        *c->outbox = (struct kl_net__outbox){.loop = ws->transport.loop,
+            .channel = c,
+            .ip = ws->ip,
+            .tunnel = {.write = read_response, .closed = finish_write},
+            .start.run = start_write,
+            .renewal.task.run = renew};
+        STAILQ_INIT(&c->outbox->writes);
+    }
+
+    if (kl_slice_eq_str(m->event, "presence")) {
+        return update_presence(c->outbox, m, err);
+    }
+    KL_TRY(kl_phoenix_check_broadcast(m->payload, err));
+    enqueue(c->outbox, KL_NET__BROADCAST, m->payload, c->wants_ack ? m->ref : KL_SLICE_NONE);
+    return KL_OK;
+}
+
+void kl_net__outbox_close(struct kl_net__outbox *o) {
+    if (o == NULL) {
+        return;
+    }
+    if (o->presence != NULL) {
+        enqueue(o, KL_NET__UNTRACK, KL_S(""), KL_SLICE_NONE);
+    }
+    forget_presence(o);
+    o->channel = NULL;
+    if (STAILQ_EMPTY(&o->writes)) {
+        free(o);
+    }
+}
