@@ -3,11 +3,19 @@ import io.github.jan.supabase.*
 import io.github.jan.supabase.auth.*
 import io.github.jan.supabase.auth.exception.AuthRestException
 import io.github.jan.supabase.auth.providers.builtin.Email
+import io.github.jan.supabase.exceptions.NotFoundRestException
 import io.github.jan.supabase.logging.LogLevel
 import io.github.jan.supabase.postgrest.*
 import io.github.jan.supabase.postgrest.exception.PostgrestRestException
 import io.github.jan.supabase.postgrest.query.*
+import io.github.jan.supabase.postgrest.query.filter.FilterOperator
+import io.github.jan.supabase.realtime.*
+import io.github.jan.supabase.storage.*
+import io.github.jan.supabase.storage.resumable.MemoryResumableCache
+import java.net.URL
+import kotlin.time.Duration.Companion.seconds
 import kotlinx.coroutines.*
+import kotlinx.coroutines.flow.*
 import kotlinx.serialization.json.*
 
 const val EMAIL = "ada@example.org"
@@ -66,18 +74,61 @@ suspend fun usePrivateTables(ada: SupabaseClient, ben: SupabaseClient) {
     println("drafts: ${folder.text("title")} ${folder["drafts"]!!.jsonArray[0].text("body")} $counts")
 }
 
+suspend fun receiveChanges(ada: SupabaseClient, room: Int) = withTimeout(30.seconds) {
+    val channel = ada.channel("room")
+    val flow = channel.postgresChangeFlow<PostgresAction>("public") {
+        table = "messages"
+        filter("room", FilterOperator.EQ, room)
+    }
+    val actions = async { flow.take(3).toList() }
+    channel.subscribe(blockUntilSubscribed = true)
+    val messages = ada.from("messages")
+    messages.insert(row("id" to 100, "room" to room, "body" to "live"))
+    messages.update(row("body" to "changed")) { filter { eq("id", 100) } }
+    messages.delete { filter { eq("id", 100) } }
+    val changes = actions.await().joinToString {
+        when (it) {
+            is PostgresAction.Insert -> "INSERT ${it.record.text("body")}"
+            is PostgresAction.Update -> "UPDATE ${it.record.text("body")}"
+            is PostgresAction.Delete -> "DELETE ${it.oldRecord.text("id")}"
+            else -> "$it"
+        }
+    }
+    println("changes: $changes")
+}
+
+suspend fun storeFiles(ada: SupabaseClient, ben: SupabaseClient, room: Int) {
+    val files = ada.storage["files"]
+    val path = "$room/note.txt"
+    files.upload(path, "first".toByteArray())
+    files.upload(path, "second".toByteArray()) { upsert = true }
+    val signed = URL(files.createSignedUrl(path, 60.seconds)).readText()
+    println("file: ${files.list("$room").single().name} ${String(files.downloadAuthenticated(path))} $signed")
+    try {
+        ben.storage["files"].downloadAuthenticated(path)
+    } catch (error: NotFoundRestException) {
+        println("stranger's download: 404")
+    }
+    files.delete(path)
+    println("after removal: ${files.list("$room").size}")
+}
+
 fun main(args: Array<String>) = runBlocking {
     val (ada, ben) = List(2) {
         createSupabaseClient(args[0], args[1]) {
             defaultLogLevel = LogLevel.NONE
             install(Auth) { minimalConfig() }
             install(Postgrest)
+            install(Realtime)
+            install(Storage) { resumable { cache = MemoryResumableCache() } }
         }
     }
     logIn(ada.auth, ben.auth)
     val room = ada.postgrest.rpc("open_room", row("wanted" to "lobby")).decodeAs<Int>()
     useSharedTables(ada, ben, room)
     usePrivateTables(ada, ben)
+    receiveChanges(ada, room)
+    storeFiles(ada, ben, room)
     ada.close()
     ben.close()
 }

@@ -2,7 +2,9 @@
 
 import asyncio
 import sys
+from urllib.request import urlopen
 
+from storage3.exceptions import StorageApiError
 from supabase import AuthApiError, PostgrestAPIError, acreate_client
 
 LOGIN = {"email": "ada@example.org", "password": "Long-Enough-7!"}
@@ -51,12 +53,48 @@ async def use_private_tables(ada, ben):
     print("drafts:", folder["title"], folder["drafts"][0]["body"], *counts)
 
 
+async def receive_changes(ada, room):
+    events = asyncio.Queue()
+    channel = ada.channel("room")
+    channel.on_postgres_changes("*", events.put_nowait, table="messages", schema="public", filter=f"room=eq.{room}")
+    await channel.subscribe(lambda state, _: events.put_nowait(state))
+    assert await events.get() == "SUBSCRIBED"
+    messages = ada.table("messages")
+    await messages.insert({"id": 100, "room": room, "body": "live"}).execute()
+    await messages.update({"body": "changed"}).eq("id", 100).execute()
+    await messages.delete().eq("id", 100).execute()
+    changes = []
+    for _ in range(3):
+        change = (await events.get())["data"]
+        value = change["old_record"]["id"] if change["type"] == "DELETE" else change["record"]["body"]
+        changes.append(f"{change['type'].value} {value}")
+    print("changes:", ", ".join(changes))
+    await ada.remove_all_channels()
+
+
+async def store_files(ada, ben, room):
+    files, path = ada.storage.from_("files"), f"{room}/note.txt"
+    await files.upload(path, b"first")
+    await files.upload(path, b"second", {"upsert": "true"})
+    [entry] = await files.list(str(room))
+    signed = urlopen((await files.create_signed_url(path, 60))["signedURL"])
+    print("file:", entry["name"], (await files.download(path)).decode(), signed.read().decode())
+    try:
+        await ben.storage.from_("files").download(path)
+    except StorageApiError as error:
+        print("stranger's download:", error.status)
+    await files.remove([path])
+    print("after removal:", len(await files.list(str(room))))
+
+
 async def main():
     ada, ben = [await acreate_client(*sys.argv[1:]) for _ in range(2)]
     await log_in(ada, ben)
     room = await data_of(ada.rpc("open_room", {"wanted": "lobby"}))
     await use_shared_tables(ada, ben, room)
     await use_private_tables(ada, ben)
+    await asyncio.wait_for(receive_changes(ada, room), 30)
+    await store_files(ada, ben, room)
 
 
 asyncio.run(main())

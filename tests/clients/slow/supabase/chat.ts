@@ -1,4 +1,6 @@
 // Uses the chat with supabase-js. The arguments are the URL and the publishable key.
+import assert from 'node:assert/strict';
+import { eventually } from '../../../it/lib/random.js';
 import { connect, dataOf } from '../../../it/lib/supabase.js';
 import { ok, password } from '../../../it/lib/supabase_auth.js';
 
@@ -35,3 +37,26 @@ for (const body of ['first', 'second']) {
 const [folder] = await dataOf(ada.from('folders').select('title, drafts(body)'));
 const counts = await Promise.all([ada, ben].map((client) => dataOf(client.rpc('count_drafts'))));
 console.log('drafts:', folder.title, folder.drafts[0].body, ...counts);
+
+const changes: string[] = [];
+const binding = { event: '*', schema: 'public', table: 'messages', filter: `room=eq.${room}` } as const;
+const channel = ada.channel('room').on('postgres_changes', binding, (change) => {
+  changes.push(`${change.eventType} ${change.eventType === 'DELETE' ? change.old.id : change.new.body}`);
+});
+await new Promise((resolve) => channel.subscribe(resolve));
+await dataOf(ada.from('messages').insert({ id: 100, room, body: 'live' }));
+await dataOf(ada.from('messages').update({ body: 'changed' }).eq('id', 100));
+await dataOf(ada.from('messages').delete().eq('id', 100));
+await eventually(() => assert.equal(changes.length, 3));
+console.log('changes:', changes.join(', '));
+await ada.removeAllChannels();
+
+const [files, path] = [ada.storage.from('files'), `${room}/note.txt`];
+await dataOf(files.upload(path, 'first'));
+await dataOf(files.upload(path, new Blob(['second']), { upsert: true }));
+const [{ name }] = await dataOf(files.list(`${room}`));
+const signed = await fetch((await dataOf(files.createSignedUrl(path, 60))).signedUrl);
+console.log('file:', name, await (await dataOf(files.download(path))).text(), await signed.text());
+console.log("stranger's download:", (await ben.storage.from('files').download(path)).error?.statusCode);
+await dataOf(files.remove([path]));
+console.log('after removal:', (await dataOf(files.list(`${room}`))).length);

@@ -35,3 +35,6 @@ end $$;
 grant execute on function open_room to authenticated;
 
 create function count_drafts() returns bigint language sql stable as 'select count(*) from drafts';
+
+insert into storage.buckets (id, name) values ('files', 'files');
+create policy joined on storage.objects using ((storage.foldername(name))[1] in (select room::text from members));
