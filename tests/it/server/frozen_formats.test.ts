@@ -158,6 +158,15 @@ for (const { path, dir, expected } of fixtures.filter(({ expected }) => expected
   });
 }
 
+for (const { path, dir, expected } of fixtures.filter(({ expected }) => expected.config['supabase.enabled'])) {
+  test(`the sessions, links and objects of ${path} still work`, async (t) => {
+    fixture.setTime(clock, expected.time);
+    const nodes = await fixture.startNodes(dir, expected, { env: clock.env });
+    killAfter(t, nodes);
+    await assertProbes(nodes[0], expected, expected.writes);
+  });
+}
+
 for (const { path, dir, expected } of fixtures.filter(({ expected }) => expected.awaited)) {
   const isVariation = /\/(compact|erase_user|export|flush|rotate_keys|shorten_history)\./.test(path);
   const tier = expected.groups > 0 ? 'long' : slowIf(isVariation);
