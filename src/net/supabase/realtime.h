@@ -62,6 +62,8 @@ struct kl_net__channel {
 void kl_net__socket_reply(struct kl_net__socket *s, const struct kl_phoenix_message *to, struct kl_slice response);
 /* Responds to a message with the status error. */
 void kl_net__socket_reject(struct kl_net__socket *s, const struct kl_phoenix_message *to, const char *reason);
+/* Reports an error for the channel of `join`, after which the client joins again. */
+void kl_net__socket_request_rejoin(struct kl_net__socket *s, const struct kl_phoenix_message *join, const char *reason);
 /* Returns the topic and the references of the channel's join, which are borrowed. */
 struct kl_phoenix_message kl_net__channel_join_message(const struct kl_net__channel *c);
 /* Sends a `system` message. */

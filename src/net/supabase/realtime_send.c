@@ -31,6 +31,13 @@ void kl_net__socket_reject(struct kl_net__socket *s, const struct kl_phoenix_mes
     send_message(s, *to, "phx_reply", kl_buf_view(&payload));
 }
 
+void kl_net__socket_request_rejoin(
+    struct kl_net__socket *s, const struct kl_phoenix_message *join, const char *reason) {
+    kl_auto_buf payload = {0};
+    put_reason(&payload, reason);
+    send_message(s, *join, "phx_error", kl_buf_view(&payload));
+}
+
 struct kl_phoenix_message kl_net__channel_join_message(const struct kl_net__channel *c) {
     return (struct kl_phoenix_message){
         .join_ref = kl_slice_str(c->join_ref), .ref = kl_slice_str(c->ref), .topic = kl_slice_str(c->topic)};
@@ -57,9 +64,7 @@ void kl_net__channel_fail(struct kl_net__channel *c, const char *reason) {
     if (c->state == KL_NET__CHANNEL_JOINING) {
         kl_net__socket_reject(c->socket, &join, reason);
     } else if (c->state == KL_NET__CHANNEL_JOINED) {
-        kl_auto_buf payload = {0};
-        put_reason(&payload, reason);
-        send_message(c->socket, join, "phx_error", kl_buf_view(&payload));
+        kl_net__socket_request_rejoin(c->socket, &join, reason);
     }
     kl_net__channel_end(c);
 }

@@ -124,6 +124,10 @@ static void authenticate(struct kl_net__socket *s, struct kl_net__channel *c, co
         kl_net__ws_await_resolution(ws, token);
     } else if (rc != KL_OK && c == NULL) {
         kl_net__socket_reject(s, &in->message, err.msg);
+        /* supabase-js 2.46 sends the key as its token until it has read its session, and repeats no rejected join. */
+        if (kl_net__supabase_key(ws->transport.loop->net, token) == KL_NET__PUBLISHABLE_KEY) {
+            kl_net__socket_request_rejoin(s, &in->message, err.msg);
+        }
     } else if (rc != KL_OK && kl_rc_http_status(rc) >= 500) {
         kl_net__channel_fail(c, err.msg);
     } else if (rc != KL_OK) {

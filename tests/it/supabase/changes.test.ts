@@ -247,3 +247,15 @@ test('unauthorized and unsupported joins are rejected', async () => {
   }
   socket.ws.close();
 });
+
+test('a client that joins with the key before it has read its session is asked to join again', async () => {
+  const socket = await openSocket(server);
+  await socket.subscribe('invalid', 'plain');
+  await socket.subscribe(publishableKey, 'plain');
+  assert.match((await socket.find('event', 'phx_error')).reason, /public_access/);
+  assert.deepEqual(
+    socket.messages.map((m) => `${m.ref} ${m.event}`),
+    ['1 phx_reply', '2 phx_reply', '2 phx_error'],
+  );
+  socket.ws.close();
+});
