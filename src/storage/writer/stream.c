@@ -34,7 +34,8 @@
 #define GUARANTEED_PARTS 16 /* every user is guaranteed at least stream_max_bytes divided by this value */
 /* Until eviction catches up, STREAM tables may exceed their memory limit by stream_max_bytes divided by this value. */
 #define EXCESS_PARTS 8
-#define RETRY_NS 500000000 /* pause after a failed commit of the topic messages for expired rows */
+#define PUBLISH_PAUSE_NS 100000000 /* between commits of topic messages for expired rows, which stall the writer */
+#define RETRY_NS 500000000         /* pause after a failed commit of the topic messages for expired rows */
 
 struct share {
     uint64_t rows, bytes;
@@ -643,6 +644,7 @@ int64_t kl__stream_gc_horizon(struct kl__streams *s, uint32_t table, struct kl_s
  * their messages have been committed. Until then, the followers keep them too. */
 struct removals {
     struct removal {
+        struct kl__streams *streams;
         struct kl__ring *ring; /* holds a reference */
         int64_t seq;
     } * items;
@@ -653,22 +655,24 @@ static bool publishes_deletions(const struct kl__writer *w, const struct kl__rin
     return kl_publisher_wants_op(w->publisher, p->table_id, KL_CHANGE_DELETE);
 }
 
-static void add_removal(struct removals *list, struct kl__ring *p, const struct kl__ring_row *r) {
+static void add_removal(
+    struct removals *list, struct kl__streams *s, struct kl__ring *p, const struct kl__ring_row *r) {
     KL_GROW(list->items, list->cap, list->n + 1);
-    list->items[list->n++] = (struct removal){p, r->seq};
+    list->items[list->n++] = (struct removal){s, p, r->seq};
     p->refs++;
 }
 
 /* Commits the messages, removes the rows if that succeeds, and frees the list. The caller holds no lock. */
-static bool publish_and_remove(struct kl__streams *s, struct kl__writer *w, struct removals list) {
+static bool publish_and_remove(struct kl__writer *w, struct removals list) {
     kl__writer_flush(w);
     for (const struct removal *x = list.items; x < list.items + list.n; x++) {
-        record_deletion(w, eviction_from(s, w, x->ring), find_row(x->ring, x->seq));
+        record_deletion(w, eviction_from(x->streams, w, x->ring), find_row(x->ring, x->seq));
     }
     bool is_committed = kl__writer_commit_messages(w);
 
-    pthread_rwlock_wrlock(&s->lock);
     for (const struct removal *x = list.items; x < list.items + list.n; x++) {
+        struct kl__streams *s = x->streams;
+        pthread_rwlock_wrlock(&s->lock);
         struct kl__ring_row *r = find_row(x->ring, x->seq);
         if (is_committed) {
             record_eviction(s, w, x->ring, r);
@@ -680,8 +684,8 @@ static bool publish_and_remove(struct kl__streams *s, struct kl__writer *w, stru
         if (x->ring->count == 0) {
             part_remove(s, x->ring);
         }
+        pthread_rwlock_unlock(&s->lock);
     }
-    pthread_rwlock_unlock(&s->lock);
 
     w->no_messages = true;
     kl__writer_flush(w);
@@ -703,11 +707,33 @@ static void list_expired(
     size_t count = publishes_deletions(w, p) ? p->count : 0;
     for (size_t i = 0; i < count && list->n < KL__STREAM_STEP_ROWS && kl__ring_at(p, i)->deadline_ns <= now_ns; i++) {
         if (kl__ring_at(p, i)->bytes != NULL) {
-            add_removal(list, p, kl__ring_at(p, i));
+            add_removal(list, s, p, kl__ring_at(p, i));
         }
     }
     list_expired(s, w, 2 * at + 1, now_ns, list);
     list_expired(s, w, 2 * at + 2, now_ns, list);
+}
+
+/* Removes the expired rows that need messages from all of the writer's shards, and returns their number. If the
+ * previous call was too recent, postpones the first partition of `due` instead. */
+static size_t publish_expired(struct kl__streams *due, struct kl__writer *w, int64_t now_ns) {
+    struct kl__streams *head = w->engine->shards[w->index].streams;
+    if (now_ns < head->publish_ns) {
+        due->heap[0]->retry_ns = head->publish_ns;
+        heap_fix(due, 0);
+        return 0;
+    }
+
+    struct removals list = {0};
+    list_expired(due, w, 0, now_ns, &list);
+    for (struct kl__streams *s = head->first_active; s != NULL; s = s->next_active) {
+        if (s != due && kl__serves_shard(s->engine, s->shard)) {
+            list_expired(s, w, 0, now_ns, &list);
+        }
+    }
+    head->publish_ns = list.n < KL__STREAM_STEP_ROWS ? now_ns + PUBLISH_PAUSE_NS : now_ns;
+    publish_and_remove(w, list);
+    return list.n;
 }
 
 /* Removes up to KL__STREAM_STEP_ROWS expired rows, and returns the shard's next deadline. */
@@ -719,10 +745,8 @@ static int64_t expire_shard(struct kl__streams *s, struct kl__writer *w, int64_t
     while (left > 0 && s->n_heap > 0 && part_due(s->heap[0]) <= now_ns) {
         struct kl__ring *p = s->heap[0];
         if (publishes_deletions(w, p)) {
-            struct removals list = {0};
-            list_expired(s, w, 0, now_ns, &list);
-            left -= KL_MIN(left, list.n);
-            publish_and_remove(s, w, list);
+            size_t n_rows = publish_expired(s, w, now_ns);
+            left -= KL_MIN(left, n_rows + 1);
             continue;
         }
         pthread_rwlock_wrlock(&s->lock);
@@ -833,7 +857,7 @@ static void evict_user(struct kl__streams *s, struct eviction *x, struct kl__rin
              i++) {
             const struct kl__ring_row *r = kl__ring_at(p, i);
             if (r->bytes != NULL && kl_slice_eq(kl__ring_author(r), author)) {
-                add_removal(&x->removals, p, r);
+                add_removal(&x->removals, s, p, r);
                 freed += r->len + r->key_len + r->author_len + sizeof(*r);
             }
         }
@@ -869,7 +893,7 @@ bool kl__streams_evict(struct kl__streams *s, struct kl__writer *w, uint64_t abo
         }
     }
     pthread_rwlock_unlock(&s->lock);
-    return x.removals.n == 0 || publish_and_remove(s, w, x.removals);
+    return x.removals.n == 0 || publish_and_remove(w, x.removals);
 }
 
 bool kl__streams_any(struct kl__streams *s, uint32_t table) {

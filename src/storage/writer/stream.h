@@ -40,7 +40,7 @@ struct kl__ring {
     struct kl_map shares;
     uint64_t bytes;                         /* memory used by the rows, as counted against stream_max_bytes */
     int64_t gc_horizon;                     /* highest _seq of any removed row */
-    int64_t retry_ns;                       /* no row is swept before this time, because a commit has failed */
+    int64_t retry_ns;                       /* no row is swept before this time, because its message must wait */
     size_t heap_at;                         /* position in the expiry heap */
     struct kl__ring *next_removed;          /* next in the list of detached partitions that are waiting to be freed */
     LIST_HEAD(, kl__stream_cursor) cursors; /* open cursors; see stream_cursor.c */
@@ -75,6 +75,7 @@ struct kl__streams {
     /* The list of a writer's shards that may have rows, whose head is in its first shard; writer thread only. */
     struct kl__streams *first_active, *next_active;
     bool is_active;
+    int64_t publish_ns; /* in that first shard, the earliest time for committing the messages of expired rows */
     /* highest _seq that may have been removed from partitions that no longer exist; protected by lock */
     int64_t gc_horizon;
 
