@@ -7,6 +7,7 @@
  *
  * The functions can be called from any thread. */
 #include "kv/internal.h"
+#include "kv/recent.h"
 
 #include <stdlib.h>
 
@@ -64,6 +65,11 @@ struct kl_snapshot *kl_snapshot_take(struct kl_kv *s) {
         }
         kl_snapshot_release(s, snap);
     }
+}
+
+struct kl_snapshot *kl_snapshot_ref(struct kl_snapshot *snap) {
+    atomic_fetch_add(&snap->refs, 1);
+    return snap;
 }
 
 void kl_snapshot_release(struct kl_kv *s, struct kl_snapshot *snap) {

@@ -10,6 +10,8 @@
 
 /* Returns a number such that the snapshot contains all commits up to it. */
 uint64_t kl_snapshot_commit(const struct kl_snapshot *snap);
+/* Returns another reference to a snapshot, which the caller releases with kl_snapshot_release. */
+struct kl_snapshot *kl_snapshot_ref(struct kl_snapshot *snap);
 /* Returns the last _seq of the shared shard that was cached for this snapshot or an identical one, or else 0. */
 int64_t kl_snapshot_shared_seq(struct kl_kv *s, struct kl_snapshot *snap);
 void kl_snapshot_cache_shared_seq(struct kl_kv *s, struct kl_snapshot *snap, int64_t seq); /* Caches that _seq. */

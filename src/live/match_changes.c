@@ -20,6 +20,7 @@
  * second budget, all subscriptions of the partition do so, because a large commit must not block the writer thread. */
 #include "live/registry.h"
 #include "base/steps_scope.h"
+#include "kv/recent.h"
 #include "storage/writer/matcher.h"
 
 #define LONG_EVENT_STEPS 16384
@@ -178,7 +179,8 @@ static void match_operation(struct kl_live__registry *r, const struct kl_live__v
     bool is_complete = e.text != NULL;
     if (is_complete && (rc != KL_OK || defers_policies(g) || (is_update && !old_matches))) {
         if (r->undecided == NULL && (r->undecided = kl_live__change_new(r->live, v)) != NULL) {
-            r->undecided->snap = kl_snapshot_take(r->live->store);
+            struct kl_snapshot *reported = kl__matcher_snapshot();
+            r->undecided->snap = reported != NULL ? kl_snapshot_ref(reported) : kl_snapshot_take(r->live->store);
         }
         e.undecided = r->undecided;
         e.keyed_text = is_update ? take_event(r, g, v, KIND_KEYED_OPERATION) : NULL;

@@ -253,6 +253,7 @@ void kl_live__observer_deliver(struct kl_live__sub *s, const struct kl_live__eve
         KL_GROW(o->waiting.at, o->waiting.cap, o->waiting.n + 1);
         o->waiting.at[o->waiting.n++] = *e;
         o->waiting.bytes += sizeof(*e) + kl_frame_json(e->text).len;
+        o->waiting.bytes += e->undecided != NULL ? e->undecided->bytes : 0;
         kl_live__event_retain(e);
         if (!o->has_turn) {
             advance(o);
