@@ -41,6 +41,7 @@ struct kl_bucket_request {
     struct kl_arena *arena;
     struct kl_slice query, body;
     struct kl_slice user; /* the session's user */
+    int64_t incarnation;  /* for signed URLs, distinguishes that user from earlier accounts or keys with its id */
     bool is_upsert;
     struct kl_slice limits; /* the row that kl_bucket_translate_lookup has found */
     struct kl_bucket_upload upload;
@@ -71,7 +72,7 @@ enum kl_rc kl_bucket_query_param(
 enum kl_rc kl_bucket__check_name(struct kl_slice name, bool is_bucket, struct kl_err *err);
 /* Appends the signed URL of an object as a JSON string. */
 void kl_bucket__put_signed_url(const struct kl_bucket_request *q, struct kl_slice name, struct kl_buf *out);
-/* Verifies the token of a signed URL, and sets q->user and q->is_upsert from it. */
+/* Verifies the token of a signed URL, and sets q->user, q->incarnation and q->is_upsert from it. */
 enum kl_rc kl_bucket_check_token(struct kl_bucket_request *q, struct kl_err *err);
 
 /* ==== bucket_sql.c ==== */

@@ -149,9 +149,11 @@ enum kl_rc kl_bucket_query_param(
 /* The negated scope is signed in place of a file id, so that a token is never a valid link of FILE_URL. */
 enum scope { DOWNLOAD = 1, INSERT, UPSERT };
 
-static void put_subject(struct kl_slice user, struct kl_slice bucket, struct kl_slice name, struct kl_buf *out) {
+static void put_subject(
+    const struct kl_bucket_request *q, struct kl_slice user, struct kl_slice name, struct kl_buf *out) {
     kl_buf_lstr(out, user);
-    kl_buf_lstr(out, bucket);
+    kl_buf_le64(out, (uint64_t)q->incarnation);
+    kl_buf_lstr(out, q->bucket);
     kl_buf_lstr(out, name);
 }
 
@@ -161,13 +163,13 @@ void kl_bucket__put_signed_url(const struct kl_bucket_request *q, struct kl_slic
         scope = q->is_upsert ? UPSERT : INSERT;
     }
     kl_auto_buf subject = {0};
-    put_subject(q->user, q->bucket, name, &subject);
+    put_subject(q, q->user, name, &subject);
 
     kl_auto_buf url = {0}; /* clients percent-encode it */
     kl_buf_printf(&url, "/object/%ssign/%.*s/%.*s?token=%lld.%d.", scope == DOWNLOAD ? "" : "upload/",
         KL_FMT(q->bucket), KL_FMT(name), (long long)q->expires_s, scope);
     kl_base64_encode(&url, q->user, true);
-    kl_buf_putc(&url, '.');
+    kl_buf_printf(&url, ".%lld.", (long long)q->incarnation);
     kl_file_column_put_signature(kl_buf_view(&subject), -scope, q->expires_s, &url);
     kl_json_str(out, kl_buf_view(&url));
     out->failed |= subject.failed || url.failed;
@@ -181,10 +183,11 @@ enum kl_rc kl_bucket_check_token(struct kl_bucket_request *q, struct kl_err *err
     bool is_valid = token.len > 0 && kl_parse_i64(kl_rest_take_part(&token, '.'), &expires_s) &&
                     kl_parse_i64(kl_rest_take_part(&token, '.'), &scope) &&
                     kl_base64_decode(&user, kl_rest_take_part(&token, '.'), true) &&
+                    kl_parse_i64(kl_rest_take_part(&token, '.'), &q->incarnation) &&
                     (q->op == KL_BUCKET_DOWNLOAD ? scope == DOWNLOAD : scope == INSERT || scope == UPSERT);
 
     kl_auto_buf subject = {0};
-    put_subject(kl_buf_view(&user), q->bucket, q->name, &subject);
+    put_subject(q, kl_buf_view(&user), q->name, &subject);
     if (!is_valid || subject.failed || !kl_file_column_check_link(kl_buf_view(&subject), -scope, expires_s, token)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "the signed URL is invalid or has expired");
     }

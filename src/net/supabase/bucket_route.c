@@ -14,6 +14,8 @@
 #include "net/supabase/supabase.h"
 #include "supabase/bucket.h"
 
+#include <openssl/sha.h>
+
 #define ON_LOOP_BYTES 8192  /* a longer body is translated in the query pool */
 #define DOWNLOAD_ATTEMPTS 8 /* an upsert can replace the file between the query and the download */
 
@@ -273,10 +275,25 @@ static void set_session(struct kl_net__request *r, enum kl_net__api_key key) {
     r->session.client_ip = kl_slice_str(r->ip_text);
 }
 
+/* Returns a number that changes if the key is replaced, or if a new account takes the id. */
+static int64_t incarnation_of(struct kl_net__request *r, struct kl_slice user) {
+    const struct kl_net_options *o = &r->loop->net->options;
+    if (kl_user_is_api_key(user)) {
+        uint32_t digest[SHA256_DIGEST_LENGTH / sizeof(uint32_t)];
+        SHA256((const uint8_t *)o->supabase.secret_key.ptr, o->supabase.secret_key.len, (uint8_t *)digest);
+        return kl_slice_eq(user, KL_ANON_USER) ? 0 : digest[0];
+    }
+    struct kl_user account;
+    return kl_user_get(o->store, user, &r->arena, &account, NULL) == KL_OK ? account.created_us : -1;
+}
+
 /* Replaces the visitor's session with that of a signed URL's creator, who must still have access to this API. */
 static enum kl_rc act_as_creator(struct kl_net__request *r, struct kl_bucket_request *q, struct kl_err *err) {
     const struct kl_net_options *o = &r->loop->net->options;
     KL_TRY(kl_bucket_check_token(q, err));
+    if (q->incarnation != incarnation_of(r, q->user)) {
+        return kl_bucket_fail_missing(false, err);
+    }
     if (kl_user_is_api_key(q->user)) {
         bool is_anon = kl_slice_eq(q->user, KL_ANON_USER);
         if (is_anon ? o->supabase.public_access : o->supabase.secret_key.len > 0) {
@@ -315,6 +332,7 @@ static void run(struct kl_net__request *r) {
     }
     kl_net__charge(r);
     q->user = r->session.user;
+    q->incarnation = incarnation_of(r, q->user);
 
     enum kl_rc rc = check_tables(r, &r->exec.err);
     if (rc != KL_OK) {

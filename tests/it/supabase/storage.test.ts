@@ -206,6 +206,19 @@ test('a former member receives no file, not even through a signed URL', async ()
   assert.deepEqual(await dataOf(ben.from('rooms').list('r')), []);
 });
 
+test('a signed URL does not pass to a new account with the same id', async () => {
+  const id = randomUUID();
+  const sign = async (user: Client, content: string) => {
+    const own = storageOf(user).from('own');
+    await dataOf(own.upload('reused', content));
+    return (await dataOf(own.createSignedUrl('reused', 600))).signedUrl;
+  };
+  const old = await sign(await server.createUser(id), 'first');
+  await runJob(root, `DROP USER '${id}' IMMEDIATELY`);
+  const current = await sign(await server.recreateUser(id), 'second');
+  assert.deepEqual([await open(current), await open(old)], ['second', '404']);
+});
+
 test('an object stays readable while it is replaced', async () => {
   const own = ada.from('own');
   await dataOf(own.upload('busy', '0'));
