@@ -7,6 +7,7 @@
 #include "modules/users/audit.h"
 #include "modules/users/erasure.h"
 #include "modules/users/hashing.h"
+#include "modules/users/reserved_names.h"
 #include "modules/users/users.h"
 #include "ddl/ddl.h"
 #include "storage/writer/erased.h"
@@ -178,6 +179,15 @@ static enum kl_rc create_user(
     return KL_OK;
 }
 
+/* Runs CREATE USER ... RESERVED DIGEST. */
+static enum kl_rc reserve_name(struct user_stmt *u, struct kl__shard *s, struct kl_err *err) {
+    struct kl__reservation r;
+    KL_TRY(kl__reservation_parse(u->stmt->bound.plan->user->id, &r, err));
+    kl__reservation_put(s->batch, &r);
+    snprintf(u->message, sizeof(u->message), "User name reserved");
+    return KL_OK;
+}
+
 /* Applies ALTER USER to the record `old` and saves it. Changing the password, the role or the users that the account
  * acts for invalidates the account's tokens, and so does a suspension. */
 static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl_err *err) {
@@ -319,6 +329,9 @@ static enum kl_rc change_user(struct user_stmt *u, struct kl__writer *w, struct 
     const struct kl_plan_user *p = plan->user;
     struct kl_user old;
     *ret_changed = true;
+    if (plan->kind == KL_PLAN_CREATE_USER && p->immediately) {
+        return reserve_name(u, s, &u->change.cmd.err);
+    }
     if (plan->kind == KL_PLAN_CREATE_USER) {
         return create_user(u, s, &w->scratch, ret_changed, &u->change.cmd.err);
     }
@@ -355,7 +368,9 @@ static enum kl_rc change_user(struct user_stmt *u, struct kl__writer *w, struct 
 static struct kl_slice describe_change(const struct kl_plan *plan, struct kl_arena *arena) {
     const struct kl_plan_user *p = plan->user;
     struct kl_buf text = {0};
-    if (p->set_role || plan->kind == KL_PLAN_CREATE_USER) {
+    if (plan->kind == KL_PLAN_CREATE_USER && p->immediately) {
+        kl_buf_puts(&text, ", reserved digest");
+    } else if (p->set_role || plan->kind == KL_PLAN_CREATE_USER) {
         kl_buf_printf(&text, ", role %s", kl_role_name(p->role));
     }
     kl_buf_puts(&text, plan->replace ? ", reuse name" : "");

@@ -20,6 +20,7 @@
 #include "modules/connectors/connector.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
+#include "modules/users/reserved_names.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/writer/shard_map.h"
 #include "storage/jobs/backfill_record.h"
@@ -204,6 +205,13 @@ static enum kl_rc write_backfills(struct job *j, struct kl_err *err) {
     return kl_iter_end(it, rc, err);
 }
 
+static enum kl_rc write_reservation(void *ctx, const struct kl__reservation *r, struct kl_err *err) {
+    struct job *j = ctx;
+    kl_buf_u8(&j->record, KL__BACKUP_RESERVATION);
+    kl_buf_lstr(&j->record, kl_slice_from(kl_slice(r, sizeof(*r)), 1));
+    return put_record(j, err);
+}
+
 static enum kl_rc write_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct job *j = ctx;
     if (s->every_us == 0) { /* the schedule's record is corrupt */
@@ -268,6 +276,9 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
     }
     if (is_main && is_full_backup(j)) {
         KL_TRY(kl_backup_schedules_each(j->run.engine->options.store, j->run.snap, &j->arena, write_schedule, j, err));
+        bool may_lose_accounts = j->run.encryption != NULL; /* a later erasure destroys the key of its account */
+        KL_TRY(kl__reservations_each(
+            j->run.engine->options.store, j->run.snap, may_lose_accounts, write_reservation, j, err));
     }
     struct kl_backup_out *out = j->out;
     j->out = NULL;

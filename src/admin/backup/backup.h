@@ -19,6 +19,7 @@
  *   'c'  s qualified name | connector record (secrets are encrypted; counters and positions are not included)
  *   'a'  s key without its kind byte | agent token record (auth/agent.c)
  *   'l'  s key without its kind byte | record of an incomplete backfill (storage/jobs/backfill_record.h)
+ *   'v'  s key without its kind byte               a reserved name (modules/users/reserved_names.h)
  *   'h'  u32 number of the user records file
  *   'm'  u32 number of the topic records file (backup_topics.h)
  * Each row file contains:
@@ -56,6 +57,7 @@ enum kl__backup_kind {
     KL__BACKUP_QUERY = 'q',
     KL__BACKUP_TOKEN = 'a',
     KL__BACKUP_BACKFILL = 'l',
+    KL__BACKUP_RESERVATION = 'v',
     KL__BACKUP_TOPIC_RECORDS = 'm',
     KL__BACKUP_USER_RECORDS = 'h',
     KL__BACKUP_USER_RECORD = 'x',

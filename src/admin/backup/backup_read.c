@@ -1,6 +1,7 @@
 /* Decodes the records of a backup (format in backup.h), without checking that they are consistent with each other. */
 #include "admin/backup/backup.h"
 #include "kv/key.h"
+#include "modules/users/reserved_names.h"
 #include "storage/jobs/backfill_record.h"
 
 static struct kl_slice rest_of(const struct kl_reader *r) { return kl_slice(r->ptr, (size_t)(r->end - r->ptr)); }
@@ -57,6 +58,9 @@ enum kl__backup_kind kl__backup_kind_of(const struct kl_op *op) {
     };
     if (op->kind != KL_OP_RANGE && kl__backfill_is_key(op->key)) {
         return KL__BACKUP_BACKFILL;
+    }
+    if (op->kind == KL_OP_PUT && kl__is_reservation_key(op->key)) {
+        return KL__BACKUP_RESERVATION;
     }
     uint8_t kind = op->key.len > 1 ? (uint8_t)op->key.ptr[0] : 0;
     return op->kind != KL_OP_RANGE && kind < KL_LEN(definitions) ? definitions[kind] : 0;

@@ -9,6 +9,7 @@
 #include "modules/state.h"
 #include "modules/users/erasure.h"
 #include "modules/users/keyring.h"
+#include "modules/users/reserved_names.h"
 #include "storage/writer/module.h"
 #include "storage/writer/shard_map.h"
 
@@ -147,6 +148,10 @@ static enum kl_rc put_owned(void *ctx, struct kl_slice user, struct kl_slice val
     if (user.len == 0) {
         append_op(w, NULL, &op);
         return KL_OK;
+    }
+    if (op.kind == KL_OP_PUT && kl_op_has_kind(&op, KL_META_USER)) { /* the reservation outlives the user's key */
+        const struct kl__reservation r = kl__reservation_of(user);
+        append_op(w, NULL, &(struct kl_op){KL_OP_PUT, KL_CF_META, kl_slice(&r, sizeof(r)), KL__RESERVATION_VALUE});
     }
     int64_t until_us = erased_us(w, user);
     if (until_us != 0 && w->entry.time_us <= until_us) {

@@ -292,6 +292,7 @@ static enum kl_rc verify_definition(void *ctx, const struct kl__backup_definitio
     case KL__BACKUP_QUERY:
         return kl__verify_query(d->record, err);
     case KL__BACKUP_BACKFILL:
+    case KL__BACKUP_RESERVATION:
     case KL__BACKUP_STORAGE:
         return KL_OK;
     default:

@@ -62,7 +62,7 @@ void kl__erasure_queue_job(struct kl_engine *e, const struct kl__erasure *x);
 void kl__erasure_job_id(const struct kl__erasure *x, char ret[KL__JOB_ID_BYTES]);
 /* Queues the jobs of unfinished erasures again. Runs on the background thread. */
 void kl__erasures_retry(struct kl_engine *e);
-/* Returns true if an erasure was ever requested for this user id. Also returns true if the store cannot be read. */
+/* Returns true if an erasure was ever requested for this user id, if it is reserved, or if a read fails. */
 bool kl__was_erased(struct kl_engine *e, struct kl_slice user);
 /* Returns requested_us of the last erasure of this user id if it is done and has kept rows, and otherwise 0. */
 int64_t kl__erasure_kept_since(struct kl_engine *e, struct kl_slice user);

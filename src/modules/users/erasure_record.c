@@ -8,6 +8,7 @@
 #include "auth/user_keys.h"
 #include "base/json.h"
 #include "modules/users/erasure.h"
+#include "modules/users/reserved_names.h"
 #include "storage/jobs/running.h"
 #include "storage/writer/cursors.h"
 #include "storage/writer/due.h"
@@ -135,7 +136,10 @@ bool kl__was_erased(struct kl_engine *e, struct kl_slice user) {
     struct kl_err ignored;
     bool found = kl_kv_has(e->options.store, &o, &ignored) != KL_E_NOT_FOUND;
     kl_buf_deinit(&prefix);
-    return found;
+
+    const struct kl__reservation reservation = kl__reservation_of(user);
+    o.prefix = kl_slice(&reservation, sizeof(reservation));
+    return found || kl_kv_has(e->options.store, &o, &ignored) != KL_E_NOT_FOUND;
 }
 
 /* Reads the user's last erasure, and returns true if it is done. *ret points into *ret_it, which the caller frees. */

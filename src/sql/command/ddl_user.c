@@ -126,6 +126,11 @@ enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
     KL_TRY(take_user_name(p));
     u->auth_type = KL_AUTH_PASSWORD;
+    if (kl_sql__take(p, "reserved digest")) {
+        u->immediately = true; /* as after DROP USER ... IMMEDIATELY, only a reserved name remains */
+        KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_USER_DDL, p->err));
+        return kl_sql__need_end(p);
+    }
     bool with = kl_sql__take(p, "with");
     if (kl_sql__take(p, "password")) {
         u->set_password = true;

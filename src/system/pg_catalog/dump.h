@@ -81,6 +81,8 @@ enum kl_rc kl__dump_connectors(struct kl__dump *d);
 /* ---- dump_users.c ---- */
 /* Adds every active account except root, without its password. */
 enum kl_rc kl__dump_users(struct kl__dump *d);
+/* Adds the reservations of the names of dropped and erased users. */
+enum kl_rc kl__dump_reserved_names(struct kl__dump *d);
 /* Adds the storage limits of the accounts. */
 enum kl_rc kl__dump_storage_limits(struct kl__dump *d);
 /* Adds CREATE EXTENSION if pg_cron is installed. */

@@ -3,6 +3,7 @@
 #include "catalog/system_ids.h"
 #include "modules/cron/jobs.h"
 #include "modules/standing/standing.h"
+#include "modules/users/reserved_names.h"
 #include "storage/quota/quota.h"
 #include "system/pg_catalog/dump.h"
 
@@ -48,6 +49,18 @@ static enum kl_rc add_user(void *ctx, const struct kl_user *u) {
 
 enum kl_rc kl__dump_users(struct kl__dump *d) {
     return kl_user_each(d->rows->catalog->engine->options.store, add_user, d, d->err);
+}
+
+static enum kl_rc add_reservation(void *ctx, const struct kl__reservation *r, struct kl_err *err) {
+    struct kl__dump *d = ctx;
+    const struct kl_user digest = {.id = kl_slice(r->digest, sizeof(r->digest))};
+    put_clause(d, "CREATE USER ", digest.id);
+    kl_buf_puts(d->text, " RESERVED DIGEST");
+    return add_for_account(d, &digest);
+}
+
+enum kl_rc kl__dump_reserved_names(struct kl__dump *d) {
+    return kl__reservations_each(d->rows->catalog->engine->options.store, NULL, false, add_reservation, d, d->err);
 }
 
 /* Adds the limit of one account. A default limit becomes explicit, because CREATE USER would not apply the default for

@@ -1,5 +1,6 @@
 // Tests that a restore shows the SHARED rows of an erased user to no client, and leaves them in no file.
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { randomBytes, randomUUID } from 'node:crypto';
 import { Auth, createClient } from '@kalamdb/client';
 import { awaitJob, flush } from '../lib/cold.js';
@@ -8,7 +9,7 @@ import { filesWith } from '../lib/files.js';
 import { startGroups, stopGroups } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
-import { makeTempDir, Server } from '../lib/server.js';
+import { cleanEnv, cliBinary, makeTempDir, Server } from '../lib/server.js';
 import { untilCurrent } from '../lib/standing.js';
 import { test } from '../lib/test.js';
 import { Watcher } from '../lib/watcher.js';
@@ -95,6 +96,37 @@ test('restores hide and scrub erased rows, also after a failure', async (t) => {
 
   await restoreAll(root, backup, [server]);
   assert.deepEqual(await ben.rows('SELECT c.peek(), max(body) FROM c.bodies'), [['public', 'public']]);
+});
+
+test('a backup, and then a dump, reserve an erased name on other servers', async (t) => {
+  const [first, second, third] = await Promise.all([Server.start(), Server.start(), Server.start()]);
+  t.after(() => Promise.all([first, second, third].map((server) => server.stop())));
+  const dir = makeTempDir();
+  const kalam = (at: Server, ...args: string[]) =>
+    execFileSync(cliBinary, ['-p', String(at.port), '--token', at.rootToken(), ...args], {
+      cwd: dir,
+      env: cleanEnv(dir),
+      stdio: 'pipe',
+    });
+  await first.root().all('CREATE USER leaver; CREATE USER dropped; DROP USER dropped');
+  await erase(first.root(), 'leaver');
+  await run(first.root(), `BACKUP DATABASE TO '${dir}/all'`);
+  await run(second.root(), `RESTORE DATABASE FROM '${dir}/all'`);
+  kalam(second, 'dump', '-o', 'all.sql');
+  kalam(third, '-f', 'all.sql');
+  assert.deepEqual(
+    filesWith(dir, (content) => content.includes('leaver')),
+    [],
+  );
+  for (const root of [second.root(), third.root()]) {
+    await root.fail('CREATE USER leaver', undefined, /belonged to an erased user/);
+    await root.fail('CREATE USER dropped', undefined, /erased user|was dropped/);
+    await root.ok('CREATE USER leaver REUSE NAME');
+  }
+  await third.root().fail('CREATE USER abc RESERVED DIGEST', undefined, /64 lowercase hex digits/);
+  const service = await third.createUser('backend', 'service');
+  await third.root().ok('ALTER USER backend CREATEROLE');
+  await service.fail(`CREATE USER ${'a'.repeat(64)} RESERVED DIGEST`, 'PERMISSION_DENIED');
 });
 
 test('live queries wait for closed tables, and receive no erased row', async (t) => {

@@ -174,6 +174,9 @@ test('a new server with a new master key restores everything except the erased u
     assert.equal(await file.text(), secret(ANN, 'upload', round));
     assert.deepEqual(await root.rows('SELECT DISTINCT owner FROM posts ORDER BY 1'), [[ANN], [null]]);
     assert.deepEqual(await root.rows("SELECT user_id FROM system.users WHERE user_id LIKE 'canary%'"), [[ANN]]);
+    for (const user of [BOB, CID, EVE].slice(0, round + 1)) {
+      await root.fail(`CREATE USER '${user}'`, undefined, /belonged to an erased user/);
+    }
     const changes = JSON.stringify(await root.rows("SELECT * FROM system.changes WHERE tables LIKE '%posts%'"));
     assert.deepEqual(
       [ANN, BOB, CID, EVE].filter((user) => changes.includes(user)),
