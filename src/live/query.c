@@ -7,6 +7,7 @@
 #include "sql/expr/node.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/sql.h"
+#include "storage/writer/closed_tables.h"
 #include "types/packed.h"
 #include "system/statements.h"
 
@@ -94,6 +95,9 @@ enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *
     kl_arena_init(&arena, BIND_BYTES);
     enum kl_rc rc = kl_sql_bind_live(&ctx, sql, params, &arena, &bound, err);
     kl_cat_release(cat);
+    if (rc == KL_OK) {
+        rc = kl__check_plan_not_closed(h->live->engine, bound.plan, err);
+    }
     if (rc == KL_OK && bound.n_vals > UINT16_MAX) {
         rc = kl_fail(err, KL_E_INVALID_SQL, "subscription query has more than %d constants and parameters", UINT16_MAX);
     }

@@ -17,6 +17,7 @@
 #include "request/server_tables.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/settings/settings.h"
+#include "storage/writer/closed_tables.h"
 #include "storage/writer/pool.h"
 #include "txn/open.h"
 #include "sql/command/routine_syntax.h"
@@ -253,6 +254,12 @@ static enum kl_rc check_dump(const struct kl__run *r, const struct kl__stmt *s) 
     return KL_OK;
 }
 
+/* Fails if an administrator accesses a table that a restore has closed. Erasures and their triggers are exempt. */
+static enum kl_rc check_closed(const struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
+    bool applies = kl_role_is_admin(r->request->session.role) && kl__account_hook_of(r->request) == NULL;
+    return applies ? kl__check_plan_not_closed(r->engine, p, err) : KL_OK;
+}
+
 /* Returns the statement's action of ALTER TABLE, or NULL. For an inline constraint, records whether its ADD COLUMN IF
  * NOT EXISTS has found the column. */
 static const struct kl_sql_piece *prepare_action(const struct kl__stmt *s) {
@@ -281,6 +288,7 @@ static enum kl_rc check_plan(
         return rc;
     }
     KL_TRY(check_dump(r, s));
+    KL_TRY(check_closed(r, s->bound.plan, r->err));
     if (policy_table == NULL) {
         return KL_OK;
     }
@@ -460,6 +468,7 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, struct kl__stmt *s, struct kl_
     r->request->under_policy |= policy_table != NULL;
     KL_TRY(kl__guard_server_tables(&ctx, s->bound.plan, false, err));
     KL_TRY(kl__migration_check_nested(r, s->bound.plan, err));
+    KL_TRY(check_closed(r, s->bound.plan, err));
     if (policy_table != NULL) {
         KL_TRY(check_row_security(ctx.session, s->bound.plan, policy_table, arena, err));
     }

@@ -22,6 +22,7 @@
 #include "modules/users/keyring.h"
 #include "modules/users/reserved_names.h"
 #include "storage/rpc/peer_requests.h"
+#include "storage/writer/closed_tables.h"
 #include "storage/writer/shard_map.h"
 #include "storage/jobs/backfill_record.h"
 
@@ -506,6 +507,10 @@ static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl
 
     e->admin->is_starting_backup = true;
     enum kl_rc rc = kl__backup_snapshot_take(e, job, &j.at, err);
+    for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(j.at.cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(j.at.cat, i);
+        rc = is_table_wanted(&j, t) ? kl__check_not_closed(e, t, err) : KL_OK;
+    }
     if (rc == KL_OK) {
         rc = create_backup(&j, err);
     }

@@ -148,7 +148,7 @@ enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
     }
     if (rc != KL_OK) {
         kl_err_prefix(err, "restored the tables, but could not repeat the erasures%s",
-            has_closed ? ", so only administrators have access until you repeat the restore" : "");
+            has_closed ? ", so they are closed until you repeat the restore" : "");
     }
     return rc;
 }

@@ -5,6 +5,7 @@
 #include "modules/files/internal.h"
 
 #include "sql/sql.h"
+#include "storage/writer/closed_tables.h"
 #include "storage/writer/shard_map.h"
 #include "txn/dml/dml.h"
 #include "storage/history/files.h"
@@ -63,7 +64,8 @@ static enum kl_rc choose_table(struct search *s, const struct kl_file_address *a
         KL_TRY(kl_engine_act_as(s->engine, &s->session, a->user, s->arena, err));
     }
     KL_TRY(check_current(a, t, err));
-    return may_search(s, err);
+    KL_TRY(may_search(s, err));
+    return kl__check_not_closed(s->engine, t, err);
 }
 
 /* ---- finding a file ---- */

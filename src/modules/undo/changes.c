@@ -4,6 +4,7 @@
 #include "modules/undo/internal.h"
 #include "sql/func/func.h"
 #include "storage/scan/user_records.h"
+#include "storage/writer/closed_tables.h"
 #include "storage/writer/shard_map.h"
 
 #define STOP_EVERY 256
@@ -176,6 +177,7 @@ enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit) {
 static enum kl_rc bind_rules(struct kl__undo *u, struct kl__undo_table *t) {
     struct kl__context *ctx = u->call->ctx;
     const struct kl_sql_ctx sql = {.cat = (struct kl_cat *)u->cat, .session = ctx->session};
+    KL_TRY(kl__check_not_closed(u->call->engine, t->table, u->err));
     KL_TRY(kl_sql_bind_undo_rules(&sql, t->table, u->ws != NULL, &t->rules, u->err));
     t->bound.plan = t->rules.plan;
     t->write = (struct kl__write){.ctx = ctx, .bound = &t->bound, .triggers = u->call->triggers};

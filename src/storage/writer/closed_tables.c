@@ -1,6 +1,7 @@
 /* Implements closed_tables.h. */
 #include "storage/writer/closed_tables.h"
 #include "kv/key.h"
+#include "sql/plan/plan.h"
 
 #define FORMAT 1
 #define CLOSED_BYTES 2                   /* size of a record before the reopening */
@@ -29,6 +30,30 @@ static enum kl_rc read_level(struct kl_engine *e, const struct kl_table *t, enum
 bool kl__table_is_closed(struct kl_engine *e, const struct kl_table *t) {
     enum kl_access level;
     return read_level(e, t, &level, &(struct kl_err){0}) != KL_E_NOT_FOUND;
+}
+
+enum kl_rc kl__check_not_closed(struct kl_engine *e, const struct kl_table *t, struct kl_err *err) {
+    if (!kl__table_is_closed(e, t)) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_PERMISSION_DENIED, "table %s is closed until a restore has removed the rows of erased users",
+        t->qualified.ptr);
+    kl_err_hint(err, "Wait for the restore, or repeat it if it has failed.");
+    return KL_E_PERMISSION_DENIED;
+}
+
+enum kl_rc kl__check_plan_not_closed(struct kl_engine *e, const struct kl_plan *p, struct kl_err *err) {
+    if (p == NULL) {
+        return KL_OK;
+    }
+    bool reads_rows =
+        kl_plan_is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_COPY_TO || p->kind == KL_PLAN_SUBSCRIBE;
+    const struct kl_table *t;
+    for (size_t i = 0; reads_rows && (t = kl_plan_next_table(p, &i)) != NULL;) {
+        KL_TRY(kl__check_not_closed(e, t, err));
+    }
+    KL_TRY(kl__check_plan_not_closed(e, p->query, err));
+    return p->write != NULL ? kl__check_plan_not_closed(e, p->write->query, err) : KL_OK;
 }
 
 static bool has_recently_closed(struct kl_engine *e, const struct kl_cat *cat) {

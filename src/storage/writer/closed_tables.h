@@ -10,8 +10,15 @@
 
 #include "storage/writer/writer.h"
 
+struct kl_plan;
+
 /* Returns true if the table, which may be NULL, is closed, or if its record cannot be read. Any thread. */
 bool kl__table_is_closed(struct kl_engine *e, const struct kl_table *t);
+/* Returns KL_E_PERMISSION_DENIED if the table is closed. Any thread. */
+enum kl_rc kl__check_not_closed(struct kl_engine *e, const struct kl_table *t, struct kl_err *err);
+/* Applies kl__check_not_closed to the tables whose rows a plan, which may be NULL, can return or copy. The access level
+ * alone does not exclude administrators. */
+enum kl_rc kl__check_plan_not_closed(struct kl_engine *e, const struct kl_plan *p, struct kl_err *err);
 #define KL__CLOSED_POLL_MS 250
 /* Returns true if a live query should be bound again after KL__CLOSED_POLL_MS, because a recently closed table may have
  * caused its error `rc`. `before` is a snapshot from before the binding. Any thread. */

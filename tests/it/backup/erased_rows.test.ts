@@ -90,7 +90,16 @@ test('restores hide and scrub erased rows, also after a failure', async (t) => {
   const [root, ben] = [server.root(), await server.login('ben')];
   for (const sql of [posts, 'SELECT * FROM c.bodies', 'SELECT c.peek()']) {
     await ben.fail(sql, 'PERMISSION_DENIED');
+    await root.fail(sql, 'PERMISSION_DENIED');
   }
+  for (const sql of [`CREATE TABLE leak AS ${posts}`, 'DO $$ BEGIN PERFORM 1 FROM c.posts; END $$']) {
+    await root.fail(sql, 'PERMISSION_DENIED', /is closed/);
+  }
+  await assert.rejects(run(root, `BACKUP DATABASE TO '${backup}-closed'`), /is closed/);
+  const live = await Socket.open(root);
+  live.subscribe('s', 'SELECT id, body FROM c.posts');
+  await live.find((m) => JSON.stringify(m).includes('"error"'));
+  await live.close();
   await untilCurrent(root);
   assert.deepEqual(await messages(root), before);
 
