@@ -1,6 +1,7 @@
 /* The module descriptor of backups, restores and backup schedules. */
 #include "admin/backup/log_groups.h"
 #include "admin/backup/receipts.h"
+#include "admin/backup/restore_erasures.h"
 #include "admin/backup/restore_groups.h"
 #include "admin/backup/peer.h"
 #include "admin/backup/schedule.h"
@@ -31,7 +32,7 @@ static void deinit(struct kl_engine *e) {
 const struct kl__module kl__backups_module = {
     .name = "backups",
     .records = {{.id = KL_META_BACKUP_SCHEDULE}, {.id = KL_META_RESTORED}},
-    .jobs = {&kl__backup_kind, &kl__backup_cleanup_kind, &kl__restore_kind, &kl__restore_table_kind},
+    .jobs = {&kl__backup_kind, &kl__backup_cleanup_kind, &kl__restore_kind, &kl__restore_table_kind, &kl__scrub_kind},
     .tasks = {&kl__backup_snapshot_task, &kl__backup_part_task, &kl__restore_task},
     .timers =
         {

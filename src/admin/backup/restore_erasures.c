@@ -5,16 +5,20 @@
 #include "catalog/sequence.h"
 #include "ddl/ddl.h"
 #include "modules/users/erasure_job.h"
+#include "modules/users/erasure_notes.h"
 #include "modules/users/scrub_groups.h"
 #include "storage/archive/archive.h"
 #include "storage/rpc/peers.h"
 #include "storage/scan/garbage.h"
 #include "storage/writer/closed_tables.h"
+#include "storage/writer/ranges.h"
 #include "storage/writer/shard_map.h"
 
 #include <unistd.h>
 
 #define POLL_MS 20
+#define BUSY_MS 1000   /* delay of a scrub job that waits for other jobs */
+#define RETRY_MS 30000 /* delay of a scrub job after an error */
 #define WAIT_MS 120000 /* time limit for the cleanup of loaded tables, and for the readers of obsolete files */
 
 static enum kl_rc add_if_blocked(void *blocked, const struct kl__erasure *receipt) {
@@ -176,43 +180,91 @@ static enum kl_rc remove_loaded(struct kl__restore_run *run, struct kl_err *err)
 }
 
 /* Scrubs all Raft groups. Group 0 is last, because its feed keeps the rows until the others have applied them. */
-static enum kl_rc scrub_cluster(struct kl__restore_run *run, const struct kl_map *users, struct kl_err *err) {
-    struct kl_engine *e = run->engine;
-    struct kl__erase_groups groups = {.job = run->job};
+static enum kl_rc scrub_cluster(
+    struct kl_engine *e, struct kl__job *job, const struct kl_map *users, struct kl_err *err) {
+    struct kl__erase_groups groups = {.job = job};
     kl_auto_buf missing = {0};
     uint64_t position = e->sharding->feed_position;
     KL_TRY(kl__erase_in_groups(e, &groups, KL__PHASE_DISKS, users, err));
     kl__erase_list_groups(&groups, &missing);
     if (missing.len == 0) {
-        KL_TRY(kl__wait_for_feed_trim(e, position, run->stop, err));
+        KL_TRY(kl__wait_for_feed_trim(e, position, kl__job_stop(job), err));
     }
-    KL_TRY(kl__erase_from_disks(e, run->job, users, err));
+    KL_TRY(kl__erase_from_disks(e, job, users, err));
     return missing.len == 0 ? KL_OK : kl_fail(err, KL_E_IO, "%.*s did not finish", KL_FMT(kl_buf_view(&missing)));
 }
 
 /* Scrubs the stores, logs and storages, and returns the last error. One failure does not prevent the other steps. */
-static enum kl_rc scrub_files(struct kl__restore_run *run, struct kl_err *err) {
-    struct kl_engine *e = run->engine;
-    enum kl_rc rc = remove_loaded(run, err), step;
+static enum kl_rc scrub_files(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
+    const _Atomic bool *stop = kl__job_stop(job);
+    enum kl_rc rc = KL_OK, step;
     kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
     for (size_t i = 0; i < kl_cat_n_storages(cat); i++) {
-        step = kl__garbage_clear_after_snapshots(e, kl_cat_storage_at(cat, i)->id, WAIT_MS, run->stop, err);
+        step = kl__garbage_clear_after_snapshots(e, kl_cat_storage_at(cat, i)->id, WAIT_MS, stop, err);
         rc = step != KL_OK ? step : rc;
     }
     const struct kl_map no_users = {0};
-    step = e->cluster != NULL ? scrub_cluster(run, &no_users, err) : kl__erasure_scrub(e, &no_users, run->stop, err);
+    step = e->cluster != NULL ? scrub_cluster(e, job, &no_users, err) : kl__erasure_scrub(e, &no_users, stop, err);
     return step != KL_OK ? step : rc;
 }
 
 enum kl_rc kl__restore_scrub(struct kl__restore_run *run, struct kl_err *err) {
     kl__auto_shared_erasure x = {0};
     KL_TRY(kl__restore_erasure_init(run, &x, err));
-    if (scrub_files(run, err) != KL_OK) {
+    if (remove_loaded(run, err) != KL_OK || scrub_files(run->engine, run->job, err) != KL_OK) {
         KL_TRY(kl_deadline_check(&x.until, err));
         kl_log_warn("backup", "the restore could not scrub all files: %s", err->msg);
-        kl__job_add_message(run->job, "warning: files may still contain rows of erased users (see the server log)");
+        kl__job_add_message(
+            run->job, "warning: files may still contain rows of erased users until the job scrub completes");
         kl_err_clear(err);
+        return kl__scrub_submit(run->engine, err);
     }
     x.only = &(struct kl_map){0}; /* keeps the notes of erasures that are in progress */
     return kl__erase_notes(&x, err);
+}
+
+/* ---- the job that scrubs after a failure ---- */
+
+/* Adds a note's deletion to the batch. */
+static enum kl_rc delete_note(void *batch, const struct kl__note *note, struct kl_err *err) {
+    kl__note_delete(batch, note);
+    return KL_OK;
+}
+
+static enum kl_rc find_unfinished(void *ctx, const struct kl__erasure *x) {
+    return x->state != KL__ERASURE_DONE ? KL_E_END : KL_OK;
+}
+
+/* Scrubs all files, and deletes the notes that restores have left. Returns KL_E_AGAIN to wait for other jobs. */
+static enum kl_rc try_scrub(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
+    /* The notes are read first, so that none belongs to a restore or erasure that starts after the checks. */
+    kl_auto_batch *deletions = kl_batch_new(e->options.store);
+    KL_TRY(kl__notes_each(e, NULL, delete_note, deletions, err));
+    if (kl__job_is_active(e, KL__RESTORE_KEY) || kl__jobs_each(e->jobs, find_cleanup, NULL) == KL_E_END) {
+        return KL_E_AGAIN;
+    }
+    enum kl_rc rc = kl__erasures_each(e, find_unfinished, NULL, err);
+    KL_TRY(scrub_files(e, job, err));
+    KL_TRY(rc == KL_E_END ? kl_fail(err, KL_E_EXEC, "an erasure is in progress") : rc);
+    return kl__commit_batch(e, KL_SHARD_SHARED, deletions, err);
+}
+
+static enum kl_rc run_scrub(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
+    enum kl_rc rc = try_scrub(e, job, err);
+    if (rc == KL_OK) {
+        kl__job_set_message(job, "Scrubbed the files of a restore");
+        return KL_OK;
+    }
+    KL_TRY(kl_deadline_check(&(struct kl_deadline){.cancelled = kl__job_stop(job)}, err));
+    kl__job_set_message(job, "Waiting: %s", rc == KL_E_AGAIN ? "a restore or its cleanup is in progress" : err->msg);
+    kl__job_defer(job, rc == KL_E_AGAIN ? BUSY_MS : RETRY_MS);
+    kl_err_clear(err);
+    return KL_OK;
+}
+
+const struct kl__job_kind kl__scrub_kind = {"scrub", "SC", 1, false, run_scrub, NULL};
+
+enum kl_rc kl__scrub_submit(struct kl_engine *e, struct kl_err *err) {
+    char id[KL__JOB_ID_BYTES];
+    return kl__job_submit(e, &(struct kl__job_request){.kind = kl__scrub_kind.name, .parameters = KL_S("{}")}, id, err);
 }

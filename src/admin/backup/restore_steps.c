@@ -23,6 +23,7 @@
 
 #define POLL_MS 20
 #define RETRY_MS 500
+#define LOAD_PART KL_S("/load") /* suffix of the marker which records that a run of the job has begun to load */
 #define HOLDER_NS (60 * INT64_C(1000000000))
 
 /* ---- find ---- */
@@ -141,6 +142,7 @@ static enum kl_rc op_begin(struct kl__ddl_change *c, struct kl_err *err) {
             kl__cleanup_record(c->batch, t->id + k);
         }
     }
+    kl__restore_mark(run, c->batch, LOAD_PART, false);
     if (kl__restore_needs_records(run)) {
         KL_TRY(kl_cat_allocate_ids(catalog, 1, &run->staging_id, err));
         kl__cleanup_record(c->batch, run->staging_id);
@@ -471,6 +473,28 @@ enum kl_rc kl__restore_init(struct kl_engine *e, struct kl__job *job, struct kl_
     return kl__restore_read_activity_mark(run, err);
 }
 
+/* Submits a scrub job if this failed run or an interrupted one may have loaded rows of erased users. */
+static void scrub_after_failure(struct kl__restore_run *run) {
+    struct kl_engine *e = run->engine;
+    struct kl_err err = {0};
+    if (e->stopping || e->follows) { /* an interrupted job runs again */
+        return;
+    }
+    if (!run->begun) {
+        bool has_loaded;
+        if (kl__restore_was_done(run, LOAD_PART, &has_loaded, &err) == KL_OK && !has_loaded) {
+            return;
+        }
+        kl__job_set_message(run->job, "The interrupted restore could not continue");
+    }
+
+    bool has_erased = run->backup == NULL || kl__restore_find_erased(run, &err) != KL_OK ||
+                      run->erased.count + run->erased_owners.count > 0;
+    if (has_erased && kl__scrub_submit(e, &err) != KL_OK) {
+        kl_log_error("backup", "files may contain rows of erased users until the restore is repeated: %s", err.msg);
+    }
+}
+
 enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run,
     enum kl_rc (*steps)(struct kl__restore_run *run, struct kl_err *err), struct kl_err *err) {
     bool is_latest = run->restore_time_us == KL_RESTORE_LATEST;
@@ -525,6 +549,9 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     }
     if (rc == KL_OK && e->sharding->n_lost > 0) {
         kl__job_add_message(job, "%u shard(s) are still lost, and require RESTORE SHARDS", e->sharding->n_lost);
+    }
+    if (rc != KL_OK) {
+        scrub_after_failure(run);
     }
     kl__restore_deinit(run);
     return rc;

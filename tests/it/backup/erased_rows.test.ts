@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { randomBytes, randomUUID } from 'node:crypto';
 import { Auth, createClient } from '@kalamdb/client';
+import { findLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob, flush } from '../lib/cold.js';
 import { erase } from '../lib/erasure.js';
 import { filesWith } from '../lib/files.js';
@@ -138,6 +139,18 @@ test('a backup, and then a dump, reserve an erased name on other servers', async
   await service.fail(`CREATE USER ${'a'.repeat(64)} RESERVED DIGEST`, 'PERMISSION_DENIED');
 });
 
+test('a job scrubs the rows that a failed restore has loaded', async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const root = server.root();
+  const backup = await setUp(root);
+  await root.ok('CREATE TABLE d.likes (post INT REFERENCES c.posts)');
+  await run(root, `RESTORE DATABASE c FROM '${backup}'`, 'failed');
+  const id = await root.value("SELECT job_id FROM system.jobs WHERE job_type = 'scrub'");
+  assert.equal((await awaitJob(root, String(id))).status, 'completed');
+  assert.deepEqual(filesWithNoise([server]), []);
+});
+
 test('live queries wait for closed tables, and receive no erased row', async (t) => {
   const server = await Server.start({ env: { KALAMDB_FAULT: 'restore.erase:1' } });
   t.after(() => server.stop());
@@ -187,6 +200,20 @@ test('restores scrub erased rows on every node', { tier: 'slow' }, async (t) => 
   await run(root, `RESTORE TABLE c.posts FROM '${backup}'`);
   assert.deepEqual(filesWithNoise(nodes), []);
   await restoreAll(root, backup, nodes);
+});
+
+test('a node that was offline during a restore is scrubbed when it returns', { tier: 'slow' }, async (t) => {
+  const nodes = await startCluster();
+  t.after(() => Promise.all(nodes.map((node) => node.stop())));
+  const leader = await findLeader(nodes);
+  const [root, absent] = [leader.root(), nodes.find((node) => node !== leader)!];
+  const backup = await setUp(root);
+  await absent.kill();
+  await assert.rejects(run(root, `RESTORE DATABASE c FROM '${backup}'`), /until the job scrub completes/);
+  await absent.start();
+  const id = await root.value("SELECT job_id FROM system.jobs WHERE job_type = 'scrub'");
+  assert.equal((await awaitJob(root, String(id), 90_000)).status, 'completed');
+  assert.deepEqual(filesWithNoise(nodes), []);
 });
 
 test('a restore in place changes nothing if its rows reference an erased row of another table', async (t) => {

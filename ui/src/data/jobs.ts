@@ -32,6 +32,7 @@ const titles: Record<string, string> = {
   restore_table: 'Restore',
   backup_cleanup: 'Delete old backups of',
   encryption: 'Encrypt',
+  scrub: 'Scrub',
 };
 
 /** Returns the title of a job, such as `Flush chat.messages`. */
