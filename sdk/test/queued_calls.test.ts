@@ -111,7 +111,7 @@ test('a reload completes the stored attempt', async (t) => {
   assert.deepEqual([queue.pending, queue.refused], [0, []]);
 });
 
-test('a tab that takes over a call commits it, unless sharding has reserved its key', async (t) => {
+test('a tab that takes over a call commits it', async (t) => {
   async function open(disk: Map<string, string>) {
     const own = await openAsyncStorage(createItems(disk));
     const storage = { ...own, openDatabase: (name: string) => ({ ...own.openDatabase!(name), isShared: true }) };
@@ -125,7 +125,7 @@ test('a tab that takes over a call commits it, unless sharding has reserved its 
   const { tab, queue } = await open(new Map(expired));
   await tab.insert('visits', { name: 'next' });
   const count = await ann.value("SELECT count(*)::int FROM common WHERE name = 'taken'");
-  assert.deepEqual([count, queue.refused.length], process.env.KL_IT_GROUPS === '2' ? [0, 1] : [1, 0]);
+  assert.deepEqual([count, queue.refused.length], [1, 0]);
 });
 
 for (const name of ['visit', 'missing']) {

@@ -29,6 +29,9 @@
  * between them. Before a call commits in the metadata shard, it stores a reservation, which is a record without a
  * response, under its key in the user's shard. No attempt commits there while the reservation exists.
  *
+ * If a call's key is rejected, the client sends the call in another way, while an earlier attempt may still be in
+ * transit. The key is therefore closed first, with a reservation in both shards, so that no attempt can commit.
+ *
  *   Key, in KL_CF_DEAD: scope | KL_IDEMPOTENCY_ID u32 | first 16 bytes of the SHA-256 of the caller and Idempotency-Key
  *   Value: see modules/users/erasure_responses.h */
 #include "modules/users/erasure_responses.h"
@@ -72,6 +75,7 @@ struct kl__idempotency {
     bool is_commit;
     bool needs_arbitration;         /* with sharding, the request calls a function */
     bool is_reserved;               /* a lookup has found a reservation */
+    bool is_closed;                 /* the metadata shard has a reservation too */
     struct kl_slice fetched;        /* the record of an earlier execution, which another group has returned */
     struct kl_slice user;           /* the user as whom the statements run */
     uint8_t name[KL__DIGEST_BYTES]; /* digest of the caller and the key */
@@ -207,6 +211,13 @@ static enum kl_rc fail_erased(struct kl__run *r, struct kl_err *err) {
     return KL_E_KEY_REUSED;
 }
 
+static enum kl_rc fail_closed(struct kl_err *err) {
+    kl_fail(err, KL_E_INVALID_INPUT, "this Idempotency-Key was rejected for an earlier attempt of the call");
+    kl_err_hint(err, "No attempt has committed. Send the call without a key, or with a new one.");
+    kl_err_set_mark(err, KL_MARK_KEY_REJECTED);
+    return KL_E_INVALID_INPUT;
+}
+
 static void give_response(struct kl__run *r, struct kl_slice record, struct kl_slice response) {
     r->request->repeated = true;
     r->request->change = has_change_id((uint8_t)record.ptr[0]) ? kl_key_row_seq(record) : 0;
@@ -225,6 +236,9 @@ static enum kl_rc replay_response(struct kl__run *r, bool in_batch, struct kl_bu
     }
     if (response.len == 0) {
         r->idempotency->is_reserved = true;
+        if (in_batch && r->idempotency->response.shard == KL_SHARD_META) {
+            return fail_closed(err);
+        }
         return in_batch ? kl_fail(err, KL_E_CONFLICT, "another attempt has reserved this Idempotency-Key") : KL_OK;
     }
     if (tmp->data[0] == KL__RESPONSE_ERASED) {
@@ -374,7 +388,9 @@ static enum kl_rc fetch_record(struct kl__run *r, uint16_t shard, bool reserves,
     } else {
         KL_TRY(kl__request_from_owner(r->engine, shard, &fetch_service, kl_buf_view(&request), &record, err));
     }
-    return kl__idempotency_use_record(r, kl_buf_view(&record), err);
+    KL_TRY(kl__idempotency_use_record(r, kl_buf_view(&record), err));
+    o->is_closed |= shard == KL_SHARD_META && record.len > 0;
+    return KL_OK;
 }
 
 /* Works like kl__idempotency_arbitrate, but returns KL_OK if the attempt's own result is valid. */
@@ -391,6 +407,9 @@ static enum kl_rc arbitrate(struct kl__run *r, bool commits, struct kl_err *err)
     }
     if (o->is_reserved) {
         KL_TRY(fetch_record(r, KL_SHARD_META, false, err));
+    }
+    if (o->is_closed && commits) {
+        return fail_closed(err);
     }
     if (o->is_reserved && commits) {
         kl_fail(err, KL_E_KEY_REUSED,
@@ -413,6 +432,17 @@ enum kl_rc kl__idempotency_arbitrate(struct kl__run *r, enum kl_rc rc, struct kl
     }
     *err = verdict;
     return verdict.rc;
+}
+
+bool kl__idempotency_must_close(const struct kl__run *r) {
+    return r->idempotency != NULL && r->idempotency->needs_arbitration && r->err->mark == KL_MARK_KEY_REJECTED;
+}
+
+enum kl_rc kl__idempotency_close(struct kl__run *r, struct kl_err *err) {
+    r->idempotency->needs_arbitration = false;
+    /* The metadata shard is first, because the other reservation alone would fail a retry permanently. */
+    KL_TRY(fetch_record(r, KL_SHARD_META, true, err));
+    return fetch_record(r, kl__user_scope(r->engine, r->idempotency->user).shard, true, err);
 }
 
 /* ---- processing a request ---- */

@@ -23,6 +23,11 @@ size_t kl__idempotency_place(
  * result of this attempt, which is returned unless the attempt must be discarded. Accepts a request without a key.
  * Called in the query pool after kl__idempotency_place; blocks. */
 enum kl_rc kl__idempotency_arbitrate(struct kl__run *r, enum kl_rc rc, struct kl_err *err);
+/* Returns true if a failed request needs kl__idempotency_close before it reports that its key is rejected. */
+bool kl__idempotency_must_close(const struct kl__run *r);
+/* Prevents all attempts of a function call from committing. Returns KL_E_UNCHANGED if one has already committed. Called
+ * in the query pool; blocks. */
+enum kl_rc kl__idempotency_close(struct kl__run *r, struct kl_err *err);
 /* Looks up the key again on the writer thread, before the transaction changes anything. Returns KL_E_END if a duplicate
  * of the request was executed in the meantime. */
 enum kl_rc kl__idempotency_recheck(struct kl__run *r, struct kl__writer *w, struct kl_err *err);

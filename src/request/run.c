@@ -131,9 +131,30 @@ void kl__run_release_statements(struct kl__run *r) {
     kl__data_files_free(r);
 }
 
+static void end_after_closing(struct kl__run *r) { kl__run_end(r, r->rc); }
+
+static void close_key(struct kl__run *r) {
+    struct kl_err err = {0};
+    enum kl_rc rc = kl__idempotency_close(r, &err);
+    if (rc != KL_OK) {
+        *r->err = err;
+        r->rc = rc;
+    }
+    kl__run_to_loop(r, end_after_closing);
+}
+
 /* Releases the request's resources, detaches or rolls back its transaction, and calls its `done` callback with the
  * final result. */
 static void end_run(struct kl__run *r, enum kl_rc rc) {
+    if (rc != KL_OK && kl__idempotency_must_close(r)) {
+        r->rc = rc;
+        rc = kl__run_to_pool(r, close_key);
+        if (rc == KL_OK) {
+            return;
+        }
+        kl_fail(r->err, rc, "the server is overloaded; try again");
+    }
+
     struct kl_exec *x = r->request;
     size_t plans = kl_plan_cache_size(r->engine_loop->cache);
     if (plans != r->engine_loop->plans_counted) {

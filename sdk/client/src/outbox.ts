@@ -14,8 +14,6 @@ export interface Stored extends QueuedWrite {
   error?: KalamError;
   claimedBy?: string;
   claimedUntil?: number;
-  /** True if more than one tab has claimed the write, so that another tab's request may be in progress. */
-  isTakenOver?: boolean;
   /** The COMMIT request and the response of a transaction that may have committed; see queued_transaction.ts. */
   attempt?: { path: string; body: SqlRequest; key: string; answer: SqlResponse };
 }
@@ -23,8 +21,7 @@ export interface Stored extends QueuedWrite {
 /** Thrown if a write was removed, or changed by another tab, while this tab was sending it. */
 export class Superseded extends Error {}
 
-const versionOf = (write?: Stored) =>
-  String([write?.key, write?.attempt?.body.transaction_id, write?.isTakenOver, write?.error?.code]);
+const versionOf = (write?: Stored) => String([write?.key, write?.attempt?.body.transaction_id, write?.error?.code]);
 
 /** A change to one write in the outbox. If `write` is absent, the write was removed. */
 export interface Update {

@@ -4,7 +4,7 @@
 // replaces the stored one only after that has rolled back, so all tabs report the response of the same transaction.
 //
 // The COMMIT has the write's own key, which also excludes a plain request from another tab. With sharding, the rejected
-// request may have reserved that key. A second key is then used, but only if no other tab has sent the write.
+// request may have closed that key, so that no request can commit with it. A second key is then used.
 import type { Core } from './core.js';
 import { KalamError } from './errors.js';
 import type { PostOptions } from './http.js';
@@ -39,9 +39,9 @@ export async function sendInTransaction(write: Stored, send: Core['request'], sa
       throw error;
     }
   }
-  // A plain request has committed, and its response is stored, or it has only reserved the key.
+  // A plain request has committed, and its response is stored, or it has only closed the key.
   return send<SqlResponse>('/v1/api/sql', write.request, { idempotencyKey: key }).catch((error) =>
-    error.key_rejected && !write.isTakenOver
+    error.key_rejected
       ? commitWithKey({ ...write, attempt: undefined }, `${key}:commit`, send, save)
       : Promise.reject(error),
   );

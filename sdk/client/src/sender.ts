@@ -164,7 +164,6 @@ export function createSender(
             return 'busy';
           }
           if (database.isShared) {
-            write.isTakenOver ||= (write.claimedBy ?? me) !== me;
             await all.put(id, claimed(write));
           }
           return { write, token };

@@ -149,3 +149,26 @@ test("a key that a failed write to SHARED tables has reserved cannot write the u
   assert.deepEqual([await call(), await call(), await root.rows('SELECT id FROM u')], [200, 200, []]);
   await server.stop();
 });
+
+test('a late attempt of a call cannot commit after its key was rejected', async (t) => {
+  const server = await Server.start({ config: { 'cluster.sharding': true } });
+  t.after(() => server.stop());
+  const root = server.root();
+  await root.all(`CREATE SHARED TABLE s (id INT); CREATE USER TABLE u (id INT);
+    CREATE SHARED TABLE mode (own BOOLEAN, n INT); INSERT INTO mode VALUES (true, 0);
+    CREATE FUNCTION f() RETURNS text LANGUAGE plpgsql AS $$ BEGIN
+      IF (SELECT own FROM mode) THEN INSERT INTO u VALUES (1); ELSE INSERT INTO s VALUES (1); END IF;
+      RETURN repeat('x', (SELECT n FROM mode)); END $$`);
+  for (const first of [true, false]) {
+    for (const mode of [
+      [first, 100_000],
+      [true, 1],
+      [false, 1],
+    ]) {
+      await root.ok('UPDATE mode SET own = $1, n = $2 WHERE true', mode);
+      const response = await root.post('/v1/api/sql', { sql: 'SELECT f()' }, { 'idempotency-key': `k-${first}` });
+      assert.match(await response.text(), /"key_rejected":true/);
+    }
+  }
+  assert.deepEqual(await root.rows('SELECT id FROM s UNION ALL SELECT id FROM u'), []);
+});
