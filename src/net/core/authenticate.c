@@ -331,6 +331,17 @@ static void authenticate_token(struct kl_net__request *r) {
     }
 }
 
+/* Reads the account of a request with Basic credentials again, and renews the claims. */
+static enum kl_rc check_basic_caller(struct kl_net__request *r, struct kl_exec *x) {
+    struct kl_user u;
+    enum kl_rc rc = kl_user_get(r->loop->net->options.store, r->session.actor, &r->arena, &u, &x->err);
+    if (rc == KL_E_NOT_FOUND || (rc == KL_OK && (!kl_user_can_login(&u) || u.role != r->session.actor_role))) {
+        return kl_fail(&x->err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
+    }
+    KL_TRY(rc);
+    return kl_slice_eq(x->session.user, u.id) ? kl_user_claims(&u, &r->arena, &x->session.claims, &x->err) : KL_OK;
+}
+
 enum kl_rc kl_net__check_caller(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
     struct kl_net__identity identity;
@@ -341,7 +352,8 @@ enum kl_rc kl_net__check_caller(struct kl_exec *x) {
         return kl_fail(&x->err, KL_E_CANCELLED, "the request was canceled");
     }
     if (!r->token.ptr) {
-        return KL_OK;
+        bool is_basic = r->session.role != KL_ROLE_ANONYMOUS && kl_auth_scheme(r->headers.authorization, "Basic").ptr;
+        return is_basic ? check_basic_caller(r, x) : KL_OK;
     }
     KL_TRY(kl_net__check_token(r->loop, r->token, r->local, &r->arena, &identity, &x->err));
 

@@ -1,7 +1,7 @@
 // Tests the claims that auth.jwt() returns on a follower, for every method of submitting a statement.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { findLeader, startCluster } from '../lib/cluster.js';
+import { findLeader, makeLeader, startCluster } from '../lib/cluster.js';
 import { uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
@@ -114,5 +114,22 @@ test('a statement has the claims that the follower applies during its read barri
   for (let n = 0; n < 20; n++) {
     assert.equal((await onLeader.post('/v1/api/auth/metadata', { data: { n } })).status, 200);
     assert.deepEqual((await claimsOf(onFollower)).user_metadata, { n });
+  }
+});
+
+test('a former leader renews the claims of a cached password', async () => {
+  const claimsAt = async (node: Server) =>
+    (
+      await node
+        .root()
+        .post('/v1/api/sql', { sql: `SELECT ${EMAIL}` }, { authorization: `Basic ${btoa(`bot:${password}`)}` })
+    ).text();
+  for (let n = 0; n < 3; n++) {
+    const former = await findLeader(nodes);
+    const next = nodes.find((node) => node !== former)!;
+    await claimsAt(former);
+    await makeLeader(next);
+    await next.root().ok(`ALTER USER bot SET EMAIL 'bot${n}@example.org'`);
+    assert.match(await claimsAt(former), new RegExp(`bot${n}@`));
   }
 });
