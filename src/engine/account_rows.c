@@ -17,6 +17,7 @@
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 #define REQUEST_BYTES ((size_t)256 << 20)
@@ -101,6 +102,12 @@ static const char on_conflict[] =
     "created_at = coalesce(u.created_at, excluded.created_at), "
     "deleted_at = excluded.deleted_at WHERE u.created_at IS NULL OR u.email IS DISTINCT FROM excluded.email OR "
     "u.is_anonymous <> excluded.is_anonymous OR u.deleted_at IS DISTINCT FROM excluded.deleted_at";
+
+/* Extends on_conflict to a restored row whose metadata differs from the account's, to which the commit then copies it.
+ * For an account without metadata, `excluded` has the defaults. */
+static const char or_other_metadata[] = " OR coalesce(u.raw_user_meta_data, '{}') <> excluded.raw_user_meta_data OR "
+                                        "coalesce(u.raw_app_meta_data <> excluded.raw_app_meta_data, "
+                                        "excluded.raw_app_meta_data - 'provider' - 'providers' <> '{}')";
 
 static void print_insert(size_t n_rows, struct kl_buf *sql) {
     kl_buf_puts(sql, "INSERT INTO auth.users AS u (id, email, raw_user_meta_data, raw_app_meta_data, is_anonymous, "
@@ -329,6 +336,14 @@ struct fill {
     struct kl_val params[BATCH_ROWS * COLUMNS];
 };
 
+/* Returns a new row with the account's metadata. The caller frees it. */
+static struct kl__account_row *row_for_fill(const struct kl_user *u) {
+    struct kl__account_row *row = kl__account_row_new(u);
+    snprintf(row->metadata, sizeof(row->metadata), "%.*s", KL_FMT(u->user_metadata));
+    snprintf(row->app_metadata, sizeof(row->app_metadata), "%.*s", KL_FMT(u->app_metadata));
+    return row;
+}
+
 /* Updates the batch from the current accounts, and removes those whose erasure has begun. Returns KL_E_UNCHANGED, which
  * rolls the request back, if any row was outdated. */
 static enum kl_rc verify_batch(struct kl__account_hook *hook, struct kl__writer *w, uint64_t n, struct kl_err *err) {
@@ -347,7 +362,7 @@ static enum kl_rc verify_batch(struct kl__account_hook *hook, struct kl__writer 
         }
         kl_autofree struct kl__account_row *old = f->rows[i];
         if (rc == KL_OK && !kl__is_erased(w->engine, u.id)) {
-            f->rows[i] = kl__account_row_new(&u);
+            f->rows[i] = row_for_fill(&u);
             f->rows[i]->signed_in_us = old->signed_in_us; /* a later login has written its own row */
             is_outdated |= memcmp(old, f->rows[i], sizeof(*old)) != 0;
         } else {
@@ -358,13 +373,18 @@ static enum kl_rc verify_batch(struct kl__account_hook *hook, struct kl__writer 
     return is_outdated ? KL_E_UNCHANGED : KL_OK;
 }
 
+/* Writes the rows of the batch. Returns KL_E_UNCHANGED if an account has changed meanwhile. */
 static enum kl_rc try_batch(struct fill *f) {
     __attribute__((cleanup(kl_buf_deinit))) struct kl_buf sql = {0};
     KL_TRY(kl_deadline_check(&(struct kl_deadline){.cancelled = f->stop}, f->err));
     print_insert(f->n_rows, &sql);
     kl_buf_puts(&sql, on_conflict);
+    kl_buf_puts(&sql, or_other_metadata);
     for (size_t i = 0; i < f->n_rows; i++) {
         list_values(f->rows[i], &f->params[i * COLUMNS]);
+        if (f->rows[i]->app_metadata[0] != '\0') {
+            f->params[i * COLUMNS + APP_DATA] = literal(f->rows[i]->app_metadata);
+        }
     }
 
     const struct kl_exec_part part = {kl_buf_view(&sql), f->params, f->n_rows * COLUMNS};
@@ -397,7 +417,7 @@ static enum kl_rc commit_batch(struct fill *f) {
 static enum kl_rc add_account(void *ctx, const struct kl_user *u) {
     struct fill *f = ctx;
     if (kl_account_id_is_uuid(u->id)) {
-        f->rows[f->n_rows] = kl__account_row_new(u);
+        f->rows[f->n_rows] = row_for_fill(u);
         f->rows[f->n_rows++]->signed_in_us = u->last_login_us;
     }
     return f->n_rows == BATCH_ROWS ? commit_batch(f) : KL_OK;

@@ -313,6 +313,24 @@ test('a restore adds the rows of later accounts without triggers', async () => {
   assert.deepEqual(await eventsOf(kept), ['email']);
 });
 
+test('a restore of auth.users updates the claims, and later accounts keep their metadata', async (t) => {
+  const at = await start(t);
+  const admin = at.root();
+  await admin.ok('GRANT SELECT ON auth.users TO service_role');
+  const setPlan = (plan: string) =>
+    admin.ok(`UPDATE auth.users SET raw_app_meta_data = '{"plan": "${plan}"}' WHERE true`);
+  const users = [clientOf(at, await authOk(at, 'anonymous'))];
+  await setPlan('old');
+  await runJob(admin, "BACKUP DATABASE TO 'plans'");
+  users.push(clientOf(at, await authOk(at, 'anonymous')));
+  for (const target of ['DATABASE auth', 'TABLE auth.users']) {
+    await setPlan('new');
+    await runJob(admin, `RESTORE ${target} FROM 'plans'`);
+    const plans = users.map((user) => user.value("SELECT auth.jwt() -> 'app_metadata' ->> 'plan'"));
+    assert.deepEqual(await Promise.all(plans), ['old', 'new'], target);
+  }
+});
+
 test("only DDL creates the table, a failed fill is repeated, and an application's table is ordinary", async (t) => {
   const at = await start(t, { env: { KALAMDB_FAULT: 'accounts.fill:1' } });
   const admin = at.root();
