@@ -3,6 +3,7 @@
 #include "catalog/sequence.h"
 #include "ddl/ddl_connector.h"
 #include "ddl/ddl_internal.h"
+#include "sql/command/import_script.h"
 #include "sql/exec/notices.h"
 #include "sql/plan/grant.h"
 #include "sql/settings/settings.h"
@@ -112,33 +113,6 @@ enum kl_rc kl__ddl_ensure_namespace(struct kl__ddl *d, struct kl_slice ns, bool 
     return *ret_made ? create_namespace(d, ns, KL_GRANTED_TO_PUBLIC, err) : KL_OK;
 }
 
-/* Returns true if the statement came over a PostgreSQL connection on which the setting has this value. */
-static bool has_setting(const struct kl__ddl *d, const char *name, const char *expected) {
-    const struct kl_connection *connection = d->stmt->session.connection;
-    kl_auto_arena arena;
-    struct kl_slice value;
-    kl_arena_init(&arena, 0);
-    return connection != NULL &&
-           kl_settings_get(connection->settings, kl_slice_str(name), &arena, &value, NULL) == KL_OK &&
-           kl_slice_eq_str(value, expected);
-}
-
-/* Warns if a script of pg_dump, which is recognized by its settings, creates a table with initial privileges. The
- * script only adds grants, so its restrictions would be lost. It also suppresses anything less than a warning. */
-static void warn_of_import(struct kl__ddl *d, const struct kl_table_def *def) {
-    unsigned decided = def->revoked[KL_GRANTEE_USER] | def->granted[KL_GRANTEE_USER] | def->granted[KL_GRANTEE_PUBLIC];
-    if (decided == KL_PRIVILEGE_ALL || !has_setting(d, "row_security", "off") || !has_setting(d, "search_path", "")) {
-        return;
-    }
-    kl_autofree char *message =
-        kl_xprintf("users get privileges on imported table %.*s.%.*s that the dump does not grant; "
-                   "to keep its restrictions, set kalam.initial_privileges to off and dump without --no-acl",
-            KL_FMT(def->ns), KL_FMT(def->name));
-    kl_notices_add(d->run->ctx.notices,
-        &(struct kl_notice){
-            .severity = KL_SEVERITY_WARNING, .sqlstate = KL_S("01000"), .message = kl_slice_str(message)});
-}
-
 /* Gives a new table the initial privileges, as modified by ALTER DEFAULT PRIVILEGES. */
 static void set_default_privileges(struct kl__ddl *d, struct kl_table_def *def) {
     const struct kl_default_privileges defaults = kl_cat_default_privileges(kl__writer_current()->cat, def->ns);
@@ -146,7 +120,7 @@ static void set_default_privileges(struct kl__ddl *d, struct kl_table_def *def) 
         def->granted[g] = defaults.granted[g] & KL_PRIVILEGE_ALL;
     }
 
-    bool starts_closed = kl_temporary_number(def->ns) == 0 && has_setting(d, "kalam.initial_privileges", "off");
+    bool starts_closed = kl_temporary_number(def->ns) == 0 && kl_session_starts_tables_closed(&d->stmt->session);
     for (unsigned role = 0; role < KL_USER_ROLES; role++) {
         unsigned lost = starts_closed ? KL_PRIVILEGE_ALL : defaults.revoked[role] | defaults.revoked[KL_GRANTEE_PUBLIC];
         def->revoked[role] =
@@ -219,7 +193,6 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
         kl_autofree char *notice = kl_xprintf("namespace '%.*s' was created, too", KL_FMT(def->ns));
         kl__ddl_add_notice(d, notice);
     }
-    warn_of_import(d, def);
     kl__ddl_add_notice(d, p->notice);
     return kl__ddl_audit(d, kl_table_type_name(def->type));
 }

@@ -3,6 +3,7 @@
  * currently valid. */
 #include "sql/bind/search_path.h"
 #include "sql/command/check_roles.h"
+#include "sql/command/import_script.h"
 #include "sql/command/parse.h"
 #include "sql/depend/depend.h"
 #include "sql/depend/session_text.h"
@@ -109,16 +110,17 @@ static enum kl_rc follow_temporary(struct kl_parser start, struct kl_table_def *
     return KL_OK;
 }
 
-/* Makes the query of a new view independent of the session. */
+/* Makes the query of a new view independent of the session, and checks it if the session is an import. */
 static enum kl_rc keep_meaning(struct kl_parser *p, struct kl_table_def *def) {
     struct kl_slice ns;
     KL_TRY(kl_sql__plan_dup(p->plan, def->ns, &ns, p->err));
-    const struct kl_table view = {
+    struct kl_table view = {
         .type = KL_TABLE_VIEW, .ns = ns.ptr, .view_ns = def->view_ns.ptr, .n_cols = p->plan->query->select->n_output};
     const struct kl_definition definition = {.kind = KL_DEFINITION_VIEW, .table = &view};
     KL_TRY(kl_definition_keep_meaning(definition, p->ctx->cat, p->plan, &def->view_sql.ptr, p->err));
     def->view_sql = kl_slice_str(def->view_sql.ptr);
-    return KL_OK;
+    view.view_sql = def->view_sql.ptr;
+    return kl_sql__check_imported_view(p->ctx, &view, p->err);
 }
 
 enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary) {

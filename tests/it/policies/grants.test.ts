@@ -160,7 +160,7 @@ test('stored definitions can use a closed schema, also after a dump and a restor
   }
 });
 
-test('a script of pg_dump keeps its restrictions, or causes a warning', async () => {
+test('a script of pg_dump keeps its restrictions', async () => {
   const load = async (name: string) =>
     (
       await admin.exec(`SELECT pg_catalog.set_config('search_path', '', false); SET client_min_messages = warning;
@@ -168,10 +168,18 @@ test('a script of pg_dump keeps its restrictions, or causes a warning', async ()
       CREATE POLICY everyone ON ${name} USING (true);
       GRANT SELECT, UPDATE (name) ON TABLE ${name} TO authenticated`)
     ).join();
-  assert.match(await load('public.widened'), /N 01000/);
-  await admin.rows('SET kalam.initial_privileges = off');
   assert.doesNotMatch(await load('public.wallets'), /\b[NE] /);
+  await admin.rows(`CREATE SCHEMA vault; CREATE TABLE vault.keys (k TEXT); CREATE TABLE public.audit (k TEXT);
+    CREATE POLICY everyone ON public.audit USING (true); CREATE FUNCTION vault.pin() RETURNS int RETURN 1;
+    CREATE VIEW public.audits AS SELECT lower(k), auth.uid() FROM public.audit`);
+  for (const query of ['SELECT k FROM vault.keys', 'SELECT vault.pin()']) {
+    await assert.rejects(admin.rows(`CREATE VIEW public.leak AS ${query}`), /cannot import the privileges/);
+  }
+  await admin.rows('RESET ALL; SET kalam.initial_privileges = off');
+  await admin.rows('CREATE TABLE public.unshared (k TEXT); CREATE POLICY everyone ON public.unshared USING (true)');
   await admin.rows('RESET ALL');
+  await ann.fail('SELECT * FROM audits', 'PERMISSION_DENIED');
+  await ann.fail('SELECT * FROM unshared', 'PERMISSION_DENIED');
   await ann.ok("UPDATE wallets SET name = 'a' WHERE credits = 1");
   await ann.fail('UPDATE wallets SET credits = 9 WHERE true', 'PERMISSION_DENIED', /column "credits"/);
 });
