@@ -23,8 +23,8 @@ static void read_function(const struct kl_sql_ctx *ctx, const struct kl_function
 
 /* Reads the called functions that are not in `done`, and returns false if there are none. A call's search path and
  * argument types are not known yet, so every function of that name counts. */
-static bool read_callees(
-    const struct kl_sql_ctx *ctx, const struct kl_role_uses *uses, struct kl_map *done, struct kl_arena *arena) {
+static bool read_callees(const struct kl_sql_ctx *ctx, const struct kl_role_uses *uses, const char *skipped,
+    struct kl_map *done, struct kl_arena *arena) {
     bool has_read = false;
     for (size_t i = 0; i < kl_cat_n_namespaces(ctx->cat); i++) {
         const struct kl_namespace *ns = kl_cat_namespace_at(ctx->cat, i);
@@ -32,7 +32,8 @@ static bool read_callees(
         for (size_t k = 0; list != NULL && k < list->n; k++) {
             const struct kl_function *f = &list->all[k];
             const struct kl_slice key = kl_slice(&f, sizeof(f));
-            if (kl_map_get(&uses->functions, kl_slice_str(f->name)) == NULL || kl_map_get(done, key) != NULL) {
+            if (kl_map_get(&uses->functions, kl_slice_str(f->name)) == NULL || kl_map_get(done, key) != NULL ||
+                strcmp(f->name, skipped) == 0) {
                 continue;
             }
 
@@ -47,7 +48,15 @@ static bool read_callees(
     return has_read;
 }
 
-enum kl_rc kl_sql__check_roles(struct kl_parser *p, struct kl_role_check d) {
+/* Returns the name that a plan gives to the function that it creates or renames. */
+static const char *new_name(const struct kl_plan *p) {
+    return p->kind == KL_PLAN_ALTER_FUNCTION ? p->routine->function.name : p->routine->name.name;
+}
+
+/* Checks one definition. Sets *ret_has_uses if it or its functions use current_user or a role name. If it calls
+ * `replacement`, which may be NULL, that function stands for all those with the name of the plan's routine. */
+static enum kl_rc check(
+    struct kl_parser *p, struct kl_role_check d, const struct kl_function_header *replacement, bool *ret_has_uses) {
     kl_auto_arena arena;
     struct kl_role_uses uses = {0};
     struct kl_map done;
@@ -69,12 +78,19 @@ enum kl_rc kl_sql__check_roles(struct kl_parser *p, struct kl_role_check d) {
             uses.of_names |= kl_database_roles_in(kl_slice_str(d.trigger->arguments[i])) != 0 ? KL_ROLE_USE_PASSED : 0;
         }
     }
+    const char *replaced = replacement != NULL ? new_name(p->plan) : "";
     for (bool has_more = true; has_more;) {
-        has_more = read_callees(p->ctx, &uses, &done, &arena);
+        has_more = read_callees(p->ctx, &uses, replaced, &done, &arena);
+        if (replacement != NULL && kl_map_get(&uses.functions, kl_slice_str(replaced)) != NULL) {
+            read_function(p->ctx, replacement, &arena);
+            replacement = NULL;
+            has_more = true;
+        }
     }
     kl_role_tests_collect(NULL);
     kl_map_deinit(&uses.functions);
     kl_map_deinit(&done);
+    *ret_has_uses = (uses.of_caller | uses.of_names) != 0;
 
     /* If both are only compared, as in owner = current_user AND kind = 'anon', neither can reach the other. */
     if (uses.of_caller == 0 || uses.of_names == 0 || !((uses.of_caller | uses.of_names) & KL_ROLE_USE_PASSED)) {
@@ -85,4 +101,100 @@ enum kl_rc kl_sql__check_roles(struct kl_parser *p, struct kl_role_check d) {
     kl_err_hint(p->err, "Compare them directly, as in current_user = 'anon'. Elsewhere in this definition and its "
                         "functions, use auth.role() for the role and current_user_id() for the id.");
     return KL_E_UNSUPPORTED;
+}
+
+/* ---- the callers of a new or replaced function ---- */
+
+struct callers {
+    struct kl_parser *parser;
+    const struct kl_function_header *function;
+    struct kl_map names; /* maps the names of that function and its possible callers to themselves */
+};
+
+static bool may_call(const struct callers *c, const char *sql) {
+    const struct kl_map_entry *name;
+    for (size_t it = 0; sql != NULL && (name = kl_map_next(&c->names, &it)) != NULL;) {
+        if (strcasestr(sql, name->value) != NULL) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static enum kl_rc check_caller(const struct callers *c, const char *kind, const char *name, struct kl_role_check d) {
+    enum kl_rc rc = check(c->parser, d, c->function, &(bool){false});
+    if (rc != KL_OK) {
+        kl_err_prefix(c->parser->err, "%s \"%s\" calls this function", kind, name);
+    }
+    return rc;
+}
+
+/* Checks the functions that may call one of c->names and are not in `done`, and adds them to both. */
+static enum kl_rc check_functions(struct callers *c, struct kl_map *done) {
+    const struct kl_cat *cat = c->parser->ctx->cat;
+    const struct kl_plan_routine *own = c->parser->plan->routine;
+    for (size_t i = 0; i < kl_cat_n_namespaces(cat); i++) {
+        const struct kl_namespace *ns = kl_cat_namespace_at(cat, i);
+        const struct kl_functions *list = kl_cat_is_cron_namespace(cat, ns->name) ? NULL : ns->functions;
+        for (size_t k = 0; list != NULL && k < list->n; k++) {
+            const struct kl_function *f = &list->all[k];
+            bool is_replaced = strcmp(f->name, own->name.name) == 0 && strcmp(ns->name, own->name.ns) == 0 &&
+                               strcmp(f->signature, c->function->signature) == 0;
+            if (is_replaced || !may_call(c, f->definition) || kl_map_put(done, kl_slice(&f, sizeof(f)), done) != NULL) {
+                continue;
+            }
+
+            kl_auto_arena arena;
+            struct kl_function_header header;
+            kl_arena_init(&arena, 0);
+            kl_map_put(&c->names, kl_slice_str(f->name), (void *)f->name);
+            if (kl_sql_function_header(f->definition, &arena, &header, &(struct kl_err){0}) == KL_OK) {
+                KL_TRY(check_caller(c, "function", f->name, (struct kl_role_check){.function = &header}));
+            }
+        }
+    }
+    return KL_OK;
+}
+
+/* Checks the view, policies and triggers of a relation that may call one of c->names. */
+static enum kl_rc check_relation(const struct callers *c, const struct kl_table *t) {
+    if (t->type == KL_TABLE_VIEW && may_call(c, t->view_sql)) {
+        KL_TRY(check_caller(c, "view", t->name, (struct kl_role_check){.expressions = {t->view_sql}}));
+    }
+    for (size_t i = 0; i < t->n_policies; i++) {
+        const struct kl_policy *x = &t->policies[i];
+        if (may_call(c, x->using) || may_call(c, x->check)) {
+            KL_TRY(check_caller(c, "policy", x->name, (struct kl_role_check){.expressions = {x->using, x->check}}));
+        }
+    }
+    for (size_t i = 0; i < t->n_triggers; i++) {
+        const struct kl_trigger *x = &t->triggers[i];
+        if (may_call(c, x->when) || may_call(c, x->function.name)) {
+            KL_TRY(check_caller(c, "trigger", x->name, (struct kl_role_check){.trigger = x}));
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__check_roles(struct kl_parser *p, struct kl_role_check d) {
+    bool has_uses;
+    KL_TRY(check(p, d, NULL, &has_uses));
+    if (d.function == NULL || !has_uses) {
+        return KL_OK;
+    }
+
+    const char *name = new_name(p->plan);
+    struct callers c = {.parser = p, .function = d.function};
+    kl_auto_map done = {0};
+    kl_map_put(&c.names, kl_slice_str(name), (void *)name);
+    enum kl_rc rc = KL_OK;
+    for (size_t n_names = 0; rc == KL_OK && n_names < c.names.count;) {
+        n_names = c.names.count;
+        rc = check_functions(&c, &done);
+    }
+    for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(p->ctx->cat); i++) {
+        rc = check_relation(&c, kl_cat_table_at(p->ctx->cat, i));
+    }
+    kl_map_deinit(&c.names);
+    return rc;
 }

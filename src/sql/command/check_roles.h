@@ -12,7 +12,8 @@ struct kl_role_check {
     const struct kl_function_header *function;
     const struct kl_trigger *trigger;
 };
-/* Checks a definition together with the existing functions that it calls. Returns KL_E_UNSUPPORTED to reject it. */
+/* Checks a definition together with the existing functions that it calls, and a function also with its callers.
+ * Returns KL_E_UNSUPPORTED to reject it. */
 enum kl_rc kl_sql__check_roles(struct kl_parser *p, struct kl_role_check definition);
 
 #endif

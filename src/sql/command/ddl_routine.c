@@ -419,17 +419,21 @@ enum kl_rc kl_sql__parse_alter_function(struct kl_parser *p) {
     if (kl_sql__at_word(p, "owner")) {
         return alter_owner(p);
     }
-    if (kl_sql__take(p, "rename to")) {
+    bool renames = kl_sql__take(p, "rename to");
+    if (renames) {
         KL_TRY(take_name(p, &function->name));
         KL_TRY(kl_sql__check_function_name((struct kl_qualified){p->plan->routine->name.ns, function->name}, p->err));
-        return kl_sql__need_end(p);
+        KL_TRY(kl_sql__need_end(p));
     }
 
     const struct kl_function *old;
     struct kl_function_header header;
     KL_TRY(kl_sql_named_routine(p->ctx->cat, p->plan->routine, false, &old, p->err));
-    KL_TRY(store_text(p, kl_slice_str(old->definition), &p->plan->routine->old_definition));
     KL_TRY(kl_sql_function_header(old->definition, p->arena, &header, p->err));
+    if (renames) {
+        return kl_sql__check_roles(p, (struct kl_role_check){.function = &header});
+    }
+    KL_TRY(store_text(p, kl_slice_str(old->definition), &p->plan->routine->old_definition));
     return kl_sql__take(p, "set schema") ? alter_schema(p, old, &header) : alter_clauses(p, old, &header);
 }
 

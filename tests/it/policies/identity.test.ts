@@ -150,6 +150,19 @@ for (const executor of ['native', 'duckdb']) {
       await root.ok("CREATE POLICY q ON rooms USING (is_me(current_user) AND auth.role() = 'authenticated')");
     });
 
+    test('a later function cannot bring a role name to an existing comparison', async () => {
+      const define = (name: string, value: string) =>
+        `CREATE OR REPLACE FUNCTION ${name}() RETURNS text RETURN '${value}'`;
+      await root.all(`${define('banned', 'nobody')}; CREATE FUNCTION relay() RETURNS text RETURN banned();
+        CREATE POLICY later ON rooms USING (current_user <> relay() AND false)`);
+      await root.ok(plpgsql('early() RETURNS boolean', 'BEGIN RETURN current_user = late(); END'));
+      await root.fail(define('banned', 'anon'), undefined, /policy "later" calls.*current_user/);
+      await root.fail(define('late', 'anon'), undefined, /function "early" calls.*current_user/);
+      await root.ok(define('ban', 'anon'));
+      await root.fail('ALTER FUNCTION ban() RENAME TO late', undefined, /function "early" calls/);
+      await root.all(`${define('late', 'ann')}; DROP POLICY later ON rooms`);
+    });
+
     test('an id that is not a lowercase UUID is unequal to every UUID', async () => {
       for (const is of IS_OWNER) {
         for (const client of [ann, mallory, twin]) {
