@@ -23,7 +23,7 @@ test('a refresh can be repeated until one of the new tokens has been used', {
 }, async (t) => {
   const server = await Server.start(options);
   t.after(() => server.stop());
-  for (const used of ['access', 'access before a restart', 'refresh']) {
+  for (const used of ['access', 'access before a restart', 'refresh', 'refresh before a crash']) {
     const first = await authOk(server, 'anonymous', {});
     await refresh(server, first);
     advance();
@@ -31,12 +31,15 @@ test('a refresh can be repeated until one of the new tokens has been used', {
     advance(48); // the lost access token has expired
     const second = await refresh(server, first);
     assert.equal(second.status, 200);
-    if (used !== 'refresh') {
+    if (used.startsWith('access')) {
       await clientOf(server, second).ok('SELECT 1');
     } else {
       await refresh(server, second);
     }
-    if (used !== 'access') {
+    if (used.endsWith('crash')) {
+      await server.kill();
+      await server.start();
+    } else if (used !== 'access') {
       await server.restart();
     }
     advance();
