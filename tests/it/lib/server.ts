@@ -138,7 +138,8 @@ export function cleanEnv(dir: string, more: Record<string, string> = {}): NodeJS
     ...(process.env.KL_IT_FEW_DELETED && fewDeletedKeys),
     ...(process.env.KL_IT_LAGGING_MATCHER && laggingMatcher),
   };
-  for (const name of ['ASAN_OPTIONS', 'UBSAN_OPTIONS', 'TSAN_OPTIONS', 'LSAN_OPTIONS', 'LD_LIBRARY_PATH']) {
+  const sanitizers = ['ASAN_OPTIONS', 'UBSAN_OPTIONS', 'TSAN_OPTIONS', 'LSAN_OPTIONS'];
+  for (const name of [...sanitizers, 'LD_LIBRARY_PATH', 'KALAMDB_DUCKDB_LIBRARY']) {
     if (process.env[name]) {
       env[name] = process.env[name];
     }
