@@ -11,9 +11,14 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 jobs:
   test:
+    strategy:
+      fail-fast: false
+      matrix:
+        debian: ["12", "13"]
     uses: ./.github/workflows/debian.yml
     with:
       command: .ci/run
+      debian: ${{ matrix.debian }}
   sanitize:
     uses: ./.github/workflows/debian.yml
     with:

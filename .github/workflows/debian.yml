@@ -1,4 +1,4 @@
-# Runs a command in a clone on Debian 12, the system on which KalamDB is tested and released. The other workflows call
+# Runs a command in a clone on Debian, the system on which KalamDB is tested and released. The other workflows call
 # this one.
 name: Debian
 on:
@@ -8,6 +8,10 @@ on:
         description: The shell command.
         type: string
         required: true
+      debian:
+        description: The release of Debian.
+        type: string
+        default: "12"
       runner:
         description: The label of the machine, which determines the architecture.
         type: string
@@ -27,7 +31,7 @@ jobs:
     runs-on: ${{ inputs.runner }}
     continue-on-error: ${{ inputs.optional }}
     container:
-      image: debian:12
+      image: debian:${{ inputs.debian }}
       # The tests mount file systems, create namespaces, and keep their data in /dev/shm.
       options: --privileged --init --shm-size 8g
     steps:

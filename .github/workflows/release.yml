@@ -9,9 +9,14 @@ permissions:
   contents: read
 jobs:
   test:
+    strategy:
+      fail-fast: false
+      matrix:
+        debian: ["12", "13"]
     uses: ./.github/workflows/debian.yml
     with:
       command: make test ONLY=.
+      debian: ${{ matrix.debian }}
   amd64:
     uses: ./.github/workflows/debian.yml
     with:
