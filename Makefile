@@ -88,7 +88,7 @@ package: build ## build a .deb, a tarball and a container image in build/package
 	@scripts/setup.sh package
 	@scripts/package.sh $(WHAT)
 
-release: build ## build all files of a release, with their checksums, in build/dist
+release: build ## build all files of a release, with their checksums, in build/dist; needs Debian 12 and root
 	@node_modules/.bin/tsx scripts/check.ts version
 	@scripts/setup.sh package
 	@scripts/package.sh release

@@ -4,6 +4,7 @@
 # network. DEBIAN selects the default release: 12 or 13.
 #
 #   start_machine [RELEASE] starts a new machine, which replaces the previous one
+#   start_machine RELEASE DIRECTORY   also mounts a directory of the host at /mnt, read-only
 #   on_machine COMMAND...   runs a command on the machine, as in a new login session of root
 #   script_on_machine       runs the script from standard input in the same environment
 #   $machine                the path of the machine's root directory on the host
@@ -48,7 +49,8 @@ create_debian() {
     touch "$debian/created"
 }
 
-# boot DEBIAN WORK: mounts the file systems and starts systemd. Runs in the new namespaces, so the mounts are temporary.
+# boot DEBIAN WORK DIRECTORY: mounts the file systems and starts systemd. Runs in the new namespaces, so the mounts are
+# temporary.
 boot() {
     mount -t overlay -o "lowerdir=$1,upperdir=$2/files,workdir=$2/rest" overlay "$2/root"
     cp /etc/resolv.conf "$2/root/etc/"
@@ -57,6 +59,7 @@ boot() {
     mount -t sysfs -o ro sysfs sys
     mount -t cgroup2 cgroup2 sys/fs/cgroup
     mount -t tmpfs tmpfs run
+    [ -z "$3" ] || mount --bind -o ro "$3" mnt
     mkdir run/old-root
     pivot_root . run/old-root
     umount -l run/old-root
@@ -70,7 +73,7 @@ start_machine() {
     (
         echo $BASHPID >"$cgroup/cgroup.procs"
         exec unshare --mount --pid --fork --uts --ipc --cgroup --propagation private \
-            bash -ec "$(declare -f boot); boot \"\$@\"" boot "$debian" "$work"
+            bash -ec "$(declare -f boot); boot \"\$@\"" boot "$debian" "$work" "${2:-}"
     ) 2>/dev/null &
     starter=$!
     # The state can be "degraded" because the machine has no console.

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # package.sh [FORMAT...]: packages build/release into build/package. The default formats are deb, tar and image.
 #
-#   deb            kalamdb_VERSION_ARCH.deb, for Debian 12, with a service that runs as its own user
-#   tar            kalamdb-VERSION-linux-MACHINE.tar.gz, which runs on any system with glibc 2.36 (Debian 12) or later
+#   deb            kalamdb_VERSION-SYSTEM_ARCH.deb, for this system, with a service that runs as its own user
+#   tar            kalamdb-VERSION-linux-MACHINE.tar.gz, which runs on any system with at least this system's glibc
 #   image          kalamdb-VERSION-ARCH-image.tar, for `docker load` or `podman load`, and the list of its libraries
 #   chart          kalamdb-VERSION-chart.tgz, the Helm chart
 #   compose        compose.yml and compose.cluster.yml
@@ -10,6 +10,8 @@
 #   sdk            the npm packages and the Python wheel
 #
 # `package.sh release` creates all of them and their checksums in build/dist, which then contains nothing else.
+# It must run on Debian 12, whose glibc the tarball then needs. It builds the image and a second Debian package on
+# Debian 13, which has newer libraries, and needs root or sudo for that.
 #
 # The image contains the tarball's files and a minimal base system. The script reads the image's settings from
 # deploy/docker/Dockerfile, and needs neither a container engine nor root.
@@ -24,6 +26,8 @@ dockerfile=deploy/docker/Dockerfile
 version=$(build/release/kalamdb-server --version | grep -oE '[0-9][0-9A-Za-z.+~-]*' | head -n 1)
 arch=$(dpkg --print-architecture)
 machine=$(uname -m)
+# shellcheck source=/dev/null
+system=$(source /etc/os-release && echo "$ID${VERSION_ID:-}")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$out"
@@ -34,7 +38,7 @@ install_programs() {
 }
 
 make_deb() {
-    local root=$work/deb size depends legacy_zones=
+    local root=$work/deb name=$out/kalamdb_$version-${system}_$arch.deb size depends legacy_zones=
     install_programs /usr "$root"
     install -Dm 644 deploy/package/kalamdb.service "$root/lib/systemd/system/kalamdb.service"
     install -Dm 644 deploy/package/server.toml "$root/etc/kalamdb/server.toml"
@@ -70,7 +74,7 @@ make_deb() {
     printf '%s\n' /etc/kalamdb/server.toml /etc/logrotate.d/kalamdb >"$root/DEBIAN/conffiles"
     cat >"$root/DEBIAN/control" <<END
 Package: kalamdb
-Version: $version
+Version: $version-$system
 Architecture: $arch
 Maintainer: $maintainer
 Installed-Size: $size
@@ -84,8 +88,8 @@ Description: SQL database for live applications
  to Parquet files on disk or in object storage.
 END
     [ -z "$homepage" ] || echo "Homepage: $homepage" >>"$root/DEBIAN/control"
-    fakeroot dpkg-deb --build -Zzstd -z9 "$root" "$out/kalamdb_${version}_$arch.deb" >/dev/null
-    echo "$out/kalamdb_${version}_$arch.deb"
+    fakeroot dpkg-deb --build -Zzstd -z9 "$root" "$name" >/dev/null
+    echo "$name"
 }
 
 # install_bundle ROOT [FILE...]: installs the programs with all their libraries and licenses, for systems that provide
@@ -99,7 +103,8 @@ install_bundle() {
     [ ${#loaded[@]} -eq 2 ]
     mapfile -t libraries < <(ldd "$root"/bin/{kalamdb-server,kalam} "$directory"/*.so "${loaded[@]}" |
         awk '$3 ~ /^\// { print $3 }' | sort -u | grep -vE '/lib(c|m|dl|rt|pthread|resolv|anl|util|nss_[a-z]+)\.so')
-    cp -Lt "$directory" "${loaded[@]}" "${libraries[@]}"
+    cp -Lt "$directory" "${loaded[@]}"
+    cp -Lt "$directory" "${libraries[@]}" # may include libcurl again, which a newer librdkafka needs
 
     # Each library loads its own dependencies from the same directory.
     for file in "$directory"/*; do
@@ -111,8 +116,13 @@ install_bundle() {
     scripts/licenses.sh "$root/share/doc/kalamdb" "${loaded[@]}" "${libraries[@]}" "${@:2}"
 }
 
+# Prints the timestamp of the files in archives.
+source_date() {
+    echo "${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}"
+}
+
 pack() {
-    tar --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$(git log -1 --format=%ct)" "$@"
+    tar --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$(source_date)" "$@"
 }
 
 make_tar() {
@@ -207,7 +217,6 @@ make_image() {
     skopeo --insecure-policy copy --quiet --additional-tag "$image:$version" --additional-tag kalamdb:latest \
         "oci:$layout" "docker-archive:$name:kalamdb:$version"
     add_healthcheck "$PWD/$name"
-    # The image has every library that another package has.
     cp "$work/rootfs/usr/share/doc/kalamdb/libraries.tsv" "$out/kalamdb-$version-$arch-libraries.tsv"
     echo "$name"
 }
@@ -252,12 +261,24 @@ make_sdk() {
     done
 }
 
+# Builds the image and the Debian package on Debian 13. The copy of the source tree there has no Git repository.
+make_debian13() {
+    local file
+    scripts/on-debian13.sh env "GITHUB_REPOSITORY=$repository" "MAINTAINER=$maintainer" \
+        "SOURCE_DATE_EPOCH=$(source_date)" sh -c 'rm -rf build/package && make package WHAT="deb image"'
+    for file in "build/package/builder$(pwd -P)"/build/package/*; do
+        cp "$file" "$out/"
+        echo "$out/${file##*/}"
+    done
+}
+
 make_release() {
     local out=build/dist format
+    [ "$system" = debian12 ] || { echo "A release must be built on Debian 12. Use make package here." >&2 && return 1; }
     [ -n "$homepage" ] || echo "The repository is not on GitHub, so the files contain no addresses." >&2
     rm -rf "$out"
     mkdir "$out"
-    for format in deb tar image chart compose devcontainer sdk; do
+    for format in deb tar debian13 chart compose devcontainer sdk; do
         "make_$format"
     done
     # This file is written last, so it marks a complete release.

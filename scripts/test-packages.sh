@@ -2,9 +2,11 @@
 # test-packages.sh [PART...]: tests the output of `make release`, in build/dist. The script needs root. The parts are:
 #
 #   files          the checksums, and the name of the image in the chart and the Compose files
-#   deb            on a new Debian 12 machine (scripts/machine.sh): the service, the first login, an import of 500,000
+#   deb12, deb13   on a new Debian machine (scripts/machine.sh): the service, the first login, an import of 500,000
 #                  rows, and a backup that is restored after the package has been removed and installed again
 #   tar            on a new Debian 13 machine that has only the tarball and Node: the README's example, and `kalam init`
+#   mixed          on a new Debian 13 machine: data directories, backups and snapshot transfers between the tarball and
+#                  the package for Debian 13, which have different versions of RocksDB
 #   image          under Podman: the health check, a published port, and the data after a restart and a replacement
 #   devcontainer   under Podman: the build of its Dockerfile, `kalam init` and `kalam dev`
 #
@@ -97,9 +99,11 @@ test_files() {
     report_ok "the checksums match, and the chart and the Compose files use the released image"
 }
 
-test_deb() {
-    start_machine 12
-    cp $dist/kalamdb_*.deb "$machine/root/kalamdb.deb"
+# check_deb RELEASE: tests the package for one release of Debian.
+check_deb() {
+    echo "Debian $1:"
+    start_machine "$1"
+    cp $dist/kalamdb_*-debian"$1"_*.deb "$machine/root/kalamdb.deb"
     script_on_machine <<'END'
 install() { apt-get install -q ./kalamdb.deb >/dev/null 2>&1; }
 sums() { kalam --csv -c 'SELECT count(*), sum(price) FROM shop.items' | tail -n 1; }
@@ -136,6 +140,9 @@ END
     has_no_path "$machine" usr/bin/kalam usr/bin/kalamdb-server usr/lib/kalamdb usr/share/doc/kalamdb
     has_licenses "$machine/usr/share/doc/kalamdb"
 }
+
+test_deb12() { check_deb 12; }
+test_deb13() { check_deb 13; }
 
 # readme_block LANGUAGE: prints the first block of that language in the README.
 readme_block() {
@@ -179,6 +186,18 @@ END
     report_ok "on Debian 13, the tarball runs the README's example and kalam init"
 }
 
+test_mixed() {
+    start_machine 13 "$here"
+    script_on_machine <<'END'
+cd /mnt
+apt-get install -q ./build/dist/kalamdb_*-debian13_*.deb >/dev/null 2>&1
+systemctl stop kalamdb
+tar xzf build/dist/kalamdb-*-linux-*.tar.gz -C /opt --strip-components=1
+build/deps/bin/node --import tsx --test-reporter spec tests/packages/mixed_builds.test.ts {/opt,/usr}/bin/kalamdb-server
+END
+    report_ok "the builds of Debian 12 and 13 read each other's data"
+}
+
 # start_server: starts the image as the container `db`, on the volume `data`, and waits for its health check.
 start_server() {
     engine run "${run_options[@]}" --name db --network slirp4netns --publish 127.0.0.1::8080 --volume data:/data \
@@ -212,7 +231,7 @@ test_image() {
     megabytes=$(du -sm "$root" | cut -f1)
     [ "$megabytes" -lt 150 ]
     has_no_path "$root" .
-    has_licenses "$root/usr/share/doc/kalamdb" 'librocksdb[0-9.]+' libc6 tzdata ca-certificates
+    has_licenses "$root/usr/share/doc/kalamdb" librocksdb9.10 libc6 tzdata ca-certificates
     report_ok "skopeo accepts the image, which has $megabytes MB"
 
     engine load --quiet --input "$archive" >/dev/null
@@ -274,7 +293,7 @@ test_devcontainer() {
     report_ok "the development container runs kalam init and kalam dev"
 }
 
-[ $# -gt 0 ] || set -- files deb tar image devcontainer
+[ $# -gt 0 ] || set -- files deb12 deb13 tar mixed image devcontainer
 for part in "$@"; do
     "test_$part"
     remove_containers

@@ -82,6 +82,8 @@ failed=0
 for page in "$@"; do
     start_machine
     cp build/dist/* "$machine/root/"
+    # A reader downloads only the package for their system.
+    find "$machine/root/" -name '*.deb' ! -name "*-debian${DEBIAN:-12}_*" -delete
     [ "$(basename "$page")" = install.md ] || on_machine sh -c 'apt-get install -q ./kalamdb_*.deb' >/dev/null 2>&1
     to_script "$page" >"$machine/root/.page"
     # Write to a file, because a server that the page starts would keep a pipe open.

@@ -1,5 +1,5 @@
 # docker build -f deploy/docker/Dockerfile -t kalamdb .
-FROM debian:12-slim AS build
+FROM debian:13-slim AS build
 WORKDIR /src
 COPY . .
 RUN apt-get update && apt-get install -y --no-install-recommends make ca-certificates && make package WHAT=rootfs

@@ -153,7 +153,11 @@ const sections: [string, string, string[]][] = [
       'messages',
     ],
   ],
-  ['Internals', 'internals', ['architecture', 'threads', 'formats', 'recipes', 'release', 'adr/README']],
+  [
+    'Internals',
+    'internals',
+    ['architecture', 'threads', 'formats', 'recipes', 'dependencies', 'release', 'adr/README'],
+  ],
 ];
 
 export const sidebar = sections.map(([text, directory, names], i) => ({

@@ -46,6 +46,7 @@ static rocksdb_block_based_table_options_t *table_options(const struct family *f
     rocksdb_block_based_table_options_t *t = rocksdb_block_based_options_create();
     rocksdb_block_based_options_set_block_cache(t, cache);
     rocksdb_block_based_options_set_block_size(t, f->block_bytes);
+    /* RocksDB 9 defaults to format 6, which 7.8 cannot read, and a cluster can mix both versions. */
     rocksdb_block_based_options_set_format_version(t, 5);
     rocksdb_block_based_options_set_filter_policy(t, rocksdb_filterpolicy_create_bloom_full(BLOOM_BITS_PER_KEY));
     rocksdb_block_based_options_set_whole_key_filtering(t, 1);
