@@ -607,7 +607,11 @@ static enum kl_rc choose_path(struct kl_chooser *c, struct kl_access_path *p) {
     const struct kl_table *t = c->in->table;
     struct candidates all = {0};
     *p = seq_scan_path(c);
-    if (t->type != KL_TABLE_STREAM && t->n_pk > 0) {
+
+    /* Only the writer thread can look up the key of a STREAM table. */
+    const struct kl_plan *plan = c->in->plan;
+    bool is_delete_target = plan != NULL && plan->kind == KL_PLAN_DELETE && p == &plan->access;
+    if ((t->type != KL_TABLE_STREAM || is_delete_target) && t->n_pk > 0) {
         KL_TRY(try_point(c, p));
     }
     if (p->pk || t->type == KL_TABLE_STREAM) {

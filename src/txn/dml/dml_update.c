@@ -158,6 +158,12 @@ static enum kl_rc collect_point(struct kl__dml *d, struct kl_val *row, struct ma
         row[d->table->pk[i]] = key[i];
     }
     KL_TRY(kl__dml_key(d, row, &k));
+    if (d->table->type == KL_TABLE_STREAM) {
+        struct kl__stream_row r;
+        bool exists = kl__stream_find(d->shard->streams, d->table->id, d->scope.user, kl_buf_view(&d->writer->pk), &r);
+        return exists ? consider_row(d, r.bytes, r.seq, NULL, m) : KL_OK;
+    }
+
     enum kl_rc rc = kl__dml_find_key(d, &k, &seq);
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && d->cmd->unseen_seq > 0 && seq >= d->cmd->unseen_seq)) {
         return KL_OK;
@@ -512,7 +518,7 @@ enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
     if (d->cmd->input_rows != NULL) {
         KL_TRY(collect_input_rows(d, &m));
     } else if (d->table->type == KL_TABLE_STREAM) {
-        KL_TRY(collect_stream(d, &m));
+        KL_TRY(plan->access.pk != NULL ? collect_point(d, row, &m) : collect_stream(d, &m));
     } else {
         struct kl__read_tracker *tracker = d->cmd->ctx->read_tracker;
         enum kl_rc rc = plan->access.pk != NULL ? collect_point(d, row, &m) : collect_stored(d, row, &m);
