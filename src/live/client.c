@@ -37,6 +37,11 @@ void kl_live_client_set_session(struct kl_live_client *c, const uint8_t session[
     kl_live__update_claims(c, KL_SLICE_NONE, claims);
 }
 
+void kl_live_client_set_payer(struct kl_live_client *c, const char *payer) {
+    KL_ASSERT(c->payer == NULL && c->subs.n == 0);
+    c->payer = kl_xprintf("%s", payer);
+}
+
 void kl_live_client_close(struct kl_live_client *c) {
     struct kl_live__hub *h = c->hub;
     KL_ASSERT(!c->closed);
@@ -53,6 +58,7 @@ void kl_live_client_close(struct kl_live_client *c) {
     kl_count(&h->n_stalled, (uint64_t) - (int)c->stalled);
     kl_live__output_clear(c);
     free(c->claims);
+    free(c->payer);
     if (!c->to_wake) { /* a client listed in hub->to_wake is freed when the hub processes that list */
         free(c);
     }

@@ -313,6 +313,7 @@ struct kl_live_client {
     /* Time at which the client last read output or subscribed, in hundredths of a second since startup. */
     _Atomic uint32_t active_cs;
     char *claims;        /* claims of the client's login, or NULL; owned */
+    char *payer;         /* see kl_live_client_set_payer; NULL by default; owned */
     uint8_t session[16]; /* id of the login session, or all zeros; modified under hub->lock */
     uint16_t user_len;
     uint8_t role;
@@ -328,6 +329,11 @@ struct kl_live_client {
 /* Returns the name of the client's user, borrowed from `c`. */
 static inline struct kl_slice kl_live__client_user(const struct kl_live_client *c) {
     return kl_slice(c->user, c->user_len);
+}
+
+/* Returns the name to which the per-user limits of a client apply, borrowed from `c`. */
+static inline struct kl_slice kl_live__client_payer(const struct kl_live_client *c) {
+    return c->payer != NULL ? kl_slice_str(c->payer) : kl_live__client_user(c);
 }
 
 /* Returns the session of the client's user. The session borrows its strings from `c`. */
@@ -836,7 +842,7 @@ struct kl_live {
     pthread_mutex_t lock;
     /* list of per-loop states, newest first; entries are added under `lock` and never removed */
     struct kl_live__hub *_Atomic hubs;
-    struct kl_map per_user; /* user -> number of subscriptions; protected by `lock` */
+    struct kl_map per_user; /* the counters of kl_live_count; protected by `lock` */
     /* user -> KiB used by the user's queries and cached policy subquery results; protected by `lock` */
     struct kl_map held_kb;
 };

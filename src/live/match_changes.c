@@ -38,9 +38,10 @@
 
 enum kind { KIND_INSERT = 1, KIND_UPDATE, KIND_DELTA, KIND_DELETE, KIND_OPERATION, KIND_KEYED_OPERATION };
 
-/* Returns false for the server's own observers. They serve all users, so one user must not exhaust their lane. */
+/* Returns false for the relays of Supabase's channels. They serve all users, so one must not exhaust their lane. */
 static bool is_metered(const struct kl_live__group *g) {
-    return g->query->operations == 0 || g->query->omits_policies || g->query->role < KL_ROLE_DBA;
+    const struct kl_live__query *q = g->query;
+    return q->role < KL_ROLE_DBA || !kl_slice_starts_with(q->plan->table->qualified, KL_S("dba.realtime_"));
 }
 
 /* ---- encoding, once for each plan and kind ---- */

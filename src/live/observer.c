@@ -164,7 +164,7 @@ static void run_tests(struct kl_live__turn *t) {
 static void advance(struct kl_live_observer *o) {
     o->has_turn = is_active(o) && o->waiting.n > 0;
     if (o->has_turn) {
-        kl_live__turn_wait(o->source->client->hub, &o->turn, kl_live__client_user(o->source->client));
+        kl_live__turn_wait(o->source->client->hub, &o->turn, kl_live__client_payer(o->source->client));
     } else if (o->receive == NULL) {
         free(o);
     }

@@ -24,9 +24,18 @@ void kl_live_observer_free(struct kl_live_observer *o);
  * client. No operation is lost or repeated at that point. */
 void kl_live_observe(struct kl_live_client *c, const struct kl_live_subscribe *s, struct kl_live_observer *o);
 
-/* Queues a copy of a message that cannot be produced again later, and may therefore exceed the ordinary limit of the
- * queue. Returns false if the client is too far behind. */
-bool kl_live_client_offer(struct kl_live_client *c, struct kl_slice json);
+/* Applies the per-user limits of a new client to a copy of `payer` instead of its user. */
+void kl_live_client_set_payer(struct kl_live_client *c, const char *payer);
+/* Returns the number of bytes that have been queued but not sent. */
+size_t kl_live_client_unsent(const struct kl_live_client *c);
+/* Records that a message was dropped; see kl_live_client_overrun. */
+void kl_live_client_set_overrun(struct kl_live_client *c);
+
+/* Adds `amount` to a counter of this node. Returns false instead if it is positive and the sum would exceed `limit`,
+ * where 0 means no limit. The counter whose key is a payer holds that payer's subscriptions. Thread-safe. */
+bool kl_live_count(struct kl_live *l, struct kl_slice key, int64_t amount, size_t limit);
+/* Returns the maximum number of subscriptions per user, or 0 if there is no limit. */
+uint32_t kl_live_max_per_user(const struct kl_live *l);
 /* Returns the maximum number of subscriptions per connection, or 0 if there is no limit. */
 uint32_t kl_live_max_per_connection(const struct kl_live *l);
 

@@ -105,13 +105,9 @@ void kl_live_client_send(struct kl_live_client *c, struct kl_slice json) {
     kl_live__output_append(c, kl_live__frame_new(json), false);
 }
 
-bool kl_live_client_offer(struct kl_live_client *c, struct kl_slice json) {
-    bool fits = c->bytes <= OVERRUN_FACTOR * c->hub->live->options.max_output_bytes;
-    if (fits) {
-        kl_live_client_send(c, json);
-    }
-    return fits;
-}
+size_t kl_live_client_unsent(const struct kl_live_client *c) { return c->bytes; }
+
+void kl_live_client_set_overrun(struct kl_live_client *c) { kl_live__output_append(c, NULL, true); }
 
 bool kl_live_client_has_space(const struct kl_live_client *c) { return kl_live__output_has_space(c); }
 

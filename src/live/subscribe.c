@@ -42,7 +42,7 @@ static struct kl_live__sub *create_sub(struct kl_live_client *c, const struct kl
     if (as.len > 0) {
         memcpy(s->id + req->id.len, as.ptr, as.len);
     }
-    s->lane = (uint8_t)(kl_slice_hash(as.len > 0 ? as : kl_live__client_user(c)) % KL_LIVE__LANES);
+    s->lane = (uint8_t)(kl_slice_hash(as.len > 0 ? as : kl_live__client_payer(c)) % KL_LIVE__LANES);
     s->link.hash = (uint32_t)kl_slice_hash(req->id);
     if (has_options) {
         s->options = kl_xmalloc(sizeof(*s->options));
@@ -205,6 +205,8 @@ static bool can_keep_rows(
            kl_slice_eq(kl_live__sub_as(old), kl_live__sub_as(s)) &&
            kl_slice_eq(old->group->query->plan->text, q->plan->text);
 }
+
+uint32_t kl_live_max_per_user(const struct kl_live *l) { return l->options.max_per_user; }
 
 uint32_t kl_live_max_per_connection(const struct kl_live *l) { return l->options.max_per_connection; }
 

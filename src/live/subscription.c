@@ -80,26 +80,35 @@ void kl_live__sub_set_group(struct kl_live__sub *s, struct kl_live__group *g) {
     }
 }
 
-bool kl_live__sub_count(struct kl_live__sub *s) {
-    struct kl_live *l = s->client->hub->live;
-    struct kl_slice user = kl_live__client_user(s->client);
-    if (l->options.max_per_user == 0 || kl_user_is_api_key(user)) { /* a key stands for many callers */
-        return true;
-    }
+bool kl_live_count(struct kl_live *l, struct kl_slice key, int64_t amount, size_t limit) {
     pthread_mutex_lock(&l->lock);
-    uintptr_t n = (uintptr_t)kl_map_get(&l->per_user, user);
-    bool ok = n < l->options.max_per_user;
-    if (ok) {
-        kl_map_put(&l->per_user, user, (void *)(n + 1));
-        s->flags |= KL_LIVE__SUB_COUNTED;
+    uintptr_t sum = (uintptr_t)kl_map_get(&l->per_user, key) + (uintptr_t)amount;
+    bool fits = amount <= 0 || limit == 0 || sum <= limit;
+    if (sum == 0) {
+        kl_map_del(&l->per_user, key);
+    } else if (fits) {
+        kl_map_put(&l->per_user, key, (void *)sum);
     }
     pthread_mutex_unlock(&l->lock);
-    return ok;
+    return fits;
+}
+
+bool kl_live__sub_count(struct kl_live__sub *s) {
+    struct kl_live *l = s->client->hub->live;
+    struct kl_slice payer = kl_live__client_payer(s->client);
+    if (l->options.max_per_user == 0 || kl_slice_eq(payer, KL_SERVICE_ROLE_USER)) { /* it serves many users */
+        return true;
+    }
+    if (!kl_live_count(l, payer, 1, l->options.max_per_user)) {
+        return false;
+    }
+    s->flags |= KL_LIVE__SUB_COUNTED;
+    return true;
 }
 
 enum kl_rc kl_live__sub_count_bytes(struct kl_live__sub *s, size_t bytes, struct kl_err *err) {
     struct kl_live *l = s->client->hub->live;
-    struct kl_slice user = s->as_len > 0 ? kl_live__sub_as(s) : kl_live__client_user(s->client);
+    struct kl_slice user = s->as_len > 0 ? kl_live__sub_as(s) : kl_live__client_payer(s->client);
     uintptr_t kb = bytes >> 10;
     if (kb == s->held_kb) {
         return KL_OK;
@@ -125,20 +134,10 @@ enum kl_rc kl_live__sub_count_bytes(struct kl_live__sub *s, size_t bytes, struct
 
 /* Removes the subscription from its user's memory total and subscription count. */
 static void uncount_sub(struct kl_live__sub *s) {
-    struct kl_live *l = s->client->hub->live;
-    struct kl_slice user = kl_live__client_user(s->client);
     (void)kl_live__sub_count_bytes(s, 0, NULL);
-    if (!(s->flags & KL_LIVE__SUB_COUNTED)) {
-        return;
+    if (s->flags & KL_LIVE__SUB_COUNTED) {
+        kl_live_count(s->client->hub->live, kl_live__client_payer(s->client), -1, 0);
     }
-    pthread_mutex_lock(&l->lock);
-    uintptr_t n = (uintptr_t)kl_map_get(&l->per_user, user);
-    if (n > 1) {
-        kl_map_put(&l->per_user, user, (void *)(n - 1));
-    } else {
-        kl_map_del(&l->per_user, user);
-    }
-    pthread_mutex_unlock(&l->lock);
 }
 
 void kl_live__sub_watch_flushes(struct kl_live__sub *s) {

@@ -6,6 +6,8 @@
  *         outbox      its broadcasts and its presence, until they have been written
  *     room            the channels of one topic, to which it delivers those of all nodes
  *
+ * Limits apply to a *payer*, which is a user, the secret key, or the address of a visitor without a login.
+ *
  * A channel that ends is only marked. The socket frees it at the end of the current or the next event, so that the
  * callback of an observer can end it. */
 #ifndef KL_NET_SUPABASE_REALTIME_H
@@ -24,9 +26,11 @@ struct kl_net__socket {
     enum kl_net__api_key key;
     LIST_HEAD(, kl_net__channel) channels; /* owned */
     size_t n_channels, n_bindings;
+    char *payer; /* that of the latest caller, to whom base.output is charged; owned */
     bool has_ended_channels;
-    bool is_routed;   /* a user's token has chosen the Raft group that serves the connection */
-    char *unresolved; /* the message whose token waits for its identity provider, or NULL; owned */
+    bool owes_presence_state; /* a channel needs that message once the client has read its output */
+    bool is_routed;           /* a user's token has chosen the Raft group that serves the connection */
+    char *unresolved;         /* the message whose token waits for its identity provider, or NULL; owned */
 };
 
 /* The caller of a channel, which is a user or else a key. */
@@ -35,10 +39,17 @@ struct kl_net__caller {
     enum kl_net__api_key key;
 };
 
+/* A part of one of a payer's counters on this node. A zeroed one is empty. */
+struct kl_net__usage {
+    char *key; /* owned */
+    size_t amount;
+};
+
 struct kl_net__channel {
     LIST_ENTRY(kl_net__channel) link;
     struct kl_net__socket *socket;
     struct kl_net__caller caller;
+    struct kl_net__usage usage;            /* counts this channel */
     char *topic, *join_ref, *ref, *config; /* owned copies from the join; all but the topic are JSON or empty */
     enum { KL_NET__CHANNEL_JOINING, KL_NET__CHANNEL_JOINED, KL_NET__CHANNEL_ENDED } state;
 
@@ -57,7 +68,25 @@ struct kl_net__channel {
     bool receives_own, wants_ack, wants_presence, has_presence_state;
 };
 
+/* ==== realtime_limits.c ==== */
+/* Returns the user, the role and the claims of a caller, which are borrowed. */
+struct kl_session kl_net__caller_session(const struct kl_net__caller *caller);
+/* Returns the name of a caller's payer, which must be freed. */
+char *kl_net__caller_payer(const struct kl_net__socket *s, const struct kl_net__caller *caller);
+/* Sets `u` to `amount` of a counter of the channel's payer. Returns false and changes nothing if that counter would
+ * exceed `limit`, where 0 means no limit. */
+bool kl_net__usage_set(
+    struct kl_net__usage *u, const struct kl_net__channel *c, const char *counter, size_t amount, size_t limit);
+/* Lowers `u` to `amount`. With 0, this frees its memory. */
+void kl_net__usage_reduce(struct kl_net__usage *u, struct kl_net__loop *l, size_t amount);
+/* Counts a query of the channel's caller, or returns KL_E_RATE_LIMIT. */
+enum kl_rc kl_net__channel_check_rate(const struct kl_net__channel *c, struct kl_err *err);
+
 /* ==== realtime_send.c ==== */
+/* Sends queued output, and releases the charge for everything that has been sent or discarded. */
+void kl_net__socket_flush(struct kl_net__socket *s);
+/* Returns true if the client has too much unread output to receive broadcasts and presences. */
+bool kl_net__socket_is_behind(const struct kl_net__socket *s);
 /* Responds to a message with the status ok. `response` is a JSON object. */
 void kl_net__socket_reply(struct kl_net__socket *s, const struct kl_phoenix_message *to, struct kl_slice response);
 /* Responds to a message with the status error. */
@@ -74,17 +103,19 @@ void kl_net__channel_end(struct kl_net__channel *c);
 void kl_net__channel_fail(struct kl_net__channel *c, const char *reason);
 /* Ends a channel permanently. `reason` is NULL if the client has requested that. */
 void kl_net__channel_close(struct kl_net__channel *c, const char *reason);
-/* Returns the user, the role and the claims of a caller, which are borrowed. */
-struct kl_session kl_net__caller_session(const struct kl_net__caller *caller);
 /* Ends the channel if its login has expired or was revoked. Returns false if the channel has ended. */
 bool kl_net__channel_check(struct kl_net__channel *c);
 /* Sends an encoded message if the channel is joined and its login is valid. Fails the channel of a slow client. */
 void kl_net__channel_deliver(struct kl_net__channel *c, const struct kl_buf *message);
+/* Sends a broadcast or a presence in the same manner, but only returns false if the client is slow. */
+bool kl_net__channel_offer(struct kl_net__channel *c, struct kl_slice event, struct kl_slice payload);
 
 /* ==== realtime_room.c ==== */
 /* Sets c->room. Unless that room is ready, it later calls `on_ready` or fails the channel. */
 void kl_net__room_enter(struct kl_net__channel *c, void (*on_ready)(struct kl_net__channel *c));
 bool kl_net__room_is_ready(const struct kl_net__room *room); /* Returns true once the room receives broadcasts. */
+/* Returns the size of the room's presences, as far as they have been loaded. */
+size_t kl_net__room_presence_bytes(const struct kl_net__room *room);
 /* Sends presence_state now or after loading it, if the channel has joined, wants it and does not have it. */
 void kl_net__room_send_state(struct kl_net__channel *c);
 void kl_net__room_leave(struct kl_net__channel *c); /* Removes the channel from its room, which this may free. */

@@ -176,6 +176,10 @@ static void subscribe(struct kl_net__channel *c) {
     c->previous = c->client;
     c->client =
         kl_live_client_new(l->net->options.live, l->loop, &session, &(struct kl_live_client_ops){c, on_responses});
+    if (c->caller.key == KL_NET__PUBLISHABLE_KEY) {
+        kl_autofree char *payer = kl_net__caller_payer(c->socket, &c->caller);
+        kl_live_client_set_payer(c->client, payer);
+    }
     kl_live_client_set_session(
         c->client, c->caller.login != NULL ? c->caller.login->grant.session : no_session, session.claims);
 
@@ -215,6 +219,20 @@ static enum kl_rc check_join(const struct kl_net__socket *s, struct kl_slice jso
     return KL_OK;
 }
 
+/* Counts the channel for its caller, who then pays for the connection's output. Otherwise fails the channel. */
+static bool admit(struct kl_net__channel *c) {
+    uint32_t limit = c->caller.key == KL_NET__SECRET_KEY ? 0 : kl_live_max_per_user(loop_of(c)->net->options.live);
+    if (!kl_net__usage_set(&c->usage, c, "channels", 1, limit)) {
+        kl_autofree char *reason = kl_xprintf("a user can have at most %u channels", limit);
+        kl_net__channel_fail(c, reason);
+        return false;
+    }
+    free(c->socket->payer);
+    c->socket->payer = kl_net__caller_payer(c->socket, &c->caller);
+    c->socket->base.is_admitted = true;
+    return true;
+}
+
 void kl_net__channel_join(struct kl_net__socket *s, const struct kl_phoenix_message *m, struct kl_net__caller caller) {
     const struct kl_slice json = kl_json_member(m->payload, KL_S("config"));
     struct kl_phoenix_config config = {0};
@@ -248,8 +266,10 @@ void kl_net__channel_join(struct kl_net__socket *s, const struct kl_phoenix_mess
     for (size_t i = 0; i < c->n_bindings; i++) {
         init_binding(c, config.bindings, i);
     }
-    kl_net__room_enter(c, advance);
-    subscribe(c);
+    if (admit(c)) {
+        kl_net__room_enter(c, advance);
+        subscribe(c);
+    }
 }
 
 void kl_net__channel_set_caller(struct kl_net__channel *c, struct kl_net__caller caller) {
@@ -257,12 +277,17 @@ void kl_net__channel_set_caller(struct kl_net__channel *c, struct kl_net__caller
     c->has_new_caller |= !kl_slice_eq(old.user, now.user) || !kl_claims_same(old.claims, now.claims);
     free(c->caller.login);
     c->caller = caller;
-    advance(c);
+    if (admit(c)) {
+        advance(c);
+    }
 }
 
 void kl_net__channel_free(struct kl_net__channel *c) {
     kl_net__outbox_close(c->outbox);
-    kl_net__room_leave(c);
+    if (c->room != NULL) {
+        kl_net__room_leave(c);
+    }
+    kl_net__usage_reduce(&c->usage, loop_of(c), 0);
     LIST_REMOVE(c, link);
     c->socket->n_channels--;
     c->socket->n_bindings -= c->n_bindings;

@@ -11,13 +11,20 @@
 
 #define RENEWAL_MS 10000 /* a third of the table's TTL_SECONDS */
 #define PRESENCE_BYTES_MAX 8192
-#define SOCKET_BYTES_MAX ((size_t)2 << 20) /* queued writes of the channels of one connection */
-#define LOOP_BYTES_MAX ((size_t)64 << 20)  /* those of an event loop, including closed channels */
+#define PAYER_PRESENCE_BYTES (128 << 10)
+#define TOPIC_PRESENCE_BYTES (2 << 20)
+
+/* Limits on queued writes, including those of closed channels. */
+#define WRITE_OVERHEAD_BYTES 1024
+#define PAYER_BYTES_MAX ((size_t)4 << 20)
+#define LOOP_BYTES_MAX ((size_t)64 << 20)
+#define PAYER_BYTES_MIN ((size_t)64 << 10) /* the limit of each payer while the event loop exceeds its own */
 
 struct write {
     STAILQ_ENTRY(write) link;
     struct kl_buf request;
-    char *ref; /* the message to respond to, or NULL; owned */
+    struct kl_net__usage usage; /* empty for a renewal or an untrack, which are never rejected */
+    char *ref;                  /* the message to respond to, or NULL; owned */
 };
 
 struct kl_net__outbox {
@@ -30,7 +37,9 @@ struct kl_net__outbox {
     bool has_succeeded; /* the response in the tunnel reports success */
     struct kl_task start;
     struct kl_delayed renewal;
-    char *presence; /* the tracked JSON object, or NULL; owned */
+    char *presence;               /* the tracked JSON object, or NULL; owned */
+    size_t presence_bytes;        /* its size, with the key and the topic */
+    struct kl_net__usage tracked; /* the largest such size since the queue was last empty */
 };
 
 /* ---- the queue ---- */
@@ -64,6 +73,7 @@ static void finish_write(struct kl_net__tunnel *t) {
         o->has_succeeded = false;
         o->bytes -= w->request.len;
         o->loop->outbox_bytes -= w->request.len;
+        kl_net__usage_reduce(&w->usage, o->loop, 0);
         kl_buf_deinit(&w->request);
         free(w->ref);
         free(w);
@@ -71,7 +81,10 @@ static void finish_write(struct kl_net__tunnel *t) {
 
     if (!STAILQ_EMPTY(&o->writes)) {
         kl_loop_post(o->loop->loop, &o->start);
-    } else if (o->channel == NULL) {
+        return;
+    }
+    kl_net__usage_reduce(&o->tracked, o->loop, o->presence_bytes);
+    if (o->channel == NULL) {
         free(o);
     }
 }
@@ -88,11 +101,23 @@ static void start_write(struct kl_task *t) {
     }
 }
 
-/* Queues a write, after which the client receives a response unless `ref` is empty. */
-static void enqueue(
-    struct kl_net__outbox *o, enum kl_net__realtime_write kind, struct kl_slice payload, struct kl_slice ref) {
+/* Applies the payer's limits to a write of `bytes`, and counts it in *ret. */
+static enum kl_rc reserve(const struct kl_net__outbox *o, size_t bytes, struct kl_net__usage *ret, struct kl_err *err) {
+    KL_TRY(kl_net__channel_check_rate(o->channel, err));
+    size_t limit = o->channel->caller.key == KL_NET__SECRET_KEY ? LOOP_BYTES_MAX : PAYER_BYTES_MAX;
+    limit = o->loop->outbox_bytes > LOOP_BYTES_MAX ? PAYER_BYTES_MIN : limit;
+    if (!kl_net__usage_set(ret, o->channel, "writes", bytes + WRITE_OVERHEAD_BYTES, limit)) {
+        return kl_fail(err, KL_E_RATE_LIMIT, "too many messages are waiting to be sent");
+    }
+    return KL_OK;
+}
+
+/* Queues a write, after which the client receives a response unless `ref` is empty. Takes ownership of `usage`. */
+static void enqueue(struct kl_net__outbox *o, enum kl_net__realtime_write kind, struct kl_slice payload,
+    struct kl_slice ref, struct kl_net__usage usage) {
     const struct kl_net__channel *c = o->channel;
     if (o->loop->phase != KL_NET_SERVING) {
+        kl_net__usage_reduce(&usage, o->loop, 0);
         return;
     }
     kl_auto_buf body = {0};
@@ -104,6 +129,7 @@ static void enqueue(
     kl_buf_lstr(&body, kl_slice_str(c->presence_key[0] != '\0' ? c->presence_key : c->id));
 
     struct write *w = kl_xcalloc(1, sizeof(*w));
+    w->usage = usage;
     w->ref = ref.len > 0 ? kl_xprintf("%.*s", KL_FMT(ref)) : NULL;
     kl_buf_printf(&w->request,
         "POST " KL_NET__REALTIME_WRITE_PATH " HTTP/1.0\r\nhost: kalamdb\r\ncontent-length: %zu\r\n\r\n", body.len);
@@ -120,8 +146,8 @@ static void enqueue(
 
 static void renew(struct kl_task *t) {
     struct kl_net__outbox *o = KL_CONTAINER_OF(t, struct kl_net__outbox, renewal.task);
-    if (o->bytes <= SOCKET_BYTES_MAX && kl_net__channel_check(o->channel)) {
-        enqueue(o, KL_NET__TRACK, kl_slice_str(o->presence), KL_SLICE_NONE);
+    if (o->bytes <= PAYER_BYTES_MAX && kl_net__channel_check(o->channel)) {
+        enqueue(o, KL_NET__TRACK, kl_slice_str(o->presence), KL_SLICE_NONE, (struct kl_net__usage){0});
     }
     kl_loop_post_later(o->loop->loop, &o->renewal, RENEWAL_MS);
 }
@@ -130,6 +156,25 @@ static void forget_presence(struct kl_net__outbox *o) {
     kl_loop_cancel(o->loop->loop, &o->renewal);
     free(o->presence);
     o->presence = NULL;
+    o->presence_bytes = 0;
+}
+
+/* Applies the limits of the topic and of the payer to a presence that replaces the current one, and counts it. */
+static enum kl_rc count_presence(
+    struct kl_net__outbox *o, struct kl_slice state, size_t *ret_bytes, struct kl_err *err) {
+    const struct kl_net__channel *c = o->channel;
+    kl_auto_buf key = {0};
+    kl_json_str(&key, kl_slice_str(c->presence_key));
+    size_t bytes = state.len + key.len + strlen(c->topic) + sizeof(c->id);
+    if (bytes > o->presence_bytes && kl_net__room_presence_bytes(c->room) > TOPIC_PRESENCE_BYTES) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the presences of this topic exceed %d bytes", TOPIC_PRESENCE_BYTES);
+    }
+    size_t limit = c->caller.key == KL_NET__SECRET_KEY ? 0 : PAYER_PRESENCE_BYTES;
+    if (!kl_net__usage_set(&o->tracked, c, "presences", KL_MAX(bytes, o->tracked.amount), limit)) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the presences of this user exceed %d bytes", PAYER_PRESENCE_BYTES);
+    }
+    *ret_bytes = bytes;
+    return KL_OK;
 }
 
 /* Queues a track or an untrack. Clients distinguish the versions of a presence by its member phx_ref. */
@@ -137,14 +182,27 @@ static enum kl_rc update_presence(struct kl_net__outbox *o, const struct kl_phoe
     const struct kl_slice event = kl_json_member(m->payload, KL_S("event")),
                           state = kl_json_member(m->payload, KL_S("payload"));
     if (kl_slice_ieq_str(event, "\"untrack\"")) {
-        forget_presence(o);
-        enqueue(o, KL_NET__UNTRACK, KL_S(""), m->ref);
+        if (o->presence != NULL) {
+            forget_presence(o);
+            enqueue(o, KL_NET__UNTRACK, KL_S(""), m->ref, (struct kl_net__usage){0});
+        } else {
+            kl_net__socket_reply(o->channel->socket, m, KL_S("{}"));
+        }
         return KL_OK;
     }
     struct kl_json_walk walk;
     if (!kl_slice_ieq_str(event, "\"track\"") || state.len > PRESENCE_BYTES_MAX || !kl_json_walk(&walk, state, true)) {
         return kl_fail(
             err, KL_E_INVALID_INPUT, "a presence must track an object of at most %d bytes", PRESENCE_BYTES_MAX);
+    }
+
+    struct kl_net__usage usage = {0};
+    size_t bytes = 0;
+    KL_TRY(reserve(o, state.len, &usage, err));
+    enum kl_rc rc = count_presence(o, state, &bytes, err);
+    if (rc != KL_OK) {
+        kl_net__usage_reduce(&usage, o->loop, 0);
+        return rc;
     }
 
     kl_auto_buf members = {0};
@@ -155,7 +213,8 @@ static enum kl_rc update_presence(struct kl_net__outbox *o, const struct kl_phoe
     }
     forget_presence(o);
     o->presence = kl_xprintf("{\"phx_ref\":\"%016" PRIx64 "\"%.*s}", kl_random_u64(), KL_FMT(kl_buf_view(&members)));
-    enqueue(o, KL_NET__TRACK, kl_slice_str(o->presence), m->ref);
+    o->presence_bytes = bytes;
+    enqueue(o, KL_NET__TRACK, kl_slice_str(o->presence), m->ref, usage);
     kl_loop_post_later(o->loop->loop, &o->renewal, RENEWAL_MS);
 
     o->channel->wants_presence = true;
@@ -167,13 +226,6 @@ static enum kl_rc update_presence(struct kl_net__outbox *o, const struct kl_phoe
 
 enum kl_rc kl_net__outbox_send(struct kl_net__channel *c, const struct kl_phoenix_message *m, struct kl_err *err) {
     const struct kl_net__ws *ws = &c->socket->base.ws;
-    size_t socket_bytes = 0;
-    for (const struct kl_net__channel *at = LIST_FIRST(&c->socket->channels); at != NULL; at = LIST_NEXT(at, link)) {
-        socket_bytes += at->outbox != NULL ? at->outbox->bytes : 0;
-    }
-    if (socket_bytes > SOCKET_BYTES_MAX || ws->transport.loop->outbox_bytes > LOOP_BYTES_MAX) {
-        return kl_fail(err, KL_E_RATE_LIMIT, "too many messages are waiting to be sent");
-    }
     if (c->outbox == NULL) {
         c->outbox = kl_xmalloc(sizeof(*c->outbox));
         *c->outbox = (struct kl_net__outbox){.loop = ws->transport.loop,
@@ -189,7 +241,9 @@ enum kl_rc kl_net__outbox_send(struct kl_net__channel *c, const struct kl_phoeni
         return update_presence(c->outbox, m, err);
     }
     KL_TRY(kl_phoenix_check_broadcast(m->payload, err));
-    enqueue(c->outbox, KL_NET__BROADCAST, m->payload, c->wants_ack ? m->ref : KL_SLICE_NONE);
+    struct kl_net__usage usage = {0};
+    KL_TRY(reserve(c->outbox, m->payload.len, &usage, err));
+    enqueue(c->outbox, KL_NET__BROADCAST, m->payload, c->wants_ack ? m->ref : KL_SLICE_NONE, usage);
     return KL_OK;
 }
 
@@ -198,11 +252,12 @@ void kl_net__outbox_close(struct kl_net__outbox *o) {
         return;
     }
     if (o->presence != NULL) {
-        enqueue(o, KL_NET__UNTRACK, KL_S(""), KL_SLICE_NONE);
+        enqueue(o, KL_NET__UNTRACK, KL_S(""), KL_SLICE_NONE, (struct kl_net__usage){0});
     }
     forget_presence(o);
     o->channel = NULL;
     if (STAILQ_EMPTY(&o->writes)) {
+        kl_net__usage_reduce(&o->tracked, o->loop, 0);
         free(o);
     }
 }

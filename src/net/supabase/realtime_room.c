@@ -1,82 +1,120 @@
-/* Delivers broadcasts and presences. A *room* holds the channels of one topic on one event loop, which share its
- * subscriptions to the two STREAM tables (realtime_write.c). It has a copy of the presences if a channel needs them.
+/* Delivers broadcasts and presences. An event loop with channels has one *relay*, which subscribes to the two STREAM
+ * tables (realtime_write.c), and dispatches their rows by topic. A further topic therefore costs no query.
  *
- * If a subscription fails, so do all channels of the room, and later joins create a new one. */
+ * A *room* holds the channels and the presences of one topic, and exists while it has either. The relay copies all
+ * presences once a channel needs any. If it cannot subscribe, all channels fail, and the next join tries again. */
 #include "base/json.h"
 #include "net/supabase/realtime.h"
 
 #include <stdlib.h>
 
 #define BROADCASTS_ID KL_S("broadcasts")
+#define RELAY_KEY KL_S("relay") /* its entry in loop->rooms, where all other keys have the prefix of topics */
 
 /* One allocation, which includes its strings. */
 struct presence {
+    struct kl_net__room *room;
+    LIST_ENTRY(presence) in_room;
     struct kl_slice key, meta; /* a JSON string and a JSON object */
     uint64_t load;             /* the latest load of all rows that has confirmed it */
 };
 
 struct kl_net__room {
+    struct relay *relay;
+    LIST_ENTRY(kl_net__room) link;
+    char *topic; /* owned */
+    LIST_HEAD(, kl_net__channel) members;
+    LIST_HEAD(, presence) presences;
+    size_t n_presences, presence_bytes;
+};
+
+struct relay {
     struct kl_net__loop *loop;
-    char *topic;                          /* owned */
-    LIST_HEAD(, kl_net__channel) members; /* the room is freed with the last one */
+    LIST_HEAD(, kl_net__room) rooms; /* owned */
+    size_t n_channels;               /* the relay is freed with the last one */
     void (*on_ready)(struct kl_net__channel *c);
-    struct kl_live_client *client;
+    struct kl_live_client *client; /* NULL after a failure */
     struct kl_live_observer *broadcasts;
-    bool is_ready, has_failed;
+    bool is_ready;
 
     enum { UNUSED, LOADING, LOADED } presence_state;
     struct kl_map presences; /* the id of a channel -> struct presence, owned */
     uint64_t n_loads;
 };
 
-static void send_event(struct kl_net__channel *c, struct kl_slice event, struct kl_slice payload) {
-    const struct kl_phoenix_message m = {.topic = kl_slice_str(c->topic), .event = event, .payload = payload};
-    kl_auto_buf text = {0};
-    kl_phoenix_encode(c->socket->version, &m, &text);
-    kl_net__channel_deliver(c, &text);
+/* Finds or creates the room of a topic. */
+static struct kl_net__room *room_of(struct relay *relay, struct kl_slice topic) {
+    struct kl_net__room *room = kl_map_get(&relay->loop->rooms, topic);
+    if (room == NULL) {
+        room = kl_xmalloc(sizeof(*room));
+        *room = (struct kl_net__room){.relay = relay, .topic = kl_xprintf("%.*s", KL_FMT(topic))};
+        kl_map_put(&relay->loop->rooms, topic, room);
+        LIST_INSERT_HEAD(&relay->rooms, room, link);
+    }
+    return room;
 }
 
-/* Removes the room from its loop, and fails its channels. */
-static void fail_room(struct kl_net__room *room) {
-    if (!room->has_failed) {
-        room->has_failed = true;
-        kl_map_del(&room->loop->rooms, kl_slice_str(room->topic));
-    }
-    for (struct kl_net__channel *c = LIST_FIRST(&room->members); c != NULL; c = LIST_NEXT(c, in_room)) {
-        kl_net__channel_fail(c, "broadcasts and presence are temporarily unavailable");
+static void free_if_empty(struct kl_net__room *room) {
+    if (LIST_EMPTY(&room->members) && room->n_presences == 0) {
+        kl_map_del(&room->relay->loop->rooms, kl_slice_str(room->topic));
+        LIST_REMOVE(room, link);
+        free(room->topic);
+        free(room);
     }
 }
 
-static void subscribe(
-    struct kl_net__room *room, struct kl_slice id, const char *sql, struct kl_live_observer *observer) {
-    const struct kl_val topic = kl_val_text(kl_slice_from(kl_slice_str(room->topic), KL_PHOENIX_TOPIC_PREFIX.len));
+static void each_channel(struct relay *relay, void (*visit)(struct kl_net__channel *c)) {
+    for (struct kl_net__room *room = LIST_FIRST(&relay->rooms); room != NULL; room = LIST_NEXT(room, link)) {
+        for (struct kl_net__channel *c = LIST_FIRST(&room->members); c != NULL; c = LIST_NEXT(c, in_room)) {
+            visit(c);
+        }
+    }
+}
+
+/* Returns the topic of a row with its prefix, which the caller frees. */
+static char *read_topic(struct kl_slice row, struct kl_arena *arena) {
+    const struct kl_slice name = kl_json_text(row, "topic", arena);
+    return kl_xprintf("%.*s%.*s", KL_FMT(KL_PHOENIX_TOPIC_PREFIX), KL_FMT(name));
+}
+
+static void subscribe(struct relay *relay, struct kl_slice id, const char *sql, struct kl_live_observer *observer) {
     const struct kl_live_subscribe request = {.id = id,
         .sql = kl_slice_str(sql),
-        .params = {.vals = &topic, .n = 1},
         .snapshot = observer == NULL,
         .from = -1,
         .last_rows = -1,
         .batch_size = -1,
         .is_server_sql = true};
-    kl_live_observe(room->client, &request, observer);
+    kl_live_observe(relay->client, &request, observer);
 }
 
 /* ---- broadcasts ---- */
 
-/* Sends a new row of dba.realtime_broadcasts to the channels of the room. */
+static void observe_broadcasts(struct relay *relay) {
+    relay->is_ready = false;
+    subscribe(relay, BROADCASTS_ID, "SELECT topic, channel, payload FROM dba.realtime_broadcasts", relay->broadcasts);
+}
+
+/* Sends a new row of dba.realtime_broadcasts to the channels of its topic. */
 static void on_broadcast(void *ctx, struct kl_slice members) {
-    struct kl_net__room *room = ctx;
+    const struct relay *relay = ctx;
     kl_autofree char *event = kl_xprintf("{%.*s}", KL_FMT(members));
     kl_auto_arena arena;
     kl_arena_init(&arena, KL_NET__REALTIME_ARENA_BYTES);
     const struct kl_slice row = kl_json_member(kl_slice_str(event), KL_S("record"));
+    kl_autofree char *topic = read_topic(row, &arena);
+    const struct kl_net__room *room = kl_map_get(&relay->loop->rooms, kl_slice_str(topic));
+    if (room == NULL) {
+        return;
+    }
+
     const struct kl_slice sender = kl_json_text(row, "channel", &arena), payload = kl_json_text(row, "payload", &arena);
     if (!kl_json_valid(payload)) { /* an administrator has written the row */
         return;
     }
     for (struct kl_net__channel *c = LIST_FIRST(&room->members); c != NULL; c = LIST_NEXT(c, in_room)) {
         if (c->receives_own || !kl_slice_eq_str(sender, c->id)) {
-            send_event(c, KL_S("broadcast"), payload);
+            kl_net__channel_offer(c, KL_S("broadcast"), payload);
         }
     }
 }
@@ -101,44 +139,45 @@ static int compare_keys(const void *a, const void *b) {
     return kl_slice_cmp(((const struct presence *)a)->key, ((const struct presence *)b)->key);
 }
 
+/* Sends the state or a difference. A client that misses either receives the whole state later. */
+static void offer_presences(struct kl_net__channel *c, struct kl_slice event, const struct kl_buf *payload) {
+    c->has_presence_state = !payload->failed && kl_net__channel_offer(c, event, kl_buf_view(payload));
+    c->socket->owes_presence_state |= !c->has_presence_state;
+}
+
+size_t kl_net__room_presence_bytes(const struct kl_net__room *room) { return room->presence_bytes; }
+
 void kl_net__room_send_state(struct kl_net__channel *c) {
-    struct kl_net__room *room = c->room;
     if (!c->wants_presence || c->has_presence_state || c->state != KL_NET__CHANNEL_JOINED) {
         return;
     }
-    if (room->presence_state == UNUSED) {
-        room->presence_state = LOADING;
-        subscribe(room, KL_S("presences"), "SELECT * FROM dba.realtime_presences WHERE topic = $1", NULL);
+    struct relay *relay = c->room->relay;
+    if (relay->presence_state == UNUSED) {
+        relay->presence_state = LOADING;
+        subscribe(relay, KL_S("presences"), "SELECT * FROM dba.realtime_presences", NULL);
     }
-    if (room->presence_state != LOADED) {
+    if (relay->presence_state != LOADED) {
+        return;
+    }
+    if (kl_net__socket_is_behind(c->socket)) {
+        c->socket->owes_presence_state = true;
         return;
     }
 
-    kl_autofree struct presence *all = kl_xcalloc(room->presences.count + 1, sizeof(*all));
-    const struct kl_map_entry *entry;
+    kl_autofree struct presence *all = kl_xcalloc(c->room->n_presences + 1, sizeof(*all));
     size_t n = 0;
-    for (size_t i = 0; (entry = kl_map_next(&room->presences, &i)) != NULL;) {
-        all[n++] = *(const struct presence *)entry->value;
+    for (const struct presence *p = LIST_FIRST(&c->room->presences); p != NULL; p = LIST_NEXT(p, in_room)) {
+        all[n++] = *p;
     }
     qsort(all, n, sizeof(*all), compare_keys);
 
-    kl_auto_buf state;
-    kl_buf_init(&state, KL_NET__REALTIME_ARENA_BYTES);
+    kl_auto_buf state = {0};
     put_presences(&state, all, n);
-    if (state.failed) {
-        kl_net__channel_fail(c, "the presences of this channel exceed 4 MB");
-    }
-    c->has_presence_state = true;
-    send_event(c, KL_S("presence_state"), kl_buf_view(&state));
+    offer_presences(c, KL_S("presence_state"), &state);
 }
 
-/* Takes ownership of a channel's new presence, which may be NULL, and reports it unless it is only a renewal. */
-static void replace_presence(struct kl_net__room *room, struct kl_slice id, struct presence *now) {
-    kl_autofree struct presence *old =
-        now != NULL ? kl_map_put(&room->presences, id, now) : kl_map_del(&room->presences, id);
-    if (old == now || (old != NULL && now != NULL && kl_slice_eq(old->meta, now->meta))) {
-        return;
-    }
+/* Reports that `now` replaces `old`. Either may be NULL. */
+static void send_diff(const struct kl_net__room *room, const struct presence *now, const struct presence *old) {
     kl_auto_buf diff = {0};
     kl_buf_puts(&diff, "{\"joins\":");
     put_presences(&diff, now, now != NULL);
@@ -147,13 +186,33 @@ static void replace_presence(struct kl_net__room *room, struct kl_slice id, stru
     kl_buf_putc(&diff, '}');
     for (struct kl_net__channel *c = LIST_FIRST(&room->members); c != NULL; c = LIST_NEXT(c, in_room)) {
         if (c->has_presence_state) {
-            send_event(c, KL_S("presence_diff"), kl_buf_view(&diff));
+            offer_presences(c, KL_S("presence_diff"), &diff);
         }
     }
 }
 
-/* Returns the presence in a row, which the caller frees, or NULL if it is invalid. */
-static struct presence *read_presence(const struct kl_net__room *room, struct kl_slice row) {
+static void free_presence(struct presence *p) {
+    LIST_REMOVE(p, in_room);
+    p->room->n_presences--;
+    p->room->presence_bytes -= p->key.len + p->meta.len;
+    free_if_empty(p->room);
+    free(p);
+}
+
+/* Takes ownership of a channel's new presence, which may be NULL, and reports it unless it is only a renewal. A channel
+ * never changes its topic. */
+static void replace_presence(struct relay *relay, struct kl_slice id, struct presence *now) {
+    struct presence *old = now != NULL ? kl_map_put(&relay->presences, id, now) : kl_map_del(&relay->presences, id);
+    if (old != now && (old == NULL || now == NULL || !kl_slice_eq(old->meta, now->meta))) {
+        send_diff(now != NULL ? now->room : old->room, now, old);
+    }
+    if (old != NULL) {
+        free_presence(old);
+    }
+}
+
+/* Adds the presence in a row to its room. Returns it for replace_presence, or NULL if it is invalid. */
+static struct presence *add_presence(struct relay *relay, struct kl_slice row) {
     kl_auto_arena arena;
     kl_arena_init(&arena, KL_NET__REALTIME_ARENA_BYTES);
     const struct kl_slice key = kl_json_member(row, KL_S("key")), meta = kl_json_text(row, "payload", &arena);
@@ -164,28 +223,32 @@ static struct presence *read_presence(const struct kl_net__room *room, struct kl
     char *text = (char *)(p + 1);
     p->key = kl_slice(memcpy(text, key.ptr, key.len), key.len);
     p->meta = kl_slice(memcpy(text + key.len, meta.ptr, meta.len), meta.len);
-    p->load = room->n_loads;
+    p->load = relay->n_loads;
+
+    kl_autofree char *topic = read_topic(row, &arena);
+    p->room = room_of(relay, kl_slice_str(topic));
+    LIST_INSERT_HEAD(&p->room->presences, p, in_room);
+    p->room->n_presences++;
+    p->room->presence_bytes += key.len + meta.len;
     return p;
 }
 
 /* Removes the presences that the completed load has not contained, and sends the state to the waiting channels. */
-static void finish_load(struct kl_net__room *room) {
+static void finish_load(struct relay *relay) {
     kl_auto_buf ids = {0};
     const struct kl_map_entry *entry;
-    for (size_t i = 0; (entry = kl_map_next(&room->presences, &i)) != NULL;) {
-        if (((const struct presence *)entry->value)->load != room->n_loads) {
+    for (size_t i = 0; (entry = kl_map_next(&relay->presences, &i)) != NULL;) {
+        if (((const struct presence *)entry->value)->load != relay->n_loads) {
             kl_buf_lstr(&ids, kl_slice(entry->key, entry->key_len));
         }
     }
     struct kl_reader r;
     for (kl_reader_init(&r, kl_buf_view(&ids)); !ids.failed && r.ptr < r.end;) {
-        replace_presence(room, kl_read_lstr(&r), NULL);
+        replace_presence(relay, kl_read_lstr(&r), NULL);
     }
 
-    room->presence_state = LOADED;
-    for (struct kl_net__channel *c = LIST_FIRST(&room->members); c != NULL; c = LIST_NEXT(c, in_room)) {
-        kl_net__room_send_state(c);
-    }
+    relay->presence_state = LOADED;
+    each_channel(relay, kl_net__room_send_state);
 }
 
 static bool has_value(struct kl_slice json, const char *name, struct kl_slice value) {
@@ -193,81 +256,100 @@ static bool has_value(struct kl_slice json, const char *name, struct kl_slice va
 }
 
 /* Applies a message of the live query on the presences. */
-static void apply_presences(struct kl_net__room *room, struct kl_slice json) {
-    room->n_loads += has_value(json, "type", KL_S("subscription_ack"));
+static void apply_presences(struct relay *relay, struct kl_slice json) {
+    relay->n_loads += has_value(json, "type", KL_S("subscription_ack"));
     bool is_delete = has_value(json, "change_type", KL_S("delete"));
     struct kl_json_walk rows;
     if (kl_json_walk(&rows, kl_json_member(json, is_delete ? KL_S("old_values") : KL_S("rows")), false)) {
         for (struct kl_slice unused, row; kl_json_next(&rows, &unused, &row);) {
-            replace_presence(room, kl_json_member(row, KL_S("channel")), is_delete ? NULL : read_presence(room, row));
+            replace_presence(relay, kl_json_member(row, KL_S("channel")), is_delete ? NULL : add_presence(relay, row));
         }
     }
     const struct kl_slice has_more = kl_json_member(kl_json_member(json, KL_S("batch_control")), KL_S("has_more"));
     if (has_value(json, "type", KL_S("initial_data_batch")) && kl_json_kind(has_more) != KL_JSON_TRUE) {
-        finish_load(room);
+        finish_load(relay);
     }
 }
 
 /* ---- lifecycle ---- */
 
-/* Handles the output of the room's live query client. */
-static void on_messages(void *ctx) {
-    struct kl_net__room *room = ctx;
-    for (struct kl_frame *f; (f = kl_live_client_take(room->client)) != NULL; kl_frame_unref(f)) {
-        const struct kl_slice json = kl_frame_json(f);
-        if (has_value(json, "type", KL_S("error"))) {
-            fail_room(room);
-        } else if (has_value(json, "subscription_id", BROADCASTS_ID)) {
-            room->is_ready = true;
-            for (struct kl_net__channel *c = LIST_FIRST(&room->members); c != NULL; c = LIST_NEXT(c, in_room)) {
-                room->on_ready(c);
-            }
-        } else {
-            apply_presences(room, json);
-        }
-        kl_live_client_sent(room->client, json.len);
+static void fail_channel(struct kl_net__channel *c) {
+    kl_net__channel_fail(c, "broadcasts and presence are temporarily unavailable");
+}
+
+/* Ends the subscriptions, and fails all channels. */
+static void stop_relay(struct relay *relay) {
+    each_channel(relay, fail_channel);
+    if (relay->client != NULL) {
+        kl_live_client_close(relay->client);
+        relay->client = NULL;
     }
-    if (kl_live_client_overrun(room->client)) {
-        fail_room(room);
+    const struct kl_map_entry *entry;
+    for (size_t i = 0; (entry = kl_map_next(&relay->presences, &i)) != NULL;) {
+        free_presence(entry->value);
+    }
+    kl_map_clear(&relay->presences);
+    relay->presence_state = UNUSED;
+}
+
+/* Handles the output of the relay's live query client. A flood can end the observer, but must not end the channels. */
+static void on_messages(void *ctx) {
+    struct relay *relay = ctx;
+    bool has_failed = false;
+    for (struct kl_frame *f; (f = kl_live_client_take(relay->client)) != NULL; kl_frame_unref(f)) {
+        const struct kl_slice json = kl_frame_json(f);
+        bool is_error = has_value(json, "type", KL_S("error"));
+        bool is_for_broadcasts = has_value(json, "subscription_id", BROADCASTS_ID);
+        if (is_error && is_for_broadcasts && relay->is_ready) {
+            observe_broadcasts(relay);
+        } else if (is_error) {
+            has_failed = true;
+        } else if (is_for_broadcasts) {
+            relay->is_ready = true;
+            each_channel(relay, relay->on_ready);
+        } else {
+            apply_presences(relay, json);
+        }
+        kl_live_client_sent(relay->client, json.len);
+    }
+    if (has_failed || kl_live_client_overrun(relay->client)) {
+        stop_relay(relay);
     }
 }
 
 void kl_net__room_enter(struct kl_net__channel *c, void (*on_ready)(struct kl_net__channel *c)) {
     struct kl_net__loop *l = c->socket->base.ws.transport.loop;
-    struct kl_net__room *room = kl_map_get(&l->rooms, kl_slice_str(c->topic));
-    if (room == NULL) {
+    struct relay *relay = kl_map_get(&l->rooms, RELAY_KEY);
+    if (relay == NULL) {
+        relay = kl_xmalloc(sizeof(*relay));
+        *relay = (struct relay){.loop = l, .on_ready = on_ready};
+        relay->broadcasts = kl_live_observer_new(1u << KL_CHANGE_INSERT, on_broadcast, relay);
+        kl_map_put(&l->rooms, RELAY_KEY, relay);
+    }
+    if (relay->client == NULL) {
         struct kl_session session = kl_net__supabase_key_session(KL_NET__SECRET_KEY);
         session.role = KL_ROLE_DBA;
-        room = kl_xmalloc(sizeof(*room));
-        *room = (struct kl_net__room){.loop = l, .topic = kl_xprintf("%s", c->topic), .on_ready = on_ready};
-        room->client = kl_live_client_new(
-            l->net->options.live, l->loop, &session, &(struct kl_live_client_ops){room, on_messages});
-        room->broadcasts = kl_live_observer_new(1u << KL_CHANGE_INSERT, on_broadcast, room);
-        kl_map_put(&l->rooms, kl_slice_str(c->topic), room);
-        subscribe(room, BROADCASTS_ID, "SELECT channel, payload FROM dba.realtime_broadcasts WHERE topic = $1",
-            room->broadcasts);
+        relay->client = kl_live_client_new(
+            l->net->options.live, l->loop, &session, &(struct kl_live_client_ops){relay, on_messages});
+        observe_broadcasts(relay);
     }
-    c->room = room;
-    LIST_INSERT_HEAD(&room->members, c, in_room);
+
+    relay->n_channels++;
+    c->room = room_of(relay, kl_slice_str(c->topic));
+    LIST_INSERT_HEAD(&c->room->members, c, in_room);
 }
 
-bool kl_net__room_is_ready(const struct kl_net__room *room) { return room->is_ready; }
+bool kl_net__room_is_ready(const struct kl_net__room *room) { return room->relay->is_ready; }
 
 void kl_net__room_leave(struct kl_net__channel *c) {
-    struct kl_net__room *room = c->room;
+    struct relay *relay = c->room->relay;
     LIST_REMOVE(c, in_room);
-    if (!LIST_EMPTY(&room->members)) {
-        return;
+    free_if_empty(c->room);
+    if (--relay->n_channels == 0) {
+        stop_relay(relay);
+        kl_live_observer_free(relay->broadcasts);
+        kl_map_deinit(&relay->presences);
+        kl_map_del(&relay->loop->rooms, RELAY_KEY);
+        free(relay);
     }
-    fail_room(room);
-    kl_live_client_close(room->client);
-    kl_live_observer_free(room->broadcasts);
-
-    const struct kl_map_entry *entry;
-    for (size_t i = 0; (entry = kl_map_next(&room->presences, &i)) != NULL;) {
-        free(entry->value);
-    }
-    kl_map_deinit(&room->presences);
-    free(room->topic);
-    free(room);
 }

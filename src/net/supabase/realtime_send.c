@@ -1,5 +1,57 @@
-/* Sends the messages of Realtime channels, and ends channels. All messages pass through one queue, in order. */
+/* Sends the messages of Realtime channels, and ends channels. All messages pass through one queue, in order.
+ *
+ * That queue is charged to the payer's memory budget. Anybody can send broadcasts and presences to a client, so they
+ * may use only a part of the queue and of the budget, and never end a channel. */
 #include "net/supabase/realtime.h"
+
+#define UNSENT_BYTES_MAX ((size_t)4 << 20)
+#define BEHIND_BYTES ((size_t)1 << 20)
+
+void kl_net__socket_flush(struct kl_net__socket *s) {
+    struct kl_net__ws *ws = &s->base.ws;
+    struct kl_charge *charge = &s->base.output;
+    if (ws->client != NULL) {
+        kl_net__ws_flush(ws);
+    }
+    size_t unsent = ws->client != NULL ? kl_live_client_unsent(ws->client) : 0;
+    if (unsent == 0) {
+        kl_charge_end(charge);
+    } else if (unsent < (size_t)charge->bytes) {
+        kl_charge_sub(charge, (size_t)charge->bytes - unsent);
+    }
+}
+
+bool kl_net__socket_is_behind(const struct kl_net__socket *s) {
+    return s->base.ws.client == NULL || kl_live_client_unsent(s->base.ws.client) > BEHIND_BYTES;
+}
+
+enum message_kind { RESPONSE, CHANGE, OPTIONAL };
+
+/* Charges and queues a message. If the budget rejects it, returns false, and closes the connection unless the message
+ * is optional. */
+static bool enqueue(struct kl_net__socket *s, struct kl_slice text, enum message_kind kind) {
+    struct kl_net__ws *ws = &s->base.ws;
+    struct kl_charge *charge = &s->base.output;
+    bool held_memory = charge->taken > 0;
+    charge->budget = ws->transport.loop->net->options.budget;
+    charge->user = kl_slice_str(s->payer);
+    if (kind == OPTIONAL && !kl_charge_add_optional(charge, text.len)) {
+        return false;
+    }
+    if (kind != OPTIONAL && (kl_live_client_overrun(ws->client) || !kl_charge_add(charge, text.len))) {
+        kl_live_client_set_overrun(ws->client);
+        return false;
+    }
+
+    (kind == RESPONSE ? kl_live_client_push : kl_live_client_send)(ws->client, text);
+    if (charge->taken > 0) { /* a large message for many clients must not be charged for all of them at once */
+        kl_net__socket_flush(s);
+    }
+    if (charge->taken > 0 && !held_memory) {
+        kl_net__ws_schedule(ws);
+    }
+    return true;
+}
 
 static void send_message(
     struct kl_net__socket *s, struct kl_phoenix_message m, const char *event, struct kl_slice payload) {
@@ -8,7 +60,7 @@ static void send_message(
     m.payload = payload;
     kl_phoenix_encode(s->version, &m, &text);
     if (s->base.ws.client != NULL) {
-        kl_live_client_push(s->base.ws.client, kl_buf_view(&text));
+        enqueue(s, kl_buf_view(&text), RESPONSE);
     }
 }
 
@@ -80,14 +132,6 @@ void kl_net__channel_close(struct kl_net__channel *c, const char *reason) {
     kl_net__channel_end(c);
 }
 
-struct kl_session kl_net__caller_session(const struct kl_net__caller *caller) {
-    if (caller->login == NULL) {
-        return kl_net__supabase_key_session(caller->key);
-    }
-    return (struct kl_session){
-        .user = kl_net__login_user(caller->login), .role = KL_ROLE_USER, .claims = kl_net__login_claims(caller->login)};
-}
-
 bool kl_net__channel_check(struct kl_net__channel *c) {
     struct kl_net__login *login = c->caller.login;
     if (login != NULL && c->state != KL_NET__CHANNEL_ENDED) {
@@ -108,7 +152,18 @@ void kl_net__channel_deliver(struct kl_net__channel *c, const struct kl_buf *mes
     if (queue == NULL || c->state != KL_NET__CHANNEL_JOINED || !kl_net__channel_check(c)) {
         return;
     }
-    if (message->failed || !kl_live_client_offer(queue, kl_buf_view(message))) {
+    if (message->failed || kl_live_client_unsent(queue) > UNSENT_BYTES_MAX ||
+        !enqueue(c->socket, kl_buf_view(message), CHANGE)) {
         kl_net__channel_fail(c, "the client has fallen behind, and has missed messages");
     }
+}
+
+bool kl_net__channel_offer(struct kl_net__channel *c, struct kl_slice event, struct kl_slice payload) {
+    if (kl_net__socket_is_behind(c->socket) || c->state != KL_NET__CHANNEL_JOINED || !kl_net__channel_check(c)) {
+        return false;
+    }
+    const struct kl_phoenix_message m = {.topic = kl_slice_str(c->topic), .event = event, .payload = payload};
+    kl_auto_buf text = {0};
+    kl_phoenix_encode(c->socket->version, &m, &text);
+    return !text.failed && enqueue(c->socket, kl_buf_view(&text), OPTIONAL);
 }

@@ -35,9 +35,22 @@ static void free_ended(struct kl_net__ws *ws) {
             kl_net__channel_free(c);
         }
     }
+}
+
+/* Completes an event. A client that has caught up receives the presences that it has missed. */
+static void clean_up(struct kl_net__ws *ws) {
+    struct kl_net__socket *s = socket_of(ws);
+    free_ended(ws);
+    kl_net__socket_flush(s);
     if (ws->client == NULL) {
         free(s->unresolved);
-        s->unresolved = NULL;
+        free(s->payer);
+        s->unresolved = s->payer = NULL;
+    } else if (s->owes_presence_state && kl_live_client_unsent(ws->client) == 0) {
+        s->owes_presence_state = false;
+        for (struct kl_net__channel *c = LIST_FIRST(&s->channels); c != NULL; c = LIST_NEXT(c, link)) {
+            kl_net__room_send_state(c);
+        }
     }
 }
 
@@ -215,11 +228,14 @@ static void on_upgraded(struct kl_net__request *r) {
         .binary_to_text = kl_phoenix_binary_to_text,
         .resolved = on_resolved,
         .recheck = check_logins,
-        .clean_up = free_ended};
+        .clean_up = clean_up};
     struct kl_net__socket *s = kl_xcalloc(1, sizeof(*s));
     s->base = (struct kl_net__protocol_ws){.ws.has_protocol = true, .protocol = &protocol};
     s->version = kl_slice_eq_str(kl_query_get(r->query, "vsn"), "2.0.0") ? KL_PHOENIX_V2 : KL_PHOENIX_V1;
     s->key = key_of(r);
+    s->base.is_admitted = s->key == KL_NET__SECRET_KEY;
+    s->base.ws.ip = r->ip;
+    s->payer = kl_net__caller_payer(s, &(struct kl_net__caller){.key = s->key});
 
     const struct kl_session session = kl_net__supabase_key_session(s->key);
     const struct kl_live_client_ops ops = {&s->base.ws, kl_net__ws_ops.ready};

@@ -44,10 +44,16 @@ static void drop_parser(struct kl_net__ws *ws) {
 }
 
 bool kl_net__ws_holds_memory(const struct kl_net__ws *ws) {
+    if (ws->has_protocol && ((const struct kl_net__protocol_ws *)ws)->output.taken > 0) {
+        return true;
+    }
     return ws->parser && KL_CONTAINER_OF(ws->parser, struct partial_message, parser)->charge.taken > 0;
 }
 
 bool kl_net__ws_is_evicted(struct kl_net__ws *ws) {
+    if (ws->has_protocol && kl_charge_is_evicted(&((struct kl_net__protocol_ws *)ws)->output)) {
+        return true;
+    }
     return ws->parser && kl_charge_is_evicted(&KL_CONTAINER_OF(ws->parser, struct partial_message, parser)->charge);
 }
 

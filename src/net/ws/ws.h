@@ -49,7 +49,9 @@ struct kl_net__ws_protocol {
 struct kl_net__protocol_ws {
     struct kl_net__ws ws;
     const struct kl_net__ws_protocol *protocol;
-    const char *target; /* the static path and query that a proxy requests */
+    const char *target;      /* the static path and query that a proxy requests */
+    struct kl_charge output; /* the unsent messages; maintained by the handlers */
+    bool is_admitted;        /* the timeout for authentication no longer applies */
 };
 /* Returns the handlers of a connection that has `has_protocol` set. */
 static inline const struct kl_net__ws_protocol *kl_net__ws_protocol(const struct kl_net__ws *ws) {
@@ -145,10 +147,9 @@ void kl_net__ws_recheck(struct kl_net__ws *ws);
 
 /* ==== ws.c: WebSocket handshake, input and shutdown ==== */
 extern const struct kl_live_client_ops kl_net__ws_ops;
-/* Returns whether a message that has not arrived completely is charged to the memory budget. */
+/* Returns whether an incomplete message, or the output of another protocol, is charged to the memory budget. */
 bool kl_net__ws_holds_memory(const struct kl_net__ws *ws);
-/* Returns whether the connection must be closed to free the memory of a partly received message; see
- * kl_charge_is_evicted. */
+/* Returns whether the connection must be closed to free that memory; see kl_charge_is_evicted. */
 bool kl_net__ws_is_evicted(struct kl_net__ws *ws);
 /* Sends the queued output, and destroys the connection if it is dead. Must be called at the end of every callback; `ws`
  * must not be used afterward. */

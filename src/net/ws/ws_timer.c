@@ -51,6 +51,11 @@ static uint32_t heartbeat_s(const struct kl_net__ws *ws) {
     return configured || !ws->proxied ? configured : PROXIED_PING_S;
 }
 
+static bool is_authenticated(const struct kl_net__ws *ws) {
+    return ws->has_proxy ||
+           (ws->has_protocol ? ((const struct kl_net__protocol_ws *)ws)->is_admitted : ws->client != NULL);
+}
+
 static uint32_t due_s(const struct kl_net__ws *ws) {
     const struct kl_net_options *o = &ws->transport.loop->net->options;
     uint32_t due = UINT32_MAX, heartbeat = heartbeat_s(ws);
@@ -63,7 +68,7 @@ static uint32_t due_s(const struct kl_net__ws *ws) {
     if (heartbeat) {
         due = KL_MIN(ws->received_s + o->ws_client_timeout_s, KL_MAX(ws->received_s, ws->pinged_s) + heartbeat);
     }
-    return ws->client || ws->has_proxy ? due : KL_MIN(due, ws->since_s + o->ws_auth_timeout_s + 1);
+    return is_authenticated(ws) ? due : KL_MIN(due, ws->since_s + o->ws_auth_timeout_s + 1);
 }
 
 void kl_net__ws_schedule(struct kl_net__ws *ws) {
@@ -92,7 +97,10 @@ static void check_open(struct kl_net__ws *ws, uint32_t now) {
     if (ws->closing) {
         return;
     }
-    if (!ws->client && !ws->has_proxy && now - ws->since_s > o->ws_auth_timeout_s) {
+    bool is_late = !is_authenticated(ws) && now - ws->since_s > o->ws_auth_timeout_s;
+    if (is_late && ws->has_protocol) {
+        kl_net__ws_close(ws, 1008, "Authentication timeout");
+    } else if (is_late) {
         kl_net__ws_reject_auth(ws, KL_S("Authentication timeout"), "Authentication timeout");
     } else if (heartbeat && now - ws->received_s >= o->ws_client_timeout_s) {
         kl_net__ws_close(ws, 1000, "Heartbeat timeout");

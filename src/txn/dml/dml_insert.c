@@ -1,4 +1,5 @@
 /* INSERT of rows from VALUES or from a query, including ON CONFLICT. */
+#include "auth/api_key.h"
 #include "sql/exec/exec.h"
 #include "sql/exec/routine.h"
 #include "sql/plan/insert_owners.h"
@@ -213,6 +214,13 @@ static enum kl_rc check_replaced(struct inserting *in, struct kl_slice key) {
         kl_err_hint(d->err, "A row of a STREAM table can be replaced only by a user who could have inserted it.");
     }
     return rc;
+}
+
+/* Returns true if the author may use only a user's share of a STREAM table. That includes the tables of Supabase's
+ * channels, which the server writes for users with the rights of an administrator. */
+static bool has_user_share(const struct kl__dml *d) {
+    return d->policy_state != NULL || (kl_slice_starts_with(d->table->qualified, KL_S("dba.realtime_")) &&
+                                          !kl_slice_eq(d->cmd->ctx->session->user, KL_SERVICE_ROLE_USER));
 }
 
 /* Encodes the current row and adds it to in->stream. The rows are appended together when the statement ends. */
@@ -478,7 +486,7 @@ enum kl_rc kl__dml_insert(struct kl__dml *d) {
     }
 
     struct kl__stream_rows rows = {
-        d->table, d->scope, in.stream, n, d->policy_state != NULL, &d->cmd->ctx->steps, d->cmd->ctx->session};
+        d->table, d->scope, in.stream, n, stream && has_user_share(d), &d->cmd->ctx->steps, d->cmd->ctx->session};
     if (stream) {
         KL_TRY(kl__stream_check_count(d->shard->streams, &rows, d->err));
     }

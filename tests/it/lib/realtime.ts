@@ -51,8 +51,8 @@ export async function disconnect(clients: SupabaseClient[]): Promise<void> {
 }
 
 /** Opens a connection of version 1.0.0, whose messages have no join_ref. */
-export async function openSocket(server: { url: string }, query = `apikey=${publishableKey}`) {
-  const ws = new WebSocket(`${server.url}/realtime/v1/websocket?${query}`);
+export async function openSocket(server: { url: string }, query = `apikey=${publishableKey}`, options = {}) {
+  const ws = new WebSocket(`${server.url}/realtime/v1/websocket?${query}`, options);
   const messages: ReturnType<typeof JSON.parse>[] = [];
   ws.on('message', (data) => messages.push(JSON.parse(String(data))));
   await once(ws, 'open');

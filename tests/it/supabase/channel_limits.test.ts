@@ -1,0 +1,138 @@
+// Tests that the channels of one user or address cannot exhaust the server or disturb other users.
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { eventually } from '../lib/random.js';
+import { becomes, openSocket } from '../lib/realtime.js';
+import { Server } from '../lib/server.js';
+import { publishableKey, supabaseConfig } from '../lib/supabase.js';
+import { test } from '../lib/test.js';
+
+type Socket = Awaited<ReturnType<typeof openSocket>>;
+type Context = { server: Server; ada: string; eve: string; open: (address?: string) => Promise<Socket> };
+
+async function deploy(config: object, body: (context: Context) => Promise<void>) {
+  const server = await Server.start({ config: { ...supabaseConfig, 'supabase.public_access': true, ...config } });
+  const sockets: Socket[] = [];
+  async function open(localAddress?: string) {
+    sockets.push(await openSocket(server, `apikey=${publishableKey}`, { localAddress }));
+    return sockets.at(-1)!;
+  }
+  try {
+    await eventually(() => server.root().ok('SELECT * FROM dba.realtime_presences'));
+    await server.root().all('CREATE SHARED TABLE t (id INT PRIMARY KEY, body TEXT); CREATE POLICY p ON t USING (true)');
+    const [ada, eve] = [await server.createUser('ada'), await server.createUser('eve')];
+    await body({ server, open, ada: ada.token, eve: eve.token });
+  } finally {
+    for (const socket of sockets) {
+      socket.ws.terminate();
+    }
+    await server.stop();
+  }
+}
+
+/** Sends a message, and returns 'ok' or the reason for its rejection. */
+async function request(socket: Socket, event: string, payload: object, name?: string): Promise<string> {
+  const { status, response } = await socket.find('ref', socket.send(event, payload, name));
+  return response.reason ?? status;
+}
+
+const enter = (socket: Socket, access_token?: string, name?: string, config = {}) =>
+  request(socket, 'phx_join', { access_token, config: { broadcast: { ack: true }, ...config } }, name);
+const track = (socket: Socket, at: string, name?: string) =>
+  request(socket, 'presence', { event: 'track', payload: { at } }, name);
+const broadcast = (socket: Socket, length: number, payload = '') =>
+  Promise.all(Array.from({ length }, () => request(socket, 'broadcast', { event: 'e', payload })));
+const bindings = (...events: string[]) => ({
+  postgres_changes: events.map((event) => ({ event, schema: 'public', table: 't' })),
+});
+
+test('channels, bindings and broadcasts are limited for each user or address', () =>
+  deploy(
+    { 'rate_limit.max_subscriptions_per_user': 2, 'rate_limit.max_queries_per_sec': 10 },
+    async ({ open, ada, eve }) => {
+      for (const [token, otherToken] of [[eve, ada], []]) {
+        const [first, second] = [await open(), await open()];
+        assert.equal(await enter(first, token, 'room', bindings('INSERT', 'UPDATE')), 'ok');
+        assert.match(await enter(second, token, 'a', bindings('DELETE')), /too many subscriptions/);
+        assert.equal(await enter(second, token, 'a'), 'ok');
+        assert.match(await enter(second, token, 'b'), /at most 2 channels/);
+        assert.match(String(await broadcast(first, 100)), /rate limit/);
+
+        const other = await open('127.0.0.2');
+        assert.equal(await enter(other, otherToken, 'room', bindings('*')), 'ok');
+        assert.deepEqual(await broadcast(other, 1), ['ok']);
+        first.ws.close();
+        await becomes(() => enter(second, token, 'b', bindings('*')), 'ok');
+      }
+    },
+  ));
+
+test('presences are limited when they are tracked, and topics share their subscriptions', () =>
+  deploy({}, async ({ server, open, eve }) => {
+    const socket = await open();
+    const topics = Array.from({ length: 17 }, (_, i) => `${i}`);
+    const large = 'x'.repeat(8000);
+    await Promise.all(topics.map((name) => enter(socket, eve, name)));
+    const results = await Promise.all(topics.map((name) => track(socket, large, name)));
+    assert.match(String(results), /^(ok,){16}the presences of this user exceed/);
+    assert.equal(await request(socket, 'presence', { event: 'untrack' }, '16'), 'ok');
+    socket.send('phx_leave', {}, '0');
+    await becomes(() => track(socket, large, '16'), 'ok');
+    assert.equal((await server.root().rows('SELECT 1 FROM system.live')).length, 2);
+
+    await server.root().ok(`INSERT INTO dba.realtime_presences
+      SELECT i::text, 'room', 'k', '{"at":"${large}"}' FROM generate_series(1, 270) i`);
+    const visitor = await open();
+    await enter(visitor, undefined, 'room', { presence: {} });
+    await becomes(() => visitor.messages.some((m) => JSON.stringify(m).includes(large)), true);
+    let at = '';
+    await eventually(async () => {
+      at += 'x';
+      assert.match(await track(visitor, at), /presences of this topic/);
+    });
+  }));
+
+test('a flood neither ends the channel of a stalled member nor fills the memory of streams', () =>
+  deploy({}, async ({ server, open, ada, eve }) => {
+    const [member, sender] = [await open(), await open()];
+    await enter(member, ada, 'room', { ...bindings('*'), presence: {} });
+    await enter(sender, eve, 'room', { presence: { key: 'eve' } });
+    await member.find('event', 'presence_state');
+    member.ws.pause();
+    for (let i = 0; i < 8; i++) {
+      assert.deepEqual(await broadcast(sender, 30, 'x'.repeat(60_000)), Array(30).fill('ok'));
+    }
+    assert.deepEqual(await server.root().rows('SELECT count(*) < 70 FROM dba.realtime_broadcasts'), [[true]]);
+
+    await track(sender, 'home');
+    await server.root().ok('INSERT INTO t VALUES (1)');
+    member.ws.resume();
+    await becomes(member.ids, [1]);
+    await becomes(() => member.messages.some((m) => (m.payload.joins ?? m.payload).eve), true);
+  }));
+
+test("unread changes count toward their user's memory", () =>
+  deploy({ 'limits.user_memory_bytes': 3 << 20 }, async ({ server, open, ada, eve }) => {
+    const [reader, stalled] = [await open(), await open()];
+    await reader.subscribe(ada, 't');
+    await stalled.subscribe(eve, 't');
+    stalled.ws.pause();
+    let id = 0;
+    while ((await server.root().rows(`SELECT 1 FROM system.live WHERE user_id = 'eve'`)).length > 0) {
+      assert.ok(id < 500);
+      await server.root().ok(`INSERT INTO t VALUES (${id++}, repeat('x', 100000))`);
+    }
+    stalled.ws.resume();
+    assert.equal((await once(stalled.ws, 'close'))[0], 1008);
+    await becomes(() => reader.ids().length, id);
+  }));
+
+test('a connection without an admitted join times out', { tier: 'slow' }, () =>
+  deploy({ 'websocket.auth_timeout_secs': 1 }, async ({ open }) => {
+    const [joined, idle] = [await open(), await open()];
+    await enter(joined);
+    await enter(idle, 'invalid');
+    assert.equal((await once(idle.ws, 'close'))[0], 1008);
+    assert.equal(await request(joined, 'heartbeat', {}), 'ok');
+  }),
+);
