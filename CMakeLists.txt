@@ -54,6 +54,8 @@ set(KL_RAFT_DIR "${CMAKE_SOURCE_DIR}/build/deps/raft" CACHE PATH "Directory that
 set(KL_LLHTTP_DIR "${CMAKE_SOURCE_DIR}/build/deps/llhttp" CACHE PATH "Directory that contains llhttp.h and libllhttp.a")
 # The stop words of text search.
 set(KL_STOP_WORDS_DIR "${CMAKE_SOURCE_DIR}/build/deps/stop_words" CACHE PATH "Directory that contains stop_words.def")
+# The case mappings and character classes of Unicode.
+set(KL_LETTERS_DIR "${CMAKE_SOURCE_DIR}/build/deps/letters" CACHE PATH "Directory that contains letters.def")
 # Programs in the build directory load DuckDB and usearch from here. Installed programs have their own directory.
 set(CMAKE_BUILD_RPATH "${KL_DUCKDB_DIR};${KL_USEARCH_DIR}")
 

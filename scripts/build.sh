@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 preset=$1
 shift
 for library in duckdb/libduckdb.so usearch/libusearch.so raft/libraft.a llhttp/libllhttp.a \
-    stop_words/stop_words.def node_modules/tsx; do
+    stop_words/stop_words.def letters/letters.def node_modules/tsx; do
     [ -e "build/deps/$library" ] || scripts/setup.sh
 done
 [ -f "build/$preset/build.ninja" ] || cmake --preset "$preset"

@@ -64,6 +64,7 @@ for name in raft llhttp; do
     add $name "$(header_version $deps/$name/$name.h)" programs "Debian 13 package lib$name-dev" $deps/$name/copyright
 done
 add stop-words 17 programs "Debian 13 package postgresql-17" $deps/stop_words/copyright
+add unicode-tables 14.0.0 programs "Debian 12 package locales" $deps/letters/copyright
 for name in libc6-dev librocksdb-dev libxxhash-dev libprotobuf-c-dev; do
     add_debian $name programs
 done

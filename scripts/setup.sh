@@ -8,6 +8,7 @@
 #   build/deps/raft      libraft, a static library from the release that scripts/debian.sources names
 #   build/deps/llhttp    llhttp, a static library from the same release
 #   build/deps/stop_words  the stop words of text search, from PostgreSQL's package in the same release
+#   build/deps/letters   the case mappings and character classes of Unicode 14, from Debian 12's package locales
 #   build/deps/postgresql  PostgreSQL 15, if LIST includes "test" and the system has another version
 #   build/deps/regress   PostgreSQL 15's regression suite, if LIST includes "regress"
 #   build/deps/isolation  PostgreSQL 15's isolation specifications, if LIST includes "regress"
@@ -217,6 +218,19 @@ install_stop_words() {
     rm -rf "$new"
 }
 
+# Converts the case mappings and character classes of Debian 12 to C tables. Indexes depend on them, so other tables
+# would change the data format.
+install_letters() {
+    local new=$deps/debian-packages hash=64039d9fc64a01bda12703967f02e239c593741f983e202f4fbe1ae04013ad5c
+    sha256sum --check --status <<<"$hash $deps/letters/letters.def" 2>/dev/null && return
+    unpack_debian "$new" "$(sed 's/^Suites:.*/Suites: bookworm/' scripts/debian.sources)" locales
+    node_modules/.bin/tsx scripts/letters.ts <"$new/usr/share/i18n/locales/i18n_ctype" >"$new/letters.def"
+    sha256sum --check --quiet <<<"$hash $new/letters.def"
+    mkdir -p "$deps/letters"
+    mv "$new/usr/share/doc/locales/copyright" "$new/letters.def" "$deps/letters/"
+    rm -rf "$new"
+}
+
 # install_root_packages STAMP [OPTION...]: installs node_modules. The stamp "npm" marks a complete installation.
 install_root_packages() {
     is_done "$1" package-lock.json && [ -e node_modules/.bin/tsx ] && return
@@ -268,6 +282,7 @@ install_static_libraries
 install_stop_words
 install_ui_packages
 case " $* " in *" test "*) install_root_packages npm ;; *) install_sdk_packages ;; esac
+install_letters
 case " $* " in *" test "*) scripts/setup-clients.sh python-sdk assistant-web ;; esac
 case " $* " in *" test "*) install_postgresql ;; esac
 case " $* " in *" package "*) install_licenses ;; esac

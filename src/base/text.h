@@ -5,8 +5,6 @@
 #include "base/buf.h"
 #include "base/err.h"
 
-#include <locale.h>
-
 /* Returns true if s is valid UTF-8. */
 bool kl_utf8_valid(struct kl_slice s);
 /* Returns the number of characters in s, which must be valid UTF-8. */
@@ -18,12 +16,29 @@ size_t kl_utf8_char(struct kl_slice s, uint32_t *ret_code);
 struct kl_slice kl_utf8_cut(struct kl_slice s, size_t max_bytes);
 /* Appends a code point as UTF-8. An invalid code point is replaced with U+FFFD. */
 void kl_utf8_put(struct kl_buf *b, uint32_t code);
-/* Returns the lowercase form of a code point, or the code point itself if it has none. For a code point outside ASCII,
- * kl_utf8_locale must be available. A server does not start without it. */
+/* Returns the lowercase form of a code point, or the code point itself if it has none. */
 uint32_t kl_utf8_lower(uint32_t code);
-/* Returns the uppercase form of a code point, with the same rules as kl_utf8_lower. */
+/* Returns the uppercase form of a code point, or the code point itself if it has none. */
 uint32_t kl_utf8_upper(uint32_t code);
-locale_t kl_utf8_locale(void); /* Returns the C.UTF-8 locale, or (locale_t)0 if the system does not have it. */
+
+/* The character classes of POSIX, and the combining marks. */
+enum kl_letter_class {
+    KL_LETTER_ALPHA = 1 << 0,
+    KL_LETTER_BLANK = 1 << 1,
+    KL_LETTER_CNTRL = 1 << 2,
+    KL_LETTER_DIGIT = 1 << 3,
+    KL_LETTER_GRAPH = 1 << 4,
+    KL_LETTER_LOWER = 1 << 5,
+    KL_LETTER_PRINT = 1 << 6,
+    KL_LETTER_PUNCT = 1 << 7,
+    KL_LETTER_SPACE = 1 << 8,
+    KL_LETTER_UPPER = 1 << 9,
+    KL_LETTER_XDIGIT = 1 << 10,
+    KL_LETTER_COMBINING = 1 << 11,
+    KL_LETTER_ALNUM = KL_LETTER_ALPHA | KL_LETTER_DIGIT,
+};
+/* Returns true if a code point belongs to any of `classes`, a mask of enum kl_letter_class. */
+bool kl_utf8_is(uint32_t code, unsigned classes);
 
 /* Returns the value of a hexadecimal digit, or -1 for any other character. */
 static inline int kl_hex_value(char c) {

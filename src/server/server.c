@@ -88,22 +88,11 @@ static enum kl_rc record_format(const struct kl_config *c, struct kl_err *err) {
     return kl_file_write_atomic(path, kl_slice_str(text), 0600, err);
 }
 
-/* Fails without the locale that classifies and converts letters, because queries and stored indexes depend on it. */
-static enum kl_rc require_locale(struct kl_err *err) {
-    if (kl_utf8_locale() == (locale_t)0) {
-        kl_fail(err, KL_E_UNSUPPORTED, "the locale C.UTF-8 is not installed");
-        kl_err_hint(err, "Install the package that contains /usr/lib/locale/C.utf8, such as libc-bin or glibc-common.");
-        return KL_E_UNSUPPORTED;
-    }
-    return KL_OK;
-}
-
 /* Creates the data directory if necessary and locks it. Then sets the paths of its subdirectories, and empties the
  * directories for temporary files and uploads. Changes nothing if the directory has an unsupported format. */
 static enum kl_rc open_data_dir(struct kl_server *s, struct kl_err *err) {
     const char *dir = s->config->storage_data_path;
     unsigned format;
-    KL_TRY(require_locale(err));
     KL_TRY(read_format(dir, &format, err));
 
     KL_TRY(kl_dir_create(dir, 0700, err));

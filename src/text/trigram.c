@@ -4,7 +4,6 @@
 #include "base/sort.h"
 #include "base/text.h"
 
-#include <wctype.h>
 #include <zlib.h>
 
 #define CHARACTER_STEPS 10 /* CPU steps for reading an ASCII character */
@@ -72,7 +71,7 @@ static enum kl_rc take_character(const struct kl_trigram_ctx *c, struct kl_slice
     /* The lowercase form decides, so that characters that are equal for ILIKE are treated alike. */
     *rest = kl_slice_from(*rest, kl_utf8_char(*rest, &code));
     code = kl_utf8_lower(code);
-    *ret = iswalnum_l((wint_t)code, kl_utf8_locale()) ? code : ' ';
+    *ret = kl_utf8_is(code, KL_LETTER_ALNUM) ? code : ' ';
     return kl_steps_charge(c->steps, CHARACTER_STEPS + HASHED_STEPS, c->err);
 }
 

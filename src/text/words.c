@@ -1,8 +1,6 @@
 /* The tokenizer, which splits a document into words. */
 #include "text/internal.h"
 
-#include <wctype.h>
-
 /* Returns true for characters of scripts that are written without spaces, in which each character is a word. */
 static bool is_single_char_word(uint32_t c) {
     return (c >= 0x0E00 && c <= 0x0EFF) ||                                 /* Thai, Lao */
@@ -18,9 +16,7 @@ static bool is_mark(uint32_t c) {
 }
 
 /* Returns true for a character that can continue a word but not start one, such as the virama of Indic scripts. */
-static bool continues_word(uint32_t c) {
-    return is_mark(c) || iswctype_l((wint_t)c, wctype_l("combining", kl_utf8_locale()), kl_utf8_locale()) != 0;
-}
+static bool continues_word(uint32_t c) { return is_mark(c) || kl_utf8_is(c, KL_LETTER_COMBINING); }
 
 /* The table below maps ASCII letters and digits to lowercase, and separators to 0. */
 #define GAP "\0\0\0\0\0\0"
@@ -32,7 +28,7 @@ static bool is_letter(uint32_t c) {
     if (c < 0x80) {
         return lower[c];
     }
-    return iswalnum_l((wint_t)c, kl_utf8_locale()) != 0;
+    return kl_utf8_is(c, KL_LETTER_ALNUM);
 }
 
 /* Returns true for the characters that join words in email addresses, host names and file paths. */

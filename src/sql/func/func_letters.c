@@ -1,8 +1,6 @@
 /* String functions that work on characters: case conversion, trimming, padding, translation and code points. Strings
- * are UTF-8, and case conversion follows the C.UTF-8 locale. */
+ * are UTF-8, and case conversion uses the tables of base/letters.c. */
 #include "sql/func/family.h"
-
-#include <wctype.h>
 
 #define CHARACTER_STEPS 10 /* CPU steps charged for decoding and converting a character */
 
@@ -40,16 +38,13 @@ enum kl_rc kl_func__upper(KL_FUNC_ARGS) { return map_case(ev, kl_val_slice(&args
 
 enum kl_rc kl_func__initcap(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]);
-    locale_t locale = kl_utf8_locale();
     bool inside = false;
     struct kl_buf out = kl_func__buf(ev);
     for (size_t i = 0; i < s.len && kl_steps_may_append(&out, CHARACTER_STEPS);) {
         uint32_t code;
         i += kl_utf8_char(kl_slice_from(s, i), &code);
         kl_utf8_put(&out, inside ? kl_utf8_lower(code) : kl_utf8_upper(code));
-        inside = code < 0x80
-                     ? (code >= '0' && code <= '9') || (code >= 'a' && code <= 'z') || (code >= 'A' && code <= 'Z')
-                     : iswalnum_l((wint_t)code, locale);
+        inside = kl_utf8_is(code, KL_LETTER_ALNUM);
     }
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }

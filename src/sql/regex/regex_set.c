@@ -1,15 +1,15 @@
-/* Character sets of regular expressions. Classes follow the C.UTF-8 locale, and ranges are ordered by code point. */
+/* Character sets of regular expressions. Classes come from base/letters.c, and ranges are ordered by code point. */
 #include "sql/regex/regex_internal.h"
 
 #include <stdlib.h>
-#include <wctype.h>
 
 static const struct {
     const char *name;
-    int (*has)(wint_t c, locale_t l);
-} classes[] = {{"alnum", iswalnum_l}, {"alpha", iswalpha_l}, {"blank", iswblank_l}, {"cntrl", iswcntrl_l},
-    {"digit", iswdigit_l}, {"graph", iswgraph_l}, {"lower", iswlower_l}, {"print", iswprint_l}, {"punct", iswpunct_l},
-    {"space", iswspace_l}, {"upper", iswupper_l}, {"xdigit", iswxdigit_l}, {"word", iswalnum_l}};
+    unsigned mask;
+} classes[] = {{"alnum", KL_LETTER_ALNUM}, {"alpha", KL_LETTER_ALPHA}, {"blank", KL_LETTER_BLANK},
+    {"cntrl", KL_LETTER_CNTRL}, {"digit", KL_LETTER_DIGIT}, {"graph", KL_LETTER_GRAPH}, {"lower", KL_LETTER_LOWER},
+    {"print", KL_LETTER_PRINT}, {"punct", KL_LETTER_PUNCT}, {"space", KL_LETTER_SPACE}, {"upper", KL_LETTER_UPPER},
+    {"xdigit", KL_LETTER_XDIGIT}, {"word", KL_LETTER_ALNUM}};
 #define WORD (KL_LEN(classes) - 1) /* index of the "word" class, which is "alnum" plus the underscore */
 
 uint16_t kl_regex__class(struct kl_slice name) {
@@ -22,7 +22,7 @@ uint16_t kl_regex__class(struct kl_slice name) {
 }
 
 static bool in_class(size_t class, uint32_t code) {
-    return classes[class].has((wint_t)code, kl_utf8_locale()) || (class == WORD && code == '_');
+    return kl_utf8_is(code, classes[class].mask) || (class == WORD && code == '_');
 }
 
 bool kl_regex__is_word(uint32_t code) { return in_class(WORD, code); }

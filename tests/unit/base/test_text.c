@@ -342,11 +342,27 @@ static void slices(void **state) {
     assert_true(kl_slice_hash(KL_SLICE_NONE) == kl_slice_hash(KL_S("")));
 }
 
+/* Indexes depend on these results. The expected digest was computed with the locale C.UTF-8 of glibc 2.36. */
+static void letters_never_change(void **state) {
+    (void)state;
+    uint64_t digest = 0;
+    for (uint32_t code = 0; code <= 0x110000; code++) {
+        uint64_t classes = 0;
+        for (unsigned bit = 1; bit <= KL_LETTER_COMBINING; bit <<= 1) {
+            classes |= kl_utf8_is(code, bit) ? bit : 0;
+        }
+        digest = (digest ^ (classes << 42 | (uint64_t)kl_utf8_lower(code) << 21 | kl_utf8_upper(code))) * 0x100000001b3;
+        digest ^= digest >> 32;
+    }
+    assert_int_equal(digest, 0x7331095bff78ae16);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(every_code_point_round_trips),
         cmocka_unit_test(invalid_utf8_is_detected),
         cmocka_unit_test(invalid_utf8_is_detected_at_every_offset),
+        cmocka_unit_test(letters_never_change),
         cmocka_unit_test(percent_encoding),
         cmocka_unit_test(base64_known_values),
         cmocka_unit_test(invalid_base64_is_rejected),
