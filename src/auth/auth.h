@@ -98,6 +98,8 @@ struct kl_session {
     struct kl_allowance *allowance; /* counts the rows that an agent's call writes; NULL if they are not counted */
     /* in a live query, file_url() lowers this to the time at which its link must be renewed; otherwise NULL */
     int64_t *links_due_us;
+    /* true if an update stores a new row version even if it changes no value, so that subscribers receive it */
+    bool writes_unchanged;
 };
 
 /* Returns the number of the session's namespace for temporary tables, or 0 if it has none or is resolving names in a

@@ -28,7 +28,7 @@
  *
  * Row format, version 1:
  *   u8  format (1)
- *   u8  flags: 1 tombstone, 2 has lineage
+ *   u8  flags: 1 tombstone, 2 has lineage, 4 moved (see kl_row_head.moved)
  *   varint schema version of the table
  *   [lineage: varint (_seq - origin_seq), varint (_seq - prev_seq)]   origin: first version; prev: replaced version
  *   null bitmap, (columns + 7) / 8 bytes, bit set = NULL
@@ -155,6 +155,9 @@ void kl_layout_deinit(struct kl_layout *l);
 struct kl_row_head {
     uint32_t schema_version;
     bool tombstone;
+    /* true for the tombstone of a row whose primary key was updated; the next row in its commit has the new key.
+     * Archives do not store this flag. */
+    bool moved;
     int64_t seq; /* the row's _seq, which is stored in the key and not in the row bytes */
     /* _seq of the row's first version: equal to seq if never updated, 0 if unknown (see the file comment) */
     int64_t origin_seq;
@@ -186,8 +189,8 @@ enum kl_rc kl_row_open_body(
 /* Reads the column at a position in the layout. The value borrows the row's bytes. An EMBEDDING is unaligned and must
  * be copied before it is used as floats. */
 void kl_row_get(const struct kl_row_view *v, unsigned index, struct kl_val *ret);
-/* Appends a tombstone for `row` that has the same values, the new `seq`, and `row` as its previous version. Returns
- * KL_E_CORRUPT if the row is malformed or is already a tombstone. */
+/* Appends a tombstone for `row` that has the same values, the new `seq`, and `row` as its previous version. It copies
+ * old_head->moved. Returns KL_E_CORRUPT if the row is malformed or is already a tombstone. */
 enum kl_rc kl_row_to_tombstone(
     struct kl_slice row, const struct kl_row_head *old_head, int64_t seq, struct kl_buf *out);
 

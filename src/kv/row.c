@@ -18,6 +18,8 @@
 #define ROW_FORMAT 1
 #define FLAG_TOMBSTONE 1u
 #define FLAG_LINEAGE 2u
+#define FLAG_MOVED 4u
+#define KNOWN_FLAGS (FLAG_TOMBSTONE | FLAG_LINEAGE | FLAG_MOVED)
 
 /* The host must be little-endian, because an EMBEDDING is returned as raw row bytes, without byte swapping. */
 _Static_assert(__BYTE_ORDER == __LITTLE_ENDIAN, "rows hold little-endian floats");
@@ -90,7 +92,8 @@ static size_t encode_head(const struct kl_row_head *head, char at[KL_ROW_HEAD_MA
     KL_ASSERT(head->prev_seq >= 0 && head->prev_seq <= head->seq);
     bool lineage = head->origin_seq != head->seq || head->prev_seq != 0;
     at[0] = ROW_FORMAT;
-    at[1] = (char)((head->tombstone ? FLAG_TOMBSTONE : 0) | (lineage ? FLAG_LINEAGE : 0));
+    at[1] =
+        (char)((head->tombstone ? FLAG_TOMBSTONE : 0) | (lineage ? FLAG_LINEAGE : 0) | (head->moved ? FLAG_MOVED : 0));
     size_t n = 2 + put_varint(at + 2, head->schema_version);
     if (lineage) {
         n += put_varint(at + n, (uint64_t)(head->seq - head->origin_seq));
@@ -270,13 +273,14 @@ static enum kl_rc decode_head(struct kl_slice row, int64_t seq, struct kl_row_he
         to_origin = kl_read_varint(&r);
         to_prev = kl_read_varint(&r);
     }
-    if (r.failed || format != ROW_FORMAT || (flags & ~(FLAG_TOMBSTONE | FLAG_LINEAGE)) || version > UINT32_MAX ||
-        seq < 0 || to_origin > (uint64_t)seq || to_prev > (uint64_t)seq) {
+    if (r.failed || format != ROW_FORMAT || (flags & ~KNOWN_FLAGS) || version > UINT32_MAX || seq < 0 ||
+        to_origin > (uint64_t)seq || to_prev > (uint64_t)seq) {
         return KL_E_CORRUPT;
     }
     *ret = (struct kl_row_head){
         .schema_version = (uint32_t)version,
         .tombstone = flags & FLAG_TOMBSTONE,
+        .moved = flags & FLAG_MOVED,
         .seq = seq,
         .origin_seq = seq - (int64_t)to_origin,
         .prev_seq = seq - (int64_t)to_prev,
@@ -438,6 +442,7 @@ enum kl_rc kl_row_to_tombstone(
     struct kl_row_head head = {
         .schema_version = stored.schema_version,
         .tombstone = true,
+        .moved = old_head->moved,
         .seq = seq,
         .origin_seq = stored.origin_seq,
         .prev_seq = stored.seq,

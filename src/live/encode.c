@@ -258,7 +258,8 @@ void kl_live__encode_operation(
     }
     if (v->old.vals != NULL) {
         kl_buf_puts(out, ",\"old_record\":");
-        put_record(out, p, v->old.vals, !shows_old);
+        /* An update may have changed the key, so a hidden old row is represented by the new key. */
+        put_record(out, p, shows_old || v->new_row.vals == NULL ? v->old.vals : v->new_row.vals, !shows_old);
     }
 }
 

@@ -246,7 +246,7 @@ void kl_live__encode_delta(
  * `key_only` is set, the primary key is sent without the other values. */
 void kl_live__encode_delete(
     struct kl_buf *out, const struct kl_plan *p, const struct kl_live__row *deleted, bool key_only);
-/* Appends the event for an observer. Unless `shows_old` is set, it has only the key of the old row. */
+/* Appends the event for an observer. Unless `shows_old` is set, `old_record` has only the row's latest key. */
 void kl_live__encode_operation(
     struct kl_buf *out, const struct kl_plan *p, const struct kl_live__versions *v, bool shows_old);
 /* Appends an event that reports that rows were flushed to a storage. */

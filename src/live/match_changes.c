@@ -9,7 +9,8 @@
  *     matches  -        delete
  *
  * The event is encoded once for each plan and kind. The event loop adds the subscription id. Observers receive
- * the operation instead (match_operation).
+ * the operation instead (match_operation). An update of a primary key is stored as a delete and an insert, which are
+ * combined for observers.
  *
  * A leaky bucket limits the filtering and encoding for one user to a fifth of the writer thread's time, with bursts of
  * 25 ms. Beyond that, the user's subscriptions fall behind and catch up in the query pool, which schedules users
@@ -309,11 +310,12 @@ static bool summarize_change(struct kl_live__registry *r, struct kl_live__partit
 }
 
 /* Matches one change against the live queries of its partition. If the commit's CPU budget is spent, only summarizes
- * it. If that fails, or the change stands for many rows, all subscription groups catch up from storage. */
-static void match_change(struct kl_live__registry *r, const struct kl_change *c) {
+ * it. If that fails, or the change stands for many rows, all subscription groups catch up from storage.
+ * Observers receive `operation` instead of the change, or nothing if it is NULL. */
+static void match_change(struct kl_live__registry *r, const struct kl_change *c, const struct kl_change *operation) {
     struct kl_slice owner = kl_table_is_shared(c->table) ? KL_SLICE_NONE : c->user;
     struct kl_live__partition *p = kl_live__registry_partition(r, c->table->id, owner);
-    struct kl_live__versions v = {.change = c};
+    struct kl_live__versions v = {.change = c}, observed = {.change = operation};
     if (p == NULL) {
         return;
     }
@@ -350,7 +352,12 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c)
     /* `p` must not be used in or after this loop, because match_group may end the partition's last group and so free
      * `p`. */
     for (size_t i = 0; i < r->n_matches; i++) {
-        match_group(r, &v, r->matches[i]);
+        struct kl_live__group *g = r->matches[i];
+        if (operation == c || g->query->operations == 0) {
+            match_group(r, &v, g);
+        } else if (operation != NULL) {
+            match_group(r, &observed, g);
+        }
     }
 
     /* Release the events that were cached for this change. */
@@ -361,6 +368,14 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c)
     r->n_encoded = 0;
     kl_live__change_unref(r->undecided);
     r->undecided = NULL;
+}
+
+/* Returns true if two consecutive changes are the halves of an update of a primary key. */
+static bool is_key_update(const struct kl_change *first, const struct kl_change *second) {
+    struct kl_row_head head;
+    return first->op == KL_CHANGE_DELETE && second->op == KL_CHANGE_INSERT && first->table->id == second->table->id &&
+           kl_slice_eq(first->user, second->user) && kl_row_head(first->new_row, first->seq, &head) == KL_OK &&
+           head.moved;
 }
 
 void kl_live__committed(void *ctx, unsigned writer, const struct kl_change *changes, size_t n) {
@@ -378,7 +393,17 @@ void kl_live__committed(void *ctx, unsigned writer, const struct kl_change *chan
         kl_live__policies_commit(r, changes, n);
     }
     for (size_t i = 0; i < n; i++) {
-        match_change(r, &changes[i]);
+        const struct kl_change *c = &changes[i];
+        if (i + 1 < n && is_key_update(c, c + 1)) {
+            struct kl_change update = changes[++i];
+            update.op = KL_CHANGE_UPDATE;
+            update.prev_seq = c->prev_seq;
+            update.old_row = c->old_row;
+            match_change(r, c, NULL);
+            match_change(r, c + 1, &update);
+        } else {
+            match_change(r, c, c);
+        }
     }
     kl_live__batches_post(r);
 }

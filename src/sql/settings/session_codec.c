@@ -2,7 +2,7 @@
  *
  *     session      s user | role | s actor | actor's role | s namespace | s request id | s client address | arrival |
  *                  s claims | s reason | acts for all | in view | view's temporary namespace | in definer | cause |
- *                  has connection | [connection] | has agent | [agent]
+ *                  writes unchanged | has connection | [connection] | has agent | [agent]
  *     connection   id | s database | state
  *     state        s settings, or empty | temporary namespace | 16 times: table, column, last generated value
  *     agent        s id | s name | scopes | max reads | max writes | expiration | user's role | acts for all
@@ -64,6 +64,7 @@ void kl_session_encode(const struct kl_session *s, struct kl_buf *out) {
     kl_buf_varint(out, s->view_temporary);
     kl_buf_varint(out, s->in_definer);
     kl_buf_varint(out, s->cause);
+    kl_buf_varint(out, s->writes_unchanged);
 
     kl_buf_varint(out, s->connection != NULL);
     if (s->connection != NULL) {
@@ -157,6 +158,7 @@ void kl_session_decode(struct kl_reader *in, struct kl_decoded_session *ret) {
     const uint64_t view_temporary = kl_read_varint(in);
     const bool in_definer = read_bool(in);
     const enum kl_cause cause = (enum kl_cause)read_at_most(in, KL_CAUSE_MIGRATION);
+    const bool writes_unchanged = read_bool(in);
 
     *ret = (struct kl_decoded_session){0};
     const struct kl_connection *connection = read_bool(in) ? read_connection(in, &ret->connection) : NULL;
@@ -164,7 +166,7 @@ void kl_session_decode(struct kl_reader *in, struct kl_decoded_session *ret) {
     ret->session = (struct kl_session){user, role, actor, actor_role, ns, request_id, client_ip, arrived_us, claims,
         acts_for_all, connection, KL_TIME_DEFAULTS, in_view, view_temporary, in_definer, false /* in_policy */,
         false /* skips_usage */, NULL /* sequences */, agent, cause, reason, NULL /* allowance */,
-        NULL /* links_due_us */};
+        NULL /* links_due_us */, writes_unchanged};
 }
 
 void kl_decoded_session_deinit(struct kl_decoded_session *s) {

@@ -450,8 +450,9 @@ static enum kl_rc delete_for_new_key(struct kl__dml *d, struct kl_slice old_byte
     const struct kl_val *old_vals, const struct kl_key *key, const struct kl_val *vals) {
     KL_TRY(kl__dml_lock_row(d, &old->head, old_vals, KL_LOCK_UPDATE));
     int64_t old_seq = old_vals[d->table->n_cols].i, seq = kl__writer_seq(d->writer, d->shard), owner;
+    const struct kl_row_head head = {.seq = old_seq, .moved = true};
     kl_buf_clear(&d->writer->row);
-    KL_TRY(kl_row_to_tombstone(old_bytes, &old->head, seq, &d->writer->row));
+    KL_TRY(kl_row_to_tombstone(old_bytes, &head, seq, &d->writer->row));
     KL_TRY(kl__dml_put_tombstone(d, old_vals, old_seq, seq));
     KL_TRY(kl__dml_record_change(d, KL_CHANGE_DELETE, seq, old_seq, kl_buf_view(&d->writer->row), old_bytes));
 

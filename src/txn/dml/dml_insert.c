@@ -176,7 +176,7 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
         d->max_key = max_key_of(d, 1);
     }
 
-    if (chosen && changed) {
+    if (chosen && (changed || d->cmd->ctx->session->writes_unchanged)) {
         KL_TRY(kl__dml_replace(d, bytes, &view, in->wide, in->vals));
         KL_TRY(kl__triggers_queue_row(d, in->wide, in->vals));
         return return_row(in, true);

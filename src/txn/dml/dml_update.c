@@ -341,7 +341,7 @@ static enum kl_rc old_for_triggers(
     return KL_OK;
 }
 
-/* Applies the assignments to one matched row, and writes the row if it changed. */
+/* Applies the assignments to one matched row, and writes it if it changed or the session requires that. */
 static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl_val *row, struct kl_val *vals) {
     struct kl_row_view view;
     bool changed;
@@ -372,7 +372,7 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
         }
     }
 
-    if (changed) {
+    if (changed || d->cmd->ctx->session->writes_unchanged) {
         KL_TRY(kl__dml_replace(d, x->bytes, &view, row, vals));
     } else {
         d->cmd->unchanged++;

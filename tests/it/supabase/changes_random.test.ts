@@ -64,7 +64,8 @@ before(async () => {
   await pg.ok(`CREATE ROLE anon; CREATE ROLE authenticated; CREATE SCHEMA auth; GRANT USAGE ON SCHEMA auth TO PUBLIC;
     CREATE FUNCTION auth.uid() RETURNS text LANGUAGE sql AS $$SELECT nullif(current_setting('app.uid'), '')$$;
     CREATE FUNCTION auth.log() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$BEGIN
-      IF NEW = OLD THEN RETURN NULL; END IF; -- KalamDB writes no version for such an update
+      -- KalamDB writes a version for such an update only in /rest/v1.
+      IF NEW = OLD AND current_setting('role') = 'none' THEN RETURN NULL; END IF;
       INSERT INTO versions SELECT (coalesce(NEW, OLD)).*, TG_OP UNION ALL SELECT OLD.*, 'old' WHERE TG_OP = 'UPDATE';
       RETURN NULL;
     END $$`);
@@ -131,6 +132,10 @@ async function comparePolicy(node: Server, tokens: string[], policy: string, rou
         () => table.upsert({ id, room, n, author }),
       ],
       [`UPDATE messages SET n = ${n} WHERE id = ${id}`, () => table.update({ n }).eq('id', id)],
+      [
+        `UPDATE messages SET id = ${10 + i}, room = ${room} WHERE id = ${id}`,
+        () => table.update({ id: 10 + i, room }).eq('id', id),
+      ],
       [`DELETE FROM messages WHERE id = ${id} AND n > 0`, () => table.delete().eq('id', id).gt('n', 0)],
     ] as [string, () => PromiseLike<{ error: { code: string } | null }>][]);
     if (random.chance(0.4)) {
@@ -146,7 +151,7 @@ async function comparePolicy(node: Server, tokens: string[], policy: string, rou
     await record();
   }
 
-  for (const last of ['INSERT INTO messages VALUES (9, 0, 0)', 'UPDATE messages SET n = 1 WHERE id = 9']) {
+  for (const last of ['INSERT INTO messages VALUES (9, 0, 0)', 'UPDATE messages SET id = 8, n = 1 WHERE id = 9']) {
     await runBoth(last);
     await record();
   }
@@ -160,6 +165,29 @@ async function comparePolicy(node: Server, tokens: string[], policy: string, rou
   }
 }
 
+/** Checks that updates of keys differ from adjacent deletes and inserts, and that they reveal no hidden key. */
+async function watchKeys(node: Server, token: string): Promise<void> {
+  await node.root().all(`CREATE TABLE keyed (id int PRIMARY KEY, body text); CREATE POLICY p ON keyed USING (id > 0);
+    CREATE TABLE child (id int PRIMARY KEY REFERENCES keyed ON UPDATE CASCADE); CREATE POLICY p ON child USING (true);
+    INSERT INTO keyed VALUES (-1, ''), (1, repeat('x', 20000)), (2, ''); INSERT INTO child VALUES (1)`);
+  const client = connect(node, publishableKey, token);
+  try {
+    await dataOf(client.from('child').select()); // waits until this node has applied the inserts
+    const [keyed, child] = await Promise.all(
+      ['keyed', 'child'].map((table) => watch(client, table, { select: ['id'] })),
+    );
+    await node.root().all(`BEGIN; UPDATE keyed SET id = 3 WHERE id = 1; UPDATE keyed SET id = 4 WHERE id = 3;
+      DELETE FROM keyed WHERE id = 2; INSERT INTO keyed VALUES (5); UPDATE keyed SET id = -5 WHERE id = 5;
+      INSERT INTO keyed VALUES (-1) ON CONFLICT (id) DO UPDATE SET id = 6; COMMIT`);
+    const update = (from: number, to: number) => ['UPDATE', { id: to }, { id: from }];
+    const moves = [update(1, 3), update(3, 4)];
+    await becomes(() => keyed.events, [...moves, ['DELETE', {}, { id: 2 }], ['INSERT', { id: 5 }, {}], update(6, 6)]);
+    await becomes(() => child.events, moves);
+  } finally {
+    await disconnect([client]);
+  }
+}
+
 async function compare(node: Server, policies: string[], rounds: number): Promise<void> {
   await pg.ok(`DROP SCHEMA public CASCADE; CREATE SCHEMA public; GRANT USAGE ON SCHEMA public TO PUBLIC; ${SCHEMA}`);
   await node.root().all(SCHEMA);
@@ -167,6 +195,7 @@ async function compare(node: Server, policies: string[], rounds: number): Promis
   for (const policy of policies) {
     await comparePolicy(node, tokens, policy, rounds);
   }
+  await watchKeys(node, tokens[1]);
 }
 
 /** Checks that each user receives only the changes of their own partition. `between` may interrupt the channels. */
@@ -182,6 +211,12 @@ async function watchPartitions(node: Server, between?: (states: string[]) => Pro
       await dataOf(clients[id % 2].from('notes').insert({ id }));
     }
     await becomes(() => watchers.map(({ ids }) => ids().join()), ['0,2', '1,3']);
+
+    await dataOf(clients[0].from('notes').update({ id: 4 }).eq('id', 0));
+    await dataOf(clients[0].from('notes').update({ id: 4 }).eq('id', 4));
+    await dataOf(clients[0].from('notes').upsert({ id: 4 }));
+    const updates = [0, 4, 4].map((id) => ['UPDATE', { id: 4 }, { id }]);
+    await becomes(() => watchers[0].events.slice(2), updates);
   } finally {
     await disconnect(clients);
   }

@@ -142,7 +142,7 @@ static void test_tombstone_keeps_values_and_lineage(void **state) {
             struct kl_row_view view;
             assert_ok(rc);
             assert_ok(kl_row_open(&s.layout, kl_buf_view(&dead), seq, &view));
-            struct kl_row_head want = {s.head.schema_version, true, seq, s.head.origin_seq, s.head.seq};
+            struct kl_row_head want = {s.head.schema_version, true, false, seq, s.head.origin_seq, s.head.seq};
             assert_same_head(&view.head, &want);
             for (unsigned c = 0; c < s.layout.n_cols; c++) {
                 struct kl_val got;
@@ -278,8 +278,8 @@ static void test_invalid_headers(void **state) {
     assert_int_equal(head.schema_version, 5);
     assert_true(head.origin_seq == 10 && head.prev_seq == 0);
     expect_invalid_header("", 0, 10);
-    expect_invalid_header("\2\0\5", 3, 10); /* an unknown format version */
-    expect_invalid_header("\1\4\5", 3, 10); /* an unknown flag */
+    expect_invalid_header("\2\0\5", 3, 10);  /* an unknown format version */
+    expect_invalid_header("\1\10\5", 3, 10); /* an unknown flag */
     expect_invalid_header("\1\0\5", 3, -1);
     expect_invalid_header("\1\2\5\x0b\1", 5, 10); /* the _seq of the row's first version would be negative */
     expect_invalid_header("\1\2\5\1\x0b", 5, 10);
