@@ -85,8 +85,8 @@ enum kl_rc kl_net__channel_check_rate(const struct kl_net__channel *c, struct kl
 /* ==== realtime_send.c ==== */
 /* Sends queued output, and releases the charge for everything that has been sent or discarded. */
 void kl_net__socket_flush(struct kl_net__socket *s);
-/* Returns true if the client has too much unread output to receive broadcasts and presences. */
-bool kl_net__socket_is_behind(const struct kl_net__socket *s);
+/* Returns true if kl_net__channel_offer would now queue a message of this size. */
+bool kl_net__socket_accepts(struct kl_net__socket *s, size_t bytes);
 /* Responds to a message with the status ok. `response` is a JSON object. */
 void kl_net__socket_reply(struct kl_net__socket *s, const struct kl_phoenix_message *to, struct kl_slice response);
 /* Responds to a message with the status error. */

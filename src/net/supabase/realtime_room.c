@@ -8,6 +8,7 @@
 
 #include <stdlib.h>
 
+#define ENVELOPE_BYTES 2048 /* the rest of a message, with its escaped topic */
 #define BROADCASTS_ID KL_S("broadcasts")
 #define RELAY_KEY KL_S("relay") /* its entry in loop->rooms, where all other keys have the prefix of topics */
 
@@ -159,7 +160,10 @@ void kl_net__room_send_state(struct kl_net__channel *c) {
     if (relay->presence_state != LOADED) {
         return;
     }
-    if (kl_net__socket_is_behind(c->socket)) {
+
+    /* Each event of the connection repeats this call, so a state that cannot be sent must not be encoded. */
+    size_t max_bytes = c->room->presence_bytes + c->room->n_presences * sizeof(":{\"metas\":[]},") + ENVELOPE_BYTES;
+    if (!kl_net__socket_accepts(c->socket, max_bytes)) {
         c->socket->owes_presence_state = true;
         return;
     }

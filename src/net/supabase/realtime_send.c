@@ -21,8 +21,26 @@ void kl_net__socket_flush(struct kl_net__socket *s) {
     }
 }
 
-bool kl_net__socket_is_behind(const struct kl_net__socket *s) {
+/* Returns true if the client has too much unread output to receive broadcasts and presences. */
+static bool is_behind(const struct kl_net__socket *s) {
     return s->base.ws.client == NULL || kl_live_client_unsent(s->base.ws.client) > BEHIND_BYTES;
+}
+
+static struct kl_charge *output_charge(struct kl_net__socket *s) {
+    s->base.output.budget = s->base.ws.transport.loop->net->options.budget;
+    s->base.output.user = kl_slice_str(s->payer);
+    return &s->base.output;
+}
+
+bool kl_net__socket_accepts(struct kl_net__socket *s, size_t bytes) {
+    if (is_behind(s) || !kl_charge_add_optional(output_charge(s), bytes)) {
+        return false;
+    }
+    kl_charge_sub(&s->base.output, bytes);
+    if (s->base.output.bytes == 0) {
+        kl_charge_end(&s->base.output);
+    }
+    return true;
 }
 
 enum message_kind { RESPONSE, CHANGE, OPTIONAL };
@@ -31,10 +49,8 @@ enum message_kind { RESPONSE, CHANGE, OPTIONAL };
  * is optional. */
 static bool enqueue(struct kl_net__socket *s, struct kl_slice text, enum message_kind kind) {
     struct kl_net__ws *ws = &s->base.ws;
-    struct kl_charge *charge = &s->base.output;
+    struct kl_charge *charge = output_charge(s);
     bool held_memory = charge->taken > 0;
-    charge->budget = ws->transport.loop->net->options.budget;
-    charge->user = kl_slice_str(s->payer);
     if (kind == OPTIONAL && !kl_charge_add_optional(charge, text.len)) {
         return false;
     }
@@ -159,7 +175,7 @@ void kl_net__channel_deliver(struct kl_net__channel *c, const struct kl_buf *mes
 }
 
 bool kl_net__channel_offer(struct kl_net__channel *c, struct kl_slice event, struct kl_slice payload) {
-    if (kl_net__socket_is_behind(c->socket) || c->state != KL_NET__CHANNEL_JOINED || !kl_net__channel_check(c)) {
+    if (is_behind(c->socket) || c->state != KL_NET__CHANNEL_JOINED || !kl_net__channel_check(c)) {
         return false;
     }
     const struct kl_phoenix_message m = {.topic = kl_slice_str(c->topic), .event = event, .payload = payload};
