@@ -5,6 +5,7 @@
 #include "net/routes/routes.h"
 #include "net/supabase/auth.h"
 
+#define FIRST_LOGIN_US (10 * KL_US_PER_SEC) /* from an account's creation to the session that its sign-up returns */
 #define RECENT_LOGIN_US (86400 * KL_US_PER_SEC)
 
 struct kl_slice kl_net__account_metadata(const struct kl_net__request *r, const char *name) {
@@ -88,16 +89,19 @@ void kl_net__account_update(struct kl_net__request *r) {
         .session = &a->caller.grant,
         .done = kl_net__account_changed};
 
-    /* A new address is as sensitive as a new password, because it can receive a recovery link. An anonymous user
-     * who has only added an unconfirmed address cannot log in again, and is therefore exempt. */
-    bool can_log_in = u.password_hash.len > 0 || kl_net__engine(r)->options.signup.confirm_email;
-    if (u.auth_type == KL_AUTH_PASSWORD && can_log_in && (op.password.ptr != NULL || op.email.len > 0)) {
+    /* A new address is as sensitive as a new password, because it can receive a recovery link. */
+    if (u.auth_type == KL_AUTH_PASSWORD && (op.password.ptr != NULL || op.email.len > 0)) {
         struct kl_login login = {0};
         enum kl_rc rc = kl_login_get(r->loop->net->options.store, u.id, op.session, &login, &r->exec.err);
         if (rc != KL_E_NOT_FOUND && !kl_net__account_check(r, rc)) {
             return;
         }
-        if (login.opened_us < kl_clock_wall_us() - RECENT_LOGIN_US) {
+
+        /* An anonymous user who has only added an unconfirmed address cannot log in again. */
+        bool was_anonymous = rc == KL_OK && u.password_hash.len == 0 &&
+                             !kl_net__engine(r)->options.signup.confirm_email &&
+                             login.opened_us < u.created_us + FIRST_LOGIN_US;
+        if (!was_anonymous && login.opened_us < kl_clock_wall_us() - RECENT_LOGIN_US) {
             kl_net__account_reject(
                 r, 400, "reauthentication_needed", "a new password or address requires a login within the last day");
             return;

@@ -197,7 +197,12 @@ test('enabling the API fills auth.users, and sessions last for session_days', as
 
   const [active, unused, ended] = [await logIn(server, email), await logIn(server, email), await logIn(server, email)];
   await ok(ended.auth.signOut({ scope: 'local' }));
+  const guest = connect(server).auth;
+  await ok(guest.signInAnonymously());
   clock.set(29 * 24);
+  await ok(guest.refreshSession());
+  await ok(guest.updateUser({ email: 'guest@example.org' }));
+  await ok(guest.updateUser({ password })); // without a password, it could not have logged in again
   await ok((await logIn(server, email)).auth.signOut({ scope: 'local' })); // purges expired revocations
   assert.equal(await refreshStatus(server, ended.refresh_token), 400);
   await ok(active.auth.refreshSession());
