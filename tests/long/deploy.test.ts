@@ -87,7 +87,7 @@ async function followGuide(t: TestContext, template: string) {
     return machine;
   }
 
-  await p.run(`kalam init --template ${template} app && cp ${root}/build/package/kalamdb_*.deb .`);
+  await p.run(`kalam init --template ${template} app && cp ${root}/build/package/kalamdb_*-debian*_*.deb .`);
   p.write('app/.env', `OPENAI_BASE_URL=${model.url}\nOPENAI_MODEL=small\n`);
   assert.match(await run('sh deploy/release.sh', 1), /Replace app.example.com with your domain/);
   await follow('Configure the project');
