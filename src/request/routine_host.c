@@ -15,6 +15,7 @@
 #include "request/attempt.h"
 #include "request/cross_shard.h"
 #include "request/home.h"
+#include "sql/expr/node.h"
 #include "sql/expr/seq.h"
 #include "sql/exec/trigger_depth.h"
 #include "sql/plan/step.h"
@@ -587,6 +588,24 @@ static bool filters_past_last_row(const struct kl_plan *p) {
            kl_sql_may_write(sel->filter);
 }
 
+/* Returns true if the query has a LIMIT, or takes its locks in a derived table that has one. */
+static bool limits_locks(const struct kl_select *sel) {
+    if (sel->limit != NULL && !(kl_expr__is_const(sel->limit) && sel->limit->value.null)) {
+        return true;
+    }
+    bool does = false;
+    for (size_t i = 0; sel->n_locks == 0 && i < sel->n_steps; i++) {
+        const struct kl_select *inner = sel->steps[i].query;
+        if (inner != NULL && inner->n_locks > 0) {
+            does = limits_locks(inner);
+            if (!does) {
+                break;
+            }
+        }
+    }
+    return does;
+}
+
 enum kl_rc kl__check_unfetched_rows(const struct kl__txn *x, const struct kl__stmt *s, struct kl_err *err) {
     const struct kl__run *r = x->run;
     const struct kl_plan *p = s->bound.plan;
@@ -594,7 +613,8 @@ enum kl_rc kl__check_unfetched_rows(const struct kl__txn *x, const struct kl__st
     if (limit == 0 || r->do_block != NULL || s->step != NULL) {
         return KL_OK;
     }
-    if (kl__plan_locks_rows(p) && count_result_rows(x) > limit) {
+    bool keeps_locks = r->request->block.begun && !r->request->block.implicit && kl__plan_locks_rows(p);
+    if (keeps_locks && count_result_rows(x) > limit && !limits_locks(p->select)) {
         kl_fail(err, KL_E_UNSUPPORTED, "a query that locks rows cannot exceed the driver's row limit of %u", limit);
         kl_err_hint(err, "Add LIMIT to the query, or fetch all rows at once.");
         return KL_E_UNSUPPORTED;

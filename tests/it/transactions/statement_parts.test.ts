@@ -224,10 +224,14 @@ test('a query does not lock rows that the client may never fetch', async () => {
     [sql, 1, 'E 0A000'],
     [sql, 2, 's'],
     [`${sql} LIMIT 1`, 1, 's'],
+    [`${sql} LIMIT 3`, 1, 's'],
+    [`WITH claimed AS (${sql} LIMIT 3) SELECT * FROM claimed`, 1, 's'],
+    [`${sql} LIMIT ALL`, 1, 'E 0A000'],
     [`DECLARE c CURSOR FOR ${sql}`, 0, 'E 0A000'],
   ] as const) {
     await here.rows('BEGIN');
     assert.equal((await here.exec(parse(text), bind(), execute('', limit), sync)).at(-2), expected, text);
     await here.rows('ROLLBACK');
   }
+  assert.equal((await here.exec(parse(sql), bind(), execute('', 1), sync)).at(-2), 's');
 });
