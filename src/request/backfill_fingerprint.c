@@ -8,6 +8,7 @@
 #include "storage/jobs/backfill_record.h"
 
 #include <ctype.h>
+#include <limits.h>
 
 #define EXPORT_TARGET (2ULL << 32) /* every write has this bit too, so that no target is 0 */
 #define HASH_FACTOR 0x9e3779b97f4a7c15ULL
@@ -99,10 +100,17 @@ static bool skips_no_values(const struct kl_plan *p, const struct kl_expr *e) {
     return holds && e->op == KL_EXPR_IS_NOT_NULL;
 }
 
-static bool has_case_or_slot(const struct kl_expr *e, unsigned slot) {
-    bool has = e != NULL && (e->kind == KL_EXPR_KIND_CASE || (e->kind == KL_EXPR_KIND_SLOT && e->index == slot));
+/* Returns true if a node may discard an argument. The functions without `params` include COALESCE, NULLIF, GREATEST
+ * and those that users define. */
+static bool is_choice(const struct kl_expr *e) {
+    return e->kind == KL_EXPR_KIND_CASE || (e->kind == KL_EXPR_KIND_CAST && e->op == KL_EXPR_CAST_TRY) ||
+           (e->kind == KL_EXPR_KIND_CALL && e->flags & KL_EXPR_ROW && e->func->params == NULL);
+}
+
+static bool has_choice_or_slot(const struct kl_expr *e, unsigned slot) {
+    bool has = e != NULL && (is_choice(e) || (e->kind == KL_EXPR_KIND_SLOT && e->index == slot));
     for (size_t i = 0; !has && e != NULL && i < e->n_args; i++) {
-        has = has_case_or_slot(e->args[i], slot);
+        has = has_choice_or_slot(e->args[i], slot);
     }
     return has;
 }
@@ -110,30 +118,35 @@ static bool has_case_or_slot(const struct kl_expr *e, unsigned slot) {
 /* Returns true if an assignment of a simple write may ignore its source in some rows. */
 static bool has_conditional_assignment(const struct kl_plan_dml *dml) {
     for (size_t i = 0; i < dml->n_set; i++) {
-        if (!reads_only(dml->set_exprs[i], dml->set_cols[i]) && has_case_or_slot(dml->set_exprs[i], dml->set_cols[i])) {
+        if (!reads_only(dml->set_exprs[i], dml->set_cols[i]) &&
+            has_choice_or_slot(dml->set_exprs[i], dml->set_cols[i])) {
             return true;
         }
     }
     return false;
 }
 
-/* Returns true if a query has a filter, which may be that of a view. */
+/* Returns true if a query has a filter or a conditional output, which may be that of a view. */
 static bool has_filter(const struct kl_plan *query) {
     bool has = !is_true(query->select->filter);
     for (size_t i = 0; !has && i < query->n_steps; i++) {
         has = !is_true(query->steps[i]->on) || !is_true(query->steps[i]->filter);
+    }
+    for (size_t i = 0; !has && i < query->select->n_output; i++) {
+        has = has_choice_or_slot(query->select->output[i], UINT_MAX);
     }
     return has;
 }
 
 static bool begins_condition(const struct kl_tok *t, struct kl_lexer rest) {
     static const char *const words[] = {"where", "join", "using", "having", "limit", "offset", "fetch", "except",
-        "intersect", "tablesample", "case", "coalesce"};
+        "intersect", "tablesample", "case", "coalesce", "nullif", "greatest", "least", "try_cast", "conflict",
+        "distinct", "group", "filter"};
     for (size_t i = 0; t->kind == KL_TOK_WORD && i < KL_LEN(words); i++) {
         if (kl_slice_ieq_str(t->text, words[i])) {
             struct kl_tok next;
             kl_sql__scan(&rest, &next);
-            return !kl_slice_ieq_str(next.text, "true");
+            return !kl_slice_ieq_str(t->text, "where") || !kl_slice_ieq_str(next.text, "true");
         }
     }
     return false;

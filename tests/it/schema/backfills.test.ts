@@ -123,6 +123,18 @@ for (const script of [
   [fill, fillAll.replace('true', 'fresh IS NULL')],
   [fill, fillAll.replace('= old', '= CASE WHEN id > 1 THEN old END')],
   [fill, fillAll.replace('= old', '= coalesce(fresh, old)')],
+  ...['coalesce(unused, old)', "nullif(old, 'text')", 'greatest(unused, old)'].map((value) => [
+    fill,
+    fillAll.replace('= old', `= ${value}`),
+  ]),
+  [
+    'CREATE FUNCTION pick(s text) RETURNS text LANGUAGE plpgsql AS $$ BEGIN RETURN NULL; END $$',
+    fill,
+    fillAll.replace('= old', '= pick(old)'),
+  ],
+  ...['old FROM t ON CONFLICT DO NOTHING', "nullif(old, 'text') FROM t", 'DISTINCT ON (unused) old FROM t'].map(
+    (rest) => ['INSERT INTO copies SELECT old FROM t', `EXECUTE AS ALL USERS (INSERT INTO copies SELECT ${rest})`],
+  ),
   [fill, fillAll.replace('true', 'id = 9')],
   [fill, fillAll.replace('true', 'id < 1')],
   [fill, fillAll.replace('true', 'unused IS NOT NULL')],
@@ -181,6 +193,8 @@ test('a conditional backfill is released by its exact repetition', async () => {
   for (const [sql, suffix] of [
     ['UPDATE t SET fresh = old WHERE fresh IS NULL', ''],
     ['UPDATE t SET fresh = CASE WHEN id > 0 THEN old END', 'WHERE true'],
+    ['UPDATE t SET fresh = coalesce(unused, old)', 'WHERE true'],
+    ['INSERT INTO copies SELECT old FROM t ON CONFLICT DO NOTHING', ''],
   ] as const) {
     await setUp();
     await db.rows(sql);
