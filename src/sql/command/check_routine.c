@@ -185,18 +185,30 @@ enum kl_rc kl_sql__check_new_function(struct kl_parser *p, const struct kl_funct
 
 #define CALLERS_MAX 256 /* the body is compiled for each call */
 
-static bool yields_user_id(const struct kl_expr *e) {
-    return kl_expr_is_user_id(e->kind == KL_EXPR_KIND_CAST ? e->args[0] : e);
+/* Counts the calls of auth.uid() that can supply the value of e. */
+static size_t count_alternatives(const struct kl_expr *e) {
+    if (!kl_expr_is_user_id(e)) {
+        return 0;
+    }
+    size_t n = 0;
+    for (size_t i = e->has_operand ? 2 : 0; i < e->n_args; i++) {
+        n += count_alternatives(e->args[i]);
+    }
+    return KL_MAX(n, (size_t)1);
 }
 
-/* Sets the bool at `ctx` to whether the first column of the plan's result is auth.uid(). */
+static size_t count_returned(const struct kl_expr *e) {
+    return count_alternatives(e->kind == KL_EXPR_KIND_CAST ? e->args[0] : e);
+}
+
+/* Sets the size_t at `ctx` to the number of calls of auth.uid() that can supply the plan's first column. */
 static enum kl_rc inspect_result(void *ctx, const struct kl_plan *p) {
-    bool *is_user_id = ctx;
+    size_t *n = ctx;
     if (kl_plan_is_dml(p)) {
-        *is_user_id = p->write->n_returning > 0 && yields_user_id(p->write->returning[0]);
+        *n = p->write->n_returning > 0 ? count_returned(p->write->returning[0]) : 0;
     } else {
-        *is_user_id = p->kind == KL_PLAN_SELECT && p->select != NULL && p->select->n_output > 0 &&
-                      yields_user_id(p->select->output[0]);
+        bool has_output = p->kind == KL_PLAN_SELECT && p->select != NULL && p->select->n_output > 0;
+        *n = has_output ? count_returned(p->select->output[0]) : 0;
     }
     return KL_OK;
 }
@@ -219,8 +231,12 @@ static enum kl_rc compile_for_trigger(struct kl_compiler *c, const struct kl_fun
     return KL_E_NOT_FOUND;
 }
 
-/* Returns KL_CALLER_UUID if any call in the body is a UUID, and KL_CALLER_UNKNOWN if no call can be bound. */
-static enum kl_caller_type bind_callers(const struct kl_cat *cat, const char *ns, const struct kl_function *f) {
+struct caller_counts {
+    size_t n_bound, n_uuids;
+};
+
+/* Counts the calls in the body that can be bound, and their conversions to a UUID. */
+static struct caller_counts bind_callers(const struct kl_cat *cat, const char *ns, const struct kl_function *f) {
     const struct kl_session admin = {.role = KL_ROLE_SYSTEM, .actor_role = KL_ROLE_SYSTEM, .ns = kl_slice_str(ns)};
     const struct kl_sql_ctx ctx = {.cat = (struct kl_cat *)cat, .session = &admin, .dialect = KL_DIALECT_POSTGRES};
     __attribute__((cleanup(kl_arena_deinit))) struct kl_arena arena;
@@ -228,11 +244,11 @@ static enum kl_caller_type bind_callers(const struct kl_cat *cat, const char *ns
     struct kl_function_header h;
     kl_arena_init(&arena, 0);
     if (kl_sql_function_header(f->definition, &arena, &h, &ignored) != KL_OK) {
-        return KL_CALLER_UNKNOWN;
+        return (struct caller_counts){0};
     }
 
     /* The binder does not see the conversion of an SQL function's result. */
-    bool is_uuid = false, returns_user_id = false;
+    size_t n_returned = 0;
 
     struct kl_compiler c = {.ctx = &ctx, .ns = ns, .bind_expr = kl_sql__bind_expr, .arena = &arena, .err = &ignored};
     struct kl_uses uses;
@@ -245,20 +261,20 @@ static enum kl_caller_type bind_callers(const struct kl_cat *cat, const char *ns
     for (const struct kl_instruction *in = is_compiled ? c.routine->first : NULL; in != NULL; in = in->next) {
         if (in->exprs == NULL && in->error == NULL && in->sql != NULL && !in->is_dynamic && !in->reads_fields &&
             is_query(in)) {
-            (void)!kl_sql__each_instruction_plan(&c, in, inspect_result, &returns_user_id);
+            (void)!kl_sql__each_instruction_plan(&c, in, inspect_result, &n_returned);
         } else if (in->exprs != NULL && in->error == NULL && in->sql != NULL && in->n_exprs > 0) {
-            returns_user_id = yields_user_id(in->exprs[0]);
+            n_returned = count_returned(in->exprs[0]);
         }
     }
     (void)kl_uses__stop();
 
-    is_uuid |= returns_user_id && strcasecmp(h.result, "uuid") == 0 && kl_slice_eq_str(kl_slice_str(h.language), "sql");
+    bool converts_result = strcasecmp(h.result, "uuid") == 0 && kl_slice_eq_str(kl_slice_str(h.language), "sql");
+    struct caller_counts counts = {uses.n_user_ids, converts_result ? n_returned : 0};
     for (size_t i = 0; i < uses.n_user_ids; i++) {
-        is_uuid |= uses.user_ids[i].is_uuid;
+        counts.n_uuids += uses.user_ids[i].is_uuid;
     }
-    enum kl_caller_type other = uses.n_user_ids > 0 ? KL_CALLER_TEXT : KL_CALLER_UNKNOWN;
     kl_uses_deinit(&uses);
-    return is_uuid ? KL_CALLER_UUID : other;
+    return counts;
 }
 
 /* Consumes *text through its next auth.uid(), even one in a string, and returns that call or an empty slice. */
@@ -297,19 +313,25 @@ enum kl_caller_type kl_sql_caller_type(
     if (n > CALLERS_MAX) {
         return KL_CALLER_UNKNOWN;
     }
-    if (bind_callers(cat, ns, f) != KL_CALLER_UUID) {
+    const struct caller_counts all = bind_callers(cat, ns, f);
+    if (all.n_uuids == 0) {
         return KL_CALLER_TEXT;
     }
 
-    /* The compiler reports no positions in the body, so it receives a copy in which the other calls are NULL. */
+    /* The compiler reports no positions in the body, so it receives a copy in which this call is plain text. The
+     * call is a UUID if that removes a conversion. */
     kl_autofree char *definition = kl_xstrdup(f->definition);
     for (struct kl_slice text = kl_slice_str(definition); n-- > 0;) {
         struct kl_slice call = next_caller(&text);
-        if (n != n_later) {
-            memcpy(memset(definition + (call.ptr - definition), ' ', call.len), "NULL", 4);
+        if (n == n_later) {
+            memcpy(memset(definition + (call.ptr - definition), ' ', call.len), "NULL::text", strlen("NULL::text"));
         }
     }
     struct kl_function copy = *f;
     copy.definition = definition;
-    return bind_callers(cat, ns, &copy);
+    const struct caller_counts others = bind_callers(cat, ns, &copy);
+    if (others.n_uuids < all.n_uuids) {
+        return KL_CALLER_UUID;
+    }
+    return others.n_bound < all.n_bound ? KL_CALLER_TEXT : KL_CALLER_UNKNOWN;
 }

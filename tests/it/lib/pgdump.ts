@@ -29,7 +29,9 @@ const SUPABASE = `CREATE DOMAIN app.recent AS TEXT CHECK (VALUE::DATETIME > '202
   CREATE TRIGGER resign BEFORE UPDATE ON app.chats FOR EACH ROW
     WHEN (new.owner = auth.uid() AND old.name = auth.uid() AND auth.uid() <> old.editor) EXECUTE FUNCTION app.sign();
   CREATE FUNCTION app.mixed(who TEXT DEFAULT auth.uid(), key UUID DEFAULT auth.uid()) RETURNS TEXT LANGUAGE plpgsql AS $$
-    BEGIN PERFORM FROM app.chats WHERE owner = "auth"."uid"() OR name = auth.uid(); RETURN who || auth.uid(); END $$;
+    BEGIN PERFORM FROM app.chats WHERE owner = (SELECT auth.uid()) OR editor = (SELECT auth.uid())
+      OR name = (SELECT auth.uid());
+    PERFORM FROM app.chats WHERE owner = "auth"."uid"() OR name = auth.uid(); RETURN who || auth.uid(); END $$;
   CREATE FUNCTION app.me() RETURNS UUID LANGUAGE sql AS 'SELECT auth.uid()';
   CREATE FUNCTION app.member() RETURNS UUID LANGUAGE sql AS 'SELECT auth.uid() FROM app.chats';
   CREATE FUNCTION app.named() RETURNS UUID LANGUAGE sql AS 'SELECT owner FROM app.chats WHERE name = auth.uid()';
