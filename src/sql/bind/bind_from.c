@@ -5,6 +5,7 @@
  * query only joins, filters and computes expressions, it is *flattened*: its relations and conditions are merged into
  * the enclosing query, and references to its columns are replaced with their expressions. */
 #include "sql/bind/bind_item.h"
+#include "auth/auth.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_rows.h"
 #include "sql/exec/stages.h"
@@ -161,6 +162,15 @@ static enum kl_rc bind_view(
     PgQuery__ParseResult *tree;
     if (p->view_depth == VIEWS_MAX) {
         return kl_fail(p->err, KL_E_INVALID_SQL, "views are nested too deeply (at most %d levels)", VIEWS_MAX);
+    }
+    if (!kl_auth_bypasses_policies_of(to->scope->binder.ctx->session, view) &&
+        strstr(view->view_sql, KL_PRIVATE_COMMENT) != NULL) {
+        kl_fail_at(p->err, KL_E_PERMISSION_DENIED, position,
+            "permission denied for view %s, whose privileges could not be imported", view->qualified.ptr);
+        kl_err_hint(p->err,
+            "To let all users run it with their own privileges, replace it without the comment " KL_PRIVATE_COMMENT
+            ".");
+        return KL_E_PERMISSION_DENIED;
     }
     KL_TRY(kl_planner__charge(p, strlen(view->view_sql)));
     KL_TRY(kl_pg__parse(view->view_sql, false, &tree, p->err));

@@ -1,5 +1,7 @@
 /* Parses COMMENT. Only the comments of tables, views, columns, secondary indexes and routines are stored. */
 #include "sql/command/parse.h"
+#include "catalog/cron_tables.h"
+#include "catalog/pg_relations.h"
 #include "sql/command/name_case.h"
 #include "sql/settings/database.h"
 #include "sql/bind/search_path.h"
@@ -102,6 +104,13 @@ static enum kl_rc take_other_object(struct kl_parser *p, struct kl_alter *a) {
     } else if (kl_sql__take(p, "type") || kl_sql__take(p, "domain")) {
         KL_TRY(kl_sql__take_qualified(p, false, &name));
         exists = kl_cat_user_type(p->ctx->cat, name.ns, name.name) != NULL;
+    } else if (kl_sql__take(p, "extension")) {
+        KL_TRY(kl_sql__take_name(p, &name.name));
+        exists = kl_slice_eq_str(name.name, "plpgsql") ||
+                 (kl_slice_eq_str(name.name, KL_CRON_EXTENSION) && kl_cat_cron_jobs(p->ctx->cat) != NULL);
+        for (size_t i = 0; i < KL_PG_EXTENSIONS; i++) {
+            exists |= kl_slice_eq_str(name.name, kl_pg_extensions[i].name);
+        }
     } else if (p->tok.kind == KL_TOK_WORD) {
         return kl_sql__unsupported_here(p, "COMMENT ON this kind of object", NULL);
     } else {

@@ -111,16 +111,17 @@ static enum kl_rc follow_temporary(struct kl_parser start, struct kl_table_def *
 }
 
 /* Makes the query of a new view independent of the session, and checks it if the session is an import. */
-static enum kl_rc keep_meaning(struct kl_parser *p, struct kl_table_def *def) {
+static enum kl_rc keep_meaning(struct kl_parser *p, struct kl_table_def *def, bool is_invoker) {
     struct kl_slice ns;
     KL_TRY(kl_sql__plan_dup(p->plan, def->ns, &ns, p->err));
     struct kl_table view = {
         .type = KL_TABLE_VIEW, .ns = ns.ptr, .view_ns = def->view_ns.ptr, .n_cols = p->plan->query->select->n_output};
     const struct kl_definition definition = {.kind = KL_DEFINITION_VIEW, .table = &view};
     KL_TRY(kl_definition_keep_meaning(definition, p->ctx->cat, p->plan, &def->view_sql.ptr, p->err));
-    def->view_sql = kl_slice_str(def->view_sql.ptr);
     view.view_sql = def->view_sql.ptr;
-    return kl_sql__check_imported_view(p->ctx, &view, p->err);
+    KL_TRY(kl_sql__import_view(p, &view, is_invoker));
+    def->view_sql = kl_slice_str(view.view_sql);
+    return KL_OK;
 }
 
 enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary) {
@@ -139,6 +140,7 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary) {
     if (p->tok.punct == '(') {
         KL_TRY(kl_sql__take_name_list(p));
     }
+    bool is_invoker = kl_sql__at_word(p, "with");
     KL_TRY(take_options(p));
     KL_TRY(kl_sql__need(p, "as"));
     KL_TRY(check_name(p, &name));
@@ -155,7 +157,7 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary) {
         kl_cat_resolve_namespace(p->ctx->cat, kl_sql_current_namespace(p->ctx->cat, p->ctx->session)), &def->view_ns,
         p->err));
     KL_TRY(follow_temporary(at_name, def, &name));
-    KL_TRY(keep_meaning(p, def));
+    KL_TRY(keep_meaning(p, def, is_invoker));
     return kl_sql__table_label(p, &name, &p->plan->name);
 }
 

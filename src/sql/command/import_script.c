@@ -1,5 +1,7 @@
 /* Implements import_script.h. */
 #include "sql/command/import_script.h"
+#include "sql/bind/stored_text.h"
+#include "sql/command/parse.h"
 #include "sql/depend/depend.h"
 #include "sql/settings/settings.h"
 
@@ -21,7 +23,9 @@ bool kl_session_starts_tables_closed(const struct kl_session *s) {
     return is_import(s) || has_setting(s, "kalam.initial_privileges", "off");
 }
 
-enum kl_rc kl_sql__check_imported_view(const struct kl_sql_ctx *ctx, const struct kl_table *view, struct kl_err *err) {
+enum kl_rc kl_sql__import_view(struct kl_parser *p, struct kl_table *view, bool is_invoker) {
+    const struct kl_sql_ctx *ctx = p->ctx;
+    struct kl_err *err = p->err;
     if (!is_import(ctx->session)) {
         return KL_OK;
     }
@@ -29,11 +33,13 @@ enum kl_rc kl_sql__check_imported_view(const struct kl_sql_ctx *ctx, const struc
     __attribute__((cleanup(kl_uses_deinit))) struct kl_uses uses = {0};
     KL_TRY(kl_definition_uses(&definition, ctx->cat, &uses, err));
 
+    bool reads_table = false;
     for (size_t i = 0; i < uses.n; i++) {
         const struct kl_use *use = &uses.items[i];
         const char *ns = use->kind == KL_USE_FUNCTION ? use->qualifier : "";
         if (use->table != NULL && use->table->type != KL_TABLE_SYSTEM) {
             ns = use->table->ns;
+            reads_table |= use->kind == KL_USE_RELATION;
         }
         if (ns[0] != '\0' && !kl_slice_ieq_str(kl_cat_resolve_namespace(ctx->cat, kl_slice_str(view->ns)), ns)) {
             kl_fail(
@@ -43,5 +49,16 @@ enum kl_rc kl_sql__check_imported_view(const struct kl_sql_ctx *ctx, const struc
             return KL_E_UNSUPPORTED;
         }
     }
-    return KL_OK;
+    if ((is_invoker && reads_table) || strstr(view->view_sql, KL_PRIVATE_COMMENT) != NULL) {
+        return KL_OK;
+    }
+
+    /* The comment follows the first token, because the parser of DDL drops a leading one. */
+    struct kl_parser at;
+    kl_sql__parser_init(&at, NULL, kl_slice_str(view->view_sql), NULL);
+    const char *rest = at.tok.text.ptr + at.tok.text.len;
+    view->view_sql = kl_arena_printf(
+        &p->plan->arena, "%.*s " KL_PRIVATE_COMMENT "%s", (int)(rest - view->view_sql), view->view_sql, rest);
+    p->plan->notice = "users cannot read the view, because its privileges cannot be imported";
+    return view->view_sql != NULL ? KL_OK : kl_sql__no_memory(err);
 }

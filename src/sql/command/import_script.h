@@ -5,10 +5,13 @@
 
 #include "sql/plan/plan.h"
 
+struct kl_parser;
+
 /* Returns true if users have no initial privileges on the tables that the session creates. */
 bool kl_session_starts_tables_closed(const struct kl_session *s);
-/* Rejects a view of such a script if it uses another schema. A view runs with its caller's privileges, except for
- * USAGE on schemas, so only such a view can reveal more than the script grants. */
-enum kl_rc kl_sql__check_imported_view(const struct kl_sql_ctx *ctx, const struct kl_table *view, struct kl_err *err);
+/* Rejects a view of such a script if it uses another schema, because a view needs no USAGE. Adds KL_PRIVATE_COMMENT to
+ * its query if no table's privileges protect it, or if it had its owner's rights. The policies that would change its
+ * result come later in the script. */
+enum kl_rc kl_sql__import_view(struct kl_parser *p, struct kl_table *view, bool is_invoker);
 
 #endif

@@ -171,7 +171,12 @@ test('a script of pg_dump keeps its restrictions', async () => {
   assert.doesNotMatch(await load('public.wallets'), /\b[NE] /);
   await admin.rows(`CREATE SCHEMA vault; CREATE TABLE vault.keys (k TEXT); CREATE TABLE public.audit (k TEXT);
     CREATE POLICY everyone ON public.audit USING (true); CREATE FUNCTION vault.pin() RETURNS int RETURN 1;
-    CREATE VIEW public.audits AS SELECT lower(k), auth.uid() FROM public.audit`);
+    CREATE VIEW public.audits WITH (security_invoker) AS SELECT lower(k), auth.uid() FROM public.audit;
+    CREATE VIEW public.api_key WITH (security_invoker) AS SELECT 'secret' AS k;
+    CREATE VIEW public.own_wallets WITH (security_invoker = 'true') AS SELECT name FROM public.wallets;
+    CREATE VIEW public.all_wallets AS SELECT name FROM public.wallets;
+    COMMENT ON EXTENSION pgcrypto IS 'cryptographic functions'`);
+  await assert.rejects(admin.rows("COMMENT ON EXTENSION missing IS ''"), /does not exist/);
   for (const query of ['SELECT k FROM vault.keys', 'SELECT vault.pin()']) {
     await assert.rejects(admin.rows(`CREATE VIEW public.leak AS ${query}`), /cannot import the privileges/);
   }
@@ -179,6 +184,13 @@ test('a script of pg_dump keeps its restrictions', async () => {
   await admin.rows('CREATE TABLE public.unshared (k TEXT); CREATE POLICY everyone ON public.unshared USING (true)');
   await admin.rows('RESET ALL');
   await ann.fail('SELECT * FROM audits', 'PERMISSION_DENIED');
+  await admin.rows('ALTER TABLE wallets RENAME name TO label; ALTER TABLE wallets RENAME label TO name');
+  for (const view of ['api_key', 'all_wallets']) {
+    await admin.rows(`SELECT * FROM ${view}`);
+    await ann.fail(`SELECT * FROM ${view}`, 'PERMISSION_DENIED', /could not be imported/);
+  }
+  await admin.rows('CREATE OR REPLACE VIEW all_wallets AS SELECT name FROM wallets');
+  await ann.ok('SELECT 1 FROM own_wallets, all_wallets');
   await ann.fail('SELECT * FROM unshared', 'PERMISSION_DENIED');
   await ann.ok("UPDATE wallets SET name = 'a' WHERE credits = 1");
   await ann.fail('UPDATE wallets SET credits = 9 WHERE true', 'PERMISSION_DENIED', /column "credits"/);
