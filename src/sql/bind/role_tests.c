@@ -15,7 +15,8 @@ struct side {
     size_t n, capacity;
     unsigned roles; /* the roles that its literals name */
     bool has_caller;
-    bool has_claimed_role; /* it calls auth.role() */
+    bool has_claimed_role; /* it calls auth.role(), or reads that claim */
+    bool has_claims;       /* it reads the object with all claims */
     bool has_other_string, has_role_pattern;
     bool has_variable;   /* a leaf could have received current_user or a role name elsewhere */
     bool is_transformed; /* a function or cast can change a leaf's value */
@@ -98,10 +99,30 @@ static void add_query(struct side *s, const PgQuery__SelectStmt *q) {
     }
 }
 
+/* Returns true if n, which may be NULL, is this literal with any casts. */
+static bool is_string(const PgQuery__Node *n, const char *text) {
+    while (n != NULL && n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST) {
+        n = n->type_cast->arg;
+    }
+    return n != NULL && n->node_case == PG_QUERY__NODE__NODE_A_CONST && kl_slice_eq_str(string_of(n->a_const), text);
+}
+
+/* Returns true if a JSON operator reads the role from the caller's claims. */
+static bool reads_claimed_role(const PgQuery__AExpr *e) {
+    struct side object = {0};
+    add_value(&object, is_string(e->rexpr, "role") || is_string(e->rexpr, "{role}") ? e->lexpr : NULL);
+    free(object.leaves);
+    return object.has_claims;
+}
+
+/* Adds a call as a leaf, unless it reads a claim or only transforms its argument. */
 static void add_call(struct side *s, PgQuery__Node *n) {
     const PgQuery__FuncCall *f = n->func_call;
     const char *name = last_name(f->funcname, f->n_funcname);
-    bool is_claimed_role = kl_slice_eq_str(kl_sql__func_name(f), "auth.role");
+    const PgQuery__Node *setting = strcmp(name, "current_setting") == 0 && f->n_args > 0 ? f->args[0] : NULL;
+    s->has_claims |= kl_slice_eq_str(kl_sql__func_name(f), "auth.jwt") || is_string(setting, "request.jwt.claims");
+    bool is_claimed_role =
+        kl_slice_eq_str(kl_sql__func_name(f), "auth.role") || is_string(setting, "request.jwt.claim.role");
     bool is_claim = is_claimed_role || strcmp(name, "current_setting") == 0;
     s->has_claimed_role |= is_claimed_role;
     if (IS_ONE_OF(name, "lower", "upper", "btrim", "ltrim", "rtrim", "like_escape", "similar_to_escape", "unnest")) {
@@ -159,6 +180,8 @@ static void add_value(struct side *s, PgQuery__Node *n) {
             add_value(s, n->a_expr->lexpr);
         } else if (!IS_ONE_OF(last_name(n->a_expr->name, n->a_expr->n_name), "->>", "#>>")) { /* these read claims */
             add_leaf(s, n);
+        } else {
+            s->has_claimed_role |= reads_claimed_role(n->a_expr);
         }
         break;
     default:
@@ -252,8 +275,11 @@ bool kl_role_tests_begin(struct kl_role_tests *tests, const char *text) {
     return true;
 }
 
-/* Records a call, or a use of current_user or a role name that no enclosing comparison has classified. */
+/* Records a call, a relation, or a use of current_user or a role name that no enclosing comparison has classified. */
 static void collect(struct kl_role_tests *t, ProtobufCMessage *m) {
+    if (m->descriptor == &pg_query__range_var__descriptor) {
+        kl_map_put(&collected->relations, kl_slice_str(((PgQuery__RangeVar *)m)->relname), collected);
+    }
     if (m->descriptor == &pg_query__func_call__descriptor) {
         const PgQuery__FuncCall *f = (PgQuery__FuncCall *)m;
         const char *name = last_name(f->funcname, f->n_funcname);

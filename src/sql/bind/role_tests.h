@@ -23,6 +23,7 @@ enum kl_role_use {
 struct kl_role_uses {
     unsigned of_caller, of_names; /* sets of enum kl_role_use */
     struct kl_map functions;      /* the unqualified names of the called functions */
+    struct kl_map relations;      /* the same for tables and views */
 };
 /* Makes this thread add the uses in each tree that it parses to `uses`, until it passes NULL. */
 void kl_role_tests_collect(struct kl_role_uses *uses);

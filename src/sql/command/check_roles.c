@@ -21,11 +21,34 @@ static void read_function(const struct kl_sql_ctx *ctx, const struct kl_function
     }
 }
 
-/* Reads the called functions that are not in `done`, and returns false if there are none. A call's search path and
- * argument types are not known yet, so every function of that name counts. */
-static bool read_callees(const struct kl_sql_ctx *ctx, const struct kl_role_uses *uses, const char *skipped,
+/* Returns true if `next`, which may be NULL, is the new definition of function f. */
+static bool replaces_function(
+    const struct kl_parser *p, const struct kl_role_check *next, const char *ns, const struct kl_function *f) {
+    return next != NULL && next->function != NULL && strcmp(f->name, p->plan->routine->name.name) == 0 &&
+           strcmp(ns, p->plan->routine->name.ns) == 0 && strcmp(f->signature, next->function->signature) == 0;
+}
+
+/* Returns true if t is a view that `next`, which may be NULL, does not replace. */
+static bool is_other_view(const struct kl_parser *p, const struct kl_role_check *next, const struct kl_table *t) {
+    return t->type == KL_TABLE_VIEW &&
+           (next == NULL || next->view == NULL || t != kl_cat_table(p->ctx->cat, next->view->ns, next->view->name));
+}
+
+/* Reads the used functions and views that are not in `done`, or returns false if none is left. A call's search path and
+ * argument types are not known yet, so every object of that name counts. */
+static bool read_callees(const struct kl_parser *p, const struct kl_role_uses *uses, const struct kl_role_check *next,
     struct kl_map *done, struct kl_arena *arena) {
+    const struct kl_sql_ctx *ctx = p->ctx;
     bool has_read = false;
+    for (size_t i = 0; uses->relations.count > 0 && i < kl_cat_n_tables(ctx->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(ctx->cat, i);
+        if (is_other_view(p, next, t) && kl_map_get(&uses->relations, kl_slice_str(t->name)) != NULL &&
+            kl_map_put(done, kl_slice(&t, sizeof(t)), done) == NULL) {
+            read_expression(kl_slice_str(t->view_sql));
+            has_read = true;
+        }
+    }
+
     for (size_t i = 0; i < kl_cat_n_namespaces(ctx->cat); i++) {
         const struct kl_namespace *ns = kl_cat_namespace_at(ctx->cat, i);
         const struct kl_functions *list = kl_cat_is_cron_namespace(ctx->cat, ns->name) ? NULL : ns->functions;
@@ -33,7 +56,7 @@ static bool read_callees(const struct kl_sql_ctx *ctx, const struct kl_role_uses
             const struct kl_function *f = &list->all[k];
             const struct kl_slice key = kl_slice(&f, sizeof(f));
             if (kl_map_get(&uses->functions, kl_slice_str(f->name)) == NULL || kl_map_get(done, key) != NULL ||
-                strcmp(f->name, skipped) == 0) {
+                replaces_function(p, next, ns->name, f)) {
                 continue;
             }
 
@@ -53,10 +76,10 @@ static const char *new_name(const struct kl_plan *p) {
     return p->kind == KL_PLAN_ALTER_FUNCTION ? p->routine->function.name : p->routine->name.name;
 }
 
-/* Checks one definition. Sets *ret_has_uses if it or its functions use current_user or a role name. If it calls
- * `replacement`, which may be NULL, that function stands for all those with the name of the plan's routine. */
+/* Checks one definition. Sets *ret_has_uses if it or its functions use current_user or a role name. `next` is
+ * the statement's function or view, which is not in the catalog yet, or NULL. */
 static enum kl_rc check(
-    struct kl_parser *p, struct kl_role_check d, const struct kl_function_header *replacement, bool *ret_has_uses) {
+    struct kl_parser *p, struct kl_role_check d, const struct kl_role_check *next, bool *ret_has_uses) {
     kl_auto_arena arena;
     struct kl_role_uses uses = {0};
     struct kl_map done;
@@ -78,17 +101,22 @@ static enum kl_rc check(
             uses.of_names |= kl_database_roles_in(kl_slice_str(d.trigger->arguments[i])) != 0 ? KL_ROLE_USE_PASSED : 0;
         }
     }
-    const char *replaced = replacement != NULL ? new_name(p->plan) : "";
-    for (bool has_more = true; has_more;) {
-        has_more = read_callees(p->ctx, &uses, replaced, &done, &arena);
-        if (replacement != NULL && kl_map_get(&uses.functions, kl_slice_str(replaced)) != NULL) {
-            read_function(p->ctx, replacement, &arena);
-            replacement = NULL;
-            has_more = true;
+    for (bool has_more = true, is_pending = next != NULL; has_more;) {
+        has_more = read_callees(p, &uses, next, &done, &arena);
+        if (is_pending && next->view != NULL && kl_map_get(&uses.relations, next->view->name) != NULL) {
+            read_expression(kl_slice_str(next->expressions[0]));
+        } else if (is_pending && next->function != NULL &&
+                   kl_map_get(&uses.functions, kl_slice_str(new_name(p->plan))) != NULL) {
+            read_function(p->ctx, next->function, &arena);
+        } else {
+            continue;
         }
+        is_pending = false;
+        has_more = true;
     }
     kl_role_tests_collect(NULL);
     kl_map_deinit(&uses.functions);
+    kl_map_deinit(&uses.relations);
     kl_map_deinit(&done);
     *ret_has_uses = (uses.of_caller | uses.of_names) != 0;
 
@@ -103,12 +131,12 @@ static enum kl_rc check(
     return KL_E_UNSUPPORTED;
 }
 
-/* ---- the callers of a new or replaced function ---- */
+/* ---- the callers of a new or replaced function or view ---- */
 
 struct callers {
     struct kl_parser *parser;
-    const struct kl_function_header *function;
-    struct kl_map names; /* maps the names of that function and its possible callers to themselves */
+    const struct kl_role_check *next;
+    struct kl_map names; /* maps the names of that object and its possible callers to themselves */
 };
 
 static bool may_call(const struct callers *c, const char *sql) {
@@ -122,24 +150,32 @@ static bool may_call(const struct callers *c, const char *sql) {
 }
 
 static enum kl_rc check_caller(const struct callers *c, const char *kind, const char *name, struct kl_role_check d) {
-    enum kl_rc rc = check(c->parser, d, c->function, &(bool){false});
+    enum kl_rc rc = check(c->parser, d, c->next, &(bool){false});
     if (rc != KL_OK) {
-        kl_err_prefix(c->parser->err, "%s \"%s\" calls this function", kind, name);
+        kl_err_prefix(c->parser->err, "%s \"%s\" %s", kind, name,
+            c->next->view != NULL ? "reads this view" : "calls this function");
     }
     return rc;
 }
 
-/* Checks the functions that may call one of c->names and are not in `done`, and adds them to both. */
-static enum kl_rc check_functions(struct callers *c, struct kl_map *done) {
+/* Checks the views and functions that may call one of c->names and are not in `done`, and adds them to both. */
+static enum kl_rc check_callers(struct callers *c, struct kl_map *done) {
     const struct kl_cat *cat = c->parser->ctx->cat;
-    const struct kl_plan_routine *own = c->parser->plan->routine;
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        if (is_other_view(c->parser, c->next, t) && may_call(c, t->view_sql) &&
+            kl_map_put(done, kl_slice(&t, sizeof(t)), done) == NULL) {
+            kl_map_put(&c->names, kl_slice_str(t->name), (void *)t->name);
+            KL_TRY(check_caller(c, "view", t->name, (struct kl_role_check){.expressions = {t->view_sql}}));
+        }
+    }
+
     for (size_t i = 0; i < kl_cat_n_namespaces(cat); i++) {
         const struct kl_namespace *ns = kl_cat_namespace_at(cat, i);
         const struct kl_functions *list = kl_cat_is_cron_namespace(cat, ns->name) ? NULL : ns->functions;
         for (size_t k = 0; list != NULL && k < list->n; k++) {
             const struct kl_function *f = &list->all[k];
-            bool is_replaced = strcmp(f->name, own->name.name) == 0 && strcmp(ns->name, own->name.ns) == 0 &&
-                               strcmp(f->signature, c->function->signature) == 0;
+            bool is_replaced = replaces_function(c->parser, c->next, ns->name, f);
             if (is_replaced || !may_call(c, f->definition) || kl_map_put(done, kl_slice(&f, sizeof(f)), done) != NULL) {
                 continue;
             }
@@ -156,10 +192,13 @@ static enum kl_rc check_functions(struct callers *c, struct kl_map *done) {
     return KL_OK;
 }
 
-/* Checks the view, policies and triggers of a relation that may call one of c->names. */
+/* Checks the constraints, policies and triggers of a relation that may call one of c->names. */
 static enum kl_rc check_relation(const struct callers *c, const struct kl_table *t) {
-    if (t->type == KL_TABLE_VIEW && may_call(c, t->view_sql)) {
-        KL_TRY(check_caller(c, "view", t->name, (struct kl_role_check){.expressions = {t->view_sql}}));
+    for (size_t i = 0; i < t->n_checks; i++) {
+        const struct kl_check *x = &t->checks[i];
+        if (may_call(c, x->expr)) {
+            KL_TRY(check_caller(c, "constraint", x->name, (struct kl_role_check){.expressions = {x->expr}}));
+        }
     }
     for (size_t i = 0; i < t->n_policies; i++) {
         const struct kl_policy *x = &t->policies[i];
@@ -179,18 +218,18 @@ static enum kl_rc check_relation(const struct callers *c, const struct kl_table 
 enum kl_rc kl_sql__check_roles(struct kl_parser *p, struct kl_role_check d) {
     bool has_uses;
     KL_TRY(check(p, d, NULL, &has_uses));
-    if (d.function == NULL || !has_uses) {
+    if ((d.function == NULL && d.view == NULL) || !has_uses) {
         return KL_OK;
     }
 
-    const char *name = new_name(p->plan);
-    struct callers c = {.parser = p, .function = d.function};
+    kl_autofree char *name = d.view != NULL ? kl_xprintf("%.*s", KL_FMT(d.view->name)) : kl_xstrdup(new_name(p->plan));
+    struct callers c = {.parser = p, .next = &d};
     kl_auto_map done = {0};
     kl_map_put(&c.names, kl_slice_str(name), (void *)name);
     enum kl_rc rc = KL_OK;
     for (size_t n_names = 0; rc == KL_OK && n_names < c.names.count;) {
         n_names = c.names.count;
-        rc = check_functions(&c, &done);
+        rc = check_callers(&c, &done);
     }
     for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(p->ctx->cat); i++) {
         rc = check_relation(&c, kl_cat_table_at(p->ctx->cat, i));

@@ -11,9 +11,10 @@ struct kl_role_check {
     const char *expressions[2];
     const struct kl_function_header *function;
     const struct kl_trigger *trigger;
+    const struct kl_table_name *view; /* the view whose query is the first expression */
 };
-/* Checks a definition together with the existing functions that it calls, and a function also with its callers.
- * Returns KL_E_UNSUPPORTED to reject it. */
+/* Checks a definition together with the existing functions and views that it uses. Checks a function or view also
+ * with its callers. Returns KL_E_UNSUPPORTED to reject it. */
 enum kl_rc kl_sql__check_roles(struct kl_parser *p, struct kl_role_check definition);
 
 #endif

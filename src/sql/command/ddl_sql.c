@@ -3,6 +3,7 @@
  * PostgreSQL's parser, so that error positions refer to the whole statement. */
 #include "sql/bind/binder.h"
 
+#include "sql/command/check_roles.h"
 #include "sql/command/parse.h"
 #include "sql/bind/table_expressions.h"
 #include "sql/bind/stored_text.h"
@@ -247,6 +248,7 @@ enum kl_rc kl_sql__validate_check(struct kl_parser *p, const struct kl_table *t,
     const struct kl_definition definition = {.kind = KL_DEFINITION_CHECK, .table = t};
     KL_TRY(kl_definition_keep_meaning(definition, p->ctx->cat, p->plan, &cond->ptr, p->err));
     *cond = kl_slice_str(cond->ptr);
+    KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.expressions = {cond->ptr}}));
 
     struct kl_expr *e;
     const struct kl_stored_ctx ctx = {p->plan->time, p->ctx->cat, p->ctx->session};

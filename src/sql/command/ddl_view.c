@@ -150,7 +150,7 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary) {
             p->err, KL_E_INVALID_SQL, "a view cannot read files; use CREATE TABLE .. AS to store their contents");
     }
     KL_TRY(kl_sql__check_name_list(p, "CREATE VIEW"));
-    KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.expressions = {text.ptr}}));
+    KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.expressions = {text.ptr}, .view = &name}));
     *def = (struct kl_table_def){.ns = name.ns, .name = name.name, .type = KL_TABLE_VIEW, .view_sql = text};
     p->plan->create = def;
     KL_TRY(kl_sql__plan_dup(p->plan,

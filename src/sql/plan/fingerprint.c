@@ -820,12 +820,16 @@ static bool copy_tail_to_rows(struct fingerprinter *s) {
     return true;
 }
 
-/* Returns true if the statement may compare the caller with a role name, which the binder must see as a literal. */
+/* Returns true if the statement may compare the caller with a role name or claim, which must stay a literal. */
 static bool may_test_role(const struct fingerprinter *s) {
     for (size_t i = 0; s->names_caller && i < s->n_vals; i++) {
-        const struct kl_val *v = &s->vals[i];
-        if (v->type == KL_T_TEXT && !v->null &&
-            (kl_database_roles_in(kl_val_slice(v)) != 0 || kl_database_role_is_in_pattern(kl_val_slice(v)))) {
+        if (s->vals[i].type != KL_T_TEXT || s->vals[i].null) {
+            continue;
+        }
+        const struct kl_slice text = kl_val_slice(&s->vals[i]);
+        bool is_claim = kl_slice_eq_str(text, "role") || kl_slice_eq_str(text, "{role}") ||
+                        kl_slice_eq_str(text, "request.jwt.claim.role");
+        if (is_claim || kl_database_roles_in(text) != 0 || kl_database_role_is_in_pattern(text)) {
             return true;
         }
     }

@@ -208,6 +208,40 @@ for (const executor of ['native', 'duckdb']) {
       assert.deepEqual([await text(backend, sql), await text(mallory, sql)], ['backend,true', 'mallory,false']);
     });
 
+    test('current_user cannot meet a role name in a constraint, or through a view or namesake', async () => {
+      const define = (name: string, value: string) =>
+        `CREATE OR REPLACE FUNCTION ${name} RETURNS text LANGUAGE sql IMMUTABLE AS $$ SELECT (${value})::text $$`;
+      await root.all(`CREATE SCHEMA v; CREATE SCHEMA w; ${define('v.client()', "'authenticated'")};
+        ${define('v.banned()', "'x'")}; CREATE TABLE v.checked (n INT, CHECK (current_user <> v.banned()));
+        CREATE VIEW v.clients AS SELECT 'authenticated' AS r; CREATE VIEW v.myself AS SELECT current_user AS u;
+        CREATE VIEW v.later AS SELECT 'x' AS r; CREATE VIEW v.nested AS SELECT r FROM v.later;
+        ${define('v.is_listed()', 'current_user IN (SELECT r FROM v.nested)')};
+        ${define('v.side()', 'current_user')}; ${define('v.side(n int)', "'x'")}; ${define('w.side()', "'x'")};
+        ${define('v.compare()', 'v.side() IN (v.side(1), w.side())')}`);
+      for (const sql of [
+        'CREATE TABLE v.rejected (n INT CHECK (current_user <> v.client()))',
+        'ALTER TABLE v.checked ADD CHECK (current_user <> v.client())',
+        define('v.banned()', "'authenticated'"),
+        define('v.rejected()', 'current_user IN (SELECT r FROM v.clients)'),
+        define('v.rejected()', "SELECT u = 'authenticated' FROM v.myself"),
+        "CREATE OR REPLACE VIEW v.later AS SELECT 'authenticated' AS r",
+        define('v.side(n int)', "'authenticated'"),
+        define('w.side()', "'authenticated'"),
+      ]) {
+        await root.fail(sql, undefined, /comparing current_user with a role name/);
+      }
+      await root.ok(define('v.side()', "'authenticated'"));
+
+      for (const claim of [
+        "auth.jwt() ->> 'role'::text",
+        "(SELECT auth.jwt()) #>> '{role}'",
+        "coalesce(current_setting('request.jwt.claims', true), '{}')::jsonb ->> 'role'",
+        "current_setting('request.jwt.claim.role', true)",
+      ]) {
+        assert.equal(await text(ann, `SELECT ${claim}, current_user = ${claim}`), 'authenticated,true', claim);
+      }
+    });
+
     test('auth.jwt() follows every committed change of the metadata', async () => {
       const level = "auth.jwt() -> 'app_metadata' ->> 'level'";
       const set = (n: string) =>
