@@ -26,6 +26,7 @@ struct job {
     struct kl__restore_run run;
     struct kl_slice ns; /* namespace to restore; empty means the whole database */
     struct kl__restore_list topics, schedules, connectors, reservations;
+    struct kl_map unreserved;            /* the reservations to skip, because their accounts are active or restored */
     struct kl_topic_load *messages;      /* the messages and groups of the topics that this server does not have */
     struct kl__restore_list query_keys;  /* keys of the standing queries that were restored */
     struct kl__restore_list changed;     /* users who must log in again because their role or credentials changed */
@@ -61,10 +62,17 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
     case KL__BACKUP_QUERY:
         list = &j->run.queries;
         break;
-    case KL__BACKUP_USER:
+    case KL__BACKUP_USER: {
+        struct kl_user u;
+        KL_TRY(kl_user_decode(d->name, d->record, &u, err));
+        if (all || u.deleted_us == 0) {
+            const struct kl__reservation r = kl__reservation_of(d->name);
+            kl_map_put(&j->unreserved, kl_slice(&r, sizeof(r)), j);
+        }
         list = &j->run.users;
         wanted = all;
         break;
+    }
     case KL__BACKUP_TOKEN:
         list = &j->run.tokens;
         wanted = all;
@@ -75,7 +83,7 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
         break;
     case KL__BACKUP_RESERVATION:
         list = &j->reservations;
-        wanted = all;
+        wanted = true; /* the rows of any namespace may contain the name */
         break;
     case KL__BACKUP_SCHEDULE:
         list = &j->schedules;
@@ -328,20 +336,15 @@ static enum kl_rc put_reservations(const struct job *j, struct kl_batch *batch, 
     struct kl__reservation r;
     const struct kl_slice key = kl_slice(&r, sizeof(r));
     const struct kl_map_entry *erased;
-    for (size_t it = 0; j->ns.len == 0 && (erased = kl_map_next(&j->run.erased, &it)) != NULL;) {
+    for (size_t it = 0; (erased = kl_map_next(&j->run.erased, &it)) != NULL;) {
         r = kl__reservation_of(kl_slice(erased->key, erased->key_len));
         kl__reservation_put(batch, &r);
     }
 
-    kl_auto_map accounts = {0};
-    for (size_t i = 0; j->reservations.n > 0 && i < j->run.users.n; i++) {
-        r = kl__reservation_of(j->run.users.items[i].name);
-        kl_map_put(&accounts, key, &accounts);
-    }
     for (size_t i = 0; i < j->reservations.n; i++) {
         const struct kl_slice name = j->reservations.items[i].name; /* '#' and the digest */
         KL_TRY(kl__reservation_parse(kl_slice_from(name, name.len > 0), &r, err));
-        if (kl_map_get(&accounts, key) == NULL) {
+        if (kl_map_get(&j->unreserved, key) == NULL) {
             kl__reservation_put(batch, &r);
         }
     }
@@ -573,6 +576,7 @@ static enum kl_rc run_restore(struct kl_engine *e, struct kl__job *job, struct k
     free(j.query_keys.items);
     free(j.schedules.items);
     free(j.reservations.items);
+    kl_map_deinit(&j.unreserved);
     free(j.connectors.items);
     free(j.changed.items);
     free(j.displaced.items);
