@@ -16,6 +16,7 @@
 #include "storage/jobs/jobs.h"
 #include "storage/scan/storages.h"
 #include "storage/rpc/group_requests.h"
+#include "storage/writer/closed_tables.h"
 #include "system/system_internal.h"
 #include "topic_log/topic_log.h"
 
@@ -784,6 +785,20 @@ static void check_erasures(struct checker *l) {
     kl_map_deinit(&k.reported);
 }
 
+/* Reports the tables that a restore has left closed, even if its job no longer exists. */
+static void check_closed_tables(struct checker *l) {
+    for (size_t i = 0; i < kl_cat_n_tables(l->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(l->cat, i);
+        if (kl__table_is_closed(l->engine, t) && !kl__job_is_active(l->engine, KL__RESTORE_KEY)) {
+            kl_buf_printf(&l->message,
+                "Table %s is closed, and its backups fail, until you repeat its restore or drop it", t->qualified.ptr);
+            kl_buf_puts(&l->page, "jobs");
+            kl_buf_puts(&l->sql, "SELECT * FROM system.jobs WHERE job_type LIKE 'restore%'");
+            report(l, KL_PROBLEM_JOB_FAILED, t->qualified, t->updated_us);
+        }
+    }
+}
+
 /* ---- entry points ---- */
 
 void kl_engine_note_hidden_client(struct kl_engine *e) { e->modules->hidden_client_us = kl_clock_wall_us(); }
@@ -802,6 +817,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
     if (kl__owns_global_data(e)) {
         check_backups(&l, backup_us);
         check_erasures(&l);
+        check_closed_tables(&l);
         (void)kl__cron_each_job(e, l.cat, check_scheduled_job, &l, &(struct kl_err){0});
     }
     check_majority(&l);

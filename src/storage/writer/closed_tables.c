@@ -38,7 +38,7 @@ enum kl_rc kl__check_not_closed(struct kl_engine *e, const struct kl_table *t, s
     }
     kl_fail(err, KL_E_PERMISSION_DENIED, "table %s is closed until a restore has removed the rows of erased users",
         t->qualified.ptr);
-    kl_err_hint(err, "Wait for the restore, or repeat it if it has failed.");
+    kl_err_hint(err, "Wait for the restore, or repeat it if it has failed. You can also drop the table.");
     return KL_E_PERMISSION_DENIED;
 }
 
@@ -46,6 +46,11 @@ enum kl_rc kl__check_plan_not_closed(struct kl_engine *e, const struct kl_plan *
     if (p == NULL) {
         return KL_OK;
     }
+    /* These could open the table, or report its values in an error. */
+    if (p->kind == KL_PLAN_ALTER_TABLE || p->kind == KL_PLAN_CREATE_INDEX) {
+        KL_TRY(kl__check_not_closed(e, p->table, err));
+    }
+
     bool reads_rows =
         kl_plan_is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_COPY_TO || p->kind == KL_PLAN_SUBSCRIBE;
     const struct kl_table *t;
