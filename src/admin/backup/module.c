@@ -38,6 +38,7 @@ const struct kl__module kl__backups_module = {
         {
             {kl__schedules_poll, POLL_MS, POLL_MS, KL__ON_LEADER},
             {kl__log_readers_poll, POLL_MS, POLL_MS, KL__ON_LEADER},
+            {kl__scrub_poll, POLL_MS, POLL_MS, KL__ON_LEADER},
             {kl__receipts_poll, POLL_MS, POLL_MS, KL__ON_ALL_NODES},
             {kl__backup_snapshot_expire, EXPIRE_MS, EXPIRE_MS, KL__ON_ALL_NODES},
         },

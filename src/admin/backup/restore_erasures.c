@@ -17,8 +17,10 @@
 #include <unistd.h>
 
 #define POLL_MS 20
-#define BUSY_MS 1000   /* delay of a scrub job that waits for other jobs */
-#define RETRY_MS 30000 /* delay of a scrub job after an error */
+#define BUSY_MS 1000       /* delay of a scrub job that waits for other jobs */
+#define OUTAGE_MS 10000    /* delay of a scrub job that waits for a node or an erasure */
+#define RETRY_MIN_MS 30000 /* limits of the delay of a scrub job after an error */
+#define RETRY_MAX_MS 3600000
 #define WAIT_MS 120000 /* time limit for the cleanup of loaded tables, and for the readers of obsolete files */
 
 static enum kl_rc add_if_blocked(void *blocked, const struct kl__erasure *receipt) {
@@ -223,6 +225,59 @@ enum kl_rc kl__restore_scrub(struct kl__restore_run *run, struct kl_err *err) {
     return kl__erase_notes(&x, err);
 }
 
+/* ---- the records of pending scrubs ---- */
+
+static const char pending_prefix[] = {KL_META_RESTORED, '!'};
+
+static struct kl_slice pending_key(const struct kl__restore_run *run, struct kl_buf *out) {
+    kl_buf_append(out, pending_prefix, sizeof(pending_prefix));
+    kl_buf_puts(out, kl__job_id(run->job));
+    return kl_buf_view(out);
+}
+
+static bool has_pending(struct kl_engine *e, struct kl_slice prefix) {
+    const struct kl_iter_options options = {.cf = KL_CF_META, .prefix = prefix};
+    return kl__is_sharded(e) && kl__owns_global_data(e) &&
+           kl_kv_has(e->options.store, &options, &(struct kl_err){0}) == KL_OK;
+}
+
+/* Stops at the newest unfinished scrub job, and stores its creation time. */
+static enum kl_rc find_scrub(void *ret_created_us, const struct kl__job_view *job) {
+    if (job->finished_us != 0 || strcmp(job->type, kl__scrub_kind.name) != 0) {
+        return KL_OK;
+    }
+    *(int64_t *)ret_created_us = job->created_us;
+    return KL_E_END;
+}
+
+static bool has_scrub_job(struct kl_engine *e) { return kl__jobs_each(e->jobs, find_scrub, &(int64_t){0}) == KL_E_END; }
+
+void kl__scrub_put_pending(const struct kl__restore_run *run, struct kl_batch *batch) {
+    if (kl__is_sharded(run->engine)) {
+        kl_auto_buf key = {0};
+        kl_batch_put(batch, KL_CF_META, pending_key(run, &key), KL_S("\x01"));
+    }
+}
+
+void kl__scrub_delete_pending(const struct kl__restore_run *run) {
+    struct kl_engine *e = run->engine;
+    kl_auto_buf key = {0};
+    if (!e->stopping && !e->follows && has_pending(e, pending_key(run, &key)) && !has_scrub_job(e)) {
+        kl_auto_batch *batch = kl_batch_new(e->options.store);
+        kl_batch_del(batch, KL_CF_META, kl_buf_view(&key));
+        (void)!kl__commit_batch(e, KL_SHARD_SHARED, batch, &(struct kl_err){0}); /* a failure causes an extra scrub */
+    }
+}
+
+void kl__scrub_poll(struct kl_engine *e) {
+    /* The records are read twice, because a job may start or end between the checks. */
+    const struct kl_slice all = kl_slice(pending_prefix, sizeof(pending_prefix));
+    if (has_pending(e, all) && e->sharding->suspension == KL__NOT_SUSPENDED && kl__jobs_are_loaded(e->jobs) &&
+        !kl__job_is_active(e, KL__RESTORE_KEY) && !has_scrub_job(e) && has_pending(e, all)) {
+        (void)!kl__scrub_submit(e, &(struct kl_err){0}); /* the next poll retries */
+    }
+}
+
 /* ---- the job that scrubs after a failure ---- */
 
 /* Adds a note's deletion to the batch. */
@@ -235,29 +290,60 @@ static enum kl_rc find_unfinished(void *ctx, const struct kl__erasure *x) {
     return x->state != KL__ERASURE_DONE ? KL_E_END : KL_OK;
 }
 
-/* Scrubs all files, and deletes the notes that restores have left. Returns KL_E_AGAIN to wait for other jobs. */
-static enum kl_rc try_scrub(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
-    /* The notes are read first, so that none belongs to a restore or erasure that starts after the checks. */
+static bool has_offline_node(struct kl_engine *e) {
+    if (e->cluster == NULL) {
+        return false;
+    }
+    struct kl__peers peers;
+    kl__peers_status(e, &peers);
+    return !peers.all_present || kl__any_group_blocks_scrub(e);
+}
+
+/* Scrubs all files, and deletes the notes and records that restores have left. If it fails before the scrub because it
+ * must wait, it replaces *delay_ms. */
+static enum kl_rc try_scrub(struct kl_engine *e, struct kl__job *job, int64_t *delay_ms, struct kl_err *err) {
+    if (has_offline_node(e)) {
+        *delay_ms = OUTAGE_MS;
+        return kl_fail(err, KL_E_AGAIN, "a server is offline");
+    }
+
+    /* These are read first, so that none belongs to a restore or erasure that starts after the checks. */
     kl_auto_batch *deletions = kl_batch_new(e->options.store);
     KL_TRY(kl__notes_each(e, NULL, delete_note, deletions, err));
+    const struct kl_iter_options pending = {
+        .cf = KL_CF_META, .prefix = kl_slice(pending_prefix, sizeof(pending_prefix))};
+    struct kl_iter *it = kl_iter_new(e->options.store, &pending);
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        kl_batch_del(deletions, KL_CF_META, kl_iter_key(it));
+    }
+    KL_TRY(kl_iter_end(it, KL_OK, err));
+
     if (kl__job_is_active(e, KL__RESTORE_KEY) || kl__jobs_each(e->jobs, find_cleanup, NULL) == KL_E_END) {
-        return KL_E_AGAIN;
+        *delay_ms = BUSY_MS;
+        return kl_fail(err, KL_E_AGAIN, "a restore or its cleanup is in progress");
     }
     enum kl_rc rc = kl__erasures_each(e, find_unfinished, NULL, err);
+    if (rc == KL_E_END) {
+        *delay_ms = OUTAGE_MS;
+        return kl_fail(err, KL_E_AGAIN, "an erasure is in progress");
+    }
+    KL_TRY(rc);
     KL_TRY(scrub_files(e, job, err));
-    KL_TRY(rc == KL_E_END ? kl_fail(err, KL_E_EXEC, "an erasure is in progress") : rc);
     return kl__commit_batch(e, KL_SHARD_SHARED, deletions, err);
 }
 
 static enum kl_rc run_scrub(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
-    enum kl_rc rc = try_scrub(e, job, err);
-    if (rc == KL_OK) {
+    /* A delay that equals the job's age doubles with each failure, and survives a restart. */
+    int64_t created_us = 0;
+    (void)!kl__jobs_each(e->jobs, find_scrub, &created_us);
+    int64_t delay_ms = KL_MAX((kl_clock_wall_us() - created_us) / 1000, RETRY_MIN_MS);
+    if (try_scrub(e, job, &delay_ms, err) == KL_OK) {
         kl__job_set_message(job, "Scrubbed the files of a restore");
         return KL_OK;
     }
     KL_TRY(kl_deadline_check(&(struct kl_deadline){.cancelled = kl__job_stop(job)}, err));
-    kl__job_set_message(job, "Waiting: %s", rc == KL_E_AGAIN ? "a restore or its cleanup is in progress" : err->msg);
-    kl__job_defer(job, rc == KL_E_AGAIN ? BUSY_MS : RETRY_MS);
+    kl__job_set_message(job, "Waiting: %s", err->msg);
+    kl__job_defer(job, KL_MIN(delay_ms, RETRY_MAX_MS));
     kl_err_clear(err);
     return KL_OK;
 }

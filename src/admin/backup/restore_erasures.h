@@ -27,6 +27,18 @@ enum kl_rc kl__restore_scrub(struct kl__restore_run *run, struct kl_err *err);
 enum kl_rc kl__scrub_submit(struct kl_engine *e, struct kl_err *err);
 extern const struct kl__job_kind kl__scrub_kind;
 
+/* A recovery of group 0 loses its jobs. With sharding, a global record therefore marks each unscrubbed load:
+ *
+ *   key     KL_META_RESTORED u8 | '!' | job id
+ *   value   version u8 (1) */
+
+/* Adds the run's record to the batch that precedes its load. */
+void kl__scrub_put_pending(const struct kl__restore_run *run, struct kl_batch *batch);
+/* Deletes the record of a run that has ended, unless a scrub job or another run will do so. Blocks. */
+void kl__scrub_delete_pending(const struct kl__restore_run *run);
+/* Submits a scrub job if a record has no job. Runs on the leader's background thread. */
+void kl__scrub_poll(struct kl_engine *e);
+
 /* ---- restoring in place (restore_filter.c) ---- */
 struct kl__row_filter {
     struct kl_table *target;

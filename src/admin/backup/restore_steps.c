@@ -143,6 +143,7 @@ static enum kl_rc op_begin(struct kl__ddl_change *c, struct kl_err *err) {
         }
     }
     kl__restore_mark(run, c->batch, LOAD_PART, false);
+    kl__scrub_put_pending(run, c->batch);
     if (kl__restore_needs_records(run)) {
         KL_TRY(kl_cat_allocate_ids(catalog, 1, &run->staging_id, err));
         kl__cleanup_record(c->batch, run->staging_id);
@@ -553,6 +554,7 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     if (rc != KL_OK) {
         scrub_after_failure(run);
     }
+    kl__scrub_delete_pending(run);
     kl__restore_deinit(run);
     return rc;
 }

@@ -156,12 +156,14 @@ static enum kl_rc put_lost_shards(
  * finished, the feed of the old history, and requests to delete files that are now in use. */
 static void delete_outdated_records(struct kl_batch *b) {
     static const enum kl_meta_kind kinds[] = {KL_META_LOGIN, KL_META_MAIL_TOKEN, KL_META_JOB, KL_META_TASK_STATE,
-        KL_META_WALK, KL_META_ALL_USERS, KL_META_RESTORED, KL_META_REBALANCE, KL_META_FEED};
+        KL_META_WALK, KL_META_ALL_USERS, KL_META_REBALANCE, KL_META_FEED};
     static const char garbage[] = {KL_META_GARBAGE, 0, KL_SHARD_USER0};
+    static const char markers[][2] = {{KL_META_RESTORED, 'A'}, {KL_META_RESTORED, 'Z' + 1}}; /* those of the jobs */
     for (size_t i = 0; i < KL_LEN(kinds); i++) {
         kl__delete_records(b, kinds[i]);
     }
     kl_batch_del_range(b, KL_CF_META, kl_slice(garbage, 1), kl_slice(garbage, sizeof(garbage)));
+    kl_batch_del_range(b, KL_CF_META, kl_slice(markers[0], 2), kl_slice(markers[1], 2));
 }
 
 enum kl_rc kl__recopy_finish(

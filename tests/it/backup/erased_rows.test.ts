@@ -1,12 +1,14 @@
 // Tests that a restore shows the SHARED rows of an erased user to no client, and leaves them in no file.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { randomBytes, randomUUID } from 'node:crypto';
+import { createHash, randomBytes, randomUUID } from 'node:crypto';
+import { rmSync } from 'node:fs';
 import { Auth, createClient } from '@kalamdb/client';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob, flush } from '../lib/cold.js';
 import { erase } from '../lib/erasure.js';
 import { filesWith } from '../lib/files.js';
+import { recoverNode, start } from '../lib/group_recovery.js';
 import { startGroups, stopGroups } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
@@ -14,6 +16,7 @@ import { cleanEnv, cliBinary, makeTempDir, Server } from '../lib/server.js';
 import { untilCurrent } from '../lib/standing.js';
 import { test } from '../lib/test.js';
 import { Watcher } from '../lib/watcher.js';
+import { soon } from '../lib/webhooks.js';
 import { Socket } from '../lib/ws.js';
 
 const [ann, noise] = [randomUUID(), randomBytes(4096)];
@@ -93,10 +96,18 @@ test('restores hide and scrub erased rows, also after a failure', async (t) => {
     await ben.fail(sql, 'PERMISSION_DENIED');
     await root.fail(sql, 'PERMISSION_DENIED');
   }
-  for (const sql of [`CREATE TABLE leak AS ${posts}`, 'DO $$ BEGIN PERFORM 1 FROM c.posts; END $$']) {
+  for (const sql of [
+    `CREATE TABLE leak AS ${posts}`,
+    'DO $$ BEGIN PERFORM 1 FROM c.posts; END $$',
+    'ALTER TABLE c.posts SET ACCESS LEVEL PUBLIC',
+    'ALTER TABLE c.posts ALTER body TYPE INT USING body::int',
+    'CREATE UNIQUE INDEX ON c.posts (body)',
+  ]) {
     await root.fail(sql, 'PERMISSION_DENIED', /is closed/);
   }
   await assert.rejects(run(root, `BACKUP DATABASE TO '${backup}-closed'`), /is closed/);
+  const closed = "SELECT subject FROM system.problems WHERE message LIKE 'Table % is closed%'";
+  assert.deepEqual(await root.rows(closed), [['c.posts']]);
   const live = await Socket.open(root);
   live.subscribe('s', 'SELECT id, body FROM c.posts');
   await live.find((m) => JSON.stringify(m).includes('"error"'));
@@ -105,6 +116,7 @@ test('restores hide and scrub erased rows, also after a failure', async (t) => {
   assert.deepEqual(await messages(root), before);
 
   await restoreAll(root, backup, [server]);
+  assert.deepEqual(await root.rows(closed), []);
   assert.deepEqual(await ben.rows('SELECT c.peek(), max(body) FROM c.bodies'), [['public', 'public']]);
 });
 
@@ -137,6 +149,46 @@ test('a backup, and then a dump, reserve an erased name on other servers', async
   const service = await third.createUser('backend', 'service');
   await third.root().ok('ALTER USER backend CREATEROLE');
   await service.fail(`CREATE USER ${'a'.repeat(64)} RESERVED DIGEST`, 'PERMISSION_DENIED');
+});
+
+test('the restore of one namespace reserves erased and dropped names', async (t) => {
+  const [first, second] = await Promise.all([Server.start(), Server.start()]);
+  t.after(() => Promise.all([first.stop(), second.stop()]));
+  const backup = `${makeTempDir()}/all`;
+  await first
+    .root()
+    .all('CREATE SCHEMA app; CREATE USER active; CREATE USER leaver; CREATE USER dropped; DROP USER dropped');
+  await erase(first.root(), 'leaver');
+  await run(first.root(), `BACKUP DATABASE TO '${backup}'`);
+  await run(second.root(), `RESTORE DATABASE app FROM '${backup}'`);
+  for (const name of ['leaver', 'dropped']) await second.root().fail(`CREATE USER ${name}`, undefined, /erased user/);
+  await second.root().ok('CREATE USER active');
+});
+
+test('a rebuilt group 0 keeps reserved names, closed tables and pending scrubs', { tier: 'long' }, async (t) => {
+  const { cluster, zero, one, root } = await start(t, 3, 'restore.erase:1');
+  const backup = await setUp(root);
+  await root.ok(`CREATE USER '${createHash('sha256').update('leaver').digest('hex')}' RESERVED DIGEST`);
+  const address = String(await one.root().value('SELECT rpc_addr FROM system.cluster WHERE is_self'));
+  const leader = await findLeader(cluster.groups[1]);
+  const absent = cluster.groups[1].find((node) => node !== leader && node !== one)!;
+  await absent.kill(); // keeps the scrub job waiting
+  await run(root, `RESTORE DATABASE c FROM '${backup}'`, 'failed');
+  await soon(() => one.root().fail(posts, 'PERMISSION_DENIED', /is closed/));
+  await zero.kill();
+  await absent.start();
+
+  rmSync(zero.dataDir, { recursive: true });
+  zero.arm('');
+  await recoverNode(zero, '--from', address);
+  await soon(() => root.fail(posts, 'PERMISSION_DENIED', /is closed/));
+  await soon(() => root.fail('CREATE USER leaver', undefined, /erased user/));
+  const scrubs = "SELECT status FROM system.jobs WHERE job_type = 'scrub'";
+  await soon(async () => assert.deepEqual(await root.rows(scrubs), [['completed']]));
+  await run(root, `RESTORE DATABASE c FROM '${backup}'`);
+  assert.deepEqual(await root.rows(posts), remaining);
+  assert.deepEqual(filesWithNoise(cluster.groups.flat()), []);
+  assert.deepEqual(await root.rows(scrubs), [['completed']]);
 });
 
 test('a job scrubs the rows that a failed restore has loaded', async (t) => {
@@ -210,6 +262,8 @@ test('a node that was offline during a restore is scrubbed when it returns', { t
   const backup = await setUp(root);
   await absent.kill();
   await assert.rejects(run(root, `RESTORE DATABASE c FROM '${backup}'`), /until the job scrub completes/);
+  const state = "SELECT message FROM system.jobs WHERE job_type = 'scrub'";
+  await eventually(async () => assert.equal(await root.value(state), 'Waiting: a server is offline'));
   await absent.start();
   const id = await root.value("SELECT job_id FROM system.jobs WHERE job_type = 'scrub'");
   assert.equal((await awaitJob(root, String(id), 90_000)).status, 'completed');
