@@ -353,6 +353,12 @@ enum kl_rc kl__backfill_note_query(
     return sources.n > 0 ? store_partial(r, sources, err) : KL_OK;
 }
 
+enum kl_rc kl__backfill_note_rejected(
+    struct kl__run *r, const struct kl_routine *routine, const struct kl_plan *p, struct kl_err *err) {
+    KL_TRY(kl__backfill_note(r, p, err));
+    return routine != NULL ? kl__backfill_note_query(r, routine, p, err) : KL_OK;
+}
+
 /* ---- statements over all users ---- */
 
 enum kl_rc kl__backfill_begin_job(const struct kl__run *r, int64_t number, struct kl_err *err) {
@@ -426,7 +432,8 @@ static bool list_ended(const struct kl__run *r, bool may_block, struct kl__backf
         if (!s->all_users || !(is_alone ? writes_or_exports(r, p) : kl_plan_is_dml(p))) {
             continue;
         }
-        if (is_alone && kl__has_other_groups(r->engine) && kl__write_reach(s) == KL__REACH_ALL) {
+        bool is_job = is_alone && r->rc != KL_E_CROSS_SHARD && kl__write_reach(s) == KL__REACH_ALL;
+        if (is_job && kl__has_other_groups(r->engine)) {
             continue; /* its job manages the records */
         }
         AUTO_BACKFILLS sources = {0};
@@ -449,7 +456,7 @@ bool kl__backfill_has_ended(const struct kl__run *r) {
     }
     AUTO_BACKFILLS list = {0};
     list_ended(r, false, &list);
-    return list.n > 0 || r->committing_backfills != NULL;
+    return list.n > 0 || r->committing_backfills != NULL || r->rc == KL_E_CROSS_SHARD;
 }
 
 enum kl_rc kl__backfill_end(struct kl__run *r, struct kl_err *err) {
@@ -457,6 +464,11 @@ enum kl_rc kl__backfill_end(struct kl__run *r, struct kl_err *err) {
     r->committing_backfills = NULL;
     if (committing != NULL && r->open == NULL) {
         return r->rc == KL_OK ? kl__backfills_delete(r->engine, committing, &r->ctx.until, err) : KL_OK;
+    }
+
+    const struct kl__stmt *s = &r->stmts[r->current];
+    if (r->rc == KL_E_CROSS_SHARD && s->is_bound) {
+        KL_TRY(kl__backfill_note_rejected(r, r->do_block != NULL ? r->do_routine : NULL, s->bound.plan, err));
     }
 
     AUTO_BACKFILLS list = {0};

@@ -17,13 +17,17 @@ enum kl_rc kl__backfill_note(struct kl__run *r, const struct kl_plan *p, struct 
 /* Does the same for a query of a routine, if the routine or its calling statement may write the result. */
 enum kl_rc kl__backfill_note_query(
     struct kl__run *r, const struct kl_routine *routine, const struct kl_plan *p, struct kl_err *err);
+/* Does both for a plan that sharding has rejected, after which a script may run the drop. `routine` may be NULL. */
+enum kl_rc kl__backfill_note_rejected(
+    struct kl__run *r, const struct kl_routine *routine, const struct kl_plan *p, struct kl_err *err);
 /* Calls kl__migration_check, and records a rejected or temporary copy, after which a script may run the drop. */
 enum kl_rc kl__backfill_check_migration(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
 /* Records the write of a job over all users, which deletes the records when it succeeds. */
 enum kl_rc kl__backfill_begin_job(const struct kl__run *r, int64_t number, struct kl_err *err);
 /* Saves the backfills of r->open for kl__backfill_end, which runs after the transaction has been freed. */
 void kl__backfill_prepare_commit(struct kl__run *r);
-/* Returns true if the statement or transaction that has ended with r->rc contains a backfill over all users. */
+/* Returns true if the statement or transaction that has ended with r->rc contains a backfill over all users, or if
+ * sharding has rejected it. */
 bool kl__backfill_has_ended(const struct kl__run *r);
 /* Deletes the records of those backfills if they are committed, and otherwise stores them. */
 enum kl_rc kl__backfill_end(struct kl__run *r, struct kl_err *err);

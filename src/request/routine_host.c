@@ -181,7 +181,12 @@ static enum kl_rc open_tables(struct nested *n, const struct kl_plan *p, struct 
         }
         return fits_writer(r, p) ? KL_OK : KL_E_NEEDS_POOL;
     }
-    KL_TRY(kl__footprint_add_plan(r, p, err));
+
+    enum kl_rc rc = kl__footprint_add_plan(r, p, err);
+    if (rc != KL_OK) {
+        KL_TRY(kl__backfill_note_rejected(r, n->frame->routine, p, err));
+        return rc;
+    }
     KL_TRY(kl__run_check_routine_plan(r, p, err));
     return kl__txn_open_plan(n->txn->ws, r->ctx.session->user, p, err);
 }
