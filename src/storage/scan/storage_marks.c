@@ -5,36 +5,16 @@
  * its files is found in the directory, or if it has no known files. This happens only once, because a record in the
  * store lists each marked storage.
  *
- * In a cluster, each node also marks its own directory when it opens the storage (storages.c).
- *
- *   Key:    KL_META_STORAGE_MARK u8 | id
- *   Value:  version u8 (1) */
+ * In a cluster, each node also marks its own directory when it opens the storage (storages.c), unless several Raft
+ * groups share the directory. */
 #include "storage/scan/storages.h"
 #include "storage/writer/shard_map.h"
 
-#include <stdio.h>
-
 #define TARGET "storage"
-#define KEY_BYTES 80
 #define RECORD_BYTES ((size_t)64 << 20)
 /* Maximum number of segment files to look for when verifying a storage's directory; one is not enough, because some
  * files may have been lost. */
 #define TRIES_MAX 100
-
-static struct kl_slice record_key(struct kl_slice id, char key[KEY_BYTES]) {
-    int n = snprintf(key, KEY_BYTES, "%c%.*s", KL_META_STORAGE_MARK, KL_FMT(id));
-    KL_ASSERT(n < KEY_BYTES);
-    return kl_slice(key, (size_t)n);
-}
-
-void kl__storage_set_marked(struct kl_batch *b, struct kl_slice id, bool is_marked) {
-    char key[KEY_BYTES];
-    if (is_marked) {
-        kl_batch_put(b, KL_CF_META, record_key(id, key), KL_S("\x01"));
-    } else {
-        kl_batch_del(b, KL_CF_META, record_key(id, key));
-    }
-}
 
 /* ---- verifying a storage's directory ---- */
 
@@ -116,17 +96,6 @@ static enum kl_rc mark_storage(struct kl_engine *e, const char *id, struct kl_er
     return kl__awaited_end(&r.awaited, kl__cmd_post(&r.awaited.cmd), err);
 }
 
-static bool was_marked(struct kl_engine *e, const char *id) {
-    struct kl_pinned found;
-    char key[KEY_BYTES];
-    bool marked =
-        kl_kv_get(e->options.store, NULL, KL_CF_META, record_key(kl_slice_str(id), key), &found, NULL) == KL_OK;
-    if (marked) {
-        kl_pinned_release(&found);
-    }
-    return marked;
-}
-
 void kl__storages_mark(struct kl_engine *e) {
     if (!kl__owns_global_data(e)) {
         return;
@@ -137,7 +106,8 @@ void kl__storages_mark(struct kl_engine *e) {
         struct kl_err err;
         bool is_filesystem = kl__storage_is_directory(e, s) && kl__storage_base(e, s) != NULL;
         kl_err_clear(&err);
-        if (is_filesystem && !was_marked(e, s->id) && mark_storage(e, s->id, &err) != KL_OK && !e->stopping) {
+        if (is_filesystem && !kl__storage_was_marked(e, s->id) && mark_storage(e, s->id, &err) != KL_OK &&
+            !e->stopping) {
             kl_log_warn(TARGET, "storage \"%s\" cannot be used yet: %s", s->id, err.msg);
         }
     }

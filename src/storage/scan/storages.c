@@ -11,6 +11,7 @@
 #include <stdlib.h>
 
 #define ATTEMPTS 5
+#define KEY_BYTES 80
 
 struct kl__open_storage {
     struct kl__open_storage *next; /* this and all following fields are protected by the registry's lock */
@@ -33,6 +34,37 @@ struct kl__archive {
     struct claim *claims; /* list of the paths that threads are writing or removing; protected by lock */
     struct kl_map pinned; /* see pinned_paths.h; protected by lock */
 };
+
+/* ---- the records of storages that have a marker file (storage_marks.c) ----
+ *
+ *   Key:    KL_META_STORAGE_MARK u8 | id
+ *   Value:  version u8 (1) */
+
+static struct kl_slice record_key(struct kl_slice id, char key[KEY_BYTES]) {
+    int n = snprintf(key, KEY_BYTES, "%c%.*s", KL_META_STORAGE_MARK, KL_FMT(id));
+    KL_ASSERT(n < KEY_BYTES);
+    return kl_slice(key, (size_t)n);
+}
+
+void kl__storage_set_marked(struct kl_batch *b, struct kl_slice id, bool is_marked) {
+    char key[KEY_BYTES];
+    if (is_marked) {
+        kl_batch_put(b, KL_CF_META, record_key(id, key), KL_S("\x01"));
+    } else {
+        kl_batch_del(b, KL_CF_META, record_key(id, key));
+    }
+}
+
+bool kl__storage_was_marked(struct kl_engine *e, const char *id) {
+    struct kl_pinned found;
+    char key[KEY_BYTES];
+    bool marked =
+        kl_kv_get(e->options.store, NULL, KL_CF_META, record_key(kl_slice_str(id), key), &found, NULL) == KL_OK;
+    if (marked) {
+        kl_pinned_release(&found);
+    }
+    return marked;
+}
 
 /* ---- opening storages ---- */
 
@@ -101,6 +133,10 @@ static bool mark_node_directory(struct kl_engine *e, const struct kl_storage *s,
     if (e->options.data_dir == NULL || e->writers == NULL) {
         return false;
     }
+    if (kl__has_other_groups(e) && kl__storage_was_marked(e, s->id)) {
+        return true; /* all nodes share the directory, so a missing marker means that it is not mounted here */
+    }
+
     /* Ignore the creation time of the storage `local`, because a newly added node has a different creation time for
      * that storage until the node restarts. */
     int64_t created_us = strcmp(s->id, "local") == 0 ? 0 : s->created_us;

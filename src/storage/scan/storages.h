@@ -33,6 +33,8 @@ void kl__storages_mark(struct kl_engine *e);
 /* Records in the write batch that the storage has a marker file, or deletes that record when the storage is dropped.
  * Use the batch that commits the corresponding change. */
 void kl__storage_set_marked(struct kl_batch *b, struct kl_slice id, bool is_marked);
+/* Returns true if that record exists. Any thread. */
+bool kl__storage_was_marked(struct kl_engine *e, const char *id);
 
 /* Creates an empty list of unreachable storages (storage_health.c). Free it with kl__storage_health_free. */
 struct kl__storage_health *kl__storage_health_new(void);
