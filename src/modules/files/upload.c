@@ -13,6 +13,7 @@
 #include "txn/dml/dml.h"
 #include "storage/quota/quota.h"
 #include "storage/scan/replicas.h"
+#include "storage/scan/user_records.h"
 #include "storage/rpc/owner_key.h"
 #include "modules/users/users.h"
 
@@ -487,6 +488,47 @@ static enum kl_rc apply_forget(struct kl__cmd *c, struct kl__writer *w, struct k
     return KL_OK;
 }
 
+/* Removes those files of the upload that no row has referenced. Blocks. */
+static enum kl_rc forget_files(struct kl_engine *e, const struct kl_upload *x, struct kl_err *err) {
+    struct forget f = {.upload = x};
+    kl__awaited_init(&f.awaited, e, x->scope.shard, apply_forget);
+    return kl__awaited_end(&f.awaited, kl__cmd_post(&f.awaited.cmd), err);
+}
+
+/* Runs forget_files for the former owner of a shard: user | table u32 | file id i64. */
+static enum kl_rc serve_forget(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct kl_reader in;
+    kl_reader_init(&in, request);
+    const struct kl_slice user = kl_read_lstr(&in);
+    uint32_t table = kl_read_le32(&in);
+    struct kl_file_column_record file = {.id = (int64_t)kl_read_le64(&in)};
+    in.failed |= user.len == 0 || user.len > KL_USER_ID_MAX || file.id <= 0 || file.id >= KL_DOCUMENT_ID_MIN;
+    KL_TRY(kl__check_read(&in, err));
+
+    const struct kl_upload x = {.scope = kl__user_scope(e, user), .table = table, .files = &file, .n_files = 1};
+    KL_TRY(forget_files(e, &x, err));
+    kl__timer_run_now(e, kl__files_collect_garbage);
+    return KL_OK;
+}
+
+const struct kl_peer_source kl__file_forget_service = {.kind = "file-forget", .handle = serve_forget};
+
+/* Works like forget_files after the records have moved with the user's shard. */
+static enum kl_rc forget_moved_files(struct kl_engine *e, const struct kl_upload *x, struct kl_err *err) {
+    for (size_t i = 0; i < x->n_files; i++) {
+        kl_auto_buf request = {0};
+        kl_auto_buf response = {0};
+        kl_buf_lstr(&request, x->scope.user);
+        kl_buf_le32(&request, x->table);
+        kl_buf_le64(&request, (uint64_t)x->files[i].id);
+        KL_TRY(
+            kl__request_from_owner(e, x->scope.shard, &kl__file_forget_service, kl_buf_view(&request), &response, err));
+    }
+    return KL_OK;
+}
+
 /* Reads a file's record after the statement, to find out whether a row references the file and whether its path has
  * changed. Returns KL_E_NOT_FOUND if the record no longer exists. */
 static enum kl_rc read_file_state(struct kl_engine *e, const struct kl_upload *x, const struct kl_file_column_record *f,
@@ -513,15 +555,18 @@ void kl_engine_upload_end(struct kl_engine *e, struct kl_upload *x) {
         if (read_file_state(e, x, &x->files[i], &is_referenced, &moved) == KL_OK) {
             any_unreferenced = any_unreferenced || !is_referenced;
             garbage = garbage || moved;
+        } else if (kl__has_other_groups(e)) {
+            any_unreferenced = true; /* the record may have moved with its shard */
         }
     }
-    if (any_unreferenced) {
-        struct forget f = {.upload = x};
-        kl__awaited_init(&f.awaited, e, x->scope.shard, apply_forget);
-        if (kl__awaited_end(&f.awaited, kl__cmd_post(&f.awaited.cmd), &err) != KL_OK) {
-            kl_log_warn("files",
-                "could not remove the files of a failed statement; they remain until the next startup: %s", err.msg);
-        }
+
+    enum kl_rc rc = any_unreferenced ? forget_files(e, x, &err) : KL_OK;
+    if (rc == KL_E_WRONG_GROUP) {
+        rc = forget_moved_files(e, x, &err);
+    }
+    if (rc != KL_OK) {
+        kl_log_warn("files", "could not remove the files of a failed statement; they remain until the next startup: %s",
+            err.msg);
     }
     if (any_unreferenced || garbage) {
         kl__timer_run_now(e, kl__garbage_tick);
