@@ -119,11 +119,11 @@ static void on_cancel(struct kl_net__request *r) { kl_mcp_cancel(&r->mcp->reques
 
 static void read_message(struct kl_net__request *r) { r->mcp->need = kl_mcp_read(&r->mcp->request); }
 
-/* Starts the call in its user's Raft group. If a tool turns out to write global data, group 0 runs the call again, and
+/* Starts the call in its user's Raft group. If a tool turns out to need group 0, that group runs the call again, and
  * logs it in the user's group. */
 static void start_message(struct kl_net__request *r) {
     struct kl_net__mcp *d = r->mcp;
-    bool may_be_global = d->need == KL_MCP_WRITES && r->forwarded && kl__owns_global_data(kl_net__engine(r));
+    bool may_be_global = d->need != KL_MCP_WAITS && r->forwarded && kl__owns_global_data(kl_net__engine(r));
     if (d->need != KL_MCP_COMPLETE && !may_be_global && !kl_net__check_user_group(r, r->session.user)) {
         return;
     }
