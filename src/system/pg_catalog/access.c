@@ -1,5 +1,6 @@
 /* Maps KalamDB's roles and policies to PostgreSQL's privileges, and determines which table sizes a caller may see. */
 #include "auth/privilege.h"
+#include "storage/rpc/routing.h"
 #include "system/pg_catalog/internal.h"
 
 static bool has_policy(const struct kl_session *s, const struct kl_table *t, unsigned command) {
@@ -64,6 +65,10 @@ enum kl_rc kl__pg_measure(struct kl__pg_catalog *c, struct kl_table *t, struct k
     }
     KL_TRY(kl_deadline_check(c->until, err));
     KL_TRY(kl__partition_measure(c->engine, t, c->session->user, &size, err));
+    if (kl__is_sharded(c->engine) && !kl_table_is_shared(t) &&
+        kl__group_of_user(c->engine, c->session->user) != kl__own_group(c->engine)) {
+        return KL_OK; /* the size is unknown, because another Raft group has the partition */
+    }
     *ret = (struct kl__pg_size){(int64_t)(size.hot_rows + size.cold_rows), (int64_t)(size.hot_bytes + size.cold_bytes)};
     return KL_OK;
 }
