@@ -105,6 +105,41 @@ test('DROP COLUMN releases the files of rows in other groups', async () => {
   await eventually(async () => assert.equal(await status(), 404), 60_000);
 });
 
+test('an upload that a move interrupts leaves no second file', async () => {
+  await root.ok('CREATE USER TABLE a.scans (f FILE)');
+  await move(0);
+  const uploads = () => ann.rows("SELECT uploads FROM system.user_stats WHERE table_name = 'scans'");
+  const sql = "INSERT INTO a.scans SELECT FILE('f') WHERE pg_sleep(0.5)::text IS DISTINCT FROM 'x'";
+  const upload = uploadOk(ann, sql, { f: 'content' });
+  await eventually(async () =>
+    assert.ok((await root.rows('SELECT user_id FROM system.queries')).flat().includes('ann')),
+  );
+  await move(1);
+  await upload;
+  assert.deepEqual(await uploads(), [['1']]);
+});
+
+test("reltuples is unknown after the user's shard has left the connection's group", async () => {
+  await move(0);
+  const wire = await Wire.connect(zero, { user: 'ann', password: PASSWORD });
+  const sql = "SELECT reltuples FROM pg_class WHERE oid = 'a.scans'::regclass";
+  assert.equal(await wire.value(sql), '1');
+  await move(1);
+  assert.equal(await wire.value(sql), '-1');
+  wire.close();
+});
+
+test('an agent in another group can query what only group 0 has', async () => {
+  const boss = await zero.createUser('overseer', 'dba');
+  const own = await shardOf(root, 'overseer');
+  await root.ok(`CLUSTER MOVE SHARD ${own} TO GROUP 1`);
+  for (const [i, node] of [zero, one].entries()) {
+    const agent = await Agent.create(through(node, boss), `agent${i}`);
+    await agent.ok('query', { sql: 'SELECT count(*) FROM system.sessions' });
+  }
+  if (own !== shard) await root.ok(`CLUSTER MOVE SHARD ${own} TO GROUP 0`);
+});
+
 test("an agent's watch follows its user's shard", async () => {
   const agent = await Agent.create(ann);
   const sql = 'SELECT id FROM a.old';

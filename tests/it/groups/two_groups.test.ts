@@ -1,16 +1,17 @@
 // Tests the operations that involve both group 0 and a user's group, also while one of them is unavailable. Ann's shard
 // is in group 1.
 import assert from 'node:assert/strict';
+import { mkdirSync, readdirSync, renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before } from 'node:test';
 import { CLOSE, Streams } from '../lib/durable.js';
-import { download, reference, uploadOk } from '../lib/files.js';
+import { download, reference, upload, uploadOk } from '../lib/files.js';
 import { type Sharded, startGroups, stopGroups, through, untilActive } from '../lib/groups.js';
 import type { Client, Reply } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
-import { build, type Server } from '../lib/server.js';
+import { build, makeStorageDir, type Server } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
 import { PASSWORD, query, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
@@ -56,6 +57,39 @@ describe('two groups', { concurrency: false }, () => {
       INSERT INTO a.u (body) VALUES (currval('a.s_id_seq')::text) RETURNING body;
       INSERT INTO a.s (id) VALUES (lastval() + 50) RETURNING id`);
     assert.deepEqual([results[2].rows, results[3].rows], [[['8']], [[51]]]);
+  });
+
+  test('a backfill that sharding rejects prevents the drop of its source', async () => {
+    const root = zero.root();
+    const fill = 'UPDATE a.b SET fresh = old WHERE true';
+    await root.all(`CREATE USER TABLE a.b (old TEXT, fresh TEXT);
+      CREATE FUNCTION a.fill() RETURNS INT LANGUAGE plpgsql AS $$ BEGIN ${fill}; RETURN 1; END $$`);
+    await ann.ok("INSERT INTO a.b VALUES ('text')");
+    for (const sql of [
+      `EXECUTE AS ALL USERS (${fill} RETURNING fresh)`,
+      `BEGIN; ALTER TABLE a.b ADD c TEXT; ${fill}; COMMIT`,
+      'BEGIN; ALTER TABLE a.b ADD c TEXT; SELECT a.fill() + 1; COMMIT',
+      `BEGIN; DELETE FROM a.s WHERE id = 0; ${fill}; COMMIT`,
+      `DO $$ BEGIN ALTER TABLE a.b ADD c TEXT; ${fill}; END $$`,
+      `DO $$ BEGIN ALTER TABLE a.b ADD c TEXT; IF EXISTS (SELECT FROM a.b) THEN ${fill}; END IF; END $$`,
+    ]) {
+      await root.fail(sql, 'CROSS_SHARD');
+      await root.fail(`ALTER TABLE a.b DROP old -- after ${sql}`, undefined, /has not covered all users/);
+      await root.ok('ALTER TABLE a.b DISMISS BACKFILL');
+    }
+  });
+
+  test('a group does not write below the mount point of a storage that it has never used', async () => {
+    const disk = join(makeStorageDir(), 'disk');
+    await zero.root().all(`CREATE STORAGE disk TYPE filesystem BASE_DIRECTORY '${disk}';
+      CREATE USER TABLE a.far (f FILE) WITH (STORAGE_ID = 'disk')`);
+    const insert = () => upload(ann, "INSERT INTO a.far VALUES (FILE('f'))", { f: 'content' });
+    renameSync(disk, `${disk}.away`);
+    mkdirSync(disk);
+    assert.equal((await insert()).status, 'error');
+    assert.deepEqual(readdirSync(disk), []);
+    renameSync(`${disk}.away`, disk);
+    await eventually(async () => assert.equal((await insert()).status, 'success'));
   });
 
   test('a repeated function call does not commit again in the other group', async () => {
