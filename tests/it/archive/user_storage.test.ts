@@ -27,7 +27,7 @@ describe("a user's storage", { concurrency: false }, () => {
   const rows = (client: Client) => client.rows('SELECT id, v FROM h.own ORDER BY id');
 
   before(async () => {
-    server = await Server.start();
+    server = await Server.start({ config: { 'jobs.max_retries': 10 } }); // a flush must outlast slow restarts
     root = server.root();
     [ann, bob] = [await server.createUser('ann'), await server.createUser('bob')];
     await root.all(
@@ -171,7 +171,8 @@ describe("a user's storage", { concurrency: false }, () => {
     rmdirSync(disk);
     renameSync(unmounted, disk);
     await server.start();
-    assert.equal((await awaitJob(root, job)).status, 'completed');
+    const ended = await awaitJob(root, job);
+    assert.equal(ended.status, 'completed', JSON.stringify(ended));
     assert.deepEqual(await bob.rows("SELECT id, v FROM h.far WHERE v <> '' ORDER BY id"), [
       [1, 'one'],
       [2, 'two'],

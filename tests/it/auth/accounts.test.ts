@@ -7,10 +7,11 @@ import { connect } from 'node:net';
 import { join } from 'node:path';
 import { after, before } from 'node:test';
 import { gzipSync } from 'node:zlib';
+import { groupOf } from '../lib/groups.js';
 import { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server, cleanEnv, makeTempDir, serverBinary } from '../lib/server.js';
-import { describe, test } from '../lib/test.js';
+import { describe, hasMovingShards, test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 const password = 'Long-Enough-7!';
@@ -299,7 +300,9 @@ test('/health reports success only after root can log in', async () => {
 });
 
 // EXECUTE AS USER itself is tested in tests/sql/users.slt.
-test('a bound service account cannot access other users through SQL, files, subscriptions or topics', async () => {
+test('a bound service account cannot access other users through SQL, files, subscriptions or topics', {
+  pausesMoves: true,
+}, async () => {
   await root.all(`CREATE USER 'acme-1'; CREATE USER 'other';
     CREATE USER 'acme' PASSWORD '${password}' ROLE 'service' FOR 'acme-%';
     CREATE TOPIC ac.log; ALTER TOPIC ac.log ADD SOURCE ac.t ON INSERT`);
@@ -315,7 +318,7 @@ test('a bound service account cannot access other users through SQL, files, subs
   assert.equal((await file('other')).status, 403);
   assert.equal((await file('acme-1')).status, 404);
 
-  const socket = await Socket.open(acme);
+  const socket = await Socket.open(acme, hasMovingShards ? { path: `/g/${await groupOf(root, 'acme-1')}/v1/ws` } : {});
   const follow = (id: string, user: string) =>
     socket.send({
       type: 'subscribe',

@@ -185,7 +185,7 @@ test('every entry point in the definitions of the API has a probe', () => {
   assert.deepEqual(deriveEntryPoints().sort(), Object.keys(DESCRIBED).sort());
 });
 
-test('a single server matches or rejects each entry point', async (t) => {
+test('a single server matches or rejects each entry point', { singleGroup: 'server internals' }, async (t) => {
   const server = await Server.start({ config: { ...CONFIG, 'auth.allow_signup': true } });
   t.after(() => server.stop());
   const ann = await prepare(server);

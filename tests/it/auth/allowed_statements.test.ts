@@ -4,7 +4,7 @@ import { after, before } from 'node:test';
 import type { Client, Reply, Row } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
-import { test } from '../lib/test.js';
+import { hasMovingShards, test } from '../lib/test.js';
 
 const UNLISTED = /not an allowed statement \(security.user_statements\)/;
 let server: Server, root: Client, ann: Client;
@@ -112,7 +112,9 @@ test('a user receives no row or notice from work that is rolled back', async () 
     await assertHidden(await send(ann, request(0, 1, 0), headers), /division by zero/i);
     await assertHidden(await send(ann, request(1, 2 << 20, 0), headers), /exceeds/);
     await assertHidden(await send(ann, { sql: 'SELECT guess()', read_only: true }, headers), /read.only/);
-    await assertHidden(await send(ann, { sql: 'BEGIN; SELECT guess()' }, headers), /transaction/);
+    // With sharding, a key that was rejected for a function call cannot be used again.
+    const rejected = hasMovingShards && headers === key ? { 'idempotency-key': 'rejected' } : headers;
+    await assertHidden(await send(ann, { sql: 'BEGIN; SELECT guess()' }, rejected), /transaction/);
 
     const killed = send(ann, request(1, 1, 20), headers);
     await untilRunning(1);

@@ -50,7 +50,7 @@ describe('with email confirmation', () => {
   let server: Server;
   let root: Client;
   let hours = 0;
-  const advanceMinutes = (minutes: number) => clock.set((hours += minutes / 60));
+  const advanceMinutes = (minutes: number) => clock.advanceTo((hours += minutes / 60), server);
   before(async () => {
     server = await Server.start({ config: open, env: clock.env });
     root = server.root();
@@ -89,14 +89,12 @@ describe('with email confirmation', () => {
     assert.deepEqual([user.id, user.role, user.email, user.is_anonymous], [mail.user_id, 'user', email, undefined]);
   });
 
-  test("an attacker's sign-up neither blocks an address nor sets its password", {
-    singleGroup: 'clock jump',
-  }, async () => {
+  test("an attacker's sign-up neither blocks an address nor sets its password", async () => {
     const email = 'victim@example.org';
     await authOk(server, 'signup', { email, password: another });
     await authOk(server, 'signup', { email });
     const token = await lastToken(server, email);
-    advanceMinutes(2);
+    await advanceMinutes(2);
     await authOk(server, 'signup', { email, password: another });
     assert.equal((await callAuth(server, 'confirm', { token })).http, 400);
     await authFails(callAuth(server, 'confirm', { token, password: 'short' }), 400, 'weak_password');
@@ -131,9 +129,7 @@ describe('with email confirmation', () => {
     assert.equal(await confirm(wrong, bearer(owner.access_token)), owner.user.id);
   });
 
-  test('an anonymous user who repeats a sign-up confirms any of the emails with the latest password', {
-    singleGroup: 'clock jump',
-  }, async () => {
+  test('an anonymous user who repeats a sign-up confirms any of the emails with the latest password', async () => {
     for (const [minutes, opened] of [
       [0, 0],
       [2, 0],
@@ -142,7 +138,7 @@ describe('with email confirmation', () => {
       const [guest, email] = [await authOk(server, 'anonymous'), `repeat-${minutes}-${opened}@example.org`];
       for (const given of [another, password, undefined]) {
         await authOk(server, 'signup', { email, password: given }, bearer(guest.access_token));
-        advanceMinutes(minutes);
+        await advanceMinutes(minutes);
       }
       const { token } = (await mailsTo(server, email))[opened];
       assert.equal((await authOk(server, 'confirm', { token, password })).user.id, guest.user.id, email);
@@ -155,7 +151,7 @@ describe('with email confirmation', () => {
       const [guest, rival] = [await authOk(server, 'anonymous'), await authOk(server, 'anonymous')];
       await authOk(server, 'signup', { email, password: another }, bearer(guest.access_token));
       const token = await lastToken(server, email);
-      advanceMinutes(minutes);
+      await advanceMinutes(minutes);
       await authOk(server, 'signup', { email, password }, bearer(rival.access_token));
       const { user } = await authOk(server, 'confirm', { token, password });
       assert.ok(![guest.user.id, rival.user.id].includes(user.id), email);
@@ -248,13 +244,13 @@ describe('with email confirmation', () => {
     await signUp(email);
     const first = await resetToken(email);
     assert.equal(await resetToken(email), first);
-    advanceMinutes(2);
+    await advanceMinutes(2);
     const second = await resetToken(email);
     await authOk(server, 'reset', { token: first, password });
     await authFails(callAuth(server, 'reset', { token: second, password }), 400, 'invalid_token');
     const unused = await resetToken(email);
     await authOk(server, 'signup', { email: 'late@example.org', password });
-    advanceMinutes(61);
+    await advanceMinutes(61);
     await authFails(callAuth(server, 'reset', { token: unused, password }), 400, 'invalid_token');
     await authFails(
       callAuth(server, 'confirm', { token: await lastToken(server, 'late@example.org'), password }),
@@ -262,7 +258,7 @@ describe('with email confirmation', () => {
       'invalid_token',
     );
     const third = await resetToken(email);
-    advanceMinutes(59);
+    await advanceMinutes(59);
     await authOk(server, 'reset', { token: third, password });
   });
 
@@ -289,7 +285,7 @@ describe('with email confirmation', () => {
       await authOk(server, 'recover', { email });
       assert.deepEqual(await mailsTo(server, email), []);
     }
-    advanceMinutes(2);
+    await advanceMinutes(2);
     await authOk(server, 'signup', { email: 'boss@example.org', password: another });
     assert.deepEqual(await mailsTo(server, 'boss@example.org'), []);
     assert.match((await signUp('guest@example.org')).user.id, UUID); // signing up creates a separate account

@@ -3,12 +3,13 @@ import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before, describe } from 'node:test';
 import { promisify } from 'node:util';
 import { download, filesBelow, reference, uploadFails, sha256, storedName, uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { cleanEnv, cliBinary, Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 const png = Buffer.from('89504e470d0a1a0a0000000d49484452', 'hex');
 let server: Server;
@@ -178,7 +179,9 @@ describe('files', { concurrency: false }, () => {
     assert.equal(await alice.value('SELECT note FROM f.docs WHERE id = 20'), 'FILE("x")');
   });
 
-  test('identical content is stored once, and a new directory starts when one is full', async () => {
+  test('identical content is stored once, and a new directory starts when one is full', {
+    pausesMoves: true,
+  }, async () => {
     const dir = storage('user/bob/f/docs');
     await Promise.all(
       Array.from({ length: 6 }, (_, i) =>

@@ -5,7 +5,7 @@ import { randomUUID } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before } from 'node:test';
-import { checkData, awaitJob, flush } from '../lib/cold.js';
+import { checkData, checkServer, awaitJob, flush } from '../lib/cold.js';
 import {
   download,
   filesBelow,
@@ -173,10 +173,10 @@ describe('files and their rows', { concurrency: false }, () => {
     await eventually(async () => assert.equal(await text(ann, b, 'f.kept'), '404'));
     assert.equal(await text(ann, await reference(ann, 'SELECT a FROM f.kept'), 'f.kept'), 'a stays');
     await server.stop();
-    assert.match(checkData(server.dataDir), /no problems found/);
+    for (const node of server.nodes) assert.match(checkServer(node), /no problems found/);
     const [name] = stored('ann').filter((f) => f.includes('-a.'));
     writeFileSync(join(server.dataDir, 'storage/user/ann', name!), 'changed');
-    assert.match(checkData(server.dataDir), /does not match its recorded size or checksum/);
+    assert.match(server.nodes.map(checkServer).join(), /does not match its recorded size or checksum/);
     await server.start();
   });
 });

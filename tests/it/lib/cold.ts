@@ -14,6 +14,12 @@ export function checkData(dir: string, more: Record<string, string> = {}): strin
   return spawnSync(serverBinary, ['--check', '--data', dir], { encoding: 'utf8', env }).stdout.trim();
 }
 
+/** Works like checkData, but with the server's configuration, which may locate its files elsewhere. */
+export function checkServer({ dir, dataDir }: { dir: string; dataDir: string }): string {
+  const args = ['--config', `${dir}/server.toml`, '--check', '--data', dataDir];
+  return spawnSync(serverBinary, args, { encoding: 'utf8' }).stdout.trim();
+}
+
 /** Runs `kalamdb-server --verify-backup`, with the keyring if the harness has set one. */
 export function verifyBackup(path: string, cwd = '/') {
   const keyring = keyringOf(path, cwd),

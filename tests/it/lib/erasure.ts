@@ -33,8 +33,8 @@ export async function erase(root: Client, user: string) {
   return untilErased(root, user);
 }
 
-/** Returns the deleted, changed and kept rows of each table, according to EXPLAIN DROP USER. */
+/** Returns the deleted, changed and kept rows of each table that EXPLAIN DROP USER can count. */
 export async function preview(root: Client, user: string): Promise<Record<string, number[]>> {
-  const rows = await root.rows(`EXPLAIN DROP USER '${user}'`);
+  const rows = (await root.rows(`EXPLAIN DROP USER '${user}'`)).filter(([, deleted]) => deleted !== null);
   return Object.fromEntries(rows.map((row) => [row[0], row.slice(1, 4).map(Number)]));
 }

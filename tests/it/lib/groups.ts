@@ -99,3 +99,9 @@ export const through = (node: Server, client: Client) =>
     () => client.token,
     client.user,
   );
+
+/** Returns the group that owns a user's shard, which is 0 without sharding. */
+export async function groupOf(root: Client, user: string): Promise<number> {
+  const sql = 'SELECT group_id FROM system.users LEFT JOIN system.shards USING (shard_id) WHERE user_id = $1';
+  return Number(await root.value(sql, [user]));
+}

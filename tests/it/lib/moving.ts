@@ -22,6 +22,14 @@ const MOVABLE = `SELECT DISTINCT shard_id, group_id FROM system.users JOIN syste
 const webSockets = new Set<Socket>();
 const currentMoves = new Set<Promise<unknown>>();
 let transactionsBegun = 0;
+let pauses = 0;
+
+/** Waits for the current moves, and prevents new ones until the returned function is called. */
+export async function pauseMoves(): Promise<() => void> {
+  pauses++;
+  await Promise.allSettled(currentMoves);
+  return () => void pauses--;
+}
 
 function mustAwaitMoves(socket: Socket, data: Buffer | string): boolean {
   const text = data.slice(0, 4096).toString();
@@ -63,7 +71,7 @@ class Mover implements Companion {
 
   constructor(
     private readonly zero: Server,
-    private readonly one: Server,
+    readonly one: Server,
     private readonly storage: string,
   ) {}
 
@@ -108,7 +116,7 @@ class Mover implements Companion {
       if (resuming.length > 0 && performance.now() - movedAt < LONG_PAUSE_MS) {
         continue;
       }
-      if (shards.length > 0 && transactionsBegun === begun && webSockets.size === 0) {
+      if (shards.length > 0 && transactionsBegun === begun && webSockets.size === 0 && pauses === 0) {
         const [shard, group] = shards[turn % shards.length];
         const move = moveShard(root, shard, 1 - Number(group)).catch(() => undefined); // a job can prevent it
         currentMoves.add(move);

@@ -149,6 +149,8 @@ export function cleanEnv(dir: string, more: Record<string, string> = {}): NodeJS
 
 /** Something that stops and starts together with a server. */
 export interface Companion {
+  /** The server of group 1. */
+  readonly one: Server;
   configure(config: Config): void;
   /** Starts the companion, and calls `launch` to start the server. */
   start(launch: () => Promise<void>): Promise<void>;
@@ -198,6 +200,10 @@ export class Server {
     return server;
   }
 
+  /** This server and, in the jobs `moving/`, the hidden one. Either may have a user's data or connection. */
+  get nodes(): Server[] {
+    return this.companion ? [this, this.companion.one] : [this];
+  }
   get dataDir(): string {
     return this.options.dataDir ?? join(this.dir, 'data');
   }

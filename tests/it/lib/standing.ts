@@ -24,10 +24,8 @@ export class Listener {
   constructor(
     public client: Client,
     private readonly topic: string,
-    offset = 0,
-  ) {
-    this.offsets.set(0, offset);
-  }
+    private toSkip = 0, // number of initial messages to ignore
+  ) {}
 
   /** Consumes and returns the messages that were published since the last call. */
   async poll(): Promise<QueryMessage[]> {
@@ -40,6 +38,7 @@ export class Listener {
         for (const m of messages) {
           const { _query, ...row } = JSON.parse(m.payload as string) as Row;
           this.offsets.set(partition, Number(m.offset) + 1);
+          if (this.toSkip-- > 0) continue;
           all.push(this.apply({ op: m.op, user: m.user_id ?? '', query: _query, key: m.key, row } as QueryMessage));
         }
       }

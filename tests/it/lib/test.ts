@@ -3,6 +3,9 @@
 import * as node from 'node:test';
 import { long, quick } from './random.js';
 
+/** True in the jobs `moving/`. */
+export const hasMovingShards = process.env.KL_IT_GROUPS === '2';
+
 /** The reasons why a test cannot run on two groups whose shards keep moving. See docs/operating/scale-out.md. */
 type SingleGroupReason =
   | 'wide transaction' // A transaction spans users, or a user and SHARED tables or DDL.
@@ -20,10 +23,12 @@ export interface Options extends node.TestOptions {
   tier?: 'slow' | 'long';
   /** Omits the test from the jobs `moving/`. */
   singleGroup?: SingleGroupReason;
+  /** In the jobs `moving/`, the shards stay in their current groups during the test. Not for suites. */
+  pausesMoves?: boolean;
 }
 
 function belongsToRun({ tier, singleGroup }: Options): boolean {
-  if (singleGroup !== undefined && process.env.KL_IT_GROUPS === '2') {
+  if (singleGroup !== undefined && hasMovingShards) {
     return false;
   }
   return tier === undefined || (tier === 'slow' ? !quick : long);
@@ -35,7 +40,12 @@ type Arguments<Body> = [Body] | [Options, Body];
 export function test(name: string, ...rest: Arguments<(t: node.TestContext) => unknown>): void {
   const [options, body] = rest.length === 2 ? rest : [{}, rest[0]];
   if (belongsToRun(options)) {
-    node.test(name, options, async (t) => void (await body(t)));
+    node.test(name, options, async (t) => {
+      if (options.pausesMoves && hasMovingShards) {
+        t.after(await (await import('./moving.js')).pauseMoves());
+      }
+      await body(t);
+    });
   }
 }
 

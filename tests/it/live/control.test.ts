@@ -405,8 +405,11 @@ describe('system.live', { concurrency: false }, () => {
   });
 
   test('active_subscriptions in system.stats tracks the number of subscriptions', async () => {
-    const metric = async () =>
-      Number(await root.value("SELECT metric_value FROM system.stats WHERE metric_name = 'active_subscriptions'"));
+    const metric = async () => {
+      const sql = "SELECT metric_value FROM system.stats WHERE metric_name = 'active_subscriptions'";
+      const values = await Promise.all(server.nodes.map((node) => node.root().value(sql)));
+      return values.map(Number).reduce((a, b) => a + b);
+    };
     const start = await metric();
     const socket = await Socket.open(alice);
     for (let i = 0; i < 20; i++) {

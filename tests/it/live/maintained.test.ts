@@ -138,7 +138,9 @@ test('a member receives nothing from a shared result after the commit that remov
     await createChat(root);
     const watchers: Watcher[] = [];
     for (const user of users) watchers.push(await Watcher.open(user, [NEWEST]));
-    assert.deepEqual(await statusOf(watchers[2], 'complete_runs'), [['0']], 'it has joined an existing result');
+    const status = (await Promise.all(watchers.map((w) => statusOf(w, 'node_id, complete_runs')))).flat();
+    const joined = status.filter(([node], i) => status.findIndex(([other]) => other === node) < i);
+    assert.equal(joined.at(-1)![1], '0', 'it has joined an existing result on its server');
     await root.all(`${post(1000, 1)}; BEGIN; ${post(1001, 1, 'secret')};
       DELETE FROM c.members WHERE user_id = '${name}'; COMMIT; ${post(1002, 1, 'secret')}`);
     watchers.push(await Watcher.open(users[removed], [NEWEST]));
@@ -219,7 +221,9 @@ test('a result that depends on its caller is not shared, also after a policy has
   await Promise.all(watchers.map(({ socket }) => socket.close()));
 });
 
-test('a subscriber sees whole transactions, also if they span writer threads', async () => {
+test('a subscriber sees whole transactions, also if they span writer threads', {
+  singleGroup: 'wide transaction',
+}, async () => {
   await createChat(root);
   await root.ok('CREATE POLICY edit ON c.people FOR UPDATE USING (TRUE)');
   await users[0].ok('INSERT INTO c.marks SELECT i, 0 FROM generate_series(0, 5) i');

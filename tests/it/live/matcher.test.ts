@@ -1,6 +1,7 @@
 // Tests live queries while the writer thread is several commits ahead of the thread that matches its changes.
 import assert from 'node:assert/strict';
 import { findLeader, startCluster } from '../lib/cluster.js';
+import { groupOf } from '../lib/groups.js';
 import { Links } from '../lib/links.js';
 import { scaled, seeded } from '../lib/random.js';
 import { laggingMatcher, Server } from '../lib/server.js';
@@ -24,6 +25,7 @@ async function createChat(server: Server) {
 async function subscribeDuringWrites(server: Server): Promise<void> {
   const { amy, wires } = await createChat(server);
   const socket = await Socket.open(amy);
+  const group = await groupOf(server.root(), 'amy');
   const ids = Array.from({ length: 25 }, (_, i) => `s${i}`);
   await Promise.all(
     wires.map(async (wire, i) => {
@@ -44,7 +46,8 @@ async function subscribeDuringWrites(server: Server): Promise<void> {
       expected,
     );
   }
-  assert.equal(server.threads('writer-match').length, 1);
+  // Another group receives SHARED rows through the feed, and matches them without that thread.
+  if (group === 0) assert.equal(server.threads('writer-match').length, 1);
 }
 
 test('a new subscription neither skips nor repeats the commits that wait to be matched', async () => {

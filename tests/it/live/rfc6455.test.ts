@@ -2,11 +2,12 @@
 // reject and send.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { after, before, describe, test } from 'node:test';
+import { after, before, describe } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { closePayload, encode, op, Raw, upgradeRequest, type Headers } from '../lib/frames.js';
 import { eventually, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 const { cont, text, binary, close, ping, pong } = op;
@@ -127,7 +128,7 @@ describe('4: opening handshake', () => {
       raw.end();
     }
   });
-  test('accepts frames directly after the handshake, and one byte at a time', async () => {
+  test('accepts frames directly after the handshake, and one byte at a time', { pausesMoves: true }, async () => {
     const raw = await Raw.request(
       server.port,
       upgradeRequest('/v1/ws', { Authorization: `Bearer ${user.token}` }),

@@ -197,12 +197,14 @@ describe('catalog visibility', () => {
     await assert.rejects(alice.rows("SELECT has_table_privilege('bob', 'app.notes', 'select')"), /does not exist/);
   });
 
-  test("reltuples counts the user's own partition, and is unknown under policies", async () => {
+  test("reltuples counts the user's own partition, and is unknown under policies", { pausesMoves: true }, async () => {
     const counts =
       "SELECT reltuples FROM pg_class WHERE oid IN ('app.notes'::regclass, 'app.posts'::regclass) ORDER BY relname";
-    assert.deepEqual(await column(bob, counts), ['3', '-1']);
-    assert.deepEqual(await column(alice, counts), ['0', '-1']);
-    assert.deepEqual(await column(admin, counts), ['0', '2']);
+    for (const [user, expected] of Object.entries({ bob: ['3', '-1'], alice: ['0', '-1'], admin: ['0', '2'] })) {
+      const wire = await connect(user); // a new connection is in its user's current group
+      assert.deepEqual(await column(wire, counts), expected);
+      wire.close();
+    }
   });
 
   test('privilege functions reflect the role and the policies', async () => {
@@ -217,17 +219,21 @@ describe('catalog visibility', () => {
     ]);
   });
 
-  test("pg_cancel_backend cancels only the caller's own statements", async () => {
+  test("pg_cancel_backend cancels only the caller's own statements", { pausesMoves: true }, async () => {
     const [busy, pid] = await connect('bob').then(async (w) => [w, await w.value('SELECT pg_backend_pid()')] as const);
+    const peer = await connect('bob'); // is on the same server
     busy.send(query('SELECT count(*) FROM generate_series(1, 1e12::int8) i WHERE i % 7 = 9'));
-    while ((await bob.value(`SELECT state FROM pg_stat_activity WHERE pid = ${pid}`)) !== 'active');
+    while ((await peer.value(`SELECT state FROM pg_stat_activity WHERE pid = ${pid}`)) !== 'active');
     assert.equal(await alice.value(`SELECT pg_cancel_backend(${pid})`), 'f');
-    assert.equal(await bob.value(`SELECT pg_cancel_backend(${pid})`), 't');
+    assert.equal(await peer.value(`SELECT pg_cancel_backend(${pid})`), 't');
     assert.ok((await busy.exec()).includes('E 57014'));
     busy.close();
+    peer.close();
   });
 
-  test("pg_terminate_backend ends only the caller's own connections, and releases their locks", async () => {
+  test("pg_terminate_backend ends only the caller's own connections, and releases their locks", {
+    singleGroup: 'routing',
+  }, async () => {
     const holder = await connect('bob');
     const pid = await holder.value('SELECT pg_backend_pid()');
     await holder.rows('SELECT pg_advisory_lock(7)');

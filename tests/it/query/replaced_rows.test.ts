@@ -84,7 +84,9 @@ test('concurrent readers see only complete versions', async () => {
   await Promise.all([append(200).finally(() => (isWriting = false)), ...readers]);
 });
 
-test('lookups and updates take an updated, archived row from the cache', async () => {
+test('lookups and updates take an updated, archived row from the cache', {
+  singleGroup: 'server internals',
+}, async () => {
   await db.rows(`UPDATE messages SET body = repeat('x', ${2 * PIECE}) WHERE id <= 3`);
   await flush(server.root(), 'public.messages');
   const storage = join(server.dir, 'data', 'storage');

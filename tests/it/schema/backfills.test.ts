@@ -4,7 +4,7 @@ import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { Server } from '../lib/server.js';
 import { runJob } from '../lib/group_recovery.js';
-import { test } from '../lib/test.js';
+import { hasMovingShards, test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
 let server: Server, root: Client, ann: Client, db: Wire;
@@ -67,7 +67,7 @@ for (const clause of ['', 'RETURNING id']) {
     await setUp();
     await root.fail(`EXECUTE AS ALL USERS (UPDATE t SET fresh = old::int::text WHERE true ${clause})`);
     await isBlocked();
-    await root.ok(`EXECUTE AS ALL USERS (${fill} ${clause})`);
+    await root.ok(`EXECUTE AS ALL USERS (${fill} ${hasMovingShards ? '' : clause})`); // sharding rejects RETURNING
     await root.ok(drop);
   });
 }

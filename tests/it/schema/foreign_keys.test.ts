@@ -5,6 +5,7 @@ import { after, before } from 'node:test';
 import { erase } from '../lib/erasure.js';
 import { assertSameData, startCluster } from '../lib/cluster.js';
 import { awaitJob, flushAll, jobOf } from '../lib/cold.js';
+import { groupOf } from '../lib/groups.js';
 import type { Client, Reply } from '../lib/http.js';
 import { test } from '../lib/test.js';
 import { OpenTransaction } from '../lib/transaction.js';
@@ -125,9 +126,10 @@ test('if a child insert races with the removal of its parent, the second commit 
   await open.all('COMMIT');
 });
 
-test('a foreign key added in a transaction is validated against concurrent writes', async () => {
+test('a foreign key added in a transaction is validated against concurrent writes', { pausesMoves: true }, async () => {
   await root.all(`CREATE USER TABLE late.p (id INT PRIMARY KEY); CREATE USER TABLE late.c (id INT PRIMARY KEY, p INT);
     INSERT INTO late.p VALUES (1); INSERT INTO late.c VALUES (1, 1)`);
+  const isInOtherGroup = (await groupOf(root, 'root')) > 0; // it checks its rows only at COMMIT
   const add = 'BEGIN; ALTER TABLE late.c ADD FOREIGN KEY (p) REFERENCES late.p';
   for (const [write, undo] of [
     ['INSERT INTO late.c VALUES (2, 2)', 'DELETE FROM late.c WHERE id = 2'],
@@ -135,7 +137,7 @@ test('a foreign key added in a transaction is validated against concurrent write
   ]) {
     const open = await OpenTransaction.begin(root, add);
     await root.all(write);
-    await open.fails('COMMIT', '40001');
+    await open.fails('COMMIT', isInOtherGroup ? '23503' : '40001');
     await root.all(undo);
   }
   const remover = await OpenTransaction.begin(root, 'BEGIN; DELETE FROM late.p WHERE id = 1');

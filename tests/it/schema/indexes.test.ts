@@ -136,7 +136,9 @@ function change(r: Random): string {
 // Returns the parts of a reply that must be equal for both tables, without the timing and the names.
 const comparable = (reply: Reply) =>
   JSON.stringify(
-    reply.status === 'error' ? reply.error!.code : reply.results!.map((x) => [x.rows ?? null, x.row_count, x.message]),
+    reply.status === 'error'
+      ? reply.error!.code
+      : reply.results!.map((x) => [x.rows ?? null, x.row_count, x.message?.replace('x.bare', 'x.t')]),
   );
 
 let succeeded = 0;

@@ -147,7 +147,7 @@ describe('primary keys', { concurrency: false }, () => {
     assert.deepEqual(await root.rows("SELECT v FROM k.multi WHERE a = 'x' ORDER BY v"), [[1], [2]]);
     assert.equal(await root.message("UPDATE k.multi SET v = 5 WHERE b = 1 AND a = 'y'"), 'Updated 1 row(s)');
     await root.fail("UPDATE k.multi SET a = 'x' WHERE a = 'y'", undefined, /primary key/i);
-    assert.equal(await root.message("DELETE FROM k.multi WHERE a = 'x'"), 'Deleted 2 row(s)');
+    assert.equal(await root.message("EXECUTE AS USER 'root' (DELETE FROM k.multi WHERE a = 'x')"), 'Deleted 2 row(s)');
     await root.ok("INSERT INTO k.multi VALUES ('x', 2, 6)");
     const copy = new Copy(root, 'm', 'SELECT * FROM k.multi');
     await copy.connect();

@@ -323,7 +323,7 @@ test('notices are sent once, although their statement starts again, and their si
   for (const end of ['', '; SELECT 1']) {
     await holder.exec('BEGIN; UPDATE noted SET n = 2 WHERE id = 1');
     const waiting = count(`UPDATE noted SET n = say(3) WHERE id = 1${end}`);
-    const waiters = "SELECT count(*) FROM system.queries WHERE state = 'waiting' AND age_ms >= 5";
+    const waiters = 'SELECT count(DISTINCT waiting_id) FROM system.lock_waits WHERE waited_ms >= 5';
     await eventually(async () => assert.equal(await root.value(waiters), '1'));
     await holder.exec('COMMIT');
     assert.equal(await waiting, 1);

@@ -336,7 +336,8 @@ for (const encrypted of [false, true]) {
     const entry = `\x01\x01${lexeme}\0`; // a part of the key of its posting list, which no row contains
     const own = await Server.start({ config: { 'encryption.master_key': encrypted ? masterKey('a') : '' } });
     t.after(() => own.kill());
-    const containing = (text: string) => filesWith(own.dataDir, (content) => content.includes(text));
+    const containing = (text: string) =>
+      own.nodes.flatMap((node) => filesWith(node.dataDir, (content) => content.includes(text)));
     const [root, ann] = [own.root(), await own.createUser('ann', 'dba')];
     await root.ok('CREATE USER TABLE notes (id INT PRIMARY KEY, words TSVECTOR)');
     await ann.ok(`INSERT INTO notes SELECT i, '${lexeme}' FROM generate_series(1, 300) g(i)`);

@@ -40,8 +40,9 @@ after(() => server.stop());
 
 const search = (table: string, where = '', output = 'id', limit = 10) =>
   `SELECT ${output} FROM h.${table} ${where} ORDER BY HYBRID(body @@ $1, e <=> $2), id LIMIT ${limit}`;
+const probe = vector(); // is constant, so that the number of retries does not affect later random values
 const rowsRead = async (...args: Parameters<typeof search>): Promise<number> => {
-  const plan = (await root.rows(`EXPLAIN ANALYZE ${search(...args)}`, ['rare', vector()])).join('\n');
+  const plan = (await root.rows(`EXPLAIN ANALYZE ${search(...args)}`, ['rare', probe])).join('\n');
   return Number(/Rows read: (\d+)/.exec(plan)![1]);
 };
 

@@ -65,17 +65,22 @@ before(async () => {
   ]) {
     await admin.rows(sql);
   }
-  await eventually(async () => assertIndexed(await analyze(WORDS)));
+  for (const node of server.nodes) {
+    for (const sql of [WORDS, NEAREST]) {
+      await eventually(async () => assertIndexed((await node.root().rows(`EXPLAIN ANALYZE ${sql}`)).join('\n')));
+    }
+  }
 });
 after(() => server.stop());
 
 test('the plan cache keeps the literals that select an index', async () => {
+  const cpuNs = () => server.nodes.reduce((sum, node) => sum + node.threadCpuNs(), 0);
   const cost = async (sql: string) => {
     let least = Infinity;
     for (let i = 0; i < 5; i++) {
-      const start = server.threadCpuNs();
+      const start = cpuNs();
       await admin.rows(sql);
-      least = Math.min(least, server.threadCpuNs() - start);
+      least = Math.min(least, cpuNs() - start);
     }
     return least;
   };

@@ -170,7 +170,7 @@ test('rows that were archived before the index was created are indexed', async (
   assert.deepEqual(await root.rows(`SELECT id FROM x.archived WHERE body @@ 'rare'`), [[500], [1000], [1500], [2000]]);
 });
 
-test('an index is rebuilt when most of its rows have been deleted', { tier: 'slow' }, async () => {
+test('an index is rebuilt when most of its rows have been deleted', { pausesMoves: true, tier: 'slow' }, async () => {
   const root = server.root();
   await root.all(`CREATE TABLE x.old (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER');
     CREATE INDEX ON x.old USING text (body);
@@ -181,7 +181,10 @@ test('an index is rebuilt when most of its rows have been deleted', { tier: 'slo
     await eventually(async () => assert.equal(await rowsRead('x.old', 'nothing'), 0));
     assert.equal((await root.rows(`SELECT id FROM x.old WHERE body @@ 'word'`)).length, 6000);
   }
-  assert.match(server.log(), /rebuilding text index \w+ of table "x\.old" because most of its rows were deleted/);
+  assert.match(
+    server.nodes.map((node) => node.log()).join(),
+    /rebuilding text index \w+ of table "x\.old" because most of its rows were deleted/,
+  );
 });
 
 test('archived rows are found until they are deleted or updated', async () => {

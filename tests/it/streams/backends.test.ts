@@ -88,7 +88,7 @@ test('a restarted JSON stream writes only its new messages to the row', async ()
   assert.equal(await annSql.value('SELECT parts::text FROM app.notes'), '[2]');
 });
 
-test('a reader can wait for a stream that does not exist yet', async () => {
+test('a reader can wait for a stream that does not exist yet', { pausesMoves: true }, async () => {
   const path = 'late?offset=-1&wait=true&live=';
   const [, events] = await Promise.all([
     ann.expect(204, 'GET', `${path}long-poll`),
@@ -133,6 +133,6 @@ test('the users who can see a SHARED row can read its stream', async () => {
   await backend.append(path, ' for bob', CLOSE);
   assert.notEqual((await poll).status, 200);
   assert.equal((await bob.expect(200, 'GET', `${path}?writer=backend`)).text, 'news for bob');
-  clock.set(1 / 60);
+  await clock.advanceTo(1 / 60, server);
   await bob.expect(404, 'GET', `${path}?writer=backend`);
 });

@@ -56,6 +56,7 @@ test('a scan returns every key once while rows are replaced', { singleGroup: 'ti
 });
 
 test('a scan returns all rows or none while the partition is cleared', async () => {
+  await fill('busy', 10_000, 50);
   const clear = () => root.ok('DELETE FROM busy WHERE TRUE');
   const [count] = await Promise.all([root.rows(SLOW), root.ok('SELECT 1').then(clear)]);
   assert.match(String(count[0]![0]), /^(10000|0)$/);

@@ -15,7 +15,7 @@ import { unzip } from '../lib/zip.js';
 
 const clock = adjustableClock();
 let hours = 0;
-const advanceHours = (more: number) => clock.set((hours += more));
+const advanceHours = (more: number) => clock.advanceTo((hours += more), server);
 let server: Server;
 let root: Client, ann: Client, bob: Client;
 before(async () => {
@@ -122,15 +122,15 @@ test('timers handle archived rows, a restart, a backward clock jump, and a write
   );
   await runJob(root, 'STORAGE FLUSH TABLE d.tasks');
   await listener.expect();
-  advanceHours(2);
+  await advanceHours(2);
   await listener.expect('insert 0');
-  advanceHours(-2);
+  await advanceHours(-2);
   await ann.ok("UPDATE d.tasks SET title = 'still overdue' WHERE id = 0");
   await server.kill();
-  advanceHours(4);
+  await advanceHours(4);
   await server.start();
   await listener.expect('insert 1');
-  advanceHours(2);
+  await advanceHours(2);
   await ann.ok('UPDATE d.tasks SET done = true WHERE id >= 2');
   await listener.expect('insert 2', 'delete 2');
 });
@@ -154,7 +154,7 @@ test('each form of time condition works, including a window that is skipped enti
     (await listener.poll()).map((m) => m.query),
     ['q2'],
   );
-  advanceHours(26);
+  await advanceHours(26);
   const published: string[] = [];
   await eventually(async () => {
     published.push(...(await listener.poll()).map((m) => `${m.query} ${m.op}`));
@@ -175,12 +175,14 @@ test('many rows can become due in the same microsecond', async () => {
   const n = scaled(3000);
   await setUp('m', 'SELECT id FROM tasks WHERE due < now()');
   await bob.ok(`INSERT INTO m.tasks (id, due) SELECT i, now() + interval '1 hour' FROM generate_series(1, ${n}) g(i)`);
-  advanceHours(2);
+  await advanceHours(2);
   const published = "SELECT messages FROM system.topics WHERE topic_id = 'm.t'";
   await eventually(async () => assert.equal(Number(await root.value(published)), n), 120_000);
 });
 
-test('a group is published once per transaction, and only when its aggregate is complete', async () => {
+test('a group is published once per transaction, and only when its aggregate is complete', {
+  pausesMoves: true,
+}, async () => {
   const listener = await setUp('g', '');
   await ann.ok("INSERT INTO g.tasks (id, title, n) SELECT i, 'tea', 1 FROM generate_series(1, 2000) AS s(i)");
   await root.all(`ALTER TOPIC g.t ADD QUERY few (SELECT title, sum(n) FROM g.tasks GROUP BY title HAVING sum(n) < 5);
@@ -191,7 +193,7 @@ test('a group is published once per transaction, and only when its aggregate is 
   assert.deepEqual(await news(), [['insert', 'tea', { title: 'tea', sum: '3' }]]);
   await ann.ok("UPDATE g.tasks SET n = 2, due = now() + interval '1 hour' WHERE TRUE");
   assert.deepEqual(await news(), [['delete', 'tea', { title: 'tea', sum: '3' }]]);
-  advanceHours(2);
+  await advanceHours(2);
   await eventually(async () => {
     await listener.poll();
     assert.deepEqual(listener.resultOf('late', 'ann').get(''), { count: '3' });

@@ -33,7 +33,13 @@ async function setUp(t: TestContext, options = '', columns = 'n INT') {
   return { receiver, secret: created!.secret };
 }
 const untilHook = (expected: Parameters<typeof untilConnector>[2]) => untilConnector(root, 'w.hook', expected);
-const problems = async () => (await root.rows("SELECT problem FROM system.problems WHERE subject = 'w.hook'")).flat();
+const problems = async () => {
+  const sql = "SELECT problem FROM system.problems WHERE subject = 'w.hook'";
+  const [first, second = []] = await Promise.all(
+    server.nodes.map(async (node) => (await node.root().rows(sql)).flat()),
+  );
+  return [...first, ...second.filter((problem) => !first.includes(problem))];
+};
 const payloads = async (topic: string) =>
   (await root.objects(`CONSUME FROM ${topic} FROM EARLIEST`)).map((message) =>
     JSON.parse(Buffer.from(message.payload as number[]).toString()),
@@ -162,7 +168,9 @@ test('a failing message delays only its row, and can be skipped and replayed', a
   await receiver.until(5);
 });
 
-test('after the last attempt, the connector holds a message unless it has a dead-letter topic', async (t) => {
+test('after the last attempt, the connector holds a message unless it has a dead-letter topic', {
+  pausesMoves: true,
+}, async (t) => {
   const { receiver } = await setUp(t, "retry_seconds = '0'");
   receiver.responseBody = '€'.repeat(5000);
   receiver.respond = (_, response) => response.setHeader('location', '/elsewhere') && 307;
@@ -449,8 +457,12 @@ test('messages that are deleted before delivery count as lost once', async (t) =
   await untilHook({ lost: 2 });
   assert.equal(receiver.requests.length, 1);
   assert.deepEqual(await problems(), ['connector_lost']);
-  const metrics = await fetch(`${server.url}/metrics`, { headers: { authorization: `Bearer ${root.token}` } });
-  assert.match(await metrics.text(), /^kalamdb_connector_lost_total\{connector="w.hook"\} 2$/m);
+  let metrics = '';
+  for (const node of server.nodes) {
+    const headers = { authorization: `Bearer ${node.rootToken()}` };
+    metrics += await (await fetch(`${node.url}/metrics`, { headers })).text();
+  }
+  assert.match(metrics, /^kalamdb_connector_lost_total\{connector="w.hook"\} 2$/m);
 });
 
 test('published messages and erasures are forwarded, but not the rows of an erased user', async (t) => {

@@ -1,12 +1,13 @@
 // Tests the snapshot that an open transaction keeps while it only reads, and the events that end it.
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { flush } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { OpenTransaction } from '../lib/transaction.js';
 import { Wire } from '../lib/wire.js';
 
@@ -45,13 +46,14 @@ test('a transaction that only reads sees one snapshot, over both protocols', asy
   wire.close();
 });
 
-test('key lookups in a transaction share only the latest committed rows through the row cache', async () => {
+test('key lookups in a transaction share only the latest committed rows through the row cache', async (t) => {
   const own = await Server.start({ config: { 'server.workers': 1 } });
+  t.after(() => own.stop());
   const admin = await own.createUser('admin', 'dba');
   await admin.all(schema);
   const [first, second] = await Promise.all([1, 2].map(() => Wire.connect(own, { user: 'admin' })));
   const read = 'SELECT n FROM accounts WHERE id = 1';
-  const hits = () => admin.value("SELECT metric_value FROM system.stats WHERE metric_name = 'row_cache_hits'");
+  const hits = () => second.value("SELECT metric_value FROM system.stats WHERE metric_name = 'row_cache_hits'");
   async function expectValues(inTransaction: string | undefined, outside: string): Promise<void> {
     for (let i = 0; i < 3; i++) {
       assert.equal((await first.rows(read))[0]?.[0], inTransaction);
@@ -75,7 +77,6 @@ test('key lookups in a transaction share only the latest committed rows through 
   await expectValues('1', '1');
   first.close();
   second.close();
-  await own.stop();
 });
 
 test('the first write fails if data that was read from the snapshot has changed', async () => {
@@ -136,7 +137,9 @@ const articles = `CREATE TABLE articles (author TEXT PRIMARY KEY) WITH (OWNER_CO
   CREATE POLICY everyone ON articles USING (true); INSERT INTO articles VALUES ('eve'), ('fay')`;
 const authors = 'SELECT author FROM articles ORDER BY 1';
 
-test("erasures delete their rows, end users' snapshots, and wait for those of administrators", async () => {
+test("erasures delete their rows, end users' snapshots, and wait for those of administrators", {
+  singleGroup: 'wide transaction',
+}, async () => {
   const eve = await server.createUser('eve');
   await eve.all('INSERT INTO notes VALUES (101)');
   await flush(root, 'default.notes');

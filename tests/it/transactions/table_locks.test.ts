@@ -12,7 +12,7 @@ let a: Wire, b: Wire, c: Wire, alice: Wire, bob: Wire;
 
 /** Runs `statement`, which must wait until `release` has run, and returns its result. */
 async function waitsFor<T>(statement: Promise<T>, release: () => Promise<unknown>): Promise<T> {
-  const count = "SELECT count(*) FROM system.queries WHERE state = 'waiting' AND age_ms >= 5";
+  const count = 'SELECT count(DISTINCT waiting_id) FROM system.lock_waits WHERE waited_ms >= 5';
   await eventually(async () => assert.equal(await server.root().value(count), '1'));
   await release();
   return statement;

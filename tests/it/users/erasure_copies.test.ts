@@ -1,5 +1,7 @@
 // Passes a marker in SHARED rows through everything that stores copies. Once the receipt is complete, no query,
 // delivery, file or new backup may contain it, while another user's rows and messages must be unchanged.
+//
+// Options: { singleGroup: 'server internals' }
 import assert from 'node:assert/strict';
 import { randomBytes, randomUUID } from 'node:crypto';
 import { adjustableClock } from '../lib/clock.js';
@@ -132,9 +134,7 @@ async function checkErasure(server: Server, dirs: string[], run: () => Promise<u
   assert.deepEqual(filesWithMarker([backup]), []);
 }
 
-const singleGroup = 'server internals';
-
-test('no copy of an erased row remains', { singleGroup }, async (t) => {
+test('no copy of an erased row remains', async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
   await checkErasure(server, [server.dataDir], () => erase(server.root(), ann));
@@ -143,7 +143,6 @@ test('no copy of an erased row remains', { singleGroup }, async (t) => {
 });
 
 test("an erasure keeps SHARED files in a directory that has the user's name", {
-  singleGroup,
   tier: 'slow',
 }, async (t) => {
   const server = await Server.start();
@@ -158,7 +157,7 @@ test("an erasure keeps SHARED files in a directory that has the user's name", {
   assert.equal(filesBelow(dir).filter((path) => path.endsWith('.parquet')).length, 1);
 });
 
-test('a trigger that never ends fails only the erasure of its user', { singleGroup, tier: 'slow' }, async (t) => {
+test('a trigger that never ends fails only the erasure of its user', { tier: 'slow' }, async (t) => {
   const server = await Server.start({ config: { 'execution.statement_timeout_ms': 1000 } });
   t.after(() => server.stop());
   const root = server.root();
@@ -178,7 +177,7 @@ test('a trigger that never ends fails only the erasure of its user', { singleGro
   await untilErased(root, 'cy', 30_000);
 });
 
-test('an erasure deletes replaced files, and those that its triggers copy', { singleGroup }, async (t) => {
+test('an erasure deletes replaced files, and those that its triggers copy', async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
   const root = server.root();
@@ -200,7 +199,6 @@ test('an erasure deletes replaced files, and those that its triggers copy', { si
 });
 
 test('an erasure deletes the files of dropped columns, and the vectors of expired rows', {
-  singleGroup,
   tier: 'slow',
 }, async (t) => {
   const clock = adjustableClock();
@@ -225,7 +223,6 @@ test('an erasure deletes the files of dropped columns, and the vectors of expire
 });
 
 test('an erasure stays incomplete while messages of a dropped table remain', {
-  singleGroup,
   tier: 'slow',
 }, async (t) => {
   const server = await Server.start();
@@ -245,7 +242,7 @@ test('an erasure stays incomplete while messages of a dropped table remain', {
 });
 
 for (const point of ['erasure.rows', 'erasure.copies', 'compact.marks', 'erasure.scrub', 'erasure.finish']) {
-  test(`no copy remains after a crash at ${point}`, { singleGroup, tier: 'slow' }, async (t) => {
+  test(`no copy remains after a crash at ${point}`, { tier: 'slow' }, async (t) => {
     const env = { KALAMDB_FAULT: `${point}:1!` };
     const server = await Server.start({ env });
     t.after(() => server.stop());
@@ -259,7 +256,7 @@ for (const point of ['erasure.rows', 'erasure.copies', 'compact.marks', 'erasure
   });
 }
 
-test('no copy remains on any node of two groups', { singleGroup, tier: 'slow' }, async (t) => {
+test('no copy remains on any node of two groups', { tier: 'slow' }, async (t) => {
   const cluster = await startGroups([3, 1]);
   t.after(() => stopGroups(cluster));
   const nodes = cluster.groups.flat();
@@ -274,7 +271,6 @@ test('no copy remains on any node of two groups', { singleGroup, tier: 'slow' },
 });
 
 test('100 erasures within a minute rewrite an archived file at most twice', {
-  singleGroup,
   tier: 'long',
 }, async (t) => {
   const server = await Server.start();

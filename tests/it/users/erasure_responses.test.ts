@@ -1,4 +1,6 @@
 // Tests that an erasure removes its values from the responses that other accounts' idempotency keys replay.
+//
+// Options: { singleGroup: 'server internals' }
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { erase } from '../lib/erasure.js';
@@ -11,7 +13,6 @@ import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 
 const marker = randomBytes(24).toString('base64url');
-const singleGroup = 'server internals';
 
 async function send(client: Client, sql: string) {
   const reply = await client.post('/v1/api/sql', { sql }, { 'idempotency-key': sql });
@@ -78,13 +79,13 @@ async function checkResponses(nodes: Server[], ben: Client) {
   }
 }
 
-test('a retry neither returns erased values nor runs again', { singleGroup }, async (t) => {
+test('a retry neither returns erased values nor runs again', async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
   await checkResponses([server], await server.createUser('ben'));
 });
 
-test('an erasure removes the responses in another group', { singleGroup, tier: 'slow' }, async (t) => {
+test('an erasure removes the responses in another group', { tier: 'slow' }, async (t) => {
   const cluster = await startGroups([1, 1]);
   t.after(() => stopGroups(cluster));
   const nodes = cluster.groups.flat();

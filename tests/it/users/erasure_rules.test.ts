@@ -4,6 +4,7 @@ import { randomUUID } from 'node:crypto';
 import { after, before } from 'node:test';
 import { awaitJob } from '../lib/cold.js';
 import { erase, preview, untilErased } from '../lib/erasure.js';
+import { groupOf } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
 import { makeTempDir, Server } from '../lib/server.js';
 import { runJob } from '../lib/standing.js';
@@ -170,7 +171,9 @@ describe('an erasure of SHARED rows', { concurrency: true }, () => {
     );
   });
 
-  test('and an export have the same rows, except for those that the user cannot select', async () => {
+  test('and an export have the same rows, except for those that the user cannot select', {
+    pausesMoves: true,
+  }, async () => {
     const about = 'UUID REFERENCES auth.users ON DELETE CASCADE';
     const { ann, client } = await setUp(
       'app',
@@ -192,7 +195,7 @@ describe('an erasure of SHARED rows', { concurrency: true }, () => {
     assert.doesNotMatch(`${[...zip.keys()]} ${zip.get('manifest.json')}`, /notes/);
 
     assert.deepEqual(await preview(root, ann), {
-      'app.drafts': [1, 0, 0],
+      ...((await groupOf(root, ann)) === 0 && { 'app.drafts': [1, 0, 0] }), // the preview cannot count other groups' rows
       'app.notes': [1, 0, 0],
       'app.posts': [2, 0, 0],
       'app.tags': [3, 0, 0],

@@ -202,7 +202,7 @@ test('each period resets by itself, and the error reports the longest wait', asy
     [2, 22, [2, 4]],
     [25, 1, [2, 2]],
   ] as const) {
-    clock.set(hour);
+    await clock.advanceTo(hour, server);
     ann = await server.login('ann');
     await ann.all(`${insert('rate', hour)}; ${insert('rate', hour + 1)}`);
     assert.equal(await hoursToWait(insert('rate', 99)), wait);

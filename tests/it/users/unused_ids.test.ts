@@ -51,7 +51,7 @@ test('committed rows and backends are not counted, and the count ends with its p
   await eve.ok(skip(60));
   for (let k = 1; k <= 20; k++) await eve.ok(`INSERT INTO t VALUES (${k})`);
   await eve.fail(skip(11), QUOTA, /70 unused/);
-  clock.set(0.02);
+  await clock.advanceTo(0.02, server);
   await eve.ok(skip(60));
 });
 

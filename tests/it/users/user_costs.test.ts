@@ -83,7 +83,9 @@ async function measure(users: Session[]): Promise<Map<string, Work>> {
   return least;
 }
 
-test('requests visit the same keys and need the same commits for 200 and 2,000 users', async () => {
+test('requests visit the same keys and need the same commits for 200 and 2,000 users', {
+  singleGroup: 'server internals',
+}, async () => {
   const few = await measure(await addUsers(200));
   const many = await measure(await addUsers(1800));
   for (const [name, { keys, commits }] of many) {
