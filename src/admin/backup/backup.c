@@ -277,9 +277,12 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
     }
     if (is_main && is_full_backup(j)) {
         KL_TRY(kl_backup_schedules_each(j->run.engine->options.store, j->run.snap, &j->arena, write_schedule, j, err));
-        bool may_lose_accounts = j->run.encryption != NULL; /* a later erasure destroys the key of its account */
-        KL_TRY(kl__reservations_each(
-            j->run.engine->options.store, j->run.snap, may_lose_accounts, write_reservation, j, err));
+    }
+    if (is_main) {
+        /* In an encrypted backup, a later erasure destroys the key of its account. */
+        const struct kl__reservation_filter filter = {
+            .users = j->subject.users, .includes_active = j->run.encryption != NULL && j->subject.ns.len == 0};
+        KL_TRY(kl__reservations_each(j->run.engine->options.store, j->run.snap, filter, write_reservation, j, err));
     }
     struct kl_backup_out *out = j->out;
     j->out = NULL;

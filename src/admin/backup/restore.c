@@ -8,12 +8,12 @@
 #include "admin/backup/replay.h"
 #include "admin/backup/restore_erasures.h"
 #include "admin/backup/restore_groups.h"
+#include "admin/backup/restore_names.h"
 #include "admin/backup/schedule.h"
 #include "catalog/profiles.h"
 #include "catalog/topic_copy.h"
 #include "modules/connectors/secrets.h"
 #include "modules/topics/topics.h"
-#include "modules/users/reserved_names.h"
 #include "modules/users/users.h"
 #include "ddl/ddl_connector.h"
 #include "ddl/dependents.h"
@@ -25,8 +25,8 @@
 struct job {
     struct kl__restore_run run;
     struct kl_slice ns; /* namespace to restore; empty means the whole database */
-    struct kl__restore_list topics, schedules, connectors, reservations;
-    struct kl_map unreserved;            /* the reservations to skip, because their accounts are active or restored */
+    struct kl__restore_list topics, schedules, connectors;
+    struct kl_map reservations;
     struct kl_topic_load *messages;      /* the messages and groups of the topics that this server does not have */
     struct kl__restore_list query_keys;  /* keys of the standing queries that were restored */
     struct kl__restore_list changed;     /* users who must log in again because their role or credentials changed */
@@ -62,17 +62,10 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
     case KL__BACKUP_QUERY:
         list = &j->run.queries;
         break;
-    case KL__BACKUP_USER: {
-        struct kl_user u;
-        KL_TRY(kl_user_decode(d->name, d->record, &u, err));
-        if (all || u.deleted_us == 0) {
-            const struct kl__reservation r = kl__reservation_of(d->name);
-            kl_map_put(&j->unreserved, kl_slice(&r, sizeof(r)), j);
-        }
+    case KL__BACKUP_USER:
         list = &j->run.users;
         wanted = all;
         break;
-    }
     case KL__BACKUP_TOKEN:
         list = &j->run.tokens;
         wanted = all;
@@ -80,10 +73,6 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
     case KL__BACKUP_CONNECTOR:
         list = &j->connectors;
         wanted = all || kl_slice_ieq(kl_connector_namespace(d->name), j->ns);
-        break;
-    case KL__BACKUP_RESERVATION:
-        list = &j->reservations;
-        wanted = true; /* the rows of any namespace may contain the name */
         break;
     case KL__BACKUP_SCHEDULE:
         list = &j->schedules;
@@ -331,26 +320,6 @@ static enum kl_rc put_schedules(struct job *j, struct kl_batch *batch, struct kl
     return KL_OK;
 }
 
-/* Reserves the names of the users who were erased before or after the backup. */
-static enum kl_rc put_reservations(const struct job *j, struct kl_batch *batch, struct kl_err *err) {
-    struct kl__reservation r;
-    const struct kl_slice key = kl_slice(&r, sizeof(r));
-    const struct kl_map_entry *erased;
-    for (size_t it = 0; (erased = kl_map_next(&j->run.erased, &it)) != NULL;) {
-        r = kl__reservation_of(kl_slice(erased->key, erased->key_len));
-        kl__reservation_put(batch, &r);
-    }
-
-    for (size_t i = 0; i < j->reservations.n; i++) {
-        const struct kl_slice name = j->reservations.items[i].name; /* '#' and the digest */
-        KL_TRY(kl__reservation_parse(kl_slice_from(name, name.len > 0), &r, err));
-        if (kl_map_get(&j->unreserved, key) == NULL) {
-            kl__reservation_put(batch, &r);
-        }
-    }
-    return KL_OK;
-}
-
 /* Records the topics that the restore creates, whose standing queries and consumers the last phase completes. */
 static void mark_new_topics(const struct job *j, const struct kl_cat *draft, struct kl_batch *batch) {
     for (size_t i = 0; kl__is_sharded(j->run.engine) && i < kl_cat_n_topics(draft); i++) {
@@ -404,7 +373,7 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
         KL_TRY(kl__connector_restore(c, x->name, x->record, &j->run.arena, err));
     }
     KL_TRY(put_schedules(j, c->batch, err));
-    KL_TRY(put_reservations(j, c->batch, err));
+    kl__restore_put_names(&j->reservations, c->batch);
     for (size_t i = 0; i < j->run.users.n; i++) {
         if (!kl__restore_skips_account(&j->run, j->run.users.items[i].name)) {
             KL_TRY(put_user(j, c->batch, &j->run.users.items[i], err));
@@ -524,7 +493,7 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
     }
     run->with_activity = j->ns.len == 0;
     run->is_whole = j->ns.len == 0 && !run->was_done;
-    KL_TRY(kl__restore_find(run, is_wanted, add_definition, err));
+    KL_TRY(kl__restore_find_with_names(run, is_wanted, add_definition, &j->reservations, err));
     if (j->run.namespaces.n == 0) {
         return kl_fail(err, KL_E_NOT_FOUND, "the backup has no namespace \"%.*s\"", KL_FMT(j->ns));
     }
@@ -575,8 +544,7 @@ static enum kl_rc run_restore(struct kl_engine *e, struct kl__job *job, struct k
     free(j.kept_topics.items);
     free(j.query_keys.items);
     free(j.schedules.items);
-    free(j.reservations.items);
-    kl_map_deinit(&j.unreserved);
+    kl_map_deinit(&j.reservations);
     free(j.connectors.items);
     free(j.changed.items);
     free(j.displaced.items);

@@ -4,12 +4,14 @@
 #include "admin/backup/receipts.h"
 #include "admin/backup/restore_erasures.h"
 #include "admin/backup/restore_groups.h"
+#include "admin/backup/restore_names.h"
 #include "admin/backup/replay.h"
 #include "admin/backup/schedule.h"
 #include "modules/state.h"
 #include "modules/users/account_change.h"
 #include "modules/cron/jobs.h"
 #include "modules/users/erasure.h"
+#include "modules/users/reserved_names.h"
 #include "ddl/ddl.h"
 #include "sql/plan/restore.h"
 #include "storage/archive/archive.h"
@@ -32,13 +34,33 @@ struct finding {
     struct kl__restore_run *run;
     bool (*wants)(const struct kl__restore_run *run, const struct kl_table *t);
     kl__visit_definition *visit;
+    struct kl_map *names;      /* the reservations, or NULL */
+    struct kl_map *unreserved; /* those to skip, because their accounts are active or restored */
 };
+
+/* Collects the reservation of an account, or a stored one. */
+static enum kl_rc find_name(struct finding *f, const struct kl__backup_definition *d, struct kl_err *err) {
+    struct kl__reservation r;
+    if (d->kind == KL__BACKUP_RESERVATION) { /* its name is '#' and the digest */
+        KL_TRY(kl__reservation_parse(kl_slice_from(d->name, d->name.len > 0), &r, err));
+        kl_map_put(f->names, kl_slice(&r, sizeof(r)), f->run);
+    } else if (d->kind == KL__BACKUP_USER) {
+        struct kl_user u;
+        KL_TRY(kl_user_decode(d->name, d->record, &u, err));
+        r = kl__reservation_of(d->name);
+        kl_map_put(f->run->is_whole || u.deleted_us == 0 ? f->unreserved : f->names, kl_slice(&r, sizeof(r)), f->run);
+    }
+    return KL_OK;
+}
 
 /* Collects a storage, the number of the user records file, or a wanted table. Passes other definitions to f->visit. */
 static enum kl_rc find_definition(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
     struct finding *f = ctx;
     struct kl__restore_run *run = f->run;
     struct kl_table *t, *base = NULL;
+    if (f->names != NULL) {
+        KL_TRY(find_name(f, d, err));
+    }
     if (d->kind == KL__BACKUP_STORAGE) {
         return kl__restore_list_add(run, &run->storages, d->name, d->record, err);
     }
@@ -46,7 +68,7 @@ static enum kl_rc find_definition(void *ctx, const struct kl__backup_definition 
         run->records_file = d->file;
         return KL_OK;
     }
-    if (d->kind == KL__BACKUP_TOPIC_RECORDS || d->kind == KL__BACKUP_BACKFILL) {
+    if (d->kind == KL__BACKUP_TOPIC_RECORDS || d->kind == KL__BACKUP_BACKFILL || d->kind == KL__BACKUP_RESERVATION) {
         return KL_OK;
     }
     if (d->kind != KL__BACKUP_TABLE) {
@@ -71,10 +93,43 @@ static enum kl_rc find_definition(void *ctx, const struct kl__backup_definition 
 enum kl_rc kl__restore_find(struct kl__restore_run *run,
     bool (*wants)(const struct kl__restore_run *run, const struct kl_table *t), kl__visit_definition *visit,
     struct kl_err *err) {
-    struct finding f = {run, wants, visit};
+    return kl__restore_find_with_names(run, wants, visit, NULL, err);
+}
+
+enum kl_rc kl__restore_find_with_names(struct kl__restore_run *run,
+    bool (*wants)(const struct kl__restore_run *run, const struct kl_table *t), kl__visit_definition *visit,
+    struct kl_map *names, struct kl_err *err) {
+    kl_auto_map unreserved = {0};
+    struct finding f = {run, wants, visit, names, &unreserved};
     KL_TRY(kl__restore_prepare_file(run, kl_backup_n_files(run->backup), err));
     KL_TRY(kl__replay_definitions(run->replay, run->backup, find_definition, &f, err));
-    return kl__restore_find_erased(run, err);
+    KL_TRY(kl__restore_find_erased(run, err));
+
+    const struct kl_map_entry *x;
+    for (size_t it = 0; (x = kl_map_next(&unreserved, &it)) != NULL;) {
+        kl_map_del(names, kl_slice(x->key, x->key_len));
+    }
+    for (size_t it = 0; names != NULL && (x = kl_map_next(&run->erased, &it)) != NULL;) {
+        const struct kl__reservation r = kl__reservation_of(kl_slice(x->key, x->key_len));
+        kl_map_put(names, kl_slice(&r, sizeof(r)), run);
+    }
+    return KL_OK;
+}
+
+void kl__restore_put_names(const struct kl_map *names, struct kl_batch *batch) {
+    const struct kl_map_entry *x;
+    for (size_t it = 0; (x = kl_map_next(names, &it)) != NULL;) {
+        kl__reservation_put(batch, (const struct kl__reservation *)x->key);
+    }
+}
+
+static enum kl_rc op_reserve(struct kl__ddl_change *c, struct kl_err *err) {
+    kl__restore_put_names(c->ctx, c->batch);
+    return KL_OK;
+}
+
+enum kl_rc kl__restore_reserve_names(struct kl__restore_run *run, struct kl_map *names, struct kl_err *err) {
+    return names->count > 0 ? kl__restore_change_catalog(run, op_reserve, names, false, err) : KL_OK;
 }
 
 /* ---- agent tokens ---- */

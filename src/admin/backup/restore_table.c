@@ -20,6 +20,7 @@
 #include "admin/backup/lost_shards.h"
 #include "admin/backup/restore_erasures.h"
 #include "admin/backup/restore_groups.h"
+#include "admin/backup/restore_names.h"
 #include "catalog/privilege.h"
 #include "catalog/profiles.h"
 #include "ddl/dependents.h"
@@ -259,7 +260,8 @@ static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err)
             return kl__restore_users(run, err);
         }
     }
-    KL_TRY(kl__restore_find(run, is_wanted, NULL, err));
+    kl_auto_map names = {0};
+    KL_TRY(kl__restore_find_with_names(run, is_wanted, NULL, &names, err));
     KL_TRY(find_targets(j, err));
     KL_TRY(check_found(j, err));
     for (size_t i = 0; i < run->n_tables; i++) {
@@ -267,6 +269,7 @@ static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err)
     }
     KL_TRY(kl__restore_load(run, err));
     KL_TRY(check_loaded(j, err));
+    KL_TRY(kl__restore_reserve_names(run, &names, err));
     if (run->tables[0].in_place) {
         KL_TRY(put_in_place(j, err));
     } else {

@@ -4,6 +4,7 @@
  * In existing tables, each user's rows are replaced in one commit. If the backup was made by BACKUP USER, missing
  * accounts and tables are created first, so that a tenant can move to another server. */
 #include "admin/backup/restore_groups.h"
+#include "admin/backup/restore_names.h"
 #include "modules/users/erasure.h"
 #include "modules/users/users.h"
 #include "ddl/ddl.h"
@@ -162,7 +163,8 @@ static enum kl_rc choose_users(struct kl__restore_run *run, struct kl_err *err) 
 enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
     size_t n_users = 0, n_dropped = 0;
     run->with_activity = true;
-    KL_TRY(kl__restore_find(run, is_wanted, add_definition, err));
+    kl_auto_map names = {0};
+    KL_TRY(kl__restore_find_with_names(run, is_wanted, add_definition, run->shards.len == 0 ? &names : NULL, err));
     KL_TRY(choose_users(run, err));
     KL_TRY(kl__restore_match_tables(run, creates_missing(run), err));
     for (struct kl__restore_table *t = run->tables; t < run->tables + run->n_tables; t++) {
@@ -175,6 +177,7 @@ enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
     kl_auto_buf migrated = {0};
     size_t n_migrated = run->shards.len > 0 ? skip_migrated(run, &migrated) : 0;
     KL_TRY(kl__restore_load(run, err));
+    KL_TRY(kl__restore_reserve_names(run, &names, err));
     if (creates_missing(run)) {
         KL_TRY(kl__restore_publish(run, op_create, true, err));
         kl_tokens_touch(run->engine->options.tokens);

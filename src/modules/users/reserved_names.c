@@ -42,7 +42,11 @@ void kl__reservation_put(struct kl_batch *batch, const struct kl__reservation *r
 
 static int compare(const void *a, const void *b) { return memcmp(a, b, sizeof(blank)); }
 
-enum kl_rc kl__reservations_each(struct kl_kv *store, struct kl_snapshot *snap, bool includes_active,
+static bool matches(struct kl__reservation_filter filter, struct kl_slice user) {
+    return filter.users.len == 0 || kl_acts_for_user(filter.users, user);
+}
+
+enum kl_rc kl__reservations_each(struct kl_kv *store, struct kl_snapshot *snap, struct kl__reservation_filter filter,
     kl__visit_reservation *visit, void *ctx, struct kl_err *err) {
     /* Accounts are read first, so that a concurrent erasure is seen in either of its states. */
     static const uint8_t kinds[] = {KL_META_USER, KL_META_ERASURE, KL_META_RESTORED};
@@ -56,14 +60,16 @@ enum kl_rc kl__reservations_each(struct kl_kv *store, struct kl_snapshot *snap, 
             if (kinds[i] == KL_META_USER) {
                 struct kl_user u;
                 KL_TRY(kl_user_decode(kl_slice_from(key, 1), kl_iter_value(it), &u, err));
-                if (includes_active || u.deleted_us != 0) {
+                if ((filter.includes_active || u.deleted_us != 0) && matches(filter, u.id)) {
                     all[n++] = kl__reservation_of(u.id);
                 }
             } else if (kinds[i] == KL_META_ERASURE) {
                 struct kl__erasure receipt;
                 KL_TRY(kl__erasure_decode(key, kl_iter_value(it), &receipt, err));
-                all[n++] = kl__reservation_of(receipt.user);
-            } else if (kl__is_reservation_key(key)) {
+                if (matches(filter, receipt.user)) {
+                    all[n++] = kl__reservation_of(receipt.user);
+                }
+            } else if (filter.users.len == 0 && kl__is_reservation_key(key)) {
                 memcpy(&all[n++], key.ptr, key.len);
             }
         }

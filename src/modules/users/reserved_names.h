@@ -24,11 +24,16 @@ bool kl__is_reservation_key(struct kl_slice key);
 /* Adds a reservation to a batch of the metadata shard. */
 void kl__reservation_put(struct kl_batch *batch, const struct kl__reservation *r);
 
+struct kl__reservation_filter {
+    /* A pattern of names, or empty for all. It excludes the stored reservations, whose names are unknown. */
+    struct kl_slice users;
+    bool includes_active; /* also visit the reservations of active accounts */
+};
 /* Callback that receives a reservation, which is valid during the call. */
 typedef enum kl_rc kl__visit_reservation(void *ctx, const struct kl__reservation *r, struct kl_err *err);
-/* Visits the stored reservations and those of erased and dropped users, once each and sorted by digest. With
- * `includes_active`, also visits those of all other accounts. `snap` may be NULL. */
-enum kl_rc kl__reservations_each(struct kl_kv *store, struct kl_snapshot *snap, bool includes_active,
+/* Visits the stored reservations and those of erased and dropped users, once each and sorted by digest.
+ * `snap` may be NULL. */
+enum kl_rc kl__reservations_each(struct kl_kv *store, struct kl_snapshot *snap, struct kl__reservation_filter filter,
     kl__visit_reservation *visit, void *ctx, struct kl_err *err);
 
 #endif

@@ -60,7 +60,8 @@ static enum kl_rc add_reservation(void *ctx, const struct kl__reservation *r, st
 }
 
 enum kl_rc kl__dump_reserved_names(struct kl__dump *d) {
-    return kl__reservations_each(d->rows->catalog->engine->options.store, NULL, false, add_reservation, d, d->err);
+    return kl__reservations_each(
+        d->rows->catalog->engine->options.store, NULL, (struct kl__reservation_filter){0}, add_reservation, d, d->err);
 }
 
 /* Adds the limit of one account. A default limit becomes explicit, because CREATE USER would not apply the default for

@@ -165,6 +165,33 @@ test('the restore of one namespace reserves erased and dropped names', async (t)
   await second.root().ok('CREATE USER active');
 });
 
+test('partial backups and restores reserve names, but not those of other tenants', async (t) => {
+  const first = await Server.start();
+  t.after(() => first.stop());
+  await first.root().all(`CREATE SHARED TABLE app.members (who TEXT); CREATE USER a_active; CREATE USER a_leaver;
+    CREATE USER b_leaver; CREATE USER b_dropped; DROP USER b_dropped`);
+  await Promise.all(['a_leaver', 'b_leaver'].map((name) => erase(first.root(), name)));
+  for (const [saved, restored] of [
+    ['DATABASE', 'TABLE app.members'],
+    ['DATABASE app', 'DATABASE app'],
+    ["USER 'a_%'", "USER 'a_%'"],
+  ]) {
+    const second = await Server.start();
+    t.after(() => second.stop());
+    const [root, backup] = [second.root(), `${makeTempDir()}/part`];
+    await run(first.root(), `BACKUP ${saved} TO '${backup}'`);
+    await root.ok('CREATE SCHEMA app');
+    await run(root, `RESTORE ${restored} FROM '${backup}'`);
+    await root.fail('CREATE USER a_leaver', undefined, /erased user/);
+    if (saved.startsWith('USER')) {
+      await root.all('CREATE USER b_leaver; CREATE USER b_dropped');
+    } else {
+      await root.fail('CREATE USER b_dropped', undefined, /erased user/);
+      await root.ok('CREATE USER a_active');
+    }
+  }
+});
+
 test('a rebuilt group 0 keeps reserved names, closed tables and pending scrubs', { tier: 'long' }, async (t) => {
   const { cluster, zero, one, root } = await start(t, 3, 'restore.erase:1');
   const backup = await setUp(root);
