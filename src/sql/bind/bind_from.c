@@ -172,6 +172,12 @@ static enum kl_rc bind_view(
             ".");
         return KL_E_PERMISSION_DENIED;
     }
+    const struct kl_session *caller = to->scope->binder.ctx->session;
+    unsigned grantee = caller->role == KL_ROLE_ANONYMOUS ? KL_GRANTEE_ANONYMOUS : KL_GRANTEE_USER;
+    if (!kl_auth_bypasses_policies_of(caller, view) && strstr(view->view_sql, KL_UNGRANTED_COMMENT(grantee)) != NULL) {
+        return kl_fail_at(p->err, KL_E_PERMISSION_DENIED, position,
+            "permission denied for view %s: the SELECT privilege is required", view->name);
+    }
     KL_TRY(kl_planner__charge(p, strlen(view->view_sql)));
     KL_TRY(kl_pg__parse(view->view_sql, false, &tree, p->err));
     p->changed_us = 0;

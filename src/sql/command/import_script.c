@@ -23,9 +23,30 @@ bool kl_session_starts_tables_closed(const struct kl_session *s) {
     return is_import(s) || has_setting(s, "kalam.initial_privileges", "off");
 }
 
+/* Adds a comment to the view's query, unless it has it. */
+static enum kl_rc add_comment(struct kl_parser *p, struct kl_table *view, const char *comment) {
+    if (strstr(view->view_sql, comment) != NULL) {
+        return KL_OK;
+    }
+
+    /* The comment follows the first token, because the parser of DDL drops a leading one. */
+    struct kl_parser at;
+    kl_sql__parser_init(&at, NULL, kl_slice_str(view->view_sql), NULL);
+    const char *rest = at.tok.text.ptr + at.tok.text.len;
+    view->view_sql =
+        kl_arena_printf(&p->plan->arena, "%.*s %s%s", (int)(rest - view->view_sql), view->view_sql, comment, rest);
+    return view->view_sql != NULL ? KL_OK : kl_sql__no_memory(p->err);
+}
+
 enum kl_rc kl_sql__import_view(struct kl_parser *p, struct kl_table *view, bool is_invoker) {
     const struct kl_sql_ctx *ctx = p->ctx;
     struct kl_err *err = p->err;
+    const struct kl_table *old = kl_cat_table(ctx->cat, p->plan->create->ns, p->plan->create->name);
+    for (unsigned role = 0; old != NULL && old->type == KL_TABLE_VIEW && role < KL_USER_ROLES; role++) {
+        if (strstr(old->view_sql, KL_UNGRANTED_COMMENT(role)) != NULL) {
+            KL_TRY(add_comment(p, view, KL_UNGRANTED_COMMENT(role)));
+        }
+    }
     if (!is_import(ctx->session)) {
         return KL_OK;
     }
@@ -49,16 +70,10 @@ enum kl_rc kl_sql__import_view(struct kl_parser *p, struct kl_table *view, bool 
             return KL_E_UNSUPPORTED;
         }
     }
-    if ((is_invoker && reads_table) || strstr(view->view_sql, KL_PRIVATE_COMMENT) != NULL) {
-        return KL_OK;
+    if (is_invoker && reads_table) {
+        KL_TRY(add_comment(p, view, KL_UNGRANTED_COMMENT(KL_GRANTEE_ANONYMOUS)));
+        return add_comment(p, view, KL_UNGRANTED_COMMENT(KL_GRANTEE_USER));
     }
-
-    /* The comment follows the first token, because the parser of DDL drops a leading one. */
-    struct kl_parser at;
-    kl_sql__parser_init(&at, NULL, kl_slice_str(view->view_sql), NULL);
-    const char *rest = at.tok.text.ptr + at.tok.text.len;
-    view->view_sql = kl_arena_printf(
-        &p->plan->arena, "%.*s " KL_PRIVATE_COMMENT "%s", (int)(rest - view->view_sql), view->view_sql, rest);
     p->plan->notice = "users cannot read the view, because its privileges cannot be imported";
-    return view->view_sql != NULL ? KL_OK : kl_sql__no_memory(err);
+    return add_comment(p, view, KL_PRIVATE_COMMENT);
 }

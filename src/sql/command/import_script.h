@@ -11,7 +11,7 @@ struct kl_parser;
 bool kl_session_starts_tables_closed(const struct kl_session *s);
 /* Rejects a view of such a script if it uses another schema, because a view needs no USAGE. Adds KL_PRIVATE_COMMENT to
  * its query if no table's privileges protect it, or if it had its owner's rights. The policies that would change its
- * result come later in the script. */
+ * result come later in the script. Other views receive KL_UNGRANTED_COMMENT, which a replacement always keeps. */
 enum kl_rc kl_sql__import_view(struct kl_parser *p, struct kl_table *view, bool is_invoker);
 
 #endif

@@ -190,6 +190,16 @@ test('a script of pg_dump keeps its restrictions', async () => {
     await ann.fail(`SELECT * FROM ${view}`, 'PERMISSION_DENIED', /could not be imported/);
   }
   await admin.rows('CREATE OR REPLACE VIEW all_wallets AS SELECT name FROM wallets');
+  for (const sql of [
+    'GRANT INSERT ON own_wallets TO PUBLIC',
+    'GRANT ALL ON own_wallets, own_wallets TO anon, service_role',
+    'CREATE OR REPLACE VIEW own_wallets AS SELECT name FROM wallets',
+  ]) {
+    await admin.rows(`${sql}; SELECT * FROM own_wallets`);
+    await ann.fail('SELECT * FROM own_wallets', 'PERMISSION_DENIED', /view own_wallets: the SELECT privilege/);
+  }
+  await admin.rows('BEGIN; GRANT SELECT ON TABLE own_wallets, audits TO authenticated; COMMIT');
+  await ann.fail('SELECT * FROM audits', 'PERMISSION_DENIED', /table audit/);
   await ann.ok('SELECT 1 FROM own_wallets, all_wallets');
   await ann.fail('SELECT * FROM unshared', 'PERMISSION_DENIED');
   await ann.ok("UPDATE wallets SET name = 'a' WHERE credits = 1");
