@@ -11,12 +11,14 @@ void kl_role_tests_collect(struct kl_role_uses *uses) { collected = uses; }
 /* ---- leaves ---- */
 
 struct side {
-    PgQuery__Node **leaves; /* owned */
+    struct kl_map *compared; /* receives the reads of the claimed role, unless it is NULL */
+    PgQuery__Node **leaves;  /* owned */
     size_t n, capacity;
     unsigned roles; /* the roles that its literals name */
     bool has_caller;
     bool has_claimed_role; /* it calls auth.role(), or reads that claim */
     bool has_claims;       /* it reads the object with all claims */
+    bool has_role_field;   /* it reads the key "role" of another object, which may be a copy of the claims */
     bool has_other_string, has_role_pattern;
     bool has_variable;   /* a leaf could have received current_user or a role name elsewhere */
     bool is_transformed; /* a function or cast can change a leaf's value */
@@ -107,24 +109,49 @@ static bool is_string(const PgQuery__Node *n, const char *text) {
     return n != NULL && n->node_case == PG_QUERY__NODE__NODE_A_CONST && kl_slice_eq_str(string_of(n->a_const), text);
 }
 
-/* Returns true if a JSON operator reads the role from the caller's claims. */
-static bool reads_claimed_role(const PgQuery__AExpr *e) {
+static bool reads_role_field(const PgQuery__AExpr *e) {
+    return IS_ONE_OF(last_name(e->name, e->n_name), "->>", "#>>") &&
+           (is_string(e->rexpr, "role") || is_string(e->rexpr, "{role}"));
+}
+
+static bool reads_setting(const PgQuery__FuncCall *f, const char *name) {
+    return strcmp(last_name(f->funcname, f->n_funcname), "current_setting") == 0 && f->n_args > 0 &&
+           is_string(f->args[0], name);
+}
+
+/* Returns true if m calls auth.role(), or reads the role from the caller's claims. */
+static bool is_claimed_role(const ProtobufCMessage *m) {
+    if (m->descriptor == &pg_query__func_call__descriptor) {
+        const PgQuery__FuncCall *f = (const PgQuery__FuncCall *)m;
+        return kl_slice_eq_str(kl_sql__func_name(f), "auth.role") || reads_setting(f, "request.jwt.claim.role");
+    }
+    if (m->descriptor != &pg_query__a__expr__descriptor || !reads_role_field((const PgQuery__AExpr *)m)) {
+        return false;
+    }
     struct side object = {0};
-    add_value(&object, is_string(e->rexpr, "role") || is_string(e->rexpr, "{role}") ? e->lexpr : NULL);
+    add_value(&object, ((const PgQuery__AExpr *)m)->lexpr);
     free(object.leaves);
     return object.has_claims;
+}
+
+/* Adds m and returns true if it is the claimed role. */
+static bool add_claimed_role(struct side *s, ProtobufCMessage *m) {
+    if (!is_claimed_role(m)) {
+        return false;
+    }
+    s->has_claimed_role = true;
+    if (collected != NULL && s->compared != NULL) {
+        kl_map_put(s->compared, kl_slice(&m, sizeof(m)), m);
+    }
+    return true;
 }
 
 /* Adds a call as a leaf, unless it reads a claim or only transforms its argument. */
 static void add_call(struct side *s, PgQuery__Node *n) {
     const PgQuery__FuncCall *f = n->func_call;
     const char *name = last_name(f->funcname, f->n_funcname);
-    const PgQuery__Node *setting = strcmp(name, "current_setting") == 0 && f->n_args > 0 ? f->args[0] : NULL;
-    s->has_claims |= kl_slice_eq_str(kl_sql__func_name(f), "auth.jwt") || is_string(setting, "request.jwt.claims");
-    bool is_claimed_role =
-        kl_slice_eq_str(kl_sql__func_name(f), "auth.role") || is_string(setting, "request.jwt.claim.role");
-    bool is_claim = is_claimed_role || strcmp(name, "current_setting") == 0;
-    s->has_claimed_role |= is_claimed_role;
+    s->has_claims |= kl_slice_eq_str(kl_sql__func_name(f), "auth.jwt") || reads_setting(f, "request.jwt.claims");
+    bool is_claim = add_claimed_role(s, message_of(n)) || strcmp(name, "current_setting") == 0;
     if (IS_ONE_OF(name, "lower", "upper", "btrim", "ltrim", "rtrim", "like_escape", "similar_to_escape", "unnest")) {
         s->is_transformed |= strcmp(name, "unnest") != 0;
         add_values(s, f->args, f->n_args > 0);
@@ -180,8 +207,8 @@ static void add_value(struct side *s, PgQuery__Node *n) {
             add_value(s, n->a_expr->lexpr);
         } else if (!IS_ONE_OF(last_name(n->a_expr->name, n->a_expr->n_name), "->>", "#>>")) { /* these read claims */
             add_leaf(s, n);
-        } else {
-            s->has_claimed_role |= reads_claimed_role(n->a_expr);
+        } else if (!add_claimed_role(s, message_of(n))) {
+            s->has_role_field |= reads_role_field(n->a_expr);
         }
         break;
     default:
@@ -213,6 +240,16 @@ static void mark(PgQuery__Node *caller, unsigned roles) {
     caller->sqlvalue_function->typmod = (int32_t) ~(roles | kl_role_test_of(caller->sqlvalue_function));
 }
 
+/* Returns true for auth.uid() or a field of OLD, to which code does not assign the caller's role. */
+static bool is_fixed(const struct side *s) {
+    const PgQuery__Node *n = s->n == 1 ? s->leaves[0] : NULL;
+    if (n != NULL && n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF) {
+        return n->column_ref->n_fields == 2 && strcmp(last_name(n->column_ref->fields, 1), "old") == 0;
+    }
+    return n != NULL && n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL &&
+           kl_slice_eq_str(kl_sql__func_name(n->func_call), "auth.uid");
+}
+
 /* Marks the leaves of `own` that are tested against role names in `other`, and records the uses of the others. */
 static void resolve_side(struct kl_role_tests *t, const struct side *own, const struct side *other, enum comparison c) {
     /* In an equality, an id can remain for the other items of a list, because it differs from every role name. That is
@@ -225,6 +262,7 @@ static void resolve_side(struct kl_role_tests *t, const struct side *own, const 
     /* current_user = session_user and current_user = auth.role() compare roles, although they name none. */
     bool is_role = own->n == 1 && !own->has_variable && !other->has_variable &&
                    (other->has_claimed_role ? other->n == 0 : other->has_caller && other->n == 1);
+    t->is_ambiguous |= own->has_caller && (other->has_role_field || (other->has_claimed_role && !is_role));
     for (size_t i = 0; i < own->n; i++) {
         if ((other->roles != 0 || is_role) && is_caller(message_of(own->leaves[i]))) {
             mark(own->leaves[i], keeps_id && !is_role ? other->roles : KL_ROLE_TEST_SETTING - 1);
@@ -237,6 +275,8 @@ static void resolve_side(struct kl_role_tests *t, const struct side *own, const 
 
     if (collected != NULL && other->has_variable) {
         collected->of_caller |= own->has_caller ? KL_ROLE_USE_COMPARED : 0;
+        collected->of_claim |= own->has_claimed_role ? KL_ROLE_USE_COMPARED : 0;
+        collected->compares_variables |= own->has_variable && !is_fixed(own) && !is_fixed(other);
         collected->of_names |= own->roles != 0 ? KL_ROLE_USE_COMPARED : 0;
     }
 }
@@ -246,7 +286,7 @@ static void compare(
     if (left == NULL) {
         return;
     }
-    struct side l = {0}, r = {0};
+    struct side l = {.compared = c != NULLIF ? &t->compared : NULL}, r = {.compared = &t->compared};
     add_value(&l, left);
     add_values(&r, right, n_right);
     resolve_side(t, &l, &r, c);
@@ -277,6 +317,19 @@ bool kl_role_tests_begin(struct kl_role_tests *tests, const char *text) {
 
 /* Records a call, a relation, or a use of current_user or a role name that no enclosing comparison has classified. */
 static void collect(struct kl_role_tests *t, ProtobufCMessage *m) {
+    if (m->descriptor == &pg_query__insert_stmt__descriptor) { /* a claim that is only stored reaches no comparison */
+        const PgQuery__InsertStmt *insert = (PgQuery__InsertStmt *)m;
+        struct side row = {.compared = &t->compared};
+        if (insert->select_stmt != NULL && insert->n_returning_list == 0) {
+            const PgQuery__SelectStmt *q = insert->select_stmt->select_stmt;
+            add_values(&row, q->values_lists, q->n_values_lists);
+        }
+        free(row.leaves);
+    }
+    if (is_claimed_role(m) && kl_map_get(&t->compared, kl_slice(&m, sizeof(m))) == NULL) {
+        collected->of_claim |= KL_ROLE_USE_PASSED;
+    }
+
     if (m->descriptor == &pg_query__range_var__descriptor) {
         kl_map_put(&collected->relations, kl_slice_str(((PgQuery__RangeVar *)m)->relname), collected);
     }
@@ -314,7 +367,8 @@ void kl_role_tests_visit(void *tests, ProtobufCMessage *m) {
         const PgQuery__SubLink *e = (PgQuery__SubLink *)m;
         bool is_equality = IS_ONE_OF(last_name(e->oper_name, e->n_oper_name), "=", "<>");
         compare(tests, e->testexpr, &e->subselect, 1, is_equality ? EQUALITY : PATTERN);
-    } else if (collected != NULL) {
+    }
+    if (collected != NULL) {
         collect(tests, m);
     }
 }

@@ -118,10 +118,15 @@ static enum kl_rc check(
     kl_map_deinit(&uses.functions);
     kl_map_deinit(&uses.relations);
     kl_map_deinit(&done);
-    *ret_has_uses = (uses.of_caller | uses.of_names) != 0;
+    *ret_has_uses = (uses.of_caller | uses.of_names | uses.of_claim) != 0;
 
     /* If both are only compared, as in owner = current_user AND kind = 'anon', neither can reach the other. */
-    if (uses.of_caller == 0 || uses.of_names == 0 || !((uses.of_caller | uses.of_names) & KL_ROLE_USE_PASSED)) {
+    bool may_meet_name = uses.of_names != 0 && (uses.of_caller | uses.of_names) & KL_ROLE_USE_PASSED;
+    /* An audit trigger passes both current_user and auth.role(), so these also need a comparison in which to meet. */
+    unsigned both = uses.of_caller | uses.of_claim;
+    bool may_meet_claim =
+        uses.of_claim != 0 && both & KL_ROLE_USE_PASSED && (both & KL_ROLE_USE_COMPARED || uses.compares_variables);
+    if (uses.of_caller == 0 || (!may_meet_name && !may_meet_claim)) {
         return KL_OK;
     }
     kl_fail(p->err, KL_E_UNSUPPORTED,
@@ -192,8 +197,15 @@ static enum kl_rc check_callers(struct callers *c, struct kl_map *done) {
     return KL_OK;
 }
 
-/* Checks the constraints, policies and triggers of a relation that may call one of c->names. */
+/* Checks the defaults, constraints, policies and triggers of a relation that may call one of c->names. */
 static enum kl_rc check_relation(const struct callers *c, const struct kl_table *t) {
+    for (size_t i = 0; i < t->n_cols; i++) {
+        const struct kl_column *x = &t->cols[i];
+        if (x->def.kind == KL_DEFAULT_EXPR && may_call(c, x->def.value.s)) {
+            KL_TRY(check_caller(
+                c, "the default of column", x->name, (struct kl_role_check){.expressions = {x->def.value.s}}));
+        }
+    }
     for (size_t i = 0; i < t->n_checks; i++) {
         const struct kl_check *x = &t->checks[i];
         if (may_call(c, x->expr)) {

@@ -2,6 +2,7 @@
  * valid only for the catalog version that it was parsed with. */
 #include "sql/bind/bind_domain.h"
 #include "sql/bind/builtin_names.h"
+#include "sql/command/check_roles.h"
 #include "sql/command/ddl_domain.h"
 #include "sql/depend/session_text.h"
 #include "catalog/sequence.h"
@@ -81,6 +82,7 @@ static enum kl_rc take_default(struct draft *d) {
     char *sql;
     KL_TRY(kl_sql__take_default_text(p, &sql));
     d->domain.default_sql = sql;
+    KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.expressions = {sql}}));
     KL_TRY(qualify_sequences(p, &d->domain.default_sql));
     KL_TRY(kl_default_keep_meaning("", d->domain.base, p->ctx->cat, p->plan, &d->domain.default_sql, p->err));
 
@@ -119,6 +121,8 @@ static enum kl_rc insert_check(struct draft *d, struct kl_slice name, const char
         return kl_fail_state(p->err, KL_E_EXISTS, KL_STATE_DUPLICATE_OBJECT,
             "constraint \"%.*s\" for domain \"%.*s\" already exists", KL_FMT(name), KL_FMT(d->name));
     }
+
+    KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.expressions = {sql}}));
 
     const char *stored = kl_arena_dup(p->arena, name).ptr;
     for (unsigned n = 0; stored != NULL && (stored[0] == '\0' || find_check(d, kl_slice_str(stored)) >= 0); n++) {

@@ -353,7 +353,7 @@ static enum kl_rc fold_default(struct kl_parser *p, struct kl_slice piece, int p
     KL_TRY(kl_expr_cast(&eb, e, type, position, &e, p->err));
     KL_TRY(kl_sql__plain_text(piece, p->arena, &text, p->err));
     ret->value = kl_val_text(kl_slice_str(text));
-    return KL_OK;
+    return kl_sql__check_roles(p, (struct kl_role_check){.expressions = {text}});
 }
 
 /* Removes a final cast to an array of an enum from the expression that `ahead` is at, as in ARRAY['USER']::"Role"[].

@@ -150,6 +150,36 @@ for (const executor of ['native', 'duckdb']) {
       await root.ok("CREATE POLICY q ON rooms USING (is_me(current_user) AND auth.role() = 'authenticated')");
     });
 
+    test('current_user cannot meet the claimed role indirectly, or a role name in a default', async () => {
+      const guard = (variables: string, condition: string) =>
+        plpgsql('f() RETURNS boolean', `DECLARE ${variables}; BEGIN RETURN ${condition}; END`);
+      await root.all(`CREATE FUNCTION guest() RETURNS text RETURN 'x';
+        CREATE TABLE trail (who TEXT DEFAULT current_user, kind TEXT DEFAULT 'anon',
+          ok BOOLEAN DEFAULT (current_user <> guest()))`);
+      for (const sql of [
+        guard('r text := auth.role()', 'current_user = r'),
+        guard("r text := auth.jwt() ->> 'role'", 'current_user = r'),
+        guard('u text := current_user', 'u = auth.role()'),
+        guard('u text := current_user; r text := auth.role()', 'u = r'),
+        "SELECT current_user = coalesce(auth.role(), '')",
+        "ALTER TABLE trail ALTER ok SET DEFAULT is_me('anon')",
+        "CREATE DOMAIN is_guest AS boolean DEFAULT ((current_user, 1) = ('anon', 1))",
+        "CREATE DOMAIN members_only AS int CHECK ((current_user, VALUE) <> ('anon', 1))",
+        "CREATE OR REPLACE FUNCTION guest() RETURNS text RETURN 'anon'",
+      ]) {
+        await root.fail(sql, undefined, /current_user.* role/);
+      }
+      await root.ok(guard('claims jsonb := auth.jwt()', "current_user = claims ->> 'role'"));
+      await ann.fail('SELECT f()', undefined, /current_user.* role/);
+      for (const body of [
+        'IF NEW.who <> NEW.kind THEN INSERT INTO trail VALUES (current_user, auth.role()); END IF',
+        'IF NEW.ok <> OLD.ok THEN NEW.who := current_user; NEW.kind := auth.role(); END IF',
+        "NEW.kind := auth.role(); NEW.ok := current_user = 'postgres' OR NEW.kind = 'service_role'",
+      ]) {
+        await root.ok(plpgsql('audit() RETURNS trigger', `BEGIN ${body}; RETURN NEW; END`));
+      }
+    });
+
     test('a later function cannot bring a role name to an existing comparison', async () => {
       const define = (name: string, value: string) =>
         `CREATE OR REPLACE FUNCTION ${name}() RETURNS text RETURN '${value}'`;
