@@ -47,6 +47,9 @@ static enum kl_rc probe_storage(struct kl_engine *e, const char *id, struct kl_e
         kl_buf_deinit(&response);
         until.deadline_ns = kl__deadline_in(PROBE_MS);
         (void)kl_object_store_delete(kl__archive_blob(storage), path, &until, &(struct kl_err){0});
+    } else if (rc == KL_E_IO) { /* a directory other than that of group 0 has no marker file */
+        kl_err_prefix(err, "perhaps groups 0 and %u do not share the location of storage \"%s\"%s", kl__own_group(e),
+            id, strcmp(id, "local") == 0 ? " (storage.local_url)" : "");
     }
     kl__archive_close(e, storage);
     return rc;
