@@ -332,7 +332,9 @@ static void run(struct kl_net__request *r) {
     }
     kl_net__charge(r);
     q->user = r->session.user;
-    q->incarnation = incarnation_of(r, q->user);
+    if (q->op == KL_BUCKET_SIGN_DOWNLOAD || q->op == KL_BUCKET_SIGN_DOWNLOADS || q->op == KL_BUCKET_SIGN_UPLOAD) {
+        q->incarnation = incarnation_of(r, q->user);
+    }
 
     enum kl_rc rc = check_tables(r, &r->exec.err);
     if (rc != KL_OK) {
