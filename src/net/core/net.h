@@ -32,7 +32,7 @@ struct kl_net_supabase {
     struct kl_slice publishable_key, secret_key; /* the secret key may be empty */
     const char *const *schemas, *const *redirect_urls;
     size_t n_schemas, n_redirect_urls;
-    int64_t max_rows, session_days;
+    int64_t max_rows;
 };
 struct kl_net_options {
     struct kl_engine *engine;
