@@ -39,7 +39,7 @@ const protect = (table: string, policy: string) => `ALTER TABLE ${table} ENABLE 
   CREATE POLICY users ON ${table} TO authenticated USING (${policy});
   CREATE POLICY visitors ON ${table} TO anon USING (room = 0)`;
 
-// Everybody can read room 0.
+// Every caller can read room 0.
 const SCHEMA = `
   CREATE TABLE rooms (id int PRIMARY KEY, is_open boolean);
   CREATE TABLE members (id int, login text, PRIMARY KEY (id, login));

@@ -14,7 +14,7 @@ import { test } from '../lib/test.js';
 const random = seeded('rest');
 const config = { ...supabaseConfig, 'supabase.public_access': true };
 
-// Nobody can read room 4 or its messages, whose texts contain "canary".
+// No caller can read room 4 or its messages, whose texts contain "canary".
 const SCHEMA = `
   CREATE TABLE people (id int PRIMARY KEY, n int, body text, tags int[], doc jsonb);
   CREATE TABLE rooms (id int PRIMARY KEY, n int, body text, tags int[], doc jsonb);

@@ -15,7 +15,7 @@ const random = seeded('storage');
 const config = { ...supabaseConfig, 'supabase.public_access': true };
 const FOLDERS = ['one', 'two', 'open', 'drop'];
 
-// Nobody can read the folder "drop", and files named "b" cannot be replaced.
+// No caller can read the folder "drop", and files named "b" cannot be replaced.
 const SCHEMA = `
   CREATE TABLE members (login text, room text, PRIMARY KEY (login, room));
   ALTER TABLE members ENABLE ROW LEVEL SECURITY;
