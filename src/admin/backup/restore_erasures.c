@@ -161,12 +161,13 @@ enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
 
 /* ---- scrubbing ---- */
 
-/* Stops at an unfinished cleanup that may belong to a restore. That of a dropped table has a key. */
+/* Stops at an unfinished cleanup. That of a replaced or dropped table also counts, because a table that a failed
+ * restore has left closed still has the erased rows. */
 static enum kl_rc find_cleanup(void *ctx, const struct kl__job_view *job) {
-    return job->finished_us == 0 && job->key[0] == '\0' && strcmp(job->type, "cleanup") == 0 ? KL_E_END : KL_OK;
+    return job->finished_us == 0 && strcmp(job->type, "cleanup") == 0 ? KL_E_END : KL_OK;
 }
 
-/* Waits until the unpublished tables that this run or an interrupted one has loaded are deleted. */
+/* Waits until the unpublished and replaced tables that this run or an earlier one has loaded are deleted. */
 static enum kl_rc remove_loaded(struct kl__restore_run *run, struct kl_err *err) {
     for (struct kl__restore_table *t = run->tables; t < run->tables + run->n_tables; t++) {
         for (uint32_t k = 0; t->in_place && k <= t->table->n_indexes; k++) {

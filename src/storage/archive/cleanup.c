@@ -6,6 +6,7 @@
  *
  * The job is a walk (writer/walk.h). Storage usage needs no update, because ledgers ignore dropped tables. */
 #include "storage/archive/archive.h"
+#include "base/fault.h"
 #include "storage/history/history.h"
 #include "storage/index/vector.h"
 #include "storage/jobs/tasks.h"
@@ -160,6 +161,7 @@ static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct k
     if (kl__job_needs_groups(e, job) && strcmp(kl__job_subject(job), SHARED_SUBJECT) != 0) {
         return kl__task_run_job(e, job, err);
     }
+    KL_TRY(kl_fault_check("cleanup.begin", err));
     kl__vector_drop(e, r.table);
     KL_TRY(remove_keys(e, &r, err));
     kl__garbage_sweep(e, 1000);

@@ -120,6 +120,20 @@ test('restores hide and scrub erased rows, also after a failure', async (t) => {
   assert.deepEqual(await ben.rows('SELECT c.peek(), max(body) FROM c.bodies'), [['public', 'public']]);
 });
 
+test('a repeated restore scrubs the closed table that it replaces, even if its cleanup is late', async (t) => {
+  const server = await Server.start({ env: { KALAMDB_FAULT: 'restore.erase:1' } });
+  t.after(() => server.stop());
+  const backup = await setUp(server.root());
+  await run(server.root(), `RESTORE DATABASE c FROM '${backup}'`, 'failed');
+  const unfinished = 'SELECT job_id FROM system.jobs WHERE finished_at IS NULL';
+  await eventually(async () => assert.deepEqual(await server.root().rows(unfinished), []));
+
+  server.arm('cleanup.begin:1');
+  await server.restart();
+  await run(server.root(), `RESTORE DATABASE c FROM '${backup}'`);
+  assert.deepEqual(filesWithNoise([server]), []);
+});
+
 test('a backup, and then a dump, reserve an erased name on other servers', async (t) => {
   const [first, second, third] = await Promise.all([Server.start(), Server.start(), Server.start()]);
   t.after(() => Promise.all([first, second, third].map((server) => server.stop())));
