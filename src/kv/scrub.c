@@ -17,6 +17,7 @@
 #include "kv/key.h"
 
 #include <dirent.h>
+#include <fnmatch.h>
 #include <stdlib.h>
 #include <time.h>
 
@@ -44,21 +45,33 @@ static void add_file(struct files *f, const struct kl_kv *s, const char *name) {
     f->paths[f->n++] = kl_xprintf("%s/%s", s->path, name + (name[0] == '/'));
 }
 
-/* Adds the current MANIFEST files and write-ahead log files to the list. */
-static void add_logs(struct files *f, const struct kl_kv *s) {
+/* Adds the files in the store's directory whose names match a shell pattern. */
+static void add_matching(struct files *f, const struct kl_kv *s, const char *pattern) {
     DIR *dir = opendir(s->path);
     const struct dirent *en;
     while (dir && (en = readdir(dir))) {
-        size_t len = strlen(en->d_name);
-        /* without a write-ahead log, the log file is empty and is never deleted */
-        bool is_log = !s->no_log && len > 4 && strcmp(en->d_name + len - 4, ".log") == 0;
-        if (is_log || strncmp(en->d_name, "MANIFEST-", 9) == 0) {
+        if (fnmatch(pattern, en->d_name, 0) == 0) {
             add_file(f, s, en->d_name);
         }
     }
     if (dir) {
         closedir(dir);
     }
+}
+
+/* Adds the current MANIFEST files and write-ahead log files to the list. */
+static void add_logs(struct files *f, const struct kl_kv *s) {
+    add_matching(f, s, "MANIFEST-*");
+    if (!s->no_log) { /* without a write-ahead log, the log file is empty and is never deleted */
+        add_matching(f, s, "*.log");
+    }
+}
+
+static void files_deinit(struct files *f) {
+    for (size_t i = 0; i < f->n; i++) {
+        free(f->paths[i]);
+    }
+    free(f->paths);
 }
 
 static void live_bounds(const rocksdb_livefiles_t *live, int i, struct kl_slice *ret_first, struct kl_slice *ret_last) {
@@ -236,6 +249,26 @@ static enum kl_rc wait_for_files(struct kl_kv *s, const struct files *f, const _
     return KL_OK;
 }
 
+/* Waits until each existing table file is live or deleted. A background compaction may have replaced a file before the
+ * scrub listed it, and a reader may still hold that file. */
+static enum kl_rc wait_for_obsolete_tables(struct kl_kv *s, const _Atomic bool *stop, struct kl_err *err) {
+    __attribute__((cleanup(files_deinit))) struct files f = {0};
+    add_matching(&f, s, "*.sst");
+    for (int64_t ms = 0; ms < TIMEOUT_MS; ms += POLL_MS) {
+        const rocksdb_livefiles_t *live = rocksdb_livefiles(s->db);
+        for (int i = 0; i < rocksdb_livefiles_count(live); i++) {
+            drop_file(&f, s, rocksdb_livefiles_name(live, i));
+        }
+        rocksdb_livefiles_destroy(live);
+        if (!any_left(&f)) {
+            return KL_OK;
+        }
+        KL_TRY(pause_ms(POLL_MS, stop, err));
+        KL_TRY(ms % RETRY_MS == 0 ? delete_unused_files(s, err) : KL_OK);
+    }
+    return kl_fail(err, KL_E_TIMEOUT, "timed out waiting for obsolete files of the store to be released");
+}
+
 static enum kl_rc compact_family(
     struct kl_kv *s, enum kl_cf cf, const struct ranges *ranges, const _Atomic bool *stop, struct kl_err *err) {
     if (is_scrubbed_entirely(cf, ranges)) {
@@ -270,6 +303,7 @@ static enum kl_rc scrub(
     add_logs(old, s);
     KL_TRY(renew_manifest(s, err));
     KL_TRY(wait_for_files(s, old, stop, err));
+    KL_TRY(wait_for_obsolete_tables(s, stop, err));
     return kl_kv__scrub_log(s, stop, err); /* the old log files are now archived */
 }
 
@@ -292,9 +326,6 @@ enum kl_rc kl_kv_scrub(
 
     enum kl_rc rc = scrub(s, &ranges, &old, stop, err);
     free(ranges.all);
-    for (size_t i = 0; i < old.n; i++) {
-        free(old.paths[i]);
-    }
-    free(old.paths);
+    files_deinit(&old);
     return rc;
 }

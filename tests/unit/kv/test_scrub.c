@@ -3,6 +3,7 @@
 #include "kv/internal.h"
 
 #include <dirent.h>
+#include <unistd.h>
 
 #define SECRET_BYTES 64 /* the secret is random, so that compression cannot hide it from the search */
 
@@ -120,6 +121,28 @@ static void waits_for_readers(void **state) {
     assert_int_equal(files_with_secret(), 0);
 }
 
+static void *read_slowly(void *it) {
+    usleep(500 * 1000); /* usually longer than a scrub that does not wait */
+    kl_iter_free(it);
+    return NULL;
+}
+
+static void waits_for_files_of_earlier_compactions(void **state) {
+    write_secrets();
+    assert_ok(kl_kv__flush_all(store, NULL));
+    delete_secrets();
+    struct kl_iter *it = kl_iter_new(store, &(struct kl_iter_options){.cf = KL_CF_ROW});
+    kl_iter_seek_first(it);
+    kl_kv__compact(store, store->cf[KL_CF_ROW], KL_SLICE_NONE, KL_SLICE_NONE, true);
+
+    pthread_t reader;
+    assert_int_equal(pthread_create(&reader, NULL, read_slowly, it), 0);
+    assert_ok(kl_kv_scrub(store, &KL_S("u"), 1, NULL, NULL));
+    int n = files_with_secret();
+    pthread_join(reader, NULL);
+    assert_int_equal(n, 0);
+}
+
 /* Checks scrubbing when a table file has keys before and after the scrubbed range, but none inside it. */
 static void file_spanning_the_range(void **state) {
     struct kl_err err;
@@ -179,6 +202,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(many_ranges, setup, teardown),
         cmocka_unit_test_setup_teardown(flushes_select_all_families, setup, teardown),
         cmocka_unit_test_setup_teardown(waits_for_readers, setup, teardown),
+        cmocka_unit_test_setup_teardown(waits_for_files_of_earlier_compactions, setup, teardown),
         cmocka_unit_test_setup_teardown(file_spanning_the_range, setup, teardown)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
