@@ -69,7 +69,7 @@ enum kl_rc kl__reservations_each(struct kl_kv *store, struct kl_snapshot *snap, 
                 if (matches(filter, receipt.user)) {
                     all[n++] = kl__reservation_of(receipt.user);
                 }
-            } else if (filter.users.len == 0 && kl__is_reservation_key(key)) {
+            } else if (kl__is_reservation_key(key)) {
                 memcpy(&all[n++], key.ptr, key.len);
             }
         }

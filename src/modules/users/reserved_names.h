@@ -25,7 +25,7 @@ bool kl__is_reservation_key(struct kl_slice key);
 void kl__reservation_put(struct kl_batch *batch, const struct kl__reservation *r);
 
 struct kl__reservation_filter {
-    /* A pattern of names, or empty for all. It excludes the stored reservations, whose names are unknown. */
+    /* A pattern of names, or empty for all. Stored reservations always match, because their names are unknown. */
     struct kl_slice users;
     bool includes_active; /* also visit the reservations of active accounts */
 };

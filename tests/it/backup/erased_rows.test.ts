@@ -206,6 +206,19 @@ test('partial backups and restores reserve names, but not those of other tenants
   }
 });
 
+test("a tenant's reserved names survive a second move", async (t) => {
+  const servers = await Promise.all([Server.start(), Server.start(), Server.start()]);
+  t.after(() => Promise.all(servers.map((server) => server.stop())));
+  await servers[0].root().all('CREATE USER a_active; CREATE USER a_leaver');
+  await erase(servers[0].root(), 'a_leaver');
+  for (const i of [0, 1]) {
+    const backup = `${makeTempDir()}/tenant`;
+    await run(servers[i].root(), `BACKUP USER 'a_%' TO '${backup}'`);
+    await run(servers[i + 1].root(), `RESTORE USER 'a_%' FROM '${backup}'`);
+  }
+  await servers[2].root().fail('CREATE USER a_leaver', undefined, /erased user/);
+});
+
 test('a rebuilt group 0 keeps reserved names, closed tables and pending scrubs', { tier: 'long' }, async (t) => {
   const { cluster, zero, one, root } = await start(t, 3, 'restore.erase:1');
   const backup = await setUp(root);
