@@ -72,8 +72,15 @@ enum kl_rc kl_bucket_query_param(
 enum kl_rc kl_bucket__check_name(struct kl_slice name, bool is_bucket, struct kl_err *err);
 /* Appends the signed URL of an object as a JSON string. */
 void kl_bucket__put_signed_url(const struct kl_bucket_request *q, struct kl_slice name, struct kl_buf *out);
-/* Verifies the token of a signed URL, and sets q->user, q->incarnation and q->is_upsert from it. */
-enum kl_rc kl_bucket_check_token(struct kl_bucket_request *q, struct kl_err *err);
+/* The token of a signed URL. The signature is in the request's arena. */
+struct kl_bucket_token {
+    int64_t expires_s, scope;
+    struct kl_slice signature;
+};
+/* Parses the request's token, and sets q->user to the creator that it claims. Fails with KL_E_PERMISSION_DENIED. */
+enum kl_rc kl_bucket_parse_token(struct kl_bucket_request *q, struct kl_bucket_token *ret, struct kl_err *err);
+/* Verifies the token for q->user and q->incarnation, and sets q->is_upsert. Fails with KL_E_PERMISSION_DENIED. */
+enum kl_rc kl_bucket_check_token(struct kl_bucket_request *q, const struct kl_bucket_token *t, struct kl_err *err);
 
 /* ==== bucket_sql.c ==== */
 /* Sets the query for the bucket's limits, which returns at most one row. */

@@ -1,7 +1,8 @@
 /* The URLs of /storage/v1: operations, names and signed tokens.
  *
  * A token is <expiry in Unix seconds>.<scope>.<base64url of the creator>.<signature>. The signature also covers the
- * bucket and the name. A token only identifies its creator, whose policies apply each time that it is used. */
+ * bucket, the name and the creator's incarnation, which the URL does not reveal. A token only identifies its
+ * creator, whose policies apply each time that it is used. */
 #include "base/text.h"
 #include "file_column/link.h"
 #include "supabase/bucket.h"
@@ -149,9 +150,8 @@ enum kl_rc kl_bucket_query_param(
 /* The negated scope is signed in place of a file id, so that a token is never a valid link of FILE_URL. */
 enum scope { DOWNLOAD = 1, INSERT, UPSERT };
 
-static void put_subject(
-    const struct kl_bucket_request *q, struct kl_slice user, struct kl_slice name, struct kl_buf *out) {
-    kl_buf_lstr(out, user);
+static void put_subject(const struct kl_bucket_request *q, struct kl_slice name, struct kl_buf *out) {
+    kl_buf_lstr(out, q->user);
     kl_buf_le64(out, (uint64_t)q->incarnation);
     kl_buf_lstr(out, q->bucket);
     kl_buf_lstr(out, name);
@@ -163,35 +163,45 @@ void kl_bucket__put_signed_url(const struct kl_bucket_request *q, struct kl_slic
         scope = q->is_upsert ? UPSERT : INSERT;
     }
     kl_auto_buf subject = {0};
-    put_subject(q, q->user, name, &subject);
+    put_subject(q, name, &subject);
 
     kl_auto_buf url = {0}; /* clients percent-encode it */
     kl_buf_printf(&url, "/object/%ssign/%.*s/%.*s?token=%lld.%d.", scope == DOWNLOAD ? "" : "upload/",
         KL_FMT(q->bucket), KL_FMT(name), (long long)q->expires_s, scope);
     kl_base64_encode(&url, q->user, true);
-    kl_buf_printf(&url, ".%lld.", (long long)q->incarnation);
+    kl_buf_putc(&url, '.');
     kl_file_column_put_signature(kl_buf_view(&subject), -scope, q->expires_s, &url);
     kl_json_str(out, kl_buf_view(&url));
     out->failed |= subject.failed || url.failed;
 }
 
-enum kl_rc kl_bucket_check_token(struct kl_bucket_request *q, struct kl_err *err) {
-    struct kl_slice token;
-    KL_TRY(kl_bucket_query_param(q, "token", &token, err));
-    int64_t expires_s = 0, scope = 0;
-    kl_auto_buf user = {0};
-    bool is_valid = token.len > 0 && kl_parse_i64(kl_rest_take_part(&token, '.'), &expires_s) &&
-                    kl_parse_i64(kl_rest_take_part(&token, '.'), &scope) &&
-                    kl_base64_decode(&user, kl_rest_take_part(&token, '.'), true) &&
-                    kl_parse_i64(kl_rest_take_part(&token, '.'), &q->incarnation) &&
-                    (q->op == KL_BUCKET_DOWNLOAD ? scope == DOWNLOAD : scope == INSERT || scope == UPSERT);
+static enum kl_rc fail_token(struct kl_err *err) {
+    return kl_fail(err, KL_E_PERMISSION_DENIED, "the signed URL is invalid or has expired");
+}
 
-    kl_auto_buf subject = {0};
-    put_subject(q, kl_buf_view(&user), q->name, &subject);
-    if (!is_valid || subject.failed || !kl_file_column_check_link(kl_buf_view(&subject), -scope, expires_s, token)) {
-        return kl_fail(err, KL_E_PERMISSION_DENIED, "the signed URL is invalid or has expired");
+enum kl_rc kl_bucket_parse_token(struct kl_bucket_request *q, struct kl_bucket_token *ret, struct kl_err *err) {
+    struct kl_slice text;
+    KL_TRY(kl_bucket_query_param(q, "token", &text, err));
+    kl_auto_buf user = {0};
+    bool is_valid = text.len > 0 && kl_parse_i64(kl_rest_take_part(&text, '.'), &ret->expires_s) &&
+                    kl_parse_i64(kl_rest_take_part(&text, '.'), &ret->scope) &&
+                    kl_base64_decode(&user, kl_rest_take_part(&text, '.'), true);
+    if (!is_valid || user.len == 0 || user.len > KL_USER_ID_MAX) {
+        return fail_token(err);
     }
-    q->is_upsert = scope == UPSERT;
+    ret->signature = text;
     q->user = kl_arena_dup(q->arena, kl_buf_view(&user));
     return q->user.ptr != NULL ? KL_OK : kl_fail_memory_limit(err);
+}
+
+enum kl_rc kl_bucket_check_token(struct kl_bucket_request *q, const struct kl_bucket_token *t, struct kl_err *err) {
+    bool has_scope = q->op == KL_BUCKET_DOWNLOAD ? t->scope == DOWNLOAD : t->scope == INSERT || t->scope == UPSERT;
+    kl_auto_buf subject = {0};
+    put_subject(q, q->name, &subject);
+    if (!has_scope || subject.failed ||
+        !kl_file_column_check_link(kl_buf_view(&subject), -t->scope, t->expires_s, t->signature)) {
+        return fail_token(err);
+    }
+    q->is_upsert = t->scope == UPSERT;
+    return KL_OK;
 }

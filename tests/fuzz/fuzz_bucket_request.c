@@ -15,7 +15,8 @@ static enum kl_rc respond(struct kl_slice input, struct kl_arena *arena, struct 
     q.upload.type = q.upload.cache_control = kl_rest_take_part(&input, '\n');
     q.upload.metadata = kl_rest_take_part(&input, '\n');
     q.body = input;
-    KL_ASSERT(kl_bucket_check_token(&q, err) != KL_OK);
+    struct kl_bucket_token token;
+    KL_ASSERT(kl_bucket_parse_token(&q, &token, err) != KL_OK || kl_bucket_check_token(&q, &token, err) != KL_OK);
 
     KL_TRY(kl_bucket_translate(&q, err));
     for (size_t i = 0; i < q.sql.len; i++) { /* no statement has these bytes */

@@ -275,25 +275,32 @@ static void set_session(struct kl_net__request *r, enum kl_net__api_key key) {
     r->session.client_ip = kl_slice_str(r->ip_text);
 }
 
-/* Returns a number that changes if the key is replaced, or if a new account takes the id. */
-static int64_t incarnation_of(struct kl_net__request *r, struct kl_slice user) {
+/* Sets q->incarnation to a number that changes if the key q->user is replaced, or if a new account takes that id. Sets
+ * *ret_account to the account, or zeroes it if there is none. */
+static enum kl_rc find_incarnation(
+    struct kl_net__request *r, struct kl_bucket_request *q, struct kl_user *ret_account, struct kl_err *err) {
     const struct kl_net_options *o = &r->loop->net->options;
-    if (kl_user_is_api_key(user)) {
+    *ret_account = (struct kl_user){0};
+    if (kl_user_is_api_key(q->user)) {
         uint32_t digest[SHA256_DIGEST_LENGTH / sizeof(uint32_t)];
         SHA256((const uint8_t *)o->supabase.secret_key.ptr, o->supabase.secret_key.len, (uint8_t *)digest);
-        return kl_slice_eq(user, KL_ANON_USER) ? 0 : digest[0];
+        q->incarnation = kl_slice_eq(q->user, KL_ANON_USER) ? 0 : digest[0];
+        return KL_OK;
     }
-    struct kl_user account;
-    return kl_user_get(o->store, user, &r->arena, &account, NULL) == KL_OK ? account.created_us : -1;
+    enum kl_rc rc = kl_user_get(o->store, q->user, &r->arena, ret_account, err);
+    q->incarnation = rc == KL_OK ? ret_account->created_us : -1;
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
 /* Replaces the visitor's session with that of a signed URL's creator, who must still have access to this API. */
 static enum kl_rc act_as_creator(struct kl_net__request *r, struct kl_bucket_request *q, struct kl_err *err) {
     const struct kl_net_options *o = &r->loop->net->options;
-    KL_TRY(kl_bucket_check_token(q, err));
-    if (q->incarnation != incarnation_of(r, q->user)) {
-        return kl_bucket_fail_missing(false, err);
-    }
+    struct kl_bucket_token token;
+    struct kl_user account;
+    KL_TRY(kl_bucket_parse_token(q, &token, err));
+    KL_TRY(find_incarnation(r, q, &account, err));
+    KL_TRY(kl_bucket_check_token(q, &token, err)); /* a forged token fails alike whether or not its account exists */
+
     if (kl_user_is_api_key(q->user)) {
         bool is_anon = kl_slice_eq(q->user, KL_ANON_USER);
         if (is_anon ? o->supabase.public_access : o->supabase.secret_key.len > 0) {
@@ -303,12 +310,9 @@ static enum kl_rc act_as_creator(struct kl_net__request *r, struct kl_bucket_req
         return kl_bucket_fail_missing(false, err);
     }
 
-    struct kl_user account;
-    enum kl_rc rc = kl_user_get(o->store, q->user, &r->arena, &account, err);
-    if (rc == KL_E_NOT_FOUND || (rc == KL_OK && (!kl_user_can_login(&account) || account.role != KL_ROLE_USER))) {
+    if (account.id.len == 0 || !kl_user_can_login(&account) || account.role != KL_ROLE_USER) {
         return kl_bucket_fail_missing(false, err);
     }
-    KL_TRY(rc);
     r->session.user = r->session.actor = account.id;
     r->session.role = r->session.actor_role = KL_ROLE_USER;
     return kl_user_claims(&account, &r->arena, &r->session.claims, err);
@@ -332,11 +336,13 @@ static void run(struct kl_net__request *r) {
     }
     kl_net__charge(r);
     q->user = r->session.user;
-    if (q->op == KL_BUCKET_SIGN_DOWNLOAD || q->op == KL_BUCKET_SIGN_DOWNLOADS || q->op == KL_BUCKET_SIGN_UPLOAD) {
-        q->incarnation = incarnation_of(r, q->user);
+    bool signs =
+        q->op == KL_BUCKET_SIGN_DOWNLOAD || q->op == KL_BUCKET_SIGN_DOWNLOADS || q->op == KL_BUCKET_SIGN_UPLOAD;
+    enum kl_rc rc = check_tables(r, &r->exec.err);
+    if (rc == KL_OK && signs) {
+        rc = find_incarnation(r, q, &(struct kl_user){0}, &r->exec.err);
     }
 
-    enum kl_rc rc = check_tables(r, &r->exec.err);
     if (rc != KL_OK) {
         fail(r, rc);
     } else if (q->op == KL_BUCKET_UPLOAD || q->op == KL_BUCKET_SIGN_UPLOAD || q->op == KL_BUCKET_EMPTY) {

@@ -216,7 +216,7 @@ test('a signed URL does not pass to a new account with the same id', async () =>
   const old = await sign(await server.createUser(id), 'first');
   await runJob(root, `DROP USER '${id}' IMMEDIATELY`);
   const current = await sign(await server.recreateUser(id), 'second');
-  assert.deepEqual([await open(current), await open(old)], ['second', '404']);
+  assert.deepEqual([await open(current), await open(old)], ['second', '403']);
 });
 
 test('an object stays readable while it is replaced', async () => {
