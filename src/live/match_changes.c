@@ -21,6 +21,7 @@
  * second budget, all subscriptions of the partition do so, because a large commit must not block the writer thread. */
 #include "live/registry.h"
 #include "base/steps_scope.h"
+#include "catalog/channel_tables.h"
 #include "kv/recent.h"
 #include "storage/writer/matcher.h"
 
@@ -42,7 +43,7 @@ enum kind { KIND_INSERT = 1, KIND_UPDATE, KIND_DELTA, KIND_DELETE, KIND_OPERATIO
 /* Returns false for the relays of Supabase's channels. They serve all users, so one must not exhaust their lane. */
 static bool is_metered(const struct kl_live__group *g) {
     const struct kl_live__query *q = g->query;
-    return q->role < KL_ROLE_DBA || !kl_slice_starts_with(q->plan->table->qualified, KL_S("dba.realtime_"));
+    return q->role < KL_ROLE_DBA || !kl_table_is_for_channels(q->plan->table);
 }
 
 /* ---- encoding, once for each plan and kind ---- */

@@ -9,6 +9,7 @@
  * OIDs therefore need no storage, and are the same after a restart and on every node of a cluster. If an OID is already
  * in use, the object gets the next free one. */
 #include "catalog/cron_tables.h"
+#include "catalog/channel_tables.h"
 #include "catalog/sequence.h"
 #include "sql/bind/search_path.h"
 #include "system/pg_catalog/dump.h"
@@ -194,8 +195,7 @@ static void add_builtin_types(struct kl__pg_catalog *c) {
 
 bool kl__pg_is_internal_table(const struct kl_table *t) {
     return kl_slice_eq_str(t->qualified, "dba.stats") || kl_slice_eq_str(t->qualified, "dba.notifications") ||
-           kl_slice_eq_str(t->qualified, "dba.realtime_broadcasts") ||
-           kl_slice_eq_str(t->qualified, "dba.realtime_presences") || kl_table_is_cron(t);
+           kl_table_is_for_channels(t) || kl_table_is_cron(t);
 }
 
 bool kl__pg_is_internal_schema(const struct kl_cat *cat, const struct kl_namespace *ns) {

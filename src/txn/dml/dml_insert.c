@@ -1,5 +1,6 @@
 /* INSERT of rows from VALUES or from a query, including ON CONFLICT. */
 #include "auth/api_key.h"
+#include "catalog/channel_tables.h"
 #include "sql/exec/exec.h"
 #include "sql/exec/routine.h"
 #include "sql/plan/insert_owners.h"
@@ -219,8 +220,8 @@ static enum kl_rc check_replaced(struct inserting *in, struct kl_slice key) {
 /* Returns true if the author may use only a user's share of a STREAM table. That includes the tables of Supabase's
  * channels, which the server writes for users with the rights of an administrator. */
 static bool has_user_share(const struct kl__dml *d) {
-    return d->policy_state != NULL || (kl_slice_starts_with(d->table->qualified, KL_S("dba.realtime_")) &&
-                                          !kl_slice_eq(d->cmd->ctx->session->user, KL_SERVICE_ROLE_USER));
+    return d->policy_state != NULL ||
+           (kl_table_is_for_channels(d->table) && !kl_slice_eq(d->cmd->ctx->session->user, KL_SERVICE_ROLE_USER));
 }
 
 /* Encodes the current row and adds it to in->stream. The rows are appended together when the statement ends. */
