@@ -43,16 +43,22 @@ unsigned kl_database_roles_in(struct kl_slice text) {
     return roles;
 }
 
+bool kl_database_role_has_prefix(struct kl_slice prefix) {
+    for (size_t i = 0; prefix.len >= PREFIX_MIN && i < KL_LEN(names); i++) {
+        if (kl_slice_ieq(prefix, kl_slice_head(kl_slice_str(names[i]), prefix.len))) {
+            return true;
+        }
+    }
+    return false;
+}
+
 bool kl_database_role_is_in_pattern(struct kl_slice pattern) {
     if (pattern.len == 0 || pattern.len > KL_USER_ID_MAX || memchr(pattern.ptr, ' ', pattern.len) != NULL) {
         return false;
     }
     while (pattern.len > 0) {
-        struct kl_slice word = take_word(&pattern);
-        for (size_t i = 0; word.len >= PREFIX_MIN && i < KL_LEN(names); i++) {
-            if (kl_slice_ieq(word, kl_slice_head(kl_slice_str(names[i]), word.len))) {
-                return true;
-            }
+        if (kl_database_role_has_prefix(take_word(&pattern))) {
+            return true;
         }
     }
     return false;

@@ -10,6 +10,8 @@
 unsigned kl_database_role_find(struct kl_slice name);
 /* Returns the set of roles in a string, which is a name or a list of names. */
 unsigned kl_database_roles_in(struct kl_slice text);
+/* Returns true if the text has at least four bytes, and is the start of a role's name. */
+bool kl_database_role_has_prefix(struct kl_slice prefix);
 /* Returns true if a word of a LIKE pattern or regular expression is the start of a role's name. */
 bool kl_database_role_is_in_pattern(struct kl_slice pattern);
 

@@ -11,7 +11,7 @@ void kl_role_tests_collect(struct kl_role_uses *uses) { collected = uses; }
 /* ---- leaves ---- */
 
 struct side {
-    struct kl_map *compared; /* receives the reads of the claimed role, unless it is NULL */
+    struct kl_map *compared; /* receives the reads of the claims, unless it is NULL */
     PgQuery__Node **leaves;  /* owned */
     size_t n, capacity;
     unsigned roles; /* the roles that its literals name */
@@ -119,6 +119,13 @@ static bool reads_setting(const PgQuery__FuncCall *f, const char *name) {
            is_string(f->args[0], name);
 }
 
+/* Returns true if m reads the object with all claims. */
+static bool is_claims(const ProtobufCMessage *m) {
+    const PgQuery__FuncCall *f = (const PgQuery__FuncCall *)m;
+    return m->descriptor == &pg_query__func_call__descriptor &&
+           (kl_slice_eq_str(kl_sql__func_name(f), "auth.jwt") || reads_setting(f, "request.jwt.claims"));
+}
+
 /* Returns true if m calls auth.role(), or reads the role from the caller's claims. */
 static bool is_claimed_role(const ProtobufCMessage *m) {
     if (m->descriptor == &pg_query__func_call__descriptor) {
@@ -134,15 +141,19 @@ static bool is_claimed_role(const ProtobufCMessage *m) {
     return object.has_claims;
 }
 
+static void classify_claim(struct side *s, ProtobufCMessage *m) {
+    if (collected != NULL && s->compared != NULL) {
+        kl_map_put(s->compared, kl_slice(&m, sizeof(m)), m);
+    }
+}
+
 /* Adds m and returns true if it is the claimed role. */
 static bool add_claimed_role(struct side *s, ProtobufCMessage *m) {
     if (!is_claimed_role(m)) {
         return false;
     }
     s->has_claimed_role = true;
-    if (collected != NULL && s->compared != NULL) {
-        kl_map_put(s->compared, kl_slice(&m, sizeof(m)), m);
-    }
+    classify_claim(s, m);
     return true;
 }
 
@@ -150,7 +161,10 @@ static bool add_claimed_role(struct side *s, ProtobufCMessage *m) {
 static void add_call(struct side *s, PgQuery__Node *n) {
     const PgQuery__FuncCall *f = n->func_call;
     const char *name = last_name(f->funcname, f->n_funcname);
-    s->has_claims |= kl_slice_eq_str(kl_sql__func_name(f), "auth.jwt") || reads_setting(f, "request.jwt.claims");
+    if (is_claims(&f->base)) {
+        s->has_claims = true;
+        classify_claim(s, message_of(n));
+    }
     bool is_claim = add_claimed_role(s, message_of(n)) || strcmp(name, "current_setting") == 0;
     if (IS_ONE_OF(name, "lower", "upper", "btrim", "ltrim", "rtrim", "like_escape", "similar_to_escape", "unnest")) {
         s->is_transformed |= strcmp(name, "unnest") != 0;
@@ -304,6 +318,42 @@ static void visit_operator(struct kl_role_tests *t, const PgQuery__AExpr *e) {
     }
 }
 
+/* ---- computed names ---- */
+
+/* Appends the constant start of a concatenation. Returns true if all of it is constant. */
+static bool append_start(const ProtobufCMessage *m, struct kl_buf *out) {
+    if (m->descriptor == &pg_query__a__const__descriptor) {
+        kl_buf_slice(out, kl_slice_head(string_of((const PgQuery__AConst *)m), KL_USER_ID_MAX));
+        return true;
+    }
+    if (m->descriptor == &pg_query__type_cast__descriptor) {
+        return append_start(message_of(((const PgQuery__TypeCast *)m)->arg), out);
+    }
+    if (m->descriptor == &pg_query__a__expr__descriptor) {
+        const PgQuery__AExpr *e = (const PgQuery__AExpr *)m;
+        return strcmp(last_name(e->name, e->n_name), "||") == 0 && e->lexpr != NULL &&
+               append_start(message_of(e->lexpr), out) && append_start(message_of(e->rexpr), out);
+    }
+    const PgQuery__FuncCall *f = (const PgQuery__FuncCall *)m;
+    bool is_constant = m->descriptor == &pg_query__func_call__descriptor &&
+                       IS_ONE_OF(last_name(f->funcname, f->n_funcname), "concat", "format");
+    for (size_t i = 0; is_constant && i < f->n_args; i++) {
+        is_constant = append_start(message_of(f->args[i]), out);
+    }
+    return is_constant;
+}
+
+/* Returns true for a concatenation that begins like a role name, such as 'supabase_' || x. */
+static bool may_compute_name(const ProtobufCMessage *m) {
+    if (m->descriptor != &pg_query__a__expr__descriptor && m->descriptor != &pg_query__func_call__descriptor) {
+        return false;
+    }
+    kl_auto_buf start = {0};
+    append_start(m, &start);
+    kl_buf_putc(&start, '\0');
+    return !start.failed && kl_database_role_has_prefix(kl_slice(start.data, strcspn(start.data, "%")));
+}
+
 /* ---- the traversal ---- */
 
 bool kl_role_tests_begin(struct kl_role_tests *tests, const char *text) {
@@ -313,6 +363,27 @@ bool kl_role_tests_begin(struct kl_role_tests *tests, const char *text) {
     *tests = (struct kl_role_tests){0};
     kl_map_init(&tests->compared);
     return true;
+}
+
+/* Records the uses of the claims through which the role can be read indirectly. */
+static void collect_claims(struct kl_role_tests *t, ProtobufCMessage *m) {
+    const PgQuery__AExpr *e = (PgQuery__AExpr *)m;
+    if (m->descriptor == &pg_query__a__expr__descriptor &&
+        IS_ONE_OF(last_name(e->name, e->n_name), "->", "->>", "#>", "#>>") &&
+        (reads_role_field(e) || (!is_string(e->rexpr, "role") && !is_string(e->rexpr, "{role}")))) {
+        struct side object = {.compared = &t->compared}; /* it reads another key, or is_claimed_role recognizes it */
+        add_value(&object, e->lexpr);
+        free(object.leaves);
+    }
+
+    if (kl_map_get(&t->compared, kl_slice(&m, sizeof(m))) == NULL) {
+        collected->of_claim |= is_claimed_role(m) ? KL_ROLE_USE_PASSED : 0;
+        collected->copies_claims |= is_claims(m);
+    }
+    if (m->descriptor == &pg_query__a__const__descriptor) {
+        const char *key = string_of((PgQuery__AConst *)m).ptr;
+        collected->names_role_key |= key != NULL && IS_ONE_OF(key, "role", "{role}", "$.role");
+    }
 }
 
 /* Records a call, a relation, or a use of current_user or a role name that no enclosing comparison has classified. */
@@ -326,9 +397,8 @@ static void collect(struct kl_role_tests *t, ProtobufCMessage *m) {
         }
         free(row.leaves);
     }
-    if (is_claimed_role(m) && kl_map_get(&t->compared, kl_slice(&m, sizeof(m))) == NULL) {
-        collected->of_claim |= KL_ROLE_USE_PASSED;
-    }
+    collect_claims(t, m);
+    collected->of_names |= may_compute_name(m) ? KL_ROLE_USE_PASSED : 0;
 
     if (m->descriptor == &pg_query__range_var__descriptor) {
         kl_map_put(&collected->relations, kl_slice_str(((PgQuery__RangeVar *)m)->relname), collected);

@@ -24,6 +24,8 @@ struct kl_role_uses {
     unsigned of_caller, of_names; /* sets of enum kl_role_use */
     unsigned of_claim;            /* the same for auth.role() and its claim */
     bool compares_variables;      /* both sides of a comparison could have received their values elsewhere */
+    bool copies_claims;           /* the object with all claims is used other than to read a key directly */
+    bool names_role_key;          /* a literal could select the role from such a copy */
     struct kl_map functions;      /* the unqualified names of the called functions */
     struct kl_map relations;      /* the same for tables and views */
 };

@@ -5,11 +5,17 @@
 #include "catalog/routine.h"
 #include "sql/bind/role_tests.h"
 
-static void read_expression(struct kl_slice sql) {
-    kl_autofree char *query = kl_xprintf("SELECT (%.*s\n)", KL_FMT(sql));
+static void read_statements(const char *sql) {
     PgQuery__ParseResult *tree;
-    if (sql.len > 0 && kl_pg__parse(query, false, &tree, &(struct kl_err){0}) == KL_OK) {
+    if (kl_pg__parse(sql, false, &tree, &(struct kl_err){0}) == KL_OK) {
         pg_query__parse_result__free_unpacked(tree, NULL);
+    }
+}
+
+static void read_expression(struct kl_slice sql) {
+    if (sql.len > 0) {
+        kl_autofree char *query = kl_xprintf("SELECT (%.*s\n)", KL_FMT(sql));
+        read_statements(query);
     }
 }
 
@@ -91,6 +97,14 @@ static enum kl_rc check(
     for (size_t i = 0; i < KL_LEN(d.expressions); i++) {
         read_expression(kl_pg__slice(d.expressions[i]));
     }
+    if (d.statements.len > 0) {
+        kl_autofree char *sql = kl_xprintf("%.*s", KL_FMT(d.statements));
+        read_statements(sql);
+    }
+    if (d.block != NULL) {
+        read_function(
+            p->ctx, &(struct kl_function_header){.language = "plpgsql", .result = "void", .body = d.block}, &arena);
+    }
     if (d.function != NULL) {
         read_function(p->ctx, d.function, &arena);
     }
@@ -118,7 +132,8 @@ static enum kl_rc check(
     kl_map_deinit(&uses.functions);
     kl_map_deinit(&uses.relations);
     kl_map_deinit(&done);
-    *ret_has_uses = (uses.of_caller | uses.of_names | uses.of_claim) != 0;
+    uses.of_claim |= uses.copies_claims && uses.names_role_key ? KL_ROLE_USE_PASSED : 0;
+    *ret_has_uses = (uses.of_caller | uses.of_names | uses.of_claim) != 0 || uses.copies_claims || uses.names_role_key;
 
     /* If both are only compared, as in owner = current_user AND kind = 'anon', neither can reach the other. */
     bool may_meet_name = uses.of_names != 0 && (uses.of_caller | uses.of_names) & KL_ROLE_USE_PASSED;

@@ -9,6 +9,8 @@
 /* The SQL of a new definition. Each part is optional. */
 struct kl_role_check {
     const char *expressions[2];
+    struct kl_slice statements; /* the text of an allowed statement */
+    const char *block;          /* the body of DO */
     const struct kl_function_header *function;
     const struct kl_trigger *trigger;
     const struct kl_table_name *view; /* the view whose query is the first expression */

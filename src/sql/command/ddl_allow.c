@@ -1,6 +1,7 @@
-/* Parses ALLOW STATEMENT and DROP ALLOWED STATEMENT. The SQL of an entry is only tokenized, so it may name objects that
+/* Parses ALLOW STATEMENT and DROP ALLOWED STATEMENT. The SQL of an entry is not bound, so it may name objects that
  * do not exist yet, and never prevents a change of the schema. */
 #include "catalog/allow_list.h"
+#include "sql/command/check_roles.h"
 #include "sql/command/parse.h"
 #include "sql/lex/request_key.h"
 
@@ -68,6 +69,7 @@ enum kl_rc kl_sql__parse_allow(struct kl_parser *p) {
         if (key.problem != NULL) {
             return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "cannot allow the request: %s", key.problem);
         }
+        KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.statements = sql}));
         kl_buf_lstr(&texts, sql);
     } while (kl_sql__take_punct(p, ','));
     KL_TRY(kl_sql__need_end(p));

@@ -36,6 +36,10 @@ enum kl_rc kl_sql__parse_do(struct kl_parser *p) {
         return kl_sql__unavailable(p->err, "DO in a language other than plpgsql");
     }
     KL_TRY(kl_sql__plan_dup(p->plan, body, &body, p->err));
+    if (strcasestr(body.ptr, "current_user") || strcasestr(body.ptr, "current_role") ||
+        strcasestr(body.ptr, "session_user")) {
+        KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.block = body.ptr}));
+    }
     return kl_sql__compile_do(p->ctx, body.ptr, p->arena, &p->plan->block, p->err);
 }
 

@@ -143,10 +143,19 @@ for (const executor of ['native', 'duckdb']) {
         "CREATE POLICY p ON rooms USING (current_user = ANY (string_to_array('anon,authenticated', ',')))",
         plpgsql('f(OUT b boolean)', "BEGIN EXECUTE 'SELECT current_user = $1' INTO b USING 'anon'; END"),
         "SELECT current_user LIKE 'supabase%'",
+        "DO $$ DECLARE r text := current_user; BEGIN IF r = 'anon' THEN RAISE 'denied'; END IF; END $$",
+        "ALLOW STATEMENT s AS $$ WITH me AS (SELECT current_user AS r) SELECT 1 FROM me WHERE r <> 'anon' $$",
+        "ALLOW STATEMENT s AS $$ DELETE FROM rooms WHERE NOT is_me('authenticated') $$",
+        "CREATE POLICY p ON rooms USING (current_user <> 'an' || 'on')",
+        "CREATE POLICY p ON rooms USING (NOT is_me(concat('supabase_', plan)))",
+        plpgsql('f() RETURNS boolean', "DECLARE r text := format('service_%s', 1); BEGIN RETURN user = r; END"),
       ]) {
         await root.fail(sql, undefined, /current_user.* role/);
       }
       await root.ok("CREATE POLICY p ON rooms USING (plan = current_user AND plan <> 'anon')");
+      await root.ok(`CREATE POLICY r ON rooms
+        USING (plan = 'post:' || current_user OR is_me(auth.jwt() -> 'app_metadata' ->> 'role'))`);
+      await ann.ok("DO $$ BEGIN IF current_user <> 'authenticated' THEN RAISE 'denied'; END IF; END $$");
       await root.ok("CREATE POLICY q ON rooms USING (is_me(current_user) AND auth.role() = 'authenticated')");
     });
 
@@ -159,6 +168,10 @@ for (const executor of ['native', 'duckdb']) {
       for (const sql of [
         guard('r text := auth.role()', 'current_user = r'),
         guard("r text := auth.jwt() ->> 'role'", 'current_user = r'),
+        guard("c jsonb := auth.jwt(); r text := c ->> 'role'", 'current_user = r'),
+        guard("c jsonb := current_setting('request.jwt.claims'); r text := c #>> '{role}'", 'is_me(r)'),
+        guard("r text := jsonb_extract_path_text(auth.jwt(), 'role')", 'current_user = r'),
+        guard("r text := auth.jwt() -> 'role' #>> '{}'", 'current_user = r'),
         guard('u text := current_user', 'u = auth.role()'),
         guard('u text := current_user; r text := auth.role()', 'u = r'),
         "SELECT current_user = coalesce(auth.role(), '')",
