@@ -1,6 +1,6 @@
 /* Sends the messages of Realtime channels, and ends channels. All messages pass through one queue, in order.
  *
- * That queue is charged to the payer's memory budget. Anybody can send broadcasts and presences to a client, so they
+ * That queue is charged to the payer's memory budget. Any user can send broadcasts and presences to a client, so they
  * may use only a part of the queue and of the budget, and never end a channel. */
 #include "net/supabase/realtime.h"
 

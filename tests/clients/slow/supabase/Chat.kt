@@ -60,7 +60,7 @@ suspend fun useSharedTables(ada: SupabaseClient, ben: SupabaseClient, room: Int)
     try {
         ben.from("messages").insert(rows)
     } catch (error: PostgrestRestException) {
-        println("stranger: ${ben.from("messages").select().decodeList<JsonObject>().size} ${error.code}")
+        println("nonmember: ${ben.from("messages").select().decodeList<JsonObject>().size} ${error.code}")
     }
 }
 
@@ -107,7 +107,7 @@ suspend fun storeFiles(ada: SupabaseClient, ben: SupabaseClient, room: Int) {
     try {
         ben.storage["files"].downloadAuthenticated(path)
     } catch (error: NotFoundRestException) {
-        println("stranger's download: 404")
+        println("nonmember's download: 404")
     }
     files.delete(path)
     println("after removal: ${files.list("$room").size}")

@@ -41,7 +41,7 @@ async def use_shared_tables(ada, ben, room):
     try:
         await ben.table("messages").insert(rows).execute()
     except PostgrestAPIError as error:
-        print("stranger:", len(await data_of(ben.table("messages").select("*"))), error.code)
+        print("nonmember:", len(await data_of(ben.table("messages").select("*"))), error.code)
 
 
 async def use_private_tables(ada, ben):
@@ -82,7 +82,7 @@ async def store_files(ada, ben, room):
     try:
         await ben.storage.from_("files").download(path)
     except StorageApiError as error:
-        print("stranger's download:", error.status)
+        print("nonmember's download:", error.status)
     await files.remove([path])
     print("after removal:", len(await files.list(str(room))))
 

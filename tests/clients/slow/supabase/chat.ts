@@ -28,7 +28,7 @@ console.log('embedded:', newest.body, newest.profiles.name, newest.rooms.title);
 await dataOf(ada.from('messages').delete().in('body', ['one', 'a,b']));
 console.log('after deletion:', (await ada.from('messages').select('*', { count: 'exact' })).count);
 const denied = await ben.from('messages').insert(rows);
-console.log('stranger:', (await dataOf(ben.from('messages').select())).length, denied.error?.code);
+console.log('nonmember:', (await dataOf(ben.from('messages').select())).length, denied.error?.code);
 
 await dataOf(ada.from('folders').insert({ id: 1, title: 'letters' }));
 for (const body of ['first', 'second']) {
@@ -57,6 +57,6 @@ await dataOf(files.upload(path, new Blob(['second']), { upsert: true }));
 const [{ name }] = await dataOf(files.list(`${room}`));
 const signed = await fetch((await dataOf(files.createSignedUrl(path, 60))).signedUrl);
 console.log('file:', name, await (await dataOf(files.download(path))).text(), await signed.text());
-console.log("stranger's download:", (await ben.storage.from('files').download(path)).error?.statusCode);
+console.log("nonmember's download:", (await ben.storage.from('files').download(path)).error?.statusCode);
 await dataOf(files.remove([path]));
 console.log('after removal:', (await dataOf(files.list(`${room}`))).length);
