@@ -46,8 +46,8 @@ enum kl_rc kl_auth_need_privilege(
             "permission denied for table %s: the %s privilege on column \"%s\" is required", t->name,
             kl_privilege_name(privilege), t->cols[col].name);
     }
-    return kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for table %s: the %s privilege is required", t->name,
-        kl_privilege_name(privilege));
+    return kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for %s %s: the %s privilege is required",
+        t->type == KL_TABLE_VIEW ? "view" : "table", t->name, kl_privilege_name(privilege));
 }
 
 bool kl_auth_may_execute(const struct kl_session *s, unsigned roles) {

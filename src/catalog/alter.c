@@ -842,7 +842,8 @@ enum kl_rc kl_cat_alter_table(struct kl_catalog *c, struct kl_slice ns, struct k
     const struct kl_alter *alter, int64_t now_us, uint32_t *ret_version, struct kl_err *err) {
     struct kl_table *t;
     KL_TRY(kl_catalog__find_table(c, "alter", ns, name, &t, err));
-    if (t->type == KL_TABLE_VIEW && alter->op != KL_ALTER_COMMENT && alter->op != KL_ALTER_RENAME_TABLE) {
+    if (t->type == KL_TABLE_VIEW && alter->op != KL_ALTER_COMMENT && alter->op != KL_ALTER_RENAME_TABLE &&
+        alter->op != KL_ALTER_PRIVILEGES) {
         return kl_fail(err, KL_E_INVALID_SQL, "\"%s.%s\" is a view and can only be changed with CREATE OR REPLACE VIEW",
             t->ns, t->name);
     }

@@ -94,8 +94,11 @@ enum kl_rc kl_cat_create_view(struct kl_catalog *c, const struct kl_table_def *d
         spec.id = old->id;
         spec.created_us = old->created_us;
         spec.comment = old->comment;
+        spec.privileges = old->privileges;
         v.version = old->version + 1;
     } else {
+        memcpy(spec.privileges.revoked, def->revoked, sizeof(def->revoked));
+        memcpy(spec.privileges.granted, def->granted, sizeof(def->granted));
         rc = kl_cat_allocate_ids(c, 1, &spec.id, err);
     }
     struct kl_arena arena;

@@ -2,24 +2,6 @@
 #include "ddl/ddl_internal.h"
 #include "sql/plan/grant.h"
 #include "catalog/allow_list.h"
-#include "catalog/stored_sql.h"
-#include "sql/bind/stored_text.h"
-
-/* Applies a GRANT to an imported view, by removing the comments that exclude its grantees. */
-static enum kl_rc grant_view(
-    struct kl__ddl *d, const struct kl_table *view, const struct kl_privilege_change *change, struct kl_err *err) {
-    unsigned roles = change->on_table & KL_PRIVILEGE_SELECT ? kl_grantee_roles(change->grantees) : 0;
-    kl_autofree char *sql = kl_xstrdup(view->view_sql);
-    for (unsigned role = 0; role < KL_USER_ROLES; role++) {
-        char *comment = strstr(sql, KL_UNGRANTED_COMMENT(role));
-        if (comment != NULL && roles & 1u << role) {
-            const char *rest = comment + strlen(KL_UNGRANTED_COMMENT(role));
-            bool has_two_spaces = comment > sql && comment[-1] == ' ' && rest[0] == ' ';
-            memmove(comment - has_two_spaces, rest, strlen(rest) + 1);
-        }
-    }
-    return kl_cat_set_view_text(d->catalog, view, sql, kl__ddl_now_us(d->run->engine), err);
-}
 
 /* Each change_* function sets *ret_is_public if PUBLIC has one of the named privileges afterward. */
 
@@ -42,11 +24,6 @@ static enum kl_rc change_table(
     struct kl__ddl *d, const struct kl_plan_grant *g, bool *ret_is_public, struct kl_err *err) {
     const struct kl_alter alter = {.op = KL_ALTER_PRIVILEGES, .privileges = &g->change};
     struct kl_slice ns = kl_slice_str(g->name.ns), name = kl_slice_str(g->name.name);
-    const struct kl_table *old = kl_cat_table(kl__writer_current()->cat, ns, name);
-    if (old->type == KL_TABLE_VIEW) {
-        return grant_view(d, old, &g->change, err);
-    }
-
     uint32_t version;
     KL_TRY(kl_cat_alter_table(d->catalog, ns, name, &alter, kl__ddl_now_us(d->run->engine), &version, err));
     const struct kl_table *t = kl_cat_table(kl_catalog_draft(d->catalog), ns, name);

@@ -16,6 +16,8 @@ enum kl_rc kl__ddl_drop_sequence(struct kl__ddl *d, struct kl_err *err);   /* Ap
 /* Creates the namespace for a connection's temporary tables if it does not exist. Returns KL_E_TOO_LARGE if the
  * namespace already holds the maximum number of tables. */
 enum kl_rc kl__ddl_ensure_temporary_namespace(struct kl__ddl *d, struct kl_slice ns, struct kl_err *err);
+/* Gives a new table or view the initial privileges, as modified by ALTER DEFAULT PRIVILEGES. Runs on the writer. */
+void kl__ddl_set_default_privileges(struct kl__ddl *d, struct kl_table_def *def);
 
 /* Creates the namespace of a new table or type if it does not exist and the session's role may create namespaces. Sets
  * *ret_made to true in that case. */

@@ -113,8 +113,7 @@ enum kl_rc kl__ddl_ensure_namespace(struct kl__ddl *d, struct kl_slice ns, bool 
     return *ret_made ? create_namespace(d, ns, KL_GRANTED_TO_PUBLIC, err) : KL_OK;
 }
 
-/* Gives a new table the initial privileges, as modified by ALTER DEFAULT PRIVILEGES. */
-static void set_default_privileges(struct kl__ddl *d, struct kl_table_def *def) {
+void kl__ddl_set_default_privileges(struct kl__ddl *d, struct kl_table_def *def) {
     const struct kl_default_privileges defaults = kl_cat_default_privileges(kl__writer_current()->cat, def->ns);
     for (unsigned g = 0; g < KL_GRANTEES; g++) {
         def->granted[g] = defaults.granted[g] & KL_PRIVILEGE_ALL;
@@ -165,7 +164,7 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     if (filled.options.deleted_retention_hours == 0) {
         filled.options.deleted_retention_hours = d->run->engine->options.deleted_retention_hours;
     }
-    set_default_privileges(d, &filled);
+    kl__ddl_set_default_privileges(d, &filled);
     if (def->n_checks > 0) {
         KL_TRY(name_checks(d, &filled, err));
     }

@@ -121,6 +121,7 @@ static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
     if (old == NULL && kl_temporary_number(d->def.ns) != 0) {
         KL_TRY(kl__ddl_ensure_temporary_namespace(d, d->def.ns, err));
     }
+    kl__ddl_set_default_privileges(d, &d->def); /* a replacement keeps the old ones instead */
     uint32_t id;
     enum kl_rc rc = kl_cat_create_view(d->catalog, &d->def, p->replace, kl_clock_wall_us(), &id, err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {

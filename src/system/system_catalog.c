@@ -367,7 +367,7 @@ static void privilege_rows(
 static void put_privileges(struct kl__sys *r) {
     const struct kl_table *t;
     for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
-        bool is_listed = t->type != KL_TABLE_SYSTEM && t->type != KL_TABLE_VIEW && !kl_table_is_for_admins(t);
+        bool is_listed = t->type != KL_TABLE_SYSTEM && !kl_table_is_for_admins(t);
         for (unsigned g = 0; is_listed && g < KL_USER_ROLES; g++) {
             privilege_rows(r, t, KL_SLICE_NONE, g, ~(unsigned)t->privileges.revoked[g]);
             for (size_t col = 0; col < t->n_cols; col++) {

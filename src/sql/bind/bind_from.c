@@ -166,17 +166,10 @@ static enum kl_rc bind_view(
     if (!kl_auth_bypasses_policies_of(to->scope->binder.ctx->session, view) &&
         strstr(view->view_sql, KL_PRIVATE_COMMENT) != NULL) {
         kl_fail_at(p->err, KL_E_PERMISSION_DENIED, position,
-            "permission denied for view %s, whose privileges could not be imported", view->qualified.ptr);
+            "permission denied for view %s, whose owner's rights could not be imported", view->qualified.ptr);
         kl_err_hint(p->err,
-            "To let all users run it with their own privileges, replace it without the comment " KL_PRIVATE_COMMENT
-            ".");
+            "To let users run it with their own privileges, replace it without the comment " KL_PRIVATE_COMMENT ".");
         return KL_E_PERMISSION_DENIED;
-    }
-    const struct kl_session *caller = to->scope->binder.ctx->session;
-    unsigned grantee = caller->role == KL_ROLE_ANONYMOUS ? KL_GRANTEE_ANONYMOUS : KL_GRANTEE_USER;
-    if (!kl_auth_bypasses_policies_of(caller, view) && strstr(view->view_sql, KL_UNGRANTED_COMMENT(grantee)) != NULL) {
-        return kl_fail_at(p->err, KL_E_PERMISSION_DENIED, position,
-            "permission denied for view %s: the SELECT privilege is required", view->name);
     }
     KL_TRY(kl_planner__charge(p, strlen(view->view_sql)));
     KL_TRY(kl_pg__parse(view->view_sql, false, &tree, p->err));

@@ -6,11 +6,8 @@
 
 /* A comment in a stored definition that needs PostgreSQL's dialect. See depend/session_text.c. */
 #define KL_POSTGRES_COMMENT "/* kalam: postgres */"
-/* Marks a view that only callers who bypass policies may read (command/import_script.h). */
+/* Marks a view's query that is correct only for callers who bypass policies (command/import_script.h). */
 #define KL_PRIVATE_COMMENT "/* kalam: private */"
-/* Marks an imported view on which one of the KL_USER_ROLES lacks SELECT. GRANT removes it. */
-#define KL_UNGRANTED_COMMENT(grantee)                                                                                  \
-    ((grantee) == KL_GRANTEE_ANONYMOUS ? "/* kalam: not anon */" : "/* kalam: not authenticated */")
 
 /* Returns the dialect in which a view, policy, check constraint or default is bound, for all callers. */
 enum kl_dialect kl_sql__stored_dialect(struct kl_slice text);

@@ -1,9 +1,8 @@
 /* Parses GRANT, REVOKE and ALTER DEFAULT PRIVILEGES.
  *
- * Only tables, imported views, functions and schemas store privileges. A GRANT on another object is accepted if it
+ * Only tables, views, functions and schemas store privileges. A GRANT on another object is accepted if it
  * needs no change, so that scripts for PostgreSQL run. A REVOKE that could not be enforced is rejected. */
 #include "catalog/sequence.h"
-#include "sql/bind/stored_text.h"
 #include "sql/command/parse.h"
 #include "sql/command/routine_syntax.h"
 #include "sql/plan/grant.h"
@@ -137,11 +136,6 @@ static enum kl_rc add_entry(struct grant *g, struct kl_plan_grant entry) {
     return KL_OK;
 }
 
-static bool is_ungranted(const struct kl_table *view) {
-    return strstr(view->view_sql, KL_UNGRANTED_COMMENT(KL_GRANTEE_ANONYMOUS)) != NULL ||
-           strstr(view->view_sql, KL_UNGRANTED_COMMENT(KL_GRANTEE_USER)) != NULL;
-}
-
 /* Checks that the caller may change the privileges of a table or view, and adds the change to the plan. */
 static enum kl_rc add_table(struct grant *g, const struct kl_table *t) {
     struct kl_parser *p = g->parser;
@@ -156,14 +150,6 @@ static enum kl_rc add_table(struct grant *g, const struct kl_table *t) {
 
     if (revokes_from_service(g)) {
         return kl_sql__unavailable(p->err, "REVOKE on a table from service_role");
-    }
-    if (t->type == KL_TABLE_VIEW && g->revokes) {
-        enum kl_rc rc = kl_sql__unavailable(p->err, "REVOKE on a view");
-        kl_err_hint(p->err, "A view runs with its caller's privileges. Revoke the privileges on its tables.");
-        return rc;
-    }
-    if (t->type == KL_TABLE_VIEW && !is_ungranted(t)) {
-        return KL_OK;
     }
     if (!g->revokes && covers_users(g)) {
         if (kl_table_is_shared(t) && t->n_policies == 0) {
@@ -203,8 +189,7 @@ static enum kl_rc take_all_tables(struct grant *g) {
     KL_TRY(take_namespace(g->parser, &ns));
     for (size_t i = 0; i < kl_cat_n_tables(g->parser->ctx->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(g->parser->ctx->cat, i);
-        if (strcmp(t->ns, ns->name) == 0 && (t->type != KL_TABLE_VIEW || (!g->revokes && is_ungranted(t))) &&
-            !kl_table_is_sequence(t)) {
+        if (strcmp(t->ns, ns->name) == 0 && !kl_table_is_sequence(t)) {
             KL_TRY(add_table(g, t));
         }
     }

@@ -110,7 +110,7 @@ static enum kl_rc follow_temporary(struct kl_parser start, struct kl_table_def *
     return KL_OK;
 }
 
-/* Makes the query of a new view independent of the session, and checks it if the session is an import. */
+/* Makes the query of a new view independent of the session, and marks it if an import cannot keep its meaning. */
 static enum kl_rc keep_meaning(struct kl_parser *p, struct kl_table_def *def, bool is_invoker) {
     struct kl_slice ns;
     KL_TRY(kl_sql__plan_dup(p->plan, def->ns, &ns, p->err));
@@ -118,9 +118,10 @@ static enum kl_rc keep_meaning(struct kl_parser *p, struct kl_table_def *def, bo
         .type = KL_TABLE_VIEW, .ns = ns.ptr, .view_ns = def->view_ns.ptr, .n_cols = p->plan->query->select->n_output};
     const struct kl_definition definition = {.kind = KL_DEFINITION_VIEW, .table = &view};
     KL_TRY(kl_definition_keep_meaning(definition, p->ctx->cat, p->plan, &def->view_sql.ptr, p->err));
-    view.view_sql = def->view_sql.ptr;
-    KL_TRY(kl_sql__import_view(p, &view, is_invoker));
-    def->view_sql = kl_slice_str(view.view_sql);
+    if (!is_invoker) {
+        KL_TRY(kl_sql__import_owners_view(p, &def->view_sql.ptr));
+    }
+    def->view_sql = kl_slice_str(def->view_sql.ptr);
     return KL_OK;
 }
 

@@ -7,11 +7,10 @@
 
 struct kl_parser;
 
-/* Returns true if users have no initial privileges on the tables that the session creates. */
+/* Returns true if users have no initial privileges on the tables and views that the session creates. */
 bool kl_session_starts_tables_closed(const struct kl_session *s);
-/* Rejects a view of such a script if it uses another schema, because a view needs no USAGE. Adds KL_PRIVATE_COMMENT to
- * its query if no table's privileges protect it, or if it had its owner's rights. The policies that would change its
- * result come later in the script. Other views receive KL_UNGRANTED_COMMENT, which a replacement always keeps. */
-enum kl_rc kl_sql__import_view(struct kl_parser *p, struct kl_table *view, bool is_invoker);
+/* In such a script, adds KL_PRIVATE_COMMENT to *sql, the query of a view without security_invoker. The view had its
+ * owner's rights, so a caller's policies would change its result. The new text belongs to the plan. */
+enum kl_rc kl_sql__import_owners_view(struct kl_parser *p, const char **sql);
 
 #endif

@@ -361,11 +361,12 @@ static void put_view(struct kl_buf *out, const struct kl_table *t) {
     kl_buf_printf(out, ") AS %s", t->view_sql);
 }
 
-/* Prints a table or view with its indexes and comments. */
+/* Prints a table with its indexes and comments, or a view with its comments and privileges. */
 static void put_relation(struct kl_buf *out, const struct kl_table *t, bool with_checks) {
     if (t->type == KL_TABLE_VIEW) {
         put_view(out, t);
         put_comments(out, t);
+        put_privileges(out, t);
         return;
     }
     kl_buf_puts(out, "CREATE TABLE ");

@@ -124,7 +124,7 @@ enum kl_rc kl__dump_required_roles(struct kl__dump *d) {
     KL__PG_EACH(o, c, KL__PG_FUNCTION) { are_needed |= is_dumped(d, o); }
     KL__PG_EACH(o, c, KL__PG_CLASS) {
         are_needed |=
-            o->letter == 'r' && is_dumped(d, o) && (o->table->n_policies > 0 || kl_table_has_revoked(o->table));
+            kl__pg_is_table(o) && is_dumped(d, o) && (o->table->n_policies > 0 || kl_table_has_revoked(o->table));
     }
 
     KL__PG_EACH(o, c, KL__PG_ROLE) {

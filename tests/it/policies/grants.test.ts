@@ -160,6 +160,46 @@ test('stored definitions can use a closed schema, also after a dump and a restor
   }
 });
 
+test('a view has privileges, which its replacements and copies keep', async (t) => {
+  const servers = await Promise.all([Server.start(), Server.start(), Server.start()]);
+  t.after(() => Promise.all(servers.map((each) => each.stop())));
+  const [owner, user] = [servers[0].root(), await servers[0].createUser('ann')];
+  await owner.all(`CREATE USER TABLE v.notes (id INT PRIMARY KEY);
+    CREATE VIEW v.ids AS SELECT id, 'secret' AS k FROM v.notes; CREATE VIEW outer_ids AS SELECT * FROM v.ids;
+    CREATE FUNCTION first_key() RETURNS text LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT min(k) FROM v.ids); END'`);
+  const reads = ['SELECT * FROM v.ids', 'SELECT * FROM outer_ids', 'SELECT first_key()'];
+  reads.push('DELETE FROM v.notes WHERE id IN (SELECT id FROM v.ids)', 'COPY (SELECT * FROM v.ids) TO STDOUT');
+  const [wire, socket] = [await Wire.connect(servers[0], { user: 'ann' }), await Socket.open(user)];
+  await wire.rows(`PREPARE ids AS ${reads[0]}`);
+  reads.push('EXECUTE ids');
+  for (const sql of reads) await wire.rows(sql);
+
+  await owner.all('REVOKE ALL ON ALL TABLES IN SCHEMA v FROM PUBLIC; GRANT ALL ON v.notes TO PUBLIC');
+  await user.fail(reads[0], 'PERMISSION_DENIED');
+  await owner.ok('GRANT SELECT ON v.ids TO authenticated');
+  for (const sql of reads) await wire.rows(sql);
+  socket.subscribe('s', reads[0], {});
+  await socket.take(2, 's');
+  await owner.ok('REVOKE SELECT ON v.ids FROM authenticated');
+  await user.ok('INSERT INTO v.notes VALUES (1)');
+  assert.match(JSON.stringify((await socket.take(3, 's'))[2]), /permission denied for view ids/);
+  for (const sql of reads) await assert.rejects(wire.rows(sql), /permission denied for view ids/, sql);
+  await Promise.all([wire.close(), socket.close()]);
+
+  await owner.all(`CREATE OR REPLACE VIEW v.ids AS SELECT id, 'new' AS k FROM v.notes; ALTER VIEW v.ids RENAME TO keys;
+    CREATE VIEW v.early AS SELECT 1::int AS n;
+    ALTER DEFAULT PRIVILEGES IN SCHEMA v REVOKE SELECT ON TABLES FROM PUBLIC;
+    CREATE VIEW v.late AS SELECT 1 AS n; CREATE OR REPLACE VIEW v.early AS SELECT 2::int AS n`);
+  await copyByDump(servers[0], servers[1], ['ann']);
+  await copyByBackup(servers[0], servers[2]);
+  await servers[0].restart();
+  for (const each of servers) {
+    const reader = await each.login('ann');
+    assert.deepEqual(await reader.rows("SELECT n, has_table_privilege('v.late', 'select') FROM v.early"), [[2, false]]);
+    for (const view of ['v.keys', 'v.late']) await reader.fail(`SELECT * FROM ${view}`, 'PERMISSION_DENIED');
+  }
+});
+
 test('a script of pg_dump keeps its restrictions', async () => {
   const load = async (name: string) =>
     (
@@ -177,18 +217,19 @@ test('a script of pg_dump keeps its restrictions', async () => {
     CREATE VIEW public.all_wallets AS SELECT name FROM public.wallets;
     COMMENT ON EXTENSION pgcrypto IS 'cryptographic functions'`);
   await assert.rejects(admin.rows("COMMENT ON EXTENSION missing IS ''"), /does not exist/);
-  for (const query of ['SELECT k FROM vault.keys', 'SELECT vault.pin()']) {
-    await assert.rejects(admin.rows(`CREATE VIEW public.leak AS ${query}`), /cannot import the privileges/);
-  }
+  await admin.rows(`CREATE VIEW public.pins WITH (security_invoker) AS SELECT vault.pin();
+    CREATE VIEW public.keys WITH (security_invoker) AS SELECT k FROM vault.keys;
+    GRANT SELECT ON public.all_wallets TO authenticated`);
   await admin.rows('RESET ALL; SET kalam.initial_privileges = off');
   await admin.rows('CREATE TABLE public.unshared (k TEXT); CREATE POLICY everyone ON public.unshared USING (true)');
   await admin.rows('RESET ALL');
   await ann.fail('SELECT * FROM audits', 'PERMISSION_DENIED');
   await admin.rows('ALTER TABLE wallets RENAME name TO label; ALTER TABLE wallets RENAME label TO name');
-  for (const view of ['api_key', 'all_wallets']) {
-    await admin.rows(`SELECT * FROM ${view}`);
-    await ann.fail(`SELECT * FROM ${view}`, 'PERMISSION_DENIED', /could not be imported/);
+  await admin.rows('SELECT 1 FROM api_key, pins, keys, all_wallets');
+  for (const view of ['api_key', 'pins', 'keys']) {
+    await ann.fail(`SELECT * FROM ${view}`, 'PERMISSION_DENIED', /view \w+: the SELECT privilege/);
   }
+  await ann.fail('SELECT * FROM all_wallets', 'PERMISSION_DENIED', /could not be imported/);
   await admin.rows('CREATE OR REPLACE VIEW all_wallets AS SELECT name FROM wallets');
   for (const sql of [
     'GRANT INSERT ON own_wallets TO PUBLIC',
