@@ -3,7 +3,7 @@
 // even after kill -9.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { closeSync, existsSync, openSync, readdirSync, rmSync, statfsSync, writeSync } from 'node:fs';
+import { closeSync, existsSync, openSync, readdirSync, readFileSync, rmSync, statfsSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach } from 'node:test';
 import { mib, SmallDisk, withoutSmallDisks } from '../lib/disks.js';
@@ -150,16 +150,25 @@ test('uploads leave free space for rows', { tier: 'slow', skip }, async () => {
 test('a large statement is atomic when the disk fills while it runs', { tier: 'slow', skip }, async () => {
   const text = 'md5(i::text) || md5((-i)::text) || md5((2 * i)::text)';
   const rows = 15_000; // enough rows for the commit to ingest them as SST files
-  let stored = 0;
+  const count = async () => Number(await root.value('SELECT count(*) FROM d.many'));
+  const log = () => readFileSync(server.logFile, 'utf8');
   for (let i = 0; i < scaled(3); i++) {
+    const logStart = log().length;
     await runWithRetry('CREATE TABLE d.many (id BIGINT PRIMARY KEY, v TEXT)');
     const reply = root.sql(`INSERT INTO d.many SELECT i, ${text} FROM generate_series(1, ${rows}) AS g(i)`);
     await sleep(random.range(0, 300)); // usually fills the disk during the statement
     fill(random.pick([0, mib, 6 * mib]));
     const { status, error } = await reply;
-    stored = Number(await root.value('SELECT count(*) FROM d.many'));
-    assert.deepEqual([stored, error?.code], status === 'success' ? [rows, undefined] : [0, 'DISK_FULL']);
+    // If the disk fills between a commit's check and its last write, the server stops writing.
+    const hasFailed = /commit failed.*No space left/.test(log().slice(logStart));
+    const expected = status === 'success' ? [rows, undefined] : [0, hasFailed ? 'INTERNAL_ERROR' : 'DISK_FULL'];
+    assert.deepEqual([await count(), error?.code], expected, server.log());
     freeSpace();
+    if (hasFailed) {
+      await server.kill();
+      await server.start();
+      assert.ok((status === 'success' ? [rows] : [0, rows]).includes(await count()), 'the recovery is atomic');
+    }
     await runWithRetry('DROP TABLE d.many'); // DELETE would leave tombstones that fill this small disk
   }
   await eventually(() => assert.deepEqual(readdirSync(join(disk, 'data/rocksdb/bulk')), []));
