@@ -33,7 +33,7 @@ function(kl_fuzz_target name source)
     if(KL_FUZZ)
         add_executable(fuzz_${name} ${source})
         target_link_libraries(fuzz_${name} PRIVATE ${ARG_DEPS} ${ARG_LIBS})
-        # The C driver omits UBSan's C++ runtime, which kv/encrypted_env.cc needs.
+        # The C driver omits UBSan's C++ runtime, which kv/env.cc needs.
         target_link_options(fuzz_${name} PRIVATE -fsanitize=fuzzer -fsanitize-link-c++-runtime)
     else()
         target_sources(replay PRIVATE ${source})

@@ -1,4 +1,4 @@
-/* The interface between encryption.c, which decides how each file of RocksDB is stored, and encrypted_env.cc, which
+/* The interface between encryption.c, which decides how each file of RocksDB is stored, and env.cc, which
  * adapts that to RocksDB's FileSystem. It avoids the project's other headers, because they are not valid C++. */
 #ifndef KL_KV_ENCRYPTION_H
 #define KL_KV_ENCRYPTION_H
@@ -12,13 +12,13 @@ extern "C" {
 
 struct kl_keyset;
 
-/* ---- encrypted_env.cc ---- */
+/* ---- env.cc ---- */
 struct kl_kv__env;
-/* Creates a RocksDB environment that borrows the keys. */
+/* Creates a RocksDB environment that borrows the keys. If they are NULL, it does not encrypt. */
 struct kl_kv__env *kl_kv__env_new(struct kl_keyset *keys);
 /* Frees an environment that RocksDB no longer uses. Accepts NULL. */
 void kl_kv__env_free(struct kl_kv__env *env);
-/* Makes the options use the environment, unless it is NULL. */
+/* Makes the options use the environment. */
 void kl_kv__env_select(struct kl_kv__env *env, rocksdb_options_t *options);
 
 /* ---- encryption.c; a function that fails sets *ret_failure, which the caller initializes to zero ---- */

@@ -25,7 +25,7 @@ struct kl_kv {
     /* write_ranges is for synced commits that contain a range deletion */
     rocksdb_writeoptions_t *write_synced, *write_unsynced, *write_ranges;
     char *path;
-    struct kl_keyset *keys; /* NULL without a master key, like `env` */
+    struct kl_keyset *keys; /* NULL without a master key */
     struct kl_kv__env *env;
     size_t bulk_ops;         /* number of operations from which a batch is committed by ingesting table files */
     bool no_log;             /* the write-ahead log is disabled, so all column families must be flushed atomically */

@@ -1,5 +1,6 @@
-/* A RocksDB FileSystem that passes file contents through encryption.c. It is written in C++ because RocksDB's C API
- * cannot define a file system. RocksDB's own EncryptedEnv is not used, because it does not authenticate the data. */
+/* RocksDB file systems that reserve space for table files, and pass file contents through encryption.c. They are
+ * written in C++ because RocksDB's C API cannot define a file system. RocksDB's own EncryptedEnv is not used, because
+ * it does not authenticate the data. */
 #include "kv/encryption.h"
 
 #include <rocksdb/file_system.h>
@@ -109,9 +110,36 @@ class Writer : public FSWritableFile {
     IOStatus status_;
 };
 
+/* Allocates the first block of each table file when it is created. If a compaction drops all keys and then has no space
+ * for its empty output, RocksDB 7.8 fails an assertion. It handles a failure to create the file correctly. */
+class ReservingFileSystem : public FileSystemWrapper {
+  public:
+    ReservingFileSystem() : FileSystemWrapper(FileSystem::Default()) {}
+    const char *Name() const override { return "KalamDB"; }
+
+    IOStatus NewWritableFile(
+        const string &path, const FileOptions &o, unique_ptr<FSWritableFile> *ret, IODebugContext *debug) override {
+        IOStatus status = target()->NewWritableFile(path, o, ret, debug);
+        if (!status.ok() || !Slice(path).ends_with(".sst")) {
+            return status;
+        }
+        status = (*ret)->Allocate(0, EMPTY_TABLE_BYTES, o.io_options, debug);
+        if (!status.IsNoSpace()) {
+            return IOStatus::OK(); /* some file systems cannot allocate in advance */
+        }
+        ret->reset();
+        target()->DeleteFile(path, o.io_options, debug).PermitUncheckedError();
+        return status;
+    }
+
+  private:
+    static constexpr uint64_t EMPTY_TABLE_BYTES = 4096;
+};
+
 class EncryptingFileSystem : public FileSystemWrapper {
   public:
-    explicit EncryptingFileSystem(kl_keyset *keys) : FileSystemWrapper(FileSystem::Default()), keys_(keys) {}
+    explicit EncryptingFileSystem(kl_keyset *keys)
+        : FileSystemWrapper(std::make_shared<ReservingFileSystem>()), keys_(keys) {}
     const char *Name() const override { return "KalamDB"; }
 
     IOStatus NewSequentialFile(
@@ -184,6 +212,9 @@ struct kl_kv__env {
 };
 
 kl_kv__env *kl_kv__env_new(kl_keyset *keys) {
+    if (keys == nullptr) {
+        return new kl_kv__env{NewCompositeEnv(std::make_shared<ReservingFileSystem>())};
+    }
     return new kl_kv__env{NewCompositeEnv(std::make_shared<EncryptingFileSystem>(keys))};
 }
 
@@ -192,16 +223,13 @@ void kl_kv__env_free(kl_kv__env *env) { delete env; }
 /* The C API can select a custom environment only by name, so a registered factory returns the caller's. */
 void kl_kv__env_select(kl_kv__env *env, rocksdb_options_t *options) {
     static thread_local Env *selected;
-    if (env == nullptr) {
-        return;
-    }
     [[maybe_unused]] static const auto &factory = ObjectLibrary::Default()->AddFactory<Env>(
         "kalamdb", [](const string &, unique_ptr<Env> *, string *) { return std::exchange(selected, nullptr); });
     char *error = nullptr;
     selected = env->env.get();
     rocksdb_get_options_from_string(options, "env=kalamdb", options, &error);
     if (error != nullptr || selected != nullptr) {
-        fprintf(stderr, "this version of RocksDB cannot encrypt its files: %s\n", error != nullptr ? error : "");
+        fprintf(stderr, "this version of RocksDB cannot use a custom file system: %s\n", error != nullptr ? error : "");
         abort(); /* the alternative would be to write plaintext */
     }
 }
