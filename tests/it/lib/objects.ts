@@ -128,7 +128,10 @@ export const SAMPLES: Record<string, Sample> = {
     read: ['SELECT * FROM system.routines', read('SELECT o.twice(4)'), read('CALL o.halve(4)')],
   },
   view: {
-    create: ['CREATE VIEW o.z AS SELECT o.twice(id) AS n, body FROM o.notes; CREATE VIEW o.a AS SELECT * FROM o.z'],
+    create: [
+      'CREATE VIEW o.z AS SELECT o.twice(id) AS n, body FROM o.notes; CREATE VIEW o.a AS SELECT * FROM o.z',
+      'REVOKE SELECT ON o.a FROM anon',
+    ],
     read: [read('SELECT * FROM o.a')],
   },
   rules: {
