@@ -88,7 +88,7 @@ test('restores hide and scrub erased rows, also after a failure', async (t) => {
 
   const before = await messages(server.root());
   await run(server.root(), `RESTORE DATABASE c FROM '${backup}'`, 'failed');
-  assert.notDeepEqual(filesWithNoise([server]), []);
+  assert.equal(filesWithNoise([server]).length > 0, !process.env.KL_IT_ENCRYPT);
   server.arm('');
   await server.restart();
   const [root, ben] = [server.root(), await server.login('ben')];
