@@ -12,7 +12,6 @@ import { makeTempDir, Server } from '../lib/server.js';
 import { slowIf, test } from '../lib/test.js';
 import { Receiver } from '../lib/webhooks.js';
 
-delete process.env.KL_IT_ENCRYPT; // these tests choose the encryption themselves
 const WAIT_MS = 90_000;
 
 async function start(t: TestContext, config: Record<string, string> = {}): Promise<Server> {
