@@ -148,12 +148,16 @@ static enum kl_rc update_uses(
     return KL_OK;
 }
 
-/* Drops the sequences whose owning column no longer exists, and updates the others if their table was renamed. */
-static enum kl_rc update_owned(
-    struct kl_catalog *c, const struct kl_table *before, const struct kl_table *now, struct kl_err *err) {
+/* Drops the sequences whose owning column was just dropped, and updates the others if their table was renamed.
+ * Removing a default can alter the same table, which replaces its definition and calls this function again. */
+static enum kl_rc update_owned(struct kl_catalog *c, uint32_t id, const struct kl_table *before, struct kl_err *err) {
     struct kl_table *sequence;
     for (size_t i = 0; (sequence = kl_cat_next_owned_sequence(kl_catalog__base(c), before, &i)) != NULL;) {
+        const struct kl_table *now = kl_cat_table_by_id(kl_catalog__base(c), id);
         struct kl_default def = sequence->cols[0].def;
+        if (now != NULL && column_by_id(before, def.sequence.owner_column) == NULL) {
+            continue; /* the outer call is dropping it */
+        }
         if (now == NULL || column_by_id(now, def.sequence.owner_column) == NULL) {
             KL_TRY(update_uses(c, sequence, NULL, err));
             KL_TRY(kl_catalog__drop_table(c, sequence, err));
@@ -226,7 +230,8 @@ enum kl_rc kl_cat_number_sequences(struct kl_catalog *c, uint32_t id, struct kl_
 enum kl_rc kl_cat_link_sequences(struct kl_catalog *c, uint32_t id, const struct kl_table *before, struct kl_err *err) {
     struct kl_table *now = kl_cat_table_by_id(kl_catalog__base(c), id), *owner;
     if (before != NULL && !kl_table_is_sequence(before)) {
-        KL_TRY(update_owned(c, before, now, err));
+        KL_TRY(update_owned(c, id, before, err));
+        now = kl_cat_table_by_id(kl_catalog__base(c), id);
     } else if (before != NULL && (now == NULL || !kl_slice_ieq(now->qualified, before->qualified))) {
         KL_TRY(update_uses(c, before, now, err));
     }

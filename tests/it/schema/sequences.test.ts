@@ -90,6 +90,17 @@ testLikePostgres(() => server, {
     listed,
     'DROP TABLE c',
   ],
+  'an owned sequence in the default of another column': [
+    quiet,
+    'CREATE TABLE a (n INT); CREATE SEQUENCE s OWNED BY a.n; CREATE SEQUENCE r OWNED BY a.n',
+    "ALTER TABLE a ADD id INT DEFAULT nextval('s'), ADD x INT DEFAULT nextval('s'), ADD y INT DEFAULT nextval('r')",
+    'ALTER TABLE a DROP COLUMN n',
+    insert('a'),
+    'ALTER TABLE a DROP COLUMN n CASCADE',
+    'INSERT INTO a DEFAULT VALUES RETURNING *',
+    listed,
+    'DROP TABLE a',
+  ],
   transactions: [
     'BEGIN',
     'CREATE SEQUENCE s',
