@@ -29,6 +29,7 @@ struct link {
     struct link *next;
     struct kl_reference reference;
     struct values removed; /* key values removed from parent rows since referential actions last ran */
+    struct values current; /* those whose actions run in the current round */
     /* key values removed from parent rows under RESTRICT; no child row may have them, even if the statement writes them
      * to a parent row again */
     struct values restricts;
@@ -560,8 +561,7 @@ static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r
 /* Runs the referential action for each removed key value, or queues the value for a later check. */
 static enum kl_rc act_on_removed(struct kl__dml *d, struct link *l) {
     struct values acted = {0};
-    struct kl__key_value *v = l->removed.first;
-    l->removed = (struct values){0};
+    struct kl__key_value *v = l->current.first;
     for (struct kl__key_value *next; v != NULL; v = next) {
         enum kl_key_action action = action_of(d, &l->reference, v);
         next = v->next;
@@ -605,24 +605,6 @@ static enum kl_rc empty_children(struct kl__dml *d) {
             more = l->emptied = true;
             KL_TRY(find_links(d, l->reference.child, &t));
             KL_TRY(write_children(d, &l->reference, &every_row));
-        }
-    }
-    return KL_OK;
-}
-
-/* Runs referential actions until they remove no further key values. Also handles TRUNCATE CASCADE. */
-static enum kl_rc run_actions(struct kl__dml *d) {
-    const struct kl_plan *p = d->cmd->bound != NULL ? d->cmd->bound->plan : NULL;
-    if (p != NULL && p->truncate && p->cascade) {
-        KL_TRY(empty_children(d));
-    }
-    for (bool more = true; more;) {
-        more = false;
-        for (struct link *l = d->keys->links; l != NULL; l = l->next) {
-            if (l->removed.first != NULL) {
-                more = true;
-                KL_TRY(act_on_removed(d, l));
-            }
         }
     }
     return KL_OK;
@@ -714,7 +696,6 @@ static enum kl_rc find_orphans(
 static enum kl_rc check_link(struct kl__dml *d, struct link *l) {
     struct values missing = {0};
     bool may_defer = should_defer(d, &l->reference);
-    KL_TRY(find_orphans(d, &l->reference, &l->restricts, false));
     for (struct kl__key_value *v = l->unchecked.first, *next; v != NULL; v = next) {
         next = v->next;
         KL_TRY(kl__dml_check_stop(d, ++d->keys->rows));
@@ -737,6 +718,34 @@ static enum kl_rc check_link(struct kl__dml *d, struct link *l) {
 }
 
 /* ---- statements ---- */
+
+/* Runs referential actions until they remove no further key values. Also handles TRUNCATE CASCADE. Each round covers
+ * one depth and then checks RESTRICT, so that, as in PostgreSQL, a deeper cascade cannot delete a protected row first. */
+static enum kl_rc run_actions(struct kl__dml *d) {
+    const struct kl_plan *p = d->cmd->bound != NULL ? d->cmd->bound->plan : NULL;
+    if (p != NULL && p->truncate && p->cascade) {
+        KL_TRY(empty_children(d));
+    }
+    for (bool more = true; more;) {
+        more = false;
+        for (struct link *l = d->keys->links; l != NULL; l = l->next) {
+            l->current = l->removed;
+            l->removed = l->restricts = (struct values){0};
+            more |= l->current.first != NULL;
+        }
+        for (struct link *l = d->keys->links; l != NULL; l = l->next) {
+            if (l->current.first != NULL) {
+                KL_TRY(act_on_removed(d, l));
+            }
+        }
+        for (struct link *l = d->keys->links; l != NULL; l = l->next) {
+            if (l->restricts.first != NULL) {
+                KL_TRY(find_orphans(d, &l->reference, &l->restricts, false));
+            }
+        }
+    }
+    return KL_OK;
+}
 
 static void begin_keys(struct kl__dml *d) {
     d->keys = kl_xcalloc(1, sizeof(*d->keys));

@@ -227,6 +227,17 @@ test('COPY reports the line that violates a foreign key', async () => {
   assert.match((await copy('3,1,\n4,9,\n')).error!.message, /line 2: .*"c_p_fkey"/);
 });
 
+test('RESTRICT protects a row that a deeper cascade would delete', async () => {
+  await root.all(`CREATE TABLE deep.people (id INT PRIMARY KEY);
+    CREATE TABLE deep.rooms (id INT PRIMARY KEY, owner INT REFERENCES deep.people ON DELETE CASCADE);
+    CREATE TABLE deep.posts (room INT REFERENCES deep.rooms ON DELETE CASCADE,
+      author INT REFERENCES deep.people ON DELETE RESTRICT);
+    INSERT INTO deep.people VALUES (1); INSERT INTO deep.rooms VALUES (1, 1); INSERT INTO deep.posts VALUES (1, 1)`);
+  await root.fail('DELETE FROM deep.people WHERE id = 1', undefined, /posts_author_fkey/);
+  await root.all('UPDATE deep.posts SET author = NULL WHERE room = 1; DELETE FROM deep.people WHERE id = 1');
+  assert.deepEqual(await root.rows('SELECT * FROM deep.posts'), []);
+});
+
 test('an erasure keeps a row whose deletion a key or its action prevents', async () => {
   await server.createUser('leaver');
   const nulling = 'post INT REFERENCES er.posts ON DELETE SET NULL';

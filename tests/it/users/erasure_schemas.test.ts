@@ -167,11 +167,49 @@ class Schema {
     }
   }
 
+  /**
+   * Checks a deletion that PostgreSQL rejects only because it tests a key before a cascade deletes the referencing row.
+   * Exactly the rows of the declared cascades must be gone, no reference may dangle, and RESTRICT must have held.
+   */
+  private checkCascades(after: Contents): void {
+    const references = (contents: Contents) =>
+      Object.entries(this.keys).flatMap(([table, keys]) =>
+        contents[table].flatMap((row) =>
+          keys.map((key) => ({ from: `${table}/${row.id}`, to: `${key.parent}/${row[key.column]}`, ...key })),
+        ),
+      );
+    const depths = new Map([[`auth.users/${this.user}`, 0]]);
+    for (const [parent, depth] of depths) {
+      for (const { from, to, action } of references(this.before)) {
+        if (to === parent && action === 'CASCADE' && !depths.has(from)) depths.set(from, depth + 1);
+      }
+    }
+
+    for (const table of Object.keys(this.keys)) {
+      const expected = this.before[table].map(({ id }) => id).filter((id) => !depths.has(`${table}/${id}`));
+      assert.deepEqual(
+        after[table].map(({ id }) => id),
+        expected,
+        table,
+      );
+    }
+    assert.deepEqual(
+      references(after).filter(({ to }) => depths.has(to)),
+      [],
+    );
+    for (const { from, to, action } of references(this.before).filter(({ to }) => depths.has(to))) {
+      assert.ok(action !== 'RESTRICT' || depths.get(from)! <= depths.get(to)! + 1, `${from} was protected`);
+    }
+  }
+
   async check(root: Client, pg: PgClient): Promise<void> {
     const { kept } = await untilErased(root, this.user);
     const after = await this.read((sql) => root.rows(sql));
     const keptIn = (table: string) => kept.find((one) => one.table === `${this.name}.${table}`)?.rows ?? 0;
-    if ((await pg.query(`DELETE FROM auth.users WHERE id = '${this.user}'`)).error) {
+    const { error } = await pg.query(`DELETE FROM auth.users WHERE id = '${this.user}'`);
+    if (error?.code === '23503' && kept.length === 0) {
+      this.checkCascades(after);
+    } else if (error) {
       this.checkDeclared(after);
       seen.blocked++;
     } else {
