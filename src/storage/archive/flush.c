@@ -71,6 +71,7 @@ struct flush {
     int64_t upto;       /* highest _seq that the current segment may contain */
     int64_t limit;      /* the flush policy keeps the rows above this _seq hot */
     size_t n;           /* number of rows in the current segment */
+    bool has_read_all;  /* the current segment has the last row, so it did not end because it was full */
     const int64_t *few; /* _seq values of the archived rows that the writer deletes from the hot store next */
     size_t n_few;
     /* First _seq of the range of archived rows to delete from the hot store; the range ends at `watermark`. */
@@ -129,7 +130,9 @@ static enum kl_rc limited_next(struct kl_source *source, struct kl_val *row, str
     if (f->n == KL__SEGMENT_ROWS) {
         return KL_E_END;
     }
-    KL_TRY(t->from->next(t->from, row, err));
+    enum kl_rc rc = t->from->next(t->from, row, err);
+    f->has_read_all = rc == KL_E_END;
+    KL_TRY(rc);
     f->n++;
     /* Estimate the job's progress from the row's _seq, assuming that _seq values are evenly distributed. A job with
      * several partitions reports the number of finished partitions instead. */
@@ -288,7 +291,7 @@ static enum kl_rc flush_partition(struct flush *f, const struct kl_scope *scope,
         return KL_OK;
     }
 
-    for (bool is_full = true; is_full;) {
+    for (f->has_read_all = false; !f->has_read_all;) {
         kl_arena_reset(&f->build.arena);
         f->n = 0;
         if (*f->build.stop) {
@@ -303,7 +306,6 @@ static enum kl_rc flush_partition(struct flush *f, const struct kl_scope *scope,
         if (rc != KL_OK) {
             return rc == KL_E_END ? KL_OK : rc;
         }
-        is_full = f->n == KL__SEGMENT_ROWS || f->build.segment.bytes >= kl__segment_max_bytes(e);
     }
     return KL_OK;
 }

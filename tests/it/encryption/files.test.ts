@@ -330,11 +330,12 @@ describe('encrypted files', { concurrency: 3 }, () => {
     for (let id = 0; id < 400; id++) {
       await user.ok('INSERT INTO t (id, v) VALUES ($1, $2)', [id, randomBytes(256 << 10).toString('base64')]);
     }
-    assert.match((await flush(root, 'default.t', WAIT_MS))!, /400 rows/);
+    // A flush leaves half of each file for its row copy, and a compaction may merge two files that have none.
+    assert.match((await flush(root, 'default.t', WAIT_MS))!, /400 rows, 3 files/);
     await compact(root, 'default.t');
     assert.deepEqual(
-      stored(server, 'storage').map((file) => statSync(file).size < 80 << 20),
-      [true, true],
+      stored(server, 'storage').filter((file) => statSync(file).size >= 80 << 20),
+      [],
     );
     assert.equal(await user.value('SELECT count(DISTINCT left(v, 20))::int FROM t'), 400);
   });
