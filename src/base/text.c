@@ -55,11 +55,16 @@ void kl_percent_encode(struct kl_buf *b, struct kl_slice s, const char *more) {
 
 void kl_hex_encode(struct kl_buf *b, struct kl_slice s) {
     static const char hex[] = "0123456789abcdef";
+    if (s.len == 0 || !kl_buf_reserve(b, 2 * s.len)) {
+        return;
+    }
+    char *out = b->data + b->len;
     for (size_t i = 0; i < s.len; i++) {
         unsigned char c = (unsigned char)s.ptr[i];
-        kl_buf_putc(b, hex[c >> 4]);
-        kl_buf_putc(b, hex[c & 15]);
+        *out++ = hex[c >> 4];
+        *out++ = hex[c & 15];
     }
+    b->len += 2 * s.len;
 }
 
 /* Returns the result of a decoder. If the input was invalid, restores the output to its original length `start`. */

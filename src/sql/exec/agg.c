@@ -239,6 +239,7 @@ static enum kl_rc write_piece(struct kl_aggregator *a, const struct kl_agg *agg,
     } else {
         kl_json_str(&a->piece, kl_val_slice(v));
         kl_buf_putc(&a->piece, ':');
+        KL_TRY(kl_eval_charge(a->ev, v->len, err));
         kl_val_put_json(a->ev->time, &second, &a->piece);
     }
     if (a->piece.failed) {
@@ -440,7 +441,10 @@ static enum kl_rc add_distinct(struct kl_aggregator *a, const struct kl_agg *agg
     if (agg->second != NULL) {
         KL_TRY(kl_eval_key(a->ev, agg->second->type, KL_KEY_EQUALITY, &keys[2], err));
     }
-    return kl_key_table_find_or_add(&a->seen, keys, ret_is_new) != NULL ? KL_OK : kl_agg__out_of_memory(a, err);
+    if (kl_key_table_find_or_add(&a->seen, keys, ret_is_new) == NULL) {
+        return kl_agg__out_of_memory(a, err);
+    }
+    return kl_eval_charge(a->ev, kl_val_borrowed(&keys[1]) + kl_val_borrowed(&keys[2]), err);
 }
 
 enum kl_rc kl_agg__add_one(

@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #define MAX_DIM 8192
+#define TEXT_STEPS 20 /* CPU steps charged for each byte of a vector that is parsed for a row */
 
 static enum kl_rc fail(const char *name, enum kl_rc rc, const char *message, struct kl_err *err) {
     name = strcmp(name, "<=>") == 0 ? "cosine_distance" : name;
@@ -89,6 +90,7 @@ static enum kl_rc vector_of(
         *ret = (struct vector){v->s, v->len / (uint32_t)sizeof(float)};
         return KL_OK;
     }
+    KL_TRY(kl_eval_charge(ev, TEXT_STEPS * (uint64_t)v->len, err));
     return parse_vector(e->func->name, kl_val_slice(v), ev->arena, ret, err);
 }
 

@@ -101,9 +101,14 @@ enum kl_rc kl__pg_call_format_type(struct kl__pg_call *f) {
     return KL_OK;
 }
 
+#define OID_VECTOR_BYTES 4096 /* enough for the argument types of any function */
+
 /* Implements oidvectortypes(). The argument arrives as text, either as '23 25' or as the array '[0:1]={23,25}'. */
 enum kl_rc kl__pg_call_oidvectortypes(struct kl__pg_call *f) {
     struct kl_slice rest = text_at(f, 0);
+    if (rest.len > OID_VECTOR_BYTES) {
+        return kl_fail(f->err, KL_E_TOO_LARGE, "an oidvector can have at most %d bytes", OID_VECTOR_BYTES);
+    }
     const char *elements = rest.len > 0 ? memchr(rest.ptr, '{', rest.len) : NULL;
     if (elements != NULL) {
         rest = kl_slice_from(rest, (size_t)(elements - rest.ptr));
