@@ -62,6 +62,8 @@ bool kl_raft_is_active(const struct kl_raft_state *s, const struct kl_raft_membe
 /* Returns the kl_clock_mono_ms time at which this node became the leader. Returns 0 if it is not the leader, or has had
  * no contact with a quorum for KL_RAFT_SILENT_MS, so that another node may have been elected. */
 int64_t kl_raft_leader_since_ms(struct kl_raft *c);
+/* Returns true if this node's election in `term` was a transfer of leadership. Any thread. */
+bool kl_raft_is_transfer(struct kl_raft *c, uint64_t term);
 struct kl_incarnation {
     uint32_t cluster; /* cluster identifier, chosen at bootstrap and preserved by a recovery */
     uint32_t number;  /* starts at 1 and increases with each recovery; 0 if this node is not in a cluster yet */

@@ -225,6 +225,7 @@ struct kl__node_shared {
     _Atomic uint64_t durable;          /* any; index of the last entry that the store would keep in a crash */
     _Atomic uint64_t first_wanted;     /* any; first entry that backups still need; see kl_raft_retain_log */
     _Atomic int64_t lease_ms;          /* cluster; until this time, the leader may serve reads without a read barrier */
+    _Atomic uint64_t offered_term;     /* cluster; the last term for which a leader has asked this node to run, or 0 */
     _Atomic int64_t leader_since_ms;   /* cluster; kl_clock_mono_ms time at which this node became leader, or 0 */
     _Atomic int64_t balance_until_ms;  /* any; end of the period in which clients are rebalanced */
     _Atomic uint64_t relay_seq;        /* any; number of the last record that this node has relayed as the leader */

@@ -22,6 +22,8 @@ static void on_message(void *ctx, const struct kl__message *m) {
     if (m->raft.type == RAFT_APPEND_ENTRIES) {
         c->commit.leader_index =
             KL_MAX(c->commit.leader_index, KL_MAX(m->commit_index, m->raft.append_entries.leader_commit));
+    } else if (m->raft.type == RAFT_TIMEOUT_NOW) {
+        c->shared.offered_term = m->raft.timeout_now.term + 1;
     }
     enum kl_rc rc = kl__core_receive(c->core, kl__now_ms(), m, &err);
     if (rc == KL_E_INVALID_INPUT) {

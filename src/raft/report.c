@@ -238,6 +238,8 @@ int64_t kl_raft_staleness_ms(const struct kl_raft *c) {
     return caught_up_ms ? kl__now_ms() - caught_up_ms + 1 : INT64_MAX;
 }
 
+bool kl_raft_is_transfer(struct kl_raft *c, uint64_t term) { return c->shared.offered_term == term; }
+
 int64_t kl_raft_leader_since_ms(struct kl_raft *c) {
     return kl_raft_has_lease(c) || kl_raft_staleness_ms(c) < KL_RAFT_SILENT_MS ? c->shared.leader_since_ms : 0;
 }

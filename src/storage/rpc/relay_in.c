@@ -3,6 +3,7 @@
  * been applied, so a slow follower receives larger responses and no backlog builds up on this side. */
 #include "base/fault.h"
 #include "raft/bulk.h"
+#include "raft/members.h"
 #include "storage/writer/channels.h"
 #include "storage/writer/relay.h"
 #include "storage/writer/replicate.h"
@@ -139,10 +140,14 @@ static bool is_in_contact(const struct kl_raft_state *s, uint16_t node) {
 void kl__relay_finish(struct kl_engine *e) {
     struct kl__relay_in *in = e->replication.relay_in;
     struct kl_raft_state state;
-    int64_t end_ms = kl_clock_mono_ms() + FINISH_MS;
     kl_raft_state(in->cluster, &state);
+
+    /* After a transfer, a silent predecessor is slow rather than lost, and its rows are worth a longer wait. */
+    bool is_transfer = kl_raft_is_transfer(in->cluster, state.term);
+    int64_t end_ms = kl_clock_mono_ms() + (is_transfer ? RESPONSE_MS : FINISH_MS);
     pthread_mutex_lock(&in->lock);
-    for (int64_t left; is_in_contact(&state, in->source) && (left = end_ms - kl_clock_mono_ms()) > 0;) {
+    for (int64_t left; in->source != 0 && (is_transfer || is_in_contact(&state, in->source)) &&
+                       (left = end_ms - kl_clock_mono_ms()) > 0;) {
         if (in->waiting != NULL) {
             apply_waiting(in);
         } else {
