@@ -378,6 +378,9 @@ class World {
     const t = this.random.pick(this.tables);
     const name = t.name;
     total.changes++;
+    if (t.kind === 'USER') {
+      await this.runDdl(`ALTER TABLE ${name} DISMISS BACKFILL`); // the writers' updates count, because they are dbas
+    }
     if (this.random.chance(0.07)) {
       const other = new Table(name, t.kind, t.keyed);
       await this.runDdl(`DROP TABLE ${name}`);

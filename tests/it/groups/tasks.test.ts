@@ -62,8 +62,11 @@ describe('tasks across groups', { concurrency: false }, () => {
   test('a write for all users is not repeated after both groups have crashed', { tier: 'long' }, async () => {
     await create('a.resumed');
     await one.kill();
-    const sent = root.sql('EXECUTE AS ALL USERS (UPDATE a.resumed SET n = n + 1 WHERE id = 1)').catch(() => undefined);
-    await eventually(async () => assert.equal(await bob.value('SELECT n FROM a.resumed'), 2), 30_000);
+    // Only an INSERT starts while a group is offline.
+    const sql = `EXECUTE AS ALL USERS (INSERT INTO a.resumed (id, n)
+      SELECT 10 + (random() * 1e9)::int, 2 WHERE current_user <> 'root')`;
+    const sent = root.sql(sql).catch(() => undefined);
+    await eventually(async () => assert.equal(await bob.value('SELECT max(n) FROM a.resumed'), 2), 30_000);
     await zero.kill();
     await Promise.all([sent, zero.restart(), one.restart()]);
     const job = "SELECT status, message, exception_trace FROM system.jobs WHERE parameters::text LIKE '%a.resumed%'";
@@ -71,7 +74,7 @@ describe('tasks across groups', { concurrency: false }, () => {
       async () => assert.deepEqual(await root.rows(job), [['completed', 'Wrote 2 row(s)', null]]),
       30_000,
     );
-    assert.deepEqual(await root.rows('EXECUTE AS ALL USERS (SELECT n FROM a.resumed WHERE id = 1)'), [[2], [2]]);
+    assert.deepEqual(await root.rows('EXECUTE AS ALL USERS (SELECT n FROM a.resumed WHERE id >= 10)'), [[2], [2]]);
   });
 
   test('a table is not dropped after a query that may have missed a dropped user in another group', async () => {
