@@ -183,15 +183,16 @@ test('an erasure waits for snapshots and cursors only for the maximum age', asyn
 });
 
 test('a snapshot has a maximum age', async () => {
-  const own = await Server.start({ config: { 'execution.snapshot_max_age_ms': 1 } });
+  const ageMs = 500; // long enough for the first statement of a transaction
+  const own = await Server.start({ config: { 'execution.snapshot_max_age_ms': ageMs } });
   await own.root().all(schema);
   const declared = await OpenTransaction.begin(own.root(), `BEGIN READ ONLY; ${total}`);
   const undeclared = await OpenTransaction.begin(own.root(), `BEGIN; ${total}`);
-  await sleep(2); // lets the snapshots expire
+  await sleep(ageMs + 10); // lets the snapshots expire
   await declared.fails(total, '72000');
   await undeclared.all(total);
   await own.root().all(pay);
-  await sleep(2); // lets the new snapshot expire
+  await sleep(ageMs + 10); // lets the new snapshot expire
   await undeclared.fails(total, '40001');
   await own.stop();
 });
