@@ -1,4 +1,4 @@
-add_library(libkalamdb SHARED calls.c database.c libc_variables.c)
+add_library(libkalamdb SHARED calls.c cxx_allocator.c database.c libc_variables.c)
 target_link_libraries(libkalamdb PRIVATE kl_server kl_client)
 # The library is never unloaded, because RocksDB's threads and the destructors of thread-local data outlive a database.
 target_link_options(libkalamdb PRIVATE "LINKER:--version-script=${CMAKE_CURRENT_SOURCE_DIR}/exports.map"
