@@ -237,7 +237,8 @@ test('a rejected proposal fails the commands that have read it, and subscription
   const workload = await Workload.start(leader, seeded('pipeline'));
   const watchers: Watcher[] = [];
   const late = await Socket.open(leader.root());
-  for (let i = 0; i < scaled(8); i++) {
+  const rounds = Math.min(scaled(8), 150); // each adds five subscriptions, of which a user can have 1,000
+  for (let i = 0; i < rounds; i++) {
     await workload.advance(15);
     late.subscribe(`s${i}`, 'SELECT * FROM p.typing', { last_rows: 50 });
     watchers.push(await Watcher.open(leader.root(), QUERIES));
