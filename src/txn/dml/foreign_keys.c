@@ -720,7 +720,7 @@ static enum kl_rc check_link(struct kl__dml *d, struct link *l) {
 /* ---- statements ---- */
 
 /* Runs referential actions until they remove no further key values. Also handles TRUNCATE CASCADE. Each round covers
- * one depth and then checks RESTRICT, so that, as in PostgreSQL, a deeper cascade cannot delete a protected row first. */
+ * one depth and then checks RESTRICT. As in PostgreSQL, a deeper cascade cannot delete a protected row first. */
 static enum kl_rc run_actions(struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound != NULL ? d->cmd->bound->plan : NULL;
     if (p != NULL && p->truncate && p->cascade) {
