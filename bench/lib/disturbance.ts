@@ -29,10 +29,13 @@ function readOrEmpty(read: () => string): string {
   }
 }
 
+// The top processes of the benchmark. They are kept between samples, because a daemon that has exited has no working
+// directory, but reports all of its time until it is reaped.
+const roots = new Set([process.pid]);
+
 /** Takes a sample. The benchmark consists of this process, the daemons that run below `dataDir`, and their descendants. */
 export function takeSample(dataDir: string): Sample {
   const processes = new Map<number, { parent: number; ticks: number; reaped: number }>();
-  const roots = new Set([process.pid]);
   for (const pid of readdirSync('/proc').map(Number).filter(Boolean)) {
     const stat = readOrEmpty(() => readFileSync(`/proc/${pid}/stat`, 'utf8'));
     const fields = stat
@@ -43,6 +46,7 @@ export function takeSample(dataDir: string): Sample {
     processes.set(pid, { parent: fields[1], ticks: fields[11] + fields[12], reaped: fields[13] + fields[14] });
     if (readOrEmpty(() => readlinkSync(`/proc/${pid}/cwd`)).startsWith(`${dataDir}/`)) roots.add(pid);
   }
+  for (const pid of roots) if (!processes.has(pid)) roots.delete(pid);
   const lineage = (pid = 0): number[] => (pid ? [pid, ...lineage(processes.get(pid)?.parent)] : []);
 
   // One of these processes reaps the benchmark's daemons, and then reports their time as that of its children.
