@@ -49,7 +49,12 @@ export function groupsSection({ date, cores, users, rows, rate, stages, idle, mo
       [
         target('CPU time per request, relative to one group', last.cpu_us / first.cpu_us, 1.25, '×'),
         target('Largest store, relative to one group', last.store_mb / first.store_mb, 1.35, '×'),
-        target('Additional CPU usage of an idle group', idle.others_busy_percent - idle.alone_percent, 2, '%'),
+        target(
+          'Additional CPU usage of an idle group',
+          Math.max(0, idle.others_busy_percent - idle.alone_percent),
+          2,
+          '%',
+        ),
         target('Longest request of a user whose shard is moving', moves.longest_ms, 250, ' ms'),
         target('p99 latency of other users during moves', moves.p99_during_ms / moves.p99_before_ms, 2, '×'),
       ],

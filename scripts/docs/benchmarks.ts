@@ -216,13 +216,12 @@ export function renderBenchmarks(
 export function benchmarkFiles(root: string): { path: string; text: string }[] {
   if (!existsSync(join(root, DATA_FILE))) throw new Error(`${DATA_FILE} does not exist: run make bench-page`);
   const read = <T>(file: string) => JSON.parse(readFileSync(join(root, file), 'utf8')) as T;
-  const readOptional = <T>(file: string) => (existsSync(join(root, file)) ? read<T>(file) : undefined);
   const files = renderBenchmarks(read(DATA_FILE), {
-    chat: readOptional(CHAT_FILE),
+    chat: read(CHAT_FILE),
     applications: read(APPLICATIONS_FILE),
     scale: read(SCALE_FILE),
     groups: read(GROUPS_FILE),
-    conditions: readOptional(CONDITIONS_FILE),
+    conditions: read(CONDITIONS_FILE),
   });
   return files.map(({ path, text }) => ({ path: join(root, path), text }));
 }
