@@ -655,8 +655,8 @@ struct kl_net__login {
     int64_t expires_s;              /* expiry in seconds since 1970; INT64_MAX (never) marks the local root token */
     /* value of kl_tokens_generation, which counts user changes and revocations, when the login was last found valid */
     uint64_t generation;
-    uint64_t claims_generation; /* value of kl_tokens_generation when a WebSocket last refreshed the claims */
     struct kl_grant grant;
+    bool has_own_metadata; /* app_metadata comes from another issuer's token instead of the account */
     uint16_t claims_len;
     uint8_t user_len;
     char user[]; /* the user id, followed by the claims */
@@ -669,11 +669,22 @@ enum kl_rc kl_net__login_new(
     struct kl_net__loop *l, struct kl_slice token, bool local, struct kl_net__login **ret, struct kl_err *err);
 /* Returns the user id, borrowed from the login. */
 struct kl_slice kl_net__login_user(const struct kl_net__login *login);
+/* Returns the user, the role and the claims, borrowed from the login. */
+struct kl_session kl_net__login_session(const struct kl_net__login *login);
 /* Returns the claims, borrowed from the login. */
 struct kl_slice kl_net__login_claims(const struct kl_net__login *login);
-/* Returns whether the login is still valid, is stale because the user's role or password has changed, or was revoked.
- * Reads the store only if users or revocations have changed since the last check. Does not check the expiry time. */
-enum kl_grant_state kl_net__login_check(struct kl_net__loop *l, struct kl_net__login *login);
+enum kl_net__login_state {
+    KL_NET__LOGIN_VALID,
+    KL_NET__LOGIN_EXPIRED,
+    KL_NET__LOGIN_STALE,      /* the user's role or password has changed */
+    KL_NET__LOGIN_UNVERIFIED, /* this node cannot tell at the moment */
+    KL_NET__LOGIN_ENDED,
+};
+/* Checks a login, and reads the store only if its user has changed. If it is valid but its claims are outdated, sets
+ * *ret_renewed to a login with the current ones, which the caller frees. Otherwise sets it to NULL. A caller that no
+ * longer uses the claims passes NULL. */
+enum kl_net__login_state kl_net__login_check(
+    struct kl_net__loop *l, struct kl_net__login *login, struct kl_net__login **ret_renewed);
 
 /* ==== download.c: responses that may be larger than memory ==== */
 struct kl_net__download;

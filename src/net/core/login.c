@@ -1,12 +1,16 @@
 /* The authenticated user of a long-lived connection.
  *
  * A connection presents its token once. The login stores the user id, the claims and a grant, but not the token. It is
- * checked again whenever its user changes or one of the user's sessions is revoked.
+ * checked again whenever its user changes or one of the user's sessions is revoked. Every protocol uses that
+ * check, which also renews the claims, because an account can change without revoking its tokens.
  *
- *     token --new--> HOLDS --role or password changed--> STALE: a newer token of the same user is needed
+ *     token --new--> VALID --role or password changed--> STALE: a newer token of the same user is needed
  *                       \---revoked, user dropped------> ENDED */
 #include "cluster/sharding/sharding.h"
 #include "auth/changes.h"
+#include "auth/claims.h"
+#include "auth/supabase.h"
+#include "base/json.h"
 #include "net/core/internal.h"
 
 #include <stdlib.h>
@@ -16,7 +20,6 @@
 struct kl_net__login *kl_net__login_of(const struct kl_net__identity *identity, uint64_t generation) {
     struct kl_net__login *login = kl_xmalloc(sizeof *login + identity->user.len + identity->claims.len);
     *login = (struct kl_net__login){.generation = generation,
-        .claims_generation = generation,
         .expires_s = identity->expires_s,
         .grant = identity->grant,
         .claims_len = (uint16_t)identity->claims.len,
@@ -24,6 +27,14 @@ struct kl_net__login *kl_net__login_of(const struct kl_net__identity *identity, 
     memcpy(login->user, identity->user.ptr, identity->user.len);
     memcpy(login->user + identity->user.len, identity->claims.ptr, identity->claims.len);
     return login;
+}
+
+/* Returns true if the payload of a verified token has the claim app_metadata. */
+static bool carries_metadata(struct kl_slice token) {
+    const char *start = memchr(token.ptr, '.', token.len), *end = memrchr(token.ptr, '.', token.len);
+    kl_auto_buf payload = {0};
+    return start != end && kl_base64_decode(&payload, kl_slice(start + 1, (size_t)(end - start - 1)), true) &&
+           kl_json_member(kl_buf_view(&payload), KL_S("app_metadata")).ptr != NULL;
 }
 
 enum kl_rc kl_net__login_new(
@@ -44,6 +55,7 @@ enum kl_rc kl_net__login_new(
     }
     if (rc == KL_OK) {
         *ret = kl_net__login_of(&identity, generation);
+        (*ret)->has_own_metadata = kl_claims_are_foreign(identity.claims) && carries_metadata(token);
     }
     if (rc == KL_OK && identity.has_new_email && l->phase == KL_NET_SERVING) {
         /* update the account's email address in the background; the login does not wait for the update */
@@ -61,21 +73,87 @@ struct kl_slice kl_net__login_claims(const struct kl_net__login *login) {
     return kl_slice(login->user + login->user_len, login->claims_len);
 }
 
-enum kl_grant_state kl_net__login_check(struct kl_net__loop *l, struct kl_net__login *login) {
+struct kl_session kl_net__login_session(const struct kl_net__login *login) {
+    return (struct kl_session){.user = kl_net__login_user(login),
+        .role = (enum kl_role)login->grant.role,
+        .claims = kl_net__login_claims(login),
+        .acts_for_all = login->grant.acts_for_all};
+}
+
+/* Replaces app_metadata with that of the account, in the claims of another issuer. */
+static enum kl_rc renew_metadata(const struct kl_user *u, struct kl_arena *arena, struct kl_slice *claims) {
+    const struct kl_slice old = kl_json_member(*claims, KL_S("app_metadata"));
+    if (old.ptr == NULL) {
+        return kl_claims_add_metadata(u, arena, claims, NULL);
+    }
+    const struct kl_slice now = u->app_metadata.len > 0 ? u->app_metadata : KL_S("{}");
+    const size_t at = (size_t)(old.ptr - claims->ptr);
+    const char *json = kl_arena_printf(
+        arena, "%.*s%.*s%.*s", (int)at, claims->ptr, KL_FMT(now), KL_FMT(kl_slice_from(*claims, at + old.len)));
+    if (json == NULL || strlen(json) > KL_CLAIMS_MAX) {
+        return KL_E_TOO_LARGE;
+    }
+    *claims = kl_slice_str(json);
+    return KL_OK;
+}
+
+/* Sets *ret to the claims that the login's token would have now. They borrow from the login or the arena. */
+static enum kl_rc read_claims(
+    struct kl_kv *store, const struct kl_net__login *login, struct kl_arena *arena, struct kl_slice *ret) {
+    struct kl_user user;
+    struct kl_token_claims token = {0};
+    KL_TRY(kl_user_get(store, kl_net__login_user(login), arena, &user, NULL));
+    *ret = kl_net__login_claims(login);
+    if (kl_claims_are_foreign(*ret)) {
+        return login->has_own_metadata ? KL_OK : renew_metadata(&user, arena, ret);
+    }
+    KL_TRY(kl_claims_of_session(*ret, arena, &token.issuer_claims, NULL));
+    return kl_session_claims(&user, &token, arena, ret, NULL);
+}
+
+enum kl_net__login_state kl_net__login_check(
+    struct kl_net__loop *l, struct kl_net__login *login, struct kl_net__login **ret_renewed) {
     const struct kl_net_options *o = &l->net->options;
+    const struct kl_slice user = kl_net__login_user(login);
     uint64_t generation = kl_tokens_generation(o->tokens);
+    if (ret_renewed != NULL) {
+        *ret_renewed = NULL;
+    }
     if (login->expires_s == INT64_MAX) { /* the local root token */
-        return KL_GRANT_VALID;
+        return KL_NET__LOGIN_VALID;
+    }
+    if (kl_clock_wall_us() / KL_US_PER_SEC >= login->expires_s) {
+        return KL_NET__LOGIN_EXPIRED;
     }
     if (kl_feed_check_isolation(o->engine, (enum kl_role)login->grant.role, NULL) != KL_OK) {
-        return KL_GRANT_UNVERIFIED;
+        return KL_NET__LOGIN_UNVERIFIED;
     }
-    if (kl_tokens_changed_at(o->tokens, kl_net__login_user(login)) <= login->generation) {
-        return KL_GRANT_VALID;
+    if (kl_tokens_changed_at(o->tokens, user) <= login->generation) {
+        return KL_NET__LOGIN_VALID;
     }
-    enum kl_grant_state state = kl_grant_check(o->tokens, o->store, kl_net__login_user(login), &login->grant);
-    if (state == KL_GRANT_VALID) {
+
+    switch (kl_grant_check(o->tokens, o->store, user, &login->grant)) {
+    case KL_GRANT_STALE:
+        return KL_NET__LOGIN_STALE;
+    case KL_GRANT_UNVERIFIED:
+        return KL_NET__LOGIN_UNVERIFIED;
+    case KL_GRANT_ENDED:
+        return KL_NET__LOGIN_ENDED;
+    case KL_GRANT_VALID:
+        break;
+    }
+
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    struct kl_net__identity now = {.user = user, .grant = login->grant, .expires_s = login->expires_s};
+    if (ret_renewed != NULL && read_claims(o->store, login, &arena, &now.claims) != KL_OK) {
+        return KL_NET__LOGIN_UNVERIFIED;
+    }
+    if (ret_renewed == NULL || kl_claims_same(now.claims, kl_net__login_claims(login))) {
         login->generation = generation;
+    } else {
+        *ret_renewed = kl_net__login_of(&now, generation);
+        (*ret_renewed)->has_own_metadata = login->has_own_metadata;
     }
-    return state;
+    return KL_NET__LOGIN_VALID;
 }

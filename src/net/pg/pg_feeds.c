@@ -268,9 +268,7 @@ static struct kl_live_client *client_of(struct kl_net__pg *c, enum kl_pgwire_fee
     const struct kl_grant *grant = &c->login->grant;
     c->feeds = c->feeds != NULL ? c->feeds : kl_xcalloc(1, sizeof *c->feeds);
     if (c->feeds->clients[feed] == NULL) {
-        const struct kl_session identity = {.user = kl_net__login_user(c->login),
-            .role = (enum kl_role)grant->role,
-            .acts_for_all = grant->acts_for_all};
+        const struct kl_session identity = kl_net__login_session(c->login);
         c->feeds->clients[feed] = kl_live_client_new(c->loop->net->options.live, c->loop->loop, &identity,
             &(struct kl_live_client_ops){.ctx = c, .ready = on_ready});
         kl_live_client_set_session(c->feeds->clients[feed], grant->session, kl_net__login_claims(c->login));

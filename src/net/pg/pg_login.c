@@ -199,7 +199,7 @@ static void on_checked(struct kl_auth_op *op) {
     }
     if (rc == KL_OK) {
         c->login = kl_net__login_of(&identity, 0);
-        rc = kl_net__login_check(c->loop, c->login) == KL_GRANT_VALID ? KL_OK : KL_E_INVALID_CREDENTIALS;
+        rc = kl_net__pg_login_problem(c->loop, c->login) == NULL ? KL_OK : KL_E_INVALID_CREDENTIALS;
     }
 
     if (rc == KL_OK) {
@@ -301,39 +301,37 @@ void kl_net__pg_log_in(void *ctx, const struct kl_pgwire_login *l) {
 
 /* ---- after the login ---- */
 
-/* Returns true if the account's app_metadata, on which policies may rely, differs from the claims of a valid login. */
-static bool has_stale_claims(struct kl_net__loop *l, struct kl_net__login *login) {
-    struct kl_slice old = kl_net__login_claims(login), now;
-    if (login->claims_generation == login->generation || kl_claims_are_foreign(old)) {
-        return false;
-    }
-    kl_auto_arena arena;
-    struct kl_user user;
-    kl_arena_init(&arena, 0);
-    if (kl_user_get(l->net->options.store, kl_net__login_user(login), &arena, &user, NULL) != KL_OK ||
-        kl_user_claims(&user, &arena, &now, NULL) != KL_OK ||
-        !kl_slice_eq(kl_json_member(old, KL_S("app_metadata")), kl_json_member(now, KL_S("app_metadata")))) {
-        return true;
-    }
-    login->claims_generation = login->generation;
-    return false;
+static bool has_same_claim(const struct kl_net__login *a, const struct kl_net__login *b, struct kl_slice name) {
+    return kl_slice_eq(kl_json_member(kl_net__login_claims(a), name), kl_json_member(kl_net__login_claims(b), name));
 }
 
 const char *kl_net__pg_login_problem(struct kl_net__loop *l, struct kl_net__login *login) {
-    if (login->expires_s < INT64_MAX - 1 && kl_clock_wall_us() / KL_US_PER_SEC >= login->expires_s) {
+    kl_autofree struct kl_net__login *renewed = NULL;
+    switch (kl_net__login_check(l, login, login->grant.role == KL_ROLE_USER ? &renewed : NULL)) {
+    case KL_NET__LOGIN_EXPIRED:
         return "terminating connection: its token has expired";
-    }
-    enum kl_grant_state state = kl_net__login_check(l, login);
-    if (state == KL_GRANT_STALE) {
+    case KL_NET__LOGIN_STALE:
         return "terminating connection: the user's role or password was changed";
-    }
-    if (state == KL_GRANT_UNVERIFIED) {
+    case KL_NET__LOGIN_UNVERIFIED:
         return "terminating connection: this group has lost contact with group 0, and cannot verify the account";
+    case KL_NET__LOGIN_ENDED:
+        return "terminating connection: its login was revoked or the user was dropped";
+    case KL_NET__LOGIN_VALID:
+        break;
     }
-    if (state == KL_GRANT_VALID && login->grant.role == KL_ROLE_USER && has_stale_claims(l, login)) {
+    if (renewed == NULL) {
+        return NULL;
+    }
+
+    /* A session keeps its claims, so it must end if one changes on which a policy can base a permission. */
+    if (!has_same_claim(login, renewed, KL_S("app_metadata"))) {
         return "terminating connection: the user's app_metadata was changed";
     }
-    return state == KL_GRANT_VALID ? NULL : "terminating connection: its login was revoked or the user was dropped";
+    if (!has_same_claim(login, renewed, KL_S("email"))) {
+        return "terminating connection: the user's email address was changed";
+    }
+    login->generation = renewed->generation;
+    return NULL;
 }
 
 bool kl_net__pg_check_login(struct kl_net__pg *c) {

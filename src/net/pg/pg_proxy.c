@@ -7,7 +7,7 @@
  *
  * The request's Authorization header, which the signature covers, is the login in base64:
  *
- *     s user | s claims | 16 session | epoch u32 | role u8 | acts for all u8 | expiry i64 */
+ *     s user | s claims | 16 session | epoch u32 | role u8 | acts for all u8 | expiry i64 | own metadata u8 */
 #include "net/core/routing.h"
 #include "net/pg/pg.h"
 #include "sql/settings/created_database.h"
@@ -248,6 +248,7 @@ static void put_handshake(const struct kl_net__pg *c, uint16_t group, struct kl_
     kl_buf_u8(&login, c->login->grant.role);
     kl_buf_u8(&login, c->login->grant.acts_for_all);
     kl_buf_le64(&login, (uint64_t)c->login->expires_s);
+    kl_buf_u8(&login, c->login->has_own_metadata);
     kl_base64_encode(&text, kl_buf_view(&login), false);
 
     struct kl_net__request r = {.loop = c->loop,
@@ -277,12 +278,14 @@ struct kl_net__login *kl_net__pg_proxy_login(const struct kl_net__request *r) {
     identity.grant.role = kl_read_u8(&in);
     identity.grant.acts_for_all = kl_read_u8(&in) != 0;
     identity.expires_s = (int64_t)kl_read_le64(&in);
+    bool has_own_metadata = kl_read_u8(&in) != 0;
 
     struct kl_net__login *login = NULL;
     if (is_valid && !in.failed && identity.grant.role <= KL_ROLE_SYSTEM && identity.claims.len <= KL_CLAIMS_MAX &&
         kl_user_id_check(identity.user, NULL) == KL_OK) {
         memcpy(identity.grant.session, session.ptr, session.len);
         login = kl_net__login_of(&identity, 0);
+        login->has_own_metadata = has_own_metadata;
     }
     kl_buf_deinit(&bytes);
     return login;

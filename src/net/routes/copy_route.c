@@ -18,13 +18,12 @@ struct copying {
 static struct copying *of_feed(struct kl_feed *f) { return KL_CONTAINER_OF(f, struct copying, feed); }
 
 static enum kl_rc check_login(struct copying *c, struct kl_err *err) {
-    if (!c->login) {
-        return KL_OK;
-    }
-    if (kl_clock_wall_us() / 1000000 >= c->login->expires_s) {
+    enum kl_net__login_state state =
+        c->login != NULL ? kl_net__login_check(c->request->loop, c->login, NULL) : KL_NET__LOGIN_VALID;
+    if (state == KL_NET__LOGIN_EXPIRED) {
         return kl_fail(err, KL_E_TOKEN_EXPIRED, "the token expired while rows were being received");
     }
-    if (kl_net__login_check(c->request->loop, c->login) != KL_GRANT_VALID) {
+    if (state != KL_NET__LOGIN_VALID) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token was revoked while rows were being received");
     }
     return KL_OK;

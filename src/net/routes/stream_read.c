@@ -52,6 +52,11 @@ static struct kl_engine *engine_of(const struct kl_net__request *r) { return r->
 
 static bool is_at_tail(const struct kl_durable_read *x) { return kl_durable_offset_eq(x->next, x->stream.tail); }
 
+/* Returns true if a row's policies decide whether the caller may read the stream. */
+static bool has_row(const struct kl_net__stream_reader *d) {
+    return d->read.document != NULL || d->read.writer.len > 0;
+}
+
 static bool has_new_data(const struct kl_durable_read *x) { return x->restarted || x->next.appends > x->from.appends; }
 
 /* Returns the cursor for the response. It only needs to differ from the client's previous cursor, so that the next poll
@@ -76,8 +81,8 @@ static bool has_user_changed(const struct kl_net__request *r) {
            kl_tokens_changed_at(r->loop->net->options.tokens, r->session.user) > r->stream->generation;
 }
 
-/* Checks that the caller's token is still valid. The full check is skipped if the user has not changed or logged out,
- * except for an agent that has waited for data. */
+/* Checks that the caller's token is still valid, and renews its claims. The full check is skipped if the user has not
+ * changed or logged out, except for an agent that has waited for data. */
 static enum kl_rc check_token(struct kl_net__request *r) {
     uint64_t generation = kl_tokens_generation(r->loop->net->options.tokens);
     if (r->waited && has_expired(r)) {
@@ -100,10 +105,16 @@ static enum kl_rc check_token(struct kl_net__request *r) {
     const struct kl_arena_mark mark = kl_arena_mark(&r->arena);
     r->stream->generation = generation;
     r->exec.ctx = r;
-    const struct kl_slice claims = r->exec.session.claims;
+    r->exec.session = r->session;
     enum kl_rc rc = kl_net__check_caller(&r->exec);
-    r->exec.session.claims = claims; /* the new ones do not survive the rewind */
-    kl_arena_rewind(&r->arena, mark);
+    struct kl_net__stream_reader *d = r->stream->reader;
+    if (rc == KL_OK && has_row(d) && !kl_claims_same(r->session.claims, r->exec.session.claims)) {
+        r->session.claims = r->exec.session.claims;
+        d->is_page_authorized = false;
+    } else {
+        r->exec.session.claims = r->session.claims;
+        kl_arena_rewind(&r->arena, mark);
+    }
     return rc;
 }
 
@@ -405,6 +416,10 @@ static void on_page(struct kl_net__request *r) {
     bool is_missing =
         d->awaits_creation && x->id == 0 && d->rc == KL_E_STREAM_REJECTED && x->refusal == KL_DURABLE_MISSING;
     enum kl_rc rc = check_token(r);
+    if (has_row(d) && !d->is_page_authorized) { /* the claims have changed */
+        on_page(r);
+        return;
+    }
     if (rc == KL_OK && d->is_optional && d->rc == KL_E_STREAM_REJECTED && x->refusal == KL_DURABLE_CONFLICT) {
         kl_net__stream_security_headers(r, false);
         kl_net__log_request(r, 204, "", "");

@@ -19,6 +19,7 @@
 #include "supabase/phoenix.h"
 
 #define KL_NET__REALTIME_ARENA_BYTES ((size_t)4 << 20) /* memory for handling one message */
+#define KL_NET__HANDOVER_MS 2000 /* time for replacing the subscriptions of a channel whose caller has changed */
 
 struct kl_net__socket {
     struct kl_net__protocol_ws base;
@@ -27,7 +28,7 @@ struct kl_net__socket {
     LIST_HEAD(, kl_net__channel) channels; /* owned */
     size_t n_channels, n_bindings;
     char *payer; /* that of the latest caller, to whom base.output is charged; owned */
-    bool has_ended_channels;
+    bool has_ended_channels, has_new_callers;
     bool owes_presence_state; /* a channel needs that message once the client has read its output */
     bool is_routed;           /* a user's token has chosen the Raft group that serves the connection */
     char *unresolved;         /* the message whose token waits for its identity provider, or NULL; owned */
@@ -59,6 +60,8 @@ struct kl_net__channel {
     struct kl_live_client *client, *previous;
     size_t n_unacknowledged;
     bool has_new_caller; /* the caller has changed since `client` was created */
+    /* time until which subscriptions of an earlier caller may deliver changes; 0 if there are none */
+    int64_t handover_until_ms;
 
     char id[33];        /* 128 random bits in hexadecimal */
     char *presence_key; /* owned; if it is empty, the id is used */
@@ -103,7 +106,9 @@ void kl_net__channel_end(struct kl_net__channel *c);
 void kl_net__channel_fail(struct kl_net__channel *c, const char *reason);
 /* Ends a channel permanently. `reason` is NULL if the client has requested that. */
 void kl_net__channel_close(struct kl_net__channel *c, const char *reason);
-/* Ends the channel if its login has expired or was revoked. Returns false if the channel has ended. */
+/* Takes ownership of a new login, and sets has_new_caller if the subscriptions must be replaced. */
+void kl_net__channel_replace_caller(struct kl_net__channel *c, struct kl_net__caller caller);
+/* Renews the claims, or ends the channel if its login is no longer valid. Returns false if the channel has ended. */
 bool kl_net__channel_check(struct kl_net__channel *c);
 /* Sends an encoded message if the channel is joined and its login is valid. Fails the channel of a slow client. */
 void kl_net__channel_deliver(struct kl_net__channel *c, const struct kl_buf *message);
@@ -138,6 +143,8 @@ void kl_net__outbox_close(struct kl_net__outbox *o);
 void kl_net__channel_join(struct kl_net__socket *s, const struct kl_phoenix_message *m, struct kl_net__caller caller);
 /* Replaces the caller without losing a change. Takes ownership of the login. */
 void kl_net__channel_set_caller(struct kl_net__channel *c, struct kl_net__caller caller);
+/* Completes the join, or replaces the subscriptions of an earlier caller, unless some have not started yet. */
+void kl_net__channel_advance(struct kl_net__channel *c);
 /* Removes a channel from its socket, and frees it. */
 void kl_net__channel_free(struct kl_net__channel *c);
 

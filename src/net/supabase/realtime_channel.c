@@ -125,10 +125,14 @@ static void confirm_join(struct kl_net__channel *c) {
     kl_net__room_send_state(c);
 }
 
-/* Completes the join or the change of the caller, if all subscriptions have started. */
-static void advance(struct kl_net__channel *c) {
+void kl_net__channel_advance(struct kl_net__channel *c) {
     if (c->n_unacknowledged > 0 || c->state == KL_NET__CHANNEL_ENDED) {
         return;
+    }
+    if (!c->has_new_caller) {
+        c->handover_until_ms = 0;
+    } else if (c->previous != NULL) { /* the caller has changed again meanwhile */
+        c->handover_until_ms = kl_clock_mono_ms() + KL_NET__HANDOVER_MS;
     }
     close_client(&c->previous);
     if (c->has_new_caller) {
@@ -163,7 +167,7 @@ static void on_responses(void *ctx) {
     struct kl_net__channel *c = ctx;
     read_responses(c, c->previous);
     read_responses(c, c->client);
-    advance(c);
+    kl_net__channel_advance(c);
     kl_net__ws_finish_event(&c->socket->base.ws);
 }
 
@@ -196,7 +200,7 @@ static void subscribe(struct kl_net__channel *c) {
     if (rc != KL_OK) {
         kl_net__channel_fail(c, err.msg);
     }
-    advance(c);
+    kl_net__channel_advance(c);
 }
 
 /* ---- lifecycle ---- */
@@ -267,18 +271,15 @@ void kl_net__channel_join(struct kl_net__socket *s, const struct kl_phoenix_mess
         init_binding(c, config.bindings, i);
     }
     if (admit(c)) {
-        kl_net__room_enter(c, advance);
+        kl_net__room_enter(c, kl_net__channel_advance);
         subscribe(c);
     }
 }
 
 void kl_net__channel_set_caller(struct kl_net__channel *c, struct kl_net__caller caller) {
-    const struct kl_session old = kl_net__caller_session(&c->caller), now = kl_net__caller_session(&caller);
-    c->has_new_caller |= !kl_slice_eq(old.user, now.user) || !kl_claims_same(old.claims, now.claims);
-    free(c->caller.login);
-    c->caller = caller;
+    kl_net__channel_replace_caller(c, caller);
     if (admit(c)) {
-        advance(c);
+        kl_net__channel_advance(c);
     }
 }
 

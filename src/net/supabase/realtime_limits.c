@@ -5,11 +5,7 @@
 #include <stdlib.h>
 
 struct kl_session kl_net__caller_session(const struct kl_net__caller *caller) {
-    if (caller->login == NULL) {
-        return kl_net__supabase_key_session(caller->key);
-    }
-    return (struct kl_session){
-        .user = kl_net__login_user(caller->login), .role = KL_ROLE_USER, .claims = kl_net__login_claims(caller->login)};
+    return caller->login != NULL ? kl_net__login_session(caller->login) : kl_net__supabase_key_session(caller->key);
 }
 
 char *kl_net__caller_payer(const struct kl_net__socket *s, const struct kl_net__caller *caller) {

@@ -4,6 +4,8 @@
  * may use only a part of the queue and of the budget, and never end a channel. */
 #include "net/supabase/realtime.h"
 
+#include <stdlib.h>
+
 #define UNSENT_BYTES_MAX ((size_t)4 << 20)
 #define BEHIND_BYTES ((size_t)1 << 20)
 
@@ -148,17 +150,35 @@ void kl_net__channel_close(struct kl_net__channel *c, const char *reason) {
     kl_net__channel_end(c);
 }
 
-bool kl_net__channel_check(struct kl_net__channel *c) {
-    struct kl_net__login *login = c->caller.login;
-    if (login != NULL && c->state != KL_NET__CHANNEL_ENDED) {
-        enum kl_grant_state state = kl_net__login_check(c->socket->base.ws.transport.loop, login);
-        if (kl_clock_wall_us() / KL_US_PER_SEC >= login->expires_s) {
-            kl_net__channel_close(c, "the access token has expired");
-        } else if (state == KL_GRANT_ENDED) {
-            kl_net__channel_close(c, "the access token was revoked");
-        } else if (state != KL_GRANT_VALID) {
-            kl_net__channel_fail(c, "the access token must be verified again");
+void kl_net__channel_replace_caller(struct kl_net__channel *c, struct kl_net__caller caller) {
+    const struct kl_session old = kl_net__caller_session(&c->caller), now = kl_net__caller_session(&caller);
+    if (!kl_slice_eq(old.user, now.user) || !kl_claims_same(old.claims, now.claims)) {
+        c->has_new_caller = c->socket->has_new_callers = true;
+        if (c->handover_until_ms == 0) {
+            c->handover_until_ms = kl_clock_mono_ms() + KL_NET__HANDOVER_MS;
         }
+    }
+    free(c->caller.login);
+    c->caller = caller;
+}
+
+bool kl_net__channel_check(struct kl_net__channel *c) {
+    if (c->caller.login != NULL && c->state != KL_NET__CHANNEL_ENDED) {
+        struct kl_net__login *renewed;
+        enum kl_net__login_state state =
+            kl_net__login_check(c->socket->base.ws.transport.loop, c->caller.login, &renewed);
+        if (state == KL_NET__LOGIN_EXPIRED) {
+            kl_net__channel_close(c, "the access token has expired");
+        } else if (state == KL_NET__LOGIN_ENDED) {
+            kl_net__channel_close(c, "the access token was revoked");
+        } else if (state != KL_NET__LOGIN_VALID) {
+            kl_net__channel_fail(c, "the access token must be verified again");
+        } else if (renewed != NULL) {
+            kl_net__channel_replace_caller(c, (struct kl_net__caller){.login = renewed, .key = KL_NET__NO_KEY});
+        }
+    }
+    if (c->state == KL_NET__CHANNEL_JOINED && c->handover_until_ms != 0 && kl_clock_mono_ms() > c->handover_until_ms) {
+        kl_net__channel_fail(c, "the caller's new claims could not be applied in time");
     }
     return c->state != KL_NET__CHANNEL_ENDED;
 }

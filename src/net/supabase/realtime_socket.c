@@ -37,9 +37,15 @@ static void free_ended(struct kl_net__ws *ws) {
     }
 }
 
-/* Completes an event. A client that has caught up receives the presences that it has missed. */
+/* Completes an event, and applies new claims. A client that has caught up receives the presences that it has missed. */
 static void clean_up(struct kl_net__ws *ws) {
     struct kl_net__socket *s = socket_of(ws);
+    if (s->has_new_callers && ws->client != NULL) {
+        s->has_new_callers = false;
+        for (struct kl_net__channel *c = LIST_FIRST(&s->channels); c != NULL; c = LIST_NEXT(c, link)) {
+            kl_net__channel_advance(c);
+        }
+    }
     free_ended(ws);
     kl_net__socket_flush(s);
     if (ws->client == NULL) {

@@ -168,7 +168,8 @@ static void on_messages(struct kl_topic_request *x) {
     struct kl_net__consumer *c = x->ctx;
     struct kl_net__ws *ws = c->ws;
     c->waiting = false;
-    if (ws != NULL && x->count > 0 && kl_net__login_check(c->loop, ws->login) != KL_GRANT_VALID) {
+    kl_autofree struct kl_net__login *renewed = NULL; /* discarded, because ws_timer.c finds the new claims again */
+    if (ws != NULL && x->count > 0 && kl_net__login_check(c->loop, ws->login, &renewed) != KL_NET__LOGIN_VALID) {
         end_consumer(c); /* ws_timer.c tells the client why its login is no longer valid */
     }
     if (c->ws != NULL && x->rc == KL_OK) {

@@ -6,7 +6,6 @@
  *
  * The live client exists while the login is valid. It is closed when the user's role or password changes, and the
  * connection then waits for a new token of the same user. */
-#include "auth/supabase.h"
 #include "base/json.h"
 #include "cluster/sharding/sharding.h"
 #include "net/core/routing.h"
@@ -92,9 +91,7 @@ static void send_auth_success(struct kl_net__ws *ws) {
 
 static struct kl_live_client *client_new(struct kl_net__ws *ws) {
     struct kl_net__loop *l = ws->transport.loop;
-    struct kl_session session = {.user = kl_net__login_user(ws->login),
-        .role = (enum kl_role)ws->login->grant.role,
-        .acts_for_all = ws->login->grant.acts_for_all};
+    const struct kl_session session = kl_net__login_session(ws->login);
     struct kl_live_client_ops ops = kl_net__ws_ops;
     ops.ctx = ws;
     return kl_live_client_new(l->net->options.live, l->loop, &session, &ops);
@@ -184,52 +181,31 @@ void kl_net__ws_authenticate(struct kl_net__ws *ws, struct kl_slice token) {
     }
 }
 
-/* Refreshes the claims of a local account from its user record, which can change without revoking the account's
- * tokens. */
-static void refresh_claims(struct kl_net__ws *ws) {
-    struct kl_arena arena;
-    struct kl_user user;
-    struct kl_slice claims;
-    struct kl_token_claims token = {0};
-    if (kl_claims_are_foreign(kl_net__login_claims(ws->login))) {
-        return;
-    }
-    kl_arena_init(&arena, 0);
-    if (kl_user_get(ws->transport.loop->net->options.store, kl_net__login_user(ws->login), &arena, &user, NULL) ==
-            KL_OK &&
-        kl_claims_of_session(kl_net__login_claims(ws->login), &arena, &token.issuer_claims, NULL) == KL_OK &&
-        (user.auth_type != KL_AUTH_OAUTH || token.issuer_claims.len > 0) &&
-        kl_session_claims(&user, &token, &arena, &claims, NULL) == KL_OK) {
-        kl_live_client_set_session(ws->client, ws->login->grant.session, claims);
-    }
-    kl_arena_deinit(&arena);
-}
-
 void kl_net__ws_recheck(struct kl_net__ws *ws) {
-    if (kl_clock_wall_us() / 1000000 >= ws->login->expires_s) {
+    struct kl_net__login *renewed;
+    switch (kl_net__login_check(ws->transport.loop, ws->login, &renewed)) {
+    case KL_NET__LOGIN_VALID:
+        if (renewed != NULL) {
+            kl_net__ws_replace_login(ws, renewed);
+            kl_live_client_set_session(ws->client, renewed->grant.session, kl_net__login_claims(renewed));
+        }
+        break;
+    case KL_NET__LOGIN_EXPIRED:
         kl_net__ws_drop_client(ws);
         kl_net__ws_error(ws, KL_S("protocol"), "TOKEN_EXPIRED", "the token has expired");
         kl_net__ws_close(ws, 1008, "Token expired");
-        return;
-    }
-    switch (kl_net__login_check(ws->transport.loop, ws->login)) {
-    case KL_GRANT_VALID:
-        if (ws->login->claims_generation != ws->login->generation) {
-            ws->login->claims_generation = ws->login->generation;
-            refresh_claims(ws);
-        }
         break;
-    case KL_GRANT_STALE:
+    case KL_NET__LOGIN_STALE:
         kl_net__ws_drop_client(ws);
         kl_net__ws_error(ws, KL_S("protocol"), "AUTH_REQUIRED",
             "the user's role or password was changed; authenticate with a new token");
         ws->since_s = kl_net__now_s(ws->transport.loop);
         kl_net__ws_schedule(ws);
         break;
-    case KL_GRANT_UNVERIFIED:
+    case KL_NET__LOGIN_UNVERIFIED:
         kl_net__ws_close(ws, 1013, "could not verify the token; try again");
         break;
-    case KL_GRANT_ENDED:
+    case KL_NET__LOGIN_ENDED:
         kl_net__ws_close(ws, 1008, "Authentication failed");
         break;
     }
