@@ -267,6 +267,8 @@ void kl_live__sub_table_altered(struct kl_live__sub *s, int64_t seq) {
 
 /* ---- changed claims ---- */
 
+#define CLAIMS_NS 100000000 /* CPU time for planning the subscriptions of one client again */
+
 void kl_live__update_claims(struct kl_live_client *c, struct kl_slice as, struct kl_slice claims) {
     struct kl_live__sub **stale = NULL; /* collected first, because ending a subscription modifies the map */
     size_t n = 0, cap = 0;
@@ -280,8 +282,15 @@ void kl_live__update_claims(struct kl_live_client *c, struct kl_slice as, struct
         }
     }
 
+    const int64_t until_ns = n > 0 ? kl_clock_cpu_ns() + CLAIMS_NS : 0;
     for (size_t i = 0; i < n; i++) {
         struct kl_live__sub *s = stale[i];
+        if (kl_clock_cpu_ns() > until_ns) {
+            kl_live_client_retryable_error(
+                c, kl_live__sub_id(s), "SUBSCRIPTION_FAILED", KL_S("the user's claims have changed; subscribe again"));
+            kl_live__sub_end(s, NULL, KL_SLICE_NONE);
+            continue;
+        }
         if (!(s->flags & KL_LIVE__SUB_MEMBER)) {
             /* the writer thread is about to register the subscription with the old claims */
             kl_live__sub_end(s, "SUBSCRIPTION_FAILED",

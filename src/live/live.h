@@ -77,7 +77,7 @@ struct kl_live_client *kl_live_client_new(
     struct kl_live *l, struct kl_loop *loop, const struct kl_session *session, const struct kl_live_client_ops *ops);
 /* Records the session id (see struct kl_grant) and the claims of the client's latest login. The id is shown in
  * system.live, and the claims are copied. If the claims have changed, the subscriptions that may depend on them receive
- * all their rows again. */
+ * all their rows again. Those that cannot be planned within 100 ms in total end with a retryable error. */
 void kl_live_client_set_session(struct kl_live_client *c, const uint8_t session[16], struct kl_slice claims);
 /* Closes the client and ends all its subscriptions. The client must not be used afterwards. */
 void kl_live_client_close(struct kl_live_client *c);
@@ -103,6 +103,9 @@ const char *kl_live_sqlstate(const char *code);
 /* Queues an error message for the given subscription id. Does not end a subscription. */
 void kl_live_client_error(
     struct kl_live_client *c, struct kl_slice subscription_id, const char *code, struct kl_slice message);
+/* Works like kl_live_client_error, but marks the error as one after which the client should subscribe again. */
+void kl_live_client_retryable_error(
+    struct kl_live_client *c, struct kl_slice id, const char *code, struct kl_slice message);
 
 struct kl_live_subscribe {
     struct kl_slice id, sql;

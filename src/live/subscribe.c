@@ -138,13 +138,12 @@ static void report_failure(struct kl_live_client *c, const struct kl_live_subscr
     kl_engine_request_ended(c->hub->live->engine, &end);
 }
 
-/* Rejects a request that may succeed once a restore has reopened its tables. */
-static void report_closed(struct kl_live_client *c, struct kl_slice id, const struct kl_err *err) {
-    const char *code = kl_live__error_code(KL_E_PERMISSION_DENIED);
+void kl_live_client_retryable_error(
+    struct kl_live_client *c, struct kl_slice id, const char *code, struct kl_slice message) {
     const struct kl_msg_live_error error = {.subscription_id = id,
         .code = kl_slice_str(code),
         .sqlstate = kl_slice_str(kl_live_sqlstate(code)),
-        .message = kl_slice_str(err->msg),
+        .message = message,
         .retryable = true};
     kl_auto_buf text = {0};
     kl_msg_put_live_error(&text, &error);
@@ -238,7 +237,8 @@ void kl_live_observe(struct kl_live_client *c, const struct kl_live_subscribe *r
 
     kl_live_unsubscribe(c, req->id);
     if (rc != KL_OK && kl__awaits_reopening(c->hub->live->engine, cat, rc)) {
-        report_closed(c, req->id, &err);
+        /* The request may succeed once a restore has reopened its tables. */
+        kl_live_client_retryable_error(c, req->id, kl_live__error_code(KL_E_PERMISSION_DENIED), kl_slice_str(err.msg));
         return;
     }
     if (rc != KL_OK) {

@@ -325,6 +325,7 @@ static enum kl_rc init_loop(struct kl_net *n, unsigned i, struct kl_err *err) {
     l->engine = kl_engine_loop_new(n->options.engine, l->loop);
     KL_TRY(kl_net__transports_new(l, err));
     l->wheel = kl_net__wheel_new();
+    l->planner = kl_net__planner_new(l);
     l->sessions = kl_session_cache_new();
     l->schemas = kl_schema_cache_new();
     kl_net__conns_init(l);
@@ -528,6 +529,7 @@ static void free_loop(struct kl_net__loop *l) {
     kl_engine_loop_free(l->engine);
     free(l->transports);
     free(l->wheel);
+    free(l->planner);
     kl_map_deinit(&l->consumers);
     kl_map_deinit(&l->stream_reads);
     kl_map_deinit(&l->rooms);

@@ -162,6 +162,7 @@ struct kl_net__loop {
     struct kl_net__link sending;           /* requests whose response waits for space in the socket */
     struct kl_net__transports *transports; /* epoll state of all connections (transport.c) */
     struct kl_net__wheel *wheel;           /* timer wheel that holds every WebSocket (ws_timer.c) */
+    struct kl_net__planner *planner;       /* subscriptions that wait to be planned (ws_planning.c) */
     struct kl_map consumers;               /* maps a WebSocket to its first topic consumer (ws_consume.c) */
     struct kl_map stream_reads;            /* maps a WebSocket to its reads of streams (ws_streams.c) */
     struct kl_map rooms;                   /* maps a topic to its Realtime channels (realtime_room.c) */
@@ -586,6 +587,10 @@ enum kl_rc kl_net__client_error(const struct kl_net__request *r, enum kl_rc rc, 
 bool kl_net__admit(struct kl_net__request *r);
 /* Counts an authentication attempt from this address. Returns false if the address has exceeded its rate limit. */
 bool kl_net__admit_auth(struct kl_net__loop *l, const struct kl_ip *ip, bool exempt);
+#define KL_NET__TRUSTED 0
+/* Returns the hash under which a caller's work and connections are counted. It is that of the user, or of the address
+ * of a visitor without a login. For an administrator or a backend, returns KL_NET__TRUSTED. */
+uint64_t kl_net__caller_id(const struct kl_net *n, const struct kl_session *s, const struct kl_ip *ip);
 
 /* ==== read_barrier.c: waiting until this node has applied what the cluster has committed ==== */
 /* Returns true if this node can read without a read barrier: it is a single server, or a leader that holds its

@@ -2,6 +2,7 @@
 #include "net/core/internal.h"
 
 #include <stdio.h>
+#include <xxhash.h>
 
 #define REJECT_DELAY_MS 100
 
@@ -69,4 +70,16 @@ bool kl_net__admit_auth(struct kl_net__loop *l, const struct kl_ip *ip, bool exe
         return true;
     }
     return kl_limiter_take(n->auths, kl_ip_limit_key(ip), kl_clock_mono_ns());
+}
+
+uint64_t kl_net__caller_id(const struct kl_net *n, const struct kl_session *s, const struct kl_ip *ip) {
+    if (s->agent == NULL && kl_auth_bypasses_policies(s)) {
+        return KL_NET__TRUSTED;
+    }
+    bool is_visitor = s->role == KL_ROLE_ANONYMOUS;
+    const struct kl_slice key = is_visitor ? kl_ip_limit_key(ip) : s->user;
+    uint64_t seed;
+    memcpy(&seed, n->basic_key, sizeof seed);
+    uint64_t hash = XXH3_64bits_withSeed(key.ptr, key.len, seed + is_visitor);
+    return hash != KL_NET__TRUSTED ? hash : hash + 1;
 }

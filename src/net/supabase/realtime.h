@@ -58,8 +58,10 @@ struct kl_net__channel {
     size_t n_bindings;
     /* After a change of the caller, `previous` keeps its subscriptions until those of `client` have replaced them. */
     struct kl_live_client *client, *previous;
-    size_t n_unacknowledged;
-    bool has_new_caller; /* the caller has changed since `client` was created */
+    struct kl_net__planning planning; /* starts the subscriptions of `client` */
+    size_t n_planned;                 /* number of bindings that it has handled */
+    size_t n_unacknowledged;          /* includes one for `planning` until that is complete */
+    bool has_new_caller;              /* the caller has changed since `client` was created */
     /* time until which subscriptions of an earlier caller may deliver changes; 0 if there are none */
     int64_t handover_until_ms;
 

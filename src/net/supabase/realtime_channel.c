@@ -171,6 +171,30 @@ static void on_responses(void *ctx) {
     kl_net__ws_finish_event(&c->socket->base.ws);
 }
 
+/* Implements kl_net__planning.step. Parses the configuration again, so that a waiting channel holds no more memory. */
+static bool plan_binding(struct kl_net__planning *job) {
+    struct kl_net__channel *c = KL_CONTAINER_OF(job, struct kl_net__channel, planning);
+    size_t i = c->n_planned++;
+    if (c->state != KL_NET__CHANNEL_ENDED && c->bindings[i].observer != NULL) {
+        struct kl_phoenix_config config;
+        struct kl_err err = {0};
+        kl_auto_arena arena;
+        kl_arena_init(&arena, KL_NET__REALTIME_ARENA_BYTES);
+        if (kl_net__planning_check(job, &err) != KL_OK ||
+            kl_phoenix_read_config(kl_slice_str(c->config), &arena, &config, &err) != KL_OK ||
+            observe(c, &c->bindings[i], &config.bindings[i].changes, &arena, &err) != KL_OK) {
+            kl_net__channel_fail(c, err.msg);
+        }
+    }
+    return c->state != KL_NET__CHANNEL_ENDED && c->n_planned < c->n_bindings;
+}
+
+static void on_planned(struct kl_net__planning *job) {
+    struct kl_net__channel *c = KL_CONTAINER_OF(job, struct kl_net__channel, planning);
+    c->n_unacknowledged--;
+    on_responses(c);
+}
+
 /* Subscribes to all bindings as the current caller. */
 static void subscribe(struct kl_net__channel *c) {
     static const uint8_t no_session[16];
@@ -187,18 +211,12 @@ static void subscribe(struct kl_net__channel *c) {
     kl_live_client_set_session(
         c->client, c->caller.login != NULL ? c->caller.login->grant.session : no_session, session.claims);
 
-    struct kl_phoenix_config config;
-    struct kl_err err = {0};
-    kl_auto_arena arena;
-    kl_arena_init(&arena, KL_NET__REALTIME_ARENA_BYTES);
-    enum kl_rc rc = kl_phoenix_read_config(kl_slice_str(c->config), &arena, &config, &err);
-    for (size_t i = 0; rc == KL_OK && i < c->n_bindings; i++) {
-        if (c->bindings[i].observer != NULL) {
-            rc = observe(c, &c->bindings[i], &config.bindings[i].changes, &arena, &err);
-        }
-    }
-    if (rc != KL_OK) {
-        kl_net__channel_fail(c, err.msg);
+    c->n_planned = 0;
+    c->planning = (struct kl_net__planning){.caller = kl_net__caller_id(l->net, &session, &c->socket->base.ws.ip),
+        .step = plan_binding,
+        .done = on_planned};
+    if (c->n_bindings > 0 && !kl_net__planning_start(l, &c->planning)) {
+        c->n_unacknowledged++;
     }
     kl_net__channel_advance(c);
 }
@@ -284,6 +302,7 @@ void kl_net__channel_set_caller(struct kl_net__channel *c, struct kl_net__caller
 }
 
 void kl_net__channel_free(struct kl_net__channel *c) {
+    kl_net__planning_cancel(&c->planning);
     kl_net__outbox_close(c->outbox);
     if (c->room != NULL) {
         kl_net__room_leave(c);

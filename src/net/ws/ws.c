@@ -108,6 +108,7 @@ void kl_net__ws_close(struct kl_net__ws *ws, uint16_t code, const char *reason) 
         ws->since_s = kl_net__now_s(ws->transport.loop);
         kl_net__ws_drop_client(ws);
         kl_net__ws_put_close(ws, code, reason);
+        kl_net__transport_read(&ws->transport, true); /* planning may have paused the input */
         kl_net__ws_schedule(ws);
     }
 }

@@ -12,7 +12,7 @@ struct kl_net__ws {
     struct kl_net__login *login;   /* NULL until authenticated */
     struct kl_ws_parser *parser;   /* parser of a partly received message; NULL between messages */
     struct kl_net__ws_out *out;    /* unsent output, or NULL */
-    /* messages that wait for a read barrier or for an OIDC provider's keys or account creation, or NULL */
+    /* messages that wait for a read barrier, for an OIDC provider or for an earlier message's planning, or NULL */
     struct kl_net__ws_queue *queue;
     struct kl_ip ip;
     uint32_t since_s; /* time at which the server began to wait for authentication or for the peer's close frame */
@@ -72,6 +72,29 @@ void kl_net__ws_resume_send(struct kl_net__ws *ws);
 void kl_net__ws_drop_output(struct kl_net__ws *ws);
 /* Closes the connection's live query client, and ends its subscriptions, topic consumers and reads of streams. */
 void kl_net__ws_drop_client(struct kl_net__ws *ws);
+
+/* ==== ws_planning.c: the budgets for planning subscriptions ==== */
+/* The subscriptions of one message. The owner sets the first three fields, and zeroes the others. */
+struct kl_net__planning {
+    uint64_t caller; /* the result of kl_net__caller_id */
+    /* Plans at most one subscription, and returns true if more remain. Must not free the job or its connection. */
+    bool (*step)(struct kl_net__planning *job);
+    void (*done)(struct kl_net__planning *job); /* called after the last step of a job that has waited */
+    struct kl_net__link link;
+    int64_t spent_ns;
+};
+/* Creates the loop's scheduler. The caller frees it with free() after the loop has stopped. */
+struct kl_net__planner *kl_net__planner_new(struct kl_net__loop *l);
+/* Runs steps while the budgets allow it. Returns true if the job is complete, and false if it continues later. */
+bool kl_net__planning_start(struct kl_net__loop *l, struct kl_net__planning *job);
+/* Removes a job without calling `done`. Has no effect unless the job is waiting. */
+void kl_net__planning_cancel(struct kl_net__planning *job);
+/* Fails if the job has exceeded the budget of a message, in which case its step must reject the subscription. */
+enum kl_rc kl_net__planning_check(const struct kl_net__planning *job, struct kl_err *err);
+/* Returns true if the caller may do planning that cannot wait. It must then call kl_net__planning_charge. */
+bool kl_net__planning_allows(struct kl_net__loop *l, uint64_t caller);
+/* Charges planning that began at the monotonic time `start_ns` and has just ended. */
+void kl_net__planning_charge(struct kl_net__loop *l, uint64_t caller, int64_t start_ns, int64_t cpu_ns);
 
 /* ==== ws_consume.c: topic consumers on a WebSocket ==== */
 /* Starts a topic consumer, replacing any consumer with the same id. `request` supplies topic, group, partition, start

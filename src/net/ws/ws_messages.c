@@ -97,6 +97,26 @@ static struct kl_live_client *client_new(struct kl_net__ws *ws) {
     return kl_live_client_new(l->net->options.live, l->loop, &session, &ops);
 }
 
+static uint64_t caller_of(const struct kl_net__ws *ws) {
+    const struct kl_session session = kl_net__login_session(ws->login);
+    return kl_net__caller_id(ws->transport.loop->net, &session, &ws->ip);
+}
+
+/* Takes ownership of a login of the same user, and gives its claims to the subscriptions. Planning them again cannot
+ * wait, so this closes the connection instead if the budget for that is exhausted. */
+static void renew_login(struct kl_net__ws *ws, struct kl_net__login *login) {
+    struct kl_net__loop *l = ws->transport.loop;
+    bool has_new_claims = !kl_claims_same(kl_net__login_claims(ws->login), kl_net__login_claims(login));
+    kl_net__ws_replace_login(ws, login);
+    if (has_new_claims && !kl_net__planning_allows(l, caller_of(ws))) {
+        kl_net__ws_close(ws, 1013, "the server is too busy to apply the user's new claims; try again");
+        return;
+    }
+    int64_t start_ns = kl_clock_mono_ns(), before_ns = kl_clock_cpu_ns();
+    kl_live_client_set_session(ws->client, login->grant.session, kl_net__login_claims(login));
+    kl_net__planning_charge(l, caller_of(ws), start_ns, kl_clock_cpu_ns() - before_ns);
+}
+
 /* Takes ownership of a login and sends auth_success. It is either the first login, or a newer one of the same user that
  * extends the session. */
 static void set_login(struct kl_net__ws *ws, struct kl_net__login *login) {
@@ -105,13 +125,17 @@ static void set_login(struct kl_net__ws *ws, struct kl_net__login *login) {
         /* a change of the role, or of the right to act for all users, ends the connection's live queries */
         kl_net__ws_drop_client(ws);
     }
-    kl_net__ws_replace_login(ws, login);
-    if (!ws->client) {
+    if (ws->client) {
+        renew_login(ws, login);
+    } else {
+        kl_net__ws_replace_login(ws, login);
         ws->client = client_new(ws);
+        kl_live_client_set_session(ws->client, login->grant.session, kl_net__login_claims(login));
     }
-    kl_live_client_set_session(ws->client, login->grant.session, kl_net__login_claims(login));
-    kl_net__ws_schedule(ws); /* schedules a check for when the token expires */
-    send_auth_success(ws);
+    if (!ws->closing) {
+        kl_net__ws_schedule(ws); /* schedules a check for when the token expires */
+        send_auth_success(ws);
+    }
 }
 
 /* Rejects a token. For an identity provider's token, the client is given the reason. A temporary failure does not mean
@@ -186,8 +210,7 @@ void kl_net__ws_recheck(struct kl_net__ws *ws) {
     switch (kl_net__login_check(ws->transport.loop, ws->login, &renewed)) {
     case KL_NET__LOGIN_VALID:
         if (renewed != NULL) {
-            kl_net__ws_replace_login(ws, renewed);
-            kl_live_client_set_session(ws->client, renewed->grant.session, kl_net__login_claims(renewed));
+            renew_login(ws, renewed);
         }
         break;
     case KL_NET__LOGIN_EXPIRED:
@@ -260,8 +283,22 @@ static const char *options_problem(const struct kl_msg_subscribe_options *o) {
     return NULL;
 }
 
+/* Returns true if the connection is authenticated and the message is within its budget. Otherwise sends an error. */
+static bool may_plan(struct kl_net__ws *ws, const struct kl_net__planning *job, struct kl_slice id) {
+    struct kl_err err = {0};
+    if (!is_authenticated(ws, id)) {
+        return false;
+    }
+    if (kl_net__planning_check(job, &err) != KL_OK) {
+        kl_live_client_retryable_error(ws->client, id, "RATE_LIMIT_EXCEEDED", kl_slice_str(err.msg));
+        return false;
+    }
+    return true;
+}
+
 /* Validates and starts one subscription. `problem` is the parse error of the enclosing message, or NULL. */
-static void subscribe_one(struct kl_net__ws *ws, const struct kl_msg_subscription *m, const char *problem) {
+static void subscribe_one(struct kl_net__ws *ws, const struct kl_net__planning *job,
+    const struct kl_msg_subscription *m, const char *problem) {
     static const struct kl_msg_subscribe_options none;
     const struct kl_msg_subscribe_options *o = m->options ? m->options : &none;
     if (!kl_slice_trim(m->id).len || m->id.len > ID_MAX) {
@@ -269,7 +306,7 @@ static void subscribe_one(struct kl_net__ws *ws, const struct kl_msg_subscriptio
             ws, KL_S("invalid_subscription"), "INVALID_SUBSCRIPTION_ID", "the subscription id is blank or too long");
         return;
     }
-    if (!is_authenticated(ws, m->id)) {
+    if (!may_plan(ws, job, m->id)) {
         return;
     }
     problem = problem ? problem : options_problem(o);
@@ -306,45 +343,95 @@ static void subscribe_table(struct kl_net__ws *ws, const struct kl_table *t, con
     kl_buf_deinit(&sql);
 }
 
-/* Subscribes to the caller's rows in every USER table. */
-static void subscribe_all(struct kl_net__ws *ws, const struct kl_msg_subscribe *m) {
-    struct kl_slice id = KL_S("all");
-    if (!is_authenticated(ws, id)) {
-        return;
+/* A `subscribe` message that is being planned. Later messages of the connection wait for it. */
+struct subscribing {
+    struct kl_net__planning job;
+    struct kl_net__ws *ws;
+    struct kl_arena arena;
+    struct kl_charge charge; /* the arena, if the job has to wait */
+    char user[KL_USER_ID_MAX];
+    struct kl_msg_subscribe message;
+    const char *problem; /* the parse error of the message, or NULL */
+    struct kl_err err;
+    struct kl_cat *cat; /* set if the message requests every USER table */
+    size_t next, n;     /* position in the message's list, or in the catalog's tables */
+};
+
+static void await_planning(struct subscribing *s);
+static void on_planned(struct kl_net__planning *job);
+
+static void subscribing_free(struct subscribing *s) {
+    kl_net__planning_cancel(&s->job);
+    if (s->cat != NULL) {
+        kl_cat_release(s->cat);
     }
-    if (m->userId.ptr && !kl_slice_eq(m->userId, kl_net__login_user(ws->login))) {
-        kl_net__ws_error(ws, id, "UNAUTHORIZED", "userId is not the authenticated user");
-        return;
-    }
-    struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(ws->transport.loop->net->options.engine));
-    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(cat, i);
-        if (t->type == KL_TABLE_USER && kl_temporary_number(kl_slice_str(t->ns)) == 0) {
-            subscribe_table(ws, t, &m->lastMsgId);
-        }
-    }
-    kl_cat_release(cat);
+    kl_charge_end(&s->charge);
+    kl_arena_deinit(&s->arena);
+    free(s);
 }
 
-/* Handles a `subscribe` message, which has one subscription, a list of them, or a request for all of the user's
- * tables. */
-static void on_subscribe(struct kl_net__ws *ws, const struct incoming *in) {
-    struct kl_msg_subscribe m;
-    struct kl_err err = {0};
-    const char *problem = read_message(in, kl_msg_shape_subscribe(), &m, &err) == KL_OK ? NULL : err.msg;
-    if (m.subscription) {
-        subscribe_one(ws, m.subscription, problem);
-    } else if (m.subscriptions) {
-        for (size_t i = 0; i < m.n_subscriptions; i++) {
-            subscribe_one(ws, &m.subscriptions[i], problem);
+/* Implements kl_net__planning.step. */
+static bool plan_next(struct kl_net__planning *job) {
+    struct subscribing *s = KL_CONTAINER_OF(job, struct subscribing, job);
+    const struct kl_msg_subscribe *m = &s->message;
+    struct kl_net__ws *ws = s->ws;
+    if (ws->closing || ws->dead || s->next == s->n) {
+        return false;
+    }
+
+    size_t i = s->next++;
+    if (s->cat != NULL) {
+        const struct kl_table *t = kl_cat_table_at(s->cat, i);
+        if (t->type == KL_TABLE_USER && kl_temporary_number(kl_slice_str(t->ns)) == 0 &&
+            may_plan(ws, job, t->qualified)) {
+            subscribe_table(ws, t, &m->lastMsgId);
         }
-    } else if (problem) {
-        kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL", problem);
-    } else if (m.userId.ptr || m.lastMsgId.present) {
-        subscribe_all(ws, &m);
     } else {
+        subscribe_one(ws, job, m->subscription != NULL ? m->subscription : &m->subscriptions[i], s->problem);
+    }
+    return s->next < s->n;
+}
+
+/* Sets the number of steps of a `subscribe` message, or sends an error. The message has one subscription, a list of
+ * them, or a request for all of the user's tables. */
+static void count_steps(struct subscribing *s) {
+    const struct kl_msg_subscribe *m = &s->message;
+    struct kl_net__ws *ws = s->ws;
+    if (m->subscription || m->subscriptions) {
+        s->n = m->subscription ? 1 : m->n_subscriptions;
+    } else if (s->problem) {
+        kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL", s->problem);
+    } else if (!m->userId.ptr && !m->lastMsgId.present) {
         kl_net__ws_error(ws, KL_S("invalid_subscription"), "INVALID_SUBSCRIPTION_ID",
             "the subscribe message has no \"subscription\" field");
+    } else if (!is_authenticated(ws, KL_S("all"))) {
+        return;
+    } else if (m->userId.ptr && !kl_slice_eq(m->userId, kl_net__login_user(ws->login))) {
+        kl_net__ws_error(ws, KL_S("all"), "UNAUTHORIZED", "userId is not the authenticated user");
+    } else {
+        s->cat = kl_catalog_acquire(kl_engine_catalog(ws->transport.loop->net->options.engine));
+        s->n = kl_cat_n_tables(s->cat);
+    }
+}
+
+/* Handles a `subscribe` message. It is parsed into an arena of its own, because its planning may have to wait. */
+static void on_subscribe(struct kl_net__ws *ws, const struct incoming *in) {
+    struct subscribing *s = kl_xcalloc(1, sizeof *s);
+    s->ws = ws;
+    kl_arena_init(&s->arena, READ_BYTES + 2 * in->text.len);
+    if (read_message(&(struct incoming){in->text, &s->arena}, kl_msg_shape_subscribe(), &s->message, &s->err) !=
+        KL_OK) {
+        s->problem = s->err.msg;
+    }
+    count_steps(s);
+
+    s->job = (struct kl_net__planning){.caller = ws->login ? caller_of(ws) : 0, .step = plan_next, .done = on_planned};
+    while (ws->login == NULL && plan_next(&s->job)) { /* each step only sends an error */
+    }
+    if (ws->login == NULL || kl_net__planning_start(ws->transport.loop, &s->job)) {
+        subscribing_free(s);
+    } else {
+        await_planning(s);
     }
 }
 
@@ -562,17 +649,19 @@ static void handle_message(struct kl_net__ws *ws, struct kl_slice text) {
  * message arrived. Messages keep their order: while one waits, later ones are queued after it. Those need their own
  * barrier, which starts when the first one completes. Without a leader, they wait until one is elected.
  *
- * On any server, messages also wait while the token of an `authenticate` message is in OIDC resolution. */
+ * On any server, messages also wait while the token of an `authenticate` message is in OIDC resolution, and
+ * while the subscriptions of an earlier message are planned. */
 
 struct kl_net__ws_queue {
     struct kl_task barrier;
     struct kl_delayed retry;
     struct kl_net__ws *ws; /* NULL once the connection has been destroyed */
     bool caught_up;
-    bool resolving;      /* the queue waits for an OIDC token to be resolved, and no read barrier is in progress */
-    bool retry_pending;  /* the retry timer is pending, and no read barrier is in progress */
-    struct kl_buf texts; /* queued messages, each prefixed with its length */
-    size_t covered_len;  /* bytes of the messages that were queued before the current read barrier started */
+    bool is_paused; /* the queue waits for an OIDC token or for `planning`, and no read barrier is in progress */
+    struct subscribing *planning; /* owned; may be NULL */
+    bool retry_pending;           /* the retry timer is pending, and no read barrier is in progress */
+    struct kl_buf texts;          /* queued messages, each prefixed with its length */
+    size_t covered_len;           /* bytes of the messages that were queued before the current read barrier started */
 };
 
 static void on_barrier_done(struct kl_task *t);
@@ -619,10 +708,10 @@ static void free_queue(struct kl_net__ws_queue *q) {
 static void handle_covered(struct kl_net__ws_queue *q) {
     struct kl_reader r;
     kl_reader_init(&r, kl_slice(q->texts.data, q->covered_len));
-    while (r.ptr < r.end && !q->ws->closing && !q->ws->dead && !q->resolving) {
+    while (r.ptr < r.end && !q->ws->closing && !q->ws->dead && !q->is_paused) {
         handle_message(q->ws, kl_read_lstr(&r));
     }
-    size_t taken = q->resolving ? (size_t)(r.ptr - q->texts.data) : q->covered_len;
+    size_t taken = q->is_paused ? (size_t)(r.ptr - q->texts.data) : q->covered_len;
     q->texts.len -= taken;
     memmove(q->texts.data, q->texts.data + taken, q->texts.len);
 }
@@ -635,7 +724,7 @@ static void on_barrier_done(struct kl_task *t) {
     if (ws && q->caught_up && !ws->closing && q->covered_len > 0) {
         handle_covered(q);
     }
-    if (q->resolving) { /* on_resolved handles the remaining messages once the OIDC token is resolved */
+    if (q->is_paused) { /* resume_queue handles the remaining messages */
         kl_net__ws_finish_event(ws);
         return;
     }
@@ -657,6 +746,48 @@ static void on_barrier_done(struct kl_task *t) {
     }
 }
 
+/* Makes later messages wait. An existing queue can be reused, because the caller is then the only operation that is
+ * processing it. */
+static struct kl_net__ws_queue *pause_queue(struct kl_net__ws *ws) {
+    if (!ws->queue) {
+        ws->queue = kl_xcalloc(1, sizeof *ws->queue);
+        ws->queue->ws = ws;
+    }
+    ws->queue->is_paused = true;
+    return ws->queue;
+}
+
+/* Handles the messages that have waited, and completes the connection's event. */
+static void resume_queue(struct kl_net__ws_queue *q, const struct kl_net__loop *l) {
+    q->is_paused = false;
+    q->caught_up = true;
+    q->covered_len = can_skip_barrier(l) ? q->texts.len : 0;
+    on_barrier_done(&q->barrier);
+}
+
+/* Takes ownership of a message whose planning continues later, and stops reading from its connection until then. */
+static void await_planning(struct subscribing *s) {
+    struct kl_net__ws *ws = s->ws;
+    const struct kl_slice user = kl_net__login_user(ws->login);
+    memcpy(s->user, user.ptr, user.len);
+    kl_charge_begin(&s->charge, ws->transport.loop->net->options.budget, kl_slice(s->user, user.len));
+    if (!kl_charge_add(&s->charge, s->arena.used)) {
+        kl_net__ws_close(ws, 1013, "too many subscriptions of this user are waiting to be planned");
+        subscribing_free(s);
+        return;
+    }
+    pause_queue(ws)->planning = s;
+    kl_net__transport_read(&ws->transport, false);
+}
+
+static void on_planned(struct kl_net__planning *job) {
+    struct kl_net__ws *ws = KL_CONTAINER_OF(job, struct subscribing, job)->ws;
+    subscribing_free(ws->queue->planning);
+    ws->queue->planning = NULL;
+    kl_net__transport_read(&ws->transport, true);
+    resume_queue(ws->queue, ws->transport.loop);
+}
+
 static void on_resolved(struct kl_net__oidc_task *in) {
     struct kl_net__ws_queue *q = in->ctx;
     bool is_open = q->ws && !q->ws->closing && !q->ws->dead;
@@ -667,20 +798,11 @@ static void on_resolved(struct kl_net__oidc_task *in) {
     } else if (is_open) {
         reject_token(q->ws, in->job.token, in->job.rc, &in->job.err);
     }
-    q->resolving = false;
-    q->caught_up = true;
-    q->covered_len = can_skip_barrier(in->loop) ? q->texts.len : 0;
-    on_barrier_done(&q->barrier);
+    resume_queue(q, in->loop);
 }
 
-/* An existing message queue can be reused, because the caller is then the only operation that is processing it. */
 void kl_net__ws_await_resolution(struct kl_net__ws *ws, struct kl_slice token) {
-    if (!ws->queue) {
-        ws->queue = kl_xcalloc(1, sizeof *ws->queue);
-        ws->queue->ws = ws;
-    }
-    ws->queue->resolving = true;
-    kl_net__oidc_resolve(ws->transport.loop, token, on_resolved, ws->queue);
+    kl_net__oidc_resolve(ws->transport.loop, token, on_resolved, pause_queue(ws));
 }
 
 void kl_net__ws_handle_message(struct kl_net__ws *ws, struct kl_slice text, size_t limit) {
@@ -706,6 +828,9 @@ void kl_net__ws_drop_queue(struct kl_net__ws *ws) {
     struct kl_net__ws_queue *q = ws->queue;
     if (q && q->retry_pending) {
         kl_loop_cancel(ws->transport.loop->loop, &q->retry);
+        free_queue(q);
+    } else if (q && q->planning) {
+        subscribing_free(q->planning);
         free_queue(q);
     } else if (q) {
         q->ws = NULL; /* the pending callback frees the queue */

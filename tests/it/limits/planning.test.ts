@@ -1,0 +1,77 @@
+// Tests that planning the subscriptions of hostile callers delays only those callers, in both WebSocket protocols.
+import assert from 'node:assert/strict';
+import type { TestContext } from 'node:test';
+import { eventually } from '../lib/random.js';
+import { openSocket } from '../lib/realtime.js';
+import { cpuNs, Server } from '../lib/server.js';
+import { supabaseConfig } from '../lib/supabase.js';
+import { test } from '../lib/test.js';
+import { Socket } from '../lib/ws.js';
+
+async function deploy(t: TestContext) {
+  const config = { ...supabaseConfig, 'supabase.public_access': true, 'supabase.user_sql': true, 'server.workers': 1 };
+  const server = await Server.start({ config });
+  t.after(() => server.stop());
+  await eventually(() => server.root().ok('SELECT * FROM dba.realtime_presences'));
+  await server.root().all('CREATE SHARED TABLE t (id INT PRIMARY KEY, meta JSONB); CREATE POLICY p ON t USING (true)');
+  return { server, ada: await server.createUser('ada'), eve: await server.createUser('eve') };
+}
+
+/** Returns a long JSON path that differs for each `n`, so that no plan is cached. */
+const path = (n: number, quote: string) =>
+  `meta${'->0'.repeat(n % 120)}->${quote}a${quote}${'->0'.repeat(250 - (n % 120) + Math.floor(n / 120))}`;
+const costly = (n: number) => ({
+  id: `s${n}`,
+  sql: `SELECT id FROM t WHERE ${Array.from({ length: 8 }, (_, i) => `${path(n + i, "'")} = '1'`).join(' OR ')}`,
+});
+
+for (const attacker of ['a user', 'a visitor'] as const) {
+  test(`the joins of ${attacker} delay no other user`, { singleGroup: 'server internals' }, async (t) => {
+    const { server, ada, eve } = await deploy(t);
+    const access_token = attacker === 'a user' ? eve.token : undefined;
+    const [channel, ...hostile] = await Promise.all(Array.from({ length: 17 }, () => openSocket(server)));
+    const socket = await Socket.open(ada);
+    await Promise.all(hostile.map((s) => s.subscribe(access_token, 't')));
+
+    let n = 0;
+    const before = cpuNs(server.threads('loop'));
+    for (const s of hostile) {
+      for (let i = 0; i < 4; i++) {
+        const binding = () => ({ event: '*', schema: 'public', table: 't', filter: `${path(n++, '"')}->"b"=eq.1` });
+        s.send('phx_join', { access_token, config: { postgres_changes: Array.from({ length: 15 }, binding) } }, `${i}`);
+      }
+    }
+    socket.subscribe('s', 'SELECT id FROM t');
+    await socket.sync();
+    assert.equal((await channel.subscribe(ada.token, 't')).status, 'ok');
+    const spentMs = (cpuNs(server.threads('loop')) - before) / 1e6;
+    assert.ok(spentMs < 1000, `the other user waited for ${spentMs} ms of the loop's CPU time`);
+    const replies = hostile.flatMap((s) => s.messages.filter((m) => m.event === 'phx_reply' && m.ref !== '1'));
+    assert.doesNotMatch(JSON.stringify(replies), /parse/);
+    assert.ok(replies.length < 32, `${replies.length} joins were planned first`);
+    for (const s of [channel, ...hostile]) {
+      s.ws.terminate();
+    }
+    socket.drop();
+  });
+}
+
+test('a message has a budget, and later messages wait for it', { singleGroup: 'server internals' }, async (t) => {
+  const { server, ada } = await deploy(t);
+  const [socket, other] = [await Socket.open(server.root()), await Socket.open(ada)];
+  const subscriptions = Array.from({ length: 140 }, (_, i) => costly(i));
+  socket.send({ type: 'subscribe', subscriptions });
+  socket.unsubscribe('s0');
+  const synced = socket.sync();
+  await socket.find((m) => m.subscription_id === 's0');
+  other.subscribe('s', 'SELECT id FROM t');
+  await other.sync();
+  assert.ok(!socket.messages.some((m) => m.subscription_id === 's139'));
+
+  await synced;
+  const last = await socket.find((m) => m.subscription_id === 's139');
+  assert.deepEqual([last.code, last.retryable], ['RATE_LIMIT_EXCEEDED', true]);
+  assert.deepEqual(await server.root().rows("SELECT 1 FROM system.live WHERE subscription_id = 's0'"), []);
+  socket.drop();
+  other.drop();
+});
