@@ -211,6 +211,9 @@ void kl_net__route(struct kl_net__request *r) {
             "match");
         return;
     }
+    if (r->forwarded && r->conn->tunnel == NULL) {
+        KL_ASSERT(kl_net__holder_set(&r->conn->transport, KL_NET__TRUSTED, NULL) == KL_OK);
+    }
     const struct route *route = find_route(r);
     kl_net__supabase_select_protocol(r);
     bool is_probe = route && route->flags & UNLIMITED;

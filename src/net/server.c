@@ -48,7 +48,7 @@ const char *__lsan_default_suppressions(void) {
 /* ---- connections ---- */
 
 /* Counts a connection against its address, and returns false if the address already has a quarter of max_connections.
- * WebSockets are not counted, because they authenticate with a token. Addresses are hashed into KL_NET__ADDRESS_SLOTS
+ * A WebSocket counts only for its holder (holders.c). Addresses are hashed into KL_NET__ADDRESS_SLOTS
  * counters, so two addresses may share one limit. *ret receives the counter, or NULL for this machine and for trusted
  * proxies, which have no limit. */
 static bool count_address(struct kl_net *n, const struct kl_ip *ip, _Atomic uint32_t **ret) {
@@ -75,13 +75,17 @@ static bool admit_connection(struct kl_net__loop *l, int fd, const struct sockad
     struct kl_net *n = l->net;
     struct kl_ip ip;
     _Atomic uint32_t *same_address;
-    size_t count = atomic_load_explicit(&n->connections, memory_order_relaxed);
+    if (!kl_ip_from_sockaddr(peer, &ip) || kl_process_fd_is_reserved(fd) || !count_address(n, &ip, &same_address)) {
+        close(fd);
+        return false;
+    }
+    kl_net__holders_make_space(n);
 
     /* A full server must still accept the statements that other nodes forward. It is not known yet whether a
      * connection is from a node, so some are accepted beyond the limit. connection.c rejects those of clients. */
-    bool is_full = count >= n->options.max_connections && kl_engine_cluster(n->options.engine) == NULL;
-    if (!kl_ip_from_sockaddr(peer, &ip) || kl_process_fd_is_reserved(fd) || is_full ||
-        !count_address(n, &ip, &same_address)) {
+    uint64_t count = kl_net__open_connections(n);
+    if (count >= n->options.max_connections && kl_engine_cluster(n->options.engine) == NULL) {
+        kl_net__uncount_address(same_address);
         close(fd);
         return false;
     }
@@ -91,7 +95,11 @@ static bool admit_connection(struct kl_net__loop *l, int fd, const struct sockad
     if (count >= n->options.max_connections + NODE_CONNECTIONS) {
         kl_net__conns_evict(l);
     }
-    return kl_net__conn_open(l, fd, &ip, same_address) != NULL;
+    struct kl_net__conn *c = kl_net__conn_open(l, fd, &ip, same_address);
+    if (c != NULL && !c->loopback && !c->is_over_limit) {
+        kl_net__holder_reset(&c->transport);
+    }
+    return c != NULL;
 }
 
 /* Accepts a batch of connections. Pauses if resources are exhausted, because the listener would stay readable. */
@@ -359,6 +367,7 @@ enum kl_rc kl_net_start(const struct kl_net_options *o, struct kl_net **ret, str
     pthread_cond_init(&n->stopped, NULL);
     kl_random_bytes(n->basic_key, sizeof n->basic_key);
     kl_net__forward_init(n);
+    n->holders = kl_net__holders_new(o->max_connections);
     n->codes = kl_login_codes_new();
     n->staging = staging_budget(kl_engine_file_rules(o->engine));
     n->requests = limiter(o->max_requests_per_ip_per_sec);
@@ -551,6 +560,7 @@ void kl_net_free(struct kl_net *n) {
         free_loop(&n->loops[i]);
     }
     kl_net__tls_deinit(n);
+    kl_net__holders_free(n->holders);
     kl_login_codes_free(n->codes);
     kl_budget_free(n->staging);
     kl_limiter_free(n->requests);

@@ -467,8 +467,7 @@ struct kl_net__conn *kl_net__conn_open(
         conn_free(c);
         return NULL;
     }
-    c->is_over_limit =
-        atomic_load_explicit(&l->net->connections, memory_order_relaxed) > l->net->options.max_connections;
+    c->is_over_limit = kl_net__open_connections(l->net) > l->net->options.max_connections;
     start_timeout(c, &c->loop->reading);
     return c;
 }

@@ -88,6 +88,8 @@ struct kl_net__conn {
     bool loopback;
     bool in_process;    /* opened by kl_net_connect */
     bool is_over_limit; /* exceeds performance.max_connections, and may only become a multiplexed connection */
+    bool has_caller;    /* `caller` has been passed to kl_net__holder_set */
+    uint64_t caller;
     char ip_text[KL_IP_TEXT_MAX];
     _Atomic uint32_t *same_address; /* connection counter of the peer's address; NULL if the address has no limit */
 };
@@ -251,8 +253,9 @@ struct kl_net {
     _Atomic uint64_t connections_peak, websockets_peak;
     /* Number of HTTP connections per peer address. The index is a hash of the address, seeded with basic_key. */
     _Atomic uint32_t by_address[KL_NET__ADDRESS_SLOTS];
-    struct kl_pool *scraper;    /* single thread that writes the responses of /metrics */
-    struct kl_pool *provisions; /* threads that wait for the creation of OIDC accounts (oidc_resolve.c) */
+    struct kl_net__holders *holders; /* the connections of each untrusted caller (holders.c) */
+    struct kl_pool *scraper;         /* single thread that writes the responses of /metrics */
+    struct kl_pool *provisions;      /* threads that wait for the creation of OIDC accounts (oidc_resolve.c) */
     struct kl_net__ui ui;
     struct kl_mcp *mcp;
     struct kl_net__advisory *advisory; /* advisory lock table and its thread pool (pg_locks.c) */
@@ -278,6 +281,22 @@ static inline bool kl_net__trusted_proxy(const struct kl_net *n, const struct kl
 void kl_net__count_up(_Atomic uint64_t *count, _Atomic uint64_t *peak);
 /* Decrements a per-address connection counter (see struct kl_net__conn). Accepts NULL. */
 void kl_net__uncount_address(_Atomic uint32_t *same_address);
+
+/* ==== holders.c: the share of each caller in the server's connections ==== */
+#define KL_NET__TRUSTED 0 /* the caller id of administrators, backends and nodes; see kl_net__caller_id */
+/* Creates the server's table of holders. */
+struct kl_net__holders *kl_net__holders_new(uint32_t max_connections);
+void kl_net__holders_free(struct kl_net__holders *all); /* Frees the table after the loops have stopped. */
+/* Returns the number of incoming connections, without those that have been evicted. */
+uint64_t kl_net__open_connections(const struct kl_net *n);
+/* Evicts a connection if the server is nearly full. Called before a new one is accepted. */
+void kl_net__holders_make_space(struct kl_net *n);
+/* Counts an incoming connection as that of an unidentified client. */
+void kl_net__holder_reset(struct kl_net__transport *w);
+/* Counts an incoming connection for a caller, and may evict another one. After a failure, it must be closed. */
+enum kl_rc kl_net__holder_set(struct kl_net__transport *w, uint64_t caller, struct kl_err *err);
+/* Stops counting an incoming connection. Must be called before its descriptor is closed. */
+void kl_net__holder_remove(struct kl_net__transport *w);
 
 /* ==== request.c: request objects, and access to their headers and bodies ==== */
 /* Headers that most requests need, collected in one pass. `ptr` is NULL for an absent header. */
@@ -587,7 +606,9 @@ enum kl_rc kl_net__client_error(const struct kl_net__request *r, enum kl_rc rc, 
 bool kl_net__admit(struct kl_net__request *r);
 /* Counts an authentication attempt from this address. Returns false if the address has exceeded its rate limit. */
 bool kl_net__admit_auth(struct kl_net__loop *l, const struct kl_ip *ip, bool exempt);
-#define KL_NET__TRUSTED 0
+/* Counts the connection of an authenticated request for its caller. Responds with an error and returns false if the
+ * caller cannot have another connection. */
+bool kl_net__admit_caller(struct kl_net__request *r);
 /* Returns the hash under which a caller's work and connections are counted. It is that of the user, or of the address
  * of a visitor without a login. For an administrator or a backend, returns KL_NET__TRUSTED. */
 uint64_t kl_net__caller_id(const struct kl_net *n, const struct kl_session *s, const struct kl_ip *ip);

@@ -83,3 +83,25 @@ uint64_t kl_net__caller_id(const struct kl_net *n, const struct kl_session *s, c
     uint64_t hash = XXH3_64bits_withSeed(key.ptr, key.len, seed + is_visitor);
     return hash != KL_NET__TRUSTED ? hash : hash + 1;
 }
+
+/* A tunnel's carrier has its own holder, and the node that forwards a request has counted the client's connection. */
+bool kl_net__admit_caller(struct kl_net__request *r) {
+    struct kl_net__conn *c = r->conn;
+    if (c == NULL || c->tunnel != NULL || c->in_process || r->forwarded) {
+        return true;
+    }
+    uint64_t caller = kl_net__caller_id(r->loop->net, &r->session, &r->ip);
+    if (c->has_caller && c->caller == caller) {
+        return true;
+    }
+
+    struct kl_err err = {0};
+    enum kl_rc rc = kl_net__holder_set(&c->transport, caller, &err);
+    c->caller = caller;
+    c->has_caller = rc == KL_OK;
+    if (rc != KL_OK) {
+        r->head.keep_alive = false;
+        kl_net__respond_failure(r, rc, &err);
+    }
+    return rc == KL_OK;
+}

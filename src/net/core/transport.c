@@ -321,10 +321,10 @@ void kl_net__transport_close(struct kl_net__transport *w) {
     /* close() alone would leave the registration in place while any other reference to the socket exists. */
     (void)watch(w, EPOLL_CTL_DEL);
     kl_process_remove_connection(w->fd);
-    close(w->fd);
     if (w->incoming) {
-        atomic_fetch_sub_explicit(&w->loop->net->connections, 1, memory_order_relaxed);
+        kl_net__holder_remove(w);
     }
+    close(w->fd);
 }
 
 /* ---- reading and writing ---- */

@@ -99,6 +99,9 @@ static void on_whole(struct kl_net__request *r, enum kl_rc rc) {
 
 void kl_net__body_begin(struct kl_net__request *r) {
     const struct kl_net__body *b = &r->body;
+    if (!kl_net__admit_caller(r)) {
+        return;
+    }
     if (!b->has_more || !b->whole) {
         begin(r);
         return;

@@ -57,6 +57,18 @@ static void challenge(struct kl_net__pg *c, const struct kl_scram *verifier) {
     kl_net__loop_release(l);
 }
 
+/* Counts the connection for its user. Rejects the login and returns false if the user cannot have another. */
+static bool count_connection(struct kl_net__pg *c) {
+    const struct kl_session session = kl_net__login_session(c->login);
+    struct kl_err err = {0};
+    if (!c->closed &&
+        kl_net__holder_set(&c->transport, kl_net__caller_id(c->loop->net, &session, &c->ip), &err) != KL_OK) {
+        kl_net__pg_reject(c, KL_E_OVERLOADED, &err);
+        return false;
+    }
+    return true;
+}
+
 /* Registers the authenticated connection with the engine and starts its session. Rejects the login if the registration
  * fails, for example because of the user's connection limit. */
 static void admit(struct kl_net__pg *c) {
@@ -94,7 +106,7 @@ static void route_session(struct kl_net__pg *c) {
         kl_net__pg_reject(c, rc, &err);
         return;
     }
-    if (kl_net__pg_enter_database(c)) {
+    if (!count_connection(c) || kl_net__pg_enter_database(c)) {
         return;
     }
 
@@ -161,7 +173,9 @@ void kl_net__pg_find_account(void *ctx, struct kl_slice user) {
     in->credentials.user = user;
     kl_net__loop_hold(c->loop);
     if (c->login != NULL) { /* a proxy has checked the client */
-        admit(c);
+        if (count_connection(c)) {
+            admit(c);
+        }
     } else if ((o->require_tls || o->postgres.require_tls) && c->transport.tls == NULL && !c->local) {
         kl_net__pg_reject(
             c, kl_fail(&err, KL_E_REMOTE_ACCESS_DENIED, "this server requires TLS: use sslmode=require"), &err);

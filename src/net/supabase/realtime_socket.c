@@ -99,6 +99,12 @@ static enum kl_rc identify(
     return KL_OK;
 }
 
+/* Counts the connection for its latest caller, unless it belongs to a backend. Returns false if it was closed. */
+static bool admit_caller(struct kl_net__socket *s, const struct kl_net__caller *caller) {
+    const struct kl_session session = kl_net__caller_session(caller);
+    return s->key == KL_NET__SECRET_KEY || kl_net__ws_admit(&s->base.ws, &session);
+}
+
 /* Hands a connection without channels to the Raft group of its user. Returns false if this node serves it. */
 static bool route_to_group(struct kl_net__socket *s, struct kl_slice join) {
     static const struct kl_net__proxy_ops ops = {kl_net__ws_close, kl_net__ws_finish_event};
@@ -151,6 +157,8 @@ static void authenticate(struct kl_net__socket *s, struct kl_net__channel *c, co
         kl_net__channel_fail(c, err.msg);
     } else if (rc != KL_OK) {
         kl_net__channel_close(c, err.msg);
+    } else if (!admit_caller(s, &caller)) {
+        free(caller.login);
     } else if (c != NULL) {
         kl_net__channel_set_caller(c, caller);
     } else if (caller.login != NULL && route_to_group(s, in->text)) {

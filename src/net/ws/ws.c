@@ -113,6 +113,16 @@ void kl_net__ws_close(struct kl_net__ws *ws, uint16_t code, const char *reason) 
     }
 }
 
+bool kl_net__ws_admit(struct kl_net__ws *ws, const struct kl_session *caller) {
+    struct kl_err err = {0};
+    if (kl_net__holder_set(&ws->transport, kl_net__caller_id(ws->transport.loop->net, caller, &ws->ip), &err) !=
+        KL_OK) {
+        kl_net__ws_close(ws, 1013, err.msg);
+        return false;
+    }
+    return true;
+}
+
 /* ---- reading ---- */
 
 /* Returns the maximum message size, which is lower before authentication. */
@@ -331,6 +341,11 @@ void kl_net__ws_start(struct kl_net__ws *ws, struct kl_net__request *r) {
     init_ws(ws, r);
     kl_net__conn_hand_over(r->conn, &ws->transport, &early_frames);
     ws->dead = early_frames.failed;
+    if (ws->has_protocol && ((struct kl_net__protocol_ws *)ws)->is_admitted) {
+        KL_ASSERT(kl_net__holder_set(&ws->transport, KL_NET__TRUSTED, NULL) == KL_OK);
+    } else {
+        kl_net__holder_reset(&ws->transport);
+    }
 
     if (ws->transport.loop->phase != KL_NET_SERVING) {
         kl_net__ws_close(ws, 1001, "Server shutting down");

@@ -51,7 +51,7 @@ struct kl_net__protocol_ws {
     const struct kl_net__ws_protocol *protocol;
     const char *target;      /* the static path and query that a proxy requests */
     struct kl_charge output; /* the unsent messages; maintained by the handlers */
-    bool is_admitted;        /* the timeout for authentication no longer applies */
+    bool is_admitted;        /* the timeout for authentication no longer applies; set at the start for a backend */
 };
 /* Returns the handlers of a connection that has `has_protocol` set. */
 static inline const struct kl_net__ws_protocol *kl_net__ws_protocol(const struct kl_net__ws *ws) {
@@ -174,6 +174,8 @@ extern const struct kl_live_client_ops kl_net__ws_ops;
 bool kl_net__ws_holds_memory(const struct kl_net__ws *ws);
 /* Returns whether the connection must be closed to free that memory; see kl_charge_is_evicted. */
 bool kl_net__ws_is_evicted(struct kl_net__ws *ws);
+/* Counts the connection for an authenticated caller. Closes it and returns false if the caller cannot have another. */
+bool kl_net__ws_admit(struct kl_net__ws *ws, const struct kl_session *caller);
 /* Sends the queued output, and destroys the connection if it is dead. Must be called at the end of every callback; `ws`
  * must not be used afterward. */
 void kl_net__ws_finish_event(struct kl_net__ws *ws);

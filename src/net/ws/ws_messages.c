@@ -185,11 +185,19 @@ static void log_in_with_token(struct kl_net__ws *ws, struct kl_slice token, bool
     enum kl_rc rc = kl_net__login_new(ws->transport.loop, token, ws->local, &login, &err);
     if (rc != KL_OK && !resolved && kl_oidc_is_provider_token(ws->transport.loop->net->options.oidc, token)) {
         kl_net__ws_await_resolution(ws, token);
-    } else if (rc != KL_OK) {
+        return;
+    }
+    if (rc != KL_OK) {
         reject_token(ws, token, rc, &err);
-    } else if (ws->login && !kl_slice_eq(kl_net__login_user(ws->login), kl_net__login_user(login))) {
+        return;
+    }
+
+    const struct kl_session session = kl_net__login_session(login);
+    if (ws->login && !kl_slice_eq(kl_net__login_user(ws->login), session.user)) {
         free(login);
         reject_auth(ws, "Invalid credentials");
+    } else if (!kl_net__ws_admit(ws, &session)) {
+        free(login);
     } else if (!ws->login && kl__has_other_groups(ws->transport.loop->net->options.engine)) {
         route_login(ws, login, token);
     } else {

@@ -1,0 +1,158 @@
+// Tests that untrusted callers cannot take all of performance.max_connections, in any protocol.
+import assert from 'node:assert/strict';
+import { connect } from 'node:net';
+import type { TestContext } from 'node:test';
+import WebSocket from 'ws';
+import { Streams } from '../lib/durable.js';
+import type { Client } from '../lib/http.js';
+import { eventually } from '../lib/random.js';
+import { Server } from '../lib/server.js';
+import { authOk, clientOf } from '../lib/signup.js';
+import { publishableKey, supabaseConfig } from '../lib/supabase.js';
+import { test } from '../lib/test.js';
+import { Wire } from '../lib/wire.js';
+
+const MAX = 64;
+const options = { singleGroup: 'server internals' } as const;
+
+/** `isOpen` becomes false if the server rejects or closes the connection. */
+type Held = { isOpen: boolean };
+type Open = (user: Client, address: string) => Promise<Held>;
+
+async function deploy(t: TestContext, max = MAX) {
+  const server = await Server.start({
+    config: {
+      ...supabaseConfig,
+      'supabase.public_access': true,
+      'supabase.user_sql': true,
+      'auth.allow_anonymous': true,
+      'performance.max_connections': max,
+      'rate_limit.max_auth_requests_per_ip_per_sec': 0,
+      'rate_limit.max_requests_per_ip_per_sec': 0,
+    },
+  });
+  const closers: (() => void)[] = [];
+  t.after(() => {
+    closers.forEach((close) => close());
+    return server.stop();
+  });
+  await eventually(() => server.root().ok('SELECT * FROM dba.realtime_presences'));
+
+  /** Opens a WebSocket, sends `message`, and waits for the first response. */
+  function webSocket(path: string, localAddress: string, message?: object): Promise<Held> {
+    const ws = new WebSocket(server.url + path, { localAddress });
+    const held = { isOpen: true };
+    closers.push(() => ws.terminate());
+    return new Promise((resolve) => {
+      ws.on('open', () => (message ? ws.send(JSON.stringify(message)) : resolve(held)));
+      ws.on('message', () => resolve(held)).on('error', () => undefined);
+      ws.on('close', () => resolve(Object.assign(held, { isOpen: false })));
+    });
+  }
+  function tcp(localAddress: string, request = ''): Promise<Held> {
+    const socket = connect({ port: server.port, host: '127.0.0.1', localAddress }).on('error', () => undefined);
+    const held = { isOpen: true };
+    closers.push(() => socket.destroy());
+    return new Promise((resolve) => {
+      socket.on('connect', () => (request ? socket.write(request) : resolve(held)));
+      socket.on('data', (data) => String(data).startsWith('HTTP/1.1 200') && resolve(held));
+      socket.on('close', () => resolve(Object.assign(held, { isOpen: false })));
+    });
+  }
+  const join = (address: string, access_token?: string) =>
+    webSocket(`/realtime/v1/websocket?apikey=${publishableKey}`, address, {
+      topic: 'realtime:a',
+      event: 'phx_join',
+      ref: '1',
+      payload: { access_token },
+    });
+
+  const kinds: Record<string, Open> = {
+    'native sockets': ({ token }, address) => webSocket('/v1/ws', address, { type: 'authenticate', token }),
+    channels: ({ token }, address) => join(address, token),
+    'channels of visitors': (_, address) => join(address),
+    'server-sent events': ({ token }, address) =>
+      tcp(
+        address,
+        `GET /v1/streams/s?offset=-1&live=sse HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${token}\r\n\r\n`,
+      ),
+    async 'PostgreSQL sessions'({ token }) {
+      const wire = await Wire.connect(server, { user: 'token', password: token }).catch(() => undefined);
+      const held = { isOpen: wire !== undefined };
+      wire?.socket.on('close', () => (held.isOpen = false));
+      closers.push(() => wire?.close());
+      return held;
+    },
+    'unauthenticated sockets': (_, address) => webSocket('/v1/ws', address),
+    'silent connections': (_, address) => tcp(address),
+  };
+  const signUp = async () => clientOf(server, await authOk(server, 'anonymous'));
+  return { server, kinds, signUp, open: kinds['native sockets'], closeAll: () => closers.splice(0).map((f) => f()) };
+}
+
+const countOpen = (list: Held[]) => list.filter((held) => held.isOpen).length;
+
+test('a nearly full server closes the connections of the largest holders', options, async (t) => {
+  const { server, kinds, signUp, open, closeAll } = await deploy(t);
+  const [honest, hostile]: Client[][] = [[], []];
+  for (let i = 0; i < 6; i++) {
+    honest.push(await signUp());
+    hostile.push(await signUp());
+    await new Streams(server, hostile[i].token).create('s');
+  }
+
+  for (const [name, attack] of Object.entries(kinds)) {
+    const kept = [await open(honest[0], '127.0.0.2')];
+    for (let i = 0; i < MAX / 4 + 2; i++) {
+      kept.push(await open(server.root(), '127.0.0.1'));
+    }
+    for (const [n, user] of hostile.entries()) {
+      const held: Held[] = [];
+      for (let i = 0; i < MAX / 4 + 4; i++) {
+        held.push(await attack(user, `127.0.1.${n + 1}`));
+      }
+      if (name !== 'unauthenticated sockets') {
+        await eventually(async () => assert.ok(countOpen(held) <= MAX / 4, name));
+        assert.ok(countOpen(held) > 0, name);
+      }
+    }
+    for (const user of honest.slice(1)) {
+      kept.push(await open(user, '127.0.0.2'));
+    }
+    assert.equal(countOpen(kept), kept.length, name);
+    closeAll();
+    await eventually(async () => {
+      const lines = (await (await fetch(`${server.url}/metrics`)).text()).matchAll(/^kalamdb_connections{.* (\d+)$/gm);
+      assert.ok([...lines].reduce((sum, [, count]) => sum + Number(count), 0) < 8);
+    });
+  }
+});
+
+test('a server that is full of users keeps them, and admits an administrator', options, async (t) => {
+  const { server, signUp, open } = await deploy(t);
+  const users = [];
+  for (let i = 0; i < MAX; i++) {
+    users.push(await signUp());
+  }
+  const held = [];
+  for (const user of users) {
+    held.push(await open(user, '127.0.0.2'));
+  }
+  const admitted = countOpen(held);
+  assert.ok(admitted >= MAX * 0.75 && admitted <= MAX * 0.875, `${admitted}`);
+  assert.ok((await open(server.root(), '127.0.0.1')).isOpen);
+  assert.equal(countOpen(held.slice(0, admitted)), admitted);
+});
+
+test('2,000 users behind one address can connect', { ...options, tier: 'slow' }, async (t) => {
+  const { signUp, kinds } = await deploy(t, 2400);
+  const held: Held[] = [];
+  await Promise.all(
+    Array.from({ length: 20 }, async (_, worker) => {
+      for (let i = 0; i < 100; i++) {
+        held.push(await kinds[worker % 2 ? 'channels' : 'native sockets'](await signUp(), '127.0.0.2'));
+      }
+    }),
+  );
+  assert.equal(countOpen(held), 2000);
+});
