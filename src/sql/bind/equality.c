@@ -1,6 +1,7 @@
 /* Compares expressions and parse trees structurally, to recognize the keys and aggregates that a query repeats. */
 #include "sql/bind/bind_group.h"
 #include "types/composite.h"
+#include "sql/expr/wrapper.h"
 
 /* Returns true if two nodes of the same kind have the same attributes. Their arguments are not compared. */
 static bool same_node(const struct kl_expr *a, const struct kl_expr *b) {
@@ -33,8 +34,8 @@ bool kl_sql__same_expr(const struct kl_expr *a, const struct kl_expr *b) {
     if (a == b || a == NULL || b == NULL) {
         return a == b;
     }
-    bool same = a->kind == b->kind && a->eval == b->eval && a->n_args == b->n_args && kl_type_same(a->type, b->type) &&
-                !kl_expr_volatile(a) && same_node(a, b);
+    bool same = a->kind == b->kind && kl_expr__function(a) == kl_expr__function(b) && a->n_args == b->n_args &&
+                kl_type_same(a->type, b->type) && !kl_expr_volatile(a) && same_node(a, b);
     for (uint32_t i = 0; same && i < a->n_args; i++) {
         same = kl_sql__same_expr(a->args[i], b->args[i]);
     }

@@ -5,6 +5,7 @@
 #include "sql/func/array.h"
 #include "sql/func/signature.h"
 #include "sql/expr/uses.h"
+#include "sql/expr/wrapper.h"
 
 static enum kl_rc no_function(struct kl_planner *p, const struct kl_list_function *fn) {
     return kl_fail_state(
@@ -322,7 +323,7 @@ static enum kl_rc eval_placeholder(
     return kl_sql__no_set_calls("this clause", err);
 }
 
-bool kl_expr__is_set_call(const struct kl_expr *e) { return e->eval == eval_placeholder; }
+bool kl_expr__is_set_call(const struct kl_expr *e) { return kl_expr__function(e) == eval_placeholder; }
 
 enum kl_rc kl_sql__bind_set_call(
     struct kl_select_scope *s, kl_sql__bind_fn *bind, const PgQuery__FuncCall *f, struct kl_expr **ret) {

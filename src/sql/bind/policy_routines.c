@@ -11,6 +11,7 @@
 #include "sql/lex/words.h"
 #include "types/array.h"
 #include "types/composite.h"
+#include "sql/expr/wrapper.h"
 
 /* ---- declaring tables ---- */
 
@@ -138,7 +139,7 @@ static enum kl_rc eval_call(const struct kl_expr *e, struct kl_eval *ev, struct 
 }
 
 bool kl_policy__interprets_as_caller(const struct kl_expr *e) {
-    return e->eval == eval_call && !((const struct policy_call *)e->func)->in_definer;
+    return kl_expr__function(e) == eval_call && !((const struct policy_call *)e->func)->in_definer;
 }
 
 /* Rejects a body that evidently cannot run in a policy. The host checks each statement again. */

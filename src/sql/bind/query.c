@@ -3,6 +3,7 @@
 #include "sql/bind/query.h"
 #include "sql/exec/stages.h"
 #include "sql/expr/caller.h"
+#include "sql/expr/wrapper.h"
 
 #define WORK_MAX 5000000
 /* maximum number of expression nodes that are substituted for column references; the limit is low because they are
@@ -257,7 +258,7 @@ enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **expr) {
         copy->flags |= copy->args[i]->flags & (uint8_t)~KL_EXPR_NULLABLE;
         copy->depth = KL_MAX(copy->depth, (uint16_t)(copy->args[i]->depth + (copy->kind != KL_EXPR_KIND_CAST)));
     }
-    *expr = copy;
+    *expr = kl_expr__charge_if_deep(copy);
     return copy->depth <= KL_EXPR_MAX_DEPTH
                ? KL_OK
                : kl_planner__too_many(m->planner, "an expression", KL_EXPR_MAX_DEPTH, "levels");

@@ -18,6 +18,7 @@
 #include "sql/func/array.h"
 #include "types/array.h"
 #include "sql/expr/set_clauses.h"
+#include "sql/expr/wrapper.h"
 
 /* The functions that this thread is compiling, outermost first. */
 static _Thread_local const struct kl_function *callers[KL_CALL_DEPTH_MAX];
@@ -140,7 +141,7 @@ static enum kl_rc eval_call(const struct kl_expr *e, struct kl_eval *ev, struct 
 
 /* Returns the call of a user-defined function that `e` is, if kl_routine_eval cannot run all of it. */
 static struct kl_routine_call *incomplete_call(const struct kl_expr *e) {
-    struct kl_routine_call *call = e->eval == eval_call ? (struct kl_routine_call *)e->func : NULL;
+    struct kl_routine_call *call = kl_expr__function(e) == eval_call ? (struct kl_routine_call *)e->func : NULL;
     return call != NULL && call->needs_statements ? call : NULL;
 }
 
@@ -173,7 +174,8 @@ static const struct kl_err *unsupported_call(const struct kl_expr *e) {
     if (e == NULL || !(e->flags & KL_EXPR_STATEMENT)) {
         return NULL;
     }
-    const struct kl_routine_call *call = e->eval == eval_call ? (const struct kl_routine_call *)e->func : NULL;
+    const struct kl_routine_call *call =
+        kl_expr__function(e) == eval_call ? (const struct kl_routine_call *)e->func : NULL;
     for (const struct kl_instruction *in = call ? call->routine->first : NULL; in && !problem; in = in->next) {
         problem = kl_compiler__unsupported(in);
     }

@@ -13,12 +13,15 @@
 #include "types/array.h"
 #include "types/cost.h"
 #include "sql/expr/seq.h"
+#include "sql/expr/wrapper.h"
 
 /* maximum number of nodes in an expression, counting a shared node at each use; sharing, as of the row operand of IN,
  * multiplies the count at each nesting level */
 #define MAX_SIZE 1000000
 /* expressions up to this many nodes are not charged to the CPU budget, because row limits bound their cost */
 #define LARGE_SIZE 256
+/* a node with this many levels below it charges each of its evaluations, however often its parents request one */
+#define CHARGED_DEPTH 8
 #define LONG_VALUE_BYTES 64
 #define NODE_STEPS 8 /* CPU steps charged for evaluating one node */
 
@@ -206,23 +209,82 @@ bool kl_expr__is_strict(const struct kl_expr *e, uint32_t i) {
     }
 }
 
+/* Stands in for an argument that has already been evaluated. */
+struct evaluated {
+    struct kl_expr node;
+    struct kl_val value;
+};
+
+static enum kl_rc eval_evaluated(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    *ret = ((const struct evaluated *)e)->value;
+    return KL_OK;
+}
+
+/* Replaces argument i of *node with its value. Copies the node to ev->arena first, if it still is `original`. */
+static enum kl_rc replace_arg(const struct kl_expr *original, uint32_t i, const struct kl_val *value,
+    struct kl_eval *ev, const struct kl_expr **node, struct kl_err *err) {
+    if (*node == original) {
+        size_t args_bytes = original->n_args * sizeof(*original->args);
+        struct kl_expr *copy = kl_arena_alloc(ev->arena, sizeof(*copy) + args_bytes);
+        if (copy == NULL) {
+            return kl_sql__no_memory(err);
+        }
+        *copy = *original;
+        copy->args = memcpy(copy + 1, original->args, args_bytes);
+        *node = copy;
+    }
+
+    struct evaluated *arg = kl_arena_alloc(ev->arena, sizeof(*arg));
+    if (arg == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    *arg = (struct evaluated){*original->args[i], *value};
+    arg->node.eval = eval_evaluated;
+    (*node)->args[i] = &arg->node;
+    return KL_OK;
+}
+
 /* Evaluates the row-independent arguments of a strict node first. If one is NULL, returns NULL without evaluating the
- * others; otherwise calls e->rest. */
+ * others. Otherwise passes their values to e->rest, because computing them again would double the work at each level of
+ * nested operators. The planner can make any argument row-independent after the node has been built. */
 static enum kl_rc eval_fixed_first(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    const struct kl_expr *node = e;
+    if (e->depth >= CHARGED_DEPTH) {
+        KL_TRY(kl_eval_charge(ev, NODE_STEPS, err));
+    }
     for (uint32_t i = 0; i < e->n_args; i++) {
-        /* Skip arguments that read values of an enclosing query, because they were treated as row-dependent when this
-         * node was built. Evaluating them early as well would double the work at each level of nested operators. */
-        if (varies(e->args[i]) || e->args[i]->flags & KL_EXPR_OUTER_PARAM || !kl_expr__is_strict(e, i)) {
+        const struct kl_expr *arg = e->args[i];
+        if (varies(arg) || arg->flags & KL_EXPR_OUTER_PARAM || !kl_expr__is_strict(e, i)) {
             continue;
         }
-        KL_TRY(e->args[i]->eval(e->args[i], ev, ret, err));
+        KL_TRY(arg->eval(arg, ev, ret, err));
         if (ret->null) {
             *ret = kl_val_null(e->type.id);
             return KL_OK;
         }
+        if (arg->kind != KL_EXPR_KIND_CONST && arg->kind != KL_EXPR_KIND_PARAM) { /* those are only read */
+            KL_TRY(replace_arg(e, i, ret, ev, &node, err));
+        }
     }
+    return e->rest(node, ev, ret, err);
+}
+
+static enum kl_rc eval_charged(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    KL_TRY(kl_eval_charge(ev, NODE_STEPS, err));
     return e->rest(e, ev, ret, err);
+}
+
+static bool has_wrapper(const struct kl_expr *e) { return e->eval == eval_fixed_first || e->eval == eval_charged; }
+
+kl_expr_eval_fn *kl_expr__function(const struct kl_expr *e) { return has_wrapper(e) ? e->rest : e->eval; }
+
+struct kl_expr *kl_expr__charge_if_deep(struct kl_expr *e) {
+    if (e->depth >= CHARGED_DEPTH && !has_wrapper(e)) {
+        e->rest = e->eval;
+        e->eval = eval_charged;
+    }
+    return e;
 }
 
 static struct kl_expr *const_of(struct kl_expr_builder *b, struct kl_expr *e, const struct kl_val *v) {
@@ -255,7 +317,7 @@ static struct kl_expr *finish_strict(struct kl_expr_builder *b, struct kl_expr *
         return const_of(b, e, &v);
     }
     if (maybe_null && row_work) {
-        e->rest = e->eval;
+        e->rest = kl_expr__function(e);
         e->eval = eval_fixed_first;
     }
     return e;
@@ -271,7 +333,7 @@ struct kl_expr *kl_expr__finish(struct kl_expr_builder *b, struct kl_expr *e) {
         return e;
     }
     if (!over_constants(e)) {
-        return finish_strict(b, e);
+        return kl_expr__charge_if_deep(finish_strict(b, e));
     }
     struct kl_eval ev = {.arena = b->arena, .steps = kl_expr__folding(b)};
     struct kl_val v;

@@ -16,6 +16,7 @@
 #include "sql/expr/uses.h"
 #include "sql/expr/record.h"
 #include "sql/expr/seq.h"
+#include "sql/expr/wrapper.h"
 
 /* ---- evaluating ---- */
 
@@ -133,7 +134,7 @@ static enum kl_rc eval_to_numeric(const struct kl_expr *e, struct kl_eval *ev, s
     return to_numeric(&v, ret, err);
 }
 
-bool kl_expr__keeps_scale(const struct kl_expr *cast) { return cast->eval == eval_to_numeric; }
+bool kl_expr__keeps_scale(const struct kl_expr *cast) { return kl_expr__function(cast) == eval_to_numeric; }
 
 /* ---- building ---- */
 

@@ -179,17 +179,29 @@ static bool reads_row(const struct kl_expr *e) { return e->flags & KL_EXPR_ROW; 
 /* Compares a row's timestamp with one that is constant for the statement and may come from the clock. If the row's
  * timestamp is not earlier, the advancing clock will reach it, so the remaining time is recorded in
  * ev->until_change_us. */
-static enum kl_rc eval_cmp_clock(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+static inline enum kl_rc compare_with_clock(
+    const struct kl_expr *e, bool row_is_left, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     BOTH_SIDES();
     *ret = kl_val_bool(holds(e->op, cmp_int(&a, &b)));
-    int64_t row = reads_row(e->args[0]) ? a.i : b.i, other = reads_row(e->args[0]) ? b.i : a.i, left;
+    int64_t row = row_is_left ? a.i : b.i, other = row_is_left ? b.i : a.i, left;
     if (ev->until_change_us && row >= other && !__builtin_sub_overflow(row, other, &left)) {
         *ev->until_change_us = KL_MIN(*ev->until_change_us, left);
     }
     return KL_OK;
 }
 
-bool kl_expr__tracks_clock(const struct kl_expr *cmp) { return cmp->eval == eval_cmp_clock; }
+/* The side is fixed when the node is built, because the planner may later replace the column with a constant. */
+static enum kl_rc eval_row_clock(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    return compare_with_clock(e, true, ev, ret, err);
+}
+
+static enum kl_rc eval_clock_row(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    return compare_with_clock(e, false, ev, ret, err);
+}
+
+bool kl_expr__tracks_clock(const struct kl_expr *cmp) {
+    return cmp->eval == eval_row_clock || cmp->eval == eval_clock_row;
+}
 
 static bool may_compare_with_clock(const struct kl_expr *l, const struct kl_expr *r) {
     return is_timestamp(l->type) && is_timestamp(r->type) && reads_row(l) != reads_row(r) &&
@@ -239,7 +251,10 @@ enum kl_rc kl_expr__compare(struct kl_expr_builder *b, enum kl_expr_opcode op, s
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CMP, KL_TYPE(BOOLEAN), args, 2, &e, err));
     e->op = (uint8_t)op;
     e->cmp = cmp;
-    e->eval = may_compare_with_clock(args[0], args[1]) ? eval_cmp_clock : eval_for(cmp, op);
+    e->eval = eval_for(cmp, op);
+    if (may_compare_with_clock(args[0], args[1])) {
+        e->eval = reads_row(args[0]) ? eval_row_clock : eval_clock_row;
+    }
     *ret = kl_expr__finish(b, e);
     KL_TRY(add_local_bounds(b, op, 1, l, r, ret, err));
     return add_local_bounds(b, op, -1, r, l, ret, err);

@@ -2,13 +2,14 @@
 #include "sql/expr/key.h"
 #include "sql/expr/caller.h"
 #include "sql/expr/record.h"
+#include "sql/expr/wrapper.h"
 
 static enum kl_rc eval_key(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
     return kl_eval_key(ev, e->args[0]->type, KL_KEY_ORDER, ret, err);
 }
 
-bool kl_expr_is_key(const struct kl_expr *e) { return e->eval == eval_key; }
+bool kl_expr_is_key(const struct kl_expr *e) { return kl_expr__function(e) == eval_key; }
 
 enum kl_rc kl_expr_key(struct kl_expr_builder *b, enum kl_key_use use, struct kl_expr **e, struct kl_err *err) {
     static const struct kl_func function = {.name = "comparison_key"};

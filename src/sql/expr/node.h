@@ -98,7 +98,7 @@ struct kl_func;
 struct kl_expr_set;
 struct kl_expr {
     kl_expr_eval_fn *eval;
-    /* the node's actual evaluation function, if `eval` first checks for NULL arguments; see kl_expr__finish */
+    /* the node's actual evaluation function, if `eval` is a wrapper; see wrapper.h */
     kl_expr_eval_fn *rest;
     struct kl_expr **args;
     uint32_t n_args;

@@ -1,6 +1,7 @@
 /* Builds and evaluates the expressions of record.h. */
 #include "sql/expr/record.h"
 #include "base/steps_scope.h"
+#include "sql/expr/wrapper.h"
 
 /* ---- constructors ---- */
 
@@ -48,7 +49,7 @@ enum kl_rc kl_expr_record(struct kl_expr_builder *b, struct kl_fields *fields, s
     return KL_OK;
 }
 
-bool kl_expr_is_record(const struct kl_expr *e) { return e->eval == eval_record; }
+bool kl_expr_is_record(const struct kl_expr *e) { return kl_expr__function(e) == eval_record; }
 
 /* ---- fields ---- */
 
@@ -124,7 +125,7 @@ static void put_object(const struct kl_expr *e, struct kl_val *vals, struct kl_a
 static enum kl_rc eval_json(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     const struct kl_expr *arg = e->args[0];
     struct kl_val record = kl_val_null(KL_T_RECORD), *vals = NULL;
-    KL_TRY(arg->eval == eval_record ? eval_fields(arg, ev, &vals, err) : arg->eval(arg, ev, &record, err));
+    KL_TRY(kl_expr_is_record(arg) ? eval_fields(arg, ev, &vals, err) : arg->eval(arg, ev, &record, err));
     if (vals == NULL && record.null) {
         *ret = kl_val_null(KL_T_JSON);
         return KL_OK;

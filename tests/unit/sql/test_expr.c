@@ -349,6 +349,55 @@ static void vector_distances(void **state) {
         "ERROR: L2_DISTANCE() dimension mismatch: row has 2, query has 3");
 }
 
+/* ---- the work of an evaluation ---- */
+
+static unsigned n_evaluations;
+
+static enum kl_rc eval_counted(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    n_evaluations++;
+    *ret = kl_val_int(KL_T_INT, 1);
+    return KL_OK;
+}
+
+/* Checks a sum whose operators test their row-independent operands for NULL first. */
+static void each_argument_is_evaluated_once(void **state) {
+    struct kl_expr_builder b = {.arena = &arena};
+    struct kl_expr *sum = build("-n", AS_CONST), *fixed = build("-n", AS_CONST), *nodes[20];
+    fixed->flags = KL_EXPR_STATEMENT | KL_EXPR_NULLABLE;
+    fixed->eval = sum->eval = eval_counted;
+    for (size_t i = 0; i < KL_LEN(nodes); i++) {
+        assert_int_equal(kl_expr_op(&b, KL_S("+"), sum, fixed, 0, &sum, NULL), KL_OK);
+        nodes[i] = sum;
+    }
+
+    /* The second pass imitates the planner, which has replaced the column with a value that reads no row. */
+    for (int pass = 0; pass < 2; pass++) {
+        struct kl_val v;
+        n_evaluations = 0;
+        assert_int_equal(kl_expr_eval(sum, &(struct kl_eval){.arena = &arena}, &v, NULL), KL_OK);
+        assert_int_equal(v.i, KL_LEN(nodes) + 1);
+        assert_int_equal(n_evaluations, KL_LEN(nodes) + 1);
+        for (size_t i = 0; i < KL_LEN(nodes); i++) {
+            nodes[i]->args[0]->flags &= (uint8_t)~KL_EXPR_ROW;
+        }
+    }
+}
+
+/* Each level uses its operand twice, and the sizes do not show that. */
+static void deep_nodes_charge_their_actual_work(void **state) {
+    struct kl_expr_builder b = {.arena = &arena};
+    struct kl_expr *e = build("n - n", AS_CONST);
+    for (int i = 0; i < 60; i++) {
+        assert_int_equal(kl_expr_op(&b, KL_S("+"), e, e, 0, &e, NULL), KL_OK);
+        e->size = 1;
+    }
+    struct kl_steps steps = kl_steps_brief();
+    struct kl_eval ev = {.row = p.slots, .arena = &arena, .steps = &steps};
+    struct kl_val v;
+    row_of(p.slots);
+    assert_int_equal(kl_expr_eval(e, &ev, &v, &p.err), KL_E_COSTLY);
+}
+
 int main(void) {
 #define T(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
     const struct CMUnitTest tests[] = {
@@ -365,6 +414,8 @@ int main(void) {
         T(json_is_read_by_path),
         T(json_reader_stays_in_bounds),
         T(vector_distances),
+        T(each_argument_is_evaluated_once),
+        T(deep_nodes_charge_their_actual_work),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
