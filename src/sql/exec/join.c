@@ -440,6 +440,21 @@ static enum kl_rc next_from_recursion(const struct loop *l, struct kl_err *err) 
 
 /* ---- running one step ---- */
 
+/* Materializes the step's query or table. Notifies a maintained result if further outer rows may reuse the rows. */
+static enum kl_rc materialize_step(const struct loop *l, struct kl_err *err) {
+    struct kl_joins *joins = l->ev->joins;
+    bool is_shared = joins->hook != NULL && (l->step->query == NULL || kl_step_runs_once(l->step));
+    if (is_shared) {
+        joins->hook->n_shared_loads++;
+        joins->epoch++; /* the reads of a cached result belong to the current outer row only */
+    }
+    enum kl_rc rc = l->step->query != NULL ? materialize_query(l, err) : materialize_table(l, err);
+    if (is_shared) {
+        joins->hook->n_shared_loads--;
+    }
+    return rc;
+}
+
 /* Positions the step for the current outer row: materializes its rows if necessary or worthwhile, then either opens its
  * source or looks up the hash bucket. */
 static enum kl_rc find_rows(const struct loop *l, bool is_repeated, struct kl_err *err) {
@@ -458,10 +473,8 @@ static enum kl_rc find_rows(const struct loop *l, bool is_repeated, struct kl_er
         return KL_OK;
     }
 
-    if (!run->stats.is_materialized && l->step->query != NULL) {
-        KL_TRY(materialize_query(l, err));
-    } else if (!run->stats.is_materialized && is_repeated && should_materialize(l)) {
-        KL_TRY(materialize_table(l, err));
+    if (!run->stats.is_materialized && (l->step->query != NULL || (is_repeated && should_materialize(l)))) {
+        KL_TRY(materialize_step(l, err));
     }
 
     run->stats.loops++;

@@ -43,6 +43,9 @@ struct kl_nested_run {
 struct kl_nested_hook {
     enum kl_rc (*run)(
         struct kl_nested_hook *hook, const struct kl_nested_run *run, struct kl_eval *ev, struct kl_err *err);
+    /* Nonzero while a step materializes rows that later outer rows will reuse. Their conditions and keys may run
+     * correlated queries, on which all of those outer rows then depend. */
+    unsigned n_shared_loads;
 };
 /* Runs a nested query in its own evaluation context. Returns KL_E_END if the sink has stopped it. */
 enum kl_rc kl_joins__run_nested(const struct kl_nested_run *run, struct kl_eval *ev, struct kl_err *err);

@@ -4,7 +4,7 @@
  * others. */
 #include "sql/maintain/internal.h"
 
-#define COMMON_STEP KL_PLAN_STEPS_MAX /* added to the step of a read that belongs to an uncorrelated subquery */
+#define COMMON_STEP KL_PLAN_STEPS_MAX /* added to the step of a read on which all parts depend */
 #define DEPENDENCIES_MAX 8192
 #define MATCH_STEPS_MAX 4000000 /* a step tests one change against one read, or hashes STEP_BYTES */
 #define STEP_BYTES 64

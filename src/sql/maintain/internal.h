@@ -47,7 +47,8 @@ struct kl_maintained {
     struct kl_parts parts;
     struct kl_unit whole; /* evaluation of `root`, unless that is `divided` */
     /* Reads whose results the executor caches for the whole statement, so that any unit may depend on them. These
-     * include the subqueries of policies. A change to them discards the state. */
+     * come from policies, uncorrelated queries, and the conditions and keys of materialized steps. A change to them
+     * discards the state. */
     struct kl_dependencies common;
     struct kl_sets *sets; /* cached rows of policy subqueries, which `common` covers; may be NULL */
     size_t bytes, max_bytes;

@@ -112,9 +112,11 @@ static enum kl_rc run_nested(
         return kl_parts__send(&u->state->parts, run->sink, NULL, err);
     }
 
-    /* The executor runs an uncorrelated query once for all parts. */
-    if (run->n_outer_params == 0 && unit != &u->state->whole) {
+    /* The executor runs an uncorrelated query once for all parts, and also the conditions of a materialized step.
+     * Neither may use a cached result or the totals of one part, whose reads would not be recorded again. */
+    if ((run->n_outer_params == 0 || hook->n_shared_loads > 0) && unit != &u->state->whole) {
         size_t first_read = u->reads->n;
+        ev->joins->epoch += run->n_outer_params == 0;
         u->unit = NULL;
         enum kl_rc rc = kl_joins__run_nested(run, ev, err);
         u->unit = unit;

@@ -94,6 +94,62 @@ test("a chat's queries never run completely for a message, an edit, a deletion o
   await watcher.socket.close();
 });
 
+test('all outer rows depend on the reads of the state that they share', async () => {
+  await createChat(root);
+  await root.all(`CREATE TABLE c.muted (room INT PRIMARY KEY, level INT); INSERT INTO c.muted VALUES (2, 1);
+    CREATE POLICY see ON c.muted FOR SELECT USING (TRUE);
+    CREATE FUNCTION c.is_open(id INT) RETURNS BOOLEAN LANGUAGE plpgsql STABLE AS
+      'BEGIN RETURN NOT EXISTS (SELECT FROM c.muted WHERE room = id); END';
+    CREATE TABLE c.lookups (id INT PRIMARY KEY); CREATE TABLE c.calls (id INT PRIMARY KEY);
+    CREATE POLICY see ON c.lookups FOR SELECT USING (NOT EXISTS (SELECT FROM c.muted WHERE room = id));
+    CREATE POLICY see ON c.calls FOR SELECT USING (c.is_open(id));
+    INSERT INTO c.lookups SELECT id FROM c.rooms; INSERT INTO c.calls SELECT id FROM c.rooms`);
+  const open = 'NOT EXISTS (SELECT FROM c.muted WHERE room = r.id)';
+  const count = '(SELECT count(*) FROM c.muted WHERE room = r.id)';
+  const newest = (from: string, output = 'r.id') =>
+    `SELECT x.id, ${output} AS value FROM c.messages x ${from} ORDER BY x.id DESC LIMIT 50`;
+  const each = (output: string) => newest('', output);
+  const queries = [
+    // hashed tables, with subqueries in their conditions or keys
+    newest(`JOIN c.rooms r ON r.id = x.room WHERE ${open}`),
+    newest(`LEFT JOIN c.rooms r ON r.at = x.room AND ${open}`),
+    newest(`LEFT JOIN c.rooms r ON r.at = x.room AND ${count} = 0`),
+    newest(`LEFT JOIN c.rooms r ON r.at + ${count} = x.room AND r.id = 2`),
+    newest(`LEFT JOIN c.rooms r ON r.at >= x.room AND r.at <= x.room AND ${open}`),
+    each(`(SELECT r.id FROM c.rooms r WHERE r.at = x.room AND ${open})`),
+    // derived tables, WITH items, set operations and lists
+    newest(`LEFT JOIN (SELECT id FROM c.rooms LIMIT 9) r ON r.id = x.room AND ${open}`),
+    newest(`LEFT JOIN (SELECT id FROM c.rooms r WHERE ${open} LIMIT 9) r ON r.id = x.room`),
+    `WITH w AS MATERIALIZED (SELECT id FROM c.rooms)
+      ${newest(`LEFT JOIN w r ON r.id = x.room AND ${open} LEFT JOIN w ON w.id = x.sender`)}`,
+    newest('LEFT JOIN (SELECT id FROM c.rooms EXCEPT SELECT room FROM c.muted) r ON r.id = x.room'),
+    newest(`LEFT JOIN generate_series(0, 4) r (id) ON r.id = x.room AND ${open}`),
+    newest('LEFT JOIN unnest(ARRAY(SELECT room FROM c.muted)) r (id) ON r.id = x.room'),
+    // cached results of subqueries
+    each('(SELECT count(*) FROM c.muted)'),
+    each(`x.room IN (SELECT id FROM c.rooms r WHERE ${open})`),
+    each('x.room > ALL (SELECT room FROM c.muted)'),
+    each('(SELECT level FROM c.muted WHERE room = x.id / 100)'),
+    // the lookups, sets and functions of policies
+    newest('LEFT JOIN c.lookups r ON r.id = x.room'),
+    newest('LEFT JOIN c.calls r ON r.id = x.room'),
+  ];
+  const watcher = await Watcher.open(users[0], queries);
+  for (const write of [
+    'DELETE FROM c.muted WHERE room = 2',
+    'INSERT INTO c.muted VALUES (1, 1), (2, 2)',
+    post(1000, 1),
+    'DELETE FROM c.muted WHERE room = 1',
+    'UPDATE c.muted SET room = 0 WHERE room = 2',
+    'DELETE FROM c.muted WHERE room = 0',
+  ]) {
+    await root.ok(write);
+    await watcher.check(write);
+  }
+  assert.deepEqual((await statusOf(watcher, 'maintenance')).flat(), Array(queries.length).fill('join'));
+  await watcher.socket.close();
+});
+
 test('system.live explains complete runs, and an error outside the result does not end a subscription', async () => {
   await createChat(root);
   const expected = {
@@ -280,6 +336,8 @@ function randomQueries(r: Random): string[] {
       FROM c.messages x WHERE x.room IN (SELECT id FROM c.rooms WHERE at > 1) ORDER BY ${key()}, x.id ${limit()}`,
     `SELECT x.id FROM c.messages x WHERE ${where()} AND ${r.pick(['', 'NOT'])} EXISTS
       (SELECT FROM c.people WHERE id = x.sender AND visits > 3) ORDER BY x.id DESC ${limit()}`,
+    `SELECT x.id, r.owner FROM c.messages x ${join()} c.rooms r ON r.id = x.room AND ${r.pick(['', 'NOT'])} EXISTS
+      (SELECT FROM c.people WHERE id = r.id AND visits > 3) ORDER BY x.id DESC ${limit()}`,
     `SELECT x.id FROM c.members m JOIN c.messages x ON x.room = m.room AND x.id > m.seen WHERE ${mine}
       ORDER BY ${key()}, x.id ${limit()}`,
     `SELECT ${r.pick(['m.room', 'x.room', 'x.sender', 'm.seen'])} AS k, ${total()} AS a, ${total()} AS b FROM c.members m
