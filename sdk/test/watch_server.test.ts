@@ -318,3 +318,32 @@ test('the first write to a STREAM table is one request, and is not repeated if i
     [0, 1, 2, 3],
   );
 });
+
+test('a watch reloads if a transaction replaces its table, and ends if the table is dropped', async () => {
+  const create = (name: string, body: string, type = 'SHARED') =>
+    `CREATE TABLE w.${name} (id INT PRIMARY KEY, at INT, body TEXT) WITH (TYPE = '${type}');
+      INSERT INTO w.${name} VALUES (${body.length}, 1, '${body}')`;
+  const rename = (from: string, to: string) => `ALTER TABLE w.${from} RENAME TO ${to}`;
+  await other.query(`${create('notes', 'a')}; ${create('older', 'bb')}`);
+  const watches = [client.watch<Item>('w.notes'), client.watch<Item>('w.notes', { orderBy: 'id', last: 50 })];
+  const stops = watches.map((watch) => watch.subscribe(() => undefined));
+  await Promise.all(watches.map(live));
+  const show = (expected: string) =>
+    eventually(() => watches.forEach((watch) => assert.equal(bodies(watch.getSnapshot()), expected)));
+
+  for (const [expected, migration, stored = 'notes'] of [
+    ['bb', `${rename('notes', 'swap')}; ${rename('older', 'notes')}; ${rename('swap', 'older')}`],
+    ['ccc', `${create('next', 'ccc')}; DROP TABLE w.notes; ${rename('next', 'notes')}`],
+    ['dddd', `DROP TABLE w.notes; ${create('notes', 'dddd', 'USER')}`],
+    ['a', 'DROP TABLE w.notes; CREATE VIEW w.notes AS SELECT *, _seq FROM w.older', 'older'],
+    ['eeeee', `DROP VIEW w.notes; ${create('notes', 'eeeee')}`],
+  ]) {
+    await other.query(`BEGIN; ${migration}; COMMIT`);
+    await show(expected!);
+    await other.query(`INSERT INTO w.${stored} VALUES (9, 1, 'later')`);
+    await show(`${expected},later`);
+  }
+  await other.query('DROP TABLE w.notes');
+  await eventually(() => watches.forEach((watch) => assert.equal(watch.getSnapshot().error?.code, 'NOT_FOUND')));
+  stops.forEach((stop) => stop());
+});

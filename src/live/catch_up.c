@@ -135,18 +135,11 @@ void kl_live__sub_deliver(struct kl_live__sub *s, struct kl_frame *f, int64_t se
 
 /* ---- altered tables ---- */
 
-/* Returns true if table `old` has been dropped, even if a newer table now has the same name. A restored table keeps
- * its creation time, and takes the place of `old`. */
-static bool is_dropped(struct kl_live *l, const struct kl_table *old, const struct kl_live__query *now) {
-    if (old == NULL) {
-        return false;
-    }
-    struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(l->engine));
-    bool dropped = kl_cat_table_by_id(cat, old->id) == NULL;
-    const struct kl_table *t = kl_cat_table(cat, kl_slice_str(old->ns), kl_slice_str(old->name));
-    bool is_restored = dropped && t != NULL && t->type == old->type && t->created_us <= old->created_us;
-    kl_cat_release(cat);
-    return !is_restored && (dropped || (now != NULL && now->plan->table != NULL && now->plan->table->id != old->id));
+/* Returns true if table `old` has been dropped, and no other table or view has taken its name. */
+static bool is_dropped(struct kl_live *l, const struct kl_table *old) {
+    kl_auto_cat *cat = kl_catalog_acquire(kl_engine_catalog(l->engine));
+    return old != NULL && kl_cat_table_by_id(cat, old->id) == NULL &&
+           kl_cat_table(cat, kl_slice_str(old->ns), kl_slice_str(old->name)) == NULL;
 }
 
 /* Returns true if a label may have been renamed. Both arguments may be NULL. */
@@ -198,7 +191,7 @@ static enum kl_rc bind_again(const struct kl_live__sub *s, struct kl_live__query
     return kl_live__query_bind_again(h, s->group->query, &session, ret, err);
 }
 
-/* Binds the query to the altered table and moves the subscription to a new group for that query. If that is not
+/* Binds the query to the altered or replaced table and moves the subscription to a new group for it. If that is not
  * possible, ends the subscription and returns false. While a restore denies access, the subscription keeps its stale
  * plan, which no sync point accepts. */
 static bool rebind_query(struct kl_live__sub *s) {
@@ -217,7 +210,7 @@ static bool rebind_query(struct kl_live__sub *s) {
 
     kl_auto_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->hub->live->engine));
     enum kl_rc rc = bind_again(s, &q, &err);
-    if (is_dropped(c->hub->live, table, q)) {
+    if (rc != KL_OK && is_dropped(c->hub->live, table)) {
         snprintf(dropped, sizeof(dropped), "table \"%.*s\" was dropped", KL_FMT(table->qualified));
         kl_live__sub_end(s, "NOT_FOUND", kl_slice_str(dropped));
     } else if (!kl_live__query_is_rerun(old) && kl__awaits_reopening(c->hub->live->engine, cat, rc) &&
@@ -232,8 +225,9 @@ static bool rebind_query(struct kl_live__sub *s) {
         kl_err_prefix(&err, "the table was altered");
         kl_live__sub_end(s, rc == KL_E_PERMISSION_DENIED ? "UNAUTHORIZED" : "SCHEMA_CHANGED", kl_slice_str(err.msg));
     } else if (kl_live__query_is_rerun(q) != kl_live__query_is_rerun(old)) {
-        kl_live__sub_end(
-            s, "SCHEMA_CHANGED", KL_S("a view or policy has changed how the query is maintained; subscribe again"));
+        kl_live_client_retryable_error(c, kl_live__sub_id(s), "SCHEMA_CHANGED",
+            KL_S("a view or policy has changed how the query is maintained; subscribe again"));
+        kl_live__sub_end(s, NULL, KL_SLICE_NONE);
     } else {
         if (s->flags & KL_LIVE__SUB_STARTED && !kl_live__query_is_rerun(q) && !is_same_result(old->plan, q->plan)) {
             s->flags |= KL_LIVE__SUB_NEW_COLUMNS;
@@ -325,6 +319,7 @@ static void finish_load(struct kl_live__sub *s, struct kl_live__load *ld) {
 
     if (ld->resync) {
         kl_count(&ld->hub->resyncs, 1);
+        s->cursor = 0; /* it may belong to a replaced table, whose writer was ahead of this one */
     }
     set_cursor(s, ld->upto);
     if (!ld->lost) {

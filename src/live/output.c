@@ -11,6 +11,7 @@
  * Responses to requests may exceed the limit. A client that sends requests without reading is disconnected at a higher
  * limit. */
 #include "live/internal.h"
+#include "messages/messages.h"
 
 #include <stdlib.h>
 
@@ -123,6 +124,18 @@ static void queue_error(
 void kl_live_client_error(
     struct kl_live_client *c, struct kl_slice subscription_id, const char *code, struct kl_slice message) {
     queue_error(c, subscription_id, code, message, -1);
+}
+
+void kl_live_client_retryable_error(
+    struct kl_live_client *c, struct kl_slice id, const char *code, struct kl_slice message) {
+    const struct kl_msg_live_error error = {.subscription_id = id,
+        .code = kl_slice_str(code),
+        .sqlstate = kl_slice_str(kl_live_sqlstate(code)),
+        .message = message,
+        .retryable = true};
+    kl_auto_buf text = {0};
+    kl_msg_put_live_error(&text, &error);
+    kl_live__output_append(c, kl_live__frame_of(&text), true);
 }
 
 void kl_live__output_failure(struct kl_live_client *c, struct kl_slice subscription_id, const struct kl_err *err) {

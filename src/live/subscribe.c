@@ -1,7 +1,6 @@
 /* Handles subscribe and unsubscribe requests, including the checks before a subscription starts. Everything here runs
  * on the client's event loop. */
 #include "live/internal.h"
-#include "messages/messages.h"
 #include "request/home.h"
 #include "storage/writer/closed_tables.h"
 #include "request/user_statements.h"
@@ -136,18 +135,6 @@ static void report_failure(struct kl_live_client *c, const struct kl_live_subscr
         .status = kl_rc_http_status(err->rc),
         .ended_ns = kl_clock_mono_ns()};
     kl_engine_request_ended(c->hub->live->engine, &end);
-}
-
-void kl_live_client_retryable_error(
-    struct kl_live_client *c, struct kl_slice id, const char *code, struct kl_slice message) {
-    const struct kl_msg_live_error error = {.subscription_id = id,
-        .code = kl_slice_str(code),
-        .sqlstate = kl_slice_str(kl_live_sqlstate(code)),
-        .message = message,
-        .retryable = true};
-    kl_auto_buf text = {0};
-    kl_msg_put_live_error(&text, &error);
-    kl_live__output_append(c, kl_live__frame_of(&text), true);
 }
 
 /* Binds the request's query and creates its subscription. The caller owns both. */

@@ -1080,7 +1080,10 @@ export interface LiveError {
   message: string;
   /** With the code `WRONG_GROUP`, the Raft group that owns the data. Subscribe again at `/g/N/v1/ws`. */
   group?: number;
-  /** True if a restore may have closed the table temporarily. */
+  /**
+   * True if the client should subscribe again, for example because a restore may have closed the table temporarily, or
+   * a view or policy has changed how the query is maintained.
+   */
   retryable?: boolean;
 }
 

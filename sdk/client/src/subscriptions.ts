@@ -222,7 +222,7 @@ export function createConnection(
     if (message.type === 'error' && message.code === 'WRONG_GROUP' && shared.redirects++ < MAX_REDIRECTS) {
       redirecting = redirect(shared, message.group);
     } else if (message.type === 'error' && message.retryable) {
-      redirecting = redirect(shared, undefined, CLOSED_MS); // the server sets the flag for a limited time
+      redirecting = redirect(shared, undefined, CLOSED_MS); // the server does not set the flag indefinitely
     } else if (message.type === 'error') {
       end(shared, new KalamError(message.code, message.message, { sqlstate: message.sqlstate }));
     } else if (message.type === 'subscription_ack') {

@@ -130,10 +130,10 @@ class AsyncWatch(Generic[Model]):
         if message["type"] == "auth_error":
             raise KalamError("INVALID_CREDENTIALS", message["message"], status=401)
         if message["type"] == "error":
-            has_moved = message["code"] == "WRONG_GROUP"
+            retryable = message.get("retryable", message["code"] == "WRONG_GROUP")
             if "group" in message:
                 self._prefix = f"/g/{message['group']}"
-            raise KalamError(message["code"], message["message"], message.get("sqlstate"), retryable=has_moved)
+            raise KalamError(message["code"], message["message"], message.get("sqlstate"), retryable=retryable)
         if message["type"] in ("subscription_ack", "initial_data_batch", "change"):
             if self._rows.apply(message):
                 self._failures = 0

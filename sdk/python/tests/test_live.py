@@ -101,3 +101,10 @@ async def test_appended_text(db: AsyncKalam, table: str, columns: str) -> None:
         for _ in range(3):
             await db.execute(f"UPDATE {table} SET body = body || 'é' WHERE id = 2")
             await reach(live, await db.sql(sql))
+
+
+def test_a_view_replaces_the_table(admin: Kalam, table: str) -> None:
+    admin.execute(f"CREATE USER TABLE {table}_next (id INT PRIMARY KEY); INSERT INTO {table}_next VALUES (7)")
+    with admin.watch(f"SELECT id FROM {table}") as live:
+        admin.execute(f"BEGIN; DROP TABLE {table}; CREATE VIEW {table} AS SELECT id FROM {table}_next; COMMIT")
+        assert next(rows for rows in live if rows) == [{"id": 7}]
