@@ -195,3 +195,18 @@ test('the client reconnects immediately when the page comes online or becomes vi
     Object.keys(names).forEach((name) => Reflect.deleteProperty(globalThis, name));
   }
 });
+
+test('authentication timeouts are retried like lost connections', async (t) => {
+  const strict = await Server.start({ config: { 'websocket.auth_timeout_secs': 1 } });
+  t.after(() => strict.stop());
+  await strict.root().ok('CREATE TABLE notes (id INT PRIMARY KEY)');
+  const { send } = WebSocket.prototype;
+  let nLost = 0;
+  t.mock.method(WebSocket.prototype, 'send', function (this: WebSocket, text: string) {
+    return nLost < 2 && text.includes('"authenticate"') ? void nLost++ : send.call(this, text);
+  });
+  const client = createClient({ url: strict.url, auth: Auth.jwt(strict.rootToken()), logLevel: 5 });
+  await client.live('SELECT id FROM notes', () => undefined);
+  assert.equal(nLost, 2);
+  await client.disconnect();
+});

@@ -133,7 +133,8 @@ static enum kl_rc read_upgrade(struct kl_ws *ws, const char *key, int64_t deadli
     return rc;
 }
 
-/* Waits for the server's first message, which must be auth_success. Returns KL_E_INVALID_CREDENTIALS for auth_error. */
+/* Waits for the server's first message, which must be auth_success. Returns KL_E_INVALID_CREDENTIALS if the server
+ * rejects the token. */
 static enum kl_rc await_auth(struct kl_ws *ws, struct kl_err *err) {
     struct kl_slice text;
     enum kl_rc rc = kl_ws_recv(ws, HANDSHAKE_MS, &text, err);
@@ -144,7 +145,8 @@ static enum kl_rc await_auth(struct kl_ws *ws, struct kl_err *err) {
     const char *type = json_string_value(json_object_get(root, "type"));
     if (type != NULL && strcmp(type, "auth_error") == 0) {
         const char *message = json_string_value(json_object_get(root, "message"));
-        rc = kl_fail(err, KL_E_INVALID_CREDENTIALS, "%s", message ? message : "the server rejected the token");
+        rc = json_is_true(json_object_get(root, "retryable")) ? KL_E_IO : KL_E_INVALID_CREDENTIALS;
+        kl_fail(err, rc, "%s", message ? message : "the server rejected the token");
     } else if (type == NULL || strcmp(type, "auth_success") != 0) {
         rc = kl_fail(err, KL_E_CORRUPT, "the server's first WebSocket message was not auth_success");
     }

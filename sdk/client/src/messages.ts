@@ -906,11 +906,13 @@ export interface AuthSuccess {
   group?: number;
 }
 
-/** Reports that the token was rejected. The server then closes the connection. */
+/** Reports that the token was rejected or did not arrive in time. The server then closes the connection. */
 export interface AuthError {
   type: "auth_error";
   /** A human-readable description of the error. */
   message: string;
+  /** True after a timeout. The client should connect again with the same token. */
+  retryable?: boolean;
 }
 
 /** Confirms that a live query has started. It is sent again if the query's columns change. */

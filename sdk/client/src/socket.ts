@@ -220,6 +220,8 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
       pingLimit = basePingLimit;
     } else if (message.type === 'moving') {
       move(message.within_ms);
+    } else if (message.type === 'auth_error' && message.retryable) {
+      failOver(message.message);
     } else if (message.type === 'auth_error') {
       onAuthError(new KalamError('INVALID_CREDENTIALS', message.message, { status: 401 }), 1);
     } else if (message.type === 'error' && /^(TOKEN_EXPIRED|AUTH_REQUIRED)$/.test(message.code)) {

@@ -127,6 +127,8 @@ class AsyncWatch(Generic[Model]):
         return msgspec.json.encode({"type": "subscribe", "subscription": subscription}).decode()
 
     def _receive(self, message: Json) -> None:
+        if message["type"] == "auth_error" and message.get("retryable"):
+            raise KalamError("NETWORK", message["message"], retryable=True)
         if message["type"] == "auth_error":
             raise KalamError("INVALID_CREDENTIALS", message["message"], status=401)
         if message["type"] == "error":

@@ -6,6 +6,7 @@ import os
 from contextlib import AsyncExitStack
 from pathlib import Path
 
+import aiohttp
 import pytest
 from conftest import DEAD_SERVER, Proxy
 
@@ -108,3 +109,16 @@ def test_a_view_replaces_the_table(admin: Kalam, table: str) -> None:
     with admin.watch(f"SELECT id FROM {table}") as live:
         admin.execute(f"BEGIN; DROP TABLE {table}; CREATE VIEW {table} AS SELECT id FROM {table}_next; COMMIT")
         assert next(rows for rows in live if rows) == [{"id": 7}]
+
+
+async def test_authentication_timeouts_are_retried(db: AsyncKalam, table: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    receive = aiohttp.ClientWebSocketResponse.receive
+    timeouts = ['{"type":"auth_error","message":"Authentication timeout","retryable":true}'] * 2
+
+    async def receive_late(socket: aiohttp.ClientWebSocketResponse) -> aiohttp.WSMessage:
+        return aiohttp.WSMessage(aiohttp.WSMsgType.TEXT, timeouts.pop(), "") if timeouts else await receive(socket)
+
+    monkeypatch.setattr(aiohttp.ClientWebSocketResponse, "receive", receive_late)
+    async with db.watch(f"SELECT id FROM {table}") as live:
+        assert await anext(live) == []
+    assert not timeouts

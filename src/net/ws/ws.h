@@ -159,8 +159,8 @@ void kl_net__ws_await_resolution(struct kl_net__ws *ws, struct kl_slice token);
 void kl_net__ws_drop_queue(struct kl_net__ws *ws);
 /* Queues an `error` message for the subscription `id`. */
 void kl_net__ws_error(struct kl_net__ws *ws, struct kl_slice id, const char *code, const char *message);
-/* Sends auth_error with `message`, and closes the connection with `reason`. */
-void kl_net__ws_reject_auth(struct kl_net__ws *ws, struct kl_slice message, const char *reason);
+/* Sends a retryable auth_error, and closes the connection. */
+void kl_net__ws_auth_timed_out(struct kl_net__ws *ws);
 /* Authenticates with a token from the upgrade request or from an `authenticate` message. Sends auth_success, or sends
  * auth_error and closes the connection. */
 void kl_net__ws_authenticate(struct kl_net__ws *ws, struct kl_slice token);

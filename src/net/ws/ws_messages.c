@@ -52,16 +52,20 @@ void kl_net__ws_error(struct kl_net__ws *ws, struct kl_slice id, const char *cod
 
 /* ---- authentication ---- */
 
-void kl_net__ws_reject_auth(struct kl_net__ws *ws, struct kl_slice message, const char *reason) {
+static void send_auth_error(struct kl_net__ws *ws, const char *message, bool retryable, const char *reason) {
     struct kl_buf b = {0};
-    kl_msg_put_auth_error(&b, &(struct kl_msg_auth_error){.message = message});
+    kl_msg_put_auth_error(&b, &(struct kl_msg_auth_error){.message = kl_slice_str(message), .retryable = retryable});
     kl_net__ws_put(ws, KL_WS_TEXT, kl_buf_view(&b));
     kl_buf_deinit(&b);
     kl_net__ws_close(ws, 1008, reason);
 }
 
+void kl_net__ws_auth_timed_out(struct kl_net__ws *ws) {
+    send_auth_error(ws, "Authentication timeout", true, "Authentication timeout");
+}
+
 static void reject_auth(struct kl_net__ws *ws, const char *message) {
-    kl_net__ws_reject_auth(ws, kl_slice_str(message), "Authentication failed");
+    send_auth_error(ws, message, false, "Authentication failed");
 }
 
 /* Sends auth_success with the user, the role, the negotiated protocol and the cluster description. */

@@ -101,7 +101,7 @@ static void check_open(struct kl_net__ws *ws, uint32_t now) {
     if (is_late && ws->has_protocol) {
         kl_net__ws_close(ws, 1008, "Authentication timeout");
     } else if (is_late) {
-        kl_net__ws_reject_auth(ws, KL_S("Authentication timeout"), "Authentication timeout");
+        kl_net__ws_auth_timed_out(ws);
     } else if (heartbeat && now - ws->received_s >= o->ws_client_timeout_s) {
         kl_net__ws_close(ws, 1000, "Heartbeat timeout");
     } else if (heartbeat && now - KL_MAX(ws->received_s, ws->pinged_s) >= heartbeat) {

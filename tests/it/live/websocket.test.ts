@@ -129,7 +129,7 @@ describe('authentication', () => {
       raw.json({ type: 'ping' });
       await raw.closes([1008], 5000);
       assert.ok(Date.now() - started >= 900, 'not before the timeout');
-      assert.ok(raw.messages().some((m) => m.type === 'auth_error'));
+      assert.ok(raw.messages().some((m) => m.type === 'auth_error' && m.retryable === true));
     } finally {
       await s.stop();
     }
