@@ -319,6 +319,42 @@ test('the first write to a STREAM table is one request, and is not repeated if i
   );
 });
 
+test("a device's first write to a STREAM table is never retained or sent late", async (t) => {
+  await client.query("CREATE TABLE w.beats (n INT NOT NULL) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)");
+  const openDevice = async () => {
+    const [queue, storage] = [createQueue(), await openAsyncStorage(createItems(new Map()))];
+    return {
+      queue,
+      own: createClient({ url: server.url, auth: { type: 'jwt', token: server.rootToken() }, queue, storage }),
+    };
+  };
+  for (const [row, sqlstate] of [
+    [{ n: null }, '23502'],
+    [{ unknown: 1 }, '42703'],
+  ] as const) {
+    const { queue, own } = await openDevice();
+    await Promise.all([1, 2].map(() => assert.rejects(own.insert('w.beats', row), { sqlstate })));
+    assert.deepEqual([queue.pending, queue.refused], [0, []]);
+  }
+
+  const send = fetch;
+  const statuses: number[] = [];
+  let isOffline = true;
+  t.mock.method(globalThis, 'fetch', async (url: string, init: RequestInit) => {
+    if (isOffline) {
+      isOffline = false;
+      throw new TypeError('fetch failed');
+    }
+    const response = await send(url, init);
+    statuses.push(response.status);
+    return response;
+  });
+  const { queue, own } = await openDevice();
+  await assert.rejects(own.insert('w.beats', { n: 1 }), { code: 'NETWORK' });
+  assert.deepEqual([statuses, queue.pending, queue.refused], [[200], 0, []]);
+  assert.deepEqual(await client.sql`SELECT n FROM w.beats`, []);
+});
+
 test('a watch reloads if a transaction replaces its table, and ends if the table is dropped', async () => {
   const create = (name: string, body: string, type = 'SHARED') =>
     `CREATE TABLE w.${name} (id INT PRIMARY KEY, at INT, body TEXT) WITH (TYPE = '${type}');

@@ -86,6 +86,11 @@ export interface SqlRequest {
   reason?: string;
   /** If true, a request for a STREAM table ignores its `Idempotency-Key`. */
   key_optional?: boolean;
+  /**
+   * If true, a request for a STREAM table that has an `Idempotency-Key` succeeds without running. Set it on a delayed
+   * write.
+   */
+  skip_streams?: boolean;
 }
 
 /** One entry of `statements`. */
@@ -109,6 +114,8 @@ export interface SqlResponse {
   change_id?: string;
   /** True if `key_optional` took effect. */
   key_ignored?: boolean;
+  /** True if `skip_streams` took effect. There are then no results. */
+  skipped?: boolean;
 }
 
 /** The result of one statement: either rows or a message. */
@@ -190,6 +197,8 @@ export interface SqlError {
   retryable?: boolean;
   /** True if the request failed because a STREAM table does not accept an `Idempotency-Key`. */
   key_unsupported?: boolean;
+  /** True if `key_optional` took effect before the request failed. */
+  key_ignored?: boolean;
   /**
    * True if the request had no effect and may succeed without its `Idempotency-Key`, for example because the response
    * is too large to store.

@@ -189,20 +189,25 @@ export function createSender(
     }
   }
 
-  /** Removes a write to a STREAM table from the queue, and sends it only if it is recent. */
-  async function sendUnqueued(write: Stored): Promise<void> {
+  const isForStream = ({ request }: Stored) => tablesOf(request).some((table) => outbox.streams.includes(table));
+
+  /**
+   * Removes a write to a STREAM table from the queue. Reports `error` if the write has already failed, and otherwise
+   * sends it if it is recent.
+   */
+  async function dequeue(write: Stored, error?: KalamError): Promise<void> {
     const { key, id, request, row } = write;
     rememberStream(write);
     await database.change('writes', (all) => all.delete(id!));
     const reason =
       key === uncertain?.key
         ? uncertain.error
-        : new KalamError('DROPPED', 'the queued write to a STREAM table has expired');
-    const sending = isRecent(write) ? run(request, { row }) : Promise.reject(reason);
+        : (error ?? new KalamError('DROPPED', 'the queued write to a STREAM table has expired'));
+    const sending = !error && isRecent(write) ? run(request, { row }) : Promise.reject(reason);
     outbox.emit([
       await sending.then(
         (answer) => ({ key, answer }),
-        (error) => ({ key, error: packed(error) }),
+        (cause) => ({ key, error: packed(cause) }),
       ),
     ]);
   }
@@ -216,8 +221,10 @@ export function createSender(
     if (!write.attempt || isForm) {
       try {
         const { fetch } = callers.get(write.key) ?? {};
-        const options = { idempotencyKey: write.key, isKeyOptional: isRecent(write), fetch };
-        const response = await request<SqlResponse>('/v1/api/sql', body, options);
+        const isKeyOptional = isRecent(write);
+        const content = isForm || isKeyOptional ? body : { ...body, skip_streams: true };
+        const options = { idempotencyKey: write.key, isKeyOptional, fetch };
+        const response = await request<SqlResponse>('/v1/api/sql', content, options);
         if (response.key_ignored) {
           rememberStream(write);
         }
@@ -242,6 +249,10 @@ export function createSender(
       }
       await keys?.verify(write.request);
       const response = await sendIdempotent(write, token);
+      if (response.skipped) {
+        await dequeue(write);
+        return true;
+      }
       await keys?.confirm(write.request);
       await finish(outbox, write, response);
     } catch (cause) {
@@ -253,7 +264,9 @@ export function createSender(
           ? new KalamError('DISCARDED', 'another tab has removed the write', { status: 409 })
           : (cause as KalamError);
       if (isKeyless(error)) {
-        await sendUnqueued(write);
+        await dequeue(write);
+      } else if ((error as { key_ignored?: boolean }).key_ignored || (isPermanent(error) && isForStream(write))) {
+        await dequeue(write, error);
       } else if (isPermanent(error) && isRemoved) {
         outbox.emit([{ key: write.key, error: packed(error) }]);
       } else if (isPermanent(error)) {

@@ -334,7 +334,8 @@ static void put_failure(struct kl_net__request *r, enum kl_rc rc, const struct k
         .hint = kl_slice_str(err->hint),
         .group = group >= 0 ? kl_slice_str(kl_arena_printf(&r->arena, "%d", group)) : KL_SLICE_NONE,
         .retryable = kl_rc_retryable(rc),
-        .key_unsupported = err->mark == KL_MARK_KEY_UNSUPPORTED,
+        .key_unsupported = err->mark == KL_MARK_KEY_UNSUPPORTED && r->exec.idempotency_key.len > 0,
+        .key_ignored = r->sql.key_optional && r->headers.idempotency_key.ptr == NULL,
         .key_rejected = err->mark == KL_MARK_KEY_REJECTED && r->exec.idempotency_key.len > 0};
     kl_msg_put_sql_failure(&r->out, &(struct kl_msg_sql_failure){.results = KL_S("[]"),
                                         .took = kl_net__stop_clock(r, kl_clock_mono_ns()),

@@ -32,8 +32,10 @@ static bool can_forward(const struct kl_net__request *r) {
 
 static void execute(struct kl_net__request *r);
 
-static bool can_ignore_key(const struct kl_net__request *r) {
-    return r->exec.rc != KL_OK && r->exec.err.mark == KL_MARK_KEY_UNSUPPORTED && r->sql.key_optional &&
+/* Returns true if a STREAM table has rejected the request's key. The request was one transaction, so it has written
+ * nothing. */
+static bool is_for_stream(const struct kl_net__request *r) {
+    return r->exec.rc != KL_OK && r->exec.err.mark == KL_MARK_KEY_UNSUPPORTED &&
            r->headers.idempotency_key.ptr != NULL && r->sql.transaction_id.len == 0;
 }
 
@@ -50,7 +52,11 @@ void kl_net__sql_done(struct kl_exec *x) {
         kl_net__forward(r);
         return;
     }
-    if (can_ignore_key(r)) { /* the request was one transaction, so it has written nothing */
+    bool is_skipped = is_for_stream(r) && r->sql.skip_streams;
+    if (is_skipped) {
+        kl_net__clear_exec(r);
+        kl_net__sink_init(r);
+    } else if (is_for_stream(r) && r->sql.key_optional) {
         r->headers.idempotency_key = KL_SLICE_NONE;
         kl_net__clear_exec(r);
         execute(r);
@@ -64,6 +70,7 @@ void kl_net__sql_done(struct kl_exec *x) {
     struct kl_buf change = kl_buf_on(digits, sizeof(digits));
     struct kl_msg_sql_response response = {.took = kl_net__stop_clock(r, now_ns), .transaction_id = x->transaction_id};
     response.key_ignored = r->sql.key_optional && r->headers.idempotency_key.ptr == NULL;
+    response.skipped = is_skipped;
     if (x->change != 0) {
         kl_buf_i64(&change, x->change);
         response.change_id = kl_buf_view(&change);

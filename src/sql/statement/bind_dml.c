@@ -31,6 +31,7 @@ enum kl_rc kl_sql__open_target(struct kl_binder *b, const PgQuery__RangeVar *v, 
     struct kl_rel_name name = kl_sql__rel_name(b, v);
     struct kl_table *t;
     KL_TRY(kl_sql__find_table(b->ctx, &name, &t, err));
+    b->table = t; /* the caller may classify an error by the table */
     KL_TRY(kl_sql__may_write(b, t, verb, err));
     return kl_sql__binder_scope(b, t, v->alias, true, err);
 }

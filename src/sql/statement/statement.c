@@ -99,6 +99,16 @@ static enum kl_rc bind_procedure(struct kl_binder *b, PgQuery__FuncCall *call, s
     return KL_OK;
 }
 
+/* Returns the outcome of binding a write. Marks an error for a STREAM table, so that a client's queue discards the
+ * write instead of retaining it. */
+static enum kl_rc finish_write(const struct kl_binder *b, enum kl_rc rc, struct kl_err *err) {
+    if (rc != KL_OK && b->table != NULL && b->table->type == KL_TABLE_STREAM && err != NULL &&
+        err->mark == KL_MARK_NONE) {
+        kl_err_set_mark(err, KL_MARK_KEY_UNSUPPORTED);
+    }
+    return rc;
+}
+
 /* Calls the binder for the statement's kind. For a subscription, only SELECT is accepted. */
 static enum kl_rc bind_node(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__Node *n,
     struct kl_plan *plan, struct kl_err *err) {
@@ -116,11 +126,11 @@ static enum kl_rc bind_node(const struct kl_sql_ctx *ctx, const struct kl_query_
     case PG_QUERY__NODE__NODE_CALL_STMT:
         return bind_procedure(&b, n->call_stmt->funccall, err);
     case PG_QUERY__NODE__NODE_INSERT_STMT:
-        return kl_sql__bind_insert(&b, n->insert_stmt, err);
+        return finish_write(&b, kl_sql__bind_insert(&b, n->insert_stmt, err), err);
     case PG_QUERY__NODE__NODE_UPDATE_STMT:
-        return kl_sql__bind_update(&b, n->update_stmt, err);
+        return finish_write(&b, kl_sql__bind_update(&b, n->update_stmt, err), err);
     case PG_QUERY__NODE__NODE_DELETE_STMT:
-        return kl_sql__bind_delete(&b, n->delete_stmt, err);
+        return finish_write(&b, kl_sql__bind_delete(&b, n->delete_stmt, err), err);
     case PG_QUERY__NODE__NODE_MERGE_STMT:
         return kl_sql__bind_merge(&b, n->merge_stmt, err);
     case PG_QUERY__NODE__NODE_TRUNCATE_STMT:
