@@ -182,6 +182,31 @@ test('two users chat in Chromium without a failed request', { singleGroup: 'serv
   assert.doesNotMatch(await chatBriefly(t, [await Server.start({ config })]), /warn/i);
 });
 
+test('a message that the queue does not retain keeps its text, also through a new login', {
+  tier: 'slow',
+}, async (t) => {
+  const browser = await startBrowser(t);
+  const { chat } = await start(t);
+  const { page, button, field, enter, send, shows, reads } = await signUp(browser, await chat.serve(), 'Ada');
+  await enter('New room', 'Lisbon');
+  await field('Message').waitFor();
+  const room = page.url();
+
+  await page.route('**/sql', (route) => route.abort());
+  await send('Just in time');
+  await shows('[aria-busy=true] p', 'Just in time');
+  await button('Log out').click();
+  await field('Email').fill('Ada@example.org');
+  await page.unroute('**/sql');
+  await enter('Password', password);
+  await field('New room').waitFor();
+  await page.goto(room);
+  await shows('.refused blockquote', 'Just in time');
+  await button('Retry').click();
+  await reads('Just in time');
+  await shows('.refused');
+});
+
 test('two users chat on different nodes of a cluster', { tier: 'long' }, async (t) => {
   const nodes = await startCluster({ config });
   await findLeader(nodes);

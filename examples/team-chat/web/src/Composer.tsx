@@ -1,10 +1,8 @@
-// The form that sends a message, and the list of writes that the server has rejected.
-import { useRefusedWrites } from '@kalamdb/react';
+// The form that sends a message.
 import { type KeyboardEvent, useEffect, useRef, useState } from 'react';
-import { client, ignore, queue } from './client';
+import { client, ignore } from './client';
 import { Icon, IconButton } from './icons';
 import type { MessageRow } from './queries';
-import { Alert } from './ui';
 
 interface Props {
   room: string;
@@ -71,15 +69,3 @@ const Chip = ({ text, onRemove }: { text: string; onRemove(): void }) => (
     <IconButton icon="close" title="Remove" onClick={onRemove} />
   </div>
 );
-
-/** A queued write can fail long after it was made, so it stays on the device until the user retries or discards it. */
-export function Refused() {
-  return useRefusedWrites(queue).map((write) => (
-    <div key={write.key} className="refused">
-      <Alert error={write.error} />
-      <blockquote>{String(write.row?.values.body || 'Not saved')}</blockquote>
-      <button onClick={() => queue.retry(write).catch(ignore)}>Retry</button>
-      <button onClick={() => queue.discard(write)}>Discard</button>
-    </div>
-  ));
-}

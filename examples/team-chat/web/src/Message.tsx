@@ -1,9 +1,10 @@
 // One message, with its quotation, attachment and reactions.
 import { memo } from 'react';
-import { client, ignore, url } from './client';
+import { client, url } from './client';
 import { Avatar, Icon, IconButton, Logo } from './icons';
 import type { TeamPeople } from './kalam';
 import { type MessageRow, REACT, UNREACT } from './queries';
+import { save } from './Unsaved';
 
 export const ASSISTANT = 'backend';
 const EMOJIS = ['👍', '🎉', '😂', '👀']; // A check constraint of team.reactions has the same list.
@@ -24,7 +25,7 @@ export const Message = memo(({ me, message, previous, onReply }: Props) => {
   const reactions = EMOJIS.map((emoji) => {
     const all = message.reactions?.filter(([one]) => one === emoji) ?? [];
     const mine = all.some(([, user]) => user === me.id);
-    const toggle = () => client.sql(mine ? UNREACT : REACT, [room, id, emoji]).catch(ignore);
+    const toggle = () => save(() => client.sql(mine ? UNREACT : REACT, [room, id, emoji]));
     return { emoji, count: all.length, mine, toggle };
   });
   const used = reactions.filter(({ count }) => count > 0);

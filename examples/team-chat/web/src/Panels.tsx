@@ -1,9 +1,10 @@
 // The panels beside a room: its members with the invitation link, and the search.
 import { useState } from 'react';
-import { client, ignore } from './client';
+import { client } from './client';
 import { Avatar } from './icons';
 import type { TeamPeople, TeamRooms } from './kalam';
 import { SEARCH, type SearchRow } from './queries';
+import { save } from './Unsaved';
 import { Field, Form } from './ui';
 
 export function Members({ me, room, members }: { me: TeamPeople; room: TeamRooms; members: readonly TeamPeople[] }) {
@@ -11,7 +12,7 @@ export function Members({ me, room, members }: { me: TeamPeople; room: TeamRooms
   const [admin] = members;
   function remove({ id, name }: TeamPeople) {
     if (confirm(`Remove ${name} from ${room.name}? The current invitation link will stop working.`)) {
-      client.call('team.remove_member', { room_id: room.id, member: id }).catch(ignore);
+      save(() => client.call('team.remove_member', { room_id: room.id, member: id }));
     }
   }
   return (

@@ -1,7 +1,7 @@
 // An open room: its messages, read mark and typing indicators.
 import { useLiveQuery, WhenVisible } from '@kalamdb/react';
 import { useRef, useState } from 'react';
-import { Composer, Refused } from './Composer';
+import { Composer } from './Composer';
 import { client, ignore } from './client';
 import { Back } from './Inbox';
 import { IconButton } from './icons';
@@ -9,6 +9,7 @@ import type { TeamPeople, TeamTyping } from './kalam';
 import { ASSISTANT, Draft, Message } from './Message';
 import { Members, Search } from './Panels';
 import { type InboxRow, MARK_READ, MEMBERS, MESSAGES, type MessageRow, TYPING } from './queries';
+import { save, Unsaved } from './Unsaved';
 import { Alert, useAction } from './ui';
 
 export function Room({ me, room }: { me: TeamPeople; room: InboxRow }) {
@@ -31,7 +32,8 @@ export function Room({ me, room }: { me: TeamPeople; room: InboxRow }) {
   const draft = typing.find(({ sender }) => sender === ASSISTANT)?.draft;
 
   function send(body: string, attachment: File | null) {
-    messages.insert({ room: room.id, body, reply_to: quoted?.id ?? null, attachment }).catch(ignore);
+    const row = { room: room.id, body, reply_to: quoted?.id ?? null, attachment };
+    save(() => messages.insert(row), body || attachment?.name);
     setQuoted(undefined);
     thread.current!.scrollTop = 0;
   }
@@ -71,7 +73,7 @@ export function Room({ me, room }: { me: TeamPeople; room: InboxRow }) {
           <small className="typing">{live && typists.map(({ name }) => `${name} is typing…`).join(' ')}</small>
           {messages.status === 'reconnecting' && <p role="status">Reconnecting. Your messages will be sent later.</p>}
           <Alert error={messages.error} />
-          <Refused />
+          <Unsaved />
           <Composer room={room.id} quoted={quoted} onUnquote={() => setQuoted(undefined)} onSend={send} />
         </footer>
       </main>

@@ -9,5 +9,5 @@ export const url = import.meta.env.KALAMDB_URL || location.origin;
 export const queue = createQueue();
 export const client = createClient<Schema>({ url, queue });
 
-/** Handles the failure of a write that needs no error message of its own, because <Refused> lists it. */
+/** Handles the failure of a write that the user need not know about, such as a typing indicator. */
 export const ignore = () => {};

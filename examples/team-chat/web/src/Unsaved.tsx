@@ -1,0 +1,83 @@
+// Lists the writes that have failed, with their text, until the user retries or discards them.
+import type { KalamError } from '@kalamdb/client';
+import { useRefusedWrites, useUser } from '@kalamdb/react';
+import { useSyncExternalStore } from 'react';
+import { client, ignore, queue } from './client';
+import { Alert } from './ui';
+
+interface Failure {
+  id: number;
+  user?: string;
+  text?: string;
+  error: KalamError;
+  write(): Promise<unknown>;
+}
+
+// The failures that the queue does not retain. They are kept outside React, so that they outlast a new login.
+let failures: Failure[] = [];
+let lastId = 0;
+const listeners = new Set<() => void>();
+
+function setFailures(next: Failure[]) {
+  failures = next;
+  listeners.forEach((listener) => listener());
+}
+function subscribe(listener: () => void) {
+  listeners.add(listener);
+  return () => listeners.delete(listener);
+}
+
+/** Runs a write, and ensures that <Unsaved> lists it if it fails, for example because the session has ended. */
+export function save(write: () => Promise<unknown>, text?: string) {
+  const user = client.currentUser()?.id;
+  write().catch((error: KalamError) => {
+    const isSame = (other: KalamError) => other.requestId === error.requestId && other.message === error.message;
+    if (!queue.refused.some((one) => isSame(one.error))) {
+      setFailures([...failures, { id: ++lastId, user, text, error, write }]);
+    }
+  });
+}
+
+/** A queued write can be rejected long after it was made, so the queue retains it on the device. */
+export function Unsaved() {
+  const user = useUser()?.id;
+  const refused = useRefusedWrites(queue);
+  const failed = useSyncExternalStore(subscribe, () => failures).filter((one) => one.user === user);
+  const discard = (failure: Failure) => setFailures(failures.filter((one) => one !== failure));
+  function retry(failure: Failure) {
+    discard(failure);
+    save(failure.write, failure.text);
+  }
+
+  return (
+    <>
+      {refused.map((write) => (
+        <Entry
+          key={write.key}
+          error={write.error}
+          text={String(write.row?.values.body ?? '')}
+          onRetry={() => queue.retry(write).catch(ignore)}
+          onDiscard={() => queue.discard(write)}
+        />
+      ))}
+      {failed.map((one) => (
+        <Entry
+          key={one.id}
+          error={one.error}
+          text={one.text}
+          onRetry={() => retry(one)}
+          onDiscard={() => discard(one)}
+        />
+      ))}
+    </>
+  );
+}
+
+const Entry = (props: { error: Error; text?: string; onRetry(): void; onDiscard(): void }) => (
+  <div className="refused">
+    <Alert error={props.error} />
+    <blockquote>{props.text || 'Not saved'}</blockquote>
+    <button onClick={props.onRetry}>Retry</button>
+    <button onClick={props.onDiscard}>Discard</button>
+  </div>
+);
