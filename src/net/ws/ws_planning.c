@@ -17,7 +17,7 @@
 #define LOOP_DIVISOR 2
 #define LOOP_BURST_NS 5000000LL
 #define LOOP_OVERDRAFT_NS 100000000LL /* the debt up to which a loop accepts work that cannot wait */
-#define EQUAL_NS 2000000LL            /* callers whose usage differs by less are served in their order of arrival */
+#define CREDIT_NS 5000000LL           /* CPU time for which a caller that was idle goes before all busy ones */
 #define SHARES 4096
 
 /* The usage of one caller. */
@@ -45,7 +45,7 @@ static void charge(struct kl_net__planner *p, uint64_t caller, int64_t start_ns,
     struct kl_net__planning_share *s = share_of(p, caller);
     int64_t elapsed_ns = kl_clock_mono_ns() - start_ns;
     p->ready_ns = KL_MAX(p->ready_ns, start_ns - LOOP_DIVISOR * LOOP_BURST_NS) + LOOP_DIVISOR * elapsed_ns;
-    s->virtual_ns = KL_MAX(s->virtual_ns, p->virtual_ns) + cpu_ns;
+    s->virtual_ns = KL_MAX(s->virtual_ns, p->virtual_ns - CREDIT_NS) + cpu_ns;
     if (caller != KL_NET__TRUSTED) {
         s->ready_ns = KL_MAX(s->ready_ns, start_ns - CALLER_DIVISOR * CALLER_BURST_NS) + CALLER_DIVISOR * cpu_ns;
     }
@@ -103,7 +103,7 @@ static struct kl_net__planning *choose_job(struct kl_net__planner *p, int64_t no
         const struct kl_net__planning_share *s = share_of(p, job->caller);
         if (s->ready_ns > now_ns) {
             ready_ns = KL_MIN(ready_ns, s->ready_ns);
-        } else if (s->virtual_ns <= p->virtual_ns + EQUAL_NS) {
+        } else if (s->virtual_ns <= p->virtual_ns) {
             return job;
         } else if (s->virtual_ns < least_ns) {
             least_ns = s->virtual_ns;
