@@ -5,7 +5,7 @@
  * An event loop whose backlog exceeds max_backlog_bytes receives no more changes. Each affected group gets one
  * KL_LIVE__LOST event instead, and its subscriptions catch up from storage. The same happens to the groups of a
  * partition that a very large commit has changed. */
-#include "live/registry.h"
+#include "live/commit_copy.h"
 #include "storage/writer/shared_streams.h"
 
 /* Appends an event to the batch for its group's event loop, creating or growing the batch as needed. */
@@ -53,25 +53,23 @@ void kl_live__batch_sets_changed(struct kl_live__registry *r, struct kl_live__gr
 }
 
 void kl_live__event_retain(const struct kl_live__event *e) {
-    kl_frame_ref(e->text);
-    if (e->keyed_text != NULL) {
-        kl_frame_ref(e->keyed_text);
-    }
     if (e->undecided != NULL) {
         e->undecided->refs++;
+    } else {
+        kl_frame_ref(e->text);
     }
 }
 
 void kl_live__event_release(const struct kl_live__event *e) {
     kl_frame_unref(e->text);
-    kl_frame_unref(e->keyed_text);
-    kl_live__change_unref(e->undecided);
+    kl_live__commit_unref(e->undecided);
 }
 
 void kl_live__batch_change(struct kl_live__registry *r, const struct kl_live__event *e) {
     if (backlog_of(r, e->group->hub) > r->live->options.max_backlog_bytes) {
         kl_live__batch_mark_lost(r, e->group, e->seq);
     } else if (!e->group->lost) {
+        e->group->is_undecided = e->undecided != NULL;
         kl_live__event_retain(e);
         add_event(r, e);
     }
@@ -105,6 +103,11 @@ void kl_live__batches_post(struct kl_live__registry *r) {
     for (size_t i = 0; i < r->n_batches; i++) {
         struct kl_live__change_batch *b = r->batches[i];
         if (b != NULL) {
+            for (size_t k = 0; r->commit.copy != NULL && k < b->n; k++) {
+                if (b->events[k].undecided != NULL) {
+                    b->events[k].group->is_undecided = false;
+                }
+            }
             r->batches[i] = NULL;
             atomic_fetch_add_explicit(&b->hub->backlog, b->bytes, memory_order_relaxed);
             kl_loop_post(b->hub->loop, &b->task);

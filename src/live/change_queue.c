@@ -39,7 +39,6 @@ struct kl_live__change *kl_live__change_new(struct kl_live *l, const struct kl_l
 void kl_live__change_unref(struct kl_live__change *c) {
     if (c != NULL && atomic_fetch_sub(&c->refs, 1) == 1) {
         c->live->change_bytes -= c->bytes;
-        kl_snapshot_release(c->live->store, c->snap);
         free(c);
     }
 }

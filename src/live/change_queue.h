@@ -14,7 +14,6 @@ struct kl_live__change {
     _Atomic uint32_t refs;
     size_t bytes; /* counted in live->change_bytes */
     struct kl_live *live;
-    struct kl_snapshot *snap; /* for observers: an owned snapshot that includes the commit; otherwise NULL */
     struct kl_val vals[];
 };
 /* Copies decoded versions, with one reference. Returns NULL if all queues together have reached their memory limit. */

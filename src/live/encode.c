@@ -231,10 +231,10 @@ static void put_type_name(struct kl_buf *out, struct kl_type type) {
 }
 
 void kl_live__encode_operation(
-    struct kl_buf *out, const struct kl_plan *p, const struct kl_live__versions *v, bool shows_old) {
+    struct kl_buf *out, const struct kl_plan *p, const struct kl_live__versions *v, bool shows_old, int64_t at_us) {
     static const char *const names[] = {
         [KL_CHANGE_INSERT] = "INSERT", [KL_CHANGE_UPDATE] = "UPDATE", [KL_CHANGE_DELETE] = "DELETE"};
-    int64_t now_ms = kl_clock_wall_us() / 1000;
+    int64_t now_ms = at_us / 1000;
     char seconds[32];
     strftime(seconds, sizeof(seconds), "%FT%T", gmtime_r(&(time_t){now_ms / 1000}, &(struct tm){0}));
     kl_buf_printf(out, "\"type\":\"%s\",\"commit_timestamp\":\"%s.%03dZ\",\"columns\":[", names[v->change->op], seconds,

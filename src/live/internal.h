@@ -41,7 +41,7 @@
  *     rerun_watches, rerun_scheduler
  *     sync_point
  *     subscription                             policies, edit_sets, watch
- *     load, load_rows, load_sets, reader       change_batch, change_queue, registry, versions
+ *     load, load_rows, load_sets, reader       change_batch, change_queue, commit_copy, registry, versions
  *     group, query, output, hub, result        intervals, hash_map, encode, frame */
 #ifndef KL_LIVE_INTERNAL_H
 #define KL_LIVE_INTERNAL_H
@@ -61,6 +61,7 @@
 #define KL_LIVE__BATCH_BYTES ((size_t)512 << 10)
 
 struct kl_live__change_batch;
+struct kl_live__commit;
 struct kl_live__hub;
 struct kl_live__load;
 struct kl_live__partition;
@@ -107,7 +108,8 @@ struct kl_live__query {
     bool has_viewers : 1;  /* users whom the policies admit share the result; see struct kl_live__viewer */
     bool by_agent : 1;
     bool acts_for_all : 1;
-    uint8_t operations : 7;  /* the operations that its observers receive, or 0 for an ordinary query */
+    uint8_t operations : 6;  /* the operations that its observers receive, or 0 for an ordinary query */
+    bool is_unindexed : 1;   /* its filter must not select the rows whose policies are tested */
     bool omits_policies : 1; /* its observers must test the policies themselves */
     /* parameter values, followed by their string data, the user name, the claims, the namespace and the delegate */
     struct kl_val vals[];
@@ -248,7 +250,7 @@ void kl_live__encode_delete(
     struct kl_buf *out, const struct kl_plan *p, const struct kl_live__row *deleted, bool key_only);
 /* Appends the event for an observer. Unless `shows_old` is set, `old_record` has only the row's latest key. */
 void kl_live__encode_operation(
-    struct kl_buf *out, const struct kl_plan *p, const struct kl_live__versions *v, bool shows_old);
+    struct kl_buf *out, const struct kl_plan *p, const struct kl_live__versions *v, bool shows_old, int64_t at_us);
 /* Appends an event that reports that rows were flushed to a storage. */
 void kl_live__encode_flush(struct kl_buf *out, const struct kl_flushed *f);
 /* Appends a change message that carries `event` to subscription `id`. `has_more` announces that further changes of the
@@ -533,13 +535,14 @@ struct kl_live__group {
     uint32_t holds;
     uint32_t left; /* event loop: number of members that have left since the writer thread was last notified */
     bool leaving;  /* event loop: a request to unregister the group is pending at the writer thread */
-    /* The compiler may read the next five fields with a single load, so the event loop must not write to any byte of
+    /* The compiler may read the next six fields with a single load, so the event loop must not write to any byte of
      * the 8-byte word that holds them. */
     /* writer thread: number of members that have joined, minus those reported to have left */
     _Alignas(8) uint32_t joins;
     uint8_t index : 2; /* writer thread: how the registry has indexed the group */
     bool lost : 1; /* writer thread: changes were dropped, so none are sent until a subscription starts to catch up */
-    uint8_t lane;  /* constant: user hash (kl_live__sub.lane) of the subscription for which the group was created */
+    bool is_undecided : 1; /* writer thread: the query pool tests the rest of the current commit for its observers */
+    uint8_t lane; /* constant: user hash (kl_live__sub.lane) of the subscription for which the group was created */
     /* constant: 0 for an ordinary group; for a watcher, which detects changes to a policy subquery's result, the
      * 1-based index of that subquery in the plan */
     uint16_t subquery;
@@ -777,15 +780,13 @@ enum kl_live__event_kind {
 struct kl_live__event {
     struct kl_live__group *group;
     struct kl_frame *text; /* encoded message of the event, with a reference held; may be NULL */
-    /* For observers: the row if they must test it, and then for an update also `text` with only the old row's key. Each
-     * is a counted reference or NULL. */
-    struct kl_live__change *undecided;
-    struct kl_frame *keyed_text;
+    /* For observers, instead of `text`: a commit whose changes from `seq` on they must test. A counted reference. */
+    struct kl_live__commit *undecided;
     int64_t seq;
     const char *code;
     enum kl_live__event_kind kind;
 };
-void kl_live__event_retain(const struct kl_live__event *e);  /* Adds a reference to its frames and its row. */
+void kl_live__event_retain(const struct kl_live__event *e);  /* Adds a reference to its frame or its commit. */
 void kl_live__event_release(const struct kl_live__event *e); /* Releases those references. */
 struct kl_live__change_batch {
     struct kl_task task;
@@ -839,6 +840,7 @@ struct kl_live {
     bool stopped;                   /* the engine and the event loops have stopped */
     _Atomic uint64_t next_client, n_subs, n_subs_peak, n_flush_subs;
     _Atomic size_t change_bytes; /* memory of the queued changes (change_queue.h); limited by max_backlog_bytes */
+    _Atomic size_t commit_bytes; /* the same for the copies of commits (commit_copy.h) */
     pthread_mutex_t lock;
     /* list of per-loop states, newest first; entries are added under `lock` and never removed */
     struct kl_live__hub *_Atomic hubs;
@@ -863,8 +865,8 @@ void kl_live__committed(void *ctx, unsigned writer, const struct kl_change *chan
 /* Returns true if live queries need the old versions of rows that change in this partition. Runs on the writer thread
  * (match_changes.c). */
 bool kl_live__listens(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user);
-/* Returns true if the partition has so many live queries that even a very large commit must report each row. Runs on
- * the writer thread (registry.c). */
+/* Returns true if even a very large commit must report each row, because the partition has an observer or many live
+ * queries. Runs on the writer thread (registry.c). */
 bool kl_live__wants_each(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user);
 /* Handles an altered table, or a dropped one if `table` is NULL. Runs on every writer thread (table_changed.c). */
 void kl_live__table_changed(void *ctx, unsigned writer, uint32_t table_id, struct kl_table *table, int64_t seq);

@@ -18,11 +18,13 @@
  *
  * The changes of one commit to one partition also have a step budget. Once it is spent, the rest of the commit is
  * summarized: only the indexed columns are decoded, and the subscriptions that they find read it from storage. After a
- * second budget, all subscriptions of the partition do so, because a large commit must not block the writer thread. */
-#include "live/registry.h"
+ * second budget, all subscriptions of the partition do so, because a large commit must not block the writer thread.
+ *
+ * Observers cannot read operations from storage. In each of these cases, they receive a copy of the commit instead, and
+ * test it in the query pool (commit_copy.h). */
+#include "live/commit_copy.h"
 #include "base/steps_scope.h"
 #include "catalog/channel_tables.h"
-#include "kv/recent.h"
 #include "storage/writer/matcher.h"
 
 #define LONG_EVENT_STEPS 16384
@@ -62,7 +64,7 @@ static enum kl_rc encode_event(
     } else if (kind == KIND_DELTA) {
         kl_live__encode_delta(&r->text, p, &v->new_row, &v->old);
     } else if (kind == KIND_OPERATION || kind == KIND_KEYED_OPERATION) {
-        kl_live__encode_operation(&r->text, p, v, kind == KIND_OPERATION);
+        kl_live__encode_operation(&r->text, p, v, kind == KIND_OPERATION, kl_clock_wall_us());
     } else {
         struct kl_live__row gone = {.vals = v->old.vals, .seq = v->change->seq, .prev_seq = v->change->prev_seq};
         kl_live__encode_delete(&r->text, p, &gone, false);
@@ -107,32 +109,32 @@ static bool defers_policies(const struct kl_live__group *g) {
            (g->query->operations != 0 && g->policy_sets != NULL && g->policy_sets->active == NULL);
 }
 
-/* Sets *ret to whether a row version exists and passes both the policy filter and the query's filter. Returns
- * KL_E_DECLINED if the policies take too long for the writer thread. */
+/* Sets *ret to whether a row version exists and passes the policy filter. Returns KL_E_DECLINED if the policies take
+ * too long for the writer thread. */
+static enum kl_rc test_policies(struct kl_live__registry *r, const struct kl_live__group *g,
+    const struct kl_live__row *row, bool *ret, struct kl_err *err) {
+    *ret = row->vals != NULL;
+    if (!*ret || g->query->plan->policy_filter == NULL) {
+        return KL_OK;
+    }
+    struct kl_sets *sets = g->policy_sets != NULL ? g->policy_sets->active : NULL;
+    enum kl_rc rc = kl_live__policy_test(g->query, sets, row->vals, NULL, &r->arena, ret, err);
+    return rc == KL_E_COSTLY ? KL_E_DECLINED : rc;
+}
+
+/* Works like test_policies, and then also tests the query's filter. */
 static enum kl_rc test_row(struct kl_live__registry *r, const struct kl_live__group *g, const struct kl_live__row *row,
     bool *ret, struct kl_err *err) {
-    struct kl_arena_mark mark = kl_arena_mark(&r->arena);
-    *ret = row->vals != NULL;
-    if (*ret && g->query->plan->policy_filter != NULL && !defers_policies(g)) {
-        struct kl_sets *sets = g->policy_sets != NULL ? g->policy_sets->active : NULL;
-        enum kl_rc rc = kl_live__policy_test(g->query, sets, row->vals, NULL, &r->arena, ret, err);
-        if (rc != KL_OK) {
-            kl_arena_rewind(&r->arena, mark);
-            return rc == KL_E_COSTLY ? KL_E_DECLINED : rc;
-        }
-    }
-    if (*ret) {
-        KL_TRY(kl_live__query_test(g->query, row, &r->arena, ret, err));
-    }
-    kl_arena_rewind(&r->arena, mark);
-    return KL_OK;
+    KL_TRY(test_policies(r, g, row, ret, err));
+    return *ret ? kl_live__query_test(g->query, row, &r->arena, ret, err) : KL_OK;
 }
 
 static bool has_time_left(const struct kl_live__registry *r, const struct kl_live__group *g, int64_t now_ns) {
     return !is_metered(g) || r->paid_until_ns[g->lane] - now_ns <= TIME_SHARE * BURST_NS;
 }
 
-/* Tests both versions of a row. Returns KL_E_DECLINED as test_row does, or if the group's lane has no time left. */
+/* Tests both versions of a row. For observers, the old version of an update needs to pass only the policies. Returns
+ * KL_E_DECLINED as test_row does, or if the group's lane has no time left. */
 static enum kl_rc test_versions(struct kl_live__registry *r, const struct kl_live__group *g,
     const struct kl_live__versions *v, bool *ret_old_matches, bool *ret_new_matches, struct kl_err *err) {
     int64_t *paid_until_ns = &r->paid_until_ns[g->lane], began_ns = kl_clock_mono_ns();
@@ -140,63 +142,61 @@ static enum kl_rc test_versions(struct kl_live__registry *r, const struct kl_liv
         return KL_E_DECLINED;
     }
 
+    struct kl_arena_mark mark = kl_arena_mark(&r->arena);
+    bool is_observed_update = g->query->operations != 0 && v->change->op == KL_CHANGE_UPDATE;
     enum kl_rc rc = test_row(r, g, &v->new_row, ret_new_matches, err);
-    if (rc == KL_OK) {
+    if (rc == KL_OK && !is_observed_update) {
         rc = test_row(r, g, &v->old, ret_old_matches, err);
+    } else if (rc == KL_OK && *ret_new_matches) {
+        rc = test_policies(r, g, &v->old, ret_old_matches, err);
     }
+    kl_arena_rewind(&r->arena, mark);
 
     int64_t took_ns = is_metered(g) ? KL_MIN(kl_clock_mono_ns() - began_ns, TEST_NS_MAX) : 0;
     *paid_until_ns = KL_MAX(*paid_until_ns, began_ns) + TIME_SHARE * took_ns;
     return rc;
 }
 
-/* Returns a new reference to the result of find_event, or NULL if that fails. */
-static struct kl_frame *take_event(
-    struct kl_live__registry *r, const struct kl_live__group *g, const struct kl_live__versions *v, int kind) {
-    struct kl_frame *event = NULL;
-    if (find_event(r, g, v, kind, &event) == KL_OK && event != NULL) {
-        kl_frame_ref(event);
+/* Leaves the changes of the current commit from `seq` on to the query pool, for a group of observers. */
+static void leave_undecided(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq) {
+    if (g->is_undecided || g->lost) {
+        return;
     }
-    return event;
+    struct kl_live__commit *copy = kl_live__commit_copy(r);
+    if (copy != NULL) {
+        kl_live__batch_change(
+            r, &(struct kl_live__event){.kind = KL_LIVE__CHANGED, .group = g, .undecided = copy, .seq = seq});
+    } else {
+        kl_live__batch_mark_lost(r, g, seq);
+    }
 }
 
-/* Adds the event for a group of observers. It is undecided if a test fails, because the row may be hidden, and also if
- * only the new version of an updated row matches, because the policies alone decide whether the old one is sent. */
+/* Adds the event for a group of observers. It is undecided if anything fails, because the row may be hidden. */
 static void match_operation(struct kl_live__registry *r, const struct kl_live__versions *v, struct kl_live__group *g) {
     enum kl_change_op op = v->change->op;
     if (!(g->query->operations & 1u << op)) {
         return;
     }
     struct kl_err ignored;
-    bool old_matches = false, new_matches = false, is_update = op == KL_CHANGE_UPDATE;
+    bool old_matches = false, new_matches = false;
     kl_err_clear(&ignored);
-    enum kl_rc rc = test_versions(r, g, v, &old_matches, &new_matches, &ignored);
+    enum kl_rc rc = defers_policies(g) ? KL_E_DECLINED : test_versions(r, g, v, &old_matches, &new_matches, &ignored);
     if (rc == KL_OK && !(op == KL_CHANGE_DELETE ? old_matches : new_matches)) {
         return;
     }
 
-    struct kl_live__event e = {.kind = KL_LIVE__CHANGED, .group = g, .seq = v->change->seq};
-    if (rc == KL_OK || has_time_left(r, g, kl_clock_mono_ns())) {
-        e.text = take_event(r, g, v, is_update ? KIND_OPERATION : KIND_KEYED_OPERATION);
-    }
-    bool is_complete = e.text != NULL;
-    if (is_complete && (rc != KL_OK || defers_policies(g) || (is_update && !old_matches))) {
-        if (r->undecided == NULL && (r->undecided = kl_live__change_new(r->live, v)) != NULL) {
-            struct kl_snapshot *reported = kl__matcher_snapshot();
-            r->undecided->snap = reported != NULL ? kl_snapshot_ref(reported) : kl_snapshot_take(r->live->store);
-        }
-        e.undecided = r->undecided;
-        e.keyed_text = is_update ? take_event(r, g, v, KIND_KEYED_OPERATION) : NULL;
-        is_complete = e.undecided != NULL && (!is_update || e.keyed_text != NULL);
+    /* The policy sets omit the keys that the filter excludes, so they cannot prove that an old version is hidden. */
+    if (op == KL_CHANGE_UPDATE && !old_matches && g->policy_sets != NULL) {
+        rc = KL_E_DECLINED;
     }
 
-    if (is_complete) {
+    struct kl_live__event e = {.kind = KL_LIVE__CHANGED, .group = g, .seq = v->change->seq};
+    int kind = op == KL_CHANGE_UPDATE && old_matches ? KIND_OPERATION : KIND_KEYED_OPERATION;
+    if (rc == KL_OK && find_event(r, g, v, kind, &e.text) == KL_OK && e.text != NULL) {
         kl_live__batch_change(r, &e);
     } else {
-        kl_live__batch_mark_lost(r, g, e.seq);
+        leave_undecided(r, g, e.seq);
     }
-    kl_frame_unref(e.text);
-    kl_frame_unref(e.keyed_text);
 }
 
 /* Tests both versions of a changed row against one subscription group's query, and adds the resulting event to the
@@ -204,8 +204,8 @@ static void match_operation(struct kl_live__registry *r, const struct kl_live__v
 static void match_group(struct kl_live__registry *r, struct kl_live__versions *v, struct kl_live__group *g) {
     struct kl_err err;
     bool old_matches = false, new_matches = false;
-    if (g->subquery > 0 || g->lost) {
-        /* skip watchers of policy subqueries, and groups that are catching up from storage */
+    if (g->subquery > 0 || g->lost || g->is_undecided) {
+        /* skip watchers of policy subqueries, and groups for which the query pool finds the change */
         return;
     }
     kl_live__decode_versions(&r->arena, v, g->query->plan->table);
@@ -258,9 +258,23 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
         r, &(struct kl_live__event){.kind = KL_LIVE__CHANGED, .group = g, .text = event, .seq = v->change->seq});
 }
 
-static void mark_matches_lost(struct kl_live__registry *r, int64_t seq) {
+/* Makes the groups in r->matches find the changes from `seq` on in the query pool. */
+static void skip_matches(struct kl_live__registry *r, int64_t seq) {
     for (size_t i = 0; i < r->n_matches; i++) {
-        if (r->matches[i]->subquery == 0) {
+        struct kl_live__group *g = r->matches[i];
+        if (g->subquery == 0 && g->query->operations != 0) {
+            leave_undecided(r, g, seq);
+        } else if (g->subquery == 0) {
+            kl_live__batch_mark_lost(r, g, seq);
+        }
+    }
+}
+
+/* Ends all observers of a partition. Their filters are ignored, because the outcome would reveal hidden rows. */
+static void lose_observers(struct kl_live__registry *r, const struct kl_live__partition *p, int64_t seq) {
+    kl_live__registry_find_partition(r, p);
+    for (size_t i = 0; i < r->n_matches; i++) {
+        if (r->matches[i]->subquery == 0 && r->matches[i]->query->operations != 0) {
             kl_live__batch_mark_lost(r, r->matches[i], seq);
         }
     }
@@ -303,7 +317,7 @@ static bool summarize_change(struct kl_live__registry *r, struct kl_live__partit
     if (r->summarized[hash % KL_LEN(r->summarized)] != hash) {
         r->summarized[hash % KL_LEN(r->summarized)] = hash;
         kl_live__registry_find_versions(r, p, &v);
-        mark_matches_lost(r, c->seq);
+        skip_matches(r, c->seq);
         n_visits += r->n_matches;
     }
     p->steps -= SUMMARY_ROW_STEPS + SUMMARY_VISIT_STEPS * (int64_t)n_visits;
@@ -326,6 +340,12 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c,
         p->matched_no = r->commit_no;
         p->steps = KL_LIVE__COMMIT_STEPS;
         p->n_changes = 0;
+        if (p->n_observers > 0 && kl_live__commit_is_too_large(r)) {
+            lose_observers(r, p, c->seq);
+        }
+    }
+    if (p->n_observers > 0 && c->op == KL_CHANGE_MANY) {
+        lose_observers(r, p, c->prev_seq);
     }
     if (p->steps == ALL_LOST) {
         return;
@@ -343,7 +363,7 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c,
     kl_live__watches_match(r, p, &v);
     if (v.change->op == KL_CHANGE_MANY) {
         kl_live__registry_find_partition(r, p);
-        mark_matches_lost(r, v.change->prev_seq);
+        skip_matches(r, v.change->prev_seq);
         p->steps = ALL_LOST;
         return;
     }
@@ -367,16 +387,6 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c,
         r->encoded[i].event = NULL;
     }
     r->n_encoded = 0;
-    kl_live__change_unref(r->undecided);
-    r->undecided = NULL;
-}
-
-/* Returns true if two consecutive changes are the halves of an update of a primary key. */
-static bool is_key_update(const struct kl_change *first, const struct kl_change *second) {
-    struct kl_row_head head;
-    return first->op == KL_CHANGE_DELETE && second->op == KL_CHANGE_INSERT && first->table->id == second->table->id &&
-           kl_slice_eq(first->user, second->user) && kl_row_head(first->new_row, first->seq, &head) == KL_OK &&
-           head.moved;
 }
 
 void kl_live__committed(void *ctx, unsigned writer, const struct kl_change *changes, size_t n) {
@@ -386,6 +396,7 @@ void kl_live__committed(void *ctx, unsigned writer, const struct kl_change *chan
         return;
     }
     r = &all[writer];
+    r->commit = (struct kl_live__matched_commit){.changes = changes, .n = n};
     kl_live__batches_begin(r);
 
     /* Policies come first. If the commit changes a subquery's result, none of its rows may be matched under the old
@@ -395,18 +406,17 @@ void kl_live__committed(void *ctx, unsigned writer, const struct kl_change *chan
     }
     for (size_t i = 0; i < n; i++) {
         const struct kl_change *c = &changes[i];
-        if (i + 1 < n && is_key_update(c, c + 1)) {
-            struct kl_change update = changes[++i];
-            update.op = KL_CHANGE_UPDATE;
-            update.prev_seq = c->prev_seq;
-            update.old_row = c->old_row;
+        struct kl_change update;
+        if (kl_live__merge_key_update(changes, n, i, &update)) {
             match_change(r, c, NULL);
-            match_change(r, c + 1, &update);
+            match_change(r, &changes[++i], &update);
         } else {
             match_change(r, c, c);
         }
     }
     kl_live__batches_post(r);
+    kl_live__commit_unref(r->commit.copy);
+    r->commit = (struct kl_live__matched_commit){0};
 }
 
 bool kl_live__listens(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user) {

@@ -1,19 +1,25 @@
 /* Implements observer.h. Everything here runs on the event loop, except for run_tests and its helpers.
  *
- * The writer thread normally tests the policies. It cannot do so while the policy sets are being read, or if a policy
- * would make the query a re-run query. It then sends an *undecided* event, which includes the row and a snapshot. The
- * query pool tests such events, and all later ones wait for them, so that the order is preserved. */
+ * The writer thread normally tests the policies. It cannot do so while the policy sets are being read, if a policy
+ * would make the query a re-run query, or if it has no time. It then sends an *undecided* event, which stands for the
+ * rest of the commit (commit_copy.h). The query pool tests those rows in short turns, and all later events wait for
+ * them, so that the order is preserved.
+ *
+ * A row reaches the filter, and counts toward the user's limits, only after it has passed the policies. */
+#include "live/commit_copy.h"
 #include "live/load.h"
-#include "live/registry.h"
 #include "os/pool_limits.h"
 
 #define WAITING_BYTES_MAX ((size_t)4 << 20)
+#define WAITING_EVENTS_MAX 100000
+#define TURN_NS 10000000
+#define TURN_BYTES ((size_t)256 << 10) /* a turn ends with this much output, so that the connection can send it */
 #define ARENA_BYTES ((size_t)256 << 20)
 
-/* Events in commit order, with references to their frames and rows, but not to their groups. */
+/* Events in commit order, with references to their frames and commits, but not to their groups. */
 struct events {
     struct kl_live__event *at;
-    size_t n, cap, bytes;
+    size_t n, cap, bytes; /* `bytes` counts only the frames */
 };
 
 struct kl_live_observer {
@@ -26,7 +32,9 @@ struct kl_live_observer {
     bool has_turn; /* `turn` is queued or running */
 
     /* The following fields belong to the query pool during a turn. */
-    struct events tested;                     /* the turn clears the `text` of each hidden event */
+    struct events tested;                     /* those before `next_event` have been released and zeroed */
+    size_t next_event, next_operation;        /* the position at which the next turn continues */
+    struct kl_live__frames visible;           /* the output of the turn */
     struct kl_live__query *filter, *policies; /* owned copies of the source's queries */
     enum kl_rc rc;
 };
@@ -53,6 +61,18 @@ static void report(struct kl_live_observer *o, const struct kl_frame *text) {
 /* Returns the plan that has the policy filter of a query on one table. */
 static const struct kl_plan *policy_plan(const struct kl_live__query *q) {
     return kl_live__query_is_rerun(q) ? q->plan->query : q->plan;
+}
+
+/* Returns true if a filter lists values of a column that the policies read, as in room=eq.7. Like an index scan, the
+ * writer thread may then skip other rows. With any other filter, the time for testing the policies in the query pool
+ * would be a measure of the contents of hidden rows. */
+static bool lists_policy_keys(const struct kl_predicate_range *range, const struct kl_policy_filter *policies) {
+    for (size_t i = 0; policies != NULL && i < policies->n_cols; i++) {
+        if (range->n_in > 0 && range->n_arms == 0 && range->col == policies->cols[i]) {
+            return true;
+        }
+    }
+    return false;
 }
 
 enum kl_rc kl_live__observer_bind(
@@ -84,76 +104,127 @@ enum kl_rc kl_live__observer_bind(
     if (policy_plan(s->policies)->table == NULL) {
         return kl_fail(err, KL_E_UNSUPPORTED, "the policies of this table are not supported for changes");
     }
+    (*query)->is_unindexed = (*query)->omits_policies &&
+                             !lists_policy_keys(&(*query)->plan->live->range, policy_plan(s->policies)->policy_filter);
     return KL_OK;
 }
 
 /* ---- in the query pool ---- */
 
-static bool has_columns_of(const struct kl_live__change *c, const struct kl_table *t) {
-    return c->row.table == t->id && c->version == t->version;
+/* The state with which a turn tests the operations of one commit. */
+struct test {
+    const struct kl_live__commit *commit;
+    struct kl_range_values range; /* the values under which the writer thread has indexed the observer */
+    struct kl_live__evaluation x;
+};
+
+/* Adds an operation to o->visible if it passes the policies, and then the filter. */
+static enum kl_rc test_operation(struct kl_live_observer *o, struct test *t, const struct kl_live__operation *op) {
+    const struct kl_policy_filter *policies = policy_plan(o->policies)->policy_filter;
+    struct kl_eval *ev = &t->x.ev;
+    const struct kl_change change = {
+        .op = op->op, .seq = op->seq, .prev_seq = op->prev_seq, .new_row = op->new_row, .old_row = op->old_row};
+    struct kl_live__versions v = {.change = &change};
+    kl_live__decode_versions(ev->arena, &v, o->filter->plan->table);
+    if (v.broken) {
+        return KL_E_CORRUPT;
+    }
+    const struct kl_live__row *row = op->op == KL_CHANGE_DELETE ? &v.old : &v.new_row;
+    if (t->range.col >= 0 && !kl_range_contains(&t->range, &row->vals[t->range.col])) {
+        return KL_OK;
+    }
+
+    struct kl_err err; /* not reported, because it may describe a hidden row */
+    bool matches = false, shows_old = false;
+    kl_err_clear(&err);
+    ev->row = row->vals;
+    KL_TRY(kl_policy_filter_test(policies, ev, &matches, &err));
+    if (matches) {
+        KL_TRY(kl_live__query_test(o->filter, row, ev->arena, &matches, &err));
+    }
+    if (!matches) {
+        return KL_OK;
+    }
+    if (op->op == KL_CHANGE_UPDATE) {
+        ev->row = v.old.vals;
+        KL_TRY(kl_policy_filter_test(policies, ev, &shows_old, &err));
+    }
+
+    kl_auto_buf text = {0};
+    kl_buf_init(&text, ARENA_BYTES);
+    kl_live__encode_operation(&text, o->filter->plan, &v, shows_old, t->commit->committed_us);
+    struct kl_frame *frame = kl_live__frame_of(&text);
+    if (frame == NULL) {
+        return KL_E_TOO_LARGE;
+    }
+    kl_live__frames_add(&o->visible, frame, false);
+    return KL_OK;
 }
 
-/* Tests an undecided event at its snapshot, and leaves in e->text what the observer may receive. */
+/* Continues to test an undecided event at its snapshot. Returns KL_E_AGAIN if the turn ends first. */
 static enum kl_rc decide(
-    const struct kl_live_observer *o, struct kl_live__event *e, struct kl_deadline until, struct kl_arena *arena) {
+    struct kl_live_observer *o, const struct kl_live__event *e, struct kl_deadline until, int64_t turn_ends_ns) {
     const struct kl_plan *plan = policy_plan(o->policies);
-    const struct kl_live__change *c = e->undecided;
-    if (!has_columns_of(c, plan->table) || !has_columns_of(c, o->filter->plan->table)) {
-        return KL_E_STALE_PLAN;
-    }
-
+    const struct kl_live__commit *c = e->undecided;
     const struct kl__read_view view = {.snap = c->snap};
-    struct kl_live__evaluation x;
+    struct test t = {.commit = c};
     struct kl_policy_state state;
-    kl_live__evaluation_init(&x, o->policies, NULL, arena);
-    x.steps = kl_steps_with_deadline(until);
-    x.ev.now_us = x.ev.statement_us = kl_clock_wall_us();
-    x.ev.time = plan->time;
-    kl_policy_state_init(&state, c->live->engine, plan, &x.ev);
+    kl_auto_arena arena;
+    kl_arena_init(&arena, ARENA_BYTES);
+    kl_live__query_scan_range(o->filter, &arena, &t.range);
+    kl_live__evaluation_init(&t.x, o->policies, NULL, &arena);
+    t.x.steps = kl_steps_with_deadline(until);
+    t.x.ev.now_us = t.x.ev.statement_us = c->committed_us;
+    t.x.ev.time = plan->time;
+    kl_policy_state_init(&state, c->live->engine, plan, &t.x.ev);
     state.base_scan = (struct kl_scan){.thread = KL_THREAD_BACKGROUND, .snap = c->snap, .view = &view, .until = &until};
 
-    const struct kl_row_version *version = c->row.after.vals != NULL ? &c->row.after : &c->row.before;
-    const struct kl_live__row row = {.vals = version->vals, .seq = version->seq};
-    struct kl_err err = {0}; /* not reported, because it may describe a hidden row */
-    bool matches = false, shows_old = true;
-    x.ev.row = row.vals;
-    enum kl_rc rc = kl_policy_filter_test(plan->policy_filter, &x.ev, &matches, &err);
-    if (rc == KL_OK && matches) {
-        rc = kl_live__query_test(o->filter, &row, arena, &matches, &err);
-    }
-    if (rc == KL_OK && matches && e->keyed_text != NULL) {
-        x.ev.row = c->row.before.vals;
-        rc = kl_policy_filter_test(plan->policy_filter, &x.ev, &shows_old, &err);
+    const struct kl_slice owner = kl_live__query_owner(o->filter);
+    enum kl_rc rc = KL_OK;
+    while (rc == KL_OK && o->next_operation < c->n) {
+        const struct kl_live__operation *op = &c->at[o->next_operation++];
+        if (op->table_id != plan->table->id || op->seq < e->seq || !(o->operations & 1u << op->op) ||
+            !kl_slice_eq(op->owner, owner)) {
+            continue;
+        }
+        struct kl_arena_mark mark = kl_arena_mark(&arena);
+        rc = test_operation(o, &t, op);
+        kl_arena_rewind(&arena, mark);
+        if (rc == KL_E_AGAIN) {
+            rc = KL_E_EXEC;
+        } else if (rc == KL_OK && (o->visible.bytes >= TURN_BYTES || kl_clock_mono_ns() >= turn_ends_ns)) {
+            rc = KL_E_AGAIN;
+        }
     }
     kl_policy_state_deinit(&state);
-
-    if (!matches || !shows_old) {
-        kl_frame_unref(e->text);
-        e->text = NULL;
-    }
-    if (!shows_old) {
-        e->text = e->keyed_text;
-        e->keyed_text = NULL;
-    }
     return rc;
 }
 
-/* Decides the events of a turn. It has a timeout, because they hold snapshots. */
+/* Moves events from o->tested to o->visible until the turn ends. */
 static void run_tests(struct kl_live__turn *t) {
     struct kl_live_observer *o = KL_CONTAINER_OF(t, struct kl_live_observer, turn);
     struct kl_live *l = t->hub->live;
+    const struct kl_plan *plan = policy_plan(o->policies);
+    const int64_t began_ns = kl_clock_mono_ns();
     const _Atomic bool never = false; /* the tests cannot be canceled, but the pool can preempt them */
     const struct kl_deadline until = {
-        .cancelled = &never, .deadline_ns = kl_clock_mono_ns() + l->options.max_snapshot_ms * 1000000};
-    kl_auto_arena arena;
-    kl_arena_init(&arena, ARENA_BYTES);
+        .cancelled = &never, .deadline_ns = began_ns + l->options.max_snapshot_ms * 1000000};
     kl_pool_allow_preemption(&never);
 
-    o->rc = kl_live__plan_is_stale(l, policy_plan(o->policies)) ? KL_E_STALE_PLAN : KL_OK;
-    for (size_t i = 0; o->rc == KL_OK && i < o->tested.n; i++) {
-        if (o->tested.at[i].undecided != NULL) {
-            o->rc = kl_clock_mono_ns() < until.deadline_ns ? decide(o, &o->tested.at[i], until, &arena) : KL_E_TIMEOUT;
-            kl_arena_reset(&arena);
+    bool is_stale = kl_live__plan_is_stale(l, plan) || plan->table->version != o->filter->plan->table->version;
+    o->rc = is_stale ? KL_E_STALE_PLAN : KL_OK;
+    while (o->rc == KL_OK && o->next_event < o->tested.n) {
+        struct kl_live__event *e = &o->tested.at[o->next_event];
+        if (e->undecided == NULL) {
+            kl_live__frames_add(&o->visible, e->text, false);
+        } else {
+            o->rc = kl_live__commit_has_expired(e->undecided) ? KL_E_TIMEOUT : decide(o, e, until, began_ns + TURN_NS);
+        }
+        if (o->rc == KL_OK) {
+            kl_live__commit_unref(e->undecided);
+            *e = (struct kl_live__event){0};
+            o->next_event++;
+            o->next_operation = 0;
         }
     }
 }
@@ -162,7 +233,11 @@ static void run_tests(struct kl_live__turn *t) {
 
 /* Requests a turn if events are waiting, or completes kl_live_observer_free. The observer must have no turn. */
 static void advance(struct kl_live_observer *o) {
-    o->has_turn = is_active(o) && o->waiting.n > 0;
+    if (!is_active(o) || o->next_event == o->tested.n) {
+        clear_events(&o->tested);
+        o->next_event = o->next_operation = 0;
+    }
+    o->has_turn = is_active(o) && o->tested.n + o->waiting.n > 0;
     if (o->has_turn) {
         kl_live__turn_wait(o->source->client->hub, &o->turn, kl_live__client_payer(o->source->client));
     } else if (o->receive == NULL) {
@@ -176,8 +251,10 @@ static bool start_tests(struct kl_live__turn *t) {
         advance(o);
         return false;
     }
-    o->tested = o->waiting;
-    o->waiting = (struct events){0};
+    if (o->tested.n == 0) {
+        o->tested = o->waiting;
+        o->waiting = (struct events){0};
+    }
     o->filter = kl_live__query_copy(o->source->group->query);
     o->policies = kl_live__query_copy(o->source->policies);
     return true;
@@ -188,16 +265,17 @@ static void finish_tests(struct kl_live__turn *t) {
     struct kl_live_observer *o = KL_CONTAINER_OF(t, struct kl_live_observer, turn);
     if (is_active(o) && o->rc == KL_E_STALE_PLAN) {
         kl_live__sub_end(o->source, "SCHEMA_CHANGED", KL_S("the table was altered"));
-    } else if (is_active(o) && o->rc != KL_OK) {
+    } else if (is_active(o) && o->rc == KL_E_TIMEOUT) {
+        kl_live__sub_end(o->source, kl_live__error_code(o->rc), KL_S("timed out testing the policies of changed rows"));
+    } else if (is_active(o) && o->rc != KL_OK && o->rc != KL_E_AGAIN) {
         kl_live__sub_end(o->source, kl_live__error_code(o->rc), KL_S("a policy or the filter failed on a changed row"));
     }
-    for (size_t i = 0; is_active(o) && i < o->tested.n; i++) {
-        if (o->tested.at[i].text != NULL) {
-            report(o, o->tested.at[i].text);
-        }
+    for (size_t i = 0; is_active(o) && i < o->visible.n; i++) {
+        report(o, o->visible.at[i].frame);
     }
 
-    clear_events(&o->tested);
+    kl_live__frames_deinit(&o->visible);
+    o->visible = (struct kl_live__frames){0};
     kl_live__query_free(o->filter);
     kl_live__query_free(o->policies);
     advance(o);
@@ -245,15 +323,14 @@ void kl_live__observer_attach(struct kl_live__sub *s) {
 
 void kl_live__observer_deliver(struct kl_live__sub *s, const struct kl_live__event *e) {
     struct kl_live_observer *o = s->observer;
-    if (e->kind == KL_LIVE__LOST || o->waiting.bytes > WAITING_BYTES_MAX) {
+    if (e->kind == KL_LIVE__LOST || o->waiting.bytes > WAITING_BYTES_MAX || o->waiting.n >= WAITING_EVENTS_MAX) {
         kl_live__sub_end(s, "SUBSCRIPTION_FAILED", KL_S("too many rows have changed at once"));
     } else if (o->source == s && !o->has_turn && e->undecided == NULL) {
         report(o, e->text);
     } else if (o->source == s) {
         KL_GROW(o->waiting.at, o->waiting.cap, o->waiting.n + 1);
         o->waiting.at[o->waiting.n++] = *e;
-        o->waiting.bytes += sizeof(*e) + kl_frame_json(e->text).len;
-        o->waiting.bytes += e->undecided != NULL ? e->undecided->bytes : 0;
+        o->waiting.bytes += e->text != NULL ? kl_frame_json(e->text).len : 0;
         kl_live__event_retain(e);
         if (!o->has_turn) {
             advance(o);

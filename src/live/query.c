@@ -193,7 +193,8 @@ uint32_t kl_live__query_hash(const struct kl_live__query *q) {
 bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__query *b) {
     if (a->plan != b->plan || a->n_vals != b->n_vals || a->has_viewers != b->has_viewers ||
         a->sends_deltas != b->sends_deltas || a->by_agent != b->by_agent || a->operations != b->operations ||
-        a->omits_policies != b->omits_policies || !kl_slice_eq(query_delegate(a), query_delegate(b))) {
+        a->omits_policies != b->omits_policies || a->is_unindexed != b->is_unindexed ||
+        !kl_slice_eq(query_delegate(a), query_delegate(b))) {
         return false;
     }
     if (!a->has_viewers && (!kl_slice_eq(kl_live__query_user(a), kl_live__query_user(b)) ||
@@ -268,15 +269,16 @@ void kl_live__evaluation_init(
 void kl_live__query_scan_range(const struct kl_live__query *q, struct kl_arena *arena, struct kl_range_values *ret) {
     struct kl_live__evaluation x;
     kl_live__evaluation_init(&x, q, NULL, arena);
-    if (kl_sql_eval_range(&q->plan->live->range, q->plan->table, &x.ev, ret, NULL) != KL_OK) {
+    if (kl_sql_eval_range(kl_live__query_range(q, NULL), q->plan->table, &x.ev, ret, NULL) != KL_OK) {
         *ret = (struct kl_range_values){.col = -1};
     }
 }
 
 const struct kl_predicate_range *kl_live__query_range(
     const struct kl_live__query *q, const struct kl_subquery *subquery) {
+    static const struct kl_predicate_range all = {.col = -1};
     if (subquery == NULL) {
-        return &q->plan->live->range;
+        return q->is_unindexed ? &all : &q->plan->live->range;
     }
     const struct kl_predicate_range *own = &subquery->range;
     bool names_user = own->n_in == 1 && own->in[0]->flags & KL_EXPR_STATEMENT;

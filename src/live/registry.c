@@ -141,7 +141,7 @@ bool kl_live__wants_each(void *ctx, uint32_t table_id, uint16_t shard, struct kl
     }
     kl__matcher_drain(&l->engine->writers[kl_engine_writer_of(l->engine, shard)]);
     const struct kl_live__partition *p = kl_live__registry_partition(kl_live__registry_of(l, shard), table_id, user);
-    return p != NULL && p->n_listeners > FEW_LISTENERS;
+    return p != NULL && (p->n_observers > 0 || p->n_listeners > FEW_LISTENERS);
 }
 
 /* Counts one more registered query for a partition and returns the partition, which is created if necessary. */
@@ -341,6 +341,7 @@ void kl_live__registry_add_key(
 }
 
 static void leave_partition(struct kl_live__registry *r, struct kl_live__group *g) {
+    g->part->n_observers -= g->subquery == 0 && g->query->operations != 0;
     remove_listener(r, g->part);
     g->part = NULL;
 }
@@ -351,6 +352,7 @@ struct kl_live__group *kl_live__registry_add(struct kl_live__registry *r, struct
         return g;
     }
     g->part = add_listener(r, plan->table->id, kl_live__query_owner(g->query));
+    g->part->n_observers += g->query->operations != 0;
     struct kl_live__group *same = index_group(r, g);
     if (same != g) {
         leave_partition(r, g);

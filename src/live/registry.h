@@ -31,6 +31,7 @@ struct kl_live__partition {
     struct kl_live__map_link link; /* entry in registry->parts */
     uint32_t table_id;
     uint32_t n_listeners; /* number of subscription groups and re-run queries registered here */
+    uint32_t n_observers; /* number of those groups that consist of observers */
     int64_t last_seq;     /* _seq of the partition's latest change */
     /* subscription groups whose filters constrain no column; each has an interval that contains every value */
     struct kl_intervals unconstrained;
@@ -82,7 +83,13 @@ struct kl_live__registry {
         struct kl_frame *event;
     } encoded[4];
     size_t n_encoded;
-    struct kl_live__change *undecided; /* its copy for observers, or NULL; a counted reference */
+    /* The commit that is being matched; see commit_copy.h. */
+    struct kl_live__matched_commit {
+        const struct kl_change *changes;
+        size_t n;
+        size_t copy_bytes;            /* 0 until it is needed */
+        struct kl_live__commit *copy; /* a counted reference, or NULL */
+    } commit;
 };
 /* Initializes a registry, which must be zeroed. */
 void kl_live__registry_init(struct kl_live__registry *r, struct kl_live *l);

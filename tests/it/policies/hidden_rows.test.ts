@@ -1,13 +1,15 @@
-// Tests that servers that differ only in hidden rows return the same unsorted rows and the same errors to a user, and
-// that the usual queries of a chat still read few rows.
+// Tests that servers that differ only in hidden rows return the same unsorted rows, errors and channel messages to a
+// user, and that the usual queries of a chat still read few rows.
 //
 // KL_IT_SEED reproduces a run, and KL_IT_SCALE multiplies the number of statements.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { chatRows, chatSchema, ChatStatements } from '../lib/chat_statements.js';
 import { flushAll } from '../lib/cold.js';
-import { type Random, scaled, seeded } from '../lib/random.js';
+import { eventually, type Random, scaled, seeded } from '../lib/random.js';
+import { openSocket } from '../lib/realtime.js';
 import { Server } from '../lib/server.js';
+import { supabaseConfig } from '../lib/supabase.js';
 import * as pg from '../lib/wire.js';
 
 // The visible posts have even ids, and each index orders them differently.
@@ -208,5 +210,77 @@ test('a deterministic scan omits no matching row', async () => {
     const query = (test: string) => `SELECT id FROM team.posts p WHERE ${test} ORDER BY ${order}`;
     const expected = await users[0].rows(query(`(${where}) IS TRUE`));
     assert.equal(String(await r.pick(users).rows(query(where))), String(expected), query(where));
+  }
+});
+
+// Each policy shows a user's own rows. The writer thread can test only the first two.
+const channelPolicies = {
+  plain: 'owner = current_user_id()',
+  member: 'owner IN (SELECT name FROM public.people WHERE name = current_user_id())',
+  clock: "owner = current_user_id() AND now() > '2020-01-01'",
+  interpreted: 'public.owns(owner)',
+};
+const channelFilters = [undefined, 'body=like.*merger*', 'body=like.*holiday*', 'body=gte.m', 'owner=in.(ann,ben)'];
+
+/** Returns the messages of each of Ann's channels, on a new server on which Ben writes `hidden` between her rows. */
+async function channelMessages(hidden: (table: string) => string[]): Promise<Record<string, string[]>> {
+  const server = await Server.start({ config: supabaseConfig });
+  try {
+    const root = server.root();
+    const access_token = (await server.createUser('ann')).token;
+    const socket = await openSocket(server);
+    await root.all(`CREATE SHARED TABLE public.people (name TEXT PRIMARY KEY); INSERT INTO public.people VALUES ('ann');
+      CREATE FUNCTION public.owns(name TEXT) RETURNS boolean LANGUAGE plpgsql STABLE AS
+        'BEGIN FOR i IN 1..1 LOOP RETURN name = current_user_id(); END LOOP; END'`);
+
+    const result: Record<string, string[]> = {};
+    for (const [table, policy] of Object.entries(channelPolicies)) {
+      await root.all(`CREATE SHARED TABLE public.${table} (id INT PRIMARY KEY, owner TEXT, body TEXT);
+        CREATE POLICY own ON public.${table} USING (${policy})`);
+      for (const filter of channelFilters) {
+        const config = { postgres_changes: [{ event: '*', schema: 'public', table, filter }] };
+        const reply = await socket.find('ref', socket.send('phx_join', { access_token, config }, `${table} ${filter}`));
+        assert.equal(reply.status, 'ok', JSON.stringify(reply));
+      }
+
+      // Ann's rows precede and follow the hidden ones in each transaction.
+      for (const [i, sql] of hidden(`public.${table}`).entries()) {
+        await root.all(`BEGIN; INSERT INTO public.${table} VALUES (${-10 - i}, 'ann', 'merger'); ${sql};
+          UPDATE public.${table} SET id = id - 10, body = 'holiday' WHERE id = ${-10 - i};
+          UPDATE public.${table} SET id = id - 10 WHERE id = ${-19 - i};
+          DELETE FROM public.${table} WHERE id = ${-28 - i}; COMMIT`);
+      }
+      await root.ok(`INSERT INTO public.${table} VALUES (0, 'ann', 'merger holiday, the end')`);
+    }
+
+    await eventually(() => {
+      const last = socket.messages.filter((m) => m.event === 'phx_error' || m.payload.data?.record?.id === 0);
+      assert.equal(last.length, Object.keys(channelPolicies).length * channelFilters.length);
+    });
+    for (const m of socket.messages) {
+      (result[m.topic] ??= []).push(JSON.stringify(m, (key, value) => (key === 'commit_timestamp' ? '' : value)));
+    }
+    socket.ws.close();
+    return result;
+  } finally {
+    await server.stop();
+  }
+}
+
+test('hidden rows do not affect the messages of channels', async () => {
+  const hidden = (table: string) => [
+    `INSERT INTO ${table} SELECT n, 'ben', 'merger' || repeat('x', 100000) FROM generate_series(1, 50) n`,
+    `INSERT INTO ${table} SELECT n, 'ben', 'merger' FROM generate_series(100, 30000) n`,
+    `UPDATE ${table} SET body = 'merger!' WHERE id BETWEEN 1 AND 2000`,
+    `DELETE FROM ${table} WHERE id BETWEEN 1 AND 2000`,
+  ];
+  const [without, withHidden] = await Promise.all([
+    channelMessages((table) => hidden(table).map(() => 'SELECT 1')),
+    channelMessages(hidden),
+  ]);
+  assert.deepEqual(withHidden, without);
+  for (const table of Object.keys(channelPolicies)) {
+    const types = without[`realtime:${table} undefined`].map((text) => JSON.parse(text).payload.data?.type);
+    assert.deepEqual(new Set(types), new Set([undefined, 'INSERT', 'UPDATE', 'DELETE']));
   }
 });
