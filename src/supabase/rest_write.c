@@ -236,6 +236,12 @@ enum kl_rc kl_rest__translate_write(struct kl_rest__translator *t) {
     r->is_unpaged = true;
     r->has_body = t->returns_rows;
 
+    /* The order may be unused, but order=eq.asc must fail, because it is a filter on a column named "order". */
+    for (const struct kl_rest__order *o = t->root.order; o != NULL; o = o->next) {
+        const struct kl_column *c;
+        KL_TRY(o->embedded.len > 0 ? KL_OK : kl_rest__need_column(&t->root, o->field.name, &c, t->err));
+    }
+
     bool is_list = r->method != KL_REST_DELETE && kl_json_kind(body) == KL_JSON_ARRAY;
     int64_t n_rows = is_list ? kl_json_length(body) : 1;
     struct row row = {0};

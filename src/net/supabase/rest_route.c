@@ -34,7 +34,7 @@ static enum kl_rc decode(struct kl_net__request *r, struct kl_slice text, struct
     return KL_OK;
 }
 
-/* Splits and decodes the query string. */
+/* Splits and decodes the query string. It omits the API key, but not a filter or an argument named `apikey`. */
 static enum kl_rc read_params(struct kl_net__request *r, struct kl_rest_request *ret, struct kl_err *err) {
     size_t n = 1;
     for (size_t i = 0; i < r->query.len; i++) {
@@ -52,10 +52,12 @@ static enum kl_rc read_params(struct kl_net__request *r, struct kl_rest_request 
     for (struct kl_slice rest = r->query; rest.len > 0;) {
         struct kl_slice value = kl_rest_take_part(&rest, '&');
         const struct kl_slice name = kl_rest_take_part(&value, '=');
-        if (name.len + value.len > 0 && !kl_slice_eq_str(name, "apikey")) {
-            KL_TRY(decode(r, name, &params[ret->n_params].name, err));
-            KL_TRY(decode(r, value, &params[ret->n_params++].value, err));
-        }
+        struct kl_rest_param *p = &params[ret->n_params];
+        KL_TRY(decode(r, name, &p->name, err));
+        KL_TRY(decode(r, value, &p->value, err));
+        bool is_key =
+            kl_slice_eq_str(p->name, "apikey") && kl_net__supabase_key(r->loop->net, p->value) != KL_NET__NO_KEY;
+        ret->n_params += name.len + value.len > 0 && !is_key;
     }
     return KL_OK;
 }

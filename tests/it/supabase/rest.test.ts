@@ -67,6 +67,27 @@ test('the bearer token determines the caller, and never falls back to the key', 
   await adaSql.fail('SELECT 1', 'PERMISSION_DENIED', /supabase\.user_sql/);
 });
 
+test('a filter on a column with the name of a parameter is applied or rejected', async () => {
+  const names = ['apikey', 'select', 'order', 'limit', 'offset', 'columns', 'on_conflict', 'and', 'or', 'not'];
+  await define('reserved', `id INT PRIMARY KEY, ${names.map((name) => `"${name}" TEXT DEFAULT 'k'`)}`);
+  await root.ok('INSERT INTO reserved (id) VALUES (1)');
+  for (const name of names) {
+    for (const filter of ['eq.wrong', 'eq.asc', 'eq.1', 'is.null', 'in.(a,b)', 'not.eq.k', 'like.x*', 'fts(english).x']) {
+      for (const method of ['GET', 'PATCH', 'DELETE']) {
+        const path = `reserved?id=gt.0&${name}=${filter}`;
+        const [status, body] = await send(path, {}, method, method === 'PATCH' ? '{"id": 2}' : undefined);
+        assert.ok(status === 400 || ['', '[]'].includes(body), `${method} ${path}: ${status} ${body}`);
+        assert.deepEqual(await root.rows('SELECT id FROM reserved'), [[1]], `${method} ${path}`);
+      }
+    }
+  }
+
+  // The key can also be in the URL.
+  const path = `reserved?select=id&apikey=${publishableKey}`;
+  assert.deepEqual(await send(`${path}&apikey=eq.k`), [200, '[{"id":1}]']);
+  assert.equal(await (await fetch(`${server.url}/rest/v1/${path}&apikey=eq.wrong`)).text(), '[]');
+});
+
 test('users have their partitions, and keys have none', async () => {
   await root.all(`
     CREATE USER TABLE notes (id INT PRIMARY KEY, body TEXT);
