@@ -166,10 +166,14 @@ static void open_address(
     struct kl_net__request *r, bool (*read)(struct kl_net__request *r, struct kl_file_address *a)) {
     struct kl_net__file_response response = {0};
     struct kl_err err = {0};
-    if (read(r, &response.address)) {
+    enum kl_rc rc = read(r, &response.address) ? KL_OK : kl_fail(&err, KL_E_INVALID_INPUT, "Invalid file path");
+    if (rc == KL_OK && response.address.session != NULL) {
+        rc = kl_net__check_exposed(r, response.address.ns, &err);
+    }
+    if (rc == KL_OK) {
         kl_net__send_file(r, &response);
     } else {
-        kl_net__respond_failure(r, kl_fail(&err, KL_E_INVALID_INPUT, "Invalid file path"), &err);
+        kl_net__respond_failure(r, rc, &err);
     }
 }
 

@@ -85,6 +85,11 @@ void kl_net__auth_authorize(struct kl_net__request *r);
 /* Handles POST /v1/api/auth/exchange: exchanges a provider's authorization code for tokens of this server. */
 void kl_net__auth_exchange(struct kl_net__request *r);
 
+/* ==== exposed_schemas.c ==== */
+/* Fails unless the caller of a native endpoint may name a table of this namespace in a URL. With the Supabase API, a
+ * user who cannot send SQL is restricted to supabase.schemas. The error is the same if the namespace does not exist. */
+enum kl_rc kl_net__check_exposed(struct kl_net__request *r, struct kl_slice ns, struct kl_err *err);
+
 /* ==== other endpoints ==== */
 void kl_net__health(struct kl_net__request *r); /* Handles GET /health (health.c). */
 /* Handles GET /health/live, the liveness probe, which always succeeds. */

@@ -339,8 +339,13 @@ void kl_net__auth_metadata(struct kl_net__request *r) {
 }
 
 static void delete_account(struct kl_net__request *r) {
+    const struct kl_net_supabase *supabase = &r->loop->net->options.supabase;
     struct kl_msg_delete_account_request m;
-    if (read_body(r, kl_msg_shape_delete_account_request(), &m)) {
+    if (supabase->enabled && !supabase->self_deletion) { /* schemas for Supabase assume that only a backend can */
+        kl_net__respond_error(r, 403, "forbidden",
+            "users cannot delete their accounts while the Supabase API is enabled, unless supabase.self_deletion is "
+            "set");
+    } else if (read_body(r, kl_msg_shape_delete_account_request(), &m)) {
         begin_change(r, m.password, &(struct account_change){.deletes = true});
     }
 }

@@ -39,6 +39,12 @@ static enum kl_rc select_user(struct kl_net__request *r, struct kl_err *err) {
     return kl_agent_reject(&r->session, "reading another user's stream", err);
 }
 
+/* Returns the namespace in a path of the form <prefix>/<namespace>.<table>/... */
+static struct kl_slice namespace_of(const char *path) {
+    const char *name = strchr(path, '/') + 1;
+    return kl_slice(name, strcspn(name, "./"));
+}
+
 /* Validates the URL of an authenticated request, and starts the read or the write. */
 static void run_method(struct kl_net__request *r) {
     struct kl_err *err = &r->exec.err;
@@ -51,7 +57,11 @@ static void run_method(struct kl_net__request *r) {
     if (rc == KL_OK) {
         rc = select_user(r, err);
     }
-    if (rc == KL_OK && kl_slice_starts_with(kl_slice_str(r->stream->path), KL_S(KL_DURABLE_DOCUMENTS))) {
+    bool is_document = rc == KL_OK && kl_slice_starts_with(kl_slice_str(r->stream->path), KL_S(KL_DURABLE_DOCUMENTS));
+    if (is_document || (rc == KL_OK && kl_durable_is_into(r->stream->path))) {
+        rc = kl_net__check_exposed(r, namespace_of(r->stream->path), err);
+    }
+    if (rc == KL_OK && is_document) {
         rc = kl_net__document_new(r, err);
     }
 

@@ -12,7 +12,7 @@ import { authConfig, deployments, fails, lastLink, newPassword, ok, password } f
 import { describe, slowIf, test } from '../lib/test.js';
 
 const [api, site] = ['https://db.example.org', 'https://example.org/home'];
-const config = { ...authConfig, 'supabase.url': api, 'supabase.redirect_urls': [site, 'myapp://login'] };
+const config = { ...authConfig, 'supabase.self_deletion': true, 'supabase.url': api, 'supabase.redirect_urls': [site, 'myapp://login'] };
 
 /** Returns the client of a web server, which uses PKCE and keeps its state in cookies. */
 function withCookies(server: Server, jar = new Map<string, string>()) {

@@ -72,7 +72,16 @@ test('a filter on a column with the name of a parameter is applied or rejected',
   await define('reserved', `id INT PRIMARY KEY, ${names.map((name) => `"${name}" TEXT DEFAULT 'k'`)}`);
   await root.ok('INSERT INTO reserved (id) VALUES (1)');
   for (const name of names) {
-    for (const filter of ['eq.wrong', 'eq.asc', 'eq.1', 'is.null', 'in.(a,b)', 'not.eq.k', 'like.x*', 'fts(english).x']) {
+    for (const filter of [
+      'eq.wrong',
+      'eq.asc',
+      'eq.1',
+      'is.null',
+      'in.(a,b)',
+      'not.eq.k',
+      'like.x*',
+      'fts(english).x',
+    ]) {
       for (const method of ['GET', 'PATCH', 'DELETE']) {
         const path = `reserved?id=gt.0&${name}=${filter}`;
         const [status, body] = await send(path, {}, method, method === 'PATCH' ? '{"id": 2}' : undefined);
@@ -86,6 +95,37 @@ test('a filter on a column with the name of a parameter is applied or rejected',
   const path = `reserved?select=id&apikey=${publishableKey}`;
   assert.deepEqual(await send(`${path}&apikey=eq.k`), [200, '[{"id":1}]']);
   assert.equal(await (await fetch(`${server.url}/rest/v1/${path}&apikey=eq.wrong`)).text(), '[]');
+});
+
+/** Sends a request to a native endpoint, and returns its status and its body without the duration. */
+async function sendNative(user: Client, method: string, path: string, body?: object): Promise<[number, string]> {
+  const headers = { authorization: `Bearer ${user.token}`, 'content-type': body ? 'application/json' : 'text/plain' };
+  const response = await fetch(server.url + path, { method, headers, body: JSON.stringify(body) });
+  return [response.status, (await response.text()).replace(/"took":[\d.]+,/, '')];
+}
+const deleteAccount = (user: Client) => sendNative(user, 'POST', '/v1/api/auth/delete', { password: 'Long-Enough-7!' });
+
+test('native endpoints neither delete an account nor reveal a schema that is not exposed', async () => {
+  assert.match(String(await deleteAccount(adaSql)), /^403,.*supabase\.self_deletion/);
+
+  await root.ok('CREATE NAMESPACE billing');
+  for (const table of ['billing.pages', 'pages']) {
+    await define(table, 'id INT PRIMARY KEY, body TEXT, doc DOCUMENT, file FILE');
+    await root.ok(`INSERT INTO ${table} (id) VALUES (1)`);
+  }
+  for (const [method, path] of [
+    ['PUT', '/v1/streams/into/$.pages/body/1'],
+    ['PUT', '/v1/streams/into/$.pages/missing/1'],
+    ['GET', '/v1/streams/into/$.pages/body/1?writer=ben'],
+    ['PUT', '/v1/streams/_documents/$.pages/doc/1'],
+    ['GET', '/v1/streams/_documents/$.pages/doc/1'],
+    ['GET', '/v1/files/$/pages/f0001/1'],
+  ]) {
+    const request = (schema: string, user = adaSql) => sendNative(user, method, path.replace('$', schema));
+    assert.match(String(await request('billing')), /^403,.*supabase\.schemas/, path);
+    assert.deepEqual(await request('billing'), await request('missing'), path);
+    assert.doesNotMatch(String([await request('public'), await request('billing', root)]), /supabase\.schemas/, path);
+  }
 });
 
 test('users have their partitions, and keys have none', async () => {
@@ -460,10 +500,16 @@ test('a preflight allows every requested header', async () => {
 });
 
 test('settings disable visitors and the API, and allow SQL', { singleGroup: 'server internals' }, async () => {
-  server.configure({ ...config, 'supabase.public_access': false, 'supabase.user_sql': true });
+  server.configure({
+    ...config,
+    'supabase.public_access': false,
+    'supabase.user_sql': true,
+    'supabase.self_deletion': true,
+  });
   await server.restart();
   assert.deepEqual(await send('rooms'), [401, '42501']);
   await adaSql.ok('SELECT 1');
+  assert.equal((await deleteAccount(await server.createUser('leaver')))[0], 200);
   server.configure({ ...config, 'supabase.enabled': false });
   await server.restart();
   assert.equal((await send('rooms', { apikey: secretKey }))[0], 404);
