@@ -10,6 +10,10 @@ struct kl_mail_details {
     struct kl_slice challenge; /* the PKCE challenge of a link; may be empty */
     struct kl_slice session;   /* the id of the session that has requested a link; may be empty */
 };
+/* Works like kl_mail_token_put. `flow` encodes whatever decides if the requesting client can use the email, such as its
+ * PKCE challenge. Unless it is empty, only a recent email for the same flow causes KL_E_RATE_LIMIT. */
+enum kl_rc kl_mail_token_put_for_flow(struct kl_batch *b, const struct kl_mail_token *t, struct kl_slice flow,
+    struct kl_arena *arena, struct kl_buf *out, struct kl_err *err);
 /* Adds details to the token that kl_mail_token_put has just returned. */
 enum kl_rc kl_mail_token_add_details(struct kl_batch *b, enum kl_mail_purpose purpose, struct kl_slice token,
     const struct kl_mail_details *details, struct kl_arena *arena, struct kl_err *err);

@@ -15,6 +15,10 @@
  *
  *   's' | u8 slot below ANONYMOUS_MAILS                the latest email that has used this slot
  *
+ * If links are enabled, a recovery request also writes it under a key for its flow (kl_mail_token_put_for_flow):
+ *
+ *   'f' | first 16 bytes of SHA-256 of the flow        the latest email that the requesting client can use
+ *
  * If links are enabled, the purpose KL_MAIL_CONFIRM has one more key, whose value has no secret or password:
  *
  *   'c'                                                the claim on the address (kl_address_claim)
@@ -206,19 +210,34 @@ static enum kl_rc merge_request(struct kl_batch *b, const struct kl_auth__key *k
 
 enum kl_rc kl_mail_token_put(
     struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err) {
+    return kl_mail_token_put_for_flow(b, t, KL_SLICE_NONE, arena, out, err);
+}
+
+enum kl_rc kl_mail_token_put_for_flow(struct kl_batch *b, const struct kl_mail_token *t, struct kl_slice flow,
+    struct kl_arena *arena, struct kl_buf *out, struct kl_err *err) {
     const struct kl_auth__key key = request_key(t);
     struct kl_mail_token request = *t;
     struct kl_mail_details pending = {0};
     KL_TRY(merge_request(b, &key, &request, arena, &pending, err));
-    KL_TRY(check_pause(b, &key, t->sent_us, arena, err));
+
     unsigned char secret[SECRET_BYTES], hash[SHA256_DIGEST_LENGTH];
+    SHA256((const unsigned char *)flow.ptr, flow.len, hash);
+    const struct kl_auth__key flow_key = with_suffix(address_key_of(t), 'f', hash);
+    enum kl_rc rc = check_pause(b, &key, t->sent_us, arena, err);
+    if (rc == KL_E_RATE_LIMIT && flow.len > 0) {
+        rc = check_pause(b, &flow_key, t->sent_us, arena, err);
+    }
+    KL_TRY(rc);
+
     struct kl_buf record = {0};
     kl_random_bytes(secret, sizeof(secret));
     SHA256(secret, sizeof(secret), hash);
     encode_token(&request, hash, &record);
-    enum kl_rc rc = KL_OK;
     const struct kl_auth__key token_key = with_suffix(address_key_of(t), 't', hash);
     kl_batch_put(b, KL_CF_META, kl_auth__key_view(&token_key), kl_buf_view(&record));
+    if (flow.len > 0) {
+        kl_batch_put(b, KL_CF_META, kl_auth__key_view(&flow_key), kl_buf_view(&record));
+    }
     if (t->user_exists) {
         rc = claim_slot(b, t, kl_buf_view(&record), arena, err);
     }

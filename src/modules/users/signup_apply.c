@@ -69,7 +69,14 @@ static enum kl_rc send_mail(
         KL_TRY(kl_address_claim_add(s->batch, t, details.metadata, &w->scratch, &x->change.cmd.err));
     }
 
-    enum kl_rc rc = kl_mail_token_put(s->batch, t, &w->scratch, &token, &x->change.cmd.err);
+    /* A stranger's link may be useless to the owner, so it must not suppress the owner's recovery. */
+    kl_auto_buf flow = {0};
+    if (x->op->kind == KL_SIGNUP_RECOVER && kl_tokens_supabase_url(w->engine->options.tokens) != NULL) {
+        kl_buf_lstr(&flow, details.challenge);
+        kl_buf_lstr(&flow, x->op->link.redirect_to);
+    }
+    enum kl_rc rc =
+        kl_mail_token_put_for_flow(s->batch, t, kl_buf_view(&flow), &w->scratch, &token, &x->change.cmd.err);
     if (rc == KL_OK && t->user.len > 0 && (details.metadata.len > 0 || details.is_link)) {
         rc = kl_mail_token_add_details(
             s->batch, t->purpose, kl_buf_view(&token), &details, &w->scratch, &x->change.cmd.err);

@@ -12,7 +12,12 @@ import { authConfig, deployments, fails, lastLink, newPassword, ok, password } f
 import { describe, slowIf, test } from '../lib/test.js';
 
 const [api, site] = ['https://db.example.org', 'https://example.org/home'];
-const config = { ...authConfig, 'supabase.self_deletion': true, 'supabase.url': api, 'supabase.redirect_urls': [site, 'myapp://login'] };
+const config = {
+  ...authConfig,
+  'supabase.self_deletion': true,
+  'supabase.url': api,
+  'supabase.redirect_urls': [site, 'myapp://login'],
+};
 
 /** Returns the client of a web server, which uses PKCE and keeps its state in cookies. */
 function withCookies(server: Server, jar = new Map<string, string>()) {
@@ -111,6 +116,27 @@ for (const [name, start] of Object.entries(deployments)) {
         (await mailsTo(server, email)).map((mail) => mail.type),
         ['confirm', 'reset', 'exists'],
       );
+    });
+
+    test("a stranger's requests do not suppress the owner's recovery link", async () => {
+      const email = 'owner@example.org';
+      const { auth } = connect(server);
+      await ok(auth.signUp({ email, password }));
+      await openMail(server, email);
+
+      await ok(withCookies(server).resetPasswordForEmail(email));
+      await ok(auth.resetPasswordForEmail(email, { redirectTo: 'myapp://login' }));
+      await authOk(server, 'recover', { email });
+      const owner = withCookies(server);
+      await ok(owner.resetPasswordForEmail(email));
+      const link = await lastLink(server, email);
+
+      // Only a request that an earlier email already serves is dropped.
+      await ok(auth.resetPasswordForEmail(email));
+      await ok(auth.resetPasswordForEmail(email));
+      await authOk(server, 'recover', { email });
+      assert.equal((await mailsTo(server, email)).filter((mail) => mail.type === 'reset').length, 5);
+      assert.equal((await ok(owner.exchangeCodeForSession(codeOf(await open(server, link))))).user.email, email);
     });
 
     test('a token of the native API is not a link', async () => {
