@@ -250,6 +250,38 @@ test('messages are processed concurrently, but in order for each key', async () 
   }
 });
 
+test('a backlog of one key leaves the other handlers working, and only 1000 messages are held', async () => {
+  await createTopic('work.backlog');
+  const backlog = (first: number, n: number) => Array.from({ length: n }, (_, i): [number, string] => [first + i, 'a']);
+  await add(...backlog(10_000, 60), [20_000, 'b'], ...backlog(10_060, 1000));
+  const seen: number[] = [];
+  let release = () => {};
+  const released = new Promise<void>((done) => (release = done));
+  const leased = () =>
+    root.value(`SELECT sum(in_flight)::int FROM system.topic_groups WHERE topic_id = 'work.backlog'`);
+  let isFull = false;
+  await workUntil(
+    async () => {
+      if (!isFull) {
+        assert.deepEqual([seen, await leased()], [[20_000], 1000]);
+        isFull = true;
+        release();
+      }
+      assert.equal(seen.length, 1061);
+    },
+    {
+      topic: 'work.backlog',
+      concurrency: 20,
+      orderBy: (message) => message.payload.room,
+      async onChange(_, { data: { id, room } }) {
+        await (room === 'a' && released);
+        seen.push(Number(id));
+      },
+    },
+  ).finally(release);
+  assert.deepEqual(seen, [20_000, ...backlog(10_000, 1060).map(([id]) => id)]);
+});
+
 test('asUser() adds no parameter, and allows no second statement', async () => {
   await root.all("CREATE TOPIC work.strict; SELECT pg_notify('work.strict', '{}')");
   const errors: unknown[] = [];

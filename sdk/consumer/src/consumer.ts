@@ -69,6 +69,9 @@ export const consumerName = () => `${Date.now().toString(36)}-${Math.random().to
 const post = <T>(client: Client, action: string, body: object, signal?: AbortSignal) =>
   client[core].request<T>(`/v1/api/topics/${action}`, body, { signal, repeatable: client[core].servers.others > 0 });
 
+/** The length of each message's payload on the wire. */
+const payloadLengths = new WeakMap<object, number>();
+
 export async function consumeBatch<T>(
   client: Client,
   consumer: string,
@@ -90,7 +93,9 @@ export async function consumeBatch<T>(
     },
     signal,
   );
-  return { messages: messages.map((message) => readMessage<T>(group_id, message)), next_offset, has_more };
+  const decoded = messages.map((message) => readMessage<T>(group_id, message));
+  decoded.forEach((message, i) => payloadLengths.set(message, messages[i]!.payload.length));
+  return { messages: decoded, next_offset, has_more };
 }
 
 const ACKNOWLEDGED = '55000';
@@ -192,6 +197,12 @@ const AHEAD_MS = 5000;
  * the server reports.
  */
 const RENEW_MS = 300;
+/**
+ * While a handler is idle because all waiting messages have busy keys, a worker fetches more, up to these limits. One
+ * request can renew at most 1000 leases.
+ */
+const MAX_HELD = 1000;
+const MAX_WAITING_BYTES = 64 << 20;
 
 export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): ConsumerHandle<T> {
   const { batch_size = 10, auto_ack } = request;
@@ -205,6 +216,7 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
 
   async function run(handler: ConsumerHandler<T>, hooks?: { onBatchSuccess?(): void }): Promise<void> {
     let waiting: ConsumeContext<T>[] = [];
+    const keys = new WeakMap<ConsumeContext<T>, unknown>(); // the ordering key of each waiting message
     const held = new Set<ConsumeContext<T>>(); // leased messages, both waiting and in progress
     let renewal: ReturnType<typeof setTimeout> | undefined;
     let renewMs = RENEW_MS;
@@ -279,27 +291,38 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
 
     function begin(): void {
       while (!signal.aborted && busy.size < concurrency) {
-        const next = waiting.findIndex(({ message }) => !busy.has(order_by(message)));
+        const next = waiting.findIndex((context) => !busy.has(keys.get(context)));
         if (next < 0) {
           return;
         }
         const [context] = waiting.splice(next, 1);
-        const key = order_by(context!.message);
+        const key = keys.get(context!);
         busy.add(key);
         void work(context!, key);
       }
     }
 
-    while (!signal.aborted) {
+    /** Returns how many messages to fetch now: enough to refill the prefetched ones, or one for each idle handler. */
+    function countWanted(): number {
       const taken = busy.size + waiting.length;
       const maxHeld = Math.max(concurrency, Math.min(batch_size, Math.floor(concurrency * ahead)));
-      if (taken >= concurrency && taken > maxHeld / 2) {
+      if (taken < concurrency || taken <= maxHeld / 2) {
+        return maxHeld - taken;
+      }
+      const forIdle = Math.min(concurrency - busy.size, MAX_HELD - taken);
+      const countBytes = () => waiting.reduce((sum, { message }) => sum + payloadLengths.get(message)!, 0);
+      return forIdle > 0 && countBytes() < MAX_WAITING_BYTES ? forIdle : 0;
+    }
+
+    while (!signal.aborted) {
+      const nWanted = countWanted();
+      if (nWanted === 0) {
         await change();
         continue;
       }
       try {
         const timeout_seconds = Math.min(request.timeout_seconds || 20, 20);
-        const wanted = { ...request, batch_size: maxHeld - taken, timeout_seconds };
+        const wanted = { ...request, batch_size: nWanted, timeout_seconds };
         const { messages } = await consumeBatch<T>(client, consumer, wanted, signal);
         hooks?.onBatchSuccess?.();
         for (const message of messages) {
@@ -309,6 +332,9 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
         }
         if (renewal === undefined) {
           planRenewal();
+        }
+        for (const context of waiting.slice(waiting.length - messages.length)) {
+          keys.set(context, order_by(context.message));
         }
         begin();
       } catch (error) {

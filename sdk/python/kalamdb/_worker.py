@@ -24,6 +24,7 @@ from ._values import Json, Model, decode, decoders, to_model
 
 _POLL_SECONDS = 20
 _MAX_HELD = 1000  # the server's limit for one request
+_MAX_HELD_BYTES = 64 << 20  # limits the search for messages whose keys are not busy
 _PREFETCH_SECONDS = 5  # A worker holds no more than it can process in this time, so that others are not left idle.
 _FIRST_RENEWAL_SECONDS = 0.3  # shorter than any lease
 _ACKNOWLEDGED = "55000"
@@ -217,20 +218,28 @@ class Worker(Generic[Model]):
                     task.cancel()
                 await asyncio.gather(fetching, renewing, *self._tasks, return_exceptions=True)
 
+    def _count_wanted(self) -> int:
+        """Returns how many messages to fetch now: enough to refill the prefetched ones, or one per idle handler."""
+        held = len(self._held)
+        if held < self._concurrency or held <= self._capacity / 2:
+            return self._capacity - held
+        for_idle = min(self._concurrency - len(self._last_of_key), _MAX_HELD - held)
+        if for_idle <= 0 or sum(len(job._message["payload"]) for job in self._held.values()) >= _MAX_HELD_BYTES:
+            return 0
+        return for_idle
+
     async def _fetch(self) -> None:
         has_worked = False
         failures = 0
         while True:
-            held = len(self._held)
-            if held >= self._concurrency and held > self._capacity / 2:
+            await asyncio.sleep(0)  # lets new tasks register their keys
+            if not (wanted := self._count_wanted()):
                 self._progress.clear()
                 await self._progress.wait()
                 continue
             try:
                 wait = _POLL_SECONDS if has_worked else 0
-                batch = await self._post(
-                    "consume", start=self._start, limit=self._capacity - held, timeout_seconds=wait
-                )
+                batch = await self._post("consume", start=self._start, limit=wanted, timeout_seconds=wait)
             except Exception as error:  # The application's token function can raise anything.
                 if not has_worked and not (isinstance(error, KalamError) and error.retryable):
                     raise

@@ -56,6 +56,22 @@ async def test_keys_stay_in_order_through_retries(db: AsyncKalam, topic: str) ->
     assert sorted(done, key=lambda n: n % 3) == sorted(range(30), key=lambda n: n % 3)
 
 
+async def test_a_backlog_of_one_key_does_not_delay_others(db: AsyncKalam, topic: str) -> None:
+    for n in range(61):
+        await db.publish(topic, n, key="backlog" if n < 60 else "other")
+    done: list[int] = []
+
+    @db.worker(topic, group="g", model=int, start="earliest", concurrency=4)
+    async def handle(job: AsyncJob[int]) -> None:
+        if job.row == 0:
+            await eventually(lambda: done == [60])
+        done.append(job.row)
+
+    async with running(db):
+        await eventually(lambda: len(done) == 61)
+    assert done == [60, *range(60)]
+
+
 async def test_a_bad_message_is_released_with_its_reason(db: AsyncKalam, admin: Kalam, topic: str) -> None:
     await db.publish(topic, "text")
     await db.publish(topic, 1)
