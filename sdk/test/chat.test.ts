@@ -156,6 +156,22 @@ test('the policies resist a hostile member, a removed member and an outsider', a
   await remove(ada, 'ben');
   assert.equal(await ben.call('team.join_room', { code }), null);
   await isOutside(ben);
+
+  // A deleted account is a member until its erasure, but no longer the admin.
+  const [{ invitation }] = await ada.sql`SELECT invitation FROM team.rooms WHERE id = ${room}`;
+  const findAdmin = (client: Client) => client.call('team.find_admin', { room_id: room });
+  assert.deepEqual([await findAdmin(ada), await findAdmin(ben)], ['ada', null]);
+  await expect(ben, '42501', "SELECT kalam_user_exists('ada')");
+  for (const client of [ben, eve]) {
+    await client.call('team.join_room', { code: invitation });
+  }
+  await ada.deleteAccount(password);
+  assert.deepEqual(await server.root().rows("SELECT kalam_user_exists(id) FROM unnest('{ada,ben,x}'::text[]) id"), [[false], [true], [false]]);
+  await remove(eve, 'ben');
+  assert.equal(await findAdmin(ben), 'ben');
+  await expect(eve, 1, `SELECT 1 FROM team.rooms WHERE id = ${room}`);
+  await remove(ben, 'eve');
+  await expect(eve, 0, `SELECT 1 FROM team.rooms WHERE id = ${room}`);
 });
 
 /** Two users chat, each on their own node if there are several. */

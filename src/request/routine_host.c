@@ -31,6 +31,8 @@
 #include "request/do_block.h"
 #include "request/backfill.h"
 
+#define USER_RECORD_BYTES ((size_t)1 << 20)
+
 #define TRIGGER_DEPTH_MAX 16
 
 struct kl__block_savepoint {
@@ -467,13 +469,32 @@ static enum kl_rc end_block(struct kl_routine_host *base, bool keeps_changes, st
     return KL_OK;
 }
 
+/* Implements kl_func_host.user_exists. It reads the account's latest state, and not the transaction's snapshot. */
+static enum kl_rc user_exists(
+    struct kl_routine_host *base, const struct kl_session *caller, struct kl_slice id, bool *ret, struct kl_err *err) {
+    if (!caller->in_definer && (caller->agent != NULL || !kl_auth_bypasses_policies(caller))) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "kalam_user_exists() requires a SECURITY DEFINER function");
+    }
+    struct kl_engine *e = KL_CONTAINER_OF(base, struct kl__routine_host, base)->txn->run->engine;
+    struct kl_user u;
+    kl_auto_arena arena;
+    kl_arena_init(&arena, USER_RECORD_BYTES);
+    enum kl_rc rc = kl_user_get(e->options.store, id, &arena, &u, err);
+    *ret = rc == KL_OK && u.deleted_us == 0;
+    if (rc == KL_E_NOT_FOUND) {
+        kl_err_clear(err);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
 void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x) {
     KL_ASSERT(x->run->ctx.routines == NULL);
-    *host = (struct kl__routine_host){.base = {.run = run_statement,
-                                          .begin_block = begin_block,
-                                          .end_block = end_block,
-                                          .set_timeout = set_timeout,
-                                          .functions = {.lock = kl__lock_advisory, .read_document = kl__read_document}},
+    *host = (struct kl__routine_host){
+        .base = {.run = run_statement,
+            .begin_block = begin_block,
+            .end_block = end_block,
+            .set_timeout = set_timeout,
+            .functions = {.lock = kl__lock_advisory, .read_document = kl__read_document, .user_exists = user_exists}},
         .txn = x,
         .reads = {.record = kl__txn_note_lookup,
             .record_search = kl__txn_note_search,

@@ -43,16 +43,22 @@ BEGIN
   RETURN team.join_room(code);
 END $$;
 
--- Any member can leave, and the earliest member can remove others. A new invitation keeps them from returning.
+-- The admin is the earliest member who still has an account. A deleted account keeps its rows until it is erased.
+CREATE FUNCTION team.find_admin(room_id BIGINT) RETURNS TEXT LANGUAGE sql SECURITY DEFINER AS $$
+  SELECT user_id FROM team.members WHERE room = room_id AND kalam_user_exists(user_id)
+    AND EXISTS (SELECT FROM team.members WHERE room = room_id AND user_id = CURRENT_USER) ORDER BY since LIMIT 1;
+$$;
+
+-- Any member can leave, and the admin can remove others. A new invitation keeps them from returning.
 CREATE FUNCTION team.remove_member(room_id BIGINT, member TEXT) RETURNS VOID LANGUAGE plpgsql SECURITY DEFINER AS $$
+DECLARE admin TEXT := team.find_admin(room_id);
 BEGIN
-  DELETE FROM team.members WHERE room = room_id AND user_id = member
-    AND CURRENT_USER IN (member, (SELECT user_id FROM team.members WHERE room = room_id ORDER BY since LIMIT 1));
+  DELETE FROM team.members WHERE room = room_id AND user_id = member AND CURRENT_USER IN (member, admin);
   IF FOUND THEN
     UPDATE team.rooms SET invitation = DEFAULT WHERE id = room_id;
   END IF;
 END $$;
-GRANT EXECUTE ON FUNCTION team.join_room, team.create_room, team.remove_member TO authenticated;
+GRANT EXECUTE ON FUNCTION team.join_room, team.create_room, team.find_admin, team.remove_member TO authenticated;
 
 -- `reply_to` has no foreign key, because a reply outlives the message that it quotes.
 CREATE TABLE team.messages (

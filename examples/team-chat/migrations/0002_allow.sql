@@ -30,6 +30,7 @@ ALLOW STATEMENT unreact AS $$
 ALLOW STATEMENT typing AS $$SELECT room, sender, typed_at, draft FROM team.typing WHERE room = $1$$;
 ALLOW STATEMENT members AS $$
   SELECT p.id, p.name FROM team.members m JOIN team.people p ON p.id = m.user_id WHERE m.room = $1 ORDER BY m.since$$;
+ALLOW STATEMENT find_admin AS $$SELECT team.find_admin($1) AS id$$;
 ALLOW STATEMENT search AS $$
   SELECT m.id, m.sent_at, p.name AS author, HIGHLIGHT(m.body) AS html
   FROM team.messages m LEFT JOIN team.people p ON p.id = m.sender

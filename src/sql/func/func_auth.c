@@ -1,6 +1,7 @@
 /* Functions that identify the caller, under the names that Supabase policies use, and functions that read or change the
  * settings of the caller's connection. */
 #include "sql/func/family.h"
+#include "sql/func/host.h"
 #include "sql/expr/caller.h"
 #include "sql/func/settings.h"
 #include "sql/expr/set_clauses.h"
@@ -19,6 +20,17 @@ enum kl_rc kl_func__auth_actor(KL_FUNC_ARGS) {
     if (caller(ev) != NULL && kl_session_delegate(ev->session).len > 0) {
         *ret = kl_val_text(ev->session->actor);
     }
+    return KL_OK;
+}
+
+enum kl_rc kl_func__user_exists(KL_FUNC_ARGS) {
+    const struct kl_func_host *host = (const struct kl_func_host *)ev->routines;
+    if (host == NULL || host->user_exists == NULL || ev->session == NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "kalam_user_exists() cannot be called in this statement");
+    }
+    bool exists = false;
+    KL_TRY(host->user_exists(ev->routines, ev->session, kl_val_slice(&args[0]), &exists, err));
+    *ret = kl_val_bool(exists);
     return KL_OK;
 }
 

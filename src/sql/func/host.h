@@ -27,6 +27,9 @@ struct kl_func_host {
     enum kl_rc (*lock)(struct kl_routine_host *host, struct kl_advisory_call *call, struct kl_err *err);
     /* Appends a part of a document to call->out, or nothing if it has no content. NULL if the host cannot do so. */
     enum kl_rc (*read_document)(struct kl_routine_host *host, struct kl_document_call *call, struct kl_err *err);
+    /* Sets *ret to whether an account exists and is not dropped, if `caller` may know. NULL if it is unsupported. */
+    enum kl_rc (*user_exists)(struct kl_routine_host *host, const struct kl_session *caller, struct kl_slice id,
+        bool *ret, struct kl_err *err);
 };
 
 struct kl_func;

@@ -1,15 +1,25 @@
 // The panels beside a room: its members with the invitation link, and the search.
-import { useState } from 'react';
+import { useEffect, useState } from 'react';
 import { client } from './client';
 import { Avatar } from './icons';
 import type { TeamPeople, TeamRooms } from './kalam';
-import { SEARCH, type SearchRow } from './queries';
+import { ADMIN, SEARCH, type SearchRow } from './queries';
 import { save } from './Unsaved';
 import { Field, Form } from './ui';
 
 export function Members({ me, room, members }: { me: TeamPeople; room: TeamRooms; members: readonly TeamPeople[] }) {
   const link = new URL(`#join=${room.invitation}`, location.href).href;
-  const [admin] = members;
+  const [admin, setAdmin] = useState<string>();
+  useEffect(() => {
+    let isCurrent = true;
+    client.sql<{ id: string }>(ADMIN, [room.id]).then(
+      ([{ id }]) => isCurrent && setAdmin(id),
+      () => isCurrent && setAdmin(members[0]?.id), // offline
+    );
+    return () => {
+      isCurrent = false;
+    };
+  }, [room.id, members]);
   function remove({ id, name }: TeamPeople) {
     if (confirm(`Remove ${name} from ${room.name}? The current invitation link will stop working.`)) {
       save(() => client.call('team.remove_member', { room_id: room.id, member: id }));
@@ -27,9 +37,9 @@ export function Members({ me, room, members }: { me: TeamPeople; room: TeamRooms
             <Avatar {...member} />
             <div>
               <b>{member.name}</b>
-              {member === admin && <small>Admin</small>}
+              {member.id === admin && <small>Admin</small>}
             </div>
-            {[admin.id, member.id].includes(me.id) && (
+            {[admin, member.id].includes(me.id) && (
               <button onClick={() => remove(member)}>{member.id === me.id ? 'Leave' : 'Remove'}</button>
             )}
           </div>

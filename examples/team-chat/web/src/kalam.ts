@@ -96,6 +96,7 @@ export interface Schema {
   'team.rooms': { row: TeamRooms; new: TeamRoomsNew };
   'team.typing': { row: TeamTyping; new: TeamTypingNew };
   'team.create_room()': { row: { result: string | null }; new: { title: string | null; } };
+  'team.find_admin()': { row: { result: string | null }; new: { room_id: string | null; } };
   'team.join_room()': { row: { result: string | null }; new: { code: string | null; } };
   'team.remove_member()': { row: { result: unknown | null }; new: { room_id: string | null; member: string | null; } };
 }

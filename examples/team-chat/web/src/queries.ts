@@ -45,6 +45,9 @@ export const TYPING = 'SELECT room, sender, typed_at, draft FROM team.typing WHE
 export const MEMBERS = `
   SELECT p.id, p.name FROM team.members m JOIN team.people p ON p.id = m.user_id WHERE m.room = $1 ORDER BY m.since`;
 
+/** This is not a live query, because the deletion of an account changes no row. */
+export const ADMIN = 'SELECT team.find_admin($1) AS id';
+
 /** `html` is escaped by the server, and has the matches in <mark> tags. */
 export type SearchRow = Pick<MessageRow, 'id' | 'sent_at' | 'author'> & { html: string };
 export const SEARCH = `
