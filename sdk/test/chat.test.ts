@@ -165,13 +165,45 @@ test('the policies resist a hostile member, a removed member and an outsider', a
   for (const client of [ben, eve]) {
     await client.call('team.join_room', { code: invitation });
   }
-  await ada.deleteAccount(password);
-  assert.deepEqual(await server.root().rows("SELECT kalam_user_exists(id) FROM unnest('{ada,ben,x}'::text[]) id"), [[false], [true], [false]]);
+  await server.root().ok("DROP USER 'ada'");
+  assert.deepEqual(await server.root().rows("SELECT kalam_user_exists(id) FROM unnest('{ada,ben,x}'::text[]) id"), [
+    [false],
+    [true],
+    [false],
+  ]);
   await remove(eve, 'ben');
   assert.equal(await findAdmin(ben), 'ben');
   await expect(eve, 1, `SELECT 1 FROM team.rooms WHERE id = ${room}`);
   await remove(ben, 'eve');
   await expect(eve, 0, `SELECT 1 FROM team.rooms WHERE id = ${room}`);
+});
+
+test("one user's questions do not occupy the assistant", async (t) => {
+  const { server, chat } = await start(t);
+  const root = server.root();
+  const model = await startModel();
+  t.after(model.stop);
+  await chat.startBackend({ OPENAI_BASE_URL: model.url, OPENAI_MODEL: 'model', OPENAI_API_KEY: 'key' });
+  const ask = (sender: string, room: string, n: number) =>
+    root.ok(`INSERT INTO team.messages (room, sender, body)
+      SELECT ${room}, '${sender}', '@assistant from ${sender}' FROM generate_series(1, ${n}) n`);
+  const busy = () => root.value("SELECT count(*)::int FROM team.messages WHERE body LIKE 'The assistant is busy%'");
+  await root.ok("INSERT INTO team.rooms (id, name) SELECT n, 'Room' FROM generate_series(0, 30) n");
+
+  // Eve has a backlog in one room, and a question in more rooms than the assistant has handlers.
+  await ask('eve', '1', 50);
+  const calls = [await model.next()];
+  await ask('eve', 'n + 1', 29);
+  calls.push(await model.next(), await model.next());
+  await eventually(async () => assert.equal(await busy(), 27));
+  await ask('ada', '0', 1);
+  calls.push(await model.next());
+  assert.match(calls[3].body.messages.at(-1)!.content, /from ada/);
+
+  calls.forEach((call) => call.end('A reply'));
+  await eventually(async () => assert.equal(await busy(), 27 + 49));
+  await ask('eve', '1', 1);
+  (await model.next()).end('A reply');
 });
 
 /** Two users chat, each on their own node if there are several. */

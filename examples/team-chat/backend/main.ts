@@ -6,6 +6,8 @@ import type { TeamMessages } from '../web/src/kalam';
 import { complete, ModelError, type Prompt } from './llm';
 
 const INSTRUCTIONS = 'You are the assistant in a team chat. Reply to the last message concisely, in plain text.';
+const MAX_WAITING = 3; // questions of one user
+const BUSY = 'The assistant is busy with your earlier questions. Ask again after its replies.';
 
 const { KALAMDB_URL: url, KALAMDB_USER, KALAMDB_PASSWORD, OPENAI_MODEL, BACKEND_PORT = 8000 } = process.env;
 if (!url || !KALAMDB_USER || !KALAMDB_PASSWORD) {
@@ -45,9 +47,34 @@ async function generate({ id, room }: TeamMessages): Promise<string> {
   return timeout.aborted ? 'The model did not finish its reply in time.' : draft;
 }
 
+/** The questions that were accepted in the last minutes, by id. `endedAt` is Infinity until the reply is complete. */
+const accepted = new Map<string, { sender: string; endedAt: number }>();
+
+/** Works like `generate`, unless the sender had too many waiting questions, which would delay the other users. */
+async function generateWithinLimit(question: TeamMessages, askedAt: number): Promise<string> {
+  const { id, sender } = question;
+  accepted.delete(id); // an earlier attempt
+  const waiting = [...accepted.values()].filter((other) => other.sender === sender && other.endedAt > askedAt);
+  if (waiting.length >= MAX_WAITING) {
+    return BUSY;
+  }
+
+  const entry = { sender, endedAt: Infinity };
+  accepted.set(id, entry);
+  try {
+    return await generate(question);
+  } finally {
+    entry.endedAt = Date.now();
+    setTimeout(() => accepted.delete(id), 600_000).unref();
+  }
+}
+
 /** Stores the reply in the transaction that acknowledges the question, so each question gets exactly one. */
 async function reply(job: RunContext, { data: question, message }: Change<TeamMessages>): Promise<void> {
-  const body = message.delivery_count > 3 ? 'The assistant could not reply.' : await generate(question);
+  const body =
+    message.delivery_count > 3
+      ? 'The assistant could not reply.'
+      : await generateWithinLimit(question, message.timestamp_ms);
   await job.once(
     (tx) => tx.sql`INSERT INTO team.messages (room, reply_to, body)
       SELECT room, id, left(${body}, 8000) FROM team.messages WHERE id = ${question.id}`,
