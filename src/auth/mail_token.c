@@ -15,9 +15,10 @@
  *
  *   's' | u8 slot below ANONYMOUS_MAILS                the latest email that has used this slot
  *
- * If links are enabled, a recovery request also writes it under a key for its flow (kl_mail_token_put_for_flow):
+ * If links are enabled, a recovery request writes up to two more keys. The value of the second has no secret.
  *
- *   'f' | first 16 bytes of SHA-256 of the flow        the latest email that the requesting client can use
+ *   'f' | first 16 bytes of SHA-256 of account, flow   the latest email of this flow (kl_mail_token_put_for_flow)
+ *   'p' | first 16 bytes of SHA-256 of the challenge   the latest request with this PKCE challenge, even if dropped
  *
  * If links are enabled, the purpose KL_MAIL_CONFIRM has one more key, whose value has no secret or password:
  *
@@ -208,6 +209,19 @@ static enum kl_rc merge_request(struct kl_batch *b, const struct kl_auth__key *k
     return KL_OK;
 }
 
+/* Works like check_pause, but ignores an email whose token has been used. */
+static enum kl_rc check_flow_pause(struct kl_batch *b, const struct kl_auth__key *key, const struct kl_mail_token *t,
+    struct kl_arena *arena, struct kl_err *err) {
+    struct kl_mail_token before;
+    struct details details;
+    enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(key), arena, &before, &details, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    const struct kl_auth__key token_key = with_suffix(address_key_of(t), 't', (const unsigned char *)details.hash.ptr);
+    return check_pause(b, &token_key, t->sent_us, arena, err);
+}
+
 enum kl_rc kl_mail_token_put(
     struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err) {
     return kl_mail_token_put_for_flow(b, t, KL_SLICE_NONE, arena, out, err);
@@ -221,11 +235,14 @@ enum kl_rc kl_mail_token_put_for_flow(struct kl_batch *b, const struct kl_mail_t
     KL_TRY(merge_request(b, &key, &request, arena, &pending, err));
 
     unsigned char secret[SECRET_BYTES], hash[SHA256_DIGEST_LENGTH];
-    SHA256((const unsigned char *)flow.ptr, flow.len, hash);
+    kl_auto_buf scoped_flow = {0};
+    kl_buf_slice(&scoped_flow, kl_auth__key_view(&key));
+    kl_buf_slice(&scoped_flow, flow);
+    SHA256((const unsigned char *)scoped_flow.data, scoped_flow.len, hash);
     const struct kl_auth__key flow_key = with_suffix(address_key_of(t), 'f', hash);
     enum kl_rc rc = check_pause(b, &key, t->sent_us, arena, err);
     if (rc == KL_E_RATE_LIMIT && flow.len > 0) {
-        rc = check_pause(b, &flow_key, t->sent_us, arena, err);
+        rc = check_flow_pause(b, &flow_key, t, arena, err);
     }
     KL_TRY(rc);
 
@@ -295,6 +312,53 @@ enum kl_rc kl_mail_token_details(struct kl_batch *b, const struct kl_mail_token 
     KL_TRY(read_token(NULL, b, kl_auth__key_view(&key), arena, &found, &details, err));
     *ret = details.mail;
     return KL_OK;
+}
+
+static struct kl_auth__key challenge_key(struct kl_auth__key address, struct kl_slice challenge) {
+    unsigned char hash[SHA256_DIGEST_LENGTH];
+    SHA256((const unsigned char *)challenge.ptr, challenge.len, hash);
+    return with_suffix(address, 'p', hash);
+}
+
+void kl_mail_challenge_add(struct kl_batch *b, const struct kl_mail_token *t, struct kl_slice challenge) {
+    /* The record must outlast a link that is sent a pause later, and that link's code. */
+    const struct kl_mail_token request = {.email = t->email,
+        .user = t->user,
+        .sent_us = t->sent_us,
+        .expires_us = t->expires_us + (KL_MAIL_PAUSE_S + KL_MAIL_CODE_LIFETIME_S) * KL_US_PER_SEC};
+    const struct kl_auth__key key = challenge_key(address_key_of(t), challenge);
+    kl_auto_buf record = {0};
+    encode_token(&request, (char[SHA256_DIGEST_LENGTH]){0}, &record);
+    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
+}
+
+/* A link's reference is u8 purpose | digest of the address | i64 sent. */
+struct kl_slice kl_mail_link_reference(const struct kl_mail_token *t, struct kl_arena *arena) {
+    const struct kl_auth__key address = address_key_of(t);
+    kl_auto_buf reference = {0};
+    kl_buf_slice(&reference, kl_slice_from(kl_auth__key_view(&address), 1));
+    kl_buf_le64(&reference, (uint64_t)t->sent_us);
+    return kl_arena_dup(arena, kl_buf_view(&reference));
+}
+
+enum kl_rc kl_mail_challenge_check(
+    struct kl_kv *s, struct kl_slice reference, struct kl_slice challenge, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_reader r;
+    kl_reader_init(&r, reference);
+    const struct kl_slice prefix = kl_read_bytes(&r, 1 + KL_AUTH_EMAIL_DIGEST);
+    int64_t sent_us = (int64_t)kl_read_le64(&r);
+    if (r.failed) {
+        return KL_E_NOT_FOUND;
+    }
+
+    struct kl_auth__key address;
+    kl_auth__key(&address, KL_META_MAIL_TOKEN, prefix);
+    const struct kl_auth__key key = challenge_key(address, challenge);
+    struct kl_mail_token request;
+    struct details details;
+    KL_TRY(read_token(s, NULL, kl_auth__key_view(&key), arena, &request, &details, err));
+    int64_t apart_us = KL_MAX(request.sent_us, sent_us) - KL_MIN(request.sent_us, sent_us);
+    return apart_us < KL_MAIL_PAUSE_S * KL_US_PER_SEC ? KL_OK : KL_E_NOT_FOUND;
 }
 
 enum kl_rc kl_pending_signup_get(struct kl_kv *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,

@@ -20,12 +20,14 @@ enum kl_signup_kind {
     KL_SIGNUP_CREATE,    /* creates a confirmed account with `email` for an administrator; `user` may choose its id */
     KL_SIGNUP_UPDATE,    /* changes any of `email`, `password` and the metadata of `user` in one commit */
     KL_SIGNUP_RESEND,    /* sends another link for the pending sign-up of `email` */
-    KL_SIGNUP_OPEN_LINK, /* uses the `token` of a link with link.purpose, and returns link.challenge */
+    KL_SIGNUP_OPEN_LINK, /* uses the `token` of a link with link.purpose, and returns its challenge and reference */
 };
 /* An email link that logs its user in without further input (ADR 089). */
 struct kl_signup_link {
     bool is_requested;                      /* the operation's emails contain such links */
     struct kl_slice redirect_to, challenge; /* either may be empty */
+    bool is_listed;                         /* `redirect_to` equals an entry of supabase.redirect_urls */
+    struct kl_slice reference;              /* from kl_mail_link_reference */
     enum kl_mail_purpose purpose;
 };
 struct kl_signup_op {

@@ -69,11 +69,16 @@ static enum kl_rc send_mail(
         KL_TRY(kl_address_claim_add(s->batch, t, details.metadata, &w->scratch, &x->change.cmd.err));
     }
 
-    /* A stranger's link may be useless to the owner, so it must not suppress the owner's recovery. */
+    /* A stranger's email may suppress the owner's only if the owner can use it. Each form of link and each listed
+     * target therefore has its own pause, and a link serves the challenges of the requests that it suppresses. */
     kl_auto_buf flow = {0};
     if (x->op->kind == KL_SIGNUP_RECOVER && kl_tokens_supabase_url(w->engine->options.tokens) != NULL) {
-        kl_buf_lstr(&flow, details.challenge);
-        kl_buf_lstr(&flow, x->op->link.redirect_to);
+        kl_buf_u8(&flow, details.is_link);
+        kl_buf_u8(&flow, details.challenge.len > 0);
+        kl_buf_slice(&flow, x->op->link.is_listed ? x->op->link.redirect_to : KL_SLICE_NONE);
+        if (details.challenge.len > 0) {
+            kl_mail_challenge_add(s->batch, t, details.challenge);
+        }
     }
     enum kl_rc rc =
         kl_mail_token_put_for_flow(s->batch, t, kl_buf_view(&flow), &w->scratch, &token, &x->change.cmd.err);
@@ -446,8 +451,9 @@ static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct 
     KL_TRY(details.is_link ? KL_OK : kl__signup_reject_token(x));
     KL_TRY(kl_pending_signup_get(NULL, s->batch, t.email, &w->scratch, &pending, err));
     x->op->link.challenge = kl_arena_dup(x->op->arena, details.challenge);
+    x->op->link.reference = kl_mail_link_reference(&t, x->op->arena);
     x->user = kl_arena_dup(x->op->arena, t.user);
-    if (x->user.ptr == NULL || x->op->link.challenge.ptr == NULL) {
+    if (x->user.ptr == NULL || x->op->link.challenge.ptr == NULL || x->op->link.reference.ptr == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
 

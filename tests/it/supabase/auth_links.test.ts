@@ -1,6 +1,6 @@
 // Tests email links, PKCE and identity providers through Supabase's unmodified clients.
 import assert from 'node:assert/strict';
-import { createHash } from 'node:crypto';
+import { createHash, randomUUID } from 'node:crypto';
 import { after, before } from 'node:test';
 import { createServerClient } from '@supabase/ssr';
 import { adjustableClock } from '../lib/clock.js';
@@ -118,25 +118,40 @@ for (const [name, start] of Object.entries(deployments)) {
       );
     });
 
-    test("a stranger's requests do not suppress the owner's recovery link", async () => {
+    test("a stranger can neither flood a mailbox nor suppress its owner's recovery", async () => {
       const email = 'owner@example.org';
       const { auth } = connect(server);
       await ok(auth.signUp({ email, password }));
       await openMail(server, email);
+      const countMails = async () => (await mailsTo(server, email)).filter((mail) => mail.type === 'reset').length;
+      const flood = async () => {
+        for (const redirectTo of [site, `${site}/${randomUUID()}`, `${site}?${randomUUID()}`, 'myapp://login']) {
+          await ok(auth.resetPasswordForEmail(email, { redirectTo }));
+          await ok(withCookies(server).resetPasswordForEmail(email, { redirectTo }));
+        }
+      };
 
-      await ok(withCookies(server).resetPasswordForEmail(email));
-      await ok(auth.resetPasswordForEmail(email, { redirectTo: 'myapp://login' }));
-      await authOk(server, 'recover', { email });
-      const owner = withCookies(server);
-      await ok(owner.resetPasswordForEmail(email));
+      // There are two forms of link for each listed target and for all others, and the native token.
+      await flood();
       const link = await lastLink(server, email);
-
-      // Only a request that an earlier email already serves is dropped.
-      await ok(auth.resetPasswordForEmail(email));
-      await ok(auth.resetPasswordForEmail(email));
+      const jar = new Map<string, string>();
+      await ok(withCookies(server, jar).resetPasswordForEmail(email, { redirectTo: 'myapp://login' }));
+      await flood();
       await authOk(server, 'recover', { email });
-      assert.equal((await mailsTo(server, email)).filter((mail) => mail.type === 'reset').length, 5);
-      assert.equal((await ok(owner.exchangeCodeForSession(codeOf(await open(server, link))))).user.email, email);
+      await authOk(server, 'recover', { email });
+      assert.equal(await countMails(), 7);
+
+      const target = await open(server, link);
+      assert.match(target.href, /^myapp:\/\/login\?code=/);
+      const thief = withCookies(server);
+      await ok(thief.resetPasswordForEmail('thief@example.org'));
+      await fails(thief.exchangeCodeForSession(codeOf(target)), 400, 'bad_code_verifier');
+      const { user } = await ok(withCookies(nodes.at(-1)!, jar).exchangeCodeForSession(codeOf(target)));
+      assert.equal(user.email, email);
+
+      // A used link suppresses nothing.
+      await flood();
+      assert.equal((await lastLink(server, email)).searchParams.get('redirect_to'), 'myapp://login');
     });
 
     test('a token of the native API is not a link', async () => {
@@ -284,4 +299,21 @@ test('links and codes expire, and a resent link keeps the sign-up', async (t) =>
   await ok(auth.signUp(attacker));
   codeOf(await openMail(server, victim.email));
   await fails(auth.signInWithPassword(attacker), 400, 'invalid_credentials');
+});
+
+test('a recovery link does not accept the verifier of an old request', async (t) => {
+  const clock = adjustableClock();
+  const server = await Server.start({ config, env: clock.env });
+  t.after(() => server.stop());
+  const email = 'ann@example.org';
+  await ok(connect(server).auth.signUp({ email, password }));
+  await openMail(server, email);
+
+  const [thief, owner] = [withCookies(server), withCookies(server)];
+  await ok(thief.resetPasswordForEmail(email));
+  clock.set(0.05);
+  await ok(owner.resetPasswordForEmail(email));
+  const code = codeOf(await openMail(server, email));
+  await fails(thief.exchangeCodeForSession(code), 400, 'bad_code_verifier');
+  await ok(owner.exchangeCodeForSession(code));
 });
