@@ -27,6 +27,10 @@ bool kl_user_statements_apply(const struct kl_engine *e, const struct kl_session
     return session->agent != NULL ? !session->agent->is_from_backend : session->actor_role <= KL_ROLE_USER;
 }
 
+bool kl_user_statements_restrict(const struct kl_engine *e, const struct kl_session *session) {
+    return e->options.user_statements.mode != KL_USER_STATEMENTS_LOG && kl_user_statements_apply(e, session);
+}
+
 /* ---- unlisted requests ---- */
 
 /* Appends a name that depends only on the key, so that recording a request again yields the same entry. */

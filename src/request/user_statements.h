@@ -9,6 +9,8 @@
 
 /* Returns true if the session's requests are compared with the allowed statements. */
 bool kl_user_statements_apply(const struct kl_engine *e, const struct kl_session *session);
+/* Returns true if the session's unlisted requests are rejected. Its errors must then not reveal which tables exist. */
+bool kl_user_statements_restrict(const struct kl_engine *e, const struct kl_session *session);
 /* Records the request if it is unlisted, and then fails with KL_E_PERMISSION_DENIED in the mode `listed`. */
 enum kl_rc kl_user_statements_check(struct kl_engine *e, const struct kl_exec *x, struct kl_err *err);
 /* Works like kl_user_statements_check for one SQL string without transaction options. */

@@ -379,6 +379,8 @@ static enum kl_rc open_address(struct kl_engine *e, const struct kl_file_address
     if (rc == KL_OK) {
         s.in_history = s.table->type == KL_TABLE_USER || s.table->options.history_seconds > 0;
         rc = kl_file_column_stored_id(a->name, &id) ? find_referenced(&s, id, &ret->about, err) : no_file(err);
+    } else if (a->hides_tables && kl_rc_http_status(rc) < 500) {
+        rc = no_file(err);
     }
     kl_cat_release(s.cat);
     KL_TRY(rc);

@@ -50,6 +50,7 @@ struct kl_file_address {
     struct kl_slice signature; /* signature of the link, or empty if the address is not a link */
     int64_t expires_s;
     bool lacks_global_data; /* the node may be behind Raft group 0, so files of SHARED tables are unavailable */
+    bool hides_tables;      /* a missing or inaccessible table is reported like a missing file */
 };
 struct kl__open_storage;
 struct kl_open_file {

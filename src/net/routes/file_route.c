@@ -7,6 +7,7 @@
 #include "net/core/routing.h"
 #include "net/routes/files.h"
 #include "net/routes/routes.h"
+#include "request/user_statements.h"
 
 #include <stdio.h>
 
@@ -169,6 +170,7 @@ static void open_address(
     enum kl_rc rc = read(r, &response.address) ? KL_OK : kl_fail(&err, KL_E_INVALID_INPUT, "Invalid file path");
     if (rc == KL_OK && response.address.session != NULL) {
         rc = kl_net__check_exposed(r, response.address.ns, &err);
+        response.address.hides_tables = kl_user_statements_restrict(kl_net__engine(r), response.address.session);
     }
     if (rc == KL_OK) {
         kl_net__send_file(r, &response);

@@ -87,6 +87,18 @@ static void fail_request(struct kl_net__document *d, enum kl_rc rc, const struct
     kl_net__stream_fail(d->request, rc, d->write.refusal, err);
 }
 
+/* Responds to a failed lookup, or to one that has found no row if `rc` is KL_OK. A user who is restricted to allowed
+ * statements cannot distinguish a missing row from an invalid or inaccessible table or column. */
+static void fail_lookup(struct kl_net__document *d, enum kl_rc rc, struct kl_err *err) {
+    const struct kl_net__request *r = d->request;
+    bool describes_schema = rc == KL_E_STREAM_REJECTED || (rc == KL_E_PERMISSION_DENIED && r->session.agent == NULL);
+    if (rc == KL_OK || (describes_schema && kl_user_statements_restrict(r->loop->net->options.engine, &r->session))) {
+        d->write.refusal = KL_DURABLE_MISSING;
+        rc = kl_fail(err, KL_E_STREAM_REJECTED, "the row of the document does not exist");
+    }
+    fail_request(d, rc, err);
+}
+
 /* Handles the result of the SELECT. A row that a policy hides is reported like a missing row. */
 static void on_selected(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
@@ -94,11 +106,8 @@ static void on_selected(struct kl_exec *x) {
     if (!kl_net__request_release(r)) {
         return;
     }
-    if (x->rc != KL_OK) {
-        fail_request(d, x->rc, &x->err);
-    } else if (!d->is_visible) {
-        d->write.refusal = KL_DURABLE_MISSING;
-        fail_request(d, kl_fail(&x->err, KL_E_STREAM_REJECTED, "the row of the document does not exist"), &x->err);
+    if (x->rc != KL_OK || !d->is_visible) {
+        fail_lookup(d, x->rc, &x->err);
     } else {
         d->on_found(r, &d->row.document);
     }
@@ -112,7 +121,7 @@ void kl_net__document_find(
     }
     enum kl_rc rc = kl_document_row_find(r->loop->net->options.engine, &d->write, &r->arena, &d->row);
     if (rc != KL_OK) {
-        fail_request(d, rc, &d->write.err);
+        fail_lookup(d, rc, &d->write.err);
         return;
     }
     d->is_visible = false;

@@ -3,6 +3,7 @@
  * must find the same row, or any user could gain access by inserting its key. Runs on the request's event loop. */
 #include "net/routes/stream.h"
 #include "request/stream_row.h"
+#include "request/user_statements.h"
 
 struct lookup {
     struct kl_durable_write target; /* only the session, the path and the error are used */
@@ -54,9 +55,9 @@ void kl_net__stream_find_row(struct kl_net__request *r, int64_t existed_at,
         .ctx = r};
 
     enum kl_rc rc = kl_durable_row_find(r->loop->net->options.engine, &l->target, &r->arena, &l->row);
-    if (rc != KL_OK) {
+    if (rc == KL_E_NOMEM || (rc != KL_OK && !kl_user_statements_restrict(r->loop->net->options.engine, &r->session))) {
         then(r, rc, &l->target.err);
-    } else if (l->row.select.sql.len == 0) {
+    } else if (rc != KL_OK || l->row.select.sql.len == 0) {
         on_selected(&l->select);
     } else {
         kl_engine_exec(r->loop->engine, &l->select);

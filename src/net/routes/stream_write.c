@@ -252,7 +252,13 @@ static void end_write(struct kl_net__stream_write *w, enum kl_rc rc) {
 /* Resolves the target row. The stream has the effect of an upsert, so a restricted user needs an entry for that. */
 static enum kl_rc find_row(struct kl_net__stream_write *w) {
     struct kl_net__request *r = w->request;
-    KL_TRY(kl_durable_row_find(kl_net__engine(r), &w->write, &r->arena, &w->row));
+    enum kl_rc rc = kl_durable_row_find(kl_net__engine(r), &w->write, &r->arena, &w->row);
+    if (rc != KL_OK && rc != KL_E_NOMEM && kl_user_statements_restrict(kl_net__engine(r), &r->session)) {
+        /* An invalid target fails like an unlisted one. */
+        KL_TRY(kl_user_statements_check_text(
+            kl_net__engine(r), &r->session, KL_S("INSERT INTO invalid_stream_target"), &w->write.err));
+    }
+    KL_TRY(rc);
     return kl_user_statements_check_text(kl_net__engine(r), &r->session, w->row.upsert.sql, &w->write.err);
 }
 

@@ -174,6 +174,43 @@ async function checkPermitted(user: Client, id: number): Promise<void> {
   }
 }
 
+/** Checks that the URLs that name a table fail alike for missing tables and columns, and for inaccessible ones. */
+async function checkHiddenSchema(root: Client, user: Client): Promise<void> {
+  await root.all(`CREATE NAMESPACE vault;
+    CREATE SHARED TABLE vault.closed (id INT PRIMARY KEY, body TEXT, page DOCUMENT, scan FILE);
+    REVOKE ALL ON vault.closed FROM PUBLIC;
+    CREATE SHARED TABLE vault.empty (id INT PRIMARY KEY, body TEXT, page DOCUMENT, scan FILE);
+    CREATE USER TABLE vault.own (id UUID PRIMARY KEY, body INT);
+    CREATE STREAM TABLE vault.events (id INT PRIMARY KEY, body TEXT) WITH (TTL_SECONDS = 60)`);
+  const tables = ['vault.closed', 'vault.empty', 'vault.own', 'vault.events', 'system.users', 'vault.no', 'no.no'];
+  const requests = [
+    'PUT streams/into/$/body/1',
+    'POST streams/into/$/body/1',
+    'GET streams/into/$/body/1',
+    'GET streams/into/$/body/1?writer=root',
+    'DELETE streams/into/$/body/1',
+    'GET streams/_documents/$/page/1',
+    'PUT streams/_documents/$/page/1',
+    'POST streams/_documents/$/page/1',
+    'GET files/$/f0001/1-a.txt',
+    'GET files/$/f0001/1-a.txt?user_id=root',
+  ];
+  for (const [method, path] of requests.map((request) => request.split(' '))) {
+    const responses = new Set<string>();
+    for (const table of tables) {
+      const name = path.startsWith('files') ? table.replace('.', '/') : table;
+      const reply = await fetch(`${user.url}/v1/${path.replace('$', name)}`, {
+        method,
+        headers: { authorization: `Bearer ${user.token}`, 'content-type': 'application/octet-stream' },
+        body: method.startsWith('P') ? 'a' : undefined,
+      });
+      const text = (await reply.text()).replaceAll(name, '$').replace(/"(request_id|took)":[^,}]*/g, '');
+      responses.add(`${reply.status} ${text}`);
+    }
+    assert.equal(responses.size, 1, [`${method} ${path}`, ...responses].join('\n'));
+  }
+}
+
 async function checkBackendAgent(root: Client, node: Server, name: string): Promise<void> {
   const [{ secret }] = await root.objects(`CREATE TOKEN '${name}' FOR USER 'ann' WITH (SCOPE = 'read, write:shared')`);
   const agent = new Agent(() => node.url, secret as string);
@@ -191,6 +228,7 @@ test('a single server matches or rejects each entry point', { singleGroup: 'serv
   const ann = await prepare(server);
   await checkRejections(ann, server, [server]);
   await checkPermitted(ann, 100);
+  await checkHiddenSchema(server.root(), ann);
 
   await checkBackendAgent(server.root(), server, 'backend');
   const signIn = await SignIn.begin(server.url);
