@@ -5,6 +5,8 @@
 #include "storage/writer/matcher.h"
 
 #define HELD_MS_MAX 30000
+#define LARGE_BYTES ((size_t)4 << 20)
+#define LARGE_BUDGET_FACTOR 4
 
 bool kl_live__merge_key_update(const struct kl_change *changes, size_t n, size_t i, struct kl_change *ret) {
     const struct kl_change *first = &changes[i], *second = first + 1;
@@ -44,8 +46,16 @@ static size_t measure(struct kl_live__registry *r) {
     return r->commit.copy_bytes;
 }
 
-bool kl_live__commit_is_too_large(struct kl_live__registry *r) {
-    return measure(r) > r->live->options.max_backlog_bytes;
+/* The memory of the copies of one size class. Large commits have their own, so that they cannot displace small ones. */
+struct budget {
+    _Atomic size_t *used;
+    size_t limit; /* one copy may exceed it, because the writer thread has already held that commit in memory */
+};
+
+static struct budget budget_for(struct kl_live *l, size_t bytes) {
+    size_t limit = l->options.max_backlog_bytes;
+    return bytes > LARGE_BYTES ? (struct budget){&l->large_commit_bytes, LARGE_BUDGET_FACTOR * limit}
+                               : (struct budget){&l->commit_bytes, limit};
 }
 
 /* Copies bytes to the space that precedes *end, and moves *end to their start. */
@@ -57,13 +67,17 @@ static struct kl_slice prepend(char **end, struct kl_slice bytes) {
 struct kl_live__commit *kl_live__commit_copy(struct kl_live__registry *r) {
     struct kl_live *l = r->live;
     size_t bytes = measure(r);
-    if (r->commit.copy != NULL || l->commit_bytes + bytes > l->options.max_backlog_bytes) {
+    const struct budget budget = budget_for(l, bytes);
+    if (r->commit.copy != NULL || *budget.used >= budget.limit) {
         return r->commit.copy;
     }
-    l->commit_bytes += bytes;
+    struct kl_live__commit *copy = r->commit.copy = malloc(bytes);
+    if (copy == NULL) {
+        return NULL;
+    }
+    *budget.used += bytes;
 
     struct kl_snapshot *reported = kl__matcher_snapshot();
-    struct kl_live__commit *copy = r->commit.copy = kl_xmalloc(bytes);
     *copy = (struct kl_live__commit){.refs = 1,
         .live = l,
         .bytes = bytes,
@@ -89,7 +103,7 @@ struct kl_live__commit *kl_live__commit_copy(struct kl_live__registry *r) {
 
 void kl_live__commit_unref(struct kl_live__commit *c) {
     if (c != NULL && atomic_fetch_sub(&c->refs, 1) == 1) {
-        c->live->commit_bytes -= c->bytes;
+        *budget_for(c->live, c->bytes).used -= c->bytes;
         kl_snapshot_release(c->live->store, c->snap);
         free(c);
     }
@@ -97,6 +111,7 @@ void kl_live__commit_unref(struct kl_live__commit *c) {
 
 bool kl_live__commit_has_expired(const struct kl_live__commit *c) {
     const struct kl_live_options *o = &c->live->options;
-    bool is_scarce = c->live->commit_bytes - c->bytes > o->max_backlog_bytes / 2;
+    const struct budget budget = budget_for(c->live, c->bytes);
+    bool is_scarce = *budget.used - c->bytes > budget.limit / 2;
     return (kl_clock_mono_ns() - c->committed_ns) / 1000000 > (is_scarce ? o->max_snapshot_ms : HELD_MS_MAX);
 }

@@ -17,7 +17,7 @@ struct kl_live__operation {
 struct kl_live__commit {
     _Atomic uint32_t refs;
     struct kl_live *live;
-    size_t bytes;             /* counted in live->commit_bytes */
+    size_t bytes;             /* counted in live->commit_bytes or live->large_commit_bytes */
     struct kl_snapshot *snap; /* includes the commit; owned */
     int64_t committed_us, committed_ns;
     size_t n;
@@ -26,9 +26,8 @@ struct kl_live__commit {
 
 /* Returns true if changes[i] and its successor are the halves of an update of a primary key, and sets *ret to it. */
 bool kl_live__merge_key_update(const struct kl_change *changes, size_t n, size_t i, struct kl_change *ret);
-/* Returns true if the commit that the writer thread is matching is too large to be copied, even by an idle server. */
-bool kl_live__commit_is_too_large(struct kl_live__registry *r);
-/* Returns the copy of that commit, borrowed from `r`, or NULL if all copies together would exceed their limit. */
+/* Returns the copy of the commit that the writer thread is matching, borrowed from `r`. Returns NULL if earlier copies
+ * have used up the memory. The commit's own size is no cause, because any user can write a large one. */
 struct kl_live__commit *kl_live__commit_copy(struct kl_live__registry *r);
 void kl_live__commit_unref(struct kl_live__commit *c); /* Releases a reference on any thread. Accepts NULL. */
 /* Returns true if the copy has been held for too long. The limit is shorter while memory for copies is scarce. */

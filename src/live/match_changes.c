@@ -340,9 +340,6 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c,
         p->matched_no = r->commit_no;
         p->steps = KL_LIVE__COMMIT_STEPS;
         p->n_changes = 0;
-        if (p->n_observers > 0 && kl_live__commit_is_too_large(r)) {
-            lose_observers(r, p, c->seq);
-        }
     }
     if (p->n_observers > 0 && c->op == KL_CHANGE_MANY) {
         lose_observers(r, p, c->prev_seq);

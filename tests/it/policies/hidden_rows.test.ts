@@ -284,3 +284,36 @@ test('hidden rows do not affect the messages of channels', async () => {
     assert.deepEqual(new Set(types), new Set([undefined, 'INSERT', 'UPDATE', 'DELETE']));
   }
 });
+
+test("a user's large writes do not end the channels of others", async (t) => {
+  const server = await Server.start({ config: { ...supabaseConfig, 'supabase.user_sql': true } });
+  t.after(() => server.stop());
+  const [ann, ben] = [await server.createUser('ann'), await server.createUser('ben')];
+  await server.root().all(`CREATE SHARED TABLE public.posts (id INT PRIMARY KEY, owner TEXT, body TEXT);
+    CREATE POLICY own ON public.posts USING (${channelPolicies.clock});
+    CREATE TABLE public.typing (id INT PRIMARY KEY, owner TEXT)
+      WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 600, MAX_BUFFER = 5000);
+    CREATE POLICY own ON public.typing FOR SELECT USING (${channelPolicies.plain});
+    CREATE POLICY add ON public.typing FOR INSERT WITH CHECK (true);
+    CREATE POLICY remove ON public.typing FOR DELETE USING (true)`);
+  const socket = await openSocket(server);
+  t.after(() => socket.ws.close());
+  for (const table of ['posts', 'typing']) {
+    const config = { postgres_changes: [{ event: '*', schema: 'public', table }] };
+    const reply = await socket.find('ref', socket.send('phx_join', { access_token: ann.token, config }, table));
+    assert.equal(reply.status, 'ok', JSON.stringify(reply));
+  }
+
+  await ben.ok("INSERT INTO public.posts SELECT n, 'ben', repeat('x', 100000) FROM generate_series(1, 360) n");
+  await ben.ok("UPDATE public.posts SET body = body || '!' WHERE true"); // The two versions of the rows have 72 MB.
+  await ben.ok("INSERT INTO public.typing SELECT n, 'ben' FROM generate_series(1, 3000) n");
+  await ben.ok('DELETE FROM public.typing WHERE true');
+  await ann.all("INSERT INTO public.posts VALUES (0, 'ann', ''); INSERT INTO public.typing VALUES (0, 'ann')");
+
+  const events = () => socket.messages.filter((m) => m.event === 'phx_error' || m.event === 'postgres_changes');
+  await eventually(() => assert.equal(events().length, 2));
+  assert.deepEqual(
+    events().map((m) => m.payload.data?.record.owner ?? m.topic),
+    ['ann', 'ann'],
+  );
+});
