@@ -133,14 +133,22 @@ test('the limit becomes a parameter of its own', () => {
   assert.deepEqual(sent('ORDER BY a -- LIMIT 5'), ['ORDER BY a -- LIMIT 5']);
 });
 
+test('a query without ORDER BY has its rows when it is ready, but no pages', async (t) => {
+  const sql = 'SELECT id, row_number() OVER (ORDER BY id) FROM p.messages LIMIT 3';
+  const { watch } = await open(t, (client) => client.watch<Message>(sql));
+  assert.deepEqual(ids(watch), range(1, 3));
+  await assert.rejects(watch.loadMore(), /loadMore requires/);
+});
+
 for (const sql of [
-  'SELECT id, row_number() OVER (ORDER BY id) FROM p.messages LIMIT 3',
   'SELECT DISTINCT ON (id + 1) id FROM p.messages ORDER BY id + 1 LIMIT 3',
+  'SELECT id FROM p.messages ORDER BY ARRAY[id] LIMIT 3',
 ]) {
-  test(`a query without pages has its rows when it is ready: ${sql}`, async (t) => {
+  test(`hidden sort keys and positions have pages: ${sql}`, async (t) => {
     const { watch } = await open(t, (client) => client.watch<Message>(sql));
     assert.deepEqual(ids(watch), range(1, 3));
-    await assert.rejects(watch.loadMore(), /loadMore (requires|does not support)/);
+    await watch.loadMore();
+    assert.deepEqual(ids(watch), range(1, 6));
   });
 }
 

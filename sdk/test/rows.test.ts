@@ -179,7 +179,7 @@ for (const identity of identities) {
 
 test('hidden sort columns determine the order, but are removed from the rows', () => {
   const rows = createRows();
-  const schema = [column('id', 'Int', 'pk'), column('at', 'Timestamp')];
+  const schema = [column('id', 'Int', 'pk'), { ...column('at', 'Timestamp'), hidden: true }];
   rows.apply(ack(schema, { order: [{ column: 'at', desc: true, nulls_first: true, hidden: true }] }));
   rows.apply(
     batch([

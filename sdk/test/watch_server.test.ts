@@ -1,7 +1,7 @@
 // Tests watches against a real server. The rows of a watch must equal the result of the same SELECT.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { createClient, type Client, type Snapshot, type Watch } from '@kalamdb/client';
+import { core, createClient, type Client, type Snapshot, type Watch } from '@kalamdb/client';
 import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
 import { eventually, scaled, seeded } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
@@ -273,10 +273,11 @@ test('a join shows pending rows with their defaults, and keeps their keys', asyn
   }
   const shown = (of = watches) => of.flatMap((watch) => watch.getSnapshot().rows);
 
+  // The client cannot prove that the row belongs to the other joins.
   const sending = watches[0].insert({ room: 1, body: 'a' });
   assert.deepEqual(
-    shown().map((row) => [row.$pending, row.author, row.owner]),
-    queries.map(() => [true, me, me]),
+    watches.map((watch) => shown([watch]).map((row) => [row.$pending, row.author, row.owner])),
+    [[[true, me, me]], [], [], [[true, me, me]]],
   );
   assert.deepEqual(shown(otherRooms), []);
   const [{ $key }] = shown();
@@ -295,6 +296,44 @@ test('a join shows pending rows with their defaults, and keeps their keys', asyn
   const removing = watches[2].remove($key);
   assert.deepEqual(shown(), []);
   assert.equal((await removing)!.body, 'b');
+});
+
+test('a pending row appears in its own watch, and in those that it certainly matches', async () => {
+  await client.query(`CREATE TABLE w.replies (id SERIAL PRIMARY KEY, room INT, parent INT, body TEXT,
+    pinned BOOLEAN DEFAULT false, shard INT DEFAULT (floor(random() * 2)))`);
+  const select = (rest: string, ...params: unknown[]) => client.watch(`SELECT id, body FROM w.replies ${rest}`, params);
+  const own = select('WHERE parent > 0');
+  const certain = [
+    select(''),
+    select('r WHERE r.room = $1 AND parent = $2 ORDER BY id DESC LIMIT 5', 1, 7),
+    client.watch('SELECT id AS key, room AS id, pinned FROM w.replies WHERE room = $1 AND pinned = $2', [1, false]),
+    client.watch('w.replies', { where: { room: [1, 2], body: 'null' } }),
+  ];
+  const others = [
+    select('WHERE parent IS NULL'),
+    select('WHERE pinned'),
+    select('WHERE room = 2'),
+    select('WHERE room = $1', 2),
+    select('WHERE room = $1 AND room = $2', 2, 1),
+    select("WHERE room = $1 AND body LIKE 'x%'", 1),
+    select('WHERE room = $1 AND (pinned OR parent = 8)', 1),
+    select('ORDER BY id OFFSET 1 LIMIT 5'),
+    select('WHERE body = $1', null),
+    client.watch('w.replies', { where: { body: null } }),
+    client.watch('w.replies', { where: { shard: null } }),
+  ];
+  const watches = [own, ...certain, ...others];
+  await Promise.all(watches.map((watch) => (watch.subscribe(() => undefined), watch.ready())));
+  const counts = () => watches.map((watch) => watch.getSnapshot().rows.length);
+  const expected = watches.map((watch) => Number(!others.includes(watch)));
+
+  const sending = own.insert({ room: 1, parent: 7, body: 'null' });
+  assert.deepEqual(counts(), expected);
+  assert.deepEqual({ ...certain[2].getSnapshot().rows[0] }, { key: null, id: 1, pinned: false, _seq: null });
+  const row = await sending;
+  await client[core].live.sync();
+  assert.deepEqual(counts(), expected);
+  await assert.rejects(certain[2].update(row, { body: 'x' }), /requires the key columns/);
 });
 
 test('the first write to a STREAM table is one request, and is not repeated if its response is lost', async (t) => {

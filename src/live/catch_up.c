@@ -391,9 +391,8 @@ static void start_sending(struct kl_live__sub *s, struct kl_live__sync_point *p)
     /* The client wants only later changes. The acknowledgement gives it `upto` as a cursor, so that it can resume even
      * if no change ever arrives. */
     if (!rows) {
-        const struct kl_plan_live *plan = s->group->query->plan->live;
-        struct kl_live__ack ack = {
-            .cols = plan->desc, .n_cols = plan->n_cols, .plan = s->group->query->plan, .last_seq = p->upto};
+        struct kl_live__ack ack = kl_live__ack_of(s->group->query->plan);
+        ack.last_seq = p->upto;
         if (!started) {
             kl_live__sub_send_ack(s, &ack);
         }

@@ -5,17 +5,17 @@
  * SELECT *, with _deleted.
  *
  *   initial row, insert    selected columns
- *   update rows            selected columns except _deleted; primary key; _seq of the new version
- *   update old_values      selected columns that have changed; primary key; _seq of the old version
- *   delta rows             primary key; _seq; changed columns, unless text was appended to them
- *   delete old_values      selected columns with _deleted set to true; primary key; _seq of the deletion, or of the
+ *   update rows            selected columns except _deleted; _seq of the new version
+ *   update old_values      selected columns that have changed; key; _seq of the old version
+ *   delta rows             key; _seq; changed columns, unless text was appended to them
+ *   delete old_values      selected columns with _deleted set to true, or only the key; _seq of the deletion, or of the
  *                          version that no longer matches the filter
  *
- * If the query does not select the whole primary key, old_values also contains _prev_seq. That is the _seq of the
- * replaced or removed version, by which a client finds the row. */
+ * The key is the selected columns of the primary key, under the names that the query gives them. If it does not select
+ * all of them, old_values also contains _prev_seq. That is the _seq of the replaced or removed version, by which a
+ * client finds the row. A row has no other member that the acknowledgement does not list. */
 #include "catalog/pg_relations.h"
 #include "live/internal.h"
-#include "live/order.h"
 #include "messages/messages.h"
 #include "types/pg_type.h"
 
@@ -46,25 +46,6 @@ static void put_value(struct kl_buf *out, struct kl_slice name, const struct kl_
 static void put_deleted(struct kl_buf *out, struct kl_slice name, bool deleted) {
     struct kl_val v = kl_val_bool(deleted);
     put_value(out, name, &v);
-}
-
-static bool is_selected(const struct kl_plan_live *p, int col) {
-    for (size_t i = 0; i < p->n_cols; i++) {
-        if (p->cols[i] == col) {
-            return true;
-        }
-    }
-    return false;
-}
-
-/* Writes the primary key columns that the query does not select, or all of them if `all` is set. */
-static void put_key(struct kl_buf *out, const struct kl_plan *q, const struct kl_val *vals, bool all) {
-    const struct kl_table *t = q->table;
-    for (size_t i = 0; i < t->n_pk; i++) {
-        if (all || !is_selected(q->live, t->pk[i])) {
-            put_value(out, kl_slice_str(t->cols[t->pk[i]].name), &vals[t->pk[i]]);
-        }
-    }
 }
 
 static void put_prev_seq(struct kl_buf *out, const struct kl_plan *q, int64_t prev) {
@@ -114,19 +95,21 @@ static void put_replaced(
             put_value(out, p->desc[i].name, was);
         }
     }
-    put_key(out, q, row->vals, false);
     put_seq(out, KL_S("_seq"), old->seq);
     put_prev_seq(out, q, old->seq);
 }
 
-/* Writes the old_values of a delete for which only the primary key is sent. */
+/* Writes the old_values of a delete for which only the key is sent. */
 static void put_deleted_key(struct kl_buf *out, const struct kl_plan *q, const struct kl_live__row *deleted_row) {
     const struct kl_plan_live *p = q->live;
-    put_key(out, q, deleted_row->vals, true);
-    put_seq(out, KL_S("_seq"), deleted_row->seq);
     for (size_t i = 0; i < p->n_cols; i++) {
-        if (p->cols[i] == KL_COL_DELETED) {
+        int c = p->cols[i];
+        if (c == KL_COL_SEQ) {
+            put_seq(out, p->desc[i].name, deleted_row->seq);
+        } else if (c == KL_COL_DELETED) {
             put_deleted(out, p->desc[i].name, true);
+        } else if (q->table->cols[c].pk_pos > 0) {
+            put_value(out, p->desc[i].name, &deleted_row->vals[c]);
         }
     }
 }
@@ -144,7 +127,6 @@ void kl_live__encode_update(
     kl_msg_put_update_event(out, NULL);
     kl_buf_putc(out, '{');
     put_selected(out, q, row, ROW_UPDATED);
-    put_key(out, q, row->vals, false);
     kl_buf_putc(out, '}');
     kl_msg_put_update_event_after_rows(out, NULL);
     kl_buf_putc(out, '{');
@@ -177,7 +159,6 @@ void kl_live__encode_delta(
             put_value(out, p->desc[i].name, &row->vals[c]);
         }
     }
-    put_key(out, q, row->vals, false);
     kl_buf_putc(out, '}');
     kl_msg_put_update_event_after_rows(out, NULL);
     kl_buf_putc(out, '{');
@@ -196,7 +177,6 @@ void kl_live__encode_delete(
         put_deleted_key(out, q, deleted_row);
     } else {
         put_selected(out, q, deleted_row, ROW_DELETED);
-        put_key(out, q, deleted_row->vals, false);
     }
     put_prev_seq(out, q, deleted_row->prev_seq);
     kl_buf_putc(out, '}');
@@ -283,35 +263,38 @@ static struct kl_msg_batch_control batch_control(uint32_t num, bool has_more, in
         .batch_num = num, .has_more = has_more, .status = status, .last_seq_id = last_seq};
 }
 
-/* Returns a copy of the columns in which those that exist only for sorting are flagged as hidden. The caller frees the
- * copy. */
-static struct kl_sink_col *mark_hidden(const struct kl_live__ack *ack, const struct kl_live_order *order) {
-    struct kl_sink_col *cols = kl_xcalloc(ack->n_cols + 1, sizeof(*cols));
-    memcpy(cols, ack->cols, ack->n_cols * sizeof(*cols));
-    for (size_t i = 0; i < ack->plan->n_order; i++) {
-        const struct kl_sink_col *col =
-            order[i].hidden ? kl_live__order_column(&order[i], ack->cols, ack->n_cols) : NULL;
-        if (col != NULL) {
-            cols[col - ack->cols].flags |= KL_COL_HIDDEN;
-        }
-    }
-    return cols;
+/* Appends a string to a JSON array of which `out` ends with the bracket or an element. */
+static void put_element(struct kl_buf *out, struct kl_slice text) {
+    kl_buf_puts(out, out->len > 0 && out->data[out->len - 1] != '[' ? "," : "");
+    kl_json_str(out, text);
 }
 
-/* Returns the sort keys, which the caller frees. Sets *ret_n to 0 if any key has no column in the result. */
-static struct kl_msg_order_key *list_order(
-    const struct kl_live__ack *ack, const struct kl_live_order *order, size_t *ret_n) {
-    size_t n = ack->plan->n_order;
-    struct kl_msg_order_key *keys = kl_xcalloc(n + 1, sizeof(*keys));
-    *ret_n = n;
-    for (size_t i = 0; i < n; i++) {
-        const struct kl_live_order *o = &order[i];
-        const struct kl_sink_col *col = kl_live__order_column(o, ack->cols, ack->n_cols);
-        keys[i] = (struct kl_msg_order_key){.column = col != NULL ? col->name : KL_SLICE_NONE,
+/* Writes the names of the columns that identify a row: the primary key if it is complete, and otherwise _seq for a
+ * row-by-row query, or all columns for a re-run query. */
+static void put_key_names(struct kl_buf *out, const struct kl_live__ack *ack) {
+    bool has_primary_key = false;
+    for (size_t i = 0; i < ack->n_cols; i++) {
+        has_primary_key |= ack->cols[i].flags & KL_COL_PK;
+    }
+    kl_buf_putc(out, '[');
+    for (const struct kl_sink_col *c = ack->cols; c < ack->cols + ack->n_cols; c++) {
+        if (has_primary_key ? c->flags & KL_COL_PK : ack->plan->live == NULL || kl_slice_eq_str(c->name, "_seq")) {
+            put_element(out, c->name);
+        }
+    }
+    kl_buf_putc(out, ']');
+}
+
+/* Returns the sort keys, which the caller frees. */
+static struct kl_msg_order_key *list_order(const struct kl_live__ack *ack) {
+    struct kl_msg_order_key *keys = kl_xcalloc(ack->n_order + 1, sizeof(*keys));
+    for (size_t i = 0; i < ack->n_order; i++) {
+        const struct kl_live_order *o = &ack->order[i];
+        KL_ASSERT(o->column < ack->n_cols);
+        keys[i] = (struct kl_msg_order_key){.column = ack->cols[o->column].name,
             .desc = o->descending,
             .nulls_first = o->nulls_first,
-            .hidden = o->hidden};
-        *ret_n = col != NULL ? *ret_n : 0;
+            .hidden = ack->cols[o->column].flags & KL_COL_HIDDEN};
     }
     return keys;
 }
@@ -341,117 +324,124 @@ static bool is_user_default(const struct kl_default *def) {
     return false;
 }
 
-/* Writes a column's default if it is a literal, the current time or the current user. Generated keys are omitted,
- * because they are known only when the row is written. */
-static void put_default(struct kl_buf *out, const struct kl_column *c) {
-    bool is_user = is_user_default(&c->def), is_function = is_user || c->def.kind == KL_DEFAULT_NOW;
-    if (!is_function && (c->def.kind != KL_DEFAULT_LITERAL || c->def.value.null)) {
+/* Writes a column's default as a member named `name`, unless it is NULL. */
+static void put_default(struct kl_buf *out, struct kl_slice name, const struct kl_column *c) {
+    if (c->def.kind == KL_DEFAULT_NONE || (c->def.kind == KL_DEFAULT_LITERAL && c->def.value.null)) {
         return;
     }
-    kl_buf_putc(out, out->len > 0 ? ',' : '{');
-    kl_json_str(out, kl_slice_str(c->name));
-    kl_buf_putc(out, ':');
-    if (is_function) {
-        kl_buf_puts(out, is_user ? "{\"function\":\"CURRENT_USER()\"}" : "{\"function\":\"NOW()\"}");
-    } else {
+    put_name(out, name);
+    if (c->def.kind == KL_DEFAULT_LITERAL) {
         kl_val_to_json(&c->def.value, out);
+    } else if (c->def.kind == KL_DEFAULT_NOW) {
+        kl_buf_puts(out, "{\"function\":\"NOW()\"}");
+    } else {
+        kl_buf_puts(out, is_user_default(&c->def) ? "{\"function\":\"CURRENT_USER()\"}" : "{\"function\":null}");
     }
 }
 
-/* Returns the result column that has the name and the type of a table's column, or NULL. */
-static const struct kl_sink_col *find_sent(const struct kl_live__ack *ack, const struct kl_column *c) {
-    const struct kl_live_order name = {.name = kl_slice_str(c->name)};
-    const struct kl_sink_col *col = kl_live__order_column(&name, ack->cols, ack->n_cols);
-    return col != NULL && col->type.id == c->type.id ? col : NULL;
-}
-
-/* Returns true if the result has a column of `t` unchanged and under its own name. */
-static bool selects(const struct kl_live__ack *ack, const struct kl_table *t, const struct kl_column *c) {
-    const struct kl_sink_col *col = find_sent(ack, c);
-    return col != NULL && col->table_oid == kl_pg_oid_of_id(t->id) && col->attnum == kl_pg_attnum(t, c);
-}
-
-/* Writes a JSON object with the defaults of the columns that are sent under their own names into the empty buffer. */
-static void put_defaults(struct kl_buf *out, const struct kl_live__ack *ack, const struct kl_table *t, bool is_join) {
-    for (const struct kl_column *c = t->cols; c < t->cols + t->n_cols; c++) {
-        if (is_join ? selects(ack, t, c) : find_sent(ack, c) != NULL) {
-            put_default(out, c);
+/* Returns the column of `t` that a result column returns unchanged, or NULL. In a join, it must also have its own name,
+ * because a renamed column may belong to another row of the same table. */
+static const struct kl_column *source_of(const struct kl_sink_col *col, const struct kl_table *t, bool is_join) {
+    for (const struct kl_column *c = t->cols; col->table_oid == kl_pg_oid_of_id(t->id) && c < t->cols + t->n_cols;
+         c++) {
+        if (col->attnum == kl_pg_attnum(t, c)) {
+            return !is_join || kl_slice_eq_str(col->name, c->name) ? c : NULL;
         }
     }
-    if (out->len > 0) {
-        kl_buf_putc(out, '}');
-    }
+    return NULL;
 }
 
-/* Returns the table whose whole primary key is selected and starts with `col`, or NULL. */
-static const struct kl_table *table_keyed_by(const struct kl_live__ack *ack, const struct kl_sink_col *col) {
+/* Writes the names under which the whole primary key of `t` is selected, or an empty array. Returns true in the first
+ * case. */
+static bool put_table_keys(struct kl_buf *out, const struct kl_live__ack *ack, const struct kl_table *t, bool is_join) {
+    size_t n_found = 0;
+    kl_buf_putc(out, '[');
+    size_t start = out->len;
+    for (size_t k = 0; k < t->n_pk; k++) {
+        for (const struct kl_sink_col *c = ack->cols; n_found == k && c < ack->cols + ack->n_cols; c++) {
+            if (source_of(c, t, is_join) == &t->cols[t->pk[k]]) {
+                put_element(out, c->name);
+                n_found++;
+            }
+        }
+    }
+    out->len = n_found == t->n_pk ? out->len : start;
+    kl_buf_putc(out, ']');
+    return n_found > 0 && n_found == t->n_pk;
+}
+
+/* Writes the description of `t` as a member of `tables`. Omits a table of a join unless its primary key is selected. */
+static void put_table(struct kl_buf *out, const struct kl_live__ack *ack, const struct kl_table *t, bool is_join) {
+    kl_auto_buf keys = {0}, columns = {0}, defaults = {0};
+    if (!put_table_keys(&keys, ack, t, is_join) && is_join) {
+        return;
+    }
+    kl_buf_putc(&columns, '{');
+    kl_buf_putc(&defaults, '{');
+    for (const struct kl_sink_col *col = ack->cols; col < ack->cols + ack->n_cols; col++) {
+        const struct kl_column *c = source_of(col, t, is_join);
+        if (c != NULL) {
+            put_name(&columns, col->name);
+            kl_json_str(&columns, kl_slice_str(c->name));
+            put_default(&defaults, col->name, c);
+        }
+    }
+    kl_buf_putc(&columns, '}');
+    kl_buf_putc(&defaults, '}');
+
+    put_name(out, t->qualified);
+    kl_msg_put_source_table(
+        out, &(struct kl_msg_source_table){kl_buf_view(&keys), kl_buf_view(&columns), kl_buf_view(&defaults)});
+    out->failed |= keys.failed || columns.failed || defaults.failed;
+}
+
+/* Returns the table of a join whose primary key starts with `col`, or NULL. */
+static const struct kl_table *table_keyed_by(const struct kl_plan *query, const struct kl_sink_col *col) {
     const struct kl_table *t;
-    for (size_t i = 0; col->attnum != 0 && (t = kl_plan_next_table(ack->plan->query, &i)) != NULL;) {
-        bool has_key = t->n_pk > 0 && kl_slice_eq_str(col->name, t->cols[t->pk[0]].name);
-        for (size_t k = 0; has_key && k < t->n_pk; k++) {
-            has_key = selects(ack, t, &t->cols[t->pk[k]]);
-        }
-        if (has_key) {
+    for (size_t i = 0; col->attnum != 0 && (t = kl_plan_next_table(query, &i)) != NULL;) {
+        if (t->n_pk > 0 && source_of(col, t, true) == &t->cols[t->pk[0]]) {
             return t;
         }
     }
     return NULL;
 }
 
-/* Writes the keys and defaults of a join's tables into the empty buffer, in the order of the select list. */
+/* Writes the object `tables` into the empty buffer. Those of a join have the order of the select list. */
 static void put_tables(struct kl_buf *out, const struct kl_live__ack *ack) {
-    for (size_t i = 0; i < ack->n_cols; i++) {
-        const struct kl_table *t = table_keyed_by(ack, &ack->cols[i]);
-        if (t == NULL) {
-            continue;
-        }
-        kl_buf_putc(out, out->len > 0 ? ',' : '{');
-        kl_json_str(out, t->qualified);
-        for (size_t k = 0; k < t->n_pk; k++) {
-            kl_buf_puts(out, k > 0 ? "," : ":{\"keys\":[");
-            kl_json_str(out, kl_slice_str(t->cols[t->pk[k]].name));
-        }
-
-        kl_auto_buf defaults = {0};
-        put_defaults(&defaults, ack, t, true);
-        kl_buf_puts(out, "],\"defaults\":");
-        kl_buf_slice(out, defaults.len > 0 ? kl_buf_view(&defaults) : KL_S("{}"));
-        kl_buf_putc(out, '}');
+    const struct kl_plan *p = ack->plan;
+    const struct kl_table *only = p->query == NULL ? p->table : p->query->table;
+    kl_buf_putc(out, '{');
+    if (only != NULL) {
+        put_table(out, ack, only, false);
     }
-    if (out->len > 0) {
-        kl_buf_putc(out, '}');
+    for (size_t i = 0; only == NULL && i < ack->n_cols; i++) {
+        const struct kl_table *t = table_keyed_by(p->query, &ack->cols[i]);
+        if (t != NULL) {
+            put_table(out, ack, t, true);
+        }
     }
+    kl_buf_putc(out, '}');
 }
 
 /* total_rows is always 0, because the rows have not been counted at this point. */
 void kl_live__encode_ack(struct kl_buf *out, struct kl_slice id, const struct kl_live__ack *ack) {
     const struct kl_msg_batch_control control = batch_control(0, ack->loading, ack->last_seq);
-    kl_autofree struct kl_live_order *keys = kl_live__client_order(ack->plan);
-    size_t n_order;
-    struct kl_msg_order_key *order = list_order(ack, keys, &n_order);
-    struct kl_sink_col *cols = mark_hidden(ack, keys);
-    const struct kl_plan *p = ack->plan;
-    const struct kl_table *only = p->table != NULL || p->query == NULL ? p->table : p->query->table;
-    kl_auto_buf defaults = {0};
-    kl_auto_buf tables = {0};
-    if (only != NULL) {
-        put_defaults(&defaults, ack, only, false);
-    } else if (p->query != NULL) {
-        put_tables(&tables, ack);
-    }
+    kl_autofree struct kl_msg_order_key *order = list_order(ack);
+    kl_auto_buf key = {0}, tables = {0};
+    put_key_names(&key, ack);
+    put_tables(&tables, ack);
 
     const struct kl_msg_subscription_ack m = {.subscription_id = id,
         .batch_control = &control,
+        .key = kl_buf_view(&key),
         .order = order,
-        .n_order = n_order,
-        .defaults = kl_buf_view(&defaults),
-        .tables = kl_buf_view(&tables),
+        .n_order = ack->n_order,
+        .tables = tables.len > 2 ? kl_buf_view(&tables) : KL_SLICE_NONE,
         .resync = ack->resync};
     kl_msg_put_subscription_ack(out, &m);
-    kl_msg_put_columns(out, cols, ack->n_cols);
+    kl_msg_put_columns(out, ack->cols, ack->n_cols);
     kl_msg_put_subscription_ack_after_schema(out, &m);
-    free(order);
-    free(cols);
+    out->failed |= key.failed || tables.failed;
 }
 
 void kl_live__encode_batch(

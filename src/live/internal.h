@@ -215,10 +215,16 @@ void kl_live__changes_clear(struct kl_live__changes *list); /* Frees and empties
 struct kl_live__ack {
     const struct kl_sink_col *cols;
     size_t n_cols;
-    const struct kl_plan *plan; /* query plan that provides the sort order and the column defaults */
+    const struct kl_live_order *order; /* refers to `cols` */
+    size_t n_order;
+    const struct kl_plan *plan; /* provides the tables and their defaults */
     bool loading, resync;
     int64_t last_seq; /* _seq to report to the client; 0 is encoded as JSON null */
 };
+/* Returns an acknowledgement with the columns and the order of a row-by-row query. */
+static inline struct kl_live__ack kl_live__ack_of(const struct kl_plan *p) {
+    return (struct kl_live__ack){p->live->desc, p->live->n_cols, p->order, p->n_order, .plan = p};
+}
 /* Appends a subscription_ack message for subscription `id`. */
 void kl_live__encode_ack(struct kl_buf *out, struct kl_slice id, const struct kl_live__ack *ack);
 /* Appends an error message for subscription `id`, including the SQLSTATE that corresponds to `code`.

@@ -39,13 +39,10 @@ static struct kl_live__read rows_after_cursor(const struct kl_live__load *ld, bo
 /* ---- writing messages ---- */
 
 static enum kl_rc add_ack(struct kl_live__load *ld, bool has_more, int64_t last_seq) {
-    const struct kl_plan_live *p = ld->group->query->plan->live;
-    struct kl_live__ack ack = {.cols = p->desc,
-        .n_cols = p->n_cols,
-        .plan = ld->group->query->plan,
-        .loading = has_more,
-        .resync = ld->resync,
-        .last_seq = last_seq};
+    struct kl_live__ack ack = kl_live__ack_of(ld->group->query->plan);
+    ack.loading = has_more;
+    ack.resync = ld->resync;
+    ack.last_seq = last_seq;
     kl_buf_clear(&ld->text);
     kl_live__encode_ack(&ld->text, kl_live__sub_id(ld->sub), &ack);
     ld->acked = true;

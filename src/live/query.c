@@ -4,6 +4,7 @@
  * pool read it without a lock. A single allocation holds the values, their string data, and the user name and claims if
  * the result depends on them. */
 #include "live/registry.h"
+#include "request/user_statements.h"
 #include "sql/expr/node.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/sql.h"
@@ -71,7 +72,9 @@ static struct kl_live__query *create_query(const struct kl_bound *b, const struc
     kl_plan_ref(q->plan);
     q->n_vals = (uint16_t)b->n_vals;
     q->role = session->role & 0xf;
-    q->has_viewers = kl_live__query_is_rerun(q) && kl_admission_applies(q->plan->query);
+    /* The gaps between positions reveal earlier rows, which a new member must not learn about. */
+    q->has_viewers =
+        kl_live__query_is_rerun(q) && !q->plan->layout.has_positions && kl_admission_applies(q->plan->query);
     q->by_agent = session->agent != NULL;
     q->acts_for_all = session->acts_for_all;
     return q;
@@ -91,7 +94,11 @@ enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *
     struct kl_bound bound = {0};
     struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(h->live->engine));
     struct kl_sql_budget budget = {.cpu_ns = KL_SQL_LOOP_ONLY_NS};
-    struct kl_sql_ctx ctx = {.cache = h->plans, .cat = cat, .session = session, .budget = &budget};
+    struct kl_sql_ctx ctx = {.cache = h->plans,
+        .cat = cat,
+        .session = session,
+        .budget = &budget,
+        .sends_only_selected = kl_user_statements_apply(h->live->engine, session)};
     kl_arena_init(&arena, BIND_BYTES);
     enum kl_rc rc = kl_sql_bind_live(&ctx, sql, params, &arena, &bound, err);
     kl_cat_release(cat);

@@ -11,7 +11,6 @@
 #include "live/refresh.h"
 
 #include "base/self_check.h"
-#include "live/order.h"
 
 #define STATE_PER_RESULT_BYTE 4   /* the maintained state may have this many times live.max_result_bytes */
 #define COST_MAX 5000000          /* cost budget (enum kl_cost) of an update; DuckDB is faster for larger queries */
@@ -54,15 +53,10 @@ static enum kl_rc execute(struct run *r, const struct kl_live__viewer *viewer, s
 
 /* Computes the rows of `to` with a complete run, or with `evaluate` if that is not NULL. */
 static enum kl_rc compute_rows(struct run *r, struct kl_live__result *to, kl_query_fn *evaluate) {
-    const struct kl_plan *plan = r->refresh->query->plan;
-    struct kl_live__key_sink keys;
-    kl_live__result_use_deltas(to, r->refresh->query->sends_deltas);
-    kl_live__result_expect_seq(to, plan->has_row_seq);
-    r->maintenance.sink = kl_live__key_sink_init(&keys, plan, kl_live__result_sink(to));
-    enum kl_rc rc =
-        execute(r, r->refresh->runner, (struct kl_query_run){.sink = r->maintenance.sink, .evaluate = evaluate});
-    kl_live__key_sink_deinit(&keys);
-    return rc;
+    const struct kl_live__query *q = r->refresh->query;
+    kl_live__result_configure(to, &q->plan->layout, q->plan->order, q->plan->n_order, q->sends_deltas);
+    r->maintenance.sink = kl_live__result_sink(to);
+    return execute(r, r->refresh->runner, (struct kl_query_run){.sink = r->maintenance.sink, .evaluate = evaluate});
 }
 
 /* ---- the changes ---- */
@@ -230,7 +224,7 @@ static const char *failure_reason(enum kl_rc rc) {
 /* Asserts that a complete run has the same rows as the maintained result. */
 static void check_result(struct run *r) {
     struct kl_live__refresh *f = r->refresh;
-    struct kl_live__result *expected = kl_live__result_new(NULL, 0, f->live->options.max_result_bytes);
+    struct kl_live__result *expected = kl_live__result_new(f->live->options.max_result_bytes);
     if (compute_rows(r, expected, NULL) == KL_OK) {
         kl_live__result_adopt(expected);
         KL_ASSERT(kl_live__result_digest(expected) == kl_live__result_digest(f->result));

@@ -92,6 +92,7 @@ static const struct kl_live__query *query_of(const struct kl_live__rerun *r) {
 static void send_ack(struct kl_live__rerun *r, struct kl_live__sub *s, struct kl_live__ack ack) {
     ack.plan = query_of(r)->plan;
     ack.cols = kl_live__result_cols(r->run.result, &ack.n_cols);
+    ack.order = kl_live__result_order(r->run.result, &ack.n_order);
     kl_live__sub_send_ack(s, &ack);
 }
 
@@ -733,7 +734,6 @@ static struct kl_live__group *find_equal(struct kl_live__hub *h, const struct kl
 /* Creates the state of a new group, and starts to watch its partitions. */
 static void begin_rerun(struct kl_live__group *g, struct kl_slice payer) {
     struct kl_live__hub *h = g->hub;
-    const struct kl_plan *p = g->query->plan;
     pthread_mutex_lock(&h->lock);
     struct kl_live__rerun *r = g->rerun = kl_xcalloc(1, sizeof(*r));
     pthread_mutex_unlock(&h->lock);
@@ -741,7 +741,7 @@ static void begin_rerun(struct kl_live__group *g, struct kl_slice payer) {
     r->group = g;
     r->turn = (struct kl_live__turn){.start = start_run, .run = run_query, .finish = finish_run};
     set_payer(r, payer);
-    r->run.result = kl_live__result_new(p->row_key, p->n_row_key, h->live->options.max_result_bytes);
+    r->run.result = kl_live__result_new(h->live->options.max_result_bytes);
     g->on_unused = stop_watching;
     g->link.hash = kl_live__query_hash(g->query);
     kl_live__map_add(&h->reruns, &g->link);

@@ -1,6 +1,8 @@
 /* Implements result.h. Each row is stored with a hash as the JSON text of its cells, without column names, and all rows
  * share one block. The rows that a run sends to the sink are compared with those that it has not kept, and their text
- * is then appended to the block. The block is compacted when a third of it is unused. */
+ * is then appended to the block. The block is compacted when a third of it is unused.
+ *
+ * A position is not part of a row's text, so that a row which has only moved still equals its earlier version. */
 #include "live/result.h"
 
 #include "base/fault.h"
@@ -18,20 +20,27 @@
 struct kl_live__result {
     struct kl_sink sink;
     size_t max_bytes;
-    struct kl_sink_col *cols; /* a single allocation that also contains the column names */
+    /* The arguments of kl_live__result_configure, which are valid only until the run has begun. */
+    const struct kl_live_layout *next_layout;
+    const struct kl_live_order *next_order;
+    size_t n_next_order;
+    /* The columns that clients receive, in a single allocation that also contains their names. */
+    struct kl_sink_col *cols;
     size_t n_cols;
-    bool renewed; /* the columns have changed since the rows in `last` were stored */
+    size_t n_cells;              /* number of columns in a row's text: all except the position */
+    uint16_t *row_key;           /* the columns that have KL_COL_PK; owned */
+    struct kl_live_order *order; /* owned */
+    size_t n_row_key, n_order;
+    bool renewed; /* the columns or the sort keys have changed since the rows in `last` were stored */
     /* JSON label of each column (its quoted name and a colon), each followed by KL_LIVE__CELL_END. */
     struct kl_buf labels;
     struct kl_buf text, rows; /* text and row descriptors of the rows that the sink has received */
-    bool has_seq;             /* each run has an additional last column with the row's _seq */
+    int seq_column;           /* the output column with the row's _seq, or -1 */
     struct kl_buf origins;    /* for each row of the run, its position in `last` (uint32_t), or NEW_ROW */
     size_t kept_bytes;        /* size of the text of the kept rows */
     size_t last_bytes;        /* size of last.text */
     bool ended, uses_deltas;
     struct kl_live__text_rows last; /* rows of the current result, with which the next run is compared; owned */
-    size_t n_row_key;
-    uint16_t row_key[];
 };
 
 static enum kl_rc no_memory(struct kl_err *err) {
@@ -80,51 +89,76 @@ static struct kl_sink_col *copy_cols(const struct kl_sink_col *cols, size_t n) {
     return copy;
 }
 
-/* Clears the key flags of all columns outside the row key. Clients identify rows by the columns that have KL_COL_PK, so
- * no column may have that flag unless the whole key is present. */
-static void flag_key(const struct kl_live__result *r, struct kl_sink_col *cols, size_t n) {
-    for (size_t i = 0; i < n; i++) {
-        bool key = false;
-        for (size_t k = 0; k < r->n_row_key; k++) {
-            key |= r->row_key[k] == i;
-        }
-        cols[i].flags &= key ? 0xff : (uint8_t) ~(KL_COL_PK | KL_COL_UNIQUE);
-    }
+static void *copy_memory(const void *from, size_t bytes) {
+    return bytes > 0 ? memcpy(kl_xmalloc(bytes), from, bytes) : kl_xmalloc(1);
 }
 
-static bool same_cols(const struct kl_live__result *r, const struct kl_sink_col *cols, size_t n) {
-    bool same = r->cols && n == r->n_cols;
+/* Returns the columns that clients receive for a run with these output columns, or NULL if out of memory. Exactly those
+ * of the layout's key have KL_COL_PK, because that flag makes a column part of a row's identity. */
+static struct kl_sink_col *client_cols(const struct kl_live_layout *layout, const struct kl_sink_col *output) {
+    kl_autofree struct kl_sink_col *cols = kl_xmalloc((layout->n_sent + 1) * sizeof(*cols));
+    for (size_t i = 0; i < layout->n_sent; i++) {
+        cols[i] = output[i];
+        cols[i].flags &= (uint8_t) ~(KL_COL_PK | KL_COL_UNIQUE);
+        cols[i].flags |= i >= layout->n_selected ? KL_COL_HIDDEN : 0;
+    }
+    for (size_t k = 0; k < layout->n_key; k++) {
+        cols[layout->key[k]].flags |= KL_COL_PK | (layout->n_key == 1 ? KL_COL_UNIQUE : 0);
+    }
+    cols[layout->n_sent] =
+        (struct kl_sink_col){.name = KL_S("_position"), .type = KL_TYPE(DOUBLE), .flags = KL_COL_HIDDEN};
+    return copy_cols(cols, layout->n_sent + layout->has_positions);
+}
+
+/* Returns true if the next run has the columns and the sort keys of the current result. */
+static bool has_same_schema(const struct kl_live__result *r, const struct kl_sink_col *cols, size_t n) {
+    bool same = r->cols && n == r->n_cols && r->next_layout->n_sent == r->n_cells && r->n_next_order == r->n_order;
     for (size_t i = 0; same && i < n; i++) {
         struct kl_type a = r->cols[i].type, b = cols[i].type;
         same = kl_slice_eq(r->cols[i].name, cols[i].name) && kl_type_same(a, b) && r->cols[i].flags == cols[i].flags;
     }
+    for (size_t i = 0; same && i < r->n_order; i++) {
+        const struct kl_live_order *a = &r->order[i], *b = &r->next_order[i];
+        same = a->column == b->column && a->descending == b->descending && a->nulls_first == b->nulls_first;
+    }
     return same;
 }
 
-/* Sets the columns for a new run. If they differ from the previous ones, discards the previous rows and sets `renewed`,
- * so that all rows are sent again. */
-static enum kl_rc set_cols(struct kl_live__result *r, const struct kl_sink_col *source, size_t n, struct kl_err *err) {
-    struct kl_sink_col *cols = copy_cols(source, n);
-    if (!cols) {
-        return no_memory(err);
-    }
-    flag_key(r, cols, n);
-    if (same_cols(r, cols, n)) {
-        free(cols);
-        return KL_OK;
-    }
+/* Takes ownership of new columns, of which the first n_cells are stored. Discards the previous rows and sets `renewed`,
+ * so that all rows are sent again. Returns false if out of memory. */
+static bool set_cols(struct kl_live__result *r, struct kl_sink_col *cols, size_t n, size_t n_cells) {
     free_last(r);
     free(r->cols);
     r->cols = cols;
     r->n_cols = n;
+    r->n_cells = n_cells;
     r->renewed = true;
+
+    r->row_key = kl_xrealloc(r->row_key, (n + 1) * sizeof(*r->row_key));
+    r->n_row_key = 0;
     kl_buf_clear(&r->labels);
     for (size_t i = 0; i < n; i++) {
+        if (cols[i].flags & KL_COL_PK) {
+            r->row_key[r->n_row_key++] = (uint16_t)i;
+        }
         kl_json_str(&r->labels, cols[i].name);
         kl_buf_putc(&r->labels, ':');
         kl_buf_putc(&r->labels, KL_LIVE__CELL_END);
     }
-    return r->labels.failed ? no_memory(err) : KL_OK;
+    return !r->labels.failed;
+}
+
+static void set_order(struct kl_live__result *r, const struct kl_live_order *order, size_t n) {
+    free(r->order);
+    r->order = copy_memory(order, n * sizeof(*order));
+    r->n_order = n;
+}
+
+static bool has_positions(const struct kl_live__result *r) { return r->n_cols > r->n_cells; }
+
+const struct kl_live_order *kl_live__result_order(const struct kl_live__result *r, size_t *ret_n) {
+    *ret_n = r->n_order;
+    return r->order;
 }
 
 bool kl_live__result_renewed(const struct kl_live__result *r) { return r->renewed; }
@@ -136,6 +170,16 @@ const struct kl_sink_col *kl_live__result_cols(const struct kl_live__result *r, 
 
 /* ---- the sink that receives a run ---- */
 
+void kl_live__result_configure(struct kl_live__result *r, const struct kl_live_layout *layout,
+    const struct kl_live_order *order, size_t n_order, bool uses_deltas) {
+    KL_ASSERT(!layout->has_positions || (n_order == 1 && order->column == layout->n_sent));
+    r->next_layout = layout;
+    r->next_order = order;
+    r->n_next_order = n_order;
+    r->uses_deltas = uses_deltas;
+}
+
+/* Discards an unfinished run, and adopts the columns and sort keys of the new one if they differ. */
 static enum kl_rc begin_run(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl_live__result *r = KL_CONTAINER_OF(s, struct kl_live__result, sink);
     kl_buf_clear(&r->text);
@@ -143,7 +187,21 @@ static enum kl_rc begin_run(struct kl_sink *s, const struct kl_sink_col *cols, s
     kl_buf_clear(&r->origins);
     r->kept_bytes = 0;
     r->ended = false;
-    return set_cols(r, cols, n - r->has_seq, err);
+
+    const struct kl_live_layout *layout = r->next_layout;
+    KL_ASSERT(layout->n_sent + layout->has_row_seq <= n);
+    r->seq_column = layout->has_row_seq ? (int)n - 1 : -1;
+    size_t n_cols = layout->n_sent + layout->has_positions;
+    struct kl_sink_col *sent = client_cols(layout, cols);
+    if (sent == NULL) {
+        return no_memory(err);
+    }
+    if (has_same_schema(r, sent, n_cols)) {
+        free(sent);
+        return KL_OK;
+    }
+    set_order(r, r->next_order, r->n_next_order);
+    return set_cols(r, sent, n_cols, layout->n_sent) ? KL_OK : no_memory(err);
 }
 
 size_t kl_live__result_pending(const struct kl_live__result *r) { return r->origins.len / sizeof(uint32_t); }
@@ -168,8 +226,8 @@ enum kl_rc kl_live__result_keep(struct kl_live__result *r, size_t i, struct kl_e
 /* Appends one row of a run as JSON text with its hash. */
 static enum kl_rc add_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct kl_live__result *r = KL_CONTAINER_OF(s, struct kl_live__result, sink);
-    struct kl_live__text_row row = {.at = (uint32_t)r->text.len, .seq = r->has_seq ? vals[r->n_cols].i : 0};
-    for (size_t i = 0; i < r->n_cols; i++) {
+    struct kl_live__text_row row = {.at = (uint32_t)r->text.len, .seq = r->seq_column >= 0 ? vals[r->seq_column].i : 0};
+    for (size_t i = 0; i < r->n_cells; i++) {
         if (i > 0) {
             kl_buf_putc(&r->text, KL_LIVE__CELL_END);
         }
@@ -190,10 +248,6 @@ struct kl_sink *kl_live__result_sink(struct kl_live__result *r) {
     return &r->sink;
 }
 
-void kl_live__result_expect_seq(struct kl_live__result *r, bool has_seq) { r->has_seq = has_seq; }
-
-void kl_live__result_use_deltas(struct kl_live__result *r, bool uses) { r->uses_deltas = uses; }
-
 int64_t kl_live__result_seq(const struct kl_live__result *r, size_t i) { return r->last.rows[i].seq; }
 
 static int compare_descending(const void *a, const void *b) {
@@ -202,7 +256,7 @@ static int compare_descending(const void *a, const void *b) {
 }
 
 int64_t kl_live__result_newest_from(const struct kl_live__result *r, size_t n) {
-    if (!r->has_seq || n >= r->last.n) {
+    if (r->seq_column < 0 || n >= r->last.n) {
         return 0;
     }
     kl_autofree int64_t *sorted = kl_xmalloc(r->last.n * sizeof(*sorted));
@@ -215,14 +269,10 @@ int64_t kl_live__result_newest_from(const struct kl_live__result *r, size_t n) {
 
 /* ---- lifecycle ---- */
 
-struct kl_live__result *kl_live__result_new(const uint16_t *row_key, size_t n_row_key, size_t max_bytes) {
-    struct kl_live__result *r = kl_xcalloc(1, sizeof(*r) + n_row_key * sizeof(*row_key));
+struct kl_live__result *kl_live__result_new(size_t max_bytes) {
+    struct kl_live__result *r = kl_xcalloc(1, sizeof(*r));
     KL_ASSERT(max_bytes > 0 && max_bytes <= UINT32_MAX / 2);
     r->sink = (struct kl_sink){.begin = begin_run, .row = add_row, .end = end_run};
-    r->n_row_key = n_row_key;
-    if (n_row_key > 0) {
-        memcpy(r->row_key, row_key, n_row_key * sizeof(*row_key));
-    }
     r->max_bytes = max_bytes;
     kl_buf_init(&r->labels, NAMES_BYTES / 2);
     kl_buf_init(&r->text, max_bytes);
@@ -239,22 +289,22 @@ void kl_live__result_free(struct kl_live__result *r) {
         kl_buf_deinit(&r->origins);
         kl_buf_deinit(&r->labels);
         free(r->cols);
+        free(r->row_key);
+        free(r->order);
         free(r);
     }
 }
 
-static void *copy_memory(const void *from, size_t bytes) {
-    return bytes > 0 ? memcpy(kl_xmalloc(bytes), from, bytes) : kl_xmalloc(1);
-}
-
 struct kl_live__result *kl_live__result_copy(const struct kl_live__result *r) {
-    struct kl_live__result *copy = kl_live__result_new(r->row_key, r->n_row_key, r->max_bytes);
-    if (r->cols == NULL || r->renewed || set_cols(copy, r->cols, r->n_cols, NULL) != KL_OK) {
+    struct kl_live__result *copy = kl_live__result_new(r->max_bytes);
+    struct kl_sink_col *cols = r->cols != NULL && !r->renewed ? copy_cols(r->cols, r->n_cols) : NULL;
+    if (cols == NULL || !set_cols(copy, cols, r->n_cols, r->n_cells)) {
         kl_live__result_free(copy);
         return NULL;
     }
+    set_order(copy, r->order, r->n_order);
     copy->renewed = false;
-    copy->has_seq = r->has_seq;
+    copy->seq_column = r->seq_column;
     copy->last_bytes = r->last_bytes;
     copy->last = (struct kl_live__text_rows){.rows = copy_memory(r->last.rows, r->last.n * sizeof(*r->last.rows)),
         .text = copy_memory(r->last.text, r->last_bytes),
@@ -274,7 +324,8 @@ static void release_buffer(struct kl_buf *b) {
     kl_buf_init(b, limit);
 }
 
-void kl_live__result_adopt(struct kl_live__result *r) {
+/* Makes the rows of the latest run the current result, with these positions unless they are NULL. */
+static void adopt_rows(struct kl_live__result *r, const int64_t *positions) {
     KL_ASSERT(r->ended);
     const struct kl_live__text_rows added = new_rows(r);
     const uint32_t *origins = (const uint32_t *)r->origins.data;
@@ -287,6 +338,7 @@ void kl_live__result_adopt(struct kl_live__result *r) {
     for (size_t i = 0; i < n; i++) {
         bool is_new = origins[i] == NEW_ROW;
         rows[i] = is_new ? added.rows[n_added++] : r->last.rows[origins[i]];
+        rows[i].position = positions != NULL ? positions[i] : 0;
         if ((is_new || compacts) && rows[i].len > 0) {
             memcpy(text + end, (is_new ? added.text : r->last.text) + rows[i].at, rows[i].len);
             rows[i].at = (uint32_t)end;
@@ -302,6 +354,18 @@ void kl_live__result_adopt(struct kl_live__result *r) {
     release_buffer(&r->rows);
     release_buffer(&r->origins);
     r->ended = r->renewed = false;
+}
+
+void kl_live__result_adopt(struct kl_live__result *r) {
+    size_t n = kl_live__result_pending(r);
+    kl_autofree int64_t *positions = has_positions(r) ? kl_xmalloc((n + 1) * sizeof(*positions)) : NULL;
+    if (positions != NULL) {
+        for (size_t i = 0; i < n; i++) {
+            positions[i] = KL_LIVE__NO_POSITION;
+        }
+        (void)kl_live__assign_positions(positions, n); /* the rows of one result are far too few to leave the range */
+    }
+    adopt_rows(r, positions);
 }
 
 size_t kl_live__result_bytes(const struct kl_live__result *r) {
@@ -327,65 +391,6 @@ static struct kl_slice next_cell(struct kl_slice *left) {
     return cell;
 }
 
-static void put_row(const struct kl_live__result *r, const struct kl_live__text_rows *t, size_t i, struct kl_buf *out) {
-    struct kl_slice cells = kl_live__row_text(t, i), labels = kl_buf_view(&r->labels);
-    kl_buf_putc(out, '{');
-    for (size_t c = 0; c < r->n_cols; c++) {
-        if (c > 0) {
-            kl_buf_putc(out, ',');
-        }
-        kl_buf_slice(out, next_cell(&labels));
-        kl_buf_slice(out, next_cell(&cells));
-    }
-    kl_buf_putc(out, '}');
-}
-
-size_t kl_live__result_count(const struct kl_live__result *r) { return r->last.n; }
-
-void kl_live__result_row(const struct kl_live__result *r, size_t i, struct kl_buf *out) {
-    KL_ASSERT(i < r->last.n);
-    put_row(r, &r->last, i, out);
-}
-
-/* ---- differences ---- */
-
-struct differ {
-    struct kl_live__result *result;
-    struct kl_live__text_rows old, new_; /* the rows that the run has not kept, and those that it has added */
-    struct kl_buf out;
-    kl_live__result_change_fn *on_change;
-    void *ctx;
-    size_t n_compared;
-    bool failed;
-};
-
-/* Returns the number of rows that have all short cells of `row`. */
-static size_t count_similar(const struct kl_live__text_rows *t, struct kl_slice row) {
-    size_t n = 0;
-    for (size_t i = 0; i < t->n; i++) {
-        bool is_similar = true;
-        for (struct kl_slice a = row, b = kl_live__row_text(t, i); is_similar && a.len > 0;) {
-            struct kl_slice cell = next_cell(&a), other = next_cell(&b);
-            is_similar = cell.len > SHORT_CELL_BYTES || kl_slice_eq(cell, other);
-        }
-        n += is_similar;
-    }
-    return n;
-}
-
-/* Returns true if a client can find the old row of an update without its long cells. It may already have applied any of
- * the other changes. */
-static bool can_send_delta(struct differ *t, size_t old, size_t new_) {
-    const struct kl_live__result *r = t->result;
-    if (!r->uses_deltas || r->n_row_key > 0) {
-        return r->uses_deltas;
-    }
-    struct kl_slice row = kl_live__row_text(&t->old, old);
-    const struct kl_live__text_rows replacement = {&t->new_.rows[new_], t->new_.text, 1};
-    return row.len > SHORT_CELL_BYTES && (t->n_compared += r->last.n + t->new_.n) <= COMPARED_ROWS_MAX &&
-           count_similar(&r->last, row) == 1 && count_similar(&t->new_, row) == count_similar(&replacement, row);
-}
-
 /* Adds a member to an object of which `out` ends with the brace or a member. */
 static void put_member(struct kl_buf *out, struct kl_slice label, const char *prefix, struct kl_slice value) {
     kl_buf_puts(out, out->len > 0 && out->data[out->len - 1] != '{' ? "," : "");
@@ -394,8 +399,97 @@ static void put_member(struct kl_buf *out, struct kl_slice label, const char *pr
     kl_buf_slice(out, value);
 }
 
+/* Adds the position to a row's object if the result has positions. `labels` are those after the stored cells. */
+static void put_position(
+    const struct kl_live__result *r, struct kl_slice labels, int64_t position, struct kl_buf *out) {
+    if (has_positions(r)) {
+        put_member(out, next_cell(&labels), "", KL_S(""));
+        kl_buf_i64(out, r->order->descending ? -position : position);
+    }
+}
+
+/* One version of a row. */
+struct version {
+    struct kl_slice text;
+    int64_t position;
+};
+
+static struct version current_row(const struct kl_live__result *r, size_t i) {
+    return (struct version){kl_live__row_text(&r->last, i), r->last.rows[i].position};
+}
+
+static void put_row(const struct kl_live__result *r, struct version row, struct kl_buf *out) {
+    struct kl_slice labels = kl_buf_view(&r->labels);
+    kl_buf_putc(out, '{');
+    for (size_t c = 0; c < r->n_cells; c++) {
+        if (c > 0) {
+            kl_buf_putc(out, ',');
+        }
+        kl_buf_slice(out, next_cell(&labels));
+        kl_buf_slice(out, next_cell(&row.text));
+    }
+    put_position(r, labels, row.position, out);
+    kl_buf_putc(out, '}');
+}
+
+size_t kl_live__result_count(const struct kl_live__result *r) { return r->last.n; }
+
+void kl_live__result_row(const struct kl_live__result *r, size_t i, struct kl_buf *out) {
+    KL_ASSERT(i < r->last.n);
+    put_row(r, current_row(r, i), out);
+}
+
+/* ---- differences ---- */
+
+struct differ {
+    struct kl_live__result *result;
+    struct kl_live__text_rows added; /* the rows that the sink has received */
+    /* For each row of the run: the index of its earlier version in the current result, or NEW_ROW. Owned. */
+    uint32_t *previous;
+    bool *continues;    /* for each row of the current result, whether it is such an earlier version; owned */
+    int64_t *positions; /* for each row of the run; NULL if the result has no positions; owned */
+    struct kl_buf out;
+    kl_live__result_change_fn *on_change;
+    void *ctx;
+    size_t n_compared;
+    bool failed;
+};
+
+/* Returns true if `other` has all short cells of `row`. */
+static bool is_similar(struct kl_slice row, struct kl_slice other) {
+    bool similar = true;
+    while (similar && row.len > 0) {
+        struct kl_slice cell = next_cell(&row), other_cell = next_cell(&other);
+        similar = cell.len > SHORT_CELL_BYTES || kl_slice_eq(cell, other_cell);
+    }
+    return similar;
+}
+
+static size_t count_similar(const struct kl_live__text_rows *t, struct kl_slice row) {
+    size_t n = 0;
+    for (size_t i = 0; i < t->n; i++) {
+        n += is_similar(row, kl_live__row_text(t, i));
+    }
+    return n;
+}
+
+/* Returns true if a client can find the old row of an update without its long cells. It may already have applied any of
+ * the other changes. */
+static bool can_send_delta(struct differ *t, struct kl_slice old, struct kl_slice new_) {
+    const struct kl_live__result *r = t->result;
+    if (!r->uses_deltas || r->n_row_key > 0) {
+        return r->uses_deltas;
+    }
+    if (old.len <= SHORT_CELL_BYTES || (t->n_compared += r->last.n + t->added.n) > COMPARED_ROWS_MAX) {
+        return false;
+    }
+    /* A kept row that only moves is not among the added rows, and has no long cell that changes. */
+    return new_.ptr != old.ptr && count_similar(&r->last, old) == 1 &&
+           count_similar(&t->added, old) == is_similar(old, new_);
+}
+
 /* Encodes an update as a delta. A JSON string without its closing quote is a prefix of any longer version. */
-static void put_delta(struct differ *t, struct kl_slice old, struct kl_slice new_) {
+static void put_delta(struct differ *t, struct version old, struct version new_) {
     const struct kl_live__result *r = t->result;
     struct kl_slice labels = kl_buf_view(&r->labels);
     kl_auto_buf identity = {.limit = t->out.limit}, appended = {.limit = t->out.limit};
@@ -403,12 +497,9 @@ static void put_delta(struct differ *t, struct kl_slice old, struct kl_slice new
     kl_buf_putc(&t->out, '{');
     kl_buf_putc(&identity, '{');
     kl_buf_putc(&appended, '{');
-    for (size_t c = 0; c < r->n_cols; c++) {
-        struct kl_slice label = next_cell(&labels), was = next_cell(&old), is = next_cell(&new_);
-        bool is_key = false;
-        for (size_t k = 0; k < r->n_row_key; k++) {
-            is_key |= r->row_key[k] == c;
-        }
+    for (size_t c = 0; c < r->n_cells; c++) {
+        struct kl_slice label = next_cell(&labels), was = next_cell(&old.text), is = next_cell(&new_.text);
+        bool is_key = r->cols[c].flags & KL_COL_PK;
         if (is_key || (r->n_row_key == 0 && was.len <= SHORT_CELL_BYTES)) {
             put_member(&identity, label, "", was);
         }
@@ -419,6 +510,8 @@ static void put_delta(struct differ *t, struct kl_slice old, struct kl_slice new
             put_member(&t->out, label, "", is);
         }
     }
+    put_position(r, labels, new_.position, &t->out);
+    put_position(r, labels, old.position, &identity);
 
     kl_buf_putc(&t->out, '}');
     kl_msg_put_update_event_after_rows(&t->out, NULL);
@@ -430,25 +523,25 @@ static void put_delta(struct differ *t, struct kl_slice old, struct kl_slice new
     t->failed |= identity.failed || appended.failed;
 }
 
-/* Encodes one insert, update or delete and passes it to the callback. `old` and `new_` are 1-based row numbers, and 0
- * means that the row does not exist in that run. */
-static void emit_change(struct differ *t, size_t old, size_t new_) {
+/* Encodes one insert, update or delete and passes it to the callback. NULL means that the row does not exist in that
+ * run. */
+static void emit_change(struct differ *t, const struct version *old, const struct version *new_) {
     kl_buf_clear(&t->out);
-    if (new_ == 0) {
+    if (new_ == NULL) {
         kl_msg_put_delete_event(&t->out, NULL);
-        put_row(t->result, &t->old, old - 1, &t->out);
+        put_row(t->result, *old, &t->out);
         kl_msg_put_delete_event_after_old_values(&t->out, NULL);
-    } else if (old == 0) {
+    } else if (old == NULL) {
         kl_msg_put_insert_event(&t->out, NULL);
-        put_row(t->result, &t->new_, new_ - 1, &t->out);
+        put_row(t->result, *new_, &t->out);
         kl_msg_put_insert_event_after_rows(&t->out, NULL);
-    } else if (can_send_delta(t, old - 1, new_ - 1)) {
-        put_delta(t, kl_live__row_text(&t->old, old - 1), kl_live__row_text(&t->new_, new_ - 1));
+    } else if (can_send_delta(t, old->text, new_->text)) {
+        put_delta(t, *old, *new_);
     } else {
         kl_msg_put_update_event(&t->out, NULL);
-        put_row(t->result, &t->new_, new_ - 1, &t->out);
+        put_row(t->result, *new_, &t->out);
         kl_msg_put_update_event_after_rows(&t->out, NULL);
-        put_row(t->result, &t->old, old - 1, &t->out);
+        put_row(t->result, *old, &t->out);
         kl_msg_put_update_event_after_old_values(&t->out, &(struct kl_msg_update_event){0});
     }
     t->failed = t->failed || t->out.failed;
@@ -457,58 +550,109 @@ static void emit_change(struct differ *t, size_t old, size_t new_) {
     }
 }
 
-/* Emits all differences: first the deletes, then the updates, and then the inserts. */
-static void emit_changes(struct differ *t, const struct kl_live__row_match *m) {
-    for (size_t i = 0; i < m->n_old; i++) {
-        if (!m->continues[i]) {
-            emit_change(t, m->first + i + 1, 0);
-        }
-    }
-    for (size_t j = 0; j < m->n_new; j++) {
-        size_t old = m->first + m->from[j], new_ = m->first + j + 1;
-        if (m->from[j] && !kl_live__row_equal(&t->old, old - 1, &t->new_, new_ - 1)) {
-            emit_change(t, old, new_);
-        }
-    }
-    for (size_t j = 0; j < m->n_new; j++) {
-        if (!m->from[j]) {
-            emit_change(t, 0, m->first + j + 1);
+/* Emits the inserts if `inserts` is set, and otherwise the updates. */
+static void emit_rows(struct differ *t, bool inserts) {
+    const struct kl_live__result *r = t->result;
+    const uint32_t *origins = (const uint32_t *)r->origins.data;
+    for (size_t i = 0, n = kl_live__result_pending(r), n_added = 0; i < n; i++) {
+        bool is_kept = origins[i] != NEW_ROW;
+        const struct version row = {
+            is_kept ? kl_live__row_text(&r->last, origins[i]) : kl_live__row_text(&t->added, n_added++),
+            t->positions != NULL ? t->positions[i] : 0};
+        if (inserts && t->previous[i] == NEW_ROW) {
+            emit_change(t, NULL, &row);
+        } else if (!inserts && t->previous[i] != NEW_ROW) {
+            const struct version old = current_row(r, t->previous[i]);
+            if (old.position != row.position || !(is_kept || kl_slice_eq(old.text, row.text))) {
+                emit_change(t, &old, &row);
+            }
         }
     }
 }
 
-/* Returns the rows of the current result that the latest run has not kept. The caller frees their array. */
-static struct kl_live__text_rows replaced_rows(const struct kl_live__result *r) {
-    const uint32_t *origins = (const uint32_t *)r->origins.data;
-    size_t n_pending = kl_live__result_pending(r), n_kept = n_pending - new_rows(r).n, n = 0, next = 0;
-    struct kl_live__text_row *rows = kl_xmalloc((r->last.n - n_kept + 1) * sizeof(*rows));
-    for (size_t i = 0; i <= n_pending; i++) {
-        size_t kept = i < n_pending ? origins[i] : r->last.n;
-        if (kept != NEW_ROW) {
-            KL_ASSERT(kept >= next);
-            for (; next++ < kept; n++) {
-                rows[n] = r->last.rows[next - 1];
-            }
+/* Emits all differences: first the deletes, then the updates, and then the inserts. */
+static void emit_changes(struct differ *t) {
+    for (size_t i = 0; i < t->result->last.n; i++) {
+        if (!t->continues[i]) {
+            const struct version old = current_row(t->result, i);
+            emit_change(t, &old, NULL);
         }
     }
-    return (struct kl_live__text_rows){rows, r->last.text, n};
+    emit_rows(t, false);
+    emit_rows(t, true);
+}
+
+/* Fills t->previous and t->continues. A kept row is its own earlier version, and the added rows are paired with the
+ * rows that were not kept. Returns false if out of memory. */
+static bool pair_rows(struct differ *t) {
+    const struct kl_live__result *r = t->result;
+    const uint32_t *origins = (const uint32_t *)r->origins.data;
+    size_t n = kl_live__result_pending(r), n_replaced = 0;
+    for (size_t i = 0; i < n; i++) {
+        if (origins[i] != NEW_ROW) {
+            KL_ASSERT(!t->continues[origins[i]]);
+            t->continues[origins[i]] = true;
+        }
+    }
+
+    size_t capacity = r->last.n - (n - t->added.n) + 1;
+    kl_autofree struct kl_live__text_row *rows = kl_xmalloc(capacity * sizeof(*rows));
+    kl_autofree uint32_t *index_of = kl_xmalloc(capacity * sizeof(*index_of));
+    for (size_t i = 0; i < r->last.n; i++) {
+        if (!t->continues[i]) {
+            rows[n_replaced] = r->last.rows[i];
+            index_of[n_replaced++] = (uint32_t)i;
+        }
+    }
+
+    const struct kl_live__text_rows replaced = {rows, r->last.text, n_replaced};
+    struct kl_live__row_match m;
+    bool ok = kl_live__row_match_init(&m, &replaced, &t->added, r->row_key, r->n_row_key, r->n_cells);
+    for (size_t i = 0, n_added = 0; ok && i < n; i++) {
+        t->previous[i] = origins[i];
+        size_t paired = origins[i] == NEW_ROW ? kl_live__row_match_old(&m, n_added++) : 0;
+        if (paired > 0) {
+            t->previous[i] = index_of[paired - 1];
+            t->continues[t->previous[i]] = true;
+        }
+    }
+    kl_live__row_match_deinit(&m);
+    return ok;
+}
+
+/* Fills t->positions from those of the earlier versions. Returns false if all rows need new ones. */
+static bool place_rows(struct differ *t) {
+    size_t n = kl_live__result_pending(t->result);
+    t->positions = kl_xmalloc((n + 1) * sizeof(*t->positions));
+    for (size_t i = 0; i < n; i++) {
+        bool is_new = t->previous[i] == NEW_ROW;
+        t->positions[i] = is_new ? KL_LIVE__NO_POSITION : t->result->last.rows[t->previous[i]].position;
+    }
+    return kl_live__assign_positions(t->positions, n);
 }
 
 enum kl_rc kl_live__result_diff(
     struct kl_live__result *r, kl_live__result_change_fn *on_change, void *ctx, struct kl_err *err) {
-    struct differ t = {.result = r, .old = replaced_rows(r), .new_ = new_rows(r), .on_change = on_change, .ctx = ctx};
-    struct kl_live__row_match m;
     KL_ASSERT(r->ended && !r->renewed);
+    struct differ t = {.result = r,
+        .added = new_rows(r),
+        .previous = kl_xmalloc((kl_live__result_pending(r) + 1) * sizeof(*t.previous)),
+        .continues = kl_xcalloc(r->last.n + 1, sizeof(*t.continues)),
+        .on_change = on_change,
+        .ctx = ctx};
     kl_buf_init(&t.out, 2 * r->max_bytes + NAMES_BYTES);
-    bool ok =
-        kl_live__row_match_init(&m, &t.old, &t.new_, r->row_key, r->n_row_key, r->n_cols) && !kl_fault("live.diff");
-    if (ok) {
-        emit_changes(&t, &m);
-    }
-    kl_live__row_match_deinit(&m);
-    kl_buf_deinit(&t.out);
-    free((void *)t.old.rows);
+    bool ok = pair_rows(&t) && !kl_fault("live.diff") && (!has_positions(r) || place_rows(&t));
+
     /* The latest run becomes the current result even after a failure, because the caller then sends all rows again. */
-    kl_live__result_adopt(r);
+    if (ok) {
+        emit_changes(&t);
+        adopt_rows(r, t.positions);
+    } else {
+        kl_live__result_adopt(r);
+    }
+    kl_buf_deinit(&t.out);
+    free(t.previous);
+    free(t.continues);
+    free(t.positions);
     return ok && !t.failed ? KL_OK : no_memory(err);
 }

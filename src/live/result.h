@@ -5,21 +5,24 @@
  * kl_live__result_diff produces the changes that bring a client's copy up to date.
  *
  * Applied in order, the changes turn the old rows into exactly the new ones. Except for deltas, they carry complete
- * rows. A client finds the old row by the query's row key if there is one, and otherwise by all its values; among equal
- * rows it may choose any.
+ * rows. A client finds the old row by the layout's key if there is one, and otherwise by all its values; among equal
+ * rows it may choose any. If the layout has positions, they are a last, hidden column, so a row that moves is updated.
  *
  * This module does not depend on queries, subscriptions, storage or threads. Only one thread at a time may use a
  * result. */
 #ifndef KL_LIVE_RESULT_H
 #define KL_LIVE_RESULT_H
 
-#include "types/rows.h"
+#include "sql/plan/plan.h"
 
 struct kl_live__result;
-/* Creates an empty result. `row_key` lists output columns that identify a row uniquely, or is NULL if none are known.
- * `max_bytes` limits the size of the rows of one run. */
-struct kl_live__result *kl_live__result_new(const uint16_t *row_key, size_t n_row_key, size_t max_bytes);
+/* Creates an empty result. `max_bytes` limits the size of the rows of one run. */
+struct kl_live__result *kl_live__result_new(size_t max_bytes);
 void kl_live__result_free(struct kl_live__result *r); /* Frees a result. Accepts NULL. */
+/* Describes the next run, and must precede each one. `layout` and `order` are borrowed until its rows have been
+ * received. With `uses_deltas`, kl_live__result_diff encodes updates as deltas (docs/reference/websocket.md). */
+void kl_live__result_configure(struct kl_live__result *r, const struct kl_live_layout *layout,
+    const struct kl_live_order *order, size_t n_order, bool uses_deltas);
 
 /* Returns a copy of the current result, which the caller owns, or NULL if there is none or memory has run out. */
 struct kl_live__result *kl_live__result_copy(const struct kl_live__result *r);
@@ -34,11 +37,6 @@ enum kl_rc kl_live__result_keep(struct kl_live__result *r, size_t i, struct kl_e
 /* Returns the number of rows of a run that has not become the current result yet. */
 size_t kl_live__result_pending(const struct kl_live__result *r);
 
-/* Declares whether the query's next run returns the _seq of each row as an extra last column, which is not part of the
- * result. */
-void kl_live__result_expect_seq(struct kl_live__result *r, bool has_seq);
-/* Chooses whether kl_live__result_diff encodes updates as deltas (docs/reference/websocket.md). */
-void kl_live__result_use_deltas(struct kl_live__result *r, bool uses);
 /* Returns the _seq of row i after a successful run, or 0 if the run returned no _seq column. */
 int64_t kl_live__result_seq(const struct kl_live__result *r, size_t i);
 /* Returns a threshold such that exactly the newest `n` rows have a _seq at or above it. Returns 0 if all rows qualify
@@ -48,8 +46,10 @@ int64_t kl_live__result_newest_from(const struct kl_live__result *r, size_t n);
 /* Returns the columns, which are known once a run has started. Duplicate names get a suffix ("id", "id_2"), because
  * they are used as keys in JSON rows. */
 const struct kl_sink_col *kl_live__result_cols(const struct kl_live__result *r, size_t *ret_n);
+/* Returns the sort keys, which refer to those columns. */
+const struct kl_live_order *kl_live__result_order(const struct kl_live__result *r, size_t *ret_n);
 /* Returns true if all rows must be sent instead of differences: no run has become the current result yet, or the
- * columns have changed since then. */
+ * columns, the key or the sort keys have changed since then. */
 bool kl_live__result_renewed(const struct kl_live__result *r);
 
 /* Makes the rows of the latest run the current result. */
@@ -58,7 +58,7 @@ void kl_live__result_adopt(struct kl_live__result *r);
 typedef void kl_live__result_change_fn(void *ctx, struct kl_slice event);
 /* Passes the differences between the current result and the latest run to `on_change`, and then makes that run the
  * current result. Deletes come first, then updates, then inserts. Must not be called if kl_live__result_renewed is
- * true. After KL_E_NOMEM, some changes may be missing, so clients need all rows again. */
+ * true. After an error, some changes may be missing, so clients need all rows again. */
 enum kl_rc kl_live__result_diff(
     struct kl_live__result *r, kl_live__result_change_fn *on_change, void *ctx, struct kl_err *err);
 
@@ -79,6 +79,7 @@ struct kl_live__text_row {
     uint64_t hash;
     uint32_t at, len; /* offset and length within the text of all rows */
     int64_t seq;      /* the row's _seq, or 0 */
+    int64_t position; /* increases with the row's index if the result has positions; otherwise 0 */
 };
 struct kl_live__text_rows {
     const struct kl_live__text_row *rows;
@@ -104,11 +105,21 @@ struct kl_live__row_match {
     bool *continues; /* for each old row, whether a new row is paired with it */
     bool any;        /* true if the old and new results differ */
 };
-/* Pairs the rows of two runs. `row_key` is as for kl_live__result_new, and n_row_key is 0 if no key is known. Returns
- * false if out of memory; `m` must be deinitialized in either case. */
+/* Pairs the rows of two runs. `row_key` lists the columns that identify a row, and n_row_key is 0 if there are none.
+ * Returns false if out of memory; `m` must be deinitialized in either case. */
 bool kl_live__row_match_init(struct kl_live__row_match *m, const struct kl_live__text_rows *old,
     const struct kl_live__text_rows *new_, const uint16_t *row_key, size_t n_row_key, size_t n_cols);
+/* Returns the 1-based index of the old row that is paired with new row `j`, or 0. */
+size_t kl_live__row_match_old(const struct kl_live__row_match *m, size_t j);
 /* Frees the arrays of `m`. */
 void kl_live__row_match_deinit(struct kl_live__row_match *m);
+
+/* ---- positions (result_positions.c) ---- */
+
+#define KL_LIVE__NO_POSITION INT64_MIN
+/* Makes `positions` strictly increasing. On entry, each element is the position that its row had, or
+ * KL_LIVE__NO_POSITION for a new row. Few of the old positions change. Returns false if the positions have drifted out
+ * of the range of exact JSON numbers, so that all of them must be assigned again. */
+bool kl_live__assign_positions(int64_t *positions, size_t n);
 
 #endif

@@ -248,6 +248,16 @@ bool kl_live__row_match_init(struct kl_live__row_match *m, const struct kl_live_
     return ok;
 }
 
+size_t kl_live__row_match_old(const struct kl_live__row_match *m, size_t j) {
+    if (j < m->first) {
+        return j + 1;
+    }
+    if (j >= m->first + m->n_new) {
+        return j - m->n_new + m->n_old + 1;
+    }
+    return m->from[j - m->first] > 0 ? m->first + m->from[j - m->first] : 0;
+}
+
 void kl_live__row_match_deinit(struct kl_live__row_match *m) {
     free(m->from);
     free(m->continues);

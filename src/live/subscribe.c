@@ -106,7 +106,7 @@ static bool check_options(struct kl_live__sub *s, const struct kl_live__query *q
         return reject_request(s->client, kl_live__sub_id(s), "UNSUPPORTED",
             "deltas cannot be combined with last_rows; use ORDER BY ... DESC LIMIT n instead");
     }
-    if (last_rows && kl_live__query_is_rerun(q) && !q->plan->has_row_seq) {
+    if (last_rows && kl_live__query_is_rerun(q) && !q->plan->layout.has_row_seq) {
         return reject_request(s->client, kl_live__sub_id(s), "UNSUPPORTED",
             "last_rows requires a query on one table without LIMIT; use ORDER BY ... DESC LIMIT n instead");
     }

@@ -36,6 +36,7 @@ struct watch {
     struct kl_sink_col cols[KL_MCP__COLUMNS_MAX]; /* the result columns: _change, followed by the query's columns */
     size_t n_cols;
     bool has_key;
+    bool has_positions; /* the last member of each row is its position, which differs between subscriptions */
     /* `since` is the _seq of the agent's cursor (-1 to start now); `seq` is the _seq up to which the response is
      * complete. */
     int64_t since, seq;
@@ -217,6 +218,12 @@ static bool add_row(struct watch *w, const char *change, struct kl_slice row) {
     return fits;
 }
 
+/* Returns the JSON text of a row, or of an array with one row, up to its position. */
+static struct kl_slice without_position(const struct watch *w, struct kl_slice row) {
+    const char *comma = w->has_positions && row.len > 0 ? memrchr(row.ptr, ',', row.len) : NULL;
+    return comma != NULL ? kl_slice(row.ptr, (size_t)(comma - row.ptr)) : row;
+}
+
 /* Processes a JSON array of rows. `sign` is 1 for rows that enter the query's result and -1 for rows that leave it. The
  * rows are reported with the label `change`; if it is NULL, they only update the digest. */
 static void process_rows(struct watch *w, struct kl_slice rows, int sign, const char *change) {
@@ -224,7 +231,8 @@ static void process_rows(struct watch *w, struct kl_slice rows, int sign, const 
     struct kl_slice key, row;
     for (bool any = rows.len > 0 && kl_json_walk(&walk, rows, false); any && kl_json_next(&walk, &key, &row);) {
         int64_t seq = w->by_row ? seq_of(kl_json_member(row, KL_S("_seq"))) : 0;
-        w->digest += (uint64_t)sign * XXH3_64bits(row.ptr, row.len);
+        struct kl_slice values = without_position(w, row);
+        w->digest += (uint64_t)sign * XXH3_64bits(values.ptr, values.len);
         bool is_already_reported = w->is_stream && sign > 0 && seq <= w->since;
         if (change != NULL && !is_already_reported && add_row(w, change, row)) {
             w->seq = KL_MAX(w->seq, seq);
@@ -249,7 +257,9 @@ static enum kl_rc process_schema(struct watch *w, struct kl_slice schema) {
         struct kl_sink_col col = {.name = kl_json_text(column, "name", w->call->request->arena)};
         struct kl_slice flags = kl_mcp__member(column, "flags");
         bool is_added = w->by_row && (kl_slice_eq_str(col.name, "_seq") || kl_slice_eq_str(col.name, "_deleted"));
-        if (is_added || kl_slice_eq_str(kl_mcp__member(column, "hidden"), "true")) {
+        bool is_hidden = kl_slice_eq_str(kl_mcp__member(column, "hidden"), "true");
+        w->has_positions = is_hidden && !w->by_row && kl_slice_starts_with(col.name, KL_S("_position"));
+        if (is_added || is_hidden) {
             continue;
         }
         if (w->n_cols == KL_LEN(w->cols)) {
@@ -324,9 +334,12 @@ static enum kl_rc process_batch(struct watch *w, struct kl_slice message) {
  * new row. */
 static void process_change(struct watch *w, struct kl_slice message) {
     bool deletes = kl_mcp__is(kl_mcp__leading_member(message, "change_type"), "delete");
-    process_rows(
-        w, kl_mcp__member(message, "old_values"), -1, deletes || (!w->by_row && !w->has_key) ? "delete" : NULL);
-    process_rows(w, kl_mcp__member(message, "rows"), 1, "put");
+    struct kl_slice old = kl_mcp__member(message, "old_values"), rows = kl_mcp__member(message, "rows");
+    if (w->has_positions && kl_slice_eq(without_position(w, old), without_position(w, rows))) {
+        return; /* the row has only moved, and this tool reports no order */
+    }
+    process_rows(w, old, -1, deletes || (!w->by_row && !w->has_key) ? "delete" : NULL);
+    process_rows(w, rows, 1, "put");
     /* if the query is tracked row by row, old_values lacks complete rows, so the digest cannot be updated */
     w->has_digest = !w->by_row;
 }

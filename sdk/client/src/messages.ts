@@ -935,14 +935,24 @@ export interface SubscriptionAck {
   batch_control: BatchControl;
   /** The columns. */
   schema: Column[];
-  /** The sort keys of the query's ORDER BY, for clients that keep the rows sorted. */
+  /** The columns that identify a row in every message. Rows with equal keys are interchangeable. */
+  key: string[];
+  /** The columns by which the client sorts the rows. Absent only if the query has no order. */
   order?: OrderKey[];
-  /** The default values of the table's columns, for clients that display a new row before it is written. */
-  defaults?: Record<string, Cell | { function: "NOW()" | "CURRENT_USER()" }>;
-  /** For a join, the tables whose primary key is selected. */
-  tables?: Record<string, { keys: string[]; defaults?: Record<string, Cell | { function: "NOW()" | "CURRENT_USER()" }> }>;
+  /** The tables whose rows the result represents, for clients that display a write before it is committed. */
+  tables?: Record<string, SourceTable>;
   /** True if the client must discard its rows, because a full snapshot follows. */
   resync?: boolean;
+}
+
+/** The only table of a live query, or a table of a join whose primary key is selected. */
+export interface SourceTable {
+  /** The result columns that hold the table's primary key. Empty if they are not all selected. */
+  keys: string[];
+  /** Maps each result column that is a column of the table to its name in the table. */
+  columns: Record<string, string>;
+  /** The defaults of those result columns. A null `function` means that only the server can compute the value. */
+  defaults: Record<string, Cell | { function: "NOW()" | "CURRENT_USER()" | null }>;
 }
 
 /** A sort key of a live query. */

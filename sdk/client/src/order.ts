@@ -35,16 +35,13 @@ function compareDecimals(a: string, b: string): number {
 
 const toOrdered = (cell: Cell) => Number(isInfinite(cell) ? String(cell).replace('i', 'I') : cell);
 
-/**
- * Compares numerically, with NaN above every number. Timestamps that a number cannot hold exactly arrive as strings,
- * and may compare as equal after rounding.
- */
-const compareNumbers = (a: Cell, b: Cell) => {
-  if (a === 'NaN') {
-    return 1;
+/** Compares numerically, with NaN above every number. Timestamps that a number cannot hold exactly arrive as strings. */
+function compareNumbers(a: Cell, b: Cell): number {
+  if (a === 'NaN' || b === 'NaN') {
+    return a === 'NaN' ? 1 : -1;
   }
-  return b === 'NaN' ? -1 : toOrdered(a) - toOrdered(b);
-};
+  return toOrdered(a) - toOrdered(b) || Number(BigInt(a as string) - BigInt(b as string));
+}
 
 function compareBytes(a: number[], b: number[]): number {
   const i = a.findIndex((byte, at) => byte !== b[at]);
@@ -89,26 +86,51 @@ function comparison(type: Column['data_type'] | undefined): (a: never, b: never)
   return type === 'BigInt' ? compareDigits : compareNumbers;
 }
 
-/** Returns a function that compares rows by the ORDER BY columns. It returns 0 for rows that are tied. */
-export function compareRows(order: readonly OrderKey[], schema: readonly Column[]): (a: Row, b: Row) => number {
+/** A row that may have values which only the server can compute. */
+export interface Sortable {
+  row: Row;
+  /**
+   * Set for a row with an optimistic write. Its `unknown` columns are assumed to get greater values than in all stored
+   * rows, and than in writes with a lower `rank`, as generated keys and timestamps do.
+   */
+  pending?: { unknown: ReadonlySet<string>; rank: number };
+}
+
+/** Returns a function that compares by the ORDER BY columns. It returns 0 for rows that are tied. */
+export function compareSortable(
+  order: readonly OrderKey[],
+  schema: readonly Column[],
+): (a: Sortable, b: Sortable) => number {
   const terms = order.map(({ column, desc, nulls_first }) => {
     const type = schema.find(({ name }) => name === column)?.data_type;
-    const compare = comparison(type) as (a: Cell, b: Cell) => number;
-    return { column, compare, sign: desc ? -1 : 1, nulls: nulls_first ? -1 : 1 };
+    const compareValues = comparison(type) as (a: Cell, b: Cell) => number;
+    const [sign, nulls] = [desc ? -1 : 1, nulls_first ? -1 : 1];
+    const rankOf = ({ pending }: Sortable) => (pending?.unknown.has(column) ? pending.rank : 0);
+    return (a: Sortable, b: Sortable) => {
+      const [x, y, xRank, yRank] = [a.row[column] ?? null, b.row[column] ?? null, rankOf(a), rankOf(b)];
+      const [isXNull, isYNull] = [x === null && !xRank, y === null && !yRank];
+      if (isXNull || isYNull) {
+        return nulls * (Number(isXNull) - Number(isYNull));
+      }
+      if (xRank || yRank) {
+        return sign * (xRank - yRank);
+      }
+      return x === y ? 0 : sign * compareValues(x, y);
+    };
   });
   return (a, b) => {
-    for (const { column, compare, sign, nulls } of terms) {
-      const [x, y] = [a[column] ?? null, b[column] ?? null];
-      if (x !== y) {
-        if (x === null) {
-          return nulls;
-        }
-        const found = y === null ? -nulls : sign * compare(x, y);
-        if (found !== 0) {
-          return found;
-        }
+    for (const compare of terms) {
+      const found = compare(a, b);
+      if (found !== 0) {
+        return found;
       }
     }
     return 0;
   };
+}
+
+/** Returns a function like that of `compareSortable` for stored rows. */
+export function compareRows(order: readonly OrderKey[], schema: readonly Column[]): (a: Row, b: Row) => number {
+  const compare = compareSortable(order, schema);
+  return (a, b) => compare({ row: a }, { row: b });
 }

@@ -4,12 +4,14 @@
 // response. Until the response identifies the row, newly arrived rows that could be that row are hidden. A row
 // therefore never appears twice, and another client's row is never mistaken for it.
 //
-// An optimistic row is filtered, sorted and limited like any other row of the query. Columns that were not written show
-// their defaults until the response arrives.
+// An optimistic row is sorted and limited like any other row of the query. Columns that were not written show their
+// defaults until the response arrives. The client evaluates only equalities, so a new row appears if they prove that it
+// matches. The watch that has inserted it also shows it in case of doubt.
 import { encode } from './http.js';
 import type { Cell, Column, DataType, Row } from './messages.js';
 import { compareDigits } from './order.js';
 import { idOf, findPosition, type Entry, type Rows } from './rows.js';
+import type { Filter } from './statements.js';
 import { isStoredFile, isUpload } from './uploads.js';
 import { elementOf, isInfinite, toDate, toDay } from './values/convert.js';
 import type { RowWrite } from './writes.js';
@@ -23,8 +25,8 @@ interface Layer<T> {
    * `key` yet, so they are matched by primary key.
    */
   id?: string;
-  /** The cells in the server's wire format: first the written values, and later the whole row from the response. */
-  row: Row;
+  /** The values by column of the table: first the written ones, and later the whole row from the response. */
+  values: Readonly<Record<string, unknown>>;
   isAcked: boolean;
   /** The tie-breaker for sorting an inserted row, which places it after all rows with the same sort key. */
   rank: number;
@@ -38,10 +40,20 @@ interface Layer<T> {
   from?: Entry<T>;
 }
 
-/** The query's filter and limit, to the extent that the client can evaluate them. */
-export interface Condition {
-  where?: Readonly<Record<string, unknown>>;
+/** The query, to the extent that the client can evaluate it. */
+export interface Query {
+  /** The `origin` of the writes that the query's own watch makes. */
+  name: string;
+  filter: Filter;
   limit?: number;
+}
+
+/** The optimistic writes that have produced a version of a row. */
+interface Written {
+  /** The values of all those writes, by column of the table. */
+  values: Layer<never>['values'];
+  /** The first write, if it inserts a row that the live query has not reported. */
+  insert?: RowWrite;
 }
 
 export interface Overlay<T> {
@@ -113,7 +125,7 @@ const exact = new Set<unknown>(['Text', 'BigInt', 'Int', 'SmallInt', 'Boolean', 
  */
 export function createOverlay<T>(
   rows: Rows<T>,
-  { where = {}, limit = Infinity }: Condition,
+  { name: ownName, filter, limit = Infinity }: Query,
   user: () => string | undefined,
   visible?: (entries: readonly Entry<T>[]) => readonly Entry<T>[],
 ): Overlay<T> {
@@ -123,49 +135,101 @@ export function createOverlay<T>(
   let last: readonly T[] = [];
   let lastRank = INSERT_RANK;
 
-  const typeOf = (name: string) => rows.schema.find((column) => column.name === name)?.data_type;
-  const toCells = (values: object, jsonStrings?: boolean) =>
-    Object.fromEntries(Object.entries(values).map(([name, value]) => [name, toCell(value, typeOf(name), jsonStrings)]));
+  const written = new WeakMap<Entry<T>, Written>();
 
-  const isSame = (a: Cell, b: Cell) => String(a) === String(b);
-
-  function mayBeInsert(entry: Entry<T>, { row, since }: Layer<T>): boolean {
-    const isNew = entry.rank >= since && entry.rank < INSERT_RANK && !ownKeys.has(entry.key);
-    return (
-      isNew &&
-      rows.schema.every(
-        ({ name, data_type }) => !(name in row) || !exact.has(data_type) || isSame(row[name], entry.row[name]),
-      )
-    );
-  }
-
-  /** Tests an optimistic row against the filter. A condition whose outcome depends on the server counts as met. */
-  const passesFilter = ({ row }: Entry<T>) =>
-    rows.schema.every(({ name, data_type, flags }) => {
-      const isKnown = name in where && exact.has(data_type) && !(row[name] === null && flags?.includes('nn'));
-      return !isKnown || [where[name]].flat().some((value) => isSame(toCell(value, data_type), row[name]));
+  /** Converts values by column of the table to cells by column of the result. */
+  function toCells(values: Layer<T>['values'], jsonStrings?: boolean, isWire?: boolean): Row {
+    const cells = rows.schema.flatMap(({ name, data_type, hidden }) => {
+      // A computed column is assumed to resemble the table's column of the same name.
+      const source = rows.table?.columns[name] ?? (hidden ? undefined : name);
+      const value = source === undefined ? undefined : values[source];
+      return value === undefined ? [] : [[name, isWire ? value : toCell(value, data_type, jsonStrings)]];
     });
+    return Object.fromEntries(cells) as Row;
+  }
+  const cellsOf = ({ values, write }: Layer<T>) => toCells(values, write.json_strings, values !== write.values);
 
-  function defaultOf({ name, data_type }: Column, { at }: RowWrite): Cell {
-    const value = rows.defaults?.[name] ?? null;
-    const { function: call } = Object(value) as { function?: string };
-    if (!call) {
-      return value;
-    }
-    return call === 'NOW()' ? toCell(new Date(at), data_type) : (user() ?? null);
+  const isSame = (a: Cell, b: Cell) => (a === null || b === null ? a === b : String(a) === String(b));
+
+  /** Returns the entries that cannot be the row that a layer inserts. */
+  function withoutInsert(entries: Entry<T>[], layer: Layer<T>): Entry<T>[] {
+    const row = cellsOf(layer);
+    const compared = rows.schema.filter(({ name, data_type }) => name in row && exact.has(data_type));
+    return entries.filter((entry) => {
+      const isNew = entry.rank >= layer.since && entry.rank < INSERT_RANK && !ownKeys.has(entry.key);
+      return !isNew || !compared.every(({ name }) => isSame(row[name], entry.row[name]));
+    });
   }
 
-  function entryFor(layer: Layer<T>, old?: Entry<T>): Entry<T> {
-    if (!layer.entry || layer.from !== old || layer.entry.schema !== rows.schema) {
-      const row: Row = {};
-      for (const column of rows.schema) {
-        const { [column.name]: input = old ? old.row[column.name] : defaultOf(column, layer.write) } = layer.row;
-        row[column.name] = input;
-      }
-      layer.entry = rows.create(row, (old ?? layer).rank, layer.key, !layer.isAcked);
-      layer.from = old;
+  /** Tests a column of an optimistic row for one of the `allowed` values. Returns undefined if only the server knows. */
+  function satisfies(entry: Entry<T>, source: string, allowed: unknown[]): boolean | undefined {
+    const column = rows.schema.find(({ name }) => rows.table?.columns[name] === source);
+    if (!column) {
+      // Without the column's type, values that look different may still be equal.
+      const value = written.get(entry)!.values[source];
+      const isPlain = value !== undefined && (value === null || typeof value !== 'object');
+      return (isPlain && allowed.some((other) => isSame(other, value))) || undefined;
     }
-    return layer.entry;
+    const { name, data_type, flags } = column;
+    if (entry.pending!.unknown.has(name) || (entry.row[name] === null && flags?.includes('nn'))) {
+      return undefined;
+    }
+    const isEqual = allowed.some((value) => isSame(toCell(value, data_type), entry.row[name]));
+    return isEqual || (exact.has(data_type) ? false : undefined);
+  }
+
+  /** Returns true if an entry is displayed. A row that the query has reported stays unless it certainly leaves. */
+  function isShown(entry: Entry<T>): boolean {
+    if (!entry.pending) {
+      return true;
+    }
+    const { insert } = written.get(entry)!;
+    const outcomes = Object.entries(filter.where).map(([source, value]) => satisfies(entry, source, [value].flat()));
+    if (!insert || insert.origin === ownName) {
+      return !outcomes.includes(false);
+    }
+    return filter.isWhole && outcomes.every(Boolean);
+  }
+
+  /** Returns the value of a column that an insert omits, and whether the server will store that value. */
+  function defaultOf({ name, data_type }: Column, { at }: RowWrite): [value: Cell, isCertain: boolean] {
+    const value = rows.table?.defaults[name] ?? null;
+    const { function: call } = Object(value) as { function?: string | null };
+    if (call === 'NOW()') {
+      return [toCell(new Date(at), data_type), data_type === 'Date'];
+    }
+    if (call === 'CURRENT_USER()') {
+      return [user() ?? null, user() !== undefined];
+    }
+    return call === null ? [null, false] : [value, rows.table?.columns[name] !== undefined];
+  }
+
+  /** Returns the version of a row that results from applying a layer to `old`, or to no row. */
+  function entryFor(layer: Layer<T>, old?: Entry<T>): Entry<T> {
+    if (layer.entry && layer.from === old && layer.entry.schema === rows.schema) {
+      return layer.entry;
+    }
+    const cells = cellsOf(layer);
+    const row: Row = {};
+    const unknown = new Set<string>();
+    for (const column of rows.schema) {
+      const { name } = column;
+      const [value, isCertain] = old
+        ? [old.row[name], name !== '_seq' && !old.pending?.unknown.has(name)]
+        : defaultOf(column, layer.write);
+      row[name] = name in cells ? cells[name] : value;
+      if (!(name in cells) && !isCertain) {
+        unknown.add(name);
+      }
+    }
+
+    const entry = rows.create(row, (old ?? layer).rank, layer.key, !layer.isAcked);
+    const earlier: Written | undefined = old ? written.get(old) : { values: {}, insert: layer.write };
+    // An update does not change the key that the row's insert will generate.
+    entry.pending = { unknown, rank: old && earlier?.insert ? old.pending!.rank : layer.rank };
+    written.set(entry, { values: { ...earlier?.values, ...layer.values }, insert: earlier?.insert });
+    layer.from = old;
+    return (layer.entry = entry);
   }
 
   const isOf =
@@ -180,7 +244,7 @@ export function createOverlay<T>(
     if (kind === 'remove' || (kind === 'update' && !old)) {
       return entries.filter((entry) => !isOf(layer)(entry)); // a join can repeat the row
     }
-    const others = layer.since < Infinity ? entries.filter((entry) => !mayBeInsert(entry, layer)) : entries;
+    const others = layer.since < Infinity ? withoutInsert(entries, layer) : entries;
     const entry = entryFor(layer, old);
     others.splice(findPosition(others, entry, rows.compare), 0, entry);
     return others;
@@ -200,7 +264,7 @@ export function createOverlay<T>(
         write: { kind },
         key,
         isAcked,
-        row,
+        values: row,
       } = layer;
       const match = rows.entries.find(isOf(layer));
       // An insert is matched by `key`, because old rows retain their old key during a reload.
@@ -222,8 +286,7 @@ export function createOverlay<T>(
       return rows.list();
     }
     const merged = rows.keys.length ? entries() : rows.entries;
-    const written = new Set([...layers.values()].map(({ entry }) => entry));
-    const matching = merged.filter((entry) => !written.has(entry) || passesFilter(entry));
+    const matching = merged.filter(isShown);
     const list = (visible?.(matching) ?? matching.slice(0, limit)).map((entry) => entry.shown);
     return list.length === last.length && list.every((row, i) => row === last[i]) ? last : list;
   }
@@ -238,8 +301,7 @@ export function createOverlay<T>(
       if (layers.has(key) || !rows.keys.length) {
         return; // the write is already applied, or the rows have no key to match it by
       }
-      const row = toCells(values, json_strings);
-      const known = kind === 'insert' ? row : toCells(keys);
+      const known = kind === 'insert' ? toCells(values, json_strings) : toCells(keys);
       const id = rows.keys.every((name) => known[name] != null) ? idOf(known, rows.keys) : undefined;
       const match = entries().find((entry) => entry.key === after || idOf(entry.row, rows.keys) === id);
       let since = Infinity;
@@ -248,7 +310,7 @@ export function createOverlay<T>(
       }
       layers.set(key, {
         write,
-        row,
+        values,
         id,
         isAcked: false,
         rank: ++lastRank,
@@ -264,10 +326,10 @@ export function createOverlay<T>(
       }
       layer.isAcked = true;
       layer.entry = undefined;
-      layer.row = row ?? layer.row;
+      layer.values = row ?? layer.values;
       if (row && layer.since < Infinity) {
         layer.since = Infinity;
-        layer.id = idOf(row, rows.keys);
+        layer.id = idOf(cellsOf(layer), rows.keys);
         ownKeys.add(layer.key);
         rows.rename(layer.id, layer.key);
       }

@@ -7,8 +7,8 @@
 // After `loadMore`, all rows up to the last visible one (the anchor) stay visible. If new rows use up the spare rows,
 // the previous result is displayed until a higher limit has taken effect.
 import { KalamError } from './errors.js';
-import type { OrderKey, SubscriptionAck } from './messages.js';
-import { compareRows } from './order.js';
+import type { SubscriptionAck } from './messages.js';
+import { compareSortable } from './order.js';
 import type { Entry, Rows } from './rows.js';
 import type { Select } from './statements.js';
 
@@ -61,18 +61,16 @@ export function createPages<T>(source: Rows<T>, query: Select, host: PagesHost):
   let attempts = 0;
   let loading: Load | undefined;
   let resizing: Promise<void> | undefined;
-  let order: readonly OrderKey[] = [];
   /** The acknowledgement whose order applies once its rows have arrived. */
   let nextAck: SubscriptionAck | undefined;
-  let compareColumns = compareRows(order, []);
+  let compareColumns = compareSortable([], []);
   /** False while `source` has received only a part of a change or of a load. */
   let isConsistent = false;
   let entries: readonly Entry<T>[] = [];
   let hasMore = false;
 
   /** Compares in the order of the statement. Among tied rows, those that arrived last are the spare ones. */
-  const compare = (a: Entry<T>, b: Entry<T>) =>
-    (query.reverse ? -1 : 1) * compareColumns(a.row, b.row) || a.rank - b.rank;
+  const compare = (a: Entry<T>, b: Entry<T>) => (query.reverse ? -1 : 1) * compareColumns(a, b) || a.rank - b.rank;
   const countVisible = (all: readonly Entry<T>[]) =>
     Math.max(minVisible, anchor ? all.filter((entry) => compare(entry, anchor!) <= 0).length : 0);
   const params = () => query.params.map((value, i) => (i === query.limitAt ? requested : value));
@@ -105,15 +103,10 @@ export function createPages<T>(source: Rows<T>, query: Select, host: PagesHost):
       return;
     }
     const all = source.entries;
-    if (order.length === 0 && confirmed > pageSize && all.length > pageSize) {
-      // The spare row cannot be identified, because the server has not reported the sort keys.
-      entries = all.slice(0, pageSize);
-      return void (resizing ?? resize(pageSize));
-    }
-    if (anchor && all.some((entry) => entry.key === anchor!.key && compareColumns(entry.row, anchor!.row) !== 0)) {
+    if (anchor && all.some((entry) => entry.key === anchor!.key && compareColumns(entry, anchor!) !== 0)) {
       dropAnchor(); // after a bulk update, the whole table may sort before the old value
     }
-    const covers = (count: number) => all.length > count || all.length < confirmed || order.length === 0;
+    const covers = (count: number) => all.length > count || all.length < confirmed;
     let count = countVisible(all);
     if (loading && covers(count + loading.count)) {
       minVisible = count += loading.count;
@@ -123,7 +116,7 @@ export function createPages<T>(source: Rows<T>, query: Select, host: PagesHost):
 
     if (covers(count)) {
       entries = all.slice();
-      hasMore = order.length > 0 && all.length > count;
+      hasMore = all.length > count;
       nVisible = count;
       source.retainDeleted();
       if (loading || minVisible > pageSize) {
@@ -140,12 +133,12 @@ export function createPages<T>(source: Rows<T>, query: Select, host: PagesHost):
     }
   }
 
-  function setOrder({ order: keys = [], schema }: SubscriptionAck): void {
+  function setOrder({ order = [], schema }: SubscriptionAck): void {
     const before = sorting;
-    order = keys;
-    compareColumns = compareRows(order, schema);
+    compareColumns = compareSortable(order, schema);
     sorting = JSON.stringify(order.map((key) => [key, schema.find(({ name }) => name === key.column)?.data_type]));
-    if (sorting !== before) {
+    // Positions are assigned again for each complete result, so the anchor's is no longer valid.
+    if (sorting !== before || order.some(({ column, hidden }) => hidden && column.startsWith('_position'))) {
       dropAnchor();
     }
   }
@@ -187,9 +180,6 @@ export function createPages<T>(source: Rows<T>, query: Select, host: PagesHost):
     async loadMore(count = pageSize) {
       if (!Number.isSafeInteger(count) || count < 1) {
         throw new KalamError('INVALID_INPUT', `invalid number of rows: ${count}`);
-      }
-      if (isConsistent && order.length === 0) {
-        throw new KalamError('UNSUPPORTED', 'loadMore does not support the order of this query');
       }
       if (loading || !hasMore) {
         return loading?.promise;

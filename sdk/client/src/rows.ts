@@ -1,15 +1,15 @@
 // Maintains the current rows of a live query from its events.
 //
-// A row is identified by the columns that the acknowledgement flags as `pk`. Without those, it is identified by a
-// `_seq` that is flagged as `uq`, or else by all of its values, in which case identical rows are interchangeable. Rows
-// are sorted by ORDER BY. Ties, and all rows of an unordered query, stay in order of arrival. While rows are being
-// loaded, initially or after a reconnect, the previous rows remain visible.
+// The acknowledgement names the columns that identify a row (`key`) and those that sort it (`order`). The key is the
+// primary key, the row's version, or else all of its values, in which case identical rows are interchangeable. Ties,
+// and all rows of an unordered query, stay in order of arrival. While rows are being loaded, initially or after a
+// reconnect, the previous rows remain visible.
 //
 // The rows of a join are identified by their values, but take their stable `key` from the primary key of one table. If
 // the join repeats a row of that table, the repetitions get generated keys.
 import type { LiveEvent } from './live.js';
-import type { Cell, Change, Column, InitialDataBatch, Row, SubscriptionAck } from './messages.js';
-import { compareRows } from './order.js';
+import type { Cell, Change, Column, InitialDataBatch, Row, SourceTable, SubscriptionAck } from './messages.js';
+import { compareSortable, type Sortable } from './order.js';
 
 type Update = Extract<Change, { change_type: 'update' }>;
 
@@ -29,10 +29,12 @@ export interface Rows<T> {
   readonly entries: readonly Entry<T>[];
   compare(a: Entry<T>, b: Entry<T>): number;
   readonly schema: readonly Column[];
-  /** The column defaults for a new row. */
-  readonly defaults?: SubscriptionAck['defaults'];
+  /** Describes the table whose rows the result represents. */
+  readonly table?: SourceTable;
   /** The columns that identify a row of the table. Empty if the result lacks them. */
   readonly keys: readonly string[];
+  /** Returns true if the result column `name` is known to hold something else than the table's column of that name. */
+  isMisnamed(name: string): boolean;
   /** Creates an entry for a version of a row, without adding it to the result. */
   create(row: Row, rank: number, key: string, isPending?: boolean): Entry<T>;
   /** Assigns a different stable `key` to the row with this primary key (`id`), now or when the row arrives. */
@@ -42,8 +44,7 @@ export interface Rows<T> {
 }
 
 /** One version of a row. */
-export interface Entry<T> {
-  row: Row;
+export interface Entry<T> extends Sortable {
   schema: readonly Column[];
   /** The row as the application sees it, converted by the `show` callback. */
   shown: T;
@@ -79,12 +80,27 @@ const isSame = (a: Cell, b: Cell) => a === b || (Array.isArray(a) && JSON.string
 export const keysOf = (schema: readonly Column[]) =>
   schema.filter((column) => column.flags?.includes('pk')).map((column) => column.name);
 
-const hasVersion = (schema: readonly Column[]) =>
-  schema.some((column) => column.name === '_seq' && column.flags?.includes('uq'));
+/** Returns true if the query is incremental, so that `_seq` is the version of each row and a position to resume from. */
+export const hasVersions = (schema: readonly Column[]) =>
+  schema.some(({ name, flags = [] }) => name === '_seq' && flags.includes('uq') && !flags.includes('pk'));
 
-/** Returns a string that identifies a row by the values of its `keys` columns. */
+/** Returns a string that differs for different values of these columns. */
+const identify = (row: Row, names: readonly string[]) => JSON.stringify(names.map((name) => row[name]));
+
+/** Returns the text by which applications can name a row whose primary key has the columns `keys`. */
 export const idOf = (row: Row, keys: readonly string[]) =>
-  keys.length === 1 ? String(row[keys[0]!]) : JSON.stringify(keys.map((key) => row[key]));
+  keys.length === 1 ? String(row[keys[0]!]) : identify(row, keys);
+
+/** Returns all entries of an index. */
+function entriesOf<T>(index: Index<T>): Entry<T>[] {
+  const entries: Entry<T>[] = [];
+  for (const first of index.values()) {
+    for (let entry: Entry<T> | undefined = first; entry; entry = entry.dup) {
+      entries.push(entry);
+    }
+  }
+  return entries;
+}
 
 /** Returns the index at which an entry is, or would be inserted, in a sorted array. */
 export function findPosition<T>(entries: readonly Entry<T>[], entry: Entry<T>, compare: Rows<T>['compare']): number {
@@ -119,12 +135,16 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T, isTable =
   let schema: readonly Column[] = [];
   /** the columns that the query selects, without the hidden ones */
   let selectedColumns: readonly Column[] = [];
-  let defaults: SubscriptionAck['defaults'];
-  /** The names of the columns that identify a row. */
-  let keys: string[] = [];
-  let by: 'pk' | '_seq' | 'values' = 'pk';
-  let tableKeys: string[] = [];
-  /** If rows are identified by their values, the `key` of each entry in `index`. */
+  let tables: Record<string, SourceTable> = {};
+  let table: SourceTable | undefined;
+  /** The names of the columns that identify a row in events. */
+  let keys: readonly string[] = [];
+  /** False if `keys` are simply all columns, so that several rows can have the same ones. */
+  let isUnique = true;
+  /** True if `keys` is the row's `_seq`, which changes with each update. */
+  let isKeyVersion = false;
+  let tableKeys: readonly string[] = [];
+  /** Unless `isUnique` is set, the `key` of each entry in `index`. */
   const usedKeys = new Set<string>();
   /** The columns that the query does not select, and that the server sends only for sorting. */
   let hidden: string[] = [];
@@ -143,28 +163,27 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T, isTable =
   /** true if a caller holds `list`, which must then be copied before it is modified */
   let shared = false;
 
+  /** Returns the id of a row in `before`. It omits positions, which differ after a reload. */
+  const retainedId = (row: Row) => identify(row, isUnique ? keys : selectedColumns.map(({ name }) => name));
+
   function begin(ack: SubscriptionAck): void {
     if (JSON.stringify(ack.schema) !== JSON.stringify(schema)) {
       schema = ack.schema;
       selectedColumns = schema.filter((column) => !column.hidden);
+      hidden = schema.filter((column) => column.hidden).map(({ name }) => name);
     }
-    const [, table] = Object.entries(ack.tables ?? {}).find(([name]) => isTable(name)) ?? [];
-    defaults = ack.defaults ?? table?.defaults;
-    const primary = keysOf(schema);
-    if (primary.length > 0) {
-      by = 'pk';
-      keys = primary;
-    } else {
-      by = hasVersion(schema) ? '_seq' : 'values';
-      keys = hasVersion(schema) ? ['_seq'] : schema.map((column) => column.name);
-    }
-    tableKeys = by === 'values' ? (table?.keys ?? []) : keys;
-    const order = ack.order ?? [];
-    hidden = order.filter((term) => term.hidden).map((term) => term.column);
-    const compareColumns = compareRows(order, schema);
-    compare = (a, b) => compareColumns(a.row, b.row) || a.rank - b.rank;
-    if (ack.resync || by === 'values') {
-      before = new Map([...before, ...index]);
+    const hasPrimaryKey = keysOf(schema).length > 0;
+    keys = ack.key;
+    isKeyVersion = !hasPrimaryKey && hasVersions(schema);
+    isUnique = hasPrimaryKey || isKeyVersion;
+    tables = ack.tables ?? {};
+    table = Object.entries(tables).find(([name]) => isUnique || isTable(name))?.[1];
+    tableKeys = isUnique ? keys : (table?.keys ?? []);
+    const compareColumns = compareSortable(ack.order ?? [], schema);
+    compare = (a, b) => compareColumns(a, b) || a.rank - b.rank;
+    if (ack.resync || !isUnique) {
+      // `take` returns the entry that was put last, which must be the newest version of a row.
+      entriesOf(index).forEach((entry) => put(before, retainedId(entry.row), entry));
       index = new Map();
       usedKeys.clear();
     }
@@ -216,15 +235,16 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T, isTable =
     }
     const rank = old?.rank ?? nextRank++;
     const id = idOf(row, tableKeys);
-    const choices = [names.get(id), old?.key, by !== '_seq' && tableKeys.length > 0 ? id : `#${rank}`];
+    const choices = [names.get(id), old?.key, !isKeyVersion && tableKeys.length > 0 ? id : `#${rank}`];
     const key = choices.find((choice) => choice !== undefined && !usedKeys.has(choice)) ?? `#${nextRank++}`;
-    if (by === 'values') {
+    if (!isUnique) {
       usedKeys.add(key);
     }
-    if (old?.schema === schema && old.key === key && schema.every(({ name }) => isSame(old.row[name], row[name]))) {
-      return old;
+    const isUnchanged = ({ name }: Column) => isSame(old!.row[name], row[name]);
+    if (old?.schema !== schema || old.key !== key || !selectedColumns.every(isUnchanged)) {
+      return create(row, rank, key);
     }
-    return create(row, rank, key);
+    return schema.every(isUnchanged) ? old : { ...old, row }; // a row that only moves remains the same object
   }
 
   /** Removes an entry that has been taken from the index. */
@@ -233,27 +253,27 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T, isTable =
       replace(entry);
       usedKeys.delete(entry.key);
       if (retains) {
-        put(before, idOf(entry.row, keys), entry);
+        put(before, retainedId(entry.row), entry);
       }
     }
   }
 
   function add(values: Row, old?: Entry<T>): void {
-    if (old && by === 'values') {
+    if (old && !isUnique) {
       usedKeys.delete(old.key);
       if (idOf(old.row, tableKeys) !== idOf(values, tableKeys)) {
         remove(old); // without a key, the server may report two unrelated rows as one update
         old = undefined;
       }
     }
-    const id = idOf(values, keys);
-    old ??= by === 'values' ? undefined : take(index, id);
-    const entry = renew(values, old ?? take(before, id));
+    const id = identify(values, keys);
+    old ??= isUnique ? take(index, id) : undefined;
+    const entry = renew(values, old ?? take(before, retainedId(values)));
     put(index, id, entry);
     replace(old, entry);
   }
 
-  const previousId = (oldValues: Row) => (by === '_seq' ? String(oldValues._prev_seq) : idOf(oldValues, keys));
+  const previousId = (oldValues: Row) => identify(isKeyVersion ? { _seq: oldValues._prev_seq } : oldValues, keys);
 
   function change(event: Exclude<Change, { change_type: 'flush' }>): void {
     const old = 'old_values' in event ? event.old_values : [];
@@ -268,7 +288,7 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T, isTable =
   function expand({ appended = {}, ...event }: Update): Update | undefined {
     const [[values], [identity]] = [event.rows, event.old_values];
     const matches = ({ row }: Entry<T>) => Object.keys(identity).every((name) => isSame(row[name], identity[name]));
-    const found = by === 'values' ? [...index.values()].find(matches) : index.get(previousId(identity));
+    const found = isUnique ? index.get(previousId(identity)) : [...index.values()].find(matches);
     if (!found) {
       return undefined;
     }
@@ -278,7 +298,7 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T, isTable =
     }
 
     // Only a re-evaluated query sends complete old rows, and `_deleted` in an update.
-    const isFilter = hasVersion(schema);
+    const isFilter = hasVersions(schema);
     const previous = Object.entries(found.row).filter(([name]) => !isFilter || name in changed);
     const row = { ...found.row, ...changed };
     if (isFilter) {
@@ -290,13 +310,7 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T, isTable =
   function finish(): void {
     complete = true;
     before = retains ? before : new Map();
-    entries = [];
-    index.forEach((first) => {
-      for (let entry: Entry<T> | undefined = first; entry; entry = entry.dup) {
-        entries.push(entry);
-      }
-    });
-    entries.sort(compare);
+    entries = entriesOf(index).sort(compare);
     if (list.length !== entries.length || entries.some((entry, i) => entry.shown !== list[i])) {
       list = entries.map((entry) => entry.shown);
       shared = false;
@@ -325,10 +339,12 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T, isTable =
     },
     create,
     expand,
+    isMisnamed: (name) =>
+      Object.values(tables).some((other) => name in other.columns && (other !== table || other.columns[name] !== name)),
     rename(id, key) {
       names.set(id, key);
-      const joined = by === 'values' && [...index].find(([, { row }]) => idOf(row, tableKeys) === id);
-      const entry = take(index, joined ? joined[0] : id);
+      const found = [...index].find(([, { row }]) => idOf(row, tableKeys) === id);
+      const entry = found && take(index, found[0]);
       if (entry) {
         add(entry.row, entry);
       }
@@ -347,8 +363,8 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T, isTable =
     get schema() {
       return schema;
     },
-    get defaults() {
-      return defaults;
+    get table() {
+      return table;
     },
     get keys() {
       return tableKeys;

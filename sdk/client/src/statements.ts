@@ -37,11 +37,18 @@ export interface TableQuery<Row = Record<string, unknown>> {
   last?: number;
 }
 
+/** What the client knows about the condition that a query imposes on the rows of a table. */
+export interface Filter {
+  /** Equality conditions by column of the table, as in `TableQuery`. */
+  where: Readonly<Record<string, unknown>>;
+  /** True if the result has every row that satisfies them, up to its limit. */
+  isWhole: boolean;
+}
+
 export interface Select {
   sql: string;
   params: readonly unknown[];
-  /** Equality conditions by column, as in `TableQuery`. */
-  where?: Readonly<Record<string, unknown>>;
+  filter?: Filter;
   /** The maximum number of rows. */
   limit?: number;
   /** If the query has pages, the index of its LIMIT in `params`. That value includes one spare row. */
@@ -89,7 +96,7 @@ export function selectFrom(table: string, { where = {}, orderBy, limit, last }: 
     (conditions.length > 0 ? ` WHERE ${conditions.join(' AND ')}` : '') +
     (order ? ` ORDER BY ${orderTerms(order, reverse)}` : '') +
     (maxRows === undefined ? '' : ` LIMIT $${params.push(maxRows)}`);
-  return { ...selectOf(sql, params), where, reverse };
+  return { ...selectOf(sql, params), filter: { where, isWhole: true }, reverse };
 }
 
 /** Replaces strings, comments and the contents of parentheses with spaces. */
@@ -134,25 +141,32 @@ export const selects = (sql: string, columns: readonly string[]): boolean =>
   );
 
 /**
- * Returns the conditions `column = $n` that the outermost WHERE clause of a SELECT imposes on the selected columns of
+ * Returns the conditions `column = $n` and `column IS NULL` that the outermost WHERE clause of a SELECT imposes on
  * `table`. It omits those that it cannot recognize with certainty.
  */
-export function conditionsOf({ sql, params }: Select, table: string): Select['where'] {
+export function filterOf({ sql, params }: Select, table: string): Filter {
   const outer = outermost(sql);
-  const [, from = '', where = ''] =
-    /\bfrom\b([^]*?)\bwhere\b([^]*?)(?:\b(?:group|order|limit)\b|;|$)/i.exec(outer) ?? [];
-  if (/\b(or|case|between)\b/i.test(where) || /\bunion\b/i.test(outer)) {
-    return {};
+  const [, from = '', where] =
+    /\bfrom\b([^]*?)(?:\bwhere\b([^]*?))?(?:\b(?:group|order|limit)\b|;|$)/i.exec(outer) ?? [];
+  if (/\b(or|case|between)\b/i.test(where ?? '') || /\b(union|intersect|except)\b/i.test(outer)) {
+    return { where: {}, isWhole: false };
   }
 
-  const words = from.split(/[\s,]+(?:as\s+)?/i);
+  const words = from.trim().split(/[\s,]+(?:as\s+)?/i);
   const qualifiers = [undefined, table.split('.').at(-1), words[words.indexOf(table) + 1]];
-  const conditions = where.split(/\band\b/i).flatMap((text) => {
-    const [, qualifier, column, n] = /^\s*(?:(\w+)\.)?"?(\w+)"?\s*=\s*\$(\d+)\s*$/.exec(text) ?? [];
-    const isKnown = column && qualifiers.includes(qualifier) && selects(outer, [column]);
-    return isKnown ? [[column, params[Number(n) - 1] ?? null]] : [];
+  const terms = where?.split(/\band\b/i) ?? [];
+  const conditions = terms.flatMap((text) => {
+    const [, qualifier, quoted, plain, n] =
+      /^\s*(?:(\w+)\.)?(?:"(\w+)"|(\w+))(?:\s*=\s*\$(\d+)|\s+is\s+null)\s*$/i.exec(text) ?? [];
+    const column = quoted ?? plain?.toLowerCase();
+    // `= NULL` is never true, like a match with an empty list.
+    return column && qualifiers.includes(qualifier) ? [[column, n ? (params[Number(n) - 1] ?? []) : null]] : [];
   });
-  return Object.fromEntries(conditions) as Select['where'];
+  const known = Object.fromEntries(conditions) as Filter['where'];
+
+  const readsOnlyTable = words[0] === table && words.length <= 2 && !/[,)]/.test(from);
+  const omitsRows = !/^\s*select\b/i.test(outer) || /\b(distinct|group|having|offset|fetch)\b/i.test(outer);
+  return { where: known, isWhole: readsOnlyTable && !omitsRows && Object.keys(known).length === terms.length };
 }
 
 /** Builds the statement that inserts a row, or that updates or deletes the row with these `keys`. */

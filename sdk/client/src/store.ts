@@ -11,7 +11,7 @@ import type { Column, Row, SqlRequest, SqlResponse, SubscriptionAck } from './me
 import { createOverlay } from './overlay.js';
 import { createPages, type Pages } from './pages.js';
 import { batchOf, createRows, idOf, keysOf, type Rows } from './rows.js';
-import { conditionsOf, selects, type Select } from './statements.js';
+import { filterOf, selects, type Select } from './statements.js';
 import { toColumnValues, wrapper } from './values/cell.js';
 import type { FileRef } from './values/file.js';
 import { plain, type PlainOptions } from './values/plain.js';
@@ -184,8 +184,8 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
   let session = tokens.session;
   let pages: Pages<Watched<T>> | undefined;
   let rows = newRows();
-  const where = spec.where ?? (table ? conditionsOf(spec, table) : {});
-  const newOverlay = () => createOverlay(rows, { ...spec, where }, () => tokens.me, pages?.visible);
+  const query = { name, limit: spec.limit, filter: spec.filter ?? filterOf(spec, table ?? '') };
+  const newOverlay = () => createOverlay(rows, query, () => tokens.me, pages?.visible);
   let overlay = newOverlay();
   const take = (event: LiveEvent) => rows.apply(reverse && event.type === 'subscription_ack' ? reversed(event) : event);
   if (initial) {
@@ -416,7 +416,7 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
       throw new KalamError('INVALID_INPUT', `${kind} requires a watched row or its key`);
     }
     const names = rows.keys.length > 0 ? rows.keys : keys;
-    if (kind !== 'insert' && !selects(sql, names)) {
+    if (kind !== 'insert' && (names.some(rows.isMisnamed) || !selects(sql, names))) {
       throw new KalamError('INVALID_INPUT', `${kind} requires the key columns of ${table}`);
     }
     const values: Row = Object.fromEntries(
@@ -443,6 +443,7 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
         values,
         keys: after ? {} : Object.fromEntries(known),
         after,
+        origin: name,
         at: Date.now(),
         json_strings: true,
       };

@@ -11,7 +11,7 @@ import { aborted, encode, pause } from './http.js';
 import type { LiveEvent, LiveQuery, LiveSource, LiveSubscription } from './live.js';
 import type { Change, InitialDataBatch, Row, ServerMessage, StreamPage, SubscriptionAck } from './messages.js';
 import { compareDigits } from './order.js';
-import { batchOf, createRows, type Rows } from './rows.js';
+import { batchOf, createRows, hasVersions, type Rows } from './rows.js';
 import type { Servers } from './servers.js';
 import { createSocket, type Socket, type SocketFactory, type SocketOptions } from './socket.js';
 
@@ -80,12 +80,15 @@ export interface Connection extends LiveSource {
   read(url: string, token: string, signal?: AbortSignal): Promise<StreamPage[]>;
 }
 
-/** Returns the highest `_seq` in an event, or `before` if that is higher. */
-function highestSeq(event: DataEvent, before?: string): string | undefined {
+/** Returns the highest position in an event, or `before` if that is higher. */
+function highestSeq(event: DataEvent, { schema }: SubscriptionAck, before?: string): string | undefined {
   const { batch_control, rows = [], old_values = [] } = event as Partial<InitialDataBatch> & { old_values?: Row[] };
-  return [batch_control?.last_seq_id, ...[...rows, ...old_values].map((row) => row._seq as string | null)].reduce<
-    string | undefined
-  >((highest, seq) => (seq && compareDigits(seq, highest ?? '') > 0 ? seq : highest), before);
+  // In a re-evaluated result, a column with this name can have any value.
+  const versions = hasVersions(schema) ? [...rows, ...old_values].map((row) => row._seq as string) : [];
+  return [batch_control?.last_seq_id, ...versions].reduce<string | undefined>(
+    (highest, seq) => (seq && compareDigits(seq, highest ?? '') > 0 ? seq : highest),
+    before,
+  );
 }
 
 const connectionLost = () => new KalamError('NETWORK', 'the connection was lost', { retryable: true });
@@ -261,7 +264,7 @@ export function createConnection(
     if (!event) {
       return reload(shared);
     }
-    shared.lastSeq = highestSeq(event, shared.lastSeq);
+    shared.lastSeq = highestSeq(event, shared.ack!, shared.lastSeq);
     shared.rows?.apply(event);
     notifyAll(shared, event);
     catchUp(shared);

@@ -22,6 +22,8 @@ export interface RowWrite {
   readonly json_strings?: boolean;
   /** The id of the insert that creates the row, if `keys` will only be known from that insert's response. */
   readonly after?: string;
+  /** The query of the watch whose method made the write, if any. */
+  readonly origin?: string;
   /** The time at which the write was made, in milliseconds since 1970. */
   readonly at: number;
 }

@@ -1,14 +1,13 @@
 """Maintains the result of a live query from the messages that docs/reference/websocket.md describes.
 
-A row is identified by its primary key, or else by a unique `_seq`, or else by all of its values, in which case equal
-rows are interchangeable. Sorting and conversion happen only when the application requests the result.
+The acknowledgment names the columns that identify a row (`key`) and those that sort it (`order`). Rows with equal keys
+are interchangeable. Sorting and conversion happen only when the application requests the result.
 """
 
 import itertools
 from dataclasses import dataclass
 from decimal import Decimal
 from functools import partial
-from ipaddress import ip_interface
 from typing import Any, Generic
 
 import msgspec
@@ -21,11 +20,6 @@ def _float_key(value: float | str) -> tuple[bool, float]:
     return (True, 0) if value == "NaN" else (False, float(value))
 
 
-def _inet_key(text: str) -> tuple[int, ...]:
-    address = ip_interface(text)
-    return address.version, int(address.network.network_address), address.network.prefixlen, int(address)
-
-
 # The JSON values of the other types already compare as they do on the server.
 _SORT_KEYS: dict[str, Decoder] = {
     "BigInt": int,
@@ -35,15 +29,7 @@ _SORT_KEYS: dict[str, Decoder] = {
     "Decimal": Decimal,
     "Float": _float_key,
     "Double": _float_key,
-    "Inet": _inet_key,
 }
-
-
-def _value_key(value: Any, data_type: str | Json) -> Any:
-    if isinstance(data_type, dict) and "Array" in data_type:  # NULL elements sort last.
-        return [(1, 0) if item is None else (0, _value_key(item, data_type["Array"])) for item in value]
-    convert = _SORT_KEYS.get(type_name(data_type))
-    return convert(value) if convert else value
 
 
 @dataclass
@@ -83,7 +69,8 @@ class Rows(Generic[Model]):
             if values is not None:
                 self._add(values, previous)
         control = message.get("batch_control", {})
-        for seq in (control.get("last_seq_id"), *(row.get("_seq") for row in (*rows, *old_values))):
+        versions = [row["_seq"] for row in (*rows, *old_values)] if self._is_incremental else []
+        for seq in (control.get("last_seq_id"), *versions):
             if seq is not None:
                 self.position = max(self.position or 0, int(seq))
         if control:
@@ -92,10 +79,12 @@ class Rows(Generic[Model]):
 
     def _begin(self, ack: Json) -> None:
         flags = {column["name"]: column.get("flags", ()) for column in ack["schema"]}
-        primary = [name for name in flags if "pk" in flags[name]]
-        self._by_version = not primary and "uq" in flags.get("_seq", ())
-        self._is_unique = bool(primary) or self._by_version
-        self._keys = primary or (["_seq"] if self._by_version else list(flags))
+        has_primary_key = any("pk" in column for column in flags.values())
+        # In a re-evaluated result, a column named `_seq` can have any value.
+        self._is_incremental = "uq" in flags.get("_seq", ()) and "pk" not in flags["_seq"]
+        self._by_version = self._is_incremental and not has_primary_key
+        self._is_unique = has_primary_key or self._by_version
+        self._keys = ack["key"]
         self._types = {column["name"]: column["data_type"] for column in ack["schema"]}
         self._visible = [column["name"] for column in ack["schema"] if not column.get("hidden")]
         self._order = ack.get("order", ())
@@ -126,7 +115,8 @@ class Rows(Generic[Model]):
         value = entry.row.get(term["column"])
         if value is None:
             return (1 if term["nulls_first"] == term["desc"] else -1), 0
-        return 0, _value_key(value, self._types[term["column"]])
+        convert = _SORT_KEYS.get(type_name(self._types[term["column"]]))
+        return 0, convert(value) if convert else value
 
     def result(self) -> list[Model]:
         """Returns a new, sorted list. A row that has not changed is the same object as in the previous list."""

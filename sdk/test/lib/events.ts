@@ -24,11 +24,17 @@ export const column = (name: string, data_type: DataType, ...flags: ColumnFlag[]
   index: 0,
   flags,
 });
+/** Returns the `key` that the server sends for these columns. */
+function keyOf(schema: Column[]): string[] {
+  const flagged = (flag: ColumnFlag) => schema.filter(({ flags }) => flags?.includes(flag));
+  return [flagged('pk'), flagged('uq'), schema].find(({ length }) => length > 0)?.map(({ name }) => name) ?? [];
+}
 export const ack = (schema: Column[], more: Partial<SubscriptionAck> = {}): SubscriptionAck => ({
   type: 'subscription_ack',
   subscription_id,
   total_rows: 0,
   schema,
+  key: keyOf(schema),
   batch_control: control(true),
   ...more,
 });

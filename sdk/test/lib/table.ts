@@ -14,6 +14,8 @@ export class Table implements WatchSource {
   readonly options = {};
   readonly rows: Row[] = [];
   readonly schema: Column[];
+  /** Further fields of the acknowledgment. */
+  readonly more: Partial<SubscriptionAck>;
   /** `open` is the current number of subscriptions, and `opened` is the total number that have been created. */
   open = 0;
   opened = 0;
@@ -30,7 +32,7 @@ export class Table implements WatchSource {
 
   constructor(
     readonly hasKey = true,
-    readonly more: Partial<SubscriptionAck> = {},
+    more: Partial<SubscriptionAck> = {},
   ) {
     this.schema = [
       hasKey ? column('id', 'BigInt', 'pk') : column('id', 'BigInt'),
@@ -40,6 +42,9 @@ export class Table implements WatchSource {
       column('m', 'Int'),
       column('_seq', 'BigInt', 'uq'),
     ];
+    const columns = Object.fromEntries(this.schema.slice(0, -1).map(({ name }) => [name, name]));
+    const source = { keys: hasKey ? ['id'] : [], columns, defaults: { id: { function: null } } };
+    this.more = { tables: { 'default.t': source }, ...more };
   }
 
   readonly live: LiveSource = {

@@ -2,6 +2,7 @@
  *
  * If the statement's query can be divided into parts, they are its result. Otherwise it runs as a whole, but reads a
  * derived table from its parts, and aggregates from their totals. */
+#include "sql/exec/step_order.h"
 #include "sql/maintain/internal.h"
 
 /* If the changes times the parts exceed this number, matching them costs more than reading the parts again. */
@@ -16,13 +17,23 @@ static const struct kl_select *first_derived_table(const struct kl_select *sel) 
     return is_plain && (sel->n_steps == 1 || s->query->limit != NULL) ? s->query : NULL;
 }
 
+/* Returns true if the query passes on the order of an uncorrelated step, which its parts would not have. */
+static bool inherits_order(const struct kl_select *sel) {
+    bool inherits = false;
+    for (size_t i = 0; sel->n_order_requested == 0 && i < sel->n_steps; i++) {
+        inherits |= kl_step_runs_once(&sel->steps[i]) && kl_step_is_ordered(&sel->steps[i]);
+    }
+    return inherits && kl_select_is_ordered(sel);
+}
+
 /* Sets m->divided if a query can be divided. Returns the reason if nothing can be maintained, and otherwise NULL. */
 static const char *choose_method(struct kl_maintained *m) {
     const char *reason = NULL;
     for (const struct kl_select *query = m->root; query != NULL; query = first_derived_table(query)) {
         bool has_totals = query->n_steps == 0 && m->plan->n_queries > 0;
         for (const struct kl_select *order = query; order != NULL; order = order->alternative) {
-            reason = kl_shape__parts_obstacle(order);
+            reason =
+                inherits_order(order) ? "has the order of a subquery or function" : kl_shape__parts_obstacle(order);
             if (reason == NULL) {
                 m->divided = query;
                 return NULL;

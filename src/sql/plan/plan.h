@@ -269,7 +269,7 @@ struct kl_plan_live {
     size_t n_slots;
     const struct kl_expr *filter;
     /* Number of output columns. SELECT * ends with _seq and _deleted, and an explicit column list gets _seq
-     * appended. */
+     * appended. Sort keys that the query does not select follow, with the flag KL_COL_HIDDEN. */
     size_t n_cols;
     const int16_t *cols; /* for each output column, a table column number or a KL_COL_* constant */
     const struct kl_sink_col *desc;
@@ -277,12 +277,20 @@ struct kl_plan_live {
     bool uses_session;               /* the filter reads the session, so different users cannot share its result */
     struct kl_predicate_range range; /* most selective predicate range of the filter */
 };
-/* One ORDER BY key of a subscription, which the client needs to sort the rows. */
+/* A column by which the client sorts the rows of a subscription. */
 struct kl_live_order {
-    struct kl_slice name; /* name of an output column; if empty, `position` identifies the column */
-    int position;         /* index of the output column; a negative index counts from the end */
+    uint16_t column; /* index among the columns that the client receives */
     bool descending, nulls_first;
-    bool hidden; /* the query does not select the column, which was added only for sorting */
+};
+/* How the output of a re-run subscription becomes the rows that its clients identify and sort (ADR 138). */
+struct kl_live_layout {
+    const uint16_t *key; /* output columns that identify a row; without any, all of its values do */
+    size_t n_key;
+    /* Clients receive the first n_sent output columns. Those after the first n_selected are only sort keys. */
+    size_t n_selected, n_sent;
+    /* The sent columns cannot express the order, so each row gets a number that does, in column n_sent. */
+    bool has_positions;
+    bool has_row_seq; /* the last output column is the row's _seq, which is not sent */
 };
 struct kl_plan_scan {
     struct kl_table *table; /* the table to scan; the plan holds a reference to it */
@@ -514,15 +522,11 @@ struct kl_plan {
     /* An owned reference to a nested plan: a SELECT plan for CREATE VIEW, CREATE TABLE AS, SUBSCRIBE and
      * COPY_TO, or an INSERT for COPY. */
     struct kl_plan *query;
-    /* For SUBSCRIBE with a query, the output columns that identify a row (the primary key of its table), or NULL if no
-     * columns do. */
-    const uint16_t *row_key;
-    size_t n_row_key;
+    struct kl_live_layout layout; /* for SUBSCRIBE with a query */
     /* For SUBSCRIBE with a query that reads the clock: true if the passage of time can only remove rows from the
      * result, never add any. */
     bool is_window;
-    bool has_row_seq; /* for SUBSCRIBE: the query's last column is the row's _seq, which is not sent to clients */
-    /* sort keys of SUBSCRIBE; empty if there are none or clients cannot sort by them */
+    /* sort keys of SUBSCRIBE; empty only if the query has no order */
     const struct kl_live_order *order;
     size_t n_order;
     const char *notice;              /* for CREATE TABLE: notice about requested features that are ignored, or NULL */
@@ -647,13 +651,14 @@ struct kl_sql_ctx {
     enum kl_executor executor; /* NATIVE accelerates no query, and DUCKDB every query that it can */
     bool forbids_source_query; /* rejects DML that needs a query to supply its rows, such as UPDATE with a subquery */
     enum kl_users_mode users;
-    bool live;              /* set by kl_sql_bind_live: the query is bound for a subscription */
-    bool restores;          /* the statement belongs to a restore, which treats a sequence as a table without rows */
-    bool as_of;             /* the query reads past rows (AS OF), so indexes cannot be used to order or count them */
-    bool skips_triggers;    /* set for the writes of restores and ALTER TABLE, which also skip NOT VALID checks */
-    bool keeps_checks;      /* NOT VALID checks apply despite skips_triggers, as in the preview of an erasure */
-    bool avoids_inlining;   /* scalar functions that read tables are called */
-    bool skips_body_checks; /* a migration has turned check_function_bodies off */
+    bool live;                /* set by kl_sql_bind_live: the query is bound for a subscription */
+    bool sends_only_selected; /* the subscriber is restricted to allowed statements, so sort keys may be secret */
+    bool restores;            /* the statement belongs to a restore, which treats a sequence as a table without rows */
+    bool as_of;               /* the query reads past rows (AS OF), so indexes cannot be used to order or count them */
+    bool skips_triggers;      /* set for the writes of restores and ALTER TABLE, which also skip NOT VALID checks */
+    bool keeps_checks;        /* NOT VALID checks apply despite skips_triggers, as in the preview of an erasure */
+    bool avoids_inlining;     /* scalar functions that read tables are called */
+    bool skips_body_checks;   /* a migration has turned check_function_bodies off */
     /* An optional array with one type per parameter. Each KL_T_NULL element receives the type that the parameter's
      * context implies, if any. A plan that is bound this way must not be executed. */
     struct kl_type *inferred;

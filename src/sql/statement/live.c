@@ -1,7 +1,7 @@
 /* Binds the SELECT of a subscription in one of two forms.
  *
  * Row by row (plan->live): the query selects columns or * from one table, and its condition is evaluated natively for
- * every change. ORDER BY without LIMIT is allowed, because it does not affect which rows are in the result.
+ * every change. ORDER BY without LIMIT is allowed if it lists columns, because the client can then sort the rows.
  *
  * Re-run (plan->query): any other SELECT is executed again whenever data that it reads has changed, with the same plan
  * that it would have over HTTP. A query that reads the clock is also re-run as time passes. Random functions are
@@ -94,15 +94,21 @@ static enum kl_rc listed_column(
     return add_once(b, live, col, r->name, err);
 }
 
-static bool names_repeat(const struct kl_plan_live *live) {
-    for (size_t i = 1; i < live->n_cols; i++) {
+/* Returns true if every output column has a name of its own, which no field of the events has. */
+static bool has_distinct_names(const struct kl_plan_live *live) {
+    for (size_t i = 0; i < live->n_cols; i++) {
+        struct kl_slice name = live->desc[i].name;
+        if (kl_slice_eq_str(name, "_prev_seq") ||
+            (kl_slice_eq_str(name, "_deleted") && live->cols[i] != KL_COL_DELETED)) {
+            return false;
+        }
         for (size_t k = 0; k < i; k++) {
-            if (kl_slice_eq(live->desc[i].name, live->desc[k].name)) {
-                return true;
+            if (kl_slice_eq(name, live->desc[k].name)) {
+                return false;
             }
         }
     }
-    return false;
+    return true;
 }
 
 static enum kl_rc bind_columns(
@@ -155,7 +161,7 @@ static enum kl_rc order_column(struct kl_binder *b, const PgQuery__SelectStmt *s
         struct kl_slice name = kl_slice_str(kl_sql__output_name(key));
         for (size_t i = 0; key->column_ref->n_fields == 1 && i < live->n_cols; i++) {
             if (kl_slice_eq(live->desc[i].name, name)) {
-                ret->position = (int)i;
+                ret->column = (uint16_t)i;
                 return KL_OK;
             }
         }
@@ -163,39 +169,42 @@ static enum kl_rc order_column(struct kl_binder *b, const PgQuery__SelectStmt *s
     }
     for (size_t i = 0; i < live->n_cols; i++) {
         if (live->cols[i] == col) {
-            ret->position = (int)i;
+            ret->column = (uint16_t)i;
             return KL_OK;
         }
     }
-    ret->hidden = true;
-    ret->position = (int)live->n_cols;
-    return add_col(b, live, col, NULL, err);
+    ret->column = (uint16_t)live->n_cols;
+    KL_TRY(add_col(b, live, col, NULL, err));
+    ((struct kl_sink_col *)live->desc)[ret->column].flags |= KL_COL_HIDDEN;
+    return KL_OK;
 }
 
-/* Binds ORDER BY, which the client applies to the rows that it holds. Clients cannot sort by expressions, so if any key
- * is an expression, it is only validated and the plan gets no order. */
+/* Binds ORDER BY, which the client applies to the rows that it holds. Sets *ret_sorts to false if it cannot, because a
+ * key is an expression, has a type that it cannot compare, or must not be sent. */
 static enum kl_rc bind_order(
-    struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_plan_live *live, struct kl_err *err) {
-    struct kl_live_order *order;
-    size_t n = 0;
-    KL_TRY(kl_sql__order_new(s, b->eb.arena, &order, err));
-    for (size_t i = 0; i < s->n_sort_clause; i++) {
-        const PgQuery__Node *key = s->sort_clause[i]->sort_by->node;
-        struct kl_expr *ignored;
-        if (kl_pg__is_integer(key) || key->node_case == PG_QUERY__NODE__NODE_COLUMN_REF) {
-            n++;
-        } else {
-            KL_TRY(kl_sql__bind_expr(b, key, &ignored, err));
-        }
+    struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_plan_live *live, bool *ret_sorts, struct kl_err *err) {
+    struct kl_live_order *order = KL_ARENA_ARRAY(b->eb.arena, struct kl_live_order, s->n_sort_clause + 1);
+    if (order == NULL) {
+        return kl_sql__no_memory(err);
     }
-    for (size_t i = 0; n == s->n_sort_clause && i < n; i++) {
-        KL_TRY(order_column(b, s, s->sort_clause[i]->sort_by->node, live, &order[i], err));
+    *ret_sorts = true;
+    for (size_t i = 0; i < s->n_sort_clause; i++) {
+        const PgQuery__SortBy *sort = s->sort_clause[i]->sort_by;
+        bool is_column = kl_pg__is_integer(sort->node) || sort->node->node_case == PG_QUERY__NODE__NODE_COLUMN_REF;
+        if (!is_column || sort->sortby_dir == PG_QUERY__SORT_BY_DIR__SORTBY_USING) {
+            struct kl_expr *unused; /* binding it shows whether the key depends only on the row */
+            KL_TRY(kl_sql__bind_expr(b, sort->node, &unused, err));
+            *ret_sorts = false;
+            continue;
+        }
+        kl_sql__order_direction(sort, &order[i].descending, &order[i].nulls_first);
+        KL_TRY(order_column(b, s, sort->node, live, &order[i], err));
+        const struct kl_sink_col *col = &live->desc[order[i].column];
+        *ret_sorts &= kl_sql__client_sorts(col->type) && !(col->flags & KL_COL_HIDDEN && b->ctx->sends_only_selected);
     }
     b->plan->order = order;
-    b->plan->n_order = n == s->n_sort_clause ? n : 0;
-    /* A result with duplicate column names cannot be maintained row by row. The query is re-run on changes instead, and
-     * that result makes the names unique by numbering them. */
-    return names_repeat(live) ? needs_rerun(err) : KL_OK;
+    b->plan->n_order = s->n_sort_clause;
+    return KL_OK;
 }
 
 static enum kl_rc bind_filter(
@@ -225,8 +234,8 @@ static bool has_whole_key(const struct kl_table *t, const struct kl_plan_live *l
 }
 
 /* Binds s into plan->live as a subscription that is maintained row by row. Returns KL_E_UNSUPPORTED if the query must
- * be re-run on changes instead. */
-static enum kl_rc bind_rows(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err) {
+ * be re-run on changes instead. Sets *ret_sorts as bind_order does. */
+static enum kl_rc bind_rows(struct kl_binder *b, const PgQuery__SelectStmt *s, bool *ret_sorts, struct kl_err *err) {
     struct kl_plan_live *live = KL_ARENA_NEW(b->eb.arena, struct kl_plan_live);
     if (!live) {
         return kl_sql__no_memory(err);
@@ -239,7 +248,11 @@ static enum kl_rc bind_rows(struct kl_binder *b, const PgQuery__SelectStmt *s, s
     KL_TRY(open_table(b, s->from_clause[0]->range_var, err));
     KL_TRY(bind_columns(b, s, live, err));
     KL_TRY(bind_filter(b, s->where_clause, live, err));
-    KL_TRY(bind_order(b, s, live, err));
+    KL_TRY(bind_order(b, s, live, ret_sorts, err));
+    if (!has_distinct_names(live)) {
+        return needs_rerun(
+            err); /* a re-run result numbers repeated names, and its events have no fields of their own */
+    }
     if (b->uses & KL_USES_ROUTINE) {
         return needs_rerun(err); /* only re-run queries are bound again when a function changes */
     }
@@ -309,64 +322,76 @@ static bool reads_window(const struct kl_select *s) {
     return ok;
 }
 
-/* Sets plan->row_key to the output positions of the primary key columns, if the single-table query selects all of
- * them. */
-static enum kl_rc find_row_key(
-    struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_plan *plan, struct kl_err *err) {
-    const struct kl_table *t = b->table;
-    uint16_t *positions = KL_ARENA_ARRAY(&plan->arena, uint16_t, t->n_pk + 1);
-    size_t found = 0;
-    if (!positions) {
+/* Sets the layout's key to the output columns of t's primary key, if all of them are sent. */
+static enum kl_rc find_row_key(const struct kl_table *t, struct kl_plan *plan, struct kl_err *err) {
+    const struct kl_sink_col *cols = plan->query->select->cols;
+    uint16_t *key = KL_ARENA_ARRAY(&plan->arena, uint16_t, t->n_pk + 1);
+    if (key == NULL) {
         return kl_sql__no_memory(err);
     }
     for (size_t k = 0; k < t->n_pk; k++) {
-        for (size_t i = 0; i < s->n_target_list; i++) {
-            /* the search stops at the first *, which includes every column */
-            const PgQuery__ColumnRef *ref = NULL;
-            int col;
-            bool star = kl_pg__is_star(s->target_list[i]->res_target->val, &ref);
-            if (star || (ref && kl_sql__bind_column(b, ref, &col, NULL) == KL_OK && col == t->pk[k])) {
-                positions[found++] = (uint16_t)(star ? i + t->pk[k] : i);
-                break;
-            }
+        const struct kl_sink_col wanted = kl_sql__sink_col(t, t->pk[k]);
+        while (key[k] < plan->layout.n_selected &&
+               !(cols[key[k]].table_oid == wanted.table_oid && cols[key[k]].attnum == wanted.attnum)) {
+            key[k]++;
+        }
+        if (key[k] == plan->layout.n_selected || wanted.attnum == 0) {
+            return KL_OK;
         }
     }
-    if (t->n_pk > 0 && found == t->n_pk) {
-        plan->row_key = positions;
-        plan->n_row_key = found;
-    }
+    plan->layout.key = key;
+    plan->layout.n_key = t->n_pk;
     return KL_OK;
 }
 
-/* Appends the row's _seq to the select list of s, which must be a copy, so that the last_rows option can find the
- * newest rows. */
-static enum kl_rc add_row_seq(struct kl_plan *plan, PgQuery__SelectStmt *s, struct kl_err *err) {
-    PgQuery__Node **list = KL_ARENA_ARRAY(&plan->arena, PgQuery__Node *, s->n_target_list + 1);
-    PgQuery__Node *seq = kl_pg__column_node(&plan->arena, NULL, "_seq", -1);
-    PgQuery__Node *target = kl_sql__hidden_target(&plan->arena, seq, 0);
-    if (!list || !seq || !target) {
-        return kl_sql__no_memory(err);
+/* Binds s into plan->query, with further output columns for its unselected sort keys and for the layout's _seq. */
+static enum kl_rc bind_query(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt s,
+    bool adds_sort_columns, struct kl_plan *plan, struct kl_err *err) {
+    struct kl_live_layout *layout = &plan->layout;
+    size_t n_hidden = 0;
+    if (adds_sort_columns) {
+        KL_TRY(kl_sql__add_sort_columns(&s, &plan->arena, &n_hidden, err));
     }
-    memcpy(list, s->target_list, s->n_target_list * sizeof(*list));
-    list[s->n_target_list++] = target;
-    s->target_list = list;
+    if (layout->has_row_seq) { /* the option last_rows needs it to find the newest rows */
+        PgQuery__Node *seq = kl_pg__column_node(&plan->arena, NULL, "_seq", -1);
+        KL_TRY(kl_sql__append_target(&s, seq, "_row_seq", &plan->arena, err));
+    }
+
+    /* Exclude _seq from *, because clients interpret _seq as the order of events, which is not true for re-run
+     * results. */
+    struct kl_query_input rerun_input = *in;
+    rerun_input.declared = true;
+    KL_TRY(kl_sql__new_select(ctx, &rerun_input, &s, &plan->query, err));
+    layout->n_sent = plan->query->select->n_output - layout->has_row_seq;
+    layout->n_selected = layout->n_sent - n_hidden;
+    return KL_OK;
+}
+
+/* Sets *ret to the stored table whose rows s returns one by one, or to NULL if there is none. */
+static enum kl_rc find_only_table(const struct kl_sql_ctx *ctx, const PgQuery__SelectStmt *s,
+    const struct kl_plan *query, struct kl_table **ret, struct kl_err *err) {
+    *ret = NULL;
+    if (reads_one_table(s) && !(query->uses & KL_USES_SETS)) {
+        const struct kl_rel_name name = kl_sql__rel_name(&(struct kl_binder){.ctx = ctx}, s->from_clause[0]->range_var);
+        KL_TRY(kl_sql__find_table(ctx, &name, ret, err));
+        *ret = (*ret)->type != KL_TABLE_VIEW ? *ret : NULL;
+    }
     return KL_OK;
 }
 
 /* Binds s into plan->query as a subscription that is re-run on every change, and determines its sort order and the
  * columns that identify a row. */
-static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
-    struct kl_plan *plan, struct kl_err *err) {
-    /* Exclude _seq from *, because clients interpret _seq as the order of events, which is not true for re-run
-     * results. */
-    struct kl_query_input rerun_input = *in;
-    PgQuery__SelectStmt ordered = *s;
-    rerun_input.declared = true;
-    KL_TRY(kl_sql__order_rerun(plan, &ordered, err));
-    if (plan->has_row_seq) {
-        KL_TRY(add_row_seq(plan, &ordered, err));
+static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query_input *in,
+    const PgQuery__SelectStmt *s, struct kl_plan *plan, struct kl_err *err) {
+    /* A valid sort key can be invalid in the select list, such as a name that is ambiguous in FROM. */
+    bool adds_sort_columns = s->n_sort_clause > 0 && !ctx->sends_only_selected;
+    enum kl_rc rc = bind_query(ctx, in, *s, adds_sort_columns, plan, err);
+    if (rc == KL_E_EXEC && adds_sort_columns) {
+        kl_err_clear(err);
+        rc = bind_query(ctx, in, *s, false, plan, err);
     }
-    KL_TRY(kl_sql__new_select(ctx, &rerun_input, &ordered, &plan->query, err));
+    KL_TRY(rc);
+
     const struct kl_plan *q = plan->query;
     KL_TRY(check_uses(q, err));
     if (!kl_plan_next_table(q, &(size_t){0})) {
@@ -379,30 +404,14 @@ static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query
     plan->n_values = q->n_values;
     plan->derived = q->derived;
     plan->n_derived = q->n_derived;
-    /* The primary key identifies result rows only if each corresponds to a distinct row of a single table. */
-    struct kl_binder b = {.ctx = ctx};
-    if (!reads_one_table(s) || plan->query->uses & KL_USES_SETS) {
-        return KL_OK;
-    }
-    const PgQuery__RangeVar *v = s->from_clause[0]->range_var;
-    struct kl_rel_name name = kl_sql__rel_name(&b, v);
-    KL_TRY(kl_sql__find_table(ctx, &name, &b.table, err));
-    b.has_alias = v->alias;
-    b.alias = kl_pg__slice(v->alias ? v->alias->aliasname : NULL);
-    bool renamed = v->alias && v->alias->n_colnames > 0;
-    return kl_table_is_stored(b.table) && !renamed ? find_row_key(&b, s, plan, err) : KL_OK;
-}
 
-/* Returns true if clients need comparison keys to sort the rows of plan->live. Only a re-run query sends them, because
- * a new enum label changes the keys of rows that have not been written. */
-static bool sorts_by_key(const struct kl_plan *plan) {
-    for (size_t i = 0; i < plan->n_order; i++) {
-        struct kl_type type = plan->live->desc[plan->order[i].position].type;
-        if (kl_type_scalar(type).id == KL_T_INTERVAL || kl_type_has_key(type, KL_KEY_ORDER)) {
-            return true;
-        }
+    /* The binder sorts a single table by its primary key if there is no ORDER BY, which promises no order. */
+    struct kl_table *only;
+    KL_TRY(find_only_table(ctx, s, q, &only, err));
+    if (only == NULL || s->n_sort_clause > 0) {
+        KL_TRY(kl_sql__choose_live_order(plan, err));
     }
-    return false;
+    return only != NULL && kl_table_is_stored(only) ? find_row_key(only, plan, err) : KL_OK;
 }
 
 enum kl_rc kl_sql__bind_live(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
@@ -413,8 +422,9 @@ enum kl_rc kl_sql__bind_live(const struct kl_sql_ctx *ctx, const struct kl_query
     }
     kl_sql__plan_reset(plan, KL_PLAN_SUBSCRIBE);
     kl_sql__binder_init(&b, ctx, in, plan);
-    enum kl_rc rc = bind_rows(&b, s, err);
-    if (rc == KL_OK && !(plan->uses & KL_USES_CLOCK) && plan->policy_cat == NULL && !sorts_by_key(plan)) {
+    bool client_sorts;
+    enum kl_rc rc = bind_rows(&b, s, &client_sorts, err);
+    if (rc == KL_OK && !(plan->uses & KL_USES_CLOCK) && plan->policy_cat == NULL && client_sorts) {
         return check_uses(plan, err);
     }
     if (rc != KL_OK && rc != KL_E_UNSUPPORTED) {
@@ -423,6 +433,6 @@ enum kl_rc kl_sql__bind_live(const struct kl_sql_ctx *ctx, const struct kl_query
     kl_err_clear(err);
     kl_sql__plan_reset(plan, KL_PLAN_SUBSCRIBE);
     /* set if the query could be maintained row by row, except for the clock, a sort key or a policy's function */
-    plan->has_row_seq = rc == KL_OK && s->n_target_list > 0;
+    plan->layout.has_row_seq = rc == KL_OK && s->n_target_list > 0;
     return bind_rerun(ctx, in, s, plan, err);
 }

@@ -1,13 +1,49 @@
-/* Computes the information that a client needs to sort the rows of a subscription: the output column for each ORDER BY
- * key. A key that is not selected gets a hidden column.
+/* Decides by which columns clients sort the result of a re-run subscription (ADR 138).
  *
- * If any key cannot be mapped to a column, no order is sent at all. This happens for keys of a DISTINCT query that are
- * spelled differently in the select list, and for expressions in row-by-row subscriptions. */
+ * Before the query is bound, the keys of its outermost ORDER BY are added to the select list, unless they are already
+ * there. The bound plan then decides: if each of its sort keys equals an output column that clients can compare, they
+ * sort by those columns. Otherwise the result gets positions, which live/result.c derives from the order of each run.
+ *
+ * A hidden column is therefore always an expression that the subscriber wrote and could have selected. The sort keys of
+ * a view or function, which may be secret, only ever appear as positions. */
+#include "sql/bind/bind_group.h"
+#include "sql/exec/step_order.h"
 #include "sql/statement/write.h"
+#include "types/conform.h"
 
 #include <stdio.h>
 
-#define NAME_BYTES 24
+bool kl_sql__client_sorts(struct kl_type t) {
+    bool is_plain = kl_type_is_integer(t.id) || kl_type_is_float(t.id) || kl_type_is_temporal(t.id) ||
+                    t.id == KL_T_DECIMAL || t.id == KL_T_BOOLEAN || t.id == KL_T_TEXT || t.id == KL_T_UUID ||
+                    t.id == KL_T_BYTES;
+    return is_plain && !kl_type_has_key(t, KL_KEY_ORDER);
+}
+
+/* ---- before binding ---- */
+
+enum kl_rc kl_sql__append_target(
+    PgQuery__SelectStmt *s, PgQuery__Node *value, const char *name, struct kl_arena *arena, struct kl_err *err) {
+    PgQuery__Node **list = KL_ARENA_ARRAY(arena, PgQuery__Node *, s->n_target_list + 1);
+    PgQuery__Node *node = kl_pg__new_node(arena, PG_QUERY__NODE__NODE_RES_TARGET);
+    PgQuery__ResTarget *target = KL_ARENA_NEW(arena, PgQuery__ResTarget);
+    const char *copy = kl_arena_printf(arena, "%s", name);
+    if (value == NULL || list == NULL || node == NULL || target == NULL || copy == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    pg_query__res_target__init(target);
+    target->name = (char *)copy;
+    target->val = value;
+    target->location = -1;
+    node->res_target = target;
+
+    for (size_t i = 0; i < s->n_target_list; i++) {
+        list[i] = s->target_list[i];
+    }
+    list[s->n_target_list++] = node;
+    s->target_list = list;
+    return KL_OK;
+}
 
 /* Returns the name if the sort key is an unqualified column name, and NULL otherwise. */
 static const char *bare_name(const PgQuery__Node *n) {
@@ -16,127 +52,87 @@ static const char *bare_name(const PgQuery__Node *n) {
                : NULL;
 }
 
-enum kl_rc kl_sql__order_new(
-    const PgQuery__SelectStmt *s, struct kl_arena *arena, struct kl_live_order **ret, struct kl_err *err) {
-    *ret = KL_ARENA_ARRAY(arena, struct kl_live_order, s->n_sort_clause + 1);
-    if (!*ret) {
-        return kl_sql__no_memory(err);
-    }
-    for (size_t i = 0; i < s->n_sort_clause; i++) {
-        struct kl_live_order *o = &(*ret)[i];
-        *o = (struct kl_live_order){0};
-        kl_sql__order_direction(s->sort_clause[i]->sort_by, &o->descending, &o->nulls_first);
-    }
-    return KL_OK;
-}
-
-/* ---- Re-run subscriptions ---- */
-
-/* Returns true if this star covers all columns of the FROM clause. A bare * always does, and t.* does only if there is
- * a single table. */
-static bool has_all(const PgQuery__SelectStmt *s, const PgQuery__ColumnRef *star) {
+/* Returns true if a star covers all columns of the FROM clause. A bare * always does, and t.* does only if there is a
+ * single table. */
+static bool covers_from(const PgQuery__SelectStmt *s, const PgQuery__ColumnRef *star) {
     return star->n_fields == 1 ||
            (s->n_from_clause == 1 && s->from_clause[0]->node_case == PG_QUERY__NODE__NODE_RANGE_VAR);
 }
 
-/* Looks for the output column that a bare name in ORDER BY refers to, and returns true if there is one. A column that
- * is not preceded by a * is identified by its position. Otherwise it is identified by name, which is safe because the
- * columns of a * keep their names and a name in ORDER BY must be unambiguous. */
-static bool find_output(const PgQuery__SelectStmt *s, const char *name, struct kl_live_order *ret) {
-    bool star = s->op != PG_QUERY__SET_OPERATION__SETOP_NONE, all = star;
-    for (size_t i = 0; i < s->n_target_list; i++) {
+/* Returns true if a sort key appears to be selected. A wrong guess costs a spare column or requires positions, but
+ * cannot cause a wrong order. */
+static bool is_selected(const PgQuery__SelectStmt *s, const PgQuery__Node *key) {
+    const char *name = bare_name(key);
+    bool is_found = kl_pg__is_integer(key);
+    for (size_t i = 0; !is_found && i < s->n_target_list; i++) {
         const PgQuery__ResTarget *t = s->target_list[i]->res_target;
-        const PgQuery__ColumnRef *ref;
-        if (kl_pg__is_star(t->val, &ref)) {
-            star = true;
-            all = all || has_all(s, ref);
-        } else if (kl_pg__same_name(t->name && *t->name ? t->name : kl_sql__output_name(t->val), name)) {
-            ret->position = (int)i;
-            ret->name = star ? kl_slice_str(name) : KL_SLICE_NONE;
-            return true;
+        const PgQuery__ColumnRef *star;
+        if (kl_pg__is_star(t->val, &star)) {
+            is_found = name != NULL && covers_from(s, star) && !kl_column_is_reserved(kl_slice_str(name));
+        } else if (name != NULL) {
+            is_found = strcmp(t->name != NULL && t->name[0] ? t->name : kl_sql__output_name(t->val), name) == 0;
+        } else if (key->node_case == PG_QUERY__NODE__NODE_COLUMN_REF) {
+            is_found = kl_pg__same_tree(&key->base, &t->val->base);
         }
     }
-    ret->name = kl_slice_str(name);
-    return all && !kl_column_is_reserved(ret->name); /* a * does not include _seq and _deleted */
+    return is_found;
 }
 
-static bool same_column(const PgQuery__Node *a, const PgQuery__Node *b) {
-    bool same = a && b && a->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && b->node_case == a->node_case &&
-                a->column_ref->n_fields == b->column_ref->n_fields;
-    for (size_t i = 0; same && i < a->column_ref->n_fields; i++) {
-        const char *x = kl_pg__string(a->column_ref->fields[i]), *y = kl_pg__string(b->column_ref->fields[i]);
-        same = x && y && kl_pg__same_name(x, y);
-    }
-    return same;
-}
+enum kl_rc kl_sql__add_sort_columns(PgQuery__SelectStmt *s, struct kl_arena *arena, size_t *ret_n, struct kl_err *err) {
+    const PgQuery__SelectStmt written = *s;
+    size_t n = 0;
 
-/* Looks for a qualified sort key such as t.a among the select list entries before the first *. If it is found, records
- * its position and returns true. */
-static bool find_column(const PgQuery__SelectStmt *s, const PgQuery__Node *key, struct kl_live_order *ret) {
-    for (size_t i = 0; i < s->n_target_list && !kl_pg__is_star(s->target_list[i]->res_target->val, NULL); i++) {
-        if (same_column(key, s->target_list[i]->res_target->val)) {
-            ret->position = (int)i;
-            return true;
+    /* A further column would change the result of these queries, which can only sort by what they select. */
+    bool is_list_fixed =
+        s->op != PG_QUERY__SET_OPERATION__SETOP_NONE || s->n_values_lists > 0 || kl_sql__is_plain_distinct(s);
+    for (size_t i = 0; !is_list_fixed && i < s->n_sort_clause; i++) {
+        PgQuery__Node *key = s->sort_clause[i]->sort_by->node;
+        char name[32];
+        if (!is_selected(&written, key)) {
+            snprintf(name, sizeof(name), "_order_%zu", ++n);
+            KL_TRY(kl_sql__append_target(s, key, name, arena, err));
         }
     }
-    return false;
+    *ret_n = n;
+    return KL_OK;
 }
 
-PgQuery__Node *kl_sql__hidden_target(struct kl_arena *arena, PgQuery__Node *key, size_t number) {
-    PgQuery__Node *n = kl_pg__new_node(arena, PG_QUERY__NODE__NODE_RES_TARGET);
-    PgQuery__ResTarget *t = KL_ARENA_NEW(arena, PgQuery__ResTarget);
-    char *name = kl_arena_alloc(arena, NAME_BYTES);
-    if (!n || !t || !name) {
-        return NULL;
+/* ---- after binding ---- */
+
+/* Returns the first of `n` output columns that clients can sort like the key, or `n` if there is none. */
+static size_t find_column(const struct kl_select *sel, size_t n, const struct kl_order_key *key) {
+    size_t i = 0;
+    while (i < n && !(kl_sql__client_sorts(sel->cols[i].type) && kl_sql__same_expr(sel->output[i], key->expr))) {
+        i++;
     }
-    pg_query__res_target__init(t);
-    snprintf(name, NAME_BYTES, "_order_%zu", number);
-    t->name = name;
-    t->val = key;
-    t->location = -1;
-    n->res_target = t;
-    return n;
+    return i;
 }
 
-enum kl_rc kl_sql__order_rerun(struct kl_plan *plan, PgQuery__SelectStmt *s, struct kl_err *err) {
-    struct kl_live_order *order;
-    size_t n = s->n_target_list, hidden = 0;
-    bool is_list_fixed = s->op != PG_QUERY__SET_OPERATION__SETOP_NONE || s->n_distinct_clause > 0;
-    PgQuery__Node **list = KL_ARENA_ARRAY(&plan->arena, PgQuery__Node *, n + s->n_sort_clause + 1);
-    KL_TRY(kl_sql__order_new(s, &plan->arena, &order, err));
-    if (!list) {
+enum kl_rc kl_sql__choose_live_order(struct kl_plan *plan, struct kl_err *err) {
+    const struct kl_select *sel = plan->query->select;
+    struct kl_live_layout *layout = &plan->layout;
+    size_t n = sel->n_order_requested, n_sent = layout->n_selected;
+    struct kl_live_order *order = KL_ARENA_ARRAY(&plan->arena, struct kl_live_order, n + 1);
+    if (order == NULL) {
         return kl_sql__no_memory(err);
     }
-    if (n > 0) { /* the select list may be empty, as in SELECT FROM t */
-        memcpy(list, s->target_list, n * sizeof(*list));
+
+    layout->has_positions = n == 0 && kl_select_is_ordered(sel);
+    for (size_t i = 0; i < n; i++) {
+        size_t column = find_column(sel, layout->n_sent, &sel->order[i]);
+        order[i] = (struct kl_live_order){(uint16_t)column, sel->order[i].descending, sel->order[i].nulls_first};
+        layout->has_positions |= column == layout->n_sent;
+        n_sent = KL_MAX(n_sent, column + 1);
     }
-    for (size_t i = 0; i < s->n_sort_clause; i++) {
-        PgQuery__Node *key = s->sort_clause[i]->sort_by->node;
-        const char *name = bare_name(key);
-        if (kl_pg__is_integer(key)) {
-            order[i].position = key->a_const->ival ? key->a_const->ival->ival - 1 : 0;
-        } else if (name ? !find_output(s, name, &order[i]) : !find_column(s, key, &order[i])) {
-            if (is_list_fixed) {
-                return KL_OK;
-            }
-            order[i].hidden = true;
-            order[i].name = KL_SLICE_NONE;
-            order[i].position = (int)hidden++;
-            list[n + hidden - 1] = kl_sql__hidden_target(&plan->arena, key, hidden);
-            if (!list[n + hidden - 1]) {
-                return kl_sql__no_memory(err);
-            }
-        }
+
+    /* Positions have the direction of the first key, because clients assume that a new row has the greatest one. */
+    if (layout->has_positions) {
+        n_sent = layout->n_selected;
+        order[0] = (struct kl_live_order){(uint16_t)n_sent, order[0].descending, order[0].descending};
+        n = 1;
     }
-    for (size_t i = 0; i < s->n_sort_clause; i++) {
-        order[i].position -= order[i].hidden ? (int)hidden : 0;
-        if (order[i].name.len > 0) {
-            KL_TRY(kl_sql__plan_dup(plan, order[i].name, &order[i].name, err));
-        }
-    }
-    s->target_list = list;
-    s->n_target_list = n + hidden;
+    layout->n_sent = n_sent;
     plan->order = order;
-    plan->n_order = s->n_sort_clause;
+    plan->n_order = n;
     return KL_OK;
 }

@@ -31,14 +31,17 @@ enum kl_rc kl_sql__new_select(const struct kl_sql_ctx *ctx, const struct kl_quer
 /* Binds the SELECT of a subscription into an existing plan, whose kind becomes KL_PLAN_SUBSCRIBE. */
 enum kl_rc kl_sql__bind_live(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err);
-/* Allocates one entry for each ORDER BY key of s, and sets only its direction and NULL ordering (live_order.c). */
-enum kl_rc kl_sql__order_new(
-    const PgQuery__SelectStmt *s, struct kl_arena *arena, struct kl_live_order **ret, struct kl_err *err);
-/* Computes plan->order for a subscription whose query is re-run. May add hidden columns to the select list of s, which
- * must therefore be a copy. */
-enum kl_rc kl_sql__order_rerun(struct kl_plan *plan, PgQuery__SelectStmt *s, struct kl_err *err);
-/* Returns a select list entry for `key`, named _order_<number>, or NULL if the arena is full. */
-PgQuery__Node *kl_sql__hidden_target(struct kl_arena *arena, PgQuery__Node *key, size_t number);
+/* Returns true if clients can sort the values of a type by their JSON form (live_order.c). */
+bool kl_sql__client_sorts(struct kl_type t);
+/* Appends to the select list of s, which must be a copy, the sort keys that it appears to lack. Counts them in
+ * *ret_n. */
+enum kl_rc kl_sql__add_sort_columns(PgQuery__SelectStmt *s, struct kl_arena *arena, size_t *ret_n, struct kl_err *err);
+/* Sets plan->order from the bound plan->query, and completes plan->layout. Its n_sent must include the columns of
+ * kl_sql__add_sort_columns. */
+enum kl_rc kl_sql__choose_live_order(struct kl_plan *plan, struct kl_err *err);
+/* Appends `value` under a copy of `name` to the select list of s, which must be a copy. */
+enum kl_rc kl_sql__append_target(
+    PgQuery__SelectStmt *s, PgQuery__Node *value, const char *name, struct kl_arena *arena, struct kl_err *err);
 /* Fails if the column is GENERATED ALWAYS, and therefore cannot be assigned a value other than DEFAULT. */
 enum kl_rc kl_sql__may_assign(const struct kl_column *c, struct kl_err *err);
 /* Checks that the caller may write to t. Views and system tables are rejected before the role is checked. `verb` names

@@ -221,8 +221,7 @@ export class Copy {
 
   // Applies the schema of an acknowledgment. New columns are NULL in existing rows. Returns true if columns were added.
   private applySchema(m: Ack): boolean {
-    const hidden = (m.order ?? []).filter((o) => o.hidden).map((o) => o.column);
-    const names = m.schema.map((c) => c.name).filter((name) => !name.startsWith('_deleted') && !hidden.includes(name));
+    const names = m.schema.filter((c) => !c.hidden && !c.name.startsWith('_deleted')).map((c) => c.name);
     const added = this.names.length > 0 ? names.filter((name) => !this.names.includes(name)) : [];
     const gone = this.names.filter((name) => !names.includes(name));
     this.names = names;
@@ -312,10 +311,7 @@ export class Copy {
   get hasSeq(): boolean {
     return this.names.includes('_seq');
   }
-  /**
-   * Returns the rows as sorted JSON strings, for comparison with canonical(). Only the query's columns are included,
-   * because updates also contain the key columns when the query does not select them.
-   */
+  /** Returns the selected columns of the rows as sorted JSON strings, for comparison with canonical(). */
   snapshot(): string[] {
     const names = [...this.names].sort((a, b) => (a < b ? -1 : 1));
     return [...this.rows.values()]

@@ -154,7 +154,7 @@ describe('messages', { concurrency: false }, () => {
     socket.unsubscribe('a');
   });
 
-  test('a projection contains only the selected columns, the primary key and system columns', async () => {
+  test('a projection contains only the selected columns and system columns', async () => {
     await clear();
     socket.subscribe('p', 'SELECT body FROM l.m', {});
     await socket.take(2, 'p');
@@ -166,13 +166,12 @@ describe('messages', { concurrency: false }, () => {
     for (const m of socket.messages.filter((x) => x.subscription_id === 'p' && x.type === 'change') as Change[]) {
       for (const row of [...(m.rows ?? []), ...(m.old_values ?? [])]) {
         assert.deepEqual(
-          Object.keys(row).filter((k) => !['body', 'id', '_seq', '_prev_seq', '_deleted'].includes(k)),
+          Object.keys(row).filter((k) => !['body', '_seq', '_prev_seq', '_deleted'].includes(k)),
           [],
         );
         assert.ok(row._seq);
       }
       if (m.change_type !== 'insert') {
-        assert.equal(m.old_values![0].id, '3');
         assert.match(m.old_values![0]._prev_seq as string, /^\d+$/, 'identifies the row without the key');
       }
     }

@@ -68,7 +68,7 @@ const cases: [string, string][] = [
   ['SELECT id, name FROM o.t ORDER BY score DESC LIMIT 3', '-(_order_1)'],
   ['SELECT * FROM o.t ORDER BY score LIMIT 4', 'score'],
   ['SELECT * FROM o.t ORDER BY _seq DESC LIMIT 4', '-(_order_1)'],
-  ['SELECT kind, count(*) AS n FROM o.t GROUP BY kind ORDER BY count(*) DESC', '-(_order_1)'],
+  ['SELECT kind, count(*) AS n FROM o.t GROUP BY kind ORDER BY count(*) DESC', '-n'],
   ['SELECT kind, count(*) AS n FROM o.t GROUP BY 1 ORDER BY 2, n', 'n, n'],
   ['SELECT id, upper(name) AS name FROM o.t ORDER BY name, id LIMIT 9', 'name, id'],
   ['SELECT t.id, u.id AS other FROM o.t t JOIN o.u u ON t.id = u.id ORDER BY u.score', '(_order_1)'],
@@ -79,18 +79,27 @@ const cases: [string, string][] = [
   ['SELECT DISTINCT name FROM o.t ORDER BY name DESC', '-name'],
   ['SELECT id FROM o.t UNION SELECT score FROM o.u ORDER BY id DESC', '-id'],
   ['SELECT id, name FROM o.t ORDER BY lower(name) || id LIMIT 9', '(_order_1)'],
-  // Queries that sort by comparison keys.
-  ['SELECT * FROM o.k ORDER BY e', '(_order_1)'],
-  ['SELECT id FROM o.k ORDER BY j DESC', '-(_order_1)'],
-  ['SELECT b, j FROM o.k ORDER BY 1, id, j', '(_order_2), (_order_1), (_order_3)'],
-  ["SELECT id FROM o.k ORDER BY j->'s' LIMIT 3", '(_order_1)'],
-  ['SELECT id FROM o.k ORDER BY ROW(e, id) LIMIT 3', '(_order_1)'],
-  ["SELECT id, n * INTERVAL '1 day' AS wait FROM o.k ORDER BY wait", '(_order_1)'],
-  ['SELECT * FROM o.w ORDER BY wait', '(_order_1)'],
-  ['SELECT DISTINCT e FROM o.k ORDER BY e', '(_order_1)'],
-  ['SELECT e FROM o.k UNION SELECT e FROM o.k ORDER BY e DESC', '-(_order_1)'],
-  // Queries whose ack reports no sort columns.
-  ['SELECT id, name FROM o.t ORDER BY lower(name)', ''],
+  ['SELECT id, name FROM o.t ORDER BY lower(name), id', '(_order_1), id'],
+  ['SELECT DISTINCT ON (kind) id FROM o.t ORDER BY kind, score', '(_order_1), (_order_2)'],
+  ['SELECT DISTINCT name FROM o.t t ORDER BY t.name', 'name'],
+  ['SELECT id AS _order_1 FROM o.t ORDER BY score LIMIT 3', '(_order_1_2)'],
+  ['SELECT * FROM (SELECT id, score FROM o.t ORDER BY score DESC) s', '-score'],
+  // Queries whose rows have positions.
+  ['SELECT * FROM o.k ORDER BY e', '(_position)'],
+  ['SELECT id FROM o.k ORDER BY j DESC', '-(_position)'],
+  ['SELECT b, j FROM o.k ORDER BY 1, id, j', '(_position)'],
+  ["SELECT id FROM o.k ORDER BY j->'s' LIMIT 3", '(_position)'],
+  ['SELECT id FROM o.k ORDER BY ROW(e, id) LIMIT 3', '(_position)'],
+  ["SELECT id, n * INTERVAL '1 day' AS wait FROM o.k ORDER BY wait", '(_position)'],
+  ['SELECT * FROM o.w ORDER BY wait', '(_position)'],
+  ['SELECT DISTINCT e FROM o.k ORDER BY e', '(_position)'],
+  ['SELECT e FROM o.k UNION SELECT e FROM o.k ORDER BY e DESC', '-(_position)'],
+  ['SELECT u.* FROM o.t t JOIN o.u u ON t.id = u.id ORDER BY score', 'score'],
+  ['SELECT * FROM (SELECT id FROM o.t ORDER BY score DESC LIMIT 4) s', '(_position)'],
+  ['SELECT s.id FROM (SELECT id FROM o.t ORDER BY score LIMIT 4) s LEFT JOIN o.u USING (id)', '(_position)'],
+  // Queries that have no order.
+  ['SELECT kind, count(*) FROM o.t GROUP BY kind', ''],
+  ['SELECT id, upper(name) FROM o.t', ''],
   ['SELECT id FROM o.t', ''],
 ];
 
@@ -142,11 +151,40 @@ test('an ORDER BY position outside the select list is rejected', async () => {
   await socket.close();
 });
 
-test('a new enum label updates the sort keys of existing rows', async () => {
-  const socket = await Socket.open(root);
-  socket.subscribe('s', 'SELECT id, e FROM o.k WHERE id = 1 ORDER BY e', {});
-  await socket.take(2, 's');
-  await root.ok("ALTER TYPE o.level ADD VALUE 'none' BEFORE 'low'");
-  await socket.find((m) => (m.rows as Row[] | undefined)?.[0]?._order_1 === 3);
-  await socket.close();
+test('the sort keys of a view or function, and the unselected ones of an allowed statement, are never sent', async (t) => {
+  const listed = await Server.start({ config: { 'security.user_statements': 'listed' } });
+  t.after(() => listed.stop());
+  const queries = [
+    'SELECT * FROM ranking',
+    'SELECT * FROM best()',
+    'SELECT name FROM staff ORDER BY salary DESC',
+    'SELECT name FROM staff ORDER BY salary + 0 DESC LIMIT 5',
+    'SELECT name FROM staff',
+  ];
+  await listed.root().all(`CREATE TABLE staff (badge TEXT PRIMARY KEY, name TEXT, salary INT);
+    CREATE POLICY see ON staff USING (true);
+    INSERT INTO staff VALUES ('secret-a', 'ann', 71717171), ('secret-b', 'bob', 61616161);
+    CREATE VIEW ranking AS SELECT name FROM staff ORDER BY salary DESC;
+    CREATE FUNCTION best() RETURNS TABLE (name TEXT) LANGUAGE sql STABLE AS 'SELECT name FROM staff ORDER BY salary DESC';
+    ${queries.map((sql, i) => `ALLOW STATEMENT q${i} AS $$${sql}$$`).join(';')}`);
+
+  // An administrator's cached plans must not serve the user, and the first two are secret even without the list.
+  for (const [client, n] of [
+    [listed.root(), 2],
+    [await listed.createUser('eve'), queries.length],
+  ] as const) {
+    const socket = await Socket.open(client);
+    queries.forEach((sql, i) => socket.subscribe(`q${i}`, sql, {}));
+    for (const [id, sql] of ['SELECT 1', 'UPDATE staff SET salary = 132333332 - salary WHERE true'].entries()) {
+      await listed.root().ok(sql);
+      socket.send({ type: 'sync', id });
+      await socket.find((m) => m.type === 'synced' && m.id === id);
+    }
+    for (let i = 0; i < n; i++) {
+      const text = JSON.stringify(socket.messages.filter((m) => m.subscription_id === `q${i}`));
+      assert.match(text, /"change_type":"update"/, queries[i]);
+      assert.doesNotMatch(text, /secret|\b[67]\d{7}\b/, queries[i]);
+    }
+    await socket.close();
+  }
 });

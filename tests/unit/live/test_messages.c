@@ -11,7 +11,9 @@
     "{\"name\":\"body\",\"data_type\":\"Text\",\"index\":1},{\"name\":\"n\",\"data_type\":"                            \
     "\"Int\",\"index\":2},"                                                                                            \
     "{\"name\":\"_seq\",\"data_type\":\"BigInt\",\"index\":3,\"flags\":[\"nn\",\"uq\"]},"                              \
-    "{\"name\":\"_deleted\",\"data_type\":\"Boolean\",\"index\":4,\"flags\":[\"nn\"]}]"
+    "{\"name\":\"_deleted\",\"data_type\":\"Boolean\",\"index\":4,\"flags\":[\"nn\"]}],\"key\":[\"id\"]," TABLES(      \
+        "\"id\"", "\"id\":\"id\",\"body\":\"body\",\"n\":\"n\"")
+#define TABLES(keys, columns) "\"tables\":{\"app.t\":{\"keys\":[" keys "],\"columns\":{" columns "},\"defaults\":{}}}"
 #define READY(seq)                                                                                                     \
     "\"batch_control\":{\"batch_num\":0,\"has_more\":false,\"status\":\"ready\",\"last_seq_"                           \
     "id\":" seq "}"
@@ -92,18 +94,16 @@ static void filter_and_projection(void **state) {
     subscribe(&c, "p", "SELECT body FROM app.t WHERE n = 1", true, -1, -1, -1);
     expect(&c, ACK("p", READY("\"#a\"") ",\"schema\":[{\"name\":\"body\",\"data_type\":\"Text\",\"index\":0},"
                                         "{\"name\":\"_seq\",\"data_type\":\"BigInt\",\"index\":1,\"flags\":["
-                                        "\"nn\",\"uq\"]}]}"));
+                                        "\"nn\",\"uq\"]}],\"key\":[\"_seq\"]," TABLES("", "\"body\":\"body\"") "}"));
     expect_with(&c, "ready");
     run_as("fay", U, "INSERT INTO app.t VALUES (1, 'x', 2)");
     run_as("fay", U, "UPDATE app.t SET n = 1 WHERE id = 1");
     expect(&c, CHANGE("p") "\"insert\",\"rows\":[{\"body\":\"x\",\"_seq\":\"#a\"}]}");
     run_as("fay", U, "UPDATE app.t SET body = 'y' WHERE id = 1");
-    expect(&c, CHANGE("p") "\"update\",\"rows\":[{\"body\":\"y\",\"_seq\":\"#a\",\"id\":\"1\"}],"
-                           "\"old_values\":[{\"body\":\"x\",\"id\":\"1\",\"_seq\":\"#b\",\"_prev_"
-                           "seq\":\"#b\"}]}");
+    expect(&c, CHANGE("p") "\"update\",\"rows\":[{\"body\":\"y\",\"_seq\":\"#a\"}],"
+                           "\"old_values\":[{\"body\":\"x\",\"_seq\":\"#b\",\"_prev_seq\":\"#b\"}]}");
     run_as("fay", U, "UPDATE app.t SET n = 3 WHERE id = 1");
-    expect(&c, CHANGE("p") "\"delete\",\"old_values\":[{\"body\":\"y\",\"_seq\":\"#a\",\"id\":"
-                           "\"1\",\"_prev_seq\":\"#b\"}]}");
+    expect(&c, CHANGE("p") "\"delete\",\"old_values\":[{\"body\":\"y\",\"_seq\":\"#a\",\"_prev_seq\":\"#b\"}]}");
     run_as("fay", U, "DELETE FROM app.t WHERE id = 1");
     expect_nothing(&c);
     conn_close(&c);
@@ -210,7 +210,8 @@ static void resume(void **state) {
     expect(&c, ACK("r", READY("null") ",\"schema\":[{\"name\":\"id\",\"data_type\":\"BigInt\","
                                       "\"index\":0,\"flags\":[\"pk\",\"nn\",\"uq\"]},"
                                       "{\"name\":\"_seq\",\"data_type\":\"BigInt\",\"index\":1,"
-                                      "\"flags\":[\"nn\",\"uq\"]}],\"resync\":true}"));
+                                      "\"flags\":[\"nn\",\"uq\"]}],\"key\":[\"id\"]," TABLES(
+                                          "\"id\"", "\"id\":\"id\"") ",\"resync\":true}"));
     expect(&c, BATCH("r") "{\"id\":\"1\",\"_seq\":\"#a\"}]," READY("\"#b\"") "}");
     conn_close(&c);
 }
@@ -515,7 +516,8 @@ static void rerun_queries(void **state) {
     subscribe(&c, "n", "SELECT count(*) AS n, sum(n) AS s FROM app.t", true, -1, -1, -1);
     expect(&c,
         ACK("n", READY("null") ",\"schema\":[{\"name\":\"n\",\"data_type\":\"BigInt\",\"index\":0,\"flags\":[\"nn\"]},"
-                               "{\"name\":\"s\",\"data_type\":\"BigInt\",\"index\":1}]}"));
+                               "{\"name\":\"s\",\"data_type\":\"BigInt\",\"index\":1}],\"key\":[\"n\",\"s\"]," TABLES(
+                                   "", "") "}"));
     expect(&c, BATCH("n") "{\"n\":\"0\",\"s\":null}]," READY("\"#a\"") "}");
     run_as("una", U, "INSERT INTO app.t VALUES (1, 'a', 5)");
     expect(

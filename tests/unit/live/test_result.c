@@ -24,6 +24,23 @@ struct table {
 };
 static const char *const names[MAX_COLS] = {"a", "b", "c", "d", "e", "f"};
 
+/* The layout of the result that new_result has returned last. */
+static struct kl_live_layout layout;
+
+static struct kl_live__result *new_result(const uint16_t *key, size_t n_key, size_t max_bytes) {
+    layout = (struct kl_live_layout){.key = key, .n_key = n_key};
+    return kl_live__result_new(max_bytes);
+}
+
+/* Starts a run that selects all of its columns. */
+static enum kl_rc begin(struct kl_live__result *r, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    const struct kl_live_order by_position = {.column = (uint16_t)n};
+    struct kl_sink *s = kl_live__result_sink(r);
+    layout.n_selected = layout.n_sent = n;
+    kl_live__result_configure(r, &layout, &by_position, layout.has_positions, false);
+    return s->begin(s, cols, n, err);
+}
+
 /* Sends the rows of `t` to the sink of `r` as one run of the query. Returns the sink's first error, or KL_OK. */
 static enum kl_rc feed(struct kl_live__result *r, const struct table *t, struct kl_err *err) {
     struct kl_sink *s = kl_live__result_sink(r);
@@ -31,7 +48,7 @@ static enum kl_rc feed(struct kl_live__result *r, const struct table *t, struct 
     for (size_t i = 0; i < t->n_cols; i++) {
         cols[i] = (struct kl_sink_col){.name = kl_slice_str(names[i]), .type = KL_TYPE(TEXT)};
     }
-    enum kl_rc rc = s->begin(s, cols, t->n_cols, err);
+    enum kl_rc rc = begin(r, cols, t->n_cols, err);
     for (size_t i = 0; rc == KL_OK && i < t->n; i++) {
         struct kl_val vals[MAX_COLS];
         for (size_t c = 0; c < t->n_cols; c++) {
@@ -87,7 +104,7 @@ static void to_text(void *ctx, struct kl_slice body) {
 }
 
 static void check_diff(const uint16_t *key, size_t n_key, const char *was, const char *is, const char *want) {
-    struct kl_live__result *r = kl_live__result_new(key, n_key, BYTES);
+    struct kl_live__result *r = new_result(key, n_key, BYTES);
     struct kl_buf out = {0};
     struct kl_err err;
     struct table *old = table(was), *new_ = table(is);
@@ -154,8 +171,7 @@ static void ignore(void *ctx, struct kl_slice body) {
 static void columns(void **state) {
     static const char *const input[] = {"id", "id", "id_2", "x", "id"};
     static const char *const want[] = {"id", "id_2", "id_2_2", "x", "id_3"};
-    struct kl_live__result *r = kl_live__result_new(NULL, 0, BYTES);
-    struct kl_sink *s = kl_live__result_sink(r);
+    struct kl_live__result *r = new_result(NULL, 0, BYTES);
     struct kl_sink_col cols[5] = {0};
     struct kl_err err;
     size_t n;
@@ -163,7 +179,7 @@ static void columns(void **state) {
     for (size_t i = 0; i < 5; i++) {
         cols[i] = (struct kl_sink_col){.name = kl_slice_str(input[i]), .type = KL_TYPE(INT), .flags = KL_COL_NOT_NULL};
     }
-    assert_int_equal(s->begin(s, cols, 5, &err), KL_OK);
+    assert_int_equal(begin(r, cols, 5, &err), KL_OK);
     const struct kl_sink_col *stored = kl_live__result_cols(r, &n);
     assert_int_equal(n, 5);
     for (size_t i = 0; i < 5; i++) {
@@ -178,7 +194,7 @@ static void columns(void **state) {
 /* Checks that the old result is discarded when the columns change, as after ALTER TABLE, so that clients need all rows
  * again. */
 static void columns_change(void **state) {
-    struct kl_live__result *r = kl_live__result_new(NULL, 0, BYTES);
+    struct kl_live__result *r = new_result(NULL, 0, BYTES);
     struct kl_err err;
     size_t n_changes = 0;
     (void)state;
@@ -202,7 +218,7 @@ static void columns_change(void **state) {
 
 /* Checks that a run that exceeds the memory limit fails without affecting the current result. */
 static void limits(void **state) {
-    struct kl_live__result *r = kl_live__result_new(NULL, 0, 200);
+    struct kl_live__result *r = new_result(NULL, 0, 200);
     struct kl_buf out = {0};
     struct kl_err err;
     size_t n_changes = 0;
@@ -375,7 +391,7 @@ static void copies_stay_equal(void **state) {
     (void)state;
     for (int round = 0; round < 400; round++) {
         size_t n_key = round % 2 ? 2 : 0;
-        struct kl_live__result *r = kl_live__result_new(n_key ? key : NULL, n_key, BYTES);
+        struct kl_live__result *r = new_result(n_key ? key : NULL, n_key, BYTES);
         c = (struct copy){.key = n_key};
         t.n = 0;
         t.n_cols = n_key + 1 + below(MAX_COLS - (uint32_t)n_key);
@@ -456,7 +472,7 @@ static void cost(void **state) {
     (void)state;
     fill_big();
     for (size_t k = 0; k < 2; k++) {
-        struct kl_live__result *r = kl_live__result_new(k ? NULL : key, k ? 0 : 1, BYTES);
+        struct kl_live__result *r = new_result(k ? NULL : key, k ? 0 : 1, BYTES);
         store_run(r, &big);
         kl_live__result_adopt(r);
         for (size_t i = 0; i < KL_LEN(cases); i++) {
@@ -485,9 +501,57 @@ static void cost(void **state) {
     }
 }
 
+/* Checks that a row which moves is one update, and that equal rows are distinguished by their positions. */
+static void moves(void **state) {
+    struct kl_live__result *r = new_result(NULL, 0, BYTES);
+    kl_auto_buf out = {0};
+    layout.has_positions = true;
+    store_run(r, table("x;y;x;z"));
+    kl_live__result_adopt(r);
+    store_run(r, table("z;x;y"));
+    assert_int_equal(kl_live__result_diff(r, to_text, &out, NULL), KL_OK);
+    kl_buf_u8(&out, 0);
+    assert_string_equal(out.data,
+        "{\"change_type\":\"delete\",\"old_values\":[{\"a\":\"x\",\"_position\":805306368}]}\n"
+        "{\"change_type\":\"update\",\"rows\":[{\"a\":\"z\",\"_position\":0}],"
+        "\"old_values\":[{\"a\":\"z\",\"_position\":1073741824}]}\n");
+    kl_live__result_free(r);
+}
+
+/* Moves rows to the same place many times, which exhausts its gap. Checks that the positions always increase, and that
+ * few other rows are renumbered. */
+static void crowded_positions(void **state) {
+    enum { ROWS = 1000, MOVES = 5000 };
+    for (size_t pattern = 0; pattern < 3; pattern++) {
+        int64_t positions[ROWS], before[ROWS];
+        size_t n_changed = 0;
+        for (size_t i = 0; i < ROWS; i++) {
+            positions[i] = KL_LIVE__NO_POSITION;
+        }
+        assert_true(kl_live__assign_positions(positions, ROWS));
+        for (size_t move = 0; move < MOVES; move++) {
+            size_t to = (size_t[]){3, 1 + move % 500, below(ROWS)}[pattern];
+            int64_t last = positions[ROWS - 1];
+            memmove(positions + to + 1, positions + to, (ROWS - 1 - to) * sizeof(*positions));
+            positions[to] = last;
+            memcpy(before, positions, sizeof(before));
+            assert_true(kl_live__assign_positions(positions, ROWS));
+            for (size_t i = 0; i < ROWS; i++) {
+                assert_true(i == 0 || positions[i - 1] < positions[i]);
+                n_changed += positions[i] != before[i];
+            }
+        }
+        print_message("pattern %zu: %zu changes\n", pattern, n_changed);
+        assert_true(n_changed < 10 * MOVES);
+    }
+
+    int64_t drifted[] = {(int64_t)1 << 53, KL_LIVE__NO_POSITION};
+    assert_false(kl_live__assign_positions(drifted, 2));
+}
+
 /* If the differences cannot be computed, the caller sends all rows, so those must be the rows of the latest run. */
 static void failed_diff_adopts_run(void **state) {
-    struct kl_live__result *r = kl_live__result_new(NULL, 0, BYTES);
+    struct kl_live__result *r = new_result(NULL, 0, BYTES);
     struct kl_buf out = {0};
     struct kl_err err;
     (void)state;
@@ -512,6 +576,8 @@ int main(void) {
         cmocka_unit_test(columns),
         cmocka_unit_test(columns_change),
         cmocka_unit_test(limits),
+        cmocka_unit_test(moves),
+        cmocka_unit_test(crowded_positions),
         cmocka_unit_test(failed_diff_adopts_run),
         cmocka_unit_test(copies_stay_equal),
         cmocka_unit_test(cost),

@@ -243,7 +243,7 @@ static void rerun_in_full(void **state) {
         {"SELECT id FROM app.messages WHERE id IN (SELECT id FROM app.public WHERE id > 4)", 2, "0"},
         /* the ORDER BY subquery is also sent as a column, so its table is scanned twice */
         {"SELECT id FROM app.messages ORDER BY (SELECT max(id) FROM app.public)", 3, "0"},
-        {"SELECT x FROM app.messages m(x)", 1, ""},
+        {"SELECT x FROM app.messages m(x)", 1, "0"},
         {"SELECT id FROM app.messages UNION SELECT id FROM app.public", 2, ""},
         {"WITH w AS (SELECT id FROM app.messages) SELECT id FROM w", 1, ""},
         {"SELECT id FROM app.recent", 1, ""},
@@ -258,8 +258,8 @@ static void rerun_in_full(void **state) {
         for (size_t at = 0; q->duck == NULL && kl_plan_next_table(q, &at) != NULL;) {
             n++;
         }
-        for (size_t k = 0; k < bound.plan->n_row_key; k++) {
-            key[k] = (char)('0' + bound.plan->row_key[k]);
+        for (size_t k = 0; k < bound.plan->layout.n_key; k++) {
+            key[k] = (char)('0' + bound.plan->layout.key[k]);
         }
         if (n != cases[i].n_tables || strcmp(key, cases[i].key) != 0) {
             fail_msg("%s: %zu tables, key '%s'", cases[i].sql, n, key);
@@ -311,7 +311,8 @@ static void rejected(void **state) {
             live_fails(sql, KL_E_UNSUPPORTED, "a subscription cannot use volatile functions");
         }
     }
-    row_plan("SELECT id FROM app.messages WHERE age(at, at) = interval '0' ORDER BY now()");
+    row_plan("SELECT id FROM app.messages WHERE age(at, at) = interval '0'");
+    assert_true(rerun_plan("SELECT id FROM app.messages ORDER BY now()")->uses & KL_USES_CLOCK);
     RUN("CREATE VIEW app.fresh AS SELECT id FROM app.messages WHERE at > now() - interval '1 day'");
     assert_true(rerun_plan("SELECT * FROM app.fresh")->uses & KL_USES_CLOCK);
     live_fails("SELECT 1", KL_E_UNSUPPORTED, "must read a table");
