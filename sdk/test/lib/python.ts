@@ -1,5 +1,5 @@
 // Runs Python with the SDK's sources and its pinned dependencies.
-import { execFile, execFileSync } from 'node:child_process';
+import { execFile, execFileSync, spawn } from 'node:child_process';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 
@@ -8,9 +8,11 @@ export const sources = join(root, 'sdk/python');
 
 execFileSync(join(root, 'scripts/setup-clients.sh'), ['python-sdk']); // does nothing after `setup.sh test`
 
+const interpreter = join(root, 'build/deps/clients/python-sdk/bin/python');
+
 /** Returns the standard output, or rejects with all output. By default, a client logs in as `backend`. */
 export async function python(args: string[], env: Record<string, string> = {}): Promise<string> {
-  const { stdout } = await promisify(execFile)(join(root, 'build/deps/clients/python-sdk/bin/python'), args, {
+  const { stdout } = await promisify(execFile)(interpreter, args, {
     cwd: sources,
     timeout: 280_000,
     killSignal: 'SIGKILL',
@@ -27,3 +29,7 @@ export async function python(args: string[], env: Record<string, string> = {}): 
   });
   return stdout;
 }
+
+/** Starts a program with pipes for its standard input and output. */
+export const spawnPython = (args: string[]) =>
+  spawn(interpreter, args, { cwd: sources, env: { PYTHONPATH: sources }, stdio: ['pipe', 'pipe', 'inherit'] });

@@ -6,6 +6,7 @@
 // Several test processes run concurrently. To reserve a port, a process binds the same port on another loopback
 // address, and keeps that socket until it exits.
 import { subscribe } from 'node:diagnostics_channel';
+import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createServer, type Server, type Socket } from 'node:net';
 
@@ -40,7 +41,7 @@ export async function freePort(): Promise<number> {
 /** Listens on a loopback address and returns the port. The listener does not keep the process alive. */
 export async function listen(server: Server, port?: number, host = '127.0.0.1'): Promise<number> {
   const at = port ?? (await freePort());
-  await new Promise<void>((done, fail) => server.once('error', fail).listen(at, host, done));
+  await once(server.listen(at, host), 'listening');
   server.unref();
   return at;
 }
