@@ -29,7 +29,8 @@ ALLOW STATEMENT unreact AS $$
   DELETE FROM team.reactions WHERE room = $1 AND message = $2 AND emoji = $3 AND sender = CURRENT_USER()$$;
 ALLOW STATEMENT typing AS $$SELECT room, sender, typed_at, draft FROM team.typing WHERE room = $1$$;
 ALLOW STATEMENT members AS $$
-  SELECT p.id, p.name FROM team.members m JOIN team.people p ON p.id = m.user_id WHERE m.room = $1 ORDER BY m.since$$;
+  SELECT p.id, p.name, m.since FROM team.members m JOIN team.people p ON p.id = m.user_id
+  WHERE m.room = $1 ORDER BY m.since$$;
 ALLOW STATEMENT find_admin AS $$SELECT team.find_admin($1) AS id$$;
 ALLOW STATEMENT search AS $$
   SELECT m.id, m.sent_at, p.name AS author, HIGHLIGHT(m.body) AS html

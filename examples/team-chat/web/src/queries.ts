@@ -43,7 +43,8 @@ export const UNREACT = `
 export const TYPING = 'SELECT room, sender, typed_at, draft FROM team.typing WHERE room = $1';
 
 export const MEMBERS = `
-  SELECT p.id, p.name FROM team.members m JOIN team.people p ON p.id = m.user_id WHERE m.room = $1 ORDER BY m.since`;
+  SELECT p.id, p.name, m.since FROM team.members m JOIN team.people p ON p.id = m.user_id
+  WHERE m.room = $1 ORDER BY m.since`;
 
 /** This is not a live query, because the deletion of an account changes no row. */
 export const ADMIN = 'SELECT team.find_admin($1) AS id';
