@@ -195,6 +195,7 @@ static void half_close(void **state) {
 
 static int setup(void **state) {
     struct kl_err err = {0};
+    net.holders = kl_net__holders_new(16);
     loop.net = &net;
     loop.loop = kl_loop_new(0);
     loop.uv = kl_loop_uv(loop.loop);
@@ -206,6 +207,7 @@ static int teardown(void **state) {
     kl_net__transports_close(&loop);
     kl_loop_free(loop.loop);
     free(loop.transports);
+    kl_net__holders_free(net.holders);
     return 0;
 }
 
