@@ -13,6 +13,7 @@ struct parser {
     struct kl_rest__translator *t;
     const char *what; /* for messages */
     struct kl_slice text, rest;
+    bool is_change_filter; /* the text has names and values, so an equals sign ends a JSON key */
 };
 
 static const struct filter_operator {
@@ -141,10 +142,11 @@ static enum kl_rc parse_name(struct parser *p, bool is_json_key, struct kl_slice
         return parse_quoted(p, ret);
     }
 
+    const char *key_ends = p->is_change_filter ? "(:.,>)=" : "(:.,>)";
     size_t n = 0;
     for (; n < p->rest.len && !kl_slice_starts_with(kl_slice_from(p->rest, n), KL_S("->")); n++) {
         unsigned char c = (unsigned char)p->rest.ptr[n];
-        bool is_allowed = is_json_key ? strchr("(:.,>)", c) == NULL : isalnum(c) || c >= 0x80 || strchr("_ $-", c);
+        bool is_allowed = is_json_key ? strchr(key_ends, c) == NULL : isalnum(c) || c >= 0x80 || strchr("_ $-", c);
         if (!is_allowed) {
             break;
         }
@@ -338,6 +340,7 @@ static enum kl_rc parse_operands(struct parser *p, unsigned depth, struct kl_res
 
 enum kl_rc kl_rest__parse_change_filter(struct kl_rest__translator *t, struct kl_slice text) {
     struct parser p = parser_for(t, "filter", text);
+    p.is_change_filter = true;
     struct kl_rest__condition **end = &t->root.conditions;
     for (bool has_more = text.len > 0; has_more; has_more = take(&p, ",")) {
         struct kl_rest__condition *c = *end = kl_rest__new_node(t, sizeof(*c));

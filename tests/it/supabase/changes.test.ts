@@ -69,7 +69,7 @@ test('a change has the fields that typed clients need, and the values of /rest/v
 });
 
 test('filters convert their values, and select limits the columns', async () => {
-  await define('filtered', 'body TEXT, u UUID, b BOOLEAN, at TIMESTAMPTZ');
+  await define('filtered', 'body TEXT, u UUID, b BOOLEAN, at TIMESTAMPTZ, j JSONB');
   const u = crypto.randomUUID();
   const filters = [
     'id=in.(2,3)',
@@ -81,10 +81,13 @@ test('filters convert their values, and select limits the columns', async () => 
     `body=eq."it's, $1"`,
     'body=ilike.IT%',
     'id=gt.0,id=neq.1',
+    'j->a->0=eq.1',
+    'j->>k=eq.x=y,j->a=not.is.null',
   ];
   const all = await Promise.all(filters.map((filter) => watch(ada, 'filtered', { filter, select: ['b'] })));
   await root.ok(
-    `INSERT INTO filtered VALUES (1, '', NULL, false, '2019-01-01'), (2, 'it''s, $1', '${u}', true, now())`,
+    `INSERT INTO filtered VALUES (1, '', NULL, false, '2019-01-01', '{}'),
+      (2, 'it''s, $1', '${u}', true, now(), '{"a": [1], "k": "x=y"}')`,
   );
   await becomes(
     () => all.map((one) => one.events),
