@@ -70,27 +70,32 @@ static struct entry *find(struct entry *set, uint64_t key, int64_t now_ns) {
     return oldest;
 }
 
-static bool take(const struct kl_limiter *l, struct entry *e, int64_t now_ns) {
-    int64_t gained = KL_MIN(KL_MAX(now_ns - e->last_ns, (int64_t)0), SECOND_NS);
-    int64_t cost = SECOND_NS / l->options.per_sec;
-    e->tokens_ns = KL_MIN(e->tokens_ns + gained, SECOND_NS);
-    e->last_ns = now_ns;
-    if (e->tokens_ns < cost) {
-        return false;
-    }
-    e->tokens_ns -= cost;
-    return true;
-}
-
-bool kl_limiter_take(struct kl_limiter *l, struct kl_slice key, int64_t now_ns) {
+/* Takes `n` tokens. If the bucket has fewer, returns false, unless `may_overdraw` allows a debt of under one second. */
+static bool take(struct kl_limiter *l, struct kl_slice key, uint32_t n, bool may_overdraw, int64_t now_ns) {
     if (!l->options.per_sec) {
         return true;
     }
     uint64_t hash = XXH3_64bits_withSeed(key.ptr, key.len, l->seed);
     size_t set = hash & (l->sets - 1);
+    int64_t token_ns = SECOND_NS / l->options.per_sec;
     pthread_mutex_t *lock = &l->locks[set % STRIPES];
+
     pthread_mutex_lock(lock);
-    bool ok = take(l, find(l->entries + set * SET_SIZE, hash ? hash : 1, now_ns), now_ns);
+    struct entry *e = find(l->entries + set * SET_SIZE, hash ? hash : 1, now_ns);
+    e->tokens_ns = KL_MIN(e->tokens_ns + KL_MAX(now_ns - e->last_ns, (int64_t)0), SECOND_NS);
+    e->last_ns = now_ns;
+    bool ok = may_overdraw || e->tokens_ns >= n * token_ns;
+    if (ok) {
+        e->tokens_ns = KL_MAX(e->tokens_ns - n * token_ns, token_ns - SECOND_NS);
+    }
     pthread_mutex_unlock(lock);
     return ok;
+}
+
+bool kl_limiter_take(struct kl_limiter *l, struct kl_slice key, int64_t now_ns) {
+    return take(l, key, 1, false, now_ns);
+}
+
+void kl_limiter_charge(struct kl_limiter *l, struct kl_slice key, uint32_t n, int64_t now_ns) {
+    take(l, key, n, true, now_ns);
 }

@@ -18,6 +18,8 @@
 #include "net/ws/ws.h"
 #include "supabase/phoenix.h"
 
+#include <inttypes.h>
+
 #define KL_NET__REALTIME_ARENA_BYTES ((size_t)4 << 20) /* memory for handling one message */
 #define KL_NET__HANDOVER_MS 2000 /* time for replacing the subscriptions of a channel whose caller has changed */
 
@@ -71,6 +73,8 @@ struct kl_net__channel {
     LIST_ENTRY(kl_net__channel) in_room;
     struct kl_net__outbox *outbox; /* NULL until it is needed */
     bool receives_own, wants_ack, wants_presence, has_presence_state;
+    struct kl_net__planning state_job; /* sends presence_state */
+    uint64_t state_version;            /* the latest change of a presence that this state included */
 };
 
 /* ==== realtime_limits.c ==== */
@@ -84,8 +88,11 @@ bool kl_net__usage_set(
     struct kl_net__usage *u, const struct kl_net__channel *c, const char *counter, size_t amount, size_t limit);
 /* Lowers `u` to `amount`. With 0, this frees its memory. */
 void kl_net__usage_reduce(struct kl_net__usage *u, struct kl_net__loop *l, size_t amount);
-/* Counts a query of the channel's caller, or returns KL_E_RATE_LIMIT. */
-enum kl_rc kl_net__channel_check_rate(const struct kl_net__channel *c, struct kl_err *err);
+/* Counts a broadcast or a presence of `bytes` as queries of the channel's caller, or returns KL_E_RATE_LIMIT. */
+enum kl_rc kl_net__channel_check_rate(const struct kl_net__channel *c, size_t bytes, struct kl_err *err);
+/* Counts further queries for the size and the number of messages that have been accepted as one query. */
+void kl_net__charge_messages(
+    struct kl_net *n, const struct kl_session *session, const struct kl_ip *ip, size_t n_messages, size_t bytes);
 
 /* ==== realtime_send.c ==== */
 /* Sends queued output, and releases the charge for everything that has been sent or discarded. */
@@ -123,12 +130,15 @@ void kl_net__room_enter(struct kl_net__channel *c, void (*on_ready)(struct kl_ne
 bool kl_net__room_is_ready(const struct kl_net__room *room); /* Returns true once the room receives broadcasts. */
 /* Returns the size of the room's presences, as far as they have been loaded. */
 size_t kl_net__room_presence_bytes(const struct kl_net__room *room);
-/* Sends presence_state now or after loading it, if the channel has joined, wants it and does not have it. */
+/* Sends presence_state now or later, if the channel has joined, wants it and does not have it. */
 void kl_net__room_send_state(struct kl_net__channel *c);
 void kl_net__room_leave(struct kl_net__channel *c); /* Removes the channel from its room, which this may free. */
 
 /* ==== realtime_write.c ==== */
-/* The body for this path: kind u8 | user | channel id | topic | payload | presence key, each with a length prefix. */
+/* The column `channel` starts with the sender's kl_net__caller_id, to which every node charges the delivery. */
+#define KL_NET__SENDER_FORMAT "%016" PRIx64
+#define KL_NET__SENDER_LEN 16
+/* The body for this path: kind u8 | user | `channel` | topic | payload | presence key, each with a length prefix. */
 #define KL_NET__REALTIME_WRITE_PATH "/realtime/v1/write"
 enum kl_net__realtime_write { KL_NET__BROADCAST, KL_NET__TRACK, KL_NET__UNTRACK };
 void kl_net__realtime_write(struct kl_net__request *r);     /* Handles that path, which only an outbox may request. */

@@ -4,6 +4,8 @@
 
 #include <stdlib.h>
 
+#define BYTES_PER_QUERY 1024
+
 struct kl_session kl_net__caller_session(const struct kl_net__caller *caller) {
     return caller->login != NULL ? kl_net__login_session(caller->login) : kl_net__supabase_key_session(caller->key);
 }
@@ -49,12 +51,23 @@ void kl_net__usage_reduce(struct kl_net__usage *u, struct kl_net__loop *l, size_
     }
 }
 
-enum kl_rc kl_net__channel_check_rate(const struct kl_net__channel *c, struct kl_err *err) {
+static struct kl_slice rate_key(const struct kl_session *session, const struct kl_ip *ip) {
+    return session->role == KL_ROLE_ANONYMOUS ? kl_ip_limit_key(ip) : session->user;
+}
+
+void kl_net__charge_messages(
+    struct kl_net *n, const struct kl_session *session, const struct kl_ip *ip, size_t n_messages, size_t bytes) {
+    kl_limiter_charge(kl_net__rates_of(n, session)->queries, rate_key(session, ip),
+        (uint32_t)(n_messages - 1 + bytes / BYTES_PER_QUERY), kl_clock_mono_ns());
+}
+
+enum kl_rc kl_net__channel_check_rate(const struct kl_net__channel *c, size_t bytes, struct kl_err *err) {
     const struct kl_net__ws *ws = &c->socket->base.ws;
+    struct kl_net *n = ws->transport.loop->net;
     const struct kl_session session = kl_net__caller_session(&c->caller);
-    const struct kl_slice key = session.role == KL_ROLE_ANONYMOUS ? kl_ip_limit_key(&ws->ip) : session.user;
-    if (!kl_limiter_take(kl_net__rates_of(ws->transport.loop->net, &session)->queries, key, kl_clock_mono_ns())) {
+    if (!kl_limiter_take(kl_net__rates_of(n, &session)->queries, rate_key(&session, &ws->ip), kl_clock_mono_ns())) {
         return kl_fail(err, KL_E_RATE_LIMIT, "the caller has exceeded its rate limit for queries");
     }
+    kl_net__charge_messages(n, &session, &ws->ip, 1, bytes);
     return KL_OK;
 }

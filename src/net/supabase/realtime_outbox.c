@@ -31,6 +31,7 @@ struct kl_net__outbox {
     struct kl_net__loop *loop;
     struct kl_net__channel *channel; /* NULL once it has been freed */
     struct kl_ip ip;
+    uint64_t sender; /* the caller of the first write; it stays the same, so that the writes keep their order */
     STAILQ_HEAD(, write) writes; /* owned; the first one is in the tunnel, or waits for `start` */
     size_t bytes;
     struct kl_net__tunnel tunnel;
@@ -103,7 +104,7 @@ static void start_write(struct kl_task *t) {
 
 /* Applies the payer's limits to a write of `bytes`, and counts it in *ret. */
 static enum kl_rc reserve(const struct kl_net__outbox *o, size_t bytes, struct kl_net__usage *ret, struct kl_err *err) {
-    KL_TRY(kl_net__channel_check_rate(o->channel, err));
+    KL_TRY(kl_net__channel_check_rate(o->channel, bytes, err));
     size_t limit = o->channel->caller.key == KL_NET__SECRET_KEY ? LOOP_BYTES_MAX : PAYER_BYTES_MAX;
     limit = o->loop->outbox_bytes > LOOP_BYTES_MAX ? PAYER_BYTES_MIN : limit;
     if (!kl_net__usage_set(ret, o->channel, "writes", bytes + WRITE_OVERHEAD_BYTES, limit)) {
@@ -120,10 +121,11 @@ static void enqueue(struct kl_net__outbox *o, enum kl_net__realtime_write kind, 
         kl_net__usage_reduce(&usage, o->loop, 0);
         return;
     }
+    kl_autofree char *channel = kl_xprintf(KL_NET__SENDER_FORMAT "%s", o->sender, c->id);
     kl_auto_buf body = {0};
     kl_buf_putc(&body, (char)kind);
     kl_buf_lstr(&body, kl_net__caller_session(&c->caller).user);
-    kl_buf_lstr(&body, kl_slice_str(c->id));
+    kl_buf_lstr(&body, kl_slice_str(channel));
     kl_buf_lstr(&body, kl_slice_from(kl_slice_str(c->topic), KL_PHOENIX_TOPIC_PREFIX.len));
     kl_buf_lstr(&body, payload);
     kl_buf_lstr(&body, kl_slice_str(c->presence_key[0] != '\0' ? c->presence_key : c->id));
@@ -227,10 +229,12 @@ static enum kl_rc update_presence(struct kl_net__outbox *o, const struct kl_phoe
 enum kl_rc kl_net__outbox_send(struct kl_net__channel *c, const struct kl_phoenix_message *m, struct kl_err *err) {
     const struct kl_net__ws *ws = &c->socket->base.ws;
     if (c->outbox == NULL) {
+        const struct kl_session session = kl_net__caller_session(&c->caller);
         c->outbox = kl_xmalloc(sizeof(*c->outbox));
         *c->outbox = (struct kl_net__outbox){.loop = ws->transport.loop,
             .channel = c,
             .ip = ws->ip,
+            .sender = kl_net__caller_id(ws->transport.loop->net, &session, &ws->ip),
             .tunnel = {.write = read_response, .closed = finish_write},
             .start.run = start_write,
             .renewal.task.run = renew};

@@ -1,8 +1,12 @@
 /* Delivers broadcasts and presences. An event loop with channels has one *relay*, which subscribes to the two STREAM
  * tables (realtime_write.c), and dispatches their rows by topic. A further topic therefore costs no query.
  *
- * A *room* holds the channels and the presences of one topic, and exists while it has either. The relay copies all
- * presences once a channel needs any. If it cannot subscribe, all channels fail, and the next join tries again. */
+ * A *room* holds the channels and the presences of one topic, and exists while it is in use. The relay copies all
+ * presences once a channel needs any. If it cannot subscribe, all channels fail, and the next join tries again.
+ *
+ * A *delivery* sends one message to the channels of a room. The deliveries of each sender form a queue, which is a job
+ * of the loop's scheduler (ws_planning.c), so a sender with many recipients delays only its own messages. If that queue
+ * is full, a broadcast is dropped, and the differences of presences are replaced by the room's whole state. */
 #include "base/json.h"
 #include "net/supabase/realtime.h"
 
@@ -11,6 +15,37 @@
 #define ENVELOPE_BYTES 2048 /* the rest of a message, with its escaped topic */
 #define BROADCASTS_ID KL_S("broadcasts")
 #define RELAY_KEY KL_S("relay") /* its entry in loop->rooms, where all other keys have the prefix of topics */
+#define STEP_NS 1000000
+#define BROADCAST_WAIT_NS 10000000000LL /* the table's TTL_SECONDS */
+
+/* Limits on the deliveries that wait on one event loop. */
+#define DELIVERY_OVERHEAD_BYTES 256
+#define SENDER_BYTES_MAX ((size_t)4 << 20)
+#define RELAY_BYTES_MAX ((size_t)64 << 20)
+#define SENDER_BYTES_MIN ((size_t)64 << 10) /* the limit of each sender while the relay exceeds its own */
+
+enum delivery_kind { BROADCAST, DIFFERENCE, STATE };
+
+/* One allocation, which includes its strings. */
+struct delivery {
+    STAILQ_ENTRY(delivery) link;
+    LIST_ENTRY(delivery) in_room; /* valid once it has started */
+    struct kl_net__room *room;
+    struct kl_net__channel *next; /* the next recipient once it has started, or NULL */
+    bool has_started;
+    enum delivery_kind kind;
+    int64_t queued_ns;
+    uint64_t version; /* a channel whose state is at least this recent needs no difference or state */
+    struct kl_slice channel_id, payload;
+};
+
+/* Exists while it has deliveries. */
+struct sender {
+    struct kl_net__planning job;
+    struct relay *relay;
+    STAILQ_HEAD(, delivery) deliveries; /* owned */
+    size_t bytes;
+};
 
 /* One allocation, which includes its strings. */
 struct presence {
@@ -27,6 +62,9 @@ struct kl_net__room {
     LIST_HEAD(, kl_net__channel) members;
     LIST_HEAD(, presence) presences;
     size_t n_presences, presence_bytes;
+    LIST_HEAD(, delivery) started;
+    size_t n_deliveries;
+    bool awaits_state; /* a delivery of the state is queued, and has not started */
 };
 
 struct relay {
@@ -41,6 +79,10 @@ struct relay {
     enum { UNUSED, LOADING, LOADED } presence_state;
     struct kl_map presences; /* the id of a channel -> struct presence, owned */
     uint64_t n_loads;
+    uint64_t version; /* counts the changes of presences */
+
+    struct kl_map senders; /* the id of a caller -> struct sender, owned */
+    size_t delivery_bytes;
 };
 
 /* Finds or creates the room of a topic. */
@@ -56,7 +98,7 @@ static struct kl_net__room *room_of(struct relay *relay, struct kl_slice topic) 
 }
 
 static void free_if_empty(struct kl_net__room *room) {
-    if (LIST_EMPTY(&room->members) && room->n_presences == 0) {
+    if (LIST_EMPTY(&room->members) && room->n_presences == 0 && room->n_deliveries == 0) {
         kl_map_del(&room->relay->loop->rooms, kl_slice_str(room->topic));
         LIST_REMOVE(room, link);
         free(room->topic);
@@ -89,38 +131,7 @@ static void subscribe(struct relay *relay, struct kl_slice id, const char *sql, 
     kl_live_observe(relay->client, &request, observer);
 }
 
-/* ---- broadcasts ---- */
-
-static void observe_broadcasts(struct relay *relay) {
-    relay->is_ready = false;
-    subscribe(relay, BROADCASTS_ID, "SELECT topic, channel, payload FROM dba.realtime_broadcasts", relay->broadcasts);
-}
-
-/* Sends a new row of dba.realtime_broadcasts to the channels of its topic. */
-static void on_broadcast(void *ctx, struct kl_slice members) {
-    const struct relay *relay = ctx;
-    kl_autofree char *event = kl_xprintf("{%.*s}", KL_FMT(members));
-    kl_auto_arena arena;
-    kl_arena_init(&arena, KL_NET__REALTIME_ARENA_BYTES);
-    const struct kl_slice row = kl_json_member(kl_slice_str(event), KL_S("record"));
-    kl_autofree char *topic = read_topic(row, &arena);
-    const struct kl_net__room *room = kl_map_get(&relay->loop->rooms, kl_slice_str(topic));
-    if (room == NULL) {
-        return;
-    }
-
-    const struct kl_slice sender = kl_json_text(row, "channel", &arena), payload = kl_json_text(row, "payload", &arena);
-    if (!kl_json_valid(payload)) { /* an administrator has written the row */
-        return;
-    }
-    for (struct kl_net__channel *c = LIST_FIRST(&room->members); c != NULL; c = LIST_NEXT(c, in_room)) {
-        if (c->receives_own || !kl_slice_eq_str(sender, c->id)) {
-            kl_net__channel_offer(c, KL_S("broadcast"), payload);
-        }
-    }
-}
-
-/* ---- presence ---- */
+/* ---- the state of presences ---- */
 
 /* Appends an object that has the `metas` of each key. Equal keys must be adjacent. */
 static void put_presences(struct kl_buf *out, const struct presence *list, size_t n) {
@@ -141,29 +152,19 @@ static int compare_keys(const void *a, const void *b) {
 }
 
 /* Sends the state or a difference. A client that misses either receives the whole state later. */
-static void offer_presences(struct kl_net__channel *c, struct kl_slice event, const struct kl_buf *payload) {
-    c->has_presence_state = !payload->failed && kl_net__channel_offer(c, event, kl_buf_view(payload));
+static void offer_presences(struct kl_net__channel *c, struct kl_slice event, struct kl_slice payload) {
+    c->has_presence_state = payload.len > 0 && kl_net__channel_offer(c, event, payload);
     c->socket->owes_presence_state |= !c->has_presence_state;
 }
 
 size_t kl_net__room_presence_bytes(const struct kl_net__room *room) { return room->presence_bytes; }
 
-void kl_net__room_send_state(struct kl_net__channel *c) {
-    if (!c->wants_presence || c->has_presence_state || c->state != KL_NET__CHANNEL_JOINED) {
-        return;
-    }
-    struct relay *relay = c->room->relay;
-    if (relay->presence_state == UNUSED) {
-        relay->presence_state = LOADING;
-        subscribe(relay, KL_S("presences"), "SELECT * FROM dba.realtime_presences", NULL);
-    }
-    if (relay->presence_state != LOADED) {
-        return;
-    }
-
+/* Sends the state, or records that the connection is owed it. */
+static void send_state(struct kl_net__channel *c) {
     /* Each event of the connection repeats this call, so a state that cannot be sent must not be encoded. */
     size_t max_bytes = c->room->presence_bytes + c->room->n_presences * sizeof(":{\"metas\":[]},") + ENVELOPE_BYTES;
     if (!kl_net__socket_accepts(c->socket, max_bytes)) {
+        c->has_presence_state = false;
         c->socket->owes_presence_state = true;
         return;
     }
@@ -177,22 +178,217 @@ void kl_net__room_send_state(struct kl_net__channel *c) {
 
     kl_auto_buf state = {0};
     put_presences(&state, all, n);
-    offer_presences(c, KL_S("presence_state"), &state);
+    c->state_version = c->room->relay->version;
+    offer_presences(c, KL_S("presence_state"), state.failed ? KL_SLICE_NONE : kl_buf_view(&state));
 }
 
-/* Reports that `now` replaces `old`. Either may be NULL. */
-static void send_diff(const struct kl_net__room *room, const struct presence *now, const struct presence *old) {
+static bool step_state(struct kl_net__planning *job) {
+    struct kl_net__channel *c = KL_CONTAINER_OF(job, struct kl_net__channel, state_job);
+    if (c->state == KL_NET__CHANNEL_JOINED) {
+        send_state(c);
+    }
+    return false;
+}
+
+static void on_state_sent(struct kl_net__planning *job) {}
+
+void kl_net__room_send_state(struct kl_net__channel *c) {
+    if (!c->wants_presence || c->has_presence_state || c->state != KL_NET__CHANNEL_JOINED) {
+        return;
+    }
+    struct relay *relay = c->room->relay;
+    if (relay->presence_state == UNUSED) {
+        relay->presence_state = LOADING;
+        subscribe(relay, KL_S("presences"), "SELECT * FROM dba.realtime_presences", NULL);
+    }
+    if (relay->presence_state == LOADED && !kl_net__planning_is_waiting(&c->state_job)) {
+        c->state_job =
+            (struct kl_net__planning){.caller = c->planning.caller, .step = step_state, .done = on_state_sent};
+        kl_net__planning_start(relay->loop, &c->state_job);
+    }
+}
+
+/* ---- deliveries ---- */
+
+/* Sends a delivery to one channel, if that channel needs it. */
+static void deliver_to(const struct delivery *d, struct kl_net__channel *c) {
+    bool is_outdated = c->has_presence_state && c->state_version < d->version;
+    if (d->kind == BROADCAST && (c->receives_own || !kl_slice_eq_str(d->channel_id, c->id))) {
+        kl_net__channel_offer(c, KL_S("broadcast"), d->payload);
+    } else if (d->kind == DIFFERENCE && is_outdated) {
+        offer_presences(c, KL_S("presence_diff"), d->payload);
+    } else if (d->kind == STATE && is_outdated) {
+        send_state(c);
+    } else {
+        return;
+    }
+
+    /* Writing is most of the cost, so it belongs to the sender's step. A socket that has other work needs the event
+     * that its queued output causes. */
+    struct kl_net__socket *s = c->socket;
+    if (!s->has_ended_channels && !s->has_new_callers && !s->owes_presence_state) {
+        kl_net__socket_flush(s);
+    }
+}
+
+static void start_delivery(struct delivery *d) {
+    struct kl_net__room *room = d->room;
+    bool has_expired = d->kind == BROADCAST && kl_clock_mono_ns() - d->queued_ns > BROADCAST_WAIT_NS;
+    d->has_started = true;
+    d->next = has_expired ? NULL : LIST_FIRST(&room->members);
+    LIST_INSERT_HEAD(&room->started, d, in_room);
+    if (d->kind == STATE) {
+        d->version = room->relay->version;
+        room->awaits_state = false;
+    }
+}
+
+static void free_first_delivery(struct sender *s) {
+    struct delivery *d = STAILQ_FIRST(&s->deliveries);
+    STAILQ_REMOVE_HEAD(&s->deliveries, link);
+    if (d->has_started) {
+        LIST_REMOVE(d, in_room);
+    } else if (d->kind == STATE) {
+        d->room->awaits_state = false;
+    }
+    s->bytes -= d->payload.len + DELIVERY_OVERHEAD_BYTES;
+    s->relay->delivery_bytes -= d->payload.len + DELIVERY_OVERHEAD_BYTES;
+    d->room->n_deliveries--;
+    free_if_empty(d->room);
+    free(d);
+}
+
+/* Implements kl_net__planning.step for a sender. */
+static bool step_deliveries(struct kl_net__planning *job) {
+    struct sender *s = KL_CONTAINER_OF(job, struct sender, job);
+    const int64_t until_ns = kl_clock_mono_ns() + STEP_NS;
+    do {
+        struct delivery *d = STAILQ_FIRST(&s->deliveries);
+        if (!d->has_started) {
+            start_delivery(d);
+        }
+        if (d->next != NULL) {
+            deliver_to(d, d->next);
+            d->next = LIST_NEXT(d->next, in_room);
+        }
+        if (d->next == NULL) {
+            free_first_delivery(s);
+        }
+    } while (!STAILQ_EMPTY(&s->deliveries) && kl_clock_mono_ns() < until_ns);
+    return !STAILQ_EMPTY(&s->deliveries);
+}
+
+static void on_delivered(struct kl_net__planning *job) {
+    struct sender *s = KL_CONTAINER_OF(job, struct sender, job);
+    kl_map_del(&s->relay->senders, kl_slice(&job->caller, sizeof(job->caller)));
+    free(s);
+}
+
+static void drop_deliveries(struct relay *relay) {
+    const struct kl_map_entry *entry;
+    for (size_t i = 0; (entry = kl_map_next(&relay->senders, &i)) != NULL;) {
+        struct sender *s = entry->value;
+        kl_net__planning_cancel(&s->job);
+        while (!STAILQ_EMPTY(&s->deliveries)) {
+            free_first_delivery(s);
+        }
+        free(s);
+    }
+    kl_map_clear(&relay->senders);
+}
+
+/* Removes the sender from the start of the column `channel`. An administrator may have written a row without one. */
+static uint64_t take_sender(struct kl_slice *channel) {
+    char digits[KL_NET__SENDER_LEN + 1] = {0};
+    if (channel->len < KL_NET__SENDER_LEN) {
+        return KL_NET__TRUSTED;
+    }
+    memcpy(digits, channel->ptr, KL_NET__SENDER_LEN);
+    *channel = kl_slice_from(*channel, KL_NET__SENDER_LEN);
+    return strtoull(digits, NULL, 16);
+}
+
+/* Copies a message to the queue of the sender that `channel` names, and delivers it now if the budgets allow that. */
+static void queue_delivery(
+    struct kl_net__room *room, enum delivery_kind kind, struct kl_slice channel, struct kl_slice payload) {
+    struct relay *relay = room->relay;
+    const uint64_t caller = take_sender(&channel);
+    const struct kl_slice key = kl_slice(&caller, sizeof(caller));
+    struct sender *s = kl_map_get(&relay->senders, key);
+    size_t limit = caller == KL_NET__TRUSTED ? RELAY_BYTES_MAX : SENDER_BYTES_MAX;
+    bool is_full = s != NULL && s->bytes > (relay->delivery_bytes > RELAY_BYTES_MAX ? SENDER_BYTES_MIN : limit);
+    if (LIST_EMPTY(&room->members) || (is_full && (kind == BROADCAST || room->awaits_state))) {
+        return;
+    }
+    if (is_full) {
+        kind = STATE;
+        payload = KL_S("");
+        room->awaits_state = true;
+    }
+
+    struct delivery *d = kl_xmalloc(sizeof(*d) + channel.len + payload.len);
+    char *text = (char *)(d + 1);
+    *d = (struct delivery){.room = room, .kind = kind, .queued_ns = kl_clock_mono_ns(), .version = relay->version};
+    d->channel_id = channel.len > 0 ? kl_slice(memcpy(text, channel.ptr, channel.len), channel.len) : KL_S("");
+    d->payload =
+        payload.len > 0 ? kl_slice(memcpy(text + channel.len, payload.ptr, payload.len), payload.len) : KL_S("");
+    room->n_deliveries++;
+    relay->delivery_bytes += payload.len + DELIVERY_OVERHEAD_BYTES;
+
+    bool is_new = s == NULL;
+    if (is_new) {
+        s = kl_xmalloc(sizeof(*s));
+        *s = (struct sender){.job = {.caller = caller, .step = step_deliveries, .done = on_delivered}, .relay = relay};
+        STAILQ_INIT(&s->deliveries);
+        kl_map_put(&relay->senders, key, s);
+    }
+    STAILQ_INSERT_TAIL(&s->deliveries, d, link);
+    s->bytes += payload.len + DELIVERY_OVERHEAD_BYTES;
+    if (is_new && kl_net__planning_start(relay->loop, &s->job)) {
+        on_delivered(&s->job);
+    }
+}
+
+/* ---- broadcasts ---- */
+
+static void observe_broadcasts(struct relay *relay) {
+    relay->is_ready = false;
+    subscribe(relay, BROADCASTS_ID, "SELECT topic, channel, payload FROM dba.realtime_broadcasts", relay->broadcasts);
+}
+
+/* Sends a new row of dba.realtime_broadcasts to the channels of its topic. */
+static void on_broadcast(void *ctx, struct kl_slice members) {
+    const struct relay *relay = ctx;
+    kl_autofree char *event = kl_xprintf("{%.*s}", KL_FMT(members));
+    kl_auto_arena arena;
+    kl_arena_init(&arena, KL_NET__REALTIME_ARENA_BYTES);
+    const struct kl_slice row = kl_json_member(kl_slice_str(event), KL_S("record"));
+    kl_autofree char *topic = read_topic(row, &arena);
+    struct kl_net__room *room = kl_map_get(&relay->loop->rooms, kl_slice_str(topic));
+    if (room == NULL) {
+        return;
+    }
+
+    const struct kl_slice sender = kl_json_text(row, "channel", &arena), payload = kl_json_text(row, "payload", &arena);
+    if (!kl_json_valid(payload)) { /* an administrator has written the row */
+        return;
+    }
+    queue_delivery(room, BROADCAST, sender, payload);
+}
+
+/* ---- changes of presences ---- */
+
+/* Reports that `now` replaces `old` as the presence of `channel`. Either may be NULL. */
+static void send_diff(
+    struct kl_net__room *room, struct kl_slice channel, const struct presence *now, const struct presence *old) {
     kl_auto_buf diff = {0};
     kl_buf_puts(&diff, "{\"joins\":");
     put_presences(&diff, now, now != NULL);
     kl_buf_puts(&diff, ",\"leaves\":");
     put_presences(&diff, old, old != NULL);
     kl_buf_putc(&diff, '}');
-    for (struct kl_net__channel *c = LIST_FIRST(&room->members); c != NULL; c = LIST_NEXT(c, in_room)) {
-        if (c->has_presence_state) {
-            offer_presences(c, KL_S("presence_diff"), &diff);
-        }
-    }
+    room->relay->version++;
+    queue_delivery(room, DIFFERENCE, channel, diff.failed ? KL_SLICE_NONE : kl_buf_view(&diff));
 }
 
 static void free_presence(struct presence *p) {
@@ -208,7 +404,7 @@ static void free_presence(struct presence *p) {
 static void replace_presence(struct relay *relay, struct kl_slice id, struct presence *now) {
     struct presence *old = now != NULL ? kl_map_put(&relay->presences, id, now) : kl_map_del(&relay->presences, id);
     if (old != now && (old == NULL || now == NULL || !kl_slice_eq(old->meta, now->meta))) {
-        send_diff(now != NULL ? now->room : old->room, now, old);
+        send_diff(now != NULL ? now->room : old->room, kl_slice_from(id, id.len > 0), now, old); /* skips the quote */
     }
     if (old != NULL) {
         free_presence(old);
@@ -284,6 +480,7 @@ static void fail_channel(struct kl_net__channel *c) {
 /* Ends the subscriptions, and fails all channels. */
 static void stop_relay(struct relay *relay) {
     each_channel(relay, fail_channel);
+    drop_deliveries(relay);
     if (relay->client != NULL) {
         kl_live_client_close(relay->client);
         relay->client = NULL;
@@ -347,12 +544,17 @@ bool kl_net__room_is_ready(const struct kl_net__room *room) { return room->relay
 
 void kl_net__room_leave(struct kl_net__channel *c) {
     struct relay *relay = c->room->relay;
+    kl_net__planning_cancel(&c->state_job);
+    for (struct delivery *d = LIST_FIRST(&c->room->started); d != NULL; d = LIST_NEXT(d, in_room)) {
+        d->next = d->next == c ? LIST_NEXT(c, in_room) : d->next;
+    }
     LIST_REMOVE(c, in_room);
     free_if_empty(c->room);
     if (--relay->n_channels == 0) {
         stop_relay(relay);
         kl_live_observer_free(relay->broadcasts);
         kl_map_deinit(&relay->presences);
+        kl_map_deinit(&relay->senders);
         kl_map_del(&relay->loop->rooms, RELAY_KEY);
         free(relay);
     }

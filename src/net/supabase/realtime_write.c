@@ -14,7 +14,7 @@
 /* The statement of a request, in its arena. */
 struct statement {
     struct kl_exec_part part;
-    struct kl_val params[2 * MESSAGES_MAX];
+    struct kl_val params[1 + 2 * MESSAGES_MAX];
 };
 
 static void respond(struct kl_net__request *r) {
@@ -101,7 +101,7 @@ void kl_net__realtime_write(struct kl_net__request *r) {
 
 /* ---- broadcasts over HTTP ---- */
 
-/* Adds a row to the statement. `event` and `payload` are JSON. */
+/* Adds a row to the statement, whose first parameter is the sender. `event` and `payload` are JSON. */
 static enum kl_rc add_broadcast(struct statement *s, struct kl_arena *arena, struct kl_slice topic,
     struct kl_slice event, struct kl_slice payload, struct kl_err *err) {
     size_t n = s->part.n_params;
@@ -112,7 +112,7 @@ static enum kl_rc add_broadcast(struct statement *s, struct kl_arena *arena, str
     const char *message = kl_arena_printf(arena, "{\"type\":\"broadcast\",\"event\":%.*s,\"payload\":%.*s}",
         KL_FMT(event), KL_FMT(payload.len > 0 ? payload : KL_S("{}")));
     const char *sql = kl_arena_printf(
-        arena, "%s%s('', $%zu, $%zu)", n > 0 ? s->part.sql.ptr : INSERT_BROADCASTS, n > 0 ? ", " : "", n + 1, n + 2);
+        arena, "%s%s($1, $%zu, $%zu)", n > 1 ? s->part.sql.ptr : INSERT_BROADCASTS, n > 1 ? ", " : "", n + 1, n + 2);
     if (message == NULL || sql == NULL) {
         return kl_fail_memory_limit(err);
     }
@@ -145,7 +145,14 @@ static enum kl_rc read_broadcasts(
     if (kl_media_type_is(r->headers.content_type, "application/octet-stream") || !kl_json_valid(body)) {
         return kl_fail(err, KL_E_UNSUPPORTED, "payloads other than JSON are not supported");
     }
+    const char *sender =
+        kl_arena_printf(&r->arena, KL_NET__SENDER_FORMAT, kl_net__caller_id(r->loop->net, &r->session, &r->ip));
+    if (sender == NULL) {
+        return kl_fail_memory_limit(err);
+    }
+    ret->params[ret->part.n_params++] = kl_val_text(kl_slice_str(sender));
     if (r->path.len > BROADCAST_PATH.len) {
+        kl_net__charge_messages(r->loop->net, &r->session, &r->ip, 1, body.len);
         return read_single(r, body, ret, err);
     }
 
@@ -154,6 +161,7 @@ static enum kl_rc read_broadcasts(
     if (!kl_json_walk(&walk, list, false) || kl_json_length(list) < 1 || kl_json_length(list) > MESSAGES_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT, "messages must be an array of 1 to %d broadcasts", MESSAGES_MAX);
     }
+    kl_net__charge_messages(r->loop->net, &r->session, &r->ip, (size_t)kl_json_length(list), body.len);
     for (struct kl_slice unused, m; kl_json_next(&walk, &unused, &m);) {
         KL_TRY(kl_phoenix_check_public(m, err));
         KL_TRY(add_broadcast(ret, &r->arena, kl_json_text(m, "topic", &r->arena), kl_json_member(m, KL_S("event")),

@@ -73,8 +73,8 @@ void kl_net__ws_drop_output(struct kl_net__ws *ws);
 /* Closes the connection's live query client, and ends its subscriptions, topic consumers and reads of streams. */
 void kl_net__ws_drop_client(struct kl_net__ws *ws);
 
-/* ==== ws_planning.c: the budgets for planning subscriptions ==== */
-/* The subscriptions of one message. The owner sets the first three fields, and zeroes the others. */
+/* ==== ws_planning.c: the budgets for planning subscriptions and for delivering broadcasts ==== */
+/* A job, such as the subscriptions of one message. The owner sets the first three fields, and zeroes the others. */
 struct kl_net__planning {
     uint64_t caller; /* the result of kl_net__caller_id */
     /* Plans at most one subscription, and returns true if more remain. Must not free the job or its connection. */
@@ -87,12 +87,14 @@ struct kl_net__planning {
 struct kl_net__planner *kl_net__planner_new(struct kl_net__loop *l);
 /* Runs steps while the budgets allow it. Returns true if the job is complete, and false if it continues later. */
 bool kl_net__planning_start(struct kl_net__loop *l, struct kl_net__planning *job);
+bool kl_net__planning_is_waiting(const struct kl_net__planning *job); /* Returns true if the job continues later. */
 /* Removes a job without calling `done`. Has no effect unless the job is waiting. */
 void kl_net__planning_cancel(struct kl_net__planning *job);
 /* Fails if the job has exceeded the budget of a message, in which case its step must reject the subscription. */
 enum kl_rc kl_net__planning_check(const struct kl_net__planning *job, struct kl_err *err);
 /* Returns true if the caller may do planning that cannot wait. It must then call kl_net__planning_charge. */
 bool kl_net__planning_allows(struct kl_net__loop *l, uint64_t caller);
+#define KL_NET__PLANNING_EXHAUSTED "too much time was spent on planning subscriptions; try again"
 /* Charges planning that began at the monotonic time `start_ns` and has just ended. */
 void kl_net__planning_charge(struct kl_net__loop *l, uint64_t caller, int64_t start_ns, int64_t cpu_ns);
 
@@ -174,6 +176,9 @@ extern const struct kl_live_client_ops kl_net__ws_ops;
 bool kl_net__ws_holds_memory(const struct kl_net__ws *ws);
 /* Returns whether the connection must be closed to free that memory; see kl_charge_is_evicted. */
 bool kl_net__ws_is_evicted(struct kl_net__ws *ws);
+/* Counts a token that was rejected with `rc` against the address, and closes the connection if that address has
+ * exceeded its rate. Call it after sending the rejection. Valid tokens never count, because users share addresses. */
+void kl_net__ws_count_rejection(struct kl_net__ws *ws, enum kl_rc rc);
 /* Counts the connection for an authenticated caller. Closes it and returns false if the caller cannot have another. */
 bool kl_net__ws_admit(struct kl_net__ws *ws, const struct kl_session *caller);
 /* Sends the queued output, and destroys the connection if it is dead. Must be called at the end of every callback; `ws`

@@ -1,7 +1,8 @@
-/* Schedules the planning of subscriptions, for every WebSocket protocol. Runs on the event loop.
+/* Schedules the planning of subscriptions, for every protocol, and the delivery of broadcasts and presences.
+ * Runs on the event loop.
  *
- * A query is planned on its connection's loop, which can take 50 ms. A job therefore has one step for each query, and
- * three budgets apply between the steps:
+ * A query is planned on its connection's loop, which can take 50 ms. A job therefore has one step for each query, or
+ * for a part of the recipients, and three budgets apply between the steps:
  *
  *     a message   its remaining queries are rejected
  *     a caller    its jobs wait; administrators and backends are exempt
@@ -157,8 +158,12 @@ bool kl_net__planning_start(struct kl_net__loop *l, struct kl_net__planning *job
     return false;
 }
 
+bool kl_net__planning_is_waiting(const struct kl_net__planning *job) {
+    return job->link.next != NULL && job->link.next != &job->link;
+}
+
 void kl_net__planning_cancel(struct kl_net__planning *job) {
-    if (job->link.next != NULL) {
+    if (kl_net__planning_is_waiting(job)) {
         kl_net__list_del(&job->link);
     }
 }

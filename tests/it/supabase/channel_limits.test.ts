@@ -67,6 +67,49 @@ test('channels, bindings and broadcasts are limited for each user or address', (
     },
   ));
 
+test('a broadcast counts as more queries if it is large, or one of several', () =>
+  deploy({ 'rate_limit.max_queries_per_sec': 10 }, async ({ server, open, ada, eve }) => {
+    const socket = await open();
+    await enter(socket, eve);
+    assert.match(String(await broadcast(socket, 5, 'x'.repeat(20_000))), /^ok,.*rate limit/);
+
+    const headers = { apikey: publishableKey, authorization: `Bearer ${ada}` };
+    const body = JSON.stringify({ messages: Array(20).fill({ topic: 'room', event: 'e' }) });
+    const post = () => fetch(`${server.url}/realtime/v1/api/broadcast`, { method: 'POST', headers, body });
+    assert.match(String((await Promise.all(Array.from({ length: 5 }, post))).map((r) => r.status)), /429/);
+  }));
+
+test('a sender with many recipients delays only its own broadcasts and presences', () =>
+  deploy({ 'server.workers': 1 }, async ({ open, ada, eve }) => {
+    const [member, honest, sender] = [await open(), await open(), await open()];
+    await enter(member, ada, 'room', { presence: {} });
+    await enter(honest, ada);
+    await enter(sender, eve, 'room', { broadcast: {} });
+    const readers = await Promise.all(Array.from({ length: 300 }, () => open()));
+    await Promise.all(readers.map((reader) => enter(reader, eve)));
+    readers.forEach((reader) => reader.ws.pause());
+
+    const count = 2000;
+    for (let i = 0; i < count; i++) {
+      sender.send('broadcast', { event: 'e', payload: i });
+    }
+    for (let round = 0; round < 4; round++) {
+      for (let i = 0; i < 100; i++) {
+        sender.send('presence', { event: 'track', payload: { at: 'x'.repeat(8000) } });
+      }
+      assert.equal(await track(sender, `round ${round}`), 'ok');
+    }
+    const received = () => member.messages.filter((m) => m.event === 'broadcast').map((m) => m.payload.payload);
+    await broadcast(honest, 1, 'honest');
+    await becomes(() => received().includes('honest'), true);
+    assert.ok(received().indexOf('honest') < count, 'the broadcast waited for those of another user');
+
+    readers.forEach((reader) => reader.ws.terminate());
+    const numbers = Array.from({ length: count }, (_, i) => i);
+    await becomes(() => received().filter((payload) => payload !== 'honest'), numbers);
+    await becomes(() => /presence_state.*round 3/.test(JSON.stringify(member.messages.at(-1))), true);
+  }));
+
 test('presences are limited when they are tracked, and topics share their subscriptions', () =>
   deploy({}, async ({ server, open, eve }) => {
     const socket = await open();

@@ -42,6 +42,16 @@ static void a_burst_then_a_steady_rate(void **state) {
     kl_limiter_free(l);
 }
 
+static void a_charge_delays_for_at_most_a_second(void **state) {
+    struct kl_limiter *l = new_limiter(10, 0);
+    kl_limiter_charge(l, KL_S("a"), 7, SECOND);
+    assert_int_equal(count_allowed(l, "a", 10, SECOND), 3);
+    kl_limiter_charge(l, KL_S("a"), 1000, SECOND);
+    assert_int_equal(count_allowed(l, "a", 10, 2 * SECOND - 1), 0);
+    assert_int_equal(count_allowed(l, "a", 10, 2 * SECOND), 1);
+    kl_limiter_free(l);
+}
+
 static void no_more_than_the_rate_over_time(void **state) {
     struct kl_limiter *l = new_limiter(7, 0);
     unsigned ok = 0;
@@ -86,6 +96,7 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(zero_is_no_limit),
         cmocka_unit_test(a_burst_then_a_steady_rate),
+        cmocka_unit_test(a_charge_delays_for_at_most_a_second),
         cmocka_unit_test(no_more_than_the_rate_over_time),
         cmocka_unit_test(clock_stops_or_steps_back),
         cmocka_unit_test(flooding_client_keeps_its_rate),
