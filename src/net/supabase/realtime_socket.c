@@ -147,6 +147,7 @@ static void authenticate(struct kl_net__socket *s, struct kl_net__channel *c, co
         kl_oidc_is_provider_token(ws->transport.loop->net->options.oidc, token)) {
         s->unresolved = kl_xprintf("%.*s", KL_FMT(in->text));
         kl_net__ws_await_resolution(ws, token);
+        rc = KL_OK;
     } else if (rc != KL_OK && c == NULL) {
         kl_net__socket_reject(s, &in->message, err.msg);
         /* supabase-js 2.46 sends the key as its token until it has read its session, and repeats no rejected join. */
@@ -165,6 +166,10 @@ static void authenticate(struct kl_net__socket *s, struct kl_net__channel *c, co
         free(caller.login);
     } else {
         kl_net__channel_join(s, &in->message, caller);
+    }
+    if (rc != KL_OK) {
+        kl_net__socket_flush(s); /* closing the connection would discard the rejection */
+        kl_net__ws_count_rejection(ws, rc);
     }
     check_logins(ws);
     kl_net__ws_schedule(ws);

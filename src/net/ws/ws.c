@@ -123,6 +123,12 @@ bool kl_net__ws_admit(struct kl_net__ws *ws, const struct kl_session *caller) {
     return true;
 }
 
+void kl_net__ws_count_rejection(struct kl_net__ws *ws, enum kl_rc rc) {
+    if (rc == KL_E_INVALID_CREDENTIALS && !kl_net__admit_auth(ws->transport.loop, &ws->ip, ws->local)) {
+        kl_net__ws_close(ws, 1013, "too many invalid tokens from this address");
+    }
+}
+
 /* ---- reading ---- */
 
 /* Returns the maximum message size, which is lower before authentication. */

@@ -157,6 +157,7 @@ static void reject_token(struct kl_net__ws *ws, struct kl_slice token, enum kl_r
     } else {
         kl_net__ws_close(ws, 1013, "could not verify the token; try again");
     }
+    kl_net__ws_count_rejection(ws, rc);
 }
 
 /* Takes ownership of the first login, and serves the connection here or through a proxy to its Raft group. */
@@ -209,13 +210,7 @@ static void log_in_with_token(struct kl_net__ws *ws, struct kl_slice token, bool
     }
 }
 
-void kl_net__ws_authenticate(struct kl_net__ws *ws, struct kl_slice token) {
-    if (kl_net__admit_auth(ws->transport.loop, &ws->ip, ws->local)) {
-        log_in_with_token(ws, token, false);
-    } else {
-        reject_auth(ws, "too many authentication attempts from this address");
-    }
-}
+void kl_net__ws_authenticate(struct kl_net__ws *ws, struct kl_slice token) { log_in_with_token(ws, token, false); }
 
 void kl_net__ws_recheck(struct kl_net__ws *ws) {
     struct kl_net__login *renewed;

@@ -1,16 +1,19 @@
 // Tests that untrusted callers cannot take all of performance.max_connections, in any protocol.
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { connect } from 'node:net';
 import type { TestContext } from 'node:test';
 import WebSocket from 'ws';
 import { Streams } from '../lib/durable.js';
 import type { Client } from '../lib/http.js';
-import { eventually } from '../lib/random.js';
+import { eventually, sleep } from '../lib/random.js';
+import { openSocket } from '../lib/realtime.js';
 import { Server } from '../lib/server.js';
 import { authOk, clientOf } from '../lib/signup.js';
 import { publishableKey, supabaseConfig } from '../lib/supabase.js';
 import { test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
+import { Socket } from '../lib/ws.js';
 
 const MAX = 64;
 const options = { singleGroup: 'server internals' } as const;
@@ -39,13 +42,17 @@ async function deploy(t: TestContext, max = MAX) {
   await eventually(() => server.root().ok('SELECT * FROM dba.realtime_presences'));
 
   /** Opens a WebSocket, sends `message`, and waits for the first response. */
-  function webSocket(path: string, localAddress: string, message?: object): Promise<Held> {
-    const ws = new WebSocket(server.url + path, { localAddress });
+  function webSocket(path: string, address: string, message?: object): Promise<Held> {
+    const from = address.startsWith('127.') ? { localAddress: address } : { headers: { 'x-forwarded-for': address } };
+    const ws = new WebSocket(server.url + path, from);
     const held = { isOpen: true };
     closers.push(() => ws.terminate());
     return new Promise((resolve) => {
       ws.on('open', () => (message ? ws.send(JSON.stringify(message)) : resolve(held)));
-      ws.on('message', () => resolve(held)).on('error', () => undefined);
+      ws.on('message', (data) => resolve(Object.assign(held, { isOpen: !String(data).includes('error') }))).on(
+        'error',
+        () => undefined,
+      );
       ws.on('close', () => resolve(Object.assign(held, { isOpen: false })));
     });
   }
@@ -144,15 +151,70 @@ test('a server that is full of users keeps them, and admits an administrator', o
   assert.equal(countOpen(held.slice(0, admitted)), admitted);
 });
 
-test('2,000 users behind one address can connect', { ...options, tier: 'slow' }, async (t) => {
-  const { signUp, kinds } = await deploy(t, 2400);
+const defaultRates = {
+  'rate_limit.max_auth_requests_per_ip_per_sec': 20,
+  'rate_limit.max_requests_per_ip_per_sec': 200,
+  'security.trusted_proxy_ranges': ['127.0.0.1'],
+};
+
+test(
+  'only invalid tokens count toward the limit of an address, and each then costs a connection',
+  options,
+  async (t) => {
+    const { server, signUp } = await deploy(t, 1000);
+    const user = await signUp();
+    server.configure(defaultRates);
+    await server.restart();
+    const headers = { 'x-forwarded-for': '203.0.113.7' };
+    const guess = async (count: number) => {
+      const socket = await openSocket(server, undefined, { headers });
+      const closed = once(socket.ws, 'close');
+      for (let i = 0; i < count; i++) {
+        socket.send('phx_join', { access_token: `guess ${i}` });
+      }
+      assert.equal((await closed)[0], 1013);
+      return socket.messages.length;
+    };
+    const first = await guess(200);
+    assert.ok(first > 20 && first < 100, `${first}`);
+
+    const channel = await openSocket(server, undefined, { headers });
+    const sockets = await Promise.all(Array.from({ length: 60 }, () => Socket.open(user, { headers })));
+    const refs = sockets.map((_, i) => channel.send('phx_join', { access_token: user.token }, `${i}`));
+    for (const ref of refs) {
+      assert.equal((await channel.find('ref', ref)).status, 'ok');
+    }
+    sockets.forEach((socket) => socket.drop());
+    channel.ws.terminate();
+  },
+);
+
+test('2,000 users behind one address connect with the default rate limits', { ...options, tier: 'slow' }, async (t) => {
+  const { server, signUp, kinds } = await deploy(t, 2400);
+  const users: Client[] = [];
+  while (users.length < 2000) {
+    users.push(...(await Promise.all(Array.from({ length: 20 }, signUp))));
+  }
+  server.configure(defaultRates);
+  await server.restart();
+
+  // Like the SDKs, a client retries a handshake that exceeds the address's rate of requests.
   const held: Held[] = [];
+  const start = performance.now();
+  let retries = 0;
   await Promise.all(
-    Array.from({ length: 20 }, async (_, worker) => {
-      for (let i = 0; i < 100; i++) {
-        held.push(await kinds[worker % 2 ? 'channels' : 'native sockets'](await signUp(), '127.0.0.2'));
+    Array.from({ length: 100 }, async (_, worker) => {
+      for (let user = users.pop(); user !== undefined; user = users.pop()) {
+        const open = () => kinds[worker % 2 ? 'channels' : 'native sockets'](user, '203.0.113.7');
+        let connection = await open();
+        for (; !connection.isOpen; connection = await open()) {
+          assert.ok(++retries < 3000, 'the users are throttled to less than the rate of requests');
+          await sleep(500); // the client's backoff
+        }
+        held.push(connection);
       }
     }),
   );
+  t.diagnostic(`${Math.round(performance.now() - start)} ms, ${retries} retries`);
   assert.equal(countOpen(held), 2000);
 });
