@@ -202,6 +202,9 @@ void kl_mcp__close_client(struct kl_mcp__call *c); /* Closes c->client if it is 
 /* Binds a live query with the token's permissions. On success, the caller must release the plan with kl_plan_unref. */
 enum kl_rc kl_mcp__check_live(
     struct kl_mcp__call *c, const struct kl_exec_part *query, struct kl_plan **ret, struct kl_err *err);
+struct kl_live_subscribe;
+/* Starts a subscription of c->client, and charges its planning to the caller. */
+void kl_mcp__subscribe(struct kl_mcp__call *c, const struct kl_live_subscribe *s);
 /* Fails if a waiting request was canceled, its live query client has overflowed, or its token is no longer valid. */
 enum kl_rc kl_mcp__check_waiting(struct kl_mcp__call *c);
 /* Returns a member of a live query message, or an empty slice. Parsing stops at that member, so rows after it, which

@@ -35,6 +35,10 @@ struct kl_mcp_ops {
     /* Called exactly once after kl_mcp_start, possibly before that function returns. If send_events was used, `out`
      * holds the final event. */
     void (*done)(struct kl_mcp_request *r);
+    /* Returns an error if the caller's budget for planning live queries is exhausted. */
+    enum kl_rc (*check_planning)(struct kl_mcp_request *r, struct kl_err *err);
+    /* Charges planning that began at the monotonic time `start_ns` and has just ended. */
+    void (*charge_planning)(struct kl_mcp_request *r, int64_t start_ns, int64_t cpu_ns);
 };
 
 struct kl_mcp_request {

@@ -230,13 +230,13 @@ static enum kl_rc add_resource(struct listener *l, struct kl_slice quoted) {
     kl_plan_unref(plan);
     snprintf(id, sizeof id, "%zu", l->n);
     l->resources[l->n++].uri = uri;
-    kl_live_subscribe(c->client, &(struct kl_live_subscribe){.id = kl_slice_str(id),
-                                     .sql = query.sql,
-                                     .ns = c->session.ns,
-                                     .from = -1,
-                                     .last_rows = -1,
-                                     .batch_size = -1,
-                                     .client_ip = c->session.client_ip});
+    kl_mcp__subscribe(c, &(struct kl_live_subscribe){.id = kl_slice_str(id),
+                             .sql = query.sql,
+                             .ns = c->session.ns,
+                             .from = -1,
+                             .last_rows = -1,
+                             .batch_size = -1,
+                             .client_ip = c->session.client_ip});
     return KL_OK;
 }
 

@@ -96,6 +96,9 @@ enum kl_rc kl_mcp__check_live(
     if (bytes > QUERY_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT, "sql and params of watch exceed the limit of %d bytes", QUERY_MAX);
     }
+    KL_TRY(c->request->ops->check_planning(c->request, err));
+
+    int64_t start_ns = kl_clock_mono_ns(), before_ns = kl_clock_cpu_ns();
     struct kl_sql_budget budget = {.cpu_ns = KL_SQL_LOOP_ONLY_NS};
     struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(kl_engine_catalog(c->request->mcp->engine)),
         .session = &c->session,
@@ -104,6 +107,7 @@ enum kl_rc kl_mcp__check_live(
     struct kl_bound bound = {0};
     enum kl_rc rc = kl_sql_bind_live(&ctx, query->sql, &params, c->request->arena, &bound, err);
     kl_cat_release(ctx.cat);
+    c->request->ops->charge_planning(c->request, start_ns, kl_clock_cpu_ns() - before_ns);
     if (rc == KL_OK && (bound.live.from >= 0 || bound.live.last_rows >= 0 || bound.live.batch_size >= 0)) {
         rc = kl_fail(err, KL_E_INVALID_INPUT, "watch does not support OPTIONS; pass a cursor in the since argument");
     }
@@ -128,17 +132,23 @@ enum kl_rc kl_mcp__check_waiting(struct kl_mcp__call *c) {
     return c->request->ops->check_caller(c->request, &c->err);
 }
 
+void kl_mcp__subscribe(struct kl_mcp__call *c, const struct kl_live_subscribe *s) {
+    int64_t start_ns = kl_clock_mono_ns(), before_ns = kl_clock_cpu_ns();
+    kl_live_subscribe(c->client, s);
+    c->request->ops->charge_planning(c->request, start_ns, kl_clock_cpu_ns() - before_ns);
+}
+
 static void subscribe(struct watch *w, bool with_rows, int64_t from) {
     struct kl_mcp__call *c = w->call;
-    kl_live_subscribe(c->client, &(struct kl_live_subscribe){.id = w->seeks_end ? KL_S("end") : KL_S("watch"),
-                                     .sql = w->query.sql,
-                                     .ns = c->session.ns,
-                                     .snapshot = with_rows,
-                                     .from = from,
-                                     .last_rows = -1,
-                                     .batch_size = -1,
-                                     .params = {w->query.params, w->query.n_params},
-                                     .client_ip = c->session.client_ip});
+    kl_mcp__subscribe(c, &(struct kl_live_subscribe){.id = w->seeks_end ? KL_S("end") : KL_S("watch"),
+                             .sql = w->query.sql,
+                             .ns = c->session.ns,
+                             .snapshot = with_rows,
+                             .from = from,
+                             .last_rows = -1,
+                             .batch_size = -1,
+                             .params = {w->query.params, w->query.n_params},
+                             .client_ip = c->session.client_ip});
     kl_live_client_sync(c->client, ++w->syncs);
 }
 

@@ -7,6 +7,7 @@
 #include "live/moves.h"
 #include "modules/topics/route.h"
 #include "net/pg/pg.h"
+#include "net/ws/ws.h"
 
 #include <stdlib.h>
 
@@ -276,6 +277,28 @@ static struct kl_live_client *client_of(struct kl_net__pg *c, enum kl_pgwire_fee
     return c->feeds->clients[feed];
 }
 
+/* Starts a live query, unless the user's budget for planning is exhausted. LISTEN is only charged. */
+static void plan_subscription(
+    struct kl_net__pg *c, struct kl_live_client *client, const struct kl_pgwire_subscription *u) {
+    const struct kl_session session = kl_net__login_session(c->login);
+    uint64_t caller = kl_net__caller_id(c->loop->net, &session, &c->ip);
+    if (client == c->feeds->clients[KL_PGWIRE_ROWS] && !kl_net__planning_allows(c->loop, caller)) {
+        kl_live_client_retryable_error(client, u->id, "RATE_LIMIT_EXCEEDED", KL_S(KL_NET__PLANNING_EXHAUSTED));
+        return;
+    }
+    int64_t start_ns = kl_clock_mono_ns(), before_ns = kl_clock_cpu_ns();
+    kl_live_subscribe(client, &(struct kl_live_subscribe){.id = u->id,
+                                  .sql = u->sql,
+                                  .ns = u->ns,
+                                  .snapshot = u->snapshot,
+                                  .from = -1,
+                                  .last_rows = -1,
+                                  .batch_size = -1,
+                                  .params = u->params,
+                                  .client_ip = kl_slice_str(c->ip_text)});
+    kl_net__planning_charge(c->loop, caller, start_ns, kl_clock_cpu_ns() - before_ns);
+}
+
 void kl_net__pg_subscribe(void *ctx, enum kl_pgwire_feed feed, const struct kl_pgwire_subscription *u) {
     struct kl_net__pg *c = ctx;
     struct kl_live_client *client = client_of(c, feed);
@@ -290,15 +313,7 @@ void kl_net__pg_subscribe(void *ctx, enum kl_pgwire_feed feed, const struct kl_p
     } else if (topic != NULL) {
         add_listener(c, u->id, topic);
     } else {
-        kl_live_subscribe(client, &(struct kl_live_subscribe){.id = u->id,
-                                      .sql = u->sql,
-                                      .ns = u->ns,
-                                      .snapshot = u->snapshot,
-                                      .from = -1,
-                                      .last_rows = -1,
-                                      .batch_size = -1,
-                                      .params = u->params,
-                                      .client_ip = kl_slice_str(c->ip_text)});
+        plan_subscription(c, client, u);
     }
     kl_topic_unref(topic);
 }

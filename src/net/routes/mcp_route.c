@@ -5,6 +5,7 @@
 #include "net/core/oauth.h"
 #include "net/core/routing.h"
 #include "net/routes/routes.h"
+#include "net/ws/ws.h"
 
 #include "auth/agent.h"
 #include "mcp/mcp.h"
@@ -115,6 +116,18 @@ static enum kl_rc check_caller(struct kl_mcp_request *m, struct kl_err *err) {
     return kl_agent_check(o->tokens, m->session.agent, err);
 }
 
+static enum kl_rc check_planning(struct kl_mcp_request *m, struct kl_err *err) {
+    const struct kl_net__request *r = mcp_of(m)->http_request;
+    return kl_net__planning_allows(r->loop, kl_net__caller_id(r->loop->net, &r->session, &r->ip))
+               ? KL_OK
+               : kl_fail(err, KL_E_RATE_LIMIT, KL_NET__PLANNING_EXHAUSTED);
+}
+
+static void charge_planning(struct kl_mcp_request *m, int64_t start_ns, int64_t cpu_ns) {
+    const struct kl_net__request *r = mcp_of(m)->http_request;
+    kl_net__planning_charge(r->loop, kl_net__caller_id(r->loop->net, &r->session, &r->ip), start_ns, cpu_ns);
+}
+
 static void on_cancel(struct kl_net__request *r) { kl_mcp_cancel(&r->mcp->request); }
 
 static void read_message(struct kl_net__request *r) { r->mcp->need = kl_mcp_read(&r->mcp->request); }
@@ -142,7 +155,7 @@ static void start_message(struct kl_net__request *r) {
 /* Creates the MCP request from an authenticated HTTP request, parses its body and starts it. A long body is parsed in
  * the query pool. */
 static void handle_request(struct kl_net__request *r) {
-    static const struct kl_mcp_ops ops = {check_caller, send_events, on_done};
+    static const struct kl_mcp_ops ops = {check_caller, send_events, on_done, check_planning, charge_planning};
     struct kl_err *err = &r->exec.err;
     struct kl_slice body;
     if (!kl_net__check_serving(r) || !kl_net__recheck_agent(r) || !kl_net__check_query_rate(r)) {

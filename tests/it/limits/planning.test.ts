@@ -1,16 +1,19 @@
-// Tests that planning the subscriptions of hostile callers delays only those callers, in both WebSocket protocols.
+// Tests that planning the subscriptions of hostile callers delays only those callers, in every protocol.
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
+import { Agent } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
 import { openSocket } from '../lib/realtime.js';
 import { cpuNs, Server } from '../lib/server.js';
-import { supabaseConfig } from '../lib/supabase.js';
+import { authOk, clientOf } from '../lib/signup.js';
+import { connect, dataOf, secretKey, supabaseConfig } from '../lib/supabase.js';
 import { test } from '../lib/test.js';
+import { fieldsOf, query, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
 async function deploy(t: TestContext) {
   const config = { ...supabaseConfig, 'supabase.public_access': true, 'supabase.user_sql': true, 'server.workers': 1 };
-  const server = await Server.start({ config });
+  const server = await Server.start({ config: { ...config, 'auth.allow_anonymous': true } });
   t.after(() => server.stop());
   await eventually(() => server.root().ok('SELECT * FROM dba.realtime_presences'));
   await server.root().all('CREATE SHARED TABLE t (id INT PRIMARY KEY, meta JSONB); CREATE POLICY p ON t USING (true)');
@@ -74,4 +77,49 @@ test('a message has a budget, and later messages wait for it', { singleGroup: 's
   assert.deepEqual(await server.root().rows("SELECT 1 FROM system.live WHERE subscription_id = 's0'"), []);
   socket.drop();
   other.drop();
+});
+
+test('SUBSCRIBE and watch have a budget for each user', { singleGroup: 'server internals' }, async (t) => {
+  const { server, ada, eve } = await deploy(t);
+  const agent = await Agent.create(ada);
+  async function subscribe(sql: string): Promise<string> {
+    const wire = await Wire.connect(server, { user: 'token', password: eve.token });
+    wire.send(query(`SUBSCRIBE TO ${sql}`));
+    const first = (await wire.next())!;
+    wire.close();
+    return first.letter === 'E' ? fieldsOf(first).M : '';
+  }
+  const watch = async (sql: string) => (await agent.call('watch', { sql, seconds: 0 })).text;
+
+  let n = 0;
+  for (const start of [subscribe, watch]) {
+    await eventually(async () => {
+      const results = await Promise.all(Array.from({ length: 16 }, () => start(costly(n++).sql)));
+      assert.match(String(results), /too much time was spent on planning/);
+    });
+    await eventually(async () => assert.doesNotMatch(await start('SELECT id FROM t'), /too much time/));
+  }
+});
+
+test('new claims close the sockets that exceed the budget', { singleGroup: 'server internals' }, async (t) => {
+  const { server } = await deploy(t);
+  const user = clientOf(server, await authOk(server, 'anonymous'));
+  await server.root().all(`DROP POLICY p ON t;
+    CREATE POLICY p ON t USING (auth.jwt() -> 'app_metadata' ->> 'org' IS NULL)`);
+  const sockets = await Promise.all(Array.from({ length: 6 }, () => Socket.open(user)));
+  for (const [n, socket] of sockets.entries()) {
+    socket.subscribe('all', 'SELECT id FROM t');
+    socket.send({ type: 'subscribe', subscriptions: Array.from({ length: 10 }, (_, i) => costly(10 * n + i)) });
+  }
+  await Promise.all(sockets.map((socket) => socket.sync()));
+
+  await dataOf<unknown>(
+    connect(server, secretKey).auth.admin.updateUserById(user.user, { app_metadata: { org: 'none' } }),
+  );
+  const { code, reason } = await eventually(() => sockets.find((s) => s.closed)?.closed ?? assert.fail('all are open'));
+  assert.deepEqual([code, /new claims/.test(reason)], [1013, true]);
+  await server.root().ok('INSERT INTO t VALUES (1)');
+  await Promise.allSettled(sockets.map((socket) => socket.sync()));
+  assert.ok(!sockets.some((socket) => socket.messages.some((m) => m.change_type === 'insert')));
+  sockets.forEach((socket) => socket.drop());
 });
