@@ -100,6 +100,7 @@ struct fetch {
     bool moves_only;
     bool is_in_pool; /* the current batch is copied on another thread */
     struct kl_pgwire__portal *cursor;
+    struct kl_pgwire__timeout timeout;
     int64_t next, left, step; /* the next row to copy, the number of rows left, and the direction (1 or -1) */
 };
 
@@ -267,14 +268,14 @@ static enum kl_rc copy_batch(struct kl_pgwire *s) {
 static void copy_rows(struct kl_pgwire *s) {
     const struct kl_pgwire_result *to = &s->portal->result;
     struct fetch *f = s->portal->state;
-    if (s->rc == KL_OK && f->left > 0) {
+    if (f->left > 0 && kl_pgwire__check_timeout(s, f->timeout) == KL_OK) {
         /* count this batch as 16 requests, so that the session yields to other sessions after a few batches */
         s->requests += 16;
         kl_pgwire__push_step(s, copy_rows);
         size_t bytes = f->cursor->result.rows.window.len;
         f->is_in_pool =
             needs_disk(s) || (to->binary != NULL && kl_pgwire__has_slow_column(to->cols, to->n_cols, bytes));
-        kl_pgwire__convert(s, f->is_in_pool, copy_batch);
+        kl_pgwire__convert_within(s, f->timeout, f->is_in_pool, copy_batch);
     }
 }
 
@@ -316,6 +317,7 @@ static void start_fetch(struct kl_pgwire__parser *w, struct kl_pgwire__portal *p
         return;
     }
     f->moves_only = moves_only;
+    f->timeout = kl_pgwire__start_timeout(s);
     kl_pgwire__push_step(s, fetch_rows);
     if (!f->cursor->has_run) {
         f->cursor->has_run = true;

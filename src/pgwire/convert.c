@@ -1,5 +1,6 @@
 /* Keeps slow conversions between the protocol's formats and values off the session's thread, which also serves other
- * connections. The session waits for such a conversion as it waits for a statement. */
+ * connections. The session waits for such a conversion as it waits for a statement. Also applies the statement timeout
+ * to these conversions. */
 #include "base/steps_scope.h"
 #include "pgwire/internal.h"
 #include "types/array.h"
@@ -29,16 +30,37 @@ bool kl_pgwire__has_slow_column(const struct kl_sink_col *cols, size_t n, size_t
     return false;
 }
 
+struct kl_pgwire__timeout kl_pgwire__start_timeout(struct kl_pgwire *s) {
+    int64_t timeout_ms = kl_pgwire__current(s)->statement_timeout_ms;
+    return (struct kl_pgwire__timeout){timeout_ms > 0 ? kl_clock_mono_ns() - s->blocked_ns + timeout_ms * 1000000 : 0};
+}
+
+static int64_t deadline_of(const struct kl_pgwire *s, struct kl_pgwire__timeout t) {
+    return t.end_ns != 0 ? t.end_ns + s->blocked_ns : 0;
+}
+
+enum kl_rc kl_pgwire__check_timeout(struct kl_pgwire *s, struct kl_pgwire__timeout t) {
+    if (s->rc == KL_OK && t.end_ns != 0 && kl_clock_mono_ns() >= deadline_of(s, t)) {
+        s->rc = kl_deadline_fail(KL_E_TIMEOUT, kl_pgwire__err(s));
+    }
+    return s->rc;
+}
+
 void kl_pgwire__convert(struct kl_pgwire *s, bool is_slow, kl_pgwire__conversion *convert) {
+    struct kl_pgwire__timeout t = is_slow ? kl_pgwire__start_timeout(s) : (struct kl_pgwire__timeout){0};
+    kl_pgwire__convert_within(s, t, is_slow, convert);
+}
+
+void kl_pgwire__convert_within(
+    struct kl_pgwire *s, struct kl_pgwire__timeout t, bool is_slow, kl_pgwire__conversion *convert) {
     KL_ASSERT(s->rc == KL_OK);
     if (!is_slow || s->options.ops->convert == NULL) {
         s->rc = convert(s);
         return;
     }
 
-    int64_t timeout_ms = kl_pgwire__current(s)->statement_timeout_ms;
     s->conversion.run = convert;
-    s->conversion.deadline_ns = timeout_ms > 0 ? kl_clock_mono_ns() + timeout_ms * 1000000 : 0;
+    s->conversion.deadline_ns = deadline_of(s, t);
     kl_pgwire__wait(s);
     s->options.ops->convert(s->options.ctx, s->caller.user);
 }

@@ -3,6 +3,7 @@
  *
  * A line can be far longer than its row because of quoting and the NULL option. It is therefore built in a buffer that
  * is charged to the user, in steps of bounded size, and sent when it is complete. Runs on the event loop.
+ * The query, the conversion and the sending share one statement timeout, which excludes waits for the client.
  *
  * The tables of pg_dump are read in pages, ordered by _seq, so that a dump needs no disk space and no long statement.
  * Its transaction keeps one snapshot, in which every row therefore belongs to exactly one page. */
@@ -18,6 +19,7 @@ struct copy_out {
     const struct kl_pgwire__copy *copy;
     struct kl_slice null_text;
     const bool *binary, *force_quote; /* arrays with one flag per column; `binary` is NULL for text and CSV */
+    struct kl_pgwire__timeout timeout;
     uint64_t n_rows;
     size_t page_rows; /* LIMIT of the current page; 0 if there is no further page */
     int64_t last_seq; /* _seq of the last row that has been read */
@@ -213,19 +215,31 @@ static void read_page(struct kl_pgwire *s, const struct copy_out *c) {
     }
 }
 
+static void send_data(struct kl_pgwire *s);
+
+/* Starts sending a page of a dump or a message of a subscription. Each has its own timeout. */
+static void send_batch(struct kl_pgwire *s) {
+    struct copy_out *c = s->portal->state;
+    c->timeout = kl_pgwire__start_timeout(s);
+    send_data(s);
+}
+
 /* Produces about KL_PGWIRE__OUTPUT_BYTES of data, and schedules itself again unless the COPY has ended. */
 static void send_data(struct kl_pgwire *s) {
     struct copy_out *c = s->portal->state;
     size_t bytes = 0;
+    if (has_more(s, c)) {
+        kl_pgwire__check_timeout(s, c->timeout);
+    }
     while (bytes < KL_PGWIRE__OUTPUT_BYTES && s->unsent.len == 0 && !kl_pgwire__has_stopped(s) && has_more(s, c)) {
         if (!c->in_line && !c->in_header && !kl_pgwire__rows_has(&s->helper->result.rows, s->helper->sent)) {
             kl_pgwire__push_step(s, send_data);
-            kl_pgwire__convert(s, true, load_next_rows);
+            kl_pgwire__convert_within(s, c->timeout, true, load_next_rows);
             return;
         }
         if (starts_slow_row(s, c)) {
             kl_pgwire__push_step(s, send_data);
-            kl_pgwire__convert(s, true, begin_line);
+            kl_pgwire__convert_within(s, c->timeout, true, begin_line);
             return;
         }
         bytes += continue_line(s, c);
@@ -242,10 +256,10 @@ static void send_data(struct kl_pgwire *s) {
         return;
     }
     if (s->helper == s->live) {
-        kl_pgwire__push_step(s, send_data);
+        kl_pgwire__push_step(s, send_batch);
         kl_pgwire__more_rows(s, s->helper);
     } else if (c->page_rows > 0) {
-        kl_pgwire__push_step(s, send_data);
+        kl_pgwire__push_step(s, send_batch);
         read_page(s, c);
     } else {
         end_data(s, c);
@@ -290,6 +304,7 @@ void kl_pgwire__copy_out(struct kl_pgwire *s, const struct kl_pgwire__copy *o) {
         return;
     }
     *c = (struct copy_out){.copy = o, .null_text = kl_slice_str(o->null_text), .line = &p->result.rows.window};
+    c->timeout = kl_pgwire__start_timeout(s);
     kl_pgwire__parser_init(&w, s, o->query);
     kl_pgwire__push_step(s, begin_copy);
 

@@ -131,7 +131,9 @@ struct kl_pgwire {
     struct kl_buf in, out;
     size_t in_at, in_needed;    /* offset of the next message in `in`, and the bytes needed to complete that message */
     size_t out_at, out_flushed; /* offsets in `out`: end of the sent bytes, and end of the flushed bytes */
-    struct kl_slice unsent; /* rest of the last message in `out`, borrowed from a portal; see kl_pgwire__put_large */
+    struct kl_slice unsent;   /* rest of the last message in `out`, borrowed from a portal; see kl_pgwire__put_large */
+    int64_t blocked_since_ns; /* time at which the client stopped accepting output, or 0 if it accepts output */
+    int64_t blocked_ns;       /* total length of the earlier such periods */
     struct kl_charge in_charge;
     /* memory accounting for the output buffer; charging never fails, because the buffer is bounded and errors must
      * still be sent */
@@ -286,6 +288,18 @@ bool kl_pgwire__has_slow_column(const struct kl_sink_col *cols, size_t n, size_t
 /* Runs a conversion or a disk access, on another thread if `is_slow` is set. The next step finds its result in s->rc.
  * This must be the last call of the current step. */
 void kl_pgwire__convert(struct kl_pgwire *s, bool is_slow, kl_pgwire__conversion *convert);
+/* The statement timeout of a command that formats rows after its query, as COPY TO and FETCH do. It does not advance
+ * while the session waits for the client to read. */
+struct kl_pgwire__timeout {
+    int64_t end_ns; /* the deadline minus kl_pgwire.blocked_ns, or 0 for none */
+};
+/* Returns a timeout that starts now. */
+struct kl_pgwire__timeout kl_pgwire__start_timeout(struct kl_pgwire *s);
+/* Sets s->rc if the timeout has expired, unless it already holds an error. Returns s->rc. */
+enum kl_rc kl_pgwire__check_timeout(struct kl_pgwire *s, struct kl_pgwire__timeout t);
+/* Works like kl_pgwire__convert, but under a running timeout instead of a new one. */
+void kl_pgwire__convert_within(
+    struct kl_pgwire *s, struct kl_pgwire__timeout t, bool is_slow, kl_pgwire__conversion *convert);
 
 /* ==== portal.c: prepared statements and portals. Functions that return NULL also set s->rc ==== */
 /* Creates a statement with copies of `name` and `sent`, and one reference. It cannot be found by name until

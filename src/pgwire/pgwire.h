@@ -196,7 +196,8 @@ bool kl_pgwire_wants_input(const struct kl_pgwire *s);
 bool kl_pgwire_run(struct kl_pgwire *s);
 /* Returns the output that is ready to be sent. It is valid until the next call of any other function on the session. */
 struct kl_slice kl_pgwire_output(const struct kl_pgwire *s);
-/* Removes the first `bytes` bytes of the output after the owner has sent them. */
+/* Removes the first `bytes` bytes of the output after the owner has sent them. If output remains, the time until the
+ * next kl_pgwire_run counts as a wait for the client, which the statement timeout excludes. */
 void kl_pgwire_sent(struct kl_pgwire *s, size_t bytes);
 /* Returns whether the session is waiting for its owner to complete an operation. */
 bool kl_pgwire_is_waiting(const struct kl_pgwire *s);

@@ -171,6 +171,9 @@ struct kl_slice kl_pgwire_output(const struct kl_pgwire *s) {
 
 void kl_pgwire_sent(struct kl_pgwire *s, size_t bytes) {
     KL_ASSERT(bytes <= s->out_flushed - s->out_at);
+    if (bytes < s->out_flushed - s->out_at && s->blocked_since_ns == 0) {
+        s->blocked_since_ns = kl_clock_mono_ns();
+    }
     s->out_at += bytes;
     size_t dropped = drop_front(&s->out, s->out_at);
     s->out_at -= dropped;
@@ -323,6 +326,11 @@ bool kl_pgwire_run(struct kl_pgwire *s) {
     s->is_running = true;
     s->is_paused = false;
     s->requests = 0;
+    if (s->blocked_since_ns != 0) {
+        s->blocked_ns += kl_clock_mono_ns() - s->blocked_since_ns;
+        s->blocked_since_ns = 0;
+    }
+
     bool is_late = false;
     int64_t until_ns = 0;
     for (unsigned steps = 1; !is_late && s->requests < TURN_REQUESTS && run_next(s); steps++) {

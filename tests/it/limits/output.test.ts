@@ -4,8 +4,9 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
+import { sleep } from '../lib/random.js';
 import { isSanitized, Server } from '../lib/server.js';
-import { Wire } from '../lib/wire.js';
+import { brief, query, Wire } from '../lib/wire.js';
 
 /** Returns a small value whose text has about 4^depth bytes. */
 const nested = (depth: number) => `${'ARRAY[ROW('.repeat(depth)}'"'${')]'.repeat(depth)}`;
@@ -73,4 +74,43 @@ test('the timeout interrupts the encoding, and the error states if the write has
     /54000 .*has committed.*statement timeout/,
   );
   assert.equal(await eve.value('SELECT n FROM t WHERE id = 9'), 1);
+});
+
+/** Returns a COPY whose query is fast, and whose output has 100 kB for each row. */
+const copyNulls = (rows: number, format: string) =>
+  `COPY (SELECT NULL FROM generate_series(1, ${rows})) TO STDOUT (FORMAT ${format}, NULL '${'n'.repeat(100_000)}')`;
+
+/** Reads a response without retaining it. Returns the number of COPY lines, and the error or command tag. */
+async function readCopy(): Promise<[number, string]> {
+  let [lines, outcome] = [0, ''];
+  for (let m = await wire.next(); m!.letter !== 'Z'; m = await wire.next()) {
+    lines += Number(m!.letter === 'd');
+    outcome = 'EC'.includes(m!.letter) ? brief(m!) : outcome;
+  }
+  return [lines, outcome];
+}
+
+test('the timeout includes the formatting of COPY TO and FETCH', async () => {
+  await wire.rows('SET statement_timeout = 100');
+  for (const format of ['text', 'csv']) {
+    wire.send(query(copyNulls(20_000, format)));
+    assert.match((await readCopy())[1], /57014/);
+  }
+
+  await wire.rows('RESET statement_timeout');
+  await wire.rows('BEGIN; DECLARE c BINARY CURSOR FOR SELECT v FROM t, generate_series(1, 50)');
+  await assert.rejects(wire.rows('SET LOCAL statement_timeout = 50; FETCH ALL c'), /57014 .*statement timeout/);
+  await wire.rows('ROLLBACK');
+});
+
+test('the timeout of COPY TO excludes the waits for the client', async () => {
+  await wire.rows('SET statement_timeout = 1000');
+  wire.send(query(copyNulls(300, 'text')));
+  await wire.until('H');
+  wire.socket.pause();
+  await sleep(1100); // longer than the timeout
+  wire.socket.resume();
+  const [lines, outcome] = await readCopy();
+  assert.equal(lines, 300);
+  assert.match(outcome, /COPY 300/);
 });
