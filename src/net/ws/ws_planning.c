@@ -9,7 +9,8 @@
  *     a loop      all jobs wait, so that the loop serves other connections for at least half of its time
  *
  * Waiting jobs are ordered by start-time fair queuing. A caller that has planned little goes first, however many jobs
- * the others have. Callers are hashed into a fixed table, so two of them may share a budget. */
+ * the others have. The table of callers has a fixed size. If more than SET_SIZE busy callers hash to one set, some of
+ * them share a budget. */
 #include "net/ws/ws.h"
 
 #define MESSAGE_NS 500000000LL
@@ -19,10 +20,12 @@
 #define LOOP_BURST_NS 5000000LL
 #define LOOP_OVERDRAFT_NS 100000000LL /* the debt up to which a loop accepts work that cannot wait */
 #define CREDIT_NS 5000000LL           /* CPU time for which a caller that was idle goes before all busy ones */
-#define SHARES 4096
+#define SETS 512
+#define SET_SIZE 8
 
 /* The usage of one caller. */
 struct kl_net__planning_share {
+    uint64_t caller;
     int64_t ready_ns;   /* monotonic time from which the caller is within its budget */
     int64_t virtual_ns; /* virtual time at which its last step ended */
 };
@@ -35,11 +38,23 @@ struct kl_net__planner {
     int64_t ready_ns; /* monotonic time from which the loop is within its budget */
     int64_t virtual_ns;
     int64_t unscheduled_ns; /* CPU time of work that could not wait, since the last step of a job */
-    struct kl_net__planning_share shares[SHARES]; /* the first is that of all trusted callers */
+    struct kl_net__planning_share trusted, shares[SETS][SET_SIZE];
 };
 
+/* Returns a caller's entry. A new caller takes over the one with the oldest usage, so evictions forgive no debt. */
 static struct kl_net__planning_share *share_of(struct kl_net__planner *p, uint64_t caller) {
-    return &p->shares[caller == KL_NET__TRUSTED ? 0 : 1 + caller % (SHARES - 1)];
+    if (caller == KL_NET__TRUSTED) {
+        return &p->trusted;
+    }
+    struct kl_net__planning_share *set = p->shares[caller % SETS], *oldest = set;
+    for (size_t i = 0; i < SET_SIZE; i++) {
+        if (set[i].caller == caller) {
+            return &set[i];
+        }
+        oldest = set[i].virtual_ns < oldest->virtual_ns ? &set[i] : oldest;
+    }
+    oldest->caller = caller;
+    return oldest;
 }
 
 static void charge(struct kl_net__planner *p, uint64_t caller, int64_t start_ns, int64_t cpu_ns) {
