@@ -130,6 +130,8 @@ void kl_net__room_enter(struct kl_net__channel *c, void (*on_ready)(struct kl_ne
 bool kl_net__room_is_ready(const struct kl_net__room *room); /* Returns true once the room receives broadcasts. */
 /* Returns the size of the room's presences, as far as they have been loaded. */
 size_t kl_net__room_presence_bytes(const struct kl_net__room *room);
+/* Returns true if many messages of a caller have waited for long on the event loop of this room. */
+bool kl_net__room_is_sender_behind(const struct kl_net__room *room, uint64_t caller);
 /* Sends presence_state now or later, if the channel has joined, wants it and does not have it. */
 void kl_net__room_send_state(struct kl_net__channel *c);
 void kl_net__room_leave(struct kl_net__channel *c); /* Removes the channel from its room, which this may free. */

@@ -244,6 +244,9 @@ enum kl_rc kl_net__outbox_send(struct kl_net__channel *c, const struct kl_phoeni
     if (kl_slice_eq_str(m->event, "presence")) {
         return update_presence(c->outbox, m, err);
     }
+    if (kl_net__room_is_sender_behind(c->room, c->outbox->sender)) {
+        return kl_fail(err, KL_E_RATE_LIMIT, "too many broadcasts of this caller are waiting to be delivered");
+    }
     KL_TRY(kl_phoenix_check_broadcast(m->payload, err));
     struct kl_net__usage usage = {0};
     KL_TRY(reserve(c->outbox, m->payload.len, &usage, err));

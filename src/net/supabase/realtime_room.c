@@ -23,6 +23,8 @@
 #define SENDER_BYTES_MAX ((size_t)4 << 20)
 #define RELAY_BYTES_MAX ((size_t)64 << 20)
 #define SENDER_BYTES_MIN ((size_t)64 << 10) /* the limit of each sender while the relay exceeds its own */
+#define BEHIND_BYTES ((size_t)1 << 20)
+#define BEHIND_NS 1000000000LL
 
 enum delivery_kind { BROADCAST, DIFFERENCE, STATE };
 
@@ -295,6 +297,12 @@ static void drop_deliveries(struct relay *relay) {
         free(s);
     }
     kl_map_clear(&relay->senders);
+}
+
+bool kl_net__room_is_sender_behind(const struct kl_net__room *room, uint64_t caller) {
+    const struct sender *s = kl_map_get(&room->relay->senders, kl_slice(&caller, sizeof(caller)));
+    return s != NULL && s->bytes > BEHIND_BYTES &&
+           kl_clock_mono_ns() - STAILQ_FIRST(&s->deliveries)->queued_ns > BEHIND_NS;
 }
 
 /* Removes the sender from the start of the column `channel`. An administrator may have written a row without one. */
