@@ -1,0 +1,183 @@
+// The hostile clients of tests/long/attackers.test.ts. They run in their own process, so that their work does not delay
+// the client that measures latency. Each has its own address, which a trusted proxy would report.
+import { once } from 'node:events';
+import { connect, type Socket } from 'node:net';
+import WebSocket from 'ws';
+import { postText } from './http.js';
+import { sleep } from './random.js';
+import { publishableKey } from './supabase.js';
+
+export interface Target {
+  url: string;
+  isSupabase: boolean;
+}
+/** A visitor has no token. */
+export interface Caller {
+  address: string;
+  token?: string;
+}
+
+export const SECRET = 'The merger is planned for May.';
+export const statements = {
+  send: 'INSERT INTO messages (id, body) VALUES ($1, $2)',
+  watch: 'SELECT id, body FROM messages',
+  search: 'SELECT id, body FROM messages WHERE body LIKE $1',
+  store: 'INSERT INTO documents (body) SELECT $1 FROM generate_series(1, 10)',
+  search_documents: 'SELECT id FROM documents WHERE body LIKE $1',
+  clear: 'DELETE FROM documents',
+};
+
+export function post(target: Target, { address, token }: Caller, path: string, body: unknown) {
+  const headers = { 'content-type': 'application/json', 'x-forwarded-for': address, apikey: publishableKey };
+  const authorization = `Bearer ${token ?? publishableKey}`;
+  return postText(target.url + path, { ...headers, authorization }, JSON.stringify(body));
+}
+
+/** Opens a WebSocket of the target's protocol. A native one then sends the caller's token. */
+export async function open(target: Target, { address, token }: Caller): Promise<WebSocket> {
+  const path = target.isSupabase ? `/realtime/v1/websocket?apikey=${publishableKey}` : '/v1/ws';
+  const ws = new WebSocket(target.url + path, { headers: { 'x-forwarded-for': address }, perMessageDeflate: false });
+  await once(
+    ws.on('error', () => undefined),
+    'open',
+  );
+  if (!target.isSupabase && token !== undefined) {
+    ws.send(JSON.stringify({ type: 'authenticate', token }));
+  }
+  return ws;
+}
+
+export const phoenix = (topic: string, event: string, payload: object) =>
+  JSON.stringify({ topic: `realtime:${topic}`, event, payload, ref: '1' });
+export const binding = (table: string, filter?: string) => ({ event: '*', schema: 'public', table, filter });
+
+/** Runs all attacks of one caller until the process ends, and counts their rounds and the leaks in `counts`. */
+export function attack(target: Target, caller: Caller, counts: Record<string, number>): void {
+  const { address, token } = caller;
+  const count = (name: string) => (counts[name] = (counts[name] ?? 0) + 1);
+  const join = (topic: string, config: object) => phoenix(topic, 'phx_join', { access_token: token, config });
+  const sql = (text: string, ...params: unknown[]) => post(target, caller, '/v1/api/sql', { sql: text, params });
+  const subscribe = (length: number, text: string) => {
+    const subscriptions = Array.from({ length }, (_, i) => ({ id: `${i}`, sql: text, params: [`%merger%${n++}`] }));
+    return JSON.stringify({ type: 'subscribe', subscriptions });
+  };
+  let n = 0;
+
+  async function repeat(name: string, pauseMs: number, round: () => unknown): Promise<void> {
+    for (await sleep(Math.random() * pauseMs); ; await sleep(pauseMs)) {
+      try {
+        await round();
+        count(name);
+      } catch {
+        count('failed rounds');
+      }
+    }
+  }
+  /** Repeats a round on a socket, which is replaced after an eviction. Waits while the server does not read. */
+  function onSocket(name: string, pauseMs: number, first: () => string | undefined, round: () => string[]): void {
+    let ws: WebSocket | undefined;
+    void repeat(name, pauseMs, async () => {
+      if (ws?.readyState !== WebSocket.OPEN) {
+        ws = await open(target, caller);
+        ws.on('message', (data: Buffer) => data.includes(SECRET) && count('leaks'));
+        ws.send(first() ?? (target.isSupabase ? join('idle', {}) : '{"type":"ping"}'));
+      }
+      for (const text of ws.bufferedAmount === 0 ? round() : []) {
+        ws.send(text);
+      }
+    });
+  }
+
+  // Together, these connections exceed the server's limit. They send no traffic after their first message.
+  let held = 0;
+  void repeat('idle connections', 50, async () => {
+    if (held < 60) {
+      const socket =
+        token === undefined && n++ % 2
+          ? connect({
+              port: Number(new URL(target.url).port),
+              host: '127.0.0.1',
+              localAddress: `127.0.1.${(n % 4) + 1}`,
+            })
+          : await open(target, caller);
+      held++;
+      socket.on('error', () => undefined).on('close', () => count('closed connections') && held--);
+      if (socket instanceof WebSocket && target.isSupabase) {
+        socket.send(join('idle', {}));
+      }
+    }
+  });
+  void repeat('account deletions', 1000, () => post(target, caller, '/v1/api/auth/delete', { password: 'a guess' }));
+  void repeat('token guesses', 200, async () => {
+    const ws = await open(target, { address, token: `guess ${n++}` });
+    ws.send(phoenix('a', 'phx_join', { access_token: `guess ${n++}` }));
+    ws.close();
+  });
+  const large = 'merger '.repeat(14_000);
+
+  if (!target.isSupabase) {
+    const renewal = JSON.stringify({ type: 'authenticate', token });
+    onSocket(
+      'planning',
+      1000,
+      () => undefined,
+      () => [subscribe(token ? 5000 : 100, statements.search)],
+    );
+    onSocket(
+      'filters and renewals',
+      200,
+      () => subscribe(10, statements.search_documents),
+      () => [renewal],
+    );
+    void repeat('messages', 100, () => sql(statements.send, `${address} ${n++}`, '@assistant hello'));
+    void repeat('large writes', 5000, () => sql(statements.store, large).then(() => sql(statements.clear)));
+    return;
+  }
+
+  // Each path differs, so that no plan is cached.
+  const path = () => `meta${'->0'.repeat(n % 120)}->a${'->0'.repeat(250 - (n % 120) + (Math.floor(n++ / 120) % 50))}`;
+  const costly = () => ({ postgres_changes: Array.from({ length: 15 }, () => binding('messages', `${path()}=eq.1`)) });
+  const filters = { postgres_changes: ['messages', 'documents'].map((table) => binding(table, 'body=like.*merger*')) };
+  onSocket(
+    'planning',
+    500,
+    () => undefined,
+    () => [join(`${n % 8}`, costly())],
+  );
+  onSocket(
+    'filters and renewals',
+    200,
+    () => join('a', filters),
+    () => [phoenix('a', 'access_token', { access_token: token })],
+  );
+  // The recipients discard their input without parsing it, which would saturate this process.
+  let readers = 0;
+  void repeat('recipients', 100, async () => {
+    if (readers < 20) {
+      const ws = await open(target, caller);
+      readers++;
+      ws.send(join(address, { presence: {} }));
+      const socket = (ws as unknown as { _socket: Socket })._socket;
+      socket.removeAllListeners('data').on('data', () => undefined);
+      socket.on('close', () => readers--);
+    }
+  });
+  onSocket(
+    'broadcasts',
+    100,
+    () => join(address, {}),
+    () => [
+      phoenix(address, 'broadcast', { event: 'e', payload: 'x'.repeat(token ? 50_000 : 15_000) }),
+      ...Array(10).fill(phoenix(address, 'broadcast', { event: 'e' })),
+      phoenix(address, 'presence', { event: 'track', payload: { at: `${n++}`.repeat(1000) } }),
+    ],
+  );
+  void repeat('messages', 100, () =>
+    post(target, caller, '/rest/v1/messages', { id: `${address} ${n++}`, body: '@assistant hello' }),
+  );
+  void repeat('large writes', 5000, async () => {
+    await post(target, caller, '/rest/v1/documents', Array(10).fill({ body: large }));
+    const headers = { 'x-forwarded-for': address, apikey: publishableKey, authorization: `Bearer ${token}` };
+    await (await fetch(`${target.url}/rest/v1/documents?apikey=is.null`, { method: 'DELETE', headers })).text();
+  });
+}

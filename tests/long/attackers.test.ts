@@ -1,0 +1,171 @@
+// Twenty hostile accounts and four visitors attack together for a minute (../it/lib/attackers.ts), in both
+// configurations that are recommended for the internet, with the default rate limits. An honest user connects, sends and
+// receives ten times per second. Runs alone: it measures that user's latency.
+import assert from 'node:assert/strict';
+import { fork } from 'node:child_process';
+import { once } from 'node:events';
+import { loadavg } from 'node:os';
+import { test, type TestContext } from 'node:test';
+import type WebSocket from 'ws';
+import {
+  attack,
+  binding,
+  type Caller,
+  open,
+  phoenix,
+  post,
+  SECRET,
+  statements,
+  type Target,
+} from '../it/lib/attackers.js';
+import { assertTiming, eventually, sleep } from '../it/lib/random.js';
+import { Server } from '../it/lib/server.js';
+import { authOk, clientOf } from '../it/lib/signup.js';
+import { connect, dataOf, secretKey, supabaseConfig } from '../it/lib/supabase.js';
+
+const SECONDS = 60;
+const EVERY_MS = 100;
+const P99_MS = 250;
+
+/** Starts a server, and creates the accounts before the rate limits apply. */
+async function deploy(t: TestContext, isSupabase: boolean) {
+  const server = await Server.start({
+    config: {
+      ...(isSupabase
+        ? { ...supabaseConfig, 'supabase.public_access': true }
+        : { 'security.user_statements': 'listed' }),
+      'auth.allow_anonymous': true,
+      'performance.max_connections': 1000,
+      'security.trusted_proxy_ranges': ['127.0.0.1'],
+    },
+  });
+  t.after(() => server.stop());
+  await server.root().all(`
+    CREATE SHARED TABLE messages (id TEXT PRIMARY KEY, owner TEXT DEFAULT current_user_id(), body TEXT, meta JSONB);
+    CREATE INDEX ON messages (owner);
+    CREATE POLICY own ON messages USING (owner = current_user_id());
+    CREATE SHARED TABLE documents (id SERIAL PRIMARY KEY, owner TEXT DEFAULT current_user_id(), body TEXT, apikey TEXT,
+      expires_at TIMESTAMPTZ DEFAULT now() + interval '1 day');
+    CREATE POLICY own ON documents USING (owner = current_user_id() AND expires_at > now())`);
+  for (const [name, sql] of isSupabase ? [] : Object.entries(statements)) {
+    await server.root().ok(`ALLOW STATEMENT ${name} AS $$${sql}$$`);
+  }
+  const users = [];
+  for (let i = 0; i < 21; i++) {
+    users.push(clientOf(server, await authOk(server, 'anonymous')));
+  }
+  server.configure({
+    'rate_limit.max_queries_per_sec': 1000,
+    'rate_limit.max_messages_per_sec': 1000,
+    'rate_limit.max_auth_requests_per_ip_per_sec': 20,
+  });
+  await server.restart();
+  if (isSupabase) {
+    await eventually(() => server.root().ok('SELECT * FROM dba.realtime_presences'));
+  }
+  return { server, users };
+}
+
+/** Waits for a message that contains `text`. Fails after an error, a closed connection or ten seconds. */
+function receive(ws: WebSocket, text: string): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const finish = (problem?: string) => {
+      clearTimeout(timer);
+      ws.off('message', onMessage).off('close', onClose);
+      return problem === undefined ? resolve() : reject(new Error(problem));
+    };
+    const onClose = (code: number, reason: Buffer) => finish(`closed with ${code} ${reason}`);
+    const onMessage = (data: Buffer) => (data.includes('error"') ? finish(`${data}`) : data.includes(text) && finish());
+    const timer = setTimeout(finish, 10_000, 'timed out');
+    ws.setMaxListeners(0).on('message', onMessage).on('close', onClose);
+  });
+}
+
+async function subscribe(target: Target, caller: Caller): Promise<WebSocket> {
+  const ws = await open(target, caller);
+  const config = { broadcast: { self: true }, postgres_changes: [binding('messages'), binding('documents')] };
+  ws.send(
+    target.isSupabase
+      ? phoenix('honest', 'phx_join', { access_token: caller.token, config })
+      : JSON.stringify({ type: 'subscribe', subscription: { id: 's', sql: statements.watch } }),
+  );
+  await receive(ws, target.isSupabase ? 'phx_reply' : 'subscription_ack');
+  return ws;
+}
+
+async function run(t: TestContext, isSupabase: boolean): Promise<void> {
+  const { server, users } = await deploy(t, isSupabase);
+  const target = { url: server.url, isSupabase };
+  const honest = { address: '198.51.100.1', token: users.pop()!.token };
+  const ws = await subscribe(target, honest);
+  const { admin } = connect(server, secretKey).auth;
+  const callers = Array.from({ length: 24 }, (_, i) => ({ address: `203.0.113.${i + 1}`, token: users[i]?.token }));
+  const env = { ...process.env, KL_IT_ATTACKERS: JSON.stringify({ target, callers }) };
+  const attackers = fork(process.argv[1], { env, stdio: ['ignore', 'ignore', 'inherit', 'ipc'] });
+  t.after(() => attackers.kill('SIGKILL'));
+  await once(attackers, 'message');
+
+  // Latency counts from the time at which a round was due, so a stall affects every round during it.
+  const latencies: Record<string, number[]> = {};
+  const failures: string[] = [];
+  const pending: Promise<unknown>[] = [];
+  const start = performance.now();
+  for (let i = 0; i < (SECONDS * 1000) / EVERY_MS; i++) {
+    const due = start + i * EVERY_MS;
+    await sleep(due - performance.now());
+    const measure = (name: string, step: Promise<unknown>) =>
+      pending.push(
+        step.then(
+          () => (latencies[name] ??= []).push(performance.now() - due),
+          (error) => failures.push(`${name} in round ${i}: ${error.message}`),
+        ),
+      );
+
+    const row = { id: `row ${i}.`, body: SECRET };
+    const sent = isSupabase
+      ? post(target, honest, '/rest/v1/messages', row)
+      : post(target, honest, '/v1/api/sql', { sql: statements.send, params: [row.id, row.body] });
+    measure(
+      'send',
+      sent.then(async (response) => assert.ok(response.ok, await response.text())),
+    );
+    measure('receive', receive(ws, row.id));
+    measure(
+      'connect',
+      subscribe(target, honest).then((other) => other.close()),
+    );
+    if (isSupabase) {
+      ws.send(phoenix('honest', 'broadcast', { event: `event ${i}.` }));
+      measure('broadcast', receive(ws, `event ${i}.`));
+      const update = admin.updateUserById(users[i % 20].user, { app_metadata: { i } });
+      pending.push(dataOf<unknown>(update).catch((error) => failures.push(`a change of claims: ${error.message}`)));
+    }
+  }
+  await Promise.all(pending);
+  attackers.send('report');
+  const [counts] = await once(attackers, 'message');
+  attackers.kill('SIGKILL');
+  ws.terminate();
+
+  t.diagnostic(`load average ${loadavg()[0].toFixed(1)}; attackers: ${JSON.stringify(counts)}`);
+  const slow = Object.entries(latencies).filter(([name, ms]) => {
+    const [p50, p99, max] = [0.5, 0.99, 1].map((p) => ms.sort((a, b) => a - b)[Math.floor((ms.length - 1) * p)]);
+    t.diagnostic(`${name}: p50 ${p50.toFixed()} ms, p99 ${p99.toFixed()} ms, maximum ${max.toFixed()} ms`);
+    return p99 >= P99_MS;
+  });
+  assert.deepEqual(failures.slice(0, 10), [], `${failures.length} failures: ${failures.slice(0, 10).join('\n')}`);
+  assert.equal(counts.leaks, undefined);
+  assert.ok(counts['closed connections'] > 100 && counts.planning > 100, 'the attacks were too weak');
+  assertTiming(slow.length === 0, `the p99 exceeds ${P99_MS} ms: ${slow.map(([name]) => name)}`);
+}
+
+if (process.env.KL_IT_ATTACKERS === undefined) {
+  test('an honest user is served during attacks on allowed statements', (t) => run(t, false));
+  test('an honest user is served during attacks on the Supabase API', (t) => run(t, true));
+} else {
+  const { target, callers } = JSON.parse(process.env.KL_IT_ATTACKERS) as { target: Target; callers: Caller[] };
+  const counts = {};
+  callers.forEach((caller) => attack(target, caller, counts));
+  process.on('message', () => process.send!(counts)).on('disconnect', () => process.exit());
+  process.send!('started');
+}
