@@ -347,15 +347,13 @@ static json_t *rows_to_show(struct watch *w, const struct kl_watch_event *e) {
 
 /* Appends a batch of initial rows as a table, and the total row count after the last batch. */
 static void rows_event(struct watch *w, const struct kl_watch_event *e) {
-    json_t *shown = rows_to_show(w, e);
     w->first_rows += json_array_size(e->rows);
-    if (json_array_size(shown) > 0) {
-        json_t *rows = as_arrays(w->schema, shown);
+    if (json_array_size(e->rows) > 0) {
+        json_t *rows = as_arrays(w->schema, e->rows);
         struct kl_grid_style style = {kl_cli__terminal_width(w->cli), w->cli->color, w->cli->expanded};
         kl_cli__grid(w->schema, rows, &style, &w->out);
         json_decref(rows);
     }
-    json_decref(shown);
     if (e->ready) {
         kl_buf_printf(&w->out, "(%zu row%s", w->first_rows, w->first_rows == 1 ? "" : "s");
         if (w->was_live) {
@@ -391,7 +389,11 @@ static void table_event(struct watch *w, const struct kl_watch_event *e) {
 
 /* Prints a live query event in the current output format. A subscription acknowledgment also replaces the stored schema
  * and sort order. */
-static void show_event(struct watch *w, const struct kl_watch_event *e) {
+static void show_event(struct watch *w, struct kl_watch_event *e) {
+    json_t *sorted = NULL;
+    if (e->kind == KL_WATCH_ROWS) {
+        e->rows = sorted = rows_to_show(w, e);
+    }
     if (e->kind == KL_WATCH_ACK) {
         json_decref(w->schema);
         json_decref(w->all);
@@ -410,6 +412,7 @@ static void show_event(struct watch *w, const struct kl_watch_event *e) {
     } else {
         csv_event(w, e);
     }
+    json_decref(sorted);
     kl_cli__print(w->cli, &w->out);
 }
 

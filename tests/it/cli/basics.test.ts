@@ -495,9 +495,9 @@ describe('interactive use and live queries', () => {
     const code = await new Promise((done) => child.once('exit', done));
     assert.ok(code === 130 || code === 0, String(code));
   });
-  test('JSON output omits a column that is used only for sorting', async (t) => {
+  test('JSON output is sorted, and omits a column that is used only for sorting', async (t) => {
     await server.root().ok("INSERT INTO c.t (id, body) VALUES (94, 'x'), (95, 'y')");
-    const sql = 'SELECT id FROM c.t WHERE id > 90 ORDER BY body DESC LIMIT 2';
+    const sql = 'SELECT id FROM c.t WHERE id > 90 ORDER BY body DESC';
     const child = spawn(cliBinary, ['-p', String(server.port), '--jsonl', 'subscribe', sql], {
       env: cleanEnv(server.dir),
       stdio: ['ignore', 'pipe', 'pipe'],
@@ -510,11 +510,14 @@ describe('interactive use and live queries', () => {
     child.kill('SIGINT');
     await ended;
     await server.root().ok('DELETE FROM c.t WHERE id > 90');
-    const [schema, first] = lines(out).map((line) => JSON.parse(line) as { columns?: object[]; rows?: object[] });
-    assert.equal(schema!.columns!.length, 1);
+    const [schema, first] = lines(out).map((line) => JSON.parse(line) as Record<string, Record<string, unknown>[]>);
     assert.deepEqual(
-      first!.rows!.map((row) => Object.keys(row)),
-      [['id'], ['id']],
+      schema!.columns!.map(({ name }) => name),
+      ['id', '_seq'],
+    );
+    assert.deepEqual(
+      first!.rows!.map(({ _seq, ...row }) => Object.entries(row).map(String)),
+      [['id,95'], ['id,94']],
     );
   });
   test('a closed output pipe does not crash kalam', () => {
