@@ -7,6 +7,7 @@
 #include "sql/expr/charged.h"
 #include "types/array.h"
 #include "sql/expr/key.h"
+#include "sql/expr/wrapper.h"
 
 #include <math.h>
 
@@ -200,7 +201,7 @@ static enum kl_rc eval_clock_row(const struct kl_expr *e, struct kl_eval *ev, st
 }
 
 bool kl_expr__tracks_clock(const struct kl_expr *cmp) {
-    return cmp->eval == eval_row_clock || cmp->eval == eval_clock_row;
+    return kl_expr__function(cmp) == eval_row_clock || kl_expr__function(cmp) == eval_clock_row;
 }
 
 static bool may_compare_with_clock(const struct kl_expr *l, const struct kl_expr *r) {
