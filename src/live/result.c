@@ -6,6 +6,7 @@
 #include "live/result.h"
 
 #include "base/fault.h"
+#include "base/map.h"
 #include "messages/messages.h"
 
 #include <stdio.h>
@@ -56,15 +57,6 @@ static void free_last(struct kl_live__result *r) {
 
 /* ---- columns ---- */
 
-static bool has_name(const struct kl_sink_col *cols, size_t n, struct kl_slice name) {
-    for (size_t i = 0; i < n; i++) {
-        if (kl_slice_eq(cols[i].name, name)) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* Copies the columns and their names into one allocation, and makes the names unique. Returns NULL if out of memory. */
 static struct kl_sink_col *copy_cols(const struct kl_sink_col *cols, size_t n) {
     size_t bytes = n * sizeof(*cols);
@@ -76,12 +68,15 @@ static struct kl_sink_col *copy_cols(const struct kl_sink_col *cols, size_t n) {
         return NULL;
     }
     char *at = (char *)(copy + n);
+    kl_auto_map next_suffix = {0}; /* for each name that is taken, the first suffix that may be free */
     for (size_t i = 0; i < n; i++) {
         struct kl_slice source = cols[i].name, name = kl_slice(at, source.len);
         memcpy(at, source.ptr, source.len);
-        for (unsigned k = 2; has_name(copy, i, name); k++) {
-            name.len = source.len + (size_t)snprintf(at + source.len, SUFFIX_BYTES, "_%u", k);
+        for (uintptr_t k = (uintptr_t)kl_map_get(&next_suffix, source); kl_map_get(&next_suffix, name) != NULL; k++) {
+            name.len = source.len + (size_t)snprintf(at + source.len, SUFFIX_BYTES, "_%u", (unsigned)k);
+            kl_map_put(&next_suffix, source, (void *)(k + 1));
         }
+        kl_map_put(&next_suffix, name, (void *)2);
         copy[i] = cols[i];
         copy[i].name = name;
         at += name.len;
@@ -100,7 +95,10 @@ static struct kl_sink_col *client_cols(const struct kl_live_layout *layout, cons
     for (size_t i = 0; i < layout->n_sent; i++) {
         cols[i] = output[i];
         cols[i].flags &= (uint8_t) ~(KL_COL_PK | KL_COL_UNIQUE);
-        cols[i].flags |= i >= layout->n_selected ? KL_COL_HIDDEN : 0;
+        if (i >= layout->n_selected) {
+            cols[i].flags |= KL_COL_HIDDEN;
+            cols[i].name = kl_slice_from(cols[i].name, 1); /* see kl_sql__append_target */
+        }
     }
     for (size_t k = 0; k < layout->n_key; k++) {
         cols[layout->key[k]].flags |= KL_COL_PK | (layout->n_key == 1 ? KL_COL_UNIQUE : 0);
@@ -172,7 +170,7 @@ const struct kl_sink_col *kl_live__result_cols(const struct kl_live__result *r, 
 
 void kl_live__result_configure(struct kl_live__result *r, const struct kl_live_layout *layout,
     const struct kl_live_order *order, size_t n_order, bool uses_deltas) {
-    KL_ASSERT(!layout->has_positions || (n_order == 1 && order->column == layout->n_sent));
+    KL_ASSERT(!layout->has_positions || order[n_order - 1].column == layout->n_sent);
     r->next_layout = layout;
     r->next_order = order;
     r->n_next_order = n_order;
@@ -404,7 +402,7 @@ static void put_position(
     const struct kl_live__result *r, struct kl_slice labels, int64_t position, struct kl_buf *out) {
     if (has_positions(r)) {
         put_member(out, next_cell(&labels), "", KL_S(""));
-        kl_buf_i64(out, r->order->descending ? -position : position);
+        kl_buf_i64(out, r->order[r->n_order - 1].descending ? -position : position);
     }
 }
 

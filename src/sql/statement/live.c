@@ -193,7 +193,9 @@ static enum kl_rc bind_order(
         bool is_column = kl_pg__is_integer(sort->node) || sort->node->node_case == PG_QUERY__NODE__NODE_COLUMN_REF;
         if (!is_column || sort->sortby_dir == PG_QUERY__SORT_BY_DIR__SORTBY_USING) {
             struct kl_expr *unused; /* binding it shows whether the key depends only on the row */
-            KL_TRY(kl_sql__bind_expr(b, sort->node, &unused, err));
+            if (kl_sql__bind_expr(b, sort->node, &unused, err) != KL_OK) {
+                return needs_rerun(err);
+            }
             *ret_sorts = false;
             continue;
         }
@@ -250,8 +252,7 @@ static enum kl_rc bind_rows(struct kl_binder *b, const PgQuery__SelectStmt *s, b
     KL_TRY(bind_filter(b, s->where_clause, live, err));
     KL_TRY(bind_order(b, s, live, ret_sorts, err));
     if (!has_distinct_names(live)) {
-        return needs_rerun(
-            err); /* a re-run result numbers repeated names, and its events have no fields of their own */
+        return needs_rerun(err); /* a re-run result numbers repeated names, and reserves none */
     }
     if (b->uses & KL_USES_ROUTINE) {
         return needs_rerun(err); /* only re-run queries are bound again when a function changes */
@@ -344,6 +345,23 @@ static enum kl_rc find_row_key(const struct kl_table *t, struct kl_plan *plan, s
     return KL_OK;
 }
 
+/* Rejects an ORDER BY position that a * may have shifted, because it has no system columns in a re-run result. */
+static enum kl_rc check_positions(const PgQuery__SelectStmt *s, struct kl_err *err) {
+    size_t star = 0;
+    while (star < s->n_target_list && !kl_pg__is_star(s->target_list[star]->res_target->val, NULL)) {
+        star++;
+    }
+    bool may_shift = star + 1 < s->n_target_list && s->n_group_clause + s->n_distinct_clause == 0;
+    for (size_t i = 0; may_shift && i < s->n_sort_clause; i++) {
+        const PgQuery__Node *key = s->sort_clause[i]->sort_by->node;
+        if (kl_pg__is_integer(key) && key->a_const->ival != NULL && key->a_const->ival->ival > (int)star) {
+            return kl_fail(
+                err, KL_E_UNSUPPORTED, "this subscription cannot sort by a position after *; use the column's name");
+        }
+    }
+    return KL_OK;
+}
+
 /* Binds s into plan->query, with further output columns for its unselected sort keys and for the layout's _seq. */
 static enum kl_rc bind_query(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt s,
     bool adds_sort_columns, struct kl_plan *plan, struct kl_err *err) {
@@ -362,6 +380,7 @@ static enum kl_rc bind_query(const struct kl_sql_ctx *ctx, const struct kl_query
     struct kl_query_input rerun_input = *in;
     rerun_input.declared = true;
     KL_TRY(kl_sql__new_select(ctx, &rerun_input, &s, &plan->query, err));
+    KL_ASSERT(plan->query->select->n_output >= n_hidden + layout->has_row_seq);
     layout->n_sent = plan->query->select->n_output - layout->has_row_seq;
     layout->n_selected = layout->n_sent - n_hidden;
     return KL_OK;
@@ -383,6 +402,8 @@ static enum kl_rc find_only_table(const struct kl_sql_ctx *ctx, const PgQuery__S
  * columns that identify a row. */
 static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query_input *in,
     const PgQuery__SelectStmt *s, struct kl_plan *plan, struct kl_err *err) {
+    KL_TRY(check_positions(s, err));
+
     /* A valid sort key can be invalid in the select list, such as a name that is ambiguous in FROM. */
     bool adds_sort_columns = s->n_sort_clause > 0 && !ctx->sends_only_selected;
     enum kl_rc rc = bind_query(ctx, in, *s, adds_sort_columns, plan, err);
@@ -405,10 +426,10 @@ static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query
     plan->derived = q->derived;
     plan->n_derived = q->n_derived;
 
-    /* The binder sorts a single table by its primary key if there is no ORDER BY, which promises no order. */
+    /* Without ORDER BY, the binder sorts plain rows of a table by their primary key, which promises no order. */
     struct kl_table *only;
     KL_TRY(find_only_table(ctx, s, q, &only, err));
-    if (only == NULL || s->n_sort_clause > 0) {
+    if (only == NULL || s->n_sort_clause > 0 || q->select->stages != NULL) {
         KL_TRY(kl_sql__choose_live_order(plan, err));
     }
     return only != NULL && kl_table_is_stored(only) ? find_row_key(only, plan, err) : KL_OK;
@@ -422,7 +443,7 @@ enum kl_rc kl_sql__bind_live(const struct kl_sql_ctx *ctx, const struct kl_query
     }
     kl_sql__plan_reset(plan, KL_PLAN_SUBSCRIBE);
     kl_sql__binder_init(&b, ctx, in, plan);
-    bool client_sorts;
+    bool client_sorts = false;
     enum kl_rc rc = bind_rows(&b, s, &client_sorts, err);
     if (rc == KL_OK && !(plan->uses & KL_USES_CLOCK) && plan->policy_cat == NULL && client_sorts) {
         return check_uses(plan, err);

@@ -27,7 +27,7 @@ enum kl_rc kl_sql__append_target(
     PgQuery__Node **list = KL_ARENA_ARRAY(arena, PgQuery__Node *, s->n_target_list + 1);
     PgQuery__Node *node = kl_pg__new_node(arena, PG_QUERY__NODE__NODE_RES_TARGET);
     PgQuery__ResTarget *target = KL_ARENA_NEW(arena, PgQuery__ResTarget);
-    const char *copy = kl_arena_printf(arena, "%s", name);
+    const char *copy = kl_arena_printf(arena, "\1%s", name);
     if (value == NULL || list == NULL || node == NULL || target == NULL || copy == NULL) {
         return kl_sql__no_memory(err);
     }
@@ -78,6 +78,18 @@ static bool is_selected(const PgQuery__SelectStmt *s, const PgQuery__Node *key) 
     return is_found;
 }
 
+/* Returns true if an expression ends in .*, so that a select list would expand it to any number of columns. */
+static bool expands(const PgQuery__Node *n) {
+    const PgQuery__AIndirection *path = n->node_case == PG_QUERY__NODE__NODE_A_INDIRECTION ? n->a_indirection : NULL;
+    return kl_pg__is_star(n, NULL) ||
+           (path != NULL && path->indirection[path->n_indirection - 1]->node_case == PG_QUERY__NODE__NODE_A_STAR);
+}
+
+/* Returns true if a position in ORDER BY may exceed the select list. An added column would make it valid. */
+static bool may_exceed_list(const PgQuery__SelectStmt *s, const PgQuery__Node *key) {
+    return kl_pg__is_integer(key) && key->a_const->ival != NULL && key->a_const->ival->ival > (int)s->n_target_list;
+}
+
 enum kl_rc kl_sql__add_sort_columns(PgQuery__SelectStmt *s, struct kl_arena *arena, size_t *ret_n, struct kl_err *err) {
     const PgQuery__SelectStmt written = *s;
     size_t n = 0;
@@ -85,6 +97,11 @@ enum kl_rc kl_sql__add_sort_columns(PgQuery__SelectStmt *s, struct kl_arena *are
     /* A further column would change the result of these queries, which can only sort by what they select. */
     bool is_list_fixed =
         s->op != PG_QUERY__SET_OPERATION__SETOP_NONE || s->n_values_lists > 0 || kl_sql__is_plain_distinct(s);
+    for (size_t i = 0; i < s->n_sort_clause; i++) {
+        const PgQuery__Node *key = s->sort_clause[i]->sort_by->node;
+        is_list_fixed |= expands(key) || may_exceed_list(s, key);
+    }
+
     for (size_t i = 0; !is_list_fixed && i < s->n_sort_clause; i++) {
         PgQuery__Node *key = s->sort_clause[i]->sort_by->node;
         char name[32];
@@ -117,22 +134,25 @@ enum kl_rc kl_sql__choose_live_order(struct kl_plan *plan, struct kl_err *err) {
         return kl_sql__no_memory(err);
     }
 
-    layout->has_positions = n == 0 && kl_select_is_ordered(sel);
-    for (size_t i = 0; i < n; i++) {
-        size_t column = find_column(sel, layout->n_sent, &sel->order[i]);
-        order[i] = (struct kl_live_order){(uint16_t)column, sel->order[i].descending, sel->order[i].nulls_first};
-        layout->has_positions |= column == layout->n_sent;
+    size_t n_matched = 0;
+    for (; n_matched < n; n_matched++) {
+        const struct kl_order_key *key = &sel->order[n_matched];
+        size_t column = find_column(sel, layout->n_sent, key);
+        order[n_matched] = (struct kl_live_order){(uint16_t)column, key->descending, key->nulls_first};
+        if (column == layout->n_sent) {
+            break;
+        }
         n_sent = KL_MAX(n_sent, column + 1);
     }
 
-    /* Positions have the direction of the first key, because clients assume that a new row has the greatest one. */
+    /* Positions replace the remaining keys. The earlier ones still let a client place a pending row. Positions have the
+     * direction of the first replaced key, because clients assume that a new row has the greatest one. */
+    layout->has_positions = n_matched < n || (n == 0 && kl_select_is_ordered(sel));
     if (layout->has_positions) {
-        n_sent = layout->n_selected;
-        order[0] = (struct kl_live_order){(uint16_t)n_sent, order[0].descending, order[0].descending};
-        n = 1;
+        order[n_matched].column = (uint16_t)n_sent;
     }
     layout->n_sent = n_sent;
     plan->order = order;
-    plan->n_order = n;
+    plan->n_order = n_matched + layout->has_positions;
     return KL_OK;
 }

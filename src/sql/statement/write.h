@@ -39,7 +39,8 @@ enum kl_rc kl_sql__add_sort_columns(PgQuery__SelectStmt *s, struct kl_arena *are
 /* Sets plan->order from the bound plan->query, and completes plan->layout. Its n_sent must include the columns of
  * kl_sql__add_sort_columns. */
 enum kl_rc kl_sql__choose_live_order(struct kl_plan *plan, struct kl_err *err);
-/* Appends `value` under a copy of `name` to the select list of s, which must be a copy. */
+/* Appends `value` to the select list of s, which must be a copy. Its name is a control character followed by `name`, so
+ * that no name in ORDER BY refers to it. */
 enum kl_rc kl_sql__append_target(
     PgQuery__SelectStmt *s, PgQuery__Node *value, const char *name, struct kl_arena *arena, struct kl_err *err);
 /* Fails if the column is GENERATED ALWAYS, and therefore cannot be assigned a value other than DEFAULT. */

@@ -84,6 +84,9 @@ const cases: [string, string][] = [
   ['SELECT DISTINCT name FROM o.t t ORDER BY t.name', 'name'],
   ['SELECT id AS _order_1 FROM o.t ORDER BY score LIMIT 3', '(_order_1_2)'],
   ['SELECT * FROM (SELECT id, score FROM o.t ORDER BY score DESC) s', '-score'],
+  ['SELECT id FROM (SELECT id, kind, score AS _order_1 FROM o.t) t ORDER BY kind, _order_1', '(_order_1), (_order_2)'],
+  ['SELECT id FROM o.t ORDER BY row_number() OVER (ORDER BY score)', '(_position)'],
+  ['SELECT id, row_number() OVER (ORDER BY score) FROM o.t', '(_position)'],
   // Queries whose rows have positions.
   ['SELECT * FROM o.k ORDER BY e', '(_position)'],
   ['SELECT id FROM o.k ORDER BY j DESC', '-(_position)'],
@@ -97,7 +100,15 @@ const cases: [string, string][] = [
   ['SELECT u.* FROM o.t t JOIN o.u u ON t.id = u.id ORDER BY score', 'score'],
   ['SELECT * FROM (SELECT id FROM o.t ORDER BY score DESC LIMIT 4) s', '(_position)'],
   ['SELECT s.id FROM (SELECT id FROM o.t ORDER BY score LIMIT 4) s LEFT JOIN o.u USING (id)', '(_position)'],
+  ['SELECT id FROM o.u, (SELECT) s ORDER BY s.*, s.*, score', '(_position)'],
+  ['SELECT id, n FROM o.k ORDER BY n > 0 DESC, e, id', '-(_order_1), (_position)'],
+  ['SELECT score FROM o.u ORDER BY u.* DESC', '-(_position)'],
+  [
+    `WITH v AS MATERIALIZED (SELECT id FROM o.u ORDER BY score), w AS MATERIALIZED (SELECT * FROM v) SELECT * FROM w`,
+    '(_position)',
+  ],
   // Queries that have no order.
+  ['SELECT u.id, l.name FROM o.u, LATERAL (SELECT name FROM o.t WHERE id > u.id ORDER BY id LIMIT 1) l', ''],
   ['SELECT kind, count(*) FROM o.t GROUP BY kind', ''],
   ['SELECT id, upper(name) FROM o.t', ''],
   ['SELECT id FROM o.t', ''],
@@ -143,11 +154,17 @@ test('an update sends the new value of a hidden sort column', async () => {
   await socket.close();
 });
 
-test('an ORDER BY position outside the select list is rejected', async () => {
+test('an ORDER BY position outside the select list, or one that * has shifted, is rejected', async () => {
   const socket = await Socket.open(root);
-  socket.subscribe('s', 'SELECT id, name FROM o.t ORDER BY 3', {});
-  const error = await socket.find((m) => m.type === 'error');
-  assert.match(String(error.message), /ORDER BY position 3 is not in select list/);
+  for (const [sql, expected] of [
+    ['SELECT id, name FROM o.t ORDER BY 3', /ORDER BY position 3 is not in select list/],
+    ['SELECT id FROM o.t ORDER BY score + 1, 2 LIMIT 1', /ORDER BY position 2 is not in select list/],
+    ['SELECT *, score AS a, id AS b, id AS c FROM o.u ORDER BY 5 LIMIT 9', /cannot sort by a position after \*/],
+  ] as const) {
+    socket.subscribe(sql, sql, {});
+    const error = await socket.find((m) => m.subscription_id === sql);
+    assert.match(String(error.message), expected);
+  }
   await socket.close();
 });
 

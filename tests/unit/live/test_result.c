@@ -191,6 +191,19 @@ static void columns(void **state) {
     kl_live__result_free(NULL);
 }
 
+/* Checks that numbering many equal names takes linear time. */
+static void many_equal_names(void **state) {
+    static struct kl_sink_col cols[30000];
+    struct kl_live__result *r = new_result(NULL, 0, BYTES);
+    size_t n;
+    for (size_t i = 0; i < KL_LEN(cols); i++) {
+        cols[i] = (struct kl_sink_col){.name = KL_S("x"), .type = KL_TYPE(INT)};
+    }
+    assert_int_equal(begin(r, cols, KL_LEN(cols), NULL), KL_OK);
+    assert_true(kl_slice_eq_str(kl_live__result_cols(r, &n)[KL_LEN(cols) - 1].name, "x_30000"));
+    kl_live__result_free(r);
+}
+
 /* Checks that the old result is discarded when the columns change, as after ALTER TABLE, so that clients need all rows
  * again. */
 static void columns_change(void **state) {
@@ -574,6 +587,7 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(messages),
         cmocka_unit_test(columns),
+        cmocka_unit_test(many_equal_names),
         cmocka_unit_test(columns_change),
         cmocka_unit_test(limits),
         cmocka_unit_test(moves),
