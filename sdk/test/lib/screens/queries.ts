@@ -148,15 +148,21 @@ function inherited(random: Random): Query {
     { sql: `SELECT ${list} FROM ${source} s${where}` },
     { sql: `SELECT ${list} FROM ${source} s${where}${limit(random)}` },
     { sql: `WITH w AS (SELECT * FROM ${source} s) SELECT ${list} FROM w${where}` },
-    { sql: `SELECT ${list} FROM ${source} s${where} ORDER BY s.id DESC` },
+    { sql: `SELECT ${list} FROM ${source} s${where} ORDER BY ${random.pick(['s.id DESC', 's.*'])}` },
+    {
+      sql: `WITH v AS MATERIALIZED (SELECT * FROM ${source} s), w AS MATERIALIZED (SELECT * FROM v)
+        SELECT ${list} FROM w${where}`,
+    },
     { sql: `(${inner} LIMIT 3) UNION ALL (SELECT 0, id, title FROM app.rooms ORDER BY last_at, id)` },
     { sql: `SELECT unnest(tags) FROM (SELECT tags FROM app.messages ORDER BY id DESC LIMIT 1) m` },
   ]);
 }
 
 function joined(random: Random): Query {
+  const isUnmuted = 'NOT EXISTS (SELECT FROM app.muted WHERE muted.room = r.id)';
   const correlated = [
-    'NOT EXISTS (SELECT FROM app.muted WHERE muted.room = r.id)',
+    isUnmuted,
+    isUnmuted,
     'EXISTS (SELECT FROM app.reactions x WHERE x.room = r.id AND x.n > 1)',
     'r.id NOT IN (SELECT room FROM app.muted)',
     'm.room >= (SELECT count(*) FROM app.notes n WHERE n.room = r.id)',
@@ -171,11 +177,20 @@ function joined(random: Random): Query {
   const [on, where] = random.chance(0.3) ? [first, others] : ['TRUE', [first, ...others]];
   const from = `FROM app.messages m ${random.pick(['JOIN', 'JOIN', 'LEFT JOIN'])} app.rooms r ON r.id = m.room AND ${on}
     WHERE ${['TRUE', ...where].join(' AND ')}`;
+  if (random.chance(0.4)) {
+    // This reads the messages first, and may hash the rooms.
+    return { sql: `SELECT m.id, r.title ${from} ORDER BY m.id DESC LIMIT 50` };
+  }
   const keys = sample(random, ['r.title', 'm.score', 'coalesce(r.last_at, r.created_at)', 'm.id', scalars[0]], 2);
   return sorted(random, selectList(random, values, messages), from, keys.slice(random.int(2)), ['m.id']);
 }
 
-export const randomQuery = (random: Random): Query =>
-  random.pick([oneTable, oneTable, oneTable, oneTable, joined, joined, inherited, inherited, distinct, writable])(
-    random,
-  );
+export function randomQuery(random: Random): Query {
+  const kinds = [oneTable, oneTable, oneTable, oneTable, joined, joined, inherited, inherited, distinct, writable];
+  const query = random.pick(kinds)(random);
+  if (query.isWritable || random.chance(0.6)) {
+    return query;
+  }
+  const [sql, ties] = [query.sql, query.ties].map((text) => text?.replace(/app\.(messages|rooms)/g, 'app.my_$1'));
+  return { sql: sql!, ties };
+}

@@ -12,6 +12,9 @@ const rooms = (name: string) => `
   CREATE TABLE app.${name} (spare INT, id INT PRIMARY KEY, title TEXT, created_at TIMESTAMP, last_at TIMESTAMP);
   CREATE POLICY see ON app.${name} USING (id ${MEMBER})`;
 
+/** Directs a write to the user's own partition. Without policies, the executor chooses other plans for those copies. */
+const asUser = (sql: string) => `EXECUTE AS USER 'ann' (${sql.replace(/app\.(messages|rooms)/g, 'app.my_$1')})`;
+
 /** Returns the statements that define each ordered view and function. */
 function routines(random: Random): string[] {
   const select = () => `SELECT m.id, m.room, m.body FROM app.messages m ORDER BY ${qualified(random.pick(ORDERS))}`;
@@ -41,6 +44,8 @@ export class World {
         author TEXT DEFAULT CURRENT_USER(), body TEXT, score NUMERIC, pinned BOOLEAN NOT NULL DEFAULT false,
         level app.level, tags TEXT[], at TIMESTAMP DEFAULT NOW());
       CREATE POLICY see ON app.messages USING (room ${MEMBER});
+      CREATE USER TABLE app.my_messages (LIKE app.messages INCLUDING ALL);
+      CREATE USER TABLE app.my_rooms (LIKE app.rooms INCLUDING ALL);
       CREATE USER TABLE app.muted (room INT PRIMARY KEY);
       CREATE USER TABLE app.reactions (room INT, emoji TEXT, n INT, PRIMARY KEY (room, emoji));
       CREATE USER TABLE app.notes (room INT, body TEXT);
@@ -48,8 +53,10 @@ export class World {
       INSERT INTO app.members VALUES ('ann', 1), ('ann', 2), ('ann', 3)`;
     const indexes = INDEXES.filter(() => this.random.chance(0.5)).map((index) => this.toggleIndex(index));
     const history = `INSERT INTO app.messages (room, body) SELECT 1 + i % ${ROOMS}, 'm' || i % 7
-      FROM generate_series(1, ${this.random.pick([0, 20, 20, 150])}) i`;
-    return [schema, ...routines(this.random), ...indexes, history, ...Array.from({ length: 60 }, () => this.write())];
+      FROM generate_series(1, ${this.random.pick([0, 20, 200])}) i`;
+    const titles = `INSERT INTO app.rooms (id, title) SELECT i, 'room ' || i FROM generate_series(1, ${ROOMS}) i`;
+    const rows = [history, titles].flatMap((sql) => [sql, asUser(sql)]);
+    return [schema, ...routines(this.random), ...indexes, ...rows, ...Array.from({ length: 80 }, () => this.write())];
   }
 
   private room = () => this.random.range(1, ROOMS);
@@ -91,9 +98,11 @@ export class World {
     const { random } = this;
     const [emoji, n] = [random.pick(["'+'", "'-'", "'?'"]), random.int(5)];
     const amount = `${random.range(1, 4)}${random.pick(['', '.0', '.00'])}`;
-    const statement = random.pick([
+    return random.pick([
       `INSERT INTO app.muted VALUES (${this.room()}) ON CONFLICT DO NOTHING`,
+      `INSERT INTO app.muted VALUES (${this.room()}), (${this.room()}) ON CONFLICT DO NOTHING`,
       `DELETE FROM app.muted WHERE room IN (${this.room()}, ${this.room()})`,
+      `DELETE FROM app.muted WHERE room = ${this.room()}`,
       `INSERT INTO app.reactions VALUES (${this.room()}, ${emoji}, ${n}) ON CONFLICT (room, emoji) DO UPDATE SET n = ${n}`,
       `UPDATE app.reactions r SET emoji = ${emoji} WHERE room = ${this.room()} AND emoji = '+'
         AND NOT EXISTS (SELECT FROM app.reactions x WHERE x.room = r.room AND x.emoji = ${emoji})`,
@@ -104,11 +113,13 @@ export class World {
       `INSERT INTO app.prices VALUES (${amount}, ${n}) ON CONFLICT (amount) DO UPDATE SET amount = ${amount}, n = ${n}`,
       `DELETE FROM app.prices WHERE amount = ${amount}`,
     ]);
-    return `EXECUTE AS USER 'ann' (${statement})`;
   }
 
   write(): string {
-    return this.random.chance(0.6) ? this.sharedWrite() : this.privateWrite();
+    const { random } = this;
+    return random.chance(0.45)
+      ? this.sharedWrite()
+      : asUser(random.chance(0.4) ? this.sharedWrite() : this.privateWrite());
   }
 
   /** Adds the user to a room or removes them. In a transaction with other writes, that makes subscriptions catch up. */
