@@ -319,6 +319,8 @@ test('a pending row appears in its own watch, and in those that it certainly mat
     select('WHERE room = $1 AND (pinned OR parent = 8)', 1),
     select('ORDER BY id OFFSET 1 LIMIT 5'),
     select('WHERE body = $1', null),
+    select('ORDER BY id LIMIT 0::int'),
+    client.watch("SELECT id, unnest('{}'::int[]) FROM w.replies"),
     client.watch('w.replies', { where: { body: null } }),
     client.watch('w.replies', { where: { shard: null } }),
   ];
@@ -334,6 +336,43 @@ test('a pending row appears in its own watch, and in those that it certainly mat
   await client[core].live.sync();
   assert.deepEqual(counts(), expected);
   await assert.rejects(certain[2].update(row, { body: 'x' }), /requires the key columns/);
+});
+
+test('a pending row is placed by its value, and any form that the server accepts commits', async () => {
+  const cases: [type: string, stored: string, predictable: unknown[], others: unknown[]][] = [
+    ['TIME', "('08:00'), ('10:00')", ['09:00:00', '09:00:00.5', '07:15'], ['9:30']],
+    ['NUMERIC', '(1), (2.5)', ['1.25', 2], [1e-7, 1e21, '+3']],
+    ['DOUBLE', '(1.5), (3)', ['1.5', 2, Number.NaN, -Infinity], []],
+    ['BOOLEAN', '(true)', [false], ['false', 't']],
+    ['BIGINT', '(5), (10)', ['007', 11n, -3], []],
+    ['TIMESTAMP', "('2026-01-02')", ['2026-01-01', new Date(), 'infinity'], ['epoch']],
+    ['UUID', "('55555555-5555-4555-8555-555555555555')", [], ['11111111111141118111111111111111']],
+  ];
+  for (const [i, [type, stored, predictable, others]] of cases.entries()) {
+    await client.query(
+      `CREATE TABLE w.typed${i} (id SERIAL PRIMARY KEY, v ${type}); INSERT INTO w.typed${i} (v) VALUES ${stored}`,
+    );
+    const sql = `SELECT id, v FROM w.typed${i} ORDER BY v, id`;
+    const watch = client.watch(sql);
+    const keys = () => watch.getSnapshot().rows.map(({ $key }) => $key);
+    watch.subscribe(() => undefined);
+    await watch.ready();
+    for (const v of [...predictable, ...others]) {
+      const sending = watch.insert({ v });
+      const pending = keys();
+      await sending;
+      await client[core].live.sync();
+      assert.deepEqual(
+        others.includes(v) ? pending.length : pending,
+        others.includes(v) ? keys().length : keys(),
+        `${v}`,
+      );
+      assert.deepEqual(
+        watch.getSnapshot().rows.map(({ id }) => id),
+        (await client.sql(sql)).map(({ id }) => id),
+      );
+    }
+  }
 });
 
 test('the first write to a STREAM table is one request, and is not repeated if its response is lost', async (t) => {

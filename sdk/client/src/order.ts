@@ -1,6 +1,6 @@
 // Compares rows in the same order as the server's ORDER BY.
 import type { Cell, Column, OrderKey, Row } from './messages.js';
-import { elementOf, isInfinite } from './values/convert.js';
+import { elementOf, isInfinite, toBigInt, toBytes } from './values/convert.js';
 
 // The comparison functions below assume that their two arguments differ.
 
@@ -40,10 +40,12 @@ function compareNumbers(a: Cell, b: Cell): number {
   if (a === 'NaN' || b === 'NaN') {
     return a === 'NaN' ? 1 : -1;
   }
-  return toOrdered(a) - toOrdered(b) || Number(BigInt(a as string) - BigInt(b as string));
+  return toOrdered(a) - toOrdered(b) || Number((toBigInt(a) ?? 0n) - (toBigInt(b) ?? 0n));
 }
 
-function compareBytes(a: number[], b: number[]): number {
+/** A pending row can have its bytes in base64. */
+function compareBytes(...cells: Cell[]): number {
+  const [a, b] = cells.map((cell) => (Array.isArray(cell) ? cell : [...(toBytes(cell) ?? [])]) as number[]);
   const i = a.findIndex((byte, at) => byte !== b[at]);
   return i < 0 ? a.length - b.length : a[i] - (b[i] ?? -1);
 }

@@ -8,12 +8,11 @@
 // defaults until the response arrives. The client evaluates only equalities, so a new row appears if they prove that it
 // matches. The watch that has inserted it also shows it in case of doubt.
 import { encode } from './http.js';
-import type { Cell, Column, DataType, Row } from './messages.js';
+import type { Cell, Column, DataType, OrderKey, Row } from './messages.js';
 import { compareDigits } from './order.js';
 import { idOf, findPosition, type Entry, type Rows } from './rows.js';
 import type { Filter } from './statements.js';
-import { isStoredFile, isUpload } from './uploads.js';
-import { elementOf, isInfinite, toDate, toDay } from './values/convert.js';
+import { toCell } from './values/written.js';
 import type { RowWrite } from './writes.js';
 
 interface Layer<T> {
@@ -78,39 +77,6 @@ export interface Overlay<T> {
   settle(): void;
 }
 
-/** Converts a written value to the form in which the server would send it back. */
-function toCell(input: unknown, type?: DataType, jsonStrings?: boolean): Cell {
-  const value = input instanceof Date ? input.toJSON() : input;
-  if (value === null || type === 'Encrypted' || (isInfinite(value) && type !== 'Json')) {
-    return value;
-  }
-  if (type === 'File' && isUpload(value)) {
-    return encode({ id: '', sub: '', name: value.name ?? '', size: value.size, mime: value.type, sha256: '' });
-  }
-  if (type === 'Bytes' && isStoredFile(value)) {
-    return value.$kalamFile;
-  }
-  if (elementOf(type) && Array.isArray(value)) {
-    return value.map((item) => toCell(item ?? null, elementOf(type)));
-  }
-  switch (typeof type === 'object' ? 'BigInt' : type) {
-    case 'Timestamp':
-    case 'DateTime':
-      return Number(toDate(value)) * 1000 + Number(/:\d\d\.\d{3}(\d{3})/.exec(String(value))?.[1] ?? 0);
-    case 'Date':
-      return Number(toDay(value)) / 86_400_000;
-    case 'Json':
-      return typeof value === 'string' && !jsonStrings ? value : encode(value);
-    case 'BigInt':
-    case 'Text':
-      return String(value);
-    case 'Uuid':
-      return String(value).toLowerCase();
-    default: // a write from the offline queue stores a binary value as an object with a `data` array
-      return ArrayBuffer.isView(value) ? Array.from(value as Uint8Array) : ((value as { data?: Cell }).data ?? value);
-  }
-}
-
 /**
  * The first `rank` (tie-breaker for sorting) of optimistically inserted rows, which is above that of all other rows.
  */
@@ -137,24 +103,30 @@ export function createOverlay<T>(
 
   const written = new WeakMap<Entry<T>, Written>();
 
-  /** Converts values by column of the table to cells by column of the result. */
-  function toCells(values: Layer<T>['values'], jsonStrings?: boolean, isWire?: boolean): Row {
-    const cells = rows.schema.flatMap(({ name, data_type, hidden }) => {
+  /** Converts values by column of the table to values by column of the result. */
+  function toResult(values: Layer<T>['values'], convert: (value: unknown, type: DataType) => Cell = (v) => v): Row {
+    const entries = rows.schema.flatMap(({ name, data_type, hidden }) => {
       // A computed column is assumed to resemble the table's column of the same name.
       const source = rows.table?.columns[name] ?? (hidden ? undefined : name);
       const value = source === undefined ? undefined : values[source];
-      return value === undefined ? [] : [[name, isWire ? value : toCell(value, data_type, jsonStrings)]];
+      return value === undefined ? [] : [[name, convert(value, data_type)]];
     });
-    return Object.fromEntries(cells) as Row;
+    return Object.fromEntries(entries) as Row;
   }
-  const cellsOf = ({ values, write }: Layer<T>) => toCells(values, write.json_strings, values !== write.values);
 
-  const isSame = (a: Cell, b: Cell) => (a === null || b === null ? a === b : String(a) === String(b));
+  /** Returns the cells for written values. A cell is undefined if it cannot be predicted. */
+  const toCells = (values: Layer<T>['values'], jsonStrings?: boolean) =>
+    toResult(values, (value, type) => toCell(value, type, jsonStrings));
+  const cellsOf = ({ values, write }: Layer<T>) =>
+    values === write.values ? toCells(values, write.json_strings) : toResult(values);
+
+  const isSame = (a: Cell, b: Cell) =>
+    typeof a === 'object' || typeof b === 'object' ? encode(a) === encode(b) : String(a) === String(b);
 
   /** Returns the entries that cannot be the row that a layer inserts. */
   function withoutInsert(entries: Entry<T>[], layer: Layer<T>): Entry<T>[] {
     const row = cellsOf(layer);
-    const compared = rows.schema.filter(({ name, data_type }) => name in row && exact.has(data_type));
+    const compared = rows.schema.filter(({ name, data_type }) => row[name] !== undefined && exact.has(data_type));
     return entries.filter((entry) => {
       const isNew = entry.rank >= layer.since && entry.rank < INSERT_RANK && !ownKeys.has(entry.key);
       return !isNew || !compared.every(({ name }) => isSame(row[name], entry.row[name]));
@@ -174,8 +146,9 @@ export function createOverlay<T>(
     if (entry.pending!.unknown.has(name) || (entry.row[name] === null && flags?.includes('nn'))) {
       return undefined;
     }
-    const isEqual = allowed.some((value) => isSame(toCell(value, data_type), entry.row[name]));
-    return isEqual || (exact.has(data_type) ? false : undefined);
+    const cells = allowed.map((value) => toCell(value, data_type));
+    const isEqual = cells.some((cell) => isSame(cell, entry.row[name]));
+    return isEqual || (exact.has(data_type) && !cells.includes(undefined) ? false : undefined);
   }
 
   /** Returns true if an entry is displayed. A row that the query has reported stays unless it certainly leaves. */
@@ -188,7 +161,10 @@ export function createOverlay<T>(
     if (!insert || insert.origin === ownName) {
       return !outcomes.includes(false);
     }
-    return filter.isWhole && outcomes.every(Boolean);
+    // Generated values are the greatest ones, but an expression or a position could put the row anywhere.
+    const isPlaced = ({ column }: OrderKey) =>
+      !entry.pending!.unknown.has(column) || column === '_seq' || rows.table?.defaults[column] !== undefined;
+    return filter.isWhole && rows.isUnique && outcomes.every(Boolean) && rows.order.every(isPlaced);
   }
 
   /** Returns the value of a column that an insert omits, and whether the server will store that value. */
@@ -209,7 +185,7 @@ export function createOverlay<T>(
     if (layer.entry && layer.from === old && layer.entry.schema === rows.schema) {
       return layer.entry;
     }
-    const cells = cellsOf(layer);
+    const [cells, inputs] = [cellsOf(layer), toResult(layer.values)];
     const row: Row = {};
     const unknown = new Set<string>();
     for (const column of rows.schema) {
@@ -217,8 +193,8 @@ export function createOverlay<T>(
       const [value, isCertain] = old
         ? [old.row[name], name !== '_seq' && !old.pending?.unknown.has(name)]
         : defaultOf(column, layer.write);
-      row[name] = name in cells ? cells[name] : value;
-      if (!(name in cells) && !isCertain) {
+      row[name] = name in cells ? (cells[name] ?? inputs[name]) : value;
+      if (name in cells ? cells[name] === undefined : !isCertain) {
         unknown.add(name);
       }
     }

@@ -8,7 +8,16 @@
 // The rows of a join are identified by their values, but take their stable `key` from the primary key of one table. If
 // the join repeats a row of that table, the repetitions get generated keys.
 import type { LiveEvent } from './live.js';
-import type { Cell, Change, Column, InitialDataBatch, Row, SourceTable, SubscriptionAck } from './messages.js';
+import type {
+  Cell,
+  Change,
+  Column,
+  InitialDataBatch,
+  OrderKey,
+  Row,
+  SourceTable,
+  SubscriptionAck,
+} from './messages.js';
 import { compareSortable, type Sortable } from './order.js';
 
 type Update = Extract<Change, { change_type: 'update' }>;
@@ -29,6 +38,9 @@ export interface Rows<T> {
   readonly entries: readonly Entry<T>[];
   compare(a: Entry<T>, b: Entry<T>): number;
   readonly schema: readonly Column[];
+  readonly order: readonly OrderKey[];
+  /** True if each row of the result is another row of its only table. */
+  readonly isUnique: boolean;
   /** Describes the table whose rows the result represents. */
   readonly table?: SourceTable;
   /** The columns that identify a row of the table. Empty if the result lacks them. */
@@ -148,6 +160,7 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T, isTable =
   const usedKeys = new Set<string>();
   /** The columns that the query does not select, and that the server sends only for sorting. */
   let hidden: string[] = [];
+  let order: readonly OrderKey[] = [];
   let compare = (a: Entry<T>, b: Entry<T>) => a.rank - b.rank;
 
   let index: Index<T> = new Map();
@@ -179,7 +192,8 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T, isTable =
     tables = ack.tables ?? {};
     table = Object.entries(tables).find(([name]) => isUnique || isTable(name))?.[1];
     tableKeys = isUnique ? keys : (table?.keys ?? []);
-    const compareColumns = compareSortable(ack.order ?? [], schema);
+    order = ack.order ?? [];
+    const compareColumns = compareSortable(order, schema);
     compare = (a, b) => compareColumns(a, b) || a.rank - b.rank;
     if (ack.resync || !isUnique) {
       // `take` returns the entry that was put last, which must be the newest version of a row.
@@ -362,6 +376,12 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T, isTable =
     },
     get schema() {
       return schema;
+    },
+    get order() {
+      return order;
+    },
+    get isUnique() {
+      return isUnique;
     },
     get table() {
       return table;

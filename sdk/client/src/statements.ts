@@ -144,7 +144,7 @@ export const selects = (sql: string, columns: readonly string[]): boolean =>
  * Returns the conditions `column = $n` and `column IS NULL` that the outermost WHERE clause of a SELECT imposes on
  * `table`. It omits those that it cannot recognize with certainty.
  */
-export function filterOf({ sql, params }: Select, table: string): Filter {
+export function filterOf({ sql, params, limit }: Select, table: string): Filter {
   const outer = outermost(sql);
   const [, from = '', where] =
     /\bfrom\b([^]*?)(?:\bwhere\b([^]*?))?(?:\b(?:group|order|limit)\b|;|$)/i.exec(outer) ?? [];
@@ -159,13 +159,17 @@ export function filterOf({ sql, params }: Select, table: string): Filter {
     const [, qualifier, quoted, plain, n] =
       /^\s*(?:(\w+)\.)?(?:"(\w+)"|(\w+))(?:\s*=\s*\$(\d+)|\s+is\s+null)\s*$/i.exec(text) ?? [];
     const column = quoted ?? plain?.toLowerCase();
-    // `= NULL` is never true, like a match with an empty list.
-    return column && qualifiers.includes(qualifier) ? [[column, n ? (params[Number(n) - 1] ?? []) : null]] : [];
+    // Each condition is a list of the allowed values, and `= NULL` allows none.
+    const allowed = n ? [params[Number(n) - 1]].filter((value) => value != null) : [null];
+    return column && qualifiers.includes(qualifier) ? [[column, allowed]] : [];
   });
   const known = Object.fromEntries(conditions) as Filter['where'];
 
   const readsOnlyTable = words[0] === table && words.length <= 2 && !/[,)]/.test(from);
-  const omitsRows = !/^\s*select\b/i.test(outer) || /\b(distinct|group|having|offset|fetch)\b/i.test(outer);
+  const omitsRows =
+    !/^\s*select\b/i.test(outer) ||
+    /\b(distinct|group|having|offset|fetch)\b/i.test(outer) ||
+    (limit === undefined && /\blimit\b/i.test(outer));
   return { where: known, isWhole: readsOnlyTable && !omitsRows && Object.keys(known).length === terms.length };
 }
 

@@ -1,0 +1,69 @@
+// Predicts the cell that the server will send for a written value, so that a pending row can be displayed and sorted.
+import { encode } from '../http.js';
+import type { Cell, DataType } from '../messages.js';
+import { isStoredFile, isUpload } from '../uploads.js';
+import { elementOf, isInfinite, toBigInt, toDate, toDay, toNumber, toTime } from './convert.js';
+
+const ifMatches = (text: string, pattern: RegExp) => (pattern.test(text) ? text : undefined);
+
+function toMicrosOfDay(value: unknown): number | undefined {
+  const [hours, minutes, seconds = 0] = toTime(value)?.split(':').map(Number) ?? [];
+  return hours === undefined ? undefined : Math.round(((hours * 60 + minutes) * 60 + seconds) * 1e6);
+}
+
+/** Returns the cell for a written value, or undefined if the value has a form that only the server can interpret. */
+export function toCell(input: unknown, type?: DataType, jsonStrings?: boolean): Cell | undefined {
+  const value = input instanceof Date ? input.toJSON() : input;
+  const element = elementOf(type);
+  if (value === null || type === 'Encrypted') {
+    return value;
+  }
+  if (element) {
+    const items = Array.isArray(value) ? value.map((item) => toCell(item ?? null, element)) : [undefined];
+    return items.includes(undefined) ? undefined : items;
+  }
+  if (typeof type === 'object' && 'Decimal' in type) {
+    return ifMatches(String(value), /^-?\d+(\.\d+)?$/);
+  }
+
+  switch (type) {
+    case 'Timestamp':
+    case 'DateTime': {
+      const [date, micros] = [toDate(value), /:\d\d\.\d{3}(\d{3})/.exec(String(value))?.[1] ?? 0];
+      return isInfinite(value) ? value : date ? Number(date) * 1000 + Number(micros) : undefined;
+    }
+    case 'Date': {
+      const day = toDay(value);
+      return isInfinite(value) ? value : day ? Number(day) / 86_400_000 : undefined;
+    }
+    case 'Time':
+      return toMicrosOfDay(value);
+    case 'SmallInt':
+    case 'Int':
+    case 'Float':
+    case 'Double': {
+      const n = toNumber(typeof value === 'bigint' ? Number(value) : value) ?? toNumber(String(value));
+      return n === null ? undefined : Number.isFinite(n) ? n : String(n);
+    }
+    case 'BigInt':
+      return toBigInt(String(value))?.toString();
+    case 'Boolean':
+      return typeof value === 'boolean' ? value : undefined;
+    case 'Json':
+      return typeof value === 'string' && !jsonStrings ? value : encode(value);
+    case 'Text':
+      return String(value);
+    case 'Uuid':
+      return ifMatches(String(value).toLowerCase(), /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/);
+    case 'File':
+      return isUpload(value)
+        ? encode({ id: '', sub: '', name: value.name ?? '', size: value.size, mime: value.type, sha256: '' })
+        : value;
+    default:
+      if (type === 'Bytes' && isStoredFile(value)) {
+        return value.$kalamFile;
+      }
+      // A write from the offline queue stores a binary value as an object with a `data` array.
+      return ArrayBuffer.isView(value) ? Array.from(value as Uint8Array) : ((value as { data?: Cell }).data ?? value);
+  }
+}
