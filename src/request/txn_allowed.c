@@ -21,12 +21,17 @@ bool kl__table_is_transactional(const struct kl_table *t) {
     return t != NULL && (t->type == KL_TABLE_USER || t->type == KL_TABLE_SHARED);
 }
 
-/* Returns an error if the table cannot be used in a transaction. */
-static enum kl_rc check_table(const struct kl__txn *x, const struct kl_table *t, struct kl_err *err) {
+/* Returns an error if a statement cannot use the table in a transaction. */
+static enum kl_rc check_table(
+    const struct kl__txn *x, const struct kl_table *t, const struct kl__stmt *s, struct kl_err *err) {
     if (t == NULL || t->id >= KL_ROWS_TABLE_BASE || kl__table_is_transactional(t)) {
         return KL_OK;
     }
-    if (x->run->idempotency != NULL && t->type == KL_TABLE_STREAM) {
+
+    /* The mark lets a client discard the request, which it must not do if the stream is only the source of a write. */
+    const struct kl_plan *plan = s->bound.plan;
+    bool writes_stored_rows = plan->write != NULL && kl__table_is_transactional(plan->table);
+    if (x->run->idempotency != NULL && t->type == KL_TABLE_STREAM && !writes_stored_rows) {
         kl_fail(err, KL_E_UNSUPPORTED,
             "a request for a STREAM table cannot use an Idempotency-Key, because the rows are stored only in memory");
         kl_err_set_mark(err, KL_MARK_KEY_UNSUPPORTED);
@@ -87,7 +92,7 @@ void kl__txn_add_record_shards(struct kl__txn *x) {
 }
 
 static enum kl_rc add_table(struct kl__txn *x, const struct kl_table *t, const struct kl__stmt *s, struct kl_err *err) {
-    KL_TRY(check_table(x, t, err));
+    KL_TRY(check_table(x, t, s, err));
     if (!kl__table_is_transactional(t)) {
         return KL_OK;
     }

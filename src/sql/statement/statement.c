@@ -100,10 +100,10 @@ static enum kl_rc bind_procedure(struct kl_binder *b, PgQuery__FuncCall *call, s
 }
 
 /* Returns the outcome of binding a write. Marks an error for a STREAM table, so that a client's queue discards the
- * write instead of retaining it. */
+ * write instead of retaining it. Stored code has PostgreSQL's dialect, and its errors belong to the calling write. */
 static enum kl_rc finish_write(const struct kl_binder *b, enum kl_rc rc, struct kl_err *err) {
-    if (rc != KL_OK && b->table != NULL && b->table->type == KL_TABLE_STREAM && err != NULL &&
-        err->mark == KL_MARK_NONE) {
+    bool is_for_stream = b->ctx->dialect == KL_DIALECT_HTTP && b->table != NULL && b->table->type == KL_TABLE_STREAM;
+    if (rc != KL_OK && is_for_stream && err != NULL && err->mark == KL_MARK_NONE) {
         kl_err_set_mark(err, KL_MARK_KEY_UNSUPPORTED);
     }
     return rc;

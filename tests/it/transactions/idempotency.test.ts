@@ -45,6 +45,22 @@ async function send(client: Client, key: string, request: string | object): Prom
 const count = async (client: Client, table: string, where = 'TRUE') =>
   Number(await client.value(`SELECT count(*) FROM ${table} WHERE ${where}`));
 
+test('skip_streams never skips a write to another table that only uses a STREAM table', async () => {
+  await server.root().all(`CREATE TABLE ticks (n INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60);
+    CREATE USER TABLE copies (n INT); CREATE USER TABLE announced (n INT);
+    CREATE FUNCTION announce() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO ticks (nope) VALUES (1); END';
+    CREATE TRIGGER announce AFTER INSERT ON announced FOR EACH ROW EXECUTE FUNCTION announce()`);
+  for (const [i, sql] of ['INSERT INTO copies SELECT n FROM ticks', 'INSERT INTO announced VALUES (1)'].entries()) {
+    const reply = await fetch(`${server.url}/v1/api/sql`, {
+      method: 'POST',
+      headers: { Authorization: `Bearer ${ann.token}`, 'Idempotency-Key': `uses-stream-${i}` },
+      body: JSON.stringify({ sql, skip_streams: true }),
+    });
+    const { error } = (await reply.json()) as { error?: { key_unsupported?: boolean } };
+    assert.deepEqual([reply.status, error?.key_unsupported], [400, undefined], sql);
+  }
+});
+
 test('key_optional ignores only a key that a STREAM table would reject', async () => {
   await root.all(`CREATE USER TABLE i.stored (id INT);
     CREATE TABLE i.events (id INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)`);
