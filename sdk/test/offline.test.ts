@@ -389,7 +389,8 @@ test('a user who loses access while offline has no cached rows, and queued write
           const reading = opening.result.transaction('rows').objectStore('rows').getAll();
           await new Promise((done) => (reading.onsuccess = done));
           opening.result.close();
-          return JSON.stringify(reading.result).split('\\"body\\":').length - 1;
+          // The acknowledgment also has this name, where it maps the column to itself.
+          return JSON.stringify(reading.result).split(/\\"body\\":(?!\\"body\\")/).length - 1;
         }),
         count,
       ),
