@@ -62,11 +62,7 @@ const sections: [string, string, string[]][] = [
       'encryption',
     ],
   ],
-  [
-    'React to changes',
-    'guides',
-    ['topics', 'python', 'triggers', 'standing-queries', 'scheduled-jobs', 'webhooks', 'kafka'],
-  ],
+  ['React to changes', 'guides', ['topics', 'python', 'triggers', 'scheduled-jobs', 'webhooks', 'kafka']],
   [
     'Develop and test',
     'guides',

@@ -9,7 +9,7 @@ import { createConsumerClient } from '@kalamdb/consumer';
 import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
-import { runJob } from '../../tests/it/lib/standing.js';
+import { runJob } from '../../tests/it/lib/jobs.js';
 import { test } from '../../tests/it/lib/test.js';
 import { openBrowser } from './lib/browser.js';
 import { blocks } from './lib/documents.js';

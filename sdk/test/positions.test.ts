@@ -15,7 +15,7 @@ import type { Client } from '../../tests/it/lib/http.js';
 import { shardOf, startEightShards } from '../../tests/it/lib/moves.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { makeStorageDir, makeTempDir, Server } from '../../tests/it/lib/server.js';
-import { runJob } from '../../tests/it/lib/standing.js';
+import { runJob } from '../../tests/it/lib/jobs.js';
 import { test } from '../../tests/it/lib/test.js';
 import { createItems } from './lib/native.js';
 

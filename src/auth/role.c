@@ -172,7 +172,7 @@ static bool is_readable_by_users(uint32_t relation) {
     return relation == KL_SYS_TOKENS || relation == KL_SYS_NAMESPACES || relation == KL_SYS_QUERIES ||
            relation == KL_SYS_SESSIONS || relation == KL_SYS_USER_STATS || relation == KL_SYS_REQUESTS ||
            relation == KL_SYS_POLICIES || relation == KL_SYS_STREAMS || relation == KL_SYS_CALLS ||
-           relation == KL_SYS_CHANGES || relation == KL_SYS_TOPIC_QUERIES || relation == KL_SYS_QUOTAS;
+           relation == KL_SYS_CHANGES || relation == KL_SYS_QUOTAS;
 }
 
 /* Returns the least privileged role that may read the table without the help of a policy. */

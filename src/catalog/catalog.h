@@ -32,7 +32,6 @@
 #define KL_CHANGES_ID 0xE0000002u /* records that describe each commit in the row history */
 #define KL_CALLS_ID 0xE0000003u   /* log of the calls that agents have made */
 #define KL_STREAMS_ID 0xE0000004u /* durable streams (modules/durable/) */
-#define KL_QUERIES_ID 0xE0000005u /* standing queries (modules/standing/) */
 /* Pseudo table IDs of row history records that belong to no user: the index of commits by user, and the list of rows
  * that an erasure has changed (storage/history/history.h). */
 #define KL_CHANGES_BY_USER_ID 0xE0000010u
@@ -837,13 +836,11 @@ struct kl_topic_options {
     uint32_t max_deliveries;                     /* maximum number of deliveries per message; 0 means unlimited */
     /* Topic ("ns.topic") that receives the messages that reach max_deliveries. If NULL, they are discarded. */
     const char *dead_letter;
-    uint32_t user_queries; /* number of standing queries that each user may add to the topic */
-    bool fair;             /* groups receive messages round-robin across users */
+    bool fair; /* groups receive messages round-robin across users */
 };
 #define KL_TOPIC_DEFAULTS                                                                                              \
     ((struct kl_topic_options){                                                                                        \
         .partitions = 1, .retention_seconds = 604800, .retention_bytes = 1u << 30, .visibility_seconds = 60})
-#define KL_TOPIC_USER_QUERIES_MAX 100
 #define KL_TOPIC_PARTITIONS_MAX 1024
 #define KL_TOPIC_SOURCES_MAX 64
 #define KL_TOPIC_VISIBILITY_MAX 86400

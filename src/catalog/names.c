@@ -7,8 +7,8 @@ static const char *const reserved_namespaces[] = {"system", "sys", "root", "kala
 static const char *const system_namespaces[] = {"system", "information_schema", "pg_catalog", "datafusion"};
 /* The system columns, and the fields that accompany a row in segments, live queries and topic messages. In
  * JavaScript, a member named __proto__ would set the prototype of a row. */
-static const char *const reserved_columns[] = {"_seq", "_deleted", "_user", "_origin_seq", "_prev_seq", "_table",
-    "_old", "_change", "_changes", "_query", "_error", "__proto__"};
+static const char *const reserved_columns[] = {
+    "_seq", "_deleted", "_user", "_origin_seq", "_prev_seq", "_table", "_old", "_change", "_changes", "__proto__"};
 /* PostgreSQL's reserved keywords, which must be quoted to be used as names. */
 static const char *const keywords[] = {"all", "analyse", "analyze", "and", "any", "array", "as", "asc", "asymmetric",
     "authorization", "binary", "both", "case", "cast", "check", "collate", "collation", "column", "concurrently",

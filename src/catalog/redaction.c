@@ -29,17 +29,6 @@ bool kl_row_key_text(const struct kl_table *t, const struct kl_row_view *row, st
     return t->n_pk > 0;
 }
 
-void kl_message_key_text(const struct kl_table *t, struct kl_slice key, struct kl_buf *out) {
-    struct kl_json_walk members;
-    if (t->n_pk == 1 || !kl_json_valid(key) || !kl_json_walk(&members, key, true)) {
-        kl_buf_slice(out, key);
-        return;
-    }
-    for (struct kl_slice name, value; kl_json_next(&members, &name, &value);) {
-        put_key_part(value, out);
-    }
-}
-
 static bool contains(const uint32_t *ids, size_t n, uint32_t id) {
     for (size_t i = 0; i < n; i++) {
         if (ids[i] == id) {
@@ -103,37 +92,17 @@ enum kl_rc kl_reduce_values_to_keys(
 
 enum member { UNKNOWN, KEPT, REMOVED };
 
-static bool removes_id(const struct kl_redaction *r, uint32_t id) {
-    for (size_t i = 0; i < r->table->n_cols; i++) {
-        if (r->table->cols[i].id == id) {
-            return removes(r, &r->table->cols[i]);
-        }
-    }
-    return r->extent == KL_REDACT_ROW;
-}
-
-/* Decides about a member by the columns from which it was computed. */
-static enum member classify_member(const struct kl_redaction *r, struct kl_slice aliases, struct kl_slice name) {
-    struct kl_reader in;
-    for (kl_reader_init(&in, aliases); in.ptr < in.end && !in.failed;) {
-        bool matches = kl_slice_eq(kl_read_lstr(&in), name), is_removed = false;
-        for (uint32_t id; (id = (uint32_t)kl_read_varint(&in)) != 0;) {
-            is_removed |= removes_id(r, id);
-        }
-        if (matches) {
-            return is_removed ? REMOVED : KEPT;
-        }
-    }
+/* Decides about a member by the column of the same name. */
+static enum member classify_member(const struct kl_redaction *r, struct kl_slice name) {
     int col = kl_table_col(r->table, name);
     if (col < 0) {
-        return kl_slice_eq_str(name, "_query") ? KEPT : UNKNOWN;
+        return UNKNOWN;
     }
     return removes(r, &r->table->cols[col]) ? REMOVED : KEPT;
 }
 
 /* Implements kl_redact_json. An unknown member may be a wrapper, such as the payload of a dead letter. */
-static void redact_object(
-    const struct kl_redaction *r, struct kl_slice aliases, struct kl_slice object, int depth, struct kl_buf *out) {
+static void redact_object(const struct kl_redaction *r, struct kl_slice object, int depth, struct kl_buf *out) {
     kl_auto_arena arena;
     kl_arena_init(&arena, 0);
     struct kl_json_walk members;
@@ -141,16 +110,12 @@ static void redact_object(
     const char *separator = "";
     kl_buf_putc(out, '{');
     for (bool is_object = kl_json_walk(&members, object, true); is_object && kl_json_next(&members, &quoted, &value);) {
-        enum member member =
-            kl_json_unquote(quoted, &arena, &name, NULL) == KL_OK ? classify_member(r, aliases, name) : REMOVED;
-        if (r->extent == KL_REDACT_ROW && member != KEPT) {
-            continue;
-        }
+        enum member member = kl_json_unquote(quoted, &arena, &name, NULL) == KL_OK ? classify_member(r, name) : REMOVED;
 
         kl_buf_printf(out, "%s%.*s:", separator, KL_FMT(quoted));
         separator = ",";
         if (member == UNKNOWN && kl_json_kind(value) == KL_JSON_OBJECT && depth < JSON_DEPTH_MAX) {
-            redact_object(r, aliases, value, depth + 1, out);
+            redact_object(r, value, depth + 1, out);
         } else {
             kl_buf_slice(out, member == REMOVED ? KL_S("null") : value);
         }
@@ -158,6 +123,7 @@ static void redact_object(
     kl_buf_putc(out, '}');
 }
 
-void kl_redact_json(const struct kl_redaction *r, struct kl_slice aliases, struct kl_slice object, struct kl_buf *out) {
-    redact_object(r, aliases, object, 0, out);
+void kl_redact_json(const struct kl_redaction *r, struct kl_slice object, struct kl_buf *out) {
+    KL_ASSERT(r->extent == KL_REDACT_COLUMNS);
+    redact_object(r, object, 0, out);
 }

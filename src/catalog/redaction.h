@@ -1,6 +1,6 @@
 /* The interface between an erasure and the components that store copies of SHARED rows: tombstones, archived files,
- * history, topics and standing queries. Each component enumerates its copies, and a redactor decides what to remove
- * from them (modules/users/erasure_copies.c). Any thread. */
+ * history and topics. Each component enumerates its copies, and a redactor decides what to remove from them
+ * (modules/users/erasure_copies.c). Any thread. */
 #ifndef KL_CATALOG_REDACTION_H
 #define KL_CATALOG_REDACTION_H
 
@@ -12,12 +12,7 @@ struct kl_row_version {
     struct kl_slice table_name; /* qualified; identifies the table if a restore has changed its id */
     struct kl_table *schema;    /* a definition that can decode `row`, or NULL if the component has none */
     struct kl_slice row;        /* the encoded row, possibly with only some of its values; or empty */
-    struct kl_slice key;        /* the primary key in the form of a message's key, if `row` is empty */
     int64_t seq;                /* _seq of the version, or a lower bound */
-    bool is_previous;           /* the copy has the values of the version that `row` replaced */
-    /* For a query's result, the outputs that are not named after their only column. Each has its name as a
-     * length-prefixed string, and then the ids of the columns that it reads as varints, followed by 0. */
-    struct kl_slice aliases;
     /* The remaining fields are set only for a message that is stored as text. */
     const struct kl_topic *topic;
     int64_t table_created_us; /* distinguishes the table from others that have had its name */
@@ -51,8 +46,6 @@ static inline struct kl_row_version kl_row_version_of(struct kl_table *t, struct
 /* Appends the primary key of a row in a text form that does not depend on the names or integer types of its columns.
  * Returns false if the table has none, or if the row has no valid key. */
 bool kl_row_key_text(const struct kl_table *t, const struct kl_row_view *row, struct kl_buf *out);
-/* Appends the same form for the key of a message about a row of `t`. */
-void kl_message_key_text(const struct kl_table *t, struct kl_slice key, struct kl_buf *out);
 /* Appends the encoded row with NULL in the removed columns. The primary key always remains. Returns KL_E_CORRUPT or
  * KL_E_TYPE if a value cannot be read. */
 enum kl_rc kl_redact_row(
@@ -62,8 +55,7 @@ enum kl_rc kl_reduce_row_to_keys(const struct kl_table *t, const struct kl_row_v
 /* Works like kl_reduce_row_to_keys for the values of all columns. */
 enum kl_rc kl_reduce_values_to_keys(
     const struct kl_table *t, const struct kl_row_head *head, const struct kl_val *values, struct kl_buf *out);
-/* Appends a JSON object whose members are columns or `aliases`. KL_REDACT_ROW keeps only the primary key and `_query`.
- * KL_REDACT_COLUMNS sets the removed columns to null, also in nested objects. */
-void kl_redact_json(const struct kl_redaction *r, struct kl_slice aliases, struct kl_slice object, struct kl_buf *out);
+/* Appends a JSON object with null for the columns that KL_REDACT_COLUMNS removes, also in nested objects. */
+void kl_redact_json(const struct kl_redaction *r, struct kl_slice object, struct kl_buf *out);
 
 #endif

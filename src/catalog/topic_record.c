@@ -3,7 +3,7 @@
  *   u8 format (1) | i64 created | i64 updated | s namespace | s name | varint partitions | varint retention seconds
  *   | varint retention bytes | varint visibility seconds | varint maximum deliveries | s dead-letter topic
  *   | varint number of sources | each source: varint table ID | u8 operation | u8 payload | s filter
- *   | varint standing queries per user | u8 fair
+ *   | u8 fair
  *
  * The upper four bits of the payload byte are the causes that the source omits. */
 #include "catalog/internal.h"
@@ -62,7 +62,6 @@ void kl_catalog__topic_encode(struct kl_buf *out, const struct kl_topic *t) {
         kl_buf_u8(out, (uint8_t)(s->payload | s->omitted_causes << CAUSES_SHIFT));
         kl_buf_lstr(out, kl_slice_str(s->filter));
     }
-    kl_buf_varint(out, o->user_queries);
     kl_buf_u8(out, o->fair);
 }
 
@@ -119,7 +118,6 @@ enum kl_rc kl_catalog__topic_decode(uint32_t id, struct kl_slice rec, struct kl_
     o->max_deliveries = (uint32_t)kl_read_varint(&r);
     o->dead_letter = read_text(&r, &t->arena);
     read_sources(&r, t);
-    o->user_queries = (uint32_t)kl_read_varint(&r);
     o->fair = kl_read_u8(&r) != 0;
     if (r.failed || r.ptr != r.end || format != FORMAT || !t->ns || !t->name || o->partitions == 0 ||
         o->partitions > KL_TOPIC_PARTITIONS_MAX) {

@@ -27,7 +27,7 @@ enum kl_rc kl_cat_set_usage(
     kl_catalog__ns_with_objects(next, old)->pub.usage = (uint8_t)grantees;
     kl_catalog__store_namespace(c, next);
 
-    /* Live and standing queries check their privileges again only if a table has a new version. */
+    /* Live queries check their privileges again only if a table has a new version. */
     uint8_t on_columns[KL_ROW_MAX_COLS] = {0};
     const struct kl_privilege_change nothing = {.renews = true, .on_columns = on_columns};
     const struct kl_alter renew = {.op = KL_ALTER_PRIVILEGES, .privileges = &nothing};

@@ -301,7 +301,7 @@ static bool is_reference(const struct kl_dump *d, const json_t *step) {
 
 /* Lists on standard error the other namespaces that the dump of one namespace needs, each with one reason. */
 static void report_references(const struct kl_dump *d) {
-    fputs("  all other namespaces, even if function bodies or standing queries use them\n", stderr);
+    fputs("  all other namespaces, even if function bodies use them\n", stderr);
 
     json_t *reported = json_object(), *step;
     size_t i;
@@ -325,14 +325,13 @@ static enum kl_rc report_omissions(struct kl_dump *d, struct kl_err *err) {
         {"dropped users who can still be restored", "system.users WHERE deleted_at IS NOT NULL"},
         {"the rows of system accounts, which only the role system can read", "system.users WHERE NOT " IS_READABLE},
         {"agent tokens", "system.tokens"},
-        {"broken standing queries", "system.topic_queries WHERE state = 'broken'"},
         {"storages, and their assignment to users", "system.storages WHERE storage_id <> 'local'"},
         {"backup schedules", "system.backup_schedules"},
         {"placements", "system.placements"},
     };
     fputs("The dump omits:\n  any durable streams, row history, sessions, jobs and logs\n", stderr);
     if (d->cli->options.copy.postgres) {
-        fputs("  accounts, quotas, documents, topics, standing queries and connectors\n", stderr);
+        fputs("  accounts, quotas, documents, topics and connectors\n", stderr);
     }
     for (size_t i = 0; i < KL_LEN(records); i++) {
         long long n;

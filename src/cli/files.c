@@ -46,12 +46,8 @@ void kl_cli__find_files(struct kl_slice sql, struct kl_cli_files *ret) {
     for (size_t i = 1; i < KL_LEN(t); i++) {
         t[i] = kl_cli__next_token(sql, &pos);
     }
-    bool in_topic = false;
     while (t[1].len > 0) {
-        /* A dump contains the standing queries of users, whose text must never select a local file. */
-        in_topic |= kl_slice_ieq_str(t[0], "alter") && kl_slice_ieq_str(t[1], "topic");
-        in_topic &= !is_punct(t[0], ';');
-        size_t len = in_topic || precedes_table(t[0]) ? 0 : call_length(t + 1);
+        size_t len = precedes_table(t[0]) ? 0 : call_length(t + 1);
         if (len > 0) {
             ret->list = kl_xrealloc(ret->list, (ret->n + 1) * sizeof(*ret->list));
             ret->list[ret->n] = (struct kl_client_file){

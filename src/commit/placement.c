@@ -55,7 +55,7 @@ struct kl_placement kl_placement(enum kl_cf cf, struct kl_slice key) {
     case KL_META_GC_HORIZON: /* a last byte other than 1 marks a group's own record (retention.c, cursors.h) */
         kl_read_be32(&r);
         return placed(key.len > KL_TABLE_KEY_BYTES && kl_read_u8(&r) != 1 ? KL_PLACED_LOCAL : KL_PLACED_GLOBAL);
-    case KL_META_DUE: /* the due list of the shared scope is global, because it also lists standing queries */
+    case KL_META_DUE: /* the due list of the shared scope is global, like the records that it refers to */
         return read_shard(&r, KL_PLACED_GROUP0, KL_PLACED_GLOBAL);
     case KL_META_COLD:
         kl_read_be32(&r);

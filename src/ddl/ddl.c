@@ -87,8 +87,6 @@ static void (*preparation_of(enum kl_plan_kind k))(struct kl__ddl *d) {
         return kl__ddl_connector_start;
     case KL_PLAN_CLEAR_TOPIC:
         return kl__ddl_clear_topic;
-    case KL_PLAN_STANDING:
-        return kl__ddl_standing_start;
     case KL_PLAN_CLUSTER:
         return kl__ddl_cluster_start;
     case KL_PLAN_KILL_SESSION:

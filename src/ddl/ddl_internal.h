@@ -120,13 +120,6 @@ kl__ddl_op kl__ddl_create_topic, kl__ddl_alter_topic, kl__ddl_drop_topic;
 /* Runs CLEAR TOPIC in the query pool, removing the messages of every partition, and finishes the statement. */
 void kl__ddl_clear_topic(struct kl__ddl *d);
 
-/* ---- ddl_standing.c ---- */
-/* Starts ALTER TOPIC ... ADD QUERY or DROP QUERY in the query pool. */
-void kl__ddl_standing_start(struct kl__ddl *d);
-/* Binds the standing query of a CREATE TOPIC statement, adds its record to the same commit as the topic, and schedules
- * its backfill. */
-enum kl_rc kl__ddl_topic_query(struct kl__ddl *d, uint32_t topic, struct kl_err *err);
-
 /* ---- ddl_storage.c ---- */
 /* Starts CREATE, ALTER or DROP STORAGE, or STORAGE CHECK, in the query pool. */
 void kl__ddl_storage_start(struct kl__ddl *d);

@@ -24,9 +24,6 @@ enum kl_rc kl__ddl_create_topic(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
-    if (p->text.len > 0) {
-        KL_TRY(kl__ddl_topic_query(d, id, err));
-    }
     kl__ddl_set_message(
         d, "Created topic '%.*s.%.*s' with %u partition(s)", KL_FMT(t->ns), KL_FMT(t->name), t->options.partitions);
     return kl__ddl_audit(d, "");
@@ -61,7 +58,6 @@ static struct kl_topic_options new_options(const struct kl_topic *topic, const s
     o.visibility_seconds = t->specified & KL_TOPIC_VISIBILITY ? to->visibility_seconds : o.visibility_seconds;
     o.max_deliveries = t->specified & KL_TOPIC_MAX_DELIVERIES ? to->max_deliveries : o.max_deliveries;
     o.dead_letter = t->specified & KL_TOPIC_DEAD_LETTER ? to->dead_letter : o.dead_letter;
-    o.user_queries = t->specified & KL_TOPIC_USER_QUERIES ? to->user_queries : o.user_queries;
     o.fair = t->specified & KL_TOPIC_FAIR ? to->fair : o.fair;
     return o;
 }

@@ -7,7 +7,7 @@ extern const struct kl__module kl__account_rows_module, kl__agents_module, kl__a
     kl__ddl_module, kl__durable_module, kl__encryption_module, kl__files_module, kl__sharding_module,
     kl__history_module, kl__housekeeping_module, kl__idempotency_module, kl__jobs_module, kl__keys_module,
     kl__mailer_module, kl__quotas_module, kl__replica_module, kl__scheduler_module, kl__search_module,
-    kl__standing_module, kl__system_module, kl__topics_module, kl__users_module;
+    kl__system_module, kl__topics_module, kl__users_module;
 
 /* Callbacks, and timers that are due together, run in this order. The comments state where it matters. */
 static const struct kl__module *const modules[] = {
@@ -27,8 +27,6 @@ static const struct kl__module *const modules[] = {
     &kl__agents_module,
     &kl__durable_module,
     &kl__files_module,
-    /* Reloads its definitions before topics wakes consumers. */
-    &kl__standing_module,
     &kl__topics_module,
     /* Needs topics, and announces an erasure after the user's messages are removed. */
     &kl__connectors_module,
@@ -57,10 +55,6 @@ const struct kl__engine_registry kl__all_modules = {.modules = modules, .n = KL_
 void kl__modules_init(struct kl_engine *e) {
     KL__EACH_MODULE (m, e, init) {
         m->init(e);
-    }
-    KL__EACH_MODULE (m, e, commit) {
-        KL_ASSERT(e->registry.standing == NULL);
-        e->registry.standing = m->commit;
     }
 
     kl__due_init(e);

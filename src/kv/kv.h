@@ -19,7 +19,6 @@
  *   dead   scope | KL_ERASED_ROWS_ID u32 | ...                -> notes about erased rows (users/erasure_notes.h)
  *   dead   scope | KL_CALLS_ID u32 | ...                      -> tool calls of agents (modules/agents/call_log.c)
  *   dead   scope | KL_STREAMS_ID u32 | ...                    -> durable streams (modules/durable/record.c)
- *   dead   scope | KL_QUERIES_ID u32 | ...                    -> standing queries (modules/standing/record.c)
  *   dead   scope | KL_USAGE_ID u32 | ...                      -> storage quota usage (storage/quota/ledger.c)
  *   log    topic id u32 | partition u16 | offset u64          -> a topic message (topic_log/message.c)
  *   meta   object kind u8 | id bytes                          -> a record of that kind (catalog/, auth/, the engine)

@@ -40,7 +40,7 @@ struct kl_mcp {
 /* The arguments of all tools. Strings are allocated in the request's arena. An absent string is empty, and an absent
  * number is -1. */
 struct kl_mcp__arguments {
-    struct kl_slice table, text, vector, reason, change_id, since, action, topic, group, key, value, name;
+    struct kl_slice table, text, vector, reason, change_id, since, action, topic, group, key, value;
     int64_t limit, seconds, partition, offset;
     struct kl_exec_part statement; /* the `sql` and `params` arguments */
     struct kl_exec_part *statements;
@@ -182,7 +182,7 @@ void kl_mcp__write(struct kl_mcp__call *c);
 void kl_mcp__undo(struct kl_mcp__call *c);
 /* Runs the `define` tool, which executes one DDL statement. */
 void kl_mcp__define(struct kl_mcp__call *c);
-/* Runs the `topic` tool, which sends, receives or acknowledges a message, or adds or drops a standing query. */
+/* Runs the `topic` tool, which sends, receives or acknowledges a message. */
 void kl_mcp__topic(struct kl_mcp__call *c);
 
 /* ==== tables.c: the tools that read the catalog ==== */

@@ -161,8 +161,8 @@ void kl_mcp__define(struct kl_mcp__call *c) { kl_mcp__execute(c, &c->args.statem
 
 /* ---- topic ---- */
 
-enum action { SEND, RECEIVE, ACK, ADD_QUERY, DROP_QUERY };
-enum argument { VALUE = 1, KEY = 2, GROUP = 4, OFFSET = 8, PARTITION = 16, NAME = 32, SQL = 64 };
+enum action { SEND, RECEIVE, ACK };
+enum argument { VALUE = 1, KEY = 2, GROUP = 4, OFFSET = 8, PARTITION = 16 };
 static const struct {
     const char *name, *statement, *usage;
     unsigned required, optional;
@@ -170,8 +170,6 @@ static const struct {
     [SEND] = {"send", "PUBLISH TO ", "value, and optionally key", VALUE, KEY},
     [RECEIVE] = {"receive", "CONSUME FROM ", "only an optional group", 0, GROUP},
     [ACK] = {"ack", "ACK ", "offset, and optionally partition and group", OFFSET, PARTITION | GROUP},
-    [ADD_QUERY] = {"add_query", "ALTER TOPIC ", "name and sql", NAME | SQL, 0},
-    [DROP_QUERY] = {"drop_query", "ALTER TOPIC ", "name", NAME, 0},
 };
 
 /* Looks up the topic action, and checks that the call has all of its required arguments and no unsupported ones. */
@@ -179,8 +177,7 @@ static enum kl_rc read_action(struct kl_mcp__call *c, enum action *ret) {
     const struct kl_mcp__arguments *args = &c->args;
     unsigned present = (args->value.len > 0 ? VALUE : 0) | (args->key.len > 0 ? KEY : 0) |
                        (args->group.len > 0 ? GROUP : 0) | (args->offset >= 0 ? OFFSET : 0) |
-                       (args->partition >= 0 ? PARTITION : 0) | (args->name.len > 0 ? NAME : 0) |
-                       (args->statement.sql.len > 0 ? SQL : 0);
+                       (args->partition >= 0 ? PARTITION : 0);
     for (size_t i = 0; i < KL_LEN(actions); i++) {
         if (kl_slice_eq_str(args->action, actions[i].name)) {
             *ret = (enum action)i;
@@ -191,7 +188,7 @@ static enum kl_rc read_action(struct kl_mcp__call *c, enum action *ret) {
             return KL_OK;
         }
     }
-    return kl_fail(&c->err, KL_E_INVALID_INPUT, "action must be send, receive, ack, add_query or drop_query");
+    return kl_fail(&c->err, KL_E_INVALID_INPUT, "action must be send, receive or ack");
 }
 
 static void put_clause(struct kl_buf *sql, const char *words, struct kl_slice text) {
@@ -225,13 +222,6 @@ static void put_topic_statement(const struct kl_mcp__call *c, enum action action
         put_clause(sql, "GROUP", group);
         kl_buf_printf(sql, " PARTITION %lld OFFSET %lld", (long long)KL_MAX(args->partition, (int64_t)0),
             (long long)args->offset);
-        break;
-    case ADD_QUERY:
-        put_clause(sql, "ADD QUERY", args->name);
-        kl_buf_printf(sql, " (%.*s\n)", KL_FMT(args->statement.sql));
-        break;
-    case DROP_QUERY:
-        put_clause(sql, "DROP QUERY", args->name);
         break;
     }
 }

@@ -75,16 +75,13 @@ static const struct kl_mcp__tool tools[] = {
         "'USER') gives each user private rows. Cannot be undone.",
         WRITE_ANNOTATIONS, PARAMETERS({"sql", STATEMENT, AT(statement.sql), true, 0, NULL})},
     {"topic", KL_AGENT_TOPIC, KL_MCP_WRITES, kl_mcp__topic,
-        "Send a message to a topic, receive the next one, or ack a received one by its partition and offset. add_query "
-        "sends a message whenever a SELECT's result changes, even between calls.",
+        "Send a message to a topic, receive the next one, or ack a received one by its partition and offset.",
         WRITE_ANNOTATIONS,
-        PARAMETERS({"action", TEXT, AT(action), true, NAME_MAX_BYTES, "send, receive, ack, add_query or drop_query"},
+        PARAMETERS({"action", TEXT, AT(action), true, NAME_MAX_BYTES, "send, receive or ack"},
             {"topic", TEXT, AT(topic), true, NAME_MAX_BYTES, NULL}, {"value", CONTENT, AT(value), false, 0, NULL},
             {"key", CONTENT, AT(key), false, 0, NULL},
             {"group", TEXT, AT(group), false, NAME_MAX_BYTES, "Consumer group. Default: your name"},
-            {"partition", WHOLE, AT(partition), false, 0, NULL}, {"offset", WHOLE, AT(offset), false, 0, NULL},
-            {"name", TEXT, AT(name), false, NAME_MAX_BYTES, "Query name"},
-            {"sql", STATEMENT, AT(statement.sql), false, 0, NULL})},
+            {"partition", WHOLE, AT(partition), false, 0, NULL}, {"offset", WHOLE, AT(offset), false, 0, NULL})},
 };
 
 void kl_mcp__select_tool(struct kl_mcp__call *c, struct kl_slice name) {

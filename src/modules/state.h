@@ -5,7 +5,6 @@
 #include "storage/writer/state.h"
 
 struct kl__modules_layer {
-    struct kl__standing *standing;           /* registry of standing queries (standing/standing.h) */
     struct kl__erasure_queue *erasure_queue; /* used only by the running user_cleanup job */
     struct kl__durable *durable;             /* readers of durable streams: durable/readers.c */
     struct kl__hashing *hashing;             /* threads that hash passwords */

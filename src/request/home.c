@@ -2,7 +2,6 @@
 #include "request/home.h"
 #include "request/shared_write.h"
 #include "request/write_reach.h"
-#include "sql/plan/standing.h"
 #include "sql/plan/undo.h"
 #include "topic_log/topic_log.h"
 #include "txn/topic_ops.h"
@@ -65,8 +64,6 @@ static int home_of(const struct kl_engine *e, const struct kl__stmt *s) {
         return kl_shard_of_user(user, e->user_shards);
     case KL_PLAN_UNDO:
         return p->undo->change == 0 ? kl_shard_of_user(user, e->user_shards) : ANYWHERE;
-    case KL_PLAN_STANDING:
-        return p->standing->user.len > 0 ? kl_shard_of_user(p->standing->user, e->user_shards) : KL_SHARD_META;
     case KL_PLAN_CLUSTER:
         return p->cluster->action >= KL_CLUSTER_UPGRADE ? KL_SHARD_META : ANYWHERE;
 

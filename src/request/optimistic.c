@@ -134,8 +134,7 @@ static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, st
 
     enum kl_rc rc = b->commit != NULL ? b->commit(b->run, w, err) : kl__workspace_commit(b->ws, w, err);
     if (rc == KL_OK) {
-        /* Unblock other commits to the write's partitions now, so that other users do not wait for standing queries,
-         * which may delay the response. */
+        /* Unblock other commits to the write's partitions now, so that other users do not wait for the response. */
         kl__txn_hold_end(b->hold);
         b->hold = NULL;
     }

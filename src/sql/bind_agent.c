@@ -159,8 +159,7 @@ static enum kl_rc check_plan(const struct kl_session *s, const struct kl_plan *p
     if (kl_plan_is_dml(p)) {
         return check_write(s, p, err); /* the scope depends on the table */
     }
-    KL_TRY(
-        kl_agent_require_scope(s, info->agent_scope, p->kind == KL_PLAN_STANDING ? "a standing query" : action, err));
+    KL_TRY(kl_agent_require_scope(s, info->agent_scope, action, err));
 
     switch (p->kind) {
     case KL_PLAN_CREATE_TABLE:

@@ -4,7 +4,6 @@
  * placeholder for each literal. Substituting the values of a subscription yields its own text. Parameters are replaced
  * with literals before binding, so they need no special handling. */
 #include "sql/func/func.h"
-#include "sql/standing.h"
 #include "sql/stmt.h"
 
 /* marks a literal in the plan's stored text; a query that shares a plan never contains this byte */
@@ -80,7 +79,9 @@ static enum kl_rc param_of(struct kl_slice query, struct kl_slice name, const st
     return KL_OK;
 }
 
-enum kl_rc kl_sql_fill_params(struct kl_slice query, const struct kl_params *params, struct kl_arena *arena,
+/* Sets *ret to a copy of the query, allocated in the arena, in which parameters are replaced by literals. Leaves *ret
+ * unchanged if the query has no parameters. Fails if a parameter has no value or the result exceeds 1 MiB. */
+static enum kl_rc fill_params(struct kl_slice query, const struct kl_params *params, struct kl_arena *arena,
     struct kl_slice *ret, struct kl_err *err) {
     struct kl_buf out;
     struct kl_lexer s;
@@ -156,7 +157,7 @@ static enum kl_rc bind_text(const struct kl_sql_ctx *ctx, struct kl_slice query,
 enum kl_rc kl_sql_bind_live(const struct kl_sql_ctx *ctx, struct kl_slice query, const struct kl_params *params,
     struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err) {
     struct kl_slice substituted = query;
-    KL_TRY(kl_sql_fill_params(query, params, arena, &substituted, err));
+    KL_TRY(fill_params(query, params, arena, &substituted, err));
     struct kl_sql_budget *previous = kl_sql__budget_enter(ctx->budget);
     enum kl_rc bound = bind_text(ctx, substituted, arena, ret, err);
     enum kl_rc rc = kl_sql__budget_leave(previous, bound, err);

@@ -31,7 +31,6 @@ static const struct gathered {
     {.relation = KL_SYS_TOPIC_OFFSETS},
     {.relation = KL_SYS_TOPIC_GROUPS},
     {.relation = KL_SYS_TOPIC_PARTITIONS},
-    {.relation = KL_SYS_TOPIC_QUERIES, .user = "user_id"},
     {.relation = KL_SYS_USER_STATS, .user = "user_id"},
     {.relation = KL_SYS_QUOTAS, .user = "user_id"},
     {.relation = KL_SYS_MANIFEST, .user = "scope"},
@@ -52,9 +51,7 @@ static const struct gathered *find_table(uint32_t relation) {
 }
 
 bool kl__system_is_gathered(const struct kl_engine *e, const struct kl_table *t) {
-    bool reads_queries = kl_table_is_pg_relation(t) && strcmp(t->name, "kalam_definitions") == 0;
-    uint32_t relation = reads_queries ? KL_SYS_TOPIC_QUERIES : t->id;
-    return kl__has_other_groups(e) && find_table(relation) != NULL;
+    return kl__has_other_groups(e) && find_table(t->id) != NULL;
 }
 
 static size_t column_of(const struct kl_table *t, const char *name) {

@@ -9,7 +9,6 @@
 #include "modules/connectors/connector.h"
 #include "modules/cron/jobs.h"
 #include "modules/encryption/encryption.h"
-#include "modules/standing/standing.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
 #include "sql/settings/created_database.h"
@@ -83,9 +82,6 @@ static const struct {
         "server to compare them."},
     [KL_PROBLEM_CLIENTS_BEHIND] = {"clients_behind", false,
         "Check whether these clients have slow connections or subscribe to more data than they can process."},
-    [KL_PROBLEM_QUERY_BROKEN] = {"query_broken", true,
-        "Restore the table or columns that the query reads, and it will catch up. Alternatively, drop the query and "
-        "add one that matches the table."},
     [KL_PROBLEM_CONNECTOR_STOPPED] = {"connector_stopped", true, "Fix the cause, then run ALTER CONNECTOR … RESUME."},
     [KL_PROBLEM_CONNECTOR_RETRYING] = {"connector_retrying", false,
         "Check the receiver or broker. The connector retries automatically."},
@@ -177,7 +173,7 @@ static void check_store(struct checker *l) {
     }
 }
 
-/* ---- consumer groups and standing queries ---- */
+/* ---- consumer groups ---- */
 
 /* The backlog of one consumer group, collected partition by partition. */
 struct backlog {
@@ -259,7 +255,7 @@ static void report_group(struct checker *l, struct kl_slice name, const struct b
     report(l, kind, name, (stalled > 0 ? b->worst.oldest_ms : b->oldest_ms) * 1000);
 }
 
-/* Reports consumer groups that are stalled or far behind, and standing queries that cannot be bound. */
+/* Reports consumer groups that are stalled or far behind. */
 static void check_topics(struct checker *l) {
     for (size_t i = 0; i < kl_cat_n_topics(l->cat); i++) {
         struct kl_topic *t = kl_cat_topic_at(l->cat, i);
@@ -273,16 +269,6 @@ static void check_topics(struct checker *l) {
             free(g->value);
         }
         kl_map_deinit(&groups);
-    }
-    size_t n = kl__standing_count_broken(l->engine);
-    if (n > 0) {
-        kl_buf_puts(&l->page, "topics");
-        kl_buf_printf(&l->message,
-            n == 1 ? "%zu standing query no longer matches its table and publishes no messages"
-                   : "%zu standing queries no longer match their tables and publish no messages",
-            n);
-        kl_buf_puts(&l->sql, "SELECT topic, name, error FROM system.topic_queries WHERE state = 'broken'");
-        report(l, KL_PROBLEM_QUERY_BROKEN, KL_SLICE_NONE, 0);
     }
 }
 

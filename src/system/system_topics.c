@@ -1,7 +1,6 @@
-/* Generates the system tables that describe topics, consumer groups and standing queries. SHOW TOPICS also reads these
- * rows, and is open to the roles that may consume. */
+/* Generates the system tables that describe topics and consumer groups. SHOW TOPICS also reads these rows, and is open
+ * to the roles that may consume. */
 #include "catalog/system_ids.h"
-#include "modules/standing/standing.h"
 #include "system/system_internal.h"
 #include "topic_log/shards.h"
 #include "topic_log/topic_log.h"
@@ -141,7 +140,6 @@ static enum kl_rc put_topic(struct kl__sys *r, struct kl_topic *t, struct kl_err
     kl__sys_i64(r, (int64_t)bytes);
     put_sources(r, t);
     KL_TRY(put_lag(r, t, err));
-    kl__sys_i32(r, o->user_queries);
     kl__sys_bool(r, o->fair);
     return kl__sys_rc(r);
 }
@@ -196,11 +194,6 @@ enum kl_rc kl__sys_topics(struct kl__sys *r, uint32_t relation, struct kl_err *e
         enum kl_rc (*put)(struct kl__sys *r, struct kl_topic *t, struct kl_err *err);
     } known[] = {{KL_SYS_TOPICS, put_topic}, {KL_SYS_TOPIC_PARTITIONS, put_partitions},
         {KL_SYS_TOPIC_GROUPS, put_groups}, {KL_SYS_TOPIC_OFFSETS, put_offsets}};
-    if (relation == KL_SYS_TOPIC_QUERIES) { /* users other than administrators see only their own standing queries */
-        bool sees_all = kl_role_is_admin(r->session->role);
-        struct kl_slice user = sees_all ? KL_SLICE_NONE : r->session->user;
-        return sees_all || user.len > 0 ? kl__standing_each(r->engine, user, kl__sys_copy_row, r, err) : KL_OK;
-    }
     for (size_t k = 0; k < KL_LEN(known); k++) {
         if (known[k].relation == relation) {
             for (size_t i = 0; i < kl_cat_n_topics(r->cat); i++) {

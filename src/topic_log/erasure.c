@@ -18,7 +18,7 @@ struct message {
 
 /* The parts of a message that is stored as text (message.c). */
 struct text {
-    struct kl_slice key, value, types, origin;
+    struct kl_slice key, value, origin;
 };
 
 static bool decode_text(struct kl_slice rest, struct text *ret) {
@@ -28,7 +28,6 @@ static bool decode_text(struct kl_slice rest, struct text *ret) {
     struct kl_slice key = kl_read_lstr(&r);
     ret->key = has_key ? key : KL_SLICE_NONE;
     ret->value = kl_read_lstr(&r);
-    ret->types = kl_read_lstr(&r);
     ret->origin = kl_read_lstr(&r);
     return !r.failed;
 }
@@ -62,7 +61,8 @@ static bool may_have_owner(const struct kl_table *t) {
     return cascades || (t->options.owner_column != 0 && t->options.on_erase != KL_ON_ERASE_KEEP);
 }
 
-void kl_topic_origin_encode(const struct kl_row_version *v, struct kl_buf *out) {
+/* Appends the origin of a message about this version, or nothing unless v->schema is a SHARED table. */
+static void encode_origin(const struct kl_row_version *v, struct kl_buf *out) {
     const struct kl_table *t = v->schema;
     if (t == NULL || t->type != KL_TABLE_SHARED) {
         return;
@@ -75,11 +75,8 @@ void kl_topic_origin_encode(const struct kl_row_version *v, struct kl_buf *out) 
     kl_buf_lstr(out, t->qualified);
     kl_buf_le64(out, (uint64_t)t->created_us);
     kl_buf_u8(out, may_have_owner(t));
-    kl_buf_lstr(out, v->key);
-    kl_buf_u8(out, v->is_previous);
     kl_buf_le64(out, (uint64_t)v->seq);
     kl_buf_lstr(out, has_row ? kl_buf_view(&reduced) : KL_SLICE_NONE);
-    kl_buf_lstr(out, v->aliases);
 }
 
 static bool decode_origin(struct kl_slice origin, struct kl_row_version *ret) {
@@ -89,11 +86,8 @@ static bool decode_origin(struct kl_slice origin, struct kl_row_version *ret) {
     ret->table_name = kl_read_lstr(&r);
     ret->table_created_us = (int64_t)kl_read_le64(&r);
     ret->may_have_owner = kl_read_u8(&r) != 0;
-    ret->key = kl_read_lstr(&r);
-    ret->is_previous = kl_read_u8(&r) != 0;
     ret->seq = (int64_t)kl_read_le64(&r);
     ret->row = kl_read_lstr(&r);
-    ret->aliases = kl_read_lstr(&r);
     return !r.failed && ret->table_name.len > 0 && ret->seq > 0 && ret->seq < KL_PROVISIONAL_SEQ;
 }
 
@@ -115,7 +109,7 @@ enum kl_rc kl_topic_origin_of(struct kl_topic_log *ts, const struct kl_topic *t,
     kl_auto_table *schema = decode_rows(ts, &m, &change);
     if (schema != NULL) {
         const struct kl_row_version version = kl_row_version_of(schema, change.new_row, change.seq);
-        kl_topic_origin_encode(&version, &origin);
+        encode_origin(&version, &origin);
     } else if (decode_text(m.rest, &text)) {
         kl_buf_slice(&origin, text.origin);
     }
@@ -263,7 +257,7 @@ static enum kl_rc redact_change(
     return KL_OK;
 }
 
-/* Appends the replacement of a dead letter or a query's result, if the redactor selects its origin. */
+/* Appends the replacement of a dead letter, if the redactor selects its origin. */
 static enum kl_rc redact_text(struct erasure *e, const struct message *m, struct kl_buf *out, struct kl_err *err) {
     struct text text;
     struct kl_row_version version;
@@ -274,31 +268,29 @@ static enum kl_rc redact_text(struct erasure *e, const struct message *m, struct
     struct kl_redaction redaction;
     KL_TRY(e->redactor->inspect(e->redactor, &version, &redaction, err));
 
-    bool is_erased = redaction.extent == KL_REDACT_ROW;
-    if (is_erased && m->head.op != KL_CHANGE_DELETE) {
+    if (redaction.extent == KL_REDACT_ROW) {
         kl_topic__encode_erased(out, &m->head);
-    } else if (is_erased || redaction.n_columns > 0) {
+    } else if (redaction.n_columns > 0) {
         kl_auto_buf value = {0};
+        kl_redact_json(&redaction, text.value, &value);
+
+        /* The origin's own row may have a cleared key. */
+        kl_auto_buf row = {0};
         kl_auto_buf origin = {0};
-        kl_redact_json(&redaction, version.aliases, text.value, &value);
-        if (!is_erased) { /* the origin's own row may have a cleared key */
-            kl_auto_buf row = {0};
-            version.schema = (struct kl_table *)redaction.table;
-            KL_TRY(redact_row(e, version.schema, &version.row, version.seq, &row, err));
-            kl_topic_origin_encode(&version, &origin);
-        }
+        version.schema = (struct kl_table *)redaction.table;
+        KL_TRY(redact_row(e, version.schema, &version.row, version.seq, &row, err));
+        encode_origin(&version, &origin);
         kl_topic__encode_text(out, &m->head, text.key, kl_buf_view(&value));
-        kl_buf_lstr(out, text.types);
         kl_buf_lstr(out, kl_buf_view(&origin));
     }
     return KL_OK;
 }
 
 static enum kl_rc redact_message(struct erasure *e, struct message *m, struct kl_buf *out, struct kl_err *err) {
-    if (m->head.op == KL_TOPIC__PUBLISHED || m->head.payload == KL_PAYLOAD_KEY) {
+    if (m->head.op == KL_TOPIC__PUBLISHED) {
         return redact_text(e, m, out, err);
     }
-    if (m->head.user.len > 0 || m->head.payload == KL_TOPIC__KEY_ROW) {
+    if (m->head.user.len > 0 || m->head.payload == KL_PAYLOAD_KEY || m->head.payload == KL_TOPIC__KEY_ROW) {
         return KL_OK;
     }
     struct kl_change change;

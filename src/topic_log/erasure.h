@@ -1,10 +1,10 @@
 /* Removes erased users and rows from the messages of all topics. Offsets do not change.
  *
- * A dead letter or a result of a standing query has a row only as text. If that is a SHARED row, the message also
- * stores its origin, by which an erasure recognizes it (s is a length-prefixed string):
+ * A dead letter has a row only as text. If that is a SHARED row, the message also stores its origin, by which an
+ * erasure recognizes it (s is a length-prefixed string):
  *
  *     varint table id | s qualified table name | table's creation time u64 le | may have owner u8 |
- *     s key | is previous u8 | _seq u64 le | s row | s aliases
+ *     _seq u64 le | s row
  *
  * The fields are those of struct kl_row_version. The row has only its owner column and keys, and may be absent. */
 #ifndef KL_TOPIC_LOG_ERASURE_H
@@ -13,8 +13,6 @@
 #include "catalog/redaction.h"
 #include "topic_log/topic_log.h"
 
-/* Appends the origin of a message about this version, or nothing unless v->schema is a SHARED table. Any thread. */
-void kl_topic_origin_encode(const struct kl_row_version *v, struct kl_buf *out);
 /* Sets *ret to the origin for the dead letter of a message, in the arena. It is empty if the message has none or cannot
  * be read. Returns KL_E_TOO_LARGE if the arena is full. Reads the store. */
 enum kl_rc kl_topic_origin_of(struct kl_topic_log *ts, const struct kl_topic *t, struct kl_delivery at,

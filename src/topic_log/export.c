@@ -93,47 +93,6 @@ void kl_topic_export_value(const struct kl_val *v, struct kl_buf *out) {
     kl_buf_putc(out, '"');
 }
 
-/* Appends a value that was stored in the format of kl_val_to_json. `type_name` is absent if JSON represents the type
- * natively. */
-static enum kl_rc convert_value(
-    struct kl_slice json, struct kl_slice type_name, struct kl_arena *arena, struct kl_buf *out) {
-    struct kl_type type;
-    if (type_name.ptr == NULL || kl_type_from_json_name(type_name, &type) != KL_OK ||
-        kl_type_is_float(kl_type_scalar(type).id) || kl_json_kind(json) == KL_JSON_NULL) {
-        kl_buf_slice(out, json);
-        return KL_OK;
-    }
-
-    struct kl_val v;
-    struct kl_json_walk walk;
-    struct kl_slice text, unused;
-    int64_t number;
-    if (type.id == KL_T_ARRAY) {
-        const struct kl_val list = kl_val_str(KL_T_JSON, json);
-        KL_TRY(kl_val_cast(&list, type, KL_CAST_ASSIGN, arena, &v, NULL));
-    } else if (type.id == KL_T_BYTES && kl_json_walk(&walk, json, false)) {
-        char *bytes = kl_arena_alloc(arena, json.len);
-        size_t n = 0;
-        if (bytes == NULL) {
-            return KL_E_TOO_LARGE;
-        }
-        while (kl_json_next(&walk, &unused, &text) && kl_parse_i64(text, &number)) {
-            bytes[n++] = (char)number;
-        }
-        v = kl_val_str(type.id, kl_slice(bytes, n));
-    } else if (kl_type_is_temporal(type.id) && kl_parse_i64(json, &number)) {
-        v = kl_val_int(type.id, number);
-    } else if (kl_type_is_point(type.id) && kl_json_unquote(json, arena, &text, NULL) == KL_OK) { /* it is infinite */
-        KL_TRY(kl_val_parse(type, text, arena, &v, NULL));
-    } else if (kl_type_is_text(type.id) && kl_json_unquote(json, arena, &text, NULL) == KL_OK) {
-        v = kl_val_str(type.id, text);
-    } else {
-        return KL_E_CORRUPT;
-    }
-    kl_topic_export_value(&v, out);
-    return KL_OK;
-}
-
 /* ---- messages ---- */
 
 /* Moves the buffer's contents into the arena, and clears the buffer. */
@@ -143,7 +102,7 @@ static enum kl_rc save_text(struct kl_buf *text, struct kl_arena *arena, struct 
     return ret->ptr != NULL ? KL_OK : KL_E_TOO_LARGE;
 }
 
-/* Converts a message that is stored as text: a published value, a primary key, or a row of a standing query. */
+/* Converts a message that is stored as text: a published value or a primary key. */
 static enum kl_rc export_text(const struct kl_topic__head *head, struct kl_slice rest, struct kl_arena *arena,
     struct kl_buf *text, struct kl_topic_event *ret) {
     struct kl_message m = {0};
@@ -153,19 +112,7 @@ static enum kl_rc export_text(const struct kl_topic__head *head, struct kl_slice
         ret->value = m.payload;
         return KL_OK;
     }
-
-    struct kl_json_walk walk;
-    struct kl_slice quoted, name, value;
-    if (!kl_json_walk(&walk, m.payload, true)) {
-        return KL_E_CORRUPT;
-    }
-    kl_buf_putc(text, '{');
-    while (kl_json_next(&walk, &quoted, &value)) {
-        KL_TRY(kl_json_unquote(quoted, arena, &name, NULL));
-        kl_buf_printf(text, "%s%.*s:", text->len > 1 ? "," : "", KL_FMT(quoted));
-        KL_TRY(convert_value(value, kl_json_member(m.types, name), arena, text));
-    }
-    kl_buf_putc(text, '}');
+    kl_buf_slice(text, m.payload);
     return save_text(text, arena, &ret->row);
 }
 

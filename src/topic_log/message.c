@@ -10,7 +10,7 @@
  * The rest depends on the kind of message:
  *
  *     payload full, diff or both      varint table id | varint schema version | _seq u64 le | s row | s previous row
- *     payload key, or published       has key u8 | s key | s value | s types | s origin (erasure.h)
+ *     payload key, or published       has key u8 | s key | s value | s origin (erasure.h)
  *     erased                          nothing
  *
  * Trailing fields that are empty may be omitted. The deletion of an erased row has NULL in all but its key columns.
@@ -205,10 +205,6 @@ static void add_type(struct kl_buf *out, size_t from, struct kl_slice column, st
     kl_buf_putc(out, '}');
 }
 
-void kl_message_add_type(struct kl_buf *out, struct kl_slice column, struct kl_type type) {
-    add_type(out, 0, column, type);
-}
-
 /* ---- writing ---- */
 
 /* Appends the body of a KL_PAYLOAD_KEY message: the key as text, and the primary key columns as a JSON object. */
@@ -368,7 +364,7 @@ static enum kl_rc decode_text(struct kl_slice rest, struct kl_message *ret) {
     struct kl_slice key = kl_read_lstr(&r);
     ret->key = has_key ? key : KL_SLICE_NONE;
     ret->payload = kl_read_lstr(&r);
-    ret->types = r.ptr < r.end ? kl_read_lstr(&r) : KL_SLICE_NONE;
+    ret->types = KL_SLICE_NONE;
     return r.failed ? KL_E_CORRUPT : KL_OK;
 }
 

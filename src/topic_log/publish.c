@@ -382,32 +382,21 @@ static enum kl_rc publish_row(struct kl_publisher *p, const struct route *r, con
     return KL_OK;
 }
 
-/* Adds a published message or standing query change to the batch, and stores its partition and offset in the
- * operation. */
+/* Adds a published message to the batch, and stores its partition and offset in the operation. */
 static void publish_text(
     struct kl_publisher *p, struct kl_topic__state *s, struct kl_topic_op *op, int64_t now_ms, struct kl_batch *batch) {
-    bool is_result = op->kind == KL_TOPIC_RESULT;
-    struct kl_slice by = is_result && op->user.len > 0 ? op->user : op->key;
-    if (is_result && op->user.len > 0 && p->n_shards > 0) {
-        op->partition = kl_topic_partition_of(kl_shard_of_user(op->user, p->n_shards));
-        if (kl_topic__epoch(p->ts, op->partition) < 0) {
-            return; /* a lost shard is being restored, and its offsets are not loaded */
-        }
-    } else if (op->partition < KL_SHARD_PARTITION0) { /* otherwise, the caller has chosen a shard partition */
-        op->partition = by.ptr ? partition_of(op->topic, by) : p->spread++ % op->topic->options.partitions;
+    if (op->partition < KL_SHARD_PARTITION0) { /* otherwise, the caller has chosen a shard partition */
+        op->partition = op->key.ptr ? partition_of(op->topic, op->key) : p->spread++ % op->topic->options.partitions;
     }
     skip_lost_offsets(p, op->topic, s, op->partition, batch);
     op->offset = kl_topic__log(s, op->partition)->next;
-    struct kl_topic__head head = {.op = is_result ? (uint8_t)op->change : KL_TOPIC__PUBLISHED,
-        .payload = is_result ? KL_PAYLOAD_KEY : KL_PAYLOAD_FULL,
+    struct kl_topic__head head = {.op = KL_TOPIC__PUBLISHED,
+        .payload = KL_PAYLOAD_FULL,
         .at = kl_topic__log(s, op->partition)->bytes,
         .timestamp_ms = now_ms,
         .user = op->user};
     kl_buf_clear(&p->record);
     kl_topic__encode_text(&p->record, &head, op->key, op->value);
-    if (op->types.len > 0 || op->origin.len > 0) {
-        kl_buf_lstr(&p->record, op->types);
-    }
     if (op->origin.len > 0) {
         kl_buf_lstr(&p->record, op->origin);
     }
@@ -443,7 +432,6 @@ static enum kl_rc apply_op(struct kl_publisher *p, struct kl_topic__state *s, si
     struct kl_topic__key key;
     switch (op->kind) {
     case KL_TOPIC_PUBLISH:
-    case KL_TOPIC_RESULT:
         publish_text(p, s, op, now_ms, batch);
         return KL_OK;
     case KL_TOPIC_TRIM:
@@ -607,10 +595,8 @@ enum kl_rc kl_publisher_add(struct kl_publisher *p, const struct kl_topic_op *sr
     op.value = kl_arena_dup(&p->pending.texts, src->value);
     op.group = kl_arena_dup(&p->pending.texts, src->group);
     op.user = kl_arena_dup(&p->pending.texts, src->user);
-    op.types = src->types.len > 0 ? kl_arena_dup(&p->pending.texts, src->types) : KL_S("");
     op.origin = src->origin.len > 0 ? kl_arena_dup(&p->pending.texts, src->origin) : KL_S("");
-    if (!op.origin.ptr || !op.types.ptr || !op.value.ptr || !op.group.ptr || !op.user.ptr ||
-        (src->key.ptr && !op.key.ptr)) {
+    if (!op.origin.ptr || !op.value.ptr || !op.group.ptr || !op.user.ptr || (src->key.ptr && !op.key.ptr)) {
         return kl_fail(err, KL_E_TOO_LARGE, "the messages exceed the size limit of one commit");
     }
     kl_topic_ref(op.topic);

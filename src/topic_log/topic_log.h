@@ -96,10 +96,7 @@ struct kl_topic_op {
         KL_TOPIC_FORGET,  /* deletes a group; uses group and partition */
         KL_TOPIC_TRIM,    /* removes the messages of a partition below the offset, which is capped at its end */
         KL_TOPIC_REPLACE, /* overwrites a message's record; uses partition, offset and value */
-        KL_TOPIC_RESULT   /* publishes a change in a standing query's result; uses change, key, value and types */
     } kind;
-    enum kl_change_op change;
-    struct kl_slice types;      /* column types, as in struct kl_message */
     struct kl_slice origin;     /* identifies the SHARED row that the value was derived from (erasure.h), or empty */
     struct kl_topic *topic;     /* the publisher holds a reference while the operation is queued */
     struct kl_slice key, value; /* key.ptr is NULL if the message has no key */
@@ -116,9 +113,6 @@ struct kl_topic_op {
 };
 /* special partition number: the KL_TOPIC_ACK_UPTO is expanded to one operation per partition */
 #define KL_TOPIC_ALL_PARTITIONS UINT32_MAX
-/* Adds a column to the JSON object for kl_message.types, if JSON cannot represent its type natively. `out` must contain
- * only that object. */
-void kl_message_add_type(struct kl_buf *out, struct kl_slice column, struct kl_type type);
 /* Queues an operation for the next commit. Returns KL_E_TOO_LARGE if the queued strings exceed the limit of a
  * commit. */
 enum kl_rc kl_publisher_add(struct kl_publisher *p, const struct kl_topic_op *op, struct kl_err *err);

@@ -12,7 +12,6 @@
 #include "storage/writer/account_metadata.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
-#include "storage/writer/standing_ops.h"
 #include "topic_log/topic_log.h"
 #include "txn/txn.h"
 
@@ -48,7 +47,6 @@ static void publish(struct kl__cmd *cmd, struct kl__writer *w, bool committed) {
     }
     kl_catalog_abort(w->engine->options.catalog);
     kl_publisher_refresh(w->publisher, w->cat);
-    w->engine->registry.standing->refresh(w->engine, NULL);
 }
 
 /* Calls `run`. A command that inserts or updates rows of auth.users holds the metadata shard, and updates the
@@ -79,7 +77,6 @@ static enum kl_rc run_with_ddl(struct kl__txn_command *c, struct kl__writer *w, 
     kl__catalog_record(w);
     /* Refresh the publisher, so that topics receive this commit's rows in the format of the new table definitions. */
     kl_publisher_refresh(w->publisher, kl_catalog_draft(catalog));
-    w->engine->registry.standing->refresh(w->engine, kl_catalog_draft(catalog));
     c->cmd.committed = publish;
     return KL_OK;
 }

@@ -19,7 +19,6 @@
 #include "storage/writer/erased.h"
 #include "storage/writer/sequence.h"
 #include "storage/writer/shard_map.h"
-#include "storage/writer/standing_ops.h"
 #include "topic_log/topic_log.h"
 #include "txn/dml/proposal.h"
 #include "txn/file_copies.h"
@@ -221,15 +220,13 @@ static void commit_counters(struct kl__workspace *ws, const struct kl_cat *cat) 
     }
 }
 
-/* Returns true if a live query, topic, standing query or table watch (writer/watch.c) needs to be notified of each
- * changed row. */
+/* Returns true if a live query, topic or table watch (writer/watch.c) needs to be notified of each changed row. */
 static bool needs_row_changes(const struct kl__workspace *ws, const struct kl__writer *w) {
     const struct kl_engine_listener *l = &ws->engine->options.listener;
     for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         bool each = l->wants_each != NULL ? l->wants_each(l->ctx, p->table->id, p->scope.shard, p->scope.user)
                                           : l->committed != NULL;
-        if (p->written && (each || kl_table_has_accounts(p->table) || kl_publisher_wants(w->publisher, p->table->id) ||
-                              ws->engine->registry.standing->wants(ws->engine, p->table->id, p->scope.user))) {
+        if (p->written && (each || kl_table_has_accounts(p->table) || kl_publisher_wants(w->publisher, p->table->id))) {
             return true;
         }
     }

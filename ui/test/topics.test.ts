@@ -1,4 +1,4 @@
-// Tests the Topics page: sources, messages, consumer groups, dead letters and standing queries.
+// Tests the Topics page: sources, messages, consumer groups and dead letters.
 //
 // Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
@@ -124,23 +124,5 @@ test('the overview links a stuck group to its message, which is redelivered or s
     (await get()).map(({ offset }) => offset),
     ['1'],
   );
-  check();
-});
-
-test('a standing query is added to a topic, publishes a message, and is dropped', { tier: 'long' }, async () => {
-  const root = server.root();
-  await root.ok('CREATE TOPIC shop.large');
-  const { page, check } = await logIn(server, 'topics/shop.large/sources');
-  const dialog = page.getByRole('dialog');
-  await page.getByRole('button', { name: 'Add query' }).click();
-  await dialog.getByLabel('Name').fill('large');
-  await dialog.getByLabel('SELECT', { exact: true }).fill('SELECT id, total FROM shop.orders WHERE total > 5000');
-  await dialog.getByRole('button', { name: 'Add query' }).click();
-  await page.getByRole('table', { name: 'Standing queries' }).getByText('current').waitFor();
-  await root.ok('UPDATE shop.orders SET total = 6000 WHERE id = 1');
-  assert.equal(await root.value("SELECT messages FROM system.topics WHERE topic_id = 'shop.large'"), '1');
-  await page.getByRole('button', { name: 'Drop query' }).click();
-  await dialog.getByRole('button', { name: 'Drop query' }).click();
-  await page.getByText('None. A standing query publishes').waitFor();
   check();
 });

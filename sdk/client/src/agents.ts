@@ -17,7 +17,7 @@ export type { Pending, PendingOptions, PendingSnapshot, PendingWatch } from './p
  * - `write`: write the user's own rows.
  * - `write:shared`: write rows that other users can also read.
  * - `define`: create tables, columns and indexes.
- * - `topic`: use standing queries and messages.
+ * - `topic`: publish and consume messages.
  */
 export type Scope = 'read' | 'write' | 'write:shared' | 'define' | 'topic';
 

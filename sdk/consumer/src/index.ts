@@ -15,7 +15,7 @@ export {
   type LLMInput,
   type LLMMessage,
 } from './llm.js';
-export type { ConsumeMessage, ConsumeRequest, ConsumeResponse, ConsumeStart, QueryRow } from './messages.js';
+export type { ConsumeMessage, ConsumeRequest, ConsumeResponse, ConsumeStart } from './messages.js';
 export type { RetryPolicy } from './retry.js';
 export {
   runAgent,

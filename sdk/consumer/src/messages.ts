@@ -34,7 +34,7 @@ export interface ConsumeMessage<T = Record<string, unknown>> {
   user: string;
   /** The account that wrote the row with `EXECUTE AS USER`. Absent if the user or the user's agent wrote it. */
   actor?: string;
-  /** Why the row changed. Absent for published messages and the results of standing queries. */
+  /** Why the row changed. Absent for published messages. */
   cause?: 'write' | 'undo' | 'migration' | 'restore';
   /**
    * The row, with the same value types as in a query result. For a published message, its content, which is parsed if
@@ -46,15 +46,6 @@ export interface ConsumeMessage<T = Record<string, unknown>> {
   /** The number of times that the message has been delivered to the group, starting at 1. */
   delivery_count: number;
 }
-
-/**
- * The payload of a message from a standing query: the selected columns, and the query's name in `_query`. `op` is
- * `Insert` if the row has entered the query's result, `Update` if it has changed, and `Delete` if it has left the
- * result.
- *
- *     runConsumer<QueryRow<{ id: string; title: string }>>({ topic: 'app.due', … });
- */
-export type QueryRow<T = Record<string, unknown>> = T & { _query: string };
 
 export interface ConsumeResponse<T = Record<string, unknown>> {
   messages: ConsumeMessage<T>[];

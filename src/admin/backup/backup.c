@@ -9,7 +9,6 @@
  *
  *     input    snapshot id u64 | group u16 of each part
  *     result   files u32 | bytes u64 | s digest of the part's manifest */
-#include "admin/backup/backup_queries.h"
 #include "admin/backup/backup_topics.h"
 #include "admin/backup/bucket_reuse.h"
 #include "admin/backup/encrypt.h"
@@ -265,9 +264,6 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
     if (is_main && j->subject.users.len == 0) {
         KL_TRY(write_topics(j, info, err));
         KL_TRY(kl_connectors_each(j->run.engine->options.store, j->run.snap, write_connector, j, err));
-    }
-    if (j->subject.users.len == 0) {
-        KL_TRY(kl__backup_queries(&j->run, j->at.cat, j->subject.ns, j->out, err));
     }
     if (is_main && j->subject.ns.len == 0) {
         KL_TRY(write_users(j, err));

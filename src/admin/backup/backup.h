@@ -14,7 +14,6 @@
  *   'n'  s name | namespace record                 'g'  s id | storage record (credentials are encrypted)
  *   'u'  s id   | user record                      't'  u32 number of the row file, or 0 | table record
  *   'o'  s namespace | topic record
- *   'q'  s namespace | s topic name | s key | standing query record (its published result is not included)
  *   'b'  s name | backup schedule record (its state and list of backups are not included)
  *   'c'  s qualified name | connector record (secrets are encrypted; counters and positions are not included)
  *   'a'  s key without its kind byte | agent token record (auth/agent.c)
@@ -54,7 +53,6 @@ enum kl__backup_kind {
     KL__BACKUP_TOPIC = 'o',
     KL__BACKUP_SCHEDULE = 'b',
     KL__BACKUP_CONNECTOR = 'c',
-    KL__BACKUP_QUERY = 'q',
     KL__BACKUP_TOKEN = 'a',
     KL__BACKUP_BACKFILL = 'l',
     KL__BACKUP_RESERVATION = 'v',

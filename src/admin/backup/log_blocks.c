@@ -5,7 +5,6 @@
 #include "admin/backup/log_blocks.h"
 #include "crypto/object.h"
 #include "commit/filter.h"
-#include "modules/standing/standing.h"
 #include "modules/state.h"
 #include "modules/users/erasure.h"
 #include "modules/users/keyring.h"
@@ -258,9 +257,6 @@ static enum kl_rc put_op(struct writing *w, struct kl_err *err) {
     }
     if (op->cf == KL_CF_META) {
         return put_meta(w, err);
-    }
-    if (kl__standing_changes_definition(id, op)) {
-        return put_owned(w, w->entry.scope.user, op->value, err);
     }
     if (op->cf == KL_CF_LOG || (kl__is_reserved_id(id) && kl__backup_rule_of(w->engine, id) == KL__NOT_IN_BACKUP)) {
         return KL_OK;

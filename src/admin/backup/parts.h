@@ -1,7 +1,7 @@
 /* Backups of several Raft groups. Group 0 writes the main backup, with the global data and its own shards. Every other
- * group that has shards writes a *part*: a nested backup with its own manifest and log, which has the USER tables, user
- * records and standing queries of those shards. The main manifest is written last, and has the hash of each part's
- * manifest. Partitions are identified by user, so any number of groups can restore them. All functions may block. */
+ * group that has shards writes a *part*: a nested backup with its own manifest and log, which has the USER tables and
+ * user records of those shards. The main manifest is written last, and has the hash of each part's manifest. Partitions
+ * are identified by user, so any number of groups can restore them. All functions may block. */
 #ifndef KL_ADMIN_BACKUP_PARTS_H
 #define KL_ADMIN_BACKUP_PARTS_H
 

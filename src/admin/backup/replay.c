@@ -1,5 +1,4 @@
 /* Replays a backup's log over the data that was loaded from the backup. See replay.h. */
-#include "admin/backup/backup_queries.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/replay.h"
 #include "catalog/topic_copy.h"
@@ -34,9 +33,7 @@ struct kl__replay {
     struct kl__log_dir *log_dir;
     struct kl__log_file *files;
     size_t n_files;
-    struct kl_map names;  /* old table id (u32) -> the table's qualified name at the target time */
-    struct kl_map topics; /* old topic id (u32) -> reference to the topic at the target time */
-    struct kl__logged_queries queries;
+    struct kl_map names; /* old table id (u32) -> the table's qualified name at the target time */
     /* Definitions changed in the log; maps u8 kind followed by the name (the id for a table or topic) to struct
      * change. */
     struct kl_map changes;
@@ -140,18 +137,11 @@ static enum kl_rc scan_op(struct kl__replay *r, const struct kl_entry *e, const 
     if (op->cf == KL_CF_ROW && op->kind == KL_OP_RANGE && e->id == 0 && e->scope.kind == KL_SCOPE_USER) {
         kl__restore_record_erasure(r->run, e->scope.user, e->time_us);
     }
-    return kl__logged_queries_add(&r->queries, r->run->engine, e, op, err);
+    return KL_OK;
 }
 
-/* Records the name of a table or topic at the target time, because a backup identifies the sources of a topic and the
- * topic of a standing query by name. */
+/* Records the name of a table at the target time, because a backup identifies the sources of a topic by name. */
 static enum kl_rc record_name(struct kl__replay *r, const struct kl__backup_definition *d, struct kl_err *err) {
-    if (d->kind == KL__BACKUP_TOPIC) {
-        struct kl_topic *topic;
-        KL_TRY(kl_topic_decode_copy(d->record, &topic, err));
-        kl_topic_unref(kl_map_put(&r->topics, kl_slice(&d->id, sizeof(d->id)), topic));
-    }
-
     struct kl_table *t;
     if (d->kind != KL__BACKUP_TABLE) {
         return KL_OK;
@@ -187,9 +177,6 @@ static enum kl_rc merge_definition(void *ctx, const struct kl__backup_definition
     struct kl__backup_definition d = *original;
     struct kl_buf key_buf = {0};
     char id[sizeof(uint32_t)];
-    if (d.kind == KL__BACKUP_QUERY) {
-        return KL_OK; /* kl__replay_queries visits them when the topics are known */
-    }
     if (has_id(d.kind) && d.id == 0) {
         return kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: the ids of tables or topics are missing");
     }
@@ -238,7 +225,7 @@ enum kl_rc kl__replay_definitions(
             }
         }
     }
-    return kl__replay_queries(r, visit, ctx, err);
+    return KL_OK;
 }
 
 /* Visits a backfill of the backup, unless the log has changed its record. */
@@ -276,11 +263,6 @@ enum kl_rc kl__replay_changed_logins(
         }
     }
     return KL_OK;
-}
-
-enum kl_rc kl__replay_queries(struct kl__replay *r, kl__visit_definition *visit, void *ctx, struct kl_err *err) {
-    KL_ASSERT(r->source.backup == r->run->source.backup);
-    return kl__logged_queries_merge(&r->queries, r->run, &r->run->replay->topics, visit, ctx, err);
 }
 
 /* ---- reading the log up to the target time ---- */
@@ -629,12 +611,6 @@ void kl__replay_free(struct kl__replay *r) {
     }
     kl__restore_out_free(r->out);
     kl__log_dir_close(r->log_dir);
-    const struct kl_map_entry *e;
-    for (size_t at = 0; (e = kl_map_next(&r->topics, &at)) != NULL;) {
-        kl_topic_unref(e->value);
-    }
-    kl_map_deinit(&r->topics);
-    kl__logged_queries_deinit(&r->queries);
     kl_map_deinit(&r->names);
     kl_map_deinit(&r->changes);
     kl_map_deinit(&r->targets);

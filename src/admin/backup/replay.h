@@ -29,8 +29,6 @@ enum kl_rc kl__replay_definitions(
  * at the target time, or empty if there is none. Call after kl__replay_definitions. Does not block. */
 enum kl_rc kl__replay_changed_logins(
     const struct kl__replay *r, kl__visit_definition *visit, void *ctx, struct kl_err *err);
-/* Visits the standing queries of a part at the target time. Call after kl__replay_definitions for the main log. */
-enum kl_rc kl__replay_queries(struct kl__replay *r, kl__visit_definition *visit, void *ctx, struct kl_err *err);
 /* Applies the logged commits up to the target time. Call after the rows of run->tables have been loaded. Waits for the
  * writer threads. */
 enum kl_rc kl__replay_rows(struct kl__replay *r, struct kl_err *err);

@@ -1,8 +1,7 @@
 /* The job of RESTORE DATABASE, which runs while the server stays online. restore.h describes the steps. The last step
- * drops the replaced tables, publishes the new ones, and restores users with their tokens, topics with their standing
- * queries, and backup schedules. Durable streams and agent calls are then restored user by user. If the server stops
- * during that phase, the next run of the job repeats only that phase. */
-#include "admin/backup/backup_queries.h"
+ * drops the replaced tables, publishes the new ones, and restores users with their tokens, topics, and backup
+ * schedules. Durable streams and agent calls are then restored user by user. If the server stops during that phase, the
+ * next run of the job repeats only that phase. */
 #include "admin/backup/backup_topics.h"
 #include "admin/backup/receipts.h"
 #include "admin/backup/replay.h"
@@ -28,7 +27,6 @@ struct job {
     struct kl__restore_list topics, schedules, connectors;
     struct kl_map reservations;
     struct kl_topic_load *messages;      /* the messages and groups of the topics that this server does not have */
-    struct kl__restore_list query_keys;  /* keys of the standing queries that were restored */
     struct kl__restore_list changed;     /* users who must log in again because their role or credentials changed */
     struct kl__restore_list displaced;   /* users whose email address was given to a restored account */
     size_t n_lost_addresses;             /* number of those users who are left without an address */
@@ -58,9 +56,6 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
         break;
     case KL__BACKUP_TOPIC:
         list = &j->topics;
-        break;
-    case KL__BACKUP_QUERY:
-        list = &j->run.queries;
         break;
     case KL__BACKUP_USER:
         list = &j->run.users;
@@ -320,7 +315,7 @@ static enum kl_rc put_schedules(struct job *j, struct kl_batch *batch, struct kl
     return KL_OK;
 }
 
-/* Records the topics that the restore creates, whose standing queries and consumers the last phase completes. */
+/* Records the topics that the restore creates, whose consumers the last phase completes. */
 static void mark_new_topics(const struct job *j, const struct kl_cat *draft, struct kl_batch *batch) {
     for (size_t i = 0; kl__is_sharded(j->run.engine) && i < kl_cat_n_topics(draft); i++) {
         char part[KL__TOPIC_PART_BYTES];
@@ -364,9 +359,6 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
     if (creates_topic) { /* its consumers may hold messages from after the backup */
         kl__shard(c->engine, KL_SHARD_META)->last_seq = kl__cursors_begin_history(c->engine, c->batch);
     }
-    for (size_t i = 0; i < j->run.queries.n; i++) {
-        KL_TRY(kl__restore_query(&j->run, &j->run.queries.items[i], &j->query_keys, err));
-    }
     KL_TRY(kl__connectors_handle_orphans(c, err));
     for (size_t i = 0; i < j->connectors.n; i++) {
         const struct kl__restore_item *x = &j->connectors.items[i];
@@ -392,13 +384,12 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
 
 /* ---- the job ---- */
 
-/* Commits the catalog change that switches to the restored tables, and then updates the in-memory state of standing
- * queries, tokens and users. */
+/* Commits the catalog change that switches to the restored tables, and then updates the in-memory state of tokens and
+ * users. */
 static enum kl_rc switch_tables(struct job *j, struct kl_err *err) {
     struct kl__restore_run *run = &j->run;
     KL_TRY(kl__restore_publish(run, op_switch, true, err));
     const struct kl_engine_listener *l = &run->engine->options.listener;
-    kl__restored_queries(run->engine, &j->query_keys);
     kl_tokens_touch(run->engine->options.tokens);
     kl__admins_changed(run->engine);
     for (size_t i = 0; l->user_changed != NULL && i < j->changed.n; i++) {
@@ -469,9 +460,8 @@ static void report_kept(const struct job *j) {
         kl_log_warn("backup", "the restore skipped the existing topic %.*s", KL_FMT(topics->items[i].name));
     }
     if (topics->n > 0) {
-        kl__job_add_message(j->run.job,
-            "warning: skipped the messages and queries of %zu existing topic(s), including %.*s", topics->n,
-            KL_FMT(topics->items[0].name));
+        kl__job_add_message(j->run.job, "warning: skipped the messages of %zu existing topic(s), including %.*s",
+            topics->n, KL_FMT(topics->items[0].name));
     }
     if (j->n_kept_accounts > 0 && j->run.tokens.n > 0) {
         kl__job_add_message(
@@ -542,7 +532,6 @@ static enum kl_rc run_restore(struct kl_engine *e, struct kl__job *job, struct k
     }
     free(j.topics.items);
     free(j.kept_topics.items);
-    free(j.query_keys.items);
     free(j.schedules.items);
     kl_map_deinit(&j.reservations);
     free(j.connectors.items);

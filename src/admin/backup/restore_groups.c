@@ -6,29 +6,25 @@
 struct phase {
     struct kl__restore_run *run;
     enum kl__restore_phase kind;
-    struct kl_buf topics, consumers; /* those parts of the plan */
+    struct kl_buf consumers; /* that part of the plan */
 };
 
-static void phase_deinit(struct phase *p) {
-    kl_buf_deinit(&p->topics);
-    kl_buf_deinit(&p->consumers);
-}
+static void phase_deinit(struct phase *p) { kl_buf_deinit(&p->consumers); }
 
 static void add_name(void *ctx, const struct kl_topic_group *g) { kl_map_put(ctx, g->name, ctx); }
 
 static enum kl_rc add_topic(struct phase *p, struct kl_topic *t, struct kl_err *err) {
     __attribute__((cleanup(kl_map_deinit))) struct kl_map names = {0};
     const struct kl_map_entry *e;
-    kl_buf_le32(&p->topics, t->id);
     KL_TRY(kl_topic_groups(p->run->engine->topics, t, add_name, &names, err));
     for (size_t i = 0; (e = kl_map_next(&names, &i)) != NULL;) {
         kl_buf_le32(&p->consumers, t->id);
         kl_buf_lstr(&p->consumers, kl_slice(e->key, e->key_len));
     }
-    return p->topics.failed || p->consumers.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return p->consumers.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
 }
 
-/* Lists the topics that any run of the job has created on a sharded cluster, with their consumer groups. */
+/* Lists the consumer groups of the topics that any run of the job has created on a sharded cluster. */
 static enum kl_rc find_new_topics(struct phase *p, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(p->run->engine->options.catalog);
     enum kl_rc rc = KL_OK;
@@ -59,8 +55,6 @@ static enum kl_rc encode_plan(const struct phase *p, struct kl_buf *out, struct 
     kl_buf_u8(out, (run->is_pattern ? KL__PLAN_PATTERN : 0) | (run->with_activity ? KL__PLAN_ACTIVITY : 0) |
                        (run->is_by_table ? KL__PLAN_BY_TABLE : 0) | (run->published ? KL__PLAN_PUBLISHED : 0) |
                        (run->was_done ? KL__PLAN_DONE : 0));
-    kl_buf_le32(out, (uint32_t)(p->topics.len / sizeof(uint32_t)));
-    kl_buf_slice(out, kl_buf_view(&p->topics));
     kl_buf_lstr(out, kl_buf_view(&p->consumers));
 
     for (size_t i = 0; i < run->n_tables; i++) {

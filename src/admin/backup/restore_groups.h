@@ -6,8 +6,7 @@
  * another group does not discard what it has loaded.
  *
  *     plan     phase u8 | s location | s keyring | s user | s shards | s digest of the manifest | target time i64 |
- *              token u64 | staging id u32 | flags u8 | count u32 | id u32 of each new topic | s consumers |
- *              tables
+ *              token u64 | staging id u32 | flags u8 | s consumers | tables
  *     consumer topic id u32 | s name, for each consumer group of a new topic
  *     table    s qualified name | id u32 | target id u32 | flags u8 | history start i64 | last rewrite i64
  *     result   segment files u64 | partitions u64 | rows u64 | lost versions u64
@@ -40,10 +39,8 @@ bool kl__restore_changes_active_shards(struct kl_slice plan);
 enum kl_rc kl__restore_read_keys(struct kl__restore_run *run, struct kl_err *err);
 
 /* ---- one group's work (restore_shards.c) ---- */
-/* Performs KL__RESTORE_LOAD, and adds the standing queries of the parts to run->queries. */
+/* Performs KL__RESTORE_LOAD. */
 enum kl_rc kl__restore_load_shards(struct kl__restore_run *run, struct kl_err *err);
-/* Adds the standing queries of the parts to run->queries, without loading any data. */
-enum kl_rc kl__restore_find_queries(struct kl__restore_run *run, struct kl_err *err);
 /* Reads the key records of all parts and their logs, because group 0 imports the keys for all groups. */
 enum kl_rc kl__restore_find_part_keys(struct kl__restore_run *run, struct kl_err *err);
 /* Visits the topic records of the backup and of all its parts, each followed by those of its log. */

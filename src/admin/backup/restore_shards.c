@@ -24,17 +24,6 @@ static enum kl_rc load_table(
     return kl__restore_rows(run, &t, err);
 }
 
-static enum kl_rc add_query(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
-    struct kl__restore_run *run = ctx;
-    return d->kind == KL__BACKUP_QUERY ? kl__restore_list_add(run, &run->queries, d->name, d->record, err) : KL_OK;
-}
-
-/* Adds the standing queries of the part in run->source. `replay` is its log, or NULL. */
-static enum kl_rc add_queries(struct kl__restore_run *run, struct kl__replay *replay, struct kl_err *err) {
-    return replay != NULL ? kl__replay_queries(replay, add_query, run, err)
-                          : kl__backup_definitions(run->source.backup, add_query, run, err);
-}
-
 static enum kl_rc load_definition(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
     struct kl__restore_run *run = ctx;
     for (size_t i = 0; d->kind == KL__BACKUP_TABLE && i < run->n_tables; i++) {
@@ -70,9 +59,6 @@ static enum kl_rc load_part(struct kl__restore_run *run, void *ctx, struct kl_er
     struct kl__replay *replay = NULL;
     KL_TRY(open_part_log(run, &replay, err));
     enum kl_rc rc = kl__backup_definitions(run->source.backup, load_definition, run, err);
-    if (rc == KL_OK) {
-        rc = add_queries(run, replay, err);
-    }
     if (rc == KL_OK) {
         rc = kl__replay_backfills(replay, run->source.backup, load_backfill, run, err);
     }
@@ -146,18 +132,6 @@ enum kl_rc kl__restore_load_shards(struct kl__restore_run *run, struct kl_err *e
         KL_TRY(each_part(run, NEEDED_PARTS, load_part, NULL, err));
     }
     return kl__restore_changes(run, false, err);
-}
-
-static enum kl_rc find_queries(struct kl__restore_run *run, void *ctx, struct kl_err *err) {
-    struct kl__replay *replay = NULL;
-    KL_TRY(open_part_log(run, &replay, err));
-    enum kl_rc rc = add_queries(run, replay, err);
-    kl__replay_free(replay);
-    return rc;
-}
-
-enum kl_rc kl__restore_find_queries(struct kl__restore_run *run, struct kl_err *err) {
-    return each_part(run, NEEDED_PARTS, find_queries, NULL, err);
 }
 
 static enum kl_rc find_keys(struct kl__restore_run *run, void *ctx, struct kl_err *err) {

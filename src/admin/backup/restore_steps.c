@@ -430,7 +430,6 @@ void kl__restore_deinit(struct kl__restore_run *run) {
     free(run->namespaces.items);
     free(run->users.items);
     free(run->tokens.items);
-    free(run->queries.items);
     free(run->key_lists.items);
     kl__backup_keys_deinit(&run->keys);
     kl_map_deinit(&run->key_list_bytes);

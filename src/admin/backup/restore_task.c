@@ -1,7 +1,6 @@
 /* Runs a phase of a restore in a group other than 0, on the task's thread. It rebuilds the state of the job from the
  * plan (restore_groups.h) and the backup. A new leader repeats the phase: a load then writes the same keys and files
  * again, and the last phase continues after this group's completion markers. */
-#include "admin/backup/backup_queries.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/restore_groups.h"
 #include "storage/archive/archive.h"
@@ -16,7 +15,6 @@ struct work {
     struct kl__restore_run run;
     enum kl__restore_phase phase;
     struct kl_slice digest, consumers;
-    struct kl_map topics; /* set of the ids of the topics that the restore has created */
     struct kl_map tables; /* qualified name -> struct planned_table */
 };
 
@@ -43,10 +41,6 @@ static enum kl_rc decode_plan(struct work *w, struct kl_slice plan, struct kl_er
     run->published = flags & KL__PLAN_PUBLISHED;
     run->was_done = flags & KL__PLAN_DONE;
 
-    for (uint32_t n = kl_read_le32(&r); n > 0 && !r.failed; n--) {
-        uint32_t id = kl_read_le32(&r);
-        kl_map_put(&w->topics, kl_slice(&id, sizeof(id)), w);
-    }
     w->consumers = kl_read_lstr(&r);
     while (r.ptr != r.end && !r.failed) {
         struct planned_table *t = KL_ARENA_NEW(&run->arena, struct planned_table);
@@ -69,7 +63,6 @@ bool kl__restore_changes_active_shards(struct kl_slice plan) {
     kl_arena_init(&w.run.arena, 0);
     bool changes = decode_plan(&w, plan, &(struct kl_err){0}) != KL_OK || (w.run.shards.len == 0 && w.tables.count > 0);
     kl_arena_deinit(&w.run.arena);
-    kl_map_deinit(&w.topics);
     kl_map_deinit(&w.tables);
     return changes;
 }
@@ -83,7 +76,7 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
     if (d->kind == KL__BACKUP_USER && run->with_activity && kl__restore_loads_user(run, d->name)) {
         return kl__restore_list_add(run, &run->users, d->name, KL_S(""), err);
     }
-    return d->kind == KL__BACKUP_QUERY ? kl__restore_list_add(run, &run->queries, d->name, d->record, err) : KL_OK;
+    return KL_OK;
 }
 
 /* Opens the backup that group 0 has opened, and finds the tables of the plan in it. */
@@ -144,10 +137,8 @@ static enum kl_rc finish(struct work *w, struct kl_err *err) {
     if (run->was_done) {
         kl__restore_reset_usage(run);
     }
-    if (w->topics.count > 0) {
+    if (w->consumers.len > 0) {
         KL_TRY(kl__restore_start_consumers(run->engine, w->consumers, err));
-        KL_TRY(kl__restore_find_queries(run, err));
-        KL_TRY(kl__restore_own_queries(run, &w->topics, err));
     }
     KL_TRY(kl__restore_finish_shards(run, err));
     return kl__restore_changes(run, true, err);
@@ -175,7 +166,6 @@ static enum kl_rc run_task(struct kl__task *t, struct kl_err *err) {
     kl_buf_le64(&t->result, w.run.rows);
     kl_buf_le64(&t->result, w.run.lost_versions);
     kl__restore_deinit(&w.run);
-    kl_map_deinit(&w.topics);
     kl_map_deinit(&w.tables);
     return rc;
 }

@@ -1,7 +1,6 @@
 /* Implements kalamdb-server --verify-backup. It checks every file against its checksum, and then decodes every record
  * as a restore would. It writes nothing and needs no running server. */
 #include "admin/backup/parts.h"
-#include "admin/backup/backup_queries.h"
 #include "admin/backup/backup_topics.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_dir.h"
@@ -289,8 +288,6 @@ static enum kl_rc verify_definition(void *ctx, const struct kl__backup_definitio
     case KL__BACKUP_TOPIC:
         v->topics++;
         return KL_OK;
-    case KL__BACKUP_QUERY:
-        return kl__verify_query(d->record, err);
     case KL__BACKUP_BACKFILL:
     case KL__BACKUP_RESERVATION:
     case KL__BACKUP_STORAGE:

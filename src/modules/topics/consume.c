@@ -7,7 +7,6 @@
 #include "storage/writer/pool.h"
 #include "storage/writer/ranges.h"
 #include "storage/writer/relay.h"
-#include "storage/writer/standing_ops.h"
 #include "topic_log/erasure.h"
 #include "topic_log/positions.h"
 #include "txn/topic_ops.h"
@@ -339,18 +338,12 @@ static bool is_restricted(const struct kl_session *consumer, const struct kl_cat
 /* Returns a table whose policies apply to the consumer and whose rows the topic receives, directly or as dead letters
  * of other topics. Returns NULL if there is none. */
 static const struct kl_table *find_policy_source(
-    struct kl_engine *e, const struct kl_cat *cat, const struct kl_topic *topic, const struct kl_session *consumer) {
+    const struct kl_cat *cat, const struct kl_topic *topic, const struct kl_session *consumer) {
     size_t n = kl_cat_n_topics(cat);
     for (size_t i = 0; i < n; i++) {
         const struct kl_topic *from = kl_cat_topic_at(cat, i);
         if (!leads_to(cat, from, topic)) {
             continue;
-        }
-        for (size_t k = 0; k < kl_cat_n_tables(cat); k++) {
-            const struct kl_table *t = kl_cat_table_at(cat, k);
-            if (is_restricted(consumer, cat, t) && e->registry.standing->feeds(e, t, from->id)) {
-                return t;
-            }
         }
         for (size_t k = 0; k < from->n_sources; k++) {
             const struct kl_table *t = kl_cat_table_by_id(cat, from->sources[k].table_id);
@@ -409,7 +402,7 @@ static enum kl_rc find_upstream_policy_source(struct kl_engine *e, const struct 
     enum kl_rc rc = KL_OK;
     u.topics[0] = topic;
     for (; rc == KL_OK && u.found == NULL && u.current < u.n; u.current++) {
-        u.found = find_policy_source(e, cat, u.topics[u.current], consumer);
+        u.found = find_policy_source(cat, u.topics[u.current], consumer);
         rc = kl_connectors_each(e->options.store, NULL, add_upstream, &u, err);
     }
     *ret = u.found;

@@ -14,7 +14,6 @@
  * The log keeps entries for 90 days, and at most 100,000 of them. A sweep removes the rest with a range deletion. */
 #include "modules/users/audit.h"
 #include "modules/users/users.h"
-#include "sql/plan/standing.h"
 #include "storage/writer/module.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/writer/pool.h"
@@ -327,8 +326,6 @@ static struct kl_slice target_of(const struct kl_plan *p, struct kl_arena *arena
     case KL_PLAN_DROP_TOPIC:
     case KL_PLAN_CLEAR_TOPIC:
         return print_qualified(arena, p->topic->ns, p->topic->name);
-    case KL_PLAN_STANDING:
-        return print_qualified(arena, p->standing->ns, p->standing->topic);
     case KL_PLAN_CREATE_CONNECTOR:
     case KL_PLAN_ALTER_CONNECTOR:
     case KL_PLAN_DROP_CONNECTOR:

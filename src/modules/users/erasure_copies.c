@@ -1,5 +1,5 @@
-/* Removes the copies of erased SHARED rows from tombstones, archived files, history, topics, standing queries, text
- * indexes and file storages. See erasure_shared.h. Runs on a job's thread.
+/* Removes the copies of erased SHARED rows from tombstones, archived files, history, topics, text indexes and file
+ * storages. See erasure_shared.h. Runs on a job's thread.
  *
  *   1  search   The rows stage has left a note for each row that it changed. This step adds notes for the versions that
  *               the users owned earlier. Such a version can make its children owned, so the search may be repeated.
@@ -10,7 +10,6 @@
 #include "catalog/redaction.h"
 #include "file_column/file_column.h"
 #include "modules/connectors/connector.h"
-#include "modules/standing/redact.h"
 #include "modules/users/erasure_notes.h"
 #include "modules/users/erasure_shared.h"
 #include "storage/archive/redact.h"
@@ -96,8 +95,8 @@ static bool open_version(const struct copies *c, const struct kl_row_version *v,
         ret->schema = v->schema;
     }
 
-    if (v->is_previous || (ret->schema != NULL && ret->row.head.tombstone)) {
-        ret->seq = ret->schema != NULL ? ret->row.head.prev_seq : 0;
+    if (ret->schema != NULL && ret->row.head.tombstone) {
+        ret->seq = ret->row.head.prev_seq;
     }
     return true;
 }
@@ -240,7 +239,6 @@ static enum kl_rc search(struct copies *c, struct kl_err *err) {
     struct kl__ownership *o = &c->ownership;
     c->redactor.inspect = note_if_owned;
     KL_TRY(kl__ownership_collect(o, KL__KEYS_OF_PROFILES, err));
-    KL_TRY(kl__standing_await_shared(e, c->redactor.stop, err));
     do {
         kl__ownership_begin_pass(o);
         for (size_t i = 0; i < kl_cat_n_tables(o->cat); i++) {
@@ -270,7 +268,7 @@ static void apply_notes(struct copies *c, struct kl__row_id id, const struct ver
     /* An earlier version without an owner is erased with the row. One of another account is erased only if the erasure
      * has deleted or cleared that very row. */
     int user = KL__ANY_USER;
-    bool is_foreign = v->schema != NULL && kl__relation_of(&c->ownership, v->schema, &v->row, &user) == KL__NAMES_OTHER;
+    bool is_foreign = kl__relation_of(&c->ownership, v->schema, &v->row, &user) == KL__NAMES_OTHER;
     bool is_erased = noted->erased_upto > 0 && v->seq <= noted->erased_upto;
     bool is_found = noted->found_upto > 0 && v->seq <= noted->found_upto;
     if (is_foreign ? is_erased && v->seq >= noted->origin_seq : is_erased || is_found) {
@@ -287,20 +285,13 @@ static enum kl_rc redact_if_noted(
     struct version v;
     *ret = (struct kl_redaction){0};
     KL_TRY(kl_deadline_check(&c->erasure->until, err));
-    if (!open_version(c, copy, &v) || kl_map_get(&c->tables, id_key(&v.table_id)) == NULL) {
-        return KL_OK;
-    }
-    if (v.schema == NULL) {
-        apply_notes(c, kl__row_id_of_key(v.table, copy->key), &v, ret);
+    if (!open_version(c, copy, &v) || v.schema == NULL || kl_map_get(&c->tables, id_key(&v.table_id)) == NULL) {
         return KL_OK;
     }
 
     /* The origin finds the versions from before the table had its primary key. */
     const struct kl__row_id id = kl__row_id_of(v.table_id, v.schema, &v.row);
     const struct kl__row_id origin = kl__row_id_of_origin(v.table_id, v.row.head.origin_seq);
-    if (copy->is_previous && !v.row.head.tombstone) {
-        v.schema = NULL; /* the copy does not have the values of this row, which may name the next owner */
-    }
     apply_notes(c, id, &v, ret);
     apply_notes(c, origin, &v, ret);
     return KL_OK;
@@ -325,8 +316,6 @@ static enum kl_rc remove_noted(struct copies *c, struct kl_err *err) {
     c->redactor.inspect = redact_if_noted;
     KL_TRY(kl_fault_check("erasure.copies", err));
 
-    /* Standing queries come first, because they publish their stored copies to topics. */
-    KL_TRY(kl__standing_redact(e, &c->redactor, err));
     KL_TRY(kl_topic_log_redact(e->topics, e->options.catalog, &c->redactor, err));
     kl_connectors_discard_copies(e->connectors);
     for (size_t i = 0; i < kl_cat_n_tables(c->ownership.cat); i++) {

@@ -13,12 +13,6 @@ static struct kl__row_id hash_row(uint64_t seed, struct kl_slice bytes) {
     return (struct kl__row_id){{hash.low64, hash.high64}};
 }
 
-struct kl__row_id kl__row_id_of_key(const struct kl_table *t, struct kl_slice key) {
-    kl_auto_buf text = {0};
-    kl_message_key_text(t, key, &text);
-    return hash_row(t->id, kl_buf_view(&text));
-}
-
 struct kl__row_id kl__row_id_of_origin(uint32_t table, int64_t origin_seq) {
     return hash_row(ORIGIN_SEED | table, kl_slice(&origin_seq, sizeof(origin_seq)));
 }

@@ -22,8 +22,6 @@ enum kl__note_kind {      /* the values are stored on disk */
 struct kl__row_id {
     uint64_t hash[2];
 };
-/* Returns the id of the row whose messages have this key. */
-struct kl__row_id kl__row_id_of_key(const struct kl_table *t, struct kl_slice key);
 /* Returns the id of the row whose first version had this _seq. */
 struct kl__row_id kl__row_id_of_origin(uint32_t table, int64_t origin_seq);
 /* Returns the id of a row by its primary key, or by its origin if it has none. `schema` decodes the row. */

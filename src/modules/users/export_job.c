@@ -6,7 +6,6 @@
  *   files/<namespace>.<table>/..  the files that the rows reference, named <id>-<name>
  *   system.calls.jsonl            the calls of the user's agents, if there are any
  *   system.changes.jsonl          the user's changes in the history, without their rows
- *   system.topic_queries.jsonl    the user's standing queries, if there are any
  *   streams/<number>.<kind>       the content of a durable stream: json, txt or bin
  *   manifest.json                 tables, columns, row counts, stream paths and the time of the export
  *

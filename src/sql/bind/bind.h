@@ -76,11 +76,6 @@ enum kl_rc kl_sql_check_policy(
  * callers whose role allows them to write or alter t. */
 enum kl_rc kl_sql_may_change_policy_source(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_err *err);
 
-/* Callback that receives a relation name as written in the query. `ns` is empty for an unqualified name. */
-typedef void kl_visit_relation(void *ctx, struct kl_slice ns, struct kl_slice name);
-/* Parses a query and calls `visit` for every relation name in its FROM clauses. An unqualified name is skipped if a
- * WITH clause anywhere in the query defines it. */
-enum kl_rc kl_sql_each_relation(const char *query, kl_visit_relation *visit, void *ctx, struct kl_err *err);
 /* Calls `visit` for every SQL keyword. `category` is the catcode that pg_get_keywords() reports. */
 void kl_sql_each_keyword(void (*visit)(void *ctx, struct kl_slice word, char category), void *ctx);
 

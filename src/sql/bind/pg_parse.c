@@ -318,37 +318,3 @@ enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret
     free(copy);
     return rc == KL_OK ? mark_role_tests(text, ret, err) : rc;
 }
-
-struct relations {
-    struct kl_map ctes; /* the names of all common table expressions in the query */
-    kl_visit_relation *visit;
-    void *ctx;
-};
-
-static void note_cte(void *ctx, ProtobufCMessage *m) {
-    kl_map_put(&((struct relations *)ctx)->ctes, kl_pg__slice(((PgQuery__CommonTableExpr *)m)->ctename), m);
-}
-
-static void note_relation(void *ctx, ProtobufCMessage *m) {
-    struct relations *r = ctx;
-    const PgQuery__RangeVar *v = (PgQuery__RangeVar *)m;
-    struct kl_slice ns = kl_pg__slice(v->schemaname), name = kl_pg__slice(v->relname);
-    if (ns.len > 0 || !kl_map_get(&r->ctes, name)) {
-        r->visit(r->ctx, ns, name);
-    }
-}
-
-static enum kl_rc visit_relations(const char *query, struct relations *r, struct kl_err *err) {
-    PgQuery__ParseResult *tree;
-    KL_TRY(kl_pg__parse(query, false, &tree, err));
-    kl_map_init(&r->ctes);
-    walk_message(&tree->base, &(struct walk){&pg_query__common_table_expr__descriptor, note_cte, r});
-    walk_message(&tree->base, &(struct walk){&pg_query__range_var__descriptor, note_relation, r});
-    kl_map_deinit(&r->ctes);
-    pg_query__parse_result__free_unpacked(tree, NULL);
-    return KL_OK;
-}
-
-enum kl_rc kl_sql_each_relation(const char *query, kl_visit_relation *visit, void *ctx, struct kl_err *err) {
-    return visit_relations(query, &(struct relations){.visit = visit, .ctx = ctx}, err);
-}

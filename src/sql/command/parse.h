@@ -234,7 +234,7 @@ enum kl_rc kl_sql__take_trigger_target(struct kl_parser *p, const struct kl_tabl
 enum kl_rc kl_sql__parse_drop_trigger(struct kl_parser *p);
 /* Parses CREATE TOPIC. */
 enum kl_rc kl_sql__parse_create_topic(struct kl_parser *p);
-/* Parses ALTER TOPIC, which changes a topic's options, sources, consumer groups or standing queries. */
+/* Parses ALTER TOPIC, which changes a topic's options, sources or consumer groups. */
 enum kl_rc kl_sql__parse_alter_topic(struct kl_parser *p);
 /* Parses DROP TOPIC. */
 enum kl_rc kl_sql__parse_drop_topic(struct kl_parser *p);

@@ -274,8 +274,7 @@ static void hint_syntax(const struct kl_parser *p) {
         {KL_PLAN_UNDO, "UNDO change_id, or UNDO ALL BY TOKEN 'assistant' [SINCE '10 minutes ago']; for another user "
                        "inside EXECUTE AS USER 'alice' (...)"},
         {KL_PLAN_SHOW_CHANGE, "SHOW CHANGE change_id; system.changes lists them"},
-        {KL_PLAN_CREATE_TOPIC, "CREATE TOPIC app.due [PARTITIONS 4] [WITH (..)] [FROM QUERY (SELECT ..)]"},
-        {KL_PLAN_STANDING, "ALTER TOPIC app.wake ADD QUERY name (SELECT ..) [FOR USER 'alice'], or DROP QUERY name"},
+        {KL_PLAN_CREATE_TOPIC, "CREATE TOPIC app.due [PARTITIONS 4] [WITH (..)]"},
         {KL_PLAN_ALTER_BACKUP_SCHEDULE, "ALTER BACKUP SCHEDULE nightly PAUSE, RESUME or RUN"},
         {KL_PLAN_ALTER_ENCRYPTION, "ALTER ENCRYPTION SET KEYRING TO [STORAGE 'offsite'] 'path' [REPLACE], or ROTATE"},
         {KL_PLAN_CREATE_CONNECTOR,

@@ -1,8 +1,6 @@
 /* Parses the statements that manage and use topics:
  *
- *   CREATE TOPIC [IF NOT EXISTS] ns.t [PARTITIONS n] [WITH (retention_seconds = 3600, ...)] [FROM QUERY (SELECT ...)]
- *   ALTER TOPIC ns.t ADD QUERY [IF NOT EXISTS] name (SELECT ...) [FOR USER 'u' | FOR CURRENT_USER]
- *   ALTER TOPIC ns.t DROP QUERY [IF EXISTS] name [FOR USER 'u' | FOR CURRENT_USER]
+ *   CREATE TOPIC [IF NOT EXISTS] ns.t [PARTITIONS n] [WITH (retention_seconds = 3600, ...)]
  *   ALTER TOPIC ns.t ADD SOURCE table ON INSERT|UPDATE|DELETE [WHERE condition] [WITH (option = 'value', ...)]
  *   ALTER TOPIC ns.t DROP SOURCE table [ON operation]
  *   ALTER TOPIC ns.t SET (retention_seconds = 3600, ...)
@@ -15,7 +13,6 @@
  *   NACK ns.t GROUP 'g' [CONSUMER 'c'] [PARTITION p] OFFSET n [DELAY seconds] [REASON 'text']
  *   PUBLISH TO ns.t [KEY 'k'] VALUE 'v' */
 #include "sql/command/parse.h"
-#include "sql/plan/standing.h"
 #include "sql/depend/session_text.h"
 
 #define PARTITION_MAX (KL_TOPIC_PARTITIONS_MAX + 255) /* the partition of the last user shard */
@@ -101,10 +98,6 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_topic_options *o) {
         KL_TRY(kl_sql__take_count(p, "max_deliveries", 0, 1000000, &n));
         o->max_deliveries = (uint32_t)n;
         *specified |= KL_TOPIC_MAX_DELIVERIES;
-    } else if (kl_slice_eq(name, KL_S("user_queries"))) {
-        KL_TRY(kl_sql__take_count(p, "user_queries", 0, KL_TOPIC_USER_QUERIES_MAX, &n));
-        o->user_queries = (uint32_t)n;
-        *specified |= KL_TOPIC_USER_QUERIES;
     } else if (kl_slice_eq(name, KL_S("fair"))) {
         o->fair = kl_sql__take(p, "true");
         if (!o->fair && !kl_sql__take(p, "false")) {
@@ -117,7 +110,7 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_topic_options *o) {
     } else {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
             "unknown topic option \"%.*s\"; expected retention_seconds, retention_bytes, visibility_timeout_seconds, "
-            "max_deliveries, dead_letter, user_queries or fair",
+            "max_deliveries, dead_letter or fair",
             KL_FMT(name));
     }
     return KL_OK;
@@ -129,14 +122,6 @@ static enum kl_rc take_options(struct kl_parser *p, struct kl_topic_options *o) 
         KL_TRY(take_option(p, o));
     } while (kl_sql__take_punct(p, ','));
     return kl_sql__need_punct(p, ')');
-}
-
-/* Consumes the parenthesized text of a standing query without parsing it. The engine binds the query, and binds it
- * again whenever its table is altered. */
-static enum kl_rc take_standing_query(struct kl_parser *p, struct kl_slice *ret) {
-    struct kl_slice written;
-    KL_TRY(kl_sql__take_parens(p, &written));
-    return kl_sql__plan_dup(p->plan, written, ret, p->err);
 }
 
 enum kl_rc kl_sql__parse_create_topic(struct kl_parser *p) {
@@ -152,9 +137,6 @@ enum kl_rc kl_sql__parse_create_topic(struct kl_parser *p) {
     t->options.partitions = (uint32_t)partitions;
     if (kl_sql__take(p, "with")) {
         KL_TRY(take_options(p, &t->options));
-    }
-    if (kl_sql__take(p, "from query")) {
-        KL_TRY(take_standing_query(p, &p->plan->text));
     }
     return kl_sql__need_end(p);
 }
@@ -345,70 +327,10 @@ static enum kl_rc set_group(struct kl_parser *p) {
     return KL_OK;
 }
 
-/* ---- standing queries ---- */
-
-/* Consumes the optional FOR USER or FOR CURRENT_USER of a standing query. By default, an administrator's query covers
- * all users' rows and leaves *ret empty, and any other query covers the caller's own rows. The engine checks the
- * privileges. */
-static enum kl_rc take_query_user(struct kl_parser *p, struct kl_slice *ret) {
-    const struct kl_session *s = p->ctx->session;
-    if (kl_sql__take(p, "for user")) {
-        KL_TRY(kl_sql__take_text(p, ret));
-        return kl_user_id_check(*ret, p->err);
-    }
-    bool is_own = kl_sql__take(p, "for current_user") || !kl_role_is_admin(s->role);
-    return is_own ? kl_sql__plan_dup(p->plan, s->user, ret, p->err) : KL_OK;
-}
-
-/* Parses ALTER TOPIC .. ADD QUERY or DROP QUERY, starting at the topic name. */
-static enum kl_rc alter_queries(struct kl_parser *p) {
-    struct kl_table_name topic;
-    struct kl_plan_standing *s = KL_ARENA_NEW(p->arena, struct kl_plan_standing);
-    if (s == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
-    KL_TRY(kl_sql__take_table(p, &topic));
-    kl_sql__start_plan(p, KL_PLAN_STANDING);
-    p->plan->standing = s;
-    s->ns = topic.ns;
-    s->topic = topic.name;
-    bool adds = kl_sql__take(p, "add query");
-    if (!adds) {
-        KL_TRY(kl_sql__need(p, "drop query"));
-    }
-    p->plan->if_not_exists = adds && kl_sql__take(p, "if not exists");
-    p->plan->if_exists = !adds && kl_sql__take(p, "if exists");
-    int at = kl_sql__here(p);
-    if (p->tok.kind == KL_TOK_WORD) {
-        KL_TRY(kl_sql__take_name(p, &s->name));
-    } else {
-        KL_TRY(kl_sql__take_text(p, &s->name));
-    }
-    if (s->name.len == 0 || s->name.len > KL_STANDING_NAME_MAX) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a query name must have 1 to %d bytes", KL_STANDING_NAME_MAX);
-    }
-    if (adds) {
-        KL_TRY(take_standing_query(p, &s->query));
-    }
-    KL_TRY(take_query_user(p, &s->user));
-    return kl_sql__need_end(p);
-}
-
-/* Returns true if a qualified topic name is next and is followed by ADD QUERY or DROP QUERY. */
-static bool at_query_clause(struct kl_parser ahead) {
-    kl_sql__advance(&ahead);
-    bool is_qualified = kl_sql__take_punct(&ahead, '.');
-    kl_sql__advance(&ahead);
-    return is_qualified && (kl_sql__take(&ahead, "add query") || kl_sql__take(&ahead, "drop query"));
-}
-
 /* ---- ALTER, DROP and CLEAR ---- */
 
 enum kl_rc kl_sql__parse_alter_topic(struct kl_parser *p) {
     struct kl_topic *topic;
-    if (at_query_clause(*p)) {
-        return alter_queries(p);
-    }
     KL_TRY(start_topic_plan(p, KL_PLAN_ALTER_TOPIC, KL_MAY_TOPIC_DDL));
     KL_TRY(take_topic(p, &topic));
     if (kl_sql__take(p, "add source")) {

@@ -12,14 +12,6 @@ size_t kl_expr_slots_read(const struct kl_expr *e) {
     return n;
 }
 
-bool kl_expr_reads_slot(const struct kl_expr *e, size_t slot) {
-    bool reads = e->kind == KL_EXPR_KIND_SLOT && e->index == slot;
-    for (uint32_t i = 0; !reads && i < e->n_args; i++) {
-        reads = kl_expr_reads_slot(e->args[i], slot);
-    }
-    return reads;
-}
-
 bool kl_expr_reads_results(const struct kl_expr *e) {
     bool reads = e->kind == KL_EXPR_KIND_RESULT;
     for (uint32_t i = 0; !reads && i < e->n_args; i++) {

@@ -6,8 +6,6 @@
 
 /* Returns one more than the highest slot (index into the row) that the expression reads, or 0 if it reads none. */
 size_t kl_expr_slots_read(const struct kl_expr *e);
-/* Returns true if the expression reads the slot. */
-bool kl_expr_reads_slot(const struct kl_expr *e, size_t slot);
 /* Returns true if the expression reads the result of an aggregate or window function. */
 bool kl_expr_reads_results(const struct kl_expr *e);
 

@@ -394,8 +394,7 @@ enum kl_topic_option {
     KL_TOPIC_VISIBILITY = 4,
     KL_TOPIC_MAX_DELIVERIES = 8,
     KL_TOPIC_DEAD_LETTER = 16,
-    KL_TOPIC_USER_QUERIES = 32,
-    KL_TOPIC_FAIR = 64
+    KL_TOPIC_FAIR = 32
 };
 struct kl_plan_topic {
     struct kl_slice ns, name;
@@ -556,7 +555,6 @@ struct kl_plan {
         struct kl_plan_merge *merge;         /* defined in sql/plan/merge.h */
         struct kl_plan_token *token;         /* defined in sql/plan/token.h */
         struct kl_plan_undo *undo;           /* defined in sql/plan/undo.h */
-        struct kl_plan_standing *standing;   /* defined in sql/plan/standing.h */
         struct kl_plan_connector *connector; /* defined in sql/plan/connector.h */
         struct kl_plan_routine *routine;     /* defined in sql/exec/routine.h */
         const struct kl_plan_grant *grant;   /* defined in sql/plan/grant.h */

@@ -1,6 +1,6 @@
-/* Helpers for a user's records other than table rows: stored results of idempotent requests, history, agent calls,
- * durable streams and standing queries. These records are in the KL_CF_DEAD column family, and their keys start with
- * the user's scope and a reserved id (kv/kv.h). */
+/* Helpers for a user's records other than table rows: stored results of idempotent requests, history, agent calls and
+ * durable streams. These records are in the KL_CF_DEAD column family, and their keys start with the user's scope and a
+ * reserved id (kv/kv.h). */
 #ifndef KL_STORAGE_SCAN_USER_RECORDS_H
 #define KL_STORAGE_SCAN_USER_RECORDS_H
 

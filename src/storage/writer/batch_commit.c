@@ -1,10 +1,9 @@
 /* Commits a writer's batch, reports its changes and finishes its commands. Writer thread only.
  *
- * A command is finished at the end of end_commit or later (kl__cmd_release). A write is therefore
- * acknowledged only after its batch is as durable as storage.durability requires (replicate.c). An earlier crash
- * preserves either all of the batch or none of it. Commands of one batch can read each other's writes, which
- * fail_durable accounts for if the commit fails. In a cluster, they can also read those of earlier batches that
- * are still waiting for a quorum (pipeline.h).
+ * A command is finished at the end of end_commit or later. A write is therefore acknowledged only after its batch is as
+ * durable as storage.durability requires (replicate.c). An earlier crash preserves either all of the batch or none of
+ * it. Commands of one batch can read each other's writes, which fail_durable accounts for if the commit fails. In a
+ * cluster, they can also read those of earlier batches that are still waiting for a quorum (pipeline.h).
  *
  * After a commit, the listener (live queries) is notified before the responses are sent. A client that has received its
  * response can therefore rely on the event having been queued. A busy writer leaves both steps to its matcher
@@ -19,7 +18,6 @@
 #include "storage/writer/matcher.h"
 #include "storage/writer/pipeline.h"
 #include "storage/writer/replicate.h"
-#include "storage/writer/standing_ops.h"
 #include "storage/writer/watch.h"
 #include "storage/writer/watchdog.h"
 #include "topic_log/publication.h"
@@ -46,12 +44,11 @@ static void count_commit(const struct kl__writer *w, int64_t ns) {
     kl_histogram_size(&counts->commands, n);
 }
 
-/* Matches standing queries and publishes the topic messages for the changes. The messages are added to the batch of the
- * writer's first shard, so they are part of the same commit. */
+/* Publishes the topic messages for the changes. The messages are added to the batch of the writer's first shard, so
+ * they are part of the same commit. */
 static enum kl_rc publish_changes(struct kl__writer *w, struct kl_err *err) {
     struct kl__shard *s = &w->engine->shards[w->index];
-    KL__ACTIVITY("matching standing queries and publishing to topics");
-    KL_TRY(w->engine->registry.standing->match(w, err));
+    KL__ACTIVITY("publishing to topics");
     size_t ops = kl_batch_count(s->batch);
     enum kl_rc rc = kl_publish(w->publisher, w->changes, w->no_messages ? 0 : w->n_changes, s->batch, err);
     s->dirty |= kl_batch_count(s->batch) != ops;
@@ -132,9 +129,6 @@ void kl__finish_commands(struct kl__cmd *c) {
         /* Divide the list into the commands of `loop` and the rest, and keep the order within both. */
         for (struct kl__cmd *next; c != NULL; c = next) {
             next = c->next;
-            if (c->n_holds > 0) {
-                continue;
-            }
             if (c->loop != loop) {
                 *rest_end = c;
                 rest_end = &c->next;
@@ -294,7 +288,6 @@ static void end_commit(struct kl__writer *w, struct kl__batch_commit *c, enum fl
         fail_durable(w, c);
     }
     kl__account_metadata_committed(w);
-    e->registry.standing->end_commit(w, c->rc == KL_OK);
     if (changes_catalog) {
         first->committed(first, w, c->rc == KL_OK);
     }
@@ -440,17 +433,4 @@ void kl__writer_flush(struct kl__writer *w) {
     kl__matcher_drain(w);
 }
 
-void kl__writer_flush_all(struct kl__writer *w) {
-    /* A standing query can leave a backlog or an alarm for the owner of its shard, which must wake up to notice it. */
-    struct kl_engine *e = w->engine;
-    bool leaves_work = false;
-    for (size_t i = 0; !leaves_work && i < w->n_changes; i++) {
-        leaves_work = e->registry.standing->wants(e, w->changes[i].table->id, w->changes[i].user);
-    }
-    for (unsigned i = 1; leaves_work && i < e->n_writers; i++) {
-        if (e->writers[i].is_borrowed) {
-            kl__writer_wake(&e->writers[i], true);
-        }
-    }
-    flush_batch(w, FLUSH_ALL);
-}
+void kl__writer_flush_all(struct kl__writer *w) { flush_batch(w, FLUSH_ALL); }

@@ -6,8 +6,8 @@
 
 /* Ends the pipelined batches that are due (kl__pipeline_must_pop). The current batch must be empty. */
 void kl__writer_end_due_commits(struct kl__writer *w);
-/* Finishes the batch's commands, except those that still wait for work caused by the commit (n_holds). Posts one list
- * per event loop, so that many clients cost only one lock and one wakeup. */
+/* Finishes the batch's commands. Posts one list per event loop, so that many clients cost only one lock and one
+ * wakeup. */
 void kl__finish_commands(struct kl__cmd *c);
 /* Commits only the topic messages of the recorded changes, and discards those changes. The caller must have flushed the
  * writer before it recorded them. Returns false if the commit has failed, or its outcome is unknown. */

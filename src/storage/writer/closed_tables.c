@@ -77,7 +77,7 @@ bool kl__awaits_reopening(struct kl_engine *e, const struct kl_cat *before, enum
     return rc == KL_E_PERMISSION_DENIED && (has_recently_closed(e, before) || has_recently_closed(e, now));
 }
 
-/* Sets the level. Creates a new version even if the level stays DBA, so that standing queries are bound again. */
+/* Sets the level. Creates a new version even if the level stays DBA, so that waiting live queries are bound again. */
 static enum kl_rc set_level(struct kl_engine *e, struct kl_table *table, enum kl_access level, struct kl_err *err) {
     kl_table_ref(table);
     kl_auto_table *t = table;

@@ -1,5 +1,5 @@
-/* Closes restored SHARED tables that may still have rows of erased users. A closed table has the access level DBA, and
- * its standing queries are suspended. The same commit stores the level that the table gets back:
+/* Closes restored SHARED tables that may still have rows of erased users. A closed table has the access level DBA. The
+ * same commit stores the level that the table gets back:
  *
  *   key     KL_META_RESTORED u8 | table id u32 be
  *   value   version u8 (1) | access level u8 | once reopened: the last closed schema version u32

@@ -200,28 +200,3 @@ void kl__due_after_commit(struct kl_engine *e, const struct kl_commit *commits, 
         atomic_store_explicit(&shard->has_changed, true, memory_order_release);
     }
 }
-
-/* ---- keys that are never due ---- */
-
-enum kl_rc kl__due_each_listed(struct kl_engine *e, struct kl_snapshot *snap, struct kl__due_key like,
-    enum kl_rc (*visit)(void *ctx, const struct kl_scope *scope, struct kl_err *err), void *ctx, struct kl_err *err) {
-    like.at_s = KL__DUE_NEVER;
-    for (unsigned shard = KL_SHARD_SHARED; shard < e->n_shards; shard++) {
-        struct kl_key prefix;
-        enum kl_rc rc = KL_OK;
-        like.shard = (uint16_t)shard;
-        const struct kl_iter_options o = {.cf = KL_CF_META, .prefix = kl__due_encode(&like, &prefix), .snap = snap};
-        struct kl_iter *it = kl_iter_new(e->options.store, &o);
-        for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-            struct kl__due_key key;
-            if (!kl__due_decode(kl_iter_key(it), &key)) {
-                rc = kl_fail(err, KL_E_CORRUPT, "a key of the due list is corrupt");
-                break;
-            }
-            const struct kl_scope scope = kl__due_scope(&key);
-            rc = visit(ctx, &scope, err);
-        }
-        KL_TRY(kl_iter_end(it, rc, err));
-    }
-    return KL_OK;
-}

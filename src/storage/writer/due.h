@@ -31,11 +31,9 @@ enum kl__due_kind {
     KL__DUE_AGENT_TOKENS = 10,
     KL__DUE_USED_TOKEN = 11,
     KL__DUE_DROPPED_USER = 12,
-    KL__DUE_STANDING = 13,
     KL__DUE_KINDS
 };
-#define KL__DUE_NEVER INT64_MAX /* due time of a key that only lists its subject (kl__due_each_listed) */
-#define KL__DUE_RETRY_S 60      /* delay for work that has failed or that waits for a restore */
+#define KL__DUE_RETRY_S 60 /* delay for work that has failed or that waits for a restore */
 #define KL__DUE_SUBJECT_MAX (KL_USER_ID_MAX + 32)
 
 /* A decoded key of the due list. */
@@ -118,10 +116,5 @@ void kl__due_run_all(struct kl_engine *e);
 void kl__due_scan(struct kl_engine *e);
 /* Deletes the keys of the users in the map, who are being erased. Reads the whole list. */
 enum kl_rc kl__due_erase_users(struct kl_engine *e, const struct kl_map *users, struct kl_err *err);
-/* Returns true if every record at `snap` has its keys, which is not the case right after an upgrade. */
-bool kl__due_is_complete(struct kl_engine *e, struct kl_snapshot *snap);
-/* Calls `visit` for the scope of each key with the time KL__DUE_NEVER and with the kind and id of `like`. */
-enum kl_rc kl__due_each_listed(struct kl_engine *e, struct kl_snapshot *snap, struct kl__due_key like,
-    enum kl_rc (*visit)(void *ctx, const struct kl_scope *scope, struct kl_err *err), void *ctx, struct kl_err *err);
 
 #endif

@@ -51,17 +51,15 @@ static struct kl_slice encode_settings(const struct kl_engine *e, struct kl_key 
 }
 
 /* Returns true if a scan of all records has finished, with the given settings unless they are empty. */
-static bool was_scanned(struct kl_engine *e, struct kl_snapshot *snap, struct kl_slice settings) {
+static bool was_scanned(struct kl_engine *e, struct kl_slice settings) {
     struct kl_key key;
     struct kl_pinned record = {0};
     bool found =
-        kl_kv_get(e->options.store, snap, KL_CF_META, record_key(KL_META_DUE_SCANNED, &key), &record, NULL) == KL_OK &&
+        kl_kv_get(e->options.store, NULL, KL_CF_META, record_key(KL_META_DUE_SCANNED, &key), &record, NULL) == KL_OK &&
         (settings.len == 0 || kl_slice_eq(record.value, settings));
     kl_pinned_release(&record);
     return found;
 }
-
-bool kl__due_is_complete(struct kl_engine *e, struct kl_snapshot *snap) { return was_scanned(e, snap, KL_SLICE_NONE); }
 
 static bool has_lost_file_column(const struct kl_table *before, const struct kl_table *after) {
     for (size_t i = 0; i < before->n_cols; i++) {
@@ -191,7 +189,7 @@ static enum kl_rc begin_scan(struct kl_engine *e, struct kl__due_scan *scan, str
         }
         /* Wait until the writer thread has published the catalog that it committed with the request. */
         KL_TRY(run_on_metadata(e, apply_barrier, err));
-    } else if (kl__due_is_complete(e, NULL)) {
+    } else if (was_scanned(e, KL_SLICE_NONE)) {
         KL_TRY(run_on_metadata(e, apply_begin, err));
     }
     scan->is_running = true;
@@ -354,7 +352,7 @@ void kl__due_scan(struct kl_engine *e) {
     if (scan->first_id != e->first_id) {
         struct kl_key settings;
         *scan = (struct kl__due_scan){.first_id = e->first_id};
-        scan->is_current = was_scanned(e, NULL, encode_settings(e, &settings));
+        scan->is_current = was_scanned(e, encode_settings(e, &settings));
     }
 
     for (int64_t until_ms = kl_clock_mono_ms() + KL__DUE_SLICE_MS; rc == KL_OK && kl_clock_mono_ms() < until_ms;) {

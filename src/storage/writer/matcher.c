@@ -235,7 +235,7 @@ bool kl__matcher_hand_over(struct kl__writer *w, const struct kl_change *changes
     const struct kl_engine_options *o = &w->engine->options;
     size_t n_commands = 0;
     for (const struct kl__cmd *c = commands; c != NULL; c = c->next, n_commands++) {
-        if (c->loop == NULL || c->n_holds > 0 || c->committed != NULL) {
+        if (c->loop == NULL || c->committed != NULL) {
             return false; /* a writer thread must finish this command */
         }
     }
@@ -299,7 +299,8 @@ bool kl__matcher_await(struct kl_engine *e, uint16_t shard, int64_t seq) {
 
 static void run_wakeup(struct kl_task *t) { free(t); }
 
-bool kl__writer_wake(struct kl__writer *w, bool always) {
+/* Makes the writer dequeue a task. Returns false if it is stopping, unless `always` is true. Any thread. */
+static bool wake_writer(struct kl__writer *w, bool always) {
     struct kl_task *t = kl_xcalloc(1, sizeof(*t));
     t->run = run_wakeup;
     enum kl_rc rc = kl_mailbox_post(&w->box, t);
@@ -317,7 +318,7 @@ bool kl__matcher_call(struct kl_engine *e, struct kl_shard_call *c, void (*captu
     struct kl__matcher *m = e->writers[c->shard % e->n_writers].matcher;
     c->task.run = capture;
     pthread_mutex_lock(&m->lock);
-    bool is_accepted = m->has_woken_writer = m->has_woken_writer || kl__writer_wake(m->writer, false);
+    bool is_accepted = m->has_woken_writer = m->has_woken_writer || wake_writer(m->writer, false);
     if (is_accepted) {
         kl_mailbox_post_always(&m->calls, &c->task);
     }
@@ -331,7 +332,7 @@ struct kl_task *kl__matcher_take_calls(struct kl__writer *w) {
     pthread_mutex_lock(&m->lock);
     if (m->has_woken_writer) {
         calls = kl_mailbox_take(&m->calls, KL__DRAIN_MAX);
-        m->has_woken_writer = kl_mailbox_count(&m->calls) > 0 && kl__writer_wake(w, true);
+        m->has_woken_writer = kl_mailbox_count(&m->calls) > 0 && wake_writer(w, true);
     }
     pthread_mutex_unlock(&m->lock);
     return calls;

@@ -133,7 +133,6 @@ struct kl__module {
 
     /* Runs on the leader's writer thread after a catalog is published. */
     void (*catalog_changed)(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after);
-    const struct kl__standing_ops *commit; /* the callbacks on the commit path, which exactly one module has */
     /* Sets *ret to the size of the user's records that count toward the quota, like kl__stream_bytes. */
     enum kl_rc (*quota_bytes)(
         struct kl_engine *e, struct kl_batch *batch, struct kl_slice user, uint64_t *ret, struct kl_err *err);

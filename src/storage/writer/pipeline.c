@@ -6,7 +6,6 @@
 
 #include "kv/batch_parts.h"
 #include "raft/proposal.h"
-#include "storage/writer/standing_ops.h"
 #include "storage/writer/watchdog.h"
 #include "topic_log/publication.h"
 
@@ -120,11 +119,10 @@ bool kl__pipeline_accepts(const struct kl__writer *w) {
         bytes += s->dirty ? kl_batch_bytes(s->batch) : 0;
     }
 
-    /* A subscription may start before the commit, and then needs the old versions. Standing queries keep state for one
-     * commit at a time. */
+    /* A subscription may start before the commit, and then needs the old versions. */
     for (const struct kl_change *c = w->changes; c < w->changes + w->n_changes; c++) {
         bool lacks_old_row = kl_table_is_stored(c->table) && c->op != KL_CHANGE_INSERT && c->old_row.len == 0;
-        if (lacks_old_row || e->registry.standing->wants(e, c->table->id, c->user)) {
+        if (lacks_old_row) {
             return false;
         }
     }

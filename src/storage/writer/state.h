@@ -142,7 +142,6 @@ struct kl__engine_stats {
 struct kl__engine_registry {
     const struct kl__module *const *modules;
     size_t n;
-    const struct kl__standing_ops *standing; /* copied from its module, so that a commit does not search for it */
 };
 
 struct kl_engine {

@@ -23,7 +23,6 @@
 #include "storage/writer/pool.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
-#include "storage/writer/standing_ops.h"
 #include "storage/writer/stream_rows.h"
 #include "storage/writer/watch.h"
 #include "storage/writer/watchdog.h"
@@ -78,9 +77,6 @@ static enum kl_rc apply_cmd(struct kl__cmd *c, struct kl__writer *w, struct kl__
 }
 
 void kl__writer_add(struct kl__writer *w, struct kl__cmd *c) {
-    if (w->n_changes > w->earlier_changes) {
-        w->engine->registry.standing->end_command(w, c);
-    }
     kl_arena_reset(&w->scratch);
     c->next = NULL;
     *(w->last != NULL ? &w->last->next : &w->first) = c;
@@ -139,18 +135,6 @@ void kl__cmd_post_always(struct kl__cmd *c) {
     kl_mailbox_post_always(&writer_of(c->engine, c->shard)->box, &c->task);
 }
 
-void kl__cmd_release(struct kl__cmd *c) {
-    if (--c->n_holds > 0) {
-        return;
-    }
-    c->task.run = c->finish;
-    if (c->loop != NULL) {
-        kl_loop_post(c->loop, &c->task);
-    } else {
-        c->finish(&c->task);
-    }
-}
-
 void kl__awaited_init(struct kl__awaited *a, struct kl_engine *e, uint16_t shard,
     enum kl_rc (*apply)(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s)) {
     *a = (struct kl__awaited){.cmd = {.engine = e, .shard = shard, .apply = apply, .finish = kl__awaited_finish}};
@@ -176,8 +160,7 @@ enum kl_rc kl__awaited_end(struct kl__awaited *a, enum kl_rc posted, struct kl_e
 enum kl_rc kl__writer_change(struct kl__writer *w, const struct kl_change *c, struct kl_err *err) {
     if (w->kind == KL__ON_WRITER && w->engine->options.listener.committed == NULL &&
         w->engine->options.resident_bytes == 0 && w->engine->watches.n == 0 && w->journal == NULL &&
-        !kl_table_has_accounts(c->table) && !kl_publisher_wants(w->publisher, c->table->id) &&
-        !w->engine->registry.standing->wants(w->engine, c->table->id, c->user)) {
+        !kl_table_has_accounts(c->table) && !kl_publisher_wants(w->publisher, c->table->id)) {
         return KL_OK;
     }
     KL_GROW(w->changes, w->cap_changes, w->n_changes + 1);
@@ -380,7 +363,6 @@ void kl__writer_refresh(struct kl__writer *w) {
         kl_cat_release(w->cat);
         w->cat = kl_catalog_acquire(w->engine->options.catalog);
         kl_publisher_refresh(w->publisher, w->cat);
-        w->engine->registry.standing->refresh(w->engine, NULL);
         report_table_changes(w);
     }
 }
@@ -496,8 +478,6 @@ static int64_t run_timers(struct kl__writer *w) {
     KL__ACTIVITY("running timers");
     int64_t now = kl_clock_mono_ns(), next = kl__streams_expire(w, now);
     kl__writer_submit(w);
-    int64_t alarm = e->registry.standing->tick(w, now);
-    next = KL_MIN(next, alarm);
     if (w->index == 0) {
         int64_t timer = kl__timers_tick(e, now);
         next = KL_MIN(next, timer);

@@ -59,9 +59,6 @@ struct kl__cmd {
     bool durable;         /* the command added operations to the batch, or its changes produce topic messages */
     bool is_irreversible; /* the command changed STREAM rows, which a failed commit does not roll back */
     struct kl__cmd *next; /* next command in the current batch; writer thread only */
-    /* Number of holds: work items caused by the commit that are still pending. `finish` runs after kl__cmd_release has
-     * released the last one. */
-    _Atomic unsigned n_holds;
 };
 
 /* The context in which a statement writes. */
@@ -194,15 +191,10 @@ enum kl_rc kl__writers_start(struct kl_engine *e, struct kl_err *err);
 void kl__writers_stop(struct kl_engine *e);
 /* Frees the writers. Call after kl__writers_stop. */
 void kl__writers_free(struct kl_engine *e);
-/* Makes the writer dequeue a task. Returns false if it is stopping, unless `always` is true. Any thread. */
-bool kl__writer_wake(struct kl__writer *w, bool always);
 /* Posts a command to its shard's writer thread. Returns KL_E_OVERLOADED or KL_E_SHUTTING_DOWN if it is rejected. */
 enum kl_rc kl__cmd_post(struct kl__cmd *c) KL_MUST_CHECK;
 /* Posts a command like kl__cmd_post, even if the mailbox is full. */
 void kl__cmd_post_always(struct kl__cmd *c);
-/* Marks one pending work item of a committed command as done (see n_holds), and finishes the command if it was the
- * last. Any writer thread. */
-void kl__cmd_release(struct kl__cmd *c);
 /* Lets one thread wait until another thread, usually a writer thread, signals completion. */
 struct kl__wait {
     pthread_mutex_t lock;

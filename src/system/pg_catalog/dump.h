@@ -89,7 +89,5 @@ enum kl_rc kl__dump_storage_limits(struct kl__dump *d);
 enum kl_rc kl__dump_extension(struct kl__dump *d);
 /* Adds its jobs as inactive ones, except for those of dropped users. */
 enum kl_rc kl__dump_scheduled_jobs(struct kl__dump *d);
-/* Adds the standing queries, except for those of dropped users. Blocks in a sharded cluster. */
-enum kl_rc kl__dump_standing_queries(struct kl__dump *d);
 
 #endif

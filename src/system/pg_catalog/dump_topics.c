@@ -127,9 +127,9 @@ static void add_topic_options(struct kl__dump *d, const struct kl_topic *t) {
     kl__dump_name(d, "ALTER TOPIC ", t->ns, t->name);
     kl_buf_printf(d->text,
         " SET (retention_seconds = %llu, retention_bytes = %llu, visibility_timeout_seconds = %u, "
-        "max_deliveries = %u, user_queries = %u, fair = %s",
+        "max_deliveries = %u, fair = %s",
         (unsigned long long)o->retention_seconds, (unsigned long long)o->retention_bytes, o->visibility_seconds,
-        o->max_deliveries, o->user_queries, o->fair ? "true" : "false");
+        o->max_deliveries, o->fair ? "true" : "false");
     if (kl_cat_topic_named(d->cat, o->dead_letter) != NULL) {
         kl_buf_printf(d->text, ", dead_letter = '%s'", o->dead_letter);
     }

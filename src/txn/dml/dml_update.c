@@ -12,7 +12,6 @@
 #include "storage/index/text.h"
 #include "storage/quota/quota.h"
 #include "storage/scan/tiers.h"
-#include "storage/writer/standing_ops.h"
 #include "storage/writer/stream_rows.h"
 #include "topic_log/topic_log.h"
 #include "txn/dml/allowance.h"
@@ -111,11 +110,10 @@ static enum kl_rc collect_seqs(struct kl__dml *d, struct kl_source *src, struct 
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* Returns true if a topic, standing query or live query needs the partition's changes. */
+/* Returns true if a topic or live query needs the partition's changes. */
 static bool has_listeners(const struct kl__dml *d) {
     const struct kl_engine_listener *l = &d->writer->engine->options.listener;
     return kl_publisher_wants(d->writer->publisher, d->table->id) ||
-           d->writer->engine->registry.standing->wants(d->writer->engine, d->table->id, d->scope.user) ||
            (l->committed != NULL &&
                (l->listens == NULL || l->listens(l->ctx, d->table->id, d->shard->id, d->scope.user)));
 }

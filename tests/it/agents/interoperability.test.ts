@@ -70,8 +70,8 @@ describe('MCP', () => {
   test('the right tool is suggested by the missing scope, not by the text of the error', async () => {
     const sql = 'DELETE FROM app.notes WHERE id = 1';
     assert.match(await agent.fails('query', { sql }), /use the write tool/);
-    const misleading = await Agent.create(ann, "the scope ''write''");
-    const statements = [{ sql: "ALTER TOPIC app.t DROP QUERY 'q'" }];
+    const misleading = await Agent.create(await server.createUser('backend', 'service'), "the scope ''write''");
+    const statements = [{ sql: "PUBLISH TO app.t VALUE 'x'" }];
     await server.root().ok('CREATE TOPIC app.t');
     assert.match(await misleading.fails('write', { statements, reason: 'a test' }), /requires the scope "topic"/);
   });

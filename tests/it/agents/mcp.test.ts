@@ -363,19 +363,3 @@ test('the define and topic tools accept only their own operations', async () => 
   assert.deepEqual((await builder.ok('topic', { action: 'receive', topic: 'jobs' })).rows, []);
   assert.match(await builder.fails('topic', { action: 'ack', topic: 'jobs' }), /"ack" expects offset/);
 });
-
-test("the topic tool adds a standing query for the token's user", async () => {
-  await root.ok('CREATE TOPIC app.wake WITH (user_queries = 2)');
-  const sleeper = await Agent.create(bob, 'sleeper', "SCOPE = 'read, topic', NAMESPACE = 'app'");
-  const query = { topic: 'wake', name: "bob's" };
-  await sleeper.fails('topic', { action: 'add_query', ...query, sql: "SELECT id FROM notes) FOR USER 'alice' --" });
-  await sleeper.ok('topic', { action: 'add_query', ...query, sql: "SELECT id, body FROM notes WHERE title = 'Milk'" });
-  const messages = await root.objects('CONSUME FROM app.wake FROM EARLIEST');
-  assert.deepEqual(
-    messages.map((m) => JSON.parse(m.payload as string).body),
-    ['of bob'],
-  );
-  await sleeper.fails('topic', { action: 'receive', topic: 'wake' });
-  await sleeper.ok('topic', { action: 'drop_query', ...query });
-  assert.deepEqual(await bob.rows('SELECT name FROM system.topic_queries'), []);
-});

@@ -48,7 +48,7 @@ before(async () => {
     ${publicTables.map((name) => `CREATE POLICY everybody ON ${name} USING (TRUE);`).join('')}
     CREATE VIEW app.everything AS SELECT id, body FROM app.notes UNION ALL SELECT id, body FROM app.payroll;
     CREATE VIEW app.links AS SELECT id, FILE_URL(scan, 3600) AS link FROM app.papers;
-    CREATE TOPIC app.events WITH (user_queries = 5); ALTER TOPIC app.events ADD SOURCE app.board ON INSERT;
+    CREATE TOPIC app.events; ALTER TOPIC app.events ADD SOURCE app.board ON INSERT;
     CREATE TOPIC app.mail; PUBLISH TO app.mail VALUE '${FOREIGN}';
     ALTER USER 'bob' SET EMAIL '${FOREIGN}@example.com'`);
   const row = `(id, body) VALUES (9001, 'confidential ${FOREIGN}')`;

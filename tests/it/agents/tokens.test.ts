@@ -129,7 +129,7 @@ test('errors for common syntax mistakes show the correct statement', async () =>
     ["DROP TOKEN 'guess'", /add FOR USER/],
     ["CREATE TOKEN 'a' FOR USER 'nobody'", /^User 'nobody' not found/],
     ["ALTER TABLE app.notes SET HISTORY = '7 days'", /SET \(HISTORY = /],
-    ['CREATE TOPIC app.due AS SELECT id FROM app.notes', /FROM QUERY \(SELECT/],
+    ['CREATE TOPIC app.due AS SELECT id FROM app.notes', /CREATE TOPIC app\.due \[PARTITIONS/],
   ] as const) {
     const { message, hint } = await root.fail(sql);
     assert.match(`${message} ${hint}`, help);
@@ -392,12 +392,6 @@ test("the topic scope is limited to the account's privileges and excludes sign-u
     await (await Agent.create(dora, 'curious', scope)).fails('topic', { ...receive, topic: 'auth.mails' }),
     /not allowed for an agent token/,
   );
-});
-
-test('a standing query requires the topic scope', async () => {
-  await root.ok('CREATE TOPIC app.wake WITH (user_queries = 5)');
-  const sql = 'ALTER TOPIC app.wake ADD QUERY mine (SELECT * FROM app.notes)';
-  assert.match(await writeError(await Agent.create(ann, 'asleep'), sql), /requires the scope "topic"/);
 });
 
 test('tokens expire, and expired tokens do not count against the limit of 100 per user', {

@@ -84,7 +84,7 @@ const TEXTS = [
   'SELECT * FROM missing',
   'SELECT * FROM system.cluster',
   "INSERT INTO missing VALUES (FILE('a'))",
-  'ALTER TOPIC missing ADD QUERY q (SELECT 1)',
+  'ALTER TOPIC missing ADD SOURCE missing ON INSERT',
 ];
 
 /** Creates the user ann, and the schema with its allowed statements. */

@@ -136,11 +136,6 @@ const PROBES: Record<string, Probe[]> = {
     route('GET', '/v1/streams/diary', undefined, { fails: MISSING }),
     route('DELETE', '/v1/streams/diary', undefined, { fails: MISSING }),
   ],
-  'Own standing queries': [
-    sql('STANDING', 'ALTER TOPIC app.wake ADD QUERY {n} (SELECT * FROM app.notes)', {
-      topic: { action: 'add_query', topic: 'app.wake', name: '{n}', sql: 'SELECT * FROM app.notes' },
-    }),
-  ],
   '`USE`, `LOCK`, `ROLLBACK`, `COPY`, `setval`; the SQL, WebSocket and PostgreSQL endpoints': [
     sql('USE', 'USE app'),
     sql('LOCK', 'BEGIN; LOCK TABLE app.notes; COMMIT'),
@@ -221,7 +216,6 @@ const PROBES: Record<string, Probe[]> = {
   'Act as any user, and manage the tokens of any user': [
     sql('SELECT', asVictim('SELECT * FROM app.notes')),
     sql('UPDATE', asVictim("UPDATE app.notes SET secret = secret || '!' WHERE TRUE")),
-    sql('STANDING', `ALTER TOPIC app.wake ADD QUERY {n} (SELECT * FROM app.notes) FOR USER '${VICTIM}'`),
     sql('CREATE_TOKEN', `CREATE TOKEN '{n}' FOR USER '${VICTIM}'`),
     sql('ALTER_TOKEN', `ALTER TOKEN 'private' FOR USER '${VICTIM}' SET (MAX_WRITES = 1)`),
     sql('DROP_TOKEN', `DROP TOKEN IF EXISTS 'private' FOR USER '${VICTIM}'`),
@@ -323,7 +317,7 @@ const PROBES: Record<string, Probe[]> = {
     sql('CREATE_NAMESPACE', 'CREATE NAMESPACE {n}'),
     sql('ALTER_NAMESPACE', "ALTER NAMESPACE app SET OPTIONS (a = 'b')"),
     sql('DROP_NAMESPACE', 'DROP NAMESPACE {n}', { setup: 'CREATE NAMESPACE {n}' }),
-    sql('CREATE_TOPIC', 'CREATE TOPIC app.{n} FROM QUERY (SELECT * FROM app.notes)'),
+    sql('CREATE_TOPIC', 'CREATE TOPIC app.{n}'),
     sql('ALTER_TOPIC', 'ALTER TOPIC app.{n} ADD SOURCE app.notes ON INSERT', topic),
     sql('CLEAR_TOPIC', 'CLEAR TOPIC app.events'),
     sql('DROP_TOPIC', 'DROP TOPIC app.{n}', topic),
@@ -453,7 +447,7 @@ class World {
       CREATE POLICY own ON app.invoices USING (owner = CURRENT_USER());
       ALTER TABLE app.invoices FORCE ROW LEVEL SECURITY;
       CREATE SHARED TABLE dba.ledger (id INT PRIMARY KEY, secret TEXT DEFAULT '${canary}');
-      CREATE TOPIC app.wake WITH (user_queries = 10);
+      CREATE TOPIC app.wake;
       CREATE TOPIC app.events; ALTER TOPIC app.events ADD SOURCE app.notes ON INSERT;
       CREATE TOPIC app.post_feed; ALTER TOPIC app.post_feed ADD SOURCE app.posts ON INSERT;
       CREATE TOPIC app.invoice_feed; ALTER TOPIC app.invoice_feed ADD SOURCE app.invoices ON INSERT;
@@ -476,8 +470,7 @@ class World {
       INSERT INTO app.posts (id, secret) SELECT i, '${canary}' ${series};
       INSERT INTO app.invoices SELECT i, CURRENT_USER(), '${canary}' ${series};
       INSERT INTO app.typing VALUES ('${canary}');
-      INSERT INTO app.notes (secret) VALUES ('${canary}'), ('${canary}'); DELETE FROM app.notes WHERE id = 2;
-      ALTER TOPIC app.wake ADD QUERY mine (SELECT id FROM app.photos WHERE '${canary}' = id::TEXT)`);
+      INSERT INTO app.notes (secret) VALUES ('${canary}'), ('${canary}'); DELETE FROM app.notes WHERE id = 2`);
     await uploadOk(victim, "INSERT INTO app.photos VALUES (1, FILE('p'))", { p: canary });
     const file = await reference(victim, 'SELECT photo FROM app.photos');
     await new Streams(this.server, victim.token).create('diary', canary);
@@ -532,7 +525,7 @@ class World {
       [
         ...['notes', 'archive', 'photos', 'typing'].map((table) => asVictim(`SELECT * FROM app.${table}`)),
         ...['posts', 'invoices'].map((table) => `SELECT * FROM app.${table} WHERE owner = '${VICTIM}'`),
-        ...['streams', 'topic_queries'].map((table) => asVictim(`SELECT * FROM system.${table}`)),
+        asVictim('SELECT * FROM system.streams'),
         asVictim('SELECT limit_bytes FROM system.quotas'),
         asVictim('SELECT session_id FROM system.sessions'),
         asVictim('SELECT token_id, max_writes FROM system.tokens'),

@@ -13,7 +13,6 @@ import { startGroups, stopGroups } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { cleanEnv, cliBinary, makeTempDir, Server } from '../lib/server.js';
-import { untilCurrent } from '../lib/standing.js';
 import { test } from '../lib/test.js';
 import { Watcher } from '../lib/watcher.js';
 import { soon } from '../lib/webhooks.js';
@@ -50,12 +49,12 @@ async function setUp(root: Client): Promise<string> {
   await root.ok(`INSERT INTO c.posts VALUES (3, NULL, NULL, 4, 'secret reply', NULL), ${post(4)}`);
   await run(root, `BACKUP DATABASE c TO '${backup}'`);
   await erase(root, ann);
-  await root.ok('CREATE TOPIC c.results FROM QUERY (SELECT id, body FROM c.posts)');
-  await untilCurrent(root);
+  await root.all(`CREATE TOPIC c.results;
+    ALTER TOPIC c.results ADD SOURCE c.posts ON INSERT WITH (causes = 'write, restore')`);
   return backup;
 }
 
-/** Runs each kind of restore, and then checks that the standing query has published no erased row. */
+/** Runs each kind of restore, and then checks that the topic's source has published no erased row. */
 async function restoreAll(root: Client, backup: string, servers: Server[]) {
   const before = await messages(root);
   for (const sql of ['DATABASE c FROM $', 'TABLE c.posts FROM $ INTO c.copy']) {
@@ -63,10 +62,9 @@ async function restoreAll(root: Client, backup: string, servers: Server[]) {
     assert.deepEqual(await root.rows(posts), remaining);
     assert.deepEqual(filesWithNoise(servers), [], sql);
   }
-  await untilCurrent(root);
   await root.ok('INSERT INTO c.posts (id) VALUES (5)');
   await eventually(async () =>
-    assert.match(String((await messages(root)).slice(before.length)), /^(update 2,)*insert 5$/),
+    assert.match(String((await messages(root)).slice(before.length)), /^(insert 2,)*insert 5$/),
   );
 }
 
@@ -112,7 +110,6 @@ test('restores hide and scrub erased rows, also after a failure', async (t) => {
   live.subscribe('s', 'SELECT id, body FROM c.posts');
   await live.find((m) => JSON.stringify(m).includes('"error"'));
   await live.close();
-  await untilCurrent(root);
   assert.deepEqual(await messages(root), before);
 
   await restoreAll(root, backup, [server]);

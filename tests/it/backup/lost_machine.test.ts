@@ -183,18 +183,7 @@ for (const encrypted of [false, true]) {
     // The worker holds the negative questions without answering them. Some are in the backup, and some only in its log.
     await ask(eve, -1);
     await ask(ann, -2);
-    const watch = (user: Client, topic: string, name: string) =>
-      user.ok(`ALTER TOPIC app.${topic} ADD QUERY ${name} (SELECT id FROM app.questions WHERE id = 0)`);
-    await root.all('CREATE TOPIC app.alerts WITH (user_queries = 5); CREATE TOPIC app.replaced');
-    await Promise.all([
-      watch(ann, 'alerts', 'kept'),
-      watch(ann, 'alerts', 'dropped'),
-      watch(root, 'replaced', 'early'),
-    ]);
     const backup = await schedule(root, dir);
-    await ann.ok('ALTER TOPIC app.alerts DROP QUERY dropped');
-    await root.all('DROP TOPIC app.replaced; CREATE TOPIC app.replaced');
-    await Promise.all([watch(bob, 'alerts', 'added'), watch(eve, 'alerts', 'erased'), watch(root, 'replaced', 'late')]);
     await root.ok('ALTER TABLE app.questions ADD COLUMN n INT');
     await ask(eve, -3);
     await ask(bob, -4);
@@ -235,8 +224,6 @@ for (const encrypted of [false, true]) {
     await root.all(`${resume}; ALTER CONNECTOR app.hook RESUME`);
     await ask(await server.login('ann'), nextId);
 
-    const queries = await root.rows('SELECT name FROM system.topic_queries ORDER BY 1');
-    assert.deepEqual(queries.flat(), ['added', 'kept', 'late']);
     const questions = await root.rows('EXECUTE AS ALL USERS (SELECT id, body FROM app.questions ORDER BY id)');
     const ids = new Set(questions.map(([id]) => id));
     assert.deepEqual(

@@ -299,7 +299,7 @@ describe('a loaded dump', () => {
     [one, two] = await Promise.all([Server.start(), Server.start()]);
     const root = one.root();
     const eve = await one.createUser('eve');
-    await root.all(`CREATE NAMESPACE n; ALTER NAMESPACE n SET OPTIONS (team = 'it''s', size = 2); CREATE NAMESPACE gone;
+    await root.all(`CREATE NAMESPACE n; ALTER NAMESPACE n SET OPTIONS (team = 'it''s', size = 2);
       CREATE USER 'left'; DROP USER 'left'; CREATE USER 'vip'; ALTER USER vip SET STORAGE LIMIT NONE;
       CREATE TABLE n.t (id SERIAL PRIMARY KEY, f FILE); INSERT INTO n.t (f) VALUES (NULL), (NULL);
       DELETE FROM n.t WHERE id = 2;
@@ -314,18 +314,11 @@ describe('a loaded dump', () => {
       CREATE USER TABLE emptied (id INT GENERATED ALWAYS AS IDENTITY (START WITH 5 INCREMENT BY 5));
       CREATE USER TABLE notes (id INT PRIMARY KEY, body TEXT); CREATE USER TABLE keyless (body TEXT);
       CREATE USER TABLE hidden (id INT PRIMARY KEY);
-      CREATE TOPIC n.alerts WITH (user_queries = 5, retention_seconds = 0)`);
+      CREATE TOPIC n.alerts WITH (retention_seconds = 0)`);
     await eve.all(`INSERT INTO n.emptied DEFAULT VALUES; DELETE FROM n.emptied WHERE true;
       INSERT INTO n.keyless VALUES ('a'), ('a'); INSERT INTO n.hidden VALUES (1), (2);
       INSERT INTO n.notes VALUES (1, repeat('x', 2000))`);
     await eve.ok('INSERT INTO n.notes VALUES (2, $1)', ['a\rb\\']);
-    for (const sql of [
-      "ALTER TOPIC n.alerts ADD QUERY a (SELECT id FROM n.notes WHERE body <> --\r'\n); SELECT 1; --')",
-      'ALTER TOPIC n.alerts ADD QUERY b (SELECT id AS `);` FROM n.notes)',
-      'USE gone; ALTER TOPIC n.alerts ADD QUERY c (SELECT id FROM n.notes)',
-    ]) {
-      await eve.all(sql);
-    }
     await root.all(`CREATE TABLE dba.mine (id INT); INSERT INTO dba.mine VALUES (1);
       CREATE TABLE n.signed (author TEXT CHECK (author = current_user)); CREATE POLICY open ON n.signed USING (true);
       CREATE USER TABLE n.full (id SERIAL); INSERT INTO n.full VALUES (0);
@@ -333,7 +326,7 @@ describe('a loaded dump', () => {
       UPDATE n.long SET p = repeat('x', 600000) WHERE id = 1`);
     await eve.all("INSERT INTO n.signed VALUES ('eve'); INSERT INTO n.full VALUES (DEFAULT), (DEFAULT), (DEFAULT)");
     await root.ok('ALTER SEQUENCE n.full_id_seq MAXVALUE 2');
-    await root.all(`DROP NAMESPACE gone; ALTER USER eve SET STORAGE LIMIT '1 kB';
+    await root.all(`ALTER USER eve SET STORAGE LIMIT '1 kB';
       CREATE POLICY some_rows ON n.hidden AS RESTRICTIVE USING (id = 1); REVOKE ALL ON n.keyless FROM authenticated;
       CREATE CONNECTOR n.z FROM TABLE n.t TO WEBHOOK 'https://a.example/hush?token=hush'
         WITH (paused = true, concurrency = 2, headers = '{"X-Key": "hush"}', dead_letter = 'n.alerts');
@@ -388,8 +381,7 @@ describe('a loaded dump', () => {
     }
   });
 
-  test('has the standing queries and storage limits of users', async () => {
-    await same('SELECT name, user_id, query FROM system.topic_queries ORDER BY 1', 3);
+  test('has the storage limits of users', async () => {
     await same('SELECT user_id, limit_bytes FROM system.quotas', 1);
     assert.match(script, /'vip' SET STORAGE LIMIT NONE/);
   });

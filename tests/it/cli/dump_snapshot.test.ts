@@ -5,13 +5,11 @@ import { once } from 'node:events';
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { createServer, connect, type AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import { copyByDump } from '../lib/copies.js';
 import { Streams } from '../lib/durable.js';
 import { startGroups, stopGroups } from '../lib/groups.js';
 import { shardOf } from '../lib/moves.js';
 import { eventually } from '../lib/random.js';
 import { Server, cleanEnv, cliBinary } from '../lib/server.js';
-import { Listener } from '../lib/standing.js';
 import { test } from '../lib/test.js';
 
 const USERS = ['ann', 'bob', 'cem'];
@@ -222,21 +220,4 @@ test("the server's memory for a dump does not grow with the number of users", { 
   for (let i = 0; i < 300; i++) await root.ok(`CREATE USER u${i}`);
   const after = await chargedBytes();
   assert.ok(after - before < 100_000, `${before}, ${after}`);
-});
-
-test('a standing query follows its types, and a dump omits it while it is broken', async (t) => {
-  const [one, two] = await Promise.all([Server.start(), Server.start()]);
-  t.after(() => Promise.all([one.stop(), two.stop()]));
-  const [root, eve] = [one.root(), await one.createUser('eve')];
-  await root.all(`CREATE DOMAIN score AS INT; CREATE TYPE mood AS ENUM ('low');
-    CREATE USER TABLE tasks (id INT PRIMARY KEY); CREATE TOPIC public.wake WITH (user_queries = 5)`);
-  await eve.all(`ALTER TOPIC public.wake ADD QUERY a (SELECT id::score FROM tasks);
-    ALTER TOPIC public.wake ADD QUERY b (SELECT id, 'low'::mood AS m FROM tasks)`);
-  await root.all("DROP DOMAIN score; ALTER TYPE mood RENAME VALUE 'low' TO 'sad'");
-  assert.deepEqual(await root.rows('SELECT state FROM system.topic_queries'), [['broken'], ['broken']]);
-  assert.match(await copyByDump(one, two, []), /broken standing queries \(2\)/);
-
-  await eve.ok('INSERT INTO tasks VALUES (1)');
-  await root.ok('CREATE DOMAIN score AS INT');
-  await new Listener(root, 'public.wake').expect('insert 1');
 });

@@ -56,7 +56,6 @@ async function stateOf(homes: Server[]): Promise<unknown> {
       history: await Promise.all(changes.map(([id]) => user.rows(`SHOW CHANGE ${id}`))),
       file: await (await download(user, server.url, 'a.photos', { sub: file.sub, at: storedName(file) })).text(),
       stream: await new Streams(server, user.token!).read('answer'),
-      queries: await user.rows('SELECT name, user_id FROM system.topic_queries'),
     });
   }
   return state;
@@ -73,7 +72,7 @@ const nextBackup = (previous: unknown = null) =>
 before(async () => {
   cluster = await startGroups([1], config);
   zero = cluster.groups[0][0];
-  await zero.root().all(`CREATE NAMESPACE a; CREATE TOPIC a.wake;
+  await zero.root().all(`CREATE NAMESPACE a;
     CREATE TABLE a.notes (id INT PRIMARY KEY, body TEXT UNIQUE) WITH (TYPE = 'USER', HISTORY = '1 day');
     CREATE USER TABLE a.photos (id INT PRIMARY KEY, f FILE);
     CREATE SHARED TABLE a.board (id INT PRIMARY KEY); CREATE POLICY p ON a.board USING (TRUE);
@@ -83,7 +82,6 @@ before(async () => {
     await user.ok(`INSERT INTO a.notes VALUES (1, '${name}'), (2, 'archived')`);
     await uploadOk(user, 'INSERT INTO a.photos VALUES (1, FILE("f"))', { f: `photo of ${name}` });
     await new Streams(zero, user.token!).create('answer', `answer for ${name}`);
-    await zero.root().ok(`ALTER TOPIC a.wake ADD QUERY mine (SELECT id FROM a.notes) FOR USER '${name}'`);
   }
   await flush(zero.root(), 'a.notes');
   await addGroup(cluster);
@@ -92,7 +90,7 @@ before(async () => {
   await move(zero, USERS[2], 2);
   await asEach("UPDATE a.notes SET body = 'hot' WHERE id = 2 RETURNING id");
   original = await currentState();
-  assert.match(JSON.stringify(original), /archived.*photo of acme-2.*answer for acme-2.*mine/);
+  assert.match(JSON.stringify(original), /archived.*photo of acme-2.*answer for acme-2/);
 
   const job = await submit(zero, `BACKUP DATABASE TO '${backups}/three'`);
   await asEach("INSERT INTO a.notes VALUES (3, 'after the statement') RETURNING id");
@@ -177,16 +175,9 @@ test('the pending messages of all groups and their logs are restored', { tier: '
   await consume(zero, 'busy');
   await consume(zero, 'idle');
   await asEach('INSERT INTO q.jobs VALUES (1), (2) RETURNING id');
-  const alterAsEach = async (action: string) => {
-    for (const user of USERS) await (await zero.login(user)).ok(`ALTER TOPIC q.alerts ${action}`);
-  };
-  await root.ok('CREATE TOPIC q.alerts WITH (user_queries = 5)');
-  await alterAsEach('ADD QUERY dropped (SELECT id FROM q.jobs)');
   await root.ok(`CREATE BACKUP SCHEDULE queue TO '${backups}/queue' EVERY '1 day' WITH LOG`);
   const backup = await nextBackup();
   const restore = `RESTORE DATABASE q FROM '${backup}' TO LATEST`;
-  await alterAsEach('DROP QUERY dropped');
-  await alterAsEach('ADD QUERY added (SELECT id FROM q.jobs)');
   await asEach('INSERT INTO q.jobs VALUES (3), (4) RETURNING id');
   for (const m of (await receive(zero, 'busy', 12)).filter((m) => Number(m.key) % 2 === 1)) {
     await root.ok(`ACK q.work GROUP 'busy' PARTITION ${m.partition_id} OFFSET ${m.offset}`);
@@ -208,10 +199,6 @@ test('the pending messages of all groups and their logs are restored', { tier: '
     USERS.flatMap((user) => [`${user} 2`, `${user} 4`, `${user} 5`]),
   );
   await receive(target, 'idle', 15);
-  assert.deepEqual(
-    await target.root().rows('SELECT user_id, name FROM system.topic_queries ORDER BY 1'),
-    USERS.map((user) => [user, 'added']),
-  );
 
   const files = readdirSync(backup, { recursive: true, encoding: 'utf8' });
   rmSync(`${backup}/${files.find((name) => name.endsWith('/data/log'))}`, { recursive: true });

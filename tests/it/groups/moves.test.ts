@@ -46,8 +46,8 @@ describe('shard moves', { concurrency: false }, () => {
   });
   after(() => stopGroups(cluster));
 
-  test('rows, counters, STREAM rows and standing queries move away and back', async () => {
-    await ann.ok("ALTER TOPIC a.alerts ADD QUERY q (SELECT id FROM a.t WHERE body = 'new') FOR USER 'ann'");
+  test('rows, counters, STREAM rows and topic messages move away and back', async () => {
+    await ann.ok("ALTER TOPIC a.alerts ADD SOURCE a.t ON INSERT WHERE body = 'new'");
     await ann.ok("INSERT INTO a.large SELECT i, repeat('x', 500000) FROM generate_series(1, 6) i");
     let body = 'old';
     for (const [i, group] of [1, 0, 1, 0].entries()) {

@@ -47,7 +47,7 @@ async function startWithLag(t: TestContext, faultInTwo = '') {
   const { cluster, zero, one, root, ann, move } = started;
   const [two] = await addGroup(cluster);
   await root.all(SHARED);
-  await root.all('CREATE TOPIC a.wake; ALTER TOPIC a.wake ADD QUERY q (SELECT id FROM a.t)');
+  await root.all('CREATE TOPIC a.wake; ALTER TOPIC a.wake ADD SOURCE a.t ON INSERT');
   await move(2);
   await untilShared(two, [1]);
   await flush(root, 'a.t');

@@ -365,7 +365,7 @@ for (const heir of [0, 2]) {
     await streams.create('answer', 'text');
     await flush(root, 'a.t');
     await root.all(`CREATE USER TABLE a.child (id INT PRIMARY KEY REFERENCES a.t); CREATE TOPIC a.wake;
-      ALTER TOPIC a.wake ADD QUERY q (SELECT id FROM a.t)`);
+      ALTER TOPIC a.wake ADD SOURCE a.t ON INSERT`);
     await move(1);
     await ann.all('INSERT INTO a.t VALUES (2, 2); INSERT INTO a.child VALUES (1)');
     assert.equal((await runJob(root, `BACKUP DATABASE TO '${backup}'`)).status, 'completed');

@@ -72,12 +72,15 @@ test('every node has the current rows of a shared STREAM table', async () => {
   await Promise.all(sockets.map((socket) => socket.close()));
 });
 
-test("a user's standing query follows DDL from the feed, and cannot read SHARED tables", async () => {
-  await root.all("CREATE TOPIC a.t; ALTER TOPIC a.t ADD QUERY q (SELECT * FROM a.u) FOR USER 'ann'");
-  await root.fail("ALTER TOPIC a.t ADD QUERY r (SELECT * FROM a.s) FOR USER 'ann'", undefined, /cannot read SHARED/);
+test("a topic's source follows DDL from the feed", async () => {
+  await root.all('CREATE TOPIC a.t; ALTER TOPIC a.t ADD SOURCE a.u ON INSERT');
   await root.ok('ALTER TABLE a.u ADD COLUMN extra INT');
   await ann.ok('INSERT INTO a.u VALUES (2, 7)');
-  await eventually(async () => assert.equal((await root.rows('CONSUME FROM a.t')).length, 3), 30_000);
+  const messages = await root.objects('CONSUME FROM a.t FROM EARLIEST');
+  assert.deepEqual(
+    messages.map((m) => JSON.parse(m.payload as string).extra),
+    [7],
+  );
 });
 
 test('a join with a SHARED table follows the feed, and resumes with all rows', async () => {

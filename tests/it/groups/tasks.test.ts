@@ -192,24 +192,6 @@ describe('tasks across groups', { concurrency: false }, () => {
     assert.deepEqual(await ann.rows('SELECT id FROM a.copy'), []);
   });
 
-  test('a standing query over all users continues after a move', async () => {
-    await create('a.watched');
-    await root.ok('CREATE TOPIC a.sums FROM QUERY (SELECT n, sum(id) AS total FROM a.watched WHERE n = 1 GROUP BY n)');
-    const totals: string[] = [];
-    const until = (expected: string[]) =>
-      eventually(async () => {
-        const rows = await root.objects("CONSUME FROM a.sums GROUP 'g' FROM EARLIEST");
-        totals.push(...rows.map((row) => String(JSON.parse(row.payload as string).total)));
-        assert.deepEqual([...new Set(totals)].sort(), expected);
-      });
-    await until(['1', '3']);
-    await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 0`);
-    await ann.ok('INSERT INTO a.watched (id, n) VALUES (4, 1)');
-    await until(['1', '3', '7']);
-    await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
-    await root.ok('DROP TOPIC a.sums');
-  });
-
   test('a temporary table lasts as long as its connection to another group', { tier: 'long' }, async () => {
     const [kept, closed] = await Promise.all([0, 1].map(() => Wire.connect(one, { user: 'ann', password: PASSWORD })));
     for (const wire of [kept, closed]) {

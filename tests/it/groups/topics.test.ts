@@ -77,10 +77,10 @@ describe('one server', () => {
     assert.equal(await lag('g'), 1);
   });
 
-  test("ACK, PUBLISH, standing queries and dead letters stay in the user's shard", async () => {
+  test("ACK, PUBLISH, sources and dead letters stay in the user's shard", async () => {
     await server.restart();
     await root.all(`CREATE TOPIC a.dead; CREATE TOPIC a.jobs WITH (max_deliveries = 1, dead_letter = 'a.dead');
-      CREATE TOPIC a.large FROM QUERY (SELECT id FROM a.own WHERE id > 2);
+      CREATE TOPIC a.large; ALTER TOPIC a.large ADD SOURCE a.own ON INSERT WHERE id > 2;
       BEGIN; PUBLISH TO a.jobs VALUE 'x'; PUBLISH TO a.jobs VALUE 'y'; INSERT INTO a.own VALUES (3); COMMIT;
       CONSUME FROM a.jobs GROUP 'j' FROM EARLIEST;
       BEGIN; ACK a.jobs GROUP 'j' PARTITION ${own} OFFSET 0; INSERT INTO a.effects VALUES (1); COMMIT;

@@ -199,7 +199,6 @@ const rules: Record<string, string[]> = {
     'STORAGE COMPACT TABLE {any}',
     'STORAGE COMPACT ALL IN {namespace}',
     "KILL JOB 'FL-0123456789ab'",
-    "KILL QUERY '{long}'",
     "KILL SESSION '{name}'",
   ],
   place: [
@@ -272,12 +271,6 @@ const rules: Record<string, string[]> = {
     'CLEAR TOPIC {topic_name}',
     'ALTER TOPIC {topic_name} DROP SOURCE {any}',
     'DROP TOPIC {topic_name}',
-    'CREATE TOPIC {missing}{topic_name} WITH (user_queries = 3) FROM QUERY (SELECT * FROM {any} WHERE {condition})',
-    "ALTER TOPIC {topic_name} ADD QUERY '{name}' (SELECT * FROM {any} WHERE {condition})",
-    "ALTER TOPIC {topic_name} ADD QUERY '{name}' ({select}) FOR CURRENT_USER",
-    "ALTER TOPIC {topic_name} ADD QUERY '{name}' (SELECT x, count(*), sum(y) FROM {table} GROUP BY x) FOR CURRENT_USER",
-    "ALTER TOPIC {topic_name} ADD QUERY '{name}' (SELECT id, y FROM {table} WHERE {column} < now() OR {condition})",
-    "ALTER TOPIC {topic_name} DROP QUERY '{name}'",
     "ALTER TOPIC {topic_name} DROP GROUP '{name}'",
     "ALTER TOPIC {topic_name} SET GROUP '{name}' EARLIEST",
   ],
@@ -379,8 +372,10 @@ export class Grammar {
       ...[...'abc'].map(
         (name, i) => `CREATE TABLE made.${name} (id BIGINT PRIMARY KEY, x TEXT, y INT) WITH (${kind(i)}${history(i)})`,
       ),
-      'CREATE TOPIC made.p WITH (user_queries = 5) FROM QUERY (SELECT x, count(*), sum(y) FROM made.a GROUP BY x)',
-      'CREATE TOPIC made.q FROM QUERY (SELECT * FROM made.b WHERE id < 50)',
+      'CREATE TOPIC made.p',
+      'ALTER TOPIC made.p ADD SOURCE made.a ON INSERT',
+      'CREATE TOPIC made.q',
+      'ALTER TOPIC made.q ADD SOURCE made.b ON INSERT WHERE id < 50',
     ];
     this.rows = this.tables.map((t) => forKalam(this.generator.rows(t, 0, 20)));
   }

@@ -176,10 +176,10 @@ export const SAMPLES: Record<string, Sample> = {
   },
   topic_options: {
     create: [
-      `ALTER TOPIC o.work SET (max_deliveries = 3, dead_letter = 'o.failed', user_queries = 2, fair = true);
+      `ALTER TOPIC o.work SET (max_deliveries = 3, dead_letter = 'o.failed', fair = true);
       ALTER TOPIC o.work ADD SOURCE o.notes ON INSERT WHERE id > 5`,
     ],
-    read: ['SELECT topic_id, max_deliveries, dead_letter, user_queries, fair, routes FROM system.topics'],
+    read: ['SELECT topic_id, max_deliveries, dead_letter, fair, routes FROM system.topics'],
   },
   connector: {
     create: ["CREATE CONNECTOR o.hook FROM TABLE o.board TO WEBHOOK 'https://a.example/' WITH (paused = true)"],
@@ -203,10 +203,6 @@ export const SAMPLES: Record<string, Sample> = {
       ALLOW STATEMENT o.batch WITH (TRANSACTION, REPEAT) AS 'DELETE FROM pages WHERE id IN ($1)', 'SELECT $$b$$'`,
     ],
     read: ['SELECT namespace_id, name, sql, definition FROM system.allowed_statements'],
-  },
-  standing_query: {
-    create: [write('ALTER TOPIC o.work ADD QUERY mine (SELECT id FROM o.pages WHERE id > 5)')],
-    read: [read('SELECT topic, name, user_id, query FROM system.topic_queries')],
   },
   messages: {
     create: [

@@ -203,18 +203,11 @@ describe('execution', () => {
     await user.fail(`${insert} RETURNING ${calls}`, undefined, /write to a STREAM table is too expensive/);
   });
 
-  test('ordinary embeddings fit the budgets of a STREAM batch and of a standing query', async () => {
+  test('ordinary embeddings fit the budget of a STREAM batch', async () => {
     const root = server.root();
-    await root.all(`CREATE STREAM TABLE big.signals (v EMBEDDING(1536)) WITH (TTL_SECONDS = 60);
-      CREATE USER TABLE big.memories (id INT PRIMARY KEY, v EMBEDDING(1536));
-      CREATE TOPIC big.learned FROM QUERY (SELECT jsonb_build_object('v', v) AS x FROM big.memories)`);
+    await root.ok('CREATE STREAM TABLE big.signals (v EMBEDDING(1536)) WITH (TTL_SECONDS = 60)');
     const embedding = Array.from({ length: 1536 }, (_, i) => Math.sin(i));
     await user.ok(`INSERT INTO big.signals VALUES ${list(100, () => '($1)')}`, [embedding]);
-    await user.ok('INSERT INTO big.memories VALUES (1, $1)', [embedding]);
-    await eventually(async () => {
-      const [message] = await root.objects('CONSUME FROM big.learned FROM EARLIEST');
-      assert.match(Buffer.from(message.payload as number[]).toString(), /0\.84147/);
-    });
   });
 
   test('casts are charged for short values too', async () => {

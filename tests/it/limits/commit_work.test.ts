@@ -1,20 +1,17 @@
-// Tests that the work caused by a commit is bounded for standing queries, conditions of topic sources, live queries and
-// STREAM tables.
+// Tests that the work caused by a commit is bounded for conditions of topic sources, live queries and STREAM tables.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
-import { Listener, untilCurrent } from '../lib/standing.js';
 import { test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
-const env = { KALAMDB_FAULT: '' };
 let server: Server;
 let root: Client, ann: Client;
 before(async () => {
-  server = await Server.start({ env, config: { 'execution.writers': 2, 'execution.statement_timeout_ms': 0 } });
+  server = await Server.start({ config: { 'execution.writers': 2, 'execution.statement_timeout_ms': 0 } });
   root = server.root();
   ann = await server.createUser('ann');
 });
@@ -24,10 +21,9 @@ const metric = async (name: string) => (await scrape(server.url)).get(name);
 const series = (n: number) => `FROM generate_series(1, ${n}) g(i)`;
 
 /** Creates the table `t` and the topic `q` in a new namespace. */
-async function create(ns: string, type: string, topic: string): Promise<Listener> {
+async function create(ns: string, type: string): Promise<void> {
   await root.all(`CREATE NAMESPACE ${ns};
-    CREATE TABLE ${ns}.t (id INT PRIMARY KEY, n INT, title TEXT) WITH (TYPE = ${type}); CREATE TOPIC ${ns}.q ${topic}`);
-  return new Listener(root, `${ns}.q`);
+    CREATE TABLE ${ns}.t (id INT PRIMARY KEY, n INT, title TEXT) WITH (TYPE = ${type}); CREATE TOPIC ${ns}.q`);
 }
 
 /** Returns the processor time of the writers and of the whole server. */
@@ -35,60 +31,8 @@ function cpuMs(): number[] {
   return [server.threadCpuNs('writer') / 1e6, server.cpuMs()];
 }
 
-/** Returns how many commits an action causes. */
-async function countCommits(action: () => Promise<unknown>): Promise<number> {
-  const before = await metric('commit_commands_count');
-  await action();
-  return (await metric('commit_commands_count')) - before;
-}
-
-test('a large transaction is matched in steps, and its messages are published before it returns', async () => {
-  const topic = await create('large', "'USER'", 'FROM QUERY (SELECT * FROM large.t WHERE n > 0)');
-  await root.ok('ALTER TOPIC large.q ADD QUERY total (SELECT sum(n) FROM large.t)');
-  assert.equal(await countCommits(() => ann.ok('INSERT INTO large.t VALUES (0, 1)')), 1);
-  await topic.poll();
-  const commits = await countCommits(() =>
-    ann.all(`BEGIN; INSERT INTO large.t SELECT i, 1 ${series(1500)};
-    UPDATE large.t SET n = 0 WHERE id > 1200; COMMIT`),
-  );
-  assert.ok(commits > 3, `${commits} commits`);
-  const news = await topic.poll();
-  assert.deepEqual(
-    news.filter((m) => m.query === 'total').map((m) => m.row),
-    [{ sum: '1201' }],
-  );
-  assert.deepEqual(
-    news.filter((m) => m.query === 'q').map((m) => `${m.op} ${m.key}`),
-    Array.from({ length: 1200 }, (_, i) => `insert ${i + 1}`),
-  );
-});
-
-test('slow expressions in a standing query count against the commit budget', async () => {
-  const topic = await create('slow', "'USER'", "FROM QUERY (SELECT id FROM slow.t WHERE title ~* '(help|asap).*now')");
-  const commits = await countCommits(() =>
-    ann.ok(
-      `INSERT INTO slow.t SELECT i, 0, repeat('help ', 800) || CASE i WHEN 100 THEN 'now' ELSE '' END ${series(100)}`,
-    ),
-  );
-  assert.ok(commits > 1, `${commits} commits`);
-  assert.deepEqual(await topic.brief(), ['insert 100']);
-});
-
-test('later changes to a SHARED table follow a large one in order', async () => {
-  const topic = await create('queue', "'SHARED'", 'FROM QUERY (SELECT n FROM queue.t)');
-  const large = root.ok(`INSERT INTO queue.t SELECT i, 0 ${series(3000)}`);
-  while ((await root.rows('UPDATE queue.t SET n = 1 WHERE id = 3000 RETURNING id')).length === 0);
-  await root.ok('DELETE FROM queue.t WHERE id = 3000');
-  await large;
-  const news: string[] = [];
-  await eventually(async () => {
-    news.push(...(await topic.brief()));
-    assert.deepEqual(news.slice(2999), ['insert 3000', 'update 3000', 'delete 3000']);
-  });
-});
-
 test('conditions of topic sources are evaluated by the statement, not by the writer', async () => {
-  await create('source', "'USER'", '');
+  await create('source', "'USER'");
   await root.ok("ALTER TOPIC source.q ADD SOURCE source.t ON INSERT WHERE title ~* '(help|asap).*(help|now).*!'");
   const before = cpuMs();
   const rows = Array.from({ length: 400 }, (_, i) => `(${i}, 0, repeat('help ', 800) || '${i === 7 ? '!' : ''}')`);
@@ -103,7 +47,7 @@ test('conditions of topic sources are evaluated by the statement, not by the wri
 });
 
 test('live queries read the rest of a large commit from storage', async () => {
-  await create('live', "'USER'", '');
+  await create('live', "'USER'");
   const socket = await Socket.open(ann);
   for (let i = 0; i < 60; i++) {
     socket.subscribe(`s${i}`, `SELECT id FROM live.t WHERE id + ${i} = 4000`);
@@ -117,7 +61,7 @@ test('live queries read the rest of a large commit from storage', async () => {
 });
 
 test('the writer does not encode one large message after another for the same user', async () => {
-  await create('wide', "'USER'", '');
+  await create('wide', "'USER'");
   const socket = await Socket.open(await server.createUser('wide'));
   for (const id of ['a', 'b']) {
     socket.subscribe(id, `SELECT ${Array.from({ length: 300 }, (_, i) => `title AS ${id}${i}`)} FROM wide.t`);
@@ -149,7 +93,7 @@ test('a STREAM partition that exceeds the memory of a query can be read, measure
 });
 
 test('TRUNCATE and DROP remove a large STREAM partition as a whole', async () => {
-  await create('stream', "'STREAM', TTL_SECONDS = 600", '');
+  await create('stream', "'STREAM', TTL_SECONDS = 600");
   const fill = () => ann.ok(`INSERT INTO stream.t SELECT i ${series(2500)}`);
   await fill();
   const socket = await Socket.open(ann);
@@ -164,28 +108,3 @@ test('TRUNCATE and DROP remove a large STREAM partition as a whole', async () =>
   await root.ok('DROP TABLE stream.t');
   await eventually(async () => assert.deepEqual([await metric('stream_rows'), await metric('stream_bytes')], [0, 0]));
 });
-
-for (const [ns, fault] of [
-  ['failure', 'standing.backlog:2'],
-  ['crash', 'standing.backlog:2!'],
-]) {
-  test(`standing queries catch up after a ${ns} between two steps`, { tier: 'slow' }, async () => {
-    const topic = await create(ns, "'USER'", `FROM QUERY (SELECT id FROM ${ns}.t)`);
-    await untilCurrent(root);
-    env.KALAMDB_FAULT = fault;
-    await server.restart();
-    env.KALAMDB_FAULT = '';
-    const insert = ann.ok(`INSERT INTO ${ns}.t SELECT i ${series(2000)}`);
-    if (ns === 'crash') {
-      await assert.rejects(insert);
-      await server.wait();
-      await server.start();
-    } else {
-      await insert;
-    }
-    topic.client = root = server.root();
-    await untilCurrent(root);
-    await topic.poll();
-    assert.equal(topic.resultOf('q', 'ann').size, 2000);
-  });
-}

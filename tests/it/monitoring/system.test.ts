@@ -51,9 +51,8 @@ const expected: Record<string, string> = {
   'system.topics':
     'topic_id* T!, name T!, alias T, partitions I!, retention_seconds B, retention_max_bytes B, routes J!, ' +
     'created_at TS!, updated_at TS!, visibility_timeout_seconds I!, max_deliveries I, dead_letter T, messages B!, ' +
-    'bytes B!, sources T, groups I!, lag B!, user_queries I!, fair Bo!',
+    'bytes B!, sources T, groups I!, lag B!, fair Bo!',
   'system.sequences': 'namespace_id* T!, sequence_name* T!, per_user Bo!, options T!, owner_table T, owner_column T',
-  'system.topic_queries': 'topic T!, name T!, user_id T, query T!, namespace_id T!, state T!, created_at TS!, error T',
   'system.topic_offsets': 'topic_id* T!, group_id* T!, partition_id* I!, last_acked_offset B!, updated_at TS!',
   'system.topic_groups':
     'topic_id* T!, group_id* T!, partition_id* I!, lag B!, in_flight B!, consumers I!, ' +
@@ -364,7 +363,6 @@ describe('visibility', () => {
       'system.queries',
       'system.requests',
       'system.sessions',
-      'system.topic_queries',
       'system.user_stats',
       'system.quotas',
     ];

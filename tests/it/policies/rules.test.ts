@@ -152,10 +152,8 @@ test('a policy for writes to a USER table reads current rows of a SHARED table',
 test('a policy hides rows of a USER table from every read', { singleGroup: 'routing' }, async () => {
   await root.all(`CREATE USER TABLE app.notes (id INT PRIMARY KEY, hidden BOOLEAN, body TEXT, v EMBEDDING(2), f FILE)
       WITH (HISTORY = '1 day');
-    CREATE INDEX ON app.notes USING text (body); CREATE INDEX ON app.notes USING hnsw (v vector_cosine_ops);
-    CREATE TOPIC app.wake WITH (user_queries = 2)`);
+    CREATE INDEX ON app.notes USING text (body); CREATE INDEX ON app.notes USING hnsw (v vector_cosine_ops)`);
   const select = 'SELECT id FROM app.notes';
-  await ann.ok(`ALTER TOPIC app.wake ADD QUERY early (SELECT id, body FROM app.notes)`);
   const copies = [select, `${select} ORDER BY id LIMIT 9`].flatMap((sql) => [
     new Copy(ann, 'c', sql, 'auto'),
     new Copy(backend, 'c', asAnn(sql), 'auto'),
@@ -175,8 +173,6 @@ test('a policy hides rows of a USER table from every read', { singleGroup: 'rout
   await uploadOk(backend, asAnn(insert("2, true, 'word canary'")), { f: 'canary' });
   await copiesHave(1, 2);
   assert.equal(await text(ann, `SHOW CHANGE ${await lastChange()}`), '');
-  assert.doesNotMatch(await text(root, 'CONSUME FROM app.wake FROM EARLIEST'), /canary/);
-  await ann.fail(`ALTER TOPIC app.wake ADD QUERY late (${select})`, undefined, /policies restrict SELECT/);
 
   for (const archived of [false, true]) {
     if (archived) {
@@ -625,7 +621,6 @@ test('loops, nested calls and EXECUTE have the rights of a static statement', as
 });
 
 test('the rules survive a dump, a restore and a restart', { singleGroup: 'earlier test' }, async () => {
-  await root.ok('DROP TOPIC app.wake');
   const dump = () => kalam('dump', 'app');
   const rules = (sql: string) => sql.match(/^(CREATE POLICY|GRANT|REVOKE) .*/gm)!.sort();
   const original = dump();

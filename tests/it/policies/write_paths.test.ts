@@ -193,7 +193,7 @@ const PATHS: Record<string, Path> = {
 /** The statement kinds and MCP tools that are marked as writing, but write no rows of an existing table. */
 const WRITE_NO_ROWS = [
   /^(ALLOW|DROP_ALLOWED)_STATEMENT$/,
-  /^((CREATE|ALTER|DROP)_\w+|COMMENT|GRANT|REVOKE|STANDING)$/, // definitions
+  /^((CREATE|ALTER|DROP)_\w+|COMMENT|GRANT|REVOKE)$/, // definitions
   /^(RESTORE_USER|KILL_SESSION)$/, // accounts
   /^(CLEAR_TOPIC|CONSUME|ACK|NACK|PUBLISH)$/, // topics
 ];

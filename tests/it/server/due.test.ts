@@ -68,15 +68,13 @@ describe('the due list', { concurrency: true, timeout: 120_000 }, () => {
     // With these faults, the server writes neither keys nor the record of a finished scan.
     const { server, clock, restart } = await start(t, {}, 'due.omit:1+,due.scan:1+');
     await createWork(server.root());
-    await server.root().all(`CREATE USER gone; DROP USER gone; CREATE USER ann; CREATE TOPIC d.topic;
-      ALTER TOPIC d.topic ADD QUERY q (SELECT id FROM d.hot) FOR USER 'ann'`);
+    await server.root().all('CREATE USER gone; DROP USER gone');
     await restart('due.scan:3!').catch(() => undefined);
     assert.equal((await server.wait()).signal, 'SIGKILL');
     await restart();
     clock.set(8 * 24);
     await untilDone(server);
     await restart();
-    assert.equal(await server.root().value('SELECT count(*) FROM system.topic_queries'), '1');
     clock.set(31 * 24);
     await until(() => server.root().value('SELECT count(*) FROM system.erasures'), '1');
   });

@@ -14,7 +14,7 @@ test('startup and idle work do not depend on the number of users', async (t) => 
   t.after(() => server.stop());
   await server.root().all(`CREATE NAMESPACE a;
     CREATE TABLE a.t (id INT PRIMARY KEY, f FILE) WITH (TYPE = 'USER', HISTORY = '1 day');
-    CREATE TOPIC a.topic; ALTER TOPIC a.topic ADD QUERY q (SELECT id FROM a.t)`);
+    CREATE TOPIC a.topic; ALTER TOPIC a.topic ADD SOURCE a.t ON INSERT`);
   const measure = async (moreUsers: number) => {
     await populate(server, moreUsers, async (client, session) => {
       const sql = 'INSERT INTO a.t (id) VALUES (1), (2); DELETE FROM a.t WHERE id = 1';

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
-import { runJob } from '../lib/standing.js';
+import { runJob } from '../lib/jobs.js';
 import { tokenClient } from '../lib/providers.js';
 import { makeTempDir, Server } from '../lib/server.js';
 import { authOk } from '../lib/signup.js';

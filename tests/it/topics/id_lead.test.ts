@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import type { TestContext } from 'node:test';
 import { Copy } from '../lib/copy.js';
 import { makeStorageDir, makeTempDir, Server } from '../lib/server.js';
-import { runJob } from '../lib/standing.js';
+import { runJob } from '../lib/jobs.js';
 import { test } from '../lib/test.js';
 
 async function start(t: TestContext, durability = 'sync'): Promise<Server> {

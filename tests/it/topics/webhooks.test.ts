@@ -83,13 +83,7 @@ test('requests are signed, and their values are encoded for other systems', asyn
   );
   await root.all(`INSERT INTO w.t VALUES (1, 5, 1.5, '2026-01-31 10:00:00.5', '1969-12-31 23:00:00+01', '2026-01-31',
     '{"a": [1]}', X'00ff', '[1,2]', 'calm', '{2026-01-31,NULL}', '{[1]}');
-    UPDATE w.t SET n = NULL WHERE id = 1`);
-  await receiver.until(2);
-  await root.all(`CREATE TOPIC w.query FROM QUERY (SELECT id, ts, j, b FROM w.t);
-    CREATE CONNECTOR w.results FROM TOPIC w.query TO WEBHOOK '${receiver.url}'
-      WITH (private = true, start = 'earliest')`);
-  await receiver.until(3);
-  await root.all('DROP CONNECTOR w.results; DELETE FROM w.t WHERE id = 1');
+    UPDATE w.t SET n = NULL WHERE id = 1; DELETE FROM w.t WHERE id = 1`);
 
   const old = {
     id: 1,
@@ -106,9 +100,7 @@ test('requests are signed, and their values are encoded for other systems', asyn
     js: [[1]],
   };
   const row = { ...old, n: null };
-  const requests = await receiver.until(4);
-  const result = requests.splice(2, 1)[0]!.data.row;
-  assert.deepEqual([result.ts, result.j, result.b], [old.ts, old.j, old.b]);
+  const requests = await receiver.until(3);
   assert.deepEqual(
     requests.map(({ type, data }) => [type, data]),
     [

@@ -169,22 +169,6 @@ test('ids that are given back do not collide with those of other clients', {
   assert.equal(await db.value('SELECT count(DISTINCT id) FROM messages'), '90');
 });
 
-test('a transaction that spans writer threads starts the timers and backlogs of standing queries', {
-  singleGroup: 'earlier test',
-}, async () => {
-  const root = server.root();
-  await root.ok('CREATE USER TABLE tasks (id INT PRIMARY KEY, due TIMESTAMP)');
-  await root.ok('CREATE TOPIC public.overdue FROM QUERY (SELECT id FROM public.tasks WHERE due < now())');
-  const wires = await Promise.all(['s0', 's1', 's2'].map((user) => Wire.connect(server, { user })));
-  for (const wire of wires) {
-    await wire.rows(`BEGIN; INSERT INTO tasks VALUES (0, now() + interval '0.3 seconds'); ${SEND}; COMMIT`);
-  }
-  await eventually(async () => assert.equal((await root.rows('CONSUME FROM public.overdue FROM EARLIEST')).length, 3));
-  for (const wire of wires) {
-    await wire.rows(`BEGIN; INSERT INTO tasks SELECT i, '2000-01-01' FROM generate_series(1, 1000) i; ${SEND}; COMMIT`);
-  }
-});
-
 test('validation evaluates a costly index expression only in the query pool', {
   singleGroup: 'earlier test',
 }, async () => {

@@ -12,7 +12,7 @@ import { startGroups, stopGroups } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
 import { eventually, sleep } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
-import { runJob } from '../lib/standing.js';
+import { runJob } from '../lib/jobs.js';
 import { test } from '../lib/test.js';
 
 const [ann, ben] = [randomUUID(), randomUUID()];
@@ -24,7 +24,7 @@ const needles = [marker.slice(4), noise.subarray(2000, 2016), Buffer.from(new Fl
 const filesWithMarker = (dirs: string[]) =>
   dirs.flatMap((dir) => filesWith(dir, (content) => needles.some((needle) => content.includes(needle))));
 const tables = ['c.posts', 'c.links', 'c.rooms'];
-const topics = ['c.log', 'c.results', 'c.previews', 'c.broken', 'c.dead'];
+const topics = ['c.log', 'c.dead'];
 
 async function messages(root: Client, topic: string) {
   const rows = await root.objects(`CONSUME FROM ${topic} FROM EARLIEST LIMIT 1000`);
@@ -66,9 +66,7 @@ async function plant(root: Client): Promise<void> {
       WHERE id = OLD.author; RETURN NULL; END $$;
     CREATE TRIGGER preview AFTER DELETE ON c.posts FOR EACH ROW EXECUTE FUNCTION c.preview();
     CREATE INDEX ON c.posts (body);
-    CREATE TOPIC c.dead; CREATE TOPIC c.log WITH (MAX_DELIVERIES = 1, DEAD_LETTER = 'c.dead'); ${sources.join(';')};
-    CREATE TOPIC c.previews FROM QUERY (SELECT id AS room, body AS text FROM c.rooms);
-    CREATE TOPIC c.results FROM QUERY (SELECT id, body AS text FROM c.posts WHERE id > 0)`);
+    CREATE TOPIC c.dead; CREATE TOPIC c.log WITH (MAX_DELIVERIES = 1, DEAD_LETTER = 'c.dead'); ${sources.join(';')}`);
   const write = async (n: number) => {
     for (const [id, author, body, more] of [
       [n, ann, marker, `X'${noise.toString('hex')}', '[${vector}]'`],
@@ -83,7 +81,6 @@ async function plant(root: Client): Promise<void> {
     await write(n);
   }
   await root.all(`CREATE INDEX ON c.posts USING text (body); CREATE INDEX ON c.posts USING hnsw (v vector_l2_ops);
-    CREATE TOPIC c.broken FROM QUERY (SELECT id, body, spare FROM c.posts WHERE id > 0);
     ALTER TABLE c.posts DROP COLUMN spare; DELETE FROM c.posts WHERE id IN (1, 11)`);
   await flushAll(root, tables);
   await root.all(`DELETE FROM c.posts WHERE id IN (2, 12); UPDATE c.posts SET body = 'edited', doc = NULL WHERE id IN (3, 13);
@@ -121,14 +118,9 @@ async function checkErasure(server: Server, dirs: string[], run: () => Promise<u
   for (const id of [1, 5]) {
     const deletion = `delete {"id":${id},"_seq":"\\d+","_deleted":true,"_table":"c:posts"}`;
     assert.match(String(await messages(root, 'c.log')), new RegExp(deletion));
-    assert.ok((await messages(root, 'c.results')).includes(`delete {"id":${id},"_query":"results"}`));
   }
   assert.deepEqual(await root.rows(`SELECT id FROM c.posts WHERE body @@ '${control}' ORDER BY 1`), [[15], [114]]);
 
-  await root.ok('ALTER TABLE c.posts ADD COLUMN spare INT');
-  await eventually(async () =>
-    assert.ok((await messages(root, 'c.broken')).includes('delete {"id":3,"_query":"broken"}')),
-  );
   const backup = `${makeTempDir()}/backup`;
   await runJob(root, `BACKUP DATABASE TO '${backup}'`);
   assert.deepEqual(filesWithMarker([backup]), []);
@@ -228,14 +220,18 @@ test('an erasure stays incomplete while messages of a dropped table remain', {
   const server = await Server.start();
   t.after(() => server.stop());
   const table = "CREATE TABLE posts (id INT PRIMARY KEY, author UUID, body TEXT) WITH (OWNER_COLUMN = 'author')";
-  await server.root().all(`CREATE USER '${ann}'; ${table}; INSERT INTO posts VALUES (1, '${ann}', '${marker}');
-    CREATE TOPIC default.results FROM QUERY (SELECT id, body FROM posts)`);
-  await eventually(async () => assert.equal((await messages(server.root(), 'default.results')).length, 1));
+  await server.root().all(`CREATE USER '${ann}'; ${table}; CREATE TOPIC default.dead;
+    CREATE TOPIC default.log WITH (max_deliveries = 1, dead_letter = 'default.dead');
+    ALTER TOPIC default.log ADD SOURCE posts ON INSERT; INSERT INTO posts VALUES (1, '${ann}', '${marker}')`);
+  const [m] = await server.root().objects("CONSUME FROM default.log GROUP 'g' FROM EARLIEST");
+  await server.root().ok(`NACK default.log GROUP 'g' PARTITION ${m.partition_id} OFFSET ${m.offset}`);
+  await eventually(async () => {
+    await server.root().ok("CONSUME FROM default.log GROUP 'g'");
+    assert.equal((await messages(server.root(), 'default.dead')).length, 1);
+  });
   await server.root().all(`DROP TABLE posts CASCADE; ${table}; DROP USER '${ann}' IMMEDIATELY`);
-  await eventually(() =>
-    assert.rejects(untilErased(server.root(), ann, 1), /topic default.results .* run CLEAR TOPIC/),
-  );
-  await server.root().ok('CLEAR TOPIC default.results');
+  await eventually(() => assert.rejects(untilErased(server.root(), ann, 1), /topic default.dead .* run CLEAR TOPIC/));
+  await server.root().ok('CLEAR TOPIC default.dead');
   await server.restart();
   await untilErased(server.root(), ann);
   assert.deepEqual(filesWithMarker([server.dataDir]), []);

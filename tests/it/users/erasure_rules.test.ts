@@ -7,7 +7,7 @@ import { erase, preview, untilErased } from '../lib/erasure.js';
 import { groupOf } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
 import { makeTempDir, Server } from '../lib/server.js';
-import { runJob } from '../lib/standing.js';
+import { runJob } from '../lib/jobs.js';
 import { describe, test } from '../lib/test.js';
 import { unzip } from '../lib/zip.js';
 

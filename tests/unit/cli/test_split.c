@@ -180,8 +180,8 @@ static void live_options(void **state) {
 
 /* A dump contains text that users wrote. It must neither end a statement nor name a local file. */
 static void untrusted_text(void **state) {
-    static const char *const texts[] = {"SELECT --\r'\n; x';", "SELECT `;`;", "SELECT E'a'\n'\\';';",
-        "ALTER TOPIC a.b ADD QUERY q (SELECT 1 FROM t file(\"id\"));"};
+    static const char *const texts[] = {
+        "SELECT --\r'\n; x';", "SELECT `;`;", "SELECT E'a'\n'\\';';", "SELECT 'file(\"id\")';"};
     for (size_t i = 0; i < KL_LEN(texts); i++) {
         struct kl_split_part part;
         struct kl_cli_files files;

@@ -6,7 +6,6 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "modules/standing/standing.h"
 #include "request/idempotency.h"
 #include "harness.h"
 #include "storage/writer/due.h"
@@ -145,31 +144,9 @@ static void used_tokens_are_purged(void **state) {
     assert_int_equal(kl_kv_has(H.store, &used, &err), KL_E_NOT_FOUND);
 }
 
-/* Checks that a restart resumes the removal of the users' entries of a dropped standing query. */
-static void entries_of_a_dropped_query_are_removed(void **state) {
-    static const char *const statements[] = {"CREATE NAMESPACE o", "CREATE USER TABLE o.t (id INT PRIMARY KEY)",
-        "CREATE TOPIC o.topic", "ALTER TOPIC o.topic ADD QUERY q (SELECT id FROM o.t)",
-        "INSERT INTO o.t VALUES (1), (2)", "ALTER TOPIC o.topic DROP QUERY q"};
-    struct kl_err err = {0};
-    kl_fault_set("standing.clean:1+");
-    for (size_t i = 0; i < KL_LEN(statements); i++) {
-        h_exec(&H, "root", KL_ROLE_DBA, statements[i], &A);
-        assert_int_equal(A.rc, KL_OK);
-    }
-    assert_true(count_records() > 2);
-    h_close(&H);
-    kl_fault_set(NULL);
-    assert_int_equal(h_open(&H, &err), KL_OK);
-    for (int i = 0; i < 3000 && count_records() > 0; i++) {
-        kl__standing_schedule_maintenance(H.engine);
-        usleep(10000); /* polling interval */
-    }
-    assert_int_equal(count_records(), 0);
-}
-
 #define CASE(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
 int main(void) {
-    const struct CMUnitTest tests[] = {CASE(several_writers), CASE(keys_expire_after_a_day),
-        CASE(used_tokens_are_purged), CASE(entries_of_a_dropped_query_are_removed)};
+    const struct CMUnitTest tests[] = {
+        CASE(several_writers), CASE(keys_expire_after_a_day), CASE(used_tokens_are_purged)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -8,7 +8,7 @@ export const scopes: Record<Scope, [string, string]> = {
   write: ['Change own rows', 'The user’s private rows. Every change can be undone.'],
   'write:shared': ['Change shared rows', 'Other users can read these rows, so a manipulated agent could leak data.'],
   define: ['Add tables', 'New tables, columns and indexes. All users see their names. This cannot be undone.'],
-  topic: ['Use topics', 'Standing queries. For services and administrators, also the messages of all users.'],
+  topic: ['Use topics', 'For services and administrators, the messages of all users.'],
 };
 
 export const tokenName = (name: string, user?: string) =>

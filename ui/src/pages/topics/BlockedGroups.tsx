@@ -19,7 +19,7 @@ export function BlockedGroups({ groups, again }: { groups: readonly GroupPart[];
   return (
     <>
       {groups.map((at) => (
-        <section key={at.group_id} class="standing">
+        <section key={at.group_id} class="blocked-group">
           <p>
             <a href={href('topics', at.topic_id, 'groups', at.group_id)}>{at.group_id}</a> has been blocked here
             {at.oldest_unacknowledged_at && (

@@ -7,7 +7,6 @@ import { Action } from '../../parts/Action.js';
 import { StepForm, type Step } from '../../parts/StepForm.js';
 import { Button, Field, named, Select } from '../../parts/controls.js';
 import { Properties, Table } from '../../parts/Table.js';
-import { Queries } from './Queries.js';
 import type { Source, Topic } from './topics.js';
 
 export const payloads: Record<string, string> = {
@@ -113,7 +112,7 @@ export function Sources({
     <div class="sections">
       <section>
         {topic.routes.length === 0 ? (
-          <p class="quiet">No source tables. Messages come from PUBLISH or from standing queries.</p>
+          <p class="quiet">No source tables. Messages come from PUBLISH.</p>
         ) : (
           <Table
             label="Sources"
@@ -145,7 +144,6 @@ export function Sources({
           </Button>
         </p>
       </section>
-      <Queries topic={topic.topic_id} />
       <section>
         <h2>Options</h2>
         <Properties
