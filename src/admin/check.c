@@ -6,8 +6,7 @@
  *   - the files of FILE columns exist and are intact
  *   - the records of each module pass its `check` callback
  *   - the next table id is not already in use
- *   - every file in the storage `local` is an upload or a segment, is scheduled for deletion, or is in a location
- *     where statements may write (COPY ... TO STORAGE) */
+ *   - every file in the storage `local` is an upload or a segment, or is scheduled for deletion */
 #include "admin/check_files.h"
 #include "modules/users/erasure.h"
 #include "storage/scan/storages.h"
@@ -369,22 +368,15 @@ static enum kl_rc check_uploads(void *ctx, const struct kl_scope *scope, struct 
 
 /* ---- unreferenced files ---- */
 
-/* Reports a file in the storage `local` that nothing references, unless it is a manifest or is in a location where
- * statements may write. */
+/* Reports a file in the storage `local` that nothing references, unless it is a manifest. */
 static enum kl_rc check_file(void *ctx, const struct kl_object_store_item *item, struct kl_err *err) {
     struct check *c = ctx;
     const char *name = strrchr(item->path, '/');
     bool manifest = strcmp(name != NULL ? name + 1 : item->path, "manifest.json") == 0;
     (void)err;
-    if (manifest || kl_map_get(&c->files, kl_slice_str(item->path)) != NULL) {
-        return KL_OK;
-    }
-    struct kl_cat *cat = kl_catalog_acquire(c->engine.options.catalog);
-    const struct kl_storage *local = kl_cat_storage(cat, KL_S("local"));
-    if (local == NULL || kl__storage_path_is_reserved(&c->engine, cat, local, item->path)) {
+    if (!manifest && kl_map_get(&c->files, kl_slice_str(item->path)) == NULL) {
         report_problem(c, "file %s in storage \"local\" is not referenced by anything", item->path);
     }
-    kl_cat_release(cat);
     return KL_OK;
 }
 

@@ -506,7 +506,6 @@ enum kl_action {
     KL_MAY_SHOW_TOPICS,
     KL_MAY_KILL_LIVE,
     KL_MAY_READ_SYSTEM,
-    KL_MAY_STORAGE_FILES, /* access files in a storage, with read_parquet(STORAGE ...) or COPY ... TO STORAGE */
 };
 /* Checks that the role may perform the action. Otherwise returns KL_E_PERMISSION_DENIED, for most actions with the
  * message that clients expect: "Admin privileges (DBA or System role) required for <area>". */

@@ -91,7 +91,6 @@ enum kl_rc kl_auth_may(enum kl_role role, enum kl_action action, struct kl_err *
         [KL_MAY_SHOW_TOPICS] = {KL_ROLE_SERVICE, NULL, "Only service, dba, or system roles can see topics"},
         [KL_MAY_KILL_LIVE] = {KL_ROLE_DBA, "live query management", NULL},
         [KL_MAY_READ_SYSTEM] = {KL_ROLE_DBA, NULL, "System tables require 'dba' or 'system' role."},
-        [KL_MAY_STORAGE_FILES] = {KL_ROLE_DBA, "files in storages", NULL},
     };
     KL_ASSERT((size_t)action < KL_LEN(rules));
     if (role >= rules[action].least) {

@@ -139,8 +139,6 @@ void kl_copy_put_text(struct kl_buf *out, struct kl_slice text, char delimiter);
 /* Returns false if reading the string as a BIGINT, DOUBLE or temporal type would round it or overflow. Returns true for
  * other types and for strings that are not numbers. */
 bool kl_copy_keeps_digits(uint8_t type, struct kl_slice text);
-/* Counts the digits that a DECIMAL needs before and after the point. Returns false if the string is not a number. */
-bool kl_copy_count_digits(struct kl_slice text, int64_t *ret_whole, int64_t *ret_scale);
 
 /* ---- private to copy/ ---- */
 /* Converts a chunk to UTF-8 with the input's decoder, and appends it to the buffer. */

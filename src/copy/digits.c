@@ -102,13 +102,3 @@ bool kl_copy_keeps_digits(uint8_t type, struct kl_slice text) {
     int64_t ignored;
     return n.scale == 0 && (n.point <= BIGINT_DIGITS || kl_parse_i64(kl_slice_trim(text), &ignored));
 }
-
-bool kl_copy_count_digits(struct kl_slice text, int64_t *ret_whole, int64_t *ret_scale) {
-    struct number n;
-    if (!parse_number(text, &n)) {
-        return false;
-    }
-    *ret_whole = KL_MAX(n.point, (int64_t)0);
-    *ret_scale = n.scale;
-    return true;
-}

@@ -34,9 +34,6 @@ struct kl_duckdb_options {
     /* Disable the optimizers that are too slow for very large statements and cannot be interrupted: join ordering,
      * which takes O(n^4) time for n joins, and common subexpression elimination, which is cubic in the depth. */
     bool large_statements;
-    /* Allow COPY to limit row groups by their size in bytes. DuckDB then no longer guarantees the row order, but a
-     * single thread preserves it anyway. */
-    bool groups_by_bytes;
 };
 /* Creates an instance, and loads the DuckDB library on first use. The caller frees *ret with kl_duckdb_free. */
 enum kl_rc kl_duckdb_new(const struct kl_duckdb_options *options, struct kl_duckdb **ret, struct kl_err *err);

@@ -2,8 +2,8 @@
  * (candidates, a caret under the printed SQL, advice about settings) concern internals and are dropped. The names of
  * internal functions are never exposed.
  *
- * Only errors of execution and of data files need PostgreSQL's wording. If DuckDB cannot bind an accelerated query, the
- * query runs natively. */
+ * Only errors of execution and of Parquet files need PostgreSQL's wording. If DuckDB cannot bind an accelerated query,
+ * the query runs natively. */
 #include "duckdb/internal.h"
 
 struct kind {

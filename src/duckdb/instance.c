@@ -33,7 +33,6 @@ static enum kl_rc fill_config(struct kl_duckdb *d, duckdb_config config, struct 
      * an operator other than =. */
     const char *disabled = d->options.large_statements ? "deliminator,join_order,common_subexpressions" : "deliminator";
     KL_TRY(set_option(config, "disabled_optimizers", disabled, err));
-    KL_TRY(set_option(config, "preserve_insertion_order", d->options.groups_by_bytes ? "false" : "true", err));
     char memory[32];
     snprintf(memory, sizeof(memory), "%zuB", d->options.memory_bytes);
     KL_TRY(set_option(config, "memory_limit", memory, err));
@@ -146,8 +145,7 @@ static enum kl_rc open_instance(struct kl_duckdb *d, struct kl_err *err) {
         rc = run_setup(d, setup[i], err);
     }
     if (rc == KL_OK &&
-        (kl_duckdb__register_types(d) != DuckDBSuccess || kl_duckdb__register_callbacks(d) != DuckDBSuccess ||
-            kl_duckdb__register_json_member(d) != DuckDBSuccess)) {
+        (kl_duckdb__register_types(d) != DuckDBSuccess || kl_duckdb__register_callbacks(d) != DuckDBSuccess)) {
         rc = kl_fail(err, KL_E_INTERNAL, "cannot register functions in DuckDB");
     }
     if (rc != KL_OK) {

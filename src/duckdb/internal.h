@@ -198,8 +198,6 @@ void kl_duckdb__close_sources(struct kl_duckdb *d);
 enum kl_rc kl_duckdb__ensure_scans(struct kl_duckdb *d, size_t n, struct kl_err *err);
 /* Registers the functions that call kl_duckdb_query.call (callbacks.c). */
 duckdb_state kl_duckdb__register_callbacks(struct kl_duckdb *d);
-/* Registers kl_json_member (json_member.c). */
-duckdb_state kl_duckdb__register_json_member(struct kl_duckdb *d);
 /* Registers the types that DuckDB lacks, and their casts (custom_types.c). */
 duckdb_state kl_duckdb__register_types(struct kl_duckdb *d);
 

@@ -89,14 +89,6 @@ static void show_stats_in_pool(struct kl__run *r) {
     kl__run_resume(r);
 }
 
-static void copy_in_pool(struct kl__run *r) {
-    r->rc = kl__backfill_note(r, r->stmts[r->current].bound.plan, r->err);
-    if (r->rc == KL_OK) {
-        r->rc = kl__copy_to(r, &r->stmts[r->current].bound, kl_pool_thread_state(), r->err);
-    }
-    kl__run_resume(r);
-}
-
 /* ---- statements that complete on the event loop ---- */
 
 static enum kl_rc use_namespace(struct kl__run *r, struct kl_slice name) {
@@ -262,8 +254,6 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
     switch (s->bound.plan->kind) {
     case KL_PLAN_SHOW_STATS:
         return start_in_pool(r, show_stats_in_pool);
-    case KL_PLAN_COPY_TO:
-        return start_in_pool(r, copy_in_pool);
     case KL_PLAN_INSERT:
     case KL_PLAN_UPDATE:
     case KL_PLAN_DELETE:
@@ -538,7 +528,7 @@ static bool has_default_timeout(const struct kl__run *r, const struct kl_plan *p
     if (p->kind == KL_PLAN_CREATE_INDEX || p->kind == KL_PLAN_ALTER_TABLE) {
         return r->open != NULL || kl__ddl_alters_each_row(p);
     }
-    return p->kind != KL_PLAN_COPY_TO;
+    return true;
 }
 
 /* Checks that a bound statement can run in this Raft group and in its PostgreSQL transaction block. Opens a

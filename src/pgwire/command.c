@@ -26,7 +26,7 @@ static const struct kl_pgwire__command commands[] = {
     {"fetch", kl_pgwire__run_fetch, .tag = "FETCH", .describe = kl_pgwire__describe_fetch},
     {"move", kl_pgwire__run_move, .tag = "MOVE"},
     {"close", kl_pgwire__run_close, .tag = "CLOSE CURSOR"},
-    {"copy", kl_pgwire__run_copy, .tag = "COPY", .matches = kl_pgwire__is_copy, .query = kl_pgwire__query_of_copy},
+    {"copy", kl_pgwire__run_copy, .tag = "COPY", .query = kl_pgwire__query_of_copy},
     {"listen", kl_pgwire__run_listen, .tag = "LISTEN"},
     {"unlisten", kl_pgwire__run_unlisten, .tag = "UNLISTEN"},
     {"notify", kl_pgwire__run_notify, .tag = "NOTIFY"},

@@ -1,15 +1,5 @@
-/* Dispatches COPY ... FROM STDIN and COPY ... TO STDOUT. The engine runs COPY from and to a STORAGE. */
+/* Dispatches COPY ... FROM STDIN and COPY ... TO STDOUT. */
 #include "pgwire/copy.h"
-
-bool kl_pgwire__is_copy(struct kl_pgwire__parser *w) {
-    for (size_t depth = 0; w->tok.kind != KL_TOK_END; kl_pgwire__advance(w)) {
-        depth += (size_t)(w->tok.punct == '(') - (size_t)(w->tok.punct == ')' && depth > 0);
-        if (depth == 0 && (kl_pgwire__accept_words(w, "from") || kl_pgwire__accept_words(w, "to"))) {
-            return !kl_pgwire__accept_words(w, "storage");
-        }
-    }
-    return true;
-}
 
 enum kl_rc kl_pgwire__query_of_copy(struct kl_pgwire__parser *w, struct kl_arena *arena, struct kl_slice *ret) {
     struct kl_pgwire__copy o;

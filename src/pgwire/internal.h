@@ -510,8 +510,6 @@ kl_pgwire__run_command kl_pgwire__run_declare, kl_pgwire__run_fetch, kl_pgwire__
 kl_pgwire__describe_command kl_pgwire__describe_fetch, kl_pgwire__describe_subscribe, kl_pgwire__describe_call;
 kl_pgwire__find_query kl_pgwire__query_of_declare, kl_pgwire__query_of_copy, kl_pgwire__query_of_subscribe,
     kl_pgwire__query_of_call;
-/* Returns whether the session runs this COPY statement, which it does unless the source or target is a STORAGE. */
-bool kl_pgwire__is_copy(struct kl_pgwire__parser *w);
 /* Returns whether this query calls an advisory lock function. */
 bool kl_pgwire__is_call(struct kl_pgwire__parser *w);
 

@@ -80,12 +80,7 @@ static enum kl_rc check_write(const struct kl__run *r, const struct kl__stmt *s,
 }
 
 enum kl_rc kl__all_users_check(struct kl__run *r, struct kl__stmt *s, struct kl_err *err) {
-    const struct kl_plan *plan = s->bound.plan, *query = plan;
-    if (kl_plan_is_dml(plan)) {
-        query = plan->write->query;
-    } else if (plan->kind == KL_PLAN_COPY_TO) {
-        query = plan->query;
-    }
+    const struct kl_plan *plan = s->bound.plan, *query = kl_plan_is_dml(plan) ? plan->write->query : plan;
     bool writes_rows = kl_plan_is_dml(plan) || plan->kind == KL_PLAN_COPY;
     const struct kl__user_batch *batch = kl__user_batch_of(r->request);
     if (batch != NULL && (!writes_rows || plan->table->id != batch->from.tables[0])) {

@@ -42,5 +42,5 @@ bool kl__plan_may_be_short(const struct kl_plan *p) {
     bool joins = p->kind == KL_PLAN_SELECT && (p->n_steps > 0 || p->select->stages != NULL);
     return !joins && p->kind != KL_PLAN_SET_CONSTRAINTS && p->kind != KL_PLAN_UNDO && p->kind != KL_PLAN_SHOW_CHANGE &&
            !(kl_plan_is_dml(p) && kl_write_runs_queries(p)) && !kl__plan_locks_rows(p) &&
-           !(p->uses & (KL_USES_NOTIFY | KL_USES_FILES | KL_USES_CATALOG));
+           !(p->uses & (KL_USES_NOTIFY | KL_USES_CATALOG));
 }

@@ -10,7 +10,6 @@
 #include "request/account_request.h"
 #include "request/all_users.h"
 #include "request/connector_hook.h"
-#include "request/data_files.h"
 #include "request/function_call.h"
 #include "request/migration.h"
 #include "request/run.h"
@@ -206,8 +205,8 @@ static const struct kl_table *find_policy_table(const struct kl_session *s, cons
  * whose policies apply. */
 static enum kl_rc check_row_security(const struct kl_session *s, const struct kl_plan *p, const struct kl_table *t,
     struct kl_arena *arena, struct kl_err *err) {
-    bool accesses_rows = kl_plan_is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_COPY ||
-                         p->kind == KL_PLAN_COPY_TO || p->kind == KL_PLAN_CREATE_TABLE_AS;
+    bool accesses_rows =
+        kl_plan_is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_COPY || p->kind == KL_PLAN_CREATE_TABLE_AS;
     if (!accesses_rows || s->connection == NULL) {
         return KL_OK;
     }
@@ -368,9 +367,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
 
     /* A transaction with DDL has a private catalog, whose plans must stay out of the cache that other requests use. */
     struct kl_sql_budget in_pool = kl__run_pool_budget(r);
-    struct kl__file_describer files = {{kl__data_files_describe}, r, s->part};
     struct kl_sql_ctx ctx = {
-        .files = &files.base,
         .cache = own ? NULL : cache,
         .cat = keeps ? newest_catalog(r->engine_loop) : kl_catalog_acquire(catalog),
         .session = &s->session,
@@ -410,9 +407,6 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         rc = KL_E_NEEDS_POOL; /* the error may result from the outdated catalog, so bind again in the query pool */
     }
 
-    if (rc != KL_OK || r->n_stmts > 1 || r->request->describe != NULL) { /* the statement does not run next */
-        kl__data_files_close(r);
-    }
     if (!keeps) {
         kl_cat_release(ctx.cat);
     }
@@ -446,9 +440,7 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, struct kl__stmt *s, struct kl_
     const struct kl_exec_part *sql = s->part;
     struct kl__worker *worker = kl__run_worker(r);
     struct kl_sql_budget budget = kl__run_nested_budget(r);
-    struct kl__file_describer files = {{kl__data_files_describe}, r, sql};
     struct kl_sql_ctx ctx = {
-        .files = &files.base,
         .cache = kl__run_catalog(r) == r->engine->options.catalog ? worker->cache : NULL,
         .cat = r->writer->cat,
         .session = r->ctx.session,
@@ -666,7 +658,7 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
         enum kl_plan_kind kind = s->bound.plan->kind;
         defers_all |= kind == KL_PLAN_DO || kind == KL_PLAN_CREATE_FUNCTION || kind == KL_PLAN_ALTER_FUNCTION ||
                       kind == KL_PLAN_GRANT;
-        if (kl__is_block_call(r, s) || kind == KL_PLAN_COPY_TO) { /* it may create a table or file that is read later */
+        if (kl__is_block_call(r, s)) { /* it may create a table that is read later */
             ddl_before = defers_all = true;
         }
         in_transaction =

@@ -3,8 +3,8 @@
  *   on loop  The native executor on the request's event loop. This avoids a thread switch but blocks the loop's other
  *            requests, so it is used for key lookups, short scans, and joins with a few hundred lookups.
  *   native   The native executor in the query pool, for longer scans of hot rows and reads that may wait for a disk.
- *   DuckDB   DuckDB in the query pool, for queries of data files, joins and grouping over many rows, and
- *            scans of many archived rows, which DuckDB reads directly from their Parquet files (read_parquet.c).
+ *   DuckDB   DuckDB in the query pool, for joins and grouping over many rows, and scans of many archived rows,
+ *            which DuckDB reads directly from their Parquet files (read_parquet.c).
  *
  * The choice is made first on the event loop, using only information in memory, and again in the query pool, where
  * archived rows can be counted. A scan that seemed short on the loop stops with KL_E_NEEDS_POOL after
@@ -90,9 +90,6 @@ static uint64_t count_rows(struct kl__run *r, struct kl_table *t, const struct k
 /* Estimates the number of rows in the caller's partition from the partition cache, the archived segments, or the
  * primary key index. */
 static uint64_t estimate_rows(struct kl__run *r, struct kl_table *t) {
-    if (t->id >= KL_FILE_TABLE_BASE) {
-        return UNCOUNTED_ROWS;
-    }
     if (t->id >= KL_ROWS_TABLE_BASE) {
         return kl__run_item_rows(r, t)->n;
     }
@@ -225,7 +222,7 @@ static bool has_short_steps(const struct kl__run *r, const struct kl_plan *p) {
 /* Returns true if a plan is expected to be short enough to run on the event loop. */
 static bool is_short(const struct kl__run *r, const struct kl_plan *p) {
     const struct kl_access_path *a = &p->access;
-    if (p->arena.used > LOOP_PLAN_BYTES || p->uses & (KL_USES_CATALOG | KL_USES_FILES)) {
+    if (p->arena.used > LOOP_PLAN_BYTES || p->uses & KL_USES_CATALOG) {
         return false;
     }
     if (kl_plan_has_steps(p)) {
@@ -269,9 +266,8 @@ static bool has_many_archived(struct kl__run *r, const struct kl_plan *p, struct
     return kl__archived_rows(&at, &rows, &ignored) == KL_OK && rows >= KL__DIRECT_ROWS;
 }
 
-/* Only DuckDB can skip the parts of a data file that a query does not need. */
 static bool is_duckdb_forced(const struct kl__run *r, const struct kl_plan *p) {
-    return p->duck != NULL && (r->engine->options.executor == KL_EXECUTOR_DUCKDB || p->uses & KL_USES_FILES);
+    return p->duck != NULL && r->engine->options.executor == KL_EXECUTOR_DUCKDB;
 }
 
 /* Files hold neither past nor uncommitted rows, and a native live query tracks the rows that it depends on. */

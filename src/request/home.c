@@ -47,7 +47,6 @@ static int home_of(const struct kl_engine *e, const struct kl__stmt *s) {
     const struct kl_slice user = s->session.user;
     switch (p->kind) {
     case KL_PLAN_SELECT:
-    case KL_PLAN_COPY_TO:
     case KL_PLAN_SHOW_STATS:
         return home_of_query(e, p, user);
     case KL_PLAN_INSERT:

@@ -34,7 +34,7 @@ bool kl__statement_takes_locks(const struct kl__stmt *s) {
 
 enum kl_rc kl__check_locking_clause(const struct kl__stmt *s, struct kl_err *err) {
     const struct kl_plan *p = s->bound.plan, *query = kl_plan_is_dml(p) ? p->write->query : p;
-    bool copies = p->kind == KL_PLAN_CREATE_TABLE_AS || p->kind == KL_PLAN_COPY_TO;
+    bool copies = p->kind == KL_PLAN_CREATE_TABLE_AS;
     if (copies) {
         query = p->query;
     }
@@ -44,7 +44,7 @@ enum kl_rc kl__check_locking_clause(const struct kl__stmt *s, struct kl_err *err
 
     const char *where = NULL;
     if (copies) {
-        where = "in CREATE TABLE AS or COPY TO STORAGE";
+        where = "in CREATE TABLE AS";
     } else if (s->bound.as_of_us != 0) {
         where = "with AS OF";
     } else if (uses_stream(p) || uses_stream(query)) {

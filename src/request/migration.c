@@ -466,7 +466,7 @@ bool kl__migration_is_marked(const struct kl__run *r) {
 static enum kl_rc check_names_users(
     const struct kl__run *r, const struct kl__stmt *s, const struct kl_plan *p, struct kl_err *err) {
     bool uses_rows = kl_plan_is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_COPY ||
-                     p->kind == KL_PLAN_COPY_TO || (p->kind == KL_PLAN_CREATE_TABLE_AS && p->with_data);
+                     (p->kind == KL_PLAN_CREATE_TABLE_AS && p->with_data);
     bool names_users = s->all_users || s->inner.ptr != s->text.text.ptr;
     const struct kl_table *t = uses_rows && !names_users ? find_user_table(p) : NULL;
     if (t == NULL) {

@@ -6,7 +6,6 @@
 #include "duckdb/prepared.h"
 #include "request/export.h"
 #include "request/cross_shard.h"
-#include "request/data_files.h"
 #include "request/migration.h"
 #include "request/read_join.h"
 #include "request/read_parquet.h"
@@ -87,9 +86,6 @@ static void end_policies(struct kl__run *r) {
 static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct kl_access_path *path,
     struct kl_scan *scan, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     scan->thread = kl__run_thread(r);
-    if (t->id >= KL_FILE_TABLE_BASE) {
-        return kl__data_files_scan(r, t, scan, ret, err);
-    }
     if (t->id >= KL_ROWS_TABLE_BASE) {
         *ret = kl__rows_source(kl__run_item_rows(r, t), scan->slots, scan->n_slots);
         return KL_OK;
@@ -533,8 +529,7 @@ static enum kl_rc read_directly(struct duck_read *d, struct kl_slice sql, struct
         .arena = &w->scratch,
         .charge = d->run->ctx.charge};
     const struct kl_plan_duck *p = d->bound->plan->duck;
-    bool stored = d->run->as_of == NULL && !(d->bound->plan->uses & KL_USES_FILES) && !joins_many(p) &&
-                  !kl_plan_reads_all_users(d->bound->plan) &&
+    bool stored = d->run->as_of == NULL && !joins_many(p) && !kl_plan_reads_all_users(d->bound->plan) &&
                   (d->run->writer == NULL || d->run->writer->kind == KL__PRIVATE);
     for (size_t i = 0; stored && i < p->n_scans; i++) {
         /* rows read directly from files would bypass the policy filter */
@@ -577,9 +572,6 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     bool direct = d->direct.sql.len > 0;
     uint64_t id = (text_id(p, sql) ^ d->direct.files_hash) | 1;
     sql = direct ? d->direct.sql : sql;
-    if (d->bound->plan->uses & KL_USES_FILES) {
-        KL_TRY(kl__data_files_rewrite_sql(r, p, &w->scratch, &sql, err));
-    }
     struct kl_duckdb_scan *scans = KL_ARENA_ARRAY(&w->scratch, struct kl_duckdb_scan, d->direct.n_scans + 1);
     if (scans == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
@@ -602,9 +594,6 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
         .until = r->ctx.until,
         .charge = r->ctx.charge,
     };
-    if (d->bound->plan->uses & KL_USES_FILES) {
-        return kl__data_files_run(r, q, to, err);
-    }
     enum kl_rc rc = run_pooled(r->engine, p, &q, to, err);
     if (direct && rc == KL_E_IO) {
         return kl_fail(err, KL_E_CORRUPT, "could not read an archived file; STORAGE CHECK shows which one");
@@ -708,9 +697,6 @@ enum kl_rc kl__read(
     r->as_of = is_past ? kl__as_of_new(r->engine, b->as_of_us) : NULL;
     kl__worker_begin(w, r->ctx.charge);
     enum kl_rc rc = read_select(r, b, to, w, err);
-    if (b->plan->uses & KL_USES_FILES) {
-        kl__data_files_end_read(r);
-    }
     kl__worker_end(w);
     kl__as_of_free(r->as_of);
     r->as_of = NULL;

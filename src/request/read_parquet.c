@@ -338,7 +338,9 @@ static int number_at(const char *name, const char *p, const char *end, const cha
     return n < KL_DUCKDB_MAX_SCANS && end - at >= 2 && at[0] == '(' && at[1] == ')' ? (int)n : -1;
 }
 
-void kl__replace_names(
+/* Appends `sql` to `out`, replacing the calls name0(), name1() and so on with the corresponding nonempty entries of
+ * `relations`. Quoted text is user data and is left unchanged. */
+static void replace_names(
     struct kl_slice sql, const char *name, const struct kl_slice *relations, size_t n, struct kl_buf *out) {
     const char *end = sql.ptr + sql.len, *after;
     char quote = 0;
@@ -371,7 +373,7 @@ enum kl_rc kl__direct(const struct kl__direct_input *in, struct kl__direct *ret,
     if (!w.any) {
         return KL_OK;
     }
-    kl__replace_names(in->sql, "kl_scan_", w.relation, KL_LEN(w.relation), &text);
+    replace_names(in->sql, "kl_scan_", w.relation, KL_LEN(w.relation), &text);
     ret->sql = kl_arena_dup(in->arena, kl_buf_view(&text));
     ret->files_hash = XXH3_64bits_withSeed(text.data, text.len, w.hash);
     bool ok = !text.failed && ret->sql.ptr != NULL;

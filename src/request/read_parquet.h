@@ -48,10 +48,6 @@ struct kl__direct_input {
 enum kl_rc kl__direct(const struct kl__direct_input *in, struct kl__direct *ret, struct kl_err *err);
 /* Releases the segment files that kl__direct acquired. Must also be called if kl__direct failed. */
 void kl__direct_done(struct kl_engine *e, const struct kl__direct *d);
-/* Appends `sql` to `out`, replacing the calls name0(), name1() and so on with the corresponding nonempty entries of
- * `relations`. Quoted text is user data and is left unchanged. */
-void kl__replace_names(
-    struct kl_slice sql, const char *name, const struct kl_slice *relations, size_t n, struct kl_buf *out);
 /* Opens a source that returns the _seq of each deleted or replaced archived row up to the _seq `watermark`. The caller
  * closes the source. */
 struct kl_source *kl__scan_dead_rows(const struct kl__partition *p, int64_t watermark);

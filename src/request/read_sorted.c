@@ -63,7 +63,7 @@ bool kl__sorts_in_file(const struct kl__run *r, const struct kl_plan *p) {
         return false;
     }
     if (sel->n_order == 0 || sel->limit != NULL || sel->offset != NULL || sel->n_locks > 0 || sel->stages != NULL ||
-        p->table == NULL || kl_plan_has_steps(p) || p->uses & KL_USES_FILES) {
+        p->table == NULL || kl_plan_has_steps(p)) {
         return false;
     }
 

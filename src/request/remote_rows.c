@@ -22,8 +22,7 @@ static bool post_remote_step(struct kl__run *r, void (*step)(struct kl__run *r))
 
 /* ---- rows from other nodes ---- */
 
-/* Returns the next table that a statement reads, iterating as kl_plan_next_table does. COPY .. TO is omitted, because
- * it runs on the leader. */
+/* Returns the next table that a statement reads, iterating as kl_plan_next_table does. */
 static const struct kl_table *next_table_read(const struct kl__stmt *s, size_t *i) {
     const struct kl_plan *p = s->is_bound ? s->bound.plan : NULL;
     bool reads = p != NULL && (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_SHOW_STATS);

@@ -103,7 +103,7 @@ static enum kl_rc probe_statement(void *ctx, struct kl_slice sql, struct kl_err 
     return bind_sql(ctx, sql, &plans, err);
 }
 
-static bool is_with_item(const struct kl_table *t) { return t->id >= KL_ROWS_TABLE_BASE && t->id < KL_FILE_TABLE_BASE; }
+static bool is_with_item(const struct kl_table *t) { return t->id >= KL_ROWS_TABLE_BASE; }
 
 /* Rejects the tables that are not transactional, and one whose changes a VOLATILE function would wrongly miss. */
 static enum kl_rc check_tables(struct nested *n, const struct kl_plan *p, struct kl_err *err) {

@@ -10,7 +10,6 @@
 #include "storage/writer/locks.h"
 #include "system/pg_catalog/pg_catalog.h"
 #include "modules/users/users.h"
-#include "request/data_files.h"
 #include "request/home.h"
 #include "request/stream_row.h"
 #include "request/connector_hook.h"
@@ -126,10 +125,7 @@ void kl__release_statements(struct kl__stmt *list, size_t n) {
     }
 }
 
-void kl__run_release_statements(struct kl__run *r) {
-    kl__release_statements(r->stmts, r->n_stmts);
-    kl__data_files_free(r);
-}
+void kl__run_release_statements(struct kl__run *r) { kl__release_statements(r->stmts, r->n_stmts); }
 
 static void end_after_closing(struct kl__run *r) { kl__run_end(r, r->rc); }
 
@@ -355,7 +351,7 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
 static bool changes_nothing(enum kl_plan_kind k) {
     return k == KL_PLAN_SHOW_STATS || k == KL_PLAN_DESCRIBE || k == KL_PLAN_DESCRIBE_HISTORY ||
            k == KL_PLAN_SUBSCRIBE || kl__is_kill_on_any_node(k) || k == KL_PLAN_KILL_JOB || k == KL_PLAN_BACKUP ||
-           k == KL_PLAN_RESTORE || k == KL_PLAN_RESTORE_TABLE || k == KL_PLAN_COPY_TO;
+           k == KL_PLAN_RESTORE || k == KL_PLAN_RESTORE_TABLE;
 }
 
 void kl__run_audit(struct kl__run *r, const struct kl__stmt *s) {

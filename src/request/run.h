@@ -16,7 +16,6 @@
 #define KL__IMMEDIATE_FALLBACK UINT64_MAX
 
 struct kl__copy;
-struct kl__data_files;
 struct kl__ddl;
 struct kl__idempotency;
 struct kl__open_txn;
@@ -87,7 +86,7 @@ struct kl__run {
     struct kl__idempotency *idempotency; /* idempotency state (idempotency.h), or NULL if no Idempotency-Key applies */
     struct kl_type *inferred;            /* receives inferred parameter types; see struct kl_sql_ctx */
     int64_t timeout_ms;                  /* statement timeout; 0 means no timeout */
-    bool timeout_is_explicit; /* true if the client set the timeout; otherwise COPY .. TO STORAGE has no time limit */
+    bool timeout_is_explicit;            /* true if the client set the timeout */
     /* The comment that ends the request's SQL; see marks.h. */
     enum kl__mark { KL__MARK_NONE, KL__MARK_MIGRATION, KL__MARK_SCHEDULED, KL__MARK_COMPLETE } mark;
     const struct kl_routine *do_routine; /* the routine of `do_block`, if that is not NULL */
@@ -153,8 +152,6 @@ struct kl__run {
     struct kl__analysis *analysis;     /* execution statistics for EXPLAIN ANALYZE; otherwise NULL */
     struct kl__copy *copy;             /* state of a running COPY .. FROM STDIN */
     struct kl__optimistic *optimistic; /* state of a running optimistic execution, or NULL */
-    /* the data files that the request's statements name (data_files.h), or NULL */
-    struct kl__data_files *files;
     union {
         struct kl__write write;
         struct kl__ddl *ddl;
@@ -303,8 +300,6 @@ enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct 
  * or on a writer (with r->writer set), where rows are read through the batches of their shards. */
 enum kl_rc kl__read(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err);
-/* Runs COPY .. TO STORAGE in the query pool. Defined in copy_to.c. */
-enum kl_rc kl__copy_to(struct kl__run *r, const struct kl_bound *b, struct kl__worker *w, struct kl_err *err);
 /* Sends the result of EXPLAIN to the request's sink. Called on the event loop. Defined in explain.c. */
 enum kl_rc kl__explain(struct kl__run *r, const struct kl_bound *b, struct kl_err *err);
 /* Runs the statement for EXPLAIN ANALYZE or EXPLAIN (POLICIES), and sends its plan and statistics to the request's

@@ -304,7 +304,6 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .cold_cache_bytes = (size_t)c->storage_cold_cache_bytes,
         .master_key = s->master_key,
         .user_keys = s->user_keys,
-        .temp_rows_bytes = (uint64_t)c->execution_temp_rows_bytes,
         .spill_dir = s->spill_dir,
         .credentials_secret = c->storage_credentials_secret,
         .connectors_proxy = c->connectors_proxy,

@@ -295,7 +295,7 @@ static void subqueries(struct print *p, size_t first) {
     }
 }
 
-/* Returns the name of a table. Data files and the rows of a data-modifying WITH item have no namespace. */
+/* Returns the name of a table. The rows of a data-modifying WITH item have no namespace. */
 static const char *table_name(const struct kl_table *t) {
     return t->id >= KL_ROWS_TABLE_BASE ? t->name : t->qualified.ptr;
 }

@@ -194,8 +194,6 @@ static enum kl_rc bind_plain(struct binding *b, struct kl_slice prefix) {
     } else {
         KL_TRY(new_plain_plan(b, &plan));
         KL_TRY(store_live_text(b, plan, NULL));
-        const struct kl_plan *query = plan->write != NULL ? plan->write->query : plan;
-        key = query != NULL && query->uses & KL_USES_FILES ? KL_SLICE_NONE : key;
         if (cache && key.ptr) {
             kl_sql__cache_put(cache, version, key, plan);
         }

@@ -179,11 +179,24 @@ static void expect_child_exit(void) {
     fclose(output);
 }
 
+/* Archives the notes, which loads DuckDB, and waits until the job has completed. */
+static void load_duckdb(void) {
+    static const char request[] = "{\"sql\":\"SELECT status FROM system.jobs WHERE job_type = 'flush'\"}";
+    run(NULL, "STORAGE FLUSH TABLE default.notes");
+    for (int polls = 0, is_done = 0; !is_done; polls++) {
+        char *response;
+        assert(polls < 6000 && kalam_exec(db, NULL, request, &response) == KALAM_OK);
+        is_done = strstr(response, "completed") != NULL;
+        kalam_free(response);
+        usleep(10000); /* polling interval */
+    }
+}
+
 static void forks(void) {
     open_notes();
     expect_child_exit();
     run(NULL, "INSERT INTO notes (body) VALUES ('mine')");
-    run(NULL, "COPY (SELECT * FROM notes) TO STORAGE 'local' 'notes.parquet'"); /* loads DuckDB */
+    load_duckdb();
     expect_child_exit();
     kalam_close(db);
     expect_child_exit();

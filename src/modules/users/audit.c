@@ -294,11 +294,6 @@ static struct kl_slice print_qualified(struct kl_arena *arena, struct kl_slice n
     return s != NULL ? kl_slice_str(s) : name;
 }
 
-static struct kl_slice print_path(struct kl_arena *arena, const struct kl_plan_file *f) {
-    const char *s = kl_arena_printf(arena, "%.*s/%.*s", KL_FMT(f->storage), KL_FMT(f->path));
-    return s != NULL ? kl_slice_str(s) : f->storage;
-}
-
 /* Returns the audit target of a statement, such as "user:alice" or a qualified table name. The string may be allocated
  * in the arena. */
 static struct kl_slice target_of(const struct kl_plan *p, struct kl_arena *arena) {
@@ -346,8 +341,6 @@ static struct kl_slice target_of(const struct kl_plan *p, struct kl_arena *arena
         return p->name.len > 0 ? print_target(arena, "keys:", p->name) : print_target(arena, "path:", p->text);
     case KL_PLAN_RESTORE:
         return print_target(arena, "path:", p->text);
-    case KL_PLAN_COPY_TO:
-        return print_target(arena, "storage:", print_path(arena, p->file));
     case KL_PLAN_RESTORE_TABLE:
         if (p->restore_table->name.len == 0 && p->restore_table->user.len == 0) {
             return print_target(arena, "lost shards from path:", p->text);

@@ -15,7 +15,7 @@ static bool is_candidate(const struct kl_binder *b) {
         return plan->n_steps > 0;
     }
     bool sorts_all = sel->n_order > 0 && sel->limit == NULL;
-    return b->ctx->executor == KL_EXECUTOR_DUCKDB || plan->uses & KL_USES_FILES ||
+    return b->ctx->executor == KL_EXECUTOR_DUCKDB ||
            (path->pk == NULL && (sel->stages != NULL || sorts_all || !kl_access_reads_entries(path)));
 }
 

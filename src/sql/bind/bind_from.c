@@ -402,9 +402,6 @@ static enum kl_rc bind_function(const struct kl_from_side *to, const PgQuery__Ra
     const PgQuery__Node *call = f->functions[0]->list->items[0];
     bool is_plain = f->n_functions == 1 && f->n_coldeflist == 0 && !f->ordinality &&
                     call->node_case == PG_QUERY__NODE__NODE_FUNC_CALL;
-    if (is_plain && kl_pg__reads_files(call->func_call, NULL)) {
-        return kl_from__add_files(to, call->func_call, f->alias);
-    }
     if (kl_sql__calls_row_function(&to->scope->binder, call)) {
         return bind_row_function(to, f);
     }

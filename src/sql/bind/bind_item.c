@@ -91,9 +91,6 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
         struct kl_scope_column *c = &item.columns[i];
         c->is_system = i >= t->n_cols;
         c->result_col = kl_sql__sink_col(t, kl_sql__nth_column(t, i));
-        if (n->columns != NULL && !c->is_system) {
-            c->result_col.name = n->columns[i].name;
-        }
         c->is_hidden = c->is_system && is_catalog;
         if (c->is_hidden) {
             c->result_col.name = i == t->n_cols ? KL_S("tableoid") : KL_S("xmin");

@@ -16,7 +16,6 @@ struct kl_from_naming {
     const char *name;
     const PgQuery__Alias *alias;
     const PgQuery__CommonTableExpr *with; /* the WITH item that the name refers to, or NULL */
-    const struct kl_sink_col *columns;    /* names that replace those of a table's columns, or NULL */
 };
 
 /* Applies the alias and the column lists in `n` to the item, and adds a copy of the item to the scope. */
@@ -43,8 +42,6 @@ enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list
 void kl_from__name_value(struct kl_scope_item *item);
 /* Adds a function in FROM, or the functions of ROWS FROM. */
 enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__RangeFunction *f);
-/* Adds a call for which kl_pg__reads_files is true (bind_files.c). */
-enum kl_rc kl_from__add_files(const struct kl_from_side *to, const PgQuery__FuncCall *f, const PgQuery__Alias *alias);
 
 /* ---- bind_join.c ---- */
 /* Callback that binds one FROM item of any kind. */

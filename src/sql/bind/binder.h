@@ -383,9 +383,6 @@ const PgQuery__AExpr *kl_pg__search(const PgQuery__Node *n);
 /* Returns true if `val` is * or t.*. Unless ret_ref is NULL, *ret_ref is set to the column reference, or to NULL if
  * `val` is not one. */
 bool kl_pg__is_star(const PgQuery__Node *val, const PgQuery__ColumnRef **ret_ref);
-/* Returns true for a call of read_parquet, read_csv or read_json, and stores the file format in *ret_format unless that
- * pointer is NULL. */
-bool kl_pg__reads_files(const PgQuery__FuncCall *f, enum kl_data_format *ret_format);
 /* Returns the name of the called function without a pg_catalog qualifier. The built-in auth.* functions keep their
  * qualifier. Returns an empty slice for any other schema. */
 struct kl_slice kl_sql__func_name(const PgQuery__FuncCall *f);

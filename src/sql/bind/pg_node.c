@@ -306,23 +306,6 @@ struct kl_slice kl_sql__func_name(const PgQuery__FuncCall *f) {
     return kl_pg__slice(last->string->sval);
 }
 
-bool kl_pg__reads_files(const PgQuery__FuncCall *f, enum kl_data_format *ret_format) {
-    static const struct {
-        const char *name;
-        enum kl_data_format format;
-    } readers[] = {{"read_parquet", KL_DATA_PARQUET}, {"read_csv", KL_DATA_CSV}, {"read_json", KL_DATA_JSON}};
-    const char *name = f->n_funcname == 1 ? kl_pg__string(f->funcname[0]) : NULL;
-    for (size_t i = 0; name && i < KL_LEN(readers); i++) {
-        if (strcmp(readers[i].name, name) == 0) {
-            if (ret_format) {
-                *ret_format = readers[i].format;
-            }
-            return true;
-        }
-    }
-    return false;
-}
-
 bool kl_pg__array_as_link(const PgQuery__AExpr *e, PgQuery__SubLink *ret) {
     bool any = e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_OP_ANY;
     if ((!any && e->kind != PG_QUERY__A__EXPR__KIND__AEXPR_OP_ALL) ||

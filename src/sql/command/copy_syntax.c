@@ -84,7 +84,8 @@ static bool take_boolean(struct kl_parser *p) {
            !(take_value(p, "false") || take_value(p, "off") || take_value(p, "0"));
 }
 
-enum kl_header kl_sql__take_header(struct kl_parser *p) {
+/* Consumes the optional value of the option HEADER (true, false, on, off or match). The default is true. */
+static enum kl_header take_header(struct kl_parser *p) {
     if (take_value(p, "match")) {
         return KL_HEADER_MATCH;
     }
@@ -174,7 +175,7 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_copy_clauses *c) {
         return take_format(p, c);
     }
     if (kl_sql__take(p, "header")) {
-        c->common.header = kl_sql__take_header(p);
+        c->common.header = take_header(p);
         return KL_OK;
     }
     if (kl_sql__take(p, "delimiter") || kl_sql__take(p, "delimiters")) {

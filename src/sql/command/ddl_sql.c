@@ -145,12 +145,13 @@ static enum kl_rc need_query_start(struct kl_parser *p) {
     return is_query ? KL_OK : kl_sql__syntax_error(&ahead);
 }
 
-enum kl_rc kl_sql__bind_part(struct kl_parser *p, const struct kl_sql_ctx *ctx, struct kl_slice query) {
+/* Binds `query`, which must be a SELECT and a slice of p->stmt, into plan->query. */
+static enum kl_rc bind_part(struct kl_parser *p, struct kl_slice query) {
     struct kl_query_input in = {.plain = true, .declared = true};
     char *text;
     KL_TRY(pad_to_position(p, query, "", "", &text));
     in.text = text;
-    KL_TRY(kl_sql__bind_query(ctx, &in, &p->plan->query, p->err));
+    KL_TRY(kl_sql__bind_query(p->ctx, &in, &p->plan->query, p->err));
     if (p->plan->query->kind != KL_PLAN_SELECT) {
         int at = (int)(query.ptr - p->stmt.ptr) + 1;
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "only a SELECT is allowed here");
@@ -174,7 +175,7 @@ enum kl_rc kl_sql__take_query(struct kl_parser *p, bool *ret_with_data, struct k
     } else if (is_word(&last[1], "check") && is_word(&last[2], "option")) {
         return kl_sql__unavailable(p->err, "WITH CHECK OPTION");
     }
-    KL_TRY(kl_sql__bind_part(p, p->ctx, query));
+    KL_TRY(bind_part(p, query));
     char *text; /* the query in PostgreSQL's syntax, because it is parsed again later */
     KL_TRY(kl_sql__plain_text(kl_slice_trim(query), p->arena, &text, p->err));
     *ret = kl_slice_str(text);

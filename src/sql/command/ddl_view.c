@@ -146,10 +146,6 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary) {
     KL_TRY(kl_sql__need(p, "as"));
     KL_TRY(check_name(p, &name));
     KL_TRY(take_view_query(p, &text));
-    if (p->plan->query->uses & KL_USES_FILES) {
-        return kl_fail(
-            p->err, KL_E_INVALID_SQL, "a view cannot read files; use CREATE TABLE .. AS to store their contents");
-    }
     KL_TRY(kl_sql__check_name_list(p, "CREATE VIEW"));
     KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.expressions = {text.ptr}, .view = &name}));
     *def = (struct kl_table_def){.ns = name.ns, .name = name.name, .type = KL_TABLE_VIEW, .view_sql = text};

@@ -248,13 +248,8 @@ enum kl_rc kl_sql__parse_ack(struct kl_parser *p);
 enum kl_rc kl_sql__parse_nack(struct kl_parser *p);
 /* Parses PUBLISH TO, which appends a message to a topic. */
 enum kl_rc kl_sql__parse_publish(struct kl_parser *p);
-/* Parses COPY .. TO STORAGE or COPY .. FROM STORAGE; the latter replaces p->plan with an INSERT plan. Returns
- * KL_E_DECLINED without consuming anything for other forms of COPY. */
-enum kl_rc kl_sql__parse_copy_storage(struct kl_parser *p);
-/* Parses COPY .. FROM STDIN, and delegates the other forms to kl_sql__parse_copy_storage. */
+/* Parses COPY .. FROM STDIN. */
 enum kl_rc kl_sql__parse_copy(struct kl_parser *p);
-/* Consumes the optional value of the COPY option HEADER (true, false, on, off or match). The default is true. */
-enum kl_header kl_sql__take_header(struct kl_parser *p);
 
 /* ---- Columns and table options (ddl_column.c, ddl_options.c, ddl_clauses.c) ---- */
 /* Maximum number of CHECK constraints in the definition of one column. */
@@ -484,8 +479,6 @@ enum kl_rc kl_sql__take_expression(struct kl_parser *p, struct kl_slice *ret);
  * PostgreSQL's parser. If ret_with_data is not NULL, a trailing WITH [NO] DATA is accepted, and *ret_with_data is false
  * only for WITH NO DATA. */
 enum kl_rc kl_sql__take_query(struct kl_parser *p, bool *ret_with_data, struct kl_slice *ret);
-/* Binds `query`, which must be a SELECT and a slice of p->stmt, into plan->query. */
-enum kl_rc kl_sql__bind_part(struct kl_parser *p, const struct kl_sql_ctx *ctx, struct kl_slice query);
 /* Consumes a parenthesized list of distinct names for new columns, and stores it in plan->columns. */
 enum kl_rc kl_sql__take_name_list(struct kl_parser *p);
 /* Fails if plan->columns has more names than plan->query has columns. `label` names the statement in the message. */

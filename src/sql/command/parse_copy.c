@@ -81,14 +81,20 @@ static enum kl_rc count_names(struct kl_parser *p, size_t *ret) {
     return kl_sql__need_punct(p, ')');
 }
 
+/* Rejects COPY .. TO. A PostgreSQL connection runs COPY .. TO STDOUT itself, so that form does not get here. */
+static enum kl_rc reject_output(struct kl_parser *p) {
+    kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p), "COPY can only write TO STDOUT, on a PostgreSQL connection");
+    kl_err_hint(p->err, "Use `kalam export` to write a table or a query result to a local file.");
+    return KL_E_UNSUPPORTED;
+}
+
 enum kl_rc kl_sql__parse_copy(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_table *t;
     const char *start = p->tok.text.ptr;
     size_t columns = 0;
-    enum kl_rc rc = kl_sql__parse_copy_storage(p);
-    if (rc != KL_E_DECLINED) {
-        return rc;
+    if (p->tok.punct == '(') {
+        return reject_output(p);
     }
     struct kl_plan_copy *c = KL_ARENA_NEW(p->arena, struct kl_plan_copy);
     if (c == NULL) {
@@ -99,9 +105,12 @@ enum kl_rc kl_sql__parse_copy(struct kl_parser *p) {
         KL_TRY(count_names(p, &columns));
     }
     struct kl_slice target = kl_slice(start, (size_t)(p->tok.text.ptr - start));
+    if (kl_sql__at_word(p, "to")) {
+        return reject_output(p);
+    }
     KL_TRY(kl_sql__need(p, "from"));
     if (!kl_sql__take(p, "stdin")) {
-        kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p), "COPY can only read FROM STDIN or FROM STORAGE");
+        kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p), "COPY can only read FROM STDIN");
         kl_err_hint(
             p->err, "The server does not read its local files. Use `kalam import FILE TABLE` to upload a file.");
         return KL_E_UNSUPPORTED;

@@ -211,7 +211,6 @@ enum kl_rc kl_sql_insert_query_row(const struct kl_bound *b, const struct kl_val
     const struct kl_table *t = b->plan->table;
     const struct kl_plan *query = b->plan->write->query;
     bool lists_defaults = query && kl_insert_owners(b->plan)->lists_defaults;
-    bool files = query && query->uses & KL_USES_FILES;
     bool *has_value = KL_ARENA_ARRAY(ev->arena, bool, t->n_cols + 1);
     if (!has_value) {
         return kl_sql__no_memory(err);
@@ -222,8 +221,6 @@ enum kl_rc kl_sql_insert_query_row(const struct kl_bound *b, const struct kl_val
             continue;
         }
         vals[col] = input[i];
-        /* Strings from data files are parsed like untyped literals. */
-        vals[col].flags |= files && input[i].type == KL_T_TEXT ? KL_VAL_UNKNOWN : 0;
         KL_TRY(to_column(&t->cols[col], ev, &vals[col], err));
         has_value[col] = true;
     }

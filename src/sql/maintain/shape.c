@@ -33,8 +33,8 @@ const char *kl_shape__obstacle(const struct kl_plan *plan) {
     if (plan->uses & KL_USES_CLOCK) {
         return "reads the clock";
     }
-    if (plan->uses & (KL_USES_CATALOG | KL_USES_FILES)) {
-        return "reads the catalog or a data file";
+    if (plan->uses & KL_USES_CATALOG) {
+        return "reads the catalog";
     }
     if (plan->select->tombstones) {
         return "reads deleted rows";

@@ -300,45 +300,9 @@ struct kl_plan_scan {
     const struct kl_policy_filter *policy_filter; /* policy filter, or NULL if the user may read every row */
     struct kl_access_path access; /* access path derived from the statement's conditions on this table */
 };
-/* Formats of data files in a storage, which functions such as read_parquet(STORAGE 'id', 'path') read and COPY ... TO
- * STORAGE writes. */
-enum kl_data_format { KL_DATA_PARQUET, KL_DATA_CSV, KL_DATA_JSON };
 /* Whether the first line of a CSV file holds column names. With MATCH, the names determine which field belongs to which
  * column. */
 enum kl_header { KL_HEADER_UNSPECIFIED, KL_HEADER_NO, KL_HEADER_YES, KL_HEADER_MATCH };
-/* A data file and its options. Options that were not specified are zero. */
-struct kl_plan_file {
-    enum kl_data_format format;
-    enum kl_header header;
-    struct kl_slice storage, path;
-    /* when reading: 1-based index of the parameter or literal that supplies the path, or 0 to use `path` */
-    unsigned path_value;
-    /* for COPY FROM a JSON file: the NUL-terminated names of the members whose strings keep their quotes */
-    struct kl_slice json_columns;
-    char delimiter;                             /* field delimiter for CSV */
-    bool all_text;                              /* for read_csv: read every column as TEXT */
-    bool lines;                                 /* for JSON: the file has one object per line */
-    bool overwrite;                             /* whether COPY may replace an existing file */
-    const char *compression;                    /* compression codec for COPY to Parquet */
-    const char *extension, *compression_suffix; /* for COPY: an extension such as ".csv", and ".gz", ".zst" or "" */
-};
-/* Sets format, delimiter, lines, extension and compression_suffix from the extension of a path. Returns false if the
- * extension is not supported. */
-bool kl_data_file_parse_name(struct kl_slice path, struct kl_plan_file *ret);
-#define KL_DATA_EXTENSIONS                                                                                             \
-    ".parquet, .csv, .tsv, .json, .jsonl or .ndjson (all except .parquet may be followed by .gz or .zst)"
-/* Returns the CSV delimiter that s specifies, or 0 if s is not a valid delimiter. */
-char kl_data_delimiter(struct kl_slice s);
-#define KL_DATA_DELIMITER "must be a single ASCII character other than a double quote"
-#define KL_FILE_TABLE_BASE (KL_ROWS_TABLE_BASE + 0x800000u) /* first ID of the transient tables for data files */
-/* The engine's interface for finding the columns of data files. */
-struct kl_file_describer {
-    /* Returns a table for the files, and its columns under their names in the files. The request owns both. Returns
-     * KL_E_NEEDS_POOL outside the query pool. */
-    enum kl_rc (*describe)(struct kl_file_describer *d, const struct kl_plan_file *file, struct kl_table **ret,
-        const struct kl_sink_col **ret_cols, struct kl_err *err);
-};
-#define KL_PLAN_FILES_MAX 8 /* maximum number of data file paths in a statement; each may contain wildcards */
 /* The version of a SELECT plan that runs in DuckDB, whose SQL reads scans[n] as kl_scan_n(). */
 struct kl_plan_duck {
     struct kl_plan_scan *scans;
@@ -377,7 +341,6 @@ enum kl_plan_uses {
     KL_USES_ROUTINE = 128, /* a user-defined function, which DuckDB cannot call; set with KL_USES_RANDOM */
     KL_USES_NOTIFY = 256,  /* calls pg_notify(); set with KL_USES_SEQUENCE, because it must not restart either */
     KL_USES_CATALOG = 512, /* relations or functions of PostgreSQL's catalog; set with KL_USES_SESSION */
-    KL_USES_FILES = 1024,  /* reads data files, so the plan is valid only in its request and is never cached */
     /* calls a function that runs SQL statements; set with KL_USES_SEQUENCE, because it must not restart either */
     KL_USES_STATEMENTS = 2048,
     KL_USES_INLINED_VOLATILE = 4096, /* contains the query of a VOLATILE function */
@@ -518,8 +481,8 @@ struct kl_plan {
     size_t n_steps;
     size_t n_queries;            /* number of subqueries in its expressions */
     struct kl_plan_write *write; /* set for INSERT, UPDATE, DELETE and MERGE */
-    /* An owned reference to a nested plan: a SELECT plan for CREATE VIEW, CREATE TABLE AS, SUBSCRIBE and
-     * COPY_TO, or an INSERT for COPY. */
+    /* An owned reference to a nested plan: a SELECT plan for CREATE VIEW, CREATE TABLE AS and SUBSCRIBE, or an INSERT
+     * for COPY. */
     struct kl_plan *query;
     struct kl_live_layout layout; /* for SUBSCRIBE with a query */
     /* For SUBSCRIBE with a query that reads the clock: true if the passage of time can only remove rows from the
@@ -528,9 +491,8 @@ struct kl_plan {
     /* sort keys of SUBSCRIBE; empty only if the query has no order */
     const struct kl_live_order *order;
     size_t n_order;
-    const char *notice;              /* for CREATE TABLE: notice about requested features that are ignored, or NULL */
-    const struct kl_plan_file *file; /* output file of COPY_TO */
-    const struct kl_slice *columns;  /* explicit column names of CREATE VIEW or CREATE TABLE AS */
+    const char *notice;             /* for CREATE TABLE: notice about requested features that are ignored, or NULL */
+    const struct kl_slice *columns; /* explicit column names of CREATE VIEW or CREATE TABLE AS */
     size_t n_columns;
     uint32_t index_id;
     struct kl_plan_duck *duck; /* the accelerated form of a SELECT, or NULL */
@@ -660,8 +622,7 @@ struct kl_sql_ctx {
     /* An optional array with one type per parameter. Each KL_T_NULL element receives the type that the parameter's
      * context implies, if any. A plan that is bound this way must not be executed. */
     struct kl_type *inferred;
-    struct kl_file_describer *files; /* NULL if the statement cannot read data files; requires `budget` */
-    struct kl_sql_budget *budget;    /* limits parsing and binding; may be NULL */
+    struct kl_sql_budget *budget; /* limits parsing and binding; may be NULL */
 };
 
 /* Returns the mode for SQL that assumes a single partition, such as a view, whose joins would mix users' rows. */

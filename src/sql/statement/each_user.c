@@ -117,7 +117,7 @@ static void check_node(void *ctx, ProtobufCMessage *message) {
         x->may_differ = true;
         break;
     case PG_QUERY__NODE__NODE_FUNC_CALL:
-        x->may_differ |= n->func_call->over != NULL || kl_pg__reads_files(n->func_call, NULL);
+        x->may_differ |= n->func_call->over != NULL;
         break;
     case PG_QUERY__NODE__NODE_RANGE_FUNCTION:
         x->may_differ |= n->range_function->alias != NULL && is_user_column(n->range_function->alias->aliasname);

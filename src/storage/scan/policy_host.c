@@ -88,7 +88,7 @@ static enum kl_rc check_declared(const struct query *q, const struct kl_table *t
 static enum kl_rc check_query(const struct query *q, const struct kl_bound *b, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
     if (p->kind != KL_PLAN_SELECT || b->explain != KL_EXPLAIN_NONE || b->as_of_us != 0 || p->select->tombstones ||
-        p->uses & (KL_USES_LOCKS | KL_USES_NOTIFY | KL_USES_CATALOG | KL_USES_FILES)) {
+        p->uses & (KL_USES_LOCKS | KL_USES_NOTIFY | KL_USES_CATALOG)) {
         return kl_fail_state(err, KL_E_PERMISSION_DENIED, KL_STATE_FEATURE_NOT_SUPPORTED,
             "a function in a policy can only query SHARED tables, without locks or notifications");
     }

@@ -69,11 +69,6 @@ struct kl__file_cache *kl__file_cache_new(const struct kl_engine *e);
 /* Frees the file cache's state, but keeps the files on disk. No file may be in use. */
 void kl__file_cache_free(struct kl__file_cache *c);
 
-/* Returns true if SQL statements must not access this path in the storage, because the server manages the file or it is
- * in a protected directory (storage_paths.c). */
-bool kl__storage_path_is_reserved(
-    const struct kl_engine *e, const struct kl_cat *cat, const struct kl_storage *s, const char *path);
-
 /* Returns the location and options of a storage. If `local` is a bucket, they come from the server's settings. */
 struct kl_object_store_definition kl__storage_definition(const struct kl_engine *e, const struct kl_storage *s);
 /* Returns true if the storage is a directory. The catalog's type does not show this for `local`. */

@@ -51,8 +51,7 @@ enum kl_rc kl__check_plan_not_closed(struct kl_engine *e, const struct kl_plan *
         KL_TRY(kl__check_not_closed(e, p->table, err));
     }
 
-    bool reads_rows =
-        kl_plan_is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_COPY_TO || p->kind == KL_PLAN_SUBSCRIBE;
+    bool reads_rows = kl_plan_is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_SUBSCRIBE;
     const struct kl_table *t;
     for (size_t i = 0; reads_rows && (t = kl_plan_next_table(p, &i)) != NULL;) {
         KL_TRY(kl__check_not_closed(e, t, err));

@@ -145,7 +145,6 @@ struct kl_engine_options {
     const char *storage_dir; /* directory of the storage named `local`, or NULL if that storage has no directory */
     /* cache directory for frequently read files of storages other than `local`; if NULL, those files cannot be read */
     const char *cache_dir;
-    uint64_t temp_rows_bytes;     /* size limit of the spools of one statement */
     uint64_t cache_dir_bytes;     /* size limit of cache_dir */
     const char *exports_dir;      /* output directory of EXPORT USER DATA, or NULL if there is none */
     uint32_t export_days;         /* retention period of exports */

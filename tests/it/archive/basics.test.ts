@@ -309,10 +309,9 @@ test("deleted values that do not fit the column's new type are read as NULL", {
 
 test('--check reports missing, corrupt and orphaned files', { singleGroup: 'earlier test' }, async () => {
   const dir = server.dataDir;
-  await root.ok("COPY c.mixed TO STORAGE 'local' 'out/mixed.parquet'");
   await server.kill();
   assert.match(checkData(dir), /^\d+ tables, \d+ partitions, \d+ rows, \d+ files: no problems found$/);
-  const [first, second] = files().filter((f) => !f.startsWith('out/'));
+  const [first, second] = files();
   rmSync(join(dir, 'storage', first!));
   const bytes = readFileSync(join(dir, 'storage', second!));
   bytes[bytes.length >> 1]! ^= 1;

@@ -70,9 +70,6 @@ const sequence = { setup: 'CREATE SEQUENCE app.{n}' };
 const routine = { setup: "CREATE FUNCTION app.{n}() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW;END'" };
 const enumType = { setup: "CREATE TYPE app.{n} AS ENUM ('a')" };
 const enumColumn = { setup: `${enumType.setup}; CREATE USER TABLE app.{n}_t (id INT PRIMARY KEY, v app.{n})` };
-// Statements on data files may fail with an error about "the server's own files", which occurs if the test's temporary
-// directory is below /dev or /run.
-const dataFile = { fails: /the server's own files/ };
 const account = { setup: "CREATE USER 'globex-{n}'" };
 const consume = (name: string, by: string) =>
   sql('CONSUME', `CONSUME FROM ${name} GROUP '${by}' FROM EARLIEST`, {
@@ -345,8 +342,6 @@ const PROBES: Record<string, Probe[]> = {
     sql('ALTER_STORAGE', "ALTER STORAGE {n} SET DESCRIPTION 'x'", storage),
     sql('DROP_STORAGE', 'DROP STORAGE {n}', storage),
     sql('CHECK_STORAGE', 'STORAGE CHECK local'),
-    sql('COPY_TO', "COPY app.posts TO STORAGE 'local' 'out/posts.csv'", dataFile),
-    sql('SELECT', "SELECT * FROM read_csv(STORAGE 'local', 'out/posts.csv')", dataFile),
     sql('CREATE_BACKUP_SCHEDULE', schedule.setup),
     sql('ALTER_BACKUP_SCHEDULE', 'ALTER BACKUP SCHEDULE {n} PAUSE', schedule),
     sql('DROP_BACKUP_SCHEDULE', 'DROP BACKUP SCHEDULE {n}', schedule),

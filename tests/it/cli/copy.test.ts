@@ -111,7 +111,7 @@ describe('formats', () => {
       ["COPY c.f FROM STDIN (ENCODING 'EBCDIC')", /"EBCDIC" is not a valid encoding/],
       ['COPY c.f FROM STDIN (FORCE_NULL (id))', /option "FORCE_NULL" not recognized/],
       ['COPY c.f FROM STDIN (FORMAT json, HEADER)', /HEADER is not available/],
-      ["COPY c.f FROM '/etc/passwd'", /FROM STDIN or/],
+      ["COPY c.f FROM '/etc/passwd'", /can only read FROM STDIN$/],
       ['COPY c.f (nope) FROM STDIN', /Column 'nope' does not exist/],
       ['COPY c.nope FROM STDIN', /not found/],
       ['SELECT 1', /accepts only a single COPY/],

@@ -21,7 +21,7 @@ import { download, reference, uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { startGcs } from '../lib/objectstores.js';
 import { eventually } from '../lib/random.js';
-import { type Config, makeStorageDir, makeTempDir, Server } from '../lib/server.js';
+import { type Config, makeTempDir, Server } from '../lib/server.js';
 import { describe, slowIf, test } from '../lib/test.js';
 import { unzip } from '../lib/zip.js';
 
@@ -353,35 +353,4 @@ test('with a master key, a query spills only to encryption.spill_path', async (t
   server.configure({ 'encryption.spill_path': makeTempDir() });
   await server.restart();
   await root.ok(sql);
-});
-
-test('the temporary rows of data files are encrypted and limited', { tier: 'slow' }, async (t) => {
-  const { server, root } = await start(t, { 'execution.executor': 'native', 'execution.temp_rows_bytes': 4 << 20 });
-  await root.ok(`CREATE STORAGE lake TYPE filesystem BASE_DIRECTORY '${makeStorageDir()}'`);
-  const rows = (n: number) => `SELECT i, repeat('${CANARY}', i * 3000) AS v FROM generate_series(1, ${n}) g(i)`;
-  const read = (name: string) => `read_parquet(STORAGE 'lake', '${name}.parquet')`;
-  const copy = (query: string, name: string) => `COPY (${query}) TO STORAGE 'lake' '${name}.parquet'`;
-
-  await root.ok(copy(rows(10), 'a'));
-  await root.ok(copy(`SELECT * FROM ${read('a')}`, 'b'));
-  assert.equal(await root.value(`SELECT count(*)::int FROM ${read('b')} JOIN (${rows(10)}) r USING (i, v)`), 10);
-  assert.match(JSON.stringify((await root.sql(`EXPLAIN SELECT * FROM ${read('a')}`)).results), /(from|:) files/);
-  assert.match((await root.sql(copy(rows(20), 'c'))).error!.message, /execution.temp_rows_bytes/);
-
-  // The last row starts an endless subquery, so the spools of both the scan and the export stay open.
-  const endless = `(SELECT count(*) FROM generate_series(i, 100000) a(x),
-    generate_series(1, 100000) b(y) WHERE x + y < 0)`;
-  const running = root.sql(copy(`SELECT v, CASE WHEN i = 10 THEN ${endless} END FROM ${read('a')}`, 'd'));
-  const spools = await eventually(() => {
-    const dir = `/proc/${server.pid}/fd`;
-    const open = readdirSync(dir).map((fd) => join(dir, fd));
-    const found = open.filter((fd) => readlinkSync(fd).includes('/rows-') && statSync(fd).size > 1 << 20);
-    assert.equal(found.length, 2);
-    return found;
-  });
-  assert.deepEqual(
-    spools.filter((fd) => readFileSync(fd).includes(CANARY)),
-    [],
-  );
-  await Promise.all([assert.rejects(running), server.kill()]);
 });

@@ -518,7 +518,7 @@ describe('messages', { concurrency: false }, () => {
       ['SELECT 1', ['UNSUPPORTED']],
       ['SELECT * FROM l.m JOIN system.users ON user_id = body', ['UNAUTHORIZED']],
       ['SELECT count(*) FROM l.m JOIN l.none USING (id)', ['NOT_FOUND']],
-      ["SELECT * FROM read_csv('/etc/passwd')", ['UNAUTHORIZED']],
+      ["SELECT * FROM read_csv('/etc/passwd')", ['UNSUPPORTED']],
       ['SELECT * FROM l.m WHERE n', ['INVALID_SQL', 'UNSUPPORTED', 'SUBSCRIPTION_FAILED']],
     ];
     for (const [i, [sql, codes]] of bad.entries()) {

@@ -52,7 +52,6 @@ const queries = [
   'EXPLAIN ANALYZE SELECT * FROM c.posts',
   'EXPLAIN (POLICIES) SELECT * FROM c.posts',
   "EXECUTE AS USER 'ann' (EXPLAIN (POLICIES) SELECT * FROM c.posts)",
-  "COPY c.posts TO STORAGE 'local' 'posts.csv'",
   'CREATE TABLE c.loot AS SELECT * FROM c.posts',
 ];
 // Write statements, each of which the test rolls back.
@@ -113,7 +112,7 @@ before(async () => {
       FROM generate_series(1, ${half}) g(i);
     DELETE FROM c.posts WHERE id = 5`);
   baseline = await responses();
-  assert.equal(baseline.filter((text) => text.includes('"sqlstate"')).length, 10, baseline.join('\n'));
+  assert.equal(baseline.filter((text) => text.includes('"sqlstate"')).length, 9, baseline.join('\n'));
   // The hidden rows are the newest, the largest, the nearest and the best matches, so a leak would affect every
   // ordering.
   await root.all(`INSERT INTO c.posts SELECT 7770000 + i, 9, 'canary ' || i, 'garden garden canary', ${point(0.3)}
@@ -174,8 +173,6 @@ test('COPY obeys the policies', async () => {
     assert.doesNotMatch(await copy(options, '7770001,1\n0,9\n'), /canary/);
   }
   assert.deepEqual(await root.rows('SELECT room FROM c.posts WHERE id IN (0, 7770001)'), [[9]]);
-  await ann.fail("COPY (SELECT * FROM c.posts) TO STORAGE 'local' 'posts.csv'", 'PERMISSION_DENIED');
-  await ann.fail("SELECT * FROM read_parquet(STORAGE 'local', 'c/posts/*.parquet')", 'PERMISSION_DENIED');
 });
 
 test('hidden rows leave no trace in system relations and exports', async () => {

@@ -360,7 +360,7 @@ const catalog: Record<string, Trigger> = {
   ],
   UNSUPPORTED: [
     { sql: 'REINDEX SCHEMA e', message: /^REINDEX is not available in this version$/ },
-    { sql: "COPY e.t TO '/tmp/x'", message: /^COPY can only write to a storage/, at: "'/tmp", hint: /kalam export/ },
+    { sql: "COPY e.t TO '/tmp/x'", message: /^COPY can only write TO STDOUT/, at: 'TO', hint: /kalam export/ },
     {
       sql: 'SET wibble = 5',
       message: /^SET wibble is not available in this version$/,

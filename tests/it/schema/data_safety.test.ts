@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { after, before } from 'node:test';
 import { Copy } from '../lib/copy.js';
 import type { Client } from '../lib/http.js';
-import { cleanEnv, cliBinary, makeStorageDir, Server } from '../lib/server.js';
+import { cleanEnv, cliBinary, makeTempDir, Server } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
 import { Wire, copyData, copyDone, run, sync } from '../lib/wire.js';
 import { Socket, type Change } from '../lib/ws.js';
@@ -266,40 +266,15 @@ test('jsonb - $1 removes the keys of an array parameter', async () => {
 
 describe('inferred types keep every digit', () => {
   const long = '12345678901234567.891';
-  const huge = `${'9'.repeat(40)}.5`;
-  const nanoseconds = '2026-01-01 10:00:00.123456789';
-  const lake = makeStorageDir();
-  const write = (name: string, text: string) => writeFileSync(join(lake, name), text);
-  before(() => root.ok(`CREATE STORAGE lake TYPE filesystem BASE_DIRECTORY '${lake}'`));
-
-  test('in read_csv and read_json', async () => {
-    write('a.csv', `id,exact,wide,ratio,at\n1,${long},${huge},0.30000000000000004,${nanoseconds}\n2,,1,1.5,\n`);
-    write(
-      'a.jsonl',
-      `{"id":1,"exact":${long},"wide":${huge},"ratio":0.30000000000000004,"at":"${nanoseconds}",` +
-        `"list":[${long}]}\n{"id":2,"wide":1,"ratio":1.5}\n`,
-    );
-    for (const reader of ["read_csv(STORAGE 'lake', 'a.csv')", "read_json(STORAGE 'lake', 'a.jsonl')"]) {
-      assert.deepEqual(
-        await root.rows(`SELECT id, exact, wide, ratio, at FROM ${reader} ORDER BY id`),
-        [
-          ['1', long, huge, 0.30000000000000004, nanoseconds],
-          ['2', null, '1', 1.5, null],
-        ],
-        reader,
-      );
-    }
-    assert.equal(await root.value("SELECT list FROM read_json(STORAGE 'lake', 'a.jsonl') WHERE id = 1"), `[${long}]`);
-    write('late.csv', `n\n${'1\n'.repeat(30_000)}0.5\n`);
-    assert.equal(await root.value("SELECT sum(n) FROM read_csv(STORAGE 'lake', 'late.csv')"), 30_000.5);
-  });
+  const dir = makeTempDir();
+  const write = (name: string, text: string) => writeFileSync(join(dir, name), text);
 
   test('in kalam import --create, also after its sample', async () => {
     const rows = Array.from({ length: 9 }, (_, i) => `${i},0.5,${'x'.repeat(1 << 20)}\n`);
     write('prices.csv', `id,price,padding\n${rows.join('')}9,${long},x\n`);
     const { status, stderr } = spawnSync(
       cliBinary,
-      ['-p', String(server.port), 'import', join(lake, 'prices.csv'), 'prices', '--create', 'shared', '--yes'],
+      ['-p', String(server.port), 'import', join(dir, 'prices.csv'), 'prices', '--create', 'shared', '--yes'],
       { cwd: server.dir, env: cleanEnv(server.dir), encoding: 'utf8' },
     );
     assert.match(stderr, /prices.csv:11: the type of column "price" would round the value/);

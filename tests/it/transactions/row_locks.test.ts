@@ -124,7 +124,6 @@ describe('a locking clause', () => {
     const native = 'SELECT id FROM jobs FOR UPDATE';
     for (const sql of [
       `CREATE TABLE copied AS ${native}`,
-      `COPY (${native}) TO STORAGE 'local' 'jobs.csv'`,
       `INSERT INTO typing ${native}`,
       'SELECT id FROM typing FOR SHARE',
       'SELECT 1 FROM system.tables FOR SHARE',

@@ -4,7 +4,7 @@ import { after, before } from 'node:test';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
-import { makeStorageDir, Server } from '../lib/server.js';
+import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { bind, execute, parse, PASSWORD, sync, Wire } from '../lib/wire.js';
 
@@ -115,17 +115,6 @@ test('conditions narrow the scan, and DuckDB groups its rows', { singleGroup: 'e
     await explain("SELECT chat FROM app.messages WHERE _user = 'acme-' GROUP BY 1"),
     /DuckDB[^]*Rows read: 6\n/,
   );
-});
-
-test('COPY TO STORAGE exports the rows of all users', async () => {
-  await root.ok(`CREATE STORAGE lake TYPE filesystem BASE_DIRECTORY '${makeStorageDir()}'`);
-  for (const [i, source] of ['app.chats', '(SELECT * FROM app.chats)'].entries()) {
-    await root.ok(all(`COPY ${source} TO STORAGE 'lake' '${i}.parquet'`));
-    assert.equal(
-      await root.value(`SELECT count(DISTINCT _user) FROM read_parquet(STORAGE 'lake', '${i}.parquet')`),
-      String(users.length),
-    );
-  }
 });
 
 test('_user works in searches, whole rows, set operations and LATERAL', async () => {

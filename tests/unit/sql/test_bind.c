@@ -138,10 +138,7 @@ static void executors(void **state) {
     FAILS("SELECT * FROM app.messages a JOIN app.public b ON a.id = b.id AND b._deleted", KL_E_UNSUPPORTED, "_deleted");
     FAILS("SELECT * FROM (SELECT id FROM app.public WHERE _deleted) x", KL_E_UNSUPPORTED, "_deleted");
     FAILS("WITH x AS (SELECT id FROM app.public WHERE _deleted = true) SELECT * FROM x", KL_E_UNSUPPORTED, "_deleted");
-    FAILS("SELECT * FROM read_csv('/etc/passwd')", KL_E_PERMISSION_DENIED, "files in storages");
-    db_as("root", KL_ROLE_SYSTEM);
-    FAILS("SELECT * FROM read_csv('/etc/passwd')", KL_E_INVALID_SQL,
-        "read_csv requires the arguments (STORAGE 'id', 'path')");
+    FAILS("SELECT * FROM read_csv('/etc/passwd')", KL_E_UNSUPPORTED, "does not exist or is not allowed");
 }
 
 /* Checks the syntax of EXECUTE AS USER, and that it cannot write to SHARED tables. */

@@ -387,8 +387,8 @@ static void unavailable(void **state) {
     }
     FAILS("CREATE AGGREGATE f(int) (stype = int)", KL_E_UNSUPPORTED, "CREATE AGGREGATE is not");
     FAILS("LISTEN x", KL_E_UNSUPPORTED, "LISTEN is not");
-    FAILS("COPY t FROM '/etc/passwd'", KL_E_UNSUPPORTED, "FROM STDIN or FROM STORAGE");
-    FAILS("COPY t TO '/etc/passwd'", KL_E_NOT_FOUND, "");
+    FAILS("COPY t FROM '/etc/passwd'", KL_E_UNSUPPORTED, "FROM STDIN");
+    FAILS("COPY t TO '/etc/passwd'", KL_E_UNSUPPORTED, "TO STDOUT");
     FAILS_AT("SELEC 1", KL_E_INVALID_SQL, "syntax error at or near \"SELEC\"", 1);
     FAILS_AT("SELECT '\xc3\xa4', FROM x", KL_E_INVALID_SQL, "syntax error at or near \"FROM\"", 14);
     FAILS("-- nothing", KL_E_EMPTY_SQL, "");
