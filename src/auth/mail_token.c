@@ -15,10 +15,11 @@
  *
  *   's' | u8 slot below ANONYMOUS_MAILS                the latest email that has used this slot
  *
- * If links are enabled, a recovery request writes up to two more keys. The value of the second has no secret.
+ * If links are enabled, a recovery request writes up to two more keys. The value of the second has no secret, and a
+ * count in place of the token epoch.
  *
  *   'f' | first 16 bytes of SHA-256 of account, flow   the latest email of this flow (kl_mail_token_put_for_flow)
- *   'p' | first 16 bytes of SHA-256 of the challenge   the latest request with this PKCE challenge, even if dropped
+ *   'n'                                                the emails that were sent despite the pause, until it expires
  *
  * If links are enabled, the purpose KL_MAIL_CONFIRM has one more key, whose value has no secret or password:
  *
@@ -38,6 +39,7 @@
 #define SECRET_BYTES 16
 #define SUFFIX_HASH_BYTES 16
 #define ANONYMOUS_MAILS 5 /* maximum sign-up emails for anonymous users to one address within KL_MAIL_PAUSE_S */
+#define HOUR_US (3600 * KL_US_PER_SEC)
 #define RESEND_US (86400 * KL_US_PER_SEC) /* a sign-up stays pending for this long after its link has expired */
 
 /* Builds the prefix of the keys of one purpose and address. */
@@ -222,12 +224,36 @@ static enum kl_rc check_flow_pause(struct kl_batch *b, const struct kl_auth__key
     return check_pause(b, &token_key, t->sent_us, arena, err);
 }
 
-enum kl_rc kl_mail_token_put(
-    struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err) {
-    return kl_mail_token_put_for_flow(b, t, KL_SLICE_NONE, arena, out, err);
+/* Counts an email that is sent despite the pause, whether or not its address has an account. Returns KL_E_RATE_LIMIT
+ * instead if there have been `max` in the hour that began with the first one. */
+static enum kl_rc count_extra_mail(
+    struct kl_batch *b, const struct kl_mail_token *t, uint32_t max, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_auth__key key = address_key_of(t);
+    key.data[key.len++] = 'n';
+    struct kl_mail_token counter;
+    struct details details;
+    enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(&key), arena, &counter, &details, err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    if (rc != KL_OK || t->sent_us < counter.sent_us || t->sent_us >= counter.expires_us) {
+        counter = (struct kl_mail_token){.sent_us = t->sent_us, .expires_us = t->sent_us + HOUR_US};
+    }
+    if (max > 0 && counter.token_epoch >= max) {
+        return kl_fail(err, KL_E_RATE_LIMIT, "too many emails were sent to this address; try again later");
+    }
+
+    counter.token_epoch++;
+    kl_auto_buf record = {0};
+    encode_token(&counter, (char[SHA256_DIGEST_LENGTH]){0}, &record);
+    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
+    return KL_OK;
 }
 
-enum kl_rc kl_mail_token_put_for_flow(struct kl_batch *b, const struct kl_mail_token *t, struct kl_slice flow,
+enum kl_rc kl_mail_token_put(
+    struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err) {
+    return kl_mail_token_put_for_flow(b, t, (struct kl_mail_flow){0}, arena, out, err);
+}
+
+enum kl_rc kl_mail_token_put_for_flow(struct kl_batch *b, const struct kl_mail_token *t, struct kl_mail_flow flow,
     struct kl_arena *arena, struct kl_buf *out, struct kl_err *err) {
     const struct kl_auth__key key = request_key(t);
     struct kl_mail_token request = *t;
@@ -237,12 +263,13 @@ enum kl_rc kl_mail_token_put_for_flow(struct kl_batch *b, const struct kl_mail_t
     unsigned char secret[SECRET_BYTES], hash[SHA256_DIGEST_LENGTH];
     kl_auto_buf scoped_flow = {0};
     kl_buf_slice(&scoped_flow, kl_auth__key_view(&key));
-    kl_buf_slice(&scoped_flow, flow);
+    kl_buf_slice(&scoped_flow, flow.id);
     SHA256((const unsigned char *)scoped_flow.data, scoped_flow.len, hash);
     const struct kl_auth__key flow_key = with_suffix(address_key_of(t), 'f', hash);
     enum kl_rc rc = check_pause(b, &key, t->sent_us, arena, err);
-    if (rc == KL_E_RATE_LIMIT && flow.len > 0) {
-        rc = check_flow_pause(b, &flow_key, t, arena, err);
+    if (rc == KL_E_RATE_LIMIT && flow.id.len > 0) {
+        KL_TRY(check_flow_pause(b, &flow_key, t, arena, err));
+        rc = count_extra_mail(b, t, flow.max_per_hour, arena, err);
     }
     KL_TRY(rc);
 
@@ -252,7 +279,7 @@ enum kl_rc kl_mail_token_put_for_flow(struct kl_batch *b, const struct kl_mail_t
     encode_token(&request, hash, &record);
     const struct kl_auth__key token_key = with_suffix(address_key_of(t), 't', hash);
     kl_batch_put(b, KL_CF_META, kl_auth__key_view(&token_key), kl_buf_view(&record));
-    if (flow.len > 0) {
+    if (flow.id.len > 0) {
         kl_batch_put(b, KL_CF_META, kl_auth__key_view(&flow_key), kl_buf_view(&record));
     }
     if (t->user_exists) {
@@ -312,53 +339,6 @@ enum kl_rc kl_mail_token_details(struct kl_batch *b, const struct kl_mail_token 
     KL_TRY(read_token(NULL, b, kl_auth__key_view(&key), arena, &found, &details, err));
     *ret = details.mail;
     return KL_OK;
-}
-
-static struct kl_auth__key challenge_key(struct kl_auth__key address, struct kl_slice challenge) {
-    unsigned char hash[SHA256_DIGEST_LENGTH];
-    SHA256((const unsigned char *)challenge.ptr, challenge.len, hash);
-    return with_suffix(address, 'p', hash);
-}
-
-void kl_mail_challenge_add(struct kl_batch *b, const struct kl_mail_token *t, struct kl_slice challenge) {
-    /* The record must outlast a link that is sent a pause later, and that link's code. */
-    const struct kl_mail_token request = {.email = t->email,
-        .user = t->user,
-        .sent_us = t->sent_us,
-        .expires_us = t->expires_us + (KL_MAIL_PAUSE_S + KL_MAIL_CODE_LIFETIME_S) * KL_US_PER_SEC};
-    const struct kl_auth__key key = challenge_key(address_key_of(t), challenge);
-    kl_auto_buf record = {0};
-    encode_token(&request, (char[SHA256_DIGEST_LENGTH]){0}, &record);
-    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
-}
-
-/* A link's reference is u8 purpose | digest of the address | i64 sent. */
-struct kl_slice kl_mail_link_reference(const struct kl_mail_token *t, struct kl_arena *arena) {
-    const struct kl_auth__key address = address_key_of(t);
-    kl_auto_buf reference = {0};
-    kl_buf_slice(&reference, kl_slice_from(kl_auth__key_view(&address), 1));
-    kl_buf_le64(&reference, (uint64_t)t->sent_us);
-    return kl_arena_dup(arena, kl_buf_view(&reference));
-}
-
-enum kl_rc kl_mail_challenge_check(
-    struct kl_kv *s, struct kl_slice reference, struct kl_slice challenge, struct kl_arena *arena, struct kl_err *err) {
-    struct kl_reader r;
-    kl_reader_init(&r, reference);
-    const struct kl_slice prefix = kl_read_bytes(&r, 1 + KL_AUTH_EMAIL_DIGEST);
-    int64_t sent_us = (int64_t)kl_read_le64(&r);
-    if (r.failed) {
-        return KL_E_NOT_FOUND;
-    }
-
-    struct kl_auth__key address;
-    kl_auth__key(&address, KL_META_MAIL_TOKEN, prefix);
-    const struct kl_auth__key key = challenge_key(address, challenge);
-    struct kl_mail_token request;
-    struct details details;
-    KL_TRY(read_token(s, NULL, kl_auth__key_view(&key), arena, &request, &details, err));
-    int64_t apart_us = KL_MAX(request.sent_us, sent_us) - KL_MIN(request.sent_us, sent_us);
-    return apart_us < KL_MAIL_PAUSE_S * KL_US_PER_SEC ? KL_OK : KL_E_NOT_FOUND;
 }
 
 enum kl_rc kl_pending_signup_get(struct kl_kv *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,

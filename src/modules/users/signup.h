@@ -20,14 +20,12 @@ enum kl_signup_kind {
     KL_SIGNUP_CREATE,    /* creates a confirmed account with `email` for an administrator; `user` may choose its id */
     KL_SIGNUP_UPDATE,    /* changes any of `email`, `password` and the metadata of `user` in one commit */
     KL_SIGNUP_RESEND,    /* sends another link for the pending sign-up of `email` */
-    KL_SIGNUP_OPEN_LINK, /* uses the `token` of a link with link.purpose, and returns its challenge and reference */
+    KL_SIGNUP_OPEN_LINK, /* uses the `token` of a link with link.purpose, and returns link.challenge */
 };
 /* An email link that logs its user in without further input (ADR 089). */
 struct kl_signup_link {
     bool is_requested;                      /* the operation's emails contain such links */
     struct kl_slice redirect_to, challenge; /* either may be empty */
-    bool is_listed;                         /* `redirect_to` equals an entry of supabase.redirect_urls */
-    struct kl_slice reference;              /* from kl_mail_link_reference */
     enum kl_mail_purpose purpose;
 };
 struct kl_signup_op {
@@ -43,9 +41,10 @@ struct kl_signup_op {
     /* On input, the user whose access token came with the request and whose id the account keeps, or empty. On output,
      * the user to log in next, or empty if there is none. */
     struct kl_slice user;
-    struct kl_slice address;       /* client address, used for fair scheduling of password hashing */
-    struct kl_slice client_ip;     /* client IP address for the audit log */
-    const _Atomic bool *cancelled; /* set when the client has disconnected */
+    struct kl_slice address;            /* client address, used for fair scheduling of password hashing */
+    struct kl_slice client_ip;          /* client IP address for the audit log */
+    const _Atomic bool *cancelled;      /* set when the client has disconnected */
+    uint32_t max_client_mails_per_hour; /* the limit of each client address; 0 means no limit */
     struct kl_arena *arena;
     void (*done)(struct kl_signup_op *op); /* completion callback; runs on the event loop */
     void *ctx;

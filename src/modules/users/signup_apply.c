@@ -12,6 +12,9 @@
 
 #include <stdio.h>
 
+/* An address receives this multiple of a client's hourly limit. One client can cause twice that limit with a burst. */
+#define CLIENTS_PER_RECIPIENT 3
+
 #define ERASURE_POLLS_MAX 40
 
 enum kl_rc kl__signup_reject(struct kl__signup *x, enum kl_rc rc, const char *code, const char *message) {
@@ -69,19 +72,14 @@ static enum kl_rc send_mail(
         KL_TRY(kl_address_claim_add(s->batch, t, details.metadata, &w->scratch, &x->change.cmd.err));
     }
 
-    /* A stranger's email may suppress the owner's only if the owner can use it. Each form of link and each listed
-     * target therefore has its own pause, and a link serves the challenges of the requests that it suppresses. */
-    kl_auto_buf flow = {0};
+    /* A stranger's link may be useless to the owner, so it must not suppress the owner's recovery. */
+    kl_auto_buf flow_id = {0};
     if (x->op->kind == KL_SIGNUP_RECOVER && kl_tokens_supabase_url(w->engine->options.tokens) != NULL) {
-        kl_buf_u8(&flow, details.is_link);
-        kl_buf_u8(&flow, details.challenge.len > 0);
-        kl_buf_slice(&flow, x->op->link.is_listed ? x->op->link.redirect_to : KL_SLICE_NONE);
-        if (details.challenge.len > 0) {
-            kl_mail_challenge_add(s->batch, t, details.challenge);
-        }
+        kl_buf_lstr(&flow_id, details.challenge);
+        kl_buf_lstr(&flow_id, x->op->link.redirect_to);
     }
-    enum kl_rc rc =
-        kl_mail_token_put_for_flow(s->batch, t, kl_buf_view(&flow), &w->scratch, &token, &x->change.cmd.err);
+    const struct kl_mail_flow flow = {kl_buf_view(&flow_id), CLIENTS_PER_RECIPIENT * x->op->max_client_mails_per_hour};
+    enum kl_rc rc = kl_mail_token_put_for_flow(s->batch, t, flow, &w->scratch, &token, &x->change.cmd.err);
     if (rc == KL_OK && t->user.len > 0 && (details.metadata.len > 0 || details.is_link)) {
         rc = kl_mail_token_add_details(
             s->batch, t->purpose, kl_buf_view(&token), &details, &w->scratch, &x->change.cmd.err);
@@ -451,9 +449,8 @@ static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct 
     KL_TRY(details.is_link ? KL_OK : kl__signup_reject_token(x));
     KL_TRY(kl_pending_signup_get(NULL, s->batch, t.email, &w->scratch, &pending, err));
     x->op->link.challenge = kl_arena_dup(x->op->arena, details.challenge);
-    x->op->link.reference = kl_mail_link_reference(&t, x->op->arena);
     x->user = kl_arena_dup(x->op->arena, t.user);
-    if (x->user.ptr == NULL || x->op->link.challenge.ptr == NULL || x->op->link.reference.ptr == NULL) {
+    if (x->user.ptr == NULL || x->op->link.challenge.ptr == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
 

@@ -18,7 +18,7 @@ struct kl_net__account {
     /* If not empty, the result or the error is a redirect to this allowed target. */
     struct kl_slice redirect_to;
     struct kl_slice challenge; /* if not empty, that redirect has a PKCE code instead of a session */
-    struct kl_slice link_type, link_reference;
+    struct kl_slice link_type;
     struct kl_slice new_email; /* an address that the user has requested */
     struct kl_net__identity caller;
     struct kl_oauth_code code;

@@ -1,9 +1,7 @@
 /* The grants of /auth/v1/token, and /auth/v1/logout.
  *
  * A PKCE code is a signed kl_oauth_code, under other keys than those for MCP. Only its redemption is stored, so it
- * works on any node, and the session begins only when the client has presented the verifier. The code of an email link
- * has the link's reference as its `issuer`, so that it also accepts the verifiers of suppressed requests. */
-#include "auth/mail_details.h"
+ * works on any node, and the session begins only when the client has presented the verifier. */
 #include "modules/users/logout.h"
 #include "modules/users/redeem.h"
 #include "net/core/feed_wait.h"
@@ -15,6 +13,7 @@
 #include <openssl/sha.h>
 
 #define CODE_KEYS "supabase code"
+#define CODE_LIFETIME_S 300
 
 struct kl_oauth_keys kl_net__account_keys(const struct kl_net__request *r, const char *purpose) {
     struct kl_oauth_keys keys;
@@ -22,19 +21,17 @@ struct kl_oauth_keys kl_net__account_keys(const struct kl_net__request *r, const
     return keys;
 }
 
-/* Returns the S256 challenge of a verifier in the request's arena. Its ptr is NULL if the arena is full. */
-static struct kl_slice challenge_of(struct kl_net__request *r, struct kl_slice verifier) {
-    uint8_t digest[SHA256_DIGEST_LENGTH];
-    kl_auto_buf text = {0};
-    SHA256((const uint8_t *)verifier.ptr, verifier.len, digest);
-    kl_base64_encode(&text, kl_slice(digest, sizeof(digest)), true);
-    return kl_arena_dup(&r->arena, kl_buf_view(&text));
-}
-
 bool kl_net__account_read_challenge(
     struct kl_net__request *r, struct kl_slice challenge, struct kl_slice method, struct kl_slice *ret) {
+    *ret = challenge;
     bool is_plain = challenge.len > 0 && kl_slice_ieq_str(method, "plain"); /* React Native lacks SHA-256 */
-    *ret = is_plain ? challenge_of(r, challenge) : challenge;
+    if (is_plain) {
+        uint8_t digest[SHA256_DIGEST_LENGTH];
+        kl_auto_buf text = {0};
+        SHA256((const uint8_t *)challenge.ptr, challenge.len, digest);
+        kl_base64_encode(&text, kl_slice(digest, sizeof(digest)), true);
+        *ret = kl_arena_dup(&r->arena, kl_buf_view(&text));
+    }
     if (challenge.len > 0 &&
         !((is_plain || kl_slice_ieq_str(method, "s256")) && ret->ptr && kl_oauth_is_challenge(*ret))) {
         return kl_net__account_reject(r, 400, "validation_failed", "invalid code_challenge or code_challenge_method");
@@ -97,11 +94,10 @@ void kl_net__account_log_in(struct kl_net__request *r, struct kl_slice user) {
     }
 
     const struct kl_oauth_keys keys = kl_net__account_keys(r, CODE_KEYS);
-    struct kl_oauth_code code = {.expires_s = kl_clock_wall_us() / KL_US_PER_SEC + KL_MAIL_CODE_LIFETIME_S,
+    struct kl_oauth_code code = {.expires_s = kl_clock_wall_us() / KL_US_PER_SEC + CODE_LIFETIME_S,
         .user = u.id,
         .user_created_us = u.created_us,
         .epoch = u.token_epoch,
-        .issuer = a->link_reference,
         .challenge = a->challenge};
     kl_auto_buf query = {0};
     kl_token_id_new(code.id);
@@ -159,21 +155,6 @@ static void on_redeemed(struct kl_redeem *x) {
     }
 }
 
-/* Returns true if the code accepts the request's verifier. Otherwise responds with an error. */
-static bool check_verifier(struct kl_net__request *r, const struct kl_oauth_code *code) {
-    const struct kl_slice verifier = kl_net__account_text(r, "code_verifier"), challenge = challenge_of(r, verifier);
-    enum kl_rc rc = KL_OK;
-    if (!kl_oauth_check_verifier(verifier, challenge)) { /* it is malformed */
-        rc = KL_E_NOT_FOUND;
-    } else if (!kl_oauth_check_verifier(verifier, code->challenge)) {
-        rc = kl_mail_challenge_check(r->loop->net->options.store, code->issuer, challenge, &r->arena, &r->exec.err);
-    }
-    if (rc == KL_E_NOT_FOUND) {
-        return kl_net__account_reject(r, 400, "bad_code_verifier", "the verifier does not match the code's challenge");
-    }
-    return kl_net__account_check(r, rc);
-}
-
 void kl_net__account_pkce_grant(struct kl_net__request *r) {
     const struct kl_oauth_keys keys = kl_net__account_keys(r, CODE_KEYS);
     struct kl_oauth_code *code = &kl_net__account(r)->code;
@@ -184,7 +165,9 @@ void kl_net__account_pkce_grant(struct kl_net__request *r) {
         reject_code(r);
     } else if (code->expires_s < kl_clock_wall_us() / KL_US_PER_SEC) {
         kl_net__account_reject(r, 422, "flow_state_expired", "the code has expired");
-    } else if (check_verifier(r, code)) {
+    } else if (!kl_oauth_check_verifier(kl_net__account_text(r, "code_verifier"), code->challenge)) {
+        kl_net__account_reject(r, 400, "bad_code_verifier", "the verifier does not match the code's challenge");
+    } else {
         *x = (struct kl_redeem){
             .id = kl_slice_str(code->id), .expires_s = code->expires_s, .done = on_redeemed, .ctx = r};
         kl_net__request_hold(r);

@@ -23,11 +23,6 @@ static void submit(struct kl_net__request *r, struct kl_signup_op *op) {
                 kl_net__account_text(r, "code_challenge_method"), &op->link.challenge))) {
         return;
     }
-
-    const struct kl_net_supabase *o = &r->loop->net->options.supabase;
-    for (size_t i = 0; i < o->n_redirect_urls; i++) {
-        op->link.is_listed |= kl_slice_eq_str(op->link.redirect_to, o->redirect_urls[i]);
-    }
     kl_net__submit_signup(r, op);
 }
 
@@ -149,7 +144,6 @@ static void on_link_used(struct kl_signup_op *op) {
     struct kl_net__request *r = op->ctx;
     if (kl_net__account_resume(op)) {
         kl_net__account(r)->challenge = op->link.challenge;
-        kl_net__account(r)->link_reference = op->link.reference;
         kl_net__account_log_in(r, op->user);
     }
 }

@@ -1,6 +1,6 @@
 // Tests email links, PKCE and identity providers through Supabase's unmodified clients.
 import assert from 'node:assert/strict';
-import { createHash, randomUUID } from 'node:crypto';
+import { createHash } from 'node:crypto';
 import { after, before } from 'node:test';
 import { createServerClient } from '@supabase/ssr';
 import { adjustableClock } from '../lib/clock.js';
@@ -118,40 +118,33 @@ for (const [name, start] of Object.entries(deployments)) {
       );
     });
 
-    test("a stranger can neither flood a mailbox nor suppress its owner's recovery", async () => {
+    test("a stranger's requests neither suppress nor redeem the owner's recovery link", async () => {
       const email = 'owner@example.org';
       const { auth } = connect(server);
       await ok(auth.signUp({ email, password }));
       await openMail(server, email);
-      const countMails = async () => (await mailsTo(server, email)).filter((mail) => mail.type === 'reset').length;
-      const flood = async () => {
-        for (const redirectTo of [site, `${site}/${randomUUID()}`, `${site}?${randomUUID()}`, 'myapp://login']) {
-          await ok(auth.resetPasswordForEmail(email, { redirectTo }));
-          await ok(withCookies(server).resetPasswordForEmail(email, { redirectTo }));
-        }
-      };
 
-      // There are two forms of link for each listed target and for all others, and the native token.
-      await flood();
+      await ok(withCookies(server).resetPasswordForEmail(email));
+      await ok(auth.resetPasswordForEmail(email, { redirectTo: 'myapp://login' }));
+      await authOk(server, 'recover', { email });
+      const owner = withCookies(server);
+      await ok(owner.resetPasswordForEmail(email));
       const link = await lastLink(server, email);
-      const jar = new Map<string, string>();
-      await ok(withCookies(server, jar).resetPasswordForEmail(email, { redirectTo: 'myapp://login' }));
-      await flood();
-      await authOk(server, 'recover', { email });
-      await authOk(server, 'recover', { email });
-      assert.equal(await countMails(), 7);
 
-      const target = await open(server, link);
-      assert.match(target.href, /^myapp:\/\/login\?code=/);
-      const thief = withCookies(server);
-      await ok(thief.resetPasswordForEmail('thief@example.org'));
-      await fails(thief.exchangeCodeForSession(codeOf(target)), 400, 'bad_code_verifier');
-      const { user } = await ok(withCookies(nodes.at(-1)!, jar).exchangeCodeForSession(codeOf(target)));
-      assert.equal(user.email, email);
+      // Only a request that an earlier email already serves is dropped.
+      await ok(auth.resetPasswordForEmail(email));
+      await ok(auth.resetPasswordForEmail(email));
+      await authOk(server, 'recover', { email });
+      assert.equal((await mailsTo(server, email)).filter((mail) => mail.type === 'reset').length, 5);
 
-      // A used link suppresses nothing.
-      await flood();
-      assert.equal((await lastLink(server, email)).searchParams.get('redirect_to'), 'myapp://login');
+      // A thief who intercepts the code cannot use it, whether the thief's request precedes or follows the click.
+      const [early, late] = [withCookies(server), withCookies(server)];
+      await ok(early.resetPasswordForEmail(email));
+      const code = codeOf(await open(server, link));
+      await ok(late.resetPasswordForEmail(email));
+      await fails(early.exchangeCodeForSession(code), 400, 'bad_code_verifier');
+      await fails(late.exchangeCodeForSession(code), 400, 'bad_code_verifier');
+      assert.equal((await ok(owner.exchangeCodeForSession(code))).user.email, email);
     });
 
     test('a token of the native API is not a link', async () => {
@@ -301,19 +294,29 @@ test('links and codes expire, and a resent link keeps the sign-up', async (t) =>
   await fails(auth.signInWithPassword(attacker), 400, 'invalid_credentials');
 });
 
-test('a recovery link does not accept the verifier of an old request', async (t) => {
+test('the recovery emails to one address are limited to more than one client can cause', async (t) => {
   const clock = adjustableClock();
-  const server = await Server.start({ config, env: clock.env });
+  const limited = { ...config, 'rate_limit.max_signups_per_ip_per_hour': 2 }; // the test's own address is exempt
+  const server = await Server.start({ config: limited, env: clock.env });
   t.after(() => server.stop());
   const email = 'ann@example.org';
   await ok(connect(server).auth.signUp({ email, password }));
   await openMail(server, email);
+  async function flood() {
+    for (let i = 0; i < 10; i++) {
+      await ok(withCookies(server).resetPasswordForEmail(email));
+      await ok(withCookies(server).resetPasswordForEmail('nobody@example.org'));
+    }
+    return (await mailsTo(server, email)).filter((mail) => mail.type === 'reset').length;
+  }
 
-  const [thief, owner] = [withCookies(server), withCookies(server)];
-  await ok(thief.resetPasswordForEmail(email));
-  clock.set(0.05);
+  const owner = withCookies(server);
   await ok(owner.resetPasswordForEmail(email));
-  const code = codeOf(await openMail(server, email));
-  await fails(thief.exchangeCodeForSession(code), 400, 'bad_code_verifier');
-  await ok(owner.exchangeCodeForSession(code));
+  const link = await lastLink(server, email);
+  assert.equal(await flood(), 1 + 6);
+  await ok(owner.exchangeCodeForSession(codeOf(await open(server, link))));
+  clock.set(0.05);
+  assert.equal(await flood(), 7 + 1);
+  clock.set(1.1);
+  assert.equal(await flood(), 8 + 1 + 6);
 });
