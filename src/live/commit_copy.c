@@ -35,7 +35,7 @@ static bool is_observed(struct kl_live__registry *r, const struct kl_change *c) 
 /* Returns an upper bound for the size of the copy, which is computed once for each commit. */
 static size_t measure(struct kl_live__registry *r) {
     if (r->commit.copy_bytes == 0) {
-        r->commit.copy_bytes = sizeof(struct kl_live__commit);
+        r->commit.copy_bytes = sizeof(struct kl_live__commit_copy);
         for (const struct kl_change *c = r->commit.changes; c < r->commit.changes + r->commit.n; c++) {
             if (is_observed(r, c)) {
                 r->commit.copy_bytes +=
@@ -46,39 +46,23 @@ static size_t measure(struct kl_live__registry *r) {
     return r->commit.copy_bytes;
 }
 
-/* The memory of the copies of one size class. Large commits have their own, so that they cannot displace small ones. */
-struct budget {
-    _Atomic size_t *used;
-    size_t limit; /* one copy may exceed it, because the writer thread has already held that commit in memory */
-};
-
-static struct budget budget_for(struct kl_live *l, size_t bytes) {
-    size_t limit = l->options.max_backlog_bytes;
-    return bytes > LARGE_BYTES ? (struct budget){&l->large_commit_bytes, LARGE_BUDGET_FACTOR * limit}
-                               : (struct budget){&l->commit_bytes, limit};
-}
-
 /* Copies bytes to the space that precedes *end, and moves *end to their start. */
 static struct kl_slice prepend(char **end, struct kl_slice bytes) {
     *end -= bytes.len;
     return bytes.len > 0 ? kl_slice(memcpy(*end, bytes.ptr, bytes.len), bytes.len) : KL_SLICE_NONE;
 }
 
-struct kl_live__commit *kl_live__commit_copy(struct kl_live__registry *r) {
+/* Copies the observed operations of the current commit. Returns NULL if out of memory. */
+static struct kl_live__commit_copy *copy_operations(struct kl_live__registry *r) {
     struct kl_live *l = r->live;
     size_t bytes = measure(r);
-    const struct budget budget = budget_for(l, bytes);
-    if (r->commit.copy != NULL || *budget.used >= budget.limit) {
-        return r->commit.copy;
-    }
-    struct kl_live__commit *copy = r->commit.copy = malloc(bytes);
+    struct kl_live__commit_copy *copy = malloc(bytes);
     if (copy == NULL) {
         return NULL;
     }
-    *budget.used += bytes;
 
     struct kl_snapshot *reported = kl__matcher_snapshot();
-    *copy = (struct kl_live__commit){.refs = 1,
+    *copy = (struct kl_live__commit_copy){.refs = 1,
         .live = l,
         .bytes = bytes,
         .snap = reported != NULL ? kl_snapshot_ref(reported) : kl_snapshot_take(l->store),
@@ -101,17 +85,91 @@ struct kl_live__commit *kl_live__commit_copy(struct kl_live__registry *r) {
     return copy;
 }
 
+/* ---- eviction ---- */
+
+/* Large commits have their own list and budget, so that they cannot displace small ones. */
+static struct kl_live__commits *list_of(const struct kl_live__commit_copy *copy) {
+    return &copy->live->commits[copy->bytes > LARGE_BYTES];
+}
+
+static bool has_expired(const struct kl_live__commit_copy *copy) {
+    return (kl_clock_mono_ns() - copy->committed_ns) / 1000000 > HELD_MS_MAX;
+}
+
+/* Takes the copy from a handle, and returns its reference or NULL. The caller holds live->lock. */
+static struct kl_live__commit_copy *detach(struct kl_live__commit *c) {
+    struct kl_live__commit_copy *copy = c->copy;
+    if (copy != NULL) {
+        struct kl_live__commits *list = list_of(copy);
+        *(c->older != NULL ? &c->older->newer : &list->oldest) = c->newer;
+        *(c->newer != NULL ? &c->newer->older : &list->newest) = c->older;
+        list->bytes -= copy->bytes;
+        c->copy = NULL;
+    }
+    return copy;
+}
+
+/* Evicts the oldest copies while they have expired, or the later ones use `limit` bytes. A copy's own size does not
+ * count, because the writer thread has already held that commit in memory. */
+static void evict(struct kl_live *l, struct kl_live__commits *list, size_t limit) {
+    for (bool is_due = true; is_due;) {
+        pthread_mutex_lock(&l->lock);
+        struct kl_live__commit *c = list->oldest;
+        is_due = c != NULL && (list->bytes - c->copy->bytes >= limit || has_expired(c->copy));
+        struct kl_live__commit_copy *copy = is_due ? detach(c) : NULL;
+        pthread_mutex_unlock(&l->lock);
+        kl_live__commit_unpin(copy);
+    }
+}
+
+/* ---- interface ---- */
+
+struct kl_live__commit *kl_live__commit_copy(struct kl_live__registry *r) {
+    if (r->commit.copy != NULL) {
+        return r->commit.copy;
+    }
+    struct kl_live *l = r->live;
+    evict(l, &l->commits[0], l->options.max_backlog_bytes);
+    evict(l, &l->commits[1], LARGE_BUDGET_FACTOR * l->options.max_backlog_bytes);
+    struct kl_live__commit_copy *copy = copy_operations(r);
+    if (copy == NULL) {
+        return NULL;
+    }
+
+    struct kl_live__commits *list = list_of(copy);
+    struct kl_live__commit *c = r->commit.copy = kl_xmalloc(sizeof(*c));
+    pthread_mutex_lock(&l->lock);
+    *c = (struct kl_live__commit){.refs = 1, .live = l, .copy = copy, .older = list->newest};
+    *(c->older != NULL ? &c->older->newer : &list->oldest) = c;
+    list->newest = c;
+    list->bytes += copy->bytes;
+    pthread_mutex_unlock(&l->lock);
+    return c;
+}
+
 void kl_live__commit_unref(struct kl_live__commit *c) {
     if (c != NULL && atomic_fetch_sub(&c->refs, 1) == 1) {
-        *budget_for(c->live, c->bytes).used -= c->bytes;
-        kl_snapshot_release(c->live->store, c->snap);
+        pthread_mutex_lock(&c->live->lock);
+        struct kl_live__commit_copy *copy = detach(c);
+        pthread_mutex_unlock(&c->live->lock);
+        kl_live__commit_unpin(copy);
         free(c);
     }
 }
 
-bool kl_live__commit_has_expired(const struct kl_live__commit *c) {
-    const struct kl_live_options *o = &c->live->options;
-    const struct budget budget = budget_for(c->live, c->bytes);
-    bool is_scarce = *budget.used - c->bytes > budget.limit / 2;
-    return (kl_clock_mono_ns() - c->committed_ns) / 1000000 > (is_scarce ? o->max_snapshot_ms : HELD_MS_MAX);
+struct kl_live__commit_copy *kl_live__commit_pin(struct kl_live__commit *c) {
+    pthread_mutex_lock(&c->live->lock);
+    struct kl_live__commit_copy *copy = c->copy != NULL && !has_expired(c->copy) ? c->copy : NULL;
+    if (copy != NULL) {
+        copy->refs++;
+    }
+    pthread_mutex_unlock(&c->live->lock);
+    return copy;
+}
+
+void kl_live__commit_unpin(struct kl_live__commit_copy *copy) {
+    if (copy != NULL && atomic_fetch_sub(&copy->refs, 1) == 1) {
+        kl_snapshot_release(copy->live->store, copy->snap);
+        free(copy);
+    }
 }

@@ -1,6 +1,9 @@
 /* A copy of a commit's changes, with which the query pool tests the rows that the writer thread cannot (observer.c).
  *
- * All observers share one copy, which belongs to no user, because most of its rows may be hidden from each of them. */
+ * All observers share one copy, which belongs to no user, because most of its rows may be hidden from each of them.
+ *
+ * Events refer to a copy through a handle, so that a slow observer cannot keep its memory. A copy is evicted once the
+ * later ones fill the budget, and the observers that have not tested it yet then fail. */
 #ifndef KL_LIVE_COMMIT_COPY_H
 #define KL_LIVE_COMMIT_COPY_H
 
@@ -14,23 +17,32 @@ struct kl_live__operation {
     struct kl_slice owner, new_row, old_row;
 };
 /* The operations of one commit in the partitions that have observers. It is immutable, and any thread may read it. */
-struct kl_live__commit {
+struct kl_live__commit_copy {
     _Atomic uint32_t refs;
     struct kl_live *live;
-    size_t bytes;             /* counted in live->commit_bytes or live->large_commit_bytes */
+    size_t bytes;
     struct kl_snapshot *snap; /* includes the commit; owned */
     int64_t committed_us, committed_ns;
     size_t n;
     struct kl_live__operation at[];
 };
+/* The handle of a copy. */
+struct kl_live__commit {
+    _Atomic uint32_t refs;
+    struct kl_live *live;
+    /* The following fields are protected by live->lock. */
+    struct kl_live__commit_copy *copy;     /* a counted reference, or NULL after its eviction */
+    struct kl_live__commit *older, *newer; /* in live->commits, while `copy` is set */
+};
 
 /* Returns true if changes[i] and its successor are the halves of an update of a primary key, and sets *ret to it. */
 bool kl_live__merge_key_update(const struct kl_change *changes, size_t n, size_t i, struct kl_change *ret);
-/* Returns the copy of the commit that the writer thread is matching, borrowed from `r`. Returns NULL if earlier copies
- * have used up the memory. The commit's own size is no cause, because any user can write a large one. */
+/* Returns the handle of the commit that the writer thread is matching, borrowed from `r`, or NULL if out of memory.
+ * Evicts older copies if necessary. The commit's own size is not limited, because any user can write a large one. */
 struct kl_live__commit *kl_live__commit_copy(struct kl_live__registry *r);
 void kl_live__commit_unref(struct kl_live__commit *c); /* Releases a reference on any thread. Accepts NULL. */
-/* Returns true if the copy has been held for too long. The limit is shorter while memory for copies is scarce. */
-bool kl_live__commit_has_expired(const struct kl_live__commit *c);
+/* Returns a reference to the copy for one turn, or NULL if it has been evicted or has expired. Any thread. */
+struct kl_live__commit_copy *kl_live__commit_pin(struct kl_live__commit *c);
+void kl_live__commit_unpin(struct kl_live__commit_copy *copy); /* Releases that reference. Accepts NULL. */
 
 #endif

@@ -5,7 +5,8 @@
  * rest of the commit (commit_copy.h). The query pool tests those rows in short turns, and all later events wait for
  * them, so that the order is preserved.
  *
- * A row reaches the filter, and counts toward the user's limits, only after it has passed the policies. */
+ * A row reaches the filter, and counts toward WAITING_BYTES_MAX, only after it has passed the policies. However, each
+ * undecided commit counts toward WAITING_EVENTS_MAX, even if all of its rows are hidden. */
 #include "live/commit_copy.h"
 #include "live/load.h"
 #include "os/pool_limits.h"
@@ -113,7 +114,7 @@ enum kl_rc kl_live__observer_bind(
 
 /* The state with which a turn tests the operations of one commit. */
 struct test {
-    const struct kl_live__commit *commit;
+    const struct kl_live__commit_copy *commit;
     struct kl_range_values range; /* the values under which the writer thread has indexed the observer */
     struct kl_live__evaluation x;
 };
@@ -161,11 +162,16 @@ static enum kl_rc test_operation(struct kl_live_observer *o, struct test *t, con
     return KL_OK;
 }
 
-/* Continues to test an undecided event at its snapshot. Returns KL_E_AGAIN if the turn ends first. */
+/* Continues to test an undecided event at its snapshot. Returns KL_E_AGAIN if the turn ends first, and
+ * KL_E_TIMEOUT if the commit's copy is gone. */
 static enum kl_rc decide(
     struct kl_live_observer *o, const struct kl_live__event *e, struct kl_deadline until, int64_t turn_ends_ns) {
     const struct kl_plan *plan = policy_plan(o->policies);
-    const struct kl_live__commit *c = e->undecided;
+    struct kl_live__commit_copy *c = kl_live__commit_pin(e->undecided);
+    if (c == NULL) {
+        return KL_E_TIMEOUT;
+    }
+
     const struct kl__read_view view = {.snap = c->snap};
     struct test t = {.commit = c};
     struct kl_policy_state state;
@@ -197,6 +203,7 @@ static enum kl_rc decide(
         }
     }
     kl_policy_state_deinit(&state);
+    kl_live__commit_unpin(c);
     return rc;
 }
 
@@ -218,7 +225,7 @@ static void run_tests(struct kl_live__turn *t) {
         if (e->undecided == NULL) {
             kl_live__frames_add(&o->visible, e->text, false);
         } else {
-            o->rc = kl_live__commit_has_expired(e->undecided) ? KL_E_TIMEOUT : decide(o, e, until, began_ns + TURN_NS);
+            o->rc = decide(o, e, until, began_ns + TURN_NS);
         }
         if (o->rc == KL_OK) {
             kl_live__commit_unref(e->undecided);

@@ -170,6 +170,33 @@ test("unread changes count toward their user's memory", () =>
     await becomes(() => reader.ids().length, id);
   }));
 
+test('slow filters end only their own channels when the copies of commits fill their memory', () =>
+  deploy({}, async ({ server, open, ada, eve }) => {
+    const root = server.root();
+    for (const table of ['big', 'other']) {
+      await root.all(`CREATE SHARED TABLE ${table} (id INT PRIMARY KEY, body TEXT, n INT, at TIMESTAMPTZ DEFAULT now());
+        CREATE POLICY p ON ${table} USING (at < now() + interval '1 day')`);
+    }
+    await root.ok(`INSERT INTO big (id, body) SELECT i, repeat('x', 100000) FROM generate_series(1, 18) i`);
+    const [honest, slow] = [await open(), await open()];
+    await honest.subscribe(ada, 'other');
+    const postgres_changes = Array.from({ length: 90 }, (_, i) => ({
+      event: 'UPDATE',
+      schema: 'public',
+      table: 'big',
+      filter: `body=ilike.*y${i}*`,
+    }));
+    assert.equal(await enter(slow, eve, 'room', { postgres_changes }), 'ok');
+
+    const ids = Array.from({ length: 40 }, (_, i) => i);
+    for (const id of ids) {
+      await root.ok(`UPDATE big SET n = ${id} WHERE true`);
+      await root.ok(`INSERT INTO other (id) VALUES (${id})`);
+    }
+    await becomes(honest.ids, ids);
+    await becomes(() => /timed out testing the policies/.test(JSON.stringify(slow.messages)), true);
+  }));
+
 test('a connection without an admitted join times out', { tier: 'slow' }, () =>
   deploy({ 'websocket.auth_timeout_secs': 1 }, async ({ open }) => {
     const [joined, idle] = [await open(), await open()];
