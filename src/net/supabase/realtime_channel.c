@@ -131,7 +131,10 @@ void kl_net__channel_advance(struct kl_net__channel *c) {
     }
     if (!c->has_new_caller) {
         c->handover_until_ms = 0;
-    } else if (c->previous != NULL) { /* the caller has changed again meanwhile */
+    } else if (c->previous != NULL) {    /* the caller has changed again meanwhile */
+        if (!kl_net__channel_check(c)) { /* a deadline that has passed must not be extended */
+            return;
+        }
         c->handover_until_ms = kl_clock_mono_ms() + KL_NET__HANDOVER_MS;
     }
     close_client(&c->previous);

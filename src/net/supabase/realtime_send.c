@@ -155,7 +155,8 @@ void kl_net__channel_replace_caller(struct kl_net__channel *c, struct kl_net__ca
     if (!kl_slice_eq(old.user, now.user) || !kl_claims_same(old.claims, now.claims)) {
         c->has_new_caller = c->socket->has_new_callers = true;
         if (c->handover_until_ms == 0) {
-            c->handover_until_ms = kl_clock_mono_ms() + KL_NET__HANDOVER_MS;
+            /* Count from the time at which the old claims were known to be current, however late this check is. */
+            c->handover_until_ms = kl_net__ws_users_checked_ms(c->socket->base.ws.transport.loop) + KL_NET__HANDOVER_MS;
         }
     }
     free(c->caller.login);

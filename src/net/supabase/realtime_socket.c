@@ -1,7 +1,8 @@
 /* /realtime/v1/websocket: identifies the caller of each channel, and dispatches the client's messages.
  *
  * A channel checks its login before each message that it delivers. The connection also has a copy of the newest login,
- * so that the timer closes idle channels promptly when that user is changed. */
+ * so that the timer checks idle channels promptly when that user is changed. If the channels may belong to several
+ * users, the timer checks them when any user is changed. */
 #include "base/json.h"
 #include "net/core/routing.h"
 #include "net/supabase/realtime.h"
@@ -94,6 +95,8 @@ static enum kl_rc identify(
         free(ret->login);
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "this API accepts only tokens of the role user");
     }
+    bool is_other = ws->login != NULL && !kl_slice_eq(kl_net__login_user(ws->login), kl_net__login_user(ret->login));
+    ws->has_several_users = s->n_channels > 0 && (ws->has_several_users || is_other);
     size_t bytes = sizeof(*ret->login) + ret->login->user_len + ret->login->claims_len;
     kl_net__ws_replace_login(ws, memcpy(kl_xmalloc(bytes), ret->login, bytes));
     return KL_OK;

@@ -34,6 +34,7 @@ struct kl_net__ws {
     bool forwarded : 1;     /* the peer is another node's proxy */
     bool is_pinned : 1;     /* `group` serves the connection, regardless of its user */
     bool has_protocol : 1;  /* the connection is the start of a struct kl_net__protocol_ws */
+    bool has_several_users : 1; /* `login` is only the newest one; set it before kl_net__ws_replace_login */
     uint8_t group;
 };
 /* Handlers that replace the messages and the authentication of the native protocol. */
@@ -128,6 +129,8 @@ struct kl_net__wheel *kl_net__wheel_new(void); /* Creates an empty timer wheel. 
 void kl_net__ws_start_timer(struct kl_net__loop *l);
 /* Frees the connection's login, takes ownership of `login`, which may be NULL, and updates the index by user. */
 void kl_net__ws_replace_login(struct kl_net__ws *ws, struct kl_net__login *login);
+/* Returns a recent monotonic time such that the loop's connections have been checked for all earlier user changes. */
+int64_t kl_net__ws_users_checked_ms(const struct kl_net__loop *l);
 /* Schedules the connection's next timeout check in the timer wheel. Call it after every change that brings a deadline
  * forward. */
 void kl_net__ws_schedule(struct kl_net__ws *ws);

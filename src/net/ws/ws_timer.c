@@ -19,16 +19,18 @@
 #define WHEEL_S 64
 #define IDLE_MS 500
 #define BUSY_MS 50
-#define CHECKS_MAX 256 /* connections checked per timer run before yielding to other work */
+#define CHECKS_MAX 256              /* connections checked per timer run before yielding to other work */
+#define SEVERAL_USERS KL_USER_SLOTS /* the slot of connections that are checked after a change of any user */
 
 struct kl_net__wheel {
     struct kl_net__link at[WHEEL_S * TICKS_PER_S];
-    uint32_t tick;                                  /* next tick of the timer wheel to process */
-    LIST_HEAD(, kl_net__ws) by_user[KL_USER_SLOTS]; /* connections that have a login, by kl_user_slot */
+    uint32_t tick;                                      /* next tick of the timer wheel to process */
+    LIST_HEAD(, kl_net__ws) by_user[SEVERAL_USERS + 1]; /* connections that have a login, by kl_user_slot */
     /* A sweep checks the slots of by_user that changed after the generation `swept`. It began at the generation
      * `sweeping`, and has `unswept` slots left. */
     uint64_t swept, sweeping;
     uint32_t unswept;
+    int64_t sweeping_ms, swept_ms; /* times at which the latest sweep and the latest complete sweep began */
 };
 
 struct kl_net__wheel *kl_net__wheel_new(void) {
@@ -158,33 +160,42 @@ void kl_net__ws_replace_login(struct kl_net__ws *ws, struct kl_net__login *login
     }
     ws->login = login;
     if (login != NULL) {
-        size_t slot = kl_user_slot(kl_net__login_user(login));
+        size_t slot = ws->has_several_users ? SEVERAL_USERS : kl_user_slot(kl_net__login_user(login));
         LIST_INSERT_HEAD(&ws->transport.loop->wheel->by_user[slot], ws, login->by_user);
     }
 }
+
+int64_t kl_net__ws_users_checked_ms(const struct kl_net__loop *l) { return l->wheel->swept_ms; }
 
 /* Checks the connections of changed users. If many have changed, stops after a tenth of the loop's connections, and
  * continues in the next call. */
 static void check_changed_users(struct kl_net__loop *l) {
     struct kl_net__wheel *w = l->wheel;
+    if (w->unswept == 0) {
+        w->sweeping_ms = kl_clock_mono_ms();
+    }
     uint64_t generation = kl_tokens_generation(l->net->options.tokens);
     if (w->unswept == 0 && w->sweeping != generation) {
         w->swept = w->sweeping;
         w->sweeping = generation;
-        w->unswept = KL_USER_SLOTS;
+        w->unswept = KL_LEN(w->by_user);
     }
 
     size_t limit = CHECKS_MAX + l->n_websockets / TICKS_PER_S;
     for (size_t n = 0; w->unswept > 0 && n < limit;) {
         size_t slot = --w->unswept;
         struct kl_net__ws *ws = LIST_FIRST(&w->by_user[slot]);
-        if (ws == NULL || kl_tokens_slot_changed_at(l->net->options.tokens, slot) <= w->swept) {
+        if (ws == NULL ||
+            (slot != SEVERAL_USERS && kl_tokens_slot_changed_at(l->net->options.tokens, slot) <= w->swept)) {
             continue;
         }
         for (struct kl_net__ws *next; ws != NULL; ws = next, n++) {
             next = LIST_NEXT(ws, login->by_user); /* the check may destroy the connection */
             check_connection(ws);
         }
+    }
+    if (w->unswept == 0) {
+        w->swept_ms = w->sweeping_ms;
     }
 }
 
@@ -210,6 +221,7 @@ void kl_net__ws_start_timer(struct kl_net__loop *l) {
     if (!l->ticking) {
         l->tick.data = l;
         l->wheel->tick = now_tick(l);
+        l->wheel->swept_ms = l->wheel->sweeping_ms = kl_clock_mono_ms();
         l->ticking = true;
         uv_timer_start(&l->tick, on_tick, IDLE_MS, 0);
     }

@@ -46,6 +46,20 @@ function poll(user: Client, path: string): () => string {
   return () => text;
 }
 
+/** Joins a channel. With `other`, then joins a second channel of the same connection as that account. */
+async function joinChannel({ user, key }: Cell, other?: Cell): Promise<Connection> {
+  const socket = await openSocket(server);
+  cleanups.push(() => socket.ws.terminate());
+  const binding = { event: '*', schema: 'public', table: 'notes', filter: `id=eq.${key}` };
+  const join = socket.send('phx_join', { access_token: user.token, config: { postgres_changes: [binding] } });
+  assert.equal((await socket.find('ref', join)).status, 'ok');
+  if (other !== undefined) {
+    const second = socket.send('phx_join', { access_token: other.user.token }, 'other');
+    assert.equal((await socket.find('ref', second)).status, 'ok');
+  }
+  return { write: updater(key), received: () => JSON.stringify(socket.messages) };
+}
+
 const connections: Record<string, (cell: Cell) => Promise<Connection>> = {
   async socket({ user, key }) {
     const socket = await Socket.open(user);
@@ -54,14 +68,8 @@ const connections: Record<string, (cell: Cell) => Promise<Connection>> = {
     await socket.sync();
     return { write: updater(key), received: () => JSON.stringify(socket.messages) };
   },
-  async channel({ user, key }) {
-    const socket = await openSocket(server);
-    cleanups.push(() => socket.ws.terminate());
-    const binding = { event: '*', schema: 'public', table: 'notes', filter: `id=eq.${key}` };
-    const join = socket.send('phx_join', { access_token: user.token, config: { postgres_changes: [binding] } });
-    assert.equal((await socket.find('ref', join)).status, 'ok');
-    return { write: updater(key), received: () => JSON.stringify(socket.messages) };
-  },
+  channel: (cell) => joinChannel(cell),
+  'channel beside that of another account': async (cell) => joinChannel(cell, await createCell(false)),
   async events({ user, id }) {
     const path = `own?user_id=${encodeURIComponent(id)}`;
     await backend.create(path);
