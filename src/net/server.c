@@ -372,6 +372,7 @@ enum kl_rc kl_net_start(const struct kl_net_options *o, struct kl_net **ret, str
     n->staging = staging_budget(kl_engine_file_rules(o->engine));
     n->requests = limiter(o->max_requests_per_ip_per_sec);
     n->auths = limiter(o->max_auth_per_ip_per_sec);
+    n->invalid_tokens = limiter(o->max_auth_per_ip_per_sec);
     n->signups = limiter(o->max_signups_per_ip_per_hour);
     n->backend_rates.queries = limiter(o->max_backend_queries_per_sec);
     n->backend_rates.prepares = limiter(o->max_backend_queries_per_sec);
@@ -565,6 +566,7 @@ void kl_net_free(struct kl_net *n) {
     kl_budget_free(n->staging);
     kl_limiter_free(n->requests);
     kl_limiter_free(n->auths);
+    kl_limiter_free(n->invalid_tokens);
     kl_limiter_free(n->signups);
     kl_limiter_free(n->user_rates.queries);
     kl_limiter_free(n->backend_rates.queries);

@@ -230,6 +230,7 @@ struct kl_net {
     _Atomic int port;
     _Atomic unsigned n_in_process;                 /* number of calls of kl_net_connect, which selects the next loop */
     struct kl_limiter *requests, *auths, *signups; /* rate limiters; usable from any thread */
+    struct kl_limiter *invalid_tokens; /* on WebSockets; separate, so that they do not block password logins */
     struct kl_net__query_rates {
         struct kl_limiter *queries, *prepares; /* Parse messages are counted separately, with the same rate */
     } user_rates, backend_rates;
@@ -605,7 +606,7 @@ enum kl_rc kl_net__client_error(const struct kl_net__request *r, enum kl_rc rc, 
  * a delay. */
 bool kl_net__admit(struct kl_net__request *r);
 /* Counts an authentication attempt from this address. Returns false if the address has exceeded its rate limit. */
-bool kl_net__admit_auth(struct kl_net__loop *l, const struct kl_ip *ip, bool exempt);
+bool kl_net__admit_auth(struct kl_net__loop *l, const struct kl_ip *ip);
 /* Counts the connection of an authenticated request for its caller. Responds with an error and returns false if the
  * caller cannot have another connection. */
 bool kl_net__admit_caller(struct kl_net__request *r);

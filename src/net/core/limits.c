@@ -63,13 +63,9 @@ bool kl_net__admit(struct kl_net__request *r) {
     return false;
 }
 
-/* Password logins always count, even from this machine. Token authentication on a local WebSocket is exempt. */
-bool kl_net__admit_auth(struct kl_net__loop *l, const struct kl_ip *ip, bool exempt) {
-    const struct kl_net *n = l->net;
-    if (exempt) {
-        return true;
-    }
-    return kl_limiter_take(n->auths, kl_ip_limit_key(ip), kl_clock_mono_ns());
+/* Password logins always count, even from this machine. */
+bool kl_net__admit_auth(struct kl_net__loop *l, const struct kl_ip *ip) {
+    return kl_limiter_take(l->net->auths, kl_ip_limit_key(ip), kl_clock_mono_ns());
 }
 
 uint64_t kl_net__caller_id(const struct kl_net *n, const struct kl_session *s, const struct kl_ip *ip) {

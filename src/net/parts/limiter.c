@@ -70,7 +70,8 @@ static struct entry *find(struct entry *set, uint64_t key, int64_t now_ns) {
     return oldest;
 }
 
-/* Takes `n` tokens. If the bucket has fewer, returns false, unless `may_overdraw` allows a debt of under one second. */
+/* Takes `n` tokens. If the bucket has fewer, returns false, unless `may_overdraw` allows a debt of under one second.
+ * If `n` is 0, only tests whether the bucket has a token. */
 static bool take(struct kl_limiter *l, struct kl_slice key, uint32_t n, bool may_overdraw, int64_t now_ns) {
     if (!l->options.per_sec) {
         return true;
@@ -84,7 +85,7 @@ static bool take(struct kl_limiter *l, struct kl_slice key, uint32_t n, bool may
     struct entry *e = find(l->entries + set * SET_SIZE, hash ? hash : 1, now_ns);
     e->tokens_ns = KL_MIN(e->tokens_ns + KL_MAX(now_ns - e->last_ns, (int64_t)0), SECOND_NS);
     e->last_ns = now_ns;
-    bool ok = may_overdraw || e->tokens_ns >= n * token_ns;
+    bool ok = may_overdraw || e->tokens_ns >= KL_MAX(n, 1u) * token_ns;
     if (ok) {
         e->tokens_ns = KL_MAX(e->tokens_ns - n * token_ns, token_ns - SECOND_NS);
     }
@@ -98,4 +99,8 @@ bool kl_limiter_take(struct kl_limiter *l, struct kl_slice key, int64_t now_ns) 
 
 void kl_limiter_charge(struct kl_limiter *l, struct kl_slice key, uint32_t n, int64_t now_ns) {
     take(l, key, n, true, now_ns);
+}
+
+bool kl_limiter_is_exhausted(struct kl_limiter *l, struct kl_slice key, int64_t now_ns) {
+    return !take(l, key, 0, false, now_ns);
 }

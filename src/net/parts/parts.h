@@ -127,6 +127,8 @@ void kl_limiter_free(struct kl_limiter *l); /* Frees the limiter. Accepts NULL. 
 bool kl_limiter_take(struct kl_limiter *l, struct kl_slice key, int64_t now_ns);
 /* Counts `n` further events for an accepted request that turns out to be large. This delays the key's next events. */
 void kl_limiter_charge(struct kl_limiter *l, struct kl_slice key, uint32_t n, int64_t now_ns);
+/* Returns true if kl_limiter_take would now fail. Counts no event. */
+bool kl_limiter_is_exhausted(struct kl_limiter *l, struct kl_slice key, int64_t now_ns);
 
 /* ==== schema_cache.c: cache of JSON column descriptions; belongs to one event loop ==== */
 struct kl_schema_cache;

@@ -237,7 +237,7 @@ void kl_net__pg_exec(void *ctx, struct kl_pgwire_request *r) {
 void kl_net__pg_cancel(void *ctx, int32_t id, uint32_t key) {
     struct kl_net__pg *c = ctx;
     const struct kl_net *n = c->loop->net;
-    if (!kl_net__admit_auth(c->loop, &c->ip, false)) {
+    if (!kl_net__admit_auth(c->loop, &c->ip)) {
         kl_count(&c->loop->counts.pg_refused_cancels, 1);
     } else if (!kl_engine_cancel(n->options.engine, id, key)) {
         struct kl_database_manager *databases = kl_database_manager();

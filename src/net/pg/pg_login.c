@@ -305,7 +305,7 @@ void kl_net__pg_log_in(void *ctx, const struct kl_pgwire_login *l) {
         log_in_with_scram(in);
     } else if (is_token) {
         log_in_with_token(in);
-    } else if (kl_net__admit_auth(c->loop, &c->ip, false)) {
+    } else if (kl_net__admit_auth(c->loop, &c->ip)) {
         submit_login(in, NULL);
     } else {
         kl_net__pg_reject(

@@ -152,7 +152,7 @@ bool kl_net__admit_login(struct kl_net__request *r) {
     if (!kl_net__check_serving(r)) {
         return false;
     }
-    if (kl_net__admit_auth(r->loop, &r->ip, false)) {
+    if (kl_net__admit_auth(r->loop, &r->ip)) {
         return true;
     }
     kl_net__add_retry(r);

@@ -235,7 +235,7 @@ void kl_net__oauth_consent(struct kl_net__request *r) {
         redirect_to_client(a, NULL);
     } else if (a->user.len == 0 || password.len == 0 || password.len > 256) {
         respond_form(a, 403, "Enter your user name and password.");
-    } else if (!kl_net__admit_auth(r->loop, &r->ip, false)) {
+    } else if (!kl_net__admit_auth(r->loop, &r->ip)) {
         respond_form(a, 429, "Too many attempts. Try again in a moment.");
     } else {
         check_password(a, password);

@@ -123,9 +123,19 @@ bool kl_net__ws_admit(struct kl_net__ws *ws, const struct kl_session *caller) {
     return true;
 }
 
-void kl_net__ws_count_rejection(struct kl_net__ws *ws, enum kl_rc rc) {
-    if (rc == KL_E_INVALID_CREDENTIALS && !kl_net__admit_auth(ws->transport.loop, &ws->ip, ws->local)) {
+bool kl_net__ws_check_rejections(struct kl_net__ws *ws) {
+    struct kl_limiter *limiter = ws->transport.loop->net->invalid_tokens;
+    if (!ws->local && kl_limiter_is_exhausted(limiter, kl_ip_limit_key(&ws->ip), kl_clock_mono_ns())) {
         kl_net__ws_close(ws, 1013, "too many invalid tokens from this address");
+        return false;
+    }
+    return true;
+}
+
+void kl_net__ws_count_rejection(struct kl_net__ws *ws, enum kl_rc rc) {
+    if (rc == KL_E_INVALID_CREDENTIALS) {
+        kl_net__ws_check_rejections(ws);
+        kl_limiter_charge(ws->transport.loop->net->invalid_tokens, kl_ip_limit_key(&ws->ip), 1, kl_clock_mono_ns());
     }
 }
 

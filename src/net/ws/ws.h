@@ -158,7 +158,7 @@ void kl_net__ws_proxy_stop(struct kl_net__ws *ws);
  * size, from which the queue's limit is derived. */
 void kl_net__ws_handle_message(struct kl_net__ws *ws, struct kl_slice text, size_t limit);
 /* Starts fetching the keys and creating the account that an OIDC token needs, and queues later messages until that
- * completes. */
+ * completes. Closes the connection instead if its address has sent too many invalid tokens. */
 void kl_net__ws_await_resolution(struct kl_net__ws *ws, struct kl_slice token);
 /* Discards the queued messages of a connection that is being destroyed. */
 void kl_net__ws_drop_queue(struct kl_net__ws *ws);
@@ -179,8 +179,10 @@ extern const struct kl_live_client_ops kl_net__ws_ops;
 bool kl_net__ws_holds_memory(const struct kl_net__ws *ws);
 /* Returns whether the connection must be closed to free that memory; see kl_charge_is_evicted. */
 bool kl_net__ws_is_evicted(struct kl_net__ws *ws);
-/* Counts a token that was rejected with `rc` against the address, and closes the connection if that address has
- * exceeded its rate. Call it after sending the rejection. Valid tokens never count, because users share addresses. */
+/* Closes the connection and returns false if its address has exceeded the rate of invalid tokens. */
+bool kl_net__ws_check_rejections(struct kl_net__ws *ws);
+/* Counts a token that was rejected with `rc` against the address, after the same check. Call it after
+ * sending the rejection. Valid tokens never count, because users share addresses. */
 void kl_net__ws_count_rejection(struct kl_net__ws *ws, enum kl_rc rc);
 /* Counts the connection for an authenticated caller. Closes it and returns false if the caller cannot have another. */
 bool kl_net__ws_admit(struct kl_net__ws *ws, const struct kl_session *caller);

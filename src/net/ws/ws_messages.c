@@ -809,7 +809,9 @@ static void on_resolved(struct kl_net__oidc_task *in) {
 }
 
 void kl_net__ws_await_resolution(struct kl_net__ws *ws, struct kl_slice token) {
-    kl_net__oidc_resolve(ws->transport.loop, token, on_resolved, pause_queue(ws));
+    if (kl_net__ws_check_rejections(ws)) {
+        kl_net__oidc_resolve(ws->transport.loop, token, on_resolved, pause_queue(ws));
+    }
 }
 
 void kl_net__ws_handle_message(struct kl_net__ws *ws, struct kl_slice text, size_t limit) {

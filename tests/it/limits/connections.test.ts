@@ -5,7 +5,8 @@ import { connect } from 'node:net';
 import type { TestContext } from 'node:test';
 import WebSocket from 'ws';
 import { Streams } from '../lib/durable.js';
-import type { Client } from '../lib/http.js';
+import { type Client, postText } from '../lib/http.js';
+import { FakeProvider } from '../lib/providers.js';
 import { eventually, sleep } from '../lib/random.js';
 import { openSocket } from '../lib/realtime.js';
 import { Server } from '../lib/server.js';
@@ -188,6 +189,46 @@ test(
     channel.ws.terminate();
   },
 );
+
+test('invalid tokens limit the lookups of their address, but not its password logins', options, async (t) => {
+  const provider = await FakeProvider.start('/');
+  const server = await Server.start({ config: { ...supabaseConfig, ...provider.settings('one'), ...defaultRates } });
+  t.after(() => server.stop());
+  const user = await server.createUser('ada');
+  const headers = { 'x-forwarded-for': '203.0.113.7' };
+  async function native(token: string): Promise<string> {
+    const socket = await Socket.open(user, { header: false, headers });
+    socket.send({ type: 'authenticate', token });
+    return (await socket.waitClosed()).reason;
+  }
+
+  await Promise.all(Array.from({ length: 60 }, (_, i) => native(`guess ${i}`)));
+  const body = JSON.stringify({ user: 'ada', password: 'a wrong password' });
+  const login = () =>
+    postText(`${server.url}/v1/api/auth/login`, { ...headers, 'content-type': 'application/json' }, body);
+  const responses = await Promise.all(Array.from({ length: 4 }, login));
+  assert.deepEqual(
+    responses.map(({ status }) => status),
+    [401, 401, 401, 401],
+  );
+
+  // A connection that is closed before the lookup gets no verdict on its token.
+  const forged = `${provider.token('eve').slice(0, -8)}AAAAAAAA`;
+  async function channel(access_token: string): Promise<string> {
+    const socket = await openSocket(server, undefined, { headers });
+    socket.send('phx_join', { access_token });
+    const [, reason] = await Promise.race([once(socket.ws, 'close'), once(socket.ws, 'message')]);
+    socket.ws.terminate();
+    return String(reason);
+  }
+  for (const guess of [native, channel]) {
+    await eventually(async () => {
+      const reasons = await Promise.all(Array.from({ length: 30 }, () => guess(forged)));
+      assert.ok(reasons.includes('too many invalid tokens from this address'), String(reasons));
+    });
+  }
+  (await Socket.open(user, { headers })).drop();
+});
 
 test('2,000 users behind one address connect with the default rate limits', { ...options, tier: 'slow' }, async (t) => {
   const { server, signUp, kinds } = await deploy(t, 2400);
