@@ -18,7 +18,8 @@ struct kl_net__ws {
     uint32_t since_s; /* time at which the server began to wait for authentication or for the peer's close frame */
     /* times of the last input and the last ping; like since_s, in seconds since the server started */
     uint32_t received_s, pinged_s;
-    uint32_t rate_s, rate_n; /* current second, and the number of messages received in it */
+    uint32_t rate_s; /* last second of the period in which messages are being counted */
+    int32_t rate_n;  /* messages received in that period, less the credit for paused input */
     bool local : 1;
     bool gzip : 1;        /* the client requested compression; clients that expect plain JSON never get it */
     bool no_gzip : 1;     /* the URL disabled compression, which overrides the `authenticate` message */

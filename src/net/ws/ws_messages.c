@@ -610,26 +610,33 @@ static void dispatch(struct kl_net__ws *ws, const struct incoming *in) {
     kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL", "unknown message type");
 }
 
-static bool over_rate(struct kl_net__ws *ws) {
+/* Counts a message when it arrives, and returns true if it exceeds the connection's rate. */
+static bool over_rate(struct kl_net__ws *ws, struct kl_slice text) {
     const struct kl_net__loop *l = ws->transport.loop;
     uint32_t limit = l->net->options.ws_messages_per_sec, now = kl_net__now_s(l);
-    if (ws->rate_s != now) {
+    if (now > ws->rate_s) {
         ws->rate_s = now;
         ws->rate_n = 0;
     }
-    return limit && ++ws->rate_n > limit;
+    /* A user's read of a stream has the rate limits of an HTTP request instead. Its login may still be queued. */
+    bool is_read = !ws->has_protocol && (ws->client != NULL || ws->queue != NULL) && is_stream_read(text);
+    return limit > 0 && !is_read && ++ws->rate_n > (int64_t)limit;
+}
+
+/* Resumes the input. The messages of the whole pause now arrive at once, so they are counted as one period. */
+static void resume_input(struct kl_net__ws *ws) {
+    const struct kl_net__loop *l = ws->transport.loop;
+    uint32_t until_s = kl_net__now_s(l) + 1;
+    int64_t credit = (int64_t)l->net->options.ws_messages_per_sec * (until_s - ws->rate_s);
+    ws->rate_n = (int32_t)KL_MAX(ws->rate_n - credit, (int64_t)INT32_MIN);
+    ws->rate_s = until_s;
+    kl_net__transport_read(&ws->transport, true);
 }
 
 /* Validates and dispatches a message, or relays it to the group that serves the connection. */
 static void handle_message(struct kl_net__ws *ws, struct kl_slice text) {
     if (ws->has_proxy) {
         kl_net__ws_proxy_send(ws, text);
-        return;
-    }
-    /* A user's read of a stream has the rate limits of an HTTP request instead, and always gets its own response. */
-    bool is_read = !ws->has_protocol && ws->client != NULL && is_stream_read(text);
-    if (!is_read && over_rate(ws)) {
-        kl_net__ws_error(ws, KL_S("rate_limit"), "RATE_LIMIT_EXCEEDED", "too many messages per second");
         return;
     }
     if (ws->has_protocol) {
@@ -642,7 +649,7 @@ static void handle_message(struct kl_net__ws *ws, struct kl_slice text) {
     }
     struct kl_arena arena;
     kl_arena_init(&arena, READ_BYTES + 2 * text.len);
-    if (is_read) {
+    if (ws->client != NULL && is_stream_read(text)) { /* a read always gets its own response */
         on_read_stream(ws, &(struct incoming){text, &arena});
     } else {
         dispatch(ws, &(struct incoming){text, &arena});
@@ -791,7 +798,7 @@ static void on_planned(struct kl_net__planning *job) {
     struct kl_net__ws *ws = KL_CONTAINER_OF(job, struct subscribing, job)->ws;
     subscribing_free(ws->queue->planning);
     ws->queue->planning = NULL;
-    kl_net__transport_read(&ws->transport, true);
+    resume_input(ws);
     resume_queue(ws->queue, ws->transport.loop);
 }
 
@@ -816,7 +823,9 @@ void kl_net__ws_await_resolution(struct kl_net__ws *ws, struct kl_slice token) {
 
 void kl_net__ws_handle_message(struct kl_net__ws *ws, struct kl_slice text, size_t limit) {
     struct kl_net__ws_queue *q = ws->queue;
-    if (!q && (ws->has_proxy || can_skip_barrier(ws->transport.loop))) {
+    if (!ws->has_proxy && over_rate(ws, text)) {
+        kl_net__ws_error(ws, KL_S("rate_limit"), "RATE_LIMIT_EXCEEDED", "too many messages per second");
+    } else if (!q && (ws->has_proxy || can_skip_barrier(ws->transport.loop))) {
         handle_message(ws, text);
     } else if (!q) {
         q = ws->queue = kl_xcalloc(1, sizeof *q);

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
 import { Agent } from '../lib/mcp.js';
-import { eventually } from '../lib/random.js';
+import { eventually, sleep } from '../lib/random.js';
 import { openSocket } from '../lib/realtime.js';
 import { cpuNs, Server } from '../lib/server.js';
 import { authOk, clientOf } from '../lib/signup.js';
@@ -11,9 +11,9 @@ import { test } from '../lib/test.js';
 import { fieldsOf, query, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
-async function deploy(t: TestContext) {
+async function deploy(t: TestContext, more = {}) {
   const config = { ...supabaseConfig, 'supabase.public_access': true, 'supabase.user_sql': true, 'server.workers': 1 };
-  const server = await Server.start({ config: { ...config, 'auth.allow_anonymous': true } });
+  const server = await Server.start({ config: { ...config, 'auth.allow_anonymous': true, ...more } });
   t.after(() => server.stop());
   await eventually(() => server.root().ok('SELECT * FROM dba.realtime_presences'));
   await server.root().all('CREATE SHARED TABLE t (id INT PRIMARY KEY, meta JSONB); CREATE POLICY p ON t USING (true)');
@@ -122,4 +122,53 @@ test('new claims close the sockets that exceed the budget', { singleGroup: 'serv
   await Promise.allSettled(sockets.map((socket) => socket.sync()));
   assert.ok(!sockets.some((socket) => socket.messages.some((m) => m.change_type === 'insert')));
   sockets.forEach((socket) => socket.drop());
+});
+
+test('a second token does not extend a stalled change of the caller', {
+  singleGroup: 'server internals',
+}, async (t) => {
+  const { server, ada, eve } = await deploy(t);
+  const [channel, ...hostile] = await Promise.all(Array.from({ length: 33 }, () => openSocket(server)));
+  const config = (filter: (i: number) => string) => ({
+    postgres_changes: Array.from({ length: 15 }, (_, i) => ({
+      event: '*',
+      schema: 'public',
+      table: 't',
+      filter: filter(i),
+    })),
+  });
+  const join = channel.send('phx_join', { access_token: ada.token, config: config((i) => `id=eq.${i}`) });
+  assert.equal((await channel.find('ref', join)).status, 'ok');
+
+  let n = 0;
+  for (const s of [...hostile, ...hostile]) {
+    s.send('phx_join', { access_token: eve.token, config: config(() => `${path(n++, '"')}->"b"=eq.1`) }, `${n}`);
+  }
+  await Promise.all(hostile.map((s) => s.find('ref', s.send('heartbeat', {}))));
+  channel.send('access_token', { access_token: eve.token });
+  channel.send('access_token', { access_token: ada.token });
+  await sleep(2500); // longer than the time for which the first caller's subscriptions may remain
+  hostile.forEach((s) => s.ws.terminate());
+  assert.match((await channel.find('event', 'phx_error')).reason, /could not be applied in time/);
+  channel.ws.terminate();
+});
+
+test('messages that wait for planning are not counted as a burst', { singleGroup: 'server internals' }, async (t) => {
+  const { ada } = await deploy(t, { 'rate_limit.max_messages_per_sec': 6 });
+  const socket = await Socket.open(ada);
+  const isLimited = () => socket.messages.some((m) => m.subscription_id === 'rate_limit');
+  socket.send({ type: 'subscribe', subscriptions: Array.from({ length: 140 }, (_, i) => costly(i)) });
+  socket.send({ type: 'subscribe', subscriptions: Array.from({ length: 140 }, (_, i) => costly(140 + i)) });
+  for (let i = 0; i < 10; i++) {
+    await sleep(300); // about half of the permitted rate
+    socket.send({ type: 'ping' });
+  }
+  await socket.sync();
+  assert.ok(!isLimited());
+
+  await eventually(() => {
+    Array.from({ length: 50 }, () => socket.send({ type: 'ping' }));
+    assert.ok(isLimited());
+  });
+  socket.drop();
 });
