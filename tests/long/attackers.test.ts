@@ -50,6 +50,10 @@ async function deploy(t: TestContext, isSupabase: boolean) {
   for (const [name, sql] of isSupabase ? [] : Object.entries(statements)) {
     await server.root().ok(`ALLOW STATEMENT ${name} AS $$${sql}$$`);
   }
+  if (!isSupabase) {
+    // This creates auth.users, through which the claims are changed.
+    await server.root().ok('CREATE SHARED TABLE profiles (id UUID PRIMARY KEY REFERENCES auth.users)');
+  }
   const users = [];
   for (let i = 0; i < 21; i++) {
     users.push(clientOf(server, await authOk(server, 'anonymous')));
@@ -137,9 +141,11 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
     if (isSupabase) {
       ws.send(phoenix('honest', 'broadcast', { event: `event ${i}.` }));
       measure('broadcast', receive(ws, `event ${i}.`));
-      const update = admin.updateUserById(users[i % 20].user, { app_metadata: { i } });
-      pending.push(dataOf<unknown>(update).catch((error) => failures.push(`a change of claims: ${error.message}`)));
     }
+    const update = isSupabase
+      ? dataOf<unknown>(admin.updateUserById(users[i % 20].user, { app_metadata: { i } }))
+      : server.root().ok(`UPDATE auth.users SET raw_app_meta_data = '{"i": ${i}}' WHERE id = '${users[i % 20].user}'`);
+    pending.push(update.catch((error) => failures.push(`a change of claims: ${error.message}`)));
   }
   await Promise.all(pending);
   attackers.send('report');
@@ -155,7 +161,29 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
   });
   assert.deepEqual(failures.slice(0, 10), [], `${failures.length} failures: ${failures.slice(0, 10).join('\n')}`);
   assert.equal(counts.leaks, undefined);
-  assert.ok(counts['closed connections'] > 100 && counts.planning > 100, 'the attacks were too weak');
+
+  // The attacks must have reached the server's expensive paths, instead of being rejected as invalid.
+  const success = isSupabase ? 201 : 200;
+  const minimums = {
+    'closed connections': 100,
+    'token guesses': 100,
+    planning: 100,
+    'planning: subscribed': 1,
+    'filters and renewals: subscribed': 10,
+    [`messages: ${success}`]: 1000,
+    [`large writes: ${success}`]: 20,
+    ...(isSupabase && { broadcasts: 100 }),
+  };
+  for (const [name, minimum] of Object.entries(minimums)) {
+    assert.ok(counts[name] >= minimum, `the attack is too weak: ${name} is ${counts[name]}`);
+  }
+  for (const name of ['planning', 'filters and renewals', 'token guesses', 'messages', 'large writes']) {
+    assert.ok((counts[`${name}: failed`] ?? 0) < counts[name], `most rounds failed: ${name}`);
+  }
+  assert.deepEqual(
+    Object.keys(counts).filter((name) => name.endsWith(': 500')),
+    [],
+  );
   assertTiming(slow.length === 0, `the p99 exceeds ${P99_MS} ms: ${slow.map(([name]) => name)}`);
 }
 

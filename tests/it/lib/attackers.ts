@@ -51,7 +51,7 @@ export const phoenix = (topic: string, event: string, payload: object) =>
   JSON.stringify({ topic: `realtime:${topic}`, event, payload, ref: '1' });
 export const binding = (table: string, filter?: string) => ({ event: '*', schema: 'public', table, filter });
 
-/** Runs all attacks of one caller until the process ends, and counts their rounds and the leaks in `counts`. */
+/** Runs all attacks of one caller until the process ends, and counts rounds, HTTP statuses and leaks in `counts`. */
 export function attack(target: Target, caller: Caller, counts: Record<string, number>): void {
   const { address, token } = caller;
   const count = (name: string) => (counts[name] = (counts[name] ?? 0) + 1);
@@ -66,10 +66,15 @@ export function attack(target: Target, caller: Caller, counts: Record<string, nu
   async function repeat(name: string, pauseMs: number, round: () => unknown): Promise<void> {
     for (await sleep(Math.random() * pauseMs); ; await sleep(pauseMs)) {
       try {
-        await round();
-        count(name);
+        const result = await round(); // false if the round sent nothing
+        if (result !== false) {
+          count(name);
+        }
+        if (token !== undefined && result instanceof Object && 'status' in result) {
+          count(`${name}: ${result.status}`);
+        }
       } catch {
-        count('failed rounds');
+        count(`${name}: failed`);
       }
     }
   }
@@ -79,12 +84,21 @@ export function attack(target: Target, caller: Caller, counts: Record<string, nu
     void repeat(name, pauseMs, async () => {
       if (ws?.readyState !== WebSocket.OPEN) {
         ws = await open(target, caller);
-        ws.on('message', (data: Buffer) => data.includes(SECRET) && count('leaks'));
+        ws.on('message', (data: Buffer) => {
+          if (data.includes(SECRET)) {
+            count('leaks');
+          }
+          if (token !== undefined && (data.includes('subscription_ack') || data.includes('Subscribed to'))) {
+            count(`${name}: subscribed`);
+          }
+        });
         ws.send(first() ?? (target.isSupabase ? join('idle', {}) : '{"type":"ping"}'));
       }
-      for (const text of ws.bufferedAmount === 0 ? round() : []) {
+      const texts = ws.bufferedAmount === 0 ? round() : [];
+      for (const text of texts) {
         ws.send(text);
       }
+      return texts.length > 0;
     });
   }
 
@@ -130,7 +144,11 @@ export function attack(target: Target, caller: Caller, counts: Record<string, nu
       () => [renewal],
     );
     void repeat('messages', 100, () => sql(statements.send, `${address} ${n++}`, '@assistant hello'));
-    void repeat('large writes', 5000, () => sql(statements.store, large).then(() => sql(statements.clear)));
+    void repeat('large writes', 5000, async () => {
+      const response = await sql(statements.store, large);
+      await sql(statements.clear);
+      return response;
+    });
     return;
   }
 
@@ -176,8 +194,9 @@ export function attack(target: Target, caller: Caller, counts: Record<string, nu
     post(target, caller, '/rest/v1/messages', { id: `${address} ${n++}`, body: '@assistant hello' }),
   );
   void repeat('large writes', 5000, async () => {
-    await post(target, caller, '/rest/v1/documents', Array(10).fill({ body: large }));
+    const response = await post(target, caller, '/rest/v1/documents', Array(10).fill({ body: large }));
     const headers = { 'x-forwarded-for': address, apikey: publishableKey, authorization: `Bearer ${token}` };
     await (await fetch(`${target.url}/rest/v1/documents?apikey=is.null`, { method: 'DELETE', headers })).text();
+    return response;
   });
 }
