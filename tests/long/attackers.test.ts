@@ -34,7 +34,8 @@ async function deploy(t: TestContext, isSupabase: boolean) {
       ...(isSupabase
         ? { ...supabaseConfig, 'supabase.public_access': true }
         : { 'security.user_statements': 'listed' }),
-      'auth.allow_anonymous': true,
+      'auth.allow_signup': true,
+      'auth.confirm_email': false,
       'performance.max_connections': 1000,
       'security.trusted_proxy_ranges': ['127.0.0.1'],
     },
@@ -56,7 +57,9 @@ async function deploy(t: TestContext, isSupabase: boolean) {
   }
   const users = [];
   for (let i = 0; i < 21; i++) {
-    users.push(clientOf(server, await authOk(server, 'anonymous')));
+    // An account without a password would be deleted by its own attempts to guess one.
+    const { session } = await authOk(server, 'signup', { email: `u${i}@example.org`, password: 'Long-Enough-7!' });
+    users.push(clientOf(server, session!));
   }
   server.configure({
     'rate_limit.max_queries_per_sec': 1000,
@@ -168,7 +171,7 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
     'closed connections': 100,
     'token guesses': 100,
     planning: 100,
-    'planning: subscribed': 1,
+    ...(!isSupabase && { 'planning: subscribed': 100 }), // a costly join is replaced before it completes
     'filters and renewals: subscribed': 10,
     [`messages: ${success}`]: 1000,
     [`large writes: ${success}`]: 20,
@@ -181,7 +184,7 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
     assert.ok((counts[`${name}: failed`] ?? 0) < counts[name], `most rounds failed: ${name}`);
   }
   assert.deepEqual(
-    Object.keys(counts).filter((name) => name.endsWith(': 500')),
+    Object.keys(counts).filter((name) => /: 500$|: invalid$|^messages: 401|^account deletions: 200/.test(name)),
     [],
   );
   assertTiming(slow.length === 0, `the p99 exceeds ${P99_MS} ms: ${slow.map(([name]) => name)}`);

@@ -88,6 +88,9 @@ export function attack(target: Target, caller: Caller, counts: Record<string, nu
           if (data.includes(SECRET)) {
             count('leaks');
           }
+          if (token !== undefined && name === 'planning' && /parse|syntax|does not exist|not allowed/.test(`${data}`)) {
+            count(`${name}: invalid`);
+          }
           if (token !== undefined && (data.includes('subscription_ack') || data.includes('Subscribed to'))) {
             count(`${name}: subscribed`);
           }
