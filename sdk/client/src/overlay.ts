@@ -147,7 +147,7 @@ export function createOverlay<T>(
       return undefined;
     }
     const cells = allowed.map((value) => toCell(value, data_type));
-    const isEqual = cells.some((cell) => isSame(cell, entry.row[name]));
+    const isEqual = cells.some((cell) => cell !== undefined && isSame(cell, entry.row[name]));
     return isEqual || (exact.has(data_type) && !cells.includes(undefined) ? false : undefined);
   }
 
