@@ -119,6 +119,21 @@ struct test {
     struct kl_live__evaluation x;
 };
 
+/* Sets *ret to whether the policies accept a row. A row for which they raise an error is hidden, because ending the
+ * subscription would reveal that the row is in the filter's range. A failure of the server is still returned. */
+static enum kl_rc test_policies(
+    const struct kl_policy_filter *policies, struct kl_eval *ev, const struct kl_live__row *row, bool *ret) {
+    struct kl_err err;
+    kl_err_clear(&err);
+    ev->row = row->vals;
+    enum kl_rc rc = kl_policy_filter_test(policies, ev, ret, &err);
+    bool is_raised = rc == KL_E_EXEC || rc == KL_E_TYPE || rc == KL_E_CONSTRAINT || rc == KL_E_NOT_FOUND ||
+                     rc == KL_E_EXISTS || rc == KL_E_UNSUPPORTED || rc == KL_E_PERMISSION_DENIED ||
+                     rc == KL_E_INVALID_INPUT || rc == KL_E_INVALID_PARAMETER;
+    *ret = rc == KL_OK && *ret;
+    return is_raised ? KL_OK : rc;
+}
+
 /* Adds an operation to o->visible if it passes the policies, and then the filter. */
 static enum kl_rc test_operation(struct kl_live_observer *o, struct test *t, const struct kl_live__operation *op) {
     const struct kl_policy_filter *policies = policy_plan(o->policies)->policy_filter;
@@ -138,8 +153,7 @@ static enum kl_rc test_operation(struct kl_live_observer *o, struct test *t, con
     struct kl_err err; /* not reported, because it may describe a hidden row */
     bool matches = false, shows_old = false;
     kl_err_clear(&err);
-    ev->row = row->vals;
-    KL_TRY(kl_policy_filter_test(policies, ev, &matches, &err));
+    KL_TRY(test_policies(policies, ev, row, &matches));
     if (matches) {
         KL_TRY(kl_live__query_test(o->filter, row, ev->arena, &matches, &err));
     }
@@ -147,8 +161,7 @@ static enum kl_rc test_operation(struct kl_live_observer *o, struct test *t, con
         return KL_OK;
     }
     if (op->op == KL_CHANGE_UPDATE) {
-        ev->row = v.old.vals;
-        KL_TRY(kl_policy_filter_test(policies, ev, &shows_old, &err));
+        KL_TRY(test_policies(policies, ev, &v.old, &shows_old));
     }
 
     kl_auto_buf text = {0};

@@ -110,6 +110,18 @@ test('a membership applies from its own commit until its removal', async () => {
   assert.deepEqual(states, []);
 });
 
+test('a row for which a policy raises an error is hidden, whether or not it matches the filter', async () => {
+  await root.all(`CREATE FUNCTION must_be_open(body TEXT) RETURNS BOOLEAN LANGUAGE plpgsql STABLE AS
+    $$ BEGIN IF body <> '1' THEN RAISE EXCEPTION 'denied'; END IF; RETURN true; END $$`);
+  for (const [i, policy] of ['body::int = 1', 'must_be_open(body)'].entries()) {
+    await define(`failing${i}`, 'body TEXT, pin INT', policy);
+    const { ids, states } = await watch(ada, `failing${i}`, { filter: 'pin=gte.7' });
+    await root.all(`INSERT INTO failing${i} VALUES (1, 'x', 7); INSERT INTO failing${i} VALUES (2, '1', 7)`);
+    await becomes(ids, [2]);
+    assert.deepEqual(states, []);
+  }
+});
+
 test('a new token applies without a lost or repeated change', async () => {
   await define('busy', 'reader TEXT', 'reader IS NULL OR reader = auth.uid()');
   const tokens = [token, (await server.createUser('ben')).token];
