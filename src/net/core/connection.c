@@ -322,6 +322,7 @@ static void read_head(struct kl_net__conn *c, struct kl_slice *in) {
     }
 }
 
+/* Reads the available bytes of a body that is buffered before routing, and routes the request once it is complete. */
 static void read_short_body(struct kl_net__conn *c, struct kl_slice *in) {
     struct kl_net__request *r = c->request;
     enum kl_rc rc = read_body(r, in, &r->short_body);
@@ -333,6 +334,9 @@ static void read_short_body(struct kl_net__conn *c, struct kl_slice *in) {
         c->loop->handlers->reject(start_handling(c), 400, "BAD_REQUEST", err.msg);
     } else if (!r->body.has_more) {
         c->loop->handlers->route(start_handling(c));
+    } else if (c->loopback && !c->has_caller && !c->in_process && c->tunnel == NULL) {
+        /* A local proxy forwards the unfinished requests of any client, which must not displace other users. */
+        kl_net__holder_reset(&c->transport);
     }
 }
 

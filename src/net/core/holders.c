@@ -2,7 +2,7 @@
  *
  * A connection counts for its *holder*, which is the untrusted caller that has last authenticated on it. Until then, it
  * belongs to a common holder for unidentified clients. The connections of administrators, backends and nodes have no
- * holder, nor do those from this machine before they authenticate or upgrade. They are never evicted.
+ * holder, nor do those from this machine until they authenticate, upgrade or delay a body. They are never evicted.
  *
  * An eighth of the limit, up to RESERVE_MAX, is a reserve that untrusted callers cannot keep:
  *

@@ -93,6 +93,15 @@ async function deploy(t: TestContext, max = MAX) {
     },
     'unauthenticated sockets': (_, address) => webSocket('/v1/ws', address),
     'silent connections': (_, address) => tcp(address),
+    async 'unfinished bodies through a local proxy'(_, address) {
+      const socket = connect({ port: server.port, host: '127.0.0.1' }).on('error', () => undefined);
+      const held = { isOpen: true };
+      closers.push(() => socket.destroy());
+      socket.write(`POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nX-Forwarded-For: ${address}\r\n`);
+      socket.write('Content-Length: 1000\r\nExpect: 100-continue\r\n\r\n');
+      await new Promise((done) => socket.on('data', done).on('close', () => done((held.isOpen = false))));
+      return held;
+    },
   };
   const signUp = async () => clientOf(server, await authOk(server, 'anonymous'));
   return { server, kinds, signUp, open: kinds['native sockets'], closeAll: () => closers.splice(0).map((f) => f()) };
@@ -119,7 +128,7 @@ test('a nearly full server closes the connections of the largest holders', optio
       for (let i = 0; i < MAX / 4 + 4; i++) {
         held.push(await attack(user, `127.0.1.${n + 1}`));
       }
-      if (name !== 'unauthenticated sockets') {
+      if (name !== 'unauthenticated sockets' && !name.startsWith('unfinished')) {
         await eventually(async () => assert.ok(countOpen(held) <= MAX / 4, name));
         assert.ok(countOpen(held) > 0, name);
       }
