@@ -250,6 +250,35 @@ test('messages are processed concurrently, but in order for each key', async () 
   }
 });
 
+test('a graceful stop does not count as a delivery of the waiting messages', async () => {
+  await createTopic('work.restarts');
+  await root.ok('ALTER TOPIC work.restarts SET (max_deliveries = 1)');
+  await add(...Array.from({ length: 100 }, (_, i): [number, string] => [30_000 + i, 'a']));
+  const seen: number[] = [];
+  const leased = () =>
+    root.value(`SELECT sum(in_flight)::int FROM system.topic_groups WHERE topic_id = 'work.restarts'`);
+  for (const isStopped of [true, true, false]) {
+    let release = () => {};
+    const released = new Promise<void>((done) => (release = done));
+    await workUntil(
+      async () => {
+        assert.equal(isStopped ? await leased() : seen.length, isStopped ? 100 - seen.length : 100);
+        setTimeout(release); // after the worker has been stopped
+      },
+      {
+        topic: 'work.restarts',
+        concurrency: 20,
+        orderBy: (message) => message.payload.room,
+        async onChange(_, { data: { id } }) {
+          await (isStopped && released);
+          seen.push(Number(id));
+        },
+      },
+    );
+  }
+  assert.deepEqual(seen, seen.toSorted());
+});
+
 test('a backlog of one key leaves the other handlers working, and only 1000 messages are held', async () => {
   await createTopic('work.backlog');
   const backlog = (first: number, n: number) => Array.from({ length: n }, (_, i): [number, string] => [first + i, 'a']);

@@ -397,8 +397,13 @@ enum kl_rc kl_topic_nack(struct kl_topic_log *ts, const struct kl_topic_op *op, 
     KL_TRY(kl_topic__lock_group(ts, op, &s, &p, err));
     enum kl_rc rc = kl_progress_check(p, op->consumer, op->offset, now, err);
     if (rc == KL_OK) {
-        kl_progress_nack(p, op->offset, now + delay_ns);
-        kl_progress_set_reason(p, op->offset, op->value);
+        if (delay_ns < 0) {
+            const struct kl_lease lease = {.offset = op->offset, .deliveries = kl_progress_deliveries(p, op->offset)};
+            kl_progress_untake(p, op->consumer, &lease);
+        } else {
+            kl_progress_nack(p, op->offset, now + delay_ns);
+            kl_progress_set_reason(p, op->offset, op->value);
+        }
         kl_topic__replicate_leases(ts, s, op->partition, op->group);
         /* wake waiting consumers even if the redelivery is delayed, so that they learn when it is due */
         kl_topic__wake(s, (int)op->partition);
@@ -455,7 +460,8 @@ void kl_topic_return(struct kl_topic_log *ts, struct kl_topic *t, struct kl_slic
     struct kl_topic__state *s = kl_map_get(&ts->states, kl_slice((const char *)&t->id, sizeof(t->id)));
     for (size_t i = 0; s != NULL && i < n; i++) {
         struct kl_progress *p = kl_topic__cached_group(s, messages[i].partition, group);
-        if (p != NULL && kl_progress_return(p, consumer, messages[i].offset, messages[i].deliveries)) {
+        const struct kl_lease lease = {.offset = messages[i].offset, .deliveries = messages[i].deliveries};
+        if (p != NULL && kl_progress_untake(p, consumer, &lease)) {
             kl_topic__wake(s, (int)messages[i].partition);
         }
     }

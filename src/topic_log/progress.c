@@ -530,15 +530,6 @@ void kl_progress_set_reason(struct kl_progress *p, uint64_t offset, struct kl_sl
     }
 }
 
-bool kl_progress_return(struct kl_progress *p, uint64_t consumer, uint64_t offset, uint32_t deliveries) {
-    const struct slot *s = find_slot(p, offset);
-    bool holds = s != NULL && s->consumer == consumer && s->deliveries == deliveries;
-    if (holds) {
-        kl_progress_nack(p, offset, INT64_MIN);
-    }
-    return holds;
-}
-
 size_t kl_progress_release(struct kl_progress *p, uint64_t consumer) {
     size_t n = 0;
     const struct slot *s;
@@ -551,10 +542,14 @@ size_t kl_progress_release(struct kl_progress *p, uint64_t consumer) {
     return n;
 }
 
-void kl_progress_untake(struct kl_progress *p, uint64_t consumer, const struct kl_lease *lease) {
-    if (kl_progress_return(p, consumer, lease->offset, lease->deliveries)) {
-        find_slot(p, lease->offset)->deliveries--;
+bool kl_progress_untake(struct kl_progress *p, uint64_t consumer, const struct kl_lease *lease) {
+    struct slot *s = find_slot(p, lease->offset);
+    bool holds = s != NULL && s->consumer == consumer && s->deliveries == lease->deliveries && s->deliveries > 0;
+    if (holds) {
+        kl_progress_nack(p, lease->offset, INT64_MIN);
+        s->deliveries--;
     }
+    return holds;
 }
 
 /* ---- repositioning ---- */

@@ -91,8 +91,8 @@ size_t kl_progress_take_exhausted(struct kl_progress *p, uint64_t consumer, uint
 /* Returns true if a message that is due for redelivery has been delivered at least `deliveries` times. */
 bool kl_progress_has_exhausted(const struct kl_progress *p, uint32_t deliveries, int64_t now);
 /* Undoes the lease and delivery count of a message that was never passed to the consumer, unless it has been leased
- * again since. */
-void kl_progress_untake(struct kl_progress *p, uint64_t consumer, const struct kl_lease *lease);
+ * again since. Returns true if it did. */
+bool kl_progress_untake(struct kl_progress *p, uint64_t consumer, const struct kl_lease *lease);
 /* Returns the earliest time at which a lease expires or a returned message becomes due, or INT64_MAX if there is none.
  * A consumer that received nothing should poll again then. */
 int64_t kl_progress_next_due(struct kl_progress *p);
@@ -146,9 +146,6 @@ const char *kl_progress_reason(const struct kl_progress *p, uint64_t offset);
 /* Releases the lease of a delivered message, and makes it due at the given time. Has no effect on an acknowledged
  * message. */
 void kl_progress_nack(struct kl_progress *p, uint64_t offset, int64_t due);
-/* Makes a message due for immediate redelivery if the consumer still holds it from delivery number `deliveries`.
- * Returns true if so. */
-bool kl_progress_return(struct kl_progress *p, uint64_t consumer, uint64_t offset, uint32_t deliveries);
 /* Makes all messages that a consumer holds due for immediate redelivery. Returns the count. */
 size_t kl_progress_release(struct kl_progress *p, uint64_t consumer);
 

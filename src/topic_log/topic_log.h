@@ -195,8 +195,8 @@ enum kl_rc kl_topic_check(struct kl_topic_log *ts, const struct kl_topic_op *op,
  * operation can claim it until this one is committed or discarded. Returns KL_E_EXEC if it is already claimed or
  * acknowledged. */
 enum kl_rc kl_topic_claim(struct kl_topic_log *ts, const struct kl_topic_op *op, struct kl_err *err);
-/* Returns a message to its group for redelivery after delay_ns, with op->value as the reason. Fails like
- * kl_topic_check. */
+/* Returns a message to its group for redelivery after delay_ns, with op->value as the reason. A negative delay means
+ * that the consumer has not started the message, so that its delivery is not counted. Fails like kl_topic_check. */
 enum kl_rc kl_topic_nack(struct kl_topic_log *ts, const struct kl_topic_op *op, int64_t delay_ns, struct kl_err *err);
 /* Identifies one delivery of a message. */
 struct kl_delivery {
@@ -210,8 +210,8 @@ enum kl_rc kl_topic_renew(struct kl_topic_log *ts, struct kl_topic *t, struct kl
     struct kl_delivery *messages, size_t n, size_t *ret_lost, struct kl_err *err);
 /* Releases all leases of a consumer, so that the messages are redelivered immediately. Does not read the store. */
 void kl_topic_release(struct kl_topic_log *ts, struct kl_topic *t, struct kl_slice group, uint64_t consumer);
-/* Releases messages that did not reach the consumer, unless they have been redelivered since. Does not read the
- * store. */
+/* Releases messages that did not reach the consumer, unless they have been redelivered since. Their delivery
+ * is not counted. Does not read the store. */
 void kl_topic_return(struct kl_topic_log *ts, struct kl_topic *t, struct kl_slice group, uint64_t consumer,
     const struct kl_delivery *messages, size_t n);
 /* The offset range of one partition, and a group's position in it. */

@@ -489,6 +489,11 @@ export interface TopicNackRequest {
   delay_seconds?: number;
   /** The reason for releasing the message. It is shown in `system.topic_groups`. */
   reason?: string;
+  /**
+   * True if the consumer has only prefetched the message. It is then due immediately, and this delivery is not
+   * counted.
+   */
+  unstarted?: boolean;
 }
 
 /** Confirms that the message was released and will be delivered again. */

@@ -134,6 +134,13 @@ interface Holder {
   settled(context: { message: Position }): void;
 }
 
+/** Releases a message that no handler has seen, without counting its delivery. */
+async function releaseUnstarted({ client, consumer }: Holder, message: ConsumeMessage<unknown>): Promise<void> {
+  const { topic, group_id, partition_id, offset } = message;
+  const body = { topic_id: topic, group_id, consumer_id: consumer, partition_id, offset, unstarted: true };
+  await post(client, 'nack', body).catch(() => undefined); // the lease expires anyway
+}
+
 function hold<T>(
   { client, consumer, earlier, stopped, settled }: Holder,
   message: ConsumeMessage<T>,
@@ -219,6 +226,7 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
     const keys = new WeakMap<ConsumeContext<T>, unknown>(); // the ordering key of each waiting message
     const held = new Set<ConsumeContext<T>>(); // leased messages, both waiting and in progress
     let renewal: ReturnType<typeof setTimeout> | undefined;
+    let renewing: Promise<void> | undefined;
     let renewMs = RENEW_MS;
     const busy = new Set<unknown>(); // the ordering keys of the messages in progress
     let ahead = 1;
@@ -267,7 +275,7 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
       planRenewal();
     }
     function planRenewal(): void {
-      renewal = held.size > 0 ? setTimeout(() => void renew(), renewMs) : undefined;
+      renewal = held.size > 0 ? setTimeout(() => (renewing = renew()), renewMs) : undefined;
     }
 
     async function work(context: ConsumeContext<T>, key: unknown): Promise<void> {
@@ -309,7 +317,9 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
       if (taken < concurrency || taken <= maxHeld / 2) {
         return maxHeld - taken;
       }
-      const forIdle = Math.min(concurrency - busy.size, MAX_HELD - taken);
+      // A crash counts as a delivery of every held message, so a large backlog must not be taken repeatedly.
+      const isRepeated = waiting.some(({ message }) => message.delivery_count > 1);
+      const forIdle = isRepeated ? 0 : Math.min(concurrency - busy.size, MAX_HELD - taken);
       const countBytes = () => waiting.reduce((sum, { message }) => sum + payloadLengths.get(message)!, 0);
       return forIdle > 0 && countBytes() < MAX_WAITING_BYTES ? forIdle : 0;
     }
@@ -343,7 +353,10 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
         }
       }
     }
-    await Promise.all(waiting.map((context) => context.nack()));
+    // A renewal that arrived after the release would lease the messages again.
+    waiting.forEach((context) => held.delete(context));
+    await renewing;
+    await Promise.all(waiting.map(({ message }) => releaseUnstarted(holder, message)));
     while (busy.size > 0) {
       await change();
     }

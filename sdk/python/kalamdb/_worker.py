@@ -210,7 +210,8 @@ class Worker(Generic[Model]):
             self._stopping = True
             fetching.cancel()
             try:
-                await asyncio.gather(*(self._release(job) for job in self._held.values() if not job._started))
+                unstarted = [job for job in self._held.values() if not job._started]
+                await asyncio.gather(*(self._release(job, unstarted=True) for job in unstarted))
                 if self._tasks:
                     await asyncio.wait(self._tasks, timeout=grace)
             finally:
@@ -223,6 +224,9 @@ class Worker(Generic[Model]):
         held = len(self._held)
         if held < self._concurrency or held <= self._capacity / 2:
             return self._capacity - held
+        # A crash counts as a delivery of every held message, so a large backlog must not be taken repeatedly.
+        if any(job.delivery_count > 1 and not job._started for job in self._held.values()):
+            return 0
         for_idle = min(self._concurrency - len(self._last_of_key), _MAX_HELD - held)
         if for_idle <= 0 or sum(len(job._message["payload"]) for job in self._held.values()) >= _MAX_HELD_BYTES:
             return 0

@@ -58,7 +58,7 @@ static uint8_t read_request(struct kl_reader *r, struct kl_topic_request *x, str
     x->limit = kl_read_varint(r);
     x->max_held = kl_read_varint(r);
     x->max_bytes = kl_read_varint(r);
-    x->delay_ms = (int64_t)(uint32_t)kl_read_varint(r);
+    x->delay_ms = (int32_t)kl_read_varint(r);
     x->n_held = read_deliveries(r, x->held, KL_CONSUME_MAX);
     r->failed = r->failed || (action > KL_TOPIC_DO_RENEW && action != RELEASE) || x->partition < -1 ||
                 (action == KL_TOPIC_DO_CONSUME && (x->limit == 0 || x->limit > KL_CONSUME_MAX));

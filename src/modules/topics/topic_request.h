@@ -27,7 +27,7 @@ struct kl_topic_request {
     /* CONSUME: maximum number of leases that the consumer may hold, and of bytes to deliver; see struct kl_consume */
     size_t max_held, max_bytes;
     int64_t wait_ms;  /* CONSUME: how long to wait for the first message; 0 means no wait */
-    int64_t delay_ms; /* NACK: delay before the message is delivered again */
+    int64_t delay_ms; /* NACK: delay before the message is delivered again, or -1 as for kl_topic_nack */
     /* PUBLISH: the message, with key.ptr NULL if it has no key; NACK: value is the reason */
     struct kl_slice key, value;
     /* RENEW: the messages whose leases to renew; on return, the array starts with the messages whose lease was lost. */

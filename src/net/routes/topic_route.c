@@ -190,7 +190,7 @@ static enum kl_rc read_nack(struct kl_net__request *r, struct kl_topic_request *
     x->partition = (int)KL_MIN(m.partition_id.value, INT32_MAX);
     x->offset = (uint64_t)m.offset.value;
     x->value = m.reason;
-    x->delay_ms = KL_MIN(m.delay_seconds.value, 604800) * 1000;
+    x->delay_ms = m.unstarted ? -1 : KL_MIN(m.delay_seconds.value, 604800) * 1000;
     return m.offset.present ? KL_OK : kl_fail(err, KL_E_INVALID_INPUT, "Invalid JSON payload: \"offset\" is missing");
 }
 
