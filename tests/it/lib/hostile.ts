@@ -89,7 +89,7 @@ export class Hostile {
   private async overPostgres(...messages: Buffer[]): Promise<string | undefined> {
     let error: Record<string, string> | undefined;
     this.wire.send(...messages);
-    for (let m = await this.wire.next(); m?.letter !== 'Z'; m = await this.wire.next()) {
+    for (let m = await this.wire.next(); m?.letter !== 'Z'; m = await this.wire.nextAfterRows()) {
       if (m === undefined) {
         // The server closes the session if a message exceeds the user's memory limit.
         assert.equal(error?.C, '53200', `the connection was closed: ${error?.M}`);

@@ -207,6 +207,19 @@ export class Wire {
     return m;
   }
 
+  /** Works like next(), but discards the rows that have already arrived, which is much faster than reading each one. */
+  nextAfterRows(): Promise<Message | undefined> {
+    const all = this.chunks.length === 1 ? this.chunks[0] : Buffer.concat(this.chunks);
+    let at = 0;
+    while (at + 5 <= all.length && 'Dd'.includes(String.fromCharCode(all[at]))) {
+      const end = at + 1 + all.readInt32BE(at + 1);
+      if (end > all.length) break;
+      at = end;
+    }
+    this.chunks = [all.subarray(at)];
+    return this.next();
+  }
+
   /** Reads messages up to and including one of type `letter`, or until the connection closes. */
   async until(letter = 'Z'): Promise<Message[]> {
     const all: Message[] = [];
