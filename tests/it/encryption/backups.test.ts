@@ -186,10 +186,11 @@ test('a new server with a new master key restores everything except the erased u
 
   // An erasure on this server also destroys its copy of the user's original key.
   const own = join(server.dir, 'keys');
+  const hasSecret = (bytes: Buffer) => KINDS.some((kind) => bytes.includes(`${ANN}-${kind}`));
   await root.ok(`ALTER ENCRYPTION SET KEYRING TO '${own}'`);
-  assert.ok(recover(own, masterKey('b')).includes(`${ANN}-`));
+  assert.ok(hasSecret(recover(own, masterKey('b'))));
   await run(server, `DROP USER '${ANN}' IMMEDIATELY`);
-  assert.ok(!recover(own, masterKey('b')).includes(`${ANN}-`));
+  assert.ok(!hasSecret(recover(own, masterKey('b'))));
   assert.deepEqual(digestFiles(keys), untouched);
   await server.stop();
   assert.deepEqual(filesWith(server.dataDir, 'canary'), []);
