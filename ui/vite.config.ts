@@ -23,8 +23,8 @@ export default defineConfig({
         codeSplitting: {
           groups: [
             { name: 'start', tags: ['$initial'] },
-            { name: 'shared', test: /ui\/src\/(parts|data)\/\w+\.tsx?$/, minShareCount: 2 },
-            { name: 'small_pages', test: /ui\/src\/pages\/(?!(sql|data|metrics)\/)/ },
+            { name: 'shared', test: /ui\/src\/(?!pages\/)/, minShareCount: 2 },
+            { name: 'small_pages', test: /ui\/src\/pages\/(?!(sql|metrics)\/)/ },
           ],
         },
       },
