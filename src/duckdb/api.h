@@ -4,7 +4,10 @@
  *
  * Isolation: a query can read nothing but its scans. The only SQL from users that reaches this module is printed by the
  * binder. In addition, the instance has external access and extension loading disabled, a locked configuration and no
- * persistent storage. An instance with file access (`directories`) is only for the server's own statements. */
+ * persistent storage. An instance with file access (`directories`) is only for the server's own statements.
+ *
+ * Limits: DuckDB does not count all of a query's memory, and cannot be interrupted while it plans. The caller must
+ * therefore pass only the server's own statements and the queries of trusted accounts (ADR 032). */
 #ifndef KL_DUCKDB_API_H
 #define KL_DUCKDB_API_H
 
@@ -22,7 +25,7 @@
 struct kl_duckdb; /* a DuckDB instance; only one thread at a time may use it */
 
 struct kl_duckdb_options {
-    size_t memory_bytes;  /* memory limit of the instance; 0 means 512 MiB */
+    size_t memory_bytes;  /* limit on the memory that DuckDB can spill; 0 means 512 MiB */
     const char *temp_dir; /* directory for spilling to disk; NULL disables spilling */
     size_t max_prepared;  /* maximum number of cached prepared statements; 0 means 256 */
     /* Directories below which statements may read and write files. If there are none, no file is accessible. The paths
@@ -39,9 +42,6 @@ struct kl_duckdb_options {
 enum kl_rc kl_duckdb_new(const struct kl_duckdb_options *options, struct kl_duckdb **ret, struct kl_err *err);
 /* Frees an instance, which must not be running a query. Accepts NULL. */
 void kl_duckdb_free(struct kl_duckdb *d);
-/* Returns the memory of all instances in bytes, including what their allocator retains, or 0 if it is unknown.
- * Thread-safe. */
-uint64_t kl_duckdb_memory_bytes(void);
 /* Adds a reference to the watchdog thread, which interrupts queries at their deadline, and starts the thread if
  * necessary. Every instance also holds a reference. The thread inherits the priority of the thread that starts it. */
 void kl_duckdb_watchdog_start(void);
@@ -74,9 +74,6 @@ struct kl_duckdb_query {
     const struct kl_val *params;
     size_t n_params;
     struct kl_deadline until;
-    /* The user's memory account, which is charged for memory beyond the instance's limit. DuckDB itself enforces that
-     * limit only for operators that can spill. If NULL, the query may use up to twice the limit. */
-    struct kl_charge *charge;
 };
 /* Runs a query to completion, and passes its rows to the sink with the types of types.h. DuckDB's errors are
  * translated: conversion errors and overflows to KL_E_TYPE, memory exhaustion to KL_E_TOO_LARGE, and most others to

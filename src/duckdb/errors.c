@@ -160,7 +160,8 @@ enum kl_rc kl_duckdb__error(const struct kl_duckdb *d, const char *text, struct 
     if (newline) {
         line.len = (size_t)(newline - line.ptr);
     }
-    if (d->memory_low) {
+    bool is_out_of_memory = line.len == 0 || kl_slice_starts_with(line, KL_S("Out of Memory Error: "));
+    if (is_out_of_memory && !kl_process_may_grow(0)) {
         return kl_fail(err, KL_E_MEMORY_LOW, KL_DUCKDB__MEMORY_LOW);
     }
     if (d->temp_dir == NULL && !d->options.copy_only && kl_slice_starts_with(line, KL_S("Out of Memory Error: "))) {
@@ -179,9 +180,6 @@ enum kl_rc kl_duckdb__error(const struct kl_duckdb *d, const char *text, struct 
             }
             return translate(kinds[i].rc, kl_slice_from(line, prefix.len), err);
         }
-    }
-    if (line.len == 0 && d->alloc_failed) { /* DuckDB could not allocate the error message either */
-        return kl_fail(err, KL_E_TOO_LARGE, "%s", KL_DUCKDB__TOO_LARGE);
     }
     if (line.len == 0) {
         return kl_fail(err, KL_E_INTERNAL, "the analytical engine failed without an error message");

@@ -98,8 +98,15 @@ static enum kl_rc allow_directories(struct kl_duckdb *d, struct kl_err *err) {
     return run_setup(d, "SET enable_external_access = false", err);
 }
 
+void kl_duckdb__enter_thread(void) {
+    duckdb_logical_type type = kl_dk.create_logical_type(DUCKDB_TYPE_BIGINT);
+    duckdb_data_chunk chunk = kl_dk.create_data_chunk(&type, 1);
+    kl_dk.destroy_data_chunk(&chunk);
+    kl_dk.destroy_logical_type(&type);
+}
+
 static void close_instance(struct kl_duckdb *d) {
-    kl_duckdb__memory_enter();
+    kl_duckdb__enter_thread();
     kl_duckdb__evict_all_plans(d);
     if (d->con) {
         kl_dk.disconnect(&d->con);

@@ -17,7 +17,8 @@
 #define KL_DK_FUNCTIONS(X)                                                                         \
     X(create_config) X(set_config) X(destroy_config) X(open_ext) X(close) X(connect) X(disconnect) X(interrupt) \
     X(free) X(query) X(destroy_result) X(result_error) X(prepare) X(destroy_prepare) X(prepare_error) \
-    X(param_logical_type) X(pending_prepared_streaming) X(pending_error) X(execute_pending) X(destroy_pending) \
+    X(execute_prepared) X(param_logical_type) \
+    X(pending_prepared_streaming) X(pending_error) X(execute_pending) X(destroy_pending) \
     X(fetch_chunk) X(column_count) X(column_name) X(column_logical_type) X(bind_null) X(bind_boolean) X(bind_int16) \
     X(bind_int32) X(bind_int64) X(bind_float) X(bind_double) X(bind_date) X(bind_time) X(bind_timestamp) \
     X(bind_timestamp_tz) X(bind_interval) X(bind_varchar_length) X(bind_blob) X(bind_decimal) X(bind_value) \
@@ -27,6 +28,7 @@
     X(enum_internal_type) X(enum_dictionary_value) X(array_type_array_size) X(array_type_child_type) \
     X(list_type_child_type) X(map_type_key_type) X(map_type_value_type) X(struct_type_child_count) \
     X(struct_type_child_name) X(struct_type_child_type) X(data_chunk_get_size) X(data_chunk_set_size) \
+    X(create_data_chunk) \
     X(data_chunk_get_column_count) X(data_chunk_get_vector) X(destroy_data_chunk) X(vector_size) X(vector_get_data) \
     X(vector_get_validity) X(vector_ensure_validity_writable) X(vector_assign_string_element_len) \
     X(array_vector_get_child) X(list_vector_get_child) X(struct_vector_get_child) X(vector_get_column_type) \
@@ -55,37 +57,9 @@ extern struct kl_dk kl_dk;
 /* Loads the library unless it is already loaded. Thread-safe. On failure, returns KL_E_INTERNAL with the reason, and
  * the next call tries again. */
 enum kl_rc kl_duckdb__load(struct kl_err *err);
-
-/* ---- memory.c: limits on memory that DuckDB allocates without accounting for it ---- */
-/* Installs the allocation hooks that limit a query's memory in DuckDB's jemalloc. `library` is the handle from dlopen.
- * Called once. */
-enum kl_rc kl_duckdb__memory_init(void *library, struct kl_err *err);
-/* Initializes jemalloc's state for this thread. Call it before the thread frees memory that other threads allocated:
- * jemalloc creates that state in a thread's first call, and deadlocks if that call frees a large block. */
-void kl_duckdb__memory_enter(void);
-/* Starts attributing this thread's allocations to d->query. */
-void kl_duckdb__memory_begin(struct kl_duckdb *d);
-/* Stops attributing allocations to d->query, and releases the memory charged to its user. */
-void kl_duckdb__memory_end(struct kl_duckdb *d);
-/* Returns the bytes that this thread has allocated minus those that it has freed, or 0 if unknown. Only the difference
- * between two calls during a query is meaningful. */
-uint64_t kl_duckdb__memory_held(void);
-/* Returns unused memory to the operating system; jemalloc would otherwise retain it for later queries. May be called on
- * any thread once the library is loaded. */
-void kl_duckdb__memory_trim(void);
-
-/* ---- planning.c: limits for DuckDB's planner ---- */
-/* Looks up the DuckDB functions that planning.c searches for on the call stack to decide whether an allocation may
- * fail. Called once, when the library is loaded. */
-enum kl_rc kl_duckdb__planning_init(void *library, struct kl_err *err);
-/* Starts enforcing the deadline, cancellation and memory limit in this thread's C++ allocations, before a call that
- * plans d->query. */
-void kl_duckdb__planning_begin(struct kl_duckdb *d);
-/* Stops enforcing limits after the planning call. Returns false if the planner was stopped; d->failure then has the
- * reason. */
-bool kl_duckdb__planning_end(struct kl_duckdb *d);
-/* Releases the planner's memory from the user's memory account, at the end of d->query. */
-void kl_duckdb__planning_release(struct kl_duckdb *d);
+/* Returns the unused memory of all instances to the operating system, if the library is loaded. DuckDB would otherwise
+ * retain it for later queries. Takes some milliseconds. Thread-safe. */
+void kl_duckdb__release_memory(void);
 
 /* A prepared statement, cached by plan id. The entries form a list from most to least recently used. */
 struct kl_duckdb_plan {
@@ -93,7 +67,7 @@ struct kl_duckdb_plan {
     uint64_t id;
     duckdb_prepared_statement stmt;
     unsigned runs;
-    int64_t held; /* memory used by the plan, plus the bytes that its last execution left allocated */
+    size_t bytes; /* estimated size of the plan */
     /* Number of parameters in the SQL text; they are renumbered, so the caller's $7 may be DuckDB's $1. */
     size_t n_params;
     struct kl_duckdb_param {
@@ -129,26 +103,21 @@ struct kl_duckdb {
     /* cache of prepared statements */
     struct kl_map plans;
     struct kl_duckdb_plan *newest, *oldest;
-    int64_t held_by_plans;
-    /* Used by memory.c: the thread's allocated bytes before the query, and the bytes charged to the query's user. */
-    uint64_t held_before;
-    size_t charged;
-    bool alloc_failed;     /* an allocation for the query has failed */
-    bool memory_low;       /* the process is low on memory, so further allocations fail */
-    struct {               /* state of planning.c for the running query */
-        int64_t bytes;     /* bytes that the planner currently holds */
-        int64_t unchecked; /* bytes allocated since the last check of the query's deadline and memory limit */
-        size_t charged;
-        bool stopped; /* true if an allocation deliberately threw an exception to stop DuckDB's planner */
-    } planner;
+    size_t plan_bytes;                      /* estimated size of all cached plans */
+    duckdb_prepared_statement memory_query; /* measures the memory that cached statements retain; may be NULL */
+    unsigned memory_query_runs;
     /* The following fields are protected by the watchdog's lock. */
     struct kl_duckdb *watchdog_next;
     bool watched;
+    uint64_t watchdog_rounds;
     const _Atomic bool *preempted; /* the flag of the query's thread (base/preemption.h), or NULL */
-    enum kl_rc watchdog_rc;        /* KL_OK, KL_E_TIMEOUT or KL_E_CANCELLED */
+    enum kl_rc watchdog_rc;        /* KL_OK, KL_E_TIMEOUT, KL_E_CANCELLED or KL_E_MEMORY_LOW */
 };
 
 /* ---- instance.c ---- */
+/* Initializes this thread's state in DuckDB's allocator. Call it before the thread frees memory that other threads
+ * allocated: jemalloc creates that state in a thread's first call, and deadlocks if that call frees a large block. */
+void kl_duckdb__enter_thread(void);
 /* Recreates the instance if an earlier error has made it unusable. */
 enum kl_rc kl_duckdb__reopen_if_broken(struct kl_duckdb *d, struct kl_err *err);
 
@@ -166,13 +135,10 @@ static inline size_t kl_duckdb__vector_bytes(const struct kl_duckdb *d) { return
  * statement. */
 enum kl_rc kl_duckdb__prepare(
     struct kl_duckdb *d, const struct kl_duckdb_query *q, struct kl_duckdb_plan **ret, struct kl_err *err);
-/* Removes a prepared statement from the cache and frees it. */
-void kl_duckdb__evict_plan(struct kl_duckdb *d, struct kl_duckdb_plan *p);
 /* Frees all cached prepared statements. */
 void kl_duckdb__evict_all_plans(struct kl_duckdb *d);
-/* Adjusts the memory attributed to `p` by `bytes`, which may be negative, after a run. This may evict any cached
- * statement, including `p`. */
-void kl_duckdb__adjust_plan_bytes(struct kl_duckdb *d, struct kl_duckdb_plan *p, int64_t bytes);
+/* Frees the cached statements if their last runs have left too much memory allocated. No query may be running. */
+void kl_duckdb__limit_retained_memory(struct kl_duckdb *d);
 /* Binds the values of `q` to the prepared statement, casting untyped literals to the types that DuckDB resolved.
  * Returns KL_E_INVALID_PARAMETER if a value is missing or unusable. */
 enum kl_rc kl_duckdb__bind_params(struct kl_duckdb_plan *p, const struct kl_duckdb_query *q, struct kl_err *err);
@@ -180,7 +146,7 @@ enum kl_rc kl_duckdb__bind_params(struct kl_duckdb_plan *p, const struct kl_duck
 /* ---- watchdog.c: interrupts queries that have timed out or were canceled ---- */
 /* Registers the running query with the watchdog, if it has a deadline or can be canceled. */
 void kl_duckdb__watchdog_begin(struct kl_duckdb *d);
-/* Unregisters the query. Returns KL_E_TIMEOUT or KL_E_CANCELLED if the watchdog interrupted it, and KL_OK otherwise. */
+/* Unregisters the query. Returns the reason if the watchdog interrupted it, and KL_OK otherwise. */
 enum kl_rc kl_duckdb__watchdog_end(struct kl_duckdb *d);
 
 /* ---- types.c ---- */

@@ -26,7 +26,7 @@ static void *open_library(struct kl_err *err) {
     return handle;
 }
 
-/* Opens the library, resolves its functions and installs the memory and planner limits. The caller holds load_lock. */
+/* Opens the library and resolves its functions. The caller holds load_lock. */
 static enum kl_rc load_library(struct kl_err *err) {
     void *handle = open_library(err);
     if (!handle) {
@@ -43,8 +43,6 @@ static enum kl_rc load_library(struct kl_err *err) {
     }
     KL_DK_FUNCTIONS(X)
 #undef X
-    KL_TRY(kl_duckdb__memory_init(handle, err));
-    KL_TRY(kl_duckdb__planning_init(handle, err));
     kl_dk = table;
     loaded = true;
     return KL_OK;
@@ -55,4 +53,23 @@ enum kl_rc kl_duckdb__load(struct kl_err *err) {
     enum kl_rc rc = loaded ? KL_OK : load_library(err);
     pthread_mutex_unlock(&load_lock);
     return rc;
+}
+
+/* DuckDB flushes its allocator whenever a database closes. The setting allocator_background_threads is no alternative,
+ * because closing any database also stops those threads. */
+void kl_duckdb__release_memory(void) {
+    pthread_mutex_lock(&load_lock);
+    bool is_loaded = loaded;
+    pthread_mutex_unlock(&load_lock);
+    duckdb_config config;
+    if (!is_loaded || kl_dk.create_config(&config) != DuckDBSuccess) {
+        return;
+    }
+
+    duckdb_database db;
+    if (kl_dk.set_config(config, "threads", "1") == DuckDBSuccess &&
+        kl_dk.open_ext(":memory:", &db, config, NULL) == DuckDBSuccess) {
+        kl_dk.close(&db);
+    }
+    kl_dk.destroy_config(&config);
 }

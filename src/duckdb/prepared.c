@@ -14,6 +14,7 @@
 #include <stdlib.h>
 
 #define MAX_RUNS 200
+#define PLAN_BYTES_PER_CHAR 64 /* estimated size of a plan for each byte of its SQL text */
 
 static struct kl_slice id_key(const uint64_t *id) { return kl_slice(id, sizeof(*id)); }
 
@@ -38,44 +39,63 @@ static void free_plan(struct kl_duckdb_plan *p) {
     free(p);
 }
 
-void kl_duckdb__evict_plan(struct kl_duckdb *d, struct kl_duckdb_plan *p) {
+static void evict_plan(struct kl_duckdb *d, struct kl_duckdb_plan *p) {
     kl_map_del(&d->plans, id_key(&p->id));
     unlink_plan(d, p);
-    d->held_by_plans -= p->held;
+    d->plan_bytes -= p->bytes;
     free_plan(p);
 }
 
-static int64_t max_held_bytes(const struct kl_duckdb *d) { return (int64_t)(d->options.memory_bytes / 4); }
-
-void kl_duckdb__adjust_plan_bytes(struct kl_duckdb *d, struct kl_duckdb_plan *p, int64_t bytes) {
-    const int64_t limit = max_held_bytes(d);
-    bytes = KL_MAX(bytes, -p->held);
-    p->held += bytes;
-    d->held_by_plans += bytes;
-    if (p->held > limit) {
-        kl_duckdb__evict_plan(d, p);
-    }
-    while (d->held_by_plans > limit) {
-        kl_duckdb__evict_plan(d, d->oldest);
-    }
-}
+static size_t max_held_bytes(const struct kl_duckdb *d) { return d->options.memory_bytes / 4; }
 
 void kl_duckdb__evict_all_plans(struct kl_duckdb *d) {
     while (d->oldest) {
-        kl_duckdb__evict_plan(d, d->oldest);
+        evict_plan(d, d->oldest);
+    }
+    kl_dk.destroy_prepare(&d->memory_query);
+}
+
+/* Returns the bytes of hash tables, sorts and buffered rows that the instance holds, or SIZE_MAX on failure. */
+static size_t retained_bytes(struct kl_duckdb *d) {
+    static const char sql[] = "SELECT sum(memory_usage_bytes + temporary_storage_bytes)::BIGINT "
+                              "FROM duckdb_memory() WHERE tag <> 'OBJECT_CACHE'";
+    if (++d->memory_query_runs % MAX_RUNS == 0) {
+        kl_dk.destroy_prepare(&d->memory_query);
+    }
+    if (d->memory_query == NULL && kl_dk.prepare(d->con, sql, &d->memory_query) != DuckDBSuccess) {
+        return SIZE_MAX;
+    }
+
+    duckdb_result result;
+    size_t bytes = SIZE_MAX;
+    if (kl_dk.execute_prepared(d->memory_query, &result) == DuckDBSuccess) {
+        duckdb_data_chunk chunk = kl_dk.fetch_chunk(result);
+        if (chunk != NULL) {
+            const int64_t *sum = kl_dk.vector_get_data(kl_dk.data_chunk_get_vector(chunk, 0));
+            bytes = (size_t)*sum;
+            kl_dk.destroy_data_chunk(&chunk);
+        }
+    }
+    kl_dk.destroy_result(&result);
+    return bytes;
+}
+
+/* DuckDB does not report which statement holds the memory, so all of them are evicted. */
+void kl_duckdb__limit_retained_memory(struct kl_duckdb *d) {
+    if (d->broken || d->plan_bytes > max_held_bytes(d) || retained_bytes(d) > max_held_bytes(d)) {
+        kl_duckdb__evict_all_plans(d);
     }
 }
 
 /* The cache entry remains, so that run.c does not count the footers of its files again. */
 void kl_duckdb_close_files(struct kl_duckdb *d, const struct kl_duckdb_query *q) {
     const uint64_t ids[] = {q->plan_id, ~q->plan_id}; /* the second statement describes the result */
-    kl_duckdb__memory_enter();
+    kl_duckdb__enter_thread();
     for (size_t i = 0; i < KL_LEN(ids); i++) {
         struct kl_duckdb_plan *p = kl_map_get(&d->plans, id_key(&ids[i]));
         if (p && p->stmt) {
             kl_dk.destroy_prepare(&p->stmt);
             p->stmt = NULL;
-            kl_duckdb__adjust_plan_bytes(d, p, -p->held);
         }
     }
 }
@@ -132,8 +152,7 @@ static void renumber(struct kl_duckdb_plan *p, struct kl_slice sql, size_t n_val
     kl_buf_putc(out, 0);
 }
 
-/* Prepares the query's SQL in DuckDB, subject to the query's deadline and memory limit, and records the plan's size and
- * the resolved parameter types in `p`. */
+/* Prepares the query's SQL in DuckDB, and records the plan's size and the resolved parameter types in `p`. */
 static enum kl_rc prepare_text(
     struct kl_duckdb *d, const struct kl_duckdb_query *q, struct kl_duckdb_plan *p, struct kl_err *err) {
     struct kl_buf sql;
@@ -144,12 +163,8 @@ static enum kl_rc prepare_text(
         return kl_fail(err, KL_E_TOO_LARGE, "the statement is too large");
     }
     enum kl_rc rc = KL_OK;
-    int64_t before = d->planner.bytes;
-    kl_duckdb__planning_begin(d);
-    duckdb_state state = kl_dk.prepare(d->con, sql.data, &p->stmt);
-    bool planned = kl_duckdb__planning_end(d);
-    p->held = KL_MAX(d->planner.bytes - before, 0);
-    if (state != DuckDBSuccess || !planned) {
+    p->bytes = sql.len * PLAN_BYTES_PER_CHAR;
+    if (kl_dk.prepare(d->con, sql.data, &p->stmt) != DuckDBSuccess) {
         const char *text = kl_dk.prepare_error(p->stmt);
         d->broken |= kl_duckdb__error_is_fatal(text);
         rc = d->failure.rc ? d->failure.rc : kl_duckdb__error(d, text, err);
@@ -168,7 +183,7 @@ enum kl_rc kl_duckdb__prepare(
     struct kl_duckdb *d, const struct kl_duckdb_query *q, struct kl_duckdb_plan **ret, struct kl_err *err) {
     struct kl_duckdb_plan *p = kl_map_get(&d->plans, id_key(&q->plan_id));
     if (p && (!p->stmt || ++p->runs == MAX_RUNS)) {
-        kl_duckdb__evict_plan(d, p);
+        evict_plan(d, p);
         p = NULL;
     }
     if (p) {
@@ -189,12 +204,12 @@ enum kl_rc kl_duckdb__prepare(
     }
     size_t max = d->options.max_prepared ? d->options.max_prepared : 256;
     while (d->plans.count >= max) {
-        kl_duckdb__evict_plan(d, d->oldest);
+        evict_plan(d, d->oldest);
     }
-    while (d->oldest && d->held_by_plans + p->held > max_held_bytes(d)) {
-        kl_duckdb__evict_plan(d, d->oldest);
+    while (d->oldest && d->plan_bytes + p->bytes > max_held_bytes(d)) {
+        evict_plan(d, d->oldest);
     }
-    d->held_by_plans += p->held;
+    d->plan_bytes += p->bytes;
     kl_map_put(&d->plans, id_key(&p->id), p);
     push_newest(d, p);
     *ret = p;

@@ -104,10 +104,7 @@ static enum kl_rc start_prepared(
     struct kl_duckdb *d, struct kl_duckdb_plan *plan, duckdb_result *ret, struct kl_err *err) {
     duckdb_pending_result pending = NULL;
     enum kl_rc rc = KL_OK;
-    kl_duckdb__planning_begin(d);
-    duckdb_state state = kl_dk.pending_prepared_streaming(plan->stmt, &pending);
-    bool planned = kl_duckdb__planning_end(d);
-    if (state != DuckDBSuccess || !planned) {
+    if (kl_dk.pending_prepared_streaming(plan->stmt, &pending) != DuckDBSuccess) {
         rc = report_failure(d, kl_dk.pending_error(pending), err);
     } else if (kl_dk.execute_pending(pending, ret) != DuckDBSuccess) {
         rc = report_failure(d, kl_dk.result_error(ret), err);
@@ -155,8 +152,7 @@ static enum kl_rc execute(struct kl_duckdb *d, struct kl_duckdb_plan *plan, stru
     return rc;
 }
 
-/* Prepares and binds the query if it has a plan id, executes it, and records the memory that the run
- * leaves in the cached plan. */
+/* Prepares and binds the query if it has a plan id, and executes it. */
 static enum kl_rc run_query(
     struct kl_duckdb *d, const struct kl_duckdb_query *q, struct kl_sink *sink, struct kl_err *err) {
     KL_TRY(kl_duckdb__check(d, err));
@@ -165,12 +161,7 @@ static enum kl_rc run_query(
         KL_TRY(kl_duckdb__prepare(d, q, &plan, err));
         KL_TRY(kl_duckdb__bind_params(plan, q, err));
     }
-    uint64_t before = kl_duckdb__memory_held();
-    enum kl_rc rc = execute(d, plan, sink, err);
-    if (plan) {
-        kl_duckdb__adjust_plan_bytes(d, plan, (int64_t)(kl_duckdb__memory_held() - before));
-    }
-    return rc;
+    return execute(d, plan, sink, err);
 }
 
 #define CACHED_ROW_GROUPS 1024 /* their metadata takes about 8 MB for a table of ten columns */
@@ -196,6 +187,7 @@ enum kl_rc kl_duckdb_run(
     if (q->n_scans > KL_DUCKDB_MAX_SCANS) {
         return kl_fail(err, KL_E_UNSUPPORTED, "a statement can read at most %d tables", KL_DUCKDB_MAX_SCANS);
     }
+    kl_duckdb__enter_thread();
     limit_footer_cache(d, q);
     KL_TRY(kl_duckdb__reopen_if_broken(d, err));
     KL_TRY(kl_duckdb__ensure_scans(d, q->n_scans, err));
@@ -203,14 +195,17 @@ enum kl_rc kl_duckdb_run(
     kl_err_clear(&d->failure);
     d->query = q;
     kl_duckdb__watchdog_begin(d);
-    kl_duckdb__memory_begin(d);
     enum kl_rc rc = run_query(d, q, sink, err);
 
-    kl_duckdb__planning_release(d);
-    kl_duckdb__memory_end(d);
     enum kl_rc watchdog_rc = kl_duckdb__watchdog_end(d);
     kl_duckdb__close_sources(d);
     d->query = NULL;
+    if (q->plan_id) {
+        kl_duckdb__limit_retained_memory(d);
+    }
+    if (rc != KL_OK && watchdog_rc == KL_E_MEMORY_LOW) {
+        return kl_fail(err, KL_E_MEMORY_LOW, KL_DUCKDB__MEMORY_LOW);
+    }
     if (rc != KL_OK && watchdog_rc != KL_OK && rc != watchdog_rc) {
         return kl_deadline_fail(watchdog_rc, err);
     }

@@ -2,7 +2,8 @@
  *
  * DuckDB runs on the worker's thread and returns control only between chunks, which can take minutes for a cross join.
  * The worker therefore adds its query to a list. The watchdog checks the list every 10 ms and calls duckdb_interrupt
- * where necessary.
+ * where necessary. It interrupts long queries while the process is low on memory, because writes take priority and the
+ * store's allocations cannot be rejected.
  *
  * When no query has run for a while, the watchdog returns unused memory to the operating system and sleeps on a
  * condition variable. A worker signals it only in that state, so an ordinary query costs just two uncontended lock
@@ -15,6 +16,7 @@
 
 #define CHECK_PERIOD_NS (10 * 1000000L)
 #define IDLE_ROUNDS 200
+#define SHORT_ROUNDS 10 /* a query that ends within this many checks may run although memory is low */
 
 static struct {
     pthread_mutex_t lifecycle; /* held while the thread starts or stops; acquired before `lock` */
@@ -27,13 +29,16 @@ static struct {
     bool clock_ready;
 } watchdog = {.lifecycle = PTHREAD_MUTEX_INITIALIZER, .lock = PTHREAD_MUTEX_INITIALIZER};
 
+/* Interrupts the running queries that must stop. The caller holds the lock. */
 static void interrupt_expired(void) {
+    bool is_memory_low = !kl_process_may_grow(0);
     for (struct kl_duckdb *d = watchdog.running; d; d = d->watchdog_next) {
         enum kl_rc rc = d->preempted != NULL && *d->preempted ? KL_E_TIMEOUT : kl_deadline_status(&d->query->until);
-        if (rc == KL_OK) {
+        bool is_short = ++d->watchdog_rounds <= SHORT_ROUNDS;
+        if (rc == KL_OK && (is_short || !is_memory_low)) {
             continue;
         }
-        d->watchdog_rc = rc;
+        d->watchdog_rc = rc == KL_OK ? KL_E_MEMORY_LOW : rc;
         /* Interrupt the query again at every check, because DuckDB may reset its interrupt flag just after it was
          * set. */
         kl_dk.interrupt(d->con);
@@ -49,7 +54,7 @@ static void *watchdog_main(void *arg) {
         if (!watchdog.running && ++idle == IDLE_ROUNDS) {
             /* Release the lock while returning memory to the operating system, so that queries can start meanwhile. */
             pthread_mutex_unlock(&watchdog.lock);
-            kl_duckdb__memory_trim();
+            kl_duckdb__release_memory();
             pthread_mutex_lock(&watchdog.lock);
             continue;
         }
@@ -110,6 +115,7 @@ void kl_duckdb_watchdog_stop(void) {
 void kl_duckdb__watchdog_begin(struct kl_duckdb *d) {
     const struct kl_deadline *until = &d->query->until;
     d->watchdog_rc = KL_OK;
+    d->watchdog_rounds = 0;
     d->watched = until->cancelled || until->deadline_ns;
     if (!d->watched) {
         return;

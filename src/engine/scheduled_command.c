@@ -85,6 +85,7 @@ static enum kl_rc run_here(struct kl__request_runner *runner, struct kl__schedul
     x.sink.end = note_rows;
     x.sink.message = note_tag;
     x.exec.sink = &x.sink;
+    x.exec.has_caller_session = true;
 
     struct kl_session *s = &x.exec.session;
     *s = (struct kl_session){.user = c->user, .ns = KL_S("default"), .reason = kl__command_reason(c->job, reason)};

@@ -7,6 +7,7 @@
  * Binding starts on the event loop with a budget. If the budget is exceeded, engine/exec.c repeats it in the query
  * pool. */
 #include "modules/users/act_as.h"
+#include "request/read_join.h"
 #include "request/account_request.h"
 #include "request/all_users.h"
 #include "request/connector_hook.h"
@@ -373,7 +374,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         .session = &s->session,
         .dialect = dialect_of(r),
         .skips_body_checks = skips_body_checks(r, s),
-        .executor = r->engine->options.executor,
+        .executor = kl__allowed_executor(r, &s->session),
         .action = prepare_action(s),
         .users = users,
         .inferred = r->inferred,
@@ -445,7 +446,7 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, struct kl__stmt *s, struct kl_
         .cat = r->writer->cat,
         .session = r->ctx.session,
         .dialect = KL_DIALECT_POSTGRES,
-        .executor = r->engine->options.executor,
+        .executor = kl__allowed_executor(r, r->ctx.session),
         .budget = &budget,
     };
     KL_TRY(kl_deadline_check(&r->ctx.until, err));

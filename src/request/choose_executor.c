@@ -6,6 +6,9 @@
  *   DuckDB   DuckDB in the query pool, for joins and grouping over many rows, and scans of many archived rows,
  *            which DuckDB reads directly from their Parquet files (read_parquet.c).
  *
+ * Only trusted accounts may use DuckDB, because nothing bounds the memory and the planning time of a query there
+ * (ADR 032).
+ *
  * The choice is made first on the event loop, using only information in memory, and again in the query pool, where
  * archived rows can be counted. A scan that seemed short on the loop stops with KL_E_NEEDS_POOL after
  * KL__LOOP_SCAN_ROWS rows, or with KL_E_ARCHIVED when it needs a file. It has sent nothing at that point, and restarts
@@ -45,6 +48,25 @@
 
 #define ROWS_PER_USER 20       /* assumed size of a partition in a scan over all users */
 #define ALL_USERS_LOOKUP 10000 /* cost of starting such a scan, which seeks through all shards */
+
+/* ---- trusted accounts ---- */
+
+static bool is_trusted(const struct kl_session *s) {
+    return s->agent == NULL && kl_auth_bypasses_policies(s) && kl_slice_eq(s->user, s->actor);
+}
+
+/* Both sessions must be trusted. Stored code can run with a higher role than the request's, and EXECUTE AS USER runs a
+ * statement with a lower one. */
+enum kl_executor kl__allowed_executor(const struct kl__run *r, const struct kl_session *statement) {
+    const struct kl_exec *x = r->request;
+    bool is_allowed = r->engine->options.accelerates_untrusted ||
+                      (x->has_caller_session && x->role.len == 0 && is_trusted(&x->session) && is_trusted(statement));
+    return is_allowed ? r->engine->options.executor : KL_EXECUTOR_NATIVE;
+}
+
+bool kl__may_accelerate(const struct kl__run *r, const struct kl_plan *p) {
+    return p->duck != NULL && kl__allowed_executor(r, r->ctx.session) != KL_EXECUTOR_NATIVE;
+}
 
 /* ---- cost estimates, in the units of enum kl_cost ---- */
 
@@ -140,7 +162,7 @@ uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, con
     if (kl__run_thread(r) == KL_THREAD_LOOP) {
         return LOOP_BUDGET;
     }
-    if (p->duck == NULL) {
+    if (!kl__may_accelerate(r, p)) {
         return UINT64_MAX;
     }
     if (kl_plan_hides_rows(p)) {
@@ -176,7 +198,7 @@ static bool may_group_many(struct kl__run *r, const struct kl_plan *p) {
 /* For a cached table with a filter, the native executor tries first: it filters faster, and the number of matching rows
  * is known only after running the filter. */
 uint64_t kl__groups_budget(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
-    if (p->table == NULL || p->duck == NULL || !kl__run_may_wait(r)) {
+    if (p->table == NULL || !kl__may_accelerate(r, p) || !kl__run_may_wait(r)) {
         return UINT64_MAX;
     }
     if (p->select->stages == NULL) {
@@ -267,7 +289,7 @@ static bool has_many_archived(struct kl__run *r, const struct kl_plan *p, struct
 }
 
 static bool is_duckdb_forced(const struct kl__run *r, const struct kl_plan *p) {
-    return p->duck != NULL && r->engine->options.executor == KL_EXECUTOR_DUCKDB;
+    return r->engine->options.executor == KL_EXECUTOR_DUCKDB && kl__may_accelerate(r, p);
 }
 
 /* Files hold neither past nor uncommitted rows, and a native live query tracks the rows that it depends on. */
@@ -276,11 +298,11 @@ static bool should_read_files(struct kl__run *r, const struct kl_plan *p, struct
 }
 
 bool kl__duckdb_filters_faster(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
-    return p->duck != NULL && p->select->filter != NULL && kl__run_may_wait(r) && should_read_files(r, p, ev);
+    return kl__may_accelerate(r, p) && p->select->filter != NULL && kl__run_may_wait(r) && should_read_files(r, p, ev);
 }
 
 bool kl__starts_in_duckdb(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
-    if (p->duck == NULL || !kl__run_may_wait(r)) {
+    if (!kl__may_accelerate(r, p) || !kl__run_may_wait(r)) {
         return false;
     }
     /* DuckDB needs much more memory for a large sort than a sort in a file does. */

@@ -57,7 +57,7 @@ enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, st
     }
     int64_t timeout_ms =
         q->timeout_ms > 0 ? q->timeout_ms : kl_statement_timeout_ms(q->session, e->options.statement_timeout_ms);
-    struct kl_exec x = {.session = *q->session, .sink = q->sink};
+    struct kl_exec x = {.session = *q->session, .has_caller_session = true, .sink = q->sink};
     struct kl__run r = {.request = &x,
         .engine = e,
         .thread = KL_THREAD_BACKGROUND,

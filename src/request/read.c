@@ -592,7 +592,6 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
         .params = d->native->params,
         .n_params = d->native->n_params,
         .until = r->ctx.until,
-        .charge = r->ctx.charge,
     };
     enum kl_rc rc = run_pooled(r->engine, p, &q, to, err);
     if (direct && rc == KL_E_IO) {
@@ -654,7 +653,7 @@ static void forget_failure(struct kl__run *r, struct kl_err *err) {
 static enum kl_rc read_select(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     struct kl_eval ev;
-    if (b->plan->duck != NULL && (b->plan->n_steps > 0 || b->plan->select->stages != NULL)) {
+    if (kl__may_accelerate(r, b->plan) && (b->plan->n_steps > 0 || b->plan->select->stages != NULL)) {
         kl__duckdb_pool_prepare(r->engine->duck_pool); /* a later execution may need DuckDB */
     }
     kl__eval_init(r, b, &w->scratch, &ev);
@@ -663,6 +662,7 @@ static enum kl_rc read_select(
     if (rc != KL_E_COSTLY || r->fallback_cost == 0) {
         return rc;
     }
+    KL_ASSERT(kl__may_accelerate(r, b->plan));
     r->engine->stats.duck_fallbacks += r->fallback_cost != KL__IMMEDIATE_FALLBACK;
     forget_failure(r, err);
     rc = read_fallback(r, b, to, w, err);

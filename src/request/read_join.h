@@ -21,6 +21,12 @@ struct kl__table_sizes {
 /* Returns the estimated number of rows in the caller's partition of a table. May wait for disk I/O except on an
  * event loop. */
 uint64_t kl__table_rows(struct kl__run *r, struct kl__table_sizes *known, struct kl_table *t);
+/* Returns the configured executor if a statement of the request may use DuckDB in the session `statement`, and
+ * otherwise KL_EXECUTOR_NATIVE. By default, only administrators and service accounts without FOR may use it, and only
+ * for work that they started under their own identity. */
+enum kl_executor kl__allowed_executor(const struct kl__run *r, const struct kl_session *statement);
+/* Returns true if the plan has a form for DuckDB, and the running statement may use it. */
+bool kl__may_accelerate(const struct kl__run *r, const struct kl_plan *p);
 /* Returns the cost that the native executor may spend on a plan before the query restarts: in the query pool if it was
  * on the event loop, or in DuckDB if it was in the pool. Returns UINT64_MAX if the query cannot restart. */
 uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, const struct kl_plan *p);

@@ -92,6 +92,9 @@ struct kl_exec {
     bool must_be_repeatable; /* rejects the request unless it is one query that cannot write */
     /* True if the server generated the SQL, which exempts it from the allow list. No client input may set this. */
     bool is_server_sql;
+    /* True if `session` has the identity and role of the account that started the work. It must stay false if the
+     * server has chosen them on behalf of another caller, because it lets trusted accounts use DuckDB. */
+    bool has_caller_session;
     /* If true, a transaction that is open at the end of the request stays open for later requests of the same actor.
      * Otherwise it is rolled back and the request fails. */
     bool keep_transaction;

@@ -290,6 +290,7 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .job_retries = (unsigned)c->jobs_max_retries,
         .job_retry_delay_ms = c->jobs_retry_backoff_ms,
         .executor = executor_of(c),
+        .accelerates_untrusted = c->execution_accelerate_untrusted,
         .random_path_seed = (uint64_t)c->execution_random_ways,
         .query_memory_bytes = (size_t)c->execution_query_memory_bytes / query_threads,
         .data_dir = c->storage_data_path,

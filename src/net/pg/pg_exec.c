@@ -187,6 +187,7 @@ static void start(struct kl_task *t) {
     } else if (leader != 0) {
         kl_net__pg_relay_send(c, leader);
     } else {
+        r->request.has_caller_session = true;
         kl_engine_exec(c->loop->engine, &r->request);
     }
 }

@@ -147,6 +147,7 @@ static void execute(struct kl_task *t) {
     struct kl_net__loop *l = s->stream.loop;
     struct kl_exec *x = exec_of(s);
     bool is_current = kl_net__loop_is_caught_up(l);
+    x->has_caller_session = true;
     x->check_caller = check_login;
     x->done = on_executed;
     x->ctx = s;

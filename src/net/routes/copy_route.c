@@ -133,6 +133,7 @@ static void run(struct kl_net__request *r) {
         return;
     }
     x->feed = &c->feed;
+    x->has_caller_session = true;
     x->done = on_copied;
     kl_net__request_hold(r);
     kl_engine_exec(r->loop->engine, x);

@@ -7,7 +7,6 @@
  * slow. A dedicated thread therefore writes the text, and the event loop only sends it. That thread has no other work,
  * so metrics stay available when the server is overloaded, which is when they are needed most. */
 #include "modules/connectors/connector.h"
-#include "duckdb/api.h"
 #include "cluster/sharding/moves.h"
 #include "net/routes/routes.h"
 #include "txn/footprint.h"
@@ -111,15 +110,14 @@ static void put_writer_queues(struct kl_buf *b, const char *name, const struct s
 }
 
 /* Returns the resident part of the C library's free memory. Its own figure includes pages that it has released. */
-static uint64_t retained_bytes(const struct kl_process_stats *process, uint64_t analytics) {
+static uint64_t retained_bytes(const struct kl_process_stats *process) {
     const struct mallinfo2 heap = mallinfo2();
-    uint64_t used = process->code_bytes + analytics + heap.uordblks + heap.hblkhd;
+    uint64_t used = process->code_bytes + heap.uordblks + heap.hblkhd;
     return KL_MIN((uint64_t)heap.fordblks, process->rss_bytes - KL_MIN(used, process->rss_bytes));
 }
 
 /* Writes the memory of each component that tracks its size, and then the unaccounted rest of the resident memory. */
 static void put_memory(struct kl_buf *b, const char *name, const struct scrape *f) {
-    uint64_t analytics = kl_duckdb_memory_bytes();
     const struct {
         const char *part;
         uint64_t bytes;
@@ -127,8 +125,8 @@ static void put_memory(struct kl_buf *b, const char *name, const struct scrape *
         {"store_memtables", f->store.memtable_bytes}, {"store_cache", f->store.cache_bytes},
         {"row_cache", f->engine.row_cache_bytes}, {"resident_partitions", f->engine.resident_bytes},
         {"cold_cache", f->engine.cold_cache_bytes}, {"streams", f->engine.stream_bytes},
-        {"vector_indexes", f->engine.vector_bytes}, {"live_output", f->live.queued_bytes}, {"analytics", analytics},
-        {"allocator", retained_bytes(&f->process, analytics)}};
+        {"vector_indexes", f->engine.vector_bytes}, {"live_output", f->live.queued_bytes},
+        {"allocator", retained_bytes(&f->process)}};
     uint64_t unaccounted = f->process.rss_bytes;
     char labels[64];
     for (size_t i = 0; i < KL_LEN(parts); i++) {
@@ -407,7 +405,7 @@ static const struct metric metrics[] = {
         AT(store.cache_bytes)},
 
     {"memory_bytes", GAUGE,
-        "Process memory by component. \"analytics\" is DuckDB, \"allocator\" is freed memory kept for reuse, and "
+        "Process memory by component. \"allocator\" is freed memory kept for reuse, and "
         "\"unaccounted\" includes connections, plans and running queries.",
         BY(put_memory)},
     {"users_memory_bytes", GAUGE,

@@ -214,6 +214,7 @@ enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sq
     kl_net__charge(r);
     x->session = r->session;
     x->session.reason = body->reason;
+    x->has_caller_session = true;
     if (r->progress.statement > 0) {
         x->statement = r->progress.statement;
         x->session.ns = r->progress.ns;

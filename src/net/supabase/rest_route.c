@@ -185,6 +185,7 @@ static void execute(struct kl_net__request *r) {
     kl_net__supabase_prepare(r, &t->sink, on_done);
     x->session.ns = t->ns;
     x->session.writes_unchanged = true;
+    x->has_caller_session = true;
     x->parts = state->parts;
     x->n_parts = t->n_statements;
     x->transaction = t->needs_transaction;

@@ -136,6 +136,7 @@ struct kl_engine_options {
     unsigned job_retries;       /* number of retries for a job that fails with a transient error */
     int64_t job_retry_delay_ms; /* delay before a job's first retry; quadruples with each further retry */
     enum kl_executor executor;
+    bool accelerates_untrusted; /* DuckDB may run the queries of all callers; see kl__allowed_executor */
     /* in tests, seed for choosing randomly among equivalent execution strategies (kl_eval_pick); 0 disables that */
     uint64_t random_path_seed;
     size_t query_memory_bytes; /* memory limit of each DuckDB instance */

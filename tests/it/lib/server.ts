@@ -219,7 +219,10 @@ export class Server {
 
   private async launch(): Promise<void> {
     const config = join(this.dir, 'server.toml');
-    writeFileSync(config, toToml({ ...testConfig, ...this.options.config }));
+    // A test that forces queries into DuckDB wants that for every caller, unless it specifies otherwise.
+    const forcesDuckDb = this.options.config?.['execution.executor'] === 'duckdb';
+    const implied = forcesDuckDb && { 'execution.accelerate_untrusted': true };
+    writeFileSync(config, toToml({ ...testConfig, ...implied, ...this.options.config }));
     const log = openSync(this.logFile, 'a');
     const args = ['--config', config, '--data', this.dataDir, '--listen', `127.0.0.1:${this.port}`];
     const [command, ...rest] = [...(this.options.wrapper ?? []), this.binary, ...args];

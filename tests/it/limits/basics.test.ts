@@ -423,7 +423,7 @@ describe('size limits', { concurrency: false }, () => {
     assert.equal(await ben.value(costly), 32_000_000);
     await scarce.stop();
   });
-  test('the memory of a query is bounded for every kind of allocation', {
+  test("the memory of a user's query is bounded for every kind of allocation", {
     tier: 'slow',
     timeout: 120_000,
     skip: underTsan && 'writes gigabytes of memory',
@@ -432,8 +432,8 @@ describe('size limits', { concurrency: false }, () => {
     const small = await Server.start({
       config: { 'limits.user_memory_bytes': 16 << 20, 'execution.query_memory_bytes': 64 << 20 },
     });
-    const ben = small.root();
-    await ben.all('CREATE NAMESPACE l; CREATE TABLE l.t (id BIGINT PRIMARY KEY, n INT)');
+    const ben = await small.createUser('ben');
+    await small.root().all('CREATE NAMESPACE l; CREATE USER TABLE l.t (id BIGINT PRIMARY KEY, n INT)');
     await ben.ok('INSERT INTO l.t SELECT i, i % 100 FROM generate_series(1, 5000) g(i)');
     const peak = () => Number(/VmHWM:\s+(\d+) kB/.exec(readFileSync(`/proc/${small.pid}/status`, 'utf8'))![1]) / 1024;
     const before = peak();

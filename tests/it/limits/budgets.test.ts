@@ -1,5 +1,5 @@
-// Tests that every stage of a statement has a budget: binding, planning in DuckDB, execution on an event loop or a
-// writer thread, and output.
+// Tests that every stage of a statement has a budget: binding, execution on an event loop or a writer thread, and
+// output.
 //
 // To determine which thread did the work, the tests compare the threads' CPU times, which do not depend on machine
 // load.

@@ -183,7 +183,7 @@ test('memory levels off under a mixed load, and metrics account for it', {
         }),
       );
       await small.root().ok('STORAGE FLUSH TABLE c.m');
-      return (await part('unaccounted')) + (await part('allocator')) + (await part('analytics'));
+      return (await part('unaccounted')) + (await part('allocator'));
     };
     const seen: number[] = [];
     for (let r = 0; r < 4; r++) {

@@ -10,7 +10,7 @@ for (const executors of ['auto', 'duckdb']) {
     let server: Server;
     let root: Client;
     before(async () => {
-      server = await Server.start({ env: { KL_SQL_EXECUTORS: executors } });
+      server = await Server.start({ config: { 'execution.executor': executors } });
       root = server.root();
       await root.message('CREATE NAMESPACE pa');
       await root.message(

@@ -25,7 +25,7 @@ const tables = `
 
 before(async () => {
   [server, native] = await Promise.all([
-    Server.start({ config: { 'logging.slow_statement_ms': 1 } }),
+    Server.start({ config: { 'logging.slow_statement_ms': 1, 'execution.accelerate_untrusted': true } }),
     Server.start({ config: { 'execution.executor': 'native' } }),
   ]);
   db = await server.createUser('ada', 'dba');

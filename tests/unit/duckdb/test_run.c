@@ -7,7 +7,6 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "base/fault.h"
 #include "fixture.h"
 #include <math.h>
 #include <malloc.h>
@@ -302,48 +301,6 @@ static void test_a_plan_serves_many_callers(void **state) {
     assert_int_equal(t1.live + t2.live, 0);
 }
 
-/* Runs a query with a failure injected at the planner's n-th allocation. Returns true if the query succeeded anyway. */
-static bool survives_allocation(const char *sql, unsigned n) {
-    struct kl_val vals[] = {kl_val_i64(1), kl_val_text(KL_S("x"))}, param = kl_val_i64(1);
-    struct mem_table t = {.cols = ab, .n_cols = 2, .vals = vals, .n_rows = 1};
-    struct kl_duckdb_scan scan = {ab, 2};
-    struct kl_duckdb_query q = SCAN1(t, scan);
-    struct text_sink sink;
-    struct kl_err err = {0};
-    kl_autofree char *fault = kl_xprintf("duck.allocate:%u", n);
-    q.sql = kl_slice_str(sql);
-    q.params = &param;
-    q.n_params = 1;
-    kl_fault_set(fault);
-    enum kl_rc rc = run_with(&q, &sink, &err);
-    kl_fault_set(NULL);
-    assert_true(rc == KL_OK || rc == KL_E_TOO_LARGE);
-    assert_int_equal(t.live, 0);
-    text_sink_deinit(&sink);
-    return rc == KL_OK;
-}
-
-/* Checks that an allocation failure anywhere in planning ends the query cleanly. DuckDB binds each test query again
- * when it starts, because the type of $1 is unknown. */
-static void test_planner_stops_safely(void **state) {
-    const char *small = "SELECT $1, count(*) FROM kl_scan_0() GROUP BY b ORDER BY 2";
-    const char *large =
-        "WITH c AS MATERIALIZED (SELECT * FROM kl_scan_0()) SELECT $1, rank() OVER (ORDER BY x.a), "
-        "(SELECT max(a) FROM c WHERE a > x.a), regexp_matches(x.b, 'a+(b|c)'), date_trunc('day', now()) "
-        "FROM c x LEFT JOIN c y ON x.a = y.a WHERE y.b LIKE 'x%' ORDER BY 2 LIMIT 3";
-    /* The binary search finds the last allocation that can fail, where DuckDB is closest to running its first task. */
-    unsigned failed = 0, succeeded = 1 << 12, n_stopped = 0;
-    assert_true(survives_allocation(small, succeeded));
-    while (succeeded - failed > 1) {
-        unsigned n = (failed + succeeded) / 2;
-        *(survives_allocation(small, n) ? &succeeded : &failed) = n;
-    }
-    for (unsigned i = 0, n = (unsigned)unit_scaled(20); i < n; i++) {
-        n_stopped += !survives_allocation(large, 1 + i * 6000 / n);
-    }
-    assert_true(n_stopped > 0);
-}
-
 static void test_projection_reaches_the_source(void **state) {
     struct kl_val vals[] = {kl_val_i64(1), kl_val_text(KL_S("x"))};
     struct mem_table t = {.cols = ab, .n_cols = 2, .vals = vals, .n_rows = 1};
@@ -451,10 +408,7 @@ static enum kl_rc endless_open(
     return KL_OK;
 }
 
-/* Checks that a deadline or cancellation stops endless queries and closes their scans. */
-#define MAX_OF(x) "(SELECT max((SELECT max((SELECT max(" x ") FROM kl_scan_0())) FROM kl_scan_0())) FROM kl_scan_0())"
-
-/* Checks that scans, joins, recursion and planning stop at the deadline, and leave the instance usable. */
+/* Checks that scans, joins and recursion stop at the deadline, and leave the instance usable. */
 static void test_deadline_and_cancel(void **state) {
     struct kl_duckdb_scan scan = {ab, 1};
     struct kl_duckdb_query q = {.scans = &scan, .n_scans = 1, .open = endless_open};
@@ -463,7 +417,6 @@ static void test_deadline_and_cancel(void **state) {
         "SELECT count(*) FROM range(100000) a(x), range(100000) b(y), range(10) c(z) WHERE x + y + "
         "z < 0",
         "WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n % 10 FROM r) SELECT count(*) FROM r",
-        "SELECT a FROM kl_scan_0() WHERE " MAX_OF(MAX_OF(MAX_OF("a"))) " > 0", /* slow to plan */
     };
     for (size_t i = 0; i < KL_LEN(forever); i++) {
         int64_t start = kl_clock_mono_ms();
@@ -678,7 +631,6 @@ int main(void) {
         cmocka_unit_test(test_every_parameter_survives),
         cmocka_unit_test(test_result_types),
         cmocka_unit_test(test_a_plan_serves_many_callers),
-        cmocka_unit_test(test_planner_stops_safely),
         cmocka_unit_test(test_projection_reaches_the_source),
         cmocka_unit_test(test_recursive_query_reads_the_table_again),
         cmocka_unit_test(test_plan_cache_eviction),
