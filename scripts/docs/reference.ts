@@ -120,12 +120,11 @@ function describeSetting({ macro, args }: Entry): string[] {
 function settingsPage(entries: Entry[]): string[] {
   const ofKind = (kinds: string) => entries.filter(({ macro }) => new RegExp(`^KL_CONFIG_(${kinds})$`).test(macro));
   const names = (key: string, variable: string) => [key, variable].filter(Boolean).map(code).join(', ');
-  const withReason = (kind: string) => ofKind(kind).map(({ args }) => [names(args[0]!, args[1]!), args[2]!]);
   return [
     '# Settings',
     'The server reads `./server.toml`, or the file that `--config` names. A setting such as `server.port` is the\n' +
       'key `port` in the table `[server]`. An environment variable overrides the file, and lists in variables are\n' +
-      'separated by commas. No setting is required.',
+      'separated by commas. No setting is required. An unknown key in the file prevents the server from starting.',
     '`system.settings` shows the effective values, and `docs/server.toml.example` is a complete\n' +
       'sample file. Changes need a restart, except for the [logging settings](../operating/install.md#signals).',
     ...groupBy(ofKind('INT|BOOL|STR|SECRET|LIST|ENUM'), ({ args }) => args[0]!.replace(/\.\w+$/, '')).flatMap(
@@ -142,12 +141,6 @@ function settingsPage(entries: Entry[]): string[] {
       ['Alias', 'Setting'],
       ofKind('ALIAS').map(({ args }) => [names(args[0]!, args[1]!), code(args[2]!)]),
     ),
-    '## Ignored settings',
-    'These settings are accepted for compatibility, with a warning.',
-    table(['Setting', 'Reason'], withReason('IGNORED')),
-    '## Rejected settings',
-    'The server does not start with these settings, because ignoring them would be unsafe.',
-    table(['Setting', 'Reason'], withReason('REFUSED')),
   ];
 }
 

@@ -4,8 +4,8 @@
  * variables, and the command line. A value is validated when it is set (config_value.c), so an invalid value in the
  * file is an error even if a variable overrides it. At the end, all values are validated together (config_check.c).
  *
- * An unknown key in the file is an error. A known key that has no effect produces one warning. An empty variable counts
- * as unset. Warnings are collected instead of logged, because the log is not configured yet.
+ * An unknown key in the file is an error. An empty variable counts as unset. Warnings are collected instead of logged,
+ * because the log is not configured yet.
  *
  * The first load runs on the main thread before any other thread starts. The result is immutable. */
 #include "server/config_internal.h"
@@ -28,7 +28,7 @@ static enum kl_rc unknown_key(struct kl_config_loader *l, const struct kl_config
         nearest != NULL ? "?" : "");
 }
 
-static enum kl_rc set_active(struct kl_config_loader *l, const struct kl_config_key *key, const struct kl_toml *value,
+static enum kl_rc set_key(struct kl_config_loader *l, const struct kl_config_key *key, const struct kl_toml *value,
     const struct kl_config_origin *origin) {
     size_t count;
     const struct kl_config_origin *before = &l->origins[key - kl_config_keys(&count)];
@@ -36,20 +36,6 @@ static enum kl_rc set_active(struct kl_config_loader *l, const struct kl_config_
         return kl_config__fail(l, key, NULL, origin, "is already set on line %d", before->line);
     }
     return kl_config__set_toml(l, key, value, origin);
-}
-
-static enum kl_rc set_other(struct kl_config_loader *l, const struct kl_config_other *other,
-    const struct kl_toml *value, const struct kl_config_origin *origin) {
-    if (other->kind == KL_CONFIG_OTHER_ALIAS) {
-        return set_active(l, kl_config__find(kl_slice_str(other->text)), value, origin);
-    }
-    bool is_empty = value->type == KL_TOML_ARRAY && value->n_items == 0;
-    if (other->kind == KL_CONFIG_OTHER_REFUSED && !is_empty) {
-        return kl_fail(
-            l->err, KL_E_UNSUPPORTED, "%s:%d: %s: %s", origin->file, origin->line, l->path.data, other->text);
-    }
-    kl_config__warn(l, "%s:%d: %.120s has no effect: %s", origin->file, origin->line, l->path.data, other->text);
-    return KL_OK;
 }
 
 /* TOML callback that applies one section header or value. Treats [authentication] as an alias of [auth], and fails if
@@ -66,17 +52,17 @@ static enum kl_rc load_member(void *ctx, const char *path, const struct kl_toml 
     struct kl_slice name = kl_slice_str(l->path.data);
     const struct kl_config_key *key = kl_config__find(name);
     if (key != NULL) {
-        return set_active(l, key, value, &origin);
+        return set_key(l, key, value, &origin);
     }
     enum kl_rc rc = kl_config__provider_toml(l, name, value, &origin);
     if (rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    const struct kl_config_other *other = kl_config__find_other(name);
-    if (other != NULL) {
-        return set_other(l, other, value, &origin);
+    const struct kl_config_alias *alias = kl_config__find_alias(name);
+    if (alias != NULL) {
+        return set_key(l, kl_config__find(kl_slice_str(alias->target)), value, &origin);
     }
-    if (!kl_config__is_section(name)) {
+    if (!kl_config__is_section(name) && !kl_config__is_provider_section(name)) {
         return unknown_key(l, &origin);
     }
     if (value->type != KL_TOML_TABLE) {
@@ -149,20 +135,6 @@ static void warn_if_readable(struct kl_config_loader *l) {
 
 /* ---- environment ---- */
 
-static enum kl_rc load_other_variable(
-    struct kl_config_loader *l, const struct kl_config_other *other, const char *name, const char *value) {
-    struct kl_config_origin origin = {.name = other->env};
-    switch (other->kind) {
-    case KL_CONFIG_OTHER_ALIAS:
-        return kl_config__set_text(l, kl_config__find(kl_slice_str(other->text)), value, &origin);
-    case KL_CONFIG_OTHER_REFUSED:
-        return kl_fail(l->err, KL_E_UNSUPPORTED, "%s: %s", name, other->text);
-    case KL_CONFIG_OTHER_IGNORED:
-        kl_config__warn(l, "%s has no effect: %s", other->env, other->text);
-    }
-    return KL_OK;
-}
-
 /* Applies one "NAME=value" entry of the environment, if it is a nonempty KALAMDB_* variable. If `others` is false,
  * handles only each key's primary variable. If it is true, handles all the rest, such as aliases and identity provider
  * variables, and warns about likely misspellings. */
@@ -184,9 +156,10 @@ static enum kl_rc load_variable(struct kl_config_loader *l, const char *entry, b
     if (rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    const struct kl_config_other *other = kl_config__find_other_env(name);
-    if (other != NULL) {
-        return load_other_variable(l, other, other->env, equals + 1);
+    const struct kl_config_alias *alias = kl_config__find_alias_env(name);
+    if (alias != NULL) {
+        struct kl_config_origin origin = {.name = alias->env};
+        return kl_config__set_text(l, kl_config__find(kl_slice_str(alias->target)), equals + 1, &origin);
     }
     const char *nearest = kl_config__nearest_env(name);
     if (nearest != NULL) {

@@ -106,19 +106,6 @@ static void help_variable(struct kl_buf *out, const char *env, const char *key) 
     }
 }
 
-static void help_ignored_variables(struct kl_buf *out) {
-    static const char *const names[] = {
-#define KL_CONFIG_IGNORED(key, env, why) env,
-#include "../../api/config.def"
-    };
-    kl_buf_puts(out, "These variables have no effect, and only produce a warning:\n");
-    for (size_t i = 0; i < KL_LEN(names); i++) {
-        if (names[i][0] != '\0') {
-            kl_buf_printf(out, "  %s\n", names[i]);
-        }
-    }
-}
-
 void kl_config_help(struct kl_buf *out) {
     size_t count;
     const struct kl_config_key *keys = kl_config_keys(&count);
@@ -129,9 +116,6 @@ void kl_config_help(struct kl_buf *out) {
     }
 #define KL_CONFIG_ALIAS(key, env, target) help_variable(out, env, target);
 #include "../../api/config.def"
-#define KL_CONFIG_REFUSED(key, env, why) help_variable(out, env, "not allowed: " why);
-#include "../../api/config.def"
-    help_ignored_variables(out);
     kl_buf_puts(out, "\nKeys of the configuration file and their defaults (see docs/server.toml.example):\n");
     for (size_t i = 0; i < count; i++) {
         kl_buf_printf(out, "  %-48s %s\n", keys[i].key, keys[i].def[0] != '\0' ? keys[i].def : "\"\"");

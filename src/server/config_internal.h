@@ -13,14 +13,11 @@ struct kl_config_origin {
     const char *name;
 };
 
-/* Kinds of recognized names that are not active keys (keys with a field in struct kl_config): aliases, names ignored
- * with a warning, and rejected names. */
-enum kl_config_other_kind { KL_CONFIG_OTHER_ALIAS, KL_CONFIG_OTHER_IGNORED, KL_CONFIG_OTHER_REFUSED };
-struct kl_config_other {
-    enum kl_config_other_kind kind;
-    const char *key;  /* key pattern, in which `*` is a wildcard; "" if the entry is only an environment variable */
-    const char *env;  /* environment variable, or "" if there is none */
-    const char *text; /* target key of an alias, or the reason why the name is ignored or rejected */
+/* Another name for a key. */
+struct kl_config_alias {
+    const char *key;    /* "" if the alias is only an environment variable */
+    const char *env;    /* environment variable, or "" if there is none */
+    const char *target; /* key that the alias sets */
 };
 
 enum {
@@ -43,15 +40,15 @@ struct kl_config_loader {
 };
 
 /* ---- config_table.c ---- */
-/* Returns the key with this name, or NULL. Does not find aliases, ignored keys or rejected keys. */
+/* Returns the key with this name, or NULL. Does not resolve aliases. */
 const struct kl_config_key *kl_config__find(struct kl_slice key);
 /* Returns the key that the environment variable `name` sets, or NULL. Does not resolve aliases. */
 const struct kl_config_key *kl_config__find_env(struct kl_slice name);
-/* Returns the alias, ignored key or rejected key that matches `key`, or NULL. */
-const struct kl_config_other *kl_config__find_other(struct kl_slice key);
-/* Returns the alias, ignored key or rejected key for the environment variable `name`, or NULL. */
-const struct kl_config_other *kl_config__find_other_env(struct kl_slice name);
-/* Returns true if `path` is a section, which means that a known key of any kind starts with `path` and a dot. */
+/* Returns the alias with this name, or NULL. */
+const struct kl_config_alias *kl_config__find_alias(struct kl_slice key);
+/* Returns the alias for the environment variable `name`, or NULL. */
+const struct kl_config_alias *kl_config__find_alias_env(struct kl_slice name);
+/* Returns true if `path` is a section, which means that a key or an alias starts with `path` and a dot. */
 bool kl_config__is_section(struct kl_slice path);
 /* Returns the name of the supported key that is most similar to `key`, or NULL if none is close enough to suggest. */
 const char *kl_config__nearest(struct kl_slice key);
@@ -81,6 +78,8 @@ enum kl_rc kl_config__read_secret(struct kl_config_loader *l);
  * explicitly. */
 enum kl_rc kl_config__find_self(struct kl_config_loader *l);
 
+/* Returns true if `path` is the section oauth.providers or oauth.providers.NAME. */
+bool kl_config__is_provider_section(struct kl_slice path);
 /* Sets an identity provider's key from a TOML value (config_providers.c). Returns KL_E_NOT_FOUND, without setting an
  * error message, if `path` is not such a key. */
 enum kl_rc kl_config__provider_toml(struct kl_config_loader *l, struct kl_slice path, const struct kl_toml *value,

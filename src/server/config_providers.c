@@ -85,6 +85,14 @@ static enum kl_rc find_key(struct kl_config_loader *l, struct kl_slice path, cha
     return KL_E_NOT_FOUND;
 }
 
+bool kl_config__is_provider_section(struct kl_slice path) {
+    if (!kl_slice_starts_with(path, KL_S(SECTION))) {
+        return kl_slice_eq_str(path, "oauth.providers");
+    }
+    struct kl_slice name = kl_slice_from(path, strlen(SECTION));
+    return name.len > 0 && memchr(name.ptr, '.', name.len) == NULL;
+}
+
 enum kl_rc kl_config__provider_toml(struct kl_config_loader *l, struct kl_slice path, const struct kl_toml *value,
     const struct kl_config_origin *origin) {
     char name[KL_CONFIG_KEY_MAX];

@@ -19,10 +19,8 @@ static const struct kl_config_key keys[] = {
 #include "../../api/config.def"
 };
 
-static const struct kl_config_other others[] = {
-#define KL_CONFIG_ALIAS(k, e, target) {.kind = KL_CONFIG_OTHER_ALIAS, .key = k, .env = e, .text = target},
-#define KL_CONFIG_IGNORED(k, e, why) {.kind = KL_CONFIG_OTHER_IGNORED, .key = k, .env = e, .text = why},
-#define KL_CONFIG_REFUSED(k, e, why) {.kind = KL_CONFIG_OTHER_REFUSED, .key = k, .env = e, .text = why},
+static const struct kl_config_alias aliases[] = {
+#define KL_CONFIG_ALIAS(key, env, target) {key, env, target},
 #include "../../api/config.def"
 };
 
@@ -49,61 +47,28 @@ const struct kl_config_key *kl_config__find_env(struct kl_slice name) {
     return NULL;
 }
 
-/* Returns true if `key` matches `pattern`. A `*` matches one dot-separated part of the key or, at the end of the
- * pattern, all remaining parts. */
-static bool pattern_matches(const char *pattern, struct kl_slice key) {
-    const char *end = key.ptr + key.len;
-    const char *at = key.ptr;
-    for (; *pattern != '\0'; pattern++) {
-        if (*pattern != '*') {
-            if (at == end || *at != *pattern) {
-                return false;
-            }
-            at++;
-            continue;
-        }
-        const char *from = at;
-        while (at < end && (pattern[1] == '\0' || *at != '.')) {
-            at++;
-        }
-        if (at == from) {
-            return false;
-        }
-    }
-    return at == end;
-}
-
-const struct kl_config_other *kl_config__find_other(struct kl_slice key) {
-    for (size_t i = 0; i < KL_LEN(others); i++) {
-        if (key.len > 0 && pattern_matches(others[i].key, key)) {
-            return &others[i];
+const struct kl_config_alias *kl_config__find_alias(struct kl_slice key) {
+    for (size_t i = 0; i < KL_LEN(aliases); i++) {
+        if (key.len > 0 && kl_slice_eq_str(key, aliases[i].key)) {
+            return &aliases[i];
         }
     }
     return NULL;
 }
 
-const struct kl_config_other *kl_config__find_other_env(struct kl_slice name) {
-    for (size_t i = 0; i < KL_LEN(others); i++) {
-        if (name.len > 0 && kl_slice_eq_str(name, others[i].env)) {
-            return &others[i];
+const struct kl_config_alias *kl_config__find_alias_env(struct kl_slice name) {
+    for (size_t i = 0; i < KL_LEN(aliases); i++) {
+        if (name.len > 0 && kl_slice_eq_str(name, aliases[i].env)) {
+            return &aliases[i];
         }
     }
     return NULL;
 }
 
-/* Returns true if the pattern `key` starts with the dot-separated parts of `path` and has at least one more part. */
+/* Returns true if `key` starts with `path` and a dot. */
 static bool begins_with(const char *key, struct kl_slice path) {
-    const char *end = path.ptr + path.len;
-    for (const char *at = path.ptr; at < end; key++) {
-        if (*key == '*') {
-            while (at < end && *at != '.') {
-                at++;
-            }
-        } else if (*key == '\0' || *key != *at++) {
-            return false;
-        }
-    }
-    return *key == '.';
+    struct kl_slice whole = kl_slice_str(key);
+    return kl_slice_starts_with(whole, path) && key[path.len] == '.';
 }
 
 bool kl_config__is_section(struct kl_slice path) {
@@ -112,8 +77,8 @@ bool kl_config__is_section(struct kl_slice path) {
             return true;
         }
     }
-    for (size_t i = 0; i < KL_LEN(others); i++) {
-        if (begins_with(others[i].key, path)) {
+    for (size_t i = 0; i < KL_LEN(aliases); i++) {
+        if (begins_with(aliases[i].key, path)) {
             return true;
         }
     }

@@ -98,12 +98,6 @@ describe('configuration', () => {
       assert.ok(!r.err.includes(secret) || secret === 'short', 'the secret is hidden');
     }
   });
-  test('a key that is accepted only for compatibility produces a warning', async () => {
-    const s = await Server.start({ config: { 'server.api_version': 'v1', 'jobs.wal_cleanup_interval_seconds': 3 } });
-    await s.stop();
-    assert.match(s.log(), /server\.api_version/);
-    assert.match(s.log(), /jobs\.wal_cleanup_interval_seconds/);
-  });
   test('the sample file starts a server', async () => {
     const dir = makeTempDir();
     const sample = join(import.meta.dirname, '../../../docs/server.toml.example');

@@ -231,28 +231,19 @@ static void test_invalid_variables(void **state) {
     expect_error("[server]\nport = -1", (char *[]){"KALAMDB_SERVER_PORT=80", NULL}, ":2: server.port", "");
 }
 
-/* Checks that keys and variables that have no effect produce warnings instead of errors. */
-static void test_ignored(void **state) {
+/* Checks that a misspelled variable produces a warning, and that an unknown key or section is an error. */
+static void test_unknown_names(void **state) {
+    expect_error("[storage.rocksdb]\nsync_writes = true", NULL, ":2: unknown key", "storage.rocksdb.sync_writes");
+    expect_error("[rpc_tls]\nenabled = true", NULL, ":1: unknown key", "rpc_tls");
+    expect_error("[oauth.providers.azure]\ntenant = 'x'", NULL, ":2: unknown key", "oauth.providers.azure.tenant");
+    expect_error("[oauth.providers]\nazure = 1", NULL, ":2: oauth.providers.azure", "must be a table");
+
     struct kl_config c;
-    char *env[] = {"KALAMDB_PG_AUTH_TOKEN=x", "KALAMDB_JWT_SECRT=x", "KALAMDB_URL=http://x", NULL};
-    load_ok("transaction_timeout_secs = 1\n[storage.rocksdb]\nsync_writes = "
-            "true\n[storage.rocksdb.cf_profiles.raft]\nwrite_buffer_size = 1\n"
-            "[logging.targets]\n\"net.http\" = 'debug'\n[oauth.providers.azure]\ntenant = "
-            "'x'\n[cluster]\nuser_shards = 8\n"
-            "[user_management]\ncleanup_job_schedule = '0 2 * * *'\n[logging]\nformat = 'pretty'\n",
-        env, &c);
-    assert_true(warned(&c, "test_config.toml:1: transaction_timeout_secs has no effect"));
-    assert_true(warned(&c, "storage.rocksdb.sync_writes has no effect: use storage.durability instead"));
-    assert_true(warned(&c, "storage.rocksdb.cf_profiles.raft.write_buffer_size"));
-    assert_true(warned(&c, "logging.targets.net.http"));
-    assert_true(warned(&c, "oauth.providers.azure.tenant"));
-    assert_true(warned(&c, "cluster.user_shards has no effect"));
-    assert_true(warned(&c, "KALAMDB_PG_AUTH_TOKEN has no effect"));
+    load_ok("[logging]\nformat = 'pretty'\n", (char *[]){"KALAMDB_JWT_SECRT=x", "KALAMDB_URL=http://x", NULL}, &c);
     assert_true(warned(&c, "unknown environment variable KALAMDB_JWT_SECRT; did you mean KALAMDB_JWT_SECRET?"));
     assert_true(warned(&c, "pretty is treated as compact"));
     assert_false(warned(&c, "KALAMDB_URL"));
-    assert_int_equal(c.warnings.count, 10);
-    assert_true(warned(&c, "user_management.cleanup_job_schedule has no effect"));
+    assert_int_equal(c.warnings.count, 2);
     kl_config_deinit(&c);
 }
 
@@ -469,7 +460,6 @@ static void test_help_is_complete(void **state) {
     }
     assert_non_null(strstr(b.data, "  KALAMDB_TRUSTED_PROXY_RANGES"));
     assert_non_null(strstr(b.data, "  KALAMDB_CLUSTER_PEERS"));
-    assert_non_null(strstr(b.data, "  KALAMDB_OTLP_ENABLED"));
     assert_non_null(strstr(b.data, "--listen"));
     kl_buf_deinit(&b);
 }
@@ -638,7 +628,7 @@ int main(void) {
         cmocka_unit_test(test_invalid_listen),
         cmocka_unit_test(test_invalid_file),
         cmocka_unit_test(test_invalid_variables),
-        cmocka_unit_test(test_ignored),
+        cmocka_unit_test(test_unknown_names),
         cmocka_unit_test(test_validation),
         cmocka_unit_test(test_secret),
         cmocka_unit_test(test_secret_file),
