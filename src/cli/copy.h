@@ -62,8 +62,8 @@ enum kl_rc kl_copy__table_parse(struct kl_slice text, struct kl_slice *ret_name,
 /* Returns the namespace part of a qualified table name if that namespace does not exist on the server. Otherwise
  * returns an empty slice. */
 struct kl_slice kl_copy__missing_namespace(struct kl_cli *cli, struct kl_slice table);
-/* Runs one statement like kl_cli__query. If `owner` is not NULL, the statement runs as that user. A result that
- * the server's row limits would truncate is an error. `snapshot` may be NULL. */
+/* Runs one statement like kl_cli__query. If `owner` is not NULL, the statement runs as that user. `snapshot`
+ * may be NULL. */
 enum kl_rc kl_copy__query(struct kl_cli *cli, struct kl_cli_snapshot *snapshot, const char *owner, struct kl_slice sql,
     struct kl_reply *ret, struct kl_err *err);
 /* Adds the columns of a result schema to `to`, except for _seq and _deleted. Sets to->versioned if there is a _seq. */

@@ -270,23 +270,13 @@ static enum kl_rc count_rows(struct kl_dump *d, const char *from, long long *ret
     return rc;
 }
 
-/* Loads the steps. Fails if the dump would be incomplete or its namespace does not exist. */
+/* Loads the steps. Fails if the namespace of the dump does not exist. */
 static enum kl_rc load(struct kl_dump *d, struct kl_err *err) {
     kl_autofree char *sql =
         kl_xprintf("SELECT phase, kind, namespace_id, name, definition, per_user, has_generated, has_rules, "
                    "column_name, start_value, revision%s FROM kalam_definitions() ORDER BY step",
             d->cli->options.copy.postgres ? ", postgres_definition" : "");
     KL_TRY(kl_dump__query(d->cli, sql, &d->steps, err));
-
-    long long n_limits;
-    KL_TRY(count_rows(d,
-        "system.settings WHERE name IN ('limits.max_query_limit', 'limits.default_query_limit') AND value <> '0'",
-        &n_limits, err));
-    if (n_limits > 0) {
-        kl_fail(err, KL_E_EXEC, "cannot dump a server that truncates the results of queries");
-        kl_err_hint(err, "Set limits.max_query_limit and limits.default_query_limit to 0.");
-        return KL_E_EXEC;
-    }
 
     size_t i;
     json_t *step;

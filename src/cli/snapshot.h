@@ -4,7 +4,7 @@
 
 #include "cli/internal.h"
 
-/* Ends a query whose result must not be truncated, and makes its transaction an export. */
+/* Ends a query, and makes its read-only transaction an export. */
 #define KL_CLI_COMPLETE "\n/* kalam: complete */"
 
 struct kl_cli_snapshot {

@@ -203,9 +203,7 @@ static enum kl_rc update_result(void *ctx, struct kl_eval *ev, struct kl_err *er
     struct run *r = ctx;
     struct kl_live__refresh *f = r->refresh;
     ev->budget->limit = COST_MAX;
-    KL_TRY(kl_maintained_update(f->maintained, &r->maintenance, ev, err));
-    uint64_t limit = kl_engine_row_limit(f->live->engine, f->query->plan->query);
-    return kl_live__result_pending(f->result) <= limit ? KL_OK : KL_E_TOO_LARGE;
+    return kl_maintained_update(f->maintained, &r->maintenance, ev, err);
 }
 
 static const char *failure_reason(enum kl_rc rc) {

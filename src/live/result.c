@@ -202,12 +202,13 @@ static enum kl_rc begin_run(struct kl_sink *s, const struct kl_sink_col *cols, s
     return set_cols(r, sent, n_cols, layout->n_sent) ? KL_OK : no_memory(err);
 }
 
-size_t kl_live__result_pending(const struct kl_live__result *r) { return r->origins.len / sizeof(uint32_t); }
+/* Returns the number of rows of a run that has not become the current result yet. */
+static size_t pending_rows(const struct kl_live__result *r) { return r->origins.len / sizeof(uint32_t); }
 
 /* Counts one row of a run. Returns KL_E_TOO_LARGE if the rows exceed max_bytes. */
 static enum kl_rc add_origin(struct kl_live__result *r, uint32_t origin, struct kl_err *err) {
     kl_buf_append(&r->origins, &origin, sizeof(origin));
-    size_t bytes = r->text.len + r->kept_bytes + kl_live__result_pending(r) * sizeof(*r->last.rows);
+    size_t bytes = r->text.len + r->kept_bytes + pending_rows(r) * sizeof(*r->last.rows);
     if (r->text.failed || r->rows.failed || r->origins.failed || bytes > r->max_bytes) {
         return kl_fail(err, KL_E_TOO_LARGE,
             "live query result exceeds the limit of %zu bytes; add a condition or a LIMIT", r->max_bytes);
@@ -327,7 +328,7 @@ static void adopt_rows(struct kl_live__result *r, const int64_t *positions) {
     KL_ASSERT(r->ended);
     const struct kl_live__text_rows added = new_rows(r);
     const uint32_t *origins = (const uint32_t *)r->origins.data;
-    size_t n = kl_live__result_pending(r), n_added = 0;
+    size_t n = pending_rows(r), n_added = 0;
     struct kl_live__text_row *rows = kl_xmalloc((n + 1) * sizeof(*rows));
     bool compacts = 3 * r->kept_bytes <= 2 * r->last_bytes;
     size_t end = compacts ? 0 : r->last_bytes, bytes = (compacts ? r->kept_bytes : end) + r->text.len;
@@ -355,7 +356,7 @@ static void adopt_rows(struct kl_live__result *r, const int64_t *positions) {
 }
 
 void kl_live__result_adopt(struct kl_live__result *r) {
-    size_t n = kl_live__result_pending(r);
+    size_t n = pending_rows(r);
     kl_autofree int64_t *positions = has_positions(r) ? kl_xmalloc((n + 1) * sizeof(*positions)) : NULL;
     if (positions != NULL) {
         for (size_t i = 0; i < n; i++) {
@@ -552,7 +553,7 @@ static void emit_change(struct differ *t, const struct version *old, const struc
 static void emit_rows(struct differ *t, bool inserts) {
     const struct kl_live__result *r = t->result;
     const uint32_t *origins = (const uint32_t *)r->origins.data;
-    for (size_t i = 0, n = kl_live__result_pending(r), n_added = 0; i < n; i++) {
+    for (size_t i = 0, n = pending_rows(r), n_added = 0; i < n; i++) {
         bool is_kept = origins[i] != NEW_ROW;
         const struct version row = {
             is_kept ? kl_live__row_text(&r->last, origins[i]) : kl_live__row_text(&t->added, n_added++),
@@ -585,7 +586,7 @@ static void emit_changes(struct differ *t) {
 static bool pair_rows(struct differ *t) {
     const struct kl_live__result *r = t->result;
     const uint32_t *origins = (const uint32_t *)r->origins.data;
-    size_t n = kl_live__result_pending(r), n_replaced = 0;
+    size_t n = pending_rows(r), n_replaced = 0;
     for (size_t i = 0; i < n; i++) {
         if (origins[i] != NEW_ROW) {
             KL_ASSERT(!t->continues[origins[i]]);
@@ -620,7 +621,7 @@ static bool pair_rows(struct differ *t) {
 
 /* Fills t->positions from those of the earlier versions. Returns false if all rows need new ones. */
 static bool place_rows(struct differ *t) {
-    size_t n = kl_live__result_pending(t->result);
+    size_t n = pending_rows(t->result);
     t->positions = kl_xmalloc((n + 1) * sizeof(*t->positions));
     for (size_t i = 0; i < n; i++) {
         bool is_new = t->previous[i] == NEW_ROW;
@@ -634,7 +635,7 @@ enum kl_rc kl_live__result_diff(
     KL_ASSERT(r->ended && !r->renewed);
     struct differ t = {.result = r,
         .added = new_rows(r),
-        .previous = kl_xmalloc((kl_live__result_pending(r) + 1) * sizeof(*t.previous)),
+        .previous = kl_xmalloc((pending_rows(r) + 1) * sizeof(*t.previous)),
         .continues = kl_xcalloc(r->last.n + 1, sizeof(*t.continues)),
         .on_change = on_change,
         .ctx = ctx};

@@ -34,8 +34,6 @@ struct kl_sink *kl_live__result_sink(struct kl_live__result *r);
 /* Adds row `i` of the current result to the run in progress. Unlike a row that the sink receives, it is neither encoded
  * nor compared again. Rows must be kept in ascending order. Fails as the sink does. */
 enum kl_rc kl_live__result_keep(struct kl_live__result *r, size_t i, struct kl_err *err);
-/* Returns the number of rows of a run that has not become the current result yet. */
-size_t kl_live__result_pending(const struct kl_live__result *r);
 
 /* Returns the _seq of row i after a successful run, or 0 if the run returned no _seq column. */
 int64_t kl_live__result_seq(const struct kl_live__result *r, size_t i);

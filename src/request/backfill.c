@@ -179,7 +179,7 @@ static void list_sources(
     }
 }
 
-/* Returns true for a write or COPY TO STDOUT, which reaches the engine as a query that must be complete. */
+/* Returns true for a write or COPY TO STDOUT, which reaches the engine as a query with the mark of an export. */
 static bool writes_or_exports(const struct kl__run *r, const struct kl_plan *p) {
     return kl_plan_is_dml(p) || (p->kind == KL_PLAN_SELECT && r->request->session.connection != NULL &&
                                     r->mark == KL__MARK_COMPLETE && !kl_session_is_dump(&r->request->session));

@@ -5,7 +5,6 @@
 #include "os/pool_limits.h"
 #include "request/timeout.h"
 #include "request/read_join.h"
-#include "request/row_limit.h"
 #include "storage/scan/load_cache.h"
 #include "storage/writer/matcher.h"
 #include "storage/writer/pool.h"
@@ -41,10 +40,6 @@ size_t kl_engine_query_reads(struct kl_engine *e, const struct kl_plan *p, struc
 bool kl_engine_await_reported(struct kl_engine *e, struct kl_snapshot *snap, uint16_t shard, int64_t *ret_seq) {
     return kl__last_seq_at(&(struct kl__partition){.engine = e, .scope.shard = shard, .snap = snap}, ret_seq) &&
            kl__matcher_await(e, shard, *ret_seq);
-}
-
-uint64_t kl_engine_row_limit(const struct kl_engine *e, const struct kl_plan *p) {
-    return kl__configured_row_limit(e, p->select->limit != NULL);
 }
 
 enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, struct kl_err *err) {

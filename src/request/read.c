@@ -10,7 +10,6 @@
 #include "request/read_join.h"
 #include "request/read_parquet.h"
 #include "request/read_sorted.h"
-#include "request/row_limit.h"
 #include "sql/accelerate/accelerate.h"
 #include "sql/exec/reads.h"
 #include "sql/plan/nearest.h"
@@ -219,7 +218,6 @@ static enum kl_rc run_select(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_arena *scratch, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
     struct kl_source *src = NULL;
-    struct kl__row_limit limited;
     struct kl_eval ev;
     struct kl_range_values first = {.col = -1, .lo = kl_val_null(KL_T_NULL), .hi = kl_val_null(KL_T_NULL)};
     struct kl_scan scan = {.slots = p->select->slots,
@@ -256,24 +254,23 @@ static enum kl_rc run_select(
         .max_scan_rows = kl__run_thread(r) == KL_THREAD_LOOP ? KL__LOOP_SCAN_ROWS : 0,
         .top_n_range = &first,
     };
-    struct kl_sink *sink = kl__limit_rows(r, to, p->select->limit != NULL, &limited);
     kl__eval_init(r, b, scratch, &ev);
     struct kl_budget budget = {.limit = r->fallback_cost == 0 ? kl__groups_budget(r, p, &ev) : UINT64_MAX};
     ev.budget = budget.limit != UINT64_MAX ? &budget : NULL;
     bool may_send_early = ev.budget != NULL && p->select->stages != NULL;
     enum kl_rc rc;
     if (may_send_early) {
-        rc = kl__read_groups(r, p->select, src, sink, &ev, err);
+        rc = kl__read_groups(r, p->select, src, to, &ev, err);
     } else if (kl__sorts_in_file(r, p)) {
-        rc = kl__read_sorted(r, p, src, sink, &ev, err);
+        rc = kl__read_sorted(r, p, src, to, &ev, err);
     } else {
-        rc = kl_select_run(p->select, &ev, src, sink, &limits, err);
+        rc = kl_select_run(p->select, &ev, src, to, &limits, err);
     }
     if (rc == KL_E_COSTLY && budget.limit != UINT64_MAX) {
         r->fallback_cost = budget.spent > budget.limit ? budget.spent : KL__IMMEDIATE_FALLBACK;
     }
     src->close(src);
-    return kl__limit_reached(sink, to, rc);
+    return rc;
 }
 
 /* Counts the rows on an access path from its index entries alone. Returns false if no count is available. */
@@ -290,16 +287,12 @@ static bool count_path(struct kl__run *r, struct kl_table *t, const struct kl_ac
 
 static enum kl_rc run_steps(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_arena *scratch, struct kl_err *err) {
-    struct kl__row_limit limited;
     struct kl_eval ev;
-    const struct kl__steps_read in = {.plan = b->plan,
-        .open = open_counted,
-        .count = count_path,
-        .sink = kl__limit_rows(r, to, b->plan->select->limit != NULL, &limited),
-        .must_finish = r->fallback_cost != 0};
+    const struct kl__steps_read in = {
+        .plan = b->plan, .open = open_counted, .count = count_path, .sink = to, .must_finish = r->fallback_cost != 0};
     KL_TRY(check_plan(r, b->plan));
     kl__eval_init(r, b, scratch, &ev);
-    return kl__limit_reached(in.sink, to, kl__read_steps(r, &in, &ev, err));
+    return kl__read_steps(r, &in, &ev, err);
 }
 
 /* Runs a native SELECT at the current snapshot, with the plan's policy filters set up. */
@@ -624,11 +617,9 @@ static enum kl_rc read_fallback(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     struct kl_acceleration native;
     struct duck_read d = {.native = &native, .run = r, .bound = b, .arena = &w->scratch};
-    struct kl__row_limit limited;
     struct kl_eval ev;
-    struct kl_sink *sink = kl__limit_rows(r, to, b->plan->select->limit != NULL, &limited);
     kl__eval_init(r, b, &w->scratch, &ev);
-    enum kl_rc rc = kl_acceleration_init(&native, b->plan, &ev, sink, err);
+    enum kl_rc rc = kl_acceleration_init(&native, b->plan, &ev, to, err);
     if (rc == KL_OK) {
         rc = read_at_snapshot(&d, &native.sink, w, err);
     }
@@ -638,7 +629,7 @@ static enum kl_rc read_fallback(
     kl_acceleration_deinit(&native);
     bool ends =
         rc == KL_OK || rc == KL_E_CANCELLED || rc == KL_E_TIMEOUT || rc == KL_E_STALE_PLAN || rc == KL_E_MEMORY_LOW;
-    return ends || native.has_begun ? kl__limit_reached(sink, to, rc) : KL_E_DECLINED;
+    return ends || native.has_begun ? rc : KL_E_DECLINED;
 }
 
 static void forget_failure(struct kl__run *r, struct kl_err *err) {

@@ -105,8 +105,7 @@ struct kl_exec {
     struct kl_description *describe;
     struct kl_feed *feed; /* input data for the request's only statement, which must be a COPY; NULL if there is none */
     struct kl_exec_commit_hook *commit_hook; /* optional commit hook; requires `transaction` and at least one write */
-    /* The SQL is the translation of a request of another protocol. It has PostgreSQL's dialect, and its results are
-     * never truncated. */
+    /* The SQL is the translation of a request of another protocol. It has PostgreSQL's dialect, and no mark. */
     bool is_translated;
     /* Optional; requires `transaction` and a single statement. If that may write, receives its row count before the
      * commit, on any thread. An error rolls it back. Not called for a function call that always returns one row. */
@@ -203,7 +202,7 @@ struct kl_query_run {
     kl_query_fn *evaluate;    /* optional; is called instead of running the query, and requires `snap` */
     void *ctx;
 };
-/* Runs a query on the calling thread, which must belong to the query pool, with the usual memory and row limits of a
+/* Runs a query on the calling thread, which must belong to the query pool, with the usual time and memory limits of a
  * SELECT. All reads use one snapshot taken after the call began, so the query sees every change that the engine's
  * change listener had been notified of by then. Returns KL_E_STALE_PLAN if the catalog has changed and the query must
  * be bound again. */
@@ -223,8 +222,6 @@ size_t kl_engine_query_reads(struct kl_engine *e, const struct kl_plan *p, struc
 /* Sets *ret_seq to the highest _seq of a shard that the snapshot contains, and waits briefly until the change listener
  * has received the changes up to it. Returns false if either fails. Call it in the query pool. */
 bool kl_engine_await_reported(struct kl_engine *e, struct kl_snapshot *snap, uint16_t shard, int64_t *ret_seq);
-/* Returns the number of rows that the configuration permits in the result of a SELECT plan, or UINT64_MAX. */
-uint64_t kl_engine_row_limit(const struct kl_engine *e, const struct kl_plan *p);
 
 /* The start of the INSERT statement for each batch of a PostgreSQL COPY except the last (txn/open_copy.h). It is part
  * of the text, so that it is forwarded to the leader. */

@@ -60,7 +60,7 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->engine = l->engine;
     r->resume = resume;
     r->thread = KL_THREAD_BACKGROUND;
-    r->mark = x->is_translated ? KL__MARK_COMPLETE : find_mark(x->parts[0].sql);
+    r->mark = x->is_translated ? KL__MARK_NONE : find_mark(x->parts[0].sql);
 
     r->query.session = &x->session;
     r->query.sql = x->parts[0].sql;

@@ -202,10 +202,6 @@ static enum kl_rc check_numbers(struct kl_config_loader *l) {
             (long long)c->performance_max_connections, MAX_CONNECTIONS);
         c->performance_max_connections = MAX_CONNECTIONS;
     }
-    if (c->limits_max_query_limit > 0 && c->limits_default_query_limit > c->limits_max_query_limit) {
-        return FAIL(l, limits_default_query_limit, NULL, "%lld is above limits.max_query_limit (%lld)",
-            (long long)c->limits_default_query_limit, (long long)c->limits_max_query_limit);
-    }
     if (c->websocket_heartbeat_interval_secs &&
         c->websocket_heartbeat_interval_secs >= c->websocket_client_timeout_secs) {
         return FAIL(l, websocket_heartbeat_interval_secs, NULL,

@@ -332,8 +332,6 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .row_cache_bytes = (size_t)c->storage_row_cache_bytes,
         .resident_bytes = (size_t)c->storage_resident_bytes,
         .vector_index_bytes = (size_t)c->storage_vector_index_bytes,
-        .default_query_limit = (uint64_t)c->limits_default_query_limit,
-        .max_query_limit = (uint64_t)c->limits_max_query_limit,
         .max_sql_bytes = (size_t)c->limits_max_sql_bytes,
         .max_params = (uint32_t)c->execution_max_parameters,
         .max_param_bytes = (size_t)c->execution_max_parameter_size_bytes,

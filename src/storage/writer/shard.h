@@ -172,7 +172,6 @@ struct kl_engine_options {
     uint32_t topic_visibility_s;       /* default visibility timeout of new topics; 0 means 60 */
     bool dba_stats;                    /* store samples of system.stats in dba.stats */
     uint32_t dba_stats_days;           /* retention period of the samples in dba.stats; 0 means unlimited */
-    uint64_t default_query_limit, max_query_limit; /* default and maximum row limit of a query; 0 disables each */
     size_t max_sql_bytes;
     uint32_t max_params;
     size_t max_param_bytes;

@@ -50,8 +50,8 @@ const EXPRESSIONS = [
   'SELECT * FROM pg_policies ORDER BY 2, 3',
   "SELECT indexdef FROM pg_indexes WHERE schemaname IN ('public', 'app') ORDER BY 1",
 ];
-// Neither limit may cut a dump short.
-const LIMITS = { 'limits.max_query_limit': 300, 'limits.max_result_bytes': 200_000 };
+// The limit must not cut a dump short.
+const LIMITS = { 'limits.max_result_bytes': 200_000 };
 const IN_APP = ['"Teams"', 'members', 'posts', 'log', 'visible', 'counted', 'a_loud', 'a_position'].map(
   (name) => `app.${name}`,
 );

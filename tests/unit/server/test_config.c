@@ -74,8 +74,6 @@ static void test_defaults(void **state) {
     assert_int_equal(c.server_port, 8080);
     assert_string_equal(c.storage_data_path, "./data");
     assert_int_equal(c.storage_durability, KL_CONFIG_DURABILITY_SYNC);
-    assert_int_equal(c.limits_default_query_limit, 0);
-    assert_int_equal(c.limits_max_query_limit, 0);
     assert_int_equal(c.limits_max_result_bytes, 64 << 20);
     assert_int_equal(c.rate_limit_max_queries_per_sec, 1000);
     assert_int_equal(c.rate_limit_max_subscriptions_per_user, 1000);
@@ -250,8 +248,6 @@ static void test_unknown_names(void **state) {
 /* Checks the validation that follows loading: dependencies between keys, and the format of hosts, origins and
  * ranges. */
 static void test_validation(void **state) {
-    expect_error("[limits]\nmax_query_limit = 10\ndefault_query_limit = 20", NULL, ":3: limits.default_query_limit",
-        "20 is above");
     expect_error("[websocket]\nheartbeat_interval_secs = 120", NULL, ":2: websocket.heartbeat_interval_secs", "below");
     expect_error(
         "[auth]\nmin_password_length = 20\nmax_password_length = 10", NULL, "auth.min_password_length", "above");
