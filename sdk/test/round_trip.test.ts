@@ -2,6 +2,7 @@
 //
 // Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
 import { Auth, FileRef, createClient, type Client, type Watch } from '@kalamdb/client';
 import { jsonb, pgTable } from 'drizzle-orm/pg-core';
@@ -145,9 +146,10 @@ test('parseJson keeps every double a number, and returns a string for a number t
 });
 
 test('random values of every type are read back unchanged, by a query and by a watch', async () => {
-  const types = await client.sql<{ kalam_type: string }>`SELECT DISTINCT kalam_type FROM system.datatypes`;
+  const source = readFileSync(new URL('../../api/types.def', import.meta.url), 'utf8');
+  const types = [...source.matchAll(/^KL_COLUMN_TYPE\(.*"(\w+)"\)/gm)].map(([, name]) => nameOf(name!));
   const covered = new Set(Object.keys(generators).map((type) => nameOf(type.endsWith('[]') ? 'Array' : type)));
-  assert.deepEqual(new Set(types.map((one) => nameOf(one.kalam_type))), covered);
+  assert.deepEqual(new Set(types), covered);
   const writers = Object.values(methods);
   const rows = list(scaled(120), () => 0).map((_, id) => randomRow(id));
   for (const [id, row] of rows.entries()) {

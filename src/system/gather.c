@@ -26,7 +26,6 @@ static const struct gathered {
 } tables[] = {
     {.relation = KL_SYS_AUDIT_LOG, .is_partial = true},
     {.relation = KL_SYS_JOBS, .is_partial = true, .needs_group0 = true},
-    {.relation = KL_SYS_JOB_NODES, .is_partial = true, .needs_group0 = true},
     {.relation = KL_SYS_EXPORTS, .is_partial = true},
     {.relation = KL_SYS_TOPIC_OFFSETS},
     {.relation = KL_SYS_TOPIC_GROUPS},

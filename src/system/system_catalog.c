@@ -403,34 +403,6 @@ static void put_storages(struct kl__sys *r) {
     }
 }
 
-/* ---- types ---- */
-
-/* Fills system.datatypes from the list of column types in types.def. */
-static void put_datatypes(struct kl__sys *r) {
-    static const struct {
-        uint8_t id;
-        const char *sql, *json, *arrow, *about;
-    } all[] = {
-#define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) {number, #name, json, arrow, about},
-#include "../../../api/types.def"
-#undef KL_COLUMN_TYPE
-    };
-    for (size_t i = 0; i < KL_LEN(all); i++) {
-        kl__sys_text(r, all[i].arrow);
-        kl__sys_text(r, all[i].json);
-        if (all[i].id == KL_T_DECIMAL) {
-            kl__sys_text(r, "DECIMAL(p, s)");
-        } else if (all[i].id == KL_T_EMBEDDING) {
-            kl__sys_text(r, "EMBEDDING(n)");
-        } else if (all[i].id == KL_T_ARRAY) {
-            kl__sys_text(r, "type[]");
-        } else {
-            kl__sys_text(r, all[i].sql);
-        }
-        kl__sys_text(r, all[i].about);
-    }
-}
-
 enum kl_rc kl__sys_catalog(struct kl__sys *r, uint32_t relation, struct kl_err *err) {
     switch (relation) {
     case KL_SYS_NAMESPACES:
@@ -465,9 +437,6 @@ enum kl_rc kl__sys_catalog(struct kl__sys *r, uint32_t relation, struct kl_err *
         return KL_OK;
     case KL_SYS_STORAGES:
         put_storages(r);
-        return KL_OK;
-    case KL_SYS_DATATYPES:
-        put_datatypes(r);
         return KL_OK;
     case KL_SYS_MANIFEST:
         return kl__sys_manifest(r, err);

@@ -126,40 +126,6 @@ static enum kl_rc job_row(void *ctx, const struct kl__job_view *job) {
     return kl__sys_rc(r);
 }
 
-struct job_nodes {
-    struct kl__sys *output;
-    struct kl_raft_state cluster;
-};
-
-/* Appends one row per node for a job. Only one node runs the job. It is shown as queued for each other node until that
- * node has applied the job's latest record. */
-static enum kl_rc job_node_rows(void *ctx, const struct kl__job_view *job) {
-    const struct job_nodes *x = ctx;
-    struct kl__sys *r = x->output;
-    for (size_t i = 0; i < x->cluster.n_members; i++) {
-        const struct kl_raft_member *m = &x->cluster.members[i];
-        bool has_applied = i == 0 || (m->report.applied_index >= 0 && (uint64_t)m->report.applied_index >= job->index);
-        kl__sys_copy(r, KL_T_TEXT, kl_slice_str(job->id));
-        kl__sys_i64(r, m->node);
-        kl__sys_text(r, kl__job_status_name(has_applied ? job->status : KL__JOB_QUEUED));
-        kl__sys_optional(r, KL_T_TEXT, has_applied ? kl_slice_str(job->error) : KL_SLICE_NONE);
-        kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, job->created_us));
-        kl__sys_time(r, has_applied ? job->started_us : 0);
-        kl__sys_time(r, has_applied ? job->finished_us : 0);
-        kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, has_applied ? job->updated_us : job->created_us));
-    }
-    return kl__sys_rc(r);
-}
-
-/* Fills system.job_nodes. A standalone server counts as the only node. */
-static enum kl_rc list_job_nodes(struct kl__sys *r) {
-    struct job_nodes x = {r, {.n_members = 1, .members[0].node = (uint16_t)node_id(r->engine)}};
-    if (r->engine->cluster != NULL) {
-        kl_raft_state(r->engine->cluster, &x.cluster);
-    }
-    return kl__jobs_each(r->engine->jobs, job_node_rows, &x);
-}
-
 /* Appends the row of system.transactions for one transaction. */
 static enum kl_rc transaction_row(void *ctx, struct kl__running *running) {
     const struct kl__txn_entry *e = KL_CONTAINER_OF(running, struct kl__txn_entry, running);
@@ -284,8 +250,6 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
         return kl__jobs_each(e->jobs, job_row, r);
     case KL_SYS_CHANGES:
         return kl__sys_changes(r, err);
-    case KL_SYS_JOB_NODES:
-        return list_job_nodes(r);
     case KL_SYS_EXPORTS:
         return kl__sys_exports(r);
     case KL_SYS_CONNECTORS:

@@ -6,7 +6,7 @@
 #include "types/types.h"
 
 /* ---- type.c ---- */
-#define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) extern const struct kl_type_ops kl_types__##name;
+#define KL_COLUMN_TYPE(name, number, repr, json) extern const struct kl_type_ops kl_types__##name;
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
 extern const struct kl_type_ops kl_types__NULL, kl_types__RECORD;

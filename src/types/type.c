@@ -6,14 +6,14 @@
 
 const struct kl_type_ops *const kl_types__all[KL_T_LIMIT] = {
     [KL_T_NULL] = &kl_types__NULL,
-#define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) [number] = &kl_types__##name,
+#define KL_COLUMN_TYPE(name, number, repr, json) [number] = &kl_types__##name,
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
     [KL_T_RECORD] = &kl_types__RECORD,
 };
 
 const uint8_t kl_types__repr[] = {
-#define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) [number] = KL_REPR_##repr,
+#define KL_COLUMN_TYPE(name, number, repr, json) [number] = KL_REPR_##repr,
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
     [KL_T_RECORD] = KL_REPR_BYTES,

@@ -21,7 +21,7 @@ static const struct {
     uint8_t id;
     const char *sql, *json;
 } type_names[] = {
-#define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) {number, #name, json},
+#define KL_COLUMN_TYPE(name, number, repr, json) {number, #name, json},
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
     {KL_T_RECORD, "RECORD", NULL},

@@ -15,7 +15,7 @@
 
 enum kl_type_id {
     KL_T_NULL = 0, /* the type of a bare NULL, and of a quoted literal whose type is not resolved yet */
-#define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) KL_T_##name = number,
+#define KL_COLUMN_TYPE(name, number, repr, json) KL_T_##name = number,
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
     KL_T_RECORD = 33,

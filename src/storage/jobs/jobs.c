@@ -133,12 +133,11 @@ static enum kl_rc run_saving(struct kl__jobs *j, struct saving *x, bool bounded,
     return rc;
 }
 
-/* Sets the log index of the job with this id, if it still exists. An index of 0 means the store's current index. Does
- * nothing outside a cluster. */
-static void set_index(struct kl__jobs *j, const char *id, uint64_t index) {
+/* Records whether the job with this id, if it still exists, is being replicated. Does nothing outside a cluster. */
+static void set_replicating(struct kl__jobs *j, const char *id, bool is_replicating) {
     struct kl__job *job = j->engine->cluster != NULL ? find_job(j, kl_slice_str(id)) : NULL;
     if (job != NULL) {
-        job->index = index != 0 ? index : kl__stored_index(j->engine);
+        job->is_replicating = is_replicating;
     }
 }
 
@@ -162,9 +161,9 @@ enum kl_rc kl__job_save(struct kl__jobs *j, const struct kl__job *job, struct kl
     if (has_ended(job)) {
         drop_old(j, &x.expired); /* may free this job */
     }
-    set_index(j, id, UINT64_MAX);
+    set_replicating(j, id, true);
     enum kl_rc rc = run_saving(j, &x, is_new, err);
-    set_index(j, id, 0);
+    set_replicating(j, id, false);
     return rc;
 }
 
@@ -352,7 +351,7 @@ void kl__job_end_transient(struct kl__job *job) {
 bool kl__job_has_ended(struct kl__jobs *j, struct kl_slice id, bool if_absent) {
     pthread_mutex_lock(&j->lock);
     const struct kl__job *job = find_job(j, id);
-    bool ended = j->started && (job != NULL ? has_ended(job) && job->index != UINT64_MAX : if_absent);
+    bool ended = j->started && (job != NULL ? has_ended(job) && !job->is_replicating : if_absent);
     pthread_mutex_unlock(&j->lock);
     return ended;
 }
@@ -431,7 +430,6 @@ static void resume_job(struct kl__job *job, const struct kl_raft_state *s) {
 /* Adds the stored jobs to the list, and resumes them if `runs` is true. Corrupt records are logged and skipped. */
 static enum kl_rc load_jobs(struct kl__jobs *j, bool runs, const struct kl_raft_state *s, struct kl_err *err) {
     struct kl_iter *it = kl_record_iter(j->engine->options.store, KL_META_JOB, NULL);
-    uint64_t index = kl__stored_index(j->engine);
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         struct kl__job *job;
         if (kl__job_decode(kl_iter_key(it), kl_iter_value(it), &job, err) != KL_OK) {
@@ -446,7 +444,6 @@ static enum kl_rc load_jobs(struct kl__jobs *j, bool runs, const struct kl_raft_
         if (runs) {
             resume_job(job, s);
         }
-        job->index = index;
         add_job(j, job);
     }
     return kl_iter_end(it, KL_OK, err);
@@ -520,9 +517,6 @@ enum kl_rc kl__job_follow(struct kl__jobs *j, struct kl_slice key, struct kl_sli
         KL_TRY(kl__job_decode(key, value, &job, err));
     }
     struct kl_slice id = kl_slice_from(key, KL_MIN(key.len, (size_t)KL__JOB_KEY_BYTES - KL__JOB_ID_LEN));
-    if (job != NULL) {
-        job->index = j->engine->replication.applied.index + 1; /* index of the Raft log entry that is being applied */
-    }
     pthread_mutex_lock(&j->lock);
     struct kl__job *old = find_job(j, id);
     if (old != NULL && old->busy) {
@@ -595,7 +589,6 @@ static enum kl_rc visit_job(const struct kl__job *job, unsigned max_retries, kl_
         .message = error ? "" : text,
         .error = error ? text : "",
         .node = job->node,
-        .index = job->index,
         .retries = job->retries,
         .max_retries = max_retries,
         .progress = permille > 0 ? (int)permille / 10 : -1,

@@ -145,9 +145,8 @@ struct kl__job_view {
     enum kl__job_status status;
     const char *message, *error; /* empty if there is none */
     unsigned retries, max_retries;
-    uint16_t node;  /* node that last ran the job; 0 on a standalone server or if it has not run yet */
-    uint64_t index; /* in a cluster, a log index such that every node that has applied it sees this state of the job */
-    int progress;   /* in percent; -1 if the job is not running or its progress is unknown */
+    uint16_t node; /* node that last ran the job; 0 on a standalone server or if it has not run yet */
+    int progress;  /* in percent; -1 if the job is not running or its progress is unknown */
     int64_t created_us, updated_us, started_us, finished_us; /* each is 0 until the event has happened */
     int64_t next_try_us; /* earliest time of the next attempt if RETRYING; otherwise 0 */
 };

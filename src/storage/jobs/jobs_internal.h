@@ -28,10 +28,10 @@ struct kl__job {
     bool busy;        /* a thread is running the job, or waiting for its first record to commit */
     bool is_deferred; /* the latest run has called kl__job_defer */
     uint8_t retries;
-    uint8_t crashes; /* number of consecutive runs that were interrupted by a crash */
-    uint16_t node;   /* cluster node that last ran the job; 0 on a standalone server or if it has not run yet */
-    uint64_t index;  /* in a cluster, a log index at which every node has the job's current state */
-    int64_t due_ns;  /* earliest time at which the job may run */
+    uint8_t crashes;     /* number of consecutive runs that were interrupted by a crash */
+    uint16_t node;       /* cluster node that last ran the job; 0 on a standalone server or if it has not run yet */
+    bool is_replicating; /* in a cluster, the commit of the job's current state is in progress */
+    int64_t due_ns;      /* earliest time at which the job may run */
     int64_t updated_us, started_us, finished_us;
     char message[480]; /* status message, or the error message if FAILED or RETRYING */
 };

@@ -30,7 +30,6 @@ const as = (node: Server) =>
 const storageDirOf = (node: Server) => join(node.dataDir, 'storage');
 const stored = (node: Server) => filesBelow(storageDirOf(node)).filter((path) => !path.startsWith('.'));
 const parquetOf = (node: Server) => stored(node).filter((path) => path.endsWith('.parquet'));
-const idOf = (node: Server) => String(nodes.indexOf(node) + 1);
 
 async function roles(): Promise<Server[]> {
   const leader = await findLeader(nodes);
@@ -165,15 +164,10 @@ describe('files in a cluster', { concurrency: false }, () => {
     await attach(leader, 2, second);
     await as(leader).ok("INSERT INTO f.notes VALUES (-1, 'last')");
     const job = jobOf(await leader.root().message('STORAGE FLUSH TABLE f.notes'))!;
-    const states = `SELECT node_id, status FROM system.job_nodes WHERE job_id = '${job}' ORDER BY 1`;
-    await eventually(
-      async () =>
-        assert.deepEqual(
-          await leader.root().rows(states),
-          nodes.map((n) => [idOf(n), n === offline ? 'queued' : 'completed']),
-        ),
-      timeoutMs,
-    );
+    const status = `SELECT status FROM system.jobs WHERE job_id = '${job}'`;
+    const awaitCompleted = (node: Server) =>
+      eventually(async () => assert.equal(await node.root().value(status), 'completed'), timeoutMs);
+    await Promise.all(nodes.filter((node) => node !== offline).map(awaitCompleted));
     await compact(leader.root(), 'f.notes');
 
     await offline.start();
@@ -189,16 +183,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     );
     assert.equal((await settled()).length, 4);
     await eventually(() => assert.equal(filesBelow(join(offline.dataDir, 'exports')).length, 1), timeoutMs);
-    for (const node of nodes) {
-      await eventually(
-        async () =>
-          assert.deepEqual(
-            await node.root().rows(states),
-            nodes.map((n) => [idOf(n), 'completed']),
-          ),
-        timeoutMs,
-      );
-    }
+    await Promise.all(nodes.map(awaitCompleted));
   });
 
   test('nothing is written to an unmounted disk, and an upload fails without a quorum', { tier: 'slow' }, async () => {

@@ -341,7 +341,7 @@ describe('routing between groups', { concurrency: false }, () => {
       const zip = await fetch(ann.url + pathname, { headers: { authorization: `Bearer ${ann.token}` } });
       assert.match(await zip.text(), /^PK/);
     }, 30_000);
-    for (const table of ['jobs', 'job_nodes', 'exports']) {
+    for (const table of ['jobs', 'exports']) {
       assert.notEqual(await zero.root().value(`SELECT count(*) FROM system.${table}`), '0');
     }
     await socket.close();

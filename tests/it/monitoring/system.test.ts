@@ -40,9 +40,6 @@ const expected: Record<string, string> = {
     'idempotency_key T, queue T, priority I, retry_count S!, max_retries S!, memory_used B, cpu_used B, ' +
     'created_at TS!, updated_at TS!, started_at TS, finished_at TS, node_id B!, leader_node_id B, ' +
     'progress S, next_try_at TS',
-  'system.job_nodes':
-    'job_id* T!, node_id* B!, status T!, error_message T, created_at TS!, started_at TS, finished_at TS, ' +
-    'updated_at TS!',
   'system.audit_log':
     'audit_id* T!, timestamp TS!, actor_user_id T!, action T!, target T!, details T, ip_address T, subject_user_id T',
   'system.manifest':
@@ -88,7 +85,6 @@ const expected: Record<string, string> = {
   'system.cluster_groups':
     'group_id B!, cluster_id T!, node_id B!, group_type T!, current_term B, vote J, last_log_index B, ' +
     'last_applied B, snapshot B, purged B, committed B, state T, current_leader B, millis_since_quorum_ack B',
-  'system.datatypes': 'arrow_type T!, kalam_type T!, sql_name T!, description T!',
   'system.tables':
     'namespace_id T!, table_name T!, table_type T!, storage_id T, version B!, options T, comment T, ' +
     'updated_at TS!, created_at TS!',
@@ -231,7 +227,6 @@ describe('activity', { concurrency: false }, () => {
         Number(job!.started_at) >= Number(job!.created_at) && Number(job!.finished_at) >= Number(job!.started_at),
       );
     });
-    assert.equal(await root.value(`SELECT status FROM system.job_nodes WHERE job_id = '${id}'`), 'completed');
   });
 
   test('system.transactions lists running transactions', { tier: 'slow', timeout: 60_000 }, async () => {
