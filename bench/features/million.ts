@@ -34,7 +34,6 @@ const server = await Server.start({
     // These are the server's defaults, which the test library would disable.
     'flush.default_row_limit': 10_000,
     'flush.default_time_interval': 3600,
-    'retention.enable_dba_stats': true,
   },
 });
 const root = server.root();

@@ -1,4 +1,5 @@
-/* The STREAM tables that carry the broadcasts and presences of Supabase's channels (admin/dba_tables.c). Any thread. */
+/* The STREAM tables that carry the broadcasts and presences of Supabase's channels (admin/channel_tables.c).
+ * Any thread. */
 #ifndef KL_CATALOG_CHANNEL_TABLES_H
 #define KL_CATALOG_CHANNEL_TABLES_H
 

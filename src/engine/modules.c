@@ -3,7 +3,7 @@
 #include "storage/jobs/jobs.h"
 
 extern const struct kl__module kl__account_rows_module, kl__agents_module, kl__archive_module, kl__audit_module,
-    kl__backups_module, kl__bucket_tables_module, kl__catalog_module, kl__connectors_module, kl__dba_module,
+    kl__backups_module, kl__bucket_tables_module, kl__catalog_module, kl__channel_tables_module, kl__connectors_module,
     kl__ddl_module, kl__durable_module, kl__encryption_module, kl__files_module, kl__sharding_module,
     kl__history_module, kl__housekeeping_module, kl__idempotency_module, kl__jobs_module, kl__keys_module,
     kl__mailer_module, kl__quotas_module, kl__replica_module, kl__scheduler_module, kl__search_module,
@@ -35,7 +35,7 @@ static const struct kl__module *const modules[] = {
     &kl__idempotency_module,
     &kl__system_module,
     /* Creates its tables before ddl assigns further ids. */
-    &kl__dba_module,
+    &kl__channel_tables_module,
     &kl__ddl_module,
     &kl__account_rows_module,
     /* References auth.users. */

@@ -186,10 +186,10 @@ enum kl_rc kl_server_check_store(const struct kl_server *s, struct kl_err *err) 
  * rotated. */
 static const char *const equal_settings[] = {"storage.credentials_secret", "auth.root_password",
     "auth.jwt_trusted_issuers", "auth.jwt_expiry_hours", "oauth.enabled", "oauth.auto_provision",
-    "retention.default_deleted_retention_hours", "retention.dba_stats_retention_days",
-    "user_management.deletion_grace_period_days", "user_management.export_retention_days", "flush.default_row_limit",
-    "flush.default_time_interval", "stream.default_max_buffer", "topics.visibility_timeout_secs", "files.user_bytes",
-    "limits.user_storage_bytes", "limits.anonymous_storage_bytes", "cluster.election_timeout_ms"};
+    "retention.default_deleted_retention_hours", "user_management.deletion_grace_period_days",
+    "user_management.export_retention_days", "flush.default_row_limit", "flush.default_time_interval",
+    "stream.default_max_buffer", "topics.visibility_timeout_secs", "files.user_bytes", "limits.user_storage_bytes",
+    "limits.anonymous_storage_bytes", "cluster.election_timeout_ms"};
 
 /* Returns the first 64 bits of the SHA-256 of "key=value", which lets nodes compare a setting without revealing it. */
 static uint64_t digest_value(const struct kl_config *c, const struct kl_config_key *key) {

@@ -327,8 +327,6 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .flush_keep_rows = (uint32_t)c->flush_keep_rows,
         .flush_interval_s = (uint32_t)c->flush_default_time_interval,
         .topic_visibility_s = (uint32_t)c->topics_visibility_timeout_secs,
-        .dba_stats = c->retention_enable_dba_stats,
-        .dba_stats_days = (uint32_t)c->retention_dba_stats_retention_days,
         .row_cache_bytes = (size_t)c->storage_row_cache_bytes,
         .resident_bytes = (size_t)c->storage_resident_bytes,
         .vector_index_bytes = (size_t)c->storage_vector_index_bytes,

@@ -115,10 +115,6 @@ void kl__sys_shards(struct kl__sys *r);
 void kl__sys_placements(struct kl__sys *r);
 /* Fills system.raft_groups. */
 void kl__sys_raft_groups(struct kl__sys *r);
-#define KL__STATS_HISTORY_COLUMNS 40
-/* Copies the newest sample into ret, indexed by the columns of system.stats_history, with NAN for missing values.
- * Returns false if no sample has been taken yet. */
-bool kl__stats_history_newest(struct kl_engine *e, double ret[KL__STATS_HISTORY_COLUMNS]);
 /* Removes an erased user's entries from system.requests on this node. Any thread. */
 void kl__request_log_forget_user(struct kl_engine *e, struct kl_slice user);
 /* Fills system.requests, newest request first. */

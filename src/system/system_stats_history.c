@@ -10,11 +10,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#define COLUMNS_MAX 40
 #define SAMPLES (3600 * 1000 / KL__STATS_HISTORY_MS)
 
 struct sample {
     int64_t us;
-    double values[KL__STATS_HISTORY_COLUMNS]; /* indexed by column; NAN if the value is unavailable */
+    double values[COLUMNS_MAX]; /* indexed by column; NAN if the value is unavailable */
 };
 
 struct kl__stats_history {
@@ -94,8 +95,8 @@ void kl__stats_history_sample(struct kl_engine *e) {
     kl_arena_init(&arena, (size_t)1 << 20);
     struct kl__sys r = {.engine = e, .cat = cat, .arena = &arena, .width = 2};
     struct sample s = {.us = kl_clock_wall_us()};
-    KL_ASSERT(t->n_cols <= KL__STATS_HISTORY_COLUMNS);
-    for (size_t i = 0; i < KL__STATS_HISTORY_COLUMNS; i++) {
+    KL_ASSERT(t->n_cols <= COLUMNS_MAX);
+    for (size_t i = 0; i < COLUMNS_MAX; i++) {
         s.values[i] = NAN;
     }
     if (kl__sys_runtime_metrics(&r) == KL_OK) {
@@ -112,17 +113,6 @@ void kl__stats_history_sample(struct kl_engine *e) {
     }
     kl_arena_deinit(&arena);
     kl_cat_release(cat);
-}
-
-bool kl__stats_history_newest(struct kl_engine *e, double ret[KL__STATS_HISTORY_COLUMNS]) {
-    struct kl__stats_history *h = e->system->stats_history;
-    pthread_mutex_lock(&h->lock);
-    bool found = h->n > 0;
-    if (found) {
-        memcpy(ret, h->samples[(h->n - 1) % SAMPLES].values, KL__STATS_HISTORY_COLUMNS * sizeof(*ret));
-    }
-    pthread_mutex_unlock(&h->lock);
-    return found;
 }
 
 /* ---- generating rows ---- */

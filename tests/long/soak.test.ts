@@ -31,7 +31,6 @@ const config = {
   // These are the server's defaults, which the test library would disable.
   'flush.default_row_limit': 10_000,
   'flush.default_time_interval': 3600,
-  'retention.enable_dba_stats': true,
 };
 
 const log = (text: string) => console.log(`${process.uptime().toFixed(0).padStart(5)} s  ${text}`);

@@ -1,4 +1,4 @@
-/* The endpoints that write dba.realtime_broadcasts and dba.realtime_presences (admin/dba_tables.c).
+/* The endpoints that write dba.realtime_broadcasts and dba.realtime_presences (admin/channel_tables.c).
  *
  * Only administrators can access those tables, so the fixed statements here run with that role. They keep the caller's
  * id, to which the memory limits of STREAM tables and erasures apply. */

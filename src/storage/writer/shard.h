@@ -170,8 +170,6 @@ struct kl_engine_options {
     int64_t slow_statement_ms;         /* statements that take at least this long are logged; 0 disables the log */
     enum kl_log_requests log_requests; /* which requests are logged */
     uint32_t topic_visibility_s;       /* default visibility timeout of new topics; 0 means 60 */
-    bool dba_stats;                    /* store samples of system.stats in dba.stats */
-    uint32_t dba_stats_days;           /* retention period of the samples in dba.stats; 0 means unlimited */
     size_t max_sql_bytes;
     uint32_t max_params;
     size_t max_param_bytes;

@@ -222,7 +222,7 @@ static void omit_internal_table(struct kl__dump *d, const struct kl_table *t) {
     if (kl_table_is_cron(t)) {
         return; /* see kl__dump_scheduled_jobs */
     }
-    kl_buf_printf(d->text, "the rows and rules of table %s, which every server creates", t->qualified.ptr);
+    kl_buf_printf(d->text, "the rows and rules of table %s, which the server creates", t->qualified.ptr);
     kl__dump_omit(d, "table", t->ns, t->name);
 }
 

@@ -193,10 +193,7 @@ static void add_builtin_types(struct kl__pg_catalog *c) {
     }
 }
 
-bool kl__pg_is_internal_table(const struct kl_table *t) {
-    return kl_slice_eq_str(t->qualified, "dba.stats") || kl_slice_eq_str(t->qualified, "dba.notifications") ||
-           kl_table_is_for_channels(t) || kl_table_is_cron(t);
-}
+bool kl__pg_is_internal_table(const struct kl_table *t) { return kl_table_is_for_channels(t) || kl_table_is_cron(t); }
 
 bool kl__pg_is_internal_schema(const struct kl_cat *cat, const struct kl_namespace *ns) {
     bool is_cron = kl_cat_is_cron_namespace(cat, ns->name);

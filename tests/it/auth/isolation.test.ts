@@ -417,10 +417,11 @@ describe('isolation', { concurrency: false }, () => {
   });
 
   test('errors and the catalog reveal nothing about other users', async () => {
+    await server.root().all("CREATE SHARED TABLE dba.notes (body TEXT); INSERT INTO dba.notes VALUES ('bob')");
     for (const sql of [
       'SELECT * FROM system.users',
       'SELECT * FROM system.live',
-      'SELECT * FROM dba.notifications',
+      'SELECT * FROM dba.notes',
       'SHOW TABLES',
       'SHOW NAMESPACES',
       'SHOW STORAGES',

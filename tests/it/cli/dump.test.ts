@@ -386,7 +386,7 @@ describe('a loaded dump', () => {
   });
 
   test('comes with a list of omissions and warnings', () => {
-    assert.match(omitted, /URL path.*table dba\.notifications.*Load it as root/s);
+    assert.match(omitted, /URL path.*Load it as root/s);
     assert.match(omitted, /passwords.*dropped users.*files of column n\.t\.f.*topic n\.alerts.*URL query.* n\.z/s);
     assert.match(omitted, /connector n\.b, which will start at the earliest message/);
   });

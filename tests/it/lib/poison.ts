@@ -92,7 +92,7 @@ const commands = [
   "INSERT INTO app.everything (id, body) VALUES (115, '{secret}')",
   "INSERT INTO app.payroll (id, body) VALUES (116, '{secret}')",
   "INSERT INTO app.menu (body) VALUES ('{secret}')",
-  "INSERT INTO dba.notifications (id) VALUES ('{secret}')",
+  "INSERT INTO dba.keys (id, body) VALUES (117, '{secret}')",
   "PUBLISH TO app.events KEY '{secret}' VALUE '{secret}'",
   "CONSUME FROM app.mail GROUP '{secret}' FROM EARLIEST LIMIT 10",
   "NACK app.mail GROUP 'g' OFFSET 0",

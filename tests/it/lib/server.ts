@@ -52,7 +52,6 @@ const testConfig: Config = {
   'rate_limit.max_messages_per_sec': 0,
   'rate_limit.max_auth_requests_per_ip_per_sec': 0,
   'logging.level': 'warn',
-  'retention.enable_dba_stats': false, // avoids background writes that tests do not expect
   'flush.default_row_limit': 0, // disables automatic flushes, so that tests control when rows are archived
   'flush.default_time_interval': 0,
   ...(process.env.KL_IT_ENCRYPT && { 'encryption.master_key': masterKey('a') }), // runs any test with encryption

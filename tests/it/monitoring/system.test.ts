@@ -111,10 +111,6 @@ const expected: Record<string, string> = {
   'system.indexes':
     'index_name T!, namespace_id T!, table_name T!, columns T!, is_unique Bo!, is_primary Bo!, state T!, ' +
     'created_at TS!, method T!',
-  'dba.stats':
-    'id* T!, node_id T!, metric_name T!, metric_value D!, metric_unit T, sampled_at TS!, _seq B!, _deleted Bo!',
-  'dba.notifications':
-    'id* T!, user_id T!, title T!, body T, is_read Bo!, created_at TS!, updated_at TS!, _seq B!, _deleted Bo!',
   'information_schema.tables': 'table_catalog T!, table_schema T!, table_name T!, table_type T!',
   'information_schema.views': 'table_catalog T!, table_schema T!, table_name T!, view_definition T',
 };
@@ -204,7 +200,7 @@ describe('columns', () => {
       stats.filter((name) => !found.get(name)),
       [],
     );
-    assert.equal(found.get('total_tables'), '4');
+    assert.equal(found.get('total_tables'), '2');
     assert.equal(found.get('total_users'), '2');
     assert.ok(Number(found.get('plan_cache_hits')) > 0);
     assert.ok(Number(found.get('active_connections')) > 0);
@@ -384,48 +380,4 @@ test("system.settings shows each setting's default and environment variable", as
   const port = settings.get('server.port')!;
   assert.deepEqual([port.value, port.default_value, port.variable], [`${server.port}`, '8080', 'KALAMDB_SERVER_PORT']);
   assert.equal(settings.get('auth.bcrypt_cost')!.variable, null);
-});
-
-describe('samples of dba.stats', () => {
-  test('are written when enabled, and old ones are deleted', { timeout: 60_000 }, async () => {
-    const sampling = await Server.start({
-      config: { 'retention.enable_dba_stats': true, 'retention.dba_stats_retention_days': 1 },
-    });
-    try {
-      const admin = sampling.root();
-      const old = Date.now() - 3 * 86400_000;
-      await admin.message(
-        'INSERT INTO dba.stats (id, node_id, metric_name, metric_value, sampled_at) VALUES ' +
-          [0, 1, 5000_000].map((ms) => `('${old + ms}-x', '1', 'x', 1, NOW())`).join(','),
-      );
-      // restart, because the first dba.stats sample may have preceded the INSERT, and the next is 30 seconds later
-      await sampling.restart();
-      await eventually(async () => {
-        assert.ok(
-          Number(
-            await admin.value("SELECT count(*) FROM dba.stats WHERE metric_name = 'jobs_running' AND metric_value = 0"),
-          ) >= 1,
-        );
-        assert.equal(await admin.value("SELECT count(*) FROM dba.stats WHERE metric_name = 'x'"), '0');
-      });
-      assert.equal(
-        await admin.value("SELECT metric_unit FROM dba.stats WHERE metric_name = 'memory_rss_bytes' LIMIT 1"),
-        'bytes',
-      );
-      await admin.message('DROP TABLE dba.stats');
-      await sampling.restart();
-      await sleep(1500); // the first sample is taken after one second
-      assert.equal(
-        await admin.value(
-          "SELECT count(*) FROM information_schema.tables WHERE table_schema = 'dba' AND table_name = 'stats'",
-        ),
-        '0',
-      );
-    } finally {
-      await sampling.stop();
-    }
-  });
-  test('are not written when disabled', async () => {
-    assert.equal(await root.value('SELECT count(*) FROM dba.stats'), '0');
-  });
 });

@@ -422,11 +422,6 @@ test("an erased user's messages are removed, and a large CREATE TABLE AS still w
   assert.equal(await root.value('SELECT COUNT(*) FROM chat.many'), '5000');
 });
 
-test('the server starts with all its timers', async () => {
-  const other = await Server.start({ config: { 'retention.enable_dba_stats': true } });
-  await other.stop();
-});
-
 test('DROP SOURCE removes one operation, or all operations of the table', async () => {
   await root.all(`CREATE TABLE chat.sourced (id INT PRIMARY KEY, n INT); CREATE TOPIC chat.sources`);
   for (const op of ['INSERT', 'UPDATE', 'DELETE']) {
