@@ -2,14 +2,11 @@
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { createClient, type Client, type Preloaded } from '@kalamdb/client';
-import { eq } from 'drizzle-orm';
-import { integer, pgSchema, pgTable } from 'drizzle-orm/pg-core';
 import type { Browser, Page } from 'playwright-core';
 import { renderToString } from 'react-dom/server';
 import { Agent } from '../../tests/it/lib/mcp.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { test } from '../../tests/it/lib/test.js';
-import { tableName, toSelect } from '../react/src/drizzle.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 import { App, sceneOf, type Scene } from './lib/react_app.js';
 
@@ -143,33 +140,10 @@ test('in a list of 10,000 rows, only the changed row is rendered again', { tier:
   assert.deepEqual([now.rows - before.rows, now.lists - before.lists], [2, 2], 'strict mode renders twice');
 });
 
-test('the hooks and components for older applications and for Drizzle tables work', async () => {
-  await begin('older', 'one', 'two');
-  await status('live false');
-  await page.locator('b', { hasText: '2' }).waitFor();
-  await page.getByText('Update').click();
-  await page.locator('li', { hasText: 'changed' }).waitFor();
-  await page.getByText('Remove').click();
-  await page.locator('b', { hasText: '1' }).waitFor();
-  assert.deepEqual(await texts(), ['changed']);
-  assert.deepEqual(site.errors, []);
-
-  await begin('drizzle', 'one', 'two', 'three');
-  await page.getByText('Insert').click();
-  await page.locator('li', { hasText: 'FOUR' }).waitFor();
-  assert.deepEqual(await texts(), ['4 FOUR', '3 THREE', '2 TWO']);
-  assert.deepEqual(site.errors, []);
-});
-
 test('the names of tables and columns can contain dots and need quotes', async () => {
   const name = 'app."Notes v1.2"';
   await client.query(`CREATE TABLE ${name} ("n.id" INT PRIMARY KEY)`);
-  const columns = () => ({ id: integer('n.id').primaryKey() });
-  const tables = [pgSchema('app').table('Notes v1.2', columns()), pgTable('app.Notes v1.2', columns())];
-  for (const [id, table] of tables.entries()) {
-    await client.insert(tableName(table), { 'n.id': id });
-    const { sql, params } = toSelect(table, eq(table.id, id));
-    assert.deepEqual([...(await client.sql(sql, params))], [{ 'n.id': id }]);
-  }
+  await client.insert(name, { 'n.id': 1 });
+  assert.equal((await client.preload(name, { where: { 'n.id': 1 } })).rows[0]!['n.id'], 1);
   assert.equal(client.watch(name).table, name);
 });

@@ -5,9 +5,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
 import { Auth, FileRef, createClient, type Client, type Watch } from '@kalamdb/client';
-import { jsonb, pgTable } from 'drizzle-orm/pg-core';
 import { parseJson } from '../client/src/json.js';
-import { toColumns } from '../react/src/drizzle.js';
 import { eventually, scaled, seeded } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 
@@ -199,11 +197,6 @@ test('every write method rejects a value that its column cannot hold', async () 
   }
   await assert.rejects(client.sql`UPDATE t SET a_text = ${binary[0]} WHERE id = 0`, /bytes cannot be assigned/);
   assert.ok(watch.getSnapshot().rows.every((row) => !row.$pending));
-});
-
-test('JSON columns of Drizzle tables are not encoded twice', () => {
-  const table = pgTable('t', { text: jsonb('a'), object: jsonb('b') });
-  assert.deepEqual(toColumns(table, { text: '1.10', object: { n: 1 } }), { a: '1.10', b: { n: 1 } });
 });
 
 test('a message that cannot be processed fails the watch, and throws no uncaught exception', async () => {

@@ -42,7 +42,7 @@ export function createClient<S extends Tables<S> = AnyTables>(initial: ClientOpt
     ...createFileCalls(server),
     ...live,
     ...createIterators(server.live, options),
-    ...createOlderLiveCalls(live, queries.wrapRow),
+    ...createOlderLiveCalls(live),
     ...createSessionCalls(server, options),
     ...(account?.calls ?? withoutAccount(server)),
     ...createWatches<S>({ ...server, options }, account?.calls.onUser),

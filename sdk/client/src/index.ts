@@ -16,10 +16,7 @@ export { createClient, type Client, type ClientOptions, type Unsubscribe } from 
 export { buildAuthHeader, encodeBasicAuth, isAuthenticated, isBasicAuth, isJwtAuth } from './compat/auth.js';
 export { KalamDBClient, KalamDBClient as default } from './compat/class.js';
 export { ChangeType, MessageType, UserId } from './compat/constants.js';
-export * from './compat/controller.js';
-export * from './compat/descriptor.js';
-export { normalizeQueryResponse, sortColumns, SYSTEM_TABLES_ORDER } from './compat/results.js';
-export { KalamChange, type OlderLiveCalls } from './compat/subscribe.js';
+export type { OlderLiveCalls } from './compat/subscribe.js';
 export type * from './compat/types.js';
 export { core, type Core } from './core.js';
 export { KalamError } from './errors.js';

@@ -1,16 +1,7 @@
-// `useLiveQuery`, which accepts SQL or a table name, or an object in the legacy form.
-import type { Client, Preloaded, RowData, Snapshot, TableQuery, Watch } from '@kalamdb/client';
+// `useLiveQuery`, which accepts SQL or a table name.
+import type { Client, Preloaded, Snapshot, TableQuery, Watch } from '@kalamdb/client';
 import { useMemo, useSyncExternalStore } from 'react';
 import { useKalamClient } from './context.js';
-import {
-  useLiveContext,
-  type ContextOptions,
-  type LiveQueryContext,
-  type LiveQueryDefinition,
-  type SqlDefinition,
-  type TableDefinition,
-} from './contexts.js';
-import type { DrizzleTable } from './drizzle.js';
 
 export interface LiveQueryOptions {
   /** The client to use instead of the one from `KalamProvider`. */
@@ -40,22 +31,8 @@ export type LiveQueryResult<T> = Snapshot<T> & Pick<Watch<T>, 'insert' | 'update
 export function useLiveQuery<T = Record<string, unknown>>(
   sql: string | null,
   query?: Query,
-  options?: LiveQueryOptions,
-): LiveQueryResult<T>;
-export function useLiveQuery<S = LiveQueryContext<RowData>>(
-  definition: SqlDefinition & ContextOptions<LiveQueryContext<RowData>, S>,
-): S;
-export function useLiveQuery<T extends DrizzleTable, S = LiveQueryContext<T['$inferSelect']>>(
-  definition: TableDefinition<T> & ContextOptions<LiveQueryContext<T['$inferSelect']>, S>,
-): S;
-export function useLiveQuery(first: string | null | object, query?: Query, options?: LiveQueryOptions): unknown {
-  // These conditional hook calls are safe, because each call site always uses the same form.
-  return typeof first === 'object' && first
-    ? useLiveContext(first as LiveQueryDefinition)
-    : useWatch(first, query, options);
-}
-
-function useWatch<T>(sql: string | null, query?: Query, options: LiveQueryOptions = {}): LiveQueryResult<T> {
+  options: LiveQueryOptions = {},
+): LiveQueryResult<T> {
   const watch = useKalamClient(options.client).watch<T>(sql, query, options); // equal queries share one watch
   const snapshot = useSyncExternalStore(watch.subscribe, watch.getSnapshot, watch.getServerSnapshot);
   if (options.suspense && snapshot.status === 'loading') {

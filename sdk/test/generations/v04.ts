@@ -5,7 +5,6 @@ import {
   SeqId,
   createClient,
   type AuthProvider,
-  type KalamChange,
   type LiveRowsOptions,
   type RowData,
 } from '@kalamdb/client';
@@ -29,12 +28,11 @@ export async function run({ url, token, show, until }: ProgramContext): Promise<
     onError: (event) => show(event.code),
   };
   const render = (notes: Note[]) => show(notes.map((note) => note.body).join());
-  const stop = await client.liveTableRows<Note>('chat.notes', render, options);
-  const stopChanges = await client.subscribeRows<{ id: string; body: string }>(
+  const stop = await client.liveTable<Note>('chat.notes', render, options);
+  const stopChanges = await client.subscribe(
     'chat.notes',
-    (change) => {
-      const { type, rows, oldValues }: KalamChange<Note> = change;
-      show(`${type} ${rows.map((row) => row.data.body)} ${oldValues.map((row) => row.cell('body').asString())}`);
+    ({ change_type, rows, old_values }) => {
+      show(`${change_type} ${rows?.map((row) => row.body)} ${old_values?.map((row) => row.body!.asString())}`);
     },
     { last_rows: 0 },
   );

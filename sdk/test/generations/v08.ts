@@ -5,11 +5,9 @@ import {
   MessageType,
   VersionId,
   createClient,
-  createRawSqlLiveDescriptor,
   type LiveCheckpoint,
   type LiveEventsOptions,
   type LiveOptions,
-  type LiveQueryController,
   type RowData,
 } from '@kalamdb/client';
 import type { ProgramContext } from './lib.js';
@@ -51,13 +49,5 @@ export async function run({ url, token, show, until }: ProgramContext): Promise<
   });
   await until((shown) => String(shown) === '2,10');
   await stopTable();
-
-  const newest = createRawSqlLiveDescriptor('SELECT * FROM chat.inbox ORDER BY id DESC LIMIT 2');
-  const query: LiveQueryController = client.createLiveQueryController(newest);
-  query.subscribe(({ status, rows }) => show(`${status} ${rows.map((row) => row.id)}`));
-  await query.start();
-  await until((shown) => shown === 'live 10,2');
-  await query.dispose();
-  await until((shown) => shown === 'disposed 10,2');
   await client.disconnect();
 }

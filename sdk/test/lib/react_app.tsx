@@ -1,10 +1,7 @@
 // Components for react.test.ts, which renders them both in a browser and on the server.
 import { createClient, type Client, type Preloaded } from '@kalamdb/client';
-import { kTable } from '@kalamdb/orm';
-import { KalamProvider, LiveQueries, LiveQuery, useLiveQuery, useMutationActions } from '@kalamdb/react';
+import { KalamProvider, useLiveQuery } from '@kalamdb/react';
 import { usePendingChanges } from '@kalamdb/react/agents';
-import { desc, gt } from 'drizzle-orm';
-import { customType, integer } from 'drizzle-orm/pg-core';
 import { memo, StrictMode, Suspense, useState, type ReactNode } from 'react';
 import { createRoot, hydrateRoot, type Root } from 'react-dom/client';
 
@@ -46,53 +43,6 @@ function List({ sql = SELECT, suspense, initial }: ListProps) {
     </>
   );
 }
-
-function Older() {
-  const { rows, state, update } = useLiveQuery({ query: SELECT });
-  const actions = useMutationActions();
-  return (
-    <>
-      <p>
-        {state.status} {String(state.loading)} {state.error?.message}
-      </p>
-      <ul>
-        {rows.map((row) => (
-          <li key={row.id!.asString()}>{row.body!.asString()}</li>
-        ))}
-      </ul>
-      <button onClick={() => void update('app.notes', 1, { body: 'changed' })}>Update</button>
-      <button onClick={() => void actions.remove('app.notes', 2)}>Remove</button>
-      <LiveQuery query="SELECT count(*) AS n FROM app.notes">{({ rows: [row] }) => <b>{row?.n?.asInt()}</b>}</LiveQuery>
-    </>
-  );
-}
-
-const notes = kTable('app.notes', {
-  key: integer('id').primaryKey(),
-  text: customType<{ data: string; driverData: string }>({
-    dataType: () => 'text',
-    fromDriver: (value) => value.toUpperCase(),
-    toDriver: (value) => value.toLowerCase(),
-  })('body'),
-});
-
-const Typed = () => (
-  <LiveQueries queries={{ late: { table: notes, where: (t) => gt(t.key, 1), orderBy: (t) => desc(t.key) } }}>
-    {({ late, state, insert }) => (
-      <>
-        <p>{state.connected ? 'live' : 'loading'}</p>
-        <ul>
-          {late.rows.map((row) => (
-            <li key={row.key}>
-              {row.key} {row.text}
-            </li>
-          ))}
-        </ul>
-        <button onClick={() => void insert(notes).values({ key: 4, text: 'Four' })}>Insert</button>
-      </>
-    )}
-  </LiveQueries>
-);
 
 /** Lists an agent's pending changes. The poll interval is an hour, so only a change of the rows triggers a refresh. */
 function Review() {
@@ -141,8 +91,6 @@ const scenes = {
       <List suspense />
     </Suspense>
   ),
-  older: () => <Older />,
-  drizzle: () => <Typed />,
   review: () => <Review />,
   hydrated: (initial?: Preloaded) => <List initial={initial} />,
 };
