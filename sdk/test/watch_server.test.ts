@@ -120,6 +120,38 @@ test('a JSON value is written back as it was read', async () => {
   assert.deepEqual(await client.sql`SELECT v FROM w.settings WHERE id < 3`, Array(3).fill({ v: '1.10' }));
 });
 
+test('a column can have the name of a property of Object.prototype', async () => {
+  await client.query(`CREATE TABLE w.cars (id INT PRIMARY KEY, body TEXT, "constructor" TEXT, n INT);
+    INSERT INTO w.cars VALUES (1, 'a', 'Lotus', 0)`);
+  const sql = 'SELECT id, body AS "__proto__", "constructor", n FROM w.cars ORDER BY id';
+  const car = (id: number, body: string | null, constructor: string | null, n: number) => [
+    ['id', id],
+    ['__proto__', body],
+    ['constructor', constructor],
+    ['n', n],
+  ];
+  assert.deepEqual((await client.sql(sql)).map(Object.entries), [car(1, 'a', 'Lotus', 0)]);
+  assert.equal(String(Object.entries((await client.queryOne(sql))!)[1]), '__proto__,a');
+
+  const watch = client.watch<Record<string, unknown>>(sql);
+  const shown = () => watch.getSnapshot().rows.map(({ _seq, ...row }) => Object.entries(row));
+  watch.subscribe(() => undefined);
+  await watch.ready();
+  assert.deepEqual(shown(), [car(1, 'a', 'Lotus', 0)]);
+
+  // Optimistic writes that do not mention the columns leave them unchanged.
+  const writes = [watch.update(1, { n: 1 }), watch.insert({ id: 2, n: 2 })];
+  assert.deepEqual(shown(), [car(1, 'a', 'Lotus', 1), car(2, null, null, 2)]);
+  await Promise.all(writes);
+
+  // The server sends only the appended part of a long string.
+  const long = 'x'.repeat(2000);
+  for (const body of [long, `${long}y`]) {
+    await other.update('w.cars', 1, { body });
+    await eventually(() => assert.deepEqual(shown(), [car(1, body, 'Lotus', 1), car(2, null, null, 2)]));
+  }
+});
+
 test('a watch can insert into a STREAM table', async () => {
   await client.query("CREATE TABLE w.typing (who TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)");
   const typing = client.watch<{ who: string }>('w.typing');

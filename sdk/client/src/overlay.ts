@@ -12,6 +12,7 @@ import type { Cell, Column, DataType, OrderKey, Row } from './messages.js';
 import { compareDigits } from './order.js';
 import { idOf, findPosition, type Entry, type Rows } from './rows.js';
 import type { Filter } from './statements.js';
+import { getColumn, setColumn } from './values/columns.js';
 import { toCell } from './values/written.js';
 import type { RowWrite } from './writes.js';
 
@@ -107,8 +108,8 @@ export function createOverlay<T>(
   function toResult(values: Layer<T>['values'], convert: (value: unknown, type: DataType) => Cell = (v) => v): Row {
     const entries = rows.schema.flatMap(({ name, data_type, hidden }) => {
       // A computed column is assumed to resemble the table's column of the same name.
-      const source = rows.table?.columns[name] ?? (hidden ? undefined : name);
-      const value = source === undefined ? undefined : values[source];
+      const source = getColumn(rows.table?.columns, name) ?? (hidden ? undefined : name);
+      const value = source === undefined ? undefined : getColumn(values, source);
       return value === undefined ? [] : [[name, convert(value, data_type)]];
     });
     return Object.fromEntries(entries) as Row;
@@ -126,7 +127,9 @@ export function createOverlay<T>(
   /** Returns the entries that cannot be the row that a layer inserts. */
   function withoutInsert(entries: Entry<T>[], layer: Layer<T>): Entry<T>[] {
     const row = cellsOf(layer);
-    const compared = rows.schema.filter(({ name, data_type }) => row[name] !== undefined && exact.has(data_type));
+    const compared = rows.schema.filter(
+      ({ name, data_type }) => getColumn(row, name) !== undefined && exact.has(data_type),
+    );
     return entries.filter((entry) => {
       const isNew = entry.rank >= layer.since && entry.rank < INSERT_RANK && !ownKeys.has(entry.key);
       return !isNew || !compared.every(({ name }) => isSame(row[name], entry.row[name]));
@@ -138,7 +141,7 @@ export function createOverlay<T>(
     const column = rows.schema.find(({ name }) => rows.table?.columns[name] === source);
     if (!column) {
       // Without the column's type, values that look different may still be equal.
-      const value = written.get(entry)!.values[source];
+      const value = getColumn(written.get(entry)!.values, source);
       const isPlain = value !== undefined && (value === null || typeof value !== 'object');
       return (isPlain && allowed.some((other) => isSame(other, value))) || undefined;
     }
@@ -163,13 +166,13 @@ export function createOverlay<T>(
     }
     // Generated values are the greatest ones, but an expression or a position could put the row anywhere.
     const isPlaced = ({ column }: OrderKey) =>
-      !entry.pending!.unknown.has(column) || column === '_seq' || rows.table?.defaults[column] !== undefined;
+      !entry.pending!.unknown.has(column) || column === '_seq' || getColumn(rows.table?.defaults, column) !== undefined;
     return filter.isWhole && rows.isUnique && outcomes.every(Boolean) && rows.order.every(isPlaced);
   }
 
   /** Returns the value of a column that an insert omits, and whether the server will store that value. */
   function defaultOf({ name, data_type }: Column, { at }: RowWrite): [value: Cell, isCertain: boolean] {
-    const value = rows.table?.defaults[name] ?? null;
+    const value = getColumn(rows.table?.defaults, name) ?? null;
     const { function: call } = Object(value) as { function?: string | null };
     if (call === 'NOW()') {
       return [toCell(new Date(at), data_type), data_type === 'Date'];
@@ -177,7 +180,7 @@ export function createOverlay<T>(
     if (call === 'CURRENT_USER()') {
       return [user() ?? null, user() !== undefined];
     }
-    return call === null ? [null, false] : [value, rows.table?.columns[name] !== undefined];
+    return call === null ? [null, false] : [value, getColumn(rows.table?.columns, name) !== undefined];
   }
 
   /** Returns the version of a row that results from applying a layer to `old`, or to no row. */
@@ -193,8 +196,9 @@ export function createOverlay<T>(
       const [value, isCertain] = old
         ? [old.row[name], name !== '_seq' && !old.pending?.unknown.has(name)]
         : defaultOf(column, layer.write);
-      row[name] = name in cells ? (cells[name] ?? inputs[name]) : value;
-      if (name in cells ? cells[name] === undefined : !isCertain) {
+      const isWritten = Object.hasOwn(cells, name);
+      setColumn(row, name, isWritten ? (cells[name] ?? inputs[name]) : value);
+      if (isWritten ? cells[name] === undefined : !isCertain) {
         unknown.add(name);
       }
     }

@@ -19,6 +19,7 @@ import type {
   SubscriptionAck,
 } from './messages.js';
 import { compareSortable, type Sortable } from './order.js';
+import { getColumn, setColumn } from './values/columns.js';
 
 type Update = Extract<Change, { change_type: 'update' }>;
 
@@ -245,7 +246,8 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T, isTable =
   function renew(values: Row, old?: Entry<T>): Entry<T> {
     const row: Row = {};
     for (const { name } of schema) {
-      row[name] = values[name] === undefined ? old?.row[name] : values[name];
+      const value = getColumn(values, name);
+      setColumn(row, name, value === undefined ? getColumn(old?.row, name) : value);
     }
     const rank = old?.rank ?? nextRank++;
     const id = idOf(row, tableKeys);
@@ -308,12 +310,12 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T, isTable =
     }
     const changed = { ...values };
     for (const [name, text] of Object.entries(appended)) {
-      changed[name] = `${found.row[name]}${text}`;
+      setColumn(changed, name, `${found.row[name]}${text}`);
     }
 
     // Only a re-evaluated query sends complete old rows, and `_deleted` in an update.
     const isFilter = hasVersions(schema);
-    const previous = Object.entries(found.row).filter(([name]) => !isFilter || name in changed);
+    const previous = Object.entries(found.row).filter(([name]) => !isFilter || Object.hasOwn(changed, name));
     const row = { ...found.row, ...changed };
     if (isFilter) {
       delete row._deleted;

@@ -3,6 +3,19 @@ import { KalamError } from '../errors.js';
 import type { LiveEvent } from '../live.js';
 import type { Cell, Column, DataType, Row } from '../messages.js';
 
+/** Returns the value for a column, and never an inherited property such as `constructor`. */
+export const getColumn = <V>(row: Record<string, V> | undefined, name: string): V | undefined =>
+  row && Object.hasOwn(row, name) ? row[name] : undefined;
+
+/** Sets the value for a column. An assignment to a column named `__proto__` would replace the row's prototype. */
+export function setColumn<V>(row: Record<string, V>, name: string, value: V): void {
+  if (name === '__proto__') {
+    Object.defineProperty(row, name, { value, enumerable: true, writable: true, configurable: true });
+  } else {
+    row[name] = value;
+  }
+}
+
 /**
  * Returns a function that converts a raw row to an object, applying `convert` to each value. Rows are arrays over HTTP.
  * Over the WebSocket they are objects, which can lack columns or include `_prev_seq`. Columns that are sent only for
@@ -17,7 +30,7 @@ export function byColumn<V>(
     const object: Record<string, V> = {};
     function set(name: string, value: Cell, type?: DataType): void {
       const isError = value instanceof KalamError;
-      object[name] = convert(isError ? undefined : value, type);
+      setColumn(object, name, convert(isError ? undefined : value, type));
       if (isError && !object.$error) {
         Object.defineProperties(object, { $error: { value }, $locked: { value: value.code === 'LOCKED' } });
       }
