@@ -129,7 +129,7 @@ function checkConfig(): Result {
 // Reports parts of a release whose version differs from the server's. On GitHub, that includes the tag being built.
 function checkVersion(): Result {
   const version = /^project\(kalamdb VERSION (\S+)/m.exec(read('CMakeLists.txt'))![1]!;
-  const duckdb: string = JSON.parse(read('scripts/duckdb/package.json')).dependencies.duckdb;
+  const duckdb = /bindings-linux-x64": "([\d.]+)/.exec(read('scripts/duckdb/package.json'))![1]!;
   const manifests = matching(/^sdk\/\w+\/package\.json$/);
   const dependents = manifests.filter((file) => file !== 'sdk/client/package.json');
   const places: [files: string[], pattern: RegExp, expected: string][] = [

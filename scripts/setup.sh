@@ -121,13 +121,15 @@ install_licenses() {
     # pip runs the build backend of a source distribution to read its metadata. That needs no CMake.
     python3 -m venv "$new"
     retry "${pip[@]}" install --only-binary :all: --no-deps --requirement scripts/duckdb/source-tools.txt
-    retry env SKBUILD_WHEEL_CMAKE=false "${pip[@]}" download --no-binary duckdb --no-deps --no-build-isolation \
-        --requirement scripts/duckdb/source.txt --dest "$new"
+    retry env SKBUILD_WHEEL_CMAKE=false SKBUILD_WHEEL_PLATLIB=true "${pip[@]}" download --no-binary duckdb --no-deps \
+        --no-build-isolation --requirement scripts/duckdb/source.txt --dest "$new"
 
     # The excluded directories are not compiled into libduckdb.so.
     mkdir "$deps/licenses/duckdb"
     tar -xf "$new"/duckdb-*.tar.gz -C "$deps/licenses/duckdb" --no-same-owner --strip-components=3 \
-        --exclude={data,tools,tpch,snowball} --wildcards '*/external/duckdb/*LICENSE' '*/external/duckdb/*NOTICES'
+        --exclude={benchmark,data,tools,tpch} --wildcards '*/external/duckdb/*LICENSE' '*/external/duckdb/*NOTICES'
+    # DuckDB contains Unicode's data for collations and time zones, but its source omits their license.
+    install -Dm 644 /usr/share/doc/icu-devtools/copyright "$deps/licenses/duckdb/extension/icu/copyright"
     rm -rf "$new"
     mark_done licenses "${pins[@]}"
 }

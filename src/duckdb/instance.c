@@ -10,6 +10,8 @@
 
 #define CALL_BYTES ((size_t)64 << 20) /* memory limit for the values of one call of a callback */
 #define DEFAULT_MEMORY_BYTES ((size_t)512 << 20)
+/* These optimizers have returned wrong rows in recent releases (ADR 021). */
+#define DISTRUSTED_OPTIMIZERS "deliminator,common_subplan,top_n_window_elimination,window_self_join"
 
 static enum kl_rc set_option(duckdb_config config, const char *name, const char *value, struct kl_err *err) {
     if (kl_dk.set_config(config, name, value) != DuckDBSuccess) {
@@ -24,14 +26,14 @@ static enum kl_rc fill_config(struct kl_duckdb *d, duckdb_config config, struct 
         {"threads", "1"}, {"integer_division", "true"}, {"default_null_order", "nulls_last_on_asc_first_on_desc"},
         {"autoinstall_known_extensions", "false"}, {"autoload_known_extensions", "false"},
         {"allow_community_extensions", "false"},
+        {"async_threads", "0"}, /* aborting a COPY deadlocks if such a thread is writing its file (ADR 021) */
         {"enable_external_file_cache", "false"}, /* all files are local, so the operating system caches them */
     };
     for (size_t i = 0; i < KL_LEN(fixed); i++) {
         KL_TRY(set_option(config, fixed[i][0], fixed[i][1], err));
     }
-    /* The deliminator optimizer returns wrong rows, because it drops the conditions of correlated subqueries that use
-     * an operator other than =. */
-    const char *disabled = d->options.large_statements ? "deliminator,join_order,common_subexpressions" : "deliminator";
+    const char *disabled =
+        d->options.large_statements ? DISTRUSTED_OPTIMIZERS ",join_order,common_subexpressions" : DISTRUSTED_OPTIMIZERS;
     KL_TRY(set_option(config, "disabled_optimizers", disabled, err));
     char memory[32];
     snprintf(memory, sizeof(memory), "%zuB", d->options.memory_bytes);
@@ -145,9 +147,10 @@ static enum kl_rc open_instance(struct kl_duckdb *d, struct kl_err *err) {
         rc = allow_directories(d, err);
     }
     /* The time zone setting exists only once the database is open, so the configuration is locked last. DuckDB's
-     * expression depth limit is raised because the SQL printer enforces its own. */
-    const char *const setup[] = {
-        "SET TimeZone='UTC'", "SET max_expression_depth=100000", "SET lock_configuration=true"};
+     * expression depth limit is raised because the SQL printer enforces its own. The default buffer for results would
+     * let a query compute 10 MB of rows that its sink may not want. */
+    const char *const setup[] = {"SET TimeZone='UTC'", "SET max_expression_depth=100000",
+        "SET max_streaming_buffer_size='1MB'", "SET lock_configuration=true"};
     for (size_t i = 0; rc == KL_OK && i < KL_LEN(setup); i++) {
         rc = run_setup(d, setup[i], err);
     }

@@ -68,6 +68,7 @@ void kl_duckdb__release_memory(void) {
 
     duckdb_database db;
     if (kl_dk.set_config(config, "threads", "1") == DuckDBSuccess &&
+        kl_dk.set_config(config, "async_threads", "0") == DuckDBSuccess &&
         kl_dk.open_ext(":memory:", &db, config, NULL) == DuckDBSuccess) {
         kl_dk.close(&db);
     }

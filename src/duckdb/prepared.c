@@ -4,10 +4,10 @@
  * whole statement again at each execution. An untyped string (KL_VAL_UNKNOWN) is cast to that type here with KalamDB's
  * input rules, like a quoted literal in PostgreSQL.
  *
- * DuckDB 1.4 adds a 1.7 KB operator to the plan at each execution, and frees these only with the statement
- * (duckdb/duckdb#21089). A statement is therefore prepared again after MAX_RUNS executions. A statement also retains
- * the hash tables and sorts of its last run, which take megabytes of the instance's memory, so statements are evicted
- * when together they hold a quarter of it. */
+ * A statement grows by some hundred bytes at each execution, and DuckDB frees these only with the statement. A
+ * statement is therefore prepared again after MAX_RUNS executions. A statement also retains the hash tables and sorts
+ * of its last run, which take megabytes of the instance's memory, so statements are evicted when together they hold a
+ * quarter of it. */
 #include "duckdb/prepared.h"
 #include "duckdb/internal.h"
 
