@@ -50,7 +50,11 @@ export function toCell(input: unknown, type?: DataType, jsonStrings?: boolean): 
     case 'Boolean':
       return typeof value === 'boolean' ? value : undefined;
     case 'Json':
-      return typeof value === 'string' && !jsonStrings ? value : encode(value);
+      try {
+        return typeof value === 'string' && !jsonStrings ? value : encode(value);
+      } catch {
+        return undefined; // the write reports the error, which must not fail the watch
+      }
     case 'Text':
       return String(value);
     case 'Uuid':
