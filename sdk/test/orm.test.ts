@@ -304,7 +304,7 @@ test('kTable records the table configuration and the system columns', () => {
 test('kalamdb-orm generates table definitions that Drizzle can use', async () => {
   await client.query(`CREATE NAMESPACE gen;
     CREATE TABLE gen.all_types (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), "odd name" TEXT DEFAULT 'it''s \`\${x}\`',
-      ok BOOLEAN NOT NULL DEFAULT TRUE, a SMALLINT, b INT, c FLOAT, d DOUBLE, e DECIMAL(10, 2),
+      ok BOOLEAN NOT NULL DEFAULT TRUE, a SMALLINT, b INT, c REAL, d DOUBLE, e DECIMAL(10, 2),
       f TIMESTAMP DEFAULT NOW(), g TIMESTAMPTZ, h DATE, i TIME, j UUID, k JSON, l BYTES, m EMBEDDING(3), n FILE)
       WITH (TYPE = 'USER');
     CREATE TABLE gen.events (id TEXT PRIMARY KEY) WITH (TYPE = 'STREAM', TTL_SECONDS = 60);

@@ -46,7 +46,7 @@ const generators: Record<string, () => unknown> = {
   SMALLINT: () => random.range(-32768, 32767),
   INT: () => random.range(-(2 ** 31), 2 ** 31 - 1),
   BIGINT: () => String(new BigInt64Array(bytes(8).buffer)[0]! >> BigInt(random.int(64))),
-  FLOAT: float,
+  REAL: float,
   DOUBLE: () => (random.chance(0.1) ? random.pick([NaN, Infinity, -Infinity, 5e-324, Number.MAX_VALUE]) : double()),
   'DECIMAL(38, 10)': () => `${random.pick(['', '-'])}${digits(random.range(1, 28))}.${digits(10)}`,
   TEXT: text,
@@ -78,7 +78,8 @@ const generators: Record<string, () => unknown> = {
 for (const type of ['TEXT', 'BIGINT', 'DATETIME', 'DATE', 'BYTES']) {
   generators[`${type}[]`] = () => list(random.int(4), () => (random.chance(0.1) ? null : generators[type]!()));
 }
-const nameOf = (type: string) => `a_${/\w+/.exec(type.replace('[]', '_array'))![0].toLowerCase()}`;
+const nameOf = (type: string) =>
+  `a_${/\w+/.exec(type.replace('[]', '_array').replace(/^Float$/, 'REAL'))![0].toLowerCase()}`;
 const randomRow = (id: number): Row => ({
   id,
   ...Object.fromEntries(
@@ -87,12 +88,12 @@ const randomRow = (id: number): Row => ({
 });
 
 /**
- * Rounds FLOAT and EMBEDDING values to 32 bits for comparison. The server sends the shortest decimal form of a float,
+ * Rounds REAL and EMBEDDING values to 32 bits for comparison. The server sends the shortest decimal form of a float,
  * which equals the written value only at that precision.
  */
-function comparable({ _seq, _deleted, a_float: single, a_embedding: vector, ...others }: Row): Row {
+function comparable({ _seq, _deleted, a_real: single, a_embedding: vector, ...others }: Row): Row {
   const round = (value: unknown) => value && Math.fround(value as number);
-  return { ...others, a_float: round(single), a_embedding: (vector as number[] | null)?.map(round) ?? null };
+  return { ...others, a_real: round(single), a_embedding: (vector as number[] | null)?.map(round) ?? null };
 }
 
 let server: Server;

@@ -292,7 +292,7 @@ const columns = {
   yes: ['BOOLEAN', 'TRUE'],
   small: ['SMALLINT', '-3'],
   n: ['INT', '70000'],
-  single: ['FLOAT', '1.5'],
+  single: ['REAL', '1.5'],
   nan: ['DOUBLE', `'NaN'`],
   price: ['DECIMAL(20, 4)', '12345678901234.5678'],
   body: ['TEXT', `'é'`],

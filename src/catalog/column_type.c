@@ -62,8 +62,6 @@ void kl_column_type_text(struct kl_type t, struct kl_buf *out) {
         kl_name_print(t.labels->name, out);
     } else if (t.id == KL_T_DECIMAL && t.modifier >> 16 > t.precision) { /* more digits were declared than are stored */
         kl_buf_printf(out, "DECIMAL(%u,%u)", t.modifier >> 16, t.modifier & 0xffff);
-    } else if (t.id == KL_T_FLOAT) {
-        kl_buf_puts(out, "REAL"); /* over the PostgreSQL protocol, FLOAT would mean DOUBLE */
     } else if (t.pg == KL_PG_BPCHAR) {
         kl_buf_printf(out, t.modifier > 0 ? "CHAR(%u)" : "BPCHAR", t.modifier);
     } else if (t.pg == KL_PG_VARCHAR) {

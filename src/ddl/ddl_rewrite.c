@@ -11,7 +11,6 @@
 #include "storage/history/history.h"
 #include "txn/validate.h"
 #include "ddl/dependents.h"
-#include "sql/bind/postgres_rules.h"
 #include "sql/bind/stored_columns.h"
 
 #define TEMP_COLUMN "new value of USING"
@@ -53,15 +52,10 @@ static enum kl_rc alter(struct rewrite *x, struct kl_alter a) {
 static enum kl_rc bind_update(struct rewrite *x, const struct kl_session *s, struct kl_bound *ret, struct kl_err *err) {
     const struct kl_sql_ctx ctx = {.cat = kl__writer_current()->cat,
         .session = s,
-        .dialect = x->ddl->stmt->bound.plan->dialect,
+        .dialect = KL_DIALECT_POSTGRES,
         .forbids_source_query = true,
         .skips_triggers = true};
     enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(x->sql), NULL, 0, x->ddl->run->request->arena, ret, err);
-
-    /* The old values are lost, so HTTP's additional assignment casts do not apply. */
-    if (rc == KL_OK && (rc = kl_sql__check_assignments(KL_DIALECT_POSTGRES, ret->plan, err)) != KL_OK) {
-        kl_bound_release(ret);
-    }
     err->position = 0;
     return rc;
 }

@@ -3,6 +3,7 @@
 #include "catalog/sequence.h"
 #include "ddl/ddl_connector.h"
 #include "ddl/ddl_internal.h"
+#include "request/migration.h"
 #include "sql/command/import_script.h"
 #include "sql/exec/notices.h"
 #include "sql/plan/grant.h"
@@ -106,9 +107,7 @@ enum kl_rc kl__ddl_drop_namespace(struct kl__ddl *d, struct kl_err *err) {
 
 enum kl_rc kl__ddl_ensure_namespace(struct kl__ddl *d, struct kl_slice ns, bool *ret_made, struct kl_err *err) {
     struct kl_err ignored;
-    bool is_implicit = d->stmt->bound.plan->dialect == KL_DIALECT_HTTP ||
-                       (d->run->mark == KL__MARK_MIGRATION && d->run->do_block == NULL);
-    *ret_made = is_implicit && kl_cat_namespace(kl__writer_current()->cat, ns) == NULL &&
+    *ret_made = kl__run_creates_namespaces(d->run) && kl_cat_namespace(kl__writer_current()->cat, ns) == NULL &&
                 kl_auth_may(d->stmt->session.role, KL_MAY_NAMESPACE_DDL, &ignored) == KL_OK;
     return *ret_made ? create_namespace(d, ns, KL_GRANTED_TO_PUBLIC, err) : KL_OK;
 }

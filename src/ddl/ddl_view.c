@@ -59,7 +59,7 @@ static enum kl_rc bind_view(struct kl__ddl *d, struct kl_cat *cat, struct kl_bou
     struct kl_sql_budget budget = kl__run_pool_budget(r);
     struct kl_sql_ctx ctx = {.cat = cat,
         .session = &d->stmt->session,
-        .dialect = d->stmt->bound.plan->dialect,
+        .dialect = KL_DIALECT_POSTGRES,
         .executor = r->engine->options.executor,
         .budget = &budget};
     enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, r->request->arena, ret, err);
@@ -114,7 +114,7 @@ static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
     }
 
     const struct kl_table *old = kl_cat_table(kl__writer_current()->cat, d->def.ns, d->def.name);
-    if (old != NULL && old->type == KL_TABLE_VIEW && p->replace && p->dialect == KL_DIALECT_POSTGRES) {
+    if (old != NULL && old->type == KL_TABLE_VIEW && p->replace) {
         KL_TRY(check_replacement(d, old, err));
     }
 

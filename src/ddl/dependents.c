@@ -496,7 +496,7 @@ static bool may_reinterpret_string(const struct kl_definition *d, struct kl_type
 
 enum kl_rc kl__ddl_check_type_change(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
-    if (p->table == NULL || p->alter->op != KL_ALTER_TYPE || p->dialect == KL_DIALECT_HTTP) {
+    if (p->table == NULL || p->alter->op != KL_ALTER_TYPE) {
         return KL_OK;
     }
     int col = kl_table_col(p->table, p->alter->column);

@@ -9,7 +9,7 @@
 #define TIMESTAMPS "created_at TIMESTAMPTZ DEFAULT now(), updated_at TIMESTAMPTZ DEFAULT now()"
 
 static const char script[] =
-    "CREATE SCHEMA IF NOT EXISTS storage;"
+    "CREATE NAMESPACE IF NOT EXISTS storage;"
 
     "CREATE SHARED TABLE storage.buckets (id TEXT PRIMARY KEY, name TEXT NOT NULL UNIQUE, "
     "owner UUID REFERENCES auth.users ON DELETE SET NULL, " TIMESTAMPS ", public BOOLEAN DEFAULT FALSE, "

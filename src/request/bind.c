@@ -295,7 +295,7 @@ static enum kl_rc check_plan(
     return check_row_security(&s->session, s->bound.plan, policy_table, kl__statement_arena(r), r->err);
 }
 
-/* Returns the dialect of the statements in r->stmts. */
+/* Returns the dialect of the statements in r->stmts. The binder ignores it for DDL, which always has PostgreSQL's. */
 static enum kl_dialect dialect_of(const struct kl__run *r) {
     bool is_stored = r->do_block != NULL || kl__migration_is_marked(r);
     bool is_postgres_client = r->request->session.connection != NULL || r->request->is_translated;

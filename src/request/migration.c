@@ -462,6 +462,13 @@ bool kl__migration_is_marked(const struct kl__run *r) {
     return r->mark == KL__MARK_MIGRATION || r->mark == KL__MARK_SCHEDULED;
 }
 
+bool kl__run_creates_namespaces(const struct kl__run *r) {
+    if (r->do_block != NULL || r->mark == KL__MARK_SCHEDULED) {
+        return false;
+    }
+    return r->mark == KL__MARK_MIGRATION || (r->request->session.connection == NULL && !r->request->is_translated);
+}
+
 /* Fails if `p`, which is the plan of `s` or of a statement that `s` calls, uses only the caller's rows. */
 static enum kl_rc check_names_users(
     const struct kl__run *r, const struct kl__stmt *s, const struct kl_plan *p, struct kl_err *err) {

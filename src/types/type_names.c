@@ -303,7 +303,7 @@ void kl_type_sql_name(struct kl_type t, struct kl_buf *out) {
         kl_buf_printf(out, t.dim ? "EMBEDDING(%u)" : "EMBEDDING", (unsigned)t.dim);
         return;
     }
-    kl_buf_puts(out, kl_types__sql_name(t.id));
+    kl_buf_puts(out, t.id == KL_T_FLOAT ? "REAL" : kl_types__sql_name(t.id)); /* in SQL, FLOAT means DOUBLE */
 }
 
 void kl_type_json_name(struct kl_type t, struct kl_buf *out) {

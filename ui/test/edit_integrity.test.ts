@@ -56,8 +56,8 @@ test('a row without a primary key is shown once after updates by any client', { 
   check();
 });
 
-test('a row with a FLOAT primary key can be filtered and edited', { tier: 'long' }, async () => {
-  await exec("CREATE TABLE d.floats (f FLOAT PRIMARY KEY, t TEXT); INSERT INTO d.floats VALUES (0.1, 'a'), (0.2, 'b')");
+test('a row with a REAL primary key can be filtered and edited', { tier: 'long' }, async () => {
+  await exec("CREATE TABLE d.floats (f REAL PRIMARY KEY, t TEXT); INSERT INTO d.floats VALUES (0.1, 'a'), (0.2, 'b')");
   const { page, check } = await logIn(server, 'data/d.floats?f=f:eq:0.1');
   await write(page, 'a', 'x');
   await send(page);

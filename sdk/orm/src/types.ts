@@ -57,5 +57,5 @@ export function parseKalamDataType(type: unknown): KalamDataTypeDescriptor {
   if (kind === 'Decimal' && first > 0) {
     return { kind, sqlName: `DECIMAL(${first}, ${second})`, precision: first, scale: second };
   }
-  return { kind, sqlName: kind.toUpperCase() };
+  return { kind, sqlName: kind === 'Float' ? 'REAL' : kind.toUpperCase() };
 }

@@ -48,7 +48,7 @@ TYPES: dict[str, tuple[Any, st.SearchStrategy[Any]]] = {
     "SMALLINT": (int, integers(16)),
     "INT": (int, integers(32)),
     "BIGINT": (int, integers(64)),
-    "FLOAT": (float, st.floats(width=32)),
+    "REAL": (float, st.floats(width=32)),
     "DOUBLE": (float, st.floats()),
     "DECIMAL(38, 10)": (Decimal, integers(127).map(lambda n: Decimal(f"{n}e-10"))),
     "TEXT": (str, texts),
@@ -72,7 +72,7 @@ TYPES: dict[str, tuple[Any, st.SearchStrategy[Any]]] = {
 def assert_same(kind: str, found: Any, sent: Any) -> None:
     if kind != "JSON":
         assert type(found) is type(sent)
-    if sent is not None and kind in ("FLOAT", "EMBEDDING(3)"):  # The server sends the shortest text of a 32-bit float.
+    if sent is not None and kind in ("REAL", "EMBEDDING(3)"):  # The server sends the shortest text of a 32-bit float.
         found = numpy.float32(found).tolist()
     assert found == sent or (found != found and sent != sent)
 

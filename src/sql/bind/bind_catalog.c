@@ -57,11 +57,11 @@ static enum kl_rc bind_field(struct kl_binder *b, kl_sql__bind_fn *bind, const P
 
 /* ---- calls ---- */
 
-static struct kl_slice session_schema(const struct kl_sql_ctx *ctx) {
+static struct kl_slice session_schema(const struct kl_binder *b) {
+    const struct kl_sql_ctx *ctx = b->ctx;
     const struct kl_namespace *ns = kl_cat_namespace(
         ctx->cat, kl_cat_resolve_namespace(ctx->cat, kl_sql_current_namespace(ctx->cat, ctx->session)));
-    kl_uses__add_dialect();
-    bool is_postgres = ns != NULL && ctx->dialect == KL_DIALECT_POSTGRES;
+    bool is_postgres = ns != NULL && b->dialect == KL_DIALECT_POSTGRES;
     return is_postgres ? kl_slice_str(kl_cat_schema_name(ctx->cat, ns->name))
                        : kl_sql_current_namespace(ctx->cat, ctx->session);
 }
@@ -74,7 +74,7 @@ static enum kl_rc bind_current_schema(struct kl_binder *b, struct kl_expr **ret,
     if (path.head == KL_PATH_TEMPORARY) {
         return kl_fail(err, KL_E_UNSUPPORTED, "current_schema is not supported if search_path starts with pg_temp");
     }
-    struct kl_val name = kl_val_text(path.head == KL_PATH_CATALOG ? KL_S("pg_catalog") : session_schema(b->ctx));
+    struct kl_val name = kl_val_text(path.head == KL_PATH_CATALOG ? KL_S("pg_catalog") : session_schema(b));
     KL_TRY(kl_expr_const(&b->eb, path.head == KL_PATH_NOTHING ? kl_val_null(KL_T_TEXT) : name, ret, err));
     (*ret)->type = kl_pg_type(KL_PG_NAME);
     return KL_OK;
@@ -134,11 +134,8 @@ enum kl_rc kl_sql__bind_catalog_call(
     if (fn == NULL) {
         return KL_OK;
     }
-    if (strcmp(fn->name, "version") == 0) {
-        kl_uses__add_dialect();
-        if (b->dialect == KL_DIALECT_HTTP) {
-            return kl_expr_const(&b->eb, kl_val_text(KL_S("KalamDB " KL_VERSION)), ret, err);
-        }
+    if (b->dialect == KL_DIALECT_HTTP && strcmp(fn->name, "version") == 0) {
+        return kl_expr_const(&b->eb, kl_val_text(KL_S("KalamDB " KL_VERSION)), ret, err);
     }
     struct kl_type result = kl_catalog_value_type(kl_pg_relation_type(kl_slice_str(fn->result)));
     if (fn->template != NULL && strncmp(fn->template, field_prefix, strlen(field_prefix)) == 0) {

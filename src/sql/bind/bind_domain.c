@@ -1,7 +1,6 @@
 /* Binds the constraints of domains. See bind_domain.h. */
 #include "sql/bind/bind_domain.h"
 #include "sql/expr/uses.h"
-#include "sql/bind/stored_text.h"
 
 struct kl_table kl_sql__domain_row(struct kl_type base, struct kl_column *value) {
     *value = (struct kl_column){.name = KL_DOMAIN_VALUE, .type = base, .nullable = true};
@@ -13,13 +12,14 @@ static enum kl_rc bind_constraint(
     const struct kl_binder *outer, kl_sql__bind_fn *bind, struct kl_domain_check *check, size_t i, struct kl_err *err) {
     struct kl_column value;
     struct kl_table row = kl_sql__domain_row(check->type->domain->base, &value);
-    struct kl_binder b = {
-        .table = &row, .eb = {.arena = outer->eb.arena, .time = outer->eb.time}, .in_definition = true};
+    struct kl_binder b = {.table = &row,
+        .eb = {.arena = outer->eb.arena, .time = outer->eb.time},
+        .dialect = KL_DIALECT_POSTGRES,
+        .in_definition = true};
     PgQuery__ParseResult *tree;
     const PgQuery__Node *n;
     KL_TRY(kl_sql__scope_slots(&b, false, err));
     const struct kl_slice text = kl_slice_str(kl_domain_constraint(check->type, i).expr);
-    b.dialect = kl_sql__stored_dialect(text);
     KL_TRY(kl_sql__parse_stored(text, b.eb.arena, &tree, &n, err));
 
     kl_uses__pause();

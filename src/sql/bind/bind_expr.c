@@ -45,13 +45,14 @@ static enum kl_rc bit_const(
     return rc == KL_OK ? kl_expr_const(&b->eb, v, ret, err) : kl_sql__no_memory(err);
 }
 
-/* Returns the flags of a string literal. */
+/* Returns the flags of a string literal. That of a check constraint is in UTC, so that it does not start to depend on
+ * the writer's time zone if a column changes from TIMESTAMP to TIMESTAMPTZ. */
 static uint8_t string_flags(const struct kl_binder *b) {
-    if (b->dialect == KL_DIALECT_POSTGRES) {
-        return KL_VAL_UNKNOWN | KL_VAL_IGNORE_ZONE;
+    if (b->dialect == KL_DIALECT_HTTP) {
+        return KL_VAL_UNKNOWN;
     }
-    bool is_stored = b->ctx != NULL ? b->ctx->session->in_view : !b->plain;
-    return is_stored ? KL_VAL_UNKNOWN | KL_VAL_UTC : KL_VAL_UNKNOWN;
+    bool is_table_expression = b->ctx == NULL && !b->plain;
+    return KL_VAL_UNKNOWN | KL_VAL_IGNORE_ZONE | (is_table_expression ? KL_VAL_UTC : 0);
 }
 
 /* Binds a literal. A string literal stays untyped until its context determines the type. */
@@ -319,10 +320,6 @@ static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct k
     KL_TRY(kl_sql__bind_expr(b, e->rexpr, &r, err));
     if (l && kl_slice_eq_str(op_name(e), "@@")) {
         return kl_sql__bind_search(b, op_name(e), l, r, kl_sql__at(b, e->location), ret, err);
-    }
-    if (l != NULL && kl_type_is_integer(l->type.id) &&
-        (kl_slice_eq_str(op_name(e), "<<") || kl_slice_eq_str(op_name(e), ">>"))) {
-        kl_uses__add_dialect(); /* the width of an integer literal affects the result */
     }
     if (l != NULL && compares) {
         KL_TRY(kl_expr_truncate_names(&b->eb, &l, &r, 1, err));
@@ -666,7 +663,6 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     }
     if (b->dialect == KL_DIALECT_POSTGRES && to.id == KL_T_TIMESTAMP && arg->type.id == KL_T_TEXT &&
         !c->type_name->pct_type) {
-        kl_uses__add_dialect();
         KL_TRY(kl_expr_call(&b->eb, KL_S(":read_local"), &arg, 1, at, &arg, err));
     }
     return c->type_name->pct_type ? kl_expr_try_cast(&b->eb, arg, to, at, ret, err)

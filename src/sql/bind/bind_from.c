@@ -145,7 +145,7 @@ static enum kl_rc bind_view_text(const struct kl_from_side *to, const struct kl_
     inner->withs = NULL;
     inner->binder.ctx = &ctx;
     inner->binder.n_types = 0;
-    inner->binder.dialect = ctx.dialect = kl_sql__stored_dialect(kl_slice_str(view->view_sql));
+    inner->binder.dialect = ctx.dialect = KL_DIALECT_POSTGRES;
 
     struct kl_scope_item item = {0};
     KL_TRY(bind_scope(inner));

@@ -82,7 +82,6 @@ static enum kl_rc bind_typeof(struct kl_binder *b, const PgQuery__Node *arg, str
     if (kl_expr__is_set_call(value)) {
         return kl_sql__no_set_calls("pg_typeof()", err);
     }
-    kl_uses__add_dialect();
     struct kl_type type = value->type;
     struct kl_type element = kl_pg_is_array(type) ? kl_pg_element_of(type) : type;
     const struct kl_user_type *e = kl_type_enum(type);
@@ -185,14 +184,8 @@ enum kl_rc kl_sql__bind_call(
     struct kl_slice name = kl_sql__func_name(f);
     enum kl_agg_kind kind;
     const struct kl_list_function *set = kl_sql__list_function(f);
-    if (kl_slice_eq_str(name, "to_hex")) {
-        kl_uses__add_dialect(); /* the width of an integer literal affects the result */
-    }
-    if (set != NULL && kl_slice_eq_str(name, "json_object_keys")) {
-        kl_uses__add_dialect();
-        if (b->dialect == KL_DIALECT_HTTP) {
-            return bind_key_array(b, f, ret, err);
-        }
+    if (set != NULL && b->dialect == KL_DIALECT_HTTP && kl_slice_eq_str(name, "json_object_keys")) {
+        return bind_key_array(b, f, ret, err);
     }
     if (set != NULL && b->scope != NULL) {
         return set->columns[1] == NULL ? kl_sql__bind_set_call(b->scope, kl_sql__bind_expr, f, ret)

@@ -163,15 +163,6 @@ static enum kl_rc select_by_name(
     return KL_OK;
 }
 
-/* Returns true if a view's INT column must be cast back from BIGINT, the type of the literals in its query. This
- * applies only to PostgreSQL clients, and not to an unmodified value that ALTER TABLE may have widened. */
-static bool needs_narrowing(
-    const struct kl_select_scope *inner, const struct kl_table *view, const struct kl_expr *e, struct kl_type stored) {
-    bool is_computed = e->n_args > 0 || kl_expr__is_const(e);
-    return stored.id == KL_T_INT && e->type.id == KL_T_BIGINT && inner->binder.plan->dialect == KL_DIALECT_POSTGRES &&
-           (is_computed || inner->planner->changed_us <= view->updated_us);
-}
-
 enum kl_rc kl_from__name_as_view(
     const struct kl_select_scope *inner, const struct kl_table *view, bool has_star, struct kl_scope_item *item) {
     if (has_star && item->n_columns != view->n_cols) { /* only after a restore, because DDL rewrites the view */
@@ -184,12 +175,6 @@ enum kl_rc kl_from__name_as_view(
     for (size_t i = 0; i < view->n_cols; i++) {
         struct kl_sink_col *shown = &item->columns[i].result_col;
         struct kl_type stored = view->cols[i].type;
-        if (needs_narrowing(inner, view, item->columns[i].expr, stored)) {
-            struct kl_expr **e = &item->columns[i].expr;
-            KL_TRY(kl_expr_cast(inner->planner->eb, *e, stored, 0, e, inner->planner->err));
-            inner->query->select.output[i] = *e;
-            shown->type = stored;
-        }
         shown->name = kl_slice_str(view->cols[i].name);
         bool is_own = shown->type.id != stored.id || stored.id == KL_T_ARRAY || shown->type.modifier > 0;
         shown->type.pg = is_own ? shown->type.pg : stored.pg;

@@ -237,11 +237,8 @@ static struct kl_table *find_step_result(const struct kl_sql_ctx *ctx, struct kl
  * system_tables.def instead. */
 static struct kl_table *find_pg_relation(const struct kl_sql_ctx *ctx, const struct kl_rel_name *name) {
     bool own = kl_slice_ieq_str(name->ns, "information_schema") || kl_slice_ieq_str(name->name, "pg_policies");
-    if (own) {
-        kl_uses__add_dialect();
-        if (ctx->dialect == KL_DIALECT_HTTP) {
-            return NULL;
-        }
+    if (own && ctx->dialect == KL_DIALECT_HTTP) {
+        return NULL;
     }
     if (name->ns.len > 0) {
         return kl_namespace_is_system(name->ns) ? kl_pg_relation_named(name->ns, name->name) : NULL;

@@ -18,7 +18,6 @@ static enum kl_rc type_time_series(struct kl_select_scope *s, const struct kl_li
     uint8_t start = l->args[0]->type.id, stop = l->args[1]->type.id;
     bool has_zone = start == KL_T_DATETIME || stop == KL_T_DATETIME;
     if (!has_zone && start != KL_T_TIMESTAMP && stop != KL_T_TIMESTAMP) {
-        kl_uses__add_dialect();
         has_zone = s->binder.dialect == KL_DIALECT_POSTGRES;
     }
     l->call.types[0] = has_zone ? KL_TYPE(DATETIME) : KL_TYPE(TIMESTAMP);

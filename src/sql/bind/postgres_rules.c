@@ -93,9 +93,8 @@ enum kl_rc kl_sql__check_assignments(enum kl_dialect dialect, const struct kl_pl
     return KL_OK;
 }
 
-enum kl_rc kl_sql__check_case(
-    enum kl_dialect dialect, struct kl_slice written, const char *stored, struct kl_err *err) {
-    if (dialect == KL_DIALECT_HTTP || kl_slice_eq_str(written, stored) || !kl_slice_ieq_str(written, stored)) {
+enum kl_rc kl_sql__check_case(struct kl_slice written, const char *stored, struct kl_err *err) {
+    if (kl_slice_eq_str(written, stored) || !kl_slice_ieq_str(written, stored)) {
         return KL_OK;
     }
     kl_fail(err, KL_E_UNSUPPORTED, "name \"%.*s\" differs only in case from the existing name \"%s\"", KL_FMT(written),

@@ -383,9 +383,6 @@ static struct kl_type argument_type(const struct kl_binder *b, const PgQuery__No
     if (n->node_case == PG_QUERY__NODE__NODE_A_CONST && kl_type_is_float(e->type.id)) {
         return KL_TYPE(DECIMAL);
     }
-    if (kl_type_is_integer(e->type.id) && n->node_case != PG_QUERY__NODE__NODE_COLUMN_REF) {
-        kl_uses__add_dialect();
-    }
     kl_sql__missed_constants +=
         b->dialect == KL_DIALECT_HTTP && e->kind == KL_EXPR_KIND_PARAM && kl_type_is_number(e->type.id);
     return type_as_uuid(e);

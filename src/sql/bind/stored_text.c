@@ -3,21 +3,6 @@
 #include "sql/bind/routine_compiler.h"
 #include "sql/expr/uses.h"
 
-enum kl_dialect kl_sql__stored_dialect(struct kl_slice text) {
-    struct kl_lexer lexer;
-    struct kl_tok token;
-    kl_sql__scan_init(&lexer, text);
-    do {
-        const char *from = lexer.cur;
-        kl_sql__scan(&lexer, &token);
-        const char *to = token.kind == KL_TOK_END ? lexer.end : token.text.ptr;
-        if (to > from && memmem(from, (size_t)(to - from), KL_POSTGRES_COMMENT, strlen(KL_POSTGRES_COMMENT)) != NULL) {
-            return KL_DIALECT_POSTGRES;
-        }
-    } while (token.kind != KL_TOK_END && token.kind != KL_TOK_BAD);
-    return KL_DIALECT_HTTP;
-}
-
 const PgQuery__Node *kl_sql__only_output(const PgQuery__ParseResult *tree) {
     const PgQuery__Node *n = tree->n_stmts == 1 ? tree->stmts[0]->stmt : NULL;
     if (!n || n->node_case != PG_QUERY__NODE__NODE_SELECT_STMT) {

@@ -4,13 +4,9 @@
 
 #include "sql/bind/binder.h"
 
-/* A comment in a stored definition that needs PostgreSQL's dialect. See depend/session_text.c. */
-#define KL_POSTGRES_COMMENT "/* kalam: postgres */"
 /* Marks a view's query that is correct only for callers who bypass policies (command/import_script.h). */
 #define KL_PRIVATE_COMMENT "/* kalam: private */"
 
-/* Returns the dialect in which a view, policy, check constraint or default is bound, for all callers. */
-enum kl_dialect kl_sql__stored_dialect(struct kl_slice text);
 /* Returns the text `SELECT (expr)` in *ret, which is allocated in the arena. */
 enum kl_rc kl_sql__as_select(struct kl_slice expr, struct kl_arena *arena, char **ret, struct kl_err *err);
 /* Returns the expression if the tree is exactly `SELECT (expression)`, and otherwise NULL. This prevents the stored

@@ -471,12 +471,12 @@ static enum kl_rc drop_not_null(struct kl_parser *p, const struct kl_table *t, s
         p->err, KL_E_EXEC, at, "Column '%.*s' is a PRIMARY KEY and cannot be nullable", KL_FMT(a->column));
 }
 
-/* Checks that the session may change the type of column c without a USING clause. */
+/* Checks that the type of column c can be changed without a USING clause. */
 static enum kl_rc check_automatic_cast(struct kl_parser *p, const struct kl_column *c, const struct kl_alter *a) {
     const struct kl_user_type *from = c->type.labels, *to = a->type.labels;
     bool has_labels =
         to == NULL || (from != NULL && strcmp(from->ns, to->ns) == 0 && strcmp(from->name, to->name) == 0);
-    if (p->ctx->dialect == KL_DIALECT_HTTP || (has_labels && kl_sql__is_assignable(c->type, a->type))) {
+    if (has_labels && kl_sql__is_assignable(c->type, a->type)) {
         return KL_OK;
     }
     kl_fail(p->err, KL_E_TYPE, "column \"%s\" cannot be cast automatically to type %s", c->name,

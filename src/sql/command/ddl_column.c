@@ -141,14 +141,13 @@ static enum kl_rc take_scalar_type(struct kl_parser *p, struct kl_type *ret, boo
         *ret = KL_TYPE(INT);
     }
     *ret_serial = is_one_of(first, small) || is_one_of(first, plain) || is_one_of(first, big);
-    if (ret->id == KL_T_TIMESTAMP && with_zone && p->ctx->dialect == KL_DIALECT_POSTGRES) {
+    if (ret->id == KL_T_TIMESTAMP && with_zone) {
         ret->id = KL_T_DATETIME;
     }
-    if (p->ctx->dialect == KL_DIALECT_POSTGRES && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "float")) {
-        *ret = KL_TYPE(DOUBLE); /* over HTTP, FLOAT has 32 bits */
+    if (kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "float")) {
+        *ret = KL_TYPE(DOUBLE);
     }
-    if (ret->id == KL_T_DECIMAL && end == first.ptr + first.len &&
-        (p->ctx->dialect == KL_DIALECT_POSTGRES || kl_slice_ieq_str(first, "numeric"))) {
+    if (ret->id == KL_T_DECIMAL && end == first.ptr + first.len) {
         *ret = KL_TYPE_NUMERIC;
     }
     if (ret->id == KL_T_DECIMAL && ret->precision > 0) {
@@ -372,11 +371,9 @@ enum kl_rc kl_sql__take_default(
     }
     struct kl_val v = ret->value;
     if (!v.null) {
-        KL_TRY(kl_sql__check_assignment(p->ctx->dialect, kl_sql__param_type(&v), column, type, p->err));
+        KL_TRY(kl_sql__check_assignment(KL_DIALECT_POSTGRES, kl_sql__param_type(&v), column, type, p->err));
     }
-    if (p->ctx->dialect == KL_DIALECT_POSTGRES) {
-        v.flags |= KL_VAL_IGNORE_ZONE;
-    }
+    v.flags |= KL_VAL_IGNORE_ZONE;
     rc = kl_val_cast_in(p->plan->time, &v, type, KL_CAST_ASSIGN, p->arena, &ret->value, p->err);
     if (rc != KL_OK) {
         kl_err_prefix(p->err, "DEFAULT of column \"%.*s\"", KL_FMT(column));

@@ -181,7 +181,7 @@ enum kl_rc kl_sql__parse_create_index(struct kl_parser *p, bool unique) {
     struct kl_table *owner;
     const struct kl_index *existing = def.name.len > 0 ? kl_cat_index(p->ctx->cat, name.ns, def.name, &owner) : NULL;
     if (existing != NULL) {
-        KL_TRY(kl_sql__check_case(p->ctx->dialect, def.name, existing->name, p->err));
+        KL_TRY(kl_sql__check_case(def.name, existing->name, p->err));
     }
     KL_TRY(kl_sql__take_index_clauses(p, t, def));
     return kl_sql__table_label(p, &name, &p->plan->name);

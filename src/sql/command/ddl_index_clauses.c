@@ -372,7 +372,7 @@ static enum kl_rc choose_method(struct kl_parser *p, struct clauses *c) {
 }
 
 /* Returns true if the declaration must be stored, because the columns and the method do not describe the index. */
-static bool needs_declaration(const struct kl_parser *p, const struct clauses *c) {
+static bool needs_declaration(const struct clauses *c) {
     const struct kl_index_declaration *d = c->declared;
     if (c->expr || d->predicate || d->n_parts > d->n_keys || d->method > KL_USING_HNSW || c->has_unsortable ||
         d->nulls_not_distinct) {
@@ -382,7 +382,7 @@ static bool needs_declaration(const struct kl_parser *p, const struct clauses *c
         return false;
     }
     if (d->method == KL_USING_HNSW) {
-        return p->ctx->dialect == KL_DIALECT_POSTGRES; /* PostgreSQL's tools expect only the parameters that they set */
+        return true; /* PostgreSQL's tools expect only the parameters that they set */
     }
     bool has_options = d->with != NULL;
     for (size_t i = 0; i < d->n_keys; i++) {
@@ -420,6 +420,6 @@ enum kl_rc kl_sql__take_index_clauses(struct kl_parser *p, struct kl_table *t, s
     }
     KL_TRY(kl_sql__need_end(p));
     KL_TRY(choose_method(p, &c));
-    c.def.declared = needs_declaration(p, &c) ? d : NULL;
+    c.def.declared = needs_declaration(&c) ? d : NULL;
     return kl_sql__plan_index(p, t, &c.key, c.def);
 }

@@ -131,7 +131,7 @@ static const struct kl_plan_grant *initial_grant(const struct kl_parser *p) {
     static const struct kl_plan_grant usage = {.object = KL_GRANT_ON_SCHEMA, .change.grantees = KL_GRANTED_TO_PUBLIC};
     struct kl_parser start;
     kl_sql__parser_init(&start, p->ctx, p->stmt, p->err);
-    return kl_sql__take(&start, "create schema") && p->ctx->dialect == KL_DIALECT_POSTGRES ? NULL : &usage;
+    return kl_sql__take(&start, "create schema") ? NULL : &usage;
 }
 
 enum kl_rc kl_sql__parse_create_namespace(struct kl_parser *p) {

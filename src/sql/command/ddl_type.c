@@ -34,8 +34,7 @@ enum kl_rc kl_sql__begin_type_statement(struct kl_parser *p, enum kl_plan_kind k
     p->plan->type_change = x;
     const struct kl_user_type *e = kl_cat_user_type(p->ctx->cat, name.ns, name.name);
     if (e != NULL) {
-        enum kl_dialect dialect = p->plan->if_exists ? KL_DIALECT_POSTGRES : p->ctx->dialect; /* see check_case */
-        KL_TRY(kl_sql__check_case(dialect, name.name, e->name, p->err));
+        KL_TRY(kl_sql__check_case(name.name, e->name, p->err));
     }
     for (size_t i = 0; e && op != KL_TYPE_OP_CREATE && i < kl_cat_n_tables(p->ctx->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(p->ctx->cat, i);
@@ -149,7 +148,7 @@ static enum kl_rc take_user_type(struct kl_parser *p, bool is_domain, const stru
         (second.tok.punct != '.' && kl_sql__prefers_builtin_type(name.name, e))) {
         return KL_OK;
     }
-    KL_TRY(kl_sql__check_case(p->ctx->dialect, name.name, e->name, p->err));
+    KL_TRY(kl_sql__check_case(name.name, e->name, p->err));
     p->scan = ahead.scan;
     p->tok = ahead.tok;
     *ret = kl_user_type_dup(e, p->arena);

@@ -6,6 +6,9 @@
 
 #include "sql/command/parse.h"
 
+/* Returns true if the first word of the statement is that of DDL. Needs no plan, so it can be called before parsing. */
+bool kl_sql__is_ddl(struct kl_slice stmt);
+
 /* Checks the name of a namespace, if the statement is DDL. */
 enum kl_rc kl_sql__check_namespace_case(const struct kl_parser *p, struct kl_slice name);
 /* Checks the current token as the name of a column of t. */

@@ -2,6 +2,7 @@
  * does not support. If an unsupported statement would require a privilege, the privilege is checked first. */
 #include "sql/command/ddl_domain.h"
 #include "sql/bind/binder.h"
+#include "sql/command/name_case.h"
 #include "sql/command/parse.h"
 #include "sql/command/parse_undo.h"
 #include "sql/command/routine_syntax.h"
@@ -337,10 +338,16 @@ static enum kl_rc reject_external_effects(const struct kl_parser *p) {
 
 enum kl_rc kl_sql__bind_command(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,
     struct kl_plan **ret, struct kl_err *err) {
+    /* DDL has PostgreSQL's rules for all clients, so that a definition does not depend on the protocol. */
+    struct kl_sql_ctx command_ctx = *ctx;
+    if (kl_sql__is_ddl(stmt)) {
+        command_ctx.dialect = KL_DIALECT_POSTGRES;
+    }
+
     struct kl_parser p;
-    kl_sql__parser_init(&p, ctx, stmt, err);
+    kl_sql__parser_init(&p, &command_ctx, stmt, err);
     p.params = params;
-    p.plan = kl_sql__plan_new(KL_PLAN_USE, ctx);
+    p.plan = kl_sql__plan_new(KL_PLAN_USE, &command_ctx);
     p.arena = &p.plan->arena;
     p.plan->volatile_ = true;
     enum kl_rc rc = kl_sql__parse_no_op(&p);

@@ -80,12 +80,10 @@ enum kl_rc kl_sql__need_end(struct kl_parser *p) {
     return p->tok.kind == KL_TOK_END ? KL_OK : kl_sql__syntax_error(p);
 }
 
-/* Consumes the identifier whose copy is `name`. Truncates it in PostgreSQL's dialect, and also if IF EXISTS would
- * otherwise overlook an object that was created in that dialect. */
+/* Consumes the identifier whose copy is `name`, and truncates it as PostgreSQL does. */
 static enum kl_rc take_identifier(struct kl_parser *p, struct kl_slice name, struct kl_slice *ret) {
     *ret = name;
-    if (name.ptr != NULL && name.len > KL_NAME_PARSED_BYTES && p->plan != NULL &&
-        (p->ctx->dialect == KL_DIALECT_POSTGRES || (p->plan->if_exists && name.len > KL_NAME_PARSED_BYTES + 1))) {
+    if (name.ptr != NULL && name.len > KL_NAME_PARSED_BYTES && p->plan != NULL) {
         *ret = kl_arena_dup(p->arena, kl_utf8_cut(name, KL_NAME_PARSED_BYTES));
         p->plan->notice = "identifiers are truncated to 63 bytes";
     }
@@ -125,36 +123,21 @@ enum kl_rc kl_sql__take_new_column(struct kl_parser *p, struct kl_slice *ret) {
     return kl_sql__take_spelled_name(p, ret);
 }
 
-/* Returns true if the statement at `p` has DROP, and later IF EXISTS. */
-static bool drops_if_exists(struct kl_parser p) {
-    if (!kl_sql__at_word(&p, "drop") && !kl_sql__at_word(&p, "alter")) {
-        return false;
-    }
-    for (bool drops = false; p.tok.kind != KL_TOK_END && p.tok.kind != KL_TOK_BAD; kl_sql__advance(&p)) {
-        if (drops && kl_sql__take(&p, "if exists")) {
+bool kl_sql__is_ddl(struct kl_slice stmt) {
+    static const char *const verbs[] = {"create", "alter", "drop", "comment", "grant", "revoke"};
+    struct kl_parser start;
+    kl_sql__parser_init(&start, NULL, stmt, NULL);
+    for (size_t i = 0; i < KL_LEN(verbs); i++) {
+        if (kl_sql__at_word(&start, verbs[i])) {
             return true;
         }
-        drops |= kl_sql__at_word(&p, "drop");
     }
     return false;
 }
 
-/* Applies kl_sql__check_case if the statement is DDL. The kind of its plan may not be known yet. */
+/* Applies kl_sql__check_case if the statement is DDL. */
 static enum kl_rc check_case(const struct kl_parser *p, struct kl_slice written, const char *stored) {
-    static const char *const verbs[] = {"create", "alter", "drop", "comment", "grant", "revoke"};
-    if (!kl_slice_ieq_str(written, stored) || kl_slice_eq_str(written, stored)) {
-        return KL_OK;
-    }
-    struct kl_parser start;
-    kl_sql__parser_init(&start, p->ctx, p->stmt, NULL);
-    for (size_t i = 0; i < KL_LEN(verbs); i++) {
-        if (kl_sql__at_word(&start, verbs[i])) {
-            /* PostgreSQL would skip such a drop, so HTTP must not delete the object either. */
-            enum kl_dialect dialect = drops_if_exists(start) ? KL_DIALECT_POSTGRES : p->ctx->dialect;
-            return kl_sql__check_case(dialect, written, stored, p->err);
-        }
-    }
-    return KL_OK;
+    return kl_sql__is_ddl(p->stmt) ? kl_sql__check_case(written, stored, p->err) : KL_OK;
 }
 
 enum kl_rc kl_sql__check_namespace_case(const struct kl_parser *p, struct kl_slice name) {

@@ -1,40 +1,24 @@
 /* Makes the text of a new definition independent of the session that creates it. See session_text.h.
  *
- * A timestamp literal whose value depends on the time zone or the dialect is replaced with its value. If the binder
- * reports that anything else depends on PostgreSQL's dialect, the text receives KL_POSTGRES_COMMENT. Both facts are in
- * the text, so that a dump keeps them, whichever protocol loads it. */
+ * A timestamp literal whose value depends on the time zone is replaced with its value. That value is in the
+ * text, so that a dump keeps it, whichever session loads it. */
 #include "sql/depend/session_text.h"
 #include "sql/bind/stored_text.h"
 #include "sql/depend/function_body.h"
 
 struct rewrite {
     struct kl_uses uses;
-    enum kl_dialect dialect;
     struct kl_plan *plan;
     struct kl_err *err;
 };
 
-/* Returns `text` with the comment, or NULL if the arena is full. It follows the first name or other token, because the
- * parser of DDL drops a leading comment. */
-static const char *add_comment(const char *text, struct kl_arena *arena) {
-    struct kl_lexer lexer;
-    struct kl_tok token;
-    kl_sql__scan_init(&lexer, kl_slice_str(text));
-    do {
-        kl_sql__scan(&lexer, &token);
-    } while (kl_sql__scan_punct(&lexer, '.'));
-    const char *rest = token.text.ptr + token.text.len;
-    return kl_arena_printf(arena, "%.*s " KL_POSTGRES_COMMENT "%s", (int)(rest - text), text, rest);
-}
-
 /* ---- timestamp literals ---- */
 
-/* Reads a literal in a time zone and dialect, and prints its value in UTC. Returns an empty slice if it is invalid. */
-static struct kl_slice print_value(
-    const struct kl_use *use, struct kl_time_settings time, enum kl_dialect dialect, struct kl_arena *arena) {
+/* Reads a literal in a time zone, and prints its value in UTC. Returns an empty slice if it is invalid. */
+static struct kl_slice print_value(const struct kl_use *use, struct kl_time_settings time, struct kl_arena *arena) {
     struct kl_val text = kl_val_text(kl_slice_str(use->name)), value;
     struct kl_err ignored = {0};
-    text.flags = KL_VAL_UNKNOWN | (dialect == KL_DIALECT_POSTGRES ? KL_VAL_IGNORE_ZONE : 0);
+    text.flags = KL_VAL_UNKNOWN | KL_VAL_IGNORE_ZONE;
     if (kl_val_cast_in(time, &text, use->timestamp_type, KL_CAST_EXPLICIT, arena, &value, &ignored) != KL_OK ||
         kl_val_cast_in(KL_TIME_DEFAULTS, &value, KL_TYPE(TEXT), KL_CAST_EXPLICIT, arena, &text, &ignored) != KL_OK) {
         return KL_S("");
@@ -50,8 +34,7 @@ static bool is_ambiguous(const struct kl_use *use) {
     kl_auto_arena arena;
     kl_arena_init(&arena, 0);
     const struct kl_time_settings other_zone = {.offset_minutes = 60};
-    return !kl_slice_eq(print_value(use, KL_TIME_DEFAULTS, KL_DIALECT_HTTP, &arena),
-        print_value(use, other_zone, KL_DIALECT_POSTGRES, &arena));
+    return !kl_slice_eq(print_value(use, KL_TIME_DEFAULTS, &arena), print_value(use, other_zone, &arena));
 }
 
 static enum kl_rc fail_literal(const struct kl_use *use, struct kl_err *err) {
@@ -95,7 +78,7 @@ static enum kl_rc replace_string(struct rewrite *x, struct kl_use literal, struc
         }
 
         if (is_ambiguous(&use)) {
-            struct kl_slice value = print_value(&use, x->plan->time, x->dialect, &x->plan->arena);
+            struct kl_slice value = print_value(&use, x->plan->time, &x->plan->arena);
             if (value.len == 0) {
                 return fail_literal(&literal, x->err);
             }
@@ -137,26 +120,10 @@ static enum kl_rc replace_literals(struct rewrite *x, const char **text) {
 
 enum kl_rc kl_definition_keep_meaning(
     struct kl_definition d, const struct kl_cat *cat, struct kl_plan *plan, const char **text, struct kl_err *err) {
-    bool has_comment = kl_sql__stored_dialect(kl_slice_str(*text)) == KL_DIALECT_POSTGRES;
-    struct rewrite x = {.dialect = has_comment || d.kind == KL_DEFINITION_TRIGGER ? KL_DIALECT_POSTGRES : plan->dialect,
-        .plan = plan,
-        .err = err};
-
-    /* Bind the text in the session's dialect. Some kinds are always bound in PostgreSQL's, and need no comment. */
-    bool is_fixed =
-        d.kind == KL_DEFINITION_TRIGGER || d.kind == KL_DEFINITION_INDEX || d.kind == KL_DEFINITION_GENERATED;
-    const char *bound =
-        x.dialect == KL_DIALECT_HTTP || has_comment || is_fixed ? *text : add_comment(*text, &plan->arena);
-    if (bound == NULL) {
-        return kl_sql__no_memory(err);
-    }
-    d.text = kl_slice_str(bound);
+    struct rewrite x = {.plan = plan, .err = err};
+    d.text = kl_slice_str(*text);
     d.ns = d.table->ns;
     (void)kl_definition_uses(&d, cat, &x.uses, &(struct kl_err){0});
-
-    if (x.uses.depends_on_dialect) {
-        *text = bound;
-    }
     enum kl_rc rc = replace_literals(&x, text);
     kl_uses_deinit(&x.uses);
     return rc;
@@ -179,7 +146,7 @@ static enum kl_rc rewrite_function(
         .function = f,
         .part = part,
         .text = kl_slice_str(f->definition)};
-    struct rewrite x = {.dialect = KL_DIALECT_POSTGRES, .plan = plan, .err = err};
+    struct rewrite x = {.plan = plan, .err = err};
     (void)kl_definition_uses(&d, cat, &x.uses, &(struct kl_err){0});
     enum kl_rc rc = replace_literals(&x, text);
     kl_uses_deinit(&x.uses);

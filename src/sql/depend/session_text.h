@@ -6,7 +6,7 @@
 
 struct kl_plan;
 
-/* Replaces *text with one that has, for every reader, the meaning that it has in the dialect and time zone of `plan`.
+/* Replaces *text with one that has, for every reader, the meaning that it has in the time zone of `plan`.
  * `d` needs only its kind, table and part, and the column of a generated expression. The new string is allocated in the
  * plan's arena. An invalid definition is not an error here, so the caller must validate it. */
 enum kl_rc kl_definition_keep_meaning(

@@ -138,12 +138,6 @@ void kl_uses__add_view_depth(unsigned depth) {
     }
 }
 
-void kl_uses__add_dialect(void) {
-    if (is_recording()) {
-        current->depends_on_dialect = true;
-    }
-}
-
 /* ---- auth.uid() ---- */
 
 static bool records_user_ids(void) { return current != NULL && current->n_pauses <= current->user_id_pauses; }

@@ -60,7 +60,6 @@ struct kl_uses {
     unsigned user_id_pauses; /* number of pauses during which user_ids is still recorded */
     unsigned view_depth;     /* the deepest nesting of views below the definition */
     bool with_bodies;        /* functions are inlined, so that the uses of their bodies are recorded too */
-    bool depends_on_dialect; /* the dialect affects more than the literals of the definition */
     /* The remaining fields are private. */
     const struct kl_cat *cat;
     const char *ns;
@@ -101,8 +100,6 @@ void kl_uses__add_view_depth(unsigned depth);
 void kl_uses__mark_label(const struct kl_expr *e, const struct kl_user_type *type);
 /* Marks `e` as a timestamp, if it is a recorded string literal and `type` or its element is a timestamp type. */
 void kl_uses__mark_timestamp(const struct kl_expr *e, struct kl_type type);
-/* Records that the binder has reached a construct whose meaning depends on the dialect. */
-void kl_uses__add_dialect(void);
 /* Marks `e` as the name of a sequence, if it is a recorded string literal and the sequence exists. */
 void kl_uses__mark_sequence(const struct kl_expr *e);
 /* Records `e` if it is a call of auth.uid(). */

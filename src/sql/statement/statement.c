@@ -136,7 +136,7 @@ static enum kl_rc bind_node(const struct kl_sql_ctx *ctx, const struct kl_query_
     case PG_QUERY__NODE__NODE_TRUNCATE_STMT:
         KL_TRY(kl_sql__bind_truncate(&b, n->truncate_stmt, err));
         return kl_sql__check_case(
-            ctx->dialect, kl_pg__slice(n->truncate_stmt->relations[0]->range_var->relname), plan->table->name, err);
+            kl_pg__slice(n->truncate_stmt->relations[0]->range_var->relname), plan->table->name, err);
     default:
         return kl_fail(err, KL_E_UNSUPPORTED, "this statement is not available in this version");
     }

@@ -80,7 +80,7 @@ test('watch waits for a change to its result, and resumes from its cursor', asyn
 
 test('watch formats values like the query tool', async () => {
   const [user, agent] = await newUser();
-  await root.ok(`CREATE TABLE app.kinds (id BIGINT PRIMARY KEY, at TIMESTAMP, day DATE, n DECIMAL(5, 2), f FLOAT,
+  await root.ok(`CREATE TABLE app.kinds (id BIGINT PRIMARY KEY, at TIMESTAMP, day DATE, n DECIMAL(5, 2), f REAL,
     d DOUBLE, j JSON, b BYTEA, u UUID, e EMBEDDING(2), long EMBEDDING(20), t TIME, none TEXT) WITH (TYPE = 'USER')`);
   await user.ok(`INSERT INTO app.kinds VALUES (9007199254740993, '2026-01-31 10:00:00.5', '2026-01-31', 1.5, 0.1, 2,
     '{"a": [1]}', '\\xdead', '00000000-0000-0000-0000-000000000001', '[0.5, 1]', '[${Array(20).fill(1)}]',

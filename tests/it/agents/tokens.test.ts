@@ -347,7 +347,7 @@ test('the define scope allows only additions to the schema of private tables', a
     'DROP NAMESPACE app',
     'ALTER TABLE notes DROP body',
     'ALTER TABLE notes RENAME TO n',
-    'ALTER TABLE notes ALTER body TYPE INT',
+    'ALTER TABLE notes ALTER body TYPE INT USING body::INT',
     "ALTER TABLE notes ADD CHECK (body <> 'own')",
     'ALTER TABLE notes ADD a INT NOT NULL',
     'ALTER TABLE notes ADD a INT UNIQUE',

@@ -291,7 +291,9 @@ test("deleted values that do not fit the column's new type are read as NULL", {
   );
   await root.ok('DELETE FROM c.prices WHERE id = 1');
   await flush(root, 'c.prices');
-  await root.all('DELETE FROM c.prices WHERE id > 2; ALTER TABLE c.prices ALTER COLUMN price TYPE INT');
+  await root.all(
+    'DELETE FROM c.prices WHERE id > 2; ALTER TABLE c.prices ALTER COLUMN price TYPE INT USING price::INT',
+  );
   const deletedRows = async () =>
     plain(await root.rows('SELECT id, price FROM c.prices WHERE _deleted = TRUE ORDER BY id'));
   const deleted = [

@@ -63,7 +63,7 @@ test('only lists of parameters repeat, and only with REPEAT', async () => {
   await assertMatches(true, find('$2', '$1'), find('$9001', many.join()));
   await assertMatches(false, find('$9000', many.join()));
   await assertMatches(false, find('$2', '$1, $2'), find('$2, $3', '$1'), find('$2', '$1, 5'), find('$2', ''));
-  await assertMatches(false, find('$3', '$1, /* kalam: postgres */ $2'), 'DELETE FROM t WHERE id IN ($1, $2)');
+  await assertMatches(false, find('$3', '$1, /* kalam: private */ $2'), 'DELETE FROM t WHERE id IN ($1, $2)');
   await assertMatches(false, 'INSERT INTO t VALUES ($1, $2), ($3)', 'INSERT INTO t VALUES ($1, $2), ($3, $4 + 1)');
   for (const sql of ['SELECT app.in($1)', 'SELECT app.values($1)', 'SELECT position($1 IN ($2))', 'VALUES (f($1))']) {
     await root.fail(`ALLOW STATEMENT bad WITH (REPEAT) AS '${sql}'`, undefined, /REPEAT requires/);

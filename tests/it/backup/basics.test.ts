@@ -68,7 +68,7 @@ async function snapshotOf(ns: string, clients: Client[]): Promise<unknown> {
 
 async function populate(ns: string, root: Client, users: Client[]): Promise<void> {
   await root.all(`CREATE NAMESPACE ${ns};
-    CREATE TABLE ${ns}.types (id INT PRIMARY KEY, a BOOLEAN, b SMALLINT, c INT, d BIGINT, e FLOAT, f DOUBLE, g TEXT,
+    CREATE TABLE ${ns}.types (id INT PRIMARY KEY, a BOOLEAN, b SMALLINT, c INT, d BIGINT, e REAL, f DOUBLE, g TEXT,
     h TIMESTAMP, i DATE, j DATETIME, k TIME, l UUID, m JSON,
       n BYTES, o DECIMAL(38,4), p EMBEDDING(3)) WITH (TYPE = 'SHARED');
     CREATE TABLE ${ns}.notes (id BIGINT, room TEXT, body TEXT, code INT UNIQUE, PRIMARY KEY (room, id), CHECK (id > 0))

@@ -135,8 +135,8 @@ describe('tasks across groups', { concurrency: false }, () => {
       ['ADD CHECK (n > 0)', /is violated by some row/],
       ['ALTER body SET NOT NULL', /contains NULL values/],
       ['ALTER body TYPE VARCHAR(2)', /a value does not fit/],
-      ['ALTER body TYPE a.digit', /a value does not fit/],
-      ['ALTER body TYPE INT', /a value does not fit/],
+      ['ALTER body TYPE a.digit USING body::a.digit', /a value does not fit/],
+      ['ALTER body TYPE INT USING body::INT', /a value does not fit/],
       ['ADD FOREIGN KEY (n) REFERENCES a.parent', /violates foreign key/],
       ['ADD UNIQUE (n)', /could not create unique index/],
     ] as const;
@@ -160,7 +160,7 @@ describe('tasks across groups', { concurrency: false }, () => {
     await ann.ok('INSERT INTO a.late (id) VALUES (4)');
     await root.all("ALTER TABLE a.late ADD c TEXT DEFAULT 'none'; ALTER TABLE a.late ALTER c DROP DEFAULT");
     const fill = "UPDATE a.late SET c = '7' WHERE TRUE";
-    const change = 'ALTER TABLE a.late ALTER c TYPE INT';
+    const change = 'ALTER TABLE a.late ALTER c TYPE INT USING c::INT';
     await bob.ok(fill);
     await root.fail(change, undefined, /a value does not fit/);
     await ann.ok(`${fill} AND id < 4`); // leaves only the hot row
@@ -183,7 +183,7 @@ describe('tasks across groups', { concurrency: false }, () => {
   test("CREATE TABLE AS inserts its rows in the user's group, and TRUNCATE deletes them", async () => {
     await root.ok('CREATE SHARED TABLE a.source AS SELECT * FROM (VALUES (1, 1), (2, 1), (3, 3)) AS v(id, n)');
     assert.equal((await ann.ok('CREATE USER TABLE a.copy AS SELECT * FROM a.source WHERE n = 1')).row_count, 2);
-    assert.deepEqual(await ann.rows('SELECT id FROM a.copy ORDER BY id'), [['1'], ['2']]);
+    assert.deepEqual(await ann.rows('SELECT id FROM a.copy ORDER BY id'), [[1], [2]]);
     await ann.fail('CREATE USER TABLE IF NOT EXISTS a.copy AS SELECT 1 AS id', undefined, /IF NOT EXISTS/);
     await ann.fail('CREATE USER TABLE a.ranks AS SELECT 1 / (n - 1) AS r FROM a.source', undefined, /by zero/);
     await ann.ok('CREATE USER TABLE a.ranks AS SELECT rank() OVER (ORDER BY n) AS r FROM a.source');

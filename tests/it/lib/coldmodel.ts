@@ -695,7 +695,11 @@ export function alter(r: Random, t: Table, made: number): Change {
         column.type = type;
         each((c) => ({ ...c, [name]: cast(c[name]) }));
       };
-      return { sql: `ALTER TABLE ${t.name} ALTER COLUMN ${name} TYPE ${type}`, fails: !fits, apply };
+      return {
+        sql: `ALTER TABLE ${t.name} ALTER COLUMN ${name} TYPE ${type} USING ${name}::${type}`,
+        fails: !fits,
+        apply,
+      };
     };
     const strict = () => {
       const sql = `ALTER TABLE ${t.name} ALTER COLUMN ${name} ${column.notNull ? 'DROP' : 'SET'} NOT NULL`;

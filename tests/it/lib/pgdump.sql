@@ -1,7 +1,7 @@
 -- The database that pgdump.ts dumps. Its names are chosen so that alphabetical order is not dependency order.
 CREATE TYPE "Mood" AS ENUM ('sad', 'it''s fine');
 CREATE TABLE all_types (id BIGINT PRIMARY KEY, small SMALLINT DEFAULT -1, price DECIMAL(38, 10), amount NUMERIC,
-  ratio DOUBLE, part FLOAT, ok BOOLEAN DEFAULT TRUE, "Body" VARCHAR(50) CHECK (body <> 'x'), code CHAR(3),
+  ratio DOUBLE, part REAL, ok BOOLEAN DEFAULT TRUE, "Body" VARCHAR(50) CHECK (body <> 'x'), code CHAR(3),
   day DATE DEFAULT CURRENT_DATE, at TIMESTAMP(3), seen DATETIME DEFAULT NOW(), clock TIME, meta JSON, tree JSONB,
   raw BYTES DEFAULT '\x01', key UUID, ip INET, mood "Mood" DEFAULT 'sad' CHECK (mood <= 'it''s fine'::"Mood"),
   moods "Mood"[] DEFAULT '{sad}', texts TEXT[], words TSVECTOR, gone INT, file FILE, secret ENCRYPTED, doc DOCUMENT);

@@ -146,7 +146,7 @@ const commands = [
   "CREATE TYPE app.mood AS ENUM ('{secret}')",
   'CREATE POLICY everybody ON app.payroll USING (TRUE)',
   'DROP POLICY own ON app.posts',
-  'ALTER TABLE app.notes ALTER COLUMN body TYPE INT',
+  'ALTER TABLE app.notes ALTER COLUMN body TYPE INT USING body::INT',
   "ALTER TABLE app.notes ADD CHECK (body NOT LIKE 'conf%')",
   'DROP TABLE app.notes',
   'STORAGE FLUSH TABLE app.notes',

@@ -56,13 +56,13 @@ test('the grants to PUBLIC and to a role are independent, also after a dump', as
 
 const lacksUsage = (sql: string, user = ann) => user.fail(sql, 'PERMISSION_DENIED', /permission denied for schema/);
 
-test('only the CREATE SCHEMA of PostgreSQL starts without USAGE, unless default privileges grant it', async () => {
+test('only CREATE SCHEMA starts without USAGE, unless default privileges grant it', async () => {
   await root.ok('CREATE SCHEMA s1');
   await admin.rows(`CREATE NAMESPACE s2; CREATE SCHEMA IF NOT EXISTS s2; CREATE SCHEMA s3;
     ALTER DEFAULT PRIVILEGES GRANT USAGE ON SCHEMAS TO authenticated; CREATE SCHEMA s4;
     ALTER DEFAULT PRIVILEGES REVOKE USAGE ON SCHEMAS FROM authenticated; CREATE SCHEMA s5`);
   const tests = [1, 2, 3, 4, 5].map((i) => `has_schema_privilege('s${i}', 'usage') AS s${i}`);
-  assert.deepEqual(await ann.rows(`SELECT ${tests}`), [[true, true, false, true, false]]);
+  assert.deepEqual(await ann.rows(`SELECT ${tests}`), [[false, true, false, true, false]]);
   await (await server.createUser('backend', 'service')).fail('GRANT USAGE ON SCHEMA s3 TO PUBLIC', 'PERMISSION_DENIED');
 });
 

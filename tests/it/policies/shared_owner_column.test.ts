@@ -65,7 +65,7 @@ describe("a user's rows in SHARED tables", () => {
       ALTER TABLE l.t SET (OWNER_COLUMN = 'a'); ALTER TABLE l.t SET (ON_ERASE = 'SET NULL');
       ALTER TABLE l.t RENAME COLUMN a TO b`);
     await root.fail('ALTER TABLE l.t DROP COLUMN b', undefined, /is the OWNER_COLUMN/);
-    await root.fail('ALTER TABLE l.t MODIFY COLUMN b INT', undefined, /is the OWNER_COLUMN/);
+    await root.fail('ALTER TABLE l.t ALTER b TYPE INT USING b::INT', undefined, /is the OWNER_COLUMN/);
     await root.fail('ALTER TABLE l.t ALTER COLUMN b SET NOT NULL', undefined, /SET NULL/);
     await server.restart();
     assert.match(String(await root.rows('SHOW CREATE TABLE l.t')), /OWNER_COLUMN = 'b', ON_ERASE = 'SET NULL'/);

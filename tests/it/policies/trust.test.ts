@@ -285,12 +285,13 @@ test('an ALTER TABLE that rewrites rows neither changes nor breaks a policy', as
     'ADD COLUMN id INT DEFAULT (1 + random() / 10)::INT',
     'ADD COLUMN id INT GENERATED ALWAYS AS (doc) STORED',
     'ALTER COLUMN doc TYPE UUID USING gen_random_uuid()',
+    'ALTER COLUMN doc TYPE BIGINT',
+    'ADD COLUMN share_id SERIAL, ALTER COLUMN who TYPE TEXT USING lower(who)',
   ]) {
     await root.fail(`ALTER TABLE t.shares ${action}`, undefined, /policy "p" on table t.docs depends on/);
     assert.equal(await ids(eve, query), '1');
   }
-  await root.ok('ALTER TABLE t.shares ADD COLUMN share_id SERIAL, ALTER COLUMN who TYPE TEXT USING lower(who)');
-  await root.ok('ALTER TABLE t.docs ALTER COLUMN id TYPE BIGINT');
+  await root.ok('ALTER TABLE t.shares ADD COLUMN share_id SERIAL');
   assert.equal(await ids(eve, query), '1');
 });
 

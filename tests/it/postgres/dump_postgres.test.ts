@@ -18,7 +18,7 @@ const run = (program: string, ...args: string[]) =>
 
 const schema = `CREATE TYPE "Mood" AS ENUM ('sad', 'it''s fine');
   CREATE TABLE all_types (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), small SMALLINT, price DECIMAL(38, 10),
-    ratio DOUBLE, part FLOAT, ok BOOLEAN DEFAULT TRUE, "Body" VARCHAR(50), day DATE DEFAULT CURRENT_DATE,
+    ratio DOUBLE, part REAL, ok BOOLEAN DEFAULT TRUE, "Body" VARCHAR(50), day DATE DEFAULT CURRENT_DATE,
      at TIMESTAMP(3),
     seen DATETIME DEFAULT NOW(), clock TIME, meta JSON, raw BYTES,
     key UUID DEFAULT UUID_V7(), ip INET, mood "Mood" DEFAULT 'sad' CHECK (mood <= 'it''s fine'::"Mood"), doc FILE);

@@ -25,16 +25,6 @@ const OBJECTS = `WITH n AS (SELECT oid FROM pg_namespace WHERE nspname = current
   UNION ALL SELECT relname, conname FROM pg_constraint JOIN c ON c.oid = conrelid WHERE contype <> 'p'
   UNION ALL SELECT typname, enumlabel FROM pg_enum JOIN pg_type t ON t.oid = enumtypid WHERE typnamespace IN (TABLE n)
   UNION ALL SELECT 'function', proname FROM pg_proc WHERE pronamespace IN (TABLE n)`;
-// PostgreSQL's errors for the statements that HTTP accepts. See "HTTP exceptions" in docs/reference/differences.md.
-const HTTP_EXCEPTIONS = [
-  /cannot be cast automatically/,
-  /"[Tt]en" does not exist/, // the name differs only in case from an existing one
-  /^cannot alter type of a column used (by a view|in a policy|in a trigger)/,
-  /^cannot (drop columns from view|change (name|data type) of view column)/,
-];
-const isHttpException = (sql: string, error: string) =>
-  HTTP_EXCEPTIONS.some((pattern) => pattern.test(error)) ||
-  (/ALTER COLUMN \w+ TYPE/.test(sql) && error.startsWith('operator does not exist')); // in a constraint or index
 
 const run = (wire: Wire, sql: string) => runQuery(wire, { sql, simple: true });
 const outcome = (r: PgResult) =>
@@ -169,10 +159,6 @@ class Evolution {
     const expected = results.find((r) => r.error)?.error?.M;
     let applied = false;
     try {
-      if (expected && this.variant.client === 'kalam -f' && isHttpException(sql, expected)) {
-        await this.checkException(sql);
-        return false;
-      }
       const error = await this.send(sql);
       assert.ok(error || !expected, `only PostgreSQL rejects the statement: ${expected}`);
       if (error && !expected) {
@@ -198,24 +184,6 @@ class Evolution {
     const { error } = await run(this.admin.here, sql);
     assert.notEqual(error?.C, 'XX000', error?.M);
     return error?.M;
-  }
-
-  // Runs a migration that only HTTP may accept, and rolls it back, because PostgreSQL cannot follow. All values must
-  // stay the same, except in the tables that an action is meant to change.
-  private async checkException(sql: string): Promise<void> {
-    const changes = sql.split(';').filter((part) => /DROP (COLUMN|TABLE)|RENAME|TYPE \w+ USING/.test(part));
-    const named: string[] = changes.join(' ').match(/\w+/g) ?? [];
-    const tables = this.schema.relations.filter((r) => r.kind === 'r' && !named.includes(r.name));
-    const queries = tables.map(({ name, columns }) => {
-      const query = `SELECT ${['k', ...columns.map((c) => `${c.name}::text`)]} FROM ${name}`;
-      return this.variant.userTables ? `EXECUTE AS ALL USERS (${query} ORDER BY _user, k);` : `${query} ORDER BY k;`;
-    });
-    const read = /DROP TYPE|RENAME VALUE/.test(sql) ? '' : queries.join(' ');
-    const { output, error } = await this.script(`BEGIN; ${read} ${sql}; ${read} ROLLBACK`);
-    if (!error && read) {
-      const rows = output.match(/^\{"k".*/gm) ?? assert.fail(output);
-      assert.deepEqual(rows.slice(rows.length / 2), rows.slice(0, rows.length / 2));
-    }
   }
 
   private script(sql: string) {

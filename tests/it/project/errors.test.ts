@@ -304,7 +304,7 @@ const catalog: Record<string, Trigger> = {
       message: /check constraint "c" of table e\.t is violated by some row$/,
     },
     {
-      sql: 'ALTER TABLE e.t ALTER COLUMN v TYPE INT',
+      sql: 'ALTER TABLE e.t ALTER COLUMN v TYPE INT USING v::INT',
       message: /column "v" of table "e\.t" cannot be converted to INT: the value 'x' does not fit/,
     },
   ],
@@ -667,7 +667,7 @@ const states: Record<string, string> = {
   'SELECT 1 / (id - id) FROM e.t': '22012',
   'SELECT SUM(1 / (a.id - a.id)) FROM e.t a JOIN e.t b ON a.id = b.id': '22012',
   "SELECT 'x'::INT": '22P02',
-  'ALTER TABLE e.t ALTER COLUMN v TYPE INT': '22P02',
+  'ALTER TABLE e.t ALTER COLUMN v TYPE INT USING v::INT': '22P02',
   'SELECT 3000000000::INT': '22003',
   'SELECT nothing(1)': '42883',
   'CREATE NAMESPACE e': '42P06',

@@ -83,7 +83,7 @@ before(async () => {
   for (const c of [native, duck]) {
     await c.message('CREATE NAMESPACE x');
     await c.message(
-      'CREATE TABLE x.t (id INT PRIMARY KEY, i INT, s SMALLINT, b BIGINT, d DOUBLE, f FLOAT, m DECIMAL(10,2), ' +
+      'CREATE TABLE x.t (id INT PRIMARY KEY, i INT, s SMALLINT, b BIGINT, d DOUBLE, f REAL, m DECIMAL(10,2), ' +
         "t TEXT, u TEXT, o BOOLEAN, p BOOLEAN, dt DATE, ts TIMESTAMP) WITH (TYPE='USER')",
     );
     await c.message(`INSERT INTO x.t VALUES ${rows}`);

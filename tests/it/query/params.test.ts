@@ -14,7 +14,7 @@ for (const executors of ['auto', 'duckdb']) {
       root = server.root();
       await root.message('CREATE NAMESPACE pa');
       await root.message(
-        'CREATE TABLE pa.t (id BIGINT PRIMARY KEY, s SMALLINT, i INT, f FLOAT, d DOUBLE, m DECIMAL(10,2), ' +
+        'CREATE TABLE pa.t (id BIGINT PRIMARY KEY, s SMALLINT, i INT, f REAL, d DOUBLE, m DECIMAL(10,2), ' +
           'b BOOLEAN, x TEXT, ts TIMESTAMP, dt DATETIME, da DATE, ti TIME, u UUID, j JSON, y BYTES, ' +
           "e EMBEDDING(3)) WITH (TYPE = 'SHARED')",
       );

@@ -82,7 +82,7 @@ const cases: TypeCase[] = [
     bad: ['9223372036854775808', '-9223372036854775809', "'9223372036854775808'", "'abc'"],
   },
   {
-    sql: 'FLOAT',
+    sql: 'REAL',
     is: 'Float',
     good: [
       ['1.5', 1.5],
@@ -281,6 +281,7 @@ describe('names and declarations', () => {
     ['INT2', 'SmallInt'],
     ['REAL', 'Float'],
     ['FLOAT4', 'Float'],
+    ['FLOAT', 'Double'],
     ['FLOAT8', 'Double'],
     ['DOUBLE PRECISION', 'Double'],
     ['VARCHAR(10)', 'Text'],
@@ -290,8 +291,8 @@ describe('names and declarations', () => {
     ['JSONB', 'Json'],
     ['BYTEA', 'Bytes'],
     ['BLOB', 'Bytes'],
-    ['TIMESTAMP WITH TIME ZONE', 'Timestamp'],
-    ['DECIMAL', { Decimal: { precision: 38, scale: 10 } }],
+    ['TIMESTAMP WITH TIME ZONE', 'DateTime'],
+    ['DECIMAL', { Decimal: { precision: 38, scale: 10, unconstrained: true } }],
     ['NUMERIC', { Decimal: { precision: 38, scale: 10, unconstrained: true } }],
     ['DECIMAL(5)', { Decimal: { precision: 5, scale: 0 } }],
     ['NUMERIC(5,1)', { Decimal: { precision: 5, scale: 1 } }],

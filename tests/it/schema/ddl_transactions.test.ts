@@ -182,7 +182,7 @@ test('the commit fails if a concurrently written row violates the new definition
   const changes = [
     ['ALTER TABLE app.fit ALTER COLUMN n SET NOT NULL', 'NULL', "'1'", '23502'],
     ['ALTER TABLE app.fit ADD CONSTRAINT c CHECK (n > 0)', '0', "'1'", '23514'],
-    ['ALTER TABLE app.fit ALTER COLUMN s TYPE INT', '1', "'one'", '22P02'],
+    ['ALTER TABLE app.fit ALTER COLUMN s TYPE INT USING s::INT', '1', "'one'", '22P02'],
     ['CREATE UNIQUE INDEX ON app.fit (s)', '7', "'7'", '23505'],
   ];
   for (const [i, [sql, n, s, sqlstate]] of changes.entries()) {

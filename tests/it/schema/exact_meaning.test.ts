@@ -91,11 +91,13 @@ test('a function hides one that PostgreSQL lacks', async () => {
   await expect('ok', 'RESET search_path', holds('length(ulid()) = 26'));
 });
 
-test('over HTTP, DROP IF EXISTS does not match a name that differs in case', async () => {
+test('over HTTP, DROP and TRUNCATE do not match a name that differs in case', async () => {
   await wire.rows(`CREATE SCHEMA cased; CREATE TYPE cased.e AS ENUM ('x'); CREATE SEQUENCE cased.s;
     CREATE TABLE cased."Notes" (k INT PRIMARY KEY, a cased.e); CREATE TABLE cased.Plain (k INT, userId INT)`);
   for (const sql of [
     'ALTER TABLE cased."Notes" DROP COLUMN IF EXISTS "A"',
+    'DROP TABLE cased.notes',
+    'TRUNCATE cased.notes',
     'DROP TABLE IF EXISTS cased.notes',
     'DROP TABLE IF EXISTS cased.missing, cased.notes',
     'DROP SEQUENCE IF EXISTS cased."S"',
@@ -106,7 +108,7 @@ test('over HTTP, DROP IF EXISTS does not match a name that differs in case', asy
   }
   await root.ok('ALTER TABLE cased.Plain DROP COLUMN IF EXISTS userId');
   await root.ok('DROP TABLE IF EXISTS cased.PLAIN');
-  await root.ok('DROP TABLE cased.notes');
+  await root.ok('DROP TABLE cased."Notes"');
   await root.ok('DROP SCHEMA cased CASCADE');
 });
 
@@ -145,7 +147,7 @@ test('DDL does not match a name that differs in case', async () => {
     ),
     'ALTER TABLE "Session" DROP "userId"',
   );
-  assert.equal(await overHttp('DROP TABLE session'), 'ok');
+  assert.equal(await overHttp('DROP TABLE session'), '0A000');
 });
 
 test('only HTTP creates a missing namespace', async () => {

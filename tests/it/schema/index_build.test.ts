@@ -169,7 +169,7 @@ test('a column keeps its type, and an index is never lost, while builds cannot f
   await admin.all(`CREATE NAMESPACE b; CREATE USER TABLE b.t (id INT PRIMARY KEY, k TEXT, s TEXT, n INT);
     INSERT INTO b.t VALUES (1, 'x', 'x', 1)`);
   await admin.all('BEGIN; CREATE INDEX by_k ON b.t (k); COMMIT');
-  await admin.fail('ALTER TABLE b.t ALTER k TYPE BYTES', undefined, /while index "by_k" is being built/);
+  await admin.fail('ALTER TABLE b.t ALTER k TYPE BYTES USING k::BYTES', undefined, /while index "by_k" is being built/);
 
   // The transaction's own index is not being built yet.
   await admin.all('BEGIN; CREATE INDEX by_s ON b.t (s, n); ALTER TABLE b.t ALTER n TYPE BIGINT; COMMIT');

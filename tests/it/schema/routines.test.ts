@@ -162,8 +162,8 @@ test('a policy and a reloaded view keep the meaning of their session', async () 
   await root.ok(`CREATE VIEW reloaded AS ${definition}`);
   assert.equal(await root.value("EXECUTE AS USER 'kei' (SELECT string_agg(t, ',') FROM reloaded)"), '12:00:00');
 
-  await root.ok('CREATE VIEW utc_hour AS SELECT note::timestamp::time::text AS t FROM zoned');
-  assert.match((await outcome(await connect(), 'TABLE utc_hour')).text, /10:00:00/);
+  await root.ok('CREATE VIEW http_hour AS SELECT note::timestamp::time::text AS t FROM zoned');
+  assert.match((await outcome(await connect(), 'TABLE http_hour')).text, /^D 12:00:00\|D 12:00:00\|/);
 });
 
 test('over HTTP, a local timeout applies to later statements or is rejected', async () => {

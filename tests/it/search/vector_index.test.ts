@@ -279,7 +279,7 @@ test('SHOW CREATE TABLE includes the index, and dropping it removes its files', 
   const root = server.root();
   assert.match(
     String(await root.rows('SHOW CREATE TABLE v.shared')),
-    /CREATE INDEX near ON v\.shared USING hnsw \(e vector_cosine_ops\) WITH \(m = 12, ef_construction = 128\)/,
+    /CREATE INDEX near ON v\.shared USING hnsw \(e vector_cosine_ops\) WITH \(m='12'\)/,
   );
   assert.equal(await root.message('ALTER TABLE v.own DROP VECTOR INDEX e'), 'Vector index disabled on v.own.e');
   await root.fail('ALTER TABLE v.own CREATE VECTOR INDEX kind', undefined, /'kind' is not EMBEDDING/);

@@ -59,7 +59,7 @@ static void existing_rows_prevent_changes(void **state) {
     expect_error("ALTER TABLE a.t ALTER COLUMN n SET NOT NULL", KL_E_CONSTRAINT, "contains NULL values");
     expect_error("ALTER TABLE a.t MODIFY COLUMN n INT", KL_E_CONSTRAINT, "a value in another user's row does not fit");
     assert_null(strstr(A.err, "7000000000"));
-    expect_error("ALTER TABLE a.t MODIFY COLUMN s INT", KL_E_CONSTRAINT, "cannot be converted to INT");
+    expect_error("ALTER TABLE a.t ALTER s TYPE INT USING s::INT", KL_E_CONSTRAINT, "cannot be converted to INT");
     assert_null(strstr(A.err, "secret"));
     assert_null(strstr(A.hint, "secret"));
     ok("INSERT INTO a.t VALUES (1, 1, 'mine')", NULL);
@@ -74,10 +74,11 @@ static void existing_rows_permit_changes(void **state) {
     (void)state;
     ok("CREATE NAMESPACE a; CREATE USER TABLE a.t (id INT PRIMARY KEY, n BIGINT, s TEXT)", NULL);
     user("ann", "INSERT INTO a.t VALUES (1, 5, '31')", NULL);
+    ok("ALTER TABLE a.t ALTER s TYPE INT USING s::INT", NULL);
     ok("ALTER TABLE a.t MODIFY COLUMN s INT NOT NULL",
-        "Table a.t altered successfully: MODIFY COLUMN s INT NOT NULL (version 2)\n");
+        "Table a.t altered successfully: MODIFY COLUMN s INT NOT NULL (version 3)\n");
     ok("ALTER TABLE a.t MODIFY COLUMN s INT NOT NULL",
-        "Table a.t unchanged: MODIFY COLUMN s INT NOT NULL (version 2 - no changes needed)\n");
+        "Table a.t unchanged: MODIFY COLUMN s INT NOT NULL (version 3 - no changes needed)\n");
     user("ann", "SELECT s + 1 FROM a.t", "32\n");
     ok("ALTER TABLE a.t ADD CONSTRAINT small CHECK (n < 100)", NULL);
     h_exec(&H, "ann", KL_ROLE_USER, "INSERT INTO a.t VALUES (2, 100, 1)", &A);
@@ -106,10 +107,10 @@ static void views_read_the_callers_rows(void **state) {
     expect_error("CREATE VIEW a.w AS SELECT 1 AS x, 2 AS x", KL_E_INVALID_SQL, "specified more than once");
     expect_error("INSERT INTO a.v VALUES ('x', 1)", KL_E_EXEC, "cannot insert into view");
     ok("CREATE VIEW a.w AS SELECT word FROM a.v", NULL);
-    h_exec(&H, "root", KL_ROLE_SYSTEM, "CREATE OR REPLACE VIEW a.v AS SELECT word FROM a.w", &A);
+    h_exec(&H, "root", KL_ROLE_SYSTEM, "CREATE OR REPLACE VIEW a.v AS SELECT word, 1::BIGINT AS n FROM a.w", &A);
     assert_int_not_equal(A.rc, KL_OK); /* the view would depend on itself */
     user("ann", "SELECT word FROM a.w", "of ann\n");
-    ok("CREATE OR REPLACE VIEW a.v AS SELECT s AS word FROM a.t WHERE id = 2", NULL);
+    ok("CREATE OR REPLACE VIEW a.v AS SELECT s AS word, 1::BIGINT AS n FROM a.t WHERE id = 2", NULL);
     reopen();
     user("bob", "SELECT word FROM a.w", "b\n");
     ok("COMMENT ON VIEW a.v IS 'second ones'", NULL);

@@ -53,7 +53,7 @@ static int setup(void **state) {
     db.executor = KL_EXECUTOR_AUTO;
     RUN("CREATE NAMESPACE app");
     RUN("CREATE USER TABLE app.messages (id BIGINT PRIMARY KEY, conversation_id BIGINT, content "
-        "TEXT, at TIMESTAMP, done BOOLEAN, day DATE, price DECIMAL(6,2), small SMALLINT, f FLOAT, "
+        "TEXT, at TIMESTAMP, done BOOLEAN, day DATE, price DECIMAL(6,2), small SMALLINT, f REAL, "
         "token TEXT)");
     RUN("CREATE SHARED TABLE app.private (id BIGINT PRIMARY KEY)");
     RUN("CREATE TABLE app.public (id BIGINT PRIMARY KEY) WITH (ACCESS_LEVEL='public')");

@@ -144,7 +144,7 @@ static void insert_errors(void **state) {
 /* Checks inserting and reading values of each column type, and the errors for invalid values. */
 static void every_type(void **state) {
     RUN("CREATE NAMESPACE app");
-    RUN("CREATE TABLE app.t (k TEXT PRIMARY KEY, b BOOLEAN, s SMALLINT, i INT, f FLOAT, d DOUBLE, "
+    RUN("CREATE TABLE app.t (k TEXT PRIMARY KEY, b BOOLEAN, s SMALLINT, i INT, f REAL, d DOUBLE, "
         "n DECIMAL(10,2), dt DATE, tm TIME, tz DATETIME,"
         " j JSON, y BYTES, u UUID, e EMBEDDING(2)) WITH (TYPE='USER')");
     RUN("INSERT INTO app.t VALUES ('a', true, 1, -2, 1.5, 2.25, 3.456, '2026-01-02', '10:11:12', "

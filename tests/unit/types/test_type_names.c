@@ -135,7 +135,7 @@ static void test_printed_names(void **state) {
     expect_names(KL_TYPE(SMALLINT), "SMALLINT", "\"SmallInt\"");
     expect_names(KL_TYPE(INT), "INT", "\"Int\"");
     expect_names(KL_TYPE(BIGINT), "BIGINT", "\"BigInt\"");
-    expect_names(KL_TYPE(FLOAT), "FLOAT", "\"Float\"");
+    expect_names(KL_TYPE(FLOAT), "REAL", "\"Float\"");
     expect_names(KL_TYPE(DOUBLE), "DOUBLE", "\"Double\"");
     expect_names(KL_TYPE(TEXT), "TEXT", "\"Text\"");
     expect_names(KL_TYPE(TIMESTAMP), "TIMESTAMP", "\"Timestamp\"");

@@ -8,7 +8,7 @@ export const types = [
   'SMALLINT',
   'BOOLEAN',
   'DOUBLE',
-  'FLOAT',
+  'REAL',
   'DECIMAL(12, 2)',
   'TIMESTAMP',
   'DATETIME',

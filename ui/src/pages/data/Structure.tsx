@@ -55,6 +55,7 @@ function constraintOf(column: ColumnInfo): string {
 function columnSteps(table: string, column: ColumnInfo): Step[] {
   const name = quoteName(column.column_name);
   const alter = `ALTER TABLE ${table}`;
+  const isGenerated = column.column_default?.startsWith('GENERATED ALWAYS');
   return [
     {
       title: 'Rename',
@@ -64,7 +65,7 @@ function columnSteps(table: string, column: ColumnInfo): Step[] {
     {
       title: 'Change type',
       fields: [{ name: 'type', label: 'Type', value: column.data_type, proposals: types, hint: scanWarning }],
-      sql: ({ type }) => `${alter} ALTER COLUMN ${name} TYPE ${type}`,
+      sql: ({ type }) => `${alter} ALTER COLUMN ${name} TYPE ${type}${isGenerated ? '' : ` USING ${name}::${type}`}`,
     },
     {
       title: 'Set default',
