@@ -63,6 +63,7 @@ const banned: Rule[] = [
   },
   { files: source, pattern: /\bato(i|l|ll|f)\(/, advice: 'it cannot report invalid input; use strtol' },
   { files: source, pattern: /\b(gmtime|localtime|asctime|ctime|rand)\(/, advice: 'it is not thread-safe' },
+  { files: /^src\/(?!crypto\/).*\.[ch]$/, pattern: /\bHMAC\(/, advice: 'use kl_hmac_sha256' },
   {
     files: /^(tests|sdk\/test)\/(?!(unit|it)\/live).*\.([ch]|tsx?)$/,
     pattern: /\b(u?sleep\(|setTimeout\(\w+, )[\d_]+\)/,

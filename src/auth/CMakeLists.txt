@@ -1,1 +1,1 @@
-kl_library(auth DEPS catalog kv types base LIBS OpenSSL::Crypto crypt idn xxhash)
+kl_library(auth DEPS catalog kv types crypto base LIBS OpenSSL::Crypto crypt idn xxhash)

@@ -6,10 +6,10 @@
  *
  * The verifier is computed from the password after SASLprep (RFC 4013), as in PostgreSQL and its clients. */
 #include "auth/internal.h"
+#include "crypto/hmac.h"
 
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
-#include <openssl/hmac.h>
 #include <openssl/sha.h>
 #include <stringprep.h>
 
@@ -19,7 +19,7 @@ _Static_assert(
     KL_SCRAM_ITERATIONS == 4096 && sizeof(struct kl_scram) == 80, "the stored format depends on these values");
 
 static void hmac(const uint8_t key[32], struct kl_slice text, uint8_t ret[32]) {
-    KL_ASSERT(HMAC(EVP_sha256(), key, 32, (const uint8_t *)(text.ptr ? text.ptr : ""), text.len, ret, NULL) != NULL);
+    kl_hmac_sha256(kl_slice(key, 32), text, ret);
 }
 
 /* Applies SASLprep, and returns the result in `buffer`. Like PostgreSQL, returns the password unchanged if it is not

@@ -1,11 +1,11 @@
 /* Implements master_key.h. No error quotes a setting, because it may be a key. */
 #include "crypto/master_key.h"
+#include "crypto/hmac.h"
 #include "os/command.h"
 #include "os/os.h"
 
 #include <errno.h>
 #include <inttypes.h>
-#include <openssl/hmac.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <sysexits.h>
@@ -28,10 +28,9 @@ struct kl_master_key {
 /* ---- reading the settings ---- */
 
 static uint64_t fingerprint_of(struct kl_slice secret) {
-    uint8_t mac[EVP_MAX_MD_SIZE];
+    uint8_t mac[KL_HMAC_SHA256_BYTES];
     struct kl_reader r;
-    bool ok = HMAC(EVP_sha256(), secret.ptr, (int)secret.len, (const uint8_t *)LABEL, strlen(LABEL), mac, NULL) != NULL;
-    KL_ASSERT(ok);
+    kl_hmac_sha256(secret, KL_S(LABEL), mac);
     kl_reader_init(&r, kl_slice(mac, sizeof(uint64_t)));
     return kl_read_be64(&r);
 }

@@ -2,9 +2,9 @@
  * the link, the file id, the expiration time, and an HMAC over all three. A link gives access only if its creator can
  * see the file at the time of use. */
 #include "file_column/link.h"
+#include "crypto/hmac.h"
 
 #include <openssl/crypto.h>
-#include <openssl/hmac.h>
 
 #define MAC_BYTES 32
 
@@ -23,12 +23,11 @@ void kl_file_column_links_start(const uint8_t key[KL_FILE_COLUMN_KEY_BYTES],
 static void sign(const uint8_t key[KL_FILE_COLUMN_KEY_BYTES], struct kl_slice user, int64_t id, int64_t expires_s,
     uint8_t ret[MAC_BYTES]) {
     struct kl_buf text = {0};
-    unsigned len = MAC_BYTES;
     kl_buf_le64(&text, (uint64_t)id);
     kl_buf_le64(&text, (uint64_t)expires_s);
     kl_buf_slice(&text, user);
-    KL_ASSERT(!text.failed && HMAC(EVP_sha256(), key, KL_FILE_COLUMN_KEY_BYTES, (const unsigned char *)text.data,
-                                  text.len, ret, &len) != NULL);
+    KL_ASSERT(!text.failed);
+    kl_hmac_sha256(kl_slice(key, KL_FILE_COLUMN_KEY_BYTES), kl_buf_view(&text), ret);
     kl_buf_deinit(&text);
 }
 

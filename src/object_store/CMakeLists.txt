@@ -1,1 +1,1 @@
-kl_library(object_store DEPS http os base LIBS OpenSSL::Crypto)
+kl_library(object_store DEPS http crypto os base LIBS OpenSSL::Crypto)

@@ -2,9 +2,9 @@
  * larger one is uploaded as blocks, which a final request commits. Azure deletes uncommitted blocks after a week, and
  * verifies the MD5 of every request body. */
 #include "object_store/internal.h"
+#include "crypto/hmac.h"
 
-#include <openssl/evp.h>
-#include <openssl/hmac.h>
+#include <openssl/crypto.h>
 #include <stdlib.h>
 #include <time.h>
 
@@ -54,8 +54,8 @@ static void put_to_sign(const struct kl_object_store *b, const struct kl_object_
 
 enum kl_rc kl_object_store__azure_sign(struct kl_object_store *b, struct kl_object_store__request *r,
     const struct kl_deadline *until, struct kl_err *err) {
-    char date[64], sum[32];
-    unsigned n = sizeof sum;
+    char date[64];
+    uint8_t sum[KL_HMAC_SHA256_BYTES];
     time_t now = (time_t)(kl_clock_wall_us() / 1000000);
     struct tm tm;
     gmtime_r(&now, &tm);
@@ -69,9 +69,9 @@ enum kl_rc kl_object_store__azure_sign(struct kl_object_store *b, struct kl_obje
     struct kl_buf key = {0}, text = {0}, signature = {0};
     bool ok = kl_base64_decode(&key, kl_slice_str(b->config.key), false);
     put_to_sign(b, r, &text);
-    ok = ok && !text.failed &&
-         HMAC(EVP_sha256(), key.data, (int)key.len, (unsigned char *)text.data, text.len, (unsigned char *)sum, &n);
-    kl_base64_encode(&signature, kl_slice(sum, n), false);
+    ok = ok && !text.failed;
+    kl_hmac_sha256(kl_buf_view(&key), kl_buf_view(&text), sum);
+    kl_base64_encode(&signature, kl_slice(sum, sizeof sum), false);
     kl_object_store__header(r, "Authorization", "SharedKey %s:%.*s", b->config.key_id, KL_FMT(kl_buf_view(&signature)));
     OPENSSL_cleanse(key.data, key.len);
     kl_buf_deinit(&key);

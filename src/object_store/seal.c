@@ -10,9 +10,9 @@
  * thread. */
 #include "object_store/internal.h"
 #include "base/json.h"
+#include "crypto/hmac.h"
 
 #include <openssl/evp.h>
-#include <openssl/hmac.h>
 
 #define LABEL "kalamdb storage credentials 1"
 #define VERSION 1
@@ -24,11 +24,10 @@
 
 static EVP_CIPHER_CTX *start_cipher(struct kl_slice secret, const char *id, const uint8_t *nonce, bool encrypt) {
     uint8_t key[KEY_BYTES];
-    unsigned n = sizeof key;
     int ignored;
+    kl_hmac_sha256(secret, KL_S(LABEL), key);
     EVP_CIPHER_CTX *c = EVP_CIPHER_CTX_new();
-    bool ok = c && HMAC(EVP_sha256(), secret.ptr, (int)secret.len, (const uint8_t *)LABEL, strlen(LABEL), key, &n) &&
-              EVP_CipherInit_ex(c, EVP_aes_256_gcm(), NULL, key, nonce, encrypt) == 1 &&
+    bool ok = c && EVP_CipherInit_ex(c, EVP_aes_256_gcm(), NULL, key, nonce, encrypt) == 1 &&
               EVP_CipherUpdate(c, NULL, &ignored, (const uint8_t *)id, (int)strlen(id)) == 1;
     OPENSSL_cleanse(key, sizeof key);
     if (!ok) {

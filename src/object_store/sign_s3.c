@@ -4,17 +4,15 @@
  * The signature covers the method, the path, the query parameters, the host and all x-amz headers, including the
  * SHA-256 of the body. A store therefore rejects a request that was modified in transit, even over plain HTTP. */
 #include "object_store/internal.h"
+#include "crypto/hmac.h"
 
-#include <openssl/evp.h>
-#include <openssl/hmac.h>
+#include <openssl/crypto.h>
 #include <time.h>
 
 #define SHA_BYTES 32
 
 static void hmac(struct kl_slice key, const char *text, char out[SHA_BYTES]) {
-    unsigned n = SHA_BYTES;
-    KL_ASSERT(
-        HMAC(EVP_sha256(), key.ptr, (int)key.len, (const unsigned char *)text, strlen(text), (unsigned char *)out, &n));
+    kl_hmac_sha256(key, kl_slice_str(text), (uint8_t *)out);
 }
 
 static const char *header(const struct kl_object_store__request *r, const char *name) {

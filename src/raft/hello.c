@@ -19,11 +19,12 @@
  * The greeting, hello and rejection are identical in every data format (base/format.h), so that an old binary can
  * report why it was rejected. */
 #include "raft/link.h"
+#include "crypto/hmac.h"
 
 #include <inttypes.h>
 #include <openssl/crypto.h>
 #include <openssl/err.h>
-#include <openssl/hmac.h>
+#include <openssl/evp.h>
 
 #define MAGIC "KLDB"
 #define CIPHER "TLS_AES_128_GCM_SHA256"
@@ -43,11 +44,11 @@ enum greeting_status {
 
 static void sign(struct kl_slice secret, const char *label, const char *cluster_id, uint8_t ret[KL__KEY_BYTES]) {
     struct kl_buf text = {0};
-    unsigned n = KL__KEY_BYTES;
     kl_buf_puts(&text, label);
     kl_buf_putc(&text, 0);
     kl_buf_puts(&text, cluster_id);
-    KL_ASSERT(HMAC(EVP_sha256(), secret.ptr, (int)secret.len, (const uint8_t *)text.data, text.len, ret, &n));
+    KL_ASSERT(!text.failed);
+    kl_hmac_sha256(secret, kl_buf_view(&text), ret);
     kl_buf_deinit(&text);
 }
 

@@ -1,11 +1,11 @@
 /* Implements keys.h. */
 #include "admin/backup/keys.h"
+#include "crypto/hmac.h"
 #include "crypto/object.h"
 #include "modules/users/keyring.h"
 
 #include <inttypes.h>
 #include <openssl/crypto.h>
-#include <openssl/hmac.h>
 #include <stdlib.h>
 
 #define PAGE_BYTES ((size_t)KL_KEY_PAGE_SLOTS * KL_CRYPTO_KEY_BYTES)
@@ -162,8 +162,7 @@ enum kl_rc kl__block_decrypt(
 }
 
 static void compute_mac(const struct kl_crypto_key *key, const struct kl_buf *text, uint8_t ret[KL__SHA_BYTES]) {
-    bool ok = HMAC(EVP_sha256(), key->bytes, sizeof(key->bytes), (uint8_t *)text->data, text->len, ret, NULL) != NULL;
-    KL_ASSERT(ok);
+    kl_hmac_sha256(kl_slice(key->bytes, sizeof(key->bytes)), kl_buf_view(text), ret);
 }
 
 void kl__seal_encode(const struct kl_crypto_key *key, struct kl_buf *text, struct kl_buf *out) {

@@ -9,9 +9,9 @@
  * attempt only if the receiver has accepted another message since the previous one. Probes prefer untried messages.
  * One writer of SHARED rows can imitate such an outage, so its probes are frequent, and prefer the newest message. */
 #include "modules/connectors/webhook.h"
+#include "crypto/hmac.h"
 
 #include <inttypes.h>
-#include <openssl/hmac.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -146,12 +146,10 @@ static void on_response(void *ctx, const struct kl_curl_result *result) {
 /* ---- requests ---- */
 
 static void put_signature(const struct kl_webhook_key *key, struct kl_slice text, struct kl_buf *out) {
-    uint8_t mac[EVP_MAX_MD_SIZE];
-    unsigned len = 0;
-    out->failed |=
-        HMAC(EVP_sha256(), key->bytes, (int)key->len, (const uint8_t *)text.ptr, text.len, mac, &len) == NULL;
+    uint8_t mac[KL_HMAC_SHA256_BYTES];
+    kl_hmac_sha256(kl_slice(key->bytes, key->len), text, mac);
     kl_buf_puts(out, out->len > 0 ? " v1," : "v1,");
-    kl_base64_encode(out, kl_slice(mac, len), false);
+    kl_base64_encode(out, kl_slice(mac, sizeof(mac)), false);
 }
 
 /* Signs an event and starts its request, in a free slot. */

@@ -4,6 +4,7 @@
  * thread, and tokens are issued at the end, on the event loop. An unknown user costs the same bcrypt work and gets the
  * same response as a wrong password. Wrong passwords delay further attempts from the same address. */
 #include "auth/agent.h"
+#include "crypto/hmac.h"
 #include "modules/users/erasure.h"
 #include "sql/settings/created_database.h"
 #include "auth/directory.h"
@@ -20,7 +21,6 @@
 #include "storage/writer/shard_map.h"
 #include "storage/writer/writer.h"
 
-#include <openssl/hmac.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -351,10 +351,9 @@ enum kl_rc kl__password_verify(
 
 /* Returns the nonzero value of kl_auth_op.password_digest. The salt makes it specific to one password of one user. */
 static uint64_t digest_password(struct kl_slice hash, struct kl_slice password) {
-    uint8_t mac[EVP_MAX_MD_SIZE];
+    uint8_t mac[KL_HMAC_SHA256_BYTES];
     struct kl_reader r;
-    KL_ASSERT(
-        HMAC(EVP_sha256(), hash.ptr, (int)hash.len, (const uint8_t *)password.ptr, password.len, mac, NULL) != NULL);
+    kl_hmac_sha256(hash, password, mac);
     kl_reader_init(&r, kl_slice(mac, sizeof(uint64_t)));
     return kl_read_le64(&r) | 1;
 }

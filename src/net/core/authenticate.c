@@ -9,6 +9,7 @@
  * request, in a cluster after a read barrier, so DROP TOKEN takes effect on all nodes at once. */
 #include "net/core/feed_wait.h"
 #include "auth/claims.h"
+#include "crypto/hmac.h"
 #include "net/core/oauth.h"
 #include "net/core/page.h"
 
@@ -16,8 +17,6 @@
 #include "auth/changes.h"
 
 #include <openssl/crypto.h>
-#include <openssl/evp.h>
-#include <openssl/hmac.h>
 
 #define BASIC_CACHE_S 300
 #define BASIC_MAX 1024 /* maximum length of the base64-encoded credentials */
@@ -190,9 +189,7 @@ static bool leader_authenticates(struct kl_net__request *r) {
 /* ---- Basic ---- */
 
 static void basic_digest(const struct kl_net *n, struct kl_slice credentials, uint8_t out[32]) {
-    unsigned len = 32;
-    KL_ASSERT(HMAC(EVP_sha256(), n->basic_key, sizeof n->basic_key, (const unsigned char *)credentials.ptr,
-                  credentials.len, out, &len) != NULL);
+    kl_hmac_sha256(kl_slice(n->basic_key, sizeof n->basic_key), credentials, out);
 }
 
 struct basic {

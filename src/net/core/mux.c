@@ -16,10 +16,10 @@
  * Both nodes send heartbeats, because a connection to a machine that has failed stays open for a long time. */
 #include "net/core/mux.h"
 
+#include "crypto/hmac.h"
 #include "net/core/routing.h"
 
 #include <openssl/crypto.h>
-#include <openssl/hmac.h>
 #include <openssl/rand.h>
 #include <stdlib.h>
 
@@ -302,7 +302,8 @@ static void prove(const uint8_t key[32], struct kl_slice challenge, uint8_t ret[
     kl_auto_buf text = {0};
     kl_buf_puts(&text, UPGRADE);
     kl_buf_slice(&text, challenge);
-    KL_ASSERT(!text.failed && HMAC(EVP_sha256(), key, 32, (const uint8_t *)text.data, text.len, ret, NULL) != NULL);
+    KL_ASSERT(!text.failed);
+    kl_hmac_sha256(kl_slice(key, 32), kl_buf_view(&text), ret);
 }
 
 /* Handles the first frame, which must be the challenge or its proof. Returns false if it is invalid. */

@@ -2,12 +2,11 @@
  * header identifies the client. It is signed with a key that only cluster nodes have, so other senders cannot claim
  * another address. */
 #include "raft/members.h"
+#include "crypto/hmac.h"
 #include "net/core/internal.h"
 #include "request/home.h"
 
 #include <openssl/crypto.h>
-#include <openssl/evp.h>
-#include <openssl/hmac.h>
 #include <stdlib.h>
 
 #define CLOCK_SKEW_S 60
@@ -51,11 +50,9 @@ void kl_net__forward_init(struct kl_net *n) {
         return;
     }
     static const char purpose[] = "kalamdb requests between members";
-    unsigned len = 32;
     for (size_t i = 0; i < KL_LEN(n->member_keys); i++) {
         struct kl_slice secret = n->options.cluster_secrets[n->options.cluster_secrets[i].len > 0 ? i : 0];
-        KL_ASSERT(HMAC(EVP_sha256(), secret.len > 0 ? secret.ptr : "", (int)secret.len, (const unsigned char *)purpose,
-                      sizeof purpose, n->member_keys[i], &len) != NULL);
+        kl_hmac_sha256(secret, kl_slice(purpose, sizeof purpose), n->member_keys[i]);
     }
 }
 
@@ -73,11 +70,10 @@ struct kl_slice kl_net__forwarded_method(const struct kl_net__request *r) {
 static void sign(const struct kl_net__request *r, const uint8_t key[32], struct kl_slice claim, uint8_t ret[32]) {
     struct kl_slice credentials = kl_net__uses_root_token(r) ? KL_SLICE_NONE : r->headers.authorization;
     struct kl_buf text = {0};
-    unsigned len = 32;
     kl_buf_printf(&text, "%.*s\n%.*s %.*s\n%.*s\n%.*s", KL_FMT(claim), KL_FMT(kl_net__forwarded_method(r)),
         KL_FMT(r->head.target), KL_FMT(credentials), KL_FMT(kl_net__header(r, "cookie")));
-    KL_ASSERT(
-        !text.failed && HMAC(EVP_sha256(), key, 32, (const unsigned char *)text.data, text.len, ret, &len) != NULL);
+    KL_ASSERT(!text.failed);
+    kl_hmac_sha256(kl_slice(key, 32), kl_buf_view(&text), ret);
     kl_buf_deinit(&text);
 }
 

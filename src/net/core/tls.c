@@ -13,10 +13,11 @@
  *
  * All event loops share this state. */
 #include "net/core/internal.h"
+#include "crypto/hmac.h"
 
 #include <openssl/core_names.h>
 #include <openssl/err.h>
-#include <openssl/hmac.h>
+#include <openssl/evp.h>
 #include <openssl/rand.h>
 #include <openssl/ssl.h>
 #include <stdlib.h>
@@ -75,7 +76,7 @@ static SSL_CTX *context_new(struct kl_net *n, const SSL_METHOD *method) {
 /* ---- nodes of the cluster ---- */
 
 static void derive(const uint8_t key[32], const char *purpose, uint8_t ret[32]) {
-    KL_ASSERT(HMAC(EVP_sha256(), key, 32, (const uint8_t *)purpose, strlen(purpose), ret, NULL) != NULL);
+    kl_hmac_sha256(kl_slice(key, 32), kl_slice_str(purpose), ret);
 }
 
 static SSL_SESSION *session_of(SSL *ssl, const struct shared_key *key) {

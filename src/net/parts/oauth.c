@@ -7,9 +7,9 @@
 #include "net/parts/oauth.h"
 
 #include "base/json.h"
+#include "crypto/hmac.h"
 
 #include <openssl/crypto.h>
-#include <openssl/hmac.h>
 #include <openssl/sha.h>
 #include <stdio.h>
 
@@ -103,8 +103,7 @@ static enum kl_rc digest_uri(struct kl_slice uri, uint8_t ret[KL_OAUTH_DIGEST_BY
 /* ---- signatures ---- */
 
 static void sign_bytes(const uint8_t key[32], struct kl_slice bytes, uint8_t ret[MAC_BYTES]) {
-    unsigned len = MAC_BYTES;
-    KL_ASSERT(HMAC(EVP_sha256(), key, 32, (const uint8_t *)bytes.ptr, bytes.len, ret, &len) != NULL);
+    kl_hmac_sha256(kl_slice(key, 32), bytes, ret);
 }
 
 /* Signs `fields`, appends the base64url encoding to `out`, and frees `fields`. */
