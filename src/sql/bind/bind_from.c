@@ -164,7 +164,7 @@ static enum kl_rc bind_view(
         return kl_fail(p->err, KL_E_INVALID_SQL, "views are nested too deeply (at most %d levels)", VIEWS_MAX);
     }
     if (!kl_auth_bypasses_policies_of(to->scope->binder.ctx->session, view) &&
-        strstr(view->view_sql, KL_PRIVATE_COMMENT) != NULL) {
+        kl_sql__find_comment(kl_slice_str(view->view_sql), KL_PRIVATE_COMMENT) != NULL) {
         kl_fail_at(p->err, KL_E_PERMISSION_DENIED, position,
             "permission denied for view %s, whose owner's rights could not be imported", view->qualified.ptr);
         kl_err_hint(p->err,

@@ -409,7 +409,7 @@ static enum kl_rc alter_clauses(
     /* PostgreSQL has already resolved the names in such a body, so nothing may change their search path. */
     bool keeps_path = kl_slice_eq(kl_slice_str(old->search_path), kl_slice_str(now.search_path)) &&
                       (now.search_path != NULL || now.is_security_definer);
-    if (!keeps_path && strstr(f->definition, KL_ATOMIC_BODY) != NULL) {
+    if (!keeps_path && kl_sql__find_comment(kl_slice_str(f->definition), KL_ATOMIC_COMMENT) != NULL) {
         return kl_sql__unavailable(p->err, "changing the search path of a function with BEGIN ATOMIC or RETURN");
     }
     return KL_OK;

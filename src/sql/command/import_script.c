@@ -23,7 +23,7 @@ bool kl_session_starts_tables_closed(const struct kl_session *s) {
 }
 
 enum kl_rc kl_sql__import_owners_view(struct kl_parser *p, const char **sql) {
-    if (!is_import(p->ctx->session) || strstr(*sql, KL_PRIVATE_COMMENT) != NULL) {
+    if (!is_import(p->ctx->session) || kl_sql__find_comment(kl_slice_str(*sql), KL_PRIVATE_COMMENT) != NULL) {
         return KL_OK;
     }
     p->plan->notice = "users cannot read the view, because its owner's rights cannot be imported";

@@ -116,7 +116,7 @@ void kl_definitions_list(struct kl_definitions *list, const struct kl_cat *cat) 
         for (size_t k = 0; ns->functions != NULL && k < ns->functions->n; k++) {
             const struct kl_function *f = &ns->functions->all[k];
             add(list, of_function(ns->name, f, KL_PART_SIGNATURE));
-            if (strstr(f->definition, KL_ATOMIC_BODY) != NULL) {
+            if (kl_sql__find_comment(kl_slice_str(f->definition), KL_ATOMIC_COMMENT) != NULL) {
                 add(list, of_function(ns->name, f, KL_PART_BODY));
             }
         }

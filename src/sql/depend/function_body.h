@@ -15,7 +15,8 @@ enum kl_rc kl_sql__each_instruction_plan(
     const struct kl_compiler *c, const struct kl_instruction *in, kl_sql__visit_plan *visit, void *ctx);
 
 /* Precedes the string into which a BEGIN ATOMIC body was converted. It depends on the objects that it names. */
-#define KL_ATOMIC_BODY " /* BEGIN ATOMIC */ AS "
+#define KL_ATOMIC_COMMENT " /* BEGIN ATOMIC */ "
+#define KL_ATOMIC_BODY KL_ATOMIC_COMMENT "AS "
 /* Binds the statements of an SQL function for the thread's recorder of uses (expr/uses.h). */
 enum kl_rc kl_sql__bind_function_body(
     const struct kl_sql_ctx *ctx, const struct kl_function *f, struct kl_arena *arena, struct kl_err *err);

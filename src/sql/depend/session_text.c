@@ -157,7 +157,7 @@ enum kl_rc kl_function_keep_meaning(
     const struct kl_cat *cat, struct kl_plan *plan, const char *body, struct kl_err *err) {
     const char **definition = &plan->routine->function.definition, *new_body = body;
     KL_TRY(rewrite_function(cat, plan, KL_PART_SIGNATURE, definition, err));
-    const char *marker = strstr(*definition, KL_ATOMIC_BODY);
+    const char *marker = kl_sql__find_comment(kl_slice_str(*definition), KL_ATOMIC_COMMENT);
     if (marker != NULL) {
         KL_TRY(rewrite_function(cat, plan, KL_PART_BODY, &new_body, err));
     }
@@ -167,7 +167,8 @@ enum kl_rc kl_function_keep_meaning(
 
     struct kl_lexer lexer;
     struct kl_tok quoted;
-    kl_sql__scan_init(&lexer, kl_slice_str(marker + strlen(KL_ATOMIC_BODY)));
+    kl_sql__scan_init(&lexer, kl_slice_str(marker));
+    kl_sql__scan(&lexer, &quoted); /* AS */
     kl_sql__scan(&lexer, &quoted);
     kl_auto_buf out = {0};
     kl_buf_append(&out, *definition, (size_t)(quoted.text.ptr - *definition));

@@ -57,6 +57,9 @@ bool kl_sql__scan_punct(struct kl_lexer *s, char punct);
 /* Skips brackets, commas, integers and white space, which make up much of a long INSERT. Returns the end of the last
  * token that was skipped, or `last` if there was none. */
 const char *kl_sql__scan_plain(struct kl_lexer *s, const char *last);
+/* Returns the first occurrence of `comment` in the white space and comments of `text`, or NULL. Text in a string or in
+ * a quoted identifier does not count. */
+const char *kl_sql__find_comment(struct kl_slice text, const char *comment);
 /* Returns the 1-based byte position of a token in the input. */
 static inline int kl_sql__tok_pos(const struct kl_lexer *s, const struct kl_tok *t) {
     return (int)(t->text.ptr - s->start) + 1;

@@ -367,3 +367,24 @@ const char *kl_sql__scan_plain(struct kl_lexer *s, const char *last) {
     s->cur = p;
     return last;
 }
+
+const char *kl_sql__find_comment(struct kl_slice text, const char *comment) {
+    size_t len = strlen(comment);
+    if (text.len < len || memmem(text.ptr, text.len, comment, len) == NULL) { /* the usual case needs no tokens */
+        return NULL;
+    }
+
+    struct kl_lexer lexer;
+    struct kl_tok token;
+    kl_sql__scan_init(&lexer, text);
+    do {
+        const char *from = lexer.cur;
+        kl_sql__scan(&lexer, &token);
+        const char *to = token.kind == KL_TOK_END ? lexer.end : token.text.ptr;
+        const char *found = to > from ? memmem(from, (size_t)(to - from), comment, len) : NULL;
+        if (found != NULL) {
+            return found;
+        }
+    } while (token.kind != KL_TOK_END && token.kind != KL_TOK_BAD);
+    return NULL;
+}

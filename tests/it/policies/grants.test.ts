@@ -230,6 +230,14 @@ test('a script of pg_dump keeps its restrictions', async () => {
     await ann.fail(`SELECT * FROM ${view}`, 'PERMISSION_DENIED', /view \w+: the SELECT privilege/);
   }
   await ann.fail('SELECT * FROM all_wallets', 'PERMISSION_DENIED', /could not be imported/);
+  // Only a comment marks a view. A string or an identifier neither does so, nor prevents the mark of an import.
+  const lookalike = `SELECT '/* kalam: private */' AS "/* kalam: private */"`;
+  await admin.rows(`CREATE VIEW lookalike AS ${lookalike}`);
+  assert.equal(await ann.value('SELECT * FROM lookalike'), '/* kalam: private */');
+  await admin.rows(`SET row_security = off; SELECT pg_catalog.set_config('search_path', '', false);
+    CREATE VIEW public.imported AS ${lookalike}`);
+  await admin.rows('RESET ALL; GRANT SELECT ON imported TO authenticated');
+  await ann.fail('SELECT * FROM imported', 'PERMISSION_DENIED', /could not be imported/);
   await admin.rows('CREATE OR REPLACE VIEW all_wallets AS SELECT name FROM wallets');
   for (const sql of [
     'GRANT INSERT ON own_wallets TO PUBLIC',

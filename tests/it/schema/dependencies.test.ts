@@ -217,6 +217,13 @@ test('pg_depend lists the columns that a view uses', async () => {
   assert.deepEqual(rows.map(String), ['t,1', 't,3', 'u,0']);
 });
 
+test('a string does not make a body atomic', async () => {
+  await setUp('SELECT 1');
+  await run(`CREATE FUNCTION highest() RETURNS INT LANGUAGE sql
+    AS $$ SELECT max(a) FROM t WHERE ' /* BEGIN ATOMIC */ AS ' <> '' $$`);
+  await run('ALTER FUNCTION highest() SET search_path = public');
+});
+
 test('a BEGIN ATOMIC body keeps its meaning', async () => {
   await setUp('SELECT 1');
   await run('CREATE FUNCTION top() RETURNS INT LANGUAGE sql BEGIN ATOMIC SELECT max(a) FROM t; END');
