@@ -9,7 +9,18 @@ export interface Finding {
 
 const REPORTS_ERROR = /fail|refuse|reject|error|(^|_)bad(_|$)/i;
 const CAPITALIZED = /^(?!Parquet|Azure|Google|Raft)[A-Z][a-z]*[ :,]/;
-const MATCHES_ERROR_TEXT = /\b(strstr|strn?cmp)\(\w*err(->|\.)msg, "|\bmessage\.(includes|startsWith|endsWith)\(/g;
+// A search in one of the server's messages, or a comparison of one with a constant. The errors of libpg_query
+// (`error->message`) have no code, and are exempt.
+const MATCHES_ERROR_TEXT = new RegExp(
+  [
+    /\b(str(case)?str|memmem)\((?!error->message)[\w.>-]*\b(msg|message|hint)\b/,
+    /\b(strn?cmp|kl_slice_(i?eq_str|starts_with|ends_with))\([\w.>-]*\b(msg|message), (KL_S\()?("[^{]|[A-Z_]+[,)])/,
+    /\bmessage\.(includes|startsWith|endsWith)\(/,
+  ]
+    .map(({ source }) => source)
+    .join('|'),
+  'g',
+);
 
 const LONG_FUNCTION_LINES = 15;
 const MAX_PAGE_LINES = 400;

@@ -48,7 +48,9 @@ static bool fits_bcrypt(struct kl_slice password) {
 enum kl_rc kl_password_check(const struct kl_password_policy *p, struct kl_slice password, struct kl_err *err) {
     unsigned max = p->max_len && p->max_len < BCRYPT_BYTES_MAX ? p->max_len : BCRYPT_BYTES_MAX;
     if (password.len < p->min_len) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "password is too short (minimum %u characters)", p->min_len);
+        kl_fail(err, KL_E_INVALID_INPUT, "password is too short (minimum %u characters)", p->min_len);
+        kl_err_set_mark(err, KL_MARK_PASSWORD_LENGTH);
+        return KL_E_INVALID_INPUT;
     }
     if (kl_slice_starts_with(password, KL_S("SCRAM-SHA-256$"))) {
         /* psql's \password command sends a SCRAM verifier in place of the password */
@@ -57,13 +59,17 @@ enum kl_rc kl_password_check(const struct kl_password_policy *p, struct kl_slice
         return KL_E_INVALID_INPUT;
     }
     if (password.len > max) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "password is too long (maximum %u bytes)", max);
+        kl_fail(err, KL_E_INVALID_INPUT, "password is too long (maximum %u bytes)", max);
+        kl_err_set_mark(err, KL_MARK_PASSWORD_LENGTH);
+        return KL_E_INVALID_INPUT;
     }
     if (!fits_bcrypt(password)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "password must not contain a NUL character");
     }
     if (is_common(password)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "password is too common");
+        kl_fail(err, KL_E_INVALID_INPUT, "password is too common");
+        kl_err_set_mark(err, KL_MARK_PASSWORD_COMMON);
+        return KL_E_INVALID_INPUT;
     }
     if (p->complexity && !is_complex(password)) {
         return kl_fail(err, KL_E_INVALID_INPUT,

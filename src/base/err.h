@@ -37,6 +37,9 @@ enum kl_err_mark {
     KL_MARK_KEY_UNSUPPORTED, /* the table does not accept requests that have an idempotency key */
     KL_MARK_NOT_CONNECTED,   /* the client could not connect, so it did not send the request */
     KL_MARK_KEY_REJECTED,    /* the request had no effect, and may succeed without its idempotency key */
+    KL_MARK_PASSWORD_LENGTH, /* a new password is too short or too long */
+    KL_MARK_PASSWORD_COMMON, /* a new password is in the list of common passwords */
+    KL_MARK_NO_BUCKET,       /* the bucket of an object does not exist */
 };
 
 /* The optional fields of an error. They have the meanings and the tags of PostgreSQL's ErrorResponse. */

@@ -73,9 +73,6 @@ void kl_copy__add_schema(struct kl_copy_columns *to, const json_t *schema);
 enum kl_rc kl_copy__read_table(struct kl_cli *cli, const char *owner, struct kl_slice name, struct kl_copy_columns *to,
     bool *ret_found, struct kl_err *err);
 
-/* Returns true if the table is a STREAM table. The check uses EXPLAIN, which every role may run. */
-bool kl_copy__is_in_memory(struct kl_cli *cli, struct kl_slice name);
-
 #define KL_COPY_TEXT_MAX (16 * KL_COPY_ROW_MAX) /* limit for the text form of one stored value, in bytes */
 
 /* A cursor over rows fetched from the server (copy_pages.c). Before opening it, the caller sets `cli`, `owner`, and

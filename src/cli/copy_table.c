@@ -126,20 +126,3 @@ enum kl_rc kl_copy__read_table(struct kl_cli *cli, const char *owner, struct kl_
     kl_reply_deinit(&reply);
     return rc;
 }
-
-bool kl_copy__is_in_memory(struct kl_cli *cli, struct kl_slice name) {
-    struct kl_reply reply = {0};
-    char *sql = kl_xprintf("EXPLAIN SELECT * FROM %.*s", KL_FMT(name));
-    bool found = false;
-    size_t i;
-    json_t *row;
-    if (kl_cli__query(cli, kl_slice_str(sql), &reply, NULL) == KL_OK) {
-        json_array_foreach(json_object_get(json_array_get(reply.results, 0), "rows"), i, row) {
-            const char *line = json_string_value(json_array_get(row, 0));
-            found = found || (line != NULL && strstr(line, "Partition: ") != NULL && strstr(line, "in memory") != NULL);
-        }
-    }
-    kl_reply_deinit(&reply);
-    free(sql);
-    return found;
-}

@@ -90,6 +90,32 @@ static bool name_matches(struct kl_slice name, const char *text) {
     return name.len == 0 || kl_slice_ieq_str(name, text);
 }
 
+bool kl_cli__is_stream_table(struct kl_cli *cli, struct kl_slice name) {
+    struct pattern want;
+    parse_pattern(name, &want);
+    if (want.space.len == 0) {
+        want.space = kl_slice_str(cli->namespace_id != NULL ? cli->namespace_id : "default");
+    }
+    kl_auto_buf sql = {0};
+    kl_buf_puts(&sql, "SHOW TABLES IN ");
+    kl_name_to_sql(want.space, &sql);
+
+    /* As in SQL, a table with exactly this name takes precedence over one whose name differs in case. */
+    struct kl_reply reply = {0};
+    const json_t *all = kl_cli__query(cli, kl_buf_view(&sql), &reply, NULL) == KL_OK ? first_result(&reply) : NULL;
+    const json_t *found = NULL, *row;
+    size_t i;
+    json_array_foreach(json_object_get(all, "rows"), i, row) {
+        const char *table = text(all, row, "table_name");
+        if (kl_slice_eq_str(want.table, table) || (found == NULL && kl_slice_ieq_str(want.table, table))) {
+            found = row;
+        }
+    }
+    bool is_stream = found != NULL && strcmp(text(all, found, "table_type"), "stream") == 0;
+    kl_reply_deinit(&reply);
+    return is_stream;
+}
+
 /* A single NAME matches both the tables of that name and the tables in the namespace of that name. */
 bool kl_cli__tables(struct kl_cli *cli, struct kl_slice rest) {
     static const char *const names[] = {"namespace", "table", "type", NULL};

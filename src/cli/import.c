@@ -442,7 +442,7 @@ static void put_statement(const struct import *m, struct kl_buf *sql) {
 static enum kl_rc load(struct import *m, uint64_t *ret_rows, struct kl_err *err) {
     struct kl_buf sql = {0};
     put_statement(m, &sql);
-    m->in_memory = kl_copy__is_in_memory(m->cli, m->table);
+    m->in_memory = kl_cli__is_stream_table(m->cli, m->table);
     struct kl_load_options options = {.cli = m->cli,
         .sql = sql.data,
         .file = &m->file,

@@ -368,6 +368,8 @@ bool kl_cli__cluster(struct kl_cli *cli, struct kl_slice rest);
 /* ---- describe.c: listing and describing tables ---- */
 /* Runs \dt, which lists the tables that match `rest`. Returns false after reporting an error. */
 bool kl_cli__tables(struct kl_cli *cli, struct kl_slice rest);
+/* Returns true if `name`, as SQL writes it, is that of a STREAM table that the account may read. */
+bool kl_cli__is_stream_table(struct kl_cli *cli, struct kl_slice name);
 /* Runs \d, which describes the tables that match `name`. Returns false after reporting an error. */
 bool kl_cli__describe_table(struct kl_cli *cli, struct kl_slice name);
 

@@ -80,7 +80,7 @@ static void show_results(struct kl_cli *cli, const struct kl_reply *reply) {
         const char *message = kl_project__text(result, "message");
         if (json_object_get(result, "schema") != NULL && !cli->options.project.test) {
             kl_cli__show_result(cli, result, 0);
-        } else if (strstr(message, "Notice: ") != NULL || strstr(message, "(skipped)") != NULL) {
+        } else if (json_is_true(json_object_get(result, "has_notice"))) {
             kl_project__log(cli, "migrate", "%s", message);
         }
         for (size_t k = 0; k < json_array_size(warnings); k++) {

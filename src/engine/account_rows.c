@@ -245,6 +245,12 @@ static bool has_table(struct kl_engine *e, uint32_t id) {
     return t != NULL;
 }
 
+/* Returns true if the error reports a violation of this constraint of auth.users, and not of a trigger's table. */
+static bool violates_check(const struct kl_err *err, const char *name) {
+    return err->state == KL_STATE_CHECK_VIOLATION && kl_slice_eq_str(kl_err_field(err, KL_ERR_CONSTRAINT), name) &&
+           kl_slice_eq_str(kl_err_field(err, KL_ERR_NAMESPACE), "auth");
+}
+
 /* Stores the result in the change, and frees the write and its row. */
 static void end_write(struct row_write *x) {
     struct kl__account_change *c = x->change;
@@ -255,9 +261,9 @@ static void end_write(struct row_write *x) {
         c->cmd.rc = x->command_rc;
     } else if (was_filled || (!is_transient && !has_table(c->cmd.engine, c->row->table))) {
         c->cmd.rc = KL_E_DECLINED;
-    } else if (x->exec.err.state == KL_STATE_CHECK_VIOLATION && strstr(x->exec.err.msg, SIZE_CHECK) != NULL) {
+    } else if (violates_check(&x->exec.err, SIZE_CHECK)) {
         c->cmd.rc = kl__account_metadata_too_large(&c->cmd.err);
-    } else if (x->exec.err.state == KL_STATE_CHECK_VIOLATION && strstr(x->exec.err.msg, APP_SIZE_CHECK) != NULL) {
+    } else if (violates_check(&x->exec.err, APP_SIZE_CHECK)) {
         c->cmd.rc = kl_fail(&c->cmd.err, KL_E_INVALID_INPUT, "app metadata exceeds the limit of 3072 bytes");
     } else {
         c->cmd.rc = rc;

@@ -142,7 +142,9 @@ enum kl_rc kl_bucket_finish(const struct kl_bucket_request *q, struct kl_bucket_
 /* ---- errors ---- */
 
 enum kl_rc kl_bucket_fail_missing(bool is_bucket, struct kl_err *err) {
-    return kl_fail(err, KL_E_FILE_NOT_FOUND, "%s", is_bucket ? NO_BUCKET : NO_OBJECT);
+    kl_fail(err, KL_E_FILE_NOT_FOUND, "%s", is_bucket ? NO_BUCKET : NO_OBJECT);
+    kl_err_set_mark(err, is_bucket ? KL_MARK_NO_BUCKET : KL_MARK_NONE);
+    return KL_E_FILE_NOT_FOUND;
 }
 
 int kl_bucket_put_error(const struct kl_err *err, int status, struct kl_buf *out) {
@@ -151,7 +153,7 @@ int kl_bucket_put_error(const struct kl_err *err, int status, struct kl_buf *out
     const char *name = status >= 500 ? "InternalError" : "InvalidRequest";
     int code = status;
     if (err->rc == KL_E_FILE_NOT_FOUND) {
-        name = kl_slice_eq_str(message, NO_BUCKET) ? NO_BUCKET : "not_found";
+        name = err->mark == KL_MARK_NO_BUCKET ? NO_BUCKET : "not_found";
     } else if (status == 401 || strcmp(state, "42501") == 0) {
         code = 403;
         name = "Unauthorized";

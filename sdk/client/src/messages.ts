@@ -143,6 +143,8 @@ export interface MessageResult {
   message: string;
   /** The user as whom the statement ran. */
   as_user: string;
+  /** True if `message` reports more than success, for example that the statement was skipped. */
+  has_notice?: boolean;
   /** The ids of the jobs that the statement started. */
   job_ids?: string[];
   /** Problems that did not make the statement fail. */

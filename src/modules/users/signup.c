@@ -223,7 +223,9 @@ static enum kl_rc start_signup(struct kl__signup *x) {
         return kl__cmd_post(&x->change.cmd);
     }
     if (kl_password_check(&e->options.passwords, op->password, &err) != KL_OK) {
-        return kl__signup_reject(x, KL_E_INVALID_INPUT, "weak_password", err.msg);
+        kl__signup_reject(x, KL_E_INVALID_INPUT, "weak_password", err.msg);
+        kl_err_set_mark(&x->change.cmd.err, err.mark);
+        return KL_E_INVALID_INPUT;
     }
     x->job = (struct kl__hash_job){.run = hash_password,
         .cancelled = op->cancelled,

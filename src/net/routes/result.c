@@ -138,6 +138,7 @@ static void sink_message(struct kl_sink *s, uint64_t row_count, struct kl_slice 
     const struct kl_msg_message_result result = {.row_count = (int64_t)row_count,
         .message = message,
         .as_user = user_of(&r->exec),
+        .has_notice = fields->has_notice || raised.len > 0,
         .job_ids = string_array(fields->job_ids, fields->n_job_ids, &job_ids),
         .warnings = string_array(fields->warnings, fields->n_warnings, &warnings),
         .namespace_id = fields->ns};

@@ -23,6 +23,7 @@ struct kl_net__account {
     struct kl_net__identity caller;
     struct kl_oauth_code code;
     const char *error_code; /* if NULL, the status determines the code */
+    enum kl_err_mark error_mark;
 };
 /* Returns the state of a request that kl_net__account_route has begun. */
 static inline struct kl_net__account *kl_net__account(const struct kl_net__request *r) { return r->supabase; }

@@ -32,11 +32,11 @@ static const char *default_code(int status, enum kl_rc rc) {
     return status >= 500 ? "unexpected_failure" : "validation_failed";
 }
 
-static const char *weakness_of(const char *message) {
-    if (strstr(message, "too common") != NULL) {
+static const char *weakness_of(enum kl_err_mark mark) {
+    if (mark == KL_MARK_PASSWORD_COMMON) {
         return "pwned";
     }
-    return strstr(message, "too short") != NULL || strstr(message, "too long") != NULL ? "length" : "characters";
+    return mark == KL_MARK_PASSWORD_LENGTH ? "length" : "characters";
 }
 
 int kl_net__account_put_error(struct kl_net__request *r, int status, const struct kl_err *err) {
@@ -52,8 +52,8 @@ int kl_net__account_put_error(struct kl_net__request *r, int status, const struc
     const char *code = a != NULL && a->error_code != NULL ? a->error_code : default_code(status, err->rc);
     kl_buf_printf(&r->out, "{\"code\":%d,\"error_code\":\"%s\",\"msg\":", status, code);
     kl_json_str(&r->out, kl_slice_str(err->msg));
-    if (strcmp(code, "weak_password") == 0) {
-        kl_buf_printf(&r->out, ",\"weak_password\":{\"reasons\":[\"%s\"]}", weakness_of(err->msg));
+    if (a != NULL && strcmp(code, "weak_password") == 0) {
+        kl_buf_printf(&r->out, ",\"weak_password\":{\"reasons\":[\"%s\"]}", weakness_of(a->error_mark));
     }
     kl_buf_putc(&r->out, '}');
     if (a == NULL || a->redirect_to.len == 0 || status == 503) {
@@ -115,6 +115,7 @@ bool kl_net__account_resume(struct kl_signup_op *op) {
     for (size_t i = 0; op->code != NULL && i < KL_LEN(errors); i++) {
         if (strcmp(op->code, errors[i].native) == 0 && (errors[i].kind < 0 || errors[i].kind == (int)op->kind)) {
             kl_net__count_error(r, op->rc);
+            kl_net__account(r)->error_mark = op->err.mark;
             return kl_net__account_reject(r, errors[i].status, errors[i].code, "%s", op->err.msg);
         }
     }

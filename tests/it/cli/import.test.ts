@@ -357,6 +357,13 @@ describe('import sources and options', () => {
     await root().all("CREATE TABLE f.live (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600)");
     mustImport(write('live.csv', 'id,body\n1,a\n2,b\n'), 'f.live');
     assert.equal(must('export', 'f.live', '-', '--format', 'csv').out, 'id,body\n1,a\n2,b\n');
+
+    // An import into a STREAM table fails if it is mistaken for another type, because it then has an idempotency key.
+    await root().all("CREATE TABLE typing (n INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600)");
+    for (const name of ['typing', 'TYPING', 'public.typing', '"default"."typing"']) {
+      mustImport(write('typing.csv', 'n\n1\n'), name);
+    }
+    assert.equal(await root().value('SELECT count(*) FROM typing'), '4');
   });
   test('repeating an import with the same --continue id inserts no duplicates', async () => {
     await root().all('CREATE TABLE f.log (n INT)');

@@ -69,6 +69,14 @@ test('a file that has only comments or an empty block is recorded as applied', a
   assert.match(await p.run('kalam migrate', 1), /modified after it was applied/);
 });
 
+test('a run prints the messages that have a notice, whatever the others contain', async (t) => {
+  const p = await setup(t);
+  p.write('migrations/2_more.sql', 'CREATE VIEW app."Notice: (skipped)" AS SELECT 1; DROP TABLE IF EXISTS app.gone;');
+  const output = await p.run('kalam migrate');
+  assert.match(output, /gone does not exist \(skipped\)/);
+  assert.doesNotMatch(output, /Notice: /i);
+});
+
 test('status lists the files without applying them, and a run prints rows and variables', async (t) => {
   const p = await setup(t);
   p.write('migrations/2_greet.sql', `${COUNT}SELECT :'GREETING' AS greeting, $$ :'GREETING' $$ AS quoted;`);

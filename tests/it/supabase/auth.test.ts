@@ -64,6 +64,11 @@ for (const [name, start] of Object.entries(deployments)) {
       const { auth } = connect(server);
       const email = 'ben@example.org';
       await fails(auth.signUp({ email, password: 'x' }), 422, 'weak_password');
+      const weak = { x: 'length', ['x'.repeat(73)]: 'length', password: 'pwned', 'SCRAM-SHA-256$hashed': 'characters' };
+      for (const [candidate, reason] of Object.entries(weak)) {
+        const { error } = await auth.signUp({ email, password: candidate });
+        assert.deepEqual((error as { reasons?: string[] } | null)?.reasons, [reason]);
+      }
       await ok(auth.signUp({ email, password }));
       await fails(auth.signUp({ email, password }), 422, 'user_already_exists');
       await fails(auth.signInWithPassword({ email, password: newPassword }), 400, 'invalid_credentials');
