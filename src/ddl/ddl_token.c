@@ -181,6 +181,7 @@ static void audit_token(const struct token_stmt *x, struct kl_batch *b, struct k
 
 /* Runs the statement on the metadata writer, after scanning the owner's existing tokens, and audits any change. */
 static enum kl_rc apply_token(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    KL_ASSERT_ON_WRITER(w);
     struct token_stmt *x = KL_CONTAINER_OF(c, struct token_stmt, cmd);
     bool creates = x->stmt->bound.plan->kind == KL_PLAN_CREATE_TOKEN;
     x->now_us = kl__ddl_now_us(c->engine);

@@ -4,6 +4,7 @@
  * first statement. SQL can then only compute and read KalamDB's scans, and the printer's allowlist restricts it
  * further. */
 #include "duckdb/internal.h"
+#include "os/os.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -165,6 +166,7 @@ static enum kl_rc open_instance(struct kl_duckdb *d, struct kl_err *err) {
 }
 
 enum kl_rc kl_duckdb_new(const struct kl_duckdb_options *options, struct kl_duckdb **ret, struct kl_err *err) {
+    KL_ASSERT_MAY_BLOCK();
     KL_TRY(kl_duckdb__load(err));
     struct kl_duckdb *d = kl_xcalloc(1, sizeof(*d));
     d->options = *options;

@@ -2,6 +2,7 @@
  * query also stops the scans. Everything that DuckDB holds for the execution, including the open sources, is released
  * before kl_duckdb_run returns. */
 #include "duckdb/internal.h"
+#include "os/os.h"
 
 #include <stdlib.h>
 
@@ -182,6 +183,7 @@ static void limit_footer_cache(struct kl_duckdb *d, const struct kl_duckdb_query
 
 enum kl_rc kl_duckdb_run(
     struct kl_duckdb *d, const struct kl_duckdb_query *q, struct kl_sink *sink, struct kl_err *err) {
+    KL_ASSERT_MAY_BLOCK();
     KL_ASSERT(!d->query);
     KL_ASSERT(q->plan_id || q->n_params == 0);
     if (q->n_scans > KL_DUCKDB_MAX_SCANS) {

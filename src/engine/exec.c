@@ -995,6 +995,7 @@ static enum kl_rc check_role(struct kl_sequence_calls *calls, struct kl_slice ro
 }
 
 void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x) {
+    KL_ASSERT_ON_LOOP(l->loop);
     x->statement = 0;
     kl_engine_resume(l, x, NULL);
 }

@@ -1,6 +1,7 @@
 /* Checkpoints: directories from which another store can be opened. The table files are hard links, so a checkpoint uses
  * disk space only as the store replaces those files. The functions can be called from any thread. */
 #include "kv/internal.h"
+#include "os/os.h"
 
 /* Appends the value of a meta key in the checkpoint at `path` to `out`. Opens the checkpoint read-only, so that it is
  * not modified. */
@@ -32,6 +33,7 @@ static enum kl_rc read_record(
 
 enum kl_rc kl_kv_checkpoint(
     struct kl_kv *s, const char *path, struct kl_slice key, struct kl_buf *out, struct kl_err *err) {
+    KL_ASSERT_MAY_BLOCK();
     KL_TRY(kl_kv__check_not_failed(s, err));
     if (kl_kv__background_errors(s) > 0) {
         KL_TRY(kl_kv__flush_all(s, err)); /* RocksDB may not wait for the checkpoint's own flush; see flush.c */

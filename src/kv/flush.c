@@ -1,6 +1,7 @@
 /* Manual flushes, and the operations that include one: checkpoints and manual compactions. The functions can be called
  * from any thread. */
 #include "kv/internal.h"
+#include "os/os.h"
 #include <time.h>
 
 /* RocksDB's kForce, which also rewrites the last level. kForceOptimized would skip the output of a concurrent
@@ -97,6 +98,7 @@ enum kl_rc kl_kv__flush_all(struct kl_kv *s, struct kl_err *err) {
 }
 
 enum kl_rc kl_kv_flush(struct kl_kv *s, enum kl_cf cf, struct kl_err *err) {
+    KL_ASSERT_MAY_BLOCK();
     KL_TRY(kl_kv__check_not_failed(s, err));
     return s->no_log ? kl_kv__flush_all(s, err) : flush_family(s, s->cf[cf], err);
 }

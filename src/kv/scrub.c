@@ -313,6 +313,7 @@ static int compare_ranges(const void *a, const void *b) {
 
 enum kl_rc kl_kv_scrub(
     struct kl_kv *s, const struct kl_slice *prefixes, size_t n, const _Atomic bool *stop, struct kl_err *err) {
+    KL_ASSERT_MAY_BLOCK();
     KL_TRY(kl_kv_check_commit(s, KL_KV__MANIFEST_BYTES, err));
     struct files old = {0};
     const struct ranges ranges = {kl_xcalloc(n + 1, sizeof(struct range)), n};

@@ -13,6 +13,7 @@
  * and raft/README.md that of a cluster. The functions can be called from any thread. */
 #include "kv/internal.h"
 #include "kv/ingest.h"
+#include "os/os.h"
 #include <stdlib.h>
 
 /* Makes the store read-only and stops RocksDB's background work. Otherwise, RocksDB would try to recover once there is
@@ -272,6 +273,7 @@ static void cut_gaps(struct kl_kv *s, const struct kl_batch *b) {
 }
 
 enum kl_rc kl_kv_commit(struct kl_kv *s, struct kl_batch *const *batches, size_t n, bool sync, struct kl_err *err) {
+    KL_ASSERT_MAY_BLOCK();
     bool large = false;
     kl_kv__disable_counters();
     for (size_t i = 0; i < n; i++) {

@@ -58,7 +58,7 @@ static void wake_connections(struct kl_live__hub *h) {
 }
 
 void kl_live__hub_begin(struct kl_live__hub *h) {
-    KL_ASSERT(kl_loop_is_current(h->loop));
+    KL_ASSERT_ON_LOOP(h->loop);
     KL_ASSERT(!h->working);
     h->working = true;
 }
@@ -71,6 +71,7 @@ void kl_live__hub_end(struct kl_live__hub *h) {
 
 static void run_wake(struct kl_task *t) {
     struct kl_live__hub *h = KL_CONTAINER_OF(t, struct kl_live__hub, wake);
+    KL_ASSERT_ON_LOOP(h->loop);
     h->waking = false;
     kl_live__hub_begin(h);
     kl_live__hub_end(h);

@@ -167,6 +167,7 @@ static void wait_for_client(struct kl_live__load *ld) {
 static void on_page_read(struct kl_task *t) {
     struct kl_live__load *ld = KL_CONTAINER_OF(t, struct kl_live__load, task);
     struct kl_live__hub *h = ld->hub;
+    KL_ASSERT_ON_LOOP(h->loop);
     struct kl_live__sub *s = ld->sub;
     kl_live__hub_begin(h);
 

@@ -118,6 +118,7 @@ static void retry_reply(struct kl_task *t) {
 /* Records that all writer threads have replied, once none of the client's shards is frozen. */
 static void run_reply(struct kl_task *t) {
     struct kl_live__sync *y = KL_CONTAINER_OF(t, struct kl_live__sync, reply);
+    KL_ASSERT_ON_LOOP(y->loop);
     if (y->client == NULL) {
         free(y);
         return;

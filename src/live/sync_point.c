@@ -156,6 +156,7 @@ static void run_sync_point(struct kl_shard_call *call) {
 static void run_reply(struct kl_task *t) {
     struct kl_live__sync_point *p = KL_CONTAINER_OF(t, struct kl_live__sync_point, reply);
     struct kl_live__hub *h = p->hub;
+    KL_ASSERT_ON_LOOP(h->loop);
     kl_live__hub_begin(h);
 
     /* The subscription becomes a member only now, so it receives none of the batches that precede the reply. If it has

@@ -425,6 +425,7 @@ void kl_net_run(struct kl_net *n) {
 /* Starts the shutdown of one loop: stops listening and begins to close its long-lived connections. */
 static void on_stop(struct kl_task *t) {
     struct kl_net__loop *l = KL_CONTAINER_OF(t, struct kl_net__loop, stop_task);
+    KL_ASSERT_ON_LOOP(l->loop);
     if (l->phase == KL_NET_SERVING) {
         l->phase = KL_NET_STOPPING;
         l->stopping_ns = kl_clock_mono_ns();
@@ -440,6 +441,7 @@ static void on_stop(struct kl_task *t) {
 
 static void on_move(struct kl_task *t) {
     struct kl_net__loop *l = KL_CONTAINER_OF(t, struct kl_net__loop, move_task);
+    KL_ASSERT_ON_LOOP(l->loop);
     kl_net__ws_move(l, (struct kl_net__move){.stride = 1, .within_ms = l->net->move_ms});
 }
 
@@ -504,6 +506,7 @@ static void on_finish_timer(uv_timer_t *timer) {
 
 static void on_finish(struct kl_task *t) {
     struct kl_net__loop *l = KL_CONTAINER_OF(t, struct kl_net__loop, finish_task);
+    KL_ASSERT_ON_LOOP(l->loop);
     l->phase = KL_NET_FINISHING;
     l->finish_at_ms = kl_clock_mono_ms() + l->net->finish_ms;
     l->finish.data = l;

@@ -93,6 +93,7 @@ static enum kl_rc open_base(const struct kl_object_store *b, int *ret, struct kl
 }
 
 enum kl_rc kl_object_store_create_marker(struct kl_object_store *b, const char *mark, struct kl_err *err) {
+    KL_ASSERT_MAY_BLOCK();
     static const char text[] = "Objects are written to this folder only while this file is in it.\n";
     char name[PART_BYTES];
     int base;

@@ -39,7 +39,7 @@ struct kl_loop {
     void *stack;
 };
 
-static _Thread_local struct kl_loop *current;
+_Thread_local struct kl_loop *kl_os__current_loop;
 
 static void run_all(struct kl_loop *l) {
     struct kl_task *t = kl_mailbox_take(&l->box, SIZE_MAX);
@@ -172,8 +172,8 @@ void kl_loop_post_list(struct kl_loop *l, struct kl_task *first, struct kl_task 
 }
 
 void kl_loop_run_here(struct kl_loop *l) {
-    struct kl_loop *outer = current;
-    current = l;
+    struct kl_loop *outer = kl_os__current_loop;
+    kl_os__current_loop = l;
     kl_arena_keep_spares(true);
     /* uv_run() also returns if other code calls uv_stop(), so repeat it until kl_loop_stop() is called. */
     while (!atomic_load(&l->stopping)) {
@@ -181,7 +181,7 @@ void kl_loop_run_here(struct kl_loop *l) {
     }
     run_all(l);
     kl_arena_keep_spares(outer != NULL);
-    current = outer;
+    kl_os__current_loop = outer;
 }
 
 static void *loop_main(void *arg) {
@@ -216,4 +216,4 @@ void kl_loop_join(struct kl_loop *l) {
     }
 }
 
-bool kl_loop_is_current(struct kl_loop *l) { return current == l; }
+bool kl_loop_is_current(struct kl_loop *l) { return kl_os__current_loop == l; }

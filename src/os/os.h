@@ -135,6 +135,26 @@ void kl_loop_join(struct kl_loop *l);
 /* Returns true if the calling thread is running this loop. */
 bool kl_loop_is_current(struct kl_loop *l);
 
+/* ---- assertions about the calling thread; see docs/internals/threads.md ---- */
+extern _Thread_local struct kl_loop *kl_os__current_loop;
+extern bool kl_thread_violation_aborts; /* set by test programs before they start a thread, and in sanitizer builds */
+/* Reports that a function runs on the wrong thread. A released server only counts the violation, and logs it unless
+ * *is_logged, because a crash would be worse than a stall. */
+void kl_thread_violation(_Atomic bool *is_logged, const char *file, int line, const char *expected);
+/* Returns the number of violations since startup. */
+uint64_t kl_thread_violations(void);
+#define KL_ASSERT_THREAD(cond, expected)                                                                               \
+    do {                                                                                                               \
+        static _Atomic bool is_logged_;                                                                                \
+        if (!(cond)) {                                                                                                 \
+            kl_thread_violation(&is_logged_, __FILE__, __LINE__, expected);                                            \
+        }                                                                                                              \
+    } while (0)
+/* Starts a function that may wait for a disk, the network or another thread. */
+#define KL_ASSERT_MAY_BLOCK() KL_ASSERT_THREAD(kl_os__current_loop == NULL, "must not run on an event loop")
+/* Starts a function that uses state which only this event loop may access. */
+#define KL_ASSERT_ON_LOOP(loop) KL_ASSERT_THREAD(kl_os__current_loop == (loop), "must run on its event loop")
+
 /* ---- files ---- */
 /* Appends the contents of a file to `out`. Returns KL_E_NOT_FOUND if it does not exist, KL_E_TOO_LARGE if it exceeds
  * max_bytes or the buffer's limit, and KL_E_IO for other errors. */

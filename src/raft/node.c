@@ -421,6 +421,7 @@ struct read_call {
 static void on_read(struct kl_task *t) {
     struct read_call *r = KL_CONTAINER_OF(t, struct read_call, task);
     struct kl_raft *c = r->cluster;
+    KL_ASSERT_ON_LOOP(c->loop);
     kl__reads_add(&c->reads, r->loop, r->then, r->for_leader, r->ret_ok, kl__now_ms());
     free(r);
     kl__node_after_event(c);

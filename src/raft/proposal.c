@@ -16,6 +16,7 @@
 static void on_propose(struct kl_task *t) {
     struct kl_raft_proposal *p = KL_CONTAINER_OF(t, struct kl_raft_proposal, task);
     struct kl_raft *c = p->cluster;
+    KL_ASSERT_ON_LOOP(c->loop);
     struct kl__node_proposals *all = &c->proposals;
     int64_t now_ms = kl__now_ms();
     KL_ASSERT(p->is_dependent || all->first == NULL);

@@ -67,6 +67,7 @@ static void check_wait(struct kl__run *r) {
 
 static void on_granted(struct kl_task *t) {
     struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, lock_wait.granted);
+    KL_ASSERT_ON_LOOP(r->engine_loop->loop);
     kl_loop_cancel(r->engine_loop->loop, &r->lock_wait.timer);
     check_wait(r);
 }

@@ -126,6 +126,7 @@ static bool cmd_is_closed(const struct kl__cmd *cmd) {
 }
 
 static enum kl_rc apply_command(struct kl__cmd *cmd, struct kl__writer *w, struct kl__shard *s) {
+    KL_ASSERT_ON_WRITER(w);
     (void)s;
     return run_command(KL_CONTAINER_OF(cmd, struct kl__txn_command, cmd), w);
 }

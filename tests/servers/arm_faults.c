@@ -44,6 +44,7 @@ static void *watch_file(void *path) {
 __attribute__((constructor)) static void arm_faults(void) {
     kl_fault_set(getenv("KALAMDB_FAULT"));
     kl_self_checks = true;
+    kl_thread_violation_aborts = true;
 
     char *path = getenv("KALAMDB_FAULT_FILE");
     if (path != NULL) {

@@ -46,6 +46,7 @@ static void remove_temporary_files(void) {
 int main(int argc, char **argv) {
     /* The runner sets this variable for `make test`. The cmocka of Debian 12 does not read it. */
     cmocka_set_skip_filter(getenv("CMOCKA_SKIP_FILTER"));
+    kl_thread_violation_aborts = true;
 
     size_t n_files = sizeof files / sizeof files[0];
     for (int arg = 0; arg < argc && arg < 2; arg++) {

@@ -174,6 +174,7 @@ enum kl_rc kl__commit_entry(struct kl_engine *e, struct kl_slice entry, struct k
 
 static void run_committed(struct kl_task *t) {
     struct cluster_event *x = KL_CONTAINER_OF(t, struct cluster_event, task);
+    KL_ASSERT_ON_WRITER(&x->engine->writers[0]);
 
     /* Pending commands end first, because kl__follow needs an empty batch. */
     kl__writer_flush(&x->engine->writers[0]);
@@ -293,6 +294,7 @@ static void become_leader(struct kl_engine *e) {
 
 static void run_retry(struct kl_task *t) {
     struct cluster_event *x = KL_CONTAINER_OF(t, struct cluster_event, task);
+    KL_ASSERT_ON_WRITER(&x->engine->writers[0]);
     if (x->engine->replica->leadership_pending && x->engine->replication.leads && !x->engine->replication.broken) {
         kl__writer_flush(&x->engine->writers[0]);
         become_leader(x->engine);
@@ -328,6 +330,7 @@ static void become_follower(struct kl_engine *e) {
 /* Handles a role change on the writer thread, after flushing its pending commands. */
 static void run_role(struct kl_task *t) {
     struct cluster_event *x = KL_CONTAINER_OF(t, struct cluster_event, task);
+    KL_ASSERT_ON_WRITER(&x->engine->writers[0]);
     struct kl_engine *e = x->engine;
     kl__writer_flush(&e->writers[0]);
     kl__writer_refresh(&e->writers[0]);
@@ -382,6 +385,7 @@ static enum kl_disk_space poll_disk_space(void *ctx) {
  * restart after the highest logged id. */
 static void run_clock(struct kl_task *t) {
     struct cluster_event *x = KL_CONTAINER_OF(t, struct cluster_event, task);
+    KL_ASSERT_ON_WRITER(&x->engine->writers[0]);
     struct kl_engine *e = x->engine;
     if (e->follows) {
         atomic_store(&e->options.ids->state, 0);

@@ -4,6 +4,7 @@
  * before a request is sent, because a request that allows private addresses may have opened the connection. */
 #include "http/curl/internal.h"
 #include "http/curl/post.h"
+#include "os/os.h"
 
 #include <netdb.h>
 #include <poll.h>
@@ -162,6 +163,7 @@ static void report(struct kl_curl_transfer *t, CURLcode code) {
 }
 
 void kl_curl_multi_wait(struct kl_curl_multi *m, int fd, int timeout_ms) {
+    KL_ASSERT_MAY_BLOCK();
     if (m->count == 0) {
         poll(&(struct pollfd){.fd = fd, .events = POLLIN}, 1, timeout_ms);
         return;

@@ -439,6 +439,7 @@ struct command {
 };
 
 static enum kl_rc apply_command(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
+    KL_ASSERT_ON_WRITER(w);
     (void)shard;
     return kl__durable_apply(KL_CONTAINER_OF(c, struct command, cmd)->write, w, NULL, &c->err);
 }

@@ -94,6 +94,7 @@ static enum kl_rc add_all(struct kl__writer *w, const struct kl_topic_op *ops, s
 }
 
 static enum kl_rc apply_commit(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    KL_ASSERT_ON_WRITER(w);
     const struct kl__topic_commit *x = KL_CONTAINER_OF(c, const struct kl__topic_commit, cmd);
     (void)s;
     return add_all(w, x->ops, x->n, &c->err);

@@ -290,6 +290,7 @@ static enum kl_rc drop_uploads(struct kl__erase *x, uint32_t table, struct kl_er
 
 /* Deletes the records that the modules keep about the user in the shared shard or in the metadata shard. */
 static enum kl_rc apply_erase_records(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    KL_ASSERT_ON_WRITER(w);
     struct kl_slice user = KL_CONTAINER_OF(c, struct step, awaited.cmd)->erase->scope.user;
     for (struct kl__kind_iter it = {0}; kl__kind_next(w->engine, &it);) {
         uint16_t shard = kl__is_reserved_id(it.kind->id) ? KL_SHARD_SHARED : KL_SHARD_META;

@@ -238,6 +238,7 @@ static enum kl_rc revoke_other(void *ctx, const struct kl_login *l) {
 
 /* Applies the operation's changes to the metadata shard's batch. Runs on the metadata writer thread. */
 static enum kl_rc apply_op(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    KL_ASSERT_ON_WRITER(w);
     struct op_run *r = KL_CONTAINER_OF(c, struct op_run, change.cmd);
     switch (r->op->kind) {
     case KL_AUTH_LOGIN:

@@ -244,6 +244,7 @@ static void generate_user_id(char ret[37]) {
 }
 
 void kl_engine_signup(struct kl_engine_loop *l, struct kl_signup_op *op) {
+    KL_ASSERT_ON_LOOP(l->loop);
     struct kl__signup *x = KL_ARENA_NEW(op->arena, struct kl__signup);
     op->code = NULL;
     if (x == NULL) {

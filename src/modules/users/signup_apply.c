@@ -559,6 +559,7 @@ static enum kl_rc check_has_row(struct kl__signup *x, const struct kl__writer *w
 }
 
 enum kl_rc kl__signup_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    KL_ASSERT_ON_WRITER(w);
     struct kl__signup *x = KL_CONTAINER_OF(c, struct kl__signup, change.cmd);
     struct kl_user anonymous = new_user(x, kl_slice_str(x->new_id));
     x->metadata = x->op->metadata;

@@ -22,6 +22,7 @@ static struct kl_net__oidc_task *oidc_task_of(struct kl_task *t) {
 static void finish_task(struct kl_task *t) {
     struct kl_net__oidc_task *in = oidc_task_of(t);
     struct kl_net__loop *l = in->loop;
+    KL_ASSERT_ON_LOOP(l->loop);
     if (in->job.rc == KL_OK && !in->caught_up) {
         in->job.rc = kl_engine_read_barrier_error(l->net->options.engine, false, &in->job.err);
     }

@@ -17,6 +17,7 @@ bool kl_net__is_caught_up(const struct kl_net__request *r) {
 
 static void on_barrier_done(struct kl_task *t) {
     struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, barrier_task);
+    KL_ASSERT_ON_LOOP(r->loop->loop);
     struct kl_err err = {0};
     if (!kl_net__request_release(r)) {
         return;

@@ -150,7 +150,8 @@ void kl_net__mark_drained(struct kl_net__loop *l) {
 void kl_net__loop_hold(struct kl_net__loop *l) { l->n_requests++; }
 
 void kl_net__loop_release(struct kl_net__loop *l) {
-    KL_ASSERT(l->n_requests > 0 && kl_loop_is_current(l->loop));
+    KL_ASSERT_ON_LOOP(l->loop);
+    KL_ASSERT(l->n_requests > 0);
     l->n_requests--;
     if (l->phase != KL_NET_SERVING && l->n_requests == 0) {
         kl_net__mark_drained(l);

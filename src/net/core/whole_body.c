@@ -7,6 +7,7 @@
 
 static void on_work_done(struct kl_task *t) {
     struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, turn.task);
+    KL_ASSERT_ON_LOOP(r->loop->loop);
     if (kl_net__request_release(r)) {
         r->work_done(r);
     }

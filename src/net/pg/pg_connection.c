@@ -148,6 +148,7 @@ static void advance(struct kl_net__pg *c) {
 
 static void on_turn(struct kl_task *t) {
     struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_net__pg, turn);
+    KL_ASSERT_ON_LOOP(c->loop->loop);
     c->has_turn = false;
     advance(c);
 }
@@ -389,6 +390,7 @@ struct adoption {
 
 static void on_adopted(struct kl_task *t) {
     kl_autofree struct adoption *a = KL_CONTAINER_OF(t, struct adoption, task);
+    KL_ASSERT_ON_LOOP(a->loop->loop);
     struct kl_net__conn *from = kl_net__conn_open(a->loop, a->fd, &a->ip, NULL);
     if (from == NULL) {
         free(a->login);

@@ -16,6 +16,7 @@ static void submit(struct kl_net__pg *c, struct kl_database_request *r, void (*d
 static void on_managed(struct kl_task *t) {
     struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_database_request, done)->ctx;
     struct kl_net__loop *l = c->loop;
+    KL_ASSERT_ON_LOOP(l->loop);
     kl_pgwire_database_done(c->session);
     kl_net__loop_release(l);
 }

@@ -26,7 +26,7 @@ struct scrape {
     struct kl_kv_stats store;
     struct kl_process_stats process;
     struct kl_budget_stats budget;
-    uint64_t uptime_s, writable, max_files, topic_bytes;
+    uint64_t uptime_s, writable, max_files, topic_bytes, thread_violations;
     struct kl_buf lags; /* formatted lines of topic_lag_messages */
     size_t n_lags;
     uint64_t other_lag;       /* total lag of the groups beyond LAGS_MAX */
@@ -419,6 +419,8 @@ static const struct metric metrics[] = {
     {"process_resident_memory_bytes", GAUGE, "Resident memory of the process.", AT(process.rss_bytes)},
     {"process_virtual_memory_bytes", GAUGE, "Virtual memory of the process.", AT(process.virtual_bytes)},
     {"process_threads", GAUGE, "Threads of the process.", AT(process.threads)},
+    {"thread_violations_total", COUNTER, "Calls on a wrong thread, such as a blocking call on an event loop.",
+        AT(thread_violations)},
     {"process_open_fds", GAUGE, "Open file descriptors.", AT(process.files)},
     {"process_max_fds", GAUGE, "Maximum number of open file descriptors.", AT(max_files)},
 };
@@ -481,6 +483,7 @@ static void collect_metrics(struct kl_net *n, struct scrape *ret) {
     *ret = (struct scrape){.server = n,
         .uptime_s = (uint64_t)(kl_clock_mono_ns() - n->started_ns) / 1000000000,
         .writable = kl_kv_is_writable(n->options.store),
+        .thread_violations = kl_thread_violations(),
         .max_files = kl_process_file_limit()};
     struct kl_raft *c = kl_engine_cluster(n->options.engine);
     if (c) {

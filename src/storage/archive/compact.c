@@ -66,6 +66,7 @@ static void filtered_close(struct kl_source *source) { (void)source; }
 
 /* Replaces the records of the old segments with that of the merged one, and marks the old files as garbage. */
 static enum kl_rc apply_merge(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    KL_ASSERT_ON_WRITER(w);
     struct merging *g = KL_CONTAINER_OF(KL__SEGMENT_BUILD_OF(c), struct merging, build);
     struct kl_key key;
     KL_TRY(kl__segment_build_may_commit(&g->build, w, &c->err));

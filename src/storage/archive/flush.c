@@ -102,6 +102,7 @@ static enum kl_rc apply_end(struct kl__cmd *c, struct kl__writer *w, struct kl__
 }
 
 static enum kl_rc apply_commit(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    KL_ASSERT_ON_WRITER(w);
     struct kl__segment_build *m = KL__SEGMENT_BUILD_OF(c);
     char table[KL__COLD_KEY_BYTES];
     KL_TRY(kl__segment_build_may_commit(m, w, &c->err));

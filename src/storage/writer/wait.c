@@ -1,5 +1,6 @@
 /* Lets one thread wait for a signal from another; see struct kl__wait in writer.h. */
 #include "storage/writer/writer.h"
+#include "os/os.h"
 
 void kl__wait_init(struct kl__wait *w) {
     w->done = false;
@@ -15,6 +16,7 @@ void kl__wait_done(struct kl__wait *w) {
 }
 
 void kl__wait_for(struct kl__wait *w) {
+    KL_ASSERT_MAY_BLOCK();
     pthread_mutex_lock(&w->lock);
     while (!w->done) {
         pthread_cond_wait(&w->cond, &w->lock);

@@ -85,6 +85,7 @@ struct command {
 };
 
 static enum kl_rc apply_work(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    KL_ASSERT_ON_WRITER(w);
     struct kl__walk *walk = KL_CONTAINER_OF(c, struct command, awaited.cmd)->walk;
     if (walk->apply != NULL) {
         KL_TRY(walk->apply(walk, w, s, &c->err));

@@ -77,6 +77,7 @@ static enum kl_rc apply_cmd(struct kl__cmd *c, struct kl__writer *w, struct kl__
 }
 
 void kl__writer_add(struct kl__writer *w, struct kl__cmd *c) {
+    KL_ASSERT_ON_WRITER(w);
     kl_arena_reset(&w->scratch);
     c->next = NULL;
     *(w->last != NULL ? &w->last->next : &w->first) = c;
@@ -87,6 +88,7 @@ void kl__writer_add(struct kl__writer *w, struct kl__cmd *c) {
  * has exclusive use of its partition. Flushes the batch if it exceeds KL__BATCH_BYTES. */
 static void run_cmd(struct kl_task *t) {
     struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
+    KL_ASSERT_ON_WRITER(writer_of(c->engine, c->shard));
     struct kl__writer *w = current_writer;
     struct kl__shard *s = kl__shard(c->engine, c->shard);
     if (w->closed != NULL && c->is_closed != NULL && c->is_closed(c)) {

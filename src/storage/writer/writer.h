@@ -177,6 +177,10 @@ struct kl__writer {
 /* Returns true if a statement may block on disk I/O or run for a long time, because it is in the query pool. */
 static inline bool kl__writer_may_wait(const struct kl__writer *w) { return kl__limits(w->thread)->may_wait; }
 struct kl__writer *kl__writer_current(void); /* Returns the calling thread's writer, or NULL. */
+/* Starts a function that uses state which only the thread of this KL__ON_WRITER writer may access. */
+#define KL_ASSERT_ON_WRITER(writer)                                                                                    \
+    KL_ASSERT_THREAD((writer) != NULL && kl__writer_current() == (writer) && (writer)->kind == KL__ON_WRITER,          \
+        "must run on its writer")
 /* Makes the KL__PRIVATE writer w the calling thread's writer. Pass NULL to reset it. */
 void kl__writer_set_current(struct kl__writer *w);
 /* Initializes the writer's arenas, buffers and publisher. w->engine must be set. */

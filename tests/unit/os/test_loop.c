@@ -9,9 +9,12 @@
 #include "os/os.h"
 
 #include <sched.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/eventfd.h>
+#include <sys/resource.h>
+#include <sys/wait.h>
 #include <unistd.h>
 #include <uv.h>
 
@@ -83,6 +86,49 @@ static void runs_on_the_callers_thread(void **state) {
     assert_int_equal(wrong, 0);
     assert_false(kl_loop_is_current(l));
     kl_loop_free(l);
+}
+
+static void block(struct kl_task *t) { KL_ASSERT_MAY_BLOCK(); }
+
+static void use_loop(struct kl_task *t) { KL_ASSERT_ON_LOOP(note_of(t)->loop); }
+
+/* Runs a task on the loop `l`. */
+static void run_on(struct kl_loop *l, struct note *n) {
+    struct note stop = {.task.run = stop_loop, .loop = l};
+    kl_loop_post(l, &n->task);
+    kl_loop_post(l, &stop.task);
+    kl_loop_run_here(l);
+}
+
+/* Checks that the assertions accept the right threads, and that a released server survives a violation. */
+static void a_release_counts_calls_on_wrong_threads(void **state) {
+    struct kl_loop *own = kl_loop_new(0), *other = kl_loop_new(1);
+    struct note blocking = {.task.run = block}, user = {.task.run = use_loop, .loop = own};
+    block(&blocking.task);
+    run_on(own, &user);
+    assert_int_equal(kl_thread_violations(), 0);
+
+    kl_thread_violation_aborts = false;
+    run_on(own, &blocking);
+    run_on(other, &user);
+    use_loop(&user.task);
+    kl_thread_violation_aborts = true;
+    assert_int_equal(kl_thread_violations(), 3);
+    kl_loop_free(own);
+    kl_loop_free(other);
+}
+
+static void a_test_aborts_if_a_loop_blocks(void **state) {
+    int status;
+    pid_t child = fork();
+    if (child == 0) {
+        setrlimit(RLIMIT_CORE, &(struct rlimit){0});
+        signal(SIGABRT, SIG_DFL);
+        run_on(kl_loop_new(0), &(struct note){.task.run = block});
+        _exit(0);
+    }
+    assert_int_equal(waitpid(child, &status, 0), child);
+    assert_true(WIFSIGNALED(status) && WTERMSIG(status) == SIGABRT);
 }
 
 static void stop_before_run_returns_at_once(void **state) {
@@ -293,6 +339,8 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup(tasks_run_in_order_on_the_loop, reset),
         cmocka_unit_test_setup(runs_on_the_callers_thread, reset),
+        cmocka_unit_test(a_release_counts_calls_on_wrong_threads),
+        cmocka_unit_test(a_test_aborts_if_a_loop_blocks),
         cmocka_unit_test_setup(stop_before_run_returns_at_once, reset),
         cmocka_unit_test_setup(tasks_do_not_starve_timers, reset),
         cmocka_unit_test_setup(free_closes_what_was_left_open, reset),
