@@ -291,6 +291,10 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
     case KL_PLAN_RESTORE_TABLE:
         kl__backup_start(r, s);
         return false;
+    case KL_PLAN_ORIGINAL_IS_RUNNING:
+    case KL_PLAN_ORIGINAL_IS_GONE:
+        kl__alter_original_start(r, s);
+        return false;
     case KL_PLAN_ALTER_ENCRYPTION:
         kl__alter_encryption_start(r, s);
         return false;

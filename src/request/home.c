@@ -98,6 +98,8 @@ static int home_of(const struct kl_engine *e, const struct kl__stmt *s) {
     case KL_PLAN_ALTER_BACKUP_SCHEDULE:
     case KL_PLAN_DROP_BACKUP_SCHEDULE:
     case KL_PLAN_ALTER_ENCRYPTION:
+    case KL_PLAN_ORIGINAL_IS_RUNNING:
+    case KL_PLAN_ORIGINAL_IS_GONE:
     case KL_PLAN_CREATE_TOPIC:
     case KL_PLAN_ALTER_TOPIC:
     case KL_PLAN_DROP_TOPIC:

@@ -18,6 +18,7 @@
 #include "storage/writer/closed_tables.h"
 #include "system/system_internal.h"
 #include "topic_log/topic_log.h"
+#include "storage/scan/origins.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -110,6 +111,9 @@ static const struct {
         "share the rate limits of one address, and some may count as clients on the server's machine."},
     [KL_PROBLEM_ERASURE_KEPT] = {"erasure_kept", false,
         "Repair the constraint or trigger, or reassign the rows. Then repeat DROP USER … IMMEDIATELY for each user."},
+    [KL_PROBLEM_INHERITED] = {"inherited_locations", false,
+        "On a copy, run ALTER ORIGINAL IS RUNNING. Only if the original database will never run again, run ALTER "
+        "ORIGINAL IS GONE."},
 };
 
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
@@ -771,6 +775,31 @@ static void check_erasures(struct checker *l) {
     kl_map_deinit(&k.reported);
 }
 
+/* Reports each original database whose locations are neither adopted nor declared to be in use. */
+static void check_origins(struct checker *l) {
+    kl__auto_inheritance h;
+    (void)kl__inheritance_read(l->engine, &h, &(struct kl_err){0});
+    for (const struct kl__inherited *x = h.all; x < h.all + h.n; x++) {
+        kl_auto_buf locations = {0};
+        if (x == h.all || x[-1].origin.id != x->origin.id) {
+            kl__inheritance_put_pending(&h, x->origin.id, &locations);
+        }
+        if (locations.len == 0) {
+            continue;
+        }
+        kl_buf_printf(&l->message,
+            x->origin.state == KL__ORIGIN_ADOPTING
+                ? "The adoption of these locations is incomplete, so they may still have data of erased users: %.*s"
+                : "Erasures do not change these inherited locations, because the original database may still use "
+                  "them: %.*s",
+            KL_FMT(kl_buf_view(&locations)));
+        kl_buf_puts(&l->page, "jobs");
+        kl_buf_puts(&l->sql, "SELECT * FROM system.jobs WHERE job_type LIKE 'restore%' OR job_type = 'adoption'");
+        kl_autofree char *id = kl_xprintf("%016llx", (unsigned long long)x->origin.id);
+        report(l, KL_PROBLEM_INHERITED, kl_slice_str(id), x->origin.since_us);
+    }
+}
+
 /* Reports the tables that a restore has left closed, even if its job no longer exists. */
 static void check_closed_tables(struct checker *l) {
     for (size_t i = 0; i < kl_cat_n_tables(l->cat); i++) {
@@ -803,6 +832,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
     if (kl__owns_global_data(e)) {
         check_backups(&l, backup_us);
         check_erasures(&l);
+        check_origins(&l);
         check_closed_tables(&l);
         (void)kl__cron_each_job(e, l.cat, check_scheduled_job, &l, &(struct kl_err){0});
     }

@@ -6,6 +6,7 @@
 #include "modules/users/export_files.h"
 #include "storage/quota/quota.h"
 #include "system/system_internal.h"
+#include "storage/scan/origins.h"
 
 #include <stdlib.h>
 
@@ -241,6 +242,18 @@ static void append_unclean_tables(struct kl_engine *e, struct kl_buf *list) {
     }
 }
 
+/* Appends the locations that this database has inherited, and in which no erasure has finished yet. */
+static void append_inherited(struct kl_engine *e, struct kl_buf *list) {
+    kl__auto_inheritance h;
+    kl_auto_buf locations = {0};
+    (void)kl__inheritance_read(e, &h, &(struct kl_err){0});
+    kl__inheritance_put_pending(&h, 0, &locations);
+    if (locations.len > 0) {
+        kl_buf_printf(list, "%s%.*s (inherited, and the original database may still use them)",
+            list->len > 0 ? KL__ERASURE_SEPARATOR : "", KL_FMT(kl_buf_view(&locations)));
+    }
+}
+
 /* Appends the row of system.erasures for a record. */
 static enum kl_rc erasure_row(struct kl__sys *r, const struct kl__erasure *x) {
     struct kl_buf hex = {0};
@@ -266,6 +279,7 @@ static enum kl_rc erasure_row(struct kl__sys *r, const struct kl__erasure *x) {
     if (r->engine->modules->keyring != NULL && x->state != KL__ERASURE_DONE && x->keys_destroyed_us == 0) {
         kl_buf_puts(&outstanding, outstanding.len > 0 ? KL__ERASURE_SEPARATOR "keyring" : "keyring");
     }
+    append_inherited(r->engine, &outstanding);
     kl__sys_optional(r, KL_T_TEXT, kl_buf_view(&outstanding));
     kl__sys_time(r, x->keys_destroyed_us);
     kl__sys_i64(r, (int64_t)x->shared_rows);

@@ -24,6 +24,7 @@
 #include "storage/writer/closed_tables.h"
 #include "storage/writer/shard_map.h"
 #include "storage/jobs/backfill_record.h"
+#include "admin/backup/origin.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -212,6 +213,14 @@ static enum kl_rc write_reservation(void *ctx, const struct kl__reservation *r, 
     return put_record(j, err);
 }
 
+static enum kl_rc write_origin(void *ctx, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
+    struct job *j = ctx;
+    kl_buf_u8(&j->record, KL__BACKUP_ORIGIN);
+    kl_buf_lstr(&j->record, key);
+    kl_buf_slice(&j->record, value);
+    return put_record(j, err);
+}
+
 static enum kl_rc write_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct job *j = ctx;
     if (s->every_us == 0) { /* the schedule's record is corrupt */
@@ -243,6 +252,7 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
     if (is_main) {
         KL_TRY(write_namespaces(j, info, err));
         KL_TRY(write_storages(j, err));
+        KL_TRY(kl__origin_describe(j->run.engine, write_origin, j, err));
     }
     info->ids = j->ids =
         KL_ARENA_ARRAY(&j->arena, uint32_t, kl_cat_n_tables(j->at.cat) + kl_cat_n_topics(j->at.cat) + 1);

@@ -19,6 +19,7 @@
  *   'a'  s key without its kind byte | agent token record (auth/agent.c)
  *   'l'  s key without its kind byte | record of an incomplete backfill (storage/jobs/backfill_record.h)
  *   'v'  s key without its kind byte               a reserved name (modules/users/reserved_names.h)
+ *   'w'  s key without its kind byte | record      the database and its locations (origin.h)
  *   'h'  u32 number of the user records file
  *   'm'  u32 number of the topic records file (backup_topics.h)
  * Each row file contains:
@@ -56,6 +57,7 @@ enum kl__backup_kind {
     KL__BACKUP_TOKEN = 'a',
     KL__BACKUP_BACKFILL = 'l',
     KL__BACKUP_RESERVATION = 'v',
+    KL__BACKUP_ORIGIN = 'w',
     KL__BACKUP_TOPIC_RECORDS = 'm',
     KL__BACKUP_USER_RECORDS = 'h',
     KL__BACKUP_USER_RECORD = 'x',
@@ -243,6 +245,8 @@ enum kl_rc kl__backup_user_records(struct kl__backup_run *run, const struct kl_m
 
 /* Starts a BACKUP DATABASE, RESTORE DATABASE or RESTORE TABLE statement. Calls kl__run_resume when it has finished. */
 void kl__backup_start(struct kl__run *r, struct kl__stmt *s);
+/* Starts ALTER ORIGINAL (adoption.c). Calls kl__run_resume when it has finished. */
+void kl__alter_original_start(struct kl__run *r, struct kl__stmt *s);
 /* Starts ALTER ENCRYPTION (ddl_encryption.c). Calls kl__run_resume when it has finished. */
 void kl__alter_encryption_start(struct kl__run *r, struct kl__stmt *s);
 /* Starts a CREATE, ALTER or DROP BACKUP SCHEDULE statement (ddl_schedule.c). Calls kl__run_resume when it has

@@ -2,6 +2,7 @@
  * location. The metadata writer thread then changes the schedule's record. */
 #include "admin/backup/schedule.h"
 #include "ddl/ddl.h"
+#include "admin/backup/origin.h"
 
 #include <stdlib.h>
 
@@ -34,6 +35,7 @@ static enum kl_rc create_schedule(struct kl__ddl *d, struct kl_err *err) {
         return rc;
     }
     KL_TRY(kl_backup_schedules_each(d->run->engine->options.store, NULL, arena, count_one, &n, err));
+    KL_TRY(kl__schedule_check_own(d->run->engine, &s, err));
     int64_t now_us = kl_clock_wall_us();
     s.created_us = s.first_us = now_us;
     if (s.at_us >= 0) {
@@ -86,6 +88,7 @@ static enum kl_rc alter_schedule(struct kl__ddl *d, struct kl_err *err) {
         kl__ddl_set_message(d, "Backup schedule '%.*s' paused", KL_FMT(s.name));
         break;
     case KL_SCHEDULE_RESUME:
+        KL_TRY(kl__schedule_check_own(d->run->engine, &s, err));
         s.next_us = s.paused ? kl__schedule_after(&s, now_us) : s.next_us;
         s.paused = false;
         kl__ddl_set_message(d, "Backup schedule '%.*s' resumed", KL_FMT(s.name));

@@ -7,6 +7,7 @@
 #include "admin/backup/schedule.h"
 #include "admin/state.h"
 #include "storage/writer/module.h"
+#include "admin/backup/origin.h"
 
 #include <stdlib.h>
 
@@ -31,8 +32,9 @@ static void deinit(struct kl_engine *e) {
 
 const struct kl__module kl__backups_module = {
     .name = "backups",
-    .records = {{.id = KL_META_BACKUP_SCHEDULE}, {.id = KL_META_RESTORED}},
-    .jobs = {&kl__backup_kind, &kl__backup_cleanup_kind, &kl__restore_kind, &kl__restore_table_kind, &kl__scrub_kind},
+    .records = {{.id = KL_META_BACKUP_SCHEDULE}, {.id = KL_META_RESTORED}, {.id = KL_META_ORIGIN}},
+    .jobs = {&kl__backup_kind, &kl__backup_cleanup_kind, &kl__restore_kind, &kl__restore_table_kind, &kl__scrub_kind,
+        &kl__adoption_kind},
     .tasks = {&kl__backup_snapshot_task, &kl__backup_part_task, &kl__restore_task},
     .timers =
         {

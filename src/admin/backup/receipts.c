@@ -10,6 +10,7 @@
 #include "storage/rpc/peers.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/shard_map.h"
+#include "storage/scan/origins.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -19,7 +20,7 @@
 #define FORMAT 1
 #define SUM_BYTES 8
 #define FILE_BYTES_MAX ((size_t)1 << 30)
-#define STAMP "-0000-00-00T00-00-00Z" /* follows the schedule's name in the name of a backup */
+#define SUFFIX ".erasures"
 #define WRITE_MS 30000
 #define RETRY_MS 30000
 #define COMMIT_NS (15 * INT64_C(1000000000)) /* time that the record of an erasure may need to reach the store */
@@ -27,50 +28,14 @@
 
 /* ---- the file ---- */
 
-struct file {
-    struct kl_engine *engine;
-    struct kl_object_store *blob;
-    struct kl__open_storage *storage; /* owns `blob`, unless it is NULL */
-    char path[KL_BACKUP_PATH_MAX];    /* within `blob` */
-};
-
-static void file_deinit(struct file *f) {
-    if (f->storage != NULL) {
-        kl__archive_close(f->engine, f->storage);
-    } else {
-        kl_object_store_close(f->blob);
-    }
-}
-
 static bool is_scheduled(const char *backup) {
-    size_t len = strlen(backup), n = strlen(STAMP);
+    size_t len = strlen(backup), n = strlen(KL__BACKUP_STAMP);
     bool matches = len > n;
     for (size_t i = 0; matches && i < n; i++) {
         char c = backup[len - n + i];
-        matches = STAMP[i] == '0' ? c >= '0' && c <= '9' : c == STAMP[i];
+        matches = KL__BACKUP_STAMP[i] == '0' ? c >= '0' && c <= '9' : c == KL__BACKUP_STAMP[i];
     }
     return matches;
-}
-
-/* Locates the file of a scheduled backup. Returns KL_E_NOT_FOUND if the schedule's directory does not exist. */
-static enum kl_rc locate(struct file *f, const struct kl_backup_rules *rules, const char *backup, struct kl_err *err) {
-    char dir[KL_BACKUP_PATH_MAX];
-    const char *name;
-    if (kl__backup_is_remote(backup)) {
-        KL_TRY(kl__backup_storage(f->engine, backup, &f->storage, &name, err));
-        f->blob = kl__archive_blob(f->storage);
-    } else {
-        KL_TRY(kl_backup__absolute(rules, backup, dir, err));
-        name = strrchr(dir, '/') + 1;
-        kl_autofree char *base = kl_xprintf("%.*s", KL_MAX((int)(name - dir) - 1, 1), dir);
-        int fd;
-        KL_TRY(kl_backup__open_dir(rules, base, false, &fd, err));
-        close(fd);
-        const struct kl_object_store_config c = {.type = KL_OBJECT_STORE_FILESYSTEM, .name = "backups", .base = base};
-        KL_TRY(kl_object_store_open(&c, &f->blob, err));
-    }
-    snprintf(f->path, sizeof(f->path), "%.*s.erasures", (int)(strlen(name) - strlen(STAMP)), name);
-    return KL_OK;
 }
 
 /* Verifies the contents of a file, and removes the checksum. */
@@ -123,6 +88,7 @@ struct kl__receipt_writer {
 };
 struct update {
     struct kl_engine *engine;
+    const struct kl__inheritance *inheritance;
     struct kl__backup_location location;
     uint64_t schedules_hash; /* 0 if no schedule is active */
     struct kl_slice records;
@@ -137,8 +103,8 @@ static enum kl_rc write_file(const struct update *u, const struct kl_backup_sche
     if (kl__backup_is_remote(backup) && e->follows) {
         return KL_OK;
     }
-    __attribute__((cleanup(file_deinit))) struct file f = {.engine = e};
-    enum kl_rc rc = locate(&f, &u->location.rules, backup, err);
+    kl__auto_schedule_files f = {.engine = e};
+    enum kl_rc rc = kl__schedule_files_open(&f, &u->location.rules, backup, SUFFIX, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc; /* the first backup there causes another update */
     }
@@ -167,12 +133,15 @@ static enum kl_rc write_file(const struct update *u, const struct kl_backup_sche
     return kl_object_store_put(f.blob, f.path, kl_buf_view(&out), &until, err);
 }
 
-/* Returns false for a paused schedule, which may have been restored from a server that still uses the location. */
-static bool is_active(const struct kl_backup_schedule *s) { return !s->paused && s->location.len > 0; }
+/* Returns true if the schedule receives the receipts. An adopted one does so even before it is resumed, because the
+ * original's backups are there. A schedule whose original may still run cannot be resumed. */
+static bool is_active(const struct update *u, const struct kl_backup_schedule *s) {
+    return s->location.len > 0 && (!s->paused || kl__schedule_origin(u->inheritance, s) >= KL__ORIGIN_ADOPTING);
+}
 
 static enum kl_rc update_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct update *u = ctx;
-    if (is_active(s) && write_file(u, s, err) != KL_OK && !u->engine->stopping) {
+    if (is_active(u, s) && write_file(u, s, err) != KL_OK && !u->engine->stopping) {
         kl_log_warn("backup", "schedule %.*s could not store the erasure receipts: %s", KL_FMT(s->name), err->msg);
         u->has_failed = true;
     }
@@ -182,7 +151,7 @@ static enum kl_rc update_schedule(void *ctx, const struct kl_backup_schedule *s,
 static enum kl_rc hash_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct update *u = ctx;
     const int64_t state[] = {s->created_us, s->success_us, u->engine->follows};
-    if (is_active(s)) {
+    if (is_active(u, s)) {
         u->schedules_hash = XXH3_64bits_withSeed(state, sizeof(state), u->schedules_hash) | 1;
     }
     return KL_OK;
@@ -191,7 +160,9 @@ static enum kl_rc hash_schedule(void *ctx, const struct kl_backup_schedule *s, s
 /* Writes the files if the receipts have changed, and after each backup. */
 static enum kl_rc update_files(struct kl__receipt_writer *w, struct kl_err *err) {
     struct kl_engine *e = w->engine;
-    struct update u = {.engine = e};
+    kl__auto_inheritance inheritance;
+    KL_TRY(kl__inheritance_read(e, &inheritance, err));
+    struct update u = {.engine = e, .inheritance = &inheritance};
     int64_t now_ns = kl_clock_mono_ns();
     kl_auto_arena arena;
     kl_arena_init(&arena, 0);
@@ -258,8 +229,8 @@ enum kl_rc kl__receipts_open(const struct kl_backup_rules *rules, const char *ba
     if (!is_scheduled(backup)) {
         return kl_fail(err, KL_E_NOT_FOUND, "the backup does not belong to a schedule");
     }
-    __attribute__((cleanup(file_deinit))) struct file f = {0};
-    KL_TRY(locate(&f, rules, backup, err));
+    kl__auto_schedule_files f = {0};
+    KL_TRY(kl__schedule_files_open(&f, rules, backup, SUFFIX, err));
     return kl_object_store_open_file(f.blob, f.path, ret_fd, err);
 }
 
@@ -272,8 +243,8 @@ static enum kl_rc fetch(struct kl__restore_run *run, const struct kl_backup_rule
         return KL_E_IO; /* the node with the backup has become unreachable, so the file may exist */
     }
     if (summary.node == 0) {
-        __attribute__((cleanup(file_deinit))) struct file f = {.engine = run->engine};
-        KL_TRY(locate(&f, rules, run->location, err));
+        kl__auto_schedule_files f = {.engine = run->engine};
+        KL_TRY(kl__schedule_files_open(&f, rules, run->location, SUFFIX, err));
         return kl_object_store_get(f.blob, f.path, NULL, &run->receipts, &until, err);
     }
 

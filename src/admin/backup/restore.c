@@ -18,6 +18,7 @@
 #include "ddl/dependents.h"
 #include "storage/writer/cursors.h"
 #include "storage/writer/pool.h"
+#include "admin/backup/origin.h"
 
 #include <stdlib.h>
 
@@ -308,7 +309,7 @@ static enum kl_rc put_schedules(struct job *j, struct kl_batch *batch, struct kl
             s = kl__schedule_without_state(&s);
             s.paused = true;
             kl_backup_schedule_put(batch, &s);
-            rc = KL_OK;
+            rc = kl__restore_inherit_schedule(&j->run, batch, &s, err);
         }
         KL_TRY(rc);
     }
@@ -365,6 +366,7 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
         KL_TRY(kl__connector_restore(c, x->name, x->record, &j->run.arena, err));
     }
     KL_TRY(put_schedules(j, c->batch, err));
+    KL_TRY(kl__restore_inherit_namespaces(&j->run, c->batch, err));
     kl__restore_put_names(&j->reservations, c->batch);
     for (size_t i = 0; i < j->run.users.n; i++) {
         if (!kl__restore_skips_account(&j->run, j->run.users.items[i].name)) {

@@ -18,6 +18,7 @@
 #include "storage/history/history.h"
 #include "storage/jobs/all_users_record.h"
 #include "modules/connectors/connector.h"
+#include "admin/backup/origin.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -63,6 +64,9 @@ static enum kl_rc find_definition(void *ctx, const struct kl__backup_definition 
     }
     if (d->kind == KL__BACKUP_STORAGE) {
         return kl__restore_list_add(run, &run->storages, d->name, d->record, err);
+    }
+    if (d->kind == KL__BACKUP_ORIGIN) {
+        return kl__restore_list_add(run, &run->origins, d->name, d->record, err);
     }
     if (d->kind == KL__BACKUP_USER_RECORDS) {
         run->records_file = d->file;
@@ -183,11 +187,12 @@ static bool needs_storage(const struct kl__restore_run *run, struct kl_slice id)
 static enum kl_rc op_begin(struct kl__ddl_change *c, struct kl_err *err) {
     struct kl__restore_run *run = c->ctx;
     struct kl_catalog *catalog = c->engine->options.catalog;
+    KL_TRY(kl__restore_inherit(run, c->batch, err));
     for (size_t i = 0; i < run->storages.n; i++) {
         const struct kl__restore_item *s = &run->storages.items[i];
-        enum kl_rc rc = needs_storage(run, s->name) ? kl_cat_copy_storage(catalog, s->name, s->record, err) : KL_OK;
-        if (rc != KL_OK && rc != KL_E_EXISTS) {
-            return rc;
+        if (needs_storage(run, s->name) && kl_cat_storage(kl_catalog_draft(catalog), s->name) == NULL) {
+            KL_TRY(kl_cat_copy_storage(catalog, s->name, s->record, err));
+            KL_TRY(kl__restore_inherit_storage(run, c->batch, kl_cat_storage(kl_catalog_draft(catalog), s->name), err));
         }
     }
     for (size_t i = 0; i < run->n_tables; i++) {
@@ -426,6 +431,7 @@ void kl__restore_deinit(struct kl__restore_run *run) {
     kl_backup_close(run->backup);
     free(run->tables);
     free(run->storages.items);
+    free(run->origins.items);
     free(run->dropped.items);
     free(run->namespaces.items);
     free(run->users.items);
@@ -582,6 +588,7 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
         kl__restore_report_log(run, is_latest);
         kl__restore_report_keys(run);
         report_connectors(run);
+        kl__restore_report_origin(run);
     }
     if (rc == KL_OK && run->erased_rows > 0) {
         kl__job_add_message(

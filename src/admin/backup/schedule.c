@@ -3,9 +3,11 @@
 #include "storage/writer/shard_map.h"
 #include "admin/backup/peer.h"
 #include "admin/backup/schedule.h"
+#include "admin/backup/directory_internal.h"
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <time.h>
 #include <unistd.h>
 
 #define TARGET "backup"
@@ -27,6 +29,35 @@ enum kl_rc kl__schedule_path(struct kl_engine *e, const struct kl_backup_rules *
     enum kl_rc rc = kl__backup_find_location(e, rules, kl_buf_view(&dir_name), ret, err);
     kl_buf_deinit(&dir_name);
     return rc;
+}
+
+enum kl_rc kl__schedule_files_open(struct kl__schedule_files *f, const struct kl_backup_rules *rules,
+    const char *backup, const char *suffix, struct kl_err *err) {
+    char dir[KL_BACKUP_PATH_MAX];
+    const char *name;
+    if (kl__backup_is_remote(backup)) {
+        KL_TRY(kl__backup_storage(f->engine, backup, &f->storage, &name, err));
+        f->blob = kl__archive_blob(f->storage);
+    } else {
+        KL_TRY(kl_backup__absolute(rules, backup, dir, err));
+        name = strrchr(dir, '/') + 1;
+        kl_autofree char *base = kl_xprintf("%.*s", KL_MAX((int)(name - dir) - 1, 1), dir);
+        int fd;
+        KL_TRY(kl_backup__open_dir(rules, base, false, &fd, err));
+        close(fd);
+        const struct kl_object_store_config c = {.type = KL_OBJECT_STORE_FILESYSTEM, .name = "backups", .base = base};
+        KL_TRY(kl_object_store_open(&c, &f->blob, err));
+    }
+    snprintf(f->path, sizeof(f->path), "%.*s%s", (int)(strlen(name) - strlen(KL__BACKUP_STAMP)), name, suffix);
+    return KL_OK;
+}
+
+void kl__schedule_files_close(struct kl__schedule_files *f) {
+    if (f->storage != NULL) {
+        kl__archive_close(f->engine, f->storage);
+    } else {
+        kl_object_store_close(f->blob);
+    }
 }
 
 struct kl_backup_schedule kl__schedule_without_state(const struct kl_backup_schedule *s) {
@@ -123,6 +154,67 @@ static void forget_backup(struct kl_backup_schedule *s, const struct change *c) 
         }
     }
     s->n_backups = n;
+}
+
+/* ---- adopting the backups of the original database ---- */
+
+struct search {
+    struct kl_engine *engine;
+    const struct kl_backup_rules *rules;
+    const struct kl_backup_schedule *schedule;
+    struct kl_slice prefix; /* the start of a backup's path, up to its time */
+};
+
+/* Inserts the backup of the time c->now_us into the list, which has space for one more. */
+static void insert_backup(struct kl_backup_schedule *s, const struct change *c) {
+    size_t at = 0;
+    while (at < s->n_backups && s->backups[at].at_us / KL_US_PER_SEC < c->now_us / KL_US_PER_SEC) {
+        at++;
+    }
+    if (s->n_backups >= MADE_MAX || (at < s->n_backups && kl_slice_eq_str(s->backups[at].job, c->job))) {
+        return;
+    }
+    memmove(s->backups + at + 1, s->backups + at, (s->n_backups++ - at) * sizeof(*s->backups));
+    s->backups[at] = (struct kl_scheduled_backup){.at_us = c->now_us, .job = kl_slice_str(c->job)};
+}
+
+/* Records the backup whose manifest is the listed object, and ignores all other objects. */
+static enum kl_rc adopt_backup(void *ctx, const struct kl_object_store_item *item, struct kl_err *err) {
+    const struct search *x = ctx;
+    struct tm time = {0};
+    bool has_name = kl_slice_starts_with(kl_slice_str(item->path), x->prefix);
+    const char *rest = has_name ? strptime(item->path + x->prefix.len, "%Y-%m-%dT%H-%M-%SZ/", &time) : NULL;
+    if (rest == NULL || strcmp(rest, KL_BACKUP__MANIFEST) != 0) {
+        return KL_OK;
+    }
+    char path[KL_BACKUP_PATH_MAX];
+    struct kl__backup_summary summary;
+    struct change c = {
+        .schedule = x->schedule, .set = insert_backup, .now_us = timegm(&time) * KL_US_PER_SEC, .job = summary.job};
+    KL_TRY(kl__schedule_path(x->engine, x->rules, x->schedule, c.now_us, path, err));
+    enum kl_rc rc = kl__backup_read_summary(x->engine, x->rules, path, &summary, err);
+    if (rc == KL_E_IO || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED) {
+        return rc;
+    }
+    /* Like the cleanup, this leaves a backup alone if its manifest cannot be decoded. */
+    return rc == KL_OK && summary.job[0] != '\0' ? change_schedule(x->engine, &c, err) : KL_OK;
+}
+
+enum kl_rc kl__schedule_adopt_backups(struct kl_engine *e, const struct kl_backup_rules *rules,
+    const struct kl_backup_schedule *s, const struct kl_deadline *until, struct kl_err *err) {
+    char path[KL_BACKUP_PATH_MAX];
+    kl__auto_schedule_files f = {.engine = e};
+    if (s->keep == 0 && !s->with_log) { /* such a schedule has no list */
+        return KL_OK;
+    }
+    KL_TRY(kl__schedule_path(e, rules, s, s->created_us, path, err));
+    enum kl_rc rc = kl__schedule_files_open(&f, rules, path, "-", err);
+    if (rc == KL_OK) {
+        struct search x = {e, rules, s, kl_slice_str(f.path)};
+        kl_autofree char *dir = kl_xprintf("%.*s", (int)(x.prefix.len - s->name.len - 1), f.path);
+        rc = kl_object_store_list(f.blob, dir, &(struct kl_object_store_visitor){adopt_backup, &x}, until, err);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
 /* ---- runs ---- */

@@ -27,12 +27,32 @@ int64_t kl__schedule_after(const struct kl_backup_schedule *s, int64_t us);
 enum kl_rc kl__schedule_path(struct kl_engine *e, const struct kl_backup_rules *rules,
     const struct kl_backup_schedule *s, int64_t at_us, char ret[KL_BACKUP_PATH_MAX], struct kl_err *err);
 
+#define KL__BACKUP_STAMP "-0000-00-00T00-00-00Z" /* follows the schedule's name in the name of a backup */
+/* The directory or bucket that contains a schedule's backups. */
+struct kl__schedule_files {
+    struct kl_engine *engine;
+    struct kl_object_store *blob;
+    struct kl__open_storage *storage; /* owns `blob`, unless it is NULL */
+    char path[KL_BACKUP_PATH_MAX];    /* within `blob` */
+};
+/* Opens the location of a scheduled backup, and sets f->path to the schedule's name followed by `suffix`. Returns
+ * KL_E_NOT_FOUND if the directory does not exist. f->engine must be set for a storage. */
+enum kl_rc kl__schedule_files_open(struct kl__schedule_files *f, const struct kl_backup_rules *rules,
+    const char *backup, const char *suffix, struct kl_err *err);
+/* Closes the location, also if opening it has failed. */
+void kl__schedule_files_close(struct kl__schedule_files *f);
+#define kl__auto_schedule_files __attribute__((cleanup(kl__schedule_files_close))) struct kl__schedule_files
+
 /* Returns a shallow copy of the schedule without its run state, because its backups belong to the server that created
  * them. */
 struct kl_backup_schedule kl__schedule_without_state(const struct kl_backup_schedule *s);
 /* Makes the schedule due now, so that its next run starts immediately unless it is paused. Waits for the metadata
  * writer thread. Returns KL_E_NOT_FOUND if the schedule was dropped. */
 enum kl_rc kl__schedule_run_now(struct kl_engine *e, const struct kl_backup_schedule *s, struct kl_err *err);
+/* Adds the backups in the schedule's location that have its name to its record, so that KEEP applies to those of the
+ * original database. Blocks. */
+enum kl_rc kl__schedule_adopt_backups(struct kl_engine *e, const struct kl_backup_rules *rules,
+    const struct kl_backup_schedule *s, const struct kl_deadline *until, struct kl_err *err);
 
 /* ---- schedules WITH LOG (log_reader.c) ---- */
 /* Creates an empty set of log readers, which copy new commits to the logs of backups. The caller frees it with

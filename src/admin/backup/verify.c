@@ -8,6 +8,7 @@
 #include "modules/connectors/connector.h"
 #include "commit/commit.h"
 #include "storage/writer/module.h"
+#include "storage/scan/origins.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -288,6 +289,8 @@ static enum kl_rc verify_definition(void *ctx, const struct kl__backup_definitio
     case KL__BACKUP_TOPIC:
         v->topics++;
         return KL_OK;
+    case KL__BACKUP_ORIGIN:
+        return kl__inherited_decode(d->name, d->record, &(struct kl__inherited){0}, err);
     case KL__BACKUP_BACKFILL:
     case KL__BACKUP_RESERVATION:
     case KL__BACKUP_STORAGE:

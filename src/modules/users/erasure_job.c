@@ -44,6 +44,7 @@
 #include "storage/writer/stream_rows.h"
 #include "txn/dml/dml.h"
 #include "txn/open.h"
+#include "storage/scan/adopted_files.h"
 
 #include <inttypes.h>
 #include <openssl/evp.h>
@@ -402,7 +403,7 @@ static enum kl_rc empty_storage(struct kl__erase *x, const struct kl_storage *s,
     if (rc != KL_OK && rc != KL_E_CLUSTER_UNAVAILABLE) {
         return rc;
     }
-    return kl__archive_remove_user(x->engine, s, &x->scope, &until, err);
+    return kl__erase_user_files(x->engine, s, &x->scope, &until, err);
 }
 
 static void append_storage(struct kl_buf *list, struct kl_slice id) {
@@ -421,6 +422,20 @@ static void append_dropped_storages(const struct kl__erase *x, struct kl_buf *li
         }
     }
     kl_cat_release(cat);
+}
+
+/* Appends to `list` the adopted locations whose storages have been dropped, so that nothing can be erased there. */
+static enum kl_rc append_lost_locations(
+    struct kl_engine *e, const struct kl_cat *cat, struct kl_buf *list, struct kl_err *err) {
+    kl__auto_inheritance h;
+    KL_TRY(kl__inheritance_read(e, &h, err));
+    for (const struct kl__inherited *x = h.all; x < h.all + h.n; x++) {
+        if (x->kind == KL__INHERITED_STORAGE && x->origin.state == KL__ORIGIN_ADOPTED &&
+            kl__inherited_storage(e, cat, x) == NULL && !list_has(kl_buf_view(list), kl_slice_str(x->location))) {
+            append_storage(list, kl_slice_str(x->location));
+        }
+    }
+    return KL_OK;
 }
 
 /* Removes the user's files from every storage, appends those that may keep some to `left`, and returns the first error.
@@ -455,6 +470,9 @@ enum kl_rc kl__erase_files(struct kl__erase *x, struct kl_err *err) {
     kl_buf_clear(&x->left);
     x->garbage_remains = false;
     enum kl_rc rc = empty_storages(x, cat, &x->left, err);
+    if (rc == KL_OK) {
+        rc = append_lost_locations(x->engine, cat, &x->left, err);
+    }
     kl_cat_release(cat);
     append_dropped_storages(x, &x->left);
     return rc;

@@ -26,6 +26,7 @@
 #include "storage/rpc/peers.h"
 #include "storage/writer/shard_map.h"
 #include "txn/open.h"
+#include "storage/scan/adopted_files.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -67,7 +68,7 @@ static enum kl_rc empty_local_storages(
         if (!kl__storage_is_directory(e, s)) {
             continue;
         }
-        enum kl_rc one = kl__archive_remove_user(e, s, user, &until, rc == KL_OK ? err : &later);
+        enum kl_rc one = kl__erase_user_files(e, s, user, &until, rc == KL_OK ? err : &later);
         if (rc == KL_OK) {
             rc = one;
         }

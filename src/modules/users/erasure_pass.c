@@ -20,6 +20,8 @@
 #include "storage/writer/due.h"
 #include "storage/writer/module.h"
 #include "storage/rpc/peers.h"
+#include "storage/scan/origins.h"
+#include "storage/rpc/owner_key.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -133,8 +135,17 @@ static enum kl_rc finish_shared(struct pass *p, struct kl_err *err) {
     return kl__erase_notes(&p->shared, err);
 }
 
+/* Destroys the users' keys. A restored database keeps their aliases, which name their files in the original's
+ * storages. */
 static enum kl_rc apply_destroy_keys(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct pass *p = KL_CONTAINER_OF(c, struct pass, awaited.cmd);
+    char own[KL__OWN_DIRECTORY_BYTES];
+    kl_auto_map aliases = {0};
+    KL_TRY(kl__own_directory(p->engine, own, &c->err));
+    for (size_t i = 0; own[0] != '\0' && i < p->n; i++) {
+        KL_TRY(kl__owner_aliases(p->engine, p->all[i]->scope.user, &aliases, &c->err));
+    }
+    kl__erased_aliases_put(s->batch, &aliases);
     return kl_user_keys_destroy(p->engine->options.user_keys, s->batch, &p->new_users, &c->err);
 }
 

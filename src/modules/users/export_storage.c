@@ -5,10 +5,10 @@
 #include "storage/scan/storages.h"
 #include "storage/rpc/peers.h"
 #include "storage/writer/shard_map.h"
+#include "storage/scan/origins.h"
 
 #include <unistd.h>
 
-#define ROOT "exports/"
 #define TIMEOUT_MS 60000 /* limits the operations that have no job */
 
 struct remote {
@@ -16,6 +16,7 @@ struct remote {
     struct kl__open_storage *storage;
     struct kl_deadline until;
     struct kl_slice user;
+    char own[KL__OWN_DIRECTORY_BYTES]; /* precedes the paths of all objects */
 };
 
 static void close_remote(struct remote *r) { kl__archive_close(r->engine, r->storage); }
@@ -32,9 +33,14 @@ static const char *storage_of(struct kl_engine *e, struct kl_slice user) {
     return p != NULL && kl__group_matches(e, kl__own_group(e), p) ? kl_tag_storage_of_user(user, NULL) : NULL;
 }
 
+static enum kl_rc open_remote(struct remote *r, const char *storage_id, struct kl_err *err) {
+    KL_TRY(kl__own_directory(r->engine, r->own, err));
+    return kl__archive_open(r->engine, storage_id, &r->storage, err);
+}
+
 /* Returns the object for a path in the export directory. The caller frees it. */
-static char *object_of(const struct kl_engine *e, const char *path, const char *suffix) {
-    return kl_xprintf(ROOT "%s%s", path + strlen(e->options.exports_dir) + 1, suffix);
+static char *object_of(const struct remote *r, const char *path, const char *suffix) {
+    return kl_xprintf("%s" KL__EXPORTS "%s%s", r->own, path + strlen(r->engine->options.exports_dir) + 1, suffix);
 }
 
 static enum kl_rc list_objects(struct remote *r, const char *prefix,
@@ -51,8 +57,8 @@ enum kl_rc kl__export_upload(
         return KL_OK;
     }
     scoped_remote r = {.engine = e, .until.cancelled = stop};
-    kl_autofree char *object = object_of(e, path, "");
-    KL_TRY(kl__archive_open(e, storage_id, &r.storage, err));
+    KL_TRY(open_remote(&r, storage_id, err));
+    kl_autofree char *object = object_of(&r, path, "");
     KL_TRY(kl_object_store_put_file(kl__archive_blob(r.storage), object, path, &r.until, err));
 
     /* An erasure marks the user before it deletes the objects, so it either finds this one or is noticed here. */
@@ -82,8 +88,8 @@ enum kl_rc kl__exports_download(struct kl_engine *e, struct kl_slice user, const
         return KL_OK;
     }
     scoped_remote r = new_remote(e, user);
-    kl_autofree char *prefix = object_of(e, dir, "/");
-    KL_TRY(kl__archive_open(e, storage_id, &r.storage, err));
+    KL_TRY(open_remote(&r, storage_id, err));
+    kl_autofree char *prefix = object_of(&r, dir, "/");
     return list_objects(&r, prefix, download_object, err);
 }
 
@@ -93,8 +99,8 @@ enum kl_rc kl__exports_delete_objects(struct kl_engine *e, struct kl_slice user,
         return KL_OK;
     }
     scoped_remote r = new_remote(e, user);
-    kl_autofree char *prefix = object_of(e, dir, "/");
-    KL_TRY(kl__archive_open(e, storage_id, &r.storage, err));
+    KL_TRY(open_remote(&r, storage_id, err));
+    kl_autofree char *prefix = object_of(&r, dir, "/");
     return kl_object_store_delete_prefix(kl__archive_blob(r.storage), prefix, NULL, &r.until, err);
 }
 
@@ -106,7 +112,8 @@ static enum kl_rc sweep_object(void *ctx, const struct kl_object_store_item *ite
         return KL_OK;
     }
     bool has_expired = f.created_us < kl_clock_wall_us() - e->options.export_days * KL_US_PER_DAY;
-    bool needs_encryption = e->options.user_keys != NULL && strstr(item->path, "..") == NULL; /* no alias */
+    bool needs_encryption =
+        e->options.user_keys != NULL && strstr(item->path + strlen(r->own), "..") == NULL; /* no alias */
     return has_expired || needs_encryption
                ? kl_object_store_delete(kl__archive_blob(r->storage), item->path, &r->until, err)
                : KL_OK;
@@ -119,6 +126,7 @@ enum kl_rc kl__exports_sweep_objects(struct kl_engine *e, struct kl_err *err) {
         return KL_OK;
     }
     scoped_remote r = new_remote(e, KL_SLICE_NONE);
-    KL_TRY(kl__archive_open(e, p->storage_id.ptr, &r.storage, err));
-    return list_objects(&r, ROOT, sweep_object, err);
+    KL_TRY(open_remote(&r, p->storage_id.ptr, err));
+    kl_autofree char *prefix = kl_xprintf("%s" KL__EXPORTS, r.own);
+    return list_objects(&r, prefix, sweep_object, err);
 }

@@ -208,6 +208,8 @@ enum kl_rc kl_sql__parse_create_schedule(struct kl_parser *p); /* Parses CREATE 
 enum kl_rc kl_sql__parse_alter_schedule(struct kl_parser *p);
 /* Parses DROP BACKUP SCHEDULE. */
 enum kl_rc kl_sql__parse_drop_schedule(struct kl_parser *p);
+/* Parses ALTER ORIGINAL. */
+enum kl_rc kl_sql__parse_alter_original(struct kl_parser *p);
 /* Parses ALTER ENCRYPTION. */
 enum kl_rc kl_sql__parse_alter_encryption(struct kl_parser *p);
 /* Parses CREATE CONNECTOR. */

@@ -128,6 +128,23 @@ enum kl_rc kl_sql__parse_alter_encryption(struct kl_parser *p) {
     return kl_sql__need_end(p);
 }
 
+enum kl_rc kl_sql__parse_alter_original(struct kl_parser *p) {
+    struct kl_slice id = KL_SLICE_NONE;
+    KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_RESTORE, p->err));
+    if (p->tok.kind == KL_TOK_STRING) {
+        KL_TRY(kl_sql__take_string(p, &id));
+    }
+    bool is_gone = kl_sql__take(p, "is gone");
+    if (!is_gone && !kl_sql__take(p, "is running")) {
+        enum kl_rc rc = kl_sql__syntax_error(p);
+        kl_err_hint(p->err, "Write ALTER ORIGINAL IS RUNNING or ALTER ORIGINAL IS GONE.");
+        return rc;
+    }
+    kl_sql__start_plan(p, is_gone ? KL_PLAN_ORIGINAL_IS_GONE : KL_PLAN_ORIGINAL_IS_RUNNING);
+    p->plan->name = id;
+    return kl_sql__need_end(p);
+}
+
 static enum kl_rc start_restore_rows(struct kl_parser *p) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_RESTORE, p->err));
     kl_sql__start_plan(p, KL_PLAN_RESTORE_TABLE);

@@ -123,9 +123,9 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"drop routine", kl_sql__parse_drop_function}, {"drop trigger", kl_sql__parse_drop_trigger},
         {"drop sequence", kl_sql__parse_drop_sequence}, {"grant", kl_sql__parse_grant},
         {"revoke", kl_sql__parse_revoke}, {"alter default privileges", kl_sql__parse_default_privileges},
-        {"alter encryption", kl_sql__parse_alter_encryption}, {"reindex", kl_sql__parse_reindex},
-        {"drop extension", kl_sql__parse_drop_extension}, {"allow statement", kl_sql__parse_allow},
-        {"drop allowed statement", kl_sql__parse_drop_allowed}};
+        {"alter encryption", kl_sql__parse_alter_encryption}, {"alter original", kl_sql__parse_alter_original},
+        {"reindex", kl_sql__parse_reindex}, {"drop extension", kl_sql__parse_drop_extension},
+        {"allow statement", kl_sql__parse_allow}, {"drop allowed statement", kl_sql__parse_drop_allowed}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_sql__take(p, known[i].word)) {
             return known[i].parse(p);

@@ -52,6 +52,29 @@ enum kl_rc kl__header_key(struct kl_engine *e, struct kl_slice header, struct kl
     return kl_user_key_by_id(e->options.user_keys, decoded.key, ret, err);
 }
 
+static void format_alias(struct kl_crypto_key_id id, char ret[KL__OWNER_ALIAS_BYTES]) {
+    snprintf(ret, KL__OWNER_ALIAS_BYTES, "%016" PRIx64 "..%u", id.page, id.slot);
+}
+
+enum kl_rc kl__owner_aliases(struct kl_engine *e, struct kl_slice user, struct kl_map *out, struct kl_err *err) {
+    kl_auto_buf ids = {0};
+    struct kl_user_keys *keys = e->options.user_keys;
+    enum kl_rc rc = keys != NULL ? kl_user_key_ids(keys, NULL, user, &ids, err) : KL_E_NOT_FOUND;
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    struct kl_reader r;
+    kl_reader_init(&r, kl_buf_view(&ids));
+    for (size_t i = 0; i < ids.len / KL_KEY_ID_BYTES; i++) {
+        char alias[KL__OWNER_ALIAS_BYTES];
+        struct kl_crypto_key_id id = {.page = kl_read_be64(&r)};
+        id.slot = kl_read_be16(&r);
+        format_alias(id, alias);
+        kl_map_put(out, kl_slice_str(alias), e);
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl__owner_alias(
     struct kl_engine *e, struct kl_slice user, char ret[KL__OWNER_ALIAS_BYTES], struct kl_err *err) {
     struct kl_crypto_key_id id;
@@ -61,7 +84,7 @@ enum kl_rc kl__owner_alias(
     }
     enum kl_rc rc = kl_user_key_id(e->options.user_keys, user, &id, err);
     if (rc == KL_OK) {
-        snprintf(ret, KL__OWNER_ALIAS_BYTES, "%016" PRIx64 "..%u", id.page, id.slot);
+        format_alias(id, ret);
     }
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }

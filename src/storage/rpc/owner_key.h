@@ -20,5 +20,8 @@ enum kl_rc kl__keys_request(struct kl_engine *e, const char *name, struct kl_sli
  * name, because ids never contain "..". The name is empty if encryption is disabled or the user has no key. */
 enum kl_rc kl__owner_alias(
     struct kl_engine *e, struct kl_slice user, char ret[KL__OWNER_ALIAS_BYTES], struct kl_err *err);
+/* Adds the alias of each of the user's keys to the keys of the map. The later keys were restored from other databases,
+ * in whose storages they name the user. */
+enum kl_rc kl__owner_aliases(struct kl_engine *e, struct kl_slice user, struct kl_map *out, struct kl_err *err);
 
 #endif

@@ -5,6 +5,7 @@
 #include "storage/scan/lost_files.h"
 #include "storage/scan/pinned_paths.h"
 #include "storage/writer/shard_map.h"
+#include "storage/scan/origins.h"
 
 #include <fnmatch.h>
 #include <stdio.h>
@@ -91,6 +92,10 @@ bool kl__storage_is_directory(const struct kl_engine *e, const struct kl_storage
 
 const char *kl__storage_base(const struct kl_engine *e, const struct kl_storage *s) {
     return kl__storage_definition(e, s).base;
+}
+
+bool kl__storage_is_external(const struct kl_engine *e, const struct kl_storage *s) {
+    return strcmp(s->id, "local") != 0 || kl_slice_str(e->options.sharding.local_url).len > 0;
 }
 
 /* Decrypts the storage's credentials, parses its configuration, and opens an object store client for it. */
@@ -370,6 +375,9 @@ enum kl_rc kl__archive_partition_dir(struct kl_engine *e, const struct kl_storag
         }
         named.user = kl_slice_str(alias);
     }
+    char own[KL__OWN_DIRECTORY_BYTES];
+    KL_TRY(kl__own_directory(e, own, err));
+    kl_buf_puts(out, own);
     return expand_template(s, t, &named, out, err);
 }
 
@@ -414,22 +422,27 @@ struct user_search {
     bool is_found;
 };
 
-/* Appends a pattern for fnmatch() that matches the directories of one name of a user in all tables. */
-static void put_pattern(const char *template, struct kl_slice name, struct kl_buf *out) {
-    kl_auto_buf user = {0};
-    kl__archive_put_user(name, &user);
+void kl__archive_put_pattern(const char *template, const char *placeholder, struct kl_slice value, struct kl_buf *out) {
     for (const char *p = template; *p != '\0' && strcmp(p, "/") != 0; p = *p == '{' ? strchr(p, '}') + 1 : p + 1) {
-        if (*p == '{' && strncmp(p, "{userId}", 8) != 0) {
+        if (*p == '{' && strncmp(p, placeholder, strlen(placeholder)) != 0) {
             kl_buf_putc(out, '*');
             continue;
         }
-        const struct kl_slice literal = *p == '{' ? kl_buf_view(&user) : kl_slice(p, 1);
+        const struct kl_slice literal = *p == '{' ? value : kl_slice(p, 1);
         for (size_t i = 0; i < literal.len; i++) {
             kl_buf_puts(out, strchr("*?[\\", literal.ptr[i]) != NULL ? "\\" : "");
             kl_buf_putc(out, literal.ptr[i]);
         }
     }
     kl_buf_putc(out, '\0');
+}
+
+/* Appends a pattern for fnmatch() that matches the directories of one name of a user in all tables. */
+static void put_pattern(const char *own, const char *template, struct kl_slice name, struct kl_buf *out) {
+    kl_auto_buf user = {0};
+    kl__archive_put_user(name, &user);
+    kl_buf_puts(out, own);
+    kl__archive_put_pattern(template, "{userId}", kl_buf_view(&user), out);
     out->failed |= user.failed;
 }
 
@@ -453,17 +466,18 @@ bool kl__archive_may_keep_user(
         return placement.is_lost;
     }
 
-    char alias[KL__OWNER_ALIAS_BYTES];
+    char alias[KL__OWNER_ALIAS_BYTES], own[KL__OWN_DIRECTORY_BYTES];
     struct kl__open_storage *o;
     struct kl_err err = {0};
-    if (kl__owner_alias(e, user->user, alias, &err) != KL_OK || kl__archive_open(e, s->id, &o, &err) != KL_OK) {
+    if (kl__owner_alias(e, user->user, alias, &err) != KL_OK || kl__own_directory(e, own, &err) != KL_OK ||
+        kl__archive_open(e, s->id, &o, &err) != KL_OK) {
         return true;
     }
     struct user_search x = {0};
-    put_pattern(s->user_template, user->user, &x.patterns[0]);
-    put_pattern(s->user_template, alias[0] != '\0' ? kl_slice_str(alias) : user->user, &x.patterns[1]);
+    put_pattern(own, s->user_template, user->user, &x.patterns[0]);
+    put_pattern(own, s->user_template, alias[0] != '\0' ? kl_slice_str(alias) : user->user, &x.patterns[1]);
     const struct kl_object_store_visitor visitor = {.each = match_user, .ctx = &x};
-    enum kl_rc rc = kl_object_store_list(o->blob, "", &visitor, until, &err);
+    enum kl_rc rc = kl_object_store_list(o->blob, own, &visitor, until, &err);
 
     kl__archive_close(e, o);
     kl_buf_deinit(&x.patterns[0]);
@@ -476,17 +490,18 @@ struct removal {
     const struct kl_storage *storage;
     const struct kl_scope *user;
     const struct kl_deadline *until;
-    char alias[KL__OWNER_ALIAS_BYTES];
+    char alias[KL__OWNER_ALIAS_BYTES], own[KL__OWN_DIRECTORY_BYTES];
 };
 
 /* Deletes all objects in the directory that the storage's template yields for this table and name of the user. */
-static enum kl_rc remove_directory(const struct removal *r, const struct kl_storage *s, const struct kl_table *t,
-    struct kl_slice name, struct kl_err *err) {
+static enum kl_rc remove_directory(const struct removal *r, const char *prefix, const struct kl_storage *s,
+    const struct kl_table *t, struct kl_slice name, struct kl_err *err) {
     struct kl__open_storage *o;
     struct kl_buf dir = {0};
     uint64_t removed;
     struct kl_scope named = *r->user;
     named.user = name;
+    kl_buf_puts(&dir, prefix);
     enum kl_rc rc = expand_template(s, t, &named, &dir, err);
     kl_buf_u8(&dir, 0);
     if (rc == KL_OK) {
@@ -500,11 +515,17 @@ static enum kl_rc remove_directory(const struct removal *r, const struct kl_stor
     return rc;
 }
 
-/* Calls remove_directory for the user's id and alias. */
+/* Calls remove_directory for the user's id and alias. Outside its own directory, a restored database can prove only
+ * the data directory to be its own. Elsewhere, it deletes only the earlier files of which it has records. */
 static enum kl_rc remove_directories(
     const struct removal *r, const struct kl_storage *s, const struct kl_table *t, struct kl_err *err) {
-    KL_TRY(remove_directory(r, s, t, r->user->user, err));
-    return r->alias[0] != '\0' ? remove_directory(r, s, t, kl_slice_str(r->alias), err) : KL_OK;
+    const char *prefixes[] = {r->own, ""};
+    size_t n = r->own[0] != '\0' && !kl__storage_is_external(r->engine, s) ? 2 : 1;
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(remove_directory(r, prefixes[i], s, t, r->user->user, err));
+        KL_TRY(r->alias[0] != '\0' ? remove_directory(r, prefixes[i], s, t, kl_slice_str(r->alias), err) : KL_OK);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc table_uses_storage(const struct removal *r, const struct kl_table *t, bool *ret, struct kl_err *err) {
@@ -525,6 +546,7 @@ enum kl_rc kl__archive_remove_user(struct kl_engine *e, const struct kl_storage 
     const struct kl_deadline *until, struct kl_err *err) {
     struct removal r = {.engine = e, .storage = s, .user = user, .until = until};
     KL_TRY(kl__owner_alias(e, user->user, r.alias, err));
+    KL_TRY(kl__own_directory(e, r.own, err));
     if (kl__storage_base(e, s) == NULL) {
         return KL_OK;
     }

@@ -77,6 +77,8 @@ bool kl__storage_is_directory(const struct kl_engine *e, const struct kl_storage
 bool kl__is_local_directory(const struct kl_engine *e, const char *id);
 /* Returns the storage's base directory or URL. For `local`, this defaults to the server's storage directory. */
 const char *kl__storage_base(const struct kl_engine *e, const struct kl_storage *s);
+/* Returns true if the storage is outside the data directory, so that another database may use it too. */
+bool kl__storage_is_external(const struct kl_engine *e, const struct kl_storage *s);
 /* Sets *ret to the id of the storage that receives a partition's new files. The first that exists applies: the storage
  * of the user's placement, the user's storage if the table enables use_user_storage, and the table's storage. The
  * string is allocated in the arena. */
@@ -84,20 +86,26 @@ enum kl_rc kl__archive_storage(struct kl_engine *e, const struct kl_table *t, st
     struct kl_arena *arena, const char **ret, struct kl_err *err);
 /* Expands the storage's path template for a partition and appends the directory, with a trailing '/', to `out`. Returns
  * KL_E_TOO_LARGE if the path does not fit. With encryption, {userId} is the user's alias (rpc/owner_key.h), for
- * which a key may have to be committed. */
+ * which a key may have to be committed. A restored database starts the path with its own directory (origins.h). */
 enum kl_rc kl__archive_partition_dir(struct kl_engine *e, const struct kl_storage *s, const struct kl_table *t,
     const struct kl_scope *scope, struct kl_buf *out, struct kl_err *err);
 /* Name of the manifest file in each directory of segment files. */
 #define KL__MANIFEST "manifest.json"
+/* Directory of the exports of placed users. */
+#define KL__EXPORTS "exports/"
 /* Writes to `ret` the path of the manifest in the same directory as the segment file `path`. */
 void kl__manifest_path(const char *path, char ret[KL_OBJECT_STORE_PATH_MAX + sizeof(KL__MANIFEST)]);
 
 /* Removes an object's copy from the file cache, if there is one. */
 void kl__archive_drop_copy(struct kl_engine *e, const char *storage_id, const char *path);
-/* Removes every object in a user's directories in the storage, including objects that no segment references. */
+/* Removes every object in a user's directories in the storage, including objects that no segment references. Never
+ * changes the directories of another database. */
 enum kl_rc kl__archive_remove_user(struct kl_engine *e, const struct kl_storage *s, const struct kl_scope *user,
     const struct kl_deadline *until, struct kl_err *err);
 /* Appends a user id to `out` as one path component, percent-encoding unsafe characters. */
 void kl__archive_put_user(struct kl_slice user, struct kl_buf *out);
+/* Appends a NUL-terminated pattern for fnmatch(), without a final slash. It matches the directories that a template
+ * yields if one placeholder has this value. */
+void kl__archive_put_pattern(const char *template, const char *placeholder, struct kl_slice value, struct kl_buf *out);
 
 #endif

@@ -348,6 +348,8 @@ const PROBES: Record<string, Probe[]> = {
     sql('SELECT', 'SHOW BACKUP SCHEDULES'),
     sql('ALLOW_STATEMENT', "ALLOW STATEMENT app.{n} AS 'SELECT 1'"),
     sql('DROP_ALLOWED_STATEMENT', 'DROP ALLOWED STATEMENT IF EXISTS app.{n}'),
+    sql('ORIGINAL_IS_RUNNING', 'ALTER ORIGINAL IS RUNNING', { fails: /inherited no location/ }),
+    sql('ORIGINAL_IS_GONE', 'ALTER ORIGINAL IS GONE', { fails: /inherited no location/ }),
     sql('ALTER_ENCRYPTION', 'ALTER ENCRYPTION ROTATE', { fails: /master_key is not set/ }),
     sql('ALTER_ENCRYPTION', "ALTER ENCRYPTION SET KEYRING TO '{dir}/keys'", { fails: /master_key is not set/ }),
     sql('RESTORE', "RESTORE DATABASE FROM '{dir}/missing'", { fails: MISSING }),

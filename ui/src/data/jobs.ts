@@ -30,6 +30,7 @@ const titles: Record<string, string> = {
   user_export: 'Export',
   user_cleanup: 'Erase',
   restore_table: 'Restore',
+  adoption: "Adopt the original's locations",
   backup_cleanup: 'Delete old backups of',
   encryption: 'Encrypt',
   scrub: 'Scrub',

@@ -1,0 +1,233 @@
+/* ALTER ORIGINAL, which declares whether the database of a restored backup still runs (storage/scan/origins.h), and the
+ * job that adopts the locations of one that is gone.
+ *
+ * The statement commits the state ADOPTING before it starts the job. Every erasure that begins later therefore handles
+ * the adopted files itself, and the job finds the records of all earlier ones. Each step is idempotent. */
+#include "admin/backup/directory_internal.h"
+#include "admin/backup/origin.h"
+#include "admin/backup/schedule.h"
+#include "ddl/ddl.h"
+#include "modules/state.h"
+#include "modules/users/erasure.h"
+#include "modules/users/keyring.h"
+#include "storage/scan/adopted_files.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+
+#define ID_BYTES 17
+#define SCHEDULES_BYTES ((size_t)64 << 20)
+
+struct state_change {
+    struct kl__awaited awaited;
+    struct kl__origin origin;
+};
+
+static enum kl_rc apply_state(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    kl__origin_put(s->batch, &KL_CONTAINER_OF(c, struct state_change, awaited.cmd)->origin, true);
+    return KL_OK;
+}
+
+static enum kl_rc set_state(
+    struct kl_engine *e, struct kl__origin origin, enum kl__origin_state state, struct kl_err *err) {
+    struct state_change x = {.origin = origin};
+    x.origin.state = state;
+    kl__awaited_init(&x.awaited, e, KL_SHARD_META, apply_state);
+    return kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), err);
+}
+
+/* ---- the job ---- */
+
+struct adoption {
+    struct kl_engine *engine;
+    struct kl__inheritance inheritance;
+    struct kl__backup_location allowed;
+    struct kl_deadline until;
+    struct kl_map names; /* the ids and aliases of the erased users */
+};
+
+static void adoption_free(struct adoption **a) {
+    kl__inheritance_deinit(&(*a)->inheritance);
+    kl_map_deinit(&(*a)->names);
+    free(*a);
+}
+
+static enum kl_rc adopt_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
+    const struct adoption *a = ctx;
+    return kl__schedule_origin(&a->inheritance, s) == KL__ORIGIN_ADOPTING
+               ? kl__schedule_adopt_backups(a->engine, &a->allowed.rules, s, &a->until, err)
+               : KL_OK;
+}
+
+static enum kl_rc add_erased_user(void *ctx, const struct kl__erasure *x) {
+    struct adoption *a = ctx;
+    kl_map_put(&a->names, x->user, a);
+    return KL_OK;
+}
+
+/* Finishes the earlier erasures in an inherited storage. */
+static enum kl_rc adopt_storage(const struct adoption *a, const struct kl__inherited *x, struct kl_err *err) {
+    kl_auto_cat *cat = kl_catalog_acquire(a->engine->options.catalog);
+    const struct kl_storage *s = kl__inherited_storage(a->engine, cat, x);
+    if (s == NULL) {
+        return kl_fail(err, KL_E_EXEC,
+            "no storage has the location \"%s\"; register it with CREATE STORAGE, and repeat the statement",
+            x->location);
+    }
+    return kl__erase_adopted_files(a->engine, s, &a->names, &a->until, err);
+}
+
+static void note_keyring_file(void *ctx, bool is_root, uint64_t id, struct kl_slice bytes) { *(bool *)ctx = true; }
+
+/* Fails if the original's keyring still exists, because erasures here cannot destroy the keys in it. */
+static enum kl_rc check_keyring(const struct adoption *a, const struct kl__inherited *x, struct kl_err *err) {
+    struct kl__keyring_status own = {0};
+    char found[KL_BACKUP_PATH_MAX], absolute[KL_BACKUP_PATH_MAX];
+    const char *location = found;
+    KL_TRY(kl__backup_find_location(a->engine, &a->allowed.rules, kl_slice_str(x->location), found, err));
+    if (!kl__backup_is_remote(found)) {
+        KL_TRY(kl_backup__absolute(&a->allowed.rules, found, absolute, err));
+        location = absolute;
+    }
+    if (a->engine->modules->keyring != NULL) {
+        KL_TRY(kl__keyring_status(a->engine->modules->keyring, &own, err));
+    }
+    if (strcmp(own.locations.current, location) == 0 || (location == absolute && !kl_path_exists(location))) {
+        return KL_OK;
+    }
+
+    bool exists = false;
+    KL_TRY(kl__keyring_read(a->engine, location, a->until.cancelled, note_keyring_file, &exists, err));
+    if (exists) {
+        return kl_fail(err, KL_E_EXEC,
+            "erasures cannot change the original's keyring in \"%s\"; take it over with ALTER ENCRYPTION SET KEYRING "
+            "TO ... REPLACE, and repeat the statement",
+            x->location);
+    }
+    return KL_OK;
+}
+
+/* Runs the adoption job, whose subject is the origin's id. */
+static enum kl_rc run_adoption(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
+    __attribute__((cleanup(adoption_free))) struct adoption *a = kl_xcalloc(1, sizeof(*a));
+    const uint64_t id = strtoull(kl__job_subject(job), NULL, 16);
+    a->engine = e;
+    a->until.cancelled = kl__job_stop(job);
+    KL_TRY(kl__inheritance_read(e, &a->inheritance, err));
+    KL_TRY(kl__backup_location(e, &a->allowed, err));
+
+    /* Schedules come first, so that their retention continues even if a storage is unavailable. */
+    kl_auto_arena arena;
+    kl_arena_init(&arena, SCHEDULES_BYTES);
+    kl__job_set_message(job, "Adopting the backups of schedules");
+    KL_TRY(kl_backup_schedules_each(e->options.store, NULL, &arena, adopt_schedule, a, err));
+
+    KL_TRY(kl__erasures_each(e, add_erased_user, a, err));
+    size_t n_users = a->names.count;
+    KL_TRY(kl__erased_aliases(e, &a->names, err));
+    const struct kl__origin *origin = NULL;
+    for (const struct kl__inherited *x = a->inheritance.all; x < a->inheritance.all + a->inheritance.n; x++) {
+        if (x->origin.id != id) {
+            continue;
+        }
+        origin = &x->origin;
+        kl__job_set_message(job, "Adopting %s", x->location);
+        KL_TRY(x->kind == KL__INHERITED_STORAGE ? adopt_storage(a, x, err) : KL_OK);
+        KL_TRY(x->kind == KL__INHERITED_KEYRING ? check_keyring(a, x, err) : KL_OK);
+    }
+    KL_TRY(origin != NULL ? set_state(e, *origin, KL__ORIGIN_ADOPTED, err) : KL_OK);
+    kl__job_set_message(job, "Adopted the original's locations, and erased %zu user(s) there", n_users);
+    return KL_OK;
+}
+
+const struct kl__job_kind kl__adoption_kind = {"adoption", "AD", 1, true, run_adoption, NULL};
+
+/* ---- the statement ---- */
+
+/* Finds the origin that the statement names. Without a name, only one may be undecided, or else be the only one. */
+static enum kl_rc choose_origin(
+    const struct kl__inheritance *h, struct kl_slice name, struct kl__origin *ret, struct kl_err *err) {
+    kl_auto_buf ids = {0};
+    size_t n_named = 0, n_pending = 0;
+    for (const struct kl__inherited *x = h->all; x < h->all + h->n; x++) {
+        char id[ID_BYTES];
+        snprintf(id, sizeof(id), "%016" PRIx64, x->origin.id);
+        /* Namespaces are last, so an origin that begins with one has no location. */
+        bool is_first = x == h->all || x[-1].origin.id != x->origin.id;
+        if (!is_first || x->kind == KL__INHERITED_NAMESPACE || (name.len > 0 && !kl_slice_ieq_str(name, id))) {
+            continue;
+        }
+        bool is_pending = x->origin.state == KL__ORIGIN_UNDECIDED || x->origin.state == KL__ORIGIN_ADOPTING;
+        *ret = is_pending || n_pending == 0 ? x->origin : *ret;
+        n_pending += is_pending;
+        kl_buf_printf(&ids, "%s'%s'", n_named++ > 0 ? ", " : "", id);
+    }
+    if (n_named == 1 || n_pending == 1) {
+        return KL_OK;
+    }
+    if (n_named == 0 && name.len > 0) {
+        return kl_fail(err, KL_E_NOT_FOUND, "original database \"%.*s\" does not exist", KL_FMT(name));
+    }
+    if (n_named == 0) {
+        return kl_fail(err, KL_E_EXEC, "this database has inherited no location from another one");
+    }
+    kl_fail(err, KL_E_EXEC, "this database has restored backups of several others: %.*s", KL_FMT(kl_buf_view(&ids)));
+    kl_err_hint(err, "Write the id after ORIGINAL. system.problems shows the locations of each undecided one.");
+    return KL_E_EXEC;
+}
+
+/* Commits the declaration, starts the adoption if there is one, and sets the statement's message. */
+static enum kl_rc alter_original(struct kl__ddl *d, struct kl_err *err) {
+    struct kl_engine *e = d->run->engine;
+    const struct kl_plan *plan = d->stmt->bound.plan;
+    kl__auto_inheritance h;
+    struct kl__origin origin = {0};
+    KL_TRY(kl__inheritance_read(e, &h, err));
+    KL_TRY(choose_origin(&h, plan->name, &origin, err));
+    char id[ID_BYTES], job[KL__JOB_ID_BYTES];
+    snprintf(id, sizeof(id), "%016" PRIx64, origin.id);
+    if (plan->kind == KL_PLAN_ORIGINAL_IS_GONE && origin.state == KL__ORIGIN_RUNNING && plan->name.len == 0) {
+        kl_fail(err, KL_E_EXEC, "original database \"%s\" is recorded as running", id);
+        kl_err_hint(err, "If it will never run again, use ALTER ORIGINAL '%s' IS GONE.", id);
+        return KL_E_EXEC;
+    }
+    kl_autofree char *key = kl_xprintf("adoption-%s", id);
+    if (kl__job_is_active(e, kl_slice_str(key))) {
+        return kl_fail(err, KL_E_EXISTS, "the locations of original database \"%s\" are being adopted", id);
+    }
+
+    struct kl__audit_entry audit;
+    kl__audit_of(plan, &d->stmt->session, d->run->request->arena, &audit);
+    KL_TRY(kl__audit_sync(e, &audit, err));
+    if (plan->kind == KL_PLAN_ORIGINAL_IS_RUNNING) {
+        KL_TRY(set_state(e, origin, KL__ORIGIN_RUNNING, err));
+        kl__ddl_set_message(d, "The locations of original database '%s' will not be changed", id);
+        return KL_OK;
+    }
+    KL_TRY(set_state(e, origin, KL__ORIGIN_ADOPTING, err));
+    kl_autofree char *parameters = kl_xprintf("{\"original\":\"%s\"}", id);
+    const struct kl__job_request request = {.kind = "adoption",
+        .subject = kl_slice_str(id),
+        .parameters = kl_slice_str(parameters),
+        .key = kl_slice_str(key)};
+    KL_TRY(kl__job_submit(e, &request, job, err));
+    kl__ddl_set_message(d, "Adoption started. Job ID: %s", job);
+    return kl__run_add_job(d->run, job, err);
+}
+
+static void run_in_pool(struct kl__ddl *d) {
+    kl_err_clear(d->run->err);
+    kl_pool_wait_begin();
+    enum kl_rc rc = alter_original(d, d->run->err);
+    kl_pool_wait_end();
+    kl__ddl_finish(d, rc);
+}
+
+void kl__alter_original_start(struct kl__run *r, struct kl__stmt *s) {
+    struct kl__ddl *d = kl__ddl_new(r, s);
+    if (d != NULL) {
+        kl__ddl_to_pool(d, run_in_pool);
+    }
+}

@@ -1,0 +1,120 @@
+/* Implements adopted_files.h. */
+#include "storage/scan/adopted_files.h"
+#include "storage/rpc/owner_key.h"
+
+#include <fnmatch.h>
+
+struct sweep {
+    struct kl_object_store *blob;
+    const struct kl__inherited *inherited;
+    const struct kl_deadline *until;
+    const char *pattern; /* matches the directories of the partitions, after the origin's own directory */
+};
+
+/* Returns true if a path relative to a partition's directory is that of a segment, a manifest or an upload. */
+static bool is_partition_file(const char *path) {
+    static const char *const names[] = {"batch-*.parquet", KL__MANIFEST, "files/*", "f[0-9]*/*"};
+    for (size_t i = 0; i < KL_LEN(names); i++) {
+        if (fnmatch(names[i], path, FNM_PATHNAME) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Deletes a listed object if it is a file of a matching partition. */
+static enum kl_rc delete_if_matching(void *ctx, const struct kl_object_store_item *item, struct kl_err *err) {
+    const struct sweep *x = ctx;
+    const char *path = item->path + strlen(x->inherited->name), *rest = path;
+    if (kl_slice_starts_with(kl_slice_str(path), KL_S(KL__OWN_DIRECTORY)) ||
+        fnmatch(x->pattern, path, FNM_PATHNAME | FNM_LEADING_DIR) != 0) {
+        return KL_OK;
+    }
+
+    /* Skip as many components as the pattern has. */
+    for (const char *p = x->pattern; p != NULL; p = strchr(p + 1, '/')) {
+        rest = strchrnul(rest, '/');
+        rest += *rest == '/';
+    }
+    return is_partition_file(rest) ? kl_object_store_delete(x->blob, item->path, x->until, err) : KL_OK;
+}
+
+/* Deletes the files of the partitions for which a placeholder of the template has this path component as its value. */
+static enum kl_rc sweep_partitions(
+    struct sweep x, const char *template, const char *placeholder, struct kl_slice value, struct kl_err *err) {
+    kl_auto_buf pattern = {0};
+    kl__archive_put_pattern(template, placeholder, value, &pattern);
+    if (pattern.failed) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+
+    /* List only the deepest directory that the pattern names without a wildcard or an escape. */
+    size_t literal = strcspn(pattern.data, "*\\");
+    const char *slash = memrchr(pattern.data, '/', literal);
+    int len = slash != NULL ? (int)(slash + 1 - pattern.data) : 0;
+    kl_autofree char *prefix = kl_xprintf("%s%.*s", x.inherited->name, len, pattern.data);
+    x.pattern = pattern.data;
+    enum kl_rc rc =
+        kl_object_store_list(x.blob, prefix, &(struct kl_object_store_visitor){delete_if_matching, &x}, x.until, err);
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+/* Deletes the files of the users and of the restored SHARED tables from one inherited location. */
+static enum kl_rc sweep_location(
+    struct sweep x, const struct kl__inheritance *h, const struct kl_map *names, struct kl_err *err) {
+    const struct kl_map_entry *name;
+    for (size_t it = 0; (name = kl_map_next(names, &it)) != NULL;) {
+        kl_auto_buf user = {0};
+        kl__archive_put_user(kl_slice(name->key, name->key_len), &user);
+        KL_ASSERT(user.len > 0 && !user.failed);
+        kl_autofree char *exports = kl_xprintf("%s" KL__EXPORTS "%.*s/", x.inherited->name, KL_FMT(kl_buf_view(&user)));
+        KL_TRY(sweep_partitions(x, x.inherited->user_template, "{userId}", kl_buf_view(&user), err));
+        KL_TRY(kl_object_store_delete_prefix(x.blob, exports, NULL, x.until, err));
+    }
+    for (const struct kl__inherited *ns = h->all; ns < h->all + h->n; ns++) {
+        if (ns->kind == KL__INHERITED_NAMESPACE && ns->origin.id == x.inherited->origin.id) {
+            KL_TRY(sweep_partitions(x, x.inherited->shared_template, "{namespace}", kl_slice_str(ns->name), err));
+        }
+    }
+    return KL_OK;
+}
+
+static bool provides(const struct kl_engine *e, const struct kl_storage *s, const struct kl__inherited *x) {
+    return kl__storage_is_external(e, s) && strcmp(kl__storage_base(e, s), x->location) == 0;
+}
+
+const struct kl_storage *kl__inherited_storage(
+    const struct kl_engine *e, const struct kl_cat *cat, const struct kl__inherited *x) {
+    for (size_t i = 0; i < kl_cat_n_storages(cat); i++) {
+        if (provides(e, kl_cat_storage_at(cat, i), x)) {
+            return kl_cat_storage_at(cat, i);
+        }
+    }
+    return NULL;
+}
+
+enum kl_rc kl__erase_adopted_files(struct kl_engine *e, const struct kl_storage *s, const struct kl_map *names,
+    const struct kl_deadline *until, struct kl_err *err) {
+    kl__auto_inheritance h;
+    KL_TRY(kl__inheritance_read(e, &h, err));
+    for (const struct kl__inherited *x = h.all; names->count > 0 && x < h.all + h.n; x++) {
+        if (x->kind != KL__INHERITED_STORAGE || !kl__origin_is_gone(&x->origin) || !provides(e, s, x)) {
+            continue;
+        }
+        struct kl__open_storage *o;
+        KL_TRY(kl__archive_open(e, s->id, &o, err));
+        enum kl_rc rc = sweep_location((struct sweep){kl__archive_blob(o), x, until, NULL}, &h, names, err);
+        kl__archive_close(e, o);
+        KL_TRY(rc);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__erase_user_files(struct kl_engine *e, const struct kl_storage *s, const struct kl_scope *user,
+    const struct kl_deadline *until, struct kl_err *err) {
+    kl_auto_map names = {0};
+    KL_TRY(kl__archive_remove_user(e, s, user, until, err));
+    KL_TRY(kl__owner_aliases(e, user->user, &names, err));
+    kl_map_put(&names, user->user, e);
+    return kl__erase_adopted_files(e, s, &names, until, err);
+}

@@ -1,0 +1,258 @@
+// Tests that a restored copy and its original never change each other's files, and that an adoption completes erasures.
+import assert from 'node:assert/strict';
+import { readdirSync } from 'node:fs';
+import type { TestContext } from 'node:test';
+import { awaitJob, jobOf } from '../lib/cold.js';
+import { digestFiles, filesBelow, masterKey } from '../lib/encryption.js';
+import { uploadOk } from '../lib/files.js';
+import type { Client } from '../lib/http.js';
+import { startS3 } from '../lib/objectstores.js';
+import { eventually, seeded } from '../lib/random.js';
+import { type Config, makeStorageDir, Server } from '../lib/server.js';
+import { slowIf, test } from '../lib/test.js';
+
+const WAIT_MS = 90_000;
+const USERS = ['ann', 'ben', 'cid', 'dan'];
+const PROBLEM = "SELECT message FROM system.problems WHERE problem = 'inherited_locations'";
+
+async function start(t: TestContext, config: Config = {}): Promise<Server> {
+  const server = await Server.start({ config: { 'storage.credentials_secret': 's'.repeat(32), ...config } });
+  t.after(() => (server.alive() ? server.kill() : undefined));
+  return server;
+}
+
+/** Runs a statement, and waits for its job if it starts one. Returns the job as JSON. */
+async function run(root: Client, sql: string, status = /completed|skipped/): Promise<string> {
+  const id = jobOf(await root.message(sql));
+  const job = id ? await awaitJob(root, id, WAIT_MS) : { status: 'completed' };
+  assert.match(String(job.status), status, `${sql}: ${JSON.stringify(job)}`);
+  return JSON.stringify(job);
+}
+
+/** Returns the clause of a new storage, and a function that describes each of its files, starting with the path. */
+async function createLocation(t: TestContext, kind: string): Promise<[string, () => Promise<string[]>]> {
+  if (kind === 'directory') {
+    const dir = makeStorageDir();
+    const list = async () => digestFiles(dir).map((file) => file.slice(dir.length + 1));
+    return [`TYPE filesystem BASE_DIRECTORY '${dir}'`, async () => (await list()).filter((file) => file[0] !== '.')];
+  }
+  const store = await startS3();
+  t.after(() => store.stop());
+  const options = `CREDENTIALS '${JSON.stringify(store.credentials)}' CONFIG '${JSON.stringify(store.config)}'`;
+  return [`TYPE s3 BUCKET '${store.bucket}' ${options}`, () => store.objects('')];
+}
+
+/** Creates archived USER and SHARED rows and an upload for each user. */
+async function fill(server: Server, storage: string): Promise<void> {
+  const root = server.root();
+  await root.all(`CREATE STORAGE cold ${storage}; CREATE NAMESPACE chat;
+    CREATE USER TABLE chat.notes (id SERIAL PRIMARY KEY, file FILE) WITH (STORAGE_ID = 'cold');
+    CREATE TABLE chat.posts (id SERIAL PRIMARY KEY, author TEXT) WITH (STORAGE_ID = 'cold', OWNER_COLUMN = 'author')`);
+  for (const user of USERS) {
+    await uploadOk(await server.createUser(user), "INSERT INTO chat.notes (file) VALUES (FILE('f'))", { f: user });
+    await root.ok(`INSERT INTO chat.posts (author) VALUES ('${user}')`);
+  }
+  await run(root, 'STORAGE FLUSH TABLE chat.notes');
+  await run(root, 'STORAGE FLUSH TABLE chat.posts');
+}
+
+const isCopy = (file: string) => file.startsWith('restored..');
+const DROP = 'DROP NAMESPACE chat CASCADE';
+
+for (const kind of ['directory', 'bucket']) {
+  for (const isEncrypted of [false, true]) {
+    const title = `a ${kind}, ${isEncrypted ? 'with' : 'without'} encryption`;
+    const options = { tier: slowIf(kind === 'bucket' || isEncrypted) };
+
+    async function setUp(t: TestContext) {
+      const dir = makeStorageDir();
+      const config: Config = isEncrypted ? { 'encryption.master_key': masterKey('a') } : {};
+      const [storage, files] = await createLocation(t, kind);
+      const servers = await Promise.all([start(t, config), start(t, config)]);
+      const [original, copy] = servers.map((server) => server.root());
+      await fill(servers[0], storage);
+      if (isEncrypted) {
+        await original.ok(`ALTER ENCRYPTION SET KEYRING TO '${dir}/keys'`);
+      }
+      await run(original, `BACKUP DATABASE TO '${dir}/monday'`);
+      const restore = `RESTORE DATABASE FROM '${dir}/monday'`;
+      const foreignRestore = isEncrypted ? `${restore} KEYRING '${dir}/keys'` : restore;
+      assert.match(await run(copy, foreignRestore), /use ALTER ORIGINAL/);
+      return { dir, files, servers, original, copy, restore, foreignRestore };
+    }
+
+    test(`random changes leave the other database's files alone: ${title}`, options, async (t) => {
+      const { files, original, copy, restore, foreignRestore } = await setUp(t);
+      const random = seeded('copies');
+      const sides = [
+        { root: original, restore, users: [...USERS], isOther: isCopy },
+        { root: copy, restore: foreignRestore, users: [...USERS], isOther: (file: string) => !isCopy(file) },
+      ];
+      const isIdle = "SELECT count(*)::INT FROM system.jobs WHERE status IN ('queued', 'running', 'retrying')";
+      for (const side of sides) {
+        const { root, users } = side;
+        const others = async () => (await files()).filter(side.isOther);
+        const flush = ['STORAGE FLUSH TABLE chat.notes', 'STORAGE FLUSH TABLE chat.posts'];
+        const changes = [
+          () => [`DROP USER ${users.splice(random.int(users.length), 1)} IMMEDIATELY`],
+          () => [`EXECUTE AS USER '${random.pick(users)}' (INSERT INTO chat.notes DEFAULT VALUES)`, ...flush],
+          () => ['UPDATE chat.posts SET author = author WHERE true', ...flush, 'STORAGE COMPACT TABLE chat.posts'],
+          () => [DROP, side.restore],
+        ];
+        const before = await others();
+        assert.ok(before.length > 0);
+        while (changes.length > 0) {
+          for (const sql of changes.splice(random.int(changes.length), 1)[0]()) {
+            await run(root, sql);
+            if (sql === DROP) {
+              await eventually(async () => assert.deepEqual(await files(), await others()), WAIT_MS);
+            }
+            if (isEncrypted && sql === foreignRestore) {
+              // The original's keyring has lost the keys of the users whom it has erased.
+              users.splice(0, users.length, ...users.filter((user) => sides[0].users.includes(user)));
+            }
+          }
+        }
+        await eventually(async () => assert.equal(await root.value(isIdle), 0), WAIT_MS);
+        // The original is first, because it may still be deleting its replaced files later. The next test has the reverse.
+        if (root === original) {
+          assert.deepEqual(await others(), before);
+        }
+        for (const { root, users } of sides) {
+          const owners = await root.rows('EXECUTE AS ALL USERS (SELECT _user FROM chat.notes WHERE id = 1 ORDER BY 1)');
+          assert.deepEqual(owners.flat(), users);
+          assert.deepEqual((await root.rows('SELECT author FROM chat.posts ORDER BY 1')).flat(), users);
+          assert.equal((await root.objects('STORAGE CHECK cold EXTENDED'))[0].status, 'healthy');
+        }
+      }
+      assert.deepEqual(await original.rows(PROBLEM), []);
+    });
+
+    test(`erasures reach the original's files only after an adoption: ${title}`, options, async (t) => {
+      const { dir, files, servers, copy, foreignRestore } = await setUp(t);
+      await servers[0].stop();
+      const inherited = async () => (await files()).filter((file) => !isCopy(file));
+      const owners = async () => new Set((await inherited()).map((file) => /^shared|^user\/[^/]+/.exec(file)![0]));
+      const outstanding = () => copy.value("SELECT outstanding FROM system.erasures WHERE user_id = 'ann'");
+      const before = await inherited();
+      assert.equal((await owners()).size, USERS.length + 1);
+
+      for (const sql of [
+        'DROP USER ann IMMEDIATELY',
+        'UPDATE chat.posts SET author = author WHERE true',
+        'STORAGE FLUSH TABLE chat.posts',
+        'STORAGE COMPACT TABLE chat.posts',
+        DROP,
+        foreignRestore,
+      ]) {
+        await run(copy, sql);
+        if (sql === DROP) {
+          await eventually(async () => assert.deepEqual(await files(), before), WAIT_MS);
+        }
+      }
+      assert.deepEqual(await inherited(), before);
+      assert.match(String(await outstanding()), /(\/tmp|s3:)\/.* the original database may still use/);
+      assert.match(String(await copy.value(PROBLEM)), /may still use them: (\/tmp|s3:)\//);
+
+      if (isEncrypted) {
+        assert.match(await run(copy, 'ALTER ORIGINAL IS GONE', /failed/), /original's keyring/);
+        assert.match(String(await copy.value(PROBLEM)), /adoption of these locations is incomplete/);
+        await copy.ok(`ALTER ENCRYPTION SET KEYRING TO '${dir}/keys' REPLACE`);
+      }
+      await run(copy, 'ALTER ORIGINAL IS GONE');
+      assert.equal((await owners()).size, USERS.length - 1);
+      assert.equal(await outstanding(), null);
+      assert.deepEqual(await copy.rows(PROBLEM), []);
+
+      await run(copy, 'DROP USER ben IMMEDIATELY');
+      assert.equal((await owners()).size, USERS.length - 2);
+      assert.doesNotMatch([...(await owners())].join(), /shared|ann|ben/);
+      assert.deepEqual(await copy.rows('SELECT author FROM chat.posts ORDER BY 1'), [['cid'], ['dan']]);
+      if (isEncrypted) {
+        const third = (await start(t, { 'encryption.master_key': masterKey('a') })).root();
+        await run(third, foreignRestore);
+        assert.deepEqual(await third.rows('EXECUTE AS ALL USERS (SELECT _user FROM chat.notes ORDER BY 1)'), [
+          ['cid'],
+          ['dan'],
+        ]);
+      }
+    });
+  }
+}
+
+test('a tenant that has moved is erased on each server separately', async (t) => {
+  const dir = makeStorageDir();
+  const [storage, files] = await createLocation(t, 'directory');
+  const servers = await Promise.all([start(t), start(t)]);
+  const [old, current] = servers.map((server) => server.root());
+  await fill(servers[0], `${storage} USER_TABLES_TEMPLATE '{namespace}/{tableName}/{userId}'`);
+  await current.ok(`CREATE STORAGE cold ${storage} USER_TABLES_TEMPLATE '{namespace}/{tableName}/{userId}'`);
+  await run(old, `BACKUP USER '%n' TO '${dir}/tenant'`);
+  await run(current, `RESTORE USER '%n' FROM '${dir}/tenant'`);
+  await current.ok('ALTER ORIGINAL IS RUNNING');
+  assert.deepEqual(await current.rows(PROBLEM), []);
+
+  await run(old, 'DROP USER ann IMMEDIATELY');
+  await run(current, 'DROP USER ben IMMEDIATELY');
+  const places = async (user: string) => new Set((await files()).filter((f) => f.includes(`/${user}/`)).map(isCopy));
+  assert.deepEqual([await places('ann'), await places('ben')], [new Set([true]), new Set([false])]);
+  assert.equal(await current.value('SELECT outstanding FROM system.erasures'), null);
+
+  // An adoption then needs the id, and leaves the SHARED tables alone, which were not restored.
+  const id = /"(\w{16})" is recorded as running/.exec((await current.sql('ALTER ORIGINAL IS GONE')).error!.message)![1];
+  await current.fail("ALTER ORIGINAL 'other' IS GONE", undefined, /does not exist/);
+  await run(current, `ALTER ORIGINAL '${id}' IS GONE`);
+  assert.deepEqual(await places('ben'), new Set());
+  assert.deepEqual(await old.rows('SELECT author FROM chat.posts ORDER BY 1'), [['ben'], ['cid'], ['dan']]);
+});
+
+test('an adopted schedule continues its receipts and its retention', async (t) => {
+  const dir = makeStorageDir();
+  const servers = await Promise.all([start(t), start(t), start(t)]);
+  const [original, recovered, third] = servers.map((server) => server.root());
+  const create = `CREATE BACKUP SCHEDULE nightly TO '${dir}' EVERY '30 days' KEEP 2`;
+  const backups = () => readdirSync(dir).filter((name) => name.endsWith('Z'));
+  async function backUp(root: Client): Promise<string> {
+    const last = () => root.value('SELECT last_backup FROM system.backup_schedules');
+    const before = await last();
+    await root.ok('ALTER BACKUP SCHEDULE nightly RUN');
+    await eventually(async () => assert.notEqual(await last(), before), WAIT_MS);
+    return String(await last());
+  }
+  await original.all(`CREATE USER ann; ${create}`);
+  const [oldest, newest] = [await backUp(original), await backUp(original)];
+  await servers[0].stop();
+
+  await run(recovered, `RESTORE DATABASE FROM '${newest}'`);
+  await run(recovered, 'DROP USER ann IMMEDIATELY');
+  await recovered.fail('ALTER BACKUP SCHEDULE nightly RESUME', undefined, /original database may still run/);
+  await recovered.ok('DROP BACKUP SCHEDULE nightly');
+  await recovered.fail(create.replace(dir, `${dir}/`), undefined, /original database may still run/);
+  await run(recovered, `RESTORE DATABASE FROM '${newest}'`);
+  const receipts = () => filesBelow(dir).filter((file) => file.endsWith('.erasures'));
+  assert.deepEqual(receipts(), []);
+
+  // A copy of the copy cannot adopt the locations of an original that may still run.
+  const elsewhere = makeStorageDir();
+  await run(recovered, `BACKUP DATABASE TO '${elsewhere}/copy'`);
+  const fourth = (await start(t)).root();
+  await run(fourth, `RESTORE DATABASE FROM '${elsewhere}/copy'`);
+  await fourth.fail('ALTER ORIGINAL IS GONE', undefined, /recorded as running/);
+  await fourth.fail('ALTER BACKUP SCHEDULE nightly RESUME', undefined, /original database may still run/);
+
+  await run(recovered, 'ALTER ORIGINAL IS GONE');
+  await eventually(() => assert.equal(receipts().length, 1));
+  await run(third, `RESTORE DATABASE FROM '${oldest}'`);
+  assert.deepEqual(await third.rows("SELECT user_id FROM system.users WHERE user_id = 'ann'"), []);
+
+  await recovered.ok('ALTER BACKUP SCHEDULE nightly RESUME');
+  const own = await backUp(recovered);
+  await eventually(
+    () =>
+      assert.deepEqual(
+        backups().map((name) => `${dir}/${name}`),
+        [newest, own],
+      ),
+    WAIT_MS,
+  );
+});
