@@ -6,7 +6,8 @@
 // ..)` in its own CMakeLists.txt. Files directly in such a directory rank above its subdirectories, except for state.h.
 // Calls are read from the object files, so build first. Calling a function that is restricted to another directory
 // also counts as a violation, and so does a function that two files define, and a header that is included in
-// more C files than `maxReach` allows.
+// more C files than `maxReach` allows. So do a directory with more than 70 C files and headers, and an include that
+// the compiler would resolve in a nested directory instead of in src/.
 //
 // The script prints the first 40 violations and the first 40 large cycles, or all of them with --all. It exits with
 // status 1 if there are any, or more than --allow permits.
@@ -15,6 +16,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 const MAX_CYCLE = 3;
+const MAX_DIRECTORY_FILES = 70;
 const args = process.argv.slice(2);
 const build = args.includes('--build') ? args[args.indexOf('--build') + 1] : 'build/release';
 const shown = args.includes('--all') ? Infinity : 40;
@@ -59,7 +61,7 @@ const maxReach = new Map([
   ['src/sql/bind/bind.h', 1 / 3],
   ['src/sql/command/command.h', 1 / 3],
   ['src/sql/exec/exec.h', 1 / 3],
-  ['src/storage/writer/locks.h', 1 / 3],
+  ['src/storage/writer/locks/locks.h', 1 / 3],
   ['src/topic_log/topic_log.h', 1 / 3],
 ]);
 
@@ -76,8 +78,19 @@ for (const file of sources) {
   if (rankOf(file) === undefined) upward.push(`${file} is in a directory that no CMakeLists.txt lists`);
   for (const m of readFileSync(file, 'utf8').matchAll(/^#include "([^"]+)"/gm)) {
     if (existsSync(`src/${m[1]}`)) check(file, `src/${m[1]}`, 'includes');
+    if (existsSync(`src/${m[1]}`) && existsSync(join(dirname(file), m[1])))
+      upward.push(`${file} includes ${m[1]}, which a header below its own directory hides`);
     (includers.get(join(dirname(file), m[1])) ?? includers.get(`src/${m[1]}`))?.push(file);
   }
+}
+
+const directories = sources.filter((file) => !file.endsWith('.def')).map((file) => dirname(file));
+for (const dir of new Set(directories)) {
+  const count = directories.filter((other) => other === dir).length;
+  if (count > MAX_DIRECTORY_FILES)
+    upward.push(
+      `${dir} has ${count} C files and headers, but the limit is ${MAX_DIRECTORY_FILES}; split it by subject`,
+    );
 }
 
 const countCFiles = (paths: Iterable<string>) => [...paths].filter((path) => path.endsWith('.c')).length;

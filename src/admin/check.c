@@ -8,7 +8,7 @@
  *   - the next table id is not already in use
  *   - every file in the storage `local` is an upload or a segment, or is scheduled for deletion */
 #include "admin/check_files.h"
-#include "modules/users/erasure.h"
+#include "modules/users/erasure/erasure.h"
 #include "storage/scan/storages.h"
 #include "storage/writer/module.h"
 #include "storage/rpc/owner_key.h"

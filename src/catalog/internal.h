@@ -71,7 +71,7 @@ struct kl_catalog {
     struct kl_cat *base; /* snapshot of the main catalog that this private catalog is based on; holds a reference */
 };
 
-/* ---- record.c ---- */
+/* ---- records/record.c ---- */
 struct kl_catalog__identity {
     uint32_t format;
     uint16_t node, user_shards;
@@ -99,7 +99,7 @@ enum kl_rc kl_catalog__storage_decode(
  * changed or an enum label was renamed. */
 bool kl_catalog__is_recast(const struct kl_column *before, const struct kl_column *after);
 
-/* ---- table_record.c ---- */
+/* ---- records/table.c ---- */
 /* Appends a table's record. Does not read the derived fields: the copies of the current schema version's fields, the
  * row layouts and from_current. Sets `out->failed` if the record is too large. */
 void kl_catalog__table_encode(struct kl_buf *out, const struct kl_table *t);
@@ -119,7 +119,7 @@ bool kl_catalog__type_valid(struct kl_type t);
 /* Compares two names, ignoring ASCII case. Returns a negative, zero or positive value like strcmp. */
 int kl_catalog__name_cmp(const char *a, struct kl_slice b);
 
-/* ---- user_type_record.c ---- */
+/* ---- records/user_type.c ---- */
 /* Appends the encoding of one enum or domain, without its ID. */
 void kl_catalog__user_type_encode(struct kl_buf *out, const struct kl_user_type *e);
 /* Decodes one enum or domain, allocating from `arena`. Returns KL_E_CORRUPT or KL_E_TOO_LARGE on failure. */
@@ -166,7 +166,7 @@ bool kl_catalog__same_domain(const struct kl_domain *a, const struct kl_domain *
 /* Appends the constraints of the columns' domains to t->checks. Returns false if the table's arena is exhausted. */
 bool kl_catalog__add_domain_checks(struct kl_table *t);
 
-/* ---- foreign_key_record.c ---- */
+/* ---- records/foreign_key.c ---- */
 /* Appends the table's foreign keys and the list of tables that reference it. */
 void kl_catalog__foreign_keys_encode(struct kl_buf *out, const struct kl_table *t);
 /* Decodes the foreign keys of `t` and the list of tables that reference it, into its arena. Returns KL_E_CORRUPT or
@@ -316,7 +316,7 @@ enum kl_rc kl_catalog__change_policy(
 /* Adds the default definition of the storage "local" to a snapshot that is being loaded. */
 void kl_catalog__add_local_storage(struct kl_cat *cat, int64_t created_us);
 
-/* ---- topic_record.c ---- */
+/* ---- records/topic.c ---- */
 /* Adds the topic to the batch and the unpublished snapshot, replacing any earlier definition. */
 enum kl_rc kl_catalog__store_topic(struct kl_catalog *c, const struct kl_topic *spec, struct kl_err *err);
 /* Appends a topic's record. */

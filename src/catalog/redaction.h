@@ -1,6 +1,6 @@
 /* The interface between an erasure and the components that store copies of SHARED rows: tombstones, archived files,
  * history and topics. Each component enumerates its copies, and a redactor decides what to remove from them
- * (modules/users/erasure_copies.c). Any thread. */
+ * (modules/users/erasure/copies.c). Any thread. */
 #ifndef KL_CATALOG_REDACTION_H
 #define KL_CATALOG_REDACTION_H
 

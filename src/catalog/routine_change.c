@@ -1,5 +1,5 @@
 /* Creates, replaces and drops functions, and updates the triggers that call them. Runs between kl_catalog_begin and
- * publish or abort. routine_record.c describes the records. */
+ * publish or abort. records/routine.c describes the records. */
 #include "catalog/internal.h"
 
 #define FUNCTIONS_BYTES (KL_CATALOG_RECORD_MAX / 4)

@@ -1,4 +1,4 @@
-file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*.c)
+file(GLOB_RECURSE sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*.c)
 if(sources)
     list(FILTER sources EXCLUDE REGEX "main\\.c$")
     add_library(kl_cli STATIC ${sources})

@@ -2,7 +2,7 @@
 #ifndef KL_CLI_DUMP_H
 #define KL_CLI_DUMP_H
 
-#include "cli/copy.h"
+#include "cli/copy/internal.h"
 
 #define KL_DUMP_GROUPS 256 /* the id of a Raft group fits in one byte */
 

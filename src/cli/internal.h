@@ -399,7 +399,7 @@ bool kl_cli__tail(struct kl_cli *cli, struct kl_slice topic);
 bool kl_cli__consume(
     struct kl_cli *cli); /* Runs --consume with the options in cli->options. Returns false on failure. */
 
-/* ---- types.c: generation of type definitions ---- */
+/* ---- cli/types/types.c: generation of type definitions ---- */
 /* Runs `kalam types`. Returns false after reporting an error. */
 bool kl_cli__types(struct kl_cli *cli);
 
@@ -409,11 +409,11 @@ bool kl_cli__project(struct kl_cli *cli);
 /* Returns the URL of the `kalam dev` that runs in the current project, or NULL. The caller frees it. */
 char *kl_cli__project_url(void);
 
-/* ---- import.c: importing files ---- */
+/* ---- cli/copy/import.c: importing files ---- */
 /* Imports a file into a table. Returns false if the import failed or any row was rejected. */
 bool kl_cli__import(struct kl_cli *cli, const struct kl_copy_options *o);
 
-/* ---- copy_command.c: \copy and COPY ---- */
+/* ---- cli/copy/command.c: \copy and COPY ---- */
 /* Runs \copy with the arguments in `rest`. Returns false on failure. */
 bool kl_cli__copy(struct kl_cli *cli, struct kl_slice rest);
 /* Runs `sql` if it is COPY ... FROM STDIN or COPY ... TO STDOUT, and stores whether it succeeded in *ret_ok. The rows
@@ -427,7 +427,7 @@ bool kl_cli__copy_statement(
  * false after reporting an error. */
 bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path);
 
-/* ---- export.c: exporting rows ---- */
+/* ---- cli/copy/export.c: exporting rows ---- */
 /* Exports a table or a query result to a file. Returns false after reporting an error. */
 bool kl_cli__export(struct kl_cli *cli, const struct kl_copy_options *o);
 

@@ -1,6 +1,6 @@
 /* Compares the schemas before and after a migration, to detect changes that break older clients. */
 #include "cli/project.h"
-#include "cli/types.h"
+#include "cli/types/internal.h"
 
 #include <stdlib.h>
 

@@ -10,7 +10,7 @@
 #include "request/lock_tables.h"
 #include "storage/jobs/all_users_record.h"
 #include "storage/writer/feed.h"
-#include "storage/writer/locks.h"
+#include "storage/writer/locks/locks.h"
 #include "storage/writer/replicate.h"
 #include "ddl/dependents.h"
 #include "topic_log/topic_log.h"

@@ -1,4 +1,4 @@
-/* The task that checks a Raft group's rows against proposed table definitions (request/validation.h). */
+/* The task that checks a Raft group's rows against proposed table definitions (request/groups/validation.h). */
 #include "ddl/ddl_groups.h"
 #include "storage/scan/scan.h"
 #include "storage/scan/walk_rows.h"

@@ -3,7 +3,7 @@
 #define KL_DDL_DDL_GROUPS_H
 
 #include "ddl/ddl.h"
-#include "request/validation.h"
+#include "request/groups/validation.h"
 
 #define KL__FILL_TASK "create_table_as" /* see engine/fill_task.c */
 extern const struct kl__task_kind kl__validate_task, kl__index_task, kl__release_storage_task;

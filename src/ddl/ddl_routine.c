@@ -2,7 +2,7 @@
 #include "catalog/privilege.h"
 #include "ddl/ddl_internal.h"
 #include "catalog/account_table.h"
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 #include "sql/bind/supabase.h"
 #include "sql/depend/mixed_tables.h"
 #include "storage/writer/shard_map.h"

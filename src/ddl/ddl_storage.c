@@ -15,7 +15,7 @@
 #include "ddl/ddl_groups.h"
 #include "ddl/ddl_internal.h"
 #include "ddl/storage_probe.h"
-#include "request/validation.h"
+#include "request/groups/validation.h"
 #include "storage/scan/storages.h"
 #include "storage/writer/erased.h"
 #include "storage/rpc/group_requests.h"

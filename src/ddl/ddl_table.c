@@ -3,7 +3,7 @@
 #include "catalog/sequence.h"
 #include "ddl/ddl_connector.h"
 #include "ddl/ddl_internal.h"
-#include "request/migration.h"
+#include "request/migration/migration.h"
 #include "sql/command/import_script.h"
 #include "sql/exec/notices.h"
 #include "sql/plan/grant.h"

@@ -5,7 +5,7 @@
 #include "modules/state.h"
 #include "modules/users/account_change.h"
 #include "modules/users/audit.h"
-#include "modules/users/erasure.h"
+#include "modules/users/erasure/erasure.h"
 #include "modules/users/hashing.h"
 #include "modules/users/reserved_names.h"
 #include "modules/users/users.h"

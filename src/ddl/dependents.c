@@ -13,7 +13,7 @@
 #include "catalog/routine.h"
 #include "catalog/stored_sql.h"
 #include "sql/depend/depend.h"
-#include "sql/bind/policy_graph.h"
+#include "sql/bind/policy/graph.h"
 #include "sql/bind/stored_columns.h"
 #include "catalog/user_type.h"
 #include "catalog/domain.h"

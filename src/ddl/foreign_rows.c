@@ -8,7 +8,7 @@
 
 #include "auth/auth.h"
 #include "catalog/user_type.h"
-#include "request/validation.h"
+#include "request/groups/validation.h"
 #include "sql/plan/grant.h"
 #include "sql/plan/plan.h"
 #include "storage/scan/scan.h"

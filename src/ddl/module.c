@@ -2,7 +2,7 @@
 #include "ddl/ddl.h"
 #include "ddl/ddl_groups.h"
 #include "ddl/foreign_rows.h"
-#include "request/migration.h"
+#include "request/migration/migration.h"
 #include "storage/writer/module.h"
 
 #define TEMPORARY_MS 2000

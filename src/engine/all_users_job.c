@@ -18,8 +18,8 @@
 #include "engine/request_runner.h"
 #include "sql/settings/settings.h"
 #include "request/marks.h"
-#include "request/migration.h"
-#include "request/backfill.h"
+#include "request/migration/migration.h"
+#include "request/migration/backfill.h"
 #include "storage/jobs/backfill_record.h"
 
 #include <stdio.h>

@@ -6,7 +6,7 @@
 #include "storage/writer/module.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/sequence.h"
-#include "storage/writer/stream_rows.h"
+#include "storage/writer/stream/rows.h"
 #include "txn/orphans.h"
 #include "txn/transfer.h"
 

@@ -1,6 +1,6 @@
 /* Implements request_runner.h. The callbacks of a request run on the runner's event loop. */
 #include "engine/request_runner.h"
-#include "request/shared_write.h"
+#include "request/groups/shared_write.h"
 #include "cluster/replica/state.h"
 
 #include <stdlib.h>

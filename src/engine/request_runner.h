@@ -33,7 +33,7 @@ enum kl_rc kl__request_runner_commit(struct kl__request_runner *runner, struct k
 /* Calls kl__request_runner_commit with an idle runner, or with a new one. */
 enum kl_rc kl__request_run_blocking(struct kl_engine *e, struct kl_exec *x, struct kl_err *err);
 
-/* Runs the writes to SHARED tables that other Raft groups send (request/shared_write.h). */
+/* Runs the writes to SHARED tables that other Raft groups send (request/groups/shared_write.h). */
 extern const struct kl_peer_source kl__shared_write_service;
 /* Frees the runners that kl__request_run_blocking keeps. The cluster must have stopped. */
 void kl__idle_runners_free(struct kl_engine *e);

@@ -16,7 +16,7 @@
  *                                                                (request/idempotency.c)
  *   dead   scope | KL_HISTORY_ID or KL_CHANGES_ID u32 | ...      -> row history (storage/history/history.h)
  *   dead   scope | KL_CHANGES_BY_USER_ID u32 | ...            -> index of the history by user (same file)
- *   dead   scope | KL_ERASED_ROWS_ID u32 | ...                -> notes about erased rows (users/erasure_notes.h)
+ *   dead   scope | KL_ERASED_ROWS_ID u32 | ...                -> notes about erased rows (users/erasure/notes.h)
  *   dead   scope | KL_CALLS_ID u32 | ...                      -> tool calls of agents (modules/agents/call_log.c)
  *   dead   scope | KL_STREAMS_ID u32 | ...                    -> durable streams (modules/durable/record.c)
  *   dead   scope | KL_USAGE_ID u32 | ...                      -> storage quota usage (storage/quota/ledger.c)

@@ -6,7 +6,7 @@
  * KL_LIVE__LOST event instead, and its subscriptions catch up from storage. The same happens to the groups of a
  * partition that a very large commit has changed. */
 #include "live/commit_copy.h"
-#include "storage/writer/shared_streams.h"
+#include "storage/writer/stream/shared.h"
 
 /* Appends an event to the batch for its group's event loop, creating or growing the batch as needed. */
 static void add_event(struct kl_live__registry *r, const struct kl_live__event *e) {

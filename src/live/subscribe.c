@@ -1,7 +1,7 @@
 /* Handles subscribe and unsubscribe requests, including the checks before a subscription starts. Everything here runs
  * on the client's event loop. */
 #include "live/internal.h"
-#include "request/home.h"
+#include "request/groups/home.h"
 #include "storage/writer/closed_tables.h"
 #include "request/user_statements.h"
 

@@ -14,7 +14,7 @@
 #include "cluster/sharding/sharding.h"
 #include "messages/messages.h"
 #include "storage/writer/shard_map.h"
-#include "storage/writer/shared_streams.h"
+#include "storage/writer/stream/shared.h"
 
 #include <stdlib.h>
 

@@ -11,7 +11,7 @@
 #include "live/registry.h"
 #include "storage/writer/matcher.h"
 #include "storage/writer/shard_map.h"
-#include "storage/writer/shared_streams.h"
+#include "storage/writer/stream/shared.h"
 #include "live/load.h"
 
 #include <stdlib.h>

@@ -7,7 +7,7 @@
 #include "pgwire/advisory.h"
 
 #include "base/map.h"
-#include "storage/writer/locks.h"
+#include "storage/writer/locks/locks.h"
 
 #include <pthread.h>
 #include <stdlib.h>

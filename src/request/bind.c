@@ -7,12 +7,12 @@
  * Binding starts on the event loop with a budget. If the budget is exceeded, engine/exec.c repeats it in the query
  * pool. */
 #include "modules/users/act_as.h"
-#include "request/read_join.h"
+#include "request/read/join.h"
 #include "request/account_request.h"
 #include "request/all_users.h"
 #include "request/connector_hook.h"
 #include "request/function_call.h"
-#include "request/migration.h"
+#include "request/migration/migration.h"
 #include "request/run.h"
 #include "request/server_tables.h"
 #include "sql/plan/plan_cache.h"

@@ -9,7 +9,7 @@
 #include "request/do_block.h"
 #include "base/steps_scope.h"
 #include "request/attempt.h"
-#include "request/results.h"
+#include "request/txn/results.h"
 #include "request/function_call.h"
 #include "storage/writer/replicate.h"
 #include "txn/open.h"

@@ -4,7 +4,7 @@
  *
  *     loop    reads a chunk of input from the request (kl_feed)
  *     pool    parses the previous chunk into a batch of rows (copy_rows.c)
- *     pool    inserts the previous batch like any long INSERT, and a writer commits it (optimistic.c)
+ *     pool    inserts the previous batch like any long INSERT, and a writer commits it (request/txn/optimistic.c)
  *
  * An import is therefore not atomic. Each batch is a separate commit that takes a few milliseconds of its writer's
  * time, and other writes run in between. Live queries and topics receive the rows batch by batch. Only two chunks and

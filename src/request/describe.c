@@ -8,7 +8,7 @@
  * valid as a name, a number and JSON. If that fails, they are given one that is valid as a name and a timestamp. As in
  * PostgreSQL, errors in such a statement other than syntax errors are reported only when it runs. */
 #include "request/describe.h"
-#include "sql/bind/routine_call.h"
+#include "sql/bind/routine/call.h"
 #include "sql/sql.h"
 #include "types/pg_type.h"
 

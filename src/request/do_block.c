@@ -5,8 +5,8 @@
  * sent it in a transaction. The interpreter advances in the query pool, where it also runs ordinary queries and writes.
  * It is suspended only for lock waits and for statements that need the event loop, such as DDL. */
 #include "request/do_block.h"
-#include "request/home.h"
-#include "sql/bind/routine_call.h"
+#include "request/groups/home.h"
+#include "sql/bind/routine/call.h"
 #include "sql/exec/exec.h"
 #include "storage/writer/pool.h"
 #include "txn/open.h"

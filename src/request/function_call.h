@@ -3,7 +3,7 @@
 #define KL_REQUEST_FUNCTION_CALL_H
 
 #include "request/run.h"
-#include "sql/bind/routine_call.h"
+#include "sql/bind/routine/call.h"
 
 /* Returns true for such a statement, which needs a transaction. In the excluded cases, the function has no host. */
 static inline bool kl__is_function_call(const struct kl__stmt *s) {

@@ -22,7 +22,7 @@
  * With sharding, the record must be in the group that commits the transaction, and there is no claim in the caller's
  * scope. If the transaction accesses no user's tables, the record is in the user's scope in the metadata shard. A
  * repeated COMMIT does not name the user whose tables were written. If that user is not the caller, the record is
- * therefore in the scope KL__NO_OWNER of the user's shard, and a lookup tries each shard. commit_search.h extends the
+ * therefore in the scope KL__NO_OWNER of the user's shard, and a lookup tries each shard. groups/commit_search.h extends the
  * lookup to the other groups.
  *
  * A function may write the user's tables in one attempt and SHARED tables in the next, so the user's shard decides
@@ -33,9 +33,9 @@
  * transit. The key is therefore closed first, with a reservation in both shards, so that no attempt can commit.
  *
  *   Key, in KL_CF_DEAD: scope | KL_IDEMPOTENCY_ID u32 | first 16 bytes of the SHA-256 of the caller and Idempotency-Key
- *   Value: see modules/users/erasure_responses.h */
-#include "modules/users/erasure_responses.h"
-#include "request/commit_search.h"
+ *   Value: see modules/users/erasure/responses.h */
+#include "modules/users/erasure/responses.h"
+#include "request/groups/commit_search.h"
 #include "request/function_call.h"
 #include "request/idempotency.h"
 #include "request/write_reach.h"
@@ -47,7 +47,7 @@
 #include "storage/rpc/routing.h"
 #include "storage/writer/writer.h"
 #include "storage/scan/user_records.h"
-#include "storage/writer/due.h"
+#include "storage/writer/due/due.h"
 
 #include <openssl/evp.h>
 
@@ -81,7 +81,7 @@ struct kl__idempotency {
     uint8_t name[KL__DIGEST_BYTES]; /* digest of the caller and the key */
     bool is_erased;                 /* a lookup has found that the request has committed, and its response is erased */
     uint8_t n_sources;
-    uint32_t sources[SOURCES_MAX]; /* see erasure_responses.h */
+    uint32_t sources[SOURCES_MAX]; /* see users/erasure/responses.h */
 };
 
 /* ---- digests ---- */

@@ -2,7 +2,7 @@
 #ifndef KL_REQUEST_IDEMPOTENCY_H
 #define KL_REQUEST_IDEMPOTENCY_H
 
-#include "request/results.h"
+#include "request/txn/results.h"
 #include "request/run.h"
 #include "txn/footprint.h"
 

@@ -1,10 +1,10 @@
 /* Locks the rows that a query with FOR UPDATE or FOR SHARE returns. The executor calls this code for each row, after
  * sorting and before LIMIT counts the row. */
 #include "auth/agent.h"
-#include "request/cross_shard.h"
-#include "request/txn.h"
+#include "request/groups/cross_shard.h"
+#include "request/txn/stages.h"
 #include "storage/scan/tiers.h"
-#include "storage/writer/locks.h"
+#include "storage/writer/locks/locks.h"
 
 struct locking {
     struct kl__txn *txn;

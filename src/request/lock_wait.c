@@ -1,10 +1,10 @@
-/* Suspends a request until a lock (writer/locks.h) is granted to it. The request waits on its event loop, without
+/* Suspends a request until a lock (writer/locks/locks.h) is granted to it. The request waits on its event loop, without
  * blocking it.
  *
  * Two tasks continue the wait: `granted`, which the lock manager posts from any thread, and a timer. Both run on the
  * request's loop, and each withdraws the other before it calls check_wait, so the request continues exactly once. */
 #include "request/lock_wait.h"
-#include "storage/writer/locks.h"
+#include "storage/writer/locks/locks.h"
 
 #define POLL_MS 50 /* interval at which a waiting request checks its time limits and those of the lock's holders */
 #define FORWARDED_WAIT_MS 100

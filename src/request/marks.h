@@ -5,6 +5,6 @@
 
 #define KL__MIGRATION_MARKER "/* kalam: migration */"
 #define KL__SCHEDULED_MARKER "/* kalam: scheduled */"
-#define KL__COMPLETE_MARKER "\n/* kalam: complete */" /* the query belongs to an export; see export.h */
+#define KL__COMPLETE_MARKER "\n/* kalam: complete */" /* the query belongs to an export; see request/txn/export.h */
 
 #endif

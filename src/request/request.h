@@ -53,7 +53,7 @@ struct kl_exec_block {
     int64_t started_us;  /* the value of now(), or 0 to use the engine's clock */
 };
 
-/* The USER tables whose rows may have influenced the caller's later statements (migration.c). */
+/* The USER tables whose rows may have influenced the caller's later statements (migration/migration.c). */
 struct kl_queried_tables {
     struct kl_queried_table {
         uint32_t id;
@@ -82,7 +82,7 @@ struct kl_result_fields {
     bool has_notice;    /* the message reports more than success, for example that the statement was skipped */
 };
 
-struct kl_temp_space; /* defined in temp_file.c */
+struct kl_temp_space; /* defined in read/temp_file.c */
 struct kl_exec {
     /* input fields */
     struct kl_session session; /* user, role, actor and namespace; USE changes the namespace for later statements */

@@ -2,8 +2,8 @@
 #ifndef KL_REQUEST_ROUTINE_HOST_H
 #define KL_REQUEST_ROUTINE_HOST_H
 
-#include "request/txn.h"
-#include "sql/bind/routine_dynamic.h"
+#include "request/txn/stages.h"
+#include "sql/bind/routine/dynamic.h"
 #include "txn/dml/read_tracker.h"
 
 struct kl__routine_host {
@@ -22,7 +22,7 @@ struct kl__routine_host {
 void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x);
 /* Implements kl_func_host.lock. Defined in lock_advisory.c. */
 enum kl_rc kl__lock_advisory(struct kl_routine_host *base, struct kl_advisory_call *call, struct kl_err *err);
-/* Implements kl_func_host.read_document. Defined in read_document.c. */
+/* Implements kl_func_host.read_document. Defined in read/document.c. */
 enum kl_rc kl__read_document(struct kl_routine_host *base, struct kl_document_call *call, struct kl_err *err);
 /* Implements kl_routine_host.set_timeout for a request. Fails if later statements should get the timeout but cannot. */
 enum kl_rc kl__set_local_timeout(struct kl__run *r, const char *value, struct kl_err *err);
@@ -30,11 +30,11 @@ enum kl_rc kl__set_local_timeout(struct kl__run *r, const char *value, struct kl
 void kl__routine_host_end(struct kl__routine_host *host);
 
 /* Initializes *reads, and returns it if the plan must record its searches there, or else NULL. The caller stores the
- * result in kl__run.reads until it has called kl__txn_note_read or kl__txn_note_write. Defined in txn_reads.c. */
+ * result in kl__run.reads until it has called kl__txn_note_read or kl__txn_note_write. Defined in request/txn/reads.c. */
 struct kl_reads *kl__txn_begin_reads(const struct kl__txn *x, const struct kl_plan *p, struct kl_reads *reads);
-/* Implements kl__read_tracker.record_search for the member `reads`. Defined in txn_reads.c. */
+/* Implements kl__read_tracker.record_search for the member `reads`. Defined in request/txn/reads.c. */
 void kl__txn_note_search(struct kl__read_tracker *t, struct kl__dml *d);
-/* Implements kl__read_tracker.record for the member `reads`. Defined in txn_reads.c. */
+/* Implements kl__read_tracker.record for the member `reads`. Defined in request/txn/reads.c. */
 enum kl_rc kl__txn_note_lookup(
     struct kl__read_tracker *t, struct kl_slice user, const struct kl__lookup *l, struct kl_err *err);
 

@@ -94,7 +94,7 @@ struct kl__run {
         int64_t statement_us;
         uint32_t table;
         bool found;
-    } probe;                                    /* the last search for other users' rows (backfill.c) */
+    } probe;                                    /* the last search for other users' rows (migration/backfill.c) */
     struct kl__backfills *committing_backfills; /* see kl__backfill_prepare_commit; in the arena, or NULL */
     struct kl_sequence_calls sequences;
     struct kl__held_counters counters; /* sequence counters that were changed outside an open transaction */
@@ -209,7 +209,7 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
 /* Adds the statement that has just ended to system.statements, and logs it if it was slow. */
 void kl__run_record_statement(struct kl__run *r, struct kl__stmt *s, enum kl_rc rc);
 
-/* Implements kl__write.with_subqueries. The subqueries read the state from before the statement. Defined in read.c. */
+/* Implements kl__write.with_subqueries. The subqueries read the state from before the statement. Defined in read/read.c. */
 enum kl_rc kl__write_with_subqueries(struct kl__dml *d, enum kl_rc (*write)(struct kl__dml *d));
 
 /* ---- row locks (lock_wait.c, lock_rows.c) ---- */
@@ -290,7 +290,7 @@ static inline bool kl__is_kill_on_any_node(enum kl_plan_kind k) {
     return k == KL_PLAN_KILL_QUERY || k == KL_PLAN_KILL_LIVE || k == KL_PLAN_KILL_TRANSACTION;
 }
 
-/* ---- reading (choose_executor.c, read.c) ---- */
+/* ---- reading (read/choose_executor.c, read/read.c) ---- */
 /* Returns true if a query is expected to be short enough to run on the event loop. */
 bool kl__runs_on_loop(const struct kl__run *r, const struct kl_bound *b);
 /* Runs a short query on the event loop. Returns a code of kl__needs_pool, without having sent anything, if the
@@ -384,7 +384,7 @@ enum kl_rc kl__notify(struct kl_sequence_calls *calls, const struct kl_session *
 /* Returns true if a query, or the query inside a write, calls pg_notify(), which requires a transaction. */
 bool kl__statement_notifies(const struct kl__stmt *s);
 
-/* ---- optimistic execution (optimistic.c) ---- */
+/* ---- optimistic execution (request/txn/optimistic.c) ---- */
 /* State of a write that is too slow for the writer thread, and therefore runs optimistically in the query pool. It must
  * stay valid until kl__optimistic_end is called. */
 struct kl__optimistic {
@@ -424,7 +424,7 @@ void kl__optimistic_copy_result(struct kl__run *r);
  * private changes, and releases its memory from the budget. Does nothing if none is active. */
 void kl__optimistic_end(struct kl__run *r);
 
-/* ---- transactions (txn.c) ---- */
+/* ---- transactions (request/txn/stages.c) ---- */
 /* Runs the transaction from the BEGIN at r->current to its COMMIT or ROLLBACK, and then calls r->resume with r->current
  * at the last of its statements. Called on the event loop. */
 void kl__txn_start(struct kl__run *r);
@@ -434,9 +434,9 @@ void kl__txn_start_whole(struct kl__run *r);
  * data-modifying WITH includes all of its steps. */
 void kl__txn_start_steps(struct kl__run *r);
 
-/* ---- transactions that outlive a request (txn_attach.c, txn_open.c) ---- */
+/* ---- transactions that outlive a request (request/txn/attach.c, request/txn/open.c) ---- */
 /* Prepares a statement to run in the caller's transaction block: rejects a write in a read-only block, and opens
- * r->open if the statement needs it. Defined in block.c. */
+ * r->open if the statement needs it. Defined in request/txn/block.c. */
 enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s);
 /* Acquires the open transaction that the request names, if any, and stores it in r->open. */
 enum kl_rc kl__run_acquire_open(struct kl__run *r);

@@ -3,7 +3,7 @@
 #include "sql/sql.h"
 #include "storage/archive/archive.h"
 #include "storage/scan/tiers.h"
-#include "storage/writer/stream_cursor.h"
+#include "storage/writer/stream/cursor.h"
 #include "system/system.h"
 
 #include <stdio.h>

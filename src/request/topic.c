@@ -3,7 +3,7 @@
 #include "modules/topics/connectors.h"
 #include "modules/topics/route.h"
 #include "modules/topics/topics.h"
-#include "request/inbox.h"
+#include "request/groups/inbox.h"
 #include "request/run.h"
 #include "storage/writer/channels.h"
 #include "storage/writer/pool.h"

@@ -2,7 +2,7 @@
  *
  *   loop ── writer (dml.c) ── loop: result
  *             └ many rows, archived rows or a slow expression ┐
- *   loop ── a query or costly triggers ─────────────────────> optimistic execution (optimistic.c) ── loop: result
+ *   loop ── a query or costly triggers ─────────────────────> optimistic execution (request/txn/optimistic.c) ── loop: result
  *
  * On the writer thread, a write is always serializable. An optimistic one has the isolation level of its session.
  *
@@ -10,10 +10,10 @@
  * table, the nested query runs in the query pool and its rows are passed to the writer. Policy subqueries that the
  * writer cannot evaluate immediately, and the slow filter of a DELETE, are also evaluated in the pool. */
 #include "request/attempt.h"
-#include "request/cross_shard.h"
+#include "request/groups/cross_shard.h"
 #include "request/lock_tables.h"
-#include "request/migration.h"
-#include "request/txn_execute.h"
+#include "request/migration/migration.h"
+#include "request/txn/execute.h"
 #include "sql/expr/node.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
@@ -21,9 +21,9 @@
 #include "storage/writer/pool.h"
 #include "txn/dml/foreign_keys.h"
 #include "request/notices.h"
-#include "request/results.h"
+#include "request/txn/results.h"
 #include "request/routine_host.h"
-#include "request/backfill.h"
+#include "request/migration/backfill.h"
 
 #define BYPASSED_WRITES 32 /* see kl_engine_loop.costly_triggers */
 

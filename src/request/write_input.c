@@ -1,5 +1,5 @@
 /* Prepares an INSERT, UPDATE or DELETE, and computes its input rows in the query pool. */
-#include "request/cross_shard.h"
+#include "request/groups/cross_shard.h"
 #include "request/run.h"
 #include "storage/writer/pool.h"
 #include "sql/expr/seq.h"

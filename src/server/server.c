@@ -13,7 +13,7 @@
 #include "auth/supabase.h"
 #include "server/server.h"
 #include "engine/scheduler.h"
-#include "request/temp_file.h"
+#include "request/read/temp_file.h"
 #include "auth/user_keys.h"
 #include "cluster/sharding/sharding.h"
 #include "commit/format_record.h"

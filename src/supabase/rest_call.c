@@ -2,7 +2,7 @@
  * request's schema are candidates, and the names of the arguments select one of them. */
 #include "base/json.h"
 #include "catalog/domain.h"
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 #include "supabase/rest_query.h"
 #include "types/pg_type.h"
 

@@ -4,7 +4,7 @@
  * Problems are computed on demand from records and metrics that the server maintains anyway. The exception is the
  * reachability of storages, which the background thread probes in advance (scan/storage_health.c). */
 #include "base/json.h"
-#include "modules/users/erasure.h"
+#include "modules/users/erasure/erasure.h"
 #include "raft/members.h"
 #include "modules/connectors/connector.h"
 #include "modules/cron/jobs.h"

@@ -5,7 +5,7 @@
 #include "catalog/privilege.h"
 #include "catalog/sequence.h"
 #include "catalog/system_ids.h"
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 #include "sql/command/show_create.h"
 #include "storage/archive/archive.h"
 #include "storage/scan/storages.h"

@@ -2,7 +2,7 @@
  *
  * The source builds one row at a time from a snapshot, so its memory is constant and a LIMIT ends the scan. If the keys
  * start with the user id, it reads only the users that the access path selects, in the ascending order that
- * sql/bind/access_system.c promises. Runs in the query pool. */
+ * sql/bind/access/system.c promises. Runs in the query pool. */
 #include "auth/agent.h"
 #include "auth/directory.h"
 #include "catalog/system_ids.h"

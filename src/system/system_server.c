@@ -7,7 +7,7 @@
 #include "sql/lex/lex.h"
 #include "storage/jobs/jobs.h"
 #include "storage/jobs/running.h"
-#include "storage/writer/locks.h"
+#include "storage/writer/locks/locks.h"
 #include "system/statements.h"
 #include "system/system_internal.h"
 #include "system/allow_log.h"

@@ -1,9 +1,9 @@
 /* Generates the system tables that describe users' sessions, agent tokens, quotas, exports and erasures. */
 #include "auth/agent.h"
 #include "modules/state.h"
-#include "modules/users/erasure.h"
-#include "modules/users/erasure_notes.h"
-#include "modules/users/export_files.h"
+#include "modules/users/erasure/erasure.h"
+#include "modules/users/erasure/notes.h"
+#include "modules/users/export/files.h"
 #include "storage/quota/quota.h"
 #include "system/system_internal.h"
 #include "storage/scan/origins.h"

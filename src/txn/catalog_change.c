@@ -5,7 +5,7 @@
 #include "storage/history/history.h"
 #include "storage/writer/closed_tables.h"
 #include "storage/writer/cursors.h"
-#include "storage/writer/due.h"
+#include "storage/writer/due/due.h"
 #include "storage/writer/module.h"
 #include "txn/txn.h"
 

@@ -15,7 +15,7 @@
 #include "storage/quota/quota.h"
 #include "storage/writer/channels.h"
 #include "storage/writer/cursors.h"
-#include "storage/writer/due.h"
+#include "storage/writer/due/due.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/sequence.h"
 #include "storage/writer/shard_map.h"

@@ -1,5 +1,5 @@
 /* The footprint of a transaction: the user whose tables it has accessed, and whether it has written global data. With
- * sharding, it determines where the transaction commits. request/cross_shard.h maintains it. */
+ * sharding, it determines where the transaction commits. request/groups/cross_shard.h maintains it. */
 #ifndef KL_TXN_FOOTPRINT_H
 #define KL_TXN_FOOTPRINT_H
 

@@ -9,7 +9,7 @@
  * The mutex of either list is acquired before that of the lock manager. */
 #include "txn/group_locks.h"
 
-#include "storage/writer/lock_mirror.h"
+#include "storage/writer/locks/mirror.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/writer/replicate.h"
 #include "storage/rpc/routing.h"

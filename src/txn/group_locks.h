@@ -1,13 +1,13 @@
 /* Table locks in other Raft groups (ADR 116).
  *
  * For each such group, the locker has a *lease*, and the group's leader has a *proxy*, which is an ordinary locker that
- * holds the locks and waits for them. Each remote lock has a token (storage/writer/lock_mirror.h) in the real locker,
+ * holds the locks and waits for them. Each remote lock has a token (storage/writer/locks/mirror.h) in the real locker,
  * so whatever releases the locker's own locks also releases the remote ones, a few milliseconds later. */
 #ifndef KL_TXN_GROUP_LOCKS_H
 #define KL_TXN_GROUP_LOCKS_H
 
 #include "raft/bulk.h"
-#include "storage/writer/locks.h"
+#include "storage/writer/locks/locks.h"
 #include "storage/writer/state.h"
 
 struct kl__group_locks;

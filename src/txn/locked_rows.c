@@ -1,8 +1,8 @@
-/* Connects locks (writer/locks.h) with the validation and commit of a workspace.
+/* Connects locks (writer/locks/locks.h) with the validation and commit of a workspace.
  *
  * A lock stops only the writes that come after it. A statement finds a row in its snapshot and locks it afterwards, so
  * kl__workspace_check_outdated must look for a write in between. */
-#include "storage/writer/locks.h"
+#include "storage/writer/locks/locks.h"
 #include "txn/internal.h"
 #include "txn/validate.h"
 #include "txn/dml/read_tracker.h"

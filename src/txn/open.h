@@ -1,7 +1,7 @@
 /* Open transactions, which outlive a request: BEGIN arrives in one request and COMMIT in another.
  *
  * Between requests, such a transaction is a workspace (txn.h) in a per-user list. It holds no mutex or thread, so a
- * slow or vanished client does not block the server. Its row locks expire (writer/locks.h). A serializable transaction
+ * slow or vanished client does not block the server. Its row locks expire (writer/locks/locks.h). A serializable transaction
  * keeps its snapshot until it first writes or locks a row, for a limited time (ADR 036).
  *
  * A READ ONLY transaction over HTTP becomes an *export* at its first query with KL__COMPLETE_MARKER. It never leaves
@@ -27,7 +27,7 @@
 enum kl__open_state { KL__OPEN, KL__OPEN_FAILED, KL__OPEN_TIMED_OUT };
 
 /* One use of a USER table by a transaction, recorded to reject migrations that would destroy other users' data
- * (request/migration.c). */
+ * (request/migration/migration.c). */
 struct kl__table_use {
     uint32_t table;
     enum kl__use_kind {
@@ -38,7 +38,8 @@ struct kl__table_use {
         KL__USE_READ,
         KL__USE_BACKFILL
     } kind;
-    uint64_t fingerprint, column; /* identify a KL__USE_BACKFILL, which has covered all users (request/backfill.c) */
+    uint64_t fingerprint,
+        column; /* identify a KL__USE_BACKFILL, which has covered all users (request/migration/backfill.c) */
     char user[KL_USER_ID_MAX + 1];
 };
 struct kl__table_uses {

@@ -11,7 +11,7 @@ struct kl_topic_op;
  * writer thread or in an optimistic transaction. */
 enum kl_rc kl__topic_add(struct kl__writer *w, const struct kl_topic_op *op, struct kl_err *err);
 /* Returns true for a transaction's ACK whose partition is not stored with the transaction's data. The commit omits it,
- * and request/inbox.h sends it afterward. */
+ * and request/groups/inbox.h sends it afterward. */
 bool kl__topic_op_is_foreign(struct kl__workspace *ws, const struct kl_topic_op *op);
 /* Returns the operations that the transaction has queued. */
 const struct kl_publisher *kl__workspace_publisher(const struct kl__workspace *ws);

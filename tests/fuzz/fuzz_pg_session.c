@@ -7,7 +7,7 @@
  * The first byte selects the mode: bit 0 starts the session already logged in, and bit 1 uses SCRAM instead of a
  * password. */
 #include "pgwire/pgwire.h"
-#include "storage/writer/locks.h"
+#include "storage/writer/locks/locks.h"
 
 #include <stdio.h>
 #include <stdlib.h>

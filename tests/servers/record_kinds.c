@@ -1,6 +1,6 @@
 /* record-kinds STORE [MASTER_KEY]: prints the kinds of records in a store that is not in use, one on each line. A
  * record of the meta column family has its number in commit/kinds.def, and one of the dead column family has its pseudo
- * table id in catalog/catalog.h. A key of the due list also prints "due" and its task (storage/writer/due.h). */
+ * table id in catalog/catalog.h. A key of the due list also prints "due" and its task (storage/writer/due/due.h). */
 #include "catalog/catalog.h"
 #include "commit/commit.h"
 #include "crypto/master_key.h"

@@ -8,7 +8,7 @@
 #include "admin/backup/schedule.h"
 #include "ddl/ddl.h"
 #include "modules/state.h"
-#include "modules/users/erasure.h"
+#include "modules/users/erasure/erasure.h"
 #include "modules/users/keyring.h"
 #include "storage/scan/adopted_files.h"
 

@@ -328,7 +328,7 @@ static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location 
     return text != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
-/* Submits a job for RESTORE TABLE or RESTORE USER .. FROM. restore_table.c describes the format of the job's parameter
+/* Submits a job for RESTORE TABLE or RESTORE USER .. FROM. restore/table.c describes the format of the job's parameter
  * string (subject). */
 static enum kl_rc submit_table_job(struct kl_engine *e, const struct kl_plan *p, const char *path, const char *keyring,
     char ret_id[KL__JOB_ID_BYTES], struct kl_err *err) {

@@ -1,7 +1,7 @@
 /* Implements encrypt.h. */
 #include "admin/backup/encrypt.h"
 #include "modules/state.h"
-#include "modules/users/erasure.h"
+#include "modules/users/erasure/erasure.h"
 #include "modules/users/keyring.h"
 #include "storage/history/format.h"
 #include "storage/rpc/owner_key.h"

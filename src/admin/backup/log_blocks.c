@@ -6,7 +6,7 @@
 #include "crypto/object.h"
 #include "commit/filter.h"
 #include "modules/state.h"
-#include "modules/users/erasure.h"
+#include "modules/users/erasure/erasure.h"
 #include "modules/users/keyring.h"
 #include "modules/users/reserved_names.h"
 #include "storage/writer/module.h"
@@ -211,7 +211,7 @@ static enum kl_rc put_owner(struct writing *w, struct kl_slice name, struct kl_e
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-/* Appends the current operation if it changes a definition that replay.c restores. */
+/* Appends the current operation if it changes a definition that restore/replay.c restores. */
 static enum kl_rc put_meta(struct writing *w, struct kl_err *err) {
     const struct kl_op *op = &w->op;
     enum kl__backup_kind kind = kl__backup_kind_of(op);

@@ -2,7 +2,7 @@
 #ifndef KL_ADMIN_BACKUP_LOG_END_H
 #define KL_ADMIN_BACKUP_LOG_END_H
 
-#include "admin/backup/restore.h"
+#include "admin/backup/restore/restore.h"
 
 /* Sets *ret_us to the latest time that the logs of run->backup and of all its parts cover, or to 0 if there is none.
  * Fails if a log has a gap. */

@@ -18,7 +18,7 @@
 #include "admin/backup/backup_topics.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_blocks.h"
-#include "admin/backup/restore.h"
+#include "admin/backup/restore/restore.h"
 #include "admin/backup/schedule.h"
 #include "admin/state.h"
 #include "raft/history.h"

@@ -1,8 +1,8 @@
 /* The module descriptor of backups, restores and backup schedules. */
 #include "admin/backup/log_groups.h"
 #include "admin/backup/receipts.h"
-#include "admin/backup/restore_erasures.h"
-#include "admin/backup/restore_groups.h"
+#include "admin/backup/restore/erasures.h"
+#include "admin/backup/restore/groups.h"
 #include "admin/backup/peer.h"
 #include "admin/backup/schedule.h"
 #include "admin/state.h"

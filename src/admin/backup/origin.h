@@ -3,7 +3,7 @@
 #ifndef KL_ADMIN_BACKUP_ORIGIN_H
 #define KL_ADMIN_BACKUP_ORIGIN_H
 
-#include "admin/backup/restore.h"
+#include "admin/backup/restore/restore.h"
 #include "storage/scan/origins.h"
 
 /* Receives a record of origins.h, whose key lacks its first byte. */

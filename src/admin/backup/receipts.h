@@ -8,8 +8,8 @@
 #ifndef KL_ADMIN_BACKUP_RECEIPTS_H
 #define KL_ADMIN_BACKUP_RECEIPTS_H
 
-#include "admin/backup/restore.h"
-#include "modules/users/erasure.h"
+#include "admin/backup/restore/restore.h"
+#include "modules/users/erasure/erasure.h"
 
 #define KL__RECEIPTS_PART "erasures" /* the name under which other nodes fetch the file (peer.h) */
 

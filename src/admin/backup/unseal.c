@@ -2,7 +2,7 @@
 #include "admin/backup/keys.h"
 #include "admin/backup/verify.h"
 #include "crypto/object.h"
-#include "modules/users/export_files.h"
+#include "modules/users/export/files.h"
 
 #include <errno.h>
 #include <stdlib.h>

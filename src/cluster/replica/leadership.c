@@ -18,14 +18,14 @@
 #include "cluster/replica/state.h"
 #include "storage/archive/archive.h"
 #include "storage/scan/storages.h"
-#include "storage/writer/due.h"
+#include "storage/writer/due/due.h"
 #include "storage/writer/feed.h"
 #include "storage/writer/module.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/writer/cursors.h"
 #include "storage/writer/relay.h"
 #include "storage/writer/replicate.h"
-#include "storage/writer/stream.h"
+#include "storage/writer/stream/stream.h"
 #include "txn/open.h"
 
 #include <signal.h>

@@ -15,7 +15,7 @@
 
 #include "storage/archive/segment_writer.h"
 #include "storage/scan/replicas.h"
-#include "modules/users/export_files.h"
+#include "modules/users/export/files.h"
 #include "storage/writer/shard_map.h"
 
 #include <stdlib.h>

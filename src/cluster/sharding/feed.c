@@ -7,7 +7,7 @@
  * --cluster-recover can move a group back. The limit is a size, because an outage can last for any time. */
 #include "cluster/sharding/internal.h"
 #include "storage/writer/cursors.h"
-#include "storage/writer/due_groups.h"
+#include "storage/writer/due/groups.h"
 #include "commit/filter.h"
 #include "storage/rpc/routing.h"
 

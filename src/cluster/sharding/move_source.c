@@ -5,7 +5,7 @@
  *     groups/freeze -> log index u64 | _seq i64 | monotonic clock in ns i64 | s topic leases |
  *                      state, in pages (pages.h)
  *     groups/digest -> hash u64
- *     state           count u32 | (table u32 | limit i64), ... | scans (due_groups.h) | copy of the STREAM rows
+ *     state           count u32 | (table u32 | limit i64), ... | scans (writer/due/groups.h) | copy of the STREAM rows
  *     limit           the table's GC horizon if positive, or the negated local floor of its cursors (cursors.h)
  *
  * A pull returns the shard's operations in the log after the index, followed by the next page of keys. The page may be
@@ -15,7 +15,7 @@
 #include "cluster/sharding/pages.h"
 #include "storage/archive/archive.h"
 #include "storage/writer/cursors.h"
-#include "storage/writer/due_groups.h"
+#include "storage/writer/due/groups.h"
 #include "storage/rpc/peers.h"
 #include "storage/writer/relay.h"
 #include "topic_log/shards.h"

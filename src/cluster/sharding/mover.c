@@ -10,7 +10,7 @@
 #include "cluster/sharding/pages.h"
 #include "storage/archive/archive.h"
 #include "storage/writer/cursors.h"
-#include "storage/writer/due_groups.h"
+#include "storage/writer/due/groups.h"
 #include "storage/writer/relay.h"
 #include "topic_log/shards.h"
 

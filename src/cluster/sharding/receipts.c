@@ -10,7 +10,7 @@
  *     published      KL_META_COUNTER u8 | 1 u8 | group u16 be | shards u16 be   ->  receipt u64
  *
  * `shards` names those into which a restore has loaded rows, like `shard` in struct kl__task_request. */
-#include "admin/backup/restore_groups.h"
+#include "admin/backup/restore/groups.h"
 #include "cluster/sharding/tasks_internal.h"
 #include "commit/filter.h"
 #include "ddl/ddl_groups.h"

@@ -7,7 +7,7 @@
  * of those shards, and of the ones that have moved away (storage/writer/handover.h). */
 #include "cluster/sharding/internal.h"
 #include "commit/filter.h"
-#include "modules/users/erasure.h"
+#include "modules/users/erasure/erasure.h"
 #include "storage/writer/cursors.h"
 
 #include <stdlib.h>

@@ -2,7 +2,7 @@
  * Runs on the request's event loop. */
 #include "cluster/sharding/internal.h"
 #include "request/function_call.h"
-#include "request/home.h"
+#include "request/groups/home.h"
 #include "txn/open.h"
 #include "txn/validate.h"
 

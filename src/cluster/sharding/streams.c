@@ -1,4 +1,4 @@
-/* Transfers the rows of shared STREAM tables (storage/writer/shared_streams.h). The leader of another group long-polls
+/* Transfers the rows of shared STREAM tables (storage/writer/stream/shared.h). The leader of another group long-polls
  * the leader of group 0, and applies a response once it has the global data that preceded it.
  *
  *     groups/streams   offset u64 | schema u64 | _seq i64
@@ -7,7 +7,7 @@
  *
  * `schema` is a fingerprint of the tables' definitions. If it changes, all rows are sent again. */
 #include "cluster/sharding/pages.h"
-#include "storage/writer/shared_streams.h"
+#include "storage/writer/stream/shared.h"
 
 #include <xxhash.h>
 

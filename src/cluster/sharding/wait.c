@@ -4,7 +4,7 @@
  *     groups/position   ->  feed position u64 | _seq of shared STREAM tables i64 */
 #include "cluster/sharding/internal.h"
 #include "storage/rpc/routing.h"
-#include "storage/writer/shared_streams.h"
+#include "storage/writer/stream/shared.h"
 
 #include <stdlib.h>
 #include <unistd.h>

@@ -16,7 +16,7 @@
 
 #include "modules/agents/calls.h"
 #include "kv/key.h"
-#include "storage/writer/due.h"
+#include "storage/writer/due/due.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -108,7 +108,7 @@ enum kl_durable_refusal {
     KL_DURABLE_SEQ_GAP,
     KL_DURABLE_TOO_LARGE,
     KL_DURABLE_QUOTA,
-    /* the write would close a stream under into/, which must commit together with its row; see request/stream_row.h */
+    /* the write would close a stream under into/, which must commit together with its row; see request/durable_row.h */
     KL_DURABLE_NEEDS_ROW,
 };
 

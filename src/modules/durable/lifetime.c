@@ -9,7 +9,7 @@
 #include "modules/durable/internal.h"
 #include "storage/scan/tiers.h"
 #include "storage/scan/user_records.h"
-#include "storage/writer/due.h"
+#include "storage/writer/due/due.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/replicate.h"
 

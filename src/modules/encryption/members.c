@@ -4,7 +4,7 @@
  *
  * A rotation gives the new keys of the store and the log the id of the new root key, so a repeated step adds no key. */
 #include "modules/encryption/internal.h"
-#include "modules/users/export_files.h"
+#include "modules/users/export/files.h"
 #include "storage/scan/file_cache.h"
 #include "kv/rewrite.h"
 

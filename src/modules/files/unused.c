@@ -5,7 +5,7 @@
  * committed row references yet.
  *
  * Dropping a column does not modify rows, so its file references remain in the index. The scan that follows
- * such a change (writer/due_scan.c) schedules their removal. */
+ * such a change (writer/due/scan.c) schedules their removal. */
 #include "modules/files/files.h"
 #include "modules/users/ownership.h"
 #include "storage/quota/file_records.h"
@@ -15,7 +15,7 @@
 #include "txn/dml/dml.h"
 #include "storage/history/files.h"
 #include "storage/scan/storages.h"
-#include "storage/writer/due.h"
+#include "storage/writer/due/due.h"
 
 #include <stdlib.h>
 

@@ -3,7 +3,7 @@
 #include "auth/privilege.h"
 #include "catalog/index.h"
 #include "modules/undo/internal.h"
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 #include "txn/dml/trigger_queue.h"
 
 /* Returns the triggers that an event fires, which are compiled once for each statement. `assigned` has a flag for each

@@ -1,7 +1,7 @@
-/* The tasks of the due list (writer/due.h) that remove expired sessions and tokens. They run on the metadata writer
+/* The tasks of the due list (writer/due/due.h) that remove expired sessions and tokens. They run on the metadata writer
  * thread, so that many of them share a commit. */
 #include "auth/expiry.h"
-#include "storage/writer/due.h"
+#include "storage/writer/due/due.h"
 
 #define STEP_S 600 /* records that expire within this time are removed together */
 

@@ -5,7 +5,7 @@
  * same response as a wrong password. Wrong passwords delay further attempts from the same address. */
 #include "auth/agent.h"
 #include "crypto/hmac.h"
-#include "modules/users/erasure.h"
+#include "modules/users/erasure/erasure.h"
 #include "sql/settings/created_database.h"
 #include "auth/directory.h"
 #include "catalog/account_table.h"

@@ -7,7 +7,7 @@
 #include "auth/changes.h"
 #include "modules/users/account_change.h"
 #include "modules/users/audit.h"
-#include "modules/users/erasure.h"
+#include "modules/users/erasure/erasure.h"
 #include "modules/users/provision.h"
 #include "storage/rpc/routing.h"
 #include "storage/rpc/peer_requests.h"

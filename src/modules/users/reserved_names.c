@@ -1,6 +1,6 @@
 /* Implements reserved_names.h. */
 #include "modules/users/reserved_names.h"
-#include "modules/users/erasure.h"
+#include "modules/users/erasure/erasure.h"
 
 #include <openssl/sha.h>
 #include <stdlib.h>

@@ -3,7 +3,7 @@
 #define KL_MODULES_USERS_SIGNUP_APPLY_H
 
 #include "modules/users/account_change.h"
-#include "modules/users/erasure.h"
+#include "modules/users/erasure/erasure.h"
 #include "modules/users/hashing.h"
 #include "modules/users/signup.h"
 

@@ -166,7 +166,7 @@ struct kl_net__loop {
     struct kl_net__wheel *wheel;           /* timer wheel that holds every WebSocket (ws_timer.c) */
     struct kl_net__planner *planner;       /* subscriptions that wait to be planned (ws_planning.c) */
     struct kl_map consumers;               /* maps a WebSocket to its first topic consumer (ws_consume.c) */
-    struct kl_map stream_reads;            /* maps a WebSocket to its reads of streams (ws_streams.c) */
+    struct kl_map stream_reads;            /* maps a WebSocket to its reads of streams (durable_reads.c) */
     struct kl_map rooms;                   /* maps a topic to its Realtime channels (realtime_room.c) */
     size_t outbox_bytes;                   /* queued writes of those channels (realtime_outbox.c) */
     struct kl_map proxies;                 /* maps a WebSocket to its connection to another group (ws_proxy.c) */
@@ -418,7 +418,7 @@ struct kl_net__request {
     int (*put_error)(struct kl_net__request *r, int status, const struct kl_err *err);
     void (*on_identified)(struct kl_net__request *r); /* callback of kl_net__supabase_identify */
     void *supabase;                                   /* state of the endpoint; allocated in the arena */
-    struct kl_net__stream *stream; /* state of a durable stream request (stream.h); NULL for other paths */
+    struct kl_net__stream *stream; /* state of a durable stream request (durable.h); NULL for other paths */
     /* Called four times per second while an asynchronous operation holds the request, unless NULL. It must not release
      * the request. */
     void (*on_watch)(struct kl_net__request *r, int64_t now_ns);
@@ -450,7 +450,7 @@ void kl_net__request_free_idle(struct kl_net__loop *l);
 /* Frees the response buffer if it has grown large. */
 void kl_net__trim_out(struct kl_net__request *r);
 bool kl_net__is_read_method(const struct kl_net__request *r); /* Returns true if the method is GET or HEAD. */
-#define KL_NET__STREAMS KL_S("/v1/streams/") /* path prefix of the Durable Streams protocol (stream.h) */
+#define KL_NET__STREAMS KL_S("/v1/streams/") /* path prefix of the Durable Streams protocol (durable.h) */
 /* Returns true if `token` is the local root token. The caller must check separately that the client is local. */
 bool kl_net__is_root_token(const struct kl_net *n, struct kl_slice token);
 /* Returns the value of any request header, or an absent slice. The value is borrowed from the request. */

@@ -4,7 +4,7 @@
 #include "raft/members.h"
 #include "crypto/hmac.h"
 #include "net/core/internal.h"
-#include "request/home.h"
+#include "request/groups/home.h"
 
 #include <openssl/crypto.h>
 #include <stdlib.h>

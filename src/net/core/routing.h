@@ -13,7 +13,7 @@
 #define KL_NET_CORE_ROUTING_H
 
 #include "net/core/internal.h"
-#include "request/home.h"
+#include "request/groups/home.h"
 
 /* Returns the engine that serves a request. */
 static inline struct kl_engine *kl_net__engine(const struct kl_net__request *r) { return r->loop->net->options.engine; }

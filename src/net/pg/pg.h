@@ -8,7 +8,7 @@
 #include "raft/bulk.h"
 #include "net/core/mux.h"
 #include "pgwire/pgwire.h"
-#include "request/home.h"
+#include "request/groups/home.h"
 
 /* ==== state of a PostgreSQL connection ==== */
 struct kl_net__pg {

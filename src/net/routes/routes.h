@@ -103,7 +103,7 @@ void kl_net__health_leader(struct kl_net__request *r);
 void kl_net__cluster_health(struct kl_net__request *r);
 void kl_net__metrics(struct kl_net__request *r);       /* Handles GET /metrics (metrics.c). */
 void kl_net__export(struct kl_net__request *r);        /* Handles GET /v1/exports/... (export_route.c). */
-void kl_net__stream(struct kl_net__request *r);        /* Handles all methods of /v1/streams/... (stream_route.c). */
+void kl_net__stream(struct kl_net__request *r);        /* Handles all methods of /v1/streams/... (durable_route.c). */
 void kl_net__mcp(struct kl_net__request *r);           /* Handles POST /mcp (mcp_route.c). */
 void kl_net__topic_consume(struct kl_net__request *r); /* Handles POST /v1/api/topics/consume (topic_route.c). */
 /* Handles POST /v1/api/topics/ack: acknowledges one message, or all messages up to an offset. */

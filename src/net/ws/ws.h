@@ -114,7 +114,7 @@ void kl_net__ws_end_consumers(struct kl_net__ws *ws);
 /* Requests more messages for each idle consumer, unless the connection's output queue is full. */
 void kl_net__ws_feed_consumers(struct kl_net__ws *ws);
 
-/* ==== ws_streams.c: reads of durable streams on a WebSocket ==== */
+/* ==== durable_reads.c: reads of durable streams on a WebSocket ==== */
 /* Starts a read, and cancels any other with the same id. The connection must have a live query client. */
 void kl_net__ws_read_stream(struct kl_net__ws *ws, const struct kl_msg_read_stream *m);
 /* Cancels the read `id` if it exists. */

@@ -9,7 +9,7 @@
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
 #include "sql/bind/table_expressions.h"
-#include "sql/bind/routine_call.h"
+#include "sql/bind/routine/call.h"
 #include "sql/expr/caller.h"
 #include "sql/expr/condition_order.h"
 #include "sql/expr/uses.h"

@@ -10,7 +10,7 @@
 #include "sql/bind/bind_rows.h"
 #include "sql/exec/stages.h"
 #include "sql/expr/uses.h"
-#include "sql/bind/routine_inline.h"
+#include "sql/bind/routine/inline.h"
 #include "sql/bind/stored_text.h"
 
 #define NESTING_MAX 128

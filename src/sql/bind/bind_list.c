@@ -5,8 +5,8 @@
 #include "sql/bind/bind_list.h"
 #include "sql/bind/bind_domain.h"
 #include "sql/bind/bind_rows.h"
-#include "sql/bind/routine_call.h"
-#include "sql/bind/routine_inline.h"
+#include "sql/bind/routine/call.h"
+#include "sql/bind/routine/inline.h"
 #include "sql/expr/domain_check.h"
 #include "sql/bind/target_cast.h"
 

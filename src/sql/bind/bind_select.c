@@ -4,7 +4,7 @@
  * Without ORDER BY, rows are returned in primary key order if the table has a primary key. Clients paginate tables
  * without specifying an order, and must get the same result from either executor. */
 #include "catalog/pg_relations.h"
-#include "sql/bind/access_nearest.h"
+#include "sql/bind/access/nearest.h"
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_group.h"

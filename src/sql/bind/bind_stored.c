@@ -4,7 +4,7 @@
 #include "catalog/domain.h"
 #include "sql/bind/binder.h"
 #include "sql/expr/uses.h"
-#include "sql/bind/routine_compiler.h"
+#include "sql/bind/routine/compiler.h"
 #include "sql/bind/stored_text.h"
 #include "sql/bind/table_expressions.h"
 #include "sql/expr/node.h"

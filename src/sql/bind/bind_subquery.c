@@ -14,7 +14,7 @@
  * In a join, the table that is compared with the outer row becomes the outermost subquery. A table that is filtered by
  * the caller's identity, such as a table of memberships, is then innermost, and the rows of each subquery restrict
  * those of the enclosing one. */
-#include "sql/bind/policy.h"
+#include "sql/bind/policy/policy.h"
 #include "sql/bind/query.h"
 #include "sql/bind/search_path.h"
 #include "sql/exec/subquery.h"

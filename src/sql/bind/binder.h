@@ -12,7 +12,7 @@
 #include <pg_query.h>
 #include <pg_query/pg_query.pb-c.h>
 
-struct kl_call; /* defined in routine_inline.h */
+struct kl_call; /* defined in routine/inline.h */
 
 /* State for binding one statement. Everything that outlives binding is allocated in the plan's arena. */
 struct kl_binder {
@@ -119,7 +119,7 @@ struct kl_rel_name kl_sql__rel_name(const struct kl_binder *b, const PgQuery__Ra
 /* Combines n conditions with AND or OR. Sets *ret to NULL if n is 0. */
 enum kl_rc kl_sql__combine_conditions(struct kl_expr_builder *eb, enum kl_expr_bool op, struct kl_expr **list, size_t n,
     struct kl_expr **ret, struct kl_err *err);
-/* ---- pg_parse.c ---- */
+/* ---- tree/parse.c ---- */
 /* Parses `text` with PostgreSQL's parser. If `plain` is set, a syntax error includes its position. The caller frees the
  * tree with pg_query__parse_result__free_unpacked. */
 enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret, struct kl_err *err);
@@ -180,7 +180,7 @@ bool kl_sql__has_aggregate(const PgQuery__Node *n);
 /* Returns the enum kl_plan_uses flags for a call of the named function with n_args arguments. */
 uint16_t kl_sql__func_uses(struct kl_slice name, size_t n_args);
 
-/* ---- pg_function.c: the entries of expr/pg_functions.def ---- */
+/* ---- tree/function.c: the entries of expr/pg_functions.def ---- */
 struct kl_pg_function {
     const char *name;
     uint8_t min, max;     /* number of arguments */
@@ -264,7 +264,7 @@ enum kl_rc kl_sql__check_locking(const PgQuery__SelectStmt *s, struct kl_err *er
 enum kl_rc kl_sql__bind_locks(
     struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_select *sel, struct kl_err *err);
 
-/* ---- policy_nesting.c ---- */
+/* ---- policy/nesting.c ---- */
 struct kl_policy_use {
     unsigned command; /* the operation to authorize, an enum kl_policy_command */
     bool is_check;    /* true to check a row that is being written (WITH CHECK) instead of an existing row (USING) */
@@ -295,7 +295,7 @@ bool kl_pg__is_window_call(const PgQuery__Node *n);
 enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena, int position, PgQuery__Node ***ret,
     size_t *ret_n, struct kl_err *err);
 
-/* ---- access.c: choosing the access path for a table ---- */
+/* ---- access/access.c: choosing the access path for a table ---- */
 struct kl_access_input {
     bool as_of; /* true if the statement reads an earlier version with AS OF, as in struct kl_sql_ctx */
     const struct kl_table *table;
@@ -325,11 +325,11 @@ struct kl_access_input {
 enum kl_rc kl_sql__choose_access(const struct kl_access_input *in, struct kl_access_path *ret, struct kl_err *err);
 
 /* Adds a vector index that provides the requested order, if there is one, to a path that reads all or most rows
- * (access_nearest.c). `search` is a text search whose matches are needed in addition to the nearest rows, or NULL. */
+ * (access/nearest.c). `search` is a text search whose matches are needed in addition to the nearest rows, or NULL. */
 enum kl_rc kl_sql__choose_nearest(const struct kl_access_input *in, const struct kl_access_search *search,
     struct kl_access_path *path, struct kl_err *err);
 
-/* Finds a condition `text @@ words` in the filter that can use a text index (access_search.c). Sets *ret to NULL if
+/* Finds a condition `text @@ words` in the filter that can use a text index (access/search.c). Sets *ret to NULL if
  * there is none. */
 enum kl_rc kl_sql__find_search(
     const struct kl_access_input *in, const struct kl_access_search **ret, struct kl_err *err);
@@ -338,7 +338,7 @@ enum kl_rc kl_sql__find_search(
  * there is no useful one. in->order is ignored. */
 enum kl_rc kl_sql__choose_range(const struct kl_access_input *in, struct kl_predicate_range *ret, struct kl_err *err);
 
-/* ---- pg_node.c: creating and inspecting parse tree nodes ----
+/* ---- tree/node.c: creating and inspecting parse tree nodes ----
  * The constructors are used to assemble statements from parts of another statement. New nodes are allocated in the
  * arena and borrow the strings and nodes that are passed in. A constructor returns NULL if it runs out of memory or if
  * a child node is NULL. Locations are 0-based byte offsets in the statement, or -1 if unknown. */

@@ -6,7 +6,7 @@
 #ifndef KL_SQL_BIND_BUILTIN_NAMES_H
 #define KL_SQL_BIND_BUILTIN_NAMES_H
 
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 
 /* Returns true if the unqualified type name `written`, which matches the enum e, refers to a built-in type instead. */
 bool kl_sql__prefers_builtin_type(struct kl_slice written, const struct kl_user_type *e);
@@ -17,7 +17,7 @@ const char *kl_sql__extension_of(struct kl_slice name);
 /* Returns true if the lowercase name is that of a built-in type which PostgreSQL lacks or spells differently. */
 bool kl_sql__is_added_type(struct kl_slice name);
 /* Returns true if a function in the search path hides the built-in function `name`. `ctx` may be NULL. Defined in
- * routine.c. */
+ * routine/routine.c. */
 bool kl_sql__is_function_hidden(const struct kl_sql_ctx *ctx, struct kl_slice name);
 /* Fails with KL_E_UNSUPPORTED if the name of a new type is reserved. */
 enum kl_rc kl_sql__check_type_name(struct kl_slice name, struct kl_err *err);

@@ -3,8 +3,8 @@
  *
  *     bind_from.c, bind_link.c    turn the clauses into a struct kl_query_block; scope.c resolves names
  *     simplify.c                  rewrites the query into an equivalent one that is cheaper to run
- *     join_order.c                finds the candidate join orders
- *     layout.c                    builds the steps (plan/step.h) for each join order
+ *     access/join_order.c                finds the candidate join orders
+ *     access/layout.c                    builds the steps (plan/step.h) for each join order
  *
  * Expressions are bound once, over *variables*. A variable is a slot whose number identifies a relation and a column,
  * and is the same in all queries of the statement. A condition can therefore move into another query unchanged, and a
@@ -114,7 +114,7 @@ struct kl_planner {
     uint16_t uses;        /* enum kl_plan_uses flags of the statement */
     uint16_t policy_uses; /* the same flags of the policy filters of its tables */
     const struct kl_subquery_block *subqueries;
-    struct kl_spare_orders *spare_orders; /* join orders that layout.c adds last, if the plan has space */
+    struct kl_spare_orders *spare_orders; /* join orders that access/layout.c adds last, if the plan has space */
     kl_relation_set referenced;           /* the relations whose columns the statement has named */
     /* In the source query of a write: the FROM item for the written table, and that table. Otherwise NULL. */
     const PgQuery__RangeVar *target_item;
@@ -224,7 +224,7 @@ enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **e);
  * copies. */
 enum kl_rc kl_mapping__select(struct kl_mapping *m, struct kl_select *s);
 
-/* ---- join_order.c ---- */
+/* ---- access/join_order.c ---- */
 /* Classifies how many rows of a relation have to be read, from fewest to most. */
 enum kl_reach {
     KL_REACH_ONE,    /* at most one row, found by a unique key */
@@ -281,7 +281,7 @@ enum kl_rc kl_sql__push_conditions(struct kl_planner *p, const struct kl_push *t
  * rows remain. */
 bool kl_sql__is_anti_join(const struct kl_relation *r, struct kl_conditions filter);
 
-/* ---- layout.c ---- */
+/* ---- access/layout.c ---- */
 struct kl_laid_out {
     struct kl_select *select;
     struct kl_expr **outer_params; /* columns of outer queries, which are passed to the select as outer parameters */

@@ -116,7 +116,7 @@ const struct kl_scope_item *kl_scope__row(const struct kl_select_scope *s, const
  * with or without b->scope. Returns NULL if it does not refer to a table column. */
 const struct kl_table *kl_sql__slot_column(const struct kl_binder *b, unsigned slot, int *ret_col);
 
-/* ---- pg_parse.c ---- */
+/* ---- tree/parse.c ---- */
 /* Adds to counts[i] the number of unqualified relation names in `tree` that equal the name of item i of `with`. */
 void kl_pg__count_with_names(const ProtobufCMessage *tree, const PgQuery__WithClause *with, unsigned *counts);
 

@@ -1,6 +1,6 @@
 /* Finds the columns that the expressions of a table read. See stored_columns.h. */
 #include "sql/bind/stored_columns.h"
-#include "sql/bind/routine_compiler.h"
+#include "sql/bind/routine/compiler.h"
 
 struct columns {
     const struct kl_table *table;

@@ -1,6 +1,6 @@
 /* Parses the text of stored expressions. See stored_text.h. */
 #include "sql/bind/stored_text.h"
-#include "sql/bind/routine_compiler.h"
+#include "sql/bind/routine/compiler.h"
 #include "sql/expr/uses.h"
 
 const PgQuery__Node *kl_sql__only_output(const PgQuery__ParseResult *tree) {

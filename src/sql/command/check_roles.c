@@ -3,7 +3,7 @@
 #include "sql/command/check_roles.h"
 #include "catalog/cron_tables.h"
 #include "catalog/routine.h"
-#include "sql/bind/role_tests.h"
+#include "sql/bind/policy/role_tests.h"
 
 static void read_statements(const char *sql) {
     PgQuery__ParseResult *tree;

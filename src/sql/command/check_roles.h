@@ -3,7 +3,7 @@
 #ifndef KL_SQL_COMMAND_CHECK_ROLES_H
 #define KL_SQL_COMMAND_CHECK_ROLES_H
 
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 #include "sql/command/parse.h"
 
 /* The SQL of a new definition. Each part is optional. */

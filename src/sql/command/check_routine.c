@@ -3,8 +3,8 @@
 #include "sql/expr/caller.h"
 #include "sql/expr/node.h"
 #include "sql/expr/uses.h"
-#include "sql/bind/routine_call.h"
-#include "sql/bind/routine_compiler.h"
+#include "sql/bind/routine/call.h"
+#include "sql/bind/routine/compiler.h"
 #include "sql/depend/function_body.h"
 #include "sql/settings/settings.h"
 

@@ -5,7 +5,7 @@
 #ifndef KL_SQL_COMMAND_CHECK_ROUTINE_H
 #define KL_SQL_COMMAND_CHECK_ROUTINE_H
 
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 #include "sql/command/parse.h"
 
 #define KL_SQL_CREATE_UNCHECKED "CREATE /* kalam: unchecked */"

@@ -4,7 +4,7 @@
  * ordinary DDL, which makes them transactional. Its functions are ordinary PL/pgSQL (ADR 114). */
 #include "catalog/cron_tables.h"
 #include "catalog/pg_relations.h"
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 #include "sql/bind/supabase.h"
 #include "sql/command/parse.h"
 

@@ -1,6 +1,6 @@
 /* Parses DO, and the statements that create, alter and drop functions and triggers. Only administrators may define
  * these objects, because their code runs inside the statements of other users. */
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 #include "sql/command/check_roles.h"
 #include "sql/command/parse.h"
 #include "catalog/sequence.h"

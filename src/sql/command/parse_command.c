@@ -8,7 +8,7 @@
 #include "sql/command/routine_syntax.h"
 #include "sql/bind/builtin_names.h"
 #include "sql/settings/created_database.h"
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 
 static bool take_temporary(struct kl_parser *p) {
     return kl_sql__take(p, "temporary") || kl_sql__take(p, "temp") || kl_sql__take(p, "local temporary") ||

@@ -2,7 +2,7 @@
 #ifndef KL_SQL_COMMAND_ROUTINE_SYNTAX_H
 #define KL_SQL_COMMAND_ROUTINE_SYNTAX_H
 
-#include "sql/bind/routine_overload.h"
+#include "sql/bind/routine/overload.h"
 
 struct kl_parser;
 

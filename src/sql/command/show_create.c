@@ -1,7 +1,7 @@
 /* Implements show_create.h and SHOW CREATE TABLE. The default settings of a table are omitted. */
 #include "sql/command/show_create.h"
 #include "catalog/account_table.h"
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 #include "sql/command/parse.h"
 #include "catalog/privilege.h"
 #include "catalog/index.h"

@@ -2,7 +2,7 @@
 #include "catalog/sequence.h"
 #include "catalog/index.h"
 #include "catalog/routine.h"
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 #include "sql/bind/table_expressions.h"
 #include "sql/depend/depend.h"
 #include "sql/depend/function_body.h"

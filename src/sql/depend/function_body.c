@@ -1,6 +1,6 @@
 /* Implements function_body.h. */
 #include "sql/depend/function_body.h"
-#include "sql/bind/routine_call.h"
+#include "sql/bind/routine/call.h"
 #include "sql/expr/uses.h"
 #include "sql/plan/merge.h"
 #include "sql/statement/statement.h"

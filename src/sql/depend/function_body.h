@@ -2,7 +2,7 @@
 #ifndef KL_SQL_DEPEND_FUNCTION_BODY_H
 #define KL_SQL_DEPEND_FUNCTION_BODY_H
 
-#include "sql/bind/routine_compiler.h"
+#include "sql/bind/routine/compiler.h"
 
 /* Binds the SQL of an instruction, with the variables as parameters. On success, the caller owns *ret. */
 enum kl_rc kl_sql__bind_instruction(

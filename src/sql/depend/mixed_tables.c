@@ -1,6 +1,6 @@
-/* Implements mixed_tables.h. The rule is that of request/cross_shard.h, which enforces it. */
+/* Implements mixed_tables.h. The rule is that of request/groups/cross_shard.h, which enforces it. */
 #include "sql/depend/mixed_tables.h"
-#include "sql/bind/routine_call.h"
+#include "sql/bind/routine/call.h"
 #include "sql/depend/function_body.h"
 
 /* The state of one routine's examination. The tables are borrowed from the snapshot. */

@@ -1,6 +1,6 @@
 /* The interpreter for DO blocks, functions and triggers.
  *
- * A body is compiled (bind/routine.h) into a flat list of instructions, in which only KL_DO_REPEAT jumps backward. An
+ * A body is compiled (bind/routine/routine.h) into a flat list of instructions, in which only KL_DO_REPEAT jumps backward. An
  * instruction has at most one SQL statement, in which variable i appears as the parameter $(i + 1). If the statement
  * only computes values, it is bound in advance. The interpreter evaluates those, and passes the others to a host.
  *

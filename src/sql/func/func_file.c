@@ -1,5 +1,5 @@
 /* file_url(), which creates an expiring link that lets any holder download a file without logging in, and
- * kalam_document_bytes(), which request/read_document.c executes. */
+ * kalam_document_bytes(), which request/read/document.c executes. */
 #include "auth/agent.h"
 #include "auth/api_key.h"
 #include "file_column/file_column.h"

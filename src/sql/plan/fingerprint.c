@@ -45,7 +45,7 @@ struct fingerprinter {
     enum prev prev;
     enum kl_fingerprint_keyword prev_word;
     bool prev_string;
-    bool names_caller; /* a word may refer to the caller's role; see bind/role_tests.h */
+    bool names_caller; /* a word may refer to the caller's role; see bind/policy/role_tests.h */
     uint8_t type_next; /* position in a type name: 1 after :: or AS, 2 after a word of the name, otherwise 0 */
     /* State of parsing the VALUES list of an INSERT. */
     enum { ROWS_NO, ROWS_WAIT, ROWS_OPEN, ROWS_IN, ROWS_AFTER, ROWS_TAIL } rows;

@@ -1,4 +1,4 @@
-/* Lock modes. storage/writer/locks.c defines which of them conflict. */
+/* Lock modes. storage/writer/locks/locks.c defines which of them conflict. */
 #ifndef KL_SQL_PLAN_LOCK_MODE_H
 #define KL_SQL_PLAN_LOCK_MODE_H
 

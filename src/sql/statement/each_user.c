@@ -5,7 +5,7 @@
  * is also rejected with a clause such as LIMIT, which would choose among the users in a query but not in a write. */
 #include "sql/statement/each_user.h"
 
-#include "sql/bind/routine_compiler.h"
+#include "sql/bind/routine/compiler.h"
 
 #include <stdlib.h>
 

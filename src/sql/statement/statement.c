@@ -1,10 +1,10 @@
 /* Parses a statement with PostgreSQL's parser, and dispatches it to the binder for its kind. */
 #include "sql/statement/write.h"
-#include "sql/bind/routine_inline.h"
+#include "sql/bind/routine/inline.h"
 #include "sql/statement/each_user.h"
 #include "sql/settings/database.h"
 #include "sql/bind/postgres_rules.h"
-#include "sql/bind/routine_call.h"
+#include "sql/bind/routine/call.h"
 
 /* Replaces the `*` of SELECT * FROM f(..) with the call. Returns false if `target` or `from` has another form. */
 static bool select_from_function(const PgQuery__Node *from, PgQuery__ResTarget *target) {
@@ -24,7 +24,7 @@ static bool select_from_function(const PgQuery__Node *from, PgQuery__ResTarget *
     return true;
 }
 
-/* Plans a SELECT statement, which may consist of a call of a user-defined function (bind/routine_call.h). */
+/* Plans a SELECT statement, which may consist of a call of a user-defined function (bind/routine/call.h). */
 static enum kl_rc bind_select(struct kl_binder *b, PgQuery__Node *n, struct kl_err *err) {
     PgQuery__SelectStmt *s = n->select_stmt, bare = *s;
     PgQuery__Node bare_node = *n;

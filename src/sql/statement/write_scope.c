@@ -3,7 +3,7 @@
 #include "sql/accelerate/accelerate.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_item.h"
-#include "sql/bind/step.h"
+#include "sql/bind/access/step.h"
 #include "sql/statement/write.h"
 
 #include <stdlib.h>

@@ -12,7 +12,7 @@
 #include "storage/jobs/tasks.h"
 #include "storage/quota/file_records.h"
 #include "storage/scan/tiers.h"
-#include "storage/writer/due.h"
+#include "storage/writer/due/due.h"
 #include "storage/writer/walk.h"
 #include "kv/key.h"
 

@@ -14,7 +14,7 @@
 #include "catalog/account_table.h"
 #include "storage/scan/storages.h"
 #include "storage/scan/tiers.h"
-#include "storage/writer/due.h"
+#include "storage/writer/due/due.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -12,9 +12,9 @@
  * although its tombstones are kept for their full retention period. */
 #include "storage/archive/archive.h"
 #include "storage/scan/scan.h"
-#include "storage/writer/due.h"
+#include "storage/writer/due/due.h"
 #include "storage/writer/shard_map.h"
-#include "storage/writer/stream_rows.h"
+#include "storage/writer/stream/rows.h"
 
 #include <stdlib.h>
 

@@ -7,7 +7,7 @@
 #include "storage/history/internal.h"
 #include "catalog/redaction.h"
 #include "storage/scan/user_records.h"
-#include "storage/writer/due.h"
+#include "storage/writer/due/due.h"
 #include "storage/writer/ranges.h"
 #include "storage/writer/shard_map.h"
 #include "kv/key.h"

@@ -3,7 +3,7 @@
  * All rows of one user form a contiguous key range, so a table's rows form one short subrange for each user. The
  * iteration seeks to the key prefix `scope | table`, and then seeks past that scope to find the next one. */
 #include "storage/scan/tiers.h"
-#include "storage/writer/stream_rows.h"
+#include "storage/writer/stream/rows.h"
 #include "storage/writer/walk.h"
 
 #include <string.h>

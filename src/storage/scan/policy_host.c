@@ -1,11 +1,11 @@
-/* Runs the queries of the functions that policies call (sql/bind/policy_routines.c). Runs in the query pool.
+/* Runs the queries of the functions that policies call (sql/bind/policy/routines.c). Runs in the query pool.
  *
  * Unlike request/routine_host.c, this host needs no transaction, so it also serves live queries, downloads and history.
  * It reads the same snapshot as the policy's subqueries, and only the tables that the client's plan has declared. The
  * result of a call therefore depends only on its arguments, and is cached until the statement ends. */
 #include "storage/scan/policy_host.h"
 #include "auth/auth.h"
-#include "sql/bind/routine_dynamic.h"
+#include "sql/bind/routine/dynamic.h"
 #include "sql/exec/join.h"
 #include "sql/exec/reads.h"
 #include "sql/exec/routine.h"

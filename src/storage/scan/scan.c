@@ -7,7 +7,7 @@
  *   scan_cached.c  a partition in the cache
  *   scan_min_max.c the first row of each of several paths, for MIN and MAX
  *
- * A SELECT takes one snapshot for all its tables (request/read.c), opens their sources, usually with kl__open_path, and
+ * A SELECT takes one snapshot for all its tables (request/read/read.c), opens their sources, usually with kl__open_path, and
  * passes them to the executor (sql/exec/select.c). A single lookup by primary key on an event loop takes no snapshot
  * (scan_key.c).
  *
@@ -19,7 +19,7 @@
 #include "storage/scan/scan_internal.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/shard_map.h"
-#include "storage/writer/stream_cursor.h"
+#include "storage/writer/stream/cursor.h"
 
 #include <stdlib.h>
 

@@ -14,7 +14,7 @@
 #include "storage/writer/account_metadata.h"
 #include "storage/writer/channels.h"
 #include "storage/writer/feed.h"
-#include "storage/writer/locks.h"
+#include "storage/writer/locks/locks.h"
 #include "storage/writer/matcher.h"
 #include "storage/writer/pipeline.h"
 #include "storage/writer/replicate.h"

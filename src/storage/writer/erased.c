@@ -1,5 +1,5 @@
 /* The in-memory set of users who are being erased. Every write checks that its user is not in the set. The persistent
- * records are managed by users/erasure_record.c. */
+ * records are managed by users/erasure/record.c. */
 #include "storage/writer/erased.h"
 #include "auth/auth.h"
 #include "storage/writer/writer.h"

@@ -7,7 +7,7 @@
 #define KL_STORAGE_WRITER_MODULE_H
 
 #include "raft/bulk.h"
-#include "storage/writer/due.h"
+#include "storage/writer/due/due.h"
 #include "storage/writer/pool.h"
 
 #define KL__MODULES_MAX 32

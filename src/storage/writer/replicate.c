@@ -11,7 +11,7 @@
  * With storage.durability = "async", a standalone server does not wait for the sync. */
 #include "auth/user_keys.h"
 #include "raft/proposal.h"
-#include "storage/writer/due.h"
+#include "storage/writer/due/due.h"
 #include "storage/writer/feed.h"
 #include "storage/writer/handover.h"
 #include "storage/writer/pipeline.h"

@@ -107,7 +107,7 @@ struct kl__engine_watches {
 /* Totals of all STREAM partitions. */
 struct kl__engine_streams {
     _Atomic uint64_t rows, bytes;
-    _Atomic bool evicting; /* a round of evicting STREAM rows has been posted (stream_evict.c) */
+    _Atomic bool evicting; /* a round of evicting STREAM rows has been posted (stream/evict.c) */
     /* Highest _seq of any STREAM change; maintained only in a cluster, by the writer thread. */
     _Atomic int64_t seq;
 };
@@ -127,7 +127,7 @@ struct kl__engine_background {
     struct kl__timer timers[56];
     size_t n_timers;
     bool disk_is_full;   /* result of the last periodic disk space check; used only by that timer */
-    struct kl__due *due; /* state of the due list (due.h) */
+    struct kl__due *due; /* state of the due list (due/due.h) */
 };
 
 /* Metrics since startup. */

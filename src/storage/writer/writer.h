@@ -4,7 +4,7 @@
 
 #include "commit/commit.h"
 #include "sql/plan/lock_mode.h"
-#include "storage/writer/locker.h"
+#include "storage/writer/locks/locker.h"
 #include "storage/writer/state.h"
 #include "storage/writer/thread_kind.h"
 
@@ -35,7 +35,7 @@ struct kl__shard {
     bool dirty;       /* the batch has operations whose commit has not started; writer thread only */
     /* cache of partitions' greatest primary keys (dml/max_key.c); NULL until first needed; writer thread only */
     struct kl__max_keys *max_keys;
-    struct kl__streams *streams;   /* STREAM partitions, which have their own lock; see stream.c */
+    struct kl__streams *streams;   /* STREAM partitions, which have their own lock; see stream/stream.c */
     struct kl__flushing *flushing; /* partitions that are being archived (delete_marks.c); writer thread only */
 };
 

@@ -9,7 +9,7 @@
 #include "catalog/cron_tables.h"
 #include "catalog/privilege.h"
 #include "catalog/sequence.h"
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 #include "sql/command/check_routine.h"
 #include "sql/command/show_create.h"
 #include "sql/depend/depend.h"

@@ -7,7 +7,7 @@
 #include "catalog/cron_tables.h"
 #include "catalog/privilege.h"
 #include "catalog/sequence.h"
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 #include "sql/bind/search_path.h"
 
 #include <stdlib.h>

@@ -1,6 +1,6 @@
 /* Implements the functions in pg_functions.def that read the catalog, except for the privilege functions
  * (privileges.c). As in PostgreSQL, an unknown name is an error and an unknown OID yields NULL. */
-#include "storage/writer/locks.h"
+#include "storage/writer/locks/locks.h"
 #include "storage/rpc/routing.h"
 #include "auth/agent.h"
 #include "sql/bind/search_path.h"

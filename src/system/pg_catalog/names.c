@@ -1,5 +1,5 @@
 /* Resolves SQL names to objects, as casts to regclass and similar types do, and formats objects' names for output. */
-#include "sql/bind/routine_overload.h"
+#include "sql/bind/routine/overload.h"
 #include "system/pg_catalog/internal.h"
 
 #include "sql/func/func.h"

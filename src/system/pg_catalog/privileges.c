@@ -1,7 +1,7 @@
 /* Implements has_table_privilege() and the related functions. A call with ([role,] object, 'privilege, privilege')
  * returns true if any of the listed privileges is held. The role must be one that the caller can see. */
 #include "auth/privilege.h"
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 #include "system/pg_catalog/internal.h"
 
 struct privilege {

@@ -2,7 +2,7 @@
  * the views that depend on a table. */
 #include "catalog/sequence.h"
 #include "system/pg_catalog/internal.h"
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 #include "sql/bind/stored_columns.h"
 
 /* Appends a row that records that `o` depends on `on`. `dep_type` is 'n' (normal: dropping `on` requires CASCADE), 'a'

@@ -1,6 +1,6 @@
 /* Describes user-defined functions and triggers. Like the queries of views, function bodies, WHEN conditions and
  * trigger arguments can contain secrets, so only roles that may create views see them. */
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 #include "system/pg_catalog/internal.h"
 #include "sql/bind/search_path.h"
 

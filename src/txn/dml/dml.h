@@ -88,7 +88,7 @@ struct kl__write {
     struct kl__trigger_queue *triggers;
     uint64_t affected, unchanged; /* out: numbers of rows written, and of rows that an update left unchanged */
     /* if true, the statement's result includes a notice that other users' rows were not affected
-     * (request/migration.h) */
+     * (request/migration/migration.h) */
     bool skipped_other_users;
     int64_t change;                          /* out, set by kl__dml_apply: the change number to use with UNDO, or 0 */
     struct kl__rejected_rows *rejected_rows; /* out: skipped rows; if NULL, an invalid row fails the statement */

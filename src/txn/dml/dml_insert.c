@@ -5,7 +5,7 @@
 #include "sql/exec/routine.h"
 #include "sql/plan/insert_owners.h"
 #include "storage/history/history.h"
-#include "storage/writer/stream_rows.h"
+#include "storage/writer/stream/rows.h"
 #include "txn/dml/proposal.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"

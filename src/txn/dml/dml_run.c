@@ -148,7 +148,7 @@ static unsigned policy_command(const struct kl_plan *plan) {
 }
 
 /* Checks a write to a table with ON COMMIT DELETE ROWS. Only the commit of an open transaction empties such a table,
- * and only the partition of the account that logged in (request/on_commit.c). */
+ * and only the partition of the account that logged in (request/txn/on_commit.c). */
 static enum kl_rc check_emptied_on_commit(const struct kl__context *ctx, struct kl_err *err) {
     if (kl_session_delegate(ctx->session).len > 0) {
         return kl_fail(err, KL_E_UNSUPPORTED, "cannot write to a table with ON COMMIT DELETE ROWS as another user");

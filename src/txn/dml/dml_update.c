@@ -12,7 +12,7 @@
 #include "storage/index/text.h"
 #include "storage/quota/quota.h"
 #include "storage/scan/tiers.h"
-#include "storage/writer/stream_rows.h"
+#include "storage/writer/stream/rows.h"
 #include "topic_log/topic_log.h"
 #include "txn/dml/allowance.h"
 #include "txn/dml/foreign_keys.h"

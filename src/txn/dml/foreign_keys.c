@@ -6,7 +6,7 @@
  * many. */
 #include "catalog/domain.h"
 #include "sql/bind/bind.h"
-#include "sql/bind/routine.h"
+#include "sql/bind/routine/routine.h"
 #include "sql/exec/trigger_depth.h"
 #include "sql/exec/trigger_session.h"
 #include "storage/writer/exclusive.h"

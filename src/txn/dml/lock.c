@@ -1,11 +1,11 @@
-/* Takes the locks (writer/locks.h) of INSERT, UPDATE and DELETE. When a row lock is acquired depends on the statement:
+/* Takes the locks (writer/locks/locks.h) of INSERT, UPDATE and DELETE. When a row lock is acquired depends on the statement:
  *
  *   on a writer thread                        immediately, until the batch has been committed
  *   in an open READ COMMITTED transaction     immediately, until the transaction ends
  *   in a DO block or call within one request  the same (kl__open_txn.locks_writes)
  *   in any other workspace, unless it waited  when the workspace is committed, or by kl__workspace_lock_updates */
 #include "sql/exec/routine.h"
-#include "storage/writer/locks.h"
+#include "storage/writer/locks/locks.h"
 #include "txn/dml/dml.h"
 #include "txn/dml/read_tracker.h"
 

@@ -1,4 +1,4 @@
-/* Reports the lookups of a write to its transaction, at the place where they happen. request/txn_reads.c decides which
+/* Reports the lookups of a write to its transaction, at the place where they happen. request/txn/reads.c decides which
  * of them enter the read set. Runs on the statement's thread. */
 #ifndef KL_TXN_DML_READ_TRACKER_H
 #define KL_TXN_DML_READ_TRACKER_H

@@ -98,7 +98,7 @@ test('the fixtures have every kind of stored data', () => {
     record: fixture.recordKinds(),
     due: fixture.dueKinds(),
     job: jobTypes(),
-    section: fixture.scanSource('src/catalog/table_record.c', /^ +SECTION_(?!END)(\w+) = \d/gm),
+    section: fixture.scanSource('src/catalog/records/table.c', /^ +SECTION_(?!END)(\w+) = \d/gm),
     storage: fixture.scanSource('src/catalog/storage.c', /(?<=known\[\] = \{[^}]*)"(\w+)"/g),
     type: fixture.scanSource('api/types.def', /^KL_COLUMN_TYPE\((\w+)/gm),
     table: fixture.scanSource('src/catalog/catalog.h', /^ +KL_TABLE_(\w+) = \d/gm),

@@ -6,7 +6,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "cli/copy.h"
+#include "cli/copy/internal.h"
 
 #include <pthread.h>
 #include <stdlib.h>

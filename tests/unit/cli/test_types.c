@@ -6,7 +6,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "cli/types.h"
+#include "cli/types/internal.h"
 
 static struct kl_buf found;
 

@@ -5,10 +5,10 @@
 #include <setjmp.h>
 #include <stdint.h>
 
-#include "modules/users/erasure.h"
+#include "modules/users/erasure/erasure.h"
 #include "harness.h"
 #include "../wait.h"
-#include "storage/writer/due_internal.h"
+#include "storage/writer/due/internal.h"
 
 #include <cmocka.h>
 #include <string.h>

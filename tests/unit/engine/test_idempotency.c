@@ -8,7 +8,7 @@
 
 #include "request/idempotency.h"
 #include "harness.h"
-#include "storage/writer/due.h"
+#include "storage/writer/due/due.h"
 
 #include <unistd.h>
 

@@ -5,7 +5,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "storage/writer/locks.h"
+#include "storage/writer/locks/locks.h"
 
 #define IDLE_MS 30000
 

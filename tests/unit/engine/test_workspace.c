@@ -17,7 +17,7 @@
 #include "txn/state.h"
 #include "harness.h"
 #include "../wait.h"
-#include "storage/writer/due.h"
+#include "storage/writer/due/due.h"
 
 #include <malloc.h>
 

@@ -6,7 +6,7 @@
 #include <cmocka.h>
 
 #include "pgwire/advisory.h"
-#include "storage/writer/locks.h"
+#include "storage/writer/locks/locks.h"
 
 #include <ctype.h>
 

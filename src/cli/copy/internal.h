@@ -1,0 +1,144 @@
+/* Transfer of rows between files and tables, for `kalam import`, `kalam export` and \copy.
+ *
+ *     file --> raw rows (copy/copy.h) --> COPY requests of a few megabytes each (load.c)
+ *
+ * The server parses the values. The client inspects the first rows to find the names and types of the columns. */
+#ifndef KL_CLI_COPY_INTERNAL_H
+#define KL_CLI_COPY_INTERNAL_H
+
+#include "cli/snapshot.h"
+#include "types/rows.h"
+
+/* ---- sequential file input (input.c) ---- */
+struct kl_copy_file {
+    struct kl_copy_input in;
+    int fd;
+    struct gzFile_s *gz;               /* zlib stream that reads fd; NULL if fd is read directly */
+    int64_t size;                      /* file size in bytes; -1 if unknown */
+    char *chunk;                       /* buffer for the most recent read, before conversion to UTF-8 */
+    uint64_t n_read;                   /* number of bytes read so far, after decompression */
+    struct kl_copy_download *download; /* download that writes to fd; NULL if there is none or it has finished */
+    /* Optional callback, called when a pipe or download delivers no data for 200 ms. */
+    enum kl_rc (*idle)(void *ctx, struct kl_err *err);
+    void *ctx;
+};
+/* Opens a file, a URL or "-" (standard input) and reads the first chunk. `encoding` is a result of kl_copy_encoding, or
+ * NULL for UTF-8; UTF-16 is detected by its byte order mark. The caller must call kl_copy__close, even after a
+ * failure. */
+enum kl_rc kl_copy__open(const char *path, const char *encoding, struct kl_copy_file *ret, struct kl_err *err);
+/* Closes the file, waits for its download thread if it has one, and frees its buffers. */
+void kl_copy__close(struct kl_copy_file *f);
+/* Copies the whole input at `path` into an unlinked temporary file, which is deleted when the caller closes *ret_fd. */
+enum kl_rc kl_copy__spool(const char *path, int *ret_fd, struct kl_err *err);
+/* Returns the percentage of the file that has been read, or -1 if the file size is unknown. */
+int kl_copy__percent(const struct kl_copy_file *f);
+
+/* Starts downloading a URL on a background thread (url.c). The caller reads the body from *ret_fd, closes that
+ * descriptor, and must call kl_copy__download_end. */
+enum kl_rc kl_copy__download(const char *url, int *ret_fd, struct kl_copy_download **ret, struct kl_err *err);
+/* Waits for the download thread and frees the download. Returns the error that cut the download short, if any. If
+ * `err` is NULL, cancels the download first. */
+enum kl_rc kl_copy__download_end(struct kl_copy_download *d, struct kl_err *err);
+
+/* Destination for the contents of a Parquet file. DuckDB reads and writes these files (parquet.c). */
+struct kl_copy_parquet {
+    /* Callback for each row. If it is NULL, only the column definitions are read. */
+    enum kl_rc (*row)(void *ctx, const struct kl_copy_row *row, struct kl_err *err);
+    void *ctx;
+    struct kl_copy_columns *columns; /* receives the file's columns; NULL if the caller does not need them */
+};
+/* Reads a Parquet file and passes its columns and rows to `to`. Cells are passed as strings. */
+enum kl_rc kl_copy__parquet_read(const char *path, const struct kl_copy_parquet *to, struct kl_err *err);
+/* Writes `rows` to a Parquet file. Each slot of a row corresponds to one entry of `cols`. The caller keeps ownership of
+ * `rows`. */
+enum kl_rc kl_copy__parquet_write(
+    const char *path, const struct kl_sink_col *cols, size_t n, struct kl_source *rows, struct kl_err *err);
+
+/* ---- tables (table.c) ---- */
+/* Parses a table reference such as "chat.messages (id, body) WHERE …". Returns the table name as written in *ret_name,
+ * adds the column names to `list`, and returns the remaining text in *rest. Both slices point into `text`. */
+enum kl_rc kl_copy__table_parse(struct kl_slice text, struct kl_slice *ret_name, struct kl_copy_columns *list,
+    struct kl_slice *rest, struct kl_err *err);
+/* Returns the namespace part of a qualified table name if that namespace does not exist on the server. Otherwise
+ * returns an empty slice. */
+struct kl_slice kl_copy__missing_namespace(struct kl_cli *cli, struct kl_slice table);
+/* Runs one statement like kl_cli__query. If `owner` is not NULL, the statement runs as that user. `snapshot`
+ * may be NULL. */
+enum kl_rc kl_copy__query(struct kl_cli *cli, struct kl_cli_snapshot *snapshot, const char *owner, struct kl_slice sql,
+    struct kl_reply *ret, struct kl_err *err);
+/* Adds the columns of a result schema to `to`, except for _seq and _deleted. Sets to->versioned if there is a _seq. */
+void kl_copy__add_schema(struct kl_copy_columns *to, const json_t *schema);
+/* Adds the user-visible columns of a table to `to`. If the table does not exist, returns KL_OK and sets *ret_found to
+ * false. */
+enum kl_rc kl_copy__read_table(struct kl_cli *cli, const char *owner, struct kl_slice name, struct kl_copy_columns *to,
+    bool *ret_found, struct kl_err *err);
+
+#define KL_COPY_TEXT_MAX (16 * KL_COPY_ROW_MAX) /* limit for the text form of one stored value, in bytes */
+
+/* A cursor over rows fetched from the server (pages.c). Before opening it, the caller sets `cli`, `owner`, and
+ * either `query`, or `table` with the optional `where` and `columns`. */
+struct kl_copy_pages {
+    struct kl_cli *cli;
+    const char *owner;
+    bool all_users;    /* reads the pages with EXECUTE AS ALL USERS; `where` must then select one user */
+    bool accepts_text; /* a row that exceeds the limit of a response is returned with its long values as strings */
+    struct kl_slice query;
+    struct kl_slice table, where;   /* `where` is the filter condition, or empty */
+    struct kl_copy_columns columns; /* columns of the returned rows; leave empty to select all of them */
+    struct kl_copy_columns keys;    /* columns used for keyset pagination; if empty, there is only one page */
+    struct kl_buf last;             /* key of the last row fetched, as SQL literals: '1', 'a' */
+    struct kl_reply page;
+    const json_t *rows;
+    size_t at, page_rows;
+    bool ended;
+    struct kl_cli_snapshot *snapshot; /* optional; without it, a table of several pages is read at `own_snapshot` */
+    struct kl_cli_snapshot own_snapshot;
+    uint64_t n_rows; /* number of rows returned to the caller */
+};
+/* Opens the cursor on p->table and fetches the first page. Returns KL_E_NOT_FOUND if the table does not exist. */
+enum kl_rc kl_copy__open_table(struct kl_copy_pages *p, struct kl_err *err);
+/* Opens the cursor on p->query and fetches all of its rows. Fails unless the query is a single statement that returns
+ * rows. */
+enum kl_rc kl_copy__open_query(struct kl_copy_pages *p, struct kl_err *err);
+/* Returns the next row, which is valid until the next call, or KL_E_END after the last row. The row starts with
+ * p->columns, and may have key columns after them. */
+enum kl_rc kl_copy__next_row(struct kl_copy_pages *p, const json_t **ret, struct kl_err *err);
+/* Frees the cursor's resources. It is safe to call this after a failed open. */
+void kl_copy__close_pages(struct kl_copy_pages *p);
+
+/* Returns the narrowest type that can hold both the values seen so far and this cell (guess.c). If
+ * `quoted_is_text` is set, a quoted value such as "12" is never a number, as in JSON. Performs no I/O. */
+struct kl_type kl_copy__guess_type(struct kl_type so_far, const struct kl_copy_cell *cell, bool quoted_is_text);
+
+/* ---- sending rows to the server (load.c) ---- */
+struct kl_load;
+struct kl_load_options {
+    struct kl_cli *cli;
+    const char *sql; /* COPY ... FROM STDIN statement, with a REJECT_LIMIT so that invalid rows are skipped */
+    const struct kl_copy_file *file; /* source of the rows, used to report progress */
+    /* Idempotency key of the import, under which the server skips rows that it has already processed. If the key is
+     * NULL, a request whose response was lost is not retried. */
+    const char *id;
+    /* Callback for each rejected row. It may run on any thread, but calls never overlap. `sqlstate` is NULL unless the
+     * server rejected the row. */
+    void (*on_reject)(void *ctx, uint64_t line, struct kl_slice raw, const char *sqlstate, const char *reason);
+    void *ctx;
+};
+#define KL_LOAD_REJECTED_MAX 1000 /* number of rejected rows at which the import is aborted */
+/* Creates a loader and starts its sender thread. The strings and the file in `options` must outlive the loader, which
+ * the caller frees with kl_load_end. */
+struct kl_load *kl_load_start(const struct kl_load_options *options);
+/* Queues one unparsed row of the input, without its line ending. Blocks if the current batch is full and the previous
+ * one is still being sent. An error means that the import has failed. */
+enum kl_rc kl_load_row(struct kl_load *l, struct kl_slice raw, uint64_t line, struct kl_err *err);
+/* Passes the queued rows to the sender thread without waiting for a full batch. Used when the input stalls. */
+enum kl_rc kl_load_flush(struct kl_load *l, struct kl_err *err);
+/* Reports a rejected row through the callback, and aborts the import at KL_LOAD_REJECTED_MAX rejected rows. May be
+ * called from any thread. */
+void kl_load_reject(struct kl_load *l, uint64_t line, struct kl_slice raw, const char *sqlstate, const char *reason);
+uint64_t kl_load_row_count(struct kl_load *l); /* Returns the number of rows that the server has imported so far. */
+/* Sends the remaining rows unless `stop` is set, waits for the sender thread, and frees the loader. Sets *ret_rows to
+ * the number of imported rows, even on failure. */
+enum kl_rc kl_load_end(struct kl_load *l, bool stop, uint64_t *ret_rows, struct kl_err *err);
+
+#endif

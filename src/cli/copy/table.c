@@ -1,0 +1,128 @@
+/* Parses the table reference of an import or export, and looks up the table's columns. */
+#include "cli/copy/internal.h"
+
+#include <ctype.h>
+#include <stdlib.h>
+
+/* Consumes and returns a name from *rest. The name ends at whitespace or at a character of `ends`, outside double
+ * quotes. */
+static struct kl_slice next_name(struct kl_slice *rest, const char *ends) {
+    size_t i = 0;
+    for (bool quoted = false; i < rest->len; i++) {
+        char c = rest->ptr[i];
+        quoted ^= c == '"';
+        if (!quoted && (isspace((unsigned char)c) || strchr(ends, c) != NULL)) {
+            break;
+        }
+    }
+    struct kl_slice name = kl_slice(rest->ptr, i);
+    *rest = kl_slice_trim(kl_slice_from(*rest, i));
+    return name;
+}
+
+/* Adds a column with this SQL identifier as its name. Quotes are removed, and an unquoted name is folded to
+ * lowercase. */
+static void add_name(struct kl_copy_columns *to, struct kl_slice name) {
+    struct kl_buf plain = {0};
+    bool quoted = name.len > 0 && name.ptr[0] == '"';
+    for (size_t i = quoted; i < name.len - quoted; i++) {
+        kl_buf_putc(&plain, quoted ? name.ptr[i] : (char)tolower((unsigned char)name.ptr[i]));
+        i += quoted && name.ptr[i] == '"';
+    }
+    kl_copy_add_column(to, kl_buf_view(&plain), KL_TYPE(NULL), false);
+    kl_buf_deinit(&plain);
+}
+
+enum kl_rc kl_copy__table_parse(struct kl_slice text, struct kl_slice *ret_name, struct kl_copy_columns *list,
+    struct kl_slice *rest, struct kl_err *err) {
+    *rest = kl_slice_trim(text);
+    *ret_name = next_name(rest, "(");
+    if (rest->len == 0 || rest->ptr[0] != '(') {
+        return KL_OK;
+    }
+    char next = ',';
+    for (*rest = kl_slice_trim(kl_slice_from(*rest, 1)); next == ',';) {
+        struct kl_slice name = next_name(rest, ",)");
+        next = rest->len > 0 ? rest->ptr[0] : '\0';
+        if (name.len == 0 || (next != ',' && next != ')')) {
+            return kl_fail(err, KL_E_INVALID_INPUT, "invalid column list for table \"%.*s\"", KL_FMT(*ret_name));
+        }
+        add_name(list, name);
+        *rest = kl_slice_trim(kl_slice_from(*rest, 1));
+    }
+    return KL_OK;
+}
+
+struct kl_slice kl_copy__missing_namespace(struct kl_cli *cli, struct kl_slice table) {
+    struct kl_slice rest = table, name = next_name(&rest, ".");
+    bool quoted = name.len > 1 && name.ptr[0] == '"';
+    struct kl_buf sql = {0};
+    struct kl_reply reply = {0};
+    kl_buf_puts(&sql, "SELECT schema_name FROM information_schema.schemata WHERE lower(schema_name) = lower(");
+    kl_text_to_sql(quoted ? kl_slice(name.ptr + 1, name.len - 2) : name, &sql);
+    kl_buf_putc(&sql, ')');
+    bool missing = rest.len > 0 && kl_cli__query(cli, kl_buf_view(&sql), &reply, NULL) == KL_OK && !reply.failed &&
+                   json_array_size(json_object_get(json_array_get(reply.results, 0), "rows")) == 0;
+    kl_reply_deinit(&reply);
+    kl_buf_deinit(&sql);
+    return missing ? name : KL_SLICE_NONE;
+}
+
+enum kl_rc kl_copy__query(struct kl_cli *cli, struct kl_cli_snapshot *snapshot, const char *owner, struct kl_slice sql,
+    struct kl_reply *ret, struct kl_err *err) {
+    struct kl_buf whole;
+    kl_buf_init(&whole, 0);
+    if (owner == NULL) {
+        kl_buf_slice(&whole, sql);
+    } else {
+        kl_buf_puts(&whole, "EXECUTE AS USER ");
+        kl_text_to_sql(kl_slice_str(owner), &whole);
+        kl_buf_printf(&whole, " (%.*s)", KL_FMT(sql));
+    }
+    kl_buf_puts(&whole, KL_CLI_COMPLETE);
+    enum kl_rc rc = snapshot != NULL ? kl_cli__snapshot_query(snapshot, kl_buf_view(&whole), ret, err)
+                                     : kl_cli__query(cli, kl_buf_view(&whole), ret, err);
+    kl_buf_deinit(&whole);
+    return rc;
+}
+
+static bool has_flag(const json_t *column, const char *flag) {
+    size_t i;
+    json_t *item;
+    json_array_foreach(json_object_get(column, "flags"), i, item) {
+        if (strcmp(json_string_value(item), flag) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void kl_copy__add_schema(struct kl_copy_columns *to, const json_t *schema) {
+    size_t i;
+    json_t *column;
+    json_array_foreach(schema, i, column) {
+        const char *name = json_string_value(json_object_get(column, "name"));
+        to->versioned = to->versioned || (name != NULL && strcmp(name, "_seq") == 0);
+        if (name != NULL && strcmp(name, "_seq") != 0 && strcmp(name, "_deleted") != 0) {
+            kl_copy_add_column(to, kl_slice_str(name), kl_cli__column_type(column), has_flag(column, "nn"));
+            to->all[to->n - 1].key = has_flag(column, "pk");
+        }
+    }
+}
+
+enum kl_rc kl_copy__read_table(struct kl_cli *cli, const char *owner, struct kl_slice name, struct kl_copy_columns *to,
+    bool *ret_found, struct kl_err *err) {
+    struct kl_reply reply = {0};
+    char *sql = kl_xprintf("SELECT * FROM %.*s LIMIT 0", KL_FMT(name));
+    enum kl_rc rc = kl_copy__query(cli, NULL, owner, kl_slice_str(sql), &reply, err);
+    free(sql);
+    KL_TRY(rc);
+    *ret_found = !reply.failed;
+    bool is_undefined_table = reply.sqlstate != NULL && strcmp(reply.sqlstate, "42P01") == 0;
+    if (reply.failed && !is_undefined_table) {
+        rc = kl_fail(err, KL_E_EXEC, "%s", reply.message);
+    }
+    kl_copy__add_schema(to, json_object_get(json_array_get(reply.results, 0), "schema"));
+    kl_reply_deinit(&reply);
+    return rc;
+}

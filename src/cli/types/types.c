@@ -1,0 +1,494 @@
+/* Implements `kalam types`, which fetches the server's table definitions and the result columns of a program's queries,
+ * and writes them as type definitions.
+ *
+ * With --watch, it checks again every second and rewrites the output if anything has changed. */
+#include "cli/types/internal.h"
+#include "types/array.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#define SOURCE_MAX ((size_t)16 << 20)
+#define WATCH_MS 1000
+
+struct work {
+    struct kl_cli *cli;
+    struct kl_types types;
+    const char *file; /* path of the source file being scanned */
+};
+
+/* ---- tables ---- */
+
+static char *copy_text(const json_t *text) { return json_is_string(text) ? kl_xstrdup(json_string_value(text)) : NULL; }
+
+/* Parses the column definitions of a table from JSON, omitting the system columns _seq and _deleted. Returns a new
+ * array. */
+static json_t *read_columns(const json_t *text) {
+    json_t *all = json_loads(json_is_string(text) ? json_string_value(text) : "[]", 0, NULL), *own = json_array();
+    size_t i;
+    json_t *column;
+    json_array_foreach(all, i, column) {
+        const char *name = json_string_value(json_object_get(column, "column_name"));
+        if (name != NULL && strcmp(name, "_seq") != 0 && strcmp(name, "_deleted") != 0) {
+            json_array_append(own, column);
+        }
+    }
+    json_decref(all);
+    return own;
+}
+
+static bool is_wanted(const struct kl_cli *cli, const char *ns) {
+    static const char *const system_namespaces[] = {"system", "information_schema", "dba"};
+    const char *only = cli->options.types.namespace_id;
+    for (size_t i = 0; i < KL_LEN(system_namespaces); i++) {
+        if (strcmp(ns, system_namespaces[i]) == 0) {
+            return false;
+        }
+    }
+    return only == NULL || strcasecmp(ns, only) == 0;
+}
+
+static void free_table(struct kl_types_table *t) {
+    free(t->qualified);
+    free(t->variable);
+    free(t->type);
+    free(t->new_type);
+    free(t->comment);
+    free(t->kind);
+    json_decref(t->columns);
+}
+
+static int by_name(const void *a, const void *b) {
+    return strcmp(((const struct kl_types_table *)a)->qualified, ((const struct kl_types_table *)b)->qualified);
+}
+
+static char *append_underscore(char *name) {
+    char *longer = kl_xprintf("%s_", name);
+    free(name);
+    return longer;
+}
+
+/* Returns the name of the generated type for inserting into a table, which the caller frees. Underscores are appended
+ * if it collides with a row type: ChatMessagesNew may already be the row type of chat.messages_new. */
+static char *name_new_type(const struct kl_types *t, const char *type) {
+    char *name = kl_xprintf("%sNew", type);
+    for (size_t i = 0; i < t->n_tables; i++) {
+        if (strcmp(t->tables[i].type, name) == 0) {
+            name = append_underscore(name);
+            i = (size_t)-1; /* restart the loop to check the changed name against all tables */
+        }
+    }
+    return name;
+}
+
+/* Assigns the identifier and type names of each table. Underscores resolve collisions, such as between a.b_c and
+ * a_b.c. */
+static void name_tables(struct kl_types *t) {
+    for (size_t i = 0; i < t->n_tables; i++) {
+        char *name = kl_types__variable(t->tables[i].qualified);
+        for (size_t k = 0; k < i; k++) {
+            if (strcmp(t->tables[k].variable, name) == 0) {
+                name = append_underscore(name);
+                k = (size_t)-1; /* restart the loop to check the changed name for collisions */
+            }
+        }
+        t->tables[i].variable = name;
+        t->tables[i].type = kl_types__type(name);
+    }
+    for (size_t i = 0; i < t->n_tables; i++) {
+        t->tables[i].new_type = name_new_type(t, t->tables[i].type);
+    }
+}
+
+static enum kl_rc add_table(struct kl_types *t, const json_t *result, const json_t *row, struct kl_err *err) {
+    const char *ns = json_string_value(kl_cli__cell_of(result, row, "namespace_id"));
+    const char *name = json_string_value(kl_cli__cell_of(result, row, "table_name"));
+    const char *kind = json_string_value(kl_cli__cell_of(result, row, "table_type"));
+    if (ns == NULL || name == NULL || kind == NULL) {
+        return kl_fail(err, KL_E_CORRUPT, "the server's response to SHOW TABLES contains a table without a name");
+    }
+    t->tables[t->n_tables++] = (struct kl_types_table){.qualified = kl_xprintf("%s.%s", ns, name),
+        .kind = kl_xstrdup(kind),
+        .comment = copy_text(kl_cli__cell_of(result, row, "table_comment")),
+        .columns = read_columns(kl_cli__cell_of(result, row, "columns"))};
+    return KL_OK;
+}
+
+/* Fetches the selected tables with SHOW TABLES, sorts them and assigns their names. Fails if --namespace matches no
+ * table. */
+static enum kl_rc read_tables(struct work *w, struct kl_err *err) {
+    struct kl_reply reply = {0};
+    size_t i;
+    json_t *row;
+    KL_TRY(kl_cli__query(w->cli, KL_S("SHOW TABLES"), &reply, err));
+    enum kl_rc rc = reply.failed ? kl_fail(err, KL_E_EXEC, "%s", reply.message) : KL_OK;
+
+    const json_t *result = json_array_get(reply.results, 0), *rows = json_object_get(result, "rows");
+    w->types.tables = kl_xcalloc(json_array_size(rows) + 1, sizeof(*w->types.tables));
+    json_array_foreach(rows, i, row) {
+        const char *ns = json_string_value(kl_cli__cell_of(result, row, "namespace_id"));
+        if (rc == KL_OK && (ns == NULL || is_wanted(w->cli, ns))) {
+            rc = add_table(&w->types, result, row, err);
+        }
+    }
+    kl_reply_deinit(&reply);
+    if (rc == KL_OK && w->types.n_tables == 0 && w->cli->options.types.namespace_id != NULL) {
+        rc = kl_fail(err, KL_E_NOT_FOUND, "namespace \"%s\" has no tables", w->cli->options.types.namespace_id);
+    }
+
+    qsort(w->types.tables, w->types.n_tables, sizeof(*w->types.tables), by_name);
+    name_tables(&w->types);
+    return rc;
+}
+
+/* ---- functions ---- */
+
+/* Returns the definition of a nullable column. It has no data type if the SQL type is user-defined. */
+static json_t *new_column(struct kl_slice name, struct kl_slice sql_type) {
+    json_t *column = json_pack("{ss%sb}", "column_name", name.ptr, name.len, "is_nullable", true);
+    bool is_array = sql_type.len > 2 && sql_type.ptr[sql_type.len - 1] == ']';
+    struct kl_type type;
+    sql_type.len -= is_array ? 2 : 0;
+    if (kl_type_parse(sql_type, &type, &(struct kl_err){0}) == KL_OK) {
+        struct kl_buf json = {0};
+        kl_type_json_name(is_array ? kl_array_type(type) : type, &json);
+        json_object_set_new(column, "data_type", json_loadb(json.data, json.len, JSON_DECODE_ANY, NULL));
+        kl_buf_deinit(&json);
+    }
+    return column;
+}
+
+/* Parses the columns of a result type such as TABLE("id" int4, "body" text). Returns NULL if it has none. */
+static json_t *result_columns(const char *result) {
+    const char *at = strstr(result, "(\"");
+    json_t *columns = at != NULL ? json_array() : NULL;
+    while (at != NULL) {
+        struct kl_buf name = {0};
+        for (at = strchr(at, '"') + 1; *at != '\0' && (*at != '"' || at[1] == '"'); at += *at == '"' ? 2 : 1) {
+            kl_buf_putc(&name, *at);
+        }
+        const char *next = strstr(at, ", \""), *end = next != NULL ? next : strrchr(at, ')');
+        if (end != NULL) {
+            struct kl_slice type = kl_slice_trim(kl_slice(at + 1, (size_t)(end - at) - 1));
+            json_array_append_new(columns, new_column(kl_buf_view(&name), type));
+        }
+        kl_buf_deinit(&name);
+        at = next;
+    }
+    return columns;
+}
+
+static bool has_row_type(const struct kl_types *t, const char *name) {
+    const char *key;
+    json_t *function;
+    bool exists = false;
+    for (size_t i = 0; i < t->n_tables; i++) {
+        exists |= strcmp(t->tables[i].type, name) == 0;
+    }
+    json_object_foreach(t->functions, key, function) {
+        exists |= kl_slice_eq_str(kl_slice_str(kl_types__result(function).type), name);
+    }
+    return exists;
+}
+
+/* Returns an unused name for the type of a function's rows, such as ShopSearchRow. The caller frees it. */
+static char *name_result_type(const struct kl_types *t, const char *ns, const char *function) {
+    kl_autofree char *qualified = kl_xprintf("%s.%s_row", ns, function);
+    kl_autofree char *variable = kl_types__variable(qualified);
+    char *name = kl_types__type(variable);
+    while (has_row_type(t, name)) {
+        name = append_underscore(name);
+    }
+    return name;
+}
+
+/* One name can have only one generated type, so overloaded functions are omitted. */
+#define FUNCTIONS_QUERY                                                                                                \
+    "SELECT * FROM (SELECT *, count(*) OVER (PARTITION BY namespace_id, name) AS overloads FROM system.routines "      \
+    "WHERE table_name IS NULL) r WHERE overloads = 1 ORDER BY namespace_id, name"
+
+/* Fetches the functions that can be called with named arguments. There are none if the account may not read
+ * system.routines, or the server is too old to describe them. */
+static enum kl_rc read_functions(struct work *w, struct kl_err *err) {
+    struct kl_reply reply = {0};
+    size_t i;
+    json_t *row;
+    KL_TRY(kl_cli__query(w->cli, KL_S(FUNCTIONS_QUERY), &reply, err));
+    enum kl_rc rc = KL_OK;
+    if (reply.failed && strcmp(reply.code, "PERMISSION_DENIED") != 0 && strcmp(reply.code, "NOT_FOUND") != 0) {
+        rc = kl_fail(err, KL_E_EXEC, "%s", reply.message);
+    }
+
+    const json_t *result = json_array_get(reply.results, 0);
+    w->types.functions = json_object();
+    json_array_foreach(json_object_get(result, "rows"), i, row) {
+        const char *ns = json_string_value(kl_cli__cell_of(result, row, "namespace_id"));
+        const char *name = json_string_value(kl_cli__cell_of(result, row, "name"));
+        const char *arguments = json_string_value(kl_cli__cell_of(result, row, "arguments"));
+        const char *type = json_string_value(kl_cli__cell_of(result, row, "result_type"));
+        if (ns && name && arguments && type && strcmp(type, "trigger") != 0 && is_wanted(w->cli, ns)) {
+            char *key = kl_xprintf("%s.%s()", ns, name);
+            json_t *columns = result_columns(type);
+            kl_autofree char *row_type = columns != NULL ? name_result_type(&w->types, ns, name) : NULL;
+            json_object_set_new(w->types.functions, key,
+                json_pack("{so ss so* ss*}", "arguments", json_loads(arguments, 0, NULL), "result", type, "columns",
+                    columns, "type", row_type));
+            free(key);
+        }
+    }
+    kl_reply_deinit(&reply);
+    return rc;
+}
+
+/* ---- queries ---- */
+
+static void add_query(void *ctx, struct kl_slice sql, struct kl_slice type, unsigned line) {
+    struct work *w = ctx;
+    struct kl_types *t = &w->types;
+    t->queries = kl_xrealloc(t->queries, (t->n_queries + 1) * sizeof(*t->queries));
+    t->queries[t->n_queries++] = (struct kl_types_query){.sql = kl_xprintf("%.*s", KL_FMT(sql)),
+        .type = type.len > 0 ? kl_xprintf("%.*s", KL_FMT(type)) : NULL,
+        .location = kl_xprintf("%s:%u", w->file, line)};
+}
+
+/* Reads a source file and collects the queries in it. */
+static enum kl_rc read_file(void *ctx, const char *path, struct kl_err *err) {
+    struct work *w = ctx;
+    struct kl_buf text;
+    char bytes[64 * 1024];
+    size_t n;
+    FILE *f = fopen(path, "re");
+    if (f == NULL) {
+        return kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
+    }
+    kl_buf_init(&text, SOURCE_MAX);
+    while ((n = fread(bytes, 1, sizeof(bytes), f)) > 0) {
+        kl_buf_append(&text, bytes, n);
+    }
+    enum kl_rc rc = KL_OK;
+    if (ferror(f)) {
+        rc = kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
+    } else if (text.failed) {
+        rc = kl_fail(err, KL_E_TOO_LARGE, "%s: source file is larger than 16 MiB", path);
+    }
+    fclose(f);
+    if (rc == KL_OK) {
+        w->file = path;
+        kl_types__find(kl_buf_view(&text), add_query, w);
+    }
+    kl_buf_deinit(&text);
+    return rc;
+}
+
+/* Sets q->schema to the query's result columns, by running a variant of the query that returns no rows and changes
+ * nothing (query.c). All parameters are NULL, except that a LIMIT parameter is 0. */
+static enum kl_rc fetch_schema(struct kl_cli *cli, struct kl_types_query *q, struct kl_err *err) {
+    struct kl_types_probe probe;
+    struct kl_reply reply = {0};
+    struct kl_buf params = {0};
+    enum kl_rc rc = KL_OK;
+    kl_types__probe(kl_slice_str(q->sql), &probe);
+    q->unknown = probe.unknown;
+    kl_buf_putc(&params, '[');
+    for (unsigned i = 1; i <= probe.params; i++) {
+        kl_buf_puts(&params, i > 1 ? "," : "");
+        kl_buf_puts(&params, i == probe.zero ? "0" : "null");
+    }
+    kl_buf_putc(&params, ']');
+    if (probe.sql.len > 0) {
+        const struct kl_query query = {.sql = kl_buf_view(&probe.sql), .params_json = kl_buf_view(&params)};
+        rc = kl_client_query(cli->client, &query, &reply, err);
+        if (rc == KL_OK && reply.failed) {
+            rc = kl_fail(err, KL_E_INVALID_SQL, "%s: %s", q->location, reply.message);
+        }
+        q->schema = json_incref(json_object_get(json_array_get(reply.results, 0), "schema"));
+    }
+    kl_reply_deinit(&reply);
+    kl_buf_deinit(&probe.sql);
+    kl_buf_deinit(&params);
+    return rc;
+}
+
+static void free_query(struct kl_types_query *q) {
+    free(q->sql);
+    free(q->type);
+    free(q->location);
+    json_decref(q->schema);
+}
+
+static int by_text(const void *a, const void *b) {
+    const struct kl_types_query *x = a, *y = b;
+    int order = strcmp(x->sql, y->sql);
+    if (order != 0) {
+        return order;
+    }
+    return strcmp(x->type != NULL ? x->type : "", y->type != NULL ? y->type : "");
+}
+
+/* Clears the type name of each query that names a table's row type, as in client.sql<ChatMessages>`...`, so that the
+ * type is not declared twice. */
+static void drop_known_types(struct kl_types *t) {
+    for (size_t i = 0; i < t->n_queries; i++) {
+        for (size_t k = 0; k < t->n_tables && t->queries[i].type != NULL; k++) {
+            if (strcmp(t->queries[i].type, t->tables[k].type) == 0) {
+                free(t->queries[i].type);
+                t->queries[i].type = NULL;
+            }
+        }
+    }
+}
+
+/* Sorts the queries and removes duplicates that have the same text and type name. Fails if two different queries use
+ * the same type name. */
+static enum kl_rc dedupe_queries(struct kl_types *t, struct kl_err *err) {
+    size_t n = 0;
+    drop_known_types(t);
+    if (t->n_queries > 0) {
+        qsort(t->queries, t->n_queries, sizeof(*t->queries), by_text);
+    }
+    for (size_t i = 0; i < t->n_queries; i++) {
+        if (n > 0 && by_text(&t->queries[n - 1], &t->queries[i]) == 0) {
+            free_query(&t->queries[i]);
+        } else {
+            t->queries[n++] = t->queries[i];
+        }
+    }
+    t->n_queries = n;
+    for (size_t i = 0; i < n; i++) {
+        for (size_t k = 0; k < i && t->queries[i].type != NULL; k++) {
+            if (t->queries[k].type != NULL && strcmp(t->queries[k].type, t->queries[i].type) == 0) {
+                return kl_fail(err, KL_E_INVALID_INPUT, "%s: type name \"%s\" is already used by another query at %s",
+                    t->queries[i].location, t->queries[i].type, t->queries[k].location);
+            }
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- output ---- */
+
+static bool has_text(const char *path, struct kl_slice text) {
+    FILE *f = fopen(path, "re");
+    char bytes[64 * 1024];
+    size_t n, at = 0;
+    bool same = f != NULL;
+    while (same && (n = fread(bytes, 1, sizeof(bytes), f)) > 0) {
+        same = at + n <= text.len && memcmp(text.ptr + at, bytes, n) == 0;
+        at += n;
+    }
+    if (f != NULL) {
+        fclose(f);
+    }
+    return same && at == text.len;
+}
+
+/* Replaces a file atomically. An unchanged file is not rewritten, so that file watchers are not triggered
+ * needlessly. */
+static enum kl_rc write_file(const char *path, struct kl_slice text, struct kl_err *err) {
+    if (has_text(path, text)) {
+        return KL_OK;
+    }
+    char *temp_path = kl_xprintf("%s.%d.tmp", path, (int)getpid());
+    FILE *f = fopen(temp_path, "we");
+    bool ok = f != NULL && fwrite(text.ptr, 1, text.len, f) == text.len;
+    ok = (f == NULL || fclose(f) == 0) && ok && rename(temp_path, path) == 0;
+    enum kl_rc rc = ok ? KL_OK : kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
+    if (!ok) {
+        unlink(temp_path);
+    }
+    free(temp_path);
+    return rc;
+}
+
+/* Appends the definitions in the selected format. */
+static void print_types(const struct kl_cli *cli, const struct kl_types *t, struct kl_buf *out) {
+    switch (cli->options.types.format) {
+    case KL_TYPES_TS:
+        kl_types__typescript(t, out);
+        break;
+    case KL_TYPES_PYTHON:
+        kl_types__python(t, out);
+        break;
+    case KL_TYPES_JSON_SCHEMA:
+        kl_types__json_schema(t, out);
+        break;
+    }
+}
+
+/* Returns true if the tables and query texts have the same hash as in the previous run, in which case the output would
+ * not change. Updates *seen. */
+static bool is_unchanged(const struct work *w, uint64_t *seen) {
+    struct kl_buf out = {0};
+    print_types(w->cli, &w->types, &out);
+    uint64_t now = kl_slice_hash(kl_buf_view(&out)), last = *seen;
+    kl_buf_deinit(&out);
+    *seen = now;
+    return now == last;
+}
+
+/* Collects the tables and queries, and writes the type definitions unless they are unchanged since the previous run. */
+static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err) {
+    const char *path = w->cli->options.types.output;
+    struct kl_buf out = {0};
+    KL_TRY(read_tables(w, err));
+    if (w->cli->options.types.format == KL_TYPES_TS || w->cli->options.types.format == KL_TYPES_PYTHON) {
+        KL_TRY(read_functions(w, err));
+    }
+    for (size_t i = 0; i < w->cli->options.types.n_queries; i++) {
+        KL_TRY(kl_types__each_file(w->cli->options.types.queries[i], read_file, w, err));
+    }
+    KL_TRY(dedupe_queries(&w->types, err));
+    if (is_unchanged(w, seen)) {
+        return KL_OK;
+    }
+    for (size_t i = 0; i < w->types.n_queries; i++) {
+        KL_TRY(fetch_schema(w->cli, &w->types.queries[i], err));
+    }
+    print_types(w->cli, &w->types, &out);
+    enum kl_rc rc = KL_OK;
+    if (out.failed) {
+        rc = kl_fail(err, KL_E_TOO_LARGE, "the generated types are larger than 64 MiB");
+    } else if (path != NULL) {
+        rc = write_file(path, kl_buf_view(&out), err);
+    } else {
+        kl_cli__print(w->cli, &out);
+    }
+    kl_buf_deinit(&out);
+    return rc;
+}
+
+/* Generates the type definitions once. *seen is the hash of the tables and query texts from the previous run, or 0 if
+ * there was none. */
+static enum kl_rc write_once(struct kl_cli *cli, uint64_t *seen, struct kl_err *err) {
+    const char *bigint = cli->options.types.bigint;
+    struct work w = {.cli = cli, .types.bigint = bigint != NULL ? bigint : "string"};
+    kl_err_clear(err);
+    enum kl_rc rc = write_types(&w, seen, err);
+    for (size_t i = 0; i < w.types.n_tables; i++) {
+        free_table(&w.types.tables[i]);
+    }
+    for (size_t i = 0; i < w.types.n_queries; i++) {
+        free_query(&w.types.queries[i]);
+    }
+    json_decref(w.types.functions);
+    free(w.types.tables);
+    free(w.types.queries);
+    return rc;
+}
+
+bool kl_cli__types(struct kl_cli *cli) {
+    struct kl_err err, previous = {0};
+    uint64_t seen = 0;
+    enum kl_rc rc;
+    do {
+        rc = write_once(cli, &seen, &err);
+        seen = rc == KL_OK ? seen : 0;
+        if (rc != KL_OK && strcmp(err.msg, previous.msg) != 0) { /* do not repeat the previous error */
+            kl_cli__report_error(cli, &err);
+        }
+        previous = err;
+    } while (cli->options.types.watch && kl_cli__sleep(WATCH_MS));
+    return rc == KL_OK;
+}

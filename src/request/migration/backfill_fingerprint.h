@@ -1,0 +1,18 @@
+/* Identifies a backfill, so that its repetition for all users can be recognized. Any thread. */
+#ifndef KL_REQUEST_MIGRATION_BACKFILL_FINGERPRINT_H
+#define KL_REQUEST_MIGRATION_BACKFILL_FINGERPRINT_H
+
+#include "request/run.h"
+
+#define KL__BACKFILL_INSERTS (1ULL << 63) /* set in the fingerprint of an INSERT or MERGE */
+
+/* Returns the upper half of the fingerprint (backfill_record.h) of a write or an export. */
+uint64_t kl__backfill_target(const struct kl_plan *p);
+/* Returns the whole fingerprint of such a plan, which statement `s` runs. */
+uint64_t kl__backfill_fingerprint(const struct kl__stmt *s, const struct kl_plan *p);
+/* Returns the target of an UPDATE that assigns only this column. */
+uint64_t kl__backfill_column_target(const struct kl_table *t, const struct kl_column *c);
+/* Returns true if a write assigns the column at index `col` in existing rows. */
+bool kl__plan_assigns(const struct kl_plan *p, size_t col);
+
+#endif

@@ -1,0 +1,258 @@
+/* Optimistic execution of writes that are too slow for the writer thread: statements with many rows, expensive
+ * expressions, archived rows or a nested query, as well as long transactions and imports.
+ *
+ *   pool: run in a workspace over a snapshot, validate ──> writer: validate again, commit ──> event loop
+ *    ^──────────────── conflict: retry at a new snapshot ────────────────┘
+ *
+ * The write also restarts after it has waited for a row lock, which it needs for its commit or for FOR UPDATE. From
+ * then on, it locks its rows as it changes them, because otherwise each attempt could find another one locked.
+ *
+ * After HOLD_AFTER conflicts, the write closes its partitions to other commits (txn/hold.c) until it ends or
+ * execution.transaction_timeout_ms has passed. For an untrusted account, that time is at most KL__LOCK_CONTENDED_MS. */
+#include "request/run.h"
+#include "storage/writer/locks/locks.h"
+#include "txn/state.h"
+#include "txn/validate.h"
+
+#define CONFLICTS_MAX 8
+#define HOLD_AFTER 3
+
+static void run_in_pool(struct kl__run *r);
+static void finish_attempt(struct kl__run *r);
+
+static void start_attempt(struct kl__run *r) {
+    enum kl_rc rc = kl__run_to_pool(r, run_in_pool);
+    if (rc != KL_OK) { /* posting to the query pool fails if the server is shutting down or overloaded */
+        r->optimistic->rc = rc;
+        kl__run_to_loop(r, finish_attempt);
+    }
+}
+
+/* Starts the next attempt once other transactions are blocked from committing to the write's partitions. Called on a
+ * writer thread. Other users wait from now on, so one deadline covers all further attempts, including their time in the
+ * pool's queue. */
+static void on_hold_acquired(void *run) {
+    struct kl__run *r = run;
+    struct kl__optimistic *b = r->optimistic;
+    KL_ASSERT(b->hold != NULL);
+
+    /* An erasure must complete, and cannot be divided by its caller, so only its statement timeout applies. */
+    int64_t limit_ms = r->ctx.erasure == NULL ? r->engine->options.transaction_timeout_ms : 0;
+    if (r->locker.is_limited && (limit_ms == 0 || limit_ms > KL__LOCK_CONTENDED_MS)) {
+        limit_ms = KL__LOCK_CONTENDED_MS;
+    }
+
+    /* A write that cannot lock all of its rows might never finish if it kept waiting for others. */
+    b->ignores_locks = r->locker.n_locks >= KL__LOCKS_MAX;
+    /* The hold of an untrusted account omits SHARED tables, so only row locks keep others from changing its rows. */
+    r->ctx.holds_locks = (r->ctx.holds_locks || r->locker.is_limited) && !b->ignores_locks;
+
+    int64_t until_ns = kl_clock_mono_ns() + limit_ms * 1000000;
+    b->original_deadline_ns = r->ctx.until.deadline_ns;
+    b->deadline_shortened = limit_ms > 0 && (b->original_deadline_ns == 0 || until_ns < b->original_deadline_ns);
+    if (b->deadline_shortened) {
+        r->ctx.until.deadline_ns = until_ns;
+    }
+    start_attempt(r);
+}
+
+static void retry_after_wait(struct kl__run *r) {
+    if (r->rc == KL_OK) {
+        start_attempt(r);
+        return;
+    }
+    r->optimistic->rc = r->rc;
+    r->optimistic->err = *r->err;
+    r->optimistic->done(r);
+}
+
+/* Retries after a conflict or a wait for a row lock, or else reports the result through the `done` callback. Called on
+ * the event loop after each attempt. */
+static void finish_attempt(struct kl__run *r) {
+    struct kl__optimistic *b = r->optimistic;
+
+    if (b->ws != NULL) {
+        kl__workspace_release_snapshots(b->ws); /* the request may now wait for a lock or for its client */
+    }
+
+    /* After a conflict, the workspace is uncommitted and no result has been sent, so the attempt can be repeated. */
+    if (b->rc == KL_E_CONFLICT &&
+        (++b->conflicts <= CONFLICTS_MAX || (b->retries_longer && kl__call_may_retry(&b->call_retries)))) {
+        if (b->conflicts < HOLD_AFTER || b->hold != NULL) {
+            start_attempt(r);
+            return;
+        }
+
+        /* The failed workspace still lists the partitions that the next attempt is likely to use. */
+        enum kl_role role = r->ctx.erasure != NULL ? KL_ROLE_SYSTEM : r->request->session.actor_role;
+        b->hold = kl__workspace_hold(b->ws, r->locker.is_limited ? KL_ROLE_USER : role);
+        kl__txn_hold_begin(b->hold, on_hold_acquired, r);
+        return;
+    }
+
+    if (b->deadline_shortened) {
+        r->ctx.until.deadline_ns = b->original_deadline_ns;
+    }
+    if (b->rc == KL_E_LOCKED) {
+        kl__txn_hold_end(b->hold); /* the lock's holder may need to commit to one of the closed partitions */
+        b->hold = NULL;
+        b->deadline_shortened = false;
+        r->ctx.holds_locks = true;
+        r->locker.blocked.for_commit &=
+            r->locker.blocked.mode >= KL_LOCK_ROW_SHARE; /* the next attempt keeps row locks */
+        kl__run_wait_for_lock(r, retry_after_wait);
+        return;
+    }
+
+    if (b->rc == KL_E_CONFLICT || (b->rc == KL_E_TIMEOUT && b->deadline_shortened)) {
+        b->rc = kl_fail(&b->err, KL_E_CONFLICT,
+            "could not serialize access: rows that the statement reads or changes kept changing; try again");
+    }
+    b->done(r);
+}
+
+/* ---- on the writer thread ---- */
+
+static struct kl__optimistic *from_command(const struct kl__txn_command *c) {
+    return KL_CONTAINER_OF(c, struct kl__optimistic, command);
+}
+
+static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
+    const struct kl__optimistic *b = from_command(c);
+    return b->hold == NULL && kl__workspace_is_closed(b->ws, ret_shard);
+}
+
+/* Locks the rows of the workspace and commits it, on a writer thread. */
+static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
+    struct kl__optimistic *b = from_command(c);
+
+    /* Validation sees only the changes of others, so it cannot protect a row that another transaction has merely
+     * locked. */
+    if (!b->ignores_locks) {
+        KL_TRY(kl__workspace_lock(b->ws, w, b->run->ctx.locker, err));
+    }
+
+    enum kl_rc rc = b->commit != NULL ? b->commit(b->run, w, err) : kl__workspace_commit(b->ws, w, err);
+    if (rc == KL_OK) {
+        /* Unblock other commits to the write's partitions now, so that other users do not wait for the response. */
+        kl__txn_hold_end(b->hold);
+        b->hold = NULL;
+    }
+    return rc;
+}
+
+static void commit_done(struct kl_task *t) {
+    struct kl__optimistic *b =
+        from_command(KL_CONTAINER_OF(KL_CONTAINER_OF(t, struct kl__cmd, task), struct kl__txn_command, cmd));
+    b->rc = b->command.cmd.rc;
+    b->err = b->command.cmd.err;
+    finish_attempt(b->run);
+}
+
+static enum kl_rc post_commit(struct kl__run *r) {
+    struct kl__optimistic *b = r->optimistic;
+    b->command =
+        (struct kl__txn_command){.cmd = {.engine = r->engine, .loop = r->engine_loop->loop, .finish = commit_done},
+            .shards = b->shards,
+            .n_shards = b->n_shards,
+            .alone = kl__workspace_is_large(b->ws),
+            .run = run_commit,
+            .closed = is_closed};
+    return kl__txn_command_post(&b->command);
+}
+
+static void commit_after_counters(struct kl__run *r) {
+    enum kl_rc rc = r->rc;
+    if (rc == KL_OK) {
+        rc = post_commit(r);
+    } else {
+        r->optimistic->err = *r->err;
+    }
+    if (rc != KL_OK) {
+        r->optimistic->rc = rc;
+        finish_attempt(r);
+    }
+}
+
+/* Commits the sequences that the write has advanced before its rows, so that a crash cannot reissue their values. */
+static void store_counters(struct kl__run *r) { kl__run_store_counters(r, commit_after_counters); }
+
+/* ---- in the query pool ---- */
+
+/* Runs one attempt of the write against a snapshot, in the query pool, and prepares its commit. */
+static enum kl_rc run_write(struct kl__run *r, struct kl_err *err) {
+    struct kl__optimistic *b = r->optimistic;
+    KL_TRY(kl__workspace_begin(b->ws, err));
+    r->snap = kl__workspace_snapshot(b->ws);
+    enum kl_rc rc = b->write(r, b->ws, kl_pool_thread_state(), err);
+    r->snap = NULL;
+    kl__workspace_pause(b->ws);
+
+    /* If the write needed a newer snapshot, even its error may be the result of outdated rows. */
+    if (kl__workspace_take_stale(b->ws) && rc != KL_E_LOCKED) {
+        return KL_E_CONFLICT;
+    }
+    if (rc == KL_OK) {
+        rc = kl__workspace_prepare(b->ws, err);
+    }
+    return kl__workspace_error(b->ws, rc, err);
+}
+
+/* Runs one attempt of the write in a new workspace, and starts its commit. */
+static void run_in_pool(struct kl__run *r) {
+    struct kl__optimistic *b = r->optimistic;
+
+    /* Nothing of the previous attempt is used, so a lock that it has lost need not prevent this commit. */
+    kl_err_clear(&b->err);
+    kl__locks_forget_lost(&r->locker);
+    kl__workspace_free(b->ws);
+    kl_charge_end(&b->charge);
+    kl_charge_begin(&b->charge, r->engine->txn->long_writes, r->request->session.actor);
+    b->ws = kl__workspace_new(r->engine, &b->charge);
+
+    enum kl_rc rc = run_write(r, &b->err);
+    if (rc == KL_OK && r->counters.n > 0) {
+        kl__run_to_loop(r, store_counters);
+        return;
+    }
+    if (rc == KL_OK) {
+        rc = post_commit(r);
+    }
+    if (rc != KL_OK) { /* access the request only on failure, because on success the writer thread now owns it */
+        b->rc = rc;
+        kl__run_to_loop(r, finish_attempt);
+    }
+}
+
+void kl__optimistic_start(struct kl__run *r, struct kl__optimistic *b) {
+    b->run = r;
+    b->ws = NULL;
+    b->hold = NULL;
+    b->conflicts = 0;
+    b->call_retries = (struct kl__call_retries){0};
+    b->ignores_locks = false;
+    b->deadline_shortened = false;
+    b->charge = (struct kl_charge){0};
+    kl_err_clear(&b->err);
+    r->optimistic = b;
+    start_attempt(r);
+}
+
+void kl__optimistic_copy_result(struct kl__run *r) {
+    r->rc = r->optimistic->rc;
+    if (r->rc != KL_OK) {
+        *r->err = r->optimistic->err;
+    }
+}
+
+void kl__optimistic_end(struct kl__run *r) {
+    struct kl__optimistic *b = r->optimistic;
+    if (b != NULL) {
+        r->optimistic = NULL;
+        kl__txn_hold_end(b->hold);
+        kl__locks_release(&r->locker);
+        r->ctx.holds_locks = false;
+        kl__workspace_free(b->ws);
+        kl_charge_end(&b->charge);
+    }
+}

@@ -1,0 +1,283 @@
+/* Restricts the statements of routines, and completes their SQL at run time. See dynamic.h. */
+#include "sql/bind/routine/dynamic.h"
+#include "sql/bind/routine/compiler.h"
+#include "types/array.h"
+#include "sql/settings/settings.h"
+
+/* ---- restrictions for both static and dynamic statements ---- */
+
+static void note_writing_cte(void *ctx, ProtobufCMessage *m) {
+    *(bool *)ctx |= ((PgQuery__CommonTableExpr *)m)->ctequery->node_case != PG_QUERY__NODE__NODE_SELECT_STMT;
+}
+
+static void note_set_config(void *ctx, ProtobufCMessage *m) {
+    const PgQuery__FuncCall *call = (const PgQuery__FuncCall *)m;
+    *(bool *)ctx |= kl_slice_ieq_str(kl_pg__slice(kl_pg__string(call->funcname[call->n_funcname - 1])), "set_config");
+}
+
+/* Replaces a NOTIFY statement with a call of pg_notify(). */
+static enum kl_rc prepare_notify(struct kl_compiler *c, struct kl_instruction *in, const PgQuery__NotifyStmt *s) {
+    struct kl_buf sql = {0};
+    kl_buf_puts(&sql, "SELECT pg_notify(");
+    kl_text_to_sql(kl_pg__slice(s->conditionname), &sql);
+    kl_buf_putc(&sql, ',');
+    kl_text_to_sql(kl_pg__slice(s->payload), &sql);
+    kl_buf_putc(&sql, ')');
+    in->sql = sql.failed ? NULL : kl_arena_dup(c->arena, kl_buf_view(&sql)).ptr;
+    in->discards_rows = true;
+    kl_buf_deinit(&sql);
+    return in->sql != NULL ? KL_OK : kl_sql__no_memory(c->err);
+}
+
+/* Replaces SET LOCAL with a call of set_config(). Rejects a setting that would affect the running statement. */
+static enum kl_rc prepare_set(struct kl_compiler *c, struct kl_instruction *in, const PgQuery__VariableSetStmt *s) {
+    if (!s->is_local || s->n_args != 1 || s->args[0]->node_case != PG_QUERY__NODE__NODE_A_CONST ||
+        !kl_setting_is_allowed_in_routine(kl_pg__slice(s->name))) {
+        return kl_sql__unavailable(
+            c->err, "SET in PL/pgSQL, except SET LOCAL of statement_timeout or a planner setting,");
+    }
+    if (c->routine->is_stable) {
+        return kl_fail_state(
+            c->err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED, "a function that runs SET must be VOLATILE");
+    }
+    if (kl_instruction_keeps_rows(in) || in->n_targets > 0) {
+        return kl_fail(c->err, KL_E_INVALID_SQL, "SET does not return rows");
+    }
+
+    const PgQuery__AConst *value = s->args[0]->a_const;
+    if (value->val_case == PG_QUERY__A__CONST__VAL_IVAL) {
+        in->text = kl_arena_printf(c->arena, "%d", value->ival->ival);
+    } else {
+        bool is_number = value->val_case == PG_QUERY__A__CONST__VAL_FVAL;
+        const struct kl_slice text = kl_pg__slice(is_number ? value->fval->fval : kl_pg__text_const(s->args[0]));
+        in->text = kl_arena_printf(c->arena, "%.*s", KL_FMT(text));
+    }
+    if (in->text == NULL) {
+        return kl_sql__no_memory(c->err);
+    }
+    in->sets_timeout = !kl_setting_is_tuning(kl_pg__slice(s->name));
+
+    kl_auto_buf sql = {0};
+    kl_buf_puts(&sql, "SELECT set_config(");
+    kl_text_to_sql(kl_pg__slice(s->name), &sql);
+    kl_buf_putc(&sql, ',');
+    kl_text_to_sql(kl_slice_str(in->text), &sql);
+    kl_buf_puts(&sql, ",true)");
+
+    in->sql = sql.failed ? NULL : kl_arena_dup(c->arena, kl_buf_view(&sql)).ptr;
+    in->discards_rows = true;
+    return in->sql != NULL ? KL_OK : kl_sql__no_memory(c->err);
+}
+
+static enum kl_rc reject_write(struct kl_compiler *c) {
+    return kl_fail_state(
+        c->err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED, "a write is not allowed in a non-volatile function");
+}
+
+enum kl_rc kl_compiler__check_statement(struct kl_compiler *c, struct kl_instruction *in, PgQuery__ParseResult *tree) {
+    if (tree->n_stmts != 1) {
+        return kl_sql__unavailable(c->err, "an SQL function that does not have exactly one statement");
+    }
+    const PgQuery__Node *n = tree->stmts[0]->stmt;
+    bool changes_settings = false;
+    kl_pg__each(tree, &pg_query__func_call__descriptor, note_set_config, &changes_settings);
+    if (changes_settings) {
+        return kl_sql__unavailable(c->err, "set_config() in a function or DO block");
+    }
+    switch (n->node_case) {
+    case PG_QUERY__NODE__NODE_TRANSACTION_STMT:
+        return kl_sql__unavailable(c->err, "transaction control in PL/pgSQL");
+    case PG_QUERY__NODE__NODE_VARIABLE_SET_STMT:
+        return prepare_set(c, in, n->variable_set_stmt);
+    case PG_QUERY__NODE__NODE_COPY_STMT:
+        return kl_sql__unavailable(c->err, "COPY in PL/pgSQL");
+    case PG_QUERY__NODE__NODE_DO_STMT:
+    case PG_QUERY__NODE__NODE_EXECUTE_STMT:
+        return kl_sql__unavailable(c->err, "DO or EXECUTE in PL/pgSQL");
+    case PG_QUERY__NODE__NODE_INSERT_STMT:
+    case PG_QUERY__NODE__NODE_UPDATE_STMT:
+    case PG_QUERY__NODE__NODE_DELETE_STMT:
+    case PG_QUERY__NODE__NODE_MERGE_STMT:
+        if (c->routine->is_stable) {
+            return reject_write(c);
+        }
+        in->rejects_many_rows = in->n_targets > 0;
+        break;
+    case PG_QUERY__NODE__NODE_CALL_STMT:
+        if (c->routine->is_stable) {
+            return reject_write(c);
+        }
+        break;
+    case PG_QUERY__NODE__NODE_SELECT_STMT:
+        if (n->select_stmt->into_clause != NULL) {
+            return kl_sql__unavailable(c->err, "SELECT INTO a table in a function or DO block");
+        }
+        break;
+    case PG_QUERY__NODE__NODE_NOTIFY_STMT:
+        if (kl_instruction_keeps_rows(in)) {
+            return kl_fail(c->err, KL_E_INVALID_SQL, "NOTIFY does not return rows");
+        }
+        return prepare_notify(c, in, n->notify_stmt);
+    default:
+        if (c->is_trigger) {
+            return kl_sql__unavailable(
+                c->err, "a statement other than SELECT, INSERT, UPDATE, DELETE or NOTIFY in a trigger");
+        }
+        return c->routine->is_stable ? reject_write(c) : KL_OK;
+    }
+    bool has_writing_cte = false;
+    kl_pg__each(tree, &pg_query__common_table_expr__descriptor, note_writing_cte, &has_writing_cte);
+    if (has_writing_cte && c->routine->is_stable) {
+        return reject_write(c);
+    }
+    in->sets_found = true;
+    return KL_OK;
+}
+
+/* Checks the string of EXECUTE, and returns the statement to run. */
+static enum kl_rc check_string(struct kl_frame *f, struct kl_slice *ret, struct kl_err *err) {
+    struct kl_routine routine = *f->routine;
+    struct kl_compiler c = {.arena = f->arena, .err = err, .routine = &routine, .is_trigger = routine.is_trigger};
+    struct kl_slice text = kl_val_slice(f->prepared->first_row);
+    struct kl_stmt_text *texts;
+    size_t n = 0;
+    enum kl_rc rc = kl_sql_split(text, f->arena, &texts, &n, err);
+    if (rc == KL_E_EMPTY_SQL || (rc == KL_OK && n != 1)) {
+        return kl_sql__unavailable(err, "EXECUTE of a string that does not have exactly one statement");
+    }
+    KL_TRY(rc == KL_E_BATCH_PARSE ? kl_fail(err, KL_E_INVALID_SQL, "unterminated quote or comment in EXECUTE") : rc);
+
+    struct kl_instruction in = {.op = f->at->op};
+    PgQuery__ParseResult *tree;
+    KL_TRY(kl_pg__parse(text.ptr, false, &tree, err));
+    rc = kl_compiler__check_statement(&c, &in, tree);
+    pg_query__parse_result__free_unpacked(tree, NULL);
+    KL_TRY(rc);
+
+    size_t highest = kl_sql_count_params(text);
+    if (highest > (in.sets_found ? kl_routine_parameters(f).n : 0)) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_UNDEFINED_PARAMETER, "there is no parameter $%zu", highest);
+    }
+    *ret = in.sql != NULL ? kl_slice_str(in.sql) : texts[0].text;
+    return KL_OK;
+}
+
+/* ---- parameters ---- */
+
+enum kl_rc kl_sql__parameter_cast(struct kl_type type, struct kl_arena *arena, const char **ret, struct kl_err *err) {
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf name = {0};
+    const struct kl_user_type *labels = kl_type_enum(type);
+    if (labels != NULL) {
+        kl_name_to_sql(kl_slice_str(labels->ns), &name);
+        kl_buf_putc(&name, '.');
+        kl_name_to_sql(kl_slice_str(labels->name), &name);
+    } else if (type.id == KL_T_ARRAY && kl_pg_is_array(type) && !kl_type_has_records(type)) {
+        kl_name_to_sql(kl_slice_str(kl_pg_types[type.pg & ~KL_PG_ARRAY].name), &name);
+    } else if (kl_type_is_bpchar(type)) {
+        kl_buf_printf(&name, type.modifier > 0 ? "char(%u)" : "bpchar", type.modifier);
+    } else {
+        *ret = NULL;
+        return KL_OK;
+    }
+    kl_buf_puts(&name, type.id == KL_T_ARRAY ? "[]" : "");
+    *ret = name.failed ? NULL : kl_arena_dup(arena, kl_buf_view(&name)).ptr;
+    return *ret != NULL ? KL_OK : kl_sql__no_memory(err);
+}
+
+struct kl_params kl_routine_parameters(const struct kl_frame *f) {
+    return f->at->is_dynamic ? (struct kl_params){f->prepared->first_row + 1, f->prepared->n_columns - 1}
+                             : (struct kl_params){f->values, f->routine->n_variables};
+}
+
+/* Loads the fields that *sql reads, and adds the casts that they and the values of USING need. */
+static enum kl_rc cast_parameters(struct kl_frame *f, struct kl_slice *sql, struct kl_err *err) {
+    if (!f->at->is_dynamic && !f->at->reads_fields) {
+        return KL_OK;
+    }
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf out = {0};
+    const char *copied = sql->ptr;
+    struct kl_lexer lexer;
+    struct kl_tok token;
+    kl_sql__scan_init(&lexer, *sql);
+    for (kl_sql__scan(&lexer, &token); token.kind != KL_TOK_END; kl_sql__scan(&lexer, &token)) {
+        int64_t number;
+        if (token.kind != KL_TOK_PARAM || !kl_parse_i64(kl_slice_from(token.text, 1), &number) || number < 1 ||
+            (size_t)number > kl_routine_parameters(f).n) {
+            continue;
+        }
+        struct kl_type type = KL_TYPE(TEXT);
+        if (f->at->is_dynamic) {
+            type = kl_routine_column_type(f->prepared, (size_t)number);
+        } else if (f->routine->variables[number - 1].source == KL_VARIABLE_FIELD) {
+            KL_TRY(kl_routine_load_field(f, (size_t)number - 1, &type, err));
+        }
+
+        const char *cast = kl_pg_types[kl_pg_type_id(type) & ~KL_PG_ARRAY].name;
+        if (type.id != KL_T_JSON) {
+            KL_TRY(kl_sql__parameter_cast(type, f->arena, &cast, err));
+        }
+        if (cast != NULL) {
+            kl_buf_slice(&out, kl_slice(copied, (size_t)(token.text.ptr - copied)));
+            kl_buf_printf(&out, "(CAST(%.*s AS %s))", KL_FMT(token.text), cast);
+            copied = lexer.cur;
+        }
+    }
+    kl_buf_slice(&out, kl_slice(copied, (size_t)(lexer.end - copied)));
+    *sql = out.failed ? KL_SLICE_NONE : kl_arena_dup(f->arena, kl_buf_view(&out));
+    return sql->ptr != NULL ? KL_OK : kl_sql__no_memory(err);
+}
+
+enum kl_rc kl_routine_statement(
+    struct kl_frame *f, struct kl_sql_budget *budget, struct kl_slice *ret, struct kl_err *err) {
+    *ret = kl_slice_str(f->at->sql);
+    if (f->at->is_dynamic) {
+        struct kl_sql_budget *previous = kl_sql__budget_enter(budget);
+        KL_TRY(kl_sql__budget_leave(previous, check_string(f, ret, err), err));
+    }
+    return cast_parameters(f, ret, err);
+}
+
+/* A name resolves to a column if the statement binds with the name in place of the parameter. A type error can only
+ * come from a column of another type. Without this check, `WHERE id = id` would match every row. */
+static enum kl_rc check_names(struct kl_frame *f, kl_routine_probe *probe, void *ctx, struct kl_err *err) {
+    const struct kl_instruction *in = f->at;
+    for (const struct kl_variable_use *use = in->uses; use != NULL; use = use->next) {
+        kl_autofree char *sql = kl_xprintf("%.*s%.*s%s", (int)use->from, in->sql, KL_FMT(use->name), in->sql + use->to);
+        struct kl_slice text = kl_slice_str(sql);
+        KL_TRY(cast_parameters(f, &text, err));
+        enum kl_rc rc = probe(ctx, text, err);
+        if (rc == KL_OK || rc == KL_E_TYPE || err->state == KL_STATE_GROUPING_ERROR ||
+            err->state == KL_STATE_AMBIGUOUS_COLUMN) {
+            if (f->routine->prefers_columns) { /* PostgreSQL has no error here, so no handler may catch this one */
+                kl_fail(err, KL_E_UNSUPPORTED, "use_column cannot resolve \"%.*s\" in a function that is not inlined",
+                    KL_FMT(use->name));
+                kl_err_hint(err, "Qualify the column with the name of its table.");
+                return KL_E_UNSUPPORTED;
+            }
+            kl_fail_state(
+                err, KL_E_EXEC, KL_STATE_AMBIGUOUS_COLUMN, "column reference \"%.*s\" is ambiguous", KL_FMT(use->name));
+            kl_err_hint(err, "It could refer to either a PL/pgSQL variable or a table column.");
+            return KL_E_EXEC;
+        }
+        if (rc == KL_E_TOO_LARGE || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED || rc == KL_E_COSTLY ||
+            rc == KL_E_NEEDS_POOL) {
+            return rc;
+        }
+        kl_err_clear(err);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_routine_check_ambiguity(
+    struct kl_ambiguity_checker *checker, struct kl_frame *f, struct kl_slice sql, void *ctx, struct kl_err *err) {
+    if (f->at->uses == NULL || f->routine->prefers_variables) {
+        return KL_OK;
+    }
+    uint64_t hash = kl_slice_hash(sql) ^ (uintptr_t)f->at;
+    uint64_t *slot = &checker->passed[hash % KL_LEN(checker->passed)];
+    if (*slot != hash) {
+        KL_TRY(check_names(f, checker->probe, ctx, err));
+        *slot = hash;
+    }
+    return KL_OK;
+}

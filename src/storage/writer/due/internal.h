@@ -1,0 +1,67 @@
+/* State and functions that the files of the due list share; see due.h. */
+#ifndef KL_STORAGE_WRITER_DUE_INTERNAL_H
+#define KL_STORAGE_WRITER_DUE_INTERNAL_H
+
+#include "storage/writer/due/due.h"
+#include "storage/writer/walk.h"
+#include "kv/key.h"
+
+#define KL__DUE_SLICE_MS 100 /* time after which a timer of the due list yields the background thread */
+
+struct kl__due_shard {
+    /* The timer may be running the keys up to this time, so new keys get a later one. They can then neither be deleted
+     * by that run nor precede `cursor`. Written only by the shard's writer thread. */
+    _Atomic int64_t claimed_s;
+    _Atomic bool has_changed; /* a commit may have added keys since the last run */
+    int64_t next_s;           /* otherwise, no key is due before this time; protected by kl__due.lock */
+    /* The next four fields belong to the shard's writer thread. */
+    struct kl__due_recent *recent; /* hash table of recently written keys, or NULL */
+    bool is_recent_stale;          /* `recent` may have keys that the store does not have */
+    int64_t first_id;              /* the engine's first_id, which identifies the leadership that `recent` is from */
+    int64_t recent_ns;             /* monotonic time at which `recent` was last cleared */
+    int64_t run_ns;                /* monotonic time at which the last run began; protected by kl__due.lock */
+    struct kl_key cursor;          /* the last key that was run, or empty; protected by kl__due.lock */
+};
+struct kl__due {
+    const struct kl__due_task *tasks[KL__DUE_KINDS];
+    struct kl__due_shard *shards;
+    pthread_mutex_t lock; /* held by kl__due_run and kl__due_scan; protects the following fields */
+    int64_t first_id;     /* identifies the leadership that the cursors are from */
+    unsigned next_shard;
+    struct kl__due_scan {
+        int64_t first_id; /* identifies the leadership that this state is from */
+        bool is_current;  /* no scan of all records is needed */
+        bool is_running, has_failed;
+        struct kl_key request; /* key of the request for one table, or empty in a scan of all records */
+        uint32_t table;
+        struct kl__walk walk; /* the position in a scan of one table */
+        size_t family;        /* index of the column family that is being scanned */
+        struct kl_key cursor; /* the position in that column family */
+    } scan;
+};
+
+/* Encodes a key into *out and returns its bytes. */
+struct kl_slice kl__due_encode(const struct kl__due_key *key, struct kl_key *out);
+/* Decodes a key, whose subject points into `bytes`. Returns false if it is malformed. */
+bool kl__due_decode(struct kl_slice bytes, struct kl__due_key *ret);
+/* Returns an iterator over a shard's keys. The caller frees it. */
+struct kl_iter *kl__due_iter(struct kl_engine *e, uint16_t shard);
+/* Returns the scope that a key names, which borrows its subject. */
+struct kl_scope kl__due_scope(const struct kl__due_key *key);
+/* Returns the part of the subject that may be a user id. */
+struct kl_slice kl__due_user(const struct kl__due_key *key);
+
+/* Derives keys from a sequence of records. */
+struct kl__due_deriver {
+    struct kl__due_record record; /* the caller sets engine, cat, now_s and is_scan */
+    struct kl_key partition;      /* prefix of the previous row */
+    /* Receives each key, whose subject points into the record. */
+    void (*emit)(struct kl__due_deriver *d, const struct kl__due_key *key);
+    struct kl_buf keys; /* length-prefixed keys that `emit` has collected */
+};
+/* Passes a record to the tasks of its column family, and emits their keys. */
+void kl__due_derive(struct kl__due_deriver *d, enum kl_cf cf, struct kl_slice key, struct kl_slice value);
+/* Returns a hash of the key's kind, id and subject. */
+uint64_t kl__due_hash(const struct kl__due_key *key);
+
+#endif

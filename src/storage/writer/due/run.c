@@ -1,0 +1,286 @@
+/* The timer that runs the due list (due.h) on the background thread. It handles a shard's keys in groups:
+ *
+ *   claim    The writer thread commits its pending writes, and gives all new keys a later time.
+ *   run      The task of each key does its work.
+ *   finish   One commit deletes the keys, and writes new ones for the work that remains or has failed.
+ *
+ * A crash before the last step repeats the group. */
+#include "storage/writer/due/internal.h"
+#include "storage/writer/pool.h"
+#include "storage/writer/replicate.h"
+#include "storage/writer/shard_map.h"
+
+#include <stdlib.h>
+
+#define TARGET "due"
+#define ERASE_BYTES 65536 /* total size of the keys that an erasure deletes in one commit */
+#define GROUP_KEYS 64
+#define LOOKAHEAD_S 60 /* longest time for which an unchanged shard is skipped */
+
+struct group {
+    struct kl__awaited awaited;
+    struct kl_engine *engine;
+    uint16_t shard;
+    int64_t now_s;
+    size_t n;
+    struct kl_key keys[GROUP_KEYS];
+    struct kl__due_work work[GROUP_KEYS];
+    const char *failed_action; /* the action of the last task that failed, or NULL */
+    struct kl_err failure;
+};
+
+static enum kl_rc run_command(struct group *g,
+    enum kl_rc (*apply)(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s), struct kl_err *err) {
+    kl__awaited_init(&g->awaited, g->engine, g->shard, apply);
+    return kl__awaited_end(&g->awaited, kl__cmd_post(&g->awaited.cmd), err);
+}
+
+static enum kl_rc apply_claim(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct group *g = KL_CONTAINER_OF(c, struct group, awaited.cmd);
+    struct kl__due_shard *shard = &w->engine->background.due->shards[s->id];
+    shard->is_recent_stale |= g->now_s < shard->claimed_s;
+    shard->claimed_s = g->now_s;
+    return KL_OK;
+}
+
+/* Reads up to `limit` keys that are due before end_s, from the shard's cursor. A malformed key gets the kind 0. */
+static enum kl_rc read_group(struct group *g, size_t limit, int64_t end_s, struct kl_err *err) {
+    struct kl_key *cursor = &g->engine->background.due->shards[g->shard].cursor;
+    struct kl_key end;
+    if (cursor->len == 0) {
+        kl__due_encode(&(struct kl__due_key){.shard = g->shard}, cursor);
+    }
+    kl__due_encode(&(struct kl__due_key){.shard = g->shard, .at_s = end_s}, &end);
+    struct kl_iter *it = kl__due_iter(g->engine, g->shard);
+    kl_iter_narrow(it, kl_key_view(cursor), kl_key_view(&end));
+    g->n = 0;
+    for (kl_iter_seek(it, kl_key_view(cursor)); g->n < limit && kl_iter_valid(it); kl_iter_next(it), g->n++) {
+        struct kl_key *bytes = &g->keys[g->n];
+        struct kl__due_work *work = &g->work[g->n];
+        bytes->len = 0;
+        kl_key_append(bytes, kl_slice_head(kl_iter_key(it), sizeof(bytes->data)));
+        *work = (struct kl__due_work){.engine = g->engine, .now_s = g->now_s};
+        if (!kl__due_decode(kl_key_view(bytes), &work->key)) {
+            work->key.kind = 0;
+        }
+        work->scope = kl__due_scope(&work->key);
+    }
+    return kl_iter_end(it, KL_OK, err);
+}
+
+/* Runs a task that needs its table. A table that a restore is loading has a cleanup record instead of a catalog entry,
+ * and one commit replaces the former with the latter. */
+static enum kl_rc run_for_table(const struct kl__due_task *task, struct kl__due_work *work, struct kl_err *err) {
+    struct kl_engine *e = work->engine;
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    enum kl_rc rc = KL_OK;
+    work->table = kl_cat_table_by_id(cat, work->key.id);
+    if (work->table != NULL) {
+        rc = task->run(work, err);
+    } else {
+        /* The stored definition covers the time between that commit and the publication of the catalog. */
+        const enum kl_meta_kind kinds[] = {KL_META_CLEANUP, KL_META_TABLE};
+        for (size_t i = 0; i < KL_LEN(kinds) && work->next_s == 0; i++) {
+            char key[KL_TABLE_KEY_BYTES];
+            struct kl_pinned record = {0};
+            if (kl_kv_get(e->options.store, NULL, KL_CF_META, kl_table_key(kinds[i], work->key.id, key), &record,
+                    err) != KL_E_NOT_FOUND) {
+                work->next_s = work->now_s + KL__DUE_RETRY_S;
+            }
+            kl_pinned_release(&record);
+        }
+    }
+    kl_cat_release(cat);
+    return rc;
+}
+
+static void retry_later(struct group *g, struct kl__due_work *work, const struct kl_err *cause) {
+    work->next_s = g->now_s + KL__DUE_RETRY_S;
+    g->failed_action = g->engine->background.due->tasks[work->key.kind]->action;
+    g->failure = *cause;
+}
+
+/* Runs the group's keys of one kind. A key that fails does not affect the others. */
+static void run_kind(struct group *g, unsigned kind) {
+    const struct kl__due_task *task = g->engine->background.due->tasks[kind];
+    for (struct kl__due_work *work = g->work; work < g->work + g->n && !g->engine->stopping; work++) {
+        if (work->key.kind != kind || task->run == NULL) {
+            continue;
+        }
+        struct kl_err err = {0};
+        enum kl_rc rc = kl_fault_check("due.run", &err);
+        if (rc == KL_OK && task->needs_table) {
+            rc = run_for_table(task, work, &err);
+        } else if (rc == KL_OK) {
+            rc = task->run(work, &err);
+        }
+        if (rc != KL_OK) {
+            retry_later(g, work, &err);
+        }
+    }
+}
+
+/* Runs the tasks that work on the writer thread, and replaces each key with its successor, if it has one. */
+static enum kl_rc apply_finish(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct group *g = KL_CONTAINER_OF(c, struct group, awaited.cmd);
+    if (w->engine->first_id != w->engine->background.due->first_id) {
+        return kl__fail_not_leader(w->engine, &c->err); /* another leader may have written the same keys again */
+    }
+    if (kl__shard_arrived_since(w->engine, s->id, w->engine->background.due->shards[s->id].run_ns)) {
+        return KL_OK; /* so may another group, and the next run starts over */
+    }
+    for (size_t i = 0; i < g->n; i++) {
+        struct kl__due_work *work = &g->work[i];
+        const struct kl__due_task *task = w->engine->background.due->tasks[work->key.kind];
+        struct kl_err err = {0};
+        if (task != NULL && task->apply != NULL && task->apply(work, s->batch, &err) != KL_OK) {
+            retry_later(g, work, &err);
+        }
+        /* A key that an erasure has deleted in the meantime gets no successor. */
+        bool exists = kl_batch_get(s->batch, KL_CF_META, kl_key_view(&g->keys[i]), &w->value, &err) != KL_E_NOT_FOUND;
+        kl_batch_del(s->batch, KL_CF_META, kl_key_view(&g->keys[i]));
+        if (work->next_s != 0 && exists) {
+            work->key.at_s = work->next_s;
+            kl__due_put(w->engine, &work->key);
+        }
+    }
+    return KL_OK;
+}
+
+/* Runs the shard's next group of keys, and sets g->n to their number. */
+static enum kl_rc run_group(struct group *g, struct kl_err *err) {
+    struct kl__due_shard *shard = &g->engine->background.due->shards[g->shard];
+    int64_t previous_ns = shard->run_ns;
+    shard->run_ns = kl_clock_mono_ns();
+    if (kl__shard_arrived_since(g->engine, g->shard, previous_ns)) {
+        shard->cursor.len = 0;
+    }
+    g->now_s = kl_clock_wall_ms() / 1000;
+    if (g->now_s < shard->claimed_s) {
+        shard->cursor.len = 0; /* the clock was set back, so the claim must be lowered even if no key is due */
+        shard->next_s = 0;
+    } else {
+        /* The internal shards also receive keys from the feed, which does not set has_changed. */
+        bool has_changed = atomic_exchange(&shard->has_changed, false) || g->shard < KL_SHARD_USER0;
+        if (has_changed || shard->cursor.len == 0 || shard->next_s <= g->now_s) {
+            shard->next_s = 0; /* remains if the read fails */
+            KL_TRY(read_group(g, 1, g->now_s + LOOKAHEAD_S, err));
+            shard->next_s = g->n > 0 ? g->work[0].key.at_s : g->now_s + LOOKAHEAD_S;
+        }
+        if (shard->next_s > g->now_s) {
+            g->n = 0;
+            return KL_OK;
+        }
+    }
+    KL_TRY(run_command(g, apply_claim, err));
+    KL_TRY(read_group(g, GROUP_KEYS, g->now_s + 1, err));
+    if (g->n == 0) {
+        return KL_OK;
+    }
+
+    for (unsigned kind = 1; kind < KL__DUE_KINDS; kind++) {
+        run_kind(g, kind);
+    }
+    if (g->engine->stopping) {
+        return KL_E_SHUTTING_DOWN; /* the tasks may have stopped early, so their keys must remain */
+    }
+
+    KL_TRY(kl_fault_check("due.finish", err));
+    KL_TRY(run_command(g, apply_finish, err));
+    shard->cursor = g->keys[g->n - 1];
+    return KL_OK;
+}
+
+/* Runs groups of all shards in turn, until no key is due or the monotonic clock reaches until_ms. */
+static void run_until(struct kl_engine *e, int64_t until_ms) {
+    struct kl__due *due = e->background.due;
+    if (kl_kv_failed(e->options.store) || kl_kv_is_full(e->options.store)) {
+        return;
+    }
+    struct group *g = kl_xcalloc(1, sizeof(*g));
+    g->engine = e;
+    pthread_mutex_lock(&due->lock);
+    if (due->first_id != e->first_id) {
+        due->first_id = e->first_id;
+        for (unsigned i = 0; i < e->n_shards; i++) {
+            due->shards[i].cursor.len = 0;
+        }
+    }
+
+    for (unsigned finished = 0; finished < e->n_shards && !e->stopping && !e->follows;) {
+        struct kl_err err = {0};
+        g->shard = (uint16_t)(due->next_shard++ % e->n_shards);
+        if (!kl__serves_shard(e, g->shard)) {
+            finished++;
+            continue;
+        }
+        if (run_group(g, &err) != KL_OK) {
+            g->failed_action = "process the due list";
+            g->failure = err;
+            g->n = 0;
+        }
+        finished = g->n == GROUP_KEYS ? 0 : finished + 1;
+        if (g->n > 0 && kl_clock_mono_ms() >= until_ms) {
+            kl__timer_run_now(e, kl__due_run);
+            break;
+        }
+    }
+    pthread_mutex_unlock(&due->lock);
+
+    if (g->failed_action != NULL && g->failure.rc != KL_E_WRONG_GROUP && !e->stopping && !e->follows) {
+        kl_log_warn(TARGET, "could not %s; will retry later: %s", g->failed_action, g->failure.msg);
+    }
+    free(g);
+}
+
+void kl__due_run(struct kl_engine *e) { run_until(e, kl_clock_mono_ms() + KL__DUE_SLICE_MS); }
+
+void kl__due_run_all(struct kl_engine *e) { run_until(e, INT64_MAX); }
+
+/* ---- erasure ---- */
+
+struct deletion {
+    struct kl__awaited awaited;
+    struct kl_buf keys;
+};
+
+static enum kl_rc apply_deletion(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_reader r;
+    kl_reader_init(&r, kl_buf_view(&KL_CONTAINER_OF(c, struct deletion, awaited.cmd)->keys));
+    while (r.ptr != r.end) {
+        kl_batch_del(s->batch, KL_CF_META, kl_read_lstr(&r));
+    }
+    w->engine->background.due->shards[s->id].is_recent_stale = true;
+    return KL_OK;
+}
+
+/* Deletes the users' keys from the list of one shard. */
+static enum kl_rc erase_in_shard(struct kl_engine *e, uint16_t shard, const struct kl_map *users, struct kl_err *err) {
+    struct deletion x = {0};
+    enum kl_rc rc = KL_OK;
+    struct kl_iter *it = kl__due_iter(e, shard);
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it);) {
+        struct kl__due_key key;
+        if (kl__due_decode(kl_iter_key(it), &key) && kl_map_get(users, kl__due_user(&key)) != NULL) {
+            kl_buf_lstr(&x.keys, kl_iter_key(it));
+            KL_ASSERT(!x.keys.failed);
+        }
+        kl_iter_next(it);
+        if (x.keys.len >= ERASE_BYTES || (x.keys.len > 0 && !kl_iter_valid(it))) {
+            kl__awaited_init(&x.awaited, e, shard, apply_deletion);
+            rc = kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), err);
+            kl_buf_clear(&x.keys);
+        }
+    }
+    kl_buf_deinit(&x.keys);
+    return kl_iter_end(it, rc, err);
+}
+
+enum kl_rc kl__due_erase_users(struct kl_engine *e, const struct kl_map *users, struct kl_err *err) {
+    for (unsigned shard = 0; shard < e->n_shards; shard++) {
+        if (kl__owns_shard(e, (uint16_t)shard)) {
+            KL_TRY(erase_in_shard(e, (uint16_t)shard, users, err));
+        }
+    }
+    return KL_OK;
+}

@@ -1,0 +1,868 @@
+/* The lock manager; see locks.h.
+ *
+ * Each lock that is in use has a queue of requests in arrival order, some granted and some waiting. Each mode of
+ * a held lock is a separate request, so that a savepoint can release it alone. One mutex protects all queues.
+ *
+ * Writer threads avoid that mutex with two counters for each stripe of partitions. A batch announces that it writes a
+ * stripe without locks and then reads the number of interested lockers. A locker registers its interest and then reads
+ * the number of such batches. At least one of them sees the other, as in Dekker's algorithm. If the batch
+ * sees the locker, it takes locks. If the locker sees the batch, it waits for its commit and then validates its rows.
+ *
+ * txn/README.md explains how locks and validation together provide isolation. */
+#include "storage/writer/locks/mirror.h"
+
+#include <stdlib.h>
+#include <xxhash.h>
+
+/* After waiting this long, a request may pass earlier requests that are waiting too (may_overtake), and a statement
+ * outside a transaction loses the locks that it already has. */
+#define YIELD_MS 1000
+#define SEARCH_DEPTH_MAX 100   /* maximum length of a cycle that deadlock detection finds */
+#define RELEASE_STEP 256       /* number of locks that are released without unlocking the mutex */
+#define KEPT_SLOTS 4096        /* an empty map with more slots than this is freed */
+#define RECOVERY_ID UINT64_MAX /* the lock of kl__advisory_check_recovery */
+
+#define BIT(mode) (1u << KL_LOCK_##mode)
+#define ANY_UPDATE (BIT(UPDATE) | BIT(WRITE_KEY))
+#define ANY_NO_KEY_UPDATE (BIT(NO_KEY_UPDATE) | BIT(WRITE_ROW))
+#define ABOVE_SHARE (BIT(SHARE_ROW_EXCLUSIVE) | BIT(EXCLUSIVE))
+/* The modes that conflict with each mode; see "Explicit Locking" in the PostgreSQL manual. */
+static const uint16_t conflicting_modes[] = {
+    [KL_LOCK_KEY_SHARE] = ANY_UPDATE,
+    [KL_LOCK_SHARE] = ANY_UPDATE | ANY_NO_KEY_UPDATE,
+    [KL_LOCK_NO_KEY_UPDATE] = ANY_UPDATE | ANY_NO_KEY_UPDATE | BIT(SHARE),
+    [KL_LOCK_UPDATE] = ANY_UPDATE | ANY_NO_KEY_UPDATE | BIT(SHARE) | BIT(KEY_SHARE),
+    [KL_LOCK_WRITE_ROW] = ANY_UPDATE | ANY_NO_KEY_UPDATE | BIT(SHARE) | BIT(DUPLICATE),
+    [KL_LOCK_WRITE_KEY] = ANY_UPDATE | ANY_NO_KEY_UPDATE | BIT(SHARE) | BIT(KEY_SHARE) | BIT(DUPLICATE),
+    [KL_LOCK_DUPLICATE] = BIT(WRITE_ROW) | BIT(WRITE_KEY),
+    [KL_LOCK_ROW_SHARE] = BIT(EXCLUSIVE),
+    [KL_LOCK_ROW_EXCLUSIVE] = ABOVE_SHARE | BIT(TABLE_SHARE),
+    [KL_LOCK_SHARE_UPDATE_EXCLUSIVE] = ABOVE_SHARE | BIT(TABLE_SHARE) | BIT(SHARE_UPDATE_EXCLUSIVE),
+    [KL_LOCK_TABLE_SHARE] = ABOVE_SHARE | BIT(SHARE_UPDATE_EXCLUSIVE) | BIT(ROW_EXCLUSIVE),
+    [KL_LOCK_SHARE_ROW_EXCLUSIVE] = ABOVE_SHARE | BIT(TABLE_SHARE) | BIT(SHARE_UPDATE_EXCLUSIVE) | BIT(ROW_EXCLUSIVE),
+    [KL_LOCK_EXCLUSIVE] =
+        ABOVE_SHARE | BIT(TABLE_SHARE) | BIT(SHARE_UPDATE_EXCLUSIVE) | BIT(ROW_EXCLUSIVE) | BIT(ROW_SHARE),
+    [KL_LOCK_ADVISORY_SHARE] = BIT(ADVISORY_EXCLUSIVE),
+    [KL_LOCK_ADVISORY_EXCLUSIVE] = BIT(ADVISORY_EXCLUSIVE) | BIT(ADVISORY_SHARE),
+};
+
+struct kl__lock_request {
+    struct kl__lock_request *next;  /* next in the lock's queue */
+    struct kl__lock_request *older; /* the owner's previous request */
+    struct kl__locker *owner;
+    struct kl__lock lock;
+    uint64_t attempt;           /* the owner's latest attempt that needed the lock */
+    int64_t contended_since_ns; /* when a shared advisory lock first blocked another locker, or 0 */
+    enum { WAITING, GRANTED, LOST } state;
+    bool overtakes;       /* true if the request waits only for holders */
+    bool prevents_commit; /* true if the request counts in its owner's n_lost */
+};
+
+struct kl__lock_interest {
+    uint16_t stripe, shard;
+    bool is_unsettled; /* true if a batch without locks was pending when the interest was registered */
+};
+
+struct kl__locks {
+    uint64_t seed;
+    int64_t idle_ms;
+    _Atomic int64_t recovered_ms;    /* monotonic time from which RECOVERY_ID is granted */
+    pthread_mutex_t mutex;           /* protects the next four fields, all requests, and the lockers' wait state */
+    struct kl_map queues;            /* maps a lock ID to its first struct kl__lock_request */
+    struct kl_map waiters;           /* maps a connection's ID to its waiting struct kl__locker */
+    struct kl__locker *first_waiter; /* head of the list of all lockers that wait */
+    uint64_t n_searches;
+    struct {
+        _Atomic uint32_t lockers, unlocked_batches;
+    } stripes[KL__LOCK_STRIPES];
+};
+
+struct kl__locks *kl__locks_new(int64_t idle_ms) {
+    struct kl__locks *l = kl_xcalloc(1, sizeof(*l));
+    kl_random_bytes(&l->seed, sizeof(l->seed));
+    l->idle_ms = idle_ms;
+    pthread_mutex_init(&l->mutex, NULL);
+    return l;
+}
+
+void kl__locks_free(struct kl__locks *l) {
+    if (l != NULL) {
+        KL_ASSERT(l->queues.count == 0);
+        kl_map_deinit(&l->queues);
+        kl_map_deinit(&l->waiters);
+        pthread_mutex_destroy(&l->mutex);
+        free(l);
+    }
+}
+
+uint16_t kl__lock_stripe(const struct kl_scope *scope, uint32_t table) {
+    return (uint16_t)(XXH3_64bits_withSeed(scope->user.ptr, scope->user.len, table) % KL__LOCK_STRIPES);
+}
+
+struct kl__lock kl__lock_of(const struct kl__locks *l, const struct kl_scope *scope, uint32_t table, enum kl_cf cf,
+    struct kl_slice key, enum kl_lock_mode mode) {
+    return (struct kl__lock){.id = XXH3_64bits_withSeed(key.ptr, key.len, l->seed + cf),
+        .stripe = kl__lock_stripe(scope, table),
+        .shard = scope->shard,
+        .mode = mode};
+}
+
+uint16_t kl__table_lock_stripe(uint32_t table) { return table % KL__LOCK_STRIPES; }
+
+struct kl__lock kl__table_lock(
+    const struct kl__locks *l, uint32_t table, struct kl_slice user, enum kl_lock_mode mode) {
+    return (struct kl__lock){
+        .id = XXH3_64bits_withSeed(user.ptr, user.len, XXH3_64bits_withSeed(&table, sizeof(table), l->seed)),
+        .stripe = kl__table_lock_stripe(table),
+        .shard = KL__LOCK_EVERY_SHARD,
+        .mode = mode,
+        .is_optional = true};
+}
+
+struct kl__lock kl__advisory_lock(
+    const struct kl__locks *l, struct kl_slice scope, struct kl_slice key, enum kl_lock_mode mode) {
+    uint64_t seed = XXH3_64bits_withSeed(scope.ptr, scope.len, l->seed);
+    return (struct kl__lock){.id = XXH3_64bits_withSeed(key.ptr, key.len, seed), .mode = mode};
+}
+
+enum kl_rc kl__advisory_check_recovery(struct kl__locker *me, int64_t led_since_ms) {
+    if (kl_clock_mono_ms() >= led_since_ms + KL__ADVISORY_RECOVERY_MS) {
+        return KL_OK;
+    }
+    me->locks->recovered_ms = led_since_ms + KL__ADVISORY_RECOVERY_MS;
+    me->blocked = (struct kl__lock){.id = RECOVERY_ID, .mode = KL_LOCK_ADVISORY_SHARE};
+    return KL_E_LOCKED;
+}
+
+static bool is_advisory(const struct kl__lock *lock) { return lock->mode >= KL_LOCK_ADVISORY_SHARE; }
+
+static bool is_row_lock(const struct kl__lock *lock) { return lock->mode < KL_LOCK_ROW_SHARE; }
+
+/* ---- queues; the mutex must be held ---- */
+
+static struct kl_slice id_of(const struct kl__lock *lock) { return kl_slice(&lock->id, sizeof(lock->id)); }
+
+static struct kl__lock_request *queue_of(const struct kl__locks *l, const struct kl__lock *lock) {
+    return kl_map_get(&l->queues, id_of(lock));
+}
+
+static struct kl_slice connection_of(const struct kl__locker *me) {
+    return kl_slice(&me->connection, sizeof(me->connection));
+}
+
+/* Adds `me` to the list of waiters, or removes it. */
+static void list_waiter(struct kl__locker *me, bool is_waiting) {
+    if (me->waiter_link != NULL) {
+        *me->waiter_link = me->next_waiter;
+        if (me->next_waiter != NULL) {
+            me->next_waiter->waiter_link = me->waiter_link;
+        }
+        me->waiter_link = NULL;
+    }
+    if (is_waiting) {
+        me->waiter_link = &me->locks->first_waiter;
+        me->next_waiter = me->locks->first_waiter;
+        if (me->next_waiter != NULL) {
+            me->next_waiter->waiter_link = &me->next_waiter;
+        }
+        me->locks->first_waiter = me;
+    }
+}
+
+/* Sets the request for which `me` waits, or NULL. */
+static void set_awaited(struct kl__locker *me, struct kl__lock_request *r) {
+    struct kl_map *waiters = &me->locks->waiters;
+    if (me->connection != 0 && r != NULL) {
+        kl_map_put(waiters, connection_of(me), me);
+    } else if (me->connection != 0 && kl_map_get(waiters, connection_of(me)) == me) {
+        kl_map_del(waiters, connection_of(me));
+    }
+    list_waiter(me, r != NULL);
+    me->awaited = r;
+}
+
+/* Returns true if the owner's transaction will not need the lock after the current statement. The caller must be using
+ * the owner, or the owner must be waiting. */
+static bool is_leftover(const struct kl__lock_request *q) {
+    bool is_earlier = q->attempt >= q->owner->first_attempt && q->attempt < q->owner->attempt;
+    return q->lock.mode == KL_LOCK_DUPLICATE || (is_earlier && is_row_lock(&q->lock));
+}
+
+static bool has_lasted(int64_t since_ns, int64_t ms) {
+    return since_ns != 0 && kl_clock_mono_ns() - since_ns > ms * 1000000;
+}
+
+/* Returns true if a locker has been idle for long enough to lose its locks. */
+static bool is_idle(const struct kl__locker *holder) {
+    if (holder->locks->idle_ms != 0) {
+        return has_lasted(holder->idle_since_ns, holder->locks->idle_ms);
+    }
+    return holder->is_limited && has_lasted(holder->idle_since_ns, KL__LOCK_CONTENDED_MS);
+}
+
+/* Returns true if `waiter` need not wait for request q any longer. */
+static bool has_lapsed(const struct kl__lock_request *q, const struct kl__locker *waiter) {
+    const struct kl__locker *other = q->owner;
+
+    /* The owner's commit is in a pending batch, and can no longer be prevented (kl__batch_pin_locks). */
+    if (other->batch != NULL && other->batch->number == other->batch_number) {
+        return false;
+    }
+    if (is_idle(other)) {
+        return true;
+    }
+
+    /* A statement outside a transaction runs again after its own wait, so it need not keep others waiting meanwhile. */
+    if (!other->is_open && other->awaited != NULL && q->state == GRANTED &&
+        has_lasted(other->awaited_since_ns, YIELD_MS)) {
+        return true;
+    }
+    if (!other->is_limited) {
+        return false;
+    }
+
+    /* Users get an exclusive lock in turn, but overlapping holders of a shared lock could keep it forever. */
+    bool is_shared = !(conflicting_modes[q->lock.mode] >> q->lock.mode & 1);
+    bool has_total_limit = !waiter->is_limited || !waiter->is_open || is_shared;
+    return has_lasted(other->contended_since_ns, KL__LOCK_CONTENDED_MS) ||
+           has_lasted(q->contended_since_ns, KL__LOCK_CONTENDED_MS) ||
+           (has_total_limit && has_lasted(waiter->stalled_since_ns, KL__LOCK_CONTENDED_MS));
+}
+
+/* Returns true for a request of `me`. A connection and its transaction count as one owner of advisory locks. */
+static bool is_own(const struct kl__lock_request *q, const struct kl__locker *me) {
+    return q->owner == me || (is_advisory(&q->lock) && me->connection != 0 && q->owner->connection == me->connection);
+}
+
+/* Returns true if request q and a request of `me` for `lock` cannot both be granted. */
+static bool conflicts(const struct kl__lock_request *q, const struct kl__locker *me, const struct kl__lock *lock) {
+    return !is_own(q, me) && q->state != LOST && !(q->lock.for_commit && lock->for_commit) &&
+           conflicting_modes[q->lock.mode] >> lock->mode & 1;
+}
+
+static bool is_granted_to(const struct kl__lock_request *q, const struct kl__locker *me, const struct kl__lock *lock) {
+    return q->owner == me && q->state == GRANTED && (lock->for_commit || !q->lock.for_commit);
+}
+
+/* Returns the request through which `me` holds the lock in the same mode, or NULL. */
+static struct kl__lock_request *find_held(
+    struct kl__lock_request *q, const struct kl__locker *me, const struct kl__lock *lock) {
+    while (q != NULL &&
+           !(is_granted_to(q, me, lock) && q->lock.mode == lock->mode && (lock->is_optional || !q->lock.is_optional))) {
+        q = q->next;
+    }
+    return q;
+}
+
+/* Returns true if the modes in which `me` holds the lock already exclude every write that this mode would. */
+static bool is_covered(const struct kl__lock_request *queue, const struct kl__locker *me, const struct kl__lock *lock) {
+    unsigned excluded = BIT(DUPLICATE);
+    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        excluded |= is_granted_to(q, me, lock) ? conflicting_modes[q->lock.mode] : 0;
+    }
+    return (conflicting_modes[lock->mode] & ~excluded) == 0;
+}
+
+/* Returns true if the lock cannot be granted to `me` now, because of a holder or an earlier waiter. */
+static bool must_wait(const struct kl__lock_request *queue, const struct kl__locker *me, const struct kl__lock *lock) {
+    if (lock->id == RECOVERY_ID) {
+        return kl_clock_mono_ms() < me->locks->recovered_ms;
+    }
+    bool is_earlier = true, has_earlier_waiter = false, is_holder = false;
+    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        is_earlier &= q != me->awaited;
+        is_holder |= is_own(q, me) && q->state == GRANTED;
+        if (conflicts(q, me, lock) && !has_lapsed(q, me)) {
+            if (q->state == GRANTED) {
+                return true;
+            }
+            has_earlier_waiter |= is_earlier;
+        }
+    }
+    /* A holder that needs a stronger mode goes first, because the waiters may be waiting for it. */
+    return has_earlier_waiter && !is_holder && !(me->awaited != NULL && me->awaited->overtakes);
+}
+
+/* Starts the time after which the untrusted holders that block `me` lose their locks (has_lapsed). */
+static void note_contention(struct kl__lock_request *queue, const struct kl__locker *me, const struct kl__lock *lock) {
+    for (struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        if (q->state != GRANTED || !conflicts(q, me, lock)) {
+            continue;
+        }
+        if (q->lock.mode == KL_LOCK_ADVISORY_SHARE && q->owner->is_limited && q->contended_since_ns == 0) {
+            q->contended_since_ns = kl_clock_mono_ns();
+        }
+        if (q->owner->contended_since_ns == 0) {
+            q->owner->contended_since_ns = kl_clock_mono_ns();
+        }
+    }
+}
+
+/* Returns contended_since_ns for a new holder, so that overlapping holders cannot starve pg_try_advisory_lock(). */
+static int64_t inherited_contention(const struct kl__lock_request *q, const struct kl__lock *lock) {
+    for (; lock->mode == KL_LOCK_ADVISORY_SHARE && q != NULL; q = q->next) {
+        if (q->state == GRANTED && q->contended_since_ns != 0) {
+            return q->contended_since_ns;
+        }
+    }
+    return 0;
+}
+
+/* Takes the lock away from the conflicting holders. Called when must_wait has found that all of them have lapsed. */
+static void revoke_lapsed(struct kl__lock_request *queue, const struct kl__locker *me, const struct kl__lock *lock) {
+    for (struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        if (q->state == GRANTED && conflicts(q, me, lock)) {
+            q->state = LOST;
+            /* The commit acquires its own locks again. */
+            q->prevents_commit = !q->lock.for_commit && !q->lock.is_optional;
+            q->owner->n_lost += q->prevents_commit;
+        }
+    }
+}
+
+/* Appends a waiting request of `me` to the lock's queue. */
+static struct kl__lock_request *add_request(
+    struct kl__lock_request *queue, struct kl__locker *me, const struct kl__lock *lock) {
+    struct kl__lock_request *r = kl_xmalloc(sizeof(*r));
+    *r = (struct kl__lock_request){
+        .older = me->newest, .owner = me, .lock = *lock, .attempt = me->attempt, .state = WAITING};
+    me->newest = r;
+    me->n_locks++;
+
+    if (queue == NULL) {
+        kl_map_put(&me->locks->queues, id_of(lock), r);
+        return r;
+    }
+    while (queue->next != NULL) {
+        queue = queue->next;
+    }
+    return queue->next = r;
+}
+
+/* Grants the waiting request r and wakes its owner, if possible. Returns whether it was granted. */
+static bool try_grant(struct kl__lock_request *queue, struct kl__lock_request *r) {
+    struct kl__locker *owner = r->owner;
+    KL_ASSERT(r->state == WAITING && owner->awaited == r);
+    if (must_wait(queue, owner, &r->lock)) {
+        return false;
+    }
+
+    revoke_lapsed(queue, owner, &r->lock);
+    r->state = GRANTED;
+    set_awaited(owner, NULL);
+
+    /* Clearing `wake` lets kl__lock_withdraw_wake know that the task has been posted. */
+    if (owner->wake != NULL) {
+        kl_loop_post(owner->loop, owner->wake);
+        owner->wake = NULL;
+    }
+    return true;
+}
+
+static void grant_waiters(struct kl__lock_request *queue) {
+    for (struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        if (q->state == WAITING) {
+            try_grant(queue, q);
+        }
+    }
+}
+
+/* Frees the request that `link` points to in its owner's list, and grants the lock to the waiters that can have it. */
+static void remove_request(struct kl__lock_request **link) {
+    struct kl__locker *me = (*link)->owner;
+    struct kl__locks *l = me->locks;
+    struct kl__lock_request *r = *link, *queue = queue_of(l, &r->lock), **at = &queue;
+    while (*at != r) {
+        at = &(*at)->next;
+    }
+    *at = r->next;
+
+    /* The map points to the first request, so it changes only if that one was removed. */
+    if (queue == NULL) {
+        kl_map_del(&l->queues, id_of(&r->lock));
+    } else if (at == &queue) {
+        kl_map_put(&l->queues, id_of(&r->lock), queue);
+    }
+
+    if (me->awaited == r) {
+        set_awaited(me, NULL);
+    }
+    *link = r->older;
+    me->n_locks--;
+    me->n_lost -= r->prevents_commit;
+    free(r);
+    grant_waiters(queue);
+}
+
+/* ---- deadlock detection; the mutex must be held ---- */
+
+struct search {
+    const struct kl__locker *target;
+    bool follows_waiters; /* true if a request also waits for the earlier waiters in its queue */
+    bool ignores_users;   /* true if the target can take the locks of an untrusted account instead of failing */
+    struct kl__lock_request *revocable; /* a lock in the cycle that its holder can do without, or NULL */
+};
+
+/* Returns true if `from` waits for s->target, directly or through other lockers. */
+static bool leads_to(const struct kl__locker *from, struct search *s, unsigned depth) {
+    struct kl__locks *l = from->locks;
+    const struct kl__lock *lock = &from->awaited->lock;
+    bool defers = s->follows_waiters && !from->awaited->overtakes;
+    for (struct kl__lock_request *q = queue_of(l, lock); q != NULL; q = q->next) {
+        struct kl__locker *holder = q->owner;
+        defers &= q != from->awaited;
+        if ((q->state != GRANTED && !defers) || !conflicts(q, from, lock) || (holder->is_limited && s->ignores_users)) {
+            continue;
+        }
+
+        /* A holder that is not waiting itself is still blocked if another locker of its connection is. */
+        struct kl__locker *next = holder->awaited != NULL ? holder : kl_map_get(&l->waiters, connection_of(holder));
+        if (next == NULL || next->search == l->n_searches) {
+            continue;
+        }
+
+        next->search = l->n_searches;
+        if (next == s->target || (depth < SEARCH_DEPTH_MAX && leads_to(next, s, depth + 1))) {
+            /* Prefer the lock of the new waiter, which is found first. The earlier waiters then keep their locks and
+             * advance, whereas statements that took each other's locks in turn would never finish. */
+            if (s->revocable == NULL && next == holder && (!holder->is_open || holder->can_restart || is_leftover(q))) {
+                s->revocable = q;
+            }
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Breaks the cycles through the new waiter `me`, by revoking locks of statements that will run again anyway. Returns
+ * false if a cycle has no such lock. */
+static bool break_cycles(struct kl__locker *me) {
+    /* Several cycles may pass through `me`, so the search is repeated until none is left or its lock is granted. */
+    while (me->awaited != NULL) {
+        struct search s = {.target = me};
+        me->locks->n_searches++;
+        bool has_cycle = leads_to(me, &s, 0);
+
+        /* Unless it waits for an advisory lock, a trusted locker does not fail because of an untrusted account, whose
+         * locks it can take when they lapse. */
+        if (has_cycle && s.revocable == NULL && !me->is_limited && !is_advisory(&me->blocked)) {
+            s.ignores_users = true;
+            me->locks->n_searches++;
+            has_cycle = leads_to(me, &s, 0);
+        }
+        if (s.revocable == NULL) {
+            return !has_cycle;
+        }
+
+        /* An open transaction must restart if one of its earlier statements has taken the lock. */
+        struct kl__locker *holder = s.revocable->owner;
+        KL_ASSERT(s.revocable->state == GRANTED);
+        s.revocable->state = LOST;
+        s.revocable->prevents_commit = holder->is_open && !is_leftover(s.revocable);
+        holder->n_lost += s.revocable->prevents_commit;
+        grant_waiters(queue_of(me->locks, &s.revocable->lock));
+    }
+    return true;
+}
+
+/* Returns true if a request that has waited for YIELD_MS need not wait for its turn any longer. Overlapping writers
+ * would starve a migration, so a table or advisory lock is passed only if the queue order causes a cycle, or if the
+ * role `user` holds up the queue. */
+static bool may_overtake(const struct kl__lock_request *queue, const struct kl__lock_request *r) {
+    if (is_row_lock(&r->lock)) {
+        return true;
+    }
+    bool has_user = false;
+    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        if (q->state == GRANTED && conflicts(q, r->owner, &r->lock) && !has_lapsed(q, r->owner)) {
+            return false;
+        }
+        has_user |= q->state == GRANTED && q->owner->is_limited;
+    }
+    r->owner->locks->n_searches++;
+    return has_user || leads_to(r->owner, &(struct search){.target = r->owner, .follows_waiters = true}, 0);
+}
+
+/* ---- acquiring and releasing ---- */
+
+/* Acquires a lock for `me`, on behalf of `owner`, which may be the same locker. The mutex must be held. */
+static enum kl_rc acquire(struct kl__locker *me, struct kl__locker *owner, const struct kl__lock *lock) {
+    struct kl__lock_request *queue = queue_of(me->locks, lock);
+    KL_ASSERT(owner->awaited == NULL);
+
+    /* If an earlier attempt of this statement took the lock, it is needed again, and is no longer a leftover. */
+    struct kl__lock_request *held = find_held(queue, owner, lock);
+    if (held != NULL && held->attempt >= owner->first_attempt) {
+        held->attempt = owner->attempt;
+    }
+    if (held != NULL || (me != owner && find_held(queue, me, lock) != NULL)) {
+        return KL_OK;
+    }
+
+    /* The owner joins the queue later (kl__lock_enqueue), so that a statement can be rolled back first. */
+    if (must_wait(queue, owner, lock)) {
+        if (is_advisory(lock)) { /* callers of pg_try_advisory_lock() never join the queue */
+            note_contention(queue, owner, lock);
+        }
+        owner->blocked = *lock;
+        return KL_E_LOCKED;
+    }
+    revoke_lapsed(queue, owner, lock);
+
+    /* A lock that excludes no further writes does not count, so that it causes no further validation. */
+    me->n_acquired += !is_covered(queue, me, lock);
+    if (me->n_locks < KL__LOCKS_MAX || lock->mode > KL_LOCK_ROW_EXCLUSIVE) {
+        struct kl__lock_request *r = add_request(queue, me, lock);
+        r->contended_since_ns = inherited_contention(queue, lock);
+        r->state = GRANTED;
+    }
+    return KL_OK;
+}
+
+/* Makes the writer threads take locks in the lock's partition until `me` has released all of its own. */
+static void register_interest(struct kl__locker *me, const struct kl__lock *lock) {
+    for (size_t i = me->n_interests; i-- > 0;) {
+        if (me->interests[i].stripe == lock->stripe && me->interests[i].shard == lock->shard) {
+            return;
+        }
+    }
+
+    /* The increment must precede the read; see kl__batch_needs_locks. Both are sequentially consistent. */
+    me->locks->stripes[lock->stripe].lockers++;
+    bool is_unsettled = me->locks->stripes[lock->stripe].unlocked_batches > 0;
+    KL_GROW(me->interests, me->cap_interests, me->n_interests + 1);
+    me->interests[me->n_interests++] = (struct kl__lock_interest){lock->stripe, lock->shard, is_unsettled};
+}
+
+enum kl_rc kl__lock_acquire(struct kl__locker *me, struct kl__lock lock) {
+    /* Writer threads ignore the queues of a stripe without interested lockers, so a lock alone would not stop them. */
+    bool blocks_writers = conflicting_modes[lock.mode] & (BIT(WRITE_KEY) | BIT(ROW_EXCLUSIVE));
+    if (blocks_writers && !lock.for_commit) {
+        register_interest(me, &lock);
+    }
+
+    pthread_mutex_lock(&me->locks->mutex);
+    enum kl_rc rc = acquire(me, me, &lock);
+    pthread_mutex_unlock(&me->locks->mutex);
+    return rc;
+}
+
+bool kl__locks_next_unsettled(struct kl__locker *me, uint16_t *ret_shard) {
+    bool found = false;
+    for (size_t i = 0; i < me->n_interests; i++) {
+        struct kl__lock_interest *x = &me->interests[i];
+        if (x->is_unsettled && (!found || x->shard == *ret_shard)) {
+            x->is_unsettled = false;
+            *ret_shard = x->shard;
+            found = true;
+        }
+    }
+    return found;
+}
+
+bool kl__locks_are_unsettled(const struct kl__locker *me) {
+    for (size_t i = 0; i < me->n_interests; i++) {
+        if (me->interests[i].is_unsettled) {
+            return true;
+        }
+    }
+    return false;
+}
+
+enum kl_rc kl__locks_check(const struct kl__locker *me, struct kl_err *err) {
+    if (me->n_lost == 0) {
+        return KL_OK;
+    }
+    return kl_fail(err, KL_E_CONFLICT,
+        "could not serialize access: a lock of this transaction expired and was granted to another one; retry the "
+        "transaction");
+}
+
+void kl__locks_forget_lost(struct kl__locker *me) {
+    if (me->n_lost == 0) {
+        return;
+    }
+    pthread_mutex_lock(&me->locks->mutex);
+    for (struct kl__lock_request *q = me->newest; q != NULL; q = q->older) {
+        q->prevents_commit = false;
+    }
+    me->n_lost = 0;
+    pthread_mutex_unlock(&me->locks->mutex);
+}
+
+void kl__locks_keep_all(struct kl__locker *me) { me->first_attempt = ++me->attempt; }
+
+void kl__locks_end_statement(struct kl__locker *me) {
+    /* Only the owner links and unlinks its requests, so it can walk them without the mutex. Those of the current
+     * statement come first. */
+    for (struct kl__lock_request **link = &me->newest; *link != NULL && (*link)->attempt >= me->first_attempt;) {
+        if (*link == me->awaited || is_leftover(*link)) {
+            pthread_mutex_lock(&me->locks->mutex);
+            remove_request(link);
+            pthread_mutex_unlock(&me->locks->mutex);
+        } else {
+            link = &(*link)->older;
+        }
+    }
+
+    /* Other threads read these fields only while `me` is waiting. */
+    me->first_attempt = ++me->attempt;
+    me->stalled_since_ns = 0;
+}
+
+void kl__locks_retain(struct kl__locker *me, bool (*keeps)(void *ctx, const struct kl__lock *lock), void *ctx) {
+    pthread_mutex_lock(&me->locks->mutex);
+    for (struct kl__lock_request **link = &me->newest; *link != NULL;) {
+        if (keeps(ctx, &(*link)->lock)) {
+            link = &(*link)->older;
+        } else {
+            remove_request(link);
+        }
+    }
+    pthread_mutex_unlock(&me->locks->mutex);
+}
+
+void kl__locks_release_after(struct kl__locker *me, size_t n) {
+    struct kl__locks *l = me->locks;
+
+    /* The mutex is released between steps, so that a transaction with many locks does not stall the writer threads. */
+    while (me->n_locks > n) {
+        pthread_mutex_lock(&l->mutex);
+        for (size_t i = 0; i < RELEASE_STEP && me->n_locks > n; i++) {
+            remove_request(&me->newest);
+        }
+        if (l->queues.count == 0 && l->queues.cap > KEPT_SLOTS) {
+            kl_map_clear(&l->queues);
+        }
+        pthread_mutex_unlock(&l->mutex);
+    }
+    kl__locks_end_statement(me);
+}
+
+void kl__locks_release(struct kl__locker *me) {
+    kl__locks_release_after(me, 0);
+    KL_ASSERT(me->newest == NULL && me->awaited == NULL && me->n_lost == 0);
+    me->contended_since_ns = 0;
+    me->batch = NULL;
+
+    /* The interests are withdrawn last, because writer threads must check the queues as long as a lock is held. */
+    for (size_t i = 0; i < me->n_interests; i++) {
+        me->locks->stripes[me->interests[i].stripe].lockers--;
+    }
+    free(me->interests);
+    me->interests = NULL;
+    me->n_interests = me->cap_interests = 0;
+}
+
+/* ---- batches ---- */
+
+bool kl__batch_needs_locks(struct kl__batch_locks *b, uint16_t stripe) {
+    struct kl__locks *l = b->locker.locks;
+    uint64_t *word = &b->unlocked[stripe / 64], bit = UINT64_C(1) << stripe % 64;
+    if (l->stripes[stripe].lockers > 0) {
+        return true;
+    }
+
+    /* The batch has already announced itself, so any locker that arrives from now on sees it. */
+    if (*word & bit) {
+        return false;
+    }
+
+    /* A locker may have registered since the first read, without seeing this batch. Therefore, read its counter again
+     * after the announcement. */
+    *word |= bit;
+    l->stripes[stripe].unlocked_batches++;
+    return l->stripes[stripe].lockers > 0;
+}
+
+enum kl_rc kl__batch_lock(struct kl__batch_locks *b, struct kl__locker *owner, struct kl__lock lock) {
+    lock.for_commit = true;
+    pthread_mutex_lock(&owner->locks->mutex);
+    enum kl_rc rc = acquire(&b->locker, owner, &lock);
+    pthread_mutex_unlock(&owner->locks->mutex);
+    return rc;
+}
+
+enum kl_rc kl__batch_pin_locks(const struct kl__batch_locks *b, struct kl__locker *owner, struct kl_err *err) {
+    if (owner->n_locks == 0) {
+        return KL_OK;
+    }
+
+    /* Locks are revoked under the mutex, so none can be lost between the check and the pin. */
+    pthread_mutex_lock(&owner->locks->mutex);
+    enum kl_rc rc = kl__locks_check(owner, err);
+    if (rc == KL_OK) {
+        owner->batch = b;
+        owner->batch_number = b->number;
+    }
+    pthread_mutex_unlock(&owner->locks->mutex);
+    return rc;
+}
+
+void kl__batch_unlock(struct kl__batch_locks *b) {
+    b->number++; /* unpins the locks of all transactions in the batch */
+    kl__locks_release(&b->locker);
+
+    /* A locker that no longer sees the batch here does not wait for it, so its commit must be visible or have failed by
+     * now. */
+    for (size_t i = 0; i < KL_LEN(b->unlocked); i++) {
+        for (; b->unlocked[i] != 0; b->unlocked[i] &= b->unlocked[i] - 1) {
+            b->locker.locks->stripes[i * 64 + (size_t)__builtin_ctzll(b->unlocked[i])].unlocked_batches--;
+        }
+    }
+}
+
+/* ---- waiting ---- */
+
+/* Returns the number of requests that are waiting in a queue. The mutex must be held. */
+static size_t count_waiters(const struct kl__lock_request *queue) {
+    size_t n = 0;
+    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        n += q->state == WAITING;
+    }
+    return n;
+}
+
+enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_err *err) {
+    struct kl__locks *l = me->locks;
+    pthread_mutex_lock(&l->mutex);
+    KL_ASSERT(me->awaited == NULL);
+
+    struct kl__lock_request *queue = queue_of(l, &me->blocked);
+    size_t max_waiters = is_row_lock(&me->blocked) ? KL__LOCK_WAITERS_MAX : KL__TABLE_LOCK_WAITERS_MAX;
+    bool is_full = me->is_limited && count_waiters(queue) >= max_waiters;
+    if (!is_full) {
+        set_awaited(me, add_request(queue, me, &me->blocked));
+        me->awaited_since_ns = kl_clock_mono_ns();
+        if (me->stalled_since_ns == 0) {
+            me->stalled_since_ns = me->awaited_since_ns - KL_MIN(waited_ms, KL__LOCK_CONTENDED_MS) * 1000000;
+        }
+    }
+
+    /* The new wait may have closed a cycle. If that cannot be broken, `me` is the victim, and withdraws the request
+     * that it has just added. */
+    bool is_deadlock = !break_cycles(me);
+    if (is_deadlock) {
+        remove_request(&me->newest);
+    }
+    pthread_mutex_unlock(&l->mutex);
+
+    if (is_deadlock) {
+        return kl_fail_state(err, KL_E_CONFLICT, KL_STATE_DEADLOCK_DETECTED,
+            "deadlock detected: transactions are waiting for each other's locks");
+    }
+    if (is_full) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_LOCK_NOT_AVAILABLE,
+            "could not obtain a lock, because %zu statements are already waiting for it", max_waiters);
+    }
+    return KL_OK;
+}
+
+bool kl__lock_poll(struct kl__locker *me, struct kl_loop *loop, struct kl_task *wake) {
+    pthread_mutex_lock(&me->locks->mutex);
+    struct kl__lock_request *r = me->awaited, *queue = r != NULL ? queue_of(me->locks, &r->lock) : NULL;
+    if (r != NULL && !r->overtakes && has_lasted(me->awaited_since_ns, YIELD_MS)) {
+        r->overtakes = may_overtake(queue, r);
+    }
+    bool is_granted = r == NULL || try_grant(queue, r);
+    if (!is_granted) {
+        note_contention(queue, me, &r->lock);
+    }
+
+    /* The task is registered under the same mutex as the check above, so a grant cannot be missed. */
+    me->loop = loop;
+    me->wake = is_granted ? NULL : wake;
+    pthread_mutex_unlock(&me->locks->mutex);
+    return is_granted;
+}
+
+bool kl__lock_withdraw_wake(struct kl__locker *me) {
+    pthread_mutex_lock(&me->locks->mutex);
+    bool was_pending = me->wake != NULL;
+    me->wake = NULL;
+    pthread_mutex_unlock(&me->locks->mutex);
+    return was_pending;
+}
+
+/* ---- tokens ---- */
+
+uint64_t kl__token_acquire(struct kl__locker *me, bool is_optional) {
+    const struct kl__lock token = {.id = kl_random_u64(), .mode = KL_LOCK_ADVISORY_SHARE, .is_optional = is_optional};
+    pthread_mutex_lock(&me->locks->mutex);
+    add_request(queue_of(me->locks, &token), me, &token)->state = GRANTED;
+    pthread_mutex_unlock(&me->locks->mutex);
+    return token.id;
+}
+
+bool kl__token_is_held(struct kl__locks *l, uint64_t token) {
+    pthread_mutex_lock(&l->mutex);
+    const struct kl__lock_request *q = queue_of(l, &(struct kl__lock){.id = token});
+    bool is_held = q != NULL && q->state == GRANTED;
+    pthread_mutex_unlock(&l->mutex);
+    return is_held;
+}
+
+void kl__token_revoke(struct kl__locks *l, uint64_t token, bool if_idle) {
+    pthread_mutex_lock(&l->mutex);
+    struct kl__lock_request *q = queue_of(l, &(struct kl__lock){.id = token});
+    if (q != NULL && q->state == GRANTED && (!if_idle || is_idle(q->owner))) {
+        q->state = LOST;
+        q->prevents_commit = !q->lock.is_optional;
+        q->owner->n_lost += q->prevents_commit;
+    }
+    pthread_mutex_unlock(&l->mutex);
+}
+
+bool kl__locks_take_contention(struct kl__locker *me) {
+    KL_ASSERT(!me->is_limited);
+    pthread_mutex_lock(&me->locks->mutex);
+    bool is_contended = me->contended_since_ns != 0;
+    me->contended_since_ns = 0;
+    pthread_mutex_unlock(&me->locks->mutex);
+    return is_contended;
+}
+
+/* ---- monitoring ---- */
+
+/* Returns true if q is its owner's first granted request that keeps `me` waiting. */
+static bool is_first_obstacle(
+    const struct kl__lock_request *queue, const struct kl__lock_request *q, const struct kl__locker *me) {
+    if (q->state != GRANTED || !conflicts(q, me, &me->awaited->lock)) {
+        return false;
+    }
+    while (queue->owner != q->owner || queue->state != GRANTED || !conflicts(queue, me, &me->awaited->lock)) {
+        queue = queue->next;
+    }
+    return queue == q;
+}
+
+/* Visits the lockers that `me` waits for. */
+static enum kl_rc visit_blockers(const struct kl__locker *me, kl__visit_lock_wait *visit, void *ctx) {
+    const struct kl__lock *lock = &me->awaited->lock;
+    const struct kl__lock_request *queue = queue_of(me->locks, lock);
+    int64_t waited_ms = (kl_clock_mono_ns() - me->awaited_since_ns) / 1000000;
+    bool has_holder = false;
+    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        if (is_first_obstacle(queue, q, me)) {
+            has_holder = true;
+            KL_TRY(visit(ctx, me, q->owner, lock->mode, waited_ms));
+        }
+    }
+
+    for (const struct kl__lock_request *q = queue; !has_holder && q != me->awaited; q = q->next) {
+        if (conflicts(q, me, lock)) {
+            return visit(ctx, me, q->owner, lock->mode, waited_ms);
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__locks_each_wait(struct kl__locks *l, kl__visit_lock_wait *visit, void *ctx) {
+    enum kl_rc rc = KL_OK;
+    pthread_mutex_lock(&l->mutex);
+    for (const struct kl__locker *me = l->first_waiter; me != NULL && rc == KL_OK; me = me->next_waiter) {
+        rc = visit_blockers(me, visit, ctx);
+    }
+    pthread_mutex_unlock(&l->mutex);
+    return rc;
+}

@@ -1,0 +1,130 @@
+/* The lock manager, for row, table and advisory locks (ADR 101).
+ *
+ * A row lock covers one store key: a row's primary key entry, an entry of a unique index, or the first version of a row
+ * without a primary key. A table lock covers a table, or one user's partition of it. Locks are taken in two ways:
+ *
+ *   until the transaction ends   by the writes of an open READ COMMITTED transaction, and by FOR UPDATE and FOR SHARE
+ *   for one commit               by every other write, on the writer thread. These locks never conflict with each
+ *                                other, because the writer thread already orders the writes.
+ *
+ * No thread blocks on a lock. Acquiring one fails with KL_E_LOCKED, the statement is rolled back, and its request joins
+ * the lock's queue (request/lock_wait.c). The statement runs again once the lock has been granted.
+ *
+ * A row lock is a leftover if an earlier attempt of the current statement took it, and the latest one has not. It keeps
+ * the statement from starving, but is released when the statement ends or the lock would cause a deadlock.
+ *
+ * A holder can lose a lock to a waiter. It then cannot commit, because the application may rely on the lock to protect
+ * other rows. A lock can be lost:
+ *
+ *   - after its holder has been idle for execution.row_lock_idle_ms, which by default limits only untrusted holders;
+ *   - if its holder is untrusted, KL__LOCK_CONTENDED_MS after the first wait for it began. A statement also
+ *     waits at most that long for all such holders together, so that several connections cannot block it by taking
+ *     turns. Only an open transaction of that role waits for each exclusive holder separately.
+ *
+ * The lock table may be used from any thread. A locker is used by one thread at a time. */
+#ifndef KL_STORAGE_WRITER_LOCKS_LOCKS_H
+#define KL_STORAGE_WRITER_LOCKS_LOCKS_H
+
+#include "os/os.h"
+#include "kv/kv.h"
+#include "sql/plan/lock_mode.h"
+#include "storage/writer/locks/locker.h"
+
+#define KL__LOCK_CONTENDED_MS 10000
+#define KL__ADVISORY_RECOVERY_MS 7000 /* time in which connections report their advisory locks to a new leader */
+/* Maximum number of locks that one locker holds. Beyond it, a locker still waits for the locks of others. */
+#define KL__LOCKS_MAX 100000
+/* Maximum length of a queue that untrusted accounts may join. The work for each waiter grows with that length. */
+#define KL__LOCK_WAITERS_MAX 256
+#define KL__TABLE_LOCK_WAITERS_MAX 4096
+#define KL__LOCK_EVERY_SHARD UINT16_MAX /* the `shard` of a table lock */
+#define KL__LOCK_BYTES 160              /* approximate memory of one held lock */
+
+struct kl__locks;
+/* Creates an empty lock table, which the caller frees with kl__locks_free. A locker that has been idle for longer than
+ * idle_ms loses its locks. If idle_ms is 0, only untrusted lockers do, after KL__LOCK_CONTENDED_MS. */
+struct kl__locks *kl__locks_new(int64_t idle_ms);
+/* Frees a lock table whose lockers have all ended. Accepts NULL. */
+void kl__locks_free(struct kl__locks *l);
+
+/* Returns the stripe of a partition. */
+uint16_t kl__lock_stripe(const struct kl_scope *scope, uint32_t table);
+/* Returns the lock on a key of the table's partition in `scope`. */
+struct kl__lock kl__lock_of(const struct kl__locks *l, const struct kl_scope *scope, uint32_t table, enum kl_cf cf,
+    struct kl_slice key, enum kl_lock_mode mode);
+/* Returns the stripe of all table locks of a table. */
+uint16_t kl__table_lock_stripe(uint32_t table);
+/* Returns an optional lock on a user's partition of a table, or on the whole table if `user` is empty. */
+struct kl__lock kl__table_lock(const struct kl__locks *l, uint32_t table, struct kl_slice user, enum kl_lock_mode mode);
+/* Returns the advisory lock on `key`. Locks in different scopes never conflict. */
+struct kl__lock kl__advisory_lock(
+    const struct kl__locks *l, struct kl_slice scope, struct kl_slice key, enum kl_lock_mode mode);
+/* Returns KL_E_LOCKED if this node became the leader less than KL__ADVISORY_RECOVERY_MS ago. It then sets me->blocked
+ * to a lock that is granted when that time has passed. */
+enum kl_rc kl__advisory_check_recovery(struct kl__locker *me, int64_t led_since_ms);
+
+/* ---- locks that are held until the transaction ends ---- */
+/* Acquires a lock without waiting. Returns KL_E_LOCKED and sets me->blocked if that is not possible.
+ *
+ * The key may have changed between the caller's snapshot and this call. To detect that, the caller must wait for the
+ * shards that kl__locks_next_unsettled returns, and then validate its transaction. */
+enum kl_rc kl__lock_acquire(struct kl__locker *me, struct kl__lock lock);
+/* Returns true, and a shard in *ret_shard, if that shard's pending batch may change a key that `me` has locked. Each
+ * shard is returned once, so the caller must wait until the batch has been committed. */
+bool kl__locks_next_unsettled(struct kl__locker *me, uint16_t *ret_shard);
+/* Returns true if kl__locks_next_unsettled would return a shard. */
+bool kl__locks_are_unsettled(const struct kl__locker *me);
+/* Returns KL_E_CONFLICT if `me` has lost a lock that it has not released since. */
+enum kl_rc kl__locks_check(const struct kl__locker *me, struct kl_err *err);
+/* Forgets the locks that `me` has lost. Called before all of its work runs again and acquires its locks. */
+void kl__locks_forget_lost(struct kl__locker *me);
+/* Releases the locks that were requested after me->n_locks had the value n, and ends any wait. */
+void kl__locks_release_after(struct kl__locker *me, size_t n);
+/* Releases the held and awaited locks for which `keeps` returns false. Invalidates saved values of me->n_locks. */
+void kl__locks_retain(struct kl__locker *me, bool (*keeps)(void *ctx, const struct kl__lock *lock), void *ctx);
+/* Releases all locks and frees the locker's memory. The locker can be used again. If it has committed changes, they
+ * must be visible by now. */
+void kl__locks_release(struct kl__locker *me);
+
+/* ---- locks for one commit; writer thread only ---- */
+/* Returns true if a write to a partition of this stripe needs kl__batch_lock. Usually no transaction has locks there,
+ * and the result is false. Transactions that arrive before the commit are then made to wait for it. */
+bool kl__batch_needs_locks(struct kl__batch_locks *b, uint16_t stripe);
+/* Acquires a lock until the batch has been committed, for a write of the request or transaction `owner`. Returns
+ * KL_E_LOCKED and sets owner->blocked if that is not possible. */
+enum kl_rc kl__batch_lock(struct kl__batch_locks *b, struct kl__locker *owner, struct kl__lock lock);
+/* Calls kl__locks_check. If that succeeds, `owner` cannot lose a lock until the batch has been committed. */
+enum kl_rc kl__batch_pin_locks(const struct kl__batch_locks *b, struct kl__locker *owner, struct kl_err *err);
+/* Releases the batch's locks. Called when its commit is visible or has failed. */
+void kl__batch_unlock(struct kl__batch_locks *b);
+
+/* ---- waiting ---- */
+/* Joins the queue of me->blocked. Returns KL_E_CONFLICT instead if that would cause a deadlock that running a statement
+ * again cannot resolve, and KL_E_EXEC if the queue is full. waited_ms is the time for which the statement has waited in
+ * earlier requests. */
+enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_err *err);
+/* Returns true if `me` is in the queue of a lock. */
+static inline bool kl__lock_is_waiting(const struct kl__locker *me) { return me->awaited != NULL; }
+/* Returns true if the awaited lock has been granted. Otherwise, if `wake` is not NULL, arranges for that task to be
+ * posted to `loop` when it is. The caller must also poll periodically, because only this function notices that a holder
+ * has exceeded its time limit. */
+bool kl__lock_poll(struct kl__locker *me, struct kl_loop *loop, struct kl_task *wake);
+/* Withdraws the task that was passed to kl__lock_poll. Returns false if it has already been posted. */
+bool kl__lock_withdraw_wake(struct kl__locker *me);
+/* Records that the current statement is about to run again, which makes its row locks leftovers. */
+static inline void kl__locks_begin_attempt(struct kl__locker *me) { me->attempt++; }
+/* Records that the current statement has ended, and releases its leftovers and any lock that it still awaits. */
+void kl__locks_end_statement(struct kl__locker *me);
+/* Prevents kl__locks_end_statement from releasing the locks of earlier attempts. `me` must not be waiting. */
+void kl__locks_keep_all(struct kl__locker *me);
+
+/* ---- monitoring ---- */
+/* Callback for a locker that waits, and one that holds the lock or waits ahead of it in a conflicting mode. It runs
+ * under the mutex of the lock table, and may read only the fields up to `idle_since_ns`. */
+typedef enum kl_rc kl__visit_lock_wait(void *ctx, const struct kl__locker *waiter, const struct kl__locker *blocker,
+    enum kl_lock_mode mode, int64_t waited_ms);
+/* Visits the holders that each waiter waits for, or else the first waiter ahead of it. Stops at the first result other
+ * than KL_OK, and returns it. */
+enum kl_rc kl__locks_each_wait(struct kl__locks *l, kl__visit_lock_wait *visit, void *ctx);
+
+#endif
