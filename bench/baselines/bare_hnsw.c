@@ -5,8 +5,8 @@
  *
  * Each vector is a combination of 32 directions plus noise, because real embeddings occupy only a part of their space.
  * The program prints the medians add_us and search_us, and the recall of the ten nearest neighbors. */
-#include "storage/index/usearch.h"
 #include "options.h"
+#include "storage/index/usearch.h"
 #include "types/types.h"
 
 #include <stdlib.h>

@@ -9,9 +9,9 @@
  *   - every file in the storage `local` is an upload or a segment, or is scheduled for deletion */
 #include "admin/check_files.h"
 #include "modules/users/erasure/erasure.h"
+#include "storage/rpc/owner_key.h"
 #include "storage/scan/storages.h"
 #include "storage/writer/module.h"
-#include "storage/rpc/owner_key.h"
 #include "storage/writer/shard_map.h"
 #include "txn/dml/dml.h"
 

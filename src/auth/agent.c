@@ -11,8 +11,8 @@
  * does not write to the store. The time of use is recorded in memory under the token's id, as it is for login sessions,
  * and kl_logins_save stores it later. */
 #include "auth/agent.h"
-#include "auth/internal.h"
 #include "auth/expiry.h"
+#include "auth/internal.h"
 
 #include <openssl/crypto.h>
 #include <openssl/sha.h>

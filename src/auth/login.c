@@ -13,8 +13,8 @@
  *
  * A function that takes a write batch must be called on the thread that owns that batch. The other functions may be
  * called from any thread. */
-#include "auth/internal.h"
 #include "auth/expiry.h"
+#include "auth/internal.h"
 #include "auth/supabase.h"
 
 #define FORMAT 1

@@ -1,7 +1,7 @@
 /* Decides which callers are subject to a table's row-level security policies. The functions are stateless and may be
  * called from any thread. */
-#include "auth/internal.h"
 #include "auth/api_key.h"
+#include "auth/internal.h"
 #include "auth/privilege.h"
 
 bool kl_user_acts_for_all(const struct kl_user *u) {

@@ -16,9 +16,9 @@
  * token was copied. The server cannot tell the legitimate client from the attacker, so it revokes the session.
  *
  * Only the owner of the batch may revoke or use a token; the other functions may be called from any thread. */
+#include "auth/expiry.h"
 #include "auth/internal.h"
 #include "auth/single_use.h"
-#include "auth/expiry.h"
 #include "auth/supabase.h"
 
 #define PURGE_EVERY_S 60

@@ -10,8 +10,8 @@
  *
  * Integers are little-endian, and `s` is a string (LEB128 length, then bytes). The last four strings are omitted if
  * they are empty and no later field follows. Times are microseconds since 1970, with 0 meaning never. */
-#include "auth/internal.h"
 #include "auth/directory.h"
+#include "auth/internal.h"
 
 #define CREATE_ROLE (UINT32_C(1) << 31)
 #define SIGNED_UP (UINT32_C(1) << 30)

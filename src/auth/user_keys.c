@@ -1,8 +1,8 @@
 /* Implements user_keys.h. */
 #include "auth/user_keys.h"
 #include "auth/auth.h"
-#include "crypto/keyset.h"
 #include "commit/commit.h"
+#include "crypto/keyset.h"
 #include "kv/key.h"
 
 #include <inttypes.h>

@@ -4,9 +4,9 @@
  * Numbers use the fewest digits that parse back to the same value. They always have a decimal point or an exponent, so
  * that a parser can distinguish floats from integers. NaN and infinities, which JSON cannot represent, are written as
  * strings. The output does not depend on the locale. */
-#include "base/text.h"
 #include "base/float_text.h"
 #include "base/steps_scope.h"
+#include "base/text.h"
 
 #include <math.h>
 #include <stdio.h>

@@ -6,8 +6,8 @@
 #include "base/clock.h"
 #include "base/internal.h"
 
-#include <locale.h>
 #include <errno.h>
+#include <locale.h>
 #include <math.h>
 #include <pthread.h>
 #include <stdlib.h>

@@ -1,6 +1,6 @@
 /* Derives the definition that a USER table has in queries over all users (ADR 098). Any thread. */
-#include "catalog/internal.h"
 #include "catalog/index.h"
+#include "catalog/internal.h"
 
 #include <stdlib.h>
 

@@ -2,10 +2,10 @@
  * list of columns. Column IDs are never reused and ordinals never change, so stored rows need no rewriting.
  *
  * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
-#include "catalog/internal.h"
-#include "catalog/sequence.h"
-#include "catalog/privilege.h"
 #include "catalog/index.h"
+#include "catalog/internal.h"
+#include "catalog/privilege.h"
+#include "catalog/sequence.h"
 #include "catalog/stored_sql.h"
 
 /* The schema version under construction: a copy of the current columns, modified in place. Borrows from the table. */

@@ -6,8 +6,8 @@
  *
  * Threads: any thread may acquire and release snapshots and read the version. Changes, including begin, publish and
  * abort, run on the metadata shard's writer. Open and close require exclusive access. */
-#include "catalog/internal.h"
 #include "base/format.h"
+#include "catalog/internal.h"
 #include <stdlib.h>
 
 /* ---- data directory identity ---- */

@@ -16,11 +16,11 @@
 #ifndef KL_CATALOG_H
 #define KL_CATALOG_H
 
-#include "catalog/user_type.h"
 #include "catalog/foreign_key.h"
+#include "catalog/user_type.h"
 #include "commit/commit.h"
-#include "types/rows.h"
 #include "types/conform.h"
+#include "types/rows.h"
 #include <stdatomic.h>
 
 /* First ID of the system relations. User-defined tables have lower IDs. */

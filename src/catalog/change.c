@@ -2,11 +2,11 @@
  * then adds its records to the batch and its result to the draft. A rejected operation leaves both unchanged.
  *
  * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
-#include "catalog/internal.h"
-#include "catalog/domain.h"
 #include "base/json.h"
-#include "catalog/index.h"
 #include "catalog/default_digits.h"
+#include "catalog/domain.h"
+#include "catalog/index.h"
+#include "catalog/internal.h"
 #include <stdlib.h>
 
 /* ---- namespaces ---- */

@@ -9,9 +9,9 @@
  * worst rejects a change.
  *
  * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
+#include "catalog/index.h"
 #include "catalog/internal.h"
 #include "catalog/reindex.h"
-#include "catalog/index.h"
 #include "catalog/stored_sql.h"
 #include <ctype.h>
 #include <stdio.h>

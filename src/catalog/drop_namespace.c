@@ -1,7 +1,7 @@
 /* Drops a namespace: first its tables, topics and enum types, and then the namespace itself. Runs on the thread that
  * changes the catalog. */
-#include "catalog/internal.h"
 #include "catalog/allow_list.h"
+#include "catalog/internal.h"
 
 enum kl_rc kl_cat_empty_namespace(struct kl_catalog *c, struct kl_slice name, struct kl_err *err) {
     const struct kl_namespace *ns;

@@ -2,11 +2,11 @@
  *
  * Threads: any thread may read. Changes run on the metadata shard's writer, between kl_catalog_begin and publish or
  * abort. */
-#include "catalog/internal.h"
 #include "catalog/account_table.h"
+#include "catalog/index.h"
+#include "catalog/internal.h"
 #include "catalog/profiles.h"
 #include "catalog/reference.h"
-#include "catalog/index.h"
 
 const char *kl_key_action_name(enum kl_key_action a) {
     static const char *const names[] = {"NO ACTION", "RESTRICT", "CASCADE", "SET NULL", "SET DEFAULT"};

@@ -3,8 +3,8 @@
 #define KL_CATALOG_INTERNAL_H
 
 #include "catalog/catalog.h"
-#include "catalog/routine.h"
 #include "catalog/compare.h"
+#include "catalog/routine.h"
 #include <pthread.h>
 
 #define KL_CATALOG_RECORD_MAX (16u << 20)     /* maximum size of a record, in bytes */

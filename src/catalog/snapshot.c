@@ -5,9 +5,9 @@
  * cache avoids most lookups anyway.
  *
  * The metadata shard's writer modifies a snapshot while it is a draft. A published snapshot is immutable. */
+#include "catalog/allow_list.h"
 #include "catalog/internal.h"
 #include "catalog/sequence.h"
-#include "catalog/allow_list.h"
 #include <stdlib.h>
 
 /* private snapshots, such as a transaction's, have versions above this */

@@ -7,8 +7,8 @@
  * alternative spellings.
  *
  * Thread: changes run on the metadata shard's writer, between kl_catalog_begin and publish or abort. */
-#include "catalog/internal.h"
 #include "base/json.h"
+#include "catalog/internal.h"
 
 #define DEFAULT_SHARED "shared/{namespace}/{tableName}/"
 #define DEFAULT_USER "user/{userId}/{namespace}/{tableName}/"

@@ -3,8 +3,8 @@
  *
  * The server lists the steps and prints the definitions (system/pg_catalog/dump.c). This file adds the data, and
  * reports everything that the script lacks on standard error. */
-#include "base/json.h"
 #include "cli/dump.h"
+#include "base/json.h"
 #include "cli/documents.h"
 
 #include <errno.h>

@@ -12,7 +12,8 @@
 #define WAIT_MS 60000    /* default time to wait for another runner's step */
 #define POLL_MS 200
 
-/* Ends each request, so that the server rejects statements that skip other users' rows (request/migration/migration.c). */
+/* Ends each request, so that the server rejects statements that skip other users' rows
+ * (request/migration/migration.c). */
 #define MARKER "\n/* kalam: migration */"
 #define CREATE_LEDGER                                                                                                  \
     "CREATE SHARED TABLE IF NOT EXISTS dba.migrations (version BIGINT PRIMARY KEY, name TEXT NOT NULL, "               \

@@ -7,12 +7,12 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <openssl/crypto.h>
 #include <poll.h>
 #include <pwd.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <termios.h>
-#include <openssl/crypto.h>
 #include <unistd.h>
 
 #define RATE_LIMIT_TIMEOUT_MS 30000

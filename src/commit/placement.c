@@ -63,8 +63,9 @@ struct kl_placement kl_placement(enum kl_cf cf, struct kl_slice key) {
     case KL_META_GARBAGE:
         return read_shard(&r, KL_PLACED_GROUP0, KL_PLACED_GROUP0);
     case KL_META_RESTORED: {
-        /* Closed tables (closed_tables.h), reserved names (reserved_names.h) and pending scrubs (backup/restore/erasures.h)
-         * are global. A completion marker (restore.h) starts with the capital letters of its job's id. */
+        /* Closed tables (closed_tables.h), reserved names (reserved_names.h) and pending scrubs
+         * (backup/restore/erasures.h) are global. A completion marker (backup/restore/restore.h) starts with the
+         * capital letters of its job's id. */
         uint8_t first = kl_read_u8(&r);
         return placed(
             key.len == KL_TABLE_KEY_BYTES || first == '#' || first == '!' ? KL_PLACED_GLOBAL : KL_PLACED_LOCAL);

@@ -4,15 +4,15 @@
  *     publish, notify every writer, start cleanup -> resume the writers -> respond
  *
  * A failure before the commit leaves no record and no new catalog snapshot. */
-#include "modules/users/audit.h"
 #include "ddl/change.h"
 #include "ddl/ddl_groups.h"
+#include "ddl/dependents.h"
+#include "modules/users/audit.h"
 #include "request/lock_tables.h"
 #include "storage/jobs/all_users_record.h"
 #include "storage/writer/feed.h"
 #include "storage/writer/locks/locks.h"
 #include "storage/writer/replicate.h"
-#include "ddl/dependents.h"
 #include "topic_log/topic_log.h"
 
 #include <stdio.h>

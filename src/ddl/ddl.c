@@ -4,14 +4,14 @@
 #include "ddl/ddl_internal.h"
 #include "ddl/foreign_rows.h"
 #include "request/groups/cross_shard.h"
-#include "request/lock_tables.h"
-#include "request/migration/migration.h"
 #include "request/groups/validation.h"
+#include "request/lock_tables.h"
+#include "request/migration/backfill.h"
+#include "request/migration/migration.h"
 #include "storage/writer/locks/locks.h"
 #include "storage/writer/shard_map.h"
 #include "txn/open.h"
 #include "txn/validate.h"
-#include "request/migration/backfill.h"
 
 /* Returns the function that applies a statement's catalog change, or NULL if the statement must first be prepared in
  * the query pool. */

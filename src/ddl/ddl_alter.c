@@ -8,19 +8,19 @@
  * This way no row escapes the check, and the writers are normally paused only while a few rows are checked. */
 #include "catalog/stored_sql.h"
 #include "ddl/ddl_groups.h"
-#include "sql/bind/bind.h"
-#include "sql/command/show_create.h"
 #include "ddl/ddl_internal.h"
+#include "ddl/dependents.h"
+#include "sql/bind/bind.h"
+#include "sql/bind/stored_columns.h"
+#include "sql/bind/table_expressions.h"
+#include "sql/command/show_create.h"
+#include "sql/plan/dismiss_backfill.h"
 #include "storage/scan/tiers.h"
 #include "storage/scan/walk_rows.h"
 #include "storage/writer/watch.h"
-#include "sql/bind/table_expressions.h"
 #include "txn/open.h"
 #include "txn/validate.h"
 #include "types/array.h"
-#include "ddl/dependents.h"
-#include "sql/bind/stored_columns.h"
-#include "sql/plan/dismiss_backfill.h"
 
 #include <stdio.h>
 

@@ -2,11 +2,11 @@
  * complete.
  *
  * The audit log entry is written first, because this node may no longer be the leader afterwards. */
-#include "raft/bulk.h"
-#include "raft/members.h"
-#include "modules/users/audit.h"
 #include "ddl/ddl_internal.h"
 #include "ddl/upgrade.h"
+#include "modules/users/audit.h"
+#include "raft/bulk.h"
+#include "raft/members.h"
 #include "storage/writer/relay.h"
 
 #include <stdio.h>

@@ -1,7 +1,7 @@
 /* Implements ddl_connector.h. A statement validates its options in the query pool, where it may block. The metadata
  * writer then commits the record, the consumer group and any new topic together. */
-#include "modules/topics/connector_groups.h"
 #include "ddl/ddl_connector.h"
+#include "modules/topics/connector_groups.h"
 #include "sql/plan/connector.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"

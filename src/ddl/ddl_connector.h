@@ -2,8 +2,8 @@
 #ifndef KL_DDL_DDL_CONNECTOR_H
 #define KL_DDL_DDL_CONNECTOR_H
 
-#include "modules/topics/connectors.h"
 #include "ddl/ddl.h"
+#include "modules/topics/connectors.h"
 
 /* Starts CREATE, ALTER or DROP CONNECTOR. Runs in the query pool. */
 void kl__ddl_connector_start(struct kl__ddl *d);

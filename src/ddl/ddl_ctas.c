@@ -13,16 +13,16 @@
  * `_deleted` columns are omitted, because the new table has its own. Memory use is limited by KL__ROWS_MAX_BYTES. */
 #include "ddl/ddl_groups.h"
 #include "ddl/ddl_internal.h"
+#include "request/do_block.h"
 #include "request/groups/cross_shard.h"
+#include "request/migration/backfill.h"
 #include "request/migration/migration.h"
 #include "request/txn/stages.h"
+#include "sql/expr/seq.h"
 #include "sql/settings/session_codec.h"
 #include "sql/sql.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/writer/pool.h"
-#include "sql/expr/seq.h"
-#include "request/do_block.h"
-#include "request/migration/backfill.h"
 
 #include <stdlib.h>
 

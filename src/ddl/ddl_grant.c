@@ -1,7 +1,7 @@
 /* Applies GRANT, REVOKE and changes of the allowed statements. All objects of a statement change in one commit. */
+#include "catalog/allow_list.h"
 #include "ddl/ddl_internal.h"
 #include "sql/plan/grant.h"
-#include "catalog/allow_list.h"
 
 /* Each change_* function sets *ret_is_public if PUBLIC has one of the named privileges afterward. */
 

@@ -5,11 +5,11 @@
  * index, or if the transaction created the table. Its entries become part of the transaction's changes, as do those of
  * an added or dropped primary key. Other indexes are built after the commit, but the statement checks that their
  * entries fit. */
-#include "ddl/ddl_internal.h"
-#include "storage/index/vector.h"
 #include "catalog/index.h"
 #include "catalog/reindex.h"
+#include "ddl/ddl_internal.h"
 #include "sql/bind/table_expressions.h"
+#include "storage/index/vector.h"
 
 #include <stdlib.h>
 

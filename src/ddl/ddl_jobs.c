@@ -2,8 +2,8 @@
  *
  * They run in the query pool because they block: they read the store to find out whether a table has rows to flush, and
  * they wait for the commit that queues the job. */
-#include "modules/users/export/files.h"
 #include "ddl/ddl_internal.h"
+#include "modules/users/export/files.h"
 #include "storage/writer/shard_map.h"
 
 #include <stdio.h>

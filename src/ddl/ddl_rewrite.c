@@ -7,11 +7,11 @@
  * type. Keys, indexes and CHECK constraints on the column are dropped first, and created again afterwards. */
 #include "catalog/index.h"
 #include "ddl/ddl_internal.h"
+#include "ddl/dependents.h"
+#include "sql/bind/stored_columns.h"
 #include "sql/sql.h"
 #include "storage/history/history.h"
 #include "txn/validate.h"
-#include "ddl/dependents.h"
-#include "sql/bind/stored_columns.h"
 
 #define TEMP_COLUMN "new value of USING"
 

@@ -1,7 +1,7 @@
 /* Applies CREATE, ALTER and DROP FUNCTION, and CREATE and DROP TRIGGER, to the catalog. */
+#include "catalog/account_table.h"
 #include "catalog/privilege.h"
 #include "ddl/ddl_internal.h"
-#include "catalog/account_table.h"
 #include "sql/bind/routine/routine.h"
 #include "sql/bind/supabase.h"
 #include "sql/depend/mixed_tables.h"

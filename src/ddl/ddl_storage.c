@@ -9,16 +9,16 @@
  *
  * The base directory of the storage `local` is an empty string, which stands for the subdirectory "storage" of the data
  * directory. */
-#include "modules/state.h"
 #include "catalog/tag_map.h"
-#include "modules/users/keyring.h"
 #include "ddl/ddl_groups.h"
 #include "ddl/ddl_internal.h"
 #include "ddl/storage_probe.h"
+#include "modules/state.h"
+#include "modules/users/keyring.h"
 #include "request/groups/validation.h"
+#include "storage/rpc/group_requests.h"
 #include "storage/scan/storages.h"
 #include "storage/writer/erased.h"
-#include "storage/rpc/group_requests.h"
 #include "storage/writer/pool.h"
 
 #include <stdio.h>

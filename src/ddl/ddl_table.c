@@ -1,18 +1,18 @@
 /* CREATE, ALTER and DROP NAMESPACE, and CREATE and DROP TABLE. */
+#include "catalog/allow_list.h"
 #include "catalog/privilege.h"
 #include "catalog/sequence.h"
+#include "catalog/stored_sql.h"
 #include "ddl/ddl_connector.h"
 #include "ddl/ddl_internal.h"
 #include "request/migration/migration.h"
+#include "sql/bind/stored_columns.h"
 #include "sql/command/import_script.h"
 #include "sql/exec/notices.h"
 #include "sql/plan/grant.h"
 #include "sql/settings/settings.h"
 #include "storage/archive/archive.h"
 #include "txn/open.h"
-#include "catalog/stored_sql.h"
-#include "sql/bind/stored_columns.h"
-#include "catalog/allow_list.h"
 
 #include <stdio.h>
 

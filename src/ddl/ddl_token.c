@@ -1,9 +1,9 @@
 /* CREATE, ALTER and DROP TOKEN, which run as commands on the metadata writer. A user's tokens are managed by that user
  * and by accounts that may act as that user. A token's secret appears only in the result of CREATE TOKEN. */
 #include "auth/changes.h"
+#include "ddl/ddl.h"
 #include "modules/users/audit.h"
 #include "modules/users/users.h"
-#include "ddl/ddl.h"
 #include "sql/plan/token.h"
 
 #include <stdio.h>

@@ -1,8 +1,8 @@
 /* CREATE, ALTER, DROP and CLEAR TOPIC. */
-#include "modules/topics/route.h"
-#include "modules/topics/topics.h"
 #include "ddl/ddl_connector.h"
 #include "ddl/ddl_internal.h"
+#include "modules/topics/route.h"
+#include "modules/topics/topics.h"
 #include "storage/writer/pool.h"
 
 static struct kl_topic *find_topic(struct kl__ddl *d) {

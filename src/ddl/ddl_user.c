@@ -2,6 +2,7 @@
  * the user record, together with its row in auth.users (account_change.h). */
 #include "auth/changes.h"
 #include "auth/self_deleted.h"
+#include "ddl/ddl.h"
 #include "modules/state.h"
 #include "modules/users/account_change.h"
 #include "modules/users/audit.h"
@@ -9,7 +10,6 @@
 #include "modules/users/hashing.h"
 #include "modules/users/reserved_names.h"
 #include "modules/users/users.h"
-#include "ddl/ddl.h"
 #include "storage/writer/erased.h"
 #include "txn/open.h"
 

@@ -2,11 +2,11 @@
  *
  * The executor reports the names and types of a query's columns before the first row. To obtain them, the query runs in
  * the query pool with every table treated as empty, and is stopped at that point. */
+#include "catalog/domain.h"
 #include "ddl/ddl_internal.h"
 #include "sql/expr/node.h"
 #include "sql/sql.h"
 #include "types/pg_type.h"
-#include "catalog/domain.h"
 
 #include <stdlib.h>
 

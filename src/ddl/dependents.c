@@ -10,13 +10,13 @@
  *
  * Runs on the thread that changes the catalog. */
 #include "ddl/dependents.h"
+#include "catalog/domain.h"
 #include "catalog/routine.h"
 #include "catalog/stored_sql.h"
-#include "sql/depend/depend.h"
+#include "catalog/user_type.h"
 #include "sql/bind/policy/graph.h"
 #include "sql/bind/stored_columns.h"
-#include "catalog/user_type.h"
-#include "catalog/domain.h"
+#include "sql/depend/depend.h"
 
 /* ---- errors ---- */
 

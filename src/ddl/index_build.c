@@ -18,13 +18,13 @@
 #include "ddl/ddl_groups.h"
 #include "ddl/ddl_internal.h"
 #include "ddl/index_run.h"
+#include "kv/ingest.h"
 #include "sql/lex/redact_error.h"
 #include "storage/index/text.h"
 #include "storage/index/vector.h"
 #include "storage/scan/tiers.h"
 #include "storage/scan/walk_rows.h"
 #include "storage/writer/shard_map.h"
-#include "kv/ingest.h"
 
 #include <stdlib.h>
 

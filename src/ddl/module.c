@@ -1,9 +1,9 @@
 /* The module descriptor of index builds, temporary tables and CLUSTER statements. */
+#include "storage/writer/module.h"
 #include "ddl/ddl.h"
 #include "ddl/ddl_groups.h"
 #include "ddl/foreign_rows.h"
 #include "request/migration/migration.h"
-#include "storage/writer/module.h"
 
 #define TEMPORARY_MS 2000
 #define INDEXES_MS (30 * 1000)

@@ -2,8 +2,8 @@
  * is enabled, and the index of email addresses and the user directory if the store lacks them. Usually all exist
  * and nothing is committed. */
 #include "auth/directory.h"
-#include "modules/topics/topics.h"
 #include "ddl/ddl.h"
+#include "modules/topics/topics.h"
 #include "storage/writer/shard_map.h"
 
 #define MAILS_RETENTION_S 86400 /* kept short because the messages contain email addresses and tokens */

@@ -4,9 +4,9 @@
  * older server version at the same time can therefore still read the entry, and exits with a message that explains the
  * problem. Other Raft groups receive the format record through the feed. */
 #include "ddl/upgrade.h"
-#include "storage/writer/replicate.h"
-#include "storage/rpc/routing.h"
 #include "ddl/ddl.h"
+#include "storage/rpc/routing.h"
+#include "storage/writer/replicate.h"
 
 #define TARGET "cluster"
 

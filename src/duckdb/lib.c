@@ -2,8 +2,8 @@
  * loader searches for it, starting with the program's RUNPATH: $ORIGIN/../lib/kalamdb when installed, or
  * build/deps/duckdb in the build directory. The library is never unloaded, because DuckDB has its own threads and
  * static state. */
-#include "duckdb/internal.h"
 #include "duckdb/api.h"
+#include "duckdb/internal.h"
 
 #include <dlfcn.h>
 #include <pthread.h>

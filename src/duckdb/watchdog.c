@@ -8,8 +8,8 @@
  * When no query has run for a while, the watchdog returns unused memory to the operating system and sleeps on a
  * condition variable. A worker signals it only in that state, so an ordinary query costs just two uncontended lock
  * operations. The thread runs as long as at least one instance exists. */
-#include "duckdb/internal.h"
 #include "base/preemption.h"
+#include "duckdb/internal.h"
 
 #include <pthread.h>
 #include <time.h>

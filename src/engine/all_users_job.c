@@ -16,10 +16,10 @@
 #include "engine/all_users_job.h"
 
 #include "engine/request_runner.h"
-#include "sql/settings/settings.h"
 #include "request/marks.h"
-#include "request/migration/migration.h"
 #include "request/migration/backfill.h"
+#include "request/migration/migration.h"
+#include "sql/settings/settings.h"
 #include "storage/jobs/backfill_record.h"
 
 #include <stdio.h>

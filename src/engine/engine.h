@@ -20,11 +20,11 @@
 #define KL_ENGINE_H
 
 #include "admin/check.h"
+#include "cluster/replica/replica.h"
 #include "modules/files/files.h"
 #include "modules/topics/topic_request.h"
 #include "modules/users/users.h"
 #include "request/request.h"
-#include "cluster/replica/replica.h"
 #include "storage/jobs/connections.h"
 #include "storage/scan/policy_state.h"
 #include "storage/writer/channels.h"

@@ -4,8 +4,8 @@
  *     result   number of rows u64, which is committed with the rows so that a new leader does not insert them again
  *
  * STREAM rows are not part of a commit, so an empty result is committed before them, and a new leader fails. */
-#include "engine/request_runner.h"
 #include "ddl/ddl_groups.h"
+#include "engine/request_runner.h"
 #include "sql/settings/session_codec.h"
 #include "storage/rpc/peer_requests.h"
 

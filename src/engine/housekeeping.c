@@ -1,6 +1,6 @@
 /* The module descriptor of the background work of the writer threads and of transactions. */
-#include "engine/request_runner.h"
 #include "engine/all_users_job.h"
+#include "engine/request_runner.h"
 #include "storage/cache/separate_rows.h"
 #include "storage/cache/shard_cache.h"
 #include "storage/writer/module.h"

@@ -1,7 +1,7 @@
 /* Implements request_runner.h. The callbacks of a request run on the runner's event loop. */
 #include "engine/request_runner.h"
-#include "request/groups/shared_write.h"
 #include "cluster/replica/state.h"
+#include "request/groups/shared_write.h"
 
 #include <stdlib.h>
 

@@ -9,11 +9,11 @@
 #include "engine/scheduled_command.h"
 #include "base/err_codec.h"
 #include "catalog/tag_map.h"
+#include "request/marks.h"
 #include "request/migration/migration.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/rpc/routing.h"
 #include "storage/writer/shard_map.h"
-#include "request/marks.h"
 
 #include <stdio.h>
 #include <stdlib.h>

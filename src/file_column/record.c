@@ -1,6 +1,6 @@
 /* Keys and records of files. file_column.h describes the formats. */
-#include "file_column/file_column.h"
 #include "crypto/object.h"
+#include "file_column/file_column.h"
 
 #define IS_NEW 1
 enum { PLAINTEXT = 1, ENCRYPTED = 2 }; /* versions of the record */

@@ -1,6 +1,6 @@
 /* Stages an upload in a local file, and determines its size, digests and media type. */
-#include "file_column/file_column.h"
 #include "crypto/object.h"
+#include "file_column/file_column.h"
 #include "os/os.h"
 
 #include <errno.h>

@@ -24,9 +24,9 @@
  *
  * When tail.c finds the record in the write-ahead log, it reads the operations from the operations file. That file is
  * therefore retained as long as the log. */
+#include "kv/ingest.h"
 #include "kv/internal.h"
 #include "os/os.h"
-#include "kv/ingest.h"
 
 #include <dirent.h>
 #include <errno.h>

@@ -3,13 +3,13 @@
 #ifndef KL_KV_INTERNAL_H
 #define KL_KV_INTERNAL_H
 
-#include "kv/kv.h"
 #include "crypto/keyset.h"
-#include "os/os.h"
 #include "kv/encryption.h"
+#include "kv/kv.h"
 #include "kv/skip.h"
-#include <rocksdb/c.h>
+#include "os/os.h"
 #include <pthread.h>
+#include <rocksdb/c.h>
 #include <stdatomic.h>
 #include <stdio.h>
 

@@ -5,8 +5,8 @@
  * key comparison of its own and never reads blocks outside the prefix.
  *
  * An iterator belongs to one thread. */
-#include "kv/internal.h"
 #include "kv/counters.h"
+#include "kv/internal.h"
 #include <stdlib.h>
 #include <sys/time.h>
 

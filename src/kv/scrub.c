@@ -11,10 +11,10 @@
  * RocksDB starts a new MANIFEST at the first change after the current one exceeds KL_KV__MANIFEST_BYTES. To force
  * this, the scrub flushes a table file with a single key of half that size, which is listed as both the first and the
  * last key. The key is written to the "default" column family, which holds no user data. */
-#include "kv/internal.h"
 #include "kv/scrub.h"
-#include "os/os.h"
+#include "kv/internal.h"
 #include "kv/key.h"
+#include "os/os.h"
 
 #include <dirent.h>
 #include <fnmatch.h>

@@ -8,8 +8,8 @@
  * the record of a large commit (bulk.c), which is replaced by the operations from its operations file. Ingesting the
  * table files of a large commit consumes positions that belong to no commit. */
 #include "kv/internal.h"
-#include "os/os.h"
 #include "kv/scrub.h"
+#include "os/os.h"
 
 #include <dirent.h>
 #include <stdio.h>

@@ -11,8 +11,8 @@
  *
  * The store of a cluster node has no log (`no_log`). commit/README.md explains the durability of a standalone server,
  * and raft/README.md that of a cluster. The functions can be called from any thread. */
-#include "kv/internal.h"
 #include "kv/ingest.h"
+#include "kv/internal.h"
 #include "os/os.h"
 #include <stdlib.h>
 

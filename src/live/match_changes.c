@@ -22,9 +22,9 @@
  *
  * Observers cannot read operations from storage. In each of these cases, they receive a copy of the commit instead, and
  * test it in the query pool (commit_copy.h). */
-#include "live/commit_copy.h"
 #include "base/steps_scope.h"
 #include "catalog/channel_tables.h"
+#include "live/commit_copy.h"
 #include "storage/writer/matcher.h"
 
 #define LONG_EVENT_STEPS 16384

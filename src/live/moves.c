@@ -1,7 +1,7 @@
 /* Live queries on a moving shard; see moves.h. Everything here runs on the event loop, except where noted. */
+#include "live/moves.h"
 #include "auth/api_key.h"
 #include "live/internal.h"
-#include "live/moves.h"
 #include "storage/writer/shard_map.h"
 
 #include <stdlib.h>

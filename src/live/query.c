@@ -9,8 +9,8 @@
 #include "sql/plan/plan_cache.h"
 #include "sql/sql.h"
 #include "storage/writer/closed_tables.h"
-#include "types/packed.h"
 #include "system/statements.h"
+#include "types/packed.h"
 
 #include <stdlib.h>
 

@@ -13,8 +13,8 @@
  * A membership test in a policy counts as an IN list of the values in the group's policy set. Watchers (policies.c) are
  * indexed like groups. */
 #include "live/registry.h"
-#include "storage/writer/matcher.h"
 #include "sql/expr/node.h"
+#include "storage/writer/matcher.h"
 
 #define SCRATCH_BYTES ((size_t)256 << 20)
 /* If a partition has at most this many registered queries, they read the changes of a large commit from storage. If it

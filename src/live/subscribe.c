@@ -2,8 +2,8 @@
  * on the client's event loop. */
 #include "live/internal.h"
 #include "request/groups/home.h"
-#include "storage/writer/closed_tables.h"
 #include "request/user_statements.h"
+#include "storage/writer/closed_tables.h"
 
 #include <stdio.h>
 #include <stdlib.h>

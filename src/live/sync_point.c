@@ -8,11 +8,11 @@
  *
  * The writer thread counts the members of a group. When the last hold on the event loop is released, the loop reports
  * how many members have left. It frees the group once the writer thread confirms that no new member is in transit. */
+#include "live/load.h"
 #include "live/registry.h"
 #include "storage/writer/matcher.h"
 #include "storage/writer/shard_map.h"
 #include "storage/writer/stream/shared.h"
-#include "live/load.h"
 
 #include <stdlib.h>
 

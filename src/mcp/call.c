@@ -8,8 +8,8 @@
  *
  * A tool's statements run with a copy of the token that has only that tool's scopes. The engine checks the scopes
  * against the plan, so `query` cannot write regardless of its SQL text. */
-#include "mcp/internal.h"
 #include "base/steps_scope.h"
+#include "mcp/internal.h"
 
 #include "base/self_check.h"
 #include "base/text.h"

@@ -1,8 +1,8 @@
 /* The tools that read the catalog. `schema` describes tables, and `search` generates the SQL for full-text and vector
  * searches. Runs on the event loop. */
-#include "mcp/internal.h"
 #include "auth/privilege.h"
 #include "catalog/sequence.h"
+#include "mcp/internal.h"
 
 #include "base/text.h"
 #include "catalog/index.h"

@@ -1,16 +1,16 @@
 /* Maps paths to endpoints. One function serves every path, because the table is short and all paths need the same
  * checks in the same order: limits, preflight, method. */
+#include "net/routes/routes.h"
 #include "net/core/feed_wait.h"
+#include "net/core/oauth.h"
+#include "net/core/routing.h"
+#include "net/pg/pg.h"
 #include "net/supabase/auth.h"
 #include "net/supabase/bucket_route.h"
 #include "net/supabase/realtime.h"
 #include "net/supabase/supabase.h"
-#include "system/system.h"
-#include "net/core/oauth.h"
-#include "net/core/routing.h"
-#include "net/pg/pg.h"
-#include "net/routes/routes.h"
 #include "net/ws/ws.h"
+#include "system/system.h"
 
 enum method { GET = 1, POST = 2, PUT = 4, DELETE = 8, PATCH = 16 };
 

@@ -1,8 +1,8 @@
 /* The Azure Blob Storage backend, which uses block blobs. An object of up to part_bytes is uploaded in one request. A
  * larger one is uploaded as blocks, which a final request commits. Azure deletes uncommitted blocks after a week, and
  * verifies the MD5 of every request body. */
-#include "object_store/internal.h"
 #include "crypto/hmac.h"
+#include "object_store/internal.h"
 
 #include <openssl/crypto.h>
 #include <stdlib.h>

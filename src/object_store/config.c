@@ -1,7 +1,7 @@
 /* Parses a storage definition into a configuration. Unknown JSON keys are rejected, because a misspelled "endpoint"
  * would send data to the wrong place. */
-#include "object_store/internal.h"
 #include "base/json.h"
+#include "object_store/internal.h"
 
 struct member {
     const char *name;

@@ -11,8 +11,8 @@
 #ifndef KL_OBJECT_STORE_INTERNAL_H
 #define KL_OBJECT_STORE_INTERNAL_H
 
-#include "object_store/object_store.h"
 #include "http/curl/client.h"
+#include "object_store/object_store.h"
 #include <pthread.h>
 #include <stdio.h>
 #include <sys/types.h>

@@ -8,9 +8,9 @@
  * The key is the HMAC-SHA-256 of a fixed label, keyed with the configured secret. The storage id is authenticated as
  * associated data, so the credentials of one storage cannot be used for another. The functions can be called from any
  * thread. */
-#include "object_store/internal.h"
 #include "base/json.h"
 #include "crypto/hmac.h"
+#include "object_store/internal.h"
 
 #include <openssl/evp.h>
 

@@ -1,8 +1,8 @@
 /* Authentication for Google Cloud Storage. A service account exchanges a signed JWT assertion for an access token (RFC
  * 7523). A token is valid for an hour, and is cached until five minutes before it expires. Two threads that need a
  * token at the same time may both fetch one. */
-#include "object_store/internal.h"
 #include "base/json.h"
+#include "object_store/internal.h"
 
 #include <openssl/evp.h>
 #include <openssl/pem.h>

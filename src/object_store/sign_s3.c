@@ -3,8 +3,8 @@
  *
  * The signature covers the method, the path, the query parameters, the host and all x-amz headers, including the
  * SHA-256 of the body. A store therefore rejects a request that was modified in transit, even over plain HTTP. */
-#include "object_store/internal.h"
 #include "crypto/hmac.h"
+#include "object_store/internal.h"
 
 #include <openssl/crypto.h>
 #include <time.h>

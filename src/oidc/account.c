@@ -8,9 +8,9 @@
  *
  * Different subjects of one provider always have different IDs. A matching ID alone grants no access: the account must
  * be of type OAuth, and its data must name the issuer, as in {"issuer": "https://...", "subject": "..."}. */
-#include "oidc/internal.h"
 #include "base/snowflake.h"
 #include "catalog/account_table.h"
+#include "oidc/internal.h"
 
 #include <openssl/sha.h>
 

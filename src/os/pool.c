@@ -18,8 +18,8 @@
  * pool_limits.h describes how the threads are divided once nearly all of them are busy.
  *
  * A pool must not be freed by one of its own tasks. */
-#include "os/internal.h"
 #include "base/preemption.h"
+#include "os/internal.h"
 #include "os/pool_limits.h"
 
 #include <sched.h>

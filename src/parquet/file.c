@@ -5,8 +5,8 @@
  *
  * Each row group has a checksum over its pages and its footer entry, so it can be read on its own and verified before
  * any of it is parsed. The functions block, and can be called from any thread. */
-#include "parquet/internal.h"
 #include "crypto/object.h"
+#include "parquet/internal.h"
 
 #include <endian.h>
 #include <errno.h>

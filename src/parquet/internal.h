@@ -2,10 +2,10 @@
 #ifndef KL_PARQUET_INTERNAL_H
 #define KL_PARQUET_INTERNAL_H
 
-#include "parquet/parquet.h"
 #include "crypto/file.h"
 #include "os/memory_file.h"
 #include "os/os.h"
+#include "parquet/parquet.h"
 
 #include <xxhash.h>
 #include <zstd.h>

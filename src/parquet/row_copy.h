@@ -17,8 +17,8 @@
 #ifndef KL_PARQUET_ROW_COPY_H
 #define KL_PARQUET_ROW_COPY_H
 
-#include "parquet/parquet.h"
 #include "crypto/file.h"
+#include "parquet/parquet.h"
 
 /* Returns the id of the segment's row copy, or 0 if it has none. */
 static inline uint64_t kl_segment_row_copy(const struct kl_segment *s) { return s->parts[s->n_groups].checksum; }

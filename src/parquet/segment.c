@@ -15,8 +15,8 @@
  *   in format 2, the header of the encrypted file; format 1 is for plaintext files
  *
  * The bounds are encoded with kl_val_encode. */
-#include "parquet/internal.h"
 #include "crypto/crypto.h"
+#include "parquet/internal.h"
 
 #define FORMAT 1
 #define FORMAT_ENCRYPTED 2

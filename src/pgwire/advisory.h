@@ -1,5 +1,5 @@
-/* The table of connections that have advisory locks in the lock manager (storage/writer/locks/locks.h). Each server has one
- * table; in a cluster, only the leader's table is authoritative.
+/* The table of connections that have advisory locks in the lock manager (storage/writer/locks/locks.h). Each server has
+ * one table; in a cluster, only the leader's table is authoritative.
  *
  * A connection does not send separate lock and unlock requests. It sends a claim, which lists every lock that it holds
  * and at most one lock that it wants. Claims are idempotent, so a repeated claim or a lost response is harmless, and a

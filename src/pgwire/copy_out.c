@@ -322,7 +322,8 @@ void kl_pgwire__copy_out(struct kl_pgwire *s, const struct kl_pgwire__copy *o) {
         return;
     }
 
-    /* The comment identifies the query as an export, which a migration tracks like a write (request/migration/backfill.c). */
+    /* The comment identifies the query as an export, which a migration tracks like a write
+     * (request/migration/backfill.c). */
     struct kl_buf sql = {0};
     kl_buf_printf(&sql, "%.*s\n/* kalam: complete */", KL_FMT(o->query));
     if (kl_pgwire__save_text(s, &sql, &inner->arena, &inner->text.sql) == KL_OK) {

@@ -15,8 +15,8 @@
 #include "pgwire/advisory.h"
 #include "pgwire/value.h"
 #include "request/read/merging_sink.h"
-#include "request/request.h"
 #include "request/read/temp_file.h"
+#include "request/request.h"
 #include "sql/settings/session_codec.h"
 #include "storage/jobs/connections.h"
 

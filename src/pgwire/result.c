@@ -2,8 +2,8 @@
  *
  * A result is fully materialized before its first row is sent (rows.c). A client that reads slowly, or leaves many
  * portals suspended, therefore holds only its user's memory and temporary files, and never a thread or a snapshot. */
-#include "pgwire/internal.h"
 #include "base/steps_scope.h"
+#include "pgwire/internal.h"
 
 static struct kl_pgwire_result *result_of(struct kl_sink *sink) {
     return KL_CONTAINER_OF(sink, struct kl_pgwire_result, sink);

@@ -8,9 +8,9 @@
  *                 | per element: i32 length (-1 for NULL), bytes
  *   binary record: i32 fields | per field: u32 OID, i32 length (-1 for NULL), bytes */
 #include "pgwire/value.h"
+#include "base/steps_scope.h"
 #include "types/composite.h"
 #include "types/tsvector.h"
-#include "base/steps_scope.h"
 
 #define JSONB_VERSION 1
 #define ELEMENT_STEPS 50 /* CPU steps charged for each element of a binary array, in addition to its bytes */

@@ -4,8 +4,8 @@
  *
  * Functions run on the pool that serves bulk calls, unless noted otherwise. */
 #include "raft/bulk.h"
-#include "raft/snapshot_transfer.h"
 #include "raft/members.h"
+#include "raft/snapshot_transfer.h"
 
 #include <dirent.h>
 #include <errno.h>

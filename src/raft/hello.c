@@ -18,8 +18,8 @@
  * Integers are little-endian, and s is a LEB128 length followed by bytes. Later protocol versions may append fields.
  * The greeting, hello and rejection are identical in every data format (base/format.h), so that an old binary can
  * report why it was rejected. */
-#include "raft/link.h"
 #include "crypto/hmac.h"
+#include "raft/link.h"
 
 #include <inttypes.h>
 #include <openssl/crypto.h>

@@ -1,8 +1,8 @@
 /* Opens and closes a node, and dispatches incoming frames and periodic ticks to the other files.
  *
  * Opening and closing run on the owner's thread, and everything else on the cluster thread. */
-#include "raft/snapshot_transfer.h"
 #include "crypto/master_key.h"
+#include "raft/snapshot_transfer.h"
 
 #include <stdlib.h>
 #include <sys/resource.h>

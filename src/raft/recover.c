@@ -5,10 +5,10 @@
  * recovery can simply be run again. The opposite order could let a second leader contact the old members.
  *
  * Runs on the cluster thread, except for the recovery, which runs in a dedicated process. */
+#include "crypto/master_key.h"
 #include "raft/channel.h"
 #include "raft/members.h"
 #include "raft/node.h"
-#include "crypto/master_key.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -20,8 +20,8 @@
 #ifndef KL_RAFT_SEGMENT_H
 #define KL_RAFT_SEGMENT_H
 
-#include "raft/entry.h"
 #include "crypto/keyset.h"
+#include "raft/entry.h"
 
 #define KL__RECORD_BYTES 48 /* size of a record without its payload */
 

@@ -5,9 +5,9 @@
 #include "request/all_users.h"
 
 #include "auth/agent.h"
-#include "request/write_reach.h"
 #include "modules/users/audit.h"
 #include "modules/users/users.h"
+#include "request/write_reach.h"
 #include "sql/exec/exec.h"
 #include "sql/settings/settings.h"
 

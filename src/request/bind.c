@@ -7,21 +7,21 @@
  * Binding starts on the event loop with a budget. If the budget is exceeded, engine/exec.c repeats it in the query
  * pool. */
 #include "modules/users/act_as.h"
-#include "request/read/join.h"
 #include "request/account_request.h"
 #include "request/all_users.h"
 #include "request/connector_hook.h"
+#include "request/do_block.h"
 #include "request/function_call.h"
 #include "request/migration/migration.h"
+#include "request/read/join.h"
 #include "request/run.h"
 #include "request/server_tables.h"
+#include "sql/command/routine_syntax.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/settings/settings.h"
 #include "storage/writer/closed_tables.h"
 #include "storage/writer/pool.h"
 #include "txn/open.h"
-#include "sql/command/routine_syntax.h"
-#include "request/do_block.h"
 
 #define BIND_ON_LOOP_BYTES 32768 /* longer SQL text is bound in the query pool */
 #define BIND_ON_LOOP_STMTS 16

@@ -6,11 +6,11 @@
  *
  * Over HTTP, the own transaction of a DO block or function call is serializable, and restarts after a conflict. It
  * locks the rows that it writes, and keeps the locks for its next attempt, so calls on one row take turns. */
-#include "request/do_block.h"
 #include "base/steps_scope.h"
 #include "request/attempt.h"
-#include "request/txn/results.h"
+#include "request/do_block.h"
 #include "request/function_call.h"
+#include "request/txn/results.h"
 #include "storage/writer/replicate.h"
 #include "txn/open.h"
 #include "types/cost.h"

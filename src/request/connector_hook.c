@@ -1,6 +1,6 @@
 /* Implements connector_hook.h. The hook runs on a writer thread. */
-#include "modules/topics/connectors.h"
 #include "request/connector_hook.h"
+#include "modules/topics/connectors.h"
 
 static enum kl_rc apply(struct kl_exec_commit_hook *hook, struct kl__writer *w, uint64_t matched, struct kl_err *err) {
     return kl__connector_apply(w, KL_CONTAINER_OF(hook, struct kl__connector_hook, hook)->commit, err);

@@ -5,13 +5,13 @@
  * sent it in a transaction. The interpreter advances in the query pool, where it also runs ordinary queries and writes.
  * It is suspended only for lock waits and for statements that need the event loop, such as DDL. */
 #include "request/do_block.h"
+#include "base/steps_scope.h"
 #include "request/groups/home.h"
+#include "request/routine_host.h"
 #include "sql/bind/routine/call.h"
 #include "sql/exec/exec.h"
 #include "storage/writer/pool.h"
 #include "txn/open.h"
-#include "base/steps_scope.h"
-#include "request/routine_host.h"
 
 #define DEPTH_MAX 16
 #define SAVEPOINT KL_S("") /* a name that SQL cannot specify */

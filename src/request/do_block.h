@@ -45,9 +45,9 @@ void kl__do_continue(struct kl__run *r, enum kl_rc rc);
 static inline struct kl_arena *kl__statement_arena(const struct kl__run *r) {
     return r->do_block != NULL ? &r->do_block->arena : r->request->arena;
 }
-/* Runs the bound statement of a block on this pool thread, and sends its result (request/txn/open.c). Returns KL_E_DECLINED,
- * without any effect, if it must start on the event loop. Returns KL_E_LOCKED if it continues asynchronously, in which
- * case the caller no longer owns the request's state. */
+/* Runs the bound statement of a block on this pool thread, and sends its result (request/txn/open.c). Returns
+ * KL_E_DECLINED, without any effect, if it must start on the event loop. Returns KL_E_LOCKED if it continues
+ * asynchronously, in which case the caller no longer owns the request's state. */
 enum kl_rc kl__open_run_in_place(struct kl__run *r);
 
 #endif

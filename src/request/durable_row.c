@@ -15,12 +15,12 @@
 
 #include "auth/agent.h"
 #include "auth/privilege.h"
+#include "kv/key.h"
 #include "modules/durable/internal.h"
 #include "request/idempotency.h"
 #include "storage/quota/documents.h"
 #include "storage/scan/scan.h"
 #include "storage/writer/shard_map.h"
-#include "kv/key.h"
 
 #include <openssl/sha.h>
 

@@ -3,21 +3,21 @@
  * One plan runs in a different session for each user, so its scans cannot leave that user's partitions. Accounts are
  * visited in the order of their ids. Unlike a query over all users, a write includes dropped users, who can still be
  * restored, and an administrator's write includes every role, because a later ALTER TABLE affects all of those rows. */
-#include "request/migration/backfill.h"
-#include "request/groups/cross_shard.h"
 #include "request/each_user.h"
+#include "request/groups/cross_shard.h"
+#include "request/migration/backfill.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/shard_map.h"
 
-#include "txn/dml/foreign_keys.h"
-#include "request/txn/execute.h"
-#include "storage/scan/tiers.h"
-#include "txn/open_copy.h"
-#include "txn/validate.h"
+#include "kv/key.h"
 #include "modules/users/users.h"
+#include "request/txn/execute.h"
 #include "sql/exec/trigger_session.h"
 #include "sql/plan/insert_owners.h"
-#include "kv/key.h"
+#include "storage/scan/tiers.h"
+#include "txn/dml/foreign_keys.h"
+#include "txn/open_copy.h"
+#include "txn/validate.h"
 
 #include <stdio.h>
 

@@ -1,8 +1,8 @@
 /* EXPLAIN, which returns the lines of a plan as rows with one column. With ANALYZE, the statement first runs in the
  * query pool into a sink that only counts rows. POLICIES also reports how many rows each policy allows, and is
  * restricted to administrators. */
-#include "request/read/join.h"
 #include "sql/explain.h"
+#include "request/read/join.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/pool.h"
 

@@ -22,8 +22,8 @@
  * With sharding, the record must be in the group that commits the transaction, and there is no claim in the caller's
  * scope. If the transaction accesses no user's tables, the record is in the user's scope in the metadata shard. A
  * repeated COMMIT does not name the user whose tables were written. If that user is not the caller, the record is
- * therefore in the scope KL__NO_OWNER of the user's shard, and a lookup tries each shard. groups/commit_search.h extends the
- * lookup to the other groups.
+ * therefore in the scope KL__NO_OWNER of the user's shard, and a lookup tries each shard. groups/commit_search.h
+ * extends the lookup to the other groups.
  *
  * A function may write the user's tables in one attempt and SHARED tables in the next, so the user's shard decides
  * between them. Before a call commits in the metadata shard, it stores a reservation, which is a record without a
@@ -34,20 +34,20 @@
  *
  *   Key, in KL_CF_DEAD: scope | KL_IDEMPOTENCY_ID u32 | first 16 bytes of the SHA-256 of the caller and Idempotency-Key
  *   Value: see modules/users/erasure/responses.h */
-#include "modules/users/erasure/responses.h"
-#include "request/groups/commit_search.h"
-#include "request/function_call.h"
 #include "request/idempotency.h"
+#include "base/steps_scope.h"
+#include "modules/users/erasure/responses.h"
+#include "request/function_call.h"
+#include "request/groups/commit_search.h"
 #include "request/write_reach.h"
 #include "sql/exec/notices.h"
 #include "storage/writer/module.h"
-#include "base/steps_scope.h"
 
 #include "storage/rpc/peer_requests.h"
 #include "storage/rpc/routing.h"
-#include "storage/writer/writer.h"
 #include "storage/scan/user_records.h"
 #include "storage/writer/due/due.h"
+#include "storage/writer/writer.h"
 
 #include <openssl/evp.h>
 

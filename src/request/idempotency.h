@@ -2,8 +2,8 @@
 #ifndef KL_REQUEST_IDEMPOTENCY_H
 #define KL_REQUEST_IDEMPOTENCY_H
 
-#include "request/txn/results.h"
 #include "request/run.h"
+#include "request/txn/results.h"
 #include "txn/footprint.h"
 
 /* Looks up the request's Idempotency-Key. Returns KL_E_END if the request was executed before and has been given the

@@ -4,8 +4,8 @@
  * time limits and end with it. A statement that must wait is rolled back and runs again, as for a row lock. */
 #include "auth/agent.h"
 #include "raft/members.h"
-#include "request/groups/cross_shard.h"
 #include "request/do_block.h"
+#include "request/groups/cross_shard.h"
 #include "request/routine_host.h"
 #include "sql/func/host.h"
 #include "storage/writer/locks/locks.h"

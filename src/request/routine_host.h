@@ -30,7 +30,8 @@ enum kl_rc kl__set_local_timeout(struct kl__run *r, const char *value, struct kl
 void kl__routine_host_end(struct kl__routine_host *host);
 
 /* Initializes *reads, and returns it if the plan must record its searches there, or else NULL. The caller stores the
- * result in kl__run.reads until it has called kl__txn_note_read or kl__txn_note_write. Defined in request/txn/reads.c. */
+ * result in kl__run.reads until it has called kl__txn_note_read or kl__txn_note_write. Defined in
+ * request/txn/reads.c. */
 struct kl_reads *kl__txn_begin_reads(const struct kl__txn *x, const struct kl_plan *p, struct kl_reads *reads);
 /* Implements kl__read_tracker.record_search for the member `reads`. Defined in request/txn/reads.c. */
 void kl__txn_note_search(struct kl__read_tracker *t, struct kl__dml *d);

@@ -3,25 +3,25 @@
  *
  * engine/exec.c decides which statement runs next, and statements return to it through r->resume. */
 #include "modules/users/audit.h"
+#include "modules/users/users.h"
 #include "os/pool_limits.h"
 #include "request/account_request.h"
-#include "request/timeout.h"
 #include "request/attempt.h"
-#include "storage/writer/locks/locks.h"
-#include "system/pg_catalog/pg_catalog.h"
-#include "modules/users/users.h"
-#include "request/groups/home.h"
-#include "request/durable_row.h"
 #include "request/connector_hook.h"
+#include "request/durable_row.h"
 #include "request/function_call.h"
+#include "request/groups/home.h"
 #include "request/idempotency.h"
+#include "request/marks.h"
 #include "request/notices.h"
+#include "request/timeout.h"
 #include "request/write_reach.h"
+#include "storage/writer/locks/locks.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/sequence.h"
+#include "system/pg_catalog/pg_catalog.h"
 #include "txn/open.h"
-#include "request/marks.h"
 
 #include <stdio.h>
 

@@ -3,12 +3,12 @@
 #ifndef KL_REQUEST_RUN_H
 #define KL_REQUEST_RUN_H
 
+#include "request/call_retry.h"
 #include "request/request.h"
 #include "storage/jobs/running.h"
 #include "storage/writer/pool.h"
 #include "txn/dml/dml.h"
 #include "txn/txn.h"
-#include "request/call_retry.h"
 
 #define KL__LOOP_SCAN_ROWS 512 /* a scan of more rows than this moves from the event loop to the query pool */
 /* time that a request may spend binding or running short statements before it yields the event loop */
@@ -209,7 +209,8 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
 /* Adds the statement that has just ended to system.statements, and logs it if it was slow. */
 void kl__run_record_statement(struct kl__run *r, struct kl__stmt *s, enum kl_rc rc);
 
-/* Implements kl__write.with_subqueries. The subqueries read the state from before the statement. Defined in read/read.c. */
+/* Implements kl__write.with_subqueries. The subqueries read the state from before the statement. Defined in
+ * read/read.c. */
 enum kl_rc kl__write_with_subqueries(struct kl__dml *d, enum kl_rc (*write)(struct kl__dml *d));
 
 /* ---- row locks (lock_wait.c, lock_rows.c) ---- */

@@ -8,13 +8,13 @@
 #include "catalog/sequence.h"
 #include "request/groups/cross_shard.h"
 #include "request/lock_wait.h"
+#include "sql/bind/bind.h"
+#include "sql/settings/settings.h"
 #include "storage/quota/unused_ids.h"
 #include "storage/writer/locks/locks.h"
 #include "storage/writer/sequence.h"
 #include "storage/writer/shard_map.h"
 #include "txn/open.h"
-#include "sql/bind/bind.h"
-#include "sql/settings/settings.h"
 
 #include <unistd.h>
 

@@ -2,7 +2,7 @@
  *
  *   loop ── writer (dml.c) ── loop: result
  *             └ many rows, archived rows or a slow expression ┐
- *   loop ── a query or costly triggers ─────────────────────> optimistic execution (request/txn/optimistic.c) ── loop: result
+ *   loop ── a query or costly triggers ─────────────────────> optimistic execution (txn/optimistic.c) ── loop: result
  *
  * On the writer thread, a write is always serializable. An optimistic one has the isolation level of its session.
  *
@@ -12,18 +12,18 @@
 #include "request/attempt.h"
 #include "request/groups/cross_shard.h"
 #include "request/lock_tables.h"
+#include "request/migration/backfill.h"
 #include "request/migration/migration.h"
+#include "request/notices.h"
+#include "request/routine_host.h"
 #include "request/txn/execute.h"
+#include "request/txn/results.h"
 #include "sql/expr/node.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
 #include "storage/writer/exclusive.h"
 #include "storage/writer/pool.h"
 #include "txn/dml/foreign_keys.h"
-#include "request/notices.h"
-#include "request/txn/results.h"
-#include "request/routine_host.h"
-#include "request/migration/backfill.h"
 
 #define BYPASSED_WRITES 32 /* see kl_engine_loop.costly_triggers */
 

@@ -1,11 +1,11 @@
 /* Prepares an INSERT, UPDATE or DELETE, and computes its input rows in the query pool. */
 #include "request/groups/cross_shard.h"
 #include "request/run.h"
-#include "storage/writer/pool.h"
-#include "sql/expr/seq.h"
 #include "sql/exec/routine.h"
-#include "sql/plan/step.h"
 #include "sql/expr/node.h"
+#include "sql/expr/seq.h"
+#include "sql/plan/step.h"
+#include "storage/writer/pool.h"
 
 void kl__write_init(struct kl__run *r, const struct kl_bound *b, struct kl__write *x) {
     *x = (struct kl__write){.ctx = &r->ctx, .bound = b, .with_subqueries = kl__write_with_subqueries};

@@ -1,8 +1,8 @@
 /* Cluster setup: parses cluster.peers, prepares the data directory, joins the cluster, and implements
  * --cluster-recover. */
-#include "raft/members.h"
-#include "crypto/keyset.h"
 #include "cluster/sharding/sharding.h"
+#include "crypto/keyset.h"
+#include "raft/members.h"
 #include "server/server.h"
 
 #include <dirent.h>

@@ -8,8 +8,8 @@
  * because the log is not configured yet.
  *
  * The first load runs on the main thread before any other thread starts. The result is immutable. */
-#include "server/config_internal.h"
 #include "os/os.h"
+#include "server/config_internal.h"
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>

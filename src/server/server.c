@@ -10,19 +10,19 @@
  *
  * Only one process can use a data directory. An advisory lock, which is released when the process exits, enforces
  * this. */
-#include "auth/supabase.h"
 #include "server/server.h"
-#include "engine/scheduler.h"
-#include "request/read/temp_file.h"
+#include "admin/check_files.h"
+#include "auth/supabase.h"
 #include "auth/user_keys.h"
 #include "cluster/sharding/sharding.h"
 #include "commit/format_record.h"
+#include "engine/scheduler.h"
 #include "oidc/oidc.h"
+#include "request/read/temp_file.h"
 #include "server/child.h"
 #include "server/databases.h"
 #include "server/local_storage.h"
 #include "sql/settings/database.h"
-#include "admin/check_files.h"
 
 #include <errno.h>
 #include <stdio.h>

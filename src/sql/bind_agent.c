@@ -9,9 +9,9 @@
  * An agent has the role `user`. A statement that is denied to this role is bound again with the role of the token's
  * user. The second plan is accepted only if the scope `define` or `topic` covers its kind. */
 #include "auth/agent.h"
+#include "catalog/index.h"
 #include "sql/command/command.h"
 #include "sql/stmt.h"
-#include "catalog/index.h"
 
 #include <stdio.h>
 

@@ -1,12 +1,12 @@
 /* Prints the access path of one table for EXPLAIN. The engine may choose an alternative path at run time, so after
  * execution the output also shows which alternatives were used and which were not. */
 #include "sql/explain_path.h"
+#include "catalog/index.h"
 #include "sql/expr/node.h"
 #include "sql/plan/gin.h"
+#include "sql/plan/nearest.h"
 #include "sql/plan/policy_filter.h"
 #include "sql/plan/skip.h"
-#include "catalog/index.h"
-#include "sql/plan/nearest.h"
 
 static void line(const struct kl_path_print *p, const char *label) {
     kl_buf_printf(p->out, "\n%*s%s", 2 * p->indent, "", label);

@@ -5,11 +5,11 @@
  * plan, the statement is planned again from its original text (a "plain" plan). The result of that attempt is final, so
  * error messages and positions refer to what the caller wrote. If the fingerprint could not be planned but the original
  * text could, the cache marks the fingerprint as unusable and stores the plain plan under the text itself. */
-#include "sql/stmt.h"
 #include "auth/api_key.h"
 #include "sql/bind/search_path.h"
-#include "sql/plan/plan_cache.h"
 #include "sql/bind/table_expressions.h"
+#include "sql/plan/plan_cache.h"
+#include "sql/stmt.h"
 
 #include <stdio.h>
 

@@ -3,12 +3,12 @@
  *
  *     gather     relation u32 | column count u16 | session | is list u8 | count u32 | the listed users
  *     response   version of the shard map u64 | values, row by row, as in remote.c */
+#include "system/gather.h"
 #include "sql/exec/notices.h"
 #include "sql/settings/session_codec.h"
-#include "storage/scan/scan.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/rpc/routing.h"
-#include "system/gather.h"
+#include "storage/scan/scan.h"
 
 #include "catalog/pg_relations.h"
 #include <stdlib.h>

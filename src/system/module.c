@@ -1,11 +1,11 @@
 /* The module descriptor of system tables and metrics. */
 #include "storage/writer/module.h"
+#include "system/allow_log.h"
 #include "system/remote.h"
 #include "system/state.h"
 #include "system/statements.h"
 #include "system/system.h"
 #include "system/system_internal.h"
-#include "system/allow_log.h"
 
 #define DIGESTS_MS (10 * 1000)
 #define REPORT_MS 1000

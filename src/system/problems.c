@@ -4,21 +4,21 @@
  * Problems are computed on demand from records and metrics that the server maintains anyway. The exception is the
  * reachability of storages, which the background thread probes in advance (scan/storage_health.c). */
 #include "base/json.h"
-#include "modules/users/erasure/erasure.h"
-#include "raft/members.h"
 #include "modules/connectors/connector.h"
 #include "modules/cron/jobs.h"
 #include "modules/encryption/encryption.h"
 #include "modules/state.h"
+#include "modules/users/erasure/erasure.h"
 #include "modules/users/keyring.h"
+#include "raft/members.h"
 #include "sql/settings/created_database.h"
 #include "storage/jobs/jobs.h"
-#include "storage/scan/storages.h"
 #include "storage/rpc/group_requests.h"
+#include "storage/scan/origins.h"
+#include "storage/scan/storages.h"
 #include "storage/writer/closed_tables.h"
 #include "system/system_internal.h"
 #include "topic_log/topic_log.h"
-#include "storage/scan/origins.h"
 
 #include <stdio.h>
 #include <stdlib.h>

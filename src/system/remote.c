@@ -7,13 +7,13 @@
  *
  * The listed tables contain only strings and values that are represented as integers. The rows of a node whose version
  * has different columns are omitted. */
+#include "system/remote.h"
 #include "sql/settings/session_codec.h"
 #include "storage/jobs/running.h"
 #include "storage/rpc/routing.h"
 #include "system/gather.h"
-#include "txn/open.h"
-#include "system/remote.h"
 #include "system/system_internal.h"
+#include "txn/open.h"
 
 #define NODE_TIMEOUT_NS 1000000000
 #define ROWS_BYTES ((size_t)256 << 20)

@@ -1,8 +1,8 @@
 /* Generates the rows of system.backup_schedules and system.encryption. */
+#include "kv/rewrite.h"
 #include "modules/encryption/encryption.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
-#include "kv/rewrite.h"
 #include "system/state.h"
 #include "system/system_internal.h"
 

@@ -6,11 +6,11 @@
 #include "catalog/sequence.h"
 #include "catalog/system_ids.h"
 #include "sql/bind/routine/routine.h"
+#include "sql/bind/table_expressions.h"
 #include "sql/command/show_create.h"
 #include "storage/archive/archive.h"
 #include "storage/scan/storages.h"
 #include "system/system_internal.h"
-#include "sql/bind/table_expressions.h"
 
 /* Counts the tables of a namespace that the session may query. */
 static int64_t count_tables(const struct kl__sys *r, const struct kl_namespace *n) {

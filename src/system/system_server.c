@@ -1,16 +1,16 @@
 /* Generates the system tables that describe the running server, such as its users, subscriptions, audit log, jobs,
  * transactions, settings and log file. Also dispatches to the files that generate related tables. */
 #include "catalog/system_ids.h"
-#include "modules/agents/call_log.h"
 #include "catalog/tag_map.h"
+#include "modules/agents/call_log.h"
 #include "modules/users/audit.h"
 #include "sql/lex/lex.h"
 #include "storage/jobs/jobs.h"
 #include "storage/jobs/running.h"
 #include "storage/writer/locks/locks.h"
+#include "system/allow_log.h"
 #include "system/statements.h"
 #include "system/system_internal.h"
-#include "system/allow_log.h"
 
 #include <stdio.h>
 

@@ -2,8 +2,8 @@
  * callback. */
 #include "auth/directory.h"
 #include "catalog/sequence.h"
-#include "storage/jobs/jobs.h"
 #include "kv/counters.h"
+#include "storage/jobs/jobs.h"
 #include "system/system_internal.h"
 
 #include <stdio.h>

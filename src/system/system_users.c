@@ -5,8 +5,8 @@
 #include "modules/users/erasure/notes.h"
 #include "modules/users/export/files.h"
 #include "storage/quota/quota.h"
-#include "system/system_internal.h"
 #include "storage/scan/origins.h"
+#include "system/system_internal.h"
 
 #include <stdlib.h>
 

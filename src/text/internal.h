@@ -2,9 +2,9 @@
 #ifndef KL_TEXT_INTERNAL_H
 #define KL_TEXT_INTERNAL_H
 
+#include "base/steps_scope.h"
 #include "text/text.h"
 #include "types/tsvector.h"
-#include "base/steps_scope.h"
 
 /* Computes the stem of a lowercase word. Returns false if it is a stop word. The stem is valid until the next call on
  * this thread. */

@@ -8,8 +8,8 @@
 #ifndef KL_TEXT_TRIGRAM_H
 #define KL_TEXT_TRIGRAM_H
 
-#include "base/mem.h"
 #include "base/buf.h"
+#include "base/mem.h"
 #include "base/steps.h"
 
 struct kl_trigram_ctx {

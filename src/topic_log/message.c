@@ -22,8 +22,8 @@
  *     key    the primary key columns
  *     diff   the primary key columns, _seq, _deleted, _table, and for the changed columns
  *            _changes: {"column": {"old": .., "new": ..}} */
-#include "topic_log/internal.h"
 #include "catalog/redaction.h"
+#include "topic_log/internal.h"
 #include "types/array.h"
 
 #define FORMAT 1

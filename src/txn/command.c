@@ -8,8 +8,8 @@
  *   run_alone       The command needs a commit of its own, for example because it is large or changes the catalog.
  *
  * In each case, all of its shards are part of one atomic commit (commit/README.md). */
-#include "storage/writer/exclusive.h"
 #include "storage/writer/account_metadata.h"
+#include "storage/writer/exclusive.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
 #include "topic_log/topic_log.h"

@@ -9,8 +9,8 @@
  * known by then, and must still exceed all values committed earlier. They are therefore chosen a few seconds in the
  * future, and the commit advances the generator to them. If the generator has already passed them, the operations are
  * copied after all. At the commit, they are at most KL__ID_LEAD_MS ahead of the clock (ADR 123). */
-#include "storage/history/history.h"
 #include "catalog/account_table.h"
+#include "storage/history/history.h"
 #include "storage/jobs/all_users_record.h"
 #include "storage/quota/quota.h"
 #include "storage/writer/channels.h"
@@ -21,10 +21,10 @@
 #include "storage/writer/shard_map.h"
 #include "topic_log/topic_log.h"
 #include "txn/dml/proposal.h"
+#include "txn/dml/read_tracker.h"
 #include "txn/file_copies.h"
 #include "txn/internal.h"
 #include "txn/topic_ops.h"
-#include "txn/dml/read_tracker.h"
 
 #include <stdlib.h>
 #include <unistd.h>

@@ -4,11 +4,11 @@
  * The definitions are kept in a fork of the catalog (catalog/fork.c), and their records in the workspace's batch for
  * the metadata shard. Savepoints and errors therefore roll them back with all other changes, and definitions and rows
  * are committed atomically. */
+#include "catalog/compare.h"
+#include "sql/depend/depend.h"
 #include "storage/writer/ranges.h"
 #include "txn/file_copies.h"
 #include "txn/internal.h"
-#include "catalog/compare.h"
-#include "sql/depend/depend.h"
 
 struct kl_catalog *kl__workspace_catalog(const struct kl__workspace *ws) {
     return ws->own != NULL ? ws->own : ws->engine->options.catalog;

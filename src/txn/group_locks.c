@@ -9,10 +9,10 @@
  * The mutex of either list is acquired before that of the lock manager. */
 #include "txn/group_locks.h"
 
-#include "storage/writer/locks/mirror.h"
 #include "storage/rpc/peer_requests.h"
-#include "storage/writer/replicate.h"
 #include "storage/rpc/routing.h"
+#include "storage/writer/locks/mirror.h"
+#include "storage/writer/replicate.h"
 #include "txn/state.h"
 #include "txn/txn.h"
 

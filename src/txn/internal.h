@@ -2,10 +2,10 @@
 #ifndef KL_TXN_INTERNAL_H
 #define KL_TXN_INTERNAL_H
 
+#include "kv/recent.h"
 #include "storage/archive/archive.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/watch.h"
-#include "kv/recent.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/footprint.h"
 #include "txn/txn.h"

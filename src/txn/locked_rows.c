@@ -3,9 +3,9 @@
  * A lock stops only the writes that come after it. A statement finds a row in its snapshot and locks it afterwards, so
  * kl__workspace_check_outdated must look for a write in between. */
 #include "storage/writer/locks/locks.h"
+#include "txn/dml/read_tracker.h"
 #include "txn/internal.h"
 #include "txn/validate.h"
-#include "txn/dml/read_tracker.h"
 
 enum kl_rc kl__txn_record_locked_row(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
     const struct kl_row_head *head, enum kl_lock_mode mode, struct kl_err *err) {

@@ -1,10 +1,10 @@
 /* The list of open transactions, with their limits and savepoints. See open.h. */
-#include "storage/rpc/routing.h"
-#include "kv/scrub.h"
-#include "storage/writer/locks/locks.h"
 #include "txn/open.h"
-#include "txn/state.h"
+#include "kv/scrub.h"
+#include "storage/rpc/routing.h"
+#include "storage/writer/locks/locks.h"
 #include "txn/open_copy.h"
+#include "txn/state.h"
 #include "txn/validate.h"
 
 #include <stdio.h>

@@ -1,8 +1,8 @@
 /* Open transactions, which outlive a request: BEGIN arrives in one request and COMMIT in another.
  *
  * Between requests, such a transaction is a workspace (txn.h) in a per-user list. It holds no mutex or thread, so a
- * slow or vanished client does not block the server. Its row locks expire (writer/locks/locks.h). A serializable transaction
- * keeps its snapshot until it first writes or locks a row, for a limited time (ADR 036).
+ * slow or vanished client does not block the server. Its row locks expire (writer/locks/locks.h). A serializable
+ * transaction keeps its snapshot until it first writes or locks a row, for a limited time (ADR 036).
  *
  * A READ ONLY transaction over HTTP becomes an *export* at its first query with KL__COMPLETE_MARKER. It never leaves
  * its snapshot or its group, so it needs no read set, and may read the tables of any number of users.

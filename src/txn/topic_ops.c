@@ -1,9 +1,9 @@
 /* Implements topic_ops.h. */
+#include "txn/topic_ops.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
 #include "topic_log/shards.h"
 #include "txn/internal.h"
-#include "txn/topic_ops.h"
 
 /* Adds the operation for each partition, skipping those in which the group has no position. Returns KL_E_NOT_FOUND if
  * it has a position in none. */

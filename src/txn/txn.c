@@ -1,6 +1,6 @@
 /* The workspace of a transaction, which holds its snapshot, private batches and read set. See txn.h. */
-#include "storage/writer/exclusive.h"
 #include "catalog/account_table.h"
+#include "storage/writer/exclusive.h"
 #include "storage/writer/sequence.h"
 #include "topic_log/topic_log.h"
 #include "txn/file_copies.h"

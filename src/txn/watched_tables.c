@@ -5,10 +5,10 @@
  * its NOT NULL, CHECK and foreign key constraints. A row that does not is a conflict: the transaction restarts, and its
  * DDL statement then reports the violation. */
 #include "sql/bind/bind.h"
+#include "sql/bind/stored_columns.h"
 #include "storage/writer/watch.h"
 #include "txn/dml/proposal.h"
 #include "txn/internal.h"
-#include "sql/bind/stored_columns.h"
 
 #include <stdlib.h>
 

@@ -2,11 +2,11 @@
  * or a JSON array, which is how arrays are sent over HTTP. PostgreSQL's binary format needs the element's OID, and is
  * in pgwire/value.c. */
 #include "base/json.h"
+#include "base/steps_scope.h"
 #include "types/array.h"
+#include "types/cost.h"
 #include "types/internal.h"
 #include "types/jsonb.h"
-#include "base/steps_scope.h"
-#include "types/cost.h"
 
 #define QUOTED_BYTE_STEPS 4 /* CPU steps charged for checking and escaping one byte of an element */
 #define ELEMENT_STEPS 40    /* CPU steps charged for parsing or printing an element, in addition to its bytes */

@@ -1,8 +1,8 @@
 /* The BYTES type. It accepts the hex format ('\xDEADBEEF'), PostgreSQL's escape format ('\\' and '\ooo'), and JSON
  * arrays of numbers. */
-#include "types/internal.h"
 #include "base/json.h"
 #include "base/steps_scope.h"
+#include "types/internal.h"
 
 /* Decodes pairs of hex digits, allowing whitespace between pairs. Writes at most s.len / 2 bytes. Returns false for
  * invalid input. */

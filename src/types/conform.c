@@ -1,9 +1,9 @@
 /* Fits values to their types, and computes their comparison keys. See conform.h. */
 #include "types/conform.h"
 #include "base/steps_scope.h"
+#include "types/composite.h"
 #include "types/internal.h"
 #include "types/jsonb.h"
-#include "types/composite.h"
 
 #define PG_HEADER_BYTES 4 /* PostgreSQL adds the size of its varlena header to some modifiers */
 #define ELEMENT_STEPS 40  /* CPU steps charged for each element of an array */

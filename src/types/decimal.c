@@ -4,8 +4,8 @@
  * Text input is rounded once, directly to the target scale, because parsing 38 digits and rescaling later would round
  * twice. All rounding is half away from zero, as in PostgreSQL's numeric. Every function accepts any bit pattern as the
  * unscaled value, because a row from disk may contain one, so magnitudes are computed as unsigned numbers. */
-#include "types/internal.h"
 #include "base/float_text.h"
+#include "types/internal.h"
 
 #include <math.h>
 #include <stdio.h>

@@ -1,9 +1,9 @@
 /* The types EMBEDDING(n) and VECTOR, whose text form is a JSON array of finite numbers. Their values have the same
  * bytes, but a VECTOR column stores them as a string of variable length. See distance.c for the distance functions. */
-#include "types/internal.h"
-#include "types/array.h"
 #include "base/json.h"
 #include "base/steps_scope.h"
+#include "types/array.h"
+#include "types/internal.h"
 
 #include <math.h>
 #include <stdio.h>

@@ -6,8 +6,8 @@
  *
  * Printing follows PostgreSQL: it uses the fewest digits that parse back to the same value, and exponent notation below
  * 10^-4 and from 10^15 (10^6 for FLOAT) on. */
-#include "types/internal.h"
 #include "base/float_text.h"
+#include "types/internal.h"
 
 #include <errno.h>
 #include <float.h>

@@ -1,6 +1,6 @@
 /* The SMALLINT, INT and BIGINT types. */
-#include "types/internal.h"
 #include "base/json.h"
+#include "types/internal.h"
 
 #include <math.h>
 

@@ -1,8 +1,8 @@
 /* Normalizes JSON values, and computes their comparison keys. See jsonb.h. */
 #include "types/jsonb.h"
 #include "base/json.h"
-#include "types/internal.h"
 #include "base/sort.h"
+#include "types/internal.h"
 
 #define DEPTH_MAX 512
 #define EXPONENT_MAX 324 /* covers every double, and limits the growth of a number */

@@ -1,6 +1,6 @@
 /* Encodes and decodes values in stored records, according to their physical representation. */
-#include "types/internal.h"
 #include "types/array.h"
+#include "types/internal.h"
 
 void kl_val_encode(const struct kl_val *v, struct kl_type t, struct kl_buf *out) {
     uint64_t bits;

@@ -3,8 +3,8 @@
  *   binary: u32 lexemes | per lexeme: text, NUL, u16 positions | per position: u16 (weight << 14 | position) */
 #include "types/tsvector.h"
 #include "base/budget.h"
-#include "types/internal.h"
 #include "base/sort.h"
+#include "types/internal.h"
 
 #include <stdlib.h>
 

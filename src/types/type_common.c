@@ -4,8 +4,8 @@
  * with another number type yields DOUBLE, so that no operand loses digits to FLOAT. String-like types combine to TEXT,
  * and points in time to the more precise type. KL_T_NULL, the type of a bare NULL and of an untyped literal, takes the
  * other operand's type. */
-#include "types/internal.h"
 #include "types/composite.h"
+#include "types/internal.h"
 
 /* Returns the rank of a type among the integers or among the points in time. The higher rank is the common type. */
 static int rank(uint8_t id) {

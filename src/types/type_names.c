@@ -3,9 +3,9 @@
  * A name is split into lowercase words and modifiers. For example, "timestamp(3) with time zone" has the words
  * "timestamp with time zone" and the modifier "3". Each type lists its spellings. A modifier without a
  * meaning, such as the display width in INT(11), is ignored. */
-#include "types/internal.h"
 #include "base/json.h"
 #include "types/conform.h"
+#include "types/internal.h"
 
 #define NAME_MAX_BYTES 120
 #define DIMENSION_MAX 8192

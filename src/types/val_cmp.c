@@ -5,10 +5,10 @@
  * transitive over any mix of integers, decimals and floats, which a comparison through double would not be. NaN is
  * greater than every number and equal to itself, and -0 equals 0. Points in time are compared in microseconds.
  * Intervals are compared by length, counting a month as 30 days. */
-#include "types/internal.h"
-#include "types/array.h"
 #include "base/steps_scope.h"
+#include "types/array.h"
 #include "types/cost.h"
+#include "types/internal.h"
 #include "types/stored_hash.h"
 
 #include <math.h>

@@ -17,8 +17,8 @@
  *
  * Explicit casts also allow strings to any type, any type to TEXT, booleans to and from integers, and EMBEDDING to
  * JSON. */
-#include "types/internal.h"
 #include "types/array.h"
+#include "types/internal.h"
 
 /* ---- text ---- */
 

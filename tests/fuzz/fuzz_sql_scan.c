@@ -1,7 +1,7 @@
 /* Fuzzes statement splitting, the lexer, fingerprinting and the nesting depth check. None of them may read past the
  * input, and each fingerprint must have the number of values that it declares. */
-#include "sql/stmt.h"
 #include "sql/plan/fingerprint.h"
+#include "sql/stmt.h"
 #include <stdlib.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

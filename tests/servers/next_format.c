@@ -5,8 +5,8 @@
  * The linker redirects each call to a wrapped function F from another file to __wrap_F. The original function is
  * __real_F. */
 #include "base/format.h"
-#include "raft/link.h"
 #include "commit/commit.h"
+#include "raft/link.h"
 #include "storage/jobs/jobs_internal.h"
 
 /* prefix of an entry or record in the new format, at the position where a reader expects the version */

@@ -11,20 +11,20 @@
  *     result   files u32 | bytes u64 | s digest of the part's manifest */
 #include "admin/backup/backup_topics.h"
 #include "admin/backup/bucket_reuse.h"
+#include "admin/backup/directory_internal.h"
 #include "admin/backup/encrypt.h"
+#include "admin/backup/origin.h"
+#include "admin/backup/parts.h"
 #include "admin/backup/schedule.h"
 #include "admin/state.h"
-#include "admin/backup/parts.h"
-#include "admin/backup/directory_internal.h"
 #include "modules/connectors/connector.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
 #include "modules/users/reserved_names.h"
+#include "storage/jobs/backfill_record.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/writer/closed_tables.h"
 #include "storage/writer/shard_map.h"
-#include "storage/jobs/backfill_record.h"
-#include "admin/backup/origin.h"
 
 #include <stdio.h>
 #include <stdlib.h>

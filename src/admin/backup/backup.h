@@ -173,8 +173,8 @@ enum kl_rc kl__backup_remote_remove(
 struct kl__backup_definition {
     enum kl__backup_kind kind;
     uint32_t id; /* id of the table or topic in the data directory that was backed up; 0 if unknown */
-    /* the table's original record in the backup if log replay has changed its definition (restore/replay.c); otherwise ptr is
-     * NULL */
+    /* the table's original record in the backup if log replay has changed its definition (restore/replay.c); otherwise
+     * ptr is NULL */
     struct kl_slice base;
     uint32_t file; /* number of the table's row file or of the user records file; 0 if there is none */
     struct kl_slice name, record;

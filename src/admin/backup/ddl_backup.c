@@ -1,14 +1,14 @@
 /* The BACKUP and RESTORE statements. They run quick checks of the path in the query pool, and submit a job that does
  * the work. */
-#include "admin/backup/parts.h"
-#include "admin/state.h"
 #include "admin/backup/backup.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/encrypt.h"
+#include "admin/backup/parts.h"
 #include "admin/backup/peer.h"
+#include "admin/state.h"
 #include "ddl/ddl.h"
-#include "storage/writer/shard_map.h"
 #include "sql/plan/restore.h"
+#include "storage/writer/shard_map.h"
 
 #include <errno.h>
 #include <stdio.h>

@@ -1,10 +1,10 @@
 /* ALTER ENCRYPTION, which runs in the query pool. A keyring may be stored wherever a backup may. */
 #include "admin/backup/backup.h"
 #include "admin/backup/directory_internal.h"
+#include "ddl/ddl.h"
 #include "modules/encryption/encryption.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
-#include "ddl/ddl.h"
 
 #include <unistd.h>
 

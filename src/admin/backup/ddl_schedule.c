@@ -1,8 +1,8 @@
 /* CREATE, ALTER and DROP BACKUP SCHEDULE. CREATE first checks in the query pool that backups can be written to the
  * location. The metadata writer thread then changes the schedule's record. */
+#include "admin/backup/origin.h"
 #include "admin/backup/schedule.h"
 #include "ddl/ddl.h"
-#include "admin/backup/origin.h"
 
 #include <stdlib.h>
 

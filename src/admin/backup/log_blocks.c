@@ -1,10 +1,10 @@
 /* Implements log_blocks.h. */
+#include "admin/backup/log_blocks.h"
 #include "admin/backup/backup_topics.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/encrypt.h"
-#include "admin/backup/log_blocks.h"
-#include "crypto/object.h"
 #include "commit/filter.h"
+#include "crypto/object.h"
 #include "modules/state.h"
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/keyring.h"

@@ -14,20 +14,20 @@
  * In a cluster, the leader reads the cluster's log, which all nodes retain. A new leader resumes like a server after a
  * restart, even if the backup is on another node (peer.h). If that node stays unreachable, a new backup is started.
  * log_groups.h describes the differences with several Raft groups. */
-#include "admin/backup/log_groups.h"
 #include "admin/backup/backup_topics.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_blocks.h"
+#include "admin/backup/log_groups.h"
 #include "admin/backup/restore/restore.h"
 #include "admin/backup/schedule.h"
 #include "admin/state.h"
-#include "raft/history.h"
 #include "commit/filter.h"
 #include "kv/scrub.h"
+#include "raft/history.h"
+#include "storage/jobs/backfill_record.h"
 #include "storage/rpc/routing.h"
 #include "system/state.h"
 #include "topic_log/backup.h"
-#include "storage/jobs/backfill_record.h"
 
 #include <stdio.h>
 #include <stdlib.h>

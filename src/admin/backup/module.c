@@ -1,13 +1,13 @@
 /* The module descriptor of backups, restores and backup schedules. */
+#include "storage/writer/module.h"
 #include "admin/backup/log_groups.h"
+#include "admin/backup/origin.h"
+#include "admin/backup/peer.h"
 #include "admin/backup/receipts.h"
 #include "admin/backup/restore/erasures.h"
 #include "admin/backup/restore/groups.h"
-#include "admin/backup/peer.h"
 #include "admin/backup/schedule.h"
 #include "admin/state.h"
-#include "storage/writer/module.h"
-#include "admin/backup/origin.h"
 
 #include <stdlib.h>
 

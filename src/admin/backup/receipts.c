@@ -8,9 +8,9 @@
 #include "admin/state.h"
 #include "modules/state.h"
 #include "storage/rpc/peers.h"
+#include "storage/scan/origins.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/shard_map.h"
-#include "storage/scan/origins.h"
 
 #include <stdio.h>
 #include <stdlib.h>

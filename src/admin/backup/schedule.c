@@ -1,9 +1,9 @@
 /* Runs backup schedules on the background thread, and implements the job that removes their old backups. See
  * schedule.h. */
-#include "storage/writer/shard_map.h"
-#include "admin/backup/peer.h"
 #include "admin/backup/schedule.h"
 #include "admin/backup/directory_internal.h"
+#include "admin/backup/peer.h"
+#include "storage/writer/shard_map.h"
 
 #include <stdio.h>
 #include <stdlib.h>

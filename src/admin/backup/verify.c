@@ -1,14 +1,14 @@
 /* Implements kalamdb-server --verify-backup. It checks every file against its checksum, and then decodes every record
  * as a restore would. It writes nothing and needs no running server. */
-#include "admin/backup/parts.h"
+#include "admin/backup/verify.h"
 #include "admin/backup/backup_topics.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_dir.h"
-#include "admin/backup/verify.h"
-#include "modules/connectors/connector.h"
+#include "admin/backup/parts.h"
 #include "commit/commit.h"
-#include "storage/writer/module.h"
+#include "modules/connectors/connector.h"
 #include "storage/scan/origins.h"
+#include "storage/writer/module.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -21,10 +21,10 @@
  * counter, key 04 name: u64
  *
  * See table.c and topic.c for the records of tables and topics. */
-#include "catalog/internal.h"
 #include "base/format.h"
-#include "catalog/privilege.h"
 #include "catalog/allow_list.h"
+#include "catalog/internal.h"
+#include "catalog/privilege.h"
 #include <stdlib.h>
 
 #define FORMAT 1

@@ -28,9 +28,9 @@
  *
  * A value has the column's type. It is encoded as u8 0 for NULL, or as u8 1 followed by the output of kl_val_encode. */
 #include "catalog/domain.h"
+#include "catalog/index.h"
 #include "catalog/internal.h"
 #include "catalog/privilege.h"
-#include "catalog/index.h"
 #include "types/array.h"
 #include <stdlib.h>
 

@@ -13,13 +13,13 @@
  * Each entry is read in two passes. The first builds the batch and handles everything except rows. The second handles
  * rows, because they may need table definitions from the same entry. A change notification needs the row's old version,
  * which the commit removes, so old versions are read before the commit. */
-#include "modules/users/erasure/erasure.h"
-#include "ddl/storage_probe.h"
-#include "ddl/upgrade.h"
 #include "cluster/replica/follow.h"
 #include "cluster/replica/repair.h"
 #include "cluster/replica/replica.h"
 #include "cluster/replica/state.h"
+#include "ddl/storage_probe.h"
+#include "ddl/upgrade.h"
+#include "modules/users/erasure/erasure.h"
 #include "storage/index/vector.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/module.h"

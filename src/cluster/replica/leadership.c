@@ -10,19 +10,19 @@
  * nodes receive it by snapshot transfer.
  *
  * raft/README.md explains why no acknowledged commit is lost, although the store has no write-ahead log. */
-#include "raft/history.h"
-#include "ddl/upgrade.h"
 #include "cluster/replica/follow.h"
 #include "cluster/replica/repair.h"
 #include "cluster/replica/replica.h"
 #include "cluster/replica/state.h"
+#include "ddl/upgrade.h"
+#include "raft/history.h"
 #include "storage/archive/archive.h"
+#include "storage/rpc/peer_requests.h"
 #include "storage/scan/storages.h"
+#include "storage/writer/cursors.h"
 #include "storage/writer/due/due.h"
 #include "storage/writer/feed.h"
 #include "storage/writer/module.h"
-#include "storage/rpc/peer_requests.h"
-#include "storage/writer/cursors.h"
 #include "storage/writer/relay.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/stream/stream.h"

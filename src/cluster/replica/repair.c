@@ -13,9 +13,9 @@
 #include "cluster/replica/repair.h"
 #include "storage/writer/pool.h"
 
+#include "modules/users/export/files.h"
 #include "storage/archive/segment_writer.h"
 #include "storage/scan/replicas.h"
-#include "modules/users/export/files.h"
 #include "storage/writer/shard_map.h"
 
 #include <stdlib.h>

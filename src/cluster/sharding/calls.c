@@ -3,11 +3,11 @@
  *     request    sender's group u16 | sender's identity u32 | receiver's group u16 | recoveries of group 0 u32 |
  *                database's identity u32 | highest _seq i64 | body
  *     response   highest _seq i64 | body */
+#include "cluster/replica/follow.h"
+#include "cluster/sharding/internal.h"
 #include "raft/clock.h"
 #include "raft/history.h"
 #include "raft/members.h"
-#include "cluster/sharding/internal.h"
-#include "cluster/replica/follow.h"
 
 #include <unistd.h>
 

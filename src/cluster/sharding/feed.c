@@ -6,10 +6,10 @@
  * A request confirms the entries up to its position. Group 0 retains the newest confirmed entries, because
  * --cluster-recover can move a group back. The limit is a size, because an outage can last for any time. */
 #include "cluster/sharding/internal.h"
-#include "storage/writer/cursors.h"
-#include "storage/writer/due/groups.h"
 #include "commit/filter.h"
 #include "storage/rpc/routing.h"
+#include "storage/writer/cursors.h"
+#include "storage/writer/due/groups.h"
 
 #define POLL_MS 1000
 #define IDLE_MS 50

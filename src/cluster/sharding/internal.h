@@ -3,9 +3,9 @@
 #define KL_CLUSTER_SHARDING_INTERNAL_H
 
 #include "cluster/sharding/sharding.h"
-#include "storage/writer/feed.h"
 #include "storage/rpc/group_requests.h"
 #include "storage/rpc/peer_requests.h"
+#include "storage/writer/feed.h"
 #include "storage/writer/recovery_record.h"
 #include "storage/writer/replicate.h"
 

@@ -10,13 +10,13 @@
  *
  * A pull returns the shard's operations in the log after the index, followed by the next page of keys. The page may be
  * newer than those operations. Operations are physical, so the copy converges once it has all of them. */
-#include "raft/history.h"
 #include "cluster/sharding/move_internal.h"
 #include "cluster/sharding/pages.h"
+#include "raft/history.h"
 #include "storage/archive/archive.h"
+#include "storage/rpc/peers.h"
 #include "storage/writer/cursors.h"
 #include "storage/writer/due/groups.h"
-#include "storage/rpc/peers.h"
 #include "storage/writer/relay.h"
 #include "topic_log/shards.h"
 

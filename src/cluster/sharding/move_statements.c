@@ -1,10 +1,10 @@
 /* The CLUSTER statements that move shards and change the state of groups. They block in the query pool of group 0's
  * leader, and validate each change on the writer thread. */
 #include "admin/backup/restore/lost_shards.h"
-#include "raft/members.h"
 #include "cluster/sharding/tasks_internal.h"
-#include "modules/users/audit.h"
 #include "ddl/ddl.h"
+#include "modules/users/audit.h"
+#include "raft/members.h"
 #include "storage/jobs/backfill_record.h"
 
 #define ATTEMPTS 3

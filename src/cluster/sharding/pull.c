@@ -1,8 +1,8 @@
 /* Reads all keys that have one placement, a page at a time. The position is a part of each request, so the group that
  * serves the pages holds no snapshot or other state between them. */
 #include "cluster/sharding/internal.h"
-#include "storage/writer/handover.h"
 #include "kv/key.h"
+#include "storage/writer/handover.h"
 
 #define KEYS_MAX 100000 /* keys that one page examines, including those with another placement */
 

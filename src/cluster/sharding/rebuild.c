@@ -12,10 +12,10 @@
  *                     ->  highest known number u32 | identity u32 | own recoveries u32 | is copying u8 |
  *                         feed position | count u16 | (group u16 | state u8 | identity u32 | recoveries u32), ... |
  *                         own status | directory                                                  (see directory.c) */
-#include "raft/history.h"
-#include "storage/jobs/backfill_record.h"
 #include "cluster/sharding/move_internal.h"
 #include "commit/format_record.h"
+#include "raft/history.h"
+#include "storage/jobs/backfill_record.h"
 #include "storage/writer/cursors.h"
 
 #include <stdio.h>

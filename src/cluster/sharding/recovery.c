@@ -16,11 +16,11 @@
  *
  *     groups/recovered   recoveries u32 | for each user shard: epoch u32 | is lost u8
  *     repair record      KL_META_TASK_STATE u8 | 0 u8 | table u32 be  ->  nothing */
+#include "cluster/replica/replica.h"
 #include "cluster/sharding/move_internal.h"
-#include "storage/jobs/backfill_record.h"
 #include "commit/filter.h"
 #include "ddl/ddl_groups.h"
-#include "cluster/replica/replica.h"
+#include "storage/jobs/backfill_record.h"
 #include "storage/writer/cursors.h"
 
 #include <signal.h>

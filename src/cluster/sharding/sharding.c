@@ -1,10 +1,10 @@
 /* The module's descriptor and threads, and the dispatch of other groups' calls (calls.c). */
 #include "cluster/sharding/pages.h"
 #include "cluster/sharding/tasks_internal.h"
+#include "storage/rpc/routing.h"
 #include "storage/scan/scan_users.h"
 #include "storage/writer/module.h"
 #include "storage/writer/relay.h"
-#include "storage/rpc/routing.h"
 #include "system/gather.h"
 #include "txn/dml/proposal.h"
 #include "txn/group_locks.h"

@@ -2,8 +2,8 @@
  *
  * The address is checked when a socket is opened, because a name can resolve differently each time. It is checked again
  * before a request is sent, because a request that allows private addresses may have opened the connection. */
-#include "http/curl/internal.h"
 #include "http/curl/post.h"
+#include "http/curl/internal.h"
 #include "os/os.h"
 
 #include <netdb.h>

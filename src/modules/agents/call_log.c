@@ -14,8 +14,8 @@
 #include "storage/writer/erased.h"
 #include "storage/writer/replicate.h"
 
-#include "modules/agents/calls.h"
 #include "kv/key.h"
+#include "modules/agents/calls.h"
 #include "storage/writer/due/due.h"
 
 #include <stdio.h>

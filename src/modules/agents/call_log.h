@@ -2,8 +2,8 @@
 #ifndef KL_MODULES_AGENTS_CALL_LOG_H
 #define KL_MODULES_AGENTS_CALL_LOG_H
 
-#include "storage/scan/user_records.h"
 #include "storage/rpc/peer_requests.h"
+#include "storage/scan/user_records.h"
 #include "txn/dml/allowance.h"
 
 /* States of a logged call. The numeric values are stored on disk. */

@@ -6,8 +6,8 @@
  *   request    s user | id, max_reads, nanoseconds since the call began: varints | the record of the call
  *   response   start of the token's hour, rows read, rows written: varints | s rejection message */
 #include "modules/agents/calls.h"
-#include "storage/writer/pool.h"
 #include "storage/rpc/routing.h"
+#include "storage/writer/pool.h"
 #include "txn/state.h"
 
 #include "modules/agents/call_log.h"

@@ -1,8 +1,8 @@
 /* The module descriptor of agents' tokens and calls. */
+#include "storage/writer/module.h"
 #include "auth/agent.h"
 #include "catalog/system_ids.h"
 #include "modules/agents/call_log.h"
-#include "storage/writer/module.h"
 
 extern const struct kl__due_task kl__calls_task;
 

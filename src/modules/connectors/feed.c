@@ -25,8 +25,8 @@
  * With sharding, the feed skips the partitions of other Raft groups. If a partition with unfinished deliveries is
  * frozen or leaves, the run ends, which aborts them. */
 #include "base/json.h"
-#include "modules/connectors/internal.h"
 #include "catalog/tag_map.h"
+#include "modules/connectors/internal.h"
 #include "topic_log/erasure.h"
 #include "topic_log/shards.h"
 

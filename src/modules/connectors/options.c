@@ -3,9 +3,9 @@
  * A secret is encrypted with a key that is derived from storage.credentials_secret or, if that is empty, from the data
  * directory's generated secret. Decryption tries both, so the setting can be introduced later. */
 #include "auth/auth.h"
-#include "object_store/object_store.h"
 #include "modules/connectors/internal.h"
 #include "modules/connectors/secrets.h"
+#include "object_store/object_store.h"
 
 #include <stdlib.h>
 

@@ -12,9 +12,9 @@
  * Debezium's headers, any deletion may belong to a change of the key. */
 #include "auth/auth.h"
 #include "base/json.h"
+#include "copy/json.h"
 #include "modules/connectors/debezium.h"
 #include "modules/connectors/incoming.h"
-#include "copy/json.h"
 #include "types/array.h"
 
 #include <stdlib.h>

@@ -7,9 +7,9 @@
  *
  * The runner of an incoming connector only starts and stops that connector's thread (incoming.c). */
 #include "http/curl/client.h"
+#include "http/curl/post.h"
 #include "modules/connectors/incoming.h"
 #include "modules/connectors/internal.h"
-#include "http/curl/post.h"
 #include "os/os.h"
 
 #include <stdio.h>

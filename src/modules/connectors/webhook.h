@@ -2,8 +2,8 @@
 #ifndef KL_MODULES_CONNECTORS_WEBHOOK_H
 #define KL_MODULES_CONNECTORS_WEBHOOK_H
 
-#include "modules/connectors/kind.h"
 #include "http/curl/post.h"
+#include "modules/connectors/kind.h"
 
 #define KL_WEBHOOK_HEADERS_MAX 32
 #define KL_WEBHOOK_RETRIES_MAX 32

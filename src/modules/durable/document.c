@@ -14,12 +14,12 @@
  * clients send with their requests. The tag of an offset also reveals updates that were lost in any other way.
  *
  * In a page, the snapshot and each update are preceded by their length as u32 be. */
+#include "kv/key.h"
 #include "modules/durable/internal.h"
 #include "storage/quota/documents.h"
 #include "storage/quota/file_records.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
-#include "kv/key.h"
 
 #define UPDATE_COST 32
 /* limits on the updates after a snapshot's offset, which the writer thread has to copy */

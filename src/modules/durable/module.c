@@ -1,9 +1,9 @@
 /* The module descriptor of durable streams and documents. */
+#include "storage/writer/module.h"
 #include "file_column/file_column.h"
 #include "modules/durable/internal.h"
 #include "modules/state.h"
 #include "os/zip_stream.h"
-#include "storage/writer/module.h"
 
 #include <stdio.h>
 

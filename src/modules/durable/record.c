@@ -20,9 +20,9 @@
  *
  * The stream of a document has the same records under other keys; see document.c. */
 #include "file_column/file_column.h"
+#include "kv/key.h"
 #include "modules/durable/internal.h"
 #include "storage/scan/user_records.h"
-#include "kv/key.h"
 
 #include <stdio.h>
 

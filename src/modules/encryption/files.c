@@ -5,11 +5,11 @@
  *   2  After the copies are stored, each record that still has its old path gets the new one. The old path replaces
  *      the new one on the garbage list. */
 #include "crypto/object.h"
+#include "kv/key.h"
 #include "modules/encryption/internal.h"
 #include "storage/scan/replicas.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/exclusive.h"
-#include "kv/key.h"
 
 #include <errno.h>
 #include <fcntl.h>

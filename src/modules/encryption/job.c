@@ -6,9 +6,9 @@
 #include "modules/state.h"
 #include "modules/users/keyring.h"
 #include "modules/users/scrub_groups.h"
+#include "storage/rpc/peer_requests.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/erased.h"
-#include "storage/rpc/peer_requests.h"
 
 #include <inttypes.h>
 #include <stdio.h>

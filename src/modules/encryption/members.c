@@ -3,10 +3,10 @@
  *   request "encryption/"   step u8 | the fields of struct request after it, each as a u64 le
  *
  * A rotation gives the new keys of the store and the log the id of the new root key, so a repeated step adds no key. */
+#include "kv/rewrite.h"
 #include "modules/encryption/internal.h"
 #include "modules/users/export/files.h"
 #include "storage/scan/file_cache.h"
-#include "kv/rewrite.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

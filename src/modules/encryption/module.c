@@ -1,8 +1,8 @@
 /* The module descriptor of the job that encrypts existing data and rotates keys. */
+#include "storage/writer/module.h"
 #include "modules/encryption/internal.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
-#include "storage/writer/module.h"
 #include "storage/writer/replicate.h"
 
 #define POLL_MS 1000

@@ -4,16 +4,16 @@
 #include "auth/privilege.h"
 #include "modules/files/internal.h"
 
+#include "modules/users/users.h"
 #include "sql/sql.h"
-#include "storage/writer/closed_tables.h"
-#include "storage/writer/shard_map.h"
-#include "txn/dml/dml.h"
 #include "storage/history/files.h"
 #include "storage/rpc/group_requests.h"
 #include "storage/rpc/routing.h"
 #include "storage/scan/encrypted_upload.h"
 #include "storage/scan/replicas.h"
-#include "modules/users/users.h"
+#include "storage/writer/closed_tables.h"
+#include "storage/writer/shard_map.h"
+#include "txn/dml/dml.h"
 
 #include <xxhash.h>
 

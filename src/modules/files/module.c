@@ -1,6 +1,6 @@
 /* The module descriptor of uploaded files, whose records are stored with their tables. */
-#include "modules/files/internal.h"
 #include "storage/writer/module.h"
+#include "modules/files/internal.h"
 
 extern const struct kl__due_task kl__file_columns_task, kl__files_task;
 

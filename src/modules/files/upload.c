@@ -5,17 +5,17 @@
 #include "modules/files/internal.h"
 #include "sql/sql.h"
 #include "storage/quota/file_records.h"
-#include "storage/writer/erased.h"
 #include "storage/rpc/peer_requests.h"
-#include "storage/writer/pool.h"
 #include "storage/rpc/routing.h"
+#include "storage/writer/erased.h"
+#include "storage/writer/pool.h"
 
-#include "txn/dml/dml.h"
+#include "modules/users/users.h"
 #include "storage/quota/quota.h"
+#include "storage/rpc/owner_key.h"
 #include "storage/scan/replicas.h"
 #include "storage/scan/user_records.h"
-#include "storage/rpc/owner_key.h"
-#include "modules/users/users.h"
+#include "txn/dml/dml.h"
 
 /* ---- the statement ---- */
 

@@ -1,9 +1,9 @@
 /* Implements connectors.h. A connector's commits are commands for the metadata writer. */
 #include "modules/topics/connector_groups.h"
+#include "modules/topics/topics.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/shard_map.h"
 #include "txn/topic_ops.h"
-#include "modules/topics/topics.h"
 
 #include <stdlib.h>
 

@@ -1,8 +1,8 @@
 /* The module descriptor of topics, whose definitions are part of the catalog. */
+#include "storage/writer/module.h"
 #include "modules/topics/remote.h"
 #include "modules/topics/route_call.h"
 #include "modules/topics/topics.h"
-#include "storage/writer/module.h"
 #include "topic_log/erasure.h"
 
 /* interval for deleting expired messages; shorter than for other data because topics grow quickly */

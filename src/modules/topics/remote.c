@@ -10,8 +10,8 @@
  *                  deliveries
  *
  *     deliveries   n varint | n times: partition varint | offset varint */
-#include "modules/topics/message_codec.h"
 #include "modules/topics/remote.h"
+#include "modules/topics/message_codec.h"
 #include "modules/topics/topics.h"
 #include "sql/settings/session_codec.h"
 #include "storage/writer/replicate.h"

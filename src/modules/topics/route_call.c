@@ -1,6 +1,6 @@
 /* Sends and serves the calls of route_call.h. */
-#include "modules/topics/message_codec.h"
 #include "modules/topics/route_call.h"
+#include "modules/topics/message_codec.h"
 #include "storage/rpc/group_requests.h"
 #include "storage/writer/replicate.h"
 #include "topic_log/positions.h"

@@ -7,9 +7,9 @@
  *
  * In a cluster, every request that involves a group runs on the leader (remote.c). With sharding, it runs on the
  * leaders of the Raft groups that own the partitions (route.h). */
+#include "modules/topics/topic_request.h"
 #include "modules/topics/remote.h"
 #include "modules/topics/route.h"
-#include "modules/topics/topic_request.h"
 #include "modules/topics/topics.h"
 #include "storage/writer/pool.h"
 

@@ -14,8 +14,8 @@
  * The log keeps entries for 90 days, and at most 100,000 of them. A sweep removes the rest with a range deletion. */
 #include "modules/users/audit.h"
 #include "modules/users/users.h"
-#include "storage/writer/module.h"
 #include "storage/rpc/peer_requests.h"
+#include "storage/writer/module.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/ranges.h"
 

@@ -1,10 +1,10 @@
 /* Implements keyring.h. The set of copied pages is kept only in memory, so each new leader compares all of them. */
-#include "raft/members.h"
-#include "modules/state.h"
 #include "modules/users/keyring.h"
-#include "storage/scan/storages.h"
+#include "modules/state.h"
+#include "raft/members.h"
 #include "storage/rpc/owner_key.h"
 #include "storage/rpc/peers.h"
+#include "storage/scan/storages.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
 

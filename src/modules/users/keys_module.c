@@ -1,8 +1,8 @@
 /* The module descriptor of encryption keys and the keyring. */
 #include "modules/state.h"
 #include "modules/users/keyring.h"
-#include "storage/writer/module.h"
 #include "storage/rpc/owner_key.h"
+#include "storage/writer/module.h"
 #include "storage/writer/shard_map.h"
 
 #define POLL_MS 1000

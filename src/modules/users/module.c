@@ -1,4 +1,5 @@
 /* The module descriptor of accounts and sessions, and of their export and erasure. */
+#include "storage/writer/module.h"
 #include "auth/changes.h"
 #include "auth/self_deleted.h"
 #include "kv/scrub.h"
@@ -10,7 +11,6 @@
 #include "modules/users/signup.h"
 #include "modules/users/users.h"
 #include "storage/quota/quota.h"
-#include "storage/writer/module.h"
 #include "storage/writer/shard_map.h"
 
 #define LOGINS_MS 2000

@@ -4,13 +4,13 @@
  *     | optional, for a new account: s user metadata | s app metadata
  *
  * The same request may arrive twice, or from several nodes concurrently. The metadata writer thread serializes them. */
+#include "modules/users/provision.h"
 #include "auth/changes.h"
 #include "modules/users/account_change.h"
 #include "modules/users/audit.h"
 #include "modules/users/erasure/erasure.h"
-#include "modules/users/provision.h"
-#include "storage/rpc/routing.h"
 #include "storage/rpc/peer_requests.h"
+#include "storage/rpc/routing.h"
 #include "storage/writer/replicate.h"
 
 struct provision {

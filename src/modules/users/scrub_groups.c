@@ -1,7 +1,7 @@
 /* Implements scrub_groups.h. */
 #include "modules/users/scrub_groups.h"
-#include "storage/writer/feed.h"
 #include "storage/rpc/routing.h"
+#include "storage/writer/feed.h"
 
 #include <unistd.h>
 

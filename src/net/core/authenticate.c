@@ -7,9 +7,9 @@
  *
  * An agent token is accepted only by endpoints that explicitly allow it. It is checked against the store on every
  * request, in a cluster after a read barrier, so DROP TOKEN takes effect on all nodes at once. */
-#include "net/core/feed_wait.h"
 #include "auth/claims.h"
 #include "crypto/hmac.h"
+#include "net/core/feed_wait.h"
 #include "net/core/oauth.h"
 #include "net/core/page.h"
 

@@ -19,9 +19,9 @@
  * Connections to a machine that has failed stay open for a long time. A request therefore stops waiting for a target
  * that is no longer the leader and has stopped responding. */
 #include "base/json.h"
-#include "raft/members.h"
 #include "net/core/mux.h"
 #include "net/core/routing.h"
+#include "raft/members.h"
 
 #include <stdio.h>
 #include <stdlib.h>

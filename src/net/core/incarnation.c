@@ -3,8 +3,8 @@
  * auth_success reports the cluster's incarnation. A client that has seen an incarnation after the first adds
  * ?cluster=ID.NUMBER to every URL, and a server of that cluster with a lower number rejects the request. A client's
  * claim affects only that request: a server retires only in response to a hello message from another node. */
-#include "raft/members.h"
 #include "net/core/internal.h"
+#include "raft/members.h"
 
 #include <stdio.h>
 

@@ -7,12 +7,12 @@
 #define KL_NET_CORE_INTERNAL_H
 
 #include "http/request.h"
+#include "http/websocket/websocket.h"
 #include "messages/messages.h"
 #include "net/core/net.h"
-#include "net/parts/parts.h"
 #include "net/core/transport.h"
+#include "net/parts/parts.h"
 #include "oidc/oidc.h"
-#include "http/websocket/websocket.h"
 #include "raft/api.h"
 
 #include <sys/queue.h>

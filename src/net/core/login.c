@@ -6,11 +6,11 @@
  *
  *     token --new--> VALID --role or password changed--> STALE: a newer token of the same user is needed
  *                       \---revoked, user dropped------> ENDED */
-#include "cluster/sharding/sharding.h"
 #include "auth/changes.h"
 #include "auth/claims.h"
 #include "auth/supabase.h"
 #include "base/json.h"
+#include "cluster/sharding/sharding.h"
 #include "net/core/internal.h"
 
 #include <stdlib.h>

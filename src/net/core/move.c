@@ -6,8 +6,8 @@
  *
  * If this node has more than its share of the clients, one in a hundred is asked to move each second. This gives
  * clients to a node that has rejoined. */
-#include "raft/members.h"
 #include "net/core/internal.h"
+#include "raft/members.h"
 
 #define WITHIN_MS 1000
 #define REPEAT_MS 5000

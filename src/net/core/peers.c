@@ -1,9 +1,9 @@
 /* The other nodes as targets and senders of forwarded requests: their addresses, and the X-Kalam-Forwarded header. That
  * header identifies the client. It is signed with a key that only cluster nodes have, so other senders cannot claim
  * another address. */
-#include "raft/members.h"
 #include "crypto/hmac.h"
 #include "net/core/internal.h"
+#include "raft/members.h"
 #include "request/groups/home.h"
 
 #include <openssl/crypto.h>

@@ -1,7 +1,7 @@
 /* HTTP responses: headers, CORS, bodies and errors. The response body stays in the request's `out` buffer until it has
  * been sent, and is not copied. */
-#include "base/self_check.h"
 #include "base/err_custom.h"
+#include "base/self_check.h"
 #include "net/core/routing.h"
 #include "sql/lex/redact_error.h"
 

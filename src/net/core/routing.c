@@ -1,6 +1,6 @@
 /* Redirects HTTP requests to their Raft group, and receives them there; see routing.h. */
-#include "cluster/sharding/sharding.h"
 #include "net/core/routing.h"
+#include "cluster/sharding/sharding.h"
 
 bool kl_net__redirect(struct kl_net__request *r, struct kl_err *err) {
     struct kl_engine *e = kl_net__engine(r);

@@ -12,8 +12,8 @@
  * decrypts no traffic. That is not true of TLS 1.2, which therefore gets no tickets. Early data is never accepted.
  *
  * All event loops share this state. */
-#include "net/core/internal.h"
 #include "crypto/hmac.h"
+#include "net/core/internal.h"
 
 #include <openssl/core_names.h>
 #include <openssl/err.h>

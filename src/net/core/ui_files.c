@@ -2,9 +2,9 @@
  * Each file is compressed once and is constant while the server runs. */
 #include "net/core/internal.h"
 
-#include <stdlib.h>
 #include <dirent.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <sys/stat.h>
 #include <zlib.h>
 

@@ -5,9 +5,9 @@
 #ifndef KL_NET_PG_PG_H
 #define KL_NET_PG_PG_H
 
-#include "raft/bulk.h"
 #include "net/core/mux.h"
 #include "pgwire/pgwire.h"
+#include "raft/bulk.h"
 #include "request/groups/home.h"
 
 /* ==== state of a PostgreSQL connection ==== */

@@ -3,9 +3,9 @@
  * request is:
  *
  *     advisory/claim   a claim encoded by pgwire/advisory.c; the response is one byte, an enum kl_advisory_result */
+#include "net/pg/pg.h"
 #include "raft/bulk.h"
 #include "raft/members.h"
-#include "net/pg/pg.h"
 
 #include <stdlib.h>
 

@@ -6,8 +6,8 @@
  *     all other names                 SCRAM; a name without a password gets a mock verifier that never matches
  *
  * Cleartext authentication is requested only over TLS or the loopback interface. */
-#include "cluster/sharding/sharding.h"
 #include "base/json.h"
+#include "cluster/sharding/sharding.h"
 #include "net/pg/pg.h"
 #include "request/user_statements.h"
 

@@ -16,9 +16,9 @@
  *
  *     postgres/cancel   u32 connection | u32 key */
 #include "base/err_codec.h"
-#include "raft/members.h"
 #include "net/core/routing.h"
 #include "net/pg/pg.h"
+#include "raft/members.h"
 
 #include <stdlib.h>
 

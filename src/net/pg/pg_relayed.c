@@ -5,8 +5,8 @@
  *                      \-----> RESPONDING -> freed
  *
  * If the stream is lost, the statement is canceled, and is freed as soon as no other thread works on it. */
-#include "cluster/sharding/sharding.h"
 #include "base/err_codec.h"
+#include "cluster/sharding/sharding.h"
 #include "net/pg/pg.h"
 
 #include <stdlib.h>

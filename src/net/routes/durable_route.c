@@ -7,8 +7,8 @@
 #include "modules/users/users.h"
 #include "net/core/oauth.h"
 #include "net/core/routing.h"
-#include "net/routes/routes.h"
 #include "net/routes/durable.h"
+#include "net/routes/routes.h"
 
 /* Decodes a query parameter that names a user. *ret is empty if the parameter is absent or names the session's user. */
 static enum kl_rc read_other_user(

@@ -13,8 +13,8 @@
 #include "net/core/page.h"
 #include "net/core/routing.h"
 #include "net/routes/durable.h"
-#include "request/groups/shared_write.h"
 #include "request/durable_row.h"
+#include "request/groups/shared_write.h"
 #include "request/user_statements.h"
 
 #define PRODUCER_NUMBER_MAX ((UINT64_C(1) << 53) - 1) /* limit defined by the durable streams protocol */

@@ -6,8 +6,8 @@
  * Some values require reading directories (the store's files and, on older systems, the open descriptors), which can be
  * slow. A dedicated thread therefore writes the text, and the event loop only sends it. That thread has no other work,
  * so metrics stay available when the server is overloaded, which is when they are needed most. */
-#include "modules/connectors/connector.h"
 #include "cluster/sharding/moves.h"
+#include "modules/connectors/connector.h"
 #include "net/routes/routes.h"
 #include "txn/footprint.h"
 

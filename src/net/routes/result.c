@@ -1,8 +1,8 @@
 /* The result sink of an SQL request. Results are written as JSON into the response buffer as they arrive, by whichever
  * thread produces them. Only one thread writes at a time, and the request is held meanwhile. The format is sql_response
  * of api/messages.def. */
-#include "net/routes/routes.h"
 #include "base/steps_scope.h"
+#include "net/routes/routes.h"
 #include "sql/exec/notices.h"
 
 static struct kl_net__request *owner(struct kl_sink *s) { return KL_CONTAINER_OF(s, struct kl_net__request, sink); }

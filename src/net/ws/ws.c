@@ -11,8 +11,8 @@
  *
  * All code runs in an event loop callback that ends with kl_net__ws_finish_event(), which sends the queued output and
  * destroys a dead connection. Other functions only set `closing` or `dead` and return. */
-#include "live/moves.h"
 #include "net/ws/ws.h"
+#include "live/moves.h"
 
 #include <stdlib.h>
 

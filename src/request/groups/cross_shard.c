@@ -1,8 +1,8 @@
 /* Implements cross_shard.h. */
-#include "request/txn/export.h"
-#include "request/connector_hook.h"
 #include "request/groups/cross_shard.h"
+#include "request/connector_hook.h"
 #include "request/idempotency.h"
+#include "request/txn/export.h"
 #include "request/write_reach.h"
 #include "storage/writer/shard_map.h"
 #include "txn/open.h"

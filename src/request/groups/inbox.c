@@ -1,8 +1,8 @@
 /* Implements inbox.h. */
-#include "modules/topics/route.h"
-#include "request/idempotency.h"
 #include "request/groups/inbox.h"
 #include "kv/key.h"
+#include "modules/topics/route.h"
+#include "request/idempotency.h"
 
 #define DEFAULT_KEEP_S ((uint64_t)30 * 24 * 3600)
 #define KEEP_MAX_S UINT32_MAX

@@ -4,8 +4,8 @@
 #ifndef KL_REQUEST_GROUPS_SHARED_WRITE_H
 #define KL_REQUEST_GROUPS_SHARED_WRITE_H
 
-#include "request/run.h"
 #include "request/durable_row.h"
+#include "request/run.h"
 #include "sql/plan/undo.h"
 
 /* Has group 0 run x, whose statement is one of those in `row`. Sets x->rc, x->err, x->change and the outputs of `row`.

@@ -1,25 +1,25 @@
 /* Implements backfill.h. */
 #include "request/migration/backfill.h"
 
-#include "catalog/user_type.h"
 #include "auth/directory.h"
+#include "catalog/routine.h"
+#include "catalog/user_type.h"
+#include "request/groups/validation.h"
 #include "request/migration/backfill_fingerprint.h"
 #include "request/migration/migration.h"
-#include "request/groups/validation.h"
 #include "request/write_reach.h"
+#include "sql/exec/exec.h"
 #include "sql/exec/notices.h"
+#include "sql/exec/routine.h"
 #include "sql/expr/node.h"
 #include "sql/plan/dismiss_backfill.h"
-#include "sql/exec/exec.h"
 #include "sql/plan/step.h"
 #include "sql/settings/settings.h"
 #include "storage/jobs/backfill_record.h"
 #include "storage/scan/scan.h"
-#include "storage/writer/replicate.h"
 #include "storage/writer/locks/locks.h"
+#include "storage/writer/replicate.h"
 #include "txn/open.h"
-#include "sql/exec/routine.h"
-#include "catalog/routine.h"
 
 #include <ctype.h>
 #include <stdlib.h>

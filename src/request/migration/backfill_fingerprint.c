@@ -1,9 +1,9 @@
 /* Implements backfill_fingerprint.h. It hashes names, because a restore or a repeated CREATE TABLE assigns new ids. */
 #include "request/migration/backfill_fingerprint.h"
 
+#include "sql/exec/exec.h"
 #include "sql/expr/node.h"
 #include "sql/plan/merge.h"
-#include "sql/exec/exec.h"
 #include "sql/plan/step.h"
 #include "storage/jobs/backfill_record.h"
 

@@ -19,8 +19,8 @@
  * (ADR 065). */
 #include "auth/directory.h"
 #include "catalog/system_ids.h"
-#include "request/read/parquet.h"
 #include "request/read/join.h"
+#include "request/read/parquet.h"
 #include "request/read/sorted.h"
 #include "sql/exec/stages.h"
 #include "sql/plan/hidden_rows.h"

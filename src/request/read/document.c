@@ -3,8 +3,8 @@
  * The function reads no row, so no policy applies to it. It is therefore restricted to the export transactions of
  * administrators. EXECUTE AS USER selects the partition, and authorizes and audits that access. */
 #include "modules/durable/internal.h"
-#include "request/txn/export.h"
 #include "request/routine_host.h"
+#include "request/txn/export.h"
 #include "storage/writer/shard_map.h"
 
 #define COUNT_MAX (8 << 20)

@@ -17,8 +17,8 @@
 #include "crypto/object.h"
 #include "sql/plan/plan.h"
 #include "storage/index/vector.h"
-#include "storage/scan/storages.h"
 #include "storage/rpc/owner_key.h"
+#include "storage/scan/storages.h"
 
 #include <stdio.h>
 #include <stdlib.h>

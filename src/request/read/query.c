@@ -1,10 +1,10 @@
 /* Runs a query outside a request, which live queries do when the data that they read has changed. It follows the same
  * code path as any other SELECT (read.c), using a temporary struct kl__run and the memory and DuckDB instance of the
  * calling query pool thread. */
-#include "request/run.h"
 #include "os/pool_limits.h"
-#include "request/timeout.h"
 #include "request/read/join.h"
+#include "request/run.h"
+#include "request/timeout.h"
 #include "storage/scan/load_cache.h"
 #include "storage/writer/matcher.h"
 #include "storage/writer/pool.h"

@@ -4,12 +4,12 @@
  * An executor can read only the sources that this file opens, and each of them is restricted to the caller's own
  * partition, unless the statement is authorized to read all users (all_users.h). */
 #include "duckdb/prepared.h"
-#include "request/txn/export.h"
 #include "request/groups/cross_shard.h"
 #include "request/migration/migration.h"
 #include "request/read/join.h"
 #include "request/read/parquet.h"
 #include "request/read/sorted.h"
+#include "request/txn/export.h"
 #include "sql/accelerate/accelerate.h"
 #include "sql/exec/reads.h"
 #include "sql/plan/nearest.h"

@@ -2,8 +2,8 @@
 #include "request/read/temp_file.h"
 #include "base/fault.h"
 #include "crypto/crypto.h"
-#include "os/os.h"
 #include "kv/kv.h"
+#include "os/os.h"
 #include "storage/quota/ledger.h"
 
 #include <errno.h>

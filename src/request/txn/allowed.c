@@ -1,16 +1,16 @@
 /* Checks which statements and tables a transaction may contain, and collects its shards. Runs on the event loop before
  * the transaction begins. */
-#include "request/connector_hook.h"
 #include "request/account_request.h"
-#include "request/groups/cross_shard.h"
+#include "request/connector_hook.h"
+#include "request/do_block.h"
 #include "request/function_call.h"
-#include "request/idempotency.h"
+#include "request/groups/cross_shard.h"
 #include "request/groups/inbox.h"
+#include "request/idempotency.h"
 #include "request/txn/stages.h"
 #include "request/write_reach.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
-#include "request/do_block.h"
 
 struct kl__txn_table {
     uint32_t id;

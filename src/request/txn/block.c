@@ -1,12 +1,12 @@
 /* Handles statements in a transaction block that the caller has started itself (struct kl_exec_block). The engine opens
  * its own transaction (txn/open.h) when the first statement needs one. */
-#include "request/routine_host.h"
 #include "request/function_call.h"
+#include "request/routine_host.h"
 #include "request/txn/stages.h"
+#include "request/write_reach.h"
 #include "storage/writer/locks/locks.h"
 #include "storage/writer/replicate.h"
 #include "txn/open_copy.h"
-#include "request/write_reach.h"
 
 static bool is_query(const struct kl_plan *p) { return p->kind == KL_PLAN_SELECT; }
 

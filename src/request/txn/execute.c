@@ -1,13 +1,13 @@
 /* Implements execute.h. */
 #include "request/txn/execute.h"
+#include "request/migration/backfill.h"
 #include "request/routine_host.h"
 #include "sql/bind/routine/call.h"
 #include "sql/exec/reads.h"
-#include "sql/expr/node.h"
-#include "txn/dml/foreign_keys.h"
-#include "request/migration/backfill.h"
-#include "sql/expr/set_clauses.h"
 #include "sql/exec/routine.h"
+#include "sql/expr/node.h"
+#include "sql/expr/set_clauses.h"
+#include "txn/dml/foreign_keys.h"
 
 /* ---- what a statement sees of its own writes ---- */
 

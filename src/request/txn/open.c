@@ -10,18 +10,22 @@
  *
  * Until a serializable transaction writes or locks a row, it keeps its first snapshot instead, and cannot conflict.
  *
- * At READ COMMITTED, the transaction avoids such conflicts by locking the rows that it changes (writer/locks/locks.h). A
- * statement runs again if it had to wait for a lock, or if a row changed between its snapshot and taking the lock.
+ * At READ COMMITTED, the transaction avoids such conflicts by locking the rows that it changes (writer/locks/locks.h).
+ * A statement runs again if it had to wait for a lock, or if a row changed between its snapshot and taking the lock.
  *
  * An error rolls back only the statement that failed. The transaction then accepts only ROLLBACK TO a savepoint, or a
  * statement that ends it. */
-#include "request/txn/export.h"
+#include "base/steps_scope.h"
 #include "request/attempt.h"
+#include "request/do_block.h"
 #include "request/function_call.h"
-#include "request/groups/inbox.h"
 #include "request/groups/home.h"
+#include "request/groups/inbox.h"
 #include "request/lock_tables.h"
+#include "request/migration/backfill.h"
 #include "request/migration/migration.h"
+#include "request/routine_host.h"
+#include "request/txn/export.h"
 #include "request/txn/stages.h"
 #include "request/write_reach.h"
 #include "storage/scan/scan_key.h"
@@ -30,10 +34,6 @@
 #include "txn/dml/foreign_keys.h"
 #include "txn/open_copy.h"
 #include "txn/validate.h"
-#include "base/steps_scope.h"
-#include "request/do_block.h"
-#include "request/routine_host.h"
-#include "request/migration/backfill.h"
 
 #define LOOP_NS 2000000
 #define YIELD_NS 250000 /* after a longer statement, other connections run before the next one of a pipeline */

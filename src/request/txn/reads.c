@@ -1,7 +1,7 @@
 /* Records the partitions and the read set of a statement in its workspace. Runs on the statement's thread. */
-#include "request/txn/export.h"
-#include "request/routine_host.h"
 #include "sql/exec/reads.h"
+#include "request/routine_host.h"
+#include "request/txn/export.h"
 #include "sql/exec/subquery.h"
 #include "sql/plan/step.h"
 #include "txn/open.h"

@@ -4,9 +4,9 @@
 #include "base/steps_scope.h"
 #include "request/attempt.h"
 #include "request/run.h"
+#include "sql/expr/seq.h"
 #include "txn/txn.h"
 #include "types/cost.h"
-#include "sql/expr/seq.h"
 
 #define AFTER_COMMIT_NS ((int64_t)1000000000) /* minimum time for encoding the results of a commit */
 

@@ -2,21 +2,21 @@
  * which records its read set. */
 #include "modules/undo/undo.h"
 #include "request/attempt.h"
+#include "request/do_block.h"
 #include "request/each_user.h"
+#include "request/groups/shared_write.h"
 #include "request/migration/migration.h"
 #include "request/notices.h"
-#include "request/groups/shared_write.h"
+#include "request/routine_host.h"
 #include "request/txn/execute.h"
+#include "sql/bind/routine/call.h"
 #include "sql/statement/statement.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/shard_map.h"
 #include "txn/dml/foreign_keys.h"
-#include "txn/open_copy.h"
 #include "txn/open.h"
+#include "txn/open_copy.h"
 #include "txn/validate.h"
-#include "request/routine_host.h"
-#include "request/do_block.h"
-#include "sql/bind/routine/call.h"
 
 /* limit on expression evaluation steps plus bytes written, for a transaction's INSERT statements on a writer thread */
 #define SHORT_STEPS ((uint64_t)4 << 20)

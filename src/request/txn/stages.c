@@ -21,14 +21,15 @@
  *
  * A failing statement rolls all shards back to the command's savepoints. ROLLBACK does the same without an error.
  * txn/README.md explains why each stage is isolated. */
+#include "request/txn/stages.h"
 #include "request/attempt.h"
+#include "request/do_block.h"
 #include "request/function_call.h"
 #include "request/groups/home.h"
-#include "request/txn/on_commit.h"
-#include "request/idempotency.h"
 #include "request/groups/inbox.h"
-#include "request/txn/stages.h"
 #include "request/groups/validation.h"
+#include "request/idempotency.h"
+#include "request/txn/on_commit.h"
 #include "request/write_reach.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
@@ -37,7 +38,6 @@
 #include "storage/writer/shard_map.h"
 #include "txn/dml/allowance.h"
 #include "txn/open.h"
-#include "request/do_block.h"
 
 static void enter_stage(struct kl__txn *x, enum kl__txn_stage stage) {
 #define MAY(s) (1u << KL__STAGE_##s)

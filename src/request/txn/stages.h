@@ -6,8 +6,8 @@
 #ifndef KL_REQUEST_TXN_STAGES_H
 #define KL_REQUEST_TXN_STAGES_H
 
-#include "request/txn/results.h"
 #include "request/run.h"
+#include "request/txn/results.h"
 #include "sql/exec/exec.h"
 #include "storage/jobs/running.h"
 #include "txn/footprint.h"

@@ -1,7 +1,7 @@
 /* Transfers an open transaction to the Raft group that its current statement needs (txn/transfer.h). The request then
  * ends with KL_E_WRONG_GROUP, and the protocol sends the statement to that group. */
-#include "request/groups/home.h"
 #include "txn/transfer.h"
+#include "request/groups/home.h"
 
 static void end_after_transfer(struct kl__run *r) { kl__run_fail(r, r->rc); }
 

@@ -1,8 +1,8 @@
 /* Prints the clauses of a query block that follow WHERE: grouping, window functions, DISTINCT, ORDER BY and LIMIT. */
 #include "sql/accelerate/printer.h"
+#include "sql/bind/bind_group.h"
 #include "sql/exec/stages.h"
 #include "sql/expr/key.h"
-#include "sql/bind/bind_group.h"
 
 #define SETS_MAX 64 /* DuckDB allocates a hash table for each grouping set */
 

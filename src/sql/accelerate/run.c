@@ -1,7 +1,7 @@
 /* The native side of a running accelerated query. See accelerate.h. */
+#include "base/steps_scope.h"
 #include "sql/accelerate/accelerate.h"
 #include "sql/expr/node.h"
-#include "base/steps_scope.h"
 
 #include <stdlib.h>
 

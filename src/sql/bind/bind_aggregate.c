@@ -1,13 +1,13 @@
 /* Binds calls of aggregates. Each call becomes a node that reads an entry of ev->results, and identical calls share one
  * entry. */
-#include "sql/bind/scope.h"
 #include "sql/bind/bind_group.h"
-#include "sql/func/signature.h"
-#include "types/array.h"
+#include "sql/bind/scope.h"
+#include "sql/expr/catalog.h"
 #include "sql/expr/key.h"
 #include "sql/expr/record.h"
-#include "sql/expr/catalog.h"
 #include "sql/expr/seq.h"
+#include "sql/func/signature.h"
+#include "types/array.h"
 
 #define GROUPING_ARGS_MAX 31
 

@@ -2,10 +2,10 @@
 #include "sql/bind/bind_array.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/expr/caller.h"
-#include "sql/func/func.h"
-#include "sql/func/in_array.h"
 #include "sql/expr/key.h"
 #include "sql/expr/long_names.h"
+#include "sql/func/func.h"
+#include "sql/func/in_array.h"
 
 /* ---- constructors and casts ---- */
 

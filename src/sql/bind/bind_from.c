@@ -4,14 +4,14 @@
  * Derived tables, WITH items and views are treated alike, as a query that is bound wherever it is referenced. If that
  * query only joins, filters and computes expressions, it is *flattened*: its relations and conditions are merged into
  * the enclosing query, and references to its columns are replaced with their expressions. */
-#include "sql/bind/bind_item.h"
 #include "auth/auth.h"
 #include "catalog/pg_relations.h"
+#include "sql/bind/bind_item.h"
 #include "sql/bind/bind_rows.h"
-#include "sql/exec/stages.h"
-#include "sql/expr/uses.h"
 #include "sql/bind/routine/inline.h"
 #include "sql/bind/stored_text.h"
+#include "sql/exec/stages.h"
+#include "sql/expr/uses.h"
 
 #define NESTING_MAX 128
 #define VIEWS_MAX 32 /* maximum nesting of views */

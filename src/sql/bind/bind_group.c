@@ -6,8 +6,8 @@
 #include "sql/bind/bind_group.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_list.h"
-#include "sql/expr/key.h"
 #include "sql/expr/domain_check.h"
+#include "sql/expr/key.h"
 
 /* ---- expressions that are constant within a group ---- */
 

@@ -1,9 +1,9 @@
 /* Adds FROM items that need no further SELECT to be bound. Each item becomes a relation, and its names are added to the
  * scope. */
-#include "sql/bind/scope.h"
 #include "sql/bind/bind_item.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_catalog.h"
+#include "sql/bind/scope.h"
 #include "sql/func/func.h"
 
 /* ---- names ---- */

@@ -7,16 +7,16 @@
  *     EXISTS (SELECT FROM t WHERE c)    a join with t, if c specifies a unique key of t
  *
  * If the subquery is correlated only through equalities, the join can also be reversed: the subquery's distinct values
- * become the first relation, and are used to look up the outer rows. access/join_order.c considers this as one of the join
- * orders. */
-#include "sql/bind/scope.h"
-#include "sql/bind/bind_catalog.h"
+ * become the first relation, and are used to look up the outer rows. access/join_order.c considers this as one of the
+ * join orders. */
 #include "sql/bind/access/step.h"
-#include "sql/exec/stages.h"
-#include "sql/expr/slots.h"
-#include "sql/expr/key.h"
+#include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_rows.h"
+#include "sql/bind/scope.h"
+#include "sql/exec/stages.h"
+#include "sql/expr/key.h"
 #include "sql/expr/seq.h"
+#include "sql/expr/slots.h"
 
 #define KEYS_MAX 128 /* maximum number of columns that one subquery comparison can have */
 

@@ -7,8 +7,8 @@
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/routine/call.h"
 #include "sql/bind/routine/inline.h"
-#include "sql/expr/domain_check.h"
 #include "sql/bind/target_cast.h"
+#include "sql/expr/domain_check.h"
 
 #define CELLS_MAX 250000
 

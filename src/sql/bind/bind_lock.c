@@ -1,8 +1,8 @@
 /* Binds the locking clauses of a SELECT: FOR UPDATE, FOR NO KEY UPDATE, FOR SHARE and FOR KEY SHARE. */
+#include "auth/privilege.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
 #include "sql/exec/stages.h"
-#include "auth/privilege.h"
 
 static const char *const clause_names[] = {
     [KL_LOCK_KEY_SHARE] = "FOR KEY SHARE",

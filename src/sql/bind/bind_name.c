@@ -1,11 +1,11 @@
 /* Resolves relation and column names, and derives the names of result columns. A name that was created in quotes
  * preserves its case, but lookups are case-insensitive. */
-#include "catalog/pg_relations.h"
+#include "auth/privilege.h"
 #include "catalog/account_table.h"
+#include "catalog/pg_relations.h"
 #include "catalog/sequence.h"
 #include "sql/bind/binder.h"
 #include "sql/bind/search_path.h"
-#include "auth/privilege.h"
 #include "sql/bind/supabase.h"
 #include "sql/expr/seq.h"
 #include "sql/expr/uses.h"

@@ -5,17 +5,17 @@
  * without specifying an order, and must get the same result from either executor. */
 #include "catalog/pg_relations.h"
 #include "sql/bind/access/nearest.h"
-#include "sql/bind/bind_rows.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_group.h"
+#include "sql/bind/bind_rows.h"
 #include "sql/bind/hybrid.h"
 #include "sql/bind/scope.h"
-#include "sql/expr/slots.h"
 #include "sql/bind/table_expressions.h"
-#include "sql/expr/uses.h"
+#include "sql/bind/target_cast.h"
 #include "sql/expr/key.h"
 #include "sql/expr/seq.h"
-#include "sql/bind/target_cast.h"
+#include "sql/expr/slots.h"
+#include "sql/expr/uses.h"
 
 /* Returns the error on which the caller binds the query again with kl_sql__bind_joins, if its context allows joins. */
 static enum kl_rc needs_joins(struct kl_err *err, const char *what) {

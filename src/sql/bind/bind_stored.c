@@ -2,14 +2,14 @@
  * They are stored as the original SQL, so every plan that writes to the table binds them again. DDL binds them first to
  * decide whether they are valid. */
 #include "catalog/domain.h"
+#include "sql/bind/bind_domain.h"
 #include "sql/bind/binder.h"
-#include "sql/expr/uses.h"
 #include "sql/bind/routine/compiler.h"
+#include "sql/bind/stored_columns.h"
 #include "sql/bind/stored_text.h"
 #include "sql/bind/table_expressions.h"
 #include "sql/expr/node.h"
-#include "sql/bind/stored_columns.h"
-#include "sql/bind/bind_domain.h"
+#include "sql/expr/uses.h"
 
 static const char *const use_names[] = {[KL_STORED_CHECK] = "check constraint",
     [KL_STORED_PREDICATE] = "index predicate",

@@ -6,8 +6,8 @@
 
 #include "sql/bind/bind.h"
 #include "sql/func/func.h"
-#include "sql/plan/policy_filter.h"
 #include "sql/plan/fingerprint.h"
+#include "sql/plan/policy_filter.h"
 #include "types/pg_type.h"
 #include <pg_query.h>
 #include <pg_query/pg_query.pb-c.h>

@@ -1,7 +1,7 @@
 /* Compares expressions and parse trees structurally, to recognize the keys and aggregates that a query repeats. */
 #include "sql/bind/bind_group.h"
-#include "types/composite.h"
 #include "sql/expr/wrapper.h"
+#include "types/composite.h"
 
 /* Returns true if two nodes of the same kind have the same attributes. Their arguments are not compared. */
 static bool same_node(const struct kl_expr *a, const struct kl_expr *b) {

@@ -2,10 +2,10 @@
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/bind_list.h"
-#include "sql/func/array.h"
-#include "sql/func/signature.h"
 #include "sql/expr/uses.h"
 #include "sql/expr/wrapper.h"
+#include "sql/func/array.h"
+#include "sql/func/signature.h"
 
 static enum kl_rc no_function(struct kl_planner *p, const struct kl_list_function *fn) {
     return kl_fail_state(

@@ -1,4 +1,5 @@
-/* Implements kl_sql__outer_param (access/step.h). It is separate from access/step.c, which depends on the binder of expressions. */
+/* Implements kl_sql__outer_param (access/step.h). It is separate from access/step.c, which depends on the binder of
+ * expressions. */
 #include "sql/bind/access/step.h"
 #include "sql/expr/node.h"
 

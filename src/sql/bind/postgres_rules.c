@@ -1,8 +1,8 @@
 /* Checks the rules of postgres_rules.h while a statement is bound, so that the result does not depend on the rows. */
 #include "sql/bind/postgres_rules.h"
+#include "sql/exec/exec.h"
 #include "sql/expr/node.h"
 #include "types/array.h"
-#include "sql/exec/exec.h"
 
 bool kl_sql__is_assignable(struct kl_type from, struct kl_type to) {
     uint8_t f = from.id, t = to.id;

@@ -1,8 +1,8 @@
 /* Binds the expressions that create records. See bind_rows.h. */
 #include "sql/bind/bind_list.h"
 #include "sql/bind/bind_rows.h"
-#include "sql/expr/uses.h"
 #include "sql/expr/catalog.h"
+#include "sql/expr/uses.h"
 
 bool kl_sql__is_row(const PgQuery__Node *n) { return n && n->node_case == PG_QUERY__NODE__NODE_ROW_EXPR; }
 

@@ -1,7 +1,7 @@
 /* Resolves column and relation names in a scope and in its enclosing scopes. */
 #include "sql/bind/scope.h"
-#include "sql/expr/uses.h"
 #include "sql/expr/domain_check.h"
+#include "sql/expr/uses.h"
 
 #include <strings.h>
 

@@ -1,9 +1,9 @@
 /* Binds UNION, INTERSECT, EXCEPT and recursive queries. Each becomes one relation with a query for each operand. */
 #include "sql/bind/bind_item.h"
 #include "sql/bind/bind_rows.h"
-#include "types/array.h"
-#include "sql/expr/seq.h"
 #include "sql/expr/domain_check.h"
+#include "sql/expr/seq.h"
+#include "types/array.h"
 
 struct arms {
     struct kl_select_scope *scope;

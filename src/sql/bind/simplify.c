@@ -1,6 +1,6 @@
 /* Rewrites a query into an equivalent one that is cheaper to run. */
-#include "sql/bind/query.h"
 #include "sql/bind/bind_group.h"
+#include "sql/bind/query.h"
 #include "sql/exec/stages.h"
 #include "sql/expr/condition_order.h"
 #include "sql/expr/slots.h"

@@ -2,8 +2,8 @@
  *
  * Applications use one of them to learn what an upsert has done: in RETURNING, xmax is zero for an inserted row, and a
  * transaction ID for an updated one. Only comparisons with zero are accepted, because they need no such ID. */
-#include "sql/bind/binder.h"
 #include "sql/bind/access/step.h"
+#include "sql/bind/binder.h"
 
 enum kl_rc kl_sql__reject_pg_column(struct kl_slice name, int position, struct kl_err *err) {
     static const char *const names[] = {"ctid", "xmin", "xmax", "cmin", "cmax", "tableoid"};

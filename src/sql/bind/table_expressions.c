@@ -1,9 +1,9 @@
 /* Binds, evaluates and compares the expressions in a table's definition (table_expressions.h). */
 #include "sql/bind/table_expressions.h"
-#include "sql/bind/binder.h"
 #include "sql/bind/bind_group.h"
-#include "types/array.h"
+#include "sql/bind/binder.h"
 #include "sql/expr/uses.h"
+#include "types/array.h"
 
 #include <stdlib.h>
 

@@ -1,7 +1,7 @@
 /* Implements target_cast.h. Any thread. */
 #include "sql/bind/target_cast.h"
-#include "types/array.h"
 #include "sql/expr/node.h"
+#include "types/array.h"
 
 /* A marked entry has this address as its empty list of subscripts, which a select list does not use. */
 static PgQuery__Node *deferred[1];

@@ -1,11 +1,11 @@
 /* Compiles and binds the bodies of new functions and triggers without running them. See check_routine.h. */
 #include "sql/command/check_routine.h"
-#include "sql/expr/caller.h"
-#include "sql/expr/node.h"
-#include "sql/expr/uses.h"
 #include "sql/bind/routine/call.h"
 #include "sql/bind/routine/compiler.h"
 #include "sql/depend/function_body.h"
+#include "sql/expr/caller.h"
+#include "sql/expr/node.h"
+#include "sql/expr/uses.h"
 #include "sql/settings/settings.h"
 
 #include <ctype.h>

@@ -4,13 +4,13 @@
  * The catalog repeats the name checks against the latest schema when it applies the change. IF EXISTS and IF NOT EXISTS
  * are stored in the plan, because only execution can determine whether there is anything to do. */
 #include "catalog/domain.h"
-#include "sql/command/parse_time.h"
 #include "catalog/index.h"
-#include "types/array.h"
 #include "sql/bind/postgres_rules.h"
-#include "sql/command/name_case.h"
 #include "sql/bind/stored_columns.h"
+#include "sql/command/name_case.h"
+#include "sql/command/parse_time.h"
 #include "sql/plan/dismiss_backfill.h"
+#include "types/array.h"
 
 enum kl_rc kl_sql__reject_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at) {
     if (kl_column_is_reserved(name)) {

@@ -1,12 +1,12 @@
 /* Parses one column definition of CREATE TABLE or ADD COLUMN: the name, the type, and then constraints in any order.
  * Features that would need enforcement but are not implemented are rejected rather than
  * ignored. */
+#include "catalog/default_digits.h"
 #include "catalog/domain.h"
+#include "sql/bind/postgres_rules.h"
 #include "sql/command/parse.h"
 #include "types/array.h"
-#include "sql/bind/postgres_rules.h"
 #include "types/pg_type.h"
-#include "catalog/default_digits.h"
 
 static enum kl_rc unsupported(struct kl_parser *p, const char *feature) {
     return kl_sql__unsupported_here(p, feature, NULL);

@@ -1,11 +1,11 @@
 /* Parses COMMENT. Only the comments of tables, views, columns, secondary indexes and routines are stored. */
-#include "sql/command/parse.h"
 #include "catalog/cron_tables.h"
 #include "catalog/pg_relations.h"
-#include "sql/command/name_case.h"
-#include "sql/settings/database.h"
 #include "sql/bind/search_path.h"
+#include "sql/command/name_case.h"
+#include "sql/command/parse.h"
 #include "sql/command/routine_syntax.h"
+#include "sql/settings/database.h"
 
 static enum kl_rc comment_text(struct kl_parser *p, struct kl_alter *a) {
     KL_TRY(kl_sql__need(p, "is"));

@@ -1,12 +1,12 @@
 /* Parses CREATE, ALTER and DROP DOMAIN, and prints a domain. A change builds the complete new definition, which is
  * valid only for the catalog version that it was parsed with. */
+#include "sql/command/ddl_domain.h"
+#include "catalog/sequence.h"
 #include "sql/bind/bind_domain.h"
 #include "sql/bind/builtin_names.h"
-#include "sql/command/check_roles.h"
-#include "sql/command/ddl_domain.h"
-#include "sql/depend/session_text.h"
-#include "catalog/sequence.h"
 #include "sql/bind/search_path.h"
+#include "sql/command/check_roles.h"
+#include "sql/depend/session_text.h"
 
 /* A definition under construction, in the plan's arena. */
 struct draft {

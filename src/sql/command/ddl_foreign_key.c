@@ -1,9 +1,9 @@
 /* Parses REFERENCES, FOREIGN KEY, ALTER and VALIDATE CONSTRAINT, and SET CONSTRAINTS. The catalog, not the parser,
  * checks whether a foreign key is valid between the two tables. */
 #include "catalog/cron_tables.h"
-#include "sql/command/parse.h"
-#include "sql/command/name_case.h"
 #include "sql/bind/search_path.h"
+#include "sql/command/name_case.h"
+#include "sql/command/parse.h"
 
 #define KEYS_MAX 1024 /* maximum number of names in one SET CONSTRAINTS statement */
 

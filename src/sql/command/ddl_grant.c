@@ -3,10 +3,10 @@
  * Only tables, views, functions and schemas store privileges. A GRANT on another object is accepted if it
  * needs no change, so that scripts for PostgreSQL run. A REVOKE that could not be enforced is rejected. */
 #include "catalog/sequence.h"
+#include "sql/command/name_case.h"
 #include "sql/command/parse.h"
 #include "sql/command/routine_syntax.h"
 #include "sql/plan/grant.h"
-#include "sql/command/name_case.h"
 
 /* Privileges that tables do not store. The values continue those of enum kl_privilege. */
 enum {

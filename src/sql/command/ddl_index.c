@@ -1,8 +1,8 @@
 /* Parses CREATE INDEX, ALTER INDEX, DROP INDEX and ALTER TABLE .. ADD UNIQUE. ddl_index_clauses.c parses the part of
  * CREATE INDEX after the table's name. */
-#include "sql/command/parse.h"
 #include "catalog/index.h"
 #include "sql/bind/postgres_rules.h"
+#include "sql/command/parse.h"
 
 static enum kl_rc check_role(struct kl_parser *p, const char *verb) {
     if (p->ctx->session->role >= KL_ROLE_SERVICE) {

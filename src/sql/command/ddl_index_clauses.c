@@ -11,9 +11,9 @@
  * so operator classes and the supported collations do not change it. */
 #include "sql/bind/table_expressions.h"
 #include "sql/command/parse.h"
+#include "sql/depend/session_text.h"
 #include "sql/expr/node.h"
 #include "sql/plan/gin.h"
-#include "sql/depend/session_text.h"
 
 #include <ctype.h>
 

@@ -1,7 +1,7 @@
 /* Parses CREATE, ALTER and DROP NAMESPACE, as well as USE and SET NAMESPACE. */
 #include "base/json.h"
-#include "sql/command/parse.h"
 #include "sql/command/name_case.h"
+#include "sql/command/parse.h"
 #include "sql/plan/grant.h"
 
 #define TABLE_TYPE_OPTION "default_table_type"

@@ -1,8 +1,8 @@
 /* Parses CREATE, ALTER and DROP POLICY, and ALTER TABLE .. ROW LEVEL SECURITY, using PostgreSQL's grammar. All of them
  * are planned as ALTER TABLE. */
+#include "sql/bind/policy/names.h"
 #include "sql/bind/policy/policy.h"
 #include "sql/command/check_roles.h"
-#include "sql/bind/policy/names.h"
 #include "sql/command/parse.h"
 #include "sql/depend/session_text.h"
 

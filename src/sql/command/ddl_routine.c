@@ -1,16 +1,16 @@
 /* Parses DO, and the statements that create, alter and drop functions and triggers. Only administrators may define
  * these objects, because their code runs inside the statements of other users. */
-#include "sql/bind/routine/routine.h"
-#include "sql/command/check_roles.h"
-#include "sql/command/parse.h"
 #include "catalog/sequence.h"
 #include "sql/bind/builtin_names.h"
+#include "sql/bind/routine/routine.h"
+#include "sql/bind/search_path.h"
+#include "sql/command/check_roles.h"
 #include "sql/command/check_routine.h"
+#include "sql/command/parse.h"
 #include "sql/command/routine_clauses.h"
+#include "sql/command/routine_syntax.h"
 #include "sql/depend/depend.h"
 #include "sql/depend/function_body.h"
-#include "sql/command/routine_syntax.h"
-#include "sql/bind/search_path.h"
 #include "sql/depend/session_text.h"
 #include "sql/settings/settings.h"
 

@@ -3,10 +3,10 @@
  * PostgreSQL's parser, so that error positions refer to the whole statement. */
 #include "sql/bind/binder.h"
 
+#include "sql/bind/stored_text.h"
+#include "sql/bind/table_expressions.h"
 #include "sql/command/check_roles.h"
 #include "sql/command/parse.h"
-#include "sql/bind/table_expressions.h"
-#include "sql/bind/stored_text.h"
 #include "sql/depend/session_text.h"
 
 static enum kl_rc no_memory(struct kl_parser *p) { return kl_sql__no_memory(p->err); }

@@ -4,9 +4,9 @@
  *     NAMESPACE = 'app', MAX_READS = 100000 | NULL, MAX_WRITES = 10000 | NULL)]
  *   ALTER TOKEN 'name or id' [FOR USER 'alice'] KEEP CHANGES [UNTIL time] | SET (MAX_READS = .., MAX_WRITES = ..)
  *   DROP TOKEN [IF EXISTS] 'name or id' [FOR USER 'alice'] */
+#include "sql/bind/search_path.h"
 #include "sql/command/parse_time.h"
 #include "sql/plan/token.h"
-#include "sql/bind/search_path.h"
 
 #define DEFAULT_DAYS 90
 #define DEFAULT_READS 100000

@@ -1,8 +1,8 @@
 /* Parses CREATE, ALTER and DROP TYPE, and the name of an enum or domain as a column's type. */
-#include "sql/command/parse.h"
+#include "sql/bind/builtin_names.h"
 #include "sql/bind/postgres_rules.h"
 #include "sql/command/name_case.h"
-#include "sql/bind/builtin_names.h"
+#include "sql/command/parse.h"
 
 static enum kl_rc take_label(struct kl_parser *p, const char **ret) {
     struct kl_slice s;

@@ -10,8 +10,8 @@
  *   CLUSTER ALTER PLACEMENT 'tag' {ADD | DROP} PREFIX 'prefix'
  *
  * The two keywords of an action may be joined with a hyphen. Addresses may be written without quotes. */
-#include "sql/command/parse.h"
 #include "catalog/tag_map.h"
+#include "sql/command/parse.h"
 
 #include <ctype.h>
 

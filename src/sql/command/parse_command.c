@@ -1,14 +1,14 @@
 /* Dispatches KalamDB's own statements by their leading keywords, and reports an error for statements that this version
  * does not support. If an unsupported statement would require a privilege, the privilege is checked first. */
-#include "sql/command/ddl_domain.h"
 #include "sql/bind/binder.h"
+#include "sql/bind/builtin_names.h"
+#include "sql/bind/routine/routine.h"
+#include "sql/command/ddl_domain.h"
 #include "sql/command/name_case.h"
 #include "sql/command/parse.h"
 #include "sql/command/parse_undo.h"
 #include "sql/command/routine_syntax.h"
-#include "sql/bind/builtin_names.h"
 #include "sql/settings/created_database.h"
-#include "sql/bind/routine/routine.h"
 
 static bool take_temporary(struct kl_parser *p) {
     return kl_sql__take(p, "temporary") || kl_sql__take(p, "temp") || kl_sql__take(p, "local temporary") ||

@@ -3,8 +3,8 @@
  *   [STORAGE] FLUSH TABLE ns.t       [STORAGE] FLUSH ALL [TABLES] [IN [NAMESPACE] ns]
  *
  * COMPACT has the same forms. The forms without STORAGE are the legacy syntax. */
-#include "sql/command/parse.h"
 #include "sql/bind/search_path.h"
+#include "sql/command/parse.h"
 
 /* Returns true if the next name is qualified with a namespace. Unqualified names are rejected so that the target does
  * not depend on the session. */

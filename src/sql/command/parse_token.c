@@ -1,11 +1,11 @@
 /* The parser's primitives, which consume keywords, punctuation, names and values from the token stream and report
  * syntax errors. See parse.h. */
-#include "sql/command/parse.h"
 #include "catalog/sequence.h"
-#include "sql/settings/database.h"
 #include "sql/bind/postgres_rules.h"
-#include "sql/command/name_case.h"
 #include "sql/bind/search_path.h"
+#include "sql/command/name_case.h"
+#include "sql/command/parse.h"
+#include "sql/settings/database.h"
 #include <stdarg.h>
 #include <stdio.h>
 

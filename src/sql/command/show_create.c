@@ -1,10 +1,10 @@
 /* Implements show_create.h and SHOW CREATE TABLE. The default settings of a table are omitted. */
 #include "sql/command/show_create.h"
 #include "catalog/account_table.h"
+#include "catalog/index.h"
+#include "catalog/privilege.h"
 #include "sql/bind/routine/routine.h"
 #include "sql/command/parse.h"
-#include "catalog/privilege.h"
-#include "catalog/index.h"
 
 static void put_name(struct kl_buf *out, const char *name) { kl_name_print(name, out); }
 

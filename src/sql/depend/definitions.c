@@ -1,12 +1,12 @@
 /* Lists the definitions of a catalog snapshot, and binds them to find their uses. See depend.h. */
-#include "catalog/sequence.h"
 #include "catalog/index.h"
 #include "catalog/routine.h"
+#include "catalog/sequence.h"
 #include "sql/bind/routine/routine.h"
+#include "sql/bind/stored_text.h"
 #include "sql/bind/table_expressions.h"
 #include "sql/depend/depend.h"
 #include "sql/depend/function_body.h"
-#include "sql/bind/stored_text.h"
 
 #include <stdio.h>
 #include <stdlib.h>

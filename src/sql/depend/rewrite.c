@@ -9,9 +9,9 @@
  * The names of all FROM items and outputs stay the same, so no edit requires another one. The rest of the text is
  * preserved. The result can be wrong, for example if a column of USING was renamed, which the caller detects. */
 #include "catalog/sequence.h"
+#include "sql/bind/binder.h"
 #include "sql/depend/depend.h"
 #include "sql/lex/lex.h"
-#include "sql/bind/binder.h"
 
 #include <stdlib.h>
 

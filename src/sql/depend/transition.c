@@ -3,12 +3,12 @@
  * Binding every definition for each DDL statement would be too slow. A name can resolve differently only if an object
  * of that name, or a relation that the text names, has changed. A search for words therefore selects the candidates,
  * and only those are bound. */
+#include "catalog/compare.h"
 #include "catalog/routine.h"
 #include "catalog/sequence.h"
+#include "sql/bind/table_expressions.h"
 #include "sql/depend/depend.h"
 #include "sql/lex/words.h"
-#include "sql/bind/table_expressions.h"
-#include "catalog/compare.h"
 
 #include <stdlib.h>
 

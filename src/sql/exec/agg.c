@@ -10,13 +10,13 @@
  * stored with their sort keys and concatenated at the end. */
 #include "sql/exec/agg.h"
 #include "base/json.h"
+#include "base/sort.h"
 #include "os/os.h"
 #include "sql/exec/rows.h"
-#include "sql/func/func.h"
 #include "sql/expr/decimal_math.h"
-#include "types/array.h"
-#include "base/sort.h"
 #include "sql/expr/key.h"
+#include "sql/func/func.h"
+#include "types/array.h"
 
 #include <math.h>
 #include <stdlib.h>

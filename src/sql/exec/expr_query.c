@@ -4,8 +4,8 @@
  * A correlated subquery runs with the current outer parameters until its result is known. It caches its last result,
  * because consecutive rows often have the same values. An uncorrelated subquery runs once; ANY and ALL then materialize
  * its rows, and IN also builds a hash index over them. */
-#include "sql/exec/join_internal.h"
 #include "base/sort.h"
+#include "sql/exec/join_internal.h"
 
 #include <stdlib.h>
 

@@ -13,10 +13,10 @@
 #include "sql/exec/batch_filter.h"
 #include "sql/exec/join_internal.h"
 #include "sql/exec/list_rows.h"
-#include "sql/exec/rows.h"
 #include "sql/exec/reads.h"
-#include "sql/expr/slots.h"
 #include "sql/exec/routine.h"
+#include "sql/exec/rows.h"
+#include "sql/expr/slots.h"
 #include "sql/plan/hidden_rows.h"
 
 #define ROW_STEPS 100           /* CPU steps (struct kl_steps) per row, so that long joins check their deadline */

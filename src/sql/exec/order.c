@@ -3,8 +3,8 @@
  * The sort handles one key at a time. Each value is mapped to an order-preserving integer, the integers are
  * radix-sorted, and each run of equal integers is then sorted by the next key. Strings are consumed seven bytes at a
  * time. Values that have no such integer fall back to a comparison sort. */
-#include "sql/exec/rows.h"
 #include "base/sort.h"
+#include "sql/exec/rows.h"
 
 #include <math.h>
 #include <stdlib.h>

@@ -1,10 +1,10 @@
 /* Executes the instructions of DO blocks, functions and triggers. See routine.h. Any thread. */
-#include "sql/exec/routine_frame.h"
-#include "sql/exec/exec.h"
-#include "sql/exec/trigger_depth.h"
-#include "sql/exec/trigger_session.h"
 #include "base/err_custom.h"
 #include "base/steps_scope.h"
+#include "sql/exec/exec.h"
+#include "sql/exec/routine_frame.h"
+#include "sql/exec/trigger_depth.h"
+#include "sql/exec/trigger_session.h"
 #include "sql/expr/set_clauses.h"
 
 #define DEPTH_MAX 64 /* maximum number of nested routines that run statements */

@@ -1,8 +1,9 @@
 /* The interpreter for DO blocks, functions and triggers.
  *
- * A body is compiled (bind/routine/routine.h) into a flat list of instructions, in which only KL_DO_REPEAT jumps backward. An
- * instruction has at most one SQL statement, in which variable i appears as the parameter $(i + 1). If the statement
- * only computes values, it is bound in advance. The interpreter evaluates those, and passes the others to a host.
+ * A body is compiled (bind/routine/routine.h) into a flat list of instructions, in which only KL_DO_REPEAT jumps
+ * backward. An instruction has at most one SQL statement, in which variable i appears as the parameter $(i + 1). If the
+ * statement only computes values, it is bound in advance. The interpreter evaluates those, and passes the others to a
+ * host.
  *
  * request/routine_host.c runs a statement inside the one that has called the routine. DDL cannot run there, so
  * the host of DO and of a call that is a whole statement (request/do_block.c) can suspend the interpreter.
@@ -13,8 +14,8 @@
 
 #include "catalog/routine.h"
 #include "sql/exec/notices.h"
-#include "sql/plan/plan.h"
 #include "sql/func/host.h"
+#include "sql/plan/plan.h"
 
 struct kl_domain_check; /* defined in expr/domain_check.h */
 struct kl_variable {

@@ -2,8 +2,8 @@
  *
  * A frame that loops moves to an arena of its own. Whenever that has doubled, the next backward jump copies the
  * variables to a new one. See routine_frame.h. Any thread. */
-#include "sql/exec/routine_frame.h"
 #include "base/steps_scope.h"
+#include "sql/exec/routine_frame.h"
 
 #include <stdlib.h>
 

@@ -1,7 +1,7 @@
 /* Assigns the variables of a routine, and the fields of its records. See routine_frame.h. Any thread. */
-#include "sql/exec/routine_frame.h"
 #include "base/steps_scope.h"
 #include "catalog/user_type.h"
+#include "sql/exec/routine_frame.h"
 #include "sql/expr/domain_check.h"
 #include "types/cost.h"
 

@@ -2,8 +2,8 @@
 #ifndef KL_SQL_EXEC_ROWS_H
 #define KL_SQL_EXEC_ROWS_H
 
-#include "sql/expr/node.h"
 #include "sql/exec/exec.h"
+#include "sql/expr/node.h"
 
 /* ---- order.c ---- */
 /* Compares two rows by n sort keys. Returns a negative number if a sorts first, zero on a tie, and otherwise a positive

@@ -13,16 +13,16 @@
  * Nothing is sent to the sink until the scan is certain to stay within max_scan_rows, so that another executor can
  * restart the query. Each row is evaluated in ev->arena, which is rewound afterwards. Cancellation and the deadline are
  * checked every 256 rows. */
+#include "base/steps_scope.h"
 #include "sql/exec/agg.h"
 #include "sql/exec/batch_filter.h"
 #include "sql/exec/reads.h"
+#include "sql/exec/routine.h"
 #include "sql/exec/rows.h"
 #include "sql/exec/stages.h"
-#include "base/steps_scope.h"
 #include "sql/exec/subquery.h"
 #include "sql/plan/hidden_rows.h"
 #include "types/cost.h"
-#include "sql/exec/routine.h"
 
 #include <stdlib.h>
 

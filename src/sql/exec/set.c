@@ -1,6 +1,6 @@
 /* Sets: sorted in-memory copies of the rows that a policy's subquery can match. See subquery.h. */
-#include "sql/exec/subquery.h"
 #include "sql/exec/exec.h"
+#include "sql/exec/subquery.h"
 #include "sql/expr/node.h"
 
 #include <stdlib.h>

@@ -6,8 +6,8 @@
  * row that still qualifies, and a row that sorts after the root is rejected before anything is copied.
  *
  * Ties are broken by arrival order, which makes the sort stable even though the heap reorders the rows. */
-#include "sql/exec/rows.h"
 #include "base/sort.h"
+#include "sql/exec/rows.h"
 
 #include <stdlib.h>
 

@@ -1,10 +1,10 @@
 /* Evaluates the values that a write stores: the rows of an INSERT, the new values of an UPDATE, and defaults. The
  * functions are stateless and may run on any thread. */
 #include "catalog/domain.h"
-#include "sql/expr/charged.h"
 #include "sql/exec/exec.h"
-#include "types/array.h"
+#include "sql/expr/charged.h"
 #include "sql/plan/insert_owners.h"
+#include "types/array.h"
 
 static enum kl_rc to_embedding(const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
     struct kl_type any = c->type;

@@ -10,10 +10,10 @@
  * - A decimal value has its own scale; the node's type gives the maximum.
  * - A built node never changes, so any number of threads may evaluate it. */
 #include "sql/expr/node.h"
-#include "types/array.h"
-#include "types/cost.h"
 #include "sql/expr/seq.h"
 #include "sql/expr/wrapper.h"
+#include "types/array.h"
+#include "types/cost.h"
 
 /* maximum number of nodes in an expression, counting a shared node at each use; sharing, as of the row operand of IN,
  * multiplies the count at each nesting level */

@@ -7,8 +7,8 @@
  *   ^                               double, unless the previous rule applies
  *
  * An untyped literal takes the type of the other operand. */
-#include "sql/expr/node.h"
 #include "sql/expr/decimal_math.h"
+#include "sql/expr/node.h"
 
 #include <math.h>
 

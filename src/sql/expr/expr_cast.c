@@ -7,16 +7,16 @@
  *
  * The scale of a decimal expression's type bounds the significant fractional digits of its values, unless the precision
  * is 0. Such a type is unconstrained. */
-#include "sql/expr/catalog.h"
 #include "sql/expr/caller.h"
-#include "sql/expr/expr_in.h"
-#include "types/array.h"
+#include "sql/expr/catalog.h"
 #include "sql/expr/charged.h"
+#include "sql/expr/expr_in.h"
 #include "sql/expr/key.h"
-#include "sql/expr/uses.h"
 #include "sql/expr/record.h"
 #include "sql/expr/seq.h"
+#include "sql/expr/uses.h"
 #include "sql/expr/wrapper.h"
+#include "types/array.h"
 
 /* ---- evaluating ---- */
 

@@ -5,9 +5,9 @@
  * floating-point, both are compared as doubles, as in PostgreSQL, where NaN equals itself and is greater than all other
  * values. */
 #include "sql/expr/charged.h"
-#include "types/array.h"
 #include "sql/expr/key.h"
 #include "sql/expr/wrapper.h"
+#include "types/array.h"
 
 #include <math.h>
 

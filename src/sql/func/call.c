@@ -3,14 +3,14 @@
  *
  * A function is strict unless it has KL_FUNC_CALLED_ON_NULL: all arguments are evaluated, and the result is NULL if any
  * argument is NULL. */
-#include "sql/func/family.h"
 #include "sql/expr/caller.h"
 #include "sql/expr/catalog.h"
-#include "sql/func/array.h"
-#include "sql/func/signature.h"
-#include "types/zone.h"
 #include "sql/expr/charged.h"
 #include "sql/expr/key.h"
+#include "sql/func/array.h"
+#include "sql/func/family.h"
+#include "sql/func/signature.h"
+#include "types/zone.h"
 
 #include <stdio.h>
 

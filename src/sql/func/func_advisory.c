@@ -1,7 +1,7 @@
 /* The functions for transaction-level advisory locks. pgwire/command_call.c executes the calls that a PostgreSQL client
  * sends directly, and those for session-level locks. */
-#include "sql/func/host.h"
 #include "sql/func/family.h"
+#include "sql/func/host.h"
 
 /* Takes the lock. The variants that return a Boolean do not wait. */
 static enum kl_rc take_lock(bool is_shared, KL_FUNC_ARGS) {

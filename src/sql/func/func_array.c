@@ -1,8 +1,8 @@
 /* Array functions and operators. The binder has cast all arrays and elements of a call to one element type. */
 #include "sql/expr/expr_in.h"
+#include "sql/expr/key.h"
 #include "sql/func/family.h"
 #include "types/array.h"
-#include "sql/expr/key.h"
 
 #define ELEMENT_STEPS 20 /* CPU steps charged for decoding, comparing or copying one element */
 #define EXTENSION_MAX 1000000

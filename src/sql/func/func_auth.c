@@ -1,10 +1,10 @@
 /* Functions that identify the caller, under the names that Supabase policies use, and functions that read or change the
  * settings of the caller's connection. */
+#include "sql/expr/caller.h"
+#include "sql/expr/set_clauses.h"
 #include "sql/func/family.h"
 #include "sql/func/host.h"
-#include "sql/expr/caller.h"
 #include "sql/func/settings.h"
-#include "sql/expr/set_clauses.h"
 
 /* Returns the caller's session, or NULL if the caller is anonymous. */
 static const struct kl_session *caller(const struct kl_eval *ev) {

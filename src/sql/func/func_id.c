@@ -1,7 +1,7 @@
 /* Functions that return the current user or role, or generate identifiers. Identifiers in text form are untyped, so
  * they can be assigned to a UUID column. */
-#include "sql/func/family.h"
 #include "kv/kv.h"
+#include "sql/func/family.h"
 
 static enum kl_rc require(const void *p, const char *resource, struct kl_err *err) {
     return p ? KL_OK : kl_fail(err, KL_E_EXEC, "no %s is available to evaluate this expression", resource);

@@ -1,8 +1,8 @@
 /* Functions that build and modify JSON. JSON is stored as text. New objects and arrays are written without whitespace,
  * and values that are copied from an argument keep their original formatting. */
+#include "sql/expr/expr_in.h"
 #include "sql/func/family.h"
 #include "types/conform.h"
-#include "sql/expr/expr_in.h"
 
 #define MEMBER_STEPS 30 /* CPU steps charged for copying a member or an element */
 

@@ -5,10 +5,10 @@
  * In lax mode, a missing member or element yields no item, an array is unwrapped where another value is expected, and
  * any other value acts as an array of one element. In strict mode, these are path errors, like arithmetic on a string.
  * A path error makes a predicate unknown, and is suppressed by the argument `silent`. It is returned as PATH_ERROR. */
-#include "sql/func/jsonpath.h"
-#include "sql/expr/decimal_math.h"
-#include "sql/regex/regex.h"
 #include "sql/expr/charged.h"
+#include "sql/expr/decimal_math.h"
+#include "sql/func/jsonpath.h"
+#include "sql/regex/regex.h"
 #include "types/conform.h"
 
 #include <math.h>

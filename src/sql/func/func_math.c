@@ -1,7 +1,7 @@
 /* Mathematical functions. If PostgreSQL has both a numeric and a double precision version, a decimal argument selects
  * the exact version, and an integer selects the double version, as in PostgreSQL. */
-#include "sql/func/family.h"
 #include "sql/expr/decimal_math.h"
+#include "sql/func/family.h"
 
 #include <math.h>
 

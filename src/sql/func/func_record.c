@@ -1,8 +1,8 @@
 /* Functions that fill the fields of a record from the members of a JSON object. */
 #include "sql/expr/charged.h"
 #include "sql/func/family.h"
-#include "types/composite.h"
 #include "sql/func/signature.h"
+#include "types/composite.h"
 
 static enum kl_rc require_kind(struct kl_slice json, enum kl_json_kind kind, struct kl_err *err) {
     if (kl_json_kind(json) == kind) {

@@ -3,8 +3,8 @@
  * A sleep occupies a spare thread of the query pool. On an event loop or a writer thread, it fails like any expensive
  * expression, so that the statement runs again in the pool. The number of sleeps is below the number of spare threads
  * (KL__POOL_SPARE), so sleeps alone cannot occupy all of them. */
-#include "sql/func/family.h"
 #include "os/os.h"
+#include "sql/func/family.h"
 
 #include <pthread.h>
 #include <unistd.h>

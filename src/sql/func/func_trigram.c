@@ -1,8 +1,8 @@
 /* The functions and operators of the extensions pg_trgm and unaccent. The thresholds are read from the session whenever
  * an operator is evaluated, so a cached plan does not depend on them. */
-#include "sql/func/trigram.h"
 #include "sql/func/family.h"
 #include "sql/func/settings.h"
+#include "sql/func/trigram.h"
 #include "text/trigram.h"
 #include "text/unaccent.h"
 #include "types/array.h"

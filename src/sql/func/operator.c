@@ -1,7 +1,7 @@
 /* Resolves operators by their spelling. Some operators have their own node types in expr/. The others become calls of
  * functions, usually under a name that cannot be written as a function call in SQL. */
-#include "sql/func/func.h"
 #include "sql/func/array.h"
+#include "sql/func/func.h"
 #include "sql/func/signature.h"
 
 static enum kl_rc call_operator(struct kl_expr_builder *b, const char *func, struct kl_expr *l, struct kl_expr *r,

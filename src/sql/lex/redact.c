@@ -4,8 +4,8 @@
  *
  * A stray apostrophe, as in 'it's', makes the lexer treat strings as code and code as strings. Such a statement is
  * truncated before its first quote. */
-#include "sql/lex/lex.h"
 #include "base/err_custom.h"
+#include "sql/lex/lex.h"
 #include "sql/lex/redact_error.h"
 
 /* maximum number of bytes examined; a longer statement is truncated before its first quote */

@@ -6,8 +6,8 @@
 #include "sql/plan/fingerprint.h"
 #include "auth/database_role.h"
 #include "sql/func/func.h"
-#include "types/pg_type.h"
 #include "types/array.h"
+#include "types/pg_type.h"
 
 #define MAX_LEVELS 64
 /* limit on a statement's total number of values once the values of ON CONFLICT and RETURNING have been copied to each

@@ -1,7 +1,7 @@
 /* Creation, reference counting and inspection of plans. */
 #include "auth/agent.h"
-#include "sql/plan/policy_filter.h"
 #include "sql/plan/plan_cache.h"
+#include "sql/plan/policy_filter.h"
 #include "sql/plan/step.h"
 #include "sql/settings/settings.h"
 

@@ -1,6 +1,6 @@
 /* Binds ON CONFLICT: the unique key that it targets, and the action to take on the existing row. */
-#include "sql/statement/write.h"
 #include "sql/bind/table_expressions.h"
+#include "sql/statement/write.h"
 
 static enum kl_rc no_arbiter(struct kl_binder *b, int location, struct kl_err *err) {
     return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_INVALID_COLUMN_REFERENCE, kl_sql__at(b, location),

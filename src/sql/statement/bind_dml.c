@@ -1,8 +1,8 @@
 /* Binds UPDATE, DELETE and TRUNCATE. If the condition and the assignments are native expressions, the writer thread
  * evaluates them directly on the rows that the access path finds. Otherwise (with FROM, USING, WITH, subqueries or
  * catalog functions), a separate query determines the affected rows and their new values; see bind_source.c. */
-#include "sql/statement/write.h"
 #include "auth/privilege.h"
+#include "sql/statement/write.h"
 
 enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char *verb, struct kl_err *err) {
     if (t->type == KL_TABLE_SYSTEM) {

@@ -2,9 +2,9 @@
  * expression for each cell. Casts to the column's type, defaults and NOT NULL checks are applied when the row is built
  * (write_row.c), because a cell's type may be unknown until its value is available. Any other source is bound as a
  * query whose columns correspond to the targets (bind_source.c). */
-#include "sql/statement/write.h"
 #include "sql/expr/caller.h"
 #include "sql/plan/insert_owners.h"
+#include "sql/statement/write.h"
 
 /* Resolves one target column to its index. Rejects system columns and unknown columns. */
 static enum kl_rc bind_target(struct kl_binder *b, const PgQuery__ResTarget *r, uint16_t *ret, struct kl_err *err) {

@@ -1,9 +1,9 @@
 /* Binds MERGE (plan/merge.h). Its source query is `source [LEFT] JOIN target ON condition`, and its WHEN clauses are
  * bound in a row scope over that query (write_scope.h). */
-#include "sql/statement/write.h"
 #include "auth/privilege.h"
 #include "sql/bind/postgres_rules.h"
 #include "sql/plan/merge.h"
+#include "sql/statement/write.h"
 
 #define ACTIONS_MAX 100
 

@@ -1,7 +1,7 @@
 /* Binds the parts that all writes share: CHECK constraints, DEFAULTs and RETURNING. */
-#include "sql/statement/write.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_rows.h"
+#include "sql/statement/write.h"
 
 enum kl_rc kl_sql__open_write(struct kl_binder *b, struct kl_err *err) {
     struct kl_plan_write *write = KL_ARENA_NEW(b->eb.arena, struct kl_plan_write);

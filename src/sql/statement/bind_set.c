@@ -1,7 +1,7 @@
 /* Binds the SET lists of UPDATE, ON CONFLICT DO UPDATE and MERGE. */
-#include "sql/statement/write.h"
 #include "sql/expr/caller.h"
 #include "sql/expr/seq.h"
+#include "sql/statement/write.h"
 #include "types/conform.h"
 
 #define SUBSCRIPTS_MAX 64

@@ -5,9 +5,9 @@
  * Parse trees are never modified. Nodes that must differ are copied into the plan's arena and share the rest of the
  * tree. In the copy, an untyped literal is cast to the type of its target column. */
 #include "sql/bind/bind_list.h"
-#include "sql/statement/write.h"
 #include "sql/bind/target_cast.h"
 #include "sql/plan/insert_owners.h"
+#include "sql/statement/write.h"
 
 #define SET_OPERATIONS_MAX 512
 

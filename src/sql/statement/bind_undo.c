@@ -1,8 +1,8 @@
 /* Binds the privileges, CHECK constraints and policies that apply to UNDO on one table. They are those of INSERT,
  * UPDATE and DELETE, combined in one plan. */
+#include "auth/privilege.h"
 #include "sql/plan/undo.h"
 #include "sql/statement/write.h"
-#include "auth/privilege.h"
 
 /* Checks the caller's privileges on t and binds its policy filter for reads. If `writes` is true, also binds the CHECK
  * constraints and the policy filters for writes. */

@@ -1,8 +1,8 @@
 /* Binds the policies that apply to an INSERT, UPDATE or DELETE. As in PostgreSQL, SELECT policies also apply if the
  * statement reads a column of its table, so that WHERE or RETURNING cannot reveal a row that the caller may not see.
  * The same rule applies to the SELECT privilege, so privileges are checked here too. */
-#include "sql/statement/write.h"
 #include "auth/privilege.h"
+#include "sql/statement/write.h"
 
 /* Binds the policy filter for `use` into *ret, combined with the filter for SELECT if `reads` is true. */
 static enum kl_rc bind_with_select(struct kl_binder *b, struct kl_policy_use use, bool reads,

@@ -9,8 +9,8 @@
  * because it calls a volatile function or locks rows. Any other read-only item is added to the WITH list of each step
  * that reads it. Sets of items are bit masks over their positions. */
 #include "sql/bind/scope.h"
-#include "sql/statement/write.h"
 #include "sql/expr/seq.h"
+#include "sql/statement/write.h"
 
 #define MAX_ITEMS 64
 #define BIT(i) (UINT64_C(1) << (i))

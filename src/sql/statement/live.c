@@ -6,8 +6,8 @@
  * Re-run (plan->query): any other SELECT is executed again whenever data that it reads has changed, with the same plan
  * that it would have over HTTP. A query that reads the clock is also re-run as time passes. Random functions are
  * rejected, because they would produce a different result on every run. */
-#include "sql/exec/reads.h"
 #include "sql/bind/policy/keys.h"
+#include "sql/exec/reads.h"
 #include "sql/statement/write.h"
 
 /* ---- Row-by-row subscriptions. KL_E_UNSUPPORTED means that the query must be re-run instead. ---- */

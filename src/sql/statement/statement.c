@@ -1,10 +1,10 @@
 /* Parses a statement with PostgreSQL's parser, and dispatches it to the binder for its kind. */
-#include "sql/statement/write.h"
-#include "sql/bind/routine/inline.h"
-#include "sql/statement/each_user.h"
-#include "sql/settings/database.h"
 #include "sql/bind/postgres_rules.h"
 #include "sql/bind/routine/call.h"
+#include "sql/bind/routine/inline.h"
+#include "sql/settings/database.h"
+#include "sql/statement/each_user.h"
+#include "sql/statement/write.h"
 
 /* Replaces the `*` of SELECT * FROM f(..) with the call. Returns false if `target` or `from` has another form. */
 static bool select_from_function(const PgQuery__Node *from, PgQuery__ResTarget *target) {

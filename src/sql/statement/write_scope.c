@@ -1,9 +1,9 @@
 /* Implements write_scope.h. */
 #include "sql/statement/write_scope.h"
 #include "sql/accelerate/accelerate.h"
+#include "sql/bind/access/step.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_item.h"
-#include "sql/bind/access/step.h"
 #include "sql/statement/write.h"
 
 #include <stdlib.h>

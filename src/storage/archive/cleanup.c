@@ -5,8 +5,9 @@
  * after a crash. Ids are never reused, so leftover rows are invisible and only waste space.
  *
  * The job is a walk (writer/walk.h). Storage usage needs no update, because ledgers ignore dropped tables. */
-#include "storage/archive/archive.h"
 #include "base/fault.h"
+#include "kv/key.h"
+#include "storage/archive/archive.h"
 #include "storage/history/history.h"
 #include "storage/index/vector.h"
 #include "storage/jobs/tasks.h"
@@ -14,7 +15,6 @@
 #include "storage/scan/tiers.h"
 #include "storage/writer/due/due.h"
 #include "storage/writer/walk.h"
-#include "kv/key.h"
 
 #include <stdio.h>
 #include <stdlib.h>

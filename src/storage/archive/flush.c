@@ -27,8 +27,8 @@
  * Only one flush job runs for a table at a time (kl__table_job), and it gives each partition to one thread. Several
  * threads flush partitions concurrently, so that they share disk syncs and commits. Flushing thousands of users with a
  * few rows each therefore takes only seconds. */
-#include "storage/archive/archive.h"
 #include "catalog/account_table.h"
+#include "storage/archive/archive.h"
 #include "storage/archive/segment_writer.h"
 #include "storage/jobs/tasks.h"
 

@@ -10,8 +10,8 @@
  * A check examines only candidates: the partitions that were written since the last check, and those that the due list
  * has found due. The candidates are in memory. With an interval, a partition's key stays on the due list until it is
  * archived. Without one, a restart postpones the check until the partition's next write. */
-#include "storage/archive/archive.h"
 #include "catalog/account_table.h"
+#include "storage/archive/archive.h"
 #include "storage/scan/storages.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/due/due.h"

@@ -1,10 +1,10 @@
 /* The module descriptor of archived rows, their storages, and the removal of old rows. */
+#include "storage/writer/module.h"
 #include "storage/archive/archive.h"
 #include "storage/index/vector.h"
 #include "storage/scan/storages.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/cursors.h"
-#include "storage/writer/module.h"
 
 /* interval of the storage check, which repeats because a storage's disk may be mounted after startup */
 #define STORAGES_MS (60 * 1000)

@@ -13,8 +13,8 @@
  * for one change. Keys and rows never move, but the row of a dead entry may have been freed (cached_rows.c). */
 #include "storage/cache/index_cache.h"
 
-#include "storage/cache/internal.h"
 #include "catalog/index.h"
+#include "storage/cache/internal.h"
 
 #include <stdlib.h>
 

@@ -1,8 +1,8 @@
 /* Encodes and decodes the history keys and values that history.h specifies. The decoders treat their input as
  * untrusted. */
 #include "storage/history/format.h"
-#include "storage/scan/user_records.h"
 #include "kv/key.h"
+#include "storage/scan/user_records.h"
 
 #define RECORD_FORMAT 1
 #define RECORD_OF_ALL_TABLES 1u

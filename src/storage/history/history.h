@@ -32,8 +32,8 @@
 #ifndef KL_STORAGE_HISTORY_HISTORY_H
 #define KL_STORAGE_HISTORY_HISTORY_H
 
-#include "storage/scan/scan.h"
 #include "catalog/account_table.h"
+#include "storage/scan/scan.h"
 #include "storage/writer/writer.h"
 
 #define KL__AGENT_HISTORY_SECONDS (7 * 86400) /* minimum retention of agent changes and undos */

@@ -1,9 +1,9 @@
 /* The module descriptor of the history of rows. */
+#include "storage/writer/module.h"
 #include "catalog/system_ids.h"
 #include "storage/history/internal.h"
 #include "storage/history/list.h"
 #include "storage/writer/cursors.h"
-#include "storage/writer/module.h"
 
 #define RAISE_MS 10000
 

@@ -4,13 +4,13 @@
  *
  * Change records and each table's entries are removed from the oldest up to the first that must be retained. An agent's
  * change to a table with a shorter HISTORY therefore also retains the later entries, for at most its 7 days. */
-#include "storage/history/internal.h"
 #include "catalog/redaction.h"
+#include "kv/key.h"
+#include "storage/history/internal.h"
 #include "storage/scan/user_records.h"
 #include "storage/writer/due/due.h"
 #include "storage/writer/ranges.h"
 #include "storage/writer/shard_map.h"
-#include "kv/key.h"
 
 #include <stdlib.h>
 

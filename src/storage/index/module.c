@@ -1,7 +1,7 @@
 /* The module descriptor of text and vector indexes, whose entries are stored with their tables. */
+#include "storage/writer/module.h"
 #include "storage/index/text.h"
 #include "storage/index/vector_internal.h"
-#include "storage/writer/module.h"
 
 static void init(struct kl_engine *e) {
     e->indexes.text = kl__text_indexing_new();

@@ -7,18 +7,18 @@
  *
  * Its memory is charged to the partition's owner, and all SHARED tables together count as one more user. If the words
  * reach their limit, they are written at once, even within a row, and the step ends after that row. */
-#include "sql/bind/table_expressions.h"
 #include "base/budget.h"
+#include "sql/bind/stored_columns.h"
+#include "sql/bind/table_expressions.h"
 #include "sql/plan/gin.h"
 #include "storage/index/text_internal.h"
+#include "storage/rpc/peer_requests.h"
+#include "storage/rpc/routing.h"
 #include "storage/scan/user_records.h"
 #include "storage/writer/erased.h"
-#include "storage/rpc/peer_requests.h"
 #include "storage/writer/ranges.h"
 #include "storage/writer/replicate.h"
-#include "storage/rpc/routing.h"
 #include "storage/writer/writer.h"
-#include "sql/bind/stored_columns.h"
 
 #include <stdlib.h>
 #include <unistd.h>

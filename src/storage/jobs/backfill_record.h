@@ -1,4 +1,5 @@
-/* The records of incomplete backfills (request/migration/backfill.h). The Raft group that ran the statement stores them.
+/* The records of incomplete backfills (request/migration/backfill.h). The Raft group that ran the statement stores
+ * them.
  *
  *   KL_META_ALL_USERS u8 | 'b' | table u32 be | fingerprint u64 be | column u64 be   -> job number i64 le, or 0
  *

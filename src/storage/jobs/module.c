@@ -1,8 +1,8 @@
 /* The module descriptor of the job list. */
-#include "storage/jobs/all_users_record.h"
-#include "storage/jobs/jobs.h"
 #include "storage/writer/module.h"
+#include "storage/jobs/all_users_record.h"
 #include "storage/jobs/backfill_record.h"
+#include "storage/jobs/jobs.h"
 
 static enum kl_rc apply_job(struct kl__replicated *r, const struct kl_op *op, struct kl_err *err) {
     return kl__job_follow(r->engine->jobs, op->key, op->value, err);

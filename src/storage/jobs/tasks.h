@@ -9,9 +9,9 @@
 #ifndef KL_STORAGE_JOBS_TASKS_H
 #define KL_STORAGE_JOBS_TASKS_H
 
+#include "kv/key.h"
 #include "storage/jobs/jobs.h"
 #include "storage/writer/shard_map.h"
-#include "kv/key.h"
 
 #define KL__TASK_BYTES_MAX ((size_t)4 << 20) /* size limit of an input, and of one group's result */
 

@@ -2,9 +2,9 @@
 #include "storage/quota/documents.h"
 #include "storage/quota/file_records.h"
 
+#include "kv/key.h"
 #include "storage/history/files.h"
 #include "storage/quota/quota.h"
-#include "kv/key.h"
 
 #define VERSION_MASK ((INT64_C(1) << (8 * KL_DOCUMENT_VERSION_BYTES)) - 1)
 

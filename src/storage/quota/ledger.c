@@ -8,10 +8,10 @@
  *
  * For usage that expires, all additions within a quarter of its lifetime share one entry. A table therefore has at most
  * six entries of each kind, and bytes are charged for at most a quarter longer than the data is retained. */
-#include "storage/history/history.h"
 #include "storage/quota/ledger.h"
-#include "storage/scan/user_records.h"
 #include "kv/key.h"
+#include "storage/history/history.h"
+#include "storage/scan/user_records.h"
 
 #include <openssl/sha.h>
 #include <stdlib.h>

@@ -1,7 +1,7 @@
 /* The module descriptor of storage quotas. */
+#include "storage/writer/module.h"
 #include "storage/quota/quota.h"
 #include "storage/quota/unused_ids.h"
-#include "storage/writer/module.h"
 
 static enum kl_rc sum_module_bytes(
     struct kl_engine *e, struct kl_batch *batch, struct kl_slice user, uint64_t *ret, struct kl_err *err) {

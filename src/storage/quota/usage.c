@@ -3,8 +3,8 @@
  * A measurement reads one user's partitions in the query pool, before that user's next write. It never delays other
  * users. Writes that add data wait for the measurement, so only a concurrent DELETE can make its result too high. For a
  * user without a storage quota, only the tables with USER_BYTES are measured. */
-#include "storage/history/history.h"
 #include "auth/api_key.h"
+#include "storage/history/history.h"
 #include "storage/quota/ledger.h"
 #include "storage/quota/unused_ids.h"
 #include "storage/scan/user_records.h"

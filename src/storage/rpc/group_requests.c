@@ -1,8 +1,8 @@
 /* Requests to other Raft groups; see group_requests.h. */
 #include "storage/rpc/group_requests.h"
 #include "storage/rpc/peer_requests.h"
-#include "storage/writer/replicate.h"
 #include "storage/rpc/routing.h"
+#include "storage/writer/replicate.h"
 
 #include <stdio.h>
 #include <unistd.h>

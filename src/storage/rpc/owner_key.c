@@ -1,7 +1,7 @@
 /* Implements owner_key.h. */
-#include "storage/writer/erased.h"
 #include "storage/rpc/owner_key.h"
 #include "storage/rpc/routing.h"
+#include "storage/writer/erased.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -1,6 +1,6 @@
 /* Requests to the leader and to other nodes. See peer_requests.h. */
-#include "raft/members.h"
 #include "storage/rpc/peer_requests.h"
+#include "raft/members.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -8,10 +8,10 @@
  *
  * The writer thread and topic consumers add records, and the cluster's threads remove them. The lock is a leaf lock. */
 #include "raft/bulk.h"
+#include "storage/rpc/routing.h"
 #include "storage/writer/channels.h"
 #include "storage/writer/relay.h"
 #include "storage/writer/replicate.h"
-#include "storage/rpc/routing.h"
 #include "topic_log/topic_log.h"
 
 #include <stdlib.h>

@@ -17,9 +17,9 @@
  *
  * The Raft log may be ahead of the records, so rows of a dropped table are skipped. */
 #include "storage/writer/shard_map.h"
+#include "storage/writer/stream/rows.h"
 #include "storage/writer/stream/shared.h"
 #include "storage/writer/stream/stream.h"
-#include "storage/writer/stream/rows.h"
 
 #include <stdlib.h>
 

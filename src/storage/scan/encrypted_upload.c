@@ -1,6 +1,6 @@
 /* Implements encrypted_upload.h. */
-#include "crypto/object.h"
 #include "storage/scan/encrypted_upload.h"
+#include "crypto/object.h"
 #include "storage/rpc/owner_key.h"
 
 #include <stdlib.h>

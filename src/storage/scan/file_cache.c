@@ -10,8 +10,8 @@
  * least recently used files are evicted first, but never a file that is in use. Any thread that may block can call
  * these functions. */
 #include "storage/scan/file_cache.h"
-#include "storage/scan/replicas.h"
 #include "kv/key.h"
+#include "storage/scan/replicas.h"
 
 #include <dirent.h>
 #include <errno.h>

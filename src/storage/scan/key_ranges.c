@@ -4,12 +4,12 @@
  * that type, so "column >= value" implies "column >= cast value". A range may therefore be too wide but never too
  * narrow, and the statement's filter rejects the extra rows. Overlapping ranges are merged, so that no entry is read
  * twice. */
+#include "sql/bind/table_expressions.h"
 #include "sql/exec/join.h"
 #include "sql/func/in_array.h"
 #include "sql/plan/skip.h"
 #include "storage/scan/path_entries.h"
 #include "storage/scan/scan_internal.h"
-#include "sql/bind/table_expressions.h"
 
 #include <math.h>
 #include <stdlib.h>

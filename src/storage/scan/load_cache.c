@@ -3,8 +3,8 @@
  * Row sources report the cost of their uncached reads. Once the total reaches one sixteenth of the cost of reading the
  * whole partition, the partition is loaded, including its archived rows, followed by its primary key and indexes.
  * Loading runs on a dedicated thread, so no statement waits for it. */
-#include "storage/cache/index_cache.h"
 #include "storage/scan/load_cache.h"
+#include "storage/cache/index_cache.h"
 
 #include <stdlib.h>
 

@@ -2,9 +2,9 @@
  *
  * Normally one cursor reads the ranges in sequence. A merged path has one cursor per range and a heap of their next
  * entries, so that returning the first 20 rows of 50 ranges consumes only 70 entries. */
+#include "storage/scan/path_entries.h"
 #include "base/budget.h"
 #include "sql/plan/skip.h"
-#include "storage/scan/path_entries.h"
 #include "storage/scan/scan_internal.h"
 
 #include <stdlib.h>

@@ -7,9 +7,9 @@
  *   scan_cached.c  a partition in the cache
  *   scan_min_max.c the first row of each of several paths, for MIN and MAX
  *
- * A SELECT takes one snapshot for all its tables (request/read/read.c), opens their sources, usually with kl__open_path, and
- * passes them to the executor (sql/exec/select.c). A single lookup by primary key on an event loop takes no snapshot
- * (scan_key.c).
+ * A SELECT takes one snapshot for all its tables (request/read/read.c), opens their sources, usually with
+ * kl__open_path, and passes them to the executor (sql/exec/select.c). A single lookup by primary key on an event loop
+ * takes no snapshot (scan_key.c).
  *
  * Each row version has one _seq, and the snapshot's watermark decides whether that _seq is read from a segment or from
  * the hot store. archive/flush.c explains why this holds while rows move. The partition cache replaces both tiers

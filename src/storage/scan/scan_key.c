@@ -1,12 +1,12 @@
 /* Reads one row by primary key from a snapshot, from the latest state, or through a writer thread's batch. The source
  * is allocated in the scan's arena, so a point read needs no other allocation. A join rescans the source for each key,
  * and the primary key stays open between rescans. */
+#include "storage/scan/scan_key.h"
 #include "kv/recent.h"
 #include "sql/exec/exec.h"
 #include "storage/cache/separate_rows.h"
 #include "storage/scan/cursor.h"
 #include "storage/scan/scan_internal.h"
-#include "storage/scan/scan_key.h"
 #include "storage/scan/tiers.h"
 
 static __thread struct kl__row_cache *transaction_cache;

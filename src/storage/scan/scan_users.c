@@ -17,12 +17,12 @@
  *                 cursor u64 | group u16 */
 #include "storage/scan/scan_users.h"
 
-#include "sql/exec/exec.h"
-#include "storage/scan/scan_internal.h"
-#include "storage/rpc/peer_requests.h"
-#include "storage/writer/replicate.h"
-#include "storage/rpc/routing.h"
 #include "kv/key.h"
+#include "sql/exec/exec.h"
+#include "storage/rpc/peer_requests.h"
+#include "storage/rpc/routing.h"
+#include "storage/scan/scan_internal.h"
+#include "storage/writer/replicate.h"
 
 #include <stdlib.h>
 

@@ -1,10 +1,10 @@
 /* Finds a partition's segment records in the KL_CF_SEG column family, and reads the segments' blocks. */
+#include "kv/recent.h"
+#include "storage/rpc/owner_key.h"
+#include "storage/scan/projection.h"
 #include "storage/scan/replicas.h"
 #include "storage/scan/scan_internal.h"
 #include "storage/scan/storages.h"
-#include "storage/rpc/owner_key.h"
-#include "storage/scan/projection.h"
-#include "kv/recent.h"
 
 #include <stdio.h>
 #include <stdlib.h>

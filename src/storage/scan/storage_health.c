@@ -1,6 +1,6 @@
 /* Tracks unreachable storages for system.problems. The background thread probes the storages in periodic rounds. */
-#include "storage/scan/storages.h"
 #include "catalog/tag_map.h"
+#include "storage/scan/storages.h"
 
 #include <errno.h>
 #include <limits.h>

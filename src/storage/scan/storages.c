@@ -3,9 +3,9 @@
 #include "catalog/tag_map.h"
 #include "storage/rpc/owner_key.h"
 #include "storage/scan/lost_files.h"
+#include "storage/scan/origins.h"
 #include "storage/scan/pinned_paths.h"
 #include "storage/writer/shard_map.h"
-#include "storage/scan/origins.h"
 
 #include <fnmatch.h>
 #include <stdio.h>

@@ -1,6 +1,6 @@
 /* Inspects the newest rows of a partition, to determine how far a text or vector index lags behind. */
-#include "storage/scan/tiers.h"
 #include "kv/recent.h"
+#include "storage/scan/tiers.h"
 
 enum kl_rc kl__newest_seq(const struct kl__partition *p, int64_t *ret, struct kl_err *err) {
     struct kl_key prefix, from;

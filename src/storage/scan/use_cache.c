@@ -5,8 +5,8 @@
  * The stamp is read from the snapshot itself, and the cache receives each change before the store does
  * (cache/cache_changes.c). A partition that is looked up after the snapshot was taken therefore has every change up to
  * the stamp, and the reader ignores the later ones. */
-#include "storage/scan/load_cache.h"
 #include "kv/recent.h"
+#include "storage/scan/load_cache.h"
 #include "storage/writer/feed.h"
 
 #include <stdlib.h>

@@ -1,6 +1,6 @@
 /* Visits the live rows of all partitions of a table; see walk_rows.h. */
-#include "storage/scan/projection.h"
 #include "storage/scan/walk_rows.h"
+#include "storage/scan/projection.h"
 
 static struct kl__partition partition_of(const struct kl__row_walk *rows) {
     const struct kl__walk *walk = &rows->walk;

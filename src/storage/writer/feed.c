@@ -1,8 +1,8 @@
 /* Feed entries, and conversions between log entries and batches; see feed.h. */
 #include "storage/writer/feed.h"
 #include "commit/filter.h"
-#include "storage/writer/writer.h"
 #include "kv/key.h"
+#include "storage/writer/writer.h"
 
 #include <xxhash.h>
 

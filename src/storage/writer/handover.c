@@ -1,8 +1,8 @@
 /* Gaining and losing shards; see handover.h. */
-#include "commit/filter.h"
 #include "storage/writer/handover.h"
-#include "storage/writer/module.h"
+#include "commit/filter.h"
 #include "kv/key.h"
+#include "storage/writer/module.h"
 
 struct kl_slice kl__placement_prefix(enum kl_cf cf, struct kl_slice key) {
     size_t n = 0;

@@ -1,8 +1,8 @@
 /* The engine's threads other than the writers: the query pool and the background thread with its timers. Also manages
  * the private state of each event loop and query thread. */
-#include "storage/writer/duckdb_pool.h"
-#include "sql/plan/plan.h"
 #include "storage/writer/pool.h"
+#include "sql/plan/plan.h"
+#include "storage/writer/duckdb_pool.h"
 
 #include <stdlib.h>
 

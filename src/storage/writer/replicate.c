@@ -9,13 +9,13 @@
  * replayed from. A node has only one writer thread, and therefore applies the entries in the order of the log.
  *
  * With storage.durability = "async", a standalone server does not wait for the sync. */
+#include "storage/writer/replicate.h"
 #include "auth/user_keys.h"
 #include "raft/proposal.h"
 #include "storage/writer/due/due.h"
 #include "storage/writer/feed.h"
 #include "storage/writer/handover.h"
 #include "storage/writer/pipeline.h"
-#include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
 #include "storage/writer/watchdog.h"
 #include "storage/writer/writer.h"

@@ -1,6 +1,6 @@
 /* Counters for SERIAL and identity columns. See sequence.h. */
-#include "storage/writer/replicate.h"
 #include "storage/writer/sequence.h"
+#include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
 
 #include <stdlib.h>

@@ -1,6 +1,6 @@
 /* Lets one thread wait for a signal from another; see struct kl__wait in writer.h. */
-#include "storage/writer/writer.h"
 #include "os/os.h"
+#include "storage/writer/writer.h"
 
 void kl__wait_init(struct kl__wait *w) {
     w->done = false;

@@ -1,7 +1,7 @@
 /* Resumable work on all partitions; see walk.h. */
-#include "storage/writer/shard_map.h"
 #include "storage/writer/walk.h"
 #include "kv/key.h"
+#include "storage/writer/shard_map.h"
 
 #define STEP_OPERATIONS 4096
 #define STEP_BYTES ((size_t)1 << 20)

@@ -13,8 +13,11 @@
  * A catalog change runs on writer 0. If it affects other writers, as ALTER TABLE does, they are paused between batches.
  * This orders the schema change before the first row written under it on every writer, and keeps a check such as "the
  * table is empty" valid while the change is made. */
+#include "storage/writer/writer.h"
 #include "catalog/account_table.h"
+#include "catalog/compare.h"
 #include "catalog/privilege.h"
+#include "commit/writers.h"
 #include "storage/writer/batch_commit.h"
 #include "storage/writer/exclusive.h"
 #include "storage/writer/locks/locks.h"
@@ -26,9 +29,6 @@
 #include "storage/writer/stream/rows.h"
 #include "storage/writer/watch.h"
 #include "storage/writer/watchdog.h"
-#include "storage/writer/writer.h"
-#include "catalog/compare.h"
-#include "commit/writers.h"
 #include "topic_log/topic_log.h"
 
 #include <stdio.h>

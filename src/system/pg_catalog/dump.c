@@ -1,19 +1,19 @@
 /* Implements kalam_definitions(), which lists the steps that recreate one catalog snapshot on an empty server.
  *
  * objects.def determines the order of the steps. Runs in the query pool. */
-#include "sql/command/ddl_domain.h"
 #include "system/pg_catalog/dump.h"
 #include "base/json.h"
 #include "catalog/account_table.h"
+#include "catalog/allow_list.h"
 #include "catalog/bucket_tables.h"
 #include "catalog/cron_tables.h"
 #include "catalog/privilege.h"
 #include "catalog/sequence.h"
 #include "sql/bind/routine/routine.h"
 #include "sql/command/check_routine.h"
+#include "sql/command/ddl_domain.h"
 #include "sql/command/show_create.h"
 #include "sql/depend/depend.h"
-#include "catalog/allow_list.h"
 
 /* ---- namespaces, types and functions ---- */
 

@@ -3,12 +3,12 @@
  *
  * A USER table becomes a single table for all users. An additional last column, _user, holds the owner of each row and
  * is the first column of every key and index. */
-#include "system/pg_catalog/dump.h"
 #include "catalog/cron_tables.h"
 #include "catalog/privilege.h"
 #include "catalog/sequence.h"
 #include "sql/bind/routine/routine.h"
 #include "sql/bind/search_path.h"
+#include "system/pg_catalog/dump.h"
 
 #include <stdlib.h>
 

@@ -1,13 +1,13 @@
 /* Implements the functions in pg_functions.def that read the catalog, except for the privilege functions
  * (privileges.c). As in PostgreSQL, an unknown name is an error and an unknown OID yields NULL. */
-#include "storage/writer/locks/locks.h"
-#include "storage/rpc/routing.h"
 #include "auth/agent.h"
-#include "sql/bind/search_path.h"
-#include "storage/jobs/connections.h"
-#include "system/pg_catalog/internal.h"
-#include "sql/settings/created_database.h"
 #include "catalog/routine.h"
+#include "sql/bind/search_path.h"
+#include "sql/settings/created_database.h"
+#include "storage/jobs/connections.h"
+#include "storage/rpc/routing.h"
+#include "storage/writer/locks/locks.h"
+#include "system/pg_catalog/internal.h"
 
 static struct kl_slice text_at(const struct kl__pg_call *f, size_t i) { return kl_val_slice(&f->args[i]); }
 

@@ -4,6 +4,7 @@
 #define KL_SYSTEM_PG_CATALOG_INTERNAL_H
 
 #include "catalog/domain.h"
+#include "catalog/index.h"
 #include "catalog/routine.h"
 #include "sql/depend/depend.h"
 #include "sql/expr/catalog.h"
@@ -379,7 +380,6 @@ static inline enum kl_rc kl__pg_return_bool(struct kl__pg_call *f, bool yes) {
 #define CALL(name, min, max, result, fn, ...) enum kl_rc kl__pg_call_##fn(struct kl__pg_call *f);
 #define MACRO(name, min, max, result, template)
 #include "sql/expr/pg_functions.def"
-#include "catalog/index.h"
 #undef CALL
 #undef MACRO
 

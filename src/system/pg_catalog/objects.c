@@ -8,12 +8,12 @@
  *
  * OIDs therefore need no storage, and are the same after a restart and on every node of a cluster. If an OID is already
  * in use, the object gets the next free one. */
-#include "catalog/cron_tables.h"
 #include "catalog/channel_tables.h"
+#include "catalog/cron_tables.h"
 #include "catalog/sequence.h"
 #include "sql/bind/search_path.h"
-#include "system/pg_catalog/dump.h"
 #include "sql/bind/stored_columns.h"
+#include "system/pg_catalog/dump.h"
 
 #include <xxhash.h>
 

@@ -1,8 +1,8 @@
 /* The entry points of pg_catalog/, which dispatch a scan to the function that fills the relation, and a call to the
  * function that implements it. */
-#include "system/pg_catalog/internal.h"
 #include "sql/settings/database.h"
 #include "sql/settings/settings.h"
+#include "system/pg_catalog/internal.h"
 
 #include <stdlib.h>
 

@@ -1,9 +1,9 @@
 /* Fills pg_depend. Tools use it to find the column that owns a sequence, the index that implements a constraint, and
  * the views that depend on a table. */
 #include "catalog/sequence.h"
-#include "system/pg_catalog/internal.h"
 #include "sql/bind/routine/routine.h"
 #include "sql/bind/stored_columns.h"
+#include "system/pg_catalog/internal.h"
 
 /* Appends a row that records that `o` depends on `on`. `dep_type` is 'n' (normal: dropping `on` requires CASCADE), 'a'
  * (automatic: `o` is dropped with `on`) or 'i' (internal: `o` is part of `on`). */

@@ -1,8 +1,8 @@
 /* Describes user-defined functions and triggers. Like the queries of views, function bodies, WHEN conditions and
  * trigger arguments can contain secrets, so only roles that may create views see them. */
 #include "sql/bind/routine/routine.h"
-#include "system/pg_catalog/internal.h"
 #include "sql/bind/search_path.h"
+#include "system/pg_catalog/internal.h"
 
 /* Returns proconfig. A dump states the search path that SECURITY DEFINER implies, with temporary tables last. */
 static struct kl_val settings_of(

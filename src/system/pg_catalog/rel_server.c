@@ -1,11 +1,11 @@
 /* Fills the pg_catalog relations that describe the database, accounts, connections and settings. Only administrators
  * see accounts other than their own, and password hashes are never shown. */
+#include "sql/expr/set_clauses.h"
 #include "sql/settings/created_database.h"
 #include "sql/settings/settings.h"
 #include "storage/jobs/connections.h"
 #include "system/pg_catalog/internal.h"
 #include "types/zone.h"
-#include "sql/expr/set_clauses.h"
 
 #define FIRST_USER_OID 16384
 

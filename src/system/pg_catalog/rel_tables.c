@@ -1,7 +1,7 @@
 /* Fills the pg_catalog relations that describe schemas, tables and the objects that belong to tables. */
-#include "system/pg_catalog/internal.h"
-#include "sql/bind/table_expressions.h"
 #include "catalog/routine.h"
+#include "sql/bind/table_expressions.h"
+#include "system/pg_catalog/internal.h"
 
 #define PAGE_BYTES 8192
 

@@ -8,7 +8,9 @@
  * and deletes the old version and the entries that point to it. A row has one primary key entry (this file) and one
  * entry in each secondary index (index_entries.c). */
 #include "catalog/routine.h"
+#include "sql/bind/table_expressions.h"
 #include "sql/exec/exec.h"
+#include "sql/exec/routine.h"
 #include "sql/plan/insert_owners.h"
 #include "storage/cache/separate_rows.h"
 #include "storage/history/history.h"
@@ -18,10 +20,8 @@
 #include "txn/dml/erasure_hooks.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/proposal.h"
-#include "txn/dml/work_limit.h"
-#include "sql/bind/table_expressions.h"
-#include "sql/exec/routine.h"
 #include "txn/dml/read_tracker.h"
+#include "txn/dml/work_limit.h"
 
 #define PK_VALUE_BYTES 9
 #define TOMBSTONE_VALUE_BYTES 256 /* longer values become NULL when a tombstone is shortened */

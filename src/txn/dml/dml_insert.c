@@ -3,14 +3,14 @@
 #include "catalog/channel_tables.h"
 #include "sql/exec/exec.h"
 #include "sql/exec/routine.h"
+#include "sql/expr/seq.h"
 #include "sql/plan/insert_owners.h"
 #include "storage/history/history.h"
 #include "storage/writer/stream/rows.h"
-#include "txn/dml/proposal.h"
 #include "txn/dml/foreign_keys.h"
-#include "txn/dml/trigger_queue.h"
-#include "sql/expr/seq.h"
+#include "txn/dml/proposal.h"
 #include "txn/dml/read_tracker.h"
+#include "txn/dml/trigger_queue.h"
 
 #include <stdlib.h>
 

@@ -3,8 +3,9 @@
  * The same code writes to the pending batch of a writer thread and to the private batch of a workspace. It does not
  * commit the batch, and after an error it may leave part of the statement in the batch, which the caller must roll
  * back. */
-#include "sql/expr/node.h"
 #include "catalog/account_table.h"
+#include "sql/exec/routine.h"
+#include "sql/expr/node.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
 #include "storage/scan/tiers.h"
@@ -16,7 +17,6 @@
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
 #include "txn/dml/work_limit.h"
-#include "sql/exec/routine.h"
 
 static size_t bytes_of_values(const struct kl_bound *b) {
     size_t bytes = 0;

@@ -17,8 +17,8 @@
 #include "txn/dml/allowance.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/read_tracker.h"
-#include "txn/dml/trigger_queue.h"
 #include "txn/dml/trigger_limit.h"
+#include "txn/dml/trigger_queue.h"
 
 #include <stdlib.h>
 

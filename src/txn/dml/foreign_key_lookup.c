@@ -2,10 +2,10 @@
  *
  * Values are compared in their key encoding. A value of another type is cast first, and matches nothing if the cast
  * changes it. */
+#include "catalog/index.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/watch.h"
 #include "txn/dml/foreign_keys.h"
-#include "catalog/index.h"
 
 /* ---- encoding values ---- */
 

@@ -4,6 +4,7 @@
  * Actions use the code of UPDATE and DELETE, so indexes, files, live queries and topics are maintained as usual. Their
  * rows count toward the statement's work limit, so on a writer thread it fails with KL_E_NEEDS_POOL if there are
  * many. */
+#include "txn/dml/foreign_keys.h"
 #include "catalog/domain.h"
 #include "sql/bind/bind.h"
 #include "sql/bind/routine/routine.h"
@@ -11,10 +12,9 @@
 #include "sql/exec/trigger_session.h"
 #include "storage/writer/exclusive.h"
 #include "txn/dml/erasure_hooks.h"
-#include "txn/dml/foreign_keys.h"
-#include "txn/dml/trigger_queue.h"
 #include "txn/dml/read_tracker.h"
 #include "txn/dml/trigger_limit.h"
+#include "txn/dml/trigger_queue.h"
 
 #include <stdlib.h>
 

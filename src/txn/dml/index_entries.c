@@ -5,8 +5,8 @@
  * for the existing rows, and may find identical entries that a writer has already added. An entry contains the row's
  * _seq, so every update rewrites it, even if the indexed columns are unchanged. */
 #include "auth/privilege.h"
-#include "txn/dml/dml.h"
 #include "sql/bind/table_expressions.h"
+#include "txn/dml/dml.h"
 #include "txn/dml/read_tracker.h"
 
 #define SEQ_BYTES 8

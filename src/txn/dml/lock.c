@@ -1,4 +1,5 @@
-/* Takes the locks (writer/locks/locks.h) of INSERT, UPDATE and DELETE. When a row lock is acquired depends on the statement:
+/* Takes the locks (writer/locks/locks.h) of INSERT, UPDATE and DELETE. When a row lock is acquired depends on the
+ * statement:
  *
  *   on a writer thread                        immediately, until the batch has been committed
  *   in an open READ COMMITTED transaction     immediately, until the transaction ends

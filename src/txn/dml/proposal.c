@@ -1,11 +1,11 @@
 /* Encodes proposed table definitions, and checks rows and writes against them; see proposal.h. */
+#include "txn/dml/proposal.h"
+#include "catalog/compare.h"
 #include "catalog/domain.h"
 #include "catalog/reference.h"
 #include "sql/bind/bind.h"
-#include "storage/jobs/tasks.h"
-#include "txn/dml/proposal.h"
-#include "catalog/compare.h"
 #include "sql/bind/stored_columns.h"
+#include "storage/jobs/tasks.h"
 
 #include <stdlib.h>
 

@@ -1,6 +1,6 @@
 /* Queues the events of AFTER triggers. See trigger_queue.h. */
-#include "sql/exec/trigger_session.h"
 #include "txn/dml/trigger_queue.h"
+#include "sql/exec/trigger_session.h"
 #include "types/array.h"
 #include "types/composite.h"
 

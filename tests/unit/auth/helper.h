@@ -2,14 +2,14 @@
 #ifndef KL_TEST_AUTH_HELPER_H
 #define KL_TEST_AUTH_HELPER_H
 
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
-#include <cmocka.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
+#include <cmocka.h>
 
 #include "auth/auth.h"
 

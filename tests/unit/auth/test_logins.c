@@ -1,7 +1,7 @@
 /* Tests the records of active login sessions: their contents, and when they are deleted. */
 #include "auth/agent.h"
-#include "helper.h"
 #include "auth/expiry.h"
+#include "helper.h"
 
 #define SECOND 1000000LL
 

@@ -1,6 +1,6 @@
 /* Tests every cell of the permission matrix in the documentation. */
-#include "helper.h"
 #include "catalog/system_ids.h"
+#include "helper.h"
 
 /* Returns true if `role` is in `roles`, which has one letter per role: a anonymous, u user, s service, d dba, y
  * system. */

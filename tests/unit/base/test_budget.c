@@ -1,7 +1,7 @@
 /* Tests the memory budget: per-user limits, the reserve for other users, and the accounting of buffers and arenas. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,7 +1,7 @@
 /* Tests the minimum that a memory budget guarantees to each user, and the eviction of users who hold idle memory. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,7 +1,7 @@
 /* Tests buffers (growth, the size limit, sticky failure, binary round trips) and readers on malformed input. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,7 +1,7 @@
 /* Tests counters and histograms: bucket bounds, sums, and reading while other threads update them. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,7 +1,7 @@
 /* Tests error messages, the compact and JSON log formats, and fault points. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

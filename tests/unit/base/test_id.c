@@ -1,7 +1,7 @@
 /* Tests snowflake ids under clock changes and concurrency, as well as UUIDs, ULIDs and random numbers. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,7 +1,7 @@
 /* Tests JSON output: escapes, invalid UTF-8, and numbers that parse back to the same value. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

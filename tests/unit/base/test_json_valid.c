@@ -1,12 +1,12 @@
 /* Tests JSON validation: edge cases of the grammar, the depth limit, truncated input and random corruption. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "seeded.h"
 #include "base/json.h"
+#include "seeded.h"
 
 /* Checks lists of valid and invalid JSON strings. */
 static void test_valid(void **state) {

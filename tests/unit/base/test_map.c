@@ -1,7 +1,7 @@
 /* Tests the hash map by comparing it with a plain array, with many removals. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

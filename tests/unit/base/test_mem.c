@@ -1,8 +1,8 @@
 /* Tests the heap helpers and the arena: alignment, the size limit, rewinding to a mark across chunks and large blocks,
  * and reuse after a reset. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

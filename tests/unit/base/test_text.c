@@ -1,8 +1,8 @@
 /* Tests UTF-8, hex, base64, number parsing, gzip and timestamps with known values, random round trips, and
  * non-canonical input that must be rejected. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -3,14 +3,14 @@
 #ifndef KL_TEST_CATALOG_HELPER_H
 #define KL_TEST_CATALOG_HELPER_H
 
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
-#include <cmocka.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
+#include <cmocka.h>
 
 #include "catalog/catalog.h"
 

@@ -1,6 +1,6 @@
 /* Tests changes to namespaces and tables: their effects, their errors, and what survives a restart. */
-#include "helper.h"
 #include "catalog/system_ids.h"
+#include "helper.h"
 
 /* Checks the namespaces and system tables of a new catalog, including their aliases and sort order. */
 static void boot(void **state) {

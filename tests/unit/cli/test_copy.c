@@ -1,8 +1,8 @@
 /* Tests reading rows from import files that arrive in pieces of random size, as well as column type inference and the
  * parsing of table arguments. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,7 +1,7 @@
 /* Tests the CLI's CSV and JSON output, progress messages, error positions, option parsing and tab completion. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

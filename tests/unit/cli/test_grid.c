@@ -1,7 +1,7 @@
 /* Tests the exact output of the CLI's result tables. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,12 +1,12 @@
 /* Runs the whole CLI against a fake server, and checks its standard output, standard error and exit code. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "cli/internal.h"
 #include "../client/fake_server.h"
+#include "cli/internal.h"
 
 #include <fcntl.h>
 #include <sys/stat.h>

@@ -1,13 +1,13 @@
 /* Tests the interactive prompt on a pseudo-terminal: multi-line statements, completion, Ctrl+C and history. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "cli/internal.h"
 #include "../client/fake_server.h"
 #include "../wait.h"
+#include "cli/internal.h"
 
 #include <fcntl.h>
 #include <poll.h>

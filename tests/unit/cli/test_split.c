@@ -1,8 +1,8 @@
 /* Tests splitting input into statements: quotes, comments, dollar quotes, parentheses, transactions, backslash commands
  * and the OPTIONS clause. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,8 +1,8 @@
 /* Tests type generation: finding queries in source files, and rewriting them to return their result columns but no
  * rows. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

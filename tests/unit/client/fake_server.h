@@ -6,6 +6,8 @@
 
 #include "../listener.h"
 
+#include "base/base.h"
+
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,8 +1,8 @@
 /* Tests the HTTP client against a fake server: requests, keep-alive, login and token refresh, errors and malformed
  * responses. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,8 +1,8 @@
 /* Tests live queries against a fake WebSocket server: the initial load, changes, compressed and fragmented messages,
  * pings, resuming after a lost connection, and malformed messages. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

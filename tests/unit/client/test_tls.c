@@ -1,8 +1,8 @@
 /* Tests TLS in the client: a trusted certificate is accepted, and an untrusted one or one for another host is
  * rejected. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

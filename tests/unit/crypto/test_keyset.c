@@ -1,7 +1,7 @@
 /* Tests the rotation of a keyset, and reading files with it. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

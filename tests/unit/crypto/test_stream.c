@@ -1,7 +1,7 @@
 /* Tests the format of encrypted objects. tests/clients/tink.test.ts compares it with Tink's implementation. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,15 +1,15 @@
 /* Tests running queries with kl_duckdb_run: value round trips, prepared plans shared by several callers, limits and
  * errors. */
 #include "../seed.h"
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
 #include "fixture.h"
-#include <math.h>
 #include <malloc.h>
+#include <math.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <unistd.h>

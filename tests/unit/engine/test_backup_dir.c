@@ -1,8 +1,8 @@
 /* Tests backup directories: a backup is either complete or absent, corruption is detected, and paths cannot reach
  * forbidden locations. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,18 +1,18 @@
 /* Tests backup schedules with a fake clock: regular runs, missed runs, failures and retention. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 
-#include "admin/backup/schedule.h"
-#include "storage/writer/pool.h"
-#include "harness.h"
 #include "../wait.h"
+#include "admin/backup/schedule.h"
+#include "harness.h"
+#include "storage/writer/pool.h"
 
-#include <cmocka.h>
 #include <dirent.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <cmocka.h>
 
 #define HOUR (3600 * 1000000ll)
 #define DAY (24 * HOUR)

@@ -1,12 +1,12 @@
 /* Tests multi-row INSERT: duplicate primary keys are always detected, regardless of the order of the rows. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "harness.h"
 #include "../base/seeded.h"
+#include "harness.h"
 
 #define USERS 3
 #define TABLES 6 /* enough tables to overflow a shard's cache of the highest key per partition */

@@ -1,14 +1,14 @@
 /* Tests that replaying the changes passed to the commit listener yields the same rows as a SELECT. Also tests DDL
  * during concurrent writes, and failed commits. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "harness.h"
 #include "../base/seeded.h"
 #include "../wait.h"
+#include "harness.h"
 
 #include <stdatomic.h>
 

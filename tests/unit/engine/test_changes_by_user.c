@@ -1,15 +1,15 @@
 /* Tests the per-user index of changes to SHARED tables, including change records that predate the index. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 
+#include "harness.h"
 #include "storage/history/internal.h"
 #include "storage/scan/user_records.h"
-#include "harness.h"
 
-#include <cmocka.h>
 #include <string.h>
+#include <cmocka.h>
 
 static struct harness h;
 static struct answer a;

@@ -1,14 +1,14 @@
 /* Tests DDL statements: changes that existing rows prevent, errors that must not reveal other users' rows, views, a
  * failing CREATE TABLE AS, filesystem storages, cleanup after DROP, and the audit log. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "modules/users/audit.h"
-#include "harness.h"
 #include "../wait.h"
+#include "harness.h"
+#include "modules/users/audit.h"
 
 static struct harness H;
 static struct answer A;

@@ -1,7 +1,7 @@
 /* Tests with corrupt durable stream records: `--check` reports them, and the periodic cleanup continues past them. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,18 +1,18 @@
 /* Tests the erasure of dropped users: the grace period, using a fake clock, and which users can write during an
  * erasure. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 
-#include "modules/users/erasure/erasure.h"
-#include "harness.h"
 #include "../wait.h"
+#include "harness.h"
+#include "modules/users/erasure/erasure.h"
 #include "storage/writer/due/internal.h"
 
-#include <cmocka.h>
 #include <string.h>
 #include <time.h>
+#include <cmocka.h>
 
 static struct harness h;
 static struct answer a;

@@ -1,14 +1,14 @@
 /* Applies the commits of a leader engine to a follower engine, and checks that both have the same store contents,
  * return the same query results and report the same change events. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "harness.h"
 #include "../base/seeded.h"
 #include "../wait.h"
+#include "harness.h"
 
 #define SHARDS 10
 

@@ -1,13 +1,13 @@
 /* Tests requests with an idempotency key: with several writer threads, and after the key expires a day later.
  * Also tests the removal of other records that are no longer needed. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "request/idempotency.h"
 #include "harness.h"
+#include "request/idempotency.h"
 #include "storage/writer/due/due.h"
 
 #include <unistd.h>

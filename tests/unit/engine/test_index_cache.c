@@ -10,9 +10,9 @@
 
 #include "../base/seeded.h"
 #include "../wait.h"
+#include "harness.h"
 #include "storage/scan/cursor.h"
 #include "storage/scan/tiers.h"
-#include "harness.h"
 
 #define KEYS 1500
 #define ROUNDS 60

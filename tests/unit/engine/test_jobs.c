@@ -1,17 +1,17 @@
 /* Tests background jobs: state transitions, recovery after a shutdown or crash, and the SQL statements that manage
  * jobs. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 
-#include "storage/jobs/jobs_internal.h"
-#include "harness.h"
 #include "../wait.h"
+#include "harness.h"
+#include "storage/jobs/jobs_internal.h"
 
-#include <cmocka.h>
 #include <string.h>
 #include <time.h>
+#include <cmocka.h>
 
 static struct harness h;
 static struct answer a;

@@ -1,16 +1,16 @@
 /* Tests the list that backs system.queries and system.transactions: iteration order and concurrent access. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 
 #include "storage/jobs/running.h"
 
-#include <cmocka.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <cmocka.h>
 
 static enum kl_rc count(void *ctx, struct kl__running *e) {
     (void)e;

@@ -1,7 +1,7 @@
 /* Tests the row lock table: conflicts, queue order, deadlocks, time limits, and the locks of writer threads. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

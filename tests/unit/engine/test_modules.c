@@ -1,7 +1,7 @@
 /* Tests that every record kind has exactly one owner among the module descriptors. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

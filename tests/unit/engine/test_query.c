@@ -1,13 +1,13 @@
 /* Tests queries that run outside a request, as live queries do: in the query pool, on behalf of a session, over one
  * snapshot and within limits. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "harness.h"
 #include "../wait.h"
+#include "harness.h"
 #include "sql/sql.h"
 
 static struct harness H;

@@ -1,12 +1,12 @@
 /* Tests requests through the whole engine: DDL, DML, user isolation, constraints, rollback and restart. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "harness.h"
 #include "../wait.h"
+#include "harness.h"
 
 static struct harness H;
 static struct answer A;

@@ -1,18 +1,18 @@
 /* Tests RESTORE with crafted backups that contain values that no server writes. The server must keep running, and its
  * data directory must stay usable. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 
+#include "../wait.h"
 #include "admin/backup/backup.h"
 #include "engine/verify_backup.h"
 #include "harness.h"
-#include "../wait.h"
 
-#include <cmocka.h>
 #include <string.h>
 #include <xxhash.h>
+#include <cmocka.h>
 
 static struct harness h;
 static struct answer a;

@@ -5,9 +5,9 @@
  *
  * KL_IT_SCALE multiplies the number of transactions, and KL_IT_SEED determines their statements. */
 #include "../seed.h"
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,23 +1,23 @@
 /* Runs an optimistic transaction step by step in its workspace (the private state that holds its uncommitted writes),
  * with concurrent writes between the steps. Tests which writes conflict with it and how it continues on a newer
  * snapshot. Random transactions are tested in test_transactions.c. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
+#include "../wait.h"
 #include "base/self_check.h"
 #include "ddl/ddl.h"
+#include "harness.h"
 #include "sql/sql.h"
 #include "storage/archive/archive.h"
 #include "storage/scan/storages.h"
+#include "storage/writer/due/due.h"
 #include "storage/writer/pool.h"
 #include "txn/open.h"
 #include "txn/state.h"
-#include "harness.h"
-#include "../wait.h"
-#include "storage/writer/due/due.h"
 
 #include <malloc.h>
 

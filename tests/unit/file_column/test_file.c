@@ -1,8 +1,8 @@
 /* Tests the building blocks of FILE columns: references, stored names, media type detection, records, signed links and
  * staged uploads. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,8 +1,8 @@
 /* Tests the client side of the WebSocket frame codec: the examples from RFC 6455, every length encoding, split input,
  * and invalid server frames. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,8 +1,8 @@
 /* Tests the HTTP response parser: every kind of framing with the input split at every byte, size limits and malformed
  * responses. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,8 +1,8 @@
 /* Tests the server side of the WebSocket frame codec: every frame type, input split at any byte, and protocol
  * violations. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

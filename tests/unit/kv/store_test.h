@@ -4,17 +4,17 @@
 #define STORE_TEST_H
 
 #include "../seed.h"
+#include "kv/kv.h"
+#include "os/os.h"
+#include <math.h>
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
-#include <cmocka.h>
-#include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
-#include "os/os.h"
-#include "kv/kv.h"
+#include <cmocka.h>
 
 #define assert_ok(expr) assert_int_equal((expr), KL_OK)
 

@@ -3,10 +3,9 @@
  *
  * Batches with range deletions and provisional sequence numbers (placeholders for the _seq of uncommitted rows) are
  * compared with the same operations applied key by key with final sequence numbers. */
-#include "store_test.h"
 #include "kv/batch_parts.h"
 #include "kv/internal.h"
-#include <malloc.h>
+#include "store_test.h"
 #include <malloc.h>
 
 #define KEYS 64

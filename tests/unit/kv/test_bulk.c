@@ -1,7 +1,7 @@
 /* Tests bulk commits, which ingest files instead of writing a batch. They must produce the same contents as an ordinary
  * commit, and must be atomic both for concurrent readers and across a crash at any point. */
-#include "store_test.h"
 #include "../wait.h"
+#include "store_test.h"
 #include <dirent.h>
 #include <errno.h>
 #include <pthread.h>

@@ -4,9 +4,9 @@
  *
  * Other tests truncate or corrupt the write-ahead log directly. The store must open if the end of the log is torn, and
  * must fail to open if corruption precedes acknowledged records. */
-#include "store_test.h"
 #include "../wait.h"
 #include "kv/internal.h"
+#include "store_test.h"
 #include <dirent.h>
 #include <fcntl.h>
 #include <signal.h>

@@ -1,6 +1,6 @@
 /* Tests that scrubbing removes deleted keys and values from every file of the store, including the write-ahead log. */
-#include "store_test.h"
 #include "kv/internal.h"
+#include "store_test.h"
 
 #include <dirent.h>
 #include <unistd.h>

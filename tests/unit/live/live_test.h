@@ -3,9 +3,9 @@
 #ifndef KL_TEST_LIVE_H
 #define KL_TEST_LIVE_H
 
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,16 +1,16 @@
 /* Tests the interval index and the intrusive hash table against simple models, and the mapping of values to
  * order-preserving integers. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "live/registry.h"
 #include "../base/seeded.h"
+#include "live/registry.h"
 
-#include <stdlib.h>
 #include <math.h>
+#include <stdlib.h>
 
 static uint32_t below(uint32_t n) { return (uint32_t)seeded_below(n); }
 

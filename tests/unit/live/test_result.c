@@ -1,8 +1,8 @@
 /* Tests the diff between two results of a live query: the exact change messages, and that a client can maintain a
  * correct copy from them alone. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,8 +1,8 @@
 /* Tests parsing of JSON request bodies: valid input, conversion of parameters to values, and invalid input. */
 #include "../seed.h"
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

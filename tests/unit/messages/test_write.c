@@ -1,8 +1,8 @@
 /* Tests writing messages as JSON: omitted fields, nulls, and lists that are written incrementally. Also tests request
  * fields that have aliases or constraints beyond their type. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,8 +1,8 @@
 /* Tests the HTTP text parsers: cookies, origins, IP addresses, header values, query strings, and multipart and chunked
  * bodies. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

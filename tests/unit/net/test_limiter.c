@@ -1,7 +1,7 @@
 /* Tests the rate limiter with simulated time. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

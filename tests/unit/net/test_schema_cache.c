@@ -1,9 +1,9 @@
 /* Tests the cache of JSON column descriptions: their content, and that a cached description is never used for different
  * columns. */
 #include "../seed.h"
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

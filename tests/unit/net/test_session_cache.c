@@ -1,7 +1,7 @@
 /* Tests the cache of verified credentials: hits, that different credentials are never confused, and invalidation. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

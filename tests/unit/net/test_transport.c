@@ -1,7 +1,7 @@
 /* Tests the byte transport over real sockets. tests/it/server/https.test.ts covers TLS. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

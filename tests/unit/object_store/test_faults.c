@@ -1,13 +1,13 @@
 /* Tests how the client handles a misbehaving object store. A fake HTTP server replies to each request with the next
  * response that the test has scripted as raw bytes, and records the request lines. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "object_store/object_store.h"
 #include "../listener.h"
+#include "object_store/object_store.h"
 #include "os/os.h"
 
 #include <stdio.h>

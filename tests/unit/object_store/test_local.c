@@ -1,8 +1,8 @@
 /* Blob store tests that need no remote service: a filesystem store under adverse conditions, encryption of credentials,
  * parsing of storage options, and request signatures checked against published examples. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -6,9 +6,9 @@
  *
  * KALAMDB_TEST_STORAGE_SKIP names one test to skip. The suite writes under a random prefix, and deletes those objects
  * at the end. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,8 +1,8 @@
 /* Tests file utilities: reading a whole file with a size limit, atomic replacement under injected faults, directories,
  * and locks between processes. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

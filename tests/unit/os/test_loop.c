@@ -1,8 +1,8 @@
 /* Tests event loops: task order, posting from tasks and other threads, timers alongside tasks, and races when a loop is
  * stopped and freed. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,7 +1,7 @@
 /* Tests mailboxes: order, capacity, wake-ups, closing and concurrent use. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

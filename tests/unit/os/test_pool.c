@@ -1,13 +1,13 @@
 /* Tests thread pools: lazy start, per-thread state, draining the queue, overload, fairness and failures to start
  * threads. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "os/os.h"
 #include "../wait.h"
+#include "os/os.h"
 
 #include <sched.h>
 #include <stdlib.h>

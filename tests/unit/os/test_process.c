@@ -1,7 +1,7 @@
 /* Tests the process metrics and memory limits that are read from the operating system. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,7 +1,7 @@
 /* Tests the ZIP writer by extracting its output with unzip: stored and deflated files, and the ZIP64 format. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -5,8 +5,8 @@
 
 #include "../base/seeded.h"
 #include "../catalog/helper.h"
-#include "parquet/parquet.h"
 #include "os/os.h"
+#include "parquet/parquet.h"
 
 #include <math.h>
 

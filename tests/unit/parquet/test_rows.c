@@ -1,7 +1,7 @@
 /* Tests writing rows to segment files and reading them back: every type, later schema versions, links to earlier row
  * versions, and failures while writing or reading. */
-#include "parquet/internal.h"
 #include "helper.h"
+#include "parquet/internal.h"
 
 #include <fcntl.h>
 

@@ -1,7 +1,7 @@
 /* Tests the column statistics of a segment (bounds and NULL counts) against the written values and against DuckDB's
  * view of the file, including bounds of truncated strings. */
-#include "helper.h"
 #include "duckdb/api.h"
+#include "helper.h"
 
 /* Returns true if the type has an ordering. Columns of the other types never have bounds. */
 static bool ordered(uint8_t type) { return type != KL_T_JSON && type != KL_T_FILE && type != KL_T_EMBEDDING; }

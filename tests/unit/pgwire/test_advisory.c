@@ -1,7 +1,7 @@
 /* Tests the advisory lock table with simulated time: wait order, deadlocks, leases and leader changes. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,15 +1,15 @@
 /* Tests connections between cluster nodes: the handshake and its errors, message encoding, large entries that are sent
  * in parts, slow peers, and reconnecting. Each node is a set of links with its own event loop. All nodes run in this
  * process and connect over loopback. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "raft/link.h"
 #include "../listener.h"
 #include "../wait.h"
+#include "raft/link.h"
 
 #include <openssl/x509.h>
 #include <semaphore.h>

@@ -1,15 +1,15 @@
 /* Tests a three-node cluster in this process, connected over loopback. Every node must apply the same entries in the
  * same order, even if nodes stop, restart or are disconnected. A fake engine records the entries that it receives. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "raft/bulk.h"
-#include "raft/members.h"
 #include "../listener.h"
 #include "../wait.h"
+#include "raft/bulk.h"
+#include "raft/members.h"
 
 #include <fcntl.h>
 #include <semaphore.h>

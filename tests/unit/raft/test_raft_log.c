@@ -1,8 +1,8 @@
 /* Tests the Raft log on disk: synced entries survive a restart, a torn tail is discarded, and corruption is
  * reported. */
+#include "../wait.h"
 #include "raft/raft_log.h"
 #include "raft/segment.h"
-#include "../wait.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

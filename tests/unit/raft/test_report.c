@@ -1,8 +1,8 @@
 /* Tests the status that is derived from a cluster's state for operators: each node's lag and progress, and whether it
  * is safe to stop the node. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

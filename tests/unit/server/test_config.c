@@ -3,17 +3,17 @@
  *
  * docs/server.toml.example must equal the output of sample(). After changing api/config.def, run this program once with
  * KL_WRITE_SAMPLE=1 and commit the result. */
-#include <stdarg.h>
-#include <stddef.h>
-#include <setjmp.h>
-#include <stdint.h>
-#include <cmocka.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <unistd.h>
-#include <sys/stat.h>
 #include "os/os.h"
 #include "server/config.h"
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
+#include <cmocka.h>
 
 #define FILE_PATH KL_TEST_TMP "/test_config.toml"
 #define SECRET "0123456789abcdef0123456789abcdef"

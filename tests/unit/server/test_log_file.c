@@ -1,16 +1,16 @@
 /* Tests reading the log file: lines that the logger writes in both formats, and malformed lines. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 
 #include "server/log_file.h"
 
-#include <cmocka.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+#include <cmocka.h>
 
 struct line {
     char time[64], level[16], thread[32], target[64], message[256];

@@ -1,16 +1,16 @@
 /* Tests the notifications that the server sends to a service manager through $NOTIFY_SOCKET. */
+#include "server/server.h"
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
-#include <cmocka.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
 #include <sys/un.h>
 #include <unistd.h>
-#include "server/server.h"
+#include <cmocka.h>
 
 /* Binds a datagram socket to `name`, which has the format of $NOTIFY_SOCKET, and checks that it receives a
  * notification. */

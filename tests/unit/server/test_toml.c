@@ -1,7 +1,7 @@
 /* Tests the TOML parser: parsed values, errors and their positions, limits and corrupt input. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

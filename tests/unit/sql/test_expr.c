@@ -1,8 +1,8 @@
 /* Tests the expression builder: the properties of a built expression, values that come from the statement's context,
  * and which errors are raised at build time or at evaluation. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

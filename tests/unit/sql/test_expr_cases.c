@@ -3,9 +3,9 @@
  *
  * If KL_CASES_SQL is set, the program instead prints the cases as a psql script, for a manual comparison with
  * PostgreSQL. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,9 +1,9 @@
 /* Randomized tests of expression evaluation. Expression trees, including three-valued logic, are compared with a simple
  * model in C, LIKE with a naive recursive matcher, and decimal division with long division. */
 #include "../seed.h"
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,12 +1,12 @@
 /* Tests statement fingerprints: which literals become parameters, which are preserved, and when the rows of a VALUES
  * list collapse into one. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
-#include <cmocka.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <cmocka.h>
 
 #include "sql/plan/fingerprint.h"
 

@@ -1,12 +1,12 @@
 /* Tests that sorting by binary sort keys produces the same order as comparing the values, and that the sort is
  * stable. */
+#include <math.h>
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
-#include <cmocka.h>
-#include <math.h>
 #include <stdlib.h>
+#include <cmocka.h>
 
 #include "sql/exec/rows.h"
 #include "types/array.h"

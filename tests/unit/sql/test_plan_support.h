@@ -4,17 +4,17 @@
 #ifndef KL_TEST_SQL_PLAN_SUPPORT_H
 #define KL_TEST_SQL_PLAN_SUPPORT_H
 
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
-#include <cmocka.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
+#include <cmocka.h>
 
-#include "sql/stmt.h"
 #include "sql/plan/fingerprint.h"
+#include "sql/stmt.h"
 
 #define MAX_ROWS 3000
 struct mem_row {

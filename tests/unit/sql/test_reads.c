@@ -1,8 +1,8 @@
 /* Tests read sets by comparing them with the rows that they cover. The value domain is small enough to enumerate every
  * row. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,17 +1,17 @@
 /* Tests the redaction of statements and error messages for the log: the structure is preserved, and values never
  * appear. */
 #include "../seed.h"
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 
 #include "sql/sql.h"
 
-#include <cmocka.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <time.h>
+#include <cmocka.h>
 
 static char text[4096];
 

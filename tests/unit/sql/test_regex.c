@@ -1,8 +1,8 @@
 /* Tests the resource limits of regular expressions: pattern size, nesting and large character sets. Their semantics are
  * tested in tests/sql. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

@@ -1,11 +1,11 @@
 /* Tests the SQL lexer: token kinds, the values of literals, and the nesting depth check. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
-#include <cmocka.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <cmocka.h>
 
 #include "sql/lex/lex.h"
 

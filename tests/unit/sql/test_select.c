@@ -1,9 +1,9 @@
 /* Tests the native executor on in-memory rows: filtering, projection, aggregates, resource limits, and sorting, which
  * is compared with qsort. */
 #include "../seed.h"
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

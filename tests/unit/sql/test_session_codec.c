@@ -1,7 +1,7 @@
 /* Tests that a session survives its codec, and that truncated input is rejected. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 
 #include "sql/settings/session_codec.h"

@@ -1,8 +1,8 @@
 /* Tests word splitting, query parsing, matching, ranking and highlighting. Covers both compatibility with PostgreSQL
  * and behavior that is specific to KalamDB. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 

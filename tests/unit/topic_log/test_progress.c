@@ -1,12 +1,12 @@
 /* Tests the leases of a consumer group against a model that stores the state of every message in an array. */
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "topic_log/progress.h"
 #include "../base/seeded.h"
+#include "topic_log/progress.h"
 
 #define STEPS 100000
 #define LOG_MAX 200000

@@ -3,13 +3,13 @@
 #define KL_TEST_TYPES_SUPPORT_H
 
 #include "../seed.h"
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <setjmp.h>
 #include <stdint.h>
-#include <cmocka.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <cmocka.h>
 
 #include "types/types.h"
 

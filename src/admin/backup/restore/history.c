@@ -8,8 +8,8 @@
  * A history with gaps gives wrong results, so all of it is omitted if it is too large or a version does not fit. */
 #include "admin/backup/restore/restore.h"
 #include "base/fault.h"
-#include "storage/history/internal.h"
 #include "kv/key.h"
+#include "storage/history/internal.h"
 
 #define BATCH_BYTES ((size_t)1 << 30)
 

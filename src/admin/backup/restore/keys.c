@@ -7,8 +7,8 @@
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/encrypt.h"
 #include "admin/backup/restore/groups.h"
-#include "storage/writer/erased.h"
 #include "storage/rpc/owner_key.h"
+#include "storage/writer/erased.h"
 
 #include <unistd.h>
 

@@ -17,12 +17,12 @@
  *             modules afterwards, in one commit for each user. */
 #include "admin/backup/restore/restore.h"
 #include "base/fault.h"
+#include "kv/key.h"
 #include "storage/history/internal.h"
 #include "storage/scan/user_records.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/module.h"
 #include "storage/writer/pool.h"
-#include "kv/key.h"
 
 #define CHANGES_AT_ONCE 500
 

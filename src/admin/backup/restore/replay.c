@@ -1,6 +1,6 @@
 /* Replays a backup's log over the data that was loaded from the backup. See replay.h. */
-#include "admin/backup/directory_internal.h"
 #include "admin/backup/restore/replay.h"
+#include "admin/backup/directory_internal.h"
 #include "catalog/topic_copy.h"
 #include "commit/filter.h"
 

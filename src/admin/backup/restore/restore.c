@@ -3,22 +3,22 @@
  * schedules. Durable streams and agent calls are then restored user by user. If the server stops during that phase, the
  * next run of the job repeats only that phase. */
 #include "admin/backup/backup_topics.h"
+#include "admin/backup/origin.h"
 #include "admin/backup/receipts.h"
-#include "admin/backup/restore/replay.h"
 #include "admin/backup/restore/erasures.h"
 #include "admin/backup/restore/groups.h"
 #include "admin/backup/restore/names.h"
+#include "admin/backup/restore/replay.h"
 #include "admin/backup/schedule.h"
 #include "catalog/profiles.h"
 #include "catalog/topic_copy.h"
+#include "ddl/ddl_connector.h"
+#include "ddl/dependents.h"
 #include "modules/connectors/secrets.h"
 #include "modules/topics/topics.h"
 #include "modules/users/users.h"
-#include "ddl/ddl_connector.h"
-#include "ddl/dependents.h"
 #include "storage/writer/cursors.h"
 #include "storage/writer/pool.h"
-#include "admin/backup/origin.h"
 
 #include <stdlib.h>
 

@@ -1,11 +1,11 @@
 /* Helpers that the steps of a restore share, for lists, for users who were erased after the backup and for access to
  * the backup's files. Runs on the job's thread. */
-#include "storage/writer/shard_map.h"
 #include "admin/backup/restore/restore.h"
 #include "ddl/ddl.h"
 #include "modules/encryption/encryption.h"
 #include "modules/users/erasure/erasure.h"
 #include "sql/lex/redact_error.h"
+#include "storage/writer/shard_map.h"
 
 #include <stdio.h>
 

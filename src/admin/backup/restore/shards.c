@@ -1,12 +1,12 @@
 /* Restores the data of the shards that this Raft group owns. See groups.h. */
+#include "topic_log/shards.h"
 #include "admin/backup/backup_topics.h"
-#include "admin/backup/restore/replay.h"
 #include "admin/backup/restore/groups.h"
+#include "admin/backup/restore/replay.h"
 #include "modules/topics/topics.h"
 #include "modules/users/erasure/erasure.h"
-#include "storage/quota/quota.h"
-#include "topic_log/shards.h"
 #include "storage/jobs/backfill_record.h"
+#include "storage/quota/quota.h"
 
 #include <stdlib.h>
 

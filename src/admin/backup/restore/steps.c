@@ -1,24 +1,24 @@
 /* The steps that all kinds of restore share. See restore.h. */
 #include "admin/backup/log_end.h"
 #include "admin/backup/log_groups.h"
+#include "admin/backup/origin.h"
 #include "admin/backup/receipts.h"
 #include "admin/backup/restore/erasures.h"
 #include "admin/backup/restore/groups.h"
 #include "admin/backup/restore/names.h"
 #include "admin/backup/restore/replay.h"
 #include "admin/backup/schedule.h"
+#include "ddl/ddl.h"
+#include "modules/connectors/connector.h"
+#include "modules/cron/jobs.h"
 #include "modules/state.h"
 #include "modules/users/account_change.h"
-#include "modules/cron/jobs.h"
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/reserved_names.h"
-#include "ddl/ddl.h"
 #include "sql/plan/restore.h"
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
 #include "storage/jobs/all_users_record.h"
-#include "modules/connectors/connector.h"
-#include "admin/backup/origin.h"
 
 #include <stdio.h>
 #include <stdlib.h>

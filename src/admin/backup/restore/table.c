@@ -17,14 +17,14 @@
  *   the new table, or empty
  *   the user, or empty; without a table and a user, the statement is RESTORE SHARDS (lost_shards.c)
  *   the backup's location */
-#include "admin/backup/restore/lost_shards.h"
 #include "admin/backup/restore/erasures.h"
 #include "admin/backup/restore/groups.h"
+#include "admin/backup/restore/lost_shards.h"
 #include "admin/backup/restore/names.h"
 #include "catalog/privilege.h"
 #include "catalog/profiles.h"
-#include "ddl/dependents.h"
 #include "catalog/sequence.h"
+#include "ddl/dependents.h"
 
 #include <stdlib.h>
 

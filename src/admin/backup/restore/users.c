@@ -3,11 +3,11 @@
  *
  * In existing tables, each user's rows are replaced in one commit. If the backup was made by BACKUP USER, missing
  * accounts and tables are created first, so that a tenant can move to another server. */
+#include "modules/users/users.h"
 #include "admin/backup/restore/groups.h"
 #include "admin/backup/restore/names.h"
-#include "modules/users/erasure/erasure.h"
-#include "modules/users/users.h"
 #include "ddl/ddl.h"
+#include "modules/users/erasure/erasure.h"
 
 #include <stdio.h>
 

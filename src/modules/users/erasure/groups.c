@@ -9,10 +9,10 @@
 #include "modules/users/erasure/job.h"
 #include "modules/users/erasure/responses.h"
 #include "modules/users/scrub_groups.h"
-#include "storage/scan/user_records.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/rpc/peers.h"
 #include "storage/rpc/routing.h"
+#include "storage/scan/user_records.h"
 
 #define ROUND_MS 5000 /* interval at which group 0 tests whether it waits only for offline groups */
 

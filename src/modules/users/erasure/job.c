@@ -32,19 +32,19 @@
 #include "modules/users/export/files.h"
 #include "storage/jobs/running.h"
 #include "storage/quota/file_records.h"
+#include "storage/rpc/peer_requests.h"
+#include "storage/scan/adopted_files.h"
 #include "storage/scan/garbage.h"
 #include "storage/scan/lost_files.h"
 #include "storage/scan/storages.h"
 #include "storage/scan/user_records.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/module.h"
-#include "storage/rpc/peer_requests.h"
 #include "storage/writer/ranges.h"
 #include "storage/writer/shard_map.h"
 #include "storage/writer/stream/rows.h"
 #include "txn/dml/dml.h"
 #include "txn/open.h"
-#include "storage/scan/adopted_files.h"
 
 #include <inttypes.h>
 #include <openssl/evp.h>

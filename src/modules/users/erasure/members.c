@@ -12,21 +12,21 @@
  *
  * The users are separated by NUL bytes. A restore sends none, to have the SHARED tables scrubbed. */
 #include "modules/users/erasure/job.h"
-#include "modules/users/erasure/readers.h"
 #include "modules/users/erasure/notes.h"
+#include "modules/users/erasure/readers.h"
 #include "modules/users/export/files.h"
 #include "modules/users/ownership.h"
 #include "modules/users/scrub_groups.h"
 #include "storage/index/vector.h"
 #include "storage/jobs/running.h"
+#include "storage/rpc/peers.h"
+#include "storage/scan/adopted_files.h"
 #include "storage/scan/file_cache.h"
 #include "storage/scan/storages.h"
 #include "storage/scan/user_records.h"
 #include "storage/writer/erased.h"
-#include "storage/rpc/peers.h"
 #include "storage/writer/shard_map.h"
 #include "txn/open.h"
-#include "storage/scan/adopted_files.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -11,17 +11,17 @@
  * of the leader, each job repeats its own steps, which have little left to do, and waits for a new pass. */
 #include "modules/state.h"
 #include "modules/users/erasure/job.h"
-#include "modules/users/erasure/readers.h"
 #include "modules/users/erasure/notes.h"
+#include "modules/users/erasure/readers.h"
 #include "modules/users/erasure/responses.h"
 #include "modules/users/erasure/shared.h"
 #include "modules/users/keyring.h"
 #include "modules/users/scrub_groups.h"
-#include "storage/writer/due/due.h"
-#include "storage/writer/module.h"
+#include "storage/rpc/owner_key.h"
 #include "storage/rpc/peers.h"
 #include "storage/scan/origins.h"
-#include "storage/rpc/owner_key.h"
+#include "storage/writer/due/due.h"
+#include "storage/writer/module.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

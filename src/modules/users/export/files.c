@@ -1,13 +1,13 @@
 /* Names, lists, requests, looks up and removes export files. */
+#include "modules/users/export/files.h"
 #include "crypto/keyset.h"
 #include "crypto/object.h"
-#include "modules/users/export/files.h"
 #include "modules/users/users.h"
-#include "storage/scan/storages.h"
-#include "storage/writer/erased.h"
 #include "storage/rpc/owner_key.h"
 #include "storage/rpc/peers.h"
 #include "storage/rpc/routing.h"
+#include "storage/scan/storages.h"
+#include "storage/writer/erased.h"
 
 #include <dirent.h>
 #include <errno.h>

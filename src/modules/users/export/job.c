@@ -25,14 +25,14 @@
 #include "os/zip_stream.h"
 #include "sql/exec/subquery.h"
 #include "sql/plan/undo.h"
+#include "storage/rpc/owner_key.h"
+#include "storage/rpc/routing.h"
 #include "storage/scan/encrypted_upload.h"
 #include "storage/scan/policy_state.h"
 #include "storage/scan/replicas.h"
 #include "storage/writer/duckdb_pool.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/module.h"
-#include "storage/rpc/owner_key.h"
-#include "storage/rpc/routing.h"
 #include "types/array.h"
 
 #include <errno.h>

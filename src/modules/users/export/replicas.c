@@ -9,9 +9,9 @@
  * A file name never contains '/', so "<user>/<name>" is split at the last slash. */
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/export/files.h"
-#include "storage/writer/erased.h"
 #include "storage/rpc/peers.h"
 #include "storage/rpc/routing.h"
+#include "storage/writer/erased.h"
 
 #include <errno.h>
 #include <fcntl.h>

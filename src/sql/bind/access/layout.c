@@ -4,14 +4,14 @@
  * first, because the columns that a step must deliver depend on the later steps; a query in FROM computes only the
  * columns that are read. Finally, the variables are assigned to slots, and the expressions are copied with slots in
  * place of variables. */
-#include "sql/bind/query.h"
 #include "sql/bind/access/nearest.h"
-#include "sql/bind/hybrid.h"
 #include "sql/bind/access/step.h"
+#include "sql/bind/hybrid.h"
+#include "sql/bind/query.h"
 #include "sql/bind/routine/call.h"
 #include "sql/exec/stages.h"
-#include "sql/expr/slots.h"
 #include "sql/expr/domain_check.h"
+#include "sql/expr/slots.h"
 
 /* Spare join orders must not make a statement exceed a limit, so they are added only within these lower ones. */
 #define SPARE_STEPS (KL_PLAN_STEPS_MAX * 3 / 4)

@@ -1,7 +1,7 @@
 /* Derives predicate ranges, which are a filter's restrictions on each column and are independent of the access path.
  * Scans use them to skip files, and live queries use them to find the subscriptions that a change may affect. */
-#include "sql/bind/access/access.h"
 #include "catalog/index.h"
+#include "sql/bind/access/access.h"
 
 static const struct kl_cond *find_cond(const struct kl_conds *c, int col, unsigned op) {
     for (const struct kl_cond *x = c->list; x < c->list + c->n; x++) {

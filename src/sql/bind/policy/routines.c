@@ -8,10 +8,10 @@
 #include "sql/bind/policy/policy.h"
 #include "sql/bind/routine/call.h"
 #include "sql/exec/subquery.h"
+#include "sql/expr/wrapper.h"
 #include "sql/lex/words.h"
 #include "types/array.h"
 #include "types/composite.h"
-#include "sql/expr/wrapper.h"
 
 /* ---- declaring tables ---- */
 

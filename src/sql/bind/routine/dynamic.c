@@ -1,8 +1,8 @@
 /* Restricts the statements of routines, and completes their SQL at run time. See dynamic.h. */
 #include "sql/bind/routine/dynamic.h"
 #include "sql/bind/routine/compiler.h"
-#include "types/array.h"
 #include "sql/settings/settings.h"
+#include "types/array.h"
 
 /* ---- restrictions for both static and dynamic statements ---- */
 

@@ -4,13 +4,13 @@
  * tables and WITH items are therefore not visible. */
 #include "sql/bind/routine/inline.h"
 #include "sql/bind/postgres_rules.h"
-#include "sql/expr/slots.h"
+#include "sql/expr/domain_check.h"
 #include "sql/expr/long_names.h"
 #include "sql/expr/node.h"
-#include "sql/expr/uses.h"
 #include "sql/expr/record.h"
-#include "sql/expr/domain_check.h"
 #include "sql/expr/set_clauses.h"
+#include "sql/expr/slots.h"
+#include "sql/expr/uses.h"
 
 static _Thread_local unsigned depth; /* the number of nested bodies that this thread is binding */
 static _Thread_local struct kl_set_clauses clauses[KL_CALL_DEPTH_MAX];

@@ -2,23 +2,23 @@
  *
  * As in PostgreSQL, an error in a body is raised only when execution reaches it, so one trigger function can serve
  * tables with different columns. */
-#include "sql/expr/domain_check.h"
+#include "auth/privilege.h"
+#include "base/steps_scope.h"
+#include "catalog/cron_tables.h"
 #include "sql/bind/routine/call.h"
 #include "sql/bind/routine/inline.h"
 #include "sql/bind/search_path.h"
 #include "sql/exec/trigger_depth.h"
 #include "sql/expr/caller.h"
+#include "sql/expr/domain_check.h"
 #include "sql/expr/node.h"
-#include "auth/privilege.h"
-#include "base/steps_scope.h"
-#include "catalog/cron_tables.h"
-#include "sql/expr/uses.h"
 #include "sql/expr/record.h"
-#include "sql/func/host.h"
-#include "sql/func/array.h"
-#include "types/array.h"
 #include "sql/expr/set_clauses.h"
+#include "sql/expr/uses.h"
 #include "sql/expr/wrapper.h"
+#include "sql/func/array.h"
+#include "sql/func/host.h"
+#include "types/array.h"
 
 /* The functions that this thread is compiling, outermost first. */
 static _Thread_local const struct kl_function *callers[KL_CALL_DEPTH_MAX];

@@ -1,10 +1,10 @@
 /* Inlines a function that returns a set or a row as a derived table. Like a view, its query has the privileges, the
  * policies and the partition of the caller. See inline.h. */
-#include "sql/bind/routine/inline.h"
-#include "sql/expr/uses.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/bind_list.h"
 #include "sql/bind/builtin_names.h"
+#include "sql/bind/routine/inline.h"
+#include "sql/expr/uses.h"
 
 /* Lists the functions that `n` may call. Errors are ignored, because binding the call reports them. */
 static void find_candidates(const struct kl_binder *b, const PgQuery__Node *n, struct kl_candidates *ret) {

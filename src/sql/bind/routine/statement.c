@@ -1,8 +1,8 @@
 /* Compiles the routines that a statement defines or fires: DO blocks, new functions, and triggers. See routine.h. */
 #include "sql/bind/routine/compiler.h"
+#include "sql/bind/stored_columns.h"
 #include "sql/expr/uses.h"
 #include "sql/plan/merge.h"
-#include "sql/bind/stored_columns.h"
 
 enum kl_rc kl_sql__compile_do(const struct kl_sql_ctx *ctx, const char *body, struct kl_arena *arena,
     const struct kl_routine **ret, struct kl_err *err) {

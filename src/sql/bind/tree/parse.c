@@ -5,10 +5,10 @@
  * which is otherwise never set in a cast.
  *
  * The grammar is that of PostgreSQL 15, even if the library is newer. See dialect.h. */
-#include "sql/bind/tree/dialect.h"
 #include "sql/bind/policy/role_tests.h"
-#include "sql/bind/scope.h"
 #include "sql/bind/routine/compiler.h"
+#include "sql/bind/scope.h"
+#include "sql/bind/tree/dialect.h"
 #include "types/pg_type.h"
 
 #include <ctype.h>

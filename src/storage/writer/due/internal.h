@@ -2,9 +2,9 @@
 #ifndef KL_STORAGE_WRITER_DUE_INTERNAL_H
 #define KL_STORAGE_WRITER_DUE_INTERNAL_H
 
+#include "kv/key.h"
 #include "storage/writer/due/due.h"
 #include "storage/writer/walk.h"
-#include "kv/key.h"
 
 #define KL__DUE_SLICE_MS 100 /* time after which a timer of the due list yields the background thread */
 

@@ -25,8 +25,8 @@
 #ifndef KL_STORAGE_WRITER_LOCKS_LOCKS_H
 #define KL_STORAGE_WRITER_LOCKS_LOCKS_H
 
-#include "os/os.h"
 #include "kv/kv.h"
+#include "os/os.h"
 #include "sql/plan/lock_mode.h"
 #include "storage/writer/locks/locker.h"
 
