@@ -653,10 +653,12 @@ static enum kl_rc read_select(
     if (rc != KL_E_COSTLY || r->fallback_cost == 0) {
         return rc;
     }
-    KL_ASSERT(kl__may_accelerate(r, b->plan));
-    r->engine->stats.duck_fallbacks += r->fallback_cost != KL__IMMEDIATE_FALLBACK;
+
+    /* The trial of a join order has a budget even if the plan may not be accelerated. */
+    bool may_accelerate = kl__may_accelerate(r, b->plan);
+    r->engine->stats.duck_fallbacks += may_accelerate && r->fallback_cost != KL__IMMEDIATE_FALLBACK;
     forget_failure(r, err);
-    rc = read_fallback(r, b, to, w, err);
+    rc = may_accelerate ? read_fallback(r, b, to, w, err) : KL_E_DECLINED;
     if (rc == KL_E_DECLINED) {
         const struct kl_err in_duckdb = *err;
         forget_failure(r, err);
