@@ -36,8 +36,8 @@ export interface View {
 }
 
 /**
- * Formats a value as an SQL literal. Numbers of any size keep their exact digits. FLOAT values are quoted, because an
- * unquoted 0.1 is a DOUBLE, which does not equal the FLOAT 0.1.
+ * Formats a value as an SQL literal. Numbers of any size keep their exact digits. REAL values are quoted, because an
+ * unquoted 0.1 is a DOUBLE, which does not equal the REAL 0.1.
  */
 export function literal(text: string | null, type?: DataType): string {
   if (text === null) {
