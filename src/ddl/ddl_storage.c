@@ -17,6 +17,7 @@
 #include "modules/users/keyring.h"
 #include "request/groups/validation.h"
 #include "storage/rpc/group_requests.h"
+#include "storage/scan/origins.h"
 #include "storage/scan/storages.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/pool.h"
@@ -452,6 +453,10 @@ static enum kl_rc prepare_drop(
 
 static enum kl_rc put_storage(struct kl__ddl *d, struct kl_err *err) {
     bool alter = d->stmt->bound.plan->kind == KL_PLAN_ALTER_STORAGE;
+    const struct kl_storage *old = kl_cat_storage(kl__writer_current()->cat, kl_slice_str(d->storage.id));
+    if (alter && old != NULL && (d->storage.shared_template != NULL || d->storage.user_template != NULL)) {
+        KL_TRY(kl__former_layout_put(d->run->engine, d->change.batch, old, err));
+    }
     KL_TRY(kl_cat_put_storage(d->run->engine->options.catalog, &d->storage, alter, kl_clock_wall_us(), err));
     if (!alter) {
         kl__storage_set_marked(d->change.batch, kl_slice_str(d->storage.id), true);

@@ -56,9 +56,11 @@ static void adoption_free(struct adoption **a) {
 
 static enum kl_rc adopt_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     const struct adoption *a = ctx;
-    return kl__schedule_origin(&a->inheritance, s) == KL__ORIGIN_ADOPTING
-               ? kl__schedule_adopt_backups(a->engine, &a->allowed.rules, s, &a->until, err)
-               : KL_OK;
+    if (kl__schedule_origin(&a->inheritance, s) != KL__ORIGIN_ADOPTING) {
+        return KL_OK;
+    }
+    KL_TRY(kl__schedule_check_own(a->engine, s, &a->until, err)); /* another copy may have adopted it first */
+    return kl__schedule_adopt_backups(a->engine, s, &a->until, err);
 }
 
 static enum kl_rc add_erased_user(void *ctx, const struct kl__erasure *x) {
@@ -156,7 +158,8 @@ static enum kl_rc choose_origin(
         snprintf(id, sizeof(id), "%016" PRIx64, x->origin.id);
         /* Namespaces are last, so an origin that begins with one has no location. */
         bool is_first = x == h->all || x[-1].origin.id != x->origin.id;
-        if (!is_first || x->kind == KL__INHERITED_NAMESPACE || (name.len > 0 && !kl_slice_ieq_str(name, id))) {
+        if (!is_first || x->origin.id == 0 || x->kind == KL__INHERITED_NAMESPACE ||
+            (name.len > 0 && !kl_slice_ieq_str(name, id))) {
             continue;
         }
         bool is_pending = x->origin.state == KL__ORIGIN_UNDECIDED || x->origin.state == KL__ORIGIN_ADOPTING;

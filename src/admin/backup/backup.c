@@ -252,7 +252,7 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
     if (is_main) {
         KL_TRY(write_namespaces(j, info, err));
         KL_TRY(write_storages(j, err));
-        KL_TRY(kl__origin_describe(j->run.engine, write_origin, j, err));
+        KL_TRY(kl__origin_describe(j->run.engine, write_origin, j, &info->database, err));
     }
     info->ids = j->ids =
         KL_ARENA_ARRAY(&j->arena, uint32_t, kl_cat_n_tables(j->at.cat) + kl_cat_n_topics(j->at.cat) + 1);

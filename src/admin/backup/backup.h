@@ -102,6 +102,7 @@ struct kl__backup_summary {
     /* log position from which commits are archived for point-in-time restore; 0 if the backup cannot have such a log */
     uint64_t position;
     int64_t log_id, taken_us; /* id of the cluster's Raft log and time of the snapshot, as in struct kl_backup_info */
+    uint64_t database;        /* id of the database that made the backup; 0 if another node stores it */
     uint16_t node; /* id of the node that stores the backup (peer.h); 0 if this node can access the backup directly */
     uint16_t unreachable_node; /* a node that could not be queried, or 0; also set if the result is KL_E_NOT_FOUND */
 };

@@ -104,7 +104,8 @@ enum kl_rc kl__backup_read_summary(struct kl_engine *e, const struct kl_backup_r
         remote ? kl__backup_open(e, rules, path, l.stage, &l.backup, err) : kl_backup_open(rules, path, &l.backup, err);
     if (rc == KL_OK) {
         const struct kl_backup_info *a = kl_backup_info(l.backup);
-        *ret = (struct kl__backup_summary){.position = a->position, .log_id = a->log_id, .taken_us = a->taken_us};
+        *ret = (struct kl__backup_summary){
+            .position = a->position, .log_id = a->log_id, .taken_us = a->taken_us, .database = a->database};
         snprintf(ret->job, sizeof(ret->job), "%s", a->job != NULL ? a->job : "");
     }
     listing_end(&l);

@@ -35,7 +35,6 @@ static enum kl_rc create_schedule(struct kl__ddl *d, struct kl_err *err) {
         return rc;
     }
     KL_TRY(kl_backup_schedules_each(d->run->engine->options.store, NULL, arena, count_one, &n, err));
-    KL_TRY(kl__schedule_check_own(d->run->engine, &s, err));
     int64_t now_us = kl_clock_wall_us();
     s.created_us = s.first_us = now_us;
     if (s.at_us >= 0) {
@@ -48,6 +47,28 @@ static enum kl_rc create_schedule(struct kl__ddl *d, struct kl_err *err) {
     kl_backup_schedule_put(d->change.batch, &s);
     kl__ddl_set_message(d, "Backup schedule '%.*s' created", KL_FMT(s.name));
     return kl__ddl_audit(d, "");
+}
+
+static enum kl_rc check_own(struct kl__ddl *d, const struct kl_backup_schedule *s, struct kl_err *err) {
+    const struct kl_deadline until = {d->run->ctx.until.deadline_ns, &d->run->request->cancelled};
+    kl_pool_wait_begin();
+    enum kl_rc rc = kl__schedule_check_own(d->run->engine, s, &until, err);
+    kl_pool_wait_end();
+    return rc;
+}
+
+struct lookup {
+    struct kl__ddl *ddl;
+    struct kl_slice name;
+};
+
+static enum kl_rc check_if_named(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
+    const struct lookup *x = ctx;
+    return kl_slice_eq(s->name, x->name) && s->paused && s->location.len > 0 ? check_own(x->ddl, s, err) : KL_OK;
+}
+
+static enum kl_rc stop_if_named(void *name, const struct kl_backup_schedule *s, struct kl_err *err) {
+    return kl_slice_eq(s->name, *(struct kl_slice *)name) ? KL_E_END : KL_OK;
 }
 
 /* Checks that a backup could be written to the schedule's location, and then passes the statement to the writer
@@ -67,6 +88,13 @@ static void create_in_pool(struct kl__ddl *d) {
                                         : kl_backup_check_create(&location->rules, path, err);
     }
     free(location);
+
+    /* The writer reports or skips a duplicate name. */
+    struct kl_slice name = d->stmt->bound.plan->schedule->name;
+    if (rc == KL_OK && kl_backup_schedules_each(
+                           e->options.store, NULL, d->run->request->arena, stop_if_named, &name, err) != KL_E_END) {
+        rc = check_own(d, d->stmt->bound.plan->schedule, err);
+    }
     if (rc != KL_OK) {
         kl__ddl_finish(d, rc);
         return;
@@ -88,7 +116,6 @@ static enum kl_rc alter_schedule(struct kl__ddl *d, struct kl_err *err) {
         kl__ddl_set_message(d, "Backup schedule '%.*s' paused", KL_FMT(s.name));
         break;
     case KL_SCHEDULE_RESUME:
-        KL_TRY(kl__schedule_check_own(d->run->engine, &s, err));
         s.next_us = s.paused ? kl__schedule_after(&s, now_us) : s.next_us;
         s.paused = false;
         kl__ddl_set_message(d, "Backup schedule '%.*s' resumed", KL_FMT(s.name));
@@ -104,6 +131,18 @@ static enum kl_rc alter_schedule(struct kl__ddl *d, struct kl_err *err) {
     }
     kl_backup_schedule_put(d->change.batch, &s);
     return kl__ddl_audit(d, "");
+}
+
+/* Checks that no other database uses the location of the schedule, and then has the writer thread resume it. */
+static void resume_in_pool(struct kl__ddl *d) {
+    struct lookup x = {d, d->stmt->bound.plan->name};
+    enum kl_rc rc = kl_backup_schedules_each(
+        d->run->engine->options.store, NULL, d->run->request->arena, check_if_named, &x, d->run->err);
+    if (rc != KL_OK) {
+        kl__ddl_finish(d, rc);
+        return;
+    }
+    kl__ddl_to_writer(d, alter_schedule);
 }
 
 /* Drops a schedule. Its existing backups are kept, and a running backup continues. */
@@ -132,6 +171,8 @@ void kl__backup_schedule_start(struct kl__run *r, struct kl__stmt *s) {
         kl__ddl_to_pool(d, create_in_pool);
     } else if (s->bound.plan->kind == KL_PLAN_DROP_BACKUP_SCHEDULE) {
         kl__ddl_to_writer(d, drop_schedule);
+    } else if (s->bound.plan->schedule_change == KL_SCHEDULE_RESUME) {
+        kl__ddl_to_pool(d, resume_in_pool);
     } else {
         kl__ddl_to_writer(d, alter_schedule);
     }

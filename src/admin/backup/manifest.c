@@ -6,6 +6,7 @@
  *     "users": "acme-%",               written only by BACKUP USER
  *     "holds": ["app", "default"],     the namespaces in the backup
  *     "job": "BK-0123456789ab",        the job that created the backup; optional
+ *     "database": "0123456789abcdef",  the id of the database; absent in a part
  *     "position": 1234, "ids": [7, 9],    see struct kl_backup_info; optional
  *     "log": 5678,                     id of the cluster's log; written only in a cluster
  *     "files": [ {"bytes": 1234, "xxh3": "0123456789abcdef"}, ... ],    data/000001 ...
@@ -86,6 +87,9 @@ void kl_backup__manifest_encode(const struct kl_backup *b, const struct kl_backu
         kl_buf_puts(out, "\"job\": ");
         kl_json_str(out, kl_slice_str(info->job));
         kl_buf_puts(out, ",\n");
+    }
+    if (info->database != 0) {
+        kl_buf_printf(out, "\"database\": \"%016" PRIx64 "\",\n", info->database);
     }
     kl_buf_printf(out, "\"position\": %" PRIu64 ",\n\"ids\": [", info->position);
     for (size_t i = 0; i < info->n_ids; i++) {
@@ -204,6 +208,8 @@ static bool read_info(struct kl_backup *b, struct kl_slice manifest) {
     if (a->placements.ptr == NULL) {
         return false;
     }
+    const struct kl_slice database = kl_json_text(manifest, "database", &b->arena);
+    a->database = database.len > 0 ? strtoull(database.ptr, NULL, 16) : 0;
     read_position(b, manifest);
     a->namespaces = names;
     a->n_namespaces = (size_t)n;

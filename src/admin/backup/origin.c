@@ -2,7 +2,9 @@
 #include "admin/backup/origin.h"
 #include "admin/backup/schedule.h"
 #include "ddl/change.h"
+#include "storage/rpc/peers.h"
 
+#define LISTING_MS 30000
 #define SCHEDULES_BYTES ((size_t)64 << 20)
 
 /* ---- backups ---- */
@@ -64,7 +66,8 @@ static enum kl_rc describe_self(struct kl_engine *e, struct description *d, stru
     return kl_backup_schedules_each(e->options.store, NULL, &arena, describe_schedule, d, err);
 }
 
-enum kl_rc kl__origin_describe(struct kl_engine *e, kl__visit_origin_record *visit, void *ctx, struct kl_err *err) {
+enum kl_rc kl__origin_describe(
+    struct kl_engine *e, kl__visit_origin_record *visit, void *ctx, uint64_t *ret_id, struct kl_err *err) {
     kl__auto_inheritance h;
     struct description d = {.inheritance = &h, .visit = visit, .ctx = ctx};
     KL_TRY(kl__inheritance_read(e, &h, err));
@@ -76,11 +79,12 @@ enum kl_rc kl__origin_describe(struct kl_engine *e, kl__visit_origin_record *vis
         KL_TRY(rc == KL_E_DISK_FULL ? KL_OK : rc);
         d.id = rc == KL_OK ? d.id : kl_random_u64() | 1;
     }
+    *ret_id = d.id;
     KL_TRY(describe_self(e, &d, err));
 
     for (const struct kl__inherited *x = h.all; x < h.all + h.n; x++) {
         struct kl__inherited copy = *x;
-        if (kl__origin_is_gone(&x->origin)) {
+        if (x->origin.state == KL__ORIGIN_SELF || kl__origin_is_gone(&x->origin)) {
             copy.origin.id = d.id;
         } else if (x == h.all || x[-1].origin.id != x->origin.id) {
             /* Declaring that this database is gone must not adopt the locations of its own original. */
@@ -94,28 +98,69 @@ enum kl_rc kl__origin_describe(struct kl_engine *e, kl__visit_origin_record *vis
 
 /* ---- restores ---- */
 
-/* Decides whether a schedule of this database that equals the inherited one is its own. That is usual if two servers
- * have run the same migration on different machines. However, a restore of one of its backups shows that the location
- * is shared, so the schedule is paused. */
-static enum kl_rc check_existing_schedule(struct kl__restore_run *run, struct kl_batch *batch,
-    const struct kl__inherited *x, bool *ret_is_own, struct kl_err *err) {
-    struct kl_backup_schedule s;
-    enum kl_rc rc = kl_backup_schedule_get(batch, kl_slice_str(x->name), &run->arena, &s, err);
-    if (rc != KL_OK || !kl__inherited_is_schedule(x, &s)) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+/* Returns a schedule's location with the id of its storage replaced by the storage's base, because several storages may
+ * name one bucket. The caller frees the result. */
+static char *resolve(struct kl_engine *e, const char *location) {
+    if (!kl__backup_is_remote(location)) {
+        return kl_xstrdup(location);
+    }
+    const char *id = strstr(location, "://") + strlen("://"), *path = strchrnul(id, '/');
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    const struct kl_storage *s = kl_cat_storage(cat, kl_slice(id, (size_t)(path - id)));
+    return s != NULL ? kl_xprintf("%s%s", kl__storage_base(e, s), path) : kl_xstrdup(location);
+}
+
+/* Returns true if the origin has a storage at this path or URL, or at one of its parents. */
+static bool is_in_origin_storage(const struct kl__restore_run *run, const char *location) {
+    for (const struct kl__restore_item *i = run->origins.items; i < run->origins.items + run->origins.n; i++) {
+        struct kl__inherited x;
+        if (kl__inherited_decode(i->name, i->record, &x, NULL) == KL_OK && x.kind == KL__INHERITED_STORAGE &&
+            kl_slice_starts_with(kl_slice_str(location), kl_slice_str(x.location)) &&
+            strchr("/", location[strlen(x.location)]) != NULL) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static enum kl_rc note_database(void *ctx, int64_t at_us, const struct kl__backup_summary *b, struct kl_err *err) {
+    kl_map_put(ctx, kl_slice(&b->database, sizeof(b->database)), ctx);
+    return KL_OK;
+}
+
+/* Equal definitions prove nothing, because two servers may have run the same migration on different machines. A
+ * location is shared if it is in the same bucket, or if it has a backup of the origin. */
+static enum kl_rc find_if_shared(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
+    struct kl__restore_run *run = ctx;
+    struct kl__inherited x;
+    bool has_same_name = false;
+    for (const struct kl__restore_item *i = run->origins.items; i < run->origins.items + run->origins.n; i++) {
+        KL_TRY(kl__inherited_decode(i->name, i->record, &x, err));
+        has_same_name |= x.kind == KL__INHERITED_SCHEDULE && kl_slice_eq_str(s->name, x.name);
+    }
+    if (!has_same_name || s->location.len == 0) {
+        return KL_OK;
     }
 
-    kl__auto_inheritance h;
-    KL_TRY(kl__inheritance_read(run->engine, &h, err));
-    const char *slash = strrchr(run->location, '/'), *backup = slash != NULL ? slash + 1 : run->location;
-    bool is_its_backup =
-        strlen(backup) == s.name.len + strlen(KL__BACKUP_STAMP) && kl_slice_starts_with(kl_slice_str(backup), s.name);
-    *ret_is_own = !run->is_whole || !is_its_backup || kl__schedule_origin(&h, &s) != 0;
-    if (!*ret_is_own) {
-        s.paused = true;
-        kl_backup_schedule_put(batch, &s);
+    kl_autofree char *written = kl_xprintf("%.*s", KL_FMT(s->location)), *location = resolve(run->engine, written);
+    kl_auto_map databases = {0};
+    const uint64_t origin = kl_backup_info(run->backup)->database;
+    bool is_shared = kl__backup_is_remote(written) && is_in_origin_storage(run, location);
+    if (!is_shared) { /* an unreachable location must not prevent the restore */
+        const struct kl_deadline until = {kl__deadline_in(LISTING_MS), run->stop};
+        is_shared = kl__schedule_each_backup(run->engine, s, note_database, &databases, &until, err) == KL_OK &&
+                    kl_map_get(&databases, kl_slice(&origin, sizeof(origin))) != NULL;
+        kl_err_clear(err);
     }
-    return KL_OK;
+    return is_shared ? kl__restore_list_add(run, &run->shared_schedules, s->name, KL_S(""), err) : KL_OK;
+}
+
+enum kl_rc kl__restore_find_shared_schedules(struct kl__restore_run *run, struct kl_err *err) {
+    uint64_t own_id;
+    KL_TRY(kl__database_id(run->engine, &own_id, err));
+    return kl_backup_info(run->backup)->database != own_id
+               ? kl_backup_schedules_each(run->engine->options.store, NULL, &run->arena, find_if_shared, run, err)
+               : KL_OK;
 }
 
 /* Gets the database that made the backup, whose record is the first. Its id is 0 if it is this database. */
@@ -132,19 +177,54 @@ static enum kl_rc find_origin(
     return KL_OK;
 }
 
+/* Records the layout in which the storages have this database's earlier files, unless the restore replaces them all, or
+ * the origin may have files there too. */
+static enum kl_rc keep_former_layouts(struct kl__restore_run *run, struct kl_batch *batch, struct kl_err *err) {
+    const struct kl_cat *cat = kl__writer_current()->cat;
+    for (size_t i = 0; !run->is_whole && i < kl_cat_n_storages(cat); i++) {
+        const struct kl_storage *s = kl_cat_storage_at(cat, i);
+        if (kl__storage_is_external(run->engine, s) && !is_in_origin_storage(run, kl__storage_base(run->engine, s))) {
+            KL_TRY(kl__former_layout_put(run->engine, batch, s, err));
+        }
+    }
+    return KL_OK;
+}
+
+/* Pauses the existing schedules that share a location with the origin, and makes them inherited. */
+static enum kl_rc pause_shared_schedules(struct kl__restore_run *run, struct kl_batch *batch, struct kl_err *err) {
+    kl__auto_inheritance h;
+    KL_TRY(kl__inheritance_read(run->engine, &h, err));
+    for (size_t i = 0; i < run->shared_schedules.n; i++) {
+        struct kl_backup_schedule s;
+        enum kl_rc rc = kl_backup_schedule_get(batch, run->shared_schedules.items[i].name, &run->arena, &s, err);
+        KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+        if (rc == KL_OK && kl__schedule_origin(&h, &s) == 0) {
+            s.paused = true;
+            kl_backup_schedule_put(batch, &s);
+            KL_TRY(kl__restore_inherit_schedule(run, batch, &s, err));
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl__restore_inherit(struct kl__restore_run *run, struct kl_batch *batch, struct kl_err *err) {
     struct kl__origin origin;
     uint64_t own_id;
     KL_TRY(find_origin(run, batch, &origin, err));
+    if (origin.id == 0) {
+        return KL_OK;
+    }
     KL_TRY(kl__database_id_assign(batch, &own_id, err));
-    for (size_t i = 0; origin.id != 0 && i < run->origins.n; i++) {
+    KL_TRY(keep_former_layouts(run, batch, err));
+
+    for (size_t i = 0; i < run->origins.n; i++) {
         struct kl__inherited x;
-        bool is_own = false;
+        struct kl_backup_schedule s;
         KL_TRY(kl__inherited_decode(run->origins.items[i].name, run->origins.items[i].record, &x, err));
-        if (x.kind == KL__INHERITED_SCHEDULE) {
-            KL_TRY(check_existing_schedule(run, batch, &x, &is_own, err));
-        }
-        if (is_own || x.origin.id == own_id) {
+        bool exists = x.kind == KL__INHERITED_SCHEDULE &&
+                      kl_backup_schedule_get(batch, kl_slice_str(x.name), &run->arena, &s, NULL) == KL_OK &&
+                      kl__inherited_is_schedule(&x, &s);
+        if (exists || x.origin.id == own_id) {
             continue;
         }
         if (x.kind == 0) {
@@ -154,7 +234,7 @@ enum kl_rc kl__restore_inherit(struct kl__restore_run *run, struct kl_batch *bat
             kl__inherited_put(batch, &x);
         }
     }
-    return KL_OK;
+    return pause_shared_schedules(run, batch, err);
 }
 
 enum kl_rc kl__restore_inherit_storage(
@@ -172,15 +252,33 @@ enum kl_rc kl__restore_inherit_storage(
     return KL_OK;
 }
 
+/* Makes a completed adoption incomplete if it has not covered this namespace. */
+static void reopen_adoption(const struct kl__inheritance *h, const struct kl__inherited *ns, struct kl_batch *batch) {
+    struct kl__origin origin = {0};
+    for (const struct kl__inherited *x = h->all; x < h->all + h->n; x++) {
+        if (x->origin.id == ns->origin.id && x->kind == ns->kind && strcmp(x->name, ns->name) == 0) {
+            return;
+        }
+        origin = x->origin.id == ns->origin.id ? x->origin : origin;
+    }
+    if (origin.state == KL__ORIGIN_ADOPTED) {
+        origin.state = KL__ORIGIN_ADOPTING;
+        kl__origin_put(batch, &origin, true);
+    }
+}
+
 enum kl_rc kl__restore_inherit_namespaces(struct kl__restore_run *run, struct kl_batch *batch, struct kl_err *err) {
     struct kl__inherited x = {.kind = KL__INHERITED_NAMESPACE};
     KL_TRY(find_origin(run, batch, &x.origin, err));
     if (x.origin.id == 0) {
         return KL_OK;
     }
+    kl__auto_inheritance h;
+    KL_TRY(kl__inheritance_read(run->engine, &h, err));
     for (size_t i = 0; i < run->namespaces.n; i++) {
         kl_autofree char *name = kl_xprintf("%.*s", KL_FMT(run->namespaces.items[i].name));
         x.name = name;
+        reopen_adoption(&h, &x, batch);
         kl__inherited_put(batch, &x);
     }
     if (run->is_whole && run->keyring.len > 0) {
@@ -210,6 +308,10 @@ void kl__restore_report_origin(const struct kl__restore_run *run) {
     if (kl__inheritance_read(run->engine, &h, &(struct kl_err){0}) == KL_OK) {
         kl__inheritance_put_pending(&h, 0, &locations);
     }
+    for (size_t i = 0; i < run->shared_schedules.n; i++) {
+        const struct kl_slice name = run->shared_schedules.items[i].name;
+        kl_log_warn("backup", "schedule %.*s has the same location as one of the original database", KL_FMT(name));
+    }
     if (locations.len > 0) {
         kl__job_add_message(run->job, "use ALTER ORIGINAL to declare whether the original database still runs");
     }
@@ -217,31 +319,51 @@ void kl__restore_report_origin(const struct kl__restore_run *run) {
 
 /* ---- schedules ---- */
 
-/* Returns a schedule's location with the id of its storage replaced by the storage's base, because several storages may
- * name one bucket. The caller frees the result. */
-static char *resolve(struct kl_engine *e, const char *location) {
-    if (!kl__backup_is_remote(location)) {
-        return kl_xstrdup(location);
-    }
-    const char *id = strstr(location, "://") + strlen("://"), *path = strchrnul(id, '/');
-    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
-    const struct kl_storage *s = kl_cat_storage(cat, kl_slice(id, (size_t)(path - id)));
-    return s != NULL ? kl_xprintf("%s%s", kl__storage_base(e, s), path) : kl_xstrdup(location);
+struct newest {
+    int64_t at_us;
+    uint64_t database;
+};
+
+static enum kl_rc note_newest(void *ctx, int64_t at_us, const struct kl__backup_summary *b, struct kl_err *err) {
+    struct newest *newest = ctx;
+    *newest = at_us > newest->at_us ? (struct newest){at_us, b->database} : *newest;
+    return KL_OK;
 }
 
-enum kl_rc kl__schedule_check_own(struct kl_engine *e, const struct kl_backup_schedule *s, struct kl_err *err) {
+enum kl_rc kl__schedule_check_own(
+    struct kl_engine *e, const struct kl_backup_schedule *s, const struct kl_deadline *until, struct kl_err *err) {
     kl__auto_inheritance h;
     KL_TRY(kl__inheritance_read(e, &h, err));
+    char directory[KL__OWN_DIRECTORY_BYTES];
+    KL_TRY(kl__own_directory(e, directory, err));
+    if (directory[0] == '\0') {
+        return KL_OK;
+    }
+
+    /* The backups reveal another database even if the location is spelled differently. */
+    struct newest newest = {0};
+    uint64_t own_id;
+    KL_TRY(kl__database_id(e, &own_id, err));
+    KL_TRY(kl__schedule_each_backup(e, s, note_newest, &newest, until, err));
+    bool has_foreign_backup = newest.database != 0 && newest.database != own_id, is_inherited = false;
+
     kl_autofree char *written = kl_xprintf("%.*s", KL_FMT(s->location)), *location = resolve(e, written);
     const struct kl_backup_schedule resolved = {.name = s->name, .location = kl_slice_str(location)};
-    bool is_foreign = false;
-    for (struct kl__inherited *x = h.all; x < h.all + h.n; x++) {
+    for (const struct kl__inherited *x = h.all; x < h.all + h.n; x++) {
         kl_autofree char *inherited = resolve(e, x->location);
         const struct kl__inherited other = {.kind = x->kind, .location = inherited, .name = x->name};
-        is_foreign |= !kl__origin_is_gone(&x->origin) && kl__inherited_is_schedule(&other, &resolved);
+        is_inherited |= !kl__origin_is_gone(&x->origin) && kl__inherited_is_schedule(&other, &resolved);
+        has_foreign_backup &= !kl__origin_is_gone(&x->origin) || x->origin.id != newest.database;
     }
-    if (!is_foreign) {
+    if (!is_inherited && !has_foreign_backup) {
         return KL_OK;
+    }
+    if (!is_inherited) {
+        kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "another database has made the newest backup of schedule \"%.*s\" in \"%.*s\"", KL_FMT(s->name),
+            KL_FMT(s->location));
+        kl_err_hint(err, "Replace the schedule with one that has another name or location.");
+        return KL_E_EXEC;
     }
     kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
         "the original database may still run backup schedule \"%.*s\" in \"%.*s\"", KL_FMT(s->name),

@@ -9,9 +9,13 @@
 /* Receives a record of origins.h, whose key lacks its first byte. */
 typedef enum kl_rc kl__visit_origin_record(void *ctx, struct kl_slice key, struct kl_slice value, struct kl_err *err);
 /* Visits the records that describe this database as an origin, and then those of its origins that may still run. The
- * adopted locations count as its own. Waits for a commit before the first backup, so it must run on a job thread. */
-enum kl_rc kl__origin_describe(struct kl_engine *e, kl__visit_origin_record *visit, void *ctx, struct kl_err *err);
+ * adopted locations count as its own. Sets *ret_id to its id. Waits for a commit before the first backup, so it must run
+ * on a job thread. */
+enum kl_rc kl__origin_describe(
+    struct kl_engine *e, kl__visit_origin_record *visit, void *ctx, uint64_t *ret_id, struct kl_err *err);
 
+/* Lists those of this database's schedules in run->shared_schedules whose locations the origin also uses. Blocks. */
+enum kl_rc kl__restore_find_shared_schedules(struct kl__restore_run *run, struct kl_err *err);
 /* Stores the origins in run->origins, unless the backup is this database's own. Call it in the catalog change that
  * creates the restored storages, before any file is written. */
 enum kl_rc kl__restore_inherit(struct kl__restore_run *run, struct kl_batch *batch, struct kl_err *err);
@@ -27,8 +31,11 @@ enum kl_rc kl__restore_inherit_schedule(
 /* Adds a warning to the job's message if an origin awaits ALTER ORIGINAL. */
 void kl__restore_report_origin(const struct kl__restore_run *run);
 
-/* Fails if the schedule has the name and location of one whose original database may still run. */
-enum kl_rc kl__schedule_check_own(struct kl_engine *e, const struct kl_backup_schedule *s, struct kl_err *err);
+/* Fails if another database may be using the schedule's name and location: if an origin that may still run has such a
+ * schedule, or if the newest backup there is that of neither this database nor an origin that is gone. Always succeeds
+ * in a database without an origin. Blocks. */
+enum kl_rc kl__schedule_check_own(
+    struct kl_engine *e, const struct kl_backup_schedule *s, const struct kl_deadline *until, struct kl_err *err);
 
 extern const struct kl__job_kind kl__adoption_kind;
 

@@ -136,7 +136,7 @@ static enum kl_rc write_file(const struct update *u, const struct kl_backup_sche
 /* Returns true if the schedule receives the receipts. An adopted one does so even before it is resumed, because the
  * original's backups are there. A schedule whose original may still run cannot be resumed. */
 static bool is_active(const struct update *u, const struct kl_backup_schedule *s) {
-    return s->location.len > 0 && (!s->paused || kl__schedule_origin(u->inheritance, s) >= KL__ORIGIN_ADOPTING);
+    return s->location.len > 0 && (!s->paused || kl__schedule_origin(u->inheritance, s) == KL__ORIGIN_ADOPTED);
 }
 
 static enum kl_rc update_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {

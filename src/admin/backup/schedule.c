@@ -156,14 +156,52 @@ static void forget_backup(struct kl_backup_schedule *s, const struct change *c) 
     s->n_backups = n;
 }
 
-/* ---- adopting the backups of the original database ---- */
+/* ---- the backups in a schedule's location ---- */
 
 struct search {
     struct kl_engine *engine;
     const struct kl_backup_rules *rules;
     const struct kl_backup_schedule *schedule;
     struct kl_slice prefix; /* the start of a backup's path, up to its time */
+    kl__visit_scheduled_backup *visit;
+    void *ctx;
 };
+
+/* Visits the backup whose manifest is the listed object, and ignores all other objects. */
+static enum kl_rc visit_manifest(void *ctx, const struct kl_object_store_item *item, struct kl_err *err) {
+    const struct search *x = ctx;
+    struct tm time = {0};
+    bool has_name = kl_slice_starts_with(kl_slice_str(item->path), x->prefix);
+    const char *rest = has_name ? strptime(item->path + x->prefix.len, "%Y-%m-%dT%H-%M-%SZ/", &time) : NULL;
+    if (rest == NULL || strcmp(rest, KL_BACKUP__MANIFEST) != 0) {
+        return KL_OK;
+    }
+    char path[KL_BACKUP_PATH_MAX];
+    struct kl__backup_summary summary;
+    const int64_t at_us = timegm(&time) * KL_US_PER_SEC;
+    KL_TRY(kl__schedule_path(x->engine, x->rules, x->schedule, at_us, path, err));
+    enum kl_rc rc = kl__backup_read_summary(x->engine, x->rules, path, &summary, err);
+    if (rc == KL_E_IO || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED) {
+        return rc;
+    }
+    return rc == KL_OK ? x->visit(x->ctx, at_us, &summary, err) : KL_OK;
+}
+
+enum kl_rc kl__schedule_each_backup(struct kl_engine *e, const struct kl_backup_schedule *s,
+    kl__visit_scheduled_backup *visit, void *ctx, const struct kl_deadline *until, struct kl_err *err) {
+    char path[KL_BACKUP_PATH_MAX];
+    kl_autofree struct kl__backup_location *allowed = kl_xcalloc(1, sizeof(*allowed));
+    kl__auto_schedule_files f = {.engine = e};
+    KL_TRY(kl__backup_location(e, allowed, err));
+    KL_TRY(kl__schedule_path(e, &allowed->rules, s, s->created_us, path, err));
+    enum kl_rc rc = kl__schedule_files_open(&f, &allowed->rules, path, "-", err);
+    if (rc == KL_OK) {
+        struct search x = {e, &allowed->rules, s, kl_slice_str(f.path), visit, ctx};
+        kl_autofree char *dir = kl_xprintf("%.*s", (int)(x.prefix.len - s->name.len - 1), f.path);
+        rc = kl_object_store_list(f.blob, dir, &(struct kl_object_store_visitor){visit_manifest, &x}, until, err);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
 
 /* Inserts the backup of the time c->now_us into the list, which has space for one more. */
 static void insert_backup(struct kl_backup_schedule *s, const struct change *c) {
@@ -178,43 +216,16 @@ static void insert_backup(struct kl_backup_schedule *s, const struct change *c) 
     s->backups[at] = (struct kl_scheduled_backup){.at_us = c->now_us, .job = kl_slice_str(c->job)};
 }
 
-/* Records the backup whose manifest is the listed object, and ignores all other objects. */
-static enum kl_rc adopt_backup(void *ctx, const struct kl_object_store_item *item, struct kl_err *err) {
+static enum kl_rc adopt_backup(void *ctx, int64_t at_us, const struct kl__backup_summary *backup, struct kl_err *err) {
     const struct search *x = ctx;
-    struct tm time = {0};
-    bool has_name = kl_slice_starts_with(kl_slice_str(item->path), x->prefix);
-    const char *rest = has_name ? strptime(item->path + x->prefix.len, "%Y-%m-%dT%H-%M-%SZ/", &time) : NULL;
-    if (rest == NULL || strcmp(rest, KL_BACKUP__MANIFEST) != 0) {
-        return KL_OK;
-    }
-    char path[KL_BACKUP_PATH_MAX];
-    struct kl__backup_summary summary;
-    struct change c = {
-        .schedule = x->schedule, .set = insert_backup, .now_us = timegm(&time) * KL_US_PER_SEC, .job = summary.job};
-    KL_TRY(kl__schedule_path(x->engine, x->rules, x->schedule, c.now_us, path, err));
-    enum kl_rc rc = kl__backup_read_summary(x->engine, x->rules, path, &summary, err);
-    if (rc == KL_E_IO || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED) {
-        return rc;
-    }
-    /* Like the cleanup, this leaves a backup alone if its manifest cannot be decoded. */
-    return rc == KL_OK && summary.job[0] != '\0' ? change_schedule(x->engine, &c, err) : KL_OK;
+    struct change c = {.schedule = x->schedule, .set = insert_backup, .now_us = at_us, .job = backup->job};
+    return backup->job[0] != '\0' ? change_schedule(x->engine, &c, err) : KL_OK;
 }
 
-enum kl_rc kl__schedule_adopt_backups(struct kl_engine *e, const struct kl_backup_rules *rules,
-    const struct kl_backup_schedule *s, const struct kl_deadline *until, struct kl_err *err) {
-    char path[KL_BACKUP_PATH_MAX];
-    kl__auto_schedule_files f = {.engine = e};
-    if (s->keep == 0 && !s->with_log) { /* such a schedule has no list */
-        return KL_OK;
-    }
-    KL_TRY(kl__schedule_path(e, rules, s, s->created_us, path, err));
-    enum kl_rc rc = kl__schedule_files_open(&f, rules, path, "-", err);
-    if (rc == KL_OK) {
-        struct search x = {e, rules, s, kl_slice_str(f.path)};
-        kl_autofree char *dir = kl_xprintf("%.*s", (int)(x.prefix.len - s->name.len - 1), f.path);
-        rc = kl_object_store_list(f.blob, dir, &(struct kl_object_store_visitor){adopt_backup, &x}, until, err);
-    }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+enum kl_rc kl__schedule_adopt_backups(
+    struct kl_engine *e, const struct kl_backup_schedule *s, const struct kl_deadline *until, struct kl_err *err) {
+    struct search x = {.engine = e, .schedule = s};
+    return s->keep > 0 || s->with_log ? kl__schedule_each_backup(e, s, adopt_backup, &x, until, err) : KL_OK;
 }
 
 /* ---- runs ---- */

@@ -49,10 +49,16 @@ struct kl_backup_schedule kl__schedule_without_state(const struct kl_backup_sche
 /* Makes the schedule due now, so that its next run starts immediately unless it is paused. Waits for the metadata
  * writer thread. Returns KL_E_NOT_FOUND if the schedule was dropped. */
 enum kl_rc kl__schedule_run_now(struct kl_engine *e, const struct kl_backup_schedule *s, struct kl_err *err);
-/* Adds the backups in the schedule's location that have its name to its record, so that KEEP applies to those of the
- * original database. Blocks. */
-enum kl_rc kl__schedule_adopt_backups(struct kl_engine *e, const struct kl_backup_rules *rules,
-    const struct kl_backup_schedule *s, const struct kl_deadline *until, struct kl_err *err);
+/* Receives the start time and the manifest of a backup. */
+typedef enum kl_rc kl__visit_scheduled_backup(
+    void *ctx, int64_t at_us, const struct kl__backup_summary *backup, struct kl_err *err);
+/* Visits the complete backups in the schedule's location that have its name, whichever database made them. Skips those
+ * whose manifest cannot be decoded. Blocks. */
+enum kl_rc kl__schedule_each_backup(struct kl_engine *e, const struct kl_backup_schedule *s,
+    kl__visit_scheduled_backup *visit, void *ctx, const struct kl_deadline *until, struct kl_err *err);
+/* Adds those backups to the schedule's record, so that KEEP applies to the ones of the original database. Blocks. */
+enum kl_rc kl__schedule_adopt_backups(
+    struct kl_engine *e, const struct kl_backup_schedule *s, const struct kl_deadline *until, struct kl_err *err);
 
 /* ---- schedules WITH LOG (log_reader.c) ---- */
 /* Creates an empty set of log readers, which copy new commits to the logs of backups. The caller frees it with

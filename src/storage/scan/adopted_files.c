@@ -59,6 +59,19 @@ static enum kl_rc sweep_partitions(
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
+/* Deletes the users' exports from one location. */
+static enum kl_rc sweep_exports(struct sweep x, const struct kl_map *names, struct kl_err *err) {
+    const struct kl_map_entry *name;
+    for (size_t it = 0; (name = kl_map_next(names, &it)) != NULL;) {
+        kl_auto_buf user = {0};
+        kl__archive_put_user(kl_slice(name->key, name->key_len), &user);
+        KL_ASSERT(user.len > 0 && !user.failed);
+        kl_autofree char *exports = kl_xprintf("%s" KL__EXPORTS "%.*s/", x.inherited->name, KL_FMT(kl_buf_view(&user)));
+        KL_TRY(kl_object_store_delete_prefix(x.blob, exports, NULL, x.until, err));
+    }
+    return KL_OK;
+}
+
 /* Deletes the files of the users and of the restored SHARED tables from one inherited location. */
 static enum kl_rc sweep_location(
     struct sweep x, const struct kl__inheritance *h, const struct kl_map *names, struct kl_err *err) {
@@ -67,16 +80,14 @@ static enum kl_rc sweep_location(
         kl_auto_buf user = {0};
         kl__archive_put_user(kl_slice(name->key, name->key_len), &user);
         KL_ASSERT(user.len > 0 && !user.failed);
-        kl_autofree char *exports = kl_xprintf("%s" KL__EXPORTS "%.*s/", x.inherited->name, KL_FMT(kl_buf_view(&user)));
         KL_TRY(sweep_partitions(x, x.inherited->user_template, "{userId}", kl_buf_view(&user), err));
-        KL_TRY(kl_object_store_delete_prefix(x.blob, exports, NULL, x.until, err));
     }
     for (const struct kl__inherited *ns = h->all; ns < h->all + h->n; ns++) {
         if (ns->kind == KL__INHERITED_NAMESPACE && ns->origin.id == x.inherited->origin.id) {
             KL_TRY(sweep_partitions(x, x.inherited->shared_template, "{namespace}", kl_slice_str(ns->name), err));
         }
     }
-    return KL_OK;
+    return sweep_exports(x, names, err);
 }
 
 static bool provides(const struct kl_engine *e, const struct kl_storage *s, const struct kl__inherited *x) {
@@ -98,12 +109,15 @@ enum kl_rc kl__erase_adopted_files(struct kl_engine *e, const struct kl_storage 
     kl__auto_inheritance h;
     KL_TRY(kl__inheritance_read(e, &h, err));
     for (const struct kl__inherited *x = h.all; names->count > 0 && x < h.all + h.n; x++) {
-        if (x->kind != KL__INHERITED_STORAGE || !kl__origin_is_gone(&x->origin) || !provides(e, s, x)) {
+        /* In a former layout, records name all files except for exports. */
+        bool is_former = x->origin.state == KL__ORIGIN_SELF;
+        if (x->kind != KL__INHERITED_STORAGE || !(is_former || kl__origin_is_gone(&x->origin)) || !provides(e, s, x)) {
             continue;
         }
         struct kl__open_storage *o;
         KL_TRY(kl__archive_open(e, s->id, &o, err));
-        enum kl_rc rc = sweep_location((struct sweep){kl__archive_blob(o), x, until, NULL}, &h, names, err);
+        const struct sweep sweep = {kl__archive_blob(o), x, until, NULL};
+        enum kl_rc rc = is_former ? sweep_exports(sweep, names, err) : sweep_location(sweep, &h, names, err);
         kl__archive_close(e, o);
         KL_TRY(rc);
     }

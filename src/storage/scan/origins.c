@@ -1,5 +1,6 @@
 /* Encodes and reads the records of origins.h. */
 #include "storage/scan/origins.h"
+#include "storage/scan/storages.h"
 #include "storage/writer/state.h"
 
 #include <inttypes.h>
@@ -72,6 +73,8 @@ enum kl_rc kl__own_directory(struct kl_engine *e, char ret[KL__OWN_DIRECTORY_BYT
         return KL_OK;
     }
     kl_auto_iter *it = seek(e, 'o');
+    kl_iter_seek(
+        it, kl_slice((char[]){KL_META_ORIGIN, 'o', 0, 0, 0, 0, 0, 0, 0, 1}, 10)); /* skips the former layouts */
     if (kl_iter_valid(it)) {
         kl__directory_of(id, ret);
     }
@@ -143,8 +146,20 @@ void kl__inherited_put(struct kl_batch *batch, const struct kl__inherited *x) {
     kl_batch_put(batch, KL_CF_META, kl_buf_view(&key), kl_buf_view(&value));
 }
 
+enum kl_rc kl__former_layout_put(
+    struct kl_engine *e, struct kl_batch *batch, const struct kl_storage *s, struct kl_err *err) {
+    char directory[KL__OWN_DIRECTORY_BYTES];
+    KL_TRY(kl__own_directory(e, directory, err));
+    const struct kl__inherited x = {.kind = KL__INHERITED_STORAGE,
+        .fields = {kl__storage_base(e, s), directory, s->shared_template, s->user_template}};
+    if (kl__storage_is_external(e, s)) {
+        kl__inherited_put(batch, &x);
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl__inheritance_read(struct kl_engine *e, struct kl__inheritance *ret, struct kl_err *err) {
-    struct kl__origin origin = {0};
+    struct kl__origin origin = {.state = KL__ORIGIN_SELF};
     *ret = (struct kl__inheritance){0};
     kl_arena_init(&ret->arena, RECORDS_BYTES);
     kl_auto_iter *it = seek(e, 'o');
@@ -159,7 +174,7 @@ enum kl_rc kl__inheritance_read(struct kl_engine *e, struct kl__inheritance *ret
             origin = x.origin;
             continue;
         }
-        if (origin.state == 0 || x.origin.id != origin.id) {
+        if (x.origin.id != origin.id) {
             return fail_corrupt(err);
         }
         x.origin = origin;

@@ -11,6 +11,9 @@
  *   'o' | id u64 be | kind u8 | fields         an inherited location; each field ends with a NUL byte
  *   'u' | alias                                an erased user's name in encrypted storages (rpc/owner_key.h)
  *
+ * The id 0 has no record of its own. Its locations are this database's *former layouts*: the directories and templates
+ * that it no longer uses for new files. A backup describes them, so that its successor can erase users there.
+ *
  * The functions read the store, and may be called on any thread unless they say otherwise. */
 #ifndef KL_STORAGE_SCAN_ORIGINS_H
 #define KL_STORAGE_SCAN_ORIGINS_H
@@ -19,6 +22,7 @@
 
 struct kl_engine;
 struct kl_backup_schedule;
+struct kl_storage;
 
 /* No user's directory can have this name, because ids never contain "..". */
 #define KL__OWN_DIRECTORY "restored.."
@@ -31,6 +35,7 @@ enum kl__origin_state {
     KL__ORIGIN_RUNNING = 2,
     KL__ORIGIN_ADOPTING = 3, /* it is gone, but its files may still have data of users who were erased here */
     KL__ORIGIN_ADOPTED = 4,
+    KL__ORIGIN_SELF = 5, /* the state of the former layouts; never stored */
 };
 struct kl__origin {
     uint64_t id;
@@ -39,7 +44,9 @@ struct kl__origin {
     bool has_directory; /* it was itself restored from another database */
 };
 /* Returns true if this database may change the origin's locations. */
-static inline bool kl__origin_is_gone(const struct kl__origin *o) { return o->state >= KL__ORIGIN_ADOPTING; }
+static inline bool kl__origin_is_gone(const struct kl__origin *o) {
+    return o->state == KL__ORIGIN_ADOPTING || o->state == KL__ORIGIN_ADOPTED;
+}
 
 /* The numbers are stored on disk. */
 enum kl__inherited_kind {
@@ -102,6 +109,9 @@ enum kl_rc kl__inherited_decode(
 void kl__origin_put(struct kl_batch *batch, const struct kl__origin *o, bool replace);
 /* Adds a location to the metadata shard's batch. */
 void kl__inherited_put(struct kl_batch *batch, const struct kl__inherited *x);
+/* Adds the storage's present directory and templates to the former layouts, if it is external. */
+enum kl_rc kl__former_layout_put(
+    struct kl_engine *e, struct kl_batch *batch, const struct kl_storage *s, struct kl_err *err);
 
 /* Records the aliases of erased users, which are the keys of the map, so that a later adoption can find their files. */
 void kl__erased_aliases_put(struct kl_batch *batch, const struct kl_map *aliases);

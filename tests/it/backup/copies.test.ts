@@ -228,6 +228,7 @@ test('an adopted schedule continues its receipts and its retention', async (t) =
   await recovered.fail('ALTER BACKUP SCHEDULE nightly RESUME', undefined, /original database may still run/);
   await recovered.ok('DROP BACKUP SCHEDULE nightly');
   await recovered.fail(create.replace(dir, `${dir}/`), undefined, /original database may still run/);
+  await recovered.fail(create.replace(dir, `${dir}/.`), undefined, /another database has made the newest backup/);
   await run(recovered, `RESTORE DATABASE FROM '${newest}'`);
   const receipts = () => filesBelow(dir).filter((file) => file.endsWith('.erasures'));
   assert.deepEqual(receipts(), []);
@@ -255,4 +256,53 @@ test('an adopted schedule continues its receipts and its retention', async (t) =
       ),
     WAIT_MS,
   );
+
+  // A second copy must not delete the backups of the first.
+  assert.match(await run(third, 'ALTER ORIGINAL IS GONE', /failed/), /another database has made the newest backup/);
+  await third.fail('ALTER BACKUP SCHEDULE nightly RESUME', undefined, /another database/);
+});
+
+test("a restore pauses an existing schedule only if it is beside the original's backups", async (t) => {
+  const dir = makeStorageDir();
+  const [original, copy] = (await Promise.all([start(t), start(t)])).map((server) => server.root());
+  for (const root of [original, copy]) {
+    await root.all(`CREATE BACKUP SCHEDULE common TO '${dir}' EVERY '30 days';
+      CREATE BACKUP SCHEDULE separate TO 'backups' EVERY '30 days'`);
+  }
+  await original.all('ALTER BACKUP SCHEDULE common RUN; ALTER BACKUP SCHEDULE separate RUN');
+  const made = 'SELECT count(last_backup)::INT FROM system.backup_schedules';
+  await eventually(async () => assert.equal(await original.value(made), 2), WAIT_MS);
+  await run(original, `BACKUP DATABASE TO '${dir}/manual'`);
+
+  await run(copy, `RESTORE DATABASE FROM '${dir}/manual'`);
+  await copy.fail('ALTER BACKUP SCHEDULE common RUN', undefined, /is paused/);
+  await copy.fail('ALTER BACKUP SCHEDULE common RESUME', undefined, /original database may still run/);
+  await copy.ok('ALTER BACKUP SCHEDULE separate RUN');
+});
+
+test('an adoption finds the files of earlier templates, and those from before a restore', async (t) => {
+  const dir = makeStorageDir();
+  const [storage, files] = await createLocation(t, 'directory');
+  const servers = await Promise.all([start(t), start(t), start(t)]);
+  const [original, other, recovered] = servers.map((server) => server.root());
+  const archive = async () => {
+    await original.ok("EXECUTE AS USER 'ann' (INSERT INTO chat.notes DEFAULT VALUES)");
+    await run(original, 'STORAGE FLUSH TABLE chat.notes');
+  };
+  await fill(servers[0], storage);
+  await original.ok("ALTER STORAGE cold SET USER_TABLES_TEMPLATE '{namespace}/{tableName}/{userId}'");
+  await archive();
+  await other.ok('CREATE USER tenant');
+  await run(other, `BACKUP USER 'ten%' TO '${dir}/tenant'`);
+  await run(original, `RESTORE USER 'ten%' FROM '${dir}/tenant'`);
+  await archive();
+  const layouts = async () => new Set((await files()).filter((f) => f.includes('/ann/')).map((f) => f.split('/')[0]));
+  assert.equal((await layouts()).size, 3);
+  await run(original, `BACKUP DATABASE TO '${dir}/all'`);
+  await servers[0].stop();
+
+  await run(recovered, `RESTORE DATABASE FROM '${dir}/all'`);
+  await run(recovered, 'ALTER ORIGINAL IS GONE');
+  await run(recovered, 'DROP USER ann IMMEDIATELY');
+  assert.deepEqual(await layouts(), new Set());
 });

@@ -86,7 +86,8 @@ struct kl__restore_run {
     struct kl__restore_table *tables;
     size_t n_tables, cap_tables;
     struct kl__restore_list storages;
-    struct kl__restore_list origins; /* the records that describe the backup's database; see origin.h */
+    struct kl__restore_list shared_schedules; /* existing schedules that write where those of the origin do */
+    struct kl__restore_list origins;          /* the records that describe the backup's database; see origin.h */
     struct kl__restore_list dropped; /* USER tables of the backup that are skipped because they no longer exist */
     /* definitions collected by the `visit` callback of kl__restore_find */
     struct kl__restore_list namespaces, users, tokens;

@@ -256,6 +256,7 @@ enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
     KL_TRY(kl__restore_check_placements(run, err));
     KL_TRY(kl__restore_find_part_keys(run, err));
     KL_TRY(kl__restore_import_keys(run, err));
+    KL_TRY(kl__restore_find_shared_schedules(run, err));
     KL_TRY(kl__restore_change_catalog(run, op_begin, run, false, err));
     kl__storages_mark(run->engine);
     run->begun = true;
@@ -432,6 +433,7 @@ void kl__restore_deinit(struct kl__restore_run *run) {
     free(run->tables);
     free(run->storages.items);
     free(run->origins.items);
+    free(run->shared_schedules.items);
     free(run->dropped.items);
     free(run->namespaces.items);
     free(run->users.items);
