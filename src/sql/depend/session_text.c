@@ -1,7 +1,7 @@
 /* Makes the text of a new definition independent of the session that creates it. See session_text.h.
  *
- * A timestamp literal whose value depends on the time zone is replaced with its value. That value is in the
- * text, so that a dump keeps it, whichever session loads it. */
+ * A timestamp literal whose value depends on the time zone or on its type is replaced with its value. That value is in
+ * the text, so that a dump keeps it, whichever session loads it. */
 #include "sql/depend/session_text.h"
 #include "sql/bind/stored_text.h"
 #include "sql/depend/function_body.h"
@@ -26,7 +26,7 @@ static struct kl_slice print_value(const struct kl_use *use, struct kl_time_sett
     return kl_val_slice(&text);
 }
 
-/* Returns true if the use is a timestamp that sessions can read differently. */
+/* Returns true if the use is a timestamp that sessions, or the two types, can read differently. */
 static bool is_ambiguous(const struct kl_use *use) {
     if (use->timestamp_type.id == KL_T_NULL || kl_sql__is_clock_word(kl_slice_str(use->name))) {
         return false;
@@ -34,7 +34,21 @@ static bool is_ambiguous(const struct kl_use *use) {
     kl_auto_arena arena;
     kl_arena_init(&arena, 0);
     const struct kl_time_settings other_zone = {.offset_minutes = 60};
-    return !kl_slice_eq(print_value(use, KL_TIME_DEFAULTS, &arena), print_value(use, other_zone, &arena));
+    const struct kl_slice value = print_value(use, KL_TIME_DEFAULTS, &arena);
+    if (!kl_slice_eq(value, print_value(use, other_zone, &arena))) {
+        return true;
+    }
+
+    /* Only one of the two types ignores an offset, and ALTER TABLE can change a column from one to the other. */
+    const uint8_t id = use->timestamp_type.id;
+    if (id != KL_T_TIMESTAMP && id != KL_T_DATETIME) {
+        return false;
+    }
+    struct kl_use other = *use;
+    other.timestamp_type = id == KL_T_TIMESTAMP ? KL_TYPE(DATETIME) : KL_TYPE(TIMESTAMP);
+    const struct kl_slice as_written = print_value(&other, KL_TIME_DEFAULTS, &arena);
+    other.name = kl_arena_dup(&arena, value).ptr;
+    return other.name != NULL && !kl_slice_eq(as_written, print_value(&other, KL_TIME_DEFAULTS, &arena));
 }
 
 static enum kl_rc fail_literal(const struct kl_use *use, struct kl_err *err) {

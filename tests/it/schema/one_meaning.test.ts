@@ -116,3 +116,14 @@ test("a check constraint does not start to depend on the writer's time zone", as
   await assert.rejects(wire.rows("INSERT INTO later VALUES ('2025-12-31 20:00Z')"), /check constraint/);
   await wire.rows('RESET TIME ZONE');
 });
+
+test('a literal with an offset keeps its value if its column changes between the timestamp types', async () => {
+  const early = "at < '2026-07-01 12:00+02'";
+  await wire.rows(`CREATE TABLE plain (v INT, at TIMESTAMP CHECK (${early}));
+    CREATE UNIQUE INDEX ON plain (v) WHERE ${early}; CREATE TABLE zoned (v INT, at TIMESTAMPTZ CHECK (${early}));
+    ALTER TABLE plain ALTER at TYPE TIMESTAMPTZ; ALTER TABLE zoned ALTER at TYPE TIMESTAMP`);
+  const insert = (table: string) => wire.rows(`INSERT INTO ${table} VALUES (1, '2026-07-01 11:00')`);
+  await insert('plain');
+  await assert.rejects(insert('plain'), /duplicate key/);
+  await assert.rejects(insert('zoned'), /check constraint/);
+});
