@@ -195,7 +195,7 @@ function systemTablesPage(entries: Entry[]): string[] {
         escape(comment),
         table(
           ['Column', 'Type', 'Description'],
-          columns.map(({ args, comment }) => [code(args[1]!), args[2]!, comment]),
+          columns.map(({ args, comment }) => [code(args[1]!), args[2]!.replace('FLOAT', 'REAL'), comment]),
         ),
       ]),
   ];
