@@ -38,6 +38,8 @@
 #define UNREACHABLE_MS 5000
 #define BEHIND_MESSAGES 10000 /* lag of a consumer group, summed over its partitions, that is reported as a problem */
 #define HIDDEN_CLIENT_US (10 * MINUTE_US) /* how long a request without its client's address is reported */
+#define LOG_LATE_US (90 * KL_US_PER_SEC)  /* the log of a backup is written once a minute */
+#define LOG_OPEN_MS 10000                 /* time that a new leader may need to open that log */
 #define DISK_LOW_PERCENT 10
 #define RECORDS_BYTES ((size_t)64 << 20)
 
@@ -74,7 +76,8 @@ static const struct {
         "Reads and writes are unavailable. Try to start the other servers first, because a forced recovery loses data "
         "that only they have."},
     [KL_PROBLEM_SERVER_UNREACHABLE] = {"server_away", true,
-        "Restart the server. The cluster keeps running while it has a quorum; without one, all writes fail."},
+        "Check /health/live on that server. Start it if it is down. If it runs, repair the network between the "
+        "servers instead of restarting any. The cluster keeps running while it has a quorum."},
     [KL_PROBLEM_SERVER_FULL] = {"server_full", true,
         "Free some disk space on that server. It then catches up automatically."},
     [KL_PROBLEM_CLOCK_WRONG] = {"clock_wrong", false, "Synchronize the clocks of all machines with NTP."},
@@ -104,6 +107,8 @@ static const struct {
         "Fix the cause before the job's next run, or deactivate the job with cron.alter_job()."},
     [KL_PROBLEM_BACKUP_LOG_PAUSED] = {"backup_log_paused", false,
         "The schedule makes a new backup when the moves have ended. CLUSTER STOP REBALANCE ends them now."},
+    [KL_PROBLEM_BACKUP_LOG_LATE] = {"backup_log_late", true,
+        "Check that the schedule's location is reachable and has space. The server's log has the cause."},
     [KL_PROBLEM_REBALANCE_STALLED] = {"rebalance_stalled", false,
         "Check for offline groups and for running jobs, which prevent moves. The log says why moves are aborted."},
     [KL_PROBLEM_PROXY_HIDES_CLIENTS] = {"proxy_hides_clients", false,
@@ -414,15 +419,28 @@ static bool is_moving_shards(struct kl_engine *e) {
     return false;
 }
 
-/* Reports a schedule whose log has ended, because shards are moving. */
+/* Returns true if the schedule's log lacks old commits. Only the leader knows that, once it has opened the log. */
+static bool is_log_late(const struct checker *l, const struct kl_backup_schedule *s, int64_t logged_us) {
+    struct kl_raft *c = l->engine->cluster;
+    int64_t leader_ms = c != NULL ? kl_raft_leader_since_ms(c) : 0;
+    bool knows = c == NULL || (leader_ms != 0 && kl_clock_mono_ms() - leader_ms > LOG_OPEN_MS);
+    return knows && s->success_us > 0 && l->now_us - logged_us > LOG_LATE_US;
+}
+
+/* Reports a schedule whose log has ended because shards are moving, or has fallen behind. */
 static void check_backup_log(struct checker *l, const struct kl_backup_schedule *s) {
-    if (s->with_log && !s->paused && is_moving_shards(l->engine)) {
-        kl_buf_printf(&l->message, "Backup schedule %.*s does not log new writes while shards move", KL_FMT(s->name));
-        kl_buf_puts(&l->page, "backups");
-        kl_buf_puts(&l->sql, "SELECT * FROM system.backup_schedules WHERE name = ");
-        kl_text_to_sql(s->name, &l->sql);
-        report(l, KL_PROBLEM_BACKUP_LOG_PAUSED, s->name, 0);
+    int64_t logged_us = kl__sys_logged_until(l->engine, s);
+    bool is_moving = is_moving_shards(l->engine);
+    if (!s->with_log || s->paused || !(is_moving || is_log_late(l, s, logged_us))) {
+        return;
     }
+    kl_buf_printf(&l->message, "Backup schedule %.*s %s", KL_FMT(s->name),
+        is_moving ? "does not log new writes while shards move" : "has not logged the writes of the last 90 seconds");
+    kl_buf_puts(&l->page, "backups");
+    kl_buf_puts(&l->sql, "SELECT * FROM system.backup_schedules WHERE name = ");
+    kl_text_to_sql(s->name, &l->sql);
+    report(
+        l, is_moving ? KL_PROBLEM_BACKUP_LOG_PAUSED : KL_PROBLEM_BACKUP_LOG_LATE, s->name, is_moving ? 0 : logged_us);
 }
 
 /* Reports a backup schedule whose last run failed, or that is overdue and not paused. A run in progress is

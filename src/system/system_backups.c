@@ -29,9 +29,7 @@ static void put_newest(struct kl__sys *r, const struct kl_backup_schedule *s) {
     kl_buf_deinit(&dir);
 }
 
-/* Returns the latest time to which the schedule can restore: the end of its log, but at least the time of its newest
- * backup. */
-static int64_t logged_until(struct kl_engine *e, const struct kl_backup_schedule *s) {
+int64_t kl__sys_logged_until(struct kl_engine *e, const struct kl_backup_schedule *s) {
     pthread_mutex_lock(&e->system->logged_lock);
     int64_t us = (int64_t)(intptr_t)kl_map_get(&e->system->logged, s->name);
     pthread_mutex_unlock(&e->system->logged_lock);
@@ -70,7 +68,7 @@ static enum kl_rc schedule_row(void *ctx, const struct kl_backup_schedule *s, st
     kl__sys_i32(r, s->failures);
     kl__sys_time(r, s->created_us);
     kl__sys_time(r, s->with_log && s->n_backups > 0 ? s->backups[0].at_us : 0);
-    kl__sys_time(r, s->with_log && s->n_backups > 0 ? logged_until(r->engine, s) : 0);
+    kl__sys_time(r, s->with_log && s->n_backups > 0 ? kl__sys_logged_until(r->engine, s) : 0);
     return kl__sys_rc(r);
 }
 

@@ -149,5 +149,8 @@ struct kl_source *kl__sys_open_records(const struct kl__sys *r, const struct kl_
 /* Appends the rows for a record, or nothing if the record is not shown. r->cat is set only for system.quotas. */
 typedef enum kl_rc kl__sys_record(struct kl__sys *r, struct kl_slice key, struct kl_slice value, struct kl_err *err);
 kl__sys_record kl__sys_user, kl__sys_session, kl__sys_token, kl__sys_quota, kl__sys_erasure, kl__sys_audit_entry;
+/* Returns the latest time to which the schedule can restore: the end of its log, but at least the time of its newest
+ * backup. */
+int64_t kl__sys_logged_until(struct kl_engine *e, const struct kl_backup_schedule *s);
 
 #endif

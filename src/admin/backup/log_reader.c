@@ -168,7 +168,9 @@ static enum kl_rc reader_start(struct pass *p, struct reader *r, const char *loc
     free(files);
     r->tail = cluster == NULL && r->first > 0 ? kl_tail_new(p->engine->options.store, r->first) : NULL;
     r->index = cluster != NULL ? r->first : 0;
-    r->since_ns = kl_clock_mono_ns();
+    /* The log's age counts from its end, so that changes of the leader cannot keep postponing the next file. */
+    int64_t age_us = KL_MIN(KL_MAX(kl_clock_wall_us() - r->read_us, 0), FILE_NS / 1000);
+    r->since_ns = kl_clock_mono_ns() - age_us * 1000;
     snprintf(r->location, sizeof(r->location), "%s", location);
     return KL_OK;
 }

@@ -1,8 +1,9 @@
 // Tests the procedure "A lost machine" of docs/operating/backups.md.
 import assert from 'node:assert/strict';
-import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { TestContext } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
 import { awaitJob, checkData, jobOf } from '../lib/cold.js';
 import { filesWith, masterKey } from '../lib/encryption.js';
 import type { Client } from '../lib/http.js';
@@ -276,4 +277,25 @@ test('messages are restored from a bucket, and a storage with unreadable credent
   await run(source, 'DROP USER leaver IMMEDIATELY');
   const restore = `RESTORE USER 'leav%' FROM '${String(await last()).replace('offsite', 'found')}'`;
   await eventually(async () => assert.match(await run(target, restore, 'failed'), /erased since/), WAIT_MS);
+});
+
+test('a log that falls behind is a problem until it has caught up', async (t) => {
+  const [dir, clock] = [makeTempDir(), adjustableClock()];
+  const server = await Server.start({ env: clock.env });
+  t.after(() => server.stop());
+  const root = server.root();
+  await root.ok('CREATE SHARED TABLE notes (id INT)');
+  const backup = await schedule(root, dir);
+  await root.ok('INSERT INTO notes VALUES (1)');
+  const late = () => root.rows("SELECT subject FROM system.problems WHERE problem = 'backup_log_late'");
+  assert.deepEqual(await late(), []);
+
+  // The next process continues an old log without waiting for another minute.
+  await server.kill();
+  renameSync(backup, `${dir}/away`);
+  clock.set(0.1);
+  await server.start();
+  assert.deepEqual(await late(), [['nightly']]);
+  renameSync(`${dir}/away`, backup);
+  await eventually(async () => assert.deepEqual(await late(), []), 20_000);
 });
