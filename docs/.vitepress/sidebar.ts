@@ -96,6 +96,7 @@ const sections: [string, string, string[]][] = [
       'users',
       'backups',
       'monitoring',
+      'troubleshooting',
       'sizing',
       'slow-queries',
       'full-disk',

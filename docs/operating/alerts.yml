@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. monitoring.md explains how to install them.
+# Alert rules for Prometheus. monitoring.md explains how to install them, and troubleshooting.md how to respond.
 groups:
   - name: kalamdb
     rules:
@@ -6,6 +6,16 @@ groups:
         expr: up{job="kalamdb"} == 0
         for: 1m
         annotations: { summary: "{{ $labels.instance }} is not responding. Check `journalctl -u kalamdb -n 20`." }
+      - alert: KalamDBRestarts
+        expr: resets(kalamdb_uptime_seconds[15m]) >= 3
+        annotations: { summary: "{{ $labels.instance }} keeps restarting. Check `journalctl -u kalamdb -n 20`." }
+      - alert: KalamDBCertificateExpires
+        expr: kalamdb_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        annotations: { summary: "The certificate of {{ $labels.instance }} expires within two weeks. Renew it." }
+      - alert: KalamDBCertificateRejected
+        expr: kalamdb_tls_certificate_rejected == 1
+        for: 5m
+        annotations: { summary: "{{ $labels.instance }} cannot load its renewed certificate. Its log has the cause." }
       - alert: KalamDBProblem
         expr: kalamdb_problems{severity="critical"} > 0
         for: 1m
@@ -23,9 +33,9 @@ groups:
         for: 10m
         annotations: { summary: "The p99 request latency exceeds one second. Check the log for slow statements." }
       - alert: KalamDBNoLeader
-        expr: sum by (job) (kalamdb_cluster_is_leader) == 0
+        expr: max by (job, group) (kalamdb_cluster_has_leader) == 0
         for: 10s
-        annotations: { summary: "The cluster has no leader, so writes fail. Check which servers are unreachable." }
+        annotations: { summary: "Group {{ $labels.group }} has no leader, so writes fail. Check which servers are away." }
       - alert: KalamDBMemberAway
         expr: max by (peer) (kalamdb_cluster_peer_up) == 0
         for: 5m
@@ -39,7 +49,10 @@ groups:
         for: 1h
         annotations: { summary: "{{ $labels.instance }} cannot fetch its missing files. Check its log for the cause." }
       - alert: KalamDBElections
-        expr: increase(kalamdb_cluster_elections_total[10m]) >= 3
+        # Each restart may cause one change of the leader.
+        expr: >-
+          max by (job) (changes(kalamdb_cluster_elections_total[10m]))
+          - sum by (job) (resets(kalamdb_uptime_seconds[10m])) >= 3
         annotations: { summary: "The leader changes frequently. Check the CPU, disk and network." }
       - alert: KalamDBClock
         expr: abs(kalamdb_cluster_clock_offset_seconds) > 0.25

@@ -13,6 +13,7 @@
  *
  * All event loops share this state. */
 #include "crypto/hmac.h"
+#include "net/core/certificate.h"
 #include "net/core/internal.h"
 
 #include <openssl/core_names.h>
@@ -46,6 +47,7 @@ struct kl_net__tls {
     SSL_CTX *server;
     uint64_t stamp; /* fingerprint of the files at the last attempt to load them */
     int64_t next_check_ms;
+    bool is_rejected;                 /* that attempt has failed */
     uint64_t loads;                   /* number of times that the certificate was loaded */
     struct ticket_key ticket_keys[2]; /* for even and odd periods */
 };
@@ -266,7 +268,8 @@ static enum kl_rc refresh_server(struct kl_net *n, struct kl_err *err) {
     t->stamp = stamp;
 
     SSL_CTX *ctx = context_new(n, TLS_server_method());
-    if (n->options.tls_cert[0] != '\0' && load_certificate(ctx, &n->options, err) != KL_OK) {
+    t->is_rejected = n->options.tls_cert[0] != '\0' && load_certificate(ctx, &n->options, err) != KL_OK;
+    if (t->is_rejected) {
         ERR_clear_error();
         SSL_CTX_free(ctx);
         return KL_E_INVALID_INPUT;
@@ -283,13 +286,35 @@ static enum kl_rc refresh_server(struct kl_net *n, struct kl_err *err) {
     return KL_OK;
 }
 
-SSL *kl_net__tls_accept(struct kl_net *n, bool is_postgres) {
-    struct kl_net__tls *t = n->tls;
+/* Checks for a renewed certificate, at most once a second. The caller holds the lock. */
+static void check_renewal(struct kl_net *n) {
     struct kl_err err;
-    pthread_mutex_lock(&t->lock);
-    if (kl_clock_mono_ms() >= t->next_check_ms && refresh_server(n, &err) != KL_OK) {
+    if (kl_clock_mono_ms() >= n->tls->next_check_ms && refresh_server(n, &err) != KL_OK) {
         kl_log_warn("net", "keeping the previous certificate: %s", err.msg);
     }
+}
+
+struct kl_net__certificate kl_net__certificate(struct kl_net *n) {
+    struct kl_net__certificate state = {0};
+    struct kl_net__tls *t = n->tls;
+    if (t == NULL) {
+        return state;
+    }
+    pthread_mutex_lock(&t->lock);
+    check_renewal(n);
+    const X509 *cert = SSL_CTX_get0_certificate(t->server);
+    struct tm expiry;
+    if (cert != NULL && ASN1_TIME_to_tm(X509_get0_notAfter(cert), &expiry) == 1) {
+        state = (struct kl_net__certificate){KL_MAX(timegm(&expiry), 1), t->is_rejected};
+    }
+    pthread_mutex_unlock(&t->lock);
+    return state;
+}
+
+SSL *kl_net__tls_accept(struct kl_net *n, bool is_postgres) {
+    struct kl_net__tls *t = n->tls;
+    pthread_mutex_lock(&t->lock);
+    check_renewal(n);
     SSL *ssl = SSL_new(t->server);
     pthread_mutex_unlock(&t->lock);
     KL_ASSERT(ssl != NULL);

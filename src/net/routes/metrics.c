@@ -8,7 +8,9 @@
  * so metrics stay available when the server is overloaded, which is when they are needed most. */
 #include "cluster/sharding/moves.h"
 #include "modules/connectors/connector.h"
+#include "net/core/certificate.h"
 #include "net/routes/routes.h"
+#include "storage/writer/shard_map.h"
 #include "txn/footprint.h"
 
 #include <inttypes.h>
@@ -36,6 +38,7 @@ struct scrape {
     struct kl_raft_state cluster;
     struct kl_raft_stats cluster_stats;
     uint64_t leads;
+    struct kl_net__certificate certificate;
     struct kl_move_stats moves;
 };
 
@@ -210,7 +213,23 @@ static void put_cpu(struct kl_buf *b, const char *name, const struct scrape *f) 
     kl_buf_printf(b, "kalamdb_%s %" PRIu64 ".%06" PRIu64 "\n", name, us / 1000000, us % 1000000);
 }
 
+static void put_certificate_expiry(struct kl_buf *b, const char *name, const struct scrape *f) {
+    if (f->certificate.expires_s != 0) {
+        put_value(b, name, "", (uint64_t)f->certificate.expires_s);
+    }
+}
+
+static void put_certificate_rejected(struct kl_buf *b, const char *name, const struct scrape *f) {
+    put_value(b, name, "", f->certificate.is_rejected);
+}
+
 /* ---- cluster metrics ---- */
+
+static void put_has_leader(struct kl_buf *b, const char *name, const struct scrape *f) {
+    char labels[24];
+    snprintf(labels, sizeof labels, "{group=\"%u\"}", kl__own_group(f->server->options.engine));
+    put_value(b, name, labels, f->cluster.leader != 0);
+}
 
 static void put_peers(struct kl_buf *b, const char *name, const struct scrape *f,
     bool (*value)(const struct scrape *f, const struct kl_raft_member *m, char *out, size_t size)) {
@@ -282,6 +301,10 @@ static const struct metric metrics[] = {
     {"connections_accepted_total", COUNTER, "Connections accepted.", AT(net.accepted)},
     {"connections_refused_total", COUNTER, "Connections rejected because of performance.max_connections.",
         AT(net.refused)},
+    {"tls_certificate_expiry_timestamp_seconds", GAUGE, "Time at which the certificate in use expires.",
+        BY(put_certificate_expiry)},
+    {"tls_certificate_rejected", GAUGE, "1 if the certificate's files have changed but cannot be loaded, otherwise 0.",
+        BY(put_certificate_rejected)},
     {"postgres_statements_total", COUNTER, "Statements run for PostgreSQL clients.", AT(net.pg_statements)},
     {"postgres_errors_total", COUNTER, "Statements of PostgreSQL clients that failed or could not be prepared.",
         AT(net.pg_errors)},
@@ -370,6 +393,7 @@ static const struct metric metrics[] = {
         AT(live.stalled_clients)},
 
     {"cluster_is_leader", GAUGE, "1 if this node is the leader, otherwise 0.", AT(leads)},
+    {"cluster_has_leader", GAUGE, "1 if this node knows a leader of its Raft group, otherwise 0.", BY(put_has_leader)},
     {"cluster_term", GAUGE, "Current Raft term.", AT(cluster.term)},
     {"cluster_elections_total", COUNTER, "Leader changes that this node has observed.", AT(cluster_stats.elections)},
     {"cluster_commit_index", GAUGE, "Index of the last log entry that a quorum has stored.", AT(cluster.commit_index)},
@@ -483,6 +507,7 @@ static void collect_metrics(struct kl_net *n, struct scrape *ret) {
     *ret = (struct scrape){.server = n,
         .uptime_s = (uint64_t)(kl_clock_mono_ns() - n->started_ns) / 1000000000,
         .writable = kl_kv_is_writable(n->options.store),
+        .certificate = kl_net__certificate(n),
         .thread_violations = kl_thread_violations(),
         .max_files = kl_process_file_limit()};
     struct kl_raft *c = kl_engine_cluster(n->options.engine);

@@ -1,5 +1,7 @@
 // Tests the resumption of TLS sessions, and the memory of idle TLS connections.
 import assert from 'node:assert/strict';
+import { X509Certificate } from 'node:crypto';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { once } from 'node:events';
 import { dirname } from 'node:path';
 import { after, before } from 'node:test';
@@ -97,6 +99,22 @@ test('a new certificate and a restart invalidate all tickets', async () => {
 
   await server.restart();
   assert.equal((await visit(again.ticket)).isResumed, false);
+});
+
+test('the metrics show the expiry of the certificate, and a rejected renewal', async () => {
+  const expiry = Date.parse(new X509Certificate(readFileSync(cert)).validTo) / 1000;
+  const shows = (isRejected: number) =>
+    eventually(async () => {
+      const metrics = await scrape(server.url);
+      assert.equal(metrics.get('tls_certificate_expiry_timestamp_seconds'), expiry);
+      assert.equal(metrics.get('tls_certificate_rejected'), isRejected);
+    });
+  const valid = readFileSync(key);
+  await shows(0);
+  writeFileSync(key, 'truncated');
+  await shows(1);
+  writeFileSync(key, valid);
+  await shows(0);
 });
 
 test('an idle subscribed connection retains no record buffers', { tier: 'long' }, async (t) => {
