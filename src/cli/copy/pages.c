@@ -196,7 +196,8 @@ enum kl_rc kl_copy__next_row(struct kl_copy_pages *p, const json_t **ret, struct
 
 enum kl_rc kl_copy__open_table(struct kl_copy_pages *p, struct kl_err *err) {
     struct kl_copy_columns all = {0};
-    bool found, in_memory = kl_cli__is_stream_table(p->cli, p->table);
+    /* A dump, which has a snapshot, opens each table once per user, and never opens a STREAM table. */
+    bool found, in_memory = p->snapshot == NULL && kl_cli__is_stream_table(p->cli, p->table);
     const char *reader = p->snapshot != NULL ? NULL : p->owner; /* the owner may exist only at the snapshot */
     enum kl_rc rc = kl_copy__read_table(p->cli, reader, p->table, &all, &found, err);
     if (rc == KL_OK && !found) {

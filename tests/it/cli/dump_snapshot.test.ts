@@ -81,7 +81,7 @@ async function dumpDuring(server: Server, change: (attempt: number) => unknown) 
     const upstream = connect({ port: server.port, host: '127.0.0.1', noDelay: true });
     upstream.pipe(client).on('close', () => upstream.destroy());
     client.on('data', async (chunk) => {
-      if (/EXPLAIN SELECT \* FROM \W+d\W+a\W/.test(String(chunk))) await change(++attempts);
+      if (/SELECT \* FROM \W+d\W+a\W+ LIMIT 0/.test(String(chunk))) await change(++attempts);
       upstream.write(chunk);
     });
   });
