@@ -195,6 +195,7 @@ const WRITE_NO_ROWS = [
   /^(ALLOW|DROP_ALLOWED)_STATEMENT$/,
   /^((CREATE|ALTER|DROP)_\w+|COMMENT|GRANT|REVOKE)$/, // definitions
   /^(RESTORE_USER|KILL_SESSION)$/, // accounts
+  /^ORIGINAL_IS_\w+$/, // the state of a restored database
   /^(CLEAR_TOPIC|CONSUME|ACK|NACK|PUBLISH)$/, // topics
 ];
 
