@@ -124,6 +124,16 @@ test('jobs and compactions keep a share of a busy CPU', async () => {
   }
 });
 
+test('the manual has a procedure for every problem and every alert', async () => {
+  const read = (name: string) => readFileSync(join(import.meta.dirname, '../../../docs/operating', name), 'utf8');
+  const rows = [...read('troubleshooting.md').matchAll(/^\| (`[^|]+) \|/gm)];
+  const documented = rows.flatMap(([, names]) => names.match(/\w+/g)!);
+  const { families } = await scrape(server.url);
+  const problems = families.find(({ name }) => name === 'kalamdb_problems')!.samples.map((s) => s.labels.problem);
+  const alerts = read('alerts.yml').match(/(?<=alert: )\w+/g)!;
+  assert.deepEqual(documented.sort(), [...problems, ...alerts].sort());
+});
+
 test('a backup or flush that does not finish is reported', async (t) => {
   clock.set(0); // The object store rejects tokens from the future.
   const store = await startGcs();
@@ -149,14 +159,4 @@ test('a backup or flush that does not finish is reported', async (t) => {
     'Job backup has not finished within an hour',
     'Job flush p.far has not finished within an hour',
   ]);
-});
-
-test('the manual has a procedure for every problem and every alert', async () => {
-  const read = (name: string) => readFileSync(join(import.meta.dirname, '../../../docs/operating', name), 'utf8');
-  const rows = [...read('troubleshooting.md').matchAll(/^\| (`[^|]+) \|/gm)];
-  const documented = rows.flatMap(([, names]) => names.match(/\w+/g)!);
-  const { families } = await scrape(server.url);
-  const problems = families.find(({ name }) => name === 'kalamdb_problems')!.samples.map((s) => s.labels.problem);
-  const alerts = read('alerts.yml').match(/(?<=alert: )\w+/g)!;
-  assert.deepEqual(documented.sort(), [...problems, ...alerts].sort());
 });
