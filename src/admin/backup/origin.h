@@ -9,8 +9,8 @@
 /* Receives a record of origins.h, whose key lacks its first byte. */
 typedef enum kl_rc kl__visit_origin_record(void *ctx, struct kl_slice key, struct kl_slice value, struct kl_err *err);
 /* Visits the records that describe this database as an origin, and then those of its origins that may still run. The
- * adopted locations count as its own. Sets *ret_id to its id. Waits for a commit before the first backup, so it must run
- * on a job thread. */
+ * adopted locations count as its own. Sets *ret_id to its id. Waits for a commit before the first backup, so it must
+ * run on a job thread. */
 enum kl_rc kl__origin_describe(
     struct kl_engine *e, kl__visit_origin_record *visit, void *ctx, uint64_t *ret_id, struct kl_err *err);
 
