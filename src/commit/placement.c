@@ -45,9 +45,10 @@ struct kl_placement kl_placement(enum kl_cf cf, struct kl_slice key) {
         return read_topic_partition(&r);
     }
     if (cf != KL_CF_META) {
-        /* In the metadata shard, a user's scope holds that user's records about writes to SHARED tables. */
-        bool is_shared = key.len > 2 && key.ptr[2] == KL_SCOPE_SHARED;
-        return read_shard(&r, is_shared ? KL_PLACED_GLOBAL : KL_PLACED_GROUP0, KL_PLACED_GLOBAL);
+        /* In the two internal shards, a user's scope holds that user's records about writes to SHARED tables. */
+        bool is_shared = key.len > 2 && key.ptr[2] == KL_SCOPE_SHARED, is_user = key.len > 2 && !is_shared;
+        return read_shard(
+            &r, is_shared ? KL_PLACED_GLOBAL : KL_PLACED_GROUP0, is_user ? KL_PLACED_GROUP0 : KL_PLACED_GLOBAL);
     }
 
     uint8_t kind = kl_read_u8(&r);

@@ -19,6 +19,16 @@
  * import stores its own record with its rows (import_position.c), and always has a claim, which covers the whole
  * request.
  *
+ * That scope exists in the user's shard and in the shared shard. Without sharding, a transaction that writes a SHARED
+ * table and needs no other shard stores its records in the shared one, so that it need not pause the other writers.
+ * Each lookup checks both places. Two attempts that choose different places cannot miss each other:
+ *
+ *     with the same catalog version       both write a SHARED table, so both commit with the shared shard
+ *     with different versions             a change that affects a plan pauses the writers, which separates the commits
+ *
+ * The second case requires that a plan is as new as the writer's catalog. An attempt whose plan is older runs again,
+ * and then commits with both shards.
+ *
  * With sharding, the record must be in the group that commits the transaction, and there is no claim in the caller's
  * scope. If the transaction accesses no user's tables, the record is in the user's scope in the metadata shard. A
  * repeated COMMIT does not name the user whose tables were written. If that user is not the caller, the record is
@@ -33,12 +43,14 @@
  * transit. The key is therefore closed first, with a reservation in both shards, so that no attempt can commit.
  *
  *   Key, in KL_CF_DEAD: scope | KL_IDEMPOTENCY_ID u32 | first 16 bytes of the SHA-256 of the caller and Idempotency-Key
- *   Value: see modules/users/erasure/responses.h */
+ *   Value: see modules/users/erasure/responses.h, and response_packing.h for the response in it */
 #include "request/idempotency.h"
 #include "base/steps_scope.h"
 #include "modules/users/erasure/responses.h"
 #include "request/function_call.h"
 #include "request/groups/commit_search.h"
+#include "request/response_packing.h"
+#include "request/txn/stages.h"
 #include "request/write_reach.h"
 #include "sql/exec/notices.h"
 #include "storage/writer/module.h"
@@ -73,6 +85,7 @@ struct kl__idempotency {
     /* True if the statements run as another user, so a second record (`claim`) is stored in the caller's scope. */
     bool has_claim;
     bool is_commit;
+    bool needs_both_shards;         /* the commit must include the user's shard and the shared shard */
     bool needs_arbitration;         /* with sharding, the request calls a function */
     bool is_reserved;               /* a lookup has found a reservation */
     bool is_closed;                 /* the metadata shard has a reservation too */
@@ -173,12 +186,35 @@ static void set_record_key(struct kl_scope scope, const uint8_t name[KL__DIGEST_
     kl_key_pk(&ret->key, &scope, KL_IDEMPOTENCY_ID, kl_slice((const char *)name, KL__KEY_DIGEST_BYTES));
 }
 
+/* Returns the user's scope in the shared shard or in the user's own. */
+static struct kl_scope scope_in(const struct kl_engine *e, bool is_shared, struct kl_slice user) {
+    return is_shared ? (struct kl_scope){KL_SHARD_SHARED, KL_SCOPE_USER, user} : kl__user_scope(e, user);
+}
+
+/* Sets the keys of the response and the claim to those in the shared shard or in their users' shards. */
+static void set_place(const struct kl__run *r, bool is_shared, struct record *response, struct record *claim) {
+    const struct kl__idempotency *o = r->idempotency;
+    set_record_key(scope_in(r->engine, is_shared, o->user), o->name, response);
+    set_record_key(scope_in(r->engine, is_shared, r->request->session.user), o->name, claim);
+}
+
 /* ---- looking up records ---- */
 
-/* Reads a record from its shard's batch or from the store. Sets *ret_response to the stored response, or to a NULL
- * slice if there is no valid record. Returns KL_E_KEY_REUSED if the record belongs to a different request. */
-static enum kl_rc find_record(struct kl__run *r, const struct record *of, bool in_batch, struct kl_buf *tmp,
+/* Returns true if the shard belongs to a writer that runs the transaction's commit, or is paused for it. */
+static bool may_read_batch(const struct kl__txn *x, uint16_t shard) {
+    struct kl_engine *e = x->run->engine;
+    size_t i = 0;
+    while (i < x->n_shards && kl_engine_writer_of(e, x->shards[i].shard->id) != kl_engine_writer_of(e, shard)) {
+        i++;
+    }
+    return i < x->n_shards;
+}
+
+/* Reads a record from the store, or if possible through its shard's batch. Sets *ret_response to the stored response,
+ * or to a NULL slice if there is no valid record. Returns KL_E_KEY_REUSED if it belongs to a different request. */
+static enum kl_rc find_record(const struct kl__run *r, const struct record *of, bool on_writer, struct kl_buf *tmp,
     struct kl_slice *ret_response, struct kl_err *err) {
+    const bool in_batch = on_writer && may_read_batch(r->txn, of->shard);
     struct kl_slice key = kl_key_view(&of->key), digest;
     struct kl_pinned stored;
     enum kl_rc rc = in_batch ? kl_batch_get(kl__shard(r->engine, of->shard)->batch, KL_CF_DEAD, key, tmp, err)
@@ -221,25 +257,30 @@ static enum kl_rc fail_closed(struct kl_err *err) {
 static void give_response(struct kl__run *r, struct kl_slice record, struct kl_slice response) {
     r->request->repeated = true;
     r->request->change = has_change_id((uint8_t)record.ptr[0]) ? kl_key_row_seq(record) : 0;
-    r->request->set_response(r->request, response);
+    kl_auto_buf text = {0};
+    kl__response_unpack(response, &text);
+    KL_ASSERT(!text.failed);
+    r->request->set_response(r->request, kl_buf_view(&text));
 }
 
-/* Looks up the request's records. If a response is stored, gives it to the request and returns KL_E_END. */
-static enum kl_rc replay_response(struct kl__run *r, bool in_batch, struct kl_buf *tmp, struct kl_err *err) {
+/* Looks up the request's records in one place. If a response is stored, gives it to the request and returns
+ * KL_E_END. */
+static enum kl_rc replay_response(struct kl__run *r, const struct record *of, const struct record *claim,
+    bool on_writer, struct kl_buf *tmp, struct kl_err *err) {
     struct kl_slice response;
     if (r->idempotency->has_claim) {
-        KL_TRY(find_record(r, &r->idempotency->claim, in_batch, tmp, &response, err));
+        KL_TRY(find_record(r, claim, on_writer, tmp, &response, err));
     }
-    KL_TRY(find_record(r, &r->idempotency->response, in_batch, tmp, &response, err));
+    KL_TRY(find_record(r, of, on_writer, tmp, &response, err));
     if (response.ptr == NULL) {
         return KL_OK;
     }
     if (response.len == 0) {
         r->idempotency->is_reserved = true;
-        if (in_batch && r->idempotency->response.shard == KL_SHARD_META) {
+        if (on_writer && of->shard == KL_SHARD_META) {
             return fail_closed(err);
         }
-        return in_batch ? kl_fail(err, KL_E_CONFLICT, "another attempt has reserved this Idempotency-Key") : KL_OK;
+        return on_writer ? kl_fail(err, KL_E_CONFLICT, "another attempt has reserved this Idempotency-Key") : KL_OK;
     }
     if (tmp->data[0] == KL__RESPONSE_ERASED) {
         return fail_erased(r, err);
@@ -249,17 +290,18 @@ static enum kl_rc replay_response(struct kl__run *r, bool in_batch, struct kl_bu
 }
 
 static enum kl_rc replay_from_scope(struct kl__run *r, struct kl_scope scope, struct kl_err *err) {
-    struct kl_buf tmp = {0};
-    set_record_key(scope, r->idempotency->name, &r->idempotency->response);
-    enum kl_rc rc = replay_response(r, false, &tmp, err);
-    kl_buf_deinit(&tmp);
-    return rc;
+    struct kl__idempotency *o = r->idempotency;
+    kl_auto_buf tmp = {0};
+    set_record_key(scope, o->name, &o->response);
+    set_record_key(scope_in(r->engine, scope.shard == KL_SHARD_SHARED, r->request->session.user), o->name, &o->claim);
+    return replay_response(r, &o->response, &o->claim, false, &tmp, err);
 }
 
 /* Looks for a committed record in every scope that kl__idempotency_place may have chosen. */
 static enum kl_rc replay_from_store(struct kl__run *r, struct kl_err *err) {
     const struct kl__idempotency *o = r->idempotency;
-    KL_TRY(replay_from_scope(r, kl__user_scope(r->engine, o->user), err));
+    KL_TRY(replay_from_scope(r, scope_in(r->engine, false, o->user), err));
+    KL_TRY(replay_from_scope(r, scope_in(r->engine, true, o->user), err));
     if (!kl__is_sharded(r->engine)) {
         return KL_OK;
     }
@@ -271,23 +313,68 @@ static enum kl_rc replay_from_store(struct kl__run *r, struct kl_err *err) {
     return KL_OK;
 }
 
-enum kl_rc kl__idempotency_recheck(struct kl__run *r, struct kl__writer *w, struct kl_err *err) {
-    return replay_response(r, true, &w->value, err);
+/* Returns true if an attempt with a newer plan could be committing the same key on another writer. */
+static bool may_miss_attempt(const struct kl__txn *x, const struct kl__writer *w) {
+    const struct kl__run *r = x->run;
+    if (r->engine->n_writers == 1 || r->idempotency->needs_both_shards || kl__is_sharded(r->engine)) {
+        return false;
+    }
+    size_t i = x->from;
+    while (i < x->to && r->stmts[i].bound.plan->catalog_version == kl_cat_version(w->cat)) {
+        i++;
+    }
+    return i < x->to;
 }
 
-size_t kl__idempotency_place(
-    struct kl__run *r, const struct kl__footprint *f, struct kl__shard *ret[KL__IDEMPOTENCY_SHARDS]) {
+enum kl_rc kl__idempotency_recheck(struct kl__run *r, struct kl__writer *w, struct kl_err *err) {
     struct kl__idempotency *o = r->idempotency;
+    if (may_miss_attempt(r->txn, w)) {
+        o->needs_both_shards = true;
+        return KL_E_STALE_PLAN;
+    }
+    KL_TRY(replay_response(r, &o->response, &o->claim, true, &w->value, err));
+
+    struct record response = o->response, claim = o->claim;
+    set_place(r, o->response.shard != KL_SHARD_SHARED, &response, &claim);
+    return replay_response(r, &response, &claim, true, &w->value, err);
+}
+
+/* Returns true if the transaction needs only the shared shard, and every attempt with the same plans needs it too. */
+static bool needs_only_shared_shard(const struct kl__txn *x) {
+    const struct kl__run *r = x->run;
+    if (x->n_shards != 1 || x->shards[0].shard->id != KL_SHARD_SHARED || r->request->commit_hook != NULL) {
+        return false;
+    }
+    for (size_t i = x->from; i < x->to; i++) {
+        const struct kl_plan *p = r->stmts[i].bound.plan;
+        if (kl_plan_is_dml(p) && p->table->type == KL_TABLE_SHARED) {
+            return true;
+        }
+    }
+    return false;
+}
+
+size_t kl__idempotency_place(const struct kl__txn *x, struct kl__shard *ret[KL__IDEMPOTENCY_SHARDS]) {
+    struct kl__run *r = x->run;
+    struct kl__idempotency *o = r->idempotency;
+    set_place(r, !o->needs_both_shards && needs_only_shared_shard(x), &o->response, &o->claim);
     if (kl__is_sharded(r->engine)) {
-        struct kl_scope scope = kl__footprint_scope(r->engine, f, o->user);
+        struct kl_scope scope = kl__footprint_scope(r->engine, &x->footprint, o->user);
         if (!kl_slice_eq(scope.user, o->user)) {
             scope.user = KL__NO_OWNER;
         }
         set_record_key(scope, o->name, &o->response);
     }
-    ret[0] = kl__shard(r->engine, r->idempotency->response.shard);
-    ret[1] = kl__shard(r->engine, r->idempotency->claim.shard);
-    return r->idempotency->has_claim ? 2 : 1;
+
+    size_t n = 0;
+    ret[n++] = kl__shard(r->engine, o->response.shard);
+    if (o->has_claim) {
+        ret[n++] = kl__shard(r->engine, o->claim.shard);
+    }
+    if (o->needs_both_shards) {
+        ret[n++] = kl__shard(r->engine, KL_SHARD_SHARED);
+    }
+    return n;
 }
 
 /* ---- arbitration between the user's shard and the metadata shard ----
@@ -492,7 +579,6 @@ static enum kl_rc first_lookup(struct kl__run *r, struct kl_slice user) {
         !kl__idempotency_key_digest(r->request, o->name) || !digest_texts(&user, 1, o->claim.digest)) {
         return kl_fail(r->err, KL_E_NOMEM, "out of memory");
     }
-    set_record_key(kl__user_scope(r->engine, caller), o->name, &o->claim);
     o->user = user;
     o->is_commit = r->request->transaction_id.len > 0;
     o->has_claim = !kl_slice_eq(caller, user) && !kl__is_sharded(r->engine);
@@ -581,7 +667,7 @@ static void put_record(struct kl__run *r, const struct record *as, struct kl_sli
             kl_buf_le32(&rec, o->sources[i]);
         }
     }
-    kl_buf_slice(&rec, response);
+    kl__response_pack(response, &rec);
     if ((has_sources || change != 0) && !rec.failed) {
         rec.data[0] = has_sources ? KL__RESPONSE_SOURCES : KL__RESPONSE_CHANGE;
         kl_buf_be64(&rec, (uint64_t)change);
@@ -669,6 +755,13 @@ enum kl_rc kl__idempotency_claim(const struct kl__run *r, struct kl_slice user, 
     if (is_sharded && kl_table_is_shared(r->stmts[r->current].bound.plan->table)) {
         scope.shard = KL_SHARD_META;
     }
+
+    /* Another request may have stored the key in the shared shard. */
+    kl_auto_buf tmp = {0};
+    struct kl_slice response;
+    set_record_key(scope_in(r->engine, true, scope.user), name, &c.record);
+    KL_TRY(find_record(r, &c.record, false, &tmp, &response, err));
+
     set_record_key(scope, name, &c.record);
     kl__awaited_init(&c.awaited, r->engine, c.record.shard, apply_claim);
     c.awaited.cmd.reads_batch = true;

@@ -13,12 +13,11 @@ enum kl_rc kl__idempotency_begin(struct kl__run *r);
  * acquired, because a committed transaction no longer exists. Only a COMMIT may have a key there, which
  * kl__idempotency_begin checks later. */
 enum kl_rc kl__idempotency_begin_commit(struct kl__run *r);
-/* Maximum number of shards that receive idempotency records (stored responses and key reservations) for one request. */
-#define KL__IDEMPOTENCY_SHARDS 2
-/* Chooses the shards that receive the request's idempotency records, stores them in `ret`, and returns their number.
- * The transaction must include these shards. */
-size_t kl__idempotency_place(
-    struct kl__run *r, const struct kl__footprint *f, struct kl__shard *ret[KL__IDEMPOTENCY_SHARDS]);
+/* Maximum number of shards that one request needs for its idempotency records (stored responses and key claims). */
+#define KL__IDEMPOTENCY_SHARDS 3
+/* Chooses the place of the request's idempotency records from the shards that the transaction has so far. Stores the
+ * shards that the transaction must include in `ret`, and returns their number. */
+size_t kl__idempotency_place(const struct kl__txn *x, struct kl__shard *ret[KL__IDEMPOTENCY_SHARDS]);
 /* With sharding, prevents a function call from committing in one shard if an earlier attempt chose another. `rc` is the
  * result of this attempt, which is returned unless the attempt must be discarded. Accepts a request without a key.
  * Called in the query pool after kl__idempotency_place; blocks. */
@@ -29,7 +28,7 @@ bool kl__idempotency_must_close(const struct kl__run *r);
  * in the query pool; blocks. */
 enum kl_rc kl__idempotency_close(struct kl__run *r, struct kl_err *err);
 /* Looks up the key again on the writer thread, before the transaction changes anything. Returns KL_E_END if a duplicate
- * of the request was executed in the meantime. */
+ * of the request was executed in the meantime, and KL_E_STALE_PLAN if the transaction must run again. */
 enum kl_rc kl__idempotency_recheck(struct kl__run *r, struct kl__writer *w, struct kl_err *err);
 /* Records that the request accesses a table as `user`, so that an erasure can find its response. Accepts a request
  * without a key. Called on the thread that owns the request. */

@@ -74,7 +74,7 @@ void kl__txn_add_shard(struct kl__txn *x, struct kl__shard *shard) {
 void kl__txn_add_record_shards(struct kl__txn *x) {
     struct kl__run *r = x->run;
     struct kl__shard *shards[KL__IDEMPOTENCY_SHARDS];
-    size_t n = r->idempotency != NULL ? kl__idempotency_place(r, &x->footprint, shards) : 0;
+    size_t n = r->idempotency != NULL ? kl__idempotency_place(x, shards) : 0;
     for (size_t i = 0; i < n; i++) {
         kl__txn_add_shard(x, shards[i]);
     }

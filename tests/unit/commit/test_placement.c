@@ -13,6 +13,7 @@ static void keys_have_their_placement(void **state) {
         {KL_CF_PK, KL_S("\0\1\2\0"), {KL_PLACED_GLOBAL, 0}},
         {KL_CF_DEAD, KL_S("\0\0\2\0"), {KL_PLACED_GLOBAL, 0}},
         {KL_CF_DEAD, KL_S("\0\0\1\1u"), {KL_PLACED_GROUP0, 0}},
+        {KL_CF_DEAD, KL_S("\0\1\1\1u"), {KL_PLACED_GROUP0, 0}},
         {KL_CF_LOG, KL_S("\0\0\0\7\3\377"), {KL_PLACED_GROUP0, 0}},
         {KL_CF_LOG, KL_S("\0\0\0\7\377\377"), {KL_PLACED_GROUP0, 0}},
         {KL_CF_LOG, KL_S("\0\0\0\7\4\3"), {KL_PLACED_SHARD, 5}},

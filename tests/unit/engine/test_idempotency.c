@@ -8,6 +8,7 @@
 
 #include "harness.h"
 #include "request/idempotency.h"
+#include "request/response_packing.h"
 #include "storage/writer/due/due.h"
 
 #include <unistd.h>
@@ -60,8 +61,19 @@ static void run(const char *user, const char *key, const char *sql, const char *
     }
 }
 
-/* Checks idempotency when the key's record is in the user's shard and the rows are in a shard of another writer
- * thread. */
+static size_t count_records_with(struct kl_slice prefix) {
+    struct kl_iter *it = kl_iter_new(H.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = prefix});
+    size_t n = 0;
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        n++;
+    }
+    kl_iter_free(it);
+    return n;
+}
+
+static size_t count_records(void) { return count_records_with(KL_SLICE_NONE); }
+
+/* Checks that the records of writes to a SHARED table are in the shared shard, and that they expire there. */
 static void several_writers(void **state) {
     static const char *const users[] = {"ann", "bob", "cid", "dan", "eve", "fay"};
     char expect[32];
@@ -74,16 +86,33 @@ static void several_writers(void **state) {
         snprintf(expect, sizeof(expect), "%zu\n", i + 1);
         run(users[i], NULL, "SELECT count(*) FROM o.t", expect, false);
     }
+    const char shared_shard[] = {0, KL_SHARD_SHARED, KL_SCOPE_USER};
+    assert_int_equal(count_records_with(kl_slice(shared_shard, sizeof(shared_shard))), KL_LEN(users));
+    assert_int_equal(count_records(), KL_LEN(users));
+    ahead_us = 2 * DAY_US;
+    kl__due_run_all(H.engine);
+    assert_int_equal(count_records(), 0);
 }
 
-static size_t count_records(void) {
-    struct kl_iter *it = kl_iter_new(H.store, &(struct kl_iter_options){.cf = KL_CF_DEAD});
-    size_t n = 0;
-    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
-        n++;
+static size_t packed_bytes(struct kl_slice text) {
+    kl_auto_buf packed = {0}, unpacked = {0};
+    kl__response_pack(text, &packed);
+    kl__response_unpack(kl_buf_view(&packed), &unpacked);
+    assert_true(kl_slice_eq(kl_buf_view(&unpacked), text));
+    return packed.len;
+}
+
+/* Checks that packing shortens the descriptions of columns, and preserves every prefix and every pair of bytes. */
+static void responses_are_packed(void **state) {
+    const struct kl_slice text = KL_S("{\"schema\":[{\"name\":\"id\",\"data_type\":\"BigInt\",\"index\":0,\"flags\":["
+                                      "\"pk\",\"nn\"]}],\"rows\":[[\"7\"]],\"row_count\":1,\"as_user\":\"ann\"}");
+    assert_int_equal(packed_bytes(text), 18);
+    for (size_t n = 1; n < text.len; n++) {
+        packed_bytes(kl_slice_head(text, n));
     }
-    kl_iter_free(it);
-    return n;
+    for (unsigned pair = 0; pair <= UINT16_MAX; pair++) {
+        packed_bytes(kl_slice((const uint8_t[]){(uint8_t)(pair >> 8), (uint8_t)pair}, 2));
+    }
 }
 
 static void run_large(const char *key, bool repeated) {
@@ -146,7 +175,7 @@ static void used_tokens_are_purged(void **state) {
 
 #define CASE(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
 int main(void) {
-    const struct CMUnitTest tests[] = {
-        CASE(several_writers), CASE(keys_expire_after_a_day), CASE(used_tokens_are_purged)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(responses_are_packed), CASE(several_writers),
+        CASE(keys_expire_after_a_day), CASE(used_tokens_are_purged)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -571,7 +571,10 @@ enum kl_rc kl__erase_own_data(struct kl__erase *x, struct kl__job *job, struct k
     }
     KL_TRY(call_owner(x, job, REMOVE, err));
     KL_TRY(run_step(x, KL_SHARD_SHARED, apply_erase_records, NULL, err));
-    if (kl__is_sharded(x->engine)) { /* the stored responses of the user's writes to SHARED tables */
+
+    /* These scopes have the stored responses of the user's writes to SHARED tables. */
+    KL_TRY(kl__remove_scope(x->engine, &(struct kl_scope){KL_SHARD_SHARED, KL_SCOPE_USER, x->scope.user}, err));
+    if (kl__is_sharded(x->engine)) {
         KL_TRY(kl__remove_scope(x->engine, &(struct kl_scope){KL_SHARD_META, KL_SCOPE_USER, x->scope.user}, err));
     }
     return run_step(x, KL_SHARD_META, apply_strip_account, NULL, err);

@@ -110,7 +110,9 @@ enum kl_rc kl__erasure_scrub(
     for (size_t it = 0; (en = kl_map_next(users, &it)) != NULL;) {
         const struct kl_scope scope = kl__user_scope(e, kl_slice(en->key, en->key_len));
         kl_key_scope(add_prefix(&list), &scope);
-        if (kl__is_sharded(e) && kl__owns_global_data(e)) { /* the stored responses of writes to SHARED tables */
+        /* These scopes have the stored responses of writes to SHARED tables. */
+        kl_key_scope(add_prefix(&list), &(struct kl_scope){KL_SHARD_SHARED, KL_SCOPE_USER, scope.user});
+        if (kl__is_sharded(e) && kl__owns_global_data(e)) {
             kl_key_scope(add_prefix(&list), &(struct kl_scope){KL_SHARD_META, KL_SCOPE_USER, scope.user});
         }
     }

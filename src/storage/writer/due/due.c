@@ -69,7 +69,8 @@ struct kl_iter *kl__due_iter(struct kl_engine *e, uint16_t shard) {
 }
 
 struct kl_scope kl__due_scope(const struct kl__due_key *key) {
-    return (struct kl_scope){key->shard, key->shard == KL_SHARD_SHARED ? KL_SCOPE_SHARED : KL_SCOPE_USER, key->subject};
+    bool is_shared = key->shard == KL_SHARD_SHARED && key->subject.len == 0;
+    return (struct kl_scope){key->shard, is_shared ? KL_SCOPE_SHARED : KL_SCOPE_USER, key->subject};
 }
 
 struct kl_slice kl__due_user(const struct kl__due_key *key) {
