@@ -279,6 +279,41 @@ test('a streamed answer arrives in events of constant size, for every kind of re
   await socket.close();
 });
 
+test('a draft in a STREAM table arrives in events of constant size, also for watches that start meanwhile', async () => {
+  await client.query(`CREATE TABLE w.drafts (id INT PRIMARY KEY, body TEXT)
+    WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 60)`);
+  const sql = 'SELECT id, body FROM w.drafts WHERE id = 1';
+  const socket = await Socket.open(server.root());
+  const write = (n: number) => other.query('INSERT INTO w.drafts VALUES (1, $1)', ['é'.repeat(20 * n)]);
+  const sizes = async () => {
+    await socket.sync();
+    const events = socket.messages.splice(0).filter(({ type }) => type === 'change');
+    return events.map((event) => (event.appended ? JSON.stringify(event).length < 400 : 'full'));
+  };
+
+  // A load may miss a version that is replaced while it reads, so no delta refers to such a version.
+  await write(1);
+  socket.subscribe('draft', sql, { deltas: true });
+  await sizes();
+  for (let n = 2; n <= 30; n++) {
+    await write(n);
+  }
+  assert.deepEqual(await sizes(), ['full', ...Array<boolean>(28).fill(true)]);
+  await socket.close();
+
+  const watches: Watch<Item>[] = [];
+  const statuses = new Set<string>();
+  for (let n = 31; n <= 60; n++) {
+    const watch = client.watch<Item>(`${sql} AND ${n} > 0`);
+    watch.subscribe(() => statuses.add(watch.getSnapshot().status));
+    watches.push(watch);
+    await write(n);
+  }
+  const shown = () => new Set(watches.map((watch) => bodies(watch.getSnapshot())));
+  await eventually(() => assert.deepEqual(shown(), new Set(['é'.repeat(1200)])));
+  assert.ok(!statuses.has('reconnecting') && !statuses.has('error'), [...statuses].join());
+});
+
 test('a join shows pending rows with their defaults, and keeps their keys', async (t) => {
   const me = '11111111-1111-4111-8111-111111111111';
   await client.query(`CREATE TABLE w.likes (post INT, emoji TEXT); INSERT INTO w.likes VALUES (1, 'x'), (1, 'y');

@@ -552,6 +552,7 @@ struct kl_live__group {
     /* constant: 0 for an ordinary group; for a watcher, which detects changes to a policy subquery's result, the
      * 1-based index of that subquery in the plan */
     uint16_t subquery;
+    int64_t loaded_upto;                      /* writer thread: the highest `upto` of a member's sync point */
     struct kl_live__in_value *in_values;      /* writer thread: list of the entries in registry->in; owned */
     struct kl_live__policy_sets *policy_sets; /* constant and owned; NULL if the plan has no policy subqueries */
     /* event loop: called when `holds` drops to 0; if NULL, the group is freed instead */

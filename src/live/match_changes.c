@@ -239,8 +239,9 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
     if (new_matches) {
         kind = old_matches ? KIND_UPDATE : KIND_INSERT;
     }
-    /* A STREAM table is loaded without a snapshot, so the client may lack the old version. */
-    if (kind == KIND_UPDATE && g->query->sends_deltas && kl_table_is_stored(v->table)) {
+    /* A STREAM table is loaded without a snapshot, so a client may lack an old version that was not an event. */
+    bool has_old_version = kl_table_is_stored(v->table) || v->change->prev_seq > g->loaded_upto;
+    if (kind == KIND_UPDATE && g->query->sends_deltas && has_old_version) {
         kind = KIND_DELTA;
     }
 

@@ -131,6 +131,7 @@ static enum kl_rc take_sync_point(struct kl_live__sync_point *p) {
     /* Send changes to the group again. This is safe for its other members: the event that stopped the changes reaches
      * them first, and they ignore later ones until their own sync points. */
     g->lost = false;
+    g->loaded_upto = KL_MAX(g->loaded_upto, p->upto);
     if (g->query->plan->policy_filter != NULL) {
         kl_live__policies_sync(kl_live__registry_of(l, shard), g, p);
     }
