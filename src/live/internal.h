@@ -733,8 +733,10 @@ struct kl_live__hub {
     unsigned n_loads, last_lane;
     /* storage reads that hold a snapshot while they wait for their clients to consume output */
     struct kl_live__load *waiting_loads;
-    struct kl_delayed sweep;    /* timer that interrupts the `waiting_loads` whose snapshots have expired */
-    bool sweeping;              /* the `sweep` timer is set */
+    struct kl_delayed sweep; /* timer that interrupts the `waiting_loads` whose snapshots have expired */
+    bool sweeping;           /* the `sweep` timer is set */
+    /* times at which the latest sync requests arrived that have reached all writer threads, and group 0 */
+    int64_t writers_reached_ns, group0_reached_ns;
     struct kl_live__map reruns; /* subscription groups whose query is executed again after changes */
     /* timer that ends re-run subscriptions whose user must release memory; see kl_charge_is_evicted */
     struct kl_delayed evict;

@@ -8,7 +8,10 @@
  * re-run query has sent them if it does not need to run again, or has run since the replies.
  *
  * Every event that may bring a subscription to that point wakes its client (kl_live__hub_wake). The hub then checks the
- * pending requests before it notifies the connection. */
+ * pending requests before it notifies the connection.
+ *
+ * The id 0 is a ping, which only needs to detect a stuck server. It does not call the writer threads or group 0 if
+ * another request of the event loop has recently reached them, but it waits for its own subscriptions as usual. */
 #include "live/internal.h"
 
 #include "cluster/sharding/sharding.h"
@@ -19,6 +22,8 @@
 #include <stdlib.h>
 
 #define SYNCS_MAX 1000 /* maximum number of pending sync requests per client */
+#define PING_ID 0
+#define RECENT_NS 1000000000 /* the time for which a ping relies on an earlier request */
 
 struct writer_call {
     struct kl_shard_call call;
@@ -31,7 +36,8 @@ struct kl_live__sync {
     struct kl_live *live;
     unsigned n_calls;
     int missing_group; /* 0 if this node could not catch up with group 0, and otherwise -1 */
-    int64_t id, seq;
+    bool awaits_group0;
+    int64_t id, seq, arrived_ns;
     int64_t shared_seq; /* with several Raft groups, SHARED tables have a separate cursor */
     /* _seq that subscriptions to STREAM tables must reach; in a cluster, their rows have a separate cursor */
     int64_t stream_seq, shared_stream_seq;
@@ -123,6 +129,14 @@ static void run_reply(struct kl_task *t) {
         free(y);
         return;
     }
+    struct kl_live__hub *h = y->client->hub;
+    if (y->n_calls > 0) {
+        h->writers_reached_ns = KL_MAX(h->writers_reached_ns, y->arrived_ns);
+    }
+    if (y->awaits_group0 && y->missing_group < 0) {
+        h->group0_reached_ns = KL_MAX(h->group0_reached_ns, y->arrived_ns);
+    }
+
     if (reads_frozen_shard(y->client)) {
         y->retry.task.run = retry_reply;
         kl_loop_post_later(y->loop, &y->retry, KL_LIVE__FROZEN_POLL_MS);
@@ -130,7 +144,9 @@ static void run_reply(struct kl_task *t) {
     }
     y->replied = true;
     y->replied_ns = kl_clock_mono_ns();
-    kl_live__hub_wake(y->client->hub, y->client);
+    kl_live__hub_begin(h);
+    kl_live__hub_wake(h, y->client);
+    kl_live__hub_end(h);
 }
 
 static void count_reply(struct kl_live__sync *y) {
@@ -212,10 +228,16 @@ static void start(struct kl_task *t) {
     }
 }
 
+static bool is_recent(int64_t at_ns, int64_t now_ns) { return at_ns != 0 && now_ns - at_ns < RECENT_NS; }
+
 void kl_live_client_sync(struct kl_live_client *c, int64_t id) {
     struct kl_live *l = c->hub->live;
     unsigned waiting = 0;
-    unsigned n = c->subs.n > 0 ? kl_engine_writers(l->engine) : 0;
+    const int64_t now_ns = kl_clock_mono_ns();
+    bool skips_writers = c->subs.n == 0 || (id == PING_ID && is_recent(c->hub->writers_reached_ns, now_ns));
+    bool skips_group0 =
+        kl__owns_global_data(l->engine) || (id == PING_ID && is_recent(c->hub->group0_reached_ns, now_ns));
+    unsigned n = skips_writers ? 0 : kl_engine_writers(l->engine);
     struct kl_live__sync **at = &c->syncs;
     for (; *at != NULL; at = &(*at)->next) {
         waiting++;
@@ -228,12 +250,14 @@ void kl_live_client_sync(struct kl_live_client *c, int64_t id) {
     y->client = c;
     y->loop = c->hub->loop;
     y->id = id;
+    y->arrived_ns = now_ns;
     y->seq = kl_engine_cursor(l->engine, KL_TABLE_USER);
     y->missing_group = -1;
     y->live = l;
     y->n_calls = n;
     y->n_pending = n + 1;
-    if (kl__owns_global_data(l->engine) || !reads_table(c, kl_table_is_shared)) {
+    y->awaits_group0 = !skips_group0 && reads_table(c, kl_table_is_shared);
+    if (!y->awaits_group0) {
         start(&y->reply);
         return;
     }

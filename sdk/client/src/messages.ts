@@ -815,7 +815,10 @@ export interface Ping {
  */
 export interface Sync {
   type: "sync";
-  /** A number that the client chooses. It is returned in `synced`. */
+  /**
+   * A number that the client chooses. It is returned in `synced`. The id 0 is a ping, which may omit the last second
+   * of changes.
+   */
   id?: number;
 }
 

@@ -273,8 +273,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     const text = 'w'.repeat(500_000);
     for (let id = 0; id < 10; id++) {
       await at(leader).ok('INSERT INTO s.synced VALUES ($1, $2)', [id, text]);
-      copy.socket.send({ type: 'sync', id });
-      await copy.socket.find((m) => m.type === 'synced' && m.id === id);
+      await copy.socket.sync();
       assert.equal(copy.rows.size, id + 1);
     }
     await copy.socket.close();
@@ -290,8 +289,8 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
       for (let id = 0; id < 3; id++) {
         const v = `row ${Number(node !== leader)}${id}`;
         await at(leader).ok('INSERT INTO s.counted VALUES ($1, $2)', [id, v]);
-        socket.send({ type: 'sync', id });
-        const synced = await socket.find((m) => m.type === 'synced' && m.id === id);
+        socket.send({ type: 'sync', id: id + 1 });
+        const synced = await socket.find((m) => m.type === 'synced' && m.id === id + 1);
         assert.ok(JSON.stringify(socket.messages.slice(0, socket.messages.indexOf(synced))).includes(v), v);
       }
       await socket.close();

@@ -136,6 +136,11 @@ test('sync reports stale SHARED tables while group 0 is unavailable', async () =
   await receive(shared, /SHARED tables may be stale/);
   assert.deepEqual(await sync(own, 3), { type: 'synced', id: 3 });
   assert.equal(own.messages.filter((m) => m.type === 'error').length, 0);
+  await eventually(async () => {
+    shared.messages.length = 0; // A ping relies on an earlier contact with group 0 for only a second.
+    await sync(shared, 0);
+    assert.equal(shared.messages.filter((m) => m.type === 'error').length, 1);
+  }, 30_000);
   await Promise.all([shared.close(), own.close()]);
 });
 

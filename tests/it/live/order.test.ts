@@ -192,10 +192,9 @@ test('the sort keys of a view or function, and the unselected ones of an allowed
   ] as const) {
     const socket = await Socket.open(client);
     queries.forEach((sql, i) => socket.subscribe(`q${i}`, sql, {}));
-    for (const [id, sql] of ['SELECT 1', 'UPDATE staff SET salary = 132333332 - salary WHERE true'].entries()) {
+    for (const sql of ['SELECT 1', 'UPDATE staff SET salary = 132333332 - salary WHERE true']) {
       await listed.root().ok(sql);
-      socket.send({ type: 'sync', id });
-      await socket.find((m) => m.type === 'synced' && m.id === id);
+      await socket.sync();
     }
     for (let i = 0; i < n; i++) {
       const text = JSON.stringify(socket.messages.filter((m) => m.subscription_id === `q${i}`));

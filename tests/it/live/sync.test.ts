@@ -1,11 +1,14 @@
 // Tests the `sync` request: when `synced` arrives, the client has received every change that was committed before the
 // request, even under load.
 import assert from 'node:assert/strict';
+import { rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { after, before } from 'node:test';
 import { canonical, Copy } from '../lib/copy.js';
 import type { Client, Row } from '../lib/http.js';
-import { scaled, sleep } from '../lib/random.js';
-import { Server } from '../lib/server.js';
+import { preload } from '../lib/preload.js';
+import { eventually, scaled, sleep } from '../lib/random.js';
+import { makeTempDir, Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { Throttle } from '../lib/throttle.js';
 import { Socket } from '../lib/ws.js';
@@ -171,4 +174,40 @@ test('a subscription can resume from the highest _seq of a SELECT result', { tim
     assert.equal(copy.resyncs, 0);
   }
   socket.drop();
+});
+
+test('a ping does not wait for the writer threads, but detects a stuck one', {
+  singleGroup: 'server internals',
+}, async (t) => {
+  const dir = makeTempDir();
+  const blocker = join(dir, 'block');
+  const node = await Server.start({ env: { ...preload('slow_sync.c'), KL_BLOCK_SYNC: blocker } });
+  t.after(() => node.kill());
+  await node.root().ok('CREATE SHARED TABLE t (id INT)');
+  const socket = await Socket.open(node.root());
+  socket.subscribe('t', 'SELECT id FROM t');
+  const ping = (ms: number) => {
+    const from = socket.messages.length;
+    socket.send({ type: 'sync', id: 0 });
+    return socket.find(isSynced(0), from, ms).then(
+      () => true,
+      () => false,
+    );
+  };
+
+  // A slow machine may need several attempts to send the ping within a second of the sync.
+  await eventually(async () => {
+    await socket.sync();
+    writeFileSync(blocker, '');
+    const write = node.root().ok('INSERT INTO t VALUES (1)');
+    await sleep(200);
+    const early = await ping(500);
+    await sleep(1000);
+    const late = await ping(300);
+    rmSync(blocker);
+    await write;
+    assert.deepEqual([early, late], [true, false]);
+  }, 30_000);
+  await socket.sync();
+  await socket.close();
 });
