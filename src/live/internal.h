@@ -116,6 +116,8 @@ struct kl_live__query {
 };
 /* Returns true if the query is executed again after changes, and false if each change is matched against its filter. */
 static inline bool kl_live__query_is_rerun(const struct kl_live__query *q) { return q->plan->live == NULL; }
+/* Returns why the users whom the policies admit cannot share a re-run query's result, or NULL. The caller frees it. */
+char *kl_live__query_sharing_obstacle(const struct kl_live__query *q);
 /* Binds `sql` on the hub's event loop. The caller owns *ret. Unless `options` is NULL, it receives the values of the
  * OPTIONS (...) clause. */
 enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *session, struct kl_slice sql,
@@ -661,6 +663,9 @@ void kl_live__rerun_invalidate(struct kl_live__group *g);
 /* Returns how a group's result was last updated, or NULL before its first run. Sets *ret_reason to the reason for
  * complete runs, or to NULL. Both strings are static. Any thread that holds the hub's lock may call it. */
 const char *kl_live__rerun_method(const struct kl_live__group *g, const char **ret_reason);
+/* Returns why other users cannot share a group, or NULL if they can. The same threads may call it, and borrow the
+ * string while they hold the lock. */
+const char *kl_live__unshared_reason(const struct kl_live__group *g);
 /* Returns true if nothing that the query reads has changed since its last completed run. */
 bool kl_live__rerun_is_current(const struct kl_live__group *g);
 /* Returns the monotonic time at which the last completed run began. */

@@ -41,6 +41,13 @@ static bool needs_user(const struct kl_plan *p) {
     return needs;
 }
 
+char *kl_live__query_sharing_obstacle(const struct kl_live__query *q) {
+    char *obstacle = kl_admission_obstacle(q->plan->query);
+    /* The gaps between positions reveal earlier rows, which a new member must not learn about. */
+    return obstacle == NULL && q->plan->layout.has_positions ? kl_xprintf("needs positions to sort its rows")
+                                                             : obstacle;
+}
+
 /* Creates a query in a single allocation, with a reference to the plan and copies of the values and of the session
  * fields that it needs. */
 static struct kl_live__query *create_query(const struct kl_bound *b, const struct kl_session *session) {
@@ -72,9 +79,10 @@ static struct kl_live__query *create_query(const struct kl_bound *b, const struc
     kl_plan_ref(q->plan);
     q->n_vals = (uint16_t)b->n_vals;
     q->role = session->role & 0xf;
-    /* The gaps between positions reveal earlier rows, which a new member must not learn about. */
-    q->has_viewers =
-        kl_live__query_is_rerun(q) && !q->plan->layout.has_positions && kl_admission_applies(q->plan->query);
+    if (kl_live__query_is_rerun(q) && q->plan->query->uses & KL_USES_POLICY_SESSION) {
+        kl_autofree char *obstacle = kl_live__query_sharing_obstacle(q);
+        q->has_viewers = obstacle == NULL;
+    }
     q->by_agent = session->agent != NULL;
     q->acts_for_all = session->acts_for_all;
     return q;

@@ -64,6 +64,7 @@ struct kl_live__rerun {
     size_t paid;                          /* number of bytes currently charged */
     struct kl_live__viewer *viewers;      /* newest first; owned. During a run, the list only grows at its head. */
     const char *method, *fallback_reason; /* for system.live; modified under hub->lock */
+    char *unshared_reason;                /* for system.live; owned and constant; may be NULL */
     struct kl_live__refresh run;
 };
 
@@ -350,6 +351,13 @@ static void publish_method(struct kl_live__rerun *r) {
 const char *kl_live__rerun_method(const struct kl_live__group *g, const char **ret_reason) {
     *ret_reason = g->rerun != NULL ? g->rerun->fallback_reason : NULL;
     return g->rerun != NULL ? g->rerun->method : NULL;
+}
+
+const char *kl_live__unshared_reason(const struct kl_live__group *g) {
+    if (!kl_live__query_is_rerun(g->query)) {
+        return g->query->user_len > 0 || g->policy_sets != NULL ? "is a filter that depends on the user" : NULL;
+    }
+    return g->rerun != NULL ? g->rerun->unshared_reason : NULL;
 }
 
 /* Sends the differences of the latest run to a subscriber. If its output queue fills up, the subscription falls
@@ -695,6 +703,7 @@ static void free_rerun(struct kl_live__group *g) {
     kl_live__query_free(r->rebound);
     kl_charge_end(&r->charge);
     free(r->payer);
+    free(r->unshared_reason);
     free(r);
     g->rerun = NULL;
     kl_live__group_free(g);
@@ -734,8 +743,13 @@ static struct kl_live__group *find_equal(struct kl_live__hub *h, const struct kl
 /* Creates the state of a new group, and starts to watch its partitions. */
 static void begin_rerun(struct kl_live__group *g, struct kl_slice payer) {
     struct kl_live__hub *h = g->hub;
+    struct kl_live__rerun *r = kl_xcalloc(1, sizeof(*r));
+    if (!g->query->has_viewers && g->query->user_len > 0) {
+        char *obstacle = kl_live__query_sharing_obstacle(g->query);
+        r->unshared_reason = obstacle != NULL ? obstacle : kl_xprintf("has left the shared result");
+    }
     pthread_mutex_lock(&h->lock);
-    struct kl_live__rerun *r = g->rerun = kl_xcalloc(1, sizeof(*r));
+    g->rerun = r;
     pthread_mutex_unlock(&h->lock);
     r->run.live = h->live;
     r->group = g;

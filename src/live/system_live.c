@@ -78,6 +78,7 @@ static enum kl_rc visit_sub(struct visitor *v, const struct kl_live__sub *s) {
     const struct kl_live__query *q = s->group->query;
     const char *reason = NULL,
                *method = kl_live__query_is_rerun(q) ? kl_live__rerun_method(s->group, &reason) : "filter";
+    const char *unshared = kl_live__unshared_reason(s->group);
     struct kl_val vals[] = {
         kl_val_text(kl_buf_view(&v->id)),
         kl_val_text(kl_slice_str(connection)),
@@ -103,6 +104,7 @@ static enum kl_rc visit_sub(struct visitor *v, const struct kl_live__sub *s) {
         method != NULL ? kl_val_text(kl_slice_str(method)) : kl_val_null(KL_T_TEXT),
         reason != NULL ? kl_val_text(kl_slice_str(reason)) : kl_val_null(KL_T_TEXT),
         kl_val_bool(q->has_viewers || (q->user_len == 0 && s->group->policy_sets == NULL)),
+        unshared != NULL ? kl_val_text(kl_slice_str(unshared)) : kl_val_null(KL_T_TEXT),
     };
     return v->visit(v->ctx, vals);
 }

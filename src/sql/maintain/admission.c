@@ -1,93 +1,146 @@
 /* Decides whether a user may share a result that was computed for another user. See maintain.h.
  *
  * If the conditions of a query fix every column that a policy reads, the policy has the same value for all rows that
- * can reach the result. Testing it on one artificial row therefore shows whether a user sees all of them or none. */
+ * can reach the result. Testing it on one artificial row therefore shows whether a user sees all of them or none.
+ *
+ * A user sees all of them if one such permissive policy and all restrictive policies accept that row. The other
+ * permissive policies could only add rows, so they may read any column. */
 #include "sql/maintain/internal.h"
 
 struct kl_admission {
     struct kl_dependencies dependencies;
 };
 
-/* Returns true if the expression has the same value for all rows and all callers. */
-static bool is_constant(const struct kl_expr *e) {
-    return e->kind == KL_EXPR_KIND_CAST ? is_constant(e->args[0])
-                                        : e->kind == KL_EXPR_KIND_CONST || e->kind == KL_EXPR_KIND_PARAM;
-}
-
-/* Returns the range that restricts a column of the step to NULL or to one exact value, or NULL if there is none. */
-static const struct kl_predicate_range *fixing_range(const struct kl_step *step, int16_t col) {
-    for (size_t i = 0; i < step->path->n_filter_ranges; i++) {
-        const struct kl_predicate_range *r = &step->path->filter_ranges[i];
-        if (r->col != col) {
-            continue;
-        }
-        if (r->n_in == 0) {
-            return r->null == KL_RANGE_NULL && r->in_set == NULL ? r : NULL;
-        }
-        bool is_exact = kl_shape__compare_exactly(step->table->cols[col].type, r->in[0]->type);
-        return r->n_in == 1 && is_exact && is_constant(r->in[0]) ? r : NULL;
-    }
-    return NULL;
-}
-
-static size_t count_steps(const struct kl_plan *plan) { return plan->table != NULL ? 1 : plan->n_steps; }
-
-static struct kl_step step_at(const struct kl_plan *plan, size_t i) {
-    return plan->table != NULL ? kl_shape__single_step(plan) : *plan->steps[i];
-}
-
 static bool depends_on_caller(const struct kl_policy_filter *f) {
     return f != NULL && (f->uses & KL_USES_SESSION || depends_on_caller(f->next));
 }
 
-bool kl_admission_applies(const struct kl_plan *plan) {
-    bool applies = plan->uses & KL_USES_POLICY_SESSION && kl_shape__obstacle(plan) == NULL;
-    for (size_t i = 0; applies && i < count_steps(plan); i++) {
-        const struct kl_step step = step_at(plan, i);
-        applies = step.table == NULL || kl_table_is_shared(step.table);
-        for (const struct kl_policy_filter *f = step.policy_filter; depends_on_caller(f); f = f->next) {
-            for (size_t c = 0; applies && c < f->n_cols; c++) {
-                applies = fixing_range(&step, f->cols[c]) != NULL;
-            }
-        }
+/* Returns the first column that a policy's condition reads and the query does not fix, or -1. */
+static int find_unfixed_column(const struct kl_table_use *t, const struct kl_expr *e) {
+    const struct kl_expr *value;
+    int col = e->kind == KL_EXPR_KIND_SLOT && !kl_fixed__column(t, (int16_t)e->index, &value) ? (int)e->index : -1;
+    for (uint32_t i = 0; col < 0 && i < e->n_args; i++) {
+        col = find_unfixed_column(t, e->args[i]);
     }
-    return applies;
+    return col;
 }
 
-/* Returns KL_OK if one policy filter of a step accepts the fixed values. */
-static enum kl_rc test_filter(
-    const struct kl_step *step, struct kl_policy_filter filter, struct kl_eval *ev, struct kl_err *err) {
-    struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, step->table->n_cols);
+/* ---- plans that can be shared ---- */
+
+/* Returns the policy that prevents testing a filter on the fixed values, or NULL. */
+static const struct kl_policy_filter_part *find_unfixed_policy(
+    const struct kl_table_use *t, const struct kl_policy_filter *f) {
+    const struct kl_policy_filter_part *first = NULL;
+    bool has_fixed_permissive = false;
+    for (const struct kl_policy_filter_part *p = f->parts; p < f->parts + f->n_parts; p++) {
+        if (find_unfixed_column(t, p->test) < 0) {
+            has_fixed_permissive |= !p->restrictive;
+        } else if (p->restrictive) {
+            return p;
+        } else if (first == NULL) {
+            first = p;
+        }
+    }
+    return has_fixed_permissive ? NULL : first;
+}
+
+/* Returns KL_E_DECLINED if a table prevents sharing, and stores a description in the `char *` at ctx. */
+static enum kl_rc check_table(void *ctx, const struct kl_table_use *t) {
+    char **obstacle = ctx;
+    const struct kl_table *table = t->step->table;
+    if (!kl_table_is_shared(table)) {
+        *obstacle = kl_xprintf("reads table %s, whose rows belong to the user", table->qualified.ptr);
+        return KL_E_DECLINED;
+    }
+    for (const struct kl_policy_filter *f = t->step->policy_filter; depends_on_caller(f); f = f->next) {
+        const struct kl_policy_filter_part *p = find_unfixed_policy(t, f);
+        if (p != NULL) {
+            *obstacle = kl_xprintf("does not fix column \"%s\" of table %s, which policy \"%s\" reads",
+                table->cols[find_unfixed_column(t, p->test)].name, table->qualified.ptr, p->policy);
+            return KL_E_DECLINED;
+        }
+    }
+    return KL_OK;
+}
+
+char *kl_admission_obstacle(const struct kl_plan *plan) {
+    const char *reason = kl_shape__obstacle(plan);
+    if (reason == NULL && plan->uses & KL_USES_SESSION && !(plan->uses & KL_USES_POLICY_SESSION)) {
+        reason = plan->uses & KL_USES_FILE_URL ? "calls FILE_URL" : "calls a function that depends on the user";
+    }
+    char *obstacle = NULL;
+    if (reason == NULL && kl_fixed__each_table(plan, check_table, &obstacle) == KL_E_COSTLY) {
+        reason = "is too complex";
+    }
+    return reason != NULL ? kl_xprintf("%s", reason) : obstacle;
+}
+
+/* ---- admitting a caller ---- */
+
+struct test {
+    struct kl_eval *ev;
+    struct kl_err *err;
+};
+
+/* Sets ev->row to the fixed values of the columns that a filter reads. The other columns are NULL. */
+static enum kl_rc make_row(
+    const struct kl_table_use *t, const struct kl_policy_filter *f, struct kl_eval *ev, struct kl_err *err) {
+    const struct kl_table *table = t->step->table;
+    struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, table->n_cols);
     if (row == NULL) {
         return KL_E_TOO_LARGE;
     }
-    for (size_t i = 0; i < filter.n_cols; i++) {
-        int16_t col = filter.cols[i];
+    for (size_t i = 0; i < f->n_cols; i++) {
+        int16_t col = f->cols[i];
+        const struct kl_expr *value;
+        row[col] = kl_val_null(table->cols[col].type.id);
+        if (!kl_fixed__column(t, col, &value) || value == NULL) {
+            continue;
+        }
         struct kl_range_values v;
-        KL_TRY(kl_sql_eval_range(fixing_range(step, col), step->table, ev, &v, err));
+        KL_TRY(
+            kl_sql_eval_range(&(struct kl_predicate_range){.col = col, .n_in = 1, .in = &value}, table, ev, &v, err));
         if (v.col != col || v.none) {
             return KL_E_PERMISSION_DENIED;
         }
-        row[col] = v.n_in == 1 ? v.in[0] : kl_val_null(step->table->cols[col].type.id);
+        row[col] = v.in[0];
     }
-
-    bool accepts;
     ev->row = row;
-    filter.next = NULL;
-    KL_TRY(kl_policy_filter_test(&filter, ev, &accepts, err));
-    return accepts ? KL_OK : KL_E_PERMISSION_DENIED;
+    return KL_OK;
+}
+
+/* Returns KL_OK if a policy filter accepts every row that has the fixed values. */
+static enum kl_rc test_filter(
+    const struct kl_table_use *t, const struct kl_policy_filter *f, struct kl_eval *ev, struct kl_err *err) {
+    bool is_permitted = false;
+    KL_TRY(make_row(t, f, ev, err));
+    for (const struct kl_policy_filter_part *p = f->parts; p < f->parts + f->n_parts; p++) {
+        bool accepts = false;
+        if ((p->restrictive || !is_permitted) && find_unfixed_column(t, p->test) < 0) {
+            const struct kl_policy_filter one = {.table = f->table, .test = p->test};
+            KL_TRY(kl_policy_filter_test(&one, ev, &accepts, err));
+        }
+        if (p->restrictive && !accepts) {
+            return KL_E_PERMISSION_DENIED;
+        }
+        is_permitted |= accepts && !p->restrictive;
+    }
+    return is_permitted ? KL_OK : KL_E_PERMISSION_DENIED;
+}
+
+static enum kl_rc test_table(void *ctx, const struct kl_table_use *t) {
+    const struct test *test = ctx;
+    for (const struct kl_policy_filter *f = t->step->policy_filter; depends_on_caller(f); f = f->next) {
+        KL_TRY(test_filter(t, f, test->ev, test->err));
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_admission_test(
     const struct kl_delta *delta, struct kl_eval *ev, struct kl_admission **ret, struct kl_err *err) {
     const struct kl_plan *plan = ev->joins->plan;
     ev->sets = NULL;
-    for (size_t i = 0; i < count_steps(plan); i++) {
-        const struct kl_step step = step_at(plan, i);
-        for (const struct kl_policy_filter *f = step.policy_filter; depends_on_caller(f); f = f->next) {
-            KL_TRY(test_filter(&step, *f, ev, err));
-        }
-    }
+    KL_TRY(kl_fixed__each_table(plan, test_table, &(struct test){ev, err}));
     *ret = kl_xcalloc(1, sizeof(**ret));
     for (size_t i = 0; i < ev->reads->n; i++) {
         kl_dependencies__add(&(*ret)->dependencies, plan, &ev->reads->all[i], delta);

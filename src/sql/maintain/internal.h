@@ -111,6 +111,20 @@ bool kl_shape__fans_out(const struct kl_select *sel);
 /* Returns true if a value of one type equals at most one distinguishable value of the other. */
 bool kl_shape__compare_exactly(struct kl_type a, struct kl_type b);
 
+/* ---- fixed_columns.c ---- */
+/* A table step, within one use of its query. It is valid only during the callback that receives it. */
+struct kl_table_use {
+    const struct kl_step *step;
+    const struct kl_query_use *query;
+};
+typedef enum kl_rc kl_table_use_fn(void *ctx, const struct kl_table_use *t);
+/* Calls `visit` for each use of each table step, and stops at an error. Returns KL_E_COSTLY if there are too many. The
+ * plan must have no kl_shape__obstacle. */
+enum kl_rc kl_fixed__each_table(const struct kl_plan *plan, kl_table_use_fn *visit, void *ctx);
+/* Returns true if a column has one value in all rows that can affect the result. If so, sets *ret_value to a constant
+ * expression, or to NULL if the column is NULL. */
+bool kl_fixed__column(const struct kl_table_use *t, int16_t col, const struct kl_expr **ret_value);
+
 /* ---- totals.c ---- */
 /* Identifies a run of an aggregate query within a unit. */
 struct kl_totals_key {

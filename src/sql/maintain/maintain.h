@@ -7,6 +7,7 @@
  *   dependencies.c  records the rows and columns that each of them has read
  *   shape.c         decides which plans permit that
  *   admission.c     lets users share a result if policies only admit or exclude each of them
+ *   fixed_columns.c finds the columns that have one value in all rows of a result
  *
  * Only one thread at a time may use an object of this module. */
 #ifndef KL_SQL_MAINTAIN_MAINTAIN_H
@@ -73,13 +74,14 @@ size_t kl_maintained_bytes(const struct kl_maintained *m); /* Returns the memory
 const char *kl_maintained_method(const struct kl_maintained *m);
 
 /* ---- shared results ---- */
-/* Returns true if the plan depends on its caller only through policies, and fixes every column that those read. All
- * admitted callers then have the same result. */
-bool kl_admission_applies(const struct kl_plan *plan);
+/* Returns NULL if the plan depends on its caller only through policies, and fixes enough columns to test those. All
+ * admitted callers then have the same result. Otherwise returns the first obstacle as a phrase for system.live, which
+ * the caller frees. */
+char *kl_admission_obstacle(const struct kl_plan *plan);
 /* The rows on which one caller's admission depends. */
 struct kl_admission;
-/* Tests the policies of ev->joins->plan for ev->session. Returns KL_E_PERMISSION_DENIED unless all of them accept the
- * fixed values. Otherwise, the caller owns *ret. */
+/* Tests the policies of ev->joins->plan for ev->session. Returns KL_E_PERMISSION_DENIED unless they accept all rows
+ * that have the fixed values. Otherwise, the caller owns *ret. */
 enum kl_rc kl_admission_test(
     const struct kl_delta *delta, struct kl_eval *ev, struct kl_admission **ret, struct kl_err *err);
 /* Returns true if the admission is still valid after the changes. Must be called with each delta. */

@@ -332,6 +332,9 @@ function randomQueries(r: Random): string[] {
       ORDER BY ${key()}, ${r.pick(['', 'p.name,'])} x.id ${limit()}`,
     `SELECT x.id, y.body, (SELECT count(*) FROM c.reactions WHERE message = x.id) AS n FROM c.messages x
       LEFT JOIN c.messages y ON y.id = x.at WHERE ${where()} ORDER BY x.id DESC ${limit()}`,
+    `SELECT x.id, y.body, (SELECT max(at) FROM c.messages WHERE room = x.room AND sender = x.sender) AS n
+      FROM c.messages x LEFT JOIN c.messages y ON y.id = x.at AND y.room = x.room WHERE x.room = ${r.int(3)}
+      ORDER BY x.id DESC ${limit()}`,
     `SELECT x.id, (SELECT name FROM c.people WHERE id = x.sender) AS name, (SELECT max(at) FROM c.rooms) AS top
       FROM c.messages x WHERE x.room IN (SELECT id FROM c.rooms WHERE at > 1) ORDER BY ${key()}, x.id ${limit()}`,
     `SELECT x.id FROM c.messages x WHERE ${where()} AND ${r.pick(['', 'NOT'])} EXISTS

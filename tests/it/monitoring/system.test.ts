@@ -61,7 +61,7 @@ const expected: Record<string, string> = {
     'live_id* T!, connection_id T!, subscription_id T!, namespace_id T!, table_name T!, user_id T!, query T!, ' +
     'options J, status T!, created_at TS!, last_update TS!, changes B!, node_id B!, last_ping_at TS!, ' +
     'kind T!, session_id T, rows B!, run_us B!, queued_bytes B!, runs B!, complete_runs B!, ' +
-    'maintenance T, fallback_reason T, shared Bo!',
+    'maintenance T, fallback_reason T, shared Bo!, unshared_reason T',
   'system.stats': 'metric_name T!, metric_value T!',
   'system.settings': 'name T!, value T!, description T!, category T!, default_value T!, variable T',
   'system.table_stats':
