@@ -3,6 +3,7 @@
  * A charge takes memory from the budget in large steps, and keeps one spare step when it shrinks. A scan that allocates
  * and frees a little for each row therefore does not take the lock each time. */
 #include "base/budget.h"
+#include "base/budget_resize.h"
 #include "base/clock.h"
 #include "base/map.h"
 #include "base/mem.h"
@@ -12,7 +13,8 @@
 
 #define FREE_BYTES ((int64_t)64 << 10)
 #define STEP_BYTES ((size_t)256 << 10)
-#define MINIMUM_PARTS 32 /* each user is guaranteed 1/MINIMUM_PARTS of the memory budget */
+#define SMALL_STEP_BYTES ((size_t)16 << 10) /* for kl_charge_resize */
+#define MINIMUM_PARTS 32                    /* each user is guaranteed 1/MINIMUM_PARTS of the memory budget */
 /* 1/RESERVE_PARTS of the budget is reserved for users who hold no more than their guaranteed minimum */
 #define RESERVE_PARTS 8
 #define HELD_MS 1000 /* memory that has been held for less than this is never evicted */
@@ -151,40 +153,53 @@ void kl_charge_end(struct kl_charge *c) {
     *c = (struct kl_charge){0};
 }
 
-static size_t steps_for(int64_t bytes) {
-    return bytes <= FREE_BYTES ? 0 : ((size_t)bytes + STEP_BYTES - 1) / STEP_BYTES * STEP_BYTES;
+static size_t steps_for(int64_t bytes, size_t step) {
+    return bytes <= FREE_BYTES ? 0 : ((size_t)bytes + step - 1) / step * step;
 }
 
-bool kl_charge_add(struct kl_charge *c, size_t bytes) {
-    int64_t now = c->bytes + (int64_t)bytes;
-    size_t want = steps_for(now);
-    if (c->budget && want > c->taken && !take(c, want - c->taken)) {
+/* Returns true if taking `more` bytes leaves half of the user's share and of the budget. */
+static bool leaves_half(const struct kl_charge *c, size_t more) {
+    struct kl_budget *b = c->budget;
+    pthread_mutex_lock(&b->lock);
+    const struct kl_holder *h = kl_map_get(&b->holders, c->user);
+    bool fits = (h != NULL ? h->bytes : 0) + more <= b->user_limit / 2 && b->bytes + more <= b->limit / 2;
+    pthread_mutex_unlock(&b->lock);
+    return fits;
+}
+
+/* Sets the bytes in use, and takes further steps if they need any. Returns false if the budget rejects those. */
+static bool grow_to(struct kl_charge *c, int64_t bytes, size_t step, bool is_optional) {
+    size_t want = steps_for(bytes, step);
+    if (c->budget != NULL && want > c->taken &&
+        ((is_optional && !leaves_half(c, want - c->taken)) || !take(c, want - c->taken))) {
         return false;
     }
-    c->bytes = now;
+    c->bytes = bytes;
     return true;
 }
 
+bool kl_charge_add(struct kl_charge *c, size_t bytes) {
+    return grow_to(c, c->bytes + (int64_t)bytes, STEP_BYTES, false);
+}
+
 bool kl_charge_add_optional(struct kl_charge *c, size_t bytes) {
-    struct kl_budget *b = c->budget;
-    size_t want = steps_for(c->bytes + (int64_t)bytes);
-    bool fits = true;
-    if (b != NULL && want > c->taken) {
-        size_t more = want - c->taken;
-        pthread_mutex_lock(&b->lock);
-        const struct kl_holder *h = kl_map_get(&b->holders, c->user);
-        fits = (h != NULL ? h->bytes : 0) + more <= b->user_limit / 2 && b->bytes + more <= b->limit / 2;
-        pthread_mutex_unlock(&b->lock);
-    }
-    return fits && kl_charge_add(c, bytes);
+    return grow_to(c, c->bytes + (int64_t)bytes, STEP_BYTES, true);
 }
 
 void kl_charge_sub(struct kl_charge *c, size_t bytes) {
     c->bytes -= (int64_t)bytes;
-    size_t want = steps_for(c->bytes);
+    size_t want = steps_for(c->bytes, STEP_BYTES);
     if (c->taken > want + STEP_BYTES) {
         release(c, c->taken - want);
     }
+}
+
+bool kl_charge_resize(struct kl_charge *c, size_t bytes, bool is_optional) {
+    size_t want = steps_for((int64_t)bytes, SMALL_STEP_BYTES);
+    if (c->taken > want) {
+        release(c, c->taken - want);
+    }
+    return grow_to(c, (int64_t)bytes, SMALL_STEP_BYTES, is_optional);
 }
 
 /* ---- eviction (the static functions require the lock) ---- */

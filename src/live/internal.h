@@ -756,7 +756,7 @@ struct kl_live__hub {
     struct kl_live_client *clients, *last_client;
     /* The following fields may be read by any thread. */
     _Atomic size_t backlog; /* bytes in change batches that have been posted but not delivered yet */
-    _Atomic uint64_t n_clients, delivered, to_catch_up, resyncs, runs, queued_bytes,
+    _Atomic uint64_t n_clients, delivered, to_catch_up, resyncs, runs, queued_bytes, n_over_budget,
         n_stalled;             /* statistics counters; written only by the event loop */
     struct kl_histogram event; /* latency from a commit until its events are handed to the sockets */
 };

@@ -109,6 +109,7 @@ void kl_live_stats(struct kl_live *l, struct kl_live_stats *ret) {
         ret->runs += h->runs;
         ret->queued_bytes += h->queued_bytes;
         ret->stalled_clients += h->n_stalled;
+        ret->over_budget += h->n_over_budget;
         kl_histogram_add(&h->event, &ret->event_ns);
     }
 }

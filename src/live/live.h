@@ -133,6 +133,7 @@ struct kl_live_stats {
     uint64_t subscriptions_peak;      /* highest number of subscriptions since startup */
     uint64_t queued_bytes;            /* output that has not been sent yet */
     uint64_t stalled_clients;         /* clients with a subscription that is waiting for them to read */
+    uint64_t over_budget;             /* results that the memory budget prevents from being maintained */
     struct kl_histogram_sum event_ns; /* latency from a commit until its events are handed to the sockets */
 };
 /* Sums the statistics of all event loops into *ret. Thread-safe. */

@@ -29,6 +29,7 @@
  * result again ("resync").
  *
  * Each pending timer, queue entry, run and writer reply has a hold on the group. */
+#include "base/budget_resize.h"
 #include "live/refresh.h"
 #include "storage/writer/closed_tables.h"
 
@@ -42,6 +43,9 @@
 #define COPY_BYTES_MAX ((size_t)256 << 10)
 /* The same limit for new parameters. It is higher, because a subscription makes only one copy per run. */
 #define REPLACE_BYTES_MAX ((size_t)8 << 20)
+
+/* The fallback reason of a result whose maintained state the memory budget has rejected. It is compared by address. */
+static const char over_budget[] = "exceeds the memory budget";
 
 enum run_state { IDLE, DELAYED, QUEUED, RUNNING };
 struct kl_live__rerun {
@@ -61,7 +65,7 @@ struct kl_live__rerun {
     struct kl_live__query *rebound;
     struct kl_charge charge;              /* the memory of the result is charged to one of the subscribers */
     char *payer;                          /* name of the user who is charged */
-    size_t paid;                          /* number of bytes currently charged */
+    size_t wanted_bytes;                  /* size with the maintained state, if the budget has rejected that; or 0 */
     struct kl_live__viewer *viewers;      /* newest first; owned. During a run, the list only grows at its head. */
     const char *method, *fallback_reason; /* for system.live; modified under hub->lock */
     char *unshared_reason;                /* for system.live; owned and constant; may be NULL */
@@ -177,7 +181,6 @@ static void set_payer(struct kl_live__rerun *r, struct kl_slice user) {
     kl_charge_end(&r->charge);
     free(r->payer);
     r->payer = kl_xprintf("%.*s", KL_FMT(user));
-    r->paid = 0;
     kl_charge_begin(&r->charge, r->group->hub->live->options.budget, kl_slice_str(r->payer));
 }
 
@@ -198,19 +201,14 @@ static bool payer_is_subscribed(const struct kl_live__rerun *r) {
  * it. */
 static bool charge_payer(struct kl_live__rerun *r) {
     size_t bytes = kl_live__refresh_bytes(&r->run);
-    if (bytes > r->paid && r->run.maintained != NULL) {
-        if (!kl_charge_add_optional(&r->charge, bytes - r->paid)) {
-            kl_live__refresh_pause(&r->run, "needs too much memory"); /* the result alone may fit */
-            return charge_payer(r);
-        }
-    } else if (bytes > r->paid && !kl_charge_add(&r->charge, bytes - r->paid)) {
-        return false;
+    if (r->run.maintained != NULL && !kl_charge_resize(&r->charge, bytes, true)) {
+        kl_live__refresh_pause(&r->run, over_budget);
+        r->wanted_bytes = bytes;
+        bytes = kl_live__refresh_bytes(&r->run); /* the result alone may fit */
+    } else if (r->run.fallback_reason != over_budget) {
+        r->wanted_bytes = 0;
     }
-    if (bytes < r->paid) {
-        kl_charge_sub(&r->charge, r->paid - bytes);
-    }
-    r->paid = bytes;
-    return true;
+    return kl_charge_resize(&r->charge, bytes, false);
 }
 
 /* Charges the result's memory to the user r->payer, or to another subscriber if that user has left or has no memory
@@ -232,6 +230,19 @@ static void charge_result(struct kl_live__rerun *r) {
         kl_live__sub_fail(s, &err);
     }
 }
+
+/* Maintains a result again if the budget now has space for its state. The space is reserved before the run, so that
+ * the waiting results do not all compete for it. */
+static void resume_maintenance(struct kl_live__rerun *r) {
+    if (r->wanted_bytes > 0 && kl_charge_resize(&r->charge, r->wanted_bytes, true)) {
+        r->wanted_bytes = 0;
+        r->run.n_paused_runs = 0;
+        r->dirty = true;
+        schedule_run(r);
+    }
+}
+
+static bool needs_memory_checks(const struct kl_live__rerun *r) { return r->charge.taken > 0 || r->wanted_bytes > 0; }
 
 /* Ends the subscriptions of the user who is charged for the result and must release memory (kl_charge_is_evicted).
  * Charges the result to a remaining subscriber. */
@@ -283,8 +294,7 @@ static void separate_sub(struct kl_live__rerun *r, struct kl_live__sub *s, const
     struct kl_live__rerun *own = s->group->rerun;
     struct kl_live__result *copy = NULL;
     size_t bytes = s->state == KL_LIVE__LIVE && visible != NULL ? kl_live__result_bytes(visible) : SIZE_MAX;
-    if (bytes <= max_bytes && kl_charge_add(&own->charge, bytes)) {
-        own->paid = bytes;
+    if (bytes <= max_bytes && kl_charge_resize(&own->charge, bytes, false)) {
         copy = kl_live__result_copy(visible);
     }
     if (copy != NULL) {
@@ -341,6 +351,8 @@ static void replace_queries(struct kl_live__rerun *r, const struct kl_live__resu
 static void publish_method(struct kl_live__rerun *r) {
     const char *method = r->run.maintained != NULL ? kl_maintained_method(r->run.maintained) : "complete";
     if (method != r->method || r->run.fallback_reason != r->fallback_reason) {
+        int change = (r->run.fallback_reason == over_budget) - (r->fallback_reason == over_budget);
+        kl_count(&r->group->hub->n_over_budget, (uint64_t)change);
         pthread_mutex_lock(&r->group->hub->lock);
         r->method = method;
         r->fallback_reason = r->run.fallback_reason;
@@ -495,7 +507,7 @@ static void schedule_eviction(struct kl_live__hub *h);
 
 /* Finds one result whose charged user must release memory, ends that user's subscriptions to it, and returns true. The
  * caller repeats the call, because an eviction may free groups and invalidate the iteration. If there is nothing to
- * evict, returns false and sets *ret_any to whether any result is charged. */
+ * evict, returns false and sets *ret_any to whether the check must be repeated later. Also resumes maintenance. */
 static bool evict_one(struct kl_live__hub *h, bool *ret_any) {
     *ret_any = false;
     for (struct kl_live__map_link *at = kl_live__map_next(&h->reruns, NULL); at != NULL;
@@ -506,7 +518,8 @@ static bool evict_one(struct kl_live__hub *h, bool *ret_any) {
         if (r->state == RUNNING || g->n_subs == 0) {
             continue;
         }
-        *ret_any |= r->charge.taken > 0;
+        resume_maintenance(r);
+        *ret_any |= needs_memory_checks(r);
         if (kl_charge_is_evicted(&r->charge)) {
             evict_payer(r);
             return true;
@@ -629,7 +642,7 @@ static void finish_run(struct kl_live__turn *t) {
         replace_queries(r, NULL); /* first, because an error of the old parameters must not end the subscription */
         handle_failed_run(r);
     }
-    if (r->charge.taken > 0) {
+    if (needs_memory_checks(r)) {
         schedule_eviction(h);
     }
     kl_live__frames_clear(&r->run.changes);
@@ -698,6 +711,7 @@ bool kl_live__rerun_is_current(const struct kl_live__group *g) {
 static void free_rerun(struct kl_live__group *g) {
     struct kl_live__rerun *r = g->rerun;
     kl_live__map_remove(&g->hub->reruns, &g->link);
+    kl_count(&g->hub->n_over_budget, (uint64_t) - (r->fallback_reason == over_budget));
     remove_former_viewers(r);
     kl_live__refresh_deinit(&r->run);
     kl_live__query_free(r->rebound);

@@ -202,6 +202,7 @@ static enum kl_rc visit_network_metrics(struct kl_server *s, visit_stat *visit, 
         {"live_resyncs", live.resyncs},
         {"live_runs", live.runs},
         {"live_stalled_clients", live.stalled_clients},
+        {"live_results_over_budget", live.over_budget},
     };
     return visit_metrics(all, sizeof all / sizeof all[0], visit, vctx);
 }

@@ -86,6 +86,9 @@ static const struct {
         "server to compare them."},
     [KL_PROBLEM_CLIENTS_BEHIND] = {"clients_behind", false,
         "Check whether these clients have slow connections or subscribe to more data than they can process."},
+    [KL_PROBLEM_LIVE_OVER_BUDGET] = {"live_over_budget", false,
+        "Raise limits.memory_bytes, or limits.user_memory_bytes if one account has most of these queries. Smaller or "
+        "shared results need less memory. Maintenance resumes automatically."},
     [KL_PROBLEM_CONNECTOR_STOPPED] = {"connector_stopped", true, "Fix the cause, then run ALTER CONNECTOR … RESUME."},
     [KL_PROBLEM_CONNECTOR_RETRYING] = {"connector_retrying", false,
         "Check the receiver or broker. The connector retries automatically."},
@@ -713,22 +716,40 @@ static void check_raft_groups(struct checker *l) {
 
 /* ---- clients ---- */
 
-static enum kl_rc read_stalled_count(void *ctx, const char *name, const char *value) {
+struct live_counts {
+    uint64_t stalled, over_budget;
+};
+
+static enum kl_rc read_live_count(void *ctx, const char *name, const char *value) {
+    struct live_counts *n = ctx;
     if (strcmp(name, "live_stalled_clients") == 0) {
-        kl_parse_u64(kl_slice_str(value), ctx);
+        kl_parse_u64(kl_slice_str(value), &n->stalled);
+    } else if (strcmp(name, "live_results_over_budget") == 0) {
+        kl_parse_u64(kl_slice_str(value), &n->over_budget);
     }
     return KL_OK;
 }
 
-static void check_clients(struct checker *l) {
+/* Reports clients that read too slowly, and results that are not maintained for lack of memory. */
+static void check_live_queries(struct checker *l) {
     const struct kl_server_info *facts = &l->engine->options.server_info;
-    uint64_t stalled = 0;
-    if (facts->stats != NULL && facts->stats(facts->ctx, read_stalled_count, &stalled) == KL_OK && stalled > 0) {
-        kl_buf_printf(&l->message, "%llu client%s cannot keep up with live query updates", (unsigned long long)stalled,
-            stalled == 1 ? "" : "s");
+    struct live_counts n = {0};
+    if (facts->stats == NULL || facts->stats(facts->ctx, read_live_count, &n) != KL_OK) {
+        return;
+    }
+    if (n.stalled > 0) {
+        kl_buf_printf(&l->message, "%llu client%s cannot keep up with live query updates",
+            (unsigned long long)n.stalled, n.stalled == 1 ? "" : "s");
         kl_buf_puts(&l->page, "live");
         kl_buf_puts(&l->sql, "SELECT * FROM system.live ORDER BY queued_bytes DESC LIMIT 20");
         report(l, KL_PROBLEM_CLIENTS_BEHIND, KL_SLICE_NONE, 0);
+    }
+    if (n.over_budget > 0) {
+        kl_buf_printf(&l->message, "%llu live %s completely after each change, because the memory budget is too small",
+            (unsigned long long)n.over_budget, n.over_budget == 1 ? "query runs" : "queries run");
+        kl_buf_puts(&l->page, "live");
+        kl_buf_puts(&l->sql, "SELECT * FROM system.live WHERE fallback_reason = 'exceeds the memory budget' LIMIT 20");
+        report(l, KL_PROBLEM_LIVE_OVER_BUDGET, KL_SLICE_NONE, 0);
     }
 }
 
@@ -860,7 +881,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
     check_lost_shards(&l);
     check_rebalance(&l);
     check_encryption(&l);
-    check_clients(&l);
+    check_live_queries(&l);
     check_proxy(&l);
     kl_cat_release(l.cat);
     kl_buf_deinit(&l.page);

@@ -150,7 +150,7 @@ enum kl_rc kl_parts__build(struct kl_update *u, struct kl_err *err);
 enum kl_rc kl_parts__update(struct kl_update *u, bool *ret_changed, struct kl_err *err);
 /* Sends the rows within OFFSET and LIMIT. If `io` is not NULL, uses io->keep for those that the previous call sent. */
 enum kl_rc kl_parts__send(
-    struct kl_parts *p, struct kl_sink *sink, const struct kl_maintenance *io, struct kl_err *err);
+    struct kl_maintained *m, struct kl_sink *sink, const struct kl_maintenance *io, struct kl_err *err);
 bool kl_parts__has_ties(const struct kl_parts *p);                   /* Implements kl_maintenance.has_ties. */
 void kl_parts__reads(const struct kl_parts *p, struct kl_reads *to); /* Appends the reads of all parts. */
 void kl_parts__clear(struct kl_maintained *m);                       /* Frees all parts. */

@@ -120,7 +120,7 @@ static enum kl_rc run_nested(
     struct kl_update *u = KL_CONTAINER_OF(hook, struct kl_update, hook);
     struct kl_unit *unit = u->unit;
     if (run->query == u->state->divided) {
-        return kl_parts__send(&u->state->parts, run->sink, NULL, err);
+        return kl_parts__send(u->state, run->sink, NULL, err);
     }
 
     /* The executor runs an uncorrelated query once for all parts, and also the conditions of a materialized step.
@@ -164,7 +164,7 @@ static enum kl_rc update_state(struct kl_update *u, struct kl_err *err) {
     if (!has_changed) {
         return KL_OK;
     }
-    return m->root == m->divided ? kl_parts__send(&m->parts, u->io->sink, u->io, err) : evaluate_whole(u, err);
+    return m->root == m->divided ? kl_parts__send(m, u->io->sink, u->io, err) : evaluate_whole(u, err);
 }
 
 enum kl_rc kl_maintained_update(

@@ -6,6 +6,9 @@
  * If the outer row determines the first sort keys, a LIMIT needs only the first outer rows. The parts then end at a
  * boundary, a few rows after the limit. The outer rows are read again once deletions have used up those spare rows.
  *
+ * The caller stores each row that it has received. If the row's part can be evaluated again, only the sort keys remain
+ * here. That evaluation is necessary if the row leaves the slice and returns later.
+ *
  * Rows with equal sort keys retain their relative order, so that an update does not move a row across the limit. */
 #include "base/sort.h"
 #include "sql/exec/rows.h"
@@ -13,7 +16,7 @@
 #include "sql/maintain/internal.h"
 
 #define PARTS_MAX 16384
-#define SPARE_ROWS 16
+#define SPARE_ROWS 8 /* trimming leaves this many rows after the limit, and starts above twice as many */
 #define NOT_SENT UINT32_MAX
 
 struct kl_part {
@@ -26,8 +29,9 @@ struct kl_part {
 };
 struct kl_part_row {
     struct kl_part *part;
-    uint32_t position;    /* position in the result that was last sent, or NOT_SENT */
-    struct kl_val vals[]; /* all sort keys, followed by the output */
+    uint32_t position; /* position in the result that was last sent, or NOT_SENT */
+    bool has_output;
+    struct kl_val vals[]; /* all sort keys, followed by the output if has_output is set */
 };
 
 static int compare_keys(const struct kl_parts *p, size_t n, const struct kl_val *a, const struct kl_val *b) {
@@ -152,7 +156,7 @@ static enum kl_rc add_row(struct kl_sink *sink, const struct kl_val *vals, struc
     if (row == NULL) {
         return KL_E_TOO_LARGE;
     }
-    *row = (struct kl_part_row){s->part, NOT_SENT};
+    *row = (struct kl_part_row){s->part, NOT_SENT, true};
     KL_GROW(p->rows, p->cap_rows, p->n_rows + 1);
     p->rows[p->n_rows++] = row;
     return KL_OK;
@@ -279,6 +283,15 @@ static enum kl_rc evaluate_stale_parts(struct kl_update *u, struct kl_err *err) 
         }
     }
     return sort_rows(p, n_sorted, u->ev, err);
+}
+
+/* Makes the parts stale whose rows have returned to the slice without their output. */
+static void mark_returned_parts(struct kl_parts *p) {
+    for (size_t i = p->offset; i < p->n_rows && i < p->needed; i++) {
+        if (p->rows[i]->position == NOT_SENT && !p->rows[i]->has_output) {
+            p->rows[i]->part->state = STALE;
+        }
+    }
 }
 
 /* ---- reading the outer rows from storage ---- */
@@ -474,14 +487,28 @@ enum kl_rc kl_parts__update(struct kl_update *u, bool *ret_changed, struct kl_er
     if (!*ret_changed) {
         return KL_OK;
     }
-    KL_TRY(evaluate_stale_parts(u, err));
-    return is_complete(p) ? trim_parts(m) : read_parts(u, SPARE_ROWS, err);
+    do { /* no part is evaluated twice, because its new rows have their output */
+        KL_TRY(evaluate_stale_parts(u, err));
+        mark_returned_parts(p);
+    } while (sweep_parts(m));
+    return is_complete(p) ? trim_parts(m) : read_parts(u, 2 * SPARE_ROWS, err);
 }
 
 /* ---- the result ---- */
 
+/* Replaces a row with a copy that has only its sort keys, unless the memory limit prevents that. */
+static void drop_output(struct kl_maintained *m, struct kl_part_row **row) {
+    struct kl_part_row *keys = kl_maintain__copy(m, sizeof(*keys), (*row)->vals, m->parts.select->n_order_requested);
+    if (keys != NULL) {
+        *keys = (struct kl_part_row){(*row)->part, (*row)->position, false};
+        kl_maintain__free(m, *row);
+        *row = keys;
+    }
+}
+
 enum kl_rc kl_parts__send(
-    struct kl_parts *p, struct kl_sink *sink, const struct kl_maintenance *io, struct kl_err *err) {
+    struct kl_maintained *m, struct kl_sink *sink, const struct kl_maintenance *io, struct kl_err *err) {
+    struct kl_parts *p = &m->parts;
     uint32_t n = 0;
     KL_TRY(sink->begin(sink, p->select->cols, p->select->n_output, err));
     for (size_t i = 0; i < p->n_rows; i++) {
@@ -490,10 +517,14 @@ enum kl_rc kl_parts__send(
             row->position = NOT_SENT;
             continue;
         }
-        KL_TRY(io != NULL && row->position != NOT_SENT
-                   ? io->keep(io->ctx, row->position, err)
-                   : sink->row(sink, row->vals + p->select->n_order_requested, err));
+        bool is_kept = io != NULL && row->position != NOT_SENT;
+        KL_ASSERT(is_kept || row->has_output);
+        KL_TRY(is_kept ? io->keep(io->ctx, row->position, err)
+                       : sink->row(sink, row->vals + p->select->n_order_requested, err));
         row->position = n++;
+        if (io != NULL && row->has_output && row->part->unit.dependencies.n > 0) {
+            drop_output(m, &p->rows[i]);
+        }
     }
     sink->end(sink, n);
     return KL_OK;

@@ -94,6 +94,24 @@ test("a chat's queries never run completely for a message, an edit, a deletion o
   await watcher.socket.close();
 });
 
+test('a row that returns to a page is evaluated again without a complete run', async () => {
+  await createChat(root);
+  const join = `SELECT x.id, x.body, p.name, (SELECT count(*) FROM c.people WHERE id <= x.sender) AS n
+    FROM c.messages x LEFT JOIN c.people p ON p.id = x.sender WHERE room = 1 ORDER BY x.id DESC LIMIT 5`;
+  const watcher = await Watcher.open(users[0], [join, `${join} OFFSET 2`]);
+  for (const write of [
+    `${post(1000, 1)}; ${post(1001, 1)}; ${post(1002, 1)}`,
+    'DELETE FROM c.messages WHERE id > 1000',
+    `${post(1003, 1)}; ${post(1004, 1)}`,
+    'BEGIN; DELETE FROM c.messages WHERE id >= 1000; DELETE FROM c.people WHERE id = 5; COMMIT',
+  ]) {
+    await root.all(write);
+    await watcher.check(write);
+  }
+  assert.deepEqual((await statusOf(watcher, 'complete_runs')).flat(), ['1', '1']);
+  await watcher.socket.close();
+});
+
 test('all outer rows depend on the reads of the state that they share', async () => {
   await createChat(root);
   await root.all(`CREATE TABLE c.muted (room INT PRIMARY KEY, level INT); INSERT INTO c.muted VALUES (2, 1);
@@ -184,9 +202,21 @@ test("maintained state counts toward its user's memory, and only toward that use
 
   const reasons = async (user: string) =>
     (await admin.rows('SELECT fallback_reason FROM system.live WHERE user_id = $1', [user])).flat();
-  const fallbacks = (await reasons('amy')).filter((reason) => reason === 'needs too much memory').length;
+  const fallbacks = (await reasons('amy')).filter((reason) => reason === 'exceeds the memory budget').length;
   assert.equal(fallbacks, 5, 'the state leaves half of the memory to statements');
   assert.deepEqual(await reasons('ben'), [null]);
+
+  // Maintenance resumes without a change to the rows, and the problem ends with the last query that lacks memory.
+  const problems = () => admin.rows("SELECT message FROM system.problems WHERE problem = 'live_over_budget'");
+  assert.match(String(await problems()), /^5 live queries run completely/);
+  const ids = await admin.rows(
+    "SELECT live_id FROM system.live WHERE user_id = 'amy' ORDER BY fallback_reason NULLS FIRST",
+  );
+  await admin.ok(`KILL LIVE QUERY '${ids[0][0]}'`);
+  await eventually(async () => assert.match(String(await problems()), /^4 live queries/));
+  assert.equal((await reasons('amy')).filter((reason) => reason === null).length, 1);
+  await amy.socket.close();
+  await eventually(async () => assert.deepEqual(await problems(), []));
 });
 
 test('a member receives nothing from a shared result after the commit that removes the member', async () => {

@@ -6,6 +6,7 @@
 #include <cmocka.h>
 
 #include "base/base.h"
+#include "base/budget_resize.h"
 
 #include <stdio.h>
 
@@ -98,10 +99,29 @@ static void buffers_and_arenas_charge_their_memory(void **state) {
     kl_budget_free(b);
 }
 
+/* Checks that a resized charge takes at most a quarter more than it uses, whether it has grown or shrunk. */
+static void a_resized_charge_takes_small_steps(void **state) {
+    struct kl_budget *b = kl_budget_new(64 * MIB, 16 * MIB);
+    struct kl_charge c = begin(b, "ana");
+    const size_t sizes[] = {65537, 86000, 300000, 70000, 8 * MIB};
+    for (size_t i = 0; i < KL_LEN(sizes); i++) {
+        assert_true(kl_charge_resize(&c, sizes[i], true));
+        assert_in_range(held(b), sizes[i], sizes[i] + sizes[i] / 4);
+    }
+    assert_false(kl_charge_resize(&c, 9 * MIB, true));
+    assert_int_equal(held(b), 8 * MIB);
+    assert_true(kl_charge_resize(&c, 9 * MIB, false));
+    assert_true(kl_charge_resize(&c, 1000, true));
+    assert_int_equal(held(b), 0);
+    kl_charge_end(&c);
+    kl_budget_free(b);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_per_user_limit_affects_only_that_user),
         cmocka_unit_test(a_small_allocation_always_succeeds),
+        cmocka_unit_test(a_resized_charge_takes_small_steps),
         cmocka_unit_test(buffers_and_arenas_charge_their_memory),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
