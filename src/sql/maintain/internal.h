@@ -76,6 +76,11 @@ void *kl_maintain__resize(struct kl_maintained *m, void *memory, size_t bytes);
 void kl_maintain__free(struct kl_maintained *m, void *memory); /* Frees counted memory. Accepts NULL. */
 /* Returns counted memory with an uninitialized header and a deep copy of n values, or NULL at the memory limit. */
 void *kl_maintain__copy(struct kl_maintained *m, size_t header_bytes, const struct kl_val *vals, size_t n);
+/* Writes n values to an 8-byte aligned block, without pointers or unused payloads. Returns its size, which is a
+ * multiple of 8. If `block` is NULL, only computes the size. */
+size_t kl_maintain__encode(const struct kl_val *vals, size_t n, char *block);
+/* Restores the n values of such a block. They borrow from it. */
+void kl_maintain__decode(const char *block, struct kl_val *ret_vals, size_t n);
 /* Tests a changed row against the policies of a step. If it is visible, copies the step's columns to ret_slots. */
 enum kl_rc kl_maintain__read_version(const struct kl_step *step, const struct kl_row_version *row,
     const struct kl_eval *ev, struct kl_val *ret_slots, bool *ret_visible, struct kl_err *err);

@@ -23,8 +23,9 @@ struct kl_part {
     int64_t seq;  /* _seq of the outer row */
     int64_t rank; /* orders the rows of different parts if their sort keys are equal */
     enum { CURRENT, STALE, REMOVED } state;
-    /* The outer sort keys, followed by the slots of the outer row if the part is stale or has dependencies. Owned. */
-    struct kl_val *outer;
+    /* An owned block. It starts with the encoded slots of the outer row if the part is stale or has dependencies. */
+    char *block;
+    const struct kl_val *keys; /* the outer sort keys, which are at the end of `block` */
     struct kl_unit unit;
 };
 struct kl_part_row {
@@ -46,21 +47,24 @@ static bool may_have_boundary(const struct kl_parts *p) {
 
 /* ---- adding and removing parts ---- */
 
-/* Makes a part stale, with a copy of a new outer row. Creates the part if it is NULL. */
+/* Makes a part stale, with a copy of `outer`, which has the outer sort keys and then the slots of a new outer row.
+ * Creates the part if it is NULL. */
 static enum kl_rc put_part(struct kl_maintained *m, struct kl_part *part, const struct kl_val *outer, int64_t seq) {
     struct kl_parts *p = &m->parts;
-    size_t width = p->n_outer_keys + p->select->steps->n_slots;
-    struct kl_val *copy = p->n_parts < PARTS_MAX ? kl_maintain__copy(m, 0, outer, width) : NULL;
-    if (copy == NULL) {
+    size_t n_slots = p->select->steps->n_slots, bytes = kl_maintain__encode(outer + p->n_outer_keys, n_slots, NULL);
+    char *block = p->n_parts < PARTS_MAX ? kl_maintain__copy(m, bytes, outer, p->n_outer_keys) : NULL;
+    if (block == NULL) {
         return KL_E_TOO_LARGE;
     }
+    kl_maintain__encode(outer + p->n_outer_keys, n_slots, block);
     if (part == NULL) {
         KL_GROW(p->parts, p->cap_parts, p->n_parts + 1);
         part = p->parts[p->n_parts++] = kl_maintain__resize(m, NULL, sizeof(*part));
         *part = (struct kl_part){.rank = ++p->n_ranked};
     }
-    kl_maintain__free(m, part->outer);
-    part->outer = copy;
+    kl_maintain__free(m, part->block);
+    part->block = block;
+    part->keys = (const struct kl_val *)(block + bytes);
     part->seq = seq;
     part->state = STALE;
     return KL_OK;
@@ -86,7 +90,7 @@ static bool sweep_parts(struct kl_maintained *m) {
             continue;
         }
         kl_unit__clear(m, &part->unit);
-        kl_maintain__free(m, part->outer);
+        kl_maintain__free(m, part->block);
         kl_maintain__free(m, part);
     }
     p->n_rows = n_rows;
@@ -127,17 +131,17 @@ static enum kl_rc trim_parts(struct kl_maintained *m) {
         return KL_OK;
     }
     const struct kl_part *last = p->rows[p->needed + SPARE_ROWS]->part;
-    if (!has_all_keys(p) && compare_keys(p, p->n_outer_keys, p->rows[p->needed]->vals, last->outer) == 0) {
+    if (!has_all_keys(p) && compare_keys(p, p->n_outer_keys, p->rows[p->needed]->vals, last->keys) == 0) {
         return KL_OK;
     }
     for (size_t i = 0; i < p->n_parts; i++) {
-        int order = compare_keys(p, p->n_outer_keys, p->parts[i]->outer, last->outer);
+        int order = compare_keys(p, p->n_outer_keys, p->parts[i]->keys, last->keys);
         if (order > 0 || (order == 0 && p->parts[i]->rank > last->rank)) {
             p->parts[i]->state = REMOVED;
         }
     }
     sweep_parts(m);
-    return set_boundary(m, last->outer);
+    return set_boundary(m, last->keys);
 }
 
 /* ---- evaluating parts ---- */
@@ -206,15 +210,15 @@ static enum kl_rc evaluate_part(
     struct kl_update *u, const struct kl_select *query, struct kl_part *part, struct kl_err *err) {
     struct kl_maintained *m = u->state;
     struct part_sink sink = {kl_joins__sink(add_row), m, part};
-    const struct kl_totals_key key = {m->divided, part->outer + m->parts.n_outer_keys, query->steps->n_slots};
     struct kl_arena_mark mark = kl_arena_mark(u->ev->arena);
-    size_t bytes = key.n_params * sizeof(*key.params);
+    size_t n_slots = query->steps->n_slots, bytes = n_slots * sizeof(struct kl_val);
     const struct kl_materialized outer = {.first = kl_arena_calloc(u->ev->arena, 1, sizeof(*outer.first) + bytes)};
     struct kl_step_run *first = kl_joins__step(u->ev->joins, query->steps);
     if (outer.first == NULL || first == NULL) {
         return KL_E_TOO_LARGE;
     }
-    memcpy(outer.first->vals, key.params, bytes);
+    kl_maintain__decode(part->block, outer.first->vals, n_slots);
+    const struct kl_totals_key key = {m->divided, outer.first->vals, n_slots};
 
     u->unit = &part->unit;
     first->substitute = &outer;
@@ -230,11 +234,12 @@ static enum kl_rc evaluate_part(
     part->state = CURRENT;
     KL_TRY(kl_unit__finish(u, &part->unit));
     if (part->unit.dependencies.n == 0) { /* only a new outer row can make the part stale again */
-        struct kl_val *keys = kl_maintain__copy(m, 0, part->outer, m->parts.n_outer_keys);
-        kl_maintain__free(m, part->outer);
-        part->outer = keys;
+        void *keys = kl_maintain__copy(m, 0, part->keys, m->parts.n_outer_keys);
+        kl_maintain__free(m, part->block);
+        part->block = keys;
+        part->keys = keys;
     }
-    return part->outer != NULL ? KL_OK : KL_E_TOO_LARGE;
+    return part->block != NULL ? KL_OK : KL_E_TOO_LARGE;
 }
 
 static int compare_rows(const void *left, const void *right, void *ctx) {
@@ -369,7 +374,7 @@ static enum kl_rc read_parts(struct kl_update *u, uint64_t n_spare, struct kl_er
         /* A subquery in the first step's condition has also rejected rows, which have no part. */
         KL_TRY(kl_dependencies__assign(u, &p->outer_rows, &m->common));
         if (p->n_parts == limit) {
-            KL_TRY(set_boundary(m, p->parts[limit - 1]->outer));
+            KL_TRY(set_boundary(m, p->parts[limit - 1]->keys));
         }
         KL_TRY(evaluate_stale_parts(u, err));
         if (is_complete(p)) {
@@ -422,7 +427,7 @@ enum kl_rc kl_parts__build(struct kl_update *u, struct kl_err *err) {
 
 /* ---- applying changes ---- */
 
-/* Sets *ret_passes to whether a changed row needs a part. If so, fills `outer` like kl_part.outer. */
+/* Sets *ret_passes to whether a changed row needs a part. If so, fills `outer` for put_part. */
 static enum kl_rc test_outer_row(const struct kl_parts *p, const struct kl_row_version *row, struct kl_eval *ev,
     struct kl_val *outer, bool *ret_passes, struct kl_err *err) {
     const struct kl_step *step = p->select->steps;

@@ -26,6 +26,45 @@ void *kl_maintain__copy(struct kl_maintained *m, size_t header_bytes, const stru
     return copy;
 }
 
+/* An encoded value has the fields of struct kl_val before its union, followed by its payload, padded to 8 bytes. */
+#define HEAD_BYTES offsetof(struct kl_val, i)
+
+static bool is_borrowed(const struct kl_val *v) { return !v->null && kl_type_repr(v->type) >= KL_REPR_TEXT; }
+
+static size_t payload_bytes(const struct kl_val *v) {
+    if (v->null || is_borrowed(v)) {
+        return kl_val_borrowed(v);
+    }
+    return kl_type_repr(v->type) >= KL_REPR_DECIMAL ? sizeof(*v) - HEAD_BYTES : sizeof(v->i);
+}
+
+static size_t encoded_bytes(const struct kl_val *v) { return HEAD_BYTES + ((payload_bytes(v) + 7) & ~(size_t)7); }
+
+size_t kl_maintain__encode(const struct kl_val *vals, size_t n, char *block) {
+    size_t at = 0;
+    for (const struct kl_val *v = vals; v < vals + n; at += encoded_bytes(v++)) {
+        if (block != NULL) {
+            memcpy(block + at, v, HEAD_BYTES);
+        }
+        if (block != NULL && payload_bytes(v) > 0) {
+            memcpy(block + at + HEAD_BYTES, is_borrowed(v) ? v->s : (const char *)v + HEAD_BYTES, payload_bytes(v));
+        }
+    }
+    return at;
+}
+
+void kl_maintain__decode(const char *block, struct kl_val *ret_vals, size_t n) {
+    for (struct kl_val *v = ret_vals; v < ret_vals + n; block += encoded_bytes(v++)) {
+        *v = (struct kl_val){0};
+        memcpy(v, block, HEAD_BYTES);
+        if (is_borrowed(v)) {
+            v->s = block + HEAD_BYTES;
+        } else {
+            memcpy((char *)v + HEAD_BYTES, block + HEAD_BYTES, payload_bytes(v));
+        }
+    }
+}
+
 enum kl_rc kl_maintain__read_version(const struct kl_step *step, const struct kl_row_version *row,
     const struct kl_eval *ev, struct kl_val *ret_slots, bool *ret_visible, struct kl_err *err) {
     struct kl_eval policy = *ev;

@@ -112,6 +112,22 @@ test('a row that returns to a page is evaluated again without a complete run', a
   await watcher.socket.close();
 });
 
+test('a stored outer row retains values of every representation', async () => {
+  await createChat(root);
+  await root.all(`CREATE TABLE c.kinds (id SMALLINT PRIMARY KEY, b BOOLEAN, f REAL, d DOUBLE PRECISION, n DECIMAL(38, 2),
+      i INTERVAL, t TEXT, x BYTEA, u UUID, a INT[], j JSONB, v VECTOR(3));
+    INSERT INTO c.kinds VALUES (1, TRUE, 1.5, -2.5, -123456789012345678901234567890.25, '1 month 2 days 3 seconds', '',
+      'abcdefghi', gen_random_uuid(), '{1,NULL}', '{"a": 1}', '[1,2,3]');
+    INSERT INTO c.kinds (id) VALUES (2)`);
+  const watcher = await Watcher.open(root, [
+    'SELECT id, b, f, d, n, i, t, x, u, a, j, v, (SELECT name FROM c.people WHERE id = k.id) FROM c.kinds k',
+  ]);
+  await root.ok("UPDATE c.people SET name = 'renamed' WHERE TRUE");
+  await watcher.check('an update');
+  assert.deepEqual(await statusOf(watcher, 'maintenance, complete_runs'), [['join', '1']]);
+  await watcher.socket.close();
+});
+
 test('all outer rows depend on the reads of the state that they share', async () => {
   await createChat(root);
   await root.all(`CREATE TABLE c.muted (room INT PRIMARY KEY, level INT); INSERT INTO c.muted VALUES (2, 1);
