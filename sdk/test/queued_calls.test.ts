@@ -167,3 +167,36 @@ test('a watch inserts large rows and JSON that resembles a file, with and withou
     }
   }
 });
+
+test('a repeatable write is sent without a key, and again if its response is lost', async (t) => {
+  await ann.ok('CREATE USER TABLE marks (room INT PRIMARY KEY, seen INT)');
+  const mark = 'INSERT INTO marks VALUES (1, $1) ON CONFLICT (room) DO UPDATE SET seen = $1 WHERE marks.seen < $1';
+  const direct = createClient({ url: server.url, auth: Auth.jwt(ann.token!), repeatWrites: true });
+  const { fetch } = globalThis;
+  let hasKey: boolean[] = [];
+  t.mock.method(globalThis, 'fetch', async (url: string, init: RequestInit) => {
+    const response = await fetch(url, init);
+    if (String(init.body).includes('INSERT') && hasKey.push(new Headers(init.headers).has('idempotency-key')) === 1) {
+      throw new TypeError('fetch failed');
+    }
+    return response;
+  });
+  const keysOf = async (write: () => Promise<unknown>) => {
+    hasKey = [];
+    await write();
+    return hasKey;
+  };
+
+  const repeatable = true;
+  assert.deepEqual(await keysOf(() => direct.sql(mark, [1], { repeatable })), [false, false]);
+  assert.deepEqual(await keysOf(() => client.sql(mark, [2], { repeatable })), [false, true]);
+  assert.deepEqual(await keysOf(() => client.sql(mark, [3], { repeatable, idempotencyKey: 'mark' })), [true, true]);
+  assert.deepEqual(await keysOf(() => client.sql(mark, [4])), [true, true]);
+  assert.equal(await ann.value('SELECT seen FROM marks'), 4);
+
+  // The queue still does not repeat a write to a STREAM table.
+  await ann.ok("CREATE TABLE beats (n INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)");
+  const beat = () => client.sql('INSERT INTO beats VALUES (1)', [], { repeatable });
+  await assert.rejects(keysOf(beat), { code: 'NETWORK' });
+  assert.deepEqual(await ann.rows('SELECT n FROM beats'), [[1]]);
+});

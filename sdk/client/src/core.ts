@@ -136,7 +136,10 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     const isForm = body instanceof FormData;
     await keys?.verify(isForm ? values : body);
     const ownKey =
-      !more?.idempotencyKey && (options.repeatWrites ?? servers.others) && (more?.isCall || WRITES.test(sql));
+      !more?.idempotencyKey &&
+      !more?.repeatable &&
+      (options.repeatWrites ?? servers.others) &&
+      (more?.isCall || WRITES.test(sql));
     const send = async (idempotencyKey?: string) => {
       // The server decides whether a statement can be repeated. It would certainly reject a batch or a plain write.
       const readRetry: PostOptions['readRetry'] = sql && !isForm && !WRITES.test(sql) ? {} : undefined;

@@ -12,6 +12,11 @@ export interface RequestOptions {
   /** A unique key for a write. If the write is sent again with the same key, the server applies it only once. */
   idempotencyKey?: string;
   /**
+   * Declares that it is harmless to apply a write again, even after later writes. It is then retried without an
+   * idempotency key, for which the server would store a response.
+   */
+  repeatable?: boolean;
+  /**
    * In a cluster, allows a stale read that may miss writes from up to this many milliseconds ago, so that the server
    * need not contact the leader.
    */
@@ -35,8 +40,6 @@ export interface PostOptions extends RequestOptions {
   token?: string;
   /** Replaces POST for a request without a body. */
   method?: 'GET';
-  /** Whether the request may be retried automatically. The default is true if the request has an idempotency key. */
-  repeatable?: boolean;
   /**
    * Lets an SQL request that may already have run be retried as `read_only`, so that the server runs it only if it
    * cannot write. `after` receives the error of the last attempt that could have written. @internal

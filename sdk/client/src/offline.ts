@@ -176,7 +176,7 @@ function attachQueue(
     });
   }
 
-  const awaitResponse = (key: string, { signal, fetch }: RequestOptions) =>
+  const awaitResponse = (key: string, { signal, fetch, repeatable, idempotencyKey }: RequestOptions) =>
     new Promise<SqlResponse>((done, fail) => {
       const stop = () => {
         if (callers.delete(key)) {
@@ -184,7 +184,7 @@ function attachQueue(
         }
         fail(aborted(signal!));
       };
-      callers.set(key, { done, fail, fetch });
+      callers.set(key, { done, fail, fetch, isRepeatable: repeatable && !idempotencyKey });
       signal?.addEventListener('abort', stop, { once: true });
       if (signal?.aborted) {
         stop();

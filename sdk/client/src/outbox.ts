@@ -38,6 +38,8 @@ interface Caller {
   fail(error: unknown): void;
   /** Reports the progress of an upload. */
   fetch?: typeof fetch;
+  /** True if the caller has declared that the write needs no idempotency key. */
+  isRepeatable?: boolean;
 }
 
 export interface Outbox {

@@ -1,6 +1,6 @@
 // Sends the writes of the outbox one at a time, in the order in which they were made, across all rows and tabs. Each
-// write has an idempotency key, so sending it twice is harmless. A tab claims the first write for a limited time. If
-// that tab closes, the claim expires and another tab continues.
+// write has an idempotency key or is declared `repeatable`, so sending it twice is harmless. A tab claims the first
+// write for a limited time. If that tab closes, the claim expires and another tab continues.
 import { claims } from './auth.js';
 import type { Core } from './core.js';
 import type { Database } from './database.js';
@@ -212,7 +212,7 @@ export function createSender(
     ]);
   }
 
-  /** Sends a write so that it commits at most once. A renewed token is not used, because its user could differ. */
+  /** Sends a write so that it takes effect once. A renewed token is not used, because its user could differ. */
   async function sendIdempotent(write: Stored, token: string): Promise<SqlResponse> {
     const request: Core['request'] = (path, body, more) =>
       post(servers, path, body, { ...more, token, repeatable: false });
@@ -220,10 +220,12 @@ export function createSender(
     const isForm = body instanceof FormData; // a transaction cannot upload files
     if (!write.attempt || isForm) {
       try {
-        const { fetch } = callers.get(write.key) ?? {};
+        const { fetch, isRepeatable } = callers.get(write.key) ?? {};
         const isKeyOptional = isRecent(write);
         const content = isForm || isKeyOptional ? body : { ...body, skip_streams: true };
-        const options = { idempotencyKey: write.key, isKeyOptional, fetch };
+        // A late write always has its key, because only then does the server skip a STREAM table.
+        const idempotencyKey = isRepeatable && isKeyOptional ? undefined : write.key;
+        const options = { idempotencyKey, isKeyOptional, fetch };
         const response = await request<SqlResponse>('/v1/api/sql', content, options);
         if (response.key_ignored) {
           rememberStream(write);

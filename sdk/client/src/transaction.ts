@@ -78,7 +78,8 @@ async function attempt<T>(
   // BEGIN is retried, because the server may temporarily have too many open transactions.
   id = (await run({ sql: 'BEGIN' }, { repeatable: true })).transaction_id;
   try {
-    const result = await work(run);
+    // After a failure, the whole transaction is retried instead of one statement.
+    const result = await work((statements, more) => run(statements, { ...more, repeatable: undefined }));
     await last;
     if (retry) {
       throw retry;
