@@ -6,6 +6,7 @@ import { join, resolve } from 'node:path';
 import type { TestContext } from 'node:test';
 import { Auth, type Client, createClient, type KalamError } from '@kalamdb/client';
 import { createConsumerClient } from '@kalamdb/consumer';
+import { MARK_READ, MARK_READ_MS } from '../../examples/team-chat/web/src/queries.js';
 import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
@@ -80,7 +81,7 @@ test('the policies resist a hostile member, a removed member and an outsider', a
   const [{ id }] = await ada.sql`INSERT INTO team.messages (room, body) VALUES (${room}, 'Secret') RETURNING id`;
   await ada.insert('team.reactions', { room, message: id, emoji: '👍' });
   await ben.insert('team.reactions', { room, message: id, emoji: '🎉' });
-  await ada.insert('team.marks', { room, seen: id });
+  await ada.insert('team.marks', { room, seen: 1 });
 
   /** Expects an SQLSTATE or a number of rows from each statement. */
   async function expect(client: Client, expected: string | number, ...statements: string[]) {
@@ -97,12 +98,13 @@ test('the policies resist a hostile member, a removed member and an outsider', a
     await expect(
       client,
       0,
-      ...['typing', 'members', 'messages', 'reactions', 'marks'].map(
+      ...['typing', 'members', 'messages', 'reactions', 'marks', 'latest'].map(
         (name) => `SELECT 1 FROM team.${name} WHERE room = ${room}`,
       ),
       `SELECT * FROM team.rooms WHERE id = ${room}`,
       "SELECT * FROM team.people WHERE id = 'ada'",
       'DELETE FROM team.reactions WHERE TRUE',
+      MARK_READ.replaceAll('$1', `${room}`).replaceAll('$2', `${id}`),
     );
     await expect(
       client,
@@ -118,7 +120,7 @@ test('the policies resist a hostile member, a removed member and an outsider', a
   await expect(
     ben,
     '42501',
-    ...Object.entries({ sender: 'backend', sent_at: '2020-01-01', id: 1 }).map(
+    ...Object.entries({ sender: 'backend', sent_at: '2020-01-01', id: 1, number: 9 }).map(
       ([column, value]) => `INSERT INTO team.messages (room, body, ${column}) VALUES (${room}, 'x', '${value}')`,
     ),
     `INSERT INTO team.typing (room, sender) VALUES (${room}, 'ada')`,
@@ -127,6 +129,10 @@ test('the policies resist a hostile member, a removed member and an outsider', a
     `INSERT INTO team.reactions VALUES (${room}, ${id}, '👀', 'ada')`,
     "UPDATE team.reactions SET sender = 'ada' WHERE TRUE",
     `INSERT INTO team.members (room, user_id) VALUES (${room}, 'eve')`,
+    'SELECT * FROM team.counters',
+    'INSERT INTO team.counters VALUES (1, 1)',
+    'UPDATE team.counters SET total = 0 WHERE TRUE',
+    `INSERT INTO team.latest VALUES (${room}, 9, 9, 'ada', 'Forged') ON CONFLICT (room) DO UPDATE SET number = 9`,
     "INSERT INTO team.people VALUES ('somebody', 'Else')",
     'CONSUME FROM team.questions FROM EARLIEST LIMIT 1',
   );
@@ -136,9 +142,10 @@ test('the policies resist a hostile member, a removed member and an outsider', a
     "UPDATE team.people SET name = 'x' WHERE TRUE",
     "UPDATE team.messages SET body = 'x' WHERE TRUE",
     "UPDATE team.rooms SET invitation = 'x' WHERE TRUE",
-    'UPDATE team.members SET since = 0 WHERE TRUE',
+    "UPDATE team.members SET since = 0, name = 'ada' WHERE TRUE",
+    "UPDATE team.latest SET preview = 'Forged' WHERE TRUE",
     "DELETE FROM team.reactions WHERE sender = 'ada'",
-    ...['people', 'rooms', 'members', 'messages'].map((name) => `DELETE FROM team.${name} WHERE TRUE`),
+    ...['people', 'rooms', 'members', 'messages', 'latest'].map((name) => `DELETE FROM team.${name} WHERE TRUE`),
   );
   await expect(ben, '23514', `INSERT INTO team.reactions VALUES (${room}, ${id}, 'spam')`);
   await expect(ben, '53400', `INSERT INTO team.messages (room, body) SELECT ${room}, 'x' FROM generate_series(1, 61)`);
@@ -148,6 +155,26 @@ test('the policies resist a hostile member, a removed member and an outsider', a
     assert.equal(await eve.call('team.join_room', { code: guess }), null);
   }
   await isOutside(eve);
+
+  // The trigger runs before the policy and the constraints, so a rejected or skipped row must undo its writes.
+  for (const [name, body] of [
+    ['eve', 'Forged'],
+    ['ben', 'x'.repeat(8001)],
+  ]) {
+    const sql = 'COPY team.messages (room, body) FROM STDIN WITH (FORMAT csv, ON_ERROR ignore)';
+    const response = await (await server.login(name)).post(
+      `/v1/api/copy?sql=${encodeURIComponent(sql)}`,
+      `${room},${body}\n`,
+      { 'content-type': 'text/csv' },
+    );
+    assert.match(await response.text(), /row-level security|messages_body_check/);
+  }
+  assert.deepEqual(
+    await server
+      .root()
+      .rows('SELECT total::int, number::int, preview FROM team.counters JOIN team.latest USING (room)'),
+    [[1, 1, 'Secret']],
+  );
 
   const remove = (client: Client, member: string | null) =>
     client.call('team.remove_member', { room_id: room, member });
@@ -223,6 +250,24 @@ async function chatBriefly(t: TestContext, nodes: Server[]) {
   await ben.shows('.reaction', '👍 1');
   await ada.shows('.unread');
   assert.deepEqual([...ada.errors, ...ben.errors], []);
+
+  // Ada's marks are throttled, and the last one is sent when the room closes.
+  const marks: number[] = [];
+  ada.page.on('request', (request) => request.postData()?.includes('team.marks') && marks.push(Date.now()));
+  const began = Date.now();
+  for (const text of ['One', 'Two', 'Three', 'Four']) {
+    await ben.send(text);
+    await ada.reads(text);
+    await ada.shows('nav .list small', text);
+    await ada.shows('.unread');
+  }
+  assert.ok(marks.length <= 1 + (Date.now() - began) / MARK_READ_MS, `${marks.length} marks`);
+  await ada.page.getByRole('link', { name: 'Settings' }).click();
+  const root = nodes[0].root();
+  for (const [id] of await root.rows('SELECT id FROM team.people')) {
+    const seen = `EXECUTE AS USER '${id}' (SELECT seen::int FROM team.marks)`;
+    await eventually(async () => assert.deepEqual(await root.rows(seen), [[6]]));
+  }
   return nodes[0].log().slice(logged);
 }
 
@@ -290,8 +335,8 @@ test('an invitation survives the confirmation email, and each write is one reque
   await button('Join the room').click();
   await send('Hello');
   await reads('Hello');
-  const targets = statements.map((sql) => /team\W+(\w+)/.exec(sql)?.[1] ?? sql);
-  assert.deepEqual(targets.sort(), ['join_room', 'messages', 'people', 'typing']);
+  const targets = () => statements.map((sql) => /team\W+(\w+)/.exec(sql)?.[1] ?? sql).sort();
+  await eventually(() => assert.deepEqual(targets(), ['join_room', 'marks', 'messages', 'people', 'typing']));
 });
 
 test('scrolling stops at the limit on the size of a result', { tier: 'slow' }, async (t) => {
@@ -365,10 +410,14 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
   }
 
   await step('the inbox counts unread messages', async () => {
-    await server.root().ok(`INSERT INTO team.messages (room, sender, body)
-      SELECT ${room}, (SELECT id FROM team.people WHERE name = CASE WHEN i % 10 = 0 THEN 'Ada' ELSE 'Ben' END), 'Old ' || i
-      FROM generate_series(1, 100000) i`);
+    for (let first = 1; first < 100_000; first += 10_000) {
+      await server.root().ok(`INSERT INTO team.messages (room, sender, body)
+        SELECT ${room}, (SELECT id FROM team.people WHERE name = CASE WHEN i % 10 = 0 THEN 'Ada' ELSE 'Ben' END), 'Old ' || i
+        FROM generate_series(${first}, ${first + 9999}) i`);
+    }
     await cleo.shows('.unread', '99+');
+    await cleo.shows('nav .list small', 'Old 100000');
+    assert.equal(new Set(cleo.received.match(/"preview":"Old \d+/g)).size, 10, 'one update for each statement');
     await cleo.page.getByRole('link', { name: 'Lisbon' }).click();
     await allRead('Old 100000');
     await cleo.shows('.unread');
@@ -414,7 +463,7 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
     await cleo.screenshot('phone-offline');
     await cleo.page.context().setOffline(false);
     await allRead('Count me in!', 'Here is the plan for both days.');
-    assert.equal(await (await fetch((await ben.page.getAttribute('.attachment', 'href'))!)).text(), '9:00');
+    assert.equal(await (await fetch((await ben.page.getAttribute('.attachment[href]', 'href'))!)).text(), '9:00');
   });
 
   await step('the assistant streams its reply', async () => {
@@ -434,7 +483,7 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
     await page.waitForFunction(() => document.querySelector('img')?.naturalWidth);
     return (await page.getAttribute('img', 'src'))!;
   };
-  await step('a photo keeps its link, and the inbox and the messages are maintained incrementally', async () => {
+  await step('a photo keeps its link, and the messages are maintained incrementally', async () => {
     await ben.field('Attach a file').setInputFiles(join(repository, 'docs/pictures/live.png'));
     await ben.button('Send').click();
     const link = await photoAt(cleo);
@@ -443,7 +492,7 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
     assert.equal(await photoAt(cleo), link);
     assert.deepEqual(
       before.map((row) => row.slice(1, 3)),
-      Array(4).fill(['join', null]),
+      Array(2).fill(['join', null]),
     );
     assert.deepEqual(await maintenance(), before);
     assert.doesNotMatch(server.log().slice(logged), /warn(?!.*slow)/i);
@@ -453,6 +502,7 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
     await ben.button('Search').click();
     await ben.enter('Search this room', 'aboard or pictures or icons');
     await ben.shows('aside p', 'Nice <img src=x> picture', 'Welcome aboard');
+    await ben.shows('aside b', 'Ada', 'Ada');
     await ben.screenshot('search');
     await ben.button('Close').click();
   });

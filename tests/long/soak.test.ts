@@ -18,7 +18,7 @@ const STEP_SECONDS = 5;
 const P99_MS = 200;
 const JOB_MS = 600_000;
 const MB = 1_000_000;
-const TABLES = ['team.messages', 'team.reactions', 'team.marks'];
+const TABLES = ['team.messages', 'team.reactions', 'team.marks', 'team.counters', 'team.latest'];
 
 const config = {
   'security.user_statements': 'listed',

@@ -4,19 +4,24 @@ CREATE NAMESPACE team;
 -- OWNER_COLUMN includes a row in its owner's export, and deletes it when the account is erased.
 CREATE TABLE team.people (
   id TEXT PRIMARY KEY DEFAULT CURRENT_USER(),
-  name TEXT NOT NULL CHECK (length(name) BETWEEN 1 AND 40 AND (id = 'backend' OR name !~* '^\W*assistant\W*$'))
+  name TEXT NOT NULL CHECK (length(name) BETWEEN 1 AND 40 AND name !~* '^\W*assistant\W*$'),
+  UNIQUE (id, name)
 ) WITH (OWNER_COLUMN = 'id');
 CREATE TABLE team.rooms (
   id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(),
   name TEXT NOT NULL CHECK (length(name) BETWEEN 1 AND 40),
   invitation TEXT NOT NULL UNIQUE DEFAULT gen_random_uuid()::text
 );
--- `since` sorts like the id of a message that was sent when the member joined.
+-- `name` is a copy, so the list of members needs no join. The foreign key keeps it current.
+-- `since` sorts like the id of a message that was sent when the member joined, and `start` counts the earlier messages.
 CREATE TABLE team.members (
-  user_id TEXT DEFAULT CURRENT_USER() REFERENCES team.people ON DELETE CASCADE,
+  user_id TEXT DEFAULT CURRENT_USER(),
   room BIGINT REFERENCES team.rooms,
+  name TEXT NOT NULL,
   since BIGINT NOT NULL DEFAULT SNOWFLAKE_ID(),
-  PRIMARY KEY (user_id, room)
+  start BIGINT NOT NULL DEFAULT 0,
+  PRIMARY KEY (user_id, room),
+  FOREIGN KEY (user_id, name) REFERENCES team.people (id, name) ON UPDATE CASCADE ON DELETE CASCADE
 ) WITH (OWNER_COLUMN = 'user_id', USER_WRITES = '100 per day');
 CREATE INDEX ON team.members (room, since);
 
@@ -24,9 +29,7 @@ CREATE POLICY see ON team.members FOR SELECT
   USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 CREATE POLICY see ON team.rooms FOR SELECT
   USING (id IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
--- The subquery finds only the memberships that the caller can see. 'backend' is the assistant's account.
-CREATE POLICY see ON team.people FOR SELECT
-  USING (id IN (CURRENT_USER(), 'backend') OR EXISTS (SELECT FROM team.members WHERE user_id = people.id));
+CREATE POLICY see ON team.people FOR SELECT USING (id = CURRENT_USER());
 CREATE POLICY introduce ON team.people FOR INSERT WITH CHECK (id = CURRENT_USER());
 
 -- No policy allows writes to rooms or members, so only these functions change them. Each call is one transaction.
@@ -69,6 +72,7 @@ CREATE TABLE team.messages (
   body TEXT NOT NULL CHECK (length(body) <= 8000),
   reply_to BIGINT,
   attachment FILE,
+  number BIGINT NOT NULL DEFAULT 0,
   UNIQUE (room, id)
 ) WITH (OWNER_COLUMN = 'sender', USER_WRITES = '60 per minute, 2000 per day');
 CREATE POLICY see ON team.messages FOR SELECT
@@ -93,7 +97,63 @@ CREATE POLICY see ON team.reactions FOR SELECT
 CREATE POLICY own ON team.reactions
   USING (sender = CURRENT_USER() AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 
--- `seen` is the last message that the user has read. A USER table is private, and needs no policy.
+-- The inbox is stored, so that no page reads messages to show it. Only the triggers below write these two tables.
+-- The total has a table of its own, because it must outlast any erasure.
+CREATE TABLE team.counters (room BIGINT PRIMARY KEY, total BIGINT NOT NULL);
+-- `number` is the room's total, which never falls. The other columns describe its newest remaining message, if any.
+-- The preview is a copy of a user's text, so it needs an owner, or an erasure would miss its archived versions.
+CREATE TABLE team.latest (room BIGINT PRIMARY KEY, number BIGINT NOT NULL, message BIGINT, sender TEXT, preview TEXT)
+  WITH (OWNER_COLUMN = 'sender');
+CREATE POLICY see ON team.latest FOR SELECT
+  USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+
+CREATE FUNCTION team.number_message() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
+BEGIN
+  INSERT INTO team.counters VALUES (NEW.room, 1)
+    ON CONFLICT (room) DO UPDATE SET total = counters.total + 1 RETURNING total INTO NEW.number;
+  RETURN NEW;
+END $$;
+CREATE TRIGGER number_message BEFORE INSERT ON team.messages FOR EACH ROW EXECUTE FUNCTION team.number_message();
+
+-- The lock keeps a concurrent deletion from choosing a deleted message as the preview. The conditions make a statement
+-- with many rows update `latest` only once, because every update is sent to all members.
+CREATE FUNCTION team.refresh_latest() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
+DECLARE
+  room_id BIGINT := coalesce(NEW.room, OLD.room);
+  n BIGINT;
+BEGIN
+  SELECT total INTO n FROM team.counters WHERE room = room_id FOR UPDATE;
+  IF NOT EXISTS (SELECT FROM team.latest WHERE room = room_id AND number = n AND message <> coalesce(OLD.id, 0)) THEN
+    INSERT INTO team.latest
+      SELECT room_id, n, id, sender, left(coalesce(nullif(body, ''), attachment ->> 'name'), 80) FROM (SELECT 1) one
+      LEFT JOIN (SELECT * FROM team.messages WHERE room = room_id ORDER BY id DESC LIMIT 1) newest ON true
+      ON CONFLICT (room) DO UPDATE
+      SET number = n, message = excluded.message, sender = excluded.sender, preview = excluded.preview
+      WHERE coalesce(latest.message, excluded.message) IS NOT NULL;
+  END IF;
+  RETURN NULL;
+END $$;
+CREATE TRIGGER refresh_latest AFTER INSERT OR DELETE OR UPDATE OF sender, body, attachment ON team.messages
+  FOR EACH ROW EXECUTE FUNCTION team.refresh_latest();
+
+-- An erasure deletes a preview before its message. Meanwhile, the pages still need the room's number.
+CREATE FUNCTION team.keep_number() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
+BEGIN
+  INSERT INTO team.latest (room, number) VALUES (OLD.room, OLD.number);
+  RETURN NULL;
+END $$;
+CREATE TRIGGER keep_number AFTER DELETE ON team.latest
+  FOR EACH ROW WHEN (OLD.sender IS NOT NULL) EXECUTE FUNCTION team.keep_number();
+
+CREATE FUNCTION team.fill_member() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
+BEGIN
+  NEW.name := (SELECT name FROM team.people WHERE id = NEW.user_id);
+  NEW.start := coalesce((SELECT total FROM team.counters WHERE room = NEW.room), 0);
+  RETURN NEW;
+END $$;
+CREATE TRIGGER fill_member BEFORE INSERT ON team.members FOR EACH ROW EXECUTE FUNCTION team.fill_member();
+
+-- `seen` is the number of the last message that the user has read. A USER table is private, and needs no policy.
 CREATE USER TABLE team.marks (room BIGINT PRIMARY KEY, seen BIGINT NOT NULL) WITH (USER_BYTES = '1 MB');
 
 -- These rows are stored in memory, where they expire. `draft` is the assistant's unfinished reply.
@@ -109,6 +169,5 @@ REVOKE INSERT ON team.typing FROM authenticated;
 GRANT INSERT (room) ON team.typing TO authenticated;
 
 -- The assistant's queue delivers a question again 10 seconds after a worker crashes.
-INSERT INTO team.people VALUES ('backend', 'Assistant');
 CREATE TOPIC team.questions WITH (visibility_timeout_seconds = 10);
 ALTER TOPIC team.questions ADD SOURCE team.messages ON INSERT WHERE body ILIKE '%@assistant%' AND sender <> 'backend';

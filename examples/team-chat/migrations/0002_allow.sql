@@ -2,40 +2,36 @@
 
 -- The SQL of web/src/queries.ts. The SDK makes the LIMIT of a live query a parameter.
 ALLOW STATEMENT profile AS $$SELECT id, name FROM team.people WHERE id = CURRENT_USER()$$;
-ALLOW STATEMENT inbox AS $$
-  SELECT r.id, r.name, r.invitation,
-    (SELECT left(coalesce(nullif(body, ''), attachment ->> 'name'), 80) FROM team.messages
-      WHERE room = me.room ORDER BY id DESC LIMIT 1) AS preview,
-    coalesce((SELECT id FROM team.messages WHERE room = me.room ORDER BY id DESC LIMIT 1), me.since) AS latest,
-    (SELECT count(*) FROM (SELECT 1 FROM team.messages
-      WHERE room = me.room AND id > coalesce(k.seen, me.since) AND sender <> me.user_id LIMIT 100) u)::int AS unread
-  FROM team.members me JOIN team.rooms r ON r.id = me.room LEFT JOIN team.marks k ON k.room = me.room
-  WHERE me.user_id = CURRENT_USER() ORDER BY latest DESC$$;
+ALLOW STATEMENT rooms AS $$
+  SELECT r.id, r.name, r.invitation, me.since, me.start FROM team.members me JOIN team.rooms r ON r.id = me.room
+  WHERE me.user_id = CURRENT_USER()$$;
+ALLOW STATEMENT inbox AS $$SELECT room, number, message, sender, preview FROM team.latest$$;
+ALLOW STATEMENT marks AS $$SELECT room, seen FROM team.marks$$;
 ALLOW STATEMENT mark_read AS $$
-  INSERT INTO team.marks VALUES ($1, $2)
+  INSERT INTO team.marks
+  SELECT room, CASE WHEN message > $2
+    THEN coalesce((SELECT number FROM team.messages WHERE room = $1 AND id <= $2 ORDER BY id DESC LIMIT 1), 0)
+    ELSE number END
+  FROM team.latest WHERE room = $1
   ON CONFLICT (room) DO UPDATE SET seen = excluded.seen WHERE marks.seen < excluded.seen$$;
 ALLOW STATEMENT messages AS $$
-  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.reply_to, m.attachment, FILE_URL(m.attachment, 86400) AS link,
-    p.name AS author, left(coalesce(nullif(q.body, ''), q.attachment ->> 'name'), 120) AS quote,
+  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.reply_to, m.attachment,
+    left(coalesce(nullif(q.body, ''), q.attachment ->> 'name'), 120) AS quote,
     (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions
       WHERE room = m.room AND message = m.id) AS reactions
-  FROM team.messages m
-  LEFT JOIN team.people p ON p.id = m.sender
-  LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room
+  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room
   WHERE m.room = $1 ORDER BY m.id DESC LIMIT $2$$;
+ALLOW STATEMENT link AS $$SELECT FILE_URL(attachment, 86400) AS link FROM team.messages WHERE id = $1$$;
 ALLOW STATEMENT react AS $$
   INSERT INTO team.reactions (room, message, emoji) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING$$;
 ALLOW STATEMENT unreact AS $$
   DELETE FROM team.reactions WHERE room = $1 AND message = $2 AND emoji = $3 AND sender = CURRENT_USER()$$;
 ALLOW STATEMENT typing AS $$SELECT room, sender, typed_at, draft FROM team.typing WHERE room = $1$$;
-ALLOW STATEMENT members AS $$
-  SELECT p.id, p.name, m.since FROM team.members m JOIN team.people p ON p.id = m.user_id
-  WHERE m.room = $1 ORDER BY m.since$$;
+ALLOW STATEMENT members AS $$SELECT user_id, room, name, since FROM team.members WHERE room = $1 ORDER BY since$$;
 ALLOW STATEMENT find_admin AS $$SELECT team.find_admin($1) AS id$$;
 ALLOW STATEMENT search AS $$
-  SELECT m.id, m.sent_at, p.name AS author, HIGHLIGHT(m.body) AS html
-  FROM team.messages m LEFT JOIN team.people p ON p.id = m.sender
-  WHERE m.room = $1 AND m.body @@ $2 ORDER BY m.id DESC LIMIT 50$$;
+  SELECT id, sender, sent_at, HIGHLIGHT(body) AS html FROM team.messages
+  WHERE room = $1 AND body @@ $2 ORDER BY id DESC LIMIT 50$$;
 
 -- The SQL that the SDK generates for calls and writes.
 ALLOW STATEMENT create_room AS $$SELECT "team"."create_room"("title" => $1) r$$;

@@ -4,6 +4,7 @@
 // viewers never reconnects, because the snapshot after a reconnection would hide a lost event.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
+import { MARK_READ_MS } from '../../../examples/team-chat/web/src/queries.js';
 import { canonical, Copy } from './copy.js';
 import type { Client, Reply, Row } from './http.js';
 import { eventually, type Random, sleep } from './random.js';
@@ -34,15 +35,36 @@ interface User {
   copies: Copy[];
   /** The scheduled time of each message that the user has yet to receive, by its body. */
   awaited: Map<string, number>;
+  /** The last message that the user has read but not marked, and the timer that delays the mark. */
+  unmarked?: unknown;
+  timer?: NodeJS.Timeout;
 }
 
 const bodyOf = (n: number) =>
   `#${n} ${n % 100 ? 'about' : '@assistant'} topic${n % 47} `.padEnd(40 + (n % 120), 'word ');
 const p99 = (values: number[]) => Float64Array.from(values).sort()[Math.floor(values.length * 0.99)];
 
+/** Returns the statements of a migration that lists them, by name. */
+export const parseStatements = (allowed: string): Record<string, string> =>
+  Object.fromEntries(
+    [...allowed.matchAll(/ALLOW STATEMENT (\w+) AS \$\$(.*?)\$\$/gs)].map(([, name, sql]) => [name, sql]),
+  );
+
+/** Returns the name and the parameters of each live query of a page that has `room` open. */
+export const pageQueries = (statements: Record<string, string>, room: string): [string, unknown[]][] =>
+  Object.entries({
+    profile: [],
+    rooms: [],
+    inbox: [],
+    marks: [],
+    messages: [room, PAGE_ROWS],
+    members: [room],
+    typing: [room],
+  }).filter(([name]) => name in statements);
+
 export class ChatLoad {
   readonly counts = { messages: 0, reconnections: 0, retries: 0 };
-  private readonly statements: Record<string, string> = {};
+  private readonly statements: Record<string, string>;
   private readonly rooms: Room[] = [];
   private readonly users: User[] = [];
   private readonly actions = new Set<Promise<unknown>>();
@@ -54,9 +76,9 @@ export class ChatLoad {
     private readonly server: Server,
     private readonly random: Random,
     allowed: string,
+    private readonly markReadMs = MARK_READ_MS,
   ) {
-    for (const [, name, sql] of allowed.matchAll(/ALLOW STATEMENT (\w+) AS \$\$(.*?)\$\$/gs))
-      this.statements[name] = sql;
+    this.statements = parseStatements(allowed);
   }
 
   /** Creates the users and their rooms, with a total of `history` old messages. */
@@ -95,9 +117,7 @@ export class ChatLoad {
   /** Subscribes every user to the live queries of the page. */
   async openPages(): Promise<void> {
     for (const user of this.users) {
-      const { id } = user.room;
-      const queries = { profile: [], inbox: [], messages: [id, PAGE_ROWS], members: [id], typing: [id] };
-      user.copies = Object.entries(queries).map(([name, params]) =>
+      user.copies = pageQueries(this.statements, user.room.id).map(([name, params]) =>
         Object.assign(new Copy(user.client, name, this.statements[name], 'auto'), {
           params,
           stream: name === 'typing',
@@ -108,7 +128,10 @@ export class ChatLoad {
   }
 
   closePages(): void {
-    for (const { copies } of this.users) copies[0]?.disconnect();
+    for (const { copies, timer } of this.users) {
+      clearTimeout(timer);
+      copies[0]?.disconnect();
+    }
   }
 
   /**
@@ -160,6 +183,7 @@ export class ChatLoad {
   async verify(): Promise<void> {
     const root = this.server.root();
     await this.untilDelivered(this.users);
+    await eventually(() => assert.ok(this.users.every(({ timer }) => !timer)), WAIT_MS);
     while (this.actions.size > 0) await Promise.all(this.actions);
     for (const { id, acknowledged } of this.rooms) {
       const select = async (value: string, filter: string) =>
@@ -212,7 +236,7 @@ export class ChatLoad {
     this.inBackground(this.run(client, 'start_typing', [room.id]));
     room.newest = await this.send(client, room, bodyOf(n), due);
     room.acknowledged.set(n, room.newest);
-    // The other members catch up too. Otherwise, the cost of their unread counts would grow during the run.
+    // A member opens the room and catches up.
     await this.run(this.random.pick(room.members), 'mark_read', [room.id, room.newest]);
     if (this.random.chance(0.1)) {
       const reaction = [room.id, room.newest, '👍'];
@@ -241,14 +265,26 @@ export class ChatLoad {
     for (const copy of user.copies) await copy.untilReady(WAIT_MS);
   }
 
-  /** Records the arrival of messages, and marks those of other users as read. */
-  private receive({ client, room, awaited, reconnects }: User, rows: Row[]): void {
-    for (const { id, body, sender } of rows) {
+  /** Records the arrival of messages, and marks them as read. */
+  private receive(user: User, rows: Row[]): void {
+    const { awaited, reconnects } = user;
+    for (const { id, body } of rows) {
       const due = awaited.get(String(body));
       if (due === undefined) continue;
       awaited.delete(String(body));
       if (!reconnects) this.latencies.delivery.push(performance.now() - due);
-      if (sender !== client.user) this.inBackground(this.run(client, 'mark_read', [room.id, id]));
+      user.unmarked = id;
+      if (!user.timer) this.markAndPause(user);
+    }
+  }
+
+  /** Sends the user's read mark, if there is a new one, and delays the next one as the page does. */
+  private markAndPause(user: User): void {
+    const { client, room, unmarked } = user;
+    user.unmarked = user.timer = undefined;
+    if (unmarked) {
+      this.inBackground(this.run(client, 'mark_read', [room.id, unmarked]));
+      user.timer = setTimeout(() => this.markAndPause(user), this.markReadMs);
     }
   }
 

@@ -1,17 +1,17 @@
 // The list of rooms, and the page that an invitation link opens.
-import type { LiveQueryResult } from '@kalamdb/react';
 import { Welcome } from './Account';
 import { client, queue } from './client';
 import { Avatar, IconButton, Logo } from './icons';
 import type { TeamPeople } from './kalam';
 import type { InboxRow } from './queries';
 import { Alert, Form } from './ui';
+import type { useInbox } from './useInbox';
 
 const goHome = () => location.assign('#');
 
 export const Back = () => <IconButton icon="back" title="Back" className="icon back" onClick={goHome} />;
 
-export function Inbox({ me, inbox, open }: { me: TeamPeople; inbox: LiveQueryResult<InboxRow>; open?: InboxRow }) {
+export function Inbox({ me, inbox, open }: { me: TeamPeople; inbox: ReturnType<typeof useInbox>; open?: InboxRow }) {
   async function create({ title }: Record<string, string>) {
     location.assign(`#room=${await client.call('team.create_room', { title })}`);
   }
@@ -36,7 +36,7 @@ export function Inbox({ me, inbox, open }: { me: TeamPeople; inbox: LiveQueryRes
             <Avatar {...room} />
             <div>
               <b>{room.name}</b>
-              <small>{room.preview ?? 'No messages yet'}</small>
+              <small>{room.last?.preview ?? 'No messages yet'}</small>
             </div>
             {room.unread > 0 && <span className="unread">{room.unread > 99 ? '99+' : room.unread}</span>}
           </a>

@@ -1,9 +1,10 @@
 // One message, with its quotation, attachment and reactions.
-import { memo } from 'react';
-import { client, url } from './client';
+import { WhenVisible } from '@kalamdb/react';
+import { memo, useState } from 'react';
+import { client, ignore, url } from './client';
 import { Avatar, Icon, IconButton, Logo } from './icons';
 import type { TeamPeople } from './kalam';
-import { type MessageRow, REACT, UNREACT } from './queries';
+import { LINK, type MessageRow, REACT, UNREACT } from './queries';
 import { save } from './Unsaved';
 
 export const ASSISTANT = 'backend';
@@ -14,14 +15,15 @@ const time = new Intl.DateTimeFormat([], { timeStyle: 'short' }).format;
 interface Props {
   me: TeamPeople;
   message: MessageRow & { $pending?: boolean };
+  author: string;
   previous?: MessageRow;
   onReply(message: MessageRow): void;
 }
 
 /** Unchanged rows keep their identity, so `memo` renders only the messages that have changed. */
-export const Message = memo(({ me, message, previous, onReply }: Props) => {
+export const Message = memo(({ me, message, author, previous, onReply }: Props) => {
   const { id, room, sender, sent_at, $pending } = message;
-  const name = sender === me.id ? me.name : (message.author ?? 'Former member');
+  const name = sender === me.id ? me.name : author;
   const reactions = EMOJIS.map((emoji) => {
     const all = message.reactions?.filter(([one]) => one === emoji) ?? [];
     const mine = all.some(([, user]) => user === me.id);
@@ -39,7 +41,7 @@ export const Message = memo(({ me, message, previous, onReply }: Props) => {
           <b>{name}</b> <small>{$pending ? 'Sending…' : time(sent_at)}</small>
           {message.reply_to && <blockquote>{message.quote ?? ($pending ? '…' : 'Deleted message')}</blockquote>}
           <p>{message.body}</p>
-          <Attachment {...message} />
+          {message.attachment && <Attachment key={id} {...message} />}
           {used.map(({ emoji, count, mine, toggle }) => (
             <button key={emoji} className="reaction" aria-pressed={mine} onClick={toggle}>
               {emoji} {count}
@@ -59,17 +61,25 @@ export const Message = memo(({ me, message, previous, onReply }: Props) => {
   );
 });
 
-function Attachment({ attachment, link }: MessageRow) {
-  if (!attachment) {
-    return null;
+/** Requests a link when the attachment is shown or pointed at, unless it has one that is less than 12 hours old. */
+function Attachment({ id, attachment, $pending }: Props['message']) {
+  const [{ href, at }, setLink] = useState<{ href?: string; at: number }>({ at: 0 });
+  function request() {
+    if (!$pending && Date.now() - at > 12 * 3600_000) {
+      client
+        .sql<{ link: string }>(LINK, [id])
+        .then(([{ link }]) => setLink({ href: url + link, at: Date.now() }))
+        .catch(ignore);
+    }
   }
-  const href = link ? url + link : undefined;
-  const isPhoto = href && /^image\/(png|jpeg|gif|webp)/.test(attachment.mime);
+  const isPhoto = !$pending && /^image\/(png|jpeg|gif|webp)/.test(attachment!.mime);
   return (
-    <a className="attachment" href={href} target="_blank" rel="noreferrer">
-      {isPhoto ? <img src={href} alt={attachment.name} loading="lazy" /> : <Icon icon="file" />}
-      {!isPhoto && attachment.name}
-    </a>
+    <WhenVisible key={String($pending)} run={request}>
+      <a className="attachment" href={href} target="_blank" rel="noreferrer" onPointerEnter={request} onFocus={request}>
+        {isPhoto ? <img src={href} alt={attachment!.name} /> : <Icon icon="file" />}
+        {!isPhoto && attachment!.name}
+      </a>
+    </WhenVisible>
   );
 }
 

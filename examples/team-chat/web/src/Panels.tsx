@@ -3,24 +3,24 @@ import { useEffect, useState } from 'react';
 import { client } from './client';
 import { Avatar } from './icons';
 import type { TeamPeople, TeamRooms } from './kalam';
-import { ADMIN, SEARCH, type SearchRow } from './queries';
+import { ADMIN, type MemberRow, SEARCH, type SearchRow } from './queries';
 import { save } from './Unsaved';
 import { Field, Form } from './ui';
 
-export function Members({ me, room, members }: { me: TeamPeople; room: TeamRooms; members: readonly TeamPeople[] }) {
+export function Members({ me, room, members }: { me: TeamPeople; room: TeamRooms; members: readonly MemberRow[] }) {
   const link = new URL(`#join=${room.invitation}`, location.href).href;
   const [admin, setAdmin] = useState<string>();
   useEffect(() => {
     let isCurrent = true;
     client.sql<{ id: string }>(ADMIN, [room.id]).then(
       ([{ id }]) => isCurrent && setAdmin(id),
-      () => isCurrent && setAdmin(members[0]?.id), // offline
+      () => isCurrent && setAdmin(members[0]?.user_id), // offline
     );
     return () => {
       isCurrent = false;
     };
   }, [room.id, members]);
-  function remove({ id, name }: TeamPeople) {
+  function remove(id: string, name: string) {
     if (confirm(`Remove ${name} from ${room.name}? The current invitation link will stop working.`)) {
       save(() => client.call('team.remove_member', { room_id: room.id, member: id }));
     }
@@ -32,15 +32,15 @@ export function Members({ me, room, members }: { me: TeamPeople; room: TeamRooms
         <small>Anyone with this link can join and read all messages.</small>
       </Form>
       <div className="list">
-        {members.map((member) => (
-          <div key={member.id} className="row">
-            <Avatar {...member} />
+        {members.map(({ user_id: id, name }) => (
+          <div key={id} className="row">
+            <Avatar id={id} name={name} />
             <div>
-              <b>{member.name}</b>
-              {member.id === admin && <small>Admin</small>}
+              <b>{name}</b>
+              {id === admin && <small>Admin</small>}
             </div>
-            {[admin, member.id].includes(me.id) && (
-              <button onClick={() => remove(member)}>{member.id === me.id ? 'Leave' : 'Remove'}</button>
+            {[admin, id].includes(me.id) && (
+              <button onClick={() => remove(id, name)}>{id === me.id ? 'Leave' : 'Remove'}</button>
             )}
           </div>
         ))}
@@ -49,7 +49,7 @@ export function Members({ me, room, members }: { me: TeamPeople; room: TeamRooms
   );
 }
 
-export function Search({ room }: { room: string }) {
+export function Search({ room, nameOf }: { room: string; nameOf(id: string): string }) {
   const [found, setFound] = useState<SearchRow[]>([]);
   async function search({ words }: Record<string, string>) {
     const rows = await client.sql<SearchRow>(SEARCH, [room, words]);
@@ -69,9 +69,9 @@ export function Search({ room }: { room: string }) {
         />
       </Form>
       <div className="list">
-        {found.map(({ id, author, sent_at, html }) => (
+        {found.map(({ id, sender, sent_at, html }) => (
           <section key={id}>
-            <b>{author ?? 'Former member'}</b> <small>{sent_at.toLocaleDateString([], { dateStyle: 'medium' })}</small>
+            <b>{nameOf(sender)}</b> <small>{sent_at.toLocaleDateString([], { dateStyle: 'medium' })}</small>
             <p dangerouslySetInnerHTML={{ __html: html }} />
           </section>
         ))}

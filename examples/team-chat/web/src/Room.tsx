@@ -1,20 +1,19 @@
 // An open room: its messages, read mark and typing indicators.
 import { useLiveQuery, WhenVisible } from '@kalamdb/react';
-import { useRef, useState } from 'react';
+import { useMemo, useRef, useState } from 'react';
 import { Composer } from './Composer';
-import { client, ignore } from './client';
 import { Back } from './Inbox';
 import { IconButton } from './icons';
 import type { TeamPeople, TeamTyping } from './kalam';
 import { ASSISTANT, Draft, Message } from './Message';
 import { Members, Search } from './Panels';
-import { type InboxRow, MARK_READ, MEMBERS, MESSAGES, type MessageRow, TYPING } from './queries';
+import { type InboxRow, MEMBERS, MESSAGES, type MemberRow, type MessageRow, TYPING } from './queries';
 import { save, Unsaved } from './Unsaved';
 import { Alert, useAction } from './ui';
 
-export function Room({ me, room }: { me: TeamPeople; room: InboxRow }) {
+export function Room({ me, room, onRead }: { me: TeamPeople; room: InboxRow; onRead(): void }) {
   const messages = useLiveQuery<MessageRow>(MESSAGES, [room.id], { table: 'team.messages' });
-  const members = useLiveQuery<TeamPeople>(MEMBERS, [room.id]).rows;
+  const members = useLiveQuery<MemberRow>(MEMBERS, [room.id]).rows;
   const indicators = useLiveQuery<TeamTyping>(TYPING, [room.id]).rows;
   const [panel, setPanel] = useState<'Search' | 'Members'>();
   const [quoted, setQuoted] = useState<MessageRow>();
@@ -23,12 +22,13 @@ export function Room({ me, room }: { me: TeamPeople; room: InboxRow }) {
 
   const live = messages.status === 'live';
   const rows = messages.rows.toReversed();
-  const newest = rows.findLast((row) => !row.$pending);
+  const names = useMemo(() => new Map(members.map(({ user_id, name }) => [user_id, name])), [members]);
+  const nameOf = (id: string) => (id === ASSISTANT ? 'Assistant' : (names.get(id) ?? 'Former member'));
   // A message ends its sender's typing indicator before that expires.
   const typing = indicators.filter(
     (one) => !rows.some((row) => row.sender === one.sender && row.sent_at >= one.typed_at),
   );
-  const typists = members.filter(({ id }) => id !== me.id && typing.some(({ sender }) => sender === id));
+  const typists = typing.filter(({ sender }) => sender !== me.id && names.has(sender));
   const draft = typing.find(({ sender }) => sender === ASSISTANT)?.draft;
 
   function send(body: string, attachment: File | null) {
@@ -38,7 +38,6 @@ export function Room({ me, room }: { me: TeamPeople; room: InboxRow }) {
     thread.current!.scrollTop = 0;
   }
   const loadOlder = () => paging.run(messages.loadMore);
-  const markRead = () => client.sql(MARK_READ, [room.id, newest!.id]).catch(ignore);
 
   return (
     <>
@@ -63,14 +62,23 @@ export function Room({ me, room }: { me: TeamPeople; room: InboxRow }) {
               </div>
             )}
             {rows.map((row, i) => (
-              <Message key={row.$key} me={me} message={row} previous={rows[i - 1]} onReply={setQuoted} />
+              <Message
+                key={row.$key}
+                me={me}
+                message={row}
+                author={nameOf(row.sender)}
+                previous={rows[i - 1]}
+                onReply={setQuoted}
+              />
             ))}
             {draft && <Draft text={draft} />}
-            {newest && room.unread > 0 && <WhenVisible key={`read ${newest.id}`} run={markRead} />}
+            {live && room.unread > 0 && <WhenVisible key={`read ${room.last!.number}`} run={onRead} />}
           </div>
         </div>
         <footer>
-          <small className="typing">{live && typists.map(({ name }) => `${name} is typing…`).join(' ')}</small>
+          <small className="typing">
+            {live && typists.map(({ sender }) => `${nameOf(sender)} is typing…`).join(' ')}
+          </small>
           {messages.status === 'reconnecting' && <p role="status">Reconnecting. Your messages will be sent later.</p>}
           <Alert error={messages.error} />
           <Unsaved />
@@ -83,7 +91,11 @@ export function Room({ me, room }: { me: TeamPeople; room: InboxRow }) {
             <h2>{panel}</h2>
             <IconButton icon="close" title="Close" onClick={() => setPanel(undefined)} />
           </header>
-          {panel === 'Search' ? <Search room={room.id} /> : <Members me={me} room={room} members={members} />}
+          {panel === 'Search' ? (
+            <Search room={room.id} nameOf={nameOf} />
+          ) : (
+            <Members me={me} room={room} members={members} />
+          )}
         </aside>
       )}
     </>

@@ -1,6 +1,30 @@
 // Written by `kalam types`; do not edit.
 import type { FileRef } from '@kalamdb/client';
 
+export interface TeamCounters {
+  room: string;
+  total: string;
+}
+export interface TeamCountersNew {
+  room: string;
+  total: string;
+}
+
+export interface TeamLatest {
+  room: string;
+  number: string;
+  message: string | null;
+  sender: string | null;
+  preview: string | null;
+}
+export interface TeamLatestNew {
+  room: string;
+  number: string;
+  message?: string | null;
+  sender?: string | null;
+  preview?: string | null;
+}
+
 export interface TeamMarks {
   room: string;
   seen: string;
@@ -13,12 +37,16 @@ export interface TeamMarksNew {
 export interface TeamMembers {
   user_id: string;
   room: string;
+  name: string;
   since: string;
+  start: string;
 }
 export interface TeamMembersNew {
   user_id?: string;
   room: string;
+  name: string;
   since?: string;
+  start?: string;
 }
 
 export interface TeamMessages {
@@ -29,6 +57,7 @@ export interface TeamMessages {
   body: string;
   reply_to: string | null;
   attachment: FileRef | null;
+  number: string;
 }
 export interface TeamMessagesNew {
   id?: string;
@@ -38,6 +67,7 @@ export interface TeamMessagesNew {
   body: string;
   reply_to?: string | null;
   attachment?: FileRef | Blob | null;
+  number?: string;
 }
 
 export interface TeamPeople {
@@ -88,6 +118,8 @@ export interface TeamTypingNew {
 
 /** The row type and the insert type of each table. */
 export interface Schema {
+  'team.counters': { row: TeamCounters; new: TeamCountersNew };
+  'team.latest': { row: TeamLatest; new: TeamLatestNew };
   'team.marks': { row: TeamMarks; new: TeamMarksNew };
   'team.members': { row: TeamMembers; new: TeamMembersNew };
   'team.messages': { row: TeamMessages; new: TeamMessagesNew };

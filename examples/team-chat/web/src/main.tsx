@@ -7,9 +7,10 @@ import { client } from './client';
 import { Back, Inbox, Join } from './Inbox';
 import { Logo } from './icons';
 import type { TeamPeople } from './kalam';
-import { INBOX, type InboxRow, PROFILE } from './queries';
+import { PROFILE } from './queries';
 import { Room } from './Room';
 import { Alert, Field, Form } from './ui';
+import { useInbox } from './useInbox';
 
 function onHashChange(listener: () => void) {
   addEventListener('hashchange', listener);
@@ -40,12 +41,12 @@ function App() {
   if (page === 'change') {
     return <ConfirmAddress token={value} />;
   }
-  return <Chat key={user.id} page={page} value={value} email={user.email ?? user.id} />;
+  return <Chat key={user.id} user={user.id} page={page} value={value} email={user.email ?? user.id} />;
 }
 
-function Chat({ page, value, email }: { page: string; value: string; email: string }) {
+function Chat({ user, page, value, email }: { user: string; page: string; value: string; email: string }) {
   const profile = useLiveQuery<TeamPeople>(PROFILE);
-  const inbox = useLiveQuery<InboxRow>(INBOX);
+  const inbox = useInbox(user, value);
   const [me] = profile.rows;
   const room = inbox.rows.find(({ id }) => id === value);
 
@@ -58,7 +59,7 @@ function Chat({ page, value, email }: { page: string; value: string; email: stri
   return (
     <div className="app">
       <Inbox me={me} inbox={inbox} open={room} />
-      {room && <Room key={room.id} me={me} room={room} />}
+      {room && <Room key={room.id} me={me} room={room} onRead={() => inbox.markRead(room)} />}
       {page === 'settings' && (
         <main>
           <Back />
