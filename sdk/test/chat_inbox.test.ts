@@ -1,0 +1,231 @@
+// Tests the copies that the template team-chat stores: previews, names and message numbers. After each random action,
+// every page must show what the base tables imply. To test another action, add it to `actions`.
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { Auth, createClient, LogLevel, type Watch } from '@kalamdb/client';
+import type { TeamLatest, TeamMarks } from '../../examples/team-chat/web/src/kalam.js';
+import * as page from '../../examples/team-chat/web/src/queries.js';
+import { flushAll } from '../../tests/it/lib/cold.js';
+import { erase } from '../../tests/it/lib/erasure.js';
+import { filesBelow, filesWith } from '../../tests/it/lib/files.js';
+import { parquet } from '../../tests/it/lib/parquet.js';
+import { eventually, scaled, seeded } from '../../tests/it/lib/random.js';
+import { Server } from '../../tests/it/lib/server.js';
+import { test } from '../../tests/it/lib/test.js';
+import { type Change, Socket } from '../../tests/it/lib/ws.js';
+import { createChat, password } from './lib/team_chat.js';
+
+const USERS = 4;
+const ROOMS = 2;
+const TABLES = ['people', 'members', 'messages', 'counters', 'latest'].map((name) => `team.${name}`);
+
+/** Creates a user with an open page. Their name and all of their texts contain `secret`. */
+async function openPage(server: Server, id: string, rooms: string[]) {
+  await server.createUser(id);
+  const client = createClient({ url: server.url, auth: Auth.basic(id, password), logLevel: LogLevel.None });
+  const secret = randomBytes(8).toString('hex');
+  await client.insert('team.people', { name: secret });
+  const stops: (() => void)[] = [];
+  function watch<T>(sql: string, ...params: unknown[]) {
+    const live: Watch<T> = client.watch<T>(sql, params);
+    stops.push(live.subscribe(() => {}));
+    return () => live.getSnapshot().rows;
+  }
+  const [mine, marks] = [watch<page.RoomRow>(page.ROOMS), watch<TeamMarks>(page.MARKS)];
+  const latest = watch<TeamLatest>(page.INBOX);
+  return {
+    id,
+    client,
+    secret,
+    /** The id of the last message that the user has read in each room, which may have been deleted. */
+    read: new Map<string, bigint>(),
+    members: new Map(rooms.map((room) => [room, watch<page.MemberRow>(page.MEMBERS, room)])),
+    inbox: () => page.combineInbox(id, mine(), latest(), marks()),
+    close() {
+      stops.forEach((stop) => stop());
+      return client.disconnect();
+    },
+  };
+}
+type User = Awaited<ReturnType<typeof openPage>>;
+
+test('the stored inbox equals the computed one, and an erasure leaves no copy', { timeout: 3_600_000 }, async (t) => {
+  const random = seeded('inbox');
+  const server = await Server.start();
+  const root = server.root();
+  const users: User[] = [];
+  t.after(async () => {
+    await Promise.all(users.map((user) => user.close()));
+    await server.stop();
+  });
+  await createChat(t, server);
+  await root.all(`ALTER TABLE team.messages SET (USER_WRITES = 'off');
+    ALTER TABLE team.members SET (USER_WRITES = 'off');
+    INSERT INTO team.rooms (id, name) SELECT i, 'Room' FROM generate_series(1, ${ROOMS}) i`);
+  const rooms = (await root.rows('SELECT id FROM team.rooms')).flat().map(String);
+  /** The ids of each room's messages, including the deleted ones, which still count as unread. */
+  const sent = new Map(rooms.map((room) => [room, [] as bigint[]]));
+  let accounts = 0;
+
+  async function enter(user: User, room: string) {
+    const code = await root.value('SELECT invitation FROM team.rooms WHERE id = $1', [room]);
+    await user.client.call('team.join_room', { code });
+  }
+  async function addUser() {
+    users.push(await openPage(server, `user${accounts++}`, rooms));
+    for (const room of rooms) await enter(users.at(-1)!, room);
+  }
+  async function send(user: User, room: string, hasFile = random.chance(0.15)) {
+    const text = `${user.secret} ${sent.get(room)!.length}`.padEnd(random.int(120), 'é');
+    const content = hasFile ? { body: '', attachment: new File(['x'], `${user.secret}.txt`) } : { body: text };
+    const { id } = await user.client.watch('team.messages').insert({ room, ...content });
+    sent.get(room)!.push(BigInt(String(id)));
+  }
+  /** Returns the id of the newest remaining message, or of one shortly before it. */
+  const pickMessage = async (room: string, offset = random.pick([0, 0, 1, 2])) =>
+    (
+      await root.rows(`SELECT id FROM team.messages WHERE room = ${room} ORDER BY id DESC OFFSET ${offset} LIMIT 1`)
+    )[0]?.[0] as string | undefined;
+  async function markRead(user: User, room: string, offset: number) {
+    const id = await pickMessage(room, offset);
+    if (id || offset === 0) {
+      await user.client.sql(page.MARK_READ, [room, id ?? null]);
+      const ids = offset === 0 ? sent.get(room)! : [BigInt(id!)];
+      user.read.set(
+        room,
+        ids.reduce((a, b) => (a > b ? a : b), user.read.get(room) ?? 0n),
+      );
+    }
+  }
+  const remove = (id?: string) => root.ok('DELETE FROM team.messages WHERE id = $1', [id ?? null]);
+
+  /** Erases a user whose text is in an archived preview. Every other time, it is also in a current one. */
+  async function eraseUser(user: User, room: string) {
+    const isCurrent = accounts % 2 === 0;
+    await send(user, room, false);
+    await flushAll(root, TABLES);
+    const other = users.find((one) => one !== user)!;
+    for (const each of rooms) {
+      await enter(other, each);
+      await send(other, each);
+    }
+    for (let i = 0; isCurrent && i < 2; i++) await send(user, room);
+    assert.notDeepEqual(await findCopies(user), []);
+    users.splice(users.indexOf(user), 1);
+    await user.close();
+    if (accounts > USERS) await server.restart(); // Otherwise, the archived files are rewritten only once per minute.
+    const socket = await Socket.open(root);
+    socket.subscribe('inbox', page.INBOX);
+    await socket.sync();
+    assert.deepEqual((await erase(root, user.id)).kept, []);
+    await socket.sync();
+    await socket.close();
+    assert.deepEqual(await findCopies(user), []);
+    if (isCurrent) {
+      // The commit that deletes the preview also inserts an empty one, with the same number.
+      const [first] = (socket.messages as Change[]).filter(({ type, rows }) => type === 'change' && rows);
+      assert.deepEqual([first.rows![0].message, Number(first.rows![0].number)], [null, sent.get(room)!.length]);
+    }
+    await addUser();
+  }
+  /** Returns the tables and files that contain a user's name or text. Archived files are decompressed. */
+  async function findCopies({ secret }: User) {
+    const found = filesWith(server.dataDir, (content) => content.includes(secret));
+    for (const table of TABLES) {
+      if (JSON.stringify(await root.rows(`SELECT * FROM ${table}`)).includes(secret)) found.push(table);
+    }
+    for (const path of filesBelow(server.dataDir).filter((name) => name.endsWith('.parquet'))) {
+      if ((await parquet(readFileSync(join(server.dataDir, path)))).join().includes(secret)) found.push(path);
+    }
+    return found;
+  }
+  const isMember = (user: User, room: string) => user.inbox().some(({ id }) => id === room);
+
+  /** Each action has a weight, and is run by a member of the room. */
+  const actions: Record<string, [number, (user: User, room: string) => Promise<unknown>]> = {
+    send: [8, send],
+    read: [4, (user, room) => markRead(user, room, random.pick([0, 0, 1, 3]))],
+    delete: [4, async (_, room) => remove(await pickMessage(room))],
+    'delete all': [1, (_, room) => root.ok('DELETE FROM team.messages WHERE room = $1', [room])],
+    edit: [
+      2,
+      async (_, room) =>
+        root.ok("UPDATE team.messages SET body = body || '!' WHERE id = $1", [(await pickMessage(room)) ?? null]),
+    ],
+    rename: [
+      1,
+      ({ id, secret }) =>
+        root.ok('UPDATE team.people SET name = $1 WHERE id = $2', [`${secret} ${random.int(99)}`, id]),
+    ],
+    leave: [1, ({ client, id }, room) => client.call('team.remove_member', { room_id: room, member: id })],
+    remove: [
+      2,
+      ({ client }, room) => client.call('team.remove_member', { room_id: room, member: random.pick(users).id }),
+    ],
+    import: [
+      1,
+      async ({ id, secret }, room) => {
+        const rows = await root.rows(`INSERT INTO team.messages (room, sender, body)
+        SELECT ${room}, '${id}', '${secret} ' || i FROM generate_series(1, 5) i RETURNING id`);
+        sent.get(room)!.push(...rows.map(([message]) => BigInt(String(message))));
+      },
+    ],
+    archive: [1, () => flushAll(root, TABLES)],
+    'delete concurrently': [
+      2,
+      async (_, room) => Promise.all((await Promise.all([0, 1, 2].map((n) => pickMessage(room, n)))).map(remove)),
+    ],
+    'send concurrently': [
+      2,
+      async (user, room) => {
+        await Promise.all(users.filter((one) => isMember(one, room)).map((one) => send(one, room)));
+        await send(user, room); // A mark between concurrent messages is exact only if their ids are in commit order.
+      },
+    ],
+  };
+  const weighted = Object.entries(actions).flatMap(([name, [weight]]) => Array<string>(weight).fill(name));
+
+  /** Waits until the user's page equals the base tables. Then marks the rooms that end with the user's own message. */
+  async function check(user: User, context: string) {
+    const members = await root.objects(`SELECT m.room, m.user_id, m.since, p.name
+      FROM team.members m JOIN team.people p ON p.id = m.user_id ORDER BY m.since`);
+    const expected: object[] = [];
+    const computed = await root.objects(
+      `SELECT me.room, me.since, m.sender, left(CASE WHEN body = '' THEN attachment ->> 'name' ELSE body END, 80) AS preview
+      FROM team.members me LEFT JOIN team.messages m ON m.id = (SELECT max(id) FROM team.messages WHERE room = me.room)
+      WHERE me.user_id = $1 ORDER BY coalesce(m.id, me.since) DESC`,
+      [user.id],
+    );
+    for (const { room, since, sender, preview } of computed as Record<string, string>[]) {
+      const unread = sent.get(room)!.filter((id) => id > BigInt(since) && id > (user.read.get(room) ?? 0n)).length;
+      const names = members.filter((one) => one.room === room).map(({ name }) => name);
+      expected.push({ room, preview, unread: sender === user.id ? 0 : unread, total: sent.get(room)!.length, names });
+    }
+    await eventually(() => {
+      const shown = user.inbox().map(({ id, last, unread }) => ({
+        room: id,
+        preview: last?.preview ?? null,
+        unread,
+        total: Number(last?.number ?? 0),
+        names: user.members.get(id)!().map(({ name }) => name),
+      }));
+      assert.deepEqual({ context, user: user.id, rooms: shown }, { context, user: user.id, rooms: expected });
+    });
+    for (const { id, last, unmarked } of user.inbox()) {
+      if (unmarked > 0 && last!.sender === user.id) await markRead(user, id, 0);
+    }
+  }
+
+  while (users.length < USERS) await addUser();
+  await Promise.all(users.map((user) => check(user, 'start')));
+  for (let step = 1; step <= scaled(100); step++) {
+    const [user, room] = [random.pick(users), random.pick(rooms)];
+    const name = step % 50 === 40 ? 'erase' : random.pick(weighted);
+    const isJoining = !isMember(user, room);
+    if (isJoining) await enter(user, room);
+    if (!isJoining || name === 'erase') await (name === 'erase' ? eraseUser : actions[name][1])(user, room);
+    await Promise.all(users.map((one) => check(one, `step ${step}: ${isJoining ? 'join' : name} by ${user.id}`)));
+  }
+});
