@@ -573,7 +573,8 @@ enum kl_rc kl__erase_own_data(struct kl__erase *x, struct kl__job *job, struct k
     KL_TRY(run_step(x, KL_SHARD_SHARED, apply_erase_records, NULL, err));
 
     /* These scopes have the stored responses of the user's writes to SHARED tables. */
-    KL_TRY(kl__remove_scope(x->engine, &(struct kl_scope){KL_SHARD_SHARED, KL_SCOPE_USER, x->scope.user}, err));
+    const struct kl_scope in_shared_shard = {KL_SHARD_SHARED, KL_SCOPE_USER, x->scope.user};
+    KL_TRY(kl__remove_partition(x->engine, KL_CF_DEAD, &in_shared_shard, KL_IDEMPOTENCY_ID, err));
     if (kl__is_sharded(x->engine)) {
         KL_TRY(kl__remove_scope(x->engine, &(struct kl_scope){KL_SHARD_META, KL_SCOPE_USER, x->scope.user}, err));
     }
