@@ -189,6 +189,7 @@ test('a repeatable write is sent without a key, and again if its response is los
 
   const repeatable = true;
   assert.deepEqual(await keysOf(() => direct.sql(mark, [1], { repeatable })), [false, false]);
+  assert.deepEqual(await keysOf(() => direct.sql(mark, [1], { repeatable: false })), [true, true]);
   assert.deepEqual(await keysOf(() => client.sql(mark, [2], { repeatable })), [false, true]);
   assert.deepEqual(await keysOf(() => client.sql(mark, [3], { repeatable, idempotencyKey: 'mark' })), [true, true]);
   assert.deepEqual(await keysOf(() => client.sql(mark, [4])), [true, true]);

@@ -135,15 +135,16 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     const body = await toBody(values, more ?? {}, (lookup) => run(lookup, { signal: more?.signal }));
     const isForm = body instanceof FormData;
     await keys?.verify(isForm ? values : body);
+    const repeatable = more?.repeatable || undefined; // false would also prevent a retry with a key
     const ownKey =
       !more?.idempotencyKey &&
-      !more?.repeatable &&
+      !repeatable &&
       (options.repeatWrites ?? servers.others) &&
       (more?.isCall || WRITES.test(sql));
     const send = async (idempotencyKey?: string) => {
       // The server decides whether a statement can be repeated. It would certainly reject a batch or a plain write.
       const readRetry: PostOptions['readRetry'] = sql && !isForm && !WRITES.test(sql) ? {} : undefined;
-      const sending = { ...more, idempotencyKey, readRetry, isKeyOptional: true };
+      const sending = { ...more, repeatable, idempotencyKey, readRetry, isKeyOptional: true };
       const response = await request<SqlResponse>('/v1/api/sql', body, sending).catch((error: KalamError) => {
         // The failure of a retry reveals nothing about the outcome of the first attempt.
         throw error.code === 'ABORTED' ? error : (readRetry?.after ?? error);

@@ -85,7 +85,7 @@ async function attempt<T>(
       throw retry;
     }
     await server.keys?.verify({ statements: sent });
-    notify(options?.onCommit, (await end('COMMIT', { idempotencyKey: id })).change_id);
+    notify(options?.onCommit, (await end('COMMIT', { idempotencyKey: id, repeatable: true })).change_id);
     await server.keys?.confirm({ statements: sent });
     return result;
   } catch (error) {
