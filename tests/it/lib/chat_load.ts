@@ -212,9 +212,11 @@ export class ChatLoad {
     return client;
   }
 
-  /** Runs an allowed statement, and returns its rows. Like the SDK's queue, it retries with an idempotency key. */
+  /** Runs an allowed statement, and returns its rows. It has an idempotency key if the page would send one. */
   private async run(client: Client, name: string, params: unknown[]): Promise<unknown[][]> {
-    const headers = ['start_typing', 'search'].includes(name) ? undefined : { 'idempotency-key': randomUUID() };
+    const headers = ['start_typing', 'search', 'mark_read'].includes(name)
+      ? undefined
+      : { 'idempotency-key': randomUUID() };
     for (const deadline = Date.now() + WAIT_MS; ; this.counts.retries++) {
       const response = await client.post('/v1/api/sql', { sql: this.statements[name], params }, headers);
       const { results, error } = (await response.json()) as Reply;

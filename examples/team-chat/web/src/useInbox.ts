@@ -10,7 +10,10 @@ const unsent = new Map<string, string | null>();
 let timer: ReturnType<typeof setTimeout> | undefined;
 
 function sendMarks() {
-  unsent.forEach((message, room) => client.sql(MARK_READ, [room, message]).catch(ignore));
+  for (const [room, message] of unsent) {
+    // A mark never moves backward, so it is harmless to repeat. Without a message, it would cover later ones.
+    client.sql(MARK_READ, [room, message], { repeatable: message !== null }).catch(ignore);
+  }
   unsent.clear();
 }
 function sendAndPause() {
