@@ -251,6 +251,12 @@ async function chatBriefly(t: TestContext, nodes: Server[]) {
   await ada.shows('.unread');
   assert.deepEqual([...ada.errors, ...ben.errors], []);
 
+  const root = nodes[0].root();
+  if (nodes.length === 1) {
+    const lists = await root.rows("SELECT shared, unshared_reason FROM system.live WHERE query LIKE '%team.messages%'");
+    assert.deepEqual(lists, Array(2).fill([true, null]));
+  }
+
   // Ada's marks are throttled, and the last one is sent when the room closes.
   const marks: number[] = [];
   ada.page.on('request', (request) => request.postData()?.includes('team.marks') && marks.push(Date.now()));
@@ -263,7 +269,6 @@ async function chatBriefly(t: TestContext, nodes: Server[]) {
   }
   assert.ok(marks.length <= 1 + (Date.now() - began) / MARK_READ_MS, `${marks.length} marks`);
   await ada.page.getByRole('link', { name: 'Settings' }).click();
-  const root = nodes[0].root();
   for (const [id] of await root.rows('SELECT id FROM team.people')) {
     const seen = `EXECUTE AS USER '${id}' (SELECT seen::int FROM team.marks)`;
     await eventually(async () => assert.deepEqual(await root.rows(seen), [[6]]));

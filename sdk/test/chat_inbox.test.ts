@@ -91,7 +91,7 @@ test('the stored inbox equals the computed one, and an erasure leaves no copy', 
   async function markRead(user: User, room: string, offset: number) {
     const id = await pickMessage(room, offset);
     if (id || offset === 0) {
-      await user.client.sql(page.MARK_READ, [room, id ?? null]);
+      await user.client.sql(page.MARK_READ, [room, id ?? '0']);
       const ids = offset === 0 ? sent.get(room)! : [BigInt(id!)];
       user.read.set(
         room,

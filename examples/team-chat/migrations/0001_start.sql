@@ -115,19 +115,23 @@ BEGIN
 END $$;
 CREATE TRIGGER number_message BEFORE INSERT ON team.messages FOR EACH ROW EXECUTE FUNCTION team.number_message();
 
--- The lock keeps a concurrent deletion from choosing a deleted message as the preview. The conditions make a statement
--- with many rows update `latest` only once, because every update is sent to all members.
+-- Usually, a new message directly follows the previous one. Otherwise, the function looks up the newest message, but
+-- only once for a statement with many rows, because every update of `latest` is sent to all members.
 CREATE FUNCTION team.refresh_latest() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
-DECLARE
-  room_id BIGINT := coalesce(NEW.room, OLD.room);
-  n BIGINT;
+DECLARE room_id BIGINT := coalesce(NEW.room, OLD.room); n BIGINT; newest RECORD;
 BEGIN
-  SELECT total INTO n FROM team.counters WHERE room = room_id FOR UPDATE;
+  -- The lock keeps a concurrent deletion from choosing a deleted message as the preview.
+  SELECT total INTO n FROM team.counters WHERE room = coalesce(NEW.room, OLD.room) FOR UPDATE;
+  IF TG_OP = 'INSERT' AND NEW.number = n THEN
+    UPDATE team.latest SET number = NEW.number, message = NEW.id, sender = NEW.sender,
+      preview = left(coalesce(nullif(NEW.body, ''), NEW.attachment ->> 'name'), 80)
+      WHERE room = NEW.room AND number = NEW.number - 1 AND message < NEW.id;
+    IF FOUND THEN RETURN NULL; END IF;
+  END IF;
   IF NOT EXISTS (SELECT FROM team.latest WHERE room = room_id AND number = n AND message <> coalesce(OLD.id, 0)) THEN
-    INSERT INTO team.latest
-      SELECT room_id, n, id, sender, left(coalesce(nullif(body, ''), attachment ->> 'name'), 80) FROM (SELECT 1) one
-      LEFT JOIN (SELECT * FROM team.messages WHERE room = room_id ORDER BY id DESC LIMIT 1) newest ON true
-      ON CONFLICT (room) DO UPDATE
+    SELECT id, sender, left(coalesce(nullif(body, ''), attachment ->> 'name'), 80) AS preview INTO newest
+      FROM team.messages WHERE room = room_id ORDER BY id DESC LIMIT 1;
+    INSERT INTO team.latest VALUES (room_id, n, newest.id, newest.sender, newest.preview) ON CONFLICT (room) DO UPDATE
       SET number = n, message = excluded.message, sender = excluded.sender, preview = excluded.preview
       WHERE coalesce(latest.message, excluded.message) IS NOT NULL;
   END IF;

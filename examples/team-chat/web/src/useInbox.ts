@@ -6,7 +6,7 @@ import type { TeamLatest, TeamMarks } from './kalam';
 import { combineInbox, INBOX, type InboxRow, MARK_READ, MARK_READ_MS, MARKS, ROOMS, type RoomRow } from './queries';
 
 /** The last message that was read in each room, until its mark is sent. */
-const unsent = new Map<string, string | null>();
+const unsent = new Map<string, string>();
 let timer: ReturnType<typeof setTimeout> | undefined;
 
 function sendMarks() {
@@ -33,7 +33,7 @@ export function useInbox(me: string, open: string) {
 
   function markRead({ id, last }: InboxRow) {
     setLocal((all) => [...all.filter(({ room }) => room !== id), { room: id, seen: last!.number }]);
-    unsent.set(id, last!.message);
+    unsent.set(id, last!.message ?? '0');
     if (!timer) {
       sendAndPause();
     }
