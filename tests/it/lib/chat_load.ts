@@ -71,12 +71,15 @@ export class ChatLoad {
   private failure: unknown;
   private latencies = { send: [] as number[], delivery: [] as number[] };
 
-  /** `allowed` is the text of the migration that lists the statements. */
+  /**
+   * `allowed` is the text of the migration that lists the statements.
+   * `marks` describes how the page sends read marks.
+   */
   constructor(
     private readonly server: Server,
     private readonly random: Random,
     allowed: string,
-    private readonly markReadMs = MARK_READ_MS,
+    private readonly marks = { intervalMs: MARK_READ_MS, repeatable: true },
   ) {
     this.statements = parseStatements(allowed);
   }
@@ -214,9 +217,8 @@ export class ChatLoad {
 
   /** Runs an allowed statement, and returns its rows. It has an idempotency key if the page would send one. */
   private async run(client: Client, name: string, params: unknown[]): Promise<unknown[][]> {
-    const headers = ['start_typing', 'search', 'mark_read'].includes(name)
-      ? undefined
-      : { 'idempotency-key': randomUUID() };
+    const isKeyless = ['start_typing', 'search'].includes(name) || (name === 'mark_read' && this.marks.repeatable);
+    const headers = isKeyless ? undefined : { 'idempotency-key': randomUUID() };
     for (const deadline = Date.now() + WAIT_MS; ; this.counts.retries++) {
       const response = await client.post('/v1/api/sql', { sql: this.statements[name], params }, headers);
       const { results, error } = (await response.json()) as Reply;
@@ -286,7 +288,7 @@ export class ChatLoad {
     user.unmarked = user.timer = undefined;
     if (unmarked) {
       this.inBackground(this.run(client, 'mark_read', [room.id, unmarked]));
-      user.timer = setTimeout(() => this.markAndPause(user), this.markReadMs);
+      user.timer = setTimeout(() => this.markAndPause(user), this.marks.intervalMs);
     }
   }
 

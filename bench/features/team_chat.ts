@@ -1,0 +1,346 @@
+// Measures the server's CPU time for the operations of the template team-chat, with the template's own migrations and
+// statements. lib/team_chat_workload.ts describes the data, and bench/README.md the parts and options.
+//
+//   make bench NAME=team_chat [ARGS='--quick --template DIR --server FILE new aged large sustained']
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { readdirSync, readFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { parseArgs } from 'node:util';
+import { ChatLoad, pageQueries, parseStatements } from '../../tests/it/lib/chat_load.js';
+import { flushAll } from '../../tests/it/lib/cold.js';
+import type { Client, Reply } from '../../tests/it/lib/http.js';
+import { eventually, Random, sleep } from '../../tests/it/lib/random.js';
+import { type Config, releaseBinary, Server } from '../../tests/it/lib/server.js';
+import { Socket } from '../../tests/it/lib/ws.js';
+import { measurePostgres } from '../lib/team_chat_postgres.js';
+import {
+  BODY,
+  bodyOf,
+  type Costs,
+  forEach,
+  HISTORY,
+  LARGE_INTERVAL_MS,
+  OPERATIONS,
+  range,
+  UNREAD,
+  Workload,
+} from '../lib/team_chat_workload.js';
+
+const PARTS = ['new', 'aged', 'large', 'sustained'];
+const MESSAGE_BYTES = 300; // with its keys
+const CLIENTS = 4; // requests in progress
+const QUIET_MS = 100; // twice the minimum interval between a live query's evaluations
+const TYPING_MS = 4000; // until an indicator has expired
+const WAIT_MS = 600_000;
+const P99_MS = 200;
+
+/** A version of the template, and the server that runs it. */
+class Variant {
+  readonly migrations: string[];
+  readonly statements: Record<string, string>;
+  /** How the page sends its read marks. A repeatable write has no idempotency key. */
+  readonly marks: { intervalMs: number; repeatable: boolean };
+
+  constructor(
+    readonly dir: string,
+    readonly binary: string,
+  ) {
+    const read = (...path: string[]) => readFileSync(join(dir, ...path), 'utf8');
+    this.migrations = readdirSync(join(dir, 'migrations'))
+      .sort()
+      .map((name) => read('migrations', name));
+    this.statements = parseStatements(this.migrations.join('\n'));
+    const page = readdirSync(join(dir, 'web/src'))
+      .map((name) => read('web/src', name))
+      .join('\n');
+    const intervalMs = Number(/MARK_READ_MS = (\d+)/.exec(page)?.[1] ?? 0);
+    this.marks = { intervalMs, repeatable: /MARK_READ,.*repeatable: true/.test(page) };
+  }
+
+  /** Starts a server with the template's schema. The quotas are raised, but counting them remains part of the work. */
+  async start(config: Config = {}): Promise<Server> {
+    const server = await Server.start({
+      binary: this.binary,
+      config: { 'security.user_statements': 'listed', ...config },
+    });
+    await server.createUser('backend', 'service');
+    for (const migration of this.migrations) await server.root().all(migration);
+    await server.root().all(`ALTER TABLE team.messages SET (USER_WRITES = '100000 per minute, 1000000 per day');
+      ALTER TABLE team.reactions SET (USER_WRITES = '100000 per minute')`);
+    return server;
+  }
+
+  archive(server: Server) {
+    const tables = [...this.migrations.join('\n').matchAll(/CREATE (?:USER )?TABLE ([\w.]+)([^;]*)/g)];
+    return flushAll(
+      server.root(),
+      tables.filter(([, , rest]) => !rest.includes("'STREAM'")).map(([, name]) => name),
+      WAIT_MS,
+    );
+  }
+}
+
+/** The users of one server, and their pages. The pages count messages without parsing them. */
+class Chat {
+  private readonly clients: Client[] = [];
+  private readonly rooms: { id: string; invitation: string }[] = [];
+  private readonly sockets: Socket[] = [];
+  private sent = 0;
+  private undelivered = 0; // rows that the message lists have yet to receive
+  private receivedAt = 0;
+  private failure?: string;
+
+  constructor(
+    private readonly server: Server,
+    private readonly variant: Variant,
+    private readonly workload: Workload,
+  ) {}
+
+  /** Creates the users, the rooms, their history and the read marks. The large room has no members yet. */
+  async populate(): Promise<void> {
+    const { users, rooms, roomsOf } = this.workload;
+    const root = this.server.root();
+    await root.ok(`INSERT INTO team.rooms (name) SELECT 'Room' FROM generate_series(0, ${rooms})`);
+    for (const [id, invitation] of await root.rows('SELECT id, invitation FROM team.rooms ORDER BY id')) {
+      this.rooms.push({ id: String(id), invitation: String(invitation) });
+    }
+    await forEach(range(users), CLIENTS, async (user) => {
+      this.clients[user] = await this.server.createUser(`u${user}`);
+    });
+    await root.ok(`INSERT INTO team.people SELECT 'u' || u, 'User ' || u FROM generate_series(0, ${users - 1}) u`);
+    await this.addMembers(range(users).flatMap((user) => roomsOf(user).map((room) => [user, room])));
+
+    const history = new Map(this.rooms.map(({ id }) => [id, [] as unknown[]]));
+    for (let rows = 0; rows < HISTORY; rows += 10) {
+      const added = await root.rows(`INSERT INTO team.messages (room, sender, body) SELECT id, 'u' || n, ${BODY}
+        FROM generate_series(1, 10) i, (SELECT id, row_number() OVER (ORDER BY id) - 1 AS n FROM team.rooms) r
+        ORDER BY i RETURNING room, id`);
+      for (const [room, id] of added) history.get(String(room))!.push(id);
+    }
+    await forEach(range(users), CLIENTS, async (user) => {
+      for (const [i, room] of roomsOf(user).entries()) {
+        const { id } = this.rooms[room];
+        const seen = history.get(id)!.at(-1 - UNREAD[i]);
+        if (seen) await this.run(user, 'mark_read', id, seen);
+      }
+    });
+  }
+
+  /** Restarts the server, and returns the cost of opening a page. */
+  async reopen(config: Config = {}): Promise<number> {
+    this.closePages();
+    this.server.configure(config);
+    await this.server.restart();
+    return this.measure(this.workload.users, CLIENTS, async (user) => {
+      const socket = await Socket.open(this.clients[user], { path: '/v1/ws', keep: false });
+      this.sockets[user] = socket;
+      socket.ws.removeAllListeners('message').on('message', (data: Buffer) => this.receive(socket, data));
+      await this.subscribe(user, pageQueries(this.variant.statements, this.rooms[user % this.workload.rooms].id));
+    });
+  }
+
+  closePages(): void {
+    for (const socket of this.sockets.splice(0)) socket.drop();
+  }
+
+  /** Returns the cost of a message in a small room, with its typing indicator and one read mark. */
+  async measureMessages(): Promise<number> {
+    const work = () => {
+      const { sender, room, reader } = this.workload.message(this.sent);
+      return this.send(sender, room, 2, [reader]);
+    };
+    await this.measure(this.workload.users / 4, CLIENTS, work, TYPING_MS); // warms up
+    return this.measure(this.workload.users, CLIENTS, work, TYPING_MS);
+  }
+
+  /** Fills the large room, measures its operations, and empties it again. */
+  async measureLargeRoom(): Promise<Costs> {
+    const { rooms: room, large } = this.workload;
+    const { id } = this.rooms[room];
+    this.closePages();
+    await this.addMembers(range(large.members).map((user) => [user, room]));
+    await this.reopen();
+
+    const queries = pageQueries(this.variant.statements, id).filter(([, params]) => params.length > 0);
+    const largeOpen = await this.measure(large.viewers, CLIENTS, (user) => {
+      for (const [name] of queries) this.sockets[user].unsubscribe(name);
+      return this.subscribe(user, queries);
+    });
+    const period = Math.max(1, Math.round(this.variant.marks.intervalMs / LARGE_INTERVAL_MS));
+    const send = async (n: number) => {
+      await this.send(
+        n,
+        room,
+        large.viewers,
+        range(large.viewers).filter((user) => (user + n) % period === 0),
+      );
+      await this.untilQuiet();
+    };
+    const largeMessage = await this.measure(large.messages, 1, send, TYPING_MS);
+    const largeJoin = await this.measure(large.joins, 1, async (n) => {
+      await this.run(large.members + n, 'join_room', this.rooms[room].invitation);
+      await this.untilQuiet();
+    });
+    this.closePages();
+    await this.server.root().ok('DELETE FROM team.members WHERE room = $1', [id]);
+    return { largeOpen, largeMessage, largeJoin };
+  }
+
+  /** Returns the CPU time per call of `work`, including its effects on the pages within `lingerMs`. */
+  private async measure(count: number, width: number, work: (i: number) => Promise<unknown>, lingerMs = 0) {
+    const before = this.server.cpuMs();
+    await forEach(range(count), width, work);
+    await sleep(lingerMs);
+    await this.untilQuiet();
+    return (this.server.cpuMs() - before) / count;
+  }
+
+  /** Waits until all messages are delivered, and the server has sent nothing and been almost idle for an interval. */
+  private async untilQuiet(): Promise<void> {
+    await eventually(async () => {
+      const [began, before] = [performance.now(), this.server.threadCpuNs()];
+      await sleep(QUIET_MS);
+      const isIdle = this.receivedAt < began && this.server.threadCpuNs() - before < (QUIET_MS * 1e6) / 20;
+      assert.ok(this.failure || (isIdle && this.undelivered === 0), `${this.undelivered} messages are not delivered`);
+    }, WAIT_MS);
+    assert.equal(this.failure, undefined);
+  }
+
+  private receive(socket: Socket, data: Buffer): void {
+    const text = data.toString('latin1');
+    this.receivedAt = performance.now();
+    if (text.startsWith('{"type":"error"')) this.failure ??= text;
+    if (text.startsWith('{"type":"synced"')) socket.ws.emit('synced');
+    if (text.startsWith('{"type":"change","subscription_id":"messages"')) {
+      this.undelivered -= text.split('"old_values"')[0].match(/"body":"#/g)?.length ?? 0;
+    }
+  }
+
+  /** Subscribes a page to statements, and waits for their rows. */
+  private async subscribe(user: number, queries: [string, unknown[]][]): Promise<void> {
+    const socket = this.sockets[user];
+    for (const [id, params] of queries) {
+      const subscription = { id, sql: this.variant.statements[id], params, options: { deltas: true } };
+      socket.send({ type: 'subscribe', subscription });
+    }
+    socket.send({ type: 'sync', id: 1 });
+    await once(socket.ws, 'synced', { signal: AbortSignal.timeout(WAIT_MS) });
+  }
+
+  private async send(sender: number, room: number, viewers: number, readers: number[]): Promise<void> {
+    const { id } = this.rooms[room];
+    const body = bodyOf(this.sent++);
+    this.undelivered += viewers;
+    await this.run(sender, 'start_typing', id);
+    const [[message]] = await this.run(sender, 'send_message', null, body, null, id);
+    await forEach(readers, CLIENTS, (reader) => this.run(reader, 'mark_read', id, message));
+  }
+
+  private addMembers(memberships: number[][]) {
+    const values = memberships.map(([user, room]) => `('u${user}', ${this.rooms[room].id})`);
+    return this.server.root().ok(`INSERT INTO team.members (user_id, room) VALUES ${values}`);
+  }
+
+  /** Runs an allowed statement. Like the SDK's queue, it adds an idempotency key to most writes. */
+  private async run(user: number, name: string, ...params: unknown[]): Promise<unknown[][]> {
+    const isKeyless = name === 'start_typing' || (name === 'mark_read' && this.variant.marks.repeatable);
+    const headers = isKeyless ? undefined : { 'idempotency-key': randomUUID() };
+    const response = await this.clients[user].post(
+      '/v1/api/sql',
+      { sql: this.variant.statements[name], params },
+      headers,
+    );
+    const { results, error } = (await response.json()) as Reply;
+    assert.ok(response.ok, `${name} failed: ${JSON.stringify(error)}`);
+    return results[0].rows ?? [];
+  }
+}
+
+/** Returns a configuration whose cache holds a third of that many messages. */
+const smallCache = (messages: number) => ({ 'storage.resident_bytes': (messages * MESSAGE_BYTES) / 3 });
+
+async function measureCosts(variant: Variant, workload: Workload): Promise<Costs> {
+  const server = await variant.start();
+  const chat = new Chat(server, variant, workload);
+  const costs: Costs = {};
+  await chat.populate();
+  if (workload.parts.includes('new')) {
+    costs.reopen = await chat.reopen();
+    costs.message = await chat.measureMessages();
+  }
+  if (workload.parts.includes('large')) {
+    Object.assign(costs, await chat.measureLargeRoom());
+  }
+  if (workload.parts.includes('aged')) {
+    await variant.archive(server);
+    costs.reopenAged = await chat.reopen(smallCache(workload.rooms * HISTORY));
+    costs.aged = await chat.measureMessages();
+  }
+  chat.closePages();
+  await server.stop();
+  return costs;
+}
+
+/** Returns the highest rate of messages that the soak test's users receive in time, on aged data. */
+async function measureSustained(variant: Variant, isQuick: boolean): Promise<number> {
+  const [history, seconds, factor] = isQuick ? [20_000, 1, 2] : [200_000, 5, 1.15];
+  const server = await variant.start(smallCache(history));
+  const load = new ChatLoad(server, new Random(1), variant.migrations.join('\n'), variant.marks);
+  await load.populate(history);
+  await variant.archive(server);
+  await load.openPages();
+  // A rate must fail twice, because one stall is not a limit.
+  const holds = async (rate: number) => (await load.drive(rate, seconds)).deliveryMs < P99_MS;
+  let capacity = 0;
+  for (let rate = 100; (await holds(rate)) || (await holds(rate)); rate = Math.round(rate * factor)) capacity = rate;
+  load.closePages();
+  await server.stop();
+  return capacity;
+}
+
+const { values: options, positionals } = parseArgs({
+  allowPositionals: true,
+  options: {
+    quick: { type: 'boolean', default: false },
+    users: { type: 'string' },
+    template: { type: 'string' },
+    server: { type: 'string' },
+    'no-postgres': { type: 'boolean', default: false },
+  },
+});
+const parts = positionals.length > 0 ? positionals : PARTS;
+assert.ok(
+  parts.every((name) => PARTS.includes(name)),
+  `the parts are ${PARTS.join(', ')}`,
+);
+const workload = new Workload(Number(options.users ?? (options.quick ? 200 : 2000)), parts);
+assert.ok(workload.users >= 200 && workload.users % 8 === 0, '--users must be a multiple of 8, and at least 200');
+
+const template = resolve(import.meta.dirname, '../../examples/team-chat');
+const variants = new Map([['this', new Variant(template, releaseBinary)]]);
+if (options.template || options.server) {
+  variants.set('other', new Variant(resolve(options.template ?? template), resolve(options.server ?? releaseBinary)));
+}
+
+if (parts.some((name) => name !== 'sustained')) {
+  const columns = new Map<string, Costs>();
+  for (const [name, variant] of variants) columns.set(name, await measureCosts(variant, workload));
+  if (!options['no-postgres']) columns.set('PostgreSQL', await measurePostgres(workload));
+
+  const { users, large } = workload;
+  console.log(`${users} pages; the large room has ${large.members} members and ${large.viewers} viewers`);
+  console.log('Milliseconds of CPU time per operation; in parentheses, the first column divided by that one');
+  console.log(''.padEnd(32) + [...columns.keys()].map((name) => name.padStart(10).padEnd(18)).join(''));
+  for (const [key, label] of Object.entries(OPERATIONS) as [keyof Costs, string][]) {
+    const costs = [...columns.values()].map((column) => column[key]!);
+    if (costs[0] === undefined) continue;
+    const ratio = (ms: number, i: number) => (i > 0 ? ` (${(costs[0] / ms).toFixed(2)})` : '').padEnd(8);
+    console.log(label.padEnd(32) + costs.map((ms, i) => ms.toFixed(2).padStart(10) + ratio(ms, i)).join(''));
+  }
+}
+for (const [name, variant] of parts.includes('sustained') ? variants : []) {
+  const rate = await measureSustained(variant, options.quick);
+  console.log(`${name}: ${rate} messages per second on aged data, with a p99 delivery time below ${P99_MS} ms`);
+}
