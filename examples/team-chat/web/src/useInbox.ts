@@ -11,8 +11,8 @@ let timer: ReturnType<typeof setTimeout> | undefined;
 
 function sendMarks() {
   for (const [room, message] of unsent) {
-    // A mark never moves backward, so it is harmless to repeat. Without a message, it would cover later ones.
-    client.sql(MARK_READ, [room, message], { repeatable: message !== null }).catch(ignore);
+    // A mark never moves backward, so it is harmless to repeat.
+    client.sql(MARK_READ, [room, message], { repeatable: true }).catch(ignore);
   }
   unsent.clear();
 }
