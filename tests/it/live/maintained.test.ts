@@ -233,6 +233,15 @@ test("maintained state counts toward its user's memory, and only toward that use
   assert.equal((await reasons('amy')).filter((reason) => reason === null).length, 1);
   await amy.socket.close();
   await eventually(async () => assert.deepEqual(await problems(), []));
+
+  // Each of these needs about 120 KB, so all of them fit into 8 MB only if they are charged about that much.
+  const lists = Array.from(
+    { length: 48 },
+    (_, i) => `SELECT x.id, repeat(x.body, 500) AS long, p.name, ${i} AS n FROM c.messages x
+      LEFT JOIN c.people p ON p.id = x.sender WHERE room = 1 ORDER BY x.id DESC LIMIT 50`,
+  );
+  await (await Watcher.open(await small.createUser('cat'), lists)).check('subscribing');
+  assert.deepEqual(await reasons('cat'), Array(48).fill(null));
 });
 
 test('a member receives nothing from a shared result after the commit that removes the member', async () => {

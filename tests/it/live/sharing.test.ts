@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, before } from 'node:test';
+import { MESSAGES } from '../../../examples/team-chat/web/src/queries.js';
 import type { Client } from '../lib/http.js';
 import { scaled, seeded, type Random } from '../lib/random.js';
 import { Server } from '../lib/server.js';
@@ -158,6 +159,10 @@ test('one permissive policy suffices if every restrictive one admits the fixed r
     [room(1)]: unfixed('notes', 'other', 'mine'),
     [room(1).replace('ORDER', 'AND other = 4 ORDER')]: null,
   });
+  const restricted = await watch([room(1).replace('ORDER', 'AND other = 1 ORDER')]);
+  await checkAll(restricted, 'subscribing');
+  assert.deepEqual(await reasonsOf(restricted), [[null], [left], [left]]);
+  await closeAll(restricted);
 });
 
 test('system.live names the other obstacles to sharing', async () => {
@@ -182,12 +187,7 @@ test('the viewers of a room share the message list of the template team-chat', a
   const [[code]] = await users[0].rows('SELECT invitation FROM team.rooms');
   for (const user of users) await user.ok('SELECT team.join_room($1)', [code]);
 
-  const watchers = await watch([
-    `SELECT m.id, m.body, q.body AS quote, (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions
-      WHERE room = m.room AND message = m.id) AS reactions
-    FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room
-    WHERE m.room = ${room} ORDER BY m.id DESC LIMIT 50`,
-  ]);
+  const watchers = await watch([MESSAGES.replace('$1', String(room))]);
   const [[id]] = await users[0].rows(`INSERT INTO team.messages (room, body) VALUES (${room}, 'hi') RETURNING id`);
   await users[1].all(`INSERT INTO team.messages (room, body, reply_to) VALUES (${room}, 'hello', ${id});
     INSERT INTO team.reactions (room, message, emoji) VALUES (${room}, ${id}, '👍')`);
