@@ -30,6 +30,8 @@
 #define SERVED_MS 1000
 #define REDIRECT_STEP_MS 10 /* each redirect delays the next attempt by this much more, up to RETRY_MS */
 #define WATCH_MS 250
+#define CUT_OFF_MS 4500 /* group 0 reports every second, and needs less time than this to replace its leader */
+#define CUT_OFF_TRIAL_MS 2000
 #define CHUNK_HEAD 10 /* length of a chunk header such as "0003ffff\r\n" */
 
 struct kl_net__forward {
@@ -218,6 +220,19 @@ static bool is_for_other_group(const struct kl_net__forward *f) {
     return f->group != kl__own_group(kl_net__engine(f->request));
 }
 
+bool kl_net__is_cut_off(struct kl_engine *e, uint16_t group, int64_t since_ms) {
+    /* The silence of another group proves nothing, because its status arrives through group 0. */
+    return group == 0 && kl__group_silence_ms(e, group) >= CUT_OFF_MS &&
+           kl_clock_mono_ms() - since_ms >= CUT_OFF_TRIAL_MS;
+}
+
+static bool is_cut_off(const struct kl_net__forward *f) {
+    int64_t since_ms = f->until_ms - f->request->loop->net->options.leader_timeout_ms;
+    return kl_net__is_cut_off(kl_net__engine(f->request), f->group, since_ms);
+}
+
+static bool may_retry(const struct kl_net__forward *f) { return kl_clock_mono_ms() < f->until_ms && !is_cut_off(f); }
+
 /* Periodically abandons the forwarding attempts whose target node is gone. They complete through the f->again timer,
  * because the list of held requests must not change during the iteration. */
 static void watch(struct kl_task *t) {
@@ -229,7 +244,7 @@ static void watch(struct kl_task *t) {
             continue;
         }
         l->watches_forwards = true;
-        if (kl_net__is_node_gone(l->net, f->target)) {
+        if (kl_net__is_node_gone(l->net, f->target) || is_cut_off(f)) {
             kl_net__body_stop(f->request);
             cancel_attempt(f);
             kl_loop_cancel(l->loop, &f->again);
@@ -485,7 +500,7 @@ static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *
         f->until_ms = kl_clock_mono_ms() + f->request->loop->net->options.leader_timeout_ms;
     }
     bool again = (refused || ((unknown || rc != KL_OK) && !f->named)) && !f->begun &&
-                 (!unknown || consumer || is_idempotent(f->request)) && kl_clock_mono_ms() < f->until_ms;
+                 (!unknown || consumer || is_idempotent(f->request)) && may_retry(f);
     f->failed = true;
     f->named = 0;
     struct kl_err err = {0};

@@ -379,6 +379,13 @@ static bool has_moved(const struct kl_net__mux *m) {
            strcmp(url.authority, m->handshake.url.authority) != 0;
 }
 
+static bool is_peer_gone(const struct kl_net__mux *m) {
+    const struct kl_net *n = m->transport.loop->net;
+    uint16_t group = kl__group_of_node(n->options.engine, m->node, NULL);
+    return kl_net__is_node_gone(n, m->node) ||
+           kl_net__is_cut_off(n->options.engine, group, kl_clock_mono_ms() - m->silent_ms);
+}
+
 /* Closes the connection if it is silent or unused, or delays the shutdown. Otherwise sends a heartbeat. */
 static void on_tick(struct kl_task *t) {
     struct kl_net__mux *m = KL_CONTAINER_OF(t, struct kl_net__mux, tick.task);
@@ -388,8 +395,7 @@ static void on_tick(struct kl_task *t) {
     m->idle_ms = is_idle(m) ? m->idle_ms + TICK_MS : 0;
     m->is_retired |= is_outgoing && has_moved(m);
 
-    if (m->silent_ms > SILENT_MS ||
-        (is_outgoing && m->silent_ms > GONE_SILENT_MS && kl_net__is_node_gone(l->net, m->node))) {
+    if (m->silent_ms > SILENT_MS || (is_outgoing && m->silent_ms > GONE_SILENT_MS && is_peer_gone(m))) {
         close_mux(m, "the peer is not responding");
     } else if (is_outgoing && m->idle_ms > (m->is_retired ? 0 : IDLE_MS)) {
         mux_free(m);

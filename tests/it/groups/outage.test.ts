@@ -57,6 +57,28 @@ test('without group 0, functions work on private tables, and service accounts ex
   await eventually(() => backend.ok('SELECT 1'), 30_000);
 });
 
+test('while group 0 is silent, SHARED writes fail soon, and the other group reports it', {
+  tier: 'slow',
+}, async (t) => {
+  await zero.root().all('CREATE TABLE votes (n INT); CREATE POLICY vote ON votes FOR INSERT WITH CHECK (true)');
+  await ann.ok('INSERT INTO votes VALUES (1)');
+  const wire = await Wire.connect(one, { user: 'ann', password: PASSWORD });
+  process.kill(zero.pid, 'SIGSTOP');
+  t.after(() => process.kill(zero.pid, 'SIGCONT'));
+  for (const limitMs of [5500, 3500]) {
+    const [sql, began] = ['INSERT INTO votes VALUES (2)', Date.now()];
+    const [response] = await Promise.all([
+      ann.post('/v1/api/sql', { sql }, { 'idempotency-key': String(limitMs) }),
+      assert.rejects(wire.rows(sql)),
+    ]);
+    assert.ok(response.status >= 500 && Date.now() - began < limitMs, `${response.status}, ${Date.now() - began} ms`);
+  }
+  wire.close();
+  await ann.ok("INSERT INTO questions (body) VALUES ('private')");
+  assert.equal((await fetch(`${one.url}/health/ready`)).status, 200);
+  assert.match(String(await one.root().rows('SELECT message FROM system.problems')), /Group 0 is not responding/);
+});
+
 test('without the group of its own shard, a service account serves other users, and diagnostics are partial', async () => {
   await untilActive([zero], 1);
   await one.kill();
