@@ -50,6 +50,18 @@ from_pom() {
 from_debian() {
     "$scripts/install-packages.sh" "$PWD/packages.txt"
 }
+from_debian_archive() { # unpacks the first package that this release has, because installing it would start a service
+    local package
+    while read -r package; do
+        if apt-cache show "$package" 2>/dev/null | grep -q '^Filename:'; then
+            retry apt-get download -qq "$package"
+            dpkg-deb --extract ./*.deb . && rm ./*.deb
+            return
+        fi
+    done <packages.txt
+    echo "no package of $PWD/packages.txt is available; run apt-get update" >&2
+    return 1
+}
 from_conda() {
     retry micromamba create --quiet --yes --prefix "$PWD/env" --channel conda-forge --file packages.txt
 }
@@ -87,6 +99,7 @@ for name in "$@"; do
     sqlx) install_set sqlx cargo from_crates ;;
     jdbc) install_set jdbc mvn from_maven ;;
     kafka | flink | supabase-kotlin) install_set "$name" mvn from_pom ;;
+    prometheus) install_set prometheus apt-get from_debian_archive ;;
     psql17 | postgres18) install_set "$name" micromamba from_conda ;;
     *)
         echo "unknown set \"$name\": the sets are the directories in tests/clients/pins" >&2

@@ -18,7 +18,7 @@ stage_clients() {
     scripts/setup-clients.sh && scripts/test.sh --long clients/
 }
 stage_scenarios() {
-    scripts/test.sh --long long/
+    scripts/setup-clients.sh prometheus && scripts/test.sh --long long/
 }
 stage_simulator() {
     build/release/tests/sim/sim --seconds 300

@@ -40,6 +40,7 @@ export interface StartOptions {
   env?: Record<string, string>;
   dir?: string; // directory for data/, run/, server.toml and server.log; defaults to a new temporary directory
   dataDir?: string;
+  host?: string; // address to listen on; defaults to 127.0.0.1
   port?: number; // defaults to a free port
   binary?: string; // defaults to serverBinary
   wrapper?: string[]; // command prefix that runs the server, such as prlimit with its options
@@ -223,7 +224,8 @@ export class Server {
     const implied = forcesDuckDb && { 'execution.accelerate_untrusted': true };
     writeFileSync(config, toToml({ ...testConfig, ...implied, ...this.options.config }));
     const log = openSync(this.logFile, 'a');
-    const args = ['--config', config, '--data', this.dataDir, '--listen', `127.0.0.1:${this.port}`];
+    const address = `${this.options.host ?? '127.0.0.1'}:${this.port}`;
+    const args = ['--config', config, '--data', this.dataDir, '--listen', address];
     const [command, ...rest] = [...(this.options.wrapper ?? []), this.binary, ...args];
     const child = spawn(command, rest, {
       env: cleanEnv(this.dir, this.options.env),
