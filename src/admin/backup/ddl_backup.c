@@ -147,6 +147,12 @@ static enum kl_rc check_restorable(struct kl_engine *e, struct kl_backup *b, con
     return kl__restore_check_encryption(e, b, has_keyring, err);
 }
 
+/* Returns the namespace that the backup must contain, or an empty slice. The log may have created the namespace of a
+ * point-in-time restore, so only its job can check that. */
+static struct kl_slice required_namespace(const struct kl_plan *p, struct kl_slice ns) {
+    return p->restore_time_us == 0 ? ns : KL_SLICE_NONE;
+}
+
 /* Checks that a backup exists at `path`, and that it contains the namespace `ns` unless that is empty. A backup that is
  * still in progress passes, because it has no manifest yet. */
 static enum kl_rc check_source(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
@@ -309,7 +315,8 @@ static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location 
         KL_TRY(kl__backup_require_keyring(d->run->engine, err));
         KL_TRY(check_target(d->run->engine, &location->rules, path, err));
     } else {
-        KL_TRY(check_source(d->run->engine, &location->rules, path, p->name, keyring[0] != '\0', err));
+        KL_TRY(check_source(
+            d->run->engine, &location->rules, path, required_namespace(p, p->name), keyring[0] != '\0', err));
     }
     const struct kl__backup_request request = {.restore = !backup,
         .restore_time_us = p->restore_time_us,
@@ -372,7 +379,8 @@ static enum kl_rc start_table_job(struct kl__ddl *d, const struct kl__backup_loc
     char path[KL_BACKUP_PATH_MAX], keyring[KL_BACKUP_PATH_MAX], id[KL__JOB_ID_BYTES];
     KL_TRY(find_keyring(d, &location->rules, keyring, err));
     KL_TRY(kl__backup_find_location(d->run->engine, &location->rules, d->stmt->bound.plan->text, path, err));
-    KL_TRY(check_source(d->run->engine, &location->rules, path, t->ns, keyring[0] != '\0', err));
+    const struct kl_slice ns = required_namespace(d->stmt->bound.plan, t->ns);
+    KL_TRY(check_source(d->run->engine, &location->rules, path, ns, keyring[0] != '\0', err));
     KL_TRY(submit_table_job(d->run->engine, d->stmt->bound.plan, path, keyring, id, err));
     KL_TRY(kl__run_add_job(d->run, id, err));
     kl__ddl_set_message(d, "%s restore started from '%.400s'. Job ID: %s", what, path, id);

@@ -275,6 +275,30 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     assert.deepEqual(await (await server.recreateUser('gone')).rows('SELECT * FROM m.u'), []);
   });
 
+  test('restores a namespace that only the log contains', async () => {
+    const from = await runNextBackup();
+    await root.all(
+      'CREATE NAMESPACE late; CREATE SHARED TABLE late.t (id INT PRIMARY KEY); INSERT INTO late.t VALUES (1)',
+    );
+    const timestamp = await now();
+    for (const [damage, target] of [
+      ['DELETE FROM late.t WHERE id = 1', 'TABLE late.t'],
+      ['DROP TABLE late.t', 'TABLE late.t'],
+      ['DROP NAMESPACE late CASCADE', 'DATABASE late'],
+    ]) {
+      await root.all(damage);
+      await restore(target, timestamp, from);
+      assert.deepEqual(await root.rows('SELECT id FROM late.t'), [[1]], damage);
+    }
+
+    await root.fail(`RESTORE DATABASE late FROM '${from}'`, undefined, /has no namespace "late"/);
+    await root.all('CREATE NAMESPACE later; CREATE SHARED TABLE later.t (id INT PRIMARY KEY)');
+    await assert.rejects(restore('DATABASE later', timestamp, from), /has no namespace/);
+    await assert.rejects(restore('TABLE later.t', timestamp, from), /has no table later\.t/);
+    assert.deepEqual(await root.rows('SELECT id FROM later.t'), []);
+    await root.all('DROP NAMESPACE late CASCADE; DROP NAMESPACE later CASCADE');
+  });
+
   test('reports why a restore is not possible', async () => {
     const from = await newest();
     const failed = async (sql: string): Promise<string> => {
