@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
-import { awaitJob, flush } from '../lib/cold.js';
+import { awaitJob, flush, jobOf } from '../lib/cold.js';
 import { filesWith, uploadOk } from '../lib/files.js';
 import { addGroup, type Sharded, startGroups, stopGroups, through } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
@@ -94,6 +94,21 @@ test('an export has the rows of both groups, and an erasure reaches the owner an
   const successor = await one.recreateUser('ann');
   await successor.ok("INSERT INTO e.notes (id) VALUES ('new')");
   assert.deepEqual(await successor.rows('SELECT id FROM e.notes'), [['new']]);
+});
+
+test('a restore that repeats an erasure does not wait for its own cleanup', async () => {
+  const run = async (sql: string) => {
+    const job = await awaitJob(root, jobOf(await root.message(sql))!, 40_000);
+    assert.equal(job.status, 'completed', JSON.stringify(job));
+    assert.doesNotMatch(String(job.message), /warning/);
+  };
+  const backup = `${makeTempDir()}/monday`;
+  await (await zero.createUser('gone')).ok("INSERT INTO e.posts VALUES ('gone')");
+  await run(`BACKUP DATABASE e TO '${backup}'`);
+  await root.ok("DROP USER 'gone' IMMEDIATELY");
+  await untilReceipt('gone');
+  await run(`RESTORE DATABASE e FROM '${backup}'`);
+  assert.deepEqual(await root.rows("SELECT owner FROM e.posts WHERE owner = 'gone'"), []);
 });
 
 test('an erasure waits for an offline owner, former owner and follower', { tier: 'long' }, async () => {

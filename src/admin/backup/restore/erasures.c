@@ -1,6 +1,7 @@
 /* Implements erasures.h, except for the filter. */
 #include "admin/backup/restore/erasures.h"
 #include "admin/backup/receipts.h"
+#include "admin/backup/restore/groups.h"
 #include "base/fault.h"
 #include "catalog/sequence.h"
 #include "ddl/ddl.h"
@@ -167,14 +168,26 @@ static enum kl_rc find_cleanup(void *ctx, const struct kl__job_view *job) {
     return job->finished_us == 0 && strcmp(job->type, "cleanup") == 0 ? KL_E_END : KL_OK;
 }
 
+static enum kl_rc run_release(struct kl__task *t, struct kl_err *err) { return KL_OK; }
+
+const struct kl__task_kind kl__restore_release_task = {.name = "restore_release", .run = run_release};
+
 /* Waits until the unpublished and replaced tables that this run or an earlier one has loaded are deleted. */
 static enum kl_rc remove_loaded(struct kl__restore_run *run, struct kl_err *err) {
+    const struct kl_deadline until = {kl__deadline_in(WAIT_MS), run->stop};
+    if (run->task != NULL && !kl__restore_is_shared_table(run)) {
+        /* Cleanups are deferred while the task of a restore exists. All groups have finished it, so an empty task
+         * replaces it, and continues to keep the shards in place. */
+        const struct kl__task_request release = {
+            .kind = &kl__restore_release_task, .job = run->job, .awaits_moves = true, .until = &until};
+        KL_TRY(kl__task_run(run->engine, &release, err));
+    }
+
     for (struct kl__restore_table *t = run->tables; t < run->tables + run->n_tables; t++) {
         for (uint32_t k = 0; t->in_place && k <= t->table->n_indexes; k++) {
             kl__cleanup_start(run->engine, t->table->id + k, NULL);
         }
     }
-    const struct kl_deadline until = {kl__deadline_in(WAIT_MS), run->stop};
     while (kl__jobs_each(run->engine->jobs, find_cleanup, NULL) == KL_E_END) {
         KL_TRY(kl_deadline_check(&until, err));
         usleep(POLL_MS * 1000);

@@ -33,6 +33,8 @@ static inline bool kl__restore_is_shared_table(const struct kl__restore_run *run
 enum kl_rc kl__restore_in_groups(struct kl__restore_run *run, enum kl__restore_phase phase, struct kl_err *err);
 /* The work of the groups other than 0 (task.c). */
 extern const struct kl__task_kind kl__restore_task;
+/* A task without work, which declares that no group needs the loaded tables any longer (erasures.c). */
+extern const struct kl__task_kind kl__restore_release_task;
 /* Returns false if a plan has no USER table, or restores only lost shards (task.c). Does not block. */
 bool kl__restore_changes_active_shards(struct kl_slice plan);
 /* Passes the first file of run->source, which is encrypted, to kl__restore_key_record (keys.c). */
