@@ -63,6 +63,27 @@ static enum kl_rc clear_current(struct kl__undo *u, struct kl__undo_row *r) {
     return kl__index_row_removed(&t->dml, t->a, r->current.seq);
 }
 
+/* Validates the file references in `vals`. The caller may restore those of the earlier version if it can read that
+ * version. A reference that a trigger has substituted is checked as in any other write. */
+static enum kl_rc check_files(
+    struct kl__undo *u, struct kl__undo_row *r, const struct kl_val *old_vals, struct kl_val *vals) {
+    struct kl__undo_table *t = r->undo_table;
+    if (t->table->has_files && t->rules.read_policy_filter != NULL && r->before.bytes.len > 0) {
+        struct kl_val *earlier = KL_ARENA_ARRAY(u->scratch, struct kl_val, t->table->n_cols + 1);
+        bool is_visible;
+        if (earlier == NULL) {
+            return kl__undo_out_of_memory(u);
+        }
+        KL_TRY(kl__undo_open(u, t, r->before, earlier));
+        KL_TRY(kl__undo_passes(u, t, t->rules.read_policy_filter, earlier, &is_visible));
+        t->dml.earlier_vals = is_visible ? earlier : NULL;
+    }
+
+    enum kl_rc rc = kl__dml_check_files(&t->dml, old_vals, vals);
+    t->dml.earlier_vals = NULL;
+    return rc;
+}
+
 /* Checks the row's earlier version against the current constraints, and writes it as an INSERT or UPDATE. Does nothing
  * if the row did not exist before. */
 static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
@@ -86,7 +107,7 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
         KL_TRY(kl_sql_assign(d->table, &d->table->cols[i], &d->ev, &vals[i], u->err));
     }
     KL_TRY(kl__dml_finish_row(d, NULL, vals));
-    KL_TRY(kl__dml_check_files(d, replaces ? t->a : NULL, vals));
+    KL_TRY(check_files(u, r, replaces ? t->a : NULL, vals));
     if (replaces || d->table->n_pk == 0) {
         const struct kl__undo_version *v = replaces ? &r->current : &r->target;
         KL_TRY(kl_row_head(v->bytes, v->seq, &head));

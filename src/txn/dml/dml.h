@@ -112,6 +112,7 @@ struct kl__dml {
     struct kl_slice user;   /* the session's user */
     struct kl_scope scope;
     bool is_undo;
+    const struct kl_val *earlier_vals; /* UNDO: a version in the history whose files the caller may reference */
     struct kl_eval ev;
     struct kl_serials serials;
     struct kl_policy_state *policy_state; /* NULL if the plan has no policy filter */

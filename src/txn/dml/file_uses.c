@@ -6,7 +6,7 @@
  * and administrators may import dangling references, because dumps contain no files.
  *
  * A user who cannot read all rows can reference only files that the user uploaded or that a visible row references.
- * Other files appear not to exist. */
+ * UNDO also accepts the files of the visible version that it restores. Other files appear not to exist. */
 #include "base/json.h"
 #include "catalog/redaction.h"
 #include "sql/exec/exec.h"
@@ -138,8 +138,9 @@ static enum kl_rc resolve_value(
     if (!kl_file_column_reference_id(kl_val_slice(v), &id)) {
         return reject_value(d, c, false);
     }
+    bool is_restored = d->earlier_vals != NULL && kl_val_same(&d->earlier_vals[c - d->table->cols], v);
     enum kl_rc rc = find_file(d, id, &f);
-    if (rc == KL_OK) {
+    if (rc == KL_OK && !is_restored) {
         rc = check_file_access(d, &f, is_visible);
     }
     if (rc == KL_E_NOT_FOUND) {

@@ -198,6 +198,25 @@ describe('undoing one change', () => {
     assert.equal(await rows(ann, t, 'id, CAST(f AS TEXT)'), reference);
   });
 
+  test("restores another user's file, but gives no access to other files", async () => {
+    const t = await table('id INT PRIMARY KEY, is_open BOOLEAN, f FILE', "TYPE = 'SHARED', HISTORY = '1 day'");
+    await root.ok(`CREATE POLICY p ON ${t} USING (is_open OR current_user = 'ann')`);
+    await uploadOk(ann, `INSERT INTO ${t} VALUES (1, TRUE, FILE("f"))`, { f: 'minutes' });
+    await uploadOk(ann, `INSERT INTO ${t} VALUES (2, FALSE, FILE("f"))`, { f: 'secret' });
+    const [[open], [secret]] = await ann.rows(`SELECT CAST(f AS TEXT) FROM ${t} ORDER BY id`);
+    const remove = () => change(bob, `DELETE FROM ${t} WHERE id = 1`);
+    assert.deepEqual(await undo(bob, await remove()), ['1 returned']);
+    assert.deepEqual(await undo(bob, await change(bob, `UPDATE ${t} SET f = NULL WHERE id = 1`)), ['1 restored']);
+    assert.equal(await bob.value(`SELECT CAST(f AS TEXT) FROM ${t}`), open);
+
+    const id = await remove();
+    await bob.fail(`INSERT INTO ${t} VALUES (3, TRUE, '${open}')`, undefined, /references a file that is not stored/);
+    await root.all(`CREATE FUNCTION ${t}_swap() RETURNS trigger LANGUAGE plpgsql
+        AS $$ BEGIN NEW.f := '${secret}'; RETURN NEW; END $$;
+      CREATE TRIGGER swap BEFORE INSERT ON ${t} FOR EACH ROW EXECUTE FUNCTION ${t}_swap()`);
+    assert.match((await undo(bob, id)).join(), /^1 skipped: .*references a file that is not stored/);
+  });
+
   test('publishes messages to topics', async () => {
     const t = await table();
     await ann.ok(`INSERT INTO ${t} VALUES (1, 'a')`);
