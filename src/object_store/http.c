@@ -8,6 +8,7 @@
 #define TEXT_BYTES ((size_t)8 << 20) /* maximum size of a buffered response body, such as a listing page */
 
 struct exchange {
+    struct kl_object_store *store;
     struct kl_object_store__request *request;
     struct kl_object_store__response *response;
 };
@@ -19,6 +20,7 @@ static enum kl_rc on_read(void *ctx, void *to, size_t n, uint64_t at, size_t *re
         return kl_fail(err, KL_E_IO, "cannot read the file: %s", got < 0 ? strerror(errno) : "file was truncated");
     }
     *ret_n = (size_t)got;
+    x->store->progress_ns = kl_clock_mono_ns();
     return KL_OK;
 }
 
@@ -29,11 +31,17 @@ static enum kl_rc on_body(void *ctx, int status, struct kl_slice bytes, struct k
         kl_buf_slice(text, kl_slice_head(bytes, ERROR_TEXT_BYTES - text->len));
         return KL_OK;
     }
+    x->store->progress_ns = kl_clock_mono_ns();
     if (x->request->sink) {
         return kl_object_store__sink_write(x->request->sink, bytes, err);
     }
     kl_buf_slice(text, bytes);
     return text->failed ? kl_fail(err, KL_E_IO, "the response is larger than %zu bytes", TEXT_BYTES) : KL_OK;
+}
+
+static enum kl_rc on_wait(void *ctx, struct kl_err *err) {
+    const struct exchange *x = ctx;
+    return kl_object_store__check_silence(x->store, x->request->began_ns, err);
 }
 
 static void copy_value(char *to, size_t size, struct kl_slice v) {
@@ -108,7 +116,8 @@ enum kl_rc kl_object_store__exchange(struct kl_object_store *b, struct kl_object
         .read = on_read,
         .header = on_header,
         .write = on_body,
-        .ctx = &(struct exchange){.request = r, .response = a}};
+        .check = on_wait,
+        .ctx = &(struct exchange){.store = b, .request = r, .response = a}};
     a->text.limit = TEXT_BYTES;
     return kl_curl_send(b->web, &request, &a->status, err);
 }

@@ -55,6 +55,7 @@ enum kl_rc kl_object_store__sink_write(struct kl_object_store__sink *s, struct k
 #define KL_OBJECT_STORE__MARKER ".kl-storage-"
 #define KL_OBJECT_STORE__PAIRS_MAX 16
 struct kl_object_store__request {
+    int64_t began_ns; /* when its first attempt began */
     const char *method;
     /* if set, the request goes to this URL unsigned; if NULL, it goes to `path` at the store's origin */
     const char *url;
@@ -145,6 +146,8 @@ struct kl_object_store {
     const char *origin, *host;
     const char *root; /* percent-encoded URL path of the bucket; ends in '/' */
     struct kl_curl *web;
+    atomic_uint n_requests;      /* in progress, including their retries */
+    _Atomic int64_t progress_ns; /* when data was last transferred, or the first of those requests began */
     pthread_mutex_t lock;
     char *access_token; /* gcs: cached access token; protected by lock */
     int64_t access_until_ns;
@@ -152,6 +155,8 @@ struct kl_object_store {
 extern const struct kl_object_store__ops kl_object_store__fs, kl_object_store__s3, kl_object_store__gcs,
     kl_object_store__azure;
 
+/* Returns KL_E_IO if a request that began at `since_ns` must stop waiting for a silent store; see silence.h. */
+enum kl_rc kl_object_store__check_silence(struct kl_object_store *b, int64_t since_ns, struct kl_err *err);
 /* If rc is an error, prefixes the message with the store, the operation and the object. Returns rc. */
 enum kl_rc kl_object_store__prefix_error(
     const struct kl_object_store *b, const char *doing, const char *object, enum kl_rc rc, struct kl_err *err);

@@ -6,6 +6,8 @@
  * 30 seconds. */
 #include "base/json.h"
 #include "object_store/internal.h"
+#include "object_store/silence.h"
+#include "os/pool_limits.h"
 
 #include <stdlib.h>
 #include <time.h>
@@ -14,6 +16,8 @@
 #define BACKOFF_MAX_MS 10000
 #define RETRY_AFTER_MAX_MS 30000
 #define POLL_MS 50
+#define SILENT_NS INT64_C(2000000000)
+#define PRECEDENCE_NS INT64_C(200000000) /* a request stalls before the threads that wait for it, which it would fail */
 #define REQUEST_BYTES ((size_t)1 << 20)
 
 /* ---- building requests ---- */
@@ -151,12 +155,37 @@ static bool is_transient(int status) {
     return status == 408 || status == 429 || (status >= 500 && status != 501 && status != 505);
 }
 
+/* ---- silent stores ---- */
+
+/* Implements both checks. The caller acts `delay_ns` later than the sender of a request would. */
+static enum kl_rc check_silence(struct kl_object_store *b, int64_t since_ns, int64_t delay_ns, struct kl_err *err) {
+    int64_t now = kl_clock_mono_ns() - delay_ns;
+    if (b->n_requests == 0 || now - b->progress_ns < SILENT_NS || kl_pool_stall(now - since_ns)) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_IO, "the object store is not responding, and too many statements are waiting for it");
+    kl_err_hint(err, "Try again later. STORAGE CHECK shows whether the storage has recovered.");
+    return KL_E_IO;
+}
+
+enum kl_rc kl_object_store__check_silence(struct kl_object_store *b, int64_t since_ns, struct kl_err *err) {
+    return check_silence(b, since_ns, 0, err);
+}
+
+enum kl_rc kl_object_store_check_silence(struct kl_object_store *b, int64_t since_ns, struct kl_err *err) {
+    enum kl_rc rc = check_silence(b, since_ns, PRECEDENCE_NS, err);
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "storage \"%s\"", b->config.name);
+    }
+    return rc;
+}
+
 /* ---- retries ---- */
 
 /* Sleeps for the backoff time before a retry. Returns an error if the deadline passes or the caller cancels in the
- * meantime. */
-static enum kl_rc back_off(
-    unsigned attempt, const struct kl_object_store__response *a, const struct kl_deadline *until, struct kl_err *err) {
+ * meantime, or if other tasks need the thread. */
+static enum kl_rc back_off(struct kl_object_store *b, const struct kl_object_store__request *r, unsigned attempt,
+    const struct kl_object_store__response *a, const struct kl_deadline *until, struct kl_err *err) {
     int64_t most = KL_MIN((int64_t)BACKOFF_MS << KL_MIN(attempt, 10u), (int64_t)BACKOFF_MAX_MS);
     int64_t wait_ms = (int64_t)kl_random_below((uint64_t)most + 1);
     wait_ms = KL_MAX(wait_ms, KL_MIN(a->retry_after_ms, (int64_t)RETRY_AFTER_MAX_MS));
@@ -164,6 +193,7 @@ static enum kl_rc back_off(
     for (int64_t left; (left = end_ns - kl_clock_mono_ns()) > 0;) {
         struct kl_err until_err;
         enum kl_rc rc = kl_object_store__check_until(until, &until_err);
+        rc = rc == KL_OK ? check_silence(b, r->began_ns, 0, &until_err) : rc;
         if (rc != KL_OK) { /* keep the last attempt's error in the message */
             kl_err_prefix(err, "%s after %u attempts; last error", until_err.msg, attempt + 1);
             return err->rc = rc;
@@ -186,6 +216,9 @@ static enum kl_rc attempt_once(struct kl_object_store *b, struct kl_object_store
         KL_TRY(b->ops->sign(b, r, until, err));
     }
     KL_TRY(kl_object_store__exchange(b, r, a, until, err));
+    if (!is_transient(a->status)) {
+        b->progress_ns = kl_clock_mono_ns();
+    }
     if (a->status / 100 == 2) {
         return KL_OK;
     }
@@ -199,6 +232,11 @@ enum kl_rc kl_object_store__send(struct kl_object_store *b, struct kl_object_sto
     struct kl_err local;
     enum kl_rc rc;
     err = err ? err : &local;
+    r->began_ns = kl_clock_mono_ns();
+    if (b->n_requests == 0) {
+        b->progress_ns = r->began_ns;
+    }
+    b->n_requests++;
     for (unsigned attempt = 0;; attempt++) {
         rc = attempt_once(b, r, a, until, err);
         if (rc == KL_E_PERMISSION_DENIED && a->status == 401 && attempt < 2 && b->ops->forget_token && !r->url) {
@@ -215,12 +253,13 @@ enum kl_rc kl_object_store__send(struct kl_object_store *b, struct kl_object_sto
             rc = err->rc = KL_E_IO;
             break;
         }
-        rc = back_off(attempt, a, until, err);
+        rc = back_off(b, r, attempt, a, until, err);
         if (rc != KL_OK) {
             break;
         }
         r->n_headers = n_headers; /* drop the signature headers of the previous attempt */
     }
+    b->n_requests--;
     kl_arena_deinit(&r->arena);
     return rc;
 }

@@ -69,7 +69,7 @@ void kl_os__fair_queue_mark_slow(struct kl_os__fair_queue *q, const struct kl_os
 }
 
 bool kl_os__fair_queue_has_share(const struct kl_os__fair_queue *q, const struct kl_os__lane *l) {
-    return l == &q->unowned || q->share == 0 || l->running < q->share;
+    return l == &q->unowned || q->share == 0 || l->running - l->stalled < q->share;
 }
 
 /* ---- tasks ---- */

@@ -30,6 +30,7 @@ struct kl_os__lane {
     struct kl_task *head, *tail;
     struct kl_os__lane *next; /* next lane that has queued tasks */
     unsigned running;         /* number of this lane's tasks that were dequeued and have not finished */
+    unsigned stalled;         /* number of those that do not count toward the share; see kl_pool_stall */
     uint64_t owner;
     bool is_trusted;
 };

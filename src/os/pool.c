@@ -45,7 +45,8 @@
 #define GRACE_NS SECOND_NS
 #define GRACE_CPU_NS (SECOND_NS / 4)
 #define GRACE_MAX_NS (3 * SECOND_NS)
-#define STOP_NS SECOND_NS /* if a preempted task has not returned after this time, another one is preempted */
+#define STALL_NS (SECOND_NS / 4) /* a task stalls after this time, because the service may still respond to it */
+#define STOP_NS SECOND_NS        /* if a preempted task has not returned after this time, another one is preempted */
 
 struct worker {
     struct kl_pool *pool;
@@ -56,7 +57,7 @@ struct worker {
     pid_t id;                 /* kernel thread ID; this and the following fields are protected by pool->lock */
     bool idle;                /* the worker is waiting and has not been signaled */
     struct kl_os__lane *lane; /* the lane of the running task, or NULL if there is none */
-    bool has_slot;
+    bool has_slot, is_stalled;
     bool lowered;                        /* the thread's priority was lowered, so it exits after its task */
     enum { ABSENT, ALIVE, ENDED } state; /* ENDED: the thread has exited but has not been joined */
     int64_t since_ns;                    /* when the worker acquired its slot */
@@ -72,7 +73,7 @@ struct kl_pool {
     pthread_mutex_t lock;           /* protects the following fields */
     struct kl_os__fair_queue tasks;
     struct worker *workers; /* array of max_threads() workers */
-    unsigned started, busy, slots_used;
+    unsigned started, busy, stalled, slots_used;
     bool closed;
     pthread_t monitor;
     pthread_cond_t monitor_wakeup; /* wakes the monitor */
@@ -190,6 +191,9 @@ static void run_task(struct worker *w, struct kl_task *t, struct kl_os__lane *la
     kl_preemption_attach(NULL, NULL);
     pthread_mutex_lock(&p->lock);
     p->busy--;
+    p->stalled -= w->is_stalled;
+    lane->stalled -= w->is_stalled;
+    w->is_stalled = false;
     w->lane = NULL;
     w->is_preemptible = w->is_preempted = false;
     release_slot(w);
@@ -563,6 +567,29 @@ void kl_pool_allow_preemption(const _Atomic bool *cancelled) {
 }
 
 bool kl_pool_may_wait(void) { return thread_worker != NULL && thread_worker->pool->options.spare > 0; }
+
+bool kl_pool_stall(int64_t waited_ns) {
+    struct worker *w = thread_worker;
+    if (!kl_pool_may_wait() || w->pool->options.share == 0) {
+        return true;
+    }
+
+    struct kl_pool *p = w->pool;
+    pthread_mutex_lock(&p->lock);
+    struct kl_os__lane *l = w->lane;
+    bool may_wait = w->is_stalled || (p->stalled < p->options.spare / 2 && l->stalled < p->options.spare / 4);
+    if (!may_wait) {
+        bool delays_owner = l->head != NULL && !kl_os__fair_queue_has_share(&p->tasks, l);
+        may_wait = !delays_owner && (p->tasks.count == 0 || p->busy < max_slow(&p->options));
+    } else if (!w->is_stalled && waited_ns >= STALL_NS) {
+        w->is_stalled = true;
+        p->stalled++;
+        l->stalled++;
+        wake_for_task(p);
+    }
+    pthread_mutex_unlock(&p->lock);
+    return may_wait;
+}
 
 void kl_pool_wait_begin(void) {
     struct worker *w = thread_worker;

@@ -5,6 +5,9 @@
  * 3. An owner is not known to be slow when its first tasks start, so those can occupy that quarter too. If another
  *    owner then has to wait, a long task of the owner with the most threads is preempted.
  *
+ * A task that waits for a silent service is *stalled*, and does not count toward its owner's share. Stalled tasks get
+ * half of the spare threads, and those of one owner a quarter. Further ones must fail if they delay other tasks.
+ *
  * Slow owners with equal shares do not preempt each other, because an overloaded pool would then finish nothing. */
 #ifndef KL_OS_POOL_LIMITS_H
 #define KL_OS_POOL_LIMITS_H
@@ -18,6 +21,10 @@ void kl_pool_post_fair_list(struct kl_pool *p, struct kl_fair_task *first);
 /* Allows the pool to preempt the calling task, unless its owner is trusted. The deadlines whose cancellation flag is
  * `cancelled` then expire on this thread (base/preemption.h). The caller must be a pool thread. */
 void kl_pool_allow_preemption(const _Atomic bool *cancelled);
+/* Reports that the calling task has waited `waited_ns` for a service that has stopped responding. If the limits allow
+ * it, the task becomes stalled until it ends. Returns false if the caller must stop waiting, because other tasks need
+ * its thread. Call it periodically. Any thread; it returns true outside a pool with shares and spare threads. */
+bool kl_pool_stall(int64_t waited_ns);
 /* Returns true if a task that is posted now would not wait for another one. Any thread. */
 bool kl_pool_starts_at_once(struct kl_pool *p);
 

@@ -32,6 +32,8 @@ struct kl_curl_request {
     /* Called for each response header. May be NULL. */
     void (*header)(void *ctx, struct kl_slice name, struct kl_slice value);
     enum kl_rc (*write)(void *ctx, int status, struct kl_slice bytes, struct kl_err *err);
+    /* Called periodically while the request waits. An error aborts the request and is returned. May be NULL. */
+    enum kl_rc (*check)(void *ctx, struct kl_err *err);
     void *ctx;
 };
 /* Sends a request once, without retrying. Returns KL_OK if a response with any status was received, and KL_E_AGAIN if

@@ -221,7 +221,7 @@ static enum kl_rc check_progress(const struct exchange *x, struct kl_err *err) {
     if (stalled_ms >= x->request->stall_timeout_ms) {
         return kl_fail(err, KL_E_AGAIN, "no data was transferred for %lld ms", (long long)stalled_ms);
     }
-    return KL_OK;
+    return x->request->check != NULL ? x->request->check(x->request->ctx, err) : KL_OK;
 }
 
 /* Runs the transfer until it completes or must be aborted. Returns KL_OK if it was not aborted, and stores libcurl's

@@ -11,6 +11,7 @@
  * these functions. */
 #include "storage/scan/file_cache.h"
 #include "kv/key.h"
+#include "object_store/silence.h"
 #include "storage/scan/replicas.h"
 
 #include <dirent.h>
@@ -36,7 +37,8 @@ struct copy {
     char name[NAME_BYTES];
     unsigned users;
     bool fetching;
-    struct kl_err err; /* result of the last download */
+    struct kl_object_store *store; /* the store from which it is being downloaded, or NULL */
+    struct kl_err err;             /* result of the last download */
 };
 struct kl__file_cache {
     pthread_mutex_t lock;
@@ -168,9 +170,15 @@ static void make_space(struct kl__file_cache *c, uint64_t bytes, uint64_t max_by
 
 /* ---- downloading ---- */
 
+static void set_store(struct kl__file_cache *c, struct copy *u, struct kl_object_store *store) {
+    pthread_mutex_lock(&c->lock);
+    u->store = store;
+    pthread_mutex_unlock(&c->lock);
+}
+
 /* Downloads the segment's file under a temporary name, verifies its checksum, and renames it to `path`. */
-static enum kl_rc download_file(struct kl_engine *e, const struct kl_segment *s, const struct kl_deadline *until,
-    const char *path, struct kl_err *err) {
+static enum kl_rc download_file(struct kl_engine *e, struct copy *u, const struct kl_segment *s,
+    const struct kl_deadline *until, const char *path, struct kl_err *err) {
     const struct kl_deadline stop = {.cancelled = &e->stopping};
     struct kl__open_storage *o;
     char part[KL__SEGMENT_PATH_BYTES + 8];
@@ -178,8 +186,10 @@ static enum kl_rc download_file(struct kl_engine *e, const struct kl_segment *s,
     const struct kl__stored_file file = kl__file_of_segment(s);
     KL_TRY(kl__replica_ensure(e, &file, until, err));
     KL_TRY(kl__archive_open(e, s->storage_id, &o, err));
+    set_store(e->archive.cold->file_cache, u, kl__archive_blob(o));
     enum kl_rc rc =
         kl_object_store_get_file(kl__archive_blob(o), s->path, NULL, part, until != NULL ? until : &stop, err);
+    set_store(e->archive.cold->file_cache, u, NULL);
     kl__archive_close(e, o);
     if (rc != KL_OK) {
         return rc;
@@ -211,8 +221,8 @@ static void mark_verified(struct kl__file_cache *c, const char *name) {
 
 /* Verifies the cached copy at `path`, and downloads the file if the copy is missing or corrupt. Takes the lock only for
  * evicting files and updating the cache size. */
-static enum kl_rc check_or_download(struct kl_engine *e, const struct kl_segment *s, const struct kl_deadline *until,
-    const char *path, struct kl_err *err) {
+static enum kl_rc check_or_download(struct kl_engine *e, struct copy *u, const struct kl_segment *s,
+    const struct kl_deadline *until, const char *path, struct kl_err *err) {
     struct kl__file_cache *c = e->archive.cold->file_cache;
     bool exists = kl_path_exists(path);
     if (exists && kl_parquet_verify(s, path, NULL) == KL_OK) {
@@ -226,7 +236,7 @@ static enum kl_rc check_or_download(struct kl_engine *e, const struct kl_segment
     make_space(c, s->bytes, e->options.cache_dir_bytes);
     c->bytes += s->bytes;
     pthread_mutex_unlock(&c->lock);
-    enum kl_rc rc = download_file(e, s, until, path, err);
+    enum kl_rc rc = download_file(e, u, s, until, path, err);
     if (rc != KL_OK) {
         pthread_mutex_lock(&c->lock);
         c->bytes -= KL_MIN(c->bytes, s->bytes);
@@ -245,7 +255,7 @@ static enum kl_rc fetch_copy(struct kl_engine *e, struct copy *u, const struct k
     u->fetching = true;
     pthread_mutex_unlock(&c->lock);
     kl_pool_wait_begin();
-    enum kl_rc rc = check_or_download(e, s, until, path, &err);
+    enum kl_rc rc = check_or_download(e, u, s, until, path, &err);
     kl_pool_wait_end();
     pthread_mutex_lock(&c->lock);
     u->fetching = false;
@@ -257,11 +267,12 @@ static enum kl_rc fetch_copy(struct kl_engine *e, struct copy *u, const struct k
     return rc;
 }
 
-/* Waits until another thread has finished fetching the file, or fails on timeout or cancellation. The caller holds the
- * lock. */
+/* Waits until another thread has finished fetching the file, or fails on timeout or cancellation. It also fails if
+ * the store is silent and other tasks need the thread. The caller holds the lock. */
 static enum kl_rc wait_for_download(
     struct kl__file_cache *c, const struct copy *u, const struct kl_deadline *until, struct kl_err *err) {
-    while (u->fetching) {
+    for (int64_t since_ns = kl_clock_mono_ns(); u->fetching;) {
+        KL_TRY(u->store != NULL ? kl_object_store_check_silence(u->store, since_ns, err) : KL_OK);
         struct timespec at;
         if (until != NULL && until->cancelled != NULL && *until->cancelled) {
             return kl_fail(err, KL_E_CANCELLED, "cancelled");

@@ -310,6 +310,36 @@ describe('a failing storage', { concurrency: false }, () => {
   });
 });
 
+test("reads of a silent bucket do not block their account's other queries", { singleGroup: 'routing' }, async (t) => {
+  const backend = await remote(startGcs);
+  const server = await Server.start({ env, config: { ...fromFiles, 'execution.query_threads': 2 } });
+  t.after(() => server.stop().then(backend.stop));
+  const root = server.root();
+  await root.all(`CREATE STORAGE far ${backend.create}; CREATE NAMESPACE r`);
+  for (const [table, storage] of Object.entries({ a: 'far', b: 'far', hot: 'local' })) {
+    await root.all(`CREATE SHARED TABLE r.${table} (id INT PRIMARY KEY, v TEXT) WITH (STORAGE_ID = '${storage}');
+      INSERT INTO r.${table} SELECT i, 'v' || i FROM generate_series(1, 3000) i`);
+  }
+  await Promise.all([flush(root, 'r.a'), flush(root, 'r.b')]);
+  await server.stop();
+  emptyCache(server);
+  await server.start();
+
+  await backend.proxy!.inject({ kind: 'stall' });
+  let waiting = 30;
+  const reads = Array.from({ length: waiting }, (_, i) =>
+    root.sql(`SELECT max(v) FROM r.${i % 2 ? 'a' : 'b'}`).finally(() => waiting--),
+  );
+  await eventually(() => assert.ok(waiting <= 6), 15_000);
+  assert.equal(await root.value('SELECT count(v) FROM r.hot'), '3000');
+  assert.ok(waiting >= 4, `${waiting} reads still wait`);
+
+  await backend.proxy!.heal();
+  const errors = (await Promise.all(reads)).flatMap(({ error }) => error?.message ?? []);
+  errors.forEach((message) => assert.match(message, /storage "far".*is not responding/));
+  assert.ok(errors.length <= 26, 'the reads that kept waiting succeed');
+});
+
 describe('cached copies of remote files', { tier: 'slow', concurrency: false }, () => {
   const maxBytes = 200_000;
   const tables = ['a', 'b', 'c', 'd', 'e', 'f'].map((name) => `r.${name}`);

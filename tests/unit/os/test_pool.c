@@ -7,7 +7,7 @@
 #include <cmocka.h>
 
 #include "../wait.h"
-#include "os/os.h"
+#include "os/pool_limits.h"
 
 #include <sched.h>
 #include <stdlib.h>
@@ -214,6 +214,40 @@ static void long_tasks_do_not_block_other_owners(void **state) {
     kl_pool_free(p);
 }
 
+static atomic_int n_stalled, n_failed;
+
+static void wait_for_silent_service(struct kl_task *t) {
+    while (!atomic_load(&gate_open)) {
+        if (!kl_pool_stall(INT64_MAX)) {
+            atomic_fetch_add(&n_failed, 1);
+            return;
+        }
+        usleep(1000);
+    }
+    atomic_fetch_add(&n_stalled, 1);
+}
+
+/* Checks that an owner's last task runs although its earlier ones wait forever, and that those get few threads. */
+static void stalled_tasks_leave_the_share(void **state) {
+    struct kl_pool *p =
+        kl_pool_new(&(struct kl_pool_options){.name = "p", .threads = 1, .spare = 8, .share = 1, .capacity = 100});
+    struct kl_fair_task tasks[4][6];
+    for (int owner = 0; owner < 4; owner++) {
+        for (int i = 0; i < 6; i++) {
+            tasks[owner][i] =
+                (struct kl_fair_task){.task.run = i < 5 ? wait_for_silent_service : only_count, .owner = owner};
+            assert_int_equal(kl_pool_post_fair(p, &tasks[owner][i]), KL_OK);
+        }
+        while (atomic_load(&ran) <= owner) {
+            usleep(1000);
+        }
+        assert_int_equal(n_failed, owner < 2 ? 3 * (owner + 1) : 5 * owner + 1);
+    }
+    atomic_store(&gate_open, true);
+    kl_pool_free(p);
+    assert_int_equal(n_stalled, 4);
+}
+
 struct poster {
     struct kl_pool *pool;
     struct kl_task tasks[500];
@@ -331,6 +365,7 @@ int main(void) {
         cmocka_unit_test_setup(waits_nest, reset),
         cmocka_unit_test_setup(owners_take_turns, reset),
         cmocka_unit_test_setup(long_tasks_do_not_block_other_owners, reset),
+        cmocka_unit_test_setup(stalled_tasks_leave_the_share, reset),
         cmocka_unit_test_setup(task_posted_while_last_thread_exits, reset),
         cmocka_unit_test_setup(task_posted_after_slow_exit, reset),
         cmocka_unit_test(lowered_pool_has_lower_priority_than_its_creator),
