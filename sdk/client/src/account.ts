@@ -213,7 +213,8 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
         return response;
       },
       updateUser: (changes) => request('/v1/api/auth/metadata', changes),
-      login: async (account) => enter(await postAuth('login', account ?? {}, { repeatable: servers.others > 0 })),
+      login: async (account) =>
+        enter(await postAuth('login', account ?? {}, { repeatable: servers.others > 0, isIdempotent: true })),
       async loginAnonymously() {
         if (current()) {
           // This request removes the session if the server rejects it. After any other failure the session remains,

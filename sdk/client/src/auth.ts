@@ -148,7 +148,12 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
   }
 
   const logIn = ({ user, password }: BasicAuthCredentials) =>
-    post<LoginResponse>(servers, '/v1/api/auth/login', { user, password }, { repeatable: servers.others > 0 });
+    post<LoginResponse>(
+      servers,
+      '/v1/api/auth/login',
+      { user, password },
+      { repeatable: servers.others > 0, isIdempotent: true },
+    );
 
   // Calls the provider and returns a token. A valid token for the same password is reused, because password checks are
   // slow and all clients reconnect at once after a server restart.

@@ -56,6 +56,11 @@ export interface CoreOptions extends SocketOptions {
    * default is true if there are several URLs.
    */
   repeatWrites?: boolean;
+  /**
+   * The milliseconds after which an attempt at a request fails with `NETWORK`, or 0 for no limit. Uploads and polls get
+   * more time. The default is 300000, or 60000 for a response to begin at the only URL of a cluster.
+   */
+  requestTimeoutMs?: number;
   /** In a sharded cluster, prefers the URLs and the path prefix of the user's group. The default is true. */
   directRouting?: boolean;
   /** The default namespace for unqualified table names. */
@@ -108,7 +113,7 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
   if (!options.url?.length || !provider) {
     throw new TypeError(`createClient needs ${options.url?.length ? '`authProvider` or `auth`' : '`url`'}`);
   }
-  const servers = createServers(options.url, options.directRouting);
+  const servers = createServers(options.url, options.directRouting, options.requestTimeoutMs);
   const tokens = createTokens(servers, provider, {
     maxAttempts: options.authProviderMaxAttempts,
     initialBackoffMs: options.authProviderInitialBackoffMs,

@@ -53,6 +53,9 @@ export class KalamError extends Error {
   }
 }
 
+export const aborted = (signal: AbortSignal) =>
+  new KalamError('ABORTED', 'the call was aborted', { cause: signal.reason });
+
 /** Wraps an exception that was thrown while the client processed a message from the server. */
 export const unreadable = (cause: unknown) => new KalamError('UNREADABLE', String(cause), { cause });
 

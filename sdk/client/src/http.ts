@@ -1,5 +1,6 @@
 // HTTP requests: JSON encoding, retries, failover between servers, and conversion of errors.
-import { KalamError } from './errors.js';
+import { runAttempt, type Attempt } from './attempt.js';
+import { aborted, KalamError } from './errors.js';
 import { parseJson } from './json.js';
 import type { ErrorResponse, SqlFailure, SqlRequest, SqlStatement } from './messages.js';
 import type { Servers } from './servers.js';
@@ -47,10 +48,17 @@ export interface PostOptions extends RequestOptions {
   readRetry?: { after?: KalamError };
   /** Lets an SQL request for a STREAM table run without its key, unless it may already have run. @internal */
   isKeyOptional?: boolean;
+  /** Allows a copy of a request that seems lost, even if it is not `repeatable`. @internal */
+  isIdempotent?: boolean;
+  /** The time for which the server may delay its response on purpose. It extends the deadline. @internal */
+  waitMs?: number;
+  /** True if `fetch` uses the WebSocket, which detects a silent server by itself. @internal */
+  usesSocket?: boolean;
 }
 
 const RETRIES = 3;
 const MAX_WAIT_MS = 30_000;
+const UNKNOWN_FORM_BYTES = 10 << 20; // assumed in React Native, where a form does not list its parts
 
 /** Returns true for the statuses 502 to 504, which mean that the server or a proxy is temporarily unavailable. */
 const isGatewayError = (status: number) => status > 501 && status < 505;
@@ -58,9 +66,6 @@ const isGatewayError = (status: number) => status > 501 && status < 505;
 /** Returns true if the server is unreachable or unavailable, so that another server may be able to respond. */
 export const isUnavailable = ({ retryable, status }: KalamError): boolean =>
   retryable && (status === 0 || isGatewayError(status));
-
-export const aborted = (signal: AbortSignal) =>
-  new KalamError('ABORTED', 'the call was aborted', { cause: signal.reason });
 
 /** Resolves after `ms` milliseconds, or rejects when the signal is aborted. */
 export function pause(ms: number, signal?: AbortSignal): Promise<void> {
@@ -148,6 +153,36 @@ const isUnsent = ({ cause }: KalamError): boolean =>
 /** Returns true if a failed request may nevertheless have run. */
 export const mayHaveRun = (error: KalamError): boolean => isUnavailable(error) && !isUnsent(error);
 
+type Content = FormData | string | undefined;
+
+const toContent = (body: unknown): Content => (body instanceof FormData ? body : encode(body));
+
+function sizeOf(content: Content): number {
+  if (typeof content !== 'object') {
+    return content?.length ?? 0;
+  }
+  let bytes = content.forEach ? 0 : UNKNOWN_FORM_BYTES;
+  content.forEach?.((part) => (bytes += typeof part === 'string' ? part.length : part.size));
+  return bytes;
+}
+
+/** Returns which copies of a request are safe. A replaced `fetch` has effects of its own, such as progress reports. */
+function copiesOf({
+  fetch,
+  idempotencyKey,
+  repeatable,
+  isIdempotent,
+  readRetry,
+}: PostOptions): Attempt<unknown>['copies'] {
+  if (fetch) {
+    return 'none';
+  }
+  if (idempotencyKey || repeatable || isIdempotent) {
+    return 'equal';
+  }
+  return readRetry ? 'read_only' : 'none';
+}
+
 /**
  * Posts JSON or a form, and returns the parsed JSON response. Every failure is a `KalamError`. If a server is
  * unreachable or unavailable, the client switches to the next one, and retries the request if that is safe.
@@ -155,15 +190,27 @@ export const mayHaveRun = (error: KalamError): boolean => isUnavailable(error) &
 export async function post<T>(servers: Servers, path: string, body: unknown, options: PostOptions = {}): Promise<T> {
   const { readRetry } = options;
   const isKeyOptional = options.isKeyOptional && options.idempotencyKey && !(body instanceof FormData);
+  const copies = copiesOf(options);
   let uncertain: KalamError | undefined;
   for (let repeat = 0; ; repeat++) {
     const flags = readRetry?.after ? { read_only: true } : isKeyOptional && !uncertain && { key_optional: true };
     const content = flags ? { ...(body as SqlRequest), ...flags } : body;
     const { url, others, prefix } = servers;
     const isRouted = path === '/v1/api/sql';
-    const learn = (headers: Headers) => isRouted && servers.learn(prefix, headers);
+    const target = url + (isRouted ? prefix : '') + path + servers.query;
+    const onSuccess = (headers: Headers) => isRouted && servers.learn(prefix, headers);
+    const original = toContent(content);
+    const sendOnce = (signal?: AbortSignal, isCopy?: boolean, onHeaders?: () => void) => {
+      const sent = isCopy
+        ? toContent(copies === 'read_only' ? { ...(body as SqlRequest), read_only: true } : body)
+        : original;
+      return send<T>(target, sent, { ...options, signal }, { onHeaders, onSuccess });
+    };
     try {
-      return await send<T>(url + (isRouted ? prefix : '') + path + servers.query, content, options, learn);
+      const { signal, waitMs } = options;
+      return await (options.usesSocket
+        ? sendOnce(signal)
+        : runAttempt(servers, url, { bytes: sizeOf(original), waitMs, signal, copies, send: sendOnce }));
     } catch (cause) {
       const error = cause as KalamError;
       if (isKeyOptional && uncertain && isKeyless(error)) {
@@ -192,22 +239,22 @@ export async function post<T>(servers: Servers, path: string, body: unknown, opt
 
 async function send<T>(
   url: string,
-  body: unknown,
+  content: Content,
   options: PostOptions,
-  onSuccess: (headers: Headers) => void,
+  { onHeaders, onSuccess }: { onHeaders?(): void; onSuccess(headers: Headers): void },
 ): Promise<T> {
   const { signal, token, idempotencyKey, method = 'POST', fetch = globalThis.fetch } = options;
-  const isForm = body instanceof FormData;
+  const isForm = content instanceof FormData;
   const headers = {
     ...(!isForm && { 'content-type': 'application/json' }),
     ...(token && { authorization: `Bearer ${token}` }),
     ...(idempotencyKey && { 'idempotency-key': idempotencyKey }),
   };
-  const content = isForm ? body : encode(body);
   let response: Response;
   let text: string;
   try {
     response = await fetch(url, { method, headers, body: content, signal });
+    onHeaders?.();
     text = await response.text();
   } catch (cause) {
     if (signal?.aborted) {

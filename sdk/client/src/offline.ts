@@ -6,8 +6,8 @@
 // shown as the user who made it. Passwords and tokens are not stored.
 import type { Core } from './core.js';
 import { createDatabase, createRowCache } from './database.js';
-import { KalamError, notify } from './errors.js';
-import { aborted, encode, newKey, withParams, type RequestOptions } from './http.js';
+import { aborted, KalamError, notify } from './errors.js';
+import { encode, newKey, withParams, type RequestOptions } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
 import { createOutbox, packed, tablesOf, UNKNOWN_USER, unpacked, type Outbox, type Stored } from './outbox.js';
 import { createSender, MAX_QUEUED } from './sender.js';

@@ -216,7 +216,7 @@ export function createSender(
   async function sendIdempotent(write: Stored, token: string): Promise<SqlResponse> {
     const request: Core['request'] = (path, body, more) =>
       post(servers, path, body, { ...more, token, repeatable: false });
-    const body = await toBody(write.request, write, (lookup) => request('/v1/api/sql', lookup));
+    const body = await toBody(write.request, write, (lookup) => request('/v1/api/sql', lookup, { isIdempotent: true }));
     const isForm = body instanceof FormData; // a transaction cannot upload files
     if (!write.attempt || isForm) {
       try {

@@ -10,6 +10,8 @@ export interface Servers {
   readonly name: string;
   /** The number of URLs other than the one in use. */
   readonly others: number;
+  /** The client's `requestTimeoutMs`. */
+  readonly timeoutMs?: number;
   /**
    * A query string that is appended to every request after a cluster recovery, so that servers with older data reject
    * the request.
@@ -28,7 +30,7 @@ const SEARCH_MS = 60_000;
 
 const nodeGroup = (headers: Headers) => headers.get('x-kalam-node-group');
 
-export function createServers(urls: string | readonly string[], directRouting = true): Servers {
+export function createServers(urls: string | readonly string[], directRouting = true, timeoutMs?: number): Servers {
   const [name = '', ...others] = [urls].flat().map((url) => new URL(url).href.replace(/\/+$/, ''));
   // Each client shuffles the fallback URLs, so that the clients of a failed server spread over the remaining ones.
   const all = [name, ...others.sort(() => Math.random() - 0.5)];
@@ -54,6 +56,7 @@ export function createServers(urls: string | readonly string[], directRouting = 
   const servers: Servers = {
     name,
     others: others.length,
+    timeoutMs,
     query: '',
     prefix: '',
     get url() {

@@ -96,7 +96,8 @@ const MINUTE = 60_000;
 
 export function createSocket(servers: Servers, options: SocketOptions, tokens: Tokens, events: SocketEvents): Socket {
   const { others } = servers;
-  const basePingLimit = others ? 2 : MAX_MISSED_PINGS;
+  let canFailOver = others > 0; // a single URL of a cluster may be that of a load balancer
+  const basePingLimit = () => (canFailOver ? 2 : MAX_MISSED_PINGS);
   let state: SocketState = 'idle';
   let timer: ReturnType<typeof setTimeout> | undefined;
   let wire: Wire | undefined;
@@ -111,14 +112,14 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
   let openedAt = 0;
   let receivedAt = 0;
   let pingedAt = 0; // the time of the oldest ping that has no response, or 0
-  let pingLimit = basePingLimit;
+  let pingLimit = basePingLimit();
   let url = ''; // the URL that `wire` is connected to
 
   /** Returns how many times all URLs have been tried since a connection was last open. */
   const rounds = () => Math.floor(attempts / (others + 1));
   // Returns the connection timeout. With several servers it starts shorter, so that failover is fast, and doubles each
   // time that all servers have been tried.
-  const joinMs = () => (others ? Math.min(JOIN_MS, 3000 * 2 ** rounds()) : JOIN_MS);
+  const joinMs = () => (canFailOver ? Math.min(JOIN_MS, 3000 * 2 ** rounds()) : JOIN_MS);
 
   function enter(next: SocketState, afterMs?: number, then?: () => void): void {
     if (!transitions[state].includes(next)) {
@@ -213,11 +214,12 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
     const message = parseJson(text) as ServerMessage;
     if (message.type === 'auth_success') {
       servers.query = message.cluster?.query ?? '';
+      canFailOver ||= message.cluster !== undefined;
       if (state === 'joining') {
         joined(message.user);
       }
     } else if (message.type === 'synced' && message.id === 0) {
-      pingLimit = basePingLimit;
+      pingLimit = basePingLimit();
     } else if (message.type === 'moving') {
       move(message.within_ms);
     } else if (message.type === 'auth_error' && message.retryable) {

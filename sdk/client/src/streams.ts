@@ -5,6 +5,7 @@ import { KalamError } from './errors.js';
 import { pause } from './http.js';
 import { tablePath } from './statements.js';
 
+const POLL_MS = 60_000; // at least as long as the server delays the response to a poll
 const RETRY_MS = 500;
 const AGENT_TOKEN_PREFIX = 'kalam_';
 
@@ -105,7 +106,7 @@ export async function* readStream(
     const token = headers.authorization!.slice('Bearer '.length);
     // An agent cannot open a WebSocket.
     const page = await (token.startsWith(AGENT_TOKEN_PREFIX)
-      ? fetch(`${String(url).split('?')[0]}?${query}`, { headers, signal })
+      ? fetch(`${String(url).split('?')[0]}?${query}`, { headers, signal: init!.signal })
       : fetchOverSocket(client[core], `${route}?${query}`, token, signal));
     if (!page.ok) {
       return page;
@@ -119,7 +120,8 @@ export async function* readStream(
   while (!isClosed) {
     const before = text;
     try {
-      await client[core].request(route, {}, { signal, fetch: poll });
+      const usesSocket = !(await client[core].tokens.current()).startsWith(AGENT_TOKEN_PREFIX);
+      await client[core].request(route, {}, { signal, fetch: poll, usesSocket, waitMs: POLL_MS });
     } catch (thrown) {
       // `request` wraps the errors of the socket as network errors.
       const { cause } = thrown as KalamError;

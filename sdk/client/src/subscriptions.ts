@@ -6,8 +6,8 @@
 //
 // The socket also carries reads of durable streams. They are not resumed: the caller repeats a read from its offset.
 import type { Tokens } from './auth.js';
-import { KalamError, notify } from './errors.js';
-import { aborted, encode, pause } from './http.js';
+import { aborted, KalamError, notify } from './errors.js';
+import { encode, pause } from './http.js';
 import type { LiveEvent, LiveQuery, LiveSource, LiveSubscription } from './live.js';
 import type { Change, InitialDataBatch, Row, ServerMessage, StreamPage, SubscriptionAck } from './messages.js';
 import { compareDigits } from './order.js';

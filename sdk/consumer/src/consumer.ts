@@ -66,8 +66,13 @@ export interface ConsumerHandle<T = Record<string, unknown>> {
 export const consumerName = () => `${Date.now().toString(36)}-${Math.random().toString(36).slice(2)}`;
 
 /** Sends an idempotent topic request. If there are several servers, a failed request is retried on the next one. */
-const post = <T>(client: Client, action: string, body: object, signal?: AbortSignal) =>
-  client[core].request<T>(`/v1/api/topics/${action}`, body, { signal, repeatable: client[core].servers.others > 0 });
+const post = <T>(client: Client, action: string, body: object, signal?: AbortSignal, waitMs?: number) =>
+  client[core].request<T>(`/v1/api/topics/${action}`, body, {
+    signal,
+    waitMs,
+    repeatable: client[core].servers.others > 0,
+    isIdempotent: true,
+  });
 
 /** The length of each message's payload on the wire. */
 const payloadLengths = new WeakMap<object, number>();
@@ -92,6 +97,7 @@ export async function consumeBatch<T>(
       timeout_seconds,
     },
     signal,
+    timeout_seconds * 1000,
   );
   const decoded = messages.map((message) => readMessage<T>(group_id, message));
   decoded.forEach((message, i) => payloadLengths.set(message, messages[i]!.payload.length));

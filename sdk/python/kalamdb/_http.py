@@ -1,13 +1,22 @@
-"""HTTP requests: connection pools, failover between servers, retries and access tokens."""
+"""HTTP requests: connection pools, failover between servers, retries and access tokens.
+
+A server that loses power closes no connection. While a request waits, the client therefore probes its URL, and ends the
+request if the probes get no response either. Behind a load balancer, the probes reach other servers. There, a request
+that is safe to repeat is hedged: the client also sends copies of it, and the first success wins (ADR 049).
+"""
 
 import asyncio
+import errno
 import inspect
 import io
+import itertools
 import logging
 import os
 import random
+import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from ssl import SSLContext
 from typing import NamedTuple, TypeVar
 from weakref import WeakSet
@@ -30,6 +39,11 @@ _RETRIES = 3
 _STREAM_BYTES = 1 << 20  # aiohttp warns that sending more at once blocks the event loop.
 _MAX_WAIT_SECONDS = 30
 OUTAGE_SECONDS = 600
+_TICK_SECONDS = 2.0
+_SILENT_TICKS = 4  # Ticks are counted, because a clock would also advance while the event loop is blocked.
+_COPY_TICKS = (4, 8, 16)
+_STANDALONE = b'"is_cluster_mode":false'
+_BYTES_PER_TICK = 32_000  # The slowest upload that is not copied.
 
 _all_pools: WeakSet[aiohttp.ClientSession] = WeakSet()
 
@@ -90,6 +104,25 @@ class Request:
     """True if the request may be sent again even though it may already have run."""
     waits: float = 0
     """The seconds for which the server may delay its response on purpose."""
+    safe_body: Json | None = None
+    """A body with which the request may be sent again, although it is not repeatable."""
+
+    def copy(self) -> "Request | None":
+        """Returns a request that may run at the same time as this one, if there is any."""
+        if self.safe_body is not None:
+            return replace(self, body=msgspec.json.encode(self.safe_body))
+        return self if self.repeatable and not callable(self.body) else None
+
+
+@dataclass(slots=True)
+class _Liveness:
+    """What the responses and probes have shown about one URL."""
+
+    responses: int = 0
+    probed_at: float = -_TICK_SECONDS
+    uploads: int = 0
+    """The number of large requests in progress, which can delay the probes on a slow link."""
+    is_standalone: bool = False
 
 
 class Response(NamedTuple):
@@ -126,6 +159,7 @@ class Servers:
         self.query = ""
         self._timeout = timeout
         self._ssl = ssl
+        self._liveness = {url: _Liveness() for url in self.urls}
         self._pools: dict[asyncio.AbstractEventLoop, aiohttp.ClientSession] = {}
 
     def pool(self) -> aiohttp.ClientSession:
@@ -179,6 +213,54 @@ class Servers:
             await asyncio.sleep(delay)
 
     async def _send_to(self, url: str, request: Request) -> Response:
+        """Makes one attempt, which ends with a response, at its timeout, or when the server is silent."""
+        liveness = self._liveness[url]
+        size = len(request.body) if isinstance(request.body, bytes) else 0
+        is_large = callable(request.body) or size > 2 * _BYTES_PER_TICK
+        first_tick = 1 - int(request.waits / _TICK_SECONDS) - size // _BYTES_PER_TICK
+        has_headers = asyncio.Event()
+        original = asyncio.create_task(self._exchange(url, request, has_headers))
+        sent, probes = {original}, []
+        responses, missed = liveness.responses, 0
+        liveness.uploads += is_large
+        try:
+            for tick in itertools.count(first_tick):
+                done, _ = await asyncio.wait(sent, timeout=_TICK_SECONDS, return_when=asyncio.FIRST_COMPLETED)
+                if original in done:
+                    break
+                for task in done:
+                    sent.remove(task)
+                    with suppress(KalamError):  # The original may still succeed.
+                        return task.result()
+
+                responses, missed = liveness.responses, (missed + 1) * (responses == liveness.responses)
+                if missed >= _SILENT_TICKS * (2 if liveness.uploads else 1):
+                    raise network_error(url, "the server is not responding")
+                if missed and time.monotonic() - liveness.probed_at > 0.9 * _TICK_SECONDS:
+                    liveness.probed_at = time.monotonic()
+                    probes.append(asyncio.create_task(self._probe(url)))
+                may_be_balanced = len(self.urls) == 1 and not liveness.is_standalone
+                if tick in _COPY_TICKS and may_be_balanced and not has_headers.is_set() and (copy := request.copy()):
+                    sent.add(asyncio.create_task(self._exchange(url, copy, asyncio.Event())))
+            return original.result()
+        finally:
+            liveness.uploads -= is_large
+            if unfinished := [task for task in (*sent, *probes) if task.cancel() or task is not original]:
+                await asyncio.gather(*unfinished, return_exceptions=True)
+
+    async def _probe(self, url: str) -> None:
+        """Records whether the URL responds. A refused connection is a response too, because the server may drain."""
+        liveness = self._liveness[url]
+        try:
+            async with self.pool().get(
+                f"{url}/v1/api/cluster/health", allow_redirects=False, timeout=aiohttp.ClientTimeout(total=15)
+            ) as received:
+                liveness.responses += 1
+                liveness.is_standalone = _STANDALONE in await received.read()
+        except NETWORK_ERRORS as error:
+            liveness.responses += getattr(error, "errno", None) == errno.ECONNREFUSED
+
+    async def _exchange(self, url: str, request: Request, has_headers: asyncio.Event) -> Response:
         body = request.body() if callable(request.body) else request.body
         try:
             async with self.pool().request(
@@ -189,6 +271,8 @@ class Servers:
                 allow_redirects=False,
                 timeout=aiohttp.ClientTimeout(total=self._timeout + request.waits, sock_connect=3),
             ) as received:
+                self._liveness[url].responses += 1
+                has_headers.set()
                 response = Response(received.status, received.headers, await received.read())
         except NETWORK_ERRORS as cause:
             raise network_error(url, cause) from cause

@@ -43,7 +43,7 @@ class AsyncSession(AsyncQueries):
         """Sends a write with an idempotency key. A STREAM table ignores the key, and then permits no second attempt."""
         key = secrets.token_hex(16)
         first = json_request(SQL_PATH, {**body, "key_optional": True}, key=key)
-        first.repeatable = False
+        first.repeatable, first.safe_body = False, body
         try:
             return (await self._login.send(first)).json()
         except KalamError as error:
@@ -63,8 +63,10 @@ class AsyncSession(AsyncQueries):
                 # Large responses do not support a key. A rejected request has written nothing.
                 if error.unavailable or not (error.key_unsupported or error.key_rejected):
                     raise
+        request = json_request(SQL_PATH, body)
+        request.safe_body = None if _WRITES.fullmatch(sql) else {**body, "read_only": True}
         try:
-            return await self._login.post(SQL_PATH, body)
+            return (await self._login.send(request)).json()
         except KalamError as error:
             if (delay := read_retry_delay(error)) is None or _WRITES.fullmatch(sql):
                 raise

@@ -39,12 +39,17 @@ class Proxy:
         self.offline = False
         self.lose_response_to: bytes | None = None  # applies to the next request that contains these bytes
         self._clients: list[asyncio.StreamWriter] = []
+        self.n_silent = 0  # the number of first connections that discard their requests
         self.tasks: list[asyncio.Task[None]] = []
 
     def disconnect(self) -> None:
         self.offline = True
         for client in self._clients:
             client.close()
+
+    def silence(self, *, is_balanced: bool) -> None:
+        """Simulates a power failure. A load balancer sends new connections to another server."""
+        self.n_silent = len(self._clients) if is_balanced else 1000
 
     def accept(self, requests: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
         self._clients.append(client)
@@ -58,6 +63,8 @@ class Proxy:
             nonlocal lost
             with suppress(ConnectionError):
                 while not self.offline and (data := await requests.read(65536)):
+                    if client in self._clients[: self.n_silent]:
+                        continue
                     if self.lose_response_to and self.lose_response_to in data:
                         self.lose_response_to, lost = None, True
                     self.sent += data

@@ -25,6 +25,8 @@ interface Link {
 export class Chaos {
   /** Maximum random delay for each chunk of data, in milliseconds. */
   delayMs = 0;
+  /** If true, new connections are accepted, but transfer nothing. */
+  holdsNew = false;
   private readonly links = new Set<Link>();
   private constructor(
     private readonly listener: Listener,
@@ -65,7 +67,7 @@ export class Chaos {
       if (!this.listener.listening) {
         client.destroy();
       }
-      const link: Link = { client, server, remaining: Infinity, held: false };
+      const link: Link = { client, server, remaining: Infinity, held: this.holdsNew };
       this.links.add(link);
       this.forward(link, client, server);
       this.forward(link, server, client);

@@ -61,6 +61,7 @@ export function connect(authProvider: AuthProvider): void {
     url: base,
     authProvider,
     directRouting: false,
+    requestTimeoutMs: 0, // an import or a statement may take long, and the user can cancel it
     onConnect: () => (socketError.value = undefined),
     onError: ({ message }) => (socketError.value = message),
     onDisconnect: () => void checkHealth(),

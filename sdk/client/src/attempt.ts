@@ -1,0 +1,105 @@
+// One attempt of an HTTP request. It ends with a response, when its server is silent, or at its deadline.
+//
+// Behind a load balancer, the probes of liveness.ts reach healthy servers while a request still waits for a dead one.
+// A request that is safe to repeat is therefore hedged: the client sends copies of it, and the first success wins. The
+// original keeps running, so a statement that is merely slow does not start from the beginning (ADR 049).
+import { aborted, KalamError } from './errors.js';
+import { livenessOf } from './liveness.js';
+import type { Servers } from './servers.js';
+
+export interface Attempt<T> {
+  /** The size of the request's body. */
+  bytes: number;
+  /** The time for which the server may delay its response on purpose. */
+  waitMs?: number;
+  signal?: AbortSignal;
+  /** Sends the request or a copy of it, and calls `onHeaders` when its response begins. */
+  send(signal: AbortSignal, isCopy: boolean, onHeaders: () => void): Promise<T>;
+  /** Whether copies may be sent. The server may reject a `read_only` copy although the original is still running. */
+  copies: 'none' | 'read_only' | 'equal';
+}
+
+const COPY_AFTER_MS = [8000, 16_000, 32_000];
+const BALANCED_TIMEOUT_MS = 60_000;
+const TIMEOUT_MS = 300_000;
+const BYTES_PER_MS = 16; // the slowest upload that meets its deadline
+const LARGE_BYTES = 65_536;
+const MAX_TIMER_MS = 2 ** 31 - 1;
+
+/** Runs an attempt at `url`. Rejects with `NETWORK` if its outcome is unknown. */
+export function runAttempt<T>({ others, timeoutMs }: Servers, url: string, attempt: Attempt<T>): Promise<T> {
+  const { bytes, waitMs = 0, signal, copies } = attempt;
+  if (signal?.aborted) {
+    return Promise.reject(aborted(signal));
+  }
+  const liveness = livenessOf(url);
+  const mayBeBalanced = () => others === 0 && !liveness.isStandalone;
+  const running = new Set<AbortController>();
+  let timer: ReturnType<typeof setTimeout> | undefined;
+  let hasHeaders = false;
+
+  return new Promise<T>((done, fail) => {
+    function end(): void {
+      unwatch();
+      clearTimeout(timer);
+      signal?.removeEventListener('abort', onAbort);
+      running.forEach((request) => request.abort());
+    }
+    function reject(error: KalamError): void {
+      fail(error);
+      end();
+    }
+    const onAbort = () => reject(aborted(signal!));
+    const abandon = (reason: string) =>
+      reject(new KalamError('NETWORK', `${url} ${reason}; the request may have run`, { retryable: true }));
+    const unwatch = liveness.watch({ isLarge: bytes > LARGE_BYTES, onSilence: () => abandon('is not responding') });
+    signal?.addEventListener('abort', onAbort);
+
+    function start(isCopy: boolean): void {
+      const request = new AbortController();
+      running.add(request);
+      const onHeaders = () => {
+        hasHeaders ||= !isCopy;
+        liveness.responded();
+      };
+      attempt
+        .send(request.signal, isCopy, onHeaders)
+        .finally(() => running.delete(request))
+        .then(
+          (result) => {
+            done(result);
+            end();
+          },
+          (error: KalamError) => {
+            if (!isCopy) {
+              reject(error);
+            } else if (copies === 'equal' && !error.retryable && !hasHeaders) {
+              abandon('did not respond'); // the original may still succeed, so only a new attempt has the outcome
+            }
+          },
+        );
+    }
+
+    /** Waits for the next time at which a copy is sent or a deadline applies, and then acts. */
+    function schedule(elapsedMs: number, delayMs: number): void {
+      const times = [...COPY_AFTER_MS, BALANCED_TIMEOUT_MS, TIMEOUT_MS, timeoutMs ?? 0];
+      const nextMs = Math.min(...times.filter((ms) => ms > elapsedMs));
+      const act = () => {
+        const isBalanced = mayBeBalanced() && !hasHeaders;
+        if (nextMs >= ((timeoutMs ?? (isBalanced ? BALANCED_TIMEOUT_MS : TIMEOUT_MS)) || Infinity)) {
+          return abandon(`did not respond within ${nextMs / 1000} seconds`);
+        }
+        if (isBalanced && copies !== 'none' && COPY_AFTER_MS.includes(nextMs)) {
+          start(true);
+        }
+        schedule(nextMs, 0);
+      };
+      if (nextMs < MAX_TIMER_MS) {
+        timer = setTimeout(act, Math.min(MAX_TIMER_MS, nextMs - elapsedMs + delayMs));
+      }
+    }
+
+    start(false);
+    schedule(0, waitMs + bytes / BYTES_PER_MS);
+  });
+}

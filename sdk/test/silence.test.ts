@@ -1,0 +1,108 @@
+// Tests requests whose server stops responding without closing its connections. Proxies in front of one node simulate
+// the others. The tests mostly wait, so they run concurrently.
+import assert from 'node:assert/strict';
+import { after, before, type TestContext } from 'node:test';
+import { Auth, createClient, LogLevel, type ClientOptions } from '@kalamdb/client';
+import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
+import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
+import { eventually, seeded } from '../../tests/it/lib/random.js';
+import type { Server } from '../../tests/it/lib/server.js';
+import { describe, test } from '../../tests/it/lib/test.js';
+import { PASSWORD } from '../../tests/it/lib/wire.js';
+import { bundle, openBrowser, Site } from './lib/browser.js';
+import { createItems } from './lib/native.js';
+import { Chaos } from './lib/chaos.js';
+
+const UNKNOWN = { code: 'NETWORK', message: /may have run/ };
+let servers: Server[];
+let server: Server;
+before(async () => {
+  servers = await startCluster({ config: { 'execution.query_threads': 32 } });
+  server = await findLeader(servers);
+  await server.createUser('ann');
+  await server.root().all('CREATE NAMESPACE sdk; CREATE TABLE sdk.t (id BIGSERIAL PRIMARY KEY, word TEXT)');
+});
+after(() => Promise.all(servers.map((node) => node.stop())));
+
+/** Creates a client with `n` URLs, which has sent a request through the first proxy. */
+async function connect(t: TestContext, n: number, more?: Partial<ClientOptions>) {
+  const proxies = await Promise.all(Array.from({ length: n }, () => Chaos.start(server.port, seeded('silence'))));
+  const url = proxies.map((proxy) => proxy.url);
+  const client = createClient({ url, auth: Auth.jwt(server.rootToken()), logLevel: LogLevel.None, ...more });
+  t.after(async () => {
+    await client.disconnect();
+    proxies.forEach((proxy) => proxy.stop());
+  });
+  await client.sql('SELECT 1');
+  return { client, proxy: proxies[0] };
+}
+
+/** Simulates a power failure. A load balancer sends new connections to another server. */
+function loseServer(proxy: Chaos, isBalanced: boolean): void {
+  proxy.holdsNew = !isBalanced;
+  proxy.injectFault('hold');
+}
+
+const count = async (word: string) => await server.root().value('SELECT count(*) FROM sdk.t WHERE word = $1', [word]);
+
+describe('requests without a response', { concurrency: true }, () => {
+  for (const [name, n] of Object.entries({ 'with several URLs': 2, 'behind a load balancer': 1 })) {
+    test(`${name}, the queue and its watch resume`, { timeout: 30_000 }, async (t) => {
+      const storage = await openAsyncStorage(createItems(new Map()));
+      const { client, proxy } = await connect(t, n, { queue: createQueue(), storage, pingIntervalMs: 4000 });
+      const watch = client.watch('SELECT * FROM sdk.t WHERE word = $1', [name]);
+      t.after(watch.subscribe(() => undefined));
+      await watch.ready();
+      loseServer(proxy, n === 1);
+      await Promise.all([1, 2].map(() => client.insert('sdk.t', { word: name })));
+      assert.equal(await count(name), '2');
+      await server.root().ok('INSERT INTO sdk.t (word) VALUES ($1)', [name]);
+      await eventually(() => assert.equal(watch.getSnapshot().rows.length, 3), 15_000);
+    });
+
+    test(`${name}, queries and logins succeed`, { timeout: 30_000 }, async (t) => {
+      const [reader, user] = [await connect(t, n), await connect(t, n, { auth: Auth.basic('ann', PASSWORD) })];
+      loseServer(reader.proxy, n === 1);
+      loseServer(user.proxy, n === 1);
+      const [rows, login] = await Promise.all([reader.client.sql('SELECT 1 AS n'), user.client.login()]);
+      assert.deepEqual([rows[0].n, typeof login.access_token], ['1', 'string']);
+    });
+
+    test(`${name}, an unsafe request is not sent again`, { timeout: 30_000 }, async (t) => {
+      const { client, proxy } = await connect(t, n, n === 1 ? { requestTimeoutMs: 10_000 } : {});
+      const word = `unsafe ${n}`;
+      await new Promise(setImmediate); // the connection returns to the pool
+      loseServer(proxy, n === 1);
+      await assert.rejects(client.sql(`SELECT 1; INSERT INTO sdk.t (word) VALUES ('${word}')`), UNKNOWN);
+      assert.equal(await count(word), '0');
+    });
+
+    test(`${name}, a slow write completes once`, { timeout: 30_000 }, async (t) => {
+      const { client } = await connect(t, n, { repeatWrites: true });
+      const [keyed, plain] = [`keyed ${n}`, `plain ${n}`];
+      await Promise.all([
+        client.sql(`INSERT INTO sdk.t (word) SELECT '${keyed}' FROM (SELECT pg_sleep(9)) s`),
+        client.sql(`SELECT pg_sleep(9); INSERT INTO sdk.t (word) VALUES ('${plain}')`),
+      ]);
+      assert.deepEqual([await count(keyed), await count(plain)], ['1', '1']);
+    });
+  }
+
+  test('slow requests that use all connections of a browser are not ended', { tier: 'slow' }, async (t) => {
+    const { proxy } = await connect(t, 1);
+    const browser = await openBrowser();
+    t.after(() => browser.close());
+    const script = await bundle(`
+      import { Auth, createClient } from '@kalamdb/client';
+      const client = createClient({ url: '${proxy.url}', auth: Auth.jwt('${server.rootToken()}') });
+      Object.assign(window, { sleep: () => client.sql('SELECT 1; SELECT pg_sleep(12)') });`);
+    const site = await Site.start(
+      { 'index.html': '<!doctype html><script type="module" src="page.js"></script>', 'page.js': script },
+      `${proxy.url} ws://127.0.0.1:*`,
+    );
+    t.after(() => site.stop());
+    const page = await site.open(browser, '');
+    await page.waitForFunction(() => 'sleep' in window);
+    await page.evaluate('Promise.all([1, 2, 3, 4, 5, 6].map(sleep))');
+  });
+});
