@@ -140,6 +140,9 @@ enum kl_disk_space kl_raft_disk_space(const struct kl_raft *c);
 enum kl_rc kl_raft_check_disk_space(struct kl_raft *c, enum kl_disk_space needed, struct kl_err *err);
 /* Returns true if this node's disk is full while the other nodes continue to commit. Lock-free; any thread. */
 bool kl_raft_falls_behind(const struct kl_raft *c);
+/* Returns true if this node's disk has stalled while the other voters can commit without it. Lock-free; any thread. */
+bool kl_raft_is_sidelined(const struct kl_raft *c);
+#define KL_RAFT_DISK_SLOW_MS 1000 /* disk_stall_ms from which a disk does not count as responsive */
 
 #define KL_RAFT_CLOCK_WARN_MS 250 /* clock skew from the quorum's time at which a warning is logged */
 /* clock skew above which a node adopts the quorum's time and yields leadership */
@@ -155,9 +158,10 @@ void kl_raft_scrub_begin(struct kl_raft *c, uint64_t index);
  * KL_E_TIMEOUT if `until` expires first. */
 enum kl_rc kl_raft_scrub(struct kl_raft *c, uint64_t index, const struct kl_deadline *until, struct kl_err *err);
 
-/* Metrics that each node reports to the others; -1 means unknown. `room` is an enum kl_disk_space. Add a new metric at
- * the end of this list, and set its value in system/system_cluster.c. The order must not change, because nodes of
- * different versions exchange reports and skip trailing metrics that they do not know. */
+/* Metrics that each node reports to the others; -1 means unknown. `room` is an enum kl_disk_space, and disk_stall.c
+ * explains the last two. Add a new metric at the end of this list, and set its value in system/system_cluster.c. The
+ * order must not change, because nodes of different versions exchange reports and skip trailing metrics that they do
+ * not know. */
 #define KL_RAFT_METRICS(F)                                                                                             \
     F(applied_index)                                                                                                   \
     F(lag_entries)                                                                                                     \
@@ -172,7 +176,9 @@ enum kl_rc kl_raft_scrub(struct kl_raft *c, uint64_t index, const struct kl_dead
     F(files_missing)                                                                                                   \
     F(room)                                                                                                            \
     F(clock_error_ms)                                                                                                  \
-    F(durable_index)
+    F(durable_index)                                                                                                   \
+    F(disk_stall_ms)                                                                                                   \
+    F(is_sidelined)
 #define KL_RAFT_METRIC(name) int64_t name;
 struct kl_raft_report {
     KL_RAFT_METRICS(KL_RAFT_METRIC)

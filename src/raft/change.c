@@ -82,7 +82,7 @@ static enum kl_rc fail_unknown(uint16_t node, struct kl_err *err) {
 /* ---- leadership transfer ---- */
 
 /* Selects the target of a leadership transfer, which must be a responsive, caught-up voter. If `node` is 0, picks the
- * node with the lowest kl__unfitness (full disk, clock skew), and among equals the one with the longest log. */
+ * node with the lowest kl__unfitness, and among equals the one with the longest log. */
 static enum kl_rc choose_leader(
     const struct kl_raft_state *s, uint16_t node, const struct kl_raft_member **ret, struct kl_err *err) {
     const struct kl_raft_member *m = kl_raft_find(s, node);

@@ -89,7 +89,7 @@ static const char *vote_fault_point(const struct kl_raft *c, uint64_t vote, bool
 static void core_vote(void *ctx, uint64_t term, uint64_t vote) {
     struct kl_raft *c = ctx;
     (void)kl_fault(vote_fault_point(c, vote, false));
-    c->disk.vote_waits = !c->halted && !kl__raft_log_vote(c->log, term, vote);
+    c->disk.vote_waits = !c->halted && !kl__raft_log_vote_within(c->log, term, vote, kl__node_vote_wait_ms(c));
     (void)kl_fault(vote_fault_point(c, vote, true));
     if (c->disk.vote_waits && atomic_load(&c->shared.log_failed)) {
         halt_on_log_error(c); /* halt before any message that depends on the vote is sent */

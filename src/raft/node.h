@@ -150,12 +150,15 @@ struct kl__node_compaction {
     int64_t compacted_ms;
 };
 
-/* Free disk space (disk_space.c). Any thread may read the atomic fields. */
+/* Free disk space (disk_space.c), and stalls (disk_stall.c). Any thread may read the atomic fields. */
 struct kl__node_disk {
-    enum kl_disk_space space; /* free space level of this node */
-    bool vote_waits;          /* a vote is waiting for space in the log, so no Raft message may be sent */
+    enum kl_disk_space space;                /* free space level of this node */
+    bool vote_waits;                         /* the latest vote is not on disk yet, so no Raft message may be sent */
     _Atomic enum kl_disk_space quorum_space; /* best level that a quorum of voters has */
     _Atomic bool falls_behind;               /* this node's disk is full while the other nodes continue to commit */
+    bool is_slow;                            /* the disk does not count as responsive */
+    int64_t slow_alone_ms;     /* since when it is slow while a quorum of other disks is responsive; otherwise 0 */
+    _Atomic bool is_sidelined; /* the result of kl_raft_is_sidelined */
 };
 
 /* The wall clock (clock.c). */
@@ -345,8 +348,12 @@ void kl__node_report(struct kl_raft *c, int64_t now_ms);
 /* Handles a KL__FRAME_REPORT frame, which holds a peer's status metrics. */
 void kl__node_on_report(struct kl_raft *c, uint64_t from, struct kl_slice body);
 
-/* ---- disk_space.c, clock.c, preference.c: full disks, clock skew and leader preference, based on `state` ---- */
+/* ---- disk_space.c, disk_stall.c, clock.c, preference.c: disks, clocks and leader preference, based on `state` ---- */
 
+/* Decides whether this node is sidelined because of a stalled disk. Call periodically. */
+void kl__node_check_disk_stall(struct kl_raft *c, int64_t now_ms);
+/* Returns how long the cluster thread may wait for the log to write a vote. */
+int64_t kl__node_vote_wait_ms(const struct kl_raft *c);
 /* Updates the free space levels of this node and of the quorum. Call periodically. */
 void kl__node_check_disk_space(struct kl_raft *c);
 /* Initializes the node's wall clock. Call this before the cluster thread starts. */
@@ -354,10 +361,9 @@ void kl__node_start_clock(struct kl_raft *c);
 /* Compares the system clock with the median of the voters' clocks, and adjusts the process's wall clock. Call
  * periodically. */
 void kl__node_check_clocks(struct kl_raft *c);
-/* Yields leadership, or delays candidacy, if this node has a full disk or a skewed clock and another node is better
- * suited. Call periodically. */
+/* Yields leadership, or delays candidacy, if another node has a lower kl__unfitness. Call periodically. */
 void kl__node_check_fitness(struct kl_raft *c, int64_t now_ms);
-/* Returns a penalty for a full disk or a skewed clock. Nodes with a lower penalty are preferred as leader; 0 is
+/* Returns a penalty for the faults of a node. Nodes with a lower penalty are preferred as leader; 0 is
  * best. */
 int kl__unfitness(const struct kl_raft_member *m);
 /* On the leader, returns the Raft id of the best successor, or 0 if no node could take over now. */

@@ -112,6 +112,7 @@ static void on_tick(struct kl_task *t) {
     kl__node_after_event(c);
     kl__node_publish_state(c);
     kl__peers_tick(c, kl__now_ms());
+    kl__node_check_disk_stall(c, kl__now_ms());
     kl__node_check_disk_space(c);
     kl__node_check_clocks(c);
     kl__node_check_fitness(c, kl__now_ms());

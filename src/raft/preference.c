@@ -1,4 +1,4 @@
-/* Leader preference: a node with a full disk or a skewed clock yields leadership to a fitter node.
+/* Leader preference: a node with a stalled or full disk or a skewed clock yields leadership to a fitter node.
  *
  * While a fitter node is responsive, this node delays its candidacy. It can still be elected if no other node has all
  * of its entries. It then transfers leadership as soon as the fitter node has caught up, without ever notifying its
@@ -17,8 +17,8 @@
 #define SUCCESSOR_MAX_LAG 64 /* maximum number of entries that a successor may lag behind the leader */
 
 int kl__unfitness(const struct kl_raft_member *m) {
-    return 4 * (m->report.room >= KL_SPACE_NONE) + 2 * (m->report.clock_error_ms > KL_RAFT_CLOCK_WRONG_MS) +
-           (m->report.room == KL_SPACE_LOW);
+    return 16 * (m->report.is_sidelined > 0) + 8 * (m->report.room >= KL_SPACE_NONE) +
+           2 * (m->report.clock_error_ms > KL_RAFT_CLOCK_WRONG_MS) + (m->report.room == KL_SPACE_LOW);
 }
 
 static bool is_candidate(const struct kl_raft_member *m) {
@@ -34,7 +34,7 @@ static bool has_fitter_peer(const struct kl_raft_state *s) {
     return false;
 }
 
-/* On the leader, returns the node with the lowest kl__unfitness (full disk, clock skew) that could take over
+/* On the leader, returns the node with the lowest kl__unfitness that could take over
  * immediately, preferring the longest log among equals. Returns NULL if there is none. */
 static const struct kl_raft_member *find_fittest(const struct kl_raft_state *s) {
     const struct kl_raft_member *best = NULL;
@@ -62,8 +62,9 @@ void kl__node_yield_leadership(struct kl_raft *c, int64_t now_ms) {
     }
     if (kl__core_transfer_leadership(c->core, now_ms, c->preference.successor)) {
         c->preference.yielded_ms = now_ms;
+        bool is_disk = c->disk.space != KL_SPACE_AMPLE || c->disk.is_sidelined;
         kl_log_warn("cluster", "transferring leadership to node %u because of this node's %s",
-            (unsigned)(c->preference.successor & KL__NODE_MAX), c->disk.space != KL_SPACE_AMPLE ? "disk" : "clock");
+            (unsigned)(c->preference.successor & KL__NODE_MAX), is_disk ? "disk" : "clock");
     }
 }
 

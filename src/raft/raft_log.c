@@ -16,8 +16,10 @@
 #include <xxhash.h>
 
 #define RESERVE_PART 16
-#define SPARE_SEGMENTS 8 /* the next segment is prepared only if the disk has space for this many segments */
-#define FULL_DISK_MS 200 /* retry interval while the disk is full */
+#define SPARE_SEGMENTS 8           /* the next segment is prepared only if the disk has space for this many segments */
+#define FULL_DISK_MS 200           /* retry interval while the disk is full */
+#define PROBE_MS 1000              /* time without a sync after which the disk is probed */
+#define SLOWEST_BYTES_PER_MS 10000 /* a write at this rate does not count as a stall */
 
 enum job_kind { JOB_APPEND, JOB_VOTE, JOB_COMPACT, JOB_SEAL };
 struct job {
@@ -25,8 +27,8 @@ struct job {
     enum job_kind kind;
     /* for JOB_APPEND: the sequence number to report to the `synced` callback, and the commit index */
     uint64_t number, commit;
-    uint64_t term, vote; /* values to persist, for JOB_VOTE */
-    int *result; /* points to 0 until the vote is written, then to 1 on success or -1 on failure; protected by lock */
+    uint64_t term, vote;           /* values to persist, for JOB_VOTE */
+    uint64_t vote_number;          /* sequence number of a JOB_VOTE */
     struct kl__raft_log_base base; /* new snapshot metadata, for JOB_COMPACT */
     uint64_t first;     /* first index to keep for JOB_COMPACT, or the argument of kl__raft_log_seal for JOB_SEAL */
     bool has_truncated; /* the append has replaced entries of an earlier leader */
@@ -48,11 +50,18 @@ static void fail_log(struct kl__raft_log *l, const char *action, const char *pat
 
 /* ---- writing, on the log thread ---- */
 
+/* Records the start of a disk operation for kl__raft_log_stall_ms. It lasts until the next one or the end of the
+ * jobs. */
+static void begin_io(struct kl__raft_log *l, size_t bytes) {
+    l->io_due_ms = kl_clock_mono_ms() + (int64_t)(bytes / SLOWEST_BYTES_PER_MS);
+}
+
 /* Writes the output buffer to the current segment without syncing. Retries while the disk is full, unless the log is
  * closing. */
 static void write_out(struct kl__raft_log *l) {
     size_t offset = l->at - l->out.len;
     for (size_t done = 0; done < l->out.len && l->err.rc == KL_OK;) {
+        begin_io(l, l->out.len - done);
         ssize_t n = kl_fault("raft_log.write")
                         ? (errno = EIO, -1)
                         : pwrite(l->fd, l->out.data + done, l->out.len - done, (off_t)(offset + done));
@@ -65,6 +74,7 @@ static void write_out(struct kl__raft_log *l) {
         }
         done += n > 0 ? (size_t)n : 0;
     }
+    l->unsynced_bytes += l->out.len;
 
     /* A single large entry must not keep its memory allocated. */
     if (l->out.cap > 2 * WRITE_BYTES) {
@@ -76,11 +86,29 @@ static void write_out(struct kl__raft_log *l) {
 static void sync_segment(struct kl__raft_log *l) {
     int64_t since_ns = kl_clock_mono_ns();
     write_out(l);
+    begin_io(l, l->unsynced_bytes);
     if (l->err.rc == KL_OK && (kl_fault("raft_log.sync") ? (errno = EIO, true) : fdatasync(l->fd) != 0)) {
         fail_log(l, "sync the log in", l->dir);
     }
     kl_histogram_ns(&l->sync_ns, kl_clock_mono_ns() - since_ns);
     l->synced_to = kl__position(l->segment, l->at);
+    l->unsynced_bytes = 0;
+    l->synced_ms = kl_clock_mono_ms();
+}
+
+/* Writes and syncs one byte, so that a stalled disk is noticed while the log is idle. Only the duration matters, so
+ * errors are ignored. The segment is not used, because a sync reports a write error only once. */
+static void probe_disk(struct kl__raft_log *l) {
+    begin_io(l, 0);
+    if (l->probe_fd < 0) {
+        kl_autofree char *path = kl_xprintf("%s/probe", l->dir);
+        l->probe_fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+        unlink(path);
+    }
+    if (l->probe_fd >= 0 && pwrite(l->probe_fd, "", 1, 0) == 1) {
+        (void)fdatasync(l->probe_fd);
+    }
+    l->synced_ms = kl_clock_mono_ms();
 }
 
 static char *next_path(const struct kl__raft_log *l) { return kl_xprintf("%s/next", l->dir); }
@@ -118,6 +146,7 @@ static void prefill_next(struct kl__raft_log *l) {
     if (n == 0 || l->next_bytes > 2 * l->at || !has_spare_space(l)) {
         return;
     }
+    begin_io(l, n);
     bool ok = open_next(l) && pwrite(l->next_fd, zeros, n, (off_t)l->next_bytes) == (ssize_t)n;
     if (ok && fdatasync(l->next_fd) == 0) {
         l->next_bytes += n;
@@ -319,6 +348,7 @@ static void compact(struct kl__raft_log *l, struct job *j) {
     uint32_t first = l->extents.n ? (uint32_t)(l->extents.items[0].from >> 32) : l->segment;
     pthread_mutex_unlock(&l->lock);
     for (; l->first_segment < first; l->first_segment++) {
+        begin_io(l, 0);
         recycle_segment(l, l->first_segment);
     }
 
@@ -390,6 +420,7 @@ static void process_job(struct kl__raft_log *l, struct job *j, struct kl_task **
     if (j->kind == JOB_VOTE) {
         l->term = j->term;
         l->vote = j->vote;
+        l->vote_number = j->vote_number;
         l->vote_waits = true;
     } else if (j->kind == JOB_SEAL) {
         seal(l, j->first);
@@ -410,10 +441,9 @@ static uint64_t end_jobs(struct kl__raft_log *l, struct kl_task *first) {
         number = KL_MAX(number, j->number);
         (void)(j->has_truncated && kl_fault("election.truncated"));
 
-        /* The result is on the stack of kl__raft_log_vote, which may return as soon as the lock is released. */
-        if (j->result) {
+        if (j->kind == JOB_VOTE) {
             pthread_mutex_lock(&l->lock);
-            *j->result = l->err.rc == KL_OK && !l->vote_waits ? 1 : -1;
+            l->votes_ended = l->vote_number;
             pthread_cond_broadcast(&l->voted);
             pthread_mutex_unlock(&l->lock);
         }
@@ -429,6 +459,7 @@ static uint64_t end_jobs(struct kl__raft_log *l, struct kl_task *first) {
 /* Processes a list of jobs with a single sync. With an empty list, retries allocating disk space. */
 static void do_jobs(struct kl__raft_log *l, struct kl_task *first) {
     struct kl_task *done = NULL;
+    begin_io(l, 0);
     if (!first) {
         (void)(l->fd < 0 ? allocate_next(l, 0) : reserve_space(l, 0, 0));
     }
@@ -442,8 +473,10 @@ static void do_jobs(struct kl__raft_log *l, struct kl_task *first) {
         sync_segment(l);
     }
 
-    /* Publish the level before a waiting thread is woken, because the caller of a rejected vote uses it to find out
-     * when the vote has been written. */
+    /* Both are published before a thread that waits for a vote is woken. */
+    if (l->err.rc == KL_OK && !l->vote_waits) {
+        l->votes_synced = l->vote_number;
+    }
     if (l->appends || l->vote_waits) {
         l->space = KL_SPACE_NONE;
     } else {
@@ -467,13 +500,20 @@ void *kl__raft_log_run(void *arg) {
     struct kl__raft_log *l = arg;
     kl_thread_name("raft-log");
     do_jobs(l, NULL);
-    for (;;) {
-        struct kl_task *jobs = kl_mailbox_wait(&l->jobs, JOBS, l->space == KL_SPACE_AMPLE ? -1 : FULL_DISK_MS);
+    for (l->synced_ms = kl_clock_mono_ms();;) {
+        l->io_due_ms = 0;
+        int64_t probe_in_ms = KL_MAX(l->synced_ms + PROBE_MS - kl_clock_mono_ms(), 1);
+        struct kl_task *jobs = kl_mailbox_wait(&l->jobs, JOBS, l->space == KL_SPACE_AMPLE ? probe_in_ms : FULL_DISK_MS);
         if (!jobs && kl_mailbox_closed(&l->jobs)) {
             end_jobs(l, l->appends);
             return NULL;
         }
-        do_jobs(l, jobs);
+        if (jobs || l->space != KL_SPACE_AMPLE) {
+            do_jobs(l, jobs);
+        }
+        if (!jobs && kl_clock_mono_ms() - l->synced_ms >= PROBE_MS) {
+            probe_disk(l);
+        }
     }
 }
 
@@ -495,15 +535,29 @@ void kl__raft_log_append(
     post(l, (struct job){.kind = JOB_APPEND, .number = number, .commit = commit_index, .n = n}, entries);
 }
 
-bool kl__raft_log_vote(struct kl__raft_log *l, uint64_t term, uint64_t vote) {
-    int result = 0;
-    post(l, (struct job){.kind = JOB_VOTE, .term = term, .vote = vote, .result = &result}, NULL);
+bool kl__raft_log_vote_within(struct kl__raft_log *l, uint64_t term, uint64_t vote, int64_t wait_ms) {
+    struct timespec until;
+    clock_gettime(CLOCK_MONOTONIC, &until);
+    int64_t until_ms = until.tv_sec * 1000 + until.tv_nsec / 1000000 + wait_ms;
+    until = (struct timespec){.tv_sec = until_ms / 1000, .tv_nsec = until_ms % 1000 * 1000000};
+
+    post(l, (struct job){.kind = JOB_VOTE, .term = term, .vote = vote, .vote_number = ++l->votes_posted}, NULL);
     pthread_mutex_lock(&l->lock);
-    while (result == 0) {
-        pthread_cond_wait(&l->voted, &l->lock);
+    while (l->votes_ended < l->votes_posted && pthread_cond_timedwait(&l->voted, &l->lock, &until) == 0) {
     }
     pthread_mutex_unlock(&l->lock);
-    return result > 0;
+    return kl__raft_log_has_vote(l);
+}
+
+bool kl__raft_log_vote(struct kl__raft_log *l, uint64_t term, uint64_t vote) {
+    return kl__raft_log_vote_within(l, term, vote, INT32_MAX);
+}
+
+bool kl__raft_log_has_vote(const struct kl__raft_log *l) { return l->votes_synced == l->votes_posted; }
+
+int64_t kl__raft_log_stall_ms(const struct kl__raft_log *l) {
+    int64_t now_ms = kl_clock_mono_ms(), due_ms = l->io_due_ms;
+    return due_ms != 0 ? KL_MAX(now_ms - due_ms, 0) : 0;
 }
 
 enum kl_disk_space kl__raft_log_disk_space(const struct kl__raft_log *l) { return l->space; }
@@ -597,7 +651,7 @@ void kl__raft_log_close(struct kl__raft_log *l) {
     }
 
     drop_next(l);
-    for (int i = 0, fds[] = {l->fd, l->dir_fd}; i < 2; i++) {
+    for (int i = 0, fds[] = {l->fd, l->dir_fd, l->probe_fd}; i < 3; i++) {
         if (fds[i] >= 0) {
             close(fds[i]);
         }

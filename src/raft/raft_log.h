@@ -46,9 +46,16 @@ void kl__raft_log_close(struct kl__raft_log *l);
 void kl__raft_log_append(
     struct kl__raft_log *l, uint64_t number, struct kl__entry *const *entries, unsigned n, uint64_t commit_index);
 /* Persists the term and vote, along with all earlier appends for which there is space, and blocks until they are on
- * disk. Returns false if the log has failed, or if there is no space for the vote. In the latter case the vote is on
- * disk once kl__raft_log_disk_space() no longer returns KL_SPACE_NONE. */
+ * disk. Returns false if the log has failed, or if there is no space for the vote. In the latter case the vote is
+ * written later; see kl__raft_log_has_vote. */
 bool kl__raft_log_vote(struct kl__raft_log *l, uint64_t term, uint64_t vote);
+/* Works like kl__raft_log_vote, but also returns false if the vote is not on disk after `wait_ms`. */
+bool kl__raft_log_vote_within(struct kl__raft_log *l, uint64_t term, uint64_t vote, int64_t wait_ms);
+/* Returns true if the latest term and vote are on disk. */
+bool kl__raft_log_has_vote(const struct kl__raft_log *l);
+/* Returns how long the log thread has been waiting for one disk operation, less an allowance for its size. An idle log
+ * probes the disk every second, so this does not depend on appends. Any thread. */
+int64_t kl__raft_log_stall_ms(const struct kl__raft_log *l);
 /* Returns KL_SPACE_LOW if the log is using the space that it preallocated for a full disk, and KL_SPACE_NONE if records
  * are waiting for free space. Any thread. */
 enum kl_disk_space kl__raft_log_disk_space(const struct kl__raft_log *l);

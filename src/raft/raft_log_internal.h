@@ -36,6 +36,10 @@ struct kl__raft_log {
     struct kl_buf out;
     struct kl__segment_codec codec; /* for the current segment */
     uint64_t last, term, vote, synced_to;
+    uint64_t vote_number;  /* sequence number of the job that has set `term` and `vote` */
+    size_t unsynced_bytes; /* written to the current segment since its last sync */
+    int probe_fd;          /* unnamed file that is written while the log is idle, or -1 */
+    int64_t synced_ms;     /* end of the last sync or probe */
     /* Number of the first segment that contains only data written after the entries up to sealed_index. */
     uint32_t sealed_segment;
     uint64_t sealed_index;
@@ -44,9 +48,13 @@ struct kl__raft_log {
 
     _Atomic enum kl_disk_space space;
     _Atomic uint64_t scrubbed;
+    _Atomic int64_t io_due_ms;     /* time by which the current disk operation should end; 0 if there is none */
+    uint64_t votes_posted;         /* sequence number of the latest vote; owner's thread only */
+    _Atomic uint64_t votes_synced; /* sequence number of the latest vote that is on disk */
     struct kl_histogram sync_ns;
     pthread_mutex_t lock;
-    pthread_cond_t voted;
+    pthread_cond_t voted;       /* uses CLOCK_MONOTONIC */
+    uint64_t votes_ended;       /* sequence number of the latest vote that was written or rejected; protected by lock */
     struct kl__extents extents; /* index from entries to file positions; protected by lock */
 };
 

@@ -239,11 +239,15 @@ enum kl_rc kl__raft_log_open(const struct kl__raft_log_options *o, struct kl__ra
     l->failed = o->failed;
     l->ctx = o->ctx;
     l->first_segment = 1;
-    l->fd = l->next_fd = -1;
+    l->fd = l->next_fd = l->probe_fd = -1;
     l->appends_end = &l->appends;
     kl_mailbox_init(&l->jobs, JOBS);
     pthread_mutex_init(&l->lock, NULL);
-    pthread_cond_init(&l->voted, NULL);
+    pthread_condattr_t monotonic;
+    pthread_condattr_init(&monotonic);
+    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
+    pthread_cond_init(&l->voted, &monotonic);
+    pthread_condattr_destroy(&monotonic);
     kl_buf_init(&l->out, LARGEST_SEGMENT);
 
     enum kl_rc rc = load_state(l, o->master_key, &state, err);

@@ -109,6 +109,8 @@ struct kl_raft_report kl__node_own_report(struct kl_raft *c, uint64_t commit_ind
     r.durable_index = (int64_t)atomic_load(&c->shared.durable);
     r.lag_entries = KL_MAX((int64_t)commit_index - r.applied_index, 0);
     r.room = c->disk.space;
+    r.disk_stall_ms = kl__raft_log_stall_ms(c->log);
+    r.is_sidelined = c->disk.is_sidelined;
     r.clock_error_ms = c->clock.error_ms;
     return r;
 }
@@ -159,6 +161,9 @@ int kl_raft_progress(const struct kl_raft_state *s, const struct kl_raft_member 
         return (int)m->report.transfer_percent;
     }
     int64_t max_lag = m->report.room == KL_SPACE_NONE ? 0 : KL_RAFT_MAX_LAG;
+    if (m->report.is_sidelined > 0) {
+        return 0;
+    }
     if (lag <= max_lag) {
         return -1;
     }
@@ -203,6 +208,8 @@ void kl_raft_explain_stop_risk(const struct kl_raft_state *s, const struct kl_ra
             problem = "is not responding";
         } else if (missing->report.room > KL_SPACE_AMPLE) {
             problem = "has a full disk";
+        } else if (missing->report.is_sidelined > 0) {
+            problem = "has a stalled disk";
         }
         kl_buf_printf(reason, "node %u %s: stopping this node too would leave no quorum", missing->node, problem);
     } else if (others <= voters / 2) {

@@ -36,6 +36,7 @@
 /* A node that is silent for this long is reported as unreachable. A node that is only restarting responds again
  * sooner. */
 #define UNREACHABLE_MS 5000
+#define DISK_STALLED_MS 3000
 #define BEHIND_MESSAGES 10000 /* lag of a consumer group, summed over its partitions, that is reported as a problem */
 #define HIDDEN_CLIENT_US (10 * MINUTE_US) /* how long a request without its client's address is reported */
 #define LOG_LATE_US (90 * KL_US_PER_SEC)  /* the log of a backup is written once a minute */
@@ -80,6 +81,9 @@ static const struct {
         "servers instead of restarting any. The cluster keeps running while it has a quorum."},
     [KL_PROBLEM_SERVER_FULL] = {"server_full", true,
         "Free some disk space on that server. It then catches up automatically."},
+    [KL_PROBLEM_DISK_STALLED] = {"disk_stalled", true,
+        "Check that server's disk or network volume. The server catches up when its disk responds. If the disk is "
+        "lost, replace the server."},
     [KL_PROBLEM_CLOCK_WRONG] = {"clock_wrong", false, "Synchronize the clocks of all machines with NTP."},
     [KL_PROBLEM_SETTINGS_DIFFER] = {"settings_differ", false,
         "Configure the same values on all servers, and restart them one at a time. Query system.settings on each "
@@ -551,13 +555,20 @@ static void report_server(
     report(l, kind, kl_slice_str(subject), since_us);
 }
 
-/* Reports a reachable node's low disk space, clock skew and differing settings. */
+/* Reports a reachable node's full or stalled disk, clock skew and differing settings. */
 static void check_server(struct checker *l, const struct kl_raft_member *m) {
     if (m->report.room > KL_SPACE_AMPLE) {
         kl_buf_printf(&l->message, "The disk of server %u is %s", m->node,
             m->report.room == KL_SPACE_LOW ? "nearly full, so it yields leadership"
                                            : "full, so it no longer applies changes");
         report_server(l, KL_PROBLEM_SERVER_FULL, m->node, "disk_free_mb, disk_total_mb", 0);
+    }
+    if (m->report.disk_stall_ms >= DISK_STALLED_MS) {
+        kl_buf_printf(&l->message, "The disk of server %u has not completed a write for %lld s%s", m->node,
+            (long long)m->report.disk_stall_ms / 1000,
+            m->report.is_sidelined > 0 ? ", so the other servers continue without it" : "");
+        report_server(l, KL_PROBLEM_DISK_STALLED, m->node, "role, status, replication_lag",
+            l->now_us - m->report.disk_stall_ms * 1000);
     }
     if (m->report.clock_error_ms >= KL_RAFT_CLOCK_WARN_MS) {
         kl_buf_printf(&l->message, "The clock of server %u differs from the majority by %.1f s%s", m->node,

@@ -68,6 +68,7 @@ static void get_cluster_state(struct kl_engine *e, struct kl_raft_state *ret) {
         own.applied_index = ret->members[0].report.applied_index;
         own.durable_index = ret->members[0].report.durable_index;
         own.lag_entries = ret->members[0].report.lag_entries;
+        own.is_sidelined = ret->members[0].report.is_sidelined;
         own.transfer_percent = ret->members[0].report.transfer_percent;
     }
     ret->members[0].report = own;

@@ -22,11 +22,16 @@ static bool is_suspended(const struct kl_net__request *r) {
     return kl__check_suspension(r->loop->net->options.engine, &(struct kl_err){0}) != KL_OK;
 }
 
+static bool is_sidelined(const struct kl_net__request *r) {
+    const struct kl_raft *c = kl_engine_cluster(r->loop->net->options.engine);
+    return c != NULL && kl_raft_is_sidelined(c);
+}
+
 /* Returns true if the server is running and can accept writes, which in a cluster requires a leader. */
 static bool healthy(const struct kl_net__request *r) {
     const struct kl_net_options *o = &r->loop->net->options;
     return r->loop->phase == KL_NET_SERVING && kl_engine_is_ready(o->engine) && kl_kv_is_writable(o->store) &&
-           state_of(r).leader != 0 && !is_suspended(r);
+           state_of(r).leader != 0 && !is_suspended(r) && !is_sidelined(r);
 }
 
 void kl_net__health(struct kl_net__request *r) {
@@ -53,6 +58,9 @@ static const char *not_serving_reason(const struct kl_net__request *r) {
     if (is_suspended(r)) {
         return "suspended";
     }
+    if (is_sidelined(r)) {
+        return "disk_stalled";
+    }
     return kl_engine_is_ready(r->loop->net->options.engine) ? NULL : "starting";
 }
 
@@ -67,8 +75,11 @@ void kl_net__health_ready(struct kl_net__request *r) {
         failure = "disk_full";
     }
     int percent = s.n_members > 0 && !is_full ? kl_raft_progress(&s, &s.members[0]) : -1;
-    /* a follower also counts as lagging until it has caught up for the first time */
-    bool lags = s.role != KL_ROLE_LEADER && kl_raft_staleness_ms(c) > LAG_MS;
+    /* A follower also counts as lagging until it has caught up for the first time. A stalled disk excuses a lag,
+     * because the node would be sidelined if the cluster could continue without it. */
+    int64_t staleness_ms = s.role != KL_ROLE_LEADER ? kl_raft_staleness_ms(c) : 0;
+    int64_t stall_ms = KL_MAX(s.members[0].report.disk_stall_ms, 0);
+    bool lags = staleness_ms - stall_ms > LAG_MS;
     if (!failure && s.leader == 0) {
         failure = "no_leader";
     } else if (!failure && (percent >= 0 || lags)) {

@@ -105,6 +105,16 @@ export function recover({ dir, dataDir }: Server, ...options: string[]): { statu
   return { status, text: stdout + stderr };
 }
 
+/** Returns the status that /health/ready reports. */
+export async function readiness(node: Server): Promise<string> {
+  return ((await (await fetch(`${node.url}/health/ready`)).json()) as { status: string }).status;
+}
+
+/** Returns the subjects of a node's problems of one kind. */
+export async function problemSubjects(node: Server, problem: string): Promise<unknown[]> {
+  return (await node.root().rows(`SELECT subject FROM system.problems WHERE problem = '${problem}' ORDER BY 1`)).flat();
+}
+
 /** Waits until every node is ready and reports all nodes as active. */
 export async function untilHealthy(nodes: Server[]): Promise<void> {
   for (const node of nodes) {

@@ -1,12 +1,20 @@
-/* A library for LD_PRELOAD, which blocks fdatasync() while the file that KL_BLOCK_SYNC names exists. */
+/* A library for LD_PRELOAD, which blocks fdatasync() while the file that KL_BLOCK_SYNC names exists. While the file
+ * that KL_DELAY_SYNC names exists, each call takes half a second. */
 #include <stdlib.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
+static int has_file(const char *variable) {
+    const char *path = getenv(variable);
+    return path != NULL && access(path, F_OK) == 0;
+}
+
 int fdatasync(int fd) {
-    const char *path = getenv("KL_BLOCK_SYNC");
-    while (path != NULL && access(path, F_OK) == 0) {
+    while (has_file("KL_BLOCK_SYNC")) {
         usleep(10000); /* polling interval */
+    }
+    if (has_file("KL_DELAY_SYNC")) {
+        usleep(500000);
     }
     return (int)syscall(SYS_fdatasync, fd);
 }
