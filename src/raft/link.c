@@ -20,7 +20,6 @@
 #define RETRY_MAX_MS 2000
 #define REVERSE_DIAL_MS 2000      /* time without a connection after which the node with the higher id also dials */
 #define HANDSHAKE_TIMEOUT_MS 5000 /* time limit for completing the handshake */
-#define PING_MS 1000
 #define SILENT_MS 5000
 /* If a peer's connection has been silent this long, a hello from a new address means that the peer has moved and is
  * not a duplicate. */
@@ -318,6 +317,7 @@ static void on_pong(struct kl__conn *c, struct kl_slice body) {
     int64_t least_us = wall_us - now_us, most_us = wall_us - sent_us;
     p->boot_time_us = p->state.rtt_us ? KL_MAX(least_us, KL_MIN(p->boot_time_us, most_us)) : (least_us + most_us) / 2;
     p->state.rtt_us = KL_MAX(now_us - sent_us, 1);
+    p->state.pong_ms = now_us / 1000;
 }
 
 static void on_duplicate_warning(struct kl__conn *c, struct kl_slice text) {
@@ -463,7 +463,7 @@ static void check_conn(struct kl__conn *c, int64_t now_ms) {
         }
     } else if (now_ms - c->last_received_ms > SILENT_MS) {
         kl__link_drop(c, KL_E_TIMEOUT, "the peer is not responding");
-    } else if (now_ms - c->ping_ms >= PING_MS) {
+    } else if (now_ms - c->ping_ms >= KL__PING_MS) {
         c->ping_ms = now_ms;
         send_ping(c);
     }

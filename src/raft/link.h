@@ -185,12 +185,14 @@ void kl__links_send(struct kl__links *l, const struct kl__message *m);
 /* Sends a frame to the member with Raft id `to`, or drops it like kl__links_send. */
 void kl__links_frame(struct kl__links *l, uint64_t to, uint8_t type, struct kl_slice body);
 
+#define KL__PING_MS 1000
 struct kl__link_state {
     uint64_t id; /* Raft id of the peer; 0 if it never connected */
     bool connected;
     uint16_t newest_format;    /* newest supported data format, from the peer's latest hello */
     int64_t silent_ms;         /* time since data was last received; -1 if never */
     int64_t rtt_us, offset_us; /* round-trip time (0 if never measured), and how far the peer's system clock is ahead */
+    int64_t pong_ms; /* kl__now_ms time of the last pong, which proves that the peer can hear this node; 0 if none */
     char api_addr[KL__ADDRESS_MAX + 1];
     char problem[KL__PROBLEM_MAX + 1]; /* reason why the peer is not connected, or empty */
 };

@@ -51,6 +51,10 @@ enum kl_rc kl_raft_recover(const struct kl_raft_options *o, struct kl_recovered 
  * message names them and explains how to recover. */
 enum kl_rc kl_raft_check_majority(struct kl_raft *c, struct kl_err *err);
 
+/* Returns true if this node has had no contact with a leader for longer than an election takes. For the leader itself,
+ * the contact with a quorum counts. Lock-free. */
+bool kl_raft_is_cut_off(const struct kl_raft *c);
+
 /* time without a message after which a node counts as offline; every node pings once per second */
 #define KL_RAFT_SILENT_MS 1500
 /* Returns the element of s->members with the given node id, or NULL. */

@@ -131,8 +131,10 @@ struct kl__node_peers {
     int64_t invited_until_ms;
 };
 
-/* The loss of quorum (recover.c). */
+/* The loss of the leader or of the quorum (recover.c). */
 struct kl__node_quorum_loss {
+    int64_t append_ms;          /* arrival of the last AppendEntries message of a current leader */
+    _Atomic int64_t contact_ms; /* last contact with the leader, or with a quorum if this node was the leader */
     int64_t logged_ms;
     char message[448]; /* the error while the quorum is lost, otherwise empty; written under published.lock */
 };
@@ -410,6 +412,8 @@ void kl__peers_tick(struct kl_raft *c, int64_t now_ms);
 
 /* ---- recover.c: loss of quorum, and incarnations ---- */
 
+/* Records the contact with the leader, for kl_raft_is_cut_off. Call periodically. */
+void kl__node_note_contact(struct kl_raft *c, int64_t now_ms);
 /* Detects and logs a loss of quorum, for kl_raft_check_majority. Call periodically. */
 void kl__node_note_majority(struct kl_raft *c, int64_t now_ms);
 /* Rejects a peer from a different incarnation (generation) of the cluster. If the local incarnation is the older one,

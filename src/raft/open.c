@@ -22,6 +22,9 @@ static void on_message(void *ctx, const struct kl__message *m) {
     if (m->raft.type == RAFT_APPEND_ENTRIES) {
         c->commit.leader_index =
             KL_MAX(c->commit.leader_index, KL_MAX(m->commit_index, m->raft.append_entries.leader_commit));
+        if (m->raft.append_entries.term >= c->published.state.term) {
+            c->quorum_loss.append_ms = kl__now_ms();
+        }
     } else if (m->raft.type == RAFT_TIMEOUT_NOW) {
         c->shared.offered_term = m->raft.timeout_now.term + 1;
     }
@@ -112,6 +115,7 @@ static void on_tick(struct kl_task *t) {
     kl__node_after_event(c);
     kl__node_publish_state(c);
     kl__peers_tick(c, kl__now_ms());
+    kl__node_note_contact(c, kl__now_ms());
     kl__node_check_disk_stall(c, kl__now_ms());
     kl__node_check_disk_space(c);
     kl__node_check_clocks(c);
@@ -232,6 +236,7 @@ static enum kl_rc start_node(struct kl_raft *c, const struct kl_raft_options *o,
     KL_TRY(kl__node_open_log(c, o->master_key, err));
 
     c->published.hello = c->hello; /* other threads need the incarnation before the first tick */
+    c->quorum_loss.contact_ms = kl__now_ms();
     kl_loop_post(c->loop, &c->start);
     if (kl_loop_start(c->loop) != KL_OK) {
         return kl_fail(err, KL_E_NOMEM, "cannot start the cluster thread");

@@ -13,10 +13,34 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#define OFFLINE_MS 3000 /* time until a voter is reported as offline; longer than an election and most restarts */
+#define OFFLINE_MS 3000     /* time until a voter is reported as offline; longer than an election and most restarts */
+#define CUT_OFF_ELECTIONS 3 /* election timeouts without a leader that an election may take */
 #define LOG_INTERVAL_MS 60000
 #define PROBE_TIMEOUT_MS 3000
 #define LAST_WRITE_SEARCH 64 /* maximum number of entries to search backward for the newest nonempty one */
+
+/* ---- detecting loss of the leader ---- */
+
+void kl__node_note_contact(struct kl_raft *c, int64_t now_ms) {
+    const struct kl_raft_state *s = &c->published.state;
+    const struct kl_raft_member *leader = kl_raft_leader(s);
+    int64_t contact_ms = 0;
+    if (leader == s->members) {
+        int64_t silence_ms = kl_raft_quorum_silence_ms(s);
+        contact_ms = silence_ms >= 0 ? now_ms - silence_ms : 0;
+    } else if (leader != NULL) {
+        /* A leader that receives no responses still sends heartbeats, but stops sending new entries. */
+        struct kl__link_state link;
+        kl__links_state(c->links, leader->node, &link);
+        contact_ms = KL_MIN(c->quorum_loss.append_ms, link.pong_ms + KL__PING_MS);
+    }
+    c->quorum_loss.contact_ms = KL_MAX(c->quorum_loss.contact_ms, contact_ms);
+}
+
+/* The age is computed here, so that the result is also right while the cluster thread is blocked. */
+bool kl_raft_is_cut_off(const struct kl_raft *c) {
+    return kl__now_ms() - c->quorum_loss.contact_ms > KL_MAX(OFFLINE_MS, CUT_OFF_ELECTIONS * c->config.election_ms);
+}
 
 /* ---- detecting loss of quorum ---- */
 

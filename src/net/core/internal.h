@@ -190,6 +190,7 @@ struct kl_net__loop {
     /* earliest times for the next request that all clients move to another server, and for the next round of
      * rebalancing clients between nodes (move.c) */
     int64_t move_again_ms, rebalance_ms;
+    int64_t stale_since_ms; /* when this loop found that the node has stopped receiving changes; otherwise 0 (move.c) */
     struct kl_delayed forward_watch; /* periodic check for unresponsive targets of forwarded requests (forward.c) */
     bool watches_forwards;
     struct kl_net__link pgs; /* connections that use the PostgreSQL protocol (pg_connection.c) */
@@ -815,6 +816,11 @@ bool kl_net__is_for_leader(const struct kl_net__request *r);
 /* Returns true if this node's store is empty or outdated, so that it cannot serve reads until a snapshot transfer
  * completes. */
 bool kl_net__awaits_snapshot(const struct kl_net *n);
+#define KL_NET__STALE "this server is not receiving the cluster's changes; try again"
+/* Returns true if this node has lost its leader, or cannot apply what the other nodes commit. */
+bool kl_net__is_stale(const struct kl_net *n);
+/* Returns true if the node has been stale for so long that the loop must end its subscriptions. Called periodically. */
+bool kl_net__must_end_subscriptions(struct kl_net__loop *l);
 /* Returns which WebSocket clients should be asked to move to another server now. Called periodically while the loop has
  * WebSockets. */
 struct kl_net__move kl_net__due_move(struct kl_net__loop *l);

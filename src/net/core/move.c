@@ -1,8 +1,8 @@
-/* Decides when WebSocket clients are asked to move to another server.
+/* Decides when WebSocket clients are asked to move to another server, and when subscriptions end.
  *
- * All clients are asked to move if this node cannot reach a quorum, because it then cannot learn what the other nodes
- * commit. If those nodes are down too, the clients fail to connect there and stay. All clients are also asked to move
- * during a snapshot transfer, and when a full disk keeps this node from applying changes.
+ * A node is stale if it has lost its leader, needs a snapshot transfer, or has a disk that keeps it from applying
+ * changes. All clients that know other servers are asked to move if this node is stale or cannot reach a quorum. If it
+ * stays stale, it ends the remaining subscriptions, because their clients would take the old rows for current ones.
  *
  * If this node has more than its share of the clients, one in a hundred is asked to move each second. This gives
  * clients to a node that has rejoined. */
@@ -10,11 +10,40 @@
 #include "raft/members.h"
 
 #define WITHIN_MS 1000
+#define STALE_GRACE_MS WITHIN_MS /* lets clients move first, and a process that was paused find its leader again */
 #define REPEAT_MS 5000
 #define REBALANCE_MS 1000
 #define STRIDE_MAX 100
 /* Rebalancing starts only if this node has this many more WebSockets than 110% of the cluster's mean. */
 #define TOLERATED_EXCESS 8
+
+bool kl_net__awaits_snapshot(const struct kl_net *n) {
+    struct kl_raft *c = kl_engine_cluster(n->options.engine);
+    struct kl_raft_state s;
+    if (!c) {
+        return false;
+    }
+    kl_raft_state(c, &s);
+    return kl_raft_needs_snapshot(&s);
+}
+
+bool kl_net__is_stale(const struct kl_net *n) {
+    const struct kl_raft *c = kl_engine_cluster(n->options.engine);
+    return c != NULL &&
+           (kl_raft_is_cut_off(c) || kl_raft_falls_behind(c) || kl_raft_is_sidelined(c) || kl_net__awaits_snapshot(n));
+}
+
+bool kl_net__must_end_subscriptions(struct kl_net__loop *l) {
+    if (!kl_net__is_stale(l->net)) {
+        l->stale_since_ms = 0;
+        return false;
+    }
+    int64_t now_ms = kl_clock_mono_ms();
+    if (l->stale_since_ms == 0) {
+        l->stale_since_ms = now_ms;
+    }
+    return now_ms - l->stale_since_ms >= STALE_GRACE_MS;
+}
 
 static bool must_evacuate(const struct kl_net *n) {
     struct kl_raft *c = kl_engine_cluster(n->options.engine);
@@ -27,17 +56,7 @@ static bool must_evacuate(const struct kl_net *n) {
         voters += m->is_voter;
         responding += m->is_voter && m->silent_ms >= 0 && m->silent_ms < KL_RAFT_SILENT_MS;
     }
-    return responding * 2 <= voters || kl_raft_needs_snapshot(&s) || (c && kl_raft_falls_behind(c));
-}
-
-bool kl_net__awaits_snapshot(const struct kl_net *n) {
-    struct kl_raft *c = kl_engine_cluster(n->options.engine);
-    struct kl_raft_state s;
-    if (!c) {
-        return false;
-    }
-    kl_raft_state(c, &s);
-    return kl_raft_needs_snapshot(&s);
+    return responding * 2 <= voters || kl_net__is_stale(n);
 }
 
 /* ---- rebalancing ---- */

@@ -145,6 +145,7 @@ struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pgwire_feed feed);
 /* Starts a consume request for each topic partition under LISTEN that has none in progress, if the message queue has
  * space. */
 void kl_net__pg_feeds_poll(struct kl_net__pg *c);
+bool kl_net__pg_has_feeds(const struct kl_net__pg *c); /* Returns true during SUBSCRIBE or LISTEN. */
 /* Closes the connection's SUBSCRIBE and LISTEN queues and frees their state. */
 void kl_net__pg_feeds_free(struct kl_net__pg *c);
 

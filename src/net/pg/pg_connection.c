@@ -254,7 +254,7 @@ static bool has_stopped_reading(struct kl_net__pg *c, int64_t now_ms) {
 }
 
 /* Applies the timeouts and the periodic checks to a connection. Returns true if the caller must run the session. */
-static bool check_connection(struct kl_net__pg *c, int64_t now_ms, int64_t now_us) {
+static bool check_connection(struct kl_net__pg *c, int64_t now_ms, int64_t now_us, bool ends_feeds) {
     const struct kl_net__loop *l = c->loop;
     if (has_stopped_reading(c, now_ms)) {
         close_transport(c);
@@ -264,6 +264,8 @@ static bool check_connection(struct kl_net__pg *c, int64_t now_ms, int64_t now_u
         kl_pgwire_end(c->session, "57014", "canceling authentication due to timeout");
     } else if (*kl_pgwire_activity(c->session)->terminated) {
         kl_pgwire_end(c->session, "57P01", "terminating connection due to administrator command");
+    } else if (ends_feeds && kl_net__pg_has_feeds(c)) {
+        kl_pgwire_end(c->session, "57P01", "terminating connection because " KL_NET__STALE);
     } else {
         return l->phase != KL_NET_SERVING || !kl_net__pg_check_locks(c) || kl_pgwire_is_interrupted(c->session) ||
                (!kl_pgwire_is_waiting(c->session) && kl_pgwire_end_if_evicted(c->session)) ||
@@ -275,13 +277,14 @@ static bool check_connection(struct kl_net__pg *c, int64_t now_ms, int64_t now_u
 
 void kl_net__pg_check_all(struct kl_net__loop *l) {
     int64_t now_ms = kl_clock_mono_ms(), now_us = kl_clock_wall_us();
+    bool ends_feeds = kl_net__must_end_subscriptions(l);
     for (struct kl_net__link *at = l->pgs.next, *next; at != &l->pgs; at = next) {
         struct kl_net__pg *c = KL_CONTAINER_OF(at, struct kl_net__pg, link);
         next = at->next;
         kl_net__pg_relay_check(c, now_ms);
         kl_net__pg_locks_renew(c);
         kl_net__pg_feeds_poll(c);
-        if (check_connection(c, now_ms, now_us)) {
+        if (check_connection(c, now_ms, now_us, ends_feeds)) {
             advance(c);
         }
     }

@@ -364,6 +364,10 @@ struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pgwire_feed feed) {
     return kl_frame_json(f->current[feed]);
 }
 
+bool kl_net__pg_has_feeds(const struct kl_net__pg *c) {
+    return c->feeds != NULL && (c->feeds->clients[KL_PGWIRE_ROWS] != NULL || c->feeds->channels.count > 0);
+}
+
 void kl_net__pg_feeds_free(struct kl_net__pg *c) {
     kl_net__pg_unsubscribe(c, KL_PGWIRE_ROWS, KL_SLICE_NONE);
     kl_net__pg_unsubscribe(c, KL_PGWIRE_NOTIFICATIONS, KL_SLICE_NONE);

@@ -1,6 +1,7 @@
 /* Health endpoints for probes, operators and the CLI. They need no authentication, but process metrics are shown only
  * to local callers. */
 #include "net/routes/routes.h"
+#include "raft/members.h"
 #include "storage/writer/shard_map.h"
 
 #include <stdio.h>
@@ -27,11 +28,17 @@ static bool is_sidelined(const struct kl_net__request *r) {
     return c != NULL && kl_raft_is_sidelined(c);
 }
 
+static bool has_leader(const struct kl_net__request *r, const struct kl_raft_state *s) {
+    const struct kl_raft *c = kl_engine_cluster(r->loop->net->options.engine);
+    return c == NULL || (s->leader != 0 && (kl_raft_needs_snapshot(s) || !kl_raft_is_cut_off(c)));
+}
+
 /* Returns true if the server is running and can accept writes, which in a cluster requires a leader. */
 static bool healthy(const struct kl_net__request *r) {
     const struct kl_net_options *o = &r->loop->net->options;
+    const struct kl_raft_state s = state_of(r);
     return r->loop->phase == KL_NET_SERVING && kl_engine_is_ready(o->engine) && kl_kv_is_writable(o->store) &&
-           state_of(r).leader != 0 && !is_suspended(r) && !is_sidelined(r);
+           has_leader(r, &s) && !is_suspended(r) && !is_sidelined(r);
 }
 
 void kl_net__health(struct kl_net__request *r) {
@@ -80,7 +87,7 @@ void kl_net__health_ready(struct kl_net__request *r) {
     int64_t staleness_ms = s.role != KL_ROLE_LEADER ? kl_raft_staleness_ms(c) : 0;
     int64_t stall_ms = KL_MAX(s.members[0].report.disk_stall_ms, 0);
     bool lags = staleness_ms - stall_ms > LAG_MS;
-    if (!failure && s.leader == 0) {
+    if (!failure && !has_leader(r, &s)) {
         failure = "no_leader";
     } else if (!failure && (percent >= 0 || lags)) {
         failure = "filling";

@@ -297,6 +297,17 @@ void kl_net__ws_move(struct kl_net__loop *l, struct kl_net__move move) {
     }
 }
 
+static void close_stale(struct kl_net__ws *ws) {
+    kl_net__ws_close(ws, 1013, KL_NET__STALE);
+    kl_net__ws_finish_event(ws);
+}
+
+void kl_net__ws_close_if_stale(struct kl_net__loop *l) {
+    if (kl_net__must_end_subscriptions(l)) {
+        kl_net__ws_each(l, close_stale);
+    }
+}
+
 static void close_for_shutdown(struct kl_net__ws *ws) {
     kl_net__ws_close(ws, 1001, "Server shutting down");
     kl_net__ws_finish_event(ws);
@@ -423,6 +434,10 @@ void kl_net__ws_accept(struct kl_net__request *r, void (*upgraded)(struct kl_net
     int status;
     if (r->loop->phase != KL_NET_SERVING) {
         kl_net__respond_error(r, 503, "shutting_down", "Server shutting down");
+        return;
+    }
+    if (kl_net__is_stale(r->loop->net)) {
+        kl_net__respond_error(r, 503, "cluster_unavailable", KL_NET__STALE);
         return;
     }
     if (!r->forwarded && !origin_ok(r)) {

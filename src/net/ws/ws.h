@@ -196,6 +196,8 @@ uint32_t kl_net__now_s(const struct kl_net__loop *l);
 void kl_net__ws_close(struct kl_net__ws *ws, uint16_t code, const char *reason);
 /* Asks a share of the clients that know other servers to move there within move.within_ms. */
 void kl_net__ws_move(struct kl_net__loop *l, struct kl_net__move move);
+/* Starts to close every WebSocket of the loop with code 1013 if kl_net__must_end_subscriptions requires it. */
+void kl_net__ws_close_if_stale(struct kl_net__loop *l);
 /* Starts to close every WebSocket of the loop with code 1001. */
 void kl_net__ws_stop_all(struct kl_net__loop *l);
 void kl_net__ws_hang_up(struct kl_net__loop *l); /* Destroys the loop's WebSockets that have no output left to send. */

@@ -211,6 +211,7 @@ static void on_tick(uv_timer_t *timer) {
     }
     check_changed_users(l);
     kl_net__ws_move(l, kl_net__due_move(l));
+    kl_net__ws_close_if_stale(l);
     l->ticking = l->n_websockets > 0;
     if (l->ticking) {
         uv_timer_start(timer, on_tick, w->tick <= now || w->unswept ? BUSY_MS : IDLE_MS, 0);

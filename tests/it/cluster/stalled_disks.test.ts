@@ -13,6 +13,7 @@ import { preload } from '../lib/preload.js';
 import { eventually, sleep } from '../lib/random.js';
 import { makeTempDir, type Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
+import { Socket } from '../lib/ws.js';
 
 let nodes: Server[], leader: Server, followers: Server[];
 const dir = makeTempDir();
@@ -65,8 +66,10 @@ test('a leader with a stalled disk resigns, and catches up afterward', async (t)
   const inserts = new Inserts(followers, 't');
   t.after(() => inserts.stop());
   await inserts.awaitMore();
+  const socket = await Socket.open(leader.root());
   stall(leader);
   await becomes(() => readiness(leader), 'disk_stalled');
+  assert.equal((await socket.waitClosed()).code, 1013);
   await inserts.awaitMore();
 
   assert.deepEqual(await problemSubjects(followers[0], 'disk_stalled'), [idOf(leader)]);

@@ -1,0 +1,104 @@
+// Tests that a node which has lost its leader ends its subscriptions, and that an election ends none.
+//
+// Options: { tier: 'slow' }
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { after, afterEach, before } from 'node:test';
+import { Auth, createClient } from '@kalamdb/client';
+import { findLeader, readiness, startCluster, untilHealthy } from '../lib/cluster.js';
+import { Links } from '../lib/links.js';
+import { eventually, sleep } from '../lib/random.js';
+import { openSocket } from '../lib/realtime.js';
+import type { Server } from '../lib/server.js';
+import { secretKey, supabaseConfig } from '../lib/supabase.js';
+import { test } from '../lib/test.js';
+import { brief, Wire } from '../lib/wire.js';
+import { Socket } from '../lib/ws.js';
+
+const links = new Links();
+let nodes: Server[], leader: Server, followers: Server[];
+const idOf = (node: Server) => nodes.indexOf(node) + 1;
+
+async function heal(): Promise<void> {
+  links.heal();
+  await untilHealthy(nodes);
+  leader = await findLeader(nodes);
+  followers = nodes.filter((node) => node !== leader);
+}
+
+async function subscribe(node: Server): Promise<Socket> {
+  const socket = await Socket.open(node.root());
+  socket.subscribe('s', 'SELECT * FROM t');
+  await socket.find((m) => m.type === 'subscription_ack');
+  return socket;
+}
+
+before(async () => {
+  nodes = await startCluster({ config: supabaseConfig }, undefined, links);
+  await heal();
+  await leader.root().all('CREATE SHARED TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1)');
+});
+afterEach(heal);
+after(() => Promise.all(nodes.map((node) => node.stop())));
+
+test('an isolated follower ends the subscriptions of every protocol, and the SDK resumes', async (t) => {
+  const [node] = followers;
+  const { token } = await leader.createUser('admin', 'dba');
+  const client = createClient({ url: node.url, auth: Auth.jwt(token) });
+  t.after(() => client.disconnect());
+  const watch = client.watch('t');
+  t.after(watch.subscribe(() => undefined));
+  const shown = () => [watch.getSnapshot().status === 'live', watch.getSnapshot().rows.length];
+  await eventually(() => assert.deepEqual(shown(), [true, 1]));
+
+  const socket = await subscribe(node);
+  const channel = await openSocket(node, `apikey=${secretKey}`);
+  assert.equal((await channel.subscribe(undefined, 't')).status, 'ok');
+  const channelClosed = once(channel.ws, 'close');
+  const [listener, idle] = await Promise.all([1, 2].map(() => Wire.connect(node, { user: 'admin' })));
+  await listener.exec('LISTEN news');
+
+  links.isolate(idOf(node));
+  await leader.root().ok('INSERT INTO t VALUES (2)');
+  assert.equal((await socket.waitClosed()).code, 1013);
+  assert.equal((await channelClosed)[0], 1013);
+  assert.equal(brief((await listener.next())!), 'E 57P01');
+  assert.equal(await readiness(node), 'no_leader');
+  await assert.rejects(Socket.open(node.root()), /503/);
+  await eventually(() => assert.deepEqual(shown(), [false, 1]));
+
+  links.heal();
+  await eventually(() => assert.deepEqual(shown(), [true, 2]), 30_000);
+  assert.equal(await idle.value('SELECT count(*) FROM t'), '2');
+  idle.close();
+});
+
+const partitions: Record<string, [() => Server, (id: number) => void]> = {
+  'an isolated leader': [() => leader, (id) => links.isolate(id)],
+  'a follower that cannot send': [() => followers[0], (id) => links.isolate(id, { receives: true })],
+  'a follower that reaches only the other follower': [() => followers[0], (id) => links.separate([id], [idOf(leader)])],
+};
+for (const [name, [choose, cut]] of Object.entries(partitions)) {
+  test(`${name} ends its subscriptions, and the other nodes keep theirs`, { tier: 'long' }, async () => {
+    const sockets = await Promise.all(nodes.map(subscribe));
+    const node = choose();
+    cut(idOf(node));
+    assert.equal((await sockets[nodes.indexOf(node)].waitClosed(8000)).code, 1013);
+    assert.equal(await readiness(node), 'no_leader');
+    for (const socket of sockets.filter((_, i) => nodes[i] !== node)) {
+      await socket.sync();
+      await socket.close();
+    }
+  });
+}
+
+test('an election ends no subscription', async () => {
+  const sockets = await Promise.all(followers.map(subscribe));
+  await leader.kill();
+  await sleep(5000); // the time within which a node without a leader ends them
+  for (const socket of sockets) {
+    await socket.sync();
+    await socket.close();
+  }
+  await leader.start();
+});
