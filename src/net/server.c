@@ -412,6 +412,7 @@ void kl_net_run(struct kl_net *n) {
     kl_net__pg_relay_start(n);
     kl_net__advisory_start(n);
     n->mcp = kl_mcp_new(n->options.engine, n->options.live);
+    kl_net__probes_start(n);
     for (unsigned i = 0; i < n->n_loops; i++) {
         KL_ASSERT(kl_loop_start(n->loops[i].loop) == KL_OK);
     }
@@ -432,6 +433,7 @@ static void on_stop(struct kl_task *t) {
         stop_listening(l);
         kl_net__ws_stop_all(l);
         kl_net__pg_check_all(l);
+        kl_net__probes_stop(l);
         kl_net__upstreams_close(l);
     }
     if (l->n_requests == 0) {
@@ -563,6 +565,7 @@ void kl_net_free(struct kl_net *n) {
     for (unsigned i = 0; i < n->n_loops; i++) {
         free_loop(&n->loops[i]);
     }
+    free(n->probes);
     kl_net__tls_deinit(n);
     kl_net__holders_free(n->holders);
     kl_login_codes_free(n->codes);

@@ -183,6 +183,7 @@ enum kl_rc kl_raft_scrub(struct kl_raft *c, uint64_t index, const struct kl_dead
 struct kl_raft_report {
     KL_RAFT_METRICS(KL_RAFT_METRIC)
     char hostname[64], version[32], os[32], arch[32];
+    uint16_t unreachable_apis[8]; /* the nodes to which the node cannot forward requests; unused elements are 0 */
 };
 extern const struct kl_raft_report kl_raft_no_report; /* a report in which every metric is unknown */
 /* Sets this node's status metrics, which the other nodes receive within half a second. The cluster code fills in the
@@ -197,6 +198,7 @@ struct kl_raft_member {
     uint64_t id;
     char rpc_addr[256], api_addr[256];
     bool is_leader, is_voter, reachable;
+    bool is_api_blocked; /* a majority of the voters cannot forward requests to the node */
     /* newest data format that the node's binary supports (base/format.h); 0 if it never connected */
     unsigned newest_format;
     uint64_t last_index; /* on the leader, the node's match index; otherwise 0 */

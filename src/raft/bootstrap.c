@@ -268,6 +268,7 @@ void kl__node_publish_state(struct kl_raft *c) {
             m->is_leader = s.leader && m->node == s.leader;
         }
     }
+    kl__mark_blocked_apis(&s);
     note_leader(c, &c->published.state, &s);
     pthread_mutex_lock(&c->published.lock);
     c->published.state = s;

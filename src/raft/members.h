@@ -61,6 +61,10 @@ bool kl_raft_is_cut_off(const struct kl_raft *c);
 const struct kl_raft_member *kl_raft_find(const struct kl_raft_state *s, uint16_t node);
 /* Returns true if the node is connected and has sent data within KL_RAFT_SILENT_MS. */
 bool kl_raft_is_responsive(const struct kl_raft_member *m);
+/* Sets the nodes whose api_addr this node cannot reach, for its reports. Unused elements are 0. */
+void kl_raft_set_unreachable_apis(struct kl_raft *c, const uint16_t nodes[8]);
+/* Returns true if `from` is responsive, and reports that it cannot forward requests to `node`. */
+bool kl_raft_cannot_forward(const struct kl_raft_member *from, uint16_t node);
 /* Returns true if the node's status is "active": it is responsive, caught up and a voter. */
 bool kl_raft_is_active(const struct kl_raft_state *s, const struct kl_raft_member *m);
 /* Returns the kl_clock_mono_ms time at which this node became the leader. Returns 0 if it is not the leader, or has had

@@ -246,11 +246,12 @@ struct kl__node_stats {
 /* Values that threads exchange under `lock`. */
 struct kl__node_published {
     pthread_mutex_t lock;
-    bool closed;                  /* no further tasks can be posted */
-    struct kl_raft_state state;   /* only the cluster thread writes it, and may read it without the lock */
-    struct kl__hello hello;       /* copy of the node's `hello` */
-    struct kl_err log_error;      /* error from the log thread */
-    struct kl_raft_report report; /* status metrics set by kl_raft_set_report */
+    bool closed;                              /* no further tasks can be posted */
+    struct kl_raft_state state;               /* only the cluster thread writes it, and may read it without the lock */
+    struct kl__hello hello;                   /* copy of the node's `hello` */
+    struct kl_err log_error;                  /* error from the log thread */
+    struct kl_raft_report report;             /* status metrics set by kl_raft_set_report */
+    uint16_t unreachable_apis[KL__PEERS_MAX]; /* set by kl_raft_set_unreachable_apis */
 };
 
 struct kl_raft {
@@ -347,6 +348,8 @@ bool kl__node_awaits_snapshot(const struct kl_raft *c);
 struct kl_raft_report kl__node_own_report(struct kl_raft *c, uint64_t commit_index);
 /* Sends this node's status metrics to all peers if they are due. Call periodically. */
 void kl__node_report(struct kl_raft *c, int64_t now_ms);
+/* Derives is_api_blocked of each member from the reports. */
+void kl__mark_blocked_apis(struct kl_raft_state *s);
 /* Handles a KL__FRAME_REPORT frame, which holds a peer's status metrics. */
 void kl__node_on_report(struct kl_raft *c, uint64_t from, struct kl_slice body);
 

@@ -1,4 +1,5 @@
-/* Leader preference: a node with a stalled or full disk or a skewed clock yields leadership to a fitter node.
+/* Leader preference: a node with a stalled or full disk, a blocked API address or a skewed clock yields leadership to a
+ * fitter node.
  *
  * While a fitter node is responsive, this node delays its candidacy. It can still be elected if no other node has all
  * of its entries. It then transfers leadership as soon as the fitter node has caught up, without ever notifying its
@@ -17,7 +18,7 @@
 #define SUCCESSOR_MAX_LAG 64 /* maximum number of entries that a successor may lag behind the leader */
 
 int kl__unfitness(const struct kl_raft_member *m) {
-    return 16 * (m->report.is_sidelined > 0) + 8 * (m->report.room >= KL_SPACE_NONE) +
+    return 16 * (m->report.is_sidelined > 0) + 8 * (m->report.room >= KL_SPACE_NONE) + 4 * m->is_api_blocked +
            2 * (m->report.clock_error_ms > KL_RAFT_CLOCK_WRONG_MS) + (m->report.room == KL_SPACE_LOW);
 }
 
@@ -55,6 +56,13 @@ uint64_t kl__node_fittest_other(const struct kl_raft *c) {
     return m ? m->id : 0;
 }
 
+static const char *describe_unfitness(const struct kl_raft *c) {
+    if (c->disk.space != KL_SPACE_AMPLE || c->disk.is_sidelined) {
+        return "disk";
+    }
+    return c->published.state.members[0].is_api_blocked ? "unreachable API address" : "clock";
+}
+
 void kl__node_yield_leadership(struct kl_raft *c, int64_t now_ms) {
     if (!c->preference.successor || c->halted ||
         now_ms - c->preference.yielded_ms < RETRY_ELECTIONS * c->config.election_ms) {
@@ -62,9 +70,8 @@ void kl__node_yield_leadership(struct kl_raft *c, int64_t now_ms) {
     }
     if (kl__core_transfer_leadership(c->core, now_ms, c->preference.successor)) {
         c->preference.yielded_ms = now_ms;
-        bool is_disk = c->disk.space != KL_SPACE_AMPLE || c->disk.is_sidelined;
         kl_log_warn("cluster", "transferring leadership to node %u because of this node's %s",
-            (unsigned)(c->preference.successor & KL__NODE_MAX), is_disk ? "disk" : "clock");
+            (unsigned)(c->preference.successor & KL__NODE_MAX), describe_unfitness(c));
     }
 }
 

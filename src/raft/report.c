@@ -2,7 +2,8 @@
  * need no consensus.
  *
  *     report   n u8 | n metrics, i64 each, in the order of KL_RAFT_METRICS | hostname, version, os, arch, each
- *              with a varint length | n u8 | n settings: name with a varint length, digest u64
+ *              with a varint length | n u8 | n settings: name with a varint length, digest u64 |
+ *              8 ids of nodes whose api_addr is unreachable, u16 each
  *
  * A node of a different version may send more or fewer metrics. Runs on the cluster thread. */
 #include "raft/members.h"
@@ -22,6 +23,12 @@ static int64_t *metric_at(struct kl_raft_report *r, size_t i) { return (int64_t 
 void kl_raft_set_report(struct kl_raft *c, const struct kl_raft_report *r) {
     pthread_mutex_lock(&c->published.lock);
     c->published.report = *r;
+    pthread_mutex_unlock(&c->published.lock);
+}
+
+void kl_raft_set_unreachable_apis(struct kl_raft *c, const uint16_t nodes[8]) {
+    pthread_mutex_lock(&c->published.lock);
+    memcpy(c->published.unreachable_apis, nodes, sizeof(c->published.unreachable_apis));
     pthread_mutex_unlock(&c->published.lock);
 }
 
@@ -103,6 +110,7 @@ static bool decode_report(struct kl_reader *in, struct kl_raft_report *ret) {
 struct kl_raft_report kl__node_own_report(struct kl_raft *c, uint64_t commit_index) {
     pthread_mutex_lock(&c->published.lock);
     struct kl_raft_report r = c->published.report;
+    memcpy(r.unreachable_apis, c->published.unreachable_apis, sizeof(r.unreachable_apis));
     pthread_mutex_unlock(&c->published.lock);
     r.transfer_percent = KL_MAX(kl__transfer_percent(c->transfer), kl__node_awaits_snapshot(c) ? 0 : -1);
     r.applied_index = (int64_t)atomic_load(&c->shared.applied);
@@ -124,6 +132,9 @@ void kl__node_report(struct kl_raft *c, int64_t now_ms) {
     struct kl_raft_report own = kl__node_own_report(c, c->published.state.commit_index);
     encode_report(&own, &b);
     encode_settings(c, &b);
+    for (size_t i = 0; i < KL_LEN(own.unreachable_apis); i++) {
+        kl_buf_le16(&b, own.unreachable_apis[i]);
+    }
     for (size_t i = 0; i < c->peers.n; i++) {
         kl__links_frame(c->links, c->peers.seen[i].id, KL__FRAME_REPORT, kl_buf_view(&b));
     }
@@ -136,8 +147,11 @@ void kl__node_on_report(struct kl_raft *c, uint64_t from, struct kl_slice body) 
     kl_reader_init(&in, body);
     for (size_t i = 0; i < c->peers.n; i++) {
         if (c->peers.seen[i].id == from && decode_report(&in, &r)) {
-            c->peers.reports[i] = r;
             note_settings(c, i, compare_settings(c, &in));
+            for (size_t k = 0; k < KL_LEN(r.unreachable_apis); k++) {
+                r.unreachable_apis[k] = kl_read_le16(&in);
+            }
+            c->peers.reports[i] = r;
         }
     }
 }
@@ -145,6 +159,25 @@ void kl__node_on_report(struct kl_raft *c, uint64_t from, struct kl_slice body) 
 /* ---- derived status, for monitoring ---- */
 
 bool kl_raft_is_responsive(const struct kl_raft_member *m) { return m->reachable && m->silent_ms < KL_RAFT_SILENT_MS; }
+
+bool kl_raft_cannot_forward(const struct kl_raft_member *from, uint16_t node) {
+    bool is_listed = false;
+    for (size_t i = 0; i < KL_LEN(from->report.unreachable_apis); i++) {
+        is_listed |= from->report.unreachable_apis[i] == node;
+    }
+    return is_listed && node != 0 && kl_raft_is_responsive(from);
+}
+
+void kl__mark_blocked_apis(struct kl_raft_state *s) {
+    for (struct kl_raft_member *to = s->members; to < s->members + s->n_members; to++) {
+        size_t voters = 0, failing = 0;
+        for (const struct kl_raft_member *from = s->members; from < s->members + s->n_members; from++) {
+            voters += from->is_voter;
+            failing += from->is_voter && kl_raft_cannot_forward(from, to->node);
+        }
+        to->is_api_blocked = failing > voters / 2;
+    }
+}
 
 int64_t kl_raft_lag(const struct kl_raft_state *s, const struct kl_raft_member *m) {
     if (kl_raft_is_responsive(m) && m->report.lag_entries >= 0) {

@@ -84,6 +84,8 @@ static const struct {
     [KL_PROBLEM_DISK_STALLED] = {"disk_stalled", true,
         "Check that server's disk or network volume. The server catches up when its disk responds. If the disk is "
         "lost, replace the server."},
+    [KL_PROBLEM_CANNOT_FORWARD] = {"cannot_forward", true,
+        "Check the firewall, that server's server.host, and its address in cluster.peers or cluster.api_addr."},
     [KL_PROBLEM_CLOCK_WRONG] = {"clock_wrong", false, "Synchronize the clocks of all machines with NTP."},
     [KL_PROBLEM_SETTINGS_DIFFER] = {"settings_differ", false,
         "Configure the same values on all servers, and restart them one at a time. Query system.settings on each "
@@ -584,6 +586,22 @@ static void check_server(struct checker *l, const struct kl_raft_member *m) {
     }
 }
 
+/* Reports a node whose api_addr other nodes cannot reach. */
+static void check_forwarding(struct checker *l, const struct kl_raft_state *s, const struct kl_raft_member *to) {
+    kl_auto_buf failing = {0};
+    size_t n = 0;
+    for (const struct kl_raft_member *from = s->members; from < s->members + s->n_members; from++) {
+        if (kl_raft_cannot_forward(from, to->node)) {
+            kl_buf_printf(&failing, "%s%u", n++ > 0 ? ", " : "", from->node);
+        }
+    }
+    if (n > 0) {
+        kl_buf_printf(&l->message, "Server%s %.*s cannot forward requests to server %u at %s", n > 1 ? "s" : "",
+            KL_FMT(kl_buf_view(&failing)), to->node, to->api_addr);
+        report_server(l, KL_PROBLEM_CANNOT_FORWARD, to->node, "role, api_addr", 0);
+    }
+}
+
 static void check_majority(struct checker *l) {
     struct kl_err err;
     if (l->engine->cluster != NULL && kl_raft_check_majority(l->engine->cluster, &err) != KL_OK) {
@@ -604,6 +622,7 @@ static void check_servers(struct checker *l) {
         const struct kl_raft_member *m = &s.members[i];
         if (m->reachable) {
             check_server(l, m);
+            check_forwarding(l, &s, m);
         } else if (m->silent_ms < 0 || m->silent_ms >= UNREACHABLE_MS) {
             kl_buf_printf(&l->message, "Server %u at %s is not responding", m->node, m->rpc_addr);
             report_server(l, KL_PROBLEM_SERVER_UNREACHABLE, m->node, "status, api_addr",

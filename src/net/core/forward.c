@@ -621,9 +621,7 @@ static uint16_t named_node(const struct kl_net__request *r) {
     return kl_parse_u64(text, &node) && node > 0 && node < UINT16_MAX ? (uint16_t)node : UINT16_MAX;
 }
 
-static uint16_t own_node(const struct kl_net__request *r) {
-    return (uint16_t)(kl_engine_ids(r->loop->net->options.engine)->node >> 12);
-}
+static uint16_t own_node(const struct kl_net__request *r) { return kl_net__own_node(r->loop->net); }
 
 bool kl_net__is_for_leader(const struct kl_net__request *r) { return r->forwarded && named_node(r) != own_node(r); }
 

@@ -258,6 +258,7 @@ struct kl_net {
     struct kl_net__holders *holders; /* the connections of each untrusted caller (holders.c) */
     struct kl_pool *scraper;         /* single thread that writes the responses of /metrics */
     struct kl_pool *provisions;      /* threads that wait for the creation of OIDC accounts (oidc_resolve.c) */
+    struct kl_net__probes *probes;   /* NULL without a cluster (probe.c) */
     struct kl_net__ui ui;
     struct kl_mcp *mcp;
     struct kl_net__advisory *advisory; /* advisory lock table and its thread pool (pg_locks.c) */
@@ -785,6 +786,7 @@ enum kl_rc kl_net__node_url(const struct kl_net *n, uint16_t node, struct kl_url
 /* Returns true if a node has left the cluster, or is not the leader and has stopped responding. The leader of another
  * group reports this for its nodes. The node may be this server itself, if it has become the leader. */
 bool kl_net__is_node_gone(const struct kl_net *n, uint16_t node);
+uint16_t kl_net__own_node(const struct kl_net *n); /* Returns the id of this node. */
 /* Derives n->member_keys from the secrets of the cluster. Does nothing without a cluster. */
 void kl_net__forward_init(struct kl_net *n);
 /* Returns true if the request uses the local root token. That token never leaves this machine; the signature stands in
@@ -811,6 +813,14 @@ void kl_net__forward(struct kl_net__request *r);
 bool kl_net__forward_if_named(struct kl_net__request *r);
 /* Returns true if another node forwarded the request because it considers this node the leader. */
 bool kl_net__is_for_leader(const struct kl_net__request *r);
+
+/* ==== probe.c: whether this node can forward requests to the other nodes of its group ==== */
+#define KL_NET__UNREACHABLE_MS 3500 /* value of kl_net__unreachable_ms from which this node reports the failure */
+/* Creates n->probes and starts them on the first loop, unless the server is standalone. The caller frees n->probes. */
+void kl_net__probes_start(struct kl_net *n);
+void kl_net__probes_stop(struct kl_net__loop *l); /* Cancels the probes if they run on this loop. */
+/* Returns how long a node has responded on the cluster's connection, but not at its api_addr. Any thread. */
+int64_t kl_net__unreachable_ms(const struct kl_net *n, uint16_t node);
 
 /* ==== move.c: asking clients to move to another server ==== */
 /* Returns true if this node's store is empty or outdated, so that it cannot serve reads until a snapshot transfer

@@ -5,7 +5,8 @@
  *
  * The accepting node first sends a random challenge, and the other proves that it knows the cluster's secret. The
  * signature of the request would not suffice, because anyone who has seen it can repeat it for a minute, and the
- * requests on the connection are not signed.
+ * requests on the connection are not signed. The challenge has its sender's node id instead of a stream, because a
+ * wrong address, such as a loopback address, can lead to another node.
  *
  * Only the node that has connected opens streams. A stream's first frame names its protocol, and all others have 0.
  *
@@ -347,6 +348,9 @@ static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
         rest = kl_slice_from(rest, HEAD_BYTES + length);
         if (m->is_proven) {
             receive_frame(m, type, protocol, id, payload);
+        } else if (m->node != 0 && id != m->node) {
+            close_mux(m, "its address leads to another node");
+            return;
         } else if (!authenticate(m, type, payload)) {
             close_mux(m, "the connection could not be authenticated");
             return;
@@ -379,10 +383,10 @@ static bool has_moved(const struct kl_net__mux *m) {
            strcmp(url.authority, m->handshake.url.authority) != 0;
 }
 
-static bool is_peer_gone(const struct kl_net__mux *m) {
+static bool is_unreachable(const struct kl_net__mux *m) {
     const struct kl_net *n = m->transport.loop->net;
     uint16_t group = kl__group_of_node(n->options.engine, m->node, NULL);
-    return kl_net__is_node_gone(n, m->node) ||
+    return kl_net__is_node_gone(n, m->node) || kl_net__unreachable_ms(n, m->node) >= KL_NET__UNREACHABLE_MS ||
            kl_net__is_cut_off(n->options.engine, group, kl_clock_mono_ms() - m->silent_ms);
 }
 
@@ -395,7 +399,7 @@ static void on_tick(struct kl_task *t) {
     m->idle_ms = is_idle(m) ? m->idle_ms + TICK_MS : 0;
     m->is_retired |= is_outgoing && has_moved(m);
 
-    if (m->silent_ms > SILENT_MS || (is_outgoing && m->silent_ms > GONE_SILENT_MS && is_peer_gone(m))) {
+    if (m->silent_ms > SILENT_MS || (is_outgoing && m->silent_ms > GONE_SILENT_MS && is_unreachable(m))) {
         close_mux(m, "the peer is not responding");
     } else if (is_outgoing && m->idle_ms > (m->is_retired ? 0 : IDLE_MS)) {
         mux_free(m);
@@ -506,6 +510,14 @@ void kl_net__mux_open(
     add_stream(m, s, ++m->last_id);
 }
 
+/* A connection that has fallen silent is replaced early, because a new one may work. */
+bool kl_net__mux_keep_open(struct kl_net__loop *l, uint16_t node) {
+    struct kl_net__mux *m = mux_to(l, node);
+    m->idle_ms = 0;
+    m->is_retired = m->is_proven && m->silent_ms > GONE_SILENT_MS;
+    return m->is_proven && m->silent_ms <= 2 * TICK_MS;
+}
+
 /* ---- accepting ---- */
 
 /* Takes over the connection, and sends the challenge. Any frame that has already arrived ends the connection. */
@@ -516,7 +528,7 @@ static void on_upgraded(struct kl_net__request *r) {
     kl_net__conn_hand_over(r->conn, &m->transport, &m->input);
     kl_net__transport_limit_unsent(&m->transport, OUTPUT_BYTES);
     KL_ASSERT(RAND_bytes(m->challenge, sizeof m->challenge) == 1);
-    put_head(m, FRAME_CHALLENGE, 0, 0, sizeof m->challenge);
+    put_head(m, FRAME_CHALLENGE, 0, kl_net__own_node(r->loop->net), sizeof m->challenge);
     kl_buf_append(&m->output, m->challenge, sizeof m->challenge);
     start_ticks(m);
     on_input(&m->transport, "", 0);

@@ -36,6 +36,8 @@ struct kl_net__mux_stream {
 /* Opens a stream to `node`, which may be in any Raft group, and connects to that node if necessary. */
 void kl_net__mux_open(
     struct kl_net__mux_stream *s, struct kl_net__loop *l, uint16_t node, enum kl_net__mux_protocol protocol);
+/* Connects to `node` if necessary, and restarts the idle timeout. Returns true if the node has just responded. */
+bool kl_net__mux_keep_open(struct kl_net__loop *l, uint16_t node);
 /* Writes a part of a message, or its last part if `is_last` is true, and removes the written bytes from `iov`. Returns
  * false if the caller must repeat the call after `writable`. */
 bool kl_net__mux_write(struct kl_net__mux_stream *s, struct iovec *iov, size_t n, bool is_last);

@@ -10,8 +10,12 @@
 #include <stdlib.h>
 
 #define CLOCK_SKEW_S 60
+/* A node is gone if its API is unreachable for longer than a stopping node takes to complete its requests. */
+#define API_GONE_MS 12000
 
 /* ---- nodes ---- */
+
+uint16_t kl_net__own_node(const struct kl_net *n) { return (uint16_t)(kl_engine_ids(n->options.engine)->node >> 12); }
 
 static bool is_in_other_group(struct kl_engine *e, uint16_t node, struct kl__group_node *ret) {
     return kl__has_other_groups(e) && kl__group_of_node(e, node, ret) != kl__own_group(e);
@@ -39,7 +43,8 @@ bool kl_net__is_node_gone(const struct kl_net *n, uint16_t node) {
     struct kl_raft_state s;
     kl_raft_state(kl_engine_cluster(n->options.engine), &s);
     const struct kl_raft_member *m = kl_raft_find(&s, node);
-    return m == NULL || (!m->is_leader && m->silent_ms >= KL_RAFT_SILENT_MS);
+    return m == NULL || (!m->is_leader && m->silent_ms >= KL_RAFT_SILENT_MS) ||
+           kl_net__unreachable_ms(n, node) >= API_GONE_MS;
 }
 
 /* ---- client identity ---- */

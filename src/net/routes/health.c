@@ -8,6 +8,8 @@
 #include <unistd.h>
 
 #define LAG_MS 5000
+/* If a majority cannot forward to the leader, they elect another one before this time. */
+#define CANNOT_FORWARD_MS (KL_NET__UNREACHABLE_MS + 2000)
 
 /* Returns the cluster state. A single server is reported as an up-to-date leader. */
 static struct kl_raft_state state_of(const struct kl_net__request *r) {
@@ -91,6 +93,8 @@ void kl_net__health_ready(struct kl_net__request *r) {
         failure = "no_leader";
     } else if (!failure && (percent >= 0 || lags)) {
         failure = "filling";
+    } else if (!failure && kl_net__unreachable_ms(r->loop->net, s.leader) >= CANNOT_FORWARD_MS) {
+        failure = "cannot_forward";
     }
     respond_probe(r, failure, "ready", KL_MAX(percent, 0));
 }
