@@ -67,6 +67,7 @@ struct kl_raft_options {
     const char *cluster_id;
     uint16_t group; /* this Raft group's number in a sharded cluster; otherwise 0 */
     struct kl_raft_peer self;
+    const char *listen_addr;          /* host:port to listen on; NULL means self.rpc_addr */
     const struct kl_raft_peer *peers; /* the other nodes, excluding this one */
     size_t n_peers;
     struct kl_slice secret;          /* shared secret from which the connection key is derived */

@@ -237,6 +237,11 @@ enum kl_rc kl_raft_add(struct kl_raft *c, const struct kl_raft_peer *peer, struc
         return kl_fail(
             err, KL_E_INVALID_INPUT, "invalid API address \"%s\": expected an http:// or https:// URL", peer->api_addr);
     }
+    if (kl_raft_wildcard_host(peer->rpc_addr).len > 0 || kl_raft_wildcard_host(peer->api_addr).len > 0) {
+        kl_fail(err, KL_E_INVALID_INPUT, "the addresses of node %u must not be wildcards such as 0.0.0.0", peer->node);
+        kl_err_hint(err, "Use the addresses at which the other servers reach that node.");
+        return KL_E_INVALID_INPUT;
+    }
     return run(&(struct change){.cluster = c, .step = step_add, .node = peer->node, .peer = peer, .err = err});
 }
 

@@ -630,7 +630,7 @@ enum kl_rc kl__links_new(const struct kl__links_options *o, struct kl__links **r
     char *address = kl_xprintf("%.*s", KL_FMT(o->self->rpc_addr));
     enum kl_rc rc = l->tls ? add_peers(l, err) : kl_fail(err, KL_E_INTERNAL, "cannot initialize TLS");
     if (rc == KL_OK) {
-        rc = start_listening(l, address, err);
+        rc = start_listening(l, o->listen_addr != NULL ? o->listen_addr : address, err);
     }
     free(address);
     if (rc != KL_OK) {

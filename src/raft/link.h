@@ -156,12 +156,13 @@ struct kl__links_options {
     struct kl_loop *loop;
     const struct kl__keys *keys;       /* pre-shared TLS keys; borrowed until kl__links_free */
     const struct kl__hello *self;      /* local identity; borrowed, and read again for each connection */
+    const char *listen_addr;           /* NULL means self->rpc_addr; used only by kl__links_new */
     const struct kl__link_peer *peers; /* initial peers; copied by kl__links_new */
     size_t n_peers;
     const struct kl__links_ops *ops;
     void *ctx;
 };
-/* Creates the connection manager and binds the listening socket to self->rpc_addr. No peer is dialed until
+/* Creates the connection manager and binds the listening socket. No peer is dialed until
  * kl__links_start. */
 enum kl_rc kl__links_new(const struct kl__links_options *o, struct kl__links **ret, struct kl_err *err);
 /* Starts accepting connections and dialing peers. */

@@ -55,6 +55,10 @@ enum kl_rc kl_raft_check_majority(struct kl_raft *c, struct kl_err *err);
  * the contact with a quorum counts. Lock-free. */
 bool kl_raft_is_cut_off(const struct kl_raft *c);
 
+/* Returns the host of a URL or of host:port, with its brackets, if it is a wildcard such as 0.0.0.0 or [::]. Otherwise
+ * returns an empty slice. Another machine that connected to such a host would reach itself. */
+struct kl_slice kl_raft_wildcard_host(const char *address);
+
 /* time without a message after which a node counts as offline; every node pings once per second */
 #define KL_RAFT_SILENT_MS 1500
 /* Returns the element of s->members with the given node id, or NULL. */

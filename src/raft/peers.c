@@ -12,6 +12,8 @@
 #include "raft/members.h"
 #include "raft/node.h"
 
+#include <netdb.h>
+#include <netinet/in.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -85,6 +87,21 @@ size_t kl__peers_voters(const struct kl_raft *c, struct kl__voter ret[KL__MAX_ME
 }
 
 /* ---- slots and addresses ---- */
+
+struct kl_slice kl_raft_wildcard_host(const char *address) {
+    const char *scheme_end = strstr(address, "://"), *host = scheme_end != NULL ? scheme_end + strlen("://") : address;
+    size_t brackets = host[0] == '[' && strchr(host, ']') != NULL;
+    size_t length = strcspn(host + brackets, brackets ? "]" : ":/");
+    kl_autofree char *name = kl_xprintf("%.*s", (int)length, host + brackets);
+    struct addrinfo *a;
+    if (getaddrinfo(name, NULL, &(struct addrinfo){.ai_flags = AI_NUMERICHOST}, &a) != 0) {
+        return KL_SLICE_NONE;
+    }
+    bool is_any = a->ai_family == AF_INET ? ((struct sockaddr_in *)a->ai_addr)->sin_addr.s_addr == INADDR_ANY
+                                          : IN6_IS_ADDR_UNSPECIFIED(&((struct sockaddr_in6 *)a->ai_addr)->sin6_addr);
+    freeaddrinfo(a);
+    return is_any ? kl_slice(host, length + 2 * brackets) : KL_SLICE_NONE;
+}
 
 static void set_text(const char **text, struct kl_slice to) {
     if (!kl_slice_eq_str(to, *text)) {

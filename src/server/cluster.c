@@ -54,9 +54,47 @@ static enum kl_rc read_peers(const struct kl_config *c, const struct kl_config_l
                 setting, entry);
         }
         /* Skip this node's entry; config_shared.c has already taken its addresses from it. */
-        *ret_n += list != &c->cluster_peers || peers[*ret_n].node != c->cluster_node_id;
+        const struct kl_raft_peer *peer = &peers[*ret_n];
+        if (list == &c->cluster_peers && peer->node == c->cluster_node_id) {
+            continue;
+        }
+        if (kl_raft_wildcard_host(peer->rpc_addr).len > 0 || kl_raft_wildcard_host(peer->api_addr).len > 0) {
+            return kl_fail(err, KL_E_INVALID_INPUT,
+                "%s: entry \"%s\" has a wildcard address; use the addresses at which this server reaches that one",
+                setting, entry);
+        }
+        ++*ret_n;
     }
     return KL_OK;
+}
+
+/* Returns the host:port that this node advertises, which the caller frees. If cluster.rpc_addr is a wildcard, it is
+ * only the address to listen on, and the node's entry in cluster.peers applies. */
+static char *advertised_rpc_addr(const struct kl_config *c) {
+    for (size_t i = 0; i < c->cluster_peers.count && kl_raft_wildcard_host(c->cluster_rpc_addr).len > 0; i++) {
+        kl_autofree char *text = kl_xstrdup(c->cluster_peers.items[i]);
+        for (char *save, *item = strtok_r(text, ";", &save); item != NULL; item = strtok_r(NULL, ";", &save)) {
+            struct kl_raft_peer peer;
+            if (read_peer(item, &peer) && peer.node == c->cluster_node_id) {
+                return kl_xstrdup(peer.rpc_addr);
+            }
+        }
+    }
+    return kl_xstrdup(c->cluster_rpc_addr);
+}
+
+void kl_server_replace_wildcard(const struct kl_config *c, char *url, size_t size) {
+    kl_autofree char *original = kl_xstrdup(url);
+    const struct kl_slice wildcard = kl_raft_wildcard_host(original);
+    if (!kl_server_is_clustered(c) || wildcard.len == 0) {
+        return;
+    }
+    kl_autofree char *rpc_addr = advertised_rpc_addr(c);
+    const char *port = strrchr(rpc_addr, ':');
+    if (port != NULL) {
+        snprintf(url, size, "%.*s%.*s%s", (int)(wildcard.ptr - original), original, (int)(port - rpc_addr), rpc_addr,
+            wildcard.ptr + wildcard.len);
+    }
 }
 
 /* Validates the cluster settings. It runs before all other startup steps, so that an invalid configuration creates
@@ -76,6 +114,13 @@ enum kl_rc kl_server_check_peers(const struct kl_config *c, struct kl_err *err) 
     kl_buf_clear(&texts);
     KL_TRY(read_peers(c, &c->cluster_group0_peers, &texts, peers, &n, err));
 
+    kl_autofree char *rpc_addr = advertised_rpc_addr(c);
+    if (kl_raft_wildcard_host(rpc_addr).len > 0) {
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "cluster.rpc_addr is the wildcard address %s; set it, or this server's entry in cluster.peers, to the "
+            "address at which the other servers reach this one",
+            rpc_addr);
+    }
     if (c->auth_jwt_secret[0] == '\0') {
         return kl_fail(err, KL_E_INVALID_INPUT,
             "all servers of a cluster need the same auth.jwt_secret; generate one with `openssl rand -hex 32`");
@@ -278,9 +323,11 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
 
     char address[320];
     kl_server_address(s, address, sizeof(address));
+    kl_autofree char *rpc_addr = advertised_rpc_addr(c);
     struct kl_raft_options o = {.dir = raft_dir,
         .cluster_id = c->cluster_cluster_id,
-        .self = {(uint16_t)c->cluster_node_id, c->cluster_rpc_addr, address},
+        .self = {(uint16_t)c->cluster_node_id, rpc_addr, address},
+        .listen_addr = c->cluster_rpc_addr,
         .group = (uint16_t)c->cluster_group_id,
         .peers = peers,
         .master_key = s->master_key,

@@ -67,6 +67,8 @@ void kl_server_free(struct kl_server *s); /* Frees all components, even if the s
 bool kl_server_is_clustered(const struct kl_config *c);
 /* Validates cluster.peers and the settings that a cluster requires. Succeeds for a standalone server. */
 enum kl_rc kl_server_check_peers(const struct kl_config *c, struct kl_err *err);
+/* Replaces a wildcard host in a cluster node's own URL with the host at which the other nodes reach it. */
+void kl_server_replace_wildcard(const struct kl_config *c, char *url, size_t size);
 /* Prepares the data directory before the store is opened. Installs a pending snapshot, removes files left by a previous
  * store, or recovers the write-ahead log of a standalone store that is about to become part of a cluster. */
 enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_kv_options *o, struct kl_err *err);

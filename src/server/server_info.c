@@ -110,10 +110,11 @@ void kl_server_address(const struct kl_server *s, char *out, size_t size) {
     const char *configured = c->cluster_api_addr[0] ? c->cluster_api_addr : c->server_public_origin;
     if (configured[0]) {
         snprintf(out, size, "%s", configured);
-        return;
+    } else {
+        snprintf(out, size, strchr(s->host, ':') ? "%s://[%s]:%d" : "%s://%s:%d",
+            c->server_require_tls ? "https" : "http", s->host, s->port != 0 ? s->port : (int)c->server_port);
     }
-    snprintf(out, size, strchr(s->host, ':') ? "%s://[%s]:%d" : "%s://%s:%d", c->server_require_tls ? "https" : "http",
-        s->host, s->port != 0 ? s->port : (int)c->server_port);
+    kl_server_replace_wildcard(c, out, size);
 }
 
 /* Calls `visit` for each metric whose value is a string or a fraction. */
