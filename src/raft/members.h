@@ -55,6 +55,9 @@ enum kl_rc kl_raft_check_majority(struct kl_raft *c, struct kl_err *err);
  * the contact with a quorum counts. Lock-free. */
 bool kl_raft_is_cut_off(const struct kl_raft *c);
 
+/* Returns true if this node has just received an entry that is so large that storing and applying it takes seconds. */
+bool kl_raft_has_large_entry(const struct kl_raft *c);
+
 /* Returns the host of a URL or of host:port, with its brackets, if it is a wildcard such as 0.0.0.0 or [::]. Otherwise
  * returns an empty slice. Another machine that connected to such a host would reach itself. */
 struct kl_slice kl_raft_wildcard_host(const char *address);

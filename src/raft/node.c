@@ -18,6 +18,8 @@
 
 #define DELIVERY_BATCH 64
 #define UNAPPLIED_MAX (64u << 20)
+#define LARGE_ENTRY_BYTES (16u << 20)
+#define LARGE_ENTRY_BYTES_PER_MS 4000 /* the lowest rate at which a node is expected to store and apply such an entry */
 
 static void halt_on_log_error(struct kl_raft *c) {
     pthread_mutex_lock(&c->published.lock);
@@ -102,6 +104,13 @@ static void core_append(void *ctx, uint64_t number, struct kl__entry *const *ent
     /* The log accepts entries, so a snapshot is probably unnecessary. Otherwise the leader restarts the transfer. */
     kl__transfer_cancel(c->transfer);
     kl__raft_log_append(c->log, number, entries, n, c->commit.index);
+
+    for (unsigned i = 0; i < n; i++) {
+        if (entries[i]->bytes.len >= LARGE_ENTRY_BYTES) {
+            int64_t until_ms = kl__now_ms() + (int64_t)(entries[i]->bytes.len / LARGE_ENTRY_BYTES_PER_MS);
+            c->shared.large_until_ms = KL_MAX(c->shared.large_until_ms, until_ms);
+        }
+    }
 }
 
 static unsigned core_read(void *ctx, uint64_t index, struct kl__entry **ret_entries, unsigned n) {

@@ -233,6 +233,7 @@ struct kl__node_shared {
     _Atomic uint64_t offered_term;     /* cluster; the last term for which a leader has asked this node to run, or 0 */
     _Atomic int64_t leader_since_ms;   /* cluster; kl_clock_mono_ms time at which this node became leader, or 0 */
     _Atomic int64_t balance_until_ms;  /* any; end of the period in which clients are rebalanced */
+    _Atomic int64_t large_until_ms;    /* cluster; until this time, a large entry explains a lag */
     _Atomic uint64_t relay_seq;        /* any; number of the last record that this node has relayed as the leader */
     _Atomic uint64_t leader_relay_seq; /* cluster; the leader's relay_seq at the latest read barrier */
 };

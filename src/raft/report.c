@@ -278,6 +278,8 @@ int64_t kl_raft_staleness_ms(const struct kl_raft *c) {
     return caught_up_ms ? kl__now_ms() - caught_up_ms + 1 : INT64_MAX;
 }
 
+bool kl_raft_has_large_entry(const struct kl_raft *c) { return kl__now_ms() < c->shared.large_until_ms; }
+
 bool kl_raft_is_transfer(struct kl_raft *c, uint64_t term) { return c->shared.offered_term == term; }
 
 int64_t kl_raft_leader_since_ms(struct kl_raft *c) {

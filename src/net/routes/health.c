@@ -88,7 +88,7 @@ void kl_net__health_ready(struct kl_net__request *r) {
      * because the node would be sidelined if the cluster could continue without it. */
     int64_t staleness_ms = s.role != KL_ROLE_LEADER ? kl_raft_staleness_ms(c) : 0;
     int64_t stall_ms = KL_MAX(s.members[0].report.disk_stall_ms, 0);
-    bool lags = staleness_ms - stall_ms > LAG_MS;
+    bool lags = staleness_ms == INT64_MAX || (staleness_ms - stall_ms > LAG_MS && !kl_raft_has_large_entry(c));
     if (!failure && !has_leader(r, &s)) {
         failure = "no_leader";
     } else if (!failure && (percent >= 0 || lags)) {
