@@ -100,6 +100,7 @@ const sections: [string, string, string[]][] = [
       'sizing',
       'slow-queries',
       'full-disk',
+      'corruption',
       'upgrade',
       'postgresql',
       'cluster-setup',

@@ -3,6 +3,7 @@
  * A single listing provides the path and size of every object. Files in a filesystem storage are also read and compared
  * with their checksums. A snapshot is taken before the listing, so every file that it references was written before the
  * listing and cannot be removed until the snapshot is released. */
+#include "storage/scan/corrupt_files.h"
 #include "storage/scan/storages.h"
 
 #include <stdio.h>
@@ -69,7 +70,11 @@ static enum kl_rc check_partition(void *ctx, const struct kl_scope *scope, struc
             break;
         }
         l->ret->files++;
-        if (compare_file(l, &list[i], &file_err) != KL_OK && l->ret->bad++ == 0) {
+        enum kl_rc file_rc = compare_file(l, &list[i], &file_err);
+        if (file_rc == KL_E_CORRUPT || file_rc == KL_E_NOT_FOUND) {
+            kl__note_corrupt_segment(&p, &list[i], &file_err);
+        }
+        if (file_rc != KL_OK && l->ret->bad++ == 0) {
             snprintf(l->ret->first, sizeof(l->ret->first), "%s", file_err.msg);
         }
     }
@@ -97,6 +102,7 @@ enum kl_rc kl__storage_check_files(struct kl_engine *e, const struct kl_storage 
     const struct kl_object_store_visitor visitor = {record_object, &l};
     struct kl__open_storage *o;
     *ret = (struct kl__storage_files){0};
+    kl__corrupt_files_recheck(e, true);
     kl_map_init(&l.sizes);
     enum kl_rc rc = kl__archive_open(e, s->id, &o, err);
     if (rc == KL_OK) {

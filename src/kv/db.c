@@ -48,7 +48,7 @@ enum kl_rc kl_kv_get(struct kl_kv *s, struct kl_snapshot *snap, enum kl_cf cf, s
     rocksdb_pinnableslice_t *pin = snap ? rocksdb_get_pinned_cf(s->db, snap->read, s->cf[cf], key.ptr, key.len, &error)
                                         : get_latest(s, cf, key, &error);
     if (error) {
-        return kl_kv__error(error, "cannot read from the store", err);
+        return kl_kv__store_error(s, error, "cannot read from the store", err);
     }
     if (!pin) {
         return KL_E_NOT_FOUND;

@@ -20,6 +20,9 @@ struct kl_kv__env *kl_kv__env_new(struct kl_keyset *keys);
 void kl_kv__env_free(struct kl_kv__env *env);
 /* Makes the options use the environment. */
 void kl_kv__env_select(struct kl_kv__env *env, rocksdb_options_t *options);
+/* Reads every block of a table file and verifies its checksum. Returns RocksDB's error string, which the caller frees,
+ * or NULL. */
+char *kl_kv__verify_table(struct kl_kv__env *env, const char *path);
 
 /* ---- encryption.c; a function that fails sets *ret_failure, which the caller initializes to zero ---- */
 enum kl_kv__failure_kind { KL_KV__SUCCESS, KL_KV__MISSING, KL_KV__CORRUPT, KL_KV__UNREADABLE };

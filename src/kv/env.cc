@@ -1,9 +1,11 @@
 /* RocksDB file systems that reserve space for table files, and pass file contents through encryption.c. They are
  * written in C++ because RocksDB's C API cannot define a file system. RocksDB's own EncryptedEnv is not used, because
- * it does not authenticate the data. */
+ * it does not authenticate the data. The C API cannot verify a table file either. */
 #include "kv/encryption.h"
 
+#include <cstring>
 #include <rocksdb/file_system.h>
+#include <rocksdb/sst_file_reader.h>
 #include <rocksdb/utilities/object_registry.h>
 #include <utility>
 
@@ -232,4 +234,15 @@ void kl_kv__env_select(kl_kv__env *env, rocksdb_options_t *options) {
         fprintf(stderr, "this version of RocksDB cannot use a custom file system: %s\n", error != nullptr ? error : "");
         abort(); /* the alternative would be to write plaintext */
     }
+}
+
+char *kl_kv__verify_table(kl_kv__env *env, const char *path) {
+    Options options;
+    options.env = env->env.get();
+    SstFileReader reader(options);
+    Status status = reader.Open(path);
+    if (status.ok()) {
+        status = reader.VerifyChecksum();
+    }
+    return status.ok() ? nullptr : strdup(status.ToString().c_str());
 }

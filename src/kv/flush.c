@@ -73,14 +73,14 @@ static enum kl_rc flush_family(struct kl_kv *s, rocksdb_column_family_handle_t *
     rocksdb_flushoptions_t *o = rocksdb_flushoptions_create();
     rocksdb_flush_cf(s->db, o, cf, &error);
     rocksdb_flushoptions_destroy(o);
-    return error ? kl_kv__error(error, "cannot flush the store", err) : wait_for_flush(s, cf, errors, err);
+    return error ? kl_kv__store_error(s, error, "cannot flush the store", err) : wait_for_flush(s, cf, errors, err);
 }
 
 enum kl_rc kl_kv__flush_all(struct kl_kv *s, struct kl_err *err) {
     uint64_t errors = kl_kv__background_errors(s);
     char *error = s->no_log ? flush_atomically(s) : NULL;
     if (error) {
-        enum kl_rc rc = kl_kv__error(error, "cannot flush the store", err);
+        enum kl_rc rc = kl_kv__store_error(s, error, "cannot flush the store", err);
         if (rc == KL_E_DISK_FULL) {
             s->is_stalled = true; /* kl_kv_poll_disk clears this as soon as RocksDB accepts a write */
         }

@@ -4,6 +4,7 @@
 #define KL_KV_INTERNAL_H
 
 #include "crypto/keyset.h"
+#include "kv/corruption.h"
 #include "kv/encryption.h"
 #include "kv/kv.h"
 #include "kv/skip.h"
@@ -26,6 +27,7 @@ struct kl_kv {
     rocksdb_writeoptions_t *write_synced, *write_unsynced, *write_ranges;
     char *path;
     struct kl_keyset *keys; /* NULL without a master key */
+    const struct kl_master_key *master_key;
     struct kl_kv__env *env;
     size_t bulk_ops;         /* number of operations from which a batch is committed by ingesting table files */
     bool no_log;             /* the write-ahead log is disabled, so all column families must be flushed atomically */
@@ -37,6 +39,7 @@ struct kl_kv {
     atomic_bool is_low;                /* free disk space was below twice headroom_bytes at the last check */
     atomic_bool is_stalled;            /* RocksDB rejected a write because it ran out of disk space for a table file */
     atomic_bool failed; /* a write has failed and the store is read-only; set by any thread, never cleared */
+    struct kl_kv_corruption *_Atomic corruption; /* owned; set at most once, by any thread */
     /* time since which a deadlock has been suspected, or 0; used only by kl_kv_is_deadlocked */
     int64_t suspect_since_ns;
     _Atomic uint64_t deleted_bytes[KL_CF_COUNT]; /* bytes that were deleted but may still occupy disk space */
@@ -203,6 +206,14 @@ enum kl_rc kl_kv__end_write(struct kl_kv *s, char *error, const char *doing, str
 /* Writes a batch that is serialized in RocksDB's format. Errors are handled by kl_kv__end_write. */
 enum kl_rc kl_kv__write(
     struct kl_kv *s, struct kl_slice rep, const rocksdb_writeoptions_t *options, struct kl_err *err);
+
+/* ---- corruption.c ---- */
+/* Converts the error of an access to the store's own files like kl_kv__error, and records it if data is lost. */
+enum kl_rc kl_kv__store_error(struct kl_kv *s, char *rocks_error, const char *doing, struct kl_err *err);
+/* Records on disk that the store is corrupt, if it is. Blocks. */
+void kl_kv__save_corruption(struct kl_kv *s);
+/* Verifies all table files at startup if the store was corrupt before. Finding a corrupt file is not an error. */
+enum kl_rc kl_kv__recheck_corruption(struct kl_kv *s, struct kl_err *err);
 
 /* ---- scrub.c ---- */
 /* Starts a new MANIFEST and write-ahead log, and deletes the files that are no longer used. */

@@ -216,7 +216,7 @@ enum kl_rc kl_iter_status(struct kl_iter *it, struct kl_err *err) {
         return kl_fail(err, KL_E_IO, "fault point store.iterate");
     }
     rocksdb_iter_get_error(it->base.it, &error);
-    return error ? kl_kv__error(error, "cannot read from the store", err) : KL_OK;
+    return error ? kl_kv__store_error(it->store, error, "cannot read from the store", err) : KL_OK;
 }
 
 enum kl_rc kl_iter_end(struct kl_iter *it, enum kl_rc rc, struct kl_err *err) {

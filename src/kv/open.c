@@ -156,6 +156,9 @@ enum kl_rc kl_kv_open(const struct kl_kv_options *options, struct kl_kv **ret, s
         create_access_options(s);
         rc = kl_kv__recover_bulks(s, err);
     }
+    if (rc == KL_OK) {
+        rc = kl_kv__recheck_corruption(s, err);
+    }
     if (rc != KL_OK) {
         kl_kv_close(s);
         return rc;
@@ -195,6 +198,7 @@ void kl_kv_close(struct kl_kv *s) {
         return;
     }
     if (s->db) {
+        kl_kv__save_corruption(s);
         close_db(s);
     }
     if (s->read_latest) {
@@ -214,6 +218,7 @@ void kl_kv_close(struct kl_kv *s) {
     pthread_mutex_destroy(&s->keys_lock);
     pthread_mutex_destroy(&s->retained_lock);
     pthread_mutex_destroy(&s->watches_lock);
+    free(s->corruption);
     free(s->retained);
     free(s->path);
     free(s);

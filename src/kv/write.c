@@ -25,7 +25,7 @@ static void mark_failed(struct kl_kv *s) {
 }
 
 enum kl_rc kl_kv__end_write(struct kl_kv *s, char *error, const char *doing, struct kl_err *err) {
-    enum kl_rc rc = error ? kl_kv__error(error, doing, err) : KL_OK;
+    enum kl_rc rc = error ? kl_kv__store_error(s, error, doing, err) : KL_OK;
     if (rc == KL_E_DISK_FULL) {
         atomic_store(&s->is_stalled, true);
     } else if (rc != KL_OK) {

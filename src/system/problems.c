@@ -4,6 +4,7 @@
  * Problems are computed on demand from records and metrics that the server maintains anyway. The exception is the
  * reachability of storages, which the background thread probes in advance (scan/storage_health.c). */
 #include "base/json.h"
+#include "kv/corruption.h"
 #include "modules/connectors/connector.h"
 #include "modules/cron/jobs.h"
 #include "modules/encryption/encryption.h"
@@ -14,6 +15,7 @@
 #include "sql/settings/created_database.h"
 #include "storage/jobs/jobs.h"
 #include "storage/rpc/group_requests.h"
+#include "storage/scan/corrupt_files.h"
 #include "storage/scan/origins.h"
 #include "storage/scan/storages.h"
 #include "storage/writer/closed_tables.h"
@@ -50,6 +52,12 @@ static const struct {
     const char *hint;
 } kinds[] = {
     [KL_PROBLEM_STORE_FAILED] = {"store_failed", true, "Check the log for the cause, then restart the server."},
+    [KL_PROBLEM_STORE_CORRUPT] = {"store_corrupt", true,
+        "Check the disk. Replace the server of a cluster, or restore a single server from a backup into a new data "
+        "directory. See docs/operating/corruption.md."},
+    [KL_PROBLEM_FILE_CORRUPT] = {"file_corrupt", true,
+        "Put an intact copy of the file in its place, or restore its table from a backup. See "
+        "docs/operating/corruption.md."},
     [KL_PROBLEM_DISK_FULL] = {"disk_full", true, "Free some disk space. Writes then resume automatically."},
     [KL_PROBLEM_DISK_LOW] = {"disk_low", false, "Free some disk space, or archive tables to another storage."},
     [KL_PROBLEM_GROUP_UNREAD] = {"group_unread", true,
@@ -189,6 +197,26 @@ static void check_store(struct checker *l) {
         kl_buf_puts(&l->sql, "SELECT * FROM system.table_stats ORDER BY hot_bytes + cold_bytes DESC LIMIT 20");
         report(l, full ? KL_PROBLEM_DISK_FULL : KL_PROBLEM_DISK_LOW, KL_SLICE_NONE, 0);
     }
+}
+
+static void report_corrupt_file(void *ctx, const char *path, const char *error, int64_t since_us) {
+    struct checker *l = ctx;
+    kl_buf_printf(&l->message, "A stored file is corrupt or missing: %s", error);
+    kl_buf_puts(&l->page, "storage");
+    kl_buf_puts(&l->sql, "SELECT * FROM system.server_logs WHERE level = 'ERROR' ORDER BY timestamp DESC LIMIT 20");
+    report(l, KL_PROBLEM_FILE_CORRUPT, kl_slice_str(path), since_us);
+}
+
+/* Reports the corruption that this server has found in its store, and in archived and uploaded files. */
+static void check_corruption(struct checker *l) {
+    const struct kl_kv_corruption *found = kl_kv_corruption(l->engine->options.store);
+    if (found != NULL) {
+        kl_buf_printf(&l->message, "The store of this server is corrupt: %s", found->error);
+        kl_buf_puts(&l->page, "logs");
+        kl_buf_puts(&l->sql, "SELECT * FROM system.server_logs WHERE level = 'ERROR' ORDER BY timestamp DESC LIMIT 20");
+        report(l, KL_PROBLEM_STORE_CORRUPT, KL_SLICE_NONE, found->since_us);
+    }
+    kl__corrupt_files_each(l->engine, report_corrupt_file, l);
 }
 
 /* ---- consumer groups ---- */
@@ -913,6 +941,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
     check_encryption(&l);
     check_live_queries(&l);
     check_proxy(&l);
+    check_corruption(&l); /* last, because the other checks read the store */
     kl_cat_release(l.cat);
     kl_buf_deinit(&l.page);
     kl_buf_deinit(&l.message);

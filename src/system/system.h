@@ -61,6 +61,8 @@ void kl__request_log_free(struct kl__request_log *l); /* Frees the request log. 
 /* The kinds of server problems that need an operator's attention (problems.c). */
 enum kl_problem_kind {
     KL_PROBLEM_STORE_FAILED,
+    KL_PROBLEM_STORE_CORRUPT,
+    KL_PROBLEM_FILE_CORRUPT,
     KL_PROBLEM_DISK_FULL,
     KL_PROBLEM_DISK_LOW,
     KL_PROBLEM_STORAGE_UNREACHABLE,

@@ -15,6 +15,7 @@
 
 #include "modules/users/export/files.h"
 #include "storage/archive/segment_writer.h"
+#include "storage/scan/corrupt_files.h"
 #include "storage/scan/replicas.h"
 #include "storage/writer/shard_map.h"
 
@@ -103,31 +104,6 @@ void kl__repair_enqueue(struct kl__repair *r, const struct kl_map *records) {
 
 /* ---- records ---- */
 
-struct file_reference {
-    struct kl__stored_file file; /* file.path is NULL if the record references no file */
-    bool is_new;                 /* true for an upload that is still in progress */
-};
-
-/* Decodes the file reference in a segment or upload record, with strings allocated from `arena`. The path is NULL if
- * the value is not such a record, as for an index entry whose key resembles a file key. */
-static struct file_reference read_record(
-    enum kl_cf cf, struct kl_slice key, struct kl_slice value, struct kl_arena *arena) {
-    struct kl_slice copy = kl_arena_dup(arena, value);
-    struct kl_segment s;
-    struct kl_file_column_record f;
-    struct kl_err ignored;
-    if (copy.ptr != NULL && cf == KL_CF_SEG && kl_segment_decode(copy, kl_key_row_seq(key), arena, &s) == KL_OK) {
-        return (struct file_reference){.file = kl__file_of_segment(&s)};
-    }
-    if (copy.ptr == NULL || cf != KL_CF_IDX ||
-        kl_file_column_decode(copy, kl_file_column_key_last(key), &f, &ignored) != KL_OK) {
-        return (struct file_reference){0};
-    }
-    const char *storage_id = kl_arena_dup(arena, f.storage_id).ptr, *path = kl_arena_dup(arena, f.path).ptr;
-    return (struct file_reference){
-        {storage_id, storage_id != NULL ? path : NULL, kl_file_column_stored_size(&f), f.checksum}, f.is_new};
-}
-
 /* Rewrites the manifest of the partition that `key` belongs to. Manifests are derived from the store, so each node
  * writes its own. */
 static void write_manifest(struct kl__repair *r, struct kl_slice key, struct kl_snapshot *snap) {
@@ -143,6 +119,18 @@ static void write_manifest(struct kl__repair *r, struct kl_slice key, struct kl_
     }
 }
 
+/* Returns true if fetching the file of a queued record has failed so often that no restore can explain it. */
+static bool is_overdue(struct kl__repair *r, enum kl_cf cf, struct kl_slice key) {
+    kl_auto_buf queued = {0};
+    kl_buf_u8(&queued, (uint8_t)cf);
+    kl_buf_slice(&queued, key);
+    pthread_mutex_lock(&r->lock);
+    const struct pending_record *w = kl_map_get(&r->pending, kl_buf_view(&queued));
+    bool has_failed_often = w != NULL && w->tries == TRIES_MAX;
+    pthread_mutex_unlock(&r->lock);
+    return has_failed_often;
+}
+
 /* Fetches the file that a record references, if it is missing, and rewrites the manifest for a segment. Succeeds if the
  * record no longer exists. */
 static enum kl_rc fetch_referenced_file(
@@ -153,13 +141,17 @@ static enum kl_rc fetch_referenced_file(
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
-    const struct file_reference n = read_record(cf, key, record.value, &r->arena);
+    const struct kl__file_reference n = kl__file_of_record(cf, key, record.value, &r->arena);
     kl_pinned_release(&record);
     if (n.file.path != NULL && !n.is_new && kl__replica_is_missing(e, &n.file)) {
         if (!kl_kv_is_writable(e->options.store)) {
             return kl_fail(err, KL_E_DISK_FULL, "the disk is full");
         }
-        KL_TRY(kl__replica_ensure(e, &n.file, NULL, err));
+        rc = kl__replica_ensure(e, &n.file, NULL, err);
+        if ((rc == KL_E_NOT_FOUND || rc == KL_E_CORRUPT) && is_overdue(r, cf, key)) {
+            kl__note_corrupt_file(e, cf, key, n.file.path, err);
+        }
+        KL_TRY(rc);
         if (kl__replica_is_missing(e, &n.file)) {
             return kl_fail(err, KL_E_IO, "the directory of storage \"%s\" is not usable", n.file.storage_id);
         }
@@ -273,7 +265,7 @@ static bool scan_record(struct full_scan *s, enum kl_cf cf, struct kl_iter *it) 
     struct kl__repair *r = s->repair;
     char storage[1 + sizeof(struct kl_key)];
     kl_arena_reset(&r->arena);
-    const struct file_reference n = read_record(cf, kl_iter_key(it), kl_iter_value(it), &r->arena);
+    const struct kl__file_reference n = kl__file_of_record(cf, kl_iter_key(it), kl_iter_value(it), &r->arena);
     if (n.file.path == NULL) {
         return false;
     }

@@ -9,6 +9,7 @@
 #include "storage/history/files.h"
 #include "storage/rpc/group_requests.h"
 #include "storage/rpc/routing.h"
+#include "storage/scan/corrupt_files.h"
 #include "storage/scan/encrypted_upload.h"
 #include "storage/scan/replicas.h"
 #include "storage/writer/closed_tables.h"
@@ -186,6 +187,13 @@ static enum kl_rc find_referenced(
     return rc == KL_E_NOT_FOUND ? no_file(err) : rc;
 }
 
+/* Calls find_referenced for a download, and also sets the key of the file's record. */
+static enum kl_rc find_to_open(const struct search *s, int64_t id, struct kl_open_file *ret, struct kl_err *err) {
+    const struct kl_scope scope = kl_table_scope(s->table, s->session.user, s->engine->user_shards);
+    kl_file_column_key(&ret->key, &scope, s->table->id, id);
+    return find_referenced(s, id, &ret->about, err);
+}
+
 /* ---- originals of copies ---- */
 
 /* Returns true if the statement can copy files from the table. With sharding, a write to a SHARED table cannot read a
@@ -283,7 +291,7 @@ enum kl_rc kl__file_find_original(
 
 /* Searches all tables for the file of a signed link, with the role and claims of the user who created the link. */
 static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address *a, int64_t id, struct kl_arena *arena,
-    struct kl_file_column_record *ret, struct kl_err *err) {
+    struct kl_open_file *ret, struct kl_err *err) {
     struct kl_user u;
     enum kl_rc rc = kl_user_get(e->options.store, a->user, arena, &u, err);
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && !kl_user_can_login(&u))) {
@@ -305,7 +313,7 @@ static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address 
     for (size_t i = 0; rc == KL_E_FILE_NOT_FOUND && i < kl_cat_n_tables(s.cat); i++) {
         s.table = kl_cat_table_at(s.cat, i);
         if (s.table->has_files && kl_table_is_stored(s.table) && may_search(&s, err) == KL_OK) {
-            rc = find_referenced(&s, id, ret, err);
+            rc = find_to_open(&s, id, ret, err);
         }
     }
     if (rc == KL_OK) {
@@ -315,12 +323,21 @@ static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address 
     return rc == KL_E_FILE_NOT_FOUND ? no_file(err) : rc;
 }
 
+/* Lists the file in system.problems if `rc` means that it is corrupt or missing. Returns `rc`. */
+static enum kl_rc note_corruption(const struct kl_open_file *f, enum kl_rc rc, const struct kl_err *err) {
+    if (rc == KL_E_CORRUPT && f->key.len > 0) {
+        kl__note_corrupt_file(f->engine, KL_CF_IDX, kl_key_view(&f->key), f->about.path.ptr, err);
+    }
+    return rc;
+}
+
 enum kl_rc kl__file_open_content(struct kl_engine *e, struct kl_open_file *f, struct kl_err *err) {
     const struct kl__stored_file file = {
         f->about.storage_id.ptr, f->about.path.ptr, kl_file_column_stored_size(&f->about), f->about.checksum};
+    f->engine = e;
     enum kl_rc rc = kl__replica_ensure(e, &file, NULL, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) { /* a missing file is reported when it is read */
-        return rc;
+        return note_corruption(f, rc, err);
     }
     KL_TRY(kl__archive_open(e, f->about.storage_id.ptr, &f->storage, err));
     if (f->about.header.len > 0) {
@@ -344,7 +361,7 @@ static enum kl_rc open_link(struct kl_engine *e, const struct kl_file_address *a
         !kl_file_column_check_link(a->user, id, a->expires_s, a->signature)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "the link is invalid or has expired");
     }
-    KL_TRY(find_linked(e, a, id, arena, &ret->about, err));
+    KL_TRY(find_linked(e, a, id, arena, ret, err));
     return kl__file_open_content(e, ret, err);
 }
 
@@ -378,7 +395,7 @@ static enum kl_rc open_address(struct kl_engine *e, const struct kl_file_address
     enum kl_rc rc = choose_table(&s, a, err);
     if (rc == KL_OK) {
         s.in_history = s.table->type == KL_TABLE_USER || s.table->options.history_seconds > 0;
-        rc = kl_file_column_stored_id(a->name, &id) ? find_referenced(&s, id, &ret->about, err) : no_file(err);
+        rc = kl_file_column_stored_id(a->name, &id) ? find_to_open(&s, id, ret, err) : no_file(err);
     } else if (a->hides_tables && kl_rc_http_status(rc) < 500) {
         rc = no_file(err);
     }
@@ -415,7 +432,8 @@ static enum kl_rc check_content(struct kl_open_file *f, uint64_t offset, struct 
     return KL_OK;
 }
 
-enum kl_rc kl_engine_file_read(struct kl_open_file *f, uint64_t offset, size_t length, struct kl_buf *out,
+/* Reads, decrypts and verifies a range of the file. */
+static enum kl_rc read_content(struct kl_open_file *f, uint64_t offset, size_t length, struct kl_buf *out,
     const struct kl_deadline *until, struct kl_err *err) {
     const struct kl_object_store_range range = {offset, length};
     size_t before = out->len;
@@ -436,6 +454,11 @@ enum kl_rc kl_engine_file_read(struct kl_open_file *f, uint64_t offset, size_t l
     }
     return rc == KL_OK ? check_content(f, offset, kl_slice(out->data + before, length), err)
                        : kl__translate_storage_error(f->storage, rc, err);
+}
+
+enum kl_rc kl_engine_file_read(struct kl_open_file *f, uint64_t offset, size_t length, struct kl_buf *out,
+    const struct kl_deadline *until, struct kl_err *err) {
+    return note_corruption(f, read_content(f, offset, length, out, until, err), err);
 }
 
 void kl_engine_file_close(struct kl_engine *e, struct kl_open_file *f) {

@@ -55,6 +55,8 @@ struct kl_file_address {
 struct kl__open_storage;
 struct kl_open_file {
     struct kl_file_column_record about;
+    struct kl_engine *engine;
+    struct kl_key key; /* the key of the record `about`; empty if it is unknown */
     struct kl__open_storage *storage;
     struct kl__upload_reader *reader; /* NULL unless the content is encrypted */
     struct XXH3_state_s *digest;      /* running checksum of the bytes read sequentially from the start of the file */

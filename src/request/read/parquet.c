@@ -18,6 +18,7 @@
 #include "sql/plan/plan.h"
 #include "storage/index/vector.h"
 #include "storage/rpc/owner_key.h"
+#include "storage/scan/corrupt_files.h"
 #include "storage/scan/storages.h"
 
 #include <stdio.h>
@@ -187,9 +188,11 @@ static enum kl_rc acquire_file(struct rewrite *w, const struct kl__partition *p,
     struct kl__direct_file *f = KL_ARENA_NEW(w->in->arena, struct kl__direct_file);
     char path[KL__SEGMENT_PATH_BYTES];
     enum kl_rc rc = kl__segment_file_verified(p->engine, s, p->until, path, err);
-    if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? kl__segment_missing(p->table, s, err) : rc;
+    rc = rc == KL_E_NOT_FOUND ? kl__segment_missing(p->table, s, err) : rc;
+    if (rc == KL_E_CORRUPT) {
+        kl__note_corrupt_segment(p, s, err);
     }
+    KL_TRY(rc);
     *ret = kl_arena_printf(w->in->arena, "%s", path);
     if (f == NULL || *ret == NULL) {
         kl__segment_file_done(p->engine, path);

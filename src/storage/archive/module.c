@@ -2,6 +2,7 @@
 #include "storage/writer/module.h"
 #include "storage/archive/archive.h"
 #include "storage/index/vector.h"
+#include "storage/scan/corrupt_files.h"
 #include "storage/scan/storages.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/cursors.h"
@@ -15,7 +16,7 @@ extern const struct kl__due_task kl__flush_task, kl__tombstones_task;
 static void init(struct kl_engine *e) {
     pthread_mutex_init(&e->archive.gc_horizons_lock, NULL);
     kl_map_init(&e->archive.gc_horizons);
-    e->archive.storage_health = kl__storage_health_new();
+    e->archive.storage_health = kl__storage_health_new(e);
     kl__flush_policy_init(e);
 }
 
@@ -26,6 +27,8 @@ static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(kl__cursors_start(e, err));
     return kl__retention_load(e, err);
 }
+
+static void stop_rechecks(struct kl_engine *e) { kl__corrupt_files_stop(kl__corrupt_files_of(e)); }
 
 static void deinit(struct kl_engine *e) {
     kl__retention_free(e);
@@ -79,6 +82,7 @@ const struct kl__module kl__archive_module = {
     .due = {[KL__DUE_FLUSH] = &kl__flush_task, [KL__DUE_TOMBSTONES] = &kl__tombstones_task},
     .init = init,
     .start = start,
+    .stop_producers = stop_rechecks,
     .flush = kl__cursors_stop,
     .deinit = deinit,
 };

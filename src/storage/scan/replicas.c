@@ -7,6 +7,7 @@
  *
  * A node claims the path while it fetches or removes a replica, so a removal never overtakes a fetch. */
 #include "storage/scan/replicas.h"
+#include "file_column/file_column.h"
 #include "storage/writer/replicate.h"
 
 #include <stdio.h>
@@ -27,6 +28,24 @@ static void format_resource_name(const char *storage_id, const char *path, char 
 
 static bool has_replicas(const struct kl_engine *e, const struct kl__open_storage *s) {
     return e->cluster != NULL && kl__archive_is_filesystem(s);
+}
+
+struct kl__file_reference kl__file_of_record(
+    enum kl_cf cf, struct kl_slice key, struct kl_slice value, struct kl_arena *arena) {
+    struct kl_slice copy = kl_arena_dup(arena, value);
+    struct kl_segment s;
+    struct kl_file_column_record f;
+    struct kl_err ignored;
+    if (copy.ptr != NULL && cf == KL_CF_SEG && kl_segment_decode(copy, kl_key_row_seq(key), arena, &s) == KL_OK) {
+        return (struct kl__file_reference){.file = kl__file_of_segment(&s)};
+    }
+    if (copy.ptr == NULL || cf != KL_CF_IDX ||
+        kl_file_column_decode(copy, kl_file_column_key_last(key), &f, &ignored) != KL_OK) {
+        return (struct kl__file_reference){0};
+    }
+    const char *storage_id = kl_arena_dup(arena, f.storage_id).ptr, *path = kl_arena_dup(arena, f.path).ptr;
+    return (struct kl__file_reference){
+        {storage_id, storage_id != NULL ? path : NULL, kl_file_column_stored_size(&f), f.checksum}, f.is_new};
 }
 
 /* ---- fetching ---- */

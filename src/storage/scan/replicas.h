@@ -30,6 +30,14 @@ struct kl__stored_file {
 static inline struct kl__stored_file kl__file_of_segment(const struct kl_segment *s) {
     return (struct kl__stored_file){s->storage_id, s->path, s->bytes, s->checksum};
 }
+struct kl__file_reference {
+    struct kl__stored_file file; /* file.path is NULL if the record references no file */
+    bool is_new;                 /* true for an upload that is still in progress */
+};
+/* Decodes the file reference in a segment or upload record, with strings allocated from `arena`. The path is NULL if
+ * the value is not such a record, as for an index entry whose key resembles a file key. */
+struct kl__file_reference kl__file_of_record(
+    enum kl_cf cf, struct kl_slice key, struct kl_slice value, struct kl_arena *arena);
 /* Returns true if this node would have to fetch the file from another node. */
 bool kl__replica_is_missing(struct kl_engine *e, const struct kl__stored_file *f);
 /* Fetches the file if this node lacks it; call this before reading the file. Returns KL_E_NOT_FOUND if no node has it,

@@ -1,6 +1,7 @@
 /* Finds a partition's segment records in the KL_CF_SEG column family, and reads the segments' blocks. */
 #include "kv/recent.h"
 #include "storage/rpc/owner_key.h"
+#include "storage/scan/corrupt_files.h"
 #include "storage/scan/projection.h"
 #include "storage/scan/replicas.h"
 #include "storage/scan/scan_internal.h"
@@ -233,19 +234,21 @@ static enum kl_rc get_block(const struct kl__partition *p, const struct kl_segme
         kl_parquet_copy_block(files, s, r.file, r.row, ret, NULL) == KL_OK) {
         return KL_OK;
     }
-    if (s->header.len == 0) {
-        return read_block(p, s, r, ret, err);
-    }
 
     struct kl_crypto_key key;
-    struct kl_segment encrypted = *s;
+    struct kl_segment keyed = *s;
     const struct kl__stored_file file = kl__file_of_segment(s);
-    KL_TRY(kl__header_key(p->engine, s->header, &key, err));
-    encrypted.key = &key;
-    enum kl_rc rc = read_block(p, &encrypted, r, ret, err);
+    if (s->header.len > 0) {
+        KL_TRY(kl__header_key(p->engine, s->header, &key, err));
+        keyed.key = &key;
+    }
+    enum kl_rc rc = read_block(p, &keyed, r, ret, err);
     if (rc == KL_E_CORRUPT && kl__replica_replace(p->engine, &file, p->until)) {
         kl_err_clear(err);
-        rc = read_block(p, &encrypted, r, ret, err);
+        rc = read_block(p, &keyed, r, ret, err);
+    }
+    if (rc == KL_E_CORRUPT) {
+        kl__note_corrupt_segment(p, s, err);
     }
     return rc;
 }

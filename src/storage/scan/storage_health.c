@@ -1,5 +1,6 @@
 /* Tracks unreachable storages for system.problems. The background thread probes the storages in periodic rounds. */
 #include "catalog/tag_map.h"
+#include "storage/scan/corrupt_files.h"
 #include "storage/scan/storages.h"
 
 #include <errno.h>
@@ -22,12 +23,18 @@ struct kl__storage_health {
     pthread_mutex_t lock;
     struct failing *first; /* list of failing storages; protected by lock and modified only by the background thread */
     unsigned rounds;       /* number of periodic checks so far; used only by the background thread */
+    struct kl__corrupt_files *corrupt_files;
 };
 
-struct kl__storage_health *kl__storage_health_new(void) {
+struct kl__storage_health *kl__storage_health_new(struct kl_engine *e) {
     struct kl__storage_health *h = kl_xcalloc(1, sizeof(*h));
     pthread_mutex_init(&h->lock, NULL);
+    h->corrupt_files = kl__corrupt_files_new(e);
     return h;
+}
+
+struct kl__corrupt_files *kl__corrupt_files_of(struct kl_engine *e) {
+    return e->archive.storage_health != NULL ? e->archive.storage_health->corrupt_files : NULL;
 }
 
 static void remove_unseen(struct kl__storage_health *h) {
@@ -47,6 +54,7 @@ void kl__storage_health_free(struct kl__storage_health *h) {
         /* This frees all entries of the list of failing storages, because their `seen` flag is true only during a
          * check. */
         remove_unseen(h);
+        kl__corrupt_files_free(h->corrupt_files);
         pthread_mutex_destroy(&h->lock);
         free(h);
     }
@@ -117,6 +125,7 @@ void kl__storage_health_check(struct kl_engine *e) {
     struct kl__storage_health *h = e->archive.storage_health;
     struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     bool all = h->rounds++ % REMOTE_ROUNDS == 0;
+    kl__corrupt_files_recheck(e, false);
     for (size_t i = 0; i < kl_cat_n_storages(cat) && !e->stopping; i++) {
         const struct kl_storage *s = kl_cat_storage_at(cat, i);
         bool due = all || kl__storage_is_directory(e, s) || find_failing(h, s->id) != NULL;

@@ -37,7 +37,7 @@ void kl__storage_set_marked(struct kl_batch *b, struct kl_slice id, bool is_mark
 bool kl__storage_was_marked(struct kl_engine *e, const char *id);
 
 /* Creates an empty list of unreachable storages (storage_health.c). Free it with kl__storage_health_free. */
-struct kl__storage_health *kl__storage_health_new(void);
+struct kl__storage_health *kl__storage_health_new(struct kl_engine *e);
 void kl__storage_health_free(struct kl__storage_health *h); /* Frees the list of unreachable storages. Accepts NULL. */
 /* Probes the storages and updates the list of unreachable ones. Runs on the background thread. */
 void kl__storage_health_check(struct kl_engine *e);

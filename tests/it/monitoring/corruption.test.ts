@@ -1,0 +1,104 @@
+// Tests that corrupt or missing data is a critical problem of a single server until it is repaired.
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import { existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { awaitJob, flush, jobOf } from '../lib/cold.js';
+import { criticalProblems, largestTableFile, MESSAGES, toggleBit } from '../lib/corruption.js';
+import { filesBelow, filesWith, masterKey } from '../lib/encryption.js';
+import { download, reference, storedName, uploadOk } from '../lib/files.js';
+import { scrape } from '../lib/metrics.js';
+import { eventually } from '../lib/random.js';
+import { Server } from '../lib/server.js';
+import { describe, slowIf, test } from '../lib/test.js';
+
+const COUNT = 'SELECT max(body) FROM chat.messages';
+const untilClear = (server: Server) =>
+  eventually(async () => assert.deepEqual(await criticalProblems(server), []), 30_000);
+
+for (const isEncrypted of [false, true]) {
+  const start = () => Server.start({ config: isEncrypted ? { 'encryption.master_key': masterKey('1') } : {} });
+
+  describe(isEncrypted ? 'with encryption' : 'without encryption', { tier: slowIf(isEncrypted) }, () => {
+    test('a corrupt store is a problem until a restart finds it intact', async (t) => {
+      const server = await start();
+      t.after(() => server.stop());
+      await server.root().all(MESSAGES);
+      await server.restart();
+      await server.stop();
+      const file = largestTableFile(server);
+      toggleBit(file);
+      await server.start();
+      await server.root().fail5xx(COUNT, /Corruption/);
+      assert.deepEqual(await criticalProblems(server), ['store_corrupt']);
+      assert.equal((await scrape(server.url)).get('problems{problem="store_corrupt",severity="critical"}'), 1);
+
+      await server.restart();
+      assert.deepEqual(await criticalProblems(server), ['store_corrupt']);
+      toggleBit(file);
+      await server.restart();
+      await server.root().ok(COUNT);
+      assert.deepEqual(await criticalProblems(server), []);
+    });
+
+    test('a missing segment is a problem until it is back', async (t) => {
+      const server = await start();
+      t.after(() => server.stop());
+      await server.root().all(MESSAGES);
+      await flush(server.root(), 'chat.messages');
+      await server.restart();
+      const file = filesBelow(server.dataDir).find((path) => path.endsWith('.parquet'))!;
+      renameSync(file, join(server.dir, 'away'));
+      await server.root().fail5xx(COUNT, /missing/);
+      assert.deepEqual(await criticalProblems(server), ['file_corrupt']);
+
+      await server.restart();
+      assert.deepEqual(await criticalProblems(server), ['file_corrupt']);
+      assert.equal(filesWith(server.dataDir, 'an archived file').includes(join(server.dataDir, 'corrupt-files')), !isEncrypted);
+      renameSync(join(server.dir, 'away'), file);
+      await server.root().ok('STORAGE CHECK local EXTENDED');
+      await untilClear(server);
+      await eventually(async () => assert.ok(!existsSync(join(server.dataDir, 'corrupt-files'))));
+    });
+
+    test('a corrupt segment is a problem until its table is restored', { tier: 'slow' }, async (t) => {
+      const server = await start();
+      t.after(() => server.stop());
+      const root = server.root();
+      const finish = async (sql: string) =>
+        assert.equal((await awaitJob(root, jobOf(await root.message(sql))!)).status, 'completed');
+      await root.all(MESSAGES);
+      await flush(root, 'chat.messages');
+      await finish(`BACKUP DATABASE TO '${server.dir}/backup'`);
+      const file = filesBelow(server.dataDir).find((path) => path.endsWith('.parquet'))!;
+      const bytes = readFileSync(file);
+      bytes[100] ^= 1;
+      rmSync(file); // the backup may have a hard link
+      writeFileSync(file, bytes);
+      await root.ok('STORAGE CHECK local EXTENDED');
+      assert.deepEqual(await criticalProblems(server), ['file_corrupt']);
+
+      await root.ok('DROP TABLE chat.messages');
+      await finish(`RESTORE TABLE chat.messages FROM '${server.dir}/backup'`);
+      await untilClear(server);
+      assert.equal(Number(await root.value('SELECT count(body) FROM chat.messages')), 9000);
+    });
+
+    test('a corrupt upload is a problem until it is intact', { tier: 'slow' }, async (t) => {
+      const server = await start();
+      t.after(() => server.stop());
+      const root = server.root();
+      await root.all('CREATE NAMESPACE chat; CREATE SHARED TABLE chat.photos (id INT PRIMARY KEY, photo FILE)');
+      await uploadOk(root, 'INSERT INTO chat.photos VALUES (1, FILE("a"))', { a: randomBytes(5000) });
+      const ref = await reference(root, 'SELECT photo FROM chat.photos');
+      const file = filesBelow(join(server.dataDir, 'storage')).find((path) => path.includes(`/${ref.sub}/`))!;
+      toggleBit(file);
+      const reply = await download(root, server.url, 'chat.photos', { sub: ref.sub, at: storedName(ref) });
+      assert.equal(reply.status, 500, await reply.text());
+      assert.deepEqual(await criticalProblems(server), ['file_corrupt']);
+
+      toggleBit(file);
+      await untilClear(server);
+    });
+  });
+}
