@@ -3,6 +3,8 @@
 #include "kv/internal.h"
 #include "os/os.h"
 
+#define VERIFY_OPEN_FILES 32
+
 /* Appends the value of a meta key in the checkpoint at `path` to `out`. Opens the checkpoint read-only, so that it is
  * not modified. */
 static enum kl_rc read_record(
@@ -28,7 +30,8 @@ static enum kl_rc read_record(
     }
     rocksdb_readoptions_destroy(read);
     rocksdb_options_destroy(o);
-    return error ? kl_kv__error(error, "cannot read the checkpoint", err) : KL_OK;
+    /* The checkpoint has the store's own table files, and a copy of its MANIFEST. */
+    return error ? kl_kv__store_error(s, error, "cannot read the checkpoint", err) : KL_OK;
 }
 
 enum kl_rc kl_kv_checkpoint(
@@ -40,10 +43,60 @@ enum kl_rc kl_kv_checkpoint(
     }
     pthread_mutex_lock(&s->keys_lock);
     char *error = kl_kv__create_checkpoint(s, path);
-    enum kl_rc rc = error ? kl_kv__error(error, "cannot create a checkpoint", err) : kl_kv__link_keys(s, path, err);
+    enum kl_rc rc = error ? kl_kv__store_error(s, error, "cannot create a checkpoint", err) : kl_kv__link_keys(s, path, err);
     if (rc == KL_OK) {
         rc = read_record(s, path, key, out, err);
     }
     pthread_mutex_unlock(&s->keys_lock);
+    return rc;
+}
+
+/* Opens all column families of a checkpoint read-only, which verifies its MANIFEST and the sizes of its files, and then
+ * verifies each table file. */
+static enum kl_rc verify_files(const struct kl_kv *copy, const _Atomic bool *cancelled, struct kl_err *err) {
+    rocksdb_options_t *o = rocksdb_options_create();
+    const char *names[KL_CF_COUNT + 1];
+    const rocksdb_options_t *per_family[KL_LEN(names)];
+    rocksdb_column_family_handle_t *handles[KL_LEN(names)];
+    for (int i = 0; i <= KL_CF_COUNT; i++) {
+        names[i] = i < KL_CF_COUNT ? kl_kv__family_name(i) : "default";
+        per_family[i] = o;
+    }
+    rocksdb_options_set_max_file_opening_threads(o, 1);
+    rocksdb_options_set_max_open_files(o, VERIFY_OPEN_FILES);
+    kl_kv__env_select(copy->env, o);
+    char *error = NULL;
+    rocksdb_t *db =
+        rocksdb_open_for_read_only_column_families(o, copy->path, KL_LEN(names), names, per_family, handles, 0, &error);
+    rocksdb_options_destroy(o);
+    if (error != NULL) {
+        return kl_kv__error(error, "cannot open the snapshot", err);
+    }
+
+    const rocksdb_livefiles_t *files = rocksdb_livefiles(db);
+    for (size_t i = 0; i < KL_LEN(handles); i++) {
+        rocksdb_column_family_handle_destroy(handles[i]);
+    }
+    rocksdb_close(db);
+    for (int i = 0; error == NULL && !*cancelled && i < rocksdb_livefiles_count(files); i++) {
+        kl_autofree char *path = kl_xprintf("%s/%s", copy->path, basename(rocksdb_livefiles_name(files, i)));
+        error = kl_kv__verify_table(copy->env, path);
+    }
+    rocksdb_livefiles_destroy(files);
+    if (error != NULL) {
+        return kl_kv__error(error, "cannot verify the snapshot", err);
+    }
+    return *cancelled ? kl_fail(err, KL_E_CANCELLED, "the verification of the snapshot was canceled") : KL_OK;
+}
+
+enum kl_rc kl_kv_verify_checkpoint(
+    const struct kl_kv *s, const char *path, const _Atomic bool *cancelled, struct kl_err *err) {
+    KL_ASSERT_MAY_BLOCK();
+    kl_autofree char *dir = kl_xstrdup(path);
+    struct kl_kv copy = {.path = dir}; /* only its keys and its environment are used */
+    KL_TRY(kl_kv__open_keys(&copy, s->master_key, err));
+    enum kl_rc rc = verify_files(&copy, cancelled, err);
+    kl_kv__env_free(copy.env);
+    kl_keyset_free(copy.keys);
     return rc;
 }

@@ -58,7 +58,7 @@ static bool is_live(struct kl_kv *s, const char *name) {
     return found;
 }
 
-static enum kl_rc verify_file(struct kl_kv *s, const char *name, struct kl_err *err) {
+enum kl_rc kl_kv_verify_file(struct kl_kv *s, const char *name, struct kl_err *err) {
     kl_autofree char *path = kl_xprintf("%s/%s", s->path, name);
     char *error = kl_kv__verify_table(s->env, path);
     if (error == NULL || !is_live(s, name)) { /* a compaction may have deleted the file */
@@ -77,7 +77,7 @@ enum kl_rc kl_kv__recheck_corruption(struct kl_kv *s, struct kl_err *err) {
     const rocksdb_livefiles_t *files = rocksdb_livefiles(s->db);
     enum kl_rc rc = KL_OK;
     for (int i = 0; rc == KL_OK && i < rocksdb_livefiles_count(files); i++) {
-        rc = verify_file(s, basename(rocksdb_livefiles_name(files, i)), err);
+        rc = kl_kv_verify_file(s, basename(rocksdb_livefiles_name(files, i)), err);
     }
     rocksdb_livefiles_destroy(files);
 

@@ -23,6 +23,9 @@ void kl_raft_entry_unref(struct kl_raft_entry *e); /* Releases one reference. Ac
 /* Level of free disk space. KL_SPACE_LOW leaves only enough for deletions and the server's internal records. */
 enum kl_disk_space { KL_SPACE_AMPLE, KL_SPACE_LOW, KL_SPACE_NONE };
 
+/* The integrity of a node's store. A corrupt store still applies entries, whereas an unusable one has stopped. */
+enum kl_store_state { KL_STORE_INTACT, KL_STORE_CORRUPT, KL_STORE_UNUSABLE };
+
 /* Callbacks into the engine. They run on the cluster thread, so they must post any work to the writer thread and return
  * immediately. */
 struct kl_raft_ops {
@@ -38,18 +41,25 @@ struct kl_raft_ops {
     void (*failed)(void *ctx, const struct kl_err *err);
     /* Returns the store's free space level. Polled 20 times per second. If NULL, space is assumed to be ample. */
     enum kl_disk_space (*disk_space)(void *ctx);
+    /* Returns the integrity of the store. Unless it is intact, the node yields leadership and requests a snapshot from
+     * an intact node. Polled like disk_space. If NULL, the store is assumed to be intact. */
+    enum kl_store_state (*store_state)(void *ctx);
     /* Called when the wall clock was set back by several seconds or more to match the quorum's time. If this callback
      * is set, the node controls kl_clock_wall_us() for the whole process (clock.c). If it is NULL, the clock is left
      * unchanged. */
     void (*clock_went_back)(void *ctx);
-    /* Called once when a snapshot transfer is complete: this node lacked entries that the leader had compacted, and now
-     * has a checkpoint of the leader's store. The node has stopped participating. Close the store, and restart with
-     * kl_raft_install_snapshot. */
+    /* Called once when a snapshot transfer is complete: this node lacked entries that the leader had compacted, or its
+     * store is corrupt, and it now has a verified checkpoint of another node's store. The node has stopped
+     * participating. Close the store, and restart with kl_raft_install_snapshot. */
     void (*snapshot_received)(void *ctx);
     /* Creates the directory `path` with a checkpoint of the store as of entry *ret, whose index is at least the
      * applied_index of kl_raft_state. The .sst files in it are immutable. Unlike the other callbacks, this one runs
      * on a thread that may block. */
     enum kl_rc (*checkpoint)(void *ctx, const char *path, struct kl_position *ret, struct kl_err *err);
+    /* Verifies a file of the store before another node downloads it with a checkpoint. May block; may be NULL. */
+    enum kl_rc (*verify_file)(void *ctx, const char *name, struct kl_err *err);
+    /* Verifies the downloaded checkpoint in the directory `path`. May block; may be NULL. */
+    enum kl_rc (*verify_checkpoint)(void *ctx, const char *path, const _Atomic bool *cancelled, struct kl_err *err);
 };
 
 struct kl_raft_peer {
@@ -179,7 +189,8 @@ enum kl_rc kl_raft_scrub(struct kl_raft *c, uint64_t index, const struct kl_dead
     F(clock_error_ms)                                                                                                  \
     F(durable_index)                                                                                                   \
     F(disk_stall_ms)                                                                                                   \
-    F(is_sidelined)
+    F(is_sidelined)                                                                                                    \
+    F(store_state)
 #define KL_RAFT_METRIC(name) int64_t name;
 struct kl_raft_report {
     KL_RAFT_METRICS(KL_RAFT_METRIC)

@@ -87,6 +87,9 @@ static enum kl_rc create_checkpoint(
     struct kl_raft *c = g->cluster;
     struct kl_position at;
     kl_autofree char *path = kl_xprintf("%s/%" PRIu64, dir, ++g->number);
+    if (kl__node_store_state(c) != KL_STORE_INTACT) {
+        return kl_fail(err, KL_E_CORRUPT, "the store is corrupt");
+    }
     atomic_store(&g->stale_ms, kl__now_ms() + STALE_MS);
     KL_TRY(kl_dir_create(dir, 0700, err));
     KL_TRY(kl_fault_check("fill.checkpoint", err));
@@ -98,10 +101,23 @@ static enum kl_rc create_checkpoint(
     return put_files(g, path, response, err);
 }
 
-/* Handles "checkpoint/new" and "checkpoint/end". Both first remove the requesting node's previous checkpoint. */
+static enum kl_rc verify_file(struct kl_raft *c, struct kl_slice name, struct kl_err *err) {
+    if (!kl__is_safe_name(name)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid name of a checkpoint file");
+    }
+    kl_autofree char *file = kl_xprintf("%.*s", KL_FMT(name));
+    return c->ops->verify_file != NULL ? c->ops->verify_file(c->ctx, file, err) : KL_OK;
+}
+
+/* Handles the requests "checkpoint/...". Both "new" and "end" first remove the requesting node's previous
+ * checkpoint. */
 static enum kl_rc handle_request(
     void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl__checkpoints *g = ctx;
+    if (strcmp(rest, "verify") == 0) {
+        return verify_file(g->cluster, request, err);
+    }
+
     kl_autofree char *dir = kl_xprintf("%s/%u", g->dir, from);
     bool is_new = strcmp(rest, "new") == 0;
     if (!is_new && strcmp(rest, "end") != 0) {

@@ -18,7 +18,9 @@
 #define ONLINE_EXTRA_BYTES ((uint64_t)1 << 30)
 
 void kl_raft_durable(struct kl_raft *c, struct kl_position p) { /* may be called on any thread */
-    atomic_store(&c->shared.durable, p.index);
+    if (!kl__transfer_holds_log(c->transfer)) {
+        atomic_store(&c->shared.durable, p.index);
+    }
 }
 
 /* ---- leader ---- */
@@ -120,6 +122,7 @@ void kl__node_compact(struct kl_raft *c, int64_t now_ms) {
     /* The core goes first, so that it no longer tries to send the entries whose files the log thread deletes. */
     if (kl__core_compact(c->core, now_ms, &base, first)) {
         c->compaction.log_first = first;
+        c->compaction.base_index = base.at.index;
         kl__raft_log_compact(c->log, &base, first);
     }
     kl_buf_deinit(&base.members);

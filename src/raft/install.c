@@ -1,12 +1,15 @@
 /* Replaces the store with a completely downloaded checkpoint (snapshot_transfer.h). This happens at startup, before the
  * store is opened, if the marker file `filled` exists:
  *
- *     "KLFL" | version u8, 1 | term u64 | vote u64 | base | xxh3 u64
+ *     "KLFL" | kind u8 | term u64 | vote u64 | base | xxh3 u64
+ *
+ * Kind 1 replaces the log too. Kind 2 repairs a corrupt store, and does not touch the log, which has all entries after
+ * the checkpoint. The node then starts as if a crash had taken its store back to the checkpoint's last entry.
  *
  * The node has acknowledged nothing since it wrote the marker. Every step is idempotent and the marker is removed last,
  * so after a crash at any point the next startup completes the installation.
  *
- * Discarding the old log loses no commit. The marker is written only if that log lacks the checkpoint's last entry
+ * Discarding the old log loses no commit. Kind 1 is written only if that log lacks the checkpoint's last entry
  * (kl__core_has), so it cannot have a later committed entry either, and the checkpoint has the earlier ones. */
 #include "raft/snapshot_transfer.h"
 
@@ -19,8 +22,9 @@
 #include <xxhash.h>
 
 #define MAGIC "KLFL"
-#define VERSION 1
 #define FILE_MAX 65536
+
+enum { REPLACES_LOG = 1, KEEPS_LOG };
 
 void kl__base_encode(struct kl_buf *b, const struct kl__raft_log_base *base) {
     kl_buf_le64(b, base->at.index);
@@ -45,11 +49,11 @@ bool kl__base_decode(struct kl_reader *r, struct kl__raft_log_base *ret) {
 
 static char *mark_path(const char *dir) { return kl_xprintf("%s/filled", dir); }
 
-enum kl_rc kl__install_mark(const char *dir, const struct kl__raft_log_state *log, struct kl_err *err) {
+enum kl_rc kl__install_mark(const char *dir, const struct kl__raft_log_state *log, bool keeps_log, struct kl_err *err) {
     kl_autofree char *path = mark_path(dir);
     kl_auto_buf b = {0};
     kl_buf_puts(&b, MAGIC);
-    kl_buf_u8(&b, VERSION);
+    kl_buf_u8(&b, keeps_log ? KEEPS_LOG : REPLACES_LOG);
     kl_buf_le64(&b, log->term);
     kl_buf_le64(&b, log->vote);
     kl__base_encode(&b, &log->base);
@@ -59,19 +63,22 @@ enum kl_rc kl__install_mark(const char *dir, const struct kl__raft_log_state *lo
 
 static void log_state_deinit(struct kl__raft_log_state *log) { kl_buf_deinit(&log->base.members); }
 
-static bool decode_mark(struct kl_slice file, struct kl__raft_log_state *ret) {
+static bool decode_mark(struct kl_slice file, struct kl__raft_log_state *ret, bool *ret_keeps_log) {
     struct kl_reader r;
     kl_reader_init(&r, file);
-    bool known = kl_slice_eq_str(kl_read_bytes(&r, strlen(MAGIC)), MAGIC) && kl_read_u8(&r) == VERSION;
+    bool known = kl_slice_eq_str(kl_read_bytes(&r, strlen(MAGIC)), MAGIC);
+    uint8_t kind = kl_read_u8(&r);
+    known = known && (kind == REPLACES_LOG || kind == KEEPS_LOG);
+    *ret_keeps_log = kind == KEEPS_LOG;
     ret->term = kl_read_le64(&r);
     ret->vote = kl_read_le64(&r);
     return known && kl__base_decode(&r, &ret->base) && kl_read_le64(&r) == XXH3_64bits(file.ptr, file.len - 8);
 }
 
-static enum kl_rc read_mark(const char *path, struct kl__raft_log_state *ret, struct kl_err *err) {
+static enum kl_rc read_mark(const char *path, struct kl__raft_log_state *ret, bool *ret_keeps_log, struct kl_err *err) {
     kl_auto_buf file = {0};
     KL_TRY(kl_file_read(path, FILE_MAX, &file, err));
-    if (!decode_mark(kl_buf_view(&file), ret)) {
+    if (!decode_mark(kl_buf_view(&file), ret, ret_keeps_log)) {
         return kl_fail(err, KL_E_CORRUPT, "file \"%s\" is corrupt: start this node with an empty data directory", path);
     }
     return KL_OK;
@@ -176,10 +183,13 @@ enum kl_rc kl_raft_install_snapshot(
     const char *dir, const char *store, const struct kl_master_key *master_key, struct kl_err *err) {
     kl_autofree char *path = mark_path(dir);
     __attribute__((cleanup(log_state_deinit))) struct kl__raft_log_state log = {0};
-    KL_TRY(read_mark(path, &log, err));
+    bool keeps_log = false;
+    KL_TRY(read_mark(path, &log, &keeps_log, err));
     KL_TRY(swap_store(dir, store, err));
     KL_TRY(kl_fault_check("fill.moved", err));
-    KL_TRY(replace_log(dir, master_key, &log, err));
+    if (!keeps_log) {
+        KL_TRY(replace_log(dir, master_key, &log, err));
+    }
 
     /* The removal must be durable before the node acknowledges entries again. If the marker reappeared after a crash,
      * the next startup would discard them with the log. */

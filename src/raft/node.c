@@ -505,6 +505,7 @@ static void create_core(struct kl_raft *c, const struct kl__raft_log_state *f) {
 
     /* Delivery resumes after the store's position. That replays the entries which the store has lost in a crash. */
     c->compaction.log_first = f->base.at.index + 1;
+    c->compaction.base_index = f->base.at.index;
     struct kl__core_options o = {.id = c->identity.id,
         .heartbeat_ms = c->config.heartbeat_ms,
         .election_ms = c->config.election_ms,

@@ -144,6 +144,7 @@ struct kl__node_compaction {
     uint64_t purge_index; /* set by CLUSTER PURGE: entries up to this index are not retained for offline nodes */
     uint64_t needed;      /* first entry that another node may need, according to the leader */
     uint64_t log_first;   /* entries before this index may have been compacted */
+    uint64_t base_index;  /* the base of the log on disk; the store must never be older */
     struct {
         uint16_t node;
         uint64_t term;
@@ -345,6 +346,8 @@ bool kl__node_awaits_snapshot(const struct kl_raft *c);
 
 /* ---- report.c: status reports between nodes ---- */
 
+/* Returns the integrity of this node's store. Any thread. */
+enum kl_store_state kl__node_store_state(const struct kl_raft *c);
 /* Returns this node's current status metrics, with the lag computed against `commit_index`. */
 struct kl_raft_report kl__node_own_report(struct kl_raft *c, uint64_t commit_index);
 /* Sends this node's status metrics to all peers if they are due. Call periodically. */

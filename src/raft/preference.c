@@ -1,5 +1,5 @@
-/* Leader preference: a node with a stalled or full disk, a blocked API address or a skewed clock yields leadership to a
- * fitter node.
+/* Leader preference: a node with a stalled or full disk, a corrupt store, a blocked API address or a skewed clock yields
+ * leadership to a fitter node.
  *
  * While a fitter node is responsive, this node delays its candidacy. It can still be elected if no other node has all
  * of its entries. It then transfers leadership as soon as the fitter node has caught up, without ever notifying its
@@ -18,8 +18,17 @@
 #define SUCCESSOR_MAX_LAG 64 /* maximum number of entries that a successor may lag behind the leader */
 
 int kl__unfitness(const struct kl_raft_member *m) {
-    return 16 * (m->report.is_sidelined > 0) + 8 * (m->report.room >= KL_SPACE_NONE) + 4 * m->is_api_blocked +
-           2 * (m->report.clock_error_ms > KL_RAFT_CLOCK_WRONG_MS) + (m->report.room == KL_SPACE_LOW);
+    const struct kl_raft_report *r = &m->report;
+    const bool defects[] = {r->store_state == KL_STORE_UNUSABLE, r->is_sidelined > 0, r->room >= KL_SPACE_NONE,
+        m->is_api_blocked, r->store_state == KL_STORE_CORRUPT, r->clock_error_ms > KL_RAFT_CLOCK_WRONG_MS,
+        r->room == KL_SPACE_LOW};
+
+    /* Each defect outweighs all that follow it. */
+    int unfitness = 0;
+    for (size_t i = 0; i < KL_LEN(defects); i++) {
+        unfitness = 2 * unfitness + defects[i];
+    }
+    return unfitness;
 }
 
 static bool is_candidate(const struct kl_raft_member *m) {
@@ -57,6 +66,9 @@ uint64_t kl__node_fittest_other(const struct kl_raft *c) {
 }
 
 static const char *describe_unfitness(const struct kl_raft *c) {
+    if (kl__node_store_state(c) != KL_STORE_INTACT) {
+        return "corrupt store";
+    }
     if (c->disk.space != KL_SPACE_AMPLE || c->disk.is_sidelined) {
         return "disk";
     }

@@ -107,6 +107,10 @@ static bool decode_report(struct kl_reader *in, struct kl_raft_report *ret) {
     return !in->failed;
 }
 
+enum kl_store_state kl__node_store_state(const struct kl_raft *c) {
+    return c->ops->store_state != NULL ? c->ops->store_state(c->ctx) : KL_STORE_INTACT;
+}
+
 struct kl_raft_report kl__node_own_report(struct kl_raft *c, uint64_t commit_index) {
     pthread_mutex_lock(&c->published.lock);
     struct kl_raft_report r = c->published.report;
@@ -119,6 +123,7 @@ struct kl_raft_report kl__node_own_report(struct kl_raft *c, uint64_t commit_ind
     r.room = c->disk.space;
     r.disk_stall_ms = kl__raft_log_stall_ms(c->log);
     r.is_sidelined = c->disk.is_sidelined;
+    r.store_state = kl__node_store_state(c);
     r.clock_error_ms = c->clock.error_ms;
     return r;
 }

@@ -6,9 +6,13 @@
  * Until the marker file is written, the node keeps handling heartbeats and voting with its old log and store. After a
  * failed attempt or a crash, the files that were already downloaded are kept for the next attempt.
  *
+ * A repair uses the same download, but log entries do not cancel it. The node keeps appending and voting, because its
+ * log is intact, and the checkpoint replaces only its store.
+ *
  * The cluster thread makes all decisions. A dedicated thread downloads files and removes obsolete ones. */
 #include "raft/snapshot_transfer.h"
 #include "raft/bulk.h"
+#include "raft/members.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -20,6 +24,7 @@
 #include <unistd.h>
 
 #define CREATE_TIMEOUT_MS (120 * 1000) /* time allowed for the sender to flush its store and create the checkpoint */
+#define VERIFY_TIMEOUT_MS (600 * 1000) /* time allowed for the sender to verify one file */
 #define RELEASE_TIMEOUT_MS 2000
 #define SILENT_MS 3000 /* the snapshot's sender is considered unreachable after sending nothing for this long */
 #define RETRY_MS 200   /* initial retry delay; doubles after each failure */
@@ -52,11 +57,14 @@ struct kl__transfer {
     struct kl_task work, done;
     struct attempt attempt; /* current job; if its sender is 0, the job only removes obsolete files */
     bool removes_in;        /* the cleanup job also removes the download directory */
-    _Atomic bool cancelled;
+    _Atomic bool cancelled, is_stopping;
+    _Atomic bool holds_log; /* the current download may repair the store */
     _Atomic uint64_t bytes, total_bytes;
 
     /* Owned by the cluster thread. */
-    bool wanted, busy;
+    bool wanted;  /* the leader has compacted entries that this node needs */
+    bool repairs; /* the store is corrupt, and this node serves no requests until it is replaced */
+    bool busy;
     bool has_in, has_old;
     /* True if log entries have arrived since the snapshot was downloaded, which makes the downloaded files obsolete. */
     bool in_is_stale;
@@ -66,7 +74,7 @@ struct kl__transfer {
 
 /* ---- download attempts ---- */
 
-static bool is_safe_name(struct kl_slice name) {
+bool kl__is_safe_name(struct kl_slice name) {
     return name.len > 0 && name.len <= NAME_MAX_BYTES && name.ptr[0] != '.' && !memchr(name.ptr, '/', name.len) &&
            !memchr(name.ptr, 0, name.len);
 }
@@ -82,7 +90,7 @@ static bool decode_list(struct kl_slice response, struct attempt *a) {
     while (ok && r.ptr < r.end) {
         struct kl_slice name = kl_read_lstr(&r);
         struct file file = {.bytes = kl_read_le64(&r)};
-        if ((ok = !r.failed && is_safe_name(name))) {
+        if ((ok = !r.failed && kl__is_safe_name(name))) {
             memcpy(file.name, name.ptr, name.len);
             KL_GROW(a->files, a->files_cap, a->n_files + 1);
             a->files[a->n_files++] = file;
@@ -92,16 +100,16 @@ static bool decode_list(struct kl_slice response, struct attempt *a) {
 }
 
 static enum kl_rc call_sender(
-    struct kl__transfer *f, const char *name, int64_t ms, struct kl_buf *response, struct kl_err *err) {
+    struct kl__transfer *f, const char *name, const char *body, int64_t ms, struct kl_buf *response, struct kl_err *err) {
     const struct kl_deadline until = {kl_clock_mono_ns() + ms * 1000000, &f->cancelled};
-    const struct kl_peer_request q = {.node = f->attempt.sender, .name = name, .until = &until};
+    const struct kl_peer_request q = {.node = f->attempt.sender, .name = name, .body = kl_slice_str(body), .until = &until};
     return kl_peer_call(f->cluster, &q, response, err);
 }
 
 static enum kl_rc request_checkpoint(struct kl__transfer *f, struct kl_err *err) {
     struct kl_buf response;
     kl_buf_init(&response, KL_PEER_BODY_MAX);
-    enum kl_rc rc = call_sender(f, "checkpoint/new", CREATE_TIMEOUT_MS, &response, err);
+    enum kl_rc rc = call_sender(f, "checkpoint/new", "", CREATE_TIMEOUT_MS, &response, err);
     if (rc == KL_OK && !decode_list(kl_buf_view(&response), &f->attempt)) {
         rc = kl_fail(err, KL_E_INVALID_INPUT, "the checkpoint's file list is malformed");
     }
@@ -128,9 +136,13 @@ static enum kl_rc prepare_download_dir(struct kl__transfer *f, struct kl_err *er
     return kl_file_sync_parent(f->in, err);
 }
 
-static bool keep_file(struct attempt *a, const char *name, const struct stat *st) {
+static bool is_table_file(const char *name) {
     const char *dot = strrchr(name, '.');
-    for (size_t i = 0; dot && strcmp(dot, ".sst") == 0 && i < a->n_files; i++) {
+    return dot != NULL && strcmp(dot, ".sst") == 0;
+}
+
+static bool keep_file(struct attempt *a, const char *name, const struct stat *st) {
+    for (size_t i = 0; is_table_file(name) && i < a->n_files; i++) {
         if (a->files[i].bytes == (uint64_t)st->st_size && strcmp(a->files[i].name, name) == 0) {
             return a->files[i].is_downloaded = true;
         }
@@ -180,6 +192,7 @@ static enum kl_rc check_disk_space(struct kl__transfer *f, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Downloads one file. The sender verifies a table file first, so that it notices the corruption of its own store. */
 static enum kl_rc fetch_file(struct kl__transfer *f, const struct file *file, struct kl_err *err) {
     const struct attempt *a = &f->attempt;
     kl_autofree char *path = kl_xprintf("%s/%s", f->in, file->name);
@@ -188,12 +201,29 @@ static enum kl_rc fetch_file(struct kl__transfer *f, const struct file *file, st
     const struct kl_deadline until = {.cancelled = &f->cancelled};
     uint64_t before = atomic_load(&f->bytes);
     KL_TRY(kl_fault_check("fill.file", err));
+    if (is_table_file(file->name)) {
+        kl_auto_buf nothing = {0};
+        KL_TRY(call_sender(f, "checkpoint/verify", file->name, VERIFY_TIMEOUT_MS, &nothing, err));
+    }
     KL_TRY(kl_peer_fetch(f->cluster, &(struct kl_peer_fetch){a->sender, name, path, &until, &f->bytes}, err));
     if (atomic_load(&f->bytes) - before != file->bytes) {
         unlink(path);
         return kl_fail(err, KL_E_IO, "the size of file \"%s\" does not match the checkpoint's file list", file->name);
     }
     return kl_fault_check("fill.fetched", err);
+}
+
+/* Verifies the complete download. Deletes it if it is corrupt, so that the next attempt reuses none of its files. */
+static enum kl_rc verify_download(struct kl__transfer *f, struct kl_err *err) {
+    const struct kl_raft *c = f->cluster;
+    if (c->ops->verify_checkpoint == NULL) {
+        return KL_OK;
+    }
+    enum kl_rc rc = c->ops->verify_checkpoint(c->ctx, f->in, &f->is_stopping, err);
+    if (rc != KL_OK && rc != KL_E_CANCELLED) {
+        (void)kl_dir_remove(f->in);
+    }
+    return rc;
 }
 
 static enum kl_rc fetch_checkpoint(struct kl__transfer *f, struct kl_err *err) {
@@ -221,8 +251,11 @@ static void run_work(struct kl_task *t) {
         struct kl_err ignored; /* if "checkpoint/end" fails, the sender removes the checkpoint after a timeout */
         f->attempt.rc = fetch_checkpoint(f, &f->attempt.err);
         atomic_store(&f->cancelled, false);
-        (void)call_sender(f, "checkpoint/end", RELEASE_TIMEOUT_MS, &nothing, &ignored);
+        (void)call_sender(f, "checkpoint/end", "", RELEASE_TIMEOUT_MS, &nothing, &ignored);
         kl_buf_deinit(&nothing);
+        if (f->attempt.rc == KL_OK) {
+            f->attempt.rc = verify_download(f, &f->attempt.err);
+        }
     } else if (f->removes_in) {
         unlink(f->source);
         (void)kl_dir_remove(f->in);
@@ -238,18 +271,21 @@ static void clear_attempt(struct attempt *a) {
     *a = (struct attempt){0};
 }
 
+static bool is_download_obsolete(const struct kl__transfer *f) { return f->in_is_stale && !f->repairs; }
+
 static void post_work(struct kl__transfer *f, uint16_t sender) {
     f->attempt.sender = sender;
-    f->removes_in = !sender && f->in_is_stale;
+    f->removes_in = !sender && is_download_obsolete(f);
     f->has_in = sender || (f->has_in && !f->removes_in);
     f->has_old = false;
     atomic_store(&f->cancelled, false);
     f->busy = kl_pool_post(f->pool, &f->work) == KL_OK;
+    f->holds_log = f->busy && sender && f->repairs;
 }
 
-/* Writes the marker file and halts the node so that it restarts from the checkpoint. The marker invalidates the log, so
+/* Writes the marker file and halts the node so that it restarts from the checkpoint. The marker may invalidate the log, so
  * the node must acknowledge nothing afterward, even if the write failed and may not be on disk. */
-static void commit_snapshot(struct kl__transfer *f) {
+static void commit_snapshot(struct kl__transfer *f, bool keeps_log) {
     struct kl_raft *c = f->cluster;
     struct kl__core_state s;
     struct kl_err err;
@@ -260,7 +296,7 @@ static void commit_snapshot(struct kl__transfer *f) {
         log.vote = 0;
     }
     enum kl_rc rc = kl_fault("fill.mark") ? kl_fail(&err, KL_E_IO, "fault point fill.mark")
-                                          : kl__install_mark(c->config.dir, &log, &err);
+                                          : kl__install_mark(c->config.dir, &log, keeps_log, &err);
     if (rc != KL_OK) {
         kl__node_halt(c, &err);
         return;
@@ -281,23 +317,45 @@ static void note_failure(struct kl__transfer *f) {
     f->pause_ms = KL_MIN(2 * f->pause_ms, RETRY_MAX_MS);
 }
 
+/* Returns the oldest position of a checkpoint that can replace the store if the log is kept. The log has all later
+ * entries, and the node has not promised that any of them would survive a crash in the store. */
+static uint64_t oldest_usable_index(const struct kl_raft *c) {
+    return KL_MAX(c->compaction.base_index, atomic_load(&c->shared.durable));
+}
+
+/* Returns true if the downloaded checkpoint can replace the store now, without a change of the log. Its last entry must
+ * be on this node's disk, because the store may never be ahead of the log. */
+static bool fits_log(const struct kl__transfer *f) {
+    struct kl__core_state s;
+    kl__core_state(f->cluster->core, &s);
+    uint64_t index = f->attempt.base.at.index;
+    return s.role != RAFT_LEADER && index >= oldest_usable_index(f->cluster) &&
+           index <= KL_MIN(s.commit_index, s.stored_index);
+}
+
 /* Handles a finished job on the cluster thread. After a download, schedules a retry, or discards or commits the
  * snapshot. */
 static void on_done(struct kl_task *t) {
     struct kl__transfer *f = KL_CONTAINER_OF(t, struct kl__transfer, done);
     struct kl_raft *c = f->cluster;
     f->busy = false;
-    if (f->attempt.sender && f->wanted && !c->halted) {
+    if (f->attempt.sender && (f->wanted || f->repairs) && !c->halted) {
         if (f->attempt.rc != KL_OK) {
             note_failure(f);
-        } else if (kl__core_has(c->core, f->attempt.base.at)) {
+        } else if (f->wanted && !kl__core_has(c->core, f->attempt.base.at)) {
+            commit_snapshot(f, false);
+        } else if (f->repairs && fits_log(f)) {
+            commit_snapshot(f, true);
+        } else if (f->repairs) {
+            f->attempt.rc = KL_E_AGAIN; /* the next attempt reuses the files */
+            note_failure(f);
+        } else {
             /* the log already has the snapshot's last entry, so discard the snapshot: a quorum may depend on the later
              * entries */
             kl__transfer_cancel(f);
-        } else {
-            commit_snapshot(f);
         }
     }
+    f->holds_log = false;
     clear_attempt(&f->attempt);
 }
 
@@ -318,7 +376,7 @@ void kl__transfer_begin(struct kl__transfer *f, uint16_t leader) {
 }
 
 void kl__transfer_cancel(struct kl__transfer *f) {
-    if (f->wanted) {
+    if (f->wanted && !f->repairs) {
         kl_log_info("cluster", "snapshot transfer canceled: the leader's log has the entries that this node needs");
         atomic_store(&f->cancelled, true);
     }
@@ -326,23 +384,60 @@ void kl__transfer_cancel(struct kl__transfer *f) {
     f->in_is_stale = true;
 }
 
+/* Returns an intact, current voter from which this node can be repaired, preferably the leader, or 0. */
+static uint16_t find_intact_peer(const struct kl_raft *c) {
+    const struct kl_raft_state *s = &c->published.state;
+    uint16_t found = 0;
+    for (const struct kl_raft_member *m = s->members + 1; m < s->members + s->n_members; m++) {
+        if (kl_raft_is_active(s, m) && m->report.store_state == KL_STORE_INTACT &&
+            m->report.applied_index >= (int64_t)oldest_usable_index(c) && (found == 0 || m->is_leader)) {
+            found = m->node;
+        }
+    }
+    return found;
+}
+
+/* Starts or retries the repair of a corrupt store. A leader first has to yield (preference.c). Without an intact peer,
+ * the node keeps serving what it can read, unless its store no longer follows the log. */
+static void advance_repair(struct kl__transfer *f, int64_t now_ms) {
+    struct kl_raft *c = f->cluster;
+    enum kl_store_state state = kl__node_store_state(c);
+    bool may_repair = state != KL_STORE_INTACT && c->core && c->published.state.role != KL_ROLE_LEADER;
+    uint16_t sender = may_repair ? find_intact_peer(c) : 0;
+    bool repairs = sender != 0 || (may_repair && state == KL_STORE_UNUSABLE);
+    if (repairs && !f->repairs && !f->wanted) {
+        kl_log_warn("cluster", "this node's store is corrupt, and will be replaced with that of an intact node");
+        f->retry_ms = 0;
+        f->pause_ms = RETRY_MS;
+        atomic_store(&f->total_bytes, 0);
+    }
+    f->repairs = repairs;
+
+    if (sender != 0 && !f->wanted && !f->busy && !c->halted && now_ms >= f->retry_ms) {
+        post_work(f, sender);
+    }
+}
+
 void kl__transfer_tick(struct kl__transfer *f, int64_t now_ms) {
     struct kl_raft *c = f->cluster;
     struct kl__link_state s;
+    advance_repair(f, now_ms);
     if (f->busy && f->attempt.sender) {
         kl__links_state(c->links, f->attempt.sender, &s);
         if (!s.connected || s.silent_ms > SILENT_MS) {
             atomic_store(&f->cancelled, true);
         }
     } else if (!f->busy && !c->halted &&
-               (f->has_old || (f->has_in && f->in_is_stale) || kl__checkpoints_are_stale(c->checkpoints))) {
+               (f->has_old || (f->has_in && is_download_obsolete(f)) || kl__checkpoints_are_stale(c->checkpoints))) {
         post_work(f, 0);
     }
 }
 
+bool kl__transfer_holds_log(const struct kl__transfer *f) { return f->holds_log; }
+
 int kl__transfer_percent(const struct kl__transfer *f) {
     uint64_t total = atomic_load(&f->total_bytes);
-    if (!f->wanted) {
+    if (!f->wanted && !f->repairs) {
         return -1;
     }
     return total == 0 ? 0 : (int)KL_MIN(atomic_load(&f->bytes) * 100 / total, 99u);
@@ -364,7 +459,10 @@ struct kl__transfer *kl__transfer_new(struct kl_raft *c) {
     return f;
 }
 
-void kl__transfer_stop(struct kl__transfer *f) { kl_pool_stop(f->pool); /* kl__bulk_stop aborts a running download */ }
+void kl__transfer_stop(struct kl__transfer *f) {
+    f->is_stopping = true;
+    kl_pool_stop(f->pool); /* kl__bulk_stop aborts a running download */
+}
 
 void kl__transfer_free(struct kl__transfer *f) {
     kl_pool_free(f->pool);

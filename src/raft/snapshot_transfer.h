@@ -1,13 +1,14 @@
 /* Snapshot transfer. A node that lacks entries which the leader has compacted receives a checkpoint of the leader's
- * store instead.
+ * store instead. A node whose store is corrupt repairs it with a checkpoint of any intact node, and keeps its log.
  *
  *     checkpoint.c          sender: creates the checkpoint in out/NODE/NUMBER/ under the log directory
- *     snapshot_transfer.c   receiver: downloads it into in/, writes the marker file `filled`, and restarts
+ *     snapshot_transfer.c   receiver: downloads it into in/, verifies it, writes the marker file `filled`, and restarts
  *     install.c             at a startup that finds `filled`: makes in/ the store and starts the log after it
  *
  * The protocol runs over bulk.h (s is a length-prefixed string):
  *
  *     request "checkpoint/new"   response: source u64 | number u64 | base | for each file: s name, size u64
+ *     request "checkpoint/verify"  body: the name of an .sst file, which the sender verifies in its own store
  *     request "checkpoint/end"   the receiver no longer needs its checkpoint
  *     file "checkpoint/NODE/NUMBER/NAME"
  *     base                       index u64 | term u64 | membership index u64 | s members
@@ -37,6 +38,8 @@ void kl__checkpoints_clear(struct kl__checkpoints *g);
 
 /* ---- snapshot_transfer.c; cluster thread only, except for new, stop and free ---- */
 
+/* Returns true if the name of a checkpoint's file cannot refer to another directory. Any thread. */
+bool kl__is_safe_name(struct kl_slice name);
 /* Creates the receiver's state and its download thread. */
 struct kl__transfer *kl__transfer_new(struct kl_raft *c);
 /* Stops the download thread. Call kl__bulk_stop first, which aborts a running download. */
@@ -47,8 +50,11 @@ void kl__transfer_free(struct kl__transfer *f);
 void kl__transfer_begin(struct kl__transfer *f, uint16_t leader);
 /* Cancels the transfer, because log entries have arrived and the snapshot is not needed. */
 void kl__transfer_cancel(struct kl__transfer *f);
-/* Cancels a download whose sender is unresponsive, and schedules the removal of obsolete files. Call periodically. */
+/* Starts the repair of a corrupt store, cancels a download whose sender is unresponsive, and schedules the removal of
+ * obsolete files. Call periodically. */
 void kl__transfer_tick(struct kl__transfer *f, int64_t now_ms);
+/* Returns true while a repair needs the log entries after the durable index. Any thread. */
+bool kl__transfer_holds_log(const struct kl__transfer *f);
 /* Returns the download progress in percent, or -1 if no snapshot is needed. */
 int kl__transfer_percent(const struct kl__transfer *f);
 
@@ -59,9 +65,10 @@ void kl__base_encode(struct kl_buf *b, const struct kl__raft_log_base *base);
 /* Decodes a log base (Raft's snapshot metadata), and returns false if it is malformed. The caller must deinitialize
  * ret->members in either case. */
 bool kl__base_decode(struct kl_reader *r, struct kl__raft_log_base *ret);
-/* Writes the marker file `filled`, which makes the next startup install the downloaded checkpoint. From then on the
- * node's log is invalid, except for its term and vote. */
-enum kl_rc kl__install_mark(const char *dir, const struct kl__raft_log_state *log, struct kl_err *err);
+/* Writes the marker file `filled`, which makes the next startup install the downloaded checkpoint. Unless
+ * `keeps_log` is set, the node's log is invalid from then on, except for its term and vote. */
+enum kl_rc kl__install_mark(
+    const char *dir, const struct kl__raft_log_state *log, bool keeps_log, struct kl_err *err);
 /* Initializes an empty log so that it starts after log->base, with the given term and vote. The change is on disk when
  * the function returns. */
 enum kl_rc kl__log_begin_after_base(

@@ -53,8 +53,8 @@ static const struct {
 } kinds[] = {
     [KL_PROBLEM_STORE_FAILED] = {"store_failed", true, "Check the log for the cause, then restart the server."},
     [KL_PROBLEM_STORE_CORRUPT] = {"store_corrupt", true,
-        "Check the disk. Replace the server of a cluster, or restore a single server from a backup into a new data "
-        "directory. See docs/operating/corruption.md."},
+        "Check the disk. A cluster repairs the store automatically if an intact server is online. Restore a single "
+        "server from a backup into a new data directory. See docs/operating/corruption.md."},
     [KL_PROBLEM_FILE_CORRUPT] = {"file_corrupt", true,
         "Put an intact copy of the file in its place, or restore its table from a backup. See "
         "docs/operating/corruption.md."},
@@ -587,6 +587,10 @@ static void report_server(
 
 /* Reports a reachable node's full or stalled disk, clock skew and differing settings. */
 static void check_server(struct checker *l, const struct kl_raft_member *m) {
+    if (m->slot != 0 && m->report.store_state > KL_STORE_INTACT) { /* check_corruption reports this node's store */
+        kl_buf_printf(&l->message, "The store of server %u is corrupt", m->node);
+        report_server(l, KL_PROBLEM_STORE_CORRUPT, m->node, "status, catchup_progress_pct", 0);
+    }
     if (m->report.room > KL_SPACE_AMPLE) {
         kl_buf_printf(&l->message, "The disk of server %u is %s", m->node,
             m->report.room == KL_SPACE_LOW ? "nearly full, so it yields leadership"

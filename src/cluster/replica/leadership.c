@@ -15,6 +15,7 @@
 #include "cluster/replica/replica.h"
 #include "cluster/replica/state.h"
 #include "ddl/upgrade.h"
+#include "kv/corruption.h"
 #include "raft/history.h"
 #include "storage/archive/archive.h"
 #include "storage/rpc/peer_requests.h"
@@ -133,7 +134,7 @@ static void apply_entry(struct kl_engine *e, const struct kl_raft_entry *x) {
     if (rc != KL_OK) {
         e->follows = true;
         e->replication.broken = true;
-        kl__leave_cluster(e, &err);
+        kl__stop_applying(e, &err);
         return;
     }
 
@@ -377,7 +378,18 @@ static enum kl_disk_space poll_disk_space(void *ctx) {
     if (kl_kv_is_writable(s)) {
         return KL_SPACE_AMPLE;
     }
-    return kl_kv_is_full(s) ? KL_SPACE_NONE : KL_SPACE_LOW;
+    if (kl_kv_is_full(s)) {
+        return KL_SPACE_NONE;
+    }
+    return kl_kv_failed(s) && kl_kv_corruption(s) != NULL ? KL_SPACE_AMPLE : KL_SPACE_LOW;
+}
+
+static enum kl_store_state poll_store_state(void *ctx) {
+    struct kl_engine *e = ctx;
+    if (kl_kv_corruption(e->options.store) == NULL) {
+        return KL_STORE_INTACT;
+    }
+    return e->replication.out_of_cluster || kl_kv_failed(e->options.store) ? KL_STORE_UNUSABLE : KL_STORE_CORRUPT;
 }
 
 /* Resets a follower's id generator after the clock was corrected backward. The generator is monotonic, so it would
@@ -458,6 +470,16 @@ static enum kl_rc create_checkpoint(void *ctx, const char *path, struct kl_posit
     return kl_commit_log_checkpoint(e->options.store, path, ret, err);
 }
 
+static enum kl_rc verify_file(void *ctx, const char *name, struct kl_err *err) {
+    const struct kl_engine *e = ctx;
+    return kl_kv_verify_file(e->options.store, name, err);
+}
+
+static enum kl_rc verify_checkpoint(void *ctx, const char *path, const _Atomic bool *cancelled, struct kl_err *err) {
+    const struct kl_engine *e = ctx;
+    return kl_kv_verify_checkpoint(e->options.store, path, cancelled, err);
+}
+
 /* ---- joining ---- */
 
 struct join_call {
@@ -487,9 +509,12 @@ static enum kl_rc open_cluster(struct kl_engine *e, struct kl_raft_options *opti
         .role = on_role,
         .failed = on_failed,
         .disk_space = poll_disk_space,
+        .store_state = poll_store_state,
         .clock_went_back = on_clock,
         .snapshot_received = on_snapshot_received,
-        .checkpoint = create_checkpoint};
+        .checkpoint = create_checkpoint,
+        .verify_file = verify_file,
+        .verify_checkpoint = verify_checkpoint};
 
     /* A crash may have taken the store back to an earlier position. Raft delivers the later entries again. */
     enum kl_rc rc = kl_commit_log_applied(e->options.store, &e->replication.applied, err);

@@ -11,6 +11,7 @@
  * With storage.durability = "async", a standalone server does not wait for the sync. */
 #include "storage/writer/replicate.h"
 #include "auth/user_keys.h"
+#include "kv/corruption.h"
 #include "raft/proposal.h"
 #include "storage/writer/due/due.h"
 #include "storage/writer/feed.h"
@@ -188,10 +189,19 @@ enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size
     e->follows = true;
     /* After KL_E_DISK_FULL the server is already stopping, so the node need not leave the cluster. */
     if (rc != KL_E_DISK_FULL) {
-        kl__leave_cluster(e, &cause);
+        kl__stop_applying(e, &cause);
     }
     return kl_fail(
         err, KL_E_COMMIT_UNKNOWN, "the cluster committed the write, but this node could not store it: %s", cause.msg);
+}
+
+void kl__stop_applying(struct kl_engine *e, const struct kl_err *cause) {
+    if (kl_kv_corruption(e->options.store) == NULL) {
+        kl__leave_cluster(e, cause);
+        return;
+    }
+    e->replication.out_of_cluster = true;
+    kl_log_error("cluster", "this node applies no more changes until its store is repaired: %s", cause->msg);
 }
 
 void kl__leave_cluster(struct kl_engine *e, const struct kl_err *cause) {

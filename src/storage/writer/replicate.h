@@ -31,6 +31,9 @@ enum kl_rc kl__fail_not_leader(const struct kl_engine *e, struct kl_err *err);
 /* Logs the cause and shuts down the process, because this node's data may differ from the cluster's and must not be
  * served. The other nodes have the data, and a restart may fix the problem. Any thread. */
 void kl__leave_cluster(struct kl_engine *e, const struct kl_err *cause);
+/* Handles the failure to apply a committed entry by leaving the cluster. If the store is corrupt, a restart would fail
+ * again, so the node instead keeps its log current and waits for a repair. */
+void kl__stop_applying(struct kl_engine *e, const struct kl_err *cause);
 /* Writes the commits of the replicated log entry at e->replication.applied to the store. Retries while the disk is
  * full. */
 enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err);

@@ -1,0 +1,155 @@
+// Tests that a corrupt store never spreads to another node, and that it is repaired from an intact one.
+//
+// Options: { tier: 'slow' }
+import assert from 'node:assert/strict';
+import { existsSync, readFileSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import type { TestContext } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { assertSameData, findLeader, makeLeader, startCluster, untilHealthy } from '../lib/cluster.js';
+import { criticalProblems, largestTableFile, MESSAGES, toggleBit } from '../lib/corruption.js';
+import { masterKey } from '../lib/encryption.js';
+import { eventually } from '../lib/random.js';
+import { type Config, Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
+
+const READ = 'SELECT max(body) FROM chat.messages';
+const logOf = (node: Server) => readFileSync(node.logFile, 'utf8');
+const untilLogged = (node: Server, text: RegExp) => eventually(async () => assert.match(logOf(node), text), 60_000);
+
+/** Starts three nodes whose messages are in table files, and in no cache. */
+async function start(t: TestContext, config: Config = {}): Promise<Server[]> {
+  const nodes = await startCluster({ config: { 'logging.level': 'info', 'cluster.replace_after_ms': 1000, ...config } });
+  t.after(() => Promise.all(nodes.map((node) => node.kill())));
+  await untilHealthy(nodes);
+  await (await findLeader(nodes)).root().all(`${MESSAGES}; CREATE SHARED TABLE chat.acks (id INT PRIMARY KEY)`);
+  await assertSameData(nodes);
+  await Promise.all(nodes.map((node) => node.stop()));
+  await Promise.all(nodes.map((node) => node.start()));
+  await untilHealthy(nodes);
+  return nodes;
+}
+
+/** Corrupts the store of a node, and makes the node notice that. Returns the corrupt file. */
+async function corrupt(node: Server): Promise<string> {
+  const file = largestTableFile(node);
+  toggleBit(file);
+  await node.root().fail5xx(READ, /Corruption/);
+  return file;
+}
+
+async function assertRepaired(nodes: Server[]): Promise<void> {
+  await untilHealthy(nodes);
+  await assertSameData(nodes);
+  for (const node of nodes) {
+    await eventually(async () => {
+      assert.deepEqual(await criticalProblems(node), []);
+      assert.equal(Number(await node.root().value('SELECT count(body) FROM chat.messages')), 9000);
+      assert.ok(!existsSync(join(node.dataDir, 'raft/old')));
+    }, 30_000);
+  }
+}
+
+/** Inserts rows until the returned function is called, which checks that all acknowledged ones exist. */
+function writeThrough(node: Server): () => Promise<void> {
+  const acknowledged: number[] = [];
+  let isDone = false;
+  const loop = (async () => {
+    for (let id = 0; !isDone; id++, await sleep(5)) {
+      const reply = await node
+        .root()
+        .sql(`INSERT INTO chat.acks VALUES (${id})`)
+        .catch(() => null);
+      if (reply?.http === 200) {
+        acknowledged.push(id);
+      }
+    }
+  })();
+  return async () => {
+    isDone = true;
+    await loop;
+    assert.ok(acknowledged.length > 0);
+    await eventually(async () => {
+      const stored = new Set((await node.root().rows('SELECT id FROM chat.acks')).flat().map(Number));
+      assert.deepEqual(
+        acknowledged.filter((id) => !stored.has(id)),
+        [],
+      );
+    });
+  };
+}
+
+for (const [name, config] of Object.entries({ plain: {}, encrypted: { 'encryption.master_key': masterKey('1') } })) {
+  test(`a corrupt leader yields and is repaired under load, and remains the same member (${name})`, async (t) => {
+    const nodes = await start(t, config);
+    await makeLeader(nodes[0]);
+    const member = readFileSync(join(nodes[0].dataDir, 'raft/member'));
+    const assertNoWriteLost = writeThrough(nodes[1]);
+    try {
+      await corrupt(nodes[0]);
+      await untilLogged(nodes[0], /because of this node's corrupt store[^]*installed the snapshot/);
+      await assertRepaired(nodes);
+    } finally {
+      await assertNoWriteLost();
+    }
+    assert.deepEqual(readFileSync(join(nodes[0].dataDir, 'raft/member')), member);
+  });
+
+  test(`a new node does not copy a corruption that the leader has not noticed (${name})`, async (t) => {
+    const nodes = await start(t, config);
+    await makeLeader(nodes[0]);
+    await nodes[2].kill();
+    await eventually(async () => {
+      await nodes[0].root().ok('CLUSTER PURGE 1000000000');
+    });
+    toggleBit(largestTableFile(nodes[0]));
+    rmSync(nodes[2].dataDir, { recursive: true });
+    await nodes[2].start();
+    await untilLogged(nodes[0], /the store is corrupt[^]*installed the snapshot/);
+    await assertRepaired(nodes);
+    assert.doesNotMatch(logOf(nodes[2]), /the store is corrupt \(see/);
+  });
+}
+
+test('without an intact peer, a node changes nothing, and later keeps the writes that it has acknowledged', async (t) => {
+  const nodes = await start(t);
+  const [first, second, intact] = nodes;
+  await intact.stop();
+  await makeLeader(first);
+  const [fileOfFirst, fileOfSecond] = [largestTableFile(first), largestTableFile(second)];
+  toggleBit(fileOfFirst);
+  await corrupt(second); // its attempt to copy the first node reveals the other corruption
+  for (const node of [first, second]) {
+    await eventually(async () =>
+      assert.equal((await criticalProblems(node)).filter((problem) => problem === 'store_corrupt').length, 2),
+    );
+  }
+  await eventually(() => first.root().ok('INSERT INTO chat.acks VALUES (1) ON CONFLICT DO NOTHING'));
+  await sleep(1500);
+  assert.ok(existsSync(fileOfFirst) && existsSync(fileOfSecond));
+  assert.doesNotMatch(logOf(first) + logOf(second), /snapshot transfer complete/);
+
+  // The row is now only on a corrupt node.
+  await first.kill();
+  await intact.start();
+  await untilLogged(second, /installed the snapshot/);
+  await eventually(async () => assert.deepEqual(await intact.root().rows('SELECT id FROM chat.acks'), [[1]]), 30_000);
+  await first.start();
+  await untilLogged(first, /installed the snapshot/);
+  await assertRepaired(nodes);
+});
+
+test('a node whose compaction fails on a corrupt file is repaired instead of stopping', async (t) => {
+  const nodes = await start(t, { 'storage.write_buffer_bytes': 1 << 20 });
+  await makeLeader(nodes[0]);
+  toggleBit(largestTableFile(nodes[1]));
+  await nodes[0].root().ok('CREATE SHARED TABLE chat.filler (id INT PRIMARY KEY, body TEXT)');
+  for (let i = 0; !logOf(nodes[1]).includes('installed the snapshot'); i++) {
+    assert.ok(i < 2000, 'no compaction has read the file');
+    await nodes[0]
+      .root()
+      .ok(`INSERT INTO chat.filler SELECT n, repeat('x', 2000) FROM generate_series(${i * 50}, ${i * 50 + 49}) n`);
+  }
+  assert.match(logOf(nodes[1]), /applies no more changes/);
+  await assertRepaired(nodes);
+});
