@@ -43,7 +43,8 @@ enum kl_rc kl_kv_checkpoint(
     }
     pthread_mutex_lock(&s->keys_lock);
     char *error = kl_kv__create_checkpoint(s, path);
-    enum kl_rc rc = error ? kl_kv__store_error(s, error, "cannot create a checkpoint", err) : kl_kv__link_keys(s, path, err);
+    enum kl_rc rc =
+        error ? kl_kv__store_error(s, error, "cannot create a checkpoint", err) : kl_kv__link_keys(s, path, err);
     if (rc == KL_OK) {
         rc = read_record(s, path, key, out, err);
     }
@@ -90,11 +91,11 @@ static enum kl_rc verify_files(const struct kl_kv *copy, const _Atomic bool *can
 }
 
 enum kl_rc kl_kv_verify_checkpoint(
-    const struct kl_kv *s, const char *path, const _Atomic bool *cancelled, struct kl_err *err) {
+    const char *path, const struct kl_master_key *master, const _Atomic bool *cancelled, struct kl_err *err) {
     KL_ASSERT_MAY_BLOCK();
     kl_autofree char *dir = kl_xstrdup(path);
     struct kl_kv copy = {.path = dir}; /* only its keys and its environment are used */
-    KL_TRY(kl_kv__open_keys(&copy, s->master_key, err));
+    KL_TRY(kl_kv__open_keys(&copy, master, err));
     enum kl_rc rc = verify_files(&copy, cancelled, err);
     kl_kv__env_free(copy.env);
     kl_keyset_free(copy.keys);

@@ -14,9 +14,9 @@ const struct kl_kv_corruption *kl_kv_corruption(const struct kl_kv *s);
 /* Verifies one table file of the store, and records any corruption. Succeeds if the store no longer has that file.
  * Blocks. */
 enum kl_rc kl_kv_verify_file(struct kl_kv *s, const char *name, struct kl_err *err);
-/* Verifies that the checkpoint of another store at `path` opens with the master key of `s`, and that all of its table
+/* Verifies that the checkpoint of another store at `path` opens with the master key, if any, and that all of its table
  * files are intact. Blocks until then, or until *cancelled is set. */
 enum kl_rc kl_kv_verify_checkpoint(
-    const struct kl_kv *s, const char *path, const _Atomic bool *cancelled, struct kl_err *err);
+    const char *path, const struct kl_master_key *master, const _Atomic bool *cancelled, struct kl_err *err);
 
 #endif

@@ -17,7 +17,6 @@ enum kl_rc kl_kv__open_keys(struct kl_kv *s, const struct kl_master_key *master,
     }
     kl_buf_deinit(&name);
     KL_TRY(kl_keyset_open(master, s->path, manifest, &s->keys, err));
-    s->master_key = master;
     s->env = kl_kv__env_new(s->keys);
     return KL_OK;
 }

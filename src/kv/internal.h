@@ -27,7 +27,6 @@ struct kl_kv {
     rocksdb_writeoptions_t *write_synced, *write_unsynced, *write_ranges;
     char *path;
     struct kl_keyset *keys; /* NULL without a master key */
-    const struct kl_master_key *master_key;
     struct kl_kv__env *env;
     size_t bulk_ops;         /* number of operations from which a batch is committed by ingesting table files */
     bool no_log;             /* the write-ahead log is disabled, so all column families must be flushed atomically */

@@ -2,11 +2,14 @@
  * --cluster-recover. */
 #include "cluster/sharding/sharding.h"
 #include "crypto/keyset.h"
+#include "kv/corruption.h"
 #include "raft/members.h"
+#include "raft/repair.h"
 #include "server/server.h"
 
 #include <dirent.h>
 #include <openssl/sha.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -309,6 +312,17 @@ static enum kl_rc check_log_keys(const struct kl_server *s, const char *raft_dir
     return KL_E_CORRUPT;
 }
 
+static enum kl_rc verify_checkpoint(void *ctx, const char *path, const _Atomic bool *cancelled, struct kl_err *err) {
+    const struct kl_server *s = ctx;
+    return kl_kv_verify_checkpoint(path, s->master_key, cancelled, err);
+}
+
+/* Returns true if a stop signal has arrived. No thread waits for signals until the server has started. */
+static bool has_stop_signal(void) {
+    sigset_t pending;
+    return sigpending(&pending) == 0 && (sigismember(&pending, SIGTERM) == 1 || sigismember(&pending, SIGINT) == 1);
+}
+
 enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
     struct kl_raft_peer peers[PEERS_MAX];
@@ -348,12 +362,25 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
         kl_log_warn(
             "cluster", "cluster.peers defines a cluster of two servers, which stops if either one fails; use three");
     }
+    if (s->engine == NULL) {
+        o.ops = &(const struct kl_raft_ops){.verify_checkpoint = verify_checkpoint};
+        o.ctx = s;
+        return kl_raft_repair(&o, has_stop_signal, err);
+    }
     KL_TRY(kl_engine_join(s->engine, &o, err));
 
     kl_buf_clear(&texts);
     KL_TRY(read_peers(c, &c->cluster_group0_peers, &texts, peers, &o.n_peers, err));
     kl_sharding_start(s->engine, peers, o.n_peers);
     return KL_OK;
+}
+
+bool kl_server_may_repair(const struct kl_server *s) {
+    const struct kl_config *c = s->config;
+    bool is_corrupt = s->store != NULL ? kl_kv_corruption(s->store) != NULL : s->is_store_corrupt;
+    /* The corrupt store cannot show whether a log without keys is forged; see check_log_keys. */
+    bool has_log = data_dir_has(c, "raft/member") && (s->master_key == NULL || data_dir_has(c, "raft/" KL_KEYSET_FILE));
+    return is_corrupt && has_log && kl_server_is_clustered(c);
 }
 
 void kl_server_transfer_leadership(struct kl_server *s) {

@@ -164,7 +164,9 @@ static enum kl_rc open_store(struct kl_server *s, bool follows, struct kl_err *e
         .master_key = s->master_key,
     };
     KL_TRY(kl_server_prepare_store(c, &o, err));
-    KL_TRY(kl_kv_open(&o, &s->store, err));
+    enum kl_rc rc = kl_kv_open(&o, &s->store, err);
+    s->is_store_corrupt = rc == KL_E_CORRUPT;
+    KL_TRY(rc);
     KL_TRY(kl_format_load(s->store, o.no_log, err));
 
     /* A cluster uses many shards, so that they can be distributed over nodes in the future. */
@@ -588,14 +590,18 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
     return s->mode == KL_SERVER_PROGRAM ? kl_server_listen(s, c->server_host, (int)c->server_port, err) : KL_OK;
 }
 
-enum kl_rc kl_server_start(
-    struct kl_server *s, const struct kl_config *config, enum kl_server_mode mode, struct kl_err *err) {
+static void init_server(struct kl_server *s, const struct kl_config *config, enum kl_server_mode mode) {
     *s = (struct kl_server){
         .mode = mode, .config = config, .host = config->server_host, .lock_fd = -1, .started_us = kl_clock_wall_us()};
     kl_snowflake_init(&s->ids, (unsigned)config->cluster_node_id);
     pthread_mutex_init(&s->cpu_lock, NULL);
     pthread_mutex_init(&s->reload_lock, NULL);
+}
+
+/* Starts an initialized server, and frees it after a failure. */
+static enum kl_rc try_start(struct kl_server *s, bool *ret_may_repair, struct kl_err *err) {
     enum kl_rc rc = start(s, err);
+    *ret_may_repair = rc != KL_OK && kl_server_may_repair(s);
     if (rc != KL_OK) {
         if (s->engine) {
             kl_engine_stop(s->engine);
@@ -603,6 +609,37 @@ enum kl_rc kl_server_start(
         kl_server_free(s);
     }
     return rc;
+}
+
+/* Downloads the store of an intact node, without opening the local one. */
+static enum kl_rc repair_store(struct kl_server *s, struct kl_err *err) {
+    KL_TRY(open_data_dir(s, err));
+    KL_TRY(load_master_key(s, err));
+    return kl_server_join(s, err);
+}
+
+enum kl_rc kl_server_start(
+    struct kl_server *s, const struct kl_config *config, enum kl_server_mode mode, struct kl_err *err) {
+    bool may_repair;
+    init_server(s, config, mode);
+    enum kl_rc rc = try_start(s, &may_repair, err);
+    if (!may_repair) {
+        return rc;
+    }
+
+    kl_log_error("cluster", "the store is corrupt, and must be repaired before the server starts: %s", err->msg);
+    struct kl_err failure = {0};
+    init_server(s, config, mode);
+    enum kl_rc repair_rc = repair_store(s, &failure);
+    kl_server_free(s);
+    if (repair_rc != KL_OK) {
+        kl_err_hint(err, "The repair has failed: %.120s. See docs/operating/corruption.md.", failure.msg);
+        return rc;
+    }
+
+    kl_err_clear(err);
+    init_server(s, config, mode);
+    return try_start(s, &may_repair, err);
 }
 
 /* ---- --check ---- */

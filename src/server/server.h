@@ -22,6 +22,7 @@ struct kl_server {
     struct kl_master_key *master_key; /* NULL if encryption is disabled, like user_keys */
     struct kl_user_keys *user_keys;
     struct kl_kv *store;
+    bool is_store_corrupt; /* the reason why `store` could not be opened */
     struct kl_catalog *catalog;
     struct kl_tokens *tokens;
     struct kl_oidc *oidc; /* NULL if no identity provider is enabled */
@@ -74,8 +75,11 @@ void kl_server_replace_wildcard(const struct kl_config *c, char *url, size_t siz
 enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_kv_options *o, struct kl_err *err);
 /* Fails if the store belongs to a cluster node but the server is configured as standalone. */
 enum kl_rc kl_server_check_store(const struct kl_server *s, struct kl_err *err);
-/* Joins the configured cluster. The engine must be started. */
+/* Joins the configured cluster. If the server has no engine, it joins only until it has received a snapshot that
+ * replaces its corrupt store at the next start. */
 enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err);
+/* Returns true if the start has failed on a corrupt store that the cluster may be able to replace. */
+bool kl_server_may_repair(const struct kl_server *s);
 /* Makes this server the only node of its cluster, for kl_server_recover. The caller must hold the data directory's
  * lock. */
 enum kl_rc kl_server_recover_cluster(const struct kl_server *s, struct kl_err *err);

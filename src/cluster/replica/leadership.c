@@ -477,7 +477,7 @@ static enum kl_rc verify_file(void *ctx, const char *name, struct kl_err *err) {
 
 static enum kl_rc verify_checkpoint(void *ctx, const char *path, const _Atomic bool *cancelled, struct kl_err *err) {
     const struct kl_engine *e = ctx;
-    return kl_kv_verify_checkpoint(e->options.store, path, cancelled, err);
+    return kl_kv_verify_checkpoint(path, e->options.master_key, cancelled, err);
 }
 
 /* ---- joining ---- */

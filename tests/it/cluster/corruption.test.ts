@@ -8,9 +8,9 @@ import type { TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { assertSameData, findLeader, makeLeader, startCluster, untilHealthy } from '../lib/cluster.js';
 import { criticalProblems, largestTableFile, MESSAGES, toggleBit } from '../lib/corruption.js';
-import { masterKey } from '../lib/encryption.js';
+import { digestFiles, masterKey } from '../lib/encryption.js';
 import { eventually } from '../lib/random.js';
-import { type Config, Server } from '../lib/server.js';
+import type { Config, Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 
 const READ = 'SELECT max(body) FROM chat.messages';
@@ -19,7 +19,9 @@ const untilLogged = (node: Server, text: RegExp) => eventually(async () => asser
 
 /** Starts three nodes whose messages are in table files, and in no cache. */
 async function start(t: TestContext, config: Config = {}): Promise<Server[]> {
-  const nodes = await startCluster({ config: { 'logging.level': 'info', 'cluster.replace_after_ms': 1000, ...config } });
+  const nodes = await startCluster({
+    config: { 'logging.level': 'info', 'cluster.replace_after_ms': 1000, ...config },
+  });
   t.after(() => Promise.all(nodes.map((node) => node.kill())));
   await untilHealthy(nodes);
   await (await findLeader(nodes)).root().all(`${MESSAGES}; CREATE SHARED TABLE chat.acks (id INT PRIMARY KEY)`);
@@ -151,5 +153,21 @@ test('a node whose compaction fails on a corrupt file is repaired instead of sto
       .ok(`INSERT INTO chat.filler SELECT n, repeat('x', 2000) FROM generate_series(${i * 50}, ${i * 50 + 49}) n`);
   }
   assert.match(logOf(nodes[1]), /applies no more changes/);
+  await assertRepaired(nodes);
+});
+
+test('a node that cannot open its store is repaired at startup, and only from an intact peer', async (t) => {
+  const nodes = await start(t, { 'encryption.master_key': masterKey('1') });
+  await Promise.all(nodes.map((node) => node.stop()));
+  rmSync(largestTableFile(nodes[0]));
+  const before = digestFiles(join(nodes[0].dataDir, 'rocksdb')).filter((line) => line.includes('.sst'));
+  await assert.rejects(nodes[0].start(), /no node with an intact store is reachable/);
+  assert.deepEqual(
+    digestFiles(join(nodes[0].dataDir, 'rocksdb')).filter((line) => line.includes('.sst')),
+    before,
+  );
+
+  await Promise.all(nodes.map((node) => node.start()));
+  assert.match(logOf(nodes[0]), /installed the snapshot/);
   await assertRepaired(nodes);
 });

@@ -54,7 +54,10 @@ for (const isEncrypted of [false, true]) {
 
       await server.restart();
       assert.deepEqual(await criticalProblems(server), ['file_corrupt']);
-      assert.equal(filesWith(server.dataDir, 'an archived file').includes(join(server.dataDir, 'corrupt-files')), !isEncrypted);
+      assert.equal(
+        filesWith(server.dataDir, 'an archived file').includes(join(server.dataDir, 'corrupt-files')),
+        !isEncrypted,
+      );
       renameSync(join(server.dir, 'away'), file);
       await server.root().ok('STORAGE CHECK local EXTENDED');
       await untilClear(server);
