@@ -142,17 +142,14 @@ test('without an intact peer, a node changes nothing, and later keeps the writes
 });
 
 test('a node whose compaction fails on a corrupt file is repaired instead of stopping', async (t) => {
-  const nodes = await start(t, { 'storage.write_buffer_bytes': 1 << 20 });
+  const nodes = await start(t, { 'storage.write_buffer_bytes': 4 << 20 });
   await makeLeader(nodes[0]);
   toggleBit(largestTableFile(nodes[1]));
-  await nodes[0].root().ok('CREATE SHARED TABLE chat.filler (id INT PRIMARY KEY, body TEXT)');
-  for (let i = 0; !logOf(nodes[1]).includes('installed the snapshot'); i++) {
-    assert.ok(i < 2000, 'no compaction has read the file');
-    await nodes[0]
-      .root()
-      .ok(`INSERT INTO chat.filler SELECT n, repeat('x', 2000) FROM generate_series(${i * 50}, ${i * 50 + 49}) n`);
+  for (let i = 0; !logOf(nodes[1]).includes('applies no more changes'); i++) {
+    assert.ok(i < 300, 'no compaction has read the file');
+    await nodes[0].root().ok('UPDATE chat.messages SET body = md5(body) WHERE TRUE');
   }
-  assert.match(logOf(nodes[1]), /applies no more changes/);
+  await untilLogged(nodes[1], /installed the snapshot/);
   await assertRepaired(nodes);
 });
 

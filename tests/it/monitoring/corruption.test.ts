@@ -5,7 +5,7 @@ import { existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'nod
 import { join } from 'node:path';
 import { awaitJob, flush, jobOf } from '../lib/cold.js';
 import { criticalProblems, largestTableFile, MESSAGES, toggleBit } from '../lib/corruption.js';
-import { filesBelow, filesWith, masterKey } from '../lib/encryption.js';
+import { filesBelow, masterKey } from '../lib/encryption.js';
 import { download, reference, storedName, uploadOk } from '../lib/files.js';
 import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
@@ -24,6 +24,8 @@ for (const isEncrypted of [false, true]) {
       const server = await start();
       t.after(() => server.stop());
       await server.root().all(MESSAGES);
+      // Opening a file reads its end, and an encrypted file cannot be opened if that part is corrupt.
+      await server.root().ok('INSERT INTO chat.messages SELECT n, md5(n::text) FROM generate_series(9001, 50000) n');
       await server.restart();
       await server.stop();
       const file = largestTableFile(server);
@@ -54,10 +56,7 @@ for (const isEncrypted of [false, true]) {
 
       await server.restart();
       assert.deepEqual(await criticalProblems(server), ['file_corrupt']);
-      assert.equal(
-        filesWith(server.dataDir, 'an archived file').includes(join(server.dataDir, 'corrupt-files')),
-        !isEncrypted,
-      );
+      assert.equal(readFileSync(join(server.dataDir, 'corrupt-files')).includes('an archived file'), !isEncrypted);
       renameSync(join(server.dir, 'away'), file);
       await server.root().ok('STORAGE CHECK local EXTENDED');
       await untilClear(server);
@@ -72,6 +71,9 @@ for (const isEncrypted of [false, true]) {
         assert.equal((await awaitJob(root, jobOf(await root.message(sql))!)).status, 'completed');
       await root.all(MESSAGES);
       await flush(root, 'chat.messages');
+      if (isEncrypted) {
+        await root.ok(`ALTER ENCRYPTION SET KEYRING TO '${server.dir}/keyring'`);
+      }
       await finish(`BACKUP DATABASE TO '${server.dir}/backup'`);
       const file = filesBelow(server.dataDir).find((path) => path.endsWith('.parquet'))!;
       const bytes = readFileSync(file);
