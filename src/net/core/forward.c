@@ -32,7 +32,8 @@
 #define WATCH_MS 250
 #define CUT_OFF_MS 4500 /* group 0 reports every second, and needs less time than this to replace its leader */
 #define CUT_OFF_TRIAL_MS 2000
-#define CHUNK_HEAD 10 /* length of a chunk header such as "0003ffff\r\n" */
+#define API_GONE_MS 12000 /* longer than a stopping node serves its requests, although it accepts no probes */
+#define CHUNK_HEAD 10     /* length of a chunk header such as "0003ffff\r\n" */
 
 struct kl_net__forward {
     struct kl_net__request *request;
@@ -233,6 +234,12 @@ static bool is_cut_off(const struct kl_net__forward *f) {
 
 static bool may_retry(const struct kl_net__forward *f) { return kl_clock_mono_ms() < f->until_ms && !is_cut_off(f); }
 
+static bool is_target_lost(const struct kl_net__forward *f) {
+    const struct kl_net *n = f->request->loop->net;
+    int64_t unreachable_ms = KL_MIN(kl_net__unreachable_ms(n, f->target), kl_clock_mono_ms() - f->sent_ms);
+    return kl_net__is_node_gone(n, f->target) || unreachable_ms >= API_GONE_MS || is_cut_off(f);
+}
+
 /* Periodically abandons the forwarding attempts whose target node is gone. They complete through the f->again timer,
  * because the list of held requests must not change during the iteration. */
 static void watch(struct kl_task *t) {
@@ -244,7 +251,7 @@ static void watch(struct kl_task *t) {
             continue;
         }
         l->watches_forwards = true;
-        if (kl_net__is_node_gone(l->net, f->target) || is_cut_off(f)) {
+        if (is_target_lost(f)) {
             kl_net__body_stop(f->request);
             cancel_attempt(f);
             kl_loop_cancel(l->loop, &f->again);

@@ -10,8 +10,6 @@
 #include <stdlib.h>
 
 #define CLOCK_SKEW_S 60
-/* A node is gone if its API is unreachable for longer than a stopping node takes to complete its requests. */
-#define API_GONE_MS 12000
 
 /* ---- nodes ---- */
 
@@ -43,8 +41,7 @@ bool kl_net__is_node_gone(const struct kl_net *n, uint16_t node) {
     struct kl_raft_state s;
     kl_raft_state(kl_engine_cluster(n->options.engine), &s);
     const struct kl_raft_member *m = kl_raft_find(&s, node);
-    return m == NULL || (!m->is_leader && m->silent_ms >= KL_RAFT_SILENT_MS) ||
-           kl_net__unreachable_ms(n, node) >= API_GONE_MS;
+    return m == NULL || (!m->is_leader && m->silent_ms >= KL_RAFT_SILENT_MS);
 }
 
 /* ---- client identity ---- */

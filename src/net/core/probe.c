@@ -13,7 +13,7 @@
 #include <stdio.h>
 
 #define TICK_MS 500
-#define REQUEST_TIMEOUT_MS 2500
+#define REQUEST_TIMEOUT_MS 5000
 #define PEERS_MAX KL_LEN(kl_raft_no_report.unreachable_apis)
 
 struct probe {
