@@ -76,7 +76,7 @@ test('while group 0 is silent, SHARED writes fail soon, and the other group repo
   wire.close();
   await ann.ok("INSERT INTO questions (body) VALUES ('private')");
   assert.equal((await fetch(`${one.url}/health/ready`)).status, 200);
-  assert.match(String(await one.root().rows('SELECT message FROM system.problems')), /Group 0 is not responding/);
+  assert.match(String(await one.root().rows('SELECT message FROM system.problems')), /group 0 is not responding/);
 });
 
 test('without the group of its own shard, a service account serves other users, and diagnostics are partial', async () => {
