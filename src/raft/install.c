@@ -11,6 +11,7 @@
  *
  * Discarding the old log loses no commit. Kind 1 is written only if that log lacks the checkpoint's last entry
  * (kl__core_has), so it cannot have a later committed entry either, and the checkpoint has the earlier ones. */
+#include "raft/repair.h"
 #include "raft/snapshot_transfer.h"
 
 #include <dirent.h>
@@ -187,7 +188,10 @@ enum kl_rc kl_raft_install_snapshot(
     KL_TRY(read_mark(path, &log, &keeps_log, err));
     KL_TRY(swap_store(dir, store, err));
     KL_TRY(kl_fault_check("fill.moved", err));
-    if (!keeps_log) {
+    if (keeps_log) {
+        kl_autofree char *record = kl_xprintf("%s/" KL_RAFT_REPAIRED_FILE, dir);
+        KL_TRY(kl_file_write_atomic(record, KL_S(""), 0600, err));
+    } else {
         KL_TRY(replace_log(dir, master_key, &log, err));
     }
 

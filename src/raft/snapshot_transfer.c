@@ -99,10 +99,11 @@ static bool decode_list(struct kl_slice response, struct attempt *a) {
     return ok && a->n_files > 0;
 }
 
-static enum kl_rc call_sender(
-    struct kl__transfer *f, const char *name, const char *body, int64_t ms, struct kl_buf *response, struct kl_err *err) {
+static enum kl_rc call_sender(struct kl__transfer *f, const char *name, const char *body, int64_t ms,
+    struct kl_buf *response, struct kl_err *err) {
     const struct kl_deadline until = {kl_clock_mono_ns() + ms * 1000000, &f->cancelled};
-    const struct kl_peer_request q = {.node = f->attempt.sender, .name = name, .body = kl_slice_str(body), .until = &until};
+    const struct kl_peer_request q = {
+        .node = f->attempt.sender, .name = name, .body = kl_slice_str(body), .until = &until};
     return kl_peer_call(f->cluster, &q, response, err);
 }
 

@@ -67,8 +67,7 @@ void kl__base_encode(struct kl_buf *b, const struct kl__raft_log_base *base);
 bool kl__base_decode(struct kl_reader *r, struct kl__raft_log_base *ret);
 /* Writes the marker file `filled`, which makes the next startup install the downloaded checkpoint. Unless
  * `keeps_log` is set, the node's log is invalid from then on, except for its term and vote. */
-enum kl_rc kl__install_mark(
-    const char *dir, const struct kl__raft_log_state *log, bool keeps_log, struct kl_err *err);
+enum kl_rc kl__install_mark(const char *dir, const struct kl__raft_log_state *log, bool keeps_log, struct kl_err *err);
 /* Initializes an empty log so that it starts after log->base, with the given term and vote. The change is on disk when
  * the function returns. */
 enum kl_rc kl__log_begin_after_base(

@@ -12,6 +12,7 @@
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/keyring.h"
 #include "raft/members.h"
+#include "raft/repair.h"
 #include "sql/settings/created_database.h"
 #include "storage/jobs/jobs.h"
 #include "storage/rpc/group_requests.h"
@@ -24,6 +25,7 @@
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 
 #define MINUTE_US (60 * KL_US_PER_SEC)
 /* How long messages may wait without a consumer. Restarting a worker takes less time than this. */
@@ -43,6 +45,7 @@
 #define HIDDEN_CLIENT_US (10 * MINUTE_US) /* how long a request without its client's address is reported */
 #define LOG_LATE_US (90 * KL_US_PER_SEC)  /* the log of a backup is written once a minute */
 #define LOG_OPEN_MS 10000                 /* time that a new leader may need to open that log */
+#define REPAIRED_US (60 * MINUTE_US)      /* how long a repair of the store is reported */
 #define DISK_LOW_PERCENT 10
 #define RECORDS_BYTES ((size_t)64 << 20)
 
@@ -55,6 +58,9 @@ static const struct {
     [KL_PROBLEM_STORE_CORRUPT] = {"store_corrupt", true,
         "Check the disk. A cluster repairs the store automatically if an intact server is online. Restore a single "
         "server from a backup into a new data directory. See docs/operating/corruption.md."},
+    [KL_PROBLEM_STORE_REPAIRED] = {"store_repaired", true,
+        "No data was lost, but check the disk and the memory of this machine. The problem disappears after an hour, or "
+        "when you delete raft/" KL_RAFT_REPAIRED_FILE " in the data directory."},
     [KL_PROBLEM_FILE_CORRUPT] = {"file_corrupt", true,
         "Put an intact copy of the file in its place, or restore its table from a backup. See "
         "docs/operating/corruption.md."},
@@ -207,6 +213,18 @@ static void report_corrupt_file(void *ctx, const char *path, const char *error, 
     report(l, KL_PROBLEM_FILE_CORRUPT, kl_slice_str(path), since_us);
 }
 
+/* Reports a recent repair, which may have been too short for any monitoring to see the corruption. */
+static void check_repair(struct checker *l) {
+    kl_autofree char *path = kl_xprintf("%s/raft/" KL_RAFT_REPAIRED_FILE, l->engine->options.data_dir);
+    struct stat file;
+    if (stat(path, &file) == 0 && l->now_us - file.st_mtime * KL_US_PER_SEC < REPAIRED_US) {
+        kl_buf_puts(&l->message, "The store of this server was corrupt, and has been replaced with an intact copy");
+        kl_buf_puts(&l->page, "logs");
+        kl_buf_puts(&l->sql, "SELECT * FROM system.server_logs WHERE level = 'ERROR' ORDER BY timestamp DESC LIMIT 20");
+        report(l, KL_PROBLEM_STORE_REPAIRED, KL_SLICE_NONE, file.st_mtime * KL_US_PER_SEC);
+    }
+}
+
 /* Reports the corruption that this server has found in its store, and in archived and uploaded files. */
 static void check_corruption(struct checker *l) {
     const struct kl_kv_corruption *found = kl_kv_corruption(l->engine->options.store);
@@ -215,6 +233,9 @@ static void check_corruption(struct checker *l) {
         kl_buf_puts(&l->page, "logs");
         kl_buf_puts(&l->sql, "SELECT * FROM system.server_logs WHERE level = 'ERROR' ORDER BY timestamp DESC LIMIT 20");
         report(l, KL_PROBLEM_STORE_CORRUPT, KL_SLICE_NONE, found->since_us);
+    }
+    if (l->engine->cluster != NULL) {
+        check_repair(l);
     }
     kl__corrupt_files_each(l->engine, report_corrupt_file, l);
 }

@@ -62,6 +62,7 @@ void kl__request_log_free(struct kl__request_log *l); /* Frees the request log. 
 enum kl_problem_kind {
     KL_PROBLEM_STORE_FAILED,
     KL_PROBLEM_STORE_CORRUPT,
+    KL_PROBLEM_STORE_REPAIRED,
     KL_PROBLEM_FILE_CORRUPT,
     KL_PROBLEM_DISK_FULL,
     KL_PROBLEM_DISK_LOW,

@@ -179,12 +179,12 @@ const faults: Record<string, Fault> = {
     problems: /server_away/,
     isSilent: true,
   },
-  'hung disk': { inject: (id) => writeFileSync(join(flags, `hung-${id}`), ''), problems: /disk_hung/ },
+  'hung disk': { inject: (id) => writeFileSync(join(flags, `hung-${id}`), ''), problems: /disk_stalled/ },
   'full disk': { inject: (id) => disks[id - 1].fill(), problems: /server_full|disk_full/ },
-  'corrupt disk': { inject: corrupt, problems: /corrupt/ },
+  'corrupt disk': { inject: corrupt, problems: /store_repaired/ },
   'unreachable API address': {
     inject: (id) => network.lose(others(id), [id], API_PORT),
-    problems: /forward/,
+    problems: /cannot_forward/,
     needsLeader: true,
   },
   'silent bucket': {
@@ -198,6 +198,7 @@ function heal(): void {
   network.heal();
   for (const id of IDS) {
     rmSync(join(flags, `hung-${id}`), { force: true });
+    rmSync(join(disks[id - 1].path, 'data/raft/repaired'), { force: true });
     disks[id - 1].removeFiller();
   }
 }

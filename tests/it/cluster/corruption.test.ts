@@ -45,7 +45,8 @@ async function assertRepaired(nodes: Server[]): Promise<void> {
   await assertSameData(nodes);
   for (const node of nodes) {
     await eventually(async () => {
-      assert.deepEqual(await criticalProblems(node), []);
+      const isRepaired = /installed the snapshot/.test(logOf(node)) && /the store is corrupt/.test(logOf(node));
+      assert.deepEqual(await criticalProblems(node), isRepaired ? ['store_repaired'] : []);
       assert.equal(Number(await node.root().value('SELECT count(body) FROM chat.messages')), 9000);
       assert.ok(!existsSync(join(node.dataDir, 'raft/old')));
     }, 30_000);

@@ -137,7 +137,7 @@ test('slow disks cause no election', { tier: 'long' }, async (t) => {
 
 test('a commit of 100 MB causes no election', { tier: 'long' }, async () => {
   await assertUndisturbed(async () => {
-    await leader.root().ok("INSERT INTO t SELECT -i, repeat(md5(i::text), 3200) FROM generate_series(2, 1001) g(i)");
+    await leader.root().ok('INSERT INTO t SELECT -i, repeat(md5(i::text), 3200) FROM generate_series(2, 1001) g(i)');
     await assertSameData(nodes);
   });
 });
