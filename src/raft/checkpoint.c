@@ -82,6 +82,7 @@ static enum kl_rc put_files(struct kl__checkpoints *g, const char *path, struct 
     return rc;
 }
 
+/* Creates a checkpoint in `dir`, and describes it in `response`. A store that is known to be corrupt provides none. */
 static enum kl_rc create_checkpoint(
     struct kl__checkpoints *g, const char *dir, struct kl_buf *response, struct kl_err *err) {
     struct kl_raft *c = g->cluster;

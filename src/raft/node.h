@@ -347,7 +347,9 @@ bool kl__node_awaits_snapshot(const struct kl_raft *c);
 /* ---- report.c: status reports between nodes ---- */
 
 /* Returns the integrity of this node's store. Any thread. */
-enum kl_store_state kl__node_store_state(const struct kl_raft *c);
+static inline enum kl_store_state kl__node_store_state(const struct kl_raft *c) {
+    return c->ops->store_state != NULL ? c->ops->store_state(c->ctx) : KL_STORE_INTACT;
+}
 /* Returns this node's current status metrics, with the lag computed against `commit_index`. */
 struct kl_raft_report kl__node_own_report(struct kl_raft *c, uint64_t commit_index);
 /* Sends this node's status metrics to all peers if they are due. Call periodically. */

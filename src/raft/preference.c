@@ -1,5 +1,5 @@
-/* Leader preference: a node with a stalled or full disk, a corrupt store, a blocked API address or a skewed clock yields
- * leadership to a fitter node.
+/* Leader preference: a node with a stalled or full disk, a corrupt store, a blocked API address or a skewed clock
+ * yields leadership to a fitter node.
  *
  * While a fitter node is responsive, this node delays its candidacy. It can still be elected if no other node has all
  * of its entries. It then transfers leadership as soon as the fitter node has caught up, without ever notifying its

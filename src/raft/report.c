@@ -107,10 +107,6 @@ static bool decode_report(struct kl_reader *in, struct kl_raft_report *ret) {
     return !in->failed;
 }
 
-enum kl_store_state kl__node_store_state(const struct kl_raft *c) {
-    return c->ops->store_state != NULL ? c->ops->store_state(c->ctx) : KL_STORE_INTACT;
-}
-
 struct kl_raft_report kl__node_own_report(struct kl_raft *c, uint64_t commit_index) {
     pthread_mutex_lock(&c->published.lock);
     struct kl_raft_report r = c->published.report;

@@ -284,8 +284,8 @@ static void post_work(struct kl__transfer *f, uint16_t sender) {
     f->holds_log = f->busy && sender && f->repairs;
 }
 
-/* Writes the marker file and halts the node so that it restarts from the checkpoint. The marker may invalidate the log, so
- * the node must acknowledge nothing afterward, even if the write failed and may not be on disk. */
+/* Writes the marker file and halts the node so that it restarts from the checkpoint. The marker may invalidate the
+ * log, so the node must acknowledge nothing afterward, even if the write failed and may not be on disk. */
 static void commit_snapshot(struct kl__transfer *f, bool keeps_log) {
     struct kl_raft *c = f->cluster;
     struct kl__core_state s;

@@ -161,7 +161,7 @@ function sizeOf(content: Content): number {
   if (typeof content !== 'object') {
     return content?.length ?? 0;
   }
-  let bytes = content.forEach ? 0 : UNKNOWN_FORM_BYTES;
+  let bytes = 'forEach' in (content as object) ? 0 : UNKNOWN_FORM_BYTES;
   content.forEach?.((part) => (bytes += typeof part === 'string' ? part.length : part.size));
   return bytes;
 }

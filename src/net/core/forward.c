@@ -30,8 +30,6 @@
 #define SERVED_MS 1000
 #define REDIRECT_STEP_MS 10 /* each redirect delays the next attempt by this much more, up to RETRY_MS */
 #define WATCH_MS 250
-#define CUT_OFF_MS 4500 /* group 0 reports every second, and needs less time than this to replace its leader */
-#define CUT_OFF_TRIAL_MS 2000
 #define API_GONE_MS 12000 /* longer than a stopping node serves its requests, although it accepts no probes */
 #define CHUNK_HEAD 10     /* length of a chunk header such as "0003ffff\r\n" */
 
@@ -219,12 +217,6 @@ static void fail_without_leader(struct kl_net__forward *f, const struct kl_raft_
 
 static bool is_for_other_group(const struct kl_net__forward *f) {
     return f->group != kl__own_group(kl_net__engine(f->request));
-}
-
-bool kl_net__is_cut_off(struct kl_engine *e, uint16_t group, int64_t since_ms) {
-    /* The silence of another group proves nothing, because its status arrives through group 0. */
-    return group == 0 && kl__group_silence_ms(e, group) >= CUT_OFF_MS &&
-           kl_clock_mono_ms() - since_ms >= CUT_OFF_TRIAL_MS;
 }
 
 static bool is_cut_off(const struct kl_net__forward *f) {

@@ -3,6 +3,7 @@
  * another address. */
 #include "crypto/hmac.h"
 #include "net/core/internal.h"
+#include "net/core/routing.h"
 #include "raft/members.h"
 #include "request/groups/home.h"
 
@@ -10,6 +11,8 @@
 #include <stdlib.h>
 
 #define CLOCK_SKEW_S 60
+#define CUT_OFF_MS 4500 /* group 0 reports every second, and needs less time than this to replace its leader */
+#define CUT_OFF_TRIAL_MS 2000
 
 /* ---- nodes ---- */
 
@@ -42,6 +45,12 @@ bool kl_net__is_node_gone(const struct kl_net *n, uint16_t node) {
     kl_raft_state(kl_engine_cluster(n->options.engine), &s);
     const struct kl_raft_member *m = kl_raft_find(&s, node);
     return m == NULL || (!m->is_leader && m->silent_ms >= KL_RAFT_SILENT_MS);
+}
+
+bool kl_net__is_cut_off(struct kl_engine *e, uint16_t group, int64_t since_ms) {
+    /* The silence of another group proves nothing, because its status arrives through group 0. */
+    return group == 0 && kl__group_silence_ms(e, group) >= CUT_OFF_MS &&
+           kl_clock_mono_ms() - since_ms >= CUT_OFF_TRIAL_MS;
 }
 
 /* ---- client identity ---- */

@@ -27,12 +27,14 @@ bool kl_net__progress_decode(struct kl_net__request *r, struct kl_slice text, ui
  * followed by a comma. */
 void kl_net__progress_advance(struct kl_net__request *r);
 
-/* ==== forward.c ==== */
-/* Works like kl_net__forward for the leader of any group. If r->progress has advanced, r->out has the results. */
-void kl_net__forward_to_group(struct kl_net__request *r, uint16_t group);
+/* ==== peers.c ==== */
 /* Returns true if a request that was first sent to `group` at `since_ms` should fail, because this node's group is cut
  * off from group 0. Such a request is still tried for a moment, in case the connection has just been repaired. */
 bool kl_net__is_cut_off(struct kl_engine *e, uint16_t group, int64_t since_ms);
+
+/* ==== forward.c ==== */
+/* Works like kl_net__forward for the leader of any group. If r->progress has advanced, r->out has the results. */
+void kl_net__forward_to_group(struct kl_net__request *r, uint16_t group);
 /* Counts a request or a PostgreSQL statement that was forwarded to a group, which may be this node's own. */
 void kl_net__count_forward(struct kl_net__loop *l, uint16_t group, bool has_response);
 /* Appends the request line and the headers that identify the client to another node, without the last line break.

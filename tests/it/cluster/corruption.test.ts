@@ -58,7 +58,8 @@ function writeThrough(node: Server): () => Promise<void> {
   const acknowledged: number[] = [];
   let isDone = false;
   const loop = (async () => {
-    for (let id = 0; !isDone; id++, await sleep(5)) {
+    for (let id = 0; !isDone; id++) {
+      await sleep(5); // limits the load
       const reply = await node
         .root()
         .sql(`INSERT INTO chat.acks VALUES (${id})`)
@@ -82,7 +83,8 @@ function writeThrough(node: Server): () => Promise<void> {
   };
 }
 
-for (const [name, config] of Object.entries({ plain: {}, encrypted: { 'encryption.master_key': masterKey('1') } })) {
+const configs: Record<string, Config> = { plain: {}, encrypted: { 'encryption.master_key': masterKey('1') } };
+for (const [name, config] of Object.entries(configs)) {
   test(`a corrupt leader yields and is repaired under load, and remains the same member (${name})`, async (t) => {
     const nodes = await start(t, config);
     await makeLeader(nodes[0]);
@@ -128,7 +130,7 @@ test('without an intact peer, a node changes nothing, and later keeps the writes
     );
   }
   await eventually(() => first.root().ok('INSERT INTO chat.acks VALUES (1) ON CONFLICT DO NOTHING'));
-  await sleep(1500);
+  await sleep(1500); // the time in which a wrong repair would complete
   assert.ok(existsSync(fileOfFirst) && existsSync(fileOfSecond));
   assert.doesNotMatch(logOf(first) + logOf(second), /snapshot transfer complete/);
 

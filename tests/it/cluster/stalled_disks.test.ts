@@ -106,7 +106,7 @@ test('a node sends no vote that is not on its disk', async () => {
 test('a stalled leader stays if the others have no quorum', { tier: 'long' }, async () => {
   await followers[0].stop();
   stall(leader);
-  await assertUndisturbed(() => sleep(8000));
+  await assertUndisturbed(() => sleep(8000)); // the duration of the fault
   assert.equal(await stalledDisks(leader), 1);
   await followers[0].start();
 });
@@ -117,7 +117,7 @@ test('a stall of all disks causes no election', { tier: 'long' }, async (t) => {
   await inserts.awaitMore();
   await assertUndisturbed(async () => {
     nodes.forEach(stall);
-    await sleep(20_000);
+    await sleep(20_000); // the duration of the stall
     assert.deepEqual(await Promise.all(nodes.map(stalledDisks)), [3, 3, 3]);
     followers.forEach(resume);
     await sleep(500); // the disks do not recover at the same instant

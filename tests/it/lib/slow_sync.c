@@ -14,7 +14,7 @@ int fdatasync(int fd) {
         usleep(10000); /* polling interval */
     }
     if (has_file("KL_DELAY_SYNC")) {
-        usleep(500000);
+        usleep(500000); /* simulates a slow disk */
     }
     return (int)syscall(SYS_fdatasync, fd);
 }

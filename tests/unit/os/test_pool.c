@@ -222,7 +222,7 @@ static void wait_for_silent_service(struct kl_task *t) {
             atomic_fetch_add(&n_failed, 1);
             return;
         }
-        usleep(1000);
+        usleep(1000); /* polling interval */
     }
     atomic_fetch_add(&n_stalled, 1);
 }
@@ -239,7 +239,7 @@ static void stalled_tasks_leave_the_share(void **state) {
             assert_int_equal(kl_pool_post_fair(p, &tasks[owner][i]), KL_OK);
         }
         while (atomic_load(&ran) <= owner) {
-            usleep(1000);
+            usleep(1000); /* polling interval */
         }
         assert_int_equal(n_failed, owner < 2 ? 3 * (owner + 1) : 5 * owner + 1);
     }
