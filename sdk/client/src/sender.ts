@@ -225,7 +225,7 @@ export function createSender(
         const content = isForm || isKeyOptional ? body : { ...body, skip_streams: true };
         // A late write always has its key, because only then does the server skip a STREAM table.
         const idempotencyKey = isRepeatable && isKeyOptional ? undefined : write.key;
-        const options = { idempotencyKey, isKeyOptional, fetch };
+        const options = { idempotencyKey, isKeyOptional, isIdempotent: isRepeatable, fetch };
         const response = await request<SqlResponse>('/v1/api/sql', content, options);
         if (response.key_ignored) {
           rememberStream(write);
