@@ -18,7 +18,7 @@
 #define ONLINE_EXTRA_BYTES ((uint64_t)1 << 30)
 
 void kl_raft_durable(struct kl_raft *c, struct kl_position p) { /* may be called on any thread */
-    if (!kl__transfer_holds_log(c->transfer)) {
+    if (!c->shared.holds_log) {
         atomic_store(&c->shared.durable, p.index);
     }
 }

@@ -229,6 +229,7 @@ struct kl__node_shared {
     _Atomic uint64_t applied;          /* writer; index of the last entry in the store */
     _Atomic bool wants_applied;        /* cluster; asks for a wakeup when `applied` advances */
     _Atomic uint64_t durable;          /* any; index of the last entry that the store would keep in a crash */
+    _Atomic bool holds_log;            /* cluster; `durable` must not advance, because a repair needs later entries */
     _Atomic uint64_t first_wanted;     /* any; first entry that backups still need; see kl_raft_retain_log */
     _Atomic int64_t lease_ms;          /* cluster; until this time, the leader may serve reads without a read barrier */
     _Atomic uint64_t offered_term;     /* cluster; the last term for which a leader has asked this node to run, or 0 */

@@ -58,7 +58,6 @@ struct kl__transfer {
     struct attempt attempt; /* current job; if its sender is 0, the job only removes obsolete files */
     bool removes_in;        /* the cleanup job also removes the download directory */
     _Atomic bool cancelled, is_stopping;
-    _Atomic bool holds_log; /* the current download may repair the store */
     _Atomic uint64_t bytes, total_bytes;
 
     /* Owned by the cluster thread. */
@@ -281,7 +280,7 @@ static void post_work(struct kl__transfer *f, uint16_t sender) {
     f->has_old = false;
     atomic_store(&f->cancelled, false);
     f->busy = kl_pool_post(f->pool, &f->work) == KL_OK;
-    f->holds_log = f->busy && sender && f->repairs;
+    f->cluster->shared.holds_log = f->busy && sender && f->repairs;
 }
 
 /* Writes the marker file and halts the node so that it restarts from the checkpoint. The marker may invalidate the
@@ -356,7 +355,7 @@ static void on_done(struct kl_task *t) {
             kl__transfer_cancel(f);
         }
     }
-    f->holds_log = false;
+    f->cluster->shared.holds_log = false;
     clear_attempt(&f->attempt);
 }
 
@@ -433,8 +432,6 @@ void kl__transfer_tick(struct kl__transfer *f, int64_t now_ms) {
         post_work(f, 0);
     }
 }
-
-bool kl__transfer_holds_log(const struct kl__transfer *f) { return f->holds_log; }
 
 int kl__transfer_percent(const struct kl__transfer *f) {
     uint64_t total = atomic_load(&f->total_bytes);

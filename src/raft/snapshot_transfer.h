@@ -53,8 +53,6 @@ void kl__transfer_cancel(struct kl__transfer *f);
 /* Starts the repair of a corrupt store, cancels a download whose sender is unresponsive, and schedules the removal of
  * obsolete files. Call periodically. */
 void kl__transfer_tick(struct kl__transfer *f, int64_t now_ms);
-/* Returns true while a repair needs the log entries after the durable index. Any thread. */
-bool kl__transfer_holds_log(const struct kl__transfer *f);
 /* Returns the download progress in percent, or -1 if no snapshot is needed. */
 int kl__transfer_percent(const struct kl__transfer *f);
 
