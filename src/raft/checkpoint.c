@@ -15,6 +15,7 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 
+#define NAME_MAX_BYTES 200
 #define STALE_MS (10 * 60 * 1000)
 
 struct kl__checkpoints {
@@ -100,6 +101,11 @@ static enum kl_rc create_checkpoint(
     kl_buf_le64(response, g->number);
     KL_TRY(put_base(c, at, response, err));
     return put_files(g, path, response, err);
+}
+
+bool kl__is_safe_name(struct kl_slice name) {
+    return name.len > 0 && name.len <= NAME_MAX_BYTES && name.ptr[0] != '.' && !memchr(name.ptr, '/', name.len) &&
+           !memchr(name.ptr, 0, name.len);
 }
 
 static enum kl_rc verify_file(struct kl_raft *c, struct kl_slice name, struct kl_err *err) {

@@ -73,11 +73,6 @@ struct kl__transfer {
 
 /* ---- download attempts ---- */
 
-bool kl__is_safe_name(struct kl_slice name) {
-    return name.len > 0 && name.len <= NAME_MAX_BYTES && name.ptr[0] != '.' && !memchr(name.ptr, '/', name.len) &&
-           !memchr(name.ptr, 0, name.len);
-}
-
 /* Parses the response to "checkpoint/new" into `a`. Returns false if it is malformed, lists no files, or contains an
  * unsafe file name. */
 static bool decode_list(struct kl_slice response, struct attempt *a) {

@@ -35,11 +35,11 @@ bool kl__checkpoints_are_stale(const struct kl__checkpoints *g);
 void kl__checkpoints_sweep(struct kl__checkpoints *g); /* Removes the checkpoints if they are stale. Blocks. */
 /* Removes all checkpoints; a node that is downloading one will request a new one. Blocks. */
 void kl__checkpoints_clear(struct kl__checkpoints *g);
+/* Returns true if the name of a checkpoint's file cannot refer to another directory. Any thread. */
+bool kl__is_safe_name(struct kl_slice name);
 
 /* ---- snapshot_transfer.c; cluster thread only, except for new, stop and free ---- */
 
-/* Returns true if the name of a checkpoint's file cannot refer to another directory. Any thread. */
-bool kl__is_safe_name(struct kl_slice name);
 /* Creates the receiver's state and its download thread. */
 struct kl__transfer *kl__transfer_new(struct kl_raft *c);
 /* Stops the download thread. Call kl__bulk_stop first, which aborts a running download. */
