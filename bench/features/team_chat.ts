@@ -113,10 +113,9 @@ class Chat {
     await this.addMembers(range(users).flatMap((user) => roomsOf(user).map((room) => [user, room])));
 
     const history = new Map(this.rooms.map(({ id }) => [id, [] as unknown[]]));
-    for (let rows = 0; rows < HISTORY; rows += 10) {
+    for (let rows = 0; rows < HISTORY; rows++) {
       const added = await root.rows(`INSERT INTO team.messages (room, sender, body) SELECT id, 'u' || n, ${BODY}
-        FROM generate_series(1, 10) i, (SELECT id, row_number() OVER (ORDER BY id) - 1 AS n FROM team.rooms) r
-        ORDER BY i RETURNING room, id`);
+        FROM (SELECT id, row_number() OVER (ORDER BY id) - 1 AS n FROM team.rooms) r RETURNING room, id`);
       for (const [room, id] of added) history.get(String(room))!.push(id);
     }
     await forEach(range(users), CLIENTS, async (user) => {

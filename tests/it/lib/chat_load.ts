@@ -104,9 +104,9 @@ export class ChatLoad {
       user.room.viewers.push(user);
       this.users.push(user);
     }
-    for (let rows = 0; rows < history; rows += 100 * ROOMS) {
+    for (let rows = 0; rows < history; rows += ROOMS) {
       await root.ok(`INSERT INTO team.messages (room, sender, body)
-        SELECT room, user_id, repeat(md5(random()::text) || ' ', 3) FROM generate_series(1, 100) i, team.members ORDER BY i`);
+        SELECT room, user_id, repeat(md5(random()::text) || ' ', 3) FROM team.members`);
     }
     for (const [u, { client }] of this.users.entries()) {
       for (let i = 0; i < ROOMS_PER_USER; i++) {
