@@ -15,7 +15,6 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 
-#define NAME_MAX_BYTES 200
 #define STALE_MS (10 * 60 * 1000)
 
 struct kl__checkpoints {
@@ -104,7 +103,7 @@ static enum kl_rc create_checkpoint(
 }
 
 bool kl__is_safe_name(struct kl_slice name) {
-    return name.len > 0 && name.len <= NAME_MAX_BYTES && name.ptr[0] != '.' && !memchr(name.ptr, '/', name.len) &&
+    return name.len > 0 && name.len <= KL__FILE_NAME_MAX && name.ptr[0] != '.' && !memchr(name.ptr, '/', name.len) &&
            !memchr(name.ptr, 0, name.len);
 }
 

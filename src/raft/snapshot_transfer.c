@@ -30,10 +30,9 @@
 #define RETRY_MS 200   /* initial retry delay; doubles after each failure */
 #define RETRY_MAX_MS 10000
 #define SPARE_BYTES ((uint64_t)128 << 20) /* free disk space to leave for the log and for opening the new store */
-#define NAME_MAX_BYTES 200
 
 struct file {
-    char name[NAME_MAX_BYTES + 1];
+    char name[KL__FILE_NAME_MAX + 1];
     uint64_t bytes;
     bool is_downloaded;
 };

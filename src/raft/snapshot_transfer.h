@@ -20,6 +20,8 @@
 
 #include "raft/node.h"
 
+#define KL__FILE_NAME_MAX 200 /* bytes in the name of a checkpoint's file */
+
 /* ---- checkpoint.c ---- */
 
 /* Creates the sender's state, and registers the callbacks that serve "checkpoint/..." requests and files to other
