@@ -5,8 +5,8 @@ import { after, before, type TestContext } from 'node:test';
 import { Auth, createClient, LogLevel, type ClientOptions } from '@kalamdb/client';
 import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
 import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
-import { eventually, seeded } from '../../tests/it/lib/random.js';
-import type { Server } from '../../tests/it/lib/server.js';
+import { eventually, seeded, sleep } from '../../tests/it/lib/random.js';
+import { Server } from '../../tests/it/lib/server.js';
 import { describe, test } from '../../tests/it/lib/test.js';
 import { PASSWORD } from '../../tests/it/lib/wire.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
@@ -46,6 +46,18 @@ function loseServer(proxy: Chaos, isBalanced: boolean): void {
 const count = async (word: string) => await server.root().value('SELECT count(*) FROM sdk.t WHERE word = $1', [word]);
 
 describe('requests without a response', { concurrency: true }, () => {
+  test('a busy client sends no copy of a slow request to a single server', { timeout: 30_000 }, async (t) => {
+    const single = await Server.start({ config: { 'execution.query_threads': 4 } });
+    const client = createClient({ url: single.url, auth: Auth.jwt(single.rootToken()), logLevel: LogLevel.None });
+    const traffic = setInterval(() => client.sql('SELECT 1'), 300);
+    t.after(() => client.disconnect().then(() => single.stop()));
+    const slow = client.sql('SELECT pg_sleep(9.5)').finally(() => clearInterval(traffic));
+    await sleep(8700); // a copy would have started after eight seconds
+    const running = await single.root().rows('SELECT * FROM system.queries');
+    await slow;
+    assert.equal(running.filter((row) => String(row).includes('pg_sleep')).length, 1);
+  });
+
   for (const [name, n] of Object.entries({ 'with several URLs': 2, 'behind a load balancer': 1 })) {
     test(`${name}, the queue and its watch resume`, { timeout: 30_000 }, async (t) => {
       const storage = await openAsyncStorage(createItems(new Map()));

@@ -47,6 +47,7 @@ function createLiveness(url: string): Liveness {
       .then(
         async (response) => {
           liveness.responded();
+          liveness.isStandalone ??= false; // a proxy may reject the path
           liveness.isStandalone = (await response.json()).is_cluster_mode === false;
         },
         // A prompt failure is a response too: the server is draining, or a proxy rejects the path.
@@ -72,7 +73,7 @@ function createLiveness(url: string): Liveness {
     if (++ticks >= SILENT_TICKS * patience) {
       silences++;
       [...waiters].forEach((waiter) => waiter.onSilence());
-    } else if (ticks > 0) {
+    } else if (ticks > 0 || liveness.isStandalone === undefined) {
       probe();
     }
   }

@@ -122,7 +122,7 @@ class _Liveness:
     probed_at: float = -_TICK_SECONDS
     uploads: int = 0
     """The number of large requests in progress, which can delay the probes on a slow link."""
-    is_standalone: bool = False
+    is_standalone: bool | None = None
 
 
 class Response(NamedTuple):
@@ -236,7 +236,8 @@ class Servers:
                 responses, missed = liveness.responses, (missed + 1) * (responses == liveness.responses)
                 if missed >= _SILENT_TICKS * (2 if liveness.uploads else 1):
                     raise network_error(url, "the server is not responding")
-                if missed and time.monotonic() - liveness.probed_at > 0.9 * _TICK_SECONDS:
+                needs_probe = missed or liveness.is_standalone is None
+                if needs_probe and time.monotonic() - liveness.probed_at > 0.9 * _TICK_SECONDS:
                     liveness.probed_at = time.monotonic()
                     probes.append(asyncio.create_task(self._probe(url)))
                 may_be_balanced = len(self.urls) == 1 and not liveness.is_standalone
