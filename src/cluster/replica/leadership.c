@@ -336,8 +336,9 @@ static void run_role(struct kl_task *t) {
     kl__writer_flush(&e->writers[0]);
     kl__writer_refresh(&e->writers[0]);
 
-    /* A broken node has stopped applying entries, so it must not lead, even if it is elected. */
-    if (x->is_leader != e->replication.leads && !e->replication.broken) {
+    /* A broken node has stopped applying entries, so it must not lead, even if it is elected. It must still step down,
+     * because it keeps running until its store is repaired. */
+    if (x->is_leader != e->replication.leads && !(x->is_leader && e->replication.broken)) {
         if (x->is_leader) {
             kl__relay_finish(e);
         }
