@@ -63,6 +63,8 @@ spec:
             {{- range $.Values.env }}
             - {{ toJson . }}
             {{- end }}
+          # A server may verify or repair its whole store before it listens.
+          startupProbe: { httpGet: { path: /health/live, port: http }, periodSeconds: 2, failureThreshold: 43200 }
           livenessProbe: { httpGet: { path: /health/live, port: http }, failureThreshold: 6 }
           readinessProbe: { httpGet: { path: /health/ready, port: http }, periodSeconds: 2, failureThreshold: 1 }
           # Delays SIGTERM until the Services no longer send new connections to the pod.
