@@ -219,17 +219,21 @@ static bool is_for_other_group(const struct kl_net__forward *f) {
     return f->group != kl__own_group(kl_net__engine(f->request));
 }
 
-static bool is_cut_off(const struct kl_net__forward *f) {
+static bool has_lost_group0(const struct kl_net__forward *f) {
     int64_t since_ms = f->until_ms - f->request->loop->net->options.leader_timeout_ms;
-    return kl_net__is_cut_off(kl_net__engine(f->request), f->group, since_ms);
+    return kl_net__has_lost_group0(kl_net__engine(f->request), f->group, since_ms);
 }
 
-static bool may_retry(const struct kl_net__forward *f) { return kl_clock_mono_ms() < f->until_ms && !is_cut_off(f); }
+static bool may_retry(const struct kl_net__forward *f) {
+    return kl_clock_mono_ms() < f->until_ms && !has_lost_group0(f);
+}
 
 static bool is_target_lost(const struct kl_net__forward *f) {
     const struct kl_net *n = f->request->loop->net;
     int64_t unreachable_ms = KL_MIN(kl_net__unreachable_ms(n, f->target), kl_clock_mono_ms() - f->sent_ms);
-    return kl_net__is_node_gone(n, f->target) || unreachable_ms >= API_GONE_MS || is_cut_off(f);
+    bool has_heartbeats = is_multiplexed(f); /* mux.c then decides, because group 0 may only seem silent */
+    return kl_net__is_node_gone(n, f->target) || unreachable_ms >= API_GONE_MS ||
+           (!has_heartbeats && has_lost_group0(f));
 }
 
 /* Periodically abandons the forwarding attempts whose target node is gone. They complete through the f->again timer,

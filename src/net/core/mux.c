@@ -387,7 +387,7 @@ static bool is_unreachable(const struct kl_net__mux *m) {
     const struct kl_net *n = m->transport.loop->net;
     uint16_t group = kl__group_of_node(n->options.engine, m->node, NULL);
     return kl_net__is_node_gone(n, m->node) || kl_net__unreachable_ms(n, m->node) >= KL_NET__UNREACHABLE_MS ||
-           kl_net__is_cut_off(n->options.engine, group, kl_clock_mono_ms() - m->silent_ms);
+           kl_net__has_lost_group0(n->options.engine, group, kl_clock_mono_ms() - m->silent_ms);
 }
 
 /* Closes the connection if it is silent or unused, or delays the shutdown. Otherwise sends a heartbeat. */

@@ -47,7 +47,7 @@ bool kl_net__is_node_gone(const struct kl_net *n, uint16_t node) {
     return m == NULL || (!m->is_leader && m->silent_ms >= KL_RAFT_SILENT_MS);
 }
 
-bool kl_net__is_cut_off(struct kl_engine *e, uint16_t group, int64_t since_ms) {
+bool kl_net__has_lost_group0(struct kl_engine *e, uint16_t group, int64_t since_ms) {
     /* The silence of another group proves nothing, because its status arrives through group 0. */
     return group == 0 && kl__group_silence_ms(e, group) >= CUT_OFF_MS &&
            kl_clock_mono_ms() - since_ms >= CUT_OFF_TRIAL_MS;

@@ -30,7 +30,7 @@ void kl_net__progress_advance(struct kl_net__request *r);
 /* ==== peers.c ==== */
 /* Returns true if a request that was first sent to `group` at `since_ms` should fail, because this node's group is cut
  * off from group 0. Such a request is still tried for a moment, in case the connection has just been repaired. */
-bool kl_net__is_cut_off(struct kl_engine *e, uint16_t group, int64_t since_ms);
+bool kl_net__has_lost_group0(struct kl_engine *e, uint16_t group, int64_t since_ms);
 
 /* ==== forward.c ==== */
 /* Works like kl_net__forward for the leader of any group. If r->progress has advanced, r->out has the results. */

@@ -82,7 +82,7 @@ static void wait_for_leader(struct kl_net__pg *c) {
     c->leader_deadline_ms = is_first ? now_ms + c->loop->net->options.leader_timeout_ms : c->leader_deadline_ms;
     x->transaction_id = kl_slice_str(c->transaction);
     int64_t since_ms = c->leader_deadline_ms - c->loop->net->options.leader_timeout_ms;
-    if (now_ms <= c->leader_deadline_ms && !kl_net__is_cut_off(c->loop->net->options.engine, c->group, since_ms)) {
+    if (now_ms <= c->leader_deadline_ms && !kl_net__has_lost_group0(c->loop->net->options.engine, c->group, since_ms)) {
         int64_t delay_ms = x->rc == KL_E_WRONG_GROUP ? GROUP_WAIT_MS : LEADER_WAIT_MS;
         try_again(c, is_first ? 0 : delay_ms);
     } else if (c->is_leader_unreachable) {
