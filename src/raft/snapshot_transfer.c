@@ -265,7 +265,10 @@ static void clear_attempt(struct attempt *a) {
     *a = (struct attempt){0};
 }
 
-static bool is_download_obsolete(const struct kl__transfer *f) { return f->in_is_stale && !f->repairs; }
+/* A corrupt node keeps its download even while no intact peer responds. */
+static bool is_download_obsolete(const struct kl__transfer *f) {
+    return f->in_is_stale && kl__node_store_state(f->cluster) == KL_STORE_INTACT;
+}
 
 static void post_work(struct kl__transfer *f, uint16_t sender) {
     f->attempt.sender = sender;

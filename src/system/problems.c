@@ -47,6 +47,7 @@
 #define LOG_OPEN_MS 10000                 /* time that a new leader may need to open that log */
 #define REPAIRED_US (60 * MINUTE_US)      /* how long a repair of the store is reported */
 #define DISK_LOW_PERCENT 10
+#define RECENT_ERRORS_SQL "SELECT * FROM system.server_logs WHERE level = 'ERROR' ORDER BY timestamp DESC LIMIT 20"
 #define RECORDS_BYTES ((size_t)64 << 20)
 
 static const struct {
@@ -184,7 +185,7 @@ static void check_store(struct checker *l) {
     if (kl_kv_failed(store)) {
         kl_buf_puts(&l->message, "The server is read-only because a write could not be made durable");
         kl_buf_puts(&l->page, "logs");
-        kl_buf_puts(&l->sql, "SELECT * FROM system.server_logs WHERE level = 'ERROR' ORDER BY timestamp DESC LIMIT 20");
+        kl_buf_puts(&l->sql, RECENT_ERRORS_SQL);
         report(l, KL_PROBLEM_STORE_FAILED, KL_SLICE_NONE, 0);
         return;
     }
@@ -209,7 +210,7 @@ static void report_corrupt_file(void *ctx, const char *path, const char *error, 
     struct checker *l = ctx;
     kl_buf_printf(&l->message, "A stored file is corrupt or missing: %s", error);
     kl_buf_puts(&l->page, "storage");
-    kl_buf_puts(&l->sql, "SELECT * FROM system.server_logs WHERE level = 'ERROR' ORDER BY timestamp DESC LIMIT 20");
+    kl_buf_puts(&l->sql, RECENT_ERRORS_SQL);
     report(l, KL_PROBLEM_FILE_CORRUPT, kl_slice_str(path), since_us);
 }
 
@@ -220,7 +221,7 @@ static void check_repair(struct checker *l) {
     if (stat(path, &file) == 0 && l->now_us - file.st_mtime * KL_US_PER_SEC < REPAIRED_US) {
         kl_buf_puts(&l->message, "The store of this server was corrupt, and has been replaced with an intact copy");
         kl_buf_puts(&l->page, "logs");
-        kl_buf_puts(&l->sql, "SELECT * FROM system.server_logs WHERE level = 'ERROR' ORDER BY timestamp DESC LIMIT 20");
+        kl_buf_puts(&l->sql, RECENT_ERRORS_SQL);
         report(l, KL_PROBLEM_STORE_REPAIRED, KL_SLICE_NONE, file.st_mtime * KL_US_PER_SEC);
     }
 }
@@ -231,7 +232,7 @@ static void check_corruption(struct checker *l) {
     if (found != NULL) {
         kl_buf_printf(&l->message, "The store of this server is corrupt: %s", found->error);
         kl_buf_puts(&l->page, "logs");
-        kl_buf_puts(&l->sql, "SELECT * FROM system.server_logs WHERE level = 'ERROR' ORDER BY timestamp DESC LIMIT 20");
+        kl_buf_puts(&l->sql, RECENT_ERRORS_SQL);
         report(l, KL_PROBLEM_STORE_CORRUPT, KL_SLICE_NONE, found->since_us);
     }
     if (l->engine->cluster != NULL) {
@@ -675,7 +676,9 @@ static void check_servers(struct checker *l) {
         const struct kl_raft_member *m = &s.members[i];
         if (m->reachable) {
             check_server(l, m);
-            check_forwarding(l, &s, m);
+            if (m->report.store_state != KL_STORE_UNUSABLE) { /* a repair at startup has no API */
+                check_forwarding(l, &s, m);
+            }
         } else if (m->silent_ms < 0 || m->silent_ms >= UNREACHABLE_MS) {
             kl_buf_printf(&l->message, "Server %u at %s is not responding", m->node, m->rpc_addr);
             report_server(l, KL_PROBLEM_SERVER_UNREACHABLE, m->node, "status, api_addr",
