@@ -6,6 +6,7 @@
 
 struct kl__modules_layer {
     struct kl__erasure_queue *erasure_queue; /* used only by the running user_cleanup job */
+    _Atomic bool has_erased_store;           /* an erasure has scrubbed the store since it was opened */
     struct kl__durable *durable;             /* readers of durable streams: durable/readers.c */
     struct kl__hashing *hashing;             /* threads that hash passwords */
     struct kl__mailer *mailer;               /* NULL unless the thread that sends emails has started */

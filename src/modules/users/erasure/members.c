@@ -11,6 +11,7 @@
  *   request "erasure/"   step u8 | last entry with the user's data u64 le | entry to wait for u64 le | users
  *
  * The users are separated by NUL bytes. A restore sends none, to have the SHARED tables scrubbed. */
+#include "modules/state.h"
 #include "modules/users/erasure/job.h"
 #include "modules/users/erasure/notes.h"
 #include "modules/users/erasure/readers.h"
@@ -187,7 +188,13 @@ static enum kl_rc erase_log(struct kl_engine *e, const struct kl__erasure_step *
 static enum kl_rc run_step(struct kl_engine *e, const struct kl__erasure_step *q, uint64_t stored, struct kl_err *err) {
     KL_TRY(kl__wait_stored(e, stored, STORED_MS, err));
     KL_TRY(check_in_progress(e, q, err));
-    return q->kind == KL__ERASE_STORE ? erase_store(e, q, err) : erase_log(e, q, err);
+
+    /* A node that has restarted between the steps may have installed the store of a node that was not scrubbed yet. */
+    if (q->kind == KL__ERASE_STORE || !e->modules->has_erased_store) {
+        KL_TRY(erase_store(e, q, err));
+        e->modules->has_erased_store = true;
+    }
+    return q->kind == KL__ERASE_LOG ? erase_log(e, q, err) : KL_OK;
 }
 
 static enum kl_rc decode_users(struct kl_slice list, struct kl_map *users, struct kl_err *err) {
