@@ -4,8 +4,9 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { Auth, createClient } from '@kalamdb/client';
-import { createQueue } from '@kalamdb/client/offline';
+import { Auth, type ClientOptions, createClient } from '@kalamdb/client';
+import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
+import { createItems } from '../../sdk/test/lib/native.js';
 import { createChat, password } from '../../sdk/test/lib/team_chat.js';
 import { firingAlerts, scrapeAll } from '../it/lib/alerts.js';
 import { assertSameData, findLeader, SECRET, untilHealthy } from '../it/lib/cluster.js';
@@ -103,10 +104,10 @@ class Page {
 
   constructor(
     readonly name: string,
-    url: string | string[],
+    options: Pick<ClientOptions, 'url' | 'storage'>,
     private readonly room: unknown,
   ) {
-    this.client = createClient({ url, auth: Auth.basic(name, password), queue: createQueue(), logLevel: 5 });
+    this.client = createClient({ ...options, auth: Auth.basic(name, password), queue: createQueue(), logLevel: 5 });
     this.messages = this.client.watch<{ id: string; body: string }>(MESSAGES, [room], { table: 'team.messages' });
     this.messages.subscribe(() => undefined);
   }
@@ -132,6 +133,11 @@ class Page {
     this.worst.staleMs = Math.max(this.worst.staleMs, this.missing ? Date.now() - this.missing.since : 0);
   }
 
+  /** Starts reads of the bucket, which may fail. */
+  readArchive(): void {
+    for (let i = 0; i < 4; i++) this.client.sql('SELECT * FROM team.old').catch(() => undefined);
+  }
+
   drained = () => Promise.all(this.sending);
 
   assertShows(bodies: unknown[]): void {
@@ -148,6 +154,9 @@ interface Fault {
   inject(id: number, server: Server): unknown;
   /** The kinds of problem of which one must be reported. */
   problems: RegExp;
+  /** Returns the servers that must accept writes; by default, all others. */
+  healthy?(id: number): number[];
+  meanwhile?(page: Page): void;
   /** The server does not respond to clients. */
   isSilent?: boolean;
   /** Only a leader can have this fault. */
@@ -158,8 +167,6 @@ const others = (id: number) => IDS.filter((other) => other !== id);
 
 /** Changes one bit in the largest table file of the store, and has the server read it. */
 async function corrupt(_: number, server: Server): Promise<void> {
-  await server.restart(); // writes the store's files, and empties its caches
-  await eventually(async () => assert.ok(await isReady(server.url)), RECOVERY_MS);
   const dir = join(server.dataDir, 'rocksdb');
   const files = readdirSync(dir).filter((name) => name.endsWith('.sst'));
   const [{ path, size }] = files
@@ -173,7 +180,11 @@ const faults: Record<string, Fault> = {
   'full partition': { inject: (id) => network.separate([id], others(id)), problems: /server_away/ },
   'cannot send': { inject: (id) => network.lose([id], others(id)), problems: /server_away/ },
   'cannot receive': { inject: (id) => network.lose(others(id), [id]), problems: /server_away/ },
-  'partial partition': { inject: (id) => network.separate([id], [others(id)[0]]), problems: /server_away/ },
+  'partial partition': {
+    inject: (id) => network.separate([id], [others(id)[0]]),
+    healthy: (id) => others(id).slice(1),
+    problems: /server_away/,
+  },
   'silent server': {
     inject: (id) => network.separate([id], [...others(id), CLIENTS]),
     problems: /server_away/,
@@ -189,6 +200,8 @@ const faults: Record<string, Fault> = {
   },
   'silent bucket': {
     inject: () => network.lose(IDS, [CLIENTS], bucketPort),
+    meanwhile: (page) => page.readArchive(),
+    healthy: () => IDS,
     problems: /storage_away/,
     needsLeader: true,
   },
@@ -220,34 +233,40 @@ async function problemsOf(servers: Server[]): Promise<string[]> {
   return [...new Set(all.flatMap((rows) => rows?.flat() ?? []))].sort();
 }
 
-/** Returns the longest time for which no write succeeded, if each attempt goes to the next of the servers. */
-async function measureWrites(servers: Server[], until: number): Promise<number> {
+/** Returns the longest time for which no write to the server succeeded. */
+async function measureWrites(server: Server, until: number): Promise<number> {
   let [worstMs, last] = [0, Date.now()];
-  for (let turn = 0; Date.now() < until; turn++) {
-    const isWritten = await attempt(servers[turn % servers.length], 'INSERT INTO probes VALUES (1)');
+  while (Date.now() < until) {
+    const isWritten = await attempt(server, 'INSERT INTO probes VALUES (1)');
     worstMs = Math.max(worstMs, Date.now() - last);
     last = isWritten ? Date.now() : last;
-    await sleep(100); // limits the load
+    await sleep(200); // limits the load
   }
   return worstMs;
 }
 
 test('the team chat survives partial failures', async (t) => {
   const servers = await startServers();
+  const pages: Page[] = [];
+  t.after(async () => {
+    await Promise.all(pages.map((page) => page.close()));
+    await Promise.all([bucket.stop(), ...servers.map((server) => server.kill())]);
+  });
   const root = servers[0].root();
   await createChat(t, servers[0]);
-  const config = JSON.stringify({ ...bucket.config, endpoint: `http://${addressOf(CLIENTS)}:${bucketPort}` });
+  const endpoint = `http://${addressOf(CLIENTS)}:${bucketPort}`;
+  const config = JSON.stringify({ ...bucket.config, endpoint, allow_http: true });
   await root.all(`ALTER TABLE team.messages SET (USER_WRITES = '100000 per minute, 1000000 per day');
     CREATE STORAGE cold TYPE s3 BUCKET '${bucket.bucket}' CREDENTIALS '${JSON.stringify(bucket.credentials)}'
       CONFIG '${config}';
-    CREATE TABLE archive (id INT PRIMARY KEY) WITH (STORAGE_ID = 'cold'); INSERT INTO archive VALUES (1);
+    CREATE TABLE team.old (id INT PRIMARY KEY) WITH (STORAGE_ID = 'cold', ACCESS_LEVEL = 'PUBLIC');
+    INSERT INTO team.old VALUES (1); ALLOW STATEMENT old AS $$SELECT * FROM team.old$$;
     CREATE TABLE probes (n INT); CREATE TABLE filler (id INT PRIMARY KEY, body TEXT);
     INSERT INTO filler SELECT n, md5(n::text) || md5((-n)::text) FROM generate_series(1, 100000) n`);
-  await flushAll(root, ['archive'], RECOVERY_MS);
+  await flushAll(root, ['team.old'], RECOVERY_MS);
 
   // Three users have all URLs, and begin with different servers. Three others have only that of the load balancer.
   const balancer = await startBalancer();
-  const pages: Page[] = [];
   let room: unknown, invitation: unknown;
   for (const i of [0, 1, 2, 3, 4, 5]) {
     const name = `${i < 3 ? 'direct' : 'balanced'}${i}`;
@@ -256,12 +275,9 @@ test('the team chat survives partial failures', async (t) => {
     room ??= await user.value('SELECT "team"."create_room"("title" => $1) r', ['Room']);
     invitation ??= await root.value('SELECT invitation FROM team.rooms');
     await user.ok('SELECT "team"."join_room"("code" => $1) r', [invitation]);
-    pages.push(new Page(name, i < 3 ? [...urls.slice(i), ...urls.slice(0, i)] : balancer, room));
+    const url = i < 3 ? [...urls.slice(i), ...urls.slice(0, i)] : balancer;
+    pages.push(new Page(name, { url, storage: await openAsyncStorage(createItems(new Map())) }, room));
   }
-  t.after(async () => {
-    await Promise.all(pages.map((page) => page.close()));
-    await Promise.all([bucket.stop(), ...servers.map((server) => server.kill())]);
-  });
 
   /** Runs `work` while the pages send messages. Afterward, checks the stored messages and what each page shows. */
   async function whileChatting(work: () => Promise<void>): Promise<void> {
@@ -285,11 +301,22 @@ test('the team chat survives partial failures', async (t) => {
     assert.deepEqual(firingAlerts([await scrapeAll(urls)]), []);
   }
 
+  async function restartAll(meanwhile?: () => Promise<unknown>): Promise<void> {
+    for (const server of servers) {
+      await server.stop();
+      await meanwhile?.();
+      await server.start();
+      await untilHealthy(servers);
+      await meanwhile?.();
+    }
+  }
+
   const selected = new RegExp(process.env.KL_IT_FAULTS ?? '');
   for (const [kind, fault] of Object.entries(faults)) {
     for (const role of fault.needsLeader ? ['leader'] : ['leader', 'follower']) {
       if (!selected.test(`${kind}, ${role}`)) continue;
       await t.test(`${kind}, ${role}`, async () => {
+        if (fault.inject === corrupt) await restartAll(); // writes the stores' files, and empties the caches
         const id = servers.indexOf(await findLeader(servers)) + 1;
         const victim = role === 'leader' ? id : others(id).at(-1)!;
         const [problems, alerts] = [new Set<string>(), new Set<string>()];
@@ -297,8 +324,9 @@ test('the team chat survives partial failures', async (t) => {
         await whileChatting(async () => {
           await fault.inject(victim, servers[victim - 1]);
           const until = Date.now() + FAULT_MS;
-          const healthy = others(victim).map((other) => servers[other - 1]);
-          const writes = measureWrites(healthy, until);
+          const healthy = fault.healthy?.(victim) ?? others(victim);
+          const writes = Promise.all(healthy.map((other) => measureWrites(servers[other - 1], until)));
+          pages.forEach((page) => fault.meanwhile?.(page));
           let scrape = await scrapeAll(urls);
           // A fault can be repaired automatically, so the alerts are evaluated for the last time of its problem.
           while (
@@ -310,7 +338,7 @@ test('the team chat survives partial failures', async (t) => {
             scrape = current.some((problem) => fault.problems.test(problem)) ? latest : scrape;
             await sleep(500); // polling interval
           }
-          writeMs = await writes;
+          writeMs = Math.max(...(await writes));
           heal();
           for (const alert of firingAlerts([scrape])) alerts.add(alert);
         });
@@ -322,7 +350,7 @@ test('the team chat survives partial failures', async (t) => {
         assert.ok(Math.max(...queueMs) <= LIMITS_MS.queue, 'a queue did not resume in time');
         assert.ok(Math.max(...staleMs) <= LIMITS_MS[fault.isSilent ? 'staleIfSilent' : 'stale'], 'a page was stale');
         assert.match([...problems].join(), fault.problems);
-        assert.notEqual(alerts.size, 0, 'no alert has fired');
+        assert.ok(alerts.has('KalamDBProblem'), 'the alert has not fired');
       });
     }
   }
@@ -330,15 +358,7 @@ test('the team chat survives partial failures', async (t) => {
   await t.test('a rolling restart fires no alert', { skip: !selected.test('rolling restart') }, async () => {
     // The scrapes count as 15 seconds apart, so each restart takes that long.
     const scrapes = [await scrapeAll(urls)];
-    await whileChatting(async () => {
-      for (const server of servers) {
-        await server.stop();
-        scrapes.push(await scrapeAll(urls));
-        await server.start();
-        await untilHealthy(servers);
-        scrapes.push(await scrapeAll(urls));
-      }
-    });
+    await whileChatting(() => restartAll(async () => scrapes.push(await scrapeAll(urls))));
     assert.deepEqual(firingAlerts(scrapes), []);
   });
   await assertSameData(servers);
