@@ -13,6 +13,7 @@
  * instead of "not found". */
 #include "object_store/internal.h"
 #include "os/os.h"
+#include "os/writeback.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -45,7 +46,7 @@ static enum kl_rc fail_errno(struct kl_err *err, const char *doing) {
 }
 
 static int sync_fd(int fd) {
-    int rc = kl_fault("blob.fs.sync") ? (errno = EIO, -1) : fsync(fd);
+    int rc = kl_fault("blob.fs.sync") ? (errno = EIO, -1) : kl_fsync_paced(fd);
     /* some file systems do not support, and do not need, fsync on directories */
     return rc != 0 && errno == EINVAL ? 0 : rc;
 }

@@ -8,6 +8,7 @@
  *
  * A stream has a data descriptor after each entry instead. All of its entries use deflate, if necessary at level 0,
  * because sequential readers could not find their ends otherwise. */
+#include "os/writeback.h"
 #include "os/zip_stream.h"
 
 #include <errno.h>
@@ -324,7 +325,7 @@ enum kl_rc kl_zip_finish(struct kl_zip *z, uint64_t *ret_bytes, struct kl_err *e
     put_end(z, b.len, &b);
     enum kl_rc rc = b.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : put(z, b.data, b.len, err);
     kl_buf_deinit(&b);
-    if (rc == KL_OK && z->fd >= 0 && fsync(z->fd) != 0) {
+    if (rc == KL_OK && z->fd >= 0 && kl_fsync_paced(z->fd) != 0) {
         rc = io_failed(z, err);
     }
     *ret_bytes = z->at;

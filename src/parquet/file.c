@@ -6,6 +6,7 @@
  * Each row group has a checksum over its pages and its footer entry, so it can be read on its own and verified before
  * any of it is parsed. The functions block, and can be called from any thread. */
 #include "crypto/object.h"
+#include "os/writeback.h"
 #include "parquet/internal.h"
 
 #include <endian.h>
@@ -160,7 +161,7 @@ static enum kl_rc describe(
 }
 
 static enum kl_rc sync_file(int fd, const char *file, struct kl_err *err) {
-    if (kl_fault("cold.sync") ? (errno = EIO, true) : fsync(fd) != 0) {
+    if (kl_fault("cold.sync") ? (errno = EIO, true) : kl_fsync_paced(fd) != 0) {
         return kl_fail(err, KL_E_IO, "cannot sync \"%s\": %s", file, strerror(errno));
     }
     return KL_OK;

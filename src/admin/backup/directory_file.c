@@ -4,6 +4,7 @@
 #include "admin/backup/directory_internal.h"
 #include "crypto/object.h"
 #include "os/os.h"
+#include "os/writeback.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -33,7 +34,7 @@ enum kl_rc kl_backup__sync(int fd, const char *path, struct kl_err *err) {
         return kl_backup__io_error("sync", path, EIO, err);
     }
     /* EINVAL means that the file system does not support or need fsync on a directory. */
-    return fsync(fd) == 0 || errno == EINVAL ? KL_OK : kl_backup__io_error("sync", path, errno, err);
+    return kl_fsync_paced(fd) == 0 || errno == EINVAL ? KL_OK : kl_backup__io_error("sync", path, errno, err);
 }
 
 /* ---- verification ---- */

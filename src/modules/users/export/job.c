@@ -22,6 +22,7 @@
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/export/files.h"
 #include "modules/users/ownership.h"
+#include "os/writeback.h"
 #include "os/zip_stream.h"
 #include "sql/exec/subquery.h"
 #include "sql/plan/undo.h"
@@ -560,7 +561,7 @@ static enum kl_rc finish_encrypted(struct export *x, const char *name, struct kl
     char label[KL__EXPORT_LABEL_BYTES] = {0};
     snprintf(label, sizeof(label), "%.*s/%s", KL_FMT(x->user), name);
     KL_TRY(write_encrypted(x, kl_slice(label, sizeof(label)), err));
-    return kl_crypto_writer_finish(&x->encrypted) && fsync(x->encrypted.fd) == 0 ? KL_OK : fail_write(x, err);
+    return kl_crypto_writer_finish(&x->encrypted) && kl_fsync_paced(x->encrypted.fd) == 0 ? KL_OK : fail_write(x, err);
 }
 
 /* ---- running the job ---- */
