@@ -204,7 +204,7 @@ static enum kl_rc dump_partition(void *ctx, const struct kl_scope *scope, struct
     kl_buf_slice(&d->record, scope->user);
     KL_TRY(put_record(d, err));
     kl_key_partition(&part, scope, d->id);
-    struct kl_iter_options o = {.cf = d->cf, .prefix = kl_key_view(&part), .snap = d->run->snap};
+    struct kl_iter_options o = {.cf = d->cf, .prefix = kl_key_view(&part), .snap = d->run->snap, .reads_once = true};
     struct kl_iter *it = kl_iter_new(d->run->engine->options.store, &o);
     enum kl_rc rc = seek_start(d, scope, it, err);
     for (; rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {

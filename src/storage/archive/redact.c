@@ -156,7 +156,8 @@ enum kl_rc kl__archive_redact(struct kl_engine *e, uint32_t table, struct kl_red
             .scope = KL__SHARED_SCOPE,
             .snap = kl_snapshot_take(e->options.store),
             .thread = KL_THREAD_BACKGROUND,
-            .until = &x.build.until};
+            .until = &x.build.until,
+            .reads_once = true};
         rc = redact_partition(&x, may_rewrite, ret_has_files, err);
         kl_snapshot_release(e->options.store, x.partition.snap);
         kl__cold_unlock(e, table);

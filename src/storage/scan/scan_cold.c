@@ -319,8 +319,10 @@ static bool should_prune_segments(const struct kl__partition *p, const struct kl
     return skipped > rows / 2;
 }
 
-enum kl_rc kl__scan_tiers(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
-    struct kl__partition p = kl__partition_of(e, scan);
+/* Implements kl__scan_tiers for the partition `p`, which the scan names. */
+static enum kl_rc scan_tiers(
+    struct kl__partition p, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
+    struct kl_engine *e = p.engine;
     int64_t watermark;
     if (!should_prune_segments(&p, scan) && kl__scan_cached_partition(e, scan, ret)) {
         return KL_OK;
@@ -353,6 +355,10 @@ enum kl_rc kl__scan_tiers(struct kl_engine *e, const struct kl_scan *scan, struc
     }
     *ret = &t->source;
     return KL_OK;
+}
+
+enum kl_rc kl__scan_tiers(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
+    return scan_tiers(kl__partition_of(e, scan), scan, ret, err);
 }
 
 /* ---- visiting raw rows ---- */
@@ -391,7 +397,9 @@ enum kl_rc kl__each_row(
         .n_slots = 1,
         .bypass_policies = true,
         .arena = &arena};
-    KL_TRY(kl__scan_tiers(e, &scan, &source, err));
+    struct kl__partition p = kl__partition_of(e, &scan);
+    p.reads_once = true; /* a large partition would evict all blocks that requests are using */
+    KL_TRY(scan_tiers(p, &scan, &source, err));
     return visit_all(source, visit, ctx, err);
 }
 

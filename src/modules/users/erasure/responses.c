@@ -6,7 +6,7 @@
 #include "modules/users/ownership.h"
 #include "storage/writer/shard_map.h"
 
-#define KEY_BYTES_PER_COMMIT ((size_t)32 << 10)
+#define KEY_BYTES_PER_COMMIT ((size_t)8 << 10) /* about 150 records, which the writer thread reads again */
 #define READERS_MS 60000 /* time to wait for readers, in addition to the maximum age of a snapshot */
 
 struct sweep {
