@@ -1,7 +1,7 @@
 // Measures the server's CPU time for the operations of the template team-chat, with the template's own migrations and
 // statements. lib/team_chat_workload.ts describes the data, and bench/README.md the parts and options.
 //
-//   make bench NAME=team_chat [ARGS='--quick --template DIR --server FILE new aged large sustained']
+//   make bench NAME=team_chat [ARGS='--quick --template DIR --server FILE new aged large sustained maintenance']
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
@@ -9,10 +9,11 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { ChatLoad, pageQueries, parseStatements } from '../../tests/it/lib/chat_load.js';
-import { flushAll } from '../../tests/it/lib/cold.js';
+import { awaitJob, flushAll } from '../../tests/it/lib/cold.js';
+import { erase } from '../../tests/it/lib/erasure.js';
 import type { Client, Reply } from '../../tests/it/lib/http.js';
 import { eventually, Random, sleep } from '../../tests/it/lib/random.js';
-import { type Config, releaseBinary, Server } from '../../tests/it/lib/server.js';
+import { type Config, makeStorageDir, releaseBinary, Server } from '../../tests/it/lib/server.js';
 import { Socket } from '../../tests/it/lib/ws.js';
 import { measurePostgres } from '../lib/team_chat_postgres.js';
 import {
@@ -28,13 +29,16 @@ import {
   Workload,
 } from '../lib/team_chat_workload.js';
 
-const PARTS = ['new', 'aged', 'large', 'sustained'];
+const COST_PARTS = ['new', 'aged', 'large'];
+const DEFAULT_PARTS = [...COST_PARTS, 'sustained'];
+const PARTS = [...DEFAULT_PARTS, 'maintenance'];
 const MESSAGE_BYTES = 300; // with its keys
 const CLIENTS = 4; // requests in progress
 const QUIET_MS = 100; // twice the minimum interval between a live query's evaluations
 const TYPING_MS = 4000; // until an indicator has expired
 const WAIT_MS = 600_000;
 const P99_MS = 200;
+const REWRITE_SECONDS = 60; // before an erasure can rewrite a table's archived files again
 
 /** A version of the template, and the server that runs it. */
 class Variant {
@@ -282,21 +286,78 @@ async function measureCosts(variant: Variant, workload: Workload): Promise<Costs
   return costs;
 }
 
-/** Returns the highest rate of messages that the soak test's users receive in time, on aged data. */
-async function measureSustained(variant: Variant, isQuick: boolean): Promise<number> {
-  const [history, seconds, factor] = isQuick ? [20_000, 1, 2] : [200_000, 5, 1.15];
+/** Starts a server on which the soak test's users have that many archived messages, and opens their pages. */
+async function startAged(variant: Variant, history: number) {
   const server = await variant.start(smallCache(history));
   const load = new ChatLoad(server, new Random(1), variant.migrations.join('\n'), variant.marks);
   await load.populate(history);
   await variant.archive(server);
   await load.openPages();
+  return { server, load };
+}
+
+/** Returns the highest rate of messages that the users receive in time. */
+async function findCapacity(load: ChatLoad, isQuick: boolean): Promise<number> {
+  const [seconds, factor] = isQuick ? [1, 2] : [5, 1.15];
   // A rate must fail twice, because one stall is not a limit.
   const holds = async (rate: number) => (await load.drive(rate, seconds)).deliveryMs < P99_MS;
   let capacity = 0;
   for (let rate = 100; (await holds(rate)) || (await holds(rate)); rate = Math.round(rate * factor)) capacity = rate;
+  return capacity;
+}
+
+async function measureSustained(variant: Variant, isQuick: boolean): Promise<number> {
+  const { server, load } = await startAged(variant, isQuick ? 20_000 : 200_000);
+  const capacity = await findCapacity(load, isQuick);
   load.closePages();
   await server.stop();
   return capacity;
+}
+
+/** Prints the p99 delivery time without a job, during backups and during erasures. The rate defaults to a quarter of
+ * the capacity. Each erased user has archived messages. */
+async function measureMaintenance(variant: Variant, isQuick: boolean, fixedRate?: number): Promise<void> {
+  const [history, rounds, idleSeconds] = isQuick ? [20_000, 1, 3] : [1_000_000, 3, REWRITE_SECONDS];
+  const guests = range(rounds).map((round) => `guest${round}`);
+  const { server, load } = await startAged(variant, history);
+  for (const guest of guests) await load.addGuest(guest);
+  await variant.archive(server);
+  const root = server.root();
+  const rate = fixedRate ?? (await findCapacity(load, isQuick)) / 4;
+  assert.ok(rate > 0, 'the rate must be positive; set one with --rate');
+  await load.drive(rate, 2); // warms up
+
+  const dir = makeStorageDir();
+  const jobs: Record<string, (guest: string) => Promise<unknown>> = {
+    none: () => sleep(idleSeconds * 1000),
+    backup: async (guest) => {
+      const message = await root.message(`BACKUP DATABASE TO '${dir}/${guest}'`);
+      const job = await awaitJob(root, /BK-\w+/.exec(message)![0], WAIT_MS);
+      assert.equal(job.status, 'completed', JSON.stringify(job));
+    },
+    erasure: (guest) => erase(root, guest),
+  };
+  const results = new Map(Object.keys(jobs).map((name) => [name, [] as { p99: number; seconds: number }[]]));
+  for (const guest of guests) {
+    for (const [name, job] of Object.entries(jobs)) {
+      let isDone = false;
+      const [{ sent, deliveryMs }] = await Promise.all([
+        load.drive(rate, Infinity, () => isDone),
+        job(guest).finally(() => (isDone = true)),
+      ]);
+      results.get(name)!.push({ p99: deliveryMs, seconds: sent / rate });
+    }
+  }
+  load.closePages();
+  await server.stop();
+
+  const median = (name: string) => Float64Array.from(results.get(name)!, ({ p99 }) => p99).sort()[rounds >> 1];
+  console.log(`${history} archived messages, ${rate} messages per second; median p99 delivery time, and each round`);
+  for (const [name, runs] of results) {
+    const each = runs.map(({ p99, seconds }) => `${p99.toFixed(1)} ms in ${seconds.toFixed(1)} s`).join(', ');
+    const ratio = (median(name) / median('none')).toFixed(2);
+    console.log(`${name.padEnd(8)}${median(name).toFixed(1).padStart(8)} ms (${ratio})   ${each}`);
+  }
 }
 
 const { values: options, positionals } = parseArgs({
@@ -304,12 +365,13 @@ const { values: options, positionals } = parseArgs({
   options: {
     quick: { type: 'boolean', default: false },
     users: { type: 'string' },
+    rate: { type: 'string' },
     template: { type: 'string' },
     server: { type: 'string' },
     'no-postgres': { type: 'boolean', default: false },
   },
 });
-const parts = positionals.length > 0 ? positionals : PARTS;
+const parts = positionals.length > 0 ? positionals : DEFAULT_PARTS;
 assert.ok(
   parts.every((name) => PARTS.includes(name)),
   `the parts are ${PARTS.join(', ')}`,
@@ -323,7 +385,7 @@ if (options.template || options.server) {
   variants.set('other', new Variant(resolve(options.template ?? template), resolve(options.server ?? releaseBinary)));
 }
 
-if (parts.some((name) => name !== 'sustained')) {
+if (parts.some((name) => COST_PARTS.includes(name))) {
   const columns = new Map<string, Costs>();
   for (const [name, variant] of variants) columns.set(name, await measureCosts(variant, workload));
   if (!options['no-postgres']) columns.set('PostgreSQL', await measurePostgres(workload));
@@ -342,4 +404,8 @@ if (parts.some((name) => name !== 'sustained')) {
 for (const [name, variant] of parts.includes('sustained') ? variants : []) {
   const rate = await measureSustained(variant, options.quick);
   console.log(`${name}: ${rate} messages per second on aged data, with a p99 delivery time below ${P99_MS} ms`);
+}
+for (const [name, variant] of parts.includes('maintenance') ? variants : []) {
+  console.log(`${name}:`);
+  await measureMaintenance(variant, options.quick, options.rate ? Number(options.rate) : undefined);
 }

@@ -140,12 +140,13 @@ export class ChatLoad {
   /**
    * Sends `rate` messages per second, and waits for their delivery. Returns their number and the p99 latencies. A
    * latency starts at the scheduled time, so a stall counts for every message that it delays.
+   * The load ends early if `isDone` returns true.
    */
-  async drive(rate: number, seconds: number) {
+  async drive(rate: number, seconds: number, isDone = () => false) {
     this.latencies = { send: [], delivery: [] };
     const began = performance.now();
     let sent = 0;
-    for (; performance.now() < began + seconds * 1000; sent++) {
+    for (; performance.now() < began + seconds * 1000 && !isDone(); sent++) {
       const due = began + (sent * 1000) / rate;
       if (due > performance.now()) await sleep(due - performance.now());
       while (this.actions.size >= MAX_ACTIONS) await sleep(1); // limits the connections during a stall
