@@ -438,6 +438,9 @@ static void user_done(struct kl_task *t) {
             kl__admins_changed(r->engine);
         }
         if (u->erasure.user.len > 0) {
+            if (u->stmt->bound.plan->user->immediately) {
+                kl__erasure_expedite(r->engine, &u->erasure);
+            }
             kl__erasure_queue_job(r->engine, &u->erasure);
         }
         if (u->ends_sessions) {

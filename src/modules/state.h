@@ -5,7 +5,7 @@
 #include "storage/writer/state.h"
 
 struct kl__modules_layer {
-    struct kl__erasure_queue *erasure_queue; /* used only by the running user_cleanup job */
+    struct kl__erasure_queue *erasure_queue; /* the state of the user_cleanup jobs (pass.c) */
     _Atomic bool has_erased_store;           /* an erasure has scrubbed the store since it was opened */
     struct kl__durable *durable;             /* readers of durable streams: durable/readers.c */
     struct kl__hashing *hashing;             /* threads that hash passwords */

@@ -142,7 +142,7 @@ test('the team chat loses no message under sustained load', async (t) => {
     );
   }
 
-  // The server pauses between erasures, for at most an hour, so the quarters do not wait for them.
+  // An erasure can outlast its quarter, because a table's archived files are rewritten only once per minute.
   const receipts = await root.rows(
     'SELECT user_id, (done_at - requested_at)::text FROM system.erasures ORDER BY requested_at',
   );

@@ -16,18 +16,20 @@
 
 static struct harness h;
 static struct answer a;
-static _Atomic int days; /* number of days by which the fake wall clock is ahead of the real one */
+static _Atomic int days;        /* number of days by which the fake wall clock is ahead of the real one */
+static _Atomic int64_t shift_s; /* a further offset of that clock */
 
 static int64_t wall_us(void *ctx) {
     struct timespec t;
     (void)ctx;
     clock_gettime(CLOCK_REALTIME, &t);
-    return (t.tv_sec + days * 86400ll) * 1000000 + t.tv_nsec / 1000;
+    return (t.tv_sec + days * 86400ll + shift_s) * 1000000 + t.tv_nsec / 1000;
 }
 
 static int setup(void **state) {
     struct kl_err err;
     days = 0;
+    shift_s = 0;
     memset(&h, 0, sizeof(h));
     snprintf(h.dir, sizeof(h.dir), "%s/erasure-%d", KL_TEST_TMP, (int)getpid());
     kl_dir_remove(h.dir);
@@ -97,6 +99,26 @@ static void grace_period(void **state) {
     assert_string_equal(run("ann", "SELECT count(*) FROM e.t"), "0\n");
 }
 
+/* Checks that the grace periods of one hour end together, and that none of them ends early. */
+static void grace_periods_end_on_the_hour(void **state) {
+    run("root", "CREATE USER 'ann'; CREATE USER 'bob'; CREATE USER 'cat'");
+    const int64_t hour_s = 3600 - wall_us(NULL) / 1000000 % 3600;
+    shift_s = hour_s + 60;
+    run("root", "DROP USER 'ann'");
+    shift_s = hour_s + 3000;
+    run("root", "DROP USER 'bob'");
+    shift_s = hour_s + 3600;
+    run("root", "DROP USER 'cat'");
+
+    shift_s = hour_s + 3300;
+    days = 30;
+    kl__due_run_all(h.engine);
+    assert_string_equal(run("root", "SELECT count(*) FROM system.erasures"), "0\n");
+    shift_s = hour_s + 3600;
+    kl__due_run_all(h.engine);
+    assert_string_equal(run("root", "SELECT user_id FROM system.erasures ORDER BY 1"), "ann\nbob\n");
+}
+
 /* Checks that a request that was authenticated before its user was dropped cannot write. Other users still can. */
 static void writes_after_drop_are_rejected(void **state) {
     struct kl__erasure x;
@@ -110,16 +132,18 @@ static void writes_after_drop_are_rejected(void **state) {
 }
 
 static void pass_schedule(void **state) {
-    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 700, 0, 0}), 1700);
-    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 700, 50, 500}), 1700);
-    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 700, 50, 5000}), 100050);
-    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 700, 50, 500000}), 3600100);
-    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 3600000, 0, 0}), 30100);
+    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 700, 0, 0, false}), 1700);
+    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 700, 50, 500, false}), 1700);
+    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 700, 50, 5000, false}), 100050);
+    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 700, 50, 500000, false}), 3600100);
+    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 3600000, 0, 0, false}), 30100);
+    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 700, 50, 500000, true}), 1700);
 }
 
 int main(void) {
     const struct CMUnitTest tests[] = {cmocka_unit_test(pass_schedule),
         cmocka_unit_test_setup_teardown(grace_period, setup, teardown),
+        cmocka_unit_test_setup_teardown(grace_periods_end_on_the_hour, setup, teardown),
         cmocka_unit_test_setup_teardown(writes_after_drop_are_rejected, setup, teardown)};
     kl_clock_set_ops(&(struct kl_clock_ops){.wall_us = wall_us});
     return cmocka_run_group_tests(tests, NULL, NULL);

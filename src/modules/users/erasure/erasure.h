@@ -120,9 +120,13 @@ void kl__erasures_retry_waiting(struct kl_engine *e);
 struct kl__erasure_times {
     int64_t first_arrival_ms, last_arrival_ms; /* arrivals of the waiting erasures */
     int64_t pass_end_ms, pass_ms;              /* end and duration of the previous pass, or 0 */
+    bool is_urgent;                            /* see kl__erasure_expedite */
 };
 /* Returns the time at which the next pass starts. */
 int64_t kl__erasure_pass_due_ms(const struct kl__erasure_times *t);
+/* Exempts the erasure's first attempt from the pause after an expensive pass. Call it before kl__erasure_queue_job. May
+ * be called from any thread; never blocks. */
+void kl__erasure_expedite(struct kl_engine *e, const struct kl__erasure *x);
 /* Creates the state of the erasures that wait for a pass. */
 struct kl__erasure_queue *kl__erasure_queue_new(void);
 /* Frees that state, after the jobs have stopped. Accepts NULL. */

@@ -44,6 +44,8 @@ struct kl__erasure_queue {
     struct kl__readers readers;  /* the readers for which it was first suspended */
     int64_t postponed_until_ms;  /* time before which it cannot rewrite its archived files, or 0 */
     struct kl_map next_rewrites; /* see struct kl__shared_erasure */
+    /* Written by any thread. The time of the last expedited request, until its job arrives; otherwise 0. */
+    _Atomic int64_t expedited_us;
 };
 struct pass {
     struct kl__awaited awaited;
@@ -346,6 +348,7 @@ static void run_pass(struct kl_engine *e, struct kl__erasure_queue *queue, struc
     queue->n_waiting = queue->n_suspended = p.is_suspended ? p.n : 0;
     queue->times.pass_end_ms = kl_clock_mono_ms();
     queue->times.pass_ms = p.work_ms;
+    queue->times.is_urgent &= p.is_suspended;
     kl_map_deinit(&p.users);
     kl_map_deinit(&p.new_users);
     kl_buf_deinit(&p.nodes);
@@ -354,10 +357,14 @@ static void run_pass(struct kl_engine *e, struct kl__erasure_queue *queue, struc
 /* ---- the jobs ---- */
 
 int64_t kl__erasure_pass_due_ms(const struct kl__erasure_times *t) {
-    int64_t rested_ms = t->pass_end_ms + (t->pass_ms < CHEAP_MS ? 0 : REST_FACTOR * t->pass_ms);
+    int64_t rested_ms = t->pass_end_ms + (t->pass_ms < CHEAP_MS || t->is_urgent ? 0 : REST_FACTOR * t->pass_ms);
     int64_t burst_end_ms = KL_MIN(t->last_arrival_ms + QUIET_MS, t->first_arrival_ms + BURST_MS);
     int64_t due_ms = KL_MAX(rested_ms, burst_end_ms);
     return KL_MIN(due_ms, t->first_arrival_ms + WAIT_MAX_MS);
+}
+
+void kl__erasure_expedite(struct kl_engine *e, const struct kl__erasure *x) {
+    e->modules->erasure_queue->expedited_us = x->requested_us; /* its pass also serves the earlier requests */
 }
 
 /* Returns the time until the next pass. New erasures do not wait for a suspended one, so that their rows are
@@ -415,6 +422,8 @@ static enum kl_rc begin_attempt(
     }
 
     struct kl__erasure_times *t = &queue->times;
+    int64_t requested_us = x->record.requested_us;
+    t->is_urgent |= atomic_compare_exchange_strong(&queue->expedited_us, &requested_us, 0);
     t->last_arrival_ms = kl_clock_mono_ms();
     if (queue->n_waiting++ == queue->n_suspended) {
         t->first_arrival_ms = t->last_arrival_ms;

@@ -317,6 +317,8 @@ enum kl_rc kl__erasures_start(struct kl_engine *e, struct kl_err *err) {
 
 /* minimum time for restoring a user whose grace period is already over, as after a RESTORE or a change of the period */
 #define NOTICE_S 600
+/* Grace periods end on the hour, so that all erasures of an hour begin together and share one pass. */
+#define GRACE_STEP_S 3600
 
 struct expiry {
     struct kl__awaited awaited;
@@ -326,7 +328,7 @@ struct expiry {
 };
 
 static int64_t grace_end_s(const struct kl_engine *e, const struct kl_user *u) {
-    return kl__due_round((u->deleted_us + e->options.deletion_grace_days * KL_US_PER_DAY) / 1000, 1);
+    return kl__due_round((u->deleted_us + e->options.deletion_grace_days * KL_US_PER_DAY) / 1000, GRACE_STEP_S);
 }
 
 /* Requests the erasure, unless the user has been restored or was dropped again later. */
@@ -364,7 +366,8 @@ static void schedule_user(const struct kl__due_record *record, struct kl__due_ke
     if (record->id == KL_META_USER && kl_user_decode(record->rest, record->value, &u, NULL) == KL_OK &&
         u.deleted_us != 0) {
         key->subject = record->rest;
-        key->at_s = KL_MAX(grace_end_s(record->engine, &u), record->now_s + NOTICE_S);
+        key->at_s =
+            KL_MAX(grace_end_s(record->engine, &u), kl__due_round((record->now_s + NOTICE_S) * 1000, GRACE_STEP_S));
     }
 }
 
