@@ -75,7 +75,7 @@ static enum kl_rc check_ambiguity(struct kl__run *r, struct kl__do_block *block)
         block->ambiguity = (struct kl_ambiguity_checker){.probe = probe_statement};
         block->checked_catalog = version;
     }
-    return kl_routine_check_ambiguity(&block->ambiguity, &block->frame, block->part.sql, r, r->err);
+    return kl_routine_check_ambiguity(&block->ambiguity, &block->frame, block->part.sql, 0, r, r->err);
 }
 
 /* Makes the SQL of the current instruction the request's statement list, and binds it unless it has several

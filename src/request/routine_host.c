@@ -316,7 +316,8 @@ static enum kl_rc run_instruction(struct nested *n, struct kl_routine_result *re
     for (size_t i = 0; i < plans.n; i++) {
         KL_TRY(check_allowed(n, &plans.list[i].bound, err));
     }
-    KL_TRY(kl_routine_check_ambiguity(&n->host->ambiguity, n->frame, kl_slice_str(n->frame->at->sql), n, err));
+    uint64_t plan_id = plans.n == 1 ? plans.list[0].bound.plan->id : 0;
+    KL_TRY(kl_routine_check_ambiguity(&n->host->ambiguity, n->frame, kl_slice_str(n->frame->at->sql), plan_id, n, err));
 
     kl__auto_statement statement;
     kl__txn_begin_statement(n->txn, &statement, plans.n > 1);

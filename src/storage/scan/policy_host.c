@@ -216,7 +216,8 @@ static enum kl_rc bind_and_run(struct query *q, struct kl_err *err) {
     }
     KL_TRY(rc);
     KL_TRY(check_query(q, &bound, err));
-    KL_TRY(kl_routine_check_ambiguity(&q->host->ambiguity, q->frame, kl_slice_str(q->frame->at->sql), q, err));
+    const struct kl_slice written = kl_slice_str(q->frame->at->sql);
+    KL_TRY(kl_routine_check_ambiguity(&q->host->ambiguity, q->frame, written, bound.plan->id, q, err));
     return run_query(q, &bound, err);
 }
 

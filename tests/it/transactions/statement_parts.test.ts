@@ -235,3 +235,13 @@ test('a query does not lock rows that the client may never fetch', async () => {
   }
   assert.equal((await here.exec(parse(sql), bind(), execute('', 1), sync)).at(-2), 's');
 });
+
+test('a variable becomes ambiguous when a table gains a column of its name', async () => {
+  const root = server.root();
+  await root.all(`CREATE TABLE shelves (id INT);
+    CREATE FUNCTION count_from(low INT) RETURNS BIGINT LANGUAGE plpgsql AS $$
+    BEGIN INSERT INTO shelves VALUES (1); RETURN (SELECT count(*) FROM shelves WHERE id >= low); END $$`);
+  for (const expected of ['1', '2']) assert.equal(await root.value('SELECT count_from(1)'), expected);
+  await root.ok('ALTER TABLE shelves ADD COLUMN low INT');
+  for (let i = 0; i < 2; i++) assert.equal((await root.sql('SELECT count_from(1)')).error?.sqlstate, '42702');
+});

@@ -268,9 +268,14 @@ static enum kl_rc check_names(struct kl_frame *f, kl_routine_probe *probe, void 
     return KL_OK;
 }
 
-enum kl_rc kl_routine_check_ambiguity(
-    struct kl_ambiguity_checker *checker, struct kl_frame *f, struct kl_slice sql, void *ctx, struct kl_err *err) {
+enum kl_rc kl_routine_check_ambiguity(struct kl_ambiguity_checker *checker, struct kl_frame *f, struct kl_slice sql,
+    uint64_t plan_id, void *ctx, struct kl_err *err) {
     if (f->at->uses == NULL || f->routine->prefers_variables) {
+        return KL_OK;
+    }
+
+    /* A cached plan is reused only where its names resolve in the same way, so a result for it outlasts `checker`. */
+    if (plan_id != 0 && f->at->uses->unambiguous_plan == plan_id) {
         return KL_OK;
     }
     uint64_t hash = kl_slice_hash(sql) ^ (uintptr_t)f->at;
@@ -278,6 +283,7 @@ enum kl_rc kl_routine_check_ambiguity(
     if (*slot != hash) {
         KL_TRY(check_names(f, checker->probe, ctx, err));
         *slot = hash;
+        f->at->uses->unambiguous_plan = plan_id;
     }
     return KL_OK;
 }

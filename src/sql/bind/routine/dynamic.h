@@ -20,8 +20,9 @@ struct kl_ambiguity_checker {
     uint64_t passed[64]; /* hashes of instructions that have no ambiguous names */
 };
 /* Fails if the name of a variable in the instruction also resolves to a column. `sql` is the instruction's statement,
- * which must have been bound successfully. `ctx` is passed to the probe. */
-enum kl_rc kl_routine_check_ambiguity(
-    struct kl_ambiguity_checker *checker, struct kl_frame *f, struct kl_slice sql, void *ctx, struct kl_err *err);
+ * which must have been bound successfully. `plan_id` is the id of the resulting plan, or 0. `ctx` is passed to the
+ * probe. */
+enum kl_rc kl_routine_check_ambiguity(struct kl_ambiguity_checker *checker, struct kl_frame *f, struct kl_slice sql,
+    uint64_t plan_id, void *ctx, struct kl_err *err);
 
 #endif
