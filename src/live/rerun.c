@@ -66,6 +66,7 @@ struct kl_live__rerun {
     struct kl_charge charge;              /* the memory of the result is charged to one of the subscribers */
     char *payer;                          /* name of the user who is charged */
     size_t wanted_bytes;                  /* size with the maintained state, if the budget has rejected that; or 0 */
+    uint32_t next_payer;                  /* position of the subscriber that is asked next to pay for wanted_bytes */
     struct kl_live__viewer *viewers;      /* newest first; owned. During a run, the list only grows at its head. */
     const char *method, *fallback_reason; /* for system.live; modified under hub->lock */
     char *unshared_reason;                /* for system.live; owned and constant; may be NULL */
@@ -231,15 +232,44 @@ static void charge_result(struct kl_live__rerun *r) {
     }
 }
 
+/* Charges the result to the next subscriber in turn, if that user has space for its maintained state. Otherwise, one
+ * user without memory would slow down all others. */
+static bool change_payer(struct kl_live__rerun *r) {
+    const struct kl_live__group *g = r->group;
+    for (uint32_t i = 0; i < g->n_subs; i++) {
+        const struct kl_live__sub *s = kl_live__group_sub(g, r->next_payer++ % g->n_subs);
+        if (belongs_to_payer(r, s)) {
+            continue;
+        }
+
+        struct kl_charge trial = {0};
+        kl_charge_begin(&trial, g->hub->live->options.budget, kl_live__client_user(s->client));
+        bool fits = kl_charge_resize(&trial, r->wanted_bytes, true);
+        kl_charge_end(&trial);
+        if (fits) {
+            set_payer(r, kl_live__client_user(s->client));
+        }
+        return fits;
+    }
+    return false;
+}
+
 /* Maintains a result again if the budget now has space for its state. The space is reserved before the run, so that
  * the waiting results do not all compete for it. */
 static void resume_maintenance(struct kl_live__rerun *r) {
-    if (r->wanted_bytes > 0 && kl_charge_resize(&r->charge, r->wanted_bytes, true)) {
-        r->wanted_bytes = 0;
-        r->run.n_paused_runs = 0;
-        r->dirty = true;
-        schedule_run(r);
+    if (r->wanted_bytes == 0) {
+        return;
     }
+    if (!kl_charge_resize(&r->charge, r->wanted_bytes, true)) {
+        if (!change_payer(r)) {
+            return;
+        }
+        (void)kl_charge_resize(&r->charge, r->wanted_bytes, true); /* after a failure, the run charges the result */
+    }
+    r->wanted_bytes = 0;
+    r->run.n_paused_runs = 0;
+    r->dirty = true;
+    schedule_run(r);
 }
 
 static bool needs_memory_checks(const struct kl_live__rerun *r) { return r->charge.taken > 0 || r->wanted_bytes > 0; }
@@ -760,7 +790,7 @@ static void begin_rerun(struct kl_live__group *g, struct kl_slice payer) {
     struct kl_live__rerun *r = kl_xcalloc(1, sizeof(*r));
     if (!g->query->has_viewers && g->query->user_len > 0) {
         char *obstacle = kl_live__query_sharing_obstacle(g->query);
-        r->unshared_reason = obstacle != NULL ? obstacle : kl_xprintf("has left the shared result");
+        r->unshared_reason = obstacle != NULL ? obstacle : kl_xprintf("is excluded from the shared result");
     }
     pthread_mutex_lock(&h->lock);
     g->rerun = r;

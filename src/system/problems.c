@@ -108,8 +108,8 @@ static const struct {
     [KL_PROBLEM_CLIENTS_BEHIND] = {"clients_behind", false,
         "Check whether these clients have slow connections or subscribe to more data than they can process."},
     [KL_PROBLEM_LIVE_OVER_BUDGET] = {"live_over_budget", false,
-        "Raise limits.memory_bytes, or limits.user_memory_bytes if one account has most of these queries. Smaller or "
-        "shared results need less memory. Maintenance resumes automatically."},
+        "If many accounts have these queries, raise limits.memory_bytes. If one has most of them, it has reached "
+        "limits.user_memory_bytes. Smaller or shared results need less memory. Maintenance resumes automatically."},
     [KL_PROBLEM_CONNECTOR_STOPPED] = {"connector_stopped", true, "Fix the cause, then run ALTER CONNECTOR … RESUME."},
     [KL_PROBLEM_CONNECTOR_RETRYING] = {"connector_retrying", false,
         "Check the receiver or broker. The connector retries automatically."},

@@ -244,6 +244,28 @@ test("maintained state counts toward its user's memory, and only toward that use
   assert.deepEqual(await reasons('cat'), Array(48).fill(null));
 });
 
+test('a shared result stays maintained although its first subscriber has no memory left', async (t) => {
+  const small = await Server.start({
+    config: { ...config, 'limits.user_memory_bytes': 16 << 20, 'server.workers': 1 },
+  });
+  t.after(() => small.stop());
+  const admin = small.root();
+  await createChat(admin);
+  const page = (i: number) =>
+    `SELECT id, repeat(body, 30000) AS long FROM c.messages WHERE room = 1 ORDER BY id LIMIT 1 OFFSET ${i}`;
+  const states = (user: string) =>
+    admin.rows('SELECT shared, fallback_reason FROM system.live WHERE user_id = $1 AND query = $2', [user, page(50)]);
+  const amy = await small.createUser('amy');
+  await (await Watcher.open(amy, [page(51)])).check('subscribing');
+  await (await Watcher.open(amy, [page(50)])).check('subscribing');
+  assert.deepEqual(await states('amy'), [[true, 'exceeds the memory budget']]);
+
+  const ben = await Watcher.open(await small.createUser('ben'), [page(50)]);
+  await eventually(async () => assert.deepEqual(await states('ben'), [[true, null]]));
+  await admin.ok(post(0, 1));
+  await ben.check('an insert');
+});
+
 test('a member receives nothing from a shared result after the commit that removes the member', async () => {
   for (const [removed, name] of NAMES.entries()) {
     await createChat(root);

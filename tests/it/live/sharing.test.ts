@@ -137,7 +137,7 @@ test('one permissive policy suffices if every restrictive one admits the fixed r
   await root.ok(`CREATE POLICY own ON s.notes USING (${OWN})`);
   const watchers = await watch([room(1), room(2)]);
   await checkAll(watchers, 'subscribing');
-  const left = 'has left the shared result';
+  const left = 'is excluded from the shared result';
   assert.deepEqual(await reasonsOf(watchers), [
     [null, left],
     [null, null],
