@@ -1,5 +1,6 @@
 /* Encryption of the store's files with its keyset (crypto/keyset.h). Table files, write-ahead logs and MANIFEST files
- * are encrypted. CURRENT, IDENTITY, OPTIONS and the info log contain no keys or values, and remain plaintext. */
+ * are encrypted. CURRENT, IDENTITY, INVENTORY, OPTIONS and the info log contain no keys or values, and remain
+ * plaintext. */
 #include "kv/encryption.h"
 #include "kv/internal.h"
 
@@ -17,7 +18,7 @@ enum kl_rc kl_kv__open_keys(struct kl_kv *s, const struct kl_master_key *master,
     }
     kl_buf_deinit(&name);
     KL_TRY(kl_keyset_open(master, s->path, manifest, &s->keys, err));
-    s->env = kl_kv__env_new(s->keys);
+    s->env = kl_kv__env_new(s->keys, s->inventory);
     return KL_OK;
 }
 

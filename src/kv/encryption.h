@@ -11,11 +11,13 @@ extern "C" {
 #endif
 
 struct kl_keyset;
+struct kl_kv__inventory;
 
 /* ---- env.cc ---- */
 struct kl_kv__env;
-/* Creates a RocksDB environment that borrows the keys. If they are NULL, it does not encrypt. */
-struct kl_kv__env *kl_kv__env_new(struct kl_keyset *keys);
+/* Creates a RocksDB environment that borrows the keys and the inventory. Without keys, it does not encrypt. The
+ * inventory is NULL for a store that is only read. */
+struct kl_kv__env *kl_kv__env_new(struct kl_keyset *keys, struct kl_kv__inventory *inventory);
 /* Frees an environment that RocksDB no longer uses. Accepts NULL. */
 void kl_kv__env_free(struct kl_kv__env *env);
 /* Makes the options use the environment. */

@@ -1,13 +1,16 @@
-/* RocksDB file systems that reserve space for table files, and pass file contents through encryption.c. They are
- * written in C++ because RocksDB's C API cannot define a file system. RocksDB's own EncryptedEnv is not used, because
- * it does not authenticate the data. The C API cannot verify a table file either. */
+/* RocksDB file systems that reserve space for table files, report changes to inventory.c, and pass file contents
+ * through encryption.c. They are written in C++ because RocksDB's C API cannot define a file system. RocksDB's own
+ * EncryptedEnv is not used, because it does not authenticate the data. The C API cannot verify a table file either. */
 #include "kv/encryption.h"
+#include "kv/inventory.h"
 
+#include <atomic>
 #include <cstring>
 #include <rocksdb/file_system.h>
 #include <rocksdb/sst_file_reader.h>
 #include <rocksdb/utilities/object_registry.h>
 #include <utility>
+#include <xxhash.h>
 
 using namespace rocksdb;
 using std::string;
@@ -138,10 +141,101 @@ class ReservingFileSystem : public FileSystemWrapper {
     static constexpr uint64_t EMPTY_TABLE_BYTES = 4096;
 };
 
+/* A MANIFEST or write-ahead log that reports its syncs. Only a log can be synced during another thread's append. */
+class ListedFile : public FSWritableFileOwnerWrapper {
+  public:
+    ListedFile(unique_ptr<FSWritableFile> file, kl_kv__inventory *inventory, const kl_kv__listed_file &entry)
+        : FSWritableFileOwnerWrapper(std::move(file)), inventory_(inventory), entry_(entry) {
+        if (entry.is_manifest) {
+            hash_ = XXH3_createState();
+            if (XXH3_64bits_reset(hash_) != XXH_OK) {
+                abort(); /* out of memory */
+            }
+        }
+    }
+    ~ListedFile() override { XXH3_freeState(hash_); }
+
+    IOStatus Append(const Slice &data, const IOOptions &o, IODebugContext *debug) override {
+        IOStatus status = FSWritableFileOwnerWrapper::Append(data, o, debug);
+        if (!status.ok()) {
+            has_failed_ = true;
+        } else if (!has_failed_) { /* after a partial write, the contents are unknown */
+            bytes_ += data.size();
+            if (hash_ != nullptr) {
+                XXH3_64bits_update(hash_, data.data(), data.size());
+            }
+        }
+        return status;
+    }
+
+    IOStatus Append(
+        const Slice &data, const IOOptions &o, const DataVerificationInfo &, IODebugContext *debug) override {
+        return Append(data, o, debug);
+    }
+
+    IOStatus Sync(const IOOptions &o, IODebugContext *debug) override {
+        kl_kv__listed_file synced = entry_;
+        synced.bytes = bytes_;
+        synced.checksum = hash_ != nullptr ? XXH3_64bits_digest(hash_) : 0;
+        IOStatus status = FSWritableFileOwnerWrapper::Sync(o, debug);
+        if (status.ok()) {
+            kl_kv__inventory_update(inventory_, &synced);
+        }
+        return status;
+    }
+
+  private:
+    kl_kv__inventory *inventory_;
+    const kl_kv__listed_file entry_;
+    std::atomic<uint64_t> bytes_{0};
+    XXH3_state_t *hash_ = nullptr;
+    bool has_failed_ = false;
+};
+
+/* Keeps the inventory up to date. It is below the encryption, so the inventory describes the stored bytes. */
+class ListingFileSystem : public FileSystemWrapper {
+  public:
+    explicit ListingFileSystem(kl_kv__inventory *inventory)
+        : FileSystemWrapper(std::make_shared<ReservingFileSystem>()), inventory_(inventory) {}
+    const char *Name() const override { return "KalamDB"; }
+
+    IOStatus NewWritableFile(
+        const string &path, const FileOptions &o, unique_ptr<FSWritableFile> *ret, IODebugContext *debug) override {
+        IOStatus status = unlist(path); /* the number of a file from an interrupted startup can be used again */
+        if (status.ok()) {
+            status = target()->NewWritableFile(path, o, ret, debug);
+        }
+        kl_kv__listed_file entry;
+        if (status.ok() && kl_kv__inventory_covers(inventory_, path.c_str(), &entry) &&
+            kl_kv__inventory_add(inventory_, &entry)) {
+            *ret = std::make_unique<ListedFile>(std::move(*ret), inventory_, entry);
+        }
+        return status;
+    }
+
+    IOStatus DeleteFile(const string &path, const IOOptions &o, IODebugContext *debug) override {
+        IOStatus status = unlist(path);
+        return status.ok() ? target()->DeleteFile(path, o, debug) : status;
+    }
+
+    IOStatus RenameFile(const string &from, const string &to, const IOOptions &o, IODebugContext *debug) override {
+        IOStatus status = unlist(from);
+        return status.ok() ? target()->RenameFile(from, to, o, debug) : status;
+    }
+
+  private:
+    IOStatus unlist(const string &path) {
+        return kl_kv__inventory_remove(inventory_, path.c_str()) ? IOStatus::OK()
+                                                                 : IOStatus::IOError(path, "cannot update INVENTORY");
+    }
+
+    kl_kv__inventory *inventory_;
+};
+
 class EncryptingFileSystem : public FileSystemWrapper {
   public:
-    explicit EncryptingFileSystem(kl_keyset *keys)
-        : FileSystemWrapper(std::make_shared<ReservingFileSystem>()), keys_(keys) {}
+    EncryptingFileSystem(const std::shared_ptr<FileSystem> &base, kl_keyset *keys)
+        : FileSystemWrapper(base), keys_(keys) {}
     const char *Name() const override { return "KalamDB"; }
 
     IOStatus NewSequentialFile(
@@ -213,11 +307,12 @@ struct kl_kv__env {
     unique_ptr<Env> env;
 };
 
-kl_kv__env *kl_kv__env_new(kl_keyset *keys) {
-    if (keys == nullptr) {
-        return new kl_kv__env{NewCompositeEnv(std::make_shared<ReservingFileSystem>())};
+kl_kv__env *kl_kv__env_new(kl_keyset *keys, kl_kv__inventory *inventory) {
+    std::shared_ptr<FileSystem> fs = std::make_shared<ListingFileSystem>(inventory);
+    if (keys != nullptr) {
+        fs = std::make_shared<EncryptingFileSystem>(fs, keys);
     }
-    return new kl_kv__env{NewCompositeEnv(std::make_shared<EncryptingFileSystem>(keys))};
+    return new kl_kv__env{NewCompositeEnv(fs)};
 }
 
 void kl_kv__env_free(kl_kv__env *env) { delete env; }

@@ -28,6 +28,7 @@ struct kl_kv {
     char *path;
     struct kl_keyset *keys; /* NULL without a master key */
     struct kl_kv__env *env;
+    struct kl_kv__inventory *inventory;
     size_t bulk_ops;         /* number of operations from which a batch is committed by ingesting table files */
     bool no_log;             /* the write-ahead log is disabled, so all column families must be flushed atomically */
     uint64_t headroom_bytes; /* free disk space that commits must leave unused; see disk_space.c */
@@ -213,6 +214,13 @@ enum kl_rc kl_kv__store_error(struct kl_kv *s, char *rocks_error, const char *do
 void kl_kv__save_corruption(struct kl_kv *s);
 /* Verifies all table files at startup if the store was corrupt before. Finding a corrupt file is not an error. */
 enum kl_rc kl_kv__recheck_corruption(struct kl_kv *s, struct kl_err *err);
+
+/* ---- inventory.c ---- */
+/* Sets s->inventory, also after an error. Returns KL_E_CORRUPT if RocksDB would mistake the store for a new one, or for
+ * an older state of it. Changes no file. */
+enum kl_rc kl_kv__open_inventory(struct kl_kv *s, struct kl_err *err);
+/* Frees the inventory after the database has been closed. Accepts NULL. */
+void kl_kv__inventory_free(struct kl_kv__inventory *inv);
 
 /* ---- scrub.c ---- */
 /* Starts a new MANIFEST and write-ahead log, and deletes the files that are no longer used. */

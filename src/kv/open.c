@@ -29,6 +29,7 @@ static enum kl_rc open_families(struct kl_kv *s, const struct kl_kv_options *opt
     size_t write_buffer = options->write_buffer_bytes ? options->write_buffer_bytes : KL_KV__WRITE_BUFFER_BYTES;
     write_buffer = KL_MAX(write_buffer, KL_KV__WRITE_BUFFER_MIN);
     s->headroom_bytes = write_buffer;
+    KL_TRY(kl_kv__open_inventory(s, err));
     KL_TRY(kl_kv__open_keys(s, options->master_key, err));
     KL_TRY(kl_kv__use_reserve(s, err));
 
@@ -210,6 +211,7 @@ void kl_kv_close(struct kl_kv *s) {
     kl_pool_free(s->reclaimer);
     rocksdb_cache_destroy(s->cache);
     kl_kv__env_free(s->env);
+    kl_kv__inventory_free(s->inventory);
     kl_keyset_free(s->keys);
     pthread_rwlock_destroy(&s->commits);
     pthread_mutex_destroy(&s->before_lock);

@@ -120,7 +120,7 @@ static void start_compaction_threads(int threads) {
 rocksdb_options_t *kl_kv__db_options(const struct kl_kv_options *options, size_t write_buffer) {
     rocksdb_options_t *o = rocksdb_options_create();
     int jobs = options->background_jobs ? options->background_jobs : DEFAULT_JOBS;
-    rocksdb_options_set_create_if_missing(o, 1);
+    rocksdb_options_set_create_if_missing(o, 1); /* inventory.c has rejected a store that has lost CURRENT */
     rocksdb_options_set_create_missing_column_families(o, 1);
     rocksdb_options_set_paranoid_checks(o, 1);
     rocksdb_options_set_wal_recovery_mode(o, rocksdb_tolerate_corrupted_tail_records_recovery);

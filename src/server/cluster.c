@@ -197,7 +197,7 @@ enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_kv
         KL_TRY(remove_derived(c, err));
         return kl_raft_install_snapshot(raft_dir, o->path, o->master_key, err);
     }
-    if (o->no_log && !data_dir_has(c, "rocksdb")) {
+    if (o->no_log && !data_dir_has(c, "rocksdb") && !data_dir_has(c, "raft/member")) {
         /* The node has no store, so it joins the cluster as a new node. Earlier erasures of data did not wait for this
          * node, so its leftover files may still contain erased data. Its export files are removed too, because the
          * other nodes have the valid ones. */

@@ -37,6 +37,7 @@
 #define MIN_PASSWORD 8
 #define CLUSTER_USER_SHARDS 256
 #define LAST_FORMAT_WITHOUT_FILE 11
+#define STORE_MARKER "store-created" /* an empty file in a data directory that has had a store */
 
 /* ---- data directory ---- */
 
@@ -148,6 +149,27 @@ static enum kl_rc load_master_key(struct kl_server *s, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Returns true if the data directory must contain a store. A cluster node without a Raft log needs none, because it
+ * joins as a new member. */
+static bool has_had_store(const struct kl_config *c) {
+    kl_autofree char *path =
+        kl_xprintf("%s/%s", c->storage_data_path, kl_server_is_clustered(c) ? "raft/member" : STORE_MARKER);
+    return kl_path_exists(path);
+}
+
+/* Opens the store's files, or creates them if the data directory has never had a store. */
+static enum kl_rc open_store_files(struct kl_server *s, const struct kl_kv_options *o, struct kl_err *err) {
+    kl_autofree char *marker = kl_xprintf("%s/" STORE_MARKER, s->config->storage_data_path);
+    kl_autofree char *current = kl_xprintf("%s/CURRENT", o->path);
+    if (has_had_store(s->config) && access(current, F_OK) != 0 && errno == ENOENT) {
+        kl_fail(err, KL_E_CORRUPT, "cannot open the store: %s is missing", kl_path_exists(o->path) ? current : o->path);
+        kl_err_hint(err, "Nothing was changed. Restore it, or see docs/operating/corruption.md.");
+        return KL_E_CORRUPT;
+    }
+    KL_TRY(kl_kv_open(o, &s->store, err));
+    return kl_path_exists(marker) ? KL_OK : kl_file_write_atomic(marker, KL_S(""), 0600, err);
+}
+
 /* Opens the store, initializes it if it is new, and loads the catalog. `follows` means that it applies a Raft log. */
 static enum kl_rc open_store(struct kl_server *s, bool follows, struct kl_err *err) {
     const struct kl_config *c = s->config;
@@ -164,7 +186,7 @@ static enum kl_rc open_store(struct kl_server *s, bool follows, struct kl_err *e
         .master_key = s->master_key,
     };
     KL_TRY(kl_server_prepare_store(c, &o, err));
-    enum kl_rc rc = kl_kv_open(&o, &s->store, err);
+    enum kl_rc rc = open_store_files(s, &o, err);
     s->is_store_corrupt = rc == KL_E_CORRUPT;
     KL_TRY(rc);
     KL_TRY(kl_format_load(s->store, o.no_log, err));
@@ -648,12 +670,13 @@ static void print_problem(void *ctx, const char *problem) { printf("%s\n", probl
 
 /* Fails if the directory contains no database. Otherwise, opening it would create an empty one that passes every
  * check. */
-static enum kl_rc require_database(const char *dir, struct kl_err *err) {
+static enum kl_rc require_database(const struct kl_config *c, struct kl_err *err) {
+    const char *dir = c->storage_data_path;
     char *path = kl_xprintf("%s/rocksdb/CURRENT", dir);
     bool exists = access(path, F_OK) == 0;
     int code = errno;
     free(path);
-    if (!exists) {
+    if (!exists && !has_had_store(c)) {
         return kl_fail(err, KL_E_NOT_FOUND,
             "there is no database in %s (%s); specify its location with --data or --config", dir, strerror(code));
     }
@@ -674,7 +697,7 @@ static enum kl_rc print_digest(struct kl_kv *store, struct kl_err *err) {
 
 /* Opens the data directory, and returns the options that a check needs. */
 static enum kl_rc open_for_check(struct kl_server *s, struct kl_engine_options *ret, struct kl_err *err) {
-    KL_TRY(require_database(s->config->storage_data_path, err));
+    KL_TRY(require_database(s->config, err));
     KL_TRY(open_data_dir(s, err));
     KL_TRY(open_store(s, kl_server_is_clustered(s->config), err));
     KL_TRY(kl_server_locate_storage(s, false, err));
@@ -750,7 +773,7 @@ static void print_missing_files(const struct kl_config *config) {
 
 enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err) {
     struct kl_server s = {.config = config, .lock_fd = -1};
-    KL_TRY(require_database(config->storage_data_path, err));
+    KL_TRY(require_database(config, err));
     pthread_mutex_init(&s.cpu_lock, NULL);
     pthread_mutex_init(&s.reload_lock, NULL);
 

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import type { TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { assertSameData, findLeader, makeLeader, startCluster, untilHealthy } from '../lib/cluster.js';
-import { criticalProblems, largestTableFile, MESSAGES, toggleBit } from '../lib/corruption.js';
+import { criticalProblems, LOSSES, largestTableFile, MESSAGES, toggleBit } from '../lib/corruption.js';
 import { digestFiles, masterKey } from '../lib/encryption.js';
 import { eventually } from '../lib/random.js';
 import type { Config, Server } from '../lib/server.js';
@@ -170,4 +170,20 @@ test('a node that cannot open its store is repaired at startup, and only from an
   await Promise.all(nodes.map((node) => node.start()));
   assert.match(logOf(nodes[0]), /installed the snapshot/);
   await assertRepaired(nodes);
+});
+
+test('a node whose store has lost files is repaired, although its log is compacted', async (t) => {
+  const nodes = await start(t);
+  const node = nodes[2];
+  const member = readFileSync(join(node.dataDir, 'raft/member'));
+  for (const [name, { inflict, error }] of Object.entries(LOSSES)) {
+    await eventually(() => node.root().ok('CLUSTER PURGE 1000000000'));
+    await node.stop();
+    inflict(join(node.dataDir, 'rocksdb'));
+    const logged = logOf(node).length;
+    await node.start();
+    assert.match(logOf(node).slice(logged), new RegExp(`${error.source}[^]*installed the snapshot`), name);
+    await assertRepaired(nodes);
+  }
+  assert.deepEqual(readFileSync(join(node.dataDir, 'raft/member')), member);
 });

@@ -1,6 +1,6 @@
 // Corrupts the files of a running server, and reads the problems that it reports.
 import assert from 'node:assert/strict';
-import { closeSync, openSync, readSync, statSync, writeSync } from 'node:fs';
+import { closeSync, openSync, readFileSync, readSync, rmSync, statSync, truncateSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { filesBelow } from './encryption.js';
 import type { Server } from './server.js';
@@ -25,6 +25,19 @@ export function largestTableFile(server: Server): string {
   assert.ok(files.length > 0);
   return files.sort((a, b) => statSync(b).size - statSync(a).size)[0];
 }
+
+const manifestOf = (store: string) => join(store, readFileSync(join(store, 'CURRENT'), 'utf8').trim());
+
+/** Ways in which the directory of a stopped server's store loses data, and the errors of the next start. */
+export const LOSSES: Record<string, { inflict: (store: string) => void; error: RegExp }> = {
+  CURRENT: { inflict: (store) => rmSync(join(store, 'CURRENT')), error: /CURRENT is missing/ },
+  MANIFEST: { inflict: (store) => rmSync(manifestOf(store)), error: /MANIFEST-\d+: the file is missing/ },
+  'end of the MANIFEST': {
+    inflict: (store) => truncateSync(manifestOf(store), statSync(manifestOf(store)).size >> 1),
+    error: /MANIFEST-\d+: the file is truncated/,
+  },
+  directory: { inflict: (store) => rmSync(store, { recursive: true }), error: /rocksdb is missing/ },
+};
 
 /** Returns the names of the critical problems. */
 export async function criticalProblems(server: Server): Promise<unknown[]> {
