@@ -14,20 +14,22 @@
  * interval later than a busy one, and the disks do not recover at the same instant either. */
 #define SLOW_ALONE_MS 2500
 
-static bool others_can_commit(const struct kl_raft_state *s) {
-    size_t voters = s->members[0].is_voter, able = 0;
+/* Returns true if a quorum can commit although this node's disk is slow. A peer may reach voters that this node does
+ * not. It stops counting this node with the report of the slow disk, long before SLOW_ALONE_MS have passed. */
+static bool others_can_commit(const struct kl_raft *c) {
+    const struct kl_raft_state *s = &c->published.state;
     for (const struct kl_raft_member *m = s->members + 1; m < s->members + s->n_members; m++) {
-        bool can_write = m->report.disk_stall_ms < KL_RAFT_DISK_SLOW_MS && m->report.room < KL_SPACE_NONE;
-        voters += m->is_voter;
-        able += m->is_voter && kl_raft_is_responsive(m) && can_write;
+        if (m->is_voter && kl_raft_is_responsive(m) && c->peers.reaches_disk_quorum[m->slot - 1]) {
+            return true;
+        }
     }
-    return able > voters / 2;
+    return kl__reaches_disk_quorum(s);
 }
 
 void kl__node_check_disk_stall(struct kl_raft *c, int64_t now_ms) {
     struct kl__node_disk *d = &c->disk;
     bool is_slow = c->published.state.members[0].report.disk_stall_ms >= KL_RAFT_DISK_SLOW_MS;
-    if (!is_slow || !others_can_commit(&c->published.state)) {
+    if (!is_slow || !others_can_commit(c)) {
         d->slow_alone_ms = 0;
     } else if (d->slow_alone_ms == 0) {
         d->slow_alone_ms = now_ms;

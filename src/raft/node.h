@@ -125,6 +125,7 @@ struct kl__node_peers {
     int64_t present_ms[KL__PEERS_MAX];            /* on the leader, when the member was last connected (join.c) */
     struct kl_raft_report reports[KL__PEERS_MAX]; /* latest status metrics (report.c) */
     uint32_t differing_settings[KL__PEERS_MAX];   /* bit k is set if config.settings[k] differs (report.c) */
+    bool reaches_disk_quorum[KL__PEERS_MAX];      /* the peer's kl__reaches_disk_quorum (report.c) */
     int64_t reported_ms; /* when this node last sent its own status metrics; 0 sends them at the next tick */
     int64_t list_sent_ms;
     uint16_t invited; /* node that CLUSTER JOIN is currently adding */
@@ -357,6 +358,8 @@ struct kl_raft_report kl__node_own_report(struct kl_raft *c, uint64_t commit_ind
 void kl__node_report(struct kl_raft *c, int64_t now_ms);
 /* Derives is_api_blocked of each member from the reports. */
 void kl__mark_blocked_apis(struct kl_raft_state *s);
+/* Returns true if a quorum of voters, which may include this node, is responsive and has responsive disks. */
+bool kl__reaches_disk_quorum(const struct kl_raft_state *s);
 /* Handles a KL__FRAME_REPORT frame, which holds a peer's status metrics. */
 void kl__node_on_report(struct kl_raft *c, uint64_t from, struct kl_slice body);
 

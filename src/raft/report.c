@@ -3,7 +3,7 @@
  *
  *     report   n u8 | n metrics, i64 each, in the order of KL_RAFT_METRICS | hostname, version, os, arch, each
  *              with a varint length | n u8 | n settings: name with a varint length, digest u64 |
- *              8 ids of nodes whose api_addr is unreachable, u16 each
+ *              8 ids of nodes whose api_addr is unreachable, u16 each | reaches a quorum of responsive disks u8
  *
  * A node of a different version may send more or fewer metrics. Runs on the cluster thread. */
 #include "raft/members.h"
@@ -136,6 +136,7 @@ void kl__node_report(struct kl_raft *c, int64_t now_ms) {
     for (size_t i = 0; i < KL_LEN(own.unreachable_apis); i++) {
         kl_buf_le16(&b, own.unreachable_apis[i]);
     }
+    kl_buf_u8(&b, kl__reaches_disk_quorum(&c->published.state));
     for (size_t i = 0; i < c->peers.n; i++) {
         kl__links_frame(c->links, c->peers.seen[i].id, KL__FRAME_REPORT, kl_buf_view(&b));
     }
@@ -152,6 +153,7 @@ void kl__node_on_report(struct kl_raft *c, uint64_t from, struct kl_slice body) 
             for (size_t k = 0; k < KL_LEN(r.unreachable_apis); k++) {
                 r.unreachable_apis[k] = kl_read_le16(&in);
             }
+            c->peers.reaches_disk_quorum[i] = kl_read_u8(&in) != 0;
             c->peers.reports[i] = r;
         }
     }
@@ -160,6 +162,16 @@ void kl__node_on_report(struct kl_raft *c, uint64_t from, struct kl_slice body) 
 /* ---- derived status, for monitoring ---- */
 
 bool kl_raft_is_responsive(const struct kl_raft_member *m) { return m->reachable && m->silent_ms < KL_RAFT_SILENT_MS; }
+
+bool kl__reaches_disk_quorum(const struct kl_raft_state *s) {
+    size_t voters = 0, able = 0;
+    for (const struct kl_raft_member *m = s->members; m < s->members + s->n_members; m++) {
+        bool can_write = m->report.disk_stall_ms < KL_RAFT_DISK_SLOW_MS && m->report.room < KL_SPACE_NONE;
+        voters += m->is_voter;
+        able += m->is_voter && kl_raft_is_responsive(m) && can_write;
+    }
+    return able > voters / 2;
+}
 
 bool kl_raft_cannot_forward(const struct kl_raft_member *from, uint16_t node) {
     bool is_listed = false;
