@@ -106,6 +106,7 @@ static void disconnect_stalled(struct kl_net__loop *l, int64_t now) {
 static void on_watch(uv_timer_t *timer) {
     struct kl_net__loop *l = timer->data;
     int64_t now = kl_clock_mono_ns();
+    (void)kl_net__must_end_subscriptions(l); /* updates l->stale_since_ms for the on_watch callbacks */
     watch_held(l, now);
     disconnect_stalled(l, now);
     if (l->held.next == &l->held && l->sending.next == &l->sending) {

@@ -8,7 +8,7 @@
  * A reader is in one of these steps at a time, and its request is held while it waits or the pool reads. The next page
  * is read only after the previous one has been sent, so a slow client holds one page in memory and a waiting client
  * holds none. The caller's token is checked after each read, before anything is sent. So is the caller's access to the
- * row of a document or of another user's stream.
+ * row of a document or of another user's stream. A live read fails when the node ends its subscriptions (move.c).
  *
  * An agent's request is one row of the call log. Each append counts as one row read, and a page is sent only after its
  * count has been committed. */
@@ -120,12 +120,18 @@ static enum kl_rc check_token(struct kl_net__request *r) {
 
 /* ---- waiting ---- */
 
+/* Returns true if a live read must fail. The first test avoids a lock for each reader; waiting.c keeps it current. */
+static bool is_stale(const struct kl_net__stream_reader *d) {
+    struct kl_net__loop *l = d->request->loop;
+    return d->mode != IMMEDIATE && l->stale_since_ms != 0 && kl_net__must_end_subscriptions(l);
+}
+
 static void on_cancel(struct kl_net__request *r) { kl_durable_interrupt(engine_of(r), &r->stream->reader->waiter); }
 
 static void on_watch(struct kl_net__request *r, int64_t now_ns) {
     const struct kl_net__stream_reader *d = r->stream->reader;
     if (now_ns >= d->quiet_until_ns || has_expired(r) || (r->session.agent && now_ns - d->checked_ns > NS_PER_SEC) ||
-        has_user_changed(r)) {
+        has_user_changed(r) || is_stale(d)) {
         on_cancel(r);
     }
 }
@@ -427,7 +433,9 @@ static void on_page(struct kl_net__request *r) {
         return;
     }
 
-    if (rc == KL_OK && !is_missing) {
+    if (rc == KL_OK && is_stale(d)) {
+        rc = kl_fail(&r->exec.err, KL_E_CLUSTER_UNAVAILABLE, KL_NET__STALE);
+    } else if (rc == KL_OK && !is_missing) {
         rc = d->rc;
     }
     if (log_page(d, rc)) {

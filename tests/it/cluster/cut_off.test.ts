@@ -6,6 +6,7 @@ import { once } from 'node:events';
 import { after, afterEach, before } from 'node:test';
 import { Auth, createClient } from '@kalamdb/client';
 import { findLeader, readiness, startCluster, untilHealthy } from '../lib/cluster.js';
+import { Streams } from '../lib/durable.js';
 import { Links } from '../lib/links.js';
 import { eventually, sleep } from '../lib/random.js';
 import { openSocket } from '../lib/realtime.js';
@@ -71,6 +72,29 @@ test('an isolated follower ends the subscriptions of every protocol, and the SDK
   await eventually(() => assert.deepEqual(shown(), [true, 2]), 30_000);
   assert.equal(await idle.value('SELECT count(*) FROM t'), '2');
   idle.close();
+});
+
+test('an isolated follower ends the live reads of durable streams within five seconds', async () => {
+  const [node] = followers;
+  const streams = new Streams(node, (await leader.createUser('reader')).token);
+  await streams.create('s', 'one');
+  const polls = ['s?offset=now', 'missing?offset=-1&wait=true'].map((target) =>
+    streams.expect(503, 'GET', `${target}&live=long-poll`),
+  );
+  const events = await streams.follow('s');
+  await sleep(500); // lets the polls pass the read barrier
+
+  const began = Date.now();
+  links.isolate(idOf(node));
+  const [responses] = await Promise.all([Promise.all(polls), events.ended]);
+  assert.ok(Date.now() - began < 5000, `${Date.now() - began} ms`);
+  for (const { text } of responses) {
+    assert.match(text, /not receiving the cluster's changes/);
+  }
+
+  await heal();
+  await streams.append('s', 'two');
+  assert.equal((await streams.expect(200, 'GET', `s?offset=${events.offset}&live=long-poll`)).text, 'two');
 });
 
 const partitions: Record<string, [() => Server, (id: number) => void]> = {
