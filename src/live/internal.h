@@ -329,6 +329,7 @@ struct kl_live_client {
     uint8_t role;
     bool acts_for_all : 1, by_agent : 1;
     bool by_backend_agent : 1; /* the agent's token is exempt from the allowed statements */
+    bool accepts_stale : 1;    /* see kl_live_client_accept_stale */
     bool to_wake;              /* the client is listed in hub->to_wake */
     bool stalled;              /* a subscription or its storage read is waiting for space in the output queue */
     bool overrun;              /* a message was dropped, so the connection must be closed */
@@ -742,7 +743,9 @@ struct kl_live__hub {
     bool sweeping;           /* the `sweep` timer is set */
     /* times at which the latest sync requests arrived that have reached all writer threads, and group 0 */
     int64_t writers_reached_ns, group0_reached_ns;
-    struct kl_live__map reruns; /* subscription groups whose query is executed again after changes */
+    struct kl_delayed isolation; /* timer that checks the contact with group 0 (isolation.c) */
+    bool checks_isolation;       /* the `isolation` timer is set */
+    struct kl_live__map reruns;  /* subscription groups whose query is executed again after changes */
     /* timer that ends re-run subscriptions whose user must release memory; see kl_charge_is_evicted */
     struct kl_delayed evict;
     bool evicting; /* the `evict` timer is set */
@@ -899,6 +902,13 @@ enum kl_rc kl_live__live_kill(void *ctx, struct kl_slice live_id, struct kl_err 
 /* Ends the subscriptions of a user who was changed or dropped, and checks those that act as that user again. Runs on
  * any thread, and takes effect asynchronously. */
 void kl_live__user_changed(void *ctx, struct kl_slice user);
+
+/* ---- loss of contact with group 0 (isolation.c) ---- */
+/* Returns true if the subscription, or one of its policies, reads a table that passes the test. */
+bool kl_live__sub_reads_table(const struct kl_live__sub *s, bool (*test)(const struct kl_table *t));
+/* Ends a new subscription and returns false if it needs group 0, which is silent. Otherwise, the hub repeats that check
+ * for as long as the subscription lasts. */
+bool kl_live__sub_check_isolation(struct kl_live__sub *s);
 
 /* ---- shard moves (moves.c) ---- */
 #define KL_LIVE__FROZEN_POLL_MS 20

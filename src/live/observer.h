@@ -26,6 +26,8 @@ void kl_live_observe(struct kl_live_client *c, const struct kl_live_subscribe *s
 
 /* Applies the per-user limits of a new client to a copy of `payer` instead of its user. */
 void kl_live_client_set_payer(struct kl_live_client *c, const char *payer);
+/* Lets the client's subscriptions to shared tables continue, without changes, while group 0 is unreachable. */
+void kl_live_client_accept_stale(struct kl_live_client *c);
 /* Returns the number of bytes that have been queued but not sent. */
 size_t kl_live_client_unsent(const struct kl_live_client *c);
 /* Records that a message was dropped; see kl_live_client_overrun. */

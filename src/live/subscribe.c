@@ -248,6 +248,9 @@ void kl_live_observe(struct kl_live_client *c, const struct kl_live_subscribe *r
         kl_live__sub_fail(s, &err);
         return;
     }
+    if (!kl_live__sub_check_isolation(s)) {
+        return;
+    }
 
     if (req->keeps_rows && kl_live__query_is_rerun(q)) {
         s->flags |= KL_LIVE__SUB_STARTED; /* makes the first result a resync */

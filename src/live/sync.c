@@ -181,19 +181,9 @@ static bool is_stream(const struct kl_table *t) { return t->type == KL_TABLE_STR
 
 /* Returns true if a subscription of the client, or one of its policies, reads a table that passes the test. */
 static bool reads_table(const struct kl_live_client *c, bool (*test)(const struct kl_table *t)) {
-    struct kl_partition read[KL_QUERY_PARTITIONS_MAX];
     for (struct kl_live__map_link *s = NULL; (s = kl_live__map_next(&c->subs, s)) != NULL;) {
-        const struct kl_plan *p = kl_live__sub_of(s)->group->query->plan;
-        p = p->live != NULL ? p : p->query;
-        for (size_t i = 0; i < p->n_subqueries; i++) {
-            if (test(p->subqueries[i]->table)) {
-                return true;
-            }
-        }
-        for (size_t n = kl_engine_query_reads(c->hub->live->engine, p, kl_live__client_user(c), read); n-- > 0;) {
-            if (test(read[n].table)) {
-                return true;
-            }
+        if (kl_live__sub_reads_table(kl_live__sub_of(s), test)) {
+            return true;
         }
     }
     return false;

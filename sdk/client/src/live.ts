@@ -52,7 +52,8 @@ export interface LiveSource {
   subscribe(query: LiveQuery, listener: (event: LiveEvent) => void): LiveSubscription;
   /**
    * Resolves when the listeners have received every change that was committed before this call. If the connection is
-   * lost, it resolves once the next connection has caught up. Rejects if the client is disconnected.
+   * lost, it resolves once the next connection has caught up. Rejects if the client is disconnected. It does not wait
+   * for a live query that the server has ended with `CLUSTER_UNAVAILABLE`.
    */
   sync(): Promise<void>;
 }

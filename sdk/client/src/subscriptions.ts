@@ -44,6 +44,8 @@ interface Shared {
   user?: string;
   /** The number of `WRONG_GROUP` errors since the last acknowledgement. */
   redirects: number;
+  /** The number of `CLUSTER_UNAVAILABLE` errors since the last acknowledgement. */
+  outages: number;
 }
 
 interface Read {
@@ -58,6 +60,7 @@ interface Read {
 const REDIRECT_MS = 100;
 /** The delay before a subscription is retried whose table a restore has closed. */
 const CLOSED_MS = 1000;
+const MAX_OUTAGE_MS = 8000;
 const MAX_REDIRECTS = 100;
 
 type DataEvent = SubscriptionAck | InitialDataBatch | Change;
@@ -224,6 +227,10 @@ export function createConnection(
     }
     if (message.type === 'error' && message.code === 'WRONG_GROUP' && shared.redirects++ < MAX_REDIRECTS) {
       redirecting = redirect(shared, message.group);
+    } else if (message.type === 'error' && message.code === 'CLUSTER_UNAVAILABLE') {
+      shared.redirects = 0; // each retry may be redirected, and an outage has no time limit
+      const backoffMs = Math.min(MAX_OUTAGE_MS, CLOSED_MS * 2 ** shared.outages++);
+      void redirect(shared, undefined, backoffMs * (0.5 + Math.random() / 2));
     } else if (message.type === 'error' && message.retryable) {
       redirecting = redirect(shared, undefined, CLOSED_MS); // the server does not set the flag indefinitely
     } else if (message.type === 'error') {
@@ -239,7 +246,7 @@ export function createConnection(
     // If there was no position to resume from, the server sends all rows again.
     const resync = message.resync || (shared.ack && !shared.lastSeq);
     shared.ack = message;
-    shared.redirects = 0;
+    shared.redirects = shared.outages = 0;
     if (resync) {
       shared.lastSeq = undefined;
     }
@@ -333,7 +340,8 @@ export function createConnection(
   /** Waits for every socket that has subscriptions, and again if a subscription has changed its socket meanwhile. */
   async function sync(): Promise<void> {
     const before = redirecting;
-    const sockets = new Set([...all.values()].map(({ socket }) => socket));
+    // A subscription that waits for the end of an outage must not delay the others.
+    const sockets = new Set([...all.values()].filter(({ outages }) => !outages).map(({ socket }) => socket));
     await Promise.all([...sockets].map((socket) => (socket ? requestSync(socket) : before)));
     if (sockets.has(undefined) || redirecting !== before) {
       await sync();
@@ -383,7 +391,7 @@ export function createConnection(
 
   function begin(id: string, key: string, query: LiveQuery): Shared {
     const rows = query.from || query.lastRows === 0 ? undefined : createRows();
-    const shared: Shared = { id, key, query, listeners: new Set(), rows, redirects: 0 };
+    const shared: Shared = { id, key, query, listeners: new Set(), rows, redirects: 0, outages: 0 };
     all.set(id, shared);
     attach(shared, main);
     return shared;

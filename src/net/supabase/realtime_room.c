@@ -540,6 +540,7 @@ void kl_net__room_enter(struct kl_net__channel *c, void (*on_ready)(struct kl_ne
         session.role = KL_ROLE_DBA;
         relay->client = kl_live_client_new(
             l->net->options.live, l->loop, &session, &(struct kl_live_client_ops){relay, on_messages});
+        kl_live_client_accept_stale(relay->client); /* its failure would also end the channels of USER tables */
         observe_broadcasts(relay);
     }
 
