@@ -1,9 +1,10 @@
 // Tests the offline write queue when a page loses its network, the server goes down, or the page is closed.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
-import type { Client as KalamClient, KalamError, Watch } from '@kalamdb/client';
+import { Auth, type Client as KalamClient, createClient, type KalamError, type Watch } from '@kalamdb/client';
 import type { WriteQueue } from '@kalamdb/client/offline';
 import type { Browser, Page } from 'playwright-core';
+import { erase } from '../../tests/it/lib/erasure.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import type { Client } from '../../tests/it/lib/http.js';
 import { Server } from '../../tests/it/lib/server.js';
@@ -464,5 +465,46 @@ test('a function call waits in the queue, and runs once although its response is
   await context.setOffline(false);
   assert.deepEqual(await result, new Date(5000));
   assert.deepEqual(await ann.rows('SELECT body FROM sdk.calls'), [['hi']]);
+  await context.close();
+});
+
+test('a write counts as committed if an erasure has removed its lost response', async () => {
+  await ann.all(`CREATE USER 'zed'; CREATE SHARED TABLE sdk.posts (
+      id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), author TEXT, body TEXT) WITH (OWNER_COLUMN = 'author');
+    CREATE FUNCTION sdk.post() RETURNS BIGINT LANGUAGE sql
+      AS $$ INSERT INTO sdk.posts (body) VALUES ('called') RETURNING id $$`);
+  const stored = async () => (await ann.rows('SELECT body FROM sdk.posts ORDER BY 1')).flat();
+
+  // A client without a queue repeats its requests with its own keys.
+  const direct = createClient({ url: server.url, auth: Auth.jwt(ann.token!) });
+  const sql = "INSERT INTO sdk.posts (body) VALUES ('direct') RETURNING *";
+  const query = () => direct.query(sql, [], { idempotencyKey: 'query' });
+  const call = () => direct.call('sdk.post', {}, { idempotencyKey: 'call' });
+  assert.equal((await query()).erased, undefined);
+  assert.ok(await call());
+
+  const context = await browser.newContext();
+  const page = await open(context);
+  let erasing: Promise<unknown> | undefined;
+  await page.route('**/v1/api/sql*', async (route) => {
+    const isFirst = !erasing;
+    await (erasing ??= route.fetch().then(() => erase(ann, 'zed')));
+    await (isFirst ? route.abort() : route.continue());
+  });
+  await page.evaluate(async () => {
+    const posts = client.watch('sdk.posts', { orderBy: 'id' });
+    posts.subscribe(({ rows }) => {
+      document.body.textContent = rows.map(({ id, body, $pending }) => (id && !$pending ? body : 'pending')).join();
+    });
+    await posts.ready();
+    await posts.insert({ body: 'queued' });
+  });
+  assert.deepEqual(await page.evaluate(() => [queue.pending, queue.refused.length]), [0, 0]);
+  await eventually(async () => assert.equal(await page.textContent('body'), 'direct,called,queued'));
+
+  assert.equal((await query()).erased, true);
+  assert.equal(await call(), undefined);
+  await assert.rejects(direct.query(`${sql}, 1`, [], { idempotencyKey: 'query' }), { code: 'IDEMPOTENCY_KEY_REUSED' });
+  assert.deepEqual(await stored(), ['called', 'direct', 'queued']);
   await context.close();
 });

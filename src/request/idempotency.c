@@ -21,7 +21,9 @@
  *
  * That scope exists in the user's shard and in the shared shard. Without sharding, a transaction that writes a SHARED
  * table and needs no other shard stores its records in the shared one, so that it need not pause the other writers.
- * Each lookup checks both places. Two attempts that choose different places cannot miss each other:
+ * One of its own statements must name that table, so a function call and the COMMIT of an interactive transaction
+ * still store their records in the user's shard. Each lookup checks both places. Two attempts that choose different
+ * places cannot miss each other:
  *
  *     with the same catalog version       both write a SHARED table, so both commit with the shared shard
  *     with different versions             a change that affects a plan pauses the writers, which separates the commits
@@ -238,8 +240,10 @@ static enum kl_rc find_record(const struct kl__run *r, const struct record *of, 
     return KL_OK;
 }
 
+/* Reports that the request has committed. The flag `repeated` distinguishes this error from a reused key. */
 static enum kl_rc fail_erased(struct kl__run *r, struct kl_err *err) {
     r->idempotency->is_erased = true;
+    r->request->repeated = true;
     kl_err_clear(err);
     kl_fail(
         err, KL_E_KEY_REUSED, "the request has already committed, but the erasure of a user has removed its response");

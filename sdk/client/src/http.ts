@@ -270,6 +270,11 @@ async function send<T>(
   } catch {
     result = { error: 'http_error', message: `${response.status} ${text.slice(0, 200) || response.statusText}` };
   }
+  const { committed, message } = (result as Partial<SqlFailure> | null)?.error ?? {};
+  if (committed) {
+    // Only the response is lost. An error would invite the caller to repeat the write with a new key.
+    return { status: 'success', results: [{ row_count: 0, message }], erased: true } as T;
+  }
   if (!response.ok || (result as ErrorResponse).error) {
     throw toError(response, result as SqlFailure | ErrorResponse);
   }

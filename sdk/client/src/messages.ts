@@ -206,6 +206,11 @@ export interface SqlError {
    * is too large to store.
    */
   key_rejected?: boolean;
+  /**
+   * True if an earlier attempt with this `Idempotency-Key` has committed, and an erasure has removed its response.
+   * Treat the write as successful.
+   */
+  committed?: boolean;
   /** In a sharded cluster, the Raft group in which the request or its transaction must be retried. */
   group?: number;
 }

@@ -45,6 +45,8 @@ export interface QueryResponse {
   took?: number;
   /** The id that `UNDO` accepts for the last commit. Absent if the commit recorded no history. */
   changeId?: string;
+  /** True if the write has committed, but an erasure removed its results before a retry could fetch them. */
+  erased?: boolean;
   error?: Pick<SqlError, 'code' | 'message' | 'details'>;
 }
 
@@ -227,7 +229,7 @@ export function createQueryCalls<S extends Tables<S>>(
       return query(`EXECUTE AS USER '${user.trim().replaceAll("'", "''")}' STRICT (${sql}\n)`, params, more);
     },
 
-    call: async (...call) => (await invoke<{ r: never }>((f) => `SELECT ${f} r`, ...call))[0]!.r,
+    call: async (...call) => (await invoke<{ r: never }>((f) => `SELECT ${f} r`, ...call))[0]?.r as never,
     callRows: async (...call) => (await invoke((f) => `SELECT * FROM ${f}`, ...call)) as never,
 
     insert: async (table, row, more) => write('insert', table, row, {}, more),

@@ -247,7 +247,7 @@ export function createSender(
   async function send({ write, token, isRemoved }: Claim): Promise<boolean> {
     try {
       if (write.row?.after) {
-        throw new KalamError('NOT_FOUND', 'the write depends on a queued insert that did not succeed', { status: 404 });
+        throw new KalamError('NOT_FOUND', 'the write depends on a queued insert that returned no row', { status: 404 });
       }
       await keys?.verify(write.request);
       const response = await sendIdempotent(write, token);

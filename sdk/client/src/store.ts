@@ -71,7 +71,8 @@ export interface Watch<T, New = Values<T>> {
 
   /**
    * Inserts a row optimistically: it is visible immediately, and the promise resolves to the row as the server stored
-   * it. If the server rejects the write, it is rolled back and the promise rejects with a `KalamError`.
+   * it. If the server rejects the write, it is rolled back and the promise rejects with a `KalamError`. If an erasure
+   * has removed the response of a retried insert, the row is stored, but the promise resolves to undefined.
    */
   insert(row: New): Promise<Watched<T>>;
   /** Updates a row optimistically, like `insert`. Resolves to undefined if the row no longer exists. */
@@ -476,7 +477,7 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
       results: [outcome],
     } = await sending;
     if (!outcome || !('schema' in outcome) || !outcome.rows[0]) {
-      return undefined; // the row no longer exists
+      return undefined; // the row no longer exists, or an erasure has removed the response
     }
     const { schema } = outcome;
     const row = Object.fromEntries(schema.map(({ name }, i) => [name, outcome.rows[0]![i]]));

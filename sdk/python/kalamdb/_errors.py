@@ -43,6 +43,8 @@ class KalamError(Exception):
     """The column whose `NOT NULL` constraint was violated."""
     constraint: str | None = None
     """The name of the violated constraint or unique index."""
+    committed: bool = False
+    """True if an earlier attempt has committed, and an erasure has removed its response."""
 
     def __str__(self) -> str:
         return f"{self.code}: {self.message}" + (f"\nHint: {self.hint}" if self.hint else "")

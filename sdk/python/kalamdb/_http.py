@@ -315,5 +315,14 @@ class Login:
         request.headers["Authorization"] = f"Bearer {renewed}"
         return await self.servers.send(request)
 
+    async def fetch_json(self, request: Request) -> Json:
+        """Returns the parsed response. A committed write whose response was erased succeeds without rows."""
+        try:
+            return (await self.send(request)).json()
+        except KalamError as error:
+            if not error.committed:
+                raise
+            return {"results": [{"row_count": 0, "message": error.message}]}
+
     async def post(self, path: str, body: Json, *, repeatable: bool = False, key: str | None = None) -> Json:
-        return (await self.send(json_request(path, body, repeatable=repeatable, key=key))).json()
+        return await self.fetch_json(json_request(path, body, repeatable=repeatable, key=key))

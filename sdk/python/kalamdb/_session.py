@@ -45,7 +45,7 @@ class AsyncSession(AsyncQueries):
         first = json_request(SQL_PATH, {**body, "key_optional": True}, key=key)
         first.repeatable, first.safe_body = False, body
         try:
-            return (await self._login.send(first)).json()
+            return await self._login.fetch_json(first)
         except KalamError as error:
             if not error.retryable or error.sqlstate == "40001":
                 raise

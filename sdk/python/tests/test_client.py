@@ -6,6 +6,7 @@ import os
 import pickle
 import subprocess
 import sys
+import time
 from typing import Any
 
 import pytest
@@ -183,6 +184,27 @@ def test_rollback(admin: Kalam, table: str) -> None:
     with pytest.raises(KalamError):
         admin.transact(ignore_error)
     assert admin.first(f"SELECT id FROM {table}") is None
+
+
+def test_a_write_succeeds_if_its_response_was_erased(admin: Kalam, table: str) -> None:
+    user = table.replace(".", "_")
+    admin.execute(f"CREATE SHARED TABLE {table}_p (author TEXT) WITH (OWNER_COLUMN = 'author')")
+
+    def send(author: str) -> None:
+        with admin.batch(idempotency_key=table) as batch:
+            batch.execute(f"INSERT INTO {table}_p VALUES ($1) RETURNING *", author)
+
+    admin.execute(f"CREATE USER '{user}'")
+    send("ann")
+    admin.execute(f"DROP USER '{user}' IMMEDIATELY")
+    deadline = time.monotonic() + 60
+    while admin.first("SELECT 1 FROM system.erasures WHERE done_at IS NULL"):
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+    send("ann")
+    with pytest.raises(KalamError, match="IDEMPOTENCY_KEY_REUSED"):
+        send("ben")
+    assert admin.value(f"SELECT count(*) FROM {table}_p") == 1
 
 
 def test_batches_and_functions(admin: Kalam, table: str) -> None:

@@ -336,7 +336,8 @@ static void put_failure(struct kl_net__request *r, enum kl_rc rc, const struct k
         .retryable = kl_rc_retryable(rc),
         .key_unsupported = err->mark == KL_MARK_KEY_UNSUPPORTED && r->exec.idempotency_key.len > 0,
         .key_ignored = r->sql.key_optional && r->headers.idempotency_key.ptr == NULL,
-        .key_rejected = err->mark == KL_MARK_KEY_REJECTED && r->exec.idempotency_key.len > 0};
+        .key_rejected = err->mark == KL_MARK_KEY_REJECTED && r->exec.idempotency_key.len > 0,
+        .committed = rc == KL_E_KEY_REUSED && r->exec.repeated};
     kl_msg_put_sql_failure(&r->out, &(struct kl_msg_sql_failure){.results = KL_S("[]"),
                                         .took = kl_net__stop_clock(r, kl_clock_mono_ns()),
                                         .error = &error,

@@ -66,7 +66,7 @@ async function checkResponses(nodes: Server[], ben: Client) {
 
   await erase(root, 'ann');
   for (const request of erased) {
-    assert.match(await send(...request), /^422 .*has already committed/, request[1]);
+    assert.match(await send(...request), /^422 .*has already committed.*"committed":true/, request[1]);
   }
   assert.deepEqual(await sendKept(), before);
   assert.deepEqual(await root.rows('SELECT author, likes FROM posts'), [['ben', 0]]);
