@@ -1,7 +1,7 @@
 // Tests the template team-chat. If SCREENSHOTS names a directory, the slow test saves pictures of the pages there.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { TestContext } from 'node:test';
 import { Auth, type Client, createClient, type KalamError } from '@kalamdb/client';
@@ -46,6 +46,22 @@ test('the guide has the SQL of the template, and the versions are those of the o
   for (const pin of read('examples/team-chat/web/package.json').match(/".*": "\d.*"/g)!) {
     assert.ok(read('examples/assistant-python/web/package.json').includes(pin), pin);
   }
+});
+
+test('the examples of the guide work in the order in which they appear', async (t) => {
+  const server = await Server.start({ config: { ...config, 'security.user_statements': 'any' } });
+  t.after(() => server.stop());
+  const examples = [...read('docs/guides/group-chat.md').matchAll(/^```(sql|ts)\n([^]*?)^```/gm)];
+  const steps = examples.map(([, kind, code]) => (kind === 'ts' ? code : `await root.query(${JSON.stringify(code)});`));
+  const script = `import { Auth, createClient as connect } from '@kalamdb/client';
+    const root = connect({ url: '${server.url}', auth: Auth.jwt('${server.rootToken()}') });
+    ${steps.join('\n').replace('http://127.0.0.1:8080', server.url)}
+    process.exit(0);`;
+  const file = join(repository, `build/group-chat-${process.pid}.mts`); // Imports are resolved from the repository.
+  writeFileSync(file, script);
+  t.after(() => rmSync(file));
+  const printed = execFileSync(join(repository, 'node_modules/.bin/tsx'), [file], { cwd: repository, timeout: 60_000 });
+  assert.match(String(printed), /^55$[^]*^Tram 28$[^]*^1$[^]*^404$/m);
 });
 
 test('the generated types are current, and the project passes the type check', async (t) => {
@@ -278,6 +294,39 @@ async function chatBriefly(t: TestContext, nodes: Server[]) {
 
 test('two users chat in Chromium without a failed request', { singleGroup: 'server internals' }, async (t) => {
   assert.doesNotMatch(await chatBriefly(t, [await Server.start({ config })]), /warn/i);
+});
+
+test('a sent message is marked before it is shown, and a logout sends the delayed marks', async (t) => {
+  const browser = await startBrowser(t);
+  const { server, chat } = await start(t);
+  const root = server.root();
+  const { page, button, field, enter, send, shows } = await signUp(browser, await chat.serve(), 'Ada');
+  await enter('New room', 'Lisbon');
+  await field('Message').waitFor();
+  const id = await root.value('SELECT id FROM team.people');
+  const seen = () => root.rows(`EXECUTE AS USER '${id}' (SELECT seen::int FROM team.marks)`);
+  const post = (body: string) =>
+    root.ok("INSERT INTO team.messages (room, sender, body) SELECT id, 'gone', $1 FROM team.rooms", [body]);
+  await post('Hello');
+  await shows('article b', 'Former member');
+  await eventually(async () => assert.deepEqual(await seen(), [[1]]));
+
+  // This page receives no changes, so only an insert's response can cause a mark.
+  let isFrozen = false;
+  await page.routeWebSocket(/./, (socket) => {
+    const upstream = socket.connectToServer();
+    upstream.onMessage((data) => isFrozen || socket.send(data));
+  });
+  await page.reload();
+  await shows('article p', 'Hello');
+  isFrozen = true;
+  await send('One');
+  await eventually(async () => assert.deepEqual(await seen(), [[2]]));
+  await send('Two');
+  await shows('[aria-busy=false] p', 'Hello', 'One', 'Two');
+  await button('Log out').click();
+  await field('Email').waitFor();
+  assert.deepEqual(await seen(), [[3]]);
 });
 
 test('a message that the queue does not retain keeps its text, also through a new login', {

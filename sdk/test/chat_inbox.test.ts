@@ -10,6 +10,7 @@ import * as page from '../../examples/team-chat/web/src/queries.js';
 import { flushAll } from '../../tests/it/lib/cold.js';
 import { erase } from '../../tests/it/lib/erasure.js';
 import { filesBelow, filesWith } from '../../tests/it/lib/files.js';
+import { Agent } from '../../tests/it/lib/mcp.js';
 import { parquet } from '../../tests/it/lib/parquet.js';
 import { eventually, scaled, seeded } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
@@ -126,7 +127,8 @@ test('the stored inbox equals the computed one, and an erasure leaves no copy', 
     if (isCurrent) {
       // The commit that deletes the preview also inserts an empty one, with the same number.
       const [first] = (socket.messages as Change[]).filter(({ type, rows }) => type === 'change' && rows);
-      assert.deepEqual([first.rows![0].message, Number(first.rows![0].number)], [null, sent.get(room)!.length]);
+      const { sender, preview, number } = first.rows![0];
+      assert.deepEqual([sender, preview, Number(number)], [null, null, sent.get(room)!.length]);
     }
     await addUser();
   }
@@ -228,4 +230,38 @@ test('the stored inbox equals the computed one, and an erasure leaves no copy', 
     if (!isJoining || name === 'erase') await (name === 'erase' ? eraseUser : actions[name][1])(user, room);
     await Promise.all(users.map((one) => check(one, `step ${step}: ${isJoining ? 'join' : name} by ${user.id}`)));
   }
+});
+
+test("an UNDO of an agent's message neither lowers the total nor restores a deleted preview", async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  await createChat(t, server);
+  const [root, ann] = [server.root(), await server.createUser('ann')];
+  await ann.ok("INSERT INTO team.people (name) VALUES ('Ann')");
+  const room = await ann.value("SELECT team.create_room('Room')");
+  const insert = (body: string) => `INSERT INTO team.messages (room, body) VALUES (${room}, '${body}')`;
+  const agent = await Agent.create(ann, 'agent', "SCOPE = 'read, write, write:shared'");
+  async function sendAsAgent() {
+    await agent.call('write', { statements: [{ sql: insert('Agent') }], reason: 'test' });
+    return ann.value('SELECT max(change_id) FROM system.changes');
+  }
+  const inbox = () => root.rows('SELECT total::int, number::int, preview FROM team.counters, team.latest');
+
+  await root.ok(`UNDO ${await sendAsAgent()}`); // This change has also created the room's counter.
+  await ann.all(`${insert('Kept')}; ${insert('Deleted')}`);
+  assert.deepEqual(await inbox(), [[3, 3, 'Deleted']]);
+  const change = await sendAsAgent();
+  await root.ok("DELETE FROM team.messages WHERE body = 'Deleted'");
+  await root.ok(`UNDO ${change}`);
+  assert.deepEqual(await inbox(), [[4, 4, 'Kept']]);
+
+  // A statement that empties the room looks up the newest message once. Each lookup is followed by an upsert.
+  await root.all(`INSERT INTO team.messages (room, body) SELECT ${room}, 'Many' FROM generate_series(1, 20);
+    CREATE TABLE team.updates (preview TEXT);
+    CREATE FUNCTION team.log() RETURNS trigger LANGUAGE plpgsql
+      AS $$ BEGIN INSERT INTO team.updates VALUES (NEW.preview); RETURN NEW; END $$;
+    CREATE TRIGGER log BEFORE INSERT ON team.latest FOR EACH ROW EXECUTE FUNCTION team.log();
+    DELETE FROM team.messages WHERE id IN (SELECT id FROM team.messages ORDER BY id DESC)`);
+  assert.deepEqual(await root.rows('SELECT preview FROM team.updates'), [[null]]);
+  assert.deepEqual(await inbox(), [[24, 24, null]]);
 });

@@ -32,6 +32,17 @@ CREATE POLICY see ON team.rooms FOR SELECT
 CREATE POLICY see ON team.people FOR SELECT USING (id = CURRENT_USER());
 CREATE POLICY introduce ON team.people FOR INSERT WITH CHECK (id = CURRENT_USER());
 
+-- Counts each room's messages. The total has a table of its own, because it must outlast any erasure.
+CREATE TABLE team.counters (room BIGINT PRIMARY KEY, total BIGINT NOT NULL);
+
+CREATE FUNCTION team.fill_member() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
+BEGIN
+  NEW.name := (SELECT name FROM team.people WHERE id = NEW.user_id);
+  NEW.start := coalesce((SELECT total FROM team.counters WHERE room = NEW.room), 0);
+  RETURN NEW;
+END $$;
+CREATE TRIGGER fill_member BEFORE INSERT ON team.members FOR EACH ROW EXECUTE FUNCTION team.fill_member();
+
 -- No policy allows writes to rooms or members, so only these functions change them. Each call is one transaction.
 -- Returns the room, or NULL if the invitation is invalid.
 CREATE FUNCTION team.join_room(code TEXT) RETURNS BIGINT LANGUAGE sql SECURITY DEFINER AS $$
@@ -83,23 +94,7 @@ CREATE POLICY send ON team.messages FOR INSERT
 REVOKE INSERT ON team.messages FROM authenticated;
 GRANT INSERT (room, body, reply_to, attachment) ON team.messages TO authenticated;
 
--- The foreign key includes the room, so the policies do not have to read the message.
-CREATE TABLE team.reactions (
-  room BIGINT,
-  message BIGINT,
-  emoji TEXT CHECK (emoji IN ('👍', '🎉', '😂', '👀')),
-  sender TEXT DEFAULT CURRENT_USER(),
-  PRIMARY KEY (room, message, emoji, sender),
-  FOREIGN KEY (room, message) REFERENCES team.messages (room, id) ON DELETE CASCADE
-) WITH (OWNER_COLUMN = 'sender', USER_WRITES = '60 per minute');
-CREATE POLICY see ON team.reactions FOR SELECT
-  USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
-CREATE POLICY own ON team.reactions
-  USING (sender = CURRENT_USER() AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
-
--- The inbox is stored, so that no page reads messages to show it. Only the triggers below write these two tables.
--- The total has a table of its own, because it must outlast any erasure.
-CREATE TABLE team.counters (room BIGINT PRIMARY KEY, total BIGINT NOT NULL);
+-- The inbox is stored, so that no page reads messages to show it.
 -- `number` is the room's total, which never falls. The other columns describe its newest remaining message, if any.
 -- The preview is a copy of a user's text, so it needs an owner, or an erasure would miss its archived versions.
 CREATE TABLE team.latest (room BIGINT PRIMARY KEY, number BIGINT NOT NULL, message BIGINT, sender TEXT, preview TEXT)
@@ -118,44 +113,58 @@ CREATE TRIGGER number_message BEFORE INSERT ON team.messages FOR EACH ROW EXECUT
 -- Usually, a new message directly follows the previous one. Otherwise, the function looks up the newest message, but
 -- only once for a statement with many rows, because every update of `latest` is sent to all members.
 CREATE FUNCTION team.refresh_latest() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
-DECLARE room_id BIGINT := coalesce(NEW.room, OLD.room); n BIGINT; newest RECORD;
+DECLARE room_id BIGINT := coalesce(NEW.room, OLD.room); n BIGINT; shown RECORD; newest RECORD;
 BEGIN
   -- The lock keeps a concurrent deletion from choosing a deleted message as the preview.
-  SELECT total INTO n FROM team.counters WHERE room = coalesce(NEW.room, OLD.room) FOR UPDATE;
+  SELECT total INTO n FROM team.counters WHERE room = room_id FOR UPDATE;
   IF TG_OP = 'INSERT' AND NEW.number = n THEN
-    UPDATE team.latest SET number = NEW.number, message = NEW.id, sender = NEW.sender,
+    UPDATE team.latest SET number = n, message = NEW.id, sender = NEW.sender,
       preview = left(coalesce(nullif(NEW.body, ''), NEW.attachment ->> 'name'), 80)
-      WHERE room = NEW.room AND number = NEW.number - 1 AND message < NEW.id;
+      WHERE room = room_id AND number = n - 1 AND message < NEW.id;
     IF FOUND THEN RETURN NULL; END IF;
   END IF;
-  IF NOT EXISTS (SELECT FROM team.latest WHERE room = room_id AND number = n AND message <> coalesce(OLD.id, 0)) THEN
+  SELECT number, message INTO shown FROM team.latest WHERE room = room_id;
+  IF shown.number IS DISTINCT FROM n OR shown.message = OLD.id OR coalesce(shown.message, 0) < NEW.id THEN
     SELECT id, sender, left(coalesce(nullif(body, ''), attachment ->> 'name'), 80) AS preview INTO newest
       FROM team.messages WHERE room = room_id ORDER BY id DESC LIMIT 1;
     INSERT INTO team.latest VALUES (room_id, n, newest.id, newest.sender, newest.preview) ON CONFLICT (room) DO UPDATE
-      SET number = n, message = excluded.message, sender = excluded.sender, preview = excluded.preview
-      WHERE coalesce(latest.message, excluded.message) IS NOT NULL;
+      SET number = n, message = newest.id, sender = newest.sender, preview = newest.preview;
   END IF;
   RETURN NULL;
 END $$;
 CREATE TRIGGER refresh_latest AFTER INSERT OR DELETE OR UPDATE OF sender, body, attachment ON team.messages
   FOR EACH ROW EXECUTE FUNCTION team.refresh_latest();
 
--- An erasure deletes a preview before its message. Meanwhile, the pages still need the room's number.
+-- An erasure deletes a preview before its message. Meanwhile, the pages still need the room's number. The
+-- message's id remains too, so that its deletion refreshes the preview.
 CREATE FUNCTION team.keep_number() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
 BEGIN
-  INSERT INTO team.latest (room, number) VALUES (OLD.room, OLD.number);
+  INSERT INTO team.latest (room, number, message) VALUES (OLD.room, OLD.number, OLD.message) ON CONFLICT DO NOTHING;
   RETURN NULL;
 END $$;
 CREATE TRIGGER keep_number AFTER DELETE ON team.latest
   FOR EACH ROW WHEN (OLD.sender IS NOT NULL) EXECUTE FUNCTION team.keep_number();
 
-CREATE FUNCTION team.fill_member() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
-BEGIN
-  NEW.name := (SELECT name FROM team.people WHERE id = NEW.user_id);
-  NEW.start := coalesce((SELECT total FROM team.counters WHERE room = NEW.room), 0);
-  RETURN NEW;
-END $$;
-CREATE TRIGGER fill_member BEFORE INSERT ON team.members FOR EACH ROW EXECUTE FUNCTION team.fill_member();
+-- Only triggers may change these tables. Otherwise, an UNDO would lower a total, or restore a deleted preview.
+CREATE FUNCTION team.skip_row() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NULL; END $$;
+CREATE TRIGGER protect BEFORE UPDATE OR DELETE ON team.counters
+  FOR EACH ROW WHEN (pg_trigger_depth() = 0) EXECUTE FUNCTION team.skip_row();
+CREATE TRIGGER protect BEFORE UPDATE ON team.latest
+  FOR EACH ROW WHEN (pg_trigger_depth() = 0) EXECUTE FUNCTION team.skip_row();
+
+-- The foreign key includes the room, so the policies do not have to read the message.
+CREATE TABLE team.reactions (
+  room BIGINT,
+  message BIGINT,
+  emoji TEXT CHECK (emoji IN ('👍', '🎉', '😂', '👀')),
+  sender TEXT DEFAULT CURRENT_USER(),
+  PRIMARY KEY (room, message, emoji, sender),
+  FOREIGN KEY (room, message) REFERENCES team.messages (room, id) ON DELETE CASCADE
+) WITH (OWNER_COLUMN = 'sender', USER_WRITES = '60 per minute');
+CREATE POLICY see ON team.reactions FOR SELECT
+  USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+CREATE POLICY own ON team.reactions
+  USING (sender = CURRENT_USER() AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 
 -- `seen` is the number of the last message that the user has read. A USER table is private, and needs no policy.
 CREATE USER TABLE team.marks (room BIGINT PRIMARY KEY, seen BIGINT NOT NULL) WITH (USER_BYTES = '1 MB');

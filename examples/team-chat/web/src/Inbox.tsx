@@ -5,7 +5,7 @@ import { Avatar, IconButton, Logo } from './icons';
 import type { TeamPeople } from './kalam';
 import type { InboxRow } from './queries';
 import { Alert, Form } from './ui';
-import type { useInbox } from './useInbox';
+import { sendMarks, type useInbox } from './useInbox';
 
 const goHome = () => location.assign('#');
 
@@ -15,7 +15,9 @@ export function Inbox({ me, inbox, open }: { me: TeamPeople; inbox: ReturnType<t
   async function create({ title }: Record<string, string>) {
     location.assign(`#room=${await client.call('team.create_room', { title })}`);
   }
-  function logout() {
+  async function logout() {
+    // A logout discards the queue. Without a network, the marks would never be sent, so the wait is limited.
+    await Promise.race([sendMarks(), new Promise((done) => setTimeout(done, 2000))]);
     if (queue.pending === 0 || confirm('Log out and discard your unsent changes?')) {
       client.logout().then(goHome, console.warn);
     }

@@ -61,7 +61,7 @@ export const Message = memo(({ me, message, author, previous, onReply }: Props) 
   );
 });
 
-/** Requests a link when the attachment is shown or pointed at, unless it has one that is less than 12 hours old. */
+/** Requests a link when the attachment is shown, pointed at or focused, unless its link is less than 12 hours old. */
 function Attachment({ id, attachment, $pending }: Props['message']) {
   const [{ href, at }, setLink] = useState<{ href?: string; at: number }>({ at: 0 });
   function request() {
@@ -75,7 +75,15 @@ function Attachment({ id, attachment, $pending }: Props['message']) {
   const isPhoto = !$pending && /^image\/(png|jpeg|gif|webp)/.test(attachment!.mime);
   return (
     <WhenVisible key={String($pending)} run={request}>
-      <a className="attachment" href={href} target="_blank" rel="noreferrer" onPointerEnter={request} onFocus={request}>
+      <a
+        className="attachment"
+        href={href}
+        target="_blank"
+        rel="noreferrer"
+        tabIndex={0}
+        onPointerEnter={request}
+        onFocus={request}
+      >
         {isPhoto ? <img src={href} alt={attachment!.name} /> : <Icon icon="file" />}
         {!isPhoto && attachment!.name}
       </a>

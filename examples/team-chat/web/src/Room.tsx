@@ -4,16 +4,23 @@ import { useMemo, useRef, useState } from 'react';
 import { Composer } from './Composer';
 import { Back } from './Inbox';
 import { IconButton } from './icons';
-import type { TeamPeople, TeamTyping } from './kalam';
+import type { TeamMessages, TeamPeople, TeamTyping } from './kalam';
 import { ASSISTANT, Draft, Message } from './Message';
 import { Members, Search } from './Panels';
 import { type InboxRow, MEMBERS, MESSAGES, type MemberRow, type MessageRow, TYPING } from './queries';
 import { save, Unsaved } from './Unsaved';
 import { Alert, useAction } from './ui';
 
-export function Room({ me, room, onRead }: { me: TeamPeople; room: InboxRow; onRead(): void }) {
+interface Props {
+  me: TeamPeople;
+  room: InboxRow;
+  onRead(): void;
+  onSent(message: TeamMessages): void;
+}
+
+export function Room({ me, room, onRead, onSent }: Props) {
   const messages = useLiveQuery<MessageRow>(MESSAGES, [room.id], { table: 'team.messages' });
-  const members = useLiveQuery<MemberRow>(MEMBERS, [room.id]).rows;
+  const { rows: members, error: membersError } = useLiveQuery<MemberRow>(MEMBERS, [room.id]);
   const indicators = useLiveQuery<TeamTyping>(TYPING, [room.id]).rows;
   const [panel, setPanel] = useState<'Search' | 'Members'>();
   const [quoted, setQuoted] = useState<MessageRow>();
@@ -23,7 +30,8 @@ export function Room({ me, room, onRead }: { me: TeamPeople; room: InboxRow; onR
   const live = messages.status === 'live';
   const rows = messages.rows.toReversed();
   const names = useMemo(() => new Map(members.map(({ user_id, name }) => [user_id, name])), [members]);
-  const nameOf = (id: string) => (id === ASSISTANT ? 'Assistant' : (names.get(id) ?? 'Former member'));
+  const unknown = names.size > 0 ? 'Former member' : '…'; // A loaded list contains at least the user.
+  const nameOf = (id: string) => (id === ASSISTANT ? 'Assistant' : (names.get(id) ?? unknown));
   // A message ends its sender's typing indicator before that expires.
   const typing = indicators.filter(
     (one) => !rows.some((row) => row.sender === one.sender && row.sent_at >= one.typed_at),
@@ -33,7 +41,9 @@ export function Room({ me, room, onRead }: { me: TeamPeople; room: InboxRow; onR
 
   function send(body: string, attachment: File | null) {
     const row = { room: room.id, body, reply_to: quoted?.id ?? null, attachment };
-    save(() => messages.insert(row), body || attachment?.name);
+    // The response has all columns of the table, including the message's number.
+    const insert = () => messages.insert(row).then((stored: unknown) => stored && onSent(stored as TeamMessages));
+    save(insert, body || attachment?.name);
     setQuoted(undefined);
     thread.current!.scrollTop = 0;
   }
@@ -80,7 +90,7 @@ export function Room({ me, room, onRead }: { me: TeamPeople; room: InboxRow; onR
             {live && typists.map(({ sender }) => `${nameOf(sender)} is typing…`).join(' ')}
           </small>
           {messages.status === 'reconnecting' && <p role="status">Reconnecting. Your messages will be sent later.</p>}
-          <Alert error={messages.error} />
+          <Alert error={messages.error ?? membersError} />
           <Unsaved />
           <Composer room={room.id} quoted={quoted} onUnquote={() => setQuoted(undefined)} onSend={send} />
         </footer>

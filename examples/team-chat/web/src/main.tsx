@@ -59,7 +59,7 @@ function Chat({ user, page, value, email }: { user: string; page: string; value:
   return (
     <div className="app">
       <Inbox me={me} inbox={inbox} open={room} />
-      {room && <Room key={room.id} me={me} room={room} onRead={() => inbox.markRead(room)} />}
+      {room && <Room key={room.id} me={me} room={room} onRead={() => inbox.markRead(room)} onSent={inbox.markUpTo} />}
       {page === 'settings' && (
         <main>
           <Back />

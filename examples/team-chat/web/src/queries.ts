@@ -19,9 +19,9 @@ export function combineInbox(
 ) {
   const rows = rooms.map((room) => {
     const last = latest.find((one) => one.room === room.id);
-    const seen = [room.start, ...marks.filter((one) => one.room === room.id).map((one) => one.seen)];
-    const unmarked = Math.max(0, Number(last?.number ?? 0) - Math.max(...seen.map(Number)));
-    return { ...room, last, unmarked, unread: last?.sender === me ? 0 : unmarked };
+    const seen = Math.max(+room.start, ...marks.filter((one) => one.room === room.id).map((one) => +one.seen));
+    const unmarked = Math.max(0, Number(last?.number ?? 0) - seen);
+    return { ...room, last, seen, unmarked, unread: last?.sender === me ? 0 : unmarked };
   });
   const position = (row: (typeof rows)[number]) => BigInt(row.last?.message ?? row.since);
   return rows.sort((a, b) => Number(position(b) - position(a)));

@@ -1,20 +1,19 @@
 // The user's rooms with their previews and unread counts, and the read marks.
 import { useLiveQuery } from '@kalamdb/react';
-import { useEffect, useState } from 'react';
+import { useEffect, useRef, useState } from 'react';
 import { client, ignore } from './client';
-import type { TeamLatest, TeamMarks } from './kalam';
+import type { TeamLatest, TeamMarks, TeamMessages } from './kalam';
 import { combineInbox, INBOX, type InboxRow, MARK_READ, MARK_READ_MS, MARKS, ROOMS, type RoomRow } from './queries';
 
 /** The last message that was read in each room, until its mark is sent. */
 const unsent = new Map<string, string>();
 let timer: ReturnType<typeof setTimeout> | undefined;
 
-function sendMarks() {
-  for (const [room, message] of unsent) {
-    // A mark never moves backward, so it is harmless to repeat.
-    client.sql(MARK_READ, [room, message], { repeatable: true }).catch(ignore);
-  }
+/** Sends the delayed marks. A mark never moves backward, so it is harmless to repeat. */
+export function sendMarks() {
+  const marks = [...unsent];
   unsent.clear();
+  return Promise.all(marks.map((params) => client.sql(MARK_READ, params, { repeatable: true }).catch(ignore)));
 }
 function sendAndPause() {
   timer = unsent.size > 0 ? setTimeout(sendAndPause, MARK_READ_MS) : undefined;
@@ -31,20 +30,31 @@ export function useInbox(me: string, open: string) {
   const isLoading = latest.status === 'loading' || marks.status === 'loading';
   const rows = combineInbox(me, isLoading ? [] : rooms.rows, latest.rows, [...marks.rows, ...local]);
 
-  function markRead({ id, last }: InboxRow) {
-    setLocal((all) => [...all.filter(({ room }) => room !== id), { room: id, seen: last!.number }]);
-    unsent.set(id, last!.message ?? '0');
-    if (!timer) {
-      sendAndPause();
+  const shown = useRef(rows); // An insert can resolve many renders after it began.
+  useEffect(() => {
+    shown.current = rows;
+  });
+
+  /** Marks a room as read up to a message, unless it already is. */
+  function markUpTo({ room, id, number }: Pick<TeamMessages, 'room' | 'id' | 'number'>) {
+    if (shown.current.some((one) => one.id === room && one.seen < +number)) {
+      setLocal((all) => [...all, { room, seen: number }]);
+      if (BigInt(id) > BigInt(unsent.get(room) ?? -1)) {
+        unsent.set(room, id);
+      }
+      if (!timer) {
+        sendAndPause();
+      }
     }
   }
+  const markRead = ({ id, last }: InboxRow) => markUpTo({ room: id, id: last!.message ?? '0', number: last!.number });
   useEffect(() => {
     const isStored = (one: TeamMarks) => marks.rows.some(({ room, seen }) => room === one.room && +seen >= +one.seen);
     setLocal((all) => all.filter((one) => !isStored(one)));
   }, [marks.rows]);
-  useEffect(() => sendMarks, [open]);
-  // A user's own message marks its room as read, even if the queue sends it after the room has closed.
+  useEffect(() => () => void sendMarks(), [open]);
+  // A user's own message marks its room as read, even if another page has queued it.
   useEffect(() => rows.filter(({ last, unmarked }) => unmarked > 0 && last!.sender === me).forEach(markRead));
 
-  return { rows, markRead, error: rooms.error ?? latest.error ?? marks.error };
+  return { rows, markRead, markUpTo, error: rooms.error ?? latest.error ?? marks.error };
 }
