@@ -40,6 +40,9 @@ const WAIT_MS = 600_000;
 const P99_MS = 200;
 const REWRITE_SECONDS = 60; // before an erasure can rewrite a table's archived files again
 
+/** Prints a step or a single result, because a full run takes many minutes. */
+const progress = (text: string) => console.error(`[${process.uptime().toFixed(0).padStart(4)} s] ${text}`);
+
 /** A version of the template, and the server that runs it. */
 class Variant {
   readonly migrations: string[];
@@ -148,11 +151,12 @@ class Chat {
     for (const socket of this.sockets.splice(0)) socket.drop();
   }
 
-  /** Returns the cost of a message in a small room, with its typing indicator and one read mark. */
+  /** Returns the cost of a message in a small room, with its typing indicator and read marks. A page that throttles its
+   * marks also marks the sender's own message. */
   async measureMessages(): Promise<number> {
     const work = () => {
       const { sender, room, reader } = this.workload.message(this.sent);
-      return this.send(sender, room, 2, [reader]);
+      return this.send(sender, room, 2, this.variant.marks.intervalMs > 0 ? [reader, sender] : [reader]);
     };
     await this.measure(this.workload.users / 4, CLIENTS, work, TYPING_MS); // warms up
     return this.measure(this.workload.users, CLIENTS, work, TYPING_MS);
@@ -264,22 +268,32 @@ class Chat {
 /** Returns a configuration whose cache holds a third of that many messages. */
 const smallCache = (messages: number) => ({ 'storage.resident_bytes': (messages * MESSAGE_BYTES) / 3 });
 
-async function measureCosts(variant: Variant, workload: Workload): Promise<Costs> {
+async function measureCosts(name: string, variant: Variant, workload: Workload): Promise<Costs> {
+  progress(`${name}: creating ${workload.users} users and their messages`);
   const server = await variant.start();
   const chat = new Chat(server, variant, workload);
   const costs: Costs = {};
+  function record(more: Costs) {
+    Object.assign(costs, more);
+    for (const [key, ms] of Object.entries(more)) {
+      progress(`${name}: ${OPERATIONS[key as keyof Costs]}: ${ms.toFixed(2)} ms`);
+    }
+  }
   await chat.populate();
   if (workload.parts.includes('new')) {
-    costs.reopen = await chat.reopen();
-    costs.message = await chat.measureMessages();
+    progress(`${name}: measuring new data`);
+    record({ reopen: await chat.reopen() });
+    record({ message: await chat.measureMessages() });
   }
   if (workload.parts.includes('large')) {
-    Object.assign(costs, await chat.measureLargeRoom());
+    progress(`${name}: measuring the large room`);
+    record(await chat.measureLargeRoom());
   }
   if (workload.parts.includes('aged')) {
+    progress(`${name}: measuring aged data`);
     await variant.archive(server);
-    costs.reopenAged = await chat.reopen(smallCache(workload.rooms * HISTORY));
-    costs.aged = await chat.measureMessages();
+    record({ reopenAged: await chat.reopen(smallCache(workload.rooms * HISTORY)) });
+    record({ aged: await chat.measureMessages() });
   }
   chat.closePages();
   await server.stop();
@@ -288,6 +302,7 @@ async function measureCosts(variant: Variant, workload: Workload): Promise<Costs
 
 /** Starts a server on which the soak test's users have that many archived messages, and opens their pages. */
 async function startAged(variant: Variant, history: number) {
+  progress(`creating and archiving ${history} messages`);
   const server = await variant.start(smallCache(history));
   const load = new ChatLoad(server, new Random(1), variant.migrations.join('\n'), variant.marks);
   await load.populate(history);
@@ -300,7 +315,11 @@ async function startAged(variant: Variant, history: number) {
 async function findCapacity(load: ChatLoad, isQuick: boolean): Promise<number> {
   const [seconds, factor] = isQuick ? [1, 2] : [5, 1.15];
   // A rate must fail twice, because one stall is not a limit.
-  const holds = async (rate: number) => (await load.drive(rate, seconds)).deliveryMs < P99_MS;
+  async function holds(rate: number) {
+    const { deliveryMs } = await load.drive(rate, seconds);
+    progress(`${rate} messages per second: p99 ${deliveryMs.toFixed(1)} ms`);
+    return deliveryMs < P99_MS;
+  }
   let capacity = 0;
   for (let rate = 100; (await holds(rate)) || (await holds(rate)); rate = Math.round(rate * factor)) capacity = rate;
   return capacity;
@@ -345,6 +364,7 @@ async function measureMaintenance(variant: Variant, isQuick: boolean, fixedRate?
         load.drive(rate, Infinity, () => isDone),
         job(guest).finally(() => (isDone = true)),
       ]);
+      progress(`${name}: p99 ${deliveryMs.toFixed(1)} ms`);
       results.get(name)!.push({ p99: deliveryMs, seconds: sent / rate });
     }
   }
@@ -387,8 +407,11 @@ if (options.template || options.server) {
 
 if (parts.some((name) => COST_PARTS.includes(name))) {
   const columns = new Map<string, Costs>();
-  for (const [name, variant] of variants) columns.set(name, await measureCosts(variant, workload));
-  if (!options['no-postgres']) columns.set('PostgreSQL', await measurePostgres(workload));
+  for (const [name, variant] of variants) columns.set(name, await measureCosts(name, variant, workload));
+  if (!options['no-postgres']) {
+    progress('measuring PostgreSQL');
+    columns.set('PostgreSQL', await measurePostgres(workload));
+  }
 
   const { users, large } = workload;
   console.log(`${users} pages; the large room has ${large.members} members and ${large.viewers} viewers`);
