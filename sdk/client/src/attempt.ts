@@ -6,6 +6,7 @@
 import { aborted, KalamError } from './errors.js';
 import { livenessOf } from './liveness.js';
 import type { Servers } from './servers.js';
+import { unref } from './timers.js';
 
 export interface Attempt<T> {
   /** The size of the request's body. */
@@ -95,7 +96,7 @@ export function runAttempt<T>({ others, timeoutMs }: Servers, url: string, attem
         schedule(nextMs, 0);
       };
       if (nextMs < MAX_TIMER_MS) {
-        timer = setTimeout(act, Math.min(MAX_TIMER_MS, nextMs - elapsedMs + delayMs));
+        timer = unref(setTimeout(act, Math.min(MAX_TIMER_MS, nextMs - elapsedMs + delayMs)));
       }
     }
 

@@ -3,6 +3,7 @@
 // A request without a response may just be slow. While requests wait and their URL sends nothing, the client therefore
 // probes it every two seconds. If the probes get no response either, the server is silent, and all requests to it end.
 // All clients of a program share this state.
+import { unref } from './timers.js';
 
 export interface Waiter {
   /** True for an upload, which can delay the probes on a slow link. */
@@ -86,7 +87,7 @@ function createLiveness(url: string): Liveness {
     watch(waiter) {
       if (waiters.size === 0) {
         ticks = 0;
-        timer = setInterval(tick, TICK_MS);
+        timer = unref(setInterval(tick, TICK_MS));
       }
       waiters.add(waiter);
       return () => {

@@ -6,6 +6,7 @@ import { KalamError } from './errors.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
 import type { QueuedWrite } from './offline.js';
 import type { RecordKey, Records } from './storage.js';
+import { unref } from './timers.js';
 import { writtenRow, type Writes } from './writes.js';
 
 export interface Stored extends QueuedWrite {
@@ -117,7 +118,7 @@ export function createOutbox(
   const known = new Map<string, Stored>();
   const callers = new Map<string, Caller>();
   const channel = database.isShared && typeof BroadcastChannel === 'function' ? new BroadcastChannel(name) : undefined;
-  (channel as { unref?(): void } | undefined)?.unref?.();
+  unref(channel);
   const isWaiting = (write?: Stored) => write && !write.error && write.user === outbox.user;
 
   function apply({ key, write, answer, error = write?.error }: Update): void {

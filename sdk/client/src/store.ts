@@ -12,6 +12,7 @@ import { createOverlay } from './overlay.js';
 import { createPages, type Pages } from './pages.js';
 import { batchOf, createRows, idOf, keysOf, type Rows } from './rows.js';
 import { filterOf, selects, type Select } from './statements.js';
+import { unref } from './timers.js';
 import { toColumnValues, wrapper } from './values/cell.js';
 import type { FileRef } from './values/file.js';
 import { plain, type PlainOptions } from './values/plain.js';
@@ -377,7 +378,7 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
           unfollow = undefined;
           overlay = newOverlay(); // drop the optimistic writes, because their outcomes are no longer reported
         }, LINGER_MS);
-        (lingering as { unref?(): void }).unref?.();
+        unref(lingering);
       }
     };
   }
