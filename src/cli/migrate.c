@@ -1,9 +1,15 @@
 /* Implements `kalam migrate`, which applies numbered SQL files and records them in the SHARED table dba.migrations.
  *
+ * Each attempt at a file has its own session (client/migration.h), in which the server rejects statements that skip
+ * other users' rows.
+ *
  * Runners coordinate only through that table. An ordinary file inserts its row in its own transaction, so the primary
- * key lets one runner commit it. In a no-transaction file, a runner claims each step by setting `running_since`. A
- * claim never expires, because only a person can determine whether an interrupted step took effect. */
+ * key lets one runner commit it. In a no-transaction file, a runner claims a step by setting `running_since`, and keeps
+ * the claim for the later steps, which may need its session. These updates are separate requests, which the session's
+ * role and settings cannot affect. A claim never expires, because only a person can determine whether an interrupted
+ * step took effect. */
 #include "cli/project.h"
+#include "client/migration.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -12,9 +18,6 @@
 #define WAIT_MS 60000    /* default time to wait for another runner's step */
 #define POLL_MS 200
 
-/* Ends each request, so that the server rejects statements that skip other users' rows
- * (request/migration/migration.c). */
-#define MARKER "\n/* kalam: migration */"
 #define CREATE_LEDGER                                                                                                  \
     "CREATE SHARED TABLE IF NOT EXISTS dba.migrations (version BIGINT PRIMARY KEY, name TEXT NOT NULL, "               \
     "checksum TEXT NOT NULL, steps INT NOT NULL, running_since TIMESTAMP, applied_at TIMESTAMP, "                      \
@@ -32,6 +35,10 @@ struct runner {
     size_t applied; /* number of complete files; it exceeds list.n if the database is newer than the files */
     size_t steps;   /* number of complete steps of the next file */
     bool claimed;   /* true if a runner has started the next step */
+    /* The current attempt at a file: */
+    struct kl_migration_session *session; /* owned; NULL between attempts */
+    struct kl_reply reply;                /* the response to the last statements */
+    size_t failed_at;                     /* offset of the reply's error in the file, or SIZE_MAX */
 };
 
 /* Checks that a row of the ledger describes the file that has the same position. */
@@ -75,9 +82,9 @@ static bool has_state(const struct kl_reply *reply, const char *sqlstate) {
 }
 
 /* Prints the rows, notices and warnings of a request's results. A row may hold a secret that is never shown again. */
-static void show_results(struct kl_cli *cli, const struct kl_reply *reply) {
-    for (size_t i = 0; i < json_array_size(reply->results); i++) {
-        const json_t *result = json_array_get(reply->results, i), *warnings = json_object_get(result, "warnings");
+static void show_results(struct kl_cli *cli, const json_t *results) {
+    for (size_t i = 0; i < json_array_size(results); i++) {
+        const json_t *result = json_array_get(results, i), *warnings = json_object_get(result, "warnings");
         const char *message = kl_project__text(result, "message");
         if (json_object_get(result, "schema") != NULL && !cli->options.project.test) {
             kl_cli__show_result(cli, result, 0);
@@ -91,99 +98,209 @@ static void show_results(struct kl_cli *cli, const struct kl_reply *reply) {
     }
 }
 
-/* Where a request contains the text of a file. */
-struct placement {
-    size_t in_file, in_request; /* the byte offsets at which the common text starts */
-    bool is_verbatim;           /* false if variables have changed the later offsets */
-};
+/* ---- the session ---- */
 
-/* Reports the error of a file's transaction. The request has two additional statements after the file's settings. */
-static void show_failure(
-    struct kl_cli *cli, const struct kl_migration *m, const struct kl_reply *reply, struct placement at) {
-    const char *message = kl_cli__unnumbered_message(reply), *hint = reply->hint;
-    size_t number = reply->statement, offset = SIZE_MAX;
-    if (at.is_verbatim && (size_t)reply->position > at.in_request) {
-        offset = KL_MIN(at.in_file + (size_t)reply->position - at.in_request, m->text.len) - 1;
-    } else if (number > 0 && number <= m->n_settings) {
-        offset = m->steps[number - 1].offset;
-    } else if (number > m->n_settings + 2 && number - 2 <= m->n_steps) {
-        offset = m->steps[number - 3].offset;
+static bool open_session(struct runner *r) {
+    struct kl_err err = {0};
+    return kl_project__ok(
+        r->cli, kl_migration_session_open(r->cli->client, r->cli->namespace_id, &r->session, &err), &err);
+}
+
+static void close_session(struct runner *r) {
+    kl_migration_session_free(r->session);
+    r->session = NULL;
+}
+
+/* How statements have ended. Only the error of REJECTED, which is in r->reply, has not been reported yet. */
+enum outcome { DONE, REJECTED, NOT_SENT, DISCONNECTED };
+
+/* Runs statements that are not from the file. */
+static enum outcome run_sql(struct runner *r, struct kl_slice sql) {
+    struct kl_err err = {0};
+    kl_reply_deinit(&r->reply);
+    r->failed_at = SIZE_MAX;
+    if (!kl_project__ok(r->cli, kl_migration_session_query(r->session, sql, &r->reply, &err), &err)) {
+        return DISCONNECTED;
     }
-    kl_migrate__fail_at(cli, m, offset, message, hint);
-    if (has_state(reply, "40003")) {
+    return r->reply.failed ? REJECTED : DONE;
+}
+
+/* Runs a part of the file's text, and locates its error. */
+static enum outcome run_text(struct runner *r, const struct kl_migration *m, struct kl_slice text) {
+    kl_auto_buf sql = {0};
+    if (!kl_migrate__expand(r->cli, m, text, &sql)) {
+        return NOT_SENT;
+    }
+    const enum outcome outcome = run_sql(r, kl_buf_view(&sql));
+    if (outcome == REJECTED) {
+        size_t offset = kl_cli__statement_at(text, 0, r->reply.statement);
+        offset = offset != SIZE_MAX ? offset : 0;
+        /* Variables change the positions, and that of EXECUTE refers to its prepared statement. */
+        if ((size_t)r->reply.position > offset && kl_slice_eq(kl_buf_view(&sql), text)) {
+            offset = KL_MIN((size_t)r->reply.position, text.len) - 1;
+        }
+        r->failed_at = (size_t)(text.ptr - m->text.data) + offset;
+    }
+    return outcome;
+}
+
+static void show_rejection(const struct runner *r, const struct kl_migration *m) {
+    struct kl_cli_failure failure = {.message = r->reply.message,
+        .detail = r->reply.detail,
+        .hint = r->reply.hint,
+        .source = kl_buf_view(&m->text),
+        .offset = r->failed_at,
+        .name = m->path};
+    kl_cli__print_failure(r->cli, &failure);
+}
+
+/* Returns true, after a random delay, if the transaction has failed with a conflict and has attempts left. */
+static bool should_retry(const struct runner *r, int attempt) {
+    return (has_state(&r->reply, "40001") || has_state(&r->reply, "40P01")) && attempt < CONFLICTS_MAX &&
+           kl_cli__sleep((int)kl_random_below((uint64_t)attempt * POLL_MS));
+}
+
+/* ---- ordinary files ---- */
+
+/* Runs a file and inserts its row in one transaction, and adds the file's results to `results`. The row is inserted
+ * before a statement can change the role. */
+static enum outcome run_transaction(struct runner *r, const struct kl_migration *m, json_t *results) {
+    const size_t n_settings = kl_migrate__count_settings(m);
+    const size_t split = n_settings < m->n_steps ? m->steps[n_settings].offset : m->text.len;
+    kl_autofree char *checksum = kl_migrate__checksum(m, m->n_steps);
+    kl_autofree char *insert =
+        kl_xprintf(INSERT_ROW "(%" PRId64 ", '%s', '%s', %zu, now())", m->version, m->name, checksum, m->n_steps);
+
+    enum outcome outcome = run_sql(r, KL_S("BEGIN"));
+    if (outcome == DONE && n_settings > 0) {
+        outcome = run_text(r, m, kl_slice(m->text.data, split));
+    }
+    if (outcome == DONE) {
+        outcome = run_sql(r, kl_slice_str(insert));
+    }
+    if (outcome == DONE && n_settings < m->n_steps) {
+        outcome = run_text(r, m, kl_slice_from(kl_buf_view(&m->text), split));
+        json_array_extend(results, r->reply.results);
+    }
+    if (outcome == DONE) {
+        outcome = run_sql(r, KL_S("COMMIT"));
+        json_array_extend(results, r->reply.results);
+    }
+    return outcome;
+}
+
+/* Reports the error of a file's transaction, and its consequences. */
+static void show_failure(const struct runner *r, const struct kl_migration *m, enum outcome outcome) {
+    if (outcome == REJECTED) {
+        show_rejection(r, m);
+    }
+    if (outcome == DISCONNECTED || has_state(&r->reply, "40003")) {
         fprintf(stderr, "%s may have been applied. It is safe to run the command again.\n", m->name);
     } else {
         fprintf(stderr, "%s was rolled back.\n", m->name);
     }
-    if (has_state(reply, "42000") || strcmp(reply->code, "CROSS_SHARD") == 0) {
+    if (has_state(&r->reply, "42000") || has_state(&r->reply, "25001")) {
         fputs("If a statement must run outside a transaction, start the file with \"-- kalam: no-transaction\".\n",
             stderr);
+    } else if (has_state(&r->reply, "40001")) {
+        fputs("If the application keeps writing to a table that the file uses, start with LOCK TABLE.\n", stderr);
     }
 }
 
 /* Applies the next file in one transaction. Also succeeds if another runner applies it first. */
 static bool apply_transaction(struct runner *r, const struct kl_migration *m) {
-    kl_autofree char *checksum = kl_migrate__checksum(m, m->n_steps);
-    struct kl_buf sql = {0};
-    kl_migrate__put_settings(m, &sql);
-    kl_buf_printf(&sql, "BEGIN; " INSERT_ROW "(%" PRId64 ", '%s', '%s', %zu, now());\n", m->version, m->name, checksum,
-        m->n_steps);
-    struct placement at = {.in_file = m->steps[m->n_settings].offset, .in_request = sql.len};
-    struct kl_slice text = kl_slice_from(kl_buf_view(&m->text), at.in_file);
-    bool ok = kl_migrate__expand(r->cli, m, text, &sql);
-    at.is_verbatim = kl_slice_eq(kl_slice_from(kl_buf_view(&sql), at.in_request), text);
-    kl_buf_puts(&sql, "\n;COMMIT" MARKER);
-
-    size_t position = r->applied;
+    const size_t position = r->applied;
+    bool ok = true;
     for (int attempt = 1; ok && r->applied == position; attempt++) {
-        struct kl_reply reply = {0};
-        struct kl_err err = {0};
-        ok = kl_project__ok(r->cli, kl_cli__query(r->cli, kl_buf_view(&sql), &reply, &err), &err) && read_progress(r);
-        if (ok && !reply.failed) {
-            kl_project__log(r->cli, "migrate", "%s", m->name);
-            show_results(r->cli, &reply);
-            r->applied = KL_MAX(r->applied, position + 1);
-        } else if (ok && r->applied == position) {
-            ok = has_state(&reply, "40001") && attempt < CONFLICTS_MAX &&
-                 kl_cli__sleep((int)kl_random_below((uint64_t)attempt * POLL_MS));
-            if (!ok) {
-                show_failure(r->cli, m, &reply, at);
-            }
+        if (!open_session(r)) {
+            return false;
         }
-        kl_reply_deinit(&reply);
+        json_t *results = json_array();
+        const enum outcome outcome = run_transaction(r, m, results);
+        close_session(r);
+
+        if (outcome == DONE) {
+            kl_project__log(r->cli, "migrate", "%s", m->name);
+            show_results(r->cli, results);
+        }
+        json_decref(results);
+        ok = (outcome == DONE || outcome == REJECTED) && read_progress(r);
+        if (outcome == DONE) {
+            r->applied = KL_MAX(r->applied, position + 1);
+        } else if (r->applied == position && !(ok && should_retry(r, attempt))) {
+            show_failure(r, m, outcome);
+            ok = false;
+        }
     }
-    kl_buf_deinit(&sql);
     return ok;
 }
 
-/* Releases the claim on the next step, and records whether the step took effect. A file without complete steps loses
- * its row, so that it can be renamed or deleted. */
-static bool finish_step(struct runner *r, const struct kl_migration *m, bool done) {
+/* ---- no-transaction files ---- */
+
+/* Records whether the claimed step took effect, and passes the claim on to the next step or releases it. A file without
+ * complete steps loses its row, so that it can be renamed or deleted. Returns the number of changed rows, or -1. */
+static int64_t finish_step(struct runner *r, const struct kl_migration *m, bool done, bool continues) {
     size_t steps = r->steps + done;
     if (steps == 0) {
-        return kl_project__execute(r->cli, "DELETE FROM dba.migrations" WHERE_STEP, m->version, steps) >= 0;
+        return kl_project__execute(r->cli, "DELETE FROM dba.migrations" WHERE_STEP, m->version, steps);
     }
     kl_autofree char *checksum = kl_migrate__checksum(m, steps);
     int64_t count = kl_project__execute(r->cli,
-        "UPDATE dba.migrations SET running_since = NULL, steps = %zu, checksum = '%s', applied_at = %s" WHERE_STEP,
-        steps, checksum, steps >= m->n_steps ? "now()" : "NULL", m->version, r->steps);
+        "UPDATE dba.migrations SET running_since = %s, steps = %zu, checksum = '%s', applied_at = %s" WHERE_STEP,
+        continues ? "now()" : "NULL", steps, checksum, steps >= m->n_steps ? "now()" : "NULL", m->version, r->steps);
     if (count > 0 && steps >= m->n_steps) {
         kl_project__log(r->cli, "migrate", "%s", m->name);
     }
-    return count >= 0;
+    return count;
 }
 
-/* Claims and runs the next step of a no-transaction file. Also succeeds if another runner claims it first. */
-static bool apply_step(struct runner *r, const struct kl_migration *m) {
-    const struct kl_split_part *step = &m->steps[r->steps];
-    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf sql = {0};
-    kl_migrate__put_settings(m, &sql); /* a step that is a setting only validates them */
-    if (r->steps >= m->n_settings && !kl_migrate__expand(r->cli, m, step->text, &sql)) {
-        return false;
+/* Gives a new session the settings that the complete steps have left in theirs. */
+static bool restore_settings(struct runner *r, const struct kl_migration *m) {
+    const struct kl_slice text = kl_slice(m->text.data, m->steps[r->steps].offset);
+    enum outcome outcome = DONE;
+    for (size_t at = kl_cli__statement_at(text, 0, 1), next; outcome == DONE && at != SIZE_MAX; at = next) {
+        next = kl_cli__statement_at(text, at, 2);
+        const struct kl_slice statement = kl_slice(text.ptr + at, KL_MIN(next, text.len) - at);
+        outcome = kl_migrate__restores_state(statement) ? run_text(r, m, statement) : DONE;
     }
-    bool is_verbatim = kl_slice_eq(kl_buf_view(&sql), step->text);
-    kl_buf_puts(&sql, MARKER);
+    if (outcome == REJECTED) {
+        show_rejection(r, m);
+    }
+    return outcome == DONE;
+}
 
+/* Returns true if a statement may take effect despite its error. After a timeout, for example, its job may continue. */
+static bool is_outcome_unknown(const struct kl_reply *reply) {
+    static const char *const prefixes[] = {"08", "40003", "53", "57", "58", "XX"};
+    for (size_t i = 0; reply->failed && i < KL_LEN(prefixes); i++) {
+        if (strncmp(reply->sqlstate, prefixes[i], strlen(prefixes[i])) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Runs the claimed step, and reports its results or its error. A block is repeated if it conflicts. */
+static enum outcome run_step(struct runner *r, const struct kl_migration *m) {
+    const struct kl_slice text = m->steps[r->steps].text;
+    enum outcome outcome = run_text(r, m, text);
+    for (int attempt = 1; outcome == REJECTED && kl_cli__begins_transaction(text) && should_retry(r, attempt);
+         attempt++) {
+        outcome = run_sql(r, KL_S("ROLLBACK"));
+        outcome = outcome == DONE ? run_text(r, m, text) : outcome;
+    }
+    if (outcome == REJECTED) {
+        show_rejection(r, m);
+    }
+    if (outcome != NOT_SENT) {
+        show_results(r->cli, r->reply.results);
+    }
+    return outcome;
+}
+
+/* Claims the next step of a no-transaction file, and runs the rest of the file in the open session. Also succeeds if
+ * another runner claims the step first. */
+static bool claim_and_run(struct runner *r, const struct kl_migration *m) {
     kl_autofree char *checksum = kl_migrate__checksum(m, 0);
     if (kl_project__execute(r->cli, INSERT_ROW "(%" PRId64 ", '%s', '%s', 0, NULL) ON CONFLICT DO NOTHING", m->version,
             m->name, checksum) < 0) {
@@ -192,28 +309,19 @@ static bool apply_step(struct runner *r, const struct kl_migration *m) {
     int64_t claimed = kl_project__execute(r->cli,
         "UPDATE dba.migrations SET running_since = now()" WHERE_STEP " AND name = '%s' AND running_since IS NULL",
         m->version, r->steps, m->name);
-    if (claimed <= 0) {
-        return claimed == 0;
-    }
 
-    struct kl_reply reply = {0};
-    struct kl_err err = {0};
-    bool replied = kl_project__ok(r->cli, kl_cli__query(r->cli, kl_buf_view(&sql), &reply, &err), &err);
-    bool done = replied && !reply.failed;
-    /* After a timeout or a cancellation, the statement's job may continue. */
-    bool unknown = !replied || reply.http_status >= 500 || has_state(&reply, "40003") || has_state(&reply, "57014");
-    if (reply.failed && !is_verbatim) {
-        kl_migrate__fail_at(r->cli, m, step->offset, kl_cli__unnumbered_message(&reply), reply.hint);
-    } else if (reply.failed) {
-        struct kl_cli_source source = {.name = m->path, .all = kl_buf_view(&m->text)};
-        kl_cli__show_server_error(r->cli, &reply, &source, step->offset);
+    for (; claimed > 0 && r->steps < m->n_steps; r->steps++) {
+        const enum outcome outcome = run_step(r, m);
+        if (outcome == DISCONNECTED || (outcome == REJECTED && is_outcome_unknown(&r->reply))) {
+            const char *message = "the outcome of this statement is unknown";
+            return kl_migrate__fail_at(r->cli, m, m->steps[r->steps].offset, message, RESOLVE_HINT);
+        }
+        claimed = finish_step(r, m, outcome == DONE, outcome == DONE && r->steps + 1 < m->n_steps);
+        if (outcome != DONE) {
+            return false;
+        }
     }
-    show_results(r->cli, &reply);
-    kl_reply_deinit(&reply);
-    if (unknown) {
-        return kl_migrate__fail_at(r->cli, m, step->offset, "the outcome of this statement is unknown", RESOLVE_HINT);
-    }
-    return finish_step(r, m, done) && done;
+    return claimed >= 0;
 }
 
 /* Applies the remaining steps of the next file, and waits for those that another runner has claimed. */
@@ -223,9 +331,11 @@ static bool apply_steps(struct runner *r, const struct kl_migration *m) {
     for (size_t position = r->applied; ok && r->applied == position;) {
         size_t step = r->steps;
         if (step >= m->n_steps) { /* the statement that failed was removed from the file */
-            ok = finish_step(r, m, false);
+            ok = finish_step(r, m, false, false) >= 0;
         } else if (!r->claimed) {
-            ok = apply_step(r, m);
+            ok = kl_migrate__check_resumable(r->cli, m, step) && open_session(r) && restore_settings(r, m) &&
+                 claim_and_run(r, m);
+            close_session(r);
         } else if (waited_ms >= limit_ms) {
             ok = kl_migrate__fail_at(r->cli, m, m->steps[step].offset,
                 "another run started this statement and has not finished it", RESOLVE_HINT);
@@ -241,6 +351,8 @@ static bool apply_steps(struct runner *r, const struct kl_migration *m) {
     }
     return ok;
 }
+
+/* ---- the commands ---- */
 
 /* Applies the next file. With --check, fails if the file has breaking changes that it does not declare. */
 static bool apply_file(struct runner *r) {
@@ -278,6 +390,7 @@ bool kl_migrate__apply(struct kl_cli *cli) {
     while (ok && r.applied < r.list.n) {
         ok = apply_file(&r);
     }
+    kl_reply_deinit(&r.reply);
     kl_migrations_deinit(&r.list);
     return ok;
 }
@@ -298,7 +411,7 @@ static bool resolve(struct kl_cli *cli, bool done) {
     if (ok && (!r.claimed || r.applied >= r.list.n)) {
         ok = kl_project__fail(cli, NULL, "no statement of these migrations was interrupted");
     } else if (ok) {
-        ok = finish_step(&r, &r.list.files[r.applied], done);
+        ok = finish_step(&r, &r.list.files[r.applied], done, false) >= 0;
     }
     kl_migrations_deinit(&r.list);
     return ok;

@@ -107,24 +107,6 @@ static bool read_directives(struct kl_cli *cli, struct kl_migration *m) {
     return true;
 }
 
-/* Returns the offset of the parameter's name if a step is SET [LOCAL] of a parameter, or else 0. */
-static size_t setting_offset(const struct kl_split_part *step) {
-    size_t pos = 0;
-    struct kl_slice first = kl_cli__next_token(step->text, &pos), name = kl_cli__next_token(step->text, &pos);
-    if (kl_slice_ieq_str(name, "local") || kl_slice_ieq_str(name, "session")) {
-        name = kl_cli__next_token(step->text, &pos);
-    }
-    bool is_parameter = !kl_slice_ieq_str(name, "constraints") && !kl_slice_ieq_str(name, "transaction");
-    return kl_slice_ieq_str(first, "set") && is_parameter && step->kind == KL_SPLIT_STATEMENT ? pos - name.len : 0;
-}
-
-void kl_migrate__put_settings(const struct kl_migration *m, struct kl_buf *out) {
-    for (size_t i = 0; i < m->n_settings; i++) {
-        kl_buf_puts(out, "SET ");
-        kl_buf_slice(out, kl_slice_from(m->steps[i].text, setting_offset(&m->steps[i])));
-    }
-}
-
 /* Returns the NAME in a token 'NAME' that directly follows a single colon in `text`, or an empty slice. */
 static struct kl_slice variable_of(struct kl_slice text, struct kl_slice token) {
     size_t at = (size_t)(token.ptr - text.ptr);
@@ -157,20 +139,34 @@ bool kl_migrate__expand(struct kl_cli *cli, const struct kl_migration *m, struct
     return true;
 }
 
-/* Rejects a step that would end the migration's transaction, or whose effect would not reach the later steps. */
-static bool check_step(struct kl_cli *cli, const struct kl_migration *m, const struct kl_split_part *step) {
+/* Returns true for COPY FROM STDIN and COPY TO STDOUT. */
+static bool copies_through_client(struct kl_slice text) {
     size_t pos = 0;
-    struct kl_slice first = kl_cli__next_token(step->text, &pos);
+    if (!kl_slice_ieq_str(kl_cli__next_token(text, &pos), "copy")) {
+        return false;
+    }
+    for (struct kl_slice token, previous = KL_S(""); (token = kl_cli__next_token(text, &pos)).len > 0;
+         previous = token) {
+        if ((kl_slice_ieq_str(previous, "from") && kl_slice_ieq_str(token, "stdin")) ||
+            (kl_slice_ieq_str(previous, "to") && kl_slice_ieq_str(token, "stdout"))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Rejects a step that would end the migration's transaction, or that the server cannot run. */
+static bool check_step(struct kl_cli *cli, const struct kl_migration *m, const struct kl_split_part *step) {
     bool begins = kl_cli__begins_transaction(step->text);
     bool is_block = begins && kl_cli__statement_at(step->text, 0, 2) != SIZE_MAX;
     const char *message = NULL, *hint = NULL;
     if (step->kind == KL_SPLIT_OPEN && step->open != ';') {
         message = "unterminated string, comment or parenthesis";
-    } else if (step->kind == KL_SPLIT_COMMAND || kl_slice_ieq_str(first, "use")) {
-        message = "a migration cannot contain USE or backslash commands";
-        hint = "Qualify each name with its namespace.";
-    } else if (m->no_transaction && (setting_offset(step) > 0 || kl_slice_ieq_str(first, "reset"))) {
-        message = "without a transaction, settings must be at the start of the file";
+    } else if (step->kind == KL_SPLIT_COMMAND) {
+        message = "a migration cannot contain backslash commands";
+    } else if (copies_through_client(step->text)) {
+        message = "a migration cannot contain COPY FROM STDIN or COPY TO STDOUT";
+        hint = "Use INSERT, or run kalam import or kalam export separately.";
     } else if (!m->no_transaction && (begins || kl_cli__ends_transaction(step->text))) {
         message = "a migration cannot begin or end a transaction";
         hint = "The file already runs in one. To control transactions, start it with \"-- kalam: no-transaction\".";
@@ -200,13 +196,12 @@ static void blank(struct kl_migration *m, size_t offset, size_t len) {
     }
 }
 
-/* Removes the parts of a step that tools generate for psql: pg_dump's precautions, and the BEGIN and COMMIT of a block
+/* Removes the parts of a step that tools generate for psql: pg_dump's commands, and the BEGIN and COMMIT of a block
  * in a file that is one transaction anyway. */
 static void remove_redundant(struct kl_migration *m, const struct kl_split_part *step) {
     size_t begin, commit;
     if (kl_slice_starts_with(step->text, KL_S("\\restrict ")) ||
-        kl_slice_starts_with(step->text, KL_S("\\unrestrict ")) ||
-        starts_with_tokens(step->text, "SELECT pg_catalog.set_config('search_path', '', false);", &begin)) {
+        kl_slice_starts_with(step->text, KL_S("\\unrestrict "))) {
         blank(m, step->offset, step->text.len);
         return;
     }
@@ -227,43 +222,6 @@ static void remove_redundant(struct kl_migration *m, const struct kl_split_part 
         blank(m, step->offset, begin);
         blank(m, step->offset + last, commit);
     }
-}
-
-/* Rejects a statement that would undo SET of the parameter in PostgreSQL, because here it lasts until the file ends. */
-static bool check_setting(struct kl_cli *cli, const struct kl_migration *m, const char *parameter) {
-    const bool is_path = strcmp(parameter, "search_path") == 0;
-    const struct kl_slice text = kl_buf_view(&m->text);
-    bool is_set = false, is_local = false, has_savepoint = false, follows_savepoint = false, is_undone = false;
-    for (size_t i = 0, n; i < m->n_steps; i++) {
-        const struct kl_split_part *step = &m->steps[i];
-        for (size_t at = 0; step->kind != KL_SPLIT_COMMAND && at != SIZE_MAX;
-             at = kl_cli__statement_at(step->text, at, 2)) {
-            const struct kl_split_part s = {.kind = KL_SPLIT_STATEMENT, .text = kl_slice_from(text, step->offset + at)};
-            const struct kl_slice name = kl_slice_from(s.text, setting_offset(&s));
-            if (starts_with_tokens(name, parameter, &n) || (is_path && starts_with_tokens(name, "schema", &n))) {
-                is_set = true;
-                is_local = starts_with_tokens(s.text, "SET LOCAL", &n);
-                follows_savepoint = has_savepoint;
-                is_undone = false;
-            } else if (is_undone && setting_offset(&s) == 0 && !kl_cli__begins_transaction(s.text)) {
-                kl_autofree char *message = kl_xprintf("a migration cannot return to its previous %s", parameter);
-                kl_autofree char *hint = kl_xprintf("Add SET %s before this statement.", parameter);
-                return kl_migrate__fail_at(cli, m, step->offset + at, message, hint);
-            }
-            has_savepoint |= starts_with_tokens(s.text, "SAVEPOINT", &n);
-            is_undone |= (is_local && kl_cli__ends_transaction(s.text)) ||
-                         (follows_savepoint && starts_with_tokens(s.text, "ROLLBACK", &n)) ||
-                         (is_set && is_path &&
-                             (starts_with_tokens(s.text, "RESET ALL", &n) ||
-                                 starts_with_tokens(s.text, "SELECT pg_catalog.set_config('search_path'", &n)));
-        }
-    }
-    return true;
-}
-
-/* Calls check_setting for the timeouts. Without a transaction, each block is a request with its own settings. */
-static bool check_timeouts(struct kl_cli *cli, const struct kl_migration *m) {
-    return m->no_transaction || (check_setting(cli, m, "statement_timeout") && check_setting(cli, m, "lock_timeout"));
 }
 
 /* Fills m->steps. The text must not be empty. If it has no statements, steps[0] marks its end. */
@@ -291,7 +249,7 @@ static bool read_file(struct kl_cli *cli, struct kl_migration *m) {
         return kl_project__fail(cli, hint, "%s has no statements", m->path);
     }
     split_steps(m);
-    if (!read_directives(cli, m) || !check_setting(cli, m, "search_path") || !check_timeouts(cli, m)) {
+    if (!read_directives(cli, m) || !kl_migrate__check_local_settings(cli, m)) {
         return false;
     }
     for (size_t i = 0; i < m->n_steps; i++) {
@@ -305,11 +263,8 @@ static bool read_file(struct kl_cli *cli, struct kl_migration *m) {
     split_steps(m);
     m->no_transaction &= m->n_steps > 0; /* without steps, only a transaction records the file */
 
-    while (m->n_settings + 1 < m->n_steps && setting_offset(&m->steps[m->n_settings]) > 0) {
-        m->n_settings++;
-    }
     bool ok = true;
-    for (size_t i = m->n_settings; ok && i < m->n_steps; i++) {
+    for (size_t i = 0; ok && i < m->n_steps; i++) {
         ok = check_step(cli, m, &m->steps[i]);
     }
     return ok;

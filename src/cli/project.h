@@ -71,7 +71,6 @@ struct kl_migration {
     struct kl_buf text;
     struct kl_split_part *steps; /* the statements; a block from BEGIN to COMMIT is one step */
     size_t n_steps;
-    size_t n_settings; /* number of steps at the start of the file that set a parameter */
     bool no_transaction, allow_breaking;
 };
 struct kl_migrations {
@@ -84,8 +83,6 @@ bool kl_migrations_init(struct kl_migrations *list, struct kl_cli *cli);
 void kl_migrations_deinit(struct kl_migrations *list);
 /* Returns the SHA-256 of the first `n_steps` steps in hexadecimal, ignoring carriage returns. The caller frees it. */
 char *kl_migrate__checksum(const struct kl_migration *m, size_t n_steps);
-/* Appends the file's SET statements in a form that applies to the rest of a request. */
-void kl_migrate__put_settings(const struct kl_migration *m, struct kl_buf *out);
 /* Appends a part of the file's text, and replaces each :'NAME' with that environment variable as a literal. */
 bool kl_migrate__expand(struct kl_cli *cli, const struct kl_migration *m, struct kl_slice text, struct kl_buf *out);
 /* Reports an error at a byte offset of a migration. */
@@ -93,6 +90,16 @@ bool kl_migrate__fail_at(
     struct kl_cli *cli, const struct kl_migration *m, size_t offset, const char *message, const char *hint);
 /* Creates the next migration file with this text, and prints its path. */
 bool kl_migrate__new(struct kl_cli *cli, const char *name, struct kl_slice text);
+
+/* ---- migrate_state.c ---- */
+/* Returns the number of SET statements at the start of a file that can precede the insertion of its record. */
+size_t kl_migrate__count_settings(const struct kl_migration *m);
+/* Returns true if a statement only changes the session's settings, or determines whether such a change lasts. */
+bool kl_migrate__restores_state(struct kl_slice statement);
+/* Returns false, after reporting an error, if a local setting would outlast its block in an ordinary file. */
+bool kl_migrate__check_local_settings(struct kl_cli *cli, const struct kl_migration *m);
+/* Returns false, after reporting an error, if the steps from `first` use a temporary object of an earlier step. */
+bool kl_migrate__check_resumable(struct kl_cli *cli, const struct kl_migration *m, size_t first);
 
 /* ---- migrate_check.c ---- */
 /* Returns an object that maps each table, function or allowed statement to its column definitions by name. The

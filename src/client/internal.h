@@ -62,4 +62,13 @@ int64_t kl_client__deadline(int timeout_ms);
  * callback. Returns true if the client has a new token. */
 bool kl_client__renew(struct kl_client *client, bool expired);
 
+/* Works like kl_reply_parse for a JSON object, and takes ownership of it. */
+enum kl_rc kl_reply__from_json(json_t *root, int http_status, struct kl_reply *ret, struct kl_err *err);
+
+/* ---- WebSockets that carry another protocol ---- */
+/* Works like kl_ws_open for another path, but expects no auth_success. kl_ws_recv does not decompress its messages. */
+enum kl_rc kl_ws__open_binary(struct kl_client *client, const char *path, struct kl_ws **ret, struct kl_err *err);
+/* Sends a binary message. */
+enum kl_rc kl_ws__send_binary(struct kl_ws *ws, struct kl_slice bytes, struct kl_err *err);
+
 #endif

@@ -1,7 +1,7 @@
 /* Parses and validates the response to an SQL request, so that callers can rely on its structure. `results` is an array
  * of objects. In a result with rows, `schema` is an array of objects that each have a name, and `rows` is an array of
  * arrays with one element per column. This file performs no I/O, and may be used from any thread. */
-#include "client/client.h"
+#include "client/internal.h"
 
 void kl_reply_deinit(struct kl_reply *reply) {
     json_decref(reply->root);
@@ -76,15 +76,19 @@ static bool parse_error(struct kl_reply *reply) {
 
 enum kl_rc kl_reply_parse(struct kl_slice body, int http_status, struct kl_reply *ret, struct kl_err *err) {
     json_error_t where;
-    struct kl_reply reply = {.http_status = http_status};
-    reply.root = json_loadb(body.ptr ? body.ptr : "", body.len, JSON_ALLOW_NUL, &where);
-    if (!json_is_object(reply.root)) {
-        json_decref(reply.root);
+    json_t *root = json_loadb(body.ptr ? body.ptr : "", body.len, JSON_ALLOW_NUL, &where);
+    if (!json_is_object(root)) {
+        json_decref(root);
         if (http_status >= 400) {
             return kl_fail(err, KL_E_IO, "the server returned HTTP status %d", http_status);
         }
         return kl_fail(err, KL_E_CORRUPT, "the response is not valid KalamDB JSON: %s", where.text);
     }
+    return kl_reply__from_json(root, http_status, ret, err);
+}
+
+enum kl_rc kl_reply__from_json(json_t *root, int http_status, struct kl_reply *ret, struct kl_err *err) {
+    struct kl_reply reply = {.root = root, .http_status = http_status};
     reply.took_ms = json_number_value(json_object_get(reply.root, "took"));
     reply.results = json_object_get(reply.root, "results");
     const char *status = json_string_value(json_object_get(reply.root, "status"));

@@ -1,8 +1,9 @@
 /* A WebSocket connection to /v1/ws, with its handshake, messages and keep-alive.
  *
- * Text messages contain JSON. Binary messages contain gzip-compressed JSON, which is decompressed here. A ping is sent
- * after PING_MS without outgoing data, which also shows the server that the client is alive. A connection is considered
- * dead after SILENCE_MS without incoming data. Both timers are checked only inside kl_ws_recv. */
+ * Text messages contain JSON. Binary messages contain gzip-compressed JSON, which is decompressed here, unless the
+ * connection carries another protocol (migration.c). A ping is sent after PING_MS without outgoing data, which also
+ * shows the server that the client is alive. A connection is considered dead after SILENCE_MS without incoming data.
+ * Both timers are checked only inside kl_ws_recv. */
 #include "client/internal.h"
 #include "http/websocket/websocket.h"
 
@@ -23,6 +24,7 @@ struct kl_ws {
     struct kl_buf text; /* decompressed contents of the latest binary message */
     int64_t last_in_ms, last_out_ms;
     bool closing;
+    const char *binary_path; /* NULL for /v1/ws */
 };
 
 static enum kl_rc send_frame(
@@ -41,6 +43,11 @@ static enum kl_rc send_frame(
 
 enum kl_rc kl_ws_send(struct kl_ws *ws, struct kl_slice text, struct kl_err *err) {
     return send_frame(ws, KL_WS_TEXT, text, SILENCE_MS, err);
+}
+
+enum kl_rc kl_ws__send_binary(struct kl_ws *ws, struct kl_slice bytes, struct kl_err *err) {
+    ws->last_in_ms = kl_clock_mono_ms(); /* the caller sends no pings between its requests */
+    return send_frame(ws, KL_WS_BINARY, bytes, SILENCE_MS, err);
 }
 
 void kl_ws_free(struct kl_ws *ws) {
@@ -65,11 +72,12 @@ static enum kl_rc send_upgrade(
     struct kl_ws *ws, const struct kl_client *client, const char *key, int64_t deadline, struct kl_err *err) {
     struct kl_buf out;
     kl_buf_init(&out, 64 * 1024);
+    const char *path = client->options.connect == NULL ? "/v1/ws?compress=true" : "/v1/ws";
     kl_buf_printf(&out,
-        "GET /v1/ws%s HTTP/1.1\r\nHost: %s\r\nUser-Agent: kalam/%s\r\nUpgrade: "
+        "GET %s HTTP/1.1\r\nHost: %s\r\nUser-Agent: kalam/%s\r\nUpgrade: "
         "websocket\r\nConnection: Upgrade\r\n"
         "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: %s\r\n",
-        client->options.connect == NULL ? "?compress=true" : "", client->options.url.authority, KL_VERSION, key);
+        ws->binary_path != NULL ? ws->binary_path : path, client->options.url.authority, KL_VERSION, key);
     for (const char *p = client->token; p && *p; p++) {
         if (*p <= ' ' || *p > '~') {
             kl_buf_deinit(&out);
@@ -155,8 +163,9 @@ static enum kl_rc await_auth(struct kl_ws *ws, struct kl_err *err) {
 }
 
 /* Makes one attempt to connect, upgrade to WebSocket and authenticate. */
-static enum kl_rc open_one(struct kl_client *client, struct kl_ws **ret, struct kl_err *err) {
+static enum kl_rc open_one(struct kl_client *client, const char *binary_path, struct kl_ws **ret, struct kl_err *err) {
     struct kl_ws *ws = kl_xcalloc(1, sizeof(*ws));
+    ws->binary_path = binary_path;
     kl_ws_parser_init(&ws->parser, MESSAGE_MAX);
     ws->parser.from_server = true;
     kl_buf_init(&ws->in, READ_BYTES);
@@ -179,7 +188,7 @@ static enum kl_rc open_one(struct kl_client *client, struct kl_ws **ret, struct 
     }
     kl_buf_deinit(&key);
     ws->closing = rc != KL_OK; /* do not send a close frame if the upgrade failed */
-    if (rc == KL_OK) {
+    if (rc == KL_OK && binary_path == NULL) {
         rc = await_auth(ws, err);
     }
     if (rc != KL_OK) {
@@ -190,13 +199,17 @@ static enum kl_rc open_one(struct kl_client *client, struct kl_ws **ret, struct 
     return KL_OK;
 }
 
-enum kl_rc kl_ws_open(struct kl_client *client, struct kl_ws **ret, struct kl_err *err) {
-    enum kl_rc rc = open_one(client, ret, err);
+enum kl_rc kl_ws__open_binary(struct kl_client *client, const char *path, struct kl_ws **ret, struct kl_err *err) {
+    enum kl_rc rc = open_one(client, path, ret, err);
     for (size_t i = 0; i < client->options.n_others && (rc == KL_E_IO || rc == KL_E_END); i++) {
         kl_client__fail_over(client);
-        rc = open_one(client, ret, err);
+        rc = open_one(client, path, ret, err);
     }
     return rc;
+}
+
+enum kl_rc kl_ws_open(struct kl_client *client, struct kl_ws **ret, struct kl_err *err) {
+    return kl_ws__open_binary(client, NULL, ret, err);
 }
 
 /* ---- messages ---- */
@@ -244,7 +257,8 @@ static enum kl_rc parse_frames(struct kl_ws *ws, bool *ret_done, struct kl_slice
             return KL_OK;
         case KL_WS_ON_BINARY:
             *ret_done = true;
-            return decompress_message(ws, payload, ret, err);
+            *ret = payload;
+            return ws->binary_path != NULL ? KL_OK : decompress_message(ws, payload, ret, err);
         case KL_WS_ON_PING:
             KL_TRY(send_frame(ws, KL_WS_PONG, payload, SILENCE_MS, err));
             break;

@@ -66,6 +66,7 @@ static const struct route routes[] = {
     {"/mcp", POST, kl_net__mcp, LONG_BODY},
     {"/mcp/", POST, kl_net__mcp, EXACT | LONG_BODY},
     {"/v1/ws", GET, kl_net__ws_upgrade, STORE_HERE | GLOBAL_DATA},
+    {"/v1/ws/migration", GET, kl_net__pg_migration, STORE_HERE | GLOBAL_DATA},
     {"/ws", GET, kl_net__ws_upgrade, STORE_HERE | GLOBAL_DATA},
     {"/realtime/v1/websocket", GET, kl_net__realtime_upgrade, SUPABASE | STORE_HERE | GLOBAL_DATA},
     {"/realtime/v1/api/broadcast", POST, kl_net__realtime_broadcast, SUPABASE | LEADER | STORE},

@@ -302,22 +302,6 @@ static enum kl_dialect dialect_of(const struct kl__run *r) {
     return is_stored || is_postgres_client ? KL_DIALECT_POSTGRES : KL_DIALECT_HTTP;
 }
 
-/* Returns true if `s` defines a function after its migration has turned check_function_bodies off. That statement may
- * not have run yet. */
-static bool skips_body_checks(const struct kl__run *r, const struct kl__stmt *s) {
-    if (!kl__migration_is_marked(r) || !kl_sql_defines_function(s->text.text)) {
-        return false;
-    }
-    for (size_t i = (size_t)(s - r->stmts); i-- > 0;) {
-        const struct kl_plan *p = r->stmts[i].is_bound ? r->stmts[i].bound.plan : NULL;
-        if (p != NULL && p->kind == KL_PLAN_SET &&
-            (p->name.len == 0 || kl_slice_ieq_str(p->name, "check_function_bodies"))) {
-            return kl_slice_eq_str(p->text, "off");
-        }
-    }
-    return false;
-}
-
 enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache) {
     struct kl_slice target = KL_SLICE_NONE, inner;
     struct kl_catalog *catalog = kl__run_catalog(r);
@@ -373,7 +357,6 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         .cat = keeps ? newest_catalog(r->engine_loop) : kl_catalog_acquire(catalog),
         .session = &s->session,
         .dialect = dialect_of(r),
-        .skips_body_checks = skips_body_checks(r, s),
         .executor = kl__allowed_executor(r, &s->session),
         .action = prepare_action(s),
         .users = users,

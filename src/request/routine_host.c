@@ -436,7 +436,7 @@ enum kl_rc kl__set_local_timeout(struct kl__run *r, const char *value, struct kl
         return KL_OK;
     }
 
-    /* A migration's transaction ends with its request. Only an open one sets a deadline for each statement. */
+    /* A scheduled job's transaction ends with its request. Only an open one sets a deadline for each statement. */
     if (r->open != NULL && kl__migration_is_marked(r) && kl_role_is_admin(r->request->session.actor_role)) {
         r->timeout_ms = kl_setting_ms(duration);
         r->timeout_is_explicit = true;

@@ -16,6 +16,7 @@
 #include "request/notices.h"
 #include "request/timeout.h"
 #include "request/write_reach.h"
+#include "sql/settings/migration.h"
 #include "storage/writer/locks/locks.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/replicate.h"
@@ -27,8 +28,12 @@
 
 #define FAILED_SQL_BYTES 4000 /* maximum length of a failed statement's text after its values have been redacted */
 
-/* Returns the mark of a request whose first SQL text is `sql`. */
-static enum kl__mark find_mark(struct kl_slice sql) {
+/* Returns the mark of a request: that of its connection, or else that at the end of its first SQL text. */
+static enum kl__mark find_mark(const struct kl_exec *x) {
+    if (kl_session_is_migration(&x->session)) {
+        return KL__MARK_MIGRATION;
+    }
+    const struct kl_slice sql = x->parts[0].sql;
     const struct kl_slice comments[] = {[KL__MARK_MIGRATION] = KL_S(KL__MIGRATION_MARKER),
         [KL__MARK_SCHEDULED] = KL_S(KL__SCHEDULED_MARKER),
         [KL__MARK_COMPLETE] = KL_S(KL__COMPLETE_MARKER)};
@@ -60,7 +65,7 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->engine = l->engine;
     r->resume = resume;
     r->thread = KL_THREAD_BACKGROUND;
-    r->mark = x->is_translated ? KL__MARK_NONE : find_mark(x->parts[0].sql);
+    r->mark = x->is_translated ? KL__MARK_NONE : find_mark(x);
 
     r->query.session = &x->session;
     r->query.sql = x->parts[0].sql;

@@ -16,6 +16,7 @@ struct kl_net__pg {
     struct kl_net__link link; /* entry in loop->pgs */
     struct kl_net__loop *loop;
     struct kl_pgwire *session;
+    struct kl_net__pg_websocket *websocket; /* owned; NULL unless the session runs inside a WebSocket */
     struct kl_ip ip;
     char ip_text[KL_IP_TEXT_MAX];
     bool local;
@@ -56,6 +57,18 @@ struct kl_net__pg {
     uint16_t restart_group;
     bool holds_results; /* the connection is registered with kl__results_track */
 };
+
+/* ==== pg_websocket.c: the bytes of a session, which a migration sends inside a WebSocket ==== */
+/* Creates the state of a WebSocket after its handshake. The caller frees it with kl_net__pg_websocket_free. */
+struct kl_net__pg_websocket *kl_net__pg_websocket_new(void);
+/* Frees the state of a WebSocket. Accepts NULL. */
+void kl_net__pg_websocket_free(struct kl_net__pg_websocket *w);
+/* Passes the transport's input to the session. Returns false if the client has closed or violated its WebSocket. */
+bool kl_net__pg_input(struct kl_net__pg *c, struct kl_slice bytes);
+/* Returns the next bytes for the transport, which are valid until the next call on the connection or its session. */
+struct kl_slice kl_net__pg_output(struct kl_net__pg *c);
+/* Removes the first `n` of those bytes, after the transport has accepted them. */
+void kl_net__pg_sent(struct kl_net__pg *c, size_t n);
 
 /* ==== pg_relayed.c: statements that other nodes have forwarded ==== */
 #define KL_NET__PG_MESSAGE_BYTES ((size_t)64 << 20) /* maximum size of a message on a statement's stream */
@@ -162,6 +175,8 @@ void kl_net__pg_cancel(void *ctx, int32_t id, uint32_t key);
 void kl_net__pg_open(struct kl_net__conn *from, struct kl_slice input);
 /* Handles the handshake of a proxy, and takes over the connection as a session that has logged in. */
 void kl_net__pg_upgrade(struct kl_net__request *r);
+/* Handles GET /v1/ws/migration, and takes over the connection as an administrator's session for a migration. */
+void kl_net__pg_migration(struct kl_net__request *r);
 /* Runs the periodic checks of the loop's sessions, and ends those that have timed out or must close for shutdown. */
 void kl_net__pg_check_all(struct kl_net__loop *l);
 /* Closes all PostgreSQL connections of a loop that has stopped, and frees those that have no operation pending. */

@@ -6,7 +6,9 @@
  * has been rolled back. */
 #include "net/pg/adopt.h"
 #include "net/pg/pg.h"
+#include "net/ws/ws.h"
 #include "pgwire/open_results.h"
+#include "sql/settings/migration.h"
 #include "storage/writer/erased.h"
 
 #include <stdlib.h>
@@ -45,6 +47,7 @@ static void destroy(struct kl_net__pg *c) {
     kl_net__pg_feeds_free(c);
     kl_net__pg_locks_free(c);
     kl_net__pg_login_free(c);
+    kl_net__pg_websocket_free(c->websocket);
     free(c->login);
     free(c);
 }
@@ -93,14 +96,14 @@ static bool end_if_recalled(struct kl_net__pg *c, int64_t now_ms) {
 static size_t send_output(struct kl_net__pg *c) {
     size_t all = 0;
     while (!c->closed) {
-        struct kl_slice out = kl_pgwire_output(c->session);
+        struct kl_slice out = kl_net__pg_output(c);
         ssize_t n =
             out.len > 0 ? kl_net__transport_send(&c->transport, &(struct iovec){(void *)out.ptr, out.len}, 1) : 0;
         if (n < 0) {
             close_transport(c);
             return all + 1;
         }
-        kl_pgwire_sent(c->session, (size_t)n);
+        kl_net__pg_sent(c, (size_t)n);
         all += (size_t)n;
         bool is_full = (size_t)n < out.len;
         if (is_full || out.len == 0) {
@@ -155,7 +158,9 @@ static void on_turn(struct kl_task *t) {
 
 static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
     struct kl_net__pg *c = connection_of(w);
-    kl_pgwire_input(c->session, kl_slice(bytes, n));
+    if (!kl_net__pg_input(c, kl_slice(bytes, n))) {
+        close_transport(c);
+    }
     advance(c);
 }
 
@@ -171,7 +176,7 @@ static void on_gone(struct kl_net__transport *w) {
 /* Accepts an SSLRequest. The socket has space for the response, because at most one byte has been sent before. */
 static bool start_tls(void *ctx) {
     struct kl_net__pg *c = ctx;
-    if (c->closed || c->transport.tls != NULL || c->loop->net->options.tls_cert[0] == '\0' ||
+    if (c->closed || c->websocket != NULL || c->transport.tls != NULL || c->loop->net->options.tls_cert[0] == '\0' ||
         kl_net__transport_send(&c->transport, &(struct iovec){"S", 1}, 1) != 1) {
         return false;
     }
@@ -359,14 +364,17 @@ static struct kl_net__pg *take_over(struct kl_net__conn *from) {
     return c;
 }
 
-/* Starts the session of a proxied client. The proxy sends nothing before it has received the response. */
-static void on_upgraded(struct kl_net__request *r) {
-    struct kl_net__login *login = kl_net__pg_proxy_login(r);
+/* Takes over the connection of an upgraded request. Its client sends nothing before it has received the response. */
+static struct kl_net__pg *take_over_request(struct kl_net__request *r, struct kl_net__login *login) {
     r->conn->ip = r->ip;
     r->conn->loopback = r->local;
     memcpy(r->conn->ip_text, r->ip_text, sizeof r->ip_text);
-    take_over(r->conn)->login = login;
+    struct kl_net__pg *c = take_over(r->conn);
+    c->login = login;
+    return c;
 }
+
+static void on_upgraded(struct kl_net__request *r) { take_over_request(r, kl_net__pg_proxy_login(r)); }
 
 void kl_net__pg_upgrade(struct kl_net__request *r) {
     kl_autofree struct kl_net__login *login = kl_net__pg_proxy_login(r);
@@ -380,6 +388,35 @@ void kl_net__pg_upgrade(struct kl_net__request *r) {
         kl_net__send(r, KL_SLICE_NONE, false);
     }
 }
+
+/* Starts the session of a migration. It runs on this node even with sharding, because it needs no subscriptions. */
+static void start_migration(struct kl_net__request *r) {
+    struct kl_net__login *login = NULL;
+    struct kl_err err = {0};
+    const struct kl_slice token = kl_auth_scheme(r->headers.authorization, "Bearer");
+    enum kl_rc rc = kl_net__login_new(r->loop, token, r->local, &login, &err);
+
+    struct kl_net__pg *c = take_over_request(r, login);
+    c->websocket = kl_net__pg_websocket_new();
+    kl_connection_mark_migration(kl_pgwire_activity(c->session)->connection);
+    if (rc != KL_OK) { /* the token has expired since the request was authenticated, or is not a bearer token */
+        kl_pgwire_end(c->session, "28000", err.msg);
+        c->has_turn = true;
+        kl_loop_post(c->loop->loop, &c->turn);
+    }
+}
+
+static void accept_migration(struct kl_net__request *r) {
+    struct kl_err err = {0};
+    if (kl_role_is_admin(r->session.role)) {
+        kl_net__ws_accept(r, start_migration);
+    } else {
+        kl_fail(&err, KL_E_PERMISSION_DENIED, "a migration requires the role dba or system");
+        kl_net__respond_failure(r, KL_E_PERMISSION_DENIED, &err);
+    }
+}
+
+void kl_net__pg_migration(struct kl_net__request *r) { kl_net__authenticate(r, accept_migration); }
 
 /* A connection from the parent server, on its way to an event loop. */
 struct adoption {

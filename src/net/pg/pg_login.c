@@ -172,7 +172,7 @@ void kl_net__pg_find_account(void *ctx, struct kl_slice user) {
     in->connection = c;
     in->credentials.user = user;
     kl_net__loop_hold(c->loop);
-    if (c->login != NULL) { /* a proxy has checked the client */
+    if (c->login != NULL) { /* a proxy or the HTTP handshake has checked the client */
         if (count_connection(c)) {
             admit(c);
         }

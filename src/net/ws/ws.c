@@ -424,7 +424,8 @@ static bool is_same_origin(const struct kl_net__request *r) {
 static bool origin_ok(const struct kl_net__request *r) {
     const struct kl_net *n = r->loop->net;
     if (r->headers.origin.len == 0) {
-        return !n->options.strict_ws_origin;
+        /* A migration needs the Authorization header, which a page cannot send with a handshake. */
+        return !n->options.strict_ws_origin || kl_slice_eq_str(r->path, "/v1/ws/migration");
     }
     return is_same_origin(r) || kl_net__origin_allowed(n, r->headers.origin);
 }

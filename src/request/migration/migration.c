@@ -487,8 +487,32 @@ static enum kl_rc check_names_users(
     return KL_E_UNSUPPORTED;
 }
 
+/* Fails if `s` copies one user's rows into a temporary table. The later statements could not be traced to the USER
+ * table, so they could fill a new table or outlast a drop, which is rejected for a direct copy. */
+static enum kl_rc check_temporary_copy(const struct kl__stmt *s, struct kl_err *err) {
+    const struct kl_plan *p = s->bound.plan;
+    struct kl_slice ns = KL_S("");
+    if (p->kind == KL_PLAN_CREATE_TABLE_AS && p->with_data) {
+        ns = p->create->ns;
+    } else if (kl_plan_is_dml(p) && p->kind != KL_PLAN_DELETE) {
+        ns = kl_slice_str(p->table->ns);
+    }
+    const struct kl_table *t = kl_temporary_number(ns) != 0 && !s->all_users ? find_user_table(p) : NULL;
+    if (t == NULL) {
+        return KL_OK;
+    }
+    kl_fail_at(err, KL_E_UNSUPPORTED, 1,
+        "the migration would copy only one user's rows of USER table %s into a temporary table", t->qualified.ptr);
+    kl_err_hint(err, "Use EXECUTE AS ALL USERS, or copy the rows directly into their final table.");
+    return KL_E_UNSUPPORTED;
+}
+
 enum kl_rc kl__migration_check_marked(const struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
-    return kl__migration_is_marked(r) ? check_names_users(r, s, s->bound.plan, err) : KL_OK;
+    if (!kl__migration_is_marked(r)) {
+        return KL_OK;
+    }
+    KL_TRY(check_names_users(r, s, s->bound.plan, err));
+    return check_temporary_copy(s, err);
 }
 
 enum kl_rc kl__migration_check_nested(const struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {

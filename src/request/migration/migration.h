@@ -15,13 +15,13 @@ enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, stru
  * statement needs kl__migration_check even though no transaction is open. */
 bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt *s);
 
-/* Returns true if the request is marked as a migration, as those of `kalam migrate` are, or as a scheduled job. */
+/* Returns true if the request is marked as a migration, by its session or its text, or as a scheduled job. */
 bool kl__migration_is_marked(const struct kl__run *r);
 /* Returns true if the request creates the missing namespace of a new table or type. Migrations and a client's own
  * statements over HTTP do, but DO blocks and scheduled jobs do not. */
 bool kl__run_creates_namespaces(const struct kl__run *r);
 /* Returns KL_E_UNSUPPORTED if the request is marked as a migration, and the plan of `s` uses the rows of a USER table
- * without EXECUTE AS. Called on any thread that binds the statement. */
+ * without EXECUTE AS, or copies one user's rows into a temporary table. Called on any thread that binds it. */
 enum kl_rc kl__migration_check_marked(const struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
 /* Does the same for a statement of a function or trigger, but only in a scheduled job, whose errors no client sees. */
 enum kl_rc kl__migration_check_nested(const struct kl__run *r, const struct kl_plan *p, struct kl_err *err);

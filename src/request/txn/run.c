@@ -10,6 +10,7 @@
 #include "request/routine_host.h"
 #include "request/txn/execute.h"
 #include "sql/bind/routine/call.h"
+#include "sql/settings/migration.h"
 #include "sql/statement/statement.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/shard_map.h"
@@ -325,8 +326,8 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
 /* Returns the time limit of a writing transaction in milliseconds, or 0. A migration or an erasure replaces it by
  * setting its own statement timeout. */
 static int64_t time_limit_ms(const struct kl__run *r) {
-    bool is_replaced =
-        r->timeout_is_explicit && kl_role_is_admin(r->request->session.actor_role) && kl__migration_is_marked(r);
+    bool is_replaced = kl__migration_is_marked(r) && kl_role_is_admin(r->request->session.actor_role) &&
+                       (r->timeout_is_explicit || kl_session_has_set_timeout(&r->request->session));
     return is_replaced || r->ctx.erasure != NULL ? 0
                                                  : r->engine->options.transaction_timeout_ms * (int64_t)limit_factor(r);
 }

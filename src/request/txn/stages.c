@@ -493,8 +493,7 @@ static bool ends_transaction(const struct kl__stmt *s) {
 static bool needs_open_transaction(const struct kl__run *r, const struct kl__stmt *s) {
     enum kl_plan_kind kind = s->is_bound ? s->bound.plan->kind : KL_PLAN_SAVEPOINT;
     return (kind >= KL_PLAN_SAVEPOINT && kind <= KL_PLAN_RELEASE) || kl__is_transactional_ddl(s->bound.plan) ||
-           kind == KL_PLAN_NO_OP || (kind == KL_PLAN_SET && r->mark == KL__MARK_MIGRATION) || s->n_pieces > 0 ||
-           kl__is_block_call(r, s);
+           kind == KL_PLAN_NO_OP || s->n_pieces > 0 || kl__is_block_call(r, s);
 }
 
 void kl__txn_start_whole(struct kl__run *r) {

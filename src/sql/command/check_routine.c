@@ -177,7 +177,7 @@ enum kl_rc kl_sql__check_new_function(struct kl_parser *p, const struct kl_funct
     struct kl_slice checks;
     KL_TRY(kl_settings_get(
         connection != NULL ? connection->settings : NULL, KL_S("check_function_bodies"), p->arena, &checks, p->err));
-    bool is_checked = kl_slice_eq_str(checks, "on") && !p->ctx->skips_body_checks;
+    bool is_checked = kl_slice_eq_str(checks, "on");
     return strcmp(header->language, "sql") == 0 && is_checked ? check_sql_body(p, &f) : KL_OK;
 }
 

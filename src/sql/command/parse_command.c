@@ -57,7 +57,7 @@ static enum kl_rc parse_create(struct kl_parser *p) {
     return kl_sql__take(p, "user") ? kl_sql__parse_create_user(p) : KL_E_DECLINED;
 }
 
-/* Plans the NOTIFY of a migration or scheduled job as a block, which turns it into a call of pg_notify(). */
+/* Plans the NOTIFY of a scheduled job as a block, which turns it into a call of pg_notify(). */
 static enum kl_rc parse_notify(struct kl_parser *p) {
     if (p->ctx->dialect == KL_DIALECT_HTTP) {
         return KL_E_DECLINED;

@@ -2,8 +2,8 @@
  *
  * Every isolation level is accepted, because transactions are serializable, which satisfies all levels. The only
  * settings that SET can change are statement_timeout and lock_timeout. Other settings that clients commonly send when
- * they connect are accepted with their fixed value and rejected with any other. A migration can also use the settings
- * that generated files contain. */
+ * they connect are accepted with their fixed value and rejected with any other. A scheduled job can also use the
+ * planner settings, which have no effect. */
 #include "sql/command/parse.h"
 #include "sql/command/session_syntax.h"
 #include "sql/settings/settings.h"
@@ -59,8 +59,6 @@ static enum kl_rc set_fixed(struct kl_parser *p, struct kl_slice name, struct kl
         if (is_caller) {
             kl_err_hint(
                 p->err, "Use EXECUTE AS USER 'alice' (SELECT ..) to run a statement with that user's privileges.");
-        } else if (p->ctx->dialect == KL_DIALECT_POSTGRES) {
-            kl_err_hint(p->err, "A migration can set the timeouts, search_path and planner settings.");
         } else {
             kl_err_hint(p->err, "Only statement_timeout and lock_timeout can be set.");
         }
@@ -138,52 +136,6 @@ static enum kl_rc set_default(struct kl_parser *p, int at) {
     return set_fixed(p, p->plan->name, KL_S(""), at);
 }
 
-/* Returns true for the other settings that a migration can change. request/bind.c applies check_function_bodies, and
- * the rest cannot affect the result of an administrator's request. */
-static bool is_migration_setting(struct kl_slice name) {
-    static const char *const names[] = {"application_name", "check_function_bodies", "client_min_messages",
-        "idle_in_transaction_session_timeout", "idle_session_timeout", "row_security"};
-    for (size_t i = 0; i < KL_LEN(names); i++) {
-        if (kl_slice_ieq_str(name, names[i])) {
-            return true;
-        }
-    }
-    return kl_setting_is_tuning(name);
-}
-
-/* Plans a migration's SET search_path as USE. Fails unless exactly one of its schemas has application objects. */
-static enum kl_rc set_search_path(struct kl_parser *p, const struct kl_session_statement *s) {
-    const struct kl_namespace *found = NULL;
-    bool is_single = true;
-    struct kl_lexer lexer;
-    struct kl_tok token;
-    kl_sql__scan_init(&lexer, s->value.ptr != NULL ? s->value : KL_S(""));
-    do {
-        kl_sql__scan(&lexer, &token);
-        bool is_name = token.kind == KL_TOK_WORD || token.kind == KL_TOK_IDENT;
-        struct kl_slice name = is_name ? kl_sql__name(&token, p->arena) : KL_S("");
-        if (kl_slice_eq_str(name, "$user") || kl_slice_eq_str(name, "pg_catalog") ||
-            (found != NULL && (kl_slice_eq_str(name, "pg_temp") || kl_slice_eq_str(name, "extensions")))) {
-            continue;
-        }
-        is_single = found == NULL && name.len > 0;
-        found = kl_cat_namespace(p->ctx->cat, kl_cat_resolve_namespace(p->ctx->cat, name));
-        if (is_single && found == NULL) {
-            return kl_fail_state_at(p->err, KL_E_NOT_FOUND, KL_STATE_INVALID_SCHEMA_NAME, s->value_position,
-                "schema \"%.*s\" does not exist", KL_FMT(name));
-        }
-    } while (is_single && kl_sql__scan_punct(&lexer, ','));
-
-    if (!is_single || found == NULL || s->is_local) {
-        kl_fail_at(p->err, KL_E_UNSUPPORTED, s->value_position,
-            "the search_path of a migration must have one schema, and cannot be LOCAL");
-        kl_err_hint(p->err, "Write SET search_path = name, and qualify the objects of other schemas.");
-        return KL_E_UNSUPPORTED;
-    }
-    kl_sql__start_plan(p, KL_PLAN_USE);
-    return kl_sql__plan_dup(p->plan, kl_slice_str(found->name), &p->plan->name, p->err);
-}
-
 /* Plans SET or RESET. SET TRANSACTION accepts the isolation level and DEFERRABLE, which have no effect. */
 static enum kl_rc plan_set(struct kl_parser *p, const struct kl_session_statement *s) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_SET, p->err));
@@ -196,20 +148,17 @@ static enum kl_rc plan_set(struct kl_parser *p, const struct kl_session_statemen
         p->plan->text = KL_S("serializable");
         return KL_OK;
     }
-    p->plan->name = s->name;                                    /* empty for RESET ALL */
-    bool is_migration = p->ctx->dialect == KL_DIALECT_POSTGRES; /* a connection runs its own SET */
-    if (is_migration && is_migration_setting(s->name)) {
+    p->plan->name = s->name;                                 /* empty for RESET ALL */
+    bool is_stored = p->ctx->dialect == KL_DIALECT_POSTGRES; /* a connection runs its own SET */
+    if (is_stored && kl_setting_is_tuning(s->name)) {
         return kl_setting_validate(s->name, s->value, p->arena, &p->plan->text, p->err);
-    }
-    if (is_migration && kl_slice_ieq_str(s->name, "search_path")) {
-        return set_search_path(p, s);
     }
     if (s->value.ptr == NULL) {
         return set_default(p, s->name_position);
     }
     if (is_timeout(s->name)) {
-        return s->is_local && !is_migration ? kl_sql__unavailable(p->err, "SET LOCAL over HTTP")
-                                            : set_timeout(p, s->value, s->value_position);
+        return s->is_local && !is_stored ? kl_sql__unavailable(p->err, "SET LOCAL over HTTP")
+                                         : set_timeout(p, s->value, s->value_position);
     }
     p->plan->text = s->value;
     return set_fixed(p, s->name, s->value, s->name_position);

@@ -77,6 +77,7 @@ const struct kl_setting_def kl_setting_list[] = {
     {"jit_optimize_above_cost", "500000", TEXT, 0, NULL, NO_EFFECT},
     {"kalam.create_users", "off", BOOL, 0, NULL, "Whether SET ROLE creates a missing user. Requires CREATEROLE."},
     {"kalam.initial_privileges", "on", BOOL, 0, NULL, "Whether users start with all privileges on a new table."},
+    {"kalam.migration", "off", BOOL, FIXED, NULL, "Whether the session applies a file for kalam migrate."},
     {"kalam.users", "default", ENUM, 0, "default|own|all",
         "If all, statements use USER tables as in EXECUTE AS ALL USERS."},
     {"lc_collate", "C", TEXT, FIXED, NULL, "The collation. Strings are sorted by their bytes."},

@@ -5,6 +5,7 @@
  *
  * A rollback truncates the list. A commit removes local changes and changes that later ones override. */
 #include "sql/settings/settings.h"
+#include "sql/settings/migration.h"
 #include "types/zone.h"
 
 #include <pthread.h>
@@ -94,6 +95,26 @@ bool kl_settings_all_users(struct kl_settings *s) { return is_set_to(s, KL_S("ka
 bool kl_session_is_dump(const struct kl_session *session) {
     struct kl_settings *s = session->connection != NULL ? session->connection->settings : NULL;
     return is_set_to(s, KL_S("synchronize_seqscans"), "off") && is_set_to(s, KL_S("search_path"), "");
+}
+
+void kl_connection_mark_migration(const struct kl_connection *c) {
+    KL_ASSERT(kl_settings_set(c->settings, KL_S("kalam.migration"), KL_S("on"), KL_SETTING_SERVER, NULL) == KL_OK);
+}
+
+bool kl_session_is_migration(const struct kl_session *session) {
+    return session->connection != NULL && is_set_to(session->connection->settings, KL_S("kalam.migration"), "on");
+}
+
+bool kl_session_has_set_timeout(const struct kl_session *session) {
+    struct kl_settings *s = session->connection != NULL ? session->connection->settings : NULL;
+    if (s == NULL) {
+        return false;
+    }
+    const struct kl_slice name = KL_S("statement_timeout");
+    pthread_mutex_lock(&s->lock);
+    bool has_set = changed_value(s, name, KL_SETTING_LOCAL) != changed_value(s, name, KL_SETTING_START);
+    pthread_mutex_unlock(&s->lock);
+    return has_set;
 }
 
 /* Updates s->time. Returns false if the zone is unknown. The caller holds the lock. */

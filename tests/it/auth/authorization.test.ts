@@ -371,8 +371,9 @@ const PROBES: Record<string, Probe[]> = {
 
 // Routes that this test does not request: pages, health checks, logins (which have their own tests) and aliases. Agents
 // send all their statements to /mcp, and subscriptions use /v1/ws. The Supabase API is disabled here.
+// cli/migrate.test.ts checks the roles that can open the session of a migration.
 const ROUTES_WITHOUT_PROBE = new RegExp(
-  '^/($|openapi|ui|sdk/|health|oauth/|\\.well-known/|mcp/?$|(v1/)?ws$|api/' +
+  '^/($|openapi|ui|sdk/|health|oauth/|\\.well-known/|mcp/?$|(v1/)?ws$|v1/ws/migration$|api/' +
     '|(auth|rest|realtime|storage)/v1/|v1/api/(auth/|healthcheck$|cluster/health$))',
 );
 

@@ -1,9 +1,15 @@
 // Tests `kalam migrate`.
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { readdirSync, readFileSync } from 'node:fs';
+import { request } from 'node:http';
+import { createServer } from 'node:https';
+import type { AddressInfo } from 'node:net';
 import type { TestContext } from 'node:test';
+import { createCertificate } from '../lib/certificate.js';
 import { startGroups, stopGroups } from '../lib/groups.js';
 import { createProject } from '../lib/project.js';
+import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 
@@ -94,8 +100,9 @@ test('a file sets its own timeouts', async (t) => {
   const slow = 'CREATE SHARED TABLE numbers (n INT PRIMARY KEY); INSERT INTO numbers VALUES (1); SELECT pg_sleep(0.4);';
   p.write('migrations/1_slow.sql', slow);
   assert.match(await p.run('kalam migrate', 1), /transaction_timeout_ms = 300[^]*SET statement_timeout/);
-  p.write('migrations/1_slow.sql', `${STEPWISE}${slow} SET statement_timeout = 0; SELECT 1;`);
-  assert.match(await p.run('kalam migrate', 1), /at the start of the file/);
+  p.write('migrations/1_slow.sql', `${STEPWISE}SELECT 1; SET statement_timeout = 100; SELECT pg_sleep(9);`);
+  assert.match(await p.run('kalam migrate', 1), /statement timeout/);
+  await server.root().ok('DELETE FROM dba.migrations WHERE true');
   p.write('migrations/1_slow.sql', `SET statement_timeout = '1min'; SET lock_timeout = '5s'; ${slow}`);
   await p.run('kalam migrate');
   assert.equal(await server.root().value('SELECT count(*) FROM numbers'), '1');
@@ -109,7 +116,7 @@ test('files have the meaning that they have in psql', async (t) => {
     `BEGIN; CREATE TYPE mood AS ENUM ('calm'); COMMIT;\nBEGIN; ${COUNT} SET LOCAL lock_timeout = '9s'; COMMIT;`,
     `\\restrict key\nSET statement_timeout = 0; SELECT pg_catalog.set_config('search_path', '', false);
     SET check_function_bodies = false; SET client_min_messages = warning; SET row_security = off;
-    CREATE FUNCTION early() RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM app.late';
+    CREATE FUNCTION public.early() RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM app.late';
     SET default_tablespace = ''; SET search_path = app, pg_catalog; CREATE SHARED TABLE late (n INT);\n\\unrestrict key\n`,
     `${COUNT}SET work_mem = '1GB'; UPDATE app.counter SET n = n + 1;`,
     `INSERT INTO open VALUES (1); NOTIFY api, 'reload';`,
@@ -126,20 +133,137 @@ test('files have the meaning that they have in psql', async (t) => {
   for (const [text, error] of [
     [`BEGIN; ${COUNT}COMMIT;\nSELECT 1 / 0;`, /9_step.sql:3[^]*rolled back/],
     [`BEGIN; ${COUNT}ROLLBACK;`, /cannot begin or end/],
-    [`SET search_path = app, public; ${COUNT}`, /one schema/],
-    [`SET search_path = app; RESET ALL; ${COUNT}`, /previous search_path/],
-    [`SAVEPOINT s; SET search_path = app; ROLLBACK TO s; ${COUNT}`, /previous search_path/],
     [`BEGIN; SET LOCAL search_path = app; COMMIT; ${COUNT}`, /previous search_path/],
     [`BEGIN; SET LOCAL statement_timeout = 100; COMMIT; ${COUNT}`, /previous statement_timeout/],
+    [`BEGIN; SET LOCAL TIME ZONE 'Asia/Tokyo'; COMMIT; ${COUNT}`, /previous timezone/],
+    [`BEGIN; SELECT set_config('app.x', '1', true); COMMIT; ${COUNT}`, /previous app.x/],
     ['BEGIN WORK; SELECT 1 / 0; COMMIT WORK', /by zero/],
     ['SELECT 1 a UNION SELECT 2 INTO united;', /INTO/],
-    [`SET TIME ZONE 'Asia/Tokyo'; ${COUNT}`, /only the value utc/],
+    ["SELECT 'äöü€€€€€€€€€€';\nSELECT\nnope", /9_step.sql:3/],
     ["CREATE FUNCTION broken() RETURNS int LANGUAGE sql AS 'SELECT n FROM missing';", /missing/],
   ] as const) {
     p.write('migrations/9_step.sql', text);
     assert.match(await p.run('kalam migrate', 1), error);
   }
   assert.equal(await p.count(), 3);
+});
+
+// Starts a proxy that terminates TLS and understands only HTTP. Returns the environment of a client that uses it.
+async function startProxy(t: TestContext, server: Server) {
+  const { cert, key } = createCertificate();
+  const proxy = createServer({ cert: readFileSync(cert), key: readFileSync(key) }, (from, to) => {
+    const upstream = request(server.url + from.url, { method: from.method, headers: from.headers, agent: false });
+    from
+      .pipe(upstream)
+      .on('response', (response) => response.pipe(to.writeHead(response.statusCode!, response.headers)));
+  });
+  proxy.on('upgrade', (from, client) => {
+    assert.equal(from.headers.upgrade, 'websocket');
+    const upstream = request(server.url + from.url, { headers: from.headers, agent: false }).end();
+    upstream.on('upgrade', ({ headers }, socket) => {
+      const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`);
+      client.write(`HTTP/1.1 101 Switching Protocols\r\n${lines.join('')}\r\n`);
+      client.on('error', () => socket.destroy());
+      socket.on('error', () => client.destroy());
+      client.pipe(socket).pipe(client);
+    });
+  });
+  await once(proxy.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => proxy.close());
+  return `SSL_CERT_FILE=${cert} KALAMDB_URL=https://localhost:${(proxy.address() as AddressInfo).port}`;
+}
+
+test('each file has its own session, also through an HTTPS proxy', async (t) => {
+  const server = await Server.start({ config: { 'security.strict_ws_origin_check': true } });
+  t.after(() => server.stop());
+  const p = await setup(t, server);
+  const { token } = await server.createUser('deploy', 'dba');
+  const ann = await server.createUser('ann');
+  const note = (value: string) => `INSERT INTO app.seen (value) SELECT ${value};`;
+  const files = [
+    `SET TIME ZONE 'Asia/Tokyo'; SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET search_path = app, public;
+    CREATE SHARED TABLE seen (id SERIAL PRIMARY KEY, value TEXT); SELECT set_config('app.x', 'custom', false);
+    CREATE TEMP TABLE scratch AS SELECT current_setting('app.x') AS x; SELECT pg_advisory_lock(1);
+    ${note("x || ' ' || '2026-01-01 00:00Z'::timestamptz FROM scratch")}
+    PREPARE p AS ${note("current_setting('transaction_isolation')")} EXECUTE p;`,
+    `CREATE TEMP TABLE scratch (n INT); ${note("current_setting('timezone') || current_setting('app.x', true) IS NULL")}
+    ${note("current_setting('transaction_isolation')")} SELECT length('${'x'.repeat(200_000)}'), repeat('y', 200000);`,
+    "SET ROLE 'ann'; SELECT current_user AS who;",
+    `${STEPWISE}CREATE TEMP TABLE scratch AS SELECT 'kept' AS x; SET ROLE 'ann'; RESET ROLE; ${note('x FROM scratch')}
+    SET ROLE 'ann'; SET default_transaction_read_only = on;`,
+  ];
+  files.forEach((text, i) => p.write(`migrations/${i + 2}_step.sql`, text));
+  assert.match(await p.run(`${await startProxy(t, server)} kalam migrate --token ${token}`), /who[^]*ann/);
+  assert.deepEqual((await p.root.rows('SELECT value FROM app.seen ORDER BY id')).flat(), [
+    'custom 2026-01-01 09:00:00+09',
+    'read committed',
+    'true',
+    'serializable',
+    'kept',
+  ]);
+  assert.equal(await p.root.value("SELECT count(applied_at) FROM dba.migrations WHERE applied_by = 'deploy'"), '5');
+
+  const open = (headers = {}) => fetch(`${server.url}/v1/ws/migration`, { headers });
+  assert.equal((await open()).status, 401);
+  for (const caller of [ann, await server.createUser('backend', 'service')]) {
+    assert.equal((await open({ authorization: `Bearer ${caller.token}` })).status, 403);
+  }
+});
+
+test('a conflicting file is repeated in a new session', async (t) => {
+  const p = await setup(t);
+  await p.run('kalam migrate');
+  p.write(
+    'migrations/2_conflict.sql',
+    `CREATE TEMP TABLE old AS SELECT n FROM app.counter; PREPARE once AS SELECT 1;
+    SELECT pg_sleep(CASE n WHEN 0 THEN 1.5 ELSE 0 END) FROM old; UPDATE app.counter SET n = (SELECT n + 10 FROM old);`,
+  );
+  const run = p.start('kalam migrate');
+  const sleeping = "SELECT count(*) FROM system.queries WHERE sql LIKE 'SELECT pg_sleep%'";
+  await eventually(async () => assert.equal(await p.root.value(sleeping), '1'));
+  await p.root.ok(COUNT);
+  assert.equal(await run.exited, 0, run.output);
+  assert.equal(await p.count(), 11);
+});
+
+test("a temporary table does not hide a copy that skips other users' rows", async (t) => {
+  const p = await setup(t);
+  await p.run('kalam migrate');
+  await (await p.server.createUser('ann')).ok("INSERT INTO app.notes VALUES (1, 'Milk')");
+  const create = 'SET TRANSACTION ISOLATION LEVEL READ COMMITTED; CREATE TEMP TABLE copy (id INT);';
+  const copy = (users: string) => `${create} EXECUTE AS ${users} (INSERT INTO copy SELECT id FROM app.notes);`;
+  const keep = 'CREATE SHARED TABLE app.ids AS SELECT id FROM copy;';
+  for (const [text, error] of [
+    [copy("USER 'root'") + keep, /only one user's rows/],
+    [`${STEPWISE}BEGIN; ${copy("USER 'root'")} COMMIT; DROP TABLE app.notes;`, /only one user's rows/],
+    [`${copy('ALL USERS')} ${keep} DROP TABLE app.notes;`, /cannot combine DROP with a copy/],
+    [`${copy('ALL USERS')} RESET ALL; ALTER TABLE app.notes DROP body;`, /other users have rows/],
+    ['SET kalam.migration = off; DELETE FROM app.notes WHERE true;', /cannot be changed/],
+  ] as const) {
+    p.write('migrations/2_copy.sql', text);
+    assert.match(await p.run('kalam migrate', 1), error);
+  }
+  p.write('migrations/2_copy.sql', copy('ALL USERS') + keep);
+  await p.run('kalam migrate');
+  assert.equal(await p.root.value('SELECT id FROM app.ids'), 1);
+
+  p.write('migrations/3_discard.sql', `${STEPWISE}DISCARD ALL; DELETE FROM app.notes WHERE true;`);
+  assert.match(await p.run('kalam migrate', 1), /only your own rows/);
+});
+
+test('a no-transaction file continues with its settings, but not without its temporary tables', async (t) => {
+  const p = await setup(t);
+  const create = 'CREATE TEMP TABLE counter (n INT);';
+  const completed = `${STEPWISE}SET search_path = app; ${create}
+    BEGIN; SET app.x = 5; COMMIT; BEGIN; SET app.x = 6; ROLLBACK; BEGIN; SET LOCAL app.x = 7; COMMIT;`;
+  const rest = "DROP TABLE counter; UPDATE counter SET n = current_setting('app.x')::int;";
+  p.write('migrations/2_steps.sql', `${completed} SELECT 1 / 0; ${rest}`);
+  assert.match(await p.run('kalam migrate', 1), /by zero/);
+  p.write('migrations/2_steps.sql', completed + rest);
+  assert.match(await p.run('kalam migrate', 1), /"counter" was dropped when the previous run ended/);
+  p.write('migrations/2_steps.sql', completed + create + rest);
+  await p.run('kalam migrate');
+  assert.equal(await p.count(), 5);
 });
 
 test('a failing file changes nothing, and applied files cannot change', async (t) => {
@@ -158,7 +282,8 @@ test('a failing file changes nothing, and applied files cannot change', async (t
     [`${STEPWISE}BEGIN; DELETE FROM app.notes WHERE true; COMMIT;`, /only your own rows/],
     [`${STEPWISE}BEGIN; ${valid}`, /does not end/],
     [`${STEPWISE}DO $$ BEGIN UPDATE app.notes SET body = '' WHERE true; END $$`, /only your own rows/],
-    [`${STEPWISE}USE app;`, /cannot contain USE/],
+    [`${STEPWISE}\\i other.sql`, /backslash commands/],
+    [`${STEPWISE}COPY app.counter FROM STDIN;`, /cannot contain COPY FROM STDIN/],
     [`-- kalam: no-transactions\n${valid}`, /unknown directive/],
     [`--kalam :no-transaction\nBEGIN; ${valid}`, /does not end/],
   ] as const) {
@@ -186,6 +311,7 @@ test('a failing file changes nothing, and applied files cannot change', async (t
 
 test("a statement that would skip other users' rows is rejected in any form", async (t) => {
   const p = await setup(t);
+  await p.root.ok("CREATE USER 'ann'");
   p.write(
     'migrations/2_objects.sql',
     `CREATE USER TABLE notes (id INT PRIMARY KEY, body TEXT);
@@ -205,6 +331,12 @@ test("a statement that would skip other users' rows is rejected in any form", as
     "DO $$ BEGIN UPDATE notes SET body = '' WHERE true; END $$",
     'DO $$ BEGIN IF NOT EXISTS (SELECT 1 FROM app.notes) THEN DROP TABLE app.notes; END IF; END $$',
     'SELECT clear()',
+    'RESET ALL; DELETE FROM notes WHERE true',
+    "SET kalam.users = 'own'; DELETE FROM notes WHERE true",
+    "SET ROLE 'ann'; DELETE FROM notes WHERE true",
+    'PREPARE d AS DELETE FROM notes WHERE true; EXECUTE d',
+    'DECLARE c CURSOR FOR SELECT id FROM notes',
+    'CREATE TEMP TABLE copy AS SELECT id FROM notes',
   ]) {
     p.write('migrations/3_fill.sql', COUNT + sql);
     const output = await p.run('kalam migrate', 1);

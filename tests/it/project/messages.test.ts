@@ -133,7 +133,7 @@ test('the OpenAPI document lists every route with its authentication and respons
   }
   const routes = [...read('src/net/routes.c').matchAll(/\{"([^"]+)", (\w+), (\w+),/g)]
     .map(([, path, method, run]) => ({ path: path!, method, run }))
-    .filter(({ run }) => !/^kl_net__(oauth_|mcp|supabase_|realtime_)/.test(run!)); // These are specified elsewhere.
+    .filter(({ run }) => !/^kl_net__(oauth_|mcp|pg_|supabase_|realtime_)/.test(run!)); // These are specified elsewhere.
   assert.ok(routes.length > 20);
   const isListed = (route: (typeof routes)[0]) =>
     described.some(

@@ -1,0 +1,15 @@
+/* The settings that identify the session of a migration. They travel with its statements to other nodes and to jobs.
+ * Implemented in settings.c. Any thread. */
+#ifndef KL_SQL_SETTINGS_MIGRATION_H
+#define KL_SQL_SETTINGS_MIGRATION_H
+
+#include "auth/auth.h"
+
+/* Marks a new connection as that of a migration. No statement can remove the mark. */
+void kl_connection_mark_migration(const struct kl_connection *c);
+/* Returns true if the session belongs to a connection that has this mark. */
+bool kl_session_is_migration(const struct kl_session *session);
+/* Returns true if a statement of the session's connection has set statement_timeout, even to its default. */
+bool kl_session_has_set_timeout(const struct kl_session *session);
+
+#endif
