@@ -4,16 +4,15 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { TestContext } from 'node:test';
-import { Auth, type Client, createClient, type KalamError } from '@kalamdb/client';
+import { Auth, type Client, createClient, type KalamError, LogLevel } from '@kalamdb/client';
 import { createConsumerClient } from '@kalamdb/consumer';
-import { MARK_READ, MARK_READ_MS } from '../../examples/team-chat/web/src/queries.js';
+import { HEARTBEAT, MARK_READ, MARK_READ_MS, ROOMS } from '../../examples/team-chat/web/src/queries.js';
 import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
-import { eventually } from '../../tests/it/lib/random.js';
+import { eventually, sleep } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { runJob } from '../../tests/it/lib/jobs.js';
 import { test } from '../../tests/it/lib/test.js';
 import { openBrowser } from './lib/browser.js';
-import { blocks } from './lib/documents.js';
 import { startModel } from './lib/openai.js';
 import { createChat, password, signUp } from './lib/team_chat.js';
 
@@ -42,9 +41,13 @@ async function startBrowser(t: TestContext) {
 test('the guide has the SQL of the template, and the versions are those of the other templates', () => {
   const lines = (sql: string) => sql.split('\n').filter((line) => line && !line.startsWith('--'));
   const migration = read('examples/team-chat/migrations/0001_start.sql');
-  assert.deepEqual(lines(blocks('docs/guides/group-chat.md', 'sql')), lines(migration));
+  for (const [, sql] of read('docs/guides/group-chat.md').matchAll(/^```sql\n([^]*?)^```/gm)) {
+    assert.ok(lines(migration).join('\n').includes(lines(sql).join('\n')), sql);
+  }
   for (const pin of read('examples/team-chat/web/package.json').match(/".*": "\d.*"/g)!) {
-    assert.ok(read('examples/assistant-python/web/package.json').includes(pin), pin);
+    // No other template has markdown-it, so its version must be the one that these tests use.
+    const other = pin.includes('markdown-it') ? 'package.json' : 'examples/assistant-python/web/package.json';
+    assert.ok(read(other).includes(pin), pin);
   }
 });
 
@@ -78,17 +81,35 @@ test('the generated types are current, and the project passes the type check', a
   execFileSync(join(repository, 'node_modules/.bin/tsc'), ['-p', chat.dir], { stdio: ['ignore', 2, 2] });
 });
 
-test('the policies resist a hostile member, a removed member and an outsider', async (t) => {
+/** Starts a server on which users can run any SQL, and creates users with these names. */
+async function startUnlisted(t: TestContext, ...names: string[]) {
   const { server } = await start(t, { 'security.user_statements': 'any' });
-  const [ada, ben, eve] = await Promise.all(
-    ['ada', 'ben', 'eve'].map(async (name) => {
+  const clients = await Promise.all(
+    names.map(async (name) => {
       await server.createUser(name);
-      const client = createClient({ url: server.url, auth: Auth.basic(name, password) });
+      const client = createClient({ url: server.url, auth: Auth.basic(name, password), logLevel: LogLevel.None });
       await assert.rejects(client.insert('team.people', { name: 'Assistant ' }), { sqlstate: '23514' });
       await client.insert('team.people', { name });
       return client;
     }),
   );
+  return { server, clients };
+}
+
+/** Expects an SQLSTATE or a number of rows from each statement. */
+async function expect(client: Client, expected: string | number, ...statements: string[]) {
+  for (const sql of statements) {
+    const outcome = await client.query(sql).then(
+      ({ results }) => results[0]!.row_count,
+      (error: KalamError) => error.sqlstate,
+    );
+    assert.equal(outcome, expected, sql);
+  }
+}
+
+test('the policies resist a hostile member, a removed member and an outsider', async (t) => {
+  const { server, clients } = await startUnlisted(t, 'ada', 'ben', 'eve');
+  const [ada, ben, eve] = clients;
   const room = await ada.call('team.create_room', { title: 'Private' });
   const other = await eve.call('team.create_room', { title: 'Other' });
   const [{ code }] = await ada.sql`SELECT invitation AS code FROM team.rooms`;
@@ -99,27 +120,20 @@ test('the policies resist a hostile member, a removed member and an outsider', a
   await ben.insert('team.reactions', { room, message: id, emoji: '🎉' });
   await ada.insert('team.marks', { room, seen: 1 });
 
-  /** Expects an SQLSTATE or a number of rows from each statement. */
-  async function expect(client: Client, expected: string | number, ...statements: string[]) {
-    for (const sql of statements) {
-      const outcome = await client.query(sql).then(
-        ({ results }) => results[0]!.row_count,
-        (error: KalamError) => error.sqlstate,
-      );
-      assert.equal(outcome, expected, sql);
-    }
-  }
   async function isOutside(client: Client) {
     await ada.insert('team.typing', { room });
+    await ada.sql(HEARTBEAT);
     await expect(
       client,
       0,
-      ...['typing', 'members', 'messages', 'reactions', 'marks', 'latest'].map(
+      ...['typing', 'members', 'messages', 'reactions', 'marks', 'latest', 'presence', 'mentions'].map(
         (name) => `SELECT 1 FROM team.${name} WHERE room = ${room}`,
       ),
       `SELECT * FROM team.rooms WHERE id = ${room}`,
       "SELECT * FROM team.people WHERE id = 'ada'",
       'DELETE FROM team.reactions WHERE TRUE',
+      'DELETE FROM team.messages WHERE TRUE',
+      "UPDATE team.messages SET body = 'x' WHERE TRUE",
       MARK_READ.replaceAll('$1', `${room}`).replaceAll('$2', `${id}`),
     );
     await expect(
@@ -130,15 +144,23 @@ test('the policies resist a hostile member, a removed member and an outsider', a
       `INSERT INTO team.messages (room, body) VALUES (${room}, 'x')`,
       `INSERT INTO team.reactions VALUES (${room}, ${id}, '👀')`,
       `INSERT INTO team.typing (room) VALUES (${room})`,
+      `INSERT INTO team.presence (room) VALUES (${room})`,
     );
   }
 
   await expect(
     ben,
     '42501',
-    ...Object.entries({ sender: 'backend', sent_at: '2020-01-01', id: 1, number: 9 }).map(
-      ([column, value]) => `INSERT INTO team.messages (room, body, ${column}) VALUES (${room}, 'x', '${value}')`,
+    ...Object.entries({ sender: 'backend', sent_at: '2020-01-01', id: 1, number: 9, edited: false }).flatMap(
+      ([column, value]) => [
+        `INSERT INTO team.messages (room, body, ${column}) VALUES (${room}, 'x', '${value}')`,
+        `UPDATE team.messages SET ${column} = '${value}' WHERE TRUE`,
+      ],
     ),
+    ...['room', 'reply_to', 'attachment'].map((column) => `UPDATE team.messages SET ${column} = NULL WHERE TRUE`),
+    'TRUNCATE team.messages',
+    `INSERT INTO team.presence VALUES (${room}, 'ada')`,
+    `INSERT INTO team.mentions VALUES (${room}, ${id}, 'ada')`,
     `INSERT INTO team.typing (room, sender) VALUES (${room}, 'ada')`,
     `INSERT INTO team.typing (room, typed_at) VALUES (${room}, '2100-01-01')`,
     `INSERT INTO team.typing (room, draft) VALUES (${room}, 'x')`,
@@ -162,6 +184,7 @@ test('the policies resist a hostile member, a removed member and an outsider', a
     "UPDATE team.latest SET preview = 'Forged' WHERE TRUE",
     "DELETE FROM team.reactions WHERE sender = 'ada'",
     ...['people', 'rooms', 'members', 'messages', 'latest'].map((name) => `DELETE FROM team.${name} WHERE TRUE`),
+    "UPDATE team.members SET peer = 'ada' WHERE TRUE",
   );
   await expect(ben, '23514', `INSERT INTO team.reactions VALUES (${room}, ${id}, 'spam')`);
   await expect(ben, '53400', `INSERT INTO team.messages (room, body) SELECT ${room}, 'x' FROM generate_series(1, 61)`);
@@ -169,6 +192,7 @@ test('the policies resist a hostile member, a removed member and an outsider', a
   await expect(eve, '23503', `INSERT INTO team.reactions VALUES (${other}, ${id}, '👀')`);
   for (const guess of [null, '', '%', room]) {
     assert.equal(await eve.call('team.join_room', { code: guess }), null);
+    assert.equal(await eve.call('team.find_room', { code: guess }), null);
   }
   await isOutside(eve);
 
@@ -196,6 +220,12 @@ test('the policies resist a hostile member, a removed member and an outsider', a
     client.call('team.remove_member', { room_id: room, member });
   await Promise.all([remove(ben, 'ada'), remove(ben, null), remove(eve, 'ben'), remove(eve, 'eve')]);
   await expect(ada, 2, `SELECT 1 FROM team.members, team.rooms WHERE invitation = '${code}'`);
+  // A removed member loses their mentions, and can no longer change their own messages.
+  await ben.insert('team.messages', { room, body: 'Mine' });
+  await ada.insert('team.messages', { room, body: 'Goodbye @ben' });
+  await expect(ben, 1, 'SELECT * FROM team.mentions', "UPDATE team.messages SET body = 'Still mine' WHERE TRUE");
+  await expect(ada, 0, 'SELECT * FROM team.mentions', 'DELETE FROM team.mentions WHERE TRUE');
+  await expect(ada, 0, "DELETE FROM team.messages WHERE sender = 'ben'");
   await remove(ada, 'ben');
   assert.equal(await ben.call('team.join_room', { code }), null);
   await isOutside(ben);
@@ -219,6 +249,113 @@ test('the policies resist a hostile member, a removed member and an outsider', a
   await expect(eve, 1, `SELECT 1 FROM team.rooms WHERE id = ${room}`);
   await remove(ben, 'eve');
   await expect(eve, 0, `SELECT 1 FROM team.rooms WHERE id = ${room}`);
+});
+
+test('a direct conversation is invisible to others, and its members never change', async (t) => {
+  const { server, clients } = await startUnlisted(t, 'ada', 'ben', 'eve', 'outsider');
+  const [ada, ben, eve, outsider] = clients;
+  const room = await ada.call('team.create_room', { title: 'All' });
+  const [{ code }] = await ada.sql`SELECT invitation AS code FROM team.rooms`;
+  for (const client of [ben, eve]) await client.call('team.join_room', { code });
+  const open = (client: Client, person: string | null) => client.call('team.open_direct', { person });
+  for (const person of ['ada', 'outsider', 'nobody', null]) assert.equal(await open(outsider, person), null);
+  assert.equal(await open(ada, 'ada'), null);
+
+  const tables = ['people', 'rooms', 'members', 'messages', 'latest', 'reactions', 'mentions', 'presence', 'typing'];
+  const select = (name: string) => `SELECT ${name === 'presence' ? 'room, user_id' : '*'} FROM team.${name}`; // no _seq
+  const viewOfEve = () => Promise.all(tables.map((name) => eve.sql(`${select(name)} ORDER BY 1, 2`)));
+  await ada.sql(HEARTBEAT);
+  const before = await viewOfEve();
+  const [direct, ...others] = await Promise.all([open(ada, 'ben'), open(ben, 'ada'), open(ada, 'ben')]);
+  assert.deepEqual(others, [direct, direct]);
+  const [{ id }] = await ada.sql`INSERT INTO team.messages (room, body) VALUES (${direct}, '@ben @eve') RETURNING id`;
+  await ben.insert('team.reactions', { room: direct, message: id, emoji: '👍' });
+  await ada.sql(HEARTBEAT);
+  await ada.insert('team.typing', { room: direct });
+  assert.deepEqual(await viewOfEve(), before);
+  assert.deepEqual(await server.root().rows('SELECT user_id FROM team.mentions'), [['ben']]);
+
+  // An error must not distinguish the conversation from a room that does not exist.
+  for (const probe of [
+    (n: unknown) => `INSERT INTO team.members (room) VALUES (${n})`,
+    (n: unknown) => `INSERT INTO team.rooms (id, name) VALUES (${n}, 'x') ON CONFLICT DO NOTHING`,
+    (n: unknown) => `INSERT INTO team.messages (room, body) VALUES (${n}, 'x')`,
+    (n: unknown) => `INSERT INTO team.reactions VALUES (${n}, ${id}, '👍', 'ben')`,
+    (n: unknown) => `INSERT INTO team.mentions VALUES (${n}, ${id}, 'ben') ON CONFLICT DO NOTHING`,
+    (n: unknown) => `INSERT INTO team.presence VALUES (${n}, 'ada')`,
+    (n: unknown) => `INSERT INTO team.members (room, user_id, peer) VALUES (1, 'ada', '${n === 1 ? 'eve' : 'ben'}')`,
+  ]) {
+    await expect(eve, '42501', probe(direct));
+    const [first, second] = await Promise.all([direct, 1].map((n) => eve.sql(probe(n)).catch((error) => error)));
+    assert.deepEqual([first.message, first.detail], [second.message, second.detail]);
+  }
+  await expect(eve, 0, "SELECT 1 FROM team.members WHERE peer = 'ben' AND 1 / (room - room) = 0");
+  assert.equal(await eve.call('team.find_admin', { room_id: direct }), null);
+  assert.equal(await eve.call('team.join_room', { code: null }), null);
+  await expect(eve, '23514', 'SELECT team.create_room(NULL)');
+
+  // A removal would give the room an invitation.
+  for (const client of [ada, ben, eve]) {
+    for (const member of ['ada', 'ben']) await client.call('team.remove_member', { room_id: direct, member });
+  }
+  await expect(ada, 0, `UPDATE team.rooms SET name = 'x', invitation = 'x' WHERE id = ${direct}`);
+  await expect(ada, '42501', `INSERT INTO team.members (room, user_id) VALUES (${direct}, 'eve')`);
+  await expect(ada, 2, `SELECT 1 FROM team.members JOIN team.rooms ON id = room WHERE invitation IS NULL`);
+
+  // The inbox names the other member, but it does not depend on the members of any other room.
+  const rooms = ben.watch<{ name: string }>(ROOMS);
+  t.after(rooms.subscribe(() => {}));
+  t.after(() => ben.disconnect());
+  const shows = (...names: string[]) =>
+    eventually(() =>
+      assert.deepEqual(
+        rooms
+          .getSnapshot()
+          .rows.map(({ name }) => name)
+          .sort(),
+        names,
+      ),
+    );
+  await shows('All', 'ada');
+  const runs = async () => Number(await server.root().value('SELECT runs FROM system.live'));
+  const runsBefore = await runs();
+  await outsider.call('team.join_room', { code });
+  await ada.insert('team.messages', { room, body: 'Welcome' });
+  await sleep(200); // A needless evaluation would be combined with the next one.
+  await server.root().ok("UPDATE team.people SET name = 'Ada' WHERE id = 'ada'");
+  await shows('Ada', 'All');
+  assert.equal(await runs(), runsBefore + 1);
+});
+
+test('mentions match whole names, and follow edits and deletions', async (t) => {
+  const { server, clients } = await startUnlisted(t, 'ada', 'ann', 'anna');
+  const [ada, ann] = clients;
+  const root = server.root();
+  const room = await ada.call('team.create_room', { title: 'All' });
+  await root.all(`INSERT INTO team.people VALUES ('odd', 'Zoë (.*) K.');
+    INSERT INTO team.members (room, user_id) VALUES (${room}, 'ann'), (${room}, 'anna'), (${room}, 'odd')`);
+  const mentioned = async () => (await root.rows('SELECT user_id FROM team.mentions ORDER BY 1')).flat();
+  for (const [body, ...expected] of [
+    ['@Anna, and @ada herself', 'anna'],
+    ['@annabel or **@ANN**', 'ann'],
+    ['me@ann.example X'],
+    ['Hello\n@ZOË (.*) K. and @ann', 'ann', 'odd'],
+    ['@Zoë (x) K.'],
+  ]) {
+    await ada.insert('team.messages', { room, body });
+    assert.deepEqual(await mentioned(), expected, body);
+    await expect(ada, 1, 'DELETE FROM team.messages WHERE TRUE');
+  }
+
+  const edit = (body: string) => ada.sql`UPDATE team.messages SET body = ${body} WHERE TRUE`;
+  await ada.insert('team.messages', { room, body: '@ann' });
+  await expect(ann, 1, 'DELETE FROM team.mentions WHERE TRUE');
+  await edit('@ann @anna');
+  assert.deepEqual(await mentioned(), ['anna']);
+  await edit('Nobody');
+  assert.deepEqual(await mentioned(), []);
+  await root.ok(`INSERT INTO team.messages (room, body) SELECT ${room}, '@ann' FROM generate_series(1, 120)`);
+  await expect(ann, 100, 'SELECT * FROM team.mentions');
 });
 
 test("one user's questions do not occupy the assistant", async (t) => {
@@ -294,6 +431,211 @@ async function chatBriefly(t: TestContext, nodes: Server[]) {
 
 test('two users chat in Chromium without a failed request', { singleGroup: 'server internals' }, async (t) => {
   assert.doesNotMatch(await chatBriefly(t, [await Server.start({ config })]), /warn/i);
+});
+
+const HOSTILE = [
+  '<script>window.ran = 1</script> <img src=x onerror="window.ran = 1"> <iframe src="//evil.test"></iframe>',
+  '<style>@import "//evil.test";</style> <svg onload="window.ran = 1"> <meta http-equiv=refresh content=0>',
+  '![pixel](https://evil.test/a.png) ![](data:image/svg+xml,x) ![by name][a]\n\n[a]: https://evil.test/b.png',
+  '[a](javascript:window.ran=1) [b](JaVa&#x53;cript:alert(1)) <javascript:alert(1)> [c](data:text/html,x) [d](#settings)',
+  '[e](https://evil.test/"onmouseover="window.ran=1 "a\\" onfocus=\\"window.ran=1") [f](//evil.test)',
+  '```"><img src=//evil.test>\n</code><img src=//evil.test>\n```',
+  `${'>'.repeat(3000)} deep\n\n${'[*'.repeat(2000)}`,
+];
+
+/** Three users try each feature of a conversation. Ada has the screen `first`, and Cleo has the other kind. */
+async function converse(t: TestContext, first: 'desktop' | 'phone') {
+  const browser = await startBrowser(t);
+  const { server, chat } = await start(t);
+  const root = server.root();
+  const site = await chat.serve();
+  const ada = await signUp(browser, site, 'Ada', first === 'phone' ? PHONE : {});
+  await ada.enter('New room', '  ');
+  await ada.shows('nav [role=alert]', 'Enter a name for the room.');
+  await ada.enter('New room', 'Lisbon');
+  const invitation = site + (await ada.invite());
+  const [ben, cleo] = await Promise.all([
+    signUp(browser, invitation, 'Ben'),
+    signUp(browser, invitation, 'Cleo', first === 'phone' ? {} : PHONE).then(async (user) => {
+      await user.shows('h1', 'You are invited to Lisbon');
+      await user.screenshot(`${first}-invitation`);
+      return user;
+    }),
+  ]);
+  const users = [ada, ben, cleo];
+  const foreign: string[] = [];
+  for (const { page, button } of users) {
+    page.on('request', (request) => request.url().startsWith('http://127.0.0.1:') || foreign.push(request.url()));
+    if (page !== ada.page) await button('Join the room').click();
+  }
+  const screenshots = (name: string) =>
+    Promise.all([ada.screenshot(`${first}-${name}-ada`), cleo.screenshot(`${first}-${name}-cleo`)]);
+
+  // Markdown
+  await root.ok('INSERT INTO team.messages (room, body) SELECT id, unnest($1::text[]) FROM team.rooms', [HOSTILE]);
+  await ada.send('**Plan**, see https://example.org/plan\n- `tram 28`\n- [the castle](https://example.org/castle)');
+  await cleo.shows(
+    'article:last-of-type :is(strong, code, a)',
+    'Plan',
+    'https://example.org/plan',
+    'tram 28',
+    'the castle',
+  );
+  const elements = await cleo.page
+    .locator('.markdown *')
+    .evaluateAll((all) => all.map((one) => [one.localName, ...one.getAttributeNames().sort()].join(' ')));
+  for (const element of elements) {
+    assert.match(element, /^(p|br|em|strong|ul|li|blockquote|pre|code( class)?|a href rel target( title)?)$/);
+  }
+  for (const link of await cleo.page.locator('.markdown a').all()) {
+    assert.match((await link.getAttribute('href'))!, /^https:/);
+  }
+  assert.deepEqual(await cleo.page.evaluate('[window.ran, document.body.scrollWidth - innerWidth]'), [undefined, 0]);
+  await root.ok('DELETE FROM team.messages WHERE body = ANY($1::text[])', [HOSTILE]);
+
+  // Editing and deleting
+  await ada.send('We land at 9');
+  await cleo.act('We land at 9', 'Reply');
+  await cleo.send('Too early');
+  await ada.reads('We land at 9', 'Too early');
+  assert.equal(await ada.message('Too early').locator('[title=Edit], [title=Delete]').count(), 0);
+  await ada.act('We land at 9', 'Edit');
+  await ada.field('Edited message').fill('We land at 11');
+  await screenshots('edit');
+  await ada.button('Save').click();
+  await ben.shows('article blockquote', 'We land at 11');
+  await ben.message('We land at 11').getByText('(edited)').waitFor();
+  await ben.act('Too early', '👍');
+  await cleo.act('Too early', 'Delete');
+  await ben.reads('We land at 11');
+  await ben.shows('nav .list small', 'We land at 11');
+
+  // Presence, a direct conversation and drafts
+  await ada.field('Message').fill('A draft for Lisbon');
+  await ada.button('Members').click();
+  await ada.shows('aside .row:has(.online) b', 'Ada', 'Ben', 'Cleo');
+  await ada.screenshot(`${first}-members`);
+  await ada.button('Message Cleo').click();
+  await ada.page.locator('main h2:has(.online)', { hasText: 'Cleo' }).waitFor();
+  assert.equal(await ada.field('Message').inputValue(), '');
+  const direct = ada.page.url();
+  await ada.send('A surprise for @Ben');
+  await cleo.shows('nav .row:has(.online):has(.unread) div', 'AdaA surprise for @Ben');
+  await cleo.open('Ada');
+  await cleo.send('I will bring a cake');
+  await ada.reads('A surprise for @Ben', 'I will bring a cake');
+  await screenshots('direct');
+  await ada.page.reload();
+  await ada.open('Lisbon');
+  assert.equal(await ada.field('Message').inputValue(), 'A draft for Lisbon');
+
+  // Mentions. The headless browser cannot show notifications, so a class records them.
+  await cleo.page.addInitScript(`window.shown = [];
+    window.Notification = class {
+      static permission = 'default';
+      static requestPermission = async () => (this.permission = 'granted');
+      constructor(title, { body }) { shown.push(Object.assign(this, { title, body, close() {} })); }
+    }`);
+  await cleo.page.goto(`${site}?again`);
+  await cleo.button('Notify me of mentions').click();
+  await cleo.shows('nav .list b', 'Ada', 'Lisbon');
+  await ada.field('Message').fill('Tickets, @c');
+  await ada.screenshot(`${first}-suggestion`);
+  await ada.button('@Cleo').click();
+  await ada.button('Send').click();
+  await cleo.shows('nav .row:has(.mention) b', 'Lisbon');
+  await eventually(async () =>
+    assert.deepEqual(await cleo.page.evaluate('shown.map(({ title, body }) => [title, body])'), [
+      ['Ada mentioned you', 'Tickets, @Cleo'],
+    ]),
+  );
+  await cleo.screenshot(`${first}-mention`);
+  await cleo.page.evaluate('shown[0].onclick()');
+  await cleo.reads('Tickets, @Cleo');
+  await cleo.shows('.mention');
+
+  // A search result opens among its neighbors, and the newer messages stay unread.
+  await root.ok(`INSERT INTO team.messages (room, sender, body)
+    SELECT r.id, p.id, CASE WHEN i = 60 THEN 'The door code is 1755' ELSE 'Note ' || i END
+    FROM team.rooms r, team.people p, generate_series(1, 200) i WHERE r.name = 'Lisbon' AND p.name = 'Ben' ORDER BY i`);
+  await ada.button('Search').click();
+  await ada.enter('Search this room', 'door');
+  await ada.page.locator('.result').click();
+  await ada.shows(
+    'article:has(+ [aria-current=true]) p, [aria-current=true] p, [aria-current=true] + article p',
+    'Note 59',
+    'The door code is 1755',
+    'Note 61',
+  );
+  const { y } = (await ada.message('The door code is 1755').boundingBox())!;
+  assert.ok(y > 100 && y < 500, `the result is at ${y}`);
+  await ada.screenshot(`${first}-context`);
+  await ben.send('Meanwhile');
+  await ada.shows('nav .unread', '1');
+  await ada.button('Show later messages').click();
+  await ada.reads('Note 108');
+  await ada.button('Back to the newest').click();
+  await ada.reads('Note 200', 'Meanwhile');
+  await ada.shows('nav .unread');
+
+  await ben.page.goto(direct);
+  await ben.shows('main, .mention');
+  assert.doesNotMatch(ben.received, new RegExp(`surprise|cake|${direct.split('=')[1]}`));
+  const unshared = await root.rows(`SELECT DISTINCT query FROM system.live WHERE runs > 0 AND NOT shared`);
+  assert.deepEqual(
+    unshared.flat().filter((sql) => /mentions|presence/.test(String(sql))),
+    [],
+  );
+
+  // A logout deletes the drafts.
+  await ada.field('Message').fill('Private');
+  await ada.page.goto(`${site}#`);
+  await ada.button('Log out').click();
+  await ada.button('Log in').waitFor();
+  assert.doesNotMatch(await ada.page.evaluate('JSON.stringify(localStorage)'), /Private/);
+  assert.deepEqual([foreign, users.flatMap(({ errors }) => errors)], [[], []]);
+  assert.deepEqual(await root.rows('SELECT sql FROM system.unlisted_statements'), []);
+}
+
+test('three users format, edit, mention, search and write directly', { singleGroup: 'server internals' }, (t) =>
+  converse(t, 'desktop'),
+);
+test('the same, with the phone and the desktop exchanged', { tier: 'slow', singleGroup: 'server internals' }, (t) =>
+  converse(t, 'phone'),
+);
+
+test('forms show their errors, and only open pages renew their presence', { tier: 'slow' }, async (t) => {
+  const browser = await startBrowser(t);
+  const { server, chat } = await start(t);
+  const site = await chat.serve();
+  const ada = await signUp(browser, site, 'Assistant', PHONE);
+  await ada.shows('[role=alert]', 'Enter a name other than "Assistant".');
+  await ada.screenshot('phone-error');
+  await ada.enter('Your name', 'Ada');
+  await ada.enter('New room', 'Lisbon');
+  const invitation = site + (await ada.invite());
+  await ada.shows('.refused');
+
+  const ben = await signUp(browser, `${site}#join=wrong`, 'Ben');
+  await ben.page.getByText('no longer valid').waitFor();
+  await ben.page.goto(invitation);
+  await ben.button('Join the room').click();
+  await ben.button('Search').click();
+  await server.root().ok("ALTER TABLE team.members SET (USER_WRITES = '1 per day')");
+  await ben.enter('New room', 'One too many');
+  await ben.page.locator('nav [role=alert]', { hasText: 'You have reached your limit' }).waitFor();
+  await ben.page.route('**/sql', (route) => route.abort());
+  await ben.enter('Search this room', 'offline');
+  await ben.page.locator('aside [role=alert]').waitFor();
+  await ben.shows('.refused');
+  await ben.screenshot('errors');
+  await ben.page.unroute('**/sql');
+
+  await ada.button('Members').click();
+  await ada.shows('aside .row:has(.online) b', 'Ada', 'Ben');
+  await ben.page.close();
+  await server.restart(); // empties the stream, as its time to live would
+  await ada.shows('aside .row:has(.online) b', 'Ada');
 });
 
 test('a sent message is marked before it is shown, and a logout sends the delayed marks', async (t) => {
@@ -389,8 +731,15 @@ test('an invitation survives the confirmation email, and each write is one reque
   await button('Join the room').click();
   await send('Hello');
   await reads('Hello');
-  const targets = () => statements.map((sql) => /team\W+(\w+)/.exec(sql)?.[1] ?? sql).sort();
-  await eventually(() => assert.deepEqual(targets(), ['join_room', 'marks', 'messages', 'people', 'typing']));
+  // In development, React runs the effect that reads the room's name twice.
+  const writes = () => statements.filter((sql) => !sql.includes('find_room'));
+  const targets = () =>
+    writes()
+      .map((sql) => /team\W+(\w+)/.exec(sql)?.[1] ?? sql)
+      .sort();
+  await eventually(() =>
+    assert.deepEqual(targets(), ['join_room', 'marks', 'messages', 'people', 'presence', 'typing']),
+  );
 });
 
 test('scrolling stops at the limit on the size of a result', { tier: 'slow' }, async (t) => {
@@ -452,7 +801,7 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
     for (const user of users) {
       await user.shows('footer [role=status], [role=alert]');
       await eventually(async () => {
-        const shown = await user.texts('article p');
+        const shown = (await user.texts('article .markdown')).map((text) => text.trim());
         const stored = await server.root().rows(`SELECT body FROM team.messages WHERE room = ${room}
           ORDER BY id DESC LIMIT ${Math.max(shown.length, user === ben ? 100 : 50)}`);
         assert.deepEqual(shown, stored.flat().reverse());
@@ -542,7 +891,7 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
     await ben.button('Send').click();
     const link = await photoAt(cleo);
     await ada.send('Nice <img src=x> picture');
-    await allRead('', 'Nice <img src=x> picture');
+    await allRead('Nice <img src=x> picture');
     assert.equal(await photoAt(cleo), link);
     assert.deepEqual(
       before.map((row) => row.slice(1, 3)),
@@ -563,7 +912,7 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
 
   await step('loading older messages keeps the scroll position, and transfers only the new page', async () => {
     for (let pages = 1; pages <= 2; pages++) {
-      const shown = await ben.texts('article p');
+      const shown = (await ben.texts('article .markdown')).map((text) => text.trim());
       assert.equal(shown.length, pages * 50);
       ben.received = '';
       const top = await ben.message(shown[0]).evaluate((element) => {
@@ -659,7 +1008,6 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
     await ben.send('A secret');
     await ben.reads('A secret');
     await cleo.page.goto(invitation);
-    await cleo.button('Join the room').click();
     await cleo.page.getByText('no longer valid').waitFor();
     assert.doesNotMatch(cleo.received, /secret|icons/);
   });

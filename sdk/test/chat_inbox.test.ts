@@ -1,11 +1,11 @@
-// Tests the copies that the template team-chat stores: previews, names and message numbers. After each random action,
-// every page must show what the base tables imply. To test another action, add it to `actions`.
+// Tests the copies that the template team-chat stores: previews, names, mentions and message numbers. After each
+// random action, every page must show what the base tables imply. To test another action, add it to `actions`.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Auth, createClient, LogLevel, type Watch } from '@kalamdb/client';
-import type { TeamLatest, TeamMarks } from '../../examples/team-chat/web/src/kalam.js';
+import type { TeamLatest, TeamMarks, TeamMentions } from '../../examples/team-chat/web/src/kalam.js';
 import * as page from '../../examples/team-chat/web/src/queries.js';
 import { flushAll } from '../../tests/it/lib/cold.js';
 import { erase } from '../../tests/it/lib/erasure.js';
@@ -20,7 +20,9 @@ import { createChat, password } from './lib/team_chat.js';
 
 const USERS = 4;
 const ROOMS = 2;
-const TABLES = ['people', 'members', 'messages', 'counters', 'latest'].map((name) => `team.${name}`);
+const TABLES = ['people', 'members', 'messages', 'counters', 'latest', 'rooms', 'mentions'].map(
+  (name) => `team.${name}`,
+);
 
 /** Creates a user with an open page. Their name and all of their texts contain `secret`. */
 async function openPage(server: Server, id: string, rooms: string[]) {
@@ -43,6 +45,7 @@ async function openPage(server: Server, id: string, rooms: string[]) {
     /** The id of the last message that the user has read in each room, which may have been deleted. */
     read: new Map<string, bigint>(),
     members: new Map(rooms.map((room) => [room, watch<page.MemberRow>(page.MEMBERS, room)])),
+    mentions: watch<TeamMentions>(page.MENTIONS),
     inbox: () => page.combineInbox(id, mine(), latest(), marks()),
     close() {
       stops.forEach((stop) => stop());
@@ -101,13 +104,28 @@ test('the stored inbox equals the computed one, and an erasure leaves no copy', 
     }
   }
   const remove = (id?: string) => root.ok('DELETE FROM team.messages WHERE id = $1', [id ?? null]);
+  /** Runs a statement as the sender of a message, and as the administrator if the sender has left the room. */
+  async function runAsSender(room: string, sql: string) {
+    const id = await pickMessage(room);
+    const sender = id && (await root.value('SELECT sender FROM team.messages WHERE id = $1', [id]));
+    const user = users.find((one) => one.id === sender && isMember(one, room));
+    if (user) assert.equal((await user.client.sql(`${sql} WHERE id = $1 RETURNING id`, [id])).length, 1);
+    else await root.ok(`${sql} WHERE id = $1`, [id ?? null]);
+  }
 
   /** Erases a user whose text is in an archived preview. Every other time, it is also in a current one. */
   async function eraseUser(user: User, room: string) {
     const isCurrent = accounts % 2 === 0;
+    const other = users.find((one) => one !== user)!;
+    await enter(other, room);
+    // The user also has a direct conversation, whose only message is edited and has an unread mention.
+    const mention = `${user.secret} @${await root.value('SELECT name FROM team.people WHERE id = $1', [other.id])}`;
+    const direct = await user.client.call('team.open_direct', { person: other.id });
+    await user.client.insert('team.messages', { room: direct, body: mention });
+    await eventually(() => assert.equal(other.mentions().length, 1));
     await send(user, room, false);
     await flushAll(root, TABLES);
-    const other = users.find((one) => one !== user)!;
+    await user.client.sql("UPDATE team.messages SET body = body || ' edited' WHERE room = $1", [direct]);
     for (const each of rooms) {
       await enter(other, each);
       await send(other, each);
@@ -118,12 +136,16 @@ test('the stored inbox equals the computed one, and an erasure leaves no copy', 
     await user.close();
     if (accounts > USERS) await server.restart(); // Otherwise, the archived files are rewritten only once per minute.
     const socket = await Socket.open(root);
-    socket.subscribe('inbox', page.INBOX);
+    socket.subscribe('inbox', `${page.INBOX} WHERE room <> ${direct}`);
     await socket.sync();
     assert.deepEqual((await erase(root, user.id)).kept, []);
     await socket.sync();
     await socket.close();
     assert.deepEqual(await findCopies(user), []);
+    await eventually(() => {
+      const { name, peer, last } = other.inbox().find(({ id }) => id === direct)!;
+      assert.deepEqual([name, peer, last!.preview, other.mentions()], ['Former member', null, null, []]);
+    });
     if (isCurrent) {
       // The commit that deletes the preview also inserts an empty one, with the same number.
       const [first] = (socket.messages as Change[]).filter(({ type, rows }) => type === 'change' && rows);
@@ -149,13 +171,10 @@ test('the stored inbox equals the computed one, and an erasure leaves no copy', 
   const actions: Record<string, [number, (user: User, room: string) => Promise<unknown>]> = {
     send: [8, send],
     read: [4, (user, room) => markRead(user, room, random.pick([0, 0, 1, 3]))],
-    delete: [4, async (_, room) => remove(await pickMessage(room))],
+    delete: [4, (_, room) => runAsSender(room, 'DELETE FROM team.messages')],
     'delete all': [1, (_, room) => root.ok('DELETE FROM team.messages WHERE room = $1', [room])],
-    edit: [
-      2,
-      async (_, room) =>
-        root.ok("UPDATE team.messages SET body = body || '!' WHERE id = $1", [(await pickMessage(room)) ?? null]),
-    ],
+    edit: [3, (_, room) => runAsSender(room, "UPDATE team.messages SET body = '!' || body")],
+    'remove a caption': [1, (_, room) => runAsSender(room, "UPDATE team.messages SET body = ''")],
     rename: [
       1,
       ({ id, secret }) =>
@@ -197,7 +216,7 @@ test('the stored inbox equals the computed one, and an erasure leaves no copy', 
     const computed = await root.objects(
       `SELECT me.room, me.since, m.sender, left(CASE WHEN body = '' THEN attachment ->> 'name' ELSE body END, 80) AS preview
       FROM team.members me LEFT JOIN team.messages m ON m.id = (SELECT max(id) FROM team.messages WHERE room = me.room)
-      WHERE me.user_id = $1 ORDER BY coalesce(m.id, me.since) DESC`,
+      WHERE me.user_id = $1 AND me.room <= ${ROOMS} ORDER BY coalesce(m.id, me.since) DESC`,
       [user.id],
     );
     for (const { room, since, sender, preview } of computed as Record<string, string>[]) {
@@ -206,13 +225,16 @@ test('the stored inbox equals the computed one, and an erasure leaves no copy', 
       expected.push({ room, preview, unread: sender === user.id ? 0 : unread, total: sent.get(room)!.length, names });
     }
     await eventually(() => {
-      const shown = user.inbox().map(({ id, last, unread }) => ({
-        room: id,
-        preview: last?.preview ?? null,
-        unread,
-        total: Number(last?.number ?? 0),
-        names: user.members.get(id)!().map(({ name }) => name),
-      }));
+      const shown = user
+        .inbox()
+        .filter(({ invitation }) => invitation)
+        .map(({ id, last, unread }) => ({
+          room: id,
+          preview: last?.preview ?? null,
+          unread,
+          total: Number(last?.number ?? 0),
+          names: user.members.get(id)!().map(({ name }) => name),
+        }));
       assert.deepEqual({ context, user: user.id, rooms: shown }, { context, user: user.id, rooms: expected });
     });
     for (const { id, last, unmarked } of user.inbox()) {

@@ -41,7 +41,7 @@ add_files(team-chat team-chat
     .env.example README.md backend/main.ts migrations/0001_start.sql web/index.html web/package.json
     web/src/Composer.tsx web/src/Inbox.tsx web/src/Message.tsx web/src/Panels.tsx web/src/Room.tsx web/src/Unsaved.tsx
     web/src/client.ts web/src/icons.tsx web/src/kalam.ts web/src/main.tsx web/src/queries.ts web/src/style.css
-    web/src/useInbox.ts migrations/0002_allow.sql)
+    web/src/Markdown.tsx web/src/mentions.tsx web/src/presence.tsx web/src/useInbox.ts migrations/0002_allow.sql)
 add_files(blank blank .gitignore README.md kalam.toml migrations/0001_start.sql)
 list(TRANSFORM templates REPLACE ".*=" "" OUTPUT_VARIABLE template_paths)
 list(TRANSFORM template_paths PREPEND ${root}/examples/)

@@ -7,20 +7,25 @@ CREATE TABLE team.people (
   name TEXT NOT NULL CHECK (length(name) BETWEEN 1 AND 40 AND name !~* '^\W*assistant\W*$'),
   UNIQUE (id, name)
 ) WITH (OWNER_COLUMN = 'id');
+-- A direct conversation is a room without a name and an invitation.
 CREATE TABLE team.rooms (
   id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(),
-  name TEXT NOT NULL CHECK (length(name) BETWEEN 1 AND 40),
-  invitation TEXT NOT NULL UNIQUE DEFAULT gen_random_uuid()::text
+  name TEXT CHECK (length(name) BETWEEN 1 AND 40),
+  invitation TEXT UNIQUE DEFAULT gen_random_uuid()::text,
+  CHECK ((name IS NULL) = (invitation IS NULL))
 );
 -- `name` is a copy, so the list of members needs no join. The foreign key keeps it current.
 -- `since` sorts like the id of a message that was sent when the member joined, and `start` counts the earlier messages.
+-- `peer` is the other member of a direct conversation.
 CREATE TABLE team.members (
   user_id TEXT DEFAULT CURRENT_USER(),
   room BIGINT REFERENCES team.rooms,
   name TEXT NOT NULL,
   since BIGINT NOT NULL DEFAULT SNOWFLAKE_ID(),
   start BIGINT NOT NULL DEFAULT 0,
+  peer TEXT REFERENCES team.people ON DELETE SET NULL,
   PRIMARY KEY (user_id, room),
+  UNIQUE (peer, user_id),
   FOREIGN KEY (user_id, name) REFERENCES team.people (id, name) ON UPDATE CASCADE ON DELETE CASCADE
 ) WITH (OWNER_COLUMN = 'user_id', USER_WRITES = '100 per day');
 CREATE INDEX ON team.members (room, since);
@@ -50,6 +55,11 @@ CREATE FUNCTION team.join_room(code TEXT) RETURNS BIGINT LANGUAGE sql SECURITY D
   SELECT id FROM team.rooms WHERE invitation = code;
 $$;
 
+-- Returns the name of the room, or NULL if the invitation is invalid.
+CREATE FUNCTION team.find_room(code TEXT) RETURNS TEXT LANGUAGE sql SECURITY DEFINER AS $$
+  SELECT name FROM team.rooms WHERE invitation = code;
+$$;
+
 CREATE FUNCTION team.create_room(title TEXT) RETURNS BIGINT LANGUAGE plpgsql SECURITY DEFINER AS $$
 DECLARE code TEXT;
 BEGIN
@@ -64,15 +74,33 @@ CREATE FUNCTION team.find_admin(room_id BIGINT) RETURNS TEXT LANGUAGE sql SECURI
 $$;
 
 -- Any member can leave, and the admin can remove others. A new invitation keeps them from returning.
+-- The members of a direct conversation never change.
 CREATE FUNCTION team.remove_member(room_id BIGINT, member TEXT) RETURNS VOID LANGUAGE plpgsql SECURITY DEFINER AS $$
 DECLARE admin TEXT := team.find_admin(room_id);
 BEGIN
-  DELETE FROM team.members WHERE room = room_id AND user_id = member AND CURRENT_USER IN (member, admin);
+  DELETE FROM team.members WHERE room = room_id AND user_id = member AND CURRENT_USER IN (member, admin)
+    AND EXISTS (SELECT FROM team.rooms WHERE id = room_id AND invitation IS NOT NULL);
   IF FOUND THEN
     UPDATE team.rooms SET invitation = DEFAULT WHERE id = room_id;
   END IF;
 END $$;
-GRANT EXECUTE ON FUNCTION team.join_room, team.create_room, team.find_admin, team.remove_member TO authenticated;
+GRANT EXECUTE ON FUNCTION team.join_room, team.find_room, team.create_room, team.find_admin, team.remove_member
+  TO authenticated;
+
+-- Returns the caller's direct conversation with a person. Creates it if they share a room, and otherwise returns NULL.
+CREATE FUNCTION team.open_direct(person TEXT) RETURNS BIGINT LANGUAGE plpgsql SECURITY DEFINER AS $$
+DECLARE room_id BIGINT := (SELECT room FROM team.members WHERE peer = person AND user_id = CURRENT_USER);
+BEGIN
+  IF room_id IS NULL AND person <> CURRENT_USER AND EXISTS (
+    SELECT FROM team.members a JOIN team.members b USING (room) WHERE a.user_id = CURRENT_USER AND b.user_id = person
+  ) THEN
+    INSERT INTO team.rooms (invitation) VALUES (NULL) RETURNING id INTO room_id;
+    INSERT INTO team.members (room, user_id, peer)
+      VALUES (room_id, CURRENT_USER, person), (room_id, person, CURRENT_USER);
+  END IF;
+  RETURN room_id;
+END $$;
+GRANT EXECUTE ON FUNCTION team.open_direct TO authenticated;
 
 -- `reply_to` has no foreign key, because a reply outlives the message that it quotes.
 CREATE TABLE team.messages (
@@ -84,15 +112,24 @@ CREATE TABLE team.messages (
   reply_to BIGINT,
   attachment FILE,
   number BIGINT NOT NULL DEFAULT 0,
+  edited BOOLEAN NOT NULL DEFAULT false,
   UNIQUE (room, id)
 ) WITH (OWNER_COLUMN = 'sender', USER_WRITES = '60 per minute, 2000 per day');
 CREATE POLICY see ON team.messages FOR SELECT
   USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 CREATE POLICY send ON team.messages FOR INSERT
   WITH CHECK (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
--- The other columns always get their defaults, so a user cannot forge a sender, a time or a position.
-REVOKE INSERT ON team.messages FROM authenticated;
-GRANT INSERT (room, body, reply_to, attachment) ON team.messages TO authenticated;
+CREATE POLICY edit ON team.messages FOR UPDATE
+  USING (sender = CURRENT_USER() AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+CREATE POLICY remove ON team.messages FOR DELETE
+  USING (sender = CURRENT_USER() AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+-- Users cannot set the other columns, so they cannot forge a sender, a time or a position, or move a message.
+REVOKE INSERT, UPDATE ON team.messages FROM authenticated;
+GRANT INSERT (room, body, reply_to, attachment), UPDATE (body) ON team.messages TO authenticated;
+
+CREATE FUNCTION team.mark_edited() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.edited := true; RETURN NEW; END $$;
+CREATE TRIGGER mark_edited BEFORE UPDATE OF body ON team.messages
+  FOR EACH ROW WHEN (NEW.body <> OLD.body) EXECUTE FUNCTION team.mark_edited();
 
 -- The inbox is stored, so that no page reads messages to show it.
 -- `number` is the room's total, which never falls. The other columns describe its newest remaining message, if any.
@@ -166,6 +203,39 @@ CREATE POLICY see ON team.reactions FOR SELECT
 CREATE POLICY own ON team.reactions
   USING (sender = CURRENT_USER() AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 
+-- The unread mentions. A page deletes those that its user has seen.
+CREATE TABLE team.mentions (
+  room BIGINT, message BIGINT, user_id TEXT,
+  PRIMARY KEY (user_id, room, message),
+  FOREIGN KEY (user_id, room) REFERENCES team.members ON DELETE CASCADE,
+  FOREIGN KEY (room, message) REFERENCES team.messages (room, id) ON DELETE CASCADE
+) WITH (OWNER_COLUMN = 'user_id');
+CREATE INDEX ON team.mentions (room, message);
+CREATE POLICY see ON team.mentions FOR SELECT USING (user_id = CURRENT_USER());
+CREATE POLICY dismiss ON team.mentions FOR DELETE USING (user_id = CURRENT_USER());
+
+-- Returns true if a text contains @name as a whole word. A name is not a pattern, so an uppercase X replaces it.
+CREATE FUNCTION team.has_mention(body TEXT, name TEXT) RETURNS BOOLEAN LANGUAGE sql IMMUTABLE AS $$
+  SELECT strpos(lower(body), '@' || lower(name)) > 0
+    AND replace(lower(body), '@' || lower(name), 'X') ~ '(^|\W)X(\W|$)';
+$$;
+
+-- An edit notifies only the members that it adds. A member has at most 100 unread mentions in a room.
+CREATE FUNCTION team.store_mentions() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
+BEGIN
+  DELETE FROM team.mentions n WHERE room = OLD.room AND message = OLD.id
+    AND NOT team.has_mention(NEW.body, (SELECT name FROM team.people WHERE id = n.user_id));
+  INSERT INTO team.mentions SELECT room, NEW.id, user_id FROM team.members m
+    WHERE room = NEW.room AND user_id <> NEW.sender
+      AND team.has_mention(NEW.body, name) AND NOT team.has_mention(coalesce(OLD.body, ''), name)
+      AND (SELECT count(*) FROM team.mentions WHERE user_id = m.user_id AND room = m.room) < 100
+    ON CONFLICT DO NOTHING;
+  RETURN NULL;
+END $$;
+CREATE TRIGGER add_mentions AFTER INSERT ON team.messages
+  FOR EACH ROW WHEN (NEW.body LIKE '%@%') EXECUTE FUNCTION team.store_mentions();
+CREATE TRIGGER edit_mentions AFTER UPDATE OF body ON team.messages FOR EACH ROW EXECUTE FUNCTION team.store_mentions();
+
 -- `seen` is the number of the last message that the user has read. A USER table is private, and needs no policy.
 CREATE USER TABLE team.marks (room BIGINT PRIMARY KEY, seen BIGINT NOT NULL) WITH (USER_BYTES = '1 MB');
 
@@ -180,6 +250,14 @@ CREATE POLICY send ON team.typing FOR INSERT
   WITH CHECK (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 REVOKE INSERT ON team.typing FROM authenticated;
 GRANT INSERT (room) ON team.typing TO authenticated;
+
+-- A visible page renews a row for each room of its user, so a heartbeat reaches only the members of those rooms.
+CREATE TABLE team.presence (room BIGINT, user_id TEXT DEFAULT CURRENT_USER(), PRIMARY KEY (room, user_id))
+  WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 70);
+CREATE POLICY see ON team.presence FOR SELECT
+  USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+CREATE POLICY send ON team.presence FOR INSERT
+  WITH CHECK (user_id = CURRENT_USER() AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 
 -- The assistant's queue delivers a question again 10 seconds after a worker crashes.
 CREATE TOPIC team.questions WITH (visibility_timeout_seconds = 10);

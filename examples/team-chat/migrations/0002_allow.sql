@@ -3,7 +3,9 @@
 -- The SQL of web/src/queries.ts. The SDK makes the LIMIT of a live query a parameter.
 ALLOW STATEMENT profile AS $$SELECT id, name FROM team.people WHERE id = CURRENT_USER()$$;
 ALLOW STATEMENT rooms AS $$
-  SELECT r.id, r.name, r.invitation, me.since, me.start FROM team.members me JOIN team.rooms r ON r.id = me.room
+  SELECT r.id, coalesce(r.name, p.name, 'Former member') AS name, r.invitation, me.peer, me.since, me.start
+  FROM team.members me JOIN team.rooms r ON r.id = me.room
+    LEFT JOIN team.members p ON p.user_id = me.peer AND p.room = me.room
   WHERE me.user_id = CURRENT_USER()$$;
 ALLOW STATEMENT inbox AS $$SELECT room, number, message, sender, preview FROM team.latest$$;
 ALLOW STATEMENT marks AS $$SELECT room, seen FROM team.marks$$;
@@ -15,12 +17,30 @@ ALLOW STATEMENT mark_read AS $$
   FROM team.latest WHERE room = $1
   ON CONFLICT (room) DO UPDATE SET seen = excluded.seen WHERE marks.seen < excluded.seen$$;
 ALLOW STATEMENT messages AS $$
-  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.reply_to, m.attachment,
+  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,
     left(coalesce(nullif(q.body, ''), q.attachment ->> 'name'), 120) AS quote,
     (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions
       WHERE room = m.room AND message = m.id) AS reactions
   FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room
   WHERE m.room = $1 ORDER BY m.id DESC LIMIT $2$$;
+ALLOW STATEMENT context AS $$
+  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,
+    left(coalesce(nullif(q.body, ''), q.attachment ->> 'name'), 120) AS quote,
+    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions
+      WHERE room = m.room AND message = m.id) AS reactions
+  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room
+  WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT $3$$;
+ALLOW STATEMENT context_end AS $$
+  SELECT max(id) AS id FROM (SELECT id FROM team.messages WHERE room = $1 AND id >= $2 ORDER BY id LIMIT 25) later$$;
+ALLOW STATEMENT mentions AS $$SELECT user_id, room, message FROM team.mentions WHERE user_id = CURRENT_USER()$$;
+ALLOW STATEMENT mention_text AS $$
+  SELECT p.name, left(m.body, 200) AS body
+  FROM team.messages m LEFT JOIN team.members p ON p.user_id = m.sender AND p.room = m.room WHERE m.id = $1$$;
+ALLOW STATEMENT dismiss_mentions AS $$
+  DELETE FROM team.mentions WHERE user_id = CURRENT_USER() AND room = $1 AND message <= $2$$;
+ALLOW STATEMENT presence AS $$SELECT room, user_id FROM team.presence WHERE room = $1$$;
+ALLOW STATEMENT heartbeat AS $$
+  INSERT INTO team.presence (room) SELECT room FROM team.members WHERE user_id = CURRENT_USER()$$;
 ALLOW STATEMENT link AS $$SELECT FILE_URL(attachment, 86400) AS link FROM team.messages WHERE id = $1$$;
 ALLOW STATEMENT react AS $$
   INSERT INTO team.reactions (room, message, emoji) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING$$;
@@ -28,6 +48,7 @@ ALLOW STATEMENT unreact AS $$
   DELETE FROM team.reactions WHERE room = $1 AND message = $2 AND emoji = $3 AND sender = CURRENT_USER()$$;
 ALLOW STATEMENT typing AS $$SELECT room, sender, typed_at, draft FROM team.typing WHERE room = $1$$;
 ALLOW STATEMENT members AS $$SELECT user_id, room, name, since FROM team.members WHERE room = $1 ORDER BY since$$;
+ALLOW STATEMENT find_room AS $$SELECT team.find_room($1) AS name$$;
 ALLOW STATEMENT find_admin AS $$SELECT team.find_admin($1) AS id$$;
 ALLOW STATEMENT search AS $$
   SELECT id, sender, sent_at, HIGHLIGHT(body) AS html FROM team.messages
@@ -36,12 +57,15 @@ ALLOW STATEMENT search AS $$
 -- The SQL that the SDK generates for calls and writes.
 ALLOW STATEMENT create_room AS $$SELECT "team"."create_room"("title" => $1) r$$;
 ALLOW STATEMENT join_room AS $$SELECT "team"."join_room"("code" => $1) r$$;
+ALLOW STATEMENT open_direct AS $$SELECT "team"."open_direct"("person" => $1) r$$;
 ALLOW STATEMENT remove_member AS $$SELECT "team"."remove_member"("member" => $1, "room_id" => $2) r$$;
 ALLOW STATEMENT add_profile AS $$INSERT INTO "team"."people" ("name") VALUES ($1)$$;
 ALLOW STATEMENT start_typing AS $$INSERT INTO "team"."typing" ("room") VALUES ($1)$$;
 ALLOW STATEMENT send_message AS $$
   INSERT INTO "team"."messages" ("attachment", "body", "reply_to", "room")
   VALUES ($1, $2, $3, $4) RETURNING *$$;
+ALLOW STATEMENT edit_message AS $$UPDATE "team"."messages" SET "body" = $1 WHERE "id" = $2 RETURNING *$$;
+ALLOW STATEMENT delete_message AS $$DELETE FROM "team"."messages" WHERE "id" = $1 RETURNING *$$;
 ALLOW STATEMENT attachment_type AS $$SELECT "attachment" FROM "team"."messages" LIMIT 0$$;
 ALLOW STATEMENT send_file AS $$
   INSERT INTO "team"."messages" ("attachment", "body", "reply_to", "room")

@@ -92,6 +92,13 @@ export async function signUp(browser: Browser, url: string, name: string, option
     /** Waits until the newest stored messages have these texts. */
     reads: (...texts: string[]) =>
       user.shows(`article:nth-last-child(-n + ${texts.length} of [aria-busy=false]) p`, ...texts),
+    /** Opens a room from the inbox, which a phone shows only if no room is open. */
+    async open(room: string) {
+      await page.locator('nav .list a').first().waitFor({ state: 'attached' });
+      if (await button('Back').isVisible()) await button('Back').click();
+      await page.locator('nav .list b').getByText(room, { exact: true }).click();
+      await page.locator('main h2', { hasText: room }).waitFor();
+    },
     /** Returns the fragment of the open room's invitation link. */
     async invite() {
       await button('Members').click();

@@ -4,7 +4,7 @@
 // viewers never reconnects, because the snapshot after a reconnection would hide a lost event.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
-import { MARK_READ_MS } from '../../../examples/team-chat/web/src/queries.js';
+import { HEARTBEAT_MS, MARK_READ_MS } from '../../../examples/team-chat/web/src/queries.js';
 import { canonical, Copy } from './copy.js';
 import type { Client, Reply, Row } from './http.js';
 import { eventually, type Random, sleep } from './random.js';
@@ -38,6 +38,7 @@ interface User {
   /** The last message that the user has read but not marked, and the timer that delays the mark. */
   unmarked?: unknown;
   timer?: NodeJS.Timeout;
+  heartbeat?: NodeJS.Timeout;
 }
 
 const bodyOf = (n: number) =>
@@ -50,16 +51,18 @@ export const parseStatements = (allowed: string): Record<string, string> =>
     [...allowed.matchAll(/ALLOW STATEMENT (\w+) AS \$\$(.*?)\$\$/gs)].map(([, name, sql]) => [name, sql]),
   );
 
-/** Returns the name and the parameters of each live query of a page that has `room` open. */
+/** Returns the name and the parameters of each live query of a page that shows `room` and its members. */
 export const pageQueries = (statements: Record<string, string>, room: string): [string, unknown[]][] =>
   Object.entries({
     profile: [],
     rooms: [],
     inbox: [],
     marks: [],
+    mentions: [],
     messages: [room, PAGE_ROWS],
     members: [room],
     typing: [room],
+    presence: [room],
   }).filter(([name]) => name in statements);
 
 export class ChatLoad {
@@ -117,21 +120,27 @@ export class ChatLoad {
     }
   }
 
-  /** Subscribes every user to the live queries of the page. */
+  /** Subscribes every user to the live queries of the page, and starts the heartbeats at random times. */
   async openPages(): Promise<void> {
     for (const user of this.users) {
       user.copies = pageQueries(this.statements, user.room.id).map(([name, params]) =>
         Object.assign(new Copy(user.client, name, this.statements[name], 'auto'), {
           params,
-          stream: name === 'typing',
+          stream: ['typing', 'presence'].includes(name),
         }),
       );
       await this.connect(user);
+      const beat = () => {
+        this.inBackground(this.run(user.client, 'heartbeat', []));
+        user.heartbeat = setTimeout(beat, HEARTBEAT_MS);
+      };
+      if ('heartbeat' in this.statements) user.heartbeat = setTimeout(beat, this.random.int(HEARTBEAT_MS));
     }
   }
 
   closePages(): void {
-    for (const { copies, timer } of this.users) {
+    for (const { copies, timer, heartbeat } of this.users) {
+      clearTimeout(heartbeat);
       clearTimeout(timer);
       copies[0]?.disconnect();
     }
@@ -186,6 +195,7 @@ export class ChatLoad {
   /** Asserts that the table and the subscribers have the acknowledged messages, and that each question has one reply. */
   async verify(): Promise<void> {
     const root = this.server.root();
+    for (const { heartbeat } of this.users) clearTimeout(heartbeat);
     await this.untilDelivered(this.users);
     await eventually(() => assert.ok(this.users.every(({ timer }) => !timer)), WAIT_MS);
     while (this.actions.size > 0) await Promise.all(this.actions);
@@ -218,7 +228,8 @@ export class ChatLoad {
 
   /** Runs an allowed statement, and returns its rows. It has an idempotency key if the page would send one. */
   private async run(client: Client, name: string, params: unknown[]): Promise<unknown[][]> {
-    const isKeyless = ['start_typing', 'search'].includes(name) || (name === 'mark_read' && this.marks.repeatable);
+    const isKeyless =
+      ['start_typing', 'heartbeat', 'search'].includes(name) || (name === 'mark_read' && this.marks.repeatable);
     const headers = isKeyless ? undefined : { 'idempotency-key': randomUUID() };
     for (const deadline = Date.now() + WAIT_MS; ; this.counts.retries++) {
       const response = await client.post('/v1/api/sql', { sql: this.statements[name], params }, headers);

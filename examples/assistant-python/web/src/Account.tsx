@@ -90,7 +90,7 @@ export const ConfirmAddress = ({ token }: { token: string }) => (
   </Welcome>
 );
 
-export function Settings({ email }: { email: string }) {
+export function Settings({ email, onDeleted }: { email: string; onDeleted?(): void }) {
   async function changeEmail(fields: Record<string, string>) {
     await client.changeEmail(fields.email, fields.password);
     return client.currentUser()?.email === fields.email.toLowerCase() ? 'Your address was changed.' : MAILED;
@@ -102,6 +102,7 @@ export function Settings({ email }: { email: string }) {
   async function deleteAccount({ password }: Record<string, string>) {
     if (confirm('Delete your account and all of its data?')) {
       await client.deleteAccount(password);
+      onDeleted?.();
       goHome();
     }
   }

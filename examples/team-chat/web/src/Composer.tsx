@@ -1,26 +1,52 @@
-// The form that sends a message.
+// The forms that send and edit a message. Each room's draft is stored on the device.
 import { type KeyboardEvent, useEffect, useRef, useState } from 'react';
 import { client, ignore } from './client';
 import { Icon, IconButton } from './icons';
 import type { MessageRow } from './queries';
 
 interface Props {
+  me: string;
   room: string;
+  /** The names that can be mentioned. */
+  names: string[];
   quoted?: MessageRow;
   onUnquote(): void;
   onSend(body: string, attachment: File | null): void;
 }
 
-export function Composer({ room, quoted, onUnquote, onSend }: Props) {
-  const [text, setText] = useState('');
+export function discardDrafts(user: string) {
+  for (const key of Object.keys(localStorage).filter((one) => one.startsWith(`draft ${user} `))) {
+    localStorage.removeItem(key);
+  }
+}
+
+/** Returns a key handler that calls `submit` for Enter. Shift+Enter starts a new line. */
+const onEnter = (submit: () => void) => (event: KeyboardEvent) => {
+  if (event.key === 'Enter' && !event.shiftKey && !event.nativeEvent.isComposing) {
+    event.preventDefault();
+    submit();
+  }
+};
+
+export function Composer({ me, room, names, quoted, onUnquote, onSend }: Props) {
+  const key = `draft ${me} ${room}`;
+  const [text, setText] = useState(() => localStorage.getItem(key) ?? '');
   const [file, setFile] = useState<File | null>(null);
   const input = useRef<HTMLTextAreaElement>(null);
   const typedAt = useRef(0);
   const isEmpty = !text.trim() && !file;
   useEffect(() => quoted && input.current!.focus(), [quoted]);
 
+  const prefix = /(?:^|\s)@([^@\n]*)$/.exec(text)?.[1];
+  const matches = (name: string) => prefix !== undefined && name.toLowerCase().startsWith(prefix.toLowerCase());
+  const suggestions = [...new Set([...names, 'assistant'])].filter(matches).slice(0, 5);
+  function mention(name: string) {
+    type(`${text.slice(0, text.length - prefix!.length)}${name} `);
+    input.current!.focus();
+  }
   function type(value: string) {
     setText(value);
+    localStorage.setItem(key, value);
     if (Date.now() - typedAt.current > 2000) {
       typedAt.current = Date.now();
       client.insert('team.typing', { room }).catch(ignore); // Writes to a stream are never queued.
@@ -30,13 +56,8 @@ export function Composer({ room, quoted, onUnquote, onSend }: Props) {
     if (!isEmpty) {
       onSend(text.trim(), file);
       setText('');
+      localStorage.removeItem(key);
       setFile(null);
-    }
-  }
-  function sendOnEnter(event: KeyboardEvent) {
-    if (event.key === 'Enter' && !event.shiftKey && !event.nativeEvent.isComposing) {
-      event.preventDefault();
-      send();
     }
   }
 
@@ -44,6 +65,13 @@ export function Composer({ room, quoted, onUnquote, onSend }: Props) {
     <div className="composer">
       {quoted && <Chip text={`Reply to: ${quoted.body || quoted.attachment?.name}`} onRemove={onUnquote} />}
       {file && <Chip text={file.name} onRemove={() => setFile(null)} />}
+      <div className="suggestions">
+        {suggestions.map((name) => (
+          <button key={name} onClick={() => mention(name)}>
+            @{name}
+          </button>
+        ))}
+      </div>
       <label>
         <Icon icon="file" />
         <input type="file" aria-label="Attach a file" value="" onChange={(event) => setFile(event.target.files![0])} />
@@ -56,9 +84,31 @@ export function Composer({ room, quoted, onUnquote, onSend }: Props) {
         maxLength={8000}
         value={text}
         onChange={(event) => type(event.target.value)}
-        onKeyDown={sendOnEnter}
+        onKeyDown={onEnter(send)}
       />
       <IconButton icon="send" title="Send" className="primary" disabled={isEmpty} onClick={send} />
+    </div>
+  );
+}
+
+export function Editor({ message, onDone }: { message: MessageRow; onDone(body: string): void }) {
+  const [text, setText] = useState(message.body);
+  const isEmpty = !text.trim() && !message.attachment;
+  const submit = () => isEmpty || onDone(text.trim());
+  const cancel = () => onDone(message.body);
+  return (
+    <div className="composer" onKeyDown={({ key }) => key === 'Escape' && cancel()}>
+      <textarea
+        aria-label="Edited message"
+        autoFocus
+        maxLength={8000}
+        value={text}
+        onFocus={({ target }) => target.setSelectionRange(text.length, text.length)}
+        onChange={(event) => setText(event.target.value)}
+        onKeyDown={onEnter(submit)}
+      />
+      <IconButton icon="close" title="Cancel" onClick={cancel} />
+      <IconButton icon="send" title="Save" className="primary" disabled={isEmpty} onClick={submit} />
     </div>
   );
 }

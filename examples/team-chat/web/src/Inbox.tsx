@@ -1,9 +1,14 @@
 // The list of rooms, and the page that an invitation link opens.
+import { useEffect, useState } from 'react';
 import { Welcome } from './Account';
+import { discardDrafts } from './Composer';
 import { client, queue } from './client';
 import { Avatar, IconButton, Logo } from './icons';
 import type { TeamPeople } from './kalam';
-import type { InboxRow } from './queries';
+import { EnableNotifications } from './mentions';
+import { Online } from './presence';
+import { FIND_ROOM, type InboxRow } from './queries';
+import { showInForm } from './Unsaved';
 import { Alert, Form } from './ui';
 import { sendMarks, type useInbox } from './useInbox';
 
@@ -13,12 +18,16 @@ export const Back = () => <IconButton icon="back" title="Back" className="icon b
 
 export function Inbox({ me, inbox, open }: { me: TeamPeople; inbox: ReturnType<typeof useInbox>; open?: InboxRow }) {
   async function create({ title }: Record<string, string>) {
-    location.assign(`#room=${await client.call('team.create_room', { title })}`);
+    if (!title.trim()) {
+      throw new Error('Enter a name for the room.');
+    }
+    location.assign(`#room=${await client.call('team.create_room', { title: title.trim() }).catch(showInForm)}`);
   }
   async function logout() {
     // A logout discards the queue. Without a network, the marks would never be sent, so the wait is limited.
     await Promise.race([sendMarks(), new Promise((done) => setTimeout(done, 2000))]);
     if (queue.pending === 0 || confirm('Log out and discard your unsent changes?')) {
+      discardDrafts(me.id);
       client.logout().then(goHome, console.warn);
     }
   }
@@ -32,18 +41,28 @@ export function Inbox({ me, inbox, open }: { me: TeamPeople; inbox: ReturnType<t
         <input name="title" aria-label="New room" placeholder="New room" autoComplete="off" maxLength={40} required />
       </Form>
       <Alert error={inbox.error} />
+      {inbox.isOffline && !open && <p role="status">Reconnecting. Your changes will be sent later.</p>}
       <div className="list">
         {inbox.rows.map((room) => (
           <a key={room.id} className="row" href={`#room=${room.id}`} aria-current={room === open}>
-            <Avatar {...room} />
+            <span className={room.invitation ? 'group' : undefined}>
+              <Avatar id={room.peer ?? room.id} name={room.name} />
+            </span>
+            {room.peer && <Online room={room.id} user={room.peer} />}
             <div>
               <b>{room.name}</b>
               <small>{room.last?.preview ?? 'No messages yet'}</small>
             </div>
+            {inbox.mentionsIn(room).length > 0 && (
+              <span className="mention" title="You were mentioned">
+                @
+              </span>
+            )}
             {room.unread > 0 && <span className="unread">{room.unread > 99 ? '99+' : room.unread}</span>}
           </a>
         ))}
       </div>
+      <EnableNotifications />
       <footer>
         <a className="row" href="#settings">
           <Avatar {...me} />
@@ -58,17 +77,27 @@ export function Inbox({ me, inbox, open }: { me: TeamPeople; inbox: ReturnType<t
   );
 }
 
+const INVALID = new Error('This invitation is no longer valid. Ask a member for a new link.');
+
 export function Join({ code }: { code: string }) {
+  const [{ name, error }, setRoom] = useState<{ name?: string; error?: Error }>({});
+  useEffect(() => {
+    client.sql<{ name: string | null }>(FIND_ROOM, [code]).then(
+      ([{ name }]) => setRoom(name ? { name } : { error: INVALID }),
+      (error) => setRoom({ error }),
+    );
+  }, [code]);
   async function join() {
-    const room = await client.call('team.join_room', { code });
+    const room = await client.call('team.join_room', { code }).catch(showInForm);
     if (!room) {
-      throw new Error('This invitation is no longer valid. Ask a member for a new link.');
+      throw INVALID;
     }
     location.replace(`#room=${room}`);
   }
   return (
-    <Welcome title="You are invited to a room">
-      <Form button="Join the room" submit={join} />
+    <Welcome title={`You are invited to ${name ?? 'a room'}`}>
+      <Alert error={error} />
+      {error !== INVALID && <Form button="Join the room" submit={join} />}
       <button onClick={goHome}>Not now</button>
     </Welcome>
   );

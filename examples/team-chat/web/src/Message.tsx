@@ -1,9 +1,12 @@
 // One message, with its quotation, attachment and reactions.
-import { WhenVisible } from '@kalamdb/react';
+import type { Watched } from '@kalamdb/client';
+import { type LiveQueryResult, WhenVisible } from '@kalamdb/react';
 import { memo, useState } from 'react';
+import { Editor } from './Composer';
 import { client, ignore, url } from './client';
 import { Avatar, Icon, IconButton, Logo } from './icons';
 import type { TeamPeople } from './kalam';
+import { Markdown } from './Markdown';
 import { LINK, type MessageRow, REACT, UNREACT } from './queries';
 import { save } from './Unsaved';
 
@@ -12,16 +15,21 @@ const EMOJIS = ['👍', '🎉', '😂', '👀']; // A check constraint of team.r
 const day = new Intl.DateTimeFormat([], { dateStyle: 'full' }).format;
 const time = new Intl.DateTimeFormat([], { timeStyle: 'short' }).format;
 
-interface Props {
+const center = (element: HTMLElement | null) => element?.scrollIntoView({ block: 'center' });
+
+interface Props extends Pick<LiveQueryResult<MessageRow>, 'update' | 'remove'> {
   me: TeamPeople;
-  message: MessageRow & { $pending?: boolean };
+  message: Watched<MessageRow>;
+  /** True for the search result that the user has opened. */
+  isTarget: boolean;
   author: string;
   previous?: MessageRow;
   onReply(message: MessageRow): void;
 }
 
 /** Unchanged rows keep their identity, so `memo` renders only the messages that have changed. */
-export const Message = memo(({ me, message, author, previous, onReply }: Props) => {
+export const Message = memo(({ me, message, isTarget, author, previous, onReply, update, remove }: Props) => {
+  const [isEditing, setEditing] = useState(false);
   const { id, room, sender, sent_at, $pending } = message;
   const name = sender === me.id ? me.name : author;
   const reactions = EMOJIS.map((emoji) => {
@@ -31,16 +39,24 @@ export const Message = memo(({ me, message, author, previous, onReply }: Props) 
     return { emoji, count: all.length, mine, toggle };
   });
   const used = reactions.filter(({ count }) => count > 0);
+  function edit(body: string) {
+    setEditing(false);
+    if (body !== message.body) {
+      save(() => update(message, { body }), body);
+    }
+  }
+  const confirmDelete = () => confirm('Delete this message for everyone?') && save(() => remove(message));
 
   return (
     <>
       {(!previous || day(previous.sent_at) !== day(sent_at)) && <small className="day">{day(sent_at)}</small>}
-      <article aria-busy={$pending} tabIndex={0}>
+      <article ref={isTarget ? center : undefined} aria-current={isTarget} aria-busy={$pending} tabIndex={0}>
         {sender === ASSISTANT ? <Logo /> : <Avatar id={sender} name={name} />}
         <div>
           <b>{name}</b> <small>{$pending ? 'Sending…' : time(sent_at)}</small>
+          {message.edited && <small> (edited)</small>}
           {message.reply_to && <blockquote>{message.quote ?? ($pending ? '…' : 'Deleted message')}</blockquote>}
-          <p>{message.body}</p>
+          {isEditing ? <Editor message={message} onDone={edit} /> : <Markdown text={message.body} />}
           {message.attachment && <Attachment key={id} {...message} />}
           {used.map(({ emoji, count, mine, toggle }) => (
             <button key={emoji} className="reaction" aria-pressed={mine} onClick={toggle}>
@@ -55,6 +71,8 @@ export const Message = memo(({ me, message, author, previous, onReply }: Props) 
             </button>
           ))}
           <IconButton icon="reply" title="Reply" onClick={() => onReply(message)} />
+          {sender === me.id && <IconButton icon="edit" title="Edit" onClick={() => setEditing(true)} />}
+          {sender === me.id && <IconButton icon="trash" title="Delete" onClick={confirmDelete} />}
         </div>
       </article>
     </>
@@ -96,7 +114,7 @@ export const Draft = ({ text }: { text: string }) => (
     <Logo />
     <div>
       <b>Assistant</b> <small>Writing…</small>
-      <p>{text}</p>
+      <Markdown text={text} />
     </div>
   </article>
 );

@@ -1,18 +1,19 @@
 // The panels beside a room: its members with the invitation link, and the search.
 import { useEffect, useState } from 'react';
 import { client } from './client';
-import { Avatar } from './icons';
-import type { TeamPeople, TeamRooms } from './kalam';
-import { ADMIN, type MemberRow, SEARCH, type SearchRow } from './queries';
-import { save } from './Unsaved';
-import { Field, Form } from './ui';
+import { Avatar, IconButton } from './icons';
+import type { TeamPeople } from './kalam';
+import { Online } from './presence';
+import { FIND_ADMIN, type MemberRow, type RoomRow, SEARCH, type SearchRow } from './queries';
+import { save, showInForm } from './Unsaved';
+import { Alert, Field, Form, useAction } from './ui';
 
-export function Members({ me, room, members }: { me: TeamPeople; room: TeamRooms; members: readonly MemberRow[] }) {
+export function Members({ me, room, members }: { me: TeamPeople; room: RoomRow; members: readonly MemberRow[] }) {
   const link = new URL(`#join=${room.invitation}`, location.href).href;
   const [admin, setAdmin] = useState<string>();
   useEffect(() => {
     let isCurrent = true;
-    client.sql<{ id: string }>(ADMIN, [room.id]).then(
+    client.sql<{ id: string }>(FIND_ADMIN, [room.id]).then(
       ([{ id }]) => isCurrent && setAdmin(id),
       () => isCurrent && setAdmin(members[0]?.user_id), // offline
     );
@@ -25,6 +26,14 @@ export function Members({ me, room, members }: { me: TeamPeople; room: TeamRooms
       save(() => client.call('team.remove_member', { room_id: room.id, member: id }));
     }
   }
+  const opening = useAction();
+  async function openDirect(person: string) {
+    const direct = await client.call('team.open_direct', { person }).catch(showInForm);
+    if (!direct) {
+      throw new Error('You no longer share a room with this person.');
+    }
+    location.assign(`#room=${direct}`);
+  }
   return (
     <>
       <Form key={link} button="Copy link" submit={() => navigator.clipboard.writeText(link).then(() => 'Copied.')}>
@@ -32,13 +41,18 @@ export function Members({ me, room, members }: { me: TeamPeople; room: TeamRooms
         <small>Anyone with this link can join and read all messages.</small>
       </Form>
       <div className="list">
+        <Alert error={opening.error} />
         {members.map(({ user_id: id, name }) => (
           <div key={id} className="row">
             <Avatar id={id} name={name} />
+            <Online room={room.id} user={id} />
             <div>
               <b>{name}</b>
               {id === admin && <small>Admin</small>}
             </div>
+            {id !== me.id && (
+              <IconButton icon="chat" title={`Message ${name}`} onClick={() => opening.run(() => openDirect(id))} />
+            )}
             {[admin, id].includes(me.id) && (
               <button onClick={() => remove(id, name)}>{id === me.id ? 'Leave' : 'Remove'}</button>
             )}
@@ -49,7 +63,13 @@ export function Members({ me, room, members }: { me: TeamPeople; room: TeamRooms
   );
 }
 
-export function Search({ room, nameOf }: { room: string; nameOf(id: string): string }) {
+interface SearchProps {
+  room: string;
+  nameOf(id: string): string;
+  onOpen(message: string): void;
+}
+
+export function Search({ room, nameOf, onOpen }: SearchProps) {
   const [found, setFound] = useState<SearchRow[]>([]);
   async function search({ words }: Record<string, string>) {
     const rows = await client.sql<SearchRow>(SEARCH, [room, words]);
@@ -70,10 +90,10 @@ export function Search({ room, nameOf }: { room: string; nameOf(id: string): str
       </Form>
       <div className="list">
         {found.map(({ id, sender, sent_at, html }) => (
-          <section key={id}>
+          <button key={id} className="result" onClick={() => onOpen(id)}>
             <b>{nameOf(sender)}</b> <small>{sent_at.toLocaleDateString([], { dateStyle: 'medium' })}</small>
             <p dangerouslySetInnerHTML={{ __html: html }} />
-          </section>
+          </button>
         ))}
       </div>
     </>

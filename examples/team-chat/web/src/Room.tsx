@@ -2,29 +2,42 @@
 import { useLiveQuery, WhenVisible } from '@kalamdb/react';
 import { useMemo, useRef, useState } from 'react';
 import { Composer } from './Composer';
+import { client } from './client';
 import { Back } from './Inbox';
 import { IconButton } from './icons';
 import type { TeamMessages, TeamPeople, TeamTyping } from './kalam';
 import { ASSISTANT, Draft, Message } from './Message';
+import { dismiss } from './mentions';
 import { Members, Search } from './Panels';
-import { type InboxRow, MEMBERS, MESSAGES, type MemberRow, type MessageRow, TYPING } from './queries';
+import { Online } from './presence';
+import {
+  CONTEXT,
+  CONTEXT_END,
+  type InboxRow,
+  MEMBERS,
+  MESSAGES,
+  type MemberRow,
+  type MessageRow,
+  TYPING,
+} from './queries';
 import { save, Unsaved } from './Unsaved';
 import { Alert, useAction } from './ui';
+import type { useInbox } from './useInbox';
 
-interface Props {
-  me: TeamPeople;
-  room: InboxRow;
-  onRead(): void;
-  onSent(message: TeamMessages): void;
-}
+const WRITABLE = { table: 'team.messages' };
 
-export function Room({ me, room, onRead, onSent }: Props) {
-  const messages = useLiveQuery<MessageRow>(MESSAGES, [room.id], { table: 'team.messages' });
+export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbox: ReturnType<typeof useInbox> }) {
+  // While a search result is open, the messages around it replace the newest ones.
+  const [context, setContext] = useState<{ target: string; end: string }>();
+  const newest = useLiveQuery<MessageRow>(MESSAGES, [room.id], WRITABLE);
+  const around = useLiveQuery<MessageRow>(context ? CONTEXT : null, [room.id, context?.end], WRITABLE);
+  const messages = context ? around : newest;
   const { rows: members, error: membersError } = useLiveQuery<MemberRow>(MEMBERS, [room.id]);
   const indicators = useLiveQuery<TeamTyping>(TYPING, [room.id]).rows;
   const [panel, setPanel] = useState<'Search' | 'Members'>();
   const [quoted, setQuoted] = useState<MessageRow>();
   const paging = useAction();
+  const opening = useAction();
   const thread = useRef<HTMLDivElement>(null);
 
   const live = messages.status === 'live';
@@ -38,14 +51,29 @@ export function Room({ me, room, onRead, onSent }: Props) {
   );
   const typists = typing.filter(({ sender }) => sender !== me.id && names.has(sender));
   const draft = typing.find(({ sender }) => sender === ASSISTANT)?.draft;
+  const mentions = inbox.mentionsIn(room);
+  const isCurrent = live && !context;
 
   function send(body: string, attachment: File | null) {
     const row = { room: room.id, body, reply_to: quoted?.id ?? null, attachment };
     // The response has all columns of the table, including the message's number.
-    const insert = () => messages.insert(row).then((stored: unknown) => stored && onSent(stored as TeamMessages));
+    const insert = () => newest.insert(row).then((stored: unknown) => stored && inbox.markUpTo(stored as TeamMessages));
     save(insert, body || attachment?.name);
     setQuoted(undefined);
+    showNewest();
+  }
+  function showNewest() {
+    setContext(undefined);
     thread.current!.scrollTop = 0;
+  }
+  function showContext(target: string) {
+    if (matchMedia('(max-width: 1000px)').matches) {
+      setPanel(undefined); // It covers the room.
+    }
+    opening.run(async () => {
+      const [{ id }] = await client.sql<{ id: string | null }>(CONTEXT_END, [room.id, target]);
+      setContext({ target, end: id ?? target });
+    });
   }
   const loadOlder = () => paging.run(messages.loadMore);
 
@@ -54,9 +82,12 @@ export function Room({ me, room, onRead, onSent }: Props) {
       <main>
         <header>
           <Back />
-          <h2>{room.name}</h2>
+          <h2>
+            {room.name}
+            {room.peer && <Online room={room.id} user={room.peer} />}
+          </h2>
           <IconButton icon="search" title="Search" onClick={() => setPanel('Search')} />
-          <IconButton icon="people" title="Members" onClick={() => setPanel('Members')} />
+          {room.invitation && <IconButton icon="people" title="Members" onClick={() => setPanel('Members')} />}
         </header>
         <div className="thread" ref={thread}>
           <div role="log">
@@ -67,8 +98,8 @@ export function Room({ me, room, onRead, onSent }: Props) {
             )}
             {live && !messages.hasMore && (
               <div className="empty">
-                <h1>Welcome to {room.name}</h1>
-                <button onClick={() => setPanel('Members')}>Invite your team</button>
+                <h1>{room.invitation ? `Welcome to ${room.name}` : `You and ${room.name}`}</h1>
+                {room.invitation && <button onClick={() => setPanel('Members')}>Invite your team</button>}
               </div>
             )}
             {rows.map((row, i) => (
@@ -76,23 +107,46 @@ export function Room({ me, room, onRead, onSent }: Props) {
                 key={row.$key}
                 me={me}
                 message={row}
+                isTarget={row.id === context?.target}
                 author={nameOf(row.sender)}
                 previous={rows[i - 1]}
                 onReply={setQuoted}
+                update={messages.update}
+                remove={messages.remove}
               />
             ))}
-            {draft && <Draft text={draft} />}
-            {live && room.unread > 0 && <WhenVisible key={`read ${room.last!.number}`} run={onRead} />}
+            {!context && draft && <Draft text={draft} />}
+            {isCurrent && room.unread > 0 && (
+              <WhenVisible key={`read ${room.last!.number}`} run={() => inbox.markRead(room)} />
+            )}
+            {isCurrent && mentions.length > 0 && (
+              <WhenVisible key={`seen ${mentions.map(({ message }) => message)}`} run={() => dismiss(mentions)} />
+            )}
           </div>
         </div>
         <footer>
+          {context && (
+            <div className="context">
+              {BigInt(context.end) < BigInt(room.last?.message ?? 0) && (
+                <button onClick={() => showContext(context.end)}>Show later messages</button>
+              )}
+              <button onClick={showNewest}>Back to the newest</button>
+            </div>
+          )}
           <small className="typing">
             {live && typists.map(({ sender }) => `${nameOf(sender)} is typing…`).join(' ')}
           </small>
           {messages.status === 'reconnecting' && <p role="status">Reconnecting. Your messages will be sent later.</p>}
-          <Alert error={messages.error ?? membersError} />
+          <Alert error={messages.error ?? membersError ?? opening.error} />
           <Unsaved />
-          <Composer room={room.id} quoted={quoted} onUnquote={() => setQuoted(undefined)} onSend={send} />
+          <Composer
+            me={me.id}
+            names={members.filter(({ user_id }) => user_id !== me.id).map(({ name }) => name)}
+            room={room.id}
+            quoted={quoted}
+            onUnquote={() => setQuoted(undefined)}
+            onSend={send}
+          />
         </footer>
       </main>
       {panel && (
@@ -102,7 +156,7 @@ export function Room({ me, room, onRead, onSent }: Props) {
             <IconButton icon="close" title="Close" onClick={() => setPanel(undefined)} />
           </header>
           {panel === 'Search' ? (
-            <Search room={room.id} nameOf={nameOf} />
+            <Search room={room.id} nameOf={nameOf} onOpen={showContext} />
           ) : (
             <Members me={me} room={room} members={members} />
           )}

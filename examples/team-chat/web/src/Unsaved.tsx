@@ -27,12 +27,21 @@ function subscribe(listener: () => void) {
   return () => listeners.delete(listener);
 }
 
+const findRefused = ({ requestId, message }: KalamError) =>
+  queue.refused.find(({ error }) => error.requestId === requestId && error.message === message);
+
+/** Rethrows the error of a form's write. The form shows it and keeps its input, so the queue need not retain it. */
+export async function showInForm(error: KalamError): Promise<never> {
+  const write = findRefused(error);
+  await (write && queue.discard(write));
+  throw error.constraint === 'people_name_check' ? new Error('Enter a name other than "Assistant".') : error;
+}
+
 /** Runs a write, and ensures that <Unsaved> lists it if it fails, for example because the session has ended. */
 export function save(write: () => Promise<unknown>, text?: string) {
   const user = client.currentUser()?.id;
   write().catch((error: KalamError) => {
-    const isSame = (other: KalamError) => other.requestId === error.requestId && other.message === error.message;
-    if (!queue.refused.some((one) => isSame(one.error))) {
+    if (!findRefused(error)) {
       setFailures([...failures, { id: ++lastId, user, text, error, write }]);
     }
   });

@@ -4,12 +4,14 @@ const PATHS = {
   back: 'M15 5l-7 7 7 7',
   chat: 'M4 5h16v12H10l-6 4zM9 11h6',
   close: 'M6 6l12 12M18 6L6 18',
+  edit: 'M4 20l1-5L16 4l4 4L9 19zM13 7l4 4',
   exit: 'M10 4H5v16h5M10 12h10m-4-4l4 4-4 4',
   file: 'M18 8v8a6 6 0 01-12 0V6a4 4 0 018 0v10a2 2 0 01-4 0V8',
   people: 'M9 4a4 4 0 100 8 4 4 0 000-8M2 21c0-7 14-7 14 0M17 5c3 1 3 5 0 6m2 5q3 1 3 5',
   reply: 'M9 5l-5 5 5 5M4 10h9q7 0 7 9',
   search: 'M10 3a7 7 0 100 14 7 7 0 000-14m5 12l6 6',
   send: 'M12 20V5m-6 6l6-6 6 6',
+  trash: 'M4 7h16M9 7V4h6v3M6 7l1 13h10l1-13',
 };
 type IconProps = { icon: keyof typeof PATHS };
 

@@ -40,6 +40,7 @@ export interface TeamMembers {
   name: string;
   since: string;
   start: string;
+  peer: string | null;
 }
 export interface TeamMembersNew {
   user_id?: string;
@@ -47,6 +48,18 @@ export interface TeamMembersNew {
   name: string;
   since?: string;
   start?: string;
+  peer?: string | null;
+}
+
+export interface TeamMentions {
+  room: string;
+  message: string;
+  user_id: string;
+}
+export interface TeamMentionsNew {
+  room: string;
+  message: string;
+  user_id: string;
 }
 
 export interface TeamMessages {
@@ -58,6 +71,7 @@ export interface TeamMessages {
   reply_to: string | null;
   attachment: FileRef | null;
   number: string;
+  edited: boolean;
 }
 export interface TeamMessagesNew {
   id?: string;
@@ -68,6 +82,7 @@ export interface TeamMessagesNew {
   reply_to?: string | null;
   attachment?: FileRef | Blob | null;
   number?: string;
+  edited?: boolean;
 }
 
 export interface TeamPeople {
@@ -77,6 +92,15 @@ export interface TeamPeople {
 export interface TeamPeopleNew {
   id?: string;
   name: string;
+}
+
+export interface TeamPresence {
+  room: string;
+  user_id: string;
+}
+export interface TeamPresenceNew {
+  room: string;
+  user_id?: string;
 }
 
 export interface TeamReactions {
@@ -94,13 +118,13 @@ export interface TeamReactionsNew {
 
 export interface TeamRooms {
   id: string;
-  name: string;
-  invitation: string;
+  name: string | null;
+  invitation: string | null;
 }
 export interface TeamRoomsNew {
   id?: string;
-  name: string;
-  invitation?: string;
+  name?: string | null;
+  invitation?: string | null;
 }
 
 export interface TeamTyping {
@@ -122,13 +146,18 @@ export interface Schema {
   'team.latest': { row: TeamLatest; new: TeamLatestNew };
   'team.marks': { row: TeamMarks; new: TeamMarksNew };
   'team.members': { row: TeamMembers; new: TeamMembersNew };
+  'team.mentions': { row: TeamMentions; new: TeamMentionsNew };
   'team.messages': { row: TeamMessages; new: TeamMessagesNew };
   'team.people': { row: TeamPeople; new: TeamPeopleNew };
+  'team.presence': { row: TeamPresence; new: TeamPresenceNew };
   'team.reactions': { row: TeamReactions; new: TeamReactionsNew };
   'team.rooms': { row: TeamRooms; new: TeamRoomsNew };
   'team.typing': { row: TeamTyping; new: TeamTypingNew };
   'team.create_room()': { row: { result: string | null }; new: { title: string | null; } };
   'team.find_admin()': { row: { result: string | null }; new: { room_id: string | null; } };
+  'team.find_room()': { row: { result: string | null }; new: { code: string | null; } };
+  'team.has_mention()': { row: { result: boolean | null }; new: { body: string | null; name: string | null; } };
   'team.join_room()': { row: { result: string | null }; new: { code: string | null; } };
+  'team.open_direct()': { row: { result: string | null }; new: { person: string | null; } };
   'team.remove_member()': { row: { result: unknown | null }; new: { room_id: string | null; member: string | null; } };
 }

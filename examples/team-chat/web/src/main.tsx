@@ -3,12 +3,14 @@ import { KalamProvider, useLiveQuery, useUser } from '@kalamdb/react';
 import { StrictMode, useEffect, useSyncExternalStore } from 'react';
 import { createRoot } from 'react-dom/client';
 import { ChoosePassword, ConfirmAddress, Login, Settings, Welcome } from './Account';
+import { discardDrafts } from './Composer';
 import { client } from './client';
 import { Back, Inbox, Join } from './Inbox';
 import { Logo } from './icons';
 import type { TeamPeople } from './kalam';
 import { PROFILE } from './queries';
 import { Room } from './Room';
+import { showInForm } from './Unsaved';
 import { Alert, Field, Form } from './ui';
 import { useInbox } from './useInbox';
 
@@ -59,11 +61,11 @@ function Chat({ user, page, value, email }: { user: string; page: string; value:
   return (
     <div className="app">
       <Inbox me={me} inbox={inbox} open={room} />
-      {room && <Room key={room.id} me={me} room={room} onRead={() => inbox.markRead(room)} onSent={inbox.markUpTo} />}
+      {room && <Room key={room.id} me={me} room={room} inbox={inbox} />}
       {page === 'settings' && (
         <main>
           <Back />
-          <Settings email={email} />
+          <Settings email={email} onDeleted={() => discardDrafts(user)} />
         </main>
       )}
       <div className="empty">
@@ -76,7 +78,10 @@ function Chat({ user, page, value, email }: { user: string; page: string; value:
 
 const Introduce = () => (
   <Welcome title="What should we call you?">
-    <Form button="Continue" submit={({ name }) => client.insert('team.people', { name })}>
+    <Form
+      button="Continue"
+      submit={({ name }) => client.insert('team.people', { name: name.trim() }).catch(showInForm)}
+    >
       <Field label="Your name" name="name" autoComplete="name" maxLength={40} />
     </Form>
   </Welcome>

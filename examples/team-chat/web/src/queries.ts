@@ -3,9 +3,12 @@ import type { TeamLatest, TeamMarks, TeamMembers, TeamMessages, TeamRooms } from
 
 export const PROFILE = 'SELECT id, name FROM team.people WHERE id = CURRENT_USER()';
 
-export type RoomRow = TeamRooms & Pick<TeamMembers, 'since' | 'start'>;
+export type RoomRow = TeamRooms & Pick<TeamMembers, 'name' | 'peer' | 'since' | 'start'>;
+/** A direct conversation has no invitation, and is named after the other member. */
 export const ROOMS = `
-  SELECT r.id, r.name, r.invitation, me.since, me.start FROM team.members me JOIN team.rooms r ON r.id = me.room
+  SELECT r.id, coalesce(r.name, p.name, 'Former member') AS name, r.invitation, me.peer, me.since, me.start
+  FROM team.members me JOIN team.rooms r ON r.id = me.room
+    LEFT JOIN team.members p ON p.user_id = me.peer AND p.room = me.room
   WHERE me.user_id = CURRENT_USER()`;
 export const INBOX = 'SELECT room, number, message, sender, preview FROM team.latest';
 export const MARKS = 'SELECT room, seen FROM team.marks';
@@ -46,12 +49,36 @@ export interface MessageRow extends Omit<TeamMessages, 'number'> {
 }
 /** Nothing here depends on the user, so the server computes one result for all viewers of a room. */
 export const MESSAGES = `
-  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.reply_to, m.attachment,
+  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,
     left(coalesce(nullif(q.body, ''), q.attachment ->> 'name'), 120) AS quote,
     (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions
       WHERE room = m.room AND message = m.id) AS reactions
   FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room
   WHERE m.room = $1 ORDER BY m.id DESC LIMIT 50`;
+
+/** Works like MESSAGES, but ends with the message $2. CONTEXT_END chooses one that is half a page after a result. */
+export const CONTEXT = `
+  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,
+    left(coalesce(nullif(q.body, ''), q.attachment ->> 'name'), 120) AS quote,
+    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions
+      WHERE room = m.room AND message = m.id) AS reactions
+  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room
+  WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT 50`;
+export const CONTEXT_END = `
+  SELECT max(id) AS id FROM (SELECT id FROM team.messages WHERE room = $1 AND id >= $2 ORDER BY id LIMIT 25) later`;
+
+export const MENTIONS = 'SELECT user_id, room, message FROM team.mentions WHERE user_id = CURRENT_USER()';
+export const MENTION_TEXT = `
+  SELECT p.name, left(m.body, 200) AS body
+  FROM team.messages m LEFT JOIN team.members p ON p.user_id = m.sender AND p.room = m.room WHERE m.id = $1`;
+export const DISMISS_MENTIONS = `
+  DELETE FROM team.mentions WHERE user_id = CURRENT_USER() AND room = $1 AND message <= $2`;
+
+/** The rows of team.presence outlast one lost heartbeat. */
+export const HEARTBEAT_MS = 30_000;
+export const HEARTBEAT = `
+  INSERT INTO team.presence (room) SELECT room FROM team.members WHERE user_id = CURRENT_USER()`;
+export const PRESENCE = 'SELECT room, user_id FROM team.presence WHERE room = $1';
 
 /** A link belongs to one user, so it is not a column of MESSAGES. It is valid for a day. */
 export const LINK = 'SELECT FILE_URL(attachment, 86400) AS link FROM team.messages WHERE id = $1';
@@ -62,11 +89,13 @@ export const UNREACT = `
 
 export const TYPING = 'SELECT room, sender, typed_at, draft FROM team.typing WHERE room = $1';
 
-export type MemberRow = Omit<TeamMembers, 'start'>;
+export type MemberRow = Omit<TeamMembers, 'start' | 'peer'>;
 export const MEMBERS = 'SELECT user_id, room, name, since FROM team.members WHERE room = $1 ORDER BY since';
 
+export const FIND_ROOM = 'SELECT team.find_room($1) AS name';
+
 /** This is not a live query, because the deletion of an account changes no row. */
-export const ADMIN = 'SELECT team.find_admin($1) AS id';
+export const FIND_ADMIN = 'SELECT team.find_admin($1) AS id';
 
 /** `html` is escaped by the server, and has the matches in <mark> tags. */
 export type SearchRow = Pick<MessageRow, 'id' | 'sender' | 'sent_at'> & { html: string };

@@ -3,6 +3,8 @@ import { useLiveQuery } from '@kalamdb/react';
 import { useEffect, useRef, useState } from 'react';
 import { client, ignore } from './client';
 import type { TeamLatest, TeamMarks, TeamMessages } from './kalam';
+import { useMentions } from './mentions';
+import { useHeartbeat } from './presence';
 import { combineInbox, INBOX, type InboxRow, MARK_READ, MARK_READ_MS, MARKS, ROOMS, type RoomRow } from './queries';
 
 /** The last message that was read in each room, until its mark is sent. */
@@ -26,9 +28,12 @@ export function useInbox(me: string, open: string) {
   const rooms = useLiveQuery<RoomRow>(ROOMS);
   const latest = useLiveQuery<TeamLatest>(INBOX);
   const marks = useLiveQuery<TeamMarks>(MARKS);
+  const mentions = useMentions(open);
   const [local, setLocal] = useState<TeamMarks[]>([]);
   const isLoading = latest.status === 'loading' || marks.status === 'loading';
   const rows = combineInbox(me, isLoading ? [] : rooms.rows, latest.rows, [...marks.rows, ...local]);
+  const mentionsIn = ({ id }: InboxRow) => mentions.rows.filter(({ room }) => room === id);
+  useHeartbeat(rooms.status === 'live', rooms.rows.length);
 
   const shown = useRef(rows); // An insert can resolve many renders after it began.
   useEffect(() => {
@@ -56,5 +61,6 @@ export function useInbox(me: string, open: string) {
   // A user's own message marks its room as read, even if another page has queued it.
   useEffect(() => rows.filter(({ last, unmarked }) => unmarked > 0 && last!.sender === me).forEach(markRead));
 
-  return { rows, markRead, markUpTo, error: rooms.error ?? latest.error ?? marks.error };
+  const error = rooms.error ?? latest.error ?? marks.error ?? mentions.error;
+  return { rows, markRead, markUpTo, mentionsIn, error, isOffline: rooms.status === 'reconnecting' };
 }

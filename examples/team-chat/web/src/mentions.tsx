@@ -1,0 +1,49 @@
+// The user's unread mentions, and their browser notifications.
+import { useLiveQuery } from '@kalamdb/react';
+import { useEffect, useRef, useState } from 'react';
+import { client, ignore } from './client';
+import type { TeamMentions } from './kalam';
+import { DISMISS_MENTIONS, MENTION_TEXT, MENTIONS } from './queries';
+
+const getPermission = () => globalThis.Notification?.permission;
+
+async function notify({ room, message }: TeamMentions) {
+  const [{ name, body }] = await client.sql<{ name: string | null; body: string }>(MENTION_TEXT, [message]);
+  // Notifications with the same tag replace each other, so several tabs show only one.
+  const notification = new Notification(`${name ?? 'Assistant'} mentioned you`, { body, tag: message });
+  notification.onclick = () => {
+    focus();
+    location.assign(`#room=${room}`);
+    notification.close();
+  };
+}
+
+/** Returns the unread mentions. Notifies the user of each new one, unless its room is open and has the focus. */
+export function useMentions(open: string) {
+  const { rows, status, error } = useLiveQuery<TeamMentions>(MENTIONS);
+  const known = useRef<Set<string>>(undefined); // The mentions from before the page was opened get only a badge.
+  useEffect(() => {
+    if (status === 'live') {
+      for (const one of rows.filter(({ message }) => known.current?.has(message) === false)) {
+        if (getPermission() === 'granted' && !(one.room === open && document.hasFocus())) {
+          notify(one).catch(ignore);
+        }
+      }
+      known.current = new Set(rows.map(({ message }) => message));
+    }
+  }, [rows, status, open]);
+  return { rows, error };
+}
+
+/** Deletes mentions of one room, which the user has seen. */
+export function dismiss(mentions: TeamMentions[]) {
+  const { room, message } = mentions.reduce((a, b) => (BigInt(a.message) > BigInt(b.message) ? a : b));
+  client.sql(DISMISS_MENTIONS, [room, message]).catch(ignore);
+}
+
+/** Browsers accept a request for the permission only after a click. */
+export function EnableNotifications() {
+  const [permission, setPermission] = useState(getPermission);
+  const request = () => Notification.requestPermission().then(setPermission);
+  return permission === 'default' && <button onClick={request}>Notify me of mentions</button>;
+}
