@@ -615,22 +615,29 @@ static bool filters_past_last_row(const struct kl_plan *p) {
            kl_sql_may_write(sel->filter);
 }
 
-/* Returns true if the query has a LIMIT, or takes its locks in a derived table that has one. */
-static bool limits_locks(const struct kl_select *sel) {
-    if (sel->limit != NULL && !(kl_expr__is_const(sel->limit) && sel->limit->value.null)) {
-        return true;
-    }
+static bool has_limit(const struct kl_select *sel) {
+    return sel->limit != NULL && !(kl_expr__is_const(sel->limit) && sel->limit->value.null);
+}
+
+/* Returns true if SKIP LOCKED applies to the rows of a query or its derived tables, and no LIMIT bounds them. */
+static bool skips_without_limit(const struct kl_select *sel) {
     bool does = false;
-    for (size_t i = 0; sel->n_locks == 0 && i < sel->n_steps; i++) {
-        const struct kl_select *inner = sel->steps[i].query;
-        if (inner != NULL && inner->n_locks > 0) {
-            does = limits_locks(inner);
-            if (!does) {
-                break;
-            }
-        }
+    for (size_t i = 0; i < sel->n_locks; i++) {
+        does |= sel->locks[i].wait == KL_LOCK_SKIP;
     }
-    return does;
+    for (size_t i = 0; !does && i < sel->n_steps; i++) {
+        does = sel->steps[i].query != NULL && skips_without_limit(sel->steps[i].query);
+    }
+    return does && !has_limit(sel);
+}
+
+enum kl_rc kl__check_unfetched_locks(const struct kl_plan *p, struct kl_err *err) {
+    if (!kl__plan_locks_rows(p) || !skips_without_limit(p->select)) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_UNSUPPORTED, "SKIP LOCKED requires LIMIT in a cursor, or if the driver fetches only some rows");
+    kl_err_hint(err, "Add LIMIT. The query locks all of its rows at once, which would hide them from other workers.");
+    return KL_E_UNSUPPORTED;
 }
 
 enum kl_rc kl__check_unfetched_rows(const struct kl__txn *x, const struct kl__stmt *s, struct kl_err *err) {
@@ -640,11 +647,9 @@ enum kl_rc kl__check_unfetched_rows(const struct kl__txn *x, const struct kl__st
     if (limit == 0 || r->do_block != NULL || s->step != NULL) {
         return KL_OK;
     }
-    bool keeps_locks = r->request->block.begun && !r->request->block.implicit && kl__plan_locks_rows(p);
-    if (keeps_locks && count_result_rows(x) > limit && !limits_locks(p->select)) {
-        kl_fail(err, KL_E_UNSUPPORTED, "a query that locks rows cannot exceed the driver's row limit of %u", limit);
-        kl_err_hint(err, "Add LIMIT to the query, or fetch all rows at once.");
-        return KL_E_UNSUPPORTED;
+    if (r->request->block.begun && !r->request->block.implicit && count_result_rows(x) > limit &&
+        p->kind == KL_PLAN_SELECT) {
+        KL_TRY(kl__check_unfetched_locks(p, err));
     }
     if (r->ctx.routines == NULL) {
         return KL_OK;

@@ -26,6 +26,8 @@ enum kl_rc kl__lock_advisory(struct kl_routine_host *base, struct kl_advisory_ca
 enum kl_rc kl__read_document(struct kl_routine_host *base, struct kl_document_call *call, struct kl_err *err);
 /* Implements kl_routine_host.set_timeout for a request. Fails if later statements should get the timeout but cannot. */
 enum kl_rc kl__set_local_timeout(struct kl__run *r, const char *value, struct kl_err *err);
+/* Rejects a query whose client may not fetch all rows, if locking them all would make other workers skip them. */
+enum kl_rc kl__check_unfetched_locks(const struct kl_plan *p, struct kl_err *err);
 /* Detaches the host from its request. */
 void kl__routine_host_end(struct kl__routine_host *host);
 

@@ -74,10 +74,8 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
     if (x->block.is_cursor && (s->step != NULL || p->uses & KL_USES_NOTIFY || (!is_query(p) && kl_plan_is_write(p)))) {
         return kl__fail_cursor_write(r->err);
     }
-    if (x->block.is_cursor && is_query(p) && kl__plan_locks_rows(p)) {
-        kl_fail(r->err, KL_E_UNSUPPORTED, "the query of a cursor cannot lock rows");
-        kl_err_hint(r->err, "Run the query with LIMIT instead of a cursor, or lock each fetched row by its key.");
-        return KL_E_UNSUPPORTED;
+    if (x->block.is_cursor && p->kind == KL_PLAN_SELECT) {
+        KL_TRY(kl__check_unfetched_locks(p, r->err));
     }
     if (r->open != NULL && r->open->copy != NULL && !may_follow_batch(s)) {
         return kl__fail_copy_in_progress(r->err);

@@ -172,6 +172,24 @@ static enum kl_rc bind_with_functions(const struct kl_sql_ctx *ctx, const struct
     return KL_OK;
 }
 
+/* Returns true if a check constraint, or a default that the write may use, calls a function that runs statements. */
+static bool definitions_run_statements(const struct kl_plan *plan) {
+    const struct kl_plan_write *write = plan->write;
+    bool does = false;
+    for (size_t i = 0; i < write->n_checks; i++) {
+        does |= kl_sql_has_statement_call(write->checks[i]);
+    }
+
+    bool uses_defaults = plan->kind != KL_PLAN_UPDATE;
+    for (size_t i = 0; !uses_defaults && i < plan->dml->n_set; i++) {
+        uses_defaults = plan->dml->set_exprs[i] == NULL;
+    }
+    for (size_t i = 0; uses_defaults && write->defaults != NULL && i < plan->table->n_cols; i++) {
+        does |= kl_sql_has_statement_call(write->defaults[i]);
+    }
+    return does;
+}
+
 enum kl_rc kl_sql__bind_statement(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__Node *n,
     struct kl_plan *plan, struct kl_err *err) {
     KL_TRY(bind_with_functions(ctx, in, n, plan, err));

@@ -217,7 +217,7 @@ test("a function never writes for rows beyond a driver's row limit", async () =>
   }
 });
 
-test('a query does not lock rows that the client may never fetch', async () => {
+test('SKIP LOCKED does not lock rows that the client may never fetch', async () => {
   await here.rows(RESET);
   const sql = 'SELECT id FROM plans FOR UPDATE SKIP LOCKED';
   for (const [text, limit, expected] of [
@@ -228,6 +228,7 @@ test('a query does not lock rows that the client may never fetch', async () => {
     [`WITH claimed AS (${sql} LIMIT 3) SELECT * FROM claimed`, 1, 's'],
     [`${sql} LIMIT ALL`, 1, 'E 0A000'],
     [`DECLARE c CURSOR FOR ${sql}`, 0, 'E 0A000'],
+    ['SELECT id FROM plans FOR UPDATE', 1, 's'],
   ] as const) {
     await here.rows('BEGIN');
     assert.equal((await here.exec(parse(text), bind(), execute('', limit), sync)).at(-2), expected, text);
