@@ -417,8 +417,8 @@ static bool same_clauses(const struct kl_index_declaration *a, const struct kl_i
     return same;
 }
 
-/* Returns true if the UNIQUE constraint at index `at` is unnamed and has the same columns as the primary key or an
- * earlier UNIQUE constraint. */
+/* Returns true if the UNIQUE constraint at index `at` repeats the primary key or another UNIQUE constraint, and has no
+ * name of its own. */
 static bool is_redundant_unique(const struct kl_table_def *def, size_t at) {
     const struct kl_index_def *u = &def->uniques[at];
     size_t n_pk = 0, same = 0;
@@ -427,14 +427,17 @@ static bool is_redundant_unique(const struct kl_table_def *def, size_t at) {
         n_pk += c->pk_pos != 0;
         same += c->pk_pos != 0 && c->pk_pos <= u->n_cols && kl_slice_eq(c->name, u->cols[c->pk_pos - 1]);
     }
-    bool found = n_pk > 0 && n_pk == u->n_cols && same == n_pk && u->declared == NULL && def->pk_included.n == 0;
-    for (size_t i = 0; i < at && !found; i++) {
-        found = def->uniques[i].n_cols == u->n_cols && same_clauses(def->uniques[i].declared, u->declared);
+    bool found = n_pk > 0 && n_pk == u->n_cols && same == n_pk && u->declared == NULL && def->pk_included.n == 0 &&
+                 u->name.len == 0;
+    for (size_t i = 0; i < def->n_uniques && !found; i++) {
+        const struct kl_index_def *other = &def->uniques[i];
+        found = u->name.len == 0 ? i < at || other->name.len > 0 : i < at && kl_slice_eq(other->name, u->name);
+        found = found && other->n_cols == u->n_cols && same_clauses(other->declared, u->declared);
         for (size_t j = 0; j < u->n_cols && found; j++) {
-            found = kl_slice_eq(def->uniques[i].cols[j], u->cols[j]);
+            found = kl_slice_eq(other->cols[j], u->cols[j]);
         }
     }
-    return found && u->name.len == 0;
+    return found;
 }
 
 /* Adds the constraints and indexes of a new table. The indexes are ready immediately, because it is empty. */

@@ -1,6 +1,7 @@
 /* Parses COMMENT. Only the comments of tables, views, columns, secondary indexes and routines are stored. */
 #include "catalog/cron_tables.h"
 #include "catalog/pg_relations.h"
+#include "catalog/routine.h"
 #include "sql/bind/search_path.h"
 #include "sql/command/name_case.h"
 #include "sql/command/parse.h"
@@ -83,6 +84,25 @@ static enum kl_rc take_constraint(struct kl_parser *p, struct kl_alter *a) {
     return t->n_pk > 0 && kl_slice_ieq_str(a->column, t->pk_name) ? KL_OK : kl_sql__take_validate(&at_name, t, a);
 }
 
+/* Consumes `name ON table`, and checks that the table has such a policy or trigger. */
+static enum kl_rc take_rule(struct kl_parser *p, bool is_policy) {
+    struct kl_slice name;
+    struct kl_table_name table;
+    struct kl_table *t;
+    KL_TRY(kl_sql__take_spelled_name(p, &name));
+    KL_TRY(kl_sql__need(p, "on"));
+    KL_TRY(kl_sql__take_table(p, &table));
+    KL_TRY(kl_sql__lookup_table(p, &table, &t));
+    KL_TRY(kl_sql__may_alter(p, t));
+
+    kl_autofree char *stored = kl_xprintf("%.*s", KL_FMT(is_policy ? name : kl_utf8_cut(name, KL_NAME_PARSED_BYTES)));
+    if (is_policy ? kl_table_policy(t, stored) != NULL : kl_table_trigger(t, stored) != NULL) {
+        return KL_OK;
+    }
+    return kl_fail_state(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT, "%s \"%s\" for table \"%s\" does not exist",
+        is_policy ? "policy" : "trigger", stored, t->name);
+}
+
 /* Consumes the kind and name of an object whose comment is not stored, and checks that it exists. */
 static enum kl_rc take_other_object(struct kl_parser *p, struct kl_alter *a) {
     struct kl_table_name name;
@@ -93,9 +113,18 @@ static enum kl_rc take_other_object(struct kl_parser *p, struct kl_alter *a) {
     if (kl_sql__take(p, "constraint")) {
         return take_constraint(p, a);
     }
+    bool is_policy = kl_sql__take(p, "policy");
+    if (is_policy || kl_sql__take(p, "trigger")) {
+        return take_rule(p, is_policy);
+    }
     if (kl_sql__take(p, "index")) {
         KL_TRY(kl_sql__take_table(p, &name));
         exists = kl_sql__index_exists(p->ctx->cat, &name);
+        state = KL_STATE_UNDEFINED_TABLE;
+    } else if (kl_sql__take(p, "sequence")) {
+        struct kl_table *t;
+        KL_TRY(kl_sql__take_table(p, &name));
+        exists = kl_cat_sequence(p->ctx->cat, name.ns, name.name, &t) != NULL;
         state = KL_STATE_UNDEFINED_TABLE;
     } else if (kl_sql__take(p, "schema")) {
         KL_TRY(kl_sql__take_namespace(p, &name.ns));

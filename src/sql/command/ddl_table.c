@@ -342,6 +342,14 @@ static enum kl_rc check_table(
     return KL_OK;
 }
 
+static bool same_columns(const struct kl_index_def *a, const struct kl_index_def *b) {
+    bool same = a->n_cols == b->n_cols;
+    for (size_t i = 0; same && i < a->n_cols; i++) {
+        same = kl_slice_eq(a->cols[i], b->cols[i]);
+    }
+    return same;
+}
+
 /* Rejects UNIQUE constraints on a STREAM table, and UNIQUE constraints whose name is already used by another UNIQUE or
  * CHECK constraint. */
 static enum kl_rc check_constraints(struct kl_parser *p, const struct columns *c) {
@@ -352,7 +360,7 @@ static enum kl_rc check_constraints(struct kl_parser *p, const struct columns *c
     for (size_t i = 0; i < c->n_uniques; i++) {
         for (size_t k = 0; k < i + c->n_checks && c->uniques[i].name.len > 0; k++) {
             struct kl_slice other = k < i ? c->uniques[k].name : c->checks[k - i].name;
-            if (kl_slice_ieq(other, c->uniques[i].name)) {
+            if (kl_slice_ieq(other, c->uniques[i].name) && !(k < i && same_columns(&c->uniques[k], &c->uniques[i]))) {
                 return kl_sql__bad_table(
                     p, c->unique_at[i], "constraint \"%.*s\" is specified twice", KL_FMT(c->uniques[i].name));
             }
