@@ -1,5 +1,6 @@
 /* Decides which callers hold a privilege. See privilege.h. */
 #include "auth/privilege.h"
+#include "auth/sequence_privilege.h"
 
 unsigned kl_auth_policy_role(const struct kl_session *s) {
     if (s->role == KL_ROLE_ANONYMOUS) {
@@ -48,6 +49,18 @@ enum kl_rc kl_auth_need_privilege(
     }
     return kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for %s %s: the %s privilege is required",
         t->type == KL_TABLE_VIEW ? "view" : "table", t->name, kl_privilege_name(privilege));
+}
+
+enum kl_rc kl_auth_need_sequence(const struct kl_session *s, const struct kl_table *t, const struct kl_column *c,
+    unsigned privileges, struct kl_err *err) {
+    for (unsigned bit = KL_SEQUENCE_SELECT; bit <= KL_SEQUENCE_UPDATE; bit <<= 1) {
+        if (privileges & bit && kl_auth_has_privilege(s, t, (enum kl_privilege)bit, KL_WHOLE_TABLE)) {
+            return KL_OK;
+        }
+    }
+    kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for sequence %.*s", KL_FMT(kl_column_sequence_name(t, c)));
+    kl_err_hint(err, "An administrator can allow its use with GRANT ... ON SEQUENCE.");
+    return KL_E_PERMISSION_DENIED;
 }
 
 bool kl_auth_may_execute(const struct kl_session *s, unsigned roles) {

@@ -1,6 +1,8 @@
 /* Changes and prints the privileges of a table. See privilege.h. */
 #include "catalog/privilege.h"
 #include "catalog/internal.h"
+#include "catalog/sequence.h"
+#include "catalog/sequence_privilege.h"
 
 const char *kl_privilege_name(unsigned privilege) {
     static const char *const names[] = {"SELECT", "INSERT", "UPDATE", "DELETE", "TRUNCATE"};
@@ -122,7 +124,7 @@ static void put_column_grant(const struct kl_table *t, struct kl_slice name, uns
 /* Appends a GRANT or REVOKE on the whole table, unless `privileges` is empty. */
 static void put_statement(
     bool revokes, unsigned privileges, struct kl_slice name, unsigned grantee, struct kl_buf *out) {
-    if (privileges == 0) {
+    if (!(privileges & KL_PRIVILEGE_ALL)) {
         return;
     }
     const char *separator = revokes ? ";\nREVOKE " : ";\nGRANT ";
@@ -143,5 +145,45 @@ void kl_table_privileges_text(
         put_statement(false, only_restrictions ? 0 : t->privileges.granted[g], name, g, out);
         put_column_grant(t, name, g, KL_PRIVILEGE_INSERT, only_restrictions, out);
         put_column_grant(t, name, g, KL_PRIVILEGE_UPDATE, only_restrictions, out);
+    }
+}
+
+/* ---- sequences ---- */
+
+struct kl_slice kl_column_sequence_name(const struct kl_table *t, const struct kl_column *c) {
+    if (c->def.kind != KL_DEFAULT_SEQUENCE) {
+        return KL_SLICE_NONE;
+    }
+    return kl_table_is_sequence(t) ? kl_slice_str(t->name) : kl_val_slice(&c->def.value);
+}
+
+static void put_sequence_statement(
+    bool revokes, unsigned privileges, struct kl_slice names, unsigned grantee, struct kl_buf *out) {
+    static const char *const lists[] = {
+        NULL, "SELECT", "USAGE", "SELECT, USAGE", "UPDATE", "SELECT, UPDATE", "USAGE, UPDATE", "ALL"};
+    const char *list = lists[privileges / KL_SEQUENCE_SELECT];
+    if (list != NULL && names.len > 0) {
+        kl_buf_printf(out, ";\n%s %s ON SEQUENCE %.*s %s ", revokes ? "REVOKE" : "GRANT", list, KL_FMT(names),
+            revokes ? "FROM" : "TO");
+        kl_grantees_text(1u << grantee, out);
+    }
+}
+
+void kl_sequence_privileges_text(const struct kl_table *t, struct kl_buf *out) {
+    kl_auto_buf names = {0};
+    for (const struct kl_column *c = t->cols; c < t->cols + t->n_cols; c++) {
+        const struct kl_slice name = kl_column_sequence_name(t, c);
+        if (name.len > 0) {
+            kl_buf_puts(&names, names.len > 0 ? ", " : "");
+            kl_name_to_sql(kl_slice_str(t->ns), &names);
+            kl_buf_putc(&names, '.');
+            kl_name_to_sql(name, &names);
+        }
+    }
+
+    out->failed |= names.failed;
+    for (unsigned g = 0; g < KL_GRANTEES; g++) {
+        put_sequence_statement(true, g < KL_USER_ROLES ? t->privileges.revoked[g] : 0, kl_buf_view(&names), g, out);
+        put_sequence_statement(false, t->privileges.granted[g], kl_buf_view(&names), g, out);
     }
 }

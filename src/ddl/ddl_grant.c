@@ -46,6 +46,7 @@ enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
     }
 
     const char *notice = p->notice;
+    bool spares_service = false;
     for (const struct kl_plan_grant *g = p->grant; g != NULL; g = g->next) {
         bool is_public = false;
         switch (g->object) {
@@ -62,6 +63,9 @@ enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
             KL_TRY(kl_cat_change_default_privileges(d->catalog, kl_slice_str(g->name.ns), &g->change, err));
             break;
         }
+        bool is_for_functions = g->object == KL_GRANT_ON_FUNCTION ||
+                                (g->object == KL_GRANT_ON_DEFAULTS && g->change.on_table == KL_PRIVILEGE_EXECUTE);
+        spares_service |= g->change.revokes && g->change.grantees & KL_POLICY_TO_SERVICE && !is_for_functions;
         if (g->change.revokes && is_public) {
             notice = "the roles keep the privileges that PUBLIC has; revoke those from PUBLIC too";
         }
@@ -69,6 +73,10 @@ enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
 
     kl__ddl_set_message(d, "Privileges %s successfully", p->kind == KL_PLAN_GRANT ? "granted" : "revoked");
     kl__ddl_add_notice(d, notice);
+    if (spares_service) {
+        kl__ddl_add_warning(d, "REVOKE has no effect on service_role, which can still use these schemas, tables and "
+                               "sequences, and read and write their rows");
+    }
     return kl__ddl_audit(d, p->text.ptr);
 }
 

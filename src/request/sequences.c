@@ -5,6 +5,7 @@
  * transaction if there is one, and otherwise with or before the statement's rows, or before the response is sent. */
 #include "auth/agent.h"
 #include "auth/privilege.h"
+#include "auth/sequence_privilege.h"
 #include "catalog/sequence.h"
 #include "request/groups/cross_shard.h"
 #include "request/lock_wait.h"
@@ -93,10 +94,22 @@ static enum kl_rc find_last(
  * that could exhaust or repeat the IDs of all users. */
 static enum kl_rc may_change_counter(const struct kl_session *s, const struct kl_table *t, struct kl_err *err) {
     if (kl_table_is_shared(t) && kl_auth_has_policy_filter(s, t)) {
-        return kl_fail(
-            err, KL_E_PERMISSION_DENIED, "permission denied for the sequences of table %s", t->qualified.ptr);
+        kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for the sequences of table %s", t->qualified.ptr);
+        if (kl_table_is_sequence(t)) {
+            kl_err_hint(err, "GRANT USAGE ON SEQUENCE allows nextval(), unless a column owns the sequence.");
+        }
+        return KL_E_PERMISSION_DENIED;
     }
     return kl_auth_may_write(kl_auth_role_for_table(s, t), t, err);
+}
+
+/* Returns true for nextval() of a standalone sequence without an owner, if GRANT has explicitly allowed the call. */
+static bool is_granted(const struct kl_cat *cat, const struct kl_sequence_call *c, const struct kl_table *t) {
+    unsigned grantee = c->session->role == KL_ROLE_ANONYMOUS ? KL_GRANTEE_ANONYMOUS : KL_GRANTEE_USER;
+    struct kl_table *owner;
+    return c->op == KL_NEXTVAL && kl_table_is_sequence(t) && !kl_table_is_for_admins(t) &&
+           (t->privileges.granted[grantee] | t->privileges.granted[KL_GRANTEE_PUBLIC]) & KL_SEQUENCE_ADVANCE &&
+           kl_cat_sequence_owner(cat, t, &owner) == NULL;
 }
 
 /* Checks that the session may write the table to which a counter of t belongs. A shared sequence without such a table
@@ -183,7 +196,7 @@ static enum kl_rc change_counter(struct kl__run *r, const struct kl_cat *cat, st
     } else {
         KL_TRY(kl_agent_require_scope(c->session, KL_AGENT_WRITE, "nextval()", err));
     }
-    KL_TRY(may_change_counter(c->session, t, err));
+    KL_TRY(is_granted(cat, c, t) ? KL_OK : may_change_counter(c->session, t, err));
     if (r->request->block.read_only || (r->open != NULL && r->open->read_only)) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
             "cannot execute %s in a read-only transaction", c->op == KL_SETVAL ? "setval()" : "nextval()");
@@ -242,6 +255,11 @@ static enum kl_rc call(struct kl__run *r, struct kl_cat *cat, struct kl_sequence
     if (kl__has_other_groups(r->engine) && c->op != KL_CURRVAL) {
         KL_TRY(kl__fence_shard(r->engine, ref.scope.shard, NULL, NULL, err));
     }
+    static const unsigned privileges[] = {[KL_NEXTVAL] = KL_SEQUENCE_ADVANCE,
+        [KL_SETVAL] = KL_SEQUENCE_UPDATE,
+        [KL_CURRVAL] = KL_SEQUENCE_USAGE | KL_SEQUENCE_SELECT,
+        [KL_SEQUENCE_STATE] = KL_SEQUENCE_SELECT};
+    KL_TRY(kl_auth_need_sequence(c->session, t, column, privileges[c->op], err));
     if (c->op != KL_CURRVAL) {
         KL_TRY(check_owner(cat, c->session, t, err));
     }

@@ -2,8 +2,11 @@
  *
  *   privileges:  u8 revoked from anon | u8 revoked from authenticated | grants
  *                | v columns, each: u32 column ID | grants
- *   grants:      u8 for each enum kl_grantee */
+ *   grants:      u8 for each enum kl_grantee
+ *
+ * The masks of the table also have the bits of sequence_privilege.h. */
 #include "catalog/privilege.h"
+#include "catalog/sequence_privilege.h"
 
 bool kl_table_has_initial_privileges(const struct kl_table *t) {
     static const uint8_t none[KL_GRANTEES];
@@ -30,8 +33,8 @@ static void decode_masks(struct kl_reader *r, unsigned allowed, size_t n, uint8_
 }
 
 enum kl_rc kl_catalog__privileges_decode(struct kl_reader *r, struct kl_table *t) {
-    decode_masks(r, KL_PRIVILEGE_ALL, KL_USER_ROLES, t->privileges.revoked);
-    decode_masks(r, KL_PRIVILEGE_ALL, KL_GRANTEES, t->privileges.granted);
+    decode_masks(r, KL_PRIVILEGE_ALL | KL_SEQUENCE_PRIVILEGES, KL_USER_ROLES, t->privileges.revoked);
+    decode_masks(r, KL_PRIVILEGE_ALL | KL_SEQUENCE_PRIVILEGES, KL_GRANTEES, t->privileges.granted);
     uint64_t n = kl_read_varint(r);
     if (n > KL_ROW_MAX_COLS) {
         return KL_E_CORRUPT;

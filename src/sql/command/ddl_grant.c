@@ -1,8 +1,10 @@
 /* Parses GRANT, REVOKE and ALTER DEFAULT PRIVILEGES.
  *
- * Only tables, views, functions and schemas store privileges. A GRANT on another object is accepted if it
- * needs no change, so that scripts for PostgreSQL run. A REVOKE that could not be enforced is rejected. */
+ * Only tables, views, sequences, functions and schemas store privileges. A GRANT on another object is accepted if it
+ * needs no change, so that scripts for PostgreSQL run. A REVOKE that could not be enforced is rejected, except that one
+ * from service_role causes a warning (ddl/ddl_grant.c). */
 #include "catalog/sequence.h"
+#include "catalog/sequence_privilege.h"
 #include "sql/command/name_case.h"
 #include "sql/command/parse.h"
 #include "sql/command/routine_syntax.h"
@@ -23,6 +25,7 @@ struct grant {
     enum kl_routine_kind routines; /* the kind that follows ON */
     struct kl_parser *parser;
     struct kl_parser privileges; /* start of the list of privileges, which is parsed again for each object */
+    struct kl_parser objects;    /* start of the list of names after ON */
     bool revokes;
     uint8_t grantees; /* mask of enum kl_grantee */
 };
@@ -30,9 +33,6 @@ struct grant {
 /* ---- privileges and grantees ---- */
 
 static bool covers_users(const struct grant *g) { return kl_grantee_roles(g->grantees) & USER_ROLES; }
-
-/* Returns true for a REVOKE that names service_role, and does not just imply it by PUBLIC. */
-static bool revokes_from_service(const struct grant *g) { return g->revokes && g->grantees & KL_POLICY_TO_SERVICE; }
 
 /* Consumes a list of columns after its opening parenthesis, and adds `privilege` to their masks. */
 static enum kl_rc take_columns(struct kl_parser *p, const struct kl_table *t, unsigned privilege, uint8_t *masks) {
@@ -148,9 +148,6 @@ static enum kl_rc add_table(struct grant *g, const struct kl_table *t) {
     unsigned on_table;
     KL_TRY(read_privileges(g, TABLE_PRIVILEGES, t, on_columns, &on_table));
 
-    if (revokes_from_service(g)) {
-        return kl_sql__unavailable(p->err, "REVOKE on a table from service_role");
-    }
     if (!g->revokes && covers_users(g)) {
         if (kl_table_is_shared(t) && t->n_policies == 0) {
             p->plan->notice =
@@ -237,9 +234,6 @@ static enum kl_rc take_all_functions(struct grant *g) {
 static enum kl_rc read_schema_privileges(const struct grant *g, unsigned *ret) {
     struct kl_parser *p = g->parser;
     KL_TRY(read_privileges(g, USAGE | CREATE, NULL, NULL, ret));
-    if (revokes_from_service(g)) {
-        return kl_sql__unavailable(p->err, "REVOKE on a schema from service_role");
-    }
     if (!g->revokes && *ret & CREATE && covers_users(g)) {
         p->plan->notice = "CREATE has no effect, because users cannot run DDL";
     }
@@ -262,28 +256,89 @@ static enum kl_rc take_schema(struct grant *g) {
     return add_entry(g, (struct kl_plan_grant){.object = KL_GRANT_ON_SCHEMA, .name = {ns->name, ""}});
 }
 
-static enum kl_rc check_sequence_grant(const struct grant *g) {
-    unsigned privileges;
-    KL_TRY(read_privileges(g, USAGE | KL_PRIVILEGE_SELECT | KL_PRIVILEGE_UPDATE, NULL, NULL, &privileges));
-    g->parser->plan->notice = "privileges on sequences have no effect; the default of a column needs none";
-    return g->revokes ? kl_sql__unavailable(g->parser->err, "REVOKE on a sequence") : KL_OK;
+/* Parses the privileges on a sequence into a mask of enum kl_sequence_privilege. */
+static enum kl_rc read_sequence_privileges(const struct grant *g, uint8_t *ret) {
+    unsigned named;
+    KL_TRY(read_privileges(g, USAGE | KL_PRIVILEGE_SELECT | KL_PRIVILEGE_UPDATE, NULL, NULL, &named));
+    *ret = (named & USAGE ? KL_SEQUENCE_USAGE : 0) | (named & KL_PRIVILEGE_SELECT ? KL_SEQUENCE_SELECT : 0) |
+           (named & KL_PRIVILEGE_UPDATE ? KL_SEQUENCE_UPDATE : 0);
+    return KL_OK;
 }
 
-static enum kl_rc take_sequence(struct grant *g) {
+/* Adds a change of the privileges on all sequences whose counters are in t to the plan. */
+static enum kl_rc add_sequences(struct grant *g, const struct kl_table *t) {
+    struct kl_parser *p = g->parser;
+    struct kl_privilege_change change = {.on_columns = KL_ARENA_ARRAY(p->arena, uint8_t, t->n_cols)};
+    if (change.on_columns == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    KL_TRY(kl_sql__work(p->stmt.len + t->n_cols, p->err));
+    KL_TRY(read_sequence_privileges(g, &change.on_table));
+    if (g->grantees == 0) {
+        return KL_OK;
+    }
+    KL_TRY(kl_sql__may_alter(p, t));
+    return add_entry(
+        g, (struct kl_plan_grant){.object = KL_GRANT_ON_TABLE, .name = {t->ns, t->name}, .change = change});
+}
+
+/* Returns true if the statement's list of sequences has the one of this column. */
+static bool lists_sequence(const struct grant *g, const struct kl_column *column) {
+    struct kl_parser p = g->objects;
     struct kl_table_name name;
     struct kl_table *t;
-    KL_TRY(kl_sql__take_table(g->parser, &name));
-    if (kl_cat_sequence(g->parser->ctx->cat, name.ns, name.name, &t) == NULL) {
-        return kl_fail_state(g->parser->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE,
-            "sequence \"%.*s\" does not exist", KL_FMT(name.name));
+    p.err = &(struct kl_err){0};
+    while (kl_sql__work(KL_SQL_NODE_STEPS, p.err) == KL_OK && kl_sql__take_table(&p, &name) == KL_OK) {
+        if (kl_cat_sequence(p.ctx->cat, name.ns, name.name, &t) == column) {
+            return true;
+        }
+        if (!kl_sql__take_punct(&p, ',')) {
+            break;
+        }
     }
-    return check_sequence_grant(g);
+    return false;
+}
+
+/* Consumes the name of a sequence. The sequences of one table's columns can change only together. */
+static enum kl_rc take_sequence(struct grant *g) {
+    struct kl_parser *p = g->parser;
+    struct kl_table_name name;
+    struct kl_table *t;
+    KL_TRY(kl_sql__take_table(p, &name));
+    const struct kl_column *own = kl_cat_sequence(p->ctx->cat, name.ns, name.name, &t);
+    if (own == NULL) {
+        return kl_fail_state(
+            p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, "sequence \"%.*s\" does not exist", KL_FMT(name.name));
+    }
+
+    unsigned revoked = t->privileges.revoked[KL_GRANTEE_ANONYMOUS] | t->privileges.revoked[KL_GRANTEE_USER];
+    for (const struct kl_column *c = t->cols; c < t->cols + t->n_cols; c++) {
+        if (c == own || c->def.kind != KL_DEFAULT_SEQUENCE || lists_sequence(g, c)) {
+            continue;
+        }
+        if (!covers_users(g) || (!g->revokes && !(revoked & KL_SEQUENCE_PRIVILEGES))) {
+            return read_sequence_privileges(g, &(uint8_t){0}); /* no user gains or loses a privilege */
+        }
+        kl_fail(
+            p->err, KL_E_UNSUPPORTED, "the sequences of table %s cannot have different privileges", t->qualified.ptr);
+        kl_err_hint(p->err, "Name all of them in one statement.");
+        return KL_E_UNSUPPORTED;
+    }
+    return add_sequences(g, t);
 }
 
 static enum kl_rc take_all_sequences(struct grant *g) {
     const struct kl_namespace *ns;
     KL_TRY(take_namespace(g->parser, &ns));
-    return check_sequence_grant(g);
+    for (size_t i = 0; i < kl_cat_n_tables(g->parser->ctx->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(g->parser->ctx->cat, i);
+        bool has_sequence = false;
+        for (size_t col = 0; strcmp(t->ns, ns->name) == 0 && col < t->n_cols; col++) {
+            has_sequence |= t->cols[col].def.kind == KL_DEFAULT_SEQUENCE;
+        }
+        KL_TRY(has_sequence ? add_sequences(g, t) : KL_OK);
+    }
+    return read_sequence_privileges(g, &(uint8_t){0});
 }
 
 static enum kl_rc take_other_object(struct grant *g) {
@@ -323,6 +378,7 @@ static enum kl_rc take_objects(struct grant *g, const char *end) {
     } else if (strstr(kinds[kind].words, "procedure") != NULL) {
         g->routines = KL_ROUTINE_PROCEDURE;
     }
+    g->objects = *g->parser;
     do {
         KL_TRY(kinds[kind].take(g));
     } while (kl_sql__take_punct(g->parser, ','));
@@ -382,14 +438,21 @@ static enum kl_rc take_default_objects(struct grant *g, unsigned *ret) {
     if (kl_sql__take(p, "tables")) {
         KL_TRY(read_privileges(g, TABLE_PRIVILEGES, NULL, NULL, ret));
         *ret &= KL_PRIVILEGE_ALL;
-        return revokes_from_service(g) ? kl_sql__unavailable(p->err, "REVOKE on a table from service_role") : KL_OK;
+        return KL_OK;
     }
     if (kl_sql__take(p, "functions") || kl_sql__take(p, "routines")) {
         *ret = EXECUTE;
         return check_function_grant(g);
     }
     if (kl_sql__take(p, "sequences")) {
-        return check_sequence_grant(g);
+        KL_TRY(read_sequence_privileges(g, &(uint8_t){0}));
+        if (g->revokes && covers_users(g)) {
+            kl_sql__unavailable(p->err, "REVOKE of the default privileges on sequences");
+            kl_err_hint(p->err, "Use REVOKE ... ON ALL SEQUENCES IN SCHEMA after creating the tables.");
+            return KL_E_UNSUPPORTED;
+        }
+        p->plan->notice = "default privileges on sequences have no effect";
+        return KL_OK;
     }
 
     if (kl_sql__take(p, "schemas")) {

@@ -3,6 +3,7 @@
 #include "catalog/account_table.h"
 #include "catalog/index.h"
 #include "catalog/privilege.h"
+#include "catalog/sequence_privilege.h"
 #include "sql/bind/routine/routine.h"
 #include "sql/command/parse.h"
 
@@ -346,6 +347,7 @@ static void put_privileges(struct kl_buf *out, const struct kl_table *t) {
     struct kl_buf name = {0};
     put_table(&name, t);
     kl_table_privileges_text(t, kl_buf_view(&name), false, out);
+    kl_sequence_privileges_text(t, out);
     out->failed |= name.failed;
     kl_buf_deinit(&name);
 }

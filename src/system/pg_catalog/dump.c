@@ -9,6 +9,7 @@
 #include "catalog/cron_tables.h"
 #include "catalog/privilege.h"
 #include "catalog/sequence.h"
+#include "catalog/sequence_privilege.h"
 #include "sql/bind/routine/routine.h"
 #include "sql/command/check_routine.h"
 #include "sql/command/ddl_domain.h"
@@ -188,6 +189,7 @@ static void add_sequence(struct kl__dump *d, const struct kl_table *t) {
     kl_buf_putc(d->text, ' ');
     kl_sql_print_sequence_options(t, d->text);
     kl_buf_puts(d->text, t->type == KL_TABLE_USER ? " PER USER" : "");
+    kl_sequence_privileges_text(t, d->text);
     kl__dump_add(d, t->ns, t->name);
 
     kl_buf_printf(d->text, "CREATE SEQUENCE \"%s\".\"%s\" ", kl_cat_schema_name(d->cat, t->ns), t->name);

@@ -1,4 +1,5 @@
 /* Uses the counters of SERIAL and identity columns during a write (writer/sequence.h). */
+#include "auth/sequence_privilege.h"
 #include "catalog/sequence.h"
 #include "storage/quota/unused_ids.h"
 #include "storage/writer/sequence.h"
@@ -25,6 +26,11 @@ enum kl_rc kl__dml_next_id(struct kl_serials *s, const struct kl_column *c, int6
         KL_TRY(kl__lock_table_for_rows(d->writer, d->cmd->ctx->locker, sequence, d->scope.user, KL_LOCK_ROW_SHARE));
         ref.table = sequence;
         ref.column = &sequence->cols[0];
+    }
+
+    enum kl_sequence_kind kind = ref.column->def.sequence.kind;
+    if (kind == KL_SEQUENCE_SERIAL || kind == KL_SEQUENCE_STANDALONE) { /* an identity column needs no privilege */
+        KL_TRY(kl_auth_need_sequence(d->cmd->ctx->session, ref.table, ref.column, KL_SEQUENCE_ADVANCE, err));
     }
 
     /* A standalone sequence can have a wider type than the column. */

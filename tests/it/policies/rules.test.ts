@@ -344,12 +344,8 @@ test('the grants of a Supabase script run, and a revocation that cannot be enfor
   }
   await ann.all(uses.join(';'));
   for (const sql of [
-    'REVOKE USAGE ON SCHEMA s FROM service_role',
-    'REVOKE SELECT ON s.v FROM service_role',
-    'REVOKE ALL ON s.a FROM service_role',
     'REVOKE ALL ON s.a FROM ann',
     'GRANT SELECT (id) ON s.a TO anon',
-    'REVOKE ALL ON SEQUENCE s.a_id_seq FROM anon',
     'GRANT ALL ON s.a TO anon WITH GRANT OPTION',
   ]) {
     assert.equal((await root.fail(sql)).sqlstate, '0A000', sql);
