@@ -11,11 +11,12 @@ const struct kl_pg_extension kl_pg_extensions[] = {
     /* Clients would expect halfvec and sparsevec from version 0.7 on. */
     {"vector", "0.6.2", "vectors, distance operators and hnsw indexes are built in"},
     {"uuid-ossp", "1.1", "uuid_generate_v4() is built in; the other UUID versions are not available"},
-    {"pgcrypto", "1.3", "gen_random_uuid(), gen_random_bytes(), crypt() and gen_salt() are built in"},
+    {"pgcrypto", "1.3", "gen_random_uuid(), gen_random_bytes(), digest(), hmac(), crypt() and gen_salt() are built in"},
     {"pg_trgm", "1.6", "the similarity functions, their operators and trigram indexes are built in"},
     {"btree_gin", "1.3", "gin indexes cannot have scalar columns; use a separate btree index"},
     {"btree_gist", "1.7", "gist indexes cannot have scalar columns, and exclusion constraints are not available"},
     {"unaccent", "1.1", "unaccent() is built in; its dictionary cannot be used in text search configurations"},
+    {"moddatetime", "1.0", "the trigger function moddatetime() is built in"},
 };
 
 static const struct definition {

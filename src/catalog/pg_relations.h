@@ -45,7 +45,7 @@ struct kl_pg_extension {
     const char *name, *version;
     const char *comment; /* describes which of its features exist */
 };
-#define KL_PG_EXTENSIONS 7
+#define KL_PG_EXTENSIONS 8
 extern const struct kl_pg_extension kl_pg_extensions[KL_PG_EXTENSIONS]; /* the first is vector */
 
 #endif

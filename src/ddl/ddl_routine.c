@@ -2,6 +2,7 @@
 #include "catalog/account_table.h"
 #include "catalog/privilege.h"
 #include "ddl/ddl_internal.h"
+#include "sql/bind/routine/moddatetime.h"
 #include "sql/bind/routine/routine.h"
 #include "sql/bind/supabase.h"
 #include "sql/depend/mixed_tables.h"
@@ -135,13 +136,13 @@ enum kl_rc kl__ddl_change_trigger(struct kl__ddl *d, struct kl_err *err) {
     struct kl_alter alter = {.op = KL_ALTER_TRIGGER, .column = kl_slice_str(trigger->name)};
     if (p->kind == KL_PLAN_CREATE_TRIGGER) {
         const struct kl_function *function = kl_cat_function(cat, trigger->function, "");
-        if (function == NULL) {
+        if (function == NULL && !kl_trigger_is_moddatetime(trigger)) {
             KL_TRY(kl_sql__reject_supabase(KL_SUPABASE_FUNCTION, kl_slice_str(trigger->function.ns),
                 kl_slice_str(trigger->function.name), KL_E_UNSUPPORTED, err));
             return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_FUNCTION, "function %s.%s does not exist",
                 trigger->function.ns, trigger->function.name);
         }
-        if (strcmp(function->result, "trigger") != 0) {
+        if (function != NULL && strcmp(function->result, "trigger") != 0) {
             return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_OBJECT_DEFINITION,
                 "function %s must return type trigger", function->name);
         }

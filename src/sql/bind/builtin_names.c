@@ -5,18 +5,18 @@ static const char *const type_aliases[] = {"array", "binary", "blob", "clob", "e
     "mediumint", "mediumtext", "ntext", "nvarchar", "set", "string", "struct", "tinytext", "varbinary", NULL};
 static const char *const reserved_types[] = {
     "bytes", "datetime", "document", "double", "embedding", "encrypted", "file", "vector", NULL};
-static const char *const added_functions[] = {"cosine_distance", "crypt", "current_user_id", "dot_product", "file_url",
-    "gen_random_bytes", "gen_salt", "inner_product", "json_as_text", "json_contains", "json_get", "json_get_bool",
-    "json_get_float", "json_get_int", "json_get_json", "json_get_str", "json_length", "l2_distance", "log2",
-    "set_limit", "show_limit", "show_trgm", "similarity", "snowflake_id", "strict_word_similarity", "ulid", "unaccent",
-    "uuid_generate_v4", "uuid_v7", "vector_dims", "vector_norm", "word_similarity", NULL};
+static const char *const added_functions[] = {"cosine_distance", "crypt", "current_user_id", "digest", "dot_product",
+    "file_url", "gen_random_bytes", "gen_salt", "hmac", "inner_product", "json_as_text", "json_contains", "json_get",
+    "json_get_bool", "json_get_float", "json_get_int", "json_get_json", "json_get_str", "json_length", "l2_distance",
+    "log2", "set_limit", "show_limit", "show_trgm", "similarity", "snowflake_id", "strict_word_similarity", "ulid",
+    "unaccent", "uuid_generate_v4", "uuid_v7", "vector_dims", "vector_norm", "word_similarity", NULL};
 static const char *const reserved_functions[] = {"any_value", "highlight", "hybrid", "kalam_document_bytes",
     "kdb_current_user", "question_to_tsquery", "sequence_state", "similar_to", "try_cast", NULL};
 static const char *const auth_functions[] = {"actor", "email", "jwt", "role", "uid", NULL};
 
 static const char *const of_vector[] = {
     "<#>", "<=>", "cosine_distance", "inner_product", "l2_distance", "vector_dims", "vector_norm", NULL};
-static const char *const of_pgcrypto[] = {"crypt", "gen_random_bytes", "gen_salt", NULL};
+static const char *const of_pgcrypto[] = {"crypt", "digest", "gen_random_bytes", "gen_salt", "hmac", NULL};
 static const char *const of_trgm[] = {"%>", "%>>", "<%", "<->>", "<->>>", "<<%", "<<->", "<<<->", "set_limit",
     "show_limit", "show_trgm", "similarity", "strict_word_similarity", "word_similarity", NULL};
 

@@ -2,6 +2,7 @@
  * these objects, because their code runs inside the statements of other users. */
 #include "catalog/sequence.h"
 #include "sql/bind/builtin_names.h"
+#include "sql/bind/routine/moddatetime.h"
 #include "sql/bind/routine/routine.h"
 #include "sql/bind/search_path.h"
 #include "sql/command/check_roles.h"
@@ -579,6 +580,19 @@ static enum kl_rc take_trigger_arguments(struct kl_parser *p, struct kl_trigger 
     return kl_sql__need_punct(p, ')');
 }
 
+/* Consumes and resolves the name of a trigger's function. A user's function hides the built-in moddatetime(). */
+static enum kl_rc take_trigger_function(struct kl_parser *p, struct kl_qualified *ret) {
+    const char *signature;
+    KL_TRY(take_qualified(p, ret));
+    bool may_be_built_in = strcmp(ret->name, KL_MODDATETIME) == 0 &&
+                           (ret->ns == NULL || strcmp(ret->ns, "public") == 0 || strcmp(ret->ns, "extensions") == 0);
+    KL_TRY(resolve_signature(p, ret, &(struct kl_function_header){.signature = ""}, &signature));
+    if (may_be_built_in && kl_cat_function(p->ctx->cat, *ret, "") == NULL) {
+        ret->ns = KL_MODDATETIME_NAMESPACE;
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p) {
     KL_TRY(begin_definition(p, KL_PLAN_CREATE_TRIGGER));
     struct kl_trigger *trigger = &p->plan->routine->trigger;
@@ -620,9 +634,7 @@ enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p) {
     if (!kl_sql__take(p, "execute procedure")) {
         KL_TRY(kl_sql__need(p, "execute function"));
     }
-    const char *signature;
-    KL_TRY(take_qualified(p, &trigger->function));
-    KL_TRY(resolve_signature(p, &trigger->function, &(struct kl_function_header){.signature = ""}, &signature));
+    KL_TRY(take_trigger_function(p, &trigger->function));
     KL_TRY(kl_sql__need_punct(p, '('));
     if (!kl_sql__take_punct(p, ')')) {
         KL_TRY(take_trigger_arguments(p, trigger));

@@ -2,6 +2,7 @@
 #include "catalog/index.h"
 #include "catalog/routine.h"
 #include "catalog/sequence.h"
+#include "sql/bind/routine/moddatetime.h"
 #include "sql/bind/routine/routine.h"
 #include "sql/bind/stored_text.h"
 #include "sql/bind/table_expressions.h"
@@ -365,13 +366,16 @@ static enum kl_rc bind_definition(
         if (d->part == KL_PART_WHEN) {
             return kl_sql__check_trigger(ctx, t, trigger, arena, err);
         }
-        if (kl_cat_function(ctx->cat, trigger->function, "") == NULL) {
+        if (kl_cat_function(ctx->cat, trigger->function, "") == NULL && !kl_trigger_is_moddatetime(trigger)) {
             return kl_fail(err, KL_E_NOT_FOUND, "function %s does not exist", text);
         }
         for (size_t i = 0; i < t->n_cols; i++) {
             if (kl_trigger_lists_column(trigger, t->cols[i].id)) {
                 kl_uses__add_column(t, (int)i, -1);
             }
+        }
+        if (kl_trigger_is_moddatetime(trigger)) {
+            return KL_OK;
         }
         use.kind = KL_USE_FUNCTION;
         use.qualifier = trigger->function.ns;

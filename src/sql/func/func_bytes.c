@@ -1,8 +1,10 @@
 /* Binary string functions: digests, encodings, access to single bytes, and substrings. */
+#include "crypto/hmac.h"
 #include "sql/func/family.h"
 
 #include <openssl/evp.h>
 
+#define HMAC_STEPS 2000 /* CPU steps charged for preparing a key */
 #define ESCAPE_STEPS 20 /* CPU steps charged for writing a byte in the escape format */
 
 /* ---- digests ---- */
@@ -86,6 +88,46 @@ enum kl_rc kl_func__sha256(KL_FUNC_ARGS) { return sha(EVP_sha256(), ev, &args[0]
 enum kl_rc kl_func__sha384(KL_FUNC_ARGS) { return sha(EVP_sha384(), ev, &args[0], ret, err); }
 
 enum kl_rc kl_func__sha512(KL_FUNC_ARGS) { return sha(EVP_sha512(), ev, &args[0], ret, err); }
+
+/* Finds a hash algorithm by its name in pgcrypto. */
+static enum kl_rc find_algorithm(const struct kl_val *name, const EVP_MD **ret, struct kl_err *err) {
+    static const struct {
+        const char *name;
+        const EVP_MD *(*get)(void);
+    } algorithms[] = {{"md5", EVP_md5}, {"sha1", EVP_sha1}, {"sha224", EVP_sha224}, {"sha256", EVP_sha256},
+        {"sha384", EVP_sha384}, {"sha512", EVP_sha512}};
+    for (size_t i = 0; i < KL_LEN(algorithms); i++) {
+        if (kl_slice_ieq_str(kl_val_slice(name), algorithms[i].name)) {
+            *ret = algorithms[i].get();
+            return KL_OK;
+        }
+    }
+    kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "unrecognized hash algorithm \"%.*s\"",
+        KL_FMT(kl_utf8_cut(kl_val_slice(name), 64)));
+    kl_err_hint(err, "Use md5, sha1, sha224, sha256, sha384 or sha512.");
+    return KL_E_EXEC;
+}
+
+enum kl_rc kl_func__digest(KL_FUNC_ARGS) {
+    const EVP_MD *md;
+    KL_TRY(find_algorithm(&args[1], &md, err));
+    return sha(md, ev, &args[0], ret, err);
+}
+
+enum kl_rc kl_func__hmac(KL_FUNC_ARGS) {
+    const EVP_MD *md;
+    unsigned char raw[EVP_MAX_MD_SIZE];
+    KL_TRY(find_algorithm(&args[2], &md, err));
+    KL_TRY(kl_eval_charge(ev, HMAC_STEPS, err));
+
+    size_t len = kl_hmac(md, kl_val_slice(&args[1]), kl_val_slice(&args[0]), raw);
+    if (len == 0) {
+        return kl_fail(err, KL_E_EXEC, "the hash algorithm is not available in the server's OpenSSL library");
+    }
+    struct kl_buf out = kl_func__buf(ev);
+    kl_buf_append(&out, raw, len);
+    return kl_func__return_buf(ev, &out, KL_T_BYTES, ret, err);
+}
 
 /* ---- encodings ---- */
 

@@ -1,5 +1,6 @@
 /* Describes user-defined functions and triggers. Like the queries of views, function bodies, WHEN conditions and
  * trigger arguments can contain secrets, so only roles that may create views see them. */
+#include "sql/bind/routine/moddatetime.h"
 #include "sql/bind/routine/routine.h"
 #include "sql/bind/search_path.h"
 #include "system/pg_catalog/internal.h"
@@ -112,6 +113,8 @@ enum kl_rc kl__pg_call_trigger_definition(struct kl__pg_call *f) {
             kl__pg_function_object(f->catalog, kl_cat_function(f->catalog->cat, trigger.function, ""));
         if (function != NULL && kl__pg_is_visible(f->catalog, function)) {
             trigger.function.ns = NULL; /* the search path finds the function */
+        } else if (kl_trigger_is_moddatetime(&trigger)) {
+            trigger.function.ns = f->catalog->for_dump ? "public" : NULL; /* the schema of the extensions in a dump */
         }
 
         struct kl_buf when = {0};

@@ -2,6 +2,7 @@
  * collations. */
 #include "catalog/cron_tables.h"
 #include "sql/bind/builtin_names.h"
+#include "sql/bind/routine/moddatetime.h"
 #include "sql/lex/lex.h"
 #include "system/pg_catalog/dump.h"
 
@@ -130,8 +131,9 @@ static bool names_extension(const struct kl_cat *cat, const struct kl_definition
     kl_sql__scan_init(&lexer, d->text);
     for (kl_sql__scan(&lexer, &token); token.kind != KL_TOK_END; kl_sql__scan(&lexer, &token)) {
         char name[32] = "";
-        for (size_t i = 0; token.text.len < sizeof(name) && i < token.text.len; i++) {
-            name[i] = (char)tolower((unsigned char)token.text.ptr[i]);
+        const struct kl_slice text = token.kind == KL_TOK_IDENT ? kl_sql__tok_body(&token) : token.text;
+        for (size_t i = 0; text.len < sizeof(name) && i < text.len; i++) {
+            name[i] = (char)tolower((unsigned char)text.ptr[i]);
         }
         const char *needed = kl_sql__extension_of(kl_slice_str(name));
         if (needed != NULL && strcmp(needed, extension) == 0 &&
@@ -160,6 +162,11 @@ static bool is_needed(const struct kl__pg_catalog *c, const char *extension) {
     KL__PG_EACH(o, c, KL__PG_CLASS) {
         for (size_t i = 0; is_vector && kl__pg_is_table(o) && i < o->table->n_cols; i++) {
             if (kl_type_is_vector(kl_type_scalar(o->table->cols[i].type).id)) {
+                return true;
+            }
+        }
+        for (size_t i = 0; kl__pg_is_table(o) && i < o->table->n_triggers; i++) {
+            if (kl_trigger_is_moddatetime(&o->table->triggers[i]) && strcmp(extension, KL_MODDATETIME) == 0) {
                 return true;
             }
         }

@@ -23,7 +23,7 @@ const read = (name: string) => readFileSync(new URL(`pg_catalog/${name}.sql`, im
 // columns of a sequence, built-in extensions and their type, and pseudo-types that no column uses.
 const foreign = new RegExp(
   '^(system|dba|pg_toast|tableoid|[cx]m(in|ax)|ctid|last_value|log_cnt|is_called' +
-    '|uuid-ossp|pgcrypto|pg_trgm|btree_gin|btree_gist|unaccent' +
+    '|uuid-ossp|pgcrypto|pg_trgm|btree_gin|btree_gist|unaccent|moddatetime' +
     '|_?vector|_record|aclitem|(event_)?trigger)$|^(system|dba)\\.',
 );
 // Normalizes a column type: drivers treat name and varchar as text, and json as jsonb.

@@ -1,5 +1,6 @@
 /* Compiles the routines that a statement defines or fires: DO blocks, new functions, and triggers. See routine.h. */
 #include "sql/bind/routine/compiler.h"
+#include "sql/bind/routine/moddatetime.h"
 #include "sql/bind/stored_columns.h"
 #include "sql/expr/uses.h"
 #include "sql/plan/merge.h"
@@ -127,6 +128,30 @@ enum kl_rc kl_sql__check_trigger(const struct kl_sql_ctx *ctx, const struct kl_t
     return KL_OK;
 }
 
+/* Compiles moddatetime(column), which sets a column of an updated row to now(). As in PostgreSQL, a wrong use fails
+ * only when the trigger fires. */
+static enum kl_rc compile_moddatetime(struct kl_compiler *c, const struct kl_trigger *trigger) {
+    if (!(trigger->type & KL_TRIGGER_BEFORE) || c->event != KL_TRIGGER_UPDATE || trigger->n_arguments != 1) {
+        return kl_fail(c->err, KL_E_EXEC, "moddatetime() requires a BEFORE UPDATE trigger with one argument");
+    }
+    size_t variable;
+    KL_TRY(kl_compiler__lookup(c, "new", trigger->arguments[0], &variable));
+    uint8_t type = c->routine->variables[variable].column.type.id;
+    if (type != KL_T_TIMESTAMP && type != KL_T_DATETIME) {
+        return kl_fail(c->err, KL_E_EXEC, "column \"%s\" of moddatetime() must be a TIMESTAMP or TIMESTAMPTZ",
+            trigger->arguments[0]);
+    }
+
+    struct kl_instruction *in;
+    KL_TRY(kl_compiler__declare_value(c, "", kl_val_null(KL_T_TEXT), &c->routine->result));
+    KL_TRY(kl_compiler__emit(c, KL_DO_ASSIGN, &in));
+    in->variable = variable;
+    KL_TRY(kl_compiler__sql(c, in, "SELECT ", "pg_catalog.now()"));
+    KL_TRY(kl_compiler__emit(c, KL_DO_RETURN, &in));
+    in->row = KL_RETURN_NEW;
+    return KL_OK;
+}
+
 enum kl_rc kl_compiler__trigger(struct kl_compiler *c, const struct kl_trigger *trigger, const struct kl_function *f) {
     static const char *const operations[] = {
         [KL_TRIGGER_INSERT] = "INSERT", [KL_TRIGGER_DELETE] = "DELETE", [KL_TRIGGER_UPDATE] = "UPDATE"};
@@ -141,7 +166,9 @@ enum kl_rc kl_compiler__trigger(struct kl_compiler *c, const struct kl_trigger *
     }
     struct kl_function_header header;
     enum kl_rc rc;
-    if (f != NULL && strcmp(f->result, "trigger") == 0) {
+    if (kl_trigger_is_moddatetime(trigger)) {
+        rc = compile_moddatetime(c, trigger);
+    } else if (f != NULL && strcmp(f->result, "trigger") == 0) {
         c->trigger = trigger;
         rc = kl_compiler__trigger_inputs(c, f);
         if (rc == KL_OK) {
