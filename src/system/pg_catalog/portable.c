@@ -227,6 +227,32 @@ static bool put_function(struct rewriter *w, const struct name *name) {
     return false;
 }
 
+/* Writes a built-in function or type that is qualified with a schema in which its extension is commonly installed. The
+ * dump has no schema `extensions`, and no extension for UUIDs. Returns false for other names. */
+static bool put_extension_object(struct rewriter *w, const struct name *name) {
+    const struct kl_slice schema = kl_sql__tok_body(&name->parts[0]);
+    bool is_public = kl_slice_ieq_str(schema, "public");
+    if (name->n != 2 || !(is_public || kl_slice_ieq_str(schema, "extensions"))) {
+        return false;
+    }
+    const char *ns = is_public ? kl_cat_resolve_namespace(w->catalog->cat, KL_S("public")).ptr : "extensions";
+    if (kl_cat_function(w->catalog->cat, (struct kl_qualified){ns, name->last.ptr}, NULL) != NULL) {
+        return false;
+    }
+
+    bool is_call = peek(w->lexer).punct == '(';
+    if (is_call &&
+        (kl_slice_eq_str(name->last, "uuid_generate_v4") || kl_slice_eq_str(name->last, "gen_random_uuid"))) {
+        kl_buf_puts(w->out, "gen_random_uuid");
+        return true;
+    }
+    if (kl_slice_eq_str(name->last, "vector") || (is_call && kl_sql__extension_of(name->last) != NULL)) {
+        put_qualified(w, "public", name->last.ptr);
+        return true;
+    }
+    return false;
+}
+
 /* Consumes and writes the name or keyword that starts with the token `first`. */
 static void put_name(struct rewriter *w, const struct kl_tok *first) {
     struct name name = {.parts = {*first}, .n = 1};
@@ -255,7 +281,8 @@ static void put_name(struct rewriter *w, const struct kl_tok *first) {
     const struct kl_tok next = peek(w->lexer);
     bool is_type = kl_slice_eq_str(w->previous.text, "::") || next.kind == KL_TOK_STRING ||
                    (kl_slice_ieq_str(w->previous.text, "as") && w->is_cast[w->depth % CAST_DEPTH_MAX]);
-    if (is_type ? put_type(w, &name) : next.punct == '(' && put_function(w, &name)) {
+    if (put_extension_object(w, &name) ||
+        (is_type ? put_type(w, &name) : next.punct == '(' && put_function(w, &name))) {
         return;
     }
     if (w->is_definer && kl_slice_ieq_str(first->text, "current_user")) {

@@ -126,6 +126,25 @@ test('a vector keeps its type, and the script creates its extension', async () =
   assert.match(stdout, /EXISTS vector .* v public\.vector\(3\).*\n\[0\.1,-2\.0,3\.5\]\n.*'\[1,2,3\]'::public\.vector/s);
 });
 
+test('the functions of extensions load, whichever schema qualifies them', { skip }, async (t) => {
+  await server.root().all(`CREATE NAMESPACE ext;
+    CREATE TABLE ext.teams (a UUID DEFAULT extensions.uuid_generate_v4(), b UUID DEFAULT "extensions"."gen_random_uuid"(),
+      c UUID DEFAULT public.uuid_generate_v4(), d BYTEA DEFAULT "extensions"."digest"(random()::text, 'md5'), at TIMESTAMP);
+    CREATE TRIGGER touch BEFORE UPDATE ON ext.teams FOR EACH ROW EXECUTE FUNCTION extensions.moddatetime(at)`);
+  const postgres = await Postgres.start();
+  const pg = await postgres.connect();
+  t.after(() => {
+    pg.close();
+    return postgres.stop();
+  });
+  const input = run(cliBinary, '-p', String(server.port), 'dump', '--postgres', 'ext').stdout;
+  const target = ['-h', postgres.dir, '-U', 'postgres'];
+  assert.doesNotMatch(spawnSync(join(pgBin, 'psql'), ['-Xq', ...target], { input, encoding: 'utf8' }).stderr, /ERROR/);
+  await pg.ok('INSERT INTO ext.teams DEFAULT VALUES');
+  const { rows } = await pg.ok('UPDATE ext.teams SET a = a RETURNING num_nulls(a, b, c, d, at)');
+  assert.deepEqual(rows, [['0']]);
+});
+
 test('pg_dumpall gets an error that recommends kalam dump --postgres', { skip }, () => {
   const r = run(join(pgBin, 'pg_dumpall'), '-h', '127.0.0.1', '-p', String(server.port), '-U', 'ann', '-w');
   assert.match(r.stderr, /kalam dump --postgres/);
