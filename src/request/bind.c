@@ -43,9 +43,11 @@ static enum kl_rc check_part(struct kl__run *r, const struct kl_exec_part *x) {
     for (size_t i = 0; i < x->n_params; i++) {
         const struct kl_val *v = &x->params[i];
         if (o->max_param_bytes > 0 && v->type == KL_T_TEXT && !v->null && v->len > o->max_param_bytes) {
-            return kl_fail(r->err, KL_E_INVALID_PARAMETER,
+            kl_fail(r->err, KL_E_INVALID_PARAMETER,
                 "Parameter size exceeded: parameter at index %zu is %u bytes (max %zu bytes)", i, v->len,
                 o->max_param_bytes);
+            kl_err_hint(r->err, "Store the value as a file, or increase execution.max_parameter_size_bytes.");
+            return KL_E_INVALID_PARAMETER;
         }
     }
     return KL_OK;

@@ -242,8 +242,8 @@ describe('size limits', { concurrency: false }, () => {
       [
         'SELECT length($1)',
         'INVALID_PARAMETER',
-        /^Parameter size exceeded: parameter at index 0 is 524289 bytes \(max 524288 bytes\)$/,
-        ['x'.repeat(524_289)],
+        /^Parameter size exceeded: parameter at index 0 is 4194305 bytes \(max 4194304 bytes\)$/,
+        ['x'.repeat(4_194_305)],
       ],
       [`SELECT '${'x'.repeat(1_048_577)}'`, 'INVALID_SQL', /^SQL query too long: \d+ bytes \(maximum 1048576 bytes\)$/],
       [

@@ -199,8 +199,8 @@ const catalog: Record<string, Trigger> = {
     },
     {
       sql: 'SELECT $1',
-      params: ['x'.repeat(524289)],
-      message: /^Parameter size exceeded: parameter at index 0 is 524289 bytes \(max 524288 bytes\)$/,
+      params: ['x'.repeat(4194305)],
+      message: /^Parameter size exceeded: parameter at index 0 is 4194305 bytes \(max 4194304 bytes\)$/,
     },
   ],
   EXEC: [

@@ -311,8 +311,8 @@ describe('parameters', () => {
       Array(65536).fill(1),
     );
     await root.ok('SELECT $65535', Array(65535).fill(1));
-    await root.fail('SELECT $1', 'INVALID_PARAMETER', /Parameter size exceeded/, ['x'.repeat(524289)]);
-    await root.ok('SELECT $1', ['x'.repeat(524288)]);
+    await root.fail('SELECT $1', 'INVALID_PARAMETER', /Parameter size exceeded/, ['x'.repeat(4194305)]);
+    await root.ok('SELECT $1', ['x'.repeat(4194304)]);
   });
   test('a string parameter is never parsed as SQL', async () => {
     const nasty = `'); DROP TABLE n.p; --`;
