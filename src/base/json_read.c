@@ -171,7 +171,9 @@ enum kl_rc kl_json_unquote(struct kl_slice quoted, struct kl_arena *arena, struc
     }
     struct kl_buf out = kl_buf_on(storage, in.len + 1);
     if (!decode_string(in, &out)) {
-        return kl_fail(err, KL_E_EXEC,
+        bool has_nul = memmem(in.ptr, in.len, "\\u0000", 6) != NULL;
+        return kl_fail_state(err, KL_E_EXEC,
+            has_nul ? KL_STATE_UNTRANSLATABLE_CHARACTER : KL_STATE_INVALID_TEXT_REPRESENTATION,
             "unsupported Unicode escape sequence: \\u0000 and unpaired surrogates cannot be converted to text");
     }
     *ret = kl_buf_view(&out);

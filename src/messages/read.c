@@ -135,7 +135,8 @@ static enum kl_rc read_unicode(struct reader *r, uint32_t *ret) {
     } else if (code >= 0xDC00 && code <= 0xDFFF) {
         return syntax_error(r, "lone surrogate");
     } else if (code == 0) {
-        return syntax_error(r, "\\u0000 is not allowed in text");
+        return kl_fail_state(r->err, KL_E_INVALID_INPUT, KL_STATE_UNTRANSLATABLE_CHARACTER,
+            "Invalid JSON payload: %s at byte %zu", "\\u0000 is not allowed in text", (size_t)(r->p - r->start));
     }
     *ret = (uint32_t)code;
     return KL_OK;

@@ -118,7 +118,8 @@ enum kl_rc kl_sql__check_text(struct kl_slice sql, struct kl_err *err) {
         return kl_fail(err, KL_E_INVALID_SQL, "SQL query too long: %zu bytes (maximum %d bytes)", sql.len, MAX_BYTES);
     }
     if (sql.len > 0 && memchr(sql.ptr, 0, sql.len)) {
-        return kl_fail(err, KL_E_INVALID_SQL, "SQL text contains a NUL byte");
+        return kl_fail_state(
+            err, KL_E_INVALID_SQL, KL_STATE_CHARACTER_NOT_IN_REPERTOIRE, "SQL text contains a NUL byte");
     }
     if (!kl_utf8_valid(sql)) {
         return kl_fail_state(

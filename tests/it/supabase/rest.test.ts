@@ -472,6 +472,7 @@ test('invalid and unsupported requests are rejected, and change nothing', async 
     [400, '0A000', 'rooms?name=match.a'],
     [400, '42703', 'rooms?"id\\" OR true --"=eq.1'],
     [400, '22P02', 'rooms?id=eq.1 OR true'],
+    [400, '22P05', 'rooms', {}, 'POST', '{"id": 20, "name": "a\\u0000"}'],
     [400, 'PGRST100', 'rooms?id=1'],
     [400, 'PGRST100', 'rooms?name=eq.%00'],
     [400, 'PGRST100', 'rooms?or=(id.eq.1),id.eq.2'],
