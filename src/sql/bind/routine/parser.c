@@ -134,7 +134,7 @@ static enum kl_rc find_target(struct kl_pl *p, const struct kl_pl_target *t, siz
     if (*ret == SIZE_MAX) {
         bool is_special = strcmp(t->name, "new") == 0 || strcmp(t->name, "old") == 0 || strncmp(t->name, "tg_", 3) == 0;
         return c->is_trigger && is_special
-                   ? kl_pl__reject(p, "assignment to NEW, OLD or a TG_ variable")
+                   ? kl_pl__reject(p, "NEW or OLD as one of several targets, or assignment to a TG_ variable,")
                    : kl_fail(c->err, KL_E_INVALID_SQL, "\"%s\" is not a known variable", t->name);
     }
 
@@ -146,9 +146,35 @@ static enum kl_rc find_target(struct kl_pl *p, const struct kl_pl_target *t, siz
     return v->is_constant ? kl_fail(c->err, KL_E_INVALID_SQL, "variable \"%s\" is declared CONSTANT", t->name) : KL_OK;
 }
 
+bool kl_pl__is_trigger_row(const struct kl_pl *p, const struct kl_pl_target *t) {
+    size_t variable;
+    return p->c->is_trigger && t != NULL && t->next == NULL && t->qualifier == NULL &&
+           (strcmp(t->name, "new") == 0 || strcmp(t->name, "old") == 0) &&
+           kl_compiler__lookup(p->c, NULL, t->name, &variable) == KL_OK && variable == SIZE_MAX;
+}
+
+/* Replaces *list, which names NEW or OLD, with the fields of that row. There are none without a table. */
+static enum kl_rc expand_trigger_row(struct kl_compiler *c, const struct kl_pl_target **list) {
+    const char *record = (*list)->name;
+    struct kl_pl_target *first = NULL;
+    for (size_t i = c->table != NULL ? c->table->n_cols : 0; i-- > 0;) {
+        struct kl_pl_target *field = KL_ARENA_NEW(c->arena, struct kl_pl_target);
+        if (field == NULL) {
+            return kl_sql__no_memory(c->err);
+        }
+        *field = (struct kl_pl_target){.next = first, .qualifier = record, .name = c->table->cols[i].name};
+        first = field;
+    }
+    *list = first;
+    return KL_OK;
+}
+
 enum kl_rc kl_pl__set_targets(struct kl_pl *p, struct kl_instruction *in, const struct kl_pl_target *list) {
     struct kl_compiler *c = p->c;
     size_t n = 0;
+    if (kl_pl__is_trigger_row(p, list)) {
+        KL_TRY(expand_trigger_row(c, &list));
+    }
     for (const struct kl_pl_target *t = list; t != NULL; t = t->next) {
         n++;
     }

@@ -32,6 +32,8 @@ struct kl_pl_target {
 };
 
 /* ---- parser.c ---- */
+/* Returns true if a list of targets, which may be NULL, consists of all of NEW or OLD. */
+bool kl_pl__is_trigger_row(const struct kl_pl *p, const struct kl_pl_target *t);
 /* Moves to the next token. */
 void kl_pl__advance(struct kl_pl *p);
 /* Returns true if the token is one of `words`, which are separated by spaces. */

@@ -8,12 +8,38 @@ bool kl_pl__is_assignment(const struct kl_pl *p) {
     return kl_pl__is_at(&ahead, ":= = . [");
 }
 
+/* Completes `in`, which computes a value for all of NEW or OLD. Their fields are separate variables, so the value is
+ * stored in a hidden one, from which another instruction copies the fields. */
+static enum kl_rc assign_trigger_row(struct kl_pl *p, struct kl_instruction *in, const struct kl_pl_target *target) {
+    struct kl_compiler *c = p->c;
+    const char *name = strcmp(target->name, "new") == 0 ? "NEW" : "OLD";
+    const char *type = kl_arena_printf(c->arena, "\"%s\".\"%s\"", c->table->ns, c->table->name);
+    struct kl_variable row;
+    KL_TRY(type != NULL ? kl_compiler__typed(c, name, type, &row) : kl_sql__no_memory(c->err));
+    row.column.nullable = false; /* the fields cannot represent a row that is NULL itself */
+    KL_TRY(kl_compiler__declare(c, row, &in->variable));
+
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf list = {0};
+    for (size_t i = 0; i < c->table->n_cols; i++) {
+        kl_buf_printf(&list, "%s\"%s\".", i > 0 ? ", " : "", name);
+        kl_name_to_sql(kl_slice_str(c->table->cols[i].name), &list);
+    }
+    KL_TRY(kl_compiler__emit(c, KL_DO_STATEMENT, &in));
+    KL_TRY(kl_pl__set_targets(p, in, target));
+    KL_TRY(kl_pl__select(p, in, &list));
+    in->sets_found = false;
+    return KL_OK;
+}
+
 static enum kl_rc compile_assign(struct kl_pl *p) {
     struct kl_pl_target *target;
     struct kl_instruction *in;
     KL_TRY(kl_pl__targets(p, &target));
     KL_TRY(target->next == NULL ? kl_pl__expect(p, ":= =") : kl_pl__syntax_error(p));
     KL_TRY(kl_pl__expression(p, "", KL_DO_ASSIGN, &in));
+    if (p->c->table != NULL && kl_pl__is_trigger_row(p, target)) {
+        return assign_trigger_row(p, in, target);
+    }
     KL_TRY(kl_pl__set_targets(p, in, target));
     in->variable = in->targets[0];
     return KL_OK;

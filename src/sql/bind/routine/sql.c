@@ -242,31 +242,66 @@ static void put_parameter(const struct kl_compiler *c, size_t variable, struct k
     }
 }
 
+/* Returns true for all of NEW or OLD, unless a declared variable has that name. */
 static bool is_whole_row(const struct kl_compiler *c, const PgQuery__ColumnRef *ref) {
-    return is_record(c, kl_pg__string(ref->fields[0])) && (ref->n_fields == 1 || kl_pg__string(ref->fields[1]) == NULL);
+    const char *name = kl_pg__string(ref->fields[0]);
+    bool is_row = is_record(c, name) && (ref->n_fields == 1 || kl_pg__string(ref->fields[1]) == NULL);
+    for (const struct kl_visible_variable *v = c->visible; is_row && v != NULL; v = v->next) {
+        is_row = strcmp(c->routine->variables[v->variable].column.name, name) != 0;
+    }
+    return is_row;
 }
 
-/* Counts the references to all of NEW or OLD that are neither converted to JSON nor operands of IS [NOT] DISTINCT
- * FROM. Elsewhere, the row constructor that replaces them would treat NULL fields differently from a record. */
-struct whole_rows {
-    const struct kl_compiler *compiler;
-    int n;
+/* The text that replaces all of NEW or OLD. The forms ROW_JSON and ROW_CONSTRUCTOR avoid building a record. */
+enum row_form {
+    ROW_RECORD,
+    ROW_JSON,        /* the argument of a conversion to JSON; also marks the name row_to_json before it */
+    ROW_CONSTRUCTOR, /* an operand of IS [NOT] DISTINCT FROM between two such rows */
+    ROW_VALUES,      /* NEW.* in VALUES or ROW() */
+    ROW_COLUMNS      /* NEW.* in a select list */
 };
 
-static void add_whole_row(void *ctx, ProtobufCMessage *m) {
-    struct whole_rows *rows = ctx;
-    rows->n += is_whole_row(rows->compiler, (const PgQuery__ColumnRef *)m);
+struct whole_rows {
+    const struct kl_compiler *compiler;
+    enum row_form *at; /* indexed by the offset in the statement */
+};
+
+static bool is_row_node(const struct whole_rows *rows, const PgQuery__Node *n) {
+    return n != NULL && n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && is_whole_row(rows->compiler, n->column_ref);
 }
 
-static void subtract_compared_rows(void *ctx, ProtobufCMessage *m) {
-    struct whole_rows *rows = ctx;
+static void note_compared_rows(void *ctx, ProtobufCMessage *m) {
+    const struct whole_rows *rows = ctx;
     const PgQuery__AExpr *e = (const PgQuery__AExpr *)m;
     if ((e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_DISTINCT ||
             e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NOT_DISTINCT) &&
-        e->lexpr->node_case == PG_QUERY__NODE__NODE_COLUMN_REF &&
-        e->rexpr->node_case == PG_QUERY__NODE__NODE_COLUMN_REF) {
-        rows->n -=
-            is_whole_row(rows->compiler, e->lexpr->column_ref) + is_whole_row(rows->compiler, e->rexpr->column_ref);
+        is_row_node(rows, e->lexpr) && is_row_node(rows, e->rexpr)) {
+        rows->at[e->lexpr->column_ref->location] = rows->at[e->rexpr->column_ref->location] = ROW_CONSTRUCTOR;
+    }
+}
+
+static void note_star(const struct whole_rows *rows, const PgQuery__Node *n, enum row_form form) {
+    if (is_row_node(rows, n) && n->column_ref->n_fields == 2) {
+        rows->at[n->column_ref->location] = form;
+    }
+}
+
+static void note_selected_stars(void *ctx, ProtobufCMessage *m) {
+    const PgQuery__SelectStmt *s = (const PgQuery__SelectStmt *)m;
+    for (size_t i = 0; i < s->n_target_list; i++) {
+        note_star(ctx, s->target_list[i]->res_target->val, ROW_COLUMNS);
+    }
+    for (size_t i = 0; i < s->n_values_lists; i++) {
+        for (size_t k = 0; k < s->values_lists[i]->list->n_items; k++) {
+            note_star(ctx, s->values_lists[i]->list->items[k], ROW_VALUES);
+        }
+    }
+}
+
+static void note_row_stars(void *ctx, ProtobufCMessage *m) {
+    const PgQuery__RowExpr *row = (const PgQuery__RowExpr *)m;
+    for (size_t i = 0; i < row->n_args; i++) {
+        note_star(ctx, row->args[i], ROW_VALUES);
     }
 }
 
@@ -280,29 +315,24 @@ static const PgQuery__ColumnRef *json_row(const struct kl_compiler *c, const PgQ
     return is_whole_row(c, f->args[0]->column_ref) ? f->args[0]->column_ref : NULL;
 }
 
-static void subtract_json_row(void *ctx, ProtobufCMessage *m) {
-    struct whole_rows *rows = ctx;
-    rows->n -= json_row(rows->compiler, (const PgQuery__FuncCall *)m) != NULL;
-}
-
-struct json_rows {
-    const struct kl_compiler *compiler;
-    bool *at; /* true at the offsets of each such argument, and of the name row_to_json before it */
-};
-
 static void note_json_row(void *ctx, ProtobufCMessage *m) {
-    const struct json_rows *rows = ctx;
+    const struct whole_rows *rows = ctx;
     const PgQuery__FuncCall *f = (const PgQuery__FuncCall *)m;
     const PgQuery__ColumnRef *ref = json_row(rows->compiler, f);
-    if (ref != NULL && rows->compiler->table != NULL) {
-        rows->at[ref->location] = true;
-        rows->at[f->location] = strcmp(kl_pg__string(f->funcname[0]), "row_to_json") == 0;
+    if (ref != NULL) {
+        rows->at[ref->location] = ROW_JSON;
+        rows->at[f->location] = strcmp(kl_pg__string(f->funcname[0]), "row_to_json") == 0 ? ROW_JSON : ROW_RECORD;
     }
+}
+
+/* Returns true if the trigger's event has no such row. */
+static bool lacks_row(const struct kl_compiler *c, const char *record) {
+    return c->is_per_statement || c->event == (strcmp(record, "new") == 0 ? KL_TRIGGER_DELETE : KL_TRIGGER_INSERT);
 }
 
 /* Appends NEW or OLD as a JSON object, or NULL if the event has no such row. */
 static enum kl_rc put_json_row(struct kl_compiler *c, const char *record, struct kl_buf *out) {
-    if (c->is_per_statement || c->event == (strcmp(record, "new") == 0 ? KL_TRIGGER_DELETE : KL_TRIGGER_INSERT)) {
+    if (lacks_row(c, record)) {
         kl_buf_puts(out, " NULL::json");
         return KL_OK;
     }
@@ -320,20 +350,37 @@ static enum kl_rc put_json_row(struct kl_compiler *c, const char *record, struct
     return KL_OK;
 }
 
+/* Appends the replacement of all of NEW or OLD. */
+static enum kl_rc put_row(struct kl_compiler *c, const char *record, enum row_form form, struct kl_buf *out) {
+    if (form == ROW_JSON) {
+        return put_json_row(c, record, out);
+    }
+    bool is_null = form == ROW_RECORD && lacks_row(c, record);
+    bool is_constructor = !is_null && (form == ROW_RECORD || form == ROW_CONSTRUCTOR);
+    kl_buf_puts(out, form == ROW_RECORD ? " (CAST(" : "");
+    kl_buf_puts(out, is_null ? "NULL" : "");
+    kl_buf_puts(out, is_constructor ? " ROW(" : "");
+    for (size_t i = 0, variable; !is_null && i < c->table->n_cols; i++) {
+        KL_TRY(kl_compiler__lookup(c, record, c->table->cols[i].name, &variable));
+        kl_buf_puts(out, i > 0 ? "," : "");
+        put_parameter(c, variable, out);
+        if (form == ROW_COLUMNS) {
+            kl_buf_puts(out, " AS ");
+            kl_name_to_sql(kl_slice_str(c->table->cols[i].name), out);
+        }
+    }
+    kl_buf_puts(out, is_constructor ? ")" : "");
+    if (form == ROW_RECORD) {
+        kl_buf_printf(out, " AS \"%s\".\"%s\"))", c->table->ns, c->table->name);
+    }
+    return KL_OK;
+}
+
 /* Appends the replacement of a column reference, or nothing if it does not name a variable. */
 static enum kl_rc put_reference(
     struct kl_compiler *c, struct kl_instruction *in, const PgQuery__ColumnRef *ref, struct kl_buf *out) {
     const char *first = kl_pg__string(ref->fields[0]), *last = kl_pg__string(ref->fields[ref->n_fields - 1]);
     size_t variable = SIZE_MAX;
-    if (c->table != NULL && is_whole_row(c, ref)) {
-        for (size_t i = 0; i < c->table->n_cols; i++) {
-            KL_TRY(kl_compiler__lookup(c, first, c->table->cols[i].name, &variable));
-            kl_buf_puts(out, i == 0 ? " ROW(" : ",");
-            put_parameter(c, variable, out);
-        }
-        kl_buf_putc(out, ')');
-        return KL_OK;
-    }
     if (last != NULL && ref->n_fields <= 2) {
         KL_TRY(kl_compiler__lookup(c, ref->n_fields == 2 ? first : NULL, last, &variable));
     }
@@ -425,8 +472,14 @@ static enum kl_rc replace_variables(
     struct kl_tok token;
     kl_pg__each(tree, &pg_query__column_ref__descriptor, note_reference, by_offset);
     kl_pg__each(tree, &pg_query__select_stmt__descriptor, forget_sort_names, by_offset);
-    kl_autofree bool *is_json = kl_xcalloc(text.len + 1, sizeof(*is_json));
-    kl_pg__each(tree, &pg_query__func_call__descriptor, note_json_row, &(struct json_rows){c, is_json});
+    kl_autofree enum row_form *forms = kl_xcalloc(text.len + 1, sizeof(*forms));
+    if (c->table != NULL) {
+        struct whole_rows rows = {c, forms};
+        kl_pg__each(tree, &pg_query__func_call__descriptor, note_json_row, &rows);
+        kl_pg__each(tree, &pg_query__a__expr__descriptor, note_compared_rows, &rows);
+        kl_pg__each(tree, &pg_query__select_stmt__descriptor, note_selected_stars, &rows);
+        kl_pg__each(tree, &pg_query__row_expr__descriptor, note_row_stars, &rows);
+    }
     kl_autofree bool *is_output = kl_xcalloc(text.len + 1, sizeof(*is_output));
     kl_pg__each(tree, &pg_query__res_target__descriptor, note_output, is_output);
     bool names_record = false;
@@ -435,7 +488,7 @@ static enum kl_rc replace_variables(
     kl_sql__scan_init(&lexer, text);
     for (kl_sql__scan(&lexer, &token); token.kind != KL_TOK_END; kl_sql__scan(&lexer, &token)) {
         const PgQuery__ColumnRef *ref = by_offset[token.text.ptr - text.ptr];
-        bool as_json = is_json[token.text.ptr - text.ptr];
+        enum row_form form = forms[token.text.ptr - text.ptr];
         int64_t number;
         if (token.kind == KL_TOK_PARAM && kl_parse_i64(kl_slice_from(token.text, 1), &number) &&
             needs_cast(c, number)) {
@@ -443,7 +496,7 @@ static enum kl_rc replace_variables(
             put_parameter(c, (size_t)number - 1, out);
             copied = token.text.ptr + token.text.len;
         }
-        if (ref == NULL && !as_json) {
+        if (ref == NULL && form != ROW_JSON) {
             continue;
         }
         kl_buf_slice(out, kl_slice(copied, (size_t)(token.text.ptr - copied)));
@@ -454,14 +507,15 @@ static enum kl_rc replace_variables(
             continue;
         }
         size_t from = out->len;
-        KL_TRY(as_json ? put_json_row(c, kl_pg__string(ref->fields[0]), out) : put_reference(c, in, ref, out));
+        bool is_row = c->table != NULL && is_whole_row(c, ref);
+        KL_TRY(is_row ? put_row(c, kl_pg__string(ref->fields[0]), form, out) : put_reference(c, in, ref, out));
         if (out->len == from) {
             continue;
         }
         for (size_t i = 1; i < 2 * ref->n_fields - 1; i++) {
             kl_sql__scan(&lexer, &token);
         }
-        if (is_output[ref->location]) { /* the column keeps the name of the variable */
+        if (is_output[ref->location] && token.text.ptr[0] != '*') { /* the column keeps the name of the variable */
             kl_buf_printf(out, " AS %.*s", KL_FMT(token.text));
         }
         struct kl_variable_use *use = KL_ARENA_NEW(c->arena, struct kl_variable_use);
@@ -470,7 +524,8 @@ static enum kl_rc replace_variables(
         }
         *use = (struct kl_variable_use){
             in->uses, from, out->len, kl_slice(copied, (size_t)(token.text.ptr - copied) + token.text.len)};
-        if (names_record || !is_record(c, kl_pg__string(ref->fields[0]))) {
+        if (names_record || (ref->n_fields == 1 && form == ROW_RECORD) ||
+            !is_record(c, kl_pg__string(ref->fields[0]))) {
             in->uses = use;
         }
         copied += use->name.len;
@@ -519,13 +574,6 @@ static enum kl_rc prepare_statement(struct kl_compiler *c, struct kl_instruction
     size_t highest = kl_sql_count_params(kl_slice_str(in->sql));
     if (highest > (c->header != NULL ? c->header->n_arguments : 0)) {
         return kl_fail_state(c->err, KL_E_EXEC, KL_STATE_UNDEFINED_PARAMETER, "there is no parameter $%zu", highest);
-    }
-    struct whole_rows rows = {c, 0};
-    kl_pg__each(tree, &pg_query__column_ref__descriptor, add_whole_row, &rows);
-    kl_pg__each(tree, &pg_query__a__expr__descriptor, subtract_compared_rows, &rows);
-    kl_pg__each(tree, &pg_query__func_call__descriptor, subtract_json_row, &rows);
-    if (rows.n > 0) {
-        return kl_sql__unavailable(c->err, "NEW or OLD as a whole, except with IS DISTINCT FROM or to_jsonb(),");
     }
     struct kl_buf out = {0};
     enum kl_rc rc = replace_variables(c, in, tree, &out);
