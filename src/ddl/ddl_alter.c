@@ -11,6 +11,7 @@
 #include "ddl/ddl_internal.h"
 #include "ddl/dependents.h"
 #include "sql/bind/bind.h"
+#include "sql/bind/routine/call.h"
 #include "sql/bind/stored_columns.h"
 #include "sql/bind/table_expressions.h"
 #include "sql/command/show_create.h"
@@ -158,6 +159,9 @@ static enum kl_rc check_condition(struct row_check *p, const struct kl_row_view 
         kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_CHECK_VIOLATION, "check constraint \"%.*s\" of table %s %s",
             KL_FMT(constraint), p->table->qualified.ptr,
             fails ? "cannot be evaluated for some row" : "is violated by some row");
+        if (fails && kl_sql_has_statement_call(p->check)) {
+            kl_err_hint(err, "ALTER TABLE cannot call a function that uses tables. Add the constraint with NOT VALID.");
+        }
         kl_autofree char *name = kl_xprintf("%.*s", KL_FMT(constraint));
         kl_err_set_constraint(err, p->table->ns, p->table->name, name);
         return KL_E_CONSTRAINT;
@@ -592,6 +596,15 @@ static enum kl_rc drop_unique(
     return kl_cat_drop_index(d->catalog, t->id, x->id, err);
 }
 
+/* Rejects an expression of a STREAM table that needs a transaction. `e` may be NULL. */
+static enum kl_rc check_stream_call(const struct kl_table *t, const struct kl_expr *e, struct kl_err *err) {
+    if (t->type != KL_TABLE_STREAM || !kl_sql_has_statement_call(e)) {
+        return KL_OK;
+    }
+    return kl_fail(err, KL_E_UNSUPPORTED,
+        "a default or check of STREAM table %s cannot call a function that uses tables or sequences", t->qualified.ptr);
+}
+
 /* Binds the table's CHECK conditions and DEFAULT expressions again before the change is committed. They are stored as
  * text, which a type change may invalidate. */
 static enum kl_rc check_expressions(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
@@ -604,10 +617,11 @@ static enum kl_rc check_expressions(struct kl__ddl *d, const struct kl_table *t,
             err->position = 0;
             return rc;
         }
+        KL_TRY(check_stream_call(t, e, err));
     }
     for (size_t i = 0; i < t->n_cols; i++) {
         const struct kl_column *c = &t->cols[i];
-        struct kl_expr *e;
+        struct kl_expr *e = NULL;
         enum kl_rc rc =
             c->def.kind == KL_DEFAULT_EXPR ? kl_sql_bind_default(ctx, t, c, d->run->request->arena, &e, err) : KL_OK;
         if (rc != KL_OK) {
@@ -615,6 +629,7 @@ static enum kl_rc check_expressions(struct kl__ddl *d, const struct kl_table *t,
             kl_err_hint(err, "Run ALTER COLUMN %s DROP DEFAULT first.", c->name);
             return rc;
         }
+        KL_TRY(check_stream_call(t, e, err));
     }
     const struct kl_table_expressions *bound;
     return kl_sql_table_expressions(t, &bound, err);

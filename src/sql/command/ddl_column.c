@@ -302,7 +302,6 @@ static enum kl_rc check_default(
         [KL_DEFAULT_NOW] = "NOW() requires a TIMESTAMP, DATETIME, DATE, TIME or TEXT column",
         [KL_DEFAULT_SNOWFLAKE] = "SNOWFLAKE_ID() is a 64-bit number and requires a BIGINT or TEXT column",
         [KL_DEFAULT_SEQUENCE] = "an identity column must be SMALLINT, INT or BIGINT",
-        [KL_DEFAULT_NEXTVAL] = "nextval() requires a SMALLINT, INT or BIGINT column",
         [KL_DEFAULT_UUID_V7] = "UUID_V7() requires a UUID or TEXT column",
         [KL_DEFAULT_ULID] = "ULID() and CURRENT_USER() require a TEXT column",
         [KL_DEFAULT_CURRENT_USER] = "ULID() and CURRENT_USER() require a TEXT column",
@@ -349,16 +348,21 @@ static enum kl_rc simple_default(
     return KL_OK;
 }
 
+/* Returns true if the default at `ahead` is a call of nextval(), and not a larger expression. */
+static bool is_only_nextval(struct kl_parser ahead) {
+    struct kl_slice argument;
+    ahead.err = &(struct kl_err){0};
+    return kl_sql__take(&ahead, "nextval") && kl_sql__take_parens(&ahead, &argument) == KL_OK &&
+           (column_ends(&ahead) || kl_sql__ends_default(&ahead));
+}
+
 enum kl_rc kl_sql__take_default(
     struct kl_parser *p, struct kl_slice column, struct kl_type type, struct kl_default *ret) {
     int at = kl_sql__here(p);
     bool is_simple;
-    if (kl_sql__take(p, "nextval")) {
-        KL_TRY(kl_sql__take_nextval(p, ret));
-        if (!column_ends(p) && !kl_sql__ends_default(p)) {
-            return kl_sql__unsupported_here(p, "an expression on DEFAULT nextval()", "Use the call alone.");
-        }
-        return check_default(p, column, type, ret->kind, at);
+    if (kl_default_fits(KL_DEFAULT_NEXTVAL, type) && is_only_nextval(*p)) {
+        kl_sql__advance(p);
+        return kl_sql__take_nextval(p, ret);
     }
     KL_TRY(simple_default(p, type, ret, &ret->value, &is_simple));
     enum kl_rc rc = is_simple ? KL_OK : kl_sql__take_default_expr(p, type, ret);

@@ -199,6 +199,9 @@ enum kl_rc kl_sql__bind_statement(const struct kl_sql_ctx *ctx, const struct kl_
     if (plan->write->query != NULL) {
         plan->uses |= plan->write->query->uses & KL_USES_STATEMENTS;
     }
+    if (definitions_run_statements(plan)) {
+        plan->uses |= KL_USES_STATEMENTS | KL_USES_SEVERAL_CALLS;
+    }
     KL_TRY(kl_sql__check_assignments(ctx->dialect, plan, err));
     return kl_sql__bind_write_triggers(ctx, plan, err);
 }

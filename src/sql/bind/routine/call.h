@@ -22,6 +22,8 @@ struct kl_routine_call {
 uint64_t kl_call__count_inlined(void);
 /* Returns true if e itself calls a function that runs statements. */
 bool kl_sql_runs_statements(const struct kl_expr *e);
+/* Returns true if e, which may be NULL, contains such a call. */
+bool kl_sql_has_statement_call(const struct kl_expr *e);
 /* Returns true if e contains a volatile subquery, or a volatile call that runs statements or takes a lock. */
 bool kl_sql_may_write(const struct kl_expr *e);
 /* Returns the call if the plan consists of one whose `statements` are set, and otherwise NULL. */

@@ -147,6 +147,14 @@ static struct kl_routine_call *incomplete_call(const struct kl_expr *e) {
 
 bool kl_sql_runs_statements(const struct kl_expr *e) { return incomplete_call(e) != NULL; }
 
+bool kl_sql_has_statement_call(const struct kl_expr *e) {
+    bool has = e != NULL && kl_sql_runs_statements(e);
+    for (size_t i = 0; e != NULL && !has && i < e->n_args; i++) {
+        has = kl_sql_has_statement_call(e->args[i]);
+    }
+    return has;
+}
+
 bool kl_sql_may_write(const struct kl_expr *e) {
     if (!kl_expr_volatile(e)) {
         return false;
@@ -520,6 +528,11 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
                         (b->ctx->avoids_inlining || must_see_writes(call, b));
     bool may_inline = form == CALL_OR_INLINE && !call->header.is_security_definer && !prefers_call;
     may_inline |= b->bind_body != NULL && form != CALL_ROWS;
+    if (b->call_ctx != NULL && !kl_call__is_inlining()) {
+        /* A default or a check constraint runs in the write that uses it. A default has a new value for each row. */
+        c->uses = b->no_columns != NULL ? KL_USES_RANDOM : 0;
+        return kl_call__interpret(call, b, ret);
+    }
     if (may_inline && call->query.sql != NULL && !needs_assignment(c)) {
         b->uses |= declared;
         n_inlined++;
