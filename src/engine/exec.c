@@ -41,6 +41,7 @@
 #include "request/migration/empty_result.h"
 #include "request/notices.h"
 #include "request/remote_rows.h"
+#include "request/settings.h"
 #include "request/timeout.h"
 #include "request/txn/on_commit.h"
 #include "request/user_statements.h"
@@ -355,6 +356,7 @@ static void fail_statement(struct kl__run *r, enum kl_rc rc) {
  * statement failed, which ends the request, or it was the last part of a split statement (such as DROP TABLE a, b) and
  * the commit of all parts has started, or its withheld result is being sent. */
 static bool end_statement(struct kl__run *r) {
+    kl__settings_end_statement(r);
     /* These are only the locks of a statement outside an open transaction, which has a locker of its own. */
     kl__locks_release(&r->locker);
     if (r->rc == KL_OK && r->compound_results != NULL && !kl__compound_must_commit(r) && kl__compound_send_row(r)) {
@@ -987,7 +989,7 @@ static bool can_skip_read_barrier(struct kl_raft *c, const struct kl_exec *x) {
 
 /* Applies the check of SET ROLE for set_config(). Runs on the thread that evaluates the call. */
 static enum kl_rc check_role(struct kl_sequence_calls *calls, struct kl_slice role, struct kl_err *err) {
-    struct kl__run *r = KL_CONTAINER_OF(calls, struct kl__run, sequences);
+    struct kl__run *r = KL_CONTAINER_OF(calls, struct kl__run, calls.sequences);
     struct kl_session login = r->request->session;
     if (kl_slice_eq_str(role, "none") || kl_slice_eq(role, login.user)) {
         return KL_OK;
@@ -1015,9 +1017,9 @@ void kl_engine_resume(struct kl_engine_loop *l, struct kl_exec *x, const struct 
     if (last_ids != NULL) {
         r->last_ids = *last_ids;
     }
-    r->sequences.call = kl__sequence_call;
-    r->sequences.notify = kl__notify;
-    r->sequences.check_role = check_role;
+    r->calls.sequences.call = kl__sequence_call;
+    r->calls.sequences.notify = kl__notify;
+    r->calls.sequences.check_role = check_role;
 
     if (!can_skip_read_barrier(l->engine->cluster, x) && !is_status_query(r)) {
         kl__run_after_read_barrier(r, after_read_barrier);

@@ -10,6 +10,7 @@
 #include "request/attempt.h"
 #include "request/do_block.h"
 #include "request/function_call.h"
+#include "request/settings.h"
 #include "request/txn/results.h"
 #include "storage/writer/replicate.h"
 #include "txn/open.h"
@@ -125,6 +126,7 @@ bool kl__compound_restart(struct kl__run *r) {
     }
     r->open->locker.can_restart = true;
 
+    kl__settings_roll_back(r, 0);
     g->value = NULL;
     g->rows = 0;
     kl_arena_reset(&g->attempt);

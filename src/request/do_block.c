@@ -8,6 +8,7 @@
 #include "base/steps_scope.h"
 #include "request/groups/home.h"
 #include "request/routine_host.h"
+#include "request/settings.h"
 #include "sql/bind/routine/call.h"
 #include "sql/exec/exec.h"
 #include "storage/writer/pool.h"
@@ -86,6 +87,7 @@ static enum kl_rc load_statement(struct kl__run *r, struct kl__do_block *block, 
     block->part = (struct kl_exec_part){.params = params.vals, .n_params = params.n};
     KL_TRY(kl_routine_statement(&block->frame, &budget, &block->part.sql, r->err));
 
+    kl__settings_end_statement(r);
     kl__run_release_statements(r);
     r->n_stmts = r->cap_stmts = r->current = 0;
     r->ctx.session = &block->outer.stmts[block->outer.i].session;
@@ -122,12 +124,17 @@ static enum kl_rc run_statement(struct kl_routine_host *host, struct kl_frame *f
 }
 
 static enum kl_rc begin_block(struct kl_routine_host *host, struct kl_err *err) {
-    return kl__open_savepoint(KL_CONTAINER_OF(host, struct kl__do_block, host)->request->open, SAVEPOINT, err);
+    struct kl__do_block *block = KL_CONTAINER_OF(host, struct kl__do_block, host);
+    KL_ASSERT(block->frame.n_blocks < KL_LEN(block->settings_marks));
+    block->settings_marks[block->frame.n_blocks] = (uint16_t)kl__settings_mark(block->request);
+    return kl__open_savepoint(block->request->open, SAVEPOINT, err);
 }
 
 static enum kl_rc end_block(struct kl_routine_host *host, bool keeps_changes, struct kl_err *err) {
-    struct kl__open_txn *txn = KL_CONTAINER_OF(host, struct kl__do_block, host)->request->open;
+    struct kl__do_block *block = KL_CONTAINER_OF(host, struct kl__do_block, host);
+    struct kl__open_txn *txn = block->request->open;
     if (!keeps_changes) {
+        kl__settings_roll_back(block->request, block->settings_marks[block->frame.n_blocks]);
         KL_TRY(kl__open_rollback_to(txn, SAVEPOINT, err));
     }
     return kl__open_release_savepoint(txn, SAVEPOINT, err);

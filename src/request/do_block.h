@@ -20,6 +20,8 @@ struct kl__do_block {
     struct kl_ambiguity_checker ambiguity;
     uint64_t checked_catalog; /* the catalog version for which `ambiguity` is valid */
     bool awaits_result;       /* true if the current instruction's SQL has been started */
+    /* for each block with handlers, the settings at its start; sql/bind/routine/plpgsql.c limits their depth */
+    uint16_t settings_marks[65];
     void (*run)(struct kl__run *r);
     struct {
         struct kl__stmt *stmts;

@@ -18,6 +18,7 @@
 #include "request/idempotency.h"
 #include "request/migration/backfill.h"
 #include "request/migration/migration.h"
+#include "request/settings.h"
 #include "request/txn/execute.h"
 #include "sql/bind/routine/call.h"
 #include "sql/exec/trigger_depth.h"
@@ -38,6 +39,7 @@
 struct kl__block_savepoint {
     struct kl__block_savepoint *outer;
     struct kl__savepoint at;
+    size_t settings_mark;
 };
 
 /* One statement of a routine. */
@@ -411,7 +413,8 @@ static enum kl_rc begin_block(struct kl_routine_host *base, struct kl_err *err) 
     }
     struct kl__block_savepoint *savepoint = kl_xmalloc(sizeof(*savepoint));
     kl__workspace_leave(ws);
-    *savepoint = (struct kl__block_savepoint){host->savepoint, kl__workspace_save(ws)};
+    *savepoint =
+        (struct kl__block_savepoint){host->savepoint, kl__workspace_save(ws), kl__settings_mark(host->txn->run)};
     kl__workspace_enter(ws);
     host->savepoint = savepoint;
     return KL_OK;
@@ -464,6 +467,7 @@ static enum kl_rc end_block(struct kl_routine_host *base, bool keeps_changes, st
         kl__workspace_forget(ws, &savepoint->at);
     } else {
         kl__workspace_restore(ws, &savepoint->at);
+        kl__settings_roll_back(host->txn->run, savepoint->settings_mark);
     }
     kl__workspace_enter(ws);
     host->savepoint = savepoint->outer;
@@ -490,6 +494,7 @@ static enum kl_rc user_exists(
 
 void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x) {
     KL_ASSERT(x->run->ctx.routines == NULL);
+    kl__settings_begin_attempt(x->run);
     *host = (struct kl__routine_host){
         .base = {.run = run_statement,
             .begin_block = begin_block,

@@ -17,6 +17,7 @@
 #include "request/timeout.h"
 #include "request/write_reach.h"
 #include "sql/settings/migration.h"
+#include "sql/settings/settings.h"
 #include "storage/writer/locks/locks.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/replicate.h"
@@ -175,6 +176,7 @@ static void end_run(struct kl__run *r, enum kl_rc rc) {
         rc = kl__idempotency_after_failure(r, rc);
     }
     kl__run_release_statements(r);
+    kl_settings_free(r->calls.settings);
     kl__running_leave(r->engine->activity.queries, &r->query.running);
 
     /* The run is in the request's arena, which the callback may free, so the callback comes last. */

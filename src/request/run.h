@@ -5,6 +5,7 @@
 
 #include "request/call_retry.h"
 #include "request/request.h"
+#include "sql/func/routine_settings.h"
 #include "storage/jobs/running.h"
 #include "storage/writer/pool.h"
 #include "txn/dml/dml.h"
@@ -96,7 +97,10 @@ struct kl__run {
         bool found;
     } probe;                                    /* the last search for other users' rows (migration/backfill.c) */
     struct kl__backfills *committing_backfills; /* see kl__backfill_prepare_commit; in the arena, or NULL */
-    struct kl_sequence_calls sequences;
+    struct kl_request_calls calls;
+    /* the settings before the current statement's first attempt (settings.h), if it has begun */
+    size_t settings_mark;
+    bool has_settings_mark;
     struct kl__held_counters counters; /* sequence counters that were changed outside an open transaction */
     struct kl_last_ids last_ids;       /* values for currval() and lastval() if the request has no connection */
     /* collects the results of the actions of a multi-action statement, such as DROP TABLE a, b; otherwise NULL */

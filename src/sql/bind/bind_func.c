@@ -13,6 +13,7 @@
 #include "sql/expr/uses.h"
 #include "sql/func/func.h"
 #include "sql/func/host.h"
+#include "sql/func/routine_settings.h"
 #include "sql/func/signature.h"
 
 #include <stdio.h>
@@ -49,7 +50,8 @@ uint16_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
         uses |= f->flags & KL_FUNC_CLAIMS ? KL_USES_CLAIMS : 0;
         uses |= f->flags & KL_FUNC_SEQUENCE ? KL_USES_SEQUENCE : 0;
         uses |= f->flags & KL_FUNC_NOTIFY ? KL_USES_SEQUENCE | KL_USES_NOTIFY : 0;
-        bool needs_host = kl_func_takes_lock(f) || kl_slice_eq_str(name, "kalam_user_exists");
+        bool needs_host = kl_func_takes_lock(f) || kl_slice_eq_str(name, "kalam_user_exists") ||
+                          kl_slice_eq_str(name, KL_ROUTINE_SET_CONFIG);
         uses |= needs_host ? KL_USES_SEQUENCE | KL_USES_STATEMENTS : 0;
         uses |= kl_slice_eq_str(name, "file_url") ? KL_USES_FILE_URL : 0;
         if (f->flags & KL_FUNC_VOLATILE) {

@@ -4,6 +4,7 @@
 #include "sql/expr/set_clauses.h"
 #include "sql/func/family.h"
 #include "sql/func/host.h"
+#include "sql/func/routine_settings.h"
 #include "sql/func/settings.h"
 
 /* Returns the caller's session, or NULL if the caller is anonymous. */
@@ -92,6 +93,12 @@ static enum kl_rc reject_request_setting(const struct kl_session *s, struct kl_s
     return KL_OK;
 }
 
+/* Returns the state of the caller's request, or NULL. */
+static struct kl_request_calls *request_of(const struct kl_eval *ev) {
+    struct kl_sequence_calls *calls = ev->session != NULL ? ev->session->sequences : NULL;
+    return calls != NULL ? KL_CONTAINER_OF(calls, struct kl_request_calls, sequences) : NULL;
+}
+
 enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
     const struct kl_slice name = kl_val_slice(&args[0]), claim_prefix = KL_S("request.jwt.claim.");
     if (kl_slice_ieq_str(name, "request.jwt.claims")) {
@@ -109,15 +116,20 @@ enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
     }
     bool missing_ok = e->n_args > 1 && args[1].b;
     struct kl_slice value;
-    enum kl_rc rc = kl_settings_get(kl_func__visible_settings(e, ev), name, ev->arena, &value, err);
+    struct kl_settings *settings = kl_func__visible_settings(e, ev);
+    if (!e->in_policy && kl_func__settings(ev) == NULL && request_of(ev) != NULL && !ev->session->in_policy) {
+        settings = request_of(ev)->settings;
+    }
+    enum kl_rc rc = kl_settings_get(settings, name, ev->arena, &value, err);
     if (rc == KL_OK) {
         *ret = kl_val_text(value);
     }
     return rc == KL_E_NOT_FOUND && missing_ok ? KL_OK : rc;
 }
 
-enum kl_rc kl_func__set_config(KL_FUNC_ARGS) {
-    struct kl_settings *settings = kl_func__settings(ev);
+/* Implements set_config() for these settings, which may be NULL. */
+static enum kl_rc set_config(struct kl_settings *settings, struct kl_eval *ev, const struct kl_val *args,
+    struct kl_val *ret, struct kl_err *err) {
     if (args[0].null) {
         return kl_fail(err, KL_E_INVALID_INPUT, "SET requires parameter name");
     }
@@ -150,4 +162,41 @@ enum kl_rc kl_func__set_config(KL_FUNC_ARGS) {
     KL_TRY(kl_settings_get(settings, name, ev->arena, &value, err));
     *ret = kl_val_text(value);
     return KL_OK;
+}
+
+enum kl_rc kl_func__set_config(KL_FUNC_ARGS) { return set_config(kl_func__settings(ev), ev, args, ret, err); }
+
+/* ---- parameters in stored code ---- */
+
+bool kl_setting_is_of_application(struct kl_slice name) {
+    static const char *const reserved[] = {"request.", "response.", "kalam.", "plpgsql."};
+    bool is_own = name.len > 0 && memchr(name.ptr, '.', name.len) != NULL && kl_setting_find(name) == NULL;
+    for (size_t i = 0; is_own && i < KL_LEN(reserved); i++) {
+        is_own = !kl_slice_ieq_str(kl_slice_head(name, strlen(reserved[i])), reserved[i]);
+    }
+    return is_own && !kl_setting_is_tuning(name);
+}
+
+enum kl_rc kl_check_routine_parameter(struct kl_slice name, struct kl_err *err) {
+    if (kl_setting_is_tuning(name) || kl_setting_is_of_application(name)) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_UNSUPPORTED, "set_config() in a function or DO block cannot change parameter \"%.*s\"",
+        KL_FMT(kl_utf8_cut(name, 100)));
+    kl_err_hint(err, "Stored code can change only planner settings and an application's parameters, such as app.step.");
+    return KL_E_UNSUPPORTED;
+}
+
+enum kl_rc kl_func__routine_set_config(KL_FUNC_ARGS) {
+    struct kl_request_calls *request = request_of(ev);
+    if (request == NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "set_config() cannot be called in this statement");
+    }
+    KL_TRY(args[0].null ? KL_OK : kl_check_routine_parameter(kl_val_slice(&args[0]), err));
+
+    struct kl_settings *settings = kl_func__settings(ev);
+    if (settings == NULL && request->settings == NULL) {
+        request->settings = kl_settings_new();
+    }
+    return set_config(settings != NULL ? settings : request->settings, ev, args, ret, err);
 }

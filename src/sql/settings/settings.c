@@ -28,6 +28,7 @@ struct kl_settings {
     pthread_mutex_t lock; /* protects all fields except the atomic ones */
     struct change *changes;
     size_t n, cap, n_committed, bytes;
+    size_t n_marked; /* no mark is beyond this position, so a later change can be replaced */
     _Atomic uint64_t version, reported_version;
     struct kl_time_settings time; /* the parsed values as of time_version */
     uint64_t time_version;
@@ -50,6 +51,7 @@ static void truncate_changes(struct kl_settings *s, size_t n) {
         free_change(s, &s->changes[--s->n]);
         s->version++;
     }
+    s->n_marked = KL_MIN(s->n_marked, n);
 }
 
 void kl_settings_free(struct kl_settings *s) {
@@ -201,11 +203,24 @@ static bool is_read_only(const struct kl_settings *s) {
     return strcmp(value_of(s, KL_S("transaction_read_only"), KL_SETTING_LOCAL), "on") == 0;
 }
 
+/* Removes a change that a new one makes unreachable, so that a trigger can set a parameter for each of many rows. */
+static void forget_replaced(struct kl_settings *s, struct kl_slice name, enum kl_setting_scope scope) {
+    for (size_t i = KL_MAX(s->n_marked, s->n_committed); i < s->n; i++) {
+        if (s->changes[i].scope == scope && kl_slice_ieq_str(name, s->changes[i].name)) {
+            free_change(s, &s->changes[i]);
+            memmove(&s->changes[i], &s->changes[i + 1], (--s->n - i) * sizeof(*s->changes));
+            s->version++;
+            return;
+        }
+    }
+}
+
 /* Records a change, or resets the setting to its startup value if value.ptr is NULL. Returns KL_E_TOO_LARGE if the list
  * is full. The caller holds the lock. */
 static enum kl_rc change(struct kl_settings *s, struct kl_slice name, struct kl_slice value,
     enum kl_setting_scope scope, struct kl_err *err) {
-    if (value.ptr == NULL) {
+    bool resets = value.ptr == NULL;
+    if (resets) {
         const char *start = value_of(s, name, KL_SETTING_START);
         value = kl_slice_str(start != NULL ? start : "");
     }
@@ -218,6 +233,9 @@ static enum kl_rc change(struct kl_settings *s, struct kl_slice name, struct kl_
         kl_slice_eq_str(value, last->value)) {
         /* Skip a repeat of the last change, as happens when a query calls set_config for every row. */
         return KL_OK;
+    }
+    if (!resets && has_capacity(s, name.len + value.len)) { /* RESET ALL iterates over the list */
+        forget_replaced(s, name, scope);
     }
     if (!has_capacity(s, name.len + value.len)) {
         return kl_fail(err, KL_E_TOO_LARGE,
@@ -319,6 +337,7 @@ enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err) {
 size_t kl_settings_mark(struct kl_settings *s) {
     pthread_mutex_lock(&s->lock);
     size_t mark = s->n - s->n_committed;
+    s->n_marked = s->n;
     pthread_mutex_unlock(&s->lock);
     return mark;
 }
@@ -351,7 +370,7 @@ void kl_settings_commit(struct kl_settings *s) {
                 s->changes[n++] = c;
             }
         }
-        s->n = s->n_committed = n;
+        s->n = s->n_committed = s->n_marked = n;
         s->version++;
     }
     pthread_mutex_unlock(&s->lock);
@@ -391,6 +410,7 @@ bool kl_settings_decode(struct kl_settings *s, struct kl_slice bytes) {
 
     /* Most forwarded statements change nothing, and a new version would make the session read all settings again. */
     if (n_committed == s->n_committed && has_same_changes(s, r)) {
+        s->n_marked = s->n;
         pthread_mutex_unlock(&s->lock);
         return true;
     }
@@ -406,6 +426,7 @@ bool kl_settings_decode(struct kl_settings *s, struct kl_slice bytes) {
         }
     }
     s->n_committed = KL_MIN((size_t)n_committed, s->n);
+    s->n_marked = s->n; /* the other node may have marks */
     r.failed |= !parse_time_settings(s);
     pthread_mutex_unlock(&s->lock);
     return !r.failed;

@@ -1,6 +1,7 @@
 /* Restricts the statements of routines, and completes their SQL at run time. See dynamic.h. */
 #include "sql/bind/routine/dynamic.h"
 #include "sql/bind/routine/compiler.h"
+#include "sql/func/routine_settings.h"
 #include "sql/settings/settings.h"
 #include "types/array.h"
 
@@ -10,9 +11,47 @@ static void note_writing_cte(void *ctx, ProtobufCMessage *m) {
     *(bool *)ctx |= ((PgQuery__CommonTableExpr *)m)->ctequery->node_case != PG_QUERY__NODE__NODE_SELECT_STMT;
 }
 
-static void note_set_config(void *ctx, ProtobufCMessage *m) {
+struct config_calls {
+    struct kl_compiler *compiler;
+    const char *sql;
+    char *copy; /* of `sql`, allocated for the first call */
+    enum kl_rc rc;
+};
+
+/* Renames a call of set_config() to KL_ROUTINE_SET_CONFIG, which has the same length and rejects most parameters. */
+static void restrict_set_config(void *ctx, ProtobufCMessage *m) {
+    struct config_calls *calls = ctx;
+    struct kl_compiler *c = calls->compiler;
     const PgQuery__FuncCall *call = (const PgQuery__FuncCall *)m;
-    *(bool *)ctx |= kl_slice_ieq_str(kl_pg__slice(kl_pg__string(call->funcname[call->n_funcname - 1])), "set_config");
+    const struct kl_slice name = kl_pg__slice(kl_pg__string(call->funcname[call->n_funcname - 1]));
+    if (calls->rc != KL_OK || !kl_slice_ieq_str(name, "set_config")) {
+        return;
+    }
+
+    struct kl_lexer lexer;
+    struct kl_tok token;
+    kl_sql__scan_init(&lexer, kl_slice_str(calls->sql + call->location));
+    for (size_t i = 0; i < 2 * call->n_funcname - 1; i++) {
+        kl_sql__scan(&lexer, &token);
+    }
+    const struct kl_slice written = token.kind == KL_TOK_IDENT ? kl_sql__tok_body(&token) : token.text;
+    bool is_built_in = call->n_funcname == 1 || strcmp(kl_pg__string(call->funcname[0]), "pg_catalog") == 0;
+    if (!is_built_in || !kl_slice_ieq(written, name)) {
+        calls->rc = kl_sql__unavailable(c->err, "this spelling of set_config() in a function or DO block");
+        return;
+    }
+
+    const char *parameter = call->n_args > 0 ? kl_pg__text_const(call->args[0]) : NULL;
+    calls->rc = parameter != NULL ? kl_check_routine_parameter(kl_slice_str(parameter), c->err) : KL_OK;
+    if (calls->copy == NULL) {
+        calls->copy = (char *)kl_arena_dup(c->arena, kl_slice_str(calls->sql)).ptr;
+    }
+    if (calls->copy == NULL) {
+        calls->rc = kl_sql__no_memory(c->err);
+        return;
+    }
+    static const char restricted[sizeof("set_config")] = KL_ROUTINE_SET_CONFIG;
+    memcpy(calls->copy + (written.ptr - calls->sql), restricted, written.len);
 }
 
 /* Replaces a NOTIFY statement with a call of pg_notify(). */
@@ -31,10 +70,11 @@ static enum kl_rc prepare_notify(struct kl_compiler *c, struct kl_instruction *i
 
 /* Replaces SET LOCAL with a call of set_config(). Rejects a setting that would affect the running statement. */
 static enum kl_rc prepare_set(struct kl_compiler *c, struct kl_instruction *in, const PgQuery__VariableSetStmt *s) {
+    bool is_own = kl_setting_is_of_application(kl_pg__slice(s->name));
     if (!s->is_local || s->n_args != 1 || s->args[0]->node_case != PG_QUERY__NODE__NODE_A_CONST ||
-        !kl_setting_is_allowed_in_routine(kl_pg__slice(s->name))) {
-        return kl_sql__unavailable(
-            c->err, "SET in PL/pgSQL, except SET LOCAL of statement_timeout or a planner setting,");
+        !(is_own || kl_setting_is_allowed_in_routine(kl_pg__slice(s->name)))) {
+        return kl_sql__unavailable(c->err,
+            "SET in PL/pgSQL, except SET LOCAL of statement_timeout, a planner setting or an application's parameter,");
     }
     if (c->routine->is_stable) {
         return kl_fail_state(
@@ -55,10 +95,10 @@ static enum kl_rc prepare_set(struct kl_compiler *c, struct kl_instruction *in, 
     if (in->text == NULL) {
         return kl_sql__no_memory(c->err);
     }
-    in->sets_timeout = !kl_setting_is_tuning(kl_pg__slice(s->name));
+    in->sets_timeout = !is_own && !kl_setting_is_tuning(kl_pg__slice(s->name));
 
     kl_auto_buf sql = {0};
-    kl_buf_puts(&sql, "SELECT set_config(");
+    kl_buf_puts(&sql, is_own ? "SELECT " KL_ROUTINE_SET_CONFIG "(" : "SELECT set_config(");
     kl_text_to_sql(kl_pg__slice(s->name), &sql);
     kl_buf_putc(&sql, ',');
     kl_text_to_sql(kl_slice_str(in->text), &sql);
@@ -79,11 +119,11 @@ enum kl_rc kl_compiler__check_statement(struct kl_compiler *c, struct kl_instruc
         return kl_sql__unavailable(c->err, "an SQL function that does not have exactly one statement");
     }
     const PgQuery__Node *n = tree->stmts[0]->stmt;
-    bool changes_settings = false;
-    kl_pg__each(tree, &pg_query__func_call__descriptor, note_set_config, &changes_settings);
-    if (changes_settings) {
-        return kl_sql__unavailable(c->err, "set_config() in a function or DO block");
-    }
+    struct config_calls calls = {.compiler = c, .sql = in->sql};
+    kl_pg__each(tree, &pg_query__func_call__descriptor, restrict_set_config, &calls);
+    KL_TRY(calls.rc);
+    in->sql = calls.copy != NULL ? calls.copy : in->sql;
+
     switch (n->node_case) {
     case PG_QUERY__NODE__NODE_TRANSACTION_STMT:
         return kl_sql__unavailable(c->err, "transaction control in PL/pgSQL");
@@ -147,7 +187,7 @@ static enum kl_rc check_string(struct kl_frame *f, struct kl_slice *ret, struct 
     }
     KL_TRY(rc == KL_E_BATCH_PARSE ? kl_fail(err, KL_E_INVALID_SQL, "unterminated quote or comment in EXECUTE") : rc);
 
-    struct kl_instruction in = {.op = f->at->op};
+    struct kl_instruction in = {.op = f->at->op, .sql = text.ptr};
     PgQuery__ParseResult *tree;
     KL_TRY(kl_pg__parse(text.ptr, false, &tree, err));
     rc = kl_compiler__check_statement(&c, &in, tree);
@@ -158,7 +198,7 @@ static enum kl_rc check_string(struct kl_frame *f, struct kl_slice *ret, struct 
     if (highest > (in.sets_found ? kl_routine_parameters(f).n : 0)) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_UNDEFINED_PARAMETER, "there is no parameter $%zu", highest);
     }
-    *ret = in.sql != NULL ? kl_slice_str(in.sql) : texts[0].text;
+    *ret = in.sql != text.ptr ? kl_slice_str(in.sql) : texts[0].text;
     return KL_OK;
 }
 

@@ -43,11 +43,11 @@ static bool is_at_variable(const struct reader *r) {
            !kl_sql__scan_punct(&ahead, '(');
 }
 
-/* Copies the rest of a statement, and consumes its semicolon. Returns false if the statement writes or locks rows, or
- * uses a system column, which the analysis of the calling statement would miss. */
+/* Copies the rest of a statement, and consumes its semicolon. Returns false if the statement writes or locks rows,
+ * changes a setting or uses a system column, which the analysis of the calling statement would miss. */
 static bool copy_statement(struct reader *r, struct kl_buf *out) {
-    static const char *const excluded[] = {
-        "insert", "update", "delete", "into", "share", "_seq", "\"_seq\"", "_deleted", "\"_deleted\""};
+    static const char *const excluded[] = {"insert", "update", "delete", "into", "share", "set_config",
+        "\"set_config\"", "_seq", "\"_seq\"", "_deleted", "\"_deleted\""};
     int depth = 0;
     bool needs_one_output = r->needs_into; /* INTO ignores further outputs, but a subquery rejects them */
     r->limit = LIMIT_NONE;
