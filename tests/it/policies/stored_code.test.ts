@@ -1,0 +1,115 @@
+// Tests the privileges of sequences, and the rights of defaults, check constraints and routines that set parameters.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import type { Client } from '../lib/http.js';
+import { Server } from '../lib/server.js';
+import { Wire } from '../lib/wire.js';
+
+let server: Server, root: Client, ann: Client;
+before(async () => {
+  server = await Server.start();
+  root = server.root();
+  ann = await server.createUser('ann');
+});
+after(() => server.stop());
+
+const state = async (sql: string, client = ann) => (await client.sql(sql)).error?.sqlstate;
+const open = (table: string, columns: string) =>
+  root.all(`CREATE SHARED TABLE ${table} (${columns}); CREATE POLICY "All ""rows""" ON ${table} USING (true)`);
+
+test('comments on policies, triggers and sequences are accepted', async () => {
+  await open('noted', 'id SERIAL, at TIMESTAMP');
+  await root.all(`CREATE TRIGGER touch BEFORE UPDATE ON noted FOR EACH ROW EXECUTE FUNCTION extensions.moddatetime(at);
+    COMMENT ON POLICY "All ""rows""" ON noted IS 'a'; COMMENT ON TRIGGER touch ON noted IS NULL;
+    COMMENT ON SEQUENCE noted_id_seq IS 'c'`);
+});
+
+test('REVOKE from service_role warns that it has no effect', async () => {
+  await open('kept', 'id SERIAL');
+  for (const object of ['kept', 'SEQUENCE kept_id_seq', 'SCHEMA public']) {
+    assert.match(JSON.stringify(await root.sql(`REVOKE ALL ON ${object} FROM service_role`)), /Warning.*can still/);
+  }
+});
+
+test('REVOKE on a sequence is enforced, and survives a restart', async () => {
+  await root.all('CREATE NAMESPACE s; CREATE SEQUENCE s.shared; CREATE USER TABLE s.own (id SERIAL)');
+  await open('s.serial', 'id SERIAL');
+  await open('s.pair', 'a SERIAL, b SERIAL');
+  await open('s.uses', "id INT DEFAULT nextval('s.shared')");
+  await open('s.identity', 'id INT GENERATED ALWAYS AS IDENTITY');
+  const insert = (table: string) => `INSERT INTO s.${table} DEFAULT VALUES`;
+  const uses = [...['serial', 'pair', 'uses', 'own'].map(insert), "SELECT setval('s.own_id_seq', 9)"];
+  const states = () => Promise.all(uses.map((sql) => state(sql)));
+
+  await root.ok('REVOKE ALL ON ALL SEQUENCES IN SCHEMA s FROM anon');
+  assert.deepEqual(await states(), Array(5).fill(undefined));
+  await root.ok('REVOKE ALL ON ALL SEQUENCES IN SCHEMA s FROM PUBLIC');
+  await server.restart();
+  assert.deepEqual(await states(), Array(5).fill('42501'));
+  await ann.all(`${insert('identity')}; INSERT INTO s.serial VALUES (50)`);
+  const dump = JSON.stringify(await root.rows('SELECT * FROM kalam_definitions()'));
+  assert.match(dump, /REVOKE ALL ON SEQUENCE \S*s\S*\.\S*shared\S* FROM authenticated/);
+  assert.match(dump, /REVOKE ALL ON SEQUENCE \S*pair_a_seq\S*, \S*pair_b_seq\S* FROM anon/);
+
+  assert.equal(await state('GRANT USAGE ON SEQUENCE s.pair_a_seq TO authenticated', root), '0A000');
+  await root.ok(
+    'GRANT USAGE ON SEQUENCE s.serial_id_seq, s.pair_a_seq, s.pair_b_seq, s.shared, s.own_id_seq TO authenticated',
+  );
+  assert.deepEqual(await states(), [...Array(4).fill(undefined), '42501']);
+});
+
+test("the functions of defaults and checks have the caller's rights and policies", async () => {
+  await root.all(`CREATE SHARED TABLE teams (id INT PRIMARY KEY); INSERT INTO teams VALUES (1), (2);
+    CREATE POLICY first ON teams USING (id = 1); CREATE SEQUENCE tickets;
+    CREATE FUNCTION n_teams() RETURNS BIGINT LANGUAGE sql AS 'SELECT count(*) FROM teams';
+    CREATE FUNCTION is_team(n INT) RETURNS BOOL LANGUAGE sql AS 'SELECT EXISTS (SELECT FROM teams WHERE id = n)'`);
+  await open('posts', 'team INT CHECK (is_team(team)), n BIGINT DEFAULT n_teams()');
+  assert.equal(await ann.value('INSERT INTO posts VALUES (1) RETURNING n::text'), '1');
+  assert.equal(await root.value('INSERT INTO posts VALUES (2) RETURNING n::text'), '2');
+  assert.equal(await state('INSERT INTO posts VALUES (2)'), '23514');
+  assert.equal(await state('CREATE STREAM TABLE x (n INT DEFAULT n_teams()) WITH (TTL_SECONDS = 5)', root), '0A000');
+
+  await open('invoices', "number TEXT DEFAULT 'I-' || nextval('tickets')");
+  assert.equal(await state('INSERT INTO invoices DEFAULT VALUES'), '42501');
+  await root.ok('GRANT ALL ON SEQUENCE tickets TO authenticated');
+  assert.equal(await ann.value('INSERT INTO invoices DEFAULT VALUES RETURNING number'), 'I-1');
+  assert.equal(await state("SELECT setval('tickets', 1)"), '42501');
+});
+
+test('a routine sets only harmless parameters, which no policy of a user sees', async () => {
+  await root.all(`CREATE FUNCTION put(k TEXT, v TEXT, l BOOL) RETURNS TEXT LANGUAGE sql AS 'SELECT set_config(k, v, l)';
+    CREATE SHARED TABLE tenants (name TEXT); INSERT INTO tenants VALUES ('acme');
+    CREATE POLICY own ON tenants USING (name = current_setting('app.tenant', true))`);
+  const wire = await Wire.connect(server, { user: 'ann' });
+  const names = 'role ROLE request.jwt.claims Request.path kalam.users statement_timeout lock_timeout search_path';
+  for (const name of names.split(' ')) {
+    for (const sql of [`SELECT put('${name}', '0', true)`, `SELECT put('${name}', '0', false) FROM (VALUES (1)) v`]) {
+      assert.equal(await state(sql), '0A000', sql);
+      assert.ok((await wire.exec(sql)).includes('E 0A000'), sql);
+    }
+  }
+
+  const set = "SELECT put('app.tenant', 'acme', false)";
+  await wire.rows(set);
+  assert.equal(await wire.value('SELECT count(*) FROM tenants'), '0');
+  wire.close();
+
+  const last = async (sql: string) => JSON.stringify((await ann.all(sql)).at(-1));
+  const read = "SELECT 'is ' || coalesce(current_setting('app.tenant', true), 'unset')";
+  assert.doesNotMatch(await last(`${set}; SELECT name FROM tenants`), /acme/);
+  assert.match(await last(`${set}; ${read}`), /is acme/);
+  assert.match(await last(read), /is unset/);
+  assert.match(await last(`SELECT put('app.tenant', 'acme', true); ${read}`), /is unset/);
+  assert.match(await last(`BEGIN; ${set}; ROLLBACK; ${read}`), /is unset/);
+});
+
+test('a statement that runs again does not see the parameters of its earlier attempt', async () => {
+  await open('counters', 'id INT PRIMARY KEY, n INT');
+  await root.all(`INSERT INTO counters VALUES (1, 0);
+    CREATE FUNCTION once() RETURNS INT LANGUAGE plpgsql AS $$ BEGIN
+      IF current_setting('app.done', true) = 'yes' THEN RETURN 0; END IF;
+      PERFORM set_config('app.done', 'yes', true); UPDATE counters SET n = n + 1 WHERE id = 1; RETURN 1; END $$`);
+  const calls = Array.from({ length: 20 }, (_, i) => ann.ok(i % 2 ? 'SELECT once()' : 'SELECT once() + 0'));
+  await Promise.all(calls);
+  assert.equal(await root.value('SELECT n::text FROM counters'), '20');
+});
