@@ -69,7 +69,10 @@ test('the examples of the guide work in the order in which they appear', async (
 
 test('the generated types are current, and the project passes the type check', async (t) => {
   const { chat } = await start(t);
-  assert.equal(chat.kalam('types', '--format', 'ts'), read('examples/team-chat/web/src/kalam.ts'));
+  assert.equal(
+    chat.kalam('types', '--queries', `${chat.dir}/web/src/*.ts*`),
+    read('examples/team-chat/web/src/kalam.ts'),
+  );
   symlinkSync(join(repository, 'node_modules'), join(chat.dir, 'node_modules'));
   writeFileSync(join(chat.dir, 'vite.d.ts'), 'interface ImportMeta { env: Record<string, string> }');
   const tsconfig = {

@@ -4,7 +4,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
-import { Auth, createClient, type Client } from '@kalamdb/client';
+import { Auth, createClient, type Client, type Column } from '@kalamdb/client';
 import { generateSchema } from '@kalamdb/orm';
 import { eventually } from '../../tests/it/lib/random.js';
 import { cleanEnv, cliBinary, Server } from '../../tests/it/lib/server.js';
@@ -70,7 +70,8 @@ function compile(files: Record<string, string>): void {
 }
 
 const program = `
-import { createClient, type Client } from '@kalamdb/client';
+import { createClient, type Client, type RowOf } from '@kalamdb/client';
+import { useLiveQuery } from '@kalamdb/react';
 import type { Dear, Moved, Queries, Renamed, Row, Schema, ShopOrders, ShopOrdersNew } from './kalam.js';
 const client = createClient({ url: '', authProvider: async () => ({ type: 'jwt', token: '' }) });
 const [price, most] = [5, 10];
@@ -103,10 +104,11 @@ const renamed = await client.sql<Renamed>\`UPDATE shop.people AS p SET name = \$
 const eve: string = renamed[0].name;
 await client.sql\`DELETE FROM shop.people WHERE id = 'a'\`;
 await client.sql\`SELECT 1 AS one\`;
-const one: Queries['SELECT 1 AS one'] = { one: '1' };
+const one: Queries['SELECT 1 AS one']['row'] = { one: '1' };
 const moved = await client.sql<Moved>\`WITH x AS (SELECT 'bob' AS id) INSERT INTO shop.people_new SELECT id FROM x
   LIMIT 1 RETURNING id\`;
-const bob: string = moved[0].id; // wrong
+const bob: string = moved[0].id;
+const eva: number = moved[0].id; // wrong
 // client.sql\`SELECT nonsense\`
 
 const typed = createClient<Schema>({ url: '', authProvider: async () => ({ type: 'jwt', token: '' }) });
@@ -137,6 +139,30 @@ await typed.callRows('shop.sizes', { most: 'two' }); // wrong
 (await typed.callRows('shop.sizes', { most: 1 }))[0]!.missing; // wrong
 typed.watch('shop.buy()'); // wrong
 
+// The text of a query selects the types of its parameters and rows.
+const ORDERS = \`
+  SELECT o.id, ARRAY[o.n] AS ns, p.name FROM shop.orders o LEFT JOIN shop.people p ON p.id = o.item
+  WHERE o.n = $1 AND o.item = ANY($2) AND o.at > $3\`;
+const RENAME = 'UPDATE shop.people SET name = $1 WHERE id = $2';
+const [first] = await client.sql(ORDERS, [1, ['tea'], new Date()]);
+const exact: { id: string; ns: number[] | null; name: string | null } = first;
+const joined: string = first.name; // wrong
+first.item; // wrong
+const [pair] = await client.sql('SELECT o.item, p.name FROM shop.orders o RIGHT JOIN shop.people p ON true');
+const right: string = pair.name;
+const left: string = pair.item; // wrong
+const live: RowOf<typeof ORDERS> = useLiveQuery(price ? ORDERS : null, [1, [], null]).rows[0];
+const watched: string = typed.watch(ORDERS, [1, [], null]).getSnapshot().rows[0].id;
+await client.sql(ORDERS, ['one', ['tea'], null]); // wrong
+await client.sql(ORDERS, [1, 'tea', null]); // wrong
+await client.sql(ORDERS); // wrong
+useLiveQuery(ORDERS, [1]); // wrong
+typed.watch(ORDERS, [true, [], null]); // wrong
+await client.sql(RENAME, ['Eve', 'a'], { repeatable: true });
+await client.sql(RENAME, ['Eve', 1]); // wrong
+await client.sql('SELECT $1::int AS a; SELECT 2', ['any']);
+await client.sql("INSERT INTO shop.people_new VALUES ('never')");
+
 // A typed client still accepts any SQL, including computed strings.
 const text: string = ['SELECT id', 'FROM shop.orders'].join(' ');
 const ids = typed.watch<{ id: string }>(text);
@@ -158,6 +184,25 @@ test('the generated interfaces and query types compile and reject misuse', async
   assert.equal(types('--queries', 'src/*.ts'), text, 'the output is deterministic');
   compile({ 'app.ts': program, 'kalam.ts': text });
   assert.deepEqual(await server.root().objects('SELECT id FROM shop.people_new'), [], 'no query was run');
+});
+
+test('describe returns types, and runs nothing', async () => {
+  const describe = async (body: object, token = server.rootToken()) => {
+    const headers = { 'content-type': 'application/json', authorization: `Bearer ${token}` };
+    return (await fetch(`${server.url}/v1/api/sql`, { method: 'POST', headers, body: JSON.stringify(body) })).json();
+  };
+  const { results } = await describe({ describe: 'DELETE FROM shop.orders WHERE n = $1 RETURNING item' });
+  assert.deepEqual(
+    results.map(({ schema }: { schema: Column[] }) => schema.map(({ name, data_type }) => `${name} ${data_type}`)),
+    [['$1 Int'], ['item Text']],
+  );
+  assert.equal((await describe({ describe: 'DROP TABLE shop.people_new' })).status, 'success');
+  assert.deepEqual(await server.root().rows('SELECT id FROM shop.people_new'), []);
+  for (const more of [{ sql: 'SELECT 1' }, { params: [1] }, { keep_transaction: true }, { describe: '' }]) {
+    assert.equal((await describe({ describe: 'SELECT 1', ...more })).status, 'error');
+  }
+  const { token } = await server.createUser('ann');
+  assert.equal((await describe({ describe: 'SELECT * FROM system.users' }, token)).error.code, 'PERMISSION_DENIED');
 });
 
 test('generated columns are not writable', async (t) => {

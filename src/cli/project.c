@@ -70,6 +70,17 @@ static bool set_string(struct kl_project *p, const char *path, struct kl_slice t
     return true;
 }
 
+/* Returns the array for a key whose value is a list of strings, or NULL if there is no such key. */
+static json_t *list_of(const struct kl_project *p, const char *path) {
+    if (strcmp(path, "queries.browser") == 0) {
+        return p->browser;
+    }
+    if (strcmp(path, "queries.backend") == 0) {
+        return p->backend;
+    }
+    return strcmp(path, "dev.services") == 0 ? p->services : NULL;
+}
+
 /* Stores one key of kalam.toml in the project. */
 static enum kl_rc visit_key(void *ctx, const char *path, const struct kl_toml *value) {
     struct loader *l = ctx;
@@ -80,9 +91,9 @@ static enum kl_rc visit_key(void *ctx, const char *path, const struct kl_toml *v
     }
     if (setting != NULL && value->type != KL_TOML_FLOAT && value->type != KL_TOML_TABLES) {
         put_setting(&p->server, setting, value);
-    } else if (strcmp(path, "dev.services") == 0 && value->type == KL_TOML_ARRAY) {
+    } else if (list_of(p, path) != NULL && value->type == KL_TOML_ARRAY) {
         for (size_t i = 0; i < value->n_items; i++) {
-            json_array_append_new(p->services, json_sprintf("%.*s", KL_FMT(value->items[i])));
+            json_array_append_new(list_of(p, path), json_sprintf("%.*s", KL_FMT(value->items[i])));
         }
     } else if (value->type != KL_TOML_STRING || !set_string(p, path, value->text)) {
         return kl_fail(l->err, KL_E_INVALID_INPUT, "line %d: key \"%s\" is unknown, or cannot be %s", value->line, path,
@@ -91,6 +102,10 @@ static enum kl_rc visit_key(void *ctx, const char *path, const struct kl_toml *v
     if (KL_MAX(json_object_size(p->setup), json_object_size(p->run)) > KL_PROJECT_COMMANDS_MAX) {
         return kl_fail(
             l->err, KL_E_TOO_LARGE, "line %d: too many commands (maximum %d)", value->line, KL_PROJECT_COMMANDS_MAX);
+    }
+    if (json_array_size(p->browser) + json_array_size(p->backend) > KL_PROJECT_PATTERNS_MAX) {
+        return kl_fail(
+            l->err, KL_E_TOO_LARGE, "line %d: too many patterns (maximum %d)", value->line, KL_PROJECT_PATTERNS_MAX);
     }
     return KL_OK;
 }
@@ -143,7 +158,9 @@ bool kl_cli__project(struct kl_cli *cli) {
         .setup = json_object(),
         .run = json_object(),
         .env = json_object(),
-        .services = json_array()};
+        .services = json_array(),
+ .browser = json_array(),
+ .backend = json_array()};
     bool ok = !found || load(cli, &p);
     if (ok && command == KL_PROJECT_ALLOW) {
         ok = kl_project__allow(cli);
@@ -155,6 +172,8 @@ bool kl_cli__project(struct kl_cli *cli) {
     json_decref(p.run);
     json_decref(p.env);
     json_decref(p.services);
+    json_decref(p.browser);
+    json_decref(p.backend);
     free(p.seed);
     free(p.app_url);
     kl_buf_deinit(&p.server);

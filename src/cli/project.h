@@ -10,6 +10,7 @@
 
 /* ---- project.c ---- */
 #define KL_PROJECT_COMMANDS_MAX 16 /* maximum number of entries in [dev.setup], and in [dev.run] */
+#define KL_PROJECT_PATTERNS_MAX 16 /* maximum number of patterns in [queries] */
 
 /* The contents of kalam.toml. The JSON values are never NULL. */
 struct kl_project {
@@ -17,6 +18,7 @@ struct kl_project {
     json_t *setup, *run;  /* map a name to a shell command */
     json_t *env;          /* maps the name of an environment variable to its value for local servers */
     json_t *services;     /* array of account names */
+    json_t *browser, *backend; /* arrays of the glob patterns in [queries] */
     char *seed, *app_url; /* NULL if not set */
     struct kl_buf server; /* the [server] tables, as a configuration file for the server */
 };

@@ -20,6 +20,7 @@ struct program {
     struct kl_child child;
     const char *name;
     bool prints_mails;
+    bool may_fail;   /* its failure does not stop the other programs */
     bool at_end;     /* true after the end of its output */
     char line[4096]; /* the incomplete line; a longer line is split */
     size_t len;
@@ -121,7 +122,7 @@ static bool supervise(struct dev *d, bool until_done) {
             }
             print_line(d, p);
             kl_child_stop(&p->child);
-            if (status != 0) {
+            if (status != 0 && !p->may_fail) {
                 return kl_project__fail(d->cli, NULL, "command \"%s\" exited with status %d", p->name, status);
             }
         }
@@ -168,14 +169,28 @@ static bool start_types(struct dev *d, bool watch) {
     const char *format;
     json_t *path;
     json_object_foreach(d->project->types, format, path) {
-        const char *argv[] = {
-            SELF, "types", "--format", format, "--output", json_string_value(path), watch ? "--watch" : NULL, NULL};
+        const char *argv[8 + 2 * KL_PROJECT_PATTERNS_MAX] = {
+            SELF, "types", "--format", format, "--output", json_string_value(path)};
+        size_t n = 6, i;
+        json_auto_t *patterns = json_array();
+        json_t *pattern;
+        if (strcmp(format, "ts") == 0) {
+            json_array_extend(patterns, d->project->browser);
+            json_array_extend(patterns, d->project->backend);
+        }
+        json_array_foreach(patterns, i, pattern) {
+            argv[n++] = "--queries";
+            argv[n++] = json_string_value(pattern);
+        }
+        argv[n] = watch ? "--watch" : NULL;
         if (!watch) {
             kl_project__log(d->cli, "types", "%s", json_string_value(path));
         }
         if (!start_program(d, "types", argv, false)) {
             return false;
         }
+        /* The developer needs the running project to fix an invalid query. */
+        d->programs[d->n_programs - 1].may_fail = !watch && json_array_size(patterns) > 0;
     }
     return true;
 }

@@ -398,7 +398,8 @@ static enum kl_rc write_query(const struct kl_query *query, bool read_only, stru
     if (!kl_utf8_valid(query->sql)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "the statement is not valid UTF-8");
     }
-    kl_msg_put_sql_request(body, &(struct kl_msg_sql_request){.sql = query->sql,
+    kl_msg_put_sql_request(body, &(struct kl_msg_sql_request){.sql = query->describe ? KL_SLICE_NONE : query->sql,
+                                     .describe = query->describe ? query->sql : KL_SLICE_NONE,
                                      .params = {.json = query->params_json},
                                      .namespace_id = kl_slice_str(query->namespace_id),
                                      .keep_transaction = query->keep_transaction,

@@ -119,6 +119,7 @@ struct kl_query {
     bool retries_reads;          /* after a failure, the next address may run the query if it cannot write */
     bool keep_transaction; /* keep an unfinished transaction open after the request; ignored by kl_client_query_files */
     const char *transaction_id; /* id of the open transaction to continue, or NULL */
+    bool describe;              /* describe the statement instead of running it; requires kl_client_query */
 };
 
 /* The parsed response to an SQL request. The caller frees it with kl_reply_deinit. All strings and JSON values in it

@@ -739,6 +739,12 @@ void kl_msg_mark_json_strings(const struct kl_msg_params *params) {
 enum kl_rc kl_msg_read_sql_request(
     char *text, size_t len, struct kl_arena *arena, struct kl_msg_sql_request *ret, struct kl_err *err) {
     KL_TRY(kl_msg_read(kl_msg_shape_sql_request(), text, len, arena, ret, err));
+    if (ret->describe.ptr && (ret->sql.ptr || ret->statements || ret->params.n || ret->transaction ||
+                                 ret->keep_transaction || ret->transaction_id.len)) {
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "invalid JSON payload: \"describe\" cannot be combined with other statements, parameters or a transaction");
+    }
+    ret->sql = ret->describe.ptr ? ret->describe : ret->sql;
     if (ret->statements && (ret->sql.ptr || ret->params.n)) {
         return kl_fail(err, KL_E_INVALID_INPUT,
             "Invalid JSON payload: \"statements\" cannot be combined with \"sql\" or \"params\"");

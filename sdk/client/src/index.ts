@@ -38,7 +38,7 @@ export {
   type Statement,
   type Transaction,
 } from './queries.js';
-export type { AnyTables, Tables } from './schema.js';
+export type { AnyTables, QueryArguments, RowOf, Tables } from './schema.js';
 export type { SessionCalls } from './session.js';
 export type { ConnectionError, DisconnectReason } from './socket.js';
 export { quoteTable, tablePath } from './statements.js';

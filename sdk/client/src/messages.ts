@@ -51,7 +51,7 @@ export interface Column {
   hidden?: boolean;
 }
 
-/** A request to run SQL. It contains either `sql` with optional `params`, or `statements`. */
+/** A request to run SQL. It contains `sql` with optional `params`, or `statements`, or `describe`. */
 export interface SqlRequest {
   /** One or more statements, separated by semicolons. */
   sql?: string;
@@ -91,6 +91,11 @@ export interface SqlRequest {
    * write.
    */
   skip_streams?: boolean;
+  /**
+   * A statement to describe instead of running it. The results have no rows, and the types of its parameters and
+   * columns.
+   */
+  describe?: string;
 }
 
 /** One entry of `statements`. */

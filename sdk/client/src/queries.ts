@@ -9,6 +9,8 @@ import type {
   FunctionName,
   FunctionResult,
   FunctionRows,
+  QueryArguments,
+  RowOf,
   TableName,
   Tables,
 } from './schema.js';
@@ -67,7 +69,11 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
    *     const open = await client.sql<{ id: string }>`SELECT id FROM chat.messages WHERE room = ${room}`;
    */
   sql<T = Record<string, unknown>>(text: TemplateStringsArray, ...values: unknown[]): Promise<T[]>;
-  sql<T = Record<string, unknown>>(text: string, params?: Params, options?: RequestOptions): Promise<T[]>;
+  /** Without a type argument, the parameters and rows have the types that `kalam types` has generated for the text. */
+  sql<T = Record<string, unknown>, Text extends string = string>(
+    text: Text,
+    ...rest: QueryArguments<Text, Params, RequestOptions>
+  ): Promise<RowOf<Text, T>[]>;
   /** Returns the first row as an object of `KalamCellValue` cells, or null if there are no rows. */
   queryOne(sql: string, params?: Params, options?: RequestOptions): Promise<RowData | null>;
   /** Returns all rows as objects of `KalamCellValue` cells. */

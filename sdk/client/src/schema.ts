@@ -32,3 +32,27 @@ export type SqlText<S, Text extends string> = string extends keyof S | Text
   : Text extends `${string}${' ' | '\n'}${string}`
     ? Text
     : never;
+
+declare global {
+  /** Maps the text of each query to its `params` and `row`. The output of `kalam types --queries` extends it. */
+  interface KalamQueries {}
+}
+
+/** The row type of a query, as in `RowOf<typeof MESSAGES>`. It is `Otherwise` if the query has no generated types. */
+export type RowOf<Text, Otherwise = Record<string, unknown>> = Text extends keyof KalamQueries
+  ? KalamQueries[Text] extends { row: infer Row }
+    ? Row
+    : never
+  : Otherwise;
+
+/**
+ * The arguments that follow a query. If it has generated types, they are its parameters and the options. Otherwise,
+ * `Params` is the type of the first.
+ */
+export type QueryArguments<Text, Params, Options> = Text extends keyof KalamQueries
+  ? KalamQueries[Text] extends { params: infer Known }
+    ? [] extends Known
+      ? [params?: Readonly<Known>, options?: Options]
+      : [params: Readonly<Known>, options?: Options]
+    : never
+  : [params?: Params, options?: Options];

@@ -3,7 +3,7 @@ import { KalamError, notify } from './errors.js';
 import { encode } from './http.js';
 import type { SubscriptionAck } from './messages.js';
 import { createRows } from './rows.js';
-import type { AnyTables, SqlText, TableName, Tables } from './schema.js';
+import type { AnyTables, QueryArguments, RowOf, SqlText, TableName, Tables } from './schema.js';
 import { selectFrom, selectOf, type TableQuery } from './statements.js';
 import { createWrites } from './writes.js';
 import { createWatch, type Preloaded, type WatchSpec, type Snapshot, type Watch, type WatchSource } from './store.js';
@@ -35,9 +35,8 @@ export interface WatchCalls<S extends Tables<S> = AnyTables> {
    */
   watch<T = Record<string, unknown>, Text extends string = string>(
     source: SqlText<S, Text> | null,
-    query?: WatchQuery,
-    options?: WatchOptions,
-  ): Watch<T>;
+    ...rest: QueryArguments<Text, WatchQuery, WatchOptions>
+  ): Watch<RowOf<Text, T>>;
   watch<Name extends TableName<S>>(
     table: Name,
     query?: TableQuery<S[Name]['row']>,

@@ -1,5 +1,5 @@
 // `useLiveQuery`, which accepts SQL or a table name.
-import type { Client, Preloaded, Snapshot, TableQuery, Watch } from '@kalamdb/client';
+import type { Client, Preloaded, QueryArguments, RowOf, Snapshot, TableQuery, Watch } from '@kalamdb/client';
 import { useMemo, useSyncExternalStore } from 'react';
 import { useKalamClient } from './context.js';
 
@@ -25,14 +25,15 @@ export type LiveQueryResult<T> = Snapshot<T> & Pick<Watch<T>, 'insert' | 'update
  *     const { rows, insert } = useLiveQuery<Message>('SELECT id, body FROM chat.messages WHERE room = $1', [room]);
  *     const { rows } = useLiveQuery<Message>('chat.messages', { where: { room }, orderBy: 'created_at', last: 50 });
  *
+ * Without a type argument, the parameters and rows have the types that `kalam types` has generated for the text.
  * If `sql` is null, the status is `idle` and nothing is sent. Errors from the server appear in `status` and `error`.
  * Unchanged rows retain their object identity, so they work with `memo`.
  */
-export function useLiveQuery<T = Record<string, unknown>>(
-  sql: string | null,
-  query?: Query,
-  options: LiveQueryOptions = {},
-): LiveQueryResult<T> {
+export function useLiveQuery<T = Record<string, unknown>, Text extends string = string>(
+  sql: Text | null,
+  ...rest: QueryArguments<Text, Query, LiveQueryOptions>
+): LiveQueryResult<RowOf<Text, T>>;
+export function useLiveQuery<T>(sql: string | null, query?: Query, options: LiveQueryOptions = {}): LiveQueryResult<T> {
   const watch = useKalamClient(options.client).watch<T>(sql, query, options); // equal queries share one watch
   const snapshot = useSyncExternalStore(watch.subscribe, watch.getSnapshot, watch.getServerSnapshot);
   if (options.suspense && snapshot.status === 'loading') {

@@ -1,9 +1,10 @@
-/* Finds the queries in a program's source files: tagged templates such as client.sql`SELECT ...`, and the first
- * argument of calls such as client.watch('SELECT ...'), with or without a type argument.
+/* Finds the queries in a program's source files: tagged templates such as client.sql`SELECT ...`, the first argument of
+ * calls such as client.watch('SELECT ...'), and constants whose value looks like SQL.
  *
- * This is a heuristic scanner, not a TypeScript parser. It skips apparent queries on comment lines. An apparent query
- * inside a string is treated as a real one, and the server reports an error if it is invalid. */
+ * This is a heuristic scanner, not a TypeScript parser. It knows comments, literals and brackets. The text in JSX is
+ * scanned like code, so a quote starts a string only if it does not follow a letter and is closed on its line. */
 #include "cli/types/internal.h"
+#include "sql/lex/lex.h"
 
 #include <ctype.h>
 #include <dirent.h>
@@ -12,6 +13,7 @@
 #include <sys/stat.h>
 
 #define DEPTH_MAX 64
+#define LOOKAHEAD_BYTES 4096 /* maximum length of a type argument or a regular expression */
 
 /* ---- scanning source text ---- */
 
@@ -46,123 +48,302 @@ static const char *skip_text(const char *at, const char *end, int depth) {
     return at < end ? at + 1 : end;
 }
 
-/* Appends the contents of the string or template literal at `at`, with $1, $2, ... for its interpolated values. Stores
- * their number in *ret_n, and returns the position after the literal. */
-static const char *read_text(const char *at, const char *end, struct kl_buf *out, unsigned *ret_n) {
-    unsigned n = 0;
+enum token_kind { END, WORD, TEXT, SIGN };
+struct token {
+    enum token_kind kind;
+    struct kl_slice text;
+};
+struct scanner {
+    const char *at, *end;
+    struct token now, previous;
+};
+
+static bool is_word(char c) { return isalnum((unsigned char)c) || c == '_' || c == '$' || (unsigned char)c >= 0x80; }
+static bool is(struct token t, const char *word) { return t.kind == WORD && kl_slice_eq_str(t.text, word); }
+static bool is_sign(struct token t, const char *signs) {
+    return t.kind == SIGN && t.text.ptr[0] != '\0' && strchr(signs, t.text.ptr[0]) != NULL;
+}
+
+/* Returns the position after the string or regular expression at `at`, or NULL if it does not end on its line. */
+static const char *skip_on_line(const char *at, const char *end) {
     char quote = *at++;
-    while (at < end && *at != quote) {
+    bool in_class = false;
+    for (; at < end && *at != '\n'; at++) {
         if (*at == '\\' && at + 1 < end) {
-            kl_buf_putc(out, at[1] == 'n' ? '\n' : at[1]);
-            at += 2;
-        } else if (quote == '`' && at[0] == '$' && at + 1 < end && at[1] == '{') {
-            kl_buf_printf(out, "$%u", ++n);
-            at = skip_value(at + 2, end, 0);
-        } else {
-            kl_buf_putc(out, *at++);
-        }
-    }
-    *ret_n = n;
-    return at < end ? at + 1 : end;
-}
-
-static bool in_comment(const char *begin, const char *at) {
-    const char *line = at;
-    while (line > begin && line[-1] != '\n') {
-        line--;
-    }
-    line += strspn(line, " \t");
-    return line[0] == '*' || (line[0] == '/' && (line[1] == '/' || line[1] == '*'));
-}
-
-/* Parses an optional type argument at `at`, and returns the position after it. Sets *ret to the name in <Name>, or to
- * an empty slice if the argument is absent or not a plain identifier. */
-static const char *read_type(const char *at, const char *end, struct kl_slice *ret) {
-    const char *from = at + 1;
-    int open = 0;
-    *ret = KL_SLICE_NONE;
-    if (at == end || *at != '<') {
-        return at;
-    }
-    do {
-        if (*at == '<') {
-            open++;
-        } else if (*at == '>' && at[-1] != '=') {
-            open--;
-        }
-    } while (++at < end && open > 0);
-    if (open > 0) {
-        return end;
-    }
-    struct kl_slice name = kl_slice_trim(kl_slice(from, (size_t)(at - from) - 1));
-    bool plain = name.len > 0 && !isdigit((unsigned char)name.ptr[0]);
-    for (size_t i = 0; i < name.len; i++) {
-        plain = plain && (isalnum((unsigned char)name.ptr[i]) || name.ptr[i] == '_' || name.ptr[i] == '$');
-    }
-    *ret = plain ? name : KL_SLICE_NONE;
-    return at;
-}
-
-static const char *skip_space(const char *at, const char *end) {
-    while (at < end && isspace((unsigned char)*at)) {
-        at++;
-    }
-    return at;
-}
-
-/* Reads the first argument of a call into `sql`, and returns the position after it. Leaves `sql` empty unless the
- * argument is a single literal that contains a query, rather than a table name, a concatenation or an interpolation. */
-static const char *read_argument(const char *at, const char *end, struct kl_buf *sql) {
-    unsigned n = 0;
-    at = skip_space(at + 1, end);
-    if (at == end || (*at != '\'' && *at != '"' && *at != '`')) {
-        return at;
-    }
-    at = read_text(at, end, sql, &n);
-    const char *after = skip_space(at, end);
-    struct kl_slice query = kl_slice_trim(kl_buf_view(sql));
-    bool whole = n == 0 && after < end && (*after == ',' || *after == ')');
-    if (!whole || query.len == 0 || (!memchr(query.ptr, ' ', query.len) && !memchr(query.ptr, '\n', query.len))) {
-        kl_buf_clear(sql);
-    }
-    return at;
-}
-
-/* Returns the position after the next name of a function that accepts a query, or NULL if there is none. */
-static const char *find_call(const char *at, const char *end) {
-    static const char *const names[] = {".sql", ".watch", ".events", "useLiveQuery"};
-    for (; at < end; at++) {
-        for (size_t i = 0; (*at == '.' || *at == 'u') && i < KL_LEN(names); i++) {
-            size_t n = strlen(names[i]);
-            if ((size_t)(end - at) > n && memcmp(at, names[i], n) == 0) {
-                return at + n;
-            }
+            at++;
+        } else if (*at == quote && !in_class) {
+            return at + 1;
+        } else if (quote == '/' && (*at == '[' || *at == ']')) {
+            in_class = *at == '[';
         }
     }
     return NULL;
 }
 
-void kl_types__find(struct kl_slice source, kl_types_query_fn *on_query, void *ctx) {
-    const char *at = source.ptr, *end = source.ptr + source.len;
-    const char *counted = at;
-    unsigned line = 1, n;
-    struct kl_buf sql = {0};
-    while ((at = find_call(at, end)) != NULL) {
-        struct kl_slice type;
-        const char *call = at, *text = read_type(at, end, &type);
-        if (text == end || (*text != '`' && *text != '(') || in_comment(source.ptr, at)) {
-            continue;
-        }
-        kl_buf_clear(&sql);
-        at = *text == '`' ? read_text(text, end, &sql, &n) : read_argument(text, end, &sql);
-        for (; counted < call; counted++) {
-            line += *counted == '\n';
-        }
-        if (sql.len > 0) {
-            on_query(ctx, kl_slice_trim(kl_buf_view(&sql)), type, line);
+static const char *skip_space_and_comments(const char *at, const char *end) {
+    while (at < end) {
+        if (at[0] == '/' && at + 1 < end && (at[1] == '/' || at[1] == '*')) {
+            const char *close = at[1] == '/' ? "\n" : "*/";
+            const char *found = memmem(at + 2, (size_t)(end - at) - 2, close, strlen(close));
+            at = found != NULL ? found + strlen(close) : end;
+        } else if (isspace((unsigned char)*at)) {
+            at++;
+        } else {
+            break;
         }
     }
-    kl_buf_deinit(&sql);
+    return at;
+}
+
+static const char *lookahead_end(const struct scanner *s) { return s->at + KL_MIN(s->end - s->at, LOOKAHEAD_BYTES); }
+
+/* Reads the next token into s->now, and returns it. A regular expression is one SIGN. */
+static struct token advance(struct scanner *s) {
+    const char *before = s->at, *from = s->at = skip_space_and_comments(s->at, s->end), *after = NULL;
+    enum token_kind kind = SIGN;
+    s->previous = s->now;
+    if (from == s->end) {
+        kind = END;
+        after = from;
+    } else if (is_word(*from)) {
+        kind = WORD;
+        for (after = from; after < s->end && is_word(*after); after++) {
+        }
+    } else if (*from == '`') {
+        kind = TEXT;
+        after = skip_text(from, s->end, 0);
+    } else if ((*from == '\'' || *from == '"') && (from != before || s->previous.kind != WORD)) {
+        after = skip_on_line(from, s->end);
+        kind = after != NULL ? TEXT : SIGN;
+    } else if (*from == '/' && (is_sign(s->previous, "(,=:[!&|?{;>") || is(s->previous, "return"))) {
+        after = skip_on_line(from, lookahead_end(s));
+    }
+    s->at = after != NULL ? after : from + 1;
+    return s->now = (struct token){kind, kl_slice(from, (size_t)(s->at - from))};
+}
+
+static struct token peek(struct scanner s) { return advance(&s); }
+
+/* Appends the value of a literal, with $1, $2, ... for its interpolated values. Returns false if the result is not the
+ * value: if there are such values and the literal is not tagged, or if it has a numeric escape. */
+static bool read_text(struct kl_slice literal, bool is_tagged, struct kl_buf *out) {
+    const char *at = literal.ptr, *end = literal.ptr + literal.len;
+    unsigned n = 0;
+    bool is_exact = true;
+    char quote = *at++;
+    while (at < end && *at != quote) {
+        if (*at == '\\' && at + 1 < end) {
+            static const char letters[] = "nrt", controls[] = "\n\r\t";
+            const char *letter = memchr(letters, at[1], strlen(letters));
+            is_exact = is_exact && strchr("ux0bfv\r", at[1]) == NULL;
+            kl_buf_append(out, letter != NULL ? controls + (letter - letters) : at + 1, at[1] != '\n');
+            at += 2;
+        } else if (quote == '`' && at[0] == '$' && at + 1 < end && at[1] == '{') {
+            kl_buf_printf(out, "$%u", ++n);
+            at = skip_value(at + 2, end, 0);
+        } else {
+            kl_buf_append(out, at, *at != '\r'); /* a template normalizes line endings */
+            at++;
+        }
+    }
+    return is_exact && (is_tagged || n == 0);
+}
+
+/* Consumes an optional type argument. Returns the name in <Name>, or an empty slice for any other argument. */
+static struct kl_slice read_type(struct scanner *s) {
+    const char *at = s->at, *end = lookahead_end(s);
+    if (at == end || *at != '<') {
+        return KL_SLICE_NONE;
+    }
+    int open = 0;
+    do {
+        open += (*at == '<') - (*at == '>' && at[-1] != '=');
+    } while (++at < end && open > 0);
+    if (open > 0) {
+        return KL_SLICE_NONE;
+    }
+    struct kl_slice name = kl_slice_trim(kl_slice(s->at + 1, (size_t)(at - s->at) - 2));
+    bool plain = name.len > 0 && !isdigit((unsigned char)name.ptr[0]);
+    for (size_t i = 0; i < name.len; i++) {
+        plain = plain && is_word(name.ptr[i]);
+    }
+    s->at = at;
+    return plain ? name : KL_SLICE_NONE;
+}
+
+/* Distinguishes SQL from other strings, such as "Select a file from the list" and "DELETE". */
+static bool looks_like_sql(struct kl_slice text) {
+    static const char *const forms[][2] = {{"select", "from"}, {"insert", "into"}, {"update", "set"},
+        {"delete", "from"}, {"merge", "into"}, {"with", "select"}, {"with", "returning"}};
+    struct kl_lexer lexer;
+    struct kl_tok first, t;
+    kl_sql__scan_init(&lexer, text);
+    do {
+        kl_sql__scan(&lexer, &first);
+    } while (first.punct == '(');
+    if (first.kind != KL_TOK_WORD || first.text.len < 2) {
+        return false;
+    }
+    bool is_call = kl_slice_eq_str(first.text, "SELECT") || kl_slice_eq_str(first.text, "CALL");
+    bool is_capitalized = isupper((unsigned char)first.text.ptr[0]) && islower((unsigned char)first.text.ptr[1]);
+    bool has_form = false, has_signs = false, has_more = false;
+    for (kl_sql__scan(&lexer, &t); t.kind != KL_TOK_END; kl_sql__scan(&lexer, &t)) {
+        has_more = true;
+        has_signs |= t.kind == KL_TOK_PARAM || kl_slice_eq_str(t.text, "*") || kl_slice_eq_str(t.text, "=");
+        has_form |= t.punct == '(' && kl_slice_eq_str(first.text, "select");
+        for (size_t i = 0; i < KL_LEN(forms); i++) {
+            has_form |= kl_slice_ieq_str(first.text, forms[i][0]) && kl_slice_ieq_str(t.text, forms[i][1]);
+        }
+    }
+    return (is_call && has_more) || (has_form && (has_signs || !is_capitalized));
+}
+
+/* ---- finding queries ---- */
+
+struct finder {
+    struct scanner s;
+    const char *path;
+    struct kl_types_queries *out;
+    const char *counted; /* the position whose line is `line` */
+    unsigned line;
+    int depth;             /* number of open brackets */
+    int transaction_depth; /* depth of the arguments of transaction(), or 0 outside of them */
+    struct argument {
+        int depth; /* 0 outside the first argument of a call that accepts a query */
+        unsigned use;
+        bool is_sql; /* no other library is likely to have a function of this name */
+        struct kl_slice type;
+    } argument;
+};
+
+static char *copy_name(struct kl_slice name) { return name.len > 0 ? kl_xprintf("%.*s", KL_FMT(name)) : NULL; }
+
+/* Appends a query at the current token, and returns it. */
+static struct kl_types_query *add(struct finder *f, struct kl_slice sql, unsigned use) {
+    for (; f->counted < f->s.now.text.ptr; f->counted++) {
+        f->line += *f->counted == '\n';
+    }
+    struct kl_types_queries *out = f->out;
+    out->all = kl_xrealloc(out->all, (out->n + 1) * sizeof(*out->all));
+    out->all[out->n] = (struct kl_types_query){.sql = copy_name(sql),
+        .path = kl_xstrdup(f->path),
+        .line = f->line,
+        .uses = f->transaction_depth > 0 ? KL_TYPES_PART : use};
+    return &out->all[out->n++];
+}
+
+/* Handles the current literal. `constant` is the name that it initializes, or empty. */
+static void find_literal(struct finder *f, struct kl_slice constant) {
+    kl_auto_buf text = {0};
+    bool is_exact = read_text(f->s.now.text, false, &text);
+    struct kl_slice sql = kl_buf_view(&text), trimmed = kl_slice_trim(sql);
+    struct token after = peek(f->s);
+    bool is_argument = f->argument.depth > 0 && f->argument.depth == f->depth && is_sign(f->s.previous, "(?:") &&
+                       is_sign(after, ",):");
+    bool has_words =
+        trimmed.len > 0 && (memchr(trimmed.ptr, ' ', trimmed.len) || memchr(trimmed.ptr, '\n', trimmed.len));
+    if (!has_words || !((is_argument && f->argument.is_sql) || looks_like_sql(sql))) {
+        return;
+    }
+    struct kl_types_query *q = add(f, sql, is_argument ? f->argument.use : 0);
+    q->is_computed = !is_exact || !(is_argument || (constant.len > 0 && !is_sign(after, "+.")));
+    q->constant = copy_name(constant);
+    q->type = is_argument ? copy_name(f->argument.type) : NULL;
+}
+
+/* Handles `const NAME = literal` and `const NAME: string = literal`, after the keyword. */
+static void find_constant(struct finder *f) {
+    struct scanner s = f->s;
+    struct token name = advance(&s);
+    if (is_sign(advance(&s), ":") && is(advance(&s), "string")) {
+        advance(&s);
+    }
+    if (name.kind == WORD && is_sign(s.now, "=") && advance(&s).kind == TEXT) {
+        f->s = s;
+        find_literal(f, name.text);
+    }
+}
+
+/* Handles the arguments of transaction(). If they start with an array of sql templates, that is one request. */
+static void find_transaction(struct finder *f) {
+    struct scanner s = f->s;
+    json_auto_t *statements = json_array();
+    kl_auto_buf all = {0};
+    bool is_known = is_sign(advance(&s), "[");
+    while (is_known && !is_sign(s.now, "]") && !is_sign(advance(&s), "]")) {
+        kl_auto_buf text = {0};
+        is_known = is(s.now, "sql") && advance(&s).kind == TEXT && read_text(s.now.text, true, &text) &&
+                   json_array_append_new(statements, json_stringn(text.data, text.len)) == 0 &&
+                   is_sign(advance(&s), ",]");
+        kl_buf_printf(&all, "%s%.*s", all.len > 0 ? "; " : "", KL_FMT(kl_buf_view(&text)));
+    }
+    if (is_known && all.len > 0 && is_sign(peek(s), ",)")) {
+        add(f, kl_buf_view(&all), KL_TYPES_RUN)->statements = json_incref(statements);
+        f->s = s;
+    } else if (f->transaction_depth == 0) {
+        f->transaction_depth = f->depth;
+    }
+}
+
+/* Handles the current word if it starts a call or a tagged template that accepts a query, and returns true if so. */
+static bool find_call(struct finder *f) {
+    static const struct {
+        const char *name;
+        unsigned use;
+    } calls[] = {{"useLiveQuery", KL_TYPES_WATCH}, {"sql", KL_TYPES_RUN}, {"watch", KL_TYPES_WATCH},
+        {"preload", KL_TYPES_WATCH}, {"events", KL_TYPES_RUN}, {"live", KL_TYPES_RUN}, {"liveEvents", KL_TYPES_RUN},
+        {"query", KL_TYPES_RUN}, {"queryOne", KL_TYPES_RUN}, {"queryAll", KL_TYPES_RUN}, {"queryRows", KL_TYPES_RUN},
+        {"transaction", KL_TYPES_PART}};
+    size_t i = 0;
+    while (i < KL_LEN(calls) && !is(f->s.now, calls[i].name)) {
+        i++;
+    }
+    if (i == KL_LEN(calls) || (i > 0 && !is_sign(f->s.previous, "."))) {
+        return false;
+    }
+    struct scanner s = f->s;
+    struct kl_slice type = read_type(&s);
+    bool is_tag = advance(&s).kind == TEXT && is(f->s.now, "sql");
+    if (!is_tag && !is_sign(s.now, "(")) {
+        return false;
+    }
+
+    f->s = s;
+    f->depth += !is_tag;
+    if (is_tag) {
+        kl_auto_buf text = {0};
+        bool is_exact = read_text(s.now.text, true, &text);
+        struct kl_types_query *q = add(f, kl_buf_view(&text), KL_TYPES_RUN);
+        q->type = copy_name(type);
+        q->is_computed = !is_exact;
+    } else if (calls[i].use == KL_TYPES_PART) {
+        find_transaction(f);
+    } else {
+        f->argument = (struct argument){f->depth, calls[i].use, i == 0 || strcmp(calls[i].name, "sql") == 0, type};
+    }
+    return true;
+}
+
+void kl_types__find(struct kl_slice source, const char *path, struct kl_types_queries *out) {
+    struct finder f = {
+        .s = {source.ptr, source.ptr + source.len}, .path = path, .out = out, .counted = source.ptr, .line = 1};
+    while (advance(&f.s).kind != END) {
+        struct token t = f.s.now;
+        bool in_argument = f.argument.depth > 0 && f.argument.depth == f.depth;
+        if (t.kind == TEXT) {
+            find_literal(&f, KL_SLICE_NONE);
+        } else if (is(t, "const")) {
+            find_constant(&f);
+        } else if (t.kind == WORD && !find_call(&f) && (in_argument || f.transaction_depth > 0)) {
+            add(&f, KL_SLICE_NONE, f.argument.use)->constant = copy_name(t.text);
+        } else if (is_sign(t, "([{")) {
+            f.depth++;
+        } else if (is_sign(t, ",)]}")) {
+            f.argument.depth = in_argument ? 0 : f.argument.depth;
+            f.depth -= f.depth > 0 && !is_sign(t, ",");
+            f.transaction_depth = f.depth < f.transaction_depth ? 0 : f.transaction_depth;
+        }
+    }
 }
 
 /* ---- files ---- */

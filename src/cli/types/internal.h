@@ -17,19 +17,35 @@ struct kl_types_table {
 };
 /* Returns true if the table is a view. */
 static inline bool kl_types__is_view(const struct kl_types_table *t) { return strcmp(t->kind, "view") == 0; }
+/* The ways in which a program uses a query. */
+enum kl_types_use {
+    KL_TYPES_RUN = 1,   /* as a request of its own */
+    KL_TYPES_WATCH = 2, /* in a watch, which may replace its LIMIT */
+    KL_TYPES_PART = 4,  /* in a request that the program composes at run time, so that its text is not known */
+};
 /* A query found in the program's source code. */
 struct kl_types_query {
-    char *sql;      /* query text, with $1, $2, ... for interpolated values */
-    char *type;     /* the Name in client.sql<Name>; NULL if the query has no type name */
-    char *location; /* source location, as file:line */
-    json_t *schema; /* result schema; NULL if the query returns no rows or its columns are unknown */
-    bool unknown; /* true if the query's result columns are unknown, because determining them would have side effects */
+    /* The exact text, with $1, $2, ... for interpolated values. NULL if this is only a reference to a constant. */
+    char *sql;
+    json_t *statements; /* the strings of transaction([sql`...`, ...]), or NULL for any other query */
+    char *type;         /* the Name in client.sql<Name>, or NULL */
+    char *constant;     /* the name of the constant that holds it, or NULL */
+    char *path;
+    unsigned line;
+    unsigned uses;    /* enum kl_types_use; 0 for a constant without a known use */
+    bool is_computed; /* `sql` is only a piece of the query */
+    /* Set by kl_types__describe: */
+    json_t *params, *schema; /* the columns of the description; `schema` is NULL if the query returns no rows */
+    bool is_invalid;         /* if false and `params` is NULL, the query has several statements */
+};
+struct kl_types_queries {
+    struct kl_types_query *all;
+    size_t n;
 };
 struct kl_types {
     struct kl_types_table *tables; /* sorted by qualified name */
     size_t n_tables;
-    struct kl_types_query *queries; /* sorted by SQL text */
-    size_t n_queries;
+    struct kl_types_queries queries; /* sorted by SQL text */
     /* Maps "ns.name()" to {"arguments": {name: type}, "result": type}, and may be NULL. A function that returns rows
      * also has "columns", like those of a table, and "type", which is the name of their generated type. */
     json_t *functions;
@@ -55,11 +71,8 @@ char *kl_types__type(const char *variable);
 bool kl_types__has_default(const json_t *column);
 
 /* ---- queries in source files (find.c) ---- */
-/* Callback for each query found in a source file. `type` is the Name in sql<Name>, or empty. The slices are valid only
- * during the call. */
-typedef void kl_types_query_fn(void *ctx, struct kl_slice sql, struct kl_slice type, unsigned line);
-/* Calls `on_query` for each query in a source file, such as x.sql`...` or x.sql<Name>`...`. Performs no I/O. */
-void kl_types__find(struct kl_slice source, kl_types_query_fn *on_query, void *ctx);
+/* Appends the queries of a source file, and its references to constants that may be queries. Performs no I/O. */
+void kl_types__find(struct kl_slice source, const char *path, struct kl_types_queries *out);
 /* Returns true if a path matches a glob pattern. * matches within one directory, ** matches any number of directories,
  * and ? matches one character. */
 bool kl_types__matches(const char *pattern, const char *path);
@@ -68,17 +81,21 @@ bool kl_types__matches(const char *pattern, const char *path);
 enum kl_rc kl_types__each_file(const char *pattern,
     enum kl_rc (*visit)(void *ctx, const char *path, struct kl_err *err), void *ctx, struct kl_err *err);
 
-/* ---- result columns of a query (query.c) ---- */
-/* A probe is a statement that has the same result columns as a query, but reads no rows. `sql` is empty if the query
- * returns no rows. `params` is the number of parameters, and `zero` is the number of the LIMIT parameter that must be
- * bound to 0, or 0 if there is none. `unknown` is set if no probe without side effects can be built. */
-struct kl_types_probe {
-    struct kl_buf sql;
-    unsigned params, zero;
-    bool unknown;
-};
-/* Builds a statement that has the same result columns as the query, but reads no rows. Performs no I/O. The caller
- * frees ret->sql. */
-void kl_types__probe(struct kl_slice sql, struct kl_types_probe *ret);
+/* ---- the queries of a program (query.c) ---- */
+#define KL_TYPES_HEADER "// Written by `kalam types`; do not edit.\n"
+/* Appends the queries of a source file to the struct kl_types_queries in `queries`. Skips generated files. */
+enum kl_rc kl_types__read_file(void *queries, const char *path, struct kl_err *err);
+/* Adds the uses of the references to their constants, and removes the references. Call it after the last file. */
+void kl_types__resolve(struct kl_types_queries *queries);
+/* Frees the members of a query. */
+void kl_types__query_deinit(struct kl_types_query *q);
+/* Frees the queries. */
+void kl_types__queries_deinit(struct kl_types_queries *queries);
+/* Fetches the types of the queries without running them. Reports each invalid query with its file and line, and stores
+ * their number in *ret_n_invalid. Fails only if the server cannot respond. */
+enum kl_rc kl_types__describe(
+    struct kl_cli *cli, struct kl_types_queries *queries, size_t *ret_n_invalid, struct kl_err *err);
+/* Appends the text that the SDK sends for a watch. It must agree with selectOf in sdk/client/src/statements.ts. */
+void kl_types__watch_text(struct kl_slice sql, struct kl_buf *out);
 
 #endif

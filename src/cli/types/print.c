@@ -251,40 +251,84 @@ static bool is_nullable(const json_t *column) {
     return true;
 }
 
+/* Appends the row type of a query. */
 static void put_row(const struct kl_types *t, const struct kl_types_query *q, struct kl_buf *out) {
     size_t i;
     json_t *column;
     if (q->schema == NULL) {
-        kl_buf_puts(out, q->unknown ? "Record<string, unknown>" : "never");
+        kl_buf_puts(out, q->params == NULL && !q->is_invalid ? "Record<string, unknown>" : "never");
         return;
     }
+    json_auto_t *by_name = json_object(); /* of several columns with one name, a row has the last */
+    json_array_foreach(q->schema, i, column) { json_object_set(by_name, text_of(column, "name"), column); }
+    const char *name;
     kl_buf_puts(out, "{\n");
-    json_array_foreach(q->schema, i, column) {
-        kl_buf_puts(out, "    ");
-        put_key(out, text_of(column, "name"));
-        kl_buf_printf(out, ": %s%s;\n", type_of(column, t->bigint), is_nullable(column) ? " | null" : "");
+    json_object_foreach(by_name, name, column) {
+        kl_buf_puts(out, "      ");
+        put_key(out, name);
+        kl_buf_puts(out, ": ");
+        put_type(column, type_of(column, t->bigint), out);
+        kl_buf_printf(out, "%s;\n", is_nullable(column) ? " | null" : "");
     }
-    kl_buf_puts(out, "  }");
+    kl_buf_puts(out, "    }");
 }
 
-/* Appends the Queries interface, which maps the text of each query to its row type, and an alias for each named
- * query. */
-static void put_queries(const struct kl_types *t, struct kl_buf *out) {
-    kl_buf_puts(
-        out, "\n/** The row type of each query in the program, by query text. */\nexport interface Queries {\n");
-    for (size_t i = 0; i < t->n_queries; i++) {
-        kl_buf_puts(out, "  ");
-        put_quoted(out, t->queries[i].sql);
-        kl_buf_puts(out, ": ");
-        put_row(t, &t->queries[i], out);
-        kl_buf_puts(out, ";\n");
+/* Returns the TypeScript type that a parameter or its elements accept. */
+static const char *param_type_of(const json_t *column) {
+    switch (kl_type_scalar(kl_cli__column_type(column)).id) {
+    case KL_T_BIGINT:
+    case KL_T_DECIMAL:
+        return "string | number | bigint";
+    case KL_T_TIMESTAMP:
+    case KL_T_DATETIME:
+    case KL_T_DATE:
+        return "Date | string";
+    case KL_T_VECTOR:
+        return "number[] | Float32Array";
+    default:
+        return new_type_of(column, NULL);
     }
-    kl_buf_puts(out, "}\n");
-    for (size_t i = 0; i < t->n_queries; i++) {
-        if (t->queries[i].type != NULL) {
-            kl_buf_printf(out, "export type %s = Queries[", t->queries[i].type);
-            put_quoted(out, t->queries[i].sql);
-            kl_buf_puts(out, "];\n");
+}
+
+static void put_params(const struct kl_types_query *q, struct kl_buf *out) {
+    size_t i;
+    json_t *column;
+    if (q->params == NULL) {
+        kl_buf_puts(out, q->is_invalid ? "never" : "unknown[]");
+        return;
+    }
+    kl_buf_putc(out, '[');
+    json_array_foreach(q->params, i, column) {
+        bool is_array = kl_cli__column_type(column).id == KL_T_ARRAY;
+        kl_buf_puts(out, i > 0 ? ", " : "");
+        kl_buf_printf(out, is_array ? "ReadonlyArray<%s | null> | null" : "%s | null", param_type_of(column));
+    }
+    kl_buf_putc(out, ']');
+}
+
+/* Appends the Queries interface, from which the SDK reads the types for a text, and an alias for each named query. */
+static void put_queries(const struct kl_types *t, struct kl_buf *out) {
+    const struct kl_types_query *all = t->queries.all, *end = all + t->queries.n;
+    kl_buf_puts(out,
+        "\n/** The types of each query in the program, by its text. They are `never` if it is invalid. */\n"
+        "export interface Queries {\n");
+    for (const struct kl_types_query *q = all; q < end; q++) {
+        if (q->statements == NULL && (q == all || strcmp(q[-1].sql, q->sql) != 0)) {
+            kl_buf_puts(out, "  ");
+            put_quoted(out, q->sql);
+            kl_buf_puts(out, ": {\n    params: ");
+            put_params(q, out);
+            kl_buf_puts(out, ";\n    row: ");
+            put_row(t, q, out);
+            kl_buf_puts(out, ";\n  };\n");
+        }
+    }
+    kl_buf_puts(out, "}\ndeclare global {\n  interface KalamQueries extends Queries {}\n}\n");
+    for (const struct kl_types_query *q = all; q < end; q++) {
+        if (q->type != NULL) {
+            kl_buf_printf(out, "export type %s = Queries[", q->type);
+            put_quoted(out, q->sql);
+            kl_buf_puts(out, "]['row'];\n");
         }
     }
 }
@@ -297,8 +341,10 @@ static bool has_files(const struct kl_types *t) {
     for (size_t k = 0; k < t->n_tables; k++) {
         json_array_foreach(t->tables[k].columns, i, column) { has |= kl_cli__column_type(column).id == KL_T_FILE; }
     }
-    for (size_t k = 0; k < t->n_queries; k++) {
-        json_array_foreach(t->queries[k].schema, i, column) { has |= kl_cli__column_type(column).id == KL_T_FILE; }
+    for (size_t k = 0; k < t->queries.n; k++) {
+        const struct kl_types_query *q = &t->queries.all[k];
+        json_array_foreach(q->schema, i, column) { has |= kl_cli__column_type(column).id == KL_T_FILE; }
+        json_array_foreach(q->params, i, column) { has |= kl_cli__column_type(column).id == KL_T_FILE; }
     }
     const char *key;
     json_t *function;
@@ -311,7 +357,7 @@ static bool has_files(const struct kl_types *t) {
 }
 
 void kl_types__typescript(const struct kl_types *t, struct kl_buf *out) {
-    kl_buf_puts(out, "// Written by `kalam types`; do not edit.\n");
+    kl_buf_puts(out, KL_TYPES_HEADER);
     if (has_files(t)) {
         kl_buf_puts(out, "import type { FileRef } from '@kalamdb/client';\n");
     }
@@ -334,7 +380,7 @@ void kl_types__typescript(const struct kl_types *t, struct kl_buf *out) {
         }
     }
     put_schema(t, out);
-    if (t->n_queries > 0) {
+    if (t->queries.n > 0) {
         put_queries(t, out);
     }
 }

@@ -1,171 +1,156 @@
-/* Builds a probe for a query: a statement that has the same result columns, but returns no rows and changes nothing.
- *
- *   SELECT ..                      add LIMIT 0; if there is a LIMIT already, bind its parameter to 0
- *   INSERT .. t .. RETURNING a, b  SELECT a, b FROM t LIMIT 0; UPDATE and DELETE are handled the same way
- *   WITH x AS (DELETE ..) ..       no probe, because a LIMIT would not prevent the deletion
- *   several statements             no probe */
+/* Collects the queries of a program, and fetches their types from the server. */
 #include "cli/types/internal.h"
+#include "os/os.h"
+#include "sql/lex/lex.h"
 
-#include <ctype.h>
 #include <stdlib.h>
 
-#define PARAMS_MAX 65535 /* parameter limit of the PostgreSQL protocol */
+#define SOURCE_MAX ((size_t)16 << 20)
+#define QUERIES_MAX 100000 /* includes the references to constants */
 
-/* An iterator over the words of a statement. It skips quoted text and comments, and also parenthesized text unless
- * `inside` is set. */
-struct words {
-    struct kl_slice all;
-    size_t at;
-    int depth;
-    bool inside;
-};
-
-static size_t skip_quoted(struct kl_slice s, size_t at) {
-    char quote = s.ptr[at++];
-    while (at < s.len && s.ptr[at] != quote) {
-        at++;
+enum kl_rc kl_types__read_file(void *queries, const char *path, struct kl_err *err) {
+    struct kl_types_queries *out = queries;
+    kl_auto_buf text = {0};
+    enum kl_rc rc = kl_file_read(path, SOURCE_MAX, &text, err);
+    if (rc != KL_OK) {
+        return kl_path_exists(path) ? rc : KL_OK; /* an editor may be replacing the file */
     }
-    return KL_MIN(at + 1, s.len);
+    if (text.len > 0 && !kl_slice_starts_with(kl_buf_view(&text), KL_S(KL_TYPES_HEADER))) {
+        kl_types__find(kl_buf_view(&text), path, out);
+    }
+    return out->n <= QUERIES_MAX ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "too many queries (maximum %d)", QUERIES_MAX);
 }
 
-static size_t skip_comment(struct kl_slice s, size_t at) {
-    bool line = s.ptr[at] == '-';
-    const char *end = memmem(s.ptr + at, s.len - at, line ? "\n" : "*/", line ? 1 : 2);
-    if (end == NULL) {
-        return s.len;
-    }
-    return (size_t)(end - s.ptr) + (line ? 1 : 2);
+void kl_types__query_deinit(struct kl_types_query *q) {
+    free(q->sql);
+    free(q->type);
+    free(q->constant);
+    free(q->path);
+    json_decref(q->statements);
+    json_decref(q->params);
+    json_decref(q->schema);
 }
 
-static bool is_word(char c) { return isalnum((unsigned char)c) || c == '_' || c == '$' || (unsigned char)c >= 0x80; }
+void kl_types__queries_deinit(struct kl_types_queries *queries) {
+    for (size_t i = 0; i < queries->n; i++) {
+        kl_types__query_deinit(&queries->all[i]);
+    }
+    free(queries->all);
+    *queries = (struct kl_types_queries){0};
+}
 
-/* Stores the next word in *ret, or returns false at the end. A top-level "(" also counts as a word. If `inside` is set,
- * every parenthesis and semicolon does. */
-static bool next_word(struct words *w, struct kl_slice *ret) {
-    struct kl_slice s = w->all;
-    while (w->at < s.len) {
-        char c = s.ptr[w->at], d = w->at + 1 < s.len ? s.ptr[w->at + 1] : '\0';
-        size_t from = w->at;
-        if (c == '\'' || c == '"') {
-            w->at = skip_quoted(s, w->at);
-        } else if ((c == '-' && d == '-') || (c == '/' && d == '*')) {
-            w->at = skip_comment(s, w->at);
-        } else if (is_word(c)) {
-            while (w->at < s.len && is_word(s.ptr[w->at])) {
-                w->at++;
-            }
-            if (w->depth == 0 || w->inside) {
-                *ret = kl_slice(s.ptr + from, w->at - from);
-                return true;
-            }
+/* Adds the use of a reference to the constants of its name, and returns true if there are any. */
+static bool add_use(struct kl_types_queries *queries, const struct kl_types_query *reference, bool same_file) {
+    bool found = false;
+    for (struct kl_types_query *q = queries->all; q < queries->all + queries->n; q++) {
+        if (q->sql != NULL && q->constant != NULL && strcmp(q->constant, reference->constant) == 0 &&
+            (!same_file || strcmp(q->path, reference->path) == 0)) {
+            q->uses |= reference->uses;
+            found = true;
+        }
+    }
+    return found;
+}
+
+void kl_types__resolve(struct kl_types_queries *queries) {
+    for (struct kl_types_query *q = queries->all; q < queries->all + queries->n; q++) {
+        if (q->sql == NULL && q->constant != NULL && !add_use(queries, q, true)) {
+            add_use(queries, q, false);
+        }
+    }
+    size_t n = 0;
+    for (size_t i = 0; i < queries->n; i++) {
+        if (queries->all[i].sql == NULL) {
+            kl_types__query_deinit(&queries->all[i]);
         } else {
-            w->at++;
-            if (c == '(') {
-                w->depth++;
-            } else if (c == ')') {
-                w->depth--;
-            }
-            if (w->inside ? c == '(' || c == ')' || c == ';' : c == '(' && w->depth == 1) {
-                *ret = kl_slice(s.ptr + from, 1);
-                return true;
-            }
+            queries->all[n++] = queries->all[i];
         }
     }
-    return false;
+    queries->n = n;
 }
 
-static bool is_any(struct kl_slice word, const char *const *names) {
-    while (*names != NULL && !kl_slice_ieq_str(word, *names)) {
-        names++;
+static bool has_several_statements(struct kl_slice sql) {
+    struct kl_lexer lexer;
+    struct kl_tok t = {0};
+    bool has_ended = false;
+    kl_sql__scan_init(&lexer, sql);
+    do {
+        has_ended |= t.punct == ';';
+        kl_sql__scan(&lexer, &t);
+    } while (t.kind != KL_TOK_END && (!has_ended || t.punct == ';'));
+    return t.kind != KL_TOK_END;
+}
+
+/* Describes one statement of a query, and reports it if it is invalid. A string of several statements is skipped,
+ * because one of them can depend on the effect of another. */
+static enum kl_rc describe(struct kl_cli *cli, struct kl_types_query *q, const char *sql, struct kl_err *err) {
+    struct kl_reply reply = {0};
+    if (has_several_statements(kl_slice_str(sql))) {
+        return KL_OK;
     }
-    return *names != NULL;
+    KL_TRY(kl_cli__send_query(cli, (struct kl_query){.sql = kl_slice_str(sql), .describe = true}, &reply, err));
+    enum kl_rc rc = KL_OK;
+    if (reply.failed && (reply.http_status >= 500 || reply.http_status == 401 || reply.http_status == 429)) {
+        rc = kl_fail(err, KL_E_EXEC, "%s:%u: %s", q->path, q->line, reply.message);
+    } else if (reply.failed) {
+        kl_autofree char *message = kl_xprintf("%s:%u: %s", q->path, q->line, kl_cli__unnumbered_message(&reply));
+        kl_cli__print_failure(
+            cli, &(struct kl_cli_failure){.message = message, .hint = reply.hint, .offset = SIZE_MAX});
+        q->is_invalid = true;
+    } else if (q->statements == NULL) {
+        q->params = json_incref(json_object_get(json_array_get(reply.results, 0), "schema"));
+        q->schema = json_incref(json_object_get(json_array_get(reply.results, 1), "schema"));
+    }
+    kl_reply_deinit(&reply);
+    return rc;
 }
 
-/* Returns true if the SQL has several statements, or has an INSERT, UPDATE or DELETE directly after a parenthesis, as
- * in WITH x AS (DELETE ...) or WITH x AS (...) INSERT. */
-static bool may_change_rows(struct kl_slice sql) {
-    static const char *const writes[] = {"insert", "update", "delete", "merge", NULL};
-    struct words w = {.all = sql, .inside = true};
-    struct kl_slice word;
-    bool after_bracket = false;
-    while (next_word(&w, &word)) {
-        if (word.ptr[0] == ';' || (after_bracket && is_any(word, writes))) {
-            return true;
+enum kl_rc kl_types__describe(
+    struct kl_cli *cli, struct kl_types_queries *queries, size_t *ret_n_invalid, struct kl_err *err) {
+    size_t n_invalid = 0;
+    for (struct kl_types_query *q = queries->all; q < queries->all + queries->n; q++) {
+        if (q->statements == NULL && !q->is_computed) {
+            KL_TRY(describe(cli, q, q->sql, err));
         }
-        after_bracket = word.ptr[0] == '(' || word.ptr[0] == ')';
-    }
-    return false;
-}
-
-/* Returns n if the text starts with the parameter $n, and otherwise 0. */
-static unsigned read_param(struct kl_slice s) {
-    unsigned n = 0;
-    for (size_t i = 1; s.ptr[0] == '$' && i < s.len && isdigit((unsigned char)s.ptr[i]) && n <= PARAMS_MAX; i++) {
-        n = n * 10 + (unsigned)(s.ptr[i] - '0');
-    }
-    return KL_MIN(n, (unsigned)PARAMS_MAX);
-}
-
-static void probe_select(struct kl_slice sql, struct kl_types_probe *ret) {
-    struct words w = {.all = sql};
-    struct kl_slice word;
-    bool limited = false;
-    while (next_word(&w, &word)) {
-        if (limited && ret->zero == 0) {
-            ret->zero = read_param(word);
+        for (size_t i = 0; i < json_array_size(q->statements); i++) {
+            KL_TRY(describe(cli, q, json_string_value(json_array_get(q->statements, i)), err));
         }
-        limited = limited || kl_slice_ieq_str(word, "limit") || kl_slice_ieq_str(word, "fetch");
+        n_invalid += q->is_invalid;
     }
-    kl_buf_slice(&ret->sql, sql);
-    kl_buf_puts(&ret->sql, limited ? "" : "\nLIMIT 0"); /* on a new line, in case the query ends with a comment */
+    *ret_n_invalid = n_invalid;
+    return KL_OK;
 }
 
-/* Builds a SELECT that has the same result columns as an INSERT, UPDATE or DELETE with RETURNING. The FROM clause is
- * the text from the table name to the next keyword or parenthesis, so it includes any alias. */
-static void probe_write(struct kl_slice sql, struct kl_types_probe *ret) {
-    static const char *const before[] = {"insert", "into", "update", "delete", "from", "only", NULL};
-    static const char *const after[] = {
-        "(", "set", "values", "select", "default", "using", "where", "returning", "on", "with", "overriding", NULL};
-    struct words w = {.all = sql};
-    struct kl_slice word, returning = KL_SLICE_NONE;
-    size_t from = SIZE_MAX, to = SIZE_MAX;
-    while (next_word(&w, &word)) {
-        size_t at = (size_t)(word.ptr - sql.ptr);
-        if (from == SIZE_MAX && !is_any(word, before)) {
-            from = at;
-        } else if (from != SIZE_MAX && to == SIZE_MAX && is_any(word, after)) {
-            to = at;
-        }
-        if (kl_slice_ieq_str(word, "returning")) {
-            returning = kl_slice_from(sql, at + word.len);
-        }
+void kl_types__watch_text(struct kl_slice sql, struct kl_buf *out) {
+    struct kl_lexer lexer;
+    struct kl_tok t, last = {0}, before = {0};
+    bool is_sorted = false;
+    int depth = 0;
+    kl_sql__scan_init(&lexer, sql);
+    for (kl_sql__scan(&lexer, &t); t.kind != KL_TOK_END && t.punct != ';'; kl_sql__scan(&lexer, &t)) {
+        depth += (t.punct == '(') - (t.punct == ')');
+        is_sorted |= depth == 0 && kl_slice_ieq_str(last.text, "order") && kl_slice_ieq_str(t.text, "by");
+        before = last;
+        last = t;
     }
-    if (returning.len > 0 && to != SIZE_MAX) {
-        kl_buf_printf(&ret->sql, "SELECT %.*s\nFROM %.*s LIMIT 0", KL_FMT(returning), (int)(to - from), sql.ptr + from);
+    int64_t limit = 0;
+    bool has_pages = is_sorted && kl_slice_ieq_str(before.text, "limit") &&
+                     (last.kind == KL_TOK_PARAM || (kl_parse_i64(last.text, &limit) && limit > 0));
+    for (const char *c = has_pages ? before.text.ptr + before.text.len : NULL; has_pages && c < sql.ptr + sql.len;
+         c++) {
+        has_pages = strchr(" \t\r\n;$0123456789", *c) != NULL; /* the SDK does not expect a comment here */
     }
-}
+    struct kl_slice head = has_pages ? kl_slice_head(sql, (size_t)(last.text.ptr - sql.ptr)) : sql;
 
-void kl_types__probe(struct kl_slice sql, struct kl_types_probe *ret) {
-    static const char *const reads[] = {"select", "with", "values", "table", "(", NULL};
-    static const char *const writes[] = {"insert", "update", "delete", "merge", NULL};
-    while (sql.len > 0 && (sql.ptr[sql.len - 1] == ';' || isspace((unsigned char)sql.ptr[sql.len - 1]))) {
-        sql.len--;
+    /* A parameter that occurs only in the LIMIT is kept. */
+    bool needs_param = has_pages && last.kind != KL_TOK_PARAM;
+    kl_sql__scan_init(&lexer, head);
+    for (kl_sql__scan(&lexer, &t); has_pages && t.kind != KL_TOK_END; kl_sql__scan(&lexer, &t)) {
+        needs_param |= kl_slice_eq(t.text, last.text);
     }
-    struct words w = {.all = sql};
-    struct kl_slice first = KL_SLICE_NONE;
-    *ret = (struct kl_types_probe){0};
-    next_word(&w, &first);
-    if (may_change_rows(sql)) {
-        ret->unknown = true;
-    } else if (is_any(first, reads)) {
-        probe_select(sql, ret);
-    } else if (is_any(first, writes)) {
-        probe_write(sql, ret);
+    if (needs_param) {
+        kl_buf_printf(out, "%.*s$%zu", KL_FMT(head), kl_sql_count_params(sql) + 1);
+    } else {
+        kl_buf_slice(out, sql);
     }
-    struct kl_slice probe = kl_buf_view(&ret->sql);
-    unsigned highest = 0;
-    for (size_t i = 0; i < probe.len; i++) {
-        highest = KL_MAX(highest, read_param(kl_slice_from(probe, i)));
-    }
-    ret->params = highest;
 }

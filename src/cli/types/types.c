@@ -1,4 +1,4 @@
-/* Implements `kalam types`, which fetches the server's table definitions and the result columns of a program's queries,
+/* Implements `kalam types`, which fetches the server's table definitions and the types of a program's queries,
  * and writes them as type definitions.
  *
  * With --watch, it checks again every second and rewrites the output if anything has changed. */
@@ -10,13 +10,12 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define SOURCE_MAX ((size_t)16 << 20)
 #define WATCH_MS 1000
 
 struct work {
     struct kl_cli *cli;
     struct kl_types types;
-    const char *file; /* path of the source file being scanned */
+    size_t n_invalid; /* number of invalid queries that this run has reported */
 };
 
 /* ---- tables ---- */
@@ -244,123 +243,59 @@ static enum kl_rc read_functions(struct work *w, struct kl_err *err) {
 
 /* ---- queries ---- */
 
-static void add_query(void *ctx, struct kl_slice sql, struct kl_slice type, unsigned line) {
-    struct work *w = ctx;
-    struct kl_types *t = &w->types;
-    t->queries = kl_xrealloc(t->queries, (t->n_queries + 1) * sizeof(*t->queries));
-    t->queries[t->n_queries++] = (struct kl_types_query){.sql = kl_xprintf("%.*s", KL_FMT(sql)),
-        .type = type.len > 0 ? kl_xprintf("%.*s", KL_FMT(type)) : NULL,
-        .location = kl_xprintf("%s:%u", w->file, line)};
-}
-
-/* Reads a source file and collects the queries in it. */
-static enum kl_rc read_file(void *ctx, const char *path, struct kl_err *err) {
-    struct work *w = ctx;
-    struct kl_buf text;
-    char bytes[64 * 1024];
-    size_t n;
-    FILE *f = fopen(path, "re");
-    if (f == NULL) {
-        return kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
-    }
-    kl_buf_init(&text, SOURCE_MAX);
-    while ((n = fread(bytes, 1, sizeof(bytes), f)) > 0) {
-        kl_buf_append(&text, bytes, n);
-    }
-    enum kl_rc rc = KL_OK;
-    if (ferror(f)) {
-        rc = kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
-    } else if (text.failed) {
-        rc = kl_fail(err, KL_E_TOO_LARGE, "%s: source file is larger than 16 MiB", path);
-    }
-    fclose(f);
-    if (rc == KL_OK) {
-        w->file = path;
-        kl_types__find(kl_buf_view(&text), add_query, w);
-    }
-    kl_buf_deinit(&text);
-    return rc;
-}
-
-/* Sets q->schema to the query's result columns, by running a variant of the query that returns no rows and changes
- * nothing (query.c). All parameters are NULL, except that a LIMIT parameter is 0. */
-static enum kl_rc fetch_schema(struct kl_cli *cli, struct kl_types_query *q, struct kl_err *err) {
-    struct kl_types_probe probe;
-    struct kl_reply reply = {0};
-    struct kl_buf params = {0};
-    enum kl_rc rc = KL_OK;
-    kl_types__probe(kl_slice_str(q->sql), &probe);
-    q->unknown = probe.unknown;
-    kl_buf_putc(&params, '[');
-    for (unsigned i = 1; i <= probe.params; i++) {
-        kl_buf_puts(&params, i > 1 ? "," : "");
-        kl_buf_puts(&params, i == probe.zero ? "0" : "null");
-    }
-    kl_buf_putc(&params, ']');
-    if (probe.sql.len > 0) {
-        const struct kl_query query = {.sql = kl_buf_view(&probe.sql), .params_json = kl_buf_view(&params)};
-        rc = kl_client_query(cli->client, &query, &reply, err);
-        if (rc == KL_OK && reply.failed) {
-            rc = kl_fail(err, KL_E_INVALID_SQL, "%s: %s", q->location, reply.message);
-        }
-        q->schema = json_incref(json_object_get(json_array_get(reply.results, 0), "schema"));
-    }
-    kl_reply_deinit(&reply);
-    kl_buf_deinit(&probe.sql);
-    kl_buf_deinit(&params);
-    return rc;
-}
-
-static void free_query(struct kl_types_query *q) {
-    free(q->sql);
-    free(q->type);
-    free(q->location);
-    json_decref(q->schema);
-}
-
 static int by_text(const void *a, const void *b) {
     const struct kl_types_query *x = a, *y = b;
     int order = strcmp(x->sql, y->sql);
+    order = order != 0 ? order : (x->statements != NULL) - (y->statements != NULL);
     if (order != 0) {
         return order;
     }
     return strcmp(x->type != NULL ? x->type : "", y->type != NULL ? y->type : "");
 }
 
-/* Clears the type name of each query that names a table's row type, as in client.sql<ChatMessages>`...`, so that the
- * type is not declared twice. */
-static void drop_known_types(struct kl_types *t) {
-    for (size_t i = 0; i < t->n_queries; i++) {
-        for (size_t k = 0; k < t->n_tables && t->queries[i].type != NULL; k++) {
-            if (strcmp(t->queries[i].type, t->tables[k].type) == 0) {
-                free(t->queries[i].type);
-                t->queries[i].type = NULL;
-            }
-        }
+/* Returns true if the name is a table's row type, as in client.sql<ChatMessages>`...`, and so is already declared. */
+static bool is_table_type(const struct kl_types *t, const char *name) {
+    size_t i = 0;
+    while (i < t->n_tables && strcmp(t->tables[i].type, name) != 0) {
+        i++;
     }
+    return i < t->n_tables;
 }
 
-/* Sorts the queries and removes duplicates that have the same text and type name. Fails if two different queries use
- * the same type name. */
-static enum kl_rc dedupe_queries(struct kl_types *t, struct kl_err *err) {
-    size_t n = 0;
-    drop_known_types(t);
-    if (t->n_queries > 0) {
-        qsort(t->queries, t->n_queries, sizeof(*t->queries), by_text);
+/* Reads the queries, sorts them, and removes duplicates and those whose text is unknown. Fails if two different queries
+ * use the same type name. */
+static enum kl_rc read_queries(struct work *w, struct kl_err *err) {
+    struct kl_types_queries *queries = &w->types.queries;
+    for (size_t i = 0; i < w->cli->options.types.n_queries; i++) {
+        KL_TRY(kl_types__each_file(w->cli->options.types.queries[i], kl_types__read_file, queries, err));
     }
-    for (size_t i = 0; i < t->n_queries; i++) {
-        if (n > 0 && by_text(&t->queries[n - 1], &t->queries[i]) == 0) {
-            free_query(&t->queries[i]);
-        } else {
-            t->queries[n++] = t->queries[i];
+    kl_types__resolve(queries);
+    struct kl_types_query *all = queries->all;
+    for (size_t i = 0; i < queries->n; i++) {
+        if (all[i].type != NULL && is_table_type(&w->types, all[i].type)) {
+            free(all[i].type);
+            all[i].type = NULL;
         }
     }
-    t->n_queries = n;
+    if (queries->n > 0) {
+        qsort(all, queries->n, sizeof(*all), by_text);
+    }
+
+    size_t n = 0;
+    for (size_t i = 0; i < queries->n; i++) {
+        if (all[i].is_computed || (n > 0 && by_text(&all[n - 1], &all[i]) == 0)) {
+            kl_types__query_deinit(&all[i]);
+        } else {
+            all[n++] = all[i];
+        }
+    }
+    queries->n = n;
     for (size_t i = 0; i < n; i++) {
-        for (size_t k = 0; k < i && t->queries[i].type != NULL; k++) {
-            if (t->queries[k].type != NULL && strcmp(t->queries[k].type, t->queries[i].type) == 0) {
-                return kl_fail(err, KL_E_INVALID_INPUT, "%s: type name \"%s\" is already used by another query at %s",
-                    t->queries[i].location, t->queries[i].type, t->queries[k].location);
+        for (size_t k = 0; k < i && all[i].type != NULL; k++) {
+            if (all[k].type != NULL && strcmp(all[k].type, all[i].type) == 0) {
+                return kl_fail(err, KL_E_INVALID_INPUT,
+                    "%s:%u: type name \"%s\" is already used by another query at %s:%u", all[i].path, all[i].line,
+                    all[i].type, all[k].path, all[k].line);
             }
         }
     }
@@ -422,6 +357,9 @@ static void print_types(const struct kl_cli *cli, const struct kl_types *t, stru
 static bool is_unchanged(const struct work *w, uint64_t *seen) {
     struct kl_buf out = {0};
     print_types(w->cli, &w->types, &out);
+    for (size_t i = 0; i < w->types.queries.n; i++) { /* a transaction has no type, but is checked */
+        kl_buf_puts(&out, w->types.queries.all[i].sql);
+    }
     uint64_t now = kl_slice_hash(kl_buf_view(&out)), last = *seen;
     kl_buf_deinit(&out);
     *seen = now;
@@ -436,16 +374,11 @@ static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err
     if (w->cli->options.types.format == KL_TYPES_TS || w->cli->options.types.format == KL_TYPES_PYTHON) {
         KL_TRY(read_functions(w, err));
     }
-    for (size_t i = 0; i < w->cli->options.types.n_queries; i++) {
-        KL_TRY(kl_types__each_file(w->cli->options.types.queries[i], read_file, w, err));
-    }
-    KL_TRY(dedupe_queries(&w->types, err));
+    KL_TRY(read_queries(w, err));
     if (is_unchanged(w, seen)) {
         return KL_OK;
     }
-    for (size_t i = 0; i < w->types.n_queries; i++) {
-        KL_TRY(fetch_schema(w->cli, &w->types.queries[i], err));
-    }
+    KL_TRY(kl_types__describe(w->cli, &w->types.queries, &w->n_invalid, err));
     print_types(w->cli, &w->types, &out);
     enum kl_rc rc = KL_OK;
     if (out.failed) {
@@ -460,8 +393,8 @@ static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err
 }
 
 /* Generates the type definitions once. *seen is the hash of the tables and query texts from the previous run, or 0 if
- * there was none. */
-static enum kl_rc write_once(struct kl_cli *cli, uint64_t *seen, struct kl_err *err) {
+ * there was none. Invalid queries are reported and counted, and get types that fail the type check. */
+static enum kl_rc write_once(struct kl_cli *cli, uint64_t *seen, size_t *ret_n_invalid, struct kl_err *err) {
     const char *bigint = cli->options.types.bigint;
     struct work w = {.cli = cli, .types.bigint = bigint != NULL ? bigint : "string"};
     kl_err_clear(err);
@@ -469,26 +402,25 @@ static enum kl_rc write_once(struct kl_cli *cli, uint64_t *seen, struct kl_err *
     for (size_t i = 0; i < w.types.n_tables; i++) {
         free_table(&w.types.tables[i]);
     }
-    for (size_t i = 0; i < w.types.n_queries; i++) {
-        free_query(&w.types.queries[i]);
-    }
+    kl_types__queries_deinit(&w.types.queries);
     json_decref(w.types.functions);
     free(w.types.tables);
-    free(w.types.queries);
+    *ret_n_invalid = w.n_invalid;
     return rc;
 }
 
 bool kl_cli__types(struct kl_cli *cli) {
     struct kl_err err, previous = {0};
     uint64_t seen = 0;
+    size_t n_invalid;
     enum kl_rc rc;
     do {
-        rc = write_once(cli, &seen, &err);
+        rc = write_once(cli, &seen, &n_invalid, &err);
         seen = rc == KL_OK ? seen : 0;
         if (rc != KL_OK && strcmp(err.msg, previous.msg) != 0) { /* do not repeat the previous error */
             kl_cli__report_error(cli, &err);
         }
         previous = err;
     } while (cli->options.types.watch && kl_cli__sleep(WATCH_MS));
-    return rc == KL_OK;
+    return rc == KL_OK && n_invalid == 0;
 }

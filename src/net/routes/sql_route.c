@@ -39,6 +39,26 @@ static bool is_for_stream(const struct kl_net__request *r) {
            r->headers.idempotency_key.ptr != NULL && r->sql.transaction_id.len == 0;
 }
 
+/* Writes a description as results without rows: one for the parameters, and one for the columns if there are any. */
+static enum kl_rc put_description(struct kl_exec *x) {
+    const struct kl_description *d = x->describe;
+    struct kl_sink_col *params = KL_ARENA_ARRAY(x->arena, struct kl_sink_col, d->n_params + 1);
+    for (size_t i = 0; i < d->n_params; i++) {
+        const char *name = params != NULL ? kl_arena_printf(x->arena, "$%zu", i + 1) : NULL;
+        if (name == NULL) {
+            return kl_fail_memory_limit(&x->err);
+        }
+        params[i] = (struct kl_sink_col){.name = kl_slice_str(name), .type = d->params[i]};
+    }
+    KL_TRY(x->sink->begin(x->sink, params, d->n_params, &x->err));
+    x->sink->end(x->sink, 0);
+    if (d->has_rows) {
+        KL_TRY(x->sink->begin(x->sink, d->cols, d->n_cols, &x->err));
+        x->sink->end(x->sink, 0);
+    }
+    return KL_OK;
+}
+
 void kl_net__sql_done(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
     int64_t now_ns = kl_clock_mono_ns();
@@ -61,6 +81,9 @@ void kl_net__sql_done(struct kl_exec *x) {
         kl_net__clear_exec(r);
         execute(r);
         return;
+    }
+    if (x->rc == KL_OK && x->describe != NULL) {
+        x->rc = put_description(x);
     }
     if (x->rc != KL_OK) {
         kl_net__respond_failure(r, x->rc, &x->err);
@@ -175,6 +198,12 @@ static enum kl_rc set_statements(struct kl_net__request *r, const struct kl_msg_
     x->keep_transaction = body->keep_transaction;
     x->transaction_id = body->transaction_id;
     x->must_be_repeatable = body->read_only;
+    if (body->describe.ptr != NULL) {
+        if ((x->describe = KL_ARENA_NEW(&r->arena, struct kl_description)) == NULL) {
+            return kl_fail(err, KL_E_NOMEM, "out of memory");
+        }
+        *x->describe = (struct kl_description){0};
+    }
     return KL_OK;
 }
 
@@ -190,7 +219,7 @@ static enum kl_rc set_staleness(struct kl_exec *x, struct kl_slice text, struct 
  * assume that retries are safe. */
 static enum kl_rc set_key(struct kl_net__request *r, struct kl_err *err) {
     struct kl_slice key = r->headers.idempotency_key;
-    if (!key.ptr) {
+    if (!key.ptr || r->exec.describe != NULL) {
         return KL_OK;
     }
     if (!key.len || key.len > KEY_MAX) {

@@ -1,5 +1,4 @@
-/* Tests type generation: finding queries in source files, and rewriting them to return their result columns but no
- * rows. */
+/* Tests finding queries in source files, and predicting the text of a watch. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -8,78 +7,65 @@
 
 #include "cli/types/internal.h"
 
-static struct kl_buf found;
-
-static void record_query(void *ctx, struct kl_slice sql, struct kl_slice type, unsigned line) {
-    (void)ctx;
-    kl_buf_printf(&found, "%u %.*s: %.*s\n", line, KL_FMT(type), KL_FMT(sql));
-}
-
+/* Checks the queries of a source file. Each is written as its line, name, uses and text; ? marks a computed one. */
 static void expect_found(const char *source, const char *expect) {
-    kl_buf_clear(&found);
-    kl_types__find(kl_slice_str(source), record_query, NULL);
+    struct kl_types_queries queries = {0};
+    kl_auto_buf found = {0};
+    kl_types__find(kl_slice_str(source), "a.ts", &queries);
+    kl_types__resolve(&queries);
+    for (size_t i = 0; i < queries.n; i++) {
+        const struct kl_types_query *q = &queries.all[i];
+        kl_buf_printf(&found, "%u %s%s %u%s: %s\n", q->line, q->type ? q->type : "", q->constant ? q->constant : "",
+            q->uses, q->is_computed ? "?" : "", q->sql);
+    }
+    kl_types__queries_deinit(&queries);
     kl_buf_putc(&found, '\0');
     assert_string_equal(found.data, expect);
 }
 
-/* Checks which sql templates and watch calls are found in source code, with their line numbers and type names. */
-static void finds_queries(void **state) {
+/* Checks which templates and calls are found, with their line numbers and type names. */
+static void finds_calls(void **state) {
     (void)state;
-    expect_found("a.sql`SELECT 1`", "1 : SELECT 1\n");
-    expect_found("\n\nx = await db.sql<Row>`\n  SELECT ${a}, ${ `}` + {b: '`'}.b }\n`;", "3 Row: SELECT $1, $2\n");
-    expect_found("a.sql<{ id: string }>`A`; a.sql<Map<string, () => X>>`B`", "1 : A\n1 : B\n");
-    expect_found("a.sql`\\`x\\` \\${no}`", "1 : `x` ${no}\n");
-    expect_found("// a.sql`A`\n * a.sql`B`\n/* a.sql`C` */\nsql`D`; a.sql('E'); a.sqlite`F`", "");
-    expect_found(
-        "c.watch<Row>(\n  'SELECT \"a\"', [1]); useLiveQuery<X>(`SELECT 2`)", "1 Row: SELECT \"a\"\n2 X: SELECT 2\n");
-    expect_found(
-        "c.watch('chat.messages'); c.watch('SELECT ' + a); c.watch(`SELECT ${a}`); c.watch(text); c.watch(", "");
-    expect_found("a.sql`SELECT ${", "1 : SELECT $1\n");
+    expect_found("a.sql`SELECT 1`", "1  1: SELECT 1\n");
+    expect_found("\n\nx = db.sql<Row>`\r\n SELECT ${a}, ${ `}` + {b: '`'}.b }`;", "3 Row 1: \n SELECT $1, $2\n");
+    expect_found("a.sql<{ id: string }>`A`; a.sql<Map<string, () => X>>`B`", "1  1: A\n1  1: B\n");
+    expect_found("a.sql`\\`x\\` \\${no}`", "1  1: `x` ${no}\n");
+    expect_found("// a.sql`A`\n/*\n a.sql`C` */\nsql`D`; a.sql('E'); a.sqlite`F`; 'a.sql`G`'; f.watch('a b')", "");
+    expect_found("c.watch<Row>(\n  'SELECT \"a\"', [1]); useLiveQuery<X>(a ? `SELCT 2` : null)",
+        "2 Row 2: SELECT \"a\"\n2 X 2: SELCT 2\n");
+    expect_found("c.watch('chat.messages'); c.watch('SELECT a' + a); c.watch(`SELECT ${a}`); c.watch(text); c.watch(",
+        "1  0?: SELECT a\n1  2?: SELECT $1\n");
+    expect_found("x = /[`/]/; <p>Don't {c.query('SELECT 1')} \"</p>; a.sql`B`", "1  1: SELECT 1\n1  1: B\n");
+    expect_found("a.sql`SELECT ${", "1  1: SELECT $1\n");
     expect_found("a.sql<", "");
     expect_found("a.sql", "");
     expect_found("", "");
-    kl_buf_deinit(&found);
 }
 
-static void expect_probe(const char *sql, const char *expect, unsigned params, unsigned zero) {
-    struct kl_types_probe p;
-    kl_types__probe(kl_slice_str(sql), &p);
-    kl_buf_putc(&p.sql, '\0');
-    assert_string_equal(p.sql.data, expect);
-    assert_int_equal(p.params, params);
-    assert_int_equal(p.zero, zero);
-    kl_buf_deinit(&p.sql);
-}
-
-static void builds_probe_queries(void **state) {
+static void finds_constants_and_transactions(void **state) {
     (void)state;
-    expect_probe("SELECT a FROM t WHERE b = $2 -- so ;  ", "SELECT a FROM t WHERE b = $2 -- so\nLIMIT 0", 2, 0);
-    expect_probe("select (select 1 limit 1), 'limit'", "select (select 1 limit 1), 'limit'\nLIMIT 0", 0, 0);
-    expect_probe(
-        "SELECT a FROM t WHERE b = $1 LIMIT $2 OFFSET $3", "SELECT a FROM t WHERE b = $1 LIMIT $2 OFFSET $3", 3, 2);
-    expect_probe("INSERT INTO n.t AS x (a) VALUES ($1) ON CONFLICT DO NOTHING RETURNING x.a, b",
-        "SELECT  x.a, b\nFROM n.t AS x  LIMIT 0", 0, 0);
-    expect_probe("UPDATE t SET a = $1 RETURNING *", "SELECT  *\nFROM t  LIMIT 0", 0, 0);
-    expect_probe("DELETE FROM t WHERE a = 'returning'", "", 0, 0);
-    expect_probe("CREATE TABLE t (a INT)", "", 0, 0);
-    expect_probe("SELECT a FROM t LIMIT $99999999999", "SELECT a FROM t LIMIT $99999999999", 65535, 65535);
-    expect_probe("", "", 0, 0);
+    expect_found(
+        "const A = 'SELECT 1', x = 1;\nconst B: string =\n`delete from t`; c.sql(x ? A : q.B); c.watch(A, [B])",
+        "1 A 3: SELECT 1\n3 B 1: delete from t\n");
+    expect_found("const A = 'Select a file from the list'; const B = 'DELETE'; const C = 'update failed'", "");
+    expect_found("const A = 'SELECT a' + b; const B = `SELECT ${c}`", "1 A 0?: SELECT a\n1 B 0?: SELECT $1\n");
+    expect_found("c.transaction([sql`A ${a}`, sql`B ${b}`,]); c.sql`C`", "1  1: A $1; B $1\n1  1: C\n");
+    expect_found("const A = 'SELECT 1'; c.transaction([{ sql: A }]); c.transaction((tx) => tx.sql`B`); c.sql`C`",
+        "1 A 4: SELECT 1\n1  4: B\n1  1: C\n");
 }
 
-static void never_probes_with_a_write(void **state) {
-    static const char *const texts[] = {"WITH x AS (DELETE FROM t WHERE TRUE RETURNING *) SELECT * FROM x LIMIT 5",
-        "WITH x AS (SELECT 1 AS a) INSERT INTO t SELECT a FROM x LIMIT 1",
-        "with x as ( /* ( */ update t set a = 1) table x", "SELECT 1 LIMIT 1; DROP TABLE t",
-        "INSERT INTO t VALUES (1) RETURNING a; DELETE FROM t WHERE TRUE"};
+static void predicts_the_text_of_a_watch(void **state) {
+    static const char *const cases[][2] = {{"a = $1 ORDER BY b LIMIT 50; ", "a = $1 ORDER BY b LIMIT $2"},
+        {"a < $1 order by b limit $1", "a < $1 order by b limit $2"}, {"a = $2 ORDER BY b LIMIT $1"},
+        {"(a ORDER BY b) LIMIT 5"}, {"a ORDER BY b LIMIT 0"}, {"a ORDER BY b LIMIT 5 OFFSET 1"},
+        {"a ORDER BY b LIMIT 5 -- c"}, {""}};
     (void)state;
-    for (size_t i = 0; i < KL_LEN(texts); i++) {
-        struct kl_types_probe p;
-        kl_types__probe(kl_slice_str(texts[i]), &p);
-        assert_true(p.unknown);
-        assert_int_equal(p.sql.len, 0);
+    for (size_t i = 0; i < KL_LEN(cases); i++) {
+        kl_auto_buf text = {0};
+        kl_types__watch_text(kl_slice_str(cases[i][0]), &text);
+        kl_buf_putc(&text, '\0');
+        assert_string_equal(text.data, cases[i][cases[i][1] != NULL]);
     }
-    expect_probe("WITH x AS (SELECT 'x; (delete' AS \"; (delete\") SELECT * FROM x FOR UPDATE",
-        "WITH x AS (SELECT 'x; (delete' AS \"; (delete\") SELECT * FROM x FOR UPDATE\nLIMIT 0", 0, 0);
 }
 
 static void matches_paths(void **state) {
@@ -99,7 +85,8 @@ static void matches_paths(void **state) {
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(finds_queries), cmocka_unit_test(builds_probe_queries),
-        cmocka_unit_test(never_probes_with_a_write), cmocka_unit_test(matches_paths)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(finds_calls),
+        cmocka_unit_test(finds_constants_and_transactions), cmocka_unit_test(predicts_the_text_of_a_watch),
+        cmocka_unit_test(matches_paths)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

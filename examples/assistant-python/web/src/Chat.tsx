@@ -1,5 +1,6 @@
 // A conversation. A live query provides the stored messages, and a durable stream provides a reply in progress.
 import { readStream } from '@kalamdb/client/streams';
+import type { RowOf } from '@kalamdb/client';
 import { useLiveQuery } from '@kalamdb/react';
 import { ArrowUp, RotateCcw, Square } from 'lucide-react';
 import { type KeyboardEvent, memo, useEffect, useRef, useState } from 'react';
@@ -9,14 +10,14 @@ import { client } from './client';
 import { Logo } from './icons';
 import { Alert, useAction } from './ui';
 
-type Exchange = { id: string; question: string; reply: string | null; error: string | null; stopped: boolean | null };
+type Exchange = RowOf<typeof EXCHANGES>;
 
 const EXCHANGES = `SELECT q.id, q.body AS question, r.body AS reply, r.error, r.stopped
   FROM app.questions q LEFT JOIN app.replies r ON r.question = q.id WHERE q.conversation = $1 ORDER BY q.id`;
 const SUGGESTIONS = ['Plan a weekend in Lisbon', 'Explain database indexes', 'What do you know about me?'];
 
 export function Chat({ id }: { id?: string }) {
-  const { rows, status, error } = useLiveQuery<Exchange>(id ? EXCHANGES : null, [id]);
+  const { rows, status, error } = useLiveQuery(id ? EXCHANGES : null, [id ?? null]);
   const [text, setText] = useState('');
   const sending = useAction();
   const thread = useRef<HTMLDivElement>(null);

@@ -7,7 +7,7 @@ import type { AppMemories } from './kalam';
 import { Alert, Form, useAction } from './ui';
 
 export function Memory() {
-  const memories = useLiveQuery<AppMemories>('SELECT * FROM app.memories ORDER BY id DESC');
+  const memories = useLiveQuery('SELECT * FROM app.memories ORDER BY id DESC');
   const [query, setQuery] = useState('');
   const found = useSearch(query.trim());
   const { run, error } = useAction();

@@ -1,10 +1,11 @@
 // The files that the assistant searches for each question. A worker indexes them, and a live query shows the result.
+import type { RowOf } from '@kalamdb/client';
 import { useLiveQuery } from '@kalamdb/react';
 import { FileText, Trash2, Upload } from 'lucide-react';
 import { client } from './client';
 import { Alert, useAction } from './ui';
 
-type Note = { id: string; name: string; passages: number; vectors: number };
+type Note = RowOf<typeof NOTES>;
 
 const NOTES = `SELECT n.id, n.name, count(p.id)::int AS passages, count(p.model)::int AS vectors
   FROM app.notes n LEFT JOIN app.passages p ON p.note = n.id GROUP BY n.id, n.name ORDER BY n.id DESC`;
@@ -27,11 +28,11 @@ function describe({ passages, vectors }: Note): string {
   if (passages === 0) {
     return 'Indexing…';
   }
-  return vectors > 0 ? 'Searched by meaning and by words' : 'Searched by words';
+  return vectors ? 'Searched by meaning and by words' : 'Searched by words';
 }
 
 export function Notes() {
-  const notes = useLiveQuery<Note>(NOTES);
+  const notes = useLiveQuery(NOTES);
   const { run, error } = useAction();
 
   return (

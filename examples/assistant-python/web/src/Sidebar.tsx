@@ -1,3 +1,4 @@
+import type { RowOf } from '@kalamdb/client';
 import { useLiveQuery } from '@kalamdb/react';
 import { Brain, FileText, LogOut, Settings, SquarePen, Trash2 } from 'lucide-react';
 import { useEffect, useState } from 'react';
@@ -7,7 +8,7 @@ import { Logo } from './icons';
 import { Alert, useAction } from './ui';
 
 export function Sidebar({ route, email }: { route: string; email: string }) {
-  const chats = useLiveQuery<AppConversations>('SELECT * FROM app.conversations ORDER BY updated_at DESC');
+  const chats = useLiveQuery('SELECT * FROM app.conversations ORDER BY updated_at DESC');
   const { run, error } = useAction();
   const link = (to: string) => ({ href: `#${to}`, 'aria-current': to === route });
 
@@ -71,15 +72,14 @@ export function Sidebar({ route, email }: { route: string; email: string }) {
   );
 }
 
-type Usage = { used: number; allowed: number };
+const DAILY_USAGE = `SELECT used_writes::int AS used, limit_writes::int AS allowed FROM system.quotas
+  WHERE table_name = 'questions' AND period = 'day'`;
 
 /** Shows the daily quota. System tables are not live, so it reloads on focus and when `activity` changes. */
 function Quota({ activity }: { activity: unknown }) {
-  const [usage, setUsage] = useState<Usage>();
+  const [usage, setUsage] = useState<RowOf<typeof DAILY_USAGE>>();
   useEffect(() => {
-    const load = () =>
-      client.sql<Usage>`SELECT used_writes::int AS used, limit_writes::int AS allowed FROM system.quotas
-        WHERE table_name = 'questions' AND period = 'day'`.then(([row]) => setUsage(row), console.warn);
+    const load = () => client.sql(DAILY_USAGE).then(([row]) => setUsage(row), console.warn);
     load();
     addEventListener('focus', load);
     return () => removeEventListener('focus', load);
@@ -89,7 +89,7 @@ function Quota({ activity }: { activity: unknown }) {
     usage && (
       <label className="quota">
         {usage.used} of {usage.allowed} daily messages used
-        <progress value={usage.used} max={usage.allowed} />
+        <progress value={usage.used ?? 0} max={usage.allowed ?? 0} />
       </label>
     )
   );

@@ -88,3 +88,55 @@ export interface Schema {
   'app.search_notes()': { row: { rows: AppSearchNotesRow[] }; new: { words: string | null; model_name: string | null; meaning: unknown | null; } };
   'app.stop()': { row: { result: unknown | null }; new: { question_id: string | null; } };
 }
+
+/** The types of each query in the program, by its text. They are `never` if it is invalid. */
+export interface Queries {
+  'SELECT * FROM app.conversations ORDER BY updated_at DESC': {
+    params: [];
+    row: {
+      id: string;
+      title: string;
+      updated_at: Date;
+      _seq: string;
+      _deleted: boolean;
+    };
+  };
+  'SELECT * FROM app.memories ORDER BY id DESC': {
+    params: [];
+    row: {
+      id: string;
+      body: string;
+      _seq: string;
+      _deleted: boolean;
+    };
+  };
+  'SELECT n.id, n.name, count(p.id)::int AS passages, count(p.model)::int AS vectors\n  FROM app.notes n LEFT JOIN app.passages p ON p.note = n.id GROUP BY n.id, n.name ORDER BY n.id DESC': {
+    params: [];
+    row: {
+      id: string;
+      name: string;
+      passages: number | null;
+      vectors: number | null;
+    };
+  };
+  'SELECT q.id, q.body AS question, r.body AS reply, r.error, r.stopped\n  FROM app.questions q LEFT JOIN app.replies r ON r.question = q.id WHERE q.conversation = $1 ORDER BY q.id': {
+    params: [string | null];
+    row: {
+      id: string;
+      question: string;
+      reply: string | null;
+      error: string | null;
+      stopped: boolean | null;
+    };
+  };
+  'SELECT used_writes::int AS used, limit_writes::int AS allowed FROM system.quotas\n  WHERE table_name = \'questions\' AND period = \'day\'': {
+    params: [];
+    row: {
+      used: number | null;
+      allowed: number | null;
+    };
+  };
+}
+declare global {
+  interface KalamQueries extends Queries {}
+}

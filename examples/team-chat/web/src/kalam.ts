@@ -161,3 +161,168 @@ export interface Schema {
   'team.open_direct()': { row: { result: string | null }; new: { person: string | null; } };
   'team.remove_member()': { row: { result: unknown | null }; new: { room_id: string | null; member: string | null; } };
 }
+
+/** The types of each query in the program, by its text. They are `never` if it is invalid. */
+export interface Queries {
+  '\n  DELETE FROM team.mentions WHERE user_id = CURRENT_USER() AND room = $1 AND message <= $2': {
+    params: [string | number | bigint | null, string | number | bigint | null];
+    row: never;
+  };
+  '\n  DELETE FROM team.reactions WHERE room = $1 AND message = $2 AND emoji = $3 AND sender = CURRENT_USER()': {
+    params: [string | number | bigint | null, string | number | bigint | null, string | null];
+    row: never;
+  };
+  '\n  INSERT INTO team.marks\n  SELECT room, CASE WHEN message > $2\n    THEN coalesce((SELECT number FROM team.messages WHERE room = $1 AND id <= $2 ORDER BY id DESC LIMIT 1), 0)\n    ELSE number END\n  FROM team.latest WHERE room = $1\n  ON CONFLICT (room) DO UPDATE SET seen = excluded.seen WHERE marks.seen < excluded.seen': {
+    params: [string | number | bigint | null, string | number | bigint | null];
+    row: never;
+  };
+  '\n  INSERT INTO team.presence (room) SELECT room FROM team.members WHERE user_id = CURRENT_USER()': {
+    params: [];
+    row: never;
+  };
+  '\n  SELECT id, sender, sent_at, HIGHLIGHT(body) AS html FROM team.messages\n  WHERE room = $1 AND body @@ $2 ORDER BY id DESC LIMIT 50': {
+    params: [string | number | bigint | null, string | null];
+    row: {
+      id: string;
+      sender: string;
+      sent_at: Date;
+      html: string | null;
+    };
+  };
+  '\n  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,\n    left(coalesce(nullif(q.body, \'\'), q.attachment ->> \'name\'), 120) AS quote,\n    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions\n      WHERE room = m.room AND message = m.id) AS reactions\n  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room\n  WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT 50': {
+    params: [string | number | bigint | null, string | number | bigint | null];
+    row: {
+      id: string;
+      room: string;
+      sender: string;
+      sent_at: Date;
+      body: string;
+      edited: boolean;
+      reply_to: string | null;
+      attachment: FileRef | null;
+      quote: string | null;
+      reactions: unknown | null;
+    };
+  };
+  '\n  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,\n    left(coalesce(nullif(q.body, \'\'), q.attachment ->> \'name\'), 120) AS quote,\n    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions\n      WHERE room = m.room AND message = m.id) AS reactions\n  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room\n  WHERE m.room = $1 ORDER BY m.id DESC LIMIT 50': {
+    params: [string | number | bigint | null];
+    row: {
+      id: string;
+      room: string;
+      sender: string;
+      sent_at: Date;
+      body: string;
+      edited: boolean;
+      reply_to: string | null;
+      attachment: FileRef | null;
+      quote: string | null;
+      reactions: unknown | null;
+    };
+  };
+  '\n  SELECT max(id) AS id FROM (SELECT id FROM team.messages WHERE room = $1 AND id >= $2 ORDER BY id LIMIT 25) later': {
+    params: [string | number | bigint | null, string | number | bigint | null];
+    row: {
+      id: string | null;
+    };
+  };
+  '\n  SELECT p.name, left(m.body, 200) AS body\n  FROM team.messages m LEFT JOIN team.members p ON p.user_id = m.sender AND p.room = m.room WHERE m.id = $1': {
+    params: [string | number | bigint | null];
+    row: {
+      name: string | null;
+      body: string | null;
+    };
+  };
+  '\n  SELECT r.id, coalesce(r.name, p.name, \'Former member\') AS name, r.invitation, me.peer, me.since, me.start\n  FROM team.members me JOIN team.rooms r ON r.id = me.room\n    LEFT JOIN team.members p ON p.user_id = me.peer AND p.room = me.room\n  WHERE me.user_id = CURRENT_USER()': {
+    params: [];
+    row: {
+      id: string;
+      name: string | null;
+      invitation: string | null;
+      peer: string | null;
+      since: string;
+      start: string;
+    };
+  };
+  'INSERT INTO team.reactions (room, message, emoji) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING': {
+    params: [string | number | bigint | null, string | number | bigint | null, string | null];
+    row: never;
+  };
+  'SELECT FILE_URL(attachment, 86400) AS link FROM team.messages WHERE id = $1': {
+    params: [string | number | bigint | null];
+    row: {
+      link: string | null;
+    };
+  };
+  'SELECT id, name FROM team.people WHERE id = CURRENT_USER()': {
+    params: [];
+    row: {
+      id: string;
+      name: string;
+    };
+  };
+  'SELECT room, number, message, sender, preview FROM team.latest': {
+    params: [];
+    row: {
+      room: string;
+      number: string;
+      message: string | null;
+      sender: string | null;
+      preview: string | null;
+    };
+  };
+  'SELECT room, seen FROM team.marks': {
+    params: [];
+    row: {
+      room: string;
+      seen: string;
+    };
+  };
+  'SELECT room, sender, typed_at, draft FROM team.typing WHERE room = $1': {
+    params: [string | number | bigint | null];
+    row: {
+      room: string;
+      sender: string;
+      typed_at: Date;
+      draft: string | null;
+    };
+  };
+  'SELECT room, user_id FROM team.presence WHERE room = $1': {
+    params: [string | number | bigint | null];
+    row: {
+      room: string;
+      user_id: string;
+    };
+  };
+  'SELECT team.find_admin($1) AS id': {
+    params: [string | number | bigint | null];
+    row: {
+      id: string | null;
+    };
+  };
+  'SELECT team.find_room($1) AS name': {
+    params: [string | null];
+    row: {
+      name: string | null;
+    };
+  };
+  'SELECT user_id, room, message FROM team.mentions WHERE user_id = CURRENT_USER()': {
+    params: [];
+    row: {
+      user_id: string;
+      room: string;
+      message: string;
+    };
+  };
+  'SELECT user_id, room, name, since FROM team.members WHERE room = $1 ORDER BY since': {
+    params: [string | number | bigint | null];
+    row: {
+      user_id: string;
+      room: string;
+      name: string;
+      since: string;
+    };
+  };
+}
+declare global {
+  interface KalamQueries extends Queries {}
+}
