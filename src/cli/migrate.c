@@ -395,16 +395,6 @@ bool kl_migrate__apply(struct kl_cli *cli) {
     return ok;
 }
 
-bool kl_migrate__pending_text(struct kl_cli *cli, struct kl_buf *out) {
-    struct runner r = {.cli = cli};
-    bool ok = start_runner(&r);
-    for (size_t i = r.applied; ok && i < r.list.n; i++) {
-        kl_buf_slice(out, kl_buf_view(&r.list.files[i].text));
-    }
-    kl_migrations_deinit(&r.list);
-    return ok;
-}
-
 static bool resolve(struct kl_cli *cli, bool done) {
     struct runner r = {.cli = cli};
     bool ok = start_runner(&r);
@@ -449,9 +439,12 @@ bool kl_project__migrate(struct kl_cli *cli, const struct kl_project *project) {
     }
     if (o->check) {
         struct kl_local_server server = {0};
-        bool ok = kl_local_server_start(&server, cli, project, NULL) && kl_migrate__apply(cli);
+        bool ok = kl_local_server_start(&server, cli, project, NULL) && kl_migrate__apply(cli) &&
+                  kl_project__check_queries(cli, project);
         kl_local_server_stop(&server);
-        return ok;
+        kl_client_free(cli->client);
+        cli->client = NULL;
+        return ok && kl_project__check_unlisted(cli, project);
     }
     if (o->dry_run || (o->n_words > 0 && strcmp(o->words[0], "status") == 0)) {
         return kl_project__connect(cli) && show_status(cli);

@@ -79,13 +79,15 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "                         input ends, and print its credentials as JSON\n"
                              "\n"
                              "kalam migrate: apply the new files in migrations/\n"
-                             "      --check            use a temporary server, and report breaking changes\n"
+                             "      --check            use a temporary server, and report breaking changes,\n"
+                             "                         invalid queries and unlisted statements\n"
                              "      new NAME           create the next file\n"
                              "      status, --dry-run  list the applied and pending files, and change nothing\n"
                              "      resolve done|retry skip or repeat an interrupted statement, and continue\n"
                              "\n"
-                             "kalam allow: write a migration that allows the statements that users have sent\n"
+                             "kalam allow: write a migration that allows the browser's new statements\n"
                              "      --dry-run          print the migration instead\n"
+                             "      dismiss NAME|all   forget a recorded statement, until it is sent again\n"
                              "\n"
                              "kalam import: load a file or URL into a table; - is standard input\n"
                              "      --format FORMAT    csv, tsv, json, jsonl, parquet or text (PostgreSQL's\n"
@@ -709,6 +711,9 @@ static enum kl_rc check_project(const struct kl_cli_options *o, struct kl_err *e
         text = "init, dev and migrate --check do not connect to an existing server";
     } else if (p->command == KL_PROJECT_MIGRATE && p->n_words > 0 && !is_migrate_subcommand(p)) {
         text = "migrate accepts one of --check, new NAME, status, resolve done and resolve retry";
+    } else if (p->command == KL_PROJECT_ALLOW && p->n_words > 0 &&
+               (p->n_words != 2 || strcmp(p->words[0], "dismiss") != 0 || p->dry_run || o->url || o->host || o->port)) {
+        text = "allow accepts dismiss NAME or dismiss all, without --dry-run or a server";
     }
     return text ? kl_fail(err, KL_E_INVALID_INPUT, "%s", text) : KL_OK;
 }
@@ -797,7 +802,7 @@ static bool parse_users_argument(struct kl_users_options *u, const char *word) {
 /* Parses the subcommand init, dev, migrate or allow, or one of its arguments. Returns false for any other word. */
 static bool parse_project_argument(struct kl_project_options *p, const char *word) {
     static const char *const commands[] = {"init", "dev", "migrate", "allow", NULL};
-    static const size_t words_max[] = {[KL_PROJECT_INIT] = 1, [KL_PROJECT_MIGRATE] = 2, [KL_PROJECT_ALLOW] = 0};
+    static const size_t words_max[] = {[KL_PROJECT_INIT] = 1, [KL_PROJECT_MIGRATE] = 2, [KL_PROJECT_ALLOW] = 2};
     int at;
     if (p->command == KL_PROJECT_NOTHING && find_name(commands, word, &at)) {
         p->command = (enum kl_project_command)(KL_PROJECT_INIT + at);

@@ -159,11 +159,11 @@ bool kl_cli__project(struct kl_cli *cli) {
         .run = json_object(),
         .env = json_object(),
         .services = json_array(),
- .browser = json_array(),
- .backend = json_array()};
+        .browser = json_array(),
+        .backend = json_array()};
     bool ok = !found || load(cli, &p);
     if (ok && command == KL_PROJECT_ALLOW) {
-        ok = kl_project__allow(cli);
+        ok = kl_project__allow(cli, &p);
     } else if (ok) {
         ok = command == KL_PROJECT_DEV ? kl_project__dev(cli, &p) : kl_project__migrate(cli, &p);
     }

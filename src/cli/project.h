@@ -9,18 +9,19 @@
 #include <sys/types.h>
 
 /* ---- project.c ---- */
+#define KL_PROJECT_STATE_DIR ".kalam"
 #define KL_PROJECT_COMMANDS_MAX 16 /* maximum number of entries in [dev.setup], and in [dev.run] */
 #define KL_PROJECT_PATTERNS_MAX 16 /* maximum number of patterns in [queries] */
 
 /* The contents of kalam.toml. The JSON values are never NULL. */
 struct kl_project {
-    json_t *types;        /* maps a format of `kalam types` to a path */
-    json_t *setup, *run;  /* map a name to a shell command */
-    json_t *env;          /* maps the name of an environment variable to its value for local servers */
-    json_t *services;     /* array of account names */
+    json_t *types;             /* maps a format of `kalam types` to a path */
+    json_t *setup, *run;       /* map a name to a shell command */
+    json_t *env;               /* maps the name of an environment variable to its value for local servers */
+    json_t *services;          /* array of account names */
     json_t *browser, *backend; /* arrays of the glob patterns in [queries] */
-    char *seed, *app_url; /* NULL if not set */
-    struct kl_buf server; /* the [server] tables, as a configuration file for the server */
+    char *seed, *app_url;      /* NULL if not set */
+    struct kl_buf server;      /* the [server] tables, as a configuration file for the server */
 };
 
 /* ---- project_session.c ---- */
@@ -34,6 +35,8 @@ void kl_project__log(struct kl_cli *cli, const char *label, const char *format, 
 int64_t kl_project__execute(struct kl_cli *cli, const char *format, ...) KL_PRINTF(2, 3);
 /* Runs a query and returns its rows as an array of objects, which the caller owns, or NULL after reporting an error. */
 json_t *kl_project__rows(struct kl_cli *cli, const char *sql);
+/* Works like kl_project__rows, but stores the rows in *ret, and does not report an error. */
+enum kl_rc kl_project__fetch_rows(struct kl_cli *cli, const char *sql, json_t **ret, struct kl_err *err);
 /* Returns a string member of an object, or "" if there is none. */
 const char *kl_project__text(const json_t *object, const char *key);
 
@@ -110,11 +113,61 @@ json_t *kl_migrate__schema(struct kl_cli *cli);
 /* Prints the differences between two schemas that can break existing clients, and returns their number. */
 size_t kl_migrate__compare(struct kl_cli *cli, json_t *before, json_t *after);
 
+/* ---- project_entries.c; no I/O ---- */
+/* An allowed statement. Its keys are those of sql/lex/request_key.h, preceded by the namespace. */
+struct kl_allow_entry {
+    char *name; /* qualified */
+    struct kl_buf exact, collapsed;
+    bool repeats;
+    const char *problem; /* why the server would reject the entry, or NULL */
+};
+struct kl_entries {
+    struct kl_allow_entry *all;
+    size_t n;
+};
+/* How a request can match an entry without REPEAT: by its text, with any lengths of its lists, or not at all. */
+enum kl_entry_match { KL_MATCH_EXACT, KL_MATCH_COLLAPSED, KL_MATCH_REPEAT };
+/* Applies each ALLOW STATEMENT and DROP ALLOWED STATEMENT of a script to a list, which starts zeroed. */
+void kl_entries_apply(struct kl_entries *list, struct kl_slice script);
+/* Returns the entry with this qualified name, or NULL. */
+struct kl_allow_entry *kl_entries_named(const struct kl_entries *list, const char *name);
+/* Returns true if an entry allows the request. */
+bool kl_entries_match(const struct kl_entries *list, const struct kl_allow_entry *request, enum kl_entry_match how);
+/* Frees the entries. */
+void kl_entries_deinit(struct kl_entries *list);
+
+/* ---- project_unlisted.c ---- */
+#define KL_UNLISTED_HINT "Run \"kalam allow\" before a release, or \"kalam allow dismiss NAME\" for an experiment."
+/* The statements of a project that no migration allows. */
+struct kl_unlisted {
+    /* Objects with `sql`, with `allow_sql` or `reason`, and with a recorded `name` or a `location` in the source.
+     * `is_named` is true if the name in `allow_sql` is that of a constant. */
+    json_t *statements;
+    json_t *computed;                 /* the locations of the queries whose requests the source does not show */
+    struct kl_entries listed, source; /* the entries of the migrations, and the requests of the browser's source */
+};
+struct kl_unlisted_options {
+    /* The server that `cli` is connected to. The rows of the development server are saved in the record. */
+    enum { KL_UNLISTED_NO_SERVER, KL_UNLISTED_DEV_SERVER, KL_UNLISTED_OTHER_SERVER } server;
+    const char *dismissed; /* the name of a recorded statement to dismiss, or "all", or NULL */
+};
+/* Finds the statements, and updates the record. The caller deinitializes `u` in either case. */
+enum kl_rc kl_unlisted_init(struct kl_unlisted *u, struct kl_cli *cli, const struct kl_project *project,
+    const struct kl_unlisted_options *o, struct kl_err *err);
+/* Frees the members. Accepts a zeroed struct. */
+void kl_unlisted_deinit(struct kl_unlisted *u);
+/* Prints a statement on one line, with its name or location. */
+void kl_unlisted_print(struct kl_cli *cli, const char *label, const json_t *statement);
+/* Prints a warning for each location in u->computed. */
+void kl_unlisted_warn(struct kl_cli *cli, const struct kl_unlisted *u);
+/* Returns false after reporting the unlisted statements, if there are any. May connect `cli` to `kalam dev`. */
+bool kl_project__check_unlisted(struct kl_cli *cli, const struct kl_project *project);
+/* Returns false after reporting the queries in the source that are invalid on the connected server, if any. */
+bool kl_project__check_queries(struct kl_cli *cli, const struct kl_project *project);
+
 /* ---- the commands; they return false after reporting an error ---- */
 /* Applies the pending migrations to the connected server. With --check, also reports breaking changes. */
 bool kl_migrate__apply(struct kl_cli *cli);
-/* Appends the text of the migrations that the connected server has not applied. */
-bool kl_migrate__pending_text(struct kl_cli *cli, struct kl_buf *out);
 /* Runs `kalam migrate` and its subcommands. */
 bool kl_project__migrate(struct kl_cli *cli, const struct kl_project *project);
 /* Connects to the server that the options name, or else to that of a running `kalam dev`, or else to KALAMDB_URL. The
@@ -123,7 +176,7 @@ bool kl_project__connect(struct kl_cli *cli);
 /* Returns the URL of the `kalam dev` that runs in a project's directory, or NULL. The caller frees it. */
 char *kl_project__dev_url(const char *dir);
 /* Runs `kalam allow`. */
-bool kl_project__allow(struct kl_cli *cli);
+bool kl_project__allow(struct kl_cli *cli, const struct kl_project *project);
 /* Runs `kalam init`. */
 bool kl_project__init(struct kl_cli *cli);
 /* Runs `kalam dev` until a signal arrives or a program fails. */

@@ -1,16 +1,16 @@
-/* Implements `kalam allow`, which writes the rows of system.unlisted_statements as a migration, and does not apply it.
+/* Implements `kalam allow`, which writes the unlisted statements of a project as a migration, and does not apply it.
  *
- * The server composes each ALLOW STATEMENT. This file adds a table or function to its name, and prepares it for review.
+ * Each one already has its ALLOW STATEMENT. This file adds a table or function to its name, and prepares it for review.
  * Any user can choose the recorded text, so the file must not contain characters that a terminal interprets. */
 #include "cli/project.h"
 #include "sql/lex/lex.h"
 
 #include <ctype.h>
+#include <stdlib.h>
 
 #define OBJECT_MAX_BYTES 30         /* keeps the name of an entry within the limit on identifiers */
 #define DECODED_MAX_BYTES (1 << 20) /* far above the server's limit on an entry */
 #define HEADER "-- Every user can run these statements with any parameters. Review them before you apply this file.\n"
-#define RECORDED "SELECT DISTINCT sql, allow_sql, reason FROM system.unlisted_statements ORDER BY sql, allow_sql"
 #define IS_RECORDING                                                                                                   \
     "SELECT 1 FROM system.settings HAVING bool_or(name = 'security.user_statements' AND value = 'log') AND "           \
     "bool_or(name || '=' || value IN ('supabase.enabled=false', 'supabase.user_sql=true'))"
@@ -153,46 +153,86 @@ static bool entry_init(struct entry *e, struct kl_slice text) {
     return ok;
 }
 
-/* Appends the entry for a recorded request to `out`, unless a pending migration has it or it cannot be listed. */
-static bool put_entry(struct kl_cli *cli, const json_t *row, struct kl_slice pending, struct kl_buf *out) {
-    const char *definition = kl_project__text(row, "allow_sql");
-    if (definition[0] == '\0') {
-        kl_project__log(cli, "skipped", "%s (%s)", kl_project__text(row, "sql"), kl_project__text(row, "reason"));
+/* Returns a name for the entry that no other has, and adds the entry to `listed`. The caller frees the name. */
+static char *claim_name(const struct entry *e, bool is_named, struct kl_entries *listed) {
+    struct kl_slice prefix = is_named ? KL_S("") : kl_buf_view(&e->prefix);
+    for (size_t number = 1, n = listed->n;; number++) {
+        kl_autofree char *suffix = number > 1 ? kl_xprintf("_%zu", number) : kl_xstrdup("");
+        char *name = kl_xprintf("%.*s%.*s%s", KL_FMT(prefix), KL_FMT(e->name), suffix);
+        kl_autofree char *start = kl_xprintf("%.*s%s", KL_FMT(e->head), name);
+        kl_entries_apply(listed, kl_slice_str(start));
+        if (listed->n > n || number > n) {
+            return name;
+        }
+        free(name);
+    }
+}
+
+/* Appends the entry for an unlisted statement to `out`, unless it cannot be listed. */
+static bool put_entry(struct kl_cli *cli, const json_t *statement, struct kl_entries *listed, struct kl_buf *out) {
+    if (kl_project__text(statement, "reason")[0] != '\0') {
+        kl_unlisted_print(cli, "skipped", statement);
         return true;
     }
     __attribute__((cleanup(entry_deinit))) struct entry e = {0};
-    if (!entry_init(&e, kl_slice_str(definition))) {
+    if (!entry_init(&e, kl_slice_str(kl_project__text(statement, "allow_sql")))) {
         return kl_project__fail(cli, NULL, "the server returned an invalid ALLOW STATEMENT");
     }
-    kl_autofree char *name = kl_xprintf("%.*s%.*s", KL_FMT(kl_buf_view(&e.prefix)), KL_FMT(e.name));
-    kl_autofree char *start = kl_xprintf("%.*s%s", KL_FMT(e.head), name);
-    if (pending.len > 0 && memmem(pending.ptr, pending.len, start, strlen(start)) != NULL) {
-        return true;
-    }
+    kl_autofree char *name = claim_name(&e, json_is_true(json_object_get(statement, "is_named")), listed);
+    const char *location = kl_project__text(statement, "location");
 
     kl_buf_puts(out, out->len == 0 ? HEADER "\n" : "\n");
-    kl_project__log(cli, "allow", "%s", name);
-    if (e.warning.len > 0) {
+    kl_project__log(cli, "allow", location[0] != '\0' ? "%s (%s)" : "%s%s", name, location);
+    if (e.warning.len > 0 && location[0] == '\0') { /* a literal in the source does not vary */
         kl_project__log(cli, "warning", "%s %.*s", name, KL_FMT(kl_buf_view(&e.warning)));
         kl_buf_printf(out, "-- Warning: this entry %.*s.\n", KL_FMT(kl_buf_view(&e.warning)));
     }
-    kl_buf_printf(out, "%s%.*s;\n", start, KL_FMT(kl_buf_view(&e.tail)));
+    kl_buf_printf(out, "%.*s%s%.*s;\n", KL_FMT(e.head), name, KL_FMT(kl_buf_view(&e.tail)));
     return true;
 }
 
-bool kl_project__allow(struct kl_cli *cli) {
-    int64_t recording = kl_project__connect(cli) ? kl_project__execute(cli, IS_RECORDING) : -1;
-    if (recording == 0) {
+/* Selects the server whose rows are added to the record, and connects to it. A project needs none. */
+static bool select_server(struct kl_cli *cli, const struct kl_project *project, struct kl_unlisted_options *o) {
+    const char *variable = getenv("KALAMDB_URL");
+    bool is_named = cli->options.url != NULL || cli->options.host != NULL || cli->options.port != 0;
+    bool is_project = kl_path_exists(KL_PROJECT_STATE_DIR) || json_array_size(project->browser) > 0;
+    kl_autofree char *dev_url = kl_project__dev_url(".");
+    if (!is_named && dev_url != NULL) {
+        o->server = KL_UNLISTED_DEV_SERVER;
+    } else if (o->dismissed == NULL && (is_named || !is_project || (variable != NULL && variable[0] != '\0'))) {
+        o->server = KL_UNLISTED_OTHER_SERVER;
+    }
+    return o->server == KL_UNLISTED_NO_SERVER || kl_project__connect(cli);
+}
+
+bool kl_project__allow(struct kl_cli *cli, const struct kl_project *project) {
+    __attribute__((cleanup(kl_unlisted_deinit))) struct kl_unlisted u = {0};
+    struct kl_unlisted_options options = {.dismissed = cli->options.project.words[1]};
+    struct kl_err err = {0};
+    if (!select_server(cli, project, &options) ||
+        !kl_project__ok(cli, kl_unlisted_init(&u, cli, project, &options, &err), &err)) {
+        return false;
+    }
+    if (options.dismissed != NULL) {
+        kl_project__log(cli, "dismiss", "%s", options.dismissed);
+        return true;
+    }
+
+    int64_t recording = options.server != KL_UNLISTED_NO_SERVER ? kl_project__execute(cli, IS_RECORDING) : 1;
+    if (recording == 0 && json_array_size(u.statements) == 0 && json_array_size(project->browser) == 0) {
         const char *hint = "Use the application under \"kalam dev\", or set security.user_statements to \"log\" "
                            "and supabase.user_sql to true.";
         return kl_project__fail(cli, hint, "the server does not record statements");
     }
+    if (recording == 0) {
+        kl_project__log(cli, "warning", "the server does not record the statements that the SDK generates");
+    }
+    kl_unlisted_warn(cli, &u);
 
-    struct kl_buf pending = {0}, out = {0};
-    json_t *rows = recording > 0 && kl_migrate__pending_text(cli, &pending) ? kl_project__rows(cli, RECORDED) : NULL;
-    bool ok = rows != NULL;
-    for (size_t i = 0; ok && i < json_array_size(rows); i++) {
-        ok = put_entry(cli, json_array_get(rows, i), kl_buf_view(&pending), &out);
+    kl_auto_buf out = {0};
+    bool ok = recording >= 0;
+    for (size_t i = 0; ok && i < json_array_size(u.statements); i++) {
+        ok = put_entry(cli, json_array_get(u.statements, i), &u.listed, &out);
     }
     if (ok && out.len == 0) {
         kl_project__log(cli, "allow", "no new statements");
@@ -201,8 +241,5 @@ bool kl_project__allow(struct kl_cli *cli) {
     } else if (ok) {
         ok = kl_migrate__new(cli, "allow", kl_buf_view(&out));
     }
-    json_decref(rows);
-    kl_buf_deinit(&pending);
-    kl_buf_deinit(&out);
     return ok;
 }

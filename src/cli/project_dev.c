@@ -1,20 +1,23 @@
 /* Implements `kalam dev`, which runs a project's server and programs, and prints their output with labels.
  *
- * Types and account emails come from further kalam processes (`types --watch` and `--consume`), so the main loop only
- * copies lines and never waits for the server. */
+ * Types and account emails come from further kalam processes (`types --watch` and `--consume`). The main loop
+ * copies their lines, and saves the server's unlisted statements once a second. */
 #include "cli/project.h"
 
 #include <poll.h>
+#include <signal.h>
 #include <stdlib.h>
 #include <unistd.h>
 
-#define STATE_DIR ".kalam"
+#define STATE_DIR KL_PROJECT_STATE_DIR
 #define SEEDED STATE_DIR "/seeded" /* exists after the seed script has succeeded */
 #define LOCK STATE_DIR "/lock"
 #define URL STATE_DIR "/url" /* address of the server; valid only while LOCK is held */
 #define SELF "/proc/self/exe"
 #define PROGRAMS_MAX (KL_PROJECT_COMMANDS_MAX + 8) /* includes one program per type format, and one for emails */
 #define POLL_MS 200
+#define RECORD_MS 1000
+#define PRINTED_MAX 65536 /* after this many unlisted statements, they are printed again */
 
 struct program {
     struct kl_child child;
@@ -33,7 +36,51 @@ struct dev {
     struct program log; /* reads the output of `server`, which owns the process */
     struct program programs[PROGRAMS_MAX];
     size_t n_programs;
+    json_t *printed; /* set of the unlisted statements and errors that were printed; NULL before the migrations */
+    int64_t next_record_ms;
 };
+
+/* ---- unlisted statements ---- */
+
+/* Returns true if the text is passed for the first time. */
+static bool is_new(struct dev *d, const char *text) {
+    if (json_object_size(d->printed) == PRINTED_MAX) {
+        json_object_clear(d->printed);
+    }
+    return json_object_get(d->printed, text) == NULL && json_object_set_new_nocheck(d->printed, text, json_true()) == 0;
+}
+
+/* Saves the record, and prints the unlisted statements that are new. */
+static void record_statements(struct dev *d) {
+    __attribute__((cleanup(kl_unlisted_deinit))) struct kl_unlisted u = {0};
+    struct kl_err err = {0};
+    enum kl_rc rc =
+        kl_unlisted_init(&u, d->cli, d->project, &(struct kl_unlisted_options){.server = KL_UNLISTED_DEV_SERVER}, &err);
+    if (rc != KL_OK && !kl_cli__interrupted() && kl_child_status(&d->server.child) < 0 && is_new(d, err.msg)) {
+        kl_project__log(d->cli, "unlisted", "cannot check the statements: %s", err.msg);
+    }
+    for (size_t i = 0; rc == KL_OK && i < json_array_size(u.statements); i++) {
+        const json_t *statement = json_array_get(u.statements, i);
+        if (is_new(d, kl_project__text(statement, json_object_get(statement, "name") != NULL ? "name" : "sql"))) {
+            kl_unlisted_print(d->cli, "unlisted", statement);
+        }
+    }
+    if (rc == KL_OK && json_array_size(u.statements) > 0 && is_new(d, KL_UNLISTED_HINT)) {
+        kl_project__log(d->cli, "hint", KL_UNLISTED_HINT);
+    }
+    d->next_record_ms = kl_clock_mono_ms() + RECORD_MS;
+}
+
+/* Saves the last statements before the server stops. A further signal interrupts this. */
+static void finish_record(struct dev *d) {
+    bool was_interrupted = kl_cli__interrupted();
+    kl_cli__interrupt_clear();
+    record_statements(d);
+    json_decref(d->printed);
+    if (was_interrupted) {
+        raise(SIGINT); /* the exit status depends on it */
+    }
+}
 
 /* ---- programs ---- */
 
@@ -109,6 +156,9 @@ static bool supervise(struct dev *d, bool until_done) {
         copy_output(d, &d->log);
         if (status >= 0) {
             return kl_project__fail(d->cli, NULL, "the server exited with status %d", status);
+        }
+        if (d->printed != NULL && kl_clock_mono_ms() >= d->next_record_ms) {
+            record_statements(d);
         }
         for (struct program *p = d->programs; p < d->programs + d->n_programs; p++) {
             if (p->child.pid == 0) {
@@ -215,6 +265,7 @@ static bool develop(struct dev *d) {
         !kl_migrate__apply(d->cli) || !seed(d)) {
         return false;
     }
+    d->printed = json_object();
     if (!start_types(d, false) || !supervise(d, true)) {
         return false;
     }
@@ -257,6 +308,9 @@ bool kl_project__dev(struct kl_cli *cli, const struct kl_project *project) {
     }
     while (d.n_programs > 0) {
         kl_child_stop(&d.programs[--d.n_programs].child);
+    }
+    if (d.printed != NULL) {
+        finish_record(&d);
     }
     kl_local_server_stop(&d.server);
     kl_file_unlock(lock);

@@ -54,10 +54,9 @@ int64_t kl_project__execute(struct kl_cli *cli, const char *format, ...) {
     return count;
 }
 
-json_t *kl_project__rows(struct kl_cli *cli, const char *sql) {
-    struct kl_reply reply = {0};
-    json_t *rows = kl_cli__fetch(cli, sql, &reply) ? json_array() : NULL, *row, *column;
-    const json_t *result = json_array_get(reply.results, 0);
+static json_t *rows_of(const struct kl_reply *reply) {
+    json_t *rows = json_array(), *row, *column;
+    const json_t *result = json_array_get(reply->results, 0);
     size_t i, k;
     json_array_foreach(json_object_get(result, "rows"), i, row) {
         json_t *object = json_object();
@@ -66,8 +65,25 @@ json_t *kl_project__rows(struct kl_cli *cli, const char *sql) {
         }
         json_array_append_new(rows, object);
     }
+    return rows;
+}
+
+json_t *kl_project__rows(struct kl_cli *cli, const char *sql) {
+    struct kl_reply reply = {0};
+    json_t *rows = kl_cli__fetch(cli, sql, &reply) ? rows_of(&reply) : NULL;
     kl_reply_deinit(&reply);
     return rows;
+}
+
+enum kl_rc kl_project__fetch_rows(struct kl_cli *cli, const char *sql, json_t **ret, struct kl_err *err) {
+    struct kl_reply reply = {0};
+    KL_TRY(kl_cli__query(cli, kl_slice_str(sql), &reply, err));
+    enum kl_rc rc = reply.failed ? kl_fail(err, KL_E_EXEC, "%s", reply.message) : KL_OK;
+    if (rc == KL_OK) {
+        *ret = rows_of(&reply);
+    }
+    kl_reply_deinit(&reply);
+    return rc;
 }
 
 const char *kl_project__text(const json_t *object, const char *key) {

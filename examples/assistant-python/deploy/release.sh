@@ -8,6 +8,9 @@ if grep -n '^[^#]*\(app\|smtp\)\.example\.com' deploy/Caddyfile deploy/server.to
     exit 1
 fi
 
+# This fails if a query is invalid, or if production would reject it.
+kalam migrate --check
+
 # Without KALAMDB_URL, the page connects to its own origin.
 (cd web && npm install --no-audit --no-fund && KALAMDB_URL='' npm run build)
 sh deploy/backend.sh build

@@ -1,4 +1,4 @@
--- The statements that users can run in production. To add one, use it under `kalam dev`, and run `kalam allow`.
+-- The statements that users can run in production. `kalam allow` writes a migration for new ones.
 
 -- The queries of the page.
 ALLOW STATEMENT conversations AS $$SELECT * FROM app.conversations ORDER BY updated_at DESC$$;
