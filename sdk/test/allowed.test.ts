@@ -69,7 +69,7 @@ const QUERIES = `${files['kalam.toml']}
 ts = "src/kalam.ts"
 [queries]
 browser = ["src/**/*.ts"]
-backend = ["src/server/*.ts"]
+backend = ["src/*.server.ts"]
 `;
 
 async function startDev(p: ReturnType<typeof createProject>) {
@@ -169,7 +169,7 @@ test('a query that never ran fails the release, works after kalam allow, and has
   symlinkSync(join(repository, 'node_modules'), join(p.dir, 'node_modules'));
   p.write('vite.d.ts', 'interface ImportMeta { env: Record<string, string> }');
   const compilerOptions = { module: 'preserve', moduleResolution: 'bundler', incremental: false };
-  const include = ['web/src/new.ts', 'web/src/wrong.ts', 'vite.d.ts'];
+  const include = ['web/src/new.ts', 'web/src/wrong.ts', 'web/src/kalam.ts', 'vite.d.ts'];
   p.write('tsconfig.json', JSON.stringify({ extends: join(repository, 'tsconfig.json'), compilerOptions, include }));
   const types = `${kalam} types -o web/src/kalam.ts --queries 'web/src/*.ts'`;
   const errors = async () => [...new Set((await p.run('! node_modules/.bin/tsc')).match(/^\S+\(\d+/gm))];
@@ -244,4 +244,20 @@ test('other values, key orders, pages and a reloaded queue match the recorded st
   await server.root().ok(`ALLOW STATEMENT added AS '${queue.refused[1].request.sql}'`);
   await queue.retry(queue.refused[1]);
   await eventually(async () => assert.equal(await count('new'), 1));
+});
+
+test('system.problems warns while several accounts are rejected for one statement', async (t) => {
+  const server = await Server.start({ config: { 'security.user_statements': 'listed' } });
+  t.after(() => server.stop());
+  const [ann, bob] = [await server.createUser('ann'), await server.createUser('bob')];
+  const problems = () =>
+    server.root().rows("SELECT severity FROM system.problems WHERE problem = 'statement_rejected'");
+  await assert.rejects(ann.rows('SELECT 1'));
+  await assert.rejects(ann.rows('SELECT 1'));
+  await assert.rejects(bob.rows('SELECT 2'));
+  assert.deepEqual(await problems(), []);
+  await assert.rejects(bob.rows('SELECT 1'));
+  assert.deepEqual(await problems(), [['warning']]);
+  await server.root().ok("ALLOW STATEMENT one AS 'SELECT 1'");
+  assert.deepEqual(await problems(), []);
 });

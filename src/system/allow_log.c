@@ -18,6 +18,8 @@ struct row {
     struct sender *sender;
     uint64_t id;
     int64_t calls, first_us, last_us;
+    uint64_t last_user; /* hash of the account that sent it last */
+    int64_t other_us;   /* time when another account than that one last sent it, or 0 */
     char text[];
 };
 struct kl__allow_log {
@@ -161,6 +163,9 @@ void kl__allow_log_add_unlisted(struct kl_engine *e, const struct kl__unlisted *
         i++;
     }
     struct row *row = i < log->n_rows ? log->rows[i] : add_row(log, request, id);
+    uint64_t user = kl_slice_hash(request->user);
+    row->other_us = user != row->last_user ? row->last_us : row->other_us;
+    row->last_user = user;
     row->calls++;
     row->last_us = kl_clock_wall_us();
     row->request.needs_repeat |= request->needs_repeat;
@@ -188,6 +193,30 @@ void kl__allow_log_forget_user(struct kl_engine *e, struct kl_slice user) {
     pthread_mutex_unlock(&log->lock);
 }
 
+/* Returns true if an entry has been added for the request since it was recorded. */
+static bool is_allowed(const struct kl_cat *cat, const struct kl__unlisted *request) {
+    const struct kl_allowed *entry = kl_allowed_find(kl_cat_namespace(cat, request->ns), request->key);
+    return entry != NULL && (entry->repeats || !request->needs_repeat);
+}
+
+size_t kl__allow_log_count_shared(struct kl_engine *e, int64_t after_us, int64_t *ret_since_us) {
+    struct kl__allow_log *log = e->system->allow_log;
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    size_t n = 0;
+    int64_t since_us = INT64_MAX;
+    pthread_mutex_lock(&log->lock);
+    for (size_t i = 0; i < log->n_rows; i++) {
+        const struct row *row = log->rows[i];
+        if (row->other_us > after_us && row->request.sql.len > 0 && !is_allowed(cat, &row->request)) {
+            since_us = KL_MIN(since_us, row->first_us);
+            n++;
+        }
+    }
+    pthread_mutex_unlock(&log->lock);
+    *ret_since_us = since_us;
+    return n;
+}
+
 enum kl_rc kl__sys_unlisted_statements(struct kl__sys *r) {
     struct kl__allow_log *log = r->engine->system->allow_log;
     kl_auto_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
@@ -195,8 +224,7 @@ enum kl_rc kl__sys_unlisted_statements(struct kl__sys *r) {
     for (size_t i = 0; i < log->n_rows; i++) {
         const struct row *row = log->rows[i];
         const struct kl__unlisted *request = &row->request;
-        const struct kl_allowed *entry = kl_allowed_find(kl_cat_namespace(cat, request->ns), request->key);
-        if (entry != NULL && (entry->repeats || !request->needs_repeat)) {
+        if (is_allowed(cat, request)) {
             continue;
         }
         kl__sys_copy(r, KL_T_TEXT, request->ns);

@@ -27,6 +27,9 @@ void kl__allow_log_add_use(struct kl_engine *e, const struct kl_namespace *ns, s
 void kl__allow_log_add_unlisted(struct kl_engine *e, const struct kl__unlisted *request);
 /* Removes the requests that an erased user has sent first, or that contain the user's name. */
 void kl__allow_log_forget_user(struct kl_engine *e, struct kl_slice user);
+/* Returns the number of unlisted statements that at least two accounts have sent after a time. If there are any,
+ * *ret_since_us is the time of the first request for one of them. */
+size_t kl__allow_log_count_shared(struct kl_engine *e, int64_t after_us, int64_t *ret_since_us);
 /* Appends the rows of system.allowed_statements. */
 enum kl_rc kl__sys_allowed_statements(struct kl__sys *r);
 /* Appends this node's rows of system.unlisted_statements. */

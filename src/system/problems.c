@@ -20,6 +20,7 @@
 #include "storage/scan/origins.h"
 #include "storage/scan/storages.h"
 #include "storage/writer/closed_tables.h"
+#include "system/allow_log.h"
 #include "system/system_internal.h"
 #include "topic_log/topic_log.h"
 
@@ -46,6 +47,7 @@
 #define LOG_LATE_US (90 * KL_US_PER_SEC)  /* the log of a backup is written once a minute */
 #define LOG_OPEN_MS 10000                 /* time that a new leader may need to open that log */
 #define REPAIRED_US (60 * MINUTE_US)      /* how long a repair of the store is reported */
+#define REJECTED_US (60 * MINUTE_US)      /* how long the rejections of an unlisted statement count */
 #define DISK_LOW_PERCENT 10
 #define RECENT_ERRORS_SQL "SELECT * FROM system.server_logs WHERE level = 'ERROR' ORDER BY timestamp DESC LIMIT 20"
 #define RECORDS_BYTES ((size_t)64 << 20)
@@ -143,6 +145,9 @@ static const struct {
     [KL_PROBLEM_INHERITED] = {"inherited_locations", false,
         "On a copy, run ALTER ORIGINAL IS RUNNING. Only if the original database will never run again, run ALTER "
         "ORIGINAL IS GONE."},
+    [KL_PROBLEM_STATEMENT_REJECTED] = {"statement_rejected", false,
+        "If your application sends these statements, run kalam allow in its project, and deploy the migration. Any "
+        "user can cause this warning, so allow only statements that you recognize."},
 };
 
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
@@ -848,6 +853,19 @@ static void check_proxy(struct checker *l) {
     }
 }
 
+/* Reports unlisted statements that several accounts have sent, which suggests that a release has omitted them. */
+static void check_statements(struct checker *l) {
+    int64_t since_us;
+    size_t n = kl__allow_log_count_shared(l->engine, l->now_us - REJECTED_US, &since_us);
+    if (n > 0 && l->engine->options.user_statements.mode != KL_USER_STATEMENTS_LOG) {
+        kl_buf_printf(&l->message, "%zu unlisted %s rejected for several accounts in the last hour", n,
+            n == 1 ? "statement was" : "statements were");
+        kl_buf_puts(&l->page, "allowed");
+        kl_buf_puts(&l->sql, "SELECT * FROM system.unlisted_statements ORDER BY calls DESC LIMIT 20");
+        report(l, KL_PROBLEM_STATEMENT_REJECTED, KL_SLICE_NONE, since_us);
+    }
+}
+
 /* ---- erasures ---- */
 
 struct kept_tables {
@@ -969,6 +987,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
     check_encryption(&l);
     check_live_queries(&l);
     check_proxy(&l);
+    check_statements(&l);
     check_corruption(&l); /* last, because the other checks read the store */
     kl_cat_release(l.cat);
     kl_buf_deinit(&l.page);

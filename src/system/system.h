@@ -100,6 +100,7 @@ enum kl_problem_kind {
     KL_PROBLEM_ERASURE_KEPT,
     KL_PROBLEM_INHERITED,
     KL_PROBLEM_BACKUP_LOG_LATE,
+    KL_PROBLEM_STATEMENT_REJECTED,
     KL_PROBLEM_KINDS
 };
 /* Returns the static name of a problem kind, such as "disk_full". */
