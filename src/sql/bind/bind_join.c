@@ -57,6 +57,18 @@ static enum kl_rc check_lateral(struct kl_select_scope *s, const struct kl_from_
     return KL_OK;
 }
 
+/* Clears the NOT NULL and key flags of the columns on the nullable side of an outer join. */
+static void clear_flags(struct kl_select_scope *s, struct kl_scope_mark from, struct kl_scope_mark to) {
+    for (size_t i = from.item; i < to.item; i++) {
+        for (size_t k = 0; k < s->items[i].n_columns; k++) {
+            s->items[i].columns[k].result_col.flags = 0;
+        }
+    }
+    for (size_t i = from.column; i < to.column; i++) {
+        ((struct kl_scope_column *)s->columns[i])->result_col.flags = 0;
+    }
+}
+
 enum kl_rc kl_from__add_join(const struct kl_from_side *to, const PgQuery__JoinExpr *j, kl_from__item_fn *bind_item) {
     struct kl_select_scope *s = to->scope;
     struct kl_planner *p = s->planner;
@@ -74,9 +86,14 @@ enum kl_rc kl_from__add_join(const struct kl_from_side *to, const PgQuery__JoinE
     }
     KL_TRY(bind_item(&sides[0], j->larg));
     size_t middle = s->n_columns;
+    const struct kl_scope_mark right = {s->n_items, middle};
     KL_TRY(bind_item(&sides[1], j->rarg));
     if (is_nullable[0]) {
         KL_TRY(check_lateral(s, sides, middle));
+        clear_flags(s, start, right);
+    }
+    if (is_nullable[1]) {
+        clear_flags(s, right, (struct kl_scope_mark){s->n_items, s->n_columns});
     }
 
     if (j->is_natural || j->n_using_clause > 0) {

@@ -87,13 +87,13 @@ static enum kl_rc add_output(struct kl_binder *b, struct kl_outputs *o, struct k
     return KL_OK;
 }
 
-/* Appends a column of the scope as a result column. If `name` is empty, the column's own name is used. The NOT NULL and
- * key flags are cleared if the query has an outer join. */
+/* Appends a column of the scope as a result column. If `name` is empty, the column's own name is used. The key
+ * flags are cleared if the query has an outer join. */
 static enum kl_rc add_scope_column(
     struct kl_binder *b, struct kl_outputs *o, const struct kl_scope_column *c, const char *name, struct kl_err *err) {
     struct kl_sink_col col = c->result_col;
     col.name = name && name[0] ? kl_slice_str(name) : col.name;
-    col.flags = b->scope->has_outer_join ? 0 : col.flags;
+    col.flags = b->scope->has_outer_join ? col.flags & KL_COL_NOT_NULL : col.flags;
     KL_TRY(add_output(b, o, col, KL_COL_NONE, c->expr, err));
     o->cols[o->n - 1].type = c->result_col.type;
     return KL_OK;
