@@ -100,6 +100,9 @@ test('dev prepares the database, runs the programs, and stops them', async (t) =
   await client.signUp({ email: 'ada@example.org' });
   const [, token] = await dev.prints(/mail +confirm ada@example.org: http:\/\/app\/#confirm=(.+)\n/);
   await client.confirmEmail(token, password);
+  p.write('mail.sql', `PUBLISH TO auth.mails VALUE '{"type":"login","email":"a@b.org","link":"http://db/verify"}'`);
+  await p.run(`kalam -p ${port} -f mail.sql`);
+  await dev.prints(/mail +login a@b.org: http:\/\/db\/verify\n/);
   await assert.rejects(client.query('SELECT * FROM app.missing'));
   await dev.prints(/^server .*app.missing/m);
   p.write('migrations/2_more.sql', 'ALTER TABLE app.t ADD price DECIMAL(8, 2);');

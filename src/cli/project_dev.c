@@ -115,7 +115,10 @@ static bool start_commands(struct dev *d, json_t *commands) {
 static void print_line(struct dev *d, struct program *p) {
     json_t *message = p->prints_mails ? json_loadb(p->line, p->len, 0, NULL) : NULL;
     const json_t *mail = json_object_get(message, "payload");
-    if (mail != NULL) {
+    if (json_object_get(mail, "link") != NULL) {
+        kl_project__log(d->cli, p->name, "%s %s: %s", kl_project__text(mail, "type"), kl_project__text(mail, "email"),
+            kl_project__text(mail, "link"));
+    } else if (mail != NULL) {
         const char *type = kl_project__text(mail, "type");
         kl_project__log(d->cli, p->name, "%s %s: %s#%s=%s", type, kl_project__text(mail, "email"),
             d->project->app_url != NULL ? d->project->app_url : "", strcmp(type, "exists") == 0 ? "reset" : type,
