@@ -48,6 +48,7 @@ const templates = {
       `You have tried to sign up at ${app}, and have an account there. Log in, or choose a new password at\n\n` +
       `${app}#reset=${token}\n\n${ignore}\n`,
   }),
+  login: () => ({ subject: 'Your login link', text: '' }), // A magic link always has the field `link`.
 };
 
 console.log(`sending the emails of ${url} through ${smtp.host}; press Ctrl+C to stop`);

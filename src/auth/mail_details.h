@@ -4,13 +4,16 @@
 
 #include "auth/auth.h"
 
+/* The purpose of a magic link, which only /auth/v1 accepts. Its token has user_exists if the address had an account. */
+#define KL_MAIL_LOGIN ((enum kl_mail_purpose)4)
+
 struct kl_mail_details {
     struct kl_slice metadata;  /* of a sign-up; may be empty */
     bool is_link;              /* the token alone logs its user in, through /auth/v1/verify */
     struct kl_slice challenge; /* the PKCE challenge of a link; may be empty */
     struct kl_slice session;   /* the id of the session that has requested a link; may be empty */
 };
-/* Decides if a recovery email is sent although its address has received another within KL_MAIL_PAUSE_S. */
+/* Decides if a link is sent although its address has received another within KL_MAIL_PAUSE_S. */
 struct kl_mail_flow {
     struct kl_slice id;    /* encodes whatever decides if the client can use the email, such as its PKCE challenge */
     uint32_t max_per_hour; /* of such additional emails to one address; 0 means no limit */
@@ -34,6 +37,10 @@ struct kl_pending_signup {
 /* Reads the pending sign-up for an address from `b`, or from `s` if `b` is NULL. Zeroes *ret if there is none. */
 enum kl_rc kl_pending_signup_get(struct kl_kv *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
     struct kl_pending_signup *ret, struct kl_err *err);
+
+/* Sets *ret to whether the latest magic link that would create an account for the address is unused and valid. */
+enum kl_rc kl_magic_link_is_pending(
+    struct kl_batch *b, struct kl_slice email, struct kl_arena *arena, bool *ret, struct kl_err *err);
 
 /* What all pending requests to take an address agree on. A field is empty if they disagree. The mailbox's owner cannot
  * tell their emails apart, so anything else may come from an attacker. */

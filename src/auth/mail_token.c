@@ -15,8 +15,8 @@
  *
  *   's' | u8 slot below ANONYMOUS_MAILS                the latest email that has used this slot
  *
- * If links are enabled, a recovery request writes up to two more keys. The value of the second has no secret, and a
- * count in place of the token epoch.
+ * If links are enabled, a request for recovery or a magic link writes up to two more keys. The value of the second has
+ * no secret, and a count in place of the token epoch.
  *
  *   'f' | first 16 bytes of SHA-256 of account, flow   the latest email of this flow (kl_mail_token_put_for_flow)
  *   'n'                                                the emails that were sent despite the pause, until it expires
@@ -72,6 +72,9 @@ static struct kl_auth__key request_key(const struct kl_mail_token *t) {
     kl_buf_le32(&account, t->token_epoch);
     if (t->user_exists || t->purpose == KL_MAIL_RESET) {
         kl_buf_slice(&account, t->user);
+    }
+    if (t->purpose == KL_MAIL_LOGIN) {
+        kl_buf_u8(&account, t->user.len > 0); /* a request that sends no email must not suppress one that does */
     }
     SHA256((const unsigned char *)account.data, account.len, hash);
     return with_suffix(address_key_of(t), 'r', hash);
@@ -282,7 +285,7 @@ enum kl_rc kl_mail_token_put_for_flow(struct kl_batch *b, const struct kl_mail_t
     if (flow.id.len > 0) {
         kl_batch_put(b, KL_CF_META, kl_auth__key_view(&flow_key), kl_buf_view(&record));
     }
-    if (t->user_exists) {
+    if (t->user_exists && t->purpose != KL_MAIL_LOGIN) {
         rc = claim_slot(b, t, kl_buf_view(&record), arena, err);
     }
     encode_details(&pending, &record); /* a request without a link must not end that of an earlier one */
@@ -349,6 +352,16 @@ enum kl_rc kl_pending_signup_get(struct kl_kv *s, struct kl_batch *b, struct kl_
     enum kl_rc rc = read_token(s, b, kl_auth__key_view(&key), arena, &t, &details, err);
     bool is_pending = rc == KL_OK && kl_clock_wall_us() < end_us(&t, &details);
     *ret = is_pending ? (struct kl_pending_signup){t, details.mail} : (struct kl_pending_signup){0};
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+enum kl_rc kl_magic_link_is_pending(
+    struct kl_batch *b, struct kl_slice email, struct kl_arena *arena, bool *ret, struct kl_err *err) {
+    struct kl_mail_token t = {.purpose = KL_MAIL_LOGIN, .email = email, .user = KL_S("any new id")};
+    const struct kl_auth__key key = request_key(&t);
+    struct details details;
+    enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(&key), arena, &t, &details, err);
+    *ret = rc == KL_OK && kl_clock_wall_us() < t.expires_us;
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 

@@ -21,9 +21,5 @@ bool kl_session_is_revoked(struct kl_tokens *t, struct kl_slice id);
 /* Reads a session's record, without its strings. Returns KL_E_NOT_FOUND if there is none. */
 enum kl_rc kl_login_get(
     struct kl_kv *s, struct kl_slice user, const struct kl_grant *g, struct kl_login *ret, struct kl_err *err);
-/* Increments the token epoch of a password account, and exempts one session in its auth_data, which is allocated in the
- * arena. Returns KL_E_INVALID_CREDENTIALS if an earlier change has invalidated that session. */
-enum kl_rc kl_user_end_other_sessions(
-    struct kl_user *u, const struct kl_grant *kept, struct kl_arena *arena, struct kl_err *err);
 
 #endif

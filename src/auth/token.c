@@ -21,6 +21,7 @@
  *
  * All functions may be called from any thread, because each call works on a copy of the keyed MAC context. */
 #include "auth/internal.h"
+#include "auth/password_account.h"
 #include "auth/supabase.h"
 #include "base/json.h"
 #include <openssl/core_names.h>
@@ -508,36 +509,6 @@ enum kl_rc kl_tokens_verify(
     return KL_OK;
 }
 
-/* Returns true if the user can log in and still has the token's role, and either has the token's epoch or has exempted
- * its session from the latest increment. */
-static bool user_matches(const struct kl_user *user, const struct kl_grant *g) {
-    if (!kl_user_can_login(user) || user->role != g->role) {
-        return false;
-    }
-    if (g->epoch >= user->token_epoch || user->auth_type != KL_AUTH_PASSWORD) {
-        return g->epoch == user->token_epoch;
-    }
-    char session[33];
-    int64_t epoch;
-    hex_id(g->session, session);
-    return kl_json_int(user->auth_data, "epoch", &epoch) && epoch == user->token_epoch &&
-           kl_json_string_is(kl_json_member(user->auth_data, KL_S("kept_session")), kl_slice_str(session));
-}
-
-enum kl_rc kl_user_end_other_sessions(
-    struct kl_user *u, const struct kl_grant *kept, struct kl_arena *arena, struct kl_err *err) {
-    KL_ASSERT(u->auth_type == KL_AUTH_PASSWORD);
-    if (!user_matches(u, kept)) {
-        return invalid(err);
-    }
-    char session[33];
-    hex_id(kept->session, session);
-    u->token_epoch++;
-    u->auth_data =
-        kl_slice_str(kl_arena_printf(arena, "{\"kept_session\":\"%s\",\"epoch\":%u}", session, u->token_epoch));
-    return u->auth_data.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
-}
-
 enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_kv *s, struct kl_slice jwt, enum kl_token_kind kind,
     struct kl_arena *arena, struct kl_token_claims *ret_claims, struct kl_user *ret_user, struct kl_err *err) {
     struct kl_token_claims claims;
@@ -557,7 +528,7 @@ enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_kv *s, struct kl_slice j
         return rc;
     }
     const struct kl_grant grant = kl_grant_of(&claims);
-    if (!user_matches(&user, &grant)) {
+    if (!kl_user_accepts_grant(&user, &grant)) {
         return invalid(err);
     }
     claims.epoch = user.token_epoch;
@@ -591,5 +562,5 @@ enum kl_grant_state kl_grant_check(
     if (rc != KL_OK || !kl_user_can_login(&now)) {
         return KL_GRANT_ENDED;
     }
-    return user_matches(&now, g) ? KL_GRANT_VALID : KL_GRANT_STALE;
+    return kl_user_accepts_grant(&now, g) ? KL_GRANT_VALID : KL_GRANT_STALE;
 }

@@ -1,6 +1,7 @@
 /* CREATE, ALTER, DROP and RESTORE USER. Passwords are hashed on dedicated threads, and the metadata writer then changes
  * the user record, together with its row in auth.users (account_change.h). */
 #include "auth/changes.h"
+#include "auth/password_account.h"
 #include "auth/self_deleted.h"
 #include "ddl/ddl.h"
 #include "modules/state.h"
@@ -105,6 +106,12 @@ static enum kl_rc save_user(struct user_stmt *u, const struct kl_user *user) {
     return kl__account_save(&u->change, kl__writer_current(), user, KL_SLICE_NONE);
 }
 
+/* Records whether the address that the statement sets counts as proved. A service account cannot vouch for one, because
+ * a tenant could otherwise keep its password in the account of any address's owner. */
+static enum kl_rc record_proof(const struct user_stmt *u, struct kl_user *user, struct kl_err *err) {
+    return kl_user_set_email_proved(user, kl_role_is_admin(u->stmt->session.role), &kl__writer_current()->scratch, err);
+}
+
 /* Reports that the user record has changed since hash_password read it. */
 static enum kl_rc fail_concurrent_change(const struct kl_plan_user *p, struct kl_err *err) {
     return kl_fail(err, KL_E_EXEC, "user \"%.*s\" was changed concurrently; try again", KL_FMT(p->id));
@@ -174,6 +181,7 @@ static enum kl_rc create_user(
          * invalid */
         n.token_epoch = (uint32_t)kl_random_u64() | 1;
     }
+    KL_TRY(record_proof(u, &n, err));
     KL_TRY(save_user(u, &n));
     snprintf(u->message, sizeof(u->message), "User '%.*s' created", KL_FMT(p->id));
     return KL_OK;
@@ -232,6 +240,7 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
     old->token_epoch += u->ends_sessions;
     if (p->set_email) {
         old->email = p->email;
+        KL_TRY(record_proof(u, old, err));
     }
     if (p->set_storage) {
         old->storage_id = p->storage_id;

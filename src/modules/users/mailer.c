@@ -35,8 +35,8 @@ struct kl__mailer {
 
 /* The token is in the fragment of the link, which browsers do not send, so it stays out of server logs. */
 static const struct mail_type {
-    const char *name, *fragment, *subject, *text;
-    const char *link_text; /* if not NULL, replaces `text` for a link to /auth/v1/verify */
+    const char *name, *fragment, *subject, *text; /* without a fragment, the message must have a link */
+    const char *link_text;                        /* if not NULL, replaces `text` for a link to /auth/v1/verify */
 } types[] = {
     {"confirm", "confirm", "Confirm your address",
         "To finish signing up and choose your password, open this link:", "To finish signing up, open this link:"},
@@ -45,6 +45,7 @@ static const struct mail_type {
         "You tried to sign up, but have an account. Log in, or choose a new password:", NULL},
     {"change", "change", "Confirm your new address", "To use this address for your account, log in and open this link:",
         "To use this address for your account, open this link:"},
+    {"login", NULL, "Your login link", NULL, "To log in, open this link:"},
 };
 
 static const char *member(struct kl__mailer *m, const char *name) {
@@ -77,8 +78,9 @@ static enum kl_rc compose(struct kl__mailer *m, struct kl_curl_mail *mail, struc
         type = strcmp(types[i].name, name) == 0 ? &types[i] : type;
     }
     mail->to = member(m, "email");
-    if (type == NULL || (link[0] != '\0' && !is_own_link(m, link)) || strlen(token) > TOKEN_MAX ||
-        token[strspn(token, "0123456789abcdef")] != '\0' || kl_email_check(kl_slice_str(mail->to), err) != KL_OK ||
+    if (type == NULL || (link[0] != '\0' ? !is_own_link(m, link) : type->fragment == NULL) ||
+        strlen(token) > TOKEN_MAX || token[strspn(token, "0123456789abcdef")] != '\0' ||
+        kl_email_check(kl_slice_str(mail->to), err) != KL_OK ||
         kl_val_parse(KL_TYPE(DATETIME), kl_slice_str(member(m, "expires_at")), &m->arena, &expires, err) != KL_OK) {
         return kl_fail(err, KL_E_DECLINED, "the message does not describe an account email");
     }

@@ -11,7 +11,8 @@
  * user, whose account must not get another person's address (see find_signup). Neither the response nor the timing
  * reveals whether an address has an account, because every request computes the same hashes and commits a token.
  *
- * Supabase's clients request links instead, which log in and set the password of the sign-up (ADR 089). */
+ * Supabase's clients request links instead, which log in and set the password of the sign-up (ADR 089). They
+ * can also request a magic link, which logs in to the address's account, or creates one without a password. */
 #include "auth/changes.h"
 #include "auth/mail_details.h"
 #include "modules/state.h"
@@ -95,6 +96,7 @@ static void finish_signup(struct kl_task *task) {
         }
     }
     op->user = x->user;
+    op->has_ended_sessions = x->ends_sessions;
     op->done(op);
 }
 
@@ -167,11 +169,15 @@ static enum kl_rc check_signup(struct kl__signup *x) {
         return kl__signup_reject(
             x, KL_E_PERMISSION_DENIED, "forbidden", "sign-up is disabled: auth.allow_signup is off");
     }
+    if ((op->kind == KL_SIGNUP_MAGIC_LINK || op->link.purpose == KL_MAIL_LOGIN) && !o->signup.confirm_email) {
+        return kl__signup_reject(x, KL_E_INVALID_INPUT, "invalid_input", "magic links require auth.confirm_email");
+    }
     if (op->placement.ptr != NULL) {
         KL_TRY(check_placement(x, &o->signup));
     }
     if (op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_RECOVER || op->kind == KL_SIGNUP_CHANGE_EMAIL ||
-        op->kind == KL_SIGNUP_CREATE || op->kind == KL_SIGNUP_RESEND || op->email.len > 0) {
+        op->kind == KL_SIGNUP_CREATE || op->kind == KL_SIGNUP_RESEND || op->kind == KL_SIGNUP_MAGIC_LINK ||
+        op->email.len > 0) {
         if (kl_email_check(op->email, &err) != KL_OK) {
             return kl__signup_reject(x, KL_E_INVALID_INPUT, "invalid_email", err.msg);
         }

@@ -17,16 +17,19 @@ enum kl_signup_kind {
     KL_SIGNUP_CONFIRM_CHANGE, /* completes that request with `token` */
     KL_SIGNUP_SET_METADATA,   /* merges `metadata` into that of the authenticated `user` */
     /* The remaining kinds accept only accounts with the role user. */
-    KL_SIGNUP_CREATE,    /* creates a confirmed account with `email` for an administrator; `user` may choose its id */
-    KL_SIGNUP_UPDATE,    /* changes any of `email`, `password` and the metadata of `user` in one commit */
-    KL_SIGNUP_RESEND,    /* sends another link for the pending sign-up of `email` */
-    KL_SIGNUP_OPEN_LINK, /* uses the `token` of a link with link.purpose, and returns link.challenge */
+    KL_SIGNUP_CREATE,     /* creates a confirmed account with `email` for an administrator; `user` may choose its id */
+    KL_SIGNUP_UPDATE,     /* changes any of `email`, `password` and the metadata of `user` in one commit */
+    KL_SIGNUP_RESEND,     /* sends another link for the pending sign-up of `email` */
+    KL_SIGNUP_MAGIC_LINK, /* requests a link that logs in as `email`; `metadata` applies only to a new account */
+    /* uses the `token` of a link with link.purpose, and returns link.challenge; `email` is empty or its recipient */
+    KL_SIGNUP_OPEN_LINK,
 };
 /* An email link that logs its user in without further input (ADR 089). */
 struct kl_signup_link {
     bool is_requested;                      /* the operation's emails contain such links */
     struct kl_slice redirect_to, challenge; /* either may be empty */
     enum kl_mail_purpose purpose;
+    bool may_create; /* for KL_SIGNUP_MAGIC_LINK, an address without an account gets a link too */
 };
 struct kl_signup_op {
     enum kl_signup_kind kind;
@@ -36,6 +39,7 @@ struct kl_signup_op {
     struct kl_slice app_metadata; /* JSON for raw_app_meta_data, or empty; only for an administrator */
     /* For KL_SIGNUP_UPDATE, the caller's session, which survives a new password. NULL for an administrator. */
     const struct kl_grant *session;
+    uint32_t verified_epoch; /* for KL_SIGNUP_CHANGE_EMAIL, the token epoch of the password that was verified */
     struct kl_signup_link link;
     struct kl_slice placement; /* for KL_SIGNUP_EMAIL, the tag of the new account's placement; ptr is NULL for none */
     /* On input, the user whose access token came with the request and whose id the account keeps, or empty. On output,
@@ -50,8 +54,9 @@ struct kl_signup_op {
     void *ctx;
     /* output fields, valid when `done` runs */
     enum kl_rc rc;
-    char future_id[37]; /* after a sign-up that has requested a link, the id that the account will have */
-    const char *code;   /* error code of the sign-up API, such as "weak_password"; if NULL, `rc` determines the code */
+    bool has_ended_sessions; /* the account has a new token epoch */
+    char future_id[37];      /* after a sign-up that has requested a link, the id that the account will have */
+    const char *code; /* error code of the sign-up API, such as "weak_password"; if NULL, `rc` determines the code */
     struct kl_err err;
 };
 /* Starts a sign-up operation and calls op->done when it has finished. Call it on the event loop; `op` must stay valid

@@ -2,6 +2,7 @@
  * possibly several times for one operation (account_change.h). See signup.c for the design. */
 #include "modules/users/signup_apply.h"
 #include "auth/mail_details.h"
+#include "auth/password_account.h"
 #include "auth/self_deleted.h"
 #include "auth/supabase.h"
 #include "catalog/tag_map.h"
@@ -17,6 +18,9 @@
 
 #define ERASURE_POLLS_MAX 40
 
+/* The user in the claims of all magic links, so that they agree with each other and dispute every other request. */
+#define MAGIC_LINK_CLAIMANT KL_S("magic link")
+
 enum kl_rc kl__signup_reject(struct kl__signup *x, enum kl_rc rc, const char *code, const char *message) {
     x->op->code = code;
     return kl_fail(&x->change.cmd.err, rc, "%s", message);
@@ -27,8 +31,17 @@ enum kl_rc kl__signup_reject_token(struct kl__signup *x) {
         x, KL_E_INVALID_INPUT, "invalid_token", "the token is invalid, already used or expired; request a new one");
 }
 
+/* Rejects a change whose session has ended since the request was authenticated. */
+static enum kl_rc reject_ended_session(struct kl__signup *x) {
+    return kl__signup_reject(x, KL_E_PERMISSION_DENIED, "forbidden", "the session has ended; log in again");
+}
+
 static struct kl_slice session_of(const struct kl_signup_op *op) {
     return op->session != NULL ? kl_slice(op->session->session, sizeof(op->session->session)) : KL_SLICE_NONE;
+}
+
+static bool is_by_admin(const struct kl_signup_op *op) {
+    return op->kind == KL_SIGNUP_CREATE || (op->kind == KL_SIGNUP_UPDATE && op->session == NULL);
 }
 
 /* ---- emails ---- */
@@ -43,8 +56,10 @@ static void describe_mail(const struct kl__signup *x, const char *type, const st
     kl_buf_printf(out, ",\"token\":\"%.*s\",\"expires_at\":\"", KL_FMT(token));
     kl_rfc3339(out, t->expires_us);
     if (x->op->link.is_requested) {
-        static const char *const types[] = {
-            [KL_MAIL_CONFIRM] = "signup", [KL_MAIL_RESET] = "recovery", [KL_MAIL_CHANGE] = "email_change"};
+        static const char *const types[] = {[KL_MAIL_CONFIRM] = "signup",
+            [KL_MAIL_RESET] = "recovery",
+            [KL_MAIL_CHANGE] = "email_change",
+            [KL_MAIL_LOGIN] = "magiclink"};
         kl_buf_printf(out, "\",\"link\":\"%s/verify?token=%.*s&type=%s&redirect_to=",
             kl_tokens_supabase_url(x->change.cmd.engine->options.tokens), KL_FMT(token), types[t->purpose]);
         kl_percent_encode(out, x->op->link.redirect_to, "");
@@ -68,13 +83,15 @@ static enum kl_rc send_mail(
         .is_link = x->op->link.is_requested,
         .challenge = x->op->link.challenge,
         .session = session_of(x->op)};
-    if (t->purpose != KL_MAIL_RESET && kl_tokens_supabase_url(w->engine->options.tokens) != NULL) {
+    bool takes_address = t->purpose == KL_MAIL_CONFIRM || t->purpose == KL_MAIL_CHANGE;
+    if (takes_address && kl_tokens_supabase_url(w->engine->options.tokens) != NULL) {
         KL_TRY(kl_address_claim_add(s->batch, t, details.metadata, &w->scratch, &x->change.cmd.err));
     }
 
-    /* A stranger's link may be useless to the owner, so it must not suppress the owner's recovery. */
+    /* A stranger's link may be useless to the owner, so it must not suppress the owner's own. */
     kl_auto_buf flow_id = {0};
-    if (x->op->kind == KL_SIGNUP_RECOVER && kl_tokens_supabase_url(w->engine->options.tokens) != NULL) {
+    bool has_flow = x->op->kind == KL_SIGNUP_RECOVER || (x->op->kind == KL_SIGNUP_MAGIC_LINK && t->user.len > 0);
+    if (has_flow && kl_tokens_supabase_url(w->engine->options.tokens) != NULL) {
         kl_buf_lstr(&flow_id, details.challenge);
         kl_buf_lstr(&flow_id, x->op->link.redirect_to);
     }
@@ -101,6 +118,9 @@ static enum kl_rc send_mail(
 static bool may_reset(const struct kl_user *u) {
     return u->role == KL_ROLE_USER && u->auth_type == KL_AUTH_PASSWORD && !u->is_suspended;
 }
+
+/* Returns true if a link may log in to the account, which /auth/v1 must also be able to describe. */
+static bool may_open(const struct kl_user *u) { return may_reset(u) && kl_account_id_is_uuid(u->id); }
 
 /* Stores a password reset token and requests its email. `holder` is the account that has the address, or NULL. No email
  * is sent if there is no account or it may not be reset. */
@@ -150,6 +170,11 @@ static enum kl_rc save_user(struct kl__signup *x, struct kl__writer *w, struct k
                              : rc;
 }
 
+/* Records how the operation has obtained the new address of `u`: from an email token, an administrator, or the user. */
+static enum kl_rc record_proof(struct kl__signup *x, struct kl__writer *w, struct kl_user *u) {
+    return kl_user_set_email_proved(u, x->op->token.len > 0 || is_by_admin(x->op), &w->scratch, &x->change.cmd.err);
+}
+
 /* Turns the account into a password account with the token's email address. An anonymous user's existing tokens stay
  * valid, because the address may be confirmed on another device. */
 static enum kl_rc complete_user(
@@ -158,6 +183,7 @@ static enum kl_rc complete_user(
     u->email = t->email;
     u->password_hash = kl_slice_str(x->hash);
     x->changes_user = t->user_exists;
+    KL_TRY(record_proof(x, w, u));
     return save_user(x, w, u);
 }
 
@@ -341,13 +367,24 @@ static enum kl_rc audit_change(
     if (target == NULL) {
         return kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
     }
-    bool is_admin = x->op->kind == KL_SIGNUP_CREATE || (x->op->kind == KL_SIGNUP_UPDATE && x->op->session == NULL);
-    kl__audit(s->batch, &(struct kl__audit_entry){.actor = is_admin ? KL_S("service_role") : user,
+    kl__audit(s->batch, &(struct kl__audit_entry){.actor = is_by_admin(x->op) ? KL_S("service_role") : user,
                             .action = kl_slice_str(action),
                             .target = kl_slice_str(target),
                             .ip = x->op->client_ip,
                             .subject = user});
     return KL_OK;
+}
+
+/* Gives the account to the owner of its mailbox: sets the password to x->hash, which may be empty, and invalidates the
+ * account's sessions, agent tokens and email tokens. */
+static enum kl_rc reset_credentials(
+    struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_user *u) {
+    KL_TRY(audit_change(x, w, s, "RESET_PASSWORD", u->id));
+    u->password_hash = kl_slice_str(x->hash);
+    u->token_epoch++;
+    x->changes_user = x->ends_sessions = true;
+    KL_TRY(record_proof(x, w, u));
+    return save_user(x, w, u);
 }
 
 /* Sets a new password with a reset token, and invalidates the user's other tokens. The reset token is rejected if the
@@ -367,12 +404,8 @@ static enum kl_rc apply_reset(struct kl__signup *x, struct kl__writer *w, struct
         return kl__signup_reject_token(x);
     }
 
-    KL_TRY(audit_change(x, w, s, "RESET_PASSWORD", u.id));
     kl_mail_token_remove(s->batch, &t);
-    u.password_hash = kl_slice_str(x->hash);
-    u.token_epoch++;
-    x->changes_user = x->ends_sessions = true;
-    return save_user(x, w, &u);
+    return reset_credentials(x, w, s, &u);
 }
 
 /* Requests the email that confirms a new address. If an account has the address, stores a token that grants nothing. */
@@ -399,6 +432,7 @@ static enum kl_rc set_email(
     u->email = email;
     u->auth_type = KL_AUTH_PASSWORD;
     x->changes_user = true;
+    KL_TRY(record_proof(x, w, u));
     return audit_change(x, w, s, "CHANGE_EMAIL", u->id);
 }
 
@@ -419,6 +453,8 @@ static enum kl_rc apply_change(struct kl__signup *x, struct kl__writer *w, struc
             return kl__signup_reject_token(x);
         }
         KL_TRY(rc);
+    } else if (u.token_epoch != x->op->verified_epoch) {
+        return reject_ended_session(x);
     } else if (w->engine->options.signup.confirm_email) {
         return send_change(x, w, s, &u);
     }
@@ -437,6 +473,76 @@ static enum kl_rc apply_metadata(struct kl__signup *x, struct kl__writer *w, str
     return kl__account_update_row(&x->change, w, &u, x->metadata);
 }
 
+/* ---- links ---- */
+
+/* Requests a magic link. Stores a token in every case, and sends it if it can open or create an account. */
+static enum kl_rc send_magic_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_mail_token t = {.purpose = KL_MAIL_LOGIN, .email = x->op->email};
+    struct kl_user holder;
+    bool may_create = x->op->link.may_create && w->engine->options.signup.allow_signup;
+    enum kl_rc rc = kl_user_by_email(NULL, s->batch, t.email, &w->scratch, &holder, &x->change.cmd.err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    if (rc == KL_OK && may_open(&holder)) {
+        t.user = holder.id;
+        t.user_exists = true;
+        t.token_epoch = holder.token_epoch;
+    } else if (rc != KL_OK && may_create) {
+        t.user = kl_slice_str(x->new_id);
+    }
+    KL_TRY(send_mail(x, w, s, "login", &t));
+
+    /* The recipient could open another person's sign-up link instead, which must then set no password. */
+    t.user = MAGIC_LINK_CLAIMANT;
+    return may_create ? kl_address_claim_add(s->batch, &t, x->metadata, &w->scratch, &x->change.cmd.err) : KL_OK;
+}
+
+/* Creates the account of a magic link, without a password. Its metadata is that which all pending requests agree on. */
+static enum kl_rc create_for_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s,
+    const struct kl_mail_token *t, const struct kl_address_claim *claim) {
+    if (x->change.row == NULL) {
+        KL_TRY(erase_predecessor(x, w, s, t->email));
+        if (x->is_postponed) {
+            return KL_OK;
+        }
+    }
+    struct kl_user u;
+    enum kl_rc rc = find_anonymous(x, w, s, t, &u);
+    KL_TRY(rc == KL_E_NOT_FOUND ? kl__signup_reject_token(x) : rc);
+    x->metadata = kl_slice_eq(claim->user, MAGIC_LINK_CLAIMANT) ? claim->metadata : KL_SLICE_NONE;
+    kl_mail_token_remove(s->batch, t);
+    return complete_user(x, w, t, &u);
+}
+
+/* Lets a magic link or recovery link log in. If the address was never proved, another person may have registered it,
+ * and must lose access. Without auth.confirm_email no address is proved, so a recovery link then changes nothing. */
+static enum kl_rc open_account(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_user *u) {
+    if (w->engine->options.signup.confirm_email && !kl_user_email_is_proved(u)) {
+        return reset_credentials(x, w, s, u);
+    }
+    x->user = kl_arena_dup(x->op->arena, u->id);
+    return x->user.ptr != NULL ? KL_OK : kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
+}
+
+/* Uses the token of a magic link. A link for a new address also opens an account that has been created since, because
+ * the recipient may have opened a stranger's link first, whose PKCE code is useless. */
+static enum kl_rc apply_magic_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s,
+    const struct kl_mail_token *t, const struct kl_address_claim *claim) {
+    struct kl_user u;
+    enum kl_rc rc = kl_user_by_email(NULL, s->batch, t->email, &w->scratch, &u, &x->change.cmd.err);
+    if (rc == KL_E_NOT_FOUND && !t->user_exists && w->engine->options.signup.allow_signup) {
+        return create_for_link(x, w, s, t, claim);
+    }
+    KL_TRY(rc == KL_E_NOT_FOUND ? kl__signup_reject_token(x) : rc);
+
+    /* The holder of an unproved account must not be able to invalidate the link by changing the password. */
+    bool is_current = u.token_epoch == t->token_epoch || !kl_user_email_is_proved(&u);
+    if (!may_open(&u) || !is_current || (t->user_exists && !kl_slice_eq(u.id, t->user))) {
+        return kl__signup_reject_token(x);
+    }
+    kl_mail_token_remove(s->batch, t);
+    return open_account(x, w, s, &u);
+}
+
 /* Uses the token of a link, and returns its account after confirming the sign-up or the new address, if any. */
 static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
     struct kl_err *err = &x->change.cmd.err;
@@ -446,17 +552,21 @@ static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct 
     enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, err);
     KL_TRY(rc == KL_E_NOT_FOUND ? kl__signup_reject_token(x) : rc);
     KL_TRY(kl_mail_token_details(s->batch, &t, &w->scratch, &details, err));
-    KL_TRY(details.is_link ? KL_OK : kl__signup_reject_token(x));
+    if (!details.is_link || (x->op->email.len > 0 && !kl_slice_ieq(x->op->email, t.email))) {
+        return kl__signup_reject_token(x);
+    }
     KL_TRY(kl_pending_signup_get(NULL, s->batch, t.email, &w->scratch, &pending, err));
     x->op->link.challenge = kl_arena_dup(x->op->arena, details.challenge);
-    x->user = kl_arena_dup(x->op->arena, t.user);
-    if (x->user.ptr == NULL || x->op->link.challenge.ptr == NULL) {
+    if (x->op->link.challenge.ptr == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
 
     struct kl_address_claim claim;
     rc = kl_address_claim_get(s->batch, t.email, &w->scratch, &claim, err);
     KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    if (t.purpose == KL_MAIL_LOGIN) {
+        return apply_magic_link(x, w, s, &t, &claim);
+    }
     bool is_contested = !kl_slice_eq(claim.user, t.user);
     if (t.purpose == KL_MAIL_CONFIRM) {
         is_contested |= t.password_hash.len == 0 || !kl_slice_eq(t.password_hash, pending.token.password_hash);
@@ -474,11 +584,13 @@ static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct 
     }
     kl_mail_token_remove(s->batch, &t);
     if (t.purpose == KL_MAIL_RESET) {
-        return may_reset(&u) && kl_slice_ieq(u.email, t.email) ? KL_OK : kl__signup_reject_token(x);
+        return may_open(&u) && kl_slice_ieq(u.email, t.email) ? open_account(x, w, s, &u) : kl__signup_reject_token(x);
     }
 
     /* A recipient who has just signed up could mistake this email, from another person's account, for their own. */
-    if (pending.token.expires_us > x->now_us) {
+    bool has_magic_link;
+    KL_TRY(kl_magic_link_is_pending(s->batch, t.email, &w->scratch, &has_magic_link, err));
+    if (has_magic_link || pending.token.expires_us > x->now_us) {
         return kl__signup_reject(x, KL_E_EXISTS, "user_exists", "a sign-up with this address awaits its confirmation");
     }
     u.password_hash = u.auth_type == KL_AUTH_ANONYMOUS ? t.password_hash : u.password_hash;
@@ -490,6 +602,8 @@ static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct 
     KL_TRY(set_email(x, w, s, t.email, &u));
     return save_user(x, w, &u);
 }
+
+/* ---- other changes ---- */
 
 static enum kl_rc apply_create(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
     const struct kl_mail_token t = {
@@ -510,8 +624,9 @@ static enum kl_rc apply_update(struct kl__signup *x, struct kl__writer *w, struc
     if (u.deleted_us != 0 || u.role != KL_ROLE_USER) {
         return kl__signup_reject(x, KL_E_PERMISSION_DENIED, "forbidden", "the account was deleted or has another role");
     }
-    if (kl_session_is_revoked(w->engine->options.tokens, session_of(op))) { /* while the password was being hashed */
-        return kl__signup_reject(x, KL_E_PERMISSION_DENIED, "forbidden", "the session has ended; log in again");
+    if (kl_session_is_revoked(w->engine->options.tokens, session_of(op)) ||
+        (op->session != NULL && !kl_user_accepts_grant(&u, op->session))) {
+        return reject_ended_session(x);
     }
     bool is_anonymous = u.auth_type == KL_AUTH_ANONYMOUS, has_password = x->hash[0] != '\0';
     bool has_email = op->email.len > 0 && !kl_slice_ieq(op->email, u.email);
@@ -574,6 +689,8 @@ enum kl_rc kl__signup_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__
         return apply_update(x, w, s);
     case KL_SIGNUP_RESEND:
         return send_signup_link(x, w, s);
+    case KL_SIGNUP_MAGIC_LINK:
+        return send_magic_link(x, w, s);
     case KL_SIGNUP_OPEN_LINK:
         return apply_link(x, w, s);
     case KL_SIGNUP_SET_METADATA:

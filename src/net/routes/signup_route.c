@@ -107,7 +107,8 @@ static bool admit_hourly(struct kl_net__request *r) {
 void kl_net__submit_signup(struct kl_net__request *r, const struct kl_signup_op *request) {
     bool is_admin =
         request->kind == KL_SIGNUP_CREATE || (request->kind == KL_SIGNUP_UPDATE && request->session == NULL);
-    if ((request->kind == KL_SIGNUP_ANONYMOUS || request->email.ptr != NULL) && !is_admin && !admit_hourly(r)) {
+    bool may_send = request->email.ptr != NULL && request->kind != KL_SIGNUP_OPEN_LINK;
+    if ((request->kind == KL_SIGNUP_ANONYMOUS || may_send) && !is_admin && !admit_hourly(r)) {
         return;
     }
     struct kl_signup_op *op = KL_ARENA_NEW(&r->arena, struct kl_signup_op);
@@ -215,8 +216,10 @@ struct account_change {
 /* Performs the change. DROP USER runs in the caller's name, with the role that the statement requires. */
 static void apply_change(struct kl_net__request *r, struct account_change *c) {
     if (!c->deletes) {
-        kl_net__submit_signup(
-            r, &(struct kl_signup_op){.kind = KL_SIGNUP_CHANGE_EMAIL, .email = c->email, .user = r->session.user});
+        kl_net__submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_CHANGE_EMAIL,
+                                     .email = c->email,
+                                     .user = r->session.user,
+                                     .verified_epoch = c->login.record.token_epoch});
         return;
     }
     c->user = kl_val_text(r->session.user);

@@ -78,6 +78,7 @@ void kl_net__account_changed(struct kl_signup_op *op);
 void kl_net__account_signup(struct kl_net__request *r);    /* Handles POST /signup. */
 void kl_net__account_update(struct kl_net__request *r);    /* Handles PUT /user. */
 void kl_net__account_recover(struct kl_net__request *r);   /* Handles POST /recover. */
+void kl_net__account_otp(struct kl_net__request *r);       /* Handles POST /otp. */
 void kl_net__account_resend(struct kl_net__request *r);    /* Handles POST /resend. */
 void kl_net__account_open_link(struct kl_net__request *r); /* Handles GET /verify. */
 void kl_net__account_verify(struct kl_net__request *r);    /* Handles POST /verify. */

@@ -32,8 +32,9 @@ static const struct kl_net__account_endpoint {
     {"POST", "logout", USER, kl_net__account_logout, "", NULL},
     {"POST", "signup", VISITOR, kl_net__account_signup, "email,password,data" PKCE, NULL},
     {"POST", "recover", VISITOR, kl_net__account_recover, "email" PKCE, NULL},
+    {"POST", "otp", VISITOR, kl_net__account_otp, "email,data,create_user" PKCE, NULL},
     {"POST", "resend", VISITOR, kl_net__account_resend, "email,type" PKCE, NULL},
-    {"POST", "verify", VISITOR, kl_net__account_verify, "type,token_hash", NULL},
+    {"POST", "verify", VISITOR, kl_net__account_verify, "type,token_hash,token,email", NULL},
     {"GET", "verify", BROWSER, kl_net__account_open_link, "", NULL},
     {"GET", "authorize", BROWSER, kl_net__account_authorize, "", NULL},
     {"GET", "callback", BROWSER, kl_net__account_callback, "", NULL},
@@ -54,7 +55,7 @@ static bool is_unset(struct kl_slice value) {
 }
 
 static bool has_expected_type(struct kl_slice name, enum kl_json_kind kind) {
-    if (kl_slice_eq_str(name, "email_confirm")) {
+    if (kl_net__account_is_listed(name, "email_confirm,create_user")) {
         return kind == KL_JSON_TRUE || kind == KL_JSON_FALSE;
     }
     return kind ==
@@ -163,9 +164,8 @@ static void choose_node(struct kl_net__request *r) {
 static void reject_unknown(struct kl_net__request *r, struct kl_slice path) {
     static const struct {
         const char *prefix, *feature;
-    } omitted[] = {{"otp", "magic links and phone logins"}, {"magiclink", "magic links"}, {"factors", "second factors"},
-        {"sso", "SSO logins"}, {"user/identities", "linked identities"}, {"invite", "invitations"},
-        {"token", "grants other than password, refresh_token, pkce and id_token"}};
+    } omitted[] = {{"factors", "second factors"}, {"sso", "SSO logins"}, {"user/identities", "linked identities"},
+        {"invite", "invitations"}, {"token", "grants other than password, refresh_token, pkce and id_token"}};
     for (size_t i = 0; i < KL_LEN(omitted); i++) {
         if (kl_slice_starts_with(path, kl_slice_str(omitted[i].prefix))) {
             kl_net__account_reject(r, 400, "validation_failed", "%s are not supported", omitted[i].feature);

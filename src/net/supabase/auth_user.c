@@ -1,4 +1,5 @@
 /* The endpoints of /auth/v1 with which users create, confirm, recover and change their accounts. */
+#include "auth/mail_details.h"
 #include "auth/supabase.h"
 #include "net/core/feed_wait.h"
 #include "net/core/routing.h"
@@ -7,6 +8,7 @@
 
 #define FIRST_LOGIN_US (10 * KL_US_PER_SEC) /* from an account's creation to the session that its sign-up returns */
 #define RECENT_LOGIN_US (86400 * KL_US_PER_SEC)
+#define NUMERIC_CODE_MAX 10 /* the length of the longest code that Supabase sends */
 
 struct kl_slice kl_net__account_metadata(const struct kl_net__request *r, const char *name) {
     const struct kl_slice json = kl_json_member(kl_net__account(r)->body, kl_slice_str(name));
@@ -121,7 +123,12 @@ static void on_link_requested(struct kl_signup_op *op) {
 }
 
 static void request_link(struct kl_net__request *r, enum kl_signup_kind kind) {
-    struct kl_signup_op op = {.kind = kind, .email = kl_net__account_text(r, "email"), .done = on_link_requested};
+    const struct kl_slice create_user = kl_json_member(kl_net__account(r)->body, KL_S("create_user"));
+    struct kl_signup_op op = {.kind = kind,
+        .email = kl_net__account_text(r, "email"),
+        .metadata = kl_net__account_metadata(r, "data"),
+        .link.may_create = kl_json_kind(create_user) != KL_JSON_FALSE,
+        .done = on_link_requested};
     if (op.email.len == 0) {
         kl_net__account_reject(r, 400, "validation_failed", "an email address is required");
     } else {
@@ -130,6 +137,8 @@ static void request_link(struct kl_net__request *r, enum kl_signup_kind kind) {
 }
 
 void kl_net__account_recover(struct kl_net__request *r) { request_link(r, KL_SIGNUP_RECOVER); }
+
+void kl_net__account_otp(struct kl_net__request *r) { request_link(r, KL_SIGNUP_MAGIC_LINK); }
 
 void kl_net__account_resend(struct kl_net__request *r) {
     if (kl_slice_eq_str(kl_net__account_text(r, "type"), "signup")) {
@@ -140,25 +149,48 @@ void kl_net__account_resend(struct kl_net__request *r) {
     }
 }
 
+static void log_in_by_link(struct kl_net__request *r) { kl_net__account_log_in(r, kl_net__account(r)->user); }
+
+/* Logs the link's user in, after all groups have ended the sessions that the link has discarded. */
 static void on_link_used(struct kl_signup_op *op) {
     struct kl_net__request *r = op->ctx;
-    if (kl_net__account_resume(op)) {
-        kl_net__account(r)->challenge = op->link.challenge;
-        kl_net__account_log_in(r, op->user);
+    if (!kl_net__account_resume(op)) {
+        return;
+    }
+    kl_net__account(r)->challenge = op->link.challenge;
+    kl_net__account(r)->user = op->user;
+    if (op->has_ended_sessions) {
+        kl_net__after_feed(r, KL_FEED_CONFIRMED, log_in_by_link);
+    } else {
+        log_in_by_link(r);
     }
 }
 
-/* Submits a link's token, and then logs its user in. */
-static void use_link(struct kl_net__request *r, struct kl_slice type, struct kl_slice token) {
+static bool is_signup_token(struct kl_net__request *r, struct kl_slice token) {
+    struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM};
+    return kl_mail_token_check(r->loop->net->options.store, NULL, token, &r->arena, &t, NULL) == KL_OK;
+}
+
+/* Submits a link's token, and then logs its user in. `email` is optional. */
+static void use_link(struct kl_net__request *r, struct kl_slice type, struct kl_slice token, struct kl_slice email) {
     static const struct {
         const char *name;
         enum kl_mail_purpose purpose;
-    } types[] = {{"signup", KL_MAIL_CONFIRM}, {"email", KL_MAIL_CONFIRM}, {"recovery", KL_MAIL_RESET},
+    } types[] = {{"signup", KL_MAIL_CONFIRM}, {"magiclink", KL_MAIL_LOGIN}, {"recovery", KL_MAIL_RESET},
         {"email_change", KL_MAIL_CHANGE}};
+    struct kl_slice name = type;
+    if (kl_slice_eq_str(type, "email")) { /* this type covers both sign-ups and magic links */
+        bool has_magic_links = kl_net__engine(r)->options.signup.confirm_email;
+        name = has_magic_links && !is_signup_token(r, token) ? KL_S("magiclink") : KL_S("signup");
+    }
+
     for (size_t i = 0; i < KL_LEN(types); i++) {
-        if (kl_slice_eq_str(type, types[i].name)) {
-            const struct kl_signup_op op = {
-                .kind = KL_SIGNUP_OPEN_LINK, .token = token, .link.purpose = types[i].purpose, .done = on_link_used};
+        if (kl_slice_eq_str(name, types[i].name)) {
+            const struct kl_signup_op op = {.kind = KL_SIGNUP_OPEN_LINK,
+                .email = email,
+                .token = token,
+                .link.purpose = types[i].purpose,
+                .done = on_link_used};
             kl_net__account(r)->link_type = type;
             kl_net__submit_signup(r, &op);
             return;
@@ -170,10 +202,17 @@ static void use_link(struct kl_net__request *r, struct kl_slice type, struct kl_
 void kl_net__account_open_link(struct kl_net__request *r) {
     const struct kl_slice requested = kl_net__form_value(r, r->query, "redirect_to");
     if (kl_net__account_select_target(r, requested, &kl_net__account(r)->redirect_to)) {
-        use_link(r, kl_net__form_value(r, r->query, "type"), kl_net__form_value(r, r->query, "token"));
+        use_link(r, kl_net__form_value(r, r->query, "type"), kl_net__form_value(r, r->query, "token"), KL_SLICE_NONE);
     }
 }
 
 void kl_net__account_verify(struct kl_net__request *r) {
-    use_link(r, kl_net__account_text(r, "type"), kl_net__account_text(r, "token_hash"));
+    const struct kl_slice token = kl_net__account_text(r, "token");
+    if (token.len > 0 && token.len <= NUMERIC_CODE_MAX) {
+        kl_net__account_reject(
+            r, 400, "validation_failed", "numeric codes are not supported; pass the token of the link");
+        return;
+    }
+    use_link(r, kl_net__account_text(r, "type"), token.len > 0 ? token : kl_net__account_text(r, "token_hash"),
+        kl_net__account_text(r, "email"));
 }

@@ -89,7 +89,7 @@ for (const [name, start] of Object.entries(deployments)) {
 
     test('incomplete and malformed bodies are rejected', async () => {
       const grants = ['password', 'refresh_token', 'pkce', 'id_token', 'x'].map((type) => `token?grant_type=${type}`);
-      for (const path of [...grants, '', 'recover', 'resend', 'verify', 'callback', 'logout', 'admin/users']) {
+      for (const path of [...grants, '', 'otp', 'recover', 'resend', 'verify', 'callback', 'logout', 'admin/users']) {
         for (const body of ['{}', '[', '{"email": 1}', '{"type": "recovery"}']) {
           const reply = await fetch(`${server.url}/auth/v1/${path}`, {
             method: 'POST',

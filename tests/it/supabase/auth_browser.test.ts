@@ -1,4 +1,4 @@
-// Tests confirmation, recovery and a provider's login in Chromium, with PKCE and with emails that arrive by SMTP.
+// Tests confirmation, recovery, a magic link and a provider's login in Chromium, with PKCE and with emails sent by SMTP.
 // Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -14,7 +14,7 @@ import { publishableKey } from '../lib/supabase.js';
 import { authConfig, newPassword, password } from '../lib/supabase_auth.js';
 import { test } from '../lib/test.js';
 
-test('a page confirms, recovers and logs in with a provider', async (t) => {
+test('a page confirms, recovers and logs in with a magic link and a provider', async (t) => {
   const port = await freePort();
   const url = `http://127.0.0.1:${port}`;
   const script = await bundle(`
@@ -64,6 +64,11 @@ test('a page confirms, recovers and logs in with a provider', async (t) => {
   await page.getByText(`PASSWORD_RECOVERY ${email}`).waitFor();
   await call('updateUser', { password: newPassword });
   await call('signInWithPassword', { email, password: newPassword });
+  await call('signOut');
+
+  await call('signInWithOtp', { email: 'cem@example.org' });
+  await openMail(2);
+  await page.getByText('SIGNED_IN cem@example.org').waitFor();
   await call('signOut');
 
   await page.evaluate(`void auth.signInWithOAuth({ provider: 'google' })`);

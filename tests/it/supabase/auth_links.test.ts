@@ -2,42 +2,14 @@
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { after, before } from 'node:test';
-import { createServerClient } from '@supabase/ssr';
 import { adjustableClock } from '../lib/clock.js';
 import { CLIENT_SECRET, FakeProvider, logInAt, startProvider } from '../lib/providers.js';
 import { Server } from '../lib/server.js';
 import { authOk, lastToken, mailsTo } from '../lib/signup.js';
-import { connect, publishableKey } from '../lib/supabase.js';
-import { authConfig, deployments, fails, lastLink, newPassword, ok, password } from '../lib/supabase_auth.js';
+import { connect } from '../lib/supabase.js';
+import { deployments, fails, lastLink, newPassword, ok, password } from '../lib/supabase_auth.js';
+import { api, codeOf, config, fragment, open, openMail, site, withCookies } from '../lib/supabase_links.js';
 import { describe, slowIf, test } from '../lib/test.js';
-
-const [api, site] = ['https://db.example.org', 'https://example.org/home'];
-const config = {
-  ...authConfig,
-  'supabase.self_deletion': true,
-  'supabase.url': api,
-  'supabase.redirect_urls': [site, 'myapp://login'],
-};
-
-/** Returns the client of a web server, which uses PKCE and keeps its state in cookies. */
-function withCookies(server: Server, jar = new Map<string, string>()) {
-  return createServerClient(server.url, publishableKey, {
-    cookies: {
-      getAll: () => [...jar].map(([name, value]) => ({ name, value })),
-      setAll: (cookies) => cookies.forEach(({ name, value }) => jar.set(name, value)),
-    },
-  }).auth;
-}
-
-/** Requests the URL from the server, and returns the target of the redirect. */
-async function open(server: Server, url: URL): Promise<URL> {
-  const reply = await fetch(server.url + url.pathname + url.search, { redirect: 'manual' });
-  assert.equal(reply.status, 303, await reply.text());
-  return new URL(reply.headers.get('location')!);
-}
-const openMail = async (server: Server, email: string) => await open(server, await lastLink(server, email));
-const fragment = (url: URL) => Object.fromEntries(new URLSearchParams(url.hash.slice(1)));
-const codeOf = (url: URL) => url.searchParams.get('code') ?? assert.fail(url.href);
 
 for (const [name, start] of Object.entries(deployments)) {
   describe(name, { tier: slowIf(name !== 'one server') }, () => {
