@@ -1,4 +1,5 @@
--- The statements that users can run in production. To add one, use it under `kalam dev`, and run `kalam allow`.
+-- The statements that users can run in production. `kalam allow` writes a migration for the new queries in web/src, and
+-- for the statements that the SDK has generated under `kalam dev`.
 
 -- The SQL of web/src/queries.ts. The SDK makes the LIMIT of a live query a parameter.
 ALLOW STATEMENT profile AS $$SELECT id, name FROM team.people WHERE id = CURRENT_USER()$$;

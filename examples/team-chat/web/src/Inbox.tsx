@@ -82,7 +82,7 @@ const INVALID = new Error('This invitation is no longer valid. Ask a member for 
 export function Join({ code }: { code: string }) {
   const [{ name, error }, setRoom] = useState<{ name?: string; error?: Error }>({});
   useEffect(() => {
-    client.sql<{ name: string | null }>(FIND_ROOM, [code]).then(
+    client.sql(FIND_ROOM, [code]).then(
       ([{ name }]) => setRoom(name ? { name } : { error: INVALID }),
       (error) => setRoom({ error }),
     );

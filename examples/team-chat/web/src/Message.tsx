@@ -33,7 +33,7 @@ export const Message = memo(({ me, message, isTarget, author, previous, onReply,
   const { id, room, sender, sent_at, $pending } = message;
   const name = sender === me.id ? me.name : author;
   const reactions = EMOJIS.map((emoji) => {
-    const all = message.reactions?.filter(([one]) => one === emoji) ?? [];
+    const all = (message.reactions as [emoji: string, sender: string][] | null)?.filter(([one]) => one === emoji) ?? [];
     const mine = all.some(([, user]) => user === me.id);
     const toggle = () => save(() => client.sql(mine ? UNREACT : REACT, [room, id, emoji]));
     return { emoji, count: all.length, mine, toggle };
@@ -85,7 +85,7 @@ function Attachment({ id, attachment, $pending }: Props['message']) {
   function request() {
     if (!$pending && Date.now() - at > 12 * 3600_000) {
       client
-        .sql<{ link: string }>(LINK, [id])
+        .sql(LINK, [id])
         .then(([{ link }]) => setLink({ href: url + link, at: Date.now() }))
         .catch(ignore);
     }

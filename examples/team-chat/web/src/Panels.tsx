@@ -1,19 +1,20 @@
 // The panels beside a room: its members with the invitation link, and the search.
+import type { RowOf } from '@kalamdb/client';
 import { useEffect, useState } from 'react';
 import { client } from './client';
 import { Avatar, IconButton } from './icons';
 import type { TeamPeople } from './kalam';
 import { Online } from './presence';
-import { FIND_ADMIN, type MemberRow, type RoomRow, SEARCH, type SearchRow } from './queries';
+import { FIND_ADMIN, type MemberRow, type RoomRow, SEARCH } from './queries';
 import { save, showInForm } from './Unsaved';
 import { Alert, Field, Form, useAction } from './ui';
 
 export function Members({ me, room, members }: { me: TeamPeople; room: RoomRow; members: readonly MemberRow[] }) {
   const link = new URL(`#join=${room.invitation}`, location.href).href;
-  const [admin, setAdmin] = useState<string>();
+  const [admin, setAdmin] = useState<string | null>();
   useEffect(() => {
     let isCurrent = true;
-    client.sql<{ id: string }>(FIND_ADMIN, [room.id]).then(
+    client.sql(FIND_ADMIN, [room.id]).then(
       ([{ id }]) => isCurrent && setAdmin(id),
       () => isCurrent && setAdmin(members[0]?.user_id), // offline
     );
@@ -70,9 +71,9 @@ interface SearchProps {
 }
 
 export function Search({ room, nameOf, onOpen }: SearchProps) {
-  const [found, setFound] = useState<SearchRow[]>([]);
+  const [found, setFound] = useState<RowOf<typeof SEARCH>[]>([]);
   async function search({ words }: Record<string, string>) {
-    const rows = await client.sql<SearchRow>(SEARCH, [room, words]);
+    const rows = await client.sql(SEARCH, [room, words]);
     setFound(rows);
     return rows.length === 0 && `No messages match "${words}".`;
   }
@@ -92,7 +93,7 @@ export function Search({ room, nameOf, onOpen }: SearchProps) {
         {found.map(({ id, sender, sent_at, html }) => (
           <button key={id} className="result" onClick={() => onOpen(id)}>
             <b>{nameOf(sender)}</b> <small>{sent_at.toLocaleDateString([], { dateStyle: 'medium' })}</small>
-            <p dangerouslySetInnerHTML={{ __html: html }} />
+            <p dangerouslySetInnerHTML={{ __html: html! }} />
           </button>
         ))}
       </div>

@@ -5,21 +5,12 @@ import { Composer } from './Composer';
 import { client } from './client';
 import { Back } from './Inbox';
 import { IconButton } from './icons';
-import type { TeamMessages, TeamPeople, TeamTyping } from './kalam';
+import type { TeamMessages, TeamPeople } from './kalam';
 import { ASSISTANT, Draft, Message } from './Message';
 import { dismiss } from './mentions';
 import { Members, Search } from './Panels';
 import { Online } from './presence';
-import {
-  CONTEXT,
-  CONTEXT_END,
-  type InboxRow,
-  MEMBERS,
-  MESSAGES,
-  type MemberRow,
-  type MessageRow,
-  TYPING,
-} from './queries';
+import { CONTEXT, CONTEXT_END, type InboxRow, MEMBERS, MESSAGES, type MessageRow, TYPING } from './queries';
 import { save, Unsaved } from './Unsaved';
 import { Alert, useAction } from './ui';
 import type { useInbox } from './useInbox';
@@ -29,11 +20,11 @@ const WRITABLE = { table: 'team.messages' };
 export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbox: ReturnType<typeof useInbox> }) {
   // While a search result is open, the messages around it replace the newest ones.
   const [context, setContext] = useState<{ target: string; end: string }>();
-  const newest = useLiveQuery<MessageRow>(MESSAGES, [room.id], WRITABLE);
-  const around = useLiveQuery<MessageRow>(context ? CONTEXT : null, [room.id, context?.end], WRITABLE);
+  const newest = useLiveQuery(MESSAGES, [room.id], WRITABLE);
+  const around = useLiveQuery(context ? CONTEXT : null, [room.id, context?.end ?? null], WRITABLE);
   const messages = context ? around : newest;
-  const { rows: members, error: membersError } = useLiveQuery<MemberRow>(MEMBERS, [room.id]);
-  const indicators = useLiveQuery<TeamTyping>(TYPING, [room.id]).rows;
+  const { rows: members, error: membersError } = useLiveQuery(MEMBERS, [room.id]);
+  const indicators = useLiveQuery(TYPING, [room.id]).rows;
   const [panel, setPanel] = useState<'Search' | 'Members'>();
   const [quoted, setQuoted] = useState<MessageRow>();
   const paging = useAction();
@@ -71,7 +62,7 @@ export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbo
       setPanel(undefined); // It covers the room.
     }
     opening.run(async () => {
-      const [{ id }] = await client.sql<{ id: string | null }>(CONTEXT_END, [room.id, target]);
+      const [{ id }] = await client.sql(CONTEXT_END, [room.id, target]);
       setContext({ target, end: id ?? target });
     });
   }

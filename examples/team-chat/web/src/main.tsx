@@ -7,7 +7,6 @@ import { discardDrafts } from './Composer';
 import { client } from './client';
 import { Back, Inbox, Join } from './Inbox';
 import { Logo } from './icons';
-import type { TeamPeople } from './kalam';
 import { PROFILE } from './queries';
 import { Room } from './Room';
 import { showInForm } from './Unsaved';
@@ -47,7 +46,7 @@ function App() {
 }
 
 function Chat({ user, page, value, email }: { user: string; page: string; value: string; email: string }) {
-  const profile = useLiveQuery<TeamPeople>(PROFILE);
+  const profile = useLiveQuery(PROFILE);
   const inbox = useInbox(user, value);
   const [me] = profile.rows;
   const room = inbox.rows.find(({ id }) => id === value);

@@ -8,9 +8,9 @@ import { DISMISS_MENTIONS, MENTION_TEXT, MENTIONS } from './queries';
 const getPermission = () => globalThis.Notification?.permission;
 
 async function notify({ room, message }: TeamMentions) {
-  const [{ name, body }] = await client.sql<{ name: string | null; body: string }>(MENTION_TEXT, [message]);
+  const [{ name, body }] = await client.sql(MENTION_TEXT, [message]);
   // Notifications with the same tag replace each other, so several tabs show only one.
-  const notification = new Notification(`${name ?? 'Assistant'} mentioned you`, { body, tag: message });
+  const notification = new Notification(`${name ?? 'Assistant'} mentioned you`, { body: body!, tag: message });
   notification.onclick = () => {
     focus();
     location.assign(`#room=${room}`);
@@ -20,7 +20,7 @@ async function notify({ room, message }: TeamMentions) {
 
 /** Returns the unread mentions. Notifies the user of each new one, unless its room is open and has the focus. */
 export function useMentions(open: string) {
-  const { rows, status, error } = useLiveQuery<TeamMentions>(MENTIONS);
+  const { rows, status, error } = useLiveQuery(MENTIONS);
   const known = useRef<Set<string>>(undefined); // The mentions from before the page was opened get only a badge.
   useEffect(() => {
     if (status === 'live') {

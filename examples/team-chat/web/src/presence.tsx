@@ -2,7 +2,6 @@
 import { useLiveQuery } from '@kalamdb/react';
 import { useEffect } from 'react';
 import { client, ignore } from './client';
-import type { TeamPresence } from './kalam';
 import { HEARTBEAT, HEARTBEAT_MS, PRESENCE } from './queries';
 
 /** Sends heartbeats while the page is connected and visible. A change in the number of rooms sends one at once. */
@@ -23,7 +22,7 @@ export function useHeartbeat(isLive: boolean, rooms: number) {
 
 /** Shows a dot if the user is online. All dots of a room share one subscription, which receives its heartbeats. */
 export function Online({ room, user }: { room: string; user: string }) {
-  const { rows, status } = useLiveQuery<TeamPresence>(PRESENCE, [room]);
+  const { rows, status } = useLiveQuery(PRESENCE, [room]);
   const isOnline = status === 'live' && rows.some(({ user_id }) => user_id === user);
   return isOnline && <span className="online" role="img" title="Online" />;
 }

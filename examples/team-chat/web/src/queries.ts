@@ -1,9 +1,10 @@
 // The SQL of the page. The texts are fixed, and check no permissions, because the policies do that.
-import type { TeamLatest, TeamMarks, TeamMembers, TeamMessages, TeamRooms } from './kalam.js';
+// `kalam dev` generates their parameter and row types in kalam.ts.
+import type { RowOf } from '@kalamdb/client';
 
 export const PROFILE = 'SELECT id, name FROM team.people WHERE id = CURRENT_USER()';
 
-export type RoomRow = TeamRooms & Pick<TeamMembers, 'name' | 'peer' | 'since' | 'start'>;
+export type RoomRow = RowOf<typeof ROOMS>;
 /** A direct conversation has no invitation, and is named after the other member. */
 export const ROOMS = `
   SELECT r.id, coalesce(r.name, p.name, 'Former member') AS name, r.invitation, me.peer, me.since, me.start
@@ -17,14 +18,14 @@ export const MARKS = 'SELECT room, seen FROM team.marks';
 export function combineInbox(
   me: string,
   rooms: readonly RoomRow[],
-  latest: readonly TeamLatest[],
-  marks: readonly TeamMarks[],
+  latest: readonly RowOf<typeof INBOX>[],
+  marks: readonly RowOf<typeof MARKS>[],
 ) {
   const rows = rooms.map((room) => {
     const last = latest.find((one) => one.room === room.id);
     const seen = Math.max(+room.start, ...marks.filter((one) => one.room === room.id).map((one) => +one.seen));
     const unmarked = Math.max(0, Number(last?.number ?? 0) - seen);
-    return { ...room, last, seen, unmarked, unread: last?.sender === me ? 0 : unmarked };
+    return { ...room, name: room.name!, last, seen, unmarked, unread: last?.sender === me ? 0 : unmarked };
   });
   const position = (row: (typeof rows)[number]) => BigInt(row.last?.message ?? row.since);
   return rows.sort((a, b) => Number(position(b) - position(a)));
@@ -42,11 +43,8 @@ export const MARK_READ = `
   FROM team.latest WHERE room = $1
   ON CONFLICT (room) DO UPDATE SET seen = excluded.seen WHERE marks.seen < excluded.seen`;
 
-/** The additional columns are null while a message is pending. */
-export interface MessageRow extends Omit<TeamMessages, 'number'> {
-  quote: string | null;
-  reactions: [emoji: string, sender: string][] | null;
-}
+/** `quote` and `reactions` are null while a message is pending. */
+export type MessageRow = RowOf<typeof MESSAGES>;
 /** Nothing here depends on the user, so the server computes one result for all viewers of a room. */
 export const MESSAGES = `
   SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,
@@ -89,7 +87,7 @@ export const UNREACT = `
 
 export const TYPING = 'SELECT room, sender, typed_at, draft FROM team.typing WHERE room = $1';
 
-export type MemberRow = Omit<TeamMembers, 'start' | 'peer'>;
+export type MemberRow = RowOf<typeof MEMBERS>;
 export const MEMBERS = 'SELECT user_id, room, name, since FROM team.members WHERE room = $1 ORDER BY since';
 
 export const FIND_ROOM = 'SELECT team.find_room($1) AS name';
@@ -98,7 +96,6 @@ export const FIND_ROOM = 'SELECT team.find_room($1) AS name';
 export const FIND_ADMIN = 'SELECT team.find_admin($1) AS id';
 
 /** `html` is escaped by the server, and has the matches in <mark> tags. */
-export type SearchRow = Pick<MessageRow, 'id' | 'sender' | 'sent_at'> & { html: string };
 export const SEARCH = `
   SELECT id, sender, sent_at, HIGHLIGHT(body) AS html FROM team.messages
   WHERE room = $1 AND body @@ $2 ORDER BY id DESC LIMIT 50`;

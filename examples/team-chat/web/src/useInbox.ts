@@ -2,10 +2,10 @@
 import { useLiveQuery } from '@kalamdb/react';
 import { useEffect, useRef, useState } from 'react';
 import { client, ignore } from './client';
-import type { TeamLatest, TeamMarks, TeamMessages } from './kalam';
+import type { TeamMarks, TeamMessages } from './kalam';
 import { useMentions } from './mentions';
 import { useHeartbeat } from './presence';
-import { combineInbox, INBOX, type InboxRow, MARK_READ, MARK_READ_MS, MARKS, ROOMS, type RoomRow } from './queries';
+import { combineInbox, INBOX, type InboxRow, MARK_READ, MARK_READ_MS, MARKS, ROOMS } from './queries';
 
 /** The last message that was read in each room, until its mark is sent. */
 const unsent = new Map<string, string>();
@@ -25,9 +25,9 @@ document.addEventListener('visibilitychange', sendMarks); // This also fires whe
 
 /** `open` is the id of the open room. A local mark clears a badge at once, and lasts until the server has stored it. */
 export function useInbox(me: string, open: string) {
-  const rooms = useLiveQuery<RoomRow>(ROOMS);
-  const latest = useLiveQuery<TeamLatest>(INBOX);
-  const marks = useLiveQuery<TeamMarks>(MARKS);
+  const rooms = useLiveQuery(ROOMS);
+  const latest = useLiveQuery(INBOX);
+  const marks = useLiveQuery(MARKS);
   const mentions = useMentions(open);
   const [local, setLocal] = useState<TeamMarks[]>([]);
   const isLoading = latest.status === 'loading' || marks.status === 'loading';
