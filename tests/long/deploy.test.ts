@@ -61,7 +61,9 @@ before(() => {
   }
 });
 
-async function followGuide(t: TestContext, template: string) {
+/** Deploys the first release, and signs up a visitor. Returns the later steps, which are common to all templates. */
+async function deploy(t: TestContext, template: string) {
+  const isChat = template === 'team-chat';
   const relay = await startRelay(t);
   const model = await startModel();
   t.after(model.stop);
@@ -76,9 +78,10 @@ async function followGuide(t: TestContext, template: string) {
     console.log(heading);
     const section = guide.split(/^## /m).find((text) => text.startsWith(`${heading}\n`))!;
     const commands = section.match(/(?<=^```sh\n)[^]*?(?=^```)/gm)!.join('');
-    return run(
-      commands.replaceAll('chat.example.org', DOMAIN).replace('smtp.example.org:587', `127.0.0.1:${relay.port}`),
-    );
+    const local = commands
+      .replaceAll('chat.example.org', DOMAIN)
+      .replace('smtp.example.org:587', `127.0.0.1:${relay.port}`);
+    return run(isChat ? local.replace(/^table=.*/m, section.match(/`(table=.*?)`/)?.[1] ?? '') : local);
   }
   async function installServer() {
     const machine = p.start(MACHINE);
@@ -102,7 +105,8 @@ async function followGuide(t: TestContext, template: string) {
   const curl = 'curl -sS --cacert /var/lib/caddy/.local/share/caddy/pki/authorities/local/root.crt';
   const status = (path: string) => onServer(`${curl} -o /dev/null -w '%{http_code}' https://${DOMAIN}${path}`);
   await eventually(async () => assert.equal(await status('/'), '200'), WAIT_MS);
-  assert.deepEqual(await Promise.all(['/ui/', '/metrics', '/api/memories?q=a'].map(status)), ['404', '404', '401']);
+  assert.deepEqual(await Promise.all(['/ui/', '/metrics'].map(status)), ['404', '404']);
+  assert.equal(await status('/api/memories?q=a'), isChat ? '404' : '401'); // The chat's backend has no routes.
 
   const browser = await openBrowser();
   t.after(() => browser.close());
@@ -110,11 +114,6 @@ async function followGuide(t: TestContext, template: string) {
   page.setDefaultTimeout(WAIT_MS);
   const click = (name: string) => page.getByRole('button', { name, exact: true }).click();
   const sees = (text: string) => page.locator('article[aria-busy=false]', { hasText: text }).waitFor();
-  async function ask(question: string) {
-    await page.getByLabel('Message', { exact: true }).fill(question);
-    await click('Send');
-    await page.locator('.question', { hasText: question }).waitFor();
-  }
   /** Replies to the next call of the model, and returns the conversation in its prompt. */
   async function reply() {
     const call = await model.next();
@@ -130,12 +129,65 @@ async function followGuide(t: TestContext, template: string) {
   await page.goto(await relay.link());
   await page.getByLabel('New password').fill(account.password);
   await click('Continue');
+
+  /** Checks that a release with an invalid configuration or migration leaves the active one running. */
+  async function activateInvalidReleases() {
+    const active = await onServer('readlink /opt/assistant/current');
+    for (const file of ['deploy/server.toml', 'migrations/0004_bad.sql']) {
+      const output = await onServer(`cp -a /opt/assistant/current/. /opt/assistant/bad; cd /opt/assistant/bad
+      echo 'invalid text' >>${file}; sh deploy/activate.sh </dev/null || echo rejected; rm -r /opt/assistant/bad`);
+      assert.match(output, /(did not start with deploy\/server.toml|0004_bad)[^]*rejected/);
+      assert.equal(await onServer('readlink /opt/assistant/current'), active);
+      assert.equal(await onServer('systemctl is-active kalamdb assistant'), 'active\nactive\n');
+    }
+  }
+  /** Waits until the backups have all changes, and restores them on a new machine. */
+  async function recover() {
+    const logged = `SELECT restorable_until > '${new Date().toISOString()}' FROM system.backup_schedules`;
+    await eventually(async () => assert.equal(await value(logged), 'true'), WAIT_MS);
+    await follow('Copy the backups');
+    await machine.stop();
+    await installServer();
+    await follow('Recover on a new server');
+  }
+  async function logInAgain() {
+    await page.evaluate(() => localStorage.clear());
+    await eventually(() => page.reload(), WAIT_MS);
+    await page.getByLabel('Email').fill(account.email);
+    await page.getByLabel('Password').fill(account.password);
+    await click('Log in');
+  }
+  return {
+    run,
+    onServer,
+    value,
+    follow,
+    model,
+    page,
+    click,
+    sees,
+    reply,
+    activateInvalidReleases,
+    recover,
+    logInAgain,
+  };
+}
+
+async function operateAssistant(t: TestContext, template: string) {
+  const { run, onServer, value, follow, model, page, click, sees, reply, ...steps } = await deploy(t, template);
+  async function ask(question: string) {
+    await page.getByLabel('Message', { exact: true }).fill(question);
+    await click('Send');
+    await page.locator('.question', { hasText: question }).waitFor();
+  }
+
   await ask('one');
   const call = await model.next();
   call.write('Re');
   await page.locator('article[aria-busy=true]', { hasText: 'Re' }).waitFor();
   call.end(' one');
   await sees('Re one');
+  await onServer(`kalam -c '${guide.match(/`(CONSUME FROM .*?)`/)![1]}'`);
 
   // Questions are queued while the second release adds a column, which its backend requires.
   await onServer('systemctl stop assistant');
@@ -152,33 +204,16 @@ async function followGuide(t: TestContext, template: string) {
   const replies = () => value('EXECUTE AS ALL USERS (SELECT count(*) FROM app.replies WHERE error IS NULL)');
   await eventually(async () => assert.equal(await replies(), '5'), WAIT_MS);
 
-  // A release with an invalid configuration or migration leaves the active one running.
-  const active = await onServer('readlink /opt/assistant/current');
-  for (const file of ['deploy/server.toml', 'migrations/0004_bad.sql']) {
-    const output = await onServer(`cp -a /opt/assistant/current/. /opt/assistant/bad; cd /opt/assistant/bad
-      echo 'invalid text' >>${file}; sh deploy/activate.sh </dev/null || echo rejected; rm -r /opt/assistant/bad`);
-    assert.match(output, /(did not start with deploy\/server.toml|0004_bad)[^]*rejected/);
-    assert.equal(await onServer('readlink /opt/assistant/current'), active);
-    assert.equal(await onServer('systemctl is-active kalamdb assistant'), 'active\nactive\n');
-  }
+  await steps.activateInvalidReleases();
 
   // The machine is lost while a question is unanswered.
   await onServer('systemctl stop assistant');
   await ask('three');
-  const logged = `SELECT restorable_until > '${new Date().toISOString()}' FROM system.backup_schedules`;
-  await eventually(async () => assert.equal(await value(logged), 'true'), WAIT_MS);
-  await follow('Copy the backups');
-  await machine.stop();
-  await installServer();
-  await follow('Recover on a new server');
+  await steps.recover();
   assert.deepEqual(await reply(), ['one', 'Re one', 'two', 'Re two@en', 'three@en']);
 
   const conversation = page.url();
-  await page.evaluate(() => localStorage.clear());
-  await eventually(() => page.reload(), WAIT_MS);
-  await page.getByLabel('Email').fill(account.email);
-  await page.getByLabel('Password').fill(account.password);
-  await click('Log in');
+  await steps.logInAgain();
   await sees('Re three');
   await ask('four');
   await reply();
@@ -187,8 +222,46 @@ async function followGuide(t: TestContext, template: string) {
   assert.equal(await value('SELECT count(*) FROM system.problems'), '0');
 }
 
-for (const template of ['assistant-python', 'assistant-typescript']) {
-  test(`${template} is deployed, upgraded and recovered`, { skip, timeout: 1_800_000 }, (t) =>
-    followGuide(t, template),
-  );
+async function operateChat(t: TestContext) {
+  const { onServer, value, follow, page, sees, reply, ...steps } = await deploy(t, 'team-chat');
+  async function enter(label: string, text: string) {
+    await page.getByLabel(label, { exact: true }).fill(text);
+    await page.getByLabel(label, { exact: true }).press('Enter');
+  }
+  async function send(text: string) {
+    await enter('Message', text);
+    await sees(text);
+  }
+
+  await enter('Your name', 'Ada');
+  await enter('New room', 'Lisbon');
+  await send('@assistant one');
+  await reply();
+  await sees('Re Ada: @assistant one');
+
+  // The open page keeps working after the second release has added a column.
+  await follow('Deploy a second release');
+  await send('two');
+  assert.equal(await value("SELECT count(*) FROM team.messages WHERE language = 'en'"), '3');
+
+  // The machine is lost while a question is unanswered.
+  await onServer('systemctl stop assistant');
+  await send('@assistant three');
+  await steps.recover();
+  assert.deepEqual(await reply(), [
+    'Ada: @assistant one',
+    'Re Ada: @assistant one',
+    'Ada: two',
+    'Ada: @assistant three',
+  ]);
+  await steps.logInAgain();
+  await sees('Re Ada: @assistant three');
+  await send('four');
+  assert.equal(await value('SELECT count(*) FROM system.problems'), '0');
 }
+
+const options = { skip, timeout: 1_800_000 };
+for (const template of ['assistant-python', 'assistant-typescript']) {
+  test(`${template} is deployed, upgraded and recovered`, options, (t) => operateAssistant(t, template));
+}
+test('team-chat is deployed, upgraded and recovered', options, operateChat);
