@@ -52,6 +52,21 @@ static struct kl_slice prepend(char **end, struct kl_slice bytes) {
     return bytes.len > 0 ? kl_slice(memcpy(*end, bytes.ptr, bytes.len), bytes.len) : KL_SLICE_NONE;
 }
 
+/* Sets the member `first` of each operation. */
+static void link_versions(struct kl_live__commit_copy *copy) {
+    struct kl_map by_seq;
+    kl_map_init(&by_seq);
+    for (struct kl_live__operation *op = copy->at; op < copy->at + copy->n; op++) {
+        const struct kl_live__operation *previous =
+            op->op != KL_CHANGE_INSERT ? kl_map_get(&by_seq, kl_slice(&op->prev_seq, sizeof(op->prev_seq))) : NULL;
+        op->first = previous != NULL && previous->table_id == op->table_id ? previous->first : op;
+        if (op->op != KL_CHANGE_DELETE) {
+            kl_map_put(&by_seq, kl_slice(&op->seq, sizeof(op->seq)), op);
+        }
+    }
+    kl_map_deinit(&by_seq);
+}
+
 /* Copies the observed operations of the current commit. Returns NULL if out of memory. */
 static struct kl_live__commit_copy *copy_operations(struct kl_live__registry *r) {
     struct kl_live *l = r->live;
@@ -81,6 +96,11 @@ static struct kl_live__commit_copy *copy_operations(struct kl_live__registry *r)
             to->new_row = prepend(&end, c.new_row);
             to->old_row = prepend(&end, c.old_row);
         }
+    }
+
+    if (kl__matcher_preceding_snapshot() != NULL) {
+        copy->preceding = kl_snapshot_ref(kl__matcher_preceding_snapshot());
+        link_versions(copy);
     }
     return copy;
 }
@@ -170,6 +190,7 @@ struct kl_live__commit_copy *kl_live__commit_pin(struct kl_live__commit *c) {
 void kl_live__commit_unpin(struct kl_live__commit_copy *copy) {
     if (copy != NULL && atomic_fetch_sub(&copy->refs, 1) == 1) {
         kl_snapshot_release(copy->live->store, copy->snap);
+        kl_snapshot_release(copy->live->store, copy->preceding);
         free(copy);
     }
 }

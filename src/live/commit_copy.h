@@ -15,13 +15,16 @@ struct kl_live__operation {
     enum kl_change_op op;
     int64_t seq, prev_seq;
     struct kl_slice owner, new_row, old_row;
+    /* The commit's first operation on the same row, which may be this one. NULL unless the commit has deletions. */
+    const struct kl_live__operation *first;
 };
 /* The operations of one commit in the partitions that have observers. It is immutable, and any thread may read it. */
 struct kl_live__commit_copy {
     _Atomic uint32_t refs;
     struct kl_live *live;
     size_t bytes;
-    struct kl_snapshot *snap; /* includes the commit; owned */
+    struct kl_snapshot *snap;      /* includes the commit; owned */
+    struct kl_snapshot *preceding; /* precedes the commit; owned; see kl__matcher_preceding_snapshot */
     int64_t committed_us, committed_ns;
     size_t n;
     struct kl_live__operation at[];

@@ -183,7 +183,8 @@ void kl_live__encode_delete(
     kl_msg_put_delete_event_after_old_values(out, NULL);
 }
 
-/* Appends the selected columns of a row, or only those of its key, with the values of to_json(). */
+/* Appends the selected columns of a row, or only those of its key, with the values of to_json(). As in
+ * /rest/v1, a vector is a string. */
 static void put_record(struct kl_buf *out, const struct kl_plan *p, const struct kl_val *vals, bool key_only) {
     const char *separator = "";
     kl_buf_putc(out, '{');
@@ -193,7 +194,10 @@ static void put_record(struct kl_buf *out, const struct kl_plan *p, const struct
             kl_buf_puts(out, separator);
             kl_json_str(out, kl_slice_str(p->table->cols[col].name));
             kl_buf_putc(out, ':');
+            const char *quote = !vals[col].null && kl_type_is_vector(vals[col].type) ? "\"" : "";
+            kl_buf_puts(out, quote);
             kl_val_put_json(KL_TIME_DEFAULTS, &vals[col], out);
+            kl_buf_puts(out, quote);
             separator = ",";
         }
     }

@@ -133,8 +133,13 @@ static bool has_time_left(const struct kl_live__registry *r, const struct kl_liv
     return !is_metered(g) || r->paid_until_ns[g->lane] - now_ns <= TIME_SHARE * BURST_NS;
 }
 
-/* Tests both versions of a row. For observers, the old version of an update needs to pass only the policies. Returns
- * KL_E_DECLINED as test_row does, or if the group's lane has no time left. */
+/* Returns true if the group's observers may receive a deletion from the current commit. */
+static bool awaits_deletion(const struct kl_live__group *g) {
+    return g->query->operations & 1u << KL_CHANGE_DELETE && kl__matcher_preceding_snapshot() != NULL;
+}
+
+/* Tests both versions of a row. For observers, the old version of an update needs to pass only the policies if the new
+ * one matches. Returns KL_E_DECLINED as test_row does, or if the group's lane has no time left. */
 static enum kl_rc test_versions(struct kl_live__registry *r, const struct kl_live__group *g,
     const struct kl_live__versions *v, bool *ret_old_matches, bool *ret_new_matches, struct kl_err *err) {
     int64_t *paid_until_ns = &r->paid_until_ns[g->lane], began_ns = kl_clock_mono_ns();
@@ -145,7 +150,7 @@ static enum kl_rc test_versions(struct kl_live__registry *r, const struct kl_liv
     struct kl_arena_mark mark = kl_arena_mark(&r->arena);
     bool is_observed_update = g->query->operations != 0 && v->change->op == KL_CHANGE_UPDATE;
     enum kl_rc rc = test_row(r, g, &v->new_row, ret_new_matches, err);
-    if (rc == KL_OK && !is_observed_update) {
+    if (rc == KL_OK && (!is_observed_update || (!*ret_new_matches && awaits_deletion(g)))) {
         rc = test_row(r, g, &v->old, ret_old_matches, err);
     } else if (rc == KL_OK && *ret_new_matches) {
         rc = test_policies(r, g, &v->old, ret_old_matches, err);
@@ -174,14 +179,18 @@ static void leave_undecided(struct kl_live__registry *r, struct kl_live__group *
 /* Adds the event for a group of observers. It is undecided if anything fails, because the row may be hidden. */
 static void match_operation(struct kl_live__registry *r, const struct kl_live__versions *v, struct kl_live__group *g) {
     enum kl_change_op op = v->change->op;
-    if (!(g->query->operations & 1u << op)) {
+    bool is_wanted = g->query->operations & 1u << op;
+    if (!is_wanted && !(op == KL_CHANGE_UPDATE && awaits_deletion(g))) {
         return;
     }
     struct kl_err ignored;
     bool old_matches = false, new_matches = false;
     kl_err_clear(&ignored);
     enum kl_rc rc = defers_policies(g) ? KL_E_DECLINED : test_versions(r, g, v, &old_matches, &new_matches, &ignored);
-    if (rc == KL_OK && !(op == KL_CHANGE_DELETE ? old_matches : new_matches)) {
+    if (op == KL_CHANGE_UPDATE && old_matches && !new_matches) {
+        rc = KL_E_DECLINED; /* the commit may also delete the row, which no longer matches then */
+    }
+    if (rc == KL_OK && !(is_wanted && (op == KL_CHANGE_DELETE ? old_matches : new_matches))) {
         return;
     }
 

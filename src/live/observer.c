@@ -112,11 +112,18 @@ enum kl_rc kl_live__observer_bind(
 
 /* ---- in the query pool ---- */
 
+/* The state with which the policies read one snapshot. */
+struct reading {
+    struct kl__read_view view;
+    struct kl_live__evaluation x;
+    struct kl_policy_state state;
+};
+
 /* The state with which a turn tests the operations of one commit. */
 struct test {
     const struct kl_live__commit_copy *commit;
     struct kl_range_values range; /* the values under which the writer thread has indexed the observer */
-    struct kl_live__evaluation x;
+    struct reading before, after;
 };
 
 /* Sets *ret to whether the policies accept a row. A row for which they raise an error is hidden, because ending the
@@ -134,10 +141,10 @@ static enum kl_rc test_policies(
     return is_raised ? KL_OK : rc;
 }
 
-/* Adds an operation to o->visible if it passes the policies, and then the filter. */
-static enum kl_rc test_operation(struct kl_live_observer *o, struct test *t, const struct kl_live__operation *op) {
+/* Adds an operation to o->visible if it passes the policies under `ev`, and then the filter. */
+static enum kl_rc test_operation(
+    struct kl_live_observer *o, const struct test *t, struct kl_eval *ev, const struct kl_live__operation *op) {
     const struct kl_policy_filter *policies = policy_plan(o->policies)->policy_filter;
-    struct kl_eval *ev = &t->x.ev;
     const struct kl_change change = {
         .op = op->op, .seq = op->seq, .prev_seq = op->prev_seq, .new_row = op->new_row, .old_row = op->old_row};
     struct kl_live__versions v = {.change = &change};
@@ -175,6 +182,37 @@ static enum kl_rc test_operation(struct kl_live_observer *o, struct test *t, con
     return KL_OK;
 }
 
+/* Adds a deletion to o->visible if the row was visible before the commit, or if the commit has written a visible
+ * version of it, which the client may have received. */
+static enum kl_rc test_deletion(struct kl_live_observer *o, struct test *t, const struct kl_live__operation *op) {
+    const struct kl_live__operation *first = op->first != NULL ? op->first : op;
+    if (first != op) {
+        size_t n = o->visible.n;
+        KL_TRY(test_operation(o, t, &t->after.x.ev, op));
+        if (o->visible.n > n || first->op == KL_CHANGE_INSERT) {
+            return KL_OK;
+        }
+    }
+    struct kl_live__operation initial = *op;
+    initial.prev_seq = first->prev_seq;
+    initial.old_row = first->old_row;
+    return test_operation(o, t, &t->before.x.ev, &initial);
+}
+
+/* Prepares the policies to read `snap`. The caller then passes r->state to kl_policy_state_deinit. */
+static void begin_reading(struct reading *r, const struct kl_live_observer *o, const struct kl_live__commit_copy *c,
+    struct kl_snapshot *snap, struct kl_arena *arena, const struct kl_deadline *until) {
+    const struct kl_plan *plan = policy_plan(o->policies);
+    r->view = (struct kl__read_view){.snap = snap};
+    kl_live__evaluation_init(&r->x, o->policies, NULL, arena);
+    r->x.steps = kl_steps_with_deadline(*until);
+    r->x.ev.now_us = r->x.ev.statement_us = c->committed_us;
+    r->x.ev.time = plan->time;
+    kl_policy_state_init(&r->state, c->live->engine, plan, &r->x.ev);
+    r->state.base_scan =
+        (struct kl_scan){.thread = KL_THREAD_BACKGROUND, .snap = snap, .view = &r->view, .until = until};
+}
+
 /* Continues to test an undecided event at its snapshot. Returns KL_E_AGAIN if the turn ends first, and
  * KL_E_TIMEOUT if the commit's copy is gone. */
 static enum kl_rc decide(
@@ -185,18 +223,12 @@ static enum kl_rc decide(
         return KL_E_TIMEOUT;
     }
 
-    const struct kl__read_view view = {.snap = c->snap};
     struct test t = {.commit = c};
-    struct kl_policy_state state;
     kl_auto_arena arena;
     kl_arena_init(&arena, ARENA_BYTES);
     kl_live__query_scan_range(o->filter, &arena, &t.range);
-    kl_live__evaluation_init(&t.x, o->policies, NULL, &arena);
-    t.x.steps = kl_steps_with_deadline(until);
-    t.x.ev.now_us = t.x.ev.statement_us = c->committed_us;
-    t.x.ev.time = plan->time;
-    kl_policy_state_init(&state, c->live->engine, plan, &t.x.ev);
-    state.base_scan = (struct kl_scan){.thread = KL_THREAD_BACKGROUND, .snap = c->snap, .view = &view, .until = &until};
+    begin_reading(&t.before, o, c, c->preceding != NULL ? c->preceding : c->snap, &arena, &until);
+    begin_reading(&t.after, o, c, c->snap, &arena, &until);
 
     const struct kl_slice owner = kl_live__query_owner(o->filter);
     enum kl_rc rc = KL_OK;
@@ -207,7 +239,7 @@ static enum kl_rc decide(
             continue;
         }
         struct kl_arena_mark mark = kl_arena_mark(&arena);
-        rc = test_operation(o, &t, op);
+        rc = op->op == KL_CHANGE_DELETE ? test_deletion(o, &t, op) : test_operation(o, &t, &t.after.x.ev, op);
         kl_arena_rewind(&arena, mark);
         if (rc == KL_E_AGAIN) {
             rc = KL_E_EXEC;
@@ -215,7 +247,8 @@ static enum kl_rc decide(
             rc = KL_E_AGAIN;
         }
     }
-    kl_policy_state_deinit(&state);
+    kl_policy_state_deinit(&t.before.state);
+    kl_policy_state_deinit(&t.after.state);
     kl_live__commit_unpin(c);
     return rc;
 }

@@ -1,7 +1,8 @@
 /* An observer receives the operations on the rows of one table, instead of the changes of a query's result.
  *
  * An insert or update is reported if the new row passes the policies and the filter, and a delete if the old row does.
- * Policies read other tables as they are after the commit. A row that only becomes visible or hidden causes no event.
+ * Policies read other tables as they are after the commit. For a delete, they see those tables and the row as they were
+ * before it. A row that only becomes visible or hidden causes no event.
  * Storage does not record operations, so a subscription that misses one ends with an error.
  *
  * All functions and callbacks run on the event loop of the subscription's client. */

@@ -159,6 +159,7 @@ void kl__finish_commands(struct kl__cmd *c) {
 }
 
 void kl__writer_announce_changes(struct kl__writer *w) {
+    kl__matcher_begin_commit(w);
     for (const struct kl_change *c = w->changes; c < w->changes + w->n_changes; c++) {
         _Atomic int64_t *lowest = &w->engine->writers[c->shard % w->engine->n_writers].unreported_seq;
         if ((*lowest == 0 || c->seq < *lowest) && kl_table_is_stored(c->table)) {
@@ -232,6 +233,7 @@ static void report_batch(struct kl__writer *w, enum flush_mode mode) {
 }
 
 static void clear_changes(struct kl__writer *w) {
+    kl__matcher_end_commit(w);
     w->n_changes = 0;
     w->bytes = 0;
     shrink_change_lists(w);

@@ -24,7 +24,7 @@ struct job {
     struct kl_change *changes; /* owned, in one allocation with their bytes; each references its table */
     size_t n_changes;
     int64_t lowest_seq; /* the commit's value of kl__writer.unreported_seq */
-    struct kl_snapshot *snap;
+    struct kl_snapshot *snap, *preceding;
     struct kl__cmd *commands;
     bool lags; /* set by the fault point, with which tests make the writer run ahead */
 };
@@ -43,10 +43,14 @@ struct kl__matcher {
     bool has_woken_writer;   /* the writer will call kl__matcher_take_calls again */
 };
 
-static __thread struct kl_snapshot *reported_snapshot;
+static __thread struct kl_snapshot *reported_snapshot, *preceding_snapshot;
 
 struct kl_snapshot *kl__matcher_snapshot(void) {
     return reported_snapshot;
+}
+
+struct kl_snapshot *kl__matcher_preceding_snapshot(void) {
+    return preceding_snapshot;
 }
 
 /* ---- the matcher's thread ---- */
@@ -76,11 +80,13 @@ static void run_job(struct kl__matcher *m, const struct job *job) {
     run_calls(job->calls);
     if (job->n_changes > 0) {
         reported_snapshot = job->snap;
+        preceding_snapshot = job->preceding;
         o->listener.committed(o->listener.ctx, m->writer->index, job->changes, job->n_changes);
-        reported_snapshot = NULL;
+        reported_snapshot = preceding_snapshot = NULL;
     }
 
     kl_snapshot_release(o->store, job->snap);
+    kl_snapshot_release(o->store, job->preceding);
     for (size_t i = 0; i < job->n_changes; i++) {
         kl_table_unref(job->changes[i].table);
     }
@@ -190,6 +196,22 @@ bool kl__matcher_is_idle(struct kl__writer *w) {
 
 /* ---- commits ---- */
 
+void kl__matcher_begin_commit(struct kl__writer *w) {
+    const struct kl_engine_options *o = &w->engine->options;
+    kl__matcher_end_commit(w);
+    for (const struct kl_change *c = w->changes; o->listener.listens != NULL && c < w->changes + w->n_changes; c++) {
+        if (c->op == KL_CHANGE_DELETE && o->listener.listens(o->listener.ctx, c->table->id, c->shard, c->user)) {
+            preceding_snapshot = kl_snapshot_take(o->store);
+            return;
+        }
+    }
+}
+
+void kl__matcher_end_commit(struct kl__writer *w) {
+    kl_snapshot_release(w->engine->options.store, preceding_snapshot);
+    preceding_snapshot = NULL;
+}
+
 static bool has_subscribers(const struct kl_engine_listener *l, const struct kl_change *changes, size_t n) {
     for (const struct kl_change *c = changes; l->listens != NULL && c < changes + n; c++) {
         if (l->listens(l->ctx, c->table->id, c->shard, c->user)) {
@@ -255,6 +277,8 @@ bool kl__matcher_hand_over(struct kl__writer *w, const struct kl_change *changes
         return false;
     }
     job.snap = n > 0 ? kl_snapshot_take(o->store) : NULL;
+    job.preceding = preceding_snapshot;
+    preceding_snapshot = NULL;
     enqueue(m, job);
     return true;
 }

@@ -17,6 +17,10 @@ void kl__matcher_deinit(struct kl__writer *w);
 
 /* ---- commits ---- */
 
+/* Takes the snapshot for kl__matcher_preceding_snapshot. Call it just before the store receives w->changes. */
+void kl__matcher_begin_commit(struct kl__writer *w);
+/* Releases that snapshot, if the writer still has it. */
+void kl__matcher_end_commit(struct kl__writer *w);
 /* Queues a copy of the changes that the writer has just committed, together with the list of their commands. Waits if
  * the queue is full. Returns false if the writer must report the changes and finish the commands itself. */
 bool kl__matcher_hand_over(struct kl__writer *w, const struct kl_change *changes, size_t n, struct kl__cmd *commands);
@@ -31,6 +35,9 @@ void kl__matcher_reported(struct kl__writer *w);
 bool kl__matcher_await(struct kl_engine *e, uint16_t shard, int64_t seq);
 /* Returns a snapshot as of the commit that the calling thread is reporting, or NULL if no later commit can exist. */
 struct kl_snapshot *kl__matcher_snapshot(void);
+/* Returns a borrowed snapshot from just before that commit. It is NULL if the commit deletes no row that has
+ * subscribers, or does not reach the store. */
+struct kl_snapshot *kl__matcher_preceding_snapshot(void);
 
 /* ---- calls ---- */
 

@@ -44,18 +44,18 @@ const define = (table: string, columns = 'body TEXT', policy = 'true') =>
   );
 
 test('a change has the fields that typed clients need, and the values of /rest/v1', async () => {
-  await define('typed', 'n BIGINT, at TIMESTAMPTZ, tags TEXT[], doc JSONB');
+  await define('typed', 'n BIGINT, at TIMESTAMPTZ, tags TEXT[], doc JSONB, v vector(2)');
   const socket = await openSocket(server);
   assert.deepEqual(await socket.subscribe(token, 'typed'), {
     status: 'ok',
     response: { postgres_changes: [{ id: 1, event: '*', schema: 'public', table: 'typed' }] },
   });
   assert.equal((await socket.find('event', 'system')).status, 'ok');
-  const row = { id: 1, n: 2, at: new Date(), tags: ['a'], doc: { a: [1] } };
+  const row = { id: 1, n: 2, at: new Date(), tags: ['a'], doc: { a: [1] }, v: [1, 0.5] };
   const record = await dataOf(ada.from('typed').insert(row).select().single());
 
   const { commit_timestamp, ...data } = (await socket.find('event', 'postgres_changes')).data;
-  const types = { id: 'int4', n: 'int8', at: 'timestamptz', tags: '_text', doc: 'jsonb' };
+  const types = { id: 'int4', n: 'int8', at: 'timestamptz', tags: '_text', doc: 'jsonb', v: 'vector' };
   const columns = Object.entries(types).map(([name, type]) => ({ name, type }));
   assert.deepEqual(data, { schema: 'public', table: 'typed', type: 'INSERT', errors: null, columns, record });
   assert.equal(new Date(commit_timestamp).toISOString(), commit_timestamp);
@@ -108,6 +108,39 @@ test('a membership applies from its own commit until its removal', async () => {
   await becomes(ids, [2, 5]);
   await becomes(all.ids, [1, 2, 3, 4, undefined, 5]);
   assert.deepEqual(states, []);
+});
+
+test('a deletion sends the key if the user could read the row before the commit', async () => {
+  await define('guests', 'login TEXT');
+  await root.ok(`CREATE FUNCTION is_guest(r INT) RETURNS BOOLEAN LANGUAGE plpgsql STABLE AS $$ BEGIN
+    FOR i IN 1..1 LOOP RETURN EXISTS (SELECT FROM guests WHERE id = r AND login = auth.uid()); END LOOP; END $$`);
+  const policies = ['room IN (SELECT id FROM guests WHERE login = auth.uid())', 'is_guest(room)'];
+  for (const [i, policy] of policies.entries()) {
+    const notes = `notes${i}`;
+    await define(notes, 'room INT, body TEXT', policy);
+    await root.all(`DELETE FROM guests WHERE true; INSERT INTO guests VALUES (1, 'ada'), (2, 'ada'), (3, 'ada');
+      INSERT INTO ${notes} VALUES (10, 1), (11, 1), (20, 2), (21, 2), (30, 3), (31, 3), (40, 4), (90, 9), (91, 9)`);
+    const all = await watch(ada, notes, { select: ['id'] });
+    const deletions = await watch(ada, notes, { event: 'DELETE', filter: 'room=in.(1,2,3,4,9)' });
+    for (const statements of [
+      `UPDATE ${notes} SET room = NULL WHERE id = 30; DELETE FROM ${notes} WHERE id IN (30, 90)`,
+      `DELETE FROM guests WHERE id = 1; DELETE FROM ${notes} WHERE id = 10`,
+      `DELETE FROM ${notes} WHERE id = 11`,
+      `INSERT INTO guests VALUES (4, 'ada'); DELETE FROM ${notes} WHERE id = 40`,
+      // The user has never been able to read the keys 22, 23 and 91.
+      `DELETE FROM guests WHERE id = 2; UPDATE ${notes} SET body = '' WHERE id = 20;
+        UPDATE ${notes} SET id = 22 WHERE id = 21; INSERT INTO ${notes} VALUES (23, 2);
+        UPDATE ${notes} SET room = 2 WHERE id = 91; DELETE FROM ${notes} WHERE room = 2 AND id <> 22;
+        DELETE FROM ${notes} WHERE id = 22`,
+      `INSERT INTO guests VALUES (5, 'ada'); INSERT INTO ${notes} VALUES (50, 5); DELETE FROM ${notes} WHERE id = 50`,
+      `DELETE FROM ${notes} WHERE id = 31`,
+    ]) {
+      await root.all(`BEGIN; ${statements}; COMMIT`);
+    }
+    const deleted = (...ids: number[]) => ids.map((id) => ['DELETE', {}, { id }]);
+    await becomes(() => all.events, [...deleted(30, 10, 20, 21), ['INSERT', { id: 50 }, {}], ...deleted(50, 31)]);
+    await becomes(() => deletions.events, deleted(30, 10, 20, 21, 31));
+  }
 });
 
 test('a row for which a policy raises an error is hidden, whether or not it matches the filter', async () => {

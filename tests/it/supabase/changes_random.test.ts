@@ -78,7 +78,7 @@ after(async () => {
 const runAs = (user: string, sql: string) =>
   pg.query(`SET LOCAL ROLE ${user ? 'authenticated' : 'anon'}; SET LOCAL app.uid = '${user}'; ${sql}`);
 
-/** Returns the events that a binding must receive for the latest transaction, which has changed at most one message. */
+/** Returns the events that a binding must receive for the rows of `versions`, which belong to at most one message. */
 async function expectedEvents(user: string, condition: string): Promise<unknown[]> {
   const { rows, error } = await runAs(
     user,
@@ -122,6 +122,14 @@ async function comparePolicy(node: Server, tokens: string[], policy: string, rou
     await pg.ok('DELETE FROM versions');
   }
 
+  /** Deletes a message in one transaction with `access`, whose effect the policies must not see. */
+  async function deleteWith(access: string, id: number): Promise<void> {
+    await pg.ok(`INSERT INTO versions SELECT *, 'DELETE' FROM messages WHERE id = ${id}`);
+    await record();
+    await runBoth(`BEGIN; ${access}; DELETE FROM messages WHERE id = ${id}; COMMIT`);
+    await pg.ok('DELETE FROM versions');
+  }
+
   for (let i = 0; i < rounds; i++) {
     const [id, room, n, caller] = [random.int(4), random.int(3), random.int(3), random.int(3)];
     const author = random.pick(['ada', 'ben']);
@@ -146,7 +154,9 @@ async function comparePolicy(node: Server, tokens: string[], policy: string, rou
         `DELETE FROM members WHERE id = ${room || 1} AND login = '${author}'`,
         `UPDATE rooms SET is_open = NOT is_open WHERE id = ${room}`,
       ]);
-      await runBoth(random.pick([`BEGIN; ${access}; ${sql}; COMMIT`, `${access}; ${sql}`, sql]));
+      await (sql.startsWith('DELETE')
+        ? deleteWith(access, id)
+        : runBoth(random.pick([`BEGIN; ${access}; ${sql}; COMMIT`, `${access}; ${sql}`, sql])));
     }
     await record();
   }
@@ -188,6 +198,23 @@ async function watchKeys(node: Server, token: string): Promise<void> {
   }
 }
 
+/** Checks that a member learns of a deletion that cascades to the memberships, and of no other room's. */
+async function watchCascade(node: Server, token: string): Promise<void> {
+  await node.root().all(`CREATE TABLE chats (id int PRIMARY KEY);
+    CREATE TABLE seats (chat int PRIMARY KEY REFERENCES chats ON DELETE CASCADE, login text);
+    CREATE POLICY p ON seats USING (login = auth.uid()); CREATE POLICY p ON chats USING (id IN (SELECT chat FROM seats));
+    INSERT INTO chats VALUES (1), (2); INSERT INTO seats VALUES (1, 'ben'), (2, 'ada')`);
+  const client = connect(node, publishableKey, token);
+  try {
+    await dataOf(client.from('seats').select()); // waits until this node has applied the inserts
+    const { events } = await watch(client, 'chats');
+    await node.root().ok('DELETE FROM chats WHERE true');
+    await becomes(() => events, [['DELETE', {}, { id: 2 }]]);
+  } finally {
+    await disconnect([client]);
+  }
+}
+
 async function compare(node: Server, policies: string[], rounds: number): Promise<void> {
   await pg.ok(`DROP SCHEMA public CASCADE; CREATE SCHEMA public; GRANT USAGE ON SCHEMA public TO PUBLIC; ${SCHEMA}`);
   await node.root().all(SCHEMA);
@@ -196,6 +223,7 @@ async function compare(node: Server, policies: string[], rounds: number): Promis
     await comparePolicy(node, tokens, policy, rounds);
   }
   await watchKeys(node, tokens[1]);
+  await watchCascade(node, tokens[1]);
 }
 
 /** Checks that each user receives only the changes of their own partition. `between` may interrupt the channels. */
