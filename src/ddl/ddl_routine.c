@@ -5,8 +5,11 @@
 #include "sql/bind/routine/moddatetime.h"
 #include "sql/bind/routine/routine.h"
 #include "sql/bind/supabase.h"
+#include "sql/depend/calls.h"
 #include "sql/depend/mixed_tables.h"
 #include "storage/writer/shard_map.h"
+
+#include <stdio.h>
 
 /* Warns about a new routine that sharding will reject. `clause` describes it, and is freed. */
 static void warn_cross_shard(struct kl__ddl *d, struct kl_buf *clause) {
@@ -119,6 +122,22 @@ enum kl_rc kl__ddl_change_function(struct kl__ddl *d, struct kl_err *err) {
     return kl__ddl_audit(d, "");
 }
 
+/* The result of searching a new trigger for calls of missing functions. */
+struct missing_calls {
+    char warning[256]; /* describes the first one, or is empty */
+    struct kl_err *err;
+};
+
+/* Rejects a function of Supabase. Any other only causes a warning, because a later statement may create it. */
+static enum kl_rc check_missing_call(void *ctx, struct kl_slice ns, struct kl_slice name) {
+    struct missing_calls *m = ctx;
+    if (m->warning[0] == '\0') {
+        snprintf(m->warning, sizeof(m->warning), "the trigger calls function %.*s%s%.*s, which does not exist",
+            KL_FMT(ns), ns.len > 0 ? "." : "", KL_FMT(name));
+    }
+    return kl_sql__reject_supabase_call(ns, name, m->err);
+}
+
 enum kl_rc kl__ddl_change_trigger(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     const struct kl_cat *cat = kl__writer_current()->cat;
@@ -134,6 +153,7 @@ enum kl_rc kl__ddl_change_trigger(struct kl__ddl *d, struct kl_err *err) {
     }
 
     struct kl_alter alter = {.op = KL_ALTER_TRIGGER, .column = kl_slice_str(trigger->name)};
+    struct missing_calls missing = {.err = err};
     if (p->kind == KL_PLAN_CREATE_TRIGGER) {
         const struct kl_function *function = kl_cat_function(cat, trigger->function, "");
         if (function == NULL && !kl_trigger_is_moddatetime(trigger)) {
@@ -150,6 +170,9 @@ enum kl_rc kl__ddl_change_trigger(struct kl__ddl *d, struct kl_err *err) {
             return kl_fail(
                 err, KL_E_EXISTS, "trigger \"%s\" for relation \"%s\" already exists", trigger->name, t->name);
         }
+        if (function != NULL) {
+            KL_TRY(kl_function_each_missing_call(cat, trigger->function.ns, function, check_missing_call, &missing));
+        }
         alter.trigger = trigger;
     } else if (!exists) {
         return kl_fail(err, KL_E_NOT_FOUND, "trigger \"%s\" for table \"%s\" does not exist", trigger->name, t->name);
@@ -158,6 +181,9 @@ enum kl_rc kl__ddl_change_trigger(struct kl__ddl *d, struct kl_err *err) {
     KL_TRY(kl_cat_alter_table(
         d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), &alter, kl__ddl_now_us(d->run->engine), &version, err));
     kl__ddl_set_message(d, "Trigger %s %s successfully", trigger->name, alter.trigger != NULL ? "created" : "dropped");
+    if (missing.warning[0] != '\0') {
+        kl__ddl_add_warning(d, missing.warning);
+    }
     if (alter.trigger != NULL && kl_table_has_accounts(t) && trigger->type & KL_TRIGGER_DELETE) {
         kl__ddl_add_warning(d,
             "the trigger never fires for DELETE, because an erasure fires no triggers; use ON DELETE "

@@ -18,6 +18,8 @@ static const struct feature {
             " net.http_get net.http_post net.http_delete supabase_functions.http_request http http_get http_post "
             "http_put http_patch http_delete http_head http_header ",
             " http pg_net "}},
+    {"broadcasting from SQL", "Subscribe to the changes of a table with postgres_changes.",
+        {" realtime.messages ", " realtime.send realtime.send_binary realtime.broadcast_changes realtime.topic ", ""}},
 };
 
 enum kl_rc kl_sql__reject_supabase(
@@ -32,6 +34,24 @@ enum kl_rc kl_sql__reject_supabase(
                 nouns[kind], word, f->name);
             kl_err_hint(err, "%s", f->hint);
             return rc;
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__reject_supabase_call(struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
+    static const char *const reserved[] = {
+        "auth", "graphql", "graphql_public", "net", "pgsodium", "realtime", "storage", "supabase_functions", "vault"};
+    if (ns.len == 0 || kl_slice_eq_str(ns, "public")) {
+        return KL_OK;
+    }
+    KL_TRY(kl_sql__reject_supabase(KL_SUPABASE_FUNCTION, ns, name, KL_E_UNSUPPORTED, err));
+    for (size_t i = 0; i < KL_LEN(reserved); i++) {
+        if (kl_slice_eq_str(ns, reserved[i])) {
+            kl_fail_state(err, KL_E_UNSUPPORTED, KL_STATE_FEATURE_NOT_SUPPORTED, "function %.*s.%.*s is not available",
+                KL_FMT(ns), KL_FMT(name));
+            kl_err_hint(err, "Remove the call, or create that function first.");
+            return KL_E_UNSUPPORTED;
         }
     }
     return KL_OK;

@@ -9,5 +9,8 @@ enum kl_supabase_kind { KL_SUPABASE_TABLE, KL_SUPABASE_FUNCTION, KL_SUPABASE_EXT
  * `ns` is the qualifier as written, and may be empty. */
 enum kl_rc kl_sql__reject_supabase(
     enum kl_supabase_kind kind, struct kl_slice ns, struct kl_slice name, enum kl_rc rc, struct kl_err *err);
+/* Works likewise for a missing function, but fails with KL_E_UNSUPPORTED for every name in one of Supabase's reserved
+ * schemas, and for none in the application's own. */
+enum kl_rc kl_sql__reject_supabase_call(struct kl_slice ns, struct kl_slice name, struct kl_err *err);
 
 #endif

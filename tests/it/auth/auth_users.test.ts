@@ -210,6 +210,38 @@ test('users cannot read the table, and nobody can change more than its metadata'
   }
 });
 
+test("a trigger that reaches a missing function is rejected if that is Supabase's, and otherwise warns", async () => {
+  await root.all(`CREATE SHARED TABLE announced (id INT PRIMARY KEY, body TEXT);
+    CREATE FUNCTION relay(body TEXT) RETURNS void LANGUAGE plpgsql AS $$
+      BEGIN PERFORM realtime.send(to_jsonb(body), 'message', 'room', false); END $$`);
+  const create =
+    'CREATE OR REPLACE TRIGGER announce AFTER INSERT ON announced FOR EACH ROW EXECUTE FUNCTION announce()';
+  const defineWith = (call: string) =>
+    root.ok(`CREATE OR REPLACE FUNCTION announce() RETURNS trigger LANGUAGE plpgsql AS $$
+      BEGIN PERFORM ${call}; RETURN NULL; END $$`);
+
+  for (const [call, name] of [
+    ['relay(NEW.body)', /realtime\.send/],
+    ["realtime.broadcast_changes('room', TG_OP, TG_OP, TG_TABLE_NAME, TG_TABLE_SCHEMA, NEW, OLD)", /broadcast_changes/],
+    ["net.http_post(url := 'https://example.org', body := to_jsonb(NEW))", /http_post/],
+    ['FROM created_later(), storage.search(NEW.body)', /storage\.search/],
+  ] as const) {
+    await defineWith(call);
+    const error = await root.fail(create);
+    assert.equal(error.sqlstate, '0A000', call);
+    assert.match(error.message, name);
+  }
+  await root.ok("INSERT INTO announced VALUES (1, '')");
+
+  await defineWith('created_later(NEW.id)');
+  assert.match((await root.ok(create)).message ?? '', /Warning: .*created_later, which does not exist/);
+  await root.ok("CREATE FUNCTION created_later(n INT) RETURNS INT LANGUAGE sql AS 'SELECT n'");
+  await defineWith(`public.created_later(1), auth.uid(), extensions.uuid_generate_v4(), row_to_json(NEW), count(*),
+    extract(year FROM now()), trim(NEW.body) LIKE 'a' ESCAPE '!', NEW.body SIMILAR TO 'a', now() AT TIME ZONE 'UTC',
+    pg_trigger_depth(), current_setting('a.b', true), rank() OVER (), TG_ARGV[0] FROM unnest(ARRAY[1])`);
+  assert.doesNotMatch((await root.ok(create)).message ?? '', /Warning/);
+});
+
 test('unsupported statements of Supabase schemas name their alternative', async () => {
   for (const [sql, state, hint] of [
     ['CREATE TRIGGER x BEFORE INSERT ON auth.users FOR EACH ROW EXECUTE FUNCTION note()', '0A000', /AFTER/],
