@@ -101,7 +101,8 @@ void kl_bucket_result_init(struct kl_bucket_result *result, struct kl_buf *out);
 enum kl_rc kl_bucket_finish(const struct kl_bucket_request *q, struct kl_bucket_result *result, struct kl_err *err);
 /* Sets and returns the error for a missing or hidden bucket or object. */
 enum kl_rc kl_bucket_fail_missing(bool is_bucket, struct kl_err *err);
-/* Appends the body of an error, and returns its HTTP status. `status` is the one that the native API would send. */
-int kl_bucket_put_error(const struct kl_err *err, int status, struct kl_buf *out);
+/* Appends the body of an error, and returns its HTTP status. `status` is the one that the native API would send.
+ * `names_object` is true if the request is about objects instead of buckets. */
+int kl_bucket_put_error(const struct kl_err *err, int status, bool names_object, struct kl_buf *out);
 
 #endif

@@ -147,31 +147,39 @@ enum kl_rc kl_bucket_fail_missing(bool is_bucket, struct kl_err *err) {
     return KL_E_FILE_NOT_FOUND;
 }
 
-int kl_bucket_put_error(const struct kl_err *err, int status, struct kl_buf *out) {
+int kl_bucket_put_error(const struct kl_err *err, int status, bool names_object, struct kl_buf *out) {
     const char *state = kl_err_sqlstate(err, err->rc);
     struct kl_slice message = kl_err_primary_message(err);
-    const char *name = status >= 500 ? "InternalError" : "InvalidRequest";
-    int code = status;
+    const char *code = status >= 500 ? "InternalError" : "InvalidRequest", *name = code;
+    int status_code = status;
     if (err->rc == KL_E_FILE_NOT_FOUND) {
+        code = err->mark == KL_MARK_NO_BUCKET ? "NoSuchBucket" : "NoSuchKey";
         name = err->mark == KL_MARK_NO_BUCKET ? NO_BUCKET : "not_found";
     } else if (status == 401 || strcmp(state, "42501") == 0) {
-        code = 403;
+        status_code = 403;
+        code = status == 401 ? "InvalidJWT" : "AccessDenied";
         name = "Unauthorized";
     } else if (strcmp(state, "23505") == 0) {
-        code = 409;
+        status_code = 409;
+        code = names_object ? "KeyAlreadyExists" : "BucketAlreadyExists";
         name = "Duplicate";
         message = KL_S("The resource already exists");
     } else if (strcmp(state, "23503") == 0) {
-        code = 409;
+        status_code = 409;
+        code = names_object ? "ResourceReferenced" : "ResourceNotEmpty";
     } else if (status == 413 || err->rc == KL_E_FILE_TOO_LARGE || err->rc == KL_E_FILE_QUOTA) {
-        code = 413;
+        status_code = 413;
+        code = "EntityTooLarge";
         name = "Payload too large";
     } else if (err->rc == KL_E_INVALID_MIME_TYPE) {
-        code = 415;
+        status_code = 415;
+        code = "InvalidMimeType";
         name = "invalid_mime_type";
+    } else if (status == 429) {
+        code = "SlowDown";
     }
 
-    kl_buf_printf(out, "{\"statusCode\":\"%d\",\"error\":\"%s\",\"message\":", code, name);
+    kl_buf_printf(out, "{\"statusCode\":\"%d\",\"code\":\"%s\",\"error\":\"%s\",\"message\":", status_code, code, name);
     kl_json_str(out, message);
     if (err->hint[0] != '\0') {
         kl_buf_puts(out, ",\"hint\":");

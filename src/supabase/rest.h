@@ -25,6 +25,7 @@ struct kl_rest_request {
     struct kl_slice accept, prefer, range; /* headers; repeated ones are joined with commas */
     struct kl_slice body;
     int64_t max_rows; /* limit for each table of a query */
+    bool is_on_loop;  /* the translation returns KL_E_NEEDS_POOL instead of examining the body of a function */
 };
 /* Removes the text up to the next separator from *rest, and returns it without surrounding white space. */
 struct kl_slice kl_rest_take_part(struct kl_slice *rest, char separator);

@@ -3,6 +3,7 @@
 #include "base/json.h"
 #include "catalog/domain.h"
 #include "sql/bind/routine/routine.h"
+#include "sql/depend/calls.h"
 #include "supabase/rest_query.h"
 #include "types/pg_type.h"
 
@@ -94,7 +95,9 @@ static enum kl_rc fail_no_function(const struct kl_rest__translator *t) {
 static enum kl_rc choose_function(struct kl_rest__translator *t, struct callee *ret) {
     const struct kl_rest_request *r = t->request;
     const struct kl_namespace *ns = kl_cat_namespace(t->cat, t->result->ns);
-    bool has_names = r->method != KL_REST_POST || r->body.len == 0 || kl_json_kind(r->body) == KL_JSON_OBJECT;
+    /* The Dart client sends null if there are no arguments. */
+    bool has_names = r->method != KL_REST_POST || r->body.len == 0 || kl_json_kind(r->body) == KL_JSON_OBJECT ||
+                     kl_json_kind(r->body) == KL_JSON_NULL;
     size_t n_named = 0, n_unnamed = 0, n_overloads = 0;
 
     for (size_t i = 0; ns != NULL && ns->functions != NULL && i < ns->functions->n; i++) {
@@ -223,6 +226,13 @@ enum kl_rc kl_rest__translate_call(struct kl_rest__translator *t) {
 
     /* A caller who can make the request fail for chosen results could learn them, and have the writes rolled back. */
     r->forbids_writing_calls = c.header.volatility == 'v' && (r->is_read_only || depends_on_values(q));
+    if (r->forbids_writing_calls && t->request->is_on_loop) {
+        return KL_E_NEEDS_POOL;
+    }
+    if (r->forbids_writing_calls && kl_function_only_reads(t->cat, r->ns.ptr, c.function)) {
+        r->forbids_writing_calls = false;
+        r->is_read_only = true;
+    }
 
     /* The function must run only once, so the sink counts its rows. */
     r->is_unpaged = r->wants_count || !c.header.returns_set;

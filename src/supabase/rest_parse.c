@@ -583,7 +583,8 @@ static enum kl_rc parse_param(struct kl_rest__translator *t, const struct kl_res
         return parse_filter(&name, param->value, q);
     }
 
-    if (q->seen & 1u << keyword) {
+    /* As in PostgREST, the last page applies. The Python client adds one with each call of range(). */
+    if (q->seen & 1u << keyword && keyword != LIMIT && keyword != OFFSET) {
         return kl_rest_fail(t->err, KL_REST_SYNTAX, "the parameter %.*s is repeated", KL_FMT(param->name));
     }
     q->seen |= 1u << keyword;

@@ -37,7 +37,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct kl_err err = {0};
     if (respond(kl_slice(data, size), &arena, &out, &err) != KL_OK) {
         kl_buf_clear(&out);
-        kl_bucket_put_error(&err, 400, &out);
+        kl_bucket_put_error(&err, 400, true, &out);
     }
     KL_ASSERT(kl_json_valid(kl_buf_view(&out)));
     return 0;

@@ -5,7 +5,7 @@
 #include "supabase/rest_error.h"
 
 static int put_bucket_error(struct kl_net__request *r, int status, const struct kl_err *err) {
-    return kl_bucket_put_error(err, status, &r->out);
+    return kl_bucket_put_error(err, status, kl_slice_starts_with(r->path, KL_S("/storage/v1/object")), &r->out);
 }
 
 static int put_rest_error(struct kl_net__request *r, int status, const struct kl_err *err) {

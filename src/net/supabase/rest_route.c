@@ -216,12 +216,19 @@ static void run(struct kl_net__request *r) {
     r->exec.rc = state != NULL ? read_request(r, &state->request, &r->exec.err) : kl_fail_memory_limit(&r->exec.err);
     if (r->exec.rc != KL_OK) {
         respond(r);
-    } else if (r->query.len + state->request.body.len > ON_LOOP_BYTES) {
-        kl_net__in_pool(r, translate, execute);
-    } else {
-        translate(r);
-        execute(r);
+        return;
     }
+
+    if (r->query.len + state->request.body.len <= ON_LOOP_BYTES) {
+        state->request.is_on_loop = true;
+        translate(r);
+        if (r->exec.rc != KL_E_NEEDS_POOL) {
+            execute(r);
+            return;
+        }
+        state->request.is_on_loop = false;
+    }
+    kl_net__in_pool(r, translate, execute);
 }
 
 void kl_net__supabase_rest(struct kl_net__request *r) { kl_net__supabase_admit(r, run); }

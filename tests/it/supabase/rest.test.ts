@@ -256,6 +256,8 @@ test('pages respect max_rows and Range, and counts are exact', async () => {
   assert.deepEqual(await failureOf(ada.from('rooms').select('id', { count: 'exact' }).range(9, 9)), [416, 'PGRST103']);
   assert.deepEqual(await send('rooms?select=id&limit=3', { range: '2-6' }), [200, '[{"id":3}]']);
   assert.deepEqual(await send('rooms?select=id', { range: '7-' }), [200, '[{"id":8}]']);
+  // The Python client repeats both parameters for each further page.
+  assert.deepEqual(await send('rooms?select=id&offset=0&limit=3&offset=3&limit=1'), [200, '[{"id":4}]']);
 });
 
 test('rows without an order appear as they were written', async () => {
@@ -435,6 +437,8 @@ test('functions take named arguments, and return scalars, rows and sets', async 
   assert.equal(await dataOf(ada.rpc('total', { list: [5, 6] })), 2);
   assert.equal(await dataOf(ada.rpc('echo', { v: [1, 2] })), '[1,2]');
   assert.equal((await ada.rpc('nothing')).status, 204);
+  assert.deepEqual(await send('rpc/evens', {}, 'POST', 'null'), [200, '[2,4]']);
+  assert.deepEqual(await send('rpc/total', {}, 'POST', 'null'), [404, 'PGRST202']);
   assert.deepEqual(await failureOf(ada.rpc('pay')), [402, 'PT402']);
   assert.deepEqual(await failureOf(ada.rpc('f', { a: 1, c: 2 })), [404, 'PGRST202']);
   assert.deepEqual(await failureOf(ada.rpc('evens').eq('n', 2)), [400, '42703']);
@@ -457,6 +461,52 @@ test('a caller cannot roll back a function depending on its result', async () =>
   assert.deepEqual(await dataOf(ada.rpc('reads').select('id').eq('id', 1)), [{ id: 1 }]);
 });
 
+test('a volatile function has a second page only if nothing that it reaches can write', async () => {
+  await root.all(`CREATE SHARED TABLE tries (id SERIAL PRIMARY KEY); CREATE SEQUENCE tickets;
+    CREATE FUNCTION other.try() RETURNS int LANGUAGE sql AS 'INSERT INTO public.tries DEFAULT VALUES RETURNING id';
+    CREATE FUNCTION pretends() RETURNS int LANGUAGE plpgsql STABLE AS 'BEGIN RETURN other.try(); END';
+    CREATE FUNCTION with_default(n int DEFAULT other.try()) RETURNS int LANGUAGE sql AS 'SELECT n';
+    CREATE FUNCTION depth(n int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+      IF n = 0 THEN RETURN (SELECT count(*) FROM rooms); END IF; RETURN depth(n - 1); END $$;
+    CREATE VIEW trying AS SELECT other.try() AS n; CREATE VIEW reading AS SELECT depth(1) AS n`);
+  const secondPage = (runs: boolean, get = false) => ada.rpc('paged', { runs }, { get }).range(1, 1);
+  const defineWith = (statement: string) =>
+    root.all(`CREATE OR REPLACE FUNCTION paged(runs boolean) RETURNS TABLE (n int) LANGUAGE plpgsql SECURITY DEFINER
+      AS $$ DECLARE r record; BEGIN IF runs THEN ${statement}; END IF; RETURN QUERY VALUES (1), (2), (3); END $$;
+      GRANT EXECUTE ON FUNCTION paged TO authenticated`);
+
+  for (const statement of [
+    'PERFORM depth(2), random(), auth.uid()',
+    'FOR r IN SELECT * FROM rooms LOOP PERFORM lower(r.name) FROM generate_series(1, r.id); END LOOP',
+    'PERFORM FROM reading',
+  ]) {
+    await defineWith(statement);
+    for (const get of [false, true]) {
+      assert.deepEqual(await dataOf(secondPage(true, get)), [{ n: 2 }], statement);
+    }
+  }
+  for (const statement of [
+    'DELETE FROM tries',
+    'WITH d AS (DELETE FROM tries RETURNING id) SELECT * INTO r FROM d',
+    'PERFORM FROM tries FOR UPDATE',
+    'TRUNCATE tries',
+    "EXECUTE 'SELECT 1'",
+    "FOR r IN EXECUTE 'SELECT 1' LOOP NULL; END LOOP",
+    "PERFORM nextval('tickets')",
+    'NOTIFY guessed',
+    "RAISE NOTICE '%', other.try()",
+    'DECLARE k int := other.try(); BEGIN NULL; END',
+    'BEGIN PERFORM 1; EXCEPTION WHEN OTHERS THEN PERFORM other.try(); END',
+    'PERFORM pretends()',
+    'PERFORM with_default()',
+    'PERFORM FROM trying',
+    'PERFORM created_later()',
+  ]) {
+    await defineWith(statement);
+    assert.deepEqual(await failureOf(secondPage(false)), [405, '25006'], statement);
+  }
+});
+
 test('invalid and unsupported requests are rejected, and change nothing', async () => {
   const nested = (open: string, inner: string, n: number) => open.repeat(n) + inner + ')'.repeat(n);
   const rejected: [number, string, ...Parameters<typeof send>][] = [
@@ -476,7 +526,7 @@ test('invalid and unsupported requests are rejected, and change nothing', async 
     [400, 'PGRST100', 'rooms?id=1'],
     [400, 'PGRST100', 'rooms?name=eq.%00'],
     [400, 'PGRST100', 'rooms?or=(id.eq.1),id.eq.2'],
-    [400, 'PGRST100', 'rooms?limit=1&limit=2'],
+    [400, 'PGRST100', 'rooms?order=id&order=name'],
     [400, 'PGRST100', `rooms?or=(${nested('and(', 'id.eq.1', 16)})`],
     [400, 'PGRST100', `rooms?select=${nested('rooms(', 'id', 17)}`],
     [400, 'PGRST108', 'rooms?parent.id=eq.1'],

@@ -67,6 +67,28 @@ before(async () => {
 });
 after(() => server.stop());
 
+test('errors have the codes of Supabase Storage', async () => {
+  async function codeOf(method: string, path: string, body?: object, token = secretKey): Promise<string> {
+    const headers = { apikey: publishableKey, authorization: `Bearer ${token}`, 'content-type': 'application/json' };
+    const response = await fetch(`${server.url}/storage/v1/${path}`, { method, headers, body: JSON.stringify(body) });
+    return JSON.parse(await response.text()).code;
+  }
+  await dataOf(backend.createBucket('coded', { public: false, fileSizeLimit: 10 }));
+  await dataOf(backend.from('coded').upload('a', 'x'));
+  assert.equal((await backend.from('coded').exists('b')).data, false);
+  assert.equal(await codeOf('GET', 'object/info/coded/b'), 'NoSuchKey');
+  assert.equal(await codeOf('GET', 'bucket/missing'), 'NoSuchBucket');
+  assert.equal(await codeOf('GET', 'object/info/coded/a', undefined, 'invalid'), 'InvalidJWT');
+  assert.equal(await codeOf('POST', 'bucket', { name: 'mine' }, (await server.login(adaId)).token), 'AccessDenied');
+  assert.equal(await codeOf('POST', 'bucket', { name: 'coded' }), 'BucketAlreadyExists');
+  assert.equal(await codeOf('POST', 'object/coded/a', {}), 'KeyAlreadyExists');
+  assert.equal(await codeOf('POST', 'object/coded/b', { too: 'many bytes' }), 'EntityTooLarge');
+  assert.equal(await codeOf('DELETE', 'bucket/coded'), 'ResourceNotEmpty');
+  assert.equal(await codeOf('POST', 'object/move', {}), 'InvalidRequest');
+  await dataOf(backend.emptyBucket('coded'));
+  await dataOf(backend.deleteBucket('coded'));
+});
+
 test('buckets are rows with policies and limits', async () => {
   assert.deepEqual(await dataOf(ada.listBuckets()), []);
   await fails(403, ada.createBucket('mine'));
