@@ -207,7 +207,7 @@ size_t kl__allow_log_count_shared(struct kl_engine *e, int64_t after_us, int64_t
     pthread_mutex_lock(&log->lock);
     for (size_t i = 0; i < log->n_rows; i++) {
         const struct row *row = log->rows[i];
-        if (row->other_us > after_us && row->request.sql.len > 0 && !is_allowed(cat, &row->request)) {
+        if (row->other_us > after_us && row->request.reason == NULL && !is_allowed(cat, &row->request)) {
             since_us = KL_MIN(since_us, row->first_us);
             n++;
         }
