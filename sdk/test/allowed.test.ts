@@ -69,7 +69,7 @@ const QUERIES = `${files['kalam.toml']}
 ts = "src/kalam.ts"
 [queries]
 browser = ["src/**/*.ts"]
-backend = ["src/*.server.ts"]
+backend = ["./src/*.server.ts"]
 `;
 
 async function startDev(p: ReturnType<typeof createProject>) {
@@ -125,6 +125,30 @@ test('an entry without REPEAT does not hide a longer list', async (t) => {
   await client.sql('SELECT n FROM app.notes WHERE id IN ($1, $2)', [1, 2]);
   assert.match(await p.run('kalam allow && cat migrations/0003*'), /WITH \(REPEAT\)/);
   assert.match(await p.run('kalam allow'), /no new statements/);
+});
+
+test('a query is never missed silently, and that of a backend is never listed', async (t) => {
+  const NOTES = 'SELECT id FROM app.notes ORDER BY id LIMIT 5';
+  const backend = { 'src/b.server.ts': "const SECRET = 'SELECT body FROM app.notes';" };
+  const p = createProject(t, { ...files, ...backend, 'kalam.toml': QUERIES, 'src/a.ts': `const NOTES = '${NOTES}';` });
+  const { client } = await startDev(p);
+  await eventually(() => assert.match(p.read('src/kalam.ts'), /'SELECT body FROM app.notes'/));
+  const listed = async () => (await p.run('kalam allow --dry-run')).match(/(?<=\$\$)SELECT[^$]*/g);
+  assert.deepEqual(await listed(), [NOTES, NOTES.slice(0, -1)]); // A wrapper may watch the constant.
+
+  // The query is recorded once the source no longer shows it.
+  await client.sql(NOTES);
+  await listed();
+  p.write('src/a.ts', `const QUERIES = { notes: '${NOTES}' };`);
+  await client.sql(NOTES);
+  assert.deepEqual(await listed(), [NOTES]);
+
+  await p.run("kalam -c 'ALLOW STATEMENT by_hand AS $$SELECT 1$$'");
+  assert.match(await p.run('kalam migrate --check', 1), /^warning .*default.by_hand, which is in no migration/m);
+  for (const pattern of ['src/*.{ts,tsx}', 'src', 'src/*.js']) {
+    p.write('kalam.toml', QUERIES.replace('src/**/*.ts', pattern));
+    assert.match(await p.run('kalam allow --dry-run', 1), /has braces, or is a directory|no file matches/);
+  }
 });
 
 test('a query that never ran fails the release, works after kalam allow, and has types', async (t) => {

@@ -96,9 +96,8 @@ const item: string = cheap[0].item;
 const twice: number = cheap[0].twice; // wrong
 const dear = await client.sql<Dear>\`SELECT count(*) AS n FROM shop.orders;\`;
 const n: string = dear[0].n;
-type People = import('./kalam.js').People;
-const people = client.watch<People>('SELECT name, count(*) AS n FROM shop.people GROUP BY name');
-const many: string | undefined = people.getSnapshot().rows[0]?.n;
+const people = client.watch('SELECT name, count(*) AS n FROM shop.people GROUP BY name');
+const many: string | null | undefined = people.getSnapshot().rows[0]?.n;
 const renamed = await client.sql<Renamed>\`UPDATE shop.people AS p SET name = \${'Eve'} WHERE id = 'a'
   RETURNING p.name, id\`;
 const eve: string = renamed[0].name;
@@ -151,6 +150,11 @@ first.item; // wrong
 const [pair] = await client.sql('SELECT o.item, p.name FROM shop.orders o RIGHT JOIN shop.people p ON true');
 const right: string = pair.name;
 const left: string = pair.item; // wrong
+const [full] = await client.sql('SELECT o.item, p.name FROM shop.orders o FULL JOIN shop.people p ON o.item = p.id');
+const fullLeft: string = full.item; // wrong
+const fullRight: string = full.name; // wrong
+const [twins] = await client.sql('SELECT n AS x, item AS x FROM shop.orders');
+const last: string = twins.x; // wrong
 const live: RowOf<typeof ORDERS> = useLiveQuery(price ? ORDERS : null, [1, [], null]).rows[0];
 const watched: string = typed.watch(ORDERS, [1, [], null]).getSnapshot().rows[0].id;
 await client.sql(ORDERS, ['one', ['tea'], null]); // wrong

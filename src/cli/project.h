@@ -143,7 +143,7 @@ struct kl_unlisted {
     /* Objects with `sql`, with `allow_sql` or `reason`, and with a recorded `name` or a `location` in the source.
      * `is_named` is true if the name in `allow_sql` is that of a constant. */
     json_t *statements;
-    json_t *computed;                 /* the locations of the queries whose requests the source does not show */
+    json_t *warnings;                 /* strings that name the reasons why statements may be missing */
     struct kl_entries listed, source; /* the entries of the migrations, and the requests of the browser's source */
 };
 struct kl_unlisted_options {
@@ -158,7 +158,7 @@ enum kl_rc kl_unlisted_init(struct kl_unlisted *u, struct kl_cli *cli, const str
 void kl_unlisted_deinit(struct kl_unlisted *u);
 /* Prints a statement on one line, with its name or location. */
 void kl_unlisted_print(struct kl_cli *cli, const char *label, const json_t *statement);
-/* Prints a warning for each location in u->computed. */
+/* Prints u->warnings. */
 void kl_unlisted_warn(struct kl_cli *cli, const struct kl_unlisted *u);
 /* Returns false after reporting the unlisted statements, if there are any. May connect `cli` to `kalam dev`. */
 bool kl_project__check_unlisted(struct kl_cli *cli, const struct kl_project *project);

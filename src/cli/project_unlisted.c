@@ -4,7 +4,7 @@
  * The record is a copy of system.unlisted_statements that outlives the development server. It is a JSON object that
  * maps a name to the columns of the row, and to these flags:
  *
- *   in_source     The source had this query. If it is edited, the old text must not be listed from the record.
+ *   in_source     The source had this query when it was last sent. After an edit, the old text needs no entry.
  *   dismissed     The developer has dismissed it. The flag is cleared if the application sends the statement again.
  *   needs_repeat  The server has an entry for it, but with another number of list elements.
  *
@@ -62,13 +62,14 @@ static enum kl_rc read_migrations(struct kl_entries *ret, struct kl_err *err) {
 /* ---- the source ---- */
 
 struct source_reader {
-    const struct kl_project *project;
     struct kl_types_queries *queries;
-    bool is_browser;
+    json_t *excluded; /* has a member for the real path of each file that is skipped */
+    size_t n_files;
 };
 
 static bool is_test(const char *path) {
-    static const char *const marks[] = {".test.", ".spec.", "/test/", "/tests/", "/__tests__/", "/__mocks__/", "/e2e/"};
+    static const char *const marks[] = {
+        ".test.", ".spec.", "/setupTests.", "/test/", "/tests/", "/__tests__/", "/__mocks__/", "/e2e/"};
     kl_autofree char *rooted = kl_xprintf("/%s", path);
     bool found = false;
     for (size_t i = 0; i < KL_LEN(marks); i++) {
@@ -77,22 +78,39 @@ static bool is_test(const char *path) {
     return found;
 }
 
+static enum kl_rc exclude_file(void *ctx, const char *path, struct kl_err *err) {
+    struct source_reader *r = ctx;
+    kl_autofree char *real = realpath(path, NULL);
+    json_object_set_new_nocheck(r->excluded, real != NULL ? real : path, json_true());
+    return KL_OK;
+}
+
 static enum kl_rc read_source_file(void *ctx, const char *path, struct kl_err *err) {
     struct source_reader *r = ctx;
-    bool is_excluded = is_test(path);
-    for (size_t i = 0; r->is_browser && i < json_array_size(r->project->backend); i++) {
-        is_excluded |= kl_types__matches(json_string_value(json_array_get(r->project->backend, i)), path);
-    }
+    kl_autofree char *real = realpath(path, NULL);
+    bool is_excluded = is_test(path) || json_object_get(r->excluded, real != NULL ? real : path) != NULL;
+    r->n_files++;
     return is_excluded ? KL_OK : kl_types__read_file(r->queries, path, err);
 }
 
-/* Appends the queries of the browser or of the backend, without those of tests. */
+/* Appends the queries of the browser or of the backend, without those of tests. A file that matches the patterns of
+ * both belongs to the backend, however they spell its path. */
 static enum kl_rc read_source(
     const struct kl_project *project, bool is_browser, struct kl_types_queries *out, struct kl_err *err) {
-    struct source_reader reader = {project, out, is_browser};
+    json_auto_t *excluded = json_object();
+    struct source_reader reader = {.queries = out, .excluded = excluded};
+    for (size_t i = 0; is_browser && i < json_array_size(project->backend); i++) {
+        KL_TRY(kl_types__each_file(json_string_value(json_array_get(project->backend, i)), exclude_file, &reader, err));
+    }
+
     const json_t *patterns = is_browser ? project->browser : project->backend;
     for (size_t i = 0; i < json_array_size(patterns); i++) {
         KL_TRY(kl_types__each_file(json_string_value(json_array_get(patterns, i)), read_source_file, &reader, err));
+    }
+    if (is_browser && json_array_size(patterns) > 0 && reader.n_files == 0) {
+        kl_fail(err, KL_E_NOT_FOUND, "no file matches queries.browser in kalam.toml");
+        kl_err_hint(err, "A pattern is relative to the project's directory, and ** matches subdirectories.");
+        return KL_E_NOT_FOUND;
     }
     kl_types__resolve(out);
     return KL_OK;
@@ -150,21 +168,24 @@ static void add_request(struct kl_unlisted *u, const struct kl_types_query *q, s
     json_array_append_new(u->statements, statement);
 }
 
-/* Adds the requests that the browser's queries send, and the locations of those that cannot be predicted. */
+/* Adds the requests that the browser's queries send, and a warning for those that cannot be predicted. */
 static enum kl_rc add_source(struct kl_unlisted *u, const struct kl_project *project, struct kl_err *err) {
     __attribute__((cleanup(kl_types__queries_deinit))) struct kl_types_queries queries = {0};
     KL_TRY(read_source(project, true, &queries, err));
     for (const struct kl_types_query *q = queries.all; q < queries.all + queries.n; q++) {
         if (q->is_computed || (q->uses & KL_TYPES_PART)) {
-            json_array_append_new(u->computed, json_sprintf("%s:%u", q->path, q->line));
-        }
-        if (!q->is_computed && (q->uses & KL_TYPES_WATCH)) {
-            kl_auto_buf text = {0};
-            kl_types__watch_text(kl_slice_str(q->sql), &text);
-            add_request(u, q, kl_buf_view(&text));
+            json_array_append_new(u->warnings,
+                json_sprintf("%s:%u: the request is composed at run time, so it must run once under kalam dev", q->path,
+                    q->line));
         }
         if (!q->is_computed && (q->uses == 0 || (q->uses & KL_TYPES_RUN))) {
             add_request(u, q, kl_slice_str(q->sql));
+        }
+        /* A constant without a known use may reach a watch through the application's own function. */
+        if (!q->is_computed && (q->uses == 0 || (q->uses & KL_TYPES_WATCH))) {
+            kl_auto_buf text = {0};
+            kl_types__watch_text(kl_slice_str(q->sql), &text);
+            add_request(u, q, kl_buf_view(&text));
         }
     }
     return KL_OK;
@@ -225,12 +246,18 @@ static enum kl_rc merge_rows(
     json_array_foreach(definitions, i, row) {
         kl_entries_apply(&applied, kl_slice_str(kl_project__text(row, "definition")));
     }
+    for (i = 0; prunes && i < applied.n; i++) { /* the server does not record the requests that these entries allow */
+        if (kl_entries_named(&u->listed, applied.all[i].name) == NULL) {
+            json_array_append_new(u->warnings,
+                json_sprintf("the development server has the entry %s, which is in no migration", applied.all[i].name));
+        }
+    }
     json_array_foreach(rows, i, row) {
         kl_autofree char *name = recorded_name(row);
         const json_t *old = json_object_get(record, name);
         bool is_repeated = !json_equal(json_object_get(old, "last_seen_at"), json_object_get(row, "last_seen_at"));
-        bool needs_repeat = has_flag(old, "needs_repeat") || is_in(&applied, row);
-        bool in_source = !needs_repeat && (has_flag(old, "in_source") || is_in(&u->source, row));
+        bool needs_repeat = has_flag(old, "needs_repeat") || (is_repeated && is_in(&applied, row));
+        bool in_source = !needs_repeat && ((has_flag(old, "in_source") && !is_repeated) || is_in(&u->source, row));
         json_object_set_new(row, "needs_repeat", json_boolean(needs_repeat));
         json_object_set_new(row, "in_source", json_boolean(in_source));
         json_object_set_new(row, "dismissed", json_boolean(has_flag(old, "dismissed") && !is_repeated));
@@ -311,7 +338,7 @@ static enum kl_rc add_recorded(
 
 enum kl_rc kl_unlisted_init(struct kl_unlisted *u, struct kl_cli *cli, const struct kl_project *project,
     const struct kl_unlisted_options *o, struct kl_err *err) {
-    *u = (struct kl_unlisted){.statements = json_array(), .computed = json_array()};
+    *u = (struct kl_unlisted){.statements = json_array(), .warnings = json_array()};
     /* The record is also saved if a source file cannot be read. */
     struct kl_err files_err = {0};
     enum kl_rc files_rc = read_migrations(&u->listed, &files_err), rc = KL_OK;
@@ -333,7 +360,7 @@ enum kl_rc kl_unlisted_init(struct kl_unlisted *u, struct kl_cli *cli, const str
 
 void kl_unlisted_deinit(struct kl_unlisted *u) {
     json_decref(u->statements);
-    json_decref(u->computed);
+    json_decref(u->warnings);
     kl_entries_deinit(&u->listed);
     kl_entries_deinit(&u->source);
 }
@@ -356,9 +383,8 @@ void kl_unlisted_print(struct kl_cli *cli, const char *label, const json_t *stat
 }
 
 void kl_unlisted_warn(struct kl_cli *cli, const struct kl_unlisted *u) {
-    for (size_t i = 0; i < json_array_size(u->computed); i++) {
-        kl_project__log(cli, "warning", "%s: the request is composed at run time, so it must run once under kalam dev",
-            json_string_value(json_array_get(u->computed, i)));
+    for (size_t i = 0; i < json_array_size(u->warnings); i++) {
+        kl_project__log(cli, "warning", "%s", json_string_value(json_array_get(u->warnings, i)));
     }
 }
 

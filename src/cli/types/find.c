@@ -17,37 +17,6 @@
 
 /* ---- scanning source text ---- */
 
-/* Returns the position after the string or template literal that starts at `at`. */
-static const char *skip_text(const char *at, const char *end, int depth);
-
-/* Returns the position after the brace that closes a `${` expression, whose contents start at `at`. */
-static const char *skip_value(const char *at, const char *end, int depth) {
-    for (int open = 1; at < end && depth < DEPTH_MAX; at++) {
-        if (*at == '\'' || *at == '"' || *at == '`') {
-            at = skip_text(at, end, depth + 1) - 1;
-        } else if (*at == '{') {
-            open++;
-        } else if (*at == '}' && --open == 0) {
-            return at + 1;
-        }
-    }
-    return end;
-}
-
-static const char *skip_text(const char *at, const char *end, int depth) {
-    char quote = *at++;
-    while (at < end && *at != quote) {
-        if (*at == '\\' && at + 1 < end) {
-            at += 2;
-        } else if (quote == '`' && at[0] == '$' && at + 1 < end && at[1] == '{') {
-            at = skip_value(at + 2, end, depth);
-        } else {
-            at++;
-        }
-    }
-    return at < end ? at + 1 : end;
-}
-
 enum token_kind { END, WORD, TEXT, SIGN };
 struct token {
     enum token_kind kind;
@@ -56,7 +25,36 @@ struct token {
 struct scanner {
     const char *at, *end;
     struct token now, previous;
+    int depth;            /* number of enclosing templates */
+    const char *unclosed; /* the start of a template or comment that the source does not close, or NULL */
 };
+
+static struct token advance(struct scanner *s);
+
+/* Returns the position after the brace that closes a `${` expression, whose contents start at `at`, or NULL. */
+static const char *skip_value(const char *at, const char *end, int depth) {
+    struct scanner s = {.at = at, .end = end, .now = {SIGN, KL_S("{")}, .depth = depth + 1};
+    for (int open = 1; depth < DEPTH_MAX && advance(&s).kind != END;) {
+        open += (s.now.text.ptr[0] == '{') - (s.now.text.ptr[0] == '}');
+        if (open == 0) {
+            return s.at;
+        }
+    }
+    return NULL;
+}
+
+/* Returns the position after the template that starts at `at`, or NULL if it is not closed. */
+static const char *skip_template(const char *at, const char *end, int depth) {
+    for (at++; at != NULL && at < end;) {
+        if (*at == '`') {
+            return at + 1;
+        }
+        bool has_next = at + 1 < end;
+        at = has_next && at[0] == '$' && at[1] == '{' ? skip_value(at + 2, end, depth)
+                                                      : at + 1 + (has_next && *at == '\\');
+    }
+    return NULL;
+}
 
 static bool is_word(char c) { return isalnum((unsigned char)c) || c == '_' || c == '$' || (unsigned char)c >= 0x80; }
 static bool is(struct token t, const char *word) { return t.kind == WORD && kl_slice_eq_str(t.text, word); }
@@ -80,26 +78,33 @@ static const char *skip_on_line(const char *at, const char *end) {
     return NULL;
 }
 
-static const char *skip_space_and_comments(const char *at, const char *end) {
-    while (at < end) {
-        if (at[0] == '/' && at + 1 < end && (at[1] == '/' || at[1] == '*')) {
-            const char *close = at[1] == '/' ? "\n" : "*/";
-            const char *found = memmem(at + 2, (size_t)(end - at) - 2, close, strlen(close));
-            at = found != NULL ? found + strlen(close) : end;
-        } else if (isspace((unsigned char)*at)) {
-            at++;
+/* Advances to the next token. A comment rarely follows a word or a colon directly, but a slash in the text of JSX does,
+ * as in a media type or a URL. Such a slash is a sign. */
+static void skip_space_and_comments(struct scanner *s) {
+    const char *start = s->at;
+    while (s->at < s->end) {
+        char next = s->at + 1 < s->end ? s->at[1] : '\0';
+        bool is_text = s->at == start && (next == '*' ? s->now.kind == WORD : is_sign(s->now, ":"));
+        if (s->at[0] == '/' && (next == '/' || next == '*') && !is_text) {
+            const char *close = next == '/' ? "\n" : "*/";
+            const char *found = memmem(s->at + 2, (size_t)(s->end - s->at) - 2, close, strlen(close));
+            s->unclosed = found == NULL && next == '*' ? s->at : s->unclosed;
+            s->at = found != NULL ? found + strlen(close) : s->end;
+        } else if (isspace((unsigned char)*s->at)) {
+            s->at++;
         } else {
             break;
         }
     }
-    return at;
 }
 
 static const char *lookahead_end(const struct scanner *s) { return s->at + KL_MIN(s->end - s->at, LOOKAHEAD_BYTES); }
 
 /* Reads the next token into s->now, and returns it. A regular expression is one SIGN. */
 static struct token advance(struct scanner *s) {
-    const char *before = s->at, *from = s->at = skip_space_and_comments(s->at, s->end), *after = NULL;
+    const char *before = s->at;
+    skip_space_and_comments(s);
+    const char *from = s->at, *after = NULL;
     enum token_kind kind = SIGN;
     s->previous = s->now;
     if (from == s->end) {
@@ -111,7 +116,11 @@ static struct token advance(struct scanner *s) {
         }
     } else if (*from == '`') {
         kind = TEXT;
-        after = skip_text(from, s->end, 0);
+        after = skip_template(from, s->end, s->depth);
+        if (after == NULL) {
+            s->unclosed = from;
+            after = s->end;
+        }
     } else if ((*from == '\'' || *from == '"') && (from != before || s->previous.kind != WORD)) {
         after = skip_on_line(from, s->end);
         kind = after != NULL ? TEXT : SIGN;
@@ -141,6 +150,7 @@ static bool read_text(struct kl_slice literal, bool is_tagged, struct kl_buf *ou
         } else if (quote == '`' && at[0] == '$' && at + 1 < end && at[1] == '{') {
             kl_buf_printf(out, "$%u", ++n);
             at = skip_value(at + 2, end, 0);
+            at = at != NULL ? at : end;
         } else {
             kl_buf_append(out, at, *at != '\r'); /* a template normalizes line endings */
             at++;
@@ -163,7 +173,7 @@ static struct kl_slice read_type(struct scanner *s) {
         return KL_SLICE_NONE;
     }
     struct kl_slice name = kl_slice_trim(kl_slice(s->at + 1, (size_t)(at - s->at) - 2));
-    bool plain = name.len > 0 && !isdigit((unsigned char)name.ptr[0]);
+    bool plain = name.len > 0 && isupper((unsigned char)name.ptr[0]); /* unlike `any` and the other keywords */
     for (size_t i = 0; i < name.len; i++) {
         plain = plain && is_word(name.ptr[i]);
     }
@@ -212,28 +222,49 @@ struct finder {
         int depth; /* 0 outside the first argument of a call that accepts a query */
         unsigned use;
         bool is_sql; /* no other library is likely to have a function of this name */
-        struct kl_slice type;
     } argument;
 };
 
 static char *copy_name(struct kl_slice name) { return name.len > 0 ? kl_xprintf("%.*s", KL_FMT(name)) : NULL; }
 
-/* Appends a query at the current token, and returns it. */
-static struct kl_types_query *add(struct finder *f, struct kl_slice sql, unsigned use) {
-    for (; f->counted < f->s.now.text.ptr; f->counted++) {
+/* Returns the line of a position, which must not precede that of the previous call. */
+static unsigned line_of(struct finder *f, const char *at) {
+    for (; f->counted < at; f->counted++) {
         f->line += *f->counted == '\n';
     }
+    return f->line;
+}
+
+/* Appends a query at the current token, and returns it. */
+static struct kl_types_query *add(struct finder *f, struct kl_slice sql, unsigned use) {
     struct kl_types_queries *out = f->out;
     out->all = kl_xrealloc(out->all, (out->n + 1) * sizeof(*out->all));
     out->all[out->n] = (struct kl_types_query){.sql = copy_name(sql),
         .path = kl_xstrdup(f->path),
-        .line = f->line,
+        .line = line_of(f, f->s.now.text.ptr),
         .uses = f->transaction_depth > 0 ? KL_TYPES_PART : use};
     return &out->all[out->n++];
 }
 
+/* Appends a reference to a name, which may be that of a constant with a query. */
+static void add_reference(struct finder *f, struct kl_slice name, unsigned use) {
+    add(f, KL_SLICE_NONE, use)->constant = copy_name(name);
+}
+
+/* Appends a reference for each `${name}` in the current template. */
+static void find_interpolated(struct finder *f) {
+    const char *at = f->s.now.text.ptr, *end = at + f->s.now.text.len;
+    while (f->s.now.text.ptr[0] == '`' && (at = memmem(at, (size_t)(end - at), "${", 2)) != NULL) {
+        struct scanner s = {.at = at += 2, .end = end};
+        if (at < end && is_word(*at) && advance(&s).kind == WORD && s.at < end && *s.at == '}') {
+            add_reference(f, s.now.text, KL_TYPES_PART);
+        }
+    }
+}
+
 /* Handles the current literal. `constant` is the name that it initializes, or empty. */
 static void find_literal(struct finder *f, struct kl_slice constant) {
+    find_interpolated(f);
     kl_auto_buf text = {0};
     bool is_exact = read_text(f->s.now.text, false, &text);
     struct kl_slice sql = kl_buf_view(&text), trimmed = kl_slice_trim(sql);
@@ -248,7 +279,6 @@ static void find_literal(struct finder *f, struct kl_slice constant) {
     struct kl_types_query *q = add(f, sql, is_argument ? f->argument.use : 0);
     q->is_computed = !is_exact || !(is_argument || (constant.len > 0 && !is_sign(after, "+.")));
     q->constant = copy_name(constant);
-    q->type = is_argument ? copy_name(f->argument.type) : NULL;
 }
 
 /* Handles `const NAME = literal` and `const NAME: string = literal`, after the keyword. */
@@ -319,12 +349,25 @@ static bool find_call(struct finder *f) {
     } else if (calls[i].use == KL_TYPES_PART) {
         find_transaction(f);
     } else {
-        f->argument = (struct argument){f->depth, calls[i].use, i == 0 || strcmp(calls[i].name, "sql") == 0, type};
+        f->argument = (struct argument){f->depth, calls[i].use, i == 0 || strcmp(calls[i].name, "sql") == 0};
     }
     return true;
 }
 
-void kl_types__find(struct kl_slice source, const char *path, struct kl_types_queries *out) {
+/* Handles the current word, which is not a known call. `in_argument` is true if it may be passed as a query. */
+static void find_reference(struct finder *f, bool in_argument) {
+    const char *next = f->s.at;
+    while (next < f->s.end && isspace((unsigned char)*next)) {
+        next++;
+    }
+    if (is_sign(f->s.previous, "+") || (next < f->s.end && *next == '+')) {
+        add_reference(f, f->s.now.text, KL_TYPES_PART);
+    } else if (in_argument || f->transaction_depth > 0) {
+        add_reference(f, f->s.now.text, f->argument.use);
+    }
+}
+
+enum kl_rc kl_types__find(struct kl_slice source, const char *path, struct kl_types_queries *out, struct kl_err *err) {
     struct finder f = {
         .s = {source.ptr, source.ptr + source.len}, .path = path, .out = out, .counted = source.ptr, .line = 1};
     while (advance(&f.s).kind != END) {
@@ -334,8 +377,8 @@ void kl_types__find(struct kl_slice source, const char *path, struct kl_types_qu
             find_literal(&f, KL_SLICE_NONE);
         } else if (is(t, "const")) {
             find_constant(&f);
-        } else if (t.kind == WORD && !find_call(&f) && (in_argument || f.transaction_depth > 0)) {
-            add(&f, KL_SLICE_NONE, f.argument.use)->constant = copy_name(t.text);
+        } else if (t.kind == WORD && !find_call(&f)) {
+            find_reference(&f, in_argument);
         } else if (is_sign(t, "([{")) {
             f.depth++;
         } else if (is_sign(t, ",)]}")) {
@@ -344,6 +387,13 @@ void kl_types__find(struct kl_slice source, const char *path, struct kl_types_qu
             f.transaction_depth = f.depth < f.transaction_depth ? 0 : f.transaction_depth;
         }
     }
+
+    if (f.s.unclosed != NULL) {
+        kl_fail(err, KL_E_INVALID_INPUT, "%s:%u: unterminated template or comment", path, line_of(&f, f.s.unclosed));
+        kl_err_hint(err, "If the text of an element has a single backtick or \"/*\", write it as a string in braces.");
+        return KL_E_INVALID_INPUT;
+    }
+    return KL_OK;
 }
 
 /* ---- files ---- */
@@ -428,6 +478,13 @@ static enum kl_rc walk_directory(const struct walk *w, const char *dir, int dept
 
 enum kl_rc kl_types__each_file(const char *pattern,
     enum kl_rc (*visit)(void *ctx, const char *path, struct kl_err *err), void *ctx, struct kl_err *err) {
+    struct stat st;
+    if (strchr(pattern, '{') != NULL || (stat(pattern, &st) == 0 && S_ISDIR(st.st_mode))) {
+        kl_fail(err, KL_E_INVALID_INPUT, "pattern \"%s\" has braces, or is a directory", pattern);
+        kl_err_hint(err, "Write one pattern for each kind of file, such as \"src/**/*.ts\".");
+        return KL_E_INVALID_INPUT;
+    }
+
     struct walk w = {pattern, visit, ctx};
     size_t n = strcspn(pattern, "*?");
     while (n > 0 && pattern[n - 1] != '/') { /* start at the deepest directory that has no wildcard */

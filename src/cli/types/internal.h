@@ -28,7 +28,7 @@ struct kl_types_query {
     /* The exact text, with $1, $2, ... for interpolated values. NULL if this is only a reference to a constant. */
     char *sql;
     json_t *statements; /* the strings of transaction([sql`...`, ...]), or NULL for any other query */
-    char *type;         /* the Name in client.sql<Name>, or NULL */
+    char *type;         /* the Name in client.sql<Name>`...`, or NULL */
     char *constant;     /* the name of the constant that holds it, or NULL */
     char *path;
     unsigned line;
@@ -71,13 +71,14 @@ char *kl_types__type(const char *variable);
 bool kl_types__has_default(const json_t *column);
 
 /* ---- queries in source files (find.c) ---- */
-/* Appends the queries of a source file, and its references to constants that may be queries. Performs no I/O. */
-void kl_types__find(struct kl_slice source, const char *path, struct kl_types_queries *out);
+/* Appends the queries of a source file, and its references to constants that may be queries. Performs no I/O. Fails if
+ * the file ends inside a template or a comment, because queries may then have been missed. */
+enum kl_rc kl_types__find(struct kl_slice source, const char *path, struct kl_types_queries *out, struct kl_err *err);
 /* Returns true if a path matches a glob pattern. * matches within one directory, ** matches any number of directories,
  * and ? matches one character. */
 bool kl_types__matches(const char *pattern, const char *path);
 /* Calls `visit` for each file that matches a glob pattern, in alphabetical order, and stops at the first error. Skips
- * node_modules and names that start with a dot. */
+ * node_modules and names that start with a dot. Rejects a directory and braces, which would match nothing. */
 enum kl_rc kl_types__each_file(const char *pattern,
     enum kl_rc (*visit)(void *ctx, const char *path, struct kl_err *err), void *ctx, struct kl_err *err);
 

@@ -259,16 +259,25 @@ static void put_row(const struct kl_types *t, const struct kl_types_query *q, st
         kl_buf_puts(out, q->params == NULL && !q->is_invalid ? "Record<string, unknown>" : "never");
         return;
     }
-    json_auto_t *by_name = json_object(); /* of several columns with one name, a row has the last */
+    json_auto_t *by_name = json_object();
     json_array_foreach(q->schema, i, column) { json_object_set(by_name, text_of(column, "name"), column); }
     const char *name;
     kl_buf_puts(out, "{\n");
     json_object_foreach(by_name, name, column) {
         kl_buf_puts(out, "      ");
         put_key(out, name);
-        kl_buf_puts(out, ": ");
-        put_type(column, type_of(column, t->bigint), out);
-        kl_buf_printf(out, "%s;\n", is_nullable(column) ? " | null" : "");
+        /* Of several columns with one name, a result has the last, and a watch has the first. */
+        const char *separator = ": ";
+        const json_t *namesake;
+        json_array_foreach(q->schema, i, namesake) {
+            if (strcmp(text_of(namesake, "name"), name) == 0) {
+                kl_buf_puts(out, separator);
+                put_type(namesake, type_of(namesake, t->bigint), out);
+                kl_buf_puts(out, is_nullable(namesake) ? " | null" : "");
+                separator = " | ";
+            }
+        }
+        kl_buf_puts(out, ";\n");
     }
     kl_buf_puts(out, "    }");
 }

@@ -16,7 +16,7 @@ enum kl_rc kl_types__read_file(void *queries, const char *path, struct kl_err *e
         return kl_path_exists(path) ? rc : KL_OK; /* an editor may be replacing the file */
     }
     if (text.len > 0 && !kl_slice_starts_with(kl_buf_view(&text), KL_S(KL_TYPES_HEADER))) {
-        kl_types__find(kl_buf_view(&text), path, out);
+        KL_TRY(kl_types__find(kl_buf_view(&text), path, out, err));
     }
     return out->n <= QUERIES_MAX ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "too many queries (maximum %d)", QUERIES_MAX);
 }

@@ -11,7 +11,10 @@
 static void expect_found(const char *source, const char *expect) {
     struct kl_types_queries queries = {0};
     kl_auto_buf found = {0};
-    kl_types__find(kl_slice_str(source), "a.ts", &queries);
+    struct kl_err err = {0};
+    if (kl_types__find(kl_slice_str(source), "a.ts", &queries, &err) != KL_OK) {
+        kl_buf_printf(&found, "%s\n", err.msg);
+    }
     kl_types__resolve(&queries);
     for (size_t i = 0; i < queries.n; i++) {
         const struct kl_types_query *q = &queries.all[i];
@@ -32,11 +35,15 @@ static void finds_calls(void **state) {
     expect_found("a.sql`\\`x\\` \\${no}`", "1  1: `x` ${no}\n");
     expect_found("// a.sql`A`\n/*\n a.sql`C` */\nsql`D`; a.sql('E'); a.sqlite`F`; 'a.sql`G`'; f.watch('a b')", "");
     expect_found("c.watch<Row>(\n  'SELECT \"a\"', [1]); useLiveQuery<X>(a ? `SELCT 2` : null)",
-        "2 Row 2: SELECT \"a\"\n2 X 2: SELCT 2\n");
+        "2  2: SELECT \"a\"\n2  2: SELCT 2\n");
     expect_found("c.watch('chat.messages'); c.watch('SELECT a' + a); c.watch(`SELECT ${a}`); c.watch(text); c.watch(",
         "1  0?: SELECT a\n1  2?: SELECT $1\n");
     expect_found("x = /[`/]/; <p>Don't {c.query('SELECT 1')} \"</p>; a.sql`B`", "1  1: SELECT 1\n1  1: B\n");
-    expect_found("a.sql`SELECT ${", "1  1: SELECT $1\n");
+    expect_found("x = `\"${v.replace(/\"/g, '\"\"') /* ` */}\"`; a.sql<any>`A`", "1  1: A\n");
+    expect_found("<p>image/* at https://a.org {a.sql`A`}</p>; /* b */", "1  1: A\n");
+    expect_found("<p>\n`</p>", "a.ts:2: unterminated template or comment\n");
+    expect_found("<p>a /* b</p>; a.sql`A`", "a.ts:1: unterminated template or comment\n");
+    expect_found("a.sql`SELECT ${", "a.ts:1: unterminated template or comment\n1  1: SELECT $1\n");
     expect_found("a.sql<", "");
     expect_found("a.sql", "");
     expect_found("", "");
@@ -49,6 +56,8 @@ static void finds_constants_and_transactions(void **state) {
         "1 A 3: SELECT 1\n3 B 1: delete from t\n");
     expect_found("const A = 'Select a file from the list'; const B = 'DELETE'; const C = 'update failed'", "");
     expect_found("const A = 'SELECT a' + b; const B = `SELECT ${c}`", "1 A 0?: SELECT a\n1 B 0?: SELECT $1\n");
+    expect_found("const A = 'SELECT 1'; const B = `${A} b`; c.sql(B)", "1 A 4: SELECT 1\n");
+    expect_found("const A = 'SELECT 1'; const B = A + ' b'; c.sql('(' + A)", "1 A 4: SELECT 1\n");
     expect_found("c.transaction([sql`A ${a}`, sql`B ${b}`,]); c.sql`C`", "1  1: A $1; B $1\n1  1: C\n");
     expect_found("const A = 'SELECT 1'; c.transaction([{ sql: A }]); c.transaction((tx) => tx.sql`B`); c.sql`C`",
         "1 A 4: SELECT 1\n1  4: B\n1  1: C\n");
