@@ -308,22 +308,40 @@ static enum kl_rc check_names(struct kl_frame *f, kl_routine_probe *probe, void 
     return KL_OK;
 }
 
+/* An instruction that has passed the check with a cached plan. A plan is reused only where its names resolve in the
+ * same way, so the result outlasts the checker. Each thread has its own plans, and therefore its own results. */
+struct passed_check {
+    uint64_t plan_id, instruction;
+};
+static _Thread_local struct passed_check passed_checks[256];
+
+/* Returns a hash of the instruction as it was written. Instructions with different variables can share a plan. */
+static uint64_t hash_instruction(const struct kl_instruction *in, struct kl_slice sql) {
+    uint64_t hash = kl_slice_hash(sql);
+    for (const struct kl_variable_use *use = in->uses; use != NULL; use = use->next) {
+        hash = (hash + use->from) * 31 + kl_slice_hash(use->name);
+    }
+    return hash;
+}
+
 enum kl_rc kl_routine_check_ambiguity(struct kl_ambiguity_checker *checker, struct kl_frame *f, struct kl_slice sql,
     uint64_t plan_id, void *ctx, struct kl_err *err) {
     if (f->at->uses == NULL || f->routine->prefers_variables) {
         return KL_OK;
     }
 
-    /* A cached plan is reused only where its names resolve in the same way, so a result for it outlasts `checker`. */
-    if (plan_id != 0 && f->at->uses->unambiguous_plan == plan_id) {
+    uint64_t instruction = hash_instruction(f->at, sql);
+    struct passed_check *known = &passed_checks[(instruction + plan_id) % KL_LEN(passed_checks)];
+    if (plan_id != 0 && known->plan_id == plan_id && known->instruction == instruction) {
         return KL_OK;
     }
-    uint64_t hash = kl_slice_hash(sql) ^ (uintptr_t)f->at;
+
+    uint64_t hash = instruction ^ (uintptr_t)f->at;
     uint64_t *slot = &checker->passed[hash % KL_LEN(checker->passed)];
     if (*slot != hash) {
         KL_TRY(check_names(f, checker->probe, ctx, err));
         *slot = hash;
-        f->at->uses->unambiguous_plan = plan_id;
+        *known = (struct passed_check){plan_id, instruction};
     }
     return KL_OK;
 }
