@@ -342,6 +342,7 @@ test('mentions match whole names, and follow edits and deletions', async (t) => 
     ['@Anna, and @ada herself', 'anna'],
     ['@annabel or **@ANN**', 'ann'],
     ['me@ann.example X'],
+    ['https://example.org/@ann/post, `@ann` and @ann-marie'],
     ['Hello\n@ZOË (.*) K. and @ann', 'ann', 'odd'],
     ['@Zoë (x) K.'],
   ]) {
@@ -443,6 +444,7 @@ const HOSTILE = [
   '[a](javascript:window.ran=1) [b](JaVa&#x53;cript:alert(1)) <javascript:alert(1)> [c](data:text/html,x) [d](#settings)',
   '[e](https://evil.test/"onmouseover="window.ran=1 "a\\" onfocus=\\"window.ran=1") [f](//evil.test)',
   '```"><img src=//evil.test>\n</code><img src=//evil.test>\n```',
+  '>>>>>>>>>>a\n\n'.repeat(615),
   `${'>'.repeat(3000)} deep\n\n${'[*'.repeat(2000)}`,
 ];
 
@@ -487,6 +489,7 @@ async function converse(t: TestContext, first: 'desktop' | 'phone') {
   const elements = await cleo.page
     .locator('.markdown *')
     .evaluateAll((all) => all.map((one) => [one.localName, ...one.getAttributeNames().sort()].join(' ')));
+  assert.ok(elements.length < 500);
   for (const element of elements) {
     assert.match(element, /^(p|br|em|strong|ul|li|blockquote|pre|code( class)?|a href rel target( title)?)$/);
   }

@@ -4,7 +4,7 @@ CREATE NAMESPACE team;
 -- OWNER_COLUMN includes a row in its owner's export, and deletes it when the account is erased.
 CREATE TABLE team.people (
   id TEXT PRIMARY KEY DEFAULT CURRENT_USER(),
-  name TEXT NOT NULL CHECK (length(name) BETWEEN 1 AND 40 AND name !~* '^\W*assistant\W*$'),
+  name TEXT NOT NULL CHECK (length(name) <= 40 AND name !~* '^(\s*|\W*assistant\W*)$'),
   UNIQUE (id, name)
 ) WITH (OWNER_COLUMN = 'id');
 -- A direct conversation is a room without a name and an invitation.
@@ -91,7 +91,7 @@ GRANT EXECUTE ON FUNCTION team.join_room, team.find_room, team.create_room, team
 CREATE FUNCTION team.open_direct(person TEXT) RETURNS BIGINT LANGUAGE plpgsql SECURITY DEFINER AS $$
 DECLARE room_id BIGINT := (SELECT room FROM team.members WHERE peer = person AND user_id = CURRENT_USER);
 BEGIN
-  IF room_id IS NULL AND person <> CURRENT_USER AND EXISTS (
+  IF room_id IS NULL AND person <> CURRENT_USER AND kalam_user_exists(person) AND EXISTS (
     SELECT FROM team.members a JOIN team.members b USING (room) WHERE a.user_id = CURRENT_USER AND b.user_id = person
   ) THEN
     INSERT INTO team.rooms (invitation) VALUES (NULL) RETURNING id INTO room_id;
@@ -214,10 +214,11 @@ CREATE INDEX ON team.mentions (room, message);
 CREATE POLICY see ON team.mentions FOR SELECT USING (user_id = CURRENT_USER());
 CREATE POLICY dismiss ON team.mentions FOR DELETE USING (user_id = CURRENT_USER());
 
--- Returns true if a text contains @name as a whole word. A name is not a pattern, so an uppercase X replaces it.
+-- Returns true if a text contains @name as a whole word, and not in a link's path or at the start of code. A name is not
+-- a pattern, so an uppercase X replaces it.
 CREATE FUNCTION team.has_mention(body TEXT, name TEXT) RETURNS BOOLEAN LANGUAGE sql IMMUTABLE AS $$
   SELECT strpos(lower(body), '@' || lower(name)) > 0
-    AND replace(lower(body), '@' || lower(name), 'X') ~ '(^|\W)X(\W|$)';
+    AND replace(lower(body), '@' || lower(name), 'X') ~ '(^|[^\w/`])X([^\w-]|$)';
 $$;
 
 -- An edit notifies only the members that it adds. A member has at most 100 unread mentions in a room.

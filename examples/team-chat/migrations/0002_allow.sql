@@ -35,7 +35,7 @@ ALLOW STATEMENT context_end AS $$
   SELECT max(id) AS id FROM (SELECT id FROM team.messages WHERE room = $1 AND id >= $2 ORDER BY id LIMIT 25) later$$;
 ALLOW STATEMENT mentions AS $$SELECT user_id, room, message FROM team.mentions WHERE user_id = CURRENT_USER()$$;
 ALLOW STATEMENT mention_text AS $$
-  SELECT p.name, left(m.body, 200) AS body
+  SELECT m.sender, p.name, left(m.body, 200) AS body
   FROM team.messages m LEFT JOIN team.members p ON p.user_id = m.sender AND p.room = m.room WHERE m.id = $1$$;
 ALLOW STATEMENT dismiss_mentions AS $$
   DELETE FROM team.mentions WHERE user_id = CURRENT_USER() AND room = $1 AND message <= $2$$;

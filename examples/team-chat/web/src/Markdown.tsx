@@ -11,6 +11,12 @@ markdown.renderer.rules.link_open = (tokens, i, options, _, renderer) => {
   return renderer.renderToken(tokens, i, options);
 };
 
-export const Markdown = ({ text }: { text: string }) => (
-  <div className="markdown" dangerouslySetInnerHTML={{ __html: markdown.render(text) }} />
-);
+const MAX_TAGS = 600; // One message could otherwise have thousands of elements, and a few would freeze the page.
+
+export function Markdown({ text }: { text: string }) {
+  const html = markdown.render(text);
+  if (html.split('<').length > MAX_TAGS) {
+    return <div className="markdown plain">{text}</div>;
+  }
+  return <div className="markdown" dangerouslySetInnerHTML={{ __html: html }} />;
+}

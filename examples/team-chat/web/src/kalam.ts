@@ -219,17 +219,18 @@ export interface Queries {
       reactions: unknown | null;
     };
   };
+  '\n  SELECT m.sender, p.name, left(m.body, 200) AS body\n  FROM team.messages m LEFT JOIN team.members p ON p.user_id = m.sender AND p.room = m.room WHERE m.id = $1': {
+    params: [string | number | bigint | null];
+    row: {
+      sender: string;
+      name: string | null;
+      body: string | null;
+    };
+  };
   '\n  SELECT max(id) AS id FROM (SELECT id FROM team.messages WHERE room = $1 AND id >= $2 ORDER BY id LIMIT 25) later': {
     params: [string | number | bigint | null, string | number | bigint | null];
     row: {
       id: string | null;
-    };
-  };
-  '\n  SELECT p.name, left(m.body, 200) AS body\n  FROM team.messages m LEFT JOIN team.members p ON p.user_id = m.sender AND p.room = m.room WHERE m.id = $1': {
-    params: [string | number | bigint | null];
-    row: {
-      name: string | null;
-      body: string | null;
     };
   };
   '\n  SELECT r.id, coalesce(r.name, p.name, \'Former member\') AS name, r.invitation, me.peer, me.since, me.start\n  FROM team.members me JOIN team.rooms r ON r.id = me.room\n    LEFT JOIN team.members p ON p.user_id = me.peer AND p.room = me.room\n  WHERE me.user_id = CURRENT_USER()': {

@@ -3,14 +3,16 @@ import { useLiveQuery } from '@kalamdb/react';
 import { useEffect, useRef, useState } from 'react';
 import { client, ignore } from './client';
 import type { TeamMentions } from './kalam';
+import { ASSISTANT } from './Message';
 import { DISMISS_MENTIONS, MENTION_TEXT, MENTIONS } from './queries';
 
 const getPermission = () => globalThis.Notification?.permission;
 
 async function notify({ room, message }: TeamMentions) {
-  const [{ name, body }] = await client.sql(MENTION_TEXT, [message]);
+  const [{ sender, name, body }] = await client.sql(MENTION_TEXT, [message]);
+  const author = name ?? (sender === ASSISTANT ? 'Assistant' : 'A former member');
   // Notifications with the same tag replace each other, so several tabs show only one.
-  const notification = new Notification(`${name ?? 'Assistant'} mentioned you`, { body: body!, tag: message });
+  const notification = new Notification(`${author} mentioned you`, { body: body!, tag: message });
   notification.onclick = () => {
     focus();
     location.assign(`#room=${room}`);

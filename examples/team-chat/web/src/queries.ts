@@ -67,7 +67,7 @@ export const CONTEXT_END = `
 
 export const MENTIONS = 'SELECT user_id, room, message FROM team.mentions WHERE user_id = CURRENT_USER()';
 export const MENTION_TEXT = `
-  SELECT p.name, left(m.body, 200) AS body
+  SELECT m.sender, p.name, left(m.body, 200) AS body
   FROM team.messages m LEFT JOIN team.members p ON p.user_id = m.sender AND p.room = m.room WHERE m.id = $1`;
 export const DISMISS_MENTIONS = `
   DELETE FROM team.mentions WHERE user_id = CURRENT_USER() AND room = $1 AND message <= $2`;
