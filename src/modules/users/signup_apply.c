@@ -1,25 +1,18 @@
-/* The changes of accounts and email tokens for each kind of sign-up operation. Runs on the metadata writer thread,
- * possibly several times for one operation (account_change.h). See signup.c for the design. */
+/* The changes of accounts for each kind of sign-up operation. Runs on the metadata writer thread, possibly several
+ * times for one operation (account_change.h). See signup.c for the design, and signup_mail.h for the emails. */
 #include "modules/users/signup_apply.h"
 #include "auth/mail_details.h"
 #include "auth/password_account.h"
 #include "auth/self_deleted.h"
 #include "auth/supabase.h"
 #include "catalog/tag_map.h"
-#include "modules/topics/topics.h"
 #include "modules/users/audit.h"
+#include "modules/users/signup_mail.h"
 #include "storage/writer/erased.h"
-#include "txn/topic_ops.h"
 
 #include <stdio.h>
 
-/* An address receives this multiple of a client's hourly limit. One client can cause twice that limit with a burst. */
-#define CLIENTS_PER_RECIPIENT 3
-
 #define ERASURE_POLLS_MAX 40
-
-/* The user in the claims of all magic links, so that they agree with each other and dispute every other request. */
-#define MAGIC_LINK_CLAIMANT KL_S("magic link")
 
 enum kl_rc kl__signup_reject(struct kl__signup *x, enum kl_rc rc, const char *code, const char *message) {
     x->op->code = code;
@@ -36,102 +29,8 @@ static enum kl_rc reject_ended_session(struct kl__signup *x) {
     return kl__signup_reject(x, KL_E_PERMISSION_DENIED, "forbidden", "the session has ended; log in again");
 }
 
-static struct kl_slice session_of(const struct kl_signup_op *op) {
-    return op->session != NULL ? kl_slice(op->session->session, sizeof(op->session->session)) : KL_SLICE_NONE;
-}
-
 static bool is_by_admin(const struct kl_signup_op *op) {
     return op->kind == KL_SIGNUP_CREATE || (op->kind == KL_SIGNUP_UPDATE && op->session == NULL);
-}
-
-/* ---- emails ---- */
-
-/* Appends the JSON payload of a message in auth.mails. */
-static void describe_mail(const struct kl__signup *x, const char *type, const struct kl_mail_token *t,
-    struct kl_slice token, struct kl_buf *out) {
-    kl_buf_printf(out, "{\"type\":\"%s\",\"email\":", type);
-    kl_json_str(out, t->email);
-    kl_buf_puts(out, ",\"user_id\":");
-    kl_json_str(out, t->user);
-    kl_buf_printf(out, ",\"token\":\"%.*s\",\"expires_at\":\"", KL_FMT(token));
-    kl_rfc3339(out, t->expires_us);
-    if (x->op->link.is_requested) {
-        static const char *const types[] = {[KL_MAIL_CONFIRM] = "signup",
-            [KL_MAIL_RESET] = "recovery",
-            [KL_MAIL_CHANGE] = "email_change",
-            [KL_MAIL_LOGIN] = "magiclink"};
-        kl_buf_printf(out, "\",\"link\":\"%s/verify?token=%.*s&type=%s&redirect_to=",
-            kl_tokens_supabase_url(x->change.cmd.engine->options.tokens), KL_FMT(token), types[t->purpose]);
-        kl_percent_encode(out, x->op->link.redirect_to, "");
-    }
-    kl_buf_puts(out, "\"}");
-}
-
-/* Stores the token and publishes the message that requests its email. If the token has no user or `type` is NULL, no
- * email is sent. If the request is rate limited, no email is sent either, and the function still returns KL_OK. */
-static enum kl_rc send_mail(
-    struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const char *type, struct kl_mail_token *t) {
-    struct kl_topic *topic = kl_cat_topic(w->cat, KL_S(KL__MAILS_NAMESPACE), KL_S(KL__MAILS_TOPIC));
-    struct kl_buf token = {0}, mail = {0};
-    if (topic == NULL) {
-        return kl__signup_reject(x, KL_E_PERMISSION_DENIED, "forbidden",
-            "this server does not send email; an administrator must run CREATE TOPIC auth.mails");
-    }
-    t->sent_us = x->now_us;
-    t->expires_us = x->now_us + (int64_t)w->engine->options.signup.mail_token_minutes * 60 * KL_US_PER_SEC;
-    const struct kl_mail_details details = {.metadata = t->purpose == KL_MAIL_CONFIRM ? x->metadata : KL_SLICE_NONE,
-        .is_link = x->op->link.is_requested,
-        .challenge = x->op->link.challenge,
-        .session = session_of(x->op)};
-    bool takes_address = t->purpose == KL_MAIL_CONFIRM || t->purpose == KL_MAIL_CHANGE;
-    if (takes_address && kl_tokens_supabase_url(w->engine->options.tokens) != NULL) {
-        KL_TRY(kl_address_claim_add(s->batch, t, details.metadata, &w->scratch, &x->change.cmd.err));
-    }
-
-    /* A stranger's link may be useless to the owner, so it must not suppress the owner's own. */
-    kl_auto_buf flow_id = {0};
-    bool has_flow = x->op->kind == KL_SIGNUP_RECOVER || (x->op->kind == KL_SIGNUP_MAGIC_LINK && t->user.len > 0);
-    if (has_flow && kl_tokens_supabase_url(w->engine->options.tokens) != NULL) {
-        kl_buf_lstr(&flow_id, details.challenge);
-        kl_buf_lstr(&flow_id, x->op->link.redirect_to);
-    }
-    const struct kl_mail_flow flow = {kl_buf_view(&flow_id), CLIENTS_PER_RECIPIENT * x->op->max_client_mails_per_hour};
-    enum kl_rc rc = kl_mail_token_put_for_flow(s->batch, t, flow, &w->scratch, &token, &x->change.cmd.err);
-    if (rc == KL_OK && t->user.len > 0 && (details.metadata.len > 0 || details.is_link)) {
-        rc = kl_mail_token_add_details(
-            s->batch, t->purpose, kl_buf_view(&token), &details, &w->scratch, &x->change.cmd.err);
-    }
-    if (rc == KL_OK && t->user.len > 0 && type != NULL) {
-        describe_mail(x, type, t, kl_buf_view(&token), &mail);
-        const struct kl_topic_op op = {
-            .kind = KL_TOPIC_PUBLISH, .topic = topic, .value = kl_buf_view(&mail), .user = t->user};
-        rc = token.failed || mail.failed ? kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory")
-                                         : kl__topic_add(w, &op, &x->change.cmd.err);
-    }
-    kl_buf_deinit(&token);
-    kl_buf_deinit(&mail);
-    return rc == KL_E_RATE_LIMIT ? KL_OK : rc;
-}
-
-/* Returns true if the account's password may be reset by email. Any consumer of auth.mails can use the tokens in it, so
- * resets are limited to password accounts with the role user. */
-static bool may_reset(const struct kl_user *u) {
-    return u->role == KL_ROLE_USER && u->auth_type == KL_AUTH_PASSWORD && !u->is_suspended;
-}
-
-/* Returns true if a link may log in to the account, which /auth/v1 must also be able to describe. */
-static bool may_open(const struct kl_user *u) { return may_reset(u) && kl_account_id_is_uuid(u->id); }
-
-/* Stores a password reset token and requests its email. `holder` is the account that has the address, or NULL. No email
- * is sent if there is no account or it may not be reset. */
-static enum kl_rc send_reset(
-    struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const char *type, const struct kl_user *holder) {
-    struct kl_mail_token t = {.purpose = KL_MAIL_RESET, .email = x->op->email};
-    if (holder != NULL && may_reset(holder)) {
-        t.user = holder->id;
-        t.token_epoch = holder->token_epoch;
-    }
-    return send_mail(x, w, s, type, &t);
 }
 
 /* ---- accounts ---- */
@@ -200,37 +99,6 @@ static enum kl_rc place_new_id(struct kl__signup *x) {
     return KL_OK;
 }
 
-/* Applies a sign-up that requests a link, or a request to send that link again. If the address has an account, the
- * sign-up is stored without its email, so that the future id is just as stable as for a new address. */
-static enum kl_rc send_signup_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
-    struct kl_signup_op *op = x->op;
-    struct kl_pending_signup pending;
-    KL_TRY(kl_pending_signup_get(NULL, s->batch, op->email, &w->scratch, &pending, &x->change.cmd.err));
-    const struct kl_slice hash = pending.token.password_hash;
-    struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM,
-        .email = op->email,
-        .user = pending.token.user.len > 0 ? pending.token.user : kl_slice_str(x->new_id),
-        .password_hash = x->repeats_password ? x->signup_hashes[0] : kl_slice_str(x->hash)};
-    if (op->kind == KL_SIGNUP_RESEND) {
-        if (!pending.details.is_link) {
-            return KL_OK;
-        }
-        t.password_hash = hash;
-        x->metadata = pending.details.metadata;
-    } else if (hash.len > 0 && x->signup_hashes[0].len == 0) {
-        x->signup_hashes[0] = kl_arena_dup(op->arena, hash);
-        x->must_compare = true;
-        return x->signup_hashes[0].ptr != NULL ? KL_OK : kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
-    }
-    snprintf(op->future_id, sizeof(op->future_id), "%.*s", KL_FMT(t.user));
-
-    struct kl_user holder;
-    enum kl_rc rc = kl_user_by_email(NULL, s->batch, op->email, &w->scratch, &holder, &x->change.cmd.err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
-    KL_TRY(send_mail(x, w, s, rc == KL_OK ? NULL : "confirm", &t));
-    return rc == KL_OK && op->kind == KL_SIGNUP_EMAIL ? send_reset(x, w, s, "exists", &holder) : KL_OK;
-}
-
 /* Applies a sign-up by email. If addresses need no confirmation, completes the account immediately. Otherwise requests
  * a confirmation email, or a reset email if the address already has an account. */
 static enum kl_rc apply_email(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
@@ -252,17 +120,17 @@ static enum kl_rc apply_email(struct kl__signup *x, struct kl__writer *w, struct
         return complete_user(x, w, &t, &u);
     }
     if (op->link.is_requested) {
-        return send_signup_link(x, w, s);
+        return kl__signup_send_signup_link(x, w, s);
     }
     rc = kl_user_by_email(NULL, s->batch, op->email, &w->scratch, &holder, &x->change.cmd.err);
     if (rc == KL_OK && !t.user_exists && kl_tokens_supabase_url(w->engine->options.tokens) != NULL) {
-        KL_TRY(send_mail(x, w, s, NULL, &t)); /* see send_signup_link */
+        KL_TRY(kl__signup_send_mail(x, w, s, NULL, &t)); /* see kl__signup_send_signup_link */
     }
     if (rc == KL_OK) {
-        return send_reset(x, w, s, "exists", &holder);
+        return kl__signup_send_reset(x, w, s, "exists", &holder);
     }
     if (rc == KL_E_NOT_FOUND) {
-        return send_mail(x, w, s, "confirm", &t);
+        return kl__signup_send_mail(x, w, s, "confirm", &t);
     }
     return rc;
 }
@@ -352,15 +220,6 @@ static enum kl_rc apply_confirm(
     return complete_user(x, w, &t, &u);
 }
 
-static enum kl_rc apply_recover(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
-    struct kl_user holder;
-    enum kl_rc rc = kl_user_by_email(NULL, s->batch, x->op->email, &w->scratch, &holder, &x->change.cmd.err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
-    return send_reset(x, w, s, "reset", rc == KL_OK ? &holder : NULL);
-}
-
 static enum kl_rc audit_change(
     struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const char *action, struct kl_slice user) {
     const char *target = kl_arena_printf(&w->scratch, "user:%.*s", KL_FMT(user));
@@ -400,29 +259,12 @@ static enum kl_rc apply_reset(struct kl__signup *x, struct kl__writer *w, struct
         return kl__signup_reject_token(x);
     }
     KL_TRY(rc);
-    if (!kl_slice_eq(u.id, t.user) || u.token_epoch != t.token_epoch || !may_reset(&u)) {
+    if (!kl_slice_eq(u.id, t.user) || u.token_epoch != t.token_epoch || !kl__signup_may_reset(&u)) {
         return kl__signup_reject_token(x);
     }
 
     kl_mail_token_remove(s->batch, &t);
     return reset_credentials(x, w, s, &u);
-}
-
-/* Requests the email that confirms a new address. If an account has the address, stores a token that grants nothing. */
-static enum kl_rc send_change(
-    struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const struct kl_user *u) {
-    struct kl_user holder;
-    enum kl_rc rc = kl_user_by_email(NULL, s->batch, x->op->email, &w->scratch, &holder, &x->change.cmd.err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
-    struct kl_mail_token t = {.purpose = KL_MAIL_CHANGE,
-        .email = x->op->email,
-        .user = rc == KL_OK ? KL_SLICE_NONE : u->id,
-        .user_exists = true,
-        .password_hash = u->auth_type == KL_AUTH_ANONYMOUS ? kl_slice_str(x->hash) : KL_SLICE_NONE,
-        .token_epoch = u->token_epoch};
-    return send_mail(x, w, s, "change", &t);
 }
 
 /* Sets a new address in `u`, which makes it a password account, and invalidates the user's email tokens. */
@@ -441,7 +283,7 @@ static enum kl_rc apply_change(struct kl__signup *x, struct kl__writer *w, struc
     struct kl_mail_token t = {.purpose = KL_MAIL_CHANGE, .email = x->op->email};
     struct kl_user u;
     KL_TRY(kl_user_get_in_batch(s->batch, x->op->user, &w->scratch, &u, &x->change.cmd.err));
-    if (!may_reset(&u) || u.deleted_us != 0) {
+    if (!kl__signup_may_reset(&u) || u.deleted_us != 0) {
         return kl__signup_reject(x, KL_E_PERMISSION_DENIED, "forbidden",
             u.auth_type == KL_AUTH_ANONYMOUS
                 ? "an anonymous account has no address to change; sign up instead"
@@ -456,7 +298,7 @@ static enum kl_rc apply_change(struct kl__signup *x, struct kl__writer *w, struc
     } else if (u.token_epoch != x->op->verified_epoch) {
         return reject_ended_session(x);
     } else if (w->engine->options.signup.confirm_email) {
-        return send_change(x, w, s, &u);
+        return kl__signup_send_change(x, w, s, &u);
     }
 
     KL_TRY(set_email(x, w, s, t.email, &u));
@@ -475,27 +317,6 @@ static enum kl_rc apply_metadata(struct kl__signup *x, struct kl__writer *w, str
 
 /* ---- links ---- */
 
-/* Requests a magic link. Stores a token in every case, and sends it if it can open or create an account. */
-static enum kl_rc send_magic_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
-    struct kl_mail_token t = {.purpose = KL_MAIL_LOGIN, .email = x->op->email};
-    struct kl_user holder;
-    bool may_create = x->op->link.may_create && w->engine->options.signup.allow_signup;
-    enum kl_rc rc = kl_user_by_email(NULL, s->batch, t.email, &w->scratch, &holder, &x->change.cmd.err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
-    if (rc == KL_OK && may_open(&holder)) {
-        t.user = holder.id;
-        t.user_exists = true;
-        t.token_epoch = holder.token_epoch;
-    } else if (rc != KL_OK && may_create) {
-        t.user = kl_slice_str(x->new_id);
-    }
-    KL_TRY(send_mail(x, w, s, "login", &t));
-
-    /* The recipient could open another person's sign-up link instead, which must then set no password. */
-    t.user = MAGIC_LINK_CLAIMANT;
-    return may_create ? kl_address_claim_add(s->batch, &t, x->metadata, &w->scratch, &x->change.cmd.err) : KL_OK;
-}
-
 /* Creates the account of a magic link, without a password. Its metadata is that which all pending requests agree on. */
 static enum kl_rc create_for_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s,
     const struct kl_mail_token *t, const struct kl_address_claim *claim) {
@@ -508,7 +329,7 @@ static enum kl_rc create_for_link(struct kl__signup *x, struct kl__writer *w, st
     struct kl_user u;
     enum kl_rc rc = find_anonymous(x, w, s, t, &u);
     KL_TRY(rc == KL_E_NOT_FOUND ? kl__signup_reject_token(x) : rc);
-    x->metadata = kl_slice_eq(claim->user, MAGIC_LINK_CLAIMANT) ? claim->metadata : KL_SLICE_NONE;
+    x->metadata = kl_slice_eq(claim->user, KL__MAGIC_LINK_CLAIMANT) ? claim->metadata : KL_SLICE_NONE;
     kl_mail_token_remove(s->batch, t);
     return complete_user(x, w, t, &u);
 }
@@ -536,7 +357,7 @@ static enum kl_rc apply_magic_link(struct kl__signup *x, struct kl__writer *w, s
 
     /* The holder of an unproved account must not be able to invalidate the link by changing the password. */
     bool is_current = u.token_epoch == t->token_epoch || !kl_user_email_is_proved(&u);
-    if (!may_open(&u) || !is_current || (t->user_exists && !kl_slice_eq(u.id, t->user))) {
+    if (!kl__signup_may_open(&u) || !is_current || (t->user_exists && !kl_slice_eq(u.id, t->user))) {
         return kl__signup_reject_token(x);
     }
     kl_mail_token_remove(s->batch, t);
@@ -584,7 +405,8 @@ static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct 
     }
     kl_mail_token_remove(s->batch, &t);
     if (t.purpose == KL_MAIL_RESET) {
-        return may_open(&u) && kl_slice_ieq(u.email, t.email) ? open_account(x, w, s, &u) : kl__signup_reject_token(x);
+        return kl__signup_may_open(&u) && kl_slice_ieq(u.email, t.email) ? open_account(x, w, s, &u)
+                                                                         : kl__signup_reject_token(x);
     }
 
     /* A recipient who has just signed up could mistake this email, from another person's account, for their own. */
@@ -624,7 +446,7 @@ static enum kl_rc apply_update(struct kl__signup *x, struct kl__writer *w, struc
     if (u.deleted_us != 0 || u.role != KL_ROLE_USER) {
         return kl__signup_reject(x, KL_E_PERMISSION_DENIED, "forbidden", "the account was deleted or has another role");
     }
-    if (kl_session_is_revoked(w->engine->options.tokens, session_of(op)) ||
+    if (kl_session_is_revoked(w->engine->options.tokens, kl__signup_session_of(op)) ||
         (op->session != NULL && !kl_user_accepts_grant(&u, op->session))) {
         return reject_ended_session(x);
     }
@@ -657,7 +479,7 @@ static enum kl_rc apply_update(struct kl__signup *x, struct kl__writer *w, struc
         KL_TRY(audit_change(x, w, s, "RESET_PASSWORD", u.id));
     }
     KL_TRY(save_user(x, w, &u));
-    return sends_link ? send_change(x, w, s, &u) : KL_OK;
+    return sends_link ? kl__signup_send_change(x, w, s, &u) : KL_OK;
 }
 
 /* Rejects metadata that would be lost, because the account has no row. */
@@ -688,9 +510,9 @@ enum kl_rc kl__signup_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__
     case KL_SIGNUP_UPDATE:
         return apply_update(x, w, s);
     case KL_SIGNUP_RESEND:
-        return send_signup_link(x, w, s);
+        return kl__signup_send_signup_link(x, w, s);
     case KL_SIGNUP_MAGIC_LINK:
-        return send_magic_link(x, w, s);
+        return kl__signup_send_magic_link(x, w, s);
     case KL_SIGNUP_OPEN_LINK:
         return apply_link(x, w, s);
     case KL_SIGNUP_SET_METADATA:
@@ -703,7 +525,7 @@ enum kl_rc kl__signup_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__
     case KL_SIGNUP_CONFIRM:
         return apply_confirm(x, w, s, NULL);
     case KL_SIGNUP_RECOVER:
-        return apply_recover(x, w, s);
+        return kl__signup_send_recovery(x, w, s);
     case KL_SIGNUP_RESET:
         return apply_reset(x, w, s);
     case KL_SIGNUP_CHANGE_EMAIL:
