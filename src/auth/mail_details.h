@@ -38,7 +38,8 @@ struct kl_pending_signup {
 enum kl_rc kl_pending_signup_get(struct kl_kv *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
     struct kl_pending_signup *ret, struct kl_err *err);
 
-/* Sets *ret to whether the latest magic link that would create an account for the address is unused and valid. */
+/* Sets *ret to whether a request for a magic link is pending for an address without an account, even if it sent no
+ * email. */
 enum kl_rc kl_magic_link_is_pending(
     struct kl_batch *b, struct kl_slice email, struct kl_arena *arena, bool *ret, struct kl_err *err);
 

@@ -357,12 +357,17 @@ enum kl_rc kl_pending_signup_get(struct kl_kv *s, struct kl_batch *b, struct kl_
 
 enum kl_rc kl_magic_link_is_pending(
     struct kl_batch *b, struct kl_slice email, struct kl_arena *arena, bool *ret, struct kl_err *err) {
-    struct kl_mail_token t = {.purpose = KL_MAIL_LOGIN, .email = email, .user = KL_S("any new id")};
-    const struct kl_auth__key key = request_key(&t);
-    struct details details;
-    enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(&key), arena, &t, &details, err);
-    *ret = rc == KL_OK && kl_clock_wall_us() < t.expires_us;
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    const struct kl_slice users[] = {KL_S("any new id"), KL_SLICE_NONE};
+    *ret = false;
+    for (size_t i = 0; i < KL_LEN(users); i++) {
+        struct kl_mail_token t = {.purpose = KL_MAIL_LOGIN, .email = email, .user = users[i]};
+        const struct kl_auth__key key = request_key(&t);
+        struct details details;
+        enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(&key), arena, &t, &details, err);
+        KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+        *ret |= rc == KL_OK && kl_clock_wall_us() < t.expires_us;
+    }
+    return KL_OK;
 }
 
 static struct kl_auth__key claim_key(struct kl_slice email) {

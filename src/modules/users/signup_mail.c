@@ -165,7 +165,9 @@ enum kl_rc kl__signup_send_magic_link(struct kl__signup *x, struct kl__writer *w
     }
     KL_TRY(kl__signup_send_mail(x, w, s, "login", &t));
 
-    /* The recipient could open another person's sign-up link instead, which must then set no password. */
+    /* The requester could open a stranger's link instead, especially if this request has sent no email. That link must
+     * then set no password or metadata. */
     t.user = KL__MAGIC_LINK_CLAIMANT;
-    return may_create ? kl_address_claim_add(s->batch, &t, x->metadata, &w->scratch, &x->change.cmd.err) : KL_OK;
+    return kl_address_claim_add(
+        s->batch, &t, may_create ? x->metadata : KL_SLICE_NONE, &w->scratch, &x->change.cmd.err);
 }

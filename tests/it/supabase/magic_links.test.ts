@@ -299,6 +299,36 @@ for (const [name, start] of Object.entries(deployments)) {
       await ok(verify(server, token));
     });
 
+    test("a request that sends no email also disputes a stranger's links", async () => {
+      const options = { data: { team: 'evil' } };
+      const changer = authOf(server);
+      await ok(changer.signInAnonymously());
+      const attacks = {
+        signup: (email: string) => authOf(server).signUp({ email, password, options }),
+        otp: (email: string) => authOf(server).signInWithOtp({ email, options }),
+        change: (email: string) => changer.updateUser({ email, password }),
+      };
+      for (const [kind, attack] of Object.entries(attacks)) {
+        for (const order of ['before', 'after']) {
+          const email = `unsent-${kind}-${order}@example.org`;
+          const steps = [
+            () => attack(email),
+            () => authOf(server).signInWithOtp({ email, options: { ...options, shouldCreateUser: false } }),
+          ];
+          for (const step of order === 'before' ? steps : steps.reverse()) {
+            assert.ifError((await step()).error);
+          }
+          const { access_token, error_code } = fragment(await openMail(server, email));
+          if (kind === 'change') {
+            assert.equal(error_code, 'email_exists');
+          } else {
+            assert.deepEqual((await ok(authOf(server).getUser(access_token))).user.user_metadata, {});
+          }
+          await passwordFails(server, email);
+        }
+      }
+    });
+
     test('concurrent links for a new address create one account', async () => {
       const email = 'gus@example.org';
       const tokens = [];
