@@ -12,6 +12,9 @@ struct kl_mail_details {
     bool is_link;              /* the token alone logs its user in, through /auth/v1/verify */
     struct kl_slice challenge; /* the PKCE challenge of a link; may be empty */
     struct kl_slice session;   /* the id of the session that has requested a link; may be empty */
+    /* The client address (kl_ip_limit_key) of the link's requester. It is empty if the requester may not be the person
+     * who has chosen the token's password. */
+    struct kl_slice requester;
 };
 /* Decides if a link is sent although its address has received another within KL_MAIL_PAUSE_S. */
 struct kl_mail_flow {

@@ -9,7 +9,7 @@
  *
  *   u8 format 1 | SHA-256 of the secret, 32 bytes | s email | s user | s password hash | u32 token epoch
  *     | u8 the user exists | i64 sent | i64 expires | optional: s metadata of the sign-up
- *     | only for a link: s PKCE challenge | s session id
+ *     | only for a link: s PKCE challenge | s session id | optional: s client address of the requester
  *
  * The sign-up of an anonymous user also writes the value under a third key, which limits such emails per address:
  *
@@ -109,6 +109,7 @@ static void encode_details(const struct kl_mail_details *d, struct kl_buf *recor
     if (d->is_link) {
         kl_buf_lstr(record, d->challenge);
         kl_buf_lstr(record, d->session);
+        kl_buf_lstr(record, d->requester);
     }
     KL_ASSERT(!record->failed);
 }
@@ -136,6 +137,7 @@ static enum kl_rc decode_token(
     ret_details->mail.is_link = r.ptr != r.end;
     ret_details->mail.challenge = r.ptr != r.end ? kl_read_lstr(&r) : KL_SLICE_NONE;
     ret_details->mail.session = ret_details->mail.is_link ? kl_read_lstr(&r) : KL_SLICE_NONE;
+    ret_details->mail.requester = r.ptr != r.end ? kl_read_lstr(&r) : KL_SLICE_NONE;
     if (r.failed || r.ptr != r.end || format != KL_AUTH_RECORD_FORMAT || ret->email.len > KL_EMAIL_MAX ||
         (ret->user.len > 0 && kl_user_id_check(ret->user, NULL) != KL_OK)) {
         return kl_fail(err, KL_E_CORRUPT, "the record of an email token is corrupt");

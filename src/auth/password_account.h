@@ -4,7 +4,8 @@
 
 #include "auth/auth.h"
 
-/* Returns true if the account's address was proved with an email token, or set by an administrator. */
+/* Returns true if the account's address was set by an administrator, or proved with an email token by the holder of
+ * the account's credentials. */
 bool kl_user_email_is_proved(const struct kl_user *u);
 /* Records whether the address is proved. Every change of a password account's address must call it. The new auth_data
  * is allocated in the arena. Does nothing for other types of accounts, whose addresses never count as proved. */

@@ -23,6 +23,9 @@ enum kl_signup_kind {
     KL_SIGNUP_MAGIC_LINK, /* requests a link that logs in as `email`; `metadata` applies only to a new account */
     /* uses the `token` of a link with link.purpose, and returns link.challenge; `email` is empty or its recipient */
     KL_SIGNUP_OPEN_LINK,
+    /* marks `email` as proved if `user` still has it and `verified_epoch`; the caller must have verified the PKCE code
+     * of a link that returned link.provable_email */
+    KL_SIGNUP_PROVE,
 };
 /* An email link that logs its user in without further input (ADR 089). */
 struct kl_signup_link {
@@ -30,6 +33,8 @@ struct kl_signup_link {
     struct kl_slice redirect_to, challenge; /* either may be empty */
     enum kl_mail_purpose purpose;
     bool may_create; /* for KL_SIGNUP_MAGIC_LINK, an address without an account gets a link too */
+    /* Returned by KL_SIGNUP_OPEN_LINK: the address that the verifier of `challenge` would prove, or empty. */
+    struct kl_slice provable_email;
 };
 struct kl_signup_op {
     enum kl_signup_kind kind;
@@ -45,7 +50,7 @@ struct kl_signup_op {
     /* On input, the user whose access token came with the request and whose id the account keeps, or empty. On output,
      * the user to log in next, or empty if there is none. */
     struct kl_slice user;
-    struct kl_slice address;            /* client address, used for fair scheduling of password hashing */
+    struct kl_slice address;            /* client address, for fair hashing and to recognize a link's requester */
     struct kl_slice client_ip;          /* client IP address for the audit log */
     const _Atomic bool *cancelled;      /* set when the client has disconnected */
     uint32_t max_client_mails_per_hour; /* the limit of each client address; 0 means no limit */

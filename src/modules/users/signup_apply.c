@@ -71,7 +71,8 @@ static enum kl_rc save_user(struct kl__signup *x, struct kl__writer *w, struct k
 
 /* Records how the operation has obtained the new address of `u`: from an email token, an administrator, or the user. */
 static enum kl_rc record_proof(struct kl__signup *x, struct kl__writer *w, struct kl_user *u) {
-    return kl_user_set_email_proved(u, x->op->token.len > 0 || is_by_admin(x->op), &w->scratch, &x->change.cmd.err);
+    bool is_proved = (x->op->token.len > 0 && !x->is_unproved) || is_by_admin(x->op);
+    return kl_user_set_email_proved(u, is_proved, &w->scratch, &x->change.cmd.err);
 }
 
 /* Turns the account into a password account with the token's email address. An anonymous user's existing tokens stay
@@ -364,6 +365,27 @@ static enum kl_rc apply_magic_link(struct kl__signup *x, struct kl__writer *w, s
     return open_account(x, w, s, &u);
 }
 
+/* Leaves the address of a link unproved, because its recipient or a mail scanner may have opened it for an attacker who
+ * keeps a password or a session. Only the link's PKCE verifier can then prove the address (apply_prove). */
+static enum kl_rc withhold_proof(struct kl__signup *x, struct kl_slice email, const struct kl_mail_details *details) {
+    x->is_unproved = true;
+    x->op->link.provable_email = kl_arena_dup(x->op->arena, details->requester.len > 0 ? email : KL_S(""));
+    return x->op->link.provable_email.ptr != NULL ? KL_OK : kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
+}
+
+/* Marks the address as proved, unless the account has changed since its link was opened. */
+static enum kl_rc apply_prove(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_user u;
+    KL_TRY(kl_user_get_in_batch(s->batch, x->op->user, &w->scratch, &u, &x->change.cmd.err));
+    if (u.deleted_us != 0 || u.token_epoch != x->op->verified_epoch || !kl_slice_ieq(u.email, x->op->email)) {
+        return kl__signup_reject_token(x);
+    }
+    KL_TRY(kl_user_set_email_proved(&u, true, &w->scratch, &x->change.cmd.err));
+    kl_user_put(s->batch, &u);
+    x->user = x->op->user;
+    return KL_OK;
+}
+
 /* Uses the token of a link, and returns its account after confirming the sign-up or the new address, if any. */
 static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
     struct kl_err *err = &x->change.cmd.err;
@@ -393,6 +415,10 @@ static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct 
         is_contested |= t.password_hash.len == 0 || !kl_slice_eq(t.password_hash, pending.token.password_hash);
         const struct kl_slice hash = is_contested ? KL_S("") : t.password_hash;
         snprintf(x->hash, sizeof(x->hash), "%.*s", KL_FMT(hash));
+        /* Without PKCE, only the client address can show that the person who has chosen the password opens the link. */
+        if (!is_contested && (details.requester.len == 0 || !kl_slice_eq(details.requester, x->op->address))) {
+            KL_TRY(withhold_proof(x, t.email, &details));
+        }
         return apply_confirm(x, w, s, is_contested ? &claim.metadata : NULL);
     }
 
@@ -420,6 +446,8 @@ static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct 
         u.password_hash = KL_SLICE_NONE;
         u.token_epoch++;
         x->ends_sessions = true;
+    } else {
+        KL_TRY(withhold_proof(x, t.email, &details));
     }
     KL_TRY(set_email(x, w, s, t.email, &u));
     return save_user(x, w, &u);
@@ -500,6 +528,8 @@ enum kl_rc kl__signup_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__
     struct kl__signup *x = KL_CONTAINER_OF(c, struct kl__signup, change.cmd);
     struct kl_user anonymous = new_user(x, kl_slice_str(x->new_id));
     x->metadata = x->op->metadata;
+    x->requester = x->op->address;
+    x->is_unproved = false;
     if (x->metadata.len > 0 || x->change.app_metadata.len > 0) {
         KL_TRY(check_has_row(x, w));
     }
@@ -515,6 +545,8 @@ enum kl_rc kl__signup_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__
         return kl__signup_send_magic_link(x, w, s);
     case KL_SIGNUP_OPEN_LINK:
         return apply_link(x, w, s);
+    case KL_SIGNUP_PROVE:
+        return apply_prove(x, w, s);
     case KL_SIGNUP_SET_METADATA:
         return apply_metadata(x, w, s);
     case KL_SIGNUP_ANONYMOUS:

@@ -15,13 +15,15 @@ struct kl__signup {
     /* For CONFIRM, the hashes of the passwords that an anonymous user gave in the token's sign-up and in the latest
      * one. For a sign-up with a link, the first is that of the pending sign-up. Each may be empty. */
     struct kl_slice signup_hashes[2];
-    bool repeats_password;    /* for CONFIRM, true if the new password matches one of signup_hashes */
-    char new_id[37];          /* id for the account, if the operation creates one */
-    struct kl_slice user;     /* id of the account that the operation has created or changed */
-    struct kl_slice metadata; /* for the account's row; from the operation or its token */
-    bool changes_user;        /* true if the operation has changed an existing account */
-    bool ends_sessions;       /* true if it has incremented the account's token epoch */
-    bool must_compare;        /* the command has done nothing, because signup_hashes[0] is outdated */
+    bool repeats_password;     /* for CONFIRM, true if the new password matches one of signup_hashes */
+    char new_id[37];           /* id for the account, if the operation creates one */
+    struct kl_slice user;      /* id of the account that the operation has created or changed */
+    struct kl_slice metadata;  /* for the account's row; from the operation or its token */
+    bool changes_user;         /* true if the operation has changed an existing account */
+    bool ends_sessions;        /* true if it has incremented the account's token epoch */
+    bool must_compare;         /* the command has done nothing, because signup_hashes[0] is outdated */
+    bool is_unproved;          /* a link sets the address, but another person may hold the account's credentials */
+    struct kl_slice requester; /* for kl_mail_details.requester */
     int64_t now_us;
     /* For CONFIRM, the state of a predecessor: an account with the same address that its own user has deleted. */
     bool has_predecessor;       /* its SHARED rows have not been erased yet */

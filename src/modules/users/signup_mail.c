@@ -49,7 +49,8 @@ enum kl_rc kl__signup_send_mail(
     const struct kl_mail_details details = {.metadata = t->purpose == KL_MAIL_CONFIRM ? x->metadata : KL_SLICE_NONE,
         .is_link = x->op->link.is_requested,
         .challenge = x->op->link.challenge,
-        .session = kl__signup_session_of(x->op)};
+        .session = kl__signup_session_of(x->op),
+        .requester = x->requester};
     bool takes_address = t->purpose == KL_MAIL_CONFIRM || t->purpose == KL_MAIL_CHANGE;
     if (takes_address && kl_tokens_supabase_url(w->engine->options.tokens) != NULL) {
         KL_TRY(kl_address_claim_add(s->batch, t, details.metadata, &w->scratch, &x->change.cmd.err));
@@ -111,6 +112,7 @@ enum kl_rc kl__signup_send_signup_link(struct kl__signup *x, struct kl__writer *
         }
         t.password_hash = hash;
         x->metadata = pending.details.metadata;
+        x->requester = kl_slice_eq(op->address, pending.details.requester) ? op->address : KL_SLICE_NONE;
     } else if (hash.len > 0 && x->signup_hashes[0].len == 0) {
         x->signup_hashes[0] = kl_arena_dup(op->arena, hash);
         x->must_compare = true;

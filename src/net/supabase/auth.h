@@ -17,7 +17,8 @@ struct kl_net__account {
     struct kl_slice user; /* the account that the request changes or logs in */
     /* If not empty, the result or the error is a redirect to this allowed target. */
     struct kl_slice redirect_to;
-    struct kl_slice challenge; /* if not empty, that redirect has a PKCE code instead of a session */
+    struct kl_slice challenge;      /* if not empty, that redirect has a PKCE code instead of a session */
+    struct kl_slice provable_email; /* if not empty, the exchange of that code proves this address */
     struct kl_slice link_type;
     struct kl_slice new_email; /* an address that the user has requested */
     struct kl_net__identity caller;

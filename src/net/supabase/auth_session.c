@@ -1,7 +1,8 @@
 /* The grants of /auth/v1/token, and /auth/v1/logout.
  *
  * A PKCE code is a signed kl_oauth_code, under other keys than those for MCP. Only its redemption is stored, so it
- * works on any node, and the session begins only when the client has presented the verifier. */
+ * works on any node, and the session begins only when the client has presented the verifier. Its field `client`
+ * holds the digest of the email address that the exchange proves, or that of an empty string. */
 #include "modules/users/logout.h"
 #include "modules/users/redeem.h"
 #include "net/core/feed_wait.h"
@@ -101,6 +102,7 @@ void kl_net__account_log_in(struct kl_net__request *r, struct kl_slice user) {
         .challenge = a->challenge};
     kl_auto_buf query = {0};
     kl_token_id_new(code.id);
+    kl_oauth_digest(a->provable_email.len > 0 ? a->provable_email : KL_S(""), code.client);
     kl_buf_puts(&query, "code=");
     kl_oauth_code_seal(&keys, &code, &query);
     kl_net__account_redirect(r, kl_buf_view(&query), KL_SLICE_NONE);
@@ -139,6 +141,22 @@ static void reject_code(struct kl_net__request *r) {
     kl_net__account_reject(r, 404, "flow_state_not_found", "the code is invalid or already used");
 }
 
+static bool proves_email(const struct kl_oauth_code *code, struct kl_slice email) {
+    uint8_t digest[KL_OAUTH_DIGEST_BYTES];
+    if (email.len == 0) {
+        return false;
+    }
+    kl_oauth_digest(email, digest);
+    return memcmp(digest, code->client, sizeof(digest)) == 0;
+}
+
+static void on_proved(struct kl_signup_op *op) {
+    if (kl_net__account_resume(op)) {
+        kl_net__account_log_in(op->ctx, op->user);
+    }
+}
+
+/* Logs the code's user in, after recording the proof of the address that the code completes, if any. */
 static void on_redeemed(struct kl_redeem *x) {
     struct kl_net__request *r = x->ctx;
     const struct kl_oauth_code *code = &kl_net__account(r)->code;
@@ -150,6 +168,10 @@ static void on_redeemed(struct kl_redeem *x) {
         reject_code(r);
     } else if (x->rc != KL_OK) {
         kl_net__respond_failure(r, x->rc, &x->err);
+    } else if (proves_email(code, u.email)) {
+        const struct kl_signup_op op = {
+            .kind = KL_SIGNUP_PROVE, .user = u.id, .email = u.email, .verified_epoch = code->epoch, .done = on_proved};
+        kl_net__submit_signup(r, &op);
     } else {
         kl_net__account_log_in(r, u.id);
     }

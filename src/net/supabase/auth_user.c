@@ -158,6 +158,7 @@ static void on_link_used(struct kl_signup_op *op) {
         return;
     }
     kl_net__account(r)->challenge = op->link.challenge;
+    kl_net__account(r)->provable_email = op->link.provable_email;
     kl_net__account(r)->user = op->user;
     if (op->has_ended_sessions) {
         kl_net__after_feed(r, KL_FEED_CONFIRMED, log_in_by_link);

@@ -13,9 +13,13 @@ export const config = {
   'supabase.redirect_urls': [site, 'myapp://login'],
 };
 
+/** Returns the header with which a request comes from a client address, if the server trusts the test as a proxy. */
+export const from = (ip?: string): Record<string, string> => (ip ? { 'x-forwarded-for': ip } : {});
+
 /** Returns the client of a web server, which uses PKCE and keeps its state in cookies. */
-export function withCookies(server: Server, jar = new Map<string, string>()) {
+export function withCookies(server: Server, jar = new Map<string, string>(), ip?: string) {
   return createServerClient(server.url, publishableKey, {
+    global: { headers: from(ip) },
     cookies: {
       getAll: () => [...jar].map(([name, value]) => ({ name, value })),
       setAll: (cookies) => cookies.forEach(({ name, value }) => jar.set(name, value)),
@@ -24,11 +28,12 @@ export function withCookies(server: Server, jar = new Map<string, string>()) {
 }
 
 /** Requests the URL from the server, and returns the target of the redirect. */
-export async function open(server: Server, url: URL): Promise<URL> {
-  const reply = await fetch(server.url + url.pathname + url.search, { redirect: 'manual' });
+export async function open(server: Server, url: URL, ip?: string): Promise<URL> {
+  const reply = await fetch(server.url + url.pathname + url.search, { redirect: 'manual', headers: from(ip) });
   assert.equal(reply.status, 303, await reply.text());
   return new URL(reply.headers.get('location')!);
 }
-export const openMail = async (server: Server, email: string) => await open(server, await lastLink(server, email));
+export const openMail = async (server: Server, email: string, ip?: string) =>
+  await open(server, await lastLink(server, email), ip);
 export const fragment = (url: URL) => Object.fromEntries(new URLSearchParams(url.hash.slice(1)));
 export const codeOf = (url: URL) => url.searchParams.get('code') ?? assert.fail(url.href);

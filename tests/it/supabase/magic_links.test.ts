@@ -1,6 +1,6 @@
 // Tests magic links through Supabase's unmodified clients.
 import assert from 'node:assert/strict';
-import { randomUUID } from 'node:crypto';
+import { createHash, randomUUID } from 'node:crypto';
 import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import type { Client } from '../lib/http.js';
@@ -9,7 +9,7 @@ import { Server } from '../lib/server.js';
 import { authFails, authOk, bearer, callAuth, clientOf, lastToken, mailsTo } from '../lib/signup.js';
 import { connect, publishableKey, secretKey } from '../lib/supabase.js';
 import { deployments, fails, lastLink, newPassword, ok, password } from '../lib/supabase_auth.js';
-import { codeOf, config, fragment, open, openMail, site, withCookies } from '../lib/supabase_links.js';
+import { codeOf, config, fragment, from, open, openMail, site, withCookies } from '../lib/supabase_links.js';
 import { describe, slowIf, test } from '../lib/test.js';
 import { type Message, Socket } from '../lib/ws.js';
 
@@ -30,6 +30,24 @@ async function request(server: Server, email: string, options = {}): Promise<str
   return mails[0].token;
 }
 const logIn = async (server: Server, email: string) => (await ok(verify(server, await request(server, email)))).user!;
+
+/** Sends a request that must succeed to /auth/v1, and returns its response. */
+async function send(server: Server, route: string, body: object, headers: Record<string, string> = {}) {
+  const [method, path] = route.split(' ');
+  const init = { method, headers: { apikey: publishableKey, ...headers }, body: JSON.stringify(body) };
+  const reply = await fetch(`${server.url}/auth/v1/${path}`, init);
+  const text = await reply.text();
+  assert.equal(reply.status, 200, text);
+  return JSON.parse(text);
+}
+const code_verifier = 'v'.repeat(43);
+const pkce = {
+  code_challenge: createHash('sha256').update(code_verifier).digest('base64url'),
+  code_challenge_method: 's256',
+};
+const exchange = (server: Server, target: URL) =>
+  send(server, 'POST token?grant_type=pkce', { auth_code: codeOf(target), code_verifier });
+const [otherNetwork, thirdNetwork] = ['203.0.113.200', '203.0.113.201'];
 
 /** Creates an account with a password as an administrator, and returns its id. */
 async function create(server: Server, email: string, role = 'user', id: string = randomUUID()): Promise<string> {
@@ -81,7 +99,7 @@ for (const [name, start] of Object.entries(deployments)) {
     let server: Server;
     let tenant: Client;
     before(async () => {
-      nodes = await start(config);
+      nodes = await start({ ...config, 'security.trusted_proxy_ranges': ['127.0.0.1/32'] });
       [server] = nodes;
       await server.root().ok(`CREATE USER 'tenant' WITH PASSWORD '${password}' ROLE service CREATEROLE`);
       tenant = await server.login('tenant');
@@ -165,6 +183,47 @@ for (const [name, start] of Object.entries(deployments)) {
       await ok(authOf(server).signInWithPassword({ email, password }));
     });
 
+    test("a stranger's link proves no address for the stranger's credentials", async () => {
+      const sessionOf = async (email: string) => {
+        await create(server, `old-${email}`);
+        return bearer((await authOk(server, 'login', { email: `old-${email}`, password })).access_token);
+      };
+      const anonymous = async () => bearer((await authOk(server, 'anonymous')).access_token);
+      const attacks: Record<string, (email: string, flow: object) => Promise<unknown>> = {
+        signup: (email, flow) => send(server, 'POST signup', { email, password, ...flow }, from(thirdNetwork)),
+        change: async (email, flow) => send(server, 'PUT user', { email, ...flow }, await sessionOf(email)),
+        anonymous: async (email, flow) => send(server, 'PUT user', { email, password, ...flow }, await anonymous()),
+      };
+      for (const [kind, attack] of Object.entries(attacks)) {
+        for (const use of ['implicit', 'pkce', 'verify']) {
+          const email = `opened-${kind}-${use}@example.org`;
+          await attack(email, use === 'pkce' ? pkce : {});
+          if (use === 'verify') {
+            const type = kind === 'signup' ? 'signup' : 'email_change';
+            await ok(authOf(server).verifyOtp({ type, token_hash: await lastToken(server, email) }));
+          } else {
+            await openMail(server, email);
+          }
+          const attacker = await credentials(server, email);
+          assert.equal((await logIn(server, email)).id, attacker.id);
+          await attacker.assertDiscarded();
+        }
+      }
+    });
+
+    test('a PKCE code proves only the address of its own link', async () => {
+      const [first, own, email] = ['first', 'own', 'swapped'].map((local) => `code-${local}@example.org`);
+      await create(server, first);
+      const session = bearer((await authOk(server, 'login', { email: first, password })).access_token);
+      await send(server, 'PUT user', { email: own, ...pkce }, session);
+      const target = await openMail(server, own);
+      await send(server, 'PUT user', { email }, session);
+      await openMail(server, email);
+      await exchange(server, target);
+      await logIn(server, email);
+      await passwordFails(server, email);
+    });
+
     test('a recovery link does the same', async () => {
       const email = 'recover@example.org';
       await squat(email);
@@ -231,10 +290,16 @@ for (const [name, start] of Object.entries(deployments)) {
           await authOk(server, 'reset', { token: await lastToken(server, email), password });
         },
         change: async (email) => {
-          const auth = authOf(server);
-          await ok(auth.setSession(await squatted(`old-${email}`)));
-          await ok(auth.updateUser({ email }));
-          await openMail(server, email);
+          await send(server, 'PUT user', { email, ...pkce }, bearer((await squatted(`old-${email}`)).access_token));
+          await exchange(server, await openMail(server, email, otherNetwork));
+        },
+        pkce: async (email) => {
+          await send(server, 'POST signup', { email, password, ...pkce });
+          await exchange(server, await openMail(server, email, otherNetwork));
+        },
+        'same-network': async (email) => {
+          await send(server, 'POST signup', { email, password }, from('2001:db8::1'));
+          await openMail(server, email, '2001:db8::2');
         },
       };
       for (const [kind, prove] of Object.entries(proofs)) {
@@ -460,6 +525,24 @@ test('links follow the settings, and proofs survive restarts and restores', asyn
   await passwordFails(server, squatted);
   await logIn(server, kept);
   await ok(authOf(server).signInWithPassword({ email: kept, password }));
+});
+
+test("resending a stranger's sign-up does not prove its password", async (t) => {
+  const clock = adjustableClock();
+  const proxy = { 'security.trusted_proxy_ranges': ['127.0.0.1/32'] };
+  const server = await Server.start({ config: { ...config, ...proxy }, env: clock.env });
+  t.after(() => server.stop());
+  const [own, email] = ['own@example.org', 'ann@example.org'];
+  await send(server, 'POST signup', { email: own, password });
+  await send(server, 'POST signup', { email, password }, from(otherNetwork));
+  clock.set(2);
+  for (const address of [own, email]) {
+    await send(server, 'POST resend', { type: 'signup', email: address, ...pkce });
+    await exchange(server, await openMail(server, address));
+    await logIn(server, address);
+  }
+  await ok(authOf(server).signInWithPassword({ email: own, password }));
+  await passwordFails(server, email);
 });
 
 test('links expire, and are limited for each recipient and each client', async (t) => {
