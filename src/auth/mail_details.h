@@ -18,13 +18,21 @@ struct kl_mail_details {
 };
 /* Decides if a link is sent although its address has received another within KL_MAIL_PAUSE_S. */
 struct kl_mail_flow {
-    struct kl_slice id;    /* encodes whatever decides if the client can use the email, such as its PKCE challenge */
-    uint32_t max_per_hour; /* of such additional emails to one address; 0 means no limit */
+    struct kl_slice id;     /* encodes whatever decides if the client can use the email, such as its PKCE challenge */
+    uint32_t max_per_hour;  /* of such additional emails to one address; 0 means no limit */
+    struct kl_slice client; /* the client address of the request */
 };
 /* Works like kl_mail_token_put. Unless the flow's id is empty, a recent email causes KL_E_RATE_LIMIT only if it is
- * unused and for the same flow, or if the address has reached the hourly limit. */
+ * unused and for the same flow, or if the address has reached the hourly limit. In the latter case, the flow is
+ * stored as the client's waiting flow. */
 enum kl_rc kl_mail_token_put_for_flow(struct kl_batch *b, const struct kl_mail_token *t, struct kl_mail_flow flow,
     struct kl_arena *arena, struct kl_buf *out, struct kl_err *err);
+/* Reads the id of the client's waiting flow for the purpose and address of `t` into the arena. Returns KL_E_NOT_FOUND
+ * if there is none. */
+enum kl_rc kl_waiting_flow_get(struct kl_batch *b, const struct kl_mail_token *t, struct kl_slice client,
+    struct kl_arena *arena, struct kl_slice *ret_id, struct kl_err *err);
+/* Removes that flow, if it exists. */
+void kl_waiting_flow_remove(struct kl_batch *b, const struct kl_mail_token *t, struct kl_slice client);
 /* Adds details to the token that kl_mail_token_put has just returned. */
 enum kl_rc kl_mail_token_add_details(struct kl_batch *b, enum kl_mail_purpose purpose, struct kl_slice token,
     const struct kl_mail_details *details, struct kl_arena *arena, struct kl_err *err);

@@ -15,11 +15,12 @@
  *
  *   's' | u8 slot below ANONYMOUS_MAILS                the latest email that has used this slot
  *
- * If links are enabled, a request for recovery or a magic link writes up to two more keys. The value of the second has
- * no secret, and a count in place of the token epoch.
+ * If links are enabled, a request for recovery or a magic link writes up to two of these keys. The value of 'n' has
+ * no secret, and a count in place of the token epoch. That of 'w' has no secret, and a flow's id as its metadata.
  *
  *   'f' | first 16 bytes of SHA-256 of account, flow   the latest email of this flow (kl_mail_token_put_for_flow)
  *   'n'                                                the emails that were sent despite the pause, until it expires
+ *   'w' | first 16 bytes of SHA-256 of a client        the client's latest flow that got no email because of 'n'
  *
  * If links are enabled, the purpose KL_MAIL_CONFIRM has one more key, whose value has no secret or password:
  *
@@ -253,6 +254,38 @@ static enum kl_rc count_extra_mail(
     return KL_OK;
 }
 
+static struct kl_auth__key waiting_key(const struct kl_mail_token *t, struct kl_slice client) {
+    unsigned char hash[SHA256_DIGEST_LENGTH];
+    SHA256((const unsigned char *)client.ptr, client.len, hash);
+    return with_suffix(address_key_of(t), 'w', hash);
+}
+
+static void put_waiting_flow(struct kl_batch *b, const struct kl_mail_token *t, struct kl_mail_flow flow) {
+    const struct kl_auth__key key = waiting_key(t, flow.client);
+    kl_auto_buf record = {0};
+    encode_token(t, (char[SHA256_DIGEST_LENGTH]){0}, &record);
+    encode_details(&(struct kl_mail_details){.metadata = flow.id}, &record);
+    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
+}
+
+enum kl_rc kl_waiting_flow_get(struct kl_batch *b, const struct kl_mail_token *t, struct kl_slice client,
+    struct kl_arena *arena, struct kl_slice *ret_id, struct kl_err *err) {
+    const struct kl_auth__key key = waiting_key(t, client);
+    struct kl_mail_token found;
+    struct details details;
+    KL_TRY(read_token(NULL, b, kl_auth__key_view(&key), arena, &found, &details, err));
+    if (kl_clock_wall_us() >= found.expires_us) {
+        return KL_E_NOT_FOUND;
+    }
+    *ret_id = details.mail.metadata;
+    return KL_OK;
+}
+
+void kl_waiting_flow_remove(struct kl_batch *b, const struct kl_mail_token *t, struct kl_slice client) {
+    const struct kl_auth__key key = waiting_key(t, client);
+    kl_batch_del(b, KL_CF_META, kl_auth__key_view(&key));
+}
+
 enum kl_rc kl_mail_token_put(
     struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err) {
     return kl_mail_token_put_for_flow(b, t, (struct kl_mail_flow){0}, arena, out, err);
@@ -275,6 +308,9 @@ enum kl_rc kl_mail_token_put_for_flow(struct kl_batch *b, const struct kl_mail_t
     if (rc == KL_E_RATE_LIMIT && flow.id.len > 0) {
         KL_TRY(check_flow_pause(b, &flow_key, t, arena, err));
         rc = count_extra_mail(b, t, flow.max_per_hour, arena, err);
+        if (rc == KL_E_RATE_LIMIT) {
+            put_waiting_flow(b, t, flow);
+        }
     }
     KL_TRY(rc);
 
@@ -286,6 +322,7 @@ enum kl_rc kl_mail_token_put_for_flow(struct kl_batch *b, const struct kl_mail_t
     kl_batch_put(b, KL_CF_META, kl_auth__key_view(&token_key), kl_buf_view(&record));
     if (flow.id.len > 0) {
         kl_batch_put(b, KL_CF_META, kl_auth__key_view(&flow_key), kl_buf_view(&record));
+        kl_waiting_flow_remove(b, t, flow.client);
     }
     if (t->user_exists && t->purpose != KL_MAIL_LOGIN) {
         rc = claim_slot(b, t, kl_buf_view(&record), arena, err);

@@ -21,7 +21,8 @@ enum kl_signup_kind {
     KL_SIGNUP_UPDATE,     /* changes any of `email`, `password` and the metadata of `user` in one commit */
     KL_SIGNUP_RESEND,     /* sends another link for the pending sign-up of `email` */
     KL_SIGNUP_MAGIC_LINK, /* requests a link that logs in as `email`; `metadata` applies only to a new account */
-    /* uses the `token` of a link with link.purpose, and returns link.challenge; `email` is empty or its recipient */
+    /* uses the `token` of a link with link.purpose, and returns link.challenge, and link.redirect_to if it replaces the
+     * link's target; `email` is empty or its recipient */
     KL_SIGNUP_OPEN_LINK,
     /* marks `email` as proved if `user` still has it and `verified_epoch`; the caller must have verified the PKCE code
      * of a link that returned link.provable_email */

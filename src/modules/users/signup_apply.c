@@ -318,6 +318,14 @@ static enum kl_rc apply_metadata(struct kl__signup *x, struct kl__writer *w, str
 
 /* ---- links ---- */
 
+/* Removes the token of a link, and the waiting flow that the link has completed, if any. */
+static void remove_link(const struct kl__signup *x, struct kl__shard *s, const struct kl_mail_token *t) {
+    kl_mail_token_remove(s->batch, t);
+    if (x->op->link.redirect_to.len > 0) {
+        kl_waiting_flow_remove(s->batch, t, x->op->address);
+    }
+}
+
 /* Creates the account of a magic link, without a password. Its metadata is that which all pending requests agree on. */
 static enum kl_rc create_for_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s,
     const struct kl_mail_token *t, const struct kl_address_claim *claim) {
@@ -331,7 +339,7 @@ static enum kl_rc create_for_link(struct kl__signup *x, struct kl__writer *w, st
     enum kl_rc rc = find_anonymous(x, w, s, t, &u);
     KL_TRY(rc == KL_E_NOT_FOUND ? kl__signup_reject_token(x) : rc);
     x->metadata = kl_slice_eq(claim->user, KL__MAGIC_LINK_CLAIMANT) ? claim->metadata : KL_SLICE_NONE;
-    kl_mail_token_remove(s->batch, t);
+    remove_link(x, s, t);
     return complete_user(x, w, t, &u);
 }
 
@@ -361,7 +369,7 @@ static enum kl_rc apply_magic_link(struct kl__signup *x, struct kl__writer *w, s
     if (!kl__signup_may_open(&u) || !is_current || (t->user_exists && !kl_slice_eq(u.id, t->user))) {
         return kl__signup_reject_token(x);
     }
-    kl_mail_token_remove(s->batch, t);
+    remove_link(x, s, t);
     return open_account(x, w, s, &u);
 }
 
@@ -399,10 +407,7 @@ static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct 
         return kl__signup_reject_token(x);
     }
     KL_TRY(kl_pending_signup_get(NULL, s->batch, t.email, &w->scratch, &pending, err));
-    x->op->link.challenge = kl_arena_dup(x->op->arena, details.challenge);
-    if (x->op->link.challenge.ptr == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY(kl__signup_select_flow(x, w, s, &t, &details));
 
     struct kl_address_claim claim;
     rc = kl_address_claim_get(s->batch, t.email, &w->scratch, &claim, err);
@@ -429,7 +434,7 @@ static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct 
         kl_session_is_revoked(w->engine->options.tokens, details.session)) {
         return kl__signup_reject_token(x);
     }
-    kl_mail_token_remove(s->batch, &t);
+    remove_link(x, s, &t);
     if (t.purpose == KL_MAIL_RESET) {
         return kl__signup_may_open(&u) && kl_slice_ieq(u.email, t.email) ? open_account(x, w, s, &u)
                                                                          : kl__signup_reject_token(x);

@@ -1,7 +1,6 @@
 /* Implements signup_mail.h. Each request stores a token even if it sends no email, so that its timing does not reveal
  * whether the address has an account. */
 #include "modules/users/signup_mail.h"
-#include "auth/mail_details.h"
 #include "auth/supabase.h"
 #include "modules/topics/topics.h"
 #include "txn/topic_ops.h"
@@ -63,7 +62,9 @@ enum kl_rc kl__signup_send_mail(
         kl_buf_lstr(&flow_id, details.challenge);
         kl_buf_lstr(&flow_id, x->op->link.redirect_to);
     }
-    const struct kl_mail_flow flow = {kl_buf_view(&flow_id), CLIENTS_PER_RECIPIENT * x->op->max_client_mails_per_hour};
+    const struct kl_mail_flow flow = {.id = kl_buf_view(&flow_id),
+        .max_per_hour = CLIENTS_PER_RECIPIENT * x->op->max_client_mails_per_hour,
+        .client = x->op->address};
     enum kl_rc rc = kl_mail_token_put_for_flow(s->batch, t, flow, &w->scratch, &token, &x->change.cmd.err);
     if (rc == KL_OK && t->user.len > 0 && (details.metadata.len > 0 || details.is_link)) {
         rc = kl_mail_token_add_details(
@@ -79,6 +80,36 @@ enum kl_rc kl__signup_send_mail(
     kl_buf_deinit(&token);
     kl_buf_deinit(&mail);
     return rc == KL_E_RATE_LIMIT ? KL_OK : rc;
+}
+
+enum kl_rc kl__signup_select_flow(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s,
+    const struct kl_mail_token *t, const struct kl_mail_details *details) {
+    struct kl_signup_op *op = x->op;
+    struct kl_slice challenge = details->challenge, target = KL_S(""), flow_id;
+
+    /* A client's own link keeps its challenge, so that a thief on the same device cannot replace it. */
+    enum kl_rc rc = kl_slice_eq(details->requester, op->address)
+                        ? KL_E_NOT_FOUND
+                        : kl_waiting_flow_get(s->batch, t, op->address, &w->scratch, &flow_id, &x->change.cmd.err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    if (rc == KL_OK) {
+        struct kl_reader r;
+        kl_reader_init(&r, flow_id);
+        const struct kl_slice own_challenge = kl_read_lstr(&r), own_target = kl_read_lstr(&r);
+        if (r.failed) {
+            return kl_fail(&x->change.cmd.err, KL_E_CORRUPT, "the record of a request for a link is corrupt");
+        }
+        if (own_target.len > 0) { /* a request of the native API has no target, and expects no link */
+            challenge = own_challenge;
+            target = own_target;
+        }
+    }
+
+    op->link.challenge = kl_arena_dup(op->arena, challenge);
+    op->link.redirect_to = kl_arena_dup(op->arena, target);
+    return op->link.challenge.ptr != NULL && op->link.redirect_to.ptr != NULL
+               ? KL_OK
+               : kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
 }
 
 bool kl__signup_may_reset(const struct kl_user *u) {

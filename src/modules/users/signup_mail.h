@@ -2,6 +2,7 @@
 #ifndef KL_MODULES_USERS_SIGNUP_MAIL_H
 #define KL_MODULES_USERS_SIGNUP_MAIL_H
 
+#include "auth/mail_details.h"
 #include "modules/users/signup_apply.h"
 
 /* The user in the claims of all magic links, so that they agree with each other and dispute every other request. */
@@ -13,6 +14,11 @@ struct kl_slice kl__signup_session_of(const struct kl_signup_op *op);
  * email is sent. If the request is rate limited, no email is sent either, and the function still returns KL_OK. */
 enum kl_rc kl__signup_send_mail(
     struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const char *type, struct kl_mail_token *t);
+/* Sets link.challenge and link.redirect_to of an operation that opens the link of `t`. If the address's hourly limit
+ * has dropped this client's own email, a stranger's link completes the dropped request instead. Otherwise the link
+ * keeps its challenge, and the target is empty. */
+enum kl_rc kl__signup_select_flow(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s,
+    const struct kl_mail_token *t, const struct kl_mail_details *details);
 /* Returns true if the account's password may be reset by email. Any consumer of auth.mails can use the tokens in it, so
  * resets are limited to password accounts with the role user. */
 bool kl__signup_may_reset(const struct kl_user *u);

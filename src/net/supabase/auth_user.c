@@ -157,6 +157,11 @@ static void on_link_used(struct kl_signup_op *op) {
     if (!kl_net__account_resume(op)) {
         return;
     }
+    struct kl_slice *target = &kl_net__account(r)->redirect_to;
+    if (target->len > 0 && op->link.redirect_to.len > 0 &&
+        !kl_net__account_select_target(r, op->link.redirect_to, target)) {
+        return;
+    }
     kl_net__account(r)->challenge = op->link.challenge;
     kl_net__account(r)->provable_email = op->link.provable_email;
     kl_net__account(r)->user = op->user;

@@ -574,3 +574,54 @@ test('links expire, and are limited for each recipient and each client', async (
     assert.deepEqual(statuses, [200, 200, 429]);
   }
 });
+
+test("at the recipient's limit, a stranger's link completes the owner's request", async (t) => {
+  const limits = { 'rate_limit.max_signups_per_ip_per_hour': 2, 'security.trusted_proxy_ranges': ['127.0.0.1/32'] };
+  const server = await Server.start({ config: { ...config, ...limits } });
+  t.after(() => server.stop());
+  let clients = 0;
+  const newAddress = () => `203.0.113.${++clients}`;
+  for (const kind of ['new', 'existing', 'recovery', 'implicit']) {
+    const email = `${kind}@example.org`;
+    const path = kind === 'recovery' ? 'recover' : 'otp';
+    const attack = async (ip = newAddress()) => {
+      const auth = withCookies(server, undefined, ip);
+      assert.ifError(
+        (await (path === 'otp' ? auth.signInWithOtp({ email }) : auth.resetPasswordForEmail(email))).error,
+      );
+      return auth;
+    };
+    if (kind !== 'new') {
+      await create(server, email);
+    }
+    const first = newAddress();
+    const requester = await attack(first);
+    for (let i = 0; i < 6; i++) {
+      await attack();
+    }
+    const ip = newAddress();
+    await send(
+      server,
+      `POST ${path}?redirect_to=myapp://login`,
+      { email, ...(kind === 'implicit' ? {} : pkce) },
+      from(ip),
+    );
+    const thief = await attack();
+    const links = (await mailsTo(server, email)).map((mail) => new URL(mail.link!));
+    assert.equal(links.length, 1 + 6);
+
+    // A dropped request does not change a link that was requested from the same client address.
+    await attack(first);
+    const target = await open(server, links[6], ip);
+    await ok(requester.exchangeCodeForSession(codeOf(await open(server, links[0], first))));
+
+    assert.match(target.href, /^myapp:\/\/login[?#]/);
+    if (kind === 'implicit') {
+      assert.equal((await ok(authOf(server).getUser(fragment(target).access_token))).user.email, email);
+    } else {
+      await fails(thief.exchangeCodeForSession(codeOf(target)), 400, 'bad_code_verifier');
+      assert.equal((await exchange(server, target)).user.email, email);
+    }
+    assert.equal((await open(server, links[5], ip)).href.split('?')[0], site);
+  }
+});
