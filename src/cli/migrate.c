@@ -333,8 +333,8 @@ static bool apply_steps(struct runner *r, const struct kl_migration *m) {
         if (step >= m->n_steps) { /* the statement that failed was removed from the file */
             ok = finish_step(r, m, false, false) >= 0;
         } else if (!r->claimed) {
-            ok = kl_migrate__check_resumable(r->cli, m, step) && open_session(r) && restore_settings(r, m) &&
-                 claim_and_run(r, m);
+            ok = kl_migrate__check_resumable(r->cli, &r->list, position, step) && open_session(r) &&
+                 restore_settings(r, m) && claim_and_run(r, m);
             close_session(r);
         } else if (waited_ms >= limit_ms) {
             ok = kl_migrate__fail_at(r->cli, m, m->steps[step].offset,

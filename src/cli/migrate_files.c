@@ -249,7 +249,7 @@ static bool read_file(struct kl_cli *cli, struct kl_migration *m) {
         return kl_project__fail(cli, hint, "%s has no statements", m->path);
     }
     split_steps(m);
-    if (!read_directives(cli, m) || !kl_migrate__check_local_settings(cli, m)) {
+    if (!read_directives(cli, m) || !kl_migrate__check_blocks(cli, m)) {
         return false;
     }
     for (size_t i = 0; i < m->n_steps; i++) {

@@ -101,10 +101,12 @@ bool kl_migrate__new(struct kl_cli *cli, const char *name, struct kl_slice text)
 size_t kl_migrate__count_settings(const struct kl_migration *m);
 /* Returns true if a statement only changes the session's settings, or determines whether such a change lasts. */
 bool kl_migrate__restores_state(struct kl_slice statement);
-/* Returns false, after reporting an error, if a local setting would outlast its block in an ordinary file. */
-bool kl_migrate__check_local_settings(struct kl_cli *cli, const struct kl_migration *m);
-/* Returns false, after reporting an error, if the steps from `first` use a temporary object of an earlier step. */
-bool kl_migrate__check_resumable(struct kl_cli *cli, const struct kl_migration *m, size_t first);
+/* Returns false, after reporting an error, if a local setting or a temporary table would outlast its block in an
+ * ordinary file. */
+bool kl_migrate__check_blocks(struct kl_cli *cli, const struct kl_migration *m);
+/* Returns false, after reporting an error, if the steps of list->files[file] from `first` on may need a temporary
+ * object or a computed setting of an earlier step. */
+bool kl_migrate__check_resumable(struct kl_cli *cli, const struct kl_migrations *list, size_t file, size_t first);
 
 /* ---- migrate_check.c ---- */
 /* Returns an object that maps each table, function or allowed statement to its column definitions by name. The

@@ -266,6 +266,60 @@ test('a no-transaction file continues with its settings, but not without its tem
   assert.equal(await p.count(), 5);
 });
 
+test('a no-transaction file does not resume if its session may have had other state', async (t) => {
+  const p = await setup(t);
+  const routine = (name: string, body: string) =>
+    `CREATE FUNCTION ${name}() RETURNS void LANGUAGE plpgsql AS $$ BEGIN ${body}; END $$;`;
+  p.write(
+    'migrations/2_items.sql',
+    `CREATE SHARED TABLE items AS SELECT 1 AS id; ${routine('hide', 'CREATE TEMP TABLE items (id INT)')}`,
+  );
+  const [dropped, unknown, setting] = [/"items" was dropped/, /name is not known/, /setting that cannot be restored/];
+  const remove = 'DELETE FROM items WHERE true;';
+  for (const [completed, error, rest = remove] of [
+    ['SELECT * INTO TEMP items FROM items;', dropped],
+    ['CREATE TABLE pg_temp.items (id INT);', dropped],
+    ['CREATE TEMP VIEW items AS SELECT 1;', dropped],
+    ['CREATE TEMP SEQUENCE items;', dropped, "SELECT setval('items', 1);"],
+    ['CREATE TEMP TABLE items (id INT);', dropped, `DO $$ BEGIN ${remove} END $$;`],
+    ['CREATE TEMP TABLE other (id INT); ALTER TABLE other RENAME TO items;', unknown],
+    ["DO $$ BEGIN EXECUTE 'CREATE TEMP TABLE ' || 'items (id INT)'; END $$;", unknown],
+    ['SELECT hide();', unknown],
+    ["SELECT set_config('app.last', max(id)::text, false) FROM items;", setting],
+    ["SELECT set_config('app.last', '1', false) FROM items;", setting],
+    ["SELECT 1, set_config('app.last', '1', false);", setting],
+    ["DO $$ BEGIN PERFORM set_config('app.last', '1', false); END $$;", setting],
+  ] as const) {
+    p.write('migrations/3_steps.sql', `${STEPWISE}${completed} SELECT 1 / 0; ${rest}`);
+    assert.match(await p.run('kalam migrate', 1), /by zero/, completed);
+    p.write('migrations/3_steps.sql', `${STEPWISE}${completed} ${rest}`);
+    assert.match(await p.run('kalam migrate', 1), error, completed);
+    await p.root.ok('DELETE FROM dba.migrations WHERE version = 3');
+  }
+
+  const harmless = `${STEPWISE}SELECT set_config('app.n', '7', false); SELECT set_config('app.n', now()::text, true);
+    ${routine('unused', 'CREATE TEMP TABLE items (id INT)')} CREATE TEMP TABLE other (id INT);`;
+  p.write('migrations/3_steps.sql', `${harmless} SELECT 1 / 0;`);
+  await p.run('kalam migrate', 1);
+  p.write('migrations/3_steps.sql', `${harmless} UPDATE items SET id = current_setting('app.n')::int WHERE true;`);
+  await p.run('kalam migrate');
+  assert.equal(await p.root.value('SELECT id FROM items'), 7);
+});
+
+test('a table with ON COMMIT does not outlast its block', async (t) => {
+  const p = await setup(t);
+  const create = (action: string) => `CREATE TEMP TABLE counter (n INT) ON COMMIT ${action};`;
+  const file = (block: string, rest: string) =>
+    p.write('migrations/2_block.sql', `SET search_path = app; BEGIN; ${block} COMMIT; ${rest}`);
+  for (const block of [create('DROP'), create('DELETE ROWS'), `DO $$ BEGIN ${create('DROP')} END $$;`]) {
+    file(block, 'UPDATE counter SET n = 5;');
+    assert.match(await p.run('kalam migrate', 1), /would outlast its block/);
+  }
+  file(`${create('DROP')} INSERT INTO counter VALUES (9);`, COUNT);
+  await p.run('kalam migrate');
+  assert.equal(await p.count(), 1);
+});
+
 test('a failing file changes nothing, and applied files cannot change', async (t) => {
   const p = await setup(t);
   await p.run('kalam migrate');
