@@ -16,6 +16,7 @@
 #include "request/read/join.h"
 #include "request/run.h"
 #include "request/server_tables.h"
+#include "sql/bind/stored_code.h"
 #include "sql/command/routine_syntax.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/settings/settings.h"
@@ -304,6 +305,14 @@ static enum kl_dialect dialect_of(const struct kl__run *r) {
     return is_stored || is_postgres_client ? KL_DIALECT_POSTGRES : KL_DIALECT_HTTP;
 }
 
+/* Returns true if the current statement belongs to a routine that may change parameters. The DO block of an untrusted
+ * caller may do so only on a connection, where SET has the same effect. */
+static bool is_stored_code(const struct kl__run *r) {
+    const struct kl_session *s = &r->request->session;
+    return r->do_block != NULL &&
+           (r->do_block->call != NULL || s->connection != NULL || kl_role_is_admin(s->actor_role) || s->acts_for_all);
+}
+
 enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache) {
     struct kl_slice target = KL_SLICE_NONE, inner;
     struct kl_catalog *catalog = kl__run_catalog(r);
@@ -312,6 +321,8 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         kl_bound_release(&s->bound);
         s->is_bound = false;
     }
+
+    KL_BIND_AS_STORED_CODE(is_stored_code(r));
 
     /* Each statement has its own copy of the session, so that EXECUTE AS affects no other statement. */
     s->session = r->request->session;
@@ -423,6 +434,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
 }
 
 enum kl_rc kl__run_bind_nested(struct kl__run *r, struct kl__stmt *s, struct kl_arena *arena, struct kl_err *err) {
+    KL_BIND_AS_STORED_CODE(true);
     const struct kl_exec_part *sql = s->part;
     struct kl__worker *worker = kl__run_worker(r);
     struct kl_sql_budget budget = kl__run_nested_budget(r);

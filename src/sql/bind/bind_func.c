@@ -8,6 +8,7 @@
 #include "sql/bind/policy/role_tests.h"
 #include "sql/bind/routine/compiler.h"
 #include "sql/bind/routine/overload.h"
+#include "sql/bind/stored_code.h"
 #include "sql/bind/supabase.h"
 #include "sql/expr/caller.h"
 #include "sql/expr/uses.h"
@@ -227,6 +228,11 @@ enum kl_rc kl_sql__bind_call(
     }
     if (!kl_expr_has_function(name)) {
         return unknown_function(b, f, err);
+    }
+    if (!kl_sql_binds_stored_code() && kl_slice_ieq_str(name, KL_ROUTINE_SET_CONFIG)) {
+        kl_fail_at(err, KL_E_UNSUPPORTED, at, "this statement cannot change a parameter");
+        kl_err_hint(err, "Call set_config() in a stored function, or over a PostgreSQL protocol connection.");
+        return KL_E_UNSUPPORTED;
     }
     uint16_t uses = kl_sql__func_uses(name, f->n_args);
     if (uses & KL_USES_RANDOM && b->ctx != NULL && b->ctx->session->in_policy) {

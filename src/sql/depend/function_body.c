@@ -1,6 +1,7 @@
 /* Implements function_body.h. */
 #include "sql/depend/function_body.h"
 #include "sql/bind/routine/call.h"
+#include "sql/bind/stored_code.h"
 #include "sql/expr/uses.h"
 #include "sql/plan/merge.h"
 #include "sql/statement/statement.h"
@@ -26,6 +27,7 @@ static enum kl_rc bind_step(const struct kl_compiler *c, const char *search_path
     }
     const struct kl_query_input input = {
         .text = in->sql, .types = types, .n_types = (unsigned)n, .plain = true, .declared = true};
+    KL_BIND_AS_STORED_CODE(true);
     enum kl_rc rc = kl_sql__bind_query(&ctx, &input, ret, c->err);
     c->err->position = 0;
     return rc;

@@ -1,6 +1,7 @@
 /* Executes the instructions of DO blocks, functions and triggers. See routine.h. Any thread. */
 #include "base/err_custom.h"
 #include "base/steps_scope.h"
+#include "sql/exec/absent_row.h"
 #include "sql/exec/exec.h"
 #include "sql/exec/routine_frame.h"
 #include "sql/exec/trigger_depth.h"
@@ -525,7 +526,7 @@ enum kl_rc kl_routine_start_trigger(struct kl_frame *f, const struct kl_routine 
     for (size_t i = 0; i < routine->n_variables; i++) {
         const struct kl_variable *v = &routine->variables[i];
         const struct kl_val *values = v->source == KL_VARIABLE_NEW ? row->new_values : row->old_values;
-        if (kl_variable_is_trigger_field(v) && values != NULL) {
+        if (kl_variable_is_trigger_field(v) && values != NULL && v->position != KL_ROW_IS_ASSIGNED) {
             f->values[i] = values[v->position];
         }
     }
@@ -557,6 +558,15 @@ enum kl_rc kl_sql_test_trigger(const struct kl_bound_trigger *trigger, const str
     return KL_OK;
 }
 
+/* Returns true if NEW or OLD is not NULL when a trigger returns. */
+static bool has_row(const struct kl_frame *f, const struct kl_trigger_row *row, enum kl_variable_source source) {
+    if ((source == KL_VARIABLE_NEW ? row->new_values : row->old_values) != NULL) {
+        return true;
+    }
+    size_t flag = kl_routine_assigned_flag(f->routine, source);
+    return flag != SIZE_MAX && f->values[flag].b;
+}
+
 enum kl_rc kl_sql_fire_triggers(const struct kl_bound_trigger *list, const struct kl_table *t, struct kl_eval *ev,
     struct kl_trigger_row *row, struct kl_err *err) {
     struct kl_session session;
@@ -573,20 +583,22 @@ enum kl_rc kl_sql_fire_triggers(const struct kl_bound_trigger *list, const struc
         kl_trigger_enter();
         KL_TRY(kl_trigger_leave(kl_routine_eval(&f, &in_trigger, err)));
 
-        bool is_old = f.row == KL_RETURN_OLD || (f.row == KL_RETURN_NEW_OR_OLD && row->new_values == NULL);
-        if (f.row == KL_RETURN_NULL || (is_old ? row->old_values : row->new_values) == NULL) {
+        bool is_old = f.row == KL_RETURN_OLD || (f.row == KL_RETURN_NEW_OR_OLD && !has_row(&f, row, KL_VARIABLE_NEW));
+        const enum kl_variable_source returned = is_old ? KL_VARIABLE_OLD : KL_VARIABLE_NEW;
+        if (f.row == KL_RETURN_NULL || !has_row(&f, row, returned)) {
             row->is_skipped = true;
             return KL_OK;
         }
         if (row->new_values == NULL) {
             continue;
         }
-        if (is_old) {
-            memcpy(row->new_values, row->old_values, t->n_cols * sizeof(*row->new_values));
+        for (size_t i = 0; is_old && i < t->n_cols; i++) {
+            row->new_values[i] = row->old_values != NULL ? row->old_values[i] : kl_val_null(t->cols[i].type.id);
         }
         for (size_t i = 0; i < f.routine->n_variables; i++) {
-            if (f.routine->variables[i].source == (is_old ? KL_VARIABLE_OLD : KL_VARIABLE_NEW)) {
-                row->new_values[f.routine->variables[i].position] = f.values[i];
+            const struct kl_variable *v = &f.routine->variables[i];
+            if (v->source == returned && v->position != KL_ROW_IS_ASSIGNED) {
+                row->new_values[v->position] = f.values[i];
             }
         }
     }

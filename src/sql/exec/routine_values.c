@@ -1,6 +1,7 @@
 /* Assigns the variables of a routine, and the fields of its records. See routine_frame.h. Any thread. */
 #include "base/steps_scope.h"
 #include "catalog/user_type.h"
+#include "sql/exec/absent_row.h"
 #include "sql/exec/routine_frame.h"
 #include "sql/expr/domain_check.h"
 #include "types/cost.h"
@@ -248,6 +249,11 @@ enum kl_rc kl_frame__assign(
         KL_TRY(kl_domain_check_value(v->domain, &ev, &converted, err));
     }
     f->values[variable] = converted;
+
+    size_t flag = kl_variable_is_trigger_field(v) ? kl_routine_assigned_flag(f->routine, v->source) : SIZE_MAX;
+    if (flag != SIZE_MAX) {
+        f->values[flag] = kl_val_bool(true);
+    }
     return KL_OK;
 }
 

@@ -139,10 +139,6 @@ static enum kl_rc find_target(struct kl_pl *p, const struct kl_pl_target *t, siz
     }
 
     const struct kl_variable *v = &c->routine->variables[*ret];
-    if ((v->source == KL_VARIABLE_NEW && c->event == KL_TRIGGER_DELETE) ||
-        (v->source == KL_VARIABLE_OLD && c->event == KL_TRIGGER_INSERT)) {
-        return kl_pl__reject(p, "assignment to NEW during DELETE or to OLD during INSERT");
-    }
     return v->is_constant ? kl_fail(c->err, KL_E_INVALID_SQL, "variable \"%s\" is declared CONSTANT", t->name) : KL_OK;
 }
 

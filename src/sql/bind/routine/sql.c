@@ -4,6 +4,8 @@
  * parameters in the text, so the binder and both executors need no knowledge of variables. */
 #include "sql/bind/bind_domain.h"
 #include "sql/bind/routine/compiler.h"
+#include "sql/bind/stored_code.h"
+#include "sql/exec/absent_row.h"
 #include "sql/func/func.h"
 #include "types/array.h"
 
@@ -175,6 +177,21 @@ static bool is_record(const struct kl_compiler *c, const char *name) {
     return c->is_trigger && name != NULL && (strcmp(name, "new") == 0 || strcmp(name, "old") == 0);
 }
 
+/* Returns true if the trigger's event has no such row. */
+static bool lacks_row(const struct kl_compiler *c, const char *record) {
+    return c->is_per_statement || c->event == (strcmp(record, "new") == 0 ? KL_TRIGGER_DELETE : KL_TRIGGER_INSERT);
+}
+
+/* Finds the variable that tells whether such a row has been assigned, and adds it on first use. */
+static enum kl_rc lookup_assigned_flag(struct kl_compiler *c, const char *record, size_t *ret) {
+    const struct kl_variable flag = {.column = {.name = "", .type = KL_TYPE(BOOLEAN)},
+        .source = strcmp(record, "new") == 0 ? KL_VARIABLE_NEW : KL_VARIABLE_OLD,
+        .position = KL_ROW_IS_ASSIGNED,
+        .initial = kl_val_bool(false)};
+    *ret = kl_routine_assigned_flag(c->routine, flag.source);
+    return *ret != SIZE_MAX ? KL_OK : kl_compiler__declare(c, flag, ret);
+}
+
 /* Finds the variable for a field of NEW or OLD, and adds it on first use. */
 static enum kl_rc lookup_field(struct kl_compiler *c, const char *record, const char *name, size_t *ret) {
     enum kl_variable_source source = strcmp(record, "new") == 0 ? KL_VARIABLE_NEW : KL_VARIABLE_OLD;
@@ -183,6 +200,7 @@ static enum kl_rc lookup_field(struct kl_compiler *c, const char *record, const 
         return kl_fail_state(
             c->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_COLUMN, "record \"%s\" has no field \"%s\"", record, name);
     }
+    KL_TRY(lacks_row(c, record) ? lookup_assigned_flag(c, record, ret) : KL_OK);
     for (*ret = 0; *ret < c->routine->n_variables; ++*ret) {
         if (c->routine->variables[*ret].source == source && c->routine->variables[*ret].position == (size_t)position) {
             return KL_OK;
@@ -325,17 +343,8 @@ static void note_json_row(void *ctx, ProtobufCMessage *m) {
     }
 }
 
-/* Returns true if the trigger's event has no such row. */
-static bool lacks_row(const struct kl_compiler *c, const char *record) {
-    return c->is_per_statement || c->event == (strcmp(record, "new") == 0 ? KL_TRIGGER_DELETE : KL_TRIGGER_INSERT);
-}
-
-/* Appends NEW or OLD as a JSON object, or NULL if the event has no such row. */
+/* Appends NEW or OLD as a JSON object. */
 static enum kl_rc put_json_row(struct kl_compiler *c, const char *record, struct kl_buf *out) {
-    if (lacks_row(c, record)) {
-        kl_buf_puts(out, " NULL::json");
-        return KL_OK;
-    }
     kl_buf_puts(out, c->table->n_cols > JSON_FIELDS_MAX ? " jsonb_build_object(" : " json_build_object(");
     for (size_t i = 0, variable; i < c->table->n_cols; i++) {
         KL_TRY(kl_compiler__lookup(c, record, c->table->cols[i].name, &variable));
@@ -350,17 +359,15 @@ static enum kl_rc put_json_row(struct kl_compiler *c, const char *record, struct
     return KL_OK;
 }
 
-/* Appends the replacement of all of NEW or OLD. */
-static enum kl_rc put_row(struct kl_compiler *c, const char *record, enum row_form form, struct kl_buf *out) {
+/* Appends all fields of NEW or OLD in one of the forms. */
+static enum kl_rc put_fields(struct kl_compiler *c, const char *record, enum row_form form, struct kl_buf *out) {
     if (form == ROW_JSON) {
         return put_json_row(c, record, out);
     }
-    bool is_null = form == ROW_RECORD && lacks_row(c, record);
-    bool is_constructor = !is_null && (form == ROW_RECORD || form == ROW_CONSTRUCTOR);
+    bool is_constructor = form == ROW_RECORD || form == ROW_CONSTRUCTOR;
     kl_buf_puts(out, form == ROW_RECORD ? " (CAST(" : "");
-    kl_buf_puts(out, is_null ? "NULL" : "");
     kl_buf_puts(out, is_constructor ? " ROW(" : "");
-    for (size_t i = 0, variable; !is_null && i < c->table->n_cols; i++) {
+    for (size_t i = 0, variable; i < c->table->n_cols; i++) {
         KL_TRY(kl_compiler__lookup(c, record, c->table->cols[i].name, &variable));
         kl_buf_puts(out, i > 0 ? "," : "");
         put_parameter(c, variable, out);
@@ -373,6 +380,19 @@ static enum kl_rc put_row(struct kl_compiler *c, const char *record, enum row_fo
     if (form == ROW_RECORD) {
         kl_buf_printf(out, " AS \"%s\".\"%s\"))", c->table->ns, c->table->name);
     }
+    return KL_OK;
+}
+
+/* Appends the replacement of all of NEW or OLD. */
+static enum kl_rc put_row(struct kl_compiler *c, const char *record, enum row_form form, struct kl_buf *out) {
+    if (!lacks_row(c, record) || (form != ROW_RECORD && form != ROW_JSON)) {
+        return put_fields(c, record, form, out);
+    }
+    size_t is_assigned;
+    KL_TRY(lookup_assigned_flag(c, record, &is_assigned));
+    kl_buf_printf(out, " (CASE WHEN $%zu THEN", is_assigned + 1);
+    KL_TRY(put_fields(c, record, form, out));
+    kl_buf_puts(out, " END)");
     return KL_OK;
 }
 
@@ -600,6 +620,7 @@ static enum kl_rc bind_outputs(struct kl_compiler *c, struct kl_instruction *in,
         .types = types,
         .n_types = (unsigned)n,
         .dialect = KL_DIALECT_POSTGRES};
+    KL_BIND_AS_STORED_CODE(true);
     in->n_exprs = select->n_target_list;
     in->exprs = KL_ARENA_ARRAY(c->arena, struct kl_expr *, in->n_exprs + 1);
     if (in->exprs == NULL) {
