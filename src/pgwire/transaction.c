@@ -9,6 +9,7 @@
  * In the IDLE state, the statements of one Query message, or all statements up to a Sync, form an implicit transaction.
  * It commits before ReadyForQuery unless one of the statements failed. */
 #include "pgwire/internal.h"
+#include "sql/settings/marks.h"
 
 #include <stdlib.h>
 
@@ -23,6 +24,7 @@ void kl_pgwire__drop_savepoints(struct kl_pgwire *s, const struct kl_pgwire__sav
     while (s->transaction.savepoints != until) {
         struct kl_pgwire__savepoint *top = s->transaction.savepoints;
         s->transaction.savepoints = top->below;
+        kl_settings_release(s->connection.settings, top->settings);
         free(top);
     }
 }

@@ -3,6 +3,7 @@
 
 #include "request/run.h"
 #include "sql/exec/exec.h"
+#include "sql/settings/marks.h"
 #include "sql/settings/settings.h"
 
 void kl__attempt_begin(struct kl__attempt *a, struct kl__context *ctx) {
@@ -23,6 +24,9 @@ enum kl_rc kl__attempt_end(struct kl__attempt *a, struct kl_engine *e, struct kl
     }
     if (is_abandoned && a->settings != NULL) {
         kl_settings_roll_back(a->settings, a->settings_mark);
+    }
+    if (a->settings != NULL && a->settings_mark > 0) {
+        kl_settings_release(a->settings, a->settings_mark);
     }
     return rc;
 }

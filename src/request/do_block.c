@@ -133,8 +133,14 @@ static enum kl_rc begin_block(struct kl_routine_host *host, struct kl_err *err) 
 static enum kl_rc end_block(struct kl_routine_host *host, bool keeps_changes, struct kl_err *err) {
     struct kl__do_block *block = KL_CONTAINER_OF(host, struct kl__do_block, host);
     struct kl__open_txn *txn = block->request->open;
+    const size_t mark = block->settings_marks[block->frame.n_blocks];
+    kl__settings_end_statement(block->request);
     if (!keeps_changes) {
-        kl__settings_roll_back(block->request, block->settings_marks[block->frame.n_blocks]);
+        kl__settings_roll_back(block->request, mark);
+    }
+    kl__settings_release(block->request, mark);
+
+    if (!keeps_changes) {
         KL_TRY(kl__open_rollback_to(txn, SAVEPOINT, err));
     }
     return kl__open_release_savepoint(txn, SAVEPOINT, err);

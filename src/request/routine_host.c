@@ -469,6 +469,7 @@ static enum kl_rc end_block(struct kl_routine_host *base, bool keeps_changes, st
         kl__workspace_restore(ws, &savepoint->at);
         kl__settings_roll_back(host->txn->run, savepoint->settings_mark);
     }
+    kl__settings_release(host->txn->run, savepoint->settings_mark);
     kl__workspace_enter(ws);
     host->savepoint = savepoint->outer;
     return KL_OK;

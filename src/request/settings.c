@@ -2,6 +2,7 @@
 #include "request/settings.h"
 
 #include "request/run.h"
+#include "sql/settings/marks.h"
 #include "sql/settings/settings.h"
 
 static struct kl_settings *settings_of(const struct kl__run *r) {
@@ -17,6 +18,12 @@ void kl__settings_roll_back(struct kl__run *r, size_t mark) {
     }
 }
 
+void kl__settings_release(struct kl__run *r, size_t mark) {
+    if (mark > 0) {
+        kl_settings_release(settings_of(r), mark);
+    }
+}
+
 void kl__settings_begin_attempt(struct kl__run *r) {
     if (r->has_settings_mark) {
         kl__settings_roll_back(r, r->settings_mark);
@@ -27,6 +34,7 @@ void kl__settings_begin_attempt(struct kl__run *r) {
 }
 
 void kl__settings_end_statement(struct kl__run *r) {
+    kl__settings_release(r, r->has_settings_mark ? r->settings_mark : 0);
     r->has_settings_mark = false;
     if (r->calls.settings == NULL || r->open != NULL || r->do_block != NULL) {
         return;

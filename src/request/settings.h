@@ -11,6 +11,8 @@ struct kl__run;
 size_t kl__settings_mark(struct kl__run *r);
 /* Discards the changes since the mark. The mark 0 is the start of the transaction. */
 void kl__settings_roll_back(struct kl__run *r, size_t mark);
+/* Releases a mark, which the caller no longer needs. */
+void kl__settings_release(struct kl__run *r, size_t mark);
 /* Discards the changes that earlier attempts of the current statement or transaction have made. */
 void kl__settings_begin_attempt(struct kl__run *r);
 /* Keeps the changes of the current statement. If its transaction has ended, discards the request's local values. */

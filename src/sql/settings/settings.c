@@ -5,6 +5,7 @@
  *
  * A rollback truncates the list. A commit removes local changes and changes that later ones override. */
 #include "sql/settings/settings.h"
+#include "sql/settings/marks.h"
 #include "sql/settings/migration.h"
 #include "types/zone.h"
 
@@ -22,13 +23,14 @@ struct change {
     const char *value;
     enum kl_setting_scope scope;
     bool is_reported;
+    size_t n_marks; /* the number of unreleased marks directly after this change */
 };
 
 struct kl_settings {
     pthread_mutex_t lock; /* protects all fields except the atomic ones */
     struct change *changes;
     size_t n, cap, n_committed, bytes;
-    size_t n_marked; /* no mark is beyond this position, so a later change can be replaced */
+    size_t n_pinned; /* up to this position, the list may have marks that n_marks does not count */
     _Atomic uint64_t version, reported_version;
     struct kl_time_settings time; /* the parsed values as of time_version */
     uint64_t time_version;
@@ -51,7 +53,7 @@ static void truncate_changes(struct kl_settings *s, size_t n) {
         free_change(s, &s->changes[--s->n]);
         s->version++;
     }
-    s->n_marked = KL_MIN(s->n_marked, n);
+    s->n_pinned = KL_MIN(s->n_pinned, n);
 }
 
 void kl_settings_free(struct kl_settings *s) {
@@ -193,7 +195,7 @@ static void append(struct kl_settings *s, struct kl_slice name, struct kl_slice 
     KL_GROW(s->changes, s->cap, s->n + 1);
     const struct kl_setting_def *d = kl_setting_find(name);
     bool is_reported = d != NULL && d->flags & KL_SETTING_REPORTED;
-    s->changes[s->n++] = (struct change){both, both + name.len + 1, scope, is_reported};
+    s->changes[s->n++] = (struct change){both, both + name.len + 1, scope, is_reported, 0};
     s->reported_version += is_reported;
     s->bytes += name.len + value.len;
     s->version++;
@@ -203,16 +205,19 @@ static bool is_read_only(const struct kl_settings *s) {
     return strcmp(value_of(s, KL_S("transaction_read_only"), KL_SETTING_LOCAL), "on") == 0;
 }
 
-/* Removes a change that a new one makes unreachable, so that a trigger can set a parameter for each of many rows. */
-static void forget_replaced(struct kl_settings *s, struct kl_slice name, enum kl_setting_scope scope) {
-    for (size_t i = KL_MAX(s->n_marked, s->n_committed); i < s->n; i++) {
+/* Removes the changes before position `end` that a change of this name and scope makes unreachable, so that a trigger
+ * can set a parameter for each of many rows. Stops at a mark, because a rollback needs the earlier changes. Returns the
+ * number of removed changes. */
+static size_t forget_replaced(struct kl_settings *s, size_t end, struct kl_slice name, enum kl_setting_scope scope) {
+    const size_t n_before = s->n;
+    for (size_t i = end; i-- > KL_MAX(s->n_pinned, s->n_committed) && s->changes[i].n_marks == 0;) {
         if (s->changes[i].scope == scope && kl_slice_ieq_str(name, s->changes[i].name)) {
             free_change(s, &s->changes[i]);
             memmove(&s->changes[i], &s->changes[i + 1], (--s->n - i) * sizeof(*s->changes));
             s->version++;
-            return;
         }
     }
+    return n_before - s->n;
 }
 
 /* Records a change, or resets the setting to its startup value if value.ptr is NULL. Returns KL_E_TOO_LARGE if the list
@@ -235,7 +240,7 @@ static enum kl_rc change(struct kl_settings *s, struct kl_slice name, struct kl_
         return KL_OK;
     }
     if (!resets && has_capacity(s, name.len + value.len)) { /* RESET ALL iterates over the list */
-        forget_replaced(s, name, scope);
+        forget_replaced(s, s->n, name, scope);
     }
     if (!has_capacity(s, name.len + value.len)) {
         return kl_fail(err, KL_E_TOO_LARGE,
@@ -337,9 +342,29 @@ enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err) {
 size_t kl_settings_mark(struct kl_settings *s) {
     pthread_mutex_lock(&s->lock);
     size_t mark = s->n - s->n_committed;
-    s->n_marked = s->n;
+    if (mark > 0) {
+        s->changes[s->n - 1].n_marks++;
+    }
     pthread_mutex_unlock(&s->lock);
     return mark;
+}
+
+void kl_settings_release(struct kl_settings *s, size_t mark) {
+    pthread_mutex_lock(&s->lock);
+    const size_t position = s->n_committed + mark;
+    if (mark > 0 && position <= s->n && s->changes[position - 1].n_marks > 0) {
+        s->changes[position - 1].n_marks--;
+
+        /* Removing a change would move any later mark. */
+        bool is_newest = true;
+        for (size_t i = position - 1; i < s->n; i++) {
+            is_newest &= s->changes[i].n_marks == 0;
+        }
+        for (size_t i = position; is_newest && i < s->n; i++) {
+            i -= forget_replaced(s, i, kl_slice_str(s->changes[i].name), s->changes[i].scope);
+        }
+    }
+    pthread_mutex_unlock(&s->lock);
 }
 
 void kl_settings_roll_back(struct kl_settings *s, size_t mark) {
@@ -370,7 +395,7 @@ void kl_settings_commit(struct kl_settings *s) {
                 s->changes[n++] = c;
             }
         }
-        s->n = s->n_committed = s->n_marked = n;
+        s->n = s->n_committed = s->n_pinned = n;
         s->version++;
     }
     pthread_mutex_unlock(&s->lock);
@@ -410,7 +435,7 @@ bool kl_settings_decode(struct kl_settings *s, struct kl_slice bytes) {
 
     /* Most forwarded statements change nothing, and a new version would make the session read all settings again. */
     if (n_committed == s->n_committed && has_same_changes(s, r)) {
-        s->n_marked = s->n;
+        s->n_pinned = s->n;
         pthread_mutex_unlock(&s->lock);
         return true;
     }
@@ -426,7 +451,7 @@ bool kl_settings_decode(struct kl_settings *s, struct kl_slice bytes) {
         }
     }
     s->n_committed = KL_MIN((size_t)n_committed, s->n);
-    s->n_marked = s->n; /* the other node may have marks */
+    s->n_pinned = s->n; /* the other node may have marks */
     r.failed |= !parse_time_settings(s);
     pthread_mutex_unlock(&s->lock);
     return !r.failed;
