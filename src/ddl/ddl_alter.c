@@ -147,7 +147,15 @@ static enum kl_rc check_condition(struct row_check *p, const struct kl_row_view 
     /* This error is never shown to the client, because it may contain values from other users' rows. */
     struct kl_err cause;
     kl_err_clear(&cause);
-    bool fails = kl_expr_eval(p->check, &p->ev, &ok, &cause) != KL_OK;
+    const enum kl_rc rc = kl_expr_eval(p->check, &p->ev, &ok, &cause);
+    if (rc == KL_E_UNSUPPORTED && kl_sql_has_statement_call(p->check)) {
+        kl_fail(err, rc, "cannot check the existing rows of table %s with a function that uses tables or sequences",
+            p->table->qualified.ptr);
+        kl_err_hint(err, "Add the constraint with NOT VALID, which checks only later writes, and test the existing "
+                         "rows with a query. To change the type of its column, drop the constraint first.");
+        return rc;
+    }
+    const bool fails = rc != KL_OK;
     if (fails || (!ok.null && !ok.b)) {
         struct kl_slice constraint = p->alter->op == KL_ALTER_VALIDATE ? p->alter->column : p->alter->new_name;
         if (constraint.len == 0) {
@@ -159,9 +167,6 @@ static enum kl_rc check_condition(struct row_check *p, const struct kl_row_view 
         kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_CHECK_VIOLATION, "check constraint \"%.*s\" of table %s %s",
             KL_FMT(constraint), p->table->qualified.ptr,
             fails ? "cannot be evaluated for some row" : "is violated by some row");
-        if (fails && kl_sql_has_statement_call(p->check)) {
-            kl_err_hint(err, "ALTER TABLE cannot call a function that uses tables. Add the constraint with NOT VALID.");
-        }
         kl_autofree char *name = kl_xprintf("%.*s", KL_FMT(constraint));
         kl_err_set_constraint(err, p->table->ns, p->table->name, name);
         return KL_E_CONSTRAINT;

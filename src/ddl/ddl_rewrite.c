@@ -8,6 +8,7 @@
 #include "catalog/index.h"
 #include "ddl/ddl_internal.h"
 #include "ddl/dependents.h"
+#include "sql/bind/bind.h"
 #include "sql/bind/stored_columns.h"
 #include "sql/sql.h"
 #include "storage/history/history.h"
@@ -48,6 +49,26 @@ static enum kl_rc alter(struct rewrite *x, struct kl_alter a) {
     return x->ddl->rc;
 }
 
+/* Removes the table's CHECK constraints from an UPDATE, whose plan is not shared. None reads the changed column, except
+ * through a generated one, because restore_dependents adds and validates such constraints later. */
+static enum kl_rc skip_checks(const struct rewrite *x, const struct kl_plan *p, struct kl_err *err) {
+    const struct kl_table *t = p->table;
+    const struct kl_stored_ctx ctx = {p->time, kl__writer_current()->cat, &x->ddl->stmt->session};
+    const bool changes_type = x->ddl->stmt->bound.plan->alter->op == KL_ALTER_TYPE;
+    for (size_t i = 0; i < t->n_checks; i++) {
+        bool is_needed = false;
+        for (const struct kl_column *c = t->cols; changes_type && c < t->cols + t->n_cols; c++) {
+            is_needed |= c->def.kind == KL_DEFAULT_GENERATED && kl_sql_reads_column(t, t->checks[i].expr, c);
+        }
+        if (!is_needed) {
+            struct kl_expr *always;
+            KL_TRY(kl_sql_bind_check(ctx, t, KL_S("TRUE"), x->ddl->run->request->arena, &always, err));
+            p->write->checks[i] = always;
+        }
+    }
+    return KL_OK;
+}
+
 /* Binds the UPDATE without a source query, so that the expression can see only the row that is being updated. */
 static enum kl_rc bind_update(struct rewrite *x, const struct kl_session *s, struct kl_bound *ret, struct kl_err *err) {
     const struct kl_sql_ctx ctx = {.cat = kl__writer_current()->cat,
@@ -60,8 +81,11 @@ static enum kl_rc bind_update(struct rewrite *x, const struct kl_session *s, str
     return rc;
 }
 
+/* Returns the session of the UPDATE. It has all privileges, so only an administrator's statement can use sequences. */
 static struct kl_session session_of(const struct rewrite *x, struct kl_slice user) {
+    const struct kl_session *caller = &x->ddl->stmt->session;
     return (struct kl_session){.user = user,
+        .sequences = kl_role_is_admin(caller->role) ? caller->sequences : NULL,
         .time = x->ddl->stmt->bound.plan->time,
         .connection = x->ddl->stmt->session.connection, /* USING has the same meaning as in a query */
         .role = KL_ROLE_SYSTEM,
@@ -92,11 +116,22 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
     struct kl__write write = {.ctx = &as, .bound = &update};
     enum kl_rc rc = kl__workspace_open(x->ddl->ws, update.plan->table, session.user, err);
     if (rc == KL_OK) {
+        rc = skip_checks(x, update.plan, err);
+    }
+    if (rc == KL_OK) {
         rc = kl__dml_run(&write, w, kl__writer_shard(w, scope->shard), err);
     }
+    const bool lacks_host = rc == KL_E_UNSUPPORTED && update.plan->uses & KL_USES_STATEMENTS;
     kl__write_deinit(&write);
     kl_bound_release(&update);
     kl_arena_reset(&w->scratch);
+    if (lacks_host) {
+        kl_err_clear(err);
+        kl_fail(err, rc, "cannot rewrite the existing rows of table %s with a function that uses tables or sequences",
+            x->table->qualified.ptr);
+        kl_err_hint(err, "Add a column without a default, fill it with UPDATE, and then set its default.");
+        return rc;
+    }
     if (is_other_user && rc != KL_OK && rc != KL_E_CANCELLED && rc != KL_E_TIMEOUT && rc != KL_E_LOCKED) {
         /* Replace the original error, because it may quote values from another user's row. */
         kl_err_clear(err);
