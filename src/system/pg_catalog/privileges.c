@@ -1,6 +1,7 @@
 /* Implements has_table_privilege() and the related functions. A call with ([role,] object, 'privilege, privilege')
  * returns true if any of the listed privileges is held. The role must be one that the caller can see. */
 #include "auth/privilege.h"
+#include "catalog/sequence_privilege.h"
 #include "sql/bind/routine/routine.h"
 #include "system/pg_catalog/internal.h"
 
@@ -59,6 +60,16 @@ static int find_column(const struct kl_table *t, struct kl_slice name) {
     return KL_WHOLE_TABLE;
 }
 
+/* Returns true if a role has not lost a privilege on a sequence of t, and either has an explicit grant or may use the
+ * table in the way that `implied_by` names. */
+static bool has_sequence_privilege(
+    const struct kl_session *s, const struct kl_table *t, unsigned privilege, enum kl__pg_privilege implied_by) {
+    const unsigned grantee = s->role == KL_ROLE_ANONYMOUS ? KL_GRANTEE_ANONYMOUS : KL_GRANTEE_USER;
+    const bool is_granted = (t->privileges.granted[grantee] | t->privileges.granted[KL_GRANTEE_PUBLIC]) & privilege;
+    return kl_auth_has_privilege(s, t, (enum kl_privilege)privilege, KL_WHOLE_TABLE) &&
+           ((is_granted && !kl_table_is_for_admins(t)) || kl__pg_has_privilege(s, t, implied_by));
+}
+
 /* Tests whether a role has any of the named privileges on a table. The table is the nth argument from the end. If a
  * column follows it, that column replaces `col`. */
 static enum kl_rc check_table_privilege(struct kl__pg_call *f, size_t n, int col) {
@@ -70,6 +81,13 @@ static enum kl_rc check_table_privilege(struct kl__pg_call *f, size_t n, int col
         return KL_OK;
     }
     const struct kl_table *t = o->table;
+    if (o->letter == 'S') {
+        return holds_any(
+            f, (struct privilege[]){{"select", has_sequence_privilege(&s, t, KL_SEQUENCE_SELECT, KL__PG_SELECT)},
+                   {"usage", has_sequence_privilege(&s, t, KL_SEQUENCE_USAGE, KL__PG_INSERT)},
+                   {"update", has_sequence_privilege(&s, t, KL_SEQUENCE_UPDATE, KL__PG_UPDATE)}, {"insert", false},
+                   {"delete", false}, {"truncate", false}, {"references", false}, {"trigger", false}, {NULL}});
+    }
     if (n == 3) {
         col = find_column(t, kl_val_slice(&f->args[f->n - 2]));
     }
