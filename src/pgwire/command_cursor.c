@@ -17,9 +17,25 @@ struct declaration {
     bool binary, no_scroll, with_hold;
 };
 
+/* Returns true if the outermost query at the parser's position has a clause such as FOR UPDATE. */
+static bool has_locking_clause(struct kl_pgwire__parser w) {
+    int depth = 0;
+    while (kl_pgwire__accept_char(&w, '(')) { /* the whole query may be in parentheses */
+    }
+    while (w.tok.kind != KL_TOK_END) {
+        if (depth == 0 && (kl_pgwire__accept_words(&w, "for update") || kl_pgwire__accept_words(&w, "for share") ||
+                              kl_pgwire__accept_words(&w, "for no key") || kl_pgwire__accept_words(&w, "for key"))) {
+            return true;
+        }
+        depth += (w.tok.punct == '(') - (w.tok.punct == ')' && depth > 0);
+        kl_pgwire__advance(&w);
+    }
+    return false;
+}
+
 /* Parses the name, options and query of a DECLARE statement. */
 static enum kl_rc parse_declare(struct kl_pgwire__parser *w, struct kl_arena *arena, struct declaration *ret) {
-    bool scroll = false;
+    bool scroll = false, is_insensitive = false;
     *ret = (struct declaration){0};
     KL_TRY(kl_pgwire__parse_name(w, arena, &ret->name));
     while (!kl_pgwire__accept_words(w, "cursor")) {
@@ -29,13 +45,20 @@ static enum kl_rc parse_declare(struct kl_pgwire__parser *w, struct kl_arena *ar
             ret->no_scroll = true;
         } else if (kl_pgwire__accept_words(w, "scroll")) {
             scroll = true;
-        } else if (!kl_pgwire__accept_words(w, "insensitive") && !kl_pgwire__accept_words(w, "asensitive")) {
+        } else if (kl_pgwire__accept_words(w, "insensitive")) {
+            is_insensitive = true;
+        } else if (!kl_pgwire__accept_words(w, "asensitive")) {
             return kl_pgwire__syntax_error(w);
         }
     }
     ret->with_hold = !kl_pgwire__accept_words(w, "without hold") && kl_pgwire__accept_words(w, "with hold");
     if (!kl_pgwire__accept_words(w, "for") || !kl_pgwire__is_query(w)) {
         return kl_pgwire__syntax_error(w);
+    }
+    if ((ret->with_hold || scroll || is_insensitive) && has_locking_clause(*w)) {
+        return ret->with_hold || scroll
+                   ? kl_pgwire__fail(w->session, "0A000", "a cursor with SCROLL or WITH HOLD cannot lock rows")
+                   : kl_pgwire__fail(w->session, "42P11", "an INSENSITIVE cursor cannot lock rows");
     }
     ret->query = kl_pgwire__rest(w);
     return scroll && ret->no_scroll ? kl_pgwire__fail(w->session, "42P11", "cannot specify both SCROLL and NO SCROLL")
