@@ -103,6 +103,92 @@ test('a routine sets only harmless parameters, which no policy of a user sees', 
   assert.match(await last(`BEGIN; ${set}; ROLLBACK; ${read}`), /is unset/);
 });
 
+test('a user cannot forge a parameter over HTTP', async () => {
+  const call = (name: string) => `${name}('app.bypass', 'on', false)`;
+  await root.all(`CREATE FUNCTION same(v TEXT) RETURNS TEXT LANGUAGE plpgsql AS $$ BEGIN RETURN v; END $$;
+    CREATE FUNCTION flag() RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM ${call('set_config')}; END $$`);
+  await ann.ok('SELECT flag()');
+  await root.ok(`DO $$ BEGIN PERFORM ${call('set_config')}; END $$`);
+  for (const sql of [
+    ...['set_config', '_set_param', 'pg_catalog._set_param', 'U&"\\005fset_param"'].map((f) => `SELECT ${call(f)}`),
+    `SELECT same(${call('_set_param')})`,
+    `DO $$ BEGIN PERFORM ${call('set_config')}; END $$`,
+    `DO $$ BEGIN EXECUTE $x$ SELECT ${call('_set_param')} $x$; END $$`,
+    "DO $$ BEGIN SET LOCAL app.bypass = 'on'; END $$",
+  ]) {
+    assert.equal(await state(sql), '0A000', sql);
+  }
+  assert.equal(await state("CREATE FUNCTION own() RETURNS int LANGUAGE sql AS 'SELECT 1'"), '42501');
+  assert.equal(await state(`CREATE VIEW forged AS SELECT ${call('_set_param')}`, root), '0A000');
+});
+
+test("a routine does not raise a user's timeout", async (t) => {
+  const limited = await Server.start({ config: { 'execution.statement_timeout_ms': 500 } });
+  t.after(() => limited.stop());
+  const bob = await limited.createUser('bob');
+  await limited.root().all(`CREATE FUNCTION unlimited() RETURNS void LANGUAGE plpgsql SECURITY DEFINER
+    AS $$ BEGIN SET LOCAL statement_timeout = 0; END $$; GRANT EXECUTE ON FUNCTION unlimited TO authenticated`);
+  const sql = 'BEGIN; SELECT unlimited(); SELECT pg_sleep(5); COMMIT';
+  assert.equal(await state(sql, bob), '0A000');
+  const wire = await Wire.connect(limited, { user: 'bob' });
+  assert.ok((await wire.exec(sql)).includes('E 57014'));
+  wire.close();
+});
+
+test('a parameter can change in any number of blocks, statements and savepoints', async () => {
+  const set = (value: string) => `PERFORM set_config('app.f', ${value}, true);`;
+  const block = (body: string) => `BEGIN ${body} EXCEPTION WHEN OTHERS THEN END;`;
+  await open('many', 'i INT');
+  await root.all(`CREATE FUNCTION toggle() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+      ${set("'on'")} ${block(set('NEW.i::text'))} ${block(`${set("'lost'")} RAISE 'x';`)}
+      IF current_setting('app.f') <> NEW.i::text THEN RAISE 'wrong value'; END IF;
+      ${set("'off'")} RETURN NEW; END $$;
+    CREATE TRIGGER toggle BEFORE INSERT ON many FOR EACH ROW EXECUTE FUNCTION toggle()`);
+  await ann.ok('INSERT INTO many SELECT generate_series(1, 3000)');
+  await root.ok(`DO $$ BEGIN FOR i IN 1..1100 LOOP ${set('i::text')} ${block(set("'x'"))} END LOOP; END $$`);
+
+  const wire = await Wire.connect(server, { user: 'ann' });
+  await wire.rows(`BEGIN; SET app.f = 'first'; SAVEPOINT a;
+    ${'SAVEPOINT b; INSERT INTO many VALUES (1); RELEASE b;'.repeat(150)}`);
+  await wire.rows('ROLLBACK TO a');
+  assert.equal(await wire.value('SHOW app.f'), 'first');
+  for (let i = 0; i < 11; i++) {
+    await wire.rows('INSERT INTO many VALUES (1);'.repeat(100));
+  }
+  wire.close();
+});
+
+test('ALTER TABLE reports a function that it cannot call for existing rows', async () => {
+  await root.all(`CREATE SHARED TABLE listed (id INT); INSERT INTO listed VALUES (1);
+    CREATE FUNCTION is_listed(n INT) RETURNS BOOL LANGUAGE sql AS 'SELECT n IN (SELECT id FROM listed)'`);
+  await root.ok('ALTER TABLE listed ADD CONSTRAINT later CHECK (is_listed(id)) NOT VALID');
+  for (const action of ['ADD CHECK (is_listed(id))', 'VALIDATE CONSTRAINT later', 'ADD b BOOL DEFAULT is_listed(1)']) {
+    const { error } = await root.sql(`ALTER TABLE listed ${action}`);
+    assert.equal(error?.sqlstate, '0A000', action);
+    assert.match(JSON.stringify(error), /existing rows/);
+  }
+});
+
+test('a new column of a USER table can use a sequence in an expression', async () => {
+  await root.all('CREATE USER TABLE bills (id INT); CREATE SEQUENCE bill_numbers PER USER');
+  await ann.ok('INSERT INTO bills VALUES (1), (2)');
+  await root.all("INSERT INTO bills VALUES (1); ALTER TABLE bills ADD n TEXT DEFAULT 'I-' || nextval('bill_numbers')");
+  await ann.ok('INSERT INTO bills VALUES (3)');
+  assert.deepEqual((await ann.rows('SELECT n FROM bills ORDER BY n')).flat(), ['I-1', 'I-2', 'I-3']);
+  assert.equal(await root.value('SELECT n FROM bills'), 'I-1');
+});
+
+test('has_sequence_privilege follows GRANT and REVOKE', async () => {
+  await open('tested', 'id SERIAL');
+  const has = (privilege: string) =>
+    root.value(`SELECT has_sequence_privilege('authenticated', 'tested_id_seq', '${privilege}')`);
+  assert.equal(await has('usage'), true);
+  await root.ok('REVOKE ALL ON SEQUENCE tested_id_seq FROM authenticated');
+  assert.equal(await has('usage, select, update'), false);
+  await root.ok('GRANT USAGE ON SEQUENCE tested_id_seq TO authenticated');
+  assert.deepEqual([await has('usage'), await has('select, update')], [true, false]);
+});
+
 test('a statement that runs again does not see the parameters of its earlier attempt', async () => {
   await open('counters', 'id INT PRIMARY KEY, n INT');
   await root.all(`INSERT INTO counters VALUES (1, 0);

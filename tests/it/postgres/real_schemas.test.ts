@@ -37,6 +37,20 @@ const tables = [
       RETURN NEW; END`,
   ),
 
+  'CREATE TABLE absent (id INT, v TEXT); CREATE TABLE seen (id SERIAL PRIMARY KEY, line TEXT)',
+  ...trigger(
+    'absent',
+    'BEFORE INSERT OR DELETE',
+    `BEGIN
+      IF TG_OP = 'DELETE' AND OLD.id = 1 THEN NEW := OLD; END IF;
+      IF TG_OP = 'DELETE' AND OLD.id = 2 THEN NEW.v := NULL; END IF;
+      IF TG_OP = 'INSERT' AND NEW.id = 1 THEN OLD := NEW; OLD.v := 'old'; END IF;
+      IF TG_OP = 'INSERT' AND NEW.id = 4 THEN OLD.id := 5; END IF;
+      INSERT INTO seen (line) VALUES (concat_ws('|', NEW::text, OLD::text, to_jsonb(NEW), to_jsonb(OLD), NEW.v));
+      IF TG_OP = 'INSERT' AND NEW.id IN (1, 4, 6) THEN RETURN OLD; END IF;
+      RETURN NEW; END`,
+  ),
+
   plpgsql('put(k TEXT, v TEXT, l BOOL) RETURNS TEXT', "BEGIN RETURN set_config('app.' || k, v, l); END"),
   "CREATE FUNCTION put_sql(v TEXT) RETURNS TEXT LANGUAGE sql AS $$ SELECT pg_catalog.set_config('app.a', v, true) $$",
   plpgsql(
@@ -83,6 +97,13 @@ const queries = {
       hmac('data', 'key', '${a}'), hmac('', '', '${a}'), hmac('\\x01'::bytea, '\\x02', '${a}')`,
   ),
   moddatetime: ['UPDATE touched SET id = 1 RETURNING "At" = now() AS a, plain = now()::timestamp AS b'],
+  'NEW can be assigned during DELETE, and OLD during INSERT': [
+    "INSERT INTO absent VALUES (1, 'a'), (2, 'b'), (3, 'c'), (4, 'd'), (6, 'f')",
+    all('absent'),
+    'DELETE FROM absent',
+    all('absent'),
+    'SELECT line FROM seen ORDER BY line COLLATE "C"',
+  ],
   'NEW and OLD are rows': [
     `SET TimeZone = 'UTC'; INSERT INTO chats VALUES (1, '{"a": 1}', 'sad', '{x,NULL}', 'a', 1.5, '2024-01-01', '\\x00')`,
     `INSERT INTO chats (id, extra) VALUES (2, '{}'), (8, '{}')`,
@@ -111,12 +132,18 @@ const queries = {
     ...['numbers', 'sums', 'texts'].map((table) => `INSERT INTO ${table} DEFAULT VALUES RETURNING a`),
     "ALTER TABLE sums ADD b TEXT; ALTER TABLE sums ALTER b SET DEFAULT ticket('B-'); UPDATE sums SET b = DEFAULT",
     all('sums'),
+    'ALTER TABLE cases ADD u UUID DEFAULT gen_random_uuid(); ALTER TABLE cases ALTER a TYPE TEXT USING lower(a)',
+    "ALTER TABLE sums ADD c TEXT DEFAULT 'I-' || nextval('tickets'); INSERT INTO sums DEFAULT VALUES",
+    all('sums'),
     'ALTER TABLE ranked ADD rank BIGINT DEFAULT next_rank(); INSERT INTO ranked VALUES (5), (6), (7)',
     all('ranked'),
   ],
 };
 
 const errors = [
+  'DECLARE c CURSOR WITH HOLD FOR SELECT id FROM links FOR UPDATE',
+  'DECLARE c SCROLL CURSOR FOR (SELECT id FROM links FOR KEY SHARE); CLOSE c',
+  'DECLARE c INSENSITIVE CURSOR FOR SELECT id FROM links FOR SHARE; CLOSE c',
   "COMMENT ON POLICY missing ON links IS 'x'",
   "COMMENT ON TRIGGER missing ON links IS 'x'",
   "SELECT digest('a', 'unknown')",
