@@ -40,12 +40,9 @@ static inline bool kl_variable_is_untyped_record(const struct kl_variable *v) {
 
 /* A reference to a variable in an instruction's SQL. */
 struct kl_variable_use {
-    struct kl_variable_use *next;
+    const struct kl_variable_use *next;
     size_t from, to;      /* byte range of the parameter that replaces the name */
     struct kl_slice name; /* the reference as it was written */
-    /* In an instruction's first use: the id of the last plan of its SQL for which no use was ambiguous. Any thread that
-     * runs the routine may set it. */
-    _Atomic uint64_t unambiguous_plan;
 };
 
 enum kl_instruction_op {
@@ -99,8 +96,8 @@ struct kl_instruction {
     const struct kl_instruction *next, *jump;
     const struct kl_instruction *handler; /* KL_DO_CATCH of the innermost enclosing block that has one, or NULL */
     const char *sql;
-    struct kl_variable_use *uses; /* references that could also be column names */
-    struct kl_expr **exprs;       /* the bound select list of `sql`, or NULL if a host must run it */
+    const struct kl_variable_use *uses; /* references that could also be column names */
+    struct kl_expr **exprs;             /* the bound select list of `sql`, or NULL if a host must run it */
     size_t n_exprs;
     const struct kl_err *error; /* a binding error, which is raised only if the instruction is reached */
     size_t variable, *targets, n_targets;

@@ -618,7 +618,6 @@ struct kl_sql_ctx {
     bool skips_triggers;      /* set for the writes of restores and ALTER TABLE, which also skip NOT VALID checks */
     bool keeps_checks;        /* NOT VALID checks apply despite skips_triggers, as in the preview of an erasure */
     bool avoids_inlining;     /* scalar functions that read tables are called */
-    bool skips_body_checks;   /* a migration has turned check_function_bodies off */
     /* An optional array with one type per parameter. Each KL_T_NULL element receives the type that the parameter's
      * context implies, if any. A plan that is bound this way must not be executed. */
     struct kl_type *inferred;
