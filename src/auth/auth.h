@@ -207,7 +207,12 @@ enum kl_rc kl_email_index_build(struct kl_kv *s, struct kl_batch *b, size_t *ret
 /* ---- tokens sent by email (mail_token.c) ---- */
 #define KL_MAIL_PAUSE_S 60 /* minimum time between two emails with the same address, purpose and account */
 /* The values are stored on disk. */
-enum kl_mail_purpose { KL_MAIL_CONFIRM = 1, KL_MAIL_RESET = 2, KL_MAIL_CHANGE = 3 };
+enum kl_mail_purpose {
+    KL_MAIL_CONFIRM = 1,
+    KL_MAIL_RESET = 2,
+    KL_MAIL_CHANGE = 3,
+    KL_MAIL_LOGIN = 4, /* a magic link, which only /auth/v1 accepts; it has user_exists if the address had an account */
+};
 struct kl_mail_token {
     enum kl_mail_purpose purpose;
     struct kl_slice email;

@@ -4,9 +4,6 @@
 
 #include "auth/auth.h"
 
-/* The purpose of a magic link, which only /auth/v1 accepts. Its token has user_exists if the address had an account. */
-#define KL_MAIL_LOGIN ((enum kl_mail_purpose)4)
-
 struct kl_mail_details {
     struct kl_slice metadata;  /* of a sign-up; may be empty */
     bool is_link;              /* the token alone logs its user in, through /auth/v1/verify */
