@@ -4,6 +4,7 @@
 #include "catalog/domain.h"
 #include "sql/bind/bind_domain.h"
 #include "sql/bind/binder.h"
+#include "sql/bind/routine/call.h"
 #include "sql/bind/routine/compiler.h"
 #include "sql/bind/stored_columns.h"
 #include "sql/bind/stored_text.h"
@@ -145,6 +146,10 @@ enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write,
         if (rc != KL_OK) {
             kl_err_prefix(err, "check constraint \"%s\"", t->checks[i].name);
             return rc;
+        }
+        /* A check that reads tables held when its row was written, and need not hold while tables are restored. */
+        if (b->ctx->restores && kl_sql_has_statement_call(e)) {
+            KL_TRY(kl_sql_bind_check(statement_ctx(b), t, KL_S("TRUE"), b->eb.arena, &e, err));
         }
         write->checks[i] = e;
     }

@@ -68,6 +68,20 @@ test('a restore in place changes no table if a column was rewritten', async () =
   assert.deepEqual(await ann.rows('SELECT o.price, e.price FROM m.orders o, m.euros e, m.a'), [[1200, 12]]);
 });
 
+test('a restore in place skips a check that reads tables', async () => {
+  await root.all(`CREATE TABLE k.sizes (n INT PRIMARY KEY); INSERT INTO k.sizes VALUES (1), (2);
+    CREATE FUNCTION k.is_size(i INT) RETURNS BOOLEAN LANGUAGE sql STABLE SECURITY DEFINER AS $$
+      SELECT EXISTS (SELECT FROM k.sizes WHERE n = i) $$;
+    GRANT EXECUTE ON FUNCTION k.is_size TO authenticated;
+    CREATE USER TABLE k.shirts (n INT CHECK (k.is_size(n)))`);
+  await ann.ok('INSERT INTO k.shirts VALUES (1)');
+  await run("BACKUP DATABASE k TO 'shirts'");
+  await ann.ok('UPDATE k.shirts SET n = 2 WHERE TRUE');
+  await run("RESTORE USER 'ann' FROM 'shirts'");
+  assert.deepEqual(await ann.rows('SELECT n FROM k.shirts'), [[1]]);
+  assert.equal((await ann.sql('INSERT INTO k.shirts VALUES (3)')).error?.sqlstate, '23514');
+});
+
 test('a restore in place rejects a backup with a migration that was rolled back', async () => {
   const migrations = {
     scaled: 'ALTER p TYPE INT USING p * 100',
