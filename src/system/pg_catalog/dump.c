@@ -128,21 +128,29 @@ static bool has_default_with_call(const struct kl_cat *cat) {
     return false;
 }
 
-static bool returns_set(const struct kl_function *f) {
+/* Returns true if a function must follow the tables, because it returns a set or its header names a table's row. */
+static bool needs_tables(const struct kl_cat *cat, const char *ns, const struct kl_function *f) {
     __attribute__((cleanup(kl_arena_deinit))) struct kl_arena arena;
     struct kl_function_header header;
     kl_arena_init(&arena, 0);
-    return kl_sql_function_header(f->definition, &arena, &header, &(struct kl_err){0}) == KL_OK && header.returns_set;
+    if (kl_sql_function_header(f->definition, &arena, &header, &(struct kl_err){0}) != KL_OK) {
+        return false;
+    }
+    bool has_row = kl_sql_signature_table(cat, ns, header.result) != NULL;
+    for (size_t i = 0; i < header.n_parameters; i++) {
+        has_row |= kl_sql_signature_table(cat, ns, header.parameters[i].type) != NULL;
+    }
+    return header.returns_set || has_row;
 }
 
-/* Adds the functions of a namespace that do or do not return sets. They are unchecked, because
+/* Adds the functions of a namespace that do or do not need the tables. They are unchecked, because
  * a body may use a later or a dropped object. */
-static void add_some_functions(struct kl__dump *d, const struct kl_namespace *ns, bool sets) {
+static void add_some_functions(struct kl__dump *d, const struct kl_namespace *ns, bool is_late) {
     if (kl_cat_is_cron_namespace(d->cat, ns->name)) {
         return;
     }
     for (size_t i = 0; ns->functions != NULL && i < ns->functions->n; i++) {
-        if (returns_set(&ns->functions->all[i]) != sets) {
+        if (needs_tables(d->cat, ns->name, &ns->functions->all[i]) != is_late) {
             continue;
         }
         struct kl_buf sql = {0};
@@ -161,7 +169,7 @@ static void add_scalar_functions(struct kl__dump *d, const struct kl_namespace *
     add_some_functions(d, ns, false);
 }
 
-static void add_set_functions(struct kl__dump *d, const struct kl_namespace *ns) { add_some_functions(d, ns, true); }
+static void add_row_functions(struct kl__dump *d, const struct kl_namespace *ns) { add_some_functions(d, ns, true); }
 
 static enum kl_rc each_namespace(struct kl__dump *d, void (*add)(struct kl__dump *d, const struct kl_namespace *ns)) {
     for (size_t i = 0; i < kl_cat_n_namespaces(d->cat); i++) {
@@ -174,12 +182,12 @@ static enum kl_rc each_namespace(struct kl__dump *d, void (*add)(struct kl__dump
 }
 
 /* Adds the functions that precede or follow the tables. They precede them only if a default needs that,
- * because they can hide built-in functions that a table uses. SETOF can depend on a table. */
+ * because they can hide built-in functions that a table uses. */
 static enum kl_rc add_functions(struct kl__dump *d, bool before_tables) {
     if (has_default_with_call(d->cat) == before_tables) {
         KL_TRY(each_namespace(d, add_scalar_functions));
     }
-    return before_tables ? KL_OK : each_namespace(d, add_set_functions);
+    return before_tables ? KL_OK : each_namespace(d, add_row_functions);
 }
 
 /* ---- sequences and tables ---- */

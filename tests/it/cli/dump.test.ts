@@ -159,6 +159,17 @@ test('a concurrent change fails a dump instead of omitting or duplicating rows',
   }
 });
 
+test("a function of a table's row follows the table, also if a default calls a function", async (t) => {
+  const [one, two] = await Promise.all([Server.start(), Server.start()]);
+  t.after(() => Promise.all([one.stop(), two.stop()]));
+  await one.root().all(`CREATE FUNCTION seven() RETURNS INT LANGUAGE sql AS 'SELECT 7';
+    CREATE TABLE items (id INT PRIMARY KEY, n INT DEFAULT seven()); INSERT INTO items VALUES (1);
+    CREATE FUNCTION n_of(r items) RETURNS INT LANGUAGE sql AS 'SELECT r.n';
+    CREATE FUNCTION first_item() RETURNS items LANGUAGE sql AS 'SELECT * FROM items'`);
+  await copyByDump(one, two, []);
+  assert.equal(await two.root().value('SELECT n_of(items) FROM items'), 7);
+});
+
 // Copies rows that have the given [type, expression] pairs, in a SHARED table and in USER tables.
 async function assertCopiesRow(t: TestContext, values: string[][], config = {}): Promise<void> {
   const [one, two] = await Promise.all([Server.start({ config }), Server.start()]);
