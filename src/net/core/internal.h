@@ -827,6 +827,8 @@ int64_t kl_net__unreachable_ms(const struct kl_net *n, uint16_t node);
  * completes. */
 bool kl_net__awaits_snapshot(const struct kl_net *n);
 #define KL_NET__STALE "this server is not receiving the cluster's changes; try again"
+/* Returns true if this node has had no leader for longer than an election takes. */
+bool kl_net__is_cut_off(const struct kl_net *n);
 /* Returns true if this node has lost its leader, or cannot apply what the other nodes commit. */
 bool kl_net__is_stale(const struct kl_net *n);
 /* Returns true if the node has been stale for so long that the loop must end its subscriptions. Called periodically. */

@@ -4,10 +4,15 @@
  * changes. All clients that know other servers are asked to move if this node is stale or cannot reach a quorum. If it
  * stays stale, it ends the remaining subscriptions, because their clients would take the old rows for current ones.
  *
+ * A node that has lost its leader also keeps no HTTP connections. A load balancer can route only new ones, so a client
+ * that reused its connection would keep waiting here.
+ *
  * If this node has more than its share of the clients, one in a hundred is asked to move each second. This gives
  * clients to a node that has rejoined. */
 #include "net/core/internal.h"
 #include "raft/members.h"
+
+#include <sys/socket.h>
 
 #define WITHIN_MS 1000
 #define STALE_GRACE_MS WITHIN_MS /* lets clients move first, and a process that was paused find its leader again */
@@ -27,10 +32,25 @@ bool kl_net__awaits_snapshot(const struct kl_net *n) {
     return kl_raft_needs_snapshot(&s);
 }
 
+bool kl_net__is_cut_off(const struct kl_net *n) {
+    const struct kl_raft *c = kl_engine_cluster(n->options.engine);
+    return c != NULL && kl_raft_is_cut_off(c);
+}
+
 bool kl_net__is_stale(const struct kl_net *n) {
     const struct kl_raft *c = kl_engine_cluster(n->options.engine);
     return c != NULL &&
            (kl_raft_is_cut_off(c) || kl_raft_falls_behind(c) || kl_raft_is_sidelined(c) || kl_net__awaits_snapshot(n));
+}
+
+/* The connections close in a later event. A request that has already arrived still gets its response. */
+static void close_idle_connections(struct kl_net__loop *l) {
+    for (struct kl_net__link *at = l->conns.next; at != &l->conns; at = at->next) {
+        const struct kl_net__conn *c = KL_CONTAINER_OF(at, struct kl_net__conn, link);
+        if (c->state == KL_CONN_IDLE && c->tunnel == NULL) {
+            (void)shutdown(c->transport.fd, SHUT_RD);
+        }
+    }
 }
 
 bool kl_net__must_end_subscriptions(struct kl_net__loop *l) {
@@ -41,6 +61,9 @@ bool kl_net__must_end_subscriptions(struct kl_net__loop *l) {
     int64_t now_ms = kl_clock_mono_ms();
     if (l->stale_since_ms == 0) {
         l->stale_since_ms = now_ms;
+        if (kl_net__is_cut_off(l->net)) {
+            close_idle_connections(l);
+        }
     }
     return now_ms - l->stale_since_ms >= STALE_GRACE_MS;
 }

@@ -161,7 +161,7 @@ void kl_net__start_response(struct kl_net__request *r, int status, const char *c
 
     /* HTTP/1.0 and tunnels have no chunks, so only the end of the connection can delimit a body of unknown length. */
     r->sends_chunks = length == KL_NET__UNKNOWN_LENGTH && r->head.is_http_1_1 && r->conn->tunnel == NULL;
-    if (r->body.has_more || r->loop->phase != KL_NET_SERVING ||
+    if (r->body.has_more || r->loop->phase != KL_NET_SERVING || kl_net__is_cut_off(r->loop->net) ||
         (length == KL_NET__UNKNOWN_LENGTH && !r->sends_chunks)) {
         r->head.keep_alive = false;
     }

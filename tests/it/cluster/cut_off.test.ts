@@ -3,6 +3,7 @@
 // Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
+import { connect } from 'node:net';
 import { after, afterEach, before } from 'node:test';
 import { Auth, createClient } from '@kalamdb/client';
 import { findLeader, readiness, startCluster, untilHealthy } from '../lib/cluster.js';
@@ -35,7 +36,7 @@ async function subscribe(node: Server): Promise<Socket> {
 }
 
 before(async () => {
-  nodes = await startCluster({ config: supabaseConfig }, undefined, links);
+  nodes = await startCluster({ config: { ...supabaseConfig, 'server.workers': 1 } }, undefined, links);
   await heal();
   await leader.root().all('CREATE SHARED TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1)');
 });
@@ -72,6 +73,25 @@ test('an isolated follower ends the subscriptions of every protocol, and the SDK
   await eventually(() => assert.deepEqual(shown(), [true, 2]), 30_000);
   assert.equal(await idle.value('SELECT count(*) FROM t'), '2');
   idle.close();
+});
+
+test('an isolated follower keeps no HTTP connections, so that a load balancer can replace them', async () => {
+  const [node] = followers;
+  const request = async () => {
+    const socket = connect(node.port, '127.0.0.1');
+    const closed = once(socket, 'close');
+    socket.write('GET /health/live HTTP/1.1\r\nHost: node\r\n\r\n');
+    return { head: String(await once(socket, 'data')), closed };
+  };
+  const idle = await request();
+  assert.match(idle.head, /Connection: keep-alive/);
+  await subscribe(node); // An event loop watches for the isolation only while it has work.
+
+  const began = Date.now();
+  links.isolate(idOf(node));
+  await idle.closed;
+  assert.ok(Date.now() - began < 15_000);
+  assert.match((await request()).head, /Connection: close/);
 });
 
 test('an isolated follower ends the live reads of durable streams within five seconds', async () => {
