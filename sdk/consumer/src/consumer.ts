@@ -15,7 +15,7 @@ import {
   type ConsumeRequest,
   type ConsumeResponse,
 } from './messages.js';
-import { withRetries } from './retry.js';
+import { pause, withRetries } from './retry.js';
 import { createTransaction, quote, type Transaction } from './sql.js';
 
 export interface ConsumerRequest<T = Record<string, unknown>> extends ConsumeRequest {
@@ -216,6 +216,8 @@ const RENEW_MS = 300;
  */
 const MAX_HELD = 1000;
 const MAX_WAITING_BYTES = 64 << 20;
+/** How long a stopping worker waits for the response to its last fetch. */
+const LAST_FETCH_MS = 1000;
 
 export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): ConsumerHandle<T> {
   const { batch_size = 10, auto_ack } = request;
@@ -330,6 +332,26 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
       return forIdle > 0 && countBytes() < MAX_WAITING_BYTES ? forIdle : 0;
     }
 
+    async function releaseWaiting(): Promise<void> {
+      const released = waiting.splice(0);
+      // A renewal that arrived after the release would lease the messages again.
+      released.forEach((context) => held.delete(context));
+      await renewing;
+      await Promise.all(released.map(({ message }) => releaseUnstarted(holder, message)));
+    }
+
+    // The messages of an aborted fetch stay leased, and count as delivered. With a backlog, the fetch probably has
+    // some, or will receive the released ones, so it gets time to finish.
+    const fetching = new AbortController();
+    let releasing: Promise<unknown> | undefined;
+    function endFetch(): void {
+      releasing =
+        waiting.length > 0
+          ? releaseWaiting().then(() => pause(LAST_FETCH_MS, fetching.signal).then(() => fetching.abort()))
+          : Promise.resolve(fetching.abort());
+    }
+    signal.addEventListener('abort', endFetch);
+
     while (!signal.aborted) {
       const nWanted = countWanted();
       if (nWanted === 0) {
@@ -339,7 +361,7 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
       try {
         const timeout_seconds = Math.min(request.timeout_seconds || 20, 20);
         const wanted = { ...request, batch_size: nWanted, timeout_seconds };
-        const { messages } = await consumeBatch<T>(client, consumer, wanted, signal);
+        const { messages } = await consumeBatch<T>(client, consumer, wanted, fetching.signal);
         hooks?.onBatchSuccess?.();
         for (const message of messages) {
           const context = hold(holder, message);
@@ -359,10 +381,8 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
         }
       }
     }
-    // A renewal that arrived after the release would lease the messages again.
-    waiting.forEach((context) => held.delete(context));
-    await renewing;
-    await Promise.all(waiting.map(({ message }) => releaseUnstarted(holder, message)));
+    fetching.abort();
+    await Promise.all([releasing, releaseWaiting()]);
     while (busy.size > 0) {
       await change();
     }
