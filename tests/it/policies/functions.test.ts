@@ -221,7 +221,7 @@ test("the caller's search path and settings do not reach a function in a policy"
   assert.equal(await text(wire, 'SELECT id FROM app.guarded'), '1');
 });
 
-test('defaults and checks need EXECUTE, and cannot read tables', async () => {
+test('defaults and checks need EXECUTE, and read tables only for new rows', async () => {
   await root.all(`CREATE FUNCTION app.secret() RETURNS INT SECURITY DEFINER RETURN 42;
     CREATE FUNCTION app.positive(n INT) RETURNS BOOL RETURN n > 0;
     CREATE USER TABLE app.codes (n INT DEFAULT secret() CHECK (positive(n)))`);
@@ -230,7 +230,11 @@ test('defaults and checks need EXECUTE, and cannot read tables', async () => {
   assert.equal(await state('ALTER TABLE app.codes ADD CHECK (plain(n))'), '0A000');
   assert.equal(await state('ALTER TABLE app.codes ADD b BOOL DEFAULT seen(1)'), '0A000');
   assert.equal(await state('CREATE INDEX ON app.codes (app.positive(n))'), '0A000');
-  assert.equal(await state('CREATE OR REPLACE FUNCTION app.positive(n INT) RETURNS BOOL RETURN app.plain(n)'), '2BP01');
+  const replace = (body: string) =>
+    root.ok(`CREATE OR REPLACE FUNCTION app.positive(n INT) RETURNS BOOL RETURN ${body}`);
+  await replace('app.plain(n)');
+  assert.equal(await state('INSERT INTO app.codes VALUES (42)'), '23514');
+  await replace('n > 0');
 });
 
 test('dumps and backups restore the definitions that call functions', async () => {
