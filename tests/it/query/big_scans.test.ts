@@ -88,6 +88,9 @@ async function compare(clients: Client[], n: number): Promise<void> {
 test('column vectors are cached and counted in the memory of the partition cache', async () => {
   await eventually(async () => {
     await roots[0]!.ok('SELECT id FROM b.t WHERE n = -1');
+    // A partition is counted while it loads, but scans use it only afterward.
+    const plan = await roots[0]!.rows('EXPLAIN ANALYZE SELECT id FROM b.t, generate_series(1, 1) WHERE n = -1');
+    assert.match(String(plan), /, in memory, /);
     assert.ok((await bytesInMemory()) > ROWS * 100);
   });
   await roots[0]!.ok('SELECT id FROM b.t WHERE n = -1');
