@@ -41,7 +41,7 @@ test('joins, groups, subqueries and views report only the flags that still apply
     await flags('SELECT * FROM fl.b, fl.a'),
     'x:pk+nn y:pk+nn z: _seq:nn _deleted:nn id:pk+nn+uq name:nn note: _seq:nn _deleted:nn',
   );
-  assert.equal(await flags('SELECT a.id, b.x FROM fl.a a LEFT JOIN fl.b b ON a.id = b.x'), 'id: x:');
+  assert.equal(await flags('SELECT a.id, b.x FROM fl.a a LEFT JOIN fl.b b ON a.id = b.x'), 'id:nn x:');
   assert.equal(await flags('SELECT name, count(*) AS n FROM fl.a GROUP BY name'), 'name:nn n:nn');
   assert.equal(await flags('SELECT id FROM fl.a UNION ALL SELECT x FROM fl.b'), 'id:');
   assert.equal(await flags('SELECT q.id FROM (SELECT id FROM fl.a) q'), 'id:');
