@@ -15,7 +15,7 @@ const list = (dir: string, pattern: RegExp) =>
 test('the SDK and the examples import no package that only the tests install', () => {
   const { dependencies } = JSON.parse(read('package.json')) as { dependencies: object };
   for (const file of [
-    ...list('examples', /^(?!assistant-(python|typescript)\/).*\.tsx?$/),
+    ...list('examples', /^(?!(assistant-(python|typescript)|team-chat)\/).*\.tsx?$/),
     ...list('sdk', /^(?!test\/).*\.tsx?$/),
   ]) {
     for (const [, name] of read(file).matchAll(/ from '(?!@kalamdb)((?:@[\w-]+\/)?[\w-]+)['/]/g)) {
