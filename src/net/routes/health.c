@@ -31,8 +31,7 @@ static bool is_sidelined(const struct kl_net__request *r) {
 }
 
 static bool has_leader(const struct kl_net__request *r, const struct kl_raft_state *s) {
-    const struct kl_raft *c = kl_engine_cluster(r->loop->net->options.engine);
-    return c == NULL || (s->leader != 0 && (kl_raft_needs_snapshot(s) || !kl_raft_is_cut_off(c)));
+    return s->leader != 0 && (kl_raft_needs_snapshot(s) || !kl_net__is_cut_off(r->loop->net));
 }
 
 /* Returns true if the server is running and can accept writes, which in a cluster requires a leader. */
