@@ -94,7 +94,7 @@ static enum kl_rc read_source_file(void *ctx, const char *path, struct kl_err *e
 }
 
 /* Appends the queries of the browser or of the backend, without those of tests. A file that matches the patterns of
- * both belongs to the backend, however they spell its path. */
+ * both belongs to the backend, even if they write its path differently. */
 static enum kl_rc read_source(
     const struct kl_project *project, bool is_browser, struct kl_types_queries *out, struct kl_err *err) {
     json_auto_t *excluded = json_object();

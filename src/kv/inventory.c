@@ -33,7 +33,7 @@
 struct kl_kv__inventory {
     const char *dir; /* borrowed from the store */
     char *path;
-    struct stat identity; /* of the directory, because RocksDB spells its path in several ways */
+    struct stat identity; /* of the directory, because RocksDB writes its path in several forms */
     bool lists_logs;
     pthread_mutex_t lock; /* protects the file and the remaining fields; no other lock is acquired while it is held */
     struct kl_kv__listed_file *files;
