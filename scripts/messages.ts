@@ -251,7 +251,7 @@ function reference(m: Messages): string {
       .replaceAll('|', '\\|')
       .replace(/\b[A-Z]\w*\b/g, (word) => (names.has(word) ? `[${word}](#${word.toLowerCase()})` : word));
   const out = [
-    '# Messages',
+    '# API fields',
     '',
     '<!-- Generated from api/messages.def by `make generate`. Do not edit. -->',
     '',
@@ -312,7 +312,7 @@ export function messageFiles(): { path: string; text: string }[] {
   const m = readMessages();
   return [
     { path: join(root, 'sdk/client/src/messages.ts'), text: typescript(m) },
-    { path: join(root, 'docs/reference/messages.md'), text: reference(m) },
+    { path: join(root, 'docs/reference/api-fields.md'), text: reference(m) },
     { path: join(root, 'api/openapi.json'), text: openapi(m, readErrors()) },
   ];
 }

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# test-pages.sh [PAGE...]: runs the commands in the pages of docs/operating, verbatim and in order. Each page gets a new
-# Debian 12 machine with KalamDB installed, except install.md, which installs it. Run it as root after `make release`.
+# test-pages.sh [PAGE...]: runs the commands in the pages of docs/operating, and in those about installation and query
+# performance, verbatim and in order. Each page gets a new Debian 12 machine with KalamDB installed, except install.md,
+# which installs it. Run it as root after `make release`.
 #
 # A page is one shell session. Its ```sh blocks run unchanged, and its ```sql blocks run in `kalam`. A block must
 # succeed, unless a ```text block follows it. In that case, it must print that text, in which … matches any string.
@@ -72,6 +73,7 @@ END
 }
 
 if [ $# -eq 0 ]; then
+    set -- docs/start/install.md docs/guides/query-performance.md
     # The cluster pages need several servers, so tests in tests/it/cluster and tests/it/groups run them.
     # tests/long/deploy.test.ts runs deploy.md.
     for page in docs/operating/*.md; do

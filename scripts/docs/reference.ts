@@ -126,7 +126,7 @@ function settingsPage(entries: Entry[]): string[] {
       'key `port` in the table `[server]`. An environment variable overrides the file, and lists in variables are\n' +
       'separated by commas. No setting is required. An unknown key in the file prevents the server from starting.',
     '`system.settings` shows the effective values, and `docs/server.toml.example` is a complete\n' +
-      'sample file. Changes need a restart, except for the [logging settings](../operating/install.md#signals).',
+      'sample file. Changes need a restart, except for the [logging settings](../start/install.md#signals).',
     ...groupBy(ofKind('INT|BOOL|STR|SECRET|LIST|ENUM'), ({ args }) => args[0]!.replace(/\.\w+$/, '')).flatMap(
       ([section, settings]) => [`## ${section}`, ...settings.flatMap(describeSetting)],
     ),

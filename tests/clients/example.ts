@@ -22,17 +22,9 @@ export function missing(set: string): string | undefined {
 }
 
 export function blocksOf(section: string): { kind: string; text: string }[] {
-  const text = [
-    'drivers',
-    'drivers-javascript',
-    'drivers-python',
-    'drivers-other',
-    'postgres',
-    'private-partitions',
-    'time-zones',
-    'mcp',
-  ]
-    .flatMap((page) => readFileSync(join(root, `docs/guides/${page}.md`), 'utf8').split(/^## /m))
+  const guides = ['drivers', 'postgres', 'private-partitions', 'time-zones', 'mcp'];
+  const text = [...guides.map((name) => `docs/guides/${name}.md`), 'examples/drivers/README.md']
+    .flatMap((page) => readFileSync(join(root, page), 'utf8').split(/^## /m))
     .find((s) => s.startsWith(`${section}\n`));
   assert.ok(text, `there is no section ${section}`);
   return [...text.matchAll(/^```(\w*)\n([^]*?)^```/gm)].map((m) => ({ kind: m[1], text: m[2] }));

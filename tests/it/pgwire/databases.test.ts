@@ -61,8 +61,9 @@ after(async () => {
 
 test('the examples of the guide print what it shows', { singleGroup: 'rejected statement' }, async (t) => {
   const own = await ownServer(t);
-  const guide = readFileSync(new URL('../../../docs/guides/test-databases.md', import.meta.url), 'utf8');
-  const input = [...guide.matchAll(/^```sql\n([^]*?)^```/gm)].map((m) => m[1]).join('');
+  const guide = readFileSync(new URL('../../../docs/guides/testing.md', import.meta.url), 'utf8');
+  const section = guide.slice(guide.indexOf('\n## Test databases\n'));
+  const input = [...section.matchAll(/^```sql\n([^]*?)^```/gm)].map((m) => m[1]).join('');
   const args = ['-XqAt', '-v', 'ON_ERROR_STOP=1', '-h', '127.0.0.1', '-p', String(own.port), 'kalam', 'admin'];
   const env = { PATH: process.env.PATH, PGPASSWORD: PASSWORD };
   assert.deepEqual(

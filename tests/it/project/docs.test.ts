@@ -23,9 +23,8 @@ const documents = [
 // cluster/docs.test.ts runs the cluster pages, and sdk/test/docs.test.ts runs the SDK pages that continue sdk.md.
 // The encryption guide needs keys and restarts, so encryption/guide.test.ts runs it.
 // groups/guide.test.ts, groups/tags.test.ts and groups/recovery.test.ts run the scale-out pages.
-// pgwire/databases.test.ts runs the guide to test databases in psql.
-const TESTED_ELSEWHERE =
-  /^docs\/(operating\/(cluster-|scale-out)|reference\/sdk-|guides\/(encryption|test-databases)\.)/;
+// sdk/test/tutorial.test.ts runs the testing guide, and pgwire/databases.test.ts runs its test databases in psql.
+const TESTED_ELSEWHERE = /^docs\/(operating\/(cluster-|scale-out)|reference\/sdk-|guides\/(encryption|testing)\.)/;
 
 const fenced = (path: string, kinds: string) =>
   [

@@ -69,7 +69,7 @@ test('a port opens only in kalam_serve, and its clients must log in', async (t) 
   assert.deepEqual(await once(child, 'exit'), [0, null]);
 });
 
-const guide = readFileSync(join(root, 'docs/guides/embedding.md'), 'utf8');
+const guide = readFileSync(join(root, 'docs/guides/in-process.md'), 'utf8');
 
 test('the guide shows the C example', () => {
   assert.ok(guide.includes(readFileSync(join(root, 'examples/embedded/notes.c'), 'utf8')));
