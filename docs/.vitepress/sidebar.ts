@@ -118,6 +118,8 @@ const sections: [string, string, string[]][] = [
       'cli',
       'cli-data',
       'cli-admin',
+      'migrations',
+      'quotas',
     ],
   ],
   ['TypeScript SDK', 'reference', ['sdk', 'sdk-live', 'sdk-queries', 'sdk-frameworks', 'sdk-agents', 'sdk-workers']],
