@@ -1,4 +1,4 @@
-// The requests for one document (docs/guides/documents.md#http-requests). Reads that wait use the client's WebSocket.
+// The requests for one document (docs/reference/http-streams.md#documents). Reads that wait use the client's WebSocket.
 // This module does not depend on Yjs.
 import { KalamError, tablePath, type Core } from '@kalamdb/client';
 import { fetchOverSocket } from '@kalamdb/client/streams';

@@ -5,7 +5,7 @@ import { postText, type Client, type HttpResponse, type Row } from './http.js';
 
 export const REVISION = '2026-07-28';
 
-/** The structuredContent of a tool's result. docs/guides/mcp.md lists the members that each tool returns. */
+/** The structuredContent of a tool's result. docs/reference/mcp.md lists the members that each tool returns. */
 export interface Structured {
   note: string;
   error?: string;
