@@ -111,6 +111,7 @@ const sections: [string, string, string[]][] = [
       'functions',
       'system-tables',
       'pg-catalog',
+      'postgres-protocol',
       'dependencies',
       'differences',
       'settings',
