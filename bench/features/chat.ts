@@ -19,7 +19,8 @@ import { measureQueries, measureSideEffects, measureSustained } from '../lib/cha
 
 const ROOMS = 8;
 const MEMBERS = 8;
-const COPIES = 'docs/guides/private-copies.md';
+const ACCOUNTS = 'docs/guides/scale-chat.md#store-each-room-in-its-own-account';
+const COPIES = 'docs/guides/scale-chat.md#give-each-member-a-private-copy';
 const writes = 3200;
 const rounds = Math.ceil(writes / (ROOMS * MEMBERS));
 const body = 'x'.repeat(100);
@@ -34,7 +35,7 @@ interface Member {
 async function run(title: string, nodes: Server[]): Promise<void> {
   const node = nodes.at(-1)!;
   const root = node.root();
-  await root.all(chatWithAssistant + blocks('docs/guides/room-accounts.md', 'sql'));
+  await root.all(chatWithAssistant + blocks(ACCOUNTS, 'sql'));
   const backend = await node.login('backend', 'Change-Me-7!');
 
   let delivered = 0;

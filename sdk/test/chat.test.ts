@@ -1,15 +1,15 @@
 // Tests the template team-chat. If SCREENSHOTS names a directory, the slow test saves pictures of the pages there.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
-import { join, resolve } from 'node:path';
+import { appendFileSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { dirname, join, resolve } from 'node:path';
 import type { TestContext } from 'node:test';
 import { Auth, type Client, createClient, type KalamError, LogLevel } from '@kalamdb/client';
 import { createConsumerClient } from '@kalamdb/consumer';
 import { HEARTBEAT, MARK_READ, MARK_READ_MS, ROOMS } from '../../examples/team-chat/web/src/queries.js';
 import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
 import { eventually, sleep } from '../../tests/it/lib/random.js';
-import { Server } from '../../tests/it/lib/server.js';
+import { cleanEnv, cliBinary, Server } from '../../tests/it/lib/server.js';
 import { runJob } from '../../tests/it/lib/jobs.js';
 import { test } from '../../tests/it/lib/test.js';
 import { openBrowser } from './lib/browser.js';
@@ -38,6 +38,18 @@ async function startBrowser(t: TestContext) {
   return browser;
 }
 
+function checkTypes(dir: string) {
+  symlinkSync(join(repository, 'node_modules'), join(dir, 'node_modules'));
+  writeFileSync(join(dir, 'vite.d.ts'), 'interface ImportMeta { env: Record<string, string> }');
+  const tsconfig = {
+    extends: join(repository, 'tsconfig.json'),
+    compilerOptions: { module: 'preserve', moduleResolution: 'bundler', incremental: false },
+    include: ['web/src', 'backend', 'vite.d.ts'],
+  };
+  writeFileSync(join(dir, 'tsconfig.json'), JSON.stringify(tsconfig));
+  execFileSync(join(repository, 'node_modules/.bin/tsc'), ['-p', dir], { stdio: ['ignore', 2, 2] });
+}
+
 test('the guide has the SQL of the template, and the versions are those of the other templates', () => {
   const lines = (sql: string) => sql.split('\n').filter((line) => line && !line.startsWith('--'));
   const migration = read('examples/team-chat/migrations/0001_start.sql');
@@ -51,37 +63,62 @@ test('the guide has the SQL of the template, and the versions are those of the o
   }
 });
 
-test('the examples of the guide work in the order in which they appear', async (t) => {
-  const server = await Server.start({ config: { ...config, 'security.user_statements': 'any' } });
-  t.after(() => server.stop());
-  const examples = [...read('docs/guides/group-chat.md').matchAll(/^```(sql|ts)\n([^]*?)^```/gm)];
-  const steps = examples.map(([, kind, code]) => (kind === 'ts' ? code : `await root.query(${JSON.stringify(code)});`));
-  const script = `import { Auth, createClient as connect } from '@kalamdb/client';
-    const root = connect({ url: '${server.url}', auth: Auth.jwt('${server.rootToken()}') });
-    ${steps.join('\n').replace('http://127.0.0.1:8080', server.url)}
-    process.exit(0);`;
-  const file = join(repository, `build/group-chat-${process.pid}.mts`); // Imports are resolved from the repository.
-  writeFileSync(file, script);
-  t.after(() => rmSync(file));
-  const printed = execFileSync(join(repository, 'node_modules/.bin/tsx'), [file], { cwd: repository, timeout: 60_000 });
-  assert.match(String(printed), /^55$[^]*^Tram 28$[^]*^1$[^]*^404$/m);
-});
-
 test('the generated types are current, and the project passes the type check', async (t) => {
   const { chat } = await start(t);
   assert.equal(
     chat.kalam('types', '--queries', `${chat.dir}/web/src/*.ts*`),
     read('examples/team-chat/web/src/kalam.ts'),
   );
-  symlinkSync(join(repository, 'node_modules'), join(chat.dir, 'node_modules'));
-  writeFileSync(join(chat.dir, 'vite.d.ts'), 'interface ImportMeta { env: Record<string, string> }');
-  const tsconfig = {
-    extends: join(repository, 'tsconfig.json'),
-    compilerOptions: { module: 'preserve', moduleResolution: 'bundler', incremental: false },
-    include: ['web/src', 'backend', 'vite.d.ts'],
-  };
-  writeFileSync(join(chat.dir, 'tsconfig.json'), JSON.stringify(tsconfig));
-  execFileSync(join(repository, 'node_modules/.bin/tsc'), ['-p', chat.dir], { stdio: ['ignore', 2, 2] });
+  checkTypes(chat.dir);
+});
+
+test('the guide to threads leads from a migration to a project that can be released', async (t) => {
+  const guide = 'docs/guides/threads.md';
+  const { server, chat } = await start(t);
+  const write = (path: string, text: string) => writeFileSync(join(chat.dir, path), text);
+  const env = cleanEnv(chat.dir, {
+    KALAMDB_URL: server.url,
+    KALAMDB_TOKEN: server.rootToken(),
+    PATH: `${dirname(cliBinary)}:${process.env.PATH}`,
+  });
+  const shell = (command: string) => String(execFileSync('sh', ['-ec', command], { cwd: chat.dir, env }));
+  shell(`mkdir -p web/test web/node_modules/@kalamdb/client
+    tar xzf vendor/client.tgz --strip-components 1 -C web/node_modules/@kalamdb/client`);
+
+  // Follow the guide. A block begins with the name of its file, and a diff belongs to the file that its text matches.
+  let output = '';
+  for (const [, kind, text] of read(guide).matchAll(/^```(\w+)\n([^]*?)^```/gm)) {
+    if (kind === 'diff') {
+      const [before, after] = [/^\+.*\n|^[- ]/gm, /^-.*\n|^[+ ]/gm].map((marks) => text.replace(marks, ''));
+      const path = ['web/src/queries.ts', 'web/src/Message.tsx'].find((one) => chat.read(one).includes(before));
+      assert.ok(path, text);
+      write(
+        path,
+        chat.read(path).replaceAll(before, () => after),
+      );
+    } else if (kind !== 'sh') {
+      const path = text.slice(3, text.indexOf('\n'));
+      appendFileSync(join(chat.dir, path), text);
+    } else if (!text.includes('release.sh')) {
+      output += shell(text); // The release needs a network, and tests/long/deploy.test.ts covers it.
+    }
+  }
+  assert.match(output, /^\S+ pass 1$/m);
+  write('web/src/kalam.ts', chat.kalam('types', '--queries', `${chat.dir}/web/src/*.ts*`));
+  checkTypes(chat.dir);
+
+  // The server runs only listed statements, as in production.
+  const [browser, site] = await Promise.all([startBrowser(t), chat.serve()]);
+  const ada = await signUp(browser, site, 'Ada');
+  await ada.enter('New room', 'Lisbon');
+  await ada.send('Lunch?');
+  await ada.page.getByText('Replies: 0').click();
+  await ada.enter('Reply in thread', 'At noon');
+  await ada.shows('summary', 'Replies: 1');
+  await ada.shows('article p', 'Lunch?', 'Ada: At noon');
+  await ada.act('Lunch?', 'Delete');
+  await eventually(async () => assert.equal(await server.root().value('SELECT count(*) FROM team.messages'), '0'));
+  assert.deepEqual(ada.errors, []);
 });
 
 /** Starts a server on which users can run any SQL, and creates users with these names. */

@@ -3,11 +3,12 @@
 // `tsx` block is run in a browser. Boolean settings and API keys in a `toml` block are applied to the server.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { after, before, test } from 'node:test';
 import { promisify } from 'node:util';
 import type { Browser } from 'playwright-core';
+import { eventually } from '../../tests/it/lib/random.js';
 import { type Config, cleanEnv, cliBinary, Server } from '../../tests/it/lib/server.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 import { blocks } from './lib/documents.js';
@@ -19,11 +20,31 @@ const documents = [
   'docs/reference/sdk.md',
   'docs/llms.txt',
   'docs/guides/auth-users.md',
-  ...['room-accounts', 'private-copies', 'push-notifications'].map((name) => `docs/guides/${name}.md`),
+  'docs/guides/scale-chat.md#store-each-room-in-its-own-account',
+  'docs/guides/scale-chat.md#give-each-member-a-private-copy',
+  'docs/guides/push-notifications.md',
   ...['memory', 'group-chat', 'pagination', 'accounts', 'from-supabase', 'documents', 'encrypted-columns'].map(
     (name) => `docs/guides/${name}.md`,
   ),
 ];
+const RECIPES = 'docs/guides/chat-recipes.md';
+const teamChat = readFileSync(join(root, 'examples/team-chat/migrations/0001_start.sql'), 'utf8');
+/** Defines the names that the recipes assume. It becomes one line, so that the recipes keep their line numbers. */
+const recipeSetup = `import { Auth, createClient } from '@kalamdb/client';
+  const url = 'http://127.0.0.1:8080';
+  const [ada, ben, eve] = await Promise.all(['Ada', 'Ben', 'Eve'].map(async (name) => {
+    const client = createClient({ url, auth: Auth.basic(name.toLowerCase(), 'Long-Enough-7!') });
+    await client.insert('team.people', { name });
+    return client;
+  }));
+  const room = await ada.call('team.create_room', { title: 'Lisbon' });
+  await ben.call('team.join_room', (await ada.sql('SELECT invitation AS code FROM team.rooms'))[0]);
+  const original = new OffscreenCanvas(1600, 1200);
+  original.getContext('2d');
+  const photo = new File([await original.convertToBlob()], 'photo.png');`.replaceAll('\n', '');
+const codeOf = (path: string, kind: string) =>
+  (path === RECIPES && kind === 'ts' ? recipeSetup : '') + blocks(path, kind);
+
 /** Working directory. It is inside the repository, so that imports can be resolved. */
 const work = join(root, 'build/sdk-docs');
 
@@ -77,10 +98,10 @@ test('the documentation examples pass the type check', async () => {
   await run(cliBinary, ['-p', String(server.port), 'types', '-o', join(work, 'kalam.ts')], {
     env: cleanEnv(server.dir),
   }).finally(() => server.stop());
-  const files = documents.flatMap((path) =>
+  const files = [...documents, RECIPES].flatMap((path) =>
     ['ts', 'tsx'].flatMap((kind) => {
       const file = `${path.replace(/\W/g, '_')}.${kind}`;
-      writeFileSync(join(work, file), `${blocks(path, kind)}\nexport {};\n`);
+      writeFileSync(join(work, file), `${codeOf(path, kind)}\nexport {};\n`);
       return file;
     }),
   );
@@ -99,7 +120,9 @@ for (const path of documents) {
     const server = await Server.start({ config: parseSettings(blocks(path, 'toml')) });
     let site: Site | undefined;
     try {
-      await server.root().all(blocks(path, 'sql').replace(/^\\.*$/gm, ''));
+      // The group chat shows only excerpts of its migration, which chat.test.ts compares.
+      const sql = path === 'docs/guides/group-chat.md' ? teamChat : blocks(path, 'sql');
+      await server.root().all(sql.replace(/^\\.*$/gm, ''));
       const here = (code: string) => code.replaceAll('http://127.0.0.1:8080', server.url);
       const code = withChecks(here(blocks(path, 'ts')));
       const file = join(work, 'program.mjs');
@@ -123,3 +146,32 @@ for (const path of documents) {
     }
   });
 }
+
+test('the chat recipes produce the documented output in a browser', async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  await server.root().all(teamChat + blocks(RECIPES, 'sql'));
+  const [ada, ben, eve] = await Promise.all(['ada', 'ben', 'eve'].map((name) => server.createUser(name)));
+  const code = withChecks(codeOf(RECIPES, 'ts').replace('http://127.0.0.1:8080', server.url));
+  const program = `const printed = [];
+    const expect = (line) => (value) => printed.push(JSON.stringify(value));
+    ${code}
+    document.body.textContent = printed.join(' ');`;
+  const html = '<!doctype html><body><script type="module" src="page.js"></script>';
+  const site = await Site.start({ 'index.html': html, 'page.js': await bundle(program) }, server.url);
+  t.after(() => site.stop());
+  const view = await site.open(browser);
+  await eventually(async () => assert.ok(site.errors.length > 0 || (await view.innerText('body'))), 30_000);
+  assert.deepEqual(site.errors, []);
+  assert.equal(await view.innerText('body'), code.match(/(?<=expect\(\d+, .*; \/\/ ).*/g)!.join(' '));
+
+  // An outsider cannot add a receipt, a member cannot forge one, and a receipt never moves backward.
+  const [[room, message]] = await ada.rows('SELECT room, message FROM team.receipts');
+  const seen = /const SEEN = `([^`]*)`/.exec(code)![1];
+  assert.equal((await eve.sql(seen, [room, message])).error?.sqlstate, '23503');
+  assert.equal((await ben.sql("INSERT INTO team.receipts VALUES ($1, 'ada', 1)", [room])).error?.sqlstate, '42501');
+  await ben.ok(seen, [room, 1]);
+  assert.deepEqual(await ada.rows('SELECT message FROM team.receipts'), [[message]]);
+  await ben.ok("SELECT team.remove_member($1, 'ben')", [room]);
+  assert.deepEqual(await ada.rows('SELECT message FROM team.receipts'), []);
+});

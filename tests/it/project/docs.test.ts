@@ -26,6 +26,9 @@ const documents = [
 // sdk/test/tutorial.test.ts runs the testing guide, and pgwire/databases.test.ts runs its test databases in psql.
 const TESTED_ELSEWHERE = /^docs\/(operating\/(cluster-|scale-out)|reference\/sdk-|guides\/(encryption|testing)\.)/;
 
+// These pages extend the template team-chat.
+const ON_TEAM_CHAT = /^docs\/guides\/(chat-recipes|threads)\.md$/;
+
 const fenced = (path: string, kinds: string) =>
   [
     ...readFileSync(join(root, path), 'utf8').matchAll(new RegExp(`^\`\`\`(?:${kinds})\\n([\\s\\S]*?)^\`\`\``, 'gm')),
@@ -60,6 +63,9 @@ describe('documentation examples', { concurrency: false }, () => {
       test(`${path} (${texts.length})`, async () => {
         const server = await Server.start({ config: path.endsWith('from-supabase.md') ? supabaseConfig : {} });
         try {
+          if (ON_TEAM_CHAT.test(path)) {
+            await server.root().all(readFileSync(join(root, 'examples/team-chat/migrations/0001_start.sql'), 'utf8'));
+          }
           for (const text of texts) {
             const reply = isRequest(text)
               ? await request(server, JSON.parse(text))

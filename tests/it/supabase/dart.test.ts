@@ -3,7 +3,11 @@ import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { after, before } from 'node:test';
+import { createClient } from '@supabase/supabase-js';
 import WebSocket from 'ws';
+import { blocks } from '../../../sdk/test/lib/documents.js';
+import { freePort } from '../lib/ports.js';
+import { createProject } from '../lib/project.js';
 import { eventually } from '../lib/random.js';
 import { becomes } from '../lib/realtime.js';
 import { Server } from '../lib/server.js';
@@ -130,4 +134,38 @@ test("stream() follows the user's own removal, and the deletion of a room", asyn
     members: [3, 2].map((room) => ['DELETE', { room, user_id: ben }]),
     rooms: [['DELETE', { id: 2 }]],
   });
+});
+
+test("the Flutter guide's project serves the equivalent calls of supabase-js", async (t) => {
+  const guide = 'docs/guides/flutter.md';
+  const port = await freePort();
+  const project = createProject(t);
+  await project.run('kalam init --template blank');
+  project.write('kalam.toml', blocks(guide, 'toml').replace('8080', String(port)));
+  project.write('migrations/0001_start.sql', blocks(guide, 'sql'));
+  const dev = project.start(`exec kalam dev -p ${port}`);
+  await dev.prints(/0001_start/);
+
+  async function logIn(email: string) {
+    const key = /anonKey: '(\w+)'/.exec(blocks(guide, 'dart'))![1];
+    const client = createClient(`http://127.0.0.1:${port}`, key, { auth: { flowType: 'pkce' } });
+    assert.ifError((await client.auth.signInWithOtp({ email, options: { emailRedirectTo: 'myapp://login' } })).error);
+    const [, link] = await dev.prints(new RegExp(`login ${email}: (.+)\n`));
+    const target = (await fetch(link, { redirect: 'manual' })).headers.get('location')!;
+    assert.match(target, /^myapp:\/\/login\?/);
+    assert.ifError((await client.auth.exchangeCodeForSession(codeOf(new URL(target)))).error);
+    return client;
+  }
+  const [ada, eve] = await Promise.all(['ada@example.org', 'eve@example.org'].map(logIn));
+  t.after(() => ada.removeAllChannels());
+  const received: unknown[] = [];
+  const channel = ada
+    .channel('messages')
+    .on('postgres_changes', { event: '*', schema: 'public', table: 'messages' }, (change) => received.push(change.new));
+  assert.equal(await new Promise((resolve) => channel.subscribe(resolve)), 'SUBSCRIBED');
+
+  assert.ifError((await ada.from('messages').insert({ body: 'Hello' })).error);
+  await becomes(() => received, [{ id: 1, body: 'Hello' }]);
+  assert.deepEqual((await ada.from('messages').select().order('id')).data, received);
+  assert.deepEqual((await eve.from('messages').select()).data, []);
 });
