@@ -43,6 +43,7 @@ const sections: [string, string, string[]][] = [
       'storage-tiers',
       'limits',
       'benchmarks',
+      'comparison',
       'status',
       'known-defects',
     ],

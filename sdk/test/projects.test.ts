@@ -166,7 +166,7 @@ test('the Vitest fixture runs the example of the guide', { tier: 'long' }, async
   assert.match(await p.run('NO_COLOR=1 node node_modules/vitest/vitest.mjs run'), /Tests +1 passed/);
 });
 
-test("the README's three commands lead to a streamed reply in Chromium", {
+test("the guide's three commands lead to a streamed reply in Chromium", {
   tier: 'long',
   timeout: 900_000,
 }, async (t) => {
@@ -174,7 +174,7 @@ test("the README's three commands lead to a streamed reply in Chromium", {
   t.after(model.stop);
   const env = { OPENAI_BASE_URL: model.url, OPENAI_API_KEY: 'sk-test', OPENAI_MODEL: 'small' };
   const p = createProject(t, {}, { ...process.env, ...env, BACKEND_PORT: String(await freePort()) });
-  const [, init, enter, start] = /^(kalam init.*)\n(.*)\n(kalam dev)/m.exec(blocks('README.md', 'sh'))!;
+  const [, init, enter, start] = /^(kalam init.*)\n(.*)\n(kalam dev)/m.exec(blocks(GUIDE, 'sh'))!;
   const dev = p.start(`${init}\n${enter}\nexec ${start} --port ${await freePort()}`);
   const [, site] = await dev.prints(/Local: +(\S+)/, 600_000);
   const { packages } = JSON.parse(p.read('my-app/web/package-lock.json'));
@@ -210,6 +210,7 @@ test("the README's three commands lead to a streamed reply in Chromium", {
 test('the team chat runs in kalam dev without warnings, and builds for production', { tier: 'long' }, async (t) => {
   const p = createProject(t, {}, { ...process.env, OPENAI_MODEL: '', BACKEND_PORT: String(await freePort()) });
   const commands = blocks('docs/guides/group-chat.md', 'sh');
+  assert.ok(blocks('README.md', 'sh').includes(commands.trim()));
   const dev = p.start(commands.replace('kalam dev', `exec kalam dev --port ${await freePort()}`));
   const [, site] = await dev.prints(/Local: +(\S+)/, 600_000);
   const browser = await openBrowser();
