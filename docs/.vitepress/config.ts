@@ -43,7 +43,11 @@ export default defineConfig({
   head: [['style', {}, style]],
   rewrites: { 'README.md': 'index.md' },
   markdown: { anchor: { slugify }, languageAlias: { http: 'js', websocket: 'js', pgsql: 'sql' } },
-  vite: { resolve: { alias: [{ find: /^vue(\/.*)?$/, replacement: join(root, 'docs/node_modules/vue$1') }] } },
+  vite: {
+    resolve: { alias: [{ find: /^vue(\/.*)?$/, replacement: join(root, 'docs/node_modules/vue$1') }] },
+    // Bundles Vue's own version. Otherwise, Vite finds the one in the tests' packages, and imports it as an ES module.
+    ssr: { noExternal: ['entities'] },
+  },
   themeConfig: {
     sidebar,
     nav: [
