@@ -7,6 +7,7 @@
  * Only the list's own thread removes entries, so it can use an entry without the lock. */
 #include "storage/scan/corrupt_files.h"
 #include "crypto/keyset.h"
+#include "storage/scan/file_cache.h"
 #include "storage/scan/replicas.h"
 
 #include <stdlib.h>
@@ -211,7 +212,7 @@ static bool is_resolved(struct kl_engine *e, struct corrupt_file *f, struct kl_s
         return false;
     }
     f->due_us = now_us + KL_MIN((now_us - f->since_us) / PAUSE_DIVISOR, PAUSE_MAX_US);
-    kl__archive_drop_copy(e, file.storage_id, file.path); /* only the cached copy may be corrupt */
+    kl__file_cache_distrust(e, file.storage_id, file.path, file.checksum); /* only the cached copy may be corrupt */
     (void)kl__replica_ensure(e, &file, NULL, &ignored);
     return is_intact(e, &file) || kl__replica_replace(e, &file, NULL);
 }

@@ -367,6 +367,15 @@ void kl__archive_drop_copy(struct kl_engine *e, const char *storage_id, const ch
     pthread_mutex_unlock(&c->lock);
 }
 
+void kl__file_cache_distrust(struct kl_engine *e, const char *storage_id, const char *path, uint32_t checksum) {
+    struct kl__file_cache *c = e->archive.cold->file_cache;
+    char name[NAME_BYTES];
+    name_of(&(struct kl_segment){.storage_id = storage_id, .path = path, .checksum = checksum}, name);
+    pthread_mutex_lock(&c->lock);
+    kl_map_del(&c->verified, kl_slice_str(name));
+    pthread_mutex_unlock(&c->lock);
+}
+
 /* Removes the names of all segments' copies from the set. */
 static enum kl_rc exclude_referenced(struct kl_engine *e, struct kl_map *names, struct kl_err *err) {
     struct kl_arena arena;

@@ -96,7 +96,7 @@ enum kl_rc kl__archive_partition_dir(struct kl_engine *e, const struct kl_storag
 /* Writes to `ret` the path of the manifest in the same directory as the segment file `path`. */
 void kl__manifest_path(const char *path, char ret[KL_OBJECT_STORE_PATH_MAX + sizeof(KL__MANIFEST)]);
 
-/* Removes an object's copy from the file cache, if there is one. */
+/* Removes the copy of a deleted object from the file cache, even if a reader is using it. */
 void kl__archive_drop_copy(struct kl_engine *e, const char *storage_id, const char *path);
 /* Removes every object in a user's directories in the storage, including objects that no segment references. Never
  * changes the directories of another database. */
