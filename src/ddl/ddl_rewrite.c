@@ -51,9 +51,8 @@ static enum kl_rc alter(struct rewrite *x, struct kl_alter a) {
 
 /* Removes the table's CHECK constraints from an UPDATE, whose plan is not shared. None reads the changed column, except
  * through a generated one, because restore_dependents adds and validates such constraints later. */
-static enum kl_rc skip_checks(const struct rewrite *x, const struct kl_plan *p, struct kl_err *err) {
+static void skip_checks(const struct rewrite *x, const struct kl_plan *p) {
     const struct kl_table *t = p->table;
-    const struct kl_stored_ctx ctx = {p->time, kl__writer_current()->cat, &x->ddl->stmt->session};
     const bool changes_type = x->ddl->stmt->bound.plan->alter->op == KL_ALTER_TYPE;
     for (size_t i = 0; i < t->n_checks; i++) {
         bool is_needed = false;
@@ -61,12 +60,9 @@ static enum kl_rc skip_checks(const struct rewrite *x, const struct kl_plan *p, 
             is_needed |= c->def.kind == KL_DEFAULT_GENERATED && kl_sql_reads_column(t, t->checks[i].expr, c);
         }
         if (!is_needed) {
-            struct kl_expr *always;
-            KL_TRY(kl_sql_bind_check(ctx, t, KL_S("TRUE"), x->ddl->run->request->arena, &always, err));
-            p->write->checks[i] = always;
+            p->write->checks[i] = NULL;
         }
     }
-    return KL_OK;
 }
 
 /* Binds the UPDATE without a source query, so that the expression can see only the row that is being updated. */
@@ -116,9 +112,7 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
     struct kl__write write = {.ctx = &as, .bound = &update};
     enum kl_rc rc = kl__workspace_open(x->ddl->ws, update.plan->table, session.user, err);
     if (rc == KL_OK) {
-        rc = skip_checks(x, update.plan, err);
-    }
-    if (rc == KL_OK) {
+        skip_checks(x, update.plan);
         rc = kl__dml_run(&write, w, kl__writer_shard(w, scope->shard), err);
     }
     const bool lacks_host = rc == KL_E_UNSUPPORTED && update.plan->uses & KL_USES_STATEMENTS;

@@ -59,7 +59,7 @@ enum kl_rc kl_sql_bind_default(struct kl_stored_ctx ctx, const struct kl_table *
  * condition expects the row layout of kl_plan_dml. The result is allocated in `arena`. */
 enum kl_rc kl_sql_bind_check(struct kl_stored_ctx ctx, const struct kl_table *t, struct kl_slice expr,
     struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err);
-/* Binds t->checks[i] for a write, or TRUE if the write is exempt from that constraint. */
+/* Binds t->checks[i] for a write. The result is NULL if the write is exempt from that constraint. */
 enum kl_rc kl_sql_bind_constraint(struct kl_stored_ctx ctx, const struct kl_plan_write *write, const struct kl_table *t,
     size_t i, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err);
 /* Checks that the condition of a topic source is accepted by kl_sql_bind_check and does not depend on the session, so

@@ -129,7 +129,8 @@ enum kl_rc kl_sql_bind_table_check(struct kl_stored_ctx ctx, const struct kl_tab
 enum kl_rc kl_sql_bind_constraint(struct kl_stored_ctx ctx, const struct kl_plan_write *write, const struct kl_table *t,
     size_t i, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err) {
     if (t->checks[i].not_valid && write->skips_unvalidated_checks) {
-        return kl_sql_bind_check(ctx, t, KL_S("TRUE"), arena, ret, err);
+        *ret = NULL;
+        return KL_OK;
     }
     return kl_sql_bind_table_check(ctx, t, i, arena, ret, err);
 }
@@ -148,10 +149,7 @@ enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write,
             return rc;
         }
         /* A check that reads tables held when its row was written, and need not hold while tables are restored. */
-        if (b->ctx->restores && kl_sql_has_statement_call(e)) {
-            KL_TRY(kl_sql_bind_check(statement_ctx(b), t, KL_S("TRUE"), b->eb.arena, &e, err));
-        }
-        write->checks[i] = e;
+        write->checks[i] = b->ctx->restores && kl_sql_has_statement_call(e) ? NULL : e;
     }
     write->n_checks = kl_table_n_conditions(t);
     return KL_OK;

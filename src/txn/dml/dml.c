@@ -288,7 +288,7 @@ enum kl_rc kl__dml_finish_row(struct kl__dml *d, const struct kl_policy_filter *
     struct kl_eval ev = d->ev;
     ev.row = vals;
     KL_TRY(kl_policy_filter_check(policy_filter, false, &ev, d->err));
-    return kl_sql_check_row(d->cmd->bound, &ev, d->err);
+    return kl_sql_check_row(d->cmd->bound, d->cmd->ctx->erasure != NULL, &ev, d->err);
 }
 
 static enum kl_rc is_row_visible(struct kl__dml *d, size_t i, int64_t seq, bool *ret) {

@@ -152,6 +152,26 @@ describe('an erasure of SHARED rows', { concurrency: true }, () => {
     assert.doesNotMatch(server.log(), /diagnosis/);
   });
 
+  test('is not blocked by a check constraint that reads tables', async () => {
+    const { ann } = await setUp(
+      'desk',
+      `CREATE USER TABLE muted (word TEXT);
+       CREATE FUNCTION is_allowed(w TEXT) RETURNS BOOLEAN STABLE LANGUAGE plpgsql
+         AS $$ BEGIN RETURN NOT EXISTS (SELECT FROM desk.muted WHERE word = w); END $$;
+       CREATE TABLE memos (author UUID, body TEXT CHECK (is_allowed(body)))
+         WITH (OWNER_COLUMN = 'author', ON_ERASE = 'SET NULL');
+       CREATE TABLE tags (author UUID REFERENCES auth.users ON DELETE SET NULL, body TEXT CHECK (is_allowed(body)));
+       INSERT INTO memos VALUES (ANN, 'a'); INSERT INTO tags VALUES (ANN, 'b'); INSERT INTO muted VALUES ('c')`,
+    );
+    assert.deepEqual((await preview(root, ann))['desk.memos'], [0, 1, 0]);
+    assert.deepEqual((await erase(root, ann)).kept, []);
+    assert.deepEqual(await root.rows('SELECT author FROM desk.memos UNION ALL SELECT author FROM desk.tags'), [
+      [null],
+      [null],
+    ]);
+    await root.fail("UPDATE desk.memos SET body = 'c' WHERE true", undefined, /violates check/);
+  });
+
   test('deletes owned rows that block each other, and ends if a trigger inserts them again', async () => {
     const owned = (more: string) => `(id SERIAL PRIMARY KEY, author UUID ${more}) WITH (OWNER_COLUMN = 'author')`;
     const { ann } = await setUp(
