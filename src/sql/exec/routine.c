@@ -567,11 +567,21 @@ static bool has_row(const struct kl_frame *f, const struct kl_trigger_row *row, 
     return flag != SIZE_MAX && f->values[flag].b;
 }
 
+/* Sets the generated columns of an updated row to their old values, or to NULL. They are computed after the triggers. */
+static void reset_generated(const struct kl_table *t, struct kl_trigger_row *row, bool to_null) {
+    for (size_t i = 0; t->has_generated && row->old_values != NULL && row->new_values != NULL && i < t->n_cols; i++) {
+        if (t->cols[i].def.kind == KL_DEFAULT_GENERATED) {
+            row->new_values[i] = to_null ? kl_val_null(t->cols[i].type.id) : row->old_values[i];
+        }
+    }
+}
+
 enum kl_rc kl_sql_fire_triggers(const struct kl_bound_trigger *list, const struct kl_table *t, struct kl_eval *ev,
     struct kl_trigger_row *row, struct kl_err *err) {
     struct kl_session session;
     struct kl_eval in_trigger = *ev;
     in_trigger.session = kl_trigger_session(ev->session, t, &session);
+    reset_generated(t, row, true);
     for (const struct kl_bound_trigger *trigger = list; trigger != NULL; trigger = trigger->next) {
         struct kl_frame f;
         bool applies;
@@ -603,6 +613,7 @@ enum kl_rc kl_sql_fire_triggers(const struct kl_bound_trigger *list, const struc
         }
     }
 
+    reset_generated(t, row, false);
     for (size_t i = 0; row->new_values != NULL && i < t->n_cols; i++) {
         const struct kl_val before = row->old_values != NULL ? row->old_values[i] : row->new_values[i];
         KL_TRY(kl_sql_assign(t, &t->cols[i], ev, &row->new_values[i], err));

@@ -129,3 +129,10 @@ DO $$ BEGIN SET LOCAL statement_timeout = 50000; END $$;
 SHOW statement_timeout;
 COMMIT;
 SELECT current_setting('statement_timeout') = '50s';
+CREATE TABLE doubled (id int PRIMARY KEY, n int, twice int GENERATED ALWAYS AS (n * 2) STORED, seen text);
+CREATE FUNCTION see_twice() RETURNS trigger LANGUAGE plpgsql
+  AS $$ BEGIN NEW.seen = concat(OLD.twice, '/', NEW.twice); NEW.twice = 1; RETURN NEW; END $$;
+CREATE TRIGGER see BEFORE INSERT OR UPDATE ON doubled FOR EACH ROW EXECUTE FUNCTION see_twice();
+INSERT INTO doubled (id, n) VALUES (1, 5) RETURNING twice, seen;
+UPDATE doubled SET n = 6 WHERE id = 1 RETURNING twice, seen;
+INSERT INTO doubled (id, n) VALUES (1, 7) ON CONFLICT (id) DO UPDATE SET n = excluded.n RETURNING twice, seen;
