@@ -6,11 +6,15 @@
 #include "catalog/cron_tables.h"
 #include "catalog/privilege.h"
 #include "catalog/sequence.h"
+#include "sql/bind/bind.h"
+#include "sql/bind/routine/call.h"
 #include "sql/bind/routine/routine.h"
 #include "sql/bind/search_path.h"
 #include "system/pg_catalog/dump.h"
 
 #include <stdlib.h>
+
+#define CHECK_BYTES ((size_t)64 << 20) /* memory limit for binding a check constraint */
 
 static void put_name(struct kl__dump *d, const char *prefix, const char *name) {
     kl_buf_puts(d->text, prefix);
@@ -280,11 +284,25 @@ void kl__dump_write_default(struct kl__dump *d, const struct kl__pg_object *o) {
     }
 }
 
+/* Returns true for a check constraint that reads tables. It held when each row was written, but need not hold now. */
+static bool reads_tables(struct kl__dump *d, const struct kl__pg_object *o) {
+    if (o->letter != 'c' || o->table == NULL || o->check->domain != NULL) {
+        return false;
+    }
+    struct kl_expr *e;
+    const struct kl_stored_ctx ctx = {.cat = d->cat};
+    kl_auto_arena arena;
+    kl_arena_init(&arena, CHECK_BYTES);
+    return kl_sql_bind_check(ctx, o->table, kl_slice_str(o->check->expr), &arena, &e, &(struct kl_err){0}) == KL_OK &&
+           kl_sql_has_statement_call(e);
+}
+
 void kl__dump_write_constraint(struct kl__dump *d, const struct kl__pg_object *o) {
     put_object(d, "ALTER TABLE ", o->relation);
     put_name(d, " ADD CONSTRAINT ", o->name);
     kl_buf_putc(d->text, ' ');
     kl__pg_write_constraint(d->rows->catalog, o, true, d->text);
+    kl_buf_puts(d->text, reads_tables(d, o) && !o->check->not_valid ? " NOT VALID" : "");
 }
 
 /* An index on plain columns belongs to the phase "data", because a foreign key may need it. */

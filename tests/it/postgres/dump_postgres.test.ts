@@ -74,6 +74,11 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
     CREATE POLICY nothing ON hidden AS RESTRICTIVE USING (false);
     CREATE VIEW v1 AS SELECT id FROM hidden; CREATE VIEW v2 AS SELECT id FROM hidden;
     CREATE OR REPLACE VIEW v1 AS SELECT id FROM v2`);
+  await root.all(`CREATE TABLE app.taken (name TEXT);
+    CREATE FUNCTION app.is_free(n TEXT) RETURNS BOOLEAN STABLE LANGUAGE sql
+      AS 'SELECT NOT EXISTS (SELECT FROM app.taken WHERE name = n)';
+    CREATE TABLE app.claims (name TEXT CHECK (app.is_free(name)));
+    INSERT INTO app.claims VALUES ('a'); INSERT INTO app.taken VALUES ('a')`);
   const dump = run(cliBinary, '-p', String(server.port), 'dump', '--postgres', '-o', 'all.sql');
   assert.equal(dump.status, 0, dump.stderr);
   const postgres = await Postgres.start();
@@ -92,6 +97,7 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
   assert.deepEqual(await rows(all), await root.rows(all));
   assert.deepEqual(await rows('INSERT INTO tenth DEFAULT VALUES RETURNING id'), [['21']]);
   assert.deepEqual(await rows('INSERT INTO loose DEFAULT VALUES RETURNING a'), [['2']]);
+  assert.equal(await state("INSERT INTO app.claims VALUES ('a')"), '23514');
   await pg.ok('INSERT INTO hidden DEFAULT VALUES');
   assert.deepEqual(await rows('SELECT id FROM v1 ORDER BY id'), [['1'], ['3']]);
   const added = await rows('INSERT INTO all_types DEFAULT VALUES RETURNING id > 9007199254740993, ok, mood');
