@@ -218,10 +218,20 @@ static enum kl_rc take_function(struct grant *g) {
     return add_function(g, found.ns, found.function);
 }
 
+/* Returns true if the statement tries to keep users from calling built-in functions such as auth.uid(). */
+static bool revokes_built_ins(const struct grant *g, const struct kl_namespace *ns) {
+    return g->revokes && covers_users(g) && strcmp(ns->name, "auth") == 0;
+}
+
 static enum kl_rc take_all_functions(struct grant *g) {
     const struct kl_namespace *ns;
     KL_TRY(check_function_grant(g));
     KL_TRY(take_namespace(g->parser, &ns));
+    if (revokes_built_ins(g, ns) && g->routines != KL_ROUTINE_PROCEDURE) {
+        kl_sql__unavailable(g->parser->err, "REVOKE on built-in functions such as auth.uid()");
+        kl_err_hint(g->parser->err, "Name your own functions with REVOKE ... ON FUNCTION.");
+        return KL_E_UNSUPPORTED;
+    }
     for (size_t i = 0; ns->functions != NULL && i < ns->functions->n; i++) {
         if (kl_routine_has_kind(&ns->functions->all[i], g->routines)) {
             KL_TRY(add_function(g, ns->name, &ns->functions->all[i]));
@@ -252,6 +262,9 @@ static enum kl_rc take_schema(struct grant *g) {
     struct kl_slice name = kl_slice_str(ns->name);
     if (kl_namespace_is_system(name) || kl_temporary_number(name) != 0) {
         return g->revokes ? kl_sql__unavailable(g->parser->err, "REVOKE on a built-in schema") : KL_OK;
+    }
+    if (revokes_built_ins(g, ns)) { /* not an error, because the dump of a closed schema has this statement */
+        g->parser->plan->notice = "users can still call the built-in functions of schema auth, such as auth.uid()";
     }
     return add_entry(g, (struct kl_plan_grant){.object = KL_GRANT_ON_SCHEMA, .name = {ns->name, ""}});
 }

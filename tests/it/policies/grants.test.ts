@@ -254,3 +254,11 @@ test('a script of pg_dump keeps its restrictions', async () => {
   await ann.ok("UPDATE wallets SET name = 'a' WHERE credits = 1");
   await ann.fail('UPDATE wallets SET credits = 9 WHERE true', 'PERMISSION_DENIED', /column "credits"/);
 });
+
+test('a REVOKE on the schema auth reports that the built-in functions stay available', async () => {
+  await root.all('CREATE NAMESPACE IF NOT EXISTS auth; CREATE FUNCTION auth.own() RETURNS INT RETURN 1');
+  await root.fail('REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA auth FROM PUBLIC', undefined, /auth\.uid\(\)/);
+  assert.match((await admin.exec('REVOKE USAGE ON SCHEMA auth FROM PUBLIC')).join(), /^N 00000/);
+  await ann.fail('SELECT auth.own()', undefined, /permission denied for schema auth/);
+  assert.equal(await ann.value('SELECT auth.uid()'), 'ann');
+});
