@@ -166,7 +166,12 @@ static bool check_local_settings(struct kl_cli *cli, const struct kl_migration *
                     locals[k] = locals[--n];
                 }
             }
-            if (s.is_local && !kl_setting_is_tuning(s.name) && n < LOCALS_MAX) {
+            if (s.is_local && !kl_setting_is_tuning(s.name)) {
+                if (n == LOCALS_MAX) {
+                    kl_autofree char *message =
+                        kl_xprintf("a migration can have at most %d local settings at a time", LOCALS_MAX);
+                    return kl_migrate__fail_at(cli, m, step->offset + at, message, "Split the file.");
+                }
                 locals[n].name = s.name;
                 locals[n++].has_ended = false;
             }

@@ -137,6 +137,7 @@ test('files have the meaning that they have in psql', async (t) => {
     [`BEGIN; SET LOCAL statement_timeout = 100; COMMIT; ${COUNT}`, /previous statement_timeout/],
     [`BEGIN; SET LOCAL TIME ZONE 'Asia/Tokyo'; COMMIT; ${COUNT}`, /previous timezone/],
     [`BEGIN; SELECT set_config('app.x', '1', true); COMMIT; ${COUNT}`, /previous app.x/],
+    [Array.from({ length: 65 }, (_, i) => `SET LOCAL app.x${i} = 1;`).join(''), /at most 64 local settings/],
     ['BEGIN WORK; SELECT 1 / 0; COMMIT WORK', /by zero/],
     ['SELECT 1 a UNION SELECT 2 INTO united;', /INTO/],
     ["SELECT 'äöü€€€€€€€€€€';\nSELECT\nnope", /9_step.sql:3/],
