@@ -1,4 +1,5 @@
 // Measures a PL/pgSQL loop with 10,000 inserts in KalamDB and PostgreSQL. The target is 1.5 times PostgreSQL's time.
+// Then measures loops that search the index to which they add, whose time must be linear in their length.
 //
 //   make bench NAME=routines
 import assert from 'node:assert/strict';
@@ -32,6 +33,28 @@ for (const [title, sql] of Object.entries(FORMS)) {
   console.log(
     `${title}: ${ours.toFixed(1)} ms, PostgreSQL ${theirs.toFixed(1)} ms, ratio ${(ours / theirs).toFixed(2)}`,
   );
+}
+
+const SEARCHES = {
+  'an index': 'PERFORM count(*) FROM posts WHERE room = i / 10',
+  'a range of the primary key': 'PERFORM FROM posts WHERE id > i - 5 ORDER BY id LIMIT 1',
+  'an index, and updating': 'UPDATE posts SET n = n + 1 WHERE room = i / 10 AND id % 10 = 0',
+};
+for (const [title, search] of Object.entries(SEARCHES)) {
+  for (const rows of [ROWS / 2, 2 * ROWS]) {
+    const times: number[] = [];
+    for (const { admin } of targets) {
+      await admin.rows(`DROP TABLE IF EXISTS posts; CREATE TABLE posts (id INT PRIMARY KEY, room INT, n INT);
+        CREATE INDEX ON posts (room)`);
+      const start = performance.now();
+      await admin.rows(`DO $$ BEGIN FOR i IN 1..${rows} LOOP
+        INSERT INTO posts VALUES (i, i / 10, 0); ${search}; END LOOP; END $$`);
+      times.push(((performance.now() - start) * 1000) / rows);
+    }
+    console.log(
+      `searching ${title}, ${rows} rows: ${times[0]!.toFixed(0)} us each, PostgreSQL ${times[1]!.toFixed(0)}`,
+    );
+  }
 }
 
 for (const { admin, server } of targets) {

@@ -11,13 +11,14 @@
  * A separate array records the kind of each operation and the offsets of its key and value. A chained hash table
  * indexes the array, newest operation first, so a lookup computes one hash, a write appends and a rollback truncates.
  * Operations enter the hash table only at the next lookup, because a long INSERT may never do one. They are sorted only
- * when an iterator is created (overlay.c).
+ * for iterators (batch_cursor.c).
  *
  * A copy is a position in its source, whose buffers and indexes it shares. While a source has copies, it keeps the
  * buffers that it outgrows, so their iterators stay valid.
  *
  * A batch belongs to one thread. Writes cannot fail, because a batch is only memory and its size is bounded by the
  * commands that are admitted to it. */
+#include "kv/batch_cursor.h"
 #include "kv/batch_parts.h"
 #include "kv/internal.h"
 #include "kv/marker.h"
@@ -37,7 +38,6 @@
 /* At least RUN_OPS operations form a sorted run after iterators have scanned them RUN_SCANS times. */
 #define RUN_OPS 128
 #define RUN_SCANS 32
-#define RUNS_MAX 32
 
 struct save_point {
     size_t n_ops, len;
@@ -66,7 +66,7 @@ struct kl_batch {
     void **retired;            /* earlier values of `rep` and `ops`, which copies may use */
     size_t n_retired, cap_retired;
     /* Run i has the operations from run_starts[i] up to run_starts[i + 1]. That part of `order` lists them by key. */
-    uint32_t *order, run_starts[RUNS_MAX + 1];
+    uint32_t *order, run_starts[KL_BATCH__RUNS_MAX + 1];
     size_t n_runs, cap_order;
     unsigned n_scans; /* number of scans of the operations after the last run */
 };
@@ -582,7 +582,7 @@ void kl_batch_sort(struct kl_batch *b) {
     kl_batch_free(sorted);
 }
 
-/* ---- finding the keys with a prefix ---- */
+/* ---- sorted runs ---- */
 static int index_by_key(const void *x, const void *y, void *batch) {
     const struct kl_batch__op *ops = ((const struct kl_batch *)batch)->ops;
     const struct kl_batch__op *a = &ops[*(const uint32_t *)x], *b = &ops[*(const uint32_t *)y];
@@ -599,57 +599,47 @@ static void add_run(struct kl_batch *b) {
     while (b->n_runs > 0 && starts[b->n_runs] - starts[b->n_runs - 1] <= 2 * (b->n_ops - starts[b->n_runs])) {
         b->n_runs--;
     }
-    KL_ASSERT(b->n_runs < RUNS_MAX);
+    KL_ASSERT(b->n_runs < KL_BATCH__RUNS_MAX);
     qsort_r(b->order + starts[b->n_runs], b->n_ops - starts[b->n_runs], sizeof(*b->order), index_by_key, b);
     b->run_starts[++b->n_runs] = (uint32_t)b->n_ops;
     b->n_scans = 0;
-}
-
-/* Returns the first position of a run in b->order whose key is not below `key`. */
-static size_t seek_run(const struct kl_batch *b, size_t run, enum kl_cf cf, struct kl_slice key) {
-    size_t lo = b->run_starts[run], hi = b->run_starts[run + 1];
-    while (lo < hi) {
-        size_t mid = lo + (hi - lo) / 2;
-        const struct kl_batch__op *op = &b->ops[b->order[mid]];
-        if (op->cf != cf ? op->cf < cf : kl_slice_cmp(kl_batch__key(b, op), key) < 0) {
-            lo = mid + 1;
-        } else {
-            hi = mid;
-        }
-    }
-    return lo;
 }
 
 static bool op_has_prefix(const struct kl_batch *b, size_t i, enum kl_cf cf, struct kl_slice prefix) {
     return b->ops[i].cf == cf && kl_slice_starts_with(kl_batch__key(b, &b->ops[i]), prefix);
 }
 
-const struct kl_batch__op **kl_batch__select(struct kl_batch *b, enum kl_cf cf, struct kl_slice prefix, size_t *ret_n) {
+uint32_t *kl_batch__unsorted(struct kl_batch *b, enum kl_cf cf, struct kl_slice prefix, size_t *ret_n) {
     struct kl_batch *owner = b->source != NULL ? b->source : b;
     KL_ASSERT(b->n_ops <= owner->n_ops);
     if (b->n_ops >= owner->run_starts[owner->n_runs] + RUN_OPS && ++owner->n_scans >= RUN_SCANS) {
         add_run(owner);
     }
 
-    size_t n = 0, cap = 8;
-    const struct kl_batch__op **found = kl_xmalloc(cap * sizeof(*found));
-    for (size_t run = 0; run < owner->n_runs && owner->run_starts[run] < b->n_ops; run++) {
-        size_t at = seek_run(owner, run, cf, prefix);
-        for (; at < owner->run_starts[run + 1] && op_has_prefix(owner, owner->order[at], cf, prefix); at++) {
-            if (owner->order[at] < b->n_ops && !b->ops[owner->order[at]].range) {
-                KL_GROW(found, cap, n + 1);
-                found[n++] = &b->ops[owner->order[at]];
-            }
+    size_t n = 0, cap = 0;
+    uint32_t *found = NULL;
+    bool is_sorted = true;
+    for (uint32_t i = owner->run_starts[owner->n_runs]; i < b->n_ops; i++) {
+        if (op_has_prefix(b, i, cf, prefix)) {
+            is_sorted = is_sorted && (n == 0 || index_by_key(&found[n - 1], &i, b) < 0);
+            KL_GROW(found, cap, n + 1);
+            found[n++] = i;
         }
     }
-    for (size_t i = owner->run_starts[owner->n_runs]; i < b->n_ops; i++) {
-        if (op_has_prefix(b, i, cf, prefix) && !b->ops[i].range) {
-            KL_GROW(found, cap, n + 1);
-            found[n++] = &b->ops[i];
-        }
+    if (!is_sorted) {
+        qsort_r(found, n, sizeof(*found), index_by_key, b);
     }
     *ret_n = n;
     return found;
+}
+
+struct kl_batch__runs kl_batch__runs(const struct kl_batch *b) {
+    const struct kl_batch *owner = b->source != NULL ? b->source : b;
+    struct kl_batch__runs runs = {.owner = owner, .order = owner->order, .starts = owner->run_starts};
+    while (runs.n < owner->n_runs && runs.starts[runs.n] < b->n_ops) {
+        runs.n++;
+    }
+    return runs;
 }
 
 /* ---- reading ---- */

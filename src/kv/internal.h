@@ -293,8 +293,6 @@ struct kl_batch__op {
 struct kl_kv *kl_batch__store(const struct kl_batch *b);
 /* Returns the operations in the order in which they were added. The array is valid until the batch changes. */
 const struct kl_batch__op *kl_batch__ops(const struct kl_batch *b, size_t *ret_n);
-/* Returns the puts and deletions whose keys have a prefix, in any order. The caller frees the array. */
-const struct kl_batch__op **kl_batch__select(struct kl_batch *b, enum kl_cf cf, struct kl_slice prefix, size_t *ret_n);
 /* Returns the key of an operation. It is valid until the batch changes. */
 struct kl_slice kl_batch__key(const struct kl_batch *b, const struct kl_batch__op *op);
 /* Returns the value of an operation. It is valid until the batch changes. */
@@ -322,7 +320,7 @@ struct kl_bulk *kl_batch__bulk(const struct kl_batch *b); /* Returns the large c
 /* An iterator that merges the newest operation for each key of a batch with an iterator over the store. */
 struct kl_overlay;
 /* Creates an iterator that merges the batch's keys in this column family and prefix with the store iterator `base`.
- * `base` must be bounded to the prefix, and remains owned by the caller. */
+ * The bounds of `base` must be within the prefix, and also apply to the batch. The caller still owns `base`. */
 struct kl_overlay *kl_overlay__new(struct kl_batch *b, struct kl_kv__skip *base, enum kl_cf cf, struct kl_slice prefix);
 void kl_overlay__free(struct kl_overlay *o); /* Frees the overlay. Accepts NULL. */
 /* Moves to the first key that is >= key. */

@@ -66,6 +66,7 @@ struct kl_iter *kl_iter__new(struct kl_kv *s, const struct kl_iter_options *opti
     it->failed = kl_fault("store.iterate");
     it->upper = it->failed ? it->lower : it->prefix;
     bool has_upper = it->failed || kl_key_next_prefix(&it->upper);
+    it->upper.len = has_upper ? it->upper.len : 0;
 
     kl_kv__disable_counters();
     it->base.read = rocksdb_readoptions_create();

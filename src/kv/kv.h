@@ -258,8 +258,7 @@ void kl_iter_free(struct kl_iter *it);
 #define kl_auto_iter __attribute__((cleanup(kl_iter_free_ptr_))) struct kl_iter
 static inline void kl_iter_free_ptr_(struct kl_iter **p) { kl_iter_free(*p); } /* used by the macro */
 /* Restricts the iterator to [from, to) from the next seek on, so that it does not step through deleted keys outside
- * that range. The bounds must be within the prefix, and are copied. They do not apply to keys that come from a
- * batch. */
+ * that range. The bounds must be within the prefix, and are copied. */
 void kl_iter_narrow(struct kl_iter *it, struct kl_slice from, struct kl_slice to);
 void kl_iter_seek_first(struct kl_iter *it); /* Moves to the first key with the prefix. */
 /* Moves to the last key with the prefix. */

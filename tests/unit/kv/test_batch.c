@@ -3,6 +3,7 @@
  *
  * Batches with range deletions and provisional sequence numbers (placeholders for the _seq of uncommitted rows) are
  * compared with the same operations applied key by key with final sequence numbers. */
+#include "kv/batch_cursor.h"
 #include "kv/batch_parts.h"
 #include "kv/internal.h"
 #include "store_test.h"
@@ -106,6 +107,11 @@ static void check_walk(bool through_batch) {
         options.prefix = kl_slice(key_of((unsigned)low).ptr, 1);
     }
     struct kl_iter *it = through_batch ? kl_batch_iter(batch, &options) : kl_iter_new(store, &options);
+    if (below(3) == 0) {
+        low += (int)below(8);
+        high -= 1 + (int)below(8);
+        kl_iter_narrow(it, key_of((unsigned)low), key_of((unsigned)high));
+    }
     int at = -1;
     for (int step = 0; step < 40; step++) {
         int to = (int)below(KEYS);
@@ -191,6 +197,28 @@ static void slow_against_model(void **state) {
     for (int i = 0; i < 20000; i++) {
         step();
     }
+}
+
+/* A long transaction forms sorted runs that have many versions of each key, and rolls parts of them back. */
+static void test_sorted_runs(void **state) {
+    for (int i = 0; i < 1500; i++) {
+        const struct model before = now;
+        kl_batch_save_point(batch);
+        for (uint64_t n = below(20); n > 0; n--) {
+            write_random();
+        }
+        check_walk(true);
+        if (below(4) == 0) {
+            kl_batch_rollback(batch);
+            now = before;
+        } else {
+            kl_batch_release_save_point(batch);
+        }
+    }
+    assert_true(kl_batch__runs(batch).n > 0);
+    kl_batch_clear(batch);
+    now = committed;
+    n_saved = 0;
 }
 
 /* ---- provisional sequence numbers and range deletions ---- */
@@ -514,6 +542,7 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(cleared_batches_are_small),
         cmocka_unit_test(slow_against_model),
+        cmocka_unit_test(test_sorted_runs),
         cmocka_unit_test(test_numbers_and_ranges),
         cmocka_unit_test(test_rollback_without_writes),
         cmocka_unit_test(test_unused_save_points),
