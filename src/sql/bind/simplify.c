@@ -180,40 +180,59 @@ static enum kl_rc propagate_equalities(struct kl_planner *p, struct kl_query_blo
 
 /* ---- deriving conditions from an OR over several relations ---- */
 
+/* Returns true if c contains e, which may be an equality with its operands swapped. */
 static bool has_condition(struct kl_conditions c, const struct kl_expr *e) {
-    bool has = false;
+    bool has = is_equality(e) && has_equality(c, e->args[0], e->args[1]);
     for (size_t i = 0; !has && i < c.n; i++) {
         has = kl_sql__same_expr(c.list[i].expr, e);
     }
     return has;
 }
 
-/* Adds the OR of the arms' tests of relation r, if every arm has one that WHERE lacks. */
-static enum kl_rc restrict_relation(struct kl_planner *p, struct kl_query_block *q, const struct kl_relation *r,
+/* Returns true if no row can make e fail. Unlike a plain test, e may compute values that are the same for all rows. */
+static bool accepts_any_row(const struct kl_expr *e) {
+    if (!(e->flags & (KL_EXPR_ROW | KL_EXPR_QUERY)) || e->kind == KL_EXPR_KIND_SLOT) {
+        return true;
+    }
+    bool does = e->kind == KL_EXPR_KIND_CMP || e->kind == KL_EXPR_KIND_IS || e->kind == KL_EXPR_KIND_IN ||
+                e->kind == KL_EXPR_KIND_BETWEEN || e->kind == KL_EXPR_KIND_LOGIC;
+    for (uint32_t i = 0; does && i < e->n_args; i++) {
+        does = accepts_any_row(e->args[i]);
+    }
+    return does;
+}
+
+/* Adds the OR of the arms' tests of relation r, if every arm has one that `to` lacks. Tests that read no relation are
+ * copied too, because they may protect a computed value, as in `$1 <> 0 AND r.x = 10 / $1`. */
+static enum kl_rc restrict_relation(struct kl_planner *p, struct kl_conditions *to, const struct kl_relation *r,
     const struct kl_conditions *arms, size_t n_arms) {
     struct kl_expr *restrictions[OR_NODES_MAX], *tests[OR_NODES_MAX], *any;
     KL_ASSERT(n_arms <= KL_LEN(restrictions));
     for (size_t a = 0; a < n_arms; a++) {
         size_t n = 0;
+        bool restricts = false;
         for (size_t i = 0; i < arms[a].n && n < KL_LEN(tests); i++) {
             const struct kl_condition *c = &arms[a].list[i];
-            if (c->reads == r->provides && kl_expr_is_plain_test(c->expr) && !has_condition(q->where, c->expr)) {
+            if (accepts_any_row(c->expr) &&
+                (c->reads == 0 || (c->reads == r->provides && !has_condition(*to, c->expr)))) {
                 tests[n++] = c->expr;
+                restricts |= c->reads != 0;
             }
         }
-        if (n == 0) {
+        if (!restricts) {
             return KL_OK;
         }
         KL_TRY(kl_sql__combine_conditions(p->eb, KL_EXPR_AND, tests, n, &restrictions[a], p->err));
     }
     KL_TRY(kl_sql__combine_conditions(p->eb, KL_EXPR_OR, restrictions, n_arms, &any, p->err));
-    return has_condition(q->where, any) ? KL_OK : kl_conditions__add(p, &q->where, any);
+    return has_condition(*to, any) ? KL_OK : kl_conditions__add(p, to, any);
 }
 
-/* Adds the tests that all arms of an OR share, and its restrictions of single relations. For example, `(a.k = b.k AND
- * a.x = 1) OR (a.k = b.k AND a.x = 2)` implies `a.k = b.k` and `a.x = 1 OR a.x = 2`. Only tests that cannot fail are
- * copied, because they are separated from the conditions that may protect them. */
-static enum kl_rc derive_from_or(struct kl_planner *p, struct kl_query_block *q, const struct kl_expr *e) {
+/* Adds the tests that all arms of an OR share, and its restrictions of each relation in `set`. For example, `(a.k = b.k
+ * AND a.x = 1) OR (a.k = b.k AND a.x = 2)` implies `a.k = b.k` and `a.x = 1 OR a.x = 2`. Only tests that no row can
+ * make fail are copied, because they are separated from the conditions that may protect them. */
+static enum kl_rc derive_from_or(struct kl_planner *p, const struct kl_query_block *q, kl_relation_set set,
+    const struct kl_expr *e, struct kl_conditions *to) {
     struct kl_conditions *arms = KL_ARENA_ARRAY(&p->scratch, struct kl_conditions, e->n_args);
     if (arms == NULL) {
         return kl_sql__no_memory(p->err);
@@ -225,29 +244,54 @@ static enum kl_rc derive_from_or(struct kl_planner *p, struct kl_query_block *q,
 
     for (size_t i = 0; i < arms[0].n; i++) {
         const struct kl_expr *test = arms[0].list[i].expr;
-        bool is_shared = kl_expr_is_plain_test(test) && !has_condition(q->where, test);
+        bool is_shared = kl_expr_is_plain_test(test) && !has_condition(*to, test);
         for (uint32_t a = 1; is_shared && a < e->n_args; a++) {
             is_shared = has_condition(arms[a], test);
         }
         if (is_shared) {
-            KL_TRY(kl_conditions__add(p, &q->where, test));
+            KL_TRY(kl_conditions__add(p, to, test));
         }
     }
     for (size_t i = 0; i < q->n_relations; i++) {
-        KL_TRY(restrict_relation(p, q, q->relations[i], arms, e->n_args));
+        if (q->relations[i]->provides & set) {
+            KL_TRY(restrict_relation(p, to, q->relations[i], arms, e->n_args));
+        }
     }
     return KL_OK;
 }
 
-static enum kl_rc derive_from_ors(struct kl_planner *p, struct kl_query_block *q) {
-    const struct kl_conditions written = q->where;
-    for (size_t i = 0; q->n_relations > 1 && q->where.n <= CONDITIONS_MAX && i < written.n; i++) {
+/* Extends c by what its ORs imply, if they read a relation in `set` and another one, possibly of an outer query. */
+static enum kl_rc derive_from_ors(
+    struct kl_planner *p, const struct kl_query_block *q, kl_relation_set set, struct kl_conditions *c) {
+    const struct kl_conditions written = *c;
+    for (size_t i = 0; c->n <= CONDITIONS_MAX && i < written.n; i++) {
         const struct kl_expr *e = written.list[i].expr;
-        kl_relation_set reads = written.list[i].reads & q->provides;
-        bool reads_several = (reads & (reads - 1)) != 0;
+        kl_relation_set reads = written.list[i].reads;
+        bool reads_several = reads & set && (reads & (reads - 1)) != 0;
         if (reads_several && e->kind == KL_EXPR_KIND_LOGIC && e->op == KL_EXPR_OR && e->size <= OR_NODES_MAX &&
             !kl_expr_volatile(e)) {
-            KL_TRY(derive_from_or(p, q, e));
+            KL_TRY(derive_from_or(p, q, set, e, c));
+        }
+    }
+    return KL_OK;
+}
+
+/* Extends the ON conditions of LEFT JOINs. A changed relation is copied, because other copies of q share it. */
+static enum kl_rc derive_from_left_joins(struct kl_planner *p, struct kl_query_block *q) {
+    for (size_t i = 0; !q->is_full_join && i < q->n_relations; i++) {
+        const struct kl_relation *r = q->relations[i];
+        struct kl_conditions on = r->on;
+        if (kl_query__is_left(q, r)) {
+            KL_TRY(derive_from_ors(p, q, r->provides, &on));
+        }
+        if (on.n > r->on.n) {
+            struct kl_relation *copy = KL_ARENA_NEW(&p->scratch, struct kl_relation);
+            if (copy == NULL) {
+                return kl_sql__no_memory(p->err);
+            }
+            *copy = *r;
+            copy->on = on;
+            q->relations[i] = copy;
         }
     }
     return KL_OK;
@@ -311,7 +355,8 @@ static enum kl_rc limit_first(struct kl_planner *p, struct kl_query_block *q) {
 
 enum kl_rc kl_sql__simplify_conditions(struct kl_planner *p, struct kl_query_block *q) {
     KL_TRY(reduce_left_joins(p, q));
-    KL_TRY(derive_from_ors(p, q));
+    KL_TRY(derive_from_left_joins(p, q));
+    KL_TRY(derive_from_ors(p, q, q->provides, &q->where));
     return propagate_equalities(p, q);
 }
 

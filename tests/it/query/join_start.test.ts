@@ -67,6 +67,25 @@ test('an OR supplies the join condition and restricts each table', async () => {
   assert.equal(await cached.value(guarded), '2');
 });
 
+test('an OR is analyzed in any clause, and with swapped or computed operands', async () => {
+  const or = (zero: number) => `(t.contact = c.id AND c.company = 1 AND t.org = 2)
+    OR (c.id = t.contact AND ${zero} <> 0 AND c.company = 10 / ${zero} AND t.org = 11)`;
+  const inner = (zero: number) => `SELECT t.id FROM tickets t, contacts c WHERE ${or(zero)} ORDER BY 1`;
+  await startsAt(cached, 'c', 3100, inner(2));
+  assert.deepEqual(await cached.rows(inner(2)), [['2'], ['11']]);
+  assert.deepEqual(await cached.rows(inner(0)), [['2']]);
+
+  // Neither column has an index, so only a hash join avoids comparing all pairs.
+  const on = '(l.name = c.name AND l.id < 5) OR (c.name = l.name AND l.id > 297 AND c.company > 0)';
+  const left = `SELECT count(*), count(l.id) FROM contacts c LEFT JOIN labels l ON ${on}`;
+  const exists = `SELECT sum((EXISTS (SELECT FROM labels l WHERE ${on}))::int) FROM contacts c`;
+  assert.deepEqual(await cached.rows(left), [['3000', '7']]);
+  assert.equal(await cached.value(exists), '7');
+  for (const sql of [left, exists]) {
+    assert.match((await cached.rows(`EXPLAIN ${sql}`)).join('\n'), /AND \(l\.name = c\.name\) AND/);
+  }
+});
+
 test('a hash join runs the subqueries of its table only for matching rows', () =>
   eventually(async () => {
     const rows = await cached.rows(`EXPLAIN ANALYZE SELECT count(*) FROM labels l LEFT JOIN tickets t
