@@ -86,6 +86,16 @@ test('an OR is analyzed in any clause, and with swapped or computed operands', a
   }
 });
 
+test('a cycle of joins is closed by a key instead of a many-to-many join', async () => {
+  // Like query 5 of TPC-H: the assignee of a ticket must belong to the company of its contact.
+  await cached.rows(`CREATE TABLE staff (id INT PRIMARY KEY, company INT); CREATE INDEX ON staff (company);
+    INSERT INTO staff SELECT i, i % 2 FROM generate_series(0, 99) i`);
+  const sql = `SELECT count(*) FROM contacts c, staff s, tickets t
+    WHERE c.joined < 4 AND s.company = c.company AND t.contact = c.id AND t.agent = s.id`;
+  await startsAt(cached, 'c', 50, sql);
+  assert.equal(await cached.value(sql), await cached.value(sql.replace('s.company', 's.company + 0')));
+});
+
 test('a hash join runs the subqueries of its table only for matching rows', () =>
   eventually(async () => {
     const rows = await cached.rows(`EXPLAIN ANALYZE SELECT count(*) FROM labels l LEFT JOIN tickets t

@@ -290,10 +290,24 @@ static size_t count_decided(const struct kl_query_block *q, const struct kl_rela
     return n;
 }
 
+/* Returns true if a condition reads r and no other relation of q. */
+static bool is_filtered(const struct kl_query_block *q, const struct kl_relation *r) {
+    return count_decided(q, r, q->provides) > 0;
+}
+
+/* Returns true if reading r is likely to form a many-to-many join that filters nothing. `finest` is the last relation
+ * that has multiplied the rows. If a row of r determines one of its rows, as an item determines its order, the join
+ * returns each row of r at most once. Otherwise it repeats them, such as a country's suppliers for each order. */
+static bool is_many_to_many(struct kl_planner *p, const struct kl_query_block *q, const struct kl_relation *r,
+    const struct kl_relation *finest) {
+    return finest->table != NULL && !kl_table_is_pg_relation(finest->table) && !is_filtered(q, r) &&
+           kl_sql__reach(p, finest, q->where, q->provides & ~r->provides) != KL_REACH_ONE;
+}
+
 /* Returns the best relation to read next, or NULL if none can be read. A LEFT JOIN or LATERAL relation that no
  * condition refers to filters no rows, so it comes after the joined relations that may. */
-static const struct kl_relation *find_next(
-    struct kl_planner *p, const struct kl_query_block *q, kl_relation_set unknown, enum kl_reach *ret_reach) {
+static const struct kl_relation *find_next(struct kl_planner *p, const struct kl_query_block *q,
+    kl_relation_set unknown, const struct kl_relation *finest, enum kl_reach *ret_reach) {
     const struct kl_relation *best = NULL;
     size_t best_rank = SIZE_MAX;
     for (size_t i = 0; i < q->n_relations; i++) {
@@ -314,7 +328,8 @@ static const struct kl_relation *find_next(
         } else if (decided > 0 && reach < KL_REACH_ALL) {
             group = 1;
         }
-        size_t rank = (group * 8 + reach) * 8 + 7 - KL_MIN(decided, (size_t)7);
+        bool multiplies = group == 0 && reach != KL_REACH_ONE && is_many_to_many(p, q, r, finest);
+        size_t rank = ((group * 8 + reach) * 2 + multiplies) * 8 + 7 - KL_MIN(decided, (size_t)7);
         if (rank < best_rank) {
             best = r;
             best_rank = rank;
@@ -331,10 +346,11 @@ static enum kl_rc order_from(
     kl_relation_set unknown = q->provides;
     enum kl_reach reach = kl_sql__reach(p, r, q->where, unknown);
     bool all_count = q->select.limit == NULL || kl_query__has_one_row(q);
+    const struct kl_relation *finest = r;
     double rows = 1;
     *ret = (struct kl_join_order){.query = *q, .start = reach, .ends_early = !all_count && has_order(p, q, r)};
     for (size_t i = 0; i < q->n_relations; i++) {
-        r = i > 0 ? find_next(p, q, unknown, &reach) : r;
+        r = i > 0 ? find_next(p, q, unknown, finest, &reach) : r;
         if (r == NULL) {
             return KL_E_DECLINED;
         }
@@ -346,6 +362,7 @@ static enum kl_rc order_from(
         rows *= each * (filters > (reach < KL_REACH_ALL) ? FILTER_SELECTIVITY : 1);
         ret->has_product |= i > 0 && reach == KL_REACH_ALL;
         ret->query.relations[i] = r;
+        finest = reach != KL_REACH_ONE ? r : finest;
         unknown &= ~r->provides;
         ret->late |= r->table != NULL && reach != KL_REACH_ONE ? unknown : 0;
     }
@@ -381,11 +398,6 @@ static enum kl_rc try_start(
     s->best[at] = order;
     s->n = KL_MIN(s->n + 1, (size_t)ORDERS_MAX);
     return KL_OK;
-}
-
-/* Returns true if a condition reads r and no other relation of q. */
-static bool is_filtered(const struct kl_query_block *q, const struct kl_relation *r) {
-    return count_decided(q, r, q->provides) > 0;
 }
 
 /* Tries the join orders that start with a relation that is not outer-joined. */
