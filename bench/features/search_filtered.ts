@@ -46,6 +46,7 @@ interface Filter {
   values: number[];
   clause?(share: number): string;
   policy?(share: number): string;
+  inSubquery?: boolean;
 }
 const FILTERS: Record<string, Filter> = {
   indexed: { values: docs, clause: (n) => `WHERE doc < ${n}` },
@@ -57,6 +58,12 @@ const FILTERS: Record<string, Filter> = {
     values: docs,
     clause: (n) => `JOIN docs d ON d.id = c.doc WHERE d.n < ${n}`,
     policy: () => 'topic >= 0',
+  },
+  'nested join and policy': {
+    values: docs,
+    clause: (n) => `JOIN docs d ON d.id = c.doc WHERE d.n < ${n}`,
+    policy: () => 'topic >= 0',
+    inSubquery: true,
   },
   correlated: { values: topics, clause: (n) => `WHERE topic < ${n}` },
   'correlated join': { values: topics, clause: (n) => `JOIN docs d ON d.id = c.topic WHERE d.n < ${n}` },
@@ -95,8 +102,7 @@ async function startPgvector() {
   return { peer, ...(await setUp({ port })) };
 }
 
-async function measure(db: Wire, clause: string, expected: number[][], cpuNs: () => number) {
-  const searches = queries.map((q) => `SELECT c.id FROM chunks c ${clause} ORDER BY e <=> '[${q}]' LIMIT ${LIMIT}`);
+async function measure(db: Wire, searches: string[], expected: number[][], cpuNs: () => number) {
   for (const sql of searches.slice(0, 10)) await db.rows(sql);
   let [hits, short] = [0, 0];
   const start = cpuNs();
@@ -110,11 +116,11 @@ async function measure(db: Wire, clause: string, expected: number[][], cpuNs: ()
 }
 
 /** Measures pgvector with the first of several values of hnsw.ef_search that reaches the recall. */
-async function measurePgvector(db: Wire, clause: string, expected: number[][]) {
+async function measurePgvector(db: Wire, searches: string[], expected: number[][]) {
   const backend = `/proc/${await db.value('SELECT pg_backend_pid()')}/schedstat`;
   for (let ef = 40; ; ef *= 2) {
     await db.rows(`SET hnsw.ef_search = ${ef}`);
-    const result = await measure(db, clause, expected, () => parseInt(readFileSync(backend, 'utf8'), 10));
+    const result = await measure(db, searches, expected, () => parseInt(readFileSync(backend, 'utf8'), 10));
     if (result.recall >= RECALL || ef >= 320) return { ...result, ef };
   }
 }
@@ -129,14 +135,17 @@ for (const [name, filter] of Object.entries(FILTERS).filter(([name]) => name.mat
   for (const share of SHARES) {
     const expected = rankings.map((ids) => ids.filter((id) => filter.values[id] < share).slice(0, LIMIT));
     const clause = filter.clause?.(share) ?? '';
+    const searches = queries
+      .map((q) => `SELECT c.id FROM chunks c ${clause} ORDER BY e <=> '[${q}]' LIMIT ${LIMIT}`)
+      .map((sql) => (filter.inSubquery ? `SELECT id FROM (${sql}) nearest ORDER BY id` : sql));
     const role = filter.policy ? 'reader' : 'admin';
     for (const db of filter.policy ? [ours, theirs] : []) {
       await db?.admin.rows(`ALTER POLICY visible ON chunks USING (${filter.policy!(share)})`);
     }
-    const result = await measure(ours[role], clause, expected, () => server.threadCpuNs());
-    const peer = theirs && (await measurePgvector(theirs[role], clause, expected));
+    const result = await measure(ours[role], searches, expected, () => server.threadCpuNs());
+    const peer = theirs && (await measurePgvector(theirs[role], searches, expected));
     const baseline = peer ? `; pgvector ${peer.text}, ef ${peer.ef}; ratio ${(result.us / peer.us).toFixed(2)}` : '';
-    console.log(`${`${name}, ${share / 10}%`.padEnd(24)} ${result.text}${baseline}`);
+    console.log(`${`${name}, ${share / 10}%`.padEnd(28)} ${result.text}${baseline}`);
   }
 }
 await Promise.all([server.stop(), theirs?.peer.stop()]);

@@ -6,14 +6,11 @@
  * another thread or executor. Rows are buffered in the meantime, so that none is sent twice. */
 #include "request/read/join.h"
 #include "base/steps_scope.h"
-#include "sql/plan/hidden_rows.h"
-#include "sql/plan/nearest.h"
+#include "sql/exec/trials.h"
 
 #include <stdlib.h>
 
 #define BUFFER_BYTES ((size_t)4 << 20)
-#define TRIAL_COST 2000         /* budget of each join order that a deterministic plan tries */
-#define NEAREST_TRIAL_COST 6000 /* replaces it before a vector search, and equals about two of its smallest batches */
 
 /* The statistics that a deterministic plan (sql/plan/hidden_rows.h) assumes for every stored table. */
 #define ASSUMED_SHARED_ROWS 20000
@@ -172,53 +169,24 @@ static uint64_t randomize_budget(const struct kl_eval *ev, uint64_t most) {
     return most != UINT64_MAX && kl_eval_pick(ev, 4, 1) == 0 ? (uint64_t)1 << kl_eval_pick(ev, 14, 0) : most;
 }
 
-/* Returns true if a join order starts with a filtered table, and scans no table with hidden rows, which a budget would
- * not limit. Two tables or a subquery are worth a trial only if the guessed order needs a vector search. */
-static bool deserves_trial(const struct kl_select *order, const struct kl_select *guessed) {
-    bool avoids_graph = kl_select_starts_nearest(guessed);
-    bool does = order->n_steps > (avoids_graph ? 1 : 2) && (order->steps->on != NULL || order->steps->table == NULL);
-    for (size_t i = 0; does && i < order->n_steps; i++) {
-        const struct kl_step *s = &order->steps[i];
-        if (s->table == NULL) {
-            does = avoids_graph;
-            continue;
-        }
-        does = s->path->nearest == NULL && (!kl_policy_filter_depends_on_row(s->policy_filter) ||
-                                               (s->path->score >= KL_SCORE_RANGE && !kl_access_is_policy_set(s->path)));
-    }
-    return does;
-}
-
-/* Returns the first order from `order` on, other than `guessed`, that deserves a trial, or NULL. */
-static const struct kl_select *next_trial(const struct kl_select *order, const struct kl_select *guessed) {
-    while (order != NULL && (order == guessed || !deserves_trial(order, guessed))) {
-        order = order->alternative;
-    }
-    return order;
-}
-
-/* Finds a selective table for a deterministic plan, which must not count index entries. Runs the guessed order and then
- * the others with a small budget, which only visible rows consume. Sets *ret_exceeded if they all cost more, and then
- * resets ev->joins, because an interrupted order cannot run again. */
+/* Runs the trials (sql/exec/trials.h) of the top-level query. Sets *ret_exceeded if they all exceed their budget, and
+ * then resets ev->joins, which frees their materialized rows. */
 static enum kl_rc try_orders(
     struct tables *t, const struct kl_select *guessed, struct kl_eval *ev, bool *ret_exceeded, struct kl_err *err) {
     struct kl_budget *budget = ev->budget;
     uint64_t most = budget->limit;
     *ret_exceeded = false;
 
-    /* A vector search gets no trial, because it is too expensive to repeat. */
-    bool avoids_graph = kl_select_starts_nearest(guessed);
-    const struct kl_select *order = avoids_graph ? next_trial(t->in->plan->select, guessed) : guessed;
+    const struct kl_select *query = t->in->plan->select, *order = kl_trials_first(ev->joins, query, guessed);
     while (order != NULL) {
-        budget->limit =
-            KL_MIN(most, budget->spent + randomize_budget(ev, avoids_graph ? NEAREST_TRIAL_COST : TRIAL_COST));
+        budget->limit = KL_MIN(most, budget->spent + randomize_budget(ev, kl_trials_budget(guessed)));
         enum kl_rc rc = run_buffered(t->run, order, NULL, t->in->sink, ev, err);
         /* Hidden rows count toward the limits of the thread, so those must not change the join order. */
         if ((rc != KL_E_COSTLY && rc != KL_E_NEEDS_POOL) || budget->spent <= budget->limit || budget->spent > most) {
             return rc;
         }
         kl_err_clear(err);
-        order = next_trial(order == guessed ? t->in->plan->select : order->alternative, guessed);
+        order = kl_trials_next(query, guessed, order);
     }
 
     *ret_exceeded = true;
@@ -253,7 +221,7 @@ static enum kl_rc run_orders(struct tables *t, struct kl_eval *ev, struct kl_err
         return KL_E_COSTLY;
     }
     bool may_restart = !(in->plan->uses & KL_USES_SEQUENCE);
-    if (is_deterministic && may_restart && !(in->plan->uses & KL_USES_LOCKS) && next_trial(sel, best.select) != NULL) {
+    if (kl_trials_first(t->joins, sel, best.select) != NULL) {
         bool exceeded;
         KL_TRY(try_orders(t, best.select, ev, &exceeded, err));
         if (!exceeded) {

@@ -6,6 +6,7 @@
  * its rows, and IN also builds a hash index over them. */
 #include "base/sort.h"
 #include "sql/exec/join_internal.h"
+#include "sql/exec/trials.h"
 
 #include <stdlib.h>
 
@@ -35,17 +36,16 @@ static enum kl_rc buffer_row(struct kl_sink *sink, const struct kl_val *vals, st
     return kl_materialized_add(&w->rows, vals, w->width, 0) ? KL_OK : kl_joins__out_of_memory(w->ev, err);
 }
 
-/* Runs the chosen join order speculatively, and forwards its rows only if it finishes within the estimated cost of the
- * fallback order. Sets *ret_exceeded if it did not, but the statement still has budget left; the sink has then received
- * nothing. */
-static enum kl_rc run_speculatively(const struct kl_query_order *order, struct kl_eval *ev, struct kl_sink *sink,
-    bool *ret_exceeded, struct kl_err *err) {
-    struct buffering_sink w = {.sink = kl_joins__sink(buffer_row), .ev = ev, .width = order->select->n_output};
+/* Runs a join order speculatively, and forwards its rows only if it finishes within max_cost. Sets *ret_exceeded if it
+ * did not, but the statement still has budget left; the sink has then received nothing. */
+static enum kl_rc run_speculatively(const struct kl_select *order, uint64_t max_cost, struct kl_eval *ev,
+    struct kl_sink *sink, bool *ret_exceeded, struct kl_err *err) {
+    struct buffering_sink w = {.sink = kl_joins__sink(buffer_row), .ev = ev, .width = order->n_output};
     struct kl_budget *budget = ev->budget;
-    uint64_t statement_limit = budget->limit, run_limit = KL_MIN(statement_limit, budget->spent + order->safe_cost);
+    uint64_t statement_limit = budget->limit, run_limit = KL_MIN(statement_limit, budget->spent + max_cost);
     budget->limit = run_limit;
     kl_materialized_init(&w.rows, ev->joins->arena.charge);
-    enum kl_rc rc = kl_joins__run_steps(order->select, ev->outer_params != NULL, ev, &w.sink, NULL, err);
+    enum kl_rc rc = kl_joins__run_steps(order, ev->outer_params != NULL, ev, &w.sink, NULL, err);
     /* A scan can also stop at the limits of its thread. Hidden rows count toward those, so they must not change the
      * join order. */
     bool may_switch = budget->spent > budget->limit || !ev->joins->is_deterministic;
@@ -76,7 +76,7 @@ static enum kl_rc run_chosen(
     struct kl_query_order *order, struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err) {
     if (order->safe != NULL) {
         bool exceeded;
-        enum kl_rc rc = run_speculatively(order, ev, sink, &exceeded, err);
+        enum kl_rc rc = run_speculatively(order->select, order->safe_cost, ev, sink, &exceeded, err);
         if (!exceeded) {
             return rc;
         }
@@ -91,14 +91,50 @@ static enum kl_rc run_chosen(
     return rc;
 }
 
+/* Runs the trials of a nested query, starting with `trial`, and makes the order that finishes the chosen one. Runs the
+ * guessed order if none finishes. */
+static enum kl_rc run_trials(
+    const struct kl_nested_run *run, const struct kl_select *trial, struct kl_eval *ev, struct kl_err *err) {
+    const struct kl_select *guessed = run->order->select;
+    for (; trial != NULL; trial = kl_trials_next(run->query, guessed, trial)) {
+        uint64_t cost =
+            kl_eval_pick(ev, 2, 1) == 1 ? kl_trials_budget(guessed) : (uint64_t)1 << kl_eval_pick(ev, 10, 0);
+        bool exceeded;
+        enum kl_rc rc = run_speculatively(trial, cost, ev, run->sink, &exceeded, err);
+        if (!exceeded) {
+            *run->order =
+                trial == guessed ? *run->order : (struct kl_query_order){.select = trial, .expected_cost = cost};
+            return rc;
+        }
+        kl_err_clear(err);
+    }
+    return run_chosen(run->order, ev, run->sink, err);
+}
+
 enum kl_rc kl_joins__run_nested(const struct kl_nested_run *run, struct kl_eval *ev, struct kl_err *err) {
     if (run->query->alternative == NULL) {
         return kl_joins__run_steps(run->query, run->n_outer_params > 0, ev, run->sink, NULL, err);
     }
-    if (run->order->select == NULL) {
-        choose_order(run->query, ev, run->order);
+    struct kl_query_order *order = run->order;
+    const struct kl_select *trial = NULL;
+    if (order->select == NULL) {
+        choose_order(run->query, ev, order);
+        /* A maintained result would depend on all rows that the abandoned trials have read. */
+        trial = ev->joins->hook == NULL ? kl_trials_first(ev->joins, run->query, order->select) : NULL;
     }
-    return run_chosen(run->order, ev, run->sink, err);
+    uint64_t before = ev->budget->spent, until_trials = order->until_trials;
+    enum kl_rc rc = trial != NULL ? run_trials(run, trial, ev, err) : run_chosen(order, ev, run->sink, err);
+
+    /* Another order may be best for other outer values, so the trials repeat, but only for a fraction of the cost. */
+    uint64_t cost = ev->budget->spent - before;
+    if (trial != NULL && (rc == KL_OK || rc == KL_E_END)) {
+        order->until_trials = REPLAN_FACTOR * KL_MAX(cost, kl_trials_budget(trial));
+    } else if (until_trials > cost) {
+        order->until_trials = until_trials - cost;
+    } else if (trial != NULL || until_trials > 0) {
+        *order = (struct kl_query_order){0};
+    }
+    return rc;
 }
 
 enum kl_rc kl_joins__run_inner(const struct kl_nested_run *run, const struct kl_eval *ev, struct kl_err *err) {

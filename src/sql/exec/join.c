@@ -292,7 +292,8 @@ static enum kl_rc materialize_table(const struct loop *l, struct kl_err *err) {
         return KL_OK;
     }
     kl_materialized_clear(&run->materialized);
-    run->cannot_materialize = true;
+    /* A join order that has only exceeded its budget may run again with a larger one. */
+    run->cannot_materialize = rc != KL_E_COSTLY && rc != KL_E_NEEDS_POOL;
     if (rc == KL_E_DECLINED || rc == KL_E_TOO_LARGE) {
         kl_err_clear(err);
         return KL_OK;
@@ -769,6 +770,10 @@ enum kl_rc kl_joins__run_steps(const struct kl_select *sel, bool is_repeated, st
         }
     }
     enum kl_rc rc = kl_select__run(sel, ev, &j.source, sink, limits, &j.sorter, err);
+    struct kl_step_run *first = sel->n_steps > 0 ? ev->joins->steps[sel->steps[0].number] : NULL;
+    if (first != NULL) {
+        first->stats.abandoned = rc == KL_E_COSTLY || rc == KL_E_NEEDS_POOL;
+    }
     /* Close the sources after an error, because a failed source cannot be restarted. */
     for (size_t i = 0; rc != KL_OK && rc != KL_E_END && i < sel->n_steps; i++) {
         struct kl_step_run *run = ev->joins->steps[sel->steps[i].number];
@@ -783,10 +788,5 @@ enum kl_rc kl_joins_run(const struct kl_select *sel, struct kl_eval *ev, struct 
     const struct kl_select_limits *limits, struct kl_err *err) {
     KL_ASSERT(ev->joins != NULL && ev->budget != NULL);
     ev->sets = &ev->joins->sets;
-    enum kl_rc rc = kl_joins__run_steps(sel, false, ev, sink, limits, err);
-    struct kl_step_run *first = sel->n_steps > 0 ? ev->joins->steps[sel->steps[0].number] : NULL;
-    if (first != NULL) {
-        first->stats.abandoned = rc == KL_E_COSTLY || rc == KL_E_NEEDS_POOL;
-    }
-    return rc;
+    return kl_joins__run_steps(sel, false, ev, sink, limits, err);
 }

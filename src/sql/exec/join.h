@@ -59,6 +59,7 @@ struct kl_query_order {
     const struct kl_select *select;    /* join order in use, or NULL if one must be chosen */
     const struct kl_select *safe;      /* fallback order, used once a run has cost more than safe_cost; may be NULL */
     uint64_t expected_cost, safe_cost; /* estimated cost of one run with the join orders `select` and `safe` */
+    uint64_t until_trials; /* cost that further runs may incur before the trials (trials.h) repeat; 0 without trials */
 };
 /* The progress of a recursive query, whose rows are computed on demand. */
 struct kl_recursion {

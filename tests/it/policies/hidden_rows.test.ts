@@ -97,6 +97,8 @@ function probe(r: Random): string {
   const order = `ORDER BY p.${column()} ${r.pick(['', 'DESC', 'NULLS FIRST'])} LIMIT ${r.pick([1, 5, 90])}`;
   const key = column();
   const on = `q.${key} = p.${key} AND ${where('q')}`;
+  const join = `FROM team.posts p JOIN team.posts q ON ${on} JOIN team.posts s ON s.a = q.a AND ${where('s')}
+    JOIN team.posts u ON u.id = s.id AND ${where('u')} WHERE ${where('p')}`;
   return r.pick([
     `SELECT array_agg(id) ${from}`,
     `SELECT ${failing('p')} ${from} OFFSET 20`,
@@ -105,8 +107,9 @@ function probe(r: Random): string {
     `SELECT min(${column()}), max(id) ${from}`,
     `SELECT ${column()}, array_agg(id) ${from} GROUP BY 1`,
     `SELECT p.id, q.id FROM team.posts p JOIN team.posts q ON ${on} WHERE ${where('p')} ${r.pick(['', order])}`,
-    `SELECT p.id, q.id FROM team.posts p JOIN team.posts q ON ${on} JOIN team.posts s ON s.a = q.a AND ${where('s')}
-       JOIN team.posts u ON u.id = s.id AND ${where('u')} WHERE ${where('p')} LIMIT 200`,
+    `SELECT p.id, q.id ${join} LIMIT 200`,
+    `SELECT ARRAY(SELECT p.id + s.id ${join} LIMIT 200)`,
+    `SELECT (SELECT array_agg(s.id) ${join} AND u.b = n) FROM generate_series(1, 9) n`,
     `SELECT (SELECT q.id FROM team.posts q WHERE ${on} LIMIT 1) ${from} LIMIT 10`,
     `SELECT p.id FROM team.${r.pick(['marks', 'members'])} k JOIN team.posts p USING (room) WHERE ${where('p')}`,
     `UPDATE team.posts p SET b = 0 WHERE ${where('p')} RETURNING id`,

@@ -126,5 +126,20 @@ test('a join under a policy starts at the selective table', async () => {
   const all = ticketsWhere(['contact', 'x.joined >= 0'], 3, 3);
   const visible = ['t', 'x', 'orgs', 'agents', 'channels'].map((table) => ` AND ${table}.id % 50 <> 49`).join('');
   assert.deepEqual((await ann.rows(all)).sort(), (await cached.rows(all + visible)).sort());
+
+  const few = ticketsWhere(SELECTIVE_FILTERS['non-unique index'](7), 3, 3);
+  for (const nest of [
+    (sql: string) => `SELECT count(*) FROM (${sql} LIMIT 100000) s`,
+    (sql: string) => `WITH s AS MATERIALIZED (${sql}) SELECT count(*) FROM s`,
+    (sql: string) => `SELECT cardinality(ARRAY(${sql}))`,
+    (sql: string) => `SELECT count(*) FROM tickets WHERE id IN (${sql})`,
+  ]) {
+    await startsAt(cached, 'x', 3000, nest(few), 'ann');
+    for (const sql of [few, all]) assert.equal(await ann.value(nest(sql)), await cached.value(nest(sql + visible)));
+  }
+  const correlated = (filter: string) => `SELECT sum(cardinality(ARRAY(
+    ${ticketsWhere(['contact', 'x.company = l.id'], 3, 3)}${filter}))) FROM labels l`;
+  await startsAt(cached, 'x', 20_000, correlated(''), 'ann');
+  assert.equal(await ann.value(correlated('')), await cached.value(correlated(visible)));
   ann.close();
 });

@@ -133,10 +133,9 @@ test('under a policy, a selective join compares only its own rows', async (t) =>
   await admin.rows('ALTER POLICY visible ON chunks USING (topic >= 0)');
   const nearest = queries[0].ranking.find((c) => c.doc >= 3)!.id; // The graph would return this row.
   for (const clause of [`${JOIN} WHERE d.id < 3`, 'WHERE doc IN (SELECT id FROM docs WHERE id < 3)']) {
-    assert.equal(
-      (await ann.rows(search(clause.replace('WHERE', `WHERE 1 / (c.id - ${nearest}) < 5 AND`)))).length,
-      LIMIT,
-    );
+    const sql = search(clause.replace('WHERE', `WHERE 1 / (c.id - ${nearest}) < 5 AND`));
+    assert.equal((await ann.rows(sql)).length, LIMIT);
+    assert.equal(await ann.value(`SELECT count(*) FROM (${sql}) s`), `${LIMIT}`);
   }
 });
 
