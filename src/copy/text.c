@@ -1,6 +1,7 @@
 /* PostgreSQL's text format, which is the default for \copy and COPY, and which MySQL also uses for exported files.
  * Cells are separated by tabs, \N means NULL, and a backslash escapes special characters. */
 #include "copy/copy.h"
+#include "copy/plain.h"
 
 static int digit(char c, int base) {
     int value = kl_hex_value(c);
@@ -119,14 +120,45 @@ enum kl_rc kl_copy__text_next(struct kl_copy_reader *r, struct kl_copy_row *ret,
     return KL_OK;
 }
 
+/* ---- writing ---- */
+
+typedef uint8_t lanes __attribute__((vector_size(16)));
+
+size_t kl_copy_plain_bytes(struct kl_slice text, char a, char b) {
+    size_t at = 0;
+    while (text.len >= sizeof(lanes) && at < text.len) {
+        size_t from = KL_MIN(at, text.len - sizeof(lanes)); /* the last step overlaps the previous one */
+        lanes bytes;
+        uint64_t found[2];
+        memcpy(&bytes, text.ptr + from, sizeof(bytes));
+        bytes = (lanes)((bytes <= '\r') | (bytes == (uint8_t)a) | (bytes == (uint8_t)b));
+        memcpy(found, &bytes, sizeof(found));
+        if ((found[0] | found[1]) != 0) {
+            break;
+        }
+        at = from + sizeof(lanes);
+    }
+    while (at < text.len && (uint8_t)text.ptr[at] > '\r' && text.ptr[at] != a && text.ptr[at] != b) {
+        at++;
+    }
+    return at;
+}
+
 void kl_copy_put_text(struct kl_buf *out, struct kl_slice text, char delimiter) {
-    static const char names[] = "bfnrtv\\", signs[] = "\b\f\n\r\t\v\\";
-    for (size_t i = 0; i < text.len; i++) {
-        char c = text.ptr[i];
-        const char *sign = c != '\0' ? strchr(signs, c) : NULL;
-        if (sign != NULL || c == delimiter) {
+    static const char names[] = "btnvfr"; /* of the characters from \b to \r */
+    for (;;) {
+        size_t n = kl_copy_plain_bytes(text, '\\', delimiter);
+        kl_buf_append(out, text.ptr, n);
+        if (n == text.len) {
+            return;
+        }
+
+        char c = text.ptr[n];
+        bool has_name = c >= '\b' && c <= '\r';
+        if (has_name || c == '\\' || c == delimiter) {
             kl_buf_putc(out, '\\');
         }
-        kl_buf_putc(out, sign != NULL ? names[sign - signs] : c);
+        kl_buf_putc(out, has_name ? names[c - '\b'] : c);
+        text = kl_slice_from(text, n + 1);
     }
 }

@@ -8,6 +8,7 @@
  * The tables of pg_dump are read in pages, ordered by _seq, so that a dump needs no disk space and no long statement.
  * Its transaction keeps one snapshot, in which every row therefore belongs to exactly one page. */
 #include "copy/copy.h"
+#include "copy/plain.h"
 #include "pgwire/copy.h"
 
 #include <stdio.h>
@@ -37,8 +38,9 @@ struct copy_out {
  * several fields. */
 static bool needs_quotes(const struct copy_out *c, struct kl_slice text, size_t n_cols) {
     const char special[] = {c->copy->delimiter, c->copy->quote, '\n', '\r'};
-    for (size_t i = 0; i < KL_LEN(special) && text.len > 0; i++) {
-        if (memchr(text.ptr, special[i], text.len) != NULL) {
+    struct kl_slice rest = kl_slice_from(text, kl_copy_plain_bytes(text, c->copy->delimiter, c->copy->quote));
+    for (size_t i = 0; i < KL_LEN(special) && rest.len > 0; i++) {
+        if (memchr(rest.ptr, special[i], rest.len) != NULL) {
             return true;
         }
     }
@@ -75,11 +77,17 @@ static void continue_field(struct copy_out *c) {
         kl_copy_put_text(c->line, part, c->copy->delimiter);
         return;
     }
-    for (size_t i = 0; i < part.len; i++) {
-        if (part.ptr[i] == c->copy->quote || part.ptr[i] == c->copy->escape) {
+    for (;;) {
+        size_t n = kl_copy_plain_bytes(part, c->copy->quote, c->copy->escape);
+        kl_buf_append(c->line, part.ptr, n);
+        if (n == part.len) {
+            break;
+        }
+        if (part.ptr[n] == c->copy->quote || part.ptr[n] == c->copy->escape) {
             kl_buf_putc(c->line, c->copy->escape);
         }
-        kl_buf_putc(c->line, part.ptr[i]);
+        kl_buf_putc(c->line, part.ptr[n]);
+        part = kl_slice_from(part, n + 1);
     }
     if (c->rest.len == 0) {
         kl_buf_putc(c->line, c->copy->quote);
@@ -128,24 +136,26 @@ static enum kl_rc load_next_rows(struct kl_pgwire *s) {
     return kl_pgwire__rows_load(&s->helper->result.rows, s->helper->sent, kl_pgwire__err(s));
 }
 
-/* Adds the next part to the current line, and sends the line if it is complete. Returns the number of bytes added. */
+/* Adds a bounded part to the current line, and sends the line if it is complete. Returns the number of bytes added. */
 static size_t continue_line(struct kl_pgwire *s, struct copy_out *c) {
     const struct kl_pgwire_result *r = &s->helper->result;
     size_t before = c->in_line ? c->line->len : 0;
     if (!c->in_line) {
         s->rc = begin_line(s);
     }
-    if (c->rest.len > 0) {
-        continue_field(c);
-    } else if (c->next_col < r->n_cols) {
-        begin_field(c, r);
-        continue_field(c);
-    } else {
-        if (c->binary == NULL) {
-            kl_buf_putc(c->line, '\n');
+    do {
+        if (c->rest.len > 0) {
+            continue_field(c);
+        } else if (c->next_col < r->n_cols) {
+            begin_field(c, r);
+            continue_field(c);
+        } else {
+            if (c->binary == NULL) {
+                kl_buf_putc(c->line, '\n');
+            }
+            c->in_line = c->in_header = false;
         }
-        c->in_line = c->in_header = false;
-    }
+    } while (c->in_line && !c->line->failed && c->line->len - before < KL_PGWIRE__OUTPUT_BYTES);
     if (c->line->failed) {
         kl_pgwire__no_memory(s);
     }

@@ -379,9 +379,29 @@ static void test_tables(void **state) {
     expect_table("t (a b)", "");
 }
 
+/* Puts every byte at every position of values that are shorter and longer than one step of the search. */
+static void test_text_escapes(void **state) {
+    static const char signs[] = "\b\f\n\r\t\v\\,", names[] = "bfnrtv\\,";
+    for (size_t len = 1; len <= 40; len++) {
+        for (size_t i = 0; i < len * 256; i++) {
+            char text[40], escaped[80];
+            size_t at = i / 256;
+            memset(text, 'x', len);
+            text[at] = (char)i;
+            const char *sign = memchr(signs, text[at], strlen(signs));
+            struct kl_buf out = kl_buf_on(escaped, sizeof(escaped));
+            kl_copy_put_text(&out, kl_slice(text, len), ',');
+            assert_int_equal(out.len, len + (sign != NULL));
+            assert_int_equal(escaped[at], sign != NULL ? '\\' : text[at]);
+            assert_true(sign == NULL || escaped[at + 1] == names[sign - signs]);
+        }
+    }
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_csv_round_trip),
+        cmocka_unit_test(test_text_escapes),
         cmocka_unit_test(test_line_ends),
         cmocka_unit_test(test_utf16),
         cmocka_unit_test(test_encodings),
