@@ -229,6 +229,28 @@ static struct kl_val value_at(struct kl_type t, const struct values *v, size_t i
     KL_UNREACHABLE();
 }
 
+/* Stores all values of a page without NULLs, and returns true, if they are integers or strings. These types are the
+ * most common ones, and a loop without a dispatch per value is several times as fast. */
+static bool fill_plain(struct kl_type t, const struct values *v, struct kl_val *out) {
+    switch (kl_type_repr(t.id)) {
+    case KL_REPR_INT16:
+    case KL_REPR_INT32:
+    case KL_REPR_INT64:
+        for (size_t i = 0; i < v->n; i++) {
+            out[i] = kl_val_int(t.id, v->numbers[i]);
+        }
+        return true;
+    case KL_REPR_TEXT:
+    case KL_REPR_BYTES:
+        for (size_t i = 0; i < v->n; i++) {
+            out[i] = kl_val_str(t.id, kl_slice(v->bytes + v->numbers[i], (size_t)(v->numbers[i + 1] - v->numbers[i])));
+        }
+        return true;
+    default:
+        return false;
+    }
+}
+
 /* ---- pages ---- */
 
 struct header {
@@ -316,18 +338,26 @@ static bool read_page(
     if (!v.numbers || !read_values(&page, kl_parquet__physical(c->type), h.encoding, &v, arena)) {
         return false;
     }
+    bool is_text = kl_type_is_archived_as_text(c->type);
+    if (v.n == rows && !is_text && fill_plain(c->type, &v, c->vals + first)) {
+        *ret_rows = rows;
+        return true;
+    }
     for (size_t i = 0; i < rows; i++) {
-        bool has_value = levels[i] != 0 && v.n - at >= each;
-        if (has_value && kl_type_is_archived_as_text(c->type)) {
+        if (levels[i] == 0 || v.n - at < each) {
+            c->vals[first + i] = kl_val_null(c->type.id);
+            continue;
+        }
+        if (is_text) {
             const struct kl_val text = value_at(KL_TYPE(TEXT), &v, at);
             if (kl_val_parse(kl_type_unmodified(c->type), kl_val_slice(&text), arena, &c->vals[first + i], NULL) !=
                 KL_OK) {
                 return false;
             }
         } else {
-            c->vals[first + i] = has_value ? value_at(c->type, &v, at) : kl_val_null(c->type.id);
+            c->vals[first + i] = value_at(c->type, &v, at);
         }
-        at += has_value ? each : 0;
+        at += each;
     }
     *ret_rows = rows;
     return at == v.n;
