@@ -78,10 +78,10 @@ static void load_partition(struct kl__load *l, struct kl_table *t) {
     l->partition = kl__cache_load_begin(e->cache.partitions, l->table, l->user, bytes);
     if (l->partition != NULL) {
         load_rows(l, &p);
-    } else {
-        /* The cache has no space. That is cheap to detect, so reset the partition's accumulated cost of uncached reads,
-         * which allows another attempt soon. After a load that fails, in contrast, that cost must double before the
-         * next attempt. */
+    } else if (l->miss_cost >= rows) {
+        /* The cache has no space. That is much cheaper to detect than reading all rows, so reset the partition's
+         * accumulated cost of uncached reads whenever it has reached that, which allows another attempt soon. After a
+         * load that fails, in contrast, that cost must double before the next attempt. */
         kl__partition_cache_reset_misses(e->cache.partitions, l->table, l->user);
     }
 }
