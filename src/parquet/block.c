@@ -8,7 +8,8 @@
 #include <stdlib.h>
 #include <xxhash.h>
 
-#define MAP_ENTRY_BYTES 128 /* approximate memory that a block needs in the hash table of the cache */
+#define MAP_ENTRY_BYTES 128  /* approximate memory that a block needs in the hash table of the cache */
+#define ADMISSION_INTERVAL 8 /* kl_parquet__cache_admits lets one in this many blocks into a full cache */
 
 struct kl_block *kl_parquet__block_new(void) {
     struct kl_block *b = kl_xcalloc(1, sizeof(*b));
@@ -144,6 +145,17 @@ bool kl_parquet__cache_has_space(struct kl_parquet__cache *c) {
     bool has_space = c->bytes < c->max_bytes / 4 * 3;
     pthread_mutex_unlock(&c->lock);
     return has_space;
+}
+
+/* Most blocks of a table that exceeds the cache would be evicted before their next use, and would evict the directories
+ * that every read needs. A block that is read frequently is offered frequently, so it is still admitted soon. */
+bool kl_parquet__cache_admits(struct kl_parquet__cache *c, const struct kl_block *b) {
+    size_t bytes = kl_block_bytes(b);
+    pthread_mutex_lock(&c->lock);
+    bool admits = c->bytes + bytes <= c->max_bytes || ++c->n_offered % ADMISSION_INTERVAL == 0;
+    c->misses += !admits; /* kl_parquet__cache_put counts the others */
+    pthread_mutex_unlock(&c->lock);
+    return admits;
 }
 
 struct kl_block *kl_parquet__cache_put(struct kl_parquet__cache *c, struct kl_parquet__key key, struct kl_block *b) {

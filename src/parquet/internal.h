@@ -21,6 +21,7 @@ struct kl_parquet__cache {
     struct kl_block *newest, *oldest; /* ends of the LRU list */
     size_t bytes, max_bytes;
     uint64_t hits, misses;
+    uint64_t n_offered; /* number of calls of kl_parquet__cache_admits for which the cache was full */
 };
 struct kl_parquet {
     char **directories; /* directories that DuckDB may access; immutable after kl_parquet_new */
@@ -180,6 +181,8 @@ void kl_parquet__cache_deinit(struct kl_parquet__cache *c);
 /* Adds a block to the cache, if it fits, and returns it. If another thread has already added the same block, releases
  * `b` and returns a reference to the cached block instead. */
 struct kl_block *kl_parquet__cache_put(struct kl_parquet__cache *c, struct kl_parquet__key key, struct kl_block *b);
+/* Returns true if a block of the row copy should be added: always if it evicts nothing, and otherwise occasionally. */
+bool kl_parquet__cache_admits(struct kl_parquet__cache *c, const struct kl_block *b);
 /* Returns a new reference to a cached block, or NULL. */
 struct kl_block *kl_parquet__cache_get(struct kl_parquet__cache *c, struct kl_parquet__key key);
 /* Returns true if more than a quarter of the cache is free. */

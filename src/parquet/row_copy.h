@@ -40,9 +40,11 @@ bool kl_parquet_prefers_copy(struct kl_parquet *c, const struct kl_segment *s, s
 struct kl_parquet_file {
     const char *path;                /* needed, like the segment's key, only if `reader` is NULL */
     struct kl_crypto_reader *reader; /* set by a successful read, and NULL after a failed one; the caller frees it */
+    bool is_one_of_many;             /* the caller reads many rows, and keeps each block until it needs another one */
 };
-/* Reads the block of the row copy that has the row if the segment has it, and caches it. The caller releases *ret.
- * Blocks the thread, and fails like kl_parquet_block. */
+/* Reads the block of the row copy that has the row if the segment has it, and caches it. A full cache accepts only a
+ * sample of the blocks with `is_one_of_many`. The caller releases *ret. Blocks the thread, and fails like
+ * kl_parquet_block. */
 enum kl_rc kl_parquet_copy_block(struct kl_parquet *c, const struct kl_segment *s, struct kl_parquet_file *file,
     struct kl_parquet_row row, struct kl_block **ret, struct kl_err *err);
 /* Works like kl_parquet_copy_block for a plaintext file, but never waits for a disk. Returns NULL if the path or the

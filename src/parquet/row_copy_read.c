@@ -67,7 +67,8 @@ struct reader {
     const struct kl_crypto_reader *file; /* NULL if the thread must not wait */
     int fd;                              /* the file, if the thread must not wait */
     size_t max_bytes;                    /* limit of a piece and of a decompressed block */
-    struct kl_buf piece;                 /* the piece that was read last, without its checksum */
+    bool is_one_of_many;
+    struct kl_buf piece; /* the piece that was read last, without its checksum */
     struct kl_block *head, *directory, *rows;
 };
 
@@ -199,7 +200,6 @@ static enum kl_rc load_rows(struct reader *r, size_t i, struct kl_err *err) {
         b->rows.len += row.len;
         seq = b->entries[b->n_rows - 1].seq;
     }
-    kl_parquet__block_shrink(b);
     return seq == last.seq ? KL_OK : fail_corrupt(err);
 }
 
@@ -210,8 +210,12 @@ static enum kl_rc load_block(struct reader *r, struct kl_parquet_row row, struct
     size_t i = kl_block_find(r->directory, row.seq);
     KL_ASSERT(i > 0 && i < r->directory->n_rows);
     KL_TRY(load_rows(r, i, err));
-    *ret = kl_parquet__cache_put(r->cache, piece_key(key, i), r->rows);
+    *ret = r->rows;
     r->rows = NULL;
+    if (!r->is_one_of_many || kl_parquet__cache_admits(r->cache, *ret)) {
+        kl_parquet__block_shrink(*ret);
+        *ret = kl_parquet__cache_put(r->cache, piece_key(key, i), *ret);
+    }
     return KL_OK;
 }
 
@@ -233,8 +237,11 @@ enum kl_rc kl_parquet_copy_block(struct kl_parquet *c, const struct kl_segment *
     struct kl_parquet_row row, struct kl_block **ret, struct kl_err *err) {
     enum kl_rc rc = file->reader == NULL ? kl_parquet__open(s, file->path, &file->reader, err) : KL_OK;
     if (rc == KL_OK) {
-        struct reader r = {
-            .cache = &c->cache, .segment = s, .file = file->reader, .max_bytes = KL_PARQUET__BLOCK_BYTES_MAX};
+        struct reader r = {.cache = &c->cache,
+            .segment = s,
+            .file = file->reader,
+            .max_bytes = KL_PARQUET__BLOCK_BYTES_MAX,
+            .is_one_of_many = file->is_one_of_many};
         rc = read_block(&r, row, ret, err);
     }
     if (rc != KL_OK) {

@@ -5,19 +5,46 @@
  * store, because such a seek would have to skip every key that was deleted after the flush.
  *
  * If index keys increase with _seq, consecutive rows are adjacent in the store, and an iterator reaches the next one
- * with a single step. If that fails too often, the fetcher switches to point reads. For archived rows, it keeps the
- * most recently used segment record, file and block. */
+ * with a single step. If that fails too often, the fetcher switches to point reads.
+ *
+ * For archived rows, it keeps the last block, and the records and open files of the recently used segments. Rows come
+ * from the row copy, unless a long walk needs so many rows of each row group that decoding the group is cheaper. */
 #include "storage/cache/separate_rows.h"
 #include "storage/scan/scan_internal.h"
+
+#include <stdlib.h>
 
 /* The fetcher switches to point reads once failed iterator steps outnumber successful ones by this many. */
 #define MAX_STEP_MISSES 8
 #define RECORD_BYTES ((size_t)16 << 20)
+#define MAX_SEGMENTS 16 /* number of segments that a fetcher keeps, each of which can have an open file */
+/* Bounds for the number of rows that cost as much in the row copy as decoding their row group does. */
+#define DENSE_ROWS_MIN (KL_PARQUET_GROUP_ROWS / 8)
+#define DENSE_ROWS_MAX (KL_PARQUET_GROUP_ROWS / 2)
+
+struct kl__fetch_segment {
+    struct kl__fetch_segment *next;
+    struct kl_arena arena; /* holds `record` */
+    struct kl_segment record;
+    struct kl_parquet_file file; /* open once a row has been read from it */
+    size_t group;                /* the row group of the last row, or SIZE_MAX before the first row */
+    struct usage {
+        uint64_t rows, bytes;
+    } used; /* the rows that have been fetched since the segment's last change of `group` */
+};
+
+static void free_segments(struct kl__fetch_segment *s) {
+    for (struct kl__fetch_segment *next; s != NULL; s = next) {
+        next = s->next;
+        kl_crypto_reader_free(s->file.reader);
+        kl_arena_deinit(&s->arena);
+        free(s);
+    }
+}
 
 void kl__fetch_init(struct kl__fetch *f, struct kl_engine *e, const struct kl_scan *scan) {
     f->partition = kl__partition_of(e, scan);
     f->sequential = true;
-    kl_arena_init(&f->record, RECORD_BYTES);
 }
 
 enum kl_rc kl__fetch_open(struct kl__fetch *f, const struct kl_scan *scan, struct kl_err *err) {
@@ -48,8 +75,7 @@ void kl__fetch_close(struct kl__fetch *f) {
     kl_iter_free(f->rows);
     kl__cached_partition_release(f->cached);
     kl_block_release(f->block);
-    kl_crypto_reader_free(f->file.reader);
-    kl_arena_deinit(&f->record);
+    free_segments(f->segments);
     kl_buf_deinit(&f->bytes);
 }
 
@@ -121,14 +147,98 @@ static enum kl_rc fetch_hot(struct kl__fetch *f, int64_t seq, struct kl_slice *r
 
 /* ---- archived rows ---- */
 
-/* Returns true and sets *ret if the row is in the most recently used block. */
-static bool in_block(const struct kl__fetch *f, int64_t seq, struct kl_slice *ret) {
+/* Returns true and sets *ret if the row is in f->block, which belongs to the first segment. Tries the neighbor of the
+ * previous row before it searches. */
+static bool in_block(struct kl__fetch *f, int64_t seq, struct kl_slice *ret) {
+    if (f->block == NULL) {
+        return false;
+    }
+
     int64_t found = 0;
-    size_t i = f->block != NULL ? kl_block_find(f->block, seq) : 0;
-    if (f->block != NULL && i < kl_block_rows(f->block)) {
+    size_t n = kl_block_rows(f->block), i = f->backward ? f->position - 1 : f->position + 1;
+    if (i < n) {
         *ret = kl_block_row(f->block, i, &found);
     }
-    return found == seq;
+    if (found != seq && (i = kl_block_find(f->block, seq)) < n) {
+        *ret = kl_block_row(f->block, i, &found);
+    }
+    if (found != seq) {
+        return false;
+    }
+
+    f->position = i;
+    f->n_archived++;
+    f->segments->used.rows++;
+    f->segments->used.bytes += ret->len;
+    return true;
+}
+
+/* Makes the segment that covers `seq` the first one of the list. Returns KL_E_NOT_FOUND if there is none. */
+static enum kl_rc enter_segment(struct kl__fetch *f, int64_t seq, struct kl_err *err) {
+    struct kl__fetch_segment **link = &f->segments, *s;
+    for (size_t n = 1; (s = *link) != NULL; link = &s->next, n++) {
+        if (seq >= s->record.first_seq && seq <= s->record.last_seq) {
+            f->is_tested &= n == 1;
+            *link = s->next;
+            s->next = f->segments;
+            f->segments = s;
+            return KL_OK;
+        }
+        if (n == MAX_SEGMENTS) {
+            free_segments(s);
+            *link = NULL;
+            break;
+        }
+    }
+
+    s = kl_xcalloc(1, sizeof(*s));
+    s->group = SIZE_MAX;
+    kl_arena_init(&s->arena, RECORD_BYTES);
+    enum kl_rc rc = kl__segment_at(&f->partition, seq, &s->arena, &s->record, err);
+    if (rc != KL_OK) {
+        free_segments(s);
+        return rc;
+    }
+
+    /* A dense walk continues in the new segment. The count is moved, so that it pays for only one row group. */
+    if (f->segments != NULL) {
+        s->used = f->segments->used;
+        f->segments->used = (struct usage){0};
+    }
+    s->next = f->segments;
+    f->segments = s;
+    f->is_tested = false;
+    return KL_OK;
+}
+
+/* Returns true if the next row group should be decoded as a whole, because that would have been cheaper for the
+ * previous one. A block of the row copy has about 1 KiB, so half of a group's blocks are needed for about as many
+ * scattered rows as a row has bytes. Short walks are excluded, because one wrong guess would multiply their cost. */
+static bool is_dense(const struct kl__fetch *f, struct usage previous) {
+    return previous.rows >= DENSE_ROWS_MIN && f->n_archived >= KL_PARQUET_GROUP_ROWS &&
+           previous.rows >= KL_MIN(previous.bytes / previous.rows, (uint64_t)DENSE_ROWS_MAX) &&
+           kl__limits(f->partition.thread)->may_wait;
+}
+
+/* Reads a row of the first segment, and sets f->block to its block. */
+static enum kl_rc fetch_archived(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err) {
+    struct kl__fetch_segment *s = f->segments;
+    const struct kl_parquet_row row = {kl__segment_group(&s->record, seq), seq};
+    struct kl_block *b;
+    if (row.group == s->record.n_groups) {
+        return KL_E_NOT_FOUND;
+    }
+
+    bool reads_group = false;
+    if (row.group != s->group) {
+        reads_group = is_dense(f, s->used);
+        s->group = row.group;
+        s->used = (struct usage){0};
+    }
+    KL_TRY(reads_group ? kl__segment_block(&f->partition, &s->record, row.group, &b, err)
+                       : kl__segment_row_block(&f->partition, &s->record, row, &s->file, &b, err));
+    f->block = b;
+    return in_block(f, seq, ret) ? KL_OK : KL_E_NOT_FOUND;
 }
 
 /* Reads a row from the hot store or from its segment. Sets *ret to KL_SLICE_NONE if the segment cannot match the filter
@@ -148,20 +258,12 @@ static enum kl_rc fetch_stored(struct kl__fetch *f, int64_t seq, struct kl_slice
     kl_block_release(f->block);
     f->block = NULL;
     f->cost += KL__COST_GET;
-    if (seq < f->segment.first_seq || seq > f->segment.last_seq) {
-        kl_crypto_reader_free(f->file.reader);
-        f->file.reader = NULL;
-        kl_arena_reset(&f->record);
-        enum kl_rc rc = kl__segment_at(&f->partition, seq, &f->record, &f->segment, err);
-        /* Invalidate f->segment: the failed lookup may have stored the segment that follows a gap, and may_match was
-         * not computed for that segment. */
-        if (rc != KL_OK) {
-            f->segment.last_seq = 0;
-            return rc;
-        }
-        f->may_match = kl__segment_may_match(&f->partition, &f->segment);
+    KL_TRY(enter_segment(f, seq, err));
+    if (!f->is_tested) {
+        f->may_match = kl__segment_may_match(&f->partition, &f->segments->record);
+        f->is_tested = true;
     }
-    return f->may_match ? kl__fetch_archived(f, seq, ret, err) : KL_OK;
+    return f->may_match ? fetch_archived(f, seq, ret, err) : KL_OK;
 }
 
 enum kl_rc kl__fetch_row(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err) {

@@ -819,7 +819,7 @@ static enum kl_rc start_scan(struct range_scan *s, const struct kl_eval *ev, str
     s->scan.filter_ranges = kl__path_ranges(s->engine, s->scan.table, s->planned.path, &s->ev, s->caller_ranges);
     s->base.filter_ranges = s->fetch.partition.filter_ranges = s->scan.filter_ranges;
     /* the cached result of segment pruning was computed for the previous parameter values */
-    s->fetch.segment.last_seq = 0;
+    s->fetch.is_tested = false;
 
     KL_TRY(kl__path_entries_begin(&s->planned, &s->ev, err));
     if (s->planned.path->n_merged > 0 && !charge_memory(s, 0)) {

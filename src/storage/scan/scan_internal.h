@@ -89,15 +89,16 @@ struct kl__fetch {
     struct kl_pinned row;
     struct kl_buf bytes; /* copy of the last row that was read through a write batch */
     /* The following fields are used to read archived rows. */
-    struct kl_arena record;
-    /* segment of the last archived row, allocated in `record`; last_seq is 0 if there is none */
-    struct kl_segment segment;
-    bool may_match;              /* `segment` may contain rows that match filter_ranges */
-    struct kl_block *block;      /* block that contains the last archived row */
-    struct kl_parquet_file file; /* the file of `segment`, which is open once a row has been read from it */
+    struct kl__fetch_segment *segments; /* owned list of the recently used segments, starting with the latest */
+    bool is_tested, may_match;          /* whether the first segment was tested against filter_ranges, and the result */
+    struct kl_block *block;             /* block that contains the last archived row */
+    size_t position;                    /* position of that row in `block` */
+    uint64_t n_archived;                /* number of archived rows that have been fetched */
 };
-/* Reads a row of f->segment like kl__segment_row, into f->block, and keeps f->file open (segments.c). */
-enum kl_rc kl__fetch_archived(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err);
+/* Returns a block that has the row if the segment has it, and keeps `file` open for further rows. The caller releases
+ * the block. Fails like kl__segment_block (segments.c). */
+enum kl_rc kl__segment_row_block(const struct kl__partition *p, const struct kl_segment *s, struct kl_parquet_row row,
+    struct kl_parquet_file *file, struct kl_block **ret, struct kl_err *err);
 /* Initializes a zeroed fetcher. The caller must call kl__fetch_close afterwards, even if kl__fetch_open fails. */
 void kl__fetch_init(struct kl__fetch *f, struct kl_engine *e, const struct kl_scan *scan);
 /* Prepares the fetcher for reading, by finding the cached partition or the last archived _seq. f->partition must have a

@@ -171,10 +171,10 @@ static enum kl_rc read_block(const struct kl__partition *p, const struct kl_segm
     enum kl_rc rc = kl__segment_file(p->engine, s, p->until, path, err);
     if (rc == KL_OK) {
         if (row.seq != ALL_ROWS) {
-            struct kl_parquet_file file = {.path = path};
+            struct kl_parquet_file file = {.path = path, .is_one_of_many = r.file != NULL};
             rc = kl_parquet_copy_block(files, s, &file, row, ret, err);
             if (r.file != NULL) {
-                r.file->reader = file.reader;
+                *r.file = (struct kl_parquet_file){.reader = file.reader, .is_one_of_many = true};
             } else {
                 kl_crypto_reader_free(file.reader);
             }
@@ -276,12 +276,11 @@ size_t kl__segment_group(const struct kl_segment *s, int64_t seq) {
     return from;
 }
 
-/* Reads the requested row like kl__segment_row. The request need not have a row group. */
-static enum kl_rc get_row(const struct kl__partition *p, const struct kl_segment *s, struct request r,
+enum kl_rc kl__segment_row(const struct kl__partition *p, const struct kl_segment *s, int64_t seq,
     struct kl_block **ret_block, struct kl_slice *ret, struct kl_err *err) {
+    const struct request r = {.row = {kl__segment_group(s, seq), seq}};
     struct kl_block *b;
-    int64_t seq = r.row.seq, found = 0;
-    r.row.group = kl__segment_group(s, seq);
+    int64_t found = 0;
     *ret_block = NULL;
     if (r.row.group == s->n_groups) {
         return KL_E_NOT_FOUND;
@@ -299,13 +298,9 @@ static enum kl_rc get_row(const struct kl__partition *p, const struct kl_segment
     return KL_OK;
 }
 
-enum kl_rc kl__segment_row(const struct kl__partition *p, const struct kl_segment *s, int64_t seq,
-    struct kl_block **ret_block, struct kl_slice *ret, struct kl_err *err) {
-    return get_row(p, s, (struct request){.row.seq = seq}, ret_block, ret, err);
-}
-
-enum kl_rc kl__fetch_archived(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err) {
-    return get_row(&f->partition, &f->segment, (struct request){.row.seq = seq, .file = &f->file}, &f->block, ret, err);
+enum kl_rc kl__segment_row_block(const struct kl__partition *p, const struct kl_segment *s, struct kl_parquet_row row,
+    struct kl_parquet_file *file, struct kl_block **ret, struct kl_err *err) {
+    return get_block(p, s, (struct request){.row = row, .file = file}, ret, err);
 }
 
 static enum kl_rc find_row(

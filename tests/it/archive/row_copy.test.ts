@@ -94,3 +94,49 @@ for (const encrypted of [false, true]) {
     assert.deepEqual(filesWith(server.dataDir, CANARY), []);
   });
 }
+
+test('a long walk along a key or index reads whole row groups', async (t) => {
+  const server = await Server.start({ config: CACHES });
+  t.after(() => server.kill());
+  const root = server.root();
+  const [ROWS, SEGMENT_ROWS, SMALL_SEGMENTS] = [30_000, 10_000, 20];
+  await root.all('CREATE TABLE t (id INT PRIMARY KEY, rank INT, body TEXT); CREATE INDEX ON t (rank)');
+  for (let at = 0; at < ROWS; at += SEGMENT_ROWS) {
+    await root.ok(`INSERT INTO t SELECT i, i * 7919 % ${ROWS}, repeat('${CANARY}', 12) || i
+        FROM generate_series(${at + 1}, ${at + SEGMENT_ROWS}) g(i)`);
+    await flush(root, 'default.t');
+  }
+
+  // Each query returns its rows, and the number of the server's read system calls.
+  const reads = () => Number(/syscr: (\d+)/.exec(readFileSync(`/proc/${server.pid}/io`, 'utf8'))![1]);
+  const run = async (rest: string) => {
+    const before = reads();
+    const rows = await root.rows(`SELECT id, substr(body, ${12 * CANARY.length + 1}) FROM t ${rest}`);
+    return { rows, reads: reads() - before };
+  };
+  const ids = Array.from({ length: ROWS }, (_, i) => i + 1);
+  const byRank = ids.toSorted((a, b) => ((a * 7919) % ROWS) - ((b * 7919) % ROWS));
+  const matching = ids.filter((id) => id % 5 < 3);
+  const updated = new Set<number>();
+  const rowsOf = (list: number[]) => list.map((id) => [id, updated.has(id) ? `${id}!` : `${id}`]);
+  const compare = async (maxReads: number) => {
+    assert.deepEqual((await run('ORDER BY rank LIMIT 2000')).rows, rowsOf(byRank.slice(0, 2000))); // fills the cache
+    for (const [rest, expected] of [
+      ['LIMIT 9000 OFFSET 8000', matching.slice(8000, 17_000)],
+      ['ORDER BY id DESC LIMIT 9000 OFFSET 8000', matching.toReversed().slice(8000, 17_000)],
+    ] as const) {
+      const result = await run(`WHERE id % 5 < 3 ${rest}`);
+      assert.deepEqual(result.rows, rowsOf(expected));
+      assert.ok(result.reads < maxReads, `${rest} needed ${result.reads} reads`);
+    }
+  };
+  await compare(1500); // the row copies have over 4,000 blocks
+
+  // The walks now alternate between more segments than a scan keeps, and the hot store.
+  for (let i = 0; i <= SMALL_SEGMENTS; i++) {
+    await root.ok(`UPDATE t SET body = body || '!' WHERE id IN (SELECT generate_series(${i + 1}, ${ROWS}, 1001))`);
+    for (let id = i + 1; id <= ROWS; id += 1001) updated.add(id);
+    if (i < SMALL_SEGMENTS) await flush(root, 'default.t');
+  }
+  await compare(Number.POSITIVE_INFINITY);
+});

@@ -91,6 +91,38 @@ static void a_frequently_read_row_group_is_decoded_if_the_cache_has_space(void *
     fixture_deinit(&f);
 }
 
+/* Reads row i as one of many, and returns true if its block is cached afterwards. */
+static bool is_admitted(const struct fixture *f, size_t i) {
+    struct kl_parquet_file file = {.path = f->file, .is_one_of_many = true};
+    struct kl_block *b;
+    OK(kl_parquet_copy_block(f->cold, &f->segment, &file, position_of(f, i), &b, &world.err));
+    kl_crypto_reader_free(file.reader);
+    kl_block_release(b);
+    b = kl_parquet_cached_row(f->cold, &f->segment, position_of(f, i));
+    kl_block_release(b);
+    return b != NULL;
+}
+
+/* Fills the cache, and then reads many blocks once and one block repeatedly. */
+static void a_full_cache_admits_a_sample_and_frequent_blocks(void **state) {
+    struct fixture f;
+    size_t admitted = 0, reads = 1;
+    fixture_init(&f, 200000, 5000, true);
+    assert_true(is_admitted(&f, 0));
+    for (size_t i = 0; i < 2000; i++) {
+        OK(check_row(&f, i));
+    }
+    for (size_t i = 2100; i < 4000; i += 50) {
+        admitted += is_admitted(&f, i);
+    }
+    assert_in_range(admitted, 1, 19); /* of 38 */
+    while (reads < 100 && !is_admitted(&f, 4500)) {
+        reads++;
+    }
+    assert_in_range(reads, 1, 8);
+    fixture_deinit(&f);
+}
+
 static void a_small_segment_has_no_copy(void **state) {
     struct fixture f;
     fixture_init(&f, 0, 511, true);
@@ -148,6 +180,7 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         TEST(both_representations_have_every_row_within_the_cache_limit),
         TEST(a_frequently_read_row_group_is_decoded_if_the_cache_has_space),
+        TEST(a_full_cache_admits_a_sample_and_frequent_blocks),
         TEST(a_small_segment_has_no_copy),
         TEST(rows_that_do_not_compress_have_no_copy),
         TEST(corruption_is_detected),
