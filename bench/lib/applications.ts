@@ -8,7 +8,7 @@ import { type Config, makeTempDir, releaseBinary, Server } from '../../tests/it/
 import { PASSWORD, Wire } from '../../tests/it/lib/wire.js';
 import { INDEX_WORKLOADS } from './create_index.js';
 import { GIN_WORKLOADS } from './gin.js';
-import { LARGE_RESULT } from './large_result.js';
+import { LARGE_RESULT_WORKLOADS } from './large_result.js';
 import { type Load, pgbench, pgbenchTables, startPeer } from './pgbench.js';
 
 const FLUSH_ROWS = 10_000; // the default of flush.default_row_limit, which test servers disable
@@ -221,7 +221,7 @@ export const WORKLOADS: Record<string, Workload> = {
     'storage.resident_bytes': 12 << 20,
   }),
   ...GIN_WORKLOADS,
-  'large-result': LARGE_RESULT,
+  ...LARGE_RESULT_WORKLOADS,
   ...INDEX_WORKLOADS,
 };
 
