@@ -170,7 +170,8 @@ static bool check_local_settings(struct kl_cli *cli, const struct kl_migration *
                 if (n == LOCALS_MAX) {
                     kl_autofree char *message =
                         kl_xprintf("a migration can have at most %d local settings at a time", LOCALS_MAX);
-                    return kl_migrate__fail_at(cli, m, step->offset + at, message, "Split the file.");
+                    const char *hint = "Split the file.";
+                    return kl_migrate__fail_at(cli, m, step->offset + at, message, hint);
                 }
                 locals[n].name = s.name;
                 locals[n++].has_ended = false;

@@ -223,6 +223,7 @@ static bool revokes_built_ins(const struct grant *g, const struct kl_namespace *
     return g->revokes && covers_users(g) && strcmp(ns->name, "auth") == 0;
 }
 
+/* Consumes the name of a schema, and adds a change for each of its routines of the requested kind. */
 static enum kl_rc take_all_functions(struct grant *g) {
     const struct kl_namespace *ns;
     KL_TRY(check_function_grant(g));
@@ -251,6 +252,7 @@ static enum kl_rc read_schema_privileges(const struct grant *g, unsigned *ret) {
     return *ret != 0 ? kl_auth_may(p->ctx->session->role, KL_MAY_NAMESPACE_DDL, p->err) : KL_OK;
 }
 
+/* Consumes the name of a schema, and adds the change of its USAGE privilege. */
 static enum kl_rc take_schema(struct grant *g) {
     const struct kl_namespace *ns;
     unsigned privileges;

@@ -567,7 +567,7 @@ static bool has_row(const struct kl_frame *f, const struct kl_trigger_row *row, 
     return flag != SIZE_MAX && f->values[flag].b;
 }
 
-/* Sets the generated columns of an updated row to their old values, or to NULL. They are computed after the triggers. */
+/* Sets the generated columns of an updated row to their old values or to NULL, until they are computed again. */
 static void reset_generated(const struct kl_table *t, struct kl_trigger_row *row, bool to_null) {
     for (size_t i = 0; t->has_generated && row->old_values != NULL && row->new_values != NULL && i < t->n_cols; i++) {
         if (t->cols[i].def.kind == KL_DEFAULT_GENERATED) {
