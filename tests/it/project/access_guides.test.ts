@@ -61,14 +61,14 @@ test('a table with history returns to an earlier state', async (t) => {
   const server = await startWith(t, 'history');
   const alice = await server.createUser('alice');
   await alice.ok("INSERT INTO diary.notes VALUES (1, 'a'), (2, 'b')");
-  await sleep(5);
+  await sleep(5); // separates the commits from the timestamp
   const time = await alice.value('SELECT now()::text');
   const restore = blocks('history', 'text')
     .find((text) => text.startsWith('BEGIN'))!
     .replace("'1 day ago'", `TIMESTAMP '${time}'`);
   const asAlice = restore.replace(/^((?:DELETE|INSERT).*);/gm, "EXECUTE AS USER 'alice' ($1);");
   for (const run of [() => alice.all(restore), () => server.root().all(asAlice)]) {
-    await sleep(5);
+    await sleep(5); // separates the commits from the timestamp
     await alice.all(`UPDATE diary.notes SET title = 'x' WHERE id = 1; DELETE FROM diary.notes WHERE id = 2;
       INSERT INTO diary.notes VALUES (3, 'c')`);
     await run();
