@@ -56,6 +56,11 @@ const QUEUES: Record<string, Queue> = {
     work: (poll) => `BEGIN;\n${poll} \\gset\nDELETE FROM jobs WHERE id = :id;\nCOMMIT;`,
     drain: [`DELETE FROM jobs WHERE id > (SELECT max(id) FROM jobs) - ${BATCH}`],
   },
+  unindexed: {
+    poll: `DELETE FROM jobs WHERE id = (${oldest("WHERE state = 'new' AND run_at <= now() ORDER BY run_at")})`,
+    work: (poll) => `${poll};`,
+    drain: [`DELETE FROM jobs WHERE id > (SELECT max(id) FROM jobs) - ${BATCH}`],
+  },
   status: STATUS,
   uncached: { ...STATUS, config: { 'storage.resident_bytes': 1 << 20 } },
 };

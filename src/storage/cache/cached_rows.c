@@ -269,8 +269,9 @@ bool kl__cached_rows_mark_dead(struct kl__cached_partition *p, int64_t seq, int6
 
     /* The row stays in place for readers with an earlier stamp. No reader has a stamp of `by` or later yet, because the
      * change has not been committed or the partition is still loading. */
-    f.chunk->has_dead = true;
     f.chunk->rows[f.i].dead = by;
+    f.chunk->last_dead = KL_MAX((int64_t)f.chunk->last_dead, by);
+    f.chunk->n_dead++;
     p->dead++;
     if (f.chunk->rows[f.i].is_separate) {
         struct kl__separate_row *row = separate_at(f.chunk, f.i);
@@ -346,6 +347,13 @@ static inline void prefetch_row(
     }
 }
 
+/* Returns true if all rows of the chunk are dead at the stamp, as in a job queue. The counter is read first, so that
+ * last_dead covers the rows that it counts. */
+static bool is_all_dead(const struct kl__cached_partition_chunk *c, int64_t stamp) {
+    const uint32_t n_dead = c->n_dead;
+    return n_dead == c->n && c->last_dead <= stamp;
+}
+
 bool kl__cached_partition_next(const struct kl__cached_partition *p, struct kl__cached_partition_pos *pos,
     int64_t *ret_seq, struct kl_slice *ret) {
     for (;;) {
@@ -359,9 +367,12 @@ bool kl__cached_partition_next(const struct kl__cached_partition *p, struct kl__
                 return true;
             }
         }
-        if (!next_chunk(p, pos)) {
-            return false;
-        }
+        do {
+            if (!next_chunk(p, pos)) {
+                pos->i = pos->backward ? 0 : pos->end;
+                return false;
+            }
+        } while (is_all_dead(pos->at, pos->stamp));
     }
 }
 
@@ -375,11 +386,11 @@ bool kl__cached_partition_next_chunk(const struct kl__cached_partition *p, struc
     const size_t step = pos->backward ? (size_t)-1 : 1, first = pos->backward ? to - 1 : from;
     size_t n = 0;
     pos->i = pos->backward ? 0 : to;
-    if (!c->has_dead && c->seq[from] > after) {
+    if (c->n_dead == 0 && c->seq[from] > after) {
         for (size_t i = first; n < to - from; i += step) {
             ret->rows[n++] = (uint16_t)i;
         }
-    } else {
+    } else if (!is_all_dead(c, pos->stamp)) {
         for (size_t k = 0, i = first; k < to - from; k++, i += step) {
             ret->rows[n] = (uint16_t)i;
             n += !kl__cached_row_is_dead(c, i, pos->stamp) && c->seq[i] > after;

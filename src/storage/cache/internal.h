@@ -10,9 +10,10 @@
 #define KL__CACHE_BUCKETS 16384
 
 struct kl__cached_partition_chunk {
-    _Atomic uint32_t n;    /* number of rows; at least 1 once the chunk is visible to readers */
-    _Atomic bool has_dead; /* at least one row in the chunk is marked as dead */
-    uint32_t cap, used;    /* capacity and used size of the `bytes` buffer */
+    _Atomic uint32_t n;        /* number of rows; at least 1 once the chunk is visible to readers */
+    _Atomic uint32_t n_dead;   /* number of rows that are marked as dead */
+    _Atomic int64_t last_dead; /* the highest `dead` of the rows; written before n_dead */
+    uint32_t cap, used;        /* capacity and used size of the `bytes` buffer */
     char *bytes;
     int64_t seq[KL__CHUNK_ROWS];
     struct {
