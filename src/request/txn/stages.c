@@ -188,8 +188,22 @@ enum kl_rc kl__txn_open_tables(struct kl__txn *x, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Returns true if an implicit transaction has changed and locked nothing, like the poll of an empty job queue. It is
+ * then serialized at its snapshot, as a query is, and a rollback has the same effect as a commit. */
+static bool has_nothing_to_commit(const struct kl__txn *x) {
+    const struct kl__run *r = x->run;
+    if (!x->implicit || r->idempotency != NULL || r->request->commit_hook != NULL || r->counters.n > 0) {
+        return false;
+    }
+    /* Otherwise only the commit proves that the snapshot was current, and that its shards belong to this group. */
+    struct kl_raft *cluster = r->engine->cluster;
+    bool is_current = cluster == NULL || (!kl__is_sharded(r->engine) && kl_raft_has_lease(cluster));
+    return is_current && x->matched == 0 && r->locker.n_locks == 0 && !kl__workspace_writes(x->ws) &&
+           !kl__workspace_has_locked_rows(x->ws);
+}
+
 /* Runs one optimistic attempt of the transaction's statements in a private workspace, and records the shards that its
- * commit will change. */
+ * commit will change. Returns KL_E_END if the transaction ends without a visit to the writer thread. */
 static enum kl_rc write_optimistic(
     struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err) {
     struct kl__txn *x = r->txn;
@@ -211,6 +225,9 @@ static enum kl_rc write_optimistic(
     *kl__workspace_footprint(ws) = x->footprint;
     kl__txn_add_record_shards(x);
     x->optimistic.n_shards = x->n_shards;
+    if (rc == KL_OK && has_nothing_to_commit(x)) {
+        return KL_E_END;
+    }
     return kl__idempotency_arbitrate(r, rc, err);
 }
 
