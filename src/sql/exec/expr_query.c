@@ -117,12 +117,14 @@ enum kl_rc kl_joins__run_nested(const struct kl_nested_run *run, struct kl_eval 
     }
     struct kl_query_order *order = run->order;
     const struct kl_select *trial = NULL;
+    const uint64_t until_trials = order->until_trials; /* survives a new choice of the order */
     if (order->select == NULL) {
         choose_order(run->query, ev, order);
         /* A maintained result would depend on all rows that the abandoned trials have read. */
-        trial = ev->joins->hook == NULL ? kl_trials_first(ev->joins, run->query, order->select) : NULL;
+        bool may_try = until_trials == 0 && ev->joins->hook == NULL;
+        trial = may_try ? kl_trials_first(ev->joins, run->query, order->select) : NULL;
     }
-    uint64_t before = ev->budget->spent, until_trials = order->until_trials;
+    uint64_t before = ev->budget->spent;
     enum kl_rc rc = trial != NULL ? run_trials(run, trial, ev, err) : run_chosen(order, ev, run->sink, err);
 
     /* Another order may be best for other outer values, so the trials repeat, but only for a fraction of the cost. */

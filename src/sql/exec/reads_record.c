@@ -66,11 +66,11 @@ static bool eval_range(
     }
     if (d->in_set != NULL && d->in_set->kind == KL_EXPR_KIND_QUERY) {
         *ret = (struct kl_range_values){.col = d->col};
-        ev->reads->has_large_set =
-            ev->joins == NULL ||
-            kl_query_keys(d->in_set, ev, t->cols[d->col].type, ev->arena, ret, &ignored) != KL_OK ||
-            ret->n_in > list_limit(ev->reads);
-        return !ev->reads->has_large_set;
+        enum kl_rc rc = ev->joins != NULL ? kl_query_keys(d->in_set, ev, t->cols[d->col].type, ev->arena, ret, &ignored)
+                                          : KL_E_UNSUPPORTED;
+        bool restricts = rc == KL_OK && ret->n_in <= list_limit(ev->reads);
+        ev->reads->has_large_set = !restricts && rc != KL_E_COSTLY; /* a trial's budget says nothing about the set */
+        return restricts;
     }
     if (d->in_set != NULL && ev->subqueries != NULL) {
         /* Load the policy subquery's rows now, because evaluating the policy filter may never do so. */

@@ -157,9 +157,15 @@ static enum kl_rc match_left_row(struct kl_sink *sink, const struct kl_val *vals
     return passes ? q->to->row(q->to, vals, err) : KL_OK;
 }
 
+/* Returns the state for a later operand of a set operation, which lasts for one run. A correlated operand gets no
+ * trials, because it would repeat them for every outer row. */
+static struct kl_query_order operand_order(const struct kl_step *step) {
+    return (struct kl_query_order){.until_trials = step->n_outer_params > 0 ? UINT64_MAX : 0};
+}
+
 /* Counts the rows of the right query, and then matches the rows of the left query against them. */
 static enum kl_rc run_intersect_or_except(struct queries *q, struct kl_step_run *run, struct kl_err *err) {
-    struct kl_query_order order = {0};
+    struct kl_query_order order = operand_order(q->step);
     struct kl_materialized memory;
     struct kl_key_table seen = {.arena = &memory.arena, .n_keys = q->step->n_slots, .entry_bytes = sizeof(uint64_t)};
     struct queries counting = *q;
@@ -271,7 +277,7 @@ enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sin
         return run_intersect_or_except(&q, in->run, err);
     }
     for (size_t i = 0; i <= step->n_more; i++) {
-        struct kl_query_order order = {0};
+        struct kl_query_order order = operand_order(step);
         KL_TRY(run_one(&q, i == 0 ? step->query : step->more[i - 1], i == 0 ? &in->run->query : &order,
             step->list != NULL && !in->wants_args ? &q.sink : sink, err));
     }
