@@ -196,8 +196,7 @@ static bool has_nothing_to_commit(const struct kl__txn *x) {
         return false;
     }
     /* Otherwise only the commit proves that the snapshot was current, and that its shards belong to this group. */
-    struct kl_raft *cluster = r->engine->cluster;
-    bool is_current = cluster == NULL || (!kl__is_sharded(r->engine) && kl_raft_has_lease(cluster));
+    bool is_current = r->engine->cluster == NULL || (r->request->max_staleness_ms == 0 && !kl__is_sharded(r->engine));
     return is_current && x->matched == 0 && r->locker.n_locks == 0 && !kl__workspace_writes(x->ws) &&
            !kl__workspace_has_locked_rows(x->ws);
 }

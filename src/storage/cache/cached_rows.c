@@ -369,7 +369,7 @@ bool kl__cached_partition_next(const struct kl__cached_partition *p, struct kl__
         }
         do {
             if (!next_chunk(p, pos)) {
-                pos->i = pos->backward ? 0 : pos->end;
+                pos->i = pos->backward ? 0 : pos->end; /* a later call must not read a skipped chunk */
                 return false;
             }
         } while (is_all_dead(pos->at, pos->stamp));

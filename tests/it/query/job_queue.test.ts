@@ -84,3 +84,46 @@ test('polls agree with scans in transactions, in old snapshots and after flushes
   }
   reader.close();
 });
+
+test('a cached queue skips its deleted jobs, except for an older snapshot', async (t) => {
+  const cached = await Server.start();
+  t.after(() => cached.stop());
+  await cached.createUser('admin', 'dba');
+  const [worker, reader] = [
+    await Wire.connect(cached, { user: 'admin' }),
+    await Wire.connect(cached, { user: 'admin' }),
+  ];
+  t.after(() => [worker, reader].forEach((wire) => wire.close()));
+  await worker.rows(`CREATE TABLE jobs (id SERIAL PRIMARY KEY, due INT);
+    INSERT INTO jobs (due) SELECT i FROM generate_series(1, 5000) i`);
+  const ends = async (wire: Wire) => [
+    await wire.value('SELECT sum(due) FROM jobs'),
+    await wire.rows('SELECT due FROM jobs ORDER BY _seq LIMIT 1'),
+    await wire.rows('SELECT due FROM jobs ORDER BY _seq DESC LIMIT 1'),
+  ];
+  for (let i = 0; i < 20; i++) await ends(worker); // loads the cache
+  await reader.exec('BEGIN ISOLATION LEVEL REPEATABLE READ');
+  const all = await ends(reader);
+
+  await worker.rows('DELETE FROM jobs WHERE due <> 2500');
+  assert.deepEqual(await ends(worker), ['2500', [['2500']], [['2500']]]);
+  assert.deepEqual(await ends(reader), all);
+});
+
+test('a poll that finds no job keeps the effects of its function', async (t) => {
+  const listener = await connect();
+  t.after(() => listener.close());
+  await listener.exec('LISTEN idle');
+  await db.rows(`CREATE SEQUENCE polls; CREATE FUNCTION claim(effect TEXT) RETURNS INT LANGUAGE plpgsql AS $$ BEGIN
+    PERFORM FROM jobs LIMIT 1 FOR UPDATE SKIP LOCKED;
+    IF effect = 'count' THEN PERFORM nextval('polls'); END IF;
+    IF effect = 'notify' THEN PERFORM pg_notify('idle', 'yes'); END IF;
+    IF effect = 'set' THEN PERFORM set_config('app.idle', 'yes', false); END IF;
+    RETURN 0; END $$`);
+  for (const effect of ['none', 'count', 'notify', 'set']) {
+    assert.equal(await db.value(`SELECT claim('${effect}') + 1`), '1');
+  }
+  assert.equal(await db.value("SELECT current_setting('app.idle')"), 'yes');
+  assert.match((await listener.until('A')).at(-1)!.body.toString(), /idle\0yes/);
+  assert.equal(await listener.value("SELECT nextval('polls')"), '2');
+});
