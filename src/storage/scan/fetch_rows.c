@@ -17,7 +17,9 @@
 /* The fetcher switches to point reads once failed iterator steps outnumber successful ones by this many. */
 #define MAX_STEP_MISSES 8
 #define RECORD_BYTES ((size_t)16 << 20)
-#define MAX_SEGMENTS 16 /* number of segments that a fetcher keeps, each of which can have an open file */
+#define MAX_SEGMENTS 16        /* number of segments that a fetcher keeps, each of which can have an open file */
+#define MAX_SEGMENTS_TOTAL 256 /* beyond this number in the process, a fetcher keeps only one */
+#define COPY_BLOCK_BYTES 1024  /* approximate size of a block of the row copy */
 /* Bounds for the number of rows that cost as much in the row copy as decoding their row group does. */
 #define DENSE_ROWS_MIN (KL_PARQUET_GROUP_ROWS / 8)
 #define DENSE_ROWS_MAX (KL_PARQUET_GROUP_ROWS / 2)
@@ -33,12 +35,15 @@ struct kl__fetch_segment {
     } used; /* the rows that have been fetched since the segment's last change of `group` */
 };
 
+static atomic_size_t n_segments_total;
+
 static void free_segments(struct kl__fetch_segment *s) {
     for (struct kl__fetch_segment *next; s != NULL; s = next) {
         next = s->next;
         kl_crypto_reader_free(s->file.reader);
         kl_arena_deinit(&s->arena);
         free(s);
+        n_segments_total--;
     }
 }
 
@@ -184,7 +189,7 @@ static enum kl_rc enter_segment(struct kl__fetch *f, int64_t seq, struct kl_err 
             f->segments = s;
             return KL_OK;
         }
-        if (n == MAX_SEGMENTS) {
+        if (n == MAX_SEGMENTS || n_segments_total > MAX_SEGMENTS_TOTAL) {
             free_segments(s);
             *link = NULL;
             break;
@@ -193,6 +198,7 @@ static enum kl_rc enter_segment(struct kl__fetch *f, int64_t seq, struct kl_err 
 
     s = kl_xcalloc(1, sizeof(*s));
     s->group = SIZE_MAX;
+    n_segments_total++;
     kl_arena_init(&s->arena, RECORD_BYTES);
     enum kl_rc rc = kl__segment_at(&f->partition, seq, &s->arena, &s->record, err);
     if (rc != KL_OK) {
@@ -212,12 +218,14 @@ static enum kl_rc enter_segment(struct kl__fetch *f, int64_t seq, struct kl_err 
 }
 
 /* Returns true if the next row group should be decoded as a whole, because that would have been cheaper for the
- * previous one. A block of the row copy has about 1 KiB, so half of a group's blocks are needed for about as many
- * scattered rows as a row has bytes. Short walks are excluded, because one wrong guess would multiply their cost. */
+ * previous one, whose rows could have been in half of its blocks in the row copy. Short walks are excluded, because one
+ * wrong guess would multiply their cost. */
 static bool is_dense(const struct kl__fetch *f, struct usage previous) {
-    return previous.rows >= DENSE_ROWS_MIN && f->n_archived >= KL_PARQUET_GROUP_ROWS &&
-           previous.rows >= KL_MIN(previous.bytes / previous.rows, (uint64_t)DENSE_ROWS_MAX) &&
-           kl__limits(f->partition.thread)->may_wait;
+    if (previous.rows < DENSE_ROWS_MIN || f->n_archived < KL_PARQUET_GROUP_ROWS) {
+        return false;
+    }
+    const uint64_t n_blocks = previous.bytes / previous.rows * KL_PARQUET_GROUP_ROWS / COPY_BLOCK_BYTES;
+    return previous.rows >= KL_MIN(n_blocks / 2, (uint64_t)DENSE_ROWS_MAX) && kl__limits(f->partition.thread)->may_wait;
 }
 
 /* Reads a row of the first segment, and sets f->block to its block. */
