@@ -284,9 +284,9 @@ void kl__dump_write_default(struct kl__dump *d, const struct kl__pg_object *o) {
     }
 }
 
-/* Returns true for a check constraint that reads tables. It held when each row was written, but need not hold now. */
-static bool reads_tables(struct kl__dump *d, const struct kl__pg_object *o) {
-    if (o->letter != 'c' || o->table == NULL || o->check->domain != NULL) {
+/* Returns true for a validated check that reads tables. It held when each row was written, but need not hold now. */
+static bool needs_not_valid(struct kl__dump *d, const struct kl__pg_object *o) {
+    if (o->letter != 'c' || o->table == NULL || o->check->domain != NULL || o->check->not_valid) {
         return false;
     }
     struct kl_expr *e;
@@ -302,7 +302,7 @@ void kl__dump_write_constraint(struct kl__dump *d, const struct kl__pg_object *o
     put_name(d, " ADD CONSTRAINT ", o->name);
     kl_buf_putc(d->text, ' ');
     kl__pg_write_constraint(d->rows->catalog, o, true, d->text);
-    kl_buf_puts(d->text, reads_tables(d, o) && !o->check->not_valid ? " NOT VALID" : "");
+    kl_buf_puts(d->text, needs_not_valid(d, o) ? " NOT VALID" : "");
 }
 
 /* An index on plain columns belongs to the phase "data", because a foreign key may need it. */
