@@ -107,7 +107,7 @@ static void check_walk(bool through_batch) {
         options.prefix = kl_slice(key_of((unsigned)low).ptr, 1);
     }
     struct kl_iter *it = through_batch ? kl_batch_iter(batch, &options) : kl_iter_new(store, &options);
-    if (below(3) == 0) {
+    if (group < 3 && below(3) == 0) { /* the other prefixes have no upper bound */
         low += (int)below(8);
         high -= 1 + (int)below(8);
         kl_iter_narrow(it, key_of((unsigned)low), key_of((unsigned)high));
@@ -490,6 +490,41 @@ static void test_copy_is_a_position(void **state) {
     }
 }
 
+/* Other iterators merge the source's runs, and rollbacks shorten them, between any two steps over a copy. */
+static void test_runs_change_during_a_walk(void **state) {
+    const struct kl_iter_options options = {.cf = KL_CF_META, .prefix = KL_S("walk")};
+    kl_auto_batch *source = kl_batch_new(store);
+    char key[32];
+    for (unsigned i = 0; i < 600; i++) {
+        snprintf(key, sizeof(key), "walk%03u", i * 7 % 300);
+        kl_batch_put(source, KL_CF_META, kl_slice_str(key), i < 300 ? KL_S("older") : KL_S("seen"));
+        kl_iter_free(kl_batch_iter(source, &options));
+    }
+
+    for (int backward = 0; backward < 2; backward++) {
+        kl_auto_batch *copy = kl_batch_copy(source);
+        kl_auto_iter *it = kl_batch_iter(copy, &options);
+        kl_batch_save_point(source);
+        (backward ? kl_iter_seek_last : kl_iter_seek_first)(it);
+        for (unsigned i = 0; i < 300; i++) {
+            snprintf(key, sizeof(key), "walk%03u", backward ? 299 - i : i);
+            assert_true(kl_iter_valid(it) && kl_slice_eq_str(kl_iter_key(it), key));
+            assert_true(kl_slice_eq(kl_iter_value(it), KL_S("seen")));
+            for (unsigned k = 0; k < 10; k++) {
+                snprintf(key, sizeof(key), "walk%03u%s", (unsigned)below(300), k % 2 ? "x" : "");
+                kl_batch_put(source, KL_CF_META, kl_slice_str(key), KL_S("later"));
+                kl_iter_free(kl_batch_iter(source, &options));
+            }
+            if (i % 100 == 99) {
+                kl_batch_rollback(source);
+                kl_batch_save_point(source);
+            }
+            (backward ? kl_iter_prev : kl_iter_next)(it);
+        }
+        assert_false(kl_iter_valid(it));
+    }
+}
+
 /* Checks that the batches of 256 shards do not keep the memory of their largest commits. */
 static void cleared_batches_are_small(void **state) {
     static const char value[100000];
@@ -549,6 +584,7 @@ int main(void) {
         cmocka_unit_test(test_large_values),
         cmocka_unit_test(test_copy_keeps_range_deletions),
         cmocka_unit_test(test_copy_is_a_position),
+        cmocka_unit_test(test_runs_change_during_a_walk),
         cmocka_unit_test(test_commit_in_parts),
     };
     int failures = cmocka_run_group_tests(tests, NULL, NULL);
