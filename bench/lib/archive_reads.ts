@@ -33,7 +33,7 @@ const page = (room: string, id: string) =>
 const READS = [
   {
     title: 'CPU time for an old page of 50 messages (µs)',
-    target: 5,
+    target: 3,
     script: `\\set room random(0, ${ROOMS - 1})\n\\set id random(${ROWS * 0.4}, ${ROWS})\n${page(':room', ':id')}`,
   },
   {
