@@ -29,6 +29,7 @@ struct walk {
     kl__visit_partition *visit;
     void *ctx;
     size_t *scopes_left; /* the walk returns KL_E_END when this counter is used up; NULL means no limit */
+    bool skips_shared;   /* set for a USER table, so that no seek steps over the deleted rows of SHARED ones */
 };
 
 /* Calls the visitor for each scope that has keys under walk->id. One iterator covers all shards, so that an empty shard
@@ -37,7 +38,7 @@ static enum kl_rc walk_shards(const struct walk *walk, struct kl_err *err) {
     struct kl_iter_options o = {.cf = walk->cf, .snap = walk->snap};
     struct kl_iter *it = kl_iter_new(walk->engine->options.store, &o);
     enum kl_rc rc = KL_OK;
-    kl__seek_shard(it, KL_SHARD_SHARED);
+    kl__seek_shard(it, walk->skips_shared ? KL_SHARD_USER0 : KL_SHARD_SHARED);
     while (rc == KL_OK && kl__shard_at(it) < walk->engine->n_shards) {
         struct kl_scope found;
         struct kl_slice rest;
@@ -196,7 +197,8 @@ bool kl__table_probe_other_users(struct kl_engine *e, struct kl_table *table, st
         .id = table->id,
         .visit = probe_partition,
         .ctx = &a,
-        .scopes_left = &scopes_left};
+        .scopes_left = &scopes_left,
+        .skips_shared = !kl_table_is_shared(table)};
     if (walk_shards(&walk, &ignored) == KL_OK && table->n_pk == 0) {
         walk.cf = KL_CF_SEG;
         (void)walk_shards(&walk, &ignored);
