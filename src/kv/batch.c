@@ -692,10 +692,3 @@ enum kl_rc kl_batch_get(
     }
     return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory for a stored value") : KL_OK;
 }
-
-struct kl_iter *kl_batch_iter(struct kl_batch *b, const struct kl_iter_options *options) {
-    KL_ASSERT(!options->snap);
-    struct kl_iter_options below = *options;
-    below.snap = b->snap;
-    return kl_iter__new(b->store, &below, b);
-}

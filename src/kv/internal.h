@@ -276,9 +276,6 @@ enum kl_rc kl_kv__ingest_bulks(struct kl_kv *s, struct kl_batch *const *batches,
 /* Completes the large commits that a crash interrupted, and deletes leftover table files. Called at startup. */
 enum kl_rc kl_kv__recover_bulks(struct kl_kv *s, struct kl_err *err);
 
-/* Creates an iterator for kl_iter_new and kl_batch_iter. `overlay` is a batch to merge with the store, or NULL. */
-struct kl_iter *kl_iter__new(struct kl_kv *s, const struct kl_iter_options *options, struct kl_batch *overlay);
-
 /* ---- batch.c ---- */
 struct kl_batch__op {
     uint32_t hash;

@@ -59,7 +59,8 @@ static void open_latest(struct kl_iter *it, struct kl_kv *s, enum kl_cf cf) {
     }
 }
 
-struct kl_iter *kl_iter__new(struct kl_kv *s, const struct kl_iter_options *options, struct kl_batch *overlay) {
+/* Creates an iterator. `overlay` is a batch to merge with the store, or NULL. */
+static struct kl_iter *new_iter(struct kl_kv *s, const struct kl_iter_options *options, struct kl_batch *overlay) {
     struct kl_iter *it = kl_xcalloc(1, sizeof(*it));
     copy_key(&it->prefix, options->prefix);
     copy_key(&it->lower, options->from.len > 0 ? options->from : options->prefix);
@@ -105,7 +106,14 @@ struct kl_iter *kl_iter__new(struct kl_kv *s, const struct kl_iter_options *opti
 }
 
 struct kl_iter *kl_iter_new(struct kl_kv *s, const struct kl_iter_options *options) {
-    return kl_iter__new(s, options, NULL);
+    return new_iter(s, options, NULL);
+}
+
+struct kl_iter *kl_batch_iter(struct kl_batch *b, const struct kl_iter_options *options) {
+    KL_ASSERT(!options->snap);
+    struct kl_iter_options below = *options;
+    below.snap = kl_batch__snapshot(b);
+    return new_iter(kl_batch__store(b), &below, b);
 }
 
 /* Counts the deleted entries that the iterator has stepped over, and may select its index for a compaction (reclaim.c).
