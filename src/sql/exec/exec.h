@@ -198,9 +198,9 @@ bool kl_sql_uses_default(const struct kl_bound *b, size_t r, unsigned col);
 enum kl_rc kl_sql_insert_query_row(const struct kl_bound *b, const struct kl_val *input, size_t number,
     struct kl_eval *ev, struct kl_val *vals, struct kl_err *err);
 /* Evaluates the table's CHECK constraints on the new row in ev->row. Returns KL_E_CONSTRAINT if one is violated.
- * A NULL element of write->checks is skipped. An erasure also skips the constraints that read tables, because it has no
- * user whose partition they could read. */
-enum kl_rc kl_sql_check_row(const struct kl_bound *b, bool is_erasure, struct kl_eval *ev, struct kl_err *err);
+ * Skips the NULL elements of write->checks, and those that the optional callback `is_exempt` accepts. */
+enum kl_rc kl_sql_check_row(
+    const struct kl_bound *b, bool (*is_exempt)(const struct kl_expr *check), struct kl_eval *ev, struct kl_err *err);
 /* Applies ON CONFLICT DO UPDATE in the same manner as kl_sql_update_row. ev->row holds the existing row's columns, its
  * _seq, and the columns of EXCLUDED. Sets *ret_chosen to false if the clause's WHERE condition rejects the row. */
 enum kl_rc kl_sql_conflict_row(const struct kl_bound *b, struct kl_eval *ev, struct kl_val *vals, bool *ret_chosen,

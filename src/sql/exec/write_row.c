@@ -1,7 +1,6 @@
 /* Evaluates the values that a write stores: the rows of an INSERT, the new values of an UPDATE, and defaults. The
  * functions are stateless and may run on any thread. */
 #include "catalog/domain.h"
-#include "sql/bind/routine/call.h"
 #include "sql/exec/exec.h"
 #include "sql/expr/charged.h"
 #include "sql/plan/insert_owners.h"
@@ -296,11 +295,12 @@ enum kl_rc kl_sql_conflict_row(const struct kl_bound *b, struct kl_eval *ev, str
     return *ret_chosen ? assign_all(b->plan, &a, ev, vals, ret_changed, err) : KL_OK;
 }
 
-enum kl_rc kl_sql_check_row(const struct kl_bound *b, bool is_erasure, struct kl_eval *ev, struct kl_err *err) {
+enum kl_rc kl_sql_check_row(
+    const struct kl_bound *b, bool (*is_exempt)(const struct kl_expr *check), struct kl_eval *ev, struct kl_err *err) {
     const struct kl_plan_write *w = b->plan->write;
     const struct kl_table *t = b->plan->table;
     for (size_t i = 0; i < w->n_checks; i++) {
-        if (w->checks[i] == NULL || (is_erasure && kl_sql_has_statement_call(w->checks[i]))) {
+        if (w->checks[i] == NULL || (is_exempt != NULL && is_exempt(w->checks[i]))) {
             continue;
         }
         struct kl_val v;

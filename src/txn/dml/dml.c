@@ -8,6 +8,7 @@
  * and deletes the old version and the entries that point to it. A row has one primary key entry (this file) and one
  * entry in each secondary index (index_entries.c). */
 #include "catalog/routine.h"
+#include "sql/bind/routine/call.h"
 #include "sql/bind/table_expressions.h"
 #include "sql/exec/exec.h"
 #include "sql/exec/routine.h"
@@ -278,6 +279,12 @@ static enum kl_rc generate_columns(struct kl__dml *d, struct kl_val *vals) {
     return KL_OK;
 }
 
+enum kl_rc kl__dml_check_constraints(struct kl__dml *d, struct kl_eval *ev) {
+    const struct kl__context *ctx = d->cmd->ctx;
+    bool is_erasure = ctx->erasure != NULL && (ctx->routines == NULL || ctx->routines->depth == 0);
+    return kl_sql_check_row(d->cmd->bound, is_erasure ? kl_sql_has_statement_call : NULL, ev, d->err);
+}
+
 enum kl_rc kl__dml_finish_row(struct kl__dml *d, const struct kl_policy_filter *policy_filter, struct kl_val *vals) {
     if (d->table->has_generated) {
         KL_TRY(generate_columns(d, vals));
@@ -288,7 +295,7 @@ enum kl_rc kl__dml_finish_row(struct kl__dml *d, const struct kl_policy_filter *
     struct kl_eval ev = d->ev;
     ev.row = vals;
     KL_TRY(kl_policy_filter_check(policy_filter, false, &ev, d->err));
-    return kl_sql_check_row(d->cmd->bound, d->cmd->ctx->erasure != NULL, &ev, d->err);
+    return kl__dml_check_constraints(d, &ev);
 }
 
 static enum kl_rc is_row_visible(struct kl__dml *d, size_t i, int64_t seq, bool *ret) {

@@ -159,6 +159,9 @@ enum kl_rc kl__dml_open_row(
 /* Records a row change for history, quotas, topics and live queries. */
 enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_t seq, int64_t prev,
     struct kl_slice new_row, struct kl_slice old_row);
+/* Evaluates the CHECK constraints on ev->row. An erasure and its foreign key actions skip those that read tables,
+ * because they have no user whose partition a check could read. The statements of their triggers skip none. */
+enum kl_rc kl__dml_check_constraints(struct kl__dml *d, struct kl_eval *ev);
 /* Checks a row to be written against the policy filter, which may be NULL, and then the CHECK constraints. vals has
  * n_cols + 1 entries.
  * Computes the generated columns first, so call it after the BEFORE triggers. */

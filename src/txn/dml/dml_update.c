@@ -377,8 +377,7 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
         KL_TRY(kl__dml_check_unchanged(d, x->seq));
         KL_TRY(kl__dml_keep_row(d, &view.head));
         KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->write->update_policy_filter, false, &d->ev, d->err));
-        /* The row may predate a constraint. */
-        KL_TRY(kl_sql_check_row(d->cmd->bound, d->cmd->ctx->erasure != NULL, &d->ev, d->err));
+        KL_TRY(kl__dml_check_constraints(d, &d->ev)); /* the row may predate a constraint */
     }
     KL_TRY(kl__triggers_queue_row(d, old, vals));
     d->ev.outer_params = x->input;

@@ -172,6 +172,21 @@ describe('an erasure of SHARED rows', { concurrency: true }, () => {
     await root.fail("UPDATE desk.memos SET body = 'c' WHERE true", undefined, /violates check/);
   });
 
+  test('does not let a trigger bypass such a constraint', async () => {
+    const { ann } = await setUp(
+      'bank',
+      `CREATE TABLE floors (n INT); INSERT INTO floors VALUES (0);
+       CREATE FUNCTION least_balance() RETURNS INT STABLE LANGUAGE sql AS 'SELECT n FROM bank.floors';
+       CREATE TABLE funds (balance INT CHECK (balance >= least_balance())); INSERT INTO funds VALUES (0);
+       CREATE TABLE payments (payer UUID) WITH (OWNER_COLUMN = 'payer'); INSERT INTO payments VALUES (ANN);
+       CREATE FUNCTION refund() RETURNS trigger LANGUAGE plpgsql
+         AS $$ BEGIN UPDATE bank.funds SET balance = balance - 10 WHERE true; RETURN NULL; END $$;
+       CREATE TRIGGER refund AFTER DELETE ON payments FOR EACH ROW EXECUTE FUNCTION refund()`,
+    );
+    assert.match((await erase(root, ann)).kept[0].reason, /funds_balance_check/);
+    assert.equal(await root.value('SELECT balance FROM bank.funds'), 0);
+  });
+
   test('deletes owned rows that block each other, and ends if a trigger inserts them again', async () => {
     const owned = (more: string) => `(id SERIAL PRIMARY KEY, author UUID ${more}) WITH (OWNER_COLUMN = 'author')`;
     const { ann } = await setUp(

@@ -91,7 +91,7 @@ static enum kl_rc store_row(const struct kl_bound *b, const struct kl_val *vals,
     }
     slots_of(&row, slots);
     ev.row = slots;
-    enum kl_rc rc = kl_sql_check_row(b, false, &ev, &db.err);
+    enum kl_rc rc = kl_sql_check_row(b, NULL, &ev, &db.err);
     if (rc != KL_OK) {
         return rc;
     }
