@@ -202,21 +202,27 @@ static bool accepts_any_row(const struct kl_expr *e) {
     return does;
 }
 
-/* Adds the OR of the arms' tests of relation r, if every arm has one that `to` lacks. Tests that read no relation are
- * copied too, because they may protect a computed value, as in `$1 <> 0 AND r.x = 10 / $1`. */
+/* Adds the OR of the arms' tests of relation r, if every arm has one that `to` lacks. A test that reads no relation is
+ * copied if it may protect a later computed value, as in `$1 <> 0 AND r.x = 10 / $1`, or if it cannot fail. */
 static enum kl_rc restrict_relation(struct kl_planner *p, struct kl_conditions *to, const struct kl_relation *r,
     const struct kl_conditions *arms, size_t n_arms) {
     struct kl_expr *restrictions[OR_NODES_MAX], *tests[OR_NODES_MAX], *any;
     KL_ASSERT(n_arms <= KL_LEN(restrictions));
     for (size_t a = 0; a < n_arms; a++) {
-        size_t n = 0;
+        size_t n = 0, last_computed = 0;
         bool restricts = false;
+        for (size_t i = 0; i < arms[a].n; i++) {
+            const struct kl_condition *c = &arms[a].list[i];
+            if (c->reads == r->provides && accepts_any_row(c->expr) && !kl_expr_is_plain_test(c->expr)) {
+                last_computed = i;
+            }
+        }
         for (size_t i = 0; i < arms[a].n && n < KL_LEN(tests); i++) {
             const struct kl_condition *c = &arms[a].list[i];
-            if (accepts_any_row(c->expr) &&
-                (c->reads == 0 || (c->reads == r->provides && !has_condition(*to, c->expr)))) {
+            bool is_guard = c->reads == 0 && (i < last_computed || kl_expr_is_plain_test(c->expr));
+            if (accepts_any_row(c->expr) && (is_guard || (c->reads == r->provides && !has_condition(*to, c->expr)))) {
                 tests[n++] = c->expr;
-                restricts |= c->reads != 0;
+                restricts |= !is_guard;
             }
         }
         if (!restricts) {

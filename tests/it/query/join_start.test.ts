@@ -75,6 +75,13 @@ test('an OR is analyzed in any clause, and with swapped or computed operands', a
   assert.deepEqual(await cached.rows(inner(2)), [['2'], ['11']]);
   assert.deepEqual(await cached.rows(inner(0)), [['2']]);
 
+  // The test of the other table protects a cast that restricts nothing.
+  await cached.exec("SET app.word = 'q'");
+  const cast = `SELECT count(*) FROM labels l JOIN contacts c
+    ON (l.name = 'none' AND current_setting('app.word')::int > 0 AND c.name = 'none')
+    OR (l.name <> 'none' AND c.name = '')`;
+  assert.equal(await cached.value(cast), '0');
+
   // Neither column has an index, so only a hash join avoids comparing all pairs.
   const on = '(l.name = c.name AND l.id < 5) OR (c.name = l.name AND l.id > 297 AND c.company > 0)';
   const left = `SELECT count(*), count(l.id) FROM contacts c LEFT JOIN labels l ON ${on}`;
