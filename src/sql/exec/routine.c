@@ -581,10 +581,10 @@ enum kl_rc kl_sql_fire_triggers(const struct kl_bound_trigger *list, const struc
     struct kl_session session;
     struct kl_eval in_trigger = *ev;
     in_trigger.session = kl_trigger_session(ev->session, t, &session);
-    reset_generated(t, row, true);
     for (const struct kl_bound_trigger *trigger = list; trigger != NULL; trigger = trigger->next) {
         struct kl_frame f;
         bool applies;
+        reset_generated(t, row, true);
         KL_TRY(kl_sql_test_trigger(trigger, row, &in_trigger, &applies, err));
         if (!applies) {
             continue;
