@@ -9,7 +9,8 @@ bool kl_sql__is_assignable(struct kl_type from, struct kl_type to) {
     if (t == KL_T_ARRAY && (f == KL_T_ARRAY || kl_type_is_vector(f))) {
         return kl_sql__is_assignable(f == KL_T_ARRAY ? kl_array_element(from) : KL_TYPE(FLOAT), kl_array_element(to));
     }
-    if (f == KL_T_NULL || f == t || t == KL_T_TEXT || kl_type_is_reference(t) || t == KL_T_ENCRYPTED) {
+    bool is_string = t == KL_T_TEXT && kl_type_enum(to) == NULL;
+    if (f == KL_T_NULL || f == t || is_string || kl_type_is_reference(t) || t == KL_T_ENCRYPTED) {
         return true;
     }
     if (kl_type_is_vector(t)) {
@@ -49,7 +50,7 @@ enum kl_rc kl_sql__check_assignment(
         return KL_OK;
     }
     kl_fail(err, KL_E_TYPE, "column \"%.*s\" is of type %s but expression is of type %s", KL_FMT(column),
-        kl_type_ops(to.id)->name, kl_type_ops(from.id)->name);
+        kl_type_enum(to) != NULL ? "enum" : kl_type_ops(to.id)->name, kl_type_ops(from.id)->name);
     kl_err_hint(err, kl_type_is_number(from.id) && kl_type_is_point(to.id) ? "Convert Unix seconds with to_timestamp()."
                                                                            : "Rewrite or cast the expression.");
     return KL_E_TYPE;

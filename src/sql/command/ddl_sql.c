@@ -2,6 +2,7 @@
  * TABLE AS, a CHECK condition, or a DEFAULT. The fragment is padded with leading spaces before it is passed to
  * PostgreSQL's parser, so that error positions refer to the whole statement. */
 #include "sql/bind/binder.h"
+#include "sql/bind/postgres_rules.h"
 
 #include "sql/bind/stored_text.h"
 #include "sql/bind/table_expressions.h"
@@ -349,6 +350,10 @@ static enum kl_rc fold_default(struct kl_parser *p, struct kl_slice piece, int p
     if (!(e->flags & (KL_EXPR_VOLATILE | KL_EXPR_STATEMENT | KL_EXPR_ROW))) {
         ret->kind = KL_DEFAULT_LITERAL;
         return kl_expr_eval(e, &ev, &ret->value, p->err);
+    }
+    if (kl_type_scalar(e->type).id != KL_T_TEXT && !kl_sql__is_assignable(e->type, type)) {
+        return kl_fail_at(p->err, KL_E_TYPE, position, "the column is of type %s but the expression is of type %s",
+            kl_type_enum(type) != NULL ? "enum" : kl_type_ops(type.id)->name, kl_type_ops(e->type.id)->name);
     }
     ret->kind = KL_DEFAULT_EXPR;
     KL_TRY(kl_expr_cast(&eb, e, type, position, &e, p->err));
