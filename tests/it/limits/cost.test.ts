@@ -26,7 +26,8 @@ let server: Server;
 let wire: Wire;
 before(async () => {
   const config = { 'limits.user_memory_bytes': MEMORY_BYTES, 'execution.statement_timeout_ms': 0 };
-  server = await Server.start({ config: { ...config, 'logging.slow_statement_ms': 0 } });
+  const limits = { 'logging.slow_statement_ms': 0, 'execution.max_parameter_size_bytes': 512 << 10 };
+  server = await Server.start({ config: { ...config, ...limits } });
   await server.createUser('eve');
   const tables = samples.map((s) => `CREATE TABLE s_${s.name} (n INT PRIMARY KEY, v ${s.type}) WITH (TYPE = 'USER')`);
   await server.root().all(tables.join(';'));
