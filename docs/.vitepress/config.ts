@@ -42,7 +42,14 @@ export default defineConfig({
   cacheDir: '../build/deps/docs/cache',
   head: [['style', {}, style]],
   rewrites: { 'README.md': 'index.md' },
-  markdown: { anchor: { slugify }, languageAlias: { http: 'js', websocket: 'js', pgsql: 'sql' } },
+  markdown: {
+    anchor: { slugify },
+    languageAlias: { http: 'js', websocket: 'js', pgsql: 'sql' },
+    // Vue removes a line break between two elements, such as bold text and a link.
+    config(md) {
+      md.renderer.rules.softbreak = () => ' ';
+    },
+  },
   vite: {
     resolve: { alias: [{ find: /^vue(\/.*)?$/, replacement: join(root, 'docs/node_modules/vue$1') }] },
     // Bundles Vue's own version. Otherwise, Vite finds the one in the tests' packages, and imports it as an ES module.
