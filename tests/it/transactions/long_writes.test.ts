@@ -331,7 +331,7 @@ test('a user with read-only access to a table never blocks its writers', { tier:
     // user could lock the table.
     await eventually(async () => {
       const reply = await reader.sql(`BEGIN; SELECT n FROM w.news WHERE n >= 0;
-        SELECT count(*) FROM generate_series(1, 3000000);
+        SELECT count(*) FROM generate_series(1, 500000);
         INSERT INTO w.notes VALUES (1) ON CONFLICT DO NOTHING; COMMIT`);
       assert.equal(reply.error?.sqlstate, '40001');
     }, 30_000);
