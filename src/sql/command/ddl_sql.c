@@ -351,12 +351,13 @@ static enum kl_rc fold_default(struct kl_parser *p, struct kl_slice piece, int p
         ret->kind = KL_DEFAULT_LITERAL;
         return kl_expr_eval(e, &ev, &ret->value, p->err);
     }
+    struct kl_expr *cast;
+    KL_TRY(kl_expr_cast(&eb, e, type, position, &cast, p->err));
     if (kl_type_scalar(e->type).id != KL_T_TEXT && !kl_sql__is_assignable(e->type, type)) {
         return kl_fail_at(p->err, KL_E_TYPE, position, "the column is of type %s but the expression is of type %s",
             kl_type_enum(type) != NULL ? "enum" : kl_type_ops(type.id)->name, kl_type_ops(e->type.id)->name);
     }
     ret->kind = KL_DEFAULT_EXPR;
-    KL_TRY(kl_expr_cast(&eb, e, type, position, &e, p->err));
     KL_TRY(kl_sql__plain_text(piece, p->arena, &text, p->err));
     ret->value = kl_val_text(kl_slice_str(text));
     return kl_sql__check_roles(p, (struct kl_role_check){.expressions = {text}});
