@@ -745,6 +745,20 @@ static void continue_after_statement(struct kl__run *r) {
     }
 }
 
+static void run_unless_failed(struct kl__run *r) {
+    /* KL_E_END means that a stored response replaces the statements. */
+    if (r->rc != KL_OK) {
+        kl__run_end(r, r->rc == KL_E_END ? KL_OK : r->rc);
+        return;
+    }
+    run_statements(r);
+}
+
+static void search_key_in_pool(struct kl__run *r) {
+    r->rc = kl__idempotency_search(r, r->err);
+    kl__run_to_loop(r, run_unless_failed);
+}
+
 /* Runs the bound statements, unless binding failed, the request is invalid, or it has a stored response. */
 static void run_bound(struct kl__run *r) {
     if (r->request->feed != NULL) {
@@ -757,12 +771,14 @@ static void run_bound(struct kl__run *r) {
         r->rc = kl__idempotency_begin(r);
     }
 
-    /* KL_E_END means that a stored response replaces the statements. */
-    if (r->rc != KL_OK) {
-        kl__run_end(r, r->rc == KL_E_END ? KL_OK : r->rc);
-        return;
+    if (r->rc == KL_OK && kl__idempotency_must_search(r)) {
+        const enum kl_rc rc = kl__run_to_pool(r, search_key_in_pool);
+        if (rc == KL_OK) {
+            return;
+        }
+        r->rc = kl_fail(r->err, rc, "the server is overloaded; try again");
     }
-    run_statements(r);
+    run_unless_failed(r);
 }
 
 static void fetch_and_run(struct kl__run *r) { kl__run_fetch_remote_rows(r, run_bound); }

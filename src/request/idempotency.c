@@ -41,6 +41,9 @@
  * between them. Before a call commits in the metadata shard, it stores a reservation, which is a record without a
  * response, under its key in the user's shard. No attempt commits there while the reservation exists.
  *
+ * Another statement changes its group only if its table is replaced by one of the other type. For a day after that, it
+ * first reads the records of both shards. An attempt with the old plan can no longer commit by then.
+ *
  * If a call's key is rejected, the client sends the call in another way, while an earlier attempt may still be in
  * transit. The key is therefore closed first, with a reservation in both shards, so that no attempt can commit.
  *
@@ -61,6 +64,7 @@
 #include "storage/rpc/routing.h"
 #include "storage/scan/user_records.h"
 #include "storage/writer/due/due.h"
+#include "storage/writer/released_names.h"
 #include "storage/writer/writer.h"
 
 #include <openssl/evp.h>
@@ -89,6 +93,7 @@ struct kl__idempotency {
     bool is_commit;
     bool needs_both_shards;         /* the commit must include the user's shard and the shared shard */
     bool needs_arbitration;         /* with sharding, the request calls a function */
+    bool needs_search;              /* with sharding, the request writes a table that has changed its type */
     bool is_reserved;               /* a lookup has found a reservation */
     bool is_closed;                 /* the metadata shard has a reservation too */
     struct kl_slice fetched;        /* the record of an earlier execution, which another group has returned */
@@ -536,7 +541,27 @@ enum kl_rc kl__idempotency_close(struct kl__run *r, struct kl_err *err) {
     return fetch_record(r, kl__user_scope(r->engine, r->idempotency->user).shard, true, err);
 }
 
+bool kl__idempotency_must_search(const struct kl__run *r) {
+    return r->idempotency != NULL && r->idempotency->needs_search;
+}
+
+enum kl_rc kl__idempotency_search(struct kl__run *r, struct kl_err *err) {
+    KL_TRY(fetch_record(r, KL_SHARD_META, false, err));
+    return fetch_record(r, kl__user_scope(r->engine, r->idempotency->user).shard, false, err);
+}
+
 /* ---- processing a request ---- */
+
+/* With sharding, determines whether an earlier attempt of the statement may have committed in another group. */
+static enum kl_rc note_other_groups(struct kl__run *r, const struct kl__stmt *s) {
+    int64_t changed_us = 0;
+    if (kl_plan_is_dml(s->bound.plan)) {
+        KL_TRY(kl__name_changed_type_at(r->engine, s->bound.plan->table, &changed_us, r->err));
+    }
+    r->idempotency->needs_search |= kl_clock_wall_us() - changed_us < KEEP_US;
+    r->idempotency->needs_arbitration |= kl__is_function_call(s);
+    return KL_OK;
+}
 
 static bool only_reads(const struct kl__run *r) {
     size_t i = 0;
@@ -614,7 +639,7 @@ enum kl_rc kl__idempotency_begin(struct kl__run *r) {
     KL_TRY(r->rc);
     r->request->transaction = true;
     for (size_t i = 0; kl__is_sharded(r->engine) && i < r->n_stmts; i++) {
-        r->idempotency->needs_arbitration |= r->stmts[i].is_bound && kl__is_function_call(&r->stmts[i]);
+        KL_TRY(r->stmts[i].is_bound ? note_other_groups(r, &r->stmts[i]) : KL_OK);
     }
     return check_statements(r);
 }

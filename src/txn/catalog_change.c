@@ -7,6 +7,7 @@
 #include "storage/writer/cursors.h"
 #include "storage/writer/due/due.h"
 #include "storage/writer/module.h"
+#include "storage/writer/released_names.h"
 #include "txn/txn.h"
 
 /* Calls `visit` with the ID of each dropped table and index, whose rows or entries must be cleaned up. Views are
@@ -37,6 +38,7 @@ void kl__catalog_record(struct kl__writer *w) {
     kl__history_on_catalog_change(e, w->cat, kl_catalog_draft(e->options.catalog));
     kl__closed_tables_on_catalog_change(e, w->cat, kl_catalog_draft(e->options.catalog));
     kl__cursors_on_catalog_change(e, w->cat, kl_catalog_draft(e->options.catalog));
+    kl__names_on_catalog_change(e, w->cat, kl_catalog_draft(e->options.catalog));
 }
 
 struct cleaning {

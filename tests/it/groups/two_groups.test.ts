@@ -52,6 +52,24 @@ describe('two groups', { concurrency: false }, () => {
   });
   after(() => stopGroups(cluster));
 
+  test('a retry finds its response after the table was replaced by one of the other type', async () => {
+    await zero.root().all(`CREATE USER TABLE a.posts (body TEXT);
+      CREATE SHARED TABLE a.spare (body TEXT) WITH (ACCESS_LEVEL = 'PUBLIC')`);
+    async function post(key: string) {
+      const body = { sql: 'INSERT INTO a.posts VALUES ($1) RETURNING body', params: [key] };
+      const response = await ann.post('/v1/api/sql', body, { 'idempotency-key': key });
+      return [response.headers.get('idempotent-replayed'), ((await response.json()) as Reply).results[0].rows];
+    }
+    for (const key of ['user', 'shared', 'user again']) {
+      assert.deepEqual(await post(key), [null, [[key]]]);
+      await zero.root().all(`BEGIN; ALTER TABLE a.posts RENAME TO old; ALTER TABLE a.spare RENAME TO posts;
+        ALTER TABLE a.old RENAME TO spare; COMMIT`);
+      assert.deepEqual(await post(key), ['true', [[key]]]);
+      assert.deepEqual(await ann.rows('SELECT body FROM a.posts WHERE body = $1', [key]), []);
+    }
+    await zero.root().ok('DROP TABLE a.posts, a.spare');
+  });
+
   test('lastval() and currval() follow a request', async () => {
     const results = await through(zero, ann).all(`SELECT setval('a.s_id_seq', 7); INSERT INTO a.s (body) VALUES ('');
       INSERT INTO a.u (body) VALUES (currval('a.s_id_seq')::text) RETURNING body;
