@@ -136,3 +136,13 @@ CREATE TRIGGER see BEFORE INSERT OR UPDATE ON doubled FOR EACH ROW EXECUTE FUNCT
 INSERT INTO doubled (id, n) VALUES (1, 5) RETURNING twice, seen;
 UPDATE doubled SET n = 6 WHERE id = 1 RETURNING twice, seen;
 INSERT INTO doubled (id, n) VALUES (1, 7) ON CONFLICT (id) DO UPDATE SET n = excluded.n RETURNING twice, seen;
+CREATE TABLE recomputed (twice int);
+CREATE FUNCTION note_twice() RETURNS trigger LANGUAGE plpgsql
+  AS $$ BEGIN INSERT INTO recomputed VALUES (NEW.twice); RETURN NULL; END $$;
+CREATE TRIGGER note AFTER UPDATE OF twice ON doubled FOR EACH ROW EXECUTE FUNCTION note_twice();
+CREATE OR REPLACE FUNCTION see_twice() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.n = 20; RETURN NEW; END $$;
+UPDATE doubled SET seen = 'with a BEFORE trigger' WHERE id = 1;
+DROP TRIGGER see ON doubled;
+UPDATE doubled SET seen = 'without one' WHERE id = 1;
+UPDATE doubled SET n = 21 WHERE id = 1;
+SELECT twice FROM recomputed ORDER BY 1;

@@ -183,6 +183,35 @@ enum kl_rc kl_compiler__trigger(struct kl_compiler *c, const struct kl_trigger *
     return kl_compiler__defer(c, first, rc);
 }
 
+/* Returns true if the update recomputes the column. As in PostgreSQL, it recomputes all generated columns if the table
+ * has a row-level BEFORE UPDATE trigger, which may change any input. */
+static bool is_recomputed(const struct kl_trigger_event *event, const struct kl_column *column) {
+    const unsigned changes_row = KL_TRIGGER_BEFORE | KL_TRIGGER_ROW | KL_TRIGGER_UPDATE;
+    const struct kl_table *t = event->table;
+    bool is = false;
+    for (size_t i = 0; !is && i < t->n_triggers; i++) {
+        is = (t->triggers[i].type & changes_row) == changes_row;
+    }
+    for (size_t i = 0; !is && i < event->n_columns; i++) {
+        is = kl_sql_reads_column(t, column->def.value.s, &t->cols[event->columns[i]]);
+    }
+    return is;
+}
+
+/* Returns false if the trigger has an UPDATE OF clause, and the event is an update of none of its columns. */
+static bool matches_columns(const struct kl_trigger *trigger, const struct kl_trigger_event *event) {
+    const struct kl_table *t = event->table;
+    bool matches = event->type != KL_TRIGGER_UPDATE || trigger->n_columns == 0;
+    for (size_t i = 0; !matches && i < event->n_columns; i++) {
+        matches = kl_trigger_lists_column(trigger, t->cols[event->columns[i]].id);
+    }
+    for (size_t i = 0; t->has_generated && !matches && i < t->n_cols; i++) {
+        matches = t->cols[i].def.kind == KL_DEFAULT_GENERATED && kl_trigger_lists_column(trigger, t->cols[i].id) &&
+                  is_recomputed(event, &t->cols[i]);
+    }
+    return matches;
+}
+
 /* Implements kl_sql_bind_triggers within the thread's current budget. */
 static enum kl_rc bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_trigger_event *event,
     struct kl_arena *arena, const struct kl_bound_trigger **ret_before, const struct kl_bound_trigger **ret_after,
@@ -191,16 +220,7 @@ static enum kl_rc bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_tr
     *ret_before = *ret_after = NULL;
     for (size_t i = t->n_triggers; i-- > 0;) {
         const struct kl_trigger *trigger = &t->triggers[i];
-        bool has_column = event->type != KL_TRIGGER_UPDATE || trigger->n_columns == 0;
-        for (size_t k = 0; !has_column && k < event->n_columns; k++) {
-            has_column = kl_trigger_lists_column(trigger, t->cols[event->columns[k]].id);
-            for (size_t g = 0; t->has_generated && !has_column && g < t->n_cols; g++) {
-                has_column = kl_trigger_lists_column(trigger, t->cols[g].id) &&
-                             t->cols[g].def.kind == KL_DEFAULT_GENERATED &&
-                             kl_sql_reads_column(t, t->cols[g].def.value.s, &t->cols[event->columns[k]]);
-            }
-        }
-        if (!(trigger->type & event->type) || !has_column || trigger->is_disabled) {
+        if (trigger->is_disabled || !(trigger->type & event->type) || !matches_columns(trigger, event)) {
             continue;
         }
         struct kl_compiler body = {.ctx = ctx,
