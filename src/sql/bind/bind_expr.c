@@ -544,13 +544,7 @@ static enum kl_rc bind_null_test(
         *ret = arg;
         return kl_expr_test_fields(&b->eb, !not_null, ret, err);
     }
-    if (arg->kind == KL_EXPR_KIND_CALL && arg->func->flags & KL_FUNC_USER_ID) {
-        /* The test must agree with the comparison in auth.uid() IS NULL OR owner <> auth.uid(). */
-        kl_uses__pause(); /* a dump must not convert it, because an id that is not a UUID would become NULL */
-        enum kl_rc rc = kl_expr_user_uuid(&b->eb, KL_UUID_EQUALITY, &arg, err);
-        kl_uses__resume();
-        KL_TRY(rc);
-    }
+    KL_TRY(kl_expr_null_test_operand(&b->eb, &arg, err));
     return kl_expr_is(
         &b->eb, not_null ? KL_EXPR_IS_NOT_NULL : KL_EXPR_IS_NULL, arg, kl_sql__at(b, t->location), ret, err);
 }

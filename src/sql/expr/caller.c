@@ -67,10 +67,11 @@ static bool is_alternative(const struct kl_expr *e, uint32_t i) {
                                                strcmp(e->func->name, "nullif") == 0);
 }
 
-static bool is_plain_id(const struct kl_expr *e) {
-    return e->type.id == KL_T_TEXT &&
-           (e->is_user_id || (e->kind == KL_EXPR_KIND_CALL && e->func->flags & KL_FUNC_USER_ID));
+static bool is_id_call(const struct kl_expr *e) {
+    return e->kind == KL_EXPR_KIND_CALL && e->func->flags & KL_FUNC_USER_ID;
 }
+
+static bool is_plain_id(const struct kl_expr *e) { return e->type.id == KL_T_TEXT && (e->is_user_id || is_id_call(e)); }
 
 bool kl_expr_is_user_id(const struct kl_expr *e) {
     bool is = is_plain_id(e);
@@ -109,6 +110,18 @@ enum kl_rc kl_expr_user_uuid(struct kl_expr_builder *b, enum kl_uuid_use use, st
         }
     }
     return KL_OK;
+}
+
+enum kl_rc kl_expr_null_test_operand(struct kl_expr_builder *b, struct kl_expr **e, struct kl_err *err) {
+    if (!is_id_call(*e)) {
+        return KL_OK;
+    }
+
+    /* The test must agree with the comparison in auth.uid() IS NULL OR owner <> auth.uid(). */
+    kl_uses__pause(); /* a dump must not convert it, because an id that is not a UUID would become NULL */
+    enum kl_rc rc = kl_expr_user_uuid(b, KL_UUID_EQUALITY, e, err);
+    kl_uses__resume();
+    return rc;
 }
 
 enum kl_rc kl_expr_assign_user_id(

@@ -20,6 +20,9 @@ enum kl_uuid_use { KL_UUID_VALUE, KL_UUID_EQUALITY };
 /* Converts *e, for which kl_expr_is_user_id is true, to UUID or UUID[]. The result for KL_UUID_EQUALITY must be used
  * only as an operand of =, <> or IS NULL. */
 enum kl_rc kl_expr_user_uuid(struct kl_expr_builder *b, enum kl_uuid_use use, struct kl_expr **e, struct kl_err *err);
+/* If *e is a call of auth.uid(), converts it to a value that is NULL exactly if the caller's UUID is. The result must
+ * be used only as the operand of IS NULL. */
+enum kl_rc kl_expr_null_test_operand(struct kl_expr_builder *b, struct kl_expr **e, struct kl_err *err);
 /* Applies kl_expr_user_uuid if *e, which may be NULL, is a user id and `to` is its type as a UUID. */
 enum kl_rc kl_expr_assign_user_id(struct kl_expr_builder *b, struct kl_type to, struct kl_expr **e, struct kl_err *err);
 /* Applies kl_expr_user_uuid to the user ids in the list, if another expression in it is a UUID or a UUID[]. */

@@ -253,6 +253,18 @@ static enum kl_rc special_node(struct kl_expr_builder *b, const struct kl_func *
     return KL_OK;
 }
 
+/* If *e is a call of auth.uid(), makes it yield NULL whenever `auth.uid() IS NULL` is true. */
+static enum kl_rc skip_null_user_id(struct kl_expr_builder *b, int position, struct kl_expr **e, struct kl_err *err) {
+    struct kl_expr *tested = *e;
+    KL_TRY(kl_expr_null_test_operand(b, &tested, err));
+    if (tested == *e) {
+        return KL_OK;
+    }
+    struct kl_expr_when has_id = {.result = *e};
+    KL_TRY(kl_expr_is(b, KL_EXPR_IS_NOT_NULL, tested, position, &has_id.cond, err));
+    return kl_expr_case(b, NULL, &has_id, 1, NULL, position, e, err);
+}
+
 /* Builds COALESCE, GREATEST or LEAST, casting the arguments to a common type. The result is nullable only if every
  * argument is. */
 static enum kl_rc build_unified(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *inputs,
@@ -272,6 +284,9 @@ static enum kl_rc build_unified(struct kl_expr_builder *b, const struct kl_func 
     KL_TRY(kl_expr__unify(b, args, n, construct, position, &type, err));
     if (!(f->flags & KL_FUNC_COALESCE)) {
         KL_TRY(kl_expr_check_order(type, err));
+    }
+    for (size_t i = 0; f->flags & KL_FUNC_COALESCE && i + 1 < n; i++) {
+        KL_TRY(skip_null_user_id(b, position, &args[i], err));
     }
     KL_TRY(special_node(b, f, type, args, n, &e, err));
     for (size_t i = 0; i < n; i++) {

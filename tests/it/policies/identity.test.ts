@@ -249,6 +249,9 @@ for (const executor of ['native', 'duckdb']) {
       }
       const sql = 'SELECT auth.uid(), auth.uid() IS NULL';
       assert.deepEqual([await text(backend, sql), await text(mallory, sql)], ['backend,true', 'mallory,false']);
+      const fallback = `SELECT coalesce(auth.uid(), 'nobody'), coalesce(NULL, (SELECT auth.uid()), plan) FROM rooms`;
+      assert.equal(await text(backend, fallback), 'nobody,authenticated');
+      assert.equal(await text(mallory, fallback), 'mallory,mallory');
     });
 
     test('current_user cannot meet a role name in a constraint, or through a view or namesake', async () => {
