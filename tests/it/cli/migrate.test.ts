@@ -7,10 +7,11 @@ import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import type { TestContext } from 'node:test';
 import { createCertificate } from '../lib/certificate.js';
+import { runJob } from '../lib/group_recovery.js';
 import { startGroups, stopGroups } from '../lib/groups.js';
 import { createProject } from '../lib/project.js';
 import { eventually } from '../lib/random.js';
-import { Server } from '../lib/server.js';
+import { makeStorageDir, Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 
 const STEPWISE = '-- kalam: no-transaction\n';
@@ -62,6 +63,23 @@ test('concurrent runs apply each file once on a sharded cluster', { tier: 'long'
   p.write('migrations/12_required.sql', STEPWISE + fill + constrain);
   await p.run('kalam migrate');
   assert.equal(await p.count(), 21);
+});
+
+test('a restore of one namespace warns about the migrations that it may have reverted', async (t) => {
+  const p = await setup(t);
+  const backup = `'${makeStorageDir()}/backup'`;
+  const restore = async (ns: string) => String((await runJob(p.root, `RESTORE DATABASE ${ns} FROM ${backup}`)).message);
+  await p.run('kalam migrate');
+  await runJob(p.root, `BACKUP DATABASE TO ${backup}`);
+  assert.match(await restore('app'), /^Restored [^;]*$/);
+
+  p.write('migrations/2_count.sql', COUNT);
+  await p.run('kalam migrate');
+  assert.match(await restore('app'), /warning: dba.migrations still lists 1 later migration/);
+  await p.root.ok('DELETE FROM dba.migrations WHERE version = 2');
+  await p.run('kalam migrate');
+  assert.equal(await p.count(), 1);
+  assert.match(await restore(''), /^Restored [^;]*$/);
 });
 
 test('a file that has only comments or an empty block is recorded as applied', async (t) => {

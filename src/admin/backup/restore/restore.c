@@ -17,6 +17,7 @@
 #include "modules/connectors/secrets.h"
 #include "modules/topics/topics.h"
 #include "modules/users/users.h"
+#include "storage/scan/scan.h"
 #include "storage/writer/cursors.h"
 #include "storage/writer/pool.h"
 
@@ -471,6 +472,43 @@ static void report_kept(const struct job *j) {
     }
 }
 
+struct later_rows {
+    int64_t after_us;
+    size_t n;
+};
+
+static enum kl_rc count_later_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
+    struct later_rows *later = ctx;
+    later->n += kl_snowflake_ms(seq) * 1000 > later->after_us;
+    return KL_OK;
+}
+
+/* Warns if the restore of one namespace may have reverted migrations that `kalam migrate` still considers applied. Only
+ * a person can correct that, because a migration can change several namespaces. */
+static void report_migrations(const struct job *j) {
+    const struct kl__restore_run *run = &j->run;
+    struct later_rows later = {run->replay != NULL ? run->restore_time_us : kl_backup_info(run->backup)->taken_us, 0};
+    struct kl_cat *cat = kl_catalog_acquire(run->engine->options.catalog);
+    struct kl_table *t = kl_cat_table(cat, KL_S("dba"), KL_S("migrations"));
+    struct kl_err err = {0};
+    enum kl_rc rc = KL_OK;
+    if (t != NULL && t->type == KL_TABLE_SHARED && !kl__backup_has_namespace(j->ns, t->ns)) {
+        const struct kl_scope scope = kl_table_scope(t, KL_SLICE_NONE, run->engine->user_shards);
+        const struct kl__partition_at at = {.table = t, .scope = &scope};
+        rc = kl__each_row(run->engine, &at, count_later_row, &later, &err);
+    }
+    kl_cat_release(cat);
+
+    if (rc != KL_OK) {
+        kl__job_add_message(run->job, "warning: cannot check dba.migrations: %s", err.msg);
+    } else if (later.n > 0) {
+        kl__job_add_message(run->job,
+            "warning: dba.migrations still lists %zu later migration(s) (if they changed this namespace, delete their "
+            "rows and run \"kalam migrate\")",
+            later.n);
+    }
+}
+
 /* Runs the steps of RESTORE DATABASE. If an earlier run has already published the tables, runs only the steps after
  * that. */
 static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *err) {
@@ -509,6 +547,7 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
         kl__job_set_message(
             run->job, "Restored %zu table(s) and view(s) in %zu namespace(s)", run->n_tables, run->namespaces.n);
     }
+    report_migrations(j);
     report_secrets(j);
     report_kept(j);
     if (j->n_lost_addresses > 0) {
