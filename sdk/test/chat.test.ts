@@ -681,6 +681,28 @@ test('forms show their errors, and only open pages renew their presence', { tier
   await ada.shows('aside .row:has(.online) b', 'Ada');
 });
 
+test('an open editor keeps its text if newer messages push its message out of the list', async (t) => {
+  const browser = await startBrowser(t);
+  const { server, chat } = await start(t);
+  const root = server.root();
+  const ada = await signUp(browser, await chat.serve(), 'Ada');
+  await ada.enter('New room', 'Lisbon');
+  await ada.send('We land at 9');
+  await ada.reads('We land at 9');
+  await ada.act('We land at 9', 'Edit');
+  await ada.field('Edited message').fill('We land at 11');
+  await root.ok(`INSERT INTO team.messages (room, sender, body)
+    SELECT id, 'gone', 'Note ' || i FROM team.rooms, generate_series(1, 60) i ORDER BY i`);
+  await ada.reads('Note 60');
+  assert.equal(await ada.field('Edited message').inputValue(), 'We land at 11');
+  await ada.field('Edited message').press('Enter');
+  await eventually(async () =>
+    assert.equal(await root.value('SELECT body FROM team.messages WHERE edited'), 'We land at 11'),
+  );
+  await ada.shows('[aria-label="Edited message"], .refused');
+  assert.deepEqual(ada.errors, []);
+});
+
 test('a sent message is marked before it is shown, and a logout sends the delayed marks', async (t) => {
   const browser = await startBrowser(t);
   const { server, chat } = await start(t);

@@ -22,14 +22,17 @@ interface Props extends Pick<LiveQueryResult<MessageRow>, 'update' | 'remove'> {
   message: Watched<MessageRow>;
   /** True for the search result that the user has opened. */
   isTarget: boolean;
+  isEditing: boolean;
   author: string;
   previous?: MessageRow;
   onReply(message: MessageRow): void;
+  /** Changes the list of messages whose editors are open. */
+  setEdited(change: (edited: Watched<MessageRow>[]) => Watched<MessageRow>[]): void;
 }
 
 /** Unchanged rows keep their identity, so `memo` renders only the messages that have changed. */
-export const Message = memo(({ me, message, isTarget, author, previous, onReply, update, remove }: Props) => {
-  const [isEditing, setEditing] = useState(false);
+export const Message = memo((props: Props) => {
+  const { me, message, isTarget, isEditing, author, previous, onReply, setEdited, update, remove } = props;
   const { id, room, sender, sent_at, $pending } = message;
   const name = sender === me.id ? me.name : author;
   const reactions = EMOJIS.map((emoji) => {
@@ -39,13 +42,20 @@ export const Message = memo(({ me, message, isTarget, author, previous, onReply,
     return { emoji, count: all.length, mine, toggle };
   });
   const used = reactions.filter(({ count }) => count > 0);
+  const setEditing = (isOpen: boolean) =>
+    setEdited((edited) => edited.filter(({ $key }) => $key !== message.$key).concat(isOpen ? [message] : []));
   function edit(body: string) {
     setEditing(false);
     if (body !== message.body) {
       save(() => update(message, { body }), body);
     }
   }
-  const confirmDelete = () => confirm('Delete this message for everyone?') && save(() => remove(message));
+  function confirmDelete() {
+    if (confirm('Delete this message for everyone?')) {
+      setEditing(false);
+      save(() => remove(message));
+    }
+  }
 
   return (
     <>

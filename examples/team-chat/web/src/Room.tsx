@@ -1,4 +1,5 @@
 // An open room: its messages, read mark and typing indicators.
+import type { Watched } from '@kalamdb/client';
 import { useLiveQuery, WhenVisible } from '@kalamdb/react';
 import { useMemo, useRef, useState } from 'react';
 import { Composer } from './Composer';
@@ -27,12 +28,15 @@ export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbo
   const indicators = useLiveQuery(TYPING, [room.id]).rows;
   const [panel, setPanel] = useState<'Search' | 'Members'>();
   const [quoted, setQuoted] = useState<MessageRow>();
+  const [edited, setEdited] = useState<Watched<MessageRow>[]>([]);
   const paging = useAction();
   const opening = useAction();
   const thread = useRef<HTMLDivElement>(null);
 
   const live = messages.status === 'live';
-  const rows = messages.rows.toReversed();
+  // A message that has left the list stays while its editor is open, so that the unsaved text is not lost.
+  const retained = edited.filter(({ $key }) => !messages.rows.some((row) => row.$key === $key));
+  const rows = [...retained, ...messages.rows.toReversed()];
   const names = useMemo(() => new Map(members.map(({ user_id, name }) => [user_id, name])), [members]);
   const unknown = names.size > 0 ? 'Former member' : '…'; // A loaded list contains at least the user.
   const nameOf = (id: string) => (id === ASSISTANT ? 'Assistant' : (names.get(id) ?? unknown));
@@ -99,9 +103,11 @@ export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbo
                 me={me}
                 message={row}
                 isTarget={row.id === context?.target}
+                isEditing={edited.some(({ $key }) => $key === row.$key)}
                 author={nameOf(row.sender)}
                 previous={rows[i - 1]}
                 onReply={setQuoted}
+                setEdited={setEdited}
                 update={messages.update}
                 remove={messages.remove}
               />
