@@ -304,7 +304,7 @@ async function measureCosts(name: string, variant: Variant, workload: Workload):
 async function startAged(variant: Variant, history: number) {
   progress(`creating and archiving ${history} messages`);
   const server = await variant.start(smallCache(history));
-  const load = new ChatLoad(server, new Random(1), variant.migrations.join('\n'), variant.marks);
+  const load = new ChatLoad([server], new Random(1), variant.migrations.join('\n'), variant.marks);
   await load.populate(history);
   await variant.archive(server);
   await load.openPages();

@@ -1,10 +1,12 @@
-// Tests that the template team-chat loses no message at half of its capacity, during flushes, backups, erasures and
+// Tests that the template team-chat loses no message under sustained load, during flushes, backups, erasures and
 // reconnections. The load lasts for KL_IT_SOAK_SECONDS (240). KL_IT_SOAK_RATE replaces the search for the capacity.
+// With KL_IT_NODES=3, it runs on a cluster, whose leader changes.
 import assert from 'node:assert/strict';
 import { rm } from 'node:fs/promises';
 import { test } from 'node:test';
 import { createChat } from '../../sdk/test/lib/team_chat.js';
 import { ChatLoad } from '../it/lib/chat_load.js';
+import { assertSameData, findLeader, makeLeader, startCluster, untilHealthy } from '../it/lib/cluster.js';
 import { awaitJob, flushAll } from '../it/lib/cold.js';
 import { untilErased } from '../it/lib/erasure.js';
 import { scrape } from '../it/lib/metrics.js';
@@ -13,6 +15,9 @@ import { makeStorageDir, releaseBinary, Server } from '../it/lib/server.js';
 
 const QUARTER_SECONDS = Number(process.env.KL_IT_SOAK_SECONDS ?? 240) / 4;
 const ROUNDS = Math.ceil(QUARTER_SECONDS / 300); // of maintenance, in each quarter
+const IS_CLUSTER = process.env.KL_IT_NODES === '3';
+const SHARE_OF_CAPACITY = IS_CLUSTER ? 1 / 3 : 1 / 2;
+const TARGETS = { rss: 1.1, p99: 1.25 }; // for the last quarter, relative to the second
 const HISTORY = 100_000;
 const STEP_SECONDS = 5;
 const P99_MS = 200;
@@ -35,23 +40,34 @@ const config = {
 
 const log = (text: string) => console.log(`${process.uptime().toFixed(0).padStart(5)} s  ${text}`);
 
+/** Starts the servers, and returns the leader first. */
+async function startNodes(): Promise<Server[]> {
+  const options = { binary: releaseBinary, config };
+  if (!IS_CLUSTER) return [await Server.start(options)];
+  const nodes = await startCluster(options);
+  await untilHealthy(nodes);
+  const leader = await findLeader(nodes);
+  return [leader, ...nodes.filter((node) => node !== leader)];
+}
+
 /** Runs the load, logs its latencies and CPU usage, and returns the p99 delivery time. */
-async function measure(server: Server, load: ChatLoad, rate: number, seconds: number): Promise<number> {
-  const [began, serverMs, own] = [performance.now(), server.cpuMs(), process.cpuUsage()];
+async function measure(nodes: Server[], load: ChatLoad, rate: number, seconds: number): Promise<number> {
+  const [began, before, own] = [performance.now(), nodes.map((node) => node.cpuMs()), process.cpuUsage()];
   const { sent, sendMs, deliveryMs } = await load.drive(rate, seconds);
   const { user, system } = process.cpuUsage(own);
   const cores = (ms: number) => (ms / (performance.now() - began)).toFixed(2);
+  const servers = nodes.map((node, i) => cores(node.cpuMs() - before[i])).join(' + ');
   log(
     `${(sent / seconds).toFixed(0)} of ${rate} messages/s; p99 ${sendMs.toFixed(0)} ms to send, ` +
       `${deliveryMs.toFixed(0)} ms to deliver; ` +
-      `cores: server ${cores(server.cpuMs() - serverMs)}, clients ${cores((user + system) / 1000)}`,
+      `cores: servers ${servers}, clients ${cores((user + system) / 1000)}`,
   );
   return deliveryMs;
 }
 
 /** Returns the highest rate that is delivered in time. A rate must fail twice, because one stall is not a limit. */
-async function findCapacity(server: Server, load: ChatLoad): Promise<number> {
-  const holds = async (rate: number) => (await measure(server, load, rate, STEP_SECONDS)) < P99_MS;
+async function findCapacity(nodes: Server[], load: ChatLoad): Promise<number> {
+  const holds = async (rate: number) => (await measure(nodes, load, rate, STEP_SECONDS)) < P99_MS;
   let capacity = 0;
   for (let rate = 40; (await holds(rate)) || (await holds(rate)); rate = Math.round(rate * 1.25)) capacity = rate;
   assert.ok(capacity > 0, `even the lowest rate is not delivered within ${P99_MS} ms`);
@@ -87,6 +103,15 @@ async function repeat(count: number, work: (i: number) => Promise<unknown>): Pro
   }
 }
 
+/** Moves the leadership to another node and back within a quarter, so that the other quarters remain comparable. */
+async function changeLeader([first, second]: Server[]): Promise<void> {
+  for (const node of [second, first]) {
+    await sleep((QUARTER_SECONDS * 1000) / 4 + 500); // avoids the start of a round of maintenance
+    await makeLeader(node);
+    log('the leader has changed');
+  }
+}
+
 /** Returns the mean resident memory during a quarter in MB, and a description with the largest components at its end. */
 async function sampleMemory(server: Server) {
   const read = async (suffix: string) => (await scrape(server.url)).families.find(({ name }) => name.endsWith(suffix))!;
@@ -102,13 +127,14 @@ async function sampleMemory(server: Server) {
 }
 
 test('the team chat loses no message under sustained load', async (t) => {
-  const server = await Server.start({ binary: releaseBinary, config });
+  const nodes = await startNodes();
+  const [server] = nodes;
   const root = server.root();
   const chat = await createChat(t, server);
-  const load = new ChatLoad(server, seeded('soak'), chat.read('migrations/0002_allow.sql'));
+  const load = new ChatLoad(nodes, seeded('soak'), chat.read('migrations/0002_allow.sql'));
   t.after(async () => {
     load.closePages();
-    await server.stop();
+    await Promise.all(nodes.map((node) => node.stop()));
   });
   // The users write much faster than people do. The quotas remain enabled, because counting is part of the work.
   await root.all(`ALTER TABLE team.messages SET (USER_WRITES = '100000 per minute, 1000000 per day');
@@ -120,26 +146,23 @@ test('the team chat loses no message under sustained load', async (t) => {
   await load.openPages();
   log('sending messages');
 
-  const rate = Number(process.env.KL_IT_SOAK_RATE ?? (await findCapacity(server, load)) / 2);
-  const quarters: { rss: number; p99: number }[] = [];
+  const rate = Number(process.env.KL_IT_SOAK_RATE ?? Math.round((await findCapacity(nodes, load)) * SHARE_OF_CAPACITY));
+  const quarters: (typeof TARGETS)[] = [];
   for (const quarter of [1, 2, 3, 4]) {
     const [p99, memory] = await Promise.all([
-      measure(server, load, rate, QUARTER_SECONDS),
-      sampleMemory(server),
+      measure(nodes, load, rate, QUARTER_SECONDS),
+      Promise.all(nodes.map(sampleMemory)),
       repeat(ROUNDS, (round) => maintain(server, load, `guest-${quarter}-${round}`)),
       repeat(QUARTER_SECONDS / 2, () => load.reconnectSome()),
+      IS_CLUSTER && quarter === 3 && changeLeader(nodes),
     ]);
-    quarters.push({ rss: memory.mean, p99 });
-    log(`quarter ${quarter}: p99 ${p99.toFixed(0)} ms, ${memory.text}`);
+    quarters.push({ rss: Math.max(...memory.map(({ mean }) => mean)), p99 });
+    log(`quarter ${quarter}: p99 ${p99.toFixed(0)} ms, ${memory.map(({ text }) => text).join('; ')}`);
   }
-  for (const [key, target] of [
-    ['rss', 1.1],
-    ['p99', 1.5],
-  ] as const) {
+  for (const key of ['rss', 'p99'] as const) {
     const ratio = quarters[3][key] / quarters[1][key];
-    log(
-      `${key} of quarter 4 / quarter 2: ${ratio.toFixed(2)} (target ${target}, ${ratio <= target ? 'met' : 'missed'})`,
-    );
+    const verdict = ratio <= TARGETS[key] ? 'met' : 'missed';
+    log(`${key} of quarter 4 / quarter 2: ${ratio.toFixed(2)} (target ${TARGETS[key]}, ${verdict})`);
   }
 
   // An erasure can outlast its quarter, because a table's archived files are rewritten only once per minute.
@@ -156,7 +179,8 @@ test('the team chat loses no message under sustained load', async (t) => {
     HISTORY,
   );
   assert.deepEqual(await root.rows("SELECT job_id, message FROM system.jobs WHERE status = 'failed'"), []);
+  if (IS_CLUSTER) await assertSameData(nodes);
   assert.equal(backend.exitCode, null, 'the assistant has exited');
   backend.kill('SIGKILL');
-  log(`no message was lost: ${JSON.stringify(load.counts)}\n${server.log()}`);
+  log(`no message was lost: ${JSON.stringify(load.counts)}\n${nodes.map((node) => node.log()).join('\n')}`);
 });

@@ -6,6 +6,7 @@ import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { HEARTBEAT_MS, MARK_READ_MS } from '../../../examples/team-chat/web/src/queries.js';
 import { canonical, Copy } from './copy.js';
+import { through } from './groups.js';
 import type { Client, Reply, Row } from './http.js';
 import { eventually, type Random, sleep } from './random.js';
 import type { Server } from './server.js';
@@ -72,14 +73,16 @@ export class ChatLoad {
   private readonly users: User[] = [];
   private readonly actions = new Set<Promise<unknown>>();
   private failure: unknown;
+  private accounts = 0;
   private latencies = { send: [] as number[], delivery: [] as number[] };
 
   /**
+   * The users are distributed evenly over `nodes`.
    * `allowed` is the text of the migration that lists the statements.
    * `marks` describes how the page sends read marks.
    */
   constructor(
-    private readonly server: Server,
+    private readonly nodes: Server[],
     private readonly random: Random,
     allowed: string,
     private readonly marks = { intervalMs: MARK_READ_MS, repeatable: true },
@@ -89,7 +92,7 @@ export class ChatLoad {
 
   /** Creates the users and their rooms, with a total of `history` old messages. */
   async populate(history: number): Promise<void> {
-    const root = this.server.root();
+    const root = this.nodes[0].root();
     for (let u = 0; u < USERS; u++) {
       const client = await this.createUser(`u${u}`);
       if (u < ROOMS) {
@@ -194,7 +197,7 @@ export class ChatLoad {
 
   /** Asserts that the table and the subscribers have the acknowledged messages, and that each question has one reply. */
   async verify(): Promise<void> {
-    const root = this.server.root();
+    const root = this.nodes[0].root();
     for (const { heartbeat } of this.users) clearTimeout(heartbeat);
     await this.untilDelivered(this.users);
     await eventually(() => assert.ok(this.users.every(({ timer }) => !timer)), WAIT_MS);
@@ -221,7 +224,8 @@ export class ChatLoad {
   }
 
   private async createUser(name: string): Promise<Client> {
-    const client = await this.server.createUser(name);
+    const node = this.nodes[this.accounts++ % this.nodes.length];
+    const client = through(node, await this.nodes[0].createUser(name));
     await this.run(client, 'add_profile', [name]);
     return client;
   }
