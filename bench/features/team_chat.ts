@@ -5,10 +5,11 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
-import { readdirSync, readFileSync } from 'node:fs';
-import { join, resolve } from 'node:path';
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { dirname, join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { ChatLoad, pageQueries, parseStatements } from '../../tests/it/lib/chat_load.js';
+import { TEMPLATE_OUTPUT, type TemplateResults } from '../../scripts/docs/benchmark_chat.js';
+import { ChatLoad, pageQueries, USERS, parseStatements } from '../../tests/it/lib/chat_load.js';
 import { awaitJob, flushAll } from '../../tests/it/lib/cold.js';
 import { erase } from '../../tests/it/lib/erasure.js';
 import type { Client, Reply } from '../../tests/it/lib/http.js';
@@ -311,26 +312,33 @@ async function startAged(variant: Variant, history: number) {
   return { server, load };
 }
 
-/** Returns the highest rate of messages that the users receive in time. */
-async function findCapacity(load: ChatLoad, isQuick: boolean): Promise<number> {
+/** Returns the highest rate of messages that the users receive in time, and the last attempt at each rate. */
+async function findCapacity(server: Server, load: ChatLoad, isQuick: boolean) {
   const [seconds, factor] = isQuick ? [1, 2] : [5, 1.15];
-  // A rate must fail twice, because one stall is not a limit.
-  async function holds(rate: number) {
-    const { deliveryMs } = await load.drive(rate, seconds);
+  async function attempt(rate: number) {
+    const before = server.cpuMs();
+    const { sent, deliveryMs } = await load.drive(rate, seconds);
     progress(`${rate} messages per second: p99 ${deliveryMs.toFixed(1)} ms`);
-    return deliveryMs < P99_MS;
+    return { rate, p99_ms: deliveryMs, cpu_ms: (server.cpuMs() - before) / sent };
   }
-  let capacity = 0;
-  for (let rate = 100; (await holds(rate)) || (await holds(rate)); rate = Math.round(rate * factor)) capacity = rate;
-  return capacity;
+
+  // A rate must fail twice, because one stall is not a limit.
+  const steps = [];
+  for (let rate = 100; ; rate = Math.round(rate * factor)) {
+    const first = await attempt(rate);
+    const step = first.p99_ms < P99_MS ? first : await attempt(rate);
+    steps.push(step);
+    if (step.p99_ms >= P99_MS) return { capacity: steps.at(-2)?.rate ?? 0, seconds, steps };
+  }
 }
 
-async function measureSustained(variant: Variant, isQuick: boolean): Promise<number> {
-  const { server, load } = await startAged(variant, isQuick ? 20_000 : 200_000);
-  const capacity = await findCapacity(load, isQuick);
+async function measureSustained(variant: Variant, isQuick: boolean) {
+  const history = isQuick ? 20_000 : 200_000;
+  const { server, load } = await startAged(variant, history);
+  const result = await findCapacity(server, load, isQuick);
   load.closePages();
   await server.stop();
-  return capacity;
+  return { ...result, history };
 }
 
 /** Prints the p99 delivery time without a job, during backups and during erasures. The rate defaults to a quarter of
@@ -342,7 +350,7 @@ async function measureMaintenance(variant: Variant, isQuick: boolean, fixedRate?
   for (const guest of guests) await load.addGuest(guest);
   await variant.archive(server);
   const root = server.root();
-  const rate = fixedRate ?? (await findCapacity(load, isQuick)) / 4;
+  const rate = fixedRate ?? (await findCapacity(server, load, isQuick)).capacity / 4;
   assert.ok(rate > 0, 'the rate must be positive; set one with --rate');
   await load.drive(rate, 2); // warms up
 
@@ -405,8 +413,8 @@ if (options.template || options.server) {
   variants.set('other', new Variant(resolve(options.template ?? template), resolve(options.server ?? releaseBinary)));
 }
 
+const columns = new Map<string, Costs>();
 if (parts.some((name) => COST_PARTS.includes(name))) {
-  const columns = new Map<string, Costs>();
   for (const [name, variant] of variants) columns.set(name, await measureCosts(name, variant, workload));
   if (!options['no-postgres']) {
     progress('measuring PostgreSQL');
@@ -425,8 +433,22 @@ if (parts.some((name) => COST_PARTS.includes(name))) {
   }
 }
 for (const [name, variant] of parts.includes('sustained') ? variants : []) {
-  const rate = await measureSustained(variant, options.quick);
-  console.log(`${name}: ${rate} messages per second on aged data, with a p99 delivery time below ${P99_MS} ms`);
+  const { capacity, ...search } = await measureSustained(variant, options.quick);
+  console.log(`${name}: ${capacity} messages per second on aged data, with a p99 delivery time below ${P99_MS} ms`);
+  if (name === 'this') {
+    const { users: pages, large } = workload;
+    const costs = Object.entries(columns.get(name) ?? {}).map(([key, ms]) => [OPERATIONS[key as keyof Costs], ms]);
+    const results: TemplateResults = {
+      ...search,
+      users: USERS,
+      limit_ms: P99_MS,
+      pages,
+      large,
+      cpu_ms: Object.fromEntries(costs),
+    };
+    mkdirSync(dirname(TEMPLATE_OUTPUT), { recursive: true });
+    writeFileSync(TEMPLATE_OUTPUT, `${JSON.stringify(results, null, 2)}\n`);
+  }
 }
 for (const [name, variant] of parts.includes('maintenance') ? variants : []) {
   console.log(`${name}:`);

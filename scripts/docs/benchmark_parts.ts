@@ -1,6 +1,15 @@
 // Defines the benchmarks that feed the benchmarks page, and the conditions under which their results are published.
 import { APPLICATIONS_FILE, APPLICATIONS_OUTPUT } from './benchmark_applications.js';
-import { CHAT_FILE, CHAT_OUTPUT, type ChatResults, chatSection } from './benchmark_chat.js';
+import {
+  CHAT_FILE,
+  CHAT_OUTPUT,
+  type ChatResults,
+  chatSection,
+  TEMPLATE_FILE,
+  TEMPLATE_OUTPUT,
+  type TemplateResults,
+  templateSection,
+} from './benchmark_chat.js';
 import { DATA_FILE, importResults, RUNS, type RunOutput } from './benchmark_data.js';
 import { GROUPS_FILE, GROUPS_OUTPUT } from './benchmark_groups.js';
 import { SCALE_FILE, SCALE_OUTPUT } from './benchmark_users.js';
@@ -10,6 +19,7 @@ export const CONDITIONS_FILE = 'bench/results/published-conditions.json';
 
 /** The command of each part, and the file that the command writes. */
 export const PARTS = {
+  template: { command: 'tsx bench/features/team_chat.ts --no-postgres', output: TEMPLATE_OUTPUT },
   chat: { command: 'tsx bench/features/chat.ts sustained', output: CHAT_OUTPUT },
   groups: { command: 'tsx bench/features/groups.ts', output: GROUPS_OUTPUT },
   applications: {
@@ -67,10 +77,14 @@ export function problemOf(run: PartRun | undefined): string | undefined {
 export function publishedFiles(runs: Partial<Record<PartName, PartRun>>): Record<string, unknown> {
   const rejected = PART_NAMES.filter((name) => problemOf(runs[name]));
   if (rejected.length > 0) throw new Error(rejected.map((name) => `part ${name} ${problemOf(runs[name])}`).join('\n'));
-  const { chat, groups, applications, sql, live, million } = runs as Record<PartName, PartRun>;
-  chatSection(chat.results as ChatResults); // throws if the page cannot show the results
+  const { template, chat, groups, applications, sql, live, million } = runs as Record<PartName, PartRun>;
+
+  // These throw if the page cannot show the results.
+  templateSection(template.results as TemplateResults);
+  chatSection(chat.results as ChatResults);
   return {
     [DATA_FILE]: importResults({ sql: sql.results as RunOutput, live: live.results as RunOutput }),
+    [TEMPLATE_FILE]: template.results,
     [CHAT_FILE]: chat.results,
     [GROUPS_FILE]: groups.results,
     [APPLICATIONS_FILE]: applications.results,

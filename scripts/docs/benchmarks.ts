@@ -3,7 +3,14 @@ import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join, relative } from 'node:path';
 import { type Bar, barChart } from './bar_chart.js';
 import { APPLICATIONS_FILE, type ApplicationResults, applicationsSection } from './benchmark_applications.js';
-import { CHAT_FILE, type ChatResults, chatSection } from './benchmark_chat.js';
+import {
+  CHAT_FILE,
+  type ChatResults,
+  chatSection,
+  TEMPLATE_FILE,
+  type TemplateResults,
+  templateSection,
+} from './benchmark_chat.js';
 import { DATA_FILE, type Published, type Run, valueOf } from './benchmark_data.js';
 import { GROUPS_FILE, type GroupResults, groupsSection } from './benchmark_groups.js';
 import { CONDITIONS_FILE, type Conditions, conditionsSection } from './benchmark_parts.js';
@@ -184,6 +191,7 @@ function page(data: Published, comparisons: Comparison[], leading: string[], tra
 
 /** The results that do not come from bench/run.sh. The page omits a section that has none. */
 interface OtherResults {
+  template?: TemplateResults;
   chat?: ChatResults;
   applications?: ApplicationResults;
   scale?: Scale;
@@ -194,7 +202,7 @@ interface OtherResults {
 /** Returns the page, followed by its charts, with paths relative to the repository. Throws if a value is missing. */
 export function renderBenchmarks(
   data: Published,
-  { chat, applications, scale, groups, conditions }: OtherResults = {},
+  { template, chat, applications, scale, groups, conditions }: OtherResults = {},
 ): { path: string; text: string }[] {
   const comparisons = Object.values(SECTIONS)
     .flat()
@@ -203,7 +211,11 @@ export function renderBenchmarks(
   if (groups) paragraphs.push(...groupsSection(groups));
   if (conditions) paragraphs.push(...conditionsSection(conditions));
   const transactions = applications && applicationsSection(applications);
-  const leading = [...(chat ? chatSection(chat) : []), ...(transactions?.paragraphs ?? [])];
+  const leading = [
+    ...(template ? templateSection(template) : []),
+    ...(chat ? chatSection(chat) : []),
+    ...(transactions?.paragraphs ?? []),
+  ];
   return [
     { path: PAGE, text: `${page(data, comparisons, leading, paragraphs).join('\n\n')}\n` },
     ...comparisons.map((c) => ({ path: chartPath(c), text: barChart(captionOf(c.metric), barsOf(c)) })),
@@ -217,6 +229,7 @@ export function benchmarkFiles(root: string): { path: string; text: string }[] {
   if (!existsSync(join(root, DATA_FILE))) throw new Error(`${DATA_FILE} does not exist: run make bench-page`);
   const read = <T>(file: string) => JSON.parse(readFileSync(join(root, file), 'utf8')) as T;
   const files = renderBenchmarks(read(DATA_FILE), {
+    template: existsSync(join(root, TEMPLATE_FILE)) ? read(TEMPLATE_FILE) : undefined,
     chat: read(CHAT_FILE),
     applications: read(APPLICATIONS_FILE),
     scale: read(SCALE_FILE),

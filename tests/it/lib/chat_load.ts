@@ -13,7 +13,7 @@ import type { Server } from './server.js';
 import { Socket } from './ws.js';
 
 const ROOMS = 100;
-const USERS = 2 * ROOMS;
+export const USERS = 2 * ROOMS;
 const ROOMS_PER_USER = 5;
 const PAGE_ROWS = 50;
 const MAX_ACTIONS = 256; // in progress at one time

@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { parseTicks, summarize } from '../../../bench/lib/disturbance.js';
 import { APPLICATIONS_FILE } from '../../../scripts/docs/benchmark_applications.js';
-import { CHAT_FILE, type ChatResults } from '../../../scripts/docs/benchmark_chat.js';
+import { CHAT_FILE, type ChatResults, type TemplateResults } from '../../../scripts/docs/benchmark_chat.js';
 import { importResults, type RunOutput, shownValues } from '../../../scripts/docs/benchmark_data.js';
 import { CONDITIONS_FILE, type Conditions, PART_NAMES, publishedFiles } from '../../../scripts/docs/benchmark_parts.js';
 import { renderBenchmarks } from '../../../scripts/docs/benchmarks.js';
@@ -122,6 +122,17 @@ const chat: ChatResults = {
     { rate: 125, p99_ms: null, cpu_ms: 1 },
   ],
 };
+const template: TemplateResults = {
+  ...chat,
+  steps: [
+    { rate: 30, p99_ms: 50, cpu_ms: 3 },
+    { rate: 40, p99_ms: 250, cpu_ms: 3 },
+  ],
+  history: 1000,
+  cpu_ms: { 'A message': 4 },
+  pages: 200,
+  large: { members: 100, viewers: 25 },
+};
 const quiet: Conditions = {
   when: new Date().toISOString(),
   commit: 'abc1234',
@@ -130,7 +141,7 @@ const quiet: Conditions = {
 };
 
 test('nothing is published if any part is disturbed, old or missing', () => {
-  const results: Record<string, unknown> = { ...outputs(), chat };
+  const results: Record<string, unknown> = { ...outputs(), template, chat };
   const runs = Object.fromEntries(PART_NAMES.map((name) => [name, { conditions: quiet, results: results[name] }]));
   const files = publishedFiles(runs);
   assert.equal(files[CHAT_FILE], chat);
@@ -159,14 +170,16 @@ test('a burst of stolen time is the peak, but a short last interval is not', () 
   assert.deepEqual(summarize(samples), { stolen: { mean: 10.5, peak: 20 }, others: { mean: 1, peak: 2 } });
 });
 
-test('the page begins with the highest rate that the chat sustained, and reports the load', () => {
+test('the page begins with the highest rates that the template and the chat sustained, and reports the load', () => {
   const applications = JSON.parse(readFileSync(new URL(`../../../${APPLICATIONS_FILE}`, import.meta.url), 'utf8'));
   const [{ path, text }] = renderBenchmarks(importResults(outputs()), {
+    template,
     chat,
     applications,
     conditions: { chat: quiet },
   });
-  assert.match(text.split('\n## ')[1], /^Group chat with live inboxes.*100 messages per second.*125 \| over 200 ms/s);
+  assert.match(text.split('\n## ')[1], /^The team chat template.*30 messages per second.*A message \| 4 ms/s);
+  assert.match(text.split('\n## ')[2], /^Group chat with live inboxes.*100 messages per second.*125 \| over 200 ms/s);
   assert.ok(text.includes('| `abc1234` | 2% (10%) | 0% (0.5%) |'));
   assert.deepEqual(checkFile(path, text, new Set()), []);
 });
