@@ -123,6 +123,9 @@ for (const { path, dir, expected } of fixtures.filter(({ expected }) => expected
     const job = await runJob(server.root(), `RESTORE DATABASE FROM '${dir}/${expected.backup}' TO LATEST ${keyring}`);
     assert.equal(job.status, 'completed', JSON.stringify(job));
     assert.doesNotMatch(String(job.message), /decrypt/);
+    const { database } = JSON.parse(readFileSync(join(dir, expected.backup!, 'backup.json'), 'utf8'));
+    const origins = "SELECT subject FROM system.problems WHERE problem = 'inherited_locations'";
+    assert.deepEqual(await server.root().rows(origins), [[database]]);
     await assertProbes(server, expected, [...expected.reads, ...expected.writes]);
     await server.stop();
   });
@@ -160,12 +163,16 @@ for (const { path, dir, expected } of fixtures.filter(({ expected }) => expected
   });
 }
 
-for (const { path, dir, expected } of fixtures.filter(({ expected }) => expected.config['supabase.enabled'])) {
-  test(`the sessions, links and objects of ${path} still work`, async (t) => {
+for (const { path, dir, expected } of fixtures.filter(
+  ({ expected }) => !expected.backup && expected.writes.length > 0,
+)) {
+  test(`the requests of ${path} have their recorded results`, async (t) => {
     fixture.setTime(clock, expected.time);
     const nodes = await fixture.startNodes(dir, expected, { env: clock.env });
     killAfter(t, nodes);
     await assertProbes(nodes[0], expected, expected.writes);
+    await nodes[0].stop();
+    assertConsistent(dir, expected);
   });
 }
 
