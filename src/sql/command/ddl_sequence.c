@@ -384,6 +384,46 @@ enum kl_rc kl_sql__parse_drop_sequence(struct kl_parser *p) {
     return KL_OK;
 }
 
+/* Parses the string that is the argument of nextval(). `at` is its position in the statement. */
+static enum kl_rc parse_sequence_name(struct kl_parser *p, struct kl_slice text, int at, struct kl_table_name *ret) {
+    struct kl_parser inner;
+    kl_sql__parser_init(&inner, p->ctx, text, p->err);
+    inner.plan = p->plan;
+    inner.arena = p->arena;
+    if (kl_sql__take_table(&inner, ret) != KL_OK || inner.tok.kind != KL_TOK_END) {
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "invalid name of a sequence");
+    }
+    ret->position = at;
+    return KL_OK;
+}
+
+/* Returns true if the name may be that of a sequence when the default is evaluated. */
+static bool may_be_sequence(const struct kl_parser *p, const struct kl_table_name *name) {
+    const struct kl_slice suffix = kl_slice_from(name->name, name->name.len - KL_MIN(name->name.len, strlen("_seq")));
+    const bool may_be_new = p->plan->kind == KL_PLAN_CREATE_TABLE && kl_slice_ieq_str(suffix, "_seq");
+    struct kl_table *t;
+    return may_be_new || kl_cat_sequence(p->ctx->cat, name->ns, name->name, &t) != NULL ||
+           kl_cat_sequence(p->ctx->cat, p->table_ns, name->name, &t) != NULL;
+}
+
+enum kl_rc kl_sql__check_sequence_calls(struct kl_parser p, const char *end) {
+    while (p.tok.kind != KL_TOK_END && p.tok.kind != KL_TOK_BAD && p.tok.text.ptr < end) {
+        if (!kl_sql__take(&p, "nextval")) {
+            kl_sql__advance(&p);
+        } else if (kl_sql__take_punct(&p, '(') && p.tok.kind == KL_TOK_STRING) {
+            const int at = kl_sql__here(&p);
+            struct kl_slice text;
+            struct kl_table_name name;
+            KL_TRY(kl_sql__take_string(&p, &text));
+            if (p.tok.punct == ')' || (kl_sql__take_op(&p, "::") && kl_sql__take(&p, "regclass"))) {
+                KL_TRY(parse_sequence_name(&p, text, at, &name));
+                KL_TRY(may_be_sequence(&p, &name) ? KL_OK : fail_no_sequence(&p, &name));
+            }
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__take_nextval(struct kl_parser *p, struct kl_default *ret) {
     struct kl_slice text;
     int at = kl_sql__here(p);
@@ -398,16 +438,9 @@ enum kl_rc kl_sql__take_nextval(struct kl_parser *p, struct kl_default *ret) {
     }
     KL_TRY(kl_sql__need_punct(p, ')'));
 
-    struct kl_parser inner;
     struct kl_table_name name;
     struct kl_table *t;
-    kl_sql__parser_init(&inner, p->ctx, text, p->err);
-    inner.plan = p->plan;
-    inner.arena = p->arena;
-    if (kl_sql__take_table(&inner, &name) != KL_OK || inner.tok.kind != KL_TOK_END) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "invalid name of a sequence");
-    }
-    name.position = at;
+    KL_TRY(parse_sequence_name(p, text, at, &name));
     if (kl_cat_sequence(p->ctx->cat, name.ns, name.name, &t) == NULL || !kl_auth_may_query(p->ctx->session, t)) {
         return fail_no_sequence(p, &name);
     }

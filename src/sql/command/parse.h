@@ -347,6 +347,8 @@ enum kl_rc kl_sql__alter_identity(
 void kl_sql__replace_sequence(struct kl_parser *p, struct kl_column_def *c);
 /* Consumes the parenthesized argument of DEFAULT nextval, which must name a standalone sequence. */
 enum kl_rc kl_sql__take_nextval(struct kl_parser *p, struct kl_default *ret);
+/* Fails if a call of nextval() between `p` and `end` has a literal argument that names no sequence. */
+enum kl_rc kl_sql__check_sequence_calls(struct kl_parser p, const char *end);
 /* Parses the rest of CREATE [TEMPORARY] SEQUENCE. */
 enum kl_rc kl_sql__parse_create_sequence(struct kl_parser *p, bool is_temporary);
 enum kl_rc kl_sql__parse_drop_sequence(struct kl_parser *p); /* Parses the rest of DROP SEQUENCE. */

@@ -146,3 +146,8 @@ DROP TRIGGER see ON doubled;
 UPDATE doubled SET seen = 'without one' WHERE id = 1;
 UPDATE doubled SET n = 21 WHERE id = 1;
 SELECT twice FROM recomputed ORDER BY 1;
+CREATE TABLE coded (id serial, code text DEFAULT 'C-' || nextval('coded_id_seq'), n int);
+INSERT INTO coded (id) VALUES (7) RETURNING code;
+ALTER TABLE coded ALTER code SET DEFAULT nextval('no_such_sequence');
+ALTER TABLE coded ALTER n SET DEFAULT 1 + nextval('no_such_sequence'::regclass);
+CREATE TABLE miscoded (code text DEFAULT 'C-' || nextval('no_such_sequence'));
