@@ -21,14 +21,19 @@ static enum kl_rc is_visible(struct kl_live__load *ld, struct kl_sets *sets, con
 
 /* Sets *ret to true if a row has changed since `from` and it is unknown whether the client has an earlier version of
  * it. That is the case if the columns that the policies read may have changed, and either the row is hidden now or the
- * results of the policy subqueries have changed. */
+ * results of the policy subqueries have changed. It is also the case if a tombstone may lack a value that they read. */
 static enum kl_rc has_vanished_row(struct kl_live__load *ld, bool *ret) {
     struct kl_live__reader r;
+    const struct kl_plan *plan = ld->group->query->plan;
     bool columns_changed = ld->rows_changed_seq > ld->from;
     enum kl_rc rc = kl_live__reader_open(ld, &r,
         (struct kl_live__read){.after = ld->from, .upto = ld->upto, .tombstones = true, .bypass_policies = true});
     while (rc == KL_OK && !*ret && (rc = kl_live__reader_next(ld, &r)) == KL_OK) {
         bool visible = r.origin != 0;
+        if (visible && r.row.deleted && r.origin <= ld->maybe_from) {
+            const struct kl_live__tombstone tombstone = {.table = plan->table, .vals = r.row.vals};
+            visible = !kl_live__is_undecided(&tombstone, plan->policy_filter->test);
+        }
         if (visible && columns_changed && r.origin <= ld->maybe_from) {
             rc = is_visible(ld, ld->sets, r.row.vals, &visible);
             visible = visible && !kl_live__load_sets_differ(ld);
@@ -54,7 +59,11 @@ static enum kl_rc find_set_change(
         for (size_t i = 0; i + 1 < q->n_slots; i++) {
             vals[q->slots[i]] = slots[i];
         }
-        if (origin == 0 || (had_version && ld->sets_changed_seq > ld->from)) {
+        const struct kl_live__tombstone tombstone = {q->table, vals, q->slots};
+        bool is_undecided =
+            deleted && (kl_live__is_undecided(&tombstone, q->fixed) ||
+                           (q->link != NULL && kl_live__may_be_shortened(&tombstone, q->link->keys.col)));
+        if (origin == 0 || is_undecided || (had_version && ld->sets_changed_seq > ld->from)) {
             *ret = true;
         } else if (deleted || !had_version || origin > ld->from) {
             /* a plain update is skipped, because it affected only columns that the subquery does not read */

@@ -4,6 +4,10 @@
  * the policies select a range of an index, the _seq values in that range are collected once per load, and only those
  * rows are read. */
 #include "live/reader.h"
+#include "sql/expr/node.h"
+#include "types/conform.h"
+
+#define SHORT_BYTES 256 /* a tombstone always keeps values of this length; see TOMBSTONE_VALUE_BYTES */
 
 static void add_column(struct kl_live__reader *r, bool *added, int col) {
     if (col >= 0 && !added[col]) {
@@ -127,7 +131,64 @@ void kl_live__reader_close(struct kl_live__reader *r) {
     kl_policy_state_deinit(&r->policy_state);
 }
 
+bool kl_live__may_be_shortened(const struct kl_live__tombstone *t, int col) {
+    if (col < 0 || !t->vals[col].null) {
+        return false;
+    }
+    const struct kl_type type = t->table->cols[col].type;
+    if (type.id == KL_T_TEXT) {
+        return type.labels == NULL && (type.modifier == 0 || type.modifier > SHORT_BYTES / 4);
+    }
+    return kl_type_is_varlen(type.id) || kl_type_is_vector(type.id);
+}
+
+static bool reads_shortened(const struct kl_live__tombstone *t, const struct kl_expr *e) {
+    if (e->kind == KL_EXPR_KIND_SLOT) {
+        return kl_live__may_be_shortened(t, t->slots != NULL ? t->slots[e->index] : (int)e->index);
+    }
+    for (size_t i = 0; i < e->n_args; i++) {
+        if (reads_shortened(t, e->args[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns true if `column = other` rejects every long value, as it rejects NULL. */
+static bool requires_short_text(const struct kl_expr *column, const struct kl_expr *other) {
+    bool is_short = (other->kind == KL_EXPR_KIND_CONST && other->value.len <= SHORT_BYTES / 4) ||
+                    (other->kind == KL_EXPR_KIND_CALL && other->func->flags & KL_FUNC_CALLER);
+    return is_short && column->kind == KL_EXPR_KIND_SLOT && column->type.id == KL_T_TEXT &&
+           !kl_type_is_bpchar(column->type);
+}
+
+bool kl_live__is_undecided(const struct kl_live__tombstone *t, const struct kl_expr *condition) {
+    if (condition == NULL) {
+        return false;
+    }
+    struct kl_expr *const *args = condition->args;
+    if (condition->kind == KL_EXPR_KIND_LOGIC && condition->op != KL_EXPR_NOT) {
+        for (size_t i = 0; i < condition->n_args; i++) {
+            if (kl_live__is_undecided(t, args[i])) {
+                return true;
+            }
+        }
+        return false;
+    }
+    if (condition->kind == KL_EXPR_KIND_CMP && condition->op == KL_OP_EQ &&
+        (requires_short_text(args[0], args[1]) || requires_short_text(args[1], args[0]))) {
+        return false;
+    }
+    return reads_shortened(t, condition);
+}
+
 enum kl_rc kl_live__reader_test(struct kl_live__load *ld, const struct kl_live__reader *r, bool *ret) {
+    const struct kl_plan *plan = ld->group->query->plan;
+    const struct kl_live__tombstone tombstone = {plan->table, r->row.vals, plan->live->slots};
+    if (r->row.deleted && kl_live__is_undecided(&tombstone, plan->live->filter)) {
+        *ret = true;
+        return KL_OK;
+    }
     return kl_live__query_test(ld->group->query, &r->row, &ld->arena, ret, &ld->err);
 }
 

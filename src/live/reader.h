@@ -36,8 +36,19 @@ enum kl_rc kl_live__reader_open(struct kl_live__load *ld, struct kl_live__reader
 enum kl_rc kl_live__reader_next(struct kl_live__load *ld, struct kl_live__reader *r);
 /* Closes the reader's scan and releases its policy state. */
 void kl_live__reader_close(struct kl_live__reader *r);
-/* Sets *ret to whether the current row matches the query's filter. */
+/* Sets *ret to whether the current row matches the query's filter. A tombstone matches if that is unknown. */
 enum kl_rc kl_live__reader_test(struct kl_live__load *ld, const struct kl_live__reader *r, bool *ret);
+
+/* The values of a deleted row. A storage quota may have replaced the long ones with NULL (txn/dml/dml.c). */
+struct kl_live__tombstone {
+    const struct kl_table *table;
+    const struct kl_val *vals; /* indexed by column */
+    const int16_t *slots;      /* the column of each input of a condition, or NULL if its inputs are the columns */
+};
+/* Returns true if the column is NULL, but may have had a long value. */
+bool kl_live__may_be_shortened(const struct kl_live__tombstone *t, int col);
+/* Returns true if the condition, which may be NULL, can have another result for the tombstone than for its row. */
+bool kl_live__is_undecided(const struct kl_live__tombstone *t, const struct kl_expr *condition);
 
 /* Creates a frame from the message in ld->text and adds it to `to`. Returns KL_E_TOO_LARGE if the message is too
  * large. */

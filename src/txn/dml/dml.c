@@ -377,7 +377,8 @@ enum kl_rc kl__dml_put_row(
 }
 
 /* Re-encodes the tombstone in w->row into w->value, with NULL in place of long values. Deleted rows do not count toward
- * a quota in full, so a user could otherwise fill the disk by inserting and deleting. */
+ * a quota in full, so a user could otherwise fill the disk by inserting and deleting. Live queries depend on the
+ * length of the values that are kept (live/reader.c). */
 static enum kl_rc shorten_tombstone(struct kl__dml *d, const struct kl_val *row, int64_t seq) {
     struct kl_val *values = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, d->table->n_cols);
     struct kl_row_head head;

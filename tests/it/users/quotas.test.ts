@@ -4,6 +4,7 @@ import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob, flush, jobOf } from '../lib/cold.js';
+import { Copy } from '../lib/copy.js';
 import { CLOSE, Streams } from '../lib/durable.js';
 import { uploadFails, upload, uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
@@ -197,6 +198,33 @@ test('inserting and deleting in a loop retains a bounded amount', async () => {
     [0, 90_000],
     [1, null],
   ]);
+});
+
+test('a resumed subscription loses deleted rows whose policy reads a value that was not retained', async () => {
+  const [dirk, reader] = [await createLimitedUser('dirk'), await server.createUser('reader')];
+  await root.all(`CREATE SHARED TABLE grants (id INT PRIMARY KEY, readers TEXT);
+    CREATE POLICY writer ON grants USING (current_user_id() = 'dirk');
+    CREATE POLICY named ON grants FOR SELECT USING (readers LIKE current_user_id() || ' %');
+    CREATE SHARED TABLE granted (id INT PRIMARY KEY);
+    CREATE POLICY named ON granted USING (id IN (SELECT id FROM grants));
+    CREATE SHARED TABLE tasks (id INT PRIMARY KEY, assignee TEXT);
+    CREATE POLICY assigned ON tasks USING (assignee = current_user_id());
+    INSERT INTO grants VALUES (1, 'reader ' || repeat('x', 200000)), (2, 'reader ');
+    INSERT INTO granted VALUES (1), (2); INSERT INTO tasks VALUES (1, NULL), (2, 'reader')`);
+  const copies = ['grants', 'granted', 'tasks'].map((name) => new Copy(reader, name, `SELECT id FROM ${name}`));
+  for (const copy of copies) {
+    copy.hasPolicy = true;
+    await copy.connect();
+    copy.disconnect();
+  }
+  await dirk.ok('DELETE FROM grants WHERE id = 1');
+  await root.ok('DELETE FROM tasks WHERE id = 1');
+  for (const copy of copies) {
+    await copy.connect();
+    await eventually(() => assert.equal([...copy.rows.values()].map(({ id }) => id).join(), '2', copy.id));
+    copy.disconnect();
+  }
+  assert.equal(copies[2]!.resyncs, 0, 'an ordinary NULL causes no resync');
 });
 
 test('deleted rows count although an UNDO has exceeded the limit', async () => {
