@@ -3,16 +3,17 @@
  * A transaction allocates IDs before it commits, and the counter is stored only by the commit. Until then, only the
  * in-memory counter reflects them, so allocation uses the higher of the in-memory and stored values. At startup, the
  * in-memory counter is set above all IDs in use, regardless of the stored value. */
+#include "catalog/ids.h"
 #include "catalog/internal.h"
 
 static void counter_key(struct kl_catalog__key *key) { kl_catalog__key(key, KL_META_COUNTER, KL_S("next_table_id")); }
 
 /* Reads the stored counter through the batch. The result is 1 if the counter has never been stored. */
-static enum kl_rc read_counter(struct kl_catalog *c, uint64_t *ret, struct kl_err *err) {
+static enum kl_rc read_counter(struct kl_batch *batch, uint64_t *ret, struct kl_err *err) {
     struct kl_catalog__key key;
     struct kl_buf value = {0};
     counter_key(&key);
-    enum kl_rc rc = kl_batch_get(c->batch, KL_CF_META, kl_catalog__key_view(&key), &value, err);
+    enum kl_rc rc = kl_batch_get(batch, KL_CF_META, kl_catalog__key_view(&key), &value, err);
     *ret = 1;
     if (rc == KL_OK) {
         struct kl_reader r;
@@ -26,9 +27,14 @@ static enum kl_rc read_counter(struct kl_catalog *c, uint64_t *ret, struct kl_er
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
+enum kl_rc kl_catalog_id_limit(struct kl_kv *s, uint64_t *ret, struct kl_err *err) {
+    kl_auto_batch *batch = kl_batch_new(s);
+    return read_counter(batch, ret, err);
+}
+
 enum kl_rc kl_cat_store_counter(struct kl_catalog *c, struct kl_err *err) {
     uint64_t stored;
-    KL_TRY(read_counter(c, &stored, err));
+    KL_TRY(read_counter(c->batch, &stored, err));
     pthread_mutex_lock(&c->lock);
     uint64_t next = c->next_id;
     pthread_mutex_unlock(&c->lock);
@@ -46,7 +52,7 @@ enum kl_rc kl_cat_store_counter(struct kl_catalog *c, struct kl_err *err) {
 enum kl_rc kl_cat_allocate_ids(struct kl_catalog *c, uint32_t n, uint32_t *ret_first, struct kl_err *err) {
     struct kl_catalog *root = c->parent ? c->parent : c;
     uint64_t stored;
-    KL_TRY(read_counter(c, &stored, err));
+    KL_TRY(read_counter(c->batch, &stored, err));
     pthread_mutex_lock(&root->lock);
     uint64_t first = KL_MAX(stored, root->next_id);
     bool available = first + n <= KL_SYS_TABLE_BASE;

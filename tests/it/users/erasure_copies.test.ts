@@ -293,3 +293,23 @@ test('100 erasures within a minute rewrite an archived file at most twice', {
   list();
   assert.equal(files.size, 3);
 });
+
+test('an erasure removes the rows and archived files of a dropped table', async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const root = server.root();
+  await root.all(`CREATE USER 'ann'; CREATE USER 'ben'; CREATE NAMESPACE c;
+    CREATE SHARED TABLE c.posts (author TEXT, body BYTEA) WITH (OWNER_COLUMN = 'author');
+    CREATE SHARED TABLE c.other (body TEXT); INSERT INTO c.other SELECT md5(i::text) FROM generate_series(1, 9000) i`);
+  const body = Buffer.concat([noise, randomBytes(40_000)]); // fills a block, which therefore cannot be compressed
+  const insert = `INSERT INTO c.posts VALUES ('ann', decode('${body.toString('hex')}', 'hex'))`;
+  await root.ok(insert);
+  await flush(root, 'c.posts');
+  await root.ok(insert);
+  await erase(root, 'ben'); // writes the second row to the store's files
+  assert.match(filesWithMarker([server.dataDir]).join(), /\.(sst|blob)/);
+
+  await root.ok('DROP TABLE c.posts');
+  await erase(root, 'ann');
+  assert.deepEqual(filesWithMarker([server.dataDir]), []);
+});

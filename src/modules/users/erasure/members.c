@@ -11,6 +11,7 @@
  *   request "erasure/"   step u8 | last entry with the user's data u64 le | entry to wait for u64 le | users
  *
  * The users are separated by NUL bytes. A restore sends none, to have the SHARED tables scrubbed. */
+#include "catalog/ids.h"
 #include "modules/state.h"
 #include "modules/users/erasure/job.h"
 #include "modules/users/erasure/notes.h"
@@ -34,6 +35,7 @@
 
 #define STORED_MS 10000
 #define LOG_MS 3000
+#define UNUSED_IDS_MAX 256 /* with more, all SHARED tables are scrubbed */
 #define SERVER "server "
 #define WAITING_PREFIX "the erasure is waiting for "
 
@@ -88,6 +90,37 @@ static struct kl_key *add_prefix(struct prefixes *list) {
     return &list->keys[list->n++];
 }
 
+/* Adds the partitions that dropped SHARED tables and their indexes may have had. Nothing records a drop after its
+ * cleanup, so this covers each id that no table or index has. Returns false and adds nothing if it cannot list them. */
+static bool add_dropped_partitions(struct kl_engine *e, struct prefixes *list) {
+    uint64_t limit;
+    if (kl_catalog_id_limit(e->options.store, &limit, &(struct kl_err){0}) != KL_OK) {
+        return false;
+    }
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    kl_auto_map used = {0};
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        kl_map_put(&used, kl_slice(&t->id, sizeof(t->id)), e);
+        for (const struct kl_index *ix = t->indexes; ix < t->indexes + t->n_indexes; ix++) {
+            kl_map_put(&used, kl_slice(&ix->id, sizeof(ix->id)), e);
+        }
+    }
+
+    size_t first = list->n;
+    for (uint32_t id = 1; id < limit; id++) {
+        if (kl_map_get(&used, kl_slice(&id, sizeof(id))) != NULL) {
+            continue;
+        }
+        if (list->n - first == UNUSED_IDS_MAX) {
+            list->n = first;
+            return false;
+        }
+        kl_key_partition(add_prefix(list), &KL__SHARED_SCOPE, id);
+    }
+    return true;
+}
+
 /* Drops the vector graphs that may have the vectors of erased rows. A graph keeps those of deleted rows, which the
  * erasure finds only during their retention period. */
 static void drop_graphs(struct kl_engine *e, const struct kl_map *ownable) {
@@ -121,7 +154,7 @@ enum kl_rc kl__erasure_scrub(
     /* Files can have deleted versions of owned rows even if the erasure has found none. */
     kl_auto_map ownable = {0};
     kl__find_ownable(e, users, &ownable);
-    if (users->count == 0 || ownable.count > 0 || kl__has_notes(e, 0)) {
+    if (users->count == 0 || ownable.count > 0 || kl__has_notes(e, 0) || !add_dropped_partitions(e, &list)) {
         kl_key_scope(add_prefix(&list), &KL__SHARED_SCOPE);
     }
 

@@ -5,7 +5,8 @@
  *
  * If this node has long readers, the pass is suspended after its deletions, and is repeated when they have ended or
  * another erasure arrives. It waits on its thread only for readers that began later or are on other nodes. A pass is
- * also suspended if it would rewrite a table's archived files too soon after the previous one.
+ * also suspended if it would rewrite a table's archived files too soon after the previous one, and while the rows of a
+ * dropped SHARED table are being removed.
  *
  * Only one of these jobs runs at a time, so their state needs no lock. It is kept in memory: after a crash or a change
  * of the leader, each job repeats its own steps, which have little left to do, and waits for a new pass. */
@@ -17,15 +18,18 @@
 #include "modules/users/erasure/shared.h"
 #include "modules/users/keyring.h"
 #include "modules/users/scrub_groups.h"
+#include "storage/history/history.h"
 #include "storage/rpc/owner_key.h"
 #include "storage/rpc/peers.h"
 #include "storage/scan/origins.h"
+#include "storage/scan/user_records.h"
 #include "storage/writer/due/due.h"
 #include "storage/writer/module.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
 
+#define CLEANUP_POLL_MS 1000
 #define TARGET "erasure"
 #define QUIET_MS 1000  /* time without a new erasure that ends a burst */
 #define BURST_MS 30000 /* time after which a burst ends in any case */
@@ -102,6 +106,61 @@ static bool update_counts(struct kl__erase *x, const struct kl__erased_user *u) 
     return true;
 }
 
+/* The cleanup jobs of dropped tables and indexes that have not succeeded. */
+struct cleanups {
+    struct cleanup {
+        uint32_t id;
+        bool has_stopped;
+    } * all;
+    size_t n, cap;
+};
+
+static enum kl_rc collect_cleanup(void *ctx, const struct kl__job_view *job) {
+    struct cleanups *list = ctx;
+    if (strcmp(job->type, "cleanup") == 0 && job->status != KL__JOB_COMPLETED && job->status != KL__JOB_SKIPPED) {
+        KL_GROW(list->all, list->cap, list->n + 1);
+        list->all[list->n++] = (struct cleanup){
+            .id = (uint32_t)strtoul(job->id + strlen("CL-"), NULL, 16), .has_stopped = job->status > KL__JOB_RETRYING};
+    }
+    return KL_OK;
+}
+
+/* Returns true if a table or index has shared keys or history, or if the store cannot be read. */
+static bool has_shared_keys(struct kl_engine *e, uint32_t id) {
+    static const enum kl_cf families[] = {KL_CF_IDX, KL_CF_PK, KL_CF_ROW, KL_CF_SEG, KL_CF_DEAD};
+    for (size_t i = 0; i < KL_LEN(families); i++) {
+        struct kl_key prefix;
+        kl_key_partition(&prefix, &KL__SHARED_SCOPE, families[i] == KL_CF_DEAD ? KL_HISTORY_ID : id);
+        if (families[i] == KL_CF_DEAD) {
+            kl_key_append_be32(&prefix, id);
+        }
+        const struct kl_iter_options options = {.cf = families[i], .prefix = kl_key_view(&prefix)};
+        if (kl_kv_has(e->options.store, &options, &(struct kl_err){0}) != KL_E_NOT_FOUND) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Postpones the pass while a dropped SHARED table still has rows or files, because their owners are unknown. Returns
+ * KL_E_CONFLICT if its cleanup has stopped. */
+static enum kl_rc check_cleanups(struct pass *p, struct kl_err *err) {
+    struct cleanups list = {0};
+    enum kl_rc rc = kl__jobs_each(p->engine->jobs, collect_cleanup, &list);
+    for (const struct cleanup *c = list.all; rc == KL_OK && c != list.all + list.n; c++) {
+        if (!has_shared_keys(p->engine, c->id)) {
+            continue;
+        }
+        if (c->has_stopped) {
+            rc = kl_fail(err, KL_E_CONFLICT, "the cleanup of dropped table or index %u has not completed", c->id);
+        } else {
+            p->shared.postponed_until_ms = KL_MAX(p->shared.postponed_until_ms, kl_clock_mono_ms() + CLEANUP_POLL_MS);
+        }
+    }
+    free(list.all);
+    return rc;
+}
+
 /* Erases the users from the SHARED tables, and stores the counts. The errors of those tables are stored in the
  * attempts, so that the private data is still scrubbed. */
 static enum kl_rc erase_shared(struct pass *p, struct kl_err *err) {
@@ -123,6 +182,9 @@ static enum kl_rc erase_shared(struct pass *p, struct kl_err *err) {
     }
 
     rc = kl__erase_copies(shared, err);
+    if (rc == KL_OK) {
+        rc = check_cleanups(p, err);
+    }
     for (size_t i = 0; i < p->n; i++) {
         set_result(p->all[i], rc, err);
     }
