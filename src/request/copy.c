@@ -209,6 +209,7 @@ static void record_skipped_rows(struct kl__copy *c, const struct kl__copy_batch 
         size_t at = f->all[i].row;
         kl__skipped_rows_add(
             &c->position.skipped, b->positions[at].row, b->positions[at].line, f->all[i].sqlstate, f->all[i].message);
+        c->position.skipped.all[c->position.skipped.n - 1].is_rejected = true;
     }
 }
 

@@ -10,6 +10,7 @@ struct kl__skipped_row {
     uint64_t row, line; /* 1-based row number in the whole import, and 1-based line number in this request's input */
     char *reason;
     char sqlstate[6];
+    bool is_rejected; /* the write has failed, so the reason may quote other rows, and not only the input */
 };
 struct kl__skipped_rows {
     struct kl__skipped_row *all;

@@ -13,6 +13,8 @@
 #include "request/idempotency.h"
 
 #define REASON_BYTES 200 /* reasons are truncated to this length to keep the record small */
+/* Replaces a reason that may quote stored values, because an erasure does not search these records. */
+#define REJECTED "the row was rejected in an earlier attempt"
 
 /* Decodes a stored record into *p, ignoring one that has expired. Returns KL_E_KEY_REUSED if it belongs to a different
  * request. */
@@ -108,7 +110,7 @@ enum kl_rc kl__import_position_advance(const struct kl__import_position *p, uint
         const struct kl__skipped_row *l = &p->skipped.all[i];
         kl_buf_varint(&payload, l->row);
         kl_buf_varint(&payload, l->line);
-        kl_buf_lstr(&payload, kl_utf8_cut(kl_slice_str(l->reason), REASON_BYTES));
+        kl_buf_lstr(&payload, kl_utf8_cut(kl_slice_str(l->is_rejected ? REJECTED : l->reason), REASON_BYTES));
         kl_buf_lstr(&payload, kl_slice_str(l->sqlstate));
     }
     kl__idempotency_encode(p->request_digest, kl_buf_view(&payload), &rec);

@@ -238,6 +238,15 @@ describe('an import with an Idempotency-Key', () => {
     assert.equal(Number(await root.value('SELECT count(*) FROM c.mine')), 0);
     assert.equal(Number(await root.value('SELECT count(*) FROM c.stranger')), 0);
   });
+  test('does not store errors that quote other rows', async () => {
+    await root.all(`CREATE TABLE c.names (name TEXT); INSERT INTO c.names VALUES ('Ann'); CREATE TABLE c.seats (n INT);
+      CREATE FUNCTION c.taken() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+        IF NEW.n = 1 THEN RAISE 'taken by %', (SELECT name FROM c.names); END IF; RETURN NEW; END $$;
+      CREATE TRIGGER taken BEFORE INSERT ON c.seats FOR EACH ROW EXECUTE FUNCTION c.taken()`);
+    assert.match(String((await copied(root, sql('c.seats'), '1\n2\n', 'k6')).skipped), /taken by Ann/);
+    const { rows, skipped } = await copied(root, sql('c.seats'), '1\n2\n', 'k6');
+    assert.deepEqual([rows, String(skipped)], [1, '1,1,the row was rejected in an earlier attempt,P0001']);
+  });
   test('can be retried after skipping 999 rows with long errors', async () => {
     await root.all('CREATE TABLE c.faults (n INT, body TEXT)');
     const text = lines(10_000).replace(/^\d+0(?=,)/gm, `${'x'.repeat(300)}`),
