@@ -5,6 +5,7 @@
 #include "request/txn/stages.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/locks/locks.h"
+#include "txn/dml/foreign_keys.h"
 
 struct locking {
     struct kl__txn *txn;
@@ -85,6 +86,70 @@ static enum kl_rc decode_row(
     return KL_OK;
 }
 
+/* Acquires a lock. Beyond KL__LOCKS_MAX, only the commit would detect a conflict. That is too late in an open
+ * transaction, whose client may act on the row before. */
+static enum kl_rc acquire(const struct locking *l, enum kl_cf cf, const struct kl_key *key, struct kl_err *err) {
+    const struct kl__run *r = l->txn->run;
+    struct kl__locker *locker = r->ctx.locker;
+    bool is_full = locker->is_open && locker->n_locks >= KL__LOCKS_MAX;
+    uint64_t n_acquired = locker->n_acquired;
+    KL_TRY(kl__lock_acquire(
+        locker, kl__lock_of(r->engine->locks, &l->scope, l->clause->table->id, cf, kl_key_view(key), l->clause->mode)));
+    if (is_full && locker->n_acquired != n_acquired) {
+        kl_fail(err, KL_E_TOO_LARGE, "the transaction exceeds its limit of %d locks", KL__LOCKS_MAX);
+        kl_err_hint(err, "Lock fewer rows in one transaction, or use LOCK TABLE instead.");
+        return KL_E_TOO_LARGE;
+    }
+    return KL_OK;
+}
+
+/* Locks the unique values of a row that foreign keys reference, because their checks lock those instead of the row. */
+static enum kl_rc lock_referenced_values(const struct locking *l, const struct kl_row_view *view, struct kl_err *err) {
+    const struct kl_cat *cat = l->txn->run->writer->cat;
+    struct kl_table *t = l->clause->table;
+    if (l->clause->mode != KL_LOCK_UPDATE || t->n_children == 0 || t->n_indexes == 0) {
+        return KL_OK;
+    }
+    for (struct kl_referencing x = {0}; kl_cat_next_referencing(cat, t, &x);) {
+        struct kl_reference reference;
+        struct kl_val vals[KL_FOREIGN_KEY_COLS_MAX];
+        struct kl__parent_entry entry;
+        KL_TRY(kl_cat_reference(cat, x.child, x.key, &reference, err));
+        bool has_entry = reference.index != NULL;
+        for (size_t i = 0; has_entry && i < x.key->n_cols; i++) {
+            KL_TRY(kl_table_get(t, view, reference.parent_cols[i], l->ev->arena, &vals[i]));
+            has_entry = !vals[i].null;
+        }
+        if (has_entry && kl__parent_entry(&reference, &l->scope, vals, l->ev->arena, &entry)) {
+            KL_TRY(acquire(l, entry.cf, &entry.key, err));
+        }
+    }
+    return KL_OK;
+}
+
+/* Callback of kl__locks_retain that releases the newest *ctx locks. */
+static bool is_older(void *ctx, const struct kl__lock *lock) {
+    size_t *left = ctx;
+    if (*left == 0) {
+        return true;
+    }
+    --*left;
+    return false;
+}
+
+/* Acquires all the locks of a row or none, because a row that is skipped or awaited must not block its holder. */
+static enum kl_rc acquire_all(const struct locking *l, const struct kl_row_view *view, enum kl_cf cf,
+    const struct kl_key *key, struct kl_err *err) {
+    struct kl__locker *locker = l->txn->run->ctx.locker;
+    size_t n_before = locker->n_locks;
+    KL_TRY(acquire(l, cf, key, err));
+    enum kl_rc rc = lock_referenced_values(l, view, err);
+    if (rc == KL_E_LOCKED) {
+        kl__locks_retain(locker, is_older, &(size_t){locker->n_locks - n_before});
+    }
+    return rc;
+}
+
 /* Locks a stored row, and makes the transaction depend on this version of it. */
 static enum kl_rc lock_stored_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
     struct locking *l = ctx;
@@ -99,10 +164,12 @@ static enum kl_rc lock_stored_row(void *ctx, struct kl_slice bytes, int64_t seq,
     }
     KL_TRY(decode_row(l, &view, &row, err));
     KL_TRY(kl__row_lock_key(t, &l->scope, &view.head, row, &r->writer->pk, &cf, &key, err));
-    struct kl__lock lock = kl__lock_of(r->engine->locks, &l->scope, t->id, cf, kl_key_view(&key), l->clause->mode);
-    enum kl_rc rc = !kl__row_is_private(t, &view.head) ? kl__lock_acquire(r->ctx.locker, lock) : KL_OK;
+    enum kl_rc rc = !kl__row_is_private(t, &view.head) ? acquire_all(l, &view, cf, &key, err) : KL_OK;
     if (rc == KL_OK) {
         return r->writer->record_locked_row(r->writer, t, r->ctx.session->user, &view.head, l->clause->mode, err);
+    }
+    if (rc != KL_E_LOCKED) {
+        return rc;
     }
     if (l->clause->wait == KL_LOCK_NOWAIT) {
         return kl_fail_state(

@@ -73,6 +73,27 @@ describe('a locking clause', () => {
     }
   });
 
+  test('conflicts with a foreign key that references a unique value', async () => {
+    await a.rows('CREATE TABLE coded (code TEXT REFERENCES jobs (code))');
+    await a.rows('BEGIN; SELECT 1 FROM jobs WHERE id = 1 FOR UPDATE');
+    await b.rows('BEGIN');
+    const { result } = await waiting(b.rows("INSERT INTO coded VALUES ('c1')"));
+    await a.rows('COMMIT');
+    await result;
+    assert.equal(await column(a, 'BEGIN; SELECT id FROM jobs WHERE id < 3 FOR UPDATE SKIP LOCKED'), '2');
+    assert.equal(await isLocked('SELECT 1 FROM jobs WHERE id = 1 FOR NO KEY UPDATE'), false);
+    await a.rows('COMMIT');
+    await b.rows('COMMIT; DROP TABLE coded');
+  });
+
+  test('fails if its transaction cannot hold more locks', async () => {
+    await a.rows('CREATE TABLE many AS SELECT generate_series(1, 100001) AS n');
+    const lock = 'SELECT count(*) FROM (SELECT 1 FROM many FOR UPDATE SKIP LOCKED) m';
+    await a.rows('BEGIN');
+    assert.ok((await a.exec(lock)).includes('E 54000'));
+    await a.rows('ROLLBACK; DROP TABLE many');
+  });
+
   test('does not make its transaction depend on other rows', async () => {
     await a.rows("BEGIN; SELECT 1 FROM jobs WHERE code = 'c1' FOR UPDATE");
     await b.rows("UPDATE jobs SET n = 1 WHERE id = 2; INSERT INTO jobs VALUES (6, 'new')");
