@@ -144,6 +144,12 @@ static enum kl_rc validate_table(struct kl__workspace *ws, struct kl__txn_watch 
         rc = kl_fail(err, KL_E_CONFLICT,
             "could not serialize access: another transaction has written to a table that this transaction drops");
     }
+    if (rc == KL_OK && x->none && w.n > 0 && !kl__workspace_has_ddl(ws)) {
+        rc = kl_fail(err, KL_E_CONFLICT,
+            "could not serialize access: another transaction has written to table %s, and this one changes it for all "
+            "users; retry the transaction",
+            f.table->qualified.ptr);
+    }
     if (rc != KL_OK || f.table == NULL || w.n == 0) {
         /* There is nothing more to validate if a conflict was found, the table was dropped, or the table has no new
          * rows. */

@@ -428,6 +428,21 @@ static enum kl_rc check_request(
     return rc;
 }
 
+/* Makes every later write to the table a conflict for a serializable UPDATE or DELETE over all users. Its read set
+ * covers only the users who already have rows. */
+static enum kl_rc watch_all_users(
+    struct kl__run *r, const struct kl_cat *cat, const struct kl__stmt *s, struct kl_err *err) {
+    const struct kl_plan *p = s->bound.plan;
+    if (r->open == NULL || r->open->read_committed || (p->kind != KL_PLAN_UPDATE && p->kind != KL_PLAN_DELETE) ||
+        kl__write_reach(s) != KL__REACH_ALL || committed_user_table(cat, p->table) == NULL) {
+        return KL_OK;
+    }
+    if (kl_loop_is_current(r->engine_loop->loop)) {
+        return KL_E_NEEDS_POOL;
+    }
+    return kl__workspace_watch(r->open->ws, p->table->id, true, err);
+}
+
 enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
     if (!kl_plan_is_write(s->bound.plan)) {
         return KL_OK;
@@ -437,6 +452,9 @@ enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, stru
     enum kl_rc rc = kl__migration_spans_request(r, s) ? check_request(r, cat, s, err) : KL_OK;
     if (rc == KL_OK) {
         rc = add_statement(&(struct check){r, cat, covered_user(s), uses, false, err}, s);
+    }
+    if (rc == KL_OK) {
+        rc = watch_all_users(r, cat, s, err);
     }
     kl_cat_release(cat);
     return rc;

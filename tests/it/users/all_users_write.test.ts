@@ -254,6 +254,15 @@ test('a migration in a transaction keeps the rows of every account, or fails', {
   assert.equal(await count(`${t} WHERE parts ->> 0 = _user || '.' || id`), 12);
 });
 
+test("a serializable write conflicts with a user's first row", { singleGroup: 'wide transaction' }, async () => {
+  const [t, wire] = [await notes(), await connect()];
+  await wire.rows('BEGIN ISOLATION LEVEL SERIALIZABLE');
+  await wire.rows(all(`UPDATE ${t} SET n = 1 WHERE n = 0`));
+  await root.ok(as(last, `INSERT INTO ${t} (id) VALUES (1)`));
+  await assert.rejects(wire.rows('COMMIT'), /40001/);
+  wire.close();
+});
+
 test('a copy into a SHARED table omits dropped users, so its source cannot be dropped', {
   singleGroup: 'wide transaction',
 }, async () => {
