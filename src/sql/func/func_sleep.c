@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #define SLEEPS_MAX 12
+#define UNTRUSTED_SLEEPS_MAX 9 /* the others are reserved for administrators and unrestricted service accounts */
 #define USER_SLEEPS_MAX 8
 #define CHECK_US 10000  /* interval between checks of the deadline and the cancellation flag */
 #define SECONDS_MAX 1e9 /* a longer sleep is equally endless, and would overflow */
@@ -18,15 +19,20 @@ static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 /* The sessions of the current sleeps, each borrowed until its sleep ends, or NULL. Protected by `lock`. */
 static const struct kl_session *sleepers[SLEEPS_MAX];
 
+static bool is_trusted(const struct kl_session *s) {
+    return kl_role_is_admin(s->actor_role) || (s->actor_role == KL_ROLE_SERVICE && s->acts_for_all);
+}
+
 /* Takes an entry of `sleepers`, and returns its position. Returns -1 if the server or the user has too many. */
 static int admit(const struct kl_session *session) {
-    int vacant = -1, own = 0;
+    int vacant = -1, own = 0, untrusted = 0;
     pthread_mutex_lock(&lock);
     for (int i = 0; i < SLEEPS_MAX; i++) {
         vacant = sleepers[i] == NULL ? i : vacant;
         own += sleepers[i] != NULL && kl_slice_eq(sleepers[i]->user, session->user);
+        untrusted += sleepers[i] != NULL && !is_trusted(sleepers[i]);
     }
-    vacant = own < USER_SLEEPS_MAX ? vacant : -1;
+    vacant = own < USER_SLEEPS_MAX && (is_trusted(session) || untrusted < UNTRUSTED_SLEEPS_MAX) ? vacant : -1;
     if (vacant >= 0) {
         sleepers[vacant] = session;
     }
@@ -64,8 +70,9 @@ enum kl_rc kl_func__sleep(KL_FUNC_ARGS) {
     }
     int position = admit(ev->session);
     if (position < 0) {
-        kl_fail(err, KL_E_RATE_LIMIT, "too many statements are sleeping: the limit is %d, and %d for one user",
-            SLEEPS_MAX, USER_SLEEPS_MAX);
+        kl_fail(err, KL_E_RATE_LIMIT,
+            "too many statements are sleeping: the limit is %d, %d for all users, and %d for one account", SLEEPS_MAX,
+            UNTRUSTED_SLEEPS_MAX, USER_SLEEPS_MAX);
         kl_err_hint(err, "Wait in the client instead.");
         return KL_E_RATE_LIMIT;
     }

@@ -142,18 +142,19 @@ describe('times and functions', { skip: Postgres.missing() }, () => {
       [users[7], ...users.slice(0, 7), ...users.slice(0, 7)].map((user) => Wire.connect(own, { user })),
     );
 
-    // Of 14 sleeps in reads and writes, two exceed the limit.
+    // Of 14 sleeps in reads and writes, five exceed the limit for users, which leaves some to administrators.
     const errors: string[] = [];
     const sleeps = sleepers.map(async (wire, i) => {
       const sql = i % 2 ? 'SELECT pg_sleep(1000)' : 'INSERT INTO notes VALUES (length(pg_sleep(1000)::text))';
       errors.push(...(await wire.exec(sql)).filter((m) => m.startsWith('E')));
     });
-    await eventually(async () => assert.deepEqual(errors, ['E 53400', 'E 53400']));
+    await eventually(async () => assert.deepEqual(errors, Array(5).fill('E 53400')));
+    await own.root().ok('SELECT pg_sleep(0.001)');
     await other.rows('INSERT INTO notes SELECT generate_series(1, 20000)');
     assert.equal(await other.value('SELECT count(*) FROM notes'), '20000');
 
     for (const wire of sleepers) (await Wire.open(own)).send(cancelRequest(wire.id, wire.key));
     await Promise.all(sleeps);
-    assert.deepEqual(errors.slice(2), Array(12).fill('E 57014'));
+    assert.deepEqual(errors.slice(5), Array(9).fill('E 57014'));
   });
 });
