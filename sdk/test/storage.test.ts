@@ -87,5 +87,53 @@ test('a corrupt write is reported, and later writes are sent', async (t) => {
   assert.deepEqual(queue.refused, []);
 });
 
+test('a write is not sent again after its key has expired, unless it has never reached the server', async (t) => {
+  const refused = () => Promise.reject(new TypeError('fetch failed', { cause: { code: 'ECONNREFUSED' } }));
+  const lost = () => new Promise<Response>(() => {});
+  const now = Date.now;
+  let hours = 0;
+  t.mock.method(Date, 'now', () => now() + hours * 3_600_000);
+
+  /** Fails the first of two writes. Returns the writes that are sent and refused after a later restart. */
+  async function restartAfter(delayHours: number, outcome: () => Promise<Response>) {
+    const [disk, sent] = [new Map<string, string>(), [] as string[]];
+    let copy: Map<string, string> | undefined;
+    let isWaiting = false; // the first client has stopped retrying
+    const send = t.mock.method(globalThis, 'fetch', async (_: unknown, init: { body?: string; headers?: object }) => {
+      if (!JSON.stringify(init.headers ?? {}).includes('restarted')) {
+        isWaiting = !!copy || outcome === lost;
+        return copy ? lost() : outcome();
+      }
+      sent.push(...(init.body?.match(/first|second/) ?? []));
+      return Response.json({ status: 'success', results: [{ row_count: 1 }] });
+    });
+    async function start(items: Map<string, string>, signature: string) {
+      const queue = createQueue();
+      const auth = Auth.jwt(`x.${btoa('{"sub":"u1"}')}.${signature}`);
+      const storage = await openAsyncStorage(createItems(items));
+      return { queue, client: createClient({ url: 'http://127.0.0.1:1', auth, queue, storage }) };
+    }
+    const { client } = await start(disk, 'x');
+    for (const body of ['first', 'second']) {
+      client.query('INSERT INTO t VALUES ($1)', [body]).catch(() => undefined);
+    }
+    await eventually(() => {
+      const stored = [...disk.values()].join();
+      assert.ok(send.mock.callCount() > 0 && stored.includes('second'));
+      assert.ok(outcome === lost || !stored.includes('sentAt'));
+      copy = new Map(disk);
+    });
+
+    hours += delayHours;
+    const { queue } = await start(copy!, 'restarted');
+    await eventually(() => assert.ok(isWaiting && sent.includes('second')));
+    send.mock.restore();
+    return [sent, queue.refused.map(({ request, error }) => [request.params, error.code])];
+  }
+  assert.deepEqual(await restartAfter(22, lost), [['first', 'second'], []]);
+  assert.deepEqual(await restartAfter(24, lost), [['second'], [[['first'], 'OUTCOME_UNKNOWN']]]);
+  assert.deepEqual(await restartAfter(1000, refused), [['first', 'second'], []]);
+});
+
 test('with the globals of React Native, offline writes survive a restart and are applied once', async (t) =>
   checkRestarts(t, await bundle(application, { format: 'iife' })));

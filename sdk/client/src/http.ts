@@ -147,7 +147,7 @@ export const isKeyless = (error: KalamError): boolean => !!(error as Partial<Sql
  * Returns true if no connection was established, so the request cannot have run. Node reports this, but browsers do
  * not.
  */
-const isUnsent = ({ cause }: KalamError): boolean =>
+export const isUnsent = ({ cause }: KalamError): boolean =>
   /CONNREFUSED|NOTFOUND|UNREACH|CONNECT_TIMEOUT/.test((cause as { cause?: { code?: string } })?.cause?.code ?? '');
 
 /** Returns true if a failed request may nevertheless have run. */

@@ -15,6 +15,8 @@ export interface Stored extends QueuedWrite {
   error?: KalamError;
   claimedBy?: string;
   claimedUntil?: number;
+  /** The time of the first attempt that may have reached the server. It is stored before that attempt. */
+  sentAt?: number;
   /** The COMMIT request and the response of a transaction that may have committed; see queued_transaction.ts. */
   attempt?: { path: string; body: SqlRequest; key: string; answer: SqlResponse };
 }

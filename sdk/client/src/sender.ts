@@ -1,16 +1,19 @@
 // Sends the writes of the outbox one at a time, in the order in which they were made, across all rows and tabs. Each
 // write has an idempotency key or is declared `repeatable`, so sending it twice is harmless. A tab claims the first
 // write for a limited time. If that tab closes, the claim expires and another tab continues.
+//
+// The server forgets a key after one day. A write that may have reached it that long ago is reported instead of sent.
 import { claims } from './auth.js';
 import type { Core } from './core.js';
 import type { Database } from './database.js';
 import { KalamError, notify } from './errors.js';
-import { isKeyless, mayHaveRun, newKey, pause, post } from './http.js';
+import { isKeyless, isUnsent, mayHaveRun, newKey, pause, post } from './http.js';
 import type { SqlResponse } from './messages.js';
 import type { QueueOptions } from './offline.js';
 import { packed, readWrite, Superseded, tablesOf, type Outbox, type Stored } from './outbox.js';
 import { sendInTransaction } from './queued_transaction.js';
 import { keysOf } from './rows.js';
+import type { Records } from './storage.js';
 import { toBody, withValues } from './uploads.js';
 import { rowRequest, writtenRow, type RowWrite, type Writes } from './writes.js';
 
@@ -18,12 +21,15 @@ import { rowRequest, writtenRow, type RowWrite, type Writes } from './writes.js'
 export const MAX_QUEUED = 1000;
 const CLAIM_MS = 5000; // how long a tab's claim on a write lasts; it is safe for two tabs to send the same write
 const MAX_DELAY_MS = 5000;
+const KEY_LIFETIME_MS = 23 * 3_600_000; // leaves an hour for delays and for changes of the clocks
 
 interface Claim {
   write: Stored;
   token: string;
   /** True if the write is no longer stored, and is sent only to obtain its response. */
   isRemoved?: boolean;
+  /** True if this claim has set `write.sentAt`. */
+  isFirst?: boolean;
 }
 
 /** Returns the columns that identify the row in a response. */
@@ -110,8 +116,9 @@ async function markRejected(
   const rejected = { ...revised, attempt: undefined, error: packed(error) };
   const isRemoved = later.some((other) => other.row!.kind === 'remove');
   const before = outbox.refused();
-  // After a unique violation, a row with this key may exist, so the changes that name the key are still sent.
-  const merged = later.filter((other) => other.row!.after || error.sqlstate !== '23505');
+  // If a row with this key may exist, the changes that name the key are still sent.
+  const mayExist = error.sqlstate === '23505' || error.code === 'OUTCOME_UNKNOWN';
+  const merged = later.filter((other) => other.row!.after || !mayExist);
   const dropped = [...merged, ...(before.length < MAX_QUEUED ? [] : before.slice(0, 1))];
   await outbox.change(
     [
@@ -156,23 +163,55 @@ export function createSender(
     }
     const token = await tokens.current();
     const owner = claims(token).sub ?? '';
-    return database.change('writes', async (all) => {
+    const take = async (all: Records, mayArrive: boolean): Promise<Claim | 'busy' | undefined> => {
       for (const id of await all.keys()) {
         const write = await readWrite(all, id, outbox.all());
         if (write.user === owner && !write.error) {
           if (write.claimedBy !== me && write.claimedUntil! > Date.now()) {
             return 'busy';
           }
-          if (database.isShared) {
+          const isFirst = mayArrive && !write.sentAt;
+          if (isFirst) {
+            write.sentAt = Date.now();
+          }
+          if (isFirst || database.isShared) {
             await all.put(id, claimed(write));
           }
-          return { write, token };
+          return { write, token, isFirst };
         }
       }
       // Another tab may have sent one of this tab's writes without announcing the response. Send the write again: its
       // idempotency key makes the server return the stored response.
       const write = outbox.all().find((one) => callers.has(one.key) && one.user === owner && !one.error);
-      return write && { write, token, isRemoved: true };
+      return write && { write: { sentAt: write.createdAt.getTime(), ...write }, token, isRemoved: true };
+    };
+    // If the storage is too full to record the time, the queue must still drain.
+    return database
+      .change('writes', (all) => take(all, globalThis.navigator?.onLine !== false), 'strict')
+      .catch(() => database.change('writes', (all) => take(all, false)));
+  }
+
+  /** Removes `sentAt` after a first attempt that has certainly not run, unless another tab has made one too. */
+  const markUnsent = ({ id }: Stored) =>
+    database.change('writes', async (all) => {
+      const stored = (await all.get(id!)) as Stored | undefined;
+      if (stored && (stored.claimedBy ?? me) === me) {
+        await all.put(id!, { ...stored, sentAt: undefined });
+      }
+    });
+
+  /** Throws `OUTCOME_UNKNOWN` if the server may have applied the write, and then forgotten its key. */
+  async function checkKey({ key, sentAt }: Stored, token: string): Promise<void> {
+    if (!sentAt || Date.now() - sentAt < KEY_LIFETIME_MS || callers.get(key)?.isRepeatable) {
+      return;
+    }
+    // Wait until the server is reachable, or else each later write would be attempted and expire in turn.
+    await post(servers, '/v1/api/sql', { sql: 'SELECT 1' }, { token }).catch(
+      (error) => isPermanent(error) || Promise.reject(error),
+    );
+    throw new KalamError('OUTCOME_UNKNOWN', 'the write may have been applied, and its idempotency key has expired', {
+      status: 409,
+      hint: 'Check the data, and then retry or discard the write.',
     });
   }
 
@@ -244,13 +283,16 @@ export function createSender(
   }
 
   /** Sends one write. Returns true if the outcome is final. Otherwise returns false or throws, and must be retried. */
-  async function send({ write, token, isRemoved }: Claim): Promise<boolean> {
+  async function send({ write, token, isRemoved, isFirst }: Claim): Promise<boolean> {
+    let hasResponse = false;
     try {
       if (write.row?.after) {
         throw new KalamError('NOT_FOUND', 'the write depends on a queued insert that returned no row', { status: 404 });
       }
+      await checkKey(write, token);
       await keys?.verify(write.request);
       const response = await sendIdempotent(write, token);
+      hasResponse = true;
       if (response.skipped) {
         await dequeue(write);
         return true;
@@ -275,6 +317,9 @@ export function createSender(
         notify(onConflict, await markRejected(outbox, write, error, nameOf), error);
       } else {
         uncertain = mayHaveRun(error) ? { key: write.key, error } : uncertain;
+        if (isFirst && !hasResponse && !write.attempt && (isUnsent(error) || [401, 429].includes(error.status))) {
+          await markUnsent(write).catch(() => undefined);
+        }
         await (error.status === 401 && tokens.renew(token));
         return false;
       }
