@@ -18,7 +18,8 @@ struct export {
     struct kl_buf out;
     struct kl_arena arena;
     int64_t drawn_ms;
-    bool has_warned; /* about the JSON value null */
+    bool has_warned;               /* about the JSON value null */
+    bool has_warned_about_content; /* of files and documents */
 };
 
 static void draw_progress(struct export *x) {
@@ -30,11 +31,25 @@ static void draw_progress(struct export *x) {
     }
 }
 
+/* Warns once if a row references a file or a document, whose content is stored outside the row. */
+static void warn_about_content(struct export *x, const json_t *row) {
+    for (size_t i = 0; !x->has_warned_about_content && i < x->pages.columns.n; i++) {
+        const struct kl_copy_column *c = &x->pages.columns.all[i];
+        if (kl_type_is_reference(c->type.id) && !json_is_null(json_array_get(row, i))) {
+            fprintf(stderr, "%sWarning: the export omits the content of files and documents, as in column \"%s\".\n",
+                isatty(STDERR_FILENO) ? "\r\x1b[K" : "", c->name);
+            x->has_warned_about_content = true;
+        }
+    }
+}
+
 static enum kl_rc next_row(struct export *x, const json_t **ret, struct kl_err *err) {
     if (x->pages.n_rows % 1024 == 0) {
         draw_progress(x);
     }
-    return kl_copy__next_row(&x->pages, ret, err);
+    KL_TRY(kl_copy__next_row(&x->pages, ret, err));
+    warn_about_content(x, *ret);
+    return KL_OK;
 }
 
 static bool starts_with_word(struct kl_slice text, const char *word) {

@@ -117,6 +117,18 @@ test('an export warns about a JSON null, which would not load', async () => {
   await server.stop();
 });
 
+test('an export warns that it omits the content of documents and files', async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  await server.root().all(`CREATE TABLE t (id INT PRIMARY KEY, d DOCUMENT, f FILE);
+    INSERT INTO t VALUES (1, '${2n ** 62n}'), (2, NULL)`);
+  await uploadOk(server.root(), "INSERT INTO t (id, f) VALUES (3, FILE('f'))", { f: 'text' });
+  assert.match(run(server, 'export', 't', 't.parquet').stderr, /omits the content .* column "d"/);
+  assert.match(run(server, 'export', 'SELECT d FROM t', 't.json').stderr, /omits the content .* column "d"/);
+  assert.match(run(server, 'export', 'SELECT f FROM t', 't.csv').stderr, /omits the content .* column "f"/);
+  assert.equal(run(server, 'export', 't WHERE id = 2', 't.csv').stderr, '');
+});
+
 test('an export of a table or a query has all its rows', async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
