@@ -151,6 +151,7 @@ enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_liv
     const struct kl_session *session, struct kl_live__query **ret, struct kl_err *err) {
     struct kl_session rebind_session = *session;
     rebind_session.ns = q->ns_len > 0 ? query_ns(q) : session->ns;
+    rebind_session.time = q->plan->time;
     struct kl_buf text;
     kl_buf_init(&text, 2 * KL_LIVE__QUERY_MAX);
     kl_live__query_text(q, &text);
@@ -244,6 +245,7 @@ struct kl_session kl_live__session_of(
 struct kl_session kl_live__query_session(const struct kl_live__query *q) {
     struct kl_session session = kl_live__session_of(
         kl_live__query_user(q), (enum kl_role)q->role, q->acts_for_all, q->by_agent, query_claims(q));
+    session.time = q->plan->time;
     if (q->delegate_len > 0) {
         session.actor = query_delegate(q);
     }

@@ -98,8 +98,8 @@ static void sync_with_engine(struct kl_pgwire *s, kl_pgwire__step *start) {
     }
 }
 
-/* Starts a subscription as the session's current role. Unqualified names are resolved with the session's
- * search_path. */
+/* Starts a subscription as the session's current role, in its time zone. Unqualified names are resolved with the
+ * session's search_path. */
 static void start_query(struct kl_pgwire *s, enum kl_pgwire_feed feed, struct kl_pgwire_subscription u) {
     struct kl_slice role = kl_pgwire__current(s)->role;
     struct kl_buf text = {0};
@@ -113,6 +113,7 @@ static void start_query(struct kl_pgwire *s, enum kl_pgwire_feed feed, struct kl
         u.topic = KL_SLICE_NONE;
     }
     u.ns = kl_pgwire__namespace(s);
+    u.time = kl_session_time(&s->caller);
     s->options.ops->subscribe(s->options.ctx, feed, &u);
     kl_buf_deinit(&text);
 }

@@ -125,6 +125,7 @@ struct kl_pgwire_subscription {
     struct kl_slice topic; /* topic to read instead of running `sql`, if a topic with this name exists */
     struct kl_slice sql, ns;
     struct kl_params params;
+    struct kl_time_settings time;
     bool snapshot;
 };
 

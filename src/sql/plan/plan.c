@@ -17,7 +17,7 @@ struct allocation {
 };
 
 struct kl_time_settings kl_sql__plan_time(const struct kl_sql_ctx *ctx) {
-    return ctx->live ? KL_TIME_DEFAULTS : kl_session_time(ctx->session);
+    return kl_session_time(ctx->session);
 }
 
 struct kl_plan *kl_sql__plan_new(enum kl_plan_kind kind, const struct kl_sql_ctx *ctx) {

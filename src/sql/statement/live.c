@@ -420,8 +420,9 @@ static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query
             err, KL_E_UNSUPPORTED, "a subscription must read a table; the result of this query can never change");
     }
     plan->uses = q->uses;
-    plan->is_window = q->uses & KL_USES_CLOCK && q->kind == KL_PLAN_SELECT && q->table && reads_window(q->select) &&
-                      !(q->policy_filter && q->policy_filter->uses & KL_USES_CLOCK);
+    /* A local time does not advance steadily, so its next effect on the result cannot be predicted. */
+    plan->is_window = kl_time_is_utc(plan->time) && q->uses & KL_USES_CLOCK && q->kind == KL_PLAN_SELECT && q->table &&
+                      reads_window(q->select) && !(q->policy_filter && q->policy_filter->uses & KL_USES_CLOCK);
     plan->n_values = q->n_values;
     plan->derived = q->derived;
     plan->n_derived = q->n_derived;

@@ -6,6 +6,7 @@ import { Postgres } from '../lib/pg.js';
 import { compareNative } from '../lib/pgnative.js';
 import { type Pair, same, ServerPair } from '../lib/pgpair.js';
 import { describe, test } from '../lib/test.js';
+import { brief, query, Wire } from '../lib/wire.js';
 
 const ZONES = ["'America/New_York'", "'Australia/Lord_Howe'", "'UTC'", '5.75', "'America/Santiago'"];
 
@@ -141,6 +142,40 @@ describe('time settings', { skip: Postgres.missing() }, () => {
     });
     assert.equal(String(here.rows), '2024-07-01 12:00:00+02,{"2024-01-01 00:00:00+01"}');
     assert.deepEqual(here.rows, there.rows);
+  });
+
+  test('a subscription follows the zone, even after it is planned again, but its policy does not', async () => {
+    const root = servers.server.root();
+    await servers.server.createUser('reader');
+    await root.all(`CREATE SHARED TABLE live.t (id int PRIMARY KEY, z timestamptz);
+      CREATE POLICY p ON live.t USING (z::date < '2024-01-02')`);
+    const sources = [
+      "id FROM live.t WHERE z::date = '2024-01-02'",
+      "id FROM live.t WHERE z >= '2024-01-02'",
+      'max(id) AS id FROM live.t WHERE extract(day FROM z) = 2',
+      "id FROM live.t WHERE z >= TIMESTAMPTZ '2024-01-01 15:00Z'",
+    ];
+    for (const [i, source] of sources.entries()) {
+      const insert = (id: number, z: string) => root.ok(`INSERT INTO live.t VALUES (${id}, '${z}')`);
+      await root.ok('DELETE FROM live.t WHERE true');
+      await insert(1, '2024-01-01 20:00Z');
+      await insert(9, '2024-01-02 01:00Z');
+      const db = await Wire.connect(servers.server, { user: 'token', password: servers.server.rootToken() });
+      await db.rows("SET TIME ZONE 'Asia/Tokyo'; SET ROLE reader");
+      db.send(query(`SUBSCRIBE TO SELECT ${source}`));
+      const nextId = async (): Promise<string> => {
+        const event = brief((await db.until('D')).at(-1)!);
+        return /"id":"?(\w+)/.exec(event)?.[1] ?? nextId();
+      };
+      assert.equal(await nextId(), '1', source);
+      await root.ok(`ALTER TABLE live.t ADD c${i} int`);
+      await insert(3, '2024-01-01 14:00Z');
+      await insert(2, '2024-01-01 16:00Z');
+      let id = '1';
+      while (id === '1') id = await nextId();
+      assert.equal(id, '2', source);
+      db.close();
+    }
   });
 
   test('IntervalStyle applies to every text form', async () => {
