@@ -12,6 +12,11 @@ struct keys {
     struct kl_grouping *to;
     bool in_group_by;
     uint64_t added; /* mask of the keys that were named since it was last cleared */
+    /* PostgreSQL treats equal outputs as separate keys. The remaining fields detect when that changes the result. */
+    uint64_t aliased;             /* mask of the keys that were named through different outputs */
+    uint64_t in_sets;             /* mask of the keys that were named in ROLLUP, CUBE or GROUPING SETS */
+    bool is_in_set;               /* true while such an item is being bound */
+    size_t aliases[SET_KEYS_MAX]; /* the `alias` with which each key was added */
 };
 
 /* ---- keys ---- */
@@ -36,11 +41,18 @@ const struct kl_expr *kl_sql__repeated_output(
     return NULL;
 }
 
-static enum kl_rc add_key(struct keys *k, const struct kl_expr *e, struct kl_err *err) {
+/* Adds a key. `alias` is the index of the output that names it if an earlier output is equal, and otherwise 0. */
+static enum kl_rc add_key(struct keys *k, const struct kl_expr *e, size_t alias, struct kl_err *err) {
     struct kl_grouping *g = k->to;
     size_t i = k->in_group_by ? kl_sql__find_key(g, e) : g->n_keys;
     KL_TRY(kl_sql__work(k->in_group_by ? i * e->size : 1, err));
-    k->added |= i < SET_KEYS_MAX ? (uint64_t)1 << i : 0;
+    if (i < SET_KEYS_MAX) {
+        uint64_t bit = (uint64_t)1 << i;
+        k->aliases[i] = i == g->n_keys ? alias : k->aliases[i];
+        k->added |= bit;
+        k->aliased |= k->aliases[i] != alias ? bit : 0;
+        k->in_sets |= k->is_in_set ? bit : 0;
+    }
     if (i == g->n_keys) {
         g->keys = kl_sql__grow_list(k->b->eb.arena, g->keys, g->n_keys, sizeof(*g->keys));
         if (g->keys == NULL) {
@@ -51,20 +63,32 @@ static enum kl_rc add_key(struct keys *k, const struct kl_expr *e, struct kl_err
     return kl_type_check_comparable(e->type, err);
 }
 
-/* Returns the output column that an unqualified name refers to, or NULL. Sets *ret_twice if a different output has the
- * same name. */
-static const struct kl_expr *named_output(const struct kl_select *sel, const PgQuery__Node *n, bool *ret_twice) {
+/* Returns the output column that an unqualified name refers to, or NULL. Sets *ret_index to that of the first output
+ * with the name, and *ret_twice if a different output has the same name. */
+static const struct kl_expr *named_output(
+    const struct kl_select *sel, const PgQuery__Node *n, size_t *ret_index, bool *ret_twice) {
     bool bare = n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && n->column_ref->n_fields == 1;
     const char *name = bare ? kl_pg__string(n->column_ref->fields[0]) : NULL;
     const struct kl_expr *found = NULL;
+    *ret_index = 0;
     *ret_twice = false;
     for (size_t i = 0; name != NULL && i < sel->n_output; i++) {
         if (kl_slice_eq_str(sel->cols[i].name, name)) {
             *ret_twice |= found != NULL && !kl_sql__same_expr(found, sel->output[i]);
+            *ret_index = found == NULL ? i : *ret_index;
             found = sel->output[i];
         }
     }
     return found;
+}
+
+/* Returns true if the output at `index` equals an earlier one. */
+static bool repeats_output(const struct kl_select *sel, size_t index) {
+    size_t i = 0;
+    while (i < index && !kl_sql__same_expr(sel->output[i], sel->output[index])) {
+        i++;
+    }
+    return i < index;
 }
 
 /* Binds a position, a name, an expression or a row. In GROUP BY, a name refers to an input column before an output
@@ -74,6 +98,7 @@ static enum kl_rc bind_key(struct keys *k, const PgQuery__Node *n, struct kl_err
     const char *clause = k->in_group_by ? "GROUP BY" : "DISTINCT ON";
     int at = kl_sql__at(b, kl_pg__leftmost(n));
     struct kl_expr *e;
+    size_t index;
     bool twice;
     if (k->in_group_by && kl_sql__is_row(n) &&
         n->row_expr->row_format == PG_QUERY__COERCION_FORM__COERCE_IMPLICIT_CAST) {
@@ -82,7 +107,7 @@ static enum kl_rc bind_key(struct keys *k, const PgQuery__Node *n, struct kl_err
         }
         return KL_OK;
     }
-    const struct kl_expr *output = named_output(k->sel, n, &twice);
+    const struct kl_expr *output = named_output(k->sel, n, &index, &twice);
     if (n->node_case == PG_QUERY__NODE__NODE_A_CONST) {
         if (!kl_pg__is_integer(n)) {
             return kl_fail_at(err, KL_E_INVALID_SQL, at, "non-integer constant in %s", clause);
@@ -92,10 +117,11 @@ static enum kl_rc bind_key(struct keys *k, const PgQuery__Node *n, struct kl_err
             return kl_fail_state_at(err, KL_E_EXEC, KL_STATE_INVALID_COLUMN_REFERENCE, at,
                 "%s position %d is not in select list", clause, position);
         }
-        output = k->sel->output[position - 1];
+        index = (size_t)position - 1;
+        output = k->sel->output[index];
     } else if (output != NULL && k->in_group_by && kl_sql__bind_expr(b, n, &e, NULL) == KL_OK &&
                e->flags & KL_EXPR_ROW) {
-        return add_key(k, e, err);
+        return add_key(k, e, 0, err);
     } else if (twice) {
         return kl_fail_state_at(
             err, KL_E_EXEC, KL_STATE_AMBIGUOUS_COLUMN, at, "%s \"%s\" is ambiguous", clause, kl_sql__output_name(n));
@@ -106,10 +132,11 @@ static enum kl_rc bind_key(struct keys *k, const PgQuery__Node *n, struct kl_err
             return kl_fail_state_at(err, KL_E_EXEC, KL_STATE_GROUPING_ERROR, at,
                 "window and aggregate functions are not allowed in GROUP BY");
         }
-        return add_key(k, output, err);
+        KL_TRY(kl_sql__work(index * output->size, err));
+        return add_key(k, output, repeats_output(k->sel, index) ? index : 0, err);
     }
     KL_TRY(kl_sql__bind_expr(b, n, &e, err));
-    return add_key(k, e, err);
+    return add_key(k, e, 0, err);
 }
 
 bool kl_sql__is_plain_distinct(const PgQuery__SelectStmt *s) {
@@ -123,7 +150,7 @@ enum kl_rc kl_sql__bind_distinct(
     struct keys k = {.b = b, .sel = sel, .to = g};
     bool is_plain = kl_sql__is_plain_distinct(s);
     for (size_t i = 0; i < (is_plain ? sel->n_output : s->n_distinct_clause); i++) {
-        KL_TRY(is_plain ? add_key(&k, sel->output[i], err) : bind_key(&k, s->distinct_clause[i], err));
+        KL_TRY(is_plain ? add_key(&k, sel->output[i], 0, err) : bind_key(&k, s->distinct_clause[i], err));
     }
     return KL_OK;
 }
@@ -191,6 +218,7 @@ enum kl_rc kl_sql__bind_group_by(
     bool has_several = false;
     for (size_t i = 0; i < s->n_group_clause; i++) {
         struct sets item = {0}, product = {0};
+        k.is_in_set = s->group_clause[i]->node_case == PG_QUERY__NODE__NODE_GROUPING_SET;
         KL_TRY(expand_item(&k, s->group_clause[i], &item, err));
         has_several |= item.n > 1;
         if (all.n * item.n > SETS_MAX || (has_several && g->n_keys > SET_KEYS_MAX)) {
@@ -202,6 +230,11 @@ enum kl_rc kl_sql__bind_group_by(
             KL_TRY(s->group_distinct && has_set(&product, set) ? KL_OK : add_set(&k, &product, set, err));
         }
         all = product;
+    }
+    if (has_several && k.aliased & k.in_sets) {
+        kl_fail(err, KL_E_UNSUPPORTED, "grouping sets cannot use two output columns that have the same expression");
+        kl_err_hint(err, "Define the two columns in a subquery in FROM.");
+        return KL_E_UNSUPPORTED;
     }
     if (all.n > 1) {
         g->sets = all.list;
