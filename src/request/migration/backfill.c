@@ -63,12 +63,13 @@ static bool has_word(const char *text, const char *word) {
     return false;
 }
 
-/* Adds the columns that the functions of the table's UPDATE triggers name. */
-static void add_triggers(struct kl__backfills *list, const struct kl__run *r, const struct kl_table *t) {
+/* Adds the columns that the functions of the table's triggers for `event` name. */
+static void add_triggers(
+    struct kl__backfills *list, const struct kl__run *r, const struct kl_table *t, unsigned event) {
     struct kl_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
     for (size_t i = 0; i < t->n_triggers; i++) {
         const struct kl_trigger *trigger = &t->triggers[i];
-        bool fires = trigger->type & KL_TRIGGER_UPDATE && !trigger->is_disabled;
+        bool fires = trigger->type & event && !trigger->is_disabled;
         const struct kl_function *f = fires ? kl_cat_function(cat, trigger->function, "") : NULL;
         for (size_t k = 0; f != NULL && k < t->n_cols; k++) {
             if (has_word(f->definition, t->cols[k].name)) {
@@ -165,10 +166,12 @@ static void list_sources(
     if (p->kind == KL_PLAN_INSERT && is_user_table(p->table)) {
         add_conflict(list, p->table, p->insert->conflict);
     } else if (p->kind == KL_PLAN_UPDATE && is_user_table(p->table) && list->n > 0) {
-        add_triggers(list, r, p->table);
+        add_triggers(list, r, p->table, KL_TRIGGER_UPDATE);
         if ((p->uses | (p->write->query != NULL ? p->write->query->uses : 0)) & KL_USES_STATEMENTS) {
             add_all_columns(list, p->table); /* a function can read any of them */
         }
+    } else if (p->kind == KL_PLAN_DELETE && is_user_table(p->table) && list->n > 0) {
+        add_triggers(list, r, p->table, KL_TRIGGER_DELETE);
     }
 
     if (list->n > 0) {
@@ -331,9 +334,18 @@ static bool only_assigns(const struct kl_routine *routine, const struct kl_colum
     return assigns;
 }
 
+/* Returns true if the current statement is an ordinary write of the caller's own rows, whose triggers are meant to see
+ * only that partition. */
+static bool writes_own_rows(const struct kl__run *r) {
+    const struct kl__stmt *s = &r->stmts[r->current];
+    return s->is_bound && kl_plan_is_dml(s->bound.plan) && is_user_table(s->bound.plan->table) &&
+           !kl__backfill_may_be_partial(r, s->bound.plan);
+}
+
 enum kl_rc kl__backfill_note_query(
     struct kl__run *r, const struct kl_routine *routine, const struct kl_plan *p, struct kl_err *err) {
-    if (p->kind != KL_PLAN_SELECT || p->access.pk != NULL || routine->is_trigger || !has_implicit_user(r)) {
+    if (p->kind != KL_PLAN_SELECT || p->access.pk != NULL || !has_implicit_user(r) ||
+        (routine->is_trigger && writes_own_rows(r))) {
         return KL_OK;
     }
 

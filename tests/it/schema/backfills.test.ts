@@ -62,6 +62,15 @@ test('statements that name their users or their row leave no record', async () =
   await root.ok('DROP TABLE t');
 });
 
+test("a trigger's query leaves no record after an ordinary write of the caller's rows", async () => {
+  await setUp();
+  await db.rows(`CREATE FUNCTION count_rows() RETURNS trigger LANGUAGE plpgsql
+      AS $$ DECLARE n int; BEGIN SELECT count(*) INTO n FROM t; INSERT INTO copies VALUES (n); RETURN NULL; END $$;
+    CREATE TRIGGER count_rows AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION count_rows()`);
+  await root.ok('INSERT INTO t VALUES (2)');
+  await root.ok('DROP TABLE t');
+});
+
 for (const clause of ['', 'RETURNING id']) {
   test(`a failed backfill over all users prevents the drop until it succeeds ${clause}`, async () => {
     await setUp();
@@ -116,6 +125,20 @@ for (const script of [
     'CREATE TRIGGER sync BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION sync()',
     'UPDATE t SET unused = unused',
     'DROP TRIGGER sync ON t',
+  ],
+  [
+    `CREATE FUNCTION copy_all() RETURNS trigger LANGUAGE plpgsql AS $$ DECLARE r record; BEGIN
+      FOR r IN SELECT * FROM t LOOP INSERT INTO copies VALUES (r.old); END LOOP; RETURN NULL; END $$`,
+    'CREATE SHARED TABLE versions (n INT PRIMARY KEY)',
+    'CREATE TRIGGER copy_all AFTER INSERT ON versions FOR EACH ROW EXECUTE FUNCTION copy_all()',
+    'INSERT INTO versions VALUES (1) /* kalam: migration */',
+  ],
+  [
+    `CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql
+      AS $$ BEGIN INSERT INTO copies VALUES (OLD.old); RETURN NULL; END $$`,
+    'CREATE TRIGGER keep AFTER DELETE ON t FOR EACH ROW EXECUTE FUNCTION keep()',
+    'DELETE FROM t WHERE id > 0',
+    'DROP TRIGGER keep ON t',
   ],
   ['CREATE TEMP TABLE saved AS SELECT * FROM t'],
   ['SELECT * INTO rejected FROM t'],
