@@ -7,7 +7,7 @@
  *
  * With sharding, a SHARED row is written first, and a second commit closes the stream. The row's commit includes an
  * idempotency record with the stream's id as its name, the digest of the final append, and the number of earlier
- * appends as its response.
+ * appends as its response. A stream that is created closed has no id yet, so a request from another group supplies one.
  *
  * UPDATE and INSERT are separate attempts, because INSERT .. ON CONFLICT would need values for the other NOT NULL
  * columns even if the row exists. */
@@ -90,7 +90,7 @@ static enum kl_rc close_stream(
     row->is_missing = matched == 0;
     row->is_stale = false;
     if (row->is_split && !row->is_missing) {
-        row->needs_close = row->write->kind == KL_DURABLE_CREATE; /* a stream that does not exist yet has no id */
+        row->needs_close = row->write->kind == KL_DURABLE_CREATE && row->read.id == 0; /* it is never sent again */
         return row->needs_close ? KL_OK : record_content(row, w, err);
     }
     enum kl_rc rc = row->is_missing ? KL_OK : kl__durable_apply(row->write, w, &row->read, err);

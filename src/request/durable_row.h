@@ -22,6 +22,8 @@ struct kl_durable_row {
      * returned KL_E_UNCHANGED */
     bool needs_close;
     bool is_split; /* output: the row is SHARED, so Raft groups other than 0 must use kl_durable_row_send */
+    /* input of kl_durable_row_send: replaces the id of a new stream, and is the same for all attempts of a request */
+    uint64_t nonce;
     /* private fields */
     struct kl_durable_write *write;
     uint32_t table;

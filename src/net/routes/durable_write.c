@@ -252,7 +252,9 @@ static void end_write(struct kl_net__stream_write *w, enum kl_rc rc) {
 /* Resolves the target row. The stream has the effect of an upsert, so a restricted user needs an entry for that. */
 static enum kl_rc find_row(struct kl_net__stream_write *w) {
     struct kl_net__request *r = w->request;
+    uint64_t nonce = w->row.nonce != 0 ? w->row.nonce : kl_random_u64() | 1;
     enum kl_rc rc = kl_durable_row_find(kl_net__engine(r), &w->write, &r->arena, &w->row);
+    w->row.nonce = nonce;
     if (rc != KL_OK && rc != KL_E_NOMEM && kl_user_statements_restrict(kl_net__engine(r), &r->session)) {
         /* An invalid target fails like an unlisted one. */
         KL_TRY(kl_user_statements_check_text(

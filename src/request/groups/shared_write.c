@@ -60,8 +60,9 @@ void kl_durable_row_send(struct kl_engine *e, struct kl_durable_row *row, struct
     kl_buf_varint(&c.request, x->parts == &row->upsert ? ROW_UPSERT : kind);
     kl_buf_lstr(&c.request, x->role);
     kl_buf_lstr(&c.request, kl_slice_str(row->write->path));
-    kl_buf_varint(&c.request, row->write->kind == KL_DURABLE_CREATE);
-    kl_buf_varint(&c.request, row->read.id);
+    bool creates = row->write->kind == KL_DURABLE_CREATE;
+    kl_buf_varint(&c.request, creates);
+    kl_buf_varint(&c.request, creates ? row->nonce : row->read.id);
     kl_buf_varint(&c.request, row->read.tail.appends);
     kl_buf_lstr(&c.request, row->write->body);
     kl_buf_lstr(&c.request, row->content);
@@ -163,6 +164,9 @@ static enum kl_rc serve_row(struct served *v, uint64_t kind, struct kl_err *err)
     enum kl_rc rc = v->run(v->engine, &v->exec, err);
     v->exec.parts = NULL;
     v->exec.commit_hook = NULL;
+    if (rc == KL_OK && kl_fault_check("shared_write.respond", err) != KL_OK) {
+        return kl_fail(err, KL_E_COMMIT_UNKNOWN, "the response was lost");
+    }
     kl_buf_varint(&v->result, rc == KL_E_UNCHANGED);
     kl_buf_varint(&v->result, row.is_missing);
     kl_buf_varint(&v->result, row.needs_close);

@@ -281,6 +281,18 @@ describe('two groups', { concurrency: false }, () => {
     assert.equal(await ann.value('SELECT id FROM a.u WHERE id = 300'), 300);
   });
 
+  test('a stream that is created closed writes its SHARED row once, although the response is lost', async () => {
+    await zero.root().all(`CREATE SHARED TABLE a.answers (id INT PRIMARY KEY, body TEXT, writes INT DEFAULT 0);
+      CREATE FUNCTION a.count() RETURNS trigger LANGUAGE plpgsql
+        AS $$ BEGIN NEW.writes = NEW.writes + 1; RETURN NEW; END $$;
+      CREATE TRIGGER count BEFORE INSERT OR UPDATE ON a.answers FOR EACH ROW EXECUTE FUNCTION a.count()`);
+    zeroEnv.KALAMDB_FAULT = 'shared_write.respond:1';
+    await zero.restart();
+    await untilReady();
+    await new Streams(one, ann.token!).create('into/a.answers/body/1', 'text', CLOSE);
+    assert.deepEqual(await ann.rows('SELECT body, writes FROM a.answers'), [['text', 1]]);
+  });
+
   test('the node that receives a login hashes its password', async () => {
     const login = async (node: Server, password: string) =>
       (await through(node, ann).post('/v1/api/auth/login', { user: 'ann', password })).status;
