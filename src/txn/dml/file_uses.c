@@ -15,6 +15,7 @@
 #include "storage/quota/file_records.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/module.h"
+#include "storage/writer/shard_map.h"
 #include "txn/dml/dml.h"
 
 #define RECORD_BYTES ((size_t)64 << 10)
@@ -187,9 +188,18 @@ static bool selects_literal(const struct kl_plan *p, size_t column) {
     return false;
 }
 
+static bool has_documents(const struct kl_table *t) {
+    bool has = false;
+    for (size_t i = 0; !has && i < t->n_cols; i++) {
+        has = t->cols[i].type.id == KL_T_DOCUMENT;
+    }
+    return has;
+}
+
 /* Rejects an id that comes from another table, because its content would not follow it. A query can read ids from any
  * partition or file. Other statements, such as that of a trigger, are checked against the user's and the shared
- * documents. */
+ * documents. If another Raft group stores those, only a backend or an administrator, who may be loading a dump, can
+ * supply an id. */
 static enum kl_rc reject_copied_document(struct kl__dml *d, const struct kl_column *c, int64_t id) {
     const struct kl_bound *bound = d->cmd->bound;
     if (bound != NULL && bound->plan->write != NULL && bound->plan->write->query != NULL &&
@@ -197,7 +207,7 @@ static enum kl_rc reject_copied_document(struct kl__dml *d, const struct kl_colu
         return reject_document(d, c);
     }
 
-    const struct kl_engine *e = d->writer->engine;
+    struct kl_engine *e = d->writer->engine;
     const struct kl_slice user = d->cmd->ctx->session->user;
     for (size_t i = 0; i < kl_cat_n_tables(d->writer->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(d->writer->cat, i);
@@ -205,6 +215,9 @@ static enum kl_rc reject_copied_document(struct kl__dml *d, const struct kl_colu
             continue;
         }
         const struct kl_scope scope = kl_table_scope(t, user, e->user_shards);
+        if (d->cmd->ctx->session->actor_role <= KL_ROLE_USER && !kl__owns_shard(e, scope.shard) && has_documents(t)) {
+            return reject_document(d, c);
+        }
         struct kl_pinned size = {0};
         struct kl_key key;
         kl_file_column_key_document_size(&key, &scope, t->id, id);

@@ -281,6 +281,20 @@ describe('two groups', { concurrency: false }, () => {
     assert.equal(await ann.value('SELECT id FROM a.u WHERE id = 300'), 300);
   });
 
+  test("a user cannot copy a document's id to a table in another group", async () => {
+    await zero.root().all(`CREATE USER TABLE a.pages (id INT PRIMARY KEY, content DOCUMENT);
+      CREATE SHARED TABLE a.wiki (id INT PRIMARY KEY, content DOCUMENT); CREATE POLICY anyone ON a.wiki USING (true)`);
+    const insert = (table: string, id: number) => `INSERT INTO a.${table} VALUES (${id}, '${2n ** 62n}')`;
+    const ben = await one.createUser('ben');
+    const own = await zero.root().value("SELECT shard_id FROM system.users WHERE user_id = 'ben'");
+    await zero.root().sql(`CLUSTER MOVE SHARD ${own} TO GROUP 1`);
+    await ben.fail(insert('wiki', 1), undefined, /another document/);
+    await ben.fail(insert('pages', 1), undefined, /another document/);
+    await ann.ok(insert('wiki', 2));
+    await zero.root().ok(`EXECUTE AS USER 'ben' (${insert('pages', 2)})`);
+    if (own !== shard) await zero.root().ok(`CLUSTER MOVE SHARD ${own} TO GROUP 0`);
+  });
+
   test('a stream that is created closed writes its SHARED row once, although the response is lost', async () => {
     await zero.root().all(`CREATE SHARED TABLE a.answers (id INT PRIMARY KEY, body TEXT, writes INT DEFAULT 0);
       CREATE FUNCTION a.count() RETURNS trigger LANGUAGE plpgsql
