@@ -142,10 +142,10 @@ enum kl_rc kl_auth_may_drop(enum kl_role role, const struct kl_table *t, struct 
  * includes `verb` ("read" or "write"), and a hint may explain how to grant access. */
 static enum kl_rc deny(enum kl_role role, const struct kl_table *t, const char *verb, struct kl_err *err) {
     if (kl_table_is_shared(t)) {
+        const char *prefix = strcmp(verb, "write") == 0 ? "Access denied: " : ""; /* the API specifies that message */
         kl_fail(err, KL_E_PERMISSION_DENIED,
-            "Permission denied: Access denied: Role '%s' cannot access table '%s.%s'. Shared table "
-            "%s denied (access_level=%s)",
-            title(role), t->ns, t->name, verb, kl_access_name(t->options.access));
+            "Permission denied: %sRole '%s' cannot access table '%s.%s'. Shared table %s denied (access_level=%s)",
+            prefix, title(role), t->ns, t->name, verb, kl_access_name(t->options.access));
         if (kl_table_has_accounts(t)) {
             kl_err_hint(err, "Copy what users may see to a table of profiles, or use a SECURITY DEFINER function.");
         } else if (!kl_table_is_for_admins(t)) {
@@ -157,8 +157,8 @@ static enum kl_rc deny(enum kl_role role, const struct kl_table *t, const char *
         }
         return KL_E_PERMISSION_DENIED;
     }
-    kl_fail(err, KL_E_PERMISSION_DENIED, "Permission denied: Access denied: Role '%s' cannot access table '%s.%s'",
-        title(role), t->ns, t->name);
+    kl_fail(err, KL_E_PERMISSION_DENIED, "Permission denied: Role '%s' cannot access table '%s.%s'", title(role), t->ns,
+        t->name);
     if (role == KL_ROLE_ANONYMOUS && kl_table_has_owners(t)) {
         kl_err_hint(err, NO_PARTITION_HINT);
     }

@@ -104,7 +104,8 @@ static void permissions(void **state) {
     db_as("u", KL_ROLE_USER);
     RUN("SELECT * FROM app.messages");
     RUN("SELECT * FROM app.public");
-    FAILS("SELECT * FROM app.private", KL_E_PERMISSION_DENIED, "Role 'User' cannot access table 'app.private'");
+    FAILS("SELECT * FROM app.private", KL_E_PERMISSION_DENIED,
+        "Permission denied: Role 'User' cannot access table 'app.private'");
     FAILS("SELECT nope FROM app.private", KL_E_PERMISSION_DENIED, ""); /* permissions are checked before column names */
     FAILS("INSERT INTO app.public VALUES (1)", KL_E_PERMISSION_DENIED, "");
     FAILS("DELETE FROM app.public WHERE true", KL_E_PERMISSION_DENIED, "");
