@@ -118,9 +118,10 @@ struct kl_live_subscribe {
     bool deltas;        /* the client holds all rows, so an update may be relative to the previous version */
     bool keeps_rows;    /* the client keeps the rows of the subscription with this id, and accepts differences */
     struct kl_params params;
-    struct kl_slice client_ip; /* address for the audit log; empty if unknown */
-    bool from_number;          /* `from` was sent as a number, so it may have been rounded to a double */
-    bool is_server_sql;        /* as in struct kl_exec */
+    struct kl_time_settings time; /* applies to the query, but not to its policies */
+    struct kl_slice client_ip;    /* address for the audit log; empty if unknown */
+    bool from_number;             /* `from` was sent as a number, so it may have been rounded to a double */
+    bool is_server_sql;           /* as in struct kl_exec */
 };
 /* Starts a subscription, replacing any with the same id on this connection. The response is queued as a
  * subscription_ack or error frame. */

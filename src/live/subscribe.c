@@ -1,7 +1,6 @@
 /* Handles subscribe and unsubscribe requests, including the checks before a subscription starts. Everything here runs
  * on the client's event loop. */
 #include "live/internal.h"
-#include "live/time_zone.h"
 #include "request/groups/home.h"
 #include "request/user_statements.h"
 #include "storage/writer/closed_tables.h"
@@ -139,8 +138,8 @@ static void report_failure(struct kl_live_client *c, const struct kl_live_subscr
 }
 
 /* Binds the request's query and creates its subscription. The caller owns both. */
-static enum kl_rc bind_sub(struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_time_settings time,
-    struct kl_live__sub **ret, struct kl_live__query **ret_query, struct kl_err *err) {
+static enum kl_rc bind_sub(struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_live__sub **ret,
+    struct kl_live__query **ret_query, struct kl_err *err) {
     struct kl_engine *e = c->hub->live->engine;
     if (!req->is_server_sql && !c->by_backend_agent) {
         struct kl_session caller = kl_live__client_session(c);
@@ -153,7 +152,7 @@ static enum kl_rc bind_sub(struct kl_live_client *c, const struct kl_live_subscr
     struct kl_session session;
     struct kl_slice as, sql;
     KL_TRY(kl_live__act_as(c, req, &arena, &session, &as, &sql, err));
-    session.time = time;
+    session.time = req->time;
 
     struct kl_live__query *q;
     struct kl_live_subscribe in_text;
@@ -198,9 +197,9 @@ uint32_t kl_live_max_per_user(const struct kl_live *l) { return l->options.max_p
 
 uint32_t kl_live_max_per_connection(const struct kl_live *l) { return l->options.max_per_connection; }
 
-/* Starts a subscription with these time settings. `o` is its observer, or NULL. */
-static void subscribe(struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_live_observer *o,
-    struct kl_time_settings time) {
+void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe *req) { kl_live_observe(c, req, NULL); }
+
+void kl_live_observe(struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_live_observer *o) {
     atomic_store_explicit(&c->active_cs, kl_live__now_cs(c->hub->live), memory_order_relaxed);
     if (!check_request(c, req)) {
         return;
@@ -211,7 +210,7 @@ static void subscribe(struct kl_live_client *c, const struct kl_live_subscribe *
     struct kl_err err;
     kl_err_clear(&err);
     kl_auto_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->hub->live->engine));
-    enum kl_rc rc = bind_sub(c, req, time, &s, &q, &err);
+    enum kl_rc rc = bind_sub(c, req, &s, &q, &err);
     if (rc == KL_OK && o != NULL && (rc = kl_live__observer_bind(o, s, &q, &err)) != KL_OK) {
         kl_live__query_free(q);
         kl_live__sub_free(s);
@@ -261,19 +260,6 @@ static void subscribe(struct kl_live_client *c, const struct kl_live_subscribe *
         kl_live__sub_watch_flushes(s);
     }
     kl_live__sub_continue(s);
-}
-
-void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe *req) {
-    subscribe(c, req, NULL, KL_TIME_DEFAULTS);
-}
-
-void kl_live_subscribe_in_zone(
-    struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_time_settings time) {
-    subscribe(c, req, NULL, time);
-}
-
-void kl_live_observe(struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_live_observer *o) {
-    subscribe(c, req, o, KL_TIME_DEFAULTS);
 }
 
 void kl_live_unsubscribe(struct kl_live_client *c, struct kl_slice id) {

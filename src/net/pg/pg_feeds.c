@@ -5,7 +5,6 @@
  * long as the queue has space. A slow client therefore misses only the messages that the topic's retention removes in
  * the meantime. */
 #include "live/moves.h"
-#include "live/time_zone.h"
 #include "modules/topics/route.h"
 #include "net/pg/pg.h"
 #include "net/ws/ws.h"
@@ -288,17 +287,16 @@ static void plan_subscription(
         return;
     }
     int64_t start_ns = kl_clock_mono_ns(), before_ns = kl_clock_cpu_ns();
-    kl_live_subscribe_in_zone(client,
-        &(struct kl_live_subscribe){.id = u->id,
-            .sql = u->sql,
-            .ns = u->ns,
-            .snapshot = u->snapshot,
-            .from = -1,
-            .last_rows = -1,
-            .batch_size = -1,
-            .params = u->params,
-            .client_ip = kl_slice_str(c->ip_text)},
-        u->time);
+    kl_live_subscribe(client, &(struct kl_live_subscribe){.id = u->id,
+                                  .sql = u->sql,
+                                  .ns = u->ns,
+                                  .snapshot = u->snapshot,
+                                  .from = -1,
+                                  .last_rows = -1,
+                                  .batch_size = -1,
+                                  .params = u->params,
+                                  .time = u->time,
+                                  .client_ip = kl_slice_str(c->ip_text)});
     kl_net__planning_charge(c->loop, caller, start_ns, kl_clock_cpu_ns() - before_ns);
 }
 
