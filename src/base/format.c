@@ -1,5 +1,5 @@
-/* The range of supported format versions. Until the first release, a change raises the baseline. A released version is
- * frozen, and every later release must read it. Each release adds at most one version, and its own tests/fixtures.
+/* The range of supported format versions. The version of each release is frozen, and every later release must read it.
+ * Each release adds at most one version, and its own tests/fixtures.
  *
  *     23   KalamDB 0.1.0 */
 #include "base/format.h"
