@@ -586,7 +586,9 @@ test('an administrator lists the users of a USER table, and reads the rows of on
   await page.getByRole('button', { name: /^Run/ }).click();
   await page.getByRole('gridcell', { name: 'of ida' }).waitFor();
 
-  await page.getByRole('textbox', { name: 'SQL' }).fill('DELETE FROM whose.notes WHERE TRUE');
+  // fill() would insert its text before the editor has noticed the selection.
+  await page.getByRole('textbox', { name: 'SQL' }).press('Control+a');
+  await page.keyboard.insertText('DELETE FROM whose.notes WHERE TRUE');
   for (const result of [/Deleted [1-9]/, /Deleted 0/]) {
     await page.getByRole('button', { name: /^Run/ }).click();
     await page.getByRole('dialog').getByText('for all users').waitFor();
