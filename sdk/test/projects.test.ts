@@ -159,7 +159,8 @@ def test_models(kalam):
 });
 
 test('the Vitest fixture runs the example of the guide', { tier: 'long' }, async (t) => {
-  const p = createProject(t, { 'app.test.js': blocks(GUIDE, 'js'), 'package.json': '{"type":"module"}' }, process.env);
+  const example = blocks(`${GUIDE}#test-the-project`, 'js');
+  const p = createProject(t, { 'app.test.js': example, 'package.json': '{"type":"module"}' }, process.env);
   await p.run(`${root}/scripts/setup-clients.sh durable-streams`); // these pinned packages include Vitest
   await p.run('kalam init && npm install --offline ./vendor/client.tgz');
   await p.run(`ln -s ${root}/build/deps/clients/durable-streams/node_modules/vitest node_modules/`);
