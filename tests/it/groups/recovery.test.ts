@@ -148,7 +148,7 @@ test("a recovery that has lost the rows of CREATE TABLE AS keeps the user's othe
   await dba.ok('CREATE USER TABLE a.copy AS SELECT 1 AS id');
   await rollBack();
   await soon(async () => assert.deepEqual(await dba.rows('SELECT id FROM a.copy'), []));
-  assert.deepEqual(await dba.rows('SELECT id FROM a.kept'), [['1']]);
+  assert.deepEqual(await dba.rows('SELECT id FROM a.kept'), [[1]]);
   await untilIds(ann, [1]);
 });
 
