@@ -103,6 +103,17 @@ class Round {
     return this.pg.query(`SET ROLE ${user}; SET app.uid = ${user}; ${this.generator.qualify(sql, false)}`);
   }
 
+  // Returns true if PostgreSQL cannot plan the statement because the body of a function names a closed schema. It parses
+  // the bodies of SQL functions to inline them, whereas KalamDB reports that error only if a row needs the function.
+  private async failsToInline(user: string, sql: string): Promise<boolean> {
+    if (!this.hasRevoked || this.generator.qualify(sql, false).includes(this.schemas[1])) return false;
+    const [begin, end] = this.transaction ? ['SAVEPOINT plan', 'ROLLBACK TO plan'] : ['BEGIN', 'ROLLBACK'];
+    await this.pg.ok(begin);
+    const { error } = await this.queryPg(user, `EXPLAIN ${sql}`);
+    await this.pg.ok(end);
+    return /permission denied for schema/.test(error?.message ?? '');
+  }
+
   // Runs the statement on both servers as `user`, and asserts that the results match. In KalamDB, the request is sent
   // by the account named in `by`. Returns false if the statement failed.
   private async compare(by: string, user: string, s: Statement): Promise<boolean> {
@@ -117,7 +128,11 @@ class Round {
     }
 
     const oldRowRefused = /USING expression/.test(ours.error?.message ?? '');
+    const needsUsage = !ours.error && (await this.failsToInline(user, s.sql));
+    const usage = `USAGE ON SCHEMA ${this.schemas[1]}`;
+    if (needsUsage) await this.pg.ok(`RESET ROLE; GRANT ${usage} TO ${user}`);
     const theirs = await this.queryPg(user, oldRowRefused ? (s.withoutWhere ?? s.sql) : s.sql);
+    if (needsUsage && !theirs.error) await this.pg.ok(`RESET ROLE; REVOKE ${usage} FROM ${user}`);
     assert.equal(
       ours.error?.sqlstate,
       theirs.error?.code,
