@@ -21,7 +21,7 @@ static enum kl_rc find_hits(struct kl_text_query *q, int language, struct kl_sli
     struct hits *h, struct kl_err *err) {
     struct kl_text_reader r;
     struct kl_text_word w;
-    for (kl_text_read(&r, language, text); kl_text_next(&r, &w); h->words = w.position) {
+    for (kl_text__read_document(&r, language, text, steps); kl_text_next(&r, &w); h->words = w.position) {
         KL_TRY(kl_text__poll(q, steps, err));
         const struct kl_text__term *t = w.is_skipped ? NULL : kl_text__find_term(q, &w, NULL);
         while (t && !t->wanted) {
@@ -35,7 +35,7 @@ static enum kl_rc find_hits(struct kl_text_query *q, int language, struct kl_sli
             h->list[h->n++] = (struct hit){w.position, (uint32_t)(t - q->terms), w.from, w.to};
         }
     }
-    return KL_OK;
+    return kl_text__poll(q, steps, err);
 }
 
 /* Returns the first position of the window of `size` words that best matches the query. It slides the window over the
@@ -62,7 +62,7 @@ static uint32_t best_window(struct kl_text_query *q, const struct hits *h, uint3
 
 /* Appends s, escaping HTML special characters if `html` is set. */
 static void put(struct kl_buf *out, struct kl_slice s, bool html) {
-    for (size_t i = 0; i < s.len; i++) {
+    for (size_t i = 0; i < s.len && kl_steps_may_append(out, KL_TEXT__STEPS_PER_BYTE); i++) {
         char c = s.ptr[i];
         if (!html) {
             kl_buf_putc(out, c);
@@ -89,11 +89,12 @@ static void put(struct kl_buf *out, struct kl_slice s, bool html) {
 }
 
 /* Returns the part of the document that contains the words at positions [from, from + size). */
-static struct kl_slice passage(struct kl_slice text, uint32_t from, uint32_t size) {
+static struct kl_slice passage(struct kl_slice text, uint32_t from, uint32_t size, struct kl_steps *steps) {
     struct kl_text_reader r;
     struct kl_text_word w;
     size_t start = 0, end = text.len;
-    for (kl_text_read(&r, KL_TEXT_SIMPLE, text); kl_text_next(&r, &w) && w.position <= from + size;) {
+    kl_text__read_document(&r, KL_TEXT_SIMPLE, text, steps);
+    while (kl_text_next(&r, &w) && w.position <= from + size) {
         start = w.position == from ? w.from : start;
         end = w.position == from + size - 1 ? w.to : end;
     }
@@ -132,7 +133,7 @@ enum kl_rc kl_text_highlight(struct kl_text_query *q, int language, struct kl_sl
     enum kl_rc rc = find_hits(q, language, text, steps, &h, err);
     if (rc == KL_OK) {
         if (m->max_words && h.words > m->max_words) {
-            part = passage(text, best_window(q, &h, m->max_words), m->max_words);
+            part = passage(text, best_window(q, &h, m->max_words), m->max_words, steps);
         }
         rc = kl_steps_charge(steps, h.n * (m->before.len + m->after.len), err);
     }

@@ -98,6 +98,14 @@ static inline enum kl_rc kl_text__charge(
     return kl_steps_charge(s, (uint64_t)bytes * (KL_TEXT__STEPS_PER_BYTE + (q ? q->n_nodes / 4 : 0)), err);
 }
 
+/* Works like kl_text_read for a document that was charged in advance, and lets the deadline of s interrupt a long word
+ * or separator. The caller must call kl_text__poll after the last word. */
+static inline void kl_text__read_document(
+    struct kl_text_reader *r, int language, struct kl_slice text, struct kl_steps *s) {
+    kl_text_read(r, language, text);
+    r->steps = kl_steps_prepaid(s);
+}
+
 #define KL_TEXT__POSITIONS_MAX 8000000
 /* Lets the deadline interrupt a loop over the words of a document, for which kl_text__charge was called in advance.
  * Also limits the positions that q has collected. */

@@ -79,14 +79,14 @@ enum kl_rc kl_text__feed_text(
     struct kl_text_reader r;
     struct kl_text_word w;
     KL_TRY(kl_text__charge(q, steps, text.len, err));
-    for (kl_text_read(&r, language, text); kl_text_next(&r, &w);) {
+    for (kl_text__read_document(&r, language, text, steps); kl_text_next(&r, &w);) {
         KL_TRY(kl_text__poll(q, steps, err));
         q->words++;
         if (!w.is_skipped) {
             kl_text__feed_word(q, &w);
         }
     }
-    return KL_OK;
+    return kl_text__poll(q, steps, err);
 }
 
 /* ---- sets of positions ---- */
@@ -269,13 +269,13 @@ enum kl_rc kl_text_match(struct kl_text_query *q, int language, struct kl_slice 
     /* Without phrases or negations, further words cannot undo a match, so stop at the first match. */
     KL_TRY(kl_text__charge(q, steps, text.len, err));
     *ret = false;
-    kl_text_read(&r, language, text);
+    kl_text__read_document(&r, language, text, steps);
     r.first = kl_text__keeps_first(language) ? q->first : NULL;
     while (!*ret && kl_text_next(&r, &w)) {
         KL_TRY(kl_text__poll(q, steps, err));
         *ret = !w.is_skipped && kl_text__feed_word(q, &w) && kl_text__matches(q);
     }
-    return KL_OK;
+    return kl_text__poll(q, steps, err);
 }
 
 enum kl_rc kl_text_match_vector(

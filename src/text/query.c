@@ -8,7 +8,7 @@
 #include <pthread.h>
 #include <stdlib.h>
 
-#define QUERY_BYTES ((size_t)256 << 10)
+#define ARENA_BYTES ((size_t)256 << 10)
 
 static enum kl_rc query_too_long(struct kl_err *err) {
     return kl_fail(err, KL_E_TOO_LARGE, "the text search query is too long");
@@ -137,14 +137,22 @@ static enum kl_rc finish_query(struct kl_text__builder *b, uint32_t root) {
     return KL_OK;
 }
 
+/* Returns the part of a query's text that counts. A question ignores its excess, where other syntaxes reject it. */
+static struct kl_slice significant_part(enum kl_text_syntax syntax, struct kl_slice text) {
+    return syntax == KL_TEXT_QUESTION ? kl_utf8_cut(text, KL_TEXT_QUERY_BYTES) : text;
+}
+
 /* Parses `text` into a new query, which the caller frees. */
 static enum kl_rc create_query(
     int language, int syntax, struct kl_slice text, struct kl_text_query **ret, struct kl_err *err) {
+    if (text.len > KL_TEXT_QUERY_BYTES) {
+        return kl_fail(err, KL_E_TOO_LARGE, "text search query is longer than %zu bytes", KL_TEXT_QUERY_BYTES);
+    }
     struct kl_text__builder *b = kl_xcalloc(1, sizeof(*b));
     struct kl_text_query *q = kl_xcalloc(1, sizeof(*q));
     struct kl_text__part all = {.node = KL_TEXT__NONE};
     *b = (struct kl_text__builder){.query = q, .err = err, .language = language, .syntax = syntax, .text = text};
-    kl_arena_init(&q->arena, QUERY_BYTES);
+    kl_arena_init(&q->arena, ARENA_BYTES);
     enum kl_rc rc = kl_text__parse(b, &all);
     if (rc == KL_OK) {
         rc = finish_query(b, all.node);
@@ -160,7 +168,7 @@ static enum kl_rc create_query(
 
 enum kl_rc kl_text_query_new(
     int language, enum kl_text_syntax syntax, struct kl_slice text, struct kl_text_query **ret, struct kl_err *err) {
-    return create_query(language, (int)syntax, text, ret, err);
+    return create_query(language, (int)syntax, significant_part(syntax, text), ret, err);
 }
 
 void kl_text_query_free(struct kl_text_query *q) {
@@ -314,7 +322,7 @@ static enum kl_rc get(int language, int syntax, struct kl_slice text, struct kl_
 
 enum kl_rc kl_text_query_get(
     int language, enum kl_text_syntax syntax, struct kl_slice text, struct kl_text_query **ret, struct kl_err *err) {
-    return get(language, (int)syntax, text, ret, err);
+    return get(language, (int)syntax, significant_part(syntax, text), ret, err);
 }
 
 enum kl_rc kl_text_query_stored(struct kl_slice printed, struct kl_text_query **ret, struct kl_err *err) {

@@ -25,6 +25,7 @@
 #define KL_TEXT_WORD_BYTES 128
 #define KL_TEXT_STEM_BYTES (KL_TEXT_WORD_BYTES + 16) /* in some languages, stemming can make a word longer */
 #define KL_TEXT_QUERY_WORDS 256
+#define KL_TEXT_QUERY_BYTES ((size_t)256 << 10) /* a longer query is rejected, except that a question is truncated */
 
 /* ---- languages ---- */
 /* Looks up a language such as 'english', 'pg_catalog.german' or 'simple'. Returns KL_E_EXEC if it does not exist. The
@@ -48,11 +49,15 @@ struct kl_text_word {        /* the slices are valid until the next word is read
 struct kl_text_reader {
     struct kl_slice text;
     size_t at;
+    size_t checked_to; /* the offset up to which the reader advances without checking `steps` */
     int language;
     uint32_t position;
     bool bound; /* this word and the previous one are parts of one email address, host name or path */
     /* Optional table of 256 flags. A word whose first byte is not flagged is skipped like a stop word. */
     const uint8_t *first;
+    /* Optional budget. When it is exhausted, even within a word, the reader skips the rest of the text. The caller
+     * must therefore check the budget after the last word. */
+    struct kl_steps *steps;
     char word[KL_TEXT_WORD_BYTES + 4], written[KL_TEXT_WORD_BYTES + 4], stem[KL_TEXT_STEM_BYTES];
 };
 /* Initializes a reader that splits `text` into words. The reader borrows the text. */

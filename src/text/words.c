@@ -1,6 +1,8 @@
 /* The tokenizer, which splits a document into words. */
 #include "text/internal.h"
 
+#define CHECK_BYTES ((size_t)64 << 10) /* the distance between two checks of the budget */
+
 /* Returns true for characters of scripts that are written without spaces, in which each character is a word. */
 static bool is_single_char_word(uint32_t c) {
     return (c >= 0x0E00 && c <= 0x0EFF) ||                                 /* Thai, Lao */
@@ -38,10 +40,23 @@ void kl_text_read(struct kl_text_reader *r, int language, struct kl_slice text) 
     r->text = text;
     r->language = language;
     r->at = 0;
+    r->checked_to = KL_MIN(text.len, CHECK_BYTES);
     r->position = 0;
     r->bound = false;
     r->first = NULL;
+    r->steps = NULL;
 }
+
+/* Checks the budget, and admits the next part of the text. Returns false at the end, or if the budget is exhausted. */
+static bool admit_more(struct kl_text_reader *r) {
+    if (r->at < r->text.len && kl_text__charge(NULL, r->steps, CHECK_BYTES, NULL) != KL_OK) {
+        r->at = r->text.len;
+    }
+    r->checked_to = KL_MIN(r->text.len, r->at + CHECK_BYTES);
+    return r->at < r->text.len;
+}
+
+static inline bool has_more(struct kl_text_reader *r) { return r->at < r->checked_to || admit_more(r); }
 
 static size_t add_letter(char *word, size_t len, uint32_t c, bool unaccented) {
     struct kl_buf out = kl_buf_on(word + len, 5);
@@ -71,7 +86,7 @@ static size_t read_word(struct kl_text_reader *r, bool *ret_ascii, bool *ret_dig
     bool alone = false;
     *ret_ascii = true;
     *ret_digit = false;
-    while (r->at < r->text.len && !alone) {
+    while (!alone && has_more(r)) {
         unsigned char byte = (unsigned char)r->text.ptr[r->at];
         if (byte < 0x80) {
             if (!lower[byte]) {
@@ -101,7 +116,7 @@ static size_t read_word(struct kl_text_reader *r, bool *ret_ascii, bool *ret_dig
  * to the previous word in an email address, host name or path. */
 static bool skip(struct kl_text_reader *r) {
     size_t from = r->at;
-    while (r->at < r->text.len) {
+    while (has_more(r)) {
         unsigned char byte = (unsigned char)r->text.ptr[r->at];
         uint32_t c = byte;
         size_t width = byte < 0x80 ? 1 : kl_utf8_char(kl_slice_from(r->text, r->at), &c);

@@ -322,6 +322,12 @@ static void limits_are_errors(void **state) {
         kl_buf_putc(&text, '(');
     }
     assert_int_equal(kl_text_query_new(0, KL_TEXT_FORMULA, kl_buf_view(&text), &q, &err), KL_E_EXEC);
+    while (text.len <= KL_TEXT_QUERY_BYTES) {
+        kl_buf_putc(&text, 'a');
+    }
+    assert_int_equal(kl_text_query_new(0, KL_TEXT_WEB, kl_buf_view(&text), &q, &err), KL_E_TOO_LARGE);
+    assert_int_equal(kl_text_query_new(0, KL_TEXT_QUESTION, kl_buf_view(&text), &q, &err), KL_OK);
+    kl_text_query_free(q);
     assert_int_equal(kl_text_language(KL_S("klingon"), &lang, &err), KL_E_EXEC);
     assert_string_equal(err.msg, "text search configuration \"klingon\" does not exist");
     kl_buf_deinit(&text);
