@@ -4,6 +4,7 @@
 #include "sql/regex/regex.h"
 
 #define GROUPS (KL_REGEX_MAX_CAPTURES + 1)
+#define SIMILAR_STEPS_PER_BYTE 30 /* the cost of translating a pattern of SIMILAR TO */
 
 /* ---- options ---- */
 
@@ -397,7 +398,8 @@ enum kl_rc kl_func__regexp_split_array(KL_FUNC_ARGS) {
 static void similar_pattern(struct kl_slice p, struct kl_slice escape, struct kl_buf *out) {
     bool in_set = false;
     kl_buf_puts(out, "^(?:");
-    for (size_t i = 0; i < p.len; i++) {
+    /* The compiler rejects a longer result, so the rest need not be translated. */
+    for (size_t i = 0; i < p.len && out->len <= KL_REGEX_MAX_PATTERN; i++) {
         char c = p.ptr[i];
         if (escape.len && kl_slice_starts_with(kl_slice_from(p, i), escape)) {
             i += escape.len;
@@ -436,6 +438,7 @@ enum kl_rc kl_func__similar_to(KL_FUNC_ARGS) {
         kl_err_hint(err, "Escape string must be empty or one character.");
         return rc;
     }
+    KL_TRY(kl_eval_charge(ev, (uint64_t)args[1].len * SIMILAR_STEPS_PER_BYTE, err));
     kl_buf_init(&pattern, 0);
     similar_pattern(kl_val_slice(&args[1]), escape, &pattern);
     enum kl_rc rc = pattern.failed

@@ -13,6 +13,7 @@
 #include "base/base.h"
 
 #define KL_REGEX_MAX_CAPTURES 99
+#define KL_REGEX_MAX_PATTERN 65536 /* in bytes */
 
 enum kl_regex_flag_bit {
     KL_REGEX_FOLD = 1,

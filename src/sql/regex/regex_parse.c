@@ -9,7 +9,6 @@
 
 #include <stdlib.h>
 
-#define MAX_PATTERN 65536
 #define MAX_DEPTH 200
 #define MAX_LOOKAROUND_DEPTH 8 /* limit on nested lookarounds; each level needs its own working memory */
 #define MAX_REPEAT 255
@@ -646,7 +645,7 @@ static enum kl_rc parse_branch(struct parser *p, uint32_t *ret) {
             KL_TRY(parse_quantifier(p, &x));
         }
         add_part(p->re, &b, x);
-        if (p->re->n_nodes > 4 * MAX_PATTERN) {
+        if (p->re->n_nodes > 4 * KL_REGEX_MAX_PATTERN) {
             return invalid(p, "regular expression is too complex");
         }
     }
@@ -766,7 +765,7 @@ static enum kl_rc compile(struct parser *p) {
 
 enum kl_rc kl_regex_new(
     struct kl_slice pattern, unsigned flags, struct kl_steps *budget, struct kl_regex **ret, struct kl_err *err) {
-    if (pattern.len > MAX_PATTERN) {
+    if (pattern.len > KL_REGEX_MAX_PATTERN) {
         return invalid(&(struct parser){.err = err}, "regular expression is too complex");
     }
     KL_TRY(kl_steps_charge(budget, pattern.len * COST_OF_BYTE, err));

@@ -268,7 +268,11 @@ enum kl_rc kl__pg_call_col_description(struct kl__pg_call *f) {
 }
 
 enum kl_rc kl__pg_call_parse_ident(struct kl__pg_call *f) {
+    const size_t max_bytes = 64 << 10;
     struct kl__pg_name name;
+    if (text_at(f, 0).len > max_bytes) {
+        return kl_fail(f->err, KL_E_TOO_LARGE, "qualified identifier is longer than %zu bytes", max_bytes);
+    }
     KL_TRY(kl__pg_read_name(text_at(f, 0), f->arena, &name, f->err));
     for (size_t i = 0; i < name.n; i++) {
         kl_buf_putc(&f->out, i > 0 ? ',' : '[');

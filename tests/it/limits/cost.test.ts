@@ -181,6 +181,9 @@ describe('known expensive work', { tier: 'slow' }, () => {
     ['@0::text', 'doubles'],
     ['@0 LIKE @0', 'accents'],
     ['@0 @> @0', 'json_arrays'],
+    ["highlight(@0, 'a')", 'accents'],
+    ['websearch_to_tsquery(@0)', 'quotes'],
+    ["'a' SIMILAR TO @0", 'words'],
   ];
   for (const [sql, ...names] of calls) {
     test(sql, async () => assert.equal(await check(expression(sql), names.map(named)), ''));
