@@ -10,6 +10,7 @@
 #include "sql/bind/stored_code.h"
 #include "sql/bind/table_expressions.h"
 #include "sql/plan/plan_cache.h"
+#include "sql/settings/settings.h"
 #include "sql/stmt.h"
 
 #include <stdio.h>
@@ -313,7 +314,7 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
     for (; n < KL_LEN(fields); n++) {
         buf[n] = (char)('0' + fields[n]);
     }
-    const struct kl_time_settings time = kl_sql__plan_time(ctx);
+    const struct kl_time_settings time = kl_session_time(s);
     if (!kl_time_is_utc(time) || time.iso_intervals || time.escapes_bytes) {
         int styles = time.iso_intervals | time.escapes_bytes << 1;
         n += (size_t)snprintf(buf + n, cap - n, "\4%u%+d,%d", time.zone, time.offset_minutes, styles);

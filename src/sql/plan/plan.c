@@ -16,16 +16,12 @@ struct allocation {
     struct kl_plan *owner;
 };
 
-struct kl_time_settings kl_sql__plan_time(const struct kl_sql_ctx *ctx) {
-    return kl_session_time(ctx->session);
-}
-
 struct kl_plan *kl_sql__plan_new(enum kl_plan_kind kind, const struct kl_sql_ctx *ctx) {
     static _Atomic uint64_t next_id = 1;
     struct kl_plan *p = kl_xcalloc(1, sizeof(struct allocation));
     p->refs = 1;
     p->kind = kind;
-    p->time = kl_sql__plan_time(ctx);
+    p->time = kl_session_time(ctx->session);
     p->dialect = ctx->dialect;
     p->id = atomic_fetch_add_explicit(&next_id, 1, memory_order_relaxed);
     p->catalog_version = kl_cat_version(ctx->cat);

@@ -674,8 +674,6 @@ struct kl_cached {
 /* Looks up a key. Returns NULL if it is not cached, or if the cache is for another catalog version (see
  * kl_sql__cache_sync). */
 const struct kl_cached *kl_sql__cache_get(struct kl_plan_cache *c, uint64_t catalog_version, struct kl_slice key);
-/* Returns the time settings to plan for. Live queries use the defaults, because sessions share them. */
-struct kl_time_settings kl_sql__plan_time(const struct kl_sql_ctx *ctx);
 /* Adds a plan to the cache, which takes its own reference. A NULL plan records that the fingerprint cannot be
  * planned. */
 void kl_sql__cache_put(struct kl_plan_cache *c, uint64_t catalog_version, struct kl_slice key, struct kl_plan *plan);

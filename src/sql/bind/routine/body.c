@@ -1,5 +1,6 @@
 /* Declares the arguments and the result of a routine, and compiles its body. See compiler.h. */
 #include "sql/bind/routine/inline.h"
+#include "sql/settings/settings.h"
 #include "types/array.h"
 #include "types/composite.h"
 
@@ -10,7 +11,7 @@ enum kl_rc kl_compiler__begin(struct kl_compiler *c) {
         kl_sql__no_memory(c->err);
         return KL_E_TOO_LARGE;
     }
-    c->routine->time = kl_sql__plan_time(c->ctx);
+    c->routine->time = kl_session_time(c->ctx->session);
     c->routine->first = c->end;
     c->routine->is_trigger = c->is_trigger;
     c->routine->needs_deadline = c->in_definition || c->in_policy;

@@ -18,6 +18,7 @@
 #include "sql/expr/wrapper.h"
 #include "sql/func/array.h"
 #include "sql/func/host.h"
+#include "sql/settings/settings.h"
 #include "types/array.h"
 
 /* The functions that this thread is compiling, outermost first. */
@@ -90,7 +91,7 @@ enum kl_rc kl_compiler__function(
     struct kl_session session = *outer->session;
     const struct kl_sql_ctx ctx = {.cat = outer->cat, .session = &session, .dialect = KL_DIALECT_POSTGRES};
     if (header->search_path != NULL || outer->live) {
-        session.time = kl_sql__plan_time(outer);
+        session.time = kl_session_time(outer->session);
         session.connection = NULL;
     }
     kl_sql_enter_function(&session, header->search_path, header->is_security_definer);
