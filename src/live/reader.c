@@ -5,9 +5,8 @@
  * rows are read. */
 #include "live/reader.h"
 #include "sql/expr/node.h"
+#include "storage/quota/quota.h"
 #include "types/conform.h"
-
-#define SHORT_BYTES 256 /* a tombstone always keeps values of this length; see TOMBSTONE_VALUE_BYTES */
 
 static void add_column(struct kl_live__reader *r, bool *added, int col) {
     if (col >= 0 && !added[col]) {
@@ -137,7 +136,7 @@ bool kl_live__may_be_shortened(const struct kl_live__tombstone *t, int col) {
     }
     const struct kl_type type = t->table->cols[col].type;
     if (type.id == KL_T_TEXT) {
-        return type.labels == NULL && (type.modifier == 0 || type.modifier > SHORT_BYTES / 4);
+        return type.labels == NULL && (type.modifier == 0 || type.modifier > KL_TOMBSTONE_VALUE_BYTES / 4);
     }
     return kl_type_is_varlen(type.id) || kl_type_is_vector(type.id);
 }
@@ -156,7 +155,7 @@ static bool reads_shortened(const struct kl_live__tombstone *t, const struct kl_
 
 /* Returns true if `column = other` rejects every long value, as it rejects NULL. */
 static bool requires_short_text(const struct kl_expr *column, const struct kl_expr *other) {
-    bool is_short = (other->kind == KL_EXPR_KIND_CONST && other->value.len <= SHORT_BYTES / 4) ||
+    bool is_short = (other->kind == KL_EXPR_KIND_CONST && other->value.len <= KL_TOMBSTONE_VALUE_BYTES / 4) ||
                     (other->kind == KL_EXPR_KIND_CALL && other->func->flags & KL_FUNC_CALLER);
     return is_short && column->kind == KL_EXPR_KIND_SLOT && column->type.id == KL_T_TEXT &&
            !kl_type_is_bpchar(column->type);

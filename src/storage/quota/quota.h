@@ -77,6 +77,7 @@ enum kl_rc kl__quota_open_table(
  * has USER_BYTES, may measure it or return KL_E_NEEDS_POOL, like kl__quota_begin. */
 enum kl_rc kl__quota_count_row(
     struct kl__writer *w, const struct kl_session *s, const struct kl_change *c, struct kl_err *err);
+#define KL_TOMBSTONE_VALUE_BYTES 256 /* longer values become NULL when a tombstone is shortened */
 /* Returns false if the user's deleted rows take so much space that this tombstone should be stored without its long
  * values. */
 bool kl__quota_keeps_tombstone(const struct kl__writer *w, struct kl_slice tombstone);

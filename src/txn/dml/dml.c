@@ -25,7 +25,6 @@
 #include "txn/dml/work_limit.h"
 
 #define PK_VALUE_BYTES 9
-#define TOMBSTONE_VALUE_BYTES 256 /* longer values become NULL when a tombstone is shortened */
 #define MAX_BATCH_BYTES ((size_t)1 << 30)
 
 static enum kl_rc count_bytes(struct kl__dml *d, size_t bytes) {
@@ -388,7 +387,7 @@ static enum kl_rc shorten_tombstone(struct kl__dml *d, const struct kl_val *row,
     KL_TRY(kl_row_head(kl_buf_view(&d->writer->row), seq, &head));
     head.schema_version = d->table->version;
     for (size_t i = 0; i < d->table->n_cols; i++) {
-        bool is_long = !row[i].null && row[i].len > TOMBSTONE_VALUE_BYTES && d->table->cols[i].pk_pos == 0;
+        bool is_long = !row[i].null && row[i].len > KL_TOMBSTONE_VALUE_BYTES && d->table->cols[i].pk_pos == 0;
         values[i] = is_long ? kl_val_null(d->table->cols[i].type.id) : row[i];
     }
     kl_buf_clear(&d->writer->value);
