@@ -8,6 +8,7 @@
 #include "sql/bind/policy/role_tests.h"
 #include "sql/bind/routine/compiler.h"
 #include "sql/bind/routine/overload.h"
+#include "sql/bind/search_path.h"
 #include "sql/bind/stored_code.h"
 #include "sql/bind/supabase.h"
 #include "sql/expr/caller.h"
@@ -181,6 +182,26 @@ static enum kl_rc drop_qualifier(struct kl_binder *b, const PgQuery__FuncCall **
     return KL_OK;
 }
 
+/* Qualifies the literal name of a sequence in a view or a default with the namespace of that definition. The name is
+ * resolved at each call, and must not depend on the caller's search path. */
+static enum kl_rc qualify_sequence(struct kl_binder *b, struct kl_expr **name, struct kl_err *err) {
+    struct kl_slice ns = b->ctx != NULL && b->ctx->session->in_view ? b->ctx->session->ns : KL_S("");
+    ns = b->definition_ns != NULL ? kl_slice_str(b->definition_ns) : ns;
+
+    /* A function's path of several names, and a temporary object, already belong to the session of the call. */
+    const bool is_permanent = ns.len > 0 && memchr(ns.ptr, ',', ns.len) == NULL && kl_temporary_number(ns) == 0;
+    const struct kl_val *v = &(*name)->value;
+    if (!is_permanent || !kl_expr__is_const(*name) || v->null || !kl_type_is_text(v->type) ||
+        kl_sql__is_qualified_name(kl_val_slice(v))) {
+        return KL_OK;
+    }
+    const char *qualified = kl_arena_printf(b->eb.arena, "\"%.*s\".%.*s", KL_FMT(ns), KL_FMT(kl_val_slice(v)));
+    if (qualified == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    return kl_expr_const(&b->eb, kl_val_text(kl_slice_str(qualified)), name, err);
+}
+
 enum kl_rc kl_sql__bind_call(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_expr **ret, struct kl_err *err) {
     int at = kl_sql__at(b, f->location);
@@ -263,6 +284,7 @@ enum kl_rc kl_sql__bind_call(
     }
     if (n > 0 && flags & KL_FUNC_NAMES_SEQUENCE) {
         kl_uses__mark_sequence(args[0]);
+        KL_TRY(qualify_sequence(b, &args[0], err));
     }
     if (n > 0 && flags & (KL_FUNC_NAMES_SEQUENCE | KL_FUNC_NOTIFY)) {
         KL_TRY(kl_expr_oid_as_name(&b->eb, &args[0], err));

@@ -106,3 +106,11 @@ struct kl_session kl_sql_name_session(const struct kl_session *caller, const cha
     }
     return s;
 }
+
+bool kl_sql__is_qualified_name(struct kl_slice text) {
+    struct kl_lexer lexer;
+    struct kl_tok first;
+    kl_sql__scan_init(&lexer, text);
+    kl_sql__scan(&lexer, &first);
+    return kl_sql__scan_punct(&lexer, '.');
+}

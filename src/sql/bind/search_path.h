@@ -32,5 +32,7 @@ struct kl_slice kl_sql_take_path_name(struct kl_slice *path);
 /* Returns the session in which a binder resolves names. If kl_binder.definition_ns is not NULL, neither the caller's
  * search path nor the caller's USAGE applies, because the author of the definition chose the names. */
 struct kl_session kl_sql_name_session(const struct kl_session *caller, const char *definition_ns);
+/* Returns true if a string that names a relation, as the argument of nextval() does, begins with a qualifier. */
+bool kl_sql__is_qualified_name(struct kl_slice text);
 
 #endif

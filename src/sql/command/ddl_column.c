@@ -364,12 +364,8 @@ enum kl_rc kl_sql__take_default(
         kl_sql__advance(p);
         return kl_sql__take_nextval(p, ret);
     }
-    const struct kl_parser start = *p;
     KL_TRY(simple_default(p, type, ret, &ret->value, &is_simple));
     enum kl_rc rc = is_simple ? KL_OK : kl_sql__take_default_expr(p, type, ret);
-    if (rc == KL_OK && !is_simple) {
-        rc = kl_sql__check_sequence_calls(start, p->tok.text.ptr);
-    }
     if (rc != KL_OK) {
         kl_err_prefix(p->err, "DEFAULT of column \"%.*s\"", KL_FMT(column));
         return rc;

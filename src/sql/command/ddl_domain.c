@@ -1,10 +1,8 @@
 /* Parses CREATE, ALTER and DROP DOMAIN, and prints a domain. A change builds the complete new definition, which is
  * valid only for the catalog version that it was parsed with. */
 #include "sql/command/ddl_domain.h"
-#include "catalog/sequence.h"
 #include "sql/bind/bind_domain.h"
 #include "sql/bind/builtin_names.h"
-#include "sql/bind/search_path.h"
 #include "sql/command/check_roles.h"
 #include "sql/depend/session_text.h"
 
@@ -41,49 +39,15 @@ static enum kl_rc explain(enum kl_rc rc, struct kl_err *err) {
     return rc;
 }
 
-/* Qualifies the sequence of each nextval() in *sql, because tables of any namespace can use the default. */
-static enum kl_rc qualify_sequences(struct kl_parser *p, const char **sql) {
-    const struct kl_cat *cat = p->ctx->cat;
-    const struct kl_slice ns = kl_cat_resolve_namespace(cat, kl_sql_current_namespace(cat, p->ctx->session));
-    const char *copied = *sql;
-    bool is_argument = false;
-    kl_auto_buf out = {0};
-    struct kl_lexer lexer, inner;
-    struct kl_tok t, name;
-    kl_sql__scan_init(&lexer, kl_slice_str(*sql));
-    for (kl_sql__scan(&lexer, &t); t.kind != KL_TOK_END && t.kind != KL_TOK_BAD; kl_sql__scan(&lexer, &t)) {
-        bool is_name = is_argument && t.kind == KL_TOK_STRING;
-        is_argument = t.punct == '(' ? is_argument : kl_slice_ieq_str(t.text, "nextval");
-        if (!is_name) {
-            continue;
-        }
-        kl_sql__scan_init(&inner, kl_sql__tok_body(&t));
-        kl_sql__scan(&inner, &name);
-        if (kl_sql__scan_punct(&inner, '.')) {
-            continue;
-        }
-
-        struct kl_table *owner;
-        if (kl_cat_sequence(cat, ns, kl_sql__tok_body(&name), &owner) == NULL) {
-            return kl_fail_state(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, "sequence %.*s.%.*s does not exist",
-                KL_FMT(ns), KL_FMT(name.text));
-        }
-        kl_buf_printf(&out, "%.*s\"%s\".", (int)(name.text.ptr - copied), copied, kl_cat_schema_name(cat, owner->ns));
-        copied = name.text.ptr;
-    }
-    kl_buf_puts(&out, copied);
-    *sql = out.failed ? NULL : kl_arena_dup(p->arena, kl_buf_view(&out)).ptr;
-    return *sql != NULL ? KL_OK : kl_sql__no_memory(p->err);
-}
-
 /* Consumes the default, and binds it as a column of the domain would. */
 static enum kl_rc take_default(struct draft *d) {
     struct kl_parser *p = d->parser;
+    const int at = kl_sql__here(p);
     char *sql;
     KL_TRY(kl_sql__take_default_text(p, &sql));
     d->domain.default_sql = sql;
     KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.expressions = {sql}}));
-    KL_TRY(qualify_sequences(p, &d->domain.default_sql));
+    KL_TRY(kl_sql__qualify_sequences(p, KL_S(""), at, &d->domain.default_sql)); /* any namespace can use it */
     KL_TRY(kl_default_keep_meaning("", d->domain.base, p->ctx->cat, p->plan, &d->domain.default_sql, p->err));
 
     const struct kl_user_type type = {.domain = &d->domain};

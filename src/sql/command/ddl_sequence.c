@@ -2,7 +2,6 @@
  *
  * A sequence is stored as the DEFAULT of a column, even a standalone one (catalog/sequence.h). A change to its options
  * is therefore planned as SET DEFAULT. */
-#include "auth/agent.h"
 #include "catalog/sequence.h"
 #include "sql/command/parse.h"
 
@@ -259,17 +258,6 @@ enum kl_rc kl_sql__alter_identity(
     return has_sequence ? end_options(p, &o) : not_identity(p, c);
 }
 
-/* Reports that a name is not that of a sequence. */
-static enum kl_rc fail_no_sequence(struct kl_parser *p, const struct kl_table_name *name) {
-    const struct kl_table *t = kl_cat_table(p->ctx->cat, name->ns, name->name);
-    if (t != NULL && kl_auth_may_query(p->ctx->session, t)) {
-        return kl_fail_state_at(p->err, KL_E_EXEC, KL_STATE_WRONG_OBJECT_TYPE, name->position,
-            "\"%s\" is not a sequence", t->qualified.ptr);
-    }
-    return kl_fail_state_at(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, name->position,
-        "Table not found: there is no sequence %.*s.%.*s", KL_FMT(name->ns), KL_FMT(name->name));
-}
-
 enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_table *t;
@@ -286,7 +274,7 @@ enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p) {
     KL_TRY(kl_sql__table_label(p, &name, &p->plan->name));
     const struct kl_column *c = kl_cat_sequence(p->ctx->cat, name.ns, name.name, &t);
     if (!c) {
-        return if_exists ? KL_OK : fail_no_sequence(p, &name);
+        return if_exists ? KL_OK : kl_sql__fail_no_sequence(p, &name);
     }
     KL_TRY(kl_sql__may_alter(p, t));
     struct kl_table *owner;
@@ -363,7 +351,7 @@ enum kl_rc kl_sql__parse_drop_sequence(struct kl_parser *p) {
     const struct kl_column *c = kl_cat_sequence(p->ctx->cat, name.ns, name.name, &t);
     if (c == NULL) {
         bool is_missing = kl_cat_table(p->ctx->cat, name.ns, name.name) == NULL;
-        return p->plan->if_exists && is_missing ? KL_OK : fail_no_sequence(p, &name);
+        return p->plan->if_exists && is_missing ? KL_OK : kl_sql__fail_no_sequence(p, &name);
     }
     kl_sql__plan_set_table(p->plan, t);
     if (kl_table_is_sequence(t)) {
@@ -381,74 +369,5 @@ enum kl_rc kl_sql__parse_drop_sequence(struct kl_parser *p) {
         return kl_sql__no_memory(p->err);
     }
     *p->plan->alter = (struct kl_alter){.op = KL_ALTER_DROP_DEFAULT, .column = kl_slice_str(c->name)};
-    return KL_OK;
-}
-
-/* Parses the string that is the argument of nextval(). `at` is its position in the statement. */
-static enum kl_rc parse_sequence_name(struct kl_parser *p, struct kl_slice text, int at, struct kl_table_name *ret) {
-    struct kl_parser inner;
-    kl_sql__parser_init(&inner, p->ctx, text, p->err);
-    inner.plan = p->plan;
-    inner.arena = p->arena;
-    if (kl_sql__take_table(&inner, ret) != KL_OK || inner.tok.kind != KL_TOK_END) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "invalid name of a sequence");
-    }
-    ret->position = at;
-    return KL_OK;
-}
-
-/* Returns true if the name may be that of a sequence when the default is evaluated. */
-static bool may_be_sequence(const struct kl_parser *p, const struct kl_table_name *name) {
-    const struct kl_slice suffix = kl_slice_from(name->name, name->name.len - KL_MIN(name->name.len, strlen("_seq")));
-    const bool may_be_new = p->plan->kind == KL_PLAN_CREATE_TABLE && kl_slice_ieq_str(suffix, "_seq");
-    struct kl_table *t;
-    return may_be_new || kl_cat_sequence(p->ctx->cat, name->ns, name->name, &t) != NULL ||
-           kl_cat_sequence(p->ctx->cat, p->table_ns, name->name, &t) != NULL;
-}
-
-enum kl_rc kl_sql__check_sequence_calls(struct kl_parser p, const char *end) {
-    while (p.tok.kind != KL_TOK_END && p.tok.kind != KL_TOK_BAD && p.tok.text.ptr < end) {
-        if (!kl_sql__take(&p, "nextval")) {
-            kl_sql__advance(&p);
-        } else if (kl_sql__take_punct(&p, '(') && p.tok.kind == KL_TOK_STRING) {
-            const int at = kl_sql__here(&p);
-            struct kl_slice text;
-            struct kl_table_name name;
-            KL_TRY(kl_sql__take_string(&p, &text));
-            if (p.tok.punct == ')' || (kl_sql__take_op(&p, "::") && kl_sql__take(&p, "regclass"))) {
-                KL_TRY(parse_sequence_name(&p, text, at, &name));
-                KL_TRY(may_be_sequence(&p, &name) ? KL_OK : fail_no_sequence(&p, &name));
-            }
-        }
-    }
-    return KL_OK;
-}
-
-enum kl_rc kl_sql__take_nextval(struct kl_parser *p, struct kl_default *ret) {
-    struct kl_slice text;
-    int at = kl_sql__here(p);
-    if (p->ctx->session->role < KL_ROLE_SERVICE) {
-        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "insufficient privileges to use a sequence as a default");
-    }
-    KL_TRY(kl_agent_reject(p->ctx->session, "DEFAULT nextval(), which affects the other users of a sequence,", p->err));
-    KL_TRY(kl_sql__need_punct(p, '('));
-    KL_TRY(kl_sql__take_string(p, &text));
-    if (kl_sql__take_op(p, "::")) {
-        KL_TRY(kl_sql__need(p, "regclass"));
-    }
-    KL_TRY(kl_sql__need_punct(p, ')'));
-
-    struct kl_table_name name;
-    struct kl_table *t;
-    KL_TRY(parse_sequence_name(p, text, at, &name));
-    if (kl_cat_sequence(p->ctx->cat, name.ns, name.name, &t) == NULL || !kl_auth_may_query(p->ctx->session, t)) {
-        return fail_no_sequence(p, &name);
-    }
-    if (!kl_table_is_sequence(t)) {
-        return kl_sql__unsupported_here(
-            p, "DEFAULT nextval() of a serial or identity column", "Use CREATE SEQUENCE to share a sequence.");
-    }
-    KL_TRY(kl_sql__plan_dup(p->plan, t->qualified, &text, p->err));
-    *ret = (struct kl_default){.kind = KL_DEFAULT_NEXTVAL, .value = kl_val_text(text)};
     return KL_OK;
 }

@@ -412,6 +412,7 @@ enum kl_rc kl_sql__take_default_expr(struct kl_parser *p, struct kl_type type, s
     struct kl_slice written;
     KL_TRY(kl_sql__plan_dup(p->plan, piece, &written, p->err));
     const char *stored = written.ptr;
+    KL_TRY(kl_sql__qualify_sequences(p, p->table_ns, (int)(piece.ptr - p->stmt.ptr) + 1, &stored));
     KL_TRY(kl_default_keep_meaning(ns, type, p->ctx->cat, p->plan, &stored, p->err));
     if (stored != written.ptr) {
         KL_TRY(kl_sql__as_select(kl_slice_str(stored), p->arena, &text, p->err));

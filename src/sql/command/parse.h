@@ -345,10 +345,14 @@ enum kl_rc kl_sql__alter_identity(
 /* Replaces a sequence default with SNOWFLAKE_ID(), makes the column a BIGINT and sets a notice. Other columns are left
  * unchanged. This is for STREAM tables, which do not support sequences. */
 void kl_sql__replace_sequence(struct kl_parser *p, struct kl_column_def *c);
+/* Reports that a name is not that of a sequence. */
+enum kl_rc kl_sql__fail_no_sequence(struct kl_parser *p, const struct kl_table_name *name);
 /* Consumes the parenthesized argument of DEFAULT nextval, which must name a standalone sequence. */
 enum kl_rc kl_sql__take_nextval(struct kl_parser *p, struct kl_default *ret);
-/* Fails if a call of nextval() between `p` and `end` has a literal argument that names no sequence. */
-enum kl_rc kl_sql__check_sequence_calls(struct kl_parser p, const char *end);
+/* Resolves the literal names of sequences in the default *sql through the session's search path, and qualifies those
+ * that are not in the namespace `home`, in which the default is later bound. Fails at position `at` if a sequence does
+ * not exist. The plan owns a changed *sql. */
+enum kl_rc kl_sql__qualify_sequences(struct kl_parser *p, struct kl_slice home, int at, const char **sql);
 /* Parses the rest of CREATE [TEMPORARY] SEQUENCE. */
 enum kl_rc kl_sql__parse_create_sequence(struct kl_parser *p, bool is_temporary);
 enum kl_rc kl_sql__parse_drop_sequence(struct kl_parser *p); /* Parses the rest of DROP SEQUENCE. */
