@@ -14,6 +14,7 @@
 
 #define CHARGE_EVERY 4096
 #define RUN_COST 5       /* work charged to the budget for starting and ending one run of the automaton */
+#define IDLE_COST 3      /* work charged to the budget for a character at which no thread is alive */
 #define WORD_COST 4      /* work charged to the budget for testing a word boundary */
 #define SMALL_WORK 16384 /* spare blocks of working memory up to this many bytes are kept after a search */
 
@@ -261,7 +262,7 @@ static void run_automaton(struct run *r) {
         w->generation++;
         r->n = 0;
         at += kl_utf8_char(kl_slice_from(m->text, at), &code);
-        charge(m, n);
+        charge(m, n > 0 ? n : IDLE_COST);
         step(r, n, code, at);
     }
     r->found = r->found && m->rc == KL_OK;
