@@ -99,6 +99,15 @@ static struct kl_request_calls *request_of(const struct kl_eval *ev) {
     return calls != NULL ? KL_CONTAINER_OF(calls, struct kl_request_calls, sequences) : NULL;
 }
 
+/* Returns true if the session's time settings, which a live query keeps without the text of the parameters, differ from
+ * the default of this parameter. */
+static bool is_changed_time_setting(const struct kl_session *s, struct kl_slice name) {
+    return s != NULL && !s->in_policy &&
+           ((kl_slice_ieq_str(name, "TimeZone") && !kl_time_is_utc(s->time)) ||
+               (kl_slice_ieq_str(name, "IntervalStyle") && s->time.iso_intervals) ||
+               (kl_slice_ieq_str(name, "bytea_output") && s->time.escapes_bytes));
+}
+
 enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
     const struct kl_slice name = kl_val_slice(&args[0]), claim_prefix = KL_S("request.jwt.claim.");
     if (kl_slice_ieq_str(name, "request.jwt.claims")) {
@@ -119,6 +128,11 @@ enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
     struct kl_settings *settings = kl_func__visible_settings(e, ev);
     if (!e->in_policy && kl_func__settings(ev) == NULL && request_of(ev) != NULL && !ev->session->in_policy) {
         settings = request_of(ev)->settings;
+    }
+    if (settings == NULL && !e->in_policy && is_changed_time_setting(ev->session, name)) {
+        kl_fail(err, KL_E_UNSUPPORTED, "current_setting('%.*s') is not supported in a subscription", KL_FMT(name));
+        kl_err_hint(err, "Write the value of the parameter in the query.");
+        return KL_E_UNSUPPORTED;
     }
     enum kl_rc rc = kl_settings_get(settings, name, ev->arena, &value, err);
     if (rc == KL_OK) {

@@ -176,6 +176,11 @@ describe('time settings', { skip: Postgres.missing() }, () => {
       assert.equal(id, '2', source);
       db.close();
     }
+
+    const db = await Wire.connect(servers.server, { user: 'token', password: servers.server.rootToken() });
+    await db.rows("SET TIME ZONE 'Asia/Tokyo'");
+    assert.match((await db.exec("SUBSCRIBE TO SELECT id, current_setting('timezone') FROM live.t")).join(), /E 0A000/);
+    db.close();
   });
 
   test('IntervalStyle applies to every text form', async () => {
