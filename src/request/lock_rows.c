@@ -3,6 +3,7 @@
 #include "auth/agent.h"
 #include "request/groups/cross_shard.h"
 #include "request/txn/stages.h"
+#include "sql/exec/trigger_depth.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/locks/locks.h"
 #include "txn/dml/foreign_keys.h"
@@ -87,11 +88,13 @@ static enum kl_rc decode_row(
 }
 
 /* Acquires a lock. Beyond KL__LOCKS_MAX, only the commit would detect a conflict. That is too late in an open
- * transaction, whose client may act on the row before. */
+ * transaction, whose client may act on the row before. A trigger's effects are part of the transaction, so that only
+ * its SKIP LOCKED needs the lock. */
 static enum kl_rc acquire(const struct locking *l, enum kl_cf cf, const struct kl_key *key, struct kl_err *err) {
     const struct kl__run *r = l->txn->run;
     struct kl__locker *locker = r->ctx.locker;
-    bool is_full = locker->is_open && locker->n_locks >= KL__LOCKS_MAX;
+    bool needs_lock = locker->is_open && (!kl_trigger_is_running() || l->clause->wait == KL_LOCK_SKIP);
+    bool is_full = needs_lock && locker->n_locks >= KL__LOCKS_MAX;
     uint64_t n_acquired = locker->n_acquired;
     KL_TRY(kl__lock_acquire(
         locker, kl__lock_of(r->engine->locks, &l->scope, l->clause->table->id, cf, kl_key_view(key), l->clause->mode)));

@@ -86,12 +86,19 @@ describe('a locking clause', () => {
     await b.rows('COMMIT; DROP TABLE coded');
   });
 
-  test('fails if its transaction cannot hold more locks', async () => {
+  test('fails if its transaction cannot hold more locks, except in a trigger', async () => {
     await a.rows('CREATE TABLE many AS SELECT generate_series(1, 100001) AS n');
     const lock = 'SELECT count(*) FROM (SELECT 1 FROM many FOR UPDATE SKIP LOCKED) m';
     await a.rows('BEGIN');
     assert.ok((await a.exec(lock)).includes('E 54000'));
-    await a.rows('ROLLBACK; DROP TABLE many');
+    await a.rows(`ROLLBACK; CREATE TABLE loads (n int);
+      CREATE FUNCTION lock_many() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN PERFORM 1 FROM many FOR UPDATE; RETURN NULL; END';
+      CREATE TRIGGER lock_many AFTER INSERT ON loads FOR EACH ROW EXECUTE FUNCTION lock_many()`);
+    await a.rows('BEGIN');
+    await a.rows('INSERT INTO loads VALUES (1)');
+    await a.rows('COMMIT');
+    await a.rows('DROP TABLE loads; DROP FUNCTION lock_many; DROP TABLE many');
   });
 
   test('does not make its transaction depend on other rows', async () => {
