@@ -2,6 +2,7 @@
 #include "request/migration/backfill.h"
 
 #include "auth/directory.h"
+#include "catalog/foreign_key.h"
 #include "catalog/routine.h"
 #include "catalog/user_type.h"
 #include "request/groups/validation.h"
@@ -13,6 +14,7 @@
 #include "sql/exec/routine.h"
 #include "sql/expr/node.h"
 #include "sql/plan/dismiss_backfill.h"
+#include "sql/plan/merge.h"
 #include "sql/plan/step.h"
 #include "sql/settings/settings.h"
 #include "storage/jobs/backfill_record.h"
@@ -63,21 +65,76 @@ static bool has_word(const char *text, const char *word) {
     return false;
 }
 
-/* Adds the columns that the functions of the table's triggers for `event` name. */
-static void add_triggers(
-    struct kl__backfills *list, const struct kl__run *r, const struct kl_table *t, unsigned event) {
-    struct kl_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
-    for (size_t i = 0; i < t->n_triggers; i++) {
-        const struct kl_trigger *trigger = &t->triggers[i];
-        bool fires = trigger->type & event && !trigger->is_disabled;
+/* A table, and the kinds of its triggers that a statement can fire. */
+struct firing {
+    const struct kl_table *table;
+    unsigned events;
+    bool is_action; /* the statement reaches the table only through a foreign key */
+};
+
+/* Adds the columns that the functions of those triggers name, and the table itself unless it is the target. */
+static void add_own_triggers(struct kl__backfills *list, const struct kl_cat *cat, struct firing x) {
+    const struct kl_table *t = x.table;
+    for (const struct kl_trigger *trigger = t->triggers; trigger != t->triggers + t->n_triggers; trigger++) {
+        bool fires = trigger->type & x.events && !trigger->is_disabled;
         const struct kl_function *f = fires ? kl_cat_function(cat, trigger->function, "") : NULL;
         for (size_t k = 0; f != NULL && k < t->n_cols; k++) {
             if (has_word(f->definition, t->cols[k].name)) {
                 add_column(list, t, t->cols[k].id);
             }
         }
+        if (f != NULL && x.is_action) {
+            add_column(list, t, KL__BACKFILL_TABLE);
+        }
     }
-    kl_cat_release(cat);
+}
+
+/* Returns the events that a foreign key causes in its own table, after these events in the referenced table. */
+static unsigned action_events(const struct kl_key_rules *rules, unsigned events) {
+    unsigned caused = events & KL_TRIGGER_UPDATE && rules->on_update >= KL_KEY_CASCADE ? KL_TRIGGER_UPDATE : 0;
+    if (events & KL_TRIGGER_DELETE && rules->on_delete >= KL_KEY_CASCADE) {
+        caused |= rules->on_delete == KL_KEY_CASCADE ? KL_TRIGGER_DELETE : KL_TRIGGER_UPDATE;
+    }
+    return caused;
+}
+
+/* Adds the sources of the triggers that these events fire in the target of a write, and in the USER tables that its
+ * foreign key actions reach. */
+static void add_triggers(
+    struct kl__backfills *list, const struct kl__run *r, const struct kl_plan *p, unsigned events) {
+    kl_auto_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
+    kl_autofree struct firing *queue = NULL;
+    size_t n = 0, cap = 0;
+    KL_GROW(queue, cap, 1);
+    queue[n++] = (struct firing){.table = p->table, .events = events};
+    for (size_t i = 0; i < n; i++) {
+        add_own_triggers(list, cat, queue[i]);
+        for (struct kl_referencing x = {0};
+             p->write->fires_triggers && kl_cat_next_referencing(cat, queue[i].table, &x);) {
+            unsigned caused = is_user_table(x.child) ? action_events(&x.key->rules, queue[i].events) : 0;
+            for (size_t k = 0; k < n; k++) { /* the keys can form a cycle */
+                caused &= queue[k].table->id == x.child->id ? ~queue[k].events : ~0u;
+            }
+            if (caused != 0) {
+                KL_GROW(queue, cap, n + 1);
+                queue[n++] = (struct firing){.table = x.child, .events = caused, .is_action = true};
+            }
+        }
+    }
+}
+
+/* Returns the trigger events of a write that pass an existing row. */
+static unsigned events_of(const struct kl_plan *p) {
+    unsigned events = 0;
+    for (size_t i = 0; p->kind == KL_PLAN_MERGE && i < p->merge->n_actions; i++) {
+        const struct kl_merge_action *a = &p->merge->actions[i];
+        if (a->is_matched && !a->does_nothing) {
+            events |= a->kind == KL_PLAN_DELETE ? KL_TRIGGER_DELETE : KL_TRIGGER_UPDATE;
+        }
+    }
+    bool is_upsert = p->kind == KL_PLAN_INSERT && p->insert->conflict != NULL && p->insert->conflict->update;
+    return events | (p->kind == KL_PLAN_UPDATE || is_upsert ? KL_TRIGGER_UPDATE : 0) |
+           (p->kind == KL_PLAN_DELETE ? KL_TRIGGER_DELETE : 0);
 }
 
 /* Removes the entries of one column, starting at position `from`. */
@@ -166,12 +223,12 @@ static void list_sources(
     if (p->kind == KL_PLAN_INSERT && is_user_table(p->table)) {
         add_conflict(list, p->table, p->insert->conflict);
     } else if (p->kind == KL_PLAN_UPDATE && is_user_table(p->table) && list->n > 0) {
-        add_triggers(list, r, p->table, KL_TRIGGER_UPDATE);
         if ((p->uses | (p->write->query != NULL ? p->write->query->uses : 0)) & KL_USES_STATEMENTS) {
             add_all_columns(list, p->table); /* a function can read any of them */
         }
-    } else if (p->kind == KL_PLAN_DELETE && is_user_table(p->table) && list->n > 0) {
-        add_triggers(list, r, p->table, KL_TRIGGER_DELETE);
+    }
+    if (kl_plan_is_dml(p) && is_user_table(p->table) && list->n > 0 && events_of(p) != 0) {
+        add_triggers(list, r, p, events_of(p));
     }
 
     if (list->n > 0) {

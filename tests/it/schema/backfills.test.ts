@@ -25,6 +25,9 @@ async function setUp() {
 }
 
 const fill = 'UPDATE t SET fresh = old WHERE true';
+const keepFunction = `CREATE OR REPLACE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql
+  AS $$ BEGIN INSERT INTO copies VALUES (OLD.old); RETURN NULL; END $$`;
+const keepTrigger = 'CREATE TRIGGER keep AFTER UPDATE OR DELETE ON t FOR EACH ROW EXECUTE FUNCTION keep()';
 const drop = 'ALTER TABLE t DROP COLUMN old';
 const isBlocked = (sql = drop) => root.fail(sql, undefined, /has not covered all users/);
 
@@ -133,13 +136,12 @@ for (const script of [
     'CREATE TRIGGER copy_all AFTER INSERT ON versions FOR EACH ROW EXECUTE FUNCTION copy_all()',
     'INSERT INTO versions VALUES (1) /* kalam: migration */',
   ],
-  [
-    `CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql
-      AS $$ BEGIN INSERT INTO copies VALUES (OLD.old); RETURN NULL; END $$`,
-    'CREATE TRIGGER keep AFTER DELETE ON t FOR EACH ROW EXECUTE FUNCTION keep()',
+  ...[
     'DELETE FROM t WHERE id > 0',
-    'DROP TRIGGER keep ON t',
-  ],
+    'MERGE INTO t USING (SELECT 1) s ON true WHEN MATCHED THEN DELETE',
+    'MERGE INTO t USING (SELECT 1) s ON true WHEN MATCHED THEN UPDATE SET unused = NULL',
+    'INSERT INTO t SELECT id FROM t ON CONFLICT (id) DO UPDATE SET unused = NULL',
+  ].map((write) => [keepFunction, keepTrigger, write, `DROP TRIGGER keep ON t /* ${write} */`]),
   ['CREATE TEMP TABLE saved AS SELECT * FROM t'],
   ['SELECT * INTO rejected FROM t'],
   [fill, "EXECUTE AS ALL USERS (UPDATE t SET fresh = '' WHERE fresh IS NULL)"],
@@ -179,6 +181,17 @@ for (const script of [
     for (const sql of [drop, 'DROP TABLE t', 'ALTER TABLE t ALTER old TYPE TEXT USING fresh']) await isBlocked(sql);
   });
 }
+
+test('the source is protected after a foreign key action has fired its trigger', async () => {
+  await setUp();
+  await root.ok('CREATE USER TABLE parents (id INT PRIMARY KEY)');
+  for (const user of [ann, root]) await user.ok('INSERT INTO parents VALUES (1)');
+  await db.rows('ALTER TABLE t ADD CONSTRAINT parent FOREIGN KEY (id) REFERENCES parents ON DELETE CASCADE');
+  const script = [keepFunction, keepTrigger, 'DELETE FROM parents WHERE id > 0', 'DROP TRIGGER keep ON t'];
+  for (const sql of script) await db.rows(sql);
+  for (const sql of [drop, 'DROP TABLE t']) await isBlocked(sql);
+  await root.all('ALTER TABLE t DROP CONSTRAINT parent; ALTER TABLE parents DISMISS BACKFILL; DROP TABLE parents');
+});
 
 test('a repetition needs the same condition, or none', async () => {
   const above = (n: number) => fill.replace('true', `id > ${n}`);
