@@ -20,6 +20,7 @@ void kl__names_on_catalog_change(struct kl_engine *e, const struct kl_cat *befor
     for (struct kl_cat_diff d = {0}; kl__is_sharded(e) && kl_cat_diff(before, after, &d);) {
         const struct kl_table *t = d.old_table;
         if (t == NULL || (t->type != KL_TABLE_USER && t->type != KL_TABLE_SHARED) ||
+            kl_temporary_number(kl_slice_str(t->ns)) != 0 ||
             (d.new_table != NULL && kl_slice_eq(d.new_table->qualified, t->qualified))) {
             continue;
         }
