@@ -111,6 +111,29 @@ test('a reload completes the stored attempt', async (t) => {
   assert.deepEqual([queue.pending, queue.refused], [0, []]);
 });
 
+test('an insert with an unknown outcome is refused, even if its row was deleted meanwhile', async (t) => {
+  await ann.ok('CREATE USER TABLE drafts (id SERIAL PRIMARY KEY, body TEXT)');
+  const disk = new Map<string, string>();
+  const first = await openTab(createItems(disk));
+  t.after(() => first.tab.disconnect());
+  const drafts = first.tab.watch('drafts', { orderBy: 'id' });
+  t.after(drafts.subscribe(() => undefined));
+  await drafts.ready();
+  const { mock } = t.mock.method(globalThis, 'fetch', () => new Promise<Response>(() => {}));
+  drafts.insert({ body: 'lost' }).catch(() => undefined);
+  await eventually(() => assert.equal(mock.callCount(), 1));
+  mock.restore();
+  assert.equal(drafts.getSnapshot().rows.length, 1);
+  drafts.remove(drafts.getSnapshot().rows[0]).catch(() => undefined);
+  await eventually(() => assert.match([...disk.values()].join(), /"after"/));
+
+  const now = Date.now;
+  t.mock.method(Date, 'now', () => now() + 23.5 * 3_600_000);
+  const { queue } = await openTab(createItems(new Map(disk)));
+  await eventually(() => assert.equal(queue.refused[0]?.error.code, 'OUTCOME_UNKNOWN'));
+  assert.deepEqual([queue.pending, queue.refused[0].row!.values], [0, { body: 'lost' }]);
+});
+
 test('a tab that takes over a call commits it', async (t) => {
   async function open(disk: Map<string, string>) {
     const own = await openAsyncStorage(createItems(disk));

@@ -114,10 +114,12 @@ async function markRejected(
   const later = row?.kind === 'insert' ? changesTo(write, outbox, nameOf) : [];
   const revised = later.reduce((all, other) => withRow(all, withValues(all.row!, other.row!)), write);
   const rejected = { ...revised, attempt: undefined, error: packed(error) };
-  const isRemoved = later.some((other) => other.row!.kind === 'remove');
+  // A delete cannot name a generated key that is unknown, so the user must learn that the row may remain.
+  const isUnknown = error.code === 'OUTCOME_UNKNOWN';
+  const isRemoved = later.some(({ row }) => row!.kind === 'remove' && !(isUnknown && row!.after));
   const before = outbox.refused();
   // If a row with this key may exist, the changes that name the key are still sent.
-  const mayExist = error.sqlstate === '23505' || error.code === 'OUTCOME_UNKNOWN';
+  const mayExist = error.sqlstate === '23505' || isUnknown;
   const merged = later.filter((other) => other.row!.after || !mayExist);
   const dropped = [...merged, ...(before.length < MAX_QUEUED ? [] : before.slice(0, 1))];
   await outbox.change(
