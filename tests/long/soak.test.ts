@@ -106,9 +106,9 @@ async function repeat(count: number, work: (i: number) => Promise<unknown>): Pro
 /** Moves the leadership to another node and back within a quarter, so that the other quarters remain comparable. */
 async function changeLeader([first, second]: Server[]): Promise<void> {
   for (const node of [second, first]) {
-    await sleep((QUARTER_SECONDS * 1000) / 4 + 500); // avoids the start of a round of maintenance
     await makeLeader(node);
     log('the leader has changed');
+    await sleep((QUARTER_SECONDS * 1000) / ROUNDS / 8); // the time under this leader
   }
 }
 
@@ -147,20 +147,22 @@ test('the team chat loses no message under sustained load', async (t) => {
   log('sending messages');
 
   const rate = Number(process.env.KL_IT_SOAK_RATE ?? Math.round((await findCapacity(nodes, load)) * SHARE_OF_CAPACITY));
-  const quarters: (typeof TARGETS)[] = [];
+  const quarters: { rss: number[]; p99: number[] }[] = [];
   for (const quarter of [1, 2, 3, 4]) {
     const [p99, memory] = await Promise.all([
       measure(nodes, load, rate, QUARTER_SECONDS),
       Promise.all(nodes.map(sampleMemory)),
-      repeat(ROUNDS, (round) => maintain(server, load, `guest-${quarter}-${round}`)),
+      repeat(ROUNDS, async (round) => {
+        await maintain(server, load, `guest-${quarter}-${round}`);
+        if (IS_CLUSTER && quarter === 3 && round === 0) await changeLeader(nodes);
+      }),
       repeat(QUARTER_SECONDS / 2, () => load.reconnectSome()),
-      IS_CLUSTER && quarter === 3 && changeLeader(nodes),
     ]);
-    quarters.push({ rss: Math.max(...memory.map(({ mean }) => mean)), p99 });
+    quarters.push({ rss: memory.map(({ mean }) => mean), p99: [p99] });
     log(`quarter ${quarter}: p99 ${p99.toFixed(0)} ms, ${memory.map(({ text }) => text).join('; ')}`);
   }
   for (const key of ['rss', 'p99'] as const) {
-    const ratio = quarters[3][key] / quarters[1][key];
+    const ratio = Math.max(...quarters[3][key].map((value, i) => value / quarters[1][key][i]));
     const verdict = ratio <= TARGETS[key] ? 'met' : 'missed';
     log(`${key} of quarter 4 / quarter 2: ${ratio.toFixed(2)} (target ${TARGETS[key]}, ${verdict})`);
   }

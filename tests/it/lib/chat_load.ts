@@ -239,7 +239,8 @@ export class ChatLoad {
       const response = await client.post('/v1/api/sql', { sql: this.statements[name], params }, headers);
       const { results, error } = (await response.json()) as Reply;
       if (response.ok) return results[0].rows ?? [];
-      assert.ok(error?.retryable && Date.now() < deadline, `${name} failed: ${JSON.stringify(error)}`);
+      const mayRepeat = error?.retryable || error?.sqlstate === '40003'; // each statement has a key or is repeatable
+      assert.ok(mayRepeat && Date.now() < deadline, `${name} failed: ${JSON.stringify(error)}`);
       await sleep(100); // backs off
     }
   }
