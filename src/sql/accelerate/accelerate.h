@@ -21,7 +21,8 @@ struct kl_query_block; /* defined in sql/bind/query.h */
 /* The native expressions of an accelerated query, in the plan's arena. */
 struct kl_accelerated {
     struct kl_slice sql; /* the query in DuckDB's dialect */
-    /* The SQL refers to arguments[n - 1] as the parameter $n, or as #n if DuckDB needs a constant. */
+    /* The SQL refers to arguments[n - 1] as the parameter $n, or as #n if DuckDB needs a constant. Braces enclose
+     * each condition of WHERE, ON and HAVING, and ~ marks an implicit NULL. */
     const struct kl_expr **arguments;
     size_t n_arguments;
     const struct kl_expr **callbacks; /* each reads the values of one call as its row */

@@ -269,7 +269,7 @@ static const char *print_case(struct kl_printer *p, struct kl_print_scope *s, co
         const char *keyword = i + 1 < e->n_args ? " WHEN " : " ELSE ";
         kl_print__append(p, &list, i % 2 == 1 ? " THEN " : keyword, print_arg(p, s, e, i));
     }
-    return kl_print__format(p, "CASE WHEN %s END", list.text);
+    return kl_print__format(p, "CASE WHEN %s %sEND", list.text, e->n_args % 2 == 0 ? "~" : "");
 }
 
 /* Returns true if e may have the form `a = b OR (a IS NULL AND b IS NULL)`. DuckDB rewrites that to IS NOT DISTINCT
@@ -372,7 +372,8 @@ struct kl_printed kl_print__expr(struct kl_printer *p, struct kl_print_scope *s,
 
 const char *kl_print__filter(struct kl_printer *p, struct kl_print_scope *s, const struct kl_expr *e) {
     if (may_become_distinct(e) && reads_row(e) && e->n_args <= WIDTH_MAX) {
-        return kl_print__format(p, "(%s)", print_args(p, s, e, 0, " OR "));
+        return kl_print__format(p, "{(%s)}", print_args(p, s, e, 0, " OR "));
     }
-    return (e->kind == KL_EXPR_KIND_QUERY ? p->subquery(p, s, e, true) : kl_print__expr(p, s, e)).sql;
+    return kl_print__format(
+        p, "{%s}", (e->kind == KL_EXPR_KIND_QUERY ? p->subquery(p, s, e, true) : kl_print__expr(p, s, e)).sql);
 }

@@ -328,7 +328,7 @@ void kl_print__stages(struct kl_printer *p, const struct kl_select *sel, struct 
                     ? print_key_property(p, s->input, agg, has_sets ? keys[agg->key] : NULL)
                     : print_aggregate(p, s->input, agg, ""));
         }
-        s->filter = stages->having != NULL ? kl_print__expr(p, s, stages->having).sql : NULL;
+        s->filter = stages->having != NULL ? kl_print__filter(p, s, stages->having) : NULL;
     }
 
     if (stages->n_windows > 0) {

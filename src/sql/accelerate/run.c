@@ -35,17 +35,50 @@ static void note_end(struct kl_sink *sink, uint64_t n_rows) {
     KL_CONTAINER_OF(sink, struct kl_acceleration, sink)->n_rows = n_rows;
 }
 
-/* Sets a->sql to the plan's SQL, with each #n replaced by the value of its argument, a boolean or an integer. */
-static enum kl_rc insert_constants(struct kl_acceleration *a, struct kl_err *err) {
-    struct kl_buf sql = {0};
+/* A condition whose closing mark has not been reached. */
+struct open_condition {
+    size_t start; /* the offset of the space that precedes it in the output */
+    bool has_null;
+};
+
+/* Sets a->sql to the plan's SQL, with its marks replaced (accelerate.h).
+ *
+ * DuckDB's join ordering can lose a condition that it has simplified to the constant NULL (ADR 021). A condition with a
+ * NULL among its constants is therefore tested with IS TRUE. Others are not, because that would prevent hash joins. */
+static enum kl_rc replace_marks(struct kl_acceleration *a, struct kl_err *err) {
+    kl_auto_buf sql = {0};
+    kl_autofree struct open_condition *open = NULL;
+    size_t depth = 0, cap = 0;
     char *rest = (char *)a->plan->duck->native->sql.ptr;
-    for (const char *mark; (mark = strchr(rest, '#')) != NULL;) {
+    for (const char *mark; !sql.failed && (mark = strpbrk(rest, "#$~{}")) != NULL;) {
+        bool is_null = *mark == '~';
         kl_buf_append(&sql, rest, (size_t)(mark - rest));
-        kl_val_to_sql(&a->params[strtoul(mark + 1, &rest, 10) - 1], &sql);
+        rest = (char *)mark + 1;
+        if (*mark == '#' || *mark == '$') {
+            const struct kl_val *v = &a->params[strtoul(mark + 1, &rest, 10) - 1];
+            is_null = v->null;
+            if (*mark == '#') {
+                kl_val_to_sql(v, &sql);
+            } else {
+                kl_buf_append(&sql, mark, (size_t)(rest - mark));
+            }
+        } else if (*mark == '{') {
+            KL_GROW(open, cap, depth + 1);
+            open[depth++] = (struct open_condition){.start = sql.len};
+            kl_buf_putc(&sql, ' ');
+        } else if (*mark == '}') {
+            KL_ASSERT(depth > 0);
+            if (open[--depth].has_null) {
+                sql.data[open[depth].start] = '(';
+                kl_buf_puts(&sql, ") IS TRUE");
+            }
+        }
+        if (is_null && depth > 0) {
+            open[depth - 1].has_null = true;
+        }
     }
     kl_buf_puts(&sql, rest);
     a->sql = sql.failed ? KL_SLICE_NONE : kl_arena_dup(a->ev.arena, kl_buf_view(&sql));
-    kl_buf_deinit(&sql);
     return a->sql.ptr != NULL ? KL_OK : kl_sql__no_memory(err);
 }
 
@@ -71,7 +104,7 @@ enum kl_rc kl_acceleration_init(struct kl_acceleration *a, const struct kl_plan 
     for (size_t i = 0; i < a->n_params; i++) {
         KL_TRY(kl_expr_eval(native->arguments[i], &a->ev, &a->params[i], err));
     }
-    return insert_constants(a, err);
+    return replace_marks(a, err);
 }
 
 enum kl_rc kl_acceleration_call(struct kl_acceleration *a, size_t callback, const struct kl_val *args,

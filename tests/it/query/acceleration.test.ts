@@ -220,6 +220,16 @@ test('sorting, grouping, joins, aggregates and windows', async () => {
   assert.ok(accelerated > 0.8 * valid, `${accelerated} of ${valid} queries were accelerated`);
 });
 
+test('a condition that is always NULL removes the rows of an outer join', async () => {
+  const first = (column: string) => `(SELECT ${column} FROM hot ORDER BY id LIMIT 1 OFFSET 3)`;
+  const other = `${first('t0')} IS NULL OR EXISTS (SELECT bit_and(id) OVER (ORDER BY id) FROM hot WHERE b0 = b0)`;
+  const join = 'hot a LEFT JOIN hot b ON (SELECT max(id) FROM hot) > 0';
+  for (const condition of [`${first('l0')} > NULL::int8`, 'a.k0 > CASE WHEN 1 = 2 AND a.b0 THEN a.k1 END']) {
+    const query = `SELECT b.id, ${first('t0')} FROM ${join} WHERE ${condition} AND (${other})`;
+    assert.ok(await compare(query, IDS), query);
+  }
+});
+
 test('grouping sets, bitwise aggregates and frames', { tier: 'slow' }, async () => {
   for (const query of [
     'SELECT k0, count(*), sum(k0) FROM ROWS_ GROUP BY GROUPING SETS (k0, k0, (), ()) ORDER BY 1, 2',
