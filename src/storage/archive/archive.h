@@ -19,9 +19,6 @@ void kl__cleanup_unrecord(struct kl_batch *b, uint32_t table);
 void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat *before);
 /* Writes the id of the cleanup job for a table or index to `out`. */
 void kl__cleanup_job_id(uint32_t table, char out[KL__JOB_ID_BYTES]);
-/* Visits the id of each table or index that has a cleanup record in the snapshot, or in the store if it is NULL. */
-enum kl_rc kl__cleanup_each(struct kl_engine *e, struct kl_snapshot *snap,
-    enum kl_rc (*visit)(void *ctx, uint32_t id, struct kl_err *err), void *ctx, struct kl_err *err);
 /* Queues a cleanup job for each cleanup record in the snapshot. */
 enum kl_rc kl__cleanup_resume(struct kl_engine *e, struct kl_snapshot *snap, struct kl_err *err);
 

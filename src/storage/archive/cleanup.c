@@ -213,7 +213,8 @@ void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat 
     }
 }
 
-enum kl_rc kl__cleanup_each(struct kl_engine *e, struct kl_snapshot *snap,
+/* Visits the id of each table or index that has a cleanup record. */
+static enum kl_rc each_record(struct kl_engine *e, struct kl_snapshot *snap,
     enum kl_rc (*visit)(void *ctx, uint32_t id, struct kl_err *err), void *ctx, struct kl_err *err) {
     struct kl_iter *it = kl_record_iter(e->options.store, KL_META_CLEANUP, snap);
     enum kl_rc rc = KL_OK;
@@ -235,7 +236,7 @@ static enum kl_rc resume_cleanup(void *ctx, uint32_t id, struct kl_err *err) {
 }
 
 enum kl_rc kl__cleanup_resume(struct kl_engine *e, struct kl_snapshot *snap, struct kl_err *err) {
-    return kl__owns_global_data(e) ? kl__cleanup_each(e, snap, resume_cleanup, e, err) : KL_OK;
+    return kl__owns_global_data(e) ? each_record(e, snap, resume_cleanup, e, err) : KL_OK;
 }
 
 /* ---- listing files that are awaiting cleanup ---- */
@@ -293,5 +294,5 @@ static enum kl_rc files_of(void *ctx, uint32_t id, struct kl_err *err) {
 
 enum kl_rc kl__cleanup_each_file(struct kl_engine *e, kl__visit_file *visit, void *ctx, struct kl_err *err) {
     struct files f = {.engine = e, .visit = visit, .ctx = ctx};
-    return kl__cleanup_each(e, NULL, files_of, &f, err);
+    return each_record(e, NULL, files_of, &f, err);
 }

@@ -18,7 +18,6 @@
 #include "modules/users/erasure/shared.h"
 #include "modules/users/keyring.h"
 #include "modules/users/scrub_groups.h"
-#include "storage/archive/archive.h"
 #include "storage/history/history.h"
 #include "storage/rpc/owner_key.h"
 #include "storage/rpc/peers.h"
@@ -107,17 +106,21 @@ static bool update_counts(struct kl__erase *x, const struct kl__erased_user *u) 
     return true;
 }
 
-/* The state of the cleanup job of a dropped table or index. */
-struct cleanup {
-    char job[KL__JOB_ID_BYTES];
-    bool is_pending, has_stopped;
+/* The cleanup jobs of dropped tables and indexes that have not succeeded. */
+struct cleanups {
+    struct cleanup {
+        uint32_t id;
+        bool has_stopped;
+    } * all;
+    size_t n, cap;
 };
 
-static enum kl_rc find_cleanup(void *ctx, const struct kl__job_view *job) {
-    struct cleanup *c = ctx;
-    if (strcmp(job->id, c->job) == 0 && job->status != KL__JOB_COMPLETED && job->status != KL__JOB_SKIPPED) {
-        c->has_stopped = job->status > KL__JOB_RETRYING;
-        c->is_pending = !c->has_stopped;
+static enum kl_rc collect_cleanup(void *ctx, const struct kl__job_view *job) {
+    struct cleanups *list = ctx;
+    if (strcmp(job->type, "cleanup") == 0 && job->status != KL__JOB_COMPLETED && job->status != KL__JOB_SKIPPED) {
+        KL_GROW(list->all, list->cap, list->n + 1);
+        list->all[list->n++] = (struct cleanup){
+            .id = (uint32_t)strtoul(job->id + strlen("CL-"), NULL, 16), .has_stopped = job->status > KL__JOB_RETRYING};
     }
     return KL_OK;
 }
@@ -141,22 +144,21 @@ static bool has_shared_keys(struct kl_engine *e, uint32_t id) {
 
 /* Postpones the pass while a dropped SHARED table still has rows or files, because their owners are unknown. Returns
  * KL_E_CONFLICT if its cleanup has stopped. */
-static enum kl_rc check_cleanup(void *ctx, uint32_t id, struct kl_err *err) {
-    struct pass *p = ctx;
-    struct cleanup c = {0};
-    if (!has_shared_keys(p->engine, id)) {
-        return KL_OK;
+static enum kl_rc check_cleanups(struct pass *p, struct kl_err *err) {
+    struct cleanups list = {0};
+    enum kl_rc rc = kl__jobs_each(p->engine->jobs, collect_cleanup, &list);
+    for (const struct cleanup *c = list.all; rc == KL_OK && c != list.all + list.n; c++) {
+        if (!has_shared_keys(p->engine, c->id)) {
+            continue;
+        }
+        if (c->has_stopped) {
+            rc = kl_fail(err, KL_E_CONFLICT, "the cleanup of dropped table or index %u has not completed", c->id);
+        } else {
+            p->shared.postponed_until_ms = KL_MAX(p->shared.postponed_until_ms, kl_clock_mono_ms() + CLEANUP_POLL_MS);
+        }
     }
-    kl__cleanup_job_id(id, c.job);
-    KL_TRY(kl__jobs_each(p->engine->jobs, find_cleanup, &c));
-    if (c.has_stopped) {
-        return kl_fail(err, KL_E_CONFLICT, "the cleanup of dropped table or index %u has not completed", id);
-    }
-    if (!c.is_pending) { /* the queue of jobs was full at the drop */
-        kl__cleanup_start(p->engine, id, NULL);
-    }
-    p->shared.postponed_until_ms = KL_MAX(p->shared.postponed_until_ms, kl_clock_mono_ms() + CLEANUP_POLL_MS);
-    return KL_OK;
+    free(list.all);
+    return rc;
 }
 
 /* Erases the users from the SHARED tables, and stores the counts. The errors of those tables are stored in the
@@ -181,7 +183,7 @@ static enum kl_rc erase_shared(struct pass *p, struct kl_err *err) {
 
     rc = kl__erase_copies(shared, err);
     if (rc == KL_OK) {
-        rc = kl__cleanup_each(p->engine, NULL, check_cleanup, p, err);
+        rc = check_cleanups(p, err);
     }
     for (size_t i = 0; i < p->n; i++) {
         set_result(p->all[i], rc, err);
