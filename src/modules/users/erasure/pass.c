@@ -143,7 +143,8 @@ static bool has_shared_keys(struct kl_engine *e, uint32_t id) {
 }
 
 /* Postpones the pass while a dropped SHARED table still has rows or files, because their owners are unknown. Returns
- * KL_E_CONFLICT if its cleanup has stopped. */
+ * KL_E_CONFLICT if its cleanup has stopped. It examines the jobs, because the tables that a restore is loading have
+ * cleanup records too. */
 static enum kl_rc check_cleanups(struct pass *p, struct kl_err *err) {
     struct cleanups list = {0};
     enum kl_rc rc = kl__jobs_each(p->engine->jobs, collect_cleanup, &list);
