@@ -167,7 +167,9 @@ test('a key range over many archived rows works if key order differs from write 
 test('transactions are correct while the archived rows that they read are evicted from the cache', {
   tier: 'slow',
 }, async () => {
-  const small = await Server.start({ config: { 'storage.cold_cache_bytes': 50_000, 'storage.resident_bytes': 0 } });
+  const caches = { 'storage.cold_cache_bytes': 50_000, 'storage.resident_bytes': 0 };
+  // The transaction is slow on purpose, and takes over ten seconds under ThreadSanitizer.
+  const small = await Server.start({ config: { ...caches, 'execution.transaction_timeout_ms': 120_000 } });
   try {
     const owner = small.root();
     await owner.message('CREATE NAMESPACE s');
