@@ -11,12 +11,16 @@ static void skip_space(struct kl_json_walk *c) {
     }
 }
 
+/* Advances past a string. It ends at the first quote that follows an even number of backslashes. */
 static bool skip_string(struct kl_json_walk *c) {
-    for (c->at++; c->at < c->end; c->at++) {
-        if (*c->at == '\\') {
-            c->at++;
-        } else if (*c->at == '"') {
-            c->at++;
+    c->at++;
+    for (const char *quote; (quote = memchr(c->at, '"', (size_t)(c->end - c->at))) != NULL;) {
+        const char *backslashes = quote;
+        while (backslashes > c->at && backslashes[-1] == '\\') {
+            backslashes--;
+        }
+        c->at = quote + 1;
+        if ((quote - backslashes) % 2 == 0) {
             return true;
         }
     }

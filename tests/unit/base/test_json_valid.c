@@ -8,6 +8,8 @@
 #include "base/json.h"
 #include "seeded.h"
 
+#include <stdio.h>
+
 /* Checks lists of valid and invalid JSON strings. */
 static void test_valid(void **state) {
     static const char *const good[] = {"null", "true", "false", "0", "-0", "1", "-1.5e+10", "0.5", "1E5", "\"\"",
@@ -122,6 +124,19 @@ static void test_documents(void **state) {
     kl_arena_deinit(&arena);
 }
 
+/* Checks that a lookup finds the end of a string after any number of backslashes. */
+static void test_members_after_escapes(void **state) {
+    static const char *const strings[] = {"", "\\\\", "\\\"", "\\\\\\\"", "\\\"\\\\", "\\\"\\\"}", "x\\\\\\\\"};
+    for (size_t i = 0; i < KL_LEN(strings); i++) {
+        char doc[64];
+        int64_t n;
+        snprintf(doc, sizeof(doc), "{\"a\":\"%s\",\"b\":[\"%s\"],\"n\":7}", strings[i], strings[i]);
+        assert_true(kl_json_valid(kl_slice_str(doc)));
+        assert_int_equal(kl_json_member(kl_slice_str(doc), KL_S("a")).len, strlen(strings[i]) + 2);
+        assert_true(kl_json_int(kl_slice_str(doc), "n", &n) && n == 7);
+    }
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_valid),
@@ -129,6 +144,7 @@ int main(void) {
         cmocka_unit_test(test_prefixes),
         cmocka_unit_test(test_random),
         cmocka_unit_test(test_documents),
+        cmocka_unit_test(test_members_after_escapes),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
