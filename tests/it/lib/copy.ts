@@ -24,6 +24,10 @@ import {
 
 export type KeyMode = 'pk' | '_seq' | 'row' | 'auto';
 
+const SEQ_EPOCH_MS = Date.UTC(2024, 0, 1);
+/** Returns the time at which a _seq was assigned, in the format of Date.now(). */
+const timeOf = (seq: unknown) => Number(BigInt(seq as string) >> 22n) + SEQ_EPOCH_MS;
+
 export class Copy {
   readonly rows = new Map<string, Row>();
   readonly anomalies: string[] = [];
@@ -36,7 +40,7 @@ export class Copy {
   floor = 0n;
   resumed = false;
   // True for a STREAM table. Such a table keeps changing while its snapshot is read, so the client may receive a delete
-  // for a row that the snapshot did not contain.
+  // for a row that the snapshot did not contain, or an update that was written before the snapshot was complete.
   stream = false;
   hasPolicy = false; // true if a policy applies, so that rows can appear and disappear with an old _seq
   roundsCursor = false; // true to send cursors as JavaScript numbers, which rounds them by up to 32
@@ -52,6 +56,7 @@ export class Copy {
   awaitingAck = false;
   private fromScratch = true; // true if the subscription has no cursor and no row has arrived yet
   private from: bigint | undefined; // cursor that the subscribe request contained
+  private loadedAt = 0; // time at which the last batch arrived
   private by: 'pk' | '_seq' | 'row' = 'pk';
   private keys: string[] = [];
   private names: string[] = []; // names of all columns except _deleted and hidden sort columns
@@ -281,6 +286,7 @@ export class Copy {
     }
     this.trackSeq(m.batch_control.last_seq_id, 'batch_control', false);
     this.ready ||= done;
+    this.loadedAt = Date.now();
   }
   private change(m: Change): void {
     this.changes++;
@@ -299,7 +305,7 @@ export class Copy {
         if (this.by !== 'row' && this.rows.has(this.key(row))) {
           this.recordAnomaly(`insert of a known row ${this.key(row)}`, m);
         }
-      } else if (!this.remove(olds[i] ?? row)) {
+      } else if (!this.remove(olds[i] ?? row) && !(this.stream && row._seq && timeOf(row._seq) <= this.loadedAt)) {
         this.recordAnomaly(`update of an unknown row`, m);
       }
       this.put(row);
