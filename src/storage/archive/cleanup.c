@@ -206,8 +206,12 @@ void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat 
     for (size_t i = 0; t == NULL && before != NULL && i < kl_cat_n_tables(before); i++) {
         if (kl_table_index(kl_cat_table_at(before, i), table) != NULL) {
             r.subject = KL_S(INDEX_SUBJECT);
+            t = kl_cat_table_at(before, i);
         }
     }
+
+    /* An erasure finds the dropped SHARED rows only through their jobs. Users cannot drop such tables. */
+    r.ignores_limit = t == NULL || kl_table_is_shared(t);
     if (!kl__job_adopt(e->jobs, id, &r)) {
         kl_log_warn(TARGET, "the data of dropped table or index %u will be removed at the next startup", table);
     }

@@ -283,7 +283,7 @@ enum kl_rc kl__table_job(struct kl_engine *e, const char *kind, const struct kl_
 bool kl__job_adopt(struct kl__jobs *j, const char *id, const struct kl__job_request *r) {
     pthread_mutex_lock(&j->lock);
     struct kl__job *job = find_job(j, kl_slice_str(id));
-    bool has_space = job != NULL || count_unfinished(j) < KL__JOBS_WAITING_MAX;
+    bool has_space = job != NULL || r->ignores_limit || count_unfinished(j) < KL__JOBS_WAITING_MAX;
     if (job == NULL && has_space) {
         job = kl__job_new(id, r);
         add_job(j, job);

@@ -56,6 +56,7 @@ struct kl__job_request {
     struct kl_slice subject;    /* additional input for `run`, such as a path or a user; may be empty */
     struct kl_slice parameters; /* JSON object that describes the job to users */
     struct kl_slice key;        /* only one unfinished job may have this key; empty means no restriction */
+    bool ignores_limit;         /* kl__job_adopt queues the job even if too many are unfinished */
 };
 /* Queues a job durably and returns its id. After KL_OK, the job will run even if the server restarts. Returns
  * KL_E_EXISTS if a job with the same key is queued or running, KL_E_OVERLOADED, or KL_E_SHUTTING_DOWN. Waits for a

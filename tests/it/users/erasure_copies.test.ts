@@ -313,3 +313,24 @@ test('an erasure removes the rows and archived files of a dropped table', async 
   await erase(root, 'ann');
   assert.deepEqual(filesWithMarker([server.dataDir]), []);
 });
+
+test('an erasure removes the rows of a table that was dropped while the job queue was full', {
+  tier: 'slow',
+}, async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const root = server.root();
+  await root.all("CREATE USER 'ann'; CREATE NAMESPACE c");
+
+  // Each table and each index has a cleanup job, so the last table is beyond the limit of 4,096.
+  const columns = Array.from({ length: 15 }, (_, i) => `c${i} INT UNIQUE`);
+  for (let i = 0; i < 260; i++) await root.ok(`CREATE SHARED TABLE c.a${i} (${columns})`);
+  await root.all(`CREATE SHARED TABLE c.posts (author TEXT, body BYTEA) WITH (OWNER_COLUMN = 'author');
+    INSERT INTO c.posts VALUES ('ann', decode('${noise.toString('hex')}', 'hex'))`);
+  await root.ok('DROP NAMESPACE c CASCADE');
+
+  const unfinished = 'SELECT count(*)::int FROM system.jobs WHERE finished_at IS NULL';
+  await eventually(async () => assert.equal(await root.value(unfinished), 0), 120_000);
+  await erase(root, 'ann');
+  assert.deepEqual(filesWithMarker([server.dataDir]), []);
+});
