@@ -249,6 +249,8 @@ for (const executor of ['native', 'duckdb']) {
       }
       const sql = 'SELECT auth.uid(), auth.uid() IS NULL';
       assert.deepEqual([await text(backend, sql), await text(mallory, sql)], ['backend,true', 'mallory,false']);
+      const distinct = 'SELECT auth.uid() IS DISTINCT FROM NULL, NULL IS NOT DISTINCT FROM auth.uid()';
+      assert.deepEqual([await text(backend, distinct), await text(mallory, distinct)], ['false,true', 'true,false']);
       const fallback = `SELECT coalesce(auth.uid(), 'nobody'), coalesce(NULL, (SELECT auth.uid()), plan) FROM rooms`;
       assert.equal(await text(backend, fallback), 'nobody,authenticated');
       assert.equal(await text(mallory, fallback), 'mallory,mallory');
