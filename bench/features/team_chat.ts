@@ -9,7 +9,7 @@ import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { TEMPLATE_OUTPUT, type TemplateResults } from '../../scripts/docs/benchmark_chat.js';
-import { ChatLoad, pageQueries, USERS, parseStatements } from '../../tests/it/lib/chat_load.js';
+import { ChatLoad, findCapacity, P99_MS, pageQueries, USERS, parseStatements } from '../../tests/it/lib/chat_load.js';
 import { awaitJob, flushAll } from '../../tests/it/lib/cold.js';
 import { erase } from '../../tests/it/lib/erasure.js';
 import type { Client, Reply } from '../../tests/it/lib/http.js';
@@ -38,7 +38,6 @@ const CLIENTS = 4; // requests in progress
 const QUIET_MS = 100; // twice the minimum interval between a live query's evaluations
 const TYPING_MS = 4000; // until an indicator has expired
 const WAIT_MS = 600_000;
-const P99_MS = 200;
 const REWRITE_SECONDS = 60; // before an erasure can rewrite a table's archived files again
 
 /** Prints a step or a single result, because a full run takes many minutes. */
@@ -313,29 +312,21 @@ async function startAged(variant: Variant, history: number) {
 }
 
 /** Returns the highest rate of messages that the users receive in time, and the last attempt at each rate. */
-async function findCapacity(server: Server, load: ChatLoad, isQuick: boolean) {
+async function measureCapacity(server: Server, load: ChatLoad, isQuick: boolean) {
   const [seconds, factor] = isQuick ? [1, 2] : [5, 1.15];
-  async function attempt(rate: number) {
+  const { capacity, steps } = await findCapacity(100, factor, async (rate) => {
     const before = server.cpuMs();
     const { sent, deliveryMs } = await load.drive(rate, seconds);
     progress(`${rate} messages per second: p99 ${deliveryMs.toFixed(1)} ms`);
     return { rate, p99_ms: deliveryMs, cpu_ms: (server.cpuMs() - before) / sent };
-  }
-
-  // A rate must fail twice, because one stall is not a limit.
-  const steps = [];
-  for (let rate = 100; ; rate = Math.round(rate * factor)) {
-    const first = await attempt(rate);
-    const step = first.p99_ms < P99_MS ? first : await attempt(rate);
-    steps.push(step);
-    if (step.p99_ms >= P99_MS) return { capacity: steps.at(-2)?.rate ?? 0, seconds, steps };
-  }
+  });
+  return { capacity, seconds, steps };
 }
 
 async function measureSustained(variant: Variant, isQuick: boolean) {
   const history = isQuick ? 20_000 : 200_000;
   const { server, load } = await startAged(variant, history);
-  const result = await findCapacity(server, load, isQuick);
+  const result = await measureCapacity(server, load, isQuick);
   load.closePages();
   await server.stop();
   return { ...result, history };
@@ -350,7 +341,7 @@ async function measureMaintenance(variant: Variant, isQuick: boolean, fixedRate?
   for (const guest of guests) await load.addGuest(guest);
   await variant.archive(server);
   const root = server.root();
-  const rate = fixedRate ?? (await findCapacity(server, load, isQuick)).capacity / 4;
+  const rate = fixedRate ?? (await measureCapacity(server, load, isQuick)).capacity / 4;
   assert.ok(rate > 0, 'the rate must be positive; set one with --rate');
   await load.drive(rate, 2); // warms up
 

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict';
 import { rm } from 'node:fs/promises';
 import { test } from 'node:test';
 import { createChat } from '../../sdk/test/lib/team_chat.js';
-import { ChatLoad } from '../it/lib/chat_load.js';
+import { ChatLoad, findCapacity, P99_MS } from '../it/lib/chat_load.js';
 import { assertSameData, findLeader, makeLeader, startCluster, untilHealthy } from '../it/lib/cluster.js';
 import { awaitJob, flushAll } from '../it/lib/cold.js';
 import { untilErased } from '../it/lib/erasure.js';
@@ -20,7 +20,6 @@ const SHARE_OF_CAPACITY = IS_CLUSTER ? 1 / 3 : 1 / 2;
 const TARGETS = { rss: 1.1, p99: 1.25 }; // for the last quarter, relative to the second
 const HISTORY = 100_000;
 const STEP_SECONDS = 5;
-const P99_MS = 200;
 const JOB_MS = 600_000;
 const MB = 1_000_000;
 const TABLES = ['team.messages', 'team.reactions', 'team.marks', 'team.counters', 'team.latest'];
@@ -65,11 +64,10 @@ async function measure(nodes: Server[], load: ChatLoad, rate: number, seconds: n
   return deliveryMs;
 }
 
-/** Returns the highest rate that is delivered in time. A rate must fail twice, because one stall is not a limit. */
-async function findCapacity(nodes: Server[], load: ChatLoad): Promise<number> {
-  const holds = async (rate: number) => (await measure(nodes, load, rate, STEP_SECONDS)) < P99_MS;
-  let capacity = 0;
-  for (let rate = 40; (await holds(rate)) || (await holds(rate)); rate = Math.round(rate * 1.25)) capacity = rate;
+/** Returns the highest rate that is delivered in time. */
+async function measureCapacity(nodes: Server[], load: ChatLoad): Promise<number> {
+  const attempt = async (rate: number) => ({ p99_ms: await measure(nodes, load, rate, STEP_SECONDS) });
+  const { capacity } = await findCapacity(40, 1.25, attempt);
   assert.ok(capacity > 0, `even the lowest rate is not delivered within ${P99_MS} ms`);
   log(`capacity: ${capacity} messages/s`);
   return capacity;
@@ -146,7 +144,9 @@ test('the team chat loses no message under sustained load', async (t) => {
   await load.openPages();
   log('sending messages');
 
-  const rate = Number(process.env.KL_IT_SOAK_RATE ?? Math.round((await findCapacity(nodes, load)) * SHARE_OF_CAPACITY));
+  const rate = Number(
+    process.env.KL_IT_SOAK_RATE ?? Math.round((await measureCapacity(nodes, load)) * SHARE_OF_CAPACITY),
+  );
   const quarters: { rss: number[]; p99: number[] }[] = [];
   for (const quarter of [1, 2, 3, 4]) {
     const [p99, memory] = await Promise.all([

@@ -18,6 +18,7 @@ const ROOMS_PER_USER = 5;
 const PAGE_ROWS = 50;
 const MAX_ACTIONS = 256; // in progress at one time
 const WAIT_MS = 60_000;
+export const P99_MS = 200; // the delivery time that limits the capacity
 
 interface Room {
   id: string;
@@ -65,6 +66,24 @@ export const pageQueries = (statements: Record<string, string>, room: string): [
     typing: [room],
     presence: [room],
   }).filter(([name]) => name in statements);
+
+/**
+ * Multiplies the rate of messages by `factor` until the p99 delivery time reaches P99_MS. A rate must fail twice,
+ * because one stall is not a limit. Returns the highest rate that passed, or 0, and the last attempt at each rate.
+ */
+export async function findCapacity<Attempt extends { p99_ms: number }>(
+  firstRate: number,
+  factor: number,
+  attempt: (rate: number) => Promise<Attempt>,
+) {
+  const steps: Attempt[] = [];
+  for (let capacity = 0, rate = firstRate; ; capacity = rate, rate = Math.round(rate * factor)) {
+    const first = await attempt(rate);
+    const step = first.p99_ms < P99_MS ? first : await attempt(rate);
+    steps.push(step);
+    if (step.p99_ms >= P99_MS) return { capacity, steps };
+  }
+}
 
 export class ChatLoad {
   readonly counts = { messages: 0, reconnections: 0, retries: 0 };
