@@ -196,8 +196,9 @@ export const SECTIONS: Record<string, Workload[]> = {
       ],
       description: 'One client computes a count, a sum and an average for 1,000 groups over 1,000,000 rows.',
       caveat:
-        'KalamDB uses one thread, and PostgreSQL may use parallel workers. DuckDB is the library that KalamDB ' +
-        'embeds, and reads its own in-memory table without a server.',
+        "KalamDB's client is an ordinary user, whose queries are not " +
+        '[accelerated](../guides/query-performance.md#large-queries) and use one thread. PostgreSQL may use parallel ' +
+        'workers. DuckDB is the library that KalamDB embeds, and reads its own in-memory table without a server.',
     },
   ],
   'Live queries': [

@@ -229,7 +229,7 @@ export function benchmarkFiles(root: string): { path: string; text: string }[] {
   if (!existsSync(join(root, DATA_FILE))) throw new Error(`${DATA_FILE} does not exist: run make bench-page`);
   const read = <T>(file: string) => JSON.parse(readFileSync(join(root, file), 'utf8')) as T;
   const files = renderBenchmarks(read(DATA_FILE), {
-    template: existsSync(join(root, TEMPLATE_FILE)) ? read(TEMPLATE_FILE) : undefined,
+    template: read(TEMPLATE_FILE),
     chat: read(CHAT_FILE),
     applications: read(APPLICATIONS_FILE),
     scale: read(SCALE_FILE),
