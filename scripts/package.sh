@@ -35,6 +35,7 @@ mkdir -p "$out"
 # install_programs PREFIX DESTDIR: installs the stripped programs.
 install_programs() {
     DESTDIR=$2 cmake --install build/release --prefix "$1" --strip >/dev/null
+    strip "$2/$1/lib/kalamdb/libduckdb.so" # CMake strips only the files that it has built
 }
 
 make_deb() {
@@ -106,9 +107,10 @@ install_bundle() {
     cp -Lt "$directory" "${loaded[@]}"
     cp -Lt "$directory" "${libraries[@]}" # may include libcurl again, which a newer librdkafka needs
 
-    # Each library loads its own dependencies from the same directory.
+    # Each library loads its own dependencies from the same directory. DuckDB needs only the C++ runtime, which the
+    # programs have already loaded, and patchelf would add a copy of its 8 MB of symbol names.
     for file in "$directory"/*; do
-        patchelf --set-rpath "\$ORIGIN" "$file"
+        [ "$file" = "$directory/libduckdb.so" ] || patchelf --set-rpath "\$ORIGIN" "$file"
     done
     patchelf --set-rpath "\$ORIGIN/../lib/kalamdb" "$root"/bin/{kalamdb-server,kalam}
 

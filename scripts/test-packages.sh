@@ -230,7 +230,7 @@ test_image() {
     umoci unpack --image "$work/oci:kalamdb" "$work/bundle"
     root=$work/bundle/rootfs
     megabytes=$(du -sm "$root" | cut -f1)
-    [ "$megabytes" -lt 150 ]
+    [ "$megabytes" -lt 150 ] || { echo "the image has $megabytes MB, but must have less than 150" >&2 && return 1; }
     has_no_path "$root" .
     has_licenses "$root/usr/share/doc/kalamdb" librocksdb9.10 libc6 tzdata ca-certificates
     report_ok "skopeo accepts the image, which has $megabytes MB"
