@@ -125,6 +125,13 @@ struct call {
     int file;                        /* descriptor of the open file, or -1 */
 };
 
+static void close_file(struct call *x) {
+    if (x->file >= 0) {
+        close(x->file);
+        x->file = -1;
+    }
+}
+
 /* Opens the named file through the callback registered for its kind, unless it is already open for this connection. */
 static enum kl_rc open_file(struct call *x, const char *name, struct kl_err *err) {
     struct kl_peer_source s;
@@ -136,10 +143,7 @@ static enum kl_rc open_file(struct call *x, const char *name, struct kl_err *err
     if (!s.open) {
         return kl_fail(err, KL_E_NOT_FOUND, "\"%s\" is not a file", name);
     }
-    if (x->file >= 0) {
-        close(x->file);
-        x->file = -1;
-    }
+    close_file(x);
     snprintf(x->name, sizeof x->name, "%s", name);
     return s.open(s.ctx, rest, &x->file, err);
 }
@@ -166,6 +170,11 @@ static enum kl_rc put_chunk(struct call *x, const char *name, uint64_t offset, s
         out->len += (size_t)n;
         offset += (uint64_t)n;
         wanted -= (size_t)n;
+    }
+
+    /* The connection may be reused, and must not serve this copy after the file has been repaired or erased. */
+    if (offset >= (uint64_t)st.st_size) {
+        close_file(x);
     }
     return KL_OK;
 }
@@ -244,9 +253,7 @@ static void run_call(struct kl_task *t) {
     }
     kl_buf_deinit(&in);
     kl_buf_deinit(&out);
-    if (x->file >= 0) {
-        close(x->file);
-    }
+    close_file(x);
     kl__channel_close(&x->channel);
     free(x);
 }
@@ -473,9 +480,16 @@ static enum kl_rc pause_download(struct fetch *x, int64_t ms, struct kl_err *err
     return KL_OK;
 }
 
-/* Downloads chunks over one new connection, until the file is complete or an error occurs. */
+static bool is_complete(const struct fetch *x) { return x->begun && x->at == x->size; }
+
+/* Downloads chunks over one connection, until the file is complete or an error occurs. Connections are reused, because
+ * a flush writes a small file for each user, and each handshake delays the sender's cluster thread. */
 static enum kl_rc fetch_chunks(struct fetch *x, struct kl_err *err) {
-    enum kl_rc rc = dial(x->bulk, x->fetch->node, NULL, x->fetch->until, &x->channel, err);
+    const struct kl_peer_fetch *f = x->fetch;
+    enum kl_rc rc =
+        take_idle(x->bulk, f->node, &x->channel) ? KL_OK : dial(x->bulk, f->node, NULL, f->until, &x->channel, err);
+    x->channel.until = f->until;
+    x->channel.is_alive = NULL;
     while (rc == KL_OK) {
         int64_t since_ms = kl__now_ms();
         rc = fetch_chunk(x, err);
@@ -483,7 +497,9 @@ static enum kl_rc fetch_chunks(struct fetch *x, struct kl_err *err) {
             rc = pause_download(x, kl__now_ms() - since_ms, err);
         }
     }
-    kl__channel_close(&x->channel);
+    if (!is_complete(x) || !keep_idle(x->bulk, f->node, &x->channel)) {
+        kl__channel_close(&x->channel);
+    }
     return rc;
 }
 
@@ -492,7 +508,7 @@ static enum kl_rc fetch_all(struct fetch *x, struct kl_err *err) {
     int64_t progress_ms = kl__now_ms();
     uint64_t had = 0;
     enum kl_rc rc;
-    while ((rc = fetch_chunks(x, err)) != KL_OK && !(x->begun && x->at == x->size)) {
+    while ((rc = fetch_chunks(x, err)) != KL_OK && !is_complete(x)) {
         progress_ms = x->at > had ? kl__now_ms() : progress_ms;
         had = x->at;
         int64_t timeout_ms = is_linked(x->bulk->cluster, x->fetch->node) ? STALL_TIMEOUT_MS : DISCONNECTED_TIMEOUT_MS;

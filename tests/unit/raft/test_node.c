@@ -748,6 +748,10 @@ static void nodes_exchange_files_and_requests(void **state) {
     write_file(a, "empty", 0);
     assert_int_equal(fetch(b, a, "large", NULL, &err), KL_OK);
     assert_int_equal(fetch(b, a, "empty", NULL, &err), KL_OK);
+    for (size_t bytes = 1; bytes <= 3; bytes++) { /* a reused connection must open the file again */
+        write_file(a, "repaired", bytes);
+        assert_int_equal(fetch(b, a, "repaired", NULL, &err), KL_OK);
+    }
     assert_int_equal(fetch(b, a, "none", NULL, &err), KL_E_FILE_NOT_FOUND);
     assert_string_equal(err.msg, "file none not found");
     assert_int_equal(fetch(a, b, "large", NULL, &err), KL_E_NOT_FOUND); /* node b has not registered a handler */
