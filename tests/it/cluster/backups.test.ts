@@ -140,21 +140,23 @@ describe('cluster backups', { concurrency: false }, () => {
     await eventually(() => assert.deepEqual(retained(), [[], [basename(third)], []]), 30_000);
   });
 
-  test('are restored with the erasure receipts on the node that has them', async (t) => {
-    const lost = await Server.start();
-    t.after(() => lost.stop());
-    if (process.env.KL_IT_ENCRYPT) return t.skip('the keyring replaces the receipts');
-    const dir = join(nodes[2].dir, 'found');
-    await lost.root().all(`CREATE NAMESPACE lost; CREATE USER leaver;
+  // With encryption, the keyring replaces the receipts.
+  if (!process.env.KL_IT_ENCRYPT) {
+    test('are restored with the erasure receipts on the node that has them', async (t) => {
+      const lost = await Server.start();
+      t.after(() => lost.stop());
+      const dir = join(nodes[2].dir, 'found');
+      await lost.root().all(`CREATE NAMESPACE lost; CREATE USER leaver;
       CREATE TABLE lost.posts (author TEXT PRIMARY KEY) WITH (OWNER_COLUMN = 'author');
       INSERT INTO lost.posts VALUES ('leaver'), ('root'); CREATE BACKUP SCHEDULE s TO '${dir}' EVERY '30 days' WITH LOG`);
-    const last = () => lost.root().value('SELECT last_backup FROM system.backup_schedules');
-    await eventually(async () => assert.ok(await last()), 30_000);
-    await lost.root().ok('DROP USER leaver IMMEDIATELY');
-    await eventually(() => assert.deepEqual(holders('found/s.erasures'), [3]), 30_000);
-    await run(`RESTORE DATABASE lost FROM 'found/${basename(String(await last()))}'`);
-    assert.deepEqual(await root().rows('SELECT author FROM lost.posts'), [['root']]);
-  });
+      const last = () => lost.root().value('SELECT last_backup FROM system.backup_schedules');
+      await eventually(async () => assert.ok(await last()), 30_000);
+      await lost.root().ok('DROP USER leaver IMMEDIATELY');
+      await eventually(() => assert.deepEqual(holders('found/s.erasures'), [3]), 30_000);
+      await run(`RESTORE DATABASE lost FROM 'found/${basename(String(await last()))}'`);
+      assert.deepEqual(await root().rows('SELECT author FROM lost.posts'), [['root']]);
+    });
+  }
 
   test('WITH LOG can restore any timestamp, regardless of the leader at that time', async () => {
     const snapshots: [string, string][] = [];
