@@ -7,8 +7,8 @@ export FUZZ_SECONDS
 # The Node and npm that scripts/setup.sh installs take precedence over the system's.
 export PATH := $(CURDIR)/build/deps/bin:$(PATH)
 
-.PHONY: help setup build run cluster debug check test test-long test-sanitize sdk generate docs docs-serve bench \
-    bench-page fuzz coverage fmt package release test-packages test-chart install clean
+.PHONY: help setup build run cluster debug check test test-long qualify test-sanitize sdk generate docs docs-serve \
+    bench bench-page fuzz coverage fmt package release test-packages test-chart install clean
 
 help: ## list the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/\1              \2/p' $(firstword $(MAKEFILE_LIST)) | sed -E 's/^(.{14}) */  make \1 /'
@@ -40,10 +40,12 @@ test: ## build, then run the checks and the tests; ONLY='it/backup sql/' selects
 	@scripts/build.sh release
 	@scripts/test.sh $(ONLY)
 
-test-long: ## run the long tests, which take hours (see tests/README.md); ONLY=clients selects a stage
+test-long: ## run the long tests that are most overdue; accepts MINUTES=20, ONLY=clients and LIST=1
+qualify: ## run the tests that a release needs, resuming from tests/results.txt; accepts ONLY and LIST=1
+test-long qualify:
 	@scripts/setup.sh test check
-	@scripts/build.sh release
-	@scripts/test-long.sh $(ONLY)
+	@scripts/build.sh release $(if $(LIST),help >/dev/null)
+	@scripts/test-long.sh $(if $(filter qualify,$@),--qualify) $(if $(LIST),--list) $(MINUTES:%=--minutes %) $(ONLY)
 
 test-sanitize: ## run the unit tests and a rotating share of the others under ASan, UBSan and TSan; accepts ONLY
 	@scripts/setup.sh test

@@ -72,7 +72,7 @@ start_machine() {
     mkdir "$work"/{files,rest,root} "$cgroup"
     (
         echo $BASHPID >"$cgroup/cgroup.procs"
-        exec unshare --mount --pid --fork --uts --ipc --cgroup --propagation private \
+        exec unshare --mount --pid --kill-child --uts --ipc --cgroup --propagation private \
             bash -ec "$(declare -f boot); boot \"\$@\"" boot "$debian" "$work" "${2:-}"
     ) 2>/dev/null &
     starter=$!

@@ -283,6 +283,8 @@ make_release() {
     for format in deb tar debian13 chart compose devcontainer sdk; do
         "make_$format"
     done
+    # The long tests reuse these files while the code is that of this commit.
+    git describe --always --dirty --exclude '*' >"$out/.commit" 2>/dev/null || rm "$out/.commit"
     # This file is written last, so it marks a complete release.
     (cd "$out" && sha256sum -- *) >"$work/SHA256SUMS"
     mv "$work/SHA256SUMS" "$out/"

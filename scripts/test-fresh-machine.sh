@@ -1,19 +1,31 @@
 #!/usr/bin/env bash
-# test-fresh-machine.sh [root] [user]: checks that `make run` and `make test` work in a clone of HEAD on a minimal
-# Debian that has only git and make: as root in root's home directory, and as an ordinary user with sudo. Each
-# account gets a new machine. The script needs root, and about 6 GB in build/package.
-# DEBIAN=13 selects Debian 13 instead of 12.
+# test-fresh-machine.sh release|test: checks `make run` in a clone of HEAD, on a minimal Debian that has only git and
+# make. The script needs root, and about 6 GB in build/package.
+#
+#   release   runs as root on Debian 12, then runs `make release`, and copies its files to build/dist
+#   test      runs as an ordinary user with sudo on Debian 13, then runs `make test ONLY=.` with the seed KL_IT_SEED
 set -euo pipefail
-cd "$(dirname "$0")/.."
-[ "$(id -u)" -eq 0 ] || exec sudo env "DEBIAN=${DEBIAN:-12}" "$PWD/scripts/test-fresh-machine.sh" "$@"
+cd -P "$(dirname "$0")/.."
+seed=${KL_IT_SEED:-random}
+[ "$(id -u)" -eq 0 ] || exec sudo env "KL_IT_SEED=$seed" "$PWD/scripts/test-fresh-machine.sh" "$@"
+case "$*" in
+# This clone has the same path as this tree, because the package tests search the files for that path.
+release) version=12 account=root clone=$PWD goal='make release' ;;
+test) version=13 account=user clone=/home/user/kalamdb goal="CI=1 KL_IT_SEED=$seed make test ONLY=." ;;
+*)
+    echo "usage: scripts/test-fresh-machine.sh release|test" >&2
+    exit 2
+    ;;
+esac
 scripts/install-packages.sh scripts/packages-package.txt
 # shellcheck source=scripts/machine.sh
 source scripts/machine.sh
 
 # The commands of the README. The machine shares this machine's network, so the server uses an unusual port.
+# shellcheck disable=SC2016 # the machine's shell expands the variables
 steps='
-git clone --quiet /srv/kalamdb.bundle kalamdb
-cd kalamdb
+git clone --quiet /srv/kalamdb.bundle "$1"
+cd "$1"
 make run LISTEN=127.0.0.1:8643 &
 server=$!
 until (exec 3<>/dev/tcp/127.0.0.1/8643) 2>/dev/null; do
@@ -23,29 +35,25 @@ done
 build/release/kalam --url http://127.0.0.1:8643 --command "SELECT 6 * 7" | grep 42
 kill "$server"
 wait "$server" || [ $? -eq 143 ]
-CI=1 make test
 '
 
-# Creates the machine. If this machine trusts additional certificate authorities, as it must behind some proxies, the
-# new one trusts them too.
-prepare_machine() {
-    start_machine
-    git bundle create --quiet "$machine/srv/kalamdb.bundle" HEAD
-    on_machine apt-get install -q --no-install-recommends git make >/dev/null
-    cp -r /usr/local/share/ca-certificates "$machine/usr/local/share/"
-    on_machine update-ca-certificates >/dev/null
-    printf '%s\n' 'export NODE_EXTRA_CA_CERTS=/etc/ssl/certs/ca-certificates.crt' "$steps" >"$machine/srv/steps.sh"
-    chmod a+r "$machine"/srv/*
-}
+start_machine "$version"
+git bundle create --quiet "$machine/srv/kalamdb.bundle" HEAD
+on_machine apt-get install -q --no-install-recommends git make >/dev/null
+# If this machine trusts additional certificate authorities, as it must behind some proxies, the new one does too.
+cp -r /usr/local/share/ca-certificates "$machine/usr/local/share/"
+on_machine update-ca-certificates >/dev/null
+printf '%s\n' 'export {NODE_EXTRA_CA_CERTS,PIP_CERT}=/etc/ssl/certs/ca-certificates.crt' "$steps" "$goal" \
+    >"$machine/srv/steps.sh"
+chmod a+r "$machine"/srv/*
+if [ "$account" != root ]; then
+    on_machine useradd --create-home "$account"
+    echo "$account ALL=(ALL) NOPASSWD: ALL" >"$machine/etc/sudoers.d/$account"
+fi
 
-[ $# -gt 0 ] || set -- root user
-for account in "$@"; do
-    echo "== a new machine, as $account"
-    prepare_machine
-    if [ "$account" != root ]; then
-        on_machine useradd --create-home "$account"
-        echo "$account ALL=(ALL) NOPASSWD: ALL" >"$machine/etc/sudoers.d/$account"
-    fi
-    on_machine runuser --login "$account" --command 'bash -e /srv/steps.sh' </dev/null
-done
-echo "make run and make test passed as: $*"
+on_machine runuser --login "$account" --command "bash -e /srv/steps.sh ${clone@Q}" </dev/null
+if [ "$1" = release ]; then
+    cp -r "$machine$clone/build/dist" "$work/dist"
+    rm -rf build/dist
+    mv "$work/dist" build/dist
+fi

@@ -4,6 +4,7 @@
 #
 # Without a pattern, it runs all unit tests and fuzz corpora, and one twelfth of the tests that need a server. Each
 # commit selects the next twelfth. SHARE=1/1 runs all of them, and SANITIZERS=asan or tsan selects one build.
+# SANITIZERS=fuzz uses the build of the fuzzers, which also has ASan and UBSan.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export ASAN_OPTIONS=${ASAN_OPTIONS:-detect_leaks=1:detect_stack_use_after_return=1:strict_string_checks=1}

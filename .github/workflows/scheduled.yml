@@ -21,10 +21,9 @@ jobs:
           - make test-long ONLY=sharding
           - make test-long ONLY='regress simulator models'
           - make test-long ONLY=checkers
-          - make test-long ONLY=fresh
+          - make test-long ONLY='fresh packages'
           # Without CI, the tests of drivers whose toolchain is missing are skipped instead of failing.
           - env -u CI make test-long ONLY=clients
-          - make release test-packages
     uses: ./.github/workflows/debian.yml
     with:
       command: ${{ matrix.command }}

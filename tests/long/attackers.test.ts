@@ -1,6 +1,7 @@
 // Twenty hostile accounts and four visitors attack together for a minute (../it/lib/attackers.ts), in both
 // configurations that are recommended for the internet, with the default rate limits. An honest user connects, sends and
-// receives ten times per second. Runs alone: it measures that user's latency.
+// receives ten times per second.
+// Runs alone: it measures that user's latency.
 import assert from 'node:assert/strict';
 import { fork } from 'node:child_process';
 import { once } from 'node:events';

@@ -1,5 +1,6 @@
 // Runs the commands of docs/operating/deploy.md for each template, with a visitor in Chromium. The server is a new Debian
-// machine with systemd (scripts/machine.sh), which needs root and shares the ports 80, 443, 8000 and 8080 of this one.
+// machine with systemd (scripts/machine.sh), which shares the ports 80, 443, 8000 and 8080 of this one.
+// Needs root.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';

@@ -1,7 +1,8 @@
 // One user sends deep, wide and repeated statements (it/lib/growth.ts) over HTTP, the PostgreSQL protocol and MCP to a
 // server that is limited to 1 GB. The server must survive, and another user's INSERT must stay below 50 ms at p99.
 //
-// It runs for KL_IT_SCALE minutes: KL_IT_SCALE=30 is the full test. Runs alone: it times statements.
+// It runs for KL_IT_SCALE minutes: KL_IT_SCALE=30 is the full test.
+// Runs alone: it times statements.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { test } from 'node:test';

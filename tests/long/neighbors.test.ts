@@ -1,5 +1,6 @@
 // One user sends the most expensive requests that the limits allow, while another user's short statements are timed
 // (../it/lib/neighbors.ts). Each case takes a few seconds.
+// Runs alone: it times statements.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { gzipSync } from 'node:zlib';

@@ -1,5 +1,6 @@
-// Runs the team chat through the SDK on three servers, and injects one partial failure at a time. tests/README.md lists
+// Runs the team chat through the SDK on three servers, and injects one partial failure at a time. README.md lists
 // what it checks. KL_IT_FAULTS='hung disk, leader' selects the faults with a regular expression.
+// Runs alone: it measures the time of each recovery.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -355,11 +356,13 @@ test('the team chat survives partial failures', async (t) => {
     }
   }
 
-  await t.test('a rolling restart fires no alert', { skip: !selected.test('rolling restart') }, async () => {
-    // The scrapes count as 15 seconds apart, so each restart takes that long.
-    const scrapes = [await scrapeAll(urls)];
-    await whileChatting(() => restartAll(async () => scrapes.push(await scrapeAll(urls))));
-    assert.deepEqual(firingAlerts(scrapes), []);
-  });
+  if (selected.test('rolling restart')) {
+    await t.test('a rolling restart fires no alert', async () => {
+      // The scrapes count as 15 seconds apart, so each restart takes that long.
+      const scrapes = [await scrapeAll(urls)];
+      await whileChatting(() => restartAll(async () => scrapes.push(await scrapeAll(urls))));
+      assert.deepEqual(firingAlerts(scrapes), []);
+    });
+  }
   await assertSameData(servers);
 });

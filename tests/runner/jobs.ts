@@ -2,7 +2,11 @@
 import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
-import { bundlePath } from './compile.js';
+import { bundlePath, compile } from './compile.js';
+
+export const DURATIONS = 'tests/runner/durations.json';
+const UNKNOWN_SECONDS = 10; // The assumed duration of a job that has not been recorded.
+const BUNDLES = 'tests/bundles'; // The compiled programs, relative to the build directory.
 
 export interface Counts {
   passed: number;
@@ -16,8 +20,11 @@ export interface Job {
   command: string[];
   /** The TypeScript program that must be compiled first. */
   source?: string;
-  /** True if the job measures time, so that no other job may run concurrently. */
+  /** True if no other job may run concurrently. */
   alone?: boolean;
+  /** True if the job measures time, so that other programs must not load the machine either. Implies `alone`. */
+  needsQuiet?: boolean;
+  needsRoot?: boolean;
   /** True if the whole job has the tier `slow`. */
   slow?: boolean;
   /** True if none of the job's tests can run while shards move. */
@@ -31,15 +38,20 @@ const NODE = ['node', '--invocation-count-for-turbofan=30000', '--invocation-cou
 
 const occurrences = (text: string, pattern: RegExp) => text.match(pattern)?.length ?? 0;
 
-function countSummaryLine(output: string): Counts {
-  const [, passed = 0, failed = 0] = /^(\d+) passed, (\d+) failed$/m.exec(output) ?? [];
-  return { passed: Number(passed), failed: Number(failed), skipped: 0 };
+/** Counts the tests of a program that prints "N passed, N failed", and before that "N skipped" if it skipped any. */
+export function countSummaryLine(output: string): Counts {
+  const summaries = [...output.matchAll(/^(?:(\d+) skipped\n)?(\d+) passed, (\d+) failed$/gm)];
+  const [, skipped = 0, passed = 0, failed = 0] = summaries.at(-1) ?? [];
+  return { passed: Number(passed), failed: Number(failed), skipped: Number(skipped) };
 }
 
-// A program that does not use cmocka, such as the simulator, is one test, and its exit status is the result.
+/** Counts a program as one test, whose result is the exit status. */
+export const countExitStatus = (): Counts => ({ passed: 1, failed: 0, skipped: 0 });
+
+// A program that does not use cmocka, such as the simulator, is one test.
 function countCmocka(output: string): Counts {
   if (!output.includes('[==========]')) {
-    return { passed: 1, failed: 0, skipped: 0 };
+    return countExitStatus();
   }
   const passed = occurrences(output, /^\[ +OK \]/gm);
   const skipped = Number(/^\[ +SKIPPED \] (?:\w+: )?(\d+) test/m.exec(output)?.[1] ?? 0);
@@ -104,11 +116,14 @@ function nodeJobs(bundles: string, suite: string, directory: string, long: boole
   return filesIn(directory, /\.test\.tsx?$/).map((file) => {
     const source = join(directory, file);
     const text = readFileSync(source, 'utf8');
+    const needsQuiet = long && /^\/\/ Runs alone/m.test(text);
     return {
       name: `${suite}/${file.replace(/\.test\.tsx?$/, '')}`,
       source,
       command: [...NODE, '--enable-source-maps', '--test-reporter=spec', bundlePath(bundles, source)],
-      alone: long && (basename(directory) === 'long' || /^\/\/ Runs alone/m.test(text)),
+      alone: needsQuiet || basename(directory) === 'long',
+      needsQuiet,
+      needsRoot: /^\/\/ Needs root/m.test(text),
       ...fileOptions(source, text),
       count: countNodeTests,
     };
@@ -155,8 +170,9 @@ function movingJobs(bundles: string): Job[] {
     }));
 }
 
-/** Returns the jobs, with `long` including those that exist only in the long run. `bundles` is compile()'s output. */
-export function findJobs(build: string, bundles: string, long: boolean): Job[] {
+/** Returns the jobs, with `long` including those that exist only in the long run. */
+export function findJobs(build: string, long: boolean): Job[] {
+  const bundles = join(build, BUNDLES);
   const suites = { it: 'tests/it', sdk: 'sdk/test', ui: 'ui/test' };
   const longSuites = long ? { long: 'tests/long', clients: 'tests/clients' } : {};
   return [
@@ -167,4 +183,31 @@ export function findJobs(build: string, bundles: string, long: boolean): Job[] {
     ...encryptedJobs(bundles, long),
     ...Object.entries({ ...suites, ...longSuites }).flatMap(([suite, path]) => nodeJobs(bundles, suite, path, long)),
   ];
+}
+
+/** Returns the jobs whose names begin with one of the regular expressions, or all. Exits if one matches no job. */
+export function matching<T extends Job>(all: T[], patterns: string[]): T[] {
+  const expressions = patterns.map((pattern) => new RegExp(`^(?:${pattern})`));
+  const unused = expressions.findIndex((expression) => !all.some(({ name }) => expression.test(name)));
+  if (unused >= 0) {
+    console.error(`no job matches "${patterns[unused]}"; --list prints their names`);
+    process.exit(2);
+  }
+  return all.filter(({ name }) => expressions.length === 0 || expressions.some((expression) => expression.test(name)));
+}
+
+let durations: Record<string, number> | undefined;
+
+/** Returns the duration of a job in `make test ONLY=.`. */
+export function usualSeconds(name: string): number {
+  durations ??= JSON.parse(readFileSync(DURATIONS, 'utf8')) as Record<string, number>;
+  return durations[name] ?? UNKNOWN_SECONDS;
+}
+
+/** Compiles the programs of `jobs`, and sets the environment variables that all jobs inherit. */
+export async function prepareJobs(build: string, jobs: Job[]): Promise<void> {
+  process.env.KALAMDB_BUILD = build;
+  process.env.NODE_COMPILE_CACHE = join(build, 'tests/node-cache');
+  delete process.env.FORCE_COLOR; // Color codes would break the parsing of test counts from the output.
+  await compile(join(build, BUNDLES), [...new Set(jobs.flatMap(({ source }) => source ?? []))]);
 }

@@ -8,6 +8,8 @@ import type { Job } from './jobs.js';
 
 const SAMPLE_MS = 250;
 const JOBS_PER_CORE = 3;
+const QUIET_SAMPLE_MS = 2000;
+const QUIET_BUSY_CORES = 0.3;
 
 export interface Outcome {
   /** The reason why the process failed, or undefined if it succeeded. */
@@ -86,34 +88,55 @@ export async function runJob(job: Job, { logs, scratch, timeoutSeconds }: Settin
   return { error, output: readFileSync(log, 'utf8'), seconds: (performance.now() - start) / 1000, cpuSeconds };
 }
 
-// Returns how many cores were idle, on average, during one sampling interval.
-async function idleCores(): Promise<number> {
+// Returns how many cores were idle, on average, during the next `ms` milliseconds.
+async function idleCores(ms: number): Promise<number> {
   const idleMs = () => cpus().reduce((sum, cpu) => sum + cpu.times.idle, 0);
   const [before, start] = [idleMs(), performance.now()];
-  await delay(SAMPLE_MS);
+  await delay(ms);
   return (idleMs() - before) / (performance.now() - start);
 }
 
+/** Returns whether the machine is nearly idle. It takes two seconds. */
+export async function isQuiet(): Promise<boolean> {
+  return cpus().length - (await idleCores(QUIET_SAMPLE_MS)) < QUIET_BUSY_CORES;
+}
+
+export interface Schedule<T> {
+  /** A fixed number of concurrent jobs, which replaces the adaptation to the load. */
+  concurrency?: number;
+  /** Returns false to omit a job. It is called before and after the job waits for its turn. */
+  canStart?: (job: T) => boolean;
+}
+
 /**
- * Calls `run` for each job, in order. One job per core is always running. Many tests spend their time waiting, so more
- * jobs start while a core is mostly idle. `fixed` replaces this rule with a fixed number of concurrent jobs.
+ * Calls `run` for each job, in order. One job per core is always running, except around a job that runs alone. Many
+ * tests spend their time waiting, so more jobs start while a core is mostly idle.
  */
-export async function runAll(jobs: Job[], run: (job: Job) => Promise<void>, fixed?: number): Promise<void> {
-  const least = fixed ?? availableParallelism();
-  const most = fixed ?? least * JOBS_PER_CORE;
+export async function runAll<T extends Job>(
+  jobs: T[],
+  run: (job: T) => Promise<void>,
+  { concurrency, canStart = () => true }: Schedule<T>,
+): Promise<void> {
+  const least = concurrency ?? availableParallelism();
+  const most = concurrency ?? least * JOBS_PER_CORE;
   const running = new Set<Promise<void>>();
-  for (const job of jobs.filter(({ alone }) => !alone)) {
-    while (running.size >= least) {
-      const idle = await Promise.race([idleCores(), ...running]);
-      if (idle !== undefined && idle > 0.4 && running.size < most) {
+  for (const job of jobs) {
+    if (!canStart(job)) {
+      continue;
+    }
+    while (running.size >= (job.alone ? 1 : least)) {
+      const idle = await Promise.race([idleCores(SAMPLE_MS), ...running]);
+      if (!job.alone && idle !== undefined && idle > 0.4 && running.size < most) {
         break;
       }
     }
-    const task = run(job).finally(() => running.delete(task));
-    running.add(task);
+    if (canStart(job)) {
+      const task = run(job).finally(() => running.delete(task));
+      running.add(task);
+      if (job.alone) {
+        await task;
+      }
+    }
   }
   await Promise.all(running);
-  for (const job of jobs.filter(({ alone }) => alone)) {
-    await run(job);
-  }
 }

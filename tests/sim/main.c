@@ -1,12 +1,13 @@
 /* Runs simulated clusters one after another, each with its own seed.
  *
  *     sim                  runs the regression seeds, then the seeds 1 to FIXED_RUNS
- *     sim --seconds N      runs random seeds for N seconds of CPU time
+ *     sim --seconds N      runs for N seconds of CPU time, from a random seed or one that KL_IT_SEED determines
  *     sim --seed S         repeats the run with seed S
  *     sim --faults         disables each Raft rule in turn, and exits with 1 if that has no effect
  *
  * A run that violates an invariant prints its seed, and the exit status is 1. All modes except --seconds are
  * deterministic. */
+#include "../unit/seed.h"
 #include "sim.h"
 
 #include <inttypes.h>
@@ -113,8 +114,9 @@ static int run_fixed(void) {
 
 static int run_for(int64_t seconds) {
     struct totals t = {0};
-    for (int64_t end_ms = cpu_ms() + seconds * 1000; cpu_ms() < end_ms;) {
-        if (!run_and_count(kl_random_u64() >> 1, &t)) {
+    uint64_t seed = getenv("KL_IT_SEED") != NULL ? (uint64_t)unit_seed() << 31 : kl_random_u64() >> 2;
+    for (int64_t end_ms = cpu_ms() + seconds * 1000; cpu_ms() < end_ms; seed++) {
+        if (!run_and_count(seed, &t)) {
             return 1;
         }
     }

@@ -41,7 +41,7 @@ export const scale = Number(process.env.KL_IT_SCALE ?? 1);
 /** True in `make test` without a pattern, which omits slow tests and takes smaller samples of generated ones. */
 export const quick = process.env.KL_IT_QUICK === '1';
 /** Enables checks of durations, and the tests of the tier `long`. */
-export const long = scale >= 10;
+export const long = scale >= 10 || process.env.KL_IT_LONG === '1';
 /** Enables the sizes that need hours and tens of gigabytes. */
 export const full = scale >= 100;
 

@@ -1,0 +1,116 @@
+// Implements `make test-long` and `make qualify`. scripts/test-long.sh starts it, and tests/README.md describes its use.
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { parseArgs } from 'node:util';
+import { findJobs, matching, prepareJobs } from './jobs.js';
+import { isDirty, previousReleaseMs, RECORD, readRecord } from './record.js';
+import { Report } from './report.js';
+import {
+  dueJobs,
+  estimateSeconds,
+  estimateTotalSeconds,
+  type LongJob,
+  runRecorded,
+  unqualifiedJobs,
+} from './schedule.js';
+import { longJobs, qualifyingJobs } from './stages.js';
+
+const USAGE = `usage: scripts/test-long.sh [OPTION...] [PATTERN...]
+
+Runs the jobs that make test omits, and writes their results to ${RECORD}. Failed jobs run first, and then those
+that passed least recently. A pattern is a regular expression for the beginning of a name, such as the stage clients.
+
+  --minutes N      start no job that would probably end after N minutes
+  --qualify        run the jobs that qualify a release, except those whose results still apply
+  --list           print the jobs and their estimated durations, and run nothing`;
+
+const { values: options, positionals: patterns } = parseArgs({
+  allowPositionals: true,
+  options: {
+    minutes: { type: 'string', default: 'Infinity' },
+    qualify: { type: 'boolean' },
+    list: { type: 'boolean' },
+    help: { type: 'boolean' },
+  },
+});
+
+function exitWith(message: string): never {
+  console.error(message);
+  process.exit(2);
+}
+
+/** Prints a heading, and one line for each job. Prints nothing if there is no job. */
+function printJobs(heading: string, jobs: LongJob[]): void {
+  const runs = readRecord();
+  if (jobs.length > 0) {
+    console.log(`${heading}: ${jobs.length} jobs, about ${Math.ceil(estimateTotalSeconds(jobs, runs) / 60)} minutes`);
+  }
+  for (const job of jobs) {
+    const run = runs.get(job.name);
+    const notes = [
+      run === undefined ? 'never run' : `${run.result} on ${run.date.slice(0, 10)}`,
+      job.needsQuiet && 'needs a quiet machine',
+      job.needsRoot && 'needs root',
+    ];
+    const seconds = String(estimateSeconds(job, run)).padStart(5);
+    console.log(`  ${job.name.padEnd(48)} ${seconds} s  ${notes.filter(Boolean).join(', ')}`);
+  }
+}
+
+/** Returns the long jobs outside `qualifying` whose latest run is not a pass since the previous release. */
+function overdueJobs(all: LongJob[], qualifying: LongJob[]): LongJob[] {
+  const [runs, releaseMs] = [readRecord(), previousReleaseMs()];
+  return all.filter(({ name }) => {
+    const run = runs.get(name);
+    const isRecent = run?.result === 'passed' && Date.parse(run.date) > releaseMs;
+    return !isRecent && !qualifying.some((job) => job.name === name);
+  });
+}
+
+if (options.help) {
+  console.log(USAGE);
+  process.exit(0);
+}
+const limitSeconds = 60 * Number(options.minutes);
+if (!(limitSeconds > 0)) {
+  exitWith(`the number of minutes must be positive, but is "${options.minutes}"`);
+}
+if (options.qualify && !options.list && isDirty()) {
+  exitWith('a result qualifies only committed code: commit or stash your changes first');
+}
+
+// A recorded result must mean the same on every machine, so no variable may change a job's work.
+for (const name of Object.keys(process.env).filter((key) => /^(KL_(?!IT_KEEP)|MAKEFLAGS$|SHARE$)/.test(key))) {
+  delete process.env[name];
+}
+const build = resolve('build/release');
+const found = findJobs(build, true);
+const [long, qualifying] = [longJobs(found), qualifyingJobs(found)];
+const selected = matching(options.qualify ? qualifying : long, patterns);
+const runs = readRecord();
+const due = (options.qualify ? unqualifiedJobs : dueJobs)(selected, runs);
+const isTooLong = (job: LongJob) => estimateSeconds(job, runs.get(job.name)) + (job.setup?.seconds ?? 0) > limitSeconds;
+const jobs = due.filter((job) => !isTooLong(job));
+
+const report = new Report(jobs.length);
+const settings = { logs: join(build, 'tests/logs'), scratch: tmpdir(), timeoutSeconds: 14_400 };
+if (!options.list) {
+  await prepareJobs(build, jobs);
+  await runRecorded(jobs, limitSeconds, settings, report);
+}
+
+printJobs(`Too long for ${options.minutes} minutes`, due.filter(isTooLong));
+if (options.qualify) {
+  printJobs('Other long jobs without a pass since the previous release', overdueJobs(long, qualifying));
+  const remaining = unqualifiedJobs(selected, readRecord());
+  const passed = selected.filter((job) => !remaining.includes(job));
+  printJobs('Qualified', passed);
+  printJobs('Not qualified yet', remaining);
+  process.exitCode = options.list || remaining.length === 0 ? 0 : 1;
+} else if (options.list) {
+  printJobs('Due', jobs);
+}
+if (!options.list) {
+  report.summarize(settings.logs);
+  process.exitCode ||= report.total.failed === 0 ? 0 : 1;
+}
