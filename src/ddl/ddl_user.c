@@ -14,6 +14,7 @@
 #include "storage/writer/erased.h"
 #include "txn/open.h"
 
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -25,8 +26,9 @@ struct user_stmt {
     char hash[KL_PASSWORD_HASH_MAX]; /* hash of the new password */
     /* hash that the old password was verified against, or empty if the statement has no old password */
     char old_hash[KL_PASSWORD_HASH_MAX];
-    char message[400];
+    char message[640];
     bool is_short;      /* the new password is shorter than the configured minimum */
+    bool is_backend;    /* the statement gives the role service to an account without FOR */
     bool ends_sessions; /* the statement invalidates the user's tokens */
     /* whether the account is an administrator that can log in with a password, before and after the statement */
     bool was_admin, is_admin;
@@ -103,6 +105,7 @@ static enum kl_rc check_service_options(const struct kl_plan_user *p, enum kl_ro
 
 static enum kl_rc save_user(struct user_stmt *u, const struct kl_user *user) {
     u->is_admin = kl__is_usable_admin(user);
+    u->is_backend = u->stmt->bound.plan->user->role == KL_ROLE_SERVICE && user->acts_for.len == 0;
     return kl__account_save(&u->change, kl__writer_current(), user, KL_SLICE_NONE);
 }
 
@@ -415,7 +418,7 @@ static enum kl_rc apply_user(struct kl__cmd *c, struct kl__writer *w, struct kl_
     struct user_stmt *u = KL_CONTAINER_OF(c, struct user_stmt, change.cmd);
     struct kl__audit_entry e;
     bool changed;
-    u->ends_sessions = false; /* the command may be applied again */
+    u->ends_sessions = u->is_backend = false; /* the command may be applied again */
     KL_TRY(change_user(u, w, s, &changed));
     if (changed && kl__audit_of(u->stmt->bound.plan, &u->stmt->session, &w->scratch, &e)) {
         e.details = describe_change(u->stmt->bound.plan, &w->scratch);
@@ -423,6 +426,16 @@ static enum kl_rc apply_user(struct kl__cmd *c, struct kl__writer *w, struct kl_
         kl__audit(s->batch, &e);
     }
     return KL_OK;
+}
+
+/* Appends a notice to the statement's message. */
+__attribute__((format(printf, 2, 3))) static void add_notice(struct user_stmt *u, const char *format, ...) {
+    size_t len = strlen(u->message);
+    va_list args;
+    va_start(args, format);
+    vsnprintf(u->message + len, sizeof(u->message) - len, format, args);
+    va_end(args);
+    u->run->request->result.has_notice = true;
 }
 
 /* Completes the statement on the event loop. After a successful commit, invalidates cached tokens, starts the erasure
@@ -459,12 +472,14 @@ static void user_done(struct kl_task *t) {
             r->engine->options.listener.user_changed(r->engine->options.listener.ctx, u->stmt->bound.plan->user->id);
         }
         if (u->is_short) {
-            r->request->result.has_notice = true;
-            size_t len = strlen(u->message);
-            snprintf(u->message + len, sizeof(u->message) - len,
+            add_notice(u,
                 ". Notice: the password has fewer than %u characters; set a longer one before exposing this server to "
                 "the network",
                 r->engine->options.passwords.min_len);
+        }
+        if (u->is_backend) {
+            add_notice(u, ". Notice: this service account acts for all users, and bypasses policies; use ALTER USER "
+                          "... FOR 'pattern' to restrict it to some users");
         }
         r->message = kl_slice_str(u->message);
     }

@@ -310,9 +310,9 @@ describe('C: documents, sensors, privacy, SaaS', { concurrency: false }, () => {
         id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), metric_name TEXT, metric_value DOUBLE, tenant_id TEXT,
         timestamp TIMESTAMP DEFAULT NOW()
       ) WITH (TYPE = 'SHARED', FLUSH_POLICY = 'interval:3600');`);
-    assert.equal(
+    assert.match(
       await root.message("CREATE USER 'tenant_acme' WITH PASSWORD 'SecureKey123!' ROLE 'service';"),
-      "User 'tenant_acme' created",
+      /^User 'tenant_acme' created. Notice: .* acts for all users.* FOR /,
     );
     const tenant = await server.login('tenant_acme', 'SecureKey123!');
     await tenant.message("INSERT INTO saas.customer_data (entity_type, entity_data) VALUES ('order', '{}')");

@@ -735,7 +735,16 @@ describe('auth routes', () => {
   test("changing a user's role or password revokes the user's tokens", async () => {
     const ada = await server.createUser('ada');
     await ada.ok('SELECT 1');
-    assert.equal(await root.message("ALTER USER 'ada' SET ROLE 'service'"), "User 'ada' updated");
+    assert.match(await root.message("ALTER USER 'ada' SET ROLE 'service'"), /updated. Notice: .* all users.* FOR /);
+    for (const sql of [
+      "CREATE USER 'bound' ROLE 'service' FOR 'a-%'",
+      "ALTER USER 'bound' SET ROLE 'service'",
+      "ALTER USER 'ada' NOCREATEROLE",
+      "CREATE USER IF NOT EXISTS 'ada' ROLE 'service'",
+    ]) {
+      assert.doesNotMatch(await root.message(sql), /Notice/, sql);
+    }
+    await root.ok("DROP USER 'bound'");
     assert.equal((await ada.sql('SELECT 1')).http, 401);
     const again = await server.login('ada');
     await again.ok('SELECT 1');

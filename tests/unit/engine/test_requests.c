@@ -108,7 +108,9 @@ static void roles(void **state) {
         "Admin privileges (DBA or System role) required for namespace operations");
     bad_as("eve", KL_ROLE_USER, "SELECT * FROM system.users", KL_E_PERMISSION_DENIED, "");
     ok_as("eve", KL_ROLE_USER, "SELECT name FROM system.namespaces WHERE name = 'chat'", "chat\n");
-    ok("CREATE USER 'svc' WITH PASSWORD 'SecureKey123!' ROLE 'service'", "User 'svc' created\n");
+    ok("CREATE USER 'svc' WITH PASSWORD 'SecureKey123!' ROLE 'service'",
+        "User 'svc' created. Notice: this service account acts for all users, and bypasses policies; use ALTER USER "
+        "... FOR 'pattern' to restrict it to some users\n");
     bad("CREATE USER 'svc' WITH PASSWORD 'SecureKey123!' ROLE 'service'", KL_E_EXISTS, "User 'svc' already exists");
     ok("EXECUTE AS USER 'svc' (INSERT INTO chat.messages (conversation_id, role_id, content) VALUES (5, 'x', 'as "
        "svc'))",
