@@ -113,6 +113,36 @@ enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enu
     return rc;
 }
 
+/* Returns true if the rows that the session inserts or updates in t count toward USER_WRITES. */
+static bool counts_writes(const struct kl_session *s, const struct kl_table *t) {
+    return kl_session_obeys_quotas(s) && kl_quotas_limit_writes(&t->options.quotas) && s->cause != KL_CAUSE_MIGRATION;
+}
+
+enum kl_rc kl__quota_check_insert(
+    struct kl__writer *w, const struct kl_session *s, const struct kl_table *t, uint64_t n_rows, struct kl_err *err) {
+    if (!counts_writes(s, t)) {
+        return KL_OK;
+    }
+
+    /* Only the transaction's recent deltas are added, because searching all of them would take quadratic time. */
+    const struct kl__quota_changes *q = &w->quota;
+    for (size_t i = q->n; i > 0 && q->n - i < MERGE_WINDOW; i--) {
+        const struct kl__quota_delta *d = &q->all[i - 1];
+        n_rows += d->table == t->id && kl_slice_eq(d->user, s->user) ? d->writes : 0;
+    }
+
+    struct account a;
+    account_init(&a, w->engine, w->cat, s->user);
+    struct kl__ledger *ledger = t->type == KL_TABLE_SHARED ? &a.shared : &a.own;
+    enum kl_rc rc = kl__ledger_read(ledger, w, err);
+    if (rc == KL_OK) {
+        kl__ledger_add_writes(ledger, t, n_rows);
+        rc = kl__quota_check_writes(&a.own, &a.shared, err);
+    }
+    account_deinit(&a);
+    return rc;
+}
+
 /* Adds the delta `more` to the usage changes of the command or transaction, merging it with a recent delta for the same
  * user and table. */
 static enum kl_rc add_delta(struct kl__writer *w, const struct kl__quota_delta *more, struct kl_err *err) {
@@ -163,7 +193,7 @@ enum kl_rc kl__quota_count_row(
         .is_enforced = w->quota.is_tracked && w->quota.is_enforced && c->op != KL_CHANGE_DELETE,
         .adds_rows = is_limited,
         .used_ids = used_ids,
-        .writes = is_limited && kl_quotas_limit_writes(quotas) && s->cause != KL_CAUSE_MIGRATION,
+        .writes = is_limited && counts_writes(s, c->table),
         .bytes[KL__USAGE_ROWS] = after - before};
     /* History holds only the last version that a commit writes, so the charge for an earlier one is refunded. */
     int64_t history = kl__journal_has_version(w, c->prev_seq) ? after - before : after + before;

@@ -68,6 +68,10 @@ enum kl__quota_write {
  * optimistic transaction does so in this call, whereas a writer thread gets KL_E_NEEDS_POOL. */
 enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enum kl__quota_write kind,
     const _Atomic bool *cancelled, struct kl_err *err);
+/* Returns KL_E_QUOTA if inserting n_rows would exceed the table's USER_WRITES. Counts nothing, and can miss concurrent
+ * writes and earlier ones of the same transaction, so the commit checks the quota again. */
+enum kl_rc kl__quota_check_insert(
+    struct kl__writer *w, const struct kl_session *s, const struct kl_table *t, uint64_t n_rows, struct kl_err *err);
 /* Ensures that the user's ledger has the size of a table with USER_BYTES. If the table has to be measured, an
  * optimistic transaction does so in this call, whereas a writer thread gets KL_E_NEEDS_POOL. Calling it before the
  * first row avoids a restart that would skip serial values. */

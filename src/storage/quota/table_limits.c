@@ -1,5 +1,6 @@
 /* Checks a user's ledgers against the table options USER_WRITES and USER_BYTES. The checks run on the writer thread,
- * after changes.c has added a commit's changes to the ledgers and before it stores them. */
+ * after changes.c has added a commit's changes to the ledgers and before it stores them. An INSERT also checks
+ * USER_WRITES in advance, on its own thread. */
 #include "storage/quota/ledger.h"
 
 #include <time.h>

@@ -6,6 +6,7 @@
 #include "catalog/account_table.h"
 #include "sql/exec/routine.h"
 #include "sql/expr/node.h"
+#include "sql/plan/insert_owners.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
 #include "storage/scan/tiers.h"
@@ -161,6 +162,13 @@ static enum kl_rc check_emptied_on_commit(const struct kl__context *ctx, struct 
     return KL_OK;
 }
 
+/* Returns true for an INSERT of VALUES that writes all of its rows for one user, unless a trigger skips some. */
+static bool inserts_all_values(const struct kl__write *x) {
+    const struct kl_plan *p = x->bound->plan;
+    return p->kind == KL_PLAN_INSERT && p->insert->conflict == NULL && !kl_insert_owners(p)->selects &&
+           kl_insert_owners(p)->rows == NULL && x->rejected_rows == NULL;
+}
+
 enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     const struct kl_plan *plan = x->bound->plan;
 
@@ -193,6 +201,12 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     if (is_erased) {
         return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(x->ctx->session->user));
     }
+
+    /* A rejected write uses no quota, so a user could repeat it endlessly while its triggers hold locks. */
+    size_t n_input = x->input_rows != NULL ? x->input_rows->n : x->bound->n_rows;
+    if (inserts_all_values(x)) {
+        KL_TRY(kl__quota_check_insert(w, x->ctx->session, t, x->stream_input != NULL ? 1 : n_input, err));
+    }
     KL_TRY(kl__lock_table_for_rows(w, x->ctx->locker, t, x->ctx->session->user, KL_LOCK_ROW_EXCLUSIVE));
 
     bool adds = plan->kind != KL_PLAN_DELETE && t->type != KL_TABLE_STREAM;
@@ -204,7 +218,6 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
         KL_TRY(kl__check_disk_space(w->engine, err));
     }
 
-    size_t n_input = x->input_rows != NULL ? x->input_rows->n : x->bound->n_rows;
     KL_TRY(kl__dml_check_work_limit(w, t, n_input, bytes_of_values(x->bound)));
     if (kl_table_is_stored(t)) {
         KL_TRY(

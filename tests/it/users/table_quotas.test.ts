@@ -212,3 +212,43 @@ test('each period resets by itself, and the error reports the longest wait', asy
     WHERE table_name = 'rate' AND period = 'hour'`);
   await ann.fail(insert('rate', 99), QUOTA, new RegExp(`"q.rate" .* 2 per hour, 2 are used.* resets at .*T${reset}Z`));
 });
+
+for (const type of ['USER', 'SHARED']) {
+  test(`an INSERT that exceeds USER_WRITES of a ${type} table fires no trigger`, async () => {
+    const t = `early_${type.toLowerCase()}`;
+    const user = await server.createUser(t);
+    await create(t, "USER_WRITES = '2 per day'", type);
+    await root.all(`${type === 'SHARED' ? `CREATE POLICY open ON q.${t} USING (true);` : ''}
+      CREATE FUNCTION q.${t}_fire() RETURNS trigger LANGUAGE plpgsql AS $$
+        BEGIN IF NEW.body = 'raise' THEN RAISE 'fired'; END IF; RETURN NEW; END $$;
+      CREATE TRIGGER fire BEFORE INSERT ON q.${t} FOR EACH ROW EXECUTE FUNCTION q.${t}_fire()`);
+    const values = (rows: string) => `INSERT INTO q.${t} VALUES ${rows}`;
+    const sendWithKey = async () => {
+      const response = await fetch(`${server.url}/v1/api/sql`, {
+        method: 'POST',
+        headers: { ...bearer(user.token), 'content-type': 'application/json', 'idempotency-key': 'last' },
+        body: JSON.stringify({ sql: values("(2, '')") }),
+      });
+      assert.equal(response.status, 200, await response.text());
+    };
+
+    await user.ok(values("(1, '')"));
+    await user.fail(values("(8, 'raise')"), undefined, /fired/);
+    await user.fail(values("(8, 'raise'), (9, '')"), QUOTA, /1 are used, and this write adds 2/);
+    await user.fail(`BEGIN; ${values("(7, '')")}; ${values("(8, 'raise')")}; COMMIT`, QUOTA);
+    await sendWithKey();
+    await sendWithKey();
+    for (const sql of [
+      values("(8, 'raise')"),
+      values("(8, (SELECT 'raise'))"),
+      `BEGIN; ${values("(8, 'raise')")}; COMMIT`,
+      `WITH i AS (${values("(8, 'raise')")} RETURNING id) SELECT * FROM i`,
+    ]) {
+      await user.fail(sql, QUOTA, /resets at/);
+    }
+    await user.ok(`${values("(1, '')")} ON CONFLICT DO NOTHING`);
+    await user.ok(`INSERT INTO q.${t} SELECT 8, '' WHERE false`);
+    await root.fail(values("(7, ''), (8, ''), (9, 'raise')"), undefined, /fired/);
+    assert.deepEqual(await used(user, t), [2]);
+  });
+}
