@@ -428,6 +428,13 @@ static enum kl_rc apply_user(struct kl__cmd *c, struct kl__writer *w, struct kl_
     return KL_OK;
 }
 
+/* Returns true if the erasure skips the pause between passes. Only an administrator's own statement does, because a
+ * backend usually deletes an account at its user's request, so that users could start passes back to back. */
+static bool expedites_erasure(const struct user_stmt *u) {
+    return u->stmt->bound.plan->user->immediately && u->run->request->has_caller_session &&
+           kl_role_is_admin(u->stmt->session.role);
+}
+
 /* Appends a notice to the statement's message. */
 __attribute__((format(printf, 2, 3))) static void add_notice(struct user_stmt *u, const char *format, ...) {
     size_t len = strlen(u->message);
@@ -460,7 +467,7 @@ static void user_done(struct kl_task *t) {
             kl__admins_changed(r->engine);
         }
         if (u->erasure.user.len > 0) {
-            if (u->stmt->bound.plan->user->immediately) {
+            if (expedites_erasure(u)) {
                 kl__erasure_expedite(r->engine, &u->erasure);
             }
             kl__erasure_queue_job(r->engine, &u->erasure);

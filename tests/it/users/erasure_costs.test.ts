@@ -7,6 +7,7 @@ import { erase, untilErased } from '../lib/erasure.js';
 import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { connect, secretKey, supabaseConfig } from '../lib/supabase.js';
 import { test } from '../lib/test.js';
 
 const POSTS = "CREATE SHARED TABLE posts (author TEXT, body TEXT) WITH (OWNER_COLUMN = 'author')";
@@ -28,21 +29,27 @@ test('the scans of an erasure do not fill the cache of archived rows', async (t)
   assert.equal(await cachedBytes(), before);
 });
 
-test('only IMMEDIATELY ends the pause after an expensive pass', { tier: 'slow' }, async (t) => {
-  const server = await Server.start({ config: { 'user_management.deletion_grace_period_days': 0 } });
+test("only an administrator's IMMEDIATELY ends the pause after an expensive pass", { tier: 'slow' }, async (t) => {
+  const server = await Server.start({ config: { ...supabaseConfig, 'user_management.deletion_grace_period_days': 0 } });
   t.after(() => server.stop());
   const root = server.root();
   await root.all(`CREATE USER 'ann'; CREATE USER 'bob'; CREATE USER 'cat'; ${POSTS};
     CREATE FUNCTION linger() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(2.5); RETURN NULL; END $$;
     CREATE TRIGGER linger AFTER DELETE ON posts FOR EACH ROW EXECUTE FUNCTION linger();
     INSERT INTO posts VALUES ('ann', 'Hello')`);
+  const { admin } = connect(server, secretKey).auth;
+  const { user } = (await admin.createUser({ email: 'eve@example.org', email_confirm: true })).data;
+  const backend = await server.createUser('backend', 'service');
+  await root.all("ALTER USER 'backend' CREATEROLE; CREATE USER 'dan'");
   await erase(root, 'ann'); // causes a pause of at least 50 seconds
 
   await root.ok("DROP USER 'bob'");
+  await backend.ok("DROP USER 'dan' IMMEDIATELY");
+  assert.ifError((await admin.deleteUser(user!.id)).error);
   const state = `SELECT message, now() - requested_at > '2 seconds' FROM system.erasures JOIN system.jobs USING (job_id)
-    WHERE user_id = 'bob'`;
+    WHERE user_id IN ('bob', 'dan', '${user!.id}')`;
   await eventually(async () =>
-    assert.deepEqual(await root.rows(state), [['Waiting for the next scrub of the store', true]]),
+    assert.deepEqual(await root.rows(state), Array(3).fill(['Waiting for the next scrub of the store', true])),
   );
 
   await root.ok("DROP USER 'cat' IMMEDIATELY");
