@@ -214,6 +214,9 @@ void kl_net__route(struct kl_net__request *r) {
     }
     if (r->forwarded && r->conn->tunnel == NULL) {
         KL_ASSERT(kl_net__holder_set(&r->conn->transport, KL_NET__TRUSTED, NULL) == KL_OK);
+    } else if (!r->local && !r->conn->has_caller && r->conn->tunnel == NULL && !r->conn->in_process) {
+        /* A local proxy's client that never authenticates must be evictable, like one that connects directly. */
+        kl_net__holder_reset(&r->conn->transport);
     }
     const struct route *route = find_route(r);
     kl_net__supabase_select_protocol(r);

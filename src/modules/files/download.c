@@ -354,13 +354,18 @@ enum kl_rc kl__file_open_content(struct kl_engine *e, struct kl_open_file *f, st
     return KL_OK;
 }
 
+enum kl_rc kl_file_address_check_link(const struct kl_file_address *a, int64_t *ret_id, struct kl_err *err) {
+    if (!kl_file_column_stored_id(a->name, ret_id) ||
+        !kl_file_column_check_link(a->user, *ret_id, a->expires_s, a->signature)) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "the link is invalid or has expired");
+    }
+    return KL_OK;
+}
+
 static enum kl_rc open_link(struct kl_engine *e, const struct kl_file_address *a, struct kl_arena *arena,
     struct kl_open_file *ret, struct kl_err *err) {
     int64_t id;
-    if (!kl_file_column_stored_id(a->name, &id) ||
-        !kl_file_column_check_link(a->user, id, a->expires_s, a->signature)) {
-        return kl_fail(err, KL_E_PERMISSION_DENIED, "the link is invalid or has expired");
-    }
+    KL_TRY(kl_file_address_check_link(a, &id, err));
     KL_TRY(find_linked(e, a, id, arena, ret, err));
     return kl__file_open_content(e, ret, err);
 }

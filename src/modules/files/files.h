@@ -62,6 +62,9 @@ struct kl_open_file {
     struct XXH3_state_s *digest;      /* running checksum of the bytes read sequentially from the start of the file */
     uint64_t checked;                 /* number of bytes included in `digest` */
 };
+/* Checks the signature and the expiry of a link, but not its user's rights, and sets *ret_id to the id of its file.
+ * Never blocks. */
+enum kl_rc kl_file_address_check_link(const struct kl_file_address *a, int64_t *ret_id, struct kl_err *err);
 /* Finds a file, checks that the caller may read it and opens it. ret->about is allocated in the arena, and the file
  * must be closed with kl_engine_file_close. Returns KL_E_FILE_NOT_FOUND if the file does not exist or no visible row
  * references it, and KL_E_NOT_FOUND if the table does not exist. */

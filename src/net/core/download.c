@@ -153,16 +153,13 @@ static void run_open(struct kl_task *t) {
 static void post_read(struct kl_net__download *d, void (*run)(struct kl_task *t)) {
     d->turn = (struct kl_fair_task){.task.run = run};
     kl_net__request_hold(d->request);
-    kl_engine_pool_post_for(d->request->loop->net->options.engine, &d->turn, d->payer);
+    kl_engine_pool_post_for(d->request->loop->net->options.engine, &d->turn, d->request->charge.user);
 }
 
 void kl_net__download(struct kl_net__request *r, struct kl_net__download *d, const struct kl_net__source *source) {
     d->request = r;
     d->source = source;
-    d->payer = d->payer.len ? d->payer : r->session.user;
-    if (r->charge.budget == NULL) {
-        kl_charge_begin(&r->charge, r->loop->net->options.budget, d->payer);
-    }
+    kl_net__charge(r);
     d->wants_body = kl_net__wants_body(r);
     /* The Range header applies only to GET, so ignore it for HEAD. */
     d->range = d->wants_body ? kl_net__header(r, "range") : KL_SLICE_NONE;

@@ -298,6 +298,8 @@ void kl_net__holders_make_space(struct kl_net *n);
 void kl_net__holder_reset(struct kl_net__transport *w);
 /* Counts an incoming connection for a caller, and may evict another one. After a failure, it must be closed. */
 enum kl_rc kl_net__holder_set(struct kl_net__transport *w, uint64_t caller, struct kl_err *err);
+/* Works like kl_net__holder_set for a signed URL. `owner` and `address` identify its creator and its client. */
+enum kl_rc kl_net__holder_set_link(struct kl_net__transport *w, uint64_t owner, uint64_t address, struct kl_err *err);
 /* Stops counting an incoming connection. Must be called before its descriptor is closed. */
 void kl_net__holder_remove(struct kl_net__transport *w);
 
@@ -366,6 +368,7 @@ struct kl_net__request {
     bool stopped;       /* the request was canceled by the server's shutdown rather than by the client */
     bool waited;        /* the request waits for new data, so it is left out of the latency histogram */
     bool forwarded;     /* another node of the cluster forwarded this request */
+    bool is_link;       /* kl_net__admit_link has accepted the request */
     bool caught_up;     /* the request has passed the cluster's read barrier */
     struct kl_ip ip;    /* address of the client */
     char ip_text[KL_IP_TEXT_MAX];
@@ -612,6 +615,9 @@ bool kl_net__admit_auth(struct kl_net__loop *l, const struct kl_ip *ip);
 /* Counts the connection of an authenticated request for its caller. Responds with an error and returns false if the
  * caller cannot have another connection. */
 bool kl_net__admit_caller(struct kl_net__request *r);
+/* Works like kl_net__admit_caller for a verified signed URL that `owner` has created. The connection and the memory
+ * count toward an allowance for that account's URLs, and not toward the account's own. */
+bool kl_net__admit_link(struct kl_net__request *r, struct kl_slice owner);
 /* Returns the hash under which a caller's work and connections are counted. It is that of the user, or of the address
  * of a visitor without a login. For an administrator or a backend, returns KL_NET__TRUSTED. */
 uint64_t kl_net__caller_id(const struct kl_net *n, const struct kl_session *s, const struct kl_ip *ip);
@@ -733,7 +739,6 @@ struct kl_net__download {
     struct kl_fair_task turn;
     struct kl_net__request *request;
     const struct kl_net__source *source;
-    struct kl_slice payer; /* user who is charged for the memory and the pool time; empty means the session's user */
     struct kl_slice range; /* value of the Range header */
     bool open, is_partial;
     bool wants_body; /* false for a HEAD request */

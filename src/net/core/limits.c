@@ -68,22 +68,60 @@ bool kl_net__admit_auth(struct kl_net__loop *l, const struct kl_ip *ip) {
     return kl_limiter_take(l->net->auths, kl_ip_limit_key(ip), kl_clock_mono_ns());
 }
 
+/* Returns the caller id of a user's name, or of an address. It is never KL_NET__TRUSTED. */
+static uint64_t hash_caller(const struct kl_net *n, struct kl_slice key, bool is_address) {
+    uint64_t seed;
+    memcpy(&seed, n->basic_key, sizeof seed);
+    uint64_t hash = XXH3_64bits_withSeed(key.ptr, key.len, seed + is_address);
+    return hash != KL_NET__TRUSTED ? hash : hash + 1;
+}
+
 uint64_t kl_net__caller_id(const struct kl_net *n, const struct kl_session *s, const struct kl_ip *ip) {
     if (s->agent == NULL && kl_auth_bypasses_policies(s)) {
         return KL_NET__TRUSTED;
     }
     bool is_visitor = s->role == KL_ROLE_ANONYMOUS;
-    const struct kl_slice key = is_visitor ? kl_ip_limit_key(ip) : s->user;
-    uint64_t seed;
-    memcpy(&seed, n->basic_key, sizeof seed);
-    uint64_t hash = XXH3_64bits_withSeed(key.ptr, key.len, seed + is_visitor);
-    return hash != KL_NET__TRUSTED ? hash : hash + 1;
+    return hash_caller(n, is_visitor ? kl_ip_limit_key(ip) : s->user, is_visitor);
 }
 
 /* A tunnel's carrier has its own holder, and the node that forwards a request has counted the client's connection. */
+static bool needs_holder(const struct kl_net__request *r) {
+    return r->conn != NULL && r->conn->tunnel == NULL && !r->conn->in_process && !r->forwarded;
+}
+
+/* Returns true if rc is KL_OK. Otherwise, responds with the error and closes the connection afterward. */
+static bool check_admission(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err) {
+    if (rc != KL_OK) {
+        r->head.keep_alive = false;
+        kl_net__respond_failure(r, rc, err);
+    }
+    return rc == KL_OK;
+}
+
+bool kl_net__admit_link(struct kl_net__request *r, struct kl_slice owner) {
+    const struct kl_net *n = r->loop->net;
+    struct kl_err err = {0};
+    const char *payer = kl_arena_printf(&r->arena, "links..%.*s", KL_FMT(owner)); /* no user's id contains ".." */
+    if (payer == NULL) {
+        return check_admission(r, kl_fail_memory_limit(&err), &err);
+    }
+    if (r->charge.budget == NULL) {
+        kl_charge_begin(&r->charge, n->options.budget, kl_slice_str(payer));
+    }
+    r->is_link = true;
+    if (!needs_holder(r)) {
+        return true;
+    }
+
+    r->conn->has_caller = false;
+    const uint64_t address = hash_caller(n, kl_ip_limit_key(&r->ip), true);
+    return check_admission(
+        r, kl_net__holder_set_link(&r->conn->transport, hash_caller(n, owner, false), address, &err), &err);
+}
+
 bool kl_net__admit_caller(struct kl_net__request *r) {
     struct kl_net__conn *c = r->conn;
-    if (c == NULL || c->tunnel != NULL || c->in_process || r->forwarded) {
+    if (r->is_link || !needs_holder(r)) {
         return true;
     }
     uint64_t caller = kl_net__caller_id(r->loop->net, &r->session, &r->ip);
@@ -95,9 +133,5 @@ bool kl_net__admit_caller(struct kl_net__request *r) {
     enum kl_rc rc = kl_net__holder_set(&c->transport, caller, &err);
     c->caller = caller;
     c->has_caller = rc == KL_OK;
-    if (rc != KL_OK) {
-        r->head.keep_alive = false;
-        kl_net__respond_failure(r, rc, &err);
-    }
-    return rc == KL_OK;
+    return check_admission(r, rc, &err);
 }

@@ -156,8 +156,6 @@ void kl_net__send_file(struct kl_net__request *r, const struct kl_net__file_resp
         f->response.address.lacks_global_data = !kl__owns_global_data(kl_net__engine(r)) && r->missing_group >= 0;
         f->if_none_match = kl_net__header(r, "if-none-match");
         f->if_range = kl_net__header(r, "if-range");
-        /* the memory for a download through a signed link is charged to the user who created the link */
-        f->download.payer = response->address.session ? KL_SLICE_NONE : response->address.user;
         kl_net__download(r, &f->download, &source);
     }
 }
@@ -171,11 +169,13 @@ static void open_address(
     if (rc == KL_OK && response.address.session != NULL) {
         rc = kl_net__check_exposed(r, response.address.ns, &err);
         response.address.hides_tables = kl_user_statements_restrict(kl_net__engine(r), response.address.session);
+    } else if (rc == KL_OK) { /* a forged link must not use the allowance of the user that it names */
+        rc = kl_file_address_check_link(&response.address, &(int64_t){0}, &err);
     }
-    if (rc == KL_OK) {
-        kl_net__send_file(r, &response);
-    } else {
+    if (rc != KL_OK) {
         kl_net__respond_failure(r, rc, &err);
+    } else if (response.address.session != NULL || kl_net__admit_link(r, response.address.user)) {
+        kl_net__send_file(r, &response);
     }
 }
 

@@ -5,13 +5,14 @@ import { connect } from 'node:net';
 import type { TestContext } from 'node:test';
 import WebSocket from 'ws';
 import { Streams } from '../lib/durable.js';
+import { uploadOk } from '../lib/files.js';
 import { type Client, postText } from '../lib/http.js';
 import { FakeProvider } from '../lib/providers.js';
 import { eventually, sleep } from '../lib/random.js';
 import { openSocket } from '../lib/realtime.js';
 import { Server } from '../lib/server.js';
 import { authOk, clientOf } from '../lib/signup.js';
-import { publishableKey, supabaseConfig } from '../lib/supabase.js';
+import { connect as connectSupabase, dataOf, publishableKey, secretKey, supabaseConfig } from '../lib/supabase.js';
 import { test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
@@ -31,6 +32,7 @@ async function deploy(t: TestContext, max = MAX) {
       'supabase.user_sql': true,
       'auth.allow_anonymous': true,
       'performance.max_connections': max,
+      'security.trusted_proxy_ranges': ['127.0.0.1'],
       'rate_limit.max_auth_requests_per_ip_per_sec': 0,
       'rate_limit.max_requests_per_ip_per_sec': 0,
     },
@@ -64,6 +66,17 @@ async function deploy(t: TestContext, max = MAX) {
     return new Promise((resolve) => {
       socket.on('connect', () => (request ? socket.write(request) : resolve(held)));
       socket.on('data', (data) => String(data).startsWith('HTTP/1.1 200') && resolve(held));
+      socket.on('close', () => resolve(Object.assign(held, { isOpen: false })));
+    });
+  }
+  /** Sends a request through a local proxy, which then keeps the connection, as it does for a slow client. */
+  function download(path: string, address: string): Promise<Held> {
+    const socket = connect({ port: server.port, host: '127.0.0.1' }).on('error', () => undefined);
+    const held = { isOpen: true };
+    closers.push(() => socket.destroy());
+    socket.write(`GET ${path} HTTP/1.1\r\nHost: x\r\nX-Forwarded-For: ${address}\r\n\r\n`);
+    return new Promise((resolve) => {
+      socket.once('data', (data) => resolve(Object.assign(held, { isOpen: String(data).startsWith('HTTP/1.1 200') })));
       socket.on('close', () => resolve(Object.assign(held, { isOpen: false })));
     });
   }
@@ -104,7 +117,14 @@ async function deploy(t: TestContext, max = MAX) {
     },
   };
   const signUp = async () => clientOf(server, await authOk(server, 'anonymous'));
-  return { server, kinds, signUp, open: kinds['native sockets'], closeAll: () => closers.splice(0).map((f) => f()) };
+  async function closeAll() {
+    closers.splice(0).forEach((close) => close());
+    await eventually(async () => {
+      const lines = (await (await fetch(`${server.url}/metrics`)).text()).matchAll(/^kalamdb_connections{.* (\d+)$/gm);
+      assert.ok([...lines].reduce((sum, [, count]) => sum + Number(count), 0) < 8);
+    });
+  }
+  return { server, kinds, signUp, download, open: kinds['native sockets'], closeAll };
 }
 
 const countOpen = (list: Held[]) => list.filter((held) => held.isOpen).length;
@@ -137,12 +157,57 @@ test('a nearly full server closes the connections of the largest holders', optio
       kept.push(await open(user, '127.0.0.2'));
     }
     assert.equal(countOpen(kept), kept.length, name);
-    closeAll();
-    await eventually(async () => {
-      const lines = (await (await fetch(`${server.url}/metrics`)).text()).matchAll(/^kalamdb_connections{.* (\d+)$/gm);
-      assert.ok([...lines].reduce((sum, [, count]) => sum + Number(count), 0) < 8);
-    });
+    await closeAll();
   }
+});
+
+test('the downloads of signed URLs have their own allowance', options, async (t) => {
+  const { server, signUp, download, open, closeAll } = await deploy(t);
+  const [root, owner, other] = [server.root(), await signUp(), await signUp()];
+  await eventually(() => root.ok("INSERT INTO storage.buckets (id, name) VALUES ('b', 'b')"));
+  await root.all('CREATE POLICY p ON storage.objects USING (true); CREATE USER TABLE papers (scan FILE)');
+  await uploadOk(owner, 'INSERT INTO papers VALUES (FILE("f"))', { f: 'content' });
+  const buckets = [connectSupabase(server, publishableKey, owner.token), connectSupabase(server, secretKey)].map(
+    ({ storage }) => storage.from('b'),
+  );
+  await dataOf(buckets[0].upload('file', 'content'));
+  const links = [String(await owner.value('SELECT FILE_URL(scan, 3600) FROM papers'))];
+  for (const bucket of buckets) {
+    links.push((await dataOf(bucket.createSignedUrl('file', 3600))).signedUrl.slice(server.url.length));
+  }
+  async function repeat(count: number, start: (i: number) => Promise<Held>) {
+    const held: Held[] = [];
+    while (held.length < count) {
+      held.push(await start(held.length));
+    }
+    return held;
+  }
+
+  for (const link of links) {
+    const popular = await repeat(MAX / 2, (i) => download(link, `203.0.113.${i}`));
+    assert.equal(countOpen(popular), popular.length, link);
+    await closeAll();
+
+    // The downloads fill the server, although their creator is the largest holder.
+    const creator = link === links[2] ? root : owner;
+    const kept = await repeat(MAX / 4 - 4, () => open(creator, '127.0.0.1'));
+    kept.push(...(await repeat(MAX / 2 - 2, () => open(root, '127.0.0.1'))));
+    kept.push(await download(link, '203.0.113.1'));
+    await repeat(MAX, (i) => download(link, `198.51.100.${i % 2}`));
+    kept.push(await download(link, '203.0.113.2'), await open(creator, '127.0.0.1'), await open(root, '127.0.0.1'));
+    assert.equal(countOpen(kept), kept.length, link);
+    await closeAll();
+
+    const logins = await repeat(MAX / 4 - 4, () => open(owner, '127.0.0.2'));
+    await repeat(2 * MAX, (i) => download(link, `198.51.100.${i}`));
+    logins.push(await open(other, '127.0.0.2'), await open(root, '127.0.0.1'));
+    assert.equal(countOpen(logins), logins.length, link);
+    await closeAll();
+  }
+
+  // Other requests without a login count as those of unidentified clients.
+  await repeat(2 * MAX, () => download('/health', '198.51.100.1'));
+  assert.equal(countOpen([await open(other, '127.0.0.2'), await open(root, '127.0.0.1')]), 2);
 });
 
 test('a server that is full of users keeps them, and admits an administrator', options, async (t) => {
