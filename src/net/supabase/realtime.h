@@ -23,6 +23,12 @@
 #define KL_NET__REALTIME_ARENA_BYTES ((size_t)4 << 20) /* memory for handling one message */
 #define KL_NET__HANDOVER_MS 2000 /* time for replacing the subscriptions of a channel whose caller has changed */
 
+/* Upper bounds of the bytes that each sender has in a socket's output queue. Empty while that queue is empty. */
+struct kl_net__senders {
+    struct kl_map current, previous; /* the id of a caller -> bytes, as an integer */
+    size_t queued_since;             /* all bytes that have been queued since `current` began */
+};
+
 struct kl_net__socket {
     struct kl_net__protocol_ws base;
     enum kl_phoenix_version version;
@@ -30,6 +36,7 @@ struct kl_net__socket {
     LIST_HEAD(, kl_net__channel) channels; /* owned */
     size_t n_channels, n_bindings;
     char *payer; /* that of the latest caller, to whom base.output is charged; owned */
+    struct kl_net__senders senders;
     bool has_ended_channels, has_new_callers;
     bool owes_presence_state; /* a channel needs that message once the client has read its output */
     bool is_routed;           /* a user's token has chosen the Raft group that serves the connection */
@@ -97,7 +104,9 @@ void kl_net__charge_messages(
 /* ==== realtime_send.c ==== */
 /* Sends queued output, and releases the charge for everything that has been sent or discarded. */
 void kl_net__socket_flush(struct kl_net__socket *s);
-/* Returns true if kl_net__channel_offer would now queue a message of this size. */
+/* Counts a broadcast or a change of presences toward its sender's share of the queue, or returns false. */
+bool kl_net__socket_reserve(struct kl_net__socket *s, uint64_t sender, size_t bytes);
+/* Returns true if the client can now receive a presence_state of this size. */
 bool kl_net__socket_accepts(struct kl_net__socket *s, size_t bytes);
 /* Responds to a message with the status ok. `response` is a JSON object. */
 void kl_net__socket_reply(struct kl_net__socket *s, const struct kl_phoenix_message *to, struct kl_slice response);
@@ -121,7 +130,8 @@ void kl_net__channel_replace_caller(struct kl_net__channel *c, struct kl_net__ca
 bool kl_net__channel_check(struct kl_net__channel *c);
 /* Sends an encoded message if the channel is joined and its login is valid. Fails the channel of a slow client. */
 void kl_net__channel_deliver(struct kl_net__channel *c, const struct kl_buf *message);
-/* Sends a broadcast or a presence in the same manner, but only returns false if the client is slow. */
+/* Sends a broadcast or a presence in the same manner, but only returns false if the memory is lacking. The
+ * caller must have checked the queue with kl_net__socket_reserve or kl_net__socket_accepts. */
 bool kl_net__channel_offer(struct kl_net__channel *c, struct kl_slice event, struct kl_slice payload);
 
 /* ==== realtime_room.c ==== */

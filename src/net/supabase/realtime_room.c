@@ -15,6 +15,7 @@
 #define ENVELOPE_BYTES 2048 /* the rest of a message, with its escaped topic */
 #define BROADCASTS_ID KL_S("broadcasts")
 #define RELAY_KEY KL_S("relay") /* its entry in loop->rooms, where all other keys have the prefix of topics */
+#define FRAMING_BYTES 80        /* the same without the topic, approximately */
 #define STEP_NS 1000000
 #define BROADCAST_WAIT_NS 10000000000LL /* the table's TTL_SECONDS */
 
@@ -153,6 +154,12 @@ static int compare_keys(const void *a, const void *b) {
     return kl_slice_cmp(((const struct presence *)a)->key, ((const struct presence *)b)->key);
 }
 
+/* Makes the channel receive the whole state when its client has read its output. */
+static void defer_state(struct kl_net__channel *c) {
+    c->has_presence_state = false;
+    c->socket->owes_presence_state = true;
+}
+
 /* Sends the state or a difference. A client that misses either receives the whole state later. */
 static void offer_presences(struct kl_net__channel *c, struct kl_slice event, struct kl_slice payload) {
     c->has_presence_state = payload.len > 0 && kl_net__channel_offer(c, event, payload);
@@ -161,13 +168,16 @@ static void offer_presences(struct kl_net__channel *c, struct kl_slice event, st
 
 size_t kl_net__room_presence_bytes(const struct kl_net__room *room) { return room->presence_bytes; }
 
+/* Returns the maximum size of the room's presence_state. */
+static size_t state_bytes(const struct kl_net__room *room) {
+    return room->presence_bytes + room->n_presences * sizeof(":{\"metas\":[]},") + ENVELOPE_BYTES;
+}
+
 /* Sends the state, or records that the connection is owed it. */
 static void send_state(struct kl_net__channel *c) {
     /* Each event of the connection repeats this call, so a state that cannot be sent must not be encoded. */
-    size_t max_bytes = c->room->presence_bytes + c->room->n_presences * sizeof(":{\"metas\":[]},") + ENVELOPE_BYTES;
-    if (!kl_net__socket_accepts(c->socket, max_bytes)) {
-        c->has_presence_state = false;
-        c->socket->owes_presence_state = true;
+    if (!kl_net__socket_accepts(c->socket, state_bytes(c->room))) {
+        defer_state(c);
         return;
     }
 
@@ -212,17 +222,25 @@ void kl_net__room_send_state(struct kl_net__channel *c) {
 
 /* ---- deliveries ---- */
 
-/* Sends a delivery to one channel, if that channel needs it. */
-static void deliver_to(const struct delivery *d, struct kl_net__channel *c) {
-    bool is_outdated = c->has_presence_state && c->state_version < d->version;
-    if (d->kind == BROADCAST && (c->receives_own || !kl_slice_eq_str(d->channel_id, c->id))) {
-        kl_net__channel_offer(c, KL_S("broadcast"), d->payload);
-    } else if (d->kind == DIFFERENCE && is_outdated) {
-        offer_presences(c, KL_S("presence_diff"), d->payload);
-    } else if (d->kind == STATE && is_outdated) {
-        send_state(c);
-    } else {
+/* Sends a delivery to one channel, if that channel needs it and the sender's share of its queue has space. */
+static void deliver_to(const struct delivery *d, uint64_t sender, struct kl_net__channel *c) {
+    bool is_needed = d->kind == BROADCAST ? c->receives_own || !kl_slice_eq_str(d->channel_id, c->id)
+                                          : c->has_presence_state && c->state_version < d->version;
+    if (!is_needed) {
         return;
+    }
+
+    size_t bytes = d->kind == STATE ? state_bytes(d->room) : d->payload.len + strlen(c->topic) + FRAMING_BYTES;
+    if (!kl_net__socket_reserve(c->socket, sender, bytes)) {
+        if (d->kind != BROADCAST) {
+            defer_state(c);
+        }
+    } else if (d->kind == BROADCAST) {
+        kl_net__channel_offer(c, KL_S("broadcast"), d->payload);
+    } else if (d->kind == DIFFERENCE) {
+        offer_presences(c, KL_S("presence_diff"), d->payload);
+    } else {
+        send_state(c);
     }
 
     /* Writing is most of the cost, so it belongs to the sender's step. A socket that has other work needs the event
@@ -270,7 +288,7 @@ static bool step_deliveries(struct kl_net__planning *job) {
             start_delivery(d);
         }
         if (d->next != NULL) {
-            deliver_to(d, d->next);
+            deliver_to(d, job->caller, d->next);
             d->next = LIST_NEXT(d->next, in_room);
         }
         if (d->next == NULL) {

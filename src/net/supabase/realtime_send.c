@@ -1,13 +1,18 @@
 /* Sends the messages of Realtime channels, and ends channels. All messages pass through one queue, in order.
  *
  * That queue is charged to the payer's memory budget. Any user can send broadcasts and presences to a client, so they
- * may use only a part of the queue and of the budget, and never end a channel. */
+ * may use only a part of the queue and of the budget, and never end a channel.
+ *
+ * Within that part, a sender can have only as many bytes as remain free. A flood therefore fills at most half of it,
+ * and n floods leave 1 / (n + 1) to other senders. The queue does not record senders, so bytes are counted
+ * in two generations, and the older one is forgotten when all of its messages have been sent. */
 #include "net/supabase/realtime.h"
 
 #include <stdlib.h>
 
 #define UNSENT_BYTES_MAX ((size_t)4 << 20)
-#define BEHIND_BYTES ((size_t)1 << 20)
+#define BEHIND_BYTES ((size_t)1 << 20)   /* a client with more unread output receives no presence_state */
+#define OPTIONAL_BYTES ((size_t)2 << 20) /* the part of the queue that senders share */
 
 void kl_net__socket_flush(struct kl_net__socket *s) {
     struct kl_net__ws *ws = &s->base.ws;
@@ -18,14 +23,33 @@ void kl_net__socket_flush(struct kl_net__socket *s) {
     size_t unsent = ws->client != NULL ? kl_live_client_unsent(ws->client) : 0;
     if (unsent == 0) {
         kl_charge_end(charge);
+        kl_map_deinit(&s->senders.current);
+        kl_map_deinit(&s->senders.previous);
+        s->senders = (struct kl_net__senders){0};
     } else if (unsent < (size_t)charge->bytes) {
         kl_charge_sub(charge, (size_t)charge->bytes - unsent);
     }
 }
 
-/* Returns true if the client has too much unread output to receive broadcasts and presences. */
-static bool is_behind(const struct kl_net__socket *s) {
-    return s->base.ws.client == NULL || kl_live_client_unsent(s->base.ws.client) > BEHIND_BYTES;
+bool kl_net__socket_reserve(struct kl_net__socket *s, uint64_t sender, size_t bytes) {
+    struct kl_net__senders *all = &s->senders;
+    size_t unsent = s->base.ws.client != NULL ? kl_live_client_unsent(s->base.ws.client) : 0;
+    if (unsent == 0) { /* the usual case, which needs no memory */
+        return true;
+    }
+    if (unsent <= all->queued_since) {
+        kl_map_deinit(&all->previous);
+        *all = (struct kl_net__senders){.previous = all->current};
+    }
+
+    const struct kl_slice key = kl_slice(&sender, sizeof(sender));
+    uintptr_t current = (uintptr_t)kl_map_get(&all->current, key) + bytes;
+    size_t held = KL_MIN(current + (uintptr_t)kl_map_get(&all->previous, key), unsent + bytes);
+    if (unsent + held > OPTIONAL_BYTES) {
+        return false;
+    }
+    kl_map_put(&all->current, key, (void *)current); /* NOLINT(performance-no-int-to-ptr) */
+    return true;
 }
 
 static struct kl_charge *output_charge(struct kl_net__socket *s) {
@@ -35,7 +59,8 @@ static struct kl_charge *output_charge(struct kl_net__socket *s) {
 }
 
 bool kl_net__socket_accepts(struct kl_net__socket *s, size_t bytes) {
-    if (is_behind(s) || !kl_charge_add_optional(output_charge(s), bytes)) {
+    bool is_behind = s->base.ws.client == NULL || kl_live_client_unsent(s->base.ws.client) > BEHIND_BYTES;
+    if (is_behind || !kl_charge_add_optional(output_charge(s), bytes)) {
         return false;
     }
     kl_charge_sub(&s->base.output, bytes);
@@ -62,6 +87,7 @@ static bool enqueue(struct kl_net__socket *s, struct kl_slice text, enum message
     }
 
     (kind == RESPONSE ? kl_live_client_push : kl_live_client_send)(ws->client, text);
+    s->senders.queued_since += text.len;
     if (charge->taken > 0) { /* a large message for many clients must not be charged for all of them at once */
         kl_net__socket_flush(s);
     }
@@ -196,7 +222,7 @@ void kl_net__channel_deliver(struct kl_net__channel *c, const struct kl_buf *mes
 }
 
 bool kl_net__channel_offer(struct kl_net__channel *c, struct kl_slice event, struct kl_slice payload) {
-    if (is_behind(c->socket) || c->state != KL_NET__CHANNEL_JOINED || !kl_net__channel_check(c)) {
+    if (c->socket->base.ws.client == NULL || c->state != KL_NET__CHANNEL_JOINED || !kl_net__channel_check(c)) {
         return false;
     }
     const struct kl_phoenix_message m = {.topic = kl_slice_str(c->topic), .event = event, .payload = payload};

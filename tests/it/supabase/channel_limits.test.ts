@@ -154,6 +154,35 @@ test('a flood neither ends the channel of a stalled member nor fills the memory 
     await becomes(() => member.messages.some((m) => (m.payload.joins ?? m.payload).eve), true);
   }));
 
+test('a slow member misses only the broadcasts of the callers that flood its topic', () =>
+  deploy({}, async ({ server, open, ada, eve }) => {
+    const [member, honest, first, second] = [await open(), await open(), await open(), await open()];
+    await enter(member, ada, 'room', { presence: {} });
+    await enter(honest, ada);
+    await enter(first, eve);
+    await enter(second, (await server.createUser('mallory')).token);
+    await member.find('event', 'presence_state');
+    member.ws.pause();
+
+    const texts = Array.from({ length: 12 }, (_, i) => `honest ${i} ${'h'.repeat(5000)}`);
+    for (const text of texts) {
+      await Promise.all([
+        broadcast(first, 12, 'x'.repeat(60_000)),
+        broadcast(second, 12, 'x'.repeat(60_000)),
+        ...Array.from({ length: 20 }, (_, i) => track(second, `${i}`.repeat(3000))),
+      ]);
+      await broadcast(first, 20, 'x'.repeat(4000));
+      assert.deepEqual(await broadcast(honest, 1, text), ['ok']);
+    }
+    member.ws.resume();
+    const received = () => member.messages.filter((m) => m.event === 'broadcast').map((m) => m.payload.payload);
+    await becomes(() => received().filter((text) => text.startsWith('honest')), texts);
+    assert.ok(received().filter((text) => text.length === 60_000).length < 24 * 12, 'the queue was never full');
+
+    await broadcast(first, 1, 'again');
+    await becomes(() => received().at(-1), 'again');
+  }));
+
 test("unread changes count toward their user's memory", () =>
   deploy({ 'limits.user_memory_bytes': 3 << 20 }, async ({ server, open, ada, eve }) => {
     const [reader, stalled] = [await open(), await open()];
