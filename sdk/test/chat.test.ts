@@ -382,6 +382,8 @@ test('mentions match whole names, and follow edits and deletions', async (t) => 
     ['https://example.org/@ann/post, `@ann` and @ann-marie'],
     ['Hello\n@ZOË (.*) K. and @ann', 'ann', 'odd'],
     ['@Zoë (x) K.'],
+    ['@ann@anna', 'ann'],
+    ['@@anna,@Zoë (.*) K.@ann', 'ann', 'anna', 'odd'],
   ]) {
     await ada.insert('team.messages', { room, body });
     assert.deepEqual(await mentioned(), expected, body);
@@ -397,6 +399,7 @@ test('mentions match whole names, and follow edits and deletions', async (t) => 
   assert.deepEqual(await mentioned(), []);
   await root.ok(`INSERT INTO team.messages (room, body) SELECT ${room}, '@ann' FROM generate_series(1, 120)`);
   await expect(ann, 100, 'SELECT * FROM team.mentions');
+  await assert.rejects(root.ok("INSERT INTO team.people VALUES ('at', 'Ann @work')"), /mentionable/);
 });
 
 test("one user's questions do not occupy the assistant", async (t) => {

@@ -5,6 +5,7 @@ CREATE NAMESPACE team;
 CREATE TABLE team.people (
   id TEXT PRIMARY KEY DEFAULT CURRENT_USER(),
   name TEXT NOT NULL CHECK (length(name) <= 40 AND name !~* '^(\s*|\W*assistant\W*)$'),
+  CONSTRAINT mentionable CHECK (name !~ '(^|\W)@'),
   UNIQUE (id, name)
 ) WITH (OWNER_COLUMN = 'id');
 -- A direct conversation is a room without a name and an invitation.
@@ -214,21 +215,23 @@ CREATE INDEX ON team.mentions (room, message);
 CREATE POLICY see ON team.mentions FOR SELECT USING (user_id = CURRENT_USER());
 CREATE POLICY dismiss ON team.mentions FOR DELETE USING (user_id = CURRENT_USER());
 
--- Returns true if a text contains @name as a whole word, and not in a link's path or at the start of code. A name is not
--- a pattern, so an uppercase X replaces it.
-CREATE FUNCTION team.has_mention(body TEXT, name TEXT) RETURNS BOOLEAN LANGUAGE sql IMMUTABLE AS $$
-  SELECT strpos(lower(body), '@' || lower(name)) > 0
-    AND replace(lower(body), '@' || lower(name), 'X') ~ '(^|[^\w/`])X([^\w-]|$)';
+-- Returns the lowercase names that a text may mention, each from an @ to the end of a word. An @ in a word,
+-- in a link's path or at the start of code does not count, so an uppercase X hides it from the split.
+CREATE FUNCTION team.find_names(body TEXT) RETURNS TEXT[] LANGUAGE sql IMMUTABLE AS $$
+  SELECT coalesce(array_agg(left(part, n)), '{}') FROM (
+    SELECT DISTINCT replace(left(part, 41), 'X', '@') AS part
+    FROM unnest((string_to_array(regexp_replace(lower(body), '([\w/`])@', '\1X', 'g'), '@'))[2:]) part
+  ) parts, generate_series(1, least(length(part), 40)) n WHERE substr(part, n + 1, 1) !~ '[\w-]';
 $$;
 
 -- An edit notifies only the members that it adds. A member has at most 100 unread mentions in a room.
 CREATE FUNCTION team.store_mentions() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
+DECLARE names TEXT[] := team.find_names(NEW.body); old_names TEXT[] := team.find_names(OLD.body);
 BEGIN
   DELETE FROM team.mentions n WHERE room = OLD.room AND message = OLD.id
-    AND NOT team.has_mention(NEW.body, (SELECT name FROM team.people WHERE id = n.user_id));
+    AND (SELECT lower(name) FROM team.people WHERE id = n.user_id) <> ALL (names);
   INSERT INTO team.mentions SELECT room, NEW.id, user_id FROM team.members m
-    WHERE room = NEW.room AND user_id <> NEW.sender
-      AND team.has_mention(NEW.body, name) AND NOT team.has_mention(coalesce(OLD.body, ''), name)
+    WHERE room = NEW.room AND user_id <> NEW.sender AND lower(name) = ANY (names) AND lower(name) <> ALL (old_names)
       AND (SELECT count(*) FROM team.mentions WHERE user_id = m.user_id AND room = m.room) < 100
     ON CONFLICT DO NOTHING;
   RETURN NULL;

@@ -27,6 +27,13 @@ function subscribe(listener: () => void) {
   return () => listeners.delete(listener);
 }
 
+const CHECKS: Record<string, string> = {
+  people_name_check: 'Enter a name other than "Assistant".',
+  mentionable: 'No word of a name can start with @.',
+};
+/** Replaces the error of a check constraint with one for users. */
+const explain = (error: KalamError) => (CHECKS[error.constraint!] ? new Error(CHECKS[error.constraint!]) : error);
+
 const findRefused = ({ requestId, message }: KalamError) =>
   queue.refused.find(({ error }) => error.requestId === requestId && error.message === message);
 
@@ -34,7 +41,7 @@ const findRefused = ({ requestId, message }: KalamError) =>
 export async function showInForm(error: KalamError): Promise<never> {
   const write = findRefused(error);
   await (write && queue.discard(write));
-  throw error.constraint === 'people_name_check' ? new Error('Enter a name other than "Assistant".') : error;
+  throw explain(error);
 }
 
 /** Runs a write, and ensures that <Unsaved> lists it if it fails, for example because the session has ended. */

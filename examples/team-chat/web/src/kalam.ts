@@ -155,8 +155,8 @@ export interface Schema {
   'team.typing': { row: TeamTyping; new: TeamTypingNew };
   'team.create_room()': { row: { result: string | null }; new: { title: string | null; } };
   'team.find_admin()': { row: { result: string | null }; new: { room_id: string | null; } };
+  'team.find_names()': { row: { result: unknown | null }; new: { body: string | null; } };
   'team.find_room()': { row: { result: string | null }; new: { code: string | null; } };
-  'team.has_mention()': { row: { result: boolean | null }; new: { body: string | null; name: string | null; } };
   'team.join_room()': { row: { result: string | null }; new: { code: string | null; } };
   'team.open_direct()': { row: { result: string | null }; new: { person: string | null; } };
   'team.remove_member()': { row: { result: unknown | null }; new: { room_id: string | null; member: string | null; } };
