@@ -6,7 +6,16 @@ import { dirname, join, resolve } from 'node:path';
 import type { TestContext } from 'node:test';
 import { Auth, type Client, createClient, type KalamError, LogLevel } from '@kalamdb/client';
 import { createConsumerClient } from '@kalamdb/consumer';
-import { HEARTBEAT, MARK_READ, MARK_READ_MS, ROOMS } from '../../examples/team-chat/web/src/queries.js';
+import {
+  CONTEXT,
+  HEARTBEAT,
+  loadOlder,
+  MARK_READ,
+  MARK_READ_MS,
+  MESSAGES,
+  type MessageRow,
+  ROOMS,
+} from '../../examples/team-chat/web/src/queries.js';
 import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
 import { eventually, sleep } from '../../tests/it/lib/random.js';
 import { cleanEnv, cliBinary, Server } from '../../tests/it/lib/server.js';
@@ -400,6 +409,61 @@ test('mentions match whole names, and follow edits and deletions', async (t) => 
   await root.ok(`INSERT INTO team.messages (room, body) SELECT ${room}, '@ann' FROM generate_series(1, 120)`);
   await expect(ann, 100, 'SELECT * FROM team.mentions');
   await assert.rejects(root.ok("INSERT INTO team.people VALUES ('at', 'Ann @work')"), /mentionable/);
+});
+
+test('messages that a quota, a check or a policy rejects are not searched for mentions', async (t) => {
+  const { server, clients } = await startUnlisted(t, 'ada', 'ben', 'eve', 'outsider');
+  const [ada, ben, eve, outsider] = clients;
+  const room = await ada.call('team.create_room', { title: 'All' });
+  await server.root().all(`INSERT INTO team.members (room, user_id) VALUES (${room}, 'ben'), (${room}, 'eve');
+    ALTER TABLE team.messages SET (USER_WRITES = '5 per day');
+    CREATE OR REPLACE FUNCTION team.store_mentions() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'no'; END $$`);
+  const send = (body: string) => `INSERT INTO team.messages (room, body) VALUES (${room}, '${body}')`;
+  await expect(eve, 1, ...Array(5).fill(send('Hello')));
+  await expect(ben, 'P0001', send('@ada'));
+
+  await Promise.all([
+    expect(eve, '53400', ...Array(10).fill(send('@ada'))),
+    expect(ben, '23514', ...Array(10).fill(send('@ada '.repeat(2000)))),
+    expect(outsider, '42501', ...Array(10).fill(send('@ada'))),
+    expect(ada, 1, ...Array(5).fill(send('Hello'))),
+  ]);
+  assert.equal(await server.root().value('SELECT total::int FROM team.counters'), 10);
+});
+
+test('control characters are rejected, and paging passes the largest messages', async (t) => {
+  const { server, clients } = await startUnlisted(t, 'ada');
+  const [ada] = clients;
+  t.after(() => ada.disconnect());
+  const room = String(await ada.call('team.create_room', { title: 'All' }));
+  await ada.insert('team.messages', { room, body: 'a\tb\r\nc' });
+  for (const body of ['\x01', 'a\x08', '\v', '\f', '\x1b[0m', '\x1f']) {
+    await assert.rejects(ada.insert('team.messages', { room, body }), { sqlstate: '23514' });
+    await assert.rejects(ada.sql`UPDATE team.messages SET body = ${body} WHERE TRUE`, { sqlstate: '23514' });
+  }
+  await server.root().ok(`INSERT INTO team.messages (room, body)
+    SELECT ${room}, repeat('😀', 8000) FROM generate_series(1, 200)`);
+
+  const seen = new Set<string>();
+  let list = ada.watch<MessageRow>(MESSAGES, [room]);
+  let stop = list.subscribe(() => {});
+  let contexts = 0;
+  for (let hasMore = true; hasMore; ) {
+    await list.ready();
+    const snapshot = list.getSnapshot();
+    snapshot.rows.forEach(({ id }) => seen.add(id));
+    hasMore = snapshot.hasMore;
+    const context = await loadOlder(ada, { rows: snapshot.rows, loadMore: list.loadMore });
+    if (context) {
+      stop();
+      list = ada.watch<MessageRow>(CONTEXT, [room, context.end]);
+      stop = list.subscribe(() => {});
+      assert.ok(++contexts < 10);
+    }
+  }
+  stop();
+  assert.equal(seen.size, 201);
+  assert.ok(contexts > 0);
 });
 
 test("one user's questions do not occupy the assistant", async (t) => {
@@ -810,20 +874,22 @@ test('an invitation survives the confirmation email, and each write is one reque
   );
 });
 
-test('scrolling stops at the limit on the size of a result', { tier: 'slow' }, async (t) => {
+test('scrolling continues beyond the limit on the size of a result', { tier: 'slow' }, async (t) => {
   const browser = await startBrowser(t);
-  const { server, chat } = await start(t, { 'live.max_result_bytes': 300_000 });
+  const { server, chat } = await start(t, { 'live.max_result_bytes': 100_000 });
   const ada = await signUp(browser, await chat.serve(), 'Ada');
   await ada.enter('New room', 'Lisbon');
   await ada.shows('main h2', 'Lisbon');
   await server.root().ok(`INSERT INTO team.messages (room, body)
-    SELECT id, repeat('x', CASE WHEN i < 60 THEN 8000 ELSE 1 END) FROM team.rooms, generate_series(1, 110) i`);
-  await ada.page.locator('.older').evaluate((element) => element.scrollIntoView());
-  await ada.button('Try again').waitFor();
+    SELECT id, CASE WHEN i = 1 THEN 'First' ELSE repeat('x ', 500) END FROM team.rooms, generate_series(1, 120) i`);
+  await eventually(async () => {
+    await ada.page.locator('.older').evaluateAll(([element]) => element?.scrollIntoView());
+    assert.equal(await ada.message('First').count(), 1);
+  }, 40_000);
+  await ada.shows('[role=alert]');
+  await ada.button('Back to the newest').waitFor();
   await ada.send('Still live');
   await ada.reads('Still live');
-  await ada.shows('.older');
-  assert.equal(ada.received.match(/SUBSCRIPTION_FAILED/g)!.length, 1);
 });
 
 const slow = { tier: 'slow', singleGroup: 'server internals' } as const;

@@ -75,9 +75,10 @@ async function reply(job: RunContext, { data: question, message }: Change<TeamMe
     message.delivery_count > 3
       ? 'The assistant could not reply.'
       : await generateWithinLimit(question, message.timestamp_ms);
+  // The table rejects control characters.
   await job.once(
     (tx) => tx.sql`INSERT INTO team.messages (room, reply_to, body)
-      SELECT room, id, left(${body}, 8000) FROM team.messages WHERE id = ${question.id}`,
+      SELECT room, id, left(${body.replace(/[^\P{Cc}\t\n]/gu, '')}, 8000) FROM team.messages WHERE id = ${question.id}`,
   );
 }
 

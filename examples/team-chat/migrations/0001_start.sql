@@ -104,12 +104,13 @@ END $$;
 GRANT EXECUTE ON FUNCTION team.open_direct TO authenticated;
 
 -- `reply_to` has no foreign key, because a reply outlives the message that it quotes.
+-- A control character takes six bytes in JSON, so only tabs and line breaks are allowed.
 CREATE TABLE team.messages (
   id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(),
   room BIGINT NOT NULL REFERENCES team.rooms,
   sender TEXT NOT NULL DEFAULT CURRENT_USER(),
   sent_at TIMESTAMP NOT NULL DEFAULT NOW(),
-  body TEXT NOT NULL CHECK (length(body) <= 8000),
+  body TEXT NOT NULL CHECK (length(body) <= 8000 AND body !~ '[\x00-\x08\x0B\x0C\x0E-\x1F]'),
   reply_to BIGINT,
   attachment FILE,
   number BIGINT NOT NULL DEFAULT 0,

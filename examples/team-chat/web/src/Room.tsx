@@ -11,7 +11,7 @@ import { ASSISTANT, Draft, Message } from './Message';
 import { dismiss } from './mentions';
 import { Members, Search } from './Panels';
 import { Online } from './presence';
-import { CONTEXT, CONTEXT_END, type InboxRow, MEMBERS, MESSAGES, type MessageRow, TYPING } from './queries';
+import { CONTEXT, findContext, type InboxRow, loadOlder, MEMBERS, MESSAGES, type MessageRow, TYPING } from './queries';
 import { save, Unsaved } from './Unsaved';
 import { Alert, useAction } from './ui';
 import type { useInbox } from './useInbox';
@@ -19,7 +19,7 @@ import type { useInbox } from './useInbox';
 const WRITABLE = { table: 'team.messages' };
 
 export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbox: ReturnType<typeof useInbox> }) {
-  // While a search result is open, the messages around it replace the newest ones.
+  // For a search result or a distant page, the messages around it replace the newest ones.
   const [context, setContext] = useState<{ target: string; end: string }>();
   const newest = useLiveQuery(MESSAGES, [room.id], WRITABLE);
   const around = useLiveQuery(context ? CONTEXT : null, [room.id, context?.end ?? null], WRITABLE);
@@ -65,12 +65,9 @@ export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbo
     if (matchMedia('(max-width: 1000px)').matches) {
       setPanel(undefined); // It covers the room.
     }
-    opening.run(async () => {
-      const [{ id }] = await client.sql(CONTEXT_END, [room.id, target]);
-      setContext({ target, end: id ?? target });
-    });
+    opening.run(() => findContext(client, room.id, target).then(setContext));
   }
-  const loadOlder = () => paging.run(messages.loadMore);
+  const showOlder = () => paging.run(() => loadOlder(client, messages).then((next) => next && setContext(next)));
 
   return (
     <>
@@ -87,9 +84,9 @@ export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbo
         <div className="thread" ref={thread}>
           <div role="log">
             <Alert error={paging.error} />
-            {!!paging.error && <button onClick={loadOlder}>Try again</button>}
+            {!!paging.error && <button onClick={showOlder}>Try again</button>}
             {live && messages.hasMore && !paging.error && (
-              <WhenVisible key={rows.length} className="older" run={loadOlder} />
+              <WhenVisible key={rows.length} className="older" run={showOlder} />
             )}
             {live && !messages.hasMore && (
               <div className="empty">

@@ -30,6 +30,7 @@ function subscribe(listener: () => void) {
 const CHECKS: Record<string, string> = {
   people_name_check: 'Enter a name other than "Assistant".',
   mentionable: 'No word of a name can start with @.',
+  messages_body_check: 'A message can have 8,000 characters, and no control characters.',
 };
 /** Replaces the error of a check constraint with one for users. */
 const explain = (error: KalamError) => (CHECKS[error.constraint!] ? new Error(CHECKS[error.constraint!]) : error);
@@ -89,9 +90,9 @@ export function Unsaved() {
   );
 }
 
-const Entry = (props: { error: Error; text?: string; onRetry(): void; onDiscard(): void }) => (
+const Entry = (props: { error: KalamError; text?: string; onRetry(): void; onDiscard(): void }) => (
   <div className="refused">
-    <Alert error={props.error} />
+    <Alert error={explain(props.error)} />
     <blockquote>{props.text || 'Not saved'}</blockquote>
     <button onClick={props.onRetry}>Retry</button>
     <button onClick={props.onDiscard}>Discard</button>
