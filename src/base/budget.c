@@ -3,6 +3,7 @@
  * A charge takes memory from the budget in large steps, and keeps one spare step when it shrinks. A scan that allocates
  * and frees a little for each row therefore does not take the lock each time. */
 #include "base/budget.h"
+#include "base/budget_output.h"
 #include "base/budget_resize.h"
 #include "base/clock.h"
 #include "base/map.h"
@@ -26,6 +27,7 @@
 struct kl_holder {
     size_t bytes;
     unsigned charges;
+    LIST_HEAD(, kl_unread) unread;
     /* last interval of RECENT_MS in which this user held idle memory, that is, memory kept between requests */
     int64_t period;
     /* Bytes that this user held between requests, in interval number `period` and in the previous interval. */
@@ -91,7 +93,7 @@ static struct kl_holder *get_holder(struct kl_budget *b, struct kl_slice user) {
 
 /* Removes and frees a user's memory counters if the user holds no memory. The caller holds the lock. */
 static void free_if_unused(struct kl_budget *b, struct kl_holder *h) {
-    if (h->charges == 0) {
+    if (h->charges == 0 && LIST_EMPTY(&h->unread)) {
         kl_map_del(&b->holders, kl_slice(h->name, h->name_len));
         free(h);
     }
@@ -200,6 +202,79 @@ bool kl_charge_resize(struct kl_charge *c, size_t bytes, bool is_optional) {
         release(c, c->taken - want);
     }
     return grow_to(c, (int64_t)bytes, SMALL_STEP_BYTES, is_optional);
+}
+
+/* ---- unsent output ---- */
+
+static size_t user_bytes(const struct kl_charge *c) {
+    const struct kl_holder *h = c->holder != NULL ? c->holder : kl_map_get(&c->budget->holders, c->user);
+    return h != NULL ? h->bytes : 0;
+}
+
+bool kl_charge_fits(const struct kl_charge *c, size_t bytes, unsigned percent) {
+    struct kl_budget *b = c->budget;
+    if (b == NULL) {
+        return true;
+    }
+    pthread_mutex_lock(&b->lock);
+    size_t after = user_bytes(c) + bytes;
+    bool fits = after <= b->user_limit / 100 * percent && b->bytes + bytes + headroom_for(b, after) <= b->limit;
+    pthread_mutex_unlock(&b->lock);
+    return fits;
+}
+
+size_t kl_charge_user_bytes(const struct kl_charge *c) {
+    if (c->budget == NULL) {
+        return 0;
+    }
+    pthread_mutex_lock(&c->budget->lock);
+    size_t bytes = user_bytes(c);
+    pthread_mutex_unlock(&c->budget->lock);
+    return bytes;
+}
+
+bool kl_unread_update(struct kl_unread *u, struct kl_budget *b, struct kl_slice user, int64_t read_ms) {
+    if (b == NULL) {
+        return false;
+    }
+    pthread_mutex_lock(&b->lock);
+    if (u->holder == NULL) {
+        u->budget = b;
+        u->holder = get_holder(b, user);
+        LIST_INSERT_HEAD(&u->holder->unread, u, link);
+    }
+    u->must_close &= read_ms == u->read_ms;
+    u->read_ms = read_ms;
+    bool must_close = u->must_close;
+    pthread_mutex_unlock(&b->lock);
+    return must_close;
+}
+
+void kl_unread_end(struct kl_unread *u) {
+    if (u->holder != NULL) {
+        pthread_mutex_lock(&u->budget->lock);
+        LIST_REMOVE(u, link);
+        free_if_unused(u->budget, u->holder);
+        pthread_mutex_unlock(&u->budget->lock);
+        *u = (struct kl_unread){0};
+    }
+}
+
+void kl_charge_close_slowest(const struct kl_charge *c, int64_t since_ms) {
+    if (c->holder == NULL) {
+        return;
+    }
+    pthread_mutex_lock(&c->budget->lock);
+    struct kl_unread *slowest = NULL;
+    for (struct kl_unread *u = LIST_FIRST(&c->holder->unread); u != NULL; u = LIST_NEXT(u, link)) {
+        if (!u->must_close && u->read_ms <= (slowest != NULL ? slowest->read_ms : since_ms)) {
+            slowest = u;
+        }
+    }
+    if (slowest != NULL) {
+        slowest->must_close = true;
+    }
+    pthread_mutex_unlock(&c->budget->lock);
 }
 
 /* ---- eviction (the static functions require the lock) ---- */

@@ -4,7 +4,7 @@
  * A subscriber that misses changes does not lose them. Its subscription moves to BEHIND, and a load reads the changes
  * since its cursor from storage, like a resume that the server starts by itself. A subscription falls behind when:
  *
- *   - the client's output queue is full                      kl_live__sub_deliver
+ *   - the client's queue or its user's budget is full        kl_live__sub_accepts
  *   - the event loop has too many undelivered batches        KL_LIVE__LOST, from change_batch.c
  *   - too many changes arrive during a load to be buffered   kl_live__load_drop_buffered
  *   - the snapshot of a load expires                         interrupt_load
@@ -65,11 +65,13 @@ static void pause_sub(struct kl_live__sub *s, int64_t delay_ms) {
 }
 
 static void request_sync_point(struct kl_live__sub *s) {
-    if (s->flags & KL_LIVE__SUB_SYNCING) {
+    /* Without space, a load would hold a snapshot and a page while it waits for the client. */
+    if (s->flags & KL_LIVE__SUB_SYNCING || (needs_load(s) && !kl_live__output_await_page(s->client, false))) {
         return;
     }
     s->flags |= KL_LIVE__SUB_SYNCING;
     if (kl_live__hub_take_slot(s->client->hub, s, on_slot)) {
+        kl_live__output_reserve(s, needs_load(s));
         kl_live__sync_point_post(s, needs_load(s), on_synced);
     }
 }
@@ -90,11 +92,8 @@ void kl_live__sub_continue(struct kl_live__sub *s) {
     case KL_LIVE__BEHIND:
         if (rerun) {
             kl_live__rerun_catch_up(s);
-        } else if (kl_live__output_has_space(s->client)) {
-            request_sync_point(s);
         } else {
-            /* A load that started now could hold a snapshot while it waits for the client. */
-            kl_live__output_stall(s->client);
+            request_sync_point(s);
         }
         break;
     case KL_LIVE__LIVE:
@@ -121,14 +120,21 @@ void kl_live__sub_fall_behind(struct kl_live__sub *s, int64_t seq) {
     }
 }
 
-void kl_live__sub_deliver(struct kl_live__sub *s, struct kl_frame *f, int64_t seq) {
-    /* A subscription that is BEHIND ignores the change, because its next load reads the rows from storage. */
-    if (s->state == KL_LIVE__LOADING) {
-        kl_live__load_buffer(s->load, f);
-    } else if (s->state == KL_LIVE__LIVE && kl_live__output_is_full(s->client, kl_frame_json(f).len)) {
+bool kl_live__sub_accepts(struct kl_live__sub *s, size_t bytes, int64_t seq) {
+    if (s->state == KL_LIVE__LIVE && kl_live__output_is_full(s->client, bytes)) {
         kl_live__sub_fall_behind(s, seq - 1);
-    } else if (s->state == KL_LIVE__LIVE) {
-        kl_frame_ref(f);
+    } else if (s->state == KL_LIVE__LOADING) {
+        return kl_live__load_accepts(s->load, bytes);
+    }
+    /* A subscription that is BEHIND ignores the change, because its next load reads the rows from storage. */
+    return s->state == KL_LIVE__LIVE;
+}
+
+void kl_live__sub_deliver(struct kl_live__sub *s, struct kl_frame *f) {
+    kl_frame_ref(f);
+    if (s->state == KL_LIVE__LOADING) {
+        kl_live__frames_add(&s->load->buffered, f, false);
+    } else {
         kl_live__sub_send(s, f);
     }
 }

@@ -37,11 +37,6 @@ void kl_live_client_set_session(struct kl_live_client *c, const uint8_t session[
     kl_live__update_claims(c, KL_SLICE_NONE, claims);
 }
 
-void kl_live_client_set_payer(struct kl_live_client *c, const char *payer) {
-    KL_ASSERT(c->payer == NULL && c->subs.n == 0);
-    c->payer = kl_xprintf("%s", payer);
-}
-
 void kl_live_client_close(struct kl_live_client *c) {
     struct kl_live__hub *h = c->hub;
     KL_ASSERT(!c->closed);
@@ -55,28 +50,10 @@ void kl_live_client_close(struct kl_live_client *c) {
     *(c->next != NULL ? &c->next->prev : &h->last_client) = c->prev;
     pthread_mutex_unlock(&h->lock);
     kl_count(&h->n_clients, (uint64_t)-1);
-    kl_count(&h->n_stalled, (uint64_t) - (int)c->stalled);
     kl_live__output_clear(c);
     free(c->claims);
     free(c->payer);
     if (!c->to_wake) { /* a client listed in hub->to_wake is freed when the hub processes that list */
         free(c);
-    }
-}
-
-void kl_live_client_sent(struct kl_live_client *c, size_t bytes) {
-    bytes = KL_MIN(bytes, c->bytes);
-    kl_count(&c->bytes, (uint64_t)-bytes);
-    kl_count(&c->hub->queued_bytes, (uint64_t)-bytes);
-    c->response_bytes -= (uint32_t)KL_MIN(bytes, c->response_bytes);
-    atomic_store_explicit(&c->active_cs, kl_live__now_cs(c->hub->live), memory_order_relaxed);
-    if (!c->stalled || !kl_live__output_has_space(c)) {
-        return;
-    }
-    c->stalled = false;
-    kl_count(&c->hub->n_stalled, (uint64_t)-1);
-    for (struct kl_live__map_link *s = kl_live__map_next(&c->subs, NULL); s != NULL;
-         s = kl_live__map_next(&c->subs, s)) {
-        kl_live__sub_continue(kl_live__sub_of(s));
     }
 }

@@ -22,6 +22,7 @@ static struct kl_frame *address_change(
     }
     kl_buf_clear(&h->text);
     kl_live__encode_change(&h->text, id, event, false);
+    kl_live__output_count_work(s->client, h->text.len);
     struct kl_frame *f = kl_live__frame_of(&h->text);
     if (f != NULL) {
         kl_frame_unref(a->frame);
@@ -32,12 +33,16 @@ static struct kl_frame *address_change(
 
 /* Delivers a change to every subscription of its group. */
 static void deliver_change(struct kl_live__hub *h, const struct kl_live__event *e) {
+    const struct kl_slice event = kl_frame_json(e->text);
     struct addressed cache[16] = {0};
     for (uint32_t i = 0; i < e->group->n_subs; i++) {
         struct kl_live__sub *s = kl_live__group_sub(e->group, i);
-        struct kl_frame *f = address_change(h, cache, s, kl_frame_json(e->text));
+        if (!kl_live__sub_accepts(s, kl_live__change_bytes(kl_live__sub_id(s), event), e->seq)) {
+            continue;
+        }
+        struct kl_frame *f = address_change(h, cache, s, event);
         if (f != NULL) {
-            kl_live__sub_deliver(s, f, e->seq);
+            kl_live__sub_deliver(s, f);
         } else {
             /* Without memory for the message, the subscription reads the change from storage. */
             kl_live__sub_fall_behind(s, e->seq - 1);

@@ -54,6 +54,10 @@ static int make_gzip(struct kl_frame *f) {
     return GZIP_NONE;
 }
 
+bool kl_live__frame_needs_gzip(const struct kl_frame *f) {
+    return f->len >= GZIP_MIN && atomic_load_explicit(&f->gzip_state, memory_order_relaxed) == GZIP_UNKNOWN;
+}
+
 struct kl_slice kl_frame_gzip(struct kl_frame *f) {
     if (f->len < GZIP_MIN) {
         return KL_SLICE_NONE;

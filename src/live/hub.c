@@ -38,10 +38,11 @@ static void wake_connections(struct kl_live__hub *h) {
         }
 
         /* A closed client is freed here, because the list has referred to it until now. */
-        c->to_wake = false;
+        bool is_ready = c->head != NULL || c->overrun || c->is_resumed;
+        c->to_wake = c->is_resumed = false;
         if (c->closed) {
             free(c);
-        } else if (c->head != NULL || c->overrun) {
+        } else if (is_ready) {
             c->ops.ready(c->ops.ctx);
         }
     }
@@ -119,8 +120,9 @@ bool kl_live__hub_take_slot(struct kl_live__hub *h, struct kl_live__sub *s, void
     return false;
 }
 
-void kl_live__hub_free_slot(struct kl_live__hub *h, const struct kl_live__sub *s) {
+void kl_live__hub_free_slot(struct kl_live__hub *h, struct kl_live__sub *s) {
     KL_ASSERT(h->lanes[s->lane].n_loads > 0 && h->n_loads > 0);
+    kl_live__output_reserve(s, false);
     h->lanes[s->lane].n_loads--;
     h->n_loads--;
 
@@ -159,6 +161,8 @@ struct kl_live__hub *kl_live__hub_of(struct kl_live *l, struct kl_loop *loop) {
     h->wake.run = run_wake;
     h->plans = kl_plan_cache_new(PLANS_MAX);
     kl_buf_init(&h->text, 0);
+    kl_map_init(&h->accounts_by_payer);
+    TAILQ_INIT(&h->turns);
     pthread_mutex_init(&h->lock, NULL);
 
     /* The lock orders the insertions of different loops. Readers take no lock, so the hub is published last. */
@@ -179,6 +183,7 @@ void kl_live__hub_free(struct kl_live__hub *h) {
     free(h->flush_subs);
     kl_plan_cache_free(h->plans);
     kl_buf_deinit(&h->text);
+    kl_map_deinit(&h->accounts_by_payer);
     pthread_mutex_destroy(&h->lock);
     free(h);
 }

@@ -50,6 +50,7 @@
 #include "sql/exec/reads.h"
 
 #include <stdlib.h>
+#include <sys/queue.h>
 
 #define KL_LIVE__SUB_ID_MAX 256
 /* Number of lanes, the hash buckets of users among which writer thread time and concurrent initial reads are shared
@@ -60,6 +61,8 @@
 /* A batch of initial rows ends at this size, even if it has fewer rows than the client requested. */
 #define KL_LIVE__BATCH_BYTES ((size_t)512 << 10)
 
+struct kl_live__account;
+struct kl_live__backlog;
 struct kl_live__change_batch;
 struct kl_live__commit;
 struct kl_live__hub;
@@ -261,6 +264,10 @@ void kl_live__encode_operation(
     struct kl_buf *out, const struct kl_plan *p, const struct kl_live__versions *v, bool shows_old, int64_t at_us);
 /* Appends an event that reports that rows were flushed to a storage. */
 void kl_live__encode_flush(struct kl_buf *out, const struct kl_flushed *f);
+/* Returns the approximate size of the change message that carries `event` to subscription `id`. */
+static inline size_t kl_live__change_bytes(struct kl_slice id, struct kl_slice event) {
+    return sizeof("{\"type\":\"change\",\"subscription_id\":\"\",}") + id.len + event.len;
+}
 /* Appends a change message that carries `event` to subscription `id`. `has_more` announces that further changes of the
  * same result follow. */
 void kl_live__encode_change(struct kl_buf *out, struct kl_slice id, struct kl_slice event, bool has_more);
@@ -270,6 +277,8 @@ const char *kl_live__error_code(enum kl_rc rc);
 /* ---- frames (frame.c) ---- */
 /* Creates a frame with a copy of `json` and one reference. Returns NULL if out of memory. */
 struct kl_frame *kl_live__frame_new(struct kl_slice json);
+/* Returns true if kl_frame_gzip would have to compress the frame. */
+bool kl_live__frame_needs_gzip(const struct kl_frame *f);
 /* Creates a frame from the contents of `b`. Returns NULL if the buffer has failed or memory has run out. */
 static inline struct kl_frame *kl_live__frame_of(const struct kl_buf *b) {
     return b->failed ? NULL : kl_live__frame_new(kl_buf_view(b));
@@ -316,9 +325,11 @@ struct kl_live_client {
     uint64_t id;
     struct kl_live__map subs; /* subscriptions by id; modified under hub->lock */
     struct kl_live__queued *head, *tail;
-    struct kl_live__sync *syncs; /* pending client requests for a `synced` message, oldest first; owned */
+    struct kl_live__backlog *backlog; /* NULL while the client has little output and does not wait; owned */
+    struct kl_live__sync *syncs;      /* pending client requests for a `synced` message, oldest first; owned */
     /* bytes that are queued, or taken by the connection but not sent yet; written by the event loop */
     _Atomic uint64_t bytes;
+    uint32_t counted_steps;  /* the part of the queue that is charged to the payer; see output.c */
     uint32_t response_bytes; /* number of unsent bytes that belong to responses to requests */
     /* Time at which the client last read output or subscribed, in hundredths of a second since startup. */
     _Atomic uint32_t active_cs;
@@ -330,8 +341,10 @@ struct kl_live_client {
     bool acts_for_all : 1, by_agent : 1;
     bool by_backend_agent : 1; /* the agent's token is exempt from the allowed statements */
     bool accepts_stale : 1;    /* see kl_live_client_accept_stale */
+    bool is_resumed : 1;       /* `ready` is due even without output; see kl_live_client_await_space */
+    bool is_evicted : 1;       /* `overrun` is set because the server is low on memory */
     bool to_wake;              /* the client is listed in hub->to_wake */
-    bool stalled;              /* a subscription or its storage read is waiting for space in the output queue */
+    bool stalled;              /* a producer of output is waiting; see kl_live__output_await */
     bool overrun;              /* a message was dropped, so the connection must be closed */
     bool has_moved;            /* `overrun` is set because of a shard move */
     bool closed;
@@ -356,12 +369,19 @@ static inline struct kl_session kl_live__client_session(const struct kl_live_cli
  * client is disconnected. Frames with `is_response` set may exceed the queue's limit, up to a higher limit at which the
  * client is disconnected. */
 void kl_live__output_append(struct kl_live_client *c, struct kl_frame *f, bool is_response);
-/* Returns true if adding `more` bytes would exceed the queue's limit. An empty queue is never full. */
-bool kl_live__output_is_full(const struct kl_live_client *c, size_t more);
-/* Returns true if the queue has drained to half of its limit, so that waiting subscriptions may continue. */
-bool kl_live__output_has_space(const struct kl_live_client *c);
-/* Records that a subscription or its storage read is waiting for space in the output queue. */
-void kl_live__output_stall(struct kl_live_client *c);
+/* Returns true if a change of `more` bytes would exceed a limit of the queue or of its payer. */
+bool kl_live__output_is_full(struct kl_live_client *c, size_t more);
+/* Returns true if a result of about `bytes` may be encoded now. Otherwise, kl_live__sub_continue is called later for
+ * the client's subscriptions. */
+bool kl_live__output_await(struct kl_live_client *c, size_t bytes);
+/* Does the same for a page of a load. A load that `is_reading`, and has not had to wait, may fill the whole queue. */
+bool kl_live__output_await_page(struct kl_live_client *c, bool is_reading);
+/* Starts or stops charging the payer for a page that the subscription's load is about to read. Idempotent. */
+void kl_live__output_reserve(struct kl_live__sub *s, bool reserves);
+/* Charges the payer for the event loop's time, after a message of `bytes` was encoded for this client alone. */
+void kl_live__output_count_work(struct kl_live_client *c, size_t bytes);
+/* Frees the payers' accounts at shutdown, after all clients have been closed. */
+void kl_live__accounts_free(struct kl_live__hub *h);
 /* Queues the error message for `err`. */
 void kl_live__output_failure(struct kl_live_client *c, struct kl_slice subscription_id, const struct kl_err *err);
 /* Makes the connection close, so that the client resumes in the group that serves its shard. */
@@ -450,6 +470,7 @@ enum {
     KL_LIVE__SUB_COUNTED = 16,    /* counted against the user's subscription limit */
     KL_LIVE__SUB_STARTED = 32,    /* the acknowledgement has been sent, or is about to be sent with the initial rows */
     KL_LIVE__SUB_FLUSHES = 64,    /* listed in hub->flush_subs */
+    KL_LIVE__SUB_RESERVES = 128,  /* see kl_live__output_reserve */
 };
 /* Returns the subscription's id, borrowed from `s`. */
 static inline struct kl_slice kl_live__sub_id(const struct kl_live__sub *s) { return kl_slice(s->id, s->id_len); }
@@ -497,9 +518,11 @@ void kl_live__sub_free(struct kl_live__sub *s);
  * up from its cursor. Called when the subscription starts, and whenever something that it waits for may have become
  * available. */
 void kl_live__sub_continue(struct kl_live__sub *s);
-/* Sends or buffers one change, depending on the subscription's state. `seq` is the _seq of the change. The caller keeps
- * its reference to `f`. */
-void kl_live__sub_deliver(struct kl_live__sub *s, struct kl_frame *f, int64_t seq);
+/* Returns true if the subscription can send or buffer a change of `bytes`, whose _seq is `seq`. Otherwise, it reads the
+ * change from storage later. */
+bool kl_live__sub_accepts(struct kl_live__sub *s, size_t bytes, int64_t seq);
+/* Sends or buffers a change that the subscription has accepted. The caller keeps its reference to `f`. */
+void kl_live__sub_deliver(struct kl_live__sub *s, struct kl_frame *f);
 /* Handles a change that could not be sent or buffered. The subscription will read the changes after `seq` from
  * storage. */
 void kl_live__sub_fall_behind(struct kl_live__sub *s, int64_t seq);
@@ -734,6 +757,13 @@ struct kl_live__hub {
     bool working; /* true between kl_live__hub_begin and kl_live__hub_end */
     struct kl_live__queued *spare;
     size_t n_spare;
+    /* the payers whose clients have much output (output.c); owned */
+    LIST_HEAD(, kl_live__account) accounts;
+    struct kl_map accounts_by_payer;
+    TAILQ_HEAD(, kl_live__account) turns; /* accounts with a waiting client that can continue */
+    struct kl_task turn;                  /* serves the first of them */
+    struct kl_delayed tick;               /* checks all accounts */
+    bool has_turn, has_tick;              /* these tasks have been posted */
     struct kl_live__lane lanes[KL_LIVE__LANES];
     size_t n_slot_waiters;
     unsigned n_loads, last_lane;
@@ -778,9 +808,9 @@ void kl_live__hub_wake(struct kl_live__hub *h, struct kl_live_client *c);
  * one is free. Otherwise queues `s` and returns false; `ready` is then called when a slot is free, and must call
  * kl_live__sub_release. */
 bool kl_live__hub_take_slot(struct kl_live__hub *h, struct kl_live__sub *s, void (*ready)(struct kl_live__sub *s));
-/* Releases the slot that `s` held for reading from storage, and resumes waiting subscriptions in round-robin order of
- * their user hashes. */
-void kl_live__hub_free_slot(struct kl_live__hub *h, const struct kl_live__sub *s);
+/* Releases the slot and the memory that `s` held for reading from storage, and resumes waiting subscriptions in
+ * round-robin order of their user hashes. */
+void kl_live__hub_free_slot(struct kl_live__hub *h, struct kl_live__sub *s);
 
 /* ---- change batches, sent from a writer thread (change_batch.c) to an event loop (deliver.c) ---- */
 enum kl_live__event_kind {
@@ -853,6 +883,7 @@ struct kl_live {
     unsigned n_registries;
     void (*deliver)(struct kl_task *t); /* handles a change batch on its event loop */
     void (*respond_to_syncs)(struct kl_live_client *c);
+    void (*continue_sub)(struct kl_live__sub *s);
     int64_t started_us, started_ns; /* start time according to the wall clock and to the monotonic clock */
     bool stopped;                   /* the engine and the event loops have stopped */
     _Atomic uint64_t next_client, n_subs, n_subs_peak, n_flush_subs;

@@ -14,6 +14,7 @@ struct kl_live *kl_live_new(const struct kl_live_options *o) {
     l->options.max_result_bytes = o->max_result_bytes > 0 ? o->max_result_bytes : (size_t)4 << 20;
     l->deliver = kl_live__deliver;
     l->respond_to_syncs = kl_live__syncs_respond;
+    l->continue_sub = kl_live__sub_continue;
     l->started_us = kl_clock_wall_us();
     l->started_ns = kl_clock_mono_ns();
     pthread_mutex_init(&l->lock, NULL);
@@ -74,6 +75,7 @@ static void free_hub(struct kl_live__hub *h) {
         }
     }
     kl_live__reruns_free(h);
+    kl_live__accounts_free(h);
     kl_live__hub_free(h);
 }
 

@@ -51,7 +51,7 @@ struct kl_live_options {
     /* minimum time between two runs of a query that is executed again after changes; 0 means 50 */
     int64_t reevaluate_min_interval_ms;
     size_t max_result_bytes;  /* maximum size of a re-run query's result; 0 means 4 MiB */
-    struct kl_budget *budget; /* memory budget to which the results of re-run queries are charged; may be NULL */
+    struct kl_budget *budget; /* is charged for unsent output and the results of re-run queries; may be NULL */
 };
 /* Creates the live query service. At startup, call kl_live_new, then kl_engine_start with kl_live_listener in its
  * options, and then kl_live_attach. */
@@ -83,21 +83,33 @@ void kl_live_client_set_session(struct kl_live_client *c, const uint8_t session[
 void kl_live_client_close(struct kl_live_client *c);
 /* Removes the next frame from the output queue and returns it, or returns NULL. The caller owns one reference. */
 struct kl_frame *kl_live_client_take(struct kl_live_client *c);
+/* Works like kl_live_client_take, but kl_frame_gzip has no work left to do for the frame. Also returns NULL if the user
+ * must wait for a turn to compress it; `ready` is then called later. */
+struct kl_frame *kl_live_client_take_compressed(struct kl_live_client *c);
 /* Reports that frames from kl_live_client_take have been sent, which frees space in the output queue. `bytes` is the
  * size of their JSON text (kl_frame_json), regardless of their size on the wire. */
 void kl_live_client_sent(struct kl_live_client *c, size_t bytes);
 /* Queues a response of the protocol layer, such as auth_success or an error. The text is copied. */
 void kl_live_client_push(struct kl_live_client *c, struct kl_slice json);
-/* Queues a copy of a data message that the client has requested. Check kl_live_client_has_space first. */
+/* Queues a copy of a data message that the client has requested. Check its space first, with one of the next
+ * three functions. */
 void kl_live_client_send(struct kl_live_client *c, struct kl_slice json);
-/* Returns true if the output queue is at most half full, so that more data may be queued. */
-bool kl_live_client_has_space(const struct kl_live_client *c);
+/* Returns true if the queue and the user's budgets allow more data. Otherwise, `ready` is called when they may. */
+bool kl_live_client_await_space(struct kl_live_client *c);
+/* Returns true if the user's memory budget has space for a message that cannot wait. An optional message may use only
+ * half of the user's share. */
+bool kl_live_client_fits(struct kl_live_client *c, size_t bytes, bool is_optional);
+bool kl_live_client_has_space(const struct kl_live_client *c); /* Returns true if the queue is at most half full. */
+/* Returns the name of the user who is charged for the output, borrowed from `c`. */
+struct kl_slice kl_live_client_payer(const struct kl_live_client *c);
 /* Sends a `synced` message with this id as soon as the client has been sent everything that is committed at the time of
  * the call. */
 void kl_live_client_sync(struct kl_live_client *c, int64_t id);
 /* Returns true if a message was dropped, typically because the client sends requests without reading the responses. The
  * connection must then be closed. The `ready` callback is called when this happens. */
 bool kl_live_client_overrun(struct kl_live_client *c);
+/* Returns true if the cause of an overrun is that the server is low on memory; see kl_charge_is_evicted. */
+bool kl_live_client_is_evicted(const struct kl_live_client *c);
 /* Returns the SQLSTATE that corresponds to the `code` of an error message. */
 const char *kl_live_sqlstate(const char *code);
 /* Queues an error message for the given subscription id. Does not end a subscription. */

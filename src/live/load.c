@@ -21,6 +21,7 @@
 #define ARENA_BYTES ((size_t)256 << 20)
 #define ROWS_BYTES ((size_t)64 << 20)
 #define PAGE_BYTES ((size_t)256 << 10)
+#define WAITING_BUFFERED_BYTES ((size_t)8 << 10) /* limit on the buffered changes of a load that waits for space */
 
 /* ---- changes that arrive during a load ---- */
 
@@ -32,16 +33,12 @@ void kl_live__load_drop_buffered(struct kl_live__load *ld) {
     }
 }
 
-void kl_live__load_buffer(struct kl_live__load *ld, struct kl_frame *f) {
-    if (ld->lost) {
-        return;
-    }
-    if (ld->buffered.bytes + kl_frame_json(f).len > ld->live->options.max_buffered_bytes) {
+bool kl_live__load_accepts(struct kl_live__load *ld, size_t bytes) {
+    size_t limit = ld->live->options.max_buffered_bytes;
+    if (ld->buffered.bytes + bytes > (ld->waits ? KL_MIN(limit, WAITING_BUFFERED_BYTES) : limit)) {
         kl_live__load_drop_buffered(ld);
-        return;
     }
-    kl_frame_ref(f);
-    kl_live__frames_add(&ld->buffered, f, false);
+    return !ld->lost;
 }
 
 /* ---- in the query pool ---- */
@@ -81,6 +78,7 @@ static void run_load(struct kl_task *t) {
 }
 
 static void post_to_pool(struct kl_live__load *ld) {
+    kl_live__output_reserve(ld->sub, true);
     ld->pool_task = (struct kl_fair_task){.task.run = run_load};
     kl_engine_pool_post_for(ld->live->engine, &ld->pool_task, kl_live__query_user(ld->group->query));
 }
@@ -88,6 +86,7 @@ static void post_to_pool(struct kl_live__load *ld) {
 /* ---- on the event loop ---- */
 
 static void free_slot(struct kl_live__load *ld) {
+    kl_live__output_reserve(ld->sub, false);
     if (ld->has_slot) {
         ld->has_slot = false;
         kl_live__hub_free_slot(ld->hub, ld->sub);
@@ -144,7 +143,15 @@ static void run_sweep(struct kl_task *t) {
     kl_live__hub_end(h);
 }
 
-/* Suspends a load until its client has read more of its output. */
+static void release_if_empty(struct kl_buf *b) {
+    size_t limit = b->limit;
+    if (b->len == 0) {
+        kl_buf_deinit(b);
+        kl_buf_init(b, limit);
+    }
+}
+
+/* Suspends a load until there is space for its next page. */
 static void wait_for_client(struct kl_live__load *ld) {
     struct kl_live__hub *h = ld->hub;
     ld->waits = true;
@@ -158,8 +165,17 @@ static void wait_for_client(struct kl_live__load *ld) {
 
     /* Release the slot, so that clients that do not read cannot block the loads of others. The snapshot is kept, and
      * run_sweep limits for how long. */
-    kl_live__output_stall(ld->sub->client);
     free_slot(ld);
+
+    /* Nothing is reserved for a waiting load, so it must hold little memory. */
+    if (ld->buffered.bytes > WAITING_BUFFERED_BYTES) {
+        kl_live__load_drop_buffered(ld);
+    }
+    release_if_empty(&ld->rows);
+    kl_buf_clear(&ld->text);
+    release_if_empty(&ld->text);
+    kl_buf_clear(&ld->event);
+    release_if_empty(&ld->event);
 }
 
 /* Queues the page that the query pool has read. Then ends the load, waits for the client to read, or requests the next
@@ -174,12 +190,13 @@ static void on_page_read(struct kl_task *t) {
     /* The page is queued even if the snapshot has expired, because ld->cursor is already past its rows. */
     if (s->state != KL_LIVE__ENDED) {
         queue_page(ld);
+        kl_live__output_reserve(s, false);
     }
 
     bool is_over = s->state == KL_LIVE__ENDED || ld->rc != KL_OK || ld->phase == KL_LIVE__DONE;
     if (is_over || kl_live__load_is_expired(ld)) {
         end_load(ld);
-    } else if (s->client->bytes > ld->live->options.max_output_bytes) {
+    } else if (!kl_live__output_await_page(s->client, true)) {
         wait_for_client(ld);
     } else {
         post_to_pool(ld);
@@ -188,7 +205,7 @@ static void on_page_read(struct kl_task *t) {
 }
 
 void kl_live__load_continue(struct kl_live__load *ld) {
-    if (ld->waits) {
+    if (ld->waits && kl_live__output_await_page(ld->sub->client, false)) {
         leave_waiting(ld);
         post_to_pool(ld);
     }

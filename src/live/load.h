@@ -97,9 +97,8 @@ struct kl_live__load {
  * slot among the loop's concurrent loads. */
 void kl_live__load_start(
     struct kl_live__sync_point *p, enum kl_live__load_mode mode, int64_t from, void (*done)(struct kl_live__load *ld));
-/* Buffers a change that arrives during the load, or drops all buffered changes if they exceed the limit. The caller
- * keeps its reference to `f`. */
-void kl_live__load_buffer(struct kl_live__load *ld, struct kl_frame *f);
+/* Returns true if ld->buffered has space for a change of `bytes`. Otherwise drops all buffered changes. */
+bool kl_live__load_accepts(struct kl_live__load *ld, size_t bytes);
 /* Drops the buffered changes and stops buffering. The subscription reads them from storage after the load. */
 void kl_live__load_drop_buffered(struct kl_live__load *ld);
 void kl_live__load_continue(struct kl_live__load *ld); /* Resumes the load if it is waiting for its client. */

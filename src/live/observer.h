@@ -25,7 +25,7 @@ void kl_live_observer_free(struct kl_live_observer *o);
  * client. No operation is lost or repeated at that point. */
 void kl_live_observe(struct kl_live_client *c, const struct kl_live_subscribe *s, struct kl_live_observer *o);
 
-/* Applies the per-user limits of a new client to a copy of `payer` instead of its user. */
+/* Applies the per-user limits of a client without subscriptions to a copy of `payer` instead of its user. */
 void kl_live_client_set_payer(struct kl_live_client *c, const char *payer);
 /* Lets the client's subscriptions to shared tables continue, without changes, while group 0 is unreachable. */
 void kl_live_client_accept_stale(struct kl_live_client *c);

@@ -26,7 +26,8 @@
  * when the first row expires; otherwise it runs every second. A query also runs to renew the links of file_url().
  *
  * A result has no history. A subscriber whose output queue was full, or that resumes with `from`, receives the whole
- * result again ("resync").
+ * result again ("resync"). A whole result is encoded only when its subscriber has space for it (output.c). Until then,
+ * the subscription is BEHIND, and the runs continue for the others.
  *
  * Each pending timer, queue entry, run and writer reply has a hold on the group. */
 #include "base/budget_resize.h"
@@ -116,6 +117,7 @@ static void send_batch(
     kl_buf_clear(text);
     kl_live__encode_batch(text, kl_live__sub_id(s), kl_buf_view(rows), b);
     kl_live__output_append(s->client, rows->failed ? NULL : kl_live__frame_of(text), false);
+    kl_live__output_count_work(s->client, text->len);
     kl_buf_clear(rows);
     b->num++;
 }
@@ -150,10 +152,18 @@ static void send_rows(struct kl_live__rerun *r, struct kl_live__sub *s, bool res
     kl_buf_deinit(&rows);
 }
 
+/* Sends the whole result and makes the subscription LIVE, or leaves it BEHIND if the result must wait for space. */
 static void send_result(struct kl_live__rerun *r, struct kl_live__sub *s) {
-    bool started = s->flags & KL_LIVE__SUB_STARTED;
+    bool started = s->flags & KL_LIVE__SUB_STARTED, has_rows = s->snapshot || started;
     bool resync = started || (s->options != NULL && s->options->from > 0);
-    if (s->snapshot || started) {
+    if (has_rows && !kl_live__output_await(s->client, kl_live__result_json_bytes(r->run.result))) {
+        if (s->state != KL_LIVE__BEHIND) {
+            kl_live__sub_set_state(s, KL_LIVE__BEHIND);
+        }
+        return;
+    }
+
+    if (has_rows) {
         send_rows(r, s, resync);
     } else {
         send_ack(r, s, (struct kl_live__ack){.resync = resync, .last_seq = r->run.seq});
@@ -168,9 +178,7 @@ static void send_result(struct kl_live__rerun *r, struct kl_live__sub *s) {
 
 void kl_live__rerun_catch_up(struct kl_live__sub *s) {
     struct kl_live__rerun *r = s->group->rerun;
-    if (!kl_live__output_has_space(s->client)) {
-        kl_live__output_stall(s->client);
-    } else if (r->state != RUNNING) { /* while the query is running, the result is sent when the run ends */
+    if (r->state != RUNNING) { /* while the query is running, the result is sent when the run ends */
         send_result(r, s);
     }
 }
@@ -201,6 +209,13 @@ static bool payer_is_subscribed(const struct kl_live__rerun *r) {
 /* Charges the memory of the result and its read set to the user r->payer. Returns false if the memory budget rejects
  * it. */
 static bool charge_payer(struct kl_live__rerun *r) {
+    /* Long column names can make the encoded result much larger than the stored one, and it is queued as a whole. */
+    size_t json_bytes = kl_live__result_json_bytes(r->run.result);
+    if (r->charge.budget != NULL && json_bytes > kl_charge_limit(&r->charge)) {
+        r->charge.refused = json_bytes;
+        return false;
+    }
+
     size_t bytes = kl_live__refresh_bytes(&r->run);
     if (r->run.maintained != NULL && !kl_charge_resize(&r->charge, bytes, true)) {
         kl_live__refresh_pause(&r->run, over_budget);
@@ -407,10 +422,14 @@ const char *kl_live__unshared_reason(const struct kl_live__group *g) {
 static void send_changes(struct kl_live__rerun *r, struct kl_live__sub *s) {
     struct kl_live__hub *h = r->group->hub;
     for (size_t i = 0; i < r->run.changes.n; i++) {
-        kl_buf_clear(&h->text);
-        kl_live__encode_change(
-            &h->text, kl_live__sub_id(s), kl_frame_json(r->run.changes.at[i].frame), i + 1 < r->run.changes.n);
-        struct kl_frame *f = kl_live__output_is_full(s->client, h->text.len) ? NULL : kl_live__frame_of(&h->text);
+        const struct kl_slice id = kl_live__sub_id(s), event = kl_frame_json(r->run.changes.at[i].frame);
+        struct kl_frame *f = NULL;
+        if (!kl_live__output_is_full(s->client, kl_live__change_bytes(id, event))) {
+            kl_buf_clear(&h->text);
+            kl_live__encode_change(&h->text, id, event, i + 1 < r->run.changes.n);
+            kl_live__output_count_work(s->client, h->text.len);
+            f = kl_live__frame_of(&h->text);
+        }
         if (f == NULL) {
             kl_live__sub_set_state(s, KL_LIVE__BEHIND);
             kl_count(&h->to_catch_up, 1);

@@ -372,6 +372,8 @@ size_t kl_live__result_bytes(const struct kl_live__result *r) {
            r->labels.cap + r->n_cols * sizeof(*r->cols);
 }
 
+size_t kl_live__result_json_bytes(const struct kl_live__result *r) { return r->last_bytes + r->last.n * r->labels.len; }
+
 uint64_t kl_live__result_digest(const struct kl_live__result *r) {
     uint64_t sum = 0;
     for (size_t i = 0; i < r->last.n; i++) {

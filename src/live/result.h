@@ -68,6 +68,9 @@ uint64_t kl_live__result_digest(const struct kl_live__result *r);
 void kl_live__result_row(const struct kl_live__result *r, size_t i, struct kl_buf *out);
 size_t kl_live__result_bytes(const struct kl_live__result *r); /* Returns the memory that the result uses, in bytes. */
 
+/* Returns the approximate size of all rows as JSON objects. */
+size_t kl_live__result_json_bytes(const struct kl_live__result *r);
+
 /* ---- matching the rows of two runs (result_diff.c) ---- */
 
 #define KL_LIVE__CELL_END '\n' /* separates the cells of a row; encoded JSON values never contain this character */

@@ -21,8 +21,9 @@
 
 #define TO(state) (1u << KL_LIVE__##state)
 static const uint8_t allowed[] = {
-    /* A subscription goes directly to LIVE if it needs no initial rows or has a re-run query. */
-    [KL_LIVE__JOINING] = TO(JOINING) | TO(LOADING) | TO(LIVE) | TO(ENDED),
+    /* A subscription goes directly to LIVE if it needs no initial rows or has a re-run query, and to BEHIND if the
+     * first result of a re-run query must wait for its client. */
+    [KL_LIVE__JOINING] = TO(JOINING) | TO(LOADING) | TO(LIVE) | TO(BEHIND) | TO(ENDED),
     /* LOADING leads to BEHIND if changes were dropped or the load was interrupted, and to JOINING if the table was
      * altered. */
     [KL_LIVE__LOADING] = TO(LIVE) | TO(BEHIND) | TO(JOINING) | TO(ENDED),
@@ -186,6 +187,7 @@ void kl_live__sub_end(struct kl_live__sub *s, const char *code, struct kl_slice 
     kl_live__map_remove(&c->subs, &s->link);
     pthread_mutex_unlock(&h->lock);
     h->live->n_subs--;
+    kl_live__output_reserve(s, false);
     uncount_sub(s);
     unwatch_flushes(s);
     if (code != NULL) {

@@ -6,6 +6,7 @@
 #ifndef KL_NET_CORE_INTERNAL_H
 #define KL_NET_CORE_INTERNAL_H
 
+#include "base/budget_output.h"
 #include "http/request.h"
 #include "http/websocket/websocket.h"
 #include "messages/messages.h"
@@ -43,6 +44,25 @@ static inline void kl_net__list_del(struct kl_net__link *l) {
     l->next->prev = l->prev;
     l->prev = l->next = l;
 }
+
+/* A client of any protocol whose output is waiting to be read (waiting.c). A zeroed one is not being watched. */
+struct kl_net__reader {
+    struct kl_net__link link; /* entry in loop->readers */
+    const struct kl_net__reader_ops *ops;
+    int fd;
+    bool is_patient; /* the output waits for the client to request it, so the write timeout does not apply */
+    uint64_t acked;  /* bytes that the client had acknowledged at the last check */
+    int64_t read_ms; /* monotonic time at which that number last changed */
+    struct kl_unread unread;
+};
+struct kl_net__reader_ops {
+    /* returns the user who is charged for the output, or an empty slice */
+    struct kl_slice (*payer)(struct kl_net__reader *reader);
+    /* optional; returns true if the server is low on memory, and needs that of the output */
+    bool (*is_evicted)(struct kl_net__reader *reader);
+    /* optional; returns true if it has ended the output without closing the socket, which other clients share */
+    bool (*abort)(struct kl_net__reader *reader);
+};
 
 #define KL_NET__OUTPUT_PARTS 3 /* one write has headers or a chunk size, content, and the end of a chunk */
 
@@ -161,7 +181,7 @@ struct kl_net__loop {
     unsigned connecting;                   /* number of connections to other nodes that are being established */
     struct kl_net__link muxes;             /* multiplexed connections to and from other nodes (mux.c) */
     uv_prepare_t mux_flusher;              /* active while one of them has new output */
-    struct kl_net__link sending;           /* requests whose response waits for space in the socket */
+    struct kl_net__link readers;           /* clients that have unread output (waiting.c) */
     struct kl_net__transports *transports; /* epoll state of all connections (transport.c) */
     struct kl_net__wheel *wheel;           /* timer wheel that holds every WebSocket (ws_timer.c) */
     struct kl_net__planner *planner;       /* subscriptions that wait to be planned (ws_planning.c) */
@@ -377,10 +397,7 @@ struct kl_net__request {
     int64_t end_ns;   /* time at which the result was ready, or 0 if not recorded */
     struct kl_slice path, query;
     struct kl_net__headers headers;
-    struct kl_net__link sending; /* entry in loop->sending */
-    /* bytes that the client had acknowledged at the last check; acked_ns is when that number last changed */
-    uint64_t acked;
-    int64_t acked_ns;
+    struct kl_net__reader reader; /* watched while the response waits for space in the socket */
     struct kl_sink sink;
     size_t n_rows, n_cols;
     int json_col;             /* index of the column that is written as JSON rather than as a string, or -1 */
@@ -498,6 +515,11 @@ void kl_net__loop_hold(struct kl_net__loop *l);
 void kl_net__loop_release(struct kl_net__loop *l);
 /* Returns true if the client has closed its connection. */
 bool kl_net__is_abandoned(const struct kl_net__request *r);
+/* Starts watching a client that has unread output, unless it is being watched. If it reads too little, its socket is
+ * shut down, and the owner then closes it as if the client had left. */
+void kl_net__reader_start(
+    struct kl_net__reader *reader, struct kl_net__loop *l, int fd, const struct kl_net__reader_ops *ops);
+void kl_net__reader_stop(struct kl_net__reader *reader); /* Stops watching. Must precede the closing of the socket. */
 /* Starts or stops watching for a stalled client, depending on whether the response waits for space in the socket. */
 void kl_net__watch_send(struct kl_net__request *r, bool is_blocked);
 /* Notifies kl_net_stop that this stopping loop has no operations left. Idempotent. */

@@ -84,7 +84,7 @@ void kl_net__request_detach(struct kl_net__request *r) {
     }
     kl_net__body_stop(r);
     r->conn = NULL;
-    kl_net__list_del(&r->sending);
+    kl_net__reader_stop(&r->reader);
     if (r->busy) {
         kl_net__cancel(r);
     } else {
@@ -267,7 +267,6 @@ struct kl_net__request *kl_net__request_new(struct kl_net__conn *c) {
     memset((char *)r + reused, 0, sizeof *r - reused);
     r->conn = c;
     r->session.role = r->session.actor_role = KL_ROLE_ANONYMOUS;
-    kl_net__list_init(&r->sending);
     return r;
 }
 

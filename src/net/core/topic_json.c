@@ -25,6 +25,9 @@ enum kl_rc kl_net__put_topic_message(
                                       .cause = m->cause,
                                       .op = kl_slice_str(op),
                                       .delivery_count = m->deliveries});
+    if (out->failed && out->charge != NULL && out->charge->refused > 0) {
+        return kl_charge_error(out->charge, err);
+    }
     if (out->failed) {
         return kl_fail(err, KL_E_TOO_LARGE, "the messages exceed the maximum response size; request fewer messages");
     }

@@ -1,11 +1,16 @@
-/* Monitoring of long-running requests: those that wait for an asynchronous operation, and those whose large response is
- * being sent.
+/* Monitoring of requests that wait for an asynchronous operation, and of clients that have unread output.
  *
  * A connection may pause its input while it handles a request, so it may not notice a disconnect. One timer per
- * loop therefore polls the sockets. It cancels requests whose client has disconnected, and disconnects clients that
- * have acknowledged none of a large response for performance.write_timeout seconds. Responses that fit into the
- * kernel's buffers are not watched. The timer also ends requests that wait for their client if the server is low on
- * memory and their user holds the most idle memory. */
+ * loop therefore polls the sockets, and cancels requests whose client has disconnected.
+ *
+ * The same timer decides, for every protocol, whether a client that does not read is disconnected. That happens if:
+ *
+ * - it has acknowledged nothing for performance.write_timeout seconds;
+ * - a result of its user has waited too long for memory, and it is the slowest of that user's clients (live/output.c);
+ * - the server is low on memory, and its user holds the most idle memory.
+ *
+ * A full socket becomes writable only after a large part of its buffer has drained, so the progress of a slow client
+ * shows only in its acknowledgments. Output that fits into the kernel's buffers is not watched. */
 #include "net/core/internal.h"
 
 #include <poll.h>
@@ -68,35 +73,34 @@ static void watch_held(struct kl_net__loop *l, int64_t now) {
 
 /* ---- stalled clients ---- */
 
-/* Resets the connection. Its next write fails, which releases the request as usual. */
-static void disconnect_client(struct kl_net__request *r) {
-    int fd = fd_of(r);
+/* Resets the connection. Its next read or write fails, which releases the output as usual. */
+static void disconnect_client(struct kl_net__reader *reader, struct kl_slice payer) {
     const struct linger no_linger = {.l_onoff = 1};
-    kl_log_info("net", "request %s: disconnecting a client that is not reading the response", r->id);
-    if (r->conn->tunnel != NULL && r->conn->tunnel->is_from_node) {
-        kl_net__conn_abort(r->conn);
-    } else {
-        (void)setsockopt(fd, SOL_SOCKET, SO_LINGER, &no_linger, sizeof no_linger);
-        (void)shutdown(fd, SHUT_RDWR);
+    kl_log_info("net", "disconnecting a client that is not reading the response (user \"%.*s\")", KL_FMT(payer));
+    if (reader->ops->abort == NULL || !reader->ops->abort(reader)) {
+        (void)setsockopt(reader->fd, SOL_SOCKET, SO_LINGER, &no_linger, sizeof no_linger);
+        (void)shutdown(reader->fd, SHUT_RDWR);
     }
-    kl_net__list_del(&r->sending);
+    kl_net__reader_stop(reader);
 }
 
-/* Disconnects the clients that have made no progress on a large response within the write timeout. Also disconnects a
- * client if the server is low on memory and its user holds the most idle memory. */
-static void disconnect_stalled(struct kl_net__loop *l, int64_t now) {
-    int64_t timeout_ns = l->net->options.write_timeout_s * 1000000000LL;
-    for (struct kl_net__link *at = l->sending.next, *next; at != &l->sending; at = next) {
-        struct kl_net__request *r = KL_CONTAINER_OF(at, struct kl_net__request, sending);
+/* Records the progress of each client with unread output, and disconnects those to which one of the rules applies. */
+static void disconnect_stalled(struct kl_net__loop *l, int64_t now_ms) {
+    int64_t timeout_ms = l->net->options.write_timeout_s * 1000LL;
+    for (struct kl_net__link *at = l->readers.next, *next; at != &l->readers; at = next) {
+        struct kl_net__reader *reader = KL_CONTAINER_OF(at, struct kl_net__reader, link);
         next = at->next;
-        uint64_t acked = kl_net__tcp_bytes_acked(fd_of(r));
-        if (!r->busy && kl_charge_is_evicted(&r->charge)) {
-            disconnect_client(r);
-        } else if (acked != r->acked) {
-            r->acked = acked;
-            r->acked_ns = now;
-        } else if (timeout_ns > 0 && now - r->acked_ns > timeout_ns) {
-            disconnect_client(r);
+        uint64_t acked = kl_net__tcp_bytes_acked(reader->fd);
+        if (acked != reader->acked) {
+            reader->acked = acked;
+            reader->read_ms = now_ms;
+        }
+
+        const struct kl_slice payer = reader->ops->payer(reader);
+        if ((timeout_ms > 0 && !reader->is_patient && now_ms - reader->read_ms > timeout_ms) ||
+            (payer.len > 0 && kl_unread_update(&reader->unread, l->net->options.budget, payer, reader->read_ms)) ||
+            (reader->ops->is_evicted != NULL && reader->ops->is_evicted(reader))) {
+            disconnect_client(reader, payer);
         }
     }
 }
@@ -108,8 +112,8 @@ static void on_watch(uv_timer_t *timer) {
     int64_t now = kl_clock_mono_ns();
     (void)kl_net__must_end_subscriptions(l); /* updates l->stale_since_ms for the on_watch callbacks */
     watch_held(l, now);
-    disconnect_stalled(l, now);
-    if (l->held.next == &l->held && l->sending.next == &l->sending) {
+    disconnect_stalled(l, now / 1000000);
+    if (l->held.next == &l->held && l->readers.next == &l->readers) {
         uv_timer_stop(timer);
         l->watching = false;
     }
@@ -123,14 +127,50 @@ static void start_watch(struct kl_net__loop *l) {
     }
 }
 
+void kl_net__reader_start(
+    struct kl_net__reader *reader, struct kl_net__loop *l, int fd, const struct kl_net__reader_ops *ops) {
+    if (reader->ops == NULL) {
+        *reader = (struct kl_net__reader){.ops = ops, .fd = fd, .read_ms = kl_clock_mono_ms()};
+        kl_net__list_add(&l->readers, &reader->link);
+        start_watch(l);
+    }
+}
+
+void kl_net__reader_stop(struct kl_net__reader *reader) {
+    if (reader->ops != NULL) {
+        reader->ops = NULL;
+        kl_net__list_del(&reader->link);
+        kl_unread_end(&reader->unread);
+    }
+}
+
+/* ---- the readers of HTTP responses ---- */
+
+static struct kl_net__request *request_of(struct kl_net__reader *reader) {
+    return KL_CONTAINER_OF(reader, struct kl_net__request, reader);
+}
+
+static struct kl_slice response_payer(struct kl_net__reader *reader) { return request_of(reader)->charge.user; }
+
+static bool response_is_evicted(struct kl_net__reader *reader) {
+    return !request_of(reader)->busy && kl_charge_is_evicted(&request_of(reader)->charge);
+}
+
+static bool abort_response(struct kl_net__reader *reader) {
+    struct kl_net__conn *c = request_of(reader)->conn;
+    bool is_shared = c->tunnel != NULL && c->tunnel->is_from_node;
+    if (is_shared) {
+        kl_net__conn_abort(c);
+    }
+    return is_shared;
+}
+
 void kl_net__watch_send(struct kl_net__request *r, bool is_blocked) {
-    if (!is_blocked) {
-        kl_net__list_del(&r->sending);
-    } else if (r->sending.next == &r->sending) {
-        r->acked = 0;
-        r->acked_ns = kl_clock_mono_ns();
-        kl_net__list_add(&r->loop->sending, &r->sending);
-        start_watch(r->loop);
+    static const struct kl_net__reader_ops ops = {response_payer, response_is_evicted, abort_response};
+    if (is_blocked) {
+        kl_net__reader_start(&r->reader, r->loop, fd_of(r), &ops);
+    } else {
+        kl_net__reader_stop(&r->reader);
     }
 }
 

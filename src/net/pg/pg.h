@@ -29,7 +29,7 @@ struct kl_net__pg {
     /* opened_ms is the time at which the connection was opened; stuck_ms is the time since which the client has read
      * none of its output, or 0 if it is reading */
     int64_t opened_ms, stuck_ms;
-    uint64_t acked; /* bytes that the client had acknowledged at the last check of a full socket */
+    struct kl_net__reader reader;
     struct kl_task turn;
     struct kl_fair_task conversion;
     struct kl_net__pg_login *logging_in; /* state of the login in progress (pg_login.c) */
@@ -158,7 +158,8 @@ struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pgwire_feed feed);
 /* Starts a consume request for each topic partition under LISTEN that has none in progress, if the message queue has
  * space. */
 void kl_net__pg_feeds_poll(struct kl_net__pg *c);
-bool kl_net__pg_has_feeds(const struct kl_net__pg *c); /* Returns true during SUBSCRIBE or LISTEN. */
+bool kl_net__pg_has_feeds(const struct kl_net__pg *c);        /* Returns true during SUBSCRIBE or LISTEN. */
+bool kl_net__pg_has_unread_feeds(const struct kl_net__pg *c); /* Returns true if their messages are waiting. */
 /* Closes the connection's SUBSCRIBE and LISTEN queues and frees their state. */
 void kl_net__pg_feeds_free(struct kl_net__pg *c);
 

@@ -26,6 +26,7 @@ static void close_transport(struct kl_net__pg *c) {
     kl_pgwire_end(c->session, NULL, NULL);
     if (!c->closed) {
         c->closed = true;
+        kl_net__reader_stop(&c->reader);
         kl_net__transport_close(&c->transport);
     }
 }
@@ -241,27 +242,30 @@ static void convert(void *ctx, struct kl_slice user) {
 
 /* ---- timeouts ---- */
 
-/* Returns true if the client has read nothing for too long. A full socket becomes writable only after a large part of
- * its buffer has drained, so the progress of a slow client shows only in its acknowledgments. */
-static bool has_stopped_reading(struct kl_net__pg *c, int64_t now_ms) {
-    if (c->closed || c->stuck_ms == 0) {
-        return false;
-    }
-    uint64_t acked = kl_net__tcp_bytes_acked(c->transport.fd);
-    if (acked != c->acked && !kl_pgwire_is_closed(c->session)) {
-        c->acked = acked;
-        c->stuck_ms = now_ms;
-    }
+static struct kl_slice payer_of(struct kl_net__reader *reader) {
+    const struct kl_net__pg *c = KL_CONTAINER_OF(reader, struct kl_net__pg, reader);
+    return c->login != NULL ? kl_net__login_user(c->login) : KL_SLICE_NONE;
+}
 
-    int64_t limit_ms =
-        kl_pgwire_is_closed(c->session) ? FINAL_OUTPUT_MS : (int64_t)c->loop->net->options.write_timeout_s * 1000;
-    return limit_ms > 0 && now_ms - c->stuck_ms > limit_ms;
+/* Watches the client while its socket is full, or while it does not fetch the messages of its feeds. */
+static void watch_reader(struct kl_net__pg *c) {
+    static const struct kl_net__reader_ops ops = {.payer = payer_of};
+    if (c->closed || (c->stuck_ms == 0 && !kl_net__pg_has_unread_feeds(c))) {
+        kl_net__reader_stop(&c->reader);
+        return;
+    }
+    kl_net__reader_start(&c->reader, c->loop, c->transport.fd, &ops);
+    c->reader.is_patient = c->stuck_ms == 0;
+    if (c->stuck_ms != 0 && !kl_pgwire_is_closed(c->session)) {
+        c->stuck_ms = KL_MAX(c->stuck_ms, c->reader.read_ms);
+    }
 }
 
 /* Applies the timeouts and the periodic checks to a connection. Returns true if the caller must run the session. */
 static bool check_connection(struct kl_net__pg *c, int64_t now_ms, int64_t now_us, bool ends_feeds) {
     const struct kl_net__loop *l = c->loop;
-    if (has_stopped_reading(c, now_ms)) {
+    watch_reader(c);
+    if (!c->closed && c->stuck_ms != 0 && kl_pgwire_is_closed(c->session) && now_ms - c->stuck_ms > FINAL_OUTPUT_MS) {
         close_transport(c);
     } else if (l->phase != KL_NET_SERVING && now_ms - l->stopping_ns / 1000000 > STOP_GRACE_MS) {
         kl_pgwire_end(c->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);

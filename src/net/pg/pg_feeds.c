@@ -5,6 +5,7 @@
  * long as the queue has space. A slow client therefore misses only the messages that the topic's retention removes in
  * the meantime. */
 #include "live/moves.h"
+#include "live/observer.h"
 #include "modules/topics/route.h"
 #include "net/pg/pg.h"
 #include "net/ws/ws.h"
@@ -87,7 +88,7 @@ static enum kl_rc put_payload(void *ctx, const struct kl_message *m, struct kl_e
 static void request_messages(struct partition *p) {
     struct listener *l = p->listener;
     if (!p->in_progress &&
-        (!p->has_begun || kl_live_client_has_space(l->connection->feeds->clients[KL_PGWIRE_NOTIFICATIONS]))) {
+        (!p->has_begun || kl_live_client_await_space(l->connection->feeds->clients[KL_PGWIRE_NOTIFICATIONS]))) {
         p->in_progress = true;
         p->request.wait_ms = p->has_begun ? KL_CONSUME_WAIT_MS : 0;
         l->n_in_progress++;
@@ -211,7 +212,8 @@ static void add_listener(struct kl_net__pg *c, struct kl_slice channel, const st
 static void on_notifications(void *ctx, struct kl_slice notifications) {
     struct kl_net__pg *c = ctx;
     struct kl_slice channel, payload;
-    bool has_space = kl_live_client_has_space(c->feeds->clients[KL_PGWIRE_NOTIFICATIONS]);
+    struct kl_live_client *queue = c->feeds->clients[KL_PGWIRE_NOTIFICATIONS];
+    bool has_space = kl_live_client_has_space(queue) && kl_live_client_fits(queue, notifications.len, false);
     for (bool more = kl_next_notification(&notifications, &channel, &payload); more;) {
         struct kl_slice current = channel;
         if (kl_map_get(&c->feeds->channels, current) == NULL) {
@@ -262,6 +264,12 @@ static void remove_channel(struct kl_net__pg_feeds *f, struct kl_slice channel) 
 static void on_ready(void *ctx) {
     struct kl_net__pg *c = ctx;
     kl_net__pg_check_login(c);
+    for (size_t i = 0; i < KL_PGWIRE_FEEDS; i++) {
+        if (c->feeds->clients[i] != NULL && kl_live_client_is_evicted(c->feeds->clients[i])) {
+            kl_pgwire_end(c->session, "53200", "terminating connection because " KL_BUDGET_EVICTED);
+            break;
+        }
+    }
     kl_pgwire_wake(c->session);
 }
 
@@ -367,6 +375,15 @@ struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pgwire_feed feed) {
 
 bool kl_net__pg_has_feeds(const struct kl_net__pg *c) {
     return c->feeds != NULL && (c->feeds->clients[KL_PGWIRE_ROWS] != NULL || c->feeds->channels.count > 0);
+}
+
+bool kl_net__pg_has_unread_feeds(const struct kl_net__pg *c) {
+    for (size_t i = 0; c->feeds != NULL && i < KL_PGWIRE_FEEDS; i++) {
+        if (c->feeds->clients[i] != NULL && kl_live_client_unsent(c->feeds->clients[i]) > 0) {
+            return true;
+        }
+    }
+    return false;
 }
 
 void kl_net__pg_feeds_free(struct kl_net__pg *c) {

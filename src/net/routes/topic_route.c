@@ -236,6 +236,7 @@ static void start(struct kl_net__request *r, enum kl_topic_action operation,
     if (!kl_net__check_serving(r)) {
         return;
     }
+    kl_net__charge(r);
     enum kl_rc rc = read(r, &r->topic, &err);
     if (rc != KL_OK) {
         respond_error(r, rc, &err);

@@ -35,7 +35,6 @@ struct kl_net__socket {
     enum kl_net__api_key key;
     LIST_HEAD(, kl_net__channel) channels; /* owned */
     size_t n_channels, n_bindings;
-    char *payer; /* that of the latest caller, to whom base.output is charged; owned */
     struct kl_net__senders senders;
     bool has_ended_channels, has_new_callers;
     bool owes_presence_state; /* a channel needs that message once the client has read its output */
@@ -102,7 +101,7 @@ void kl_net__charge_messages(
     struct kl_net *n, const struct kl_session *session, const struct kl_ip *ip, size_t n_messages, size_t bytes);
 
 /* ==== realtime_send.c ==== */
-/* Sends queued output, and releases the charge for everything that has been sent or discarded. */
+/* Sends queued output, unless the connection is closing. */
 void kl_net__socket_flush(struct kl_net__socket *s);
 /* Counts a broadcast or a change of presences toward its sender's share of the queue, or returns false. */
 bool kl_net__socket_reserve(struct kl_net__socket *s, uint64_t sender, size_t bytes);

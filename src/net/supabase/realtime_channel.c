@@ -252,8 +252,10 @@ static bool admit(struct kl_net__channel *c) {
         kl_net__channel_fail(c, reason);
         return false;
     }
-    free(c->socket->payer);
-    c->socket->payer = kl_net__caller_payer(c->socket, &c->caller);
+    if (c->socket->base.ws.client != NULL) { /* the latest caller pays for the connection's output */
+        kl_autofree char *payer = kl_net__caller_payer(c->socket, &c->caller);
+        kl_live_client_set_payer(c->socket->base.ws.client, payer);
+    }
     c->socket->base.is_admitted = true;
     return true;
 }

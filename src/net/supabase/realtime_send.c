@@ -13,21 +13,17 @@
 #define UNSENT_BYTES_MAX ((size_t)4 << 20)
 #define BEHIND_BYTES ((size_t)1 << 20)   /* a client with more unread output receives no presence_state */
 #define OPTIONAL_BYTES ((size_t)2 << 20) /* the part of the queue that senders share */
+#define FLUSH_BYTES ((size_t)16 << 10)
 
 void kl_net__socket_flush(struct kl_net__socket *s) {
     struct kl_net__ws *ws = &s->base.ws;
-    struct kl_charge *charge = &s->base.output;
     if (ws->client != NULL) {
         kl_net__ws_flush(ws);
     }
-    size_t unsent = ws->client != NULL ? kl_live_client_unsent(ws->client) : 0;
-    if (unsent == 0) {
-        kl_charge_end(charge);
+    if (ws->client == NULL || kl_live_client_unsent(ws->client) == 0) {
         kl_map_deinit(&s->senders.current);
         kl_map_deinit(&s->senders.previous);
         s->senders = (struct kl_net__senders){0};
-    } else if (unsent < (size_t)charge->bytes) {
-        kl_charge_sub(charge, (size_t)charge->bytes - unsent);
     }
 }
 
@@ -52,47 +48,30 @@ bool kl_net__socket_reserve(struct kl_net__socket *s, uint64_t sender, size_t by
     return true;
 }
 
-static struct kl_charge *output_charge(struct kl_net__socket *s) {
-    s->base.output.budget = s->base.ws.transport.loop->net->options.budget;
-    s->base.output.user = kl_slice_str(s->payer);
-    return &s->base.output;
-}
-
 bool kl_net__socket_accepts(struct kl_net__socket *s, size_t bytes) {
     bool is_behind = s->base.ws.client == NULL || kl_live_client_unsent(s->base.ws.client) > BEHIND_BYTES;
-    if (is_behind || !kl_charge_add_optional(output_charge(s), bytes)) {
-        return false;
-    }
-    kl_charge_sub(&s->base.output, bytes);
-    if (s->base.output.bytes == 0) {
-        kl_charge_end(&s->base.output);
-    }
-    return true;
+    return !is_behind && kl_live_client_fits(s->base.ws.client, bytes, true);
 }
 
 enum message_kind { RESPONSE, CHANGE, OPTIONAL };
 
-/* Charges and queues a message. If the budget rejects it, returns false, and closes the connection unless the message
+/* Queues a message. If the budget rejects it, returns false, and closes the connection unless the message
  * is optional. */
 static bool enqueue(struct kl_net__socket *s, struct kl_slice text, enum message_kind kind) {
     struct kl_net__ws *ws = &s->base.ws;
-    struct kl_charge *charge = output_charge(s);
-    bool held_memory = charge->taken > 0;
-    if (kind == OPTIONAL && !kl_charge_add_optional(charge, text.len)) {
-        return false;
-    }
-    if (kind != OPTIONAL && (kl_live_client_overrun(ws->client) || !kl_charge_add(charge, text.len))) {
-        kl_live_client_set_overrun(ws->client);
+    if (kl_live_client_overrun(ws->client) || !kl_live_client_fits(ws->client, text.len, kind == OPTIONAL)) {
+        if (kind != OPTIONAL) {
+            kl_live_client_set_overrun(ws->client);
+        }
         return false;
     }
 
     (kind == RESPONSE ? kl_live_client_push : kl_live_client_send)(ws->client, text);
     s->senders.queued_since += text.len;
-    if (charge->taken > 0) { /* a large message for many clients must not be charged for all of them at once */
+
+    /* A large message for many clients must not be charged for all of them at once. */
+    if (kl_live_client_unsent(ws->client) > FLUSH_BYTES) {
         kl_net__socket_flush(s);
-    }
-    if (charge->taken > 0 && !held_memory) {
-        kl_net__ws_schedule(ws);
     }
     return true;
 }

@@ -51,8 +51,7 @@ static void clean_up(struct kl_net__ws *ws) {
     kl_net__socket_flush(s);
     if (ws->client == NULL) {
         free(s->unresolved);
-        free(s->payer);
-        s->unresolved = s->payer = NULL;
+        s->unresolved = NULL;
     } else if (s->owes_presence_state && kl_live_client_unsent(ws->client) == 0) {
         s->owes_presence_state = false;
         for (struct kl_net__channel *c = LIST_FIRST(&s->channels); c != NULL; c = LIST_NEXT(c, link)) {
@@ -257,11 +256,12 @@ static void on_upgraded(struct kl_net__request *r) {
     s->key = key_of(r);
     s->base.is_admitted = s->key == KL_NET__SECRET_KEY;
     s->base.ws.ip = r->ip;
-    s->payer = kl_net__caller_payer(s, &(struct kl_net__caller){.key = s->key});
+    kl_autofree char *payer = kl_net__caller_payer(s, &(struct kl_net__caller){.key = s->key});
 
     const struct kl_session session = kl_net__supabase_key_session(s->key);
     const struct kl_live_client_ops ops = {&s->base.ws, kl_net__ws_ops.ready};
     s->base.ws.client = kl_live_client_new(r->loop->net->options.live, r->loop->loop, &session, &ops);
+    kl_live_client_set_payer(s->base.ws.client, payer);
     kl_net__ws_start(&s->base.ws, r);
 }
 

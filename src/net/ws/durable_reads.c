@@ -90,7 +90,7 @@ static int64_t convert_head(struct kl_slice head, struct kl_buf *out) {
 /* Implements kl_net__tunnel.write. */
 static bool write_response(struct kl_net__tunnel *t, struct iovec *head, struct iovec *content, bool is_last) {
     struct stream_read *d = KL_CONTAINER_OF(t, struct stream_read, tunnel);
-    while (!d->is_done && kl_live_client_has_space(d->ws->client)) {
+    while (!d->is_done && kl_live_client_await_space(d->ws->client)) {
         struct kl_buf headers = {0}, message = {0};
         size_t n = KL_MIN(content->iov_len, PIECE_BYTES);
         struct kl_msg_stream_page page = {.subscription_id = d->id,

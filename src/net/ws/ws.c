@@ -44,16 +44,10 @@ static void drop_parser(struct kl_net__ws *ws) {
 }
 
 bool kl_net__ws_holds_memory(const struct kl_net__ws *ws) {
-    if (ws->has_protocol && ((const struct kl_net__protocol_ws *)ws)->output.taken > 0) {
-        return true;
-    }
     return ws->parser && KL_CONTAINER_OF(ws->parser, struct partial_message, parser)->charge.taken > 0;
 }
 
 bool kl_net__ws_is_evicted(struct kl_net__ws *ws) {
-    if (ws->has_protocol && kl_charge_is_evicted(&((struct kl_net__protocol_ws *)ws)->output)) {
-        return true;
-    }
     return ws->parser && kl_charge_is_evicted(&KL_CONTAINER_OF(ws->parser, struct partial_message, parser)->charge);
 }
 
@@ -266,6 +260,10 @@ static void on_frames_ready(void *ctx) {
     struct kl_net__ws *ws = ctx;
     if (ws->client && kl_live_client_has_moved(ws->client)) {
         kl_net__ws_close(ws, 1001, "the user's shard is moving to another group");
+    } else if (ws->client && kl_live_client_is_evicted(ws->client)) {
+        kl_net__ws_close(ws, 1013, KL_BUDGET_EVICTED);
+        kl_net__ws_flush(ws);
+        ws->dead = true;
     } else if (ws->client && kl_live_client_overrun(ws->client)) {
         kl_net__ws_close(ws, 1008, "the client is not reading the data that it requested");
     }

@@ -51,9 +51,8 @@ struct kl_net__ws_protocol {
 struct kl_net__protocol_ws {
     struct kl_net__ws ws;
     const struct kl_net__ws_protocol *protocol;
-    const char *target;      /* the static path and query that a proxy requests */
-    struct kl_charge output; /* the unsent messages; maintained by the handlers */
-    bool is_admitted;        /* the timeout for authentication no longer applies; set at the start for a backend */
+    const char *target; /* the static path and query that a proxy requests */
+    bool is_admitted;   /* the timeout for authentication no longer applies; set at the start for a backend */
 };
 /* Returns the handlers of a connection that has `has_protocol` set. */
 static inline const struct kl_net__ws_protocol *kl_net__ws_protocol(const struct kl_net__ws *ws) {
@@ -176,7 +175,7 @@ void kl_net__ws_recheck(struct kl_net__ws *ws);
 
 /* ==== ws.c: WebSocket handshake, input and shutdown ==== */
 extern const struct kl_live_client_ops kl_net__ws_ops;
-/* Returns whether an incomplete message, or the output of another protocol, is charged to the memory budget. */
+/* Returns whether an incomplete message is charged to the memory budget. */
 bool kl_net__ws_holds_memory(const struct kl_net__ws *ws);
 /* Returns whether the connection must be closed to free that memory; see kl_charge_is_evicted. */
 bool kl_net__ws_is_evicted(struct kl_net__ws *ws);

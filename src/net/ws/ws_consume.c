@@ -203,7 +203,7 @@ static void request_messages(struct kl_net__consumer *c) {
 void kl_net__ws_feed_consumers(struct kl_net__ws *ws) {
     for (struct kl_net__consumer *c = first_consumer(ws), *next; c != NULL; c = next) {
         next = c->next;
-        if (!c->waiting && kl_live_client_has_space(ws->client)) {
+        if (!c->waiting && kl_live_client_await_space(ws->client)) {
             request_messages(c);
         }
     }

@@ -14,8 +14,12 @@
 #define BATCH_BYTES (128u << 10)
 #define OWN_MAX (64u << 10)
 
+/* Exists while the connection waits for its socket, or has frames of its own. */
 struct kl_net__ws_out {
-    size_t sent; /* bytes already sent of the first frame, or of `own` if there are no frames */
+    struct kl_net__ws *ws;
+    struct kl_net__reader reader;
+    struct kl_charge charge; /* the frames, once they are disowned */
+    size_t sent;             /* bytes already sent of the first frame, or of `own` if there are no frames */
     unsigned n;
     bool disowned;     /* the live query queue that the frames came from has been closed */
     struct kl_buf own; /* encoded frames that do not come from the live query queue; sent after `frames` */
@@ -25,6 +29,9 @@ struct kl_net__ws_out {
 static struct kl_net__ws_out *out_of(struct kl_net__ws *ws) {
     if (!ws->out) {
         ws->out = kl_xmalloc(sizeof *ws->out);
+        ws->out->ws = ws;
+        ws->out->reader = (struct kl_net__reader){0};
+        ws->out->charge = (struct kl_charge){0};
         ws->out->sent = ws->out->n = 0;
         ws->out->disowned = false;
         kl_buf_init(&ws->out->own, 2 * OWN_MAX);
@@ -37,21 +44,37 @@ void kl_net__ws_drop_output(struct kl_net__ws *ws) {
         for (unsigned i = 0; i < ws->out->n; i++) {
             kl_frame_unref(ws->out->frames[i]);
         }
+        kl_net__reader_stop(&ws->out->reader);
+        kl_charge_end(&ws->out->charge);
         kl_buf_deinit(&ws->out->own);
         free(ws->out);
         ws->out = NULL;
     }
 }
 
+/* Keeps charging the client's payer for the frames that outlive its queue. */
+static void disown_frames(struct kl_net__ws *ws) {
+    struct kl_net__ws_out *o = ws->out;
+    size_t bytes = 0;
+    for (unsigned i = 0; i < o->n; i++) {
+        bytes += kl_frame_json(o->frames[i]).len;
+    }
+    o->disowned = true;
+    kl_charge_begin(&o->charge, ws->transport.loop->net->options.budget, kl_live_client_payer(ws->client));
+    o->charge.forced = true;
+    KL_ASSERT(kl_charge_add(&o->charge, bytes));
+    o->charge.user = KL_SLICE_NONE; /* the name ends with the client, and the charge does not grow again */
+}
+
 void kl_net__ws_drop_client(struct kl_net__ws *ws) {
     kl_net__ws_end_consumers(ws);
     kl_net__ws_end_reads(ws);
     if (ws->client) {
+        if (ws->out && !ws->out->disowned) {
+            disown_frames(ws);
+        }
         kl_live_client_close(ws->client);
         ws->client = NULL;
-    }
-    if (ws->out) {
-        ws->out->disowned = true;
     }
 }
 
@@ -162,7 +185,7 @@ static bool send_new(struct kl_net__ws *ws) {
     o.disowned = false;
     o.own = (struct kl_buf){0};
     while (o.n < BATCH_FRAMES && bytes < BATCH_BYTES && ws->client) {
-        struct kl_frame *f = kl_live_client_take(ws->client);
+        struct kl_frame *f = ws->gzip ? kl_live_client_take_compressed(ws->client) : kl_live_client_take(ws->client);
         if (!f) {
             break;
         }
@@ -180,10 +203,23 @@ static bool send_new(struct kl_net__ws *ws) {
     return !full;
 }
 
+static struct kl_slice payer_of(struct kl_net__reader *reader) {
+    const struct kl_net__ws *ws = KL_CONTAINER_OF(reader, struct kl_net__ws_out, reader)->ws;
+    if (ws->client != NULL) {
+        return kl_live_client_payer(ws->client);
+    }
+    return ws->login != NULL ? kl_net__login_user(ws->login) : KL_SLICE_NONE;
+}
+
 void kl_net__ws_resume_send(struct kl_net__ws *ws) {
+    static const struct kl_net__reader_ops ops = {.payer = payer_of};
     bool done = send_waiting(ws) && send_new(ws);
-    if (!ws->dead) {
-        kl_net__transport_wait(&ws->transport, !done);
+    if (ws->dead) {
+        return;
+    }
+    kl_net__transport_wait(&ws->transport, !done);
+    if (!done) {
+        kl_net__reader_start(&out_of(ws)->reader, ws->transport.loop, ws->transport.fd, &ops);
     }
 }
 

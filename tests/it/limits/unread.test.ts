@@ -1,0 +1,192 @@
+// Tests that unsent output counts against its user's budget in every protocol, that it waits without being lost, and
+// that producing it does not hold up an event loop.
+import assert from 'node:assert/strict';
+import type { Socket as TcpSocket } from 'node:net';
+import { after, before } from 'node:test';
+import { Raw } from '../lib/frames.js';
+import { type Endpoint, endpoints, Owner, PAGE } from '../lib/large_outputs.js';
+import { growthDuring } from '../lib/large_results.js';
+import { eventually, sleep } from '../lib/random.js';
+import { isSanitized, Server } from '../lib/server.js';
+import { supabaseConfig } from '../lib/supabase.js';
+import { test } from '../lib/test.js';
+import { Throttle } from '../lib/throttle.js';
+import { Wire } from '../lib/wire.js';
+import { Socket } from '../lib/ws.js';
+
+const BUDGET = 32 << 20;
+const RESULT = endpoints['the result of a re-run query'];
+
+let server: Server, owner: Owner;
+before(async () => {
+  server = await Server.start({
+    config: {
+      ...supabaseConfig,
+      'limits.user_memory_bytes': BUDGET,
+      'supabase.user_sql': true,
+      'performance.write_timeout': 0,
+      'server.workers': 2,
+    },
+  });
+  owner = await Owner.create(server);
+  await server.createUser('admin', 'dba');
+});
+after(() => server.stop());
+
+/** Waits until the server has done what it can for the requests, which shows in its CPU time. */
+async function settle(): Promise<void> {
+  for (let i = 0, busyMs = Infinity; i < 40 && busyMs > 20; i++) {
+    const before = server.threadCpuNs();
+    await sleep(200); // the period of one measurement
+    busyMs = (server.threadCpuNs() - before) / 1e6;
+  }
+}
+
+/** Opens the sockets, and causes their output. */
+async function request(endpoint: Endpoint, port: number, sockets: number, each: number): Promise<TcpSocket[]> {
+  const all: TcpSocket[] = [];
+  while (all.length < sockets) all.push(await endpoint.open(port, owner, each));
+  if (endpoint.provoke) {
+    await settle();
+    await endpoint.provoke(owner);
+  }
+  return all;
+}
+
+const subscriptions = async () => Number(await server.root().value('SELECT count(*) FROM system.live'));
+
+async function closeAll(sockets: TcpSocket[]): Promise<void> {
+  sockets.forEach((socket) => socket.destroy());
+  await eventually(async () => assert.equal(await subscriptions(), 0));
+}
+
+/** Asserts that the endpoint sends much to a client that reads. This also fills the server's caches. */
+async function assertLarge(endpoint: Endpoint): Promise<void> {
+  const [socket] = await request(endpoint, server.port, 1, 4);
+  let [bytes, start] = [0, ''];
+  socket.on('data', (chunk: Buffer) => {
+    bytes += chunk.length;
+    start ||= chunk.toString('latin1', 0, 600);
+  });
+  socket.resume();
+  await eventually(() => assert.ok(bytes > 200_000, `only ${bytes} bytes: ${start}`));
+  await closeAll([socket]);
+}
+
+interface Attack {
+  sockets: number;
+  reads: boolean; // 50 KB per second, or nothing
+  proxied: boolean;
+}
+
+async function attack(endpoint: Endpoint, { sockets, reads, proxied }: Attack): Promise<void> {
+  const proxy = await Throttle.start(owner.client, Infinity);
+  const port = proxied ? Number(new URL(proxy.client(owner.client).url).port) : server.port;
+  const all = await request(endpoint, port, sockets, sockets === 1 ? 60 : 8);
+  const timer = setInterval(() => reads && all.forEach((socket) => socket.read(5000)), 100);
+  try {
+    await settle();
+    const admin = await Wire.connect({ port }, { user: 'admin' });
+    assert.equal(await admin.value('SELECT 1'), '1');
+    admin.close();
+  } finally {
+    clearInterval(timer);
+    proxy.stop();
+    await closeAll(all);
+  }
+}
+
+/** Restarts the server first, because memory that earlier tests have freed would hide the growth. */
+async function assertBounded(endpoint: Endpoint, attacks: Attack[]): Promise<number> {
+  await server.restart();
+  await assertLarge(endpoint);
+  const growth = await growthDuring(server, async () => {
+    for (const each of attacks) await attack(endpoint, each);
+  });
+  assert.ok(isSanitized || growth <= 2 * BUDGET, `the server grew by ${growth >> 20} MB`);
+  return growth;
+}
+
+test('results that nobody reads use at most twice the budget', async () => {
+  await assertBounded(RESULT, [
+    { sockets: 1, reads: false, proxied: false },
+    { sockets: 60, reads: false, proxied: false },
+  ]);
+});
+
+const attacks = [1, 100].flatMap((sockets) =>
+  [false, true].flatMap((reads) => [false, true].map((proxied) => ({ sockets, reads, proxied }))),
+);
+for (const [name, endpoint] of Object.entries(endpoints)) {
+  test(`${name}: slow and stalled clients use at most twice the budget`, {
+    tier: 'slow',
+    timeout: 120_000,
+  }, async (t) => {
+    t.diagnostic(`${name}: ${(await assertBounded(endpoint, attacks)) >> 20} MB`);
+  });
+}
+
+test('a client that reads late receives every result, and does not delay the other subscribers', async () => {
+  const [late, prompt] = [await Socket.open(owner.client, { path: '/v1/ws' }), await Socket.open(owner.client)];
+  const ids = Array.from({ length: 12 }, (_, i) => `late${i}`);
+  late.ws.pause();
+  ids.forEach((id) => late.subscribe(id, PAGE, {}));
+  prompt.subscribe('prompt', PAGE, {});
+  await prompt.sync();
+  await owner.client.ok('UPDATE public.big SET n = -7 WHERE id = 3');
+  await prompt.find((m) => m.type === 'change');
+  const waiting = "SELECT count(*) FROM system.live WHERE status = 'catching_up'";
+  await eventually(async () => assert.ok(Number(await server.root().value(waiting)) > 0));
+
+  late.ws.resume();
+  await late.sync();
+  for (const id of ids) {
+    const rows = late.messages
+      .filter((m) => m.subscription_id === id)
+      .flatMap((m) => (m.rows ?? []) as Record<string, unknown>[]);
+    const latest = new Map(rows.map((row) => [Number(row.id), Number(row.n)]));
+    assert.deepEqual([latest.size, latest.get(3)], [50, -7], id);
+  }
+  await Promise.all([late.close(), prompt.close()]);
+});
+
+test("a result that has waited five seconds closes its user's stalled connections", {
+  tier: 'slow',
+  timeout: 120_000,
+}, async () => {
+  // The oldest one uses another protocol.
+  const [oldest] = await request(endpoints['SQL over HTTP'], server.port, 1, 8);
+  await settle();
+  await sleep(1000); // longer than the interval at which the server notices progress
+  const stalled = await request(RESULT, server.port, 30, 8);
+  await settle();
+
+  const honest = await Socket.open(owner.client);
+  honest.subscribe('page', PAGE, {});
+  await honest.find((m) => m.type === 'initial_data_batch', 0, 60_000);
+  await eventually(async () => assert.ok((await subscriptions()) < 30 * 8), 30_000);
+  oldest.resume();
+  await eventually(() => assert.ok(oldest.destroyed), 3000);
+  await honest.close();
+  await closeAll(stalled);
+});
+
+test("an event loop serves others while it encodes and compresses one user's results", async () => {
+  const sockets: Raw[] = [];
+  while (sockets.length < 150)
+    sockets.push(await Raw.signedIn(server.port, owner.client.token, '/v1/ws?compress=true'));
+  for (const socket of sockets) {
+    socket.tcp.removeAllListeners('data').resume();
+    socket.json({ type: 'subscribe', subscription: { id: 'a', sql: PAGE, options: {} } });
+  }
+
+  // The delay is measured in CPU time of the loops, which does not depend on the load of the machine.
+  let longestMs = 0;
+  for (const until = Date.now() + 1000; Date.now() < until; ) {
+    const before = server.threadCpuNs('loop');
+    await server.root().ok('SELECT 1');
+    longestMs = Math.max(longestMs, (server.threadCpuNs('loop') - before) / 1e6);
+  }
+  assert.ok(isSanitized || longestMs < 250, `${longestMs} ms`);
+  await closeAll(sockets.map((socket) => socket.tcp));
+});
