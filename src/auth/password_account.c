@@ -2,8 +2,9 @@
  *
  *   kept_session, epoch   the session, in hex, that has survived the increment of the token epoch to this value
  *   email_proved          true if the address is proved; an account without the member has an unproved address
+ *   expulsions            how often the mailbox's owner has taken the account over from a possible stranger
  *
- * Both are part of the user's record, so that replication, backups and restores keep them consistent with it. */
+ * They are part of the user's record, so that replication, backups and restores keep them consistent with it. */
 #include "auth/password_account.h"
 #include "base/json.h"
 
@@ -11,7 +12,7 @@
 
 struct account_data {
     struct kl_slice kept_session; /* empty if there is none */
-    int64_t epoch;
+    int64_t epoch, expulsions;
     bool is_proved;
 };
 
@@ -24,17 +25,29 @@ static struct account_data decode_data(const struct kl_user *u) {
     if (kl_json_kind(quoted) == KL_JSON_STRING && kl_json_int(u->auth_data, "epoch", &d.epoch)) {
         d.kept_session = kl_slice(quoted.ptr + 1, quoted.len - 2);
     }
+    if (!kl_json_int(u->auth_data, "expulsions", &d.expulsions)) {
+        d.expulsions = 0;
+    }
     d.is_proved = kl_json_kind(kl_json_member(u->auth_data, KL_S("email_proved"))) == KL_JSON_TRUE;
     return d;
 }
 
 static enum kl_rc store_data(struct kl_user *u, struct account_data d, struct kl_arena *arena, struct kl_err *err) {
-    const char *json = d.is_proved ? "{\"email_proved\":true}" : "";
+    kl_auto_buf members = {0}; /* each begins with a comma */
     if (d.kept_session.len > 0) {
-        json = kl_arena_printf(arena, "{\"kept_session\":\"%.*s\",\"epoch\":%lld%s}", KL_FMT(d.kept_session),
-            (long long)d.epoch, d.is_proved ? ",\"email_proved\":true" : "");
+        kl_buf_printf(
+            &members, ",\"kept_session\":\"%.*s\",\"epoch\":%lld", KL_FMT(d.kept_session), (long long)d.epoch);
     }
-    if (json == NULL) {
+    if (d.is_proved) {
+        kl_buf_puts(&members, ",\"email_proved\":true");
+    }
+    if (d.expulsions > 0) {
+        kl_buf_printf(&members, ",\"expulsions\":%lld", (long long)d.expulsions);
+    }
+
+    const char *json =
+        members.len > 0 ? kl_arena_printf(arena, "{%.*s}", KL_FMT(kl_slice_from(kl_buf_view(&members), 1))) : "";
+    if (json == NULL || members.failed) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     u->auth_data = kl_slice_str(json);
@@ -56,6 +69,17 @@ enum kl_rc kl_user_set_email_proved(struct kl_user *u, bool is_proved, struct kl
         return KL_OK;
     }
     d.is_proved = is_proved;
+    return store_data(u, d, arena, err);
+}
+
+int64_t kl_user_incarnation(const struct kl_user *u) { return u->created_us + decode_data(u).expulsions; }
+
+enum kl_rc kl_user_record_expulsion(struct kl_user *u, struct kl_arena *arena, struct kl_err *err) {
+    if (u->auth_type != KL_AUTH_PASSWORD) {
+        return KL_OK;
+    }
+    struct account_data d = decode_data(u);
+    d.expulsions++;
     return store_data(u, d, arena, err);
 }
 

@@ -41,7 +41,7 @@ struct kl_bucket_request {
     struct kl_arena *arena;
     struct kl_slice query, body;
     struct kl_slice user; /* the session's user */
-    int64_t incarnation;  /* for signed URLs, distinguishes that user from earlier accounts or keys with its id */
+    int64_t incarnation;  /* for signed URLs, distinguishes that user from earlier holders of its id */
     bool is_upsert;
     struct kl_slice limits; /* the row that kl_bucket_translate_lookup has found */
     struct kl_bucket_upload upload;

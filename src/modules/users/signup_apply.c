@@ -236,10 +236,13 @@ static enum kl_rc audit_change(
 }
 
 /* Gives the account to the owner of its mailbox: sets the password to x->hash, which may be empty, and invalidates the
- * account's sessions, agent tokens and email tokens. */
+ * account's sessions, agent tokens and email tokens. If the address is unproved, also invalidates its signed URLs. */
 static enum kl_rc reset_credentials(
     struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_user *u) {
     KL_TRY(audit_change(x, w, s, "RESET_PASSWORD", u->id));
+    if (!kl_user_email_is_proved(u)) {
+        KL_TRY(kl_user_record_expulsion(u, &w->scratch, &x->change.cmd.err));
+    }
     u->password_hash = kl_slice_str(x->hash);
     u->token_epoch++;
     x->changes_user = x->ends_sessions = true;
@@ -455,6 +458,9 @@ static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct 
         KL_TRY(withhold_proof(x, t.email, &details));
     }
     KL_TRY(set_email(x, w, s, t.email, &u));
+    if (is_contested) {
+        KL_TRY(kl_user_record_expulsion(&u, &w->scratch, err));
+    }
     return save_user(x, w, &u);
 }
 

@@ -7,6 +7,7 @@
  * runs in Raft group 0, after the read barrier. */
 #include "net/supabase/bucket_route.h"
 #include "auth/api_key.h"
+#include "auth/password_account.h"
 #include "catalog/bucket_tables.h"
 #include "net/core/routing.h"
 #include "net/routes/files.h"
@@ -275,7 +276,7 @@ static void set_session(struct kl_net__request *r, enum kl_net__api_key key) {
     r->session.client_ip = kl_slice_str(r->ip_text);
 }
 
-/* Sets q->incarnation to a number that changes if the key q->user is replaced, or if a new account takes that id. Sets
+/* Sets q->incarnation to a number that changes if the key q->user is replaced, or if another person gets that id. Sets
  * *ret_account to the account, or zeroes it if there is none. */
 static enum kl_rc find_incarnation(
     struct kl_net__request *r, struct kl_bucket_request *q, struct kl_user *ret_account, struct kl_err *err) {
@@ -288,7 +289,7 @@ static enum kl_rc find_incarnation(
         return KL_OK;
     }
     enum kl_rc rc = kl_user_get(o->store, q->user, &r->arena, ret_account, err);
-    q->incarnation = rc == KL_OK ? ret_account->created_us : -1;
+    q->incarnation = rc == KL_OK ? kl_user_incarnation(ret_account) : -1;
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 

@@ -5,9 +5,10 @@ import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import type { Client } from '../lib/http.js';
 import { runJob } from '../lib/jobs.js';
+import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { authFails, authOk, bearer, callAuth, clientOf, lastToken, mailsTo } from '../lib/signup.js';
-import { connect, publishableKey, secretKey } from '../lib/supabase.js';
+import { connect, dataOf, publishableKey, secretKey } from '../lib/supabase.js';
 import { deployments, fails, lastLink, newPassword, ok, password } from '../lib/supabase_auth.js';
 import { codeOf, config, fragment, from, open, openMail, site, withCookies } from '../lib/supabase_links.js';
 import { describe, slowIf, test } from '../lib/test.js';
@@ -181,6 +182,32 @@ for (const [name, start] of Object.entries(deployments)) {
       await logIn(server, email);
       await ok(owner.getUser());
       await ok(authOf(server).signInWithPassword({ email, password }));
+    });
+
+    test('that link ends the signed URLs of the account, which a logout and later links do not', async () => {
+      const email = 'signer@example.org';
+      await squat(email);
+      await eventually(() => server.root().ok("INSERT INTO storage.buckets (id, name) VALUES ('own', 'own')"));
+      await server.root().ok('CREATE POLICY own ON storage.objects TO authenticated USING (owner = auth.uid())');
+      /** Signs two URLs and logs out. Returns a function that reports whether each works. */
+      async function sign(token: string, name: string) {
+        const bucket = connect(server, publishableKey, token).storage.from('own');
+        await dataOf(bucket.upload(name, 'text'));
+        const download = await dataOf(bucket.createSignedUrl(name, 600));
+        const upload = await dataOf(bucket.createSignedUploadUrl(name, { upsert: true }));
+        await authOk(server, 'logout', {}, bearer(token));
+        const put = { method: 'PUT', body: 'text' };
+        return async () => [(await fetch(download.signedUrl)).ok, (await fetch(upload.signedUrl, put)).ok];
+      }
+
+      const strangers = await sign((await authOk(server, 'login', { email, password })).access_token, 'a');
+      assert.deepEqual(await strangers(), [true, true]);
+      const { session } = await ok(verify(server, await request(server, email)));
+      assert.deepEqual(await strangers(), [false, false]);
+
+      const owners = await sign(session!.access_token, 'b');
+      await logIn(server, email);
+      assert.deepEqual([await owners(), await strangers()].flat(), [true, true, false, false]);
     });
 
     test("a stranger's link proves no address for the stranger's credentials", async () => {
