@@ -1,13 +1,27 @@
 /* Subscriptions that read another user's rows: EXECUTE AS USER 'alice' (SELECT ...).
  *
- * The permission to act as that user is checked when the subscription starts, and again on the same event loop whenever
- * the user is changed or dropped. The change is committed before the loop is notified, so the second check finds every
- * subscription that started under the old permission. A change to the client's own user ends all its subscriptions; see
- * system_live.c. */
+ * Such a subscription follows the claims of that user, and the rights of its client. Each hub indexes them by the slot
+ * of the user (auth/changes.h), and checks the changed slots before it handles any task. A change of an account is
+ * recorded before its statement returns, so the check precedes the delivery of every later commit. A timer causes the
+ * check on an idle hub. A change to the client's own user ends all its subscriptions; see system_live.c. */
+#include "auth/changes.h"
 #include "live/internal.h"
 #include "sql/sql.h"
+#include "storage/writer/state.h"
 
-#define CHECK_BYTES ((size_t)1 << 20)
+#define CHECK_MS 500
+
+struct kl_live__acting {
+    struct kl_live__hub *hub;
+    uint64_t generation; /* value of kl_tokens_generation at the latest check */
+    size_t n;            /* number of subscriptions in all slots */
+    struct kl_delayed timer;
+    bool has_timer;
+    struct acting_slot {
+        struct kl_live__sub **subs;
+        size_t n, cap;
+    } slots[KL_USER_SLOTS];
+};
 
 enum kl_rc kl_live__act_as(struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_arena *arena,
     struct kl_session *ret, struct kl_slice *ret_as, struct kl_slice *ret_sql, struct kl_err *err) {
@@ -28,63 +42,89 @@ enum kl_rc kl_live__act_as(struct kl_live_client *c, const struct kl_live_subscr
 
 /* ---- checks after a user was changed or dropped ---- */
 
-struct check {
-    struct kl_task task;
-    struct kl_live__hub *hub;
-    size_t user_len;
-    char user[];
-};
+static struct kl_tokens *tokens_of(const struct kl_live__hub *h) { return h->live->engine->options.tokens; }
 
-static struct kl_live__sub *find_acting(const struct kl_live_client *c, struct kl_slice user) {
-    for (struct kl_live__map_link *at = kl_live__map_next(&c->subs, NULL); at != NULL;
-         at = kl_live__map_next(&c->subs, at)) {
-        struct kl_live__sub *s = kl_live__sub_of(at);
-        if (s->as_len > 0 && kl_slice_eq(kl_live__sub_as(s), user)) {
-            return s;
-        }
+static void check_sub(struct kl_live__sub *s, int64_t *until_ns) {
+    struct kl_session session = kl_live__client_session(s->client);
+    struct kl_err err;
+    kl_err_clear(&err);
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    if (kl_engine_act_as(s->client->hub->live->engine, &session, kl_live__sub_as(s), &arena, &err) != KL_OK) {
+        kl_live__sub_end(s, "UNAUTHORIZED", kl_slice_str(err.msg));
+    } else {
+        kl_live__sub_update_claims(s, session.claims, until_ns);
     }
-    return NULL;
 }
 
-/* Ends the client's subscriptions that act as `user` if that is no longer permitted. Otherwise applies the user's
- * current claims to them. */
-static void check_client(struct kl_live_client *c, struct kl_slice user) {
-    struct kl_live__sub *s = find_acting(c, user);
-    if (s == NULL) {
+void kl_live__acting_check(struct kl_live__hub *h) {
+    struct kl_live__acting *a = h->acting;
+    if (a == NULL || a->n == 0 || a->generation == kl_tokens_generation(tokens_of(h))) {
         return;
     }
-    struct kl_arena arena;
-    struct kl_err err;
-    struct kl_session session = kl_live__client_session(c);
-    kl_arena_init(&arena, CHECK_BYTES);
-    kl_err_clear(&err);
-    if (kl_engine_act_as(c->hub->live->engine, &session, user, &arena, &err) != KL_OK) {
-        for (; s != NULL; s = find_acting(c, user)) {
-            kl_live__sub_end(s, "UNAUTHORIZED", kl_slice_str(err.msg));
-        }
-    } else {
-        kl_live__update_claims(c, user, session.claims);
-    }
-    kl_arena_deinit(&arena);
-}
 
-static void run_check(struct kl_task *t) {
-    struct check *x = KL_CONTAINER_OF(t, struct check, task);
-    kl_live__hub_begin(x->hub);
-    for (struct kl_live_client *c = x->hub->clients; c != NULL; c = c->next) {
-        if (c->role > KL_ROLE_USER) { /* the role `user` cannot act as another user */
-            check_client(c, kl_slice(x->user, x->user_len));
+    const uint64_t checked = a->generation;
+    int64_t until_ns = 0;
+    a->generation = kl_tokens_generation(tokens_of(h));
+    for (size_t i = 0; i < KL_USER_SLOTS; i++) {
+        const struct acting_slot *slot = &a->slots[i];
+        if (slot->n == 0 || kl_tokens_slot_changed_at(tokens_of(h), i) <= checked) {
+            continue;
+        }
+        /* iterate backward, because the last subscription moves into the position of one that ends */
+        for (size_t left = slot->n; left > 0; left = KL_MIN(left - 1, slot->n)) {
+            check_sub(slot->subs[left - 1], &until_ns);
         }
     }
-    kl_live__hub_end(x->hub);
-    free(x);
 }
 
-void kl_live__act_as_check(struct kl_live__hub *h, struct kl_slice user) {
-    struct check *x = kl_xcalloc(1, sizeof(*x) + user.len);
-    x->task.run = run_check;
-    x->hub = h;
-    x->user_len = user.len;
-    memcpy(x->user, user.ptr, user.len);
-    kl_loop_post(h->loop, &x->task);
+static void on_timer(struct kl_task *t) {
+    struct kl_live__acting *a = KL_CONTAINER_OF(t, struct kl_live__acting, timer.task);
+    kl_live__hub_begin(a->hub); /* runs the check */
+    kl_live__hub_end(a->hub);
+    a->has_timer = a->n > 0;
+    if (a->has_timer) {
+        kl_loop_post_later(a->hub->loop, &a->timer, CHECK_MS);
+    }
+}
+
+/* a->generation is never newer than the claims of a new subscription, because no check runs while it is being bound. */
+void kl_live__acting_add(struct kl_live__sub *s) {
+    struct kl_live__hub *h = s->client->hub;
+    if (h->acting == NULL) {
+        h->acting = kl_xcalloc(1, sizeof(*h->acting));
+        h->acting->hub = h;
+        h->acting->timer.task.run = on_timer;
+    }
+
+    struct kl_live__acting *a = h->acting;
+    struct acting_slot *slot = &a->slots[kl_user_slot(kl_live__sub_as(s))];
+    KL_GROW(slot->subs, slot->cap, slot->n + 1);
+    slot->subs[slot->n++] = s;
+    a->n++;
+    if (!a->has_timer) {
+        a->has_timer = true;
+        kl_loop_post_later(h->loop, &a->timer, CHECK_MS);
+    }
+}
+
+void kl_live__acting_remove(struct kl_live__sub *s) {
+    struct kl_live__acting *a = s->client->hub->acting;
+    struct acting_slot *slot = &a->slots[kl_user_slot(kl_live__sub_as(s))];
+    size_t i = slot->n - 1;
+    while (slot->subs[i] != s) {
+        KL_ASSERT(i > 0);
+        i--;
+    }
+    slot->subs[i] = slot->subs[--slot->n];
+    a->n--;
+    if (slot->n == 0) {
+        free(slot->subs);
+        *slot = (struct acting_slot){0};
+    }
+}
+
+void kl_live__acting_free(struct kl_live__hub *h) {
+    KL_ASSERT(h->acting == NULL || h->acting->n == 0);
+    free(h->acting);
 }

@@ -185,8 +185,9 @@ static bool is_same_result(const struct kl_plan *a, const struct kl_plan *b) {
     return same;
 }
 
-/* Binds the query again, with the session that the subscription would get if it started now. */
-static enum kl_rc bind_again(const struct kl_live__sub *s, struct kl_live__query **ret, struct kl_err *err) {
+/* Binds the query again, with the session that the subscription would get if it started now. New parameters that are
+ * pending take effect here, so that the session with which they were bound is never installed later. */
+static enum kl_rc bind_again(struct kl_live__sub *s, struct kl_live__query **ret, struct kl_err *err) {
     struct kl_live__hub *h = s->client->hub;
     struct kl_session session = kl_live__client_session(s->client);
     kl_auto_arena arena;
@@ -194,7 +195,10 @@ static enum kl_rc bind_again(const struct kl_live__sub *s, struct kl_live__query
     if (s->as_len > 0) {
         KL_TRY(kl_engine_act_as(h->live->engine, &session, kl_live__sub_as(s), &arena, err));
     }
-    return kl_live__query_bind_again(h, s->group->query, &session, ret, err);
+    KL_TRY(kl_live__query_bind_again(h, s->next_query != NULL ? s->next_query : s->group->query, &session, ret, err));
+    kl_live__query_free(s->next_query);
+    s->next_query = NULL;
+    return KL_OK;
 }
 
 /* Binds the query to the altered or replaced table and moves the subscription to a new group for it. If that is not
@@ -267,42 +271,53 @@ void kl_live__sub_table_altered(struct kl_live__sub *s, int64_t seq) {
 
 /* ---- changed claims ---- */
 
-#define CLAIMS_NS 100000000 /* CPU time for planning the subscriptions of one client again */
+#define CLAIMS_NS 100000000 /* CPU time for planning subscriptions again in one turn of the event loop */
 
-void kl_live__update_claims(struct kl_live_client *c, struct kl_slice as, struct kl_slice claims) {
-    struct kl_live__sub **stale = NULL; /* collected first, because ending a subscription modifies the map */
+static bool has_other_claims(const struct kl_live__query *q, struct kl_slice claims) {
+    return q != NULL && kl_live__query_uses_session(q) && !kl_claims_same(kl_live__query_session(q).claims, claims);
+}
+
+void kl_live__sub_update_claims(struct kl_live__sub *s, struct kl_slice claims, int64_t *until_ns) {
+    if (!has_other_claims(s->viewer != NULL ? s->viewer->query : s->group->query, claims) &&
+        !has_other_claims(s->next_query, claims)) {
+        return;
+    }
+
+    const int64_t now_ns = kl_clock_cpu_ns();
+    *until_ns = *until_ns != 0 ? *until_ns : now_ns + CLAIMS_NS;
+    if (now_ns > *until_ns) {
+        kl_live_client_retryable_error(s->client, kl_live__sub_id(s), "SUBSCRIPTION_FAILED",
+            KL_S("the user's claims have changed; subscribe again"));
+        kl_live__sub_end(s, NULL, KL_SLICE_NONE);
+        return;
+    }
+    if (!(s->flags & KL_LIVE__SUB_MEMBER)) {
+        /* the writer thread is about to register the subscription with the old claims */
+        kl_live__sub_end(s, "SUBSCRIPTION_FAILED",
+            KL_S("Subscription registration failed: the user's claims changed concurrently; try again"));
+        return;
+    }
+    if (s->flags & KL_LIVE__SUB_STARTED && !kl_live__query_is_rerun(s->group->query)) {
+        s->flags |= KL_LIVE__SUB_NEW_COLUMNS;
+    }
+    kl_live__sub_table_altered(s, s->cursor);
+}
+
+void kl_live__update_claims(struct kl_live_client *c, struct kl_slice claims) {
+    struct kl_live__sub **own = NULL; /* collected first, because ending a subscription modifies the map */
     size_t n = 0, cap = 0;
     for (struct kl_live__map_link *at = NULL; (at = kl_live__map_next(&c->subs, at)) != NULL;) {
-        struct kl_live__sub *s = kl_live__sub_of(at);
-        const struct kl_live__query *q = s->viewer != NULL ? s->viewer->query : s->group->query;
-        if (kl_live__query_uses_session(q) && kl_slice_eq(kl_live__sub_as(s), as) &&
-            !kl_claims_same(kl_live__query_session(q).claims, claims)) {
-            KL_GROW(stale, cap, n + 1);
-            stale[n++] = s;
+        if (kl_live__sub_of(at)->as_len == 0) {
+            KL_GROW(own, cap, n + 1);
+            own[n++] = kl_live__sub_of(at);
         }
     }
 
-    const int64_t until_ns = n > 0 ? kl_clock_cpu_ns() + CLAIMS_NS : 0;
+    int64_t until_ns = 0;
     for (size_t i = 0; i < n; i++) {
-        struct kl_live__sub *s = stale[i];
-        if (kl_clock_cpu_ns() > until_ns) {
-            kl_live_client_retryable_error(
-                c, kl_live__sub_id(s), "SUBSCRIPTION_FAILED", KL_S("the user's claims have changed; subscribe again"));
-            kl_live__sub_end(s, NULL, KL_SLICE_NONE);
-            continue;
-        }
-        if (!(s->flags & KL_LIVE__SUB_MEMBER)) {
-            /* the writer thread is about to register the subscription with the old claims */
-            kl_live__sub_end(s, "SUBSCRIPTION_FAILED",
-                KL_S("Subscription registration failed: the user's claims changed concurrently; try again"));
-            continue;
-        }
-        if (s->flags & KL_LIVE__SUB_STARTED && !kl_live__query_is_rerun(s->group->query)) {
-            s->flags |= KL_LIVE__SUB_NEW_COLUMNS;
-        }
-        kl_live__sub_table_altered(s, s->cursor);
+        kl_live__sub_update_claims(own[i], claims, &until_ns);
     }
-    free(stale);
+    free(own);
 }
 
 /* ---- after a load ---- */

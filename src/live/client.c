@@ -34,7 +34,7 @@ void kl_live_client_set_session(struct kl_live_client *c, const uint8_t session[
     pthread_mutex_unlock(&c->hub->lock);
     free(c->claims);
     c->claims = kl_xprintf("%.*s", KL_FMT(claims));
-    kl_live__update_claims(c, KL_SLICE_NONE, claims);
+    kl_live__update_claims(c, claims);
 }
 
 void kl_live_client_close(struct kl_live_client *c) {

@@ -529,9 +529,11 @@ void kl_live__sub_fall_behind(struct kl_live__sub *s, int64_t seq);
 /* Binds the query again after its table was altered, and continues with the changes after `seq`. Ends the subscription
  * if the query is no longer valid. */
 void kl_live__sub_table_altered(struct kl_live__sub *s, int64_t seq);
-/* Restarts the subscriptions that were bound with claims other than `claims`. `as` selects the subscriptions that act
- * as that user; if it is empty, those of the client's own user are checked. */
-void kl_live__update_claims(struct kl_live_client *c, struct kl_slice as, struct kl_slice claims);
+/* Restarts the subscription if its query or its pending query was bound with claims other than `claims`, or ends it if
+ * the thread's CPU time has passed *until_ns. A series of calls shares that limit, which the caller first sets to 0. */
+void kl_live__sub_update_claims(struct kl_live__sub *s, struct kl_slice claims, int64_t *until_ns);
+/* Gives the claims to those subscriptions of the client that do not act as another user. */
+void kl_live__update_claims(struct kl_live_client *c, struct kl_slice claims);
 
 /* ---- sync requests, which wait until a client has all committed changes (sync.c) ---- */
 /* Sends `synced` for each completed sync request of the client, in order. Called through live->respond_to_syncs. */
@@ -545,9 +547,12 @@ void kl_live__syncs_drop(struct kl_live_client *c);
  * strings are borrowed from `c`, `req` and `arena`. */
 enum kl_rc kl_live__act_as(struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_arena *arena,
     struct kl_session *ret, struct kl_slice *ret_as, struct kl_slice *ret_sql, struct kl_err *err);
-/* Posts a task to the hub's event loop after `user` was changed or dropped. The task ends the subscriptions whose
- * clients may no longer act as that user. May be called on any thread. */
-void kl_live__act_as_check(struct kl_live__hub *h, struct kl_slice user);
+/* Adds a subscription that acts as a user to its hub's index, which the next function checks. */
+void kl_live__acting_add(struct kl_live__sub *s);
+/* Renews the claims of the subscriptions that act as changed users, and ends those that may no longer do so. */
+void kl_live__acting_check(struct kl_live__hub *h);
+void kl_live__acting_remove(struct kl_live__sub *s); /* Removes a subscription from that index. */
+void kl_live__acting_free(struct kl_live__hub *h);   /* Frees the index, which must be empty. */
 
 /* ---- subscription groups (group.c) ---- */
 struct kl_live__group {
@@ -780,6 +785,7 @@ struct kl_live__hub {
     struct kl_delayed evict;
     bool evicting; /* the `evict` timer is set */
     struct kl_live__scheduler scheduler;
+    struct kl_live__acting *acting;   /* subscriptions that act as a user (act_as.c); NULL until there is one */
     struct kl_live__sub **flush_subs; /* subscriptions that requested flush events */
     size_t n_flush_subs, cap_flush_subs;
     struct kl_buf text;
@@ -930,8 +936,7 @@ enum kl_rc kl_live__live_rows(
 /* Implements KILL LIVE QUERY by posting a request to the subscription's event loop. Returns KL_E_NOT_FOUND for an
  * unknown id. Runs on any thread. */
 enum kl_rc kl_live__live_kill(void *ctx, struct kl_slice live_id, struct kl_err *err);
-/* Ends the subscriptions of a user who was changed or dropped, and checks those that act as that user again. Runs on
- * any thread, and takes effect asynchronously. */
+/* Ends the subscriptions of a user who was changed or dropped. Runs on any thread, and takes effect asynchronously. */
 void kl_live__user_changed(void *ctx, struct kl_slice user);
 
 /* ---- loss of contact with group 0 (isolation.c) ---- */

@@ -190,6 +190,9 @@ void kl_live__sub_end(struct kl_live__sub *s, const char *code, struct kl_slice 
     kl_live__output_reserve(s, false);
     uncount_sub(s);
     unwatch_flushes(s);
+    if (s->as_len > 0) {
+        kl_live__acting_remove(s);
+    }
     if (code != NULL) {
         kl_live_client_error(c, kl_live__sub_id(s), code, text);
     }

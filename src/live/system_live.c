@@ -258,6 +258,5 @@ void kl_live__user_changed(void *ctx, struct kl_slice user) {
             }
         }
         pthread_mutex_unlock(&h->lock);
-        kl_live__act_as_check(h, user);
     }
 }
