@@ -243,17 +243,14 @@ enum kl_rc kl_agent_verify(
     return KL_OK;
 }
 
-enum kl_rc kl_agent_check(struct kl_tokens *t, const struct kl_agent *agent, struct kl_err *err) {
+enum kl_rc kl_agent_check(struct kl_tokens *t, const struct kl_agent *agent, struct kl_arena *arena,
+    struct kl_slice *ret_claims, struct kl_err *err) {
     struct kl_agent_token token;
     struct kl_user user;
-    kl_auto_arena arena;
-    kl_arena_init(&arena, 0);
-
-    enum kl_rc rc = kl_agent_token_get(t->store, NULL, kl_slice_str(agent->id), &arena, &token, err);
-    if (rc == KL_OK) {
-        rc = check_token(t->store, &token, &arena, &user, err);
-    }
-    return rc == KL_E_NOT_FOUND ? fail_invalid(err) : rc;
+    enum kl_rc rc = kl_agent_token_get(t->store, NULL, kl_slice_str(agent->id), arena, &token, err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? fail_invalid(err) : rc);
+    KL_TRY(check_token(t->store, &token, arena, &user, err));
+    return build_claims(user, agent, arena, ret_claims, err);
 }
 
 /* ---- iterating over tokens ---- */

@@ -60,9 +60,10 @@ enum kl_rc kl_agent_fail_endpoint(struct kl_err *err);
  * the token is not valid. */
 enum kl_rc kl_agent_verify(
     struct kl_tokens *t, struct kl_slice secret, struct kl_arena *arena, struct kl_session *ret, struct kl_err *err);
-/* Checks that a previously verified token is still valid, with the same errors as kl_agent_verify. The check takes
- * microseconds, so a request that has waited for a long time repeats it before returning any data. */
-enum kl_rc kl_agent_check(struct kl_tokens *t, const struct kl_agent *agent, struct kl_err *err);
+/* Checks that a previously verified token is still valid, with the same errors as kl_agent_verify, and returns its
+ * current claims in the arena. The check takes microseconds. */
+enum kl_rc kl_agent_check(struct kl_tokens *t, const struct kl_agent *agent, struct kl_arena *arena,
+    struct kl_slice *ret_claims, struct kl_err *err);
 
 /* ---- records ---- */
 /* Generates a new secret, writes it to ret_secret as a NUL-terminated string, and sets the token's id and hash from

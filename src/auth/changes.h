@@ -9,6 +9,7 @@
 #include "auth/auth.h"
 
 #define KL_USER_SLOTS 16384
+#define KL_AUTH_LEEWAY_S 60 /* tolerated clock skew between machines, for the timestamps of a token */
 
 /* Returns the slot of a user id. */
 static inline size_t kl_user_slot(struct kl_slice user) { return kl_slice_hash(user) % KL_USER_SLOTS; }

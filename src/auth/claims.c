@@ -127,6 +127,14 @@ static bool next_stable_claim(struct kl_json_walk *w, struct kl_slice *ret_name,
     return false;
 }
 
+static bool has_same_claim(struct kl_slice a, struct kl_slice b, struct kl_slice name) {
+    return kl_slice_eq(kl_json_member(a, name), kl_json_member(b, name));
+}
+
+bool kl_claims_same_access(struct kl_slice a, struct kl_slice b) {
+    return kl_slice_eq(a, b) || (has_same_claim(a, b, KL_S("app_metadata")) && has_same_claim(a, b, KL_S("email")));
+}
+
 bool kl_claims_same(struct kl_slice a, struct kl_slice b) {
     struct kl_json_walk x, y;
     if (kl_slice_eq(a, b)) {

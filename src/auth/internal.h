@@ -7,7 +7,6 @@
 #include <pthread.h>
 
 #define KL_AUTH_RECORD_FORMAT 1
-#define KL_AUTH_LEEWAY_S 60           /* tolerated clock skew between machines */
 #define KL_AUTH_TOKEN_MAX (16u << 10) /* maximum size of a token in bytes */
 
 struct kl_tokens {

@@ -28,6 +28,7 @@
 #include "modules/users/erasure/shared.h"
 #include "modules/users/users.h"
 #include "raft/members.h"
+#include "request/access.h"
 #include "request/account_request.h"
 #include "request/attempt.h"
 #include "request/copy.h"
@@ -581,6 +582,15 @@ static void end_statements(struct kl__run *r) {
     kl__run_end(r, KL_OK);
 }
 
+/* Returns an error if the request was canceled, or if its caller's login has ended since the previous statement. */
+static enum kl_rc check_before_statement(struct kl__run *r, const struct kl__stmt *s) {
+    if (r->request->cancelled) {
+        return KL_E_CANCELLED;
+    }
+    bool is_later = r->current > 0 || r->do_block != NULL || r->retries > 0;
+    return is_later && s->piece == 0 && s->step_index == 0 ? kl__run_renew_access(r) : KL_OK;
+}
+
 /* Runs statements from r->current onward, until one continues asynchronously or the request ends. */
 static void run_statements(struct kl__run *r) {
     int64_t turn_end_ns = 0;
@@ -609,7 +619,10 @@ static void run_statements(struct kl__run *r) {
         }
 
         /* The catalog may have changed since the request was prepared, even through one of its own statements. */
-        enum kl_rc rc = r->request->cancelled ? KL_E_CANCELLED : kl__run_bind_if_stale(r, s, r->engine_loop->cache);
+        enum kl_rc rc = check_before_statement(r, s);
+        if (rc == KL_OK) {
+            rc = kl__run_bind_if_stale(r, s, r->engine_loop->cache);
+        }
         if (kl__needs_pool(rc)) {
             r->bind_until = r->current + 1;
             start_binding_ahead(r);
@@ -735,6 +748,13 @@ static void continue_after_statement(struct kl__run *r) {
             run_statements(r);
             return;
         }
+    }
+
+    /* The query may have waited for its snapshot, and then have read rows that were written after a revocation. */
+    const struct kl__stmt *s = &r->stmts[r->current];
+    if (r->rc == KL_OK && s->is_bound && s->bound.plan->kind == KL_PLAN_SELECT && !kl_plan_is_write(s->bound.plan) &&
+        !kl__is_function_call(s)) {
+        r->rc = kl__run_check_access(r);
     }
 
     if (may_orphan_jobs(r) && kl__run_to_pool(r, deactivate_jobs_in_pool) == KL_OK) {

@@ -1,5 +1,6 @@
 /* A client is the live query state of one connection. It owns its subscriptions and its output queue (output.c).
  * Everything here runs on the connection's event loop. */
+#include "live/client.h"
 #include "live/internal.h"
 
 #include <stdlib.h>
@@ -36,6 +37,8 @@ void kl_live_client_set_session(struct kl_live_client *c, const uint8_t session[
     c->claims = kl_xprintf("%.*s", KL_FMT(claims));
     kl_live__update_claims(c, claims);
 }
+
+bool kl_live_client_has_subscriptions(const struct kl_live_client *c) { return c->subs.n > 0; }
 
 void kl_live_client_close(struct kl_live_client *c) {
     struct kl_live__hub *h = c->hub;

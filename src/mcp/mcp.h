@@ -27,7 +27,7 @@ void kl_mcp_free(struct kl_mcp *m); /* Frees the shared state. Accepts NULL. */
 struct kl_mcp_request;
 /* The callbacks that the HTTP endpoint provides. All of them are called on the request's event loop. */
 struct kl_mcp_ops {
-    /* Returns an error if the caller's token has expired or was revoked. */
+    /* Returns an error if the caller's token has expired or was revoked, or if its claims give other access. */
     enum kl_rc (*check_caller)(struct kl_mcp_request *r, struct kl_err *err);
     /* Sends server-sent events; the first call starts a streaming response. Returns false, and does not accept the
      * events, if the previous ones are still being sent. */

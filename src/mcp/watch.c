@@ -120,6 +120,7 @@ enum kl_rc kl_mcp__check_live(
 }
 
 enum kl_rc kl_mcp__check_waiting(struct kl_mcp__call *c) {
+    KL_TRY(c->request->ops->check_caller(c->request, &c->err));
     if (c->exec.cancelled) {
         return kl_fail(&c->err, KL_E_CANCELLED, "the request was canceled");
     }
@@ -129,7 +130,7 @@ enum kl_rc kl_mcp__check_waiting(struct kl_mcp__call *c) {
     if (kl_live_client_overrun(c->client)) {
         return kl_fail(&c->err, KL_E_OVERLOADED, "could not buffer a message of the live query");
     }
-    return c->request->ops->check_caller(c->request, &c->err);
+    return KL_OK;
 }
 
 void kl_mcp__subscribe(struct kl_mcp__call *c, const struct kl_live_subscribe *s) {

@@ -4,6 +4,7 @@
  * Two tasks continue the wait: `granted`, which the lock manager posts from any thread, and a timer. Both run on the
  * request's loop, and each withdraws the other before it calls check_wait, so the request continues exactly once. */
 #include "request/lock_wait.h"
+#include "request/access.h"
 #include "storage/writer/locks/locks.h"
 
 #define POLL_MS 50 /* interval at which a waiting request checks its time limits and those of the lock's holders */
@@ -44,6 +45,7 @@ enum kl_rc kl__check_lock_wait(struct kl__run *r, int64_t waited_ms, struct kl_e
 static enum kl_rc check_limits(struct kl__run *r) {
     int64_t waited_ms = kl_clock_mono_ms() - r->lock_wait.since_ms;
     KL_TRY(kl__check_lock_wait(r, waited_ms, r->err));
+    KL_TRY(kl__run_check_access(r)); /* the statement runs again, on rows that were written during the wait */
     return is_forwarded_statement(r) ? check_forwarded(r, waited_ms) : KL_OK;
 }
 

@@ -238,6 +238,11 @@ void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
             "were not");
     }
 
+    if (kl_rc_http_status(rc) == 401 && has_changed_something(r)) { /* a client would log in and send it again */
+        const struct kl_err cause = *r->err;
+        rc = kl_fail(r->err, KL_E_PERMISSION_DENIED, "%s; the statements before this one were executed", cause.msg);
+    }
+
     /* This code is internal. The client receives a conflict, after which it may retry. */
     if (rc == KL_E_STALE_PLAN) {
         rc = kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing; try again");

@@ -47,6 +47,12 @@ static uint8_t read_request(struct kl_reader *r, struct kl_topic_request *x, str
     x->action = (enum kl_topic_action)action;
     kl_session_decode(r, caller);
     x->session = &caller->session;
+    const struct kl_slice login = kl_read_lstr(r);
+    x->has_grant = login.len == sizeof(x->grant.session);
+    x->grant = (struct kl_grant){.epoch = kl_read_le32(r), .role = (uint8_t)x->session->actor_role};
+    if (x->has_grant) {
+        memcpy(x->grant.session, login.ptr, login.len);
+    }
     x->topic = kl_read_lstr(r);
     x->group = kl_read_lstr(r);
     x->consumer = kl_read_lstr(r);
@@ -96,6 +102,11 @@ static enum kl_rc serve_consumer(
         kl__topic_release_local(e, &x);
         return KL_OK;
     }
+    if (x.has_grant &&
+        kl_grant_check(e->options.tokens, e->options.store, x.session->actor, &x.grant) != KL_GRANT_VALID) {
+        /* retryable, because the consumer may have a newer login by now */
+        return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "the login of this consumer is no longer valid");
+    }
     kl_pool_wait_begin();
     enum kl_rc rc = kl__topic_run_local(e, &x, &wait);
     kl_pool_wait_end();
@@ -113,6 +124,8 @@ static void put_request(struct kl_buf *b, uint8_t action, const struct kl_topic_
     const uint64_t numbers[] = {x->offset, x->limit, x->max_held, x->max_bytes, (uint64_t)x->delay_ms};
     kl_buf_u8(b, action);
     kl_session_encode(x->session, b);
+    kl_buf_lstr(b, kl_slice(x->grant.session, x->has_grant ? sizeof(x->grant.session) : 0));
+    kl_buf_le32(b, x->grant.epoch);
     kl_buf_lstr(b, x->topic);
     kl_buf_lstr(b, x->group);
     kl_buf_lstr(b, x->consumer);

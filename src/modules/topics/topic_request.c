@@ -159,13 +159,6 @@ static bool refresh_topic(struct topic_run *r) {
     return newest != NULL;
 }
 
-/* Checks the user's current role, which may have been revoked while the request waited. */
-static enum kl_rc check_role(const struct topic_run *r, struct kl_arena *arena, struct kl_err *err) {
-    struct kl_user now;
-    enum kl_rc rc = kl_user_get(r->engine->options.store, r->request->session->user, arena, &now, err);
-    return kl_auth_may(rc == KL_OK && kl_user_can_login(&now) ? now.role : KL_ROLE_USER, KL_MAY_CONSUME, err);
-}
-
 static bool is_cancelled(const struct kl_topic_request *x) { return x->cancelled != NULL && *x->cancelled; }
 
 static enum kl_rc check_topic(const struct topic_run *r) {
@@ -176,11 +169,10 @@ static enum kl_rc check_topic(const struct topic_run *r) {
         r->engine, r->request->session, kl_slice_str(r->topic->ns), kl_slice_str(r->topic->name), &r->request->err);
 }
 
-/* Checks the permissions again and fetches messages once. Stores the results in the request and in r->wait. */
+/* Checks the access to the topic again and fetches messages once. Stores the results in the request and in r->wait. */
 static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
     struct kl_topic_request *x = r->request;
     struct kl_slice acts_for;
-    KL_TRY(check_role(r, arena, &x->err));
     KL_TRY(check_topic(r));
     KL_TRY(kl__topic_may_consume(r->engine, x->session, x->group, arena, &acts_for, &x->err));
     if (is_cancelled(x)) { /* a disconnected client must not acquire leases */
@@ -200,9 +192,6 @@ static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
         .max_bytes = x->max_bytes};
     KL_TRY(kl__consume_anywhere(
         r->engine, &c, (struct kl__consumer){x->session->role, acts_for}, x->visit, x->ctx, &x->err));
-    if (c.count > 0 && kl__is_sharded(r->engine)) { /* other groups can take long to respond */
-        KL_TRY(check_role(r, arena, &x->err));
-    }
     x->count = c.count;
     x->ret_partition = c.next_partition;
     x->ret_offset = c.next_offset;

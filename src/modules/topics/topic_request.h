@@ -17,6 +17,10 @@ struct kl_topic_request {
         KL_TOPIC_DO_PUBLISH
     } action;
     const struct kl_session *session;
+    /* The caller checks its login before it delivers messages. If has_grant is set, the leader also checks `grant`
+     * for a forwarded CONSUME, because this node may not know of a revocation yet. */
+    struct kl_grant grant;
+    bool has_grant;
     struct kl_slice topic;           /* qualified name, as in "ns.name" */
     struct kl_slice group, consumer; /* if consumer is empty, the account itself is the consumer */
     int partition;                   /* -1 means any partition for CONSUME, and all partitions for ACK with `upto` */

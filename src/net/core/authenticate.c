@@ -167,17 +167,8 @@ static void fail(struct kl_net__request *r, enum kl_rc rc, const char *message) 
     kl_net__respond_failure(r, rc, &err);
 }
 
-static void accept_session(struct kl_net__request *r, const struct kl_net__identity *identity) {
-    r->session = (struct kl_session){.user = identity->user,
-        .role = (enum kl_role)identity->grant.role,
-        .actor = identity->user,
-        .actor_role = (enum kl_role)identity->grant.role,
-        .ns = KL_S("default"),
-        .request_id = kl_slice_str(r->id),
-        .client_ip = kl_slice_str(r->ip_text),
-        .claims = identity->claims,
-        .acts_for_all = identity->grant.acts_for_all};
-    r->session_expires_s = identity->expires_s;
+static void accept_session(struct kl_net__request *r, const struct kl_net__identity *identity, uint64_t generation) {
+    kl_net__request_log_in(r, identity, generation);
     kl_net__body_begin(r);
 }
 
@@ -205,8 +196,10 @@ static void on_login(struct kl_auth_op *op) {
     struct kl_net__request *r = b->request;
     struct kl_net__loop *l = r->loop;
     struct kl_net__identity identity = {.user = op->record.id,
-        .grant = {.role = (uint8_t)op->record.role, .acts_for_all = kl_user_acts_for_all(&op->record)},
-        .expires_s = now_s() + BASIC_CACHE_S};
+        .grant = {.epoch = op->record.token_epoch,
+            .role = (uint8_t)op->record.role,
+            .acts_for_all = kl_user_acts_for_all(&op->record)},
+        .expires_s = KL_NET__NO_EXPIRY};
     if (op->rc == KL_OK) {
         op->rc = kl_feed_check_isolation(l->net->options.engine, op->record.role, &op->err);
     }
@@ -218,7 +211,7 @@ static void on_login(struct kl_auth_op *op) {
             &(struct kl_cached_session){.user = identity.user,
                 .claims = identity.claims,
                 .grant = identity.grant,
-                .expires_s = identity.expires_s,
+                .expires_s = now_s() + BASIC_CACHE_S,
                 .generation = b->generation});
     }
     if (!kl_net__request_release(r)) {
@@ -229,7 +222,7 @@ static void on_login(struct kl_auth_op *op) {
         kl_net__respond_failure(r, op->rc, &op->err);
         return;
     }
-    accept_session(r, &identity);
+    accept_session(r, &identity, b->generation);
 }
 
 /* Decodes base64 "user:password" credentials into the request's arena. Returns false if they are malformed. */
@@ -272,7 +265,8 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
         if (rc != KL_OK) {
             kl_net__respond_failure(r, rc, &err);
         } else {
-            accept_session(r, &identity);
+            identity.expires_s = KL_NET__NO_EXPIRY;
+            accept_session(r, &identity, b->generation);
         }
         return;
     }
@@ -296,9 +290,10 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
 
 static void authenticate_after_feed(struct kl_net__request *r) {
     struct kl_net__identity identity = {0};
+    uint64_t generation = kl_tokens_generation(r->loop->net->options.tokens);
     enum kl_rc rc = kl_net__check_token(r->loop, r->token, r->local, &r->arena, &identity, &r->exec.err);
     if (rc == KL_OK) {
-        accept_session(r, &identity);
+        accept_session(r, &identity, generation);
     } else {
         kl_net__respond_failure(r, rc, &r->exec.err);
     }
@@ -310,13 +305,14 @@ static void authenticate_after_feed(struct kl_net__request *r) {
 static void authenticate_token(struct kl_net__request *r) {
     struct kl_net__identity identity = {0};
     struct kl_err *err = &r->exec.err;
+    uint64_t generation = kl_tokens_generation(r->loop->net->options.tokens);
     enum kl_rc rc = r->token.ptr ? kl_net__check_token(r->loop, r->token, r->local, &r->arena, &identity, err)
                                  : kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
     if ((rc != KL_OK || identity.has_new_email) && kl_net__oidc_resolve_request(r, r->token, authenticate_token)) {
         return;
     }
     if (rc == KL_OK) {
-        accept_session(r, &identity);
+        accept_session(r, &identity, generation);
     } else if (leader_authenticates(r)) {
         kl_net__forward(r);
     } else if (!kl_net__is_caught_up(r)) {
@@ -326,39 +322,6 @@ static void authenticate_token(struct kl_net__request *r) {
     } else {
         kl_net__respond_failure(r, rc, err);
     }
-}
-
-/* Reads the account of a request with Basic credentials again, and renews the claims. */
-static enum kl_rc check_basic_caller(struct kl_net__request *r, struct kl_exec *x) {
-    struct kl_user u;
-    enum kl_rc rc = kl_user_get(r->loop->net->options.store, r->session.actor, &r->arena, &u, &x->err);
-    if (rc == KL_E_NOT_FOUND || (rc == KL_OK && (!kl_user_can_login(&u) || u.role != r->session.actor_role))) {
-        return kl_fail(&x->err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
-    }
-    KL_TRY(rc);
-    return kl_slice_eq(x->session.user, u.id) ? kl_user_claims(&u, &r->arena, &x->session.claims, &x->err) : KL_OK;
-}
-
-enum kl_rc kl_net__check_caller(struct kl_exec *x) {
-    struct kl_net__request *r = x->ctx;
-    struct kl_net__identity identity;
-    if (r->session.agent) {
-        return kl_agent_check(r->loop->net->options.tokens, r->session.agent, &x->err);
-    }
-    if (!r->conn) {
-        return kl_fail(&x->err, KL_E_CANCELLED, "the request was canceled");
-    }
-    if (!r->token.ptr) {
-        bool is_basic = r->session.role != KL_ROLE_ANONYMOUS && kl_auth_scheme(r->headers.authorization, "Basic").ptr;
-        return is_basic ? check_basic_caller(r, x) : KL_OK;
-    }
-    KL_TRY(kl_net__check_token(r->loop, r->token, r->local, &r->arena, &identity, &x->err));
-
-    /* The commits that were applied during a read barrier may also have changed the account's metadata. */
-    if (kl_slice_eq(x->session.user, identity.user)) {
-        x->session.claims = identity.claims;
-    }
-    return KL_OK;
 }
 
 void kl_net__authenticate(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
@@ -406,27 +369,6 @@ static void reject_agent(struct kl_net__request *r, enum kl_rc rc) {
     kl_net__respond_failure(r, rc, &r->exec.err);
 }
 
-/* Cancels the reading of an agent's body if its token has been dropped. A partly received body is charged to the user,
- * who must be able to reclaim that memory with DROP TOKEN. */
-static void watch_body(struct kl_net__request *r, int64_t now_ns) {
-    if (r->body.out &&
-        kl_rc_http_status(kl_agent_check(r->loop->net->options.tokens, r->session.agent, &r->exec.err)) == 401) {
-        r->on_watch = NULL;
-        kl_net__add_challenge(r, 0);
-        kl_net__body_cancel(r);
-    }
-}
-
-bool kl_net__recheck_agent(struct kl_net__request *r) {
-    r->on_watch = NULL;
-    bool has_waited = r->session.agent && r->whole.data;
-    enum kl_rc rc = has_waited ? kl_agent_check(r->loop->net->options.tokens, r->session.agent, &r->exec.err) : KL_OK;
-    if (rc != KL_OK) {
-        reject_agent(r, rc);
-    }
-    return rc == KL_OK;
-}
-
 /* Verifies an agent token once this node has caught up, and continues the request with the agent's session. */
 static void authenticate_agent_token(struct kl_net__request *r) {
     struct kl_session s = {.request_id = kl_slice_str(r->id), .client_ip = kl_slice_str(r->ip_text)};
@@ -446,7 +388,7 @@ static void authenticate_agent_token(struct kl_net__request *r) {
     }
     r->session = s;
     r->session_expires_s = s.agent->expires_us != 0 ? s.agent->expires_us / KL_US_PER_SEC : INT64_MAX;
-    r->on_watch = watch_body;
+    r->on_watch = kl_net__watch_login;
     kl_net__body_begin(r);
 }
 

@@ -6,7 +6,7 @@
  *   loop: authenticate -> pool: open, read -> loop: send -> (written) -> pool: read -> loop: send ...
  *
  * The request is held while a pool thread reads. If the client disconnects in the meantime, the loop notices it
- * afterward.
+ * afterward. The caller's login is checked before each chunk is sent.
  *
  * An unsent chunk is charged to the memory budget of the paying user. Once that user's share is used up, smaller chunks
  * are read, so downloads slow down instead of being rejected. */
@@ -66,6 +66,9 @@ static void send_chunk(struct kl_net__download *d) {
 
 /* Releases the request after a pool task. Returns false if the client has disconnected; `d` has then been freed. */
 static bool release_download(struct kl_net__download *d) {
+    if (d->rc == KL_OK) {
+        d->rc = kl_net__renew_login(d->request, &d->request->exec.err);
+    }
     if (!d->request->conn) {
         close_source(d);
     }
@@ -160,6 +163,9 @@ void kl_net__download(struct kl_net__request *r, struct kl_net__download *d, con
     d->request = r;
     d->source = source;
     kl_net__charge(r);
+    if (r->login != NULL) { /* a browser cannot give a new token to a download that has begun */
+        r->login->expires_s = KL_MAX(r->login->expires_s, KL_NET__NO_EXPIRY);
+    }
     d->wants_body = kl_net__wants_body(r);
     /* The Range header applies only to GET, so ignore it for HEAD. */
     d->range = d->wants_body ? kl_net__header(r, "range") : KL_SLICE_NONE;

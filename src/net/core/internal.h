@@ -1,6 +1,6 @@
 /* Declarations shared within net/: the server, its event loops and HTTP requests. Functions are grouped by
  * file, lowest layer first, and a file calls only the files above it. (request.c, waiting.c and connection.c call each
- * other.)
+ * other, and all may check a login with login.c.)
  *
  * Everything here belongs to one event loop's thread unless a field is documented otherwise. */
 #ifndef KL_NET_CORE_INTERNAL_H
@@ -404,7 +404,10 @@ struct kl_net__request {
     size_t results_at;        /* offset in `out` at which the list of results begins */
     size_t current_result_at; /* offset in `out` of the current result, including the comma before it */
     struct kl_session session;
-    int64_t session_expires_s;
+    struct kl_net__login *login; /* owned; NULL for an agent, an API key or a visitor */
+    int64_t session_expires_s;   /* expiry of the token, without the leeway that `login` has */
+    uint64_t target_generation;  /* if the session acts as another user, kl_tokens_generation when that was checked */
+    bool is_revoked;             /* the request was canceled because its login has ended */
     /* callback that runs once the caller is authenticated and the body is available */
     void (*authenticated)(struct kl_net__request *r);
     /* Task with which kl_net__when_caught_up waits for the read barrier before it calls on_caught_up. */
@@ -627,7 +630,8 @@ void kl_net__body_begin(struct kl_net__request *r);
  * new requests must not reach the engine. */
 bool kl_net__check_serving(struct kl_net__request *r);
 /* Returns the error code to report to the client. If the shutdown canceled the request, the error is replaced with the
- * retryable KL_E_SHUTTING_DOWN, regardless of which part of the engine noticed the cancellation. */
+ * retryable KL_E_SHUTTING_DOWN, regardless of which part of the engine noticed the cancellation. If a revocation did,
+ * the error reports that. */
 enum kl_rc kl_net__client_error(const struct kl_net__request *r, enum kl_rc rc, struct kl_err *err);
 /* Applies the per-address request rate limit. Returns false if the request is rejected; the response is then sent after
  * a delay. */
@@ -689,8 +693,6 @@ void kl_net__authenticate_link(struct kl_net__request *r, void (*next)(struct kl
 void kl_net__authenticate_agent(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
 /* Works like kl_net__authenticate, but accepts both agents and users. */
 void kl_net__authenticate_either(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
-/* Implements kl_exec.check_caller: checks the token again, and renews x->session.claims in the request's arena. */
-enum kl_rc kl_net__check_caller(struct kl_exec *x);
 struct kl_net__identity {
     struct kl_slice user, claims; /* allocated in the arena; the claims have at most KL_CLAIMS_MAX bytes */
     struct kl_grant grant;
@@ -706,7 +708,8 @@ void kl_net__cache_token(struct kl_net__request *r);
 enum kl_rc kl_net__check_token(struct kl_net__loop *l, struct kl_slice token, bool local, struct kl_arena *arena,
     struct kl_net__identity *ret, struct kl_err *err);
 
-/* ==== login.c: the authenticated user of a long-lived connection ==== */
+/* ==== login.c: the authenticated user of a connection or a request ==== */
+#define KL_NET__NO_EXPIRY (INT64_MAX - 1) /* the expiry of a login with a password */
 struct kl_net__login {
     LIST_ENTRY(kl_net__ws) by_user; /* for a WebSocket: its entry in the loop's index by user */
     int64_t expires_s;              /* expiry in seconds since 1970; INT64_MAX (never) marks the local root token */
@@ -742,6 +745,19 @@ enum kl_net__login_state {
  * longer uses the claims passes NULL. */
 enum kl_net__login_state kl_net__login_check(
     struct kl_net__loop *l, struct kl_net__login *login, struct kl_net__login **ret_renewed);
+/* Gives a topic request the grant of a login, which the leader checks if the request is forwarded. */
+void kl_net__login_attach(const struct kl_net__login *login, struct kl_topic_request *x);
+/* Sets the request's session and login to an identity that was valid at `generation`. */
+void kl_net__request_log_in(struct kl_net__request *r, const struct kl_net__identity *identity, uint64_t generation);
+/* Cancels a request whose login was revoked. This is the on_watch callback of an authenticated request by default. */
+void kl_net__watch_login(struct kl_net__request *r, int64_t now_ns);
+/* Checks the request's login before a delivery, and fails as a new request would. Fails with KL_E_CONFLICT if the
+ * claims of r->session no longer give the same access. May be called while another thread works on the request. */
+enum kl_rc kl_net__check_login(struct kl_net__request *r, struct kl_err *err);
+/* Works like kl_net__check_login, but replaces outdated claims in r->session. No other thread may use the request. */
+enum kl_rc kl_net__renew_login(struct kl_net__request *r, struct kl_err *err);
+/* Implements kl_exec.check_caller with kl_net__renew_login. */
+enum kl_rc kl_net__check_caller(struct kl_exec *x);
 
 /* ==== download.c: responses that may be larger than memory ==== */
 struct kl_net__download;

@@ -23,6 +23,9 @@ bool kl_net__check_serving(struct kl_net__request *r) {
 }
 
 enum kl_rc kl_net__client_error(const struct kl_net__request *r, enum kl_rc rc, struct kl_err *err) {
+    if (r->is_revoked && rc == KL_E_CANCELLED) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
+    }
     return r->stopped && rc == KL_E_CANCELLED ? kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down") : rc;
 }
 

@@ -1,16 +1,19 @@
-/* The authenticated user of a long-lived connection.
+/* The authenticated user of a connection or an HTTP request.
  *
- * A connection presents its token once. The login stores the user id, the claims and a grant, but not the token. It is
- * checked again whenever its user changes or one of the user's sessions is revoked. Every protocol uses that
- * check, which also renews the claims, because an account can change without revoking its tokens.
+ * A client presents its credentials once. The login stores the user id, the claims and a grant, but not the token.
+ * Whatever waits or is pending refers to that login, and checks it before each delivery, which reads the store only if
+ * the user has changed or one of the user's sessions was revoked. Every protocol uses that check, which also renews the
+ * claims, because an account can change without revoking its tokens.
  *
  *     token --new--> VALID --role or password changed--> STALE: a newer token of the same user is needed
  *                       \---revoked, user dropped------> ENDED */
+#include "auth/agent.h"
 #include "auth/changes.h"
 #include "auth/claims.h"
 #include "auth/supabase.h"
 #include "base/json.h"
 #include "cluster/sharding/sharding.h"
+#include "modules/users/users.h"
 #include "net/core/internal.h"
 
 #include <stdlib.h>
@@ -156,4 +159,158 @@ enum kl_net__login_state kl_net__login_check(
         (*ret_renewed)->has_own_metadata = login->has_own_metadata;
     }
     return KL_NET__LOGIN_VALID;
+}
+
+void kl_net__login_attach(const struct kl_net__login *login, struct kl_topic_request *x) {
+    x->has_grant = login->expires_s != INT64_MAX;
+    x->grant = login->grant;
+}
+
+/* ---- HTTP requests ---- */
+
+void kl_net__request_log_in(struct kl_net__request *r, const struct kl_net__identity *identity, uint64_t generation) {
+    r->session = (struct kl_session){.user = identity->user,
+        .role = (enum kl_role)identity->grant.role,
+        .actor = identity->user,
+        .actor_role = (enum kl_role)identity->grant.role,
+        .ns = KL_S("default"),
+        .request_id = kl_slice_str(r->id),
+        .client_ip = kl_slice_str(r->ip_text),
+        .claims = identity->claims,
+        .acts_for_all = identity->grant.acts_for_all};
+    r->session_expires_s = identity->expires_s;
+    r->on_watch = kl_net__watch_login;
+
+    free(r->login);
+    r->login = kl_net__login_of(identity, generation);
+    r->login->has_own_metadata = r->token.ptr && kl_claims_are_foreign(identity->claims) && carries_metadata(r->token);
+    if (identity->expires_s < KL_NET__NO_EXPIRY - KL_AUTH_LEEWAY_S) {
+        r->login->expires_s += KL_AUTH_LEEWAY_S + 1; /* a new request would still be accepted until then */
+    }
+}
+
+/* Checks an agent's token in the store, because DROP TOKEN does not advance kl_tokens_generation. */
+static enum kl_rc check_agent(
+    const struct kl_net__request *r, struct kl_arena *arena, struct kl_slice *ret_claims, struct kl_err *err) {
+    const struct kl_net_options *o = &r->loop->net->options;
+    struct kl_raft *cluster = kl_engine_cluster(o->engine);
+    if (cluster != NULL && kl_raft_staleness_ms(cluster) > o->leader_timeout_ms) {
+        return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "this server is disconnected from its cluster");
+    }
+    return kl_agent_check(o->tokens, r->session.agent, arena, ret_claims, err);
+}
+
+/* Checks r->login, and keeps its claims current. */
+static enum kl_rc check_account(struct kl_net__request *r, struct kl_err *err) {
+    struct kl_net__login *renewed;
+    enum kl_net__login_state state = kl_net__login_check(r->loop, r->login, &renewed);
+    if (renewed != NULL) {
+        free(r->login);
+        r->login = renewed;
+    }
+
+    /* Like a connection, a request that waits for new data ends when its token expires, without the leeway. */
+    if (state == KL_NET__LOGIN_VALID && r->waited && kl_clock_wall_us() / KL_US_PER_SEC >= r->session_expires_s) {
+        state = KL_NET__LOGIN_EXPIRED;
+    }
+    switch (state) {
+    case KL_NET__LOGIN_VALID:
+        break;
+    case KL_NET__LOGIN_EXPIRED:
+        return kl_fail(err, KL_E_TOKEN_EXPIRED, "the token has expired");
+    case KL_NET__LOGIN_UNVERIFIED:
+        return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "this server cannot verify the account; try again");
+    case KL_NET__LOGIN_STALE:
+    case KL_NET__LOGIN_ENDED:
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
+    }
+    return KL_OK;
+}
+
+/* Checks that the caller may still act as r->session.user, and returns that user's claims if they may have changed. */
+static enum kl_rc check_target(
+    struct kl_net__request *r, struct kl_arena *arena, struct kl_slice *ret_claims, struct kl_err *err) {
+    const struct kl_net_options *o = &r->loop->net->options;
+    uint64_t generation = kl_tokens_generation(o->tokens);
+    if (kl_tokens_changed_at(o->tokens, r->session.user) <= r->target_generation) {
+        return KL_OK;
+    }
+
+    struct kl_session now = r->session;
+    now.user = now.actor;
+    now.role = now.actor_role;
+    KL_TRY(kl_engine_act_as(o->engine, &now, r->session.user, arena, err));
+    if (kl_claims_same(now.claims, r->session.claims)) {
+        r->target_generation = generation;
+    }
+    *ret_claims = now.claims;
+    return KL_OK;
+}
+
+/* Checks the caller, and returns the claims that r->session would have now, from the request or the arena. */
+static enum kl_rc check_request(
+    struct kl_net__request *r, struct kl_arena *arena, struct kl_slice *ret_claims, struct kl_err *err) {
+    *ret_claims = r->session.claims;
+    if (r->session.agent != NULL) {
+        return check_agent(r, arena, ret_claims, err);
+    }
+    if (r->login == NULL) { /* an API key or a visitor has no account */
+        return KL_OK;
+    }
+    KL_TRY(check_account(r, err));
+    if (kl_session_delegate(&r->session).len > 0) {
+        return check_target(r, arena, ret_claims, err);
+    }
+    *ret_claims = kl_net__login_claims(r->login);
+    return KL_OK;
+}
+
+enum kl_rc kl_net__check_login(struct kl_net__request *r, struct kl_err *err) {
+    struct kl_slice claims;
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    KL_TRY(check_request(r, &arena, &claims, err));
+    if (!kl_claims_same_access(claims, r->session.claims)) {
+        return kl_fail(err, KL_E_CONFLICT, "the user's claims changed while the request was running");
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_net__renew_login(struct kl_net__request *r, struct kl_err *err) {
+    struct kl_slice claims;
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    KL_TRY(check_request(r, &arena, &claims, err));
+    if (kl_claims_same(claims, r->session.claims)) {
+        return KL_OK;
+    }
+    claims = kl_arena_dup(&r->arena, claims);
+    if (claims.ptr == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    r->session.claims = claims;
+    return KL_OK;
+}
+
+enum kl_rc kl_net__check_caller(struct kl_exec *x) {
+    struct kl_net__request *r = x->ctx;
+    if (!r->conn) {
+        return kl_fail(&x->err, KL_E_CANCELLED, "the request was canceled");
+    }
+    KL_TRY(kl_net__renew_login(r, &x->err));
+    x->session.claims = r->session.claims;
+    return KL_OK;
+}
+
+void kl_net__watch_login(struct kl_net__request *r, int64_t now_ns) {
+    /* A statement or an operation on an account may end its own login, and must still report its success. The engine
+     * checks a statement (request/access.h), and another node checks a forwarded request. */
+    if (r->auth_envelope || r->exec.run != NULL || r->forward != NULL) {
+        return;
+    }
+    struct kl_err err = {0};
+    if (kl_net__check_login(r, &err) == KL_E_INVALID_CREDENTIALS) {
+        r->is_revoked = true;
+        kl_net__cancel(r);
+    }
 }

@@ -15,9 +15,6 @@
 /* Adds a WWW-Authenticate header to the next response. For a 401, `scopes` is 0. For a 403, it holds all scopes that
  * the call needs. */
 void kl_net__add_challenge(struct kl_net__request *r, unsigned scopes);
-/* Checks an agent's token again after a long body has arrived, because a client can delay the body until the token has
- * been dropped. Responds with an error and returns false if the token is no longer valid. */
-bool kl_net__recheck_agent(struct kl_net__request *r);
 
 /* ==== oauth_client.c: requests from OAuth clients ==== */
 /* Returns the keys that sign client ids and authorization codes, derived from the server's token secrets. */

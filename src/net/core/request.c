@@ -46,6 +46,7 @@ void kl_net__recycle(struct kl_net__request *r) {
     if (r->is_body_mapped) {
         munmap((void *)r->forward_body.ptr, r->forward_body.len);
     }
+    free(r->login);
     kl_http_parser_reset(r->parser);
     kl_arena_reset(&r->arena);
     kl_buf_deinit(&r->whole);
@@ -398,5 +399,7 @@ void kl_net__clear_exec(struct kl_net__request *r) {
 
 void kl_net__set_anonymous(struct kl_net__request *r) {
     r->session = (struct kl_session){.role = KL_ROLE_ANONYMOUS, .actor_role = KL_ROLE_ANONYMOUS};
+    free(r->login);
+    r->login = NULL;
     kl_net__clear_exec(r);
 }

@@ -1,6 +1,7 @@
 /* Long bodies that an endpoint needs in full. They are read only after authentication, and are charged to the user's
  * memory budget. They are decompressed and parsed in the query pool, because 10 KB may expand to 10 MB and would block
  * the event loop. */
+#include "net/core/oauth.h"
 #include "net/core/routing.h"
 
 /* ---- work on long bodies ---- */
@@ -29,8 +30,23 @@ void kl_net__in_pool(
     kl_engine_pool_post_for(r->loop->net->options.engine, &r->turn, r->session.user);
 }
 
+static void respond_failure(struct kl_net__request *r, enum kl_rc rc, struct kl_err *err) {
+    rc = kl_net__client_error(r, rc, err);
+    if (r->session.agent != NULL && kl_rc_http_status(rc) == 401) {
+        kl_net__add_challenge(r, 0);
+    }
+    kl_net__respond_failure(r, rc, err);
+}
+
 /* Calls r->authenticated. Keeps a copy of the body if another Raft group may need it, because parsing modifies it. */
 static void run_endpoint(struct kl_net__request *r) {
+    /* A client can delay a long body until its login has ended. */
+    enum kl_rc rc = r->whole.data != NULL ? kl_net__renew_login(r, &r->exec.err) : KL_OK;
+    if (rc != KL_OK) {
+        respond_failure(r, rc, &r->exec.err);
+        return;
+    }
+
     if (r->whole.data != NULL && !r->forwarded && kl__has_other_groups(kl_net__engine(r))) {
         r->body.is_consumed = true;
         r->forward_body = kl_arena_dup(&r->arena, kl_buf_view(&r->whole));
@@ -72,16 +88,13 @@ static void begin(struct kl_net__request *r) {
 
 /* ---- reading the body ---- */
 
-/* Responds with the error that ended the reading of the body: a revoked agent token, the size limit (413), or `rc`. */
+/* Responds with the error that ended the reading of the body: the size limit (413), or `rc`. */
 static void reject_body(struct kl_net__request *r, enum kl_rc rc) {
     struct kl_err err = {0};
-    if (r->session.agent && r->exec.err.rc != KL_OK) {
-        /* the agent's token was revoked during the read (see authenticate.c) */
-        kl_net__respond_failure(r, r->exec.err.rc, &r->exec.err);
-    } else if (r->whole.failed && r->charge.refused == 0) {
+    if (r->whole.failed && r->charge.refused == 0) {
         kl_net__respond_body_too_large(r, r->whole.limit);
     } else {
-        kl_net__respond_failure(r, kl_net__body_error(rc, &err), &err);
+        respond_failure(r, kl_net__body_error(rc, &err), &err);
     }
 }
 

@@ -91,6 +91,7 @@ static void request_messages(struct partition *p) {
         (!p->has_begun || kl_live_client_await_space(l->connection->feeds->clients[KL_PGWIRE_NOTIFICATIONS]))) {
         p->in_progress = true;
         p->request.wait_ms = p->has_begun ? KL_CONSUME_WAIT_MS : 0;
+        kl_net__login_attach(l->connection->login, &p->request);
         l->n_in_progress++;
         kl_net__loop_hold(l->loop);
         kl_engine_topic(l->loop->engine, &p->request);

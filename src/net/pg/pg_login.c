@@ -6,6 +6,7 @@
  *     all other names                 SCRAM; a name without a password gets a mock verifier that never matches
  *
  * Cleartext authentication is requested only over TLS or the loopback interface. */
+#include "auth/claims.h"
 #include "base/json.h"
 #include "cluster/sharding/sharding.h"
 #include "net/pg/pg.h"
@@ -202,7 +203,7 @@ static void on_checked(struct kl_auth_op *op) {
     const struct kl_user *u = op->proof != NULL ? &in->account : &op->record;
     struct kl_net__identity identity = {.user = u->id,
         .grant = {.epoch = u->token_epoch, .role = (uint8_t)u->role, .acts_for_all = kl_user_acts_for_all(u)},
-        .expires_s = INT64_MAX - 1};
+        .expires_s = KL_NET__NO_EXPIRY};
 
     enum kl_rc rc = op->rc;
     if (rc == KL_OK) {
@@ -315,10 +316,6 @@ void kl_net__pg_log_in(void *ctx, const struct kl_pgwire_login *l) {
 
 /* ---- after the login ---- */
 
-static bool has_same_claim(const struct kl_net__login *a, const struct kl_net__login *b, struct kl_slice name) {
-    return kl_slice_eq(kl_json_member(kl_net__login_claims(a), name), kl_json_member(kl_net__login_claims(b), name));
-}
-
 const char *kl_net__pg_login_problem(struct kl_net__loop *l, struct kl_net__login *login) {
     kl_autofree struct kl_net__login *renewed = NULL;
     switch (kl_net__login_check(l, login, login->grant.role == KL_ROLE_USER ? &renewed : NULL)) {
@@ -338,11 +335,8 @@ const char *kl_net__pg_login_problem(struct kl_net__loop *l, struct kl_net__logi
     }
 
     /* A session keeps its claims, so it must end if one changes on which a policy can base a permission. */
-    if (!has_same_claim(login, renewed, KL_S("app_metadata"))) {
-        return "terminating connection: the user's app_metadata was changed";
-    }
-    if (!has_same_claim(login, renewed, KL_S("email"))) {
-        return "terminating connection: the user's email address was changed";
+    if (!kl_claims_same_access(kl_net__login_claims(login), kl_net__login_claims(renewed))) {
+        return "terminating connection: the user's email address or app_metadata was changed";
     }
     login->generation = renewed->generation;
     return NULL;

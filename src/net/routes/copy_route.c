@@ -4,30 +4,15 @@
  * as a whole. The caller's login is checked for every piece, because the transfer may outlast the token. */
 #include "net/routes/routes.h"
 
-#include <stdlib.h>
-
 struct copying {
     struct kl_feed feed;
     struct kl_net__request *request;
-    struct kl_net__login *login; /* NULL if the request has no bearer token, which is allowed only for local clients */
-    struct kl_slice whole;       /* the body if it is already in memory; passed to the engine in one piece */
-    uint64_t length;             /* length of a streamed body, used to compute the progress; 0 if unknown */
+    struct kl_slice whole; /* the body if it is already in memory; passed to the engine in one piece */
+    uint64_t length;       /* length of a streamed body, used to compute the progress; 0 if unknown */
     bool is_streamed;
 };
 
 static struct copying *of_feed(struct kl_feed *f) { return KL_CONTAINER_OF(f, struct copying, feed); }
-
-static enum kl_rc check_login(struct copying *c, struct kl_err *err) {
-    enum kl_net__login_state state =
-        c->login != NULL ? kl_net__login_check(c->request->loop, c->login, NULL) : KL_NET__LOGIN_VALID;
-    if (state == KL_NET__LOGIN_EXPIRED) {
-        return kl_fail(err, KL_E_TOKEN_EXPIRED, "the token expired while rows were being received");
-    }
-    if (state != KL_NET__LOGIN_VALID) {
-        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token was revoked while rows were being received");
-    }
-    return KL_OK;
-}
 
 static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
     struct copying *c = of_feed(r->exec.feed);
@@ -40,7 +25,10 @@ static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
     if (rc != KL_OK) {
         kl_net__body_error(rc, &err);
     } else {
-        rc = check_login(c, &err);
+        rc = kl_net__check_login(r, &err);
+    }
+    if (rc == KL_E_CONFLICT) { /* not retryable, because earlier rows have been committed */
+        rc = kl_fail(&err, KL_E_PERMISSION_DENIED, "the user's claims changed while rows were being received");
     }
     c->feed.take(&c->feed, last, rc, &err);
 }
@@ -67,12 +55,6 @@ static void read_text(struct kl_feed *f, struct kl_buf *out) {
 
 static void stop_text(struct kl_feed *f) { kl_net__body_stop(of_feed(f)->request); }
 
-static void on_copied(struct kl_exec *x) {
-    struct copying *c = of_feed(x->feed);
-    free(c->login);
-    kl_net__sql_done(x);
-}
-
 static struct kl_slice text_param(struct kl_net__request *r, const char *name) {
     struct kl_buf text = {0};
     struct kl_slice raw = kl_query_get(r->query, name);
@@ -82,12 +64,11 @@ static struct kl_slice text_param(struct kl_net__request *r, const char *name) {
     return value;
 }
 
-/* Parses the query parameters, and prepares the statement, the body and the login. */
+/* Parses the query parameters, and prepares the statement and the body. */
 static enum kl_rc prepare(struct copying *c, struct kl_err *err) {
     struct kl_net__request *r = c->request;
     struct kl_msg_sql_request request = {.sql = text_param(r, "sql")};
-    struct kl_slice before = kl_query_get(r->query, "rows_before"), percent = kl_query_get(r->query, "percent"),
-                    token = kl_auth_scheme(r->headers.authorization, "Bearer");
+    struct kl_slice before = kl_query_get(r->query, "rows_before"), percent = kl_query_get(r->query, "percent");
     if (!request.sql.len) {
         return kl_fail(err, KL_E_EMPTY_SQL, "missing parameter \"sql\": the URL must include ?sql=COPY … FROM STDIN");
     }
@@ -111,8 +92,7 @@ static enum kl_rc prepare(struct copying *c, struct kl_err *err) {
     if (!c->is_streamed) {
         KL_TRY(kl_net__body(r, r->loop->net->options.max_body_bytes, &c->whole, err));
     }
-    KL_TRY(kl_net__sql_prepare(r, &request, err));
-    return token.ptr ? kl_net__login_new(r->loop, token, r->local, &c->login, err) : KL_OK;
+    return kl_net__sql_prepare(r, &request, err);
 }
 
 /* Starts the COPY statement of an authenticated request. */
@@ -134,7 +114,6 @@ static void run(struct kl_net__request *r) {
     }
     x->feed = &c->feed;
     x->has_caller_session = true;
-    x->done = on_copied;
     kl_net__request_hold(r);
     kl_engine_exec(r->loop->engine, x);
 }

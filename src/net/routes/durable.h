@@ -18,7 +18,6 @@
 /* State of a stream request, allocated in the request's arena. */
 struct kl_net__stream {
     const char *path;                  /* decoded path, relative to KL_NET__STREAMS */
-    uint64_t generation;               /* value of kl_tokens_generation when the caller's token was last found valid */
     struct kl_net__document *document; /* NULL unless the path names a document */
     struct kl_slice writer;            /* the other user whose shared stream is read, or empty */
     int64_t row_seq;                   /* _seq of the row that kl_net__stream_find_row has found, or 0 */

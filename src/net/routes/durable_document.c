@@ -76,6 +76,7 @@ static void run_statement(struct kl_net__document *d, struct kl_exec *x, const s
     x->charge = &r->charge;
     x->sink = &d->sink;
     x->arena = &r->arena;
+    x->check_caller = kl_net__check_caller;
     x->ctx = r;
     kl_net__request_hold(r);
     kl_engine_exec(r->loop->engine, x);

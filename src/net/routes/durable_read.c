@@ -12,7 +12,6 @@
  *
  * An agent's request is one row of the call log. Each append counts as one row read, and a page is sent only after its
  * count has been committed. */
-#include "auth/changes.h"
 #include "file_column/file_column.h"
 #include "net/routes/durable.h"
 #include "request/durable_row.h"
@@ -34,7 +33,6 @@ struct kl_net__stream_reader {
     enum kl_rc rc;
     bool has_begun;            /* in EVENTS mode, the response headers have been sent */
     uint64_t cursor;           /* lowest cursor value that the response may contain */
-    int64_t checked_ns;        /* time of the last token check */
     int64_t quiet_until_ns;    /* long-poll deadline, after which the client gets a response without data */
     struct kl_agent_call call; /* entry in the agent's call log; call.session is NULL if the caller is not an agent */
     bool has_logged_end;       /* the end of the call has been logged; later pages only increase its row count */
@@ -70,54 +68,6 @@ static void restart_quiet(struct kl_net__stream_reader *d) {
     d->quiet_until_ns = kl_clock_mono_ns() + kl_durable_options(engine_of(d->request))->long_poll_s * NS_PER_SEC;
 }
 
-/* ---- the caller's token ---- */
-
-static bool has_expired(const struct kl_net__request *r) {
-    return kl_clock_wall_us() / KL_US_PER_SEC >= r->session_expires_s;
-}
-
-static bool has_user_changed(const struct kl_net__request *r) {
-    return kl_tokens_changed_at(r->loop->net->options.tokens, r->session.actor) > r->stream->generation ||
-           kl_tokens_changed_at(r->loop->net->options.tokens, r->session.user) > r->stream->generation;
-}
-
-/* Checks that the caller's token is still valid, and renews its claims. The full check is skipped if the user has not
- * changed or logged out, except for an agent that has waited for data. */
-static enum kl_rc check_token(struct kl_net__request *r) {
-    uint64_t generation = kl_tokens_generation(r->loop->net->options.tokens);
-    if (r->waited && has_expired(r)) {
-        return kl_fail(&r->exec.err, KL_E_TOKEN_EXPIRED, "the token has expired");
-    }
-    r->stream->reader->checked_ns = kl_clock_mono_ns();
-    if (!has_user_changed(r) && !(r->session.agent && r->waited)) {
-        /* the token is still valid; an agent that has waited needs the full check, because DROP TOKEN does not advance
-         * kl_tokens_generation */
-        return KL_OK;
-    }
-    if (!r->token.ptr && r->waited) {
-        return kl_fail(&r->exec.err, KL_E_OVERLOADED,
-            "user accounts have changed, so the password must be checked again; repeat the request");
-    }
-    if (r->waited && kl_session_delegate(&r->session).len > 0) {
-        return kl_fail(&r->exec.err, KL_E_OVERLOADED,
-            "user accounts have changed, so user_id must be checked again; repeat the request");
-    }
-    const struct kl_arena_mark mark = kl_arena_mark(&r->arena);
-    r->stream->generation = generation;
-    r->exec.ctx = r;
-    r->exec.session = r->session;
-    enum kl_rc rc = kl_net__check_caller(&r->exec);
-    struct kl_net__stream_reader *d = r->stream->reader;
-    if (rc == KL_OK && has_row(d) && !kl_claims_same(r->session.claims, r->exec.session.claims)) {
-        r->session.claims = r->exec.session.claims;
-        d->is_page_authorized = false;
-    } else {
-        r->exec.session.claims = r->session.claims;
-        kl_arena_rewind(&r->arena, mark);
-    }
-    return rc;
-}
-
 /* ---- waiting ---- */
 
 /* Returns true if a live read must fail. The first test avoids a lock for each reader; waiting.c keeps it current. */
@@ -130,8 +80,8 @@ static void on_cancel(struct kl_net__request *r) { kl_durable_interrupt(engine_o
 
 static void on_watch(struct kl_net__request *r, int64_t now_ns) {
     const struct kl_net__stream_reader *d = r->stream->reader;
-    if (now_ns >= d->quiet_until_ns || has_expired(r) || (r->session.agent && now_ns - d->checked_ns > NS_PER_SEC) ||
-        has_user_changed(r) || is_stale(d)) {
+    struct kl_err err = {0};
+    if (now_ns >= d->quiet_until_ns || is_stale(d) || kl_net__check_login(r, &err) != KL_OK) {
         on_cancel(r);
     }
 }
@@ -421,8 +371,10 @@ static void on_page(struct kl_net__request *r) {
 
     bool is_missing =
         d->awaits_creation && x->id == 0 && d->rc == KL_E_STREAM_REJECTED && x->refusal == KL_DURABLE_MISSING;
-    enum kl_rc rc = check_token(r);
-    if (has_row(d) && !d->is_page_authorized) { /* the claims have changed */
+    const char *claims = r->session.claims.ptr;
+    enum kl_rc rc = kl_net__renew_login(r, &r->exec.err);
+    if (has_row(d) && r->session.claims.ptr != claims) {
+        d->is_page_authorized = false;
         on_page(r);
         return;
     }
@@ -487,7 +439,7 @@ static void read_page(struct kl_net__stream_reader *d) {
         x->from = x->next;
         x->from_tail = x->from_tail && d->mode == IMMEDIATE;
     }
-    x->refreshes_ttl = kl_net__wants_body(r) && !has_expired(r);
+    x->refreshes_ttl = kl_net__wants_body(r) && kl_clock_wall_us() / KL_US_PER_SEC < r->session_expires_s;
     x->page_appends = d->call.session ? KL_MAX(d->call.reads_left, (uint64_t)1) : 0;
     d->is_page_logged = d->is_page_authorized = false;
     kl_buf_clear(&r->out);

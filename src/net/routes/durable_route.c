@@ -5,7 +5,6 @@
  * In a cluster, routes.c has already forwarded writes to the leader and made reads wait for the read barrier. */
 #include "auth/agent.h"
 #include "modules/users/users.h"
-#include "net/core/oauth.h"
 #include "net/core/routing.h"
 #include "net/routes/durable.h"
 #include "net/routes/routes.h"
@@ -48,7 +47,7 @@ static struct kl_slice namespace_of(const char *path) {
 /* Validates the URL of an authenticated request, and starts the read or the write. */
 static void run_method(struct kl_net__request *r) {
     struct kl_err *err = &r->exec.err;
-    if (!kl_net__check_serving(r) || !kl_net__recheck_agent(r) || !kl_net__check_query_rate(r)) {
+    if (!kl_net__check_serving(r) || !kl_net__check_query_rate(r)) {
         return;
     }
     kl_net__charge(r);
@@ -90,9 +89,6 @@ void kl_net__stream(struct kl_net__request *r) {
         kl_net__respond_error(r, 500, "internal_error", "out of memory");
         return;
     }
-    /* read the revocation counter before authenticating, so that a concurrent revocation triggers another token
-     * check */
-    r->stream->generation = kl_tokens_generation(r->loop->net->options.tokens);
     /* EventSource, and other readers that accept only a URL, cannot send headers, so reads may use the login cookie. */
     bool by_cookie = kl_net__is_read_method(r) && !r->headers.authorization.len;
     if (by_cookie) {

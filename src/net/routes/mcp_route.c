@@ -66,6 +66,7 @@ static bool send_events(struct kl_mcp_request *m, struct kl_slice events) {
 /* Sends the result of a completed MCP request, or forwards the request if this node is no longer the leader. */
 static void respond(struct kl_net__request *r) {
     struct kl_mcp_request *m = &r->mcp->request;
+    m->rc = kl_net__client_error(r, m->rc, &m->err);
     if (kl_rc_http_status(m->rc) == 401 || (m->rc == KL_OK && m->missing_scopes != 0)) {
         kl_net__add_challenge(r, m->rc == KL_OK ? r->session.agent->scopes | m->missing_scopes : 0);
     }
@@ -105,15 +106,8 @@ static void on_done(struct kl_mcp_request *m) {
 
 /* ---- the request ---- */
 
-/* Checks that the agent's token is still valid. Also fails if this node is disconnected from its cluster, because it
- * would then miss both changes and DROP TOKEN. */
 static enum kl_rc check_caller(struct kl_mcp_request *m, struct kl_err *err) {
-    const struct kl_net_options *o = &mcp_of(m)->http_request->loop->net->options;
-    struct kl_raft *cluster = kl_engine_cluster(o->engine);
-    if (cluster && kl_raft_staleness_ms(cluster) > o->leader_timeout_ms) {
-        return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "this server is disconnected from its cluster");
-    }
-    return kl_agent_check(o->tokens, m->session.agent, err);
+    return kl_net__check_login(mcp_of(m)->http_request, err);
 }
 
 static enum kl_rc check_planning(struct kl_mcp_request *m, struct kl_err *err) {
@@ -158,7 +152,7 @@ static void handle_request(struct kl_net__request *r) {
     static const struct kl_mcp_ops ops = {check_caller, send_events, on_done, check_planning, charge_planning};
     struct kl_err *err = &r->exec.err;
     struct kl_slice body;
-    if (!kl_net__check_serving(r) || !kl_net__recheck_agent(r) || !kl_net__check_query_rate(r)) {
+    if (!kl_net__check_serving(r) || !kl_net__check_query_rate(r)) {
         return;
     }
     enum kl_rc rc = kl_media_type_is(r->headers.content_type, "application/json")

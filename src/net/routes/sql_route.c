@@ -233,6 +233,7 @@ static enum kl_rc set_key(struct kl_net__request *r, struct kl_err *err) {
 
 enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sql_request *body, struct kl_err *err) {
     struct kl_exec *x = &r->exec;
+    KL_TRY(kl_net__renew_login(r, err)); /* the request may have waited for its files, or for the query pool */
     KL_TRY(set_statements(r, body, err));
     KL_TRY(set_staleness(x, body->max_staleness_ms, err));
     KL_TRY(set_key(r, err));

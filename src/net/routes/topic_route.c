@@ -18,7 +18,6 @@ static void respond_error(struct kl_net__request *r, enum kl_rc rc, struct kl_er
     } known[] = {{KL_E_PERMISSION_DENIED, 403, "FORBIDDEN"}, {KL_E_NOT_FOUND, 404, "NOT_FOUND"},
         {KL_E_INVALID_INPUT, 400, "INVALID_INPUT"}, {KL_E_EXEC, 409, "CONFLICT"},
         {KL_E_TOO_LARGE, 400, "INVALID_INPUT"}};
-    rc = kl_net__client_error(r, rc, err);
     kl_net__hide_internals(r, rc, err);
     int status = kl_rc_http_status(rc);
     const char *code = kl_rc_wire(rc);
@@ -100,21 +99,27 @@ static void respond(struct kl_net__request *r, const struct kl_topic_request *x)
     kl_net__respond_json(r, 200);
 }
 
-/* Completes a topic request. If the client has disconnected, its messages are returned to the consumer group. */
+/* Completes a topic request. If the client has disconnected or its login has ended, its messages are returned to the
+ * consumer group. */
 static void on_done(struct kl_topic_request *x) {
     struct kl_net__request *r = x->ctx;
-    if (r->conn == NULL && x->rc == KL_OK && r->deliveries.n > 0) {
-        return_messages(r);
-    }
     r->waited = x->waited;
+    if (x->action == KL_TOPIC_DO_CONSUME && x->rc == KL_OK) {
+        x->rc = kl_net__renew_login(r, &x->err);
+        if ((r->conn == NULL || x->rc != KL_OK) && r->deliveries.n > 0) {
+            return_messages(r);
+        }
+    }
     if (!kl_net__request_release(r)) {
         return;
     }
+    x->rc = kl_net__client_error(r, x->rc, &x->err);
     if (x->rc == KL_OK) {
         respond(r, x);
-    } else if (x->rc == KL_E_WRONG_GROUP) { /* forwards a PUBLISH to group 0 */
+    } else if (x->rc == KL_E_WRONG_GROUP || kl_rc_http_status(x->rc) == 401) {
+        /* forwards a PUBLISH to group 0, or fails like a new request */
         kl_net__respond_failure(r, x->rc, &x->err);
-    } else if (x->rc == KL_E_CANCELLED && !r->stopped) {
+    } else if (x->rc == KL_E_CANCELLED) {
         /* a consumer that disconnects while it waits is not counted as an error */
         kl_buf_clear(&r->out);
         kl_net__respond_json(r, 200);
@@ -241,6 +246,9 @@ static void start(struct kl_net__request *r, enum kl_topic_action operation,
     if (rc != KL_OK) {
         respond_error(r, rc, &err);
         return;
+    }
+    if (operation == KL_TOPIC_DO_CONSUME) {
+        kl_net__login_attach(r->login, &r->topic);
     }
     kl_net__request_hold(r);
     kl_engine_topic(r->loop->engine, &r->topic);

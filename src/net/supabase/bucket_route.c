@@ -314,9 +314,14 @@ static enum kl_rc act_as_creator(struct kl_net__request *r, struct kl_bucket_req
     if (account.id.len == 0 || !kl_user_can_login(&account) || account.role != KL_ROLE_USER) {
         return kl_bucket_fail_missing(false, err);
     }
-    r->session.user = r->session.actor = account.id;
-    r->session.role = r->session.actor_role = KL_ROLE_USER;
-    return kl_user_claims(&account, &r->arena, &r->session.claims, err);
+
+    /* The generation 0 makes the first check of the login read the account again. */
+    struct kl_net__identity creator = {.user = account.id,
+        .grant = {.epoch = account.token_epoch, .role = KL_ROLE_USER},
+        .expires_s = KL_NET__NO_EXPIRY};
+    KL_TRY(kl_user_claims(&account, &r->arena, &creator.claims, err));
+    kl_net__request_log_in(r, &creator, 0);
+    return KL_OK;
 }
 
 static enum kl_rc check_tables(struct kl_net__request *r, struct kl_err *err) {

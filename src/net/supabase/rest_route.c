@@ -173,6 +173,9 @@ static void execute(struct kl_net__request *r) {
     struct rest *state = r->supabase;
     struct kl_rest_translation *t = &state->translation;
     struct kl_exec *x = &r->exec;
+    if (x->rc == KL_OK) { /* the translation may have waited for the query pool */
+        x->rc = kl_net__renew_login(r, &x->err);
+    }
     if (x->rc != KL_OK || t->n_statements == 0) {
         respond(r);
         return;

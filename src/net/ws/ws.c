@@ -12,6 +12,7 @@
  * All code runs in an event loop callback that ends with kl_net__ws_finish_event(), which sends the queued output and
  * destroys a dead connection. Other functions only set `closing` or `dead` and return. */
 #include "net/ws/ws.h"
+#include "live/client.h"
 #include "live/moves.h"
 
 #include <stdlib.h>
@@ -258,6 +259,11 @@ static const struct kl_net__transport_ops transport_ops = {.input = on_input, .w
 
 static void on_frames_ready(void *ctx) {
     struct kl_net__ws *ws = ctx;
+    /* If a change of the user has ended the subscriptions, their errors are sent before the timer checks the login.
+     * The channels of Realtime have their own logins. */
+    if (ws->client && !ws->has_protocol && !ws->closing && kl_live_client_has_subscriptions(ws->client)) {
+        kl_net__ws_recheck(ws);
+    }
     if (ws->client && kl_live_client_has_moved(ws->client)) {
         kl_net__ws_close(ws, 1001, "the user's shard is moving to another group");
     } else if (ws->client && kl_live_client_is_evicted(ws->client)) {

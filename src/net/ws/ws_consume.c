@@ -29,6 +29,8 @@ struct kl_net__consumer {
     struct kl_session session;
     struct kl_topic_request request; /* the CONSUME request, reused for each batch */
     struct kl_buf out;               /* frame into which the CONSUME request writes its messages */
+    struct kl_delivery *deliveries;  /* the messages in `out`; owned */
+    size_t n_deliveries, cap_deliveries;
     bool waiting, begun;
     _Atomic bool cancelled;
     unsigned n_requests;  /* number of requests in progress in the engine, including acknowledgments */
@@ -86,6 +88,7 @@ static void free_if_unused(struct kl_net__consumer *c) {
     kl_engine_topic_release(c->loop->engine, &c->request);
     kl_buf_deinit(&c->out);
     kl_arena_deinit(&c->texts);
+    free(c->deliveries);
     free(c);
 }
 
@@ -172,6 +175,9 @@ static void on_messages(struct kl_topic_request *x) {
     if (ws != NULL && x->count > 0 && kl_net__login_check(c->loop, ws->login, &renewed) != KL_NET__LOGIN_VALID) {
         end_consumer(c); /* ws_timer.c tells the client why its login is no longer valid */
     }
+    if (c->ws == NULL && c->n_deliveries > 0) { /* they were not sent, so their delivery is not counted */
+        kl_engine_topic_return(c->loop->engine, x, c->deliveries, c->n_deliveries);
+    }
     if (c->ws != NULL && x->rc == KL_OK) {
         send_messages(c);
     } else if (x->rc == KL_E_NOT_LEADER || x->rc == KL_E_COMMIT_UNKNOWN || x->rc == KL_E_CLUSTER_UNAVAILABLE) {
@@ -189,11 +195,15 @@ static void on_messages(struct kl_topic_request *x) {
 
 static enum kl_rc put_message(void *ctx, const struct kl_message *m, struct kl_err *err) {
     struct kl_net__consumer *c = ctx;
+    KL_GROW(c->deliveries, c->cap_deliveries, c->n_deliveries + 1);
+    c->deliveries[c->n_deliveries++] = (struct kl_delivery){m->offset, m->partition, m->deliveries};
     return kl_net__put_topic_message(&c->out, c->request.topic, m, err);
 }
 
 static void request_messages(struct kl_net__consumer *c) {
     c->waiting = true;
+    c->n_deliveries = 0;
+    kl_net__login_attach(c->ws->login, &c->request);
     c->request.wait_ms = c->begun ? KL_CONSUME_WAIT_MS : 0;
     kl_buf_init(&c->out, FRAME_MAX);
     kl_msg_put_topic_messages(&c->out, &(struct kl_msg_topic_messages){.id = c->id});

@@ -25,7 +25,7 @@ after(async () => {
 });
 
 interface ConsumeResponse {
-  messages?: { offset: number; key: string }[];
+  messages?: { offset: number; key: string; delivery_count: number }[];
   error?: string;
 }
 async function consume(as: Client, group_id: string, more: object = {}): Promise<ConsumeResponse & { http: number }> {
@@ -68,12 +68,13 @@ test('messages that are too large for one response are delivered separately', as
   assert.deepEqual(keys(await consume(root, 'large')), ['12']);
 });
 
-test('a consumer that loses its role while waiting receives no more messages', {
+test('a consumer that loses its access while waiting receives no more messages', {
   singleGroup: 'topic order',
 }, async () => {
   for (const [name, revoke] of [
     ['bob', "ALTER USER 'bob' SET ROLE 'user'"],
     ['cleo', "DROP USER 'cleo'"],
+    ['dora', "ALTER USER 'dora' SET PASSWORD 'Another-Long-8!'"],
   ] as const) {
     const service = await server.createUser(name, 'service');
     const socket = await Socket.open(service, { path: '/v1/ws?compress=false' });
@@ -83,12 +84,13 @@ test('a consumer that loses its role while waiting receives no more messages', {
     const begun = () => root.value('SELECT count(*) FROM system.topic_groups WHERE group_id = $1', [name]);
     await eventually(async () => assert.equal(await begun(), '1'));
     await root.message(revoke);
-    await ann.ok(`INSERT INTO h.own VALUES (${name === 'bob' ? 20 : 21}, 'secret')`);
+    await ann.ok(`INSERT INTO h.own VALUES (${name.charCodeAt(0)}, 'secret')`);
     const { http, messages } = await polled;
-    assert.deepEqual([http, messages], [403, undefined]);
+    assert.deepEqual([http, messages], [401, undefined]);
     await eventually(() => assert.ok(socket.closed ?? socket.messages.some((m) => m.type === 'error')));
     assert.ok(socket.messages.every((m) => m.type !== 'topic_messages'));
     socket.drop();
-    assert.equal((await consume(root, name)).messages?.length, 1, 'other consumers receive it immediately');
+    const counts = (await consume(root, name)).messages?.map((m) => m.delivery_count);
+    assert.deepEqual(counts, [1], 'another consumer receives its first delivery immediately');
   }
 });

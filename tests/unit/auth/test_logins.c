@@ -147,7 +147,7 @@ static void expired_agent_tokens_are_swept(void **state) {
     assert_true(s.role == KL_ROLE_USER && s.agent->user_role == KL_ROLE_DBA);
     int64_t use_us = world.now_us;
     world.now_us += 7 * 24 * 3600 * SECOND;
-    assert_int_equal(kl_agent_check(tokens, s.agent, NULL), KL_E_TOKEN_EXPIRED);
+    assert_int_equal(kl_agent_check(tokens, s.agent, &world.arena, &s.claims, NULL), KL_E_TOKEN_EXPIRED);
     records_after_a_sweep();
     OK(kl_agent_token_get(world.store, NULL, kl_slice_str(t.agent.id), &world.arena, &now, &world.err));
     assert_int_equal(now.used_us, use_us);

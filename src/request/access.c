@@ -1,0 +1,55 @@
+/* Implements access.h. The protocol checks the login (kl_exec.check_caller), and the user whom a statement acts as is
+ * checked here. */
+#include "request/access.h"
+#include "auth/claims.h"
+#include "modules/users/users.h"
+#include "request/run.h"
+#include "txn/open.h"
+
+/* Checks the caller, and returns the claims with which the statement would be bound now. */
+static enum kl_rc current_claims(
+    struct kl__run *r, const struct kl__stmt *s, struct kl_arena *arena, struct kl_slice *ret) {
+    struct kl_exec *x = r->request;
+    KL_TRY(x->check_caller != NULL ? x->check_caller(x) : KL_OK);
+
+    /* The server's own work has no caller, and a dump continues with the users of its snapshot. */
+    bool is_dump = r->open != NULL && r->open->is_pinned && kl_role_is_admin(x->session.role);
+    if (x->check_caller == NULL || is_dump || !s->is_bound) {
+        *ret = s->session.claims;
+        return KL_OK;
+    }
+
+    /* The pointers also differ if callers act as themselves, which replaces the claims of a token. */
+    struct kl_session now = x->session;
+    if (s->session.user.ptr != now.user.ptr) {
+        KL_TRY(kl_engine_act_as(r->engine, &now, s->session.user, arena, r->err));
+    }
+    *ret = now.claims;
+    return KL_OK;
+}
+
+enum kl_rc kl__run_renew_access(struct kl__run *r) {
+    struct kl__stmt *s = &r->stmts[r->current];
+    struct kl_slice claims;
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    KL_TRY(current_claims(r, s, &arena, &claims));
+    return kl_claims_same(claims, s->session.claims) ? KL_OK : kl__run_bind(r, s, r->engine_loop->cache);
+}
+
+enum kl_rc kl__run_check_access(struct kl__run *r) {
+    if (r->n_stmts == 0) {
+        return r->request->check_caller != NULL ? r->request->check_caller(r->request) : KL_OK;
+    }
+
+    /* A commit can wait for a lock after the last statement. */
+    const struct kl__stmt *s = &r->stmts[KL_MIN(r->current, r->n_stmts - 1)];
+    struct kl_slice claims;
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    KL_TRY(current_claims(r, s, &arena, &claims));
+    if (!kl_claims_same_access(claims, s->session.claims)) {
+        return kl_fail(r->err, KL_E_CONFLICT, "the user's claims changed while the statement was running");
+    }
+    return KL_OK;
+}
