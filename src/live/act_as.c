@@ -4,24 +4,11 @@
  * of the user (auth/changes.h), and checks the changed slots before it handles any task. A change of an account is
  * recorded before its statement returns, so the check precedes the delivery of every later commit. A timer causes the
  * check on an idle hub. A change to the client's own user ends all its subscriptions; see system_live.c. */
-#include "auth/changes.h"
-#include "live/internal.h"
+#include "live/acting.h"
 #include "sql/sql.h"
 #include "storage/writer/state.h"
 
 #define CHECK_MS 500
-
-struct kl_live__acting {
-    struct kl_live__hub *hub;
-    uint64_t generation; /* value of kl_tokens_generation at the latest check */
-    size_t n;            /* number of subscriptions in all slots */
-    struct kl_delayed timer;
-    bool has_timer;
-    struct acting_slot {
-        struct kl_live__sub **subs;
-        size_t n, cap;
-    } slots[KL_USER_SLOTS];
-};
 
 enum kl_rc kl_live__act_as(struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_arena *arena,
     struct kl_session *ret, struct kl_slice *ret_as, struct kl_slice *ret_sql, struct kl_err *err) {
@@ -57,9 +44,10 @@ static void check_sub(struct kl_live__sub *s, int64_t *until_ns) {
     }
 }
 
-void kl_live__acting_check(struct kl_live__hub *h) {
+/* Renews the claims of the subscriptions that act as changed users, and ends those that may no longer do so. */
+static void check_acting(struct kl_live__hub *h) {
     struct kl_live__acting *a = h->acting;
-    if (a == NULL || a->n == 0 || a->generation == kl_tokens_generation(tokens_of(h))) {
+    if (a->n == 0 || a->generation == kl_tokens_generation(tokens_of(h))) {
         return;
     }
 
@@ -94,6 +82,7 @@ void kl_live__acting_add(struct kl_live__sub *s) {
     if (h->acting == NULL) {
         h->acting = kl_xcalloc(1, sizeof(*h->acting));
         h->acting->hub = h;
+        h->check_acting = check_acting;
         h->acting->timer.task.run = on_timer;
     }
 
@@ -106,25 +95,4 @@ void kl_live__acting_add(struct kl_live__sub *s) {
         a->has_timer = true;
         kl_loop_post_later(h->loop, &a->timer, CHECK_MS);
     }
-}
-
-void kl_live__acting_remove(struct kl_live__sub *s) {
-    struct kl_live__acting *a = s->client->hub->acting;
-    struct acting_slot *slot = &a->slots[kl_user_slot(kl_live__sub_as(s))];
-    size_t i = slot->n - 1;
-    while (slot->subs[i] != s) {
-        KL_ASSERT(i > 0);
-        i--;
-    }
-    slot->subs[i] = slot->subs[--slot->n];
-    a->n--;
-    if (slot->n == 0) {
-        free(slot->subs);
-        *slot = (struct acting_slot){0};
-    }
-}
-
-void kl_live__acting_free(struct kl_live__hub *h) {
-    KL_ASSERT(h->acting == NULL || h->acting->n == 0);
-    free(h->acting);
 }

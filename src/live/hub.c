@@ -62,7 +62,9 @@ void kl_live__hub_begin(struct kl_live__hub *h) {
     KL_ASSERT_ON_LOOP(h->loop);
     KL_ASSERT(!h->working);
     h->working = true;
-    kl_live__acting_check(h);
+    if (h->check_acting != NULL) {
+        h->check_acting(h);
+    }
 }
 
 void kl_live__hub_end(struct kl_live__hub *h) {
@@ -182,7 +184,7 @@ void kl_live__hub_free(struct kl_live__hub *h) {
     }
     free(h->to_wake);
     free(h->flush_subs);
-    kl_live__acting_free(h);
+    free(h->acting);
     kl_plan_cache_free(h->plans);
     kl_buf_deinit(&h->text);
     kl_map_deinit(&h->accounts_by_payer);

@@ -547,12 +547,8 @@ void kl_live__syncs_drop(struct kl_live_client *c);
  * strings are borrowed from `c`, `req` and `arena`. */
 enum kl_rc kl_live__act_as(struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_arena *arena,
     struct kl_session *ret, struct kl_slice *ret_as, struct kl_slice *ret_sql, struct kl_err *err);
-/* Adds a subscription that acts as a user to its hub's index, which the next function checks. */
+/* Adds a subscription that acts as a user to its hub's index (acting.h). */
 void kl_live__acting_add(struct kl_live__sub *s);
-/* Renews the claims of the subscriptions that act as changed users, and ends those that may no longer do so. */
-void kl_live__acting_check(struct kl_live__hub *h);
-void kl_live__acting_remove(struct kl_live__sub *s); /* Removes a subscription from that index. */
-void kl_live__acting_free(struct kl_live__hub *h);   /* Frees the index, which must be empty. */
 
 /* ---- subscription groups (group.c) ---- */
 struct kl_live__group {
@@ -785,7 +781,9 @@ struct kl_live__hub {
     struct kl_delayed evict;
     bool evicting; /* the `evict` timer is set */
     struct kl_live__scheduler scheduler;
-    struct kl_live__acting *acting;   /* subscriptions that act as a user (act_as.c); NULL until there is one */
+    struct kl_live__acting *acting; /* subscriptions that act as a user (act_as.c); NULL until there is one */
+    /* checks them before each task; NULL until there is one */
+    void (*check_acting)(struct kl_live__hub *h);
     struct kl_live__sub **flush_subs; /* subscriptions that requested flush events */
     size_t n_flush_subs, cap_flush_subs;
     struct kl_buf text;

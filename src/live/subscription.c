@@ -11,6 +11,7 @@
  * latest change sent. Otherwise it is `cursor`, from which the subscription continues in storage. catch_up.c decides
  * when the state changes. */
 #include "auth/api_key.h"
+#include "live/acting.h"
 #include "live/load.h"
 
 #include <stdlib.h>
