@@ -32,6 +32,7 @@ static struct account_data decode_data(const struct kl_user *u) {
     return d;
 }
 
+/* Encodes `d` into u->auth_data, in the arena. */
 static enum kl_rc store_data(struct kl_user *u, struct account_data d, struct kl_arena *arena, struct kl_err *err) {
     kl_auto_buf members = {0}; /* each begins with a comma */
     if (d.kept_session.len > 0) {

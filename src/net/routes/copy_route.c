@@ -14,6 +14,7 @@ struct copying {
 
 static struct copying *of_feed(struct kl_feed *f) { return KL_CONTAINER_OF(f, struct copying, feed); }
 
+/* Passes a piece of the body to the engine, or an error if the login has ended. */
 static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
     struct copying *c = of_feed(r->exec.feed);
     struct kl_err err = {0};
