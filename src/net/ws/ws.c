@@ -257,6 +257,7 @@ static void on_gone(struct kl_net__transport *w) { destroy(ws_of(w)); }
 
 static const struct kl_net__transport_ops transport_ops = {.input = on_input, .writable = on_writable, .gone = on_gone};
 
+/* Sends the queued output, unless the login has ended or the connection must close. */
 static void on_frames_ready(void *ctx) {
     struct kl_net__ws *ws = ctx;
     /* If a change of the user has ended the subscriptions, their errors are sent before the timer checks the login.
