@@ -107,7 +107,7 @@ static void alter_table(int n, int i) {
     enum kl_rc expected = KL_OK;
     if (!m->exists || (dice != 0 && !m->column[a])) {
         expected = KL_E_NOT_FOUND;
-    } else if ((dice == 0 && m->column[a]) || (dice == 2 && a != b && m->column[b])) {
+    } else if ((dice == 0 && m->column[a]) || (dice == 2 && m->column[b])) {
         expected = KL_E_EXISTS;
     }
     uint32_t version;
@@ -117,7 +117,7 @@ static void alter_table(int n, int i) {
         if (dice == 2) {
             m->column[b] = true;
         }
-        m->version += dice == 2 && a == b ? 0 : 1;
+        m->version++;
         assert_int_equal(version, m->version);
     }
 }
