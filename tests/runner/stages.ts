@@ -13,12 +13,10 @@ const SCENARIOS: Setup = {
   seconds: 30,
 };
 const FUZZ_BUILD: Setup = { command: 'scripts/setup.sh fuzz && scripts/build.sh fuzz', seconds: 480 };
-// The job fresh/debian12 provides the files of the release. Another clone has to build them again.
-const RELEASE: Setup = {
-  command: `scripts/setup.sh test package containers &&
-    { git diff --quiet "$(cat build/dist/.commit)" -- ${CODE.map((path) => `'${path}'`).join(' ')} || make release; }`,
-  seconds: 60,
-};
+// Builds the files of a release, unless the job fresh/debian12 has left those of the current code in this clone.
+const RELEASE = `scripts/setup.sh test package containers &&
+  { git diff --quiet "$(cat build/dist/.commit)" -- ${CODE.map((path) => `'${path}'`).join(' ')} || make release; }`;
+const RELEASE_SECONDS = 1500;
 
 // Matches the source of a test that depends on the seed, the scale or the tier. A false match only keeps a job.
 const VARIATION =
@@ -89,11 +87,11 @@ function fuzzJobs(stage: string, seconds: number): LongJob[] {
 const regressJob = () => script('regress', 'scripts/test-regress.sh', 120, { setup: SCENARIOS });
 
 /** Returns the jobs that need new machines. They test the exact files of a release, so any change invalidates them. */
-function releaseJobs(): LongJob[] {
+function releaseJobs(setupSeconds: number): LongJob[] {
   const options = { alone: true, needsRoot: true, needsSameCode: true };
-  const tested = { ...options, setup: RELEASE };
+  const tested = { ...options, setup: { command: RELEASE, seconds: setupSeconds } };
   return [
-    script('fresh/debian12', 'scripts/test-fresh-machine.sh release', 1200, options),
+    script('fresh/debian12', 'scripts/test-fresh-machine.sh release', RELEASE_SECONDS, options),
     script('packages/programs', 'scripts/test-packages.sh', 420, tested),
     script('packages/pages', 'scripts/test-pages.sh', 300, tested),
     script('fresh/debian13', 'scripts/test-fresh-machine.sh test', 1980, { ...options, count: countSummaryLine }),
@@ -121,7 +119,7 @@ export function longJobs(all: Job[]): LongJob[] {
     ...['asan', 'tsan'].map((name) =>
       script(`sanitize/${name}`, `SANITIZERS=${name} make test-sanitize`, 1800, nested),
     ),
-    ...releaseJobs(),
+    ...releaseJobs(RELEASE_SECONDS),
     script('chart', 'scripts/test-chart.sh', 300, { alone: true, needsRoot: true }),
     ...repeat('cluster', all, /it\/cluster\/|sdk\/cluster_/, { env: 'KL_IT_SCALE=100', alone: true, slowdown: 100 }),
   ];
@@ -148,6 +146,6 @@ export function qualifyingJobs(all: Job[]): LongJob[] {
     ...repeat('qualify/tier', all.filter(hasLongTier), /./, { env: 'KL_IT_LONG=1', slowdown: 2 }),
     ...scenario('tier', 'soak', 'KL_IT_NODES=3', 450),
 
-    ...releaseJobs(),
+    ...releaseJobs(60), // The first of them has just built the files.
   ];
 }
