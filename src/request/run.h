@@ -95,7 +95,9 @@ struct kl__run {
         int64_t statement_us;
         uint32_t table;
         bool found;
-    } probe;                                    /* the last search for other users' rows (migration/backfill.c) */
+        const char *examined; /* the text of the statement to which `only_reads` applies */
+        bool only_reads;
+    } probe; /* the last search for other users' rows, and for a routine's writes (migration/backfill.c) */
     struct kl__backfills *committing_backfills; /* see kl__backfill_prepare_commit; in the arena, or NULL */
     struct kl_request_calls calls;
     /* the settings before the current statement's first attempt (settings.h), if it has begun */

@@ -1,4 +1,6 @@
-/* Implements backfill.h. */
+/* A record names one column that a statement has read. Only the plan shows which columns those are, so a statement
+ * whose triggers or functions may read others has a second record for every column. That record includes a hash of
+ * their definitions, so only a repetition that runs the same code releases it. */
 #include "request/migration/backfill.h"
 
 #include "auth/directory.h"
@@ -9,6 +11,7 @@
 #include "request/migration/backfill_fingerprint.h"
 #include "request/migration/migration.h"
 #include "request/write_reach.h"
+#include "sql/depend/calls.h"
 #include "sql/exec/exec.h"
 #include "sql/exec/notices.h"
 #include "sql/exec/routine.h"
@@ -23,7 +26,6 @@
 #include "storage/writer/replicate.h"
 #include "txn/open.h"
 
-#include <ctype.h>
 #include <stdlib.h>
 
 #define PROBED_ACCOUNTS 1000 /* well within the limit of kl__table_probe_other_users */
@@ -48,45 +50,19 @@ static void add_expression(struct kl__backfills *list, const struct kl_table *t,
     }
 }
 
-static void add_all_columns(struct kl__backfills *list, const struct kl_table *t) {
-    for (size_t i = 0; i < t->n_cols; i++) {
-        add_column(list, t, t->cols[i].id);
-    }
-}
-
-/* Returns true if `text` contains the word in any case, even inside a string. */
-static bool has_word(const char *text, const char *word) {
-    for (const char *at = text; (at = strcasestr(at, word)) != NULL; at++) {
-        unsigned char before = at > text ? (unsigned char)at[-1] : ' ', after = (unsigned char)at[strlen(word)];
-        if (!isalnum(before) && before != '_' && !isalnum(after) && after != '_') {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* A table, and the kinds of its triggers that a statement can fire. */
 struct firing {
     const struct kl_table *table;
     unsigned events;
-    bool is_action; /* the statement reaches the table only through a foreign key */
 };
 
-/* Adds the columns that the functions of those triggers name, and the table itself unless it is the target. */
-static void add_own_triggers(struct kl__backfills *list, const struct kl_cat *cat, struct firing x) {
-    const struct kl_table *t = x.table;
-    for (const struct kl_trigger *trigger = t->triggers; trigger != t->triggers + t->n_triggers; trigger++) {
-        bool fires = trigger->type & x.events && !trigger->is_disabled;
-        const struct kl_function *f = fires ? kl_cat_function(cat, trigger->function, "") : NULL;
-        for (size_t k = 0; f != NULL && k < t->n_cols; k++) {
-            if (has_word(f->definition, t->cols[k].name)) {
-                add_column(list, t, t->cols[k].id);
-            }
-        }
-        if (f != NULL && x.is_action) {
-            add_column(list, t, KL__BACKFILL_TABLE);
+static bool fires_trigger(struct firing x) {
+    for (size_t i = 0; i < x.table->n_triggers; i++) {
+        if (x.table->triggers[i].type & x.events && !x.table->triggers[i].is_disabled) {
+            return true;
         }
     }
+    return false;
 }
 
 /* Returns the events that a foreign key causes in its own table, after these events in the referenced table. */
@@ -98,43 +74,53 @@ static unsigned action_events(const struct kl_key_rules *rules, unsigned events)
     return caused;
 }
 
-/* Adds the sources of the triggers that these events fire in the target of a write, and in the USER tables that its
- * foreign key actions reach. */
-static void add_triggers(
-    struct kl__backfills *list, const struct kl__run *r, const struct kl_plan *p, unsigned events) {
-    kl_auto_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
+/* Returns the trigger events of a write. */
+static unsigned events_of(enum kl_plan_kind kind) {
+    if (kind == KL_PLAN_INSERT) {
+        return KL_TRIGGER_INSERT;
+    }
+    return kind == KL_PLAN_DELETE ? KL_TRIGGER_DELETE : KL_TRIGGER_UPDATE;
+}
+
+/* Returns the events that a write causes in its target. */
+static unsigned target_events(const struct kl_plan *p) {
+    if (p->kind != KL_PLAN_MERGE) {
+        bool is_upsert = p->kind == KL_PLAN_INSERT && p->insert->conflict != NULL && p->insert->conflict->update;
+        return events_of(p->kind) | (is_upsert ? KL_TRIGGER_UPDATE : 0);
+    }
+    unsigned events = 0;
+    for (size_t i = 0; i < p->merge->n_actions; i++) {
+        events |= p->merge->actions[i].does_nothing ? 0 : events_of(p->merge->actions[i].kind);
+    }
+    return events;
+}
+
+/* Returns true if a write fires a trigger in its target, or in a table that its foreign key actions reach. Adds the
+ * USER tables whose existing rows those triggers receive. */
+static bool add_fired_tables(struct kl__backfills *list, const struct kl_cat *cat, const struct kl_plan *p) {
     kl_autofree struct firing *queue = NULL;
     size_t n = 0, cap = 0;
+    bool fires = false;
     KL_GROW(queue, cap, 1);
-    queue[n++] = (struct firing){.table = p->table, .events = events};
+    queue[n++] = (struct firing){.table = p->table, .events = target_events(p)};
     for (size_t i = 0; i < n; i++) {
-        add_own_triggers(list, cat, queue[i]);
-        for (struct kl_referencing x = {0};
-             p->write->fires_triggers && kl_cat_next_referencing(cat, queue[i].table, &x);) {
-            unsigned caused = is_user_table(x.child) ? action_events(&x.key->rules, queue[i].events) : 0;
+        const struct firing on_old_rows = {.table = queue[i].table, .events = queue[i].events & ~KL_TRIGGER_INSERT};
+        fires |= fires_trigger(queue[i]);
+        if (is_user_table(queue[i].table) && fires_trigger(on_old_rows)) {
+            add_column(list, queue[i].table, KL__BACKFILL_TABLE);
+        }
+        for (struct kl_referencing x = {0}; kl_cat_next_referencing(cat, queue[i].table, &x);) {
+            unsigned caused = action_events(&x.key->rules, queue[i].events);
             for (size_t k = 0; k < n; k++) { /* the keys can form a cycle */
                 caused &= queue[k].table->id == x.child->id ? ~queue[k].events : ~0u;
             }
             if (caused != 0) {
                 KL_GROW(queue, cap, n + 1);
-                queue[n++] = (struct firing){.table = x.child, .events = caused, .is_action = true};
+                queue[n++] = (struct firing){.table = x.child, .events = caused};
             }
         }
     }
-}
-
-/* Returns the trigger events of a write that pass an existing row. */
-static unsigned events_of(const struct kl_plan *p) {
-    unsigned events = 0;
-    for (size_t i = 0; p->kind == KL_PLAN_MERGE && i < p->merge->n_actions; i++) {
-        const struct kl_merge_action *a = &p->merge->actions[i];
-        if (a->is_matched && !a->does_nothing) {
-            events |= a->kind == KL_PLAN_DELETE ? KL_TRIGGER_DELETE : KL_TRIGGER_UPDATE;
-        }
-    }
-    bool is_upsert = p->kind == KL_PLAN_INSERT && p->insert->conflict != NULL && p->insert->conflict->update;
-    return events | (p->kind == KL_PLAN_UPDATE || is_upsert ? KL_TRIGGER_UPDATE : 0) |
-           (p->kind == KL_PLAN_DELETE ? KL_TRIGGER_DELETE : 0);
+    return fires;
 }
 
 /* Removes the entries of one column, starting at position `from`. */
@@ -207,9 +193,8 @@ static void add_target(struct kl__backfills *list, const struct kl_plan *p) {
     }
 }
 
-/* Lists the USER tables and their columns that a write or an export in statement `s` reads. Entries can repeat. */
-static void list_sources(
-    const struct kl__run *r, const struct kl__stmt *s, const struct kl_plan *p, struct kl__backfills *list) {
+/* Lists the USER tables that the plan of a write or an export reads, and their columns. Entries can repeat. */
+static void list_read_columns(const struct kl_plan *p, struct kl__backfills *list) {
     if (!kl_plan_is_dml(p)) {
         bool stays = p->kind == KL_PLAN_CREATE_TABLE_AS && p->query->table != NULL &&
                      kl_slice_eq_str(p->create->ns, p->query->table->ns);
@@ -219,23 +204,55 @@ static void list_sources(
     } else if (p->kind != KL_PLAN_INSERT && is_user_table(p->table)) {
         add_target(list, p);
     }
-
     if (p->kind == KL_PLAN_INSERT && is_user_table(p->table)) {
+        size_t n = list->n;
         add_conflict(list, p->table, p->insert->conflict);
-    } else if (p->kind == KL_PLAN_UPDATE && is_user_table(p->table) && list->n > 0) {
-        if ((p->uses | (p->write->query != NULL ? p->write->query->uses : 0)) & KL_USES_STATEMENTS) {
-            add_all_columns(list, p->table); /* a function can read any of them */
+        if (list->n > n) {
+            add_column(list, p->table, KL__BACKFILL_TABLE);
         }
     }
-    if (kl_plan_is_dml(p) && is_user_table(p->table) && list->n > 0 && events_of(p) != 0) {
-        add_triggers(list, r, p, events_of(p));
+}
+
+/* Adds the entries that protect the columns from the triggers and functions of a plan, whose own entries are listed. */
+static void add_code(
+    struct kl__backfills *list, const struct kl__run *r, const struct kl__stmt *s, const struct kl_plan *p) {
+    kl_auto_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
+    bool fires = kl_plan_is_dml(p) && p->write->fires_triggers && add_fired_tables(list, cat, p);
+    bool runs_statements = (p->kind == KL_PLAN_CREATE_TABLE_AS ? p->query : p)->uses & KL_USES_STATEMENTS;
+
+    /* For a statement of a routine, only the text of the client's statement is available, which reaches more code. */
+    bool has_text = runs_statements || (s->is_bound && s->bound.plan == p);
+    uint64_t code = kl__backfill_code(cat, has_text ? s->inner : KL_S(""), fires ? p->table : NULL);
+    if (code == 0) {
+        return;
     }
 
-    if (list->n > 0) {
-        uint64_t fingerprint = kl__backfill_fingerprint(s, p);
-        for (size_t i = 0; i < list->n; i++) {
-            list->items[i].fingerprint = fingerprint;
+    /* A function without statements reads only its arguments. For a whole row, the plan lists every column. */
+    bool reads_any = fires || runs_statements;
+    for (size_t i = 0, n = list->n; i < n; i++) {
+        const struct kl__backfill entry = list->items[i];
+        const struct kl_table *t = reads_any ? kl_cat_table_by_id(cat, entry.table) : NULL;
+        bool is_column = entry.column < KL__BACKFILL_LOST;
+        for (size_t k = 0; t != NULL && !is_column && k < t->n_cols; k++) {
+            add_column(list, t, code | t->cols[k].id);
         }
+        if (is_column) {
+            kl__backfills_add(list, (struct kl__backfill){.table = entry.table, .column = code | entry.column});
+        }
+    }
+}
+
+/* Lists the records of a write or an export that statement `s` runs. Entries can repeat. */
+static void list_sources(
+    const struct kl__run *r, const struct kl__stmt *s, const struct kl_plan *p, struct kl__backfills *list) {
+    list_read_columns(p, list);
+    if (list->n == 0) {
+        return;
+    }
+    add_code(list, r, s, p);
+    uint64_t fingerprint = kl__backfill_fingerprint(s, p);
+    for (size_t i = 0; i < list->n; i++) {
+        list->items[i].fingerprint = fingerprint;
     }
 }
 
@@ -271,7 +288,7 @@ bool kl__backfill_may_be_partial(const struct kl__run *r, const struct kl_plan *
         return false;
     }
     AUTO_BACKFILLS list = {0};
-    list_sources(r, &r->stmts[r->current], p, &list);
+    list_read_columns(p, &list);
     return list.n > 0 && !kl__has_chosen_users(&r->stmts[r->current].session);
 }
 
@@ -311,10 +328,7 @@ static void add_notice(struct kl__run *r, const struct kl_table *t) {
 
 /* Stores the sources in whose tables other users have rows, and raises their notices. */
 static enum kl_rc store_partial(struct kl__run *r, struct kl__backfills sources, struct kl_err *err) {
-    if (!kl__run_may_wait(r)) {
-        return KL_E_NEEDS_POOL;
-    }
-
+    KL_ASSERT(kl__run_may_wait(r));
     AUTO_BACKFILLS partial = {0};
     struct kl_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
     for (size_t i = 0; i < sources.n; i++) {
@@ -332,6 +346,9 @@ enum kl_rc kl__backfill_note(struct kl__run *r, const struct kl_plan *p, struct 
     if (!kl__backfill_may_be_partial(r, p)) {
         return KL_OK;
     }
+    if (!kl__run_may_wait(r)) {
+        return KL_E_NEEDS_POOL;
+    }
     AUTO_BACKFILLS sources = {0};
     list_sources(r, &r->stmts[r->current], p, &sources);
     return store_partial(r, sources, err);
@@ -348,47 +365,19 @@ enum kl_rc kl__backfill_check_migration(struct kl__run *r, const struct kl__stmt
     return rc;
 }
 
-/* Returns true if the routine or the current statement may store what the routine reads. */
-static bool may_store(const struct kl__run *r, const struct kl_routine *routine) {
-    static const char *const verbs[] = {"insert", "update", "merge", "call"};
-    for (const struct kl_instruction *in = routine->first; in != NULL; in = in->next) {
-        for (size_t i = 0; in->sql != NULL && i < KL_LEN(verbs); i++) {
-            if (in->is_dynamic || has_word(in->sql, verbs[i])) {
-                return true;
-            }
-        }
-    }
+/* Returns true if the client's statement may store what its routines read. The request remembers the result, because
+ * they can run many queries. */
+static bool may_store(struct kl__run *r) {
     const struct kl__stmt *s = &r->stmts[r->current];
-    return s->is_bound && kl_plan_is_write(s->bound.plan);
-}
-
-/* Returns true if the routine assigns the column, and otherwise names it only before IS, as in a test for NULL. */
-static bool only_assigns(const struct kl_routine *routine, const struct kl_column *c) {
-    for (const struct kl_variable *v = routine->variables; v < routine->variables + routine->n_variables; v++) {
-        if (v->source == KL_VARIABLE_FIELD && has_word(v->column.name, c->name)) {
-            return false; /* the statements refer to a record's field as a parameter */
-        }
+    if (r->do_block != NULL || !s->is_bound || kl_plan_is_write(s->bound.plan)) {
+        return true;
     }
-
-    bool assigns = false;
-    for (const struct kl_instruction *in = routine->first; in != NULL; in = in->next) {
-        struct kl_lexer lexer;
-        struct kl_tok previous = {0}, t, next;
-        kl_sql__scan_init(&lexer, kl_slice_str(in->sql != NULL ? in->sql : ""));
-        for (kl_sql__scan(&lexer, &t); t.kind != KL_TOK_END && t.kind != KL_TOK_BAD; previous = t, t = next) {
-            kl_sql__scan(&lexer, &next);
-            bool is_name = t.kind == KL_TOK_WORD || t.kind == KL_TOK_IDENT;
-            if (!is_name || !kl_slice_ieq_str(kl_sql__tok_body(&t), c->name) || kl_slice_ieq_str(next.text, "is")) {
-                continue;
-            }
-            if (!kl_slice_eq_str(next.text, "=") ||
-                (previous.punct != ',' && !kl_slice_ieq_str(previous.text, "set"))) {
-                return false;
-            }
-            assigns = true;
-        }
+    if (r->probe.examined != s->inner.ptr) {
+        kl_auto_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
+        r->probe.examined = s->inner.ptr;
+        r->probe.only_reads = kl_statement_only_reads(cat, s->inner);
     }
-    return assigns;
+    return !r->probe.only_reads;
 }
 
 /* Returns true if the current statement is an ordinary write of the caller's own rows, whose triggers are meant to see
@@ -410,12 +399,19 @@ enum kl_rc kl__backfill_note_query(
     AUTO_BACKFILLS sources = {0};
     const struct kl_table *t;
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        bool is_partial =
-            is_user_table(t) && may_store(r, routine) && !kl__has_chosen_users(&r->stmts[r->current].session);
-        for (size_t k = 0; is_partial && k < t->n_cols; k++) {
+        if (!is_user_table(t) || kl__has_chosen_users(&r->stmts[r->current].session) || !may_store(r)) {
+            continue;
+        }
+        if (!kl__run_may_wait(r)) {
+            return KL_E_NEEDS_POOL;
+        }
+        kl_auto_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
+        bool is_target[KL_ROW_MAX_COLS];
+        kl_routine_find_targets(cat, routine, t, is_target);
+        for (size_t k = 0; k < t->n_cols; k++) {
             add_column(&sources, t, t->cols[k].id);
             sources.items[sources.n - 1].fingerprint =
-                only_assigns(routine, &t->cols[k]) ? KL__BACKFILL_ROUTINE_TARGET : KL__BACKFILL_ANY_TARGET;
+                is_target[k] ? KL__BACKFILL_ROUTINE_TARGET : KL__BACKFILL_ANY_TARGET;
         }
     }
     return sources.n > 0 ? store_partial(r, sources, err) : KL_OK;
@@ -563,6 +559,11 @@ enum kl_rc kl__backfill_end(struct kl__run *r, struct kl_err *err) {
 
 /* ---- drops ---- */
 
+/* Returns true if `column`, the field of a record, names column c. */
+static bool names_column(uint64_t column, const struct kl_column *c) {
+    return column < KL__BACKFILL_LOST && (column & ~KL__BACKFILL_CODE_MASK) == c->id;
+}
+
 /* Returns true if the statement drops or overwrites a column, other than with its table. */
 static bool drops_column(const struct kl_plan *p, const struct kl_table *t, const struct kl_column *c) {
     const struct kl_user_type *type = kl_column_user_type(c);
@@ -586,7 +587,7 @@ static bool drops_source(const struct kl_plan *p, const struct kl_table *t, uint
         return p->table->id == t->id;
     }
     for (size_t i = 0; i < t->n_cols; i++) {
-        if ((t->cols[i].id == column || column == KL__BACKFILL_LOST) && drops_column(p, t, &t->cols[i])) {
+        if ((names_column(column, &t->cols[i]) || column == KL__BACKFILL_LOST) && drops_column(p, t, &t->cols[i])) {
             return true;
         }
     }
@@ -633,9 +634,8 @@ static enum kl_rc reject_drop(
         kl_err_hint(err, "Wait until system.jobs shows its job as completed.");
     } else {
         kl_err_hint(err,
-            "Repeat that backfill as EXECUTE AS ALL USERS (...), with the same conditions or none. To drop the data "
-            "anyway, first "
-            "run ALTER TABLE %s DISMISS BACKFILL.",
+            "Repeat that backfill as EXECUTE AS ALL USERS (...), unchanged or without conditions, and with the same "
+            "triggers and functions. To drop the data anyway, first run ALTER TABLE %s DISMISS BACKFILL.",
             t->qualified.ptr);
     }
     return KL_E_UNSUPPORTED; /* no exception handler catches this code */
@@ -704,7 +704,7 @@ static bool overwrites_source(const struct kl_plan *p, const struct kl__backfill
         return false;
     }
     for (size_t i = 0; i < p->table->n_cols; i++) {
-        if (p->table->cols[i].id == b->column) {
+        if (names_column(b->column, &p->table->cols[i])) {
             return kl__plan_assigns(p, i);
         }
     }

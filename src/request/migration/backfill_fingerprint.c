@@ -1,6 +1,9 @@
-/* Implements backfill_fingerprint.h. It hashes names, because a restore or a repeated CREATE TABLE assigns new ids. */
+/* Only a plan of a known simple form counts as unconditional. Any other is identified by its whole text. Targets are
+ * hashed by name, because a restore or a repeated CREATE TABLE assigns new ids. */
 #include "request/migration/backfill_fingerprint.h"
 
+#include "base/random.h"
+#include "sql/depend/calls.h"
 #include "sql/exec/exec.h"
 #include "sql/expr/node.h"
 #include "sql/plan/merge.h"
@@ -40,6 +43,17 @@ uint64_t kl__backfill_target(const struct kl_plan *p) {
 
 uint64_t kl__backfill_column_target(const struct kl_table *t, const struct kl_column *c) {
     return to_target(hash_text(0, t->qualified, false) + hash_text(0, kl_slice_str(c->name), false));
+}
+
+uint64_t kl__backfill_code(const struct kl_cat *cat, struct kl_slice sql, const struct kl_table *fired) {
+    kl_auto_buf code = {0};
+    kl_statement_code(cat, sql, fired, &code);
+    if (code.len == 0 && !code.failed) {
+        return 0;
+    }
+    /* Without memory, no repetition may match. */
+    uint64_t hash = code.failed ? kl_random_u64() : hash_text(0, kl_buf_view(&code), false);
+    return (hash & KL__BACKFILL_CODE_MASK) | 1ULL << 32;
 }
 
 static bool contains(const uint16_t *cols, size_t n, size_t col) {
@@ -100,10 +114,11 @@ static bool skips_no_values(const struct kl_plan *p, const struct kl_expr *e) {
     return holds && e->op == KL_EXPR_IS_NOT_NULL;
 }
 
-/* Returns true if a node may discard an argument. The functions without `params` include COALESCE, NULLIF, GREATEST
+/* Returns true if a node may discard an argument or a row. The functions without `params` include COALESCE, NULLIF, GREATEST
  * and those that users define. */
 static bool is_choice(const struct kl_expr *e) {
-    return e->kind == KL_EXPR_KIND_CASE || (e->kind == KL_EXPR_KIND_CAST && e->op == KL_EXPR_CAST_TRY) ||
+    return e->kind == KL_EXPR_KIND_CASE || e->kind == KL_EXPR_KIND_QUERY ||
+           (e->kind == KL_EXPR_KIND_CAST && e->op == KL_EXPR_CAST_TRY) ||
            (e->kind == KL_EXPR_KIND_CALL && e->flags & KL_EXPR_ROW && e->func->params == NULL);
 }
 
@@ -126,44 +141,44 @@ static bool has_conditional_assignment(const struct kl_plan_dml *dml) {
     return false;
 }
 
-/* Returns true if a query has a filter or a conditional output, which may be that of a view. */
-static bool has_filter(const struct kl_plan *query) {
-    bool has = !is_true(query->select->filter);
-    for (size_t i = 0; !has && i < query->n_steps; i++) {
-        has = !is_true(query->steps[i]->on) || !is_true(query->steps[i]->filter);
+/* Returns true if a query returns one row for each row of one table, and discards none of the values that it reads. */
+static bool is_plain_scan(const struct kl_plan *query) {
+    const struct kl_select *s = query->select;
+    bool is = query->table != NULL && query->access.pk == NULL && is_true(s->filter) && s->limit == NULL &&
+              s->offset == NULL && s->n_aggs == 0 && s->stages == NULL;
+    for (size_t i = 0; is && i < s->n_output; i++) {
+        is = !has_choice_or_slot(s->output[i], UINT_MAX);
     }
-    for (size_t i = 0; !has && i < query->select->n_output; i++) {
-        has = has_choice_or_slot(query->select->output[i], UINT_MAX);
-    }
-    return has;
+    return is;
 }
 
-static bool begins_condition(const struct kl_tok *t, struct kl_lexer rest) {
-    static const char *const words[] = {"where", "join", "using", "having", "limit", "offset", "fetch", "except",
-        "intersect", "tablesample", "case", "coalesce", "nullif", "greatest", "least", "try_cast", "conflict",
-        "distinct", "group", "filter"};
-    for (size_t i = 0; t->kind == KL_TOK_WORD && i < KL_LEN(words); i++) {
-        if (kl_slice_ieq_str(t->text, words[i])) {
-            struct kl_tok next;
-            kl_sql__scan(&rest, &next);
-            return !kl_slice_ieq_str(t->text, "where") || !kl_slice_ieq_str(next.text, "true");
-        }
+/* Returns true if a write or an export uses its sources in every row. */
+static bool covers_every_row(const struct kl_plan *p) {
+    if (p->kind == KL_PLAN_SELECT) {
+        return is_plain_scan(p);
     }
-    return false;
+    if (p->kind == KL_PLAN_INSERT) {
+        return p->insert->conflict == NULL && p->write->query != NULL && is_plain_scan(p->write->query);
+    }
+    return p->kind != KL_PLAN_MERGE && p->write->query == NULL && p->access.pk == NULL &&
+           !has_conditional_assignment(p->dml) && skips_no_values(p, p->dml->filter);
 }
 
-/* Hashes the statement and its parameters, either as a whole or from its first condition. Returns 0 if it has none. */
-static uint64_t hash_statement(const struct kl__stmt *s, bool is_whole) {
-    uint64_t hash = is_whole;
+/* Hashes the tokens of a statement and its parameters. A repetition over HTTP may add WHERE true, which is omitted. */
+static uint64_t hash_statement(const struct kl__stmt *s) {
+    uint64_t hash = 1, before_where = 0;
     bool has_params = false;
     struct kl_lexer lexer;
     struct kl_tok t;
     kl_sql__scan_init(&lexer, s->inner);
     for (kl_sql__scan(&lexer, &t); t.kind != KL_TOK_END && t.kind != KL_TOK_BAD; kl_sql__scan(&lexer, &t)) {
-        if (t.kind == KL_TOK_WORD && kl_slice_ieq_str(t.text, "where") && !begins_condition(&t, lexer)) {
-            kl_sql__scan(&lexer, &t); /* a repetition may add WHERE true */
-        } else if (t.punct != ';' && (hash != 0 || begins_condition(&t, lexer))) {
-            hash = hash_text(hash, t.text, t.kind == KL_TOK_WORD);
+        bool is_word = t.kind == KL_TOK_WORD;
+        if (before_where != 0 && is_word && kl_slice_ieq_str(t.text, "true")) {
+            hash = before_where;
+            before_where = 0;
+        } else if (t.punct != ';') {
+            before_where = is_word && kl_slice_ieq_str(t.text, "where") ? hash : 0;
+            hash = hash_text(hash, t.text, is_word);
             has_params |= t.kind == KL_TOK_PARAM;
         }
     }
@@ -178,20 +193,8 @@ static uint64_t hash_statement(const struct kl__stmt *s, bool is_whole) {
 
 uint64_t kl__backfill_fingerprint(const struct kl__stmt *s, const struct kl_plan *p) {
     uint64_t target = kl__backfill_target(p);
-    const struct kl_plan *query = p->kind == KL_PLAN_SELECT ? p : NULL;
-    if (query == NULL) {
-        query = kl_plan_is_dml(p) ? p->write->query : p->query;
-    }
-    bool is_simple = query == NULL && p->kind != KL_PLAN_INSERT;
-    bool is_conditional = is_simple && has_conditional_assignment(p->dml);
-    if (target == KL__BACKFILL_ANY_TARGET ||
-        (is_simple && !is_conditional && p->access.pk == NULL && skips_no_values(p, p->dml->filter))) {
+    if (target == KL__BACKFILL_ANY_TARGET || covers_every_row(p)) {
         return target;
     }
-
-    uint64_t hash = hash_statement(s, is_conditional);
-    if (hash == 0 && (query == NULL || has_filter(query))) {
-        hash = hash_statement(s, true);
-    }
-    return hash != 0 ? target | ((uint32_t)hash & ~KL__BACKFILL_UNCOMMITTED) | 1 : target;
+    return target | ((uint32_t)hash_statement(s) & ~KL__BACKFILL_UNCOMMITTED) | 1;
 }

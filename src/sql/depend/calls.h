@@ -1,4 +1,5 @@
-/* Examines the code that a stored function can reach through calls and views, without running it. Any thread. */
+/* Examines the code that a statement or function can reach through calls, views and triggers, without
+ * running it. Any thread. */
 #ifndef KL_SQL_DEPEND_CALLS_H
 #define KL_SQL_DEPEND_CALLS_H
 
@@ -6,6 +7,18 @@
 
 /* Returns true if the function certainly neither writes nor locks rows, whatever its arguments and the data are. */
 bool kl_function_only_reads(const struct kl_cat *cat, const char *ns, const struct kl_function *f);
+/* Returns the same for the text of a statement. */
+bool kl_statement_only_reads(const struct kl_cat *cat, struct kl_slice sql);
+
+/* Appends the definitions of the functions and triggers that a statement can run, in an order that depends only on
+ * them. `sql` may be empty, and `fired` is its target if that fires triggers, or NULL. If the statement can run dynamic
+ * SQL, these are all definitions of the catalog. */
+void kl_statement_code(const struct kl_cat *cat, struct kl_slice sql, const struct kl_table *fired, struct kl_buf *out);
+
+struct kl_routine;
+/* Sets ret[i] to true if the routine assigns column i of `t` with UPDATE, and otherwise only tests it for NULL. */
+void kl_routine_find_targets(
+    const struct kl_cat *cat, const struct kl_routine *routine, const struct kl_table *t, bool *ret);
 
 /* Receives the qualifier as written, which may be empty, and the name. An error ends the search. */
 typedef enum kl_rc kl_missing_call_fn(void *ctx, struct kl_slice ns, struct kl_slice name);

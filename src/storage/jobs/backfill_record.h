@@ -13,8 +13,11 @@
 #define KL__BACKFILL_EXPORTED (UINT64_MAX - 1) /* instead of a column: it copies them out of the namespace */
 #define KL__BACKFILL_LOST (UINT64_MAX - 2)     /* instead of a column: a group may have lost records of the table */
 
-/* The upper half of a fingerprint identifies the statement's target. The lower half is a hash of its conditions, or 0
- * if it covers every row. */
+/* These bits of a column hash the triggers and functions that may read it. They are 0 if the statement itself does. */
+#define KL__BACKFILL_CODE_MASK ((uint64_t)INT32_MAX << 32)
+
+/* The upper half of a fingerprint identifies the statement's target. The lower half is a hash of the statement, or 0
+ * if it has no conditions and so covers every row. */
 #define KL__BACKFILL_TARGET_MASK (UINT64_MAX << 32)
 #define KL__BACKFILL_UNCOMMITTED 2ULL /* a flag in the lower half: the statement over all users has not committed */
 #define KL__BACKFILL_ANY_TARGET (1ULL << 32) /* the fingerprint of a query whose rows go to an unknown or new table */

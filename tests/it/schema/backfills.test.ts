@@ -142,6 +142,38 @@ for (const script of [
     'MERGE INTO t USING (SELECT 1) s ON true WHEN MATCHED THEN UPDATE SET unused = NULL',
     'INSERT INTO t SELECT id FROM t ON CONFLICT (id) DO UPDATE SET unused = NULL',
   ].map((write) => [keepFunction, keepTrigger, write, `DROP TRIGGER keep ON t /* ${write} */`]),
+  [
+    'CREATE FUNCTION old_in(r t) RETURNS text IMMUTABLE LANGUAGE sql AS $$ SELECT r.old $$',
+    'CREATE FUNCTION helped() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.fresh = old_in(NEW); RETURN NEW; END $$',
+    'CREATE TRIGGER helped BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION helped()',
+    'UPDATE t SET unused = unused',
+    'DROP TRIGGER helped ON t',
+    'DROP FUNCTION helped, old_in',
+  ],
+  ...['UPDATE t SET fresh = whole(t)', 'INSERT INTO copies SELECT whole(t) FROM t'].flatMap((write) =>
+    ['sql AS $$ SELECT r.old $$', 'plpgsql AS $$ BEGIN LOOP RETURN r.old; END LOOP; END $$'].map((body) => [
+      `CREATE FUNCTION whole(r t) RETURNS text IMMUTABLE LANGUAGE ${body}`,
+      write,
+      `DROP FUNCTION whole /* ${write} ${body.split(' ')[0]} */`,
+    ]),
+  ),
+  [
+    'CREATE FUNCTION by_key(k int) RETURNS text LANGUAGE plpgsql AS $$ BEGIN PERFORM 1; RETURN (SELECT old FROM t WHERE id = k); END $$',
+    'INSERT INTO copies SELECT by_key(id) FROM t',
+  ],
+  [
+    'CREATE USER TABLE ids (id INT)',
+    `CREATE FUNCTION look_up() RETURNS trigger LANGUAGE plpgsql
+      AS $$ DECLARE s text; BEGIN SELECT old INTO s FROM t WHERE id = NEW.id; INSERT INTO copies VALUES (s); RETURN NULL; END $$`,
+    'CREATE TRIGGER look_up AFTER INSERT ON ids FOR EACH ROW EXECUTE FUNCTION look_up()',
+    'INSERT INTO ids SELECT id FROM t',
+  ],
+  [
+    'CREATE FUNCTION save(s text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN INSERT INTO copies VALUES (s); END $$',
+    `CREATE FUNCTION save_all() RETURNS void LANGUAGE plpgsql
+      AS $$ DECLARE r record; BEGIN FOR r IN SELECT old FROM t LOOP PERFORM save(r.old); END LOOP; END $$`,
+    'SELECT save_all()',
+  ],
   ['CREATE TEMP TABLE saved AS SELECT * FROM t'],
   ['SELECT * INTO rejected FROM t'],
   [fill, "EXECUTE AS ALL USERS (UPDATE t SET fresh = '' WHERE fresh IS NULL)"],
@@ -191,6 +223,63 @@ test('the source is protected after a foreign key action has fired its trigger',
   for (const sql of script) await db.rows(sql);
   for (const sql of [drop, 'DROP TABLE t']) await isBlocked(sql);
   await root.all('ALTER TABLE t DROP CONSTRAINT parent; ALTER TABLE parents DISMISS BACKFILL; DROP TABLE parents');
+});
+
+test('a repetition releases the sources of a trigger only if it runs the same code', async () => {
+  const helper = (value: string) =>
+    `CREATE OR REPLACE FUNCTION text_of(r jsonb) RETURNS text IMMUTABLE LANGUAGE sql AS $$ SELECT ${value} $$`;
+  const original = helper("r ->> 'old'");
+  const touch = 'UPDATE t SET id = id WHERE true';
+  await setUp();
+  await db.rows(`${original}; CREATE FUNCTION convert() RETURNS trigger LANGUAGE plpgsql
+      AS $$ BEGIN NEW.fresh = text_of(to_jsonb(NEW)); RETURN NEW; END $$;
+    CREATE TRIGGER convert BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION convert()`);
+  await root.ok(touch);
+
+  for (const [change, restore] of [
+    [helper('NULL'), original],
+    ['ALTER TABLE t DISABLE TRIGGER convert', 'ALTER TABLE t ENABLE TRIGGER convert'],
+  ]) {
+    for (const sql of [change, `EXECUTE AS ALL USERS (${touch})`, restore]) await root.ok(sql);
+    await isBlocked();
+  }
+  assert.match((await isBlocked()).hint ?? '', /EXECUTE AS ALL USERS.*DISMISS BACKFILL/);
+
+  await root.ok("CREATE FUNCTION unrelated() RETURNS int LANGUAGE sql AS 'SELECT 1'");
+  await root.ok(`EXECUTE AS ALL USERS (${touch})`);
+  await root.all(`DROP TRIGGER convert ON t; ${drop}`);
+  assert.equal(await ann.value('SELECT fresh FROM t'), 'text');
+});
+
+test('a trigger does not let a repetition release a column that it no longer copies', async () => {
+  await setUp();
+  await db.rows(`${keepFunction}; ${keepTrigger}`);
+  await root.ok(fill);
+  await root.all(`${fillAll.replace('= old', "= ''")}; DROP TRIGGER keep ON t`);
+  await isBlocked();
+});
+
+test('a function of some columns protects only those', async () => {
+  await setUp();
+  await db.rows(
+    'CREATE FUNCTION loud(s text) RETURNS text LANGUAGE plpgsql AS $$ BEGIN LOOP RETURN upper(s); END LOOP; END $$',
+  );
+  const convert = fill.replace('= old', '= loud(old)');
+  await root.ok(convert);
+  await root.ok('ALTER TABLE t DROP unused');
+  await isBlocked();
+  await root.ok(`EXECUTE AS ALL USERS (${convert})`);
+  await root.ok(drop);
+});
+
+test("a loop's helper may read the column that the loop assigns", async () => {
+  await setUp();
+  await db.rows(
+    `CREATE FUNCTION archive(r jsonb) RETURNS void LANGUAGE sql AS $$ INSERT INTO copies VALUES (r ->> 'old') $$`,
+  );
+  await db.rows(`DO $$ DECLARE r record; BEGIN FOR r IN SELECT * FROM t LOOP
+    PERFORM archive(to_jsonb(r)); UPDATE t SET old = NULL WHERE id = r.id; END LOOP; END $$`);
+  await isBlocked('EXECUTE AS ALL USERS (UPDATE t SET old = fresh WHERE true)');
 });
 
 test('a repetition needs the same condition, or none', async () => {
