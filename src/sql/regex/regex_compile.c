@@ -94,6 +94,20 @@ static void compile_repeat(struct compiler *m, uint32_t node, bool record) {
     }
 }
 
+/* Returns an upper bound for the number of characters that the instructions from `start` on can match, or
+ * KL_REGEX_NO_MAX if they contain a loop. */
+static uint32_t max_length(const struct kl_regex *re, uint32_t start) {
+    uint32_t n = 0;
+    for (uint32_t pc = start; pc < re->n_instrs; pc++) {
+        const struct kl_regex__instr *in = &re->instrs[pc];
+        if ((in->op == KL_REGEX__OP_SPLIT || in->op == KL_REGEX__OP_JUMP) && in->a <= pc) {
+            return KL_REGEX_NO_MAX;
+        }
+        n += in->op == KL_REGEX__OP_SET;
+    }
+    return n;
+}
+
 /* Emits the instructions for a node and its subtree. If `record` is set, each node stores the instruction range of this
  * copy, which is later run to locate capture groups. */
 static void compile_node(struct compiler *m, uint32_t node, bool record) {
@@ -114,6 +128,7 @@ static void compile_node(struct compiler *m, uint32_t node, bool record) {
     case KL_REGEX__RE_LOOK:
         look = emit(m, KL_REGEX__OP_LOOK, saved.arg, 0);
         compile_node(m, saved.child, false);
+        re->instrs[look].a = max_length(re, look + 1);
         re->instrs[look].b = next_pc(m);
         break;
     case KL_REGEX__RE_GROUP:

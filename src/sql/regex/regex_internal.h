@@ -55,7 +55,8 @@ enum kl_regex__op { KL_REGEX__OP_SET, KL_REGEX__OP_SPLIT, KL_REGEX__OP_JUMP, KL_
 struct kl_regex__instr {
     uint8_t op, arg;
     /* Operands. SET: `a` is the index of the set. SPLIT: `a` and `b` are the two targets. JUMP: `a` is the target.
-     * LOOK: the subexpression starts at the next instruction and ends at `b`. */
+     * LOOK: the subexpression starts at the next instruction and ends at `b`. It matches at most `a` characters, or
+     * `a` is KL_REGEX_NO_MAX. */
     uint32_t a, b;
 };
 

@@ -126,13 +126,20 @@ static bool assertion_holds(const struct matcher *m, unsigned assertion, size_t 
 
 static void run_automaton(struct run *r);
 
+/* Returns true if the lookaround at `pc` holds at byte offset `at`. A lookbehind starts at the earliest offset from
+ * which it can match. */
 static bool lookaround_holds(struct matcher *m, uint32_t pc, size_t at) {
     const struct kl_regex__instr *in = &m->re->instrs[pc];
     bool behind = in->arg & KL_REGEX__LOOK_BEHIND;
+    size_t from = behind && in->a == KL_REGEX_NO_MAX ? 0 : at;
+    for (uint32_t n = 0; behind && from > 0 && n < in->a; n++) {
+        from = char_before(m->text, from);
+    }
+
     struct run r = {.m = m,
         .pc = pc + 1,
         .end = in->b,
-        .from = behind ? 0 : at,
+        .from = from,
         .min_end = behind ? at : 0,
         .max_end = behind ? at : m->text.len,
         .unanchored = behind,
