@@ -10,13 +10,17 @@
  * - the server is low on memory, and its user holds the most idle memory.
  *
  * A full socket becomes writable only after a large part of its buffer has drained, so the progress of a slow client
- * shows only in its acknowledgments. Output that fits into the kernel's buffers is not watched. */
+ * shows only in its acknowledgments. Output that fits into the kernel's buffers is not watched.
+ *
+ * A proxy can acknowledge megabytes at once, and then nothing while its client reads them. A client that sends pings
+ * checks for itself that it receives data, so the second rule assumes that it reads for BUFFERED_MS longer. */
 #include "net/core/internal.h"
 
 #include <poll.h>
 #include <sys/socket.h>
 
 #define WATCH_MS 250
+#define BUFFERED_MS 55000
 #define WATCH_BATCH 64
 #define STOP_GRACE_NS 10000000000LL /* requests that still run this long after the shutdown began are canceled */
 
@@ -97,8 +101,10 @@ static void disconnect_stalled(struct kl_net__loop *l, int64_t now_ms) {
         }
 
         const struct kl_slice payer = reader->ops->payer(reader);
+        bool is_pinging = reader->ops->is_pinging != NULL && reader->ops->is_pinging(reader);
+        int64_t assumed_ms = reader->read_ms + (is_pinging ? BUFFERED_MS : 0);
         if ((timeout_ms > 0 && !reader->is_patient && now_ms - reader->read_ms > timeout_ms) ||
-            (payer.len > 0 && kl_unread_update(&reader->unread, l->net->options.budget, payer, reader->read_ms)) ||
+            (payer.len > 0 && kl_unread_update(&reader->unread, l->net->options.budget, payer, assumed_ms)) ||
             (reader->ops->is_evicted != NULL && reader->ops->is_evicted(reader))) {
             disconnect_client(reader, payer);
         }
@@ -166,7 +172,8 @@ static bool abort_response(struct kl_net__reader *reader) {
 }
 
 void kl_net__watch_send(struct kl_net__request *r, bool is_blocked) {
-    static const struct kl_net__reader_ops ops = {response_payer, response_is_evicted, abort_response};
+    static const struct kl_net__reader_ops ops = {
+        .payer = response_payer, .is_evicted = response_is_evicted, .abort = abort_response};
     if (is_blocked) {
         kl_net__reader_start(&r->reader, r->loop, fd_of(r), &ops);
     } else {

@@ -21,10 +21,6 @@ _Static_assert(sizeof(struct kl_net__ws) <= 128, "keep struct kl_net__ws small: 
 
 #define ANONYMOUS_BYTES ((size_t)16 << 10) /* maximum message size before authentication */
 
-uint32_t kl_net__now_s(const struct kl_net__loop *l) {
-    return (uint32_t)((kl_clock_mono_ns() - l->net->started_ns) / 1000000000LL);
-}
-
 /* ---- closing ---- */
 
 /* A partly received message, whose memory is charged to the user who sends it. */

@@ -35,6 +35,7 @@ struct kl_net__ws {
     bool forwarded : 1;     /* the peer is another node's proxy */
     bool is_pinned : 1;     /* `group` serves the connection, regardless of its user */
     bool has_protocol : 1;  /* the connection is the start of a struct kl_net__protocol_ws */
+    bool sends_pings : 1;   /* the client has sent a `ping`, or a `sync` with the id 0 */
     bool has_several_users : 1; /* `login` is only the newest one; set it before kl_net__ws_replace_login */
     uint8_t group;
 };
@@ -73,6 +74,8 @@ void kl_net__ws_resume_send(struct kl_net__ws *ws);
 void kl_net__ws_drop_output(struct kl_net__ws *ws);
 /* Closes the connection's live query client, and ends its subscriptions, topic consumers and reads of streams. */
 void kl_net__ws_drop_client(struct kl_net__ws *ws);
+/* Returns the number of seconds since the server started. */
+uint32_t kl_net__now_s(const struct kl_net__loop *l);
 
 /* ==== ws_planning.c: the budgets for planning subscriptions and for delivering broadcasts ==== */
 /* A job, such as the subscriptions of one message. The owner sets the first three fields, and zeroes the others. */
@@ -189,8 +192,6 @@ bool kl_net__ws_admit(struct kl_net__ws *ws, const struct kl_session *caller);
 /* Sends the queued output, and destroys the connection if it is dead. Must be called at the end of every callback; `ws`
  * must not be used afterward. */
 void kl_net__ws_finish_event(struct kl_net__ws *ws);
-/* Returns the number of seconds since the server started. */
-uint32_t kl_net__now_s(const struct kl_net__loop *l);
 /* Queues a close frame and ends the connection's subscriptions and consumers. Idempotent. */
 void kl_net__ws_close(struct kl_net__ws *ws, uint16_t code, const char *reason);
 /* Asks a share of the clients that know other servers to move there within move.within_ms. */

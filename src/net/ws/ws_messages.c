@@ -453,6 +453,11 @@ static void on_unsubscribe(struct kl_net__ws *ws, const struct incoming *in) {
     }
 }
 
+static void on_ping(struct kl_net__ws *ws, const struct incoming *in) {
+    (void)in;
+    ws->sends_pings = true;
+}
+
 static void on_sync(struct kl_net__ws *ws, const struct incoming *in) {
     struct kl_msg_sync m = {0};
     struct kl_err err = {0};
@@ -460,6 +465,7 @@ static void on_sync(struct kl_net__ws *ws, const struct incoming *in) {
     if (rc != KL_OK || !m.id.present) {
         kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL", rc != KL_OK ? err.msg : "sync: \"id\" is missing");
     } else if (is_authenticated(ws, KL_S("protocol"))) {
+        ws->sends_pings |= m.id.value == 0;
         kl_live_client_sync(ws->client, m.id.value);
     }
 }
@@ -584,7 +590,7 @@ static const struct {
     {"sync", on_sync, true}, {"consume", on_consume, true}, {"ack", on_ack, true}, {"nack", on_nack, true},
     {"read_stream", on_read_stream, true},
     {"next_batch", ignore, false}, /* next_batch is ignored, because batches are pushed as the socket drains */
-    {"ping", ignore, false},       /* only shows that the client is alive */
+    {"ping", on_ping, false},      /* only shows that the client is alive */
 };
 
 /* Calls the handler for the message's type. A message without a type is treated as `subscribe`. */

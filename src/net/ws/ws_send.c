@@ -13,6 +13,7 @@
 #define BATCH_FRAMES 32
 #define BATCH_BYTES (128u << 10)
 #define OWN_MAX (64u << 10)
+#define PING_VALID_S 15 /* three of the SDK's ping intervals */
 
 /* Exists while the connection waits for its socket, or has frames of its own. */
 struct kl_net__ws_out {
@@ -25,6 +26,10 @@ struct kl_net__ws_out {
     struct kl_buf own; /* encoded frames that do not come from the live query queue; sent after `frames` */
     struct kl_frame *frames[BATCH_FRAMES];
 };
+
+uint32_t kl_net__now_s(const struct kl_net__loop *l) {
+    return (uint32_t)((kl_clock_mono_ns() - l->net->started_ns) / 1000000000LL);
+}
 
 static struct kl_net__ws_out *out_of(struct kl_net__ws *ws) {
     if (!ws->out) {
@@ -211,8 +216,13 @@ static struct kl_slice payer_of(struct kl_net__reader *reader) {
     return ws->login != NULL ? kl_net__login_user(ws->login) : KL_SLICE_NONE;
 }
 
+static bool is_pinging(struct kl_net__reader *reader) {
+    const struct kl_net__ws *ws = KL_CONTAINER_OF(reader, struct kl_net__ws_out, reader)->ws;
+    return ws->sends_pings && kl_net__now_s(ws->transport.loop) - ws->received_s < PING_VALID_S;
+}
+
 void kl_net__ws_resume_send(struct kl_net__ws *ws) {
-    static const struct kl_net__reader_ops ops = {.payer = payer_of};
+    static const struct kl_net__reader_ops ops = {.payer = payer_of, .is_pinging = is_pinging};
     bool done = send_waiting(ws) && send_new(ws);
     if (ws->dead) {
         return;
