@@ -1,4 +1,4 @@
-// Twenty hostile accounts and four visitors attack together for a minute (../it/lib/attackers.ts), in both
+// Twenty-four hostile accounts and four visitors attack together for a minute (../it/lib/attackers.ts), in both
 // configurations that are recommended for the internet, with the default rate limits. An honest user connects, sends and
 // receives ten times per second.
 // Runs alone: it measures that user's latency.
@@ -10,15 +10,18 @@ import { test, type TestContext } from 'node:test';
 import type WebSocket from 'ws';
 import {
   attack,
+  attackShared,
   binding,
   type Caller,
   open,
   phoenix,
   post,
+  postToRoom,
   SECRET,
   statements,
   type Target,
 } from '../it/lib/attackers.js';
+import { uploadOk } from '../it/lib/files.js';
 import { assertTiming, eventually, sleep } from '../it/lib/random.js';
 import { Server } from '../it/lib/server.js';
 import { authOk, clientOf } from '../it/lib/signup.js';
@@ -27,14 +30,13 @@ import { connect, dataOf, secretKey, supabaseConfig } from '../it/lib/supabase.j
 const SECONDS = 60;
 const EVERY_MS = 100;
 const P99_MS = 250;
+const QUOTA = 1000; // more than the honest user's posts
 
-/** Starts a server, and creates the accounts before the rate limits apply. */
+/** Starts a server, and creates the accounts and their data before the rate limits and the restrictions of SQL apply. */
 async function deploy(t: TestContext, isSupabase: boolean) {
   const server = await Server.start({
     config: {
-      ...(isSupabase
-        ? { ...supabaseConfig, 'supabase.public_access': true }
-        : { 'security.user_statements': 'listed' }),
+      ...(isSupabase && { ...supabaseConfig, 'supabase.public_access': true, 'supabase.user_sql': true }),
       'auth.allow_signup': true,
       'auth.confirm_email': false,
       'performance.max_connections': 1000,
@@ -48,7 +50,20 @@ async function deploy(t: TestContext, isSupabase: boolean) {
     CREATE POLICY own ON messages USING (owner = current_user_id());
     CREATE SHARED TABLE documents (id SERIAL PRIMARY KEY, owner TEXT DEFAULT current_user_id(), body TEXT, apikey TEXT,
       expires_at TIMESTAMPTZ DEFAULT now() + interval '1 day');
-    CREATE POLICY own ON documents USING (owner = current_user_id() AND expires_at > now())`);
+    CREATE POLICY own ON documents USING (owner = current_user_id() AND expires_at > now());
+    CREATE SHARED TABLE pages (id INT PRIMARY KEY, body TEXT);
+    CREATE POLICY everyone ON pages FOR SELECT USING (true);
+    INSERT INTO pages SELECT i, (SELECT string_agg(md5(i || ' ' || j), '') FROM generate_series(1, 1000) j)
+      FROM generate_series(1, 50) i;
+    CREATE USER TABLE files (id INT PRIMARY KEY, file FILE);
+    CREATE SHARED TABLE counters (id INT PRIMARY KEY, total INT);
+    INSERT INTO counters VALUES (1, 0);
+    CREATE SHARED TABLE posts (id SERIAL PRIMARY KEY, room INT, number INT, body TEXT CHECK (length(body) <= 8000))
+      WITH (USER_WRITES = '${QUOTA} per day');
+    CREATE POLICY send ON posts FOR INSERT WITH CHECK (room = 1);
+    CREATE FUNCTION number_post() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
+      BEGIN UPDATE counters SET total = total + 1 WHERE id = 1 RETURNING total INTO NEW.number; RETURN NEW; END $$;
+    CREATE TRIGGER number_post BEFORE INSERT ON posts FOR EACH ROW EXECUTE FUNCTION number_post()`);
   for (const [name, sql] of isSupabase ? [] : Object.entries(statements)) {
     await server.root().ok(`ALLOW STATEMENT ${name} AS $$${sql}$$`);
   }
@@ -57,12 +72,22 @@ async function deploy(t: TestContext, isSupabase: boolean) {
     await server.root().ok('CREATE SHARED TABLE profiles (id UUID PRIMARY KEY REFERENCES auth.users)');
   }
   const users = [];
-  for (let i = 0; i < 21; i++) {
+  for (let i = 0; i < 25; i++) {
     // An account without a password would be deleted by its own attempts to guess one.
     const { session } = await authOk(server, 'signup', { email: `u${i}@example.org`, password: 'Long-Enough-7!' });
     users.push(clientOf(server, session!));
   }
+  const sharers: Caller[] = [];
+  for (const [i, user] of users.splice(0, 4).entries()) {
+    await uploadOk(user, "INSERT INTO files VALUES (1, FILE('a'))", { a: Buffer.alloc(8 << 20) });
+    const link = String(await user.value('SELECT FILE_URL(file, 3600) FROM files'));
+    sharers.push({ address: `203.0.113.${101 + i}`, token: user.token, link });
+    if (i % 2 === 0) {
+      await user.ok(`INSERT INTO posts (room) SELECT 1 FROM generate_series(1, ${QUOTA})`);
+    }
+  }
   server.configure({
+    ...(isSupabase ? { 'supabase.user_sql': false } : { 'security.user_statements': 'listed' }),
     'rate_limit.max_queries_per_sec': 1000,
     'rate_limit.max_messages_per_sec': 1000,
     'rate_limit.max_auth_requests_per_ip_per_sec': 20,
@@ -71,7 +96,7 @@ async function deploy(t: TestContext, isSupabase: boolean) {
   if (isSupabase) {
     await eventually(() => server.root().ok('SELECT * FROM dba.realtime_presences'));
   }
-  return { server, users };
+  return { server, users, sharers };
 }
 
 /** Waits for a message that contains `text`. Fails after an error, a closed connection or ten seconds. */
@@ -102,13 +127,13 @@ async function subscribe(target: Target, caller: Caller): Promise<WebSocket> {
 }
 
 async function run(t: TestContext, isSupabase: boolean): Promise<void> {
-  const { server, users } = await deploy(t, isSupabase);
+  const { server, users, sharers } = await deploy(t, isSupabase);
   const target = { url: server.url, isSupabase };
   const honest = { address: '198.51.100.1', token: users.pop()!.token };
   const ws = await subscribe(target, honest);
   const { admin } = connect(server, secretKey).auth;
   const callers = Array.from({ length: 24 }, (_, i) => ({ address: `203.0.113.${i + 1}`, token: users[i]?.token }));
-  const env = { ...process.env, KL_IT_ATTACKERS: JSON.stringify({ target, callers }) };
+  const env = { ...process.env, KL_IT_ATTACKERS: JSON.stringify({ target, callers: [...callers, ...sharers] }) };
   const attackers = fork(process.argv[1], { env, stdio: ['ignore', 'ignore', 'inherit', 'ipc'] });
   t.after(() => attackers.kill('SIGKILL'));
   await once(attackers, 'message');
@@ -133,10 +158,11 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
     const sent = isSupabase
       ? post(target, honest, '/rest/v1/messages', row)
       : post(target, honest, '/v1/api/sql', { sql: statements.send, params: [row.id, row.body] });
-    measure(
-      'send',
-      sent.then(async (response) => assert.ok(response.ok, await response.text())),
-    );
+    const assertOk = async (response: Awaited<typeof sent>) => assert.ok(response.ok, await response.text());
+    measure('send', sent.then(assertOk));
+    if (i % 5 === 0) {
+      measure('post', postToRoom(target, honest, 1, 'Hello').then(assertOk));
+    }
     measure('receive', receive(ws, row.id));
     measure(
       'connect',
@@ -176,7 +202,13 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
     'filters and renewals: subscribed': 10,
     [`messages: ${success}`]: 1000,
     [`large writes: ${success}`]: 20,
-    ...(isSupabase && { broadcasts: 100 }),
+    ...(isSupabase && { broadcasts: 100, floods: 100 }),
+    'unread results: stalled': 50,
+    ...(!isSupabase && { 'compressed results: stalled': 50 }),
+    'downloads: stalled': 100,
+    'posts: 53400': 50, // the quota
+    'posts: 23514': 50, // the CHECK
+    'posts: 42501': 50, // the policy
   };
   for (const [name, minimum] of Object.entries(minimums)) {
     assert.ok(counts[name] >= minimum, `the attack is too weak: ${name} is ${counts[name]}`);
@@ -197,7 +229,7 @@ if (process.env.KL_IT_ATTACKERS === undefined) {
 } else {
   const { target, callers } = JSON.parse(process.env.KL_IT_ATTACKERS) as { target: Target; callers: Caller[] };
   const counts = {};
-  callers.forEach((caller) => attack(target, caller, counts));
+  callers.forEach((caller) => (caller.link ? attackShared : attack)(target, caller, counts));
   process.on('message', () => process.send!(counts)).on('disconnect', () => process.exit());
   process.send!('started');
 }

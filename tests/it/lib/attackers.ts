@@ -15,6 +15,8 @@ export interface Target {
 export interface Caller {
   address: string;
   token?: string;
+  /** The signed URL of a large file. An account that has one runs `attackShared` instead of `attack`. */
+  link?: string;
 }
 
 export const SECRET = 'The merger is planned for May.';
@@ -25,6 +27,8 @@ export const statements = {
   store: 'INSERT INTO documents (body) SELECT $1 FROM generate_series(1, 10)',
   search_documents: 'SELECT id FROM documents WHERE body LIKE $1',
   clear: 'DELETE FROM documents',
+  read_pages: 'SELECT id, body FROM pages ORDER BY id LIMIT $1',
+  post: 'INSERT INTO posts (room, body) VALUES ($1, $2)',
 };
 
 export function post(target: Target, { address, token }: Caller, path: string, body: unknown) {
@@ -33,9 +37,16 @@ export function post(target: Target, { address, token }: Caller, path: string, b
   return postText(target.url + path, { ...headers, authorization }, JSON.stringify(body));
 }
 
+/** Sends a message to a room that all accounts share. Only room 1 accepts it. */
+export function postToRoom(target: Target, caller: Caller, room: number, body: string) {
+  return target.isSupabase
+    ? post(target, caller, '/rest/v1/posts', { room, body })
+    : post(target, caller, '/v1/api/sql', { sql: statements.post, params: [room, body] });
+}
+
 /** Opens a WebSocket of the target's protocol. A native one then sends the caller's token. */
-export async function open(target: Target, { address, token }: Caller): Promise<WebSocket> {
-  const path = target.isSupabase ? `/realtime/v1/websocket?apikey=${publishableKey}` : '/v1/ws';
+export async function open(target: Target, { address, token }: Caller, query = ''): Promise<WebSocket> {
+  const path = target.isSupabase ? `/realtime/v1/websocket?apikey=${publishableKey}` : `/v1/ws${query}`;
   const ws = new WebSocket(target.url + path, { headers: { 'x-forwarded-for': address }, perMessageDeflate: false });
   await once(
     ws.on('error', () => undefined),
@@ -51,17 +62,13 @@ export const phoenix = (topic: string, event: string, payload: object) =>
   JSON.stringify({ topic: `realtime:${topic}`, event, payload, ref: '1' });
 export const binding = (table: string, filter?: string) => ({ event: '*', schema: 'public', table, filter });
 
-/** Runs all attacks of one caller until the process ends, and counts rounds, HTTP statuses and leaks in `counts`. */
-export function attack(target: Target, caller: Caller, counts: Record<string, number>): void {
-  const { address, token } = caller;
+const tcpOf = (ws: WebSocket) => (ws as unknown as { _socket: Socket })._socket;
+
+/** Returns the loops in which a caller repeats its attacks. They count rounds, HTTP statuses and leaks in `counts`. */
+function createLoops(target: Target, caller: Caller, counts: Record<string, number>) {
+  const { token } = caller;
   const count = (name: string) => (counts[name] = (counts[name] ?? 0) + 1);
   const join = (topic: string, config: object) => phoenix(topic, 'phx_join', { access_token: token, config });
-  const sql = (text: string, ...params: unknown[]) => post(target, caller, '/v1/api/sql', { sql: text, params });
-  const subscribe = (length: number, text: string) => {
-    const subscriptions = Array.from({ length }, (_, i) => ({ id: `${i}`, sql: text, params: [`%merger%${n++}`] }));
-    return JSON.stringify({ type: 'subscribe', subscriptions });
-  };
-  let n = 0;
 
   async function repeat(name: string, pauseMs: number, round: () => unknown): Promise<void> {
     for (await sleep(Math.random() * pauseMs); ; await sleep(pauseMs)) {
@@ -104,6 +111,90 @@ export function attack(target: Target, caller: Caller, counts: Record<string, nu
       return texts.length > 0;
     });
   }
+  return { count, join, repeat, onSocket };
+}
+
+/**
+ * Attacks the server's output, and the room and the topic of the honest user, until the process ends. This needs
+ * accounts of its own, because those of `attack` have used up their subscriptions and connections.
+ */
+export function attackShared(target: Target, caller: Caller, counts: Record<string, number>): void {
+  const { count, join, repeat, onSocket } = createLoops(target, caller, counts);
+
+  /** Opens `length` sockets every ten seconds. Each stops reading as soon as its response has proved to be large. */
+  function stall(name: string, length: number, request: () => Promise<Socket>): void {
+    let sockets: Socket[] = [];
+    void repeat(name, 10_000, async () => {
+      sockets.forEach((socket) => socket.destroy());
+      sockets = [];
+      const add = async () => {
+        const socket = await request();
+        sockets.push(socket);
+        socket.removeAllListeners('data').on('data', () => {
+          if (socket.bytesRead > 20_000) {
+            socket.removeAllListeners('data').pause();
+            count(`${name}: stalled`);
+          }
+        });
+      };
+      await Promise.all(Array.from({ length }, add));
+    });
+  }
+  async function get(path: string, headers: string[], times = 1): Promise<Socket> {
+    const socket = connect(Number(new URL(target.url).port), '127.0.0.1').on('error', () => undefined);
+    const lines = [`GET ${path} HTTP/1.1`, 'Host: localhost', `X-Forwarded-For: ${caller.address}`, ...headers];
+    socket.write(`${lines.join('\r\n')}\r\n\r\n`.repeat(times));
+    return socket;
+  }
+  async function subscribe(length: number, query?: string): Promise<Socket> {
+    const ws = await open(target, caller, query);
+    const subscription = { sql: statements.read_pages, params: [50], options: {} };
+    const subscriptions = Array.from({ length }, (_, i) => ({ id: `${i}`, ...subscription }));
+    ws.send(JSON.stringify({ type: 'subscribe', subscriptions }));
+    return tcpOf(ws);
+  }
+
+  stall('downloads', 30, () => get(caller.link!, []));
+  // The account is over its quota, or else a CHECK or a policy rejects the message. The SQLSTATE shows which.
+  for (const [room, words] of [
+    [1, 801],
+    [2, 800],
+  ]) {
+    void repeat('posts', 50, async () => {
+      const body = JSON.parse(await (await postToRoom(target, caller, room, '@everyone '.repeat(words))).text());
+      count(`posts: ${target.isSupabase ? body.code : body.error.sqlstate}`);
+    });
+  }
+
+  if (!target.isSupabase) {
+    stall('unread results', 15, () => subscribe(50));
+    stall('compressed results', 20, () => subscribe(1, '?compress=true'));
+    return;
+  }
+
+  const login = [`apikey: ${publishableKey}`, `Authorization: Bearer ${caller.token}`];
+  stall('unread results', 15, () => get('/rest/v1/pages', login, 50));
+  const flood = [20_000, 0, 0, 0, 0].map((bytes) =>
+    phoenix('honest', 'broadcast', { event: 'e', payload: 'x'.repeat(bytes) }),
+  );
+  onSocket(
+    'floods',
+    100,
+    () => join('honest', {}),
+    () => flood,
+  );
+}
+
+/** Runs the other attacks of one caller until the process ends. */
+export function attack(target: Target, caller: Caller, counts: Record<string, number>): void {
+  const { address, token } = caller;
+  const { count, join, repeat, onSocket } = createLoops(target, caller, counts);
+  const sql = (text: string, ...params: unknown[]) => post(target, caller, '/v1/api/sql', { sql: text, params });
+  const subscribe = (length: number, text: string) => {
+    const subscriptions = Array.from({ length }, (_, i) => ({ id: `${i}`, sql: text, params: [`%merger%${n++}`] }));
+    return JSON.stringify({ type: 'subscribe', subscriptions });
+  };
+  let n = 0;
 
   // Together, these connections exceed the server's limit. They send no traffic after their first message.
   let held = 0;
@@ -178,7 +269,7 @@ export function attack(target: Target, caller: Caller, counts: Record<string, nu
       const ws = await open(target, caller);
       readers++;
       ws.send(join(address, { presence: {} }));
-      const socket = (ws as unknown as { _socket: Socket })._socket;
+      const socket = tcpOf(ws);
       socket.removeAllListeners('data').on('data', () => undefined);
       socket.on('close', () => readers--);
     }
