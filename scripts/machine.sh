@@ -10,6 +10,7 @@
 #   $machine                the path of the machine's root directory on the host
 #   create_debian [RELEASE] creates only the Debian tree, and sets $debian to its path
 
+unset TMPDIR # commands in a chroot would inherit it, and the directory does not exist there
 machine=
 mkdir -p build/package
 work=$(mktemp -d -p "$PWD/build/package")

@@ -23,7 +23,7 @@ const skip = process.getuid?.() !== 0 && 'a new machine needs root';
 
 // Starts a machine until this script is stopped, and writes `ssh` and `scp` programs for it. The machine gets this one's
 // certificate authorities and pip configuration, which a package mirror may need.
-const MACHINE = `set -e; unset TMPDIR; bin=$PWD/bin; mkdir -p $bin; cd ${root}; . scripts/machine.sh; start_machine
+const MACHINE = `set -e; bin=$PWD/bin; mkdir -p $bin; cd ${root}; . scripts/machine.sh; start_machine
   { echo '#!/bin/bash'; declare -p starter; declare -f on_machine
     echo '[ "$1" != -l ] || shift 2; shift; on_machine sh -c "$*"'; } >$bin/ssh
   printf '%s\\n' '#!/bin/sh' "cp \\"\\$1\\" $machine\\\${2#*:}" >$bin/scp
