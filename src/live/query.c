@@ -152,15 +152,11 @@ enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_liv
     struct kl_session rebind_session = *session;
     rebind_session.ns = q->ns_len > 0 ? query_ns(q) : session->ns;
     rebind_session.time = q->plan->time;
-    struct kl_buf text;
-    kl_buf_init(&text, 2 * KL_LIVE__QUERY_MAX);
-    kl_live__query_text(q, &text);
-    enum kl_rc rc = kl_live__query_bind(h, &rebind_session, kl_buf_view(&text), &(struct kl_params){0}, ret, NULL, err);
-    if (rc == KL_OK) {
-        (*ret)->sends_deltas = q->sends_deltas;
-    }
-    kl_buf_deinit(&text);
-    return rc;
+    KL_ASSERT(q->plan->n_values <= q->n_vals);
+    const struct kl_params params = {q->vals, q->plan->n_values};
+    KL_TRY(kl_live__query_bind(h, &rebind_session, q->plan->text, &params, ret, NULL, err));
+    (*ret)->sends_deltas = q->sends_deltas;
+    return KL_OK;
 }
 
 /* ---- properties ---- */

@@ -47,7 +47,8 @@ void kl_sql_as_text(struct kl_slice user, struct kl_slice inner, struct kl_buf *
  * KL_E_NOT_FOUND. */
 enum kl_rc kl_sql_bind_live(const struct kl_sql_ctx *ctx, struct kl_slice query, const struct kl_params *params,
     struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err);
-/* Appends the SELECT text of a subscription, with `vals` written as literals. */
+/* Appends the SELECT text of a subscription for display, with `vals` written as literals. To bind it again, pass
+ * p->text with the first p->n_values values as parameters instead, because a literal may have another type. */
 void kl_sql_live_text(const struct kl_plan *p, const struct kl_val *vals, size_t n_vals, struct kl_buf *out);
 
 #endif

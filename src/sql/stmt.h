@@ -7,8 +7,8 @@
 
 /* Binds a statement in PostgreSQL's grammar, using the plan cache. Tries its fingerprint (the text with parameters in
  * place of literals) first, and falls back to the original text. The caller releases *ret with kl_bound_release. */
-enum kl_rc kl_sql__bind_text(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_arena *arena,
-    struct kl_bound *ret, struct kl_err *err);
+enum kl_rc kl_sql__bind_text(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,
+    struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err);
 /* Parses the options of EXPLAIN [ANALYZE] [VERBOSE] statement or EXPLAIN (option, ...) statement. Sets *ret_inner to
  * the explained statement, which borrows from `stmt`. */
 enum kl_rc kl_sql__explain_options(
@@ -20,10 +20,6 @@ enum kl_rc kl_sql__strip_as_of(const struct kl_sql_ctx *ctx, struct kl_slice *st
 /* Improves the error of a statement that has failed with `rc`. If the statement contains AS OF, returns
  * KL_E_INVALID_SQL with a message that explains where the clause is allowed. Otherwise returns `rc`. */
 enum kl_rc kl_sql__reject_as_of(struct kl_slice stmt, bool live, enum kl_rc rc, struct kl_err *err);
-/* Stores the text of a live query in its plan with a placeholder for each literal that became a parameter, so that each
- * subscription that shares the plan can be displayed with its own values. */
-enum kl_rc kl_sql__store_live_text(
-    struct kl_plan *p, struct kl_slice stmt, const struct kl_fingerprint *fingerprint, struct kl_err *err);
 /* Applies the scopes of an agent's token after a statement was bound into `b` with the result `bound`. Rejects
  * statements that the token does not allow, and binds denied statements again if a scope allows them. On error, the
  * caller releases b->plan. */

@@ -172,9 +172,9 @@ static enum kl_rc new_plain_plan(struct binding *b, struct kl_plan **ret) {
 }
 
 /* Stores the text of a live query in its plan, because subscriptions are displayed with their text and are bound again
- * when a table changes. Releases the plan on failure. */
-static enum kl_rc store_live_text(struct binding *b, struct kl_plan *plan, const struct kl_fingerprint *fingerprint) {
-    enum kl_rc rc = b->ctx->live ? kl_sql__store_live_text(plan, b->stmt, fingerprint, b->err) : KL_OK;
+ * when a table changes. Its parameters refer to the plan's values. Releases the plan on failure. */
+static enum kl_rc store_live_text(struct binding *b, struct kl_plan *plan, struct kl_slice text) {
+    enum kl_rc rc = b->ctx->live ? kl_sql__plan_dup(plan, text, &plan->text, b->err) : KL_OK;
     if (rc != KL_OK) {
         kl_plan_unref(plan);
     }
@@ -195,7 +195,7 @@ static enum kl_rc bind_plain(struct binding *b, struct kl_slice prefix) {
         kl_plan_ref(plan);
     } else {
         KL_TRY(new_plain_plan(b, &plan));
-        KL_TRY(store_live_text(b, plan, NULL));
+        KL_TRY(store_live_text(b, plan, b->stmt));
         if (cache && key.ptr) {
             kl_sql__cache_put(cache, version, key, plan);
         }
@@ -242,7 +242,8 @@ static enum kl_rc new_fingerprint_plan(
 /* Binds the statement with the cached or a new plan for its fingerprint (its text with parameters in place of
  * literals). Returns KL_E_DECLINED if the statement must be planned from its original text. Sets *ret_new if a new
  * fingerprint could not be planned. */
-static enum kl_rc bind_fingerprint(struct binding *b, const struct kl_fingerprint *fingerprint, bool *ret_new) {
+static enum kl_rc bind_fingerprint(
+    struct binding *b, const struct kl_fingerprint *fingerprint, struct kl_slice numbered, bool *ret_new) {
     struct kl_plan_cache *cache = b->ctx->cache;
     uint64_t version = kl_cat_version(b->ctx->cat);
     const struct kl_cached *known = find_cached(b->ctx, fingerprint->key);
@@ -255,7 +256,7 @@ static enum kl_rc bind_fingerprint(struct binding *b, const struct kl_fingerprin
         kl_plan_ref(plan);
     } else {
         *ret_new = true;
-        if (new_fingerprint_plan(b, fingerprint, &plan) != KL_OK || store_live_text(b, plan, fingerprint) != KL_OK) {
+        if (new_fingerprint_plan(b, fingerprint, &plan) != KL_OK || store_live_text(b, plan, numbered) != KL_OK) {
             return KL_E_DECLINED;
         }
         *ret_new = false;
@@ -274,18 +275,19 @@ static enum kl_rc bind_fingerprint(struct binding *b, const struct kl_fingerprin
 /* Binds the statement by its fingerprint, and falls back to the original text. If only the fallback can be planned,
  * marks the fingerprint as unusable in the cache. */
 static enum kl_rc bind_by_fingerprint(struct binding *b, struct kl_slice prefix) {
+    kl_auto_buf numbered = {0};
     struct kl_fingerprint_input in = {.stmt = b->stmt,
         .prefix = prefix,
         .params = b->params,
         .n_params = b->n_params,
         .arena = b->arena,
         .has_int_literals = b->ctx->dialect == KL_DIALECT_POSTGRES,
-        .literals = b->ctx->live};
+        .numbered = b->ctx->live ? &numbered : NULL};
     struct kl_fingerprint fingerprint;
     bool is_new_fingerprint = false;
     KL_TRY(kl_sql__fingerprint(&in, &fingerprint, b->err));
-    if (fingerprint.usable) {
-        enum kl_rc rc = bind_fingerprint(b, &fingerprint, &is_new_fingerprint);
+    if (fingerprint.usable && !numbered.failed) {
+        enum kl_rc rc = bind_fingerprint(b, &fingerprint, kl_buf_view(&numbered), &is_new_fingerprint);
         if (rc != KL_E_DECLINED) {
             return rc;
         }
@@ -347,9 +349,10 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
     return kl_slice(buf, n);
 }
 
-enum kl_rc kl_sql__bind_text(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_arena *arena,
-    struct kl_bound *ret, struct kl_err *err) {
-    struct binding b = {.ctx = ctx, .stmt = stmt, .arena = arena, .ret = ret, .err = err};
+enum kl_rc kl_sql__bind_text(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,
+    struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err) {
+    struct binding b = {
+        .ctx = ctx, .stmt = stmt, .params = params.vals, .n_params = params.n, .arena = arena, .ret = ret, .err = err};
     char buf[PREFIX_BYTES];
     return bind_by_fingerprint(&b, key_prefix(ctx, buf, sizeof(buf)));
 }

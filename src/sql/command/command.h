@@ -33,8 +33,8 @@ struct kl_live_text {
 };
 /* Splits the text of a subscription into its SELECT and its parsed OPTIONS. The SELECT is not parsed here.
  * ret->live.sql points into `query` or `arena`. Options that are absent are set to -1. */
-enum kl_rc kl_sql__parse_live(const struct kl_sql_ctx *ctx, struct kl_slice query, struct kl_arena *arena,
-    struct kl_live_text *ret, struct kl_err *err);
+enum kl_rc kl_sql__parse_live(const struct kl_sql_ctx *ctx, struct kl_slice query, struct kl_params params,
+    struct kl_arena *arena, struct kl_live_text *ret, struct kl_err *err);
 
 /* Sends the result of DESCRIBE TABLE to the sink: one row for each column of t. */
 enum kl_rc kl_sql_describe(const struct kl_table *t, struct kl_sink *sink, struct kl_err *err);

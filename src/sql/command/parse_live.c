@@ -30,6 +30,16 @@ static void cut_options(struct kl_slice text, struct kl_slice *ret_sql, struct k
     *ret_options = cut ? kl_slice(cut, (size_t)(text.ptr + text.len - cut)) : KL_S("");
 }
 
+/* Returns true if the current token is an integer, or a parameter whose value is a number. */
+static bool is_number(const struct kl_parser *p) {
+    int64_t n;
+    if (p->tok.kind != KL_TOK_PARAM) {
+        return p->tok.kind == KL_TOK_INT;
+    }
+    return kl_parse_i64(kl_slice_from(p->tok.text, 1), &n) && n >= 1 && (size_t)n <= p->params.n &&
+           kl_type_is_number(p->params.vals[n - 1].type);
+}
+
 /* Consumes one `name = value` subscription option into *live. */
 static enum kl_rc take_option(struct kl_parser *p, struct kl_bound_live *live) {
     struct kl_slice name;
@@ -48,7 +58,7 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_bound_live *live) {
             KL_FMT(kl_slice_head(name, 60)));
     }
     KL_TRY(kl_sql__need_op(p, "="));
-    live->from_number |= to == &live->from && p->tok.kind == KL_TOK_INT;
+    live->from_number |= to == &live->from && is_number(p);
     const char *label = "batch_size";
     if (to == &live->from) {
         label = "from";
@@ -77,13 +87,14 @@ static enum kl_rc read_options(struct kl_parser *p, struct kl_slice options, str
     return kl_sql__need_end(p);
 }
 
-enum kl_rc kl_sql__parse_live(const struct kl_sql_ctx *ctx, struct kl_slice query, struct kl_arena *arena,
-    struct kl_live_text *ret, struct kl_err *err) {
+enum kl_rc kl_sql__parse_live(const struct kl_sql_ctx *ctx, struct kl_slice query, struct kl_params params,
+    struct kl_arena *arena, struct kl_live_text *ret, struct kl_err *err) {
     struct kl_parser p;
     struct kl_slice sql, options;
     bool bare = false;
     kl_sql__parser_init(&p, ctx, query, err);
     p.arena = arena;
+    p.params = params;
     if (kl_sql__take(&p, "subscribe")) {
         KL_TRY(kl_sql__need(&p, "to"));
         bare = !kl_sql__at_word(&p, "select") && !kl_sql__at_word(&p, "with") && p.tok.punct != '(';

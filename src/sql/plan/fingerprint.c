@@ -9,6 +9,9 @@
 #include "types/array.h"
 #include "types/pg_type.h"
 
+#include <ctype.h>
+#include <stdio.h>
+
 #define MAX_LEVELS 64
 /* limit on a statement's total number of values once the values of ON CONFLICT and RETURNING have been copied to each
  * VALUES row */
@@ -35,8 +38,8 @@ struct fingerprinter {
     size_t len, cap;
     struct kl_val *vals;
     size_t n_vals, vals_cap;
-    struct kl_slice *literals; /* source text of each element of vals, if requested */
-    uint32_t *value_of_param;  /* for each parameter, 1 + the index of its value, or 0 if it has not occurred yet */
+    const char *copied;       /* the end of the statement's text that in->numbered has received */
+    uint32_t *value_of_param; /* for each parameter, 1 + the index of its value, or 0 if it has not occurred yet */
     /* Set when the pass restarts. only_where: replace literals only in WHERE. no_collapse: keep every VALUES row in the
      * fingerprint. */
     bool only_where, no_collapse;
@@ -76,21 +79,12 @@ static bool reserve(struct fingerprinter *s, size_t extra) {
     return true;
 }
 
-static bool grow_literals(struct fingerprinter *s, size_t cap) {
-    struct kl_slice *wider = kl_arena_alloc(s->in->arena, cap * sizeof(*wider));
-    if (wider && s->n_vals > 0) {
-        memcpy(wider, s->literals, s->n_vals * sizeof(*wider));
-    }
-    s->literals = wider;
-    return wider;
-}
-
-/* Appends a value, and its source text if requested. Returns false if the arena is full. */
+/* Appends a value. Returns false if the arena is full. */
 static bool add_value(struct fingerprinter *s, const struct kl_val *v) {
     if (s->n_vals == s->vals_cap) {
         size_t cap = s->vals_cap ? s->vals_cap * 2 : 16;
         struct kl_val *vals = kl_arena_alloc(s->in->arena, cap * sizeof(*vals));
-        if (!vals || (s->in->literals && !grow_literals(s, cap))) {
+        if (!vals) {
             return false;
         }
         if (s->n_vals > 0) {
@@ -99,11 +93,33 @@ static bool add_value(struct fingerprinter *s, const struct kl_val *v) {
         s->vals = vals;
         s->vals_cap = cap;
     }
-    if (s->literals) {
-        s->literals[s->n_vals] = s->tok.text;
-    }
     s->vals[s->n_vals++] = *v;
     return true;
+}
+
+static bool is_word_byte(char c) { return isalnum((unsigned char)c) || c == '_' || c == '$' || c & 0x80; }
+
+/* Copies the statement to in->numbered up to `source`, and appends `text` instead of `source`. */
+static void replace_source(struct fingerprinter *s, struct kl_slice source, struct kl_slice text) {
+    struct kl_buf *out = s->in->numbered;
+    const char *after = source.ptr + source.len;
+    kl_buf_append(out, s->copied, (size_t)(source.ptr - s->copied));
+    if (out->len > 0 && is_word_byte(out->data[out->len - 1])) {
+        kl_buf_putc(out, ' ');
+    }
+    kl_buf_slice(out, text);
+    if (after < s->in->stmt.ptr + s->in->stmt.len && is_word_byte(*after)) {
+        kl_buf_putc(out, ' ');
+    }
+    s->copied = after;
+}
+
+/* Replaces the current token with the parameter $number in in->numbered, if that is requested. */
+static void number_token(struct fingerprinter *s, size_t number) {
+    if (s->in->numbered != NULL) {
+        char text[24];
+        replace_source(s, s->tok.text, kl_slice(text, (size_t)snprintf(text, sizeof(text), "$%zu", number)));
+    }
 }
 
 /* Appends a token to the key, preceded by a space if it would otherwise merge with the previous token. */
@@ -328,8 +344,10 @@ static enum outcome on_param(struct fingerprinter *s) {
     uint32_t known = s->value_of_param[n];
     if (known == 0 || known > 4096) {
         s->value_of_param[n] = (uint32_t)(s->n_vals - repeated_vals(s)) + 1;
+        number_token(s, s->n_vals + 1);
         return emit_marker(s, v, false);
     }
+    number_token(s, known);
     if (!reserve(s, 3)) {
         return fail(s, KL_E_TOO_LARGE);
     }
@@ -396,6 +414,7 @@ static enum outcome on_literal(struct fingerprinter *s) {
             return UNUSABLE; /* 2147483648 is a BIGINT, but an INT after a minus sign */
         }
         if (rc == KL_OK) {
+            number_token(s, s->n_vals + 1);
             o = emit_marker(s, &v, false);
         } else if (rc == KL_E_TOO_LARGE) {
             o = fail(s, rc);
@@ -526,6 +545,18 @@ static bool any_array(
     return is;
 }
 
+/* Replaces the text from the current operator to `end` in in->numbered with a list of the last `n` values. */
+static void number_list(struct fingerprinter *s, const char *end, bool is_negated, size_t n, struct kl_slice type) {
+    kl_auto_buf list = {0};
+    kl_buf_puts(&list, is_negated ? "NOT IN (" : "IN (");
+    for (size_t number = s->n_vals - n + 1; number <= s->n_vals; number++) {
+        kl_buf_printf(&list, "$%zu%s%.*s%s", number, type.len > 0 ? "::" : "", (int)type.len,
+            type.len > 0 ? type.ptr : "", number < s->n_vals ? ", " : ")");
+    }
+    s->in->numbered->failed |= list.failed;
+    replace_source(s, kl_slice(s->tok.text.ptr, (size_t)(end - s->tok.text.ptr)), kl_buf_view(&list));
+}
+
 /* Appends an operator. Rewrites `= ANY (array)` as an IN list, and `<> ALL (array)` as a NOT IN list. */
 static enum outcome on_operator(struct fingerprinter *s) {
     struct kl_slice op = s->tok.text;
@@ -535,8 +566,8 @@ static enum outcome on_operator(struct fingerprinter *s) {
     struct kl_lexer ahead = s->scan;
     struct kl_array a;
     struct kl_slice type;
-    if ((!all && !kl_slice_eq_str(op, "=")) || s->rows != ROWS_NO || s->in->literals || literals_stay ||
-        !may_be_any(&ahead) || !any_array(s, &ahead, all, &a, &type)) {
+    if ((!all && !kl_slice_eq_str(op, "=")) || s->rows != ROWS_NO || literals_stay || !may_be_any(&ahead) ||
+        !any_array(s, &ahead, all, &a, &type)) {
         return emit(s, P_OP, op, false);
     }
     enum outcome o = emit(s, P_WORD, all ? KL_S("not in") : KL_S("in"), false);
@@ -551,6 +582,9 @@ static enum outcome on_operator(struct fingerprinter *s) {
             o = emit(s, P_OP, KL_S("::"), false);
             o = o == DONE ? emit(s, P_WORD, type, true) : o;
         }
+    }
+    if (o == DONE && s->in->numbered != NULL) {
+        number_list(s, ahead.cur, all, n, type);
     }
     s->scan = ahead;
     s->prev_word = KL_W_NONE;
@@ -781,6 +815,10 @@ static enum outcome run_pass(struct fingerprinter *s) {
     s->rows = ROWS_NO;
     s->n_rows = 0;
     s->value_of_param = NULL;
+    s->copied = s->in->stmt.ptr;
+    if (s->in->numbered != NULL) {
+        kl_buf_clear(s->in->numbered);
+    }
     kl_sql__scan_init(&s->scan, s->in->stmt);
     kl_sql__scan(&s->scan, &s->tok);
     s->insert = s->tok.kind == KL_TOK_WORD && kl_slice_ieq_str(s->tok.text, "insert");
@@ -854,6 +892,9 @@ enum kl_rc kl_sql__fingerprint(const struct kl_fingerprint_input *in, struct kl_
     if (o != DONE || s.len > KL_FINGERPRINT_MAX_KEY || may_test_role(&s)) {
         return KL_OK;
     }
+    if (in->numbered != NULL) {
+        kl_buf_append(in->numbered, s.copied, (size_t)(in->stmt.ptr + in->stmt.len - s.copied));
+    }
     bool collapsed = s.rows >= ROWS_AFTER;
     if (collapsed && !copy_tail_to_rows(&s)) {
         return KL_OK; /* the statement is planned from its original text */
@@ -863,7 +904,6 @@ enum kl_rc kl_sql__fingerprint(const struct kl_fingerprint_input *in, struct kl_
         .prefix_len = in->prefix.len,
         .vals = s.vals,
         .n_vals = s.n_vals,
-        .literals = s.literals,
         .spare = s.vals_cap - s.n_vals,
         .n_rows = collapsed ? s.n_rows : 0,
         .n_values = (unsigned)(collapsed ? s.first_row_vals : s.n_vals)};

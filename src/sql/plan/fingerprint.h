@@ -38,8 +38,7 @@ struct kl_fingerprint {
     struct kl_val *vals;
     size_t n_vals, spare;
     unsigned n_values;
-    size_t n_rows;                   /* number of rows in the collapsed VALUES list, or 0 if the statement has none */
-    const struct kl_slice *literals; /* source text of each of the n_vals values, or NULL if not requested */
+    size_t n_rows; /* number of rows in the collapsed VALUES list, or 0 if the statement has none */
 };
 struct kl_fingerprint_input {
     struct kl_slice stmt, prefix;
@@ -47,7 +46,8 @@ struct kl_fingerprint_input {
     size_t n_params;
     struct kl_arena *arena;
     bool has_int_literals; /* give integer literals the type INT if they fit in it */
-    bool literals;         /* also record the source text of each value; only for statements without a VALUES list */
+    /* If not NULL, receives the statement as it was written, with $i in place of value i. Not for an INSERT. */
+    struct kl_buf *numbered;
 };
 /* Computes the fingerprint of a statement and extracts its values. Returns KL_E_INVALID_PARAMETER if a $n has no value,
  * or KL_E_TOO_LARGE if the arena is full. */

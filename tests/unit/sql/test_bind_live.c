@@ -93,7 +93,7 @@ static void maintained_by_row(void **state) {
     assert_int_equal(row_plan("SELECT *, a, b AS also FROM app.pair")->n_cols, 6);
 }
 
-/* Checks that parameter values are substituted into the query text as literals, and that a missing parameter is an
+/* Checks that parameter values are displayed as literals, and that a missing parameter is an
  * error. */
 static void parameters(void **state) {
     const struct kl_val vals[] = {kl_val_i64(-5), kl_val_text(KL_S("it's")), kl_val_null(KL_T_NULL)};
