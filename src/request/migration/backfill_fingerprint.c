@@ -114,8 +114,8 @@ static bool skips_no_values(const struct kl_plan *p, const struct kl_expr *e) {
     return holds && e->op == KL_EXPR_IS_NOT_NULL;
 }
 
-/* Returns true if a node may discard an argument or a row. The functions without `params` include COALESCE, NULLIF, GREATEST
- * and those that users define. */
+/* Returns true if a node may discard an argument or a row. The functions without `params` include COALESCE, NULLIF,
+ * GREATEST and those that users define. */
 static bool is_choice(const struct kl_expr *e) {
     return e->kind == KL_EXPR_KIND_CASE || e->kind == KL_EXPR_KIND_QUERY ||
            (e->kind == KL_EXPR_KIND_CAST && e->op == KL_EXPR_CAST_TRY) ||

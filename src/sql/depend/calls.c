@@ -122,6 +122,7 @@ static const PgQuery__RangeVar *written_relation(const ProtobufCMessage *m) {
     return m->descriptor == &pg_query__merge_stmt__descriptor ? ((const PgQuery__MergeStmt *)m)->relation : NULL;
 }
 
+/* Adds the objects that one node of a parse tree names, and notes whether the node writes. */
 static void examine_node(void *search, ProtobufCMessage *m) {
     struct search *x = search;
     if (m->descriptor == &pg_query__func_call__descriptor) {
