@@ -42,7 +42,8 @@
  *     sync_point
  *     subscription                             policies, edit_sets, watch
  *     load, load_rows, load_sets, reader       change_batch, change_queue, commit_copy, registry, versions
- *     group, query, output, hub, result        intervals, hash_map, encode, frame */
+ *     group, query, output, result             intervals, hash_map, encode, frame
+ *     account, hub */
 #ifndef KL_LIVE_INTERNAL_H
 #define KL_LIVE_INTERNAL_H
 
@@ -329,7 +330,7 @@ struct kl_live_client {
     struct kl_live__sync *syncs;      /* pending client requests for a `synced` message, oldest first; owned */
     /* bytes that are queued, or taken by the connection but not sent yet; written by the event loop */
     _Atomic uint64_t bytes;
-    uint32_t counted_steps;  /* the part of the queue that is charged to the payer; see output.c */
+    uint32_t counted_steps;  /* the part of the queue that is charged to the payer; see account.c */
     uint32_t response_bytes; /* number of unsent bytes that belong to responses to requests */
     /* Time at which the client last read output or subscribed, in hundredths of a second since startup. */
     _Atomic uint32_t active_cs;
@@ -369,6 +370,14 @@ static inline struct kl_session kl_live__client_session(const struct kl_live_cli
  * client is disconnected. Frames with `is_response` set may exceed the queue's limit, up to a higher limit at which the
  * client is disconnected. */
 void kl_live__output_append(struct kl_live_client *c, struct kl_frame *f, bool is_response);
+/* Queues the error message for `err`. */
+void kl_live__output_failure(struct kl_live_client *c, struct kl_slice subscription_id, const struct kl_err *err);
+/* Makes the connection close, so that the client resumes in the group that serves its shard. */
+void kl_live__output_set_moved(struct kl_live_client *c);
+/* Discards all queued frames of a client that is closing. */
+void kl_live__output_clear(struct kl_live_client *c);
+
+/* ---- the limits of a client's output, and its payer's account (account.c); used on the client's event loop ---- */
 /* Returns true if a change of `more` bytes would exceed a limit of the queue or of its payer. */
 bool kl_live__output_is_full(struct kl_live_client *c, size_t more);
 /* Returns true if a result of about `bytes` may be encoded now. Otherwise, kl_live__sub_continue is called later for
@@ -382,12 +391,15 @@ void kl_live__output_reserve(struct kl_live__sub *s, bool reserves);
 void kl_live__output_count_work(struct kl_live_client *c, size_t bytes);
 /* Frees the payers' accounts at shutdown, after all clients have been closed. */
 void kl_live__accounts_free(struct kl_live__hub *h);
-/* Queues the error message for `err`. */
-void kl_live__output_failure(struct kl_live_client *c, struct kl_slice subscription_id, const struct kl_err *err);
-/* Makes the connection close, so that the client resumes in the group that serves its shard. */
-void kl_live__output_set_moved(struct kl_live_client *c);
-/* Discards all queued frames of a client that is closing. */
-void kl_live__output_clear(struct kl_live_client *c);
+void kl_live__account_count_queued(struct kl_live_client *c); /* Charges the payer after c->bytes has grown. */
+/* Reduces the charge after c->bytes has shrunk, and continues the producers that have waited for that. */
+void kl_live__account_count_sent(struct kl_live_client *c);
+/* Returns true if the client must be disconnected instead of receiving more of the `unread` bytes that it has
+ * requested. Such output cannot wait, so it may exceed the payer's share to some degree. */
+bool kl_live__account_is_exceeded(struct kl_live_client *c, size_t unread);
+/* Compresses the first queued frame. Returns false if that must wait for a turn; `ready` is then called later. */
+bool kl_live__account_compress(struct kl_live_client *c);
+void kl_live__account_leave(struct kl_live_client *c); /* Ends the charges and waits of a client that is closing. */
 
 /* ---- subscriptions (subscription.c); used on their event loop ---- */
 enum kl_live__state {
@@ -758,7 +770,7 @@ struct kl_live__hub {
     bool working; /* true between kl_live__hub_begin and kl_live__hub_end */
     struct kl_live__queued *spare;
     size_t n_spare;
-    /* the payers whose clients have much output (output.c); owned */
+    /* the payers whose clients have much output (account.c); owned */
     LIST_HEAD(, kl_live__account) accounts;
     struct kl_map accounts_by_payer;
     TAILQ_HEAD(, kl_live__account) turns; /* accounts with a waiting client that can continue */

@@ -26,7 +26,7 @@
  * when the first row expires; otherwise it runs every second. A query also runs to renew the links of file_url().
  *
  * A result has no history. A subscriber whose output queue was full, or that resumes with `from`, receives the whole
- * result again ("resync"). A whole result is encoded only when its subscriber has space for it (output.c). Until then,
+ * result again ("resync"). A whole result is encoded only when its subscriber has space for it (account.c). Until then,
  * the subscription is BEHIND, and the runs continue for the others.
  *
  * Each pending timer, queue entry, run and writer reply has a hold on the group. */

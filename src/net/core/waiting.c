@@ -6,7 +6,7 @@
  * The same timer decides, for every protocol, whether a client that does not read is disconnected. That happens if:
  *
  * - it has acknowledged nothing for performance.write_timeout seconds;
- * - a result of its user has waited too long for memory, and it is the slowest of that user's clients (live/output.c);
+ * - a result of its user has waited too long for memory, and it is that user's slowest client (live/account.c);
  * - the server is low on memory, and its user holds the most idle memory.
  *
  * A full socket becomes writable only after a large part of its buffer has drained, so the progress of a slow client
