@@ -50,7 +50,7 @@ struct kl_live__backlog {
     bool wants_ready;    /* the connection waits in kl_live_client_await_space */
     int64_t waiting_ms;  /* monotonic time at which waits[WAIT_TO_PRODUCE] was set */
     size_t counted;      /* its part of account->charge */
-    uint32_t n_loads;    /* number of subscriptions that have reserved LOAD_BYTES */
+    uint32_t n_loads;    /* number of loads and other readers that have reserved LOAD_BYTES */
     uint32_t resumes_at; /* position in client->subs of the subscription that continues first */
 };
 
@@ -295,13 +295,26 @@ bool kl_live_client_await_space(struct kl_live_client *c) {
     return false;
 }
 
+static void count_load(struct kl_live_client *c, bool starts) {
+    struct kl_live__backlog *b = backlog_of(c);
+    KL_ASSERT(starts || b->n_loads > 0);
+    b->n_loads = starts ? b->n_loads + 1 : b->n_loads - 1;
+    recount(b);
+}
+
 void kl_live__output_reserve(struct kl_live__sub *s, bool reserves) {
     if (reserves != ((s->flags & KL_LIVE__SUB_RESERVES) != 0)) {
-        struct kl_live__backlog *b = backlog_of(s->client);
         s->flags ^= KL_LIVE__SUB_RESERVES;
-        b->n_loads = reserves ? b->n_loads + 1 : b->n_loads - 1;
-        recount(b);
+        count_load(s->client, reserves);
     }
+}
+
+bool kl_live_client_reserve(struct kl_live_client *c, bool *is_reserved, bool reserves) {
+    if (reserves != *is_reserved && (!reserves || kl_live_client_await_space(c))) {
+        *is_reserved = reserves;
+        count_load(c, reserves);
+    }
+    return *is_reserved;
 }
 
 /* ---- continuing after a wait ---- */

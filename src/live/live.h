@@ -92,10 +92,13 @@ void kl_live_client_sent(struct kl_live_client *c, size_t bytes);
 /* Queues a response of the protocol layer, such as auth_success or an error. The text is copied. */
 void kl_live_client_push(struct kl_live_client *c, struct kl_slice json);
 /* Queues a copy of a data message that the client has requested. Check its space first, with one of the next
- * three functions. */
+ * four functions. */
 void kl_live_client_send(struct kl_live_client *c, struct kl_slice json);
 /* Returns true if the queue and the user's budgets allow more data. Otherwise, `ready` is called when they may. */
 bool kl_live_client_await_space(struct kl_live_client *c);
+/* Starts or stops charging the user for data that another thread is about to read. Starting fails if
+ * kl_live_client_await_space does. Updates and returns the reader's flag *is_reserved. Idempotent. */
+bool kl_live_client_reserve(struct kl_live_client *c, bool *is_reserved, bool reserves);
 /* Returns true if the user's memory budget has space for a message that cannot wait. An optional message may use only
  * half of the user's share. */
 bool kl_live_client_fits(struct kl_live_client *c, size_t bytes, bool is_optional);

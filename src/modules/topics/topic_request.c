@@ -78,12 +78,18 @@ static void take(struct topic_run *r) {
     }
 }
 
-/* Fetches messages again: immediately if the request is asleep, and otherwise after the current fetch. */
+/* Fetches messages again: immediately if the request is asleep, and otherwise after the current fetch. Completes the
+ * request instead if its caller has no space for messages. */
 static void retry_take(struct topic_run *r) {
-    if (r->asleep) {
+    struct kl_topic_request *x = r->request;
+    if (!r->asleep) {
+        r->missed = true;
+    } else if (x->reserve == NULL || x->reserve(x, true)) {
         take(r);
     } else {
-        r->missed = true;
+        r->asleep = false;
+        kl_topic_unwait(r->engine->topics, &r->waiter);
+        post_end(r);
     }
 }
 
@@ -130,6 +136,9 @@ static void sleep_on_loop(struct kl_task *t) {
         return;
     }
     r->asleep = r->request->waited = true;
+    if (r->request->reserve != NULL) {
+        r->request->reserve(r->request, false);
+    }
     /* If the request's timer is already due earlier, leave it unchanged. Waking up too early costs at most one
      * unnecessary fetch. */
     int64_t due_ns = KL_MIN(r->deadline_ns, r->wait.retry_ns);

@@ -39,6 +39,9 @@ struct kl_topic_request {
     size_t n_held;
     const _Atomic bool *cancelled; /* set when the client has disconnected */
     kl_visit_message *visit;       /* CONSUME: called for each message on a pool thread, before `done` */
+    /* CONSUME, optional: called on the event loop with false when the request starts to wait, and with true before it
+     * fetches again. If that call returns false, the request completes without messages. */
+    bool (*reserve)(struct kl_topic_request *x, bool reserves);
     /* Called exactly once on the event loop, after kl_engine_topic has returned. */
     void (*done)(struct kl_topic_request *x);
     void *ctx;

@@ -1,9 +1,9 @@
 /* The message feeds behind SUBSCRIBE and LISTEN on a PostgreSQL connection. Each feed is a live query client, with the
  * same bounded queue and the same rules. Topic messages and notifications are added to that queue too.
  *
- * A topic is read from its end, without a consumer group. Each partition has one consume request, which is renewed as
- * long as the queue has space. A slow client therefore misses only the messages that the topic's retention removes in
- * the meantime. */
+ * A topic is read from its end, without a consumer group. Each partition has one consume request, which fetches only
+ * into reserved space. A slow client therefore misses only the messages that the topic's retention removes in the
+ * meantime. */
 #include "live/moves.h"
 #include "live/observer.h"
 #include "modules/topics/route.h"
@@ -19,8 +19,9 @@
 struct partition {
     struct listener *listener;
     struct kl_topic_request request;
-    struct kl_buf payloads; /* received payloads; owned by the query pool while a request is in progress */
-    bool in_progress, has_begun;
+    struct kl_buf payloads;      /* received payloads; owned by the query pool while a request is in progress */
+    TAILQ_ENTRY(partition) link; /* entry in feeds->idle, unless a request is in progress */
+    bool in_progress, has_begun, is_reserved;
 };
 
 struct listener {
@@ -42,6 +43,7 @@ struct kl_net__pg_feeds {
     struct kl_frame *current[KL_PGWIRE_FEEDS];
     struct listener *listeners;
     size_t n_partitions;
+    TAILQ_HEAD(, partition) idle; /* in the order in which they get space; those that have not begun are first */
     struct kl_channel_listener *notifications;
     struct kl_map channels; /* set of the channels on which the connection listens */
 };
@@ -69,7 +71,12 @@ static void end_listeners(struct kl_net__pg_feeds *f, struct kl_slice channel) {
         l->connection = NULL;
         l->cancelled = true;
         for (size_t i = 0; i < l->n; i++) {
-            kl_engine_topic_cancelled(&l->partitions[i].request);
+            struct partition *p = &l->partitions[i];
+            if (!p->in_progress) {
+                TAILQ_REMOVE(&f->idle, p, link);
+            }
+            kl_live_client_reserve(f->clients[KL_PGWIRE_NOTIFICATIONS], &p->is_reserved, false);
+            kl_engine_topic_cancelled(&p->request);
         }
         free_if_unused(l);
     }
@@ -85,16 +92,32 @@ static enum kl_rc put_payload(void *ctx, const struct kl_message *m, struct kl_e
                        : KL_OK;
 }
 
-static void request_messages(struct partition *p) {
-    struct listener *l = p->listener;
-    if (!p->in_progress &&
-        (!p->has_begun || kl_live_client_await_space(l->connection->feeds->clients[KL_PGWIRE_NOTIFICATIONS]))) {
+static bool reserve(struct kl_topic_request *x, bool reserves) {
+    struct partition *p = x->ctx;
+    const struct kl_net__pg *c = p->listener->connection;
+    return c != NULL && kl_live_client_reserve(c->feeds->clients[KL_PGWIRE_NOTIFICATIONS], &p->is_reserved, reserves);
+}
+
+static void set_idle(struct kl_net__pg_feeds *f, struct partition *p) {
+    if (p->has_begun) {
+        TAILQ_INSERT_TAIL(&f->idle, p, link);
+    } else {
+        TAILQ_INSERT_HEAD(&f->idle, p, link);
+    }
+}
+
+/* A partition's first request needs no space, because it only finds the end of the topic. */
+void kl_net__pg_feeds_poll(struct kl_net__pg *c) {
+    struct partition *p;
+    while (c->feeds != NULL && (p = TAILQ_FIRST(&c->feeds->idle)) != NULL &&
+           (!p->has_begun || reserve(&p->request, true))) {
+        TAILQ_REMOVE(&c->feeds->idle, p, link);
         p->in_progress = true;
         p->request.wait_ms = p->has_begun ? KL_CONSUME_WAIT_MS : 0;
-        kl_net__login_attach(l->connection->login, &p->request);
-        l->n_in_progress++;
-        kl_net__loop_hold(l->loop);
-        kl_engine_topic(l->loop->engine, &p->request);
+        kl_net__login_attach(c->login, &p->request);
+        p->listener->n_in_progress++;
+        kl_net__loop_hold(c->loop);
+        kl_engine_topic(c->loop->engine, &p->request);
     }
 }
 
@@ -113,7 +136,6 @@ static void on_messages(struct kl_topic_request *x) {
     struct partition *p = x->ctx;
     struct listener *l = p->listener;
     struct kl_net__loop *loop = l->loop;
-    p->in_progress = false;
     if (l->n_shards != kl_engine_shard_partitions(loop->net->options.engine)) {
         x->rc = kl_fail(&x->err, KL_E_NOT_FOUND, "the topic has new partitions, because sharding was enabled");
     }
@@ -138,20 +160,17 @@ static void on_messages(struct kl_topic_request *x) {
         end_listeners(l->connection->feeds, kl_slice_str(l->channel));
     }
     kl_buf_deinit(&p->payloads);
+    p->in_progress = false;
+    if (l->connection != NULL) {
+        reserve(x, false);
+        set_idle(l->connection->feeds, p);
+    }
     if (l->connection != NULL && x->rc == KL_OK) {
-        request_messages(p);
+        kl_net__pg_feeds_poll(l->connection);
     }
     l->n_in_progress--;
     free_if_unused(l);
     kl_net__loop_release(loop);
-}
-
-void kl_net__pg_feeds_poll(struct kl_net__pg *c) {
-    for (struct listener *l = c->feeds != NULL ? c->feeds->listeners : NULL; l != NULL; l = l->next) {
-        for (size_t i = 0; i < l->n && l->n_in_progress < l->n; i++) {
-            request_messages(&l->partitions[i]);
-        }
-    }
 }
 
 /* Returns a new reference to the topic `name`, or NULL if it does not exist or the user's role may not consume
@@ -198,8 +217,10 @@ static void add_listener(struct kl_net__pg *c, struct kl_slice channel, const st
             .max_bytes = BATCH_BYTES,
             .cancelled = &l->cancelled,
             .visit = put_payload,
+            .reserve = reserve,
             .done = on_messages,
             .ctx = &l->partitions[i]};
+        set_idle(c->feeds, &l->partitions[i]);
     }
     c->feeds->listeners = l;
     c->feeds->n_partitions += n;
@@ -276,7 +297,10 @@ static void on_ready(void *ctx) {
 
 static struct kl_live_client *client_of(struct kl_net__pg *c, enum kl_pgwire_feed feed) {
     const struct kl_grant *grant = &c->login->grant;
-    c->feeds = c->feeds != NULL ? c->feeds : kl_xcalloc(1, sizeof *c->feeds);
+    if (c->feeds == NULL) {
+        c->feeds = kl_xcalloc(1, sizeof *c->feeds);
+        TAILQ_INIT(&c->feeds->idle);
+    }
     if (c->feeds->clients[feed] == NULL) {
         const struct kl_session identity = kl_net__login_session(c->login);
         c->feeds->clients[feed] = kl_live_client_new(c->loop->net->options.live, c->loop->loop, &identity,

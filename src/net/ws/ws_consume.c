@@ -1,8 +1,8 @@
 /* Topic consumers on a WebSocket, to which messages are pushed as they are committed.
  *
  * A consumer keeps one CONSUME request open in the engine, and starts the next one after it has sent the received
- * messages. It holds at most max_in_flight messages, which the engine counts. No request is started while the socket's
- * output is full.
+ * messages. It holds at most max_in_flight messages, which the engine counts. Messages are fetched only into space
+ * that has been reserved in the socket's output and the user's budget. A request that waits for messages reserves none.
  *
  * Each consumer is a separate member of its group. When it ends, with its socket or earlier, all messages that it holds
  * are returned and become available to other consumers immediately. Acknowledgments that are in progress complete
@@ -31,7 +31,7 @@ struct kl_net__consumer {
     struct kl_buf out;               /* frame into which the CONSUME request writes its messages */
     struct kl_delivery *deliveries;  /* the messages in `out`; owned */
     size_t n_deliveries, cap_deliveries;
-    bool waiting, begun;
+    bool waiting, begun, is_reserved;
     _Atomic bool cancelled;
     unsigned n_requests;  /* number of requests in progress in the engine, including acknowledgments */
     unsigned n_free_acks; /* number of sent messages whose acknowledgment is exempt from the message rate limit */
@@ -79,6 +79,19 @@ static void unlink_consumer(struct kl_net__consumer *c) {
     before->next = c->next;
 }
 
+/* Lets the socket's other consumers use the next free space first. */
+static void move_to_end(struct kl_net__consumer *c) {
+    struct kl_net__consumer *last = c;
+    while (last->next != NULL) {
+        last = last->next;
+    }
+    if (last != c) {
+        unlink_consumer(c);
+        last->next = c;
+        c->next = NULL;
+    }
+}
+
 /* ---- ending consumers ---- */
 
 static void free_if_unused(struct kl_net__consumer *c) {
@@ -93,6 +106,7 @@ static void free_if_unused(struct kl_net__consumer *c) {
 }
 
 static void end_consumer(struct kl_net__consumer *c) {
+    kl_live_client_reserve(c->ws->client, &c->is_reserved, false);
     unlink_consumer(c);
     c->ws = NULL;
     c->cancelled = true;
@@ -154,6 +168,7 @@ static void send_messages(struct kl_net__consumer *c) {
         kl_msg_put_topic_messages_after_messages(&c->out, NULL);
         kl_live_client_send(c->ws->client, kl_buf_view(&c->out));
         c->n_free_acks += (unsigned)x->count;
+        move_to_end(c);
     }
     kl_buf_deinit(&c->out);
 }
@@ -187,10 +202,18 @@ static void on_messages(struct kl_topic_request *x) {
         kl_live_client_error(ws->client, c->id, error_code(x->rc), kl_slice_str(x->err.msg));
         end_consumer(c);
     }
+    if (c->ws != NULL) {
+        kl_live_client_reserve(ws->client, &c->is_reserved, false);
+    }
     end_request(c);
     if (ws != NULL) {
         flush_and_feed(ws);
     }
+}
+
+static bool reserve(struct kl_topic_request *x, bool reserves) {
+    struct kl_net__consumer *c = x->ctx;
+    return c->ws != NULL && kl_live_client_reserve(c->ws->client, &c->is_reserved, reserves);
 }
 
 static enum kl_rc put_message(void *ctx, const struct kl_message *m, struct kl_err *err) {
@@ -213,7 +236,7 @@ static void request_messages(struct kl_net__consumer *c) {
 void kl_net__ws_feed_consumers(struct kl_net__ws *ws) {
     for (struct kl_net__consumer *c = first_consumer(ws), *next; c != NULL; c = next) {
         next = c->next;
-        if (!c->waiting && kl_live_client_await_space(ws->client)) {
+        if (!c->waiting && reserve(&c->request, true)) {
             request_messages(c);
         }
     }
@@ -310,6 +333,7 @@ void kl_net__ws_consume(struct kl_net__ws *ws, struct kl_slice id, const struct 
     c->request.max_bytes = BATCH_BYTES;
     c->request.cancelled = &c->cancelled;
     c->request.visit = put_message;
+    c->request.reserve = reserve;
     c->request.done = on_messages;
     c->request.ctx = c;
     c->next = first_consumer(ws);
