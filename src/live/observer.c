@@ -6,7 +6,9 @@
  * them, so that the order is preserved.
  *
  * A row reaches the filter, and counts toward WAITING_BYTES_MAX, only after it has passed the policies. However, each
- * undecided commit counts toward WAITING_EVENTS_MAX, even if all of its rows are hidden. */
+ * undecided commit counts toward WAITING_EVENTS_MAX, even if all of its rows are hidden. The waiting events are
+ * charged to the payer of the subscription, which ends if they do not fit. */
+#include "base/budget_resize.h"
 #include "live/commit_copy.h"
 #include "live/load.h"
 #include "os/pool_limits.h"
@@ -29,6 +31,8 @@ struct kl_live_observer {
     void *ctx;
     struct kl_live__sub *source; /* the subscription whose events are accepted, or NULL; counted in its `tasks` */
     struct events waiting;
+    struct kl_charge charge; /* for `waiting` and `tested` */
+    char *payer;             /* the name in `charge`; owned */
     struct kl_live__turn turn;
     bool has_turn; /* `turn` is queued or running */
 
@@ -46,6 +50,19 @@ static void clear_events(struct events *list) {
     }
     free(list->at);
     *list = (struct events){0};
+}
+
+static size_t memory_of(const struct events *list) { return list->bytes + list->cap * sizeof(list->at[0]); }
+
+/* Charges the payer for the events. Returns false if they have grown beyond the payer's budget. */
+static bool charge_events(struct kl_live_observer *o) {
+    return kl_charge_resize(&o->charge, memory_of(&o->waiting) + memory_of(&o->tested), false);
+}
+
+static void free_observer(struct kl_live_observer *o) {
+    kl_charge_end(&o->charge);
+    free(o->payer);
+    free(o);
 }
 
 static bool is_active(const struct kl_live_observer *o) {
@@ -289,12 +306,13 @@ static void advance(struct kl_live_observer *o) {
     if (!is_active(o) || o->next_event == o->tested.n) {
         clear_events(&o->tested);
         o->next_event = o->next_operation = 0;
+        (void)charge_events(o); /* they have not grown */
     }
     o->has_turn = is_active(o) && o->tested.n + o->waiting.n > 0;
     if (o->has_turn) {
         kl_live__turn_wait(o->source->client->hub, &o->turn, kl_live__client_payer(o->source->client));
     } else if (o->receive == NULL) {
-        free(o);
+        free_observer(o);
     }
 }
 
@@ -360,7 +378,7 @@ void kl_live_observer_free(struct kl_live_observer *o) {
     clear_events(&o->waiting);
     o->receive = NULL;
     if (!o->has_turn) {
-        free(o);
+        free_observer(o);
     }
 }
 
@@ -372,6 +390,15 @@ void kl_live__observer_attach(struct kl_live__sub *s) {
     drop_source(o);
     o->source = s;
     s->tasks++;
+
+    /* The events of the previous subscription remain, even if the new payer has no space for them. */
+    kl_charge_end(&o->charge);
+    free(o->payer);
+    o->payer = kl_xprintf("%.*s", KL_FMT(kl_live__client_payer(s->client)));
+    kl_charge_begin(&o->charge, s->client->hub->live->options.budget, kl_slice_str(o->payer));
+    o->charge.forced = true;
+    KL_ASSERT(charge_events(o));
+    o->charge.forced = false;
 }
 
 void kl_live__observer_deliver(struct kl_live__sub *s, const struct kl_live__event *e) {
@@ -385,6 +412,10 @@ void kl_live__observer_deliver(struct kl_live__sub *s, const struct kl_live__eve
         o->waiting.at[o->waiting.n++] = *e;
         o->waiting.bytes += e->text != NULL ? kl_frame_json(e->text).len : 0;
         kl_live__event_retain(e);
+        if (!charge_events(o)) {
+            clear_events(&o->waiting);
+            kl_live__sub_end(s, "SUBSCRIPTION_FAILED", KL_S("the waiting changes exceed the user's memory limit"));
+        }
         if (!o->has_turn) {
             advance(o);
         }

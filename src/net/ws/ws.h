@@ -62,7 +62,8 @@ static inline const struct kl_net__ws_protocol *kl_net__ws_protocol(const struct
 
 /* Queues a WebSocket frame ahead of the queued live query messages. It is sent by the next flush. */
 void kl_net__ws_put(struct kl_net__ws *ws, enum kl_ws_opcode opcode, struct kl_slice payload);
-/* Works like kl_net__ws_put for a message of any size. The caller limits the output. */
+/* Works like kl_net__ws_put for a message of any size, which is charged to the user of ws->login. Marks the connection
+ * as dead if that user's budget has no space. */
 void kl_net__ws_put_relayed(struct kl_net__ws *ws, enum kl_ws_opcode opcode, struct kl_slice payload);
 /* Queues a close frame with the given code and reason. */
 void kl_net__ws_put_close(struct kl_net__ws *ws, uint16_t code, const char *reason);

@@ -2,7 +2,8 @@
  *
  * The proxy is a WebSocket client of that node, which checks the login and holds all subscriptions. Pings apply to each
  * connection separately. The proxy stops reading while the client has unsent output, so the other node handles a slow
- * client as usual. If its connection fails, the client must reconnect and resume. */
+ * client as usual. If its connection fails, the client must reconnect and resume. So must a client whose
+ * messages do not fit into its user's memory budget on this node. */
 #include "net/core/routing.h"
 #include "net/ws/ws.h"
 
@@ -19,6 +20,8 @@ struct proxy {
     bool is_open; /* the handshake has completed */
     struct kl_buf head, unsent;
     struct kl_ws_parser parser;
+    struct kl_charge charge; /* for the parser's incomplete message */
+    char *user;              /* the name in `charge`; owned */
     struct kl_delayed again;
     uint16_t group;
     size_t turn, n_attempts;
@@ -69,6 +72,7 @@ static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
     struct proxy *p = KL_CONTAINER_OF(w, struct proxy, transport);
     struct kl_net__ws *ws = p->ws;
     for (struct kl_slice in = kl_slice(bytes, n); in.len > 0 && !ws->closing && !ws->dead;) {
+        p->parser.message.charge = &p->charge;
         enum kl_ws_event event = kl_ws_feed(&p->parser, &in);
         const struct kl_slice payload = kl_ws_payload(&p->parser, event);
         if (event == KL_WS_ON_TEXT || event == KL_WS_ON_BINARY) {
@@ -79,6 +83,8 @@ static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
             const struct kl_slice text = kl_slice_from(kl_buf_view(&p->parser.control), sizeof(uint16_t));
             kl_autofree char *reason = kl_xprintf("%.*s", KL_FMT(text));
             p->ops->close(ws, p->parser.close_code, reason);
+        } else if (p->charge.refused > 0) {
+            p->ops->close(ws, 1013, "the unread messages exceed the user's memory limit; try again");
         } else if (event != KL_WS_NEED_MORE && event != KL_WS_ON_PONG) {
             fail(p);
         }
@@ -172,10 +178,12 @@ void kl_net__ws_proxy_start(
         .ops = ops,
         .call = {.loop = ws->transport.loop, .done = on_rejected, .upgraded = on_upgraded},
         .again.task.run = retry,
+        .user = kl_xprintf("%.*s", KL_FMT(kl_net__login_user(ws->login))),
         .group = group,
         .turn = kl_random_below(UINT16_MAX)};
     kl_ws_parser_init(&p->parser, MESSAGE_BYTES);
     p->parser.from_server = true;
+    kl_charge_begin(&p->charge, p->call.loop->net->options.budget, kl_slice_str(p->user));
     kl_map_put(&p->call.loop->proxies, kl_slice(&key, sizeof key), p);
     ws->has_proxy = true;
     put_handshake(p, token);
@@ -202,6 +210,8 @@ void kl_net__ws_proxy_stop(struct kl_net__ws *ws) {
         l->counts.piped--;
     }
     kl_ws_parser_deinit(&p->parser);
+    kl_charge_end(&p->charge);
+    free(p->user);
     kl_buf_deinit(&p->head);
     kl_buf_deinit(&p->unsent);
     free(p);

@@ -6,6 +6,7 @@
  * write.
  *
  * Each flush sends one batch of frames. The rest waits for the next iteration of the event loop. */
+#include "base/budget_resize.h"
 #include "net/ws/ws.h"
 
 #include <stdlib.h>
@@ -19,8 +20,9 @@
 struct kl_net__ws_out {
     struct kl_net__ws *ws;
     struct kl_net__reader reader;
-    struct kl_charge charge; /* the frames, once they are disowned */
-    size_t sent;             /* bytes already sent of the first frame, or of `own` if there are no frames */
+    struct kl_charge charge;  /* the frames, once they are disowned */
+    struct kl_charge relayed; /* `own`, if it contains a proxy's messages */
+    size_t sent;              /* bytes already sent of the first frame, or of `own` if there are no frames */
     unsigned n;
     bool disowned;     /* the live query queue that the frames came from has been closed */
     struct kl_buf own; /* encoded frames that do not come from the live query queue; sent after `frames` */
@@ -36,7 +38,7 @@ static struct kl_net__ws_out *out_of(struct kl_net__ws *ws) {
         ws->out = kl_xmalloc(sizeof *ws->out);
         ws->out->ws = ws;
         ws->out->reader = (struct kl_net__reader){0};
-        ws->out->charge = (struct kl_charge){0};
+        ws->out->charge = ws->out->relayed = (struct kl_charge){0};
         ws->out->sent = ws->out->n = 0;
         ws->out->disowned = false;
         kl_buf_init(&ws->out->own, 2 * OWN_MAX);
@@ -51,6 +53,7 @@ void kl_net__ws_drop_output(struct kl_net__ws *ws) {
         }
         kl_net__reader_stop(&ws->out->reader);
         kl_charge_end(&ws->out->charge);
+        kl_charge_end(&ws->out->relayed);
         kl_buf_deinit(&ws->out->own);
         free(ws->out);
         ws->out = NULL;
@@ -102,8 +105,18 @@ void kl_net__ws_put(struct kl_net__ws *ws, enum kl_ws_opcode opcode, struct kl_s
 
 void kl_net__ws_put_relayed(struct kl_net__ws *ws, enum kl_ws_opcode opcode, struct kl_slice payload) {
     uint8_t head[10];
-    struct kl_buf *own = &out_of(ws)->own;
+    struct kl_net__ws_out *o = out_of(ws);
+    struct kl_buf *own = &o->own;
     size_t n = kl_ws_header(head, opcode, payload.len);
+    o->relayed.budget = ws->transport.loop->net->options.budget;
+    o->relayed.user = kl_net__login_user(ws->login);
+    bool fits = kl_charge_resize(&o->relayed, own->len + n + payload.len, false);
+    o->relayed.user = KL_SLICE_NONE; /* the name ends with the login */
+    if (!fits) {
+        ws->dead = true;
+        return;
+    }
+
     own->limit += n + payload.len;
     kl_buf_append(own, head, n);
     kl_buf_slice(own, payload);
@@ -221,8 +234,12 @@ static bool is_pinging(struct kl_net__reader *reader) {
     return ws->sends_pings && kl_net__now_s(ws->transport.loop) - ws->received_s < PING_VALID_S;
 }
 
+static bool is_evicted(struct kl_net__reader *reader) {
+    return kl_charge_is_evicted(&KL_CONTAINER_OF(reader, struct kl_net__ws_out, reader)->relayed);
+}
+
 void kl_net__ws_resume_send(struct kl_net__ws *ws) {
-    static const struct kl_net__reader_ops ops = {.payer = payer_of, .is_pinging = is_pinging};
+    static const struct kl_net__reader_ops ops = {.payer = payer_of, .is_evicted = is_evicted, .is_pinging = is_pinging};
     bool done = send_waiting(ws) && send_new(ws);
     if (ws->dead) {
         return;
