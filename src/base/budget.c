@@ -12,9 +12,10 @@
 #include <pthread.h>
 #include <stdlib.h>
 
-#define FREE_BYTES ((int64_t)64 << 10)
+#define FREE_BYTES ((int64_t)KL_UNCOUNTED_MAX)
 #define STEP_BYTES ((size_t)256 << 10)
 #define SMALL_STEP_BYTES ((size_t)16 << 10) /* for kl_charge_resize */
+#define UNCOUNTED_MIN ((size_t)8 << 20)     /* see budget_output.h */
 #define MINIMUM_PARTS 32                    /* each user is guaranteed 1/MINIMUM_PARTS of the memory budget */
 /* 1/RESERVE_PARTS of the budget is reserved for users who hold no more than their guaranteed minimum */
 #define RESERVE_PARTS 8
@@ -28,6 +29,7 @@ struct kl_holder {
     size_t bytes;
     unsigned charges;
     LIST_HEAD(, kl_unread) unread;
+    size_t uncounted; /* sum over `unread` */
     /* last interval of RECENT_MS in which this user held idle memory, that is, memory kept between requests */
     int64_t period;
     /* Bytes that this user held between requests, in interval number `period` and in the previous interval. */
@@ -233,7 +235,26 @@ size_t kl_charge_user_bytes(const struct kl_charge *c) {
     return bytes;
 }
 
-bool kl_unread_update(struct kl_unread *u, struct kl_budget *b, struct kl_slice user, int64_t read_ms) {
+static void set_uncounted(struct kl_unread *u, size_t bytes) {
+    u->holder->uncounted = u->holder->uncounted - u->uncounted + bytes;
+    u->uncounted = bytes;
+}
+
+/* Orders the closing of the slowest connection that has uncounted output. The caller holds the lock. */
+static void displace_slowest(struct kl_holder *h) {
+    struct kl_unread *slowest = NULL;
+    for (struct kl_unread *u = LIST_FIRST(&h->unread); u != NULL; u = LIST_NEXT(u, link)) {
+        if (u->uncounted > 0 && (slowest == NULL || u->read_ms <= slowest->read_ms)) {
+            slowest = u;
+        }
+    }
+    KL_ASSERT(slowest != NULL);
+    slowest->is_displaced = true;
+    set_uncounted(slowest, 0);
+}
+
+bool kl_unread_update(
+    struct kl_unread *u, struct kl_budget *b, struct kl_slice user, int64_t read_ms, size_t uncounted) {
     if (b == NULL) {
         return false;
     }
@@ -245,7 +266,11 @@ bool kl_unread_update(struct kl_unread *u, struct kl_budget *b, struct kl_slice 
     }
     u->must_close &= read_ms == u->read_ms;
     u->read_ms = read_ms;
-    bool must_close = u->must_close;
+    set_uncounted(u, u->is_displaced ? 0 : uncounted);
+    while (u->holder->uncounted > KL_MAX(b->user_limit / 2, UNCOUNTED_MIN)) {
+        displace_slowest(u->holder);
+    }
+    bool must_close = u->must_close || u->is_displaced;
     pthread_mutex_unlock(&b->lock);
     return must_close;
 }
@@ -253,6 +278,7 @@ bool kl_unread_update(struct kl_unread *u, struct kl_budget *b, struct kl_slice 
 void kl_unread_end(struct kl_unread *u) {
     if (u->holder != NULL) {
         pthread_mutex_lock(&u->budget->lock);
+        set_uncounted(u, 0);
         LIST_REMOVE(u, link);
         free_if_unused(u->budget, u->holder);
         pthread_mutex_unlock(&u->budget->lock);

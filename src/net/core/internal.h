@@ -58,6 +58,8 @@ struct kl_net__reader {
 struct kl_net__reader_ops {
     /* returns the user who is charged for the output, or an empty slice */
     struct kl_slice (*payer)(struct kl_net__reader *reader);
+    /* returns the bytes of the output that no charge counts, because they are too few */
+    size_t (*uncounted)(struct kl_net__reader *reader);
     /* optional; returns true if the client has recently sent a ping */
     bool (*is_pinging)(struct kl_net__reader *reader);
     /* optional; returns true if the server is low on memory, and needs that of the output */

@@ -7,6 +7,7 @@
  *
  * - it has acknowledged nothing for performance.write_timeout seconds;
  * - a result of its user has waited too long for memory, and it is that user's slowest client (live/account.c);
+ * - its user has too many small unread responses, and it is the slowest of their clients (base/budget_output.h);
  * - the server is low on memory, and its user holds the most idle memory.
  *
  * A full socket becomes writable only after a large part of its buffer has drained, so the progress of a slow client
@@ -104,7 +105,8 @@ static void disconnect_stalled(struct kl_net__loop *l, int64_t now_ms) {
         bool is_pinging = reader->ops->is_pinging != NULL && reader->ops->is_pinging(reader);
         int64_t assumed_ms = reader->read_ms + (is_pinging ? BUFFERED_MS : 0);
         if ((timeout_ms > 0 && !reader->is_patient && now_ms - reader->read_ms > timeout_ms) ||
-            (payer.len > 0 && kl_unread_update(&reader->unread, l->net->options.budget, payer, assumed_ms)) ||
+            (payer.len > 0 && kl_unread_update(&reader->unread, l->net->options.budget, payer, assumed_ms,
+                                  reader->ops->uncounted(reader))) ||
             (reader->ops->is_evicted != NULL && reader->ops->is_evicted(reader))) {
             disconnect_client(reader, payer);
         }
@@ -158,6 +160,14 @@ static struct kl_net__request *request_of(struct kl_net__reader *reader) {
 
 static struct kl_slice response_payer(struct kl_net__reader *reader) { return request_of(reader)->charge.user; }
 
+static size_t response_uncounted(struct kl_net__reader *reader) {
+    const struct kl_net__request *r = request_of(reader);
+    if (r->busy) { /* another thread may be using the charge */
+        return KL_UNCOUNTED_MAX;
+    }
+    return r->charge.taken == 0 ? (size_t)KL_MAX(r->charge.bytes, (int64_t)0) : 0;
+}
+
 static bool response_is_evicted(struct kl_net__reader *reader) {
     return !request_of(reader)->busy && kl_charge_is_evicted(&request_of(reader)->charge);
 }
@@ -172,8 +182,10 @@ static bool abort_response(struct kl_net__reader *reader) {
 }
 
 void kl_net__watch_send(struct kl_net__request *r, bool is_blocked) {
-    static const struct kl_net__reader_ops ops = {
-        .payer = response_payer, .is_evicted = response_is_evicted, .abort = abort_response};
+    static const struct kl_net__reader_ops ops = {.payer = response_payer,
+        .uncounted = response_uncounted,
+        .is_evicted = response_is_evicted,
+        .abort = abort_response};
     if (is_blocked) {
         kl_net__reader_start(&r->reader, r->loop, fd_of(r), &ops);
     } else {

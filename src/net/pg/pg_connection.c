@@ -247,9 +247,12 @@ static struct kl_slice payer_of(struct kl_net__reader *reader) {
     return c->login != NULL ? kl_net__login_user(c->login) : KL_SLICE_NONE;
 }
 
+/* Returns the maximum, because the session does not reveal the size of its buffer. */
+static size_t uncounted_of(struct kl_net__reader *reader) { return reader->is_patient ? 0 : KL_UNCOUNTED_MAX; }
+
 /* Watches the client while its socket is full, or while it does not fetch the messages of its feeds. */
 static void watch_reader(struct kl_net__pg *c) {
-    static const struct kl_net__reader_ops ops = {.payer = payer_of};
+    static const struct kl_net__reader_ops ops = {.payer = payer_of, .uncounted = uncounted_of};
     if (c->closed || (c->stuck_ms == 0 && !kl_net__pg_has_unread_feeds(c))) {
         kl_net__reader_stop(&c->reader);
         return;

@@ -234,12 +234,18 @@ static bool is_pinging(struct kl_net__reader *reader) {
     return ws->sends_pings && kl_net__now_s(ws->transport.loop) - ws->received_s < PING_VALID_S;
 }
 
+static size_t uncounted_of(struct kl_net__reader *reader) {
+    const struct kl_net__ws_out *o = KL_CONTAINER_OF(reader, struct kl_net__ws_out, reader);
+    return o->relayed.taken == 0 ? o->own.cap : 0;
+}
+
 static bool is_evicted(struct kl_net__reader *reader) {
     return kl_charge_is_evicted(&KL_CONTAINER_OF(reader, struct kl_net__ws_out, reader)->relayed);
 }
 
 void kl_net__ws_resume_send(struct kl_net__ws *ws) {
-    static const struct kl_net__reader_ops ops = {.payer = payer_of, .is_evicted = is_evicted, .is_pinging = is_pinging};
+    static const struct kl_net__reader_ops ops = {
+        .payer = payer_of, .uncounted = uncounted_of, .is_evicted = is_evicted, .is_pinging = is_pinging};
     bool done = send_waiting(ws) && send_new(ws);
     if (ws->dead) {
         return;

@@ -6,6 +6,7 @@
 #include <cmocka.h>
 
 #include "base/base.h"
+#include "base/budget_output.h"
 #include "base/budget_resize.h"
 
 #include <stdio.h>
@@ -117,11 +118,42 @@ static void a_resized_charge_takes_small_steps(void **state) {
     kl_budget_free(b);
 }
 
+/* Above half of the share, the slowest connection with a small response closes, and no other. */
+static void small_unread_responses_have_a_limit_for_each_user(void **state) {
+    enum { FITTING = 256 }; /* half of the share */
+    static struct kl_unread small[FITTING + 1];
+    struct kl_unread charged = {0}, other = {0};
+    struct kl_budget *b = kl_budget_new(256 * MIB, 32 * MIB);
+    assert_false(kl_unread_update(&charged, b, KL_S("ana"), 0, 0));
+    assert_false(kl_unread_update(&other, b, KL_S("ben"), 0, KL_UNCOUNTED_MAX));
+    for (size_t i = 0; i <= FITTING; i++) {
+        assert_false(kl_unread_update(&small[i], b, KL_S("ana"), i == 7 ? 1 : 2, KL_UNCOUNTED_MAX));
+    }
+
+    /* Only the slowest one closes, and reading a little no longer saves it. */
+    for (size_t i = 0; i <= FITTING; i++) {
+        assert_int_equal(kl_unread_update(&small[i], b, KL_S("ana"), 3, KL_UNCOUNTED_MAX), i == 7);
+    }
+    assert_false(kl_unread_update(&charged, b, KL_S("ana"), 0, 0));
+    assert_false(kl_unread_update(&other, b, KL_S("ben"), 0, KL_UNCOUNTED_MAX));
+
+    /* A connection that ends leaves its space to the next one. */
+    kl_unread_end(&small[0]);
+    assert_false(kl_unread_update(&small[0], b, KL_S("ana"), 0, KL_UNCOUNTED_MAX));
+    for (size_t i = 0; i <= FITTING; i++) {
+        kl_unread_end(&small[i]);
+    }
+    kl_unread_end(&charged);
+    kl_unread_end(&other);
+    kl_budget_free(b);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_per_user_limit_affects_only_that_user),
         cmocka_unit_test(a_small_allocation_always_succeeds),
         cmocka_unit_test(a_resized_charge_takes_small_steps),
+        cmocka_unit_test(small_unread_responses_have_a_limit_for_each_user),
         cmocka_unit_test(buffers_and_arenas_charge_their_memory),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
