@@ -236,6 +236,7 @@ struct kl_net__ui {
     const struct kl_net__ui_file *files; /* all files of the UI; constant while the server runs */
     size_t n_files;
     struct kl_net__ui_file *owned; /* owned array behind `files` if they were loaded from a directory, else NULL */
+    _Atomic(char *) *plain;        /* for each file, its uncompressed content once a client has needed it; owned */
 };
 /* The UI files embedded in the binary. The list is empty if the server was built without Node. */
 extern const struct kl_net__ui_file kl_net__ui_built[];

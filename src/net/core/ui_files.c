@@ -114,9 +114,11 @@ enum kl_rc kl_net__ui_init(struct kl_net__ui *ui, const char *directory, struct 
     if (!directory) {
         ui->files = kl_net__ui_built;
         ui->n_files = kl_net__ui_n_built;
-        return KL_OK;
+    } else {
+        KL_TRY(read_directory(ui, directory, "", 0, err));
     }
-    return read_directory(ui, directory, "", 0, err);
+    ui->plain = kl_xcalloc(ui->n_files + 1, sizeof *ui->plain);
+    return KL_OK;
 }
 
 void kl_net__ui_deinit(struct kl_net__ui *ui) {
@@ -125,6 +127,10 @@ void kl_net__ui_deinit(struct kl_net__ui *ui) {
         free((char *)ui->owned[i].tag);
         free((char *)ui->owned[i].gzip);
     }
+    for (size_t i = 0; ui->plain && i < ui->n_files; i++) {
+        free(ui->plain[i]);
+    }
+    free(ui->plain);
     free(ui->owned);
     *ui = (struct kl_net__ui){0};
 }

@@ -10,6 +10,8 @@ __asm__(".pushsection .rodata\n"
 extern const char kl_net__openapi_text[] __attribute__((visibility("hidden")));
 
 void kl_net__openapi(struct kl_net__request *r) {
-    kl_buf_puts(&r->out, kl_net__openapi_text);
-    kl_net__respond_json(r, 200);
+    /* The text is not copied, because no user could be charged for an unread copy. */
+    const struct kl_slice text = kl_slice_str(kl_net__openapi_text);
+    kl_net__start_response(r, 200, "application/json", text.len);
+    kl_net__send(r, text, true);
 }

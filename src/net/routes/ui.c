@@ -6,6 +6,7 @@
  * proxy. */
 #include "net/routes/routes.h"
 
+#include <stdatomic.h>
 #include <zlib.h>
 
 #define HOME "/ui/"
@@ -66,7 +67,7 @@ static bool accepts_gzip(const struct kl_net__request *r) {
 
 static bool inflate_file(const struct kl_net__ui_file *file, struct kl_buf *out) {
     z_stream z = {.next_in = (Bytef *)file->gzip, .avail_in = (uInt)file->gzip_len};
-    kl_buf_reserve(out, file->len);
+    kl_buf_reserve(out, file->len + 1); /* an empty file needs a buffer too */
     if (out->failed || inflateInit2(&z, 16 + MAX_WBITS) != Z_OK) {
         return false;
     }
@@ -76,6 +77,19 @@ static bool inflate_file(const struct kl_net__ui_file *file, struct kl_buf *out)
     inflateEnd(&z);
     out->len = ok ? file->len : 0;
     return ok;
+}
+
+/* Returns the uncompressed content, or NULL if out of memory. All requests share one copy, because no user could be
+ * charged for an unread one. Thread-safe. */
+static const char *plain_content(const struct kl_net__ui *ui, const struct kl_net__ui_file *file) {
+    _Atomic(char *) *shared = &ui->plain[file - ui->files];
+    char *none = NULL;
+    kl_auto_buf content = {0};
+    if (*shared == NULL && inflate_file(file, &content) &&
+        atomic_compare_exchange_strong(shared, &none, content.data)) {
+        content = (struct kl_buf){0};
+    }
+    return *shared;
 }
 
 /* Sends a UI file with its caching headers, compressed if the client accepts gzip, or status 304 if the client's copy
@@ -93,11 +107,13 @@ static void send_file(struct kl_net__request *r, const struct kl_net__ui_file *f
         return;
     }
     if (!accepts_gzip(r)) {
-        if (!inflate_file(file, &r->out)) {
+        const char *content = plain_content(&r->loop->net->ui, file);
+        if (content == NULL) {
             kl_net__respond_error(r, 500, "internal_error", "out of memory");
             return;
         }
-        kl_net__respond(r, 200, file->type);
+        kl_net__start_response(r, 200, file->type, file->len);
+        kl_net__send(r, kl_slice(content, file->len), true);
         return;
     }
     kl_net__add_header(r, "content-encoding", KL_S("gzip"));
