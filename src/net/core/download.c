@@ -8,14 +8,16 @@
  * The request is held while a pool thread reads. If the client disconnects in the meantime, the loop notices it
  * afterward. The caller's login is checked before each chunk is sent.
  *
- * An unsent chunk is charged to the memory budget of the paying user. Once that user's share is used up, smaller chunks
- * are read, so downloads slow down instead of being rejected. */
+ * An unsent chunk is charged to the memory budget of the paying user. Once a quarter of that share is used, smaller
+ * chunks are read, so downloads slow down instead of being rejected. The signed URLs of an account have a share of
+ * their own, so this also keeps the account's total well below two shares. */
 #include "net/core/internal.h"
 
 #include <stdio.h>
 
 #define CHUNK_BYTES ((size_t)512 << 10)
-#define SMALL_CHUNK_BYTES ((size_t)32 << 10) /* chunk size for a user whose share of the memory budget is used up */
+#define SMALL_CHUNK_BYTES ((size_t)32 << 10) /* chunk size for a user who holds more than LARGE_PERCENT */
+#define LARGE_PERCENT 25
 
 static void close_source(struct kl_net__download *d) {
     if (d->open) {
@@ -30,7 +32,8 @@ static enum kl_rc read_chunk(struct kl_net__download *d) {
     struct kl_buf *out = &d->request->out;
     size_t want = (size_t)KL_MIN(d->end - d->at, (uint64_t)CHUNK_BYTES);
     kl_buf_clear(out);
-    if (!kl_buf_reserve(out, want)) {
+    bool grows = want > KL_MAX(out->cap, SMALL_CHUNK_BYTES);
+    if ((grows && !kl_charge_fits(&d->request->charge, want, LARGE_PERCENT)) || !kl_buf_reserve(out, want)) {
         kl_buf_clear(out);
         want = KL_MIN(want, SMALL_CHUNK_BYTES);
     }
