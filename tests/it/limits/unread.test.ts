@@ -1,13 +1,16 @@
 // Tests that unsent output counts against its user's budget in every protocol, that it waits without being lost, and
 // that producing it does not hold up an event loop.
 import assert from 'node:assert/strict';
+import { readFileSync, writeFileSync } from 'node:fs';
 import type { Socket as TcpSocket } from 'node:net';
 import { after, before } from 'node:test';
 import { Raw } from '../lib/frames.js';
-import { type Endpoint, endpoints, Owner, PAGE } from '../lib/large_outputs.js';
-import { growthDuring } from '../lib/large_results.js';
+import { groupOf, startGroups, stopGroups } from '../lib/groups.js';
+import { type Endpoint, endpoints, exempt, Owner, PAGE, publishNews, ROWS } from '../lib/large_outputs.js';
+import { growthDuring, readIds } from '../lib/large_results.js';
+import { shardOf } from '../lib/moves.js';
 import { eventually, sleep } from '../lib/random.js';
-import { isSanitized, Server } from '../lib/server.js';
+import { isSanitized, makeTempDir, Server } from '../lib/server.js';
 import { supabaseConfig } from '../lib/supabase.js';
 import { test } from '../lib/test.js';
 import { Throttle } from '../lib/throttle.js';
@@ -19,12 +22,15 @@ const RESULT = endpoints['the result of a re-run query'];
 
 let server: Server, owner: Owner;
 before(async () => {
+  const ui = makeTempDir();
+  writeFileSync(`${ui}/large.js`, 'let a;'.repeat(500_000));
   server = await Server.start({
     config: {
       ...supabaseConfig,
       'limits.user_memory_bytes': BUDGET,
       'supabase.user_sql': true,
       'performance.write_timeout': 0,
+      'server.ui_path': ui,
       'server.workers': 2,
     },
   });
@@ -34,11 +40,11 @@ before(async () => {
 after(() => server.stop());
 
 /** Waits until the server has done what it can for the requests, which shows in its CPU time. */
-async function settle(): Promise<void> {
+async function settle(node = server): Promise<void> {
   for (let i = 0, busyMs = Infinity; i < 40 && busyMs > 20; i++) {
-    const before = server.threadCpuNs();
+    const before = node.threadCpuNs();
     await sleep(200); // the period of one measurement
-    busyMs = (server.threadCpuNs() - before) / 1e6;
+    busyMs = (node.threadCpuNs() - before) / 1e6;
   }
 }
 
@@ -114,17 +120,34 @@ test('results that nobody reads use at most twice the budget', async () => {
   ]);
 });
 
-const attacks = [1, 100].flatMap((sockets) =>
-  [false, true].flatMap((reads) => [false, true].map((proxied) => ({ sockets, reads, proxied }))),
+// Each round has a restarted server, because the allocator's free memory and the rows that `provoke` writes add up.
+const rounds = [false, true].flatMap((reads) =>
+  [false, true].map((proxied) => [1, 100].map((sockets) => ({ sockets, reads, proxied }))),
 );
 for (const [name, endpoint] of Object.entries(endpoints)) {
+  test(`${name}: many stalled clients use at most twice the budget`, { tier: 'slow' }, async (t) => {
+    const growth = await assertBounded(endpoint, [{ sockets: 100, reads: false, proxied: false }]);
+    t.diagnostic(`${growth >> 20} MB`);
+  });
   test(`${name}: slow and stalled clients use at most twice the budget`, {
-    tier: 'slow',
-    timeout: 120_000,
+    tier: 'long',
+    timeout: 240_000,
   }, async (t) => {
-    t.diagnostic(`${name}: ${(await assertBounded(endpoint, attacks)) >> 20} MB`);
+    for (const round of rounds) t.diagnostic(`${(await assertBounded(endpoint, round)) >> 20} MB`);
   });
 }
+
+test('every route and WebSocket message has an entry, or a reason why it needs none', () => {
+  const source = (path: string) => readFileSync(new URL(`../../../src/net/${path}`, import.meta.url), 'utf8');
+  const routes = /struct route routes\[\] = \{.*?\n\};/s.exec(source('routes.c'))![0];
+  const messages = /\} messages\[\] = \{.*?\n\};/s.exec(source('ws/ws_messages.c'))![0];
+  const served = [...routes.matchAll(/\bkl_net__(\w+)/g), ...messages.matchAll(/\{"(\w+)",/g)].map((m) => m[1]);
+  const listed = [
+    ...Object.values(endpoints).flatMap((endpoint) => endpoint.covers ?? []),
+    ...Object.values(exempt).flatMap((names) => names.split(/\s+/)),
+  ];
+  assert.deepEqual(listed.sort(), [...new Set(served)].sort());
+});
 
 test('a client that reads late receives every result, and does not delay the other subscribers', async () => {
   const [late, prompt] = [await Socket.open(owner.client, { path: '/v1/ws' }), await Socket.open(owner.client)];
@@ -148,6 +171,62 @@ test('a client that reads late receives every result, and does not delay the oth
     assert.deepEqual([latest.size, latest.get(3)], [50, -7], id);
   }
   await Promise.all([late.close(), prompt.close()]);
+});
+
+test('consumers and listeners that have waited for space receive every message', async () => {
+  // The budget has space for the reservations of only a few of them.
+  const socket = await Socket.open(owner.worker, { path: '/v1/ws' });
+  const ids = Array.from({ length: 16 }, (_, i) => `patient${i}`);
+  for (const id of ids) {
+    socket.send({ type: 'consume', consume: { id, topic_id: 'public.news', group_id: id, max_in_flight: ROWS } });
+    await socket.find((m) => m.type === 'consume_ack' && m.id === id);
+  }
+  const listener = await Wire.connect(server, { user: 'worker' });
+  await readIds(listener, 'LISTEN "public.news"');
+  socket.ws.pause();
+  listener.socket.pause();
+  await publishNews(owner);
+  await settle();
+
+  socket.ws.resume();
+  listener.socket.resume();
+  for (let i = 0; i < ROWS; i++) assert.equal((await listener.next())?.letter, 'A');
+  const count = (id: string) =>
+    socket.messages.filter((m) => m.id === id).flatMap((m) => (m.messages ?? []) as unknown[]).length;
+  await eventually(() => assert.deepEqual(ids.map(count), Array(ids.length).fill(ROWS)));
+  listener.close();
+  await socket.close();
+});
+
+test('a node that relays WebSockets to another group grows by at most twice the budget', {
+  tier: 'slow',
+  timeout: 120_000,
+}, async (t) => {
+  // Only the relaying node has a small budget, so that the other one sends a result to every socket.
+  const cluster = await startGroups([1, 1], {}, { config: { 'limits.user_memory_bytes': BUDGET } });
+  t.after(() => stopGroups(cluster));
+  const [[relay], [home]] = cluster.groups;
+  const [root, eve] = [relay.root(), await relay.createUser('eve')];
+  await root.ok('CREATE USER TABLE public.big (id INT PRIMARY KEY, body TEXT)');
+  await eventually(async () => root.ok(`CLUSTER MOVE SHARD ${await shardOf(root, 'eve')} TO GROUP 1`));
+  await eventually(async () => assert.equal(await groupOf(root, 'eve'), 1), 30_000);
+  await eve.ok("INSERT INTO public.big SELECT i, repeat('x', 32000) FROM generate_series(1, 50) i");
+
+  const sockets: TcpSocket[] = [];
+  const growth = await growthDuring(relay, async () => {
+    while (sockets.length < 100) sockets.push(await RESULT.open(relay.port, { client: eve } as Owner, 8));
+    await settle(home);
+    await settle(relay);
+  });
+  t.diagnostic(`${growth >> 20} MB`);
+  assert.ok(isSanitized || growth <= 2 * BUDGET, `the node grew by ${growth >> 20} MB`);
+
+  sockets.forEach((socket) => socket.destroy());
+  await eventually(async () => {
+    const honest = await Socket.open(eve);
+    honest.subscribe('page', PAGE, {});
+    await honest.find((m) => m.type === 'initial_data_batch').finally(() => honest.close());
+  }, 30_000);
 });
 
 test("a result that has waited five seconds closes its user's stalled connections", {
