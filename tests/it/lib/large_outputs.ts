@@ -46,7 +46,7 @@ export class Owner {
     const bucket = connectSupabase(server, publishableKey, eve.token).storage.from('b');
     await dataOf(bucket.upload('big', text(3_200_000)));
     await awaitJob(server.root(), /UE-\w+/.exec(await eve.message('EXPORT USER DATA'))![0]);
-    return new Owner(eve, await Agent.create(eve), worker, {
+    return new Owner(eve, await Agent.create(eve, 'assistant', "SCOPE = 'read', MAX_READS = NULL"), worker, {
       file: `/v1/files/public/files/${file.sub}/${storedName(file)}`,
       signedFile: String(await eve.value('SELECT FILE_URL(file, 3600) FROM public.files')),
       signedObject: (await dataOf(bucket.createSignedUrl('big', 3600))).signedUrl.slice(server.url.length),
