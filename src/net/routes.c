@@ -216,7 +216,7 @@ void kl_net__route(struct kl_net__request *r) {
         KL_ASSERT(kl_net__holder_set(&r->conn->transport, KL_NET__TRUSTED, NULL) == KL_OK);
     } else if (!r->local && !r->conn->has_caller && r->conn->tunnel == NULL && !r->conn->in_process) {
         /* A local proxy's client that never authenticates must be evictable, like one that connects directly. */
-        kl_net__holder_reset(&r->conn->transport);
+        kl_net__holder_reset(&r->conn->transport, &r->ip);
     }
     const struct route *route = find_route(r);
     kl_net__supabase_select_protocol(r);

@@ -97,7 +97,7 @@ static bool admit_connection(struct kl_net__loop *l, int fd, const struct sockad
     }
     struct kl_net__conn *c = kl_net__conn_open(l, fd, &ip, same_address);
     if (c != NULL && !c->loopback && !c->is_over_limit) {
-        kl_net__holder_reset(&c->transport);
+        kl_net__holder_reset(&c->transport, &ip);
     }
     return c != NULL;
 }

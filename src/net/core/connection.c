@@ -336,7 +336,7 @@ static void read_short_body(struct kl_net__conn *c, struct kl_slice *in) {
         c->loop->handlers->route(start_handling(c));
     } else if (c->loopback && !c->has_caller && !c->in_process && c->tunnel == NULL) {
         /* A local proxy forwards the unfinished requests of any client, which must not displace other users. */
-        kl_net__holder_reset(&c->transport);
+        kl_net__holder_reset(&c->transport, &r->ip);
     }
 }
 

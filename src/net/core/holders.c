@@ -1,9 +1,10 @@
 /* Shares performance.max_connections between callers, in every protocol. Any event loop may call these functions.
  *
  * A connection counts for its *holder*, which is the untrusted caller that has last authenticated on it. Until then, it
- * belongs to a common holder for unidentified clients. The connections of administrators, backends and nodes have no
- * holder, nor do those from this machine until they authenticate, upgrade, delay a body or forward a client's request.
- * They are never evicted.
+ * belongs to a common holder for unidentified clients. That one has a child for each client address, so that a burst of
+ * connections from some addresses does not evict another client before it has logged in. The connections of
+ * administrators, backends and nodes have no holder, nor do those from this machine until they authenticate, upgrade,
+ * delay a body or forward a client's request. They are never evicted.
  *
  * The requests of an account's signed URLs, or *links*, have a separate holder, because anybody can send them. Its
  * connections belong to one child for each client address. Only a child has a limit, so a popular link can use the free
@@ -26,8 +27,9 @@
 #define RESERVE_MAX 1024
 #define NO_FD (-1)
 
-/* Values of key.part. Any other value is the hash of an address, and identifies a child of LINKS. */
-enum { LOGINS, LINKS };
+/* Values of key.part. Any other value is the hash of an address, and identifies a child of LINKS or of the
+ * unidentified clients. */
+enum { LOGINS, LINKS, FIRST_ADDRESS };
 
 struct key {
     uint64_t caller, part;
@@ -35,6 +37,7 @@ struct key {
 
 struct holder {
     struct key key;
+    uint64_t serial;    /* the order of creation; of two holders with equal counts, the older one is evicted first */
     uint32_t count;     /* includes the connections of its children */
     int oldest, newest; /* NO_FD if it has children */
     struct holder *parent;
@@ -55,9 +58,10 @@ struct kl_net__holders {
     pthread_mutex_t lock;       /* protects the following fields */
     struct entry *entries;      /* by descriptor */
     size_t n_entries;
+    uint64_t n_created;
     struct holder unidentified;
     struct holder root;   /* the parent of the holders of callers and of their links */
-    struct kl_map by_key; /* all of its descendants, each of which has a connection; owned */
+    struct kl_map by_key; /* the descendants of both, each of which has a connection; owned */
 };
 
 struct kl_net__holders *kl_net__holders_new(uint32_t max_connections) {
@@ -82,6 +86,7 @@ void kl_net__holders_free(struct kl_net__holders *all) {
     kl_map_deinit(&all->by_key);
     pthread_mutex_destroy(&all->lock);
     free(all->root.children);
+    free(all->unidentified.children);
     free(all->entries);
     free(all);
 }
@@ -94,7 +99,13 @@ static struct holder *child_at(const struct holder *h, size_t i) {
     return h != NULL && i < h->n_children ? h->children[i] : NULL;
 }
 
-static struct holder *larger_of(struct holder *a, struct holder *b) { return count_of(b) > count_of(a) ? b : a; }
+/* Returns the holder that is evicted first. Either may be NULL. */
+static struct holder *larger_of(struct holder *a, struct holder *b) {
+    if (a != NULL && b != NULL && a->count == b->count) {
+        return b->serial < a->serial ? b : a;
+    }
+    return count_of(b) > count_of(a) ? b : a;
+}
 
 static struct holder *find_holder(const struct kl_net__holders *all, struct key key) {
     return kl_map_get(&all->by_key, kl_slice(&key, sizeof key));
@@ -104,8 +115,12 @@ static struct holder *find_or_add_holder(struct kl_net__holders *all, struct hol
     struct holder *h = find_holder(all, key);
     if (h == NULL) {
         h = kl_xmalloc(sizeof *h);
-        *h = (struct holder){
-            .key = key, .oldest = NO_FD, .newest = NO_FD, .parent = parent, .position = parent->n_children};
+        *h = (struct holder){.key = key,
+            .serial = all->n_created++,
+            .oldest = NO_FD,
+            .newest = NO_FD,
+            .parent = parent,
+            .position = parent->n_children};
         KL_GROW(parent->children, parent->cap_children, parent->n_children + 1);
         parent->children[parent->n_children++] = h;
         kl_map_put(&all->by_key, kl_slice(&key, sizeof key), h);
@@ -124,13 +139,13 @@ static void swap_siblings(struct holder *a, struct holder *b) {
 /* Moves a holder to the position in its parent's heap that fits its count. */
 static void restore_order(struct holder *h) {
     struct holder **heap = h->parent->children;
-    while (h->position > 0 && heap[(h->position - 1) / 2]->count < h->count) {
+    while (h->position > 0 && larger_of(heap[(h->position - 1) / 2], h) == h) {
         swap_siblings(h, heap[(h->position - 1) / 2]);
     }
     for (;;) {
         struct holder *below =
             larger_of(child_at(h->parent, 2 * h->position + 1), child_at(h->parent, 2 * h->position + 2));
-        if (count_of(below) <= h->count) {
+        if (larger_of(h, below) == h) {
             return;
         }
         swap_siblings(h, below);
@@ -182,10 +197,17 @@ static void link_entry(struct kl_net__holders *all, int fd, struct holder *h) {
     add_to_count(all, h, 1);
 }
 
-/* Evicts the oldest connection of a holder. If its account has links, their largest address loses one instead. */
-static void evict_oldest(struct kl_net__holders *all, struct holder *h) {
-    const struct holder *links = h->parent != NULL ? find_holder(all, (struct key){h->key.caller, LINKS}) : NULL;
-    int fd = links != NULL ? links->children[0]->oldest : h->oldest;
+/* Gives a connection without a holder to the unidentified clients. `address` is a hash. */
+static void link_unidentified(struct kl_net__holders *all, int fd, uint64_t address) {
+    const struct key key = {KL_NET__TRUSTED, KL_MAX(address, (uint64_t)FIRST_ADDRESS)}; /* no holder has that caller */
+    link_entry(all, fd, find_or_add_holder(all, &all->unidentified, key));
+}
+
+/* Evicts the oldest connection of a holder, or of its largest child. An account loses its links first. */
+static void evict_oldest(struct kl_net__holders *all, const struct holder *h) {
+    const struct holder *links = h != &all->unidentified ? find_holder(all, (struct key){h->key.caller, LINKS}) : NULL;
+    h = links != NULL ? links : h;
+    int fd = h->n_children > 0 ? h->children[0]->oldest : h->oldest;
     unlink_entry(all, &all->entries[fd]);
     all->entries[fd].is_evicted = true;
     all->n_evicted++;
@@ -237,13 +259,13 @@ static enum kl_rc set_holder(struct kl_net__transport *w, struct key key, struct
     enum kl_rc rc = KL_OK;
     pthread_mutex_lock(&all->lock);
     struct entry *e = entry_of(all, w->fd);
-    bool is_new = e->holder == NULL || e->holder == &all->unidentified;
+    bool is_new = e->holder == NULL || e->holder->parent == &all->unidentified;
     if (!e->is_evicted && (is_new || e->holder->key.caller != key.caller || e->holder->key.part != key.part)) {
         unlink_entry(all, e);
         rc = key.caller != KL_NET__TRUSTED ? add_to_holder(w->loop->net, w->fd, key, is_new, err) : KL_OK;
     }
-    if (rc != KL_OK) {
-        link_entry(all, w->fd, &all->unidentified);
+    if (rc != KL_OK) { /* the rejected connections of one caller count together until they are closed */
+        link_unidentified(all, w->fd, key.caller);
     }
     pthread_mutex_unlock(&all->lock);
     return rc;
@@ -271,13 +293,13 @@ void kl_net__holders_make_space(struct kl_net *n) {
     pthread_mutex_unlock(&all->lock);
 }
 
-void kl_net__holder_reset(struct kl_net__transport *w) {
+void kl_net__holder_reset(struct kl_net__transport *w, const struct kl_ip *client) {
     struct kl_net__holders *all = w->loop->net->holders;
     pthread_mutex_lock(&all->lock);
     struct entry *e = entry_of(all, w->fd);
     if (!e->is_evicted) {
         unlink_entry(all, e);
-        link_entry(all, w->fd, &all->unidentified);
+        link_unidentified(all, w->fd, kl_slice_hash(kl_ip_limit_key(client)));
     }
     pthread_mutex_unlock(&all->lock);
 }
@@ -288,7 +310,7 @@ enum kl_rc kl_net__holder_set(struct kl_net__transport *w, uint64_t caller, stru
 
 enum kl_rc kl_net__holder_set_link(struct kl_net__transport *w, uint64_t owner, uint64_t address, struct kl_err *err) {
     KL_ASSERT(owner != KL_NET__TRUSTED);
-    return set_holder(w, (struct key){owner, KL_MAX(address, (uint64_t)LINKS + 1)}, err);
+    return set_holder(w, (struct key){owner, KL_MAX(address, (uint64_t)FIRST_ADDRESS)}, err);
 }
 
 void kl_net__holder_remove(struct kl_net__transport *w) {

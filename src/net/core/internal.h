@@ -319,8 +319,8 @@ void kl_net__holders_free(struct kl_net__holders *all); /* Frees the table after
 uint64_t kl_net__open_connections(const struct kl_net *n);
 /* Evicts a connection if the server is nearly full. Called before a new one is accepted. */
 void kl_net__holders_make_space(struct kl_net *n);
-/* Counts an incoming connection as that of an unidentified client. */
-void kl_net__holder_reset(struct kl_net__transport *w);
+/* Counts an incoming connection as that of an unidentified client with this address. */
+void kl_net__holder_reset(struct kl_net__transport *w, const struct kl_ip *client);
 /* Counts an incoming connection for a caller, and may evict another one. After a failure, it must be closed. */
 enum kl_rc kl_net__holder_set(struct kl_net__transport *w, uint64_t caller, struct kl_err *err);
 /* Works like kl_net__holder_set for a signed URL. `owner` and `address` identify its creator and its client. */

@@ -372,7 +372,7 @@ void kl_net__ws_start(struct kl_net__ws *ws, struct kl_net__request *r) {
     if (ws->has_protocol && ((struct kl_net__protocol_ws *)ws)->is_admitted) {
         KL_ASSERT(kl_net__holder_set(&ws->transport, KL_NET__TRUSTED, NULL) == KL_OK);
     } else {
-        kl_net__holder_reset(&ws->transport);
+        kl_net__holder_reset(&ws->transport, &ws->ip);
     }
 
     if (ws->transport.loop->phase != KL_NET_SERVING) {

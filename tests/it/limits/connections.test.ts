@@ -161,6 +161,22 @@ test('a nearly full server closes the connections of the largest holders', optio
   }
 });
 
+test(
+  'a burst of connections does not evict a client of another address before it has logged in',
+  options,
+  async (t) => {
+    const { kinds, signUp } = await deploy(t);
+    const [user, open] = [await signUp(), kinds['unauthenticated sockets']];
+    const honest = await open(user, '198.51.100.1');
+    const burst: Held[] = [];
+    for (let i = 0; i < 2 * MAX; i++) {
+      burst.push(await open(user, `203.0.113.${1 + (i % 4)}`));
+    }
+    await eventually(async () => assert.ok(countOpen(burst) < MAX));
+    assert.ok(honest.isOpen);
+  },
+);
+
 test('the downloads of signed URLs have their own allowance', options, async (t) => {
   const { server, signUp, download, open, closeAll } = await deploy(t);
   const [root, owner, other] = [server.root(), await signUp(), await signUp()];
