@@ -88,9 +88,9 @@ const found = findJobs(build, true);
 const [long, qualifying] = [longJobs(found), qualifyingJobs(found)];
 const selected = matching(options.qualify ? qualifying : long, patterns);
 const runs = readRecord();
-const due = (options.qualify ? unqualifiedJobs : dueJobs)(selected, runs);
 const isTooLong = (job: LongJob) => estimateSeconds(job, runs.get(job.name)) + (job.setup?.seconds ?? 0) > limitSeconds;
-const jobs = due.filter((job) => !isTooLong(job));
+const short = selected.filter((job) => !isTooLong(job));
+const jobs = (options.qualify ? unqualifiedJobs : dueJobs)(short, runs);
 
 const report = new Report(jobs.length);
 const settings = { logs: join(build, 'tests/logs'), scratch: tmpdir(), timeoutSeconds: 14_400 };
@@ -99,7 +99,7 @@ if (!options.list) {
   await runRecorded(jobs, limitSeconds, settings, report);
 }
 
-printJobs(`Too long for ${options.minutes} minutes`, due.filter(isTooLong));
+printJobs(`Too long for ${options.minutes} minutes`, selected.filter(isTooLong));
 if (options.qualify) {
   printJobs('Other long jobs without a pass since the previous release', overdueJobs(long, qualifying));
   const remaining = unqualifiedJobs(selected, readRecord());

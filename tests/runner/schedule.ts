@@ -21,6 +21,8 @@ export interface LongJob extends Job {
   needsSameCode?: boolean;
 }
 
+const lacksRoot = (job: Job) => job.needsRoot === true && process.getuid?.() !== 0;
+
 /** Returns a job's probable duration. A run that has not passed may have ended early, so it only raises the estimate. */
 export function estimateSeconds(job: LongJob, run: Run | undefined): number {
   return run?.result === 'passed' ? run.seconds : Math.max(job.seconds, run?.seconds ?? 0);
@@ -36,7 +38,8 @@ export function estimateTotalSeconds(jobs: LongJob[], runs: Map<string, Run>): n
 
 /**
  * Returns the jobs that are due: failed ones first, then new ones from short to long, then the others by age. Jobs that
- * have passed on the current code are omitted until all have, so that a run resumes after an interruption.
+ * have passed on the current code are omitted until all that can pass here have, so that
+ * a run resumes after an interruption.
  */
 export function dueJobs(jobs: LongJob[], runs: Map<string, Run>): LongJob[] {
   const rank = ({ name }: LongJob) => {
@@ -45,7 +48,8 @@ export function dueJobs(jobs: LongJob[], runs: Map<string, Run>): LongJob[] {
   };
   const changeSince = changesSincePass();
   const due = jobs.filter(({ name }) => changeSince(runs.get(name)) !== 'none');
-  return (due.length > 0 ? due : [...jobs]).sort((a, b) => rank(a).localeCompare(rank(b)) || a.seconds - b.seconds);
+  const canPass = (job: LongJob) => !lacksRoot(job) && runs.get(job.name)?.result !== 'skipped';
+  return (due.some(canPass) ? due : [...jobs]).sort((a, b) => rank(a).localeCompare(rank(b)) || a.seconds - b.seconds);
 }
 
 /** Returns the jobs that do not have a pass that qualifies the current code. */
@@ -55,14 +59,6 @@ export function unqualifiedJobs(jobs: LongJob[], runs: Map<string, Run>): LongJo
     const change = changeSince(runs.get(name));
     return change !== 'none' && (change !== 'small' || needsSameCode);
   });
-}
-
-/** Returns what this machine lacks for `job`, or undefined if the job can run now. */
-async function findUnmetNeed(job: Job): Promise<string | undefined> {
-  if (job.needsRoot && process.getuid?.() !== 0) {
-    return 'root';
-  }
-  return job.needsQuiet && !(await isQuiet()) ? 'a quiet machine' : undefined;
 }
 
 /**
@@ -92,15 +88,18 @@ export async function runRecorded(
   };
 
   const run = async (job: LongJob) => {
+    if (lacksRoot(job)) {
+      report.skip(job, 'needs root');
+      return;
+    }
     if (job.setup !== undefined) {
       setups.set(job.setup, setups.get(job.setup) ?? prepare(job.setup, job.name));
       if (!(await setups.get(job.setup)) || !fits(job)) {
         return;
       }
     }
-    const need = await findUnmetNeed(job);
-    if (need !== undefined) {
-      report.skip(job, `needs ${need}`);
+    if (job.needsQuiet && !(await isQuiet())) {
+      report.skip(job, 'needs a quiet machine');
       return;
     }
     // A failure is repeated with its seed, because a pass with another seed would hide the defect.
