@@ -223,9 +223,10 @@ static void add_code(
     /* For a statement of a routine, only the text of the client's statement is available, which reaches more code. */
     bool has_text = runs_statements || (s->is_bound && s->bound.plan == p);
     uint64_t code = kl__backfill_code(cat, has_text ? s->inner : KL_S(""), fires ? p->table : NULL);
-    if (code == 0) {
+    if (code == 0 && !runs_statements) {
         return;
     }
+    code |= KL__BACKFILL_HAS_CODE; /* a default or a check constraint can run statements too */
 
     /* A function without statements reads only its arguments. For a whole row, the plan lists every column. */
     bool reads_any = fires || runs_statements;

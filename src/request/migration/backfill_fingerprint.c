@@ -53,7 +53,7 @@ uint64_t kl__backfill_code(const struct kl_cat *cat, struct kl_slice sql, const 
     }
     /* Without memory, no repetition may match. */
     uint64_t hash = code.failed ? kl_random_u64() : hash_text(0, kl_buf_view(&code), false);
-    return (hash & KL__BACKFILL_CODE_MASK) | 1ULL << 32;
+    return (hash & KL__BACKFILL_CODE_MASK) | KL__BACKFILL_HAS_CODE;
 }
 
 static bool contains(const uint16_t *cols, size_t n, size_t col) {

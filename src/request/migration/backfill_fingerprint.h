@@ -4,7 +4,8 @@
 
 #include "request/run.h"
 
-#define KL__BACKFILL_INSERTS (1ULL << 63) /* set in the fingerprint of an INSERT or MERGE */
+#define KL__BACKFILL_INSERTS (1ULL << 63)  /* set in the fingerprint of an INSERT or MERGE */
+#define KL__BACKFILL_HAS_CODE (1ULL << 32) /* set in every hash of code, so that none is 0 */
 
 /* Returns the upper half of the fingerprint (backfill_record.h) of a write or an export. */
 uint64_t kl__backfill_target(const struct kl_plan *p);

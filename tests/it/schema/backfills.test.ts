@@ -162,6 +162,11 @@ for (const script of [
     'INSERT INTO copies SELECT by_key(id) FROM t',
   ],
   [
+    'CREATE FUNCTION first_old() RETURNS text LANGUAGE plpgsql AS $$ BEGIN PERFORM 1; RETURN (SELECT old FROM t WHERE id = 1); END $$',
+    'ALTER TABLE t ALTER fresh SET DEFAULT first_old()',
+    'UPDATE t SET fresh = DEFAULT',
+  ],
+  [
     'CREATE USER TABLE ids (id INT)',
     `CREATE FUNCTION look_up() RETURNS trigger LANGUAGE plpgsql
       AS $$ DECLARE s text; BEGIN SELECT old INTO s FROM t WHERE id = NEW.id; INSERT INTO copies VALUES (s); RETURN NULL; END $$`,
