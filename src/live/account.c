@@ -13,9 +13,9 @@
  * which links it to its account, only while it has much output or waits. Small messages to a client that reads them
  * therefore touch no shared state.
  *
- * Progress. An account that holds at most MINIMUM_BYTES may always produce one result, whatever else uses the payer's
- * memory. An account that holds more has unread output. If a client has waited PATIENCE_MS for that, each tick closes
- * the payer's connection that has read nothing for the longest time (base/budget_output.h). */
+ * Progress. An account that holds at most MINIMUM_BYTES may produce one result unless the payer exceeds its whole
+ * share, which only unread output can cause. An account that holds more has unread output too. If a client has waited
+ * PATIENCE_MS for the payer's own share, each tick closes the payer's connection that has read nothing for the longest time (base/budget_output.h). */
 #include "base/budget_output.h"
 #include "live/internal.h"
 
@@ -119,9 +119,18 @@ static bool fits(const struct kl_live__account *a, size_t more, unsigned percent
     return bytes <= MINIMUM_BYTES || kl_charge_fits(&a->charge, bytes - KL_MIN(bytes, a->charge.taken), percent);
 }
 
+/* Returns true if the payer holds more than `percent` of its share, over all event loops. */
+static bool exceeds_share(const struct kl_live__account *a, size_t more, unsigned percent) {
+    return a->charge.budget != NULL &&
+           kl_charge_user_bytes(&a->charge) + more > kl_charge_limit(&a->charge) / 100 * percent;
+}
+
 static bool has_memory(const struct kl_live__account *a, size_t more) {
     size_t bytes = (size_t)a->charge.bytes;
-    return bytes <= MINIMUM_BYTES || bytes + more <= a->charge.taken || fits(a, more, SPACE_PERCENT);
+    if (bytes <= MINIMUM_BYTES && (more <= MINIMUM_BYTES || !exceeds_share(a, 0, 100))) {
+        return true;
+    }
+    return bytes + more <= a->charge.taken || fits(a, more, SPACE_PERCENT);
 }
 
 /* Returns true if a client waits to produce output, and the memory suffices for that. Each one waits for the same
@@ -430,7 +439,8 @@ static void check_account(struct kl_live__account *a, int64_t now_ms) {
     const struct kl_live__backlog *first = TAILQ_FIRST(&a->waiting[WAIT_TO_PRODUCE]);
     if (kl_charge_is_evicted(&a->charge)) {
         evict_account(a);
-    } else if (first != NULL && now_ms - first->waiting_ms >= PATIENCE_MS && !can_produce(a)) {
+    } else if (first != NULL && now_ms - first->waiting_ms >= PATIENCE_MS && !can_produce(a) &&
+               exceeds_share(a, LOAD_BYTES, SPACE_PERCENT)) {
         kl_charge_close_slowest(&a->charge, now_ms - PATIENCE_MS);
     }
     a->work = 0;
@@ -486,9 +496,8 @@ bool kl_live__account_is_exceeded(struct kl_live_client *c, size_t unread) {
     if (unread <= REQUESTED_MIN) {
         return false;
     }
-    const struct kl_charge *charge = &backlog_of(c)->account->charge;
-    return (size_t)charge->bytes > MINIMUM_BYTES &&
-           kl_charge_user_bytes(charge) > kl_charge_limit(charge) / 100 * EXCEEDED_PERCENT;
+    const struct kl_live__account *a = backlog_of(c)->account;
+    return (size_t)a->charge.bytes > MINIMUM_BYTES && exceeds_share(a, 0, EXCEEDED_PERCENT);
 }
 
 bool kl_live__account_compress(struct kl_live_client *c) {

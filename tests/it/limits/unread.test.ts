@@ -120,6 +120,28 @@ test('results that nobody reads use at most twice the budget', async () => {
   ]);
 });
 
+test('large results on many event loops use at most twice the budget', { tier: 'slow' }, async (t) => {
+  const wide = await Server.start({ config: { 'server.workers': 8, 'limits.user_memory_bytes': BUDGET } });
+  t.after(() => wide.stop());
+  await wide.root().ok('CREATE USER TABLE small (id INT PRIMARY KEY)');
+  const eve = await wide.createUser('eve');
+  await eve.ok('INSERT INTO small SELECT generate_series(1, 1000)');
+
+  // The names make the encoded result about 14 MB.
+  const columns = Array.from({ length: 200 }, (_, i) => `id % 2 AS ${`c${i}`.padEnd(63, 'x')}`);
+  const growth = await growthDuring(wide, async () => {
+    for (let i = 0; i < 32; i++) {
+      const socket = await Socket.open(eve, { path: '/v1/ws?compress=false' });
+      t.after(() => socket.ws.terminate());
+      socket.ws.pause();
+      socket.subscribe('wide', `SELECT id, ${columns} FROM small`, {});
+      await sleep(50); // lets the result arrive before the next request
+    }
+    await settle(wide);
+  });
+  assert.ok(growth > BUDGET / 4 && (isSanitized || growth <= 2 * BUDGET), `the server grew by ${growth >> 20} MB`);
+});
+
 // Each round has a restarted server, because the allocator's free memory and the rows that `provoke` writes add up.
 const rounds = [false, true].flatMap((reads) =>
   [false, true].map((proxied) => [1, 100].map((sockets) => ({ sockets, reads, proxied }))),
