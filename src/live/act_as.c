@@ -3,7 +3,10 @@
  * Such a subscription follows the claims of that user, and the rights of its client. Each hub indexes them by the slot
  * of the user (auth/changes.h), and checks the changed slots before it handles any task. A change of an account is
  * recorded before its statement returns, so the check precedes the delivery of every later commit. A timer causes the
- * check on an idle hub. A change to the client's own user ends all its subscriptions; see system_live.c. */
+ * check on an idle hub.
+ *
+ * The same check lets a connection renew the claims of its own user. A new role or password of that user ends all its
+ * subscriptions instead; see system_live.c. */
 #include "live/acting.h"
 #include "sql/sql.h"
 #include "storage/writer/state.h"
@@ -44,10 +47,24 @@ static void check_sub(struct kl_live__sub *s, int64_t *until_ns) {
     }
 }
 
-/* Renews the claims of the subscriptions that act as changed users, and ends those that may no longer do so. */
+/* Lets the clients of a slot renew their claims. Each may close itself, so the others wait in a separate list. */
+static void renew_clients(struct client_list *slot) {
+    struct client_list unchecked = LIST_HEAD_INITIALIZER(unchecked);
+    for (struct kl_live_client *c; (c = LIST_FIRST(slot)) != NULL;) {
+        LIST_REMOVE(c, slot_link);
+        LIST_INSERT_HEAD(&unchecked, c, slot_link);
+    }
+    for (struct kl_live_client *c; (c = LIST_FIRST(&unchecked)) != NULL;) {
+        LIST_REMOVE(c, slot_link);
+        LIST_INSERT_HEAD(slot, c, slot_link);
+        c->ops.renew_claims(c->ops.ctx);
+    }
+}
+
+/* Renews the claims of the subscriptions of changed users, and ends those that may no longer act as them. */
 static void check_acting(struct kl_live__hub *h) {
     struct kl_live__acting *a = h->acting;
-    if (a->n == 0 || a->generation == kl_tokens_generation(tokens_of(h))) {
+    if (a->generation == kl_tokens_generation(tokens_of(h))) {
         return;
     }
 
@@ -56,9 +73,10 @@ static void check_acting(struct kl_live__hub *h) {
     a->generation = kl_tokens_generation(tokens_of(h));
     for (size_t i = 0; i < KL_USER_SLOTS; i++) {
         const struct acting_slot *slot = &a->slots[i];
-        if (slot->n == 0 || kl_tokens_slot_changed_at(tokens_of(h), i) <= checked) {
+        if ((slot->n == 0 && LIST_EMPTY(&a->clients[i])) || kl_tokens_slot_changed_at(tokens_of(h), i) <= checked) {
             continue;
         }
+        renew_clients(&a->clients[i]);
         /* iterate backward, because the last subscription moves into the position of one that ends */
         for (size_t left = slot->n; left > 0; left = KL_MIN(left - 1, slot->n)) {
             check_sub(slot->subs[left - 1], &until_ns);
@@ -78,7 +96,11 @@ static void on_timer(struct kl_task *t) {
 
 /* a->generation is never newer than the claims of a new subscription, because no check runs while it is being bound. */
 void kl_live__acting_add(struct kl_live__sub *s) {
-    struct kl_live__hub *h = s->client->hub;
+    struct kl_live_client *c = s->client;
+    struct kl_live__hub *h = c->hub;
+    if (s->as_len == 0 && (c->ops.renew_claims == NULL || c->slot_link.le_prev != NULL)) {
+        return;
+    }
     if (h->acting == NULL) {
         h->acting = kl_xcalloc(1, sizeof(*h->acting));
         h->acting->hub = h;
@@ -87,6 +109,10 @@ void kl_live__acting_add(struct kl_live__sub *s) {
     }
 
     struct kl_live__acting *a = h->acting;
+    if (s->as_len == 0) {
+        LIST_INSERT_HEAD(&a->clients[kl_user_slot(kl_live__client_user(c))], c, slot_link);
+        return;
+    }
     struct acting_slot *slot = &a->slots[kl_user_slot(kl_live__sub_as(s))];
     KL_GROW(slot->subs, slot->cap, slot->n + 1);
     slot->subs[slot->n++] = s;

@@ -1,4 +1,5 @@
-/* A hub's index of the subscriptions that act as a user, which act_as.c checks. Used on the hub's event loop. */
+/* A hub's index of subscriptions and clients by the user whose claims they have, which act_as.c checks.
+ * Used on the hub's event loop. */
 #ifndef KL_LIVE_ACTING_H
 #define KL_LIVE_ACTING_H
 
@@ -15,6 +16,8 @@ struct kl_live__acting {
         struct kl_live__sub **subs;
         size_t n, cap;
     } slots[KL_USER_SLOTS];
+    /* the clients that have subscribed as themselves, and have the callback renew_claims */
+    LIST_HEAD(client_list, kl_live_client) clients[KL_USER_SLOTS];
 };
 
 /* Removes a subscription from the index. */

@@ -45,6 +45,9 @@ void kl_live_client_close(struct kl_live_client *c) {
     KL_ASSERT(!c->closed);
     c->closed = true;
     kl_live__syncs_drop(c);
+    if (c->slot_link.le_prev != NULL) {
+        LIST_REMOVE(c, slot_link);
+    }
     for (struct kl_live__map_link *s; (s = kl_live__map_next(&c->subs, NULL)) != NULL;) {
         kl_live__sub_end(kl_live__sub_of(s), NULL, KL_SLICE_NONE);
     }

@@ -326,8 +326,9 @@ struct kl_live_client {
     uint64_t id;
     struct kl_live__map subs; /* subscriptions by id; modified under hub->lock */
     struct kl_live__queued *head, *tail;
-    struct kl_live__backlog *backlog; /* NULL while the client has little output and does not wait; owned */
-    struct kl_live__sync *syncs;      /* pending client requests for a `synced` message, oldest first; owned */
+    LIST_ENTRY(kl_live_client) slot_link; /* entry in kl_live__acting.clients, if le_prev is not NULL */
+    struct kl_live__backlog *backlog;     /* NULL while the client has little output and does not wait; owned */
+    struct kl_live__sync *syncs;          /* pending client requests for a `synced` message, oldest first; owned */
     /* bytes that are queued, or taken by the connection but not sent yet; written by the event loop */
     _Atomic uint64_t bytes;
     uint32_t counted_steps;  /* the part of the queue that is charged to the payer; see account.c */
@@ -559,7 +560,7 @@ void kl_live__syncs_drop(struct kl_live_client *c);
  * strings are borrowed from `c`, `req` and `arena`. */
 enum kl_rc kl_live__act_as(struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_arena *arena,
     struct kl_session *ret, struct kl_slice *ret_as, struct kl_slice *ret_sql, struct kl_err *err);
-/* Adds a subscription that acts as a user to its hub's index (acting.h). */
+/* Adds a subscription that acts as a user, or else its client, to the index of its hub (acting.h). */
 void kl_live__acting_add(struct kl_live__sub *s);
 
 /* ---- subscription groups (group.c) ---- */

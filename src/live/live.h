@@ -70,6 +70,9 @@ struct kl_live_client_ops {
     /* Called on the connection's event loop when frames are waiting. It is never called from within a call that the
      * connection makes, nor after kl_live_client_close. */
     void (*ready)(void *ctx);
+    /* Optional. Called like `ready` if the client's user may have changed, before any later commit is delivered. It
+     * should call kl_live_client_set_session if the claims differ, and may close the client. */
+    void (*renew_claims)(void *ctx);
 };
 /* Creates a client for a connection. Only the session's user, role and acts_for_all are used, and whether it has an
  * agent. All calls for a client must be made on the connection's event loop. */

@@ -179,9 +179,7 @@ static void add_to_client(struct kl_live__sub *s) {
     pthread_mutex_lock(&s->client->hub->lock);
     kl_live__map_add(&s->client->subs, &s->link);
     pthread_mutex_unlock(&s->client->hub->lock);
-    if (s->as_len > 0) {
-        kl_live__acting_add(s);
-    }
+    kl_live__acting_add(s);
 
     uint64_t now = atomic_fetch_add(&l->n_subs, 1) + 1, peak = l->n_subs_peak;
     while (now > peak && !atomic_compare_exchange_weak(&l->n_subs_peak, &peak, now)) {

@@ -70,7 +70,8 @@ enum kl_rc kl_mcp__open_client(struct kl_mcp__call *c, void *ctx, void (*ready)(
         return kl_fail(
             &c->err, KL_E_RATE_LIMIT, "this user's agents have reached the limit of %d waiting requests", WAITING_MAX);
     }
-    c->client = kl_live_client_new(m->live, c->request->loop, &c->session, &(struct kl_live_client_ops){ctx, ready});
+    c->client = kl_live_client_new(
+        m->live, c->request->loop, &c->session, &(struct kl_live_client_ops){.ctx = ctx, .ready = ready});
     kl_live_client_set_session(c->client, no_login, c->session.claims);
     return KL_OK;
 }

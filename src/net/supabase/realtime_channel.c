@@ -205,8 +205,8 @@ static void subscribe(struct kl_net__channel *c) {
     const struct kl_session session = kl_net__caller_session(&c->caller);
     c->has_new_caller = false;
     c->previous = c->client;
-    c->client =
-        kl_live_client_new(l->net->options.live, l->loop, &session, &(struct kl_live_client_ops){c, on_responses});
+    c->client = kl_live_client_new(
+        l->net->options.live, l->loop, &session, &(struct kl_live_client_ops){.ctx = c, .ready = on_responses});
     if (c->caller.key == KL_NET__PUBLISHABLE_KEY) {
         kl_autofree char *payer = kl_net__caller_payer(c->socket, &c->caller);
         kl_live_client_set_payer(c->client, payer);

@@ -557,7 +557,7 @@ void kl_net__room_enter(struct kl_net__channel *c, void (*on_ready)(struct kl_ne
         struct kl_session session = kl_net__supabase_key_session(KL_NET__SECRET_KEY);
         session.role = KL_ROLE_DBA;
         relay->client = kl_live_client_new(
-            l->net->options.live, l->loop, &session, &(struct kl_live_client_ops){relay, on_messages});
+            l->net->options.live, l->loop, &session, &(struct kl_live_client_ops){.ctx = relay, .ready = on_messages});
         kl_live_client_accept_stale(relay->client); /* its failure would also end the channels of USER tables */
         observe_broadcasts(relay);
     }

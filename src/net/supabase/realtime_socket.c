@@ -259,7 +259,7 @@ static void on_upgraded(struct kl_net__request *r) {
     kl_autofree char *payer = kl_net__caller_payer(s, &(struct kl_net__caller){.key = s->key});
 
     const struct kl_session session = kl_net__supabase_key_session(s->key);
-    const struct kl_live_client_ops ops = {&s->base.ws, kl_net__ws_ops.ready};
+    const struct kl_live_client_ops ops = {.ctx = &s->base.ws, .ready = kl_net__ws_ops.ready};
     s->base.ws.client = kl_live_client_new(r->loop->net->options.live, r->loop->loop, &session, &ops);
     kl_live_client_set_payer(s->base.ws.client, payer);
     kl_net__ws_start(&s->base.ws, r);

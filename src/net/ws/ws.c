@@ -239,12 +239,22 @@ static struct kl_net__ws *ws_of(struct kl_net__transport *w) {
     return KL_CONTAINER_OF(w, struct kl_net__ws, transport);
 }
 
+/* Checks the login before an event can send the rows of a subscription. If a change of the user has ended the
+ * subscriptions, their errors are sent before the timer checks it. The channels of Realtime have their own logins. */
+static void check_before_sending(struct kl_net__ws *ws) {
+    if (ws->client && !ws->has_protocol && !ws->closing && kl_live_client_has_subscriptions(ws->client)) {
+        kl_net__ws_recheck(ws);
+    }
+}
+
 static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
+    check_before_sending(ws_of(w));
     consume(ws_of(w), kl_slice(bytes, n));
     kl_net__ws_finish_event(ws_of(w));
 }
 
 static void on_writable(struct kl_net__transport *w) {
+    check_before_sending(ws_of(w));
     kl_net__ws_resume_send(ws_of(w));
     kl_net__ws_finish_event(ws_of(w));
 }
@@ -256,11 +266,7 @@ static const struct kl_net__transport_ops transport_ops = {.input = on_input, .w
 /* Sends the queued output, unless the login has ended or the connection must close. */
 static void on_frames_ready(void *ctx) {
     struct kl_net__ws *ws = ctx;
-    /* If a change of the user has ended the subscriptions, their errors are sent before the timer checks the login.
-     * The channels of Realtime have their own logins. */
-    if (ws->client && !ws->has_protocol && !ws->closing && kl_live_client_has_subscriptions(ws->client)) {
-        kl_net__ws_recheck(ws);
-    }
+    check_before_sending(ws);
     if (ws->client && kl_live_client_has_moved(ws->client)) {
         kl_net__ws_close(ws, 1001, "the user's shard is moving to another group");
     } else if (ws->client && kl_live_client_is_evicted(ws->client)) {
@@ -273,7 +279,14 @@ static void on_frames_ready(void *ctx) {
     kl_net__ws_finish_event(ws);
 }
 
-const struct kl_live_client_ops kl_net__ws_ops = {.ready = on_frames_ready};
+static void on_user_changed(void *ctx) {
+    struct kl_net__ws *ws = ctx;
+    if (!ws->closing && kl_net__ws_renew_claims(ws)) {
+        kl_net__ws_finish_event(ws);
+    }
+}
+
+const struct kl_live_client_ops kl_net__ws_ops = {.ready = on_frames_ready, .renew_claims = on_user_changed};
 
 /* ---- moving clients and server shutdown ---- */
 

@@ -176,6 +176,8 @@ void kl_net__ws_authenticate(struct kl_net__ws *ws, struct kl_slice token);
 /* Checks that the token has not expired and that the login is still valid. If not, notifies the client and may close
  * the connection. */
 void kl_net__ws_recheck(struct kl_net__ws *ws);
+/* Does the same only if the login is valid and has new claims, and then returns true. */
+bool kl_net__ws_renew_claims(struct kl_net__ws *ws);
 
 /* ==== ws.c: WebSocket handshake, input and shutdown ==== */
 extern const struct kl_live_client_ops kl_net__ws_ops;

@@ -212,6 +212,15 @@ static void log_in_with_token(struct kl_net__ws *ws, struct kl_slice token, bool
 
 void kl_net__ws_authenticate(struct kl_net__ws *ws, struct kl_slice token) { log_in_with_token(ws, token, false); }
 
+bool kl_net__ws_renew_claims(struct kl_net__ws *ws) {
+    struct kl_net__login *renewed;
+    if (kl_net__login_check(ws->transport.loop, ws->login, &renewed) != KL_NET__LOGIN_VALID || renewed == NULL) {
+        return false;
+    }
+    renew_login(ws, renewed);
+    return true;
+}
+
 void kl_net__ws_recheck(struct kl_net__ws *ws) {
     struct kl_net__login *renewed;
     switch (kl_net__login_check(ws->transport.loop, ws->login, &renewed)) {

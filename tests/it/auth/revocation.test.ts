@@ -22,8 +22,8 @@ import { PASSWORD, query, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
 const GRACE_MS = 5000;
-/** A WebSocket applies the new claims of its own login within GRACE_MS. Every other loss takes effect immediately. */
-const CLAIMS_ARE_DELAYED = /^(socket|channel[^:]*): claims/;
+/** A Supabase channel applies new claims within GRACE_MS. Every other loss takes effect immediately. */
+const CLAIMS_ARE_DELAYED = /^channel[^:]*: claims/;
 
 /** An account, and the key of the row in `notes` that it can see at first. */
 type Cell = { user: Client; id: string; key: number };

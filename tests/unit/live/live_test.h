@@ -126,7 +126,7 @@ static void conn_ready(void *ctx) { ((struct conn *)ctx)->wakes++; }
 static void conn_open_(void *arg) {
     struct conn *c = arg;
     struct kl_session s = {.user = kl_slice_str(c->user), .role = c->role, .ns = KL_S("default")};
-    struct kl_live_client_ops ops = {c, conn_ready};
+    struct kl_live_client_ops ops = {.ctx = c, .ready = conn_ready};
     c->client = kl_live_client_new(W.live, W.h.loop, &s, &ops);
 }
 
