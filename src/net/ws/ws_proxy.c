@@ -20,7 +20,7 @@ struct proxy {
     bool is_open; /* the handshake has completed */
     struct kl_buf head, unsent;
     struct kl_ws_parser parser;
-    struct kl_charge charge; /* for the parser's incomplete message */
+    struct kl_charge charge; /* for `unsent` and the parser's incomplete message */
     char *user;              /* the name in `charge`; owned */
     struct kl_delayed again;
     uint16_t group;
@@ -184,6 +184,7 @@ void kl_net__ws_proxy_start(
     kl_ws_parser_init(&p->parser, MESSAGE_BYTES);
     p->parser.from_server = true;
     kl_charge_begin(&p->charge, p->call.loop->net->options.budget, kl_slice_str(p->user));
+    p->unsent.charge = &p->charge;
     kl_map_put(&p->call.loop->proxies, kl_slice(&key, sizeof key), p);
     ws->has_proxy = true;
     put_handshake(p, token);
@@ -210,9 +211,9 @@ void kl_net__ws_proxy_stop(struct kl_net__ws *ws) {
         l->counts.piped--;
     }
     kl_ws_parser_deinit(&p->parser);
+    kl_buf_deinit(&p->unsent);
     kl_charge_end(&p->charge);
     free(p->user);
     kl_buf_deinit(&p->head);
-    kl_buf_deinit(&p->unsent);
     free(p);
 }
