@@ -7,7 +7,8 @@
 
 #include <stdlib.h>
 
-#define GZIP_MIN 512 /* smaller messages are not compressed */
+#define GZIP_MIN 512               /* smaller messages are not compressed */
+#define GZIP_MAX ((size_t)2 << 20) /* nor are larger ones, which would occupy the event loop for too long */
 
 enum gzip_state { GZIP_UNKNOWN, GZIP_NONE, GZIP_MADE };
 struct kl_frame {
@@ -54,12 +55,14 @@ static int make_gzip(struct kl_frame *f) {
     return GZIP_NONE;
 }
 
+static bool is_compressible(const struct kl_frame *f) { return f->len >= GZIP_MIN && f->len <= GZIP_MAX; }
+
 bool kl_live__frame_needs_gzip(const struct kl_frame *f) {
-    return f->len >= GZIP_MIN && atomic_load_explicit(&f->gzip_state, memory_order_relaxed) == GZIP_UNKNOWN;
+    return is_compressible(f) && atomic_load_explicit(&f->gzip_state, memory_order_relaxed) == GZIP_UNKNOWN;
 }
 
 struct kl_slice kl_frame_gzip(struct kl_frame *f) {
-    if (f->len < GZIP_MIN) {
+    if (!is_compressible(f)) {
         return KL_SLICE_NONE;
     }
     int state = atomic_load_explicit(&f->gzip_state, memory_order_acquire);

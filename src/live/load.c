@@ -151,6 +151,16 @@ static void release_if_empty(struct kl_buf *b) {
     }
 }
 
+/* Frees the buffers and the charge of a page's large messages, whose frames now count as the client's output. */
+static void release_large(struct kl_live__load *ld) {
+    if (ld->large.bytes > 0) {
+        release_if_empty(&ld->rows);
+        kl_buf_deinit(&ld->text);
+        kl_buf_deinit(&ld->event);
+        kl_charge_sub(&ld->large, (size_t)ld->large.bytes);
+    }
+}
+
 /* Suspends a load until there is space for its next page. */
 static void wait_for_client(struct kl_live__load *ld) {
     struct kl_live__hub *h = ld->hub;
@@ -190,6 +200,7 @@ static void on_page_read(struct kl_task *t) {
     /* The page is queued even if the snapshot has expired, because ld->cursor is already past its rows. */
     if (s->state != KL_LIVE__ENDED) {
         queue_page(ld);
+        release_large(ld);
         kl_live__output_reserve(s, false);
     }
 
@@ -294,6 +305,8 @@ void kl_live__load_start(
     kl_buf_init(&ld->rows, ROWS_BYTES);
     kl_buf_init(&ld->text, ROWS_BYTES + 4096);
     kl_buf_init(&ld->event, ROWS_BYTES);
+    ld->payer = kl_xprintf("%.*s", KL_FMT(kl_live__client_payer(s->client)));
+    kl_charge_begin(&ld->large, ld->live->options.budget, kl_slice_str(ld->payer));
 
     s->load = ld;
     s->tasks++;
@@ -313,6 +326,8 @@ void kl_live__load_free(struct kl_live__load *ld) {
     kl_live__frames_deinit(&ld->page);
     kl_live__frames_deinit(&ld->buffered);
     kl_live__frames_deinit(&ld->pending);
+    kl_charge_end(&ld->large);
+    free(ld->payer);
     kl_live__group_unhold(ld->group);
     free(ld);
 }

@@ -3,6 +3,7 @@
 #ifndef KL_LIVE_LOAD_H
 #define KL_LIVE_LOAD_H
 
+#include "base/budget.h"
 #include "live/internal.h"
 
 enum kl_live__load_mode {
@@ -84,6 +85,9 @@ struct kl_live__load {
     struct kl_arena arena;
     /* buffers for the rows of the current batch, the current message, and the event in that message */
     struct kl_buf rows, text, event;
+    /* the page's messages that exceed the load's reservation, with their copies in those buffers */
+    struct kl_charge large;
+    char *payer; /* the name in `large`; owned */
     /* in a resume, the changes that must wait for the batch of rows that precedes them */
     struct kl_live__frames pending;
     /* The following fields belong to the event loop. */

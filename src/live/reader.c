@@ -8,6 +8,9 @@
 #include "storage/quota/quota.h"
 #include "types/conform.h"
 
+#define LARGE_MESSAGE_BYTES (2 * KL_LIVE__BATCH_BYTES) /* a load's reservation covers smaller messages */
+#define MESSAGE_COPIES 3                               /* the encoded rows, the message and its frame */
+
 static void add_column(struct kl_live__reader *r, bool *added, int col) {
     if (col >= 0 && !added[col]) {
         added[col] = true;
@@ -217,6 +220,13 @@ enum kl_rc kl_live__find_last_rows(struct kl_live__load *ld, int64_t *ret) {
 /* ---- messages ---- */
 
 enum kl_rc kl_live__load_add_message(struct kl_live__load *ld, struct kl_live__frames *to, bool is_response) {
+    /* A row cannot be split, and is encoded before its size is known. If it does not fit, the client must try again. */
+    if (ld->text.len > LARGE_MESSAGE_BYTES && !kl_charge_add(&ld->large, MESSAGE_COPIES * ld->text.len)) {
+        kl_buf_deinit(&ld->rows);
+        kl_buf_deinit(&ld->text);
+        kl_buf_deinit(&ld->event);
+        return kl_charge_error(&ld->large, &ld->err);
+    }
     struct kl_frame *f = ld->rows.failed || ld->event.failed ? NULL : kl_live__frame_of(&ld->text);
     if (f == NULL) {
         return kl_fail(&ld->err, KL_E_TOO_LARGE, "a row exceeds the maximum size of a subscription message");

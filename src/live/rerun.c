@@ -35,6 +35,7 @@
 #include "storage/writer/closed_tables.h"
 
 /* interval between checks for results that must be freed because their user is evicted from the memory budget */
+#define ENCODED_SHARES 3 /* an encoded result may use a third of its user's memory limit */
 #define EVICT_MS 500
 #define CLOCK_MS 1000
 /* Maximum delay of the timer that reruns a time-dependent query. Predicted times are inexact because months differ in
@@ -210,7 +211,7 @@ static bool payer_is_subscribed(const struct kl_live__rerun *r) {
  * it. */
 static bool charge_payer(struct kl_live__rerun *r) {
     /* Long column names can make the encoded result much larger than the stored one, and it is queued as a whole. */
-    size_t json_bytes = kl_live__result_json_bytes(r->run.result);
+    size_t json_bytes = ENCODED_SHARES * kl_live__result_json_bytes(r->run.result);
     if (r->charge.budget != NULL && json_bytes > kl_charge_limit(&r->charge)) {
         r->charge.refused = json_bytes;
         return false;

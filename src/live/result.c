@@ -210,6 +210,8 @@ static enum kl_rc add_origin(struct kl_live__result *r, uint32_t origin, struct 
     kl_buf_append(&r->origins, &origin, sizeof(origin));
     size_t bytes = r->text.len + r->kept_bytes + pending_rows(r) * sizeof(*r->last.rows);
     if (r->text.failed || r->rows.failed || r->origins.failed || bytes > r->max_bytes) {
+        kl_buf_deinit(&r->text); /* nothing is charged for a failed run, which may wait to be freed */
+        kl_buf_deinit(&r->rows);
         return kl_fail(err, KL_E_TOO_LARGE,
             "live query result exceeds the limit of %zu bytes; add a condition or a LIMIT", r->max_bytes);
     }

@@ -53,6 +53,11 @@ enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, st
     int64_t timeout_ms =
         q->timeout_ms > 0 ? q->timeout_ms : kl_statement_timeout_ms(q->session, e->options.statement_timeout_ms);
     struct kl_exec x = {.session = *q->session, .has_caller_session = true, .sink = q->sink};
+
+    /* The run has the limits of a SELECT. Its charge is forced, because other users may share the result. */
+    struct kl_charge charge;
+    kl_charge_begin(&charge, e->options.budget, q->session->user.len > 0 ? q->session->user : KL_S("(shared)"));
+    charge.forced = true;
     struct kl__run r = {.request = &x,
         .engine = e,
         .thread = KL_THREAD_BACKGROUND,
@@ -61,11 +66,14 @@ enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, st
         .reads = q->reads,
         .snap = q->snap,
         .ctx = {.session = q->session,
+            .charge = &charge,
             .now_us = kl_clock_wall_us(),
             .until = {.cancelled = q->cancelled != NULL ? q->cancelled : &x.cancelled,
                 .deadline_ns = timeout_ms > 0 ? kl_clock_mono_ns() + timeout_ms * 1000000 : 0}}};
     if (!kl_auth_bypasses_policies(q->session)) {
         kl_pool_allow_preemption(r.ctx.until.cancelled);
     }
-    return q->evaluate != NULL ? kl__read_with(&r, q, w, err) : kl__read(&r, q->bound, q->sink, w, err);
+    enum kl_rc rc = q->evaluate != NULL ? kl__read_with(&r, q, w, err) : kl__read(&r, q->bound, q->sink, w, err);
+    kl_charge_end(&charge);
+    return rc;
 }

@@ -10,6 +10,8 @@
 #include "sql/exec/reads.h"
 #include "sql/statement/write.h"
 
+#define COLUMN_COPIES_MAX 2 /* the number of times that a row-by-row subscription can select one column */
+
 /* ---- Row-by-row subscriptions. KL_E_UNSUPPORTED means that the query must be re-run instead. ---- */
 static enum kl_rc needs_rerun(struct kl_err *err) {
     return kl_fail(err, KL_E_UNSUPPORTED, "the result of this query cannot be maintained incrementally");
@@ -57,6 +59,14 @@ static enum kl_rc add_col(
     return rc;
 }
 
+static size_t count_copies(const struct kl_plan_live *live, int col) {
+    size_t n = 0;
+    for (size_t i = 0; i < live->n_cols; i++) {
+        n += live->cols[i] == col;
+    }
+    return n;
+}
+
 static bool has_column(const struct kl_plan_live *live, int col, struct kl_slice name) {
     for (size_t i = 0; i < live->n_cols; i++) {
         if (live->cols[i] == col && kl_slice_eq(live->desc[i].name, name)) {
@@ -91,7 +101,9 @@ static enum kl_rc listed_column(
         return needs_rerun(err);
     }
     KL_TRY(kl_sql__bind_column(b, r->val->column_ref, &col, err));
-    return add_once(b, live, col, r->name, err);
+
+    /* The writer thread encodes each changed row, so copies must not multiply its size. A re-run result has a limit. */
+    return count_copies(live, col) < COLUMN_COPIES_MAX ? add_once(b, live, col, r->name, err) : needs_rerun(err);
 }
 
 /* Returns true if every output column has a name of its own, which no field of the events has. */

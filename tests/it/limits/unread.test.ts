@@ -121,13 +121,15 @@ test('results that nobody reads use at most twice the budget', async () => {
 });
 
 test('large results on many event loops use at most twice the budget', { tier: 'slow' }, async (t) => {
-  const wide = await Server.start({ config: { 'server.workers': 8, 'limits.user_memory_bytes': BUDGET } });
+  // Each event loop and its allocator also keep a few megabytes, so this server has the default budget.
+  const budget = 128 << 20;
+  const wide = await Server.start({ config: { 'server.workers': 8, 'limits.user_memory_bytes': budget } });
   t.after(() => wide.stop());
   await wide.root().ok('CREATE USER TABLE small (id INT PRIMARY KEY)');
   const eve = await wide.createUser('eve');
-  await eve.ok('INSERT INTO small SELECT generate_series(1, 1000)');
+  await eve.ok('INSERT INTO small SELECT generate_series(1, 2800)');
 
-  // The names make the encoded result about 14 MB.
+  // The names make the encoded result about 40 MB, which is nearly the largest that the budget allows.
   const columns = Array.from({ length: 200 }, (_, i) => `id % 2 AS ${`c${i}`.padEnd(63, 'x')}`);
   const growth = await growthDuring(wide, async () => {
     for (let i = 0; i < 32; i++) {
@@ -139,8 +141,31 @@ test('large results on many event loops use at most twice the budget', { tier: '
     }
     await settle(wide);
   });
-  assert.ok(growth > BUDGET / 4 && (isSanitized || growth <= 2 * BUDGET), `the server grew by ${growth >> 20} MB`);
+  t.diagnostic(`${growth >> 20} MB`);
+  assert.ok(growth > budget / 4 && (isSanitized || growth <= 2 * budget), `the server grew by ${growth >> 20} MB`);
 });
+
+for (const [name, sql] of Object.entries({
+  'a row that is large as JSON': 'SELECT * FROM public.escaped',
+  'many copies of a large value': `SELECT id, ${Array.from({ length: 100 }, (_, i) => `body AS c${i}`)} FROM public.escaped`,
+})) {
+  test(`stalled subscriptions to ${name} use at most twice the budget`, { tier: 'slow' }, async (t) => {
+    await server.root().ok('CREATE USER TABLE IF NOT EXISTS public.escaped (id INT PRIMARY KEY, body TEXT)');
+    await owner.client.ok('INSERT INTO public.escaped VALUES (1, repeat(chr(1), 900000)) ON CONFLICT DO NOTHING');
+    await server.restart();
+    const sockets: Socket[] = [];
+    const growth = await growthDuring(server, async () => {
+      while (sockets.length < 40) sockets.push(await Socket.open(owner.client, { path: '/v1/ws' }));
+      for (const [i, socket] of sockets.entries()) {
+        socket.ws.pause();
+        socket.subscribe('large', `${sql} WHERE id <> ${-i}`, {});
+      }
+      await settle();
+    }).finally(() => sockets.forEach((socket) => socket.ws.terminate()));
+    t.diagnostic(`${growth >> 20} MB`);
+    assert.ok(isSanitized || growth <= 2 * BUDGET, `the server grew by ${growth >> 20} MB`);
+  });
+}
 
 // Each round has a restarted server, because the allocator's free memory and the rows that `provoke` writes add up.
 const rounds = [false, true].flatMap((reads) =>
