@@ -55,7 +55,7 @@ enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, st
     struct kl_exec x = {.session = *q->session, .has_caller_session = true, .sink = q->sink};
 
     /* The run has the limits of a SELECT. Its charge is forced, because other users may share the result. */
-    struct kl_charge charge;
+    struct kl_charge charge = {0};
     kl_charge_begin(&charge, e->options.budget, q->session->user.len > 0 ? q->session->user : KL_S("(shared)"));
     charge.forced = true;
     struct kl__run r = {.request = &x,
