@@ -186,10 +186,16 @@ static void on_messages(struct kl_topic_request *x) {
     struct kl_net__consumer *c = x->ctx;
     struct kl_net__ws *ws = c->ws;
     c->waiting = false;
-    if (ws != NULL && x->count > 0) {
-        kl_net__ws_recheck(ws); /* ends the consumer unless the login is valid */
+    kl_autofree struct kl_net__login *renewed = NULL; /* discarded, because ws_timer.c finds the new claims again */
+    enum kl_net__login_state login =
+        ws != NULL && x->count > 0 ? kl_net__login_check(c->loop, ws->login, &renewed) : KL_NET__LOGIN_VALID;
+    if (login == KL_NET__LOGIN_UNVERIFIED) {
+        x->rc = KL_E_CLUSTER_UNAVAILABLE; /* this may be temporary, so the consumer tries again */
+    } else if (login != KL_NET__LOGIN_VALID) {
+        end_consumer(c); /* ws_timer.c tells the client why its login is no longer valid */
     }
-    if (c->ws == NULL && c->n_deliveries > 0) { /* they were not sent, so their delivery is not counted */
+    bool is_unsent = c->ws == NULL || login != KL_NET__LOGIN_VALID;
+    if (is_unsent && c->n_deliveries > 0) { /* their delivery is not counted */
         kl_engine_topic_return(c->loop->engine, x, c->deliveries, c->n_deliveries);
     }
     if (c->ws != NULL && x->rc == KL_OK) {
