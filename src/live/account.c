@@ -15,7 +15,8 @@
  *
  * Progress. An account that holds at most MINIMUM_BYTES may produce one result unless the payer exceeds its whole
  * share, which only unread output can cause. An account that holds more has unread output too. If a client has waited
- * PATIENCE_MS for the payer's own share, each tick closes the payer's connection that has read nothing for the longest time (base/budget_output.h). */
+ * PATIENCE_MS for the payer's own share, each tick closes the payer's connection that has read nothing for the longest
+ * time (base/budget_output.h). */
 #include "base/budget_output.h"
 #include "live/internal.h"
 

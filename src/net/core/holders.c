@@ -111,6 +111,7 @@ static struct holder *find_holder(const struct kl_net__holders *all, struct key 
     return kl_map_get(&all->by_key, kl_slice(&key, sizeof key));
 }
 
+/* Returns the holder of `key`, and creates it as a child of `parent` if necessary. */
 static struct holder *find_or_add_holder(struct kl_net__holders *all, struct holder *parent, struct key key) {
     struct holder *h = find_holder(all, key);
     if (h == NULL) {
