@@ -27,7 +27,9 @@ export class FaultyStore {
   private left = 0;
   private readonly stalled = new Set<() => void>();
   private readonly sockets = new Set<Socket>();
-  private readonly server = createServer((request, response) => void this.serve(request, response));
+  private readonly server = createServer(
+    (request, response) => void this.serve(request, response).catch(() => response.destroy()),
+  );
   private port?: number;
   private constructor(private readonly target: URL) {
     this.server.on('connection', (socket) => {
@@ -130,7 +132,7 @@ export class FaultyStore {
     const { hostname, port } = this.target;
     const onward = send(
       { hostname, port, method: request.method, path: request.url, headers: request.headers },
-      (upstream) => void this.pass(request, upstream, response),
+      (upstream) => void this.pass(request, upstream, response).catch(() => response.destroy()),
     );
     onward.on('error', () => response.destroy());
     onward.end(Buffer.concat(chunks));

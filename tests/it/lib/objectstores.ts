@@ -171,7 +171,9 @@ export async function startS3(): Promise<ObjectStore> {
     ],
     port,
   );
-  const front = createServer((request, response) => void proxy(port, request, response));
+  const front = createServer(
+    (request, response) => void proxy(port, request, response).catch(() => response.destroy()),
+  );
   const endpoint = `http://127.0.0.1:${await listen(front)}`;
   return {
     type: 's3',
