@@ -108,8 +108,19 @@ describe('trigrams', { skip: Postgres.missing() }, () => {
       test('every character is treated alike', { tier: 'slow' }, async () => {
         const codes = 'generate_series(1, 131071) AS g(i) WHERE i NOT BETWEEN 55296 AND 57343';
         await compare(`SELECT i, unaccent(chr(i)) FROM ${codes} AND unaccent(chr(i)) <> chr(i) ORDER BY i`);
+
+        // PostgreSQL takes the letters from the C library, and only Debian 12's has the server's version of Unicode.
+        const { header } = process.report.getReport() as { header: { glibcVersionRuntime: string } };
+        const revised = [0];
+        if (header.glibcVersionRuntime !== '2.36') {
+          const classes = `SELECT i, chr(i) ~ '[[:alnum:]]', upper(chr(i)), lower(chr(i)) FROM ${codes}
+            AND i <= ${scaled(13_000)} ORDER BY i`;
+          const [actual, expected] = await Promise.all([ours.rows(classes), theirs.rows(classes)]);
+          revised.push(...actual.filter((row, i) => String(row) !== String(expected[i])).map(([code]) => Number(code)));
+          assert.ok(revised.length < actual.length / 100, `${revised.length} characters have another class`);
+        }
         await compare(`SELECT i / 64, sum(similarity('a' || chr(i), 'a' || upper(chr(i)) || ' a')::float8)
-          FROM ${codes} AND i <= ${scaled(13_000)} GROUP BY 1 ORDER BY 1`);
+          FROM ${codes} AND i <= ${scaled(13_000)} AND i NOT IN (${revised}) GROUP BY 1 ORDER BY 1`);
       });
 
       test("a user's threshold affects neither policies nor other protocols", async () => {
