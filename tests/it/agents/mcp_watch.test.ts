@@ -95,13 +95,10 @@ test('watch formats values like the query tool', async () => {
 
 test('watch rejects rows and parameters that are large enough to block the event loop', async () => {
   const [user, agent] = await newUser();
-  await user.ok("INSERT INTO app.tasks (id, title) VALUES (1, repeat('x', 40000))");
-  const wide = (n: number) => ({
-    sql: `SELECT id, ${Array.from({ length: n }, (_, i) => `title AS c${i}`)} FROM tasks`,
-    since: '0',
-  });
-  assert.match(String(rowsOf(await agent.ok('watch', wide(50)))[0][51]), /^x+…\[\d+ more characters]$/);
-  assert.match(await agent.fails('watch', wide(150)), /too large to watch/);
+  await user.ok("INSERT INTO app.tasks (id, title) VALUES (1, repeat('x', 1000000)), (2, repeat('x', 3000000))");
+  const wide = (id: number) => ({ sql: `SELECT id, title AS a, title AS b FROM tasks WHERE id = ${id}`, since: '0' });
+  assert.match(String(rowsOf(await agent.ok('watch', wide(1)))[0][3]), /^x+…\[\d+ more characters]$/);
+  assert.match(await agent.fails('watch', wide(2)), /too large to watch/);
   const params = [`{${'1,'.repeat(20_000)}1}`];
   assert.match(
     await agent.fails('watch', { sql: 'SELECT nothing WHERE 1 = ANY($1)', params }),

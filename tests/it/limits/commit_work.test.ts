@@ -64,11 +64,11 @@ test('the writer does not encode one large message after another for the same us
   await create('wide', "'USER'");
   const socket = await Socket.open(await server.createUser('wide'));
   for (const id of ['a', 'b']) {
-    socket.subscribe(id, `SELECT ${Array.from({ length: 300 }, (_, i) => `title AS ${id}${i}`)} FROM wide.t`);
+    socket.subscribe(id, `SELECT title, title AS ${id} FROM wide.t`);
     await socket.take(1, id);
   }
   const before = await metric('live_catch_ups_total');
-  await root.ok("EXECUTE AS USER 'wide' (INSERT INTO wide.t VALUES (1, 1, repeat('x', 400000)))");
+  await root.ok("EXECUTE AS USER 'wide' (INSERT INTO wide.t VALUES (1, 1, repeat(chr(1), 3000000)))");
   await eventually(async () => assert.ok((await metric('live_catch_ups_total')) > before));
   socket.drop();
 });
