@@ -124,13 +124,7 @@ enum kl_rc kl__quota_check_insert(
         return KL_OK;
     }
 
-    /* Only the transaction's recent deltas are added, because searching all of them would take quadratic time. */
-    const struct kl__quota_changes *q = &w->quota;
-    for (size_t i = q->n; i > 0 && q->n - i < MERGE_WINDOW; i--) {
-        const struct kl__quota_delta *d = &q->all[i - 1];
-        n_rows += d->table == t->id && kl_slice_eq(d->user, s->user) ? d->writes : 0;
-    }
-
+    /* The transaction's earlier writes are not added, because a savepoint or an exception handler may undo them. */
     struct account a;
     account_init(&a, w->engine, w->cat, s->user);
     struct kl__ledger *ledger = t->type == KL_TABLE_SHARED ? &a.shared : &a.own;

@@ -476,8 +476,7 @@ test('a function writes exactly once with an Idempotency-Key, an agent or EXECUT
   assert.deepEqual(results.sort().join(''), '111222333');
   assert.equal(await call('d', 'nothing'), '0');
   assert.match(await call('e', 'secret'), /denied/);
-  assert.match(await call('e', 'loop'), /USER_WRITES/);
-  assert.match(await call('e', 'loop', root), /limited to 64 levels/);
+  assert.match(await call('e', 'loop'), /limited to 64 levels/);
   assert.match(await call('e', 'ddl', root), /not supported in this function call/);
   for (const args of ["k => 1, 's'", '1, k => 2', "k => 1, z => 's'"]) {
     await kim.fail(`SELECT once.put(${args})`, undefined, /does not accept these arguments/);

@@ -235,7 +235,7 @@ for (const type of ['USER', 'SHARED']) {
     await user.ok(values("(1, '')"));
     await user.fail(values("(8, 'raise')"), undefined, /fired/);
     await user.fail(values("(8, 'raise'), (9, '')"), QUOTA, /1 are used, and this write adds 2/);
-    await user.fail(`BEGIN; ${values("(7, '')")}; ${values("(8, 'raise')")}; COMMIT`, QUOTA);
+    await user.fail(`BEGIN; ${values("(7, '')")}; ${values("(8, '')")}; COMMIT`, QUOTA);
     await sendWithKey();
     await sendWithKey();
     for (const sql of [
