@@ -5,8 +5,8 @@
 #include "sql/bind/routine/moddatetime.h"
 #include "sql/bind/routine/routine.h"
 #include "sql/bind/supabase.h"
-#include "sql/depend/calls.h"
 #include "sql/depend/mixed_tables.h"
+#include "sql/statement/calls.h"
 #include "storage/writer/shard_map.h"
 
 #include <stdio.h>

@@ -461,7 +461,8 @@ static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
 
     const struct kl_plan *p = s->bound.plan;
     bool checks_rows = kl__ddl_alters_each_row(p) || kl__ddl_constrains_domain(p);
-    bool acts_on_commit = s->step == NULL && s->bound.explain == KL_EXPLAIN_NONE && kl__on_commit_needs_transaction(p);
+    bool acts_on_commit =
+        s->step == NULL && s->bound.explain == KL_EXPLAIN_NONE && kl__on_commit_needs_transaction(r, s);
     bool is_block = p->kind == KL_PLAN_DO || kl__is_block_call(r, s);
     return s->n_pieces > 0 || checks_rows || acts_on_commit || is_block || fills_new_table(r, p) ? kl__compound_begin(r)
                                                                                                  : KL_OK;

@@ -3,6 +3,7 @@
  * Plans contain no permission. The account is read each time a statement is bound, even if its plan is cached, and
  * read/read.c opens a scan over all users only for a statement that has passed that check. */
 #include "request/all_users.h"
+#include "request/function_call.h"
 
 #include "auth/agent.h"
 #include "modules/users/audit.h"
@@ -48,6 +49,12 @@ enum kl_rc kl__all_users_mode(
         *ret = r->do_block != NULL ? KL_USERS_NONE : KL_USERS_ALL;
     }
     return KL_OK;
+}
+
+enum kl_users_mode kl__nested_users_mode(const struct kl__run *r) {
+    const struct kl_connection *c = r->request->session.connection;
+    bool expects_all = c != NULL && kl_settings_all_users(c->settings) && kl__in_called_function(r);
+    return expects_all ? KL_USERS_NONE : KL_USERS_OWN;
 }
 
 static enum kl_rc fail_unsupported(const char *feature, struct kl_err *err) {

@@ -444,8 +444,10 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, struct kl__stmt *s, struct kl_
         .session = r->ctx.session,
         .dialect = KL_DIALECT_POSTGRES,
         .executor = kl__allowed_executor(r, r->ctx.session),
+        .users = kl__nested_users_mode(r),
         .budget = &budget,
     };
+    s->session = *r->ctx.session;
     KL_TRY(kl_deadline_check(&r->ctx.until, err));
     if (s->step != NULL) {
         ctx.step = s->step;
@@ -457,7 +459,7 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, struct kl__stmt *s, struct kl_
     const struct kl_table *policy_table = find_policy_table(ctx.session, s->bound.plan);
     r->request->under_policy |= policy_table != NULL;
     KL_TRY(kl__guard_server_tables(&ctx, s->bound.plan, false, err));
-    KL_TRY(kl__migration_check_nested(r, s->bound.plan, err));
+    KL_TRY(kl__migration_check_nested(r, s, err));
     KL_TRY(check_closed(r, s->bound.plan, err));
     if (policy_table != NULL) {
         KL_TRY(check_row_security(ctx.session, s->bound.plan, policy_table, arena, err));

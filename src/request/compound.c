@@ -89,6 +89,7 @@ enum kl_rc kl__compound_begin(struct kl__run *r) {
     if (r->open == NULL) {
         KL_TRY(kl__open_begin(r->engine, &r->request->session, true, &r->open, r->err));
         r->open->locker.can_restart = g->can_restart;
+        r->open->read_committed = kl__is_function_call(s) && r->request->block.read_committed;
     }
     r->compound_results = g;
     r->request->sink = &g->sink;

@@ -1,4 +1,4 @@
-/* The interpreter's host (sql/exec/routine.h) for DO, CALL, or a SELECT that only calls a function.
+/* The interpreter's host (sql/exec/routine.h) for DO, and for a call of a function that may run DDL.
  *
  * While the block runs, the request's statement list is replaced with the SQL of the current instruction, and its sink
  * with one that fills the frame. The SQL is therefore authorized, audited and executed exactly as if the client had
@@ -14,7 +14,6 @@
 #include "storage/writer/pool.h"
 #include "txn/open.h"
 
-#define DEPTH_MAX 16
 #define SAVEPOINT KL_S("") /* a name that SQL cannot specify */
 
 /* ---- the sink ---- */
@@ -268,13 +267,12 @@ void kl__do_continue(struct kl__run *r, enum kl_rc rc) {
 void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
     const struct kl__stmt *s = &r->stmts[r->current];
     const struct kl_routine_call *call = kl_sql_statement_call(s->bound.plan);
-    unsigned depth = (r->do_block != NULL ? r->do_block->depth : 0) + (call != NULL);
+    unsigned depth = kl__block_depth(r);
     struct kl__do_block *block = KL_ARENA_NEW(kl__statement_arena(r), struct kl__do_block);
     if (block == NULL) {
         r->rc = kl_fail_memory_limit(r->err);
-    } else if (depth > DEPTH_MAX) {
-        r->rc = kl_fail_state(r->err, KL_E_TOO_LARGE, KL_STATE_STATEMENT_TOO_COMPLEX,
-            "nested function calls and recursion are limited to %d levels", DEPTH_MAX);
+    } else if (kl_routine_check_depth(depth, r->err) != KL_OK) {
+        r->rc = r->err->rc;
     } else if (s->inner.ptr != s->text.text.ptr) {
         r->rc = kl_fail(r->err, KL_E_UNSUPPORTED, "EXECUTE AS USER cannot wrap DO");
     } else {
@@ -287,7 +285,7 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
             .sink = {begin_rows, add_row, end_rows, count_rows},
             .call = call != NULL ? &s->bound : NULL,
             .needs_arguments = call != NULL,
-            .depth = depth,
+            .depth = depth + (call != NULL),
             .arena = {.limit = r->request->arena->limit, .charge = r->ctx.charge},
             .run = run,
             .outer = {r->stmts, r->n_stmts, r->cap_stmts, r->current, r->started_ns, r->request->sink,

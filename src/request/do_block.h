@@ -42,6 +42,8 @@ bool kl__statement_owns_transaction(const struct kl__run *r);
 /* Continues r->do_block after its current SQL statement has ended with the result rc. */
 void kl__do_continue(struct kl__run *r, enum kl_rc rc);
 
+/* Returns the number of function calls that are running as blocks. */
+static inline unsigned kl__block_depth(const struct kl__run *r) { return r->do_block != NULL ? r->do_block->depth : 0; }
 /* Returns the arena for the current statement. In a block, it is reset for each instruction, so that a loop
  * needs constant memory. Any thread. */
 static inline struct kl_arena *kl__statement_arena(const struct kl__run *r) {

@@ -156,10 +156,13 @@ static enum kl_rc explain_policies(
 
 /* ---- sending the result ---- */
 
-static enum kl_rc send_lines(const struct kl__run *r, struct kl_slice text, struct kl_err *err) {
+/* Sends each line of the text as a row to the request's sink. */
+static enum kl_rc send_lines(
+    const struct kl__run *r, const struct kl_bound *b, struct kl_slice text, struct kl_err *err) {
     struct kl_sink *sink = r->request->sink;
     uint64_t n = 0;
-    KL_TRY(kl__begin_fixed_result(r, sink, err));
+    const struct kl__columns columns = kl__fixed_columns(b);
+    KL_TRY(sink->begin(sink, columns.list, columns.n, err));
     while (text.len > 0) {
         const char *end = memchr(text.ptr, '\n', text.len);
         size_t len = end ? (size_t)(end - text.ptr) : text.len;
@@ -172,15 +175,15 @@ static enum kl_rc send_lines(const struct kl__run *r, struct kl_slice text, stru
     return KL_OK;
 }
 
-static enum kl_rc send_buffer(struct kl__run *r, struct kl_buf *text, struct kl_err *err) {
-    return text->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : send_lines(r, kl_buf_view(text), err);
+static enum kl_rc send_buffer(struct kl__run *r, const struct kl_bound *b, struct kl_buf *text, struct kl_err *err) {
+    return text->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : send_lines(r, b, kl_buf_view(text), err);
 }
 
 enum kl_rc kl__explain(struct kl__run *r, const struct kl_bound *b, struct kl_err *err) {
     struct kl_buf text;
     kl_buf_init(&text, 0);
     kl_sql_explain(b, NULL, NULL, &text);
-    enum kl_rc rc = send_buffer(r, &text, err);
+    enum kl_rc rc = send_buffer(r, b, &text, err);
     kl_buf_deinit(&text);
     return rc;
 }
@@ -259,5 +262,5 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
     if (b->explain == KL_EXPLAIN_POLICIES) {
         KL_TRY(explain_policies(r, b, w, &text, err));
     }
-    return send_buffer(r, &text, err);
+    return send_buffer(r, b, &text, err);
 }

@@ -4,7 +4,6 @@
  * time limits and end with it. A statement that must wait is rolled back and runs again, as for a row lock. */
 #include "auth/agent.h"
 #include "raft/members.h"
-#include "request/do_block.h"
 #include "request/groups/cross_shard.h"
 #include "request/routine_host.h"
 #include "sql/func/host.h"
@@ -17,8 +16,7 @@
 /* Fails if the caller may not use the backends' key space. Only administrators can create functions. */
 static enum kl_rc check_caller(const struct kl__routine_host *host, const struct kl_session *s, struct kl_err *err) {
     const struct kl__run *r = host->txn->run;
-    bool in_function = host->base.depth > 0 || (r->do_block != NULL && r->do_block->depth > 0);
-    if (r->ctx.locker->is_limited && !in_function) {
+    if (r->ctx.locker->is_limited && host->base.depth == 0) {
         kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied to take an advisory lock in this statement");
         kl_err_hint(err, "Take the lock in a PL/pgSQL function.");
         return KL_E_PERMISSION_DENIED;

@@ -3,7 +3,8 @@
  *
  * A nested statement runs in the same workspace as the statement that called it, with the same user and deadline. Its
  * writes therefore commit, roll back and restart with that statement. It has its own queue of events
- * (dml/trigger_queue.h), which fire before the routine continues.
+ * (dml/trigger_queue.h), which fire before the routine continues. It can be any statement of a transaction except DDL,
+ * which needs do_block.c.
  *
  * The outer statement may be in the middle of a scan or of a row. It scans only the transaction's earlier changes
  * (kl__txn_isolate_reads), and the nested statement puts aside all state that the two would share (struct suspended).
@@ -13,14 +14,17 @@
 #include "request/routine_host.h"
 #include "request/attempt.h"
 #include "request/do_block.h"
+#include "request/function_call.h"
 #include "request/groups/cross_shard.h"
 #include "request/groups/home.h"
 #include "request/idempotency.h"
+#include "request/lock_tables.h"
 #include "request/migration/backfill.h"
 #include "request/migration/migration.h"
 #include "request/settings.h"
 #include "request/txn/execute.h"
 #include "sql/bind/routine/call.h"
+#include "sql/command/command.h"
 #include "sql/exec/trigger_depth.h"
 #include "sql/expr/node.h"
 #include "sql/expr/seq.h"
@@ -29,6 +33,7 @@
 #include "sql/statement/statement.h"
 #include "storage/writer/exclusive.h"
 #include "storage/writer/locks/locks.h"
+#include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_limit.h"
 #include "txn/validate.h"
 
@@ -40,6 +45,8 @@ struct kl__block_savepoint {
     struct kl__block_savepoint *outer;
     struct kl__savepoint at;
     size_t settings_mark;
+    uint64_t locks_mark;
+    bool has_new_lock, has_new_row_lock; /* the host's flags */
 };
 
 /* One statement of a routine. */
@@ -52,12 +59,12 @@ struct nested {
     bool sees_writes;         /* see kl_routine_host */
 };
 
-/* Rejects a feature that only do_block.c provides. Omitting the Idempotency-Key may make a function run there. */
-static enum kl_rc fail_restricted(const struct nested *n, const char *feature, struct kl_err *err) {
-    bool is_trigger = n->host->trigger_depth > 0;
-    kl_fail(
-        err, KL_E_UNSUPPORTED, "%s is not supported in %s", feature, is_trigger ? "a trigger" : "this function call");
-    if (!is_trigger) {
+/* Rejects a statement that cannot run inside another one. Omitting the Idempotency-Key may make DDL succeed. */
+static enum kl_rc fail_restricted(const char *statement, bool is_ddl, struct kl_err *err) {
+    const char *place = is_ddl ? "this function call" : "a function";
+    bool is_trigger = kl_trigger_is_running();
+    kl_fail(err, KL_E_UNSUPPORTED, "%s is not supported in %s", statement, is_trigger ? "a trigger" : place);
+    if (is_ddl && !is_trigger) {
         kl_err_hint(err,
             "Call the function as a whole statement, without an Idempotency-Key, an agent's token or EXECUTE AS USER.");
         kl_err_set_mark(err, KL_MARK_KEY_REJECTED);
@@ -67,7 +74,7 @@ static enum kl_rc fail_restricted(const struct nested *n, const char *feature, s
 
 /* ---- binding ---- */
 
-/* The plans of a statement: one, or one for each step of a data-modifying WITH. */
+/* The plans of a statement: one, or one for each step of a data-modifying WITH or each table of TRUNCATE or LOCK. */
 struct plans {
     struct kl_exec_part sql;
     struct kl__stmt *list, single;
@@ -76,14 +83,40 @@ struct plans {
 
 static void plans_deinit(struct plans *plans) { kl__release_statements(plans->list, plans->n); }
 
+/* Binds the statements into which a list of names was split. */
+static enum kl_rc bind_pieces(
+    struct nested *n, const struct kl_sql_piece *pieces, size_t n_pieces, struct plans *ret, struct kl_err *err) {
+    if (pieces[0].action != NULL) {
+        return fail_restricted(kl_plan_kind_name(KL_PLAN_ALTER_TABLE), true, err);
+    }
+    struct kl_exec_part *parts = KL_ARENA_ARRAY(&n->arena, struct kl_exec_part, n_pieces);
+    ret->list = KL_ARENA_ARRAY(&n->arena, struct kl__stmt, n_pieces);
+    if (parts == NULL || ret->list == NULL) {
+        return kl_fail_memory_limit(err);
+    }
+    for (size_t i = 0; i < n_pieces; i++) {
+        parts[i] = (struct kl_exec_part){.sql = pieces[i].text};
+        ret->list[ret->n++] = (struct kl__stmt){.part = &parts[i], .piece = i, .n_pieces = n_pieces};
+        KL_TRY(kl__run_bind_nested(n->txn->run, &ret->list[i], &n->arena, err));
+    }
+    return KL_OK;
+}
+
 /* Binds `sql` with the frame's variables. The caller zeroes *ret first, and releases it even after an error. */
 static enum kl_rc bind_sql(struct nested *n, struct kl_slice sql, struct plans *ret, struct kl_err *err) {
     struct kl_sql_budget budget = kl__run_nested_budget(n->txn->run);
     struct kl_sql_step *steps;
-    size_t n_steps;
+    struct kl_sql_piece *pieces;
+    size_t n_steps, n_pieces = 0;
     KL_TRY(kl_sql_steps(sql, &budget, &n->arena, &steps, &n_steps, err));
-    if (n_steps > 0 && !kl__run_may_wait(n->txn->run)) {
+    if (n->frame->at->is_dynamic || !n->frame->at->sets_found) { /* otherwise it is a query or an ordinary write */
+        KL_TRY(kl_sql_split_compound(sql, &n->arena, &pieces, &n_pieces, err));
+    }
+    if (n_steps + n_pieces > 0 && !kl__run_may_wait(n->txn->run)) {
         return KL_E_NEEDS_POOL;
+    }
+    if (n_pieces > 0) {
+        return bind_pieces(n, pieces, n_pieces, ret, err);
     }
 
     const struct kl_params params = kl_routine_parameters(n->frame);
@@ -107,14 +140,27 @@ static enum kl_rc probe_statement(void *ctx, struct kl_slice sql, struct kl_err 
 
 static bool is_with_item(const struct kl_table *t) { return t->id >= KL_ROWS_TABLE_BASE; }
 
-/* Rejects the tables that are not transactional, and one whose changes a VOLATILE function would wrongly miss. */
+static bool reads_system_table(const struct kl_plan *p) {
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        if (t->type == KL_TABLE_SYSTEM && !is_with_item(t)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Rejects STREAM tables, and a table whose changes a VOLATILE function would wrongly miss. */
 static enum kl_rc check_tables(struct nested *n, const struct kl_plan *p, struct kl_err *err) {
+    if (reads_system_table(p) && (n->txn->ws == NULL || !kl__run_may_wait(n->txn->run))) {
+        return KL_E_NEEDS_POOL;
+    }
     const struct kl__write *delayed = n->host->base.delayed_write;
     const struct kl_table *t;
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        if (!kl__table_is_transactional(t) && !is_with_item(t)) {
-            kl_autofree char *feature = kl_xprintf("the STREAM or system table \"%s\"", t->name);
-            return fail_restricted(n, feature, err);
+        if (t->type == KL_TABLE_STREAM && !is_with_item(t)) {
+            kl_autofree char *feature = kl_xprintf("the STREAM table \"%s\"", t->name);
+            return fail_restricted(feature, false, err);
         }
         if (n->sees_writes && delayed != NULL &&
             (delayed->input_rows == NULL || delayed->input_rows->n > 0 ||
@@ -195,14 +241,20 @@ static enum kl_rc open_tables(struct nested *n, const struct kl_plan *p, struct 
     return kl__txn_open_plan(n->txn->ws, r->ctx.session->user, p, err);
 }
 
+/* Locks the rows that have been updated so far. An update that changes no value leaves nothing for validation to find,
+ * so only locks order such statements. */
+static enum kl_rc lock_updates(struct kl__routine_host *host) {
+    struct kl__locker *locker = host->txn->run->ctx.locker;
+    uint64_t n_locks = locker->n_acquired;
+    KL_TRY(kl__workspace_lock_updates(host->txn->ws, locker));
+    host->reads.has_new_lock |= locker->n_acquired != n_locks;
+    return KL_OK;
+}
+
 /* Restarts the client's statement later if table t has changed between the snapshot and a row lock. */
 static enum kl_rc require_fresh(struct nested *n, const struct kl_table *t, struct kl_err *err) {
     struct kl__run *r = n->txn->run;
-
-    /* An update that changes no value leaves nothing for validation to find, so only locks order such statements. */
-    uint64_t n_locks = r->ctx.locker->n_acquired;
-    KL_TRY(kl__workspace_lock_updates(n->txn->ws, r->ctx.locker));
-    n->host->reads.has_new_lock |= r->ctx.locker->n_acquired != n_locks;
+    KL_TRY(lock_updates(n->host));
     if (!n->host->has_new_lock && !n->host->reads.has_new_lock) {
         return KL_OK;
     }
@@ -229,7 +281,7 @@ static enum kl_rc check_fresh(struct nested *n, const struct kl_plan *p, struct 
     }
     const struct kl_table *t;
     for (size_t i = 0; (p->kind != KL_PLAN_INSERT || p->n_steps > 0) && (t = kl_plan_next_table(p, &i)) != NULL;) {
-        if (!is_with_item(t)) {
+        if (kl__table_is_transactional(t) && !is_with_item(t)) {
             KL_TRY(require_fresh(n, t, err));
         }
     }
@@ -242,14 +294,29 @@ enum kl_rc kl__fail_cursor_write(struct kl_err *err) {
     return KL_E_UNSUPPORTED;
 }
 
+/* Returns true for a query or a write. */
+static bool is_plain(const struct kl_bound *b) {
+    return b->explain == KL_EXPLAIN_NONE && (b->plan->kind == KL_PLAN_SELECT || kl_plan_is_dml(b->plan));
+}
+
 /* Checks that a routine can run the plan here. */
 static enum kl_rc check_allowed(const struct nested *n, const struct kl_bound *b, struct kl_err *err) {
     struct kl__run *r = n->txn->run;
     const struct kl_plan *p = b->plan;
-    if ((!kl_plan_is_dml(p) && p->kind != KL_PLAN_SELECT) || b->explain != KL_EXPLAIN_NONE) {
-        return fail_restricted(n, b->explain != KL_EXPLAIN_NONE ? "EXPLAIN" : kl_plan_kind_name(p->kind), err);
-    }
     bool writes = kl_plan_is_dml(p) || kl__plan_locks_rows(p) || p->uses & KL_USES_NOTIFY;
+    if (b->explain > KL_EXPLAIN_PLAN && (writes || p->kind != KL_PLAN_SELECT || p->uses & KL_USES_STATEMENTS)) {
+        return fail_restricted("EXPLAIN ANALYZE of a statement that writes or locks rows", false, err);
+    }
+    if (!is_plain(b)) {
+        bool is_supported = b->explain != KL_EXPLAIN_NONE ? p->kind == KL_PLAN_SELECT || kl_plan_is_dml(p)
+                                                          : p->kind == KL_PLAN_LOCK || p->kind == KL_PLAN_NO_OP ||
+                                                                p->kind == KL_PLAN_SET_CONSTRAINTS;
+        if (!is_supported) {
+            return fail_restricted(kl_plan_kind_name(p->kind), kl__is_transactional_ddl(p), err);
+        }
+        return n->txn->ws != NULL && kl__run_may_wait(r) ? KL_OK : KL_E_NEEDS_POOL;
+    }
+
     if (writes && (n->txn->read_only || r->request->block.read_only)) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
             "a function cannot write or lock rows in a read-only transaction");
@@ -269,11 +336,74 @@ static enum kl_rc check_allowed(const struct nested *n, const struct kl_bound *b
     return KL_OK;
 }
 
+/* Runs LOCK TABLE. If it must wait, the client's statement runs again with the lock. */
+static enum kl_rc lock_table(struct nested *n, const struct kl__stmt *s, struct kl_err *err) {
+    struct kl__run *r = n->txn->run;
+    const struct kl_plan *p = s->bound.plan;
+    KL_TRY(kl__footprint_add_ddl(r, p, err));
+    KL_TRY(kl__check_statement_home(r->engine, s, err));
+    KL_TRY(kl__workspace_open(n->txn->ws, p->table, s->session.user, err));
+
+    uint64_t n_locks = r->ctx.locker->n_acquired;
+    KL_TRY(kl__lock_tables(r, s, err));
+    kl__await_unlocked_batches(r->engine, r->ctx.locker);
+    n->host->has_new_lock |= r->ctx.locker->n_acquired != n_locks; /* later reads must see the last holder's commit */
+    kl__routine_host_note_effect(n->host);
+    return KL_OK;
+}
+
+/* Runs EXPLAIN, and stores its lines in s->rows. */
+static enum kl_rc explain(struct nested *n, struct kl__stmt *s, struct kl_err *err) {
+    struct kl__run *r = n->txn->run;
+    bool runs_query = s->bound.explain != KL_EXPLAIN_PLAN;
+    KL_TRY(runs_query ? open_tables(n, s->bound.plan, err) : KL_OK);
+
+    struct kl_sink *to = r->request->sink;
+    const struct kl__txn_part part = {.bound = &s->bound, .worker = &n->worker, .arena = &n->arena};
+    s->rows = kl__rows_new(r->ctx.charge);
+    r->request->sink = &s->rows->sink;
+    enum kl_rc rc = runs_query ? kl__txn_execute(n->txn, &part, err) : kl__explain(r, &s->bound, err);
+    r->request->sink = to;
+    return rc;
+}
+
+/* Runs a statement that is neither a query nor a write, and that check_allowed has accepted. */
+static enum kl_rc run_command(struct nested *n, struct kl__stmt *s, struct kl_err *err) {
+    struct kl__run *r = n->txn->run;
+    if (s->bound.explain != KL_EXPLAIN_NONE) {
+        return explain(n, s, err);
+    }
+    switch (s->bound.plan->kind) {
+    case KL_PLAN_LOCK:
+        return lock_table(n, s, err);
+    case KL_PLAN_SET_CONSTRAINTS:
+        return kl__keys_set_mode(r->writer, &r->ctx, s->bound.plan, err);
+    default:
+        KL_ASSERT(s->bound.plan->kind == KL_PLAN_NO_OP);
+        return KL_OK;
+    }
+}
+
+/* Records a function's write in the open transaction, whose later DDL must not drop the rows of other users. */
+static enum kl_rc check_migration(struct nested *n, const struct kl__stmt *s, struct kl_err *err) {
+    struct kl__run *r = n->txn->run;
+    enum kl_rc rc = r->open != NULL && kl__in_called_function(r) ? kl__migration_check(r, s, err) : KL_OK;
+    if (rc == KL_E_UNSUPPORTED) {
+        KL_TRY(kl__backfill_note(r, s->bound.plan, err));
+    }
+    return rc;
+}
+
 /* Runs one plan of the instruction. Stores its rows, if any, in s->rows, and the count of a write in *ret. */
 static enum kl_rc run_plan(struct nested *n, struct kl__stmt *s, struct kl_routine_result *ret, struct kl_err *err) {
     struct kl__run *r = n->txn->run;
     const struct kl_plan *p = s->bound.plan;
+    *ret = (struct kl_routine_result){0};
+    if (!is_plain(&s->bound)) {
+        return run_command(n, s, err);
+    }
     KL_TRY(open_tables(n, p, err));
+    KL_TRY(p->kind == KL_PLAN_SELECT && reads_system_table(p) ? kl__check_statement_home(r->engine, s, err) : KL_OK);
     KL_TRY(check_fresh(n, p, err));
     r->row_locker = kl__plan_locks_rows(p) ? &n->txn->row_locker : NULL;
     r->fallback_cost = 0;
@@ -288,16 +418,17 @@ static enum kl_rc run_plan(struct nested *n, struct kl__stmt *s, struct kl_routi
         uint64_t n_locks = r->ctx.locker->n_acquired;
         enum kl_rc rc = kl__txn_execute(n->txn, &part, err);
         n->host->has_new_lock |= n->txn->ws != NULL && r->ctx.locker->n_acquired != n_locks;
-        *ret = (struct kl_routine_result){0};
         return rc;
     }
 
+    KL_TRY(check_migration(n, s, err));
     __attribute__((cleanup(kl__write_deinit))) struct kl__write write;
     kl__write_init(r, &s->bound, &write);
     write.keys = KL__KEYS_AS_DECLARED;
     part.write = &write;
     n->host->base.n_writes++;
     KL_TRY(kl__txn_execute(n->txn, &part, err));
+    KL_TRY(r->open != NULL ? kl__txn_check_overwrite(n->txn, p, err) : KL_OK);
     *ret = (struct kl_routine_result){.n_rows = write.affected + write.unchanged};
     if (part.item == NULL) {
         s->rows = write.returning;
@@ -322,8 +453,13 @@ static enum kl_rc run_instruction(struct nested *n, struct kl_routine_result *re
     KL_TRY(kl_routine_check_ambiguity(&n->host->ambiguity, n->frame, kl_slice_str(n->frame->at->sql), plan_id, n, err));
 
     kl__auto_statement statement;
-    kl__txn_begin_statement(n->txn, &statement, plans.n > 1);
-    r->nested_steps = plans.n > 1 ? plans.list : NULL;
+    bool has_steps = plans.n > 1 && plans.list[0].step != NULL;
+    kl__txn_begin_statement(n->txn, &statement, has_steps);
+    r->nested_steps = has_steps ? plans.list : NULL;
+    if (plans.list[0].n_pieces > 0) { /* the tables of a TRUNCATE can reference each other */
+        statement.postpones_keys = true;
+        statement.outer_checks = r->writer->deferred.checks;
+    }
     for (size_t i = 0; i < plans.n; i++) {
         KL_TRY(run_plan(n, &plans.list[i], ret, err));
     }
@@ -405,16 +541,26 @@ static enum kl_rc run_statement(struct kl_routine_host *base, struct kl_frame *f
 
 /* ---- blocks with exception handlers ---- */
 
+/* Implements kl_routine_host.begin_block. */
 static enum kl_rc begin_block(struct kl_routine_host *base, struct kl_err *err) {
     struct kl__routine_host *host = KL_CONTAINER_OF(base, struct kl__routine_host, base);
     struct kl__workspace *ws = host->txn->ws;
     if (ws == NULL) {
         return KL_E_NEEDS_POOL;
     }
+
+    /* The locks of earlier updates must not count as those of the block. */
+    struct kl__locker *locker = host->txn->run->ctx.locker;
+    KL_TRY(host->txn->read_committed ? lock_updates(host) : KL_OK);
+
     struct kl__block_savepoint *savepoint = kl_xmalloc(sizeof(*savepoint));
     kl__workspace_leave(ws);
-    *savepoint =
-        (struct kl__block_savepoint){host->savepoint, kl__workspace_save(ws), kl__settings_mark(host->txn->run)};
+    *savepoint = (struct kl__block_savepoint){.outer = host->savepoint,
+        .at = kl__workspace_save(ws),
+        .settings_mark = kl__settings_mark(host->txn->run),
+        .locks_mark = locker->n_uses,
+        .has_new_lock = host->has_new_lock,
+        .has_new_row_lock = host->reads.has_new_lock};
     kl__workspace_enter(ws);
     host->savepoint = savepoint;
     return KL_OK;
@@ -455,6 +601,22 @@ static enum kl_rc set_timeout(struct kl_routine_host *base, const char *value, s
     return kl__set_local_timeout(KL_CONTAINER_OF(base, struct kl__routine_host, base)->txn->run, value, err);
 }
 
+/* Discards the changes and the locks of a failed block. */
+static void roll_back_block(struct kl__routine_host *host, struct kl__block_savepoint *savepoint) {
+    struct kl__workspace *ws = host->txn->ws;
+    if (host->txn->read_committed) { /* a serializable transaction depends on everything that it has read */
+        kl__workspace_forget_parents(ws, &savepoint->at);
+    }
+    kl__workspace_restore(ws, &savepoint->at);
+
+    /* A statement that will run again needs its locks, or else each attempt could find the rows changed. */
+    if (!kl__workspace_is_stale(ws)) {
+        kl__locks_release_used(host->txn->run->ctx.locker, savepoint->locks_mark);
+        host->has_new_lock = savepoint->has_new_lock;
+        host->reads.has_new_lock = savepoint->has_new_row_lock;
+    }
+}
+
 /* Implements kl_routine_host.end_block. It cannot fail. */
 static enum kl_rc end_block(struct kl_routine_host *base, bool keeps_changes, struct kl_err *err) {
     (void)err;
@@ -466,7 +628,7 @@ static enum kl_rc end_block(struct kl_routine_host *base, bool keeps_changes, st
     if (keeps_changes) {
         kl__workspace_forget(ws, &savepoint->at);
     } else {
-        kl__workspace_restore(ws, &savepoint->at);
+        roll_back_block(host, savepoint);
         kl__settings_roll_back(host->txn->run, savepoint->settings_mark);
     }
     kl__settings_release(host->txn->run, savepoint->settings_mark);
@@ -501,6 +663,7 @@ void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x) {
             .begin_block = begin_block,
             .end_block = end_block,
             .set_timeout = set_timeout,
+            .depth = kl__block_depth(x->run),
             .functions = {.lock = kl__lock_advisory, .read_document = kl__read_document, .user_exists = user_exists}},
         .txn = x,
         .reads = {.record = kl__txn_note_lookup,
@@ -513,7 +676,7 @@ void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x) {
 }
 
 void kl__routine_host_end(struct kl__routine_host *host) {
-    KL_ASSERT(host->savepoint == NULL && host->base.depth == 0);
+    KL_ASSERT(host->savepoint == NULL && host->base.depth == kl__block_depth(host->txn->run));
     host->txn->run->ctx.routines = NULL;
     host->txn->run->ctx.read_tracker = NULL;
 }

@@ -3,7 +3,7 @@
 #include "base/json.h"
 #include "catalog/domain.h"
 #include "sql/bind/routine/routine.h"
-#include "sql/depend/calls.h"
+#include "sql/statement/calls.h"
 #include "supabase/rest_query.h"
 #include "types/pg_type.h"
 

@@ -135,6 +135,8 @@ enum kl_rc kl__workspace_require_fresh(
     return KL_OK;
 }
 
+bool kl__workspace_is_stale(const struct kl__workspace *ws) { return ws->is_stale; }
+
 bool kl__workspace_take_stale(struct kl__workspace *ws) {
     bool was_stale = ws->is_stale;
     ws->is_stale = false;

@@ -50,5 +50,7 @@ enum kl_rc kl__workspace_require_fresh(
     struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user, struct kl_err *err);
 /* Returns true if that has happened, so that the statement must run again, and clears the mark. */
 bool kl__workspace_take_stale(struct kl__workspace *ws);
+/* Returns the same result without resetting it. */
+bool kl__workspace_is_stale(const struct kl__workspace *ws);
 
 #endif

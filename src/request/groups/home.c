@@ -205,6 +205,11 @@ enum kl_rc kl__run_check_routine_plan(const struct kl__run *r, const struct kl_p
     return reads_shared ? kl__run_check_global_data(r, err) : KL_OK;
 }
 
+enum kl_rc kl__check_statement_home(struct kl_engine *e, const struct kl__stmt *s, struct kl_err *err) {
+    int home = kl__may_lack_shards(e) ? home_of(e, s) : ANYWHERE;
+    return home != ANYWHERE ? kl__fence_shard(e, (uint16_t)home, NULL, NULL, err) : KL_OK;
+}
+
 /* ---- before a statement ---- */
 
 static bool has_kind(const struct kl__stmt *s, enum kl_plan_kind kind) {

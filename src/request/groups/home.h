@@ -31,6 +31,8 @@ enum kl_rc kl__run_check_global_data(const struct kl__run *r, struct kl_err *err
 /* Works like kl__run_check_global_data for a statement of a routine, if it reads shared tables. A NULL plan may read
  * any table. Also works without sharding. */
 enum kl_rc kl__run_check_routine_plan(const struct kl__run *r, const struct kl_plan *p, struct kl_err *err);
+/* Returns KL_E_WRONG_GROUP if another group must run a statement of a routine. Any thread. */
+enum kl_rc kl__check_statement_home(struct kl_engine *e, const struct kl__stmt *s, struct kl_err *err);
 /* Returns true if the statement that has failed with KL_E_WRONG_GROUP also needs this group. */
 bool kl__run_needs_two_groups(const struct kl__run *r);
 /* Handles KL_E_WRONG_GROUP in a transaction from an earlier request. Returns true if it has started to transfer the

@@ -3,11 +3,11 @@
 #include "request/migration/backfill_fingerprint.h"
 
 #include "base/random.h"
-#include "sql/depend/calls.h"
 #include "sql/exec/exec.h"
 #include "sql/expr/node.h"
 #include "sql/plan/merge.h"
 #include "sql/plan/step.h"
+#include "sql/statement/calls.h"
 #include "storage/jobs/backfill_record.h"
 
 #include <ctype.h>

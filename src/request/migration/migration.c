@@ -22,6 +22,7 @@
  * rejected. */
 #include "request/migration/migration.h"
 #include "auth/directory.h"
+#include "request/function_call.h"
 #include "request/groups/validation.h"
 #include "request/write_reach.h"
 #include "storage/scan/scan.h"
@@ -533,10 +534,14 @@ enum kl_rc kl__migration_check_marked(const struct kl__run *r, const struct kl__
     return check_temporary_copy(s, err);
 }
 
-enum kl_rc kl__migration_check_nested(const struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
-    return r->mark == KL__MARK_SCHEDULED && r->current < r->n_stmts
-               ? check_names_users(r, &r->stmts[r->current], p, err)
-               : KL_OK;
+enum kl_rc kl__migration_check_nested(const struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
+    bool applies = r->mark == KL__MARK_SCHEDULED ? r->current < r->n_stmts
+                                                 : r->mark == KL__MARK_MIGRATION && kl__in_called_function(r);
+    if (!applies) {
+        return KL_OK;
+    }
+    KL_TRY(check_names_users(r, &r->stmts[r->current], s->bound.plan, err));
+    return kl__in_called_function(r) ? check_temporary_copy(s, err) : KL_OK;
 }
 
 /* ---- the notice that other users' rows were not affected ---- */

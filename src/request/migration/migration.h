@@ -23,8 +23,8 @@ bool kl__run_creates_namespaces(const struct kl__run *r);
 /* Returns KL_E_UNSUPPORTED if the request is marked as a migration, and the plan of `s` uses the rows of a USER table
  * without EXECUTE AS, or copies one user's rows into a temporary table. Called on any thread that binds it. */
 enum kl_rc kl__migration_check_marked(const struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
-/* Does the same for a statement of a function or trigger, but only in a scheduled job, whose errors no client sees. */
-enum kl_rc kl__migration_check_nested(const struct kl__run *r, const struct kl_plan *p, struct kl_err *err);
+/* Does the same for a statement of a function, and for one of a trigger in a scheduled job. */
+enum kl_rc kl__migration_check_nested(const struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
 
 /* Returns true if x is an administrator's UPDATE or DELETE that has matched no row of a USER table, so its result may
  * need a notice that other users' rows were not affected. */

@@ -27,6 +27,9 @@ static enum kl_rc check_table(
     if (t == NULL || t->id >= KL_ROWS_TABLE_BASE || kl__table_is_transactional(t)) {
         return KL_OK;
     }
+    if (t->type == KL_TABLE_SYSTEM && x->run->do_block != NULL) {
+        return KL_OK; /* as in routine_host.c */
+    }
 
     /* The mark lets a client discard the request, which it must not do if the stream is only the source of a write. */
     const struct kl_plan *plan = s->bound.plan;

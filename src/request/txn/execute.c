@@ -8,6 +8,7 @@
 #include "sql/expr/node.h"
 #include "sql/expr/set_clauses.h"
 #include "txn/dml/foreign_keys.h"
+#include "txn/validate.h"
 
 /* ---- what a statement sees of its own writes ---- */
 
@@ -158,6 +159,14 @@ enum kl_rc kl__txn_execute(struct kl__txn *x, const struct kl__txn_part *part, s
     x->run->reads = outer_reads;
     kl_reads_deinit(&reads);
     return rc;
+}
+
+enum kl_rc kl__txn_check_overwrite(struct kl__txn *x, const struct kl_plan *p, struct kl_err *err) {
+    if (x->ws == NULL || !x->read_committed) {
+        return KL_OK;
+    }
+    return p->truncate ? kl__workspace_check_overwrite(x->ws, p->table->id, err)
+                       : kl__workspace_check_altered(x->ws, err);
 }
 
 /* ---- the statement ---- */

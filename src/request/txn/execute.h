@@ -41,6 +41,9 @@ struct kl__txn_part {
 void kl__txn_begin_statement(struct kl__txn *x, struct kl__txn_statement *s, bool has_steps);
 /* Runs a part of x->statement, and records its read set. Its tables must be open in the workspace, if there is one. */
 enum kl_rc kl__txn_execute(struct kl__txn *x, const struct kl__txn_part *part, struct kl_err *err);
+/* Keeps a migration from destroying rows that it has not copied, after a write has run. At READ COMMITTED, the read set
+ * does not cover what earlier statements have read. */
+enum kl_rc kl__txn_check_overwrite(struct kl__txn *x, const struct kl_plan *p, struct kl_err *err);
 /* Checks the foreign keys and fires the triggers of the parts that have run since the previous call. */
 enum kl_rc kl__txn_end_statement(struct kl__txn *x, struct kl_err *err);
 /* Frees the statement's state, and makes the outer statement the current one again. */

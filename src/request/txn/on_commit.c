@@ -1,17 +1,11 @@
 /* Implements on_commit.h. */
 #include "request/txn/on_commit.h"
 #include "catalog/sequence.h"
+#include "request/function_call.h"
 #include "sql/depend/depend.h"
 #include "sql/sql.h"
 #include "txn/dml/dml.h"
 #include "txn/open.h"
-
-bool kl__on_commit_needs_transaction(const struct kl_plan *p) {
-    if (p->kind == KL_PLAN_CREATE_TABLE_AS && p->create->options.empties_on_commit) {
-        return true;
-    }
-    return p->drop_on_commit || (kl_plan_is_dml(p) && p->table->options.empties_on_commit);
-}
 
 static bool is_own(const struct kl__run *r, const struct kl_table *t) {
     const struct kl_connection *c = r->request->session.connection;
@@ -22,13 +16,14 @@ static bool has_drops(const struct kl__run *r, struct kl__workspace *ws) {
     return r->open->n_dropped > 0 && kl__workspace_has_ddl(ws);
 }
 
-bool kl__on_commit_has_actions(struct kl__run *r, struct kl__workspace *ws) {
+/* Returns true if the connection has a table with ON COMMIT DELETE ROWS. */
+static bool has_emptied_table(const struct kl__run *r) {
     const struct kl_connection *c = r->request->session.connection;
-    bool has = has_drops(r, ws);
-    if (has || c == NULL || c->temporary == 0) {
-        return has;
+    if (c == NULL || c->temporary == 0) {
+        return false;
     }
 
+    bool has = false;
     struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
     for (size_t i = 0; !has && i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
@@ -36,6 +31,19 @@ bool kl__on_commit_has_actions(struct kl__run *r, struct kl__workspace *ws) {
     }
     kl_cat_release(cat);
     return has;
+}
+
+bool kl__on_commit_needs_transaction(const struct kl__run *r, const struct kl__stmt *s) {
+    const struct kl_plan *p = s->bound.plan;
+    if (p->kind == KL_PLAN_CREATE_TABLE_AS && p->create->options.empties_on_commit) {
+        return true;
+    }
+    return p->drop_on_commit || (kl_plan_is_dml(p) && p->table->options.empties_on_commit) ||
+           (r->open == NULL && kl__is_function_call(s) && has_emptied_table(r));
+}
+
+bool kl__on_commit_has_actions(struct kl__run *r, struct kl__workspace *ws) {
+    return has_drops(r, ws) || has_emptied_table(r);
 }
 
 /* ---- DELETE ROWS ---- */

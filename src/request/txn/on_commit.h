@@ -8,7 +8,7 @@
 struct kl__workspace;
 
 /* Returns true if the statement creates or writes a table with an ON COMMIT action, and needs an open transaction. */
-bool kl__on_commit_needs_transaction(const struct kl_plan *p);
+bool kl__on_commit_needs_transaction(const struct kl__run *r, const struct kl__stmt *s);
 /* Returns true if the commit of the request's open transaction may have to run an action. */
 bool kl__on_commit_has_actions(struct kl__run *r, struct kl__workspace *ws);
 /* Runs the actions. It is a step for kl__open_step, in the query pool. */

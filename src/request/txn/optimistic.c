@@ -205,6 +205,7 @@ static void run_in_pool(struct kl__run *r) {
     /* Nothing of the previous attempt is used, so a lock that it has lost need not prevent this commit. */
     kl_err_clear(&b->err);
     kl__locks_forget_lost(&r->locker);
+    kl__locks_begin_attempt(&r->locker);
     kl__workspace_free(b->ws);
     kl_charge_end(&b->charge);
     kl_charge_begin(&b->charge, r->engine->txn->long_writes, r->request->session.actor);

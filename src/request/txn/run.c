@@ -4,6 +4,7 @@
 #include "request/attempt.h"
 #include "request/do_block.h"
 #include "request/each_user.h"
+#include "request/function_call.h"
 #include "request/groups/shared_write.h"
 #include "request/migration/migration.h"
 #include "request/notices.h"
@@ -55,12 +56,8 @@ static enum kl_rc write_and_send(
     x->entry.writes += write.affected;
     x->matched += write.affected + write.unchanged;
 
-    /* At READ COMMITTED, the read set does not cover what earlier statements have read, so these checks keep a
-     * migration from destroying rows that it has not copied. */
-    if (rc == KL_OK && x->ws != NULL && x->read_committed && s->bound.plan->truncate) {
-        rc = kl__workspace_check_overwrite(x->ws, s->bound.plan->table->id, err);
-    } else if (rc == KL_OK && x->ws != NULL && x->read_committed) {
-        rc = kl__workspace_check_altered(x->ws, err);
+    if (rc == KL_OK) {
+        rc = kl__txn_check_overwrite(x, s->bound.plan, err);
     }
     if (rc == KL_OK) {
         rc = send_write_result(x, s, &write, err);
@@ -288,6 +285,17 @@ static size_t bytes_written(const struct kl__txn *x) {
     return x->ws != NULL ? kl__workspace_bytes(x->ws) : n;
 }
 
+/* Returns true if a query of the transaction calls a function. Like a DO block, that can run any number of statements,
+ * so only the statement timeout and the memory budget limit it. */
+static bool calls_function(const struct kl__txn *x) {
+    for (const struct kl__stmt *s = x->run->stmts + x->from; s < x->run->stmts + x->to; s++) {
+        if (kl__is_function_call(s) && s->bound.plan->kind == KL_PLAN_SELECT) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Runs the transaction's statements in order, enforcing the size limit and checking deferred foreign keys. Returns
  * KL_E_END if the transaction ends with ROLLBACK. */
 static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
@@ -305,7 +313,7 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
         /* UNDO is exempt from the transaction size limit, because it must be able to revert any commit. So is an
          * erasure. Their memory is still limited. */
         if (x->entry.bytes > MAX_BYTES * limit_factor(r) && r->stmts[i].bound.plan->kind != KL_PLAN_UNDO &&
-            r->ctx.erasure == NULL) {
+            r->ctx.erasure == NULL && !calls_function(x)) {
             return kl_fail(err, KL_E_TOO_LARGE, "transaction \"%s\" exceeded buffer limit of %zu bytes and was aborted",
                 x->id, MAX_BYTES);
         }
@@ -342,7 +350,7 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
     }
 
     struct kl_sink *to = r->request->sink;
-    int64_t limit_ms = time_limit_ms(r), deadline = r->ctx.until.deadline_ns;
+    int64_t limit_ms = calls_function(x) ? 0 : time_limit_ms(r), deadline = r->ctx.until.deadline_ns;
     int64_t until = kl_clock_mono_ns() + limit_ms * 1000000;
     bool is_shortened = limit_ms > 0 && (deadline == 0 || until < deadline);
     if (is_shortened) {

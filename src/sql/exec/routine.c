@@ -489,6 +489,14 @@ static bool can_stop(const struct kl_routine *routine, const struct kl_steps *s)
            (s->brief || s->until.deadline_ns != 0 || (s->until.cancelled != NULL && !routine->needs_deadline));
 }
 
+enum kl_rc kl_routine_check_depth(unsigned depth, struct kl_err *err) {
+    if (depth < DEPTH_MAX) {
+        return KL_OK;
+    }
+    return kl_fail_state(err, KL_E_TOO_LARGE, KL_STATE_STATEMENT_TOO_COMPLEX,
+        "nested function calls and recursion are limited to %d levels", DEPTH_MAX);
+}
+
 enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, struct kl_err *err) {
     struct kl_routine_host *host = f->routine->needs_host ? caller->routines : NULL;
     struct kl_eval ev = *caller;
@@ -500,10 +508,7 @@ enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, str
         return f->routine->has_loops && !can_stop(f->routine, ev.steps) ? run_bounded(f, ev, err)
                                                                         : run_instructions(f, &ev, err);
     }
-    if (host->depth == DEPTH_MAX) {
-        return kl_fail_state(err, KL_E_TOO_LARGE, KL_STATE_STATEMENT_TOO_COMPLEX,
-            "nested function calls and recursion are limited to %d levels", DEPTH_MAX);
-    }
+    KL_TRY(kl_routine_check_depth(host->depth, err));
 
     struct kl_session session = *caller->session;
     kl_sql_enter_function(&session, f->routine->search_path, f->routine->is_definer);

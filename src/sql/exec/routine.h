@@ -6,7 +6,7 @@
  * host.
  *
  * request/routine_host.c runs a statement inside the one that has called the routine. DDL cannot run there, so
- * the host of DO and of a call that is a whole statement (request/do_block.c) can suspend the interpreter.
+ * the host of DO and of functions that may run DDL (request/do_block.c) can suspend the interpreter.
  *
  * A compiled routine is immutable. A frame is used by one thread at a time. */
 #ifndef KL_SQL_EXEC_ROUTINE_H
@@ -197,6 +197,8 @@ struct kl_routine_host {
 };
 _Static_assert(offsetof(struct kl_routine_host, functions) == 0, "sql/func casts the host to this member");
 
+/* Fails if `depth` nested routines are the maximum, so that no further one can start. */
+enum kl_rc kl_routine_check_depth(unsigned depth, struct kl_err *err);
 /* Changes a session to the one in which a function's body runs. `search_path` is borrowed, and may be NULL. */
 void kl_sql_enter_function(struct kl_session *session, const char *search_path, bool is_definer);
 /* Initializes a frame at the first instruction. Its memory is allocated in `arena`. */

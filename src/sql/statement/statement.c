@@ -3,6 +3,7 @@
 #include "sql/bind/routine/call.h"
 #include "sql/bind/routine/inline.h"
 #include "sql/settings/database.h"
+#include "sql/statement/calls.h"
 #include "sql/statement/each_user.h"
 #include "sql/statement/write.h"
 
@@ -58,7 +59,7 @@ static enum kl_rc bind_select(struct kl_binder *b, PgQuery__Node *n, struct kl_e
             kl_pg__slice(target.name).len > 0 ? target.name : f->name, err);
     }
     KL_TRY(rc);
-    KL_TRY(kl_sql__attach_statements(b->ctx, kl_sql__bind_expr, b->plan, err));
+    KL_TRY(kl_sql__attach_statements(b->ctx, kl_sql__bind_expr, kl_function_may_run_ddl, b->plan, err));
     if (s->n_from_clause == 0 || b->plan->select->cols[0].type.id != KL_T_RECORD) {
         return KL_OK;
     }
@@ -93,7 +94,7 @@ static enum kl_rc bind_procedure(struct kl_binder *b, PgQuery__FuncCall *call, s
     } else {
         const char *output = kl_sql__output_argument(b, &node);
         KL_TRY(kl_sql__plan_routine_call(b, kl_sql__bind_expr, call, output != NULL ? output : "column1", err));
-        KL_TRY(kl_sql__attach_statements(b->ctx, kl_sql__bind_expr, b->plan, err));
+        KL_TRY(kl_sql__attach_statements(b->ctx, kl_sql__bind_expr, kl_function_may_run_ddl, b->plan, err));
     }
     b->plan->is_call = true;
     return KL_OK;

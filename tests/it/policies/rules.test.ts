@@ -562,15 +562,14 @@ test('a SECURITY DEFINER function with BEGIN ATOMIC resolves names in its own na
   assert.equal(await root.value('SELECT d.reader()'), 'ann');
 });
 
-test('the error names the Idempotency-Key if it prevents reading a system table in a function', {
+test('a function can read the catalog in a request with an Idempotency-Key', {
   singleGroup: 'earlier test',
 }, async () => {
   await root.ok(`CREATE FUNCTION d.add() RETURNS int LANGUAGE sql
     AS 'WITH w AS (INSERT INTO d.counts VALUES (2, 5) RETURNING n) SELECT n FROM w;
       SELECT 5 FROM pg_class LIMIT 1'`);
   const response = await ann.post('/v1/api/sql', { sql: 'SELECT d.add()' }, { 'idempotency-key': 'with' });
-  assert.match(await response.text(), /system table .* Idempotency-Key/);
-  assert.equal(await ann.value('SELECT d.add()'), 5);
+  assert.deepEqual((await response.json()).results[0].rows, [[5]]);
 });
 
 test('loops, nested calls and EXECUTE have the rights of a static statement', async () => {

@@ -567,7 +567,6 @@ test('AFTER triggers span shards, notify, and reject what they cannot do', {
     ['INSERT INTO source VALUES (1)', /16 levels/],
     ['DROP TABLE fired', /other than SELECT/],
     ['INSERT INTO typing VALUES (1)', /STREAM/],
-    ['PERFORM 1 FROM pg_class', /system table/],
   ] as const) {
     await defineFunction('fire', `INSERT INTO fired VALUES (1); ${body}; RETURN NULL; EXCEPTION WHEN OTHERS THEN NULL`);
     assert.match((await root.sql('INSERT INTO source VALUES (1)')).error?.message ?? body, message);

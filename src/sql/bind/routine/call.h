@@ -1,8 +1,8 @@
 /* Calls of functions that access tables. Any thread.
  *
  * An SQL function that is one query is inlined. The statements of any other run through the host of the calling
- * statement (exec/routine.h). If the call is a whole statement, a second form of the body is attached to its plan for
- * request/do_block.c, which can also run DDL. */
+ * statement (exec/routine.h). If the call is a whole statement and the function may run DDL, a second form of the body
+ * is attached to its plan for request/do_block.c. */
 #ifndef KL_SQL_BIND_ROUTINE_CALL_H
 #define KL_SQL_BIND_ROUTINE_CALL_H
 

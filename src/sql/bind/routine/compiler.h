@@ -45,9 +45,11 @@ const struct kl_err *kl_compiler__unsupported(const struct kl_instruction *in);
 /* Plans a statement that only calls a function, without inlining it. `name` is the name of the result column. */
 enum kl_rc kl_sql__plan_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
     const char *name, struct kl_err *err);
-/* Attaches a function's statements to the plan of a statement that only calls it, if the call needs them. */
-enum kl_rc kl_sql__attach_statements(
-    const struct kl_sql_ctx *ctx, kl_sql__bind_fn *bind_expr, struct kl_plan *plan, struct kl_err *err);
+/* Tests a function of the namespace `ns`. */
+typedef bool kl_sql__function_test(const struct kl_cat *cat, const char *ns, const struct kl_function *f);
+/* Attaches a function's statements to the plan of a statement that only calls it, if the function may run DDL. */
+enum kl_rc kl_sql__attach_statements(const struct kl_sql_ctx *ctx, kl_sql__bind_fn *bind_expr,
+    kl_sql__function_test *may_run_ddl, struct kl_plan *plan, struct kl_err *err);
 
 /* ---- statement.c ---- */
 /* Compiles f, which may be NULL, as a trigger's function for c->event. If that fails, the routine raises the error when

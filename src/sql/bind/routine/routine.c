@@ -622,13 +622,13 @@ static struct kl_routine_call *only_call(const struct kl_plan *p) {
     return has_effect_in_arguments(e) ? NULL : incomplete_call(e);
 }
 
-enum kl_rc kl_sql__attach_statements(
-    const struct kl_sql_ctx *ctx, kl_sql__bind_fn *bind_expr, struct kl_plan *plan, struct kl_err *err) {
+enum kl_rc kl_sql__attach_statements(const struct kl_sql_ctx *ctx, kl_sql__bind_fn *bind_expr,
+    kl_sql__function_test *may_run_ddl, struct kl_plan *plan, struct kl_err *err) {
     struct kl_routine_call *call = only_call(plan);
     struct kl_compiler c = {
         .ctx = ctx, .bind_expr = bind_expr, .arena = &plan->arena, .err = err, .runs_statements = true};
     struct kl_function_header header;
-    if (call == NULL) {
+    if (call == NULL || !may_run_ddl(ctx->cat, namespace_of(ctx->cat, call->function), call->function)) {
         return KL_OK;
     }
     KL_TRY(kl_compiler__begin(&c));

@@ -30,6 +30,7 @@ struct kl__locker {
     /* Number of locks that are held or awaited. A saved value can be passed to kl__locks_release_after. */
     size_t n_locks;
     uint64_t n_acquired;     /* increases whenever kl__lock_acquire succeeds for a lock that was not yet held */
+    uint64_t n_uses;         /* increases when an attempt first needs a lock; see kl__locks_release_used */
     struct kl__lock blocked; /* the lock that caused the latest KL_E_LOCKED */
     /* The remaining fields are private to locks.c. */
     struct kl__lock_request *newest;

@@ -52,6 +52,7 @@ struct kl__lock_request {
     struct kl__locker *owner;
     struct kl__lock lock;
     uint64_t attempt;           /* the owner's latest attempt that needed the lock */
+    uint64_t use;               /* the owner's n_uses when that attempt first needed it */
     int64_t contended_since_ns; /* when a shared advisory lock first blocked another locker, or 0 */
     enum { WAITING, GRANTED, LOST } state;
     bool overtakes;       /* true if the request waits only for holders */
@@ -325,7 +326,7 @@ static struct kl__lock_request *add_request(
     struct kl__lock_request *queue, struct kl__locker *me, const struct kl__lock *lock) {
     struct kl__lock_request *r = kl_xmalloc(sizeof(*r));
     *r = (struct kl__lock_request){
-        .older = me->newest, .owner = me, .lock = *lock, .attempt = me->attempt, .state = WAITING};
+        .older = me->newest, .owner = me, .lock = *lock, .attempt = me->attempt, .use = ++me->n_uses, .state = WAITING};
     me->newest = r;
     me->n_locks++;
 
@@ -492,8 +493,9 @@ static enum kl_rc acquire(struct kl__locker *me, struct kl__locker *owner, const
 
     /* If an earlier attempt of this statement took the lock, it is needed again, and is no longer a leftover. */
     struct kl__lock_request *held = find_held(queue, owner, lock);
-    if (held != NULL && held->attempt >= owner->first_attempt) {
+    if (held != NULL && held->attempt >= owner->first_attempt && held->attempt != owner->attempt) {
         held->attempt = owner->attempt;
+        held->use = ++owner->n_uses;
     }
     if (held != NULL || (me != owner && find_held(queue, me, lock) != NULL)) {
         return KL_OK;
@@ -608,6 +610,23 @@ void kl__locks_end_statement(struct kl__locker *me) {
     /* Other threads read these fields only while `me` is waiting. */
     me->first_attempt = ++me->attempt;
     me->stalled_since_ns = 0;
+}
+
+void kl__locks_release_used(struct kl__locker *me, uint64_t n) {
+    KL_ASSERT(me->awaited == NULL);
+
+    /* These are the newest requests, except for those that an earlier attempt has left. */
+    struct kl__lock_request **link = &me->newest;
+    while (me->n_uses > n && *link != NULL && (*link)->attempt >= me->first_attempt) {
+        if ((*link)->attempt == me->attempt && (*link)->use > n) {
+            pthread_mutex_lock(&me->locks->mutex);
+            remove_request(link);
+            pthread_mutex_unlock(&me->locks->mutex);
+            me->n_uses--;
+        } else {
+            link = &(*link)->older;
+        }
+    }
 }
 
 void kl__locks_retain(struct kl__locker *me, bool (*keeps)(void *ctx, const struct kl__lock *lock), void *ctx) {

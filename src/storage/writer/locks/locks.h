@@ -80,6 +80,8 @@ enum kl_rc kl__locks_check(const struct kl__locker *me, struct kl_err *err);
 void kl__locks_forget_lost(struct kl__locker *me);
 /* Releases the locks that were requested after me->n_locks had the value n, and ends any wait. */
 void kl__locks_release_after(struct kl__locker *me, size_t n);
+/* Releases the locks that the running attempt of a statement has first needed after me->n_uses had the value n. */
+void kl__locks_release_used(struct kl__locker *me, uint64_t n);
 /* Releases the held and awaited locks for which `keeps` returns false. Invalidates saved values of me->n_locks. */
 void kl__locks_retain(struct kl__locker *me, bool (*keeps)(void *ctx, const struct kl__lock *lock), void *ctx);
 /* Releases all locks and frees the locker's memory. The locker can be used again. If it has committed changes, they

@@ -3,7 +3,7 @@
  * The search reads parse trees instead of plans, because a statement that uses a record cannot be bound in advance. A
  * name therefore stands for all of its overloads, and for the objects of all namespaces unless it is qualified.
  * Policies are skipped, because their functions cannot write (storage/scan/policy_host.c). */
-#include "sql/depend/calls.h"
+#include "sql/statement/calls.h"
 #include "catalog/foreign_key.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_group.h"
@@ -25,6 +25,7 @@ struct search {
     struct object objects[OBJECTS_MAX];
     size_t n_objects;
     bool may_write;        /* also set if `is_incomplete` is */
+    bool may_run_ddl;      /* likewise */
     bool is_incomplete;    /* some code cannot be examined, so it may reach any object */
     bool follows_triggers; /* whether a written table is an object, which reaches the functions of its triggers */
     kl_missing_call_fn *visit;
@@ -32,7 +33,7 @@ struct search {
     enum kl_rc rc; /* the first error of `visit` */
 };
 
-static void set_incomplete(struct search *x) { x->is_incomplete = x->may_write = true; }
+static void set_incomplete(struct search *x) { x->is_incomplete = x->may_write = x->may_run_ddl = true; }
 
 static void add_object(struct search *x, struct object o) {
     for (size_t i = 0; i < x->n_objects; i++) {
@@ -122,6 +123,27 @@ static const PgQuery__RangeVar *written_relation(const ProtobufCMessage *m) {
     return m->descriptor == &pg_query__merge_stmt__descriptor ? ((const PgQuery__MergeStmt *)m)->relation : NULL;
 }
 
+/* Returns false for the statements that never change the catalog. */
+static bool may_be_ddl(const PgQuery__Node *statement) {
+    switch (statement->node_case) {
+    case PG_QUERY__NODE__NODE_SELECT_STMT:
+    case PG_QUERY__NODE__NODE_INSERT_STMT:
+    case PG_QUERY__NODE__NODE_UPDATE_STMT:
+    case PG_QUERY__NODE__NODE_DELETE_STMT:
+    case PG_QUERY__NODE__NODE_MERGE_STMT:
+    case PG_QUERY__NODE__NODE_TRUNCATE_STMT:
+    case PG_QUERY__NODE__NODE_CALL_STMT:
+    case PG_QUERY__NODE__NODE_LOCK_STMT:
+    case PG_QUERY__NODE__NODE_CONSTRAINTS_SET_STMT:
+    case PG_QUERY__NODE__NODE_EXPLAIN_STMT:
+    case PG_QUERY__NODE__NODE_VARIABLE_SHOW_STMT:
+    case PG_QUERY__NODE__NODE_VACUUM_STMT:
+        return false;
+    default:
+        return true;
+    }
+}
+
 /* Adds the objects that one node of a parse tree names, and notes whether the node writes. */
 static void examine_node(void *search, ProtobufCMessage *m) {
     struct search *x = search;
@@ -135,6 +157,7 @@ static void examine_node(void *search, ProtobufCMessage *m) {
         set_incomplete(x);
     } else if (m->descriptor == &pg_query__raw_stmt__descriptor) {
         x->may_write |= ((const PgQuery__RawStmt *)m)->stmt->node_case != PG_QUERY__NODE__NODE_SELECT_STMT;
+        x->may_run_ddl |= may_be_ddl(((const PgQuery__RawStmt *)m)->stmt);
     } else if (m->descriptor == &pg_query__common_table_expr__descriptor) {
         x->may_write |= ((const PgQuery__CommonTableExpr *)m)->ctequery->node_case != PG_QUERY__NODE__NODE_SELECT_STMT;
     } else if (m->descriptor == &pg_query__locking_clause__descriptor ||
@@ -227,6 +250,13 @@ bool kl_function_only_reads(const struct kl_cat *cat, const char *ns, const stru
     add_object(&x, (struct object){.ns = ns, .function = f});
     run_search(&x, &x.may_write);
     return !x.may_write;
+}
+
+bool kl_function_may_run_ddl(const struct kl_cat *cat, const char *ns, const struct kl_function *f) {
+    struct search x = {.cat = cat};
+    add_object(&x, (struct object){.ns = ns, .function = f});
+    run_search(&x, &x.may_run_ddl);
+    return x.may_run_ddl;
 }
 
 bool kl_statement_only_reads(const struct kl_cat *cat, struct kl_slice sql) {

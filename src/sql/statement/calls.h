@@ -1,7 +1,7 @@
 /* Examines the code that a statement or function can reach through calls, views and triggers, without
  * running it. Any thread. */
-#ifndef KL_SQL_DEPEND_CALLS_H
-#define KL_SQL_DEPEND_CALLS_H
+#ifndef KL_SQL_STATEMENT_CALLS_H
+#define KL_SQL_STATEMENT_CALLS_H
 
 #include "catalog/routine.h"
 
@@ -9,6 +9,8 @@
 bool kl_function_only_reads(const struct kl_cat *cat, const char *ns, const struct kl_function *f);
 /* Returns the same for the text of a statement. */
 bool kl_statement_only_reads(const struct kl_cat *cat, struct kl_slice sql);
+/* Returns true if the function, or one that it calls, contains DDL or EXECUTE, or cannot be examined. */
+bool kl_function_may_run_ddl(const struct kl_cat *cat, const char *ns, const struct kl_function *f);
 
 /* Appends the definitions of the functions and triggers that a statement can run, in an order that depends only on
  * them. `sql` may be empty, and `fired` is its target if that fires triggers, or NULL. If the statement can run dynamic
