@@ -480,7 +480,7 @@ test('a write counts as committed if an erasure has removed its lost response', 
   const sql = "INSERT INTO sdk.posts (body) VALUES ('direct') RETURNING *";
   const query = () => direct.query(sql, [], { idempotencyKey: 'query' });
   const call = () => direct.call('sdk.post', {}, { idempotencyKey: 'call' });
-  assert.equal((await query()).erased, undefined);
+  assert.equal((await query()).lost, undefined);
   assert.ok(await call());
 
   const context = await browser.newContext();
@@ -502,7 +502,7 @@ test('a write counts as committed if an erasure has removed its lost response', 
   assert.deepEqual(await page.evaluate(() => [queue.pending, queue.refused.length]), [0, 0]);
   await eventually(async () => assert.equal(await page.textContent('body'), 'direct,called,queued'));
 
-  assert.equal((await query()).erased, true);
+  assert.equal((await query()).lost, true);
   assert.equal(await call(), undefined);
   await assert.rejects(direct.query(`${sql}, 1`, [], { idempotencyKey: 'query' }), { code: 'IDEMPOTENCY_KEY_REUSED' });
   assert.deepEqual(await stored(), ['called', 'direct', 'queued']);

@@ -1,4 +1,4 @@
-// Tests queued calls of functions that cannot run with an idempotency key.
+// Tests queued calls of functions, and queued writes whose responses are too large to store.
 import assert from 'node:assert/strict';
 import { after, test, type TestContext } from 'node:test';
 import { Auth, core, createClient } from '@kalamdb/client';
@@ -20,30 +20,90 @@ const ann = await server.createUser('ann', 'dba');
 const storage = await openAsyncStorage(createItems(new Map()));
 const client = createClient({ url: server.url, auth: Auth.jwt(ann.token!), storage, queue: createQueue() });
 
-test('a queued function can use system tables and DDL', async () => {
+test('a queued function can use system tables, but not DDL', async () => {
   assert.equal(await client.call('count_sessions', {}), 1);
-  assert.equal(await client.call('add_table', {}), 1);
-  assert.deepEqual(await ann.rows('SELECT name FROM added'), []);
+  await assert.rejects(client.call('add_table', {}), { sqlstate: '0A000' });
 });
 
-for (const lost of ['request', 'response', 'transaction']) {
-  test(`a call with a large result commits once if the ${lost} of its COMMIT is lost`, async (t) => {
-    const { fetch } = globalThis;
-    let commits = 0;
-    t.mock.method(globalThis, 'fetch', async (url: string, init: RequestInit) => {
-      if (!String(init.body).includes('"COMMIT"') || commits++ > 0) {
-        return fetch(url, init);
-      }
-      if (lost !== 'request') {
-        await (lost === 'response' ? fetch(url, init) : server.restart());
-      }
-      throw new TypeError('fetch failed');
-    });
-    assert.equal(await client.call('visit', { who: lost }), 'x'.repeat(100_000));
-    assert.ok(commits > 1);
+/** Makes the first request that contains `text` fail, either before or after it reaches the server. */
+function lose(t: TestContext, text: string, part: string) {
+  const { fetch } = globalThis;
+  const { mock } = t.mock.method(globalThis, 'fetch', async (url: string, init: RequestInit) => {
+    if (!String(init.body).includes(text)) {
+      return fetch(url, init);
+    }
+    mock.restore();
+    await (part === 'response' && (await fetch(url, init)).text());
+    throw new TypeError('fetch failed');
+  });
+}
+
+for (const [lost, result] of [
+  ['request', 'x'.repeat(100_000)],
+  ['response', undefined],
+] as const) {
+  test(`a call with a large result commits once if its ${lost} is lost`, async (t) => {
+    lose(t, 'visit', lost);
+    assert.equal(await client.call('visit', { who: lost }), result);
     assert.deepEqual(await ann.rows('SELECT name FROM visits WHERE name = $1', [lost]), [[lost]]);
   });
 }
+
+test('a query marks a lost result, and returns no partial row', async (t) => {
+  await ann.ok('CREATE USER TABLE pages (id SERIAL PRIMARY KEY, body TEXT)');
+  for (const n of [1, 2]) {
+    lose(t, 'pages', 'response');
+    const sql = "INSERT INTO pages (body) SELECT repeat('x', 100000) FROM generate_series(1, $1::int) RETURNING *";
+    const { lost, results } = await client.query(sql, [n]);
+    assert.deepEqual([lost, results.length, results[0].rows], [true, 1, undefined]);
+  }
+  assert.equal(await ann.value('SELECT count(*)::int FROM pages'), 3);
+});
+
+test('under allowed statements, queued changes find a large row whose response was lost', async (t) => {
+  const listed = await Server.start({ config: { 'security.user_statements': 'listed' } });
+  t.after(() => listed.stop());
+  const bob = await listed.createUser('bob');
+  const stored = (table: string) => listed.root().rows(`EXECUTE AS USER 'bob' (SELECT length(body), n FROM ${table})`);
+  const storage = await openAsyncStorage(createItems(new Map()));
+  const queue = createQueue();
+  const user = createClient({ url: listed.url, auth: Auth.jwt(bob.token!), storage, queue });
+  t.after(() => user.disconnect());
+
+  for (const [table, key, definition] of [
+    ['keyed', 'id', 'id SERIAL PRIMARY KEY,'],
+    ['keyless', '_seq', ''],
+  ]) {
+    await listed.root().all(`CREATE USER TABLE ${table} (${definition} body TEXT, n INT);
+      ALLOW STATEMENT ${table}_select AS 'SELECT *, _seq FROM "${table}"';
+      ALLOW STATEMENT ${table}_insert AS 'INSERT INTO "${table}" ("body") VALUES ($1) RETURNING *';
+      ALLOW STATEMENT ${table}_update AS 'UPDATE "${table}" SET "n" = $1 WHERE "${key}" = $2 RETURNING *';
+      ALLOW STATEMENT ${table}_delete AS 'DELETE FROM "${table}" WHERE "${key}" = $1 RETURNING *'`);
+    const watch = user.watch<{ body: string; n: number }>(table, {});
+    t.after(watch.subscribe(() => undefined));
+    await watch.ready();
+    const body = 'x'.repeat(1_000_000);
+    const whole = await watch.insert({ body });
+    assert.equal(whole!.body, body);
+    await watch.remove(whole!);
+
+    for (const removes of [true, false]) {
+      await eventually(() => assert.equal(watch.getSnapshot().rows.length, 0));
+      const inserting = watch.insert({ body });
+      const loseInsert = await holdResponse(t, 'INSERT');
+      const pending = watch.getSnapshot().rows.find((row) => row.$pending)!;
+      const changes = [watch.update(pending, { n: 7 }), removes && watch.remove(pending)];
+      await eventually(() => assert.equal(queue.pending, removes ? 3 : 2));
+      lose(t, 'UPDATE', 'response');
+      loseInsert(new TypeError('fetch failed'));
+      assert.equal(await inserting, undefined);
+      await Promise.all(changes);
+      assert.deepEqual([await stored(table), queue.refused], [removes ? [] : [[body.length, 7]], []]);
+    }
+    const shown = () => watch.getSnapshot().rows.map((row) => [row.body.length, row.n, !!row.$pending]);
+    await eventually(() => assert.deepEqual(shown(), [[body.length, 7, false]]));
+  }
+});
 
 test('a queued write can return a large binary value', async () => {
   await ann.ok('CREATE USER TABLE blobs (content BYTES)');
@@ -53,10 +113,7 @@ test('a queued write can return a large binary value', async () => {
 
 await ann.all(`CREATE USER TABLE own (name TEXT, id TEXT DEFAULT gen_random_uuid()::text, doc JSON);
   CREATE SHARED TABLE common (name TEXT, id TEXT DEFAULT gen_random_uuid()::text);
-  CREATE USER TABLE sizes (n INT); INSERT INTO sizes VALUES (0);
   CREATE TABLE pings (n INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60);
-  CREATE FUNCTION add_own(who TEXT) RETURNS TEXT LANGUAGE sql AS $$
-    INSERT INTO own (name) VALUES (who) RETURNING id || repeat(' ', (SELECT n FROM sizes)) $$;
   CREATE FUNCTION add_common(who TEXT) RETURNS TEXT LANGUAGE sql AS $$
     INSERT INTO common (name) VALUES (who) RETURNING id || repeat(' ', 100000) $$`);
 
@@ -82,29 +139,21 @@ function holdResponse(t: TestContext, text: string) {
   });
 }
 
-for (const [size, last] of [
-  [0, 'add_own'],
-  [100_000, '"COMMIT"'],
-] as const) {
-  test(`two tabs commit a call once if the second gets ${size} more bytes`, async (t) => {
-    const who = `tabs ${size}`;
-    const items = createItems(new Map());
-    await ann.ok('UPDATE sizes SET n = 100000 WHERE true');
-    const calling = (await openTab(items)).tab.call('add_own', { who });
-    const resumeFirst = await holdResponse(t, 'add_own');
-    await ann.ok(`UPDATE sizes SET n = ${size} WHERE true`);
-    const [resumeSecond] = await Promise.all([holdResponse(t, last), openTab(items)]);
-    resumeFirst();
-    const id = String(await calling).trim();
-    resumeSecond();
-    assert.deepEqual(await ann.rows('SELECT id FROM own WHERE name = $1', [who]), [[id]]);
-  });
-}
+test('two tabs commit a call with a large result once', async (t) => {
+  const items = createItems(new Map());
+  const calling = (await openTab(items)).tab.call('add_common', { who: 'tabs' });
+  const resumeFirst = await holdResponse(t, 'add_common');
+  const [resumeSecond] = await Promise.all([holdResponse(t, 'add_common'), openTab(items)]);
+  resumeFirst();
+  const id = String(await calling).trim();
+  resumeSecond();
+  assert.deepEqual(await ann.rows("DELETE FROM common WHERE name = 'tabs' RETURNING id"), [[id]]);
+});
 
-test('a reload completes the stored attempt', async (t) => {
+test('a reload does not repeat a call with a large result', async (t) => {
   const disk = new Map<string, string>();
   void (await openTab(createItems(disk))).tab.call('add_common', { who: 'before' });
-  await holdResponse(t, '"COMMIT"');
+  await holdResponse(t, 'add_common');
   const { tab, queue } = await openTab(createItems(new Map(disk)));
   await tab.call('add_common', { who: 'after' });
   assert.deepEqual(await ann.rows('SELECT name FROM common ORDER BY name'), [['after'], ['before']]);
@@ -161,7 +210,6 @@ for (const name of ['visit', 'missing']) {
     resume();
     await tab.insert('visits', { name: 'next' });
     assert.doesNotMatch([...disk.values()].join(), /secret/);
-    assert.deepEqual(await ann.rows("SELECT name FROM visits WHERE name = 'secret'"), []);
   });
 }
 

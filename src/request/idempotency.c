@@ -4,6 +4,9 @@
  * neither can exist without the other. If the request is sent again within a day, it receives the stored response. A
  * request that failed leaves no record, and runs again.
  *
+ * A large response is sent but not stored. The record then has the byte LOST instead, which is followed by a response
+ * with only the key and the _seq if the request has written and returned one row. A client's later writes need them.
+ *
  * The COMMIT of a transaction that spans several requests can also have a key. Its request digest then includes the
  * transaction's ID.
  *
@@ -76,6 +79,7 @@
  * writes. */
 #define ROWS_MAX (64 * RESPONSE_MAX)
 #define RESPONSE_STEPS ((int64_t)20 * KL_BRIEF_STEPS) /* enough to print RESPONSE_MAX bytes of ordinary floats */
+#define LOST "!"                                      /* no JSON text starts with it */
 #define SWEEP_BATCH 512
 #define REUSED "this Idempotency-Key was already used for a different request"
 
@@ -99,7 +103,8 @@ struct kl__idempotency {
     struct kl_slice fetched;        /* the record of an earlier execution, which another group has returned */
     struct kl_slice user;           /* the user as whom the statements run */
     uint8_t name[KL__DIGEST_BYTES]; /* digest of the caller and the key */
-    bool is_erased;                 /* a lookup has found that the request has committed, and its response is erased */
+    const char *loss; /* if a lookup has found a commit without its response, the reason; otherwise NULL */
+    bool is_unsent;   /* the response is too large to store, so the sink has not received it yet */
     uint8_t n_sources;
     uint32_t sources[SOURCES_MAX]; /* see users/erasure/responses.h */
 };
@@ -245,13 +250,20 @@ static enum kl_rc find_record(const struct kl__run *r, const struct record *of, 
     return KL_OK;
 }
 
+/* Returns the reason why the record of a commit has no response, or NULL if it has one. */
+static const char *loss_of(struct kl_slice record, struct kl_slice response) {
+    if (record.ptr[0] == KL__RESPONSE_ERASED) {
+        return "the erasure of a user has removed its response";
+    }
+    return kl_slice_eq(response, KL_S(LOST)) ? "its response was too large to store" : NULL;
+}
+
 /* Reports that the request has committed. The flag `repeated` distinguishes this error from a reused key. */
-static enum kl_rc fail_erased(struct kl__run *r, struct kl_err *err) {
-    r->idempotency->is_erased = true;
+static enum kl_rc fail_lost(struct kl__run *r, const char *loss, struct kl_err *err) {
+    r->idempotency->loss = loss;
     r->request->repeated = true;
     kl_err_clear(err);
-    kl_fail(
-        err, KL_E_KEY_REUSED, "the request has already committed, but the erasure of a user has removed its response");
+    kl_fail(err, KL_E_KEY_REUSED, "the request has already committed, but %s", loss);
     kl_err_hint(err, "Do not send it with a new Idempotency-Key. Query the rows instead.");
     return KL_E_KEY_REUSED;
 }
@@ -266,8 +278,10 @@ static enum kl_rc fail_closed(struct kl_err *err) {
 static void give_response(struct kl__run *r, struct kl_slice record, struct kl_slice response) {
     r->request->repeated = true;
     r->request->change = has_change_id((uint8_t)record.ptr[0]) ? kl_key_row_seq(record) : 0;
+    r->request->is_lost = kl_slice_starts_with(response, KL_S(LOST));
+    r->idempotency->is_unsent = false;
     kl_auto_buf text = {0};
-    kl__response_unpack(response, &text);
+    kl__response_unpack(kl_slice_from(response, r->request->is_lost), &text);
     KL_ASSERT(!text.failed);
     r->request->set_response(r->request, kl_buf_view(&text));
 }
@@ -291,8 +305,9 @@ static enum kl_rc replay_response(struct kl__run *r, const struct record *of, co
         }
         return on_writer ? kl_fail(err, KL_E_CONFLICT, "another attempt has reserved this Idempotency-Key") : KL_OK;
     }
-    if (tmp->data[0] == KL__RESPONSE_ERASED) {
-        return fail_erased(r, err);
+    const char *loss = loss_of(kl_buf_view(tmp), response);
+    if (loss != NULL) {
+        return fail_lost(r, loss, err);
     }
     give_response(r, kl_buf_view(tmp), response);
     return KL_E_END;
@@ -462,8 +477,9 @@ enum kl_rc kl__idempotency_use_record(struct kl__run *r, struct kl_slice record,
     if (response.len == 0) {
         return KL_OK;
     }
-    if (record.ptr[0] == KL__RESPONSE_ERASED) {
-        return fail_erased(r, err);
+    const char *loss = loss_of(record, response);
+    if (loss != NULL) {
+        return fail_lost(r, loss, err);
     }
     o->fetched = kl_arena_dup(r->request->arena, record);
     return kl_fail(err, o->fetched.ptr != NULL ? KL_E_UNCHANGED : KL_E_NOMEM, "the request was already executed");
@@ -705,29 +721,58 @@ static void put_record(struct kl__run *r, const struct record *as, struct kl_sli
     kl_buf_deinit(&rec);
 }
 
+/* Sends the results to the request's sink. Returns KL_E_COSTLY if they are too large to store. */
+static enum kl_rc encode_response(
+    struct kl__run *r, const struct kl__results *a, const struct kl__workspace *ws, struct kl_err *err) {
+    if (kl__results_bytes(a) > ROWS_MAX) {
+        return KL_E_COSTLY;
+    }
+    KL_TRY(kl__results_send(a, ws, &(struct kl_steps){.left = RESPONSE_STEPS, .brief = true}, err));
+    return r->request->get_response(r->request).len > RESPONSE_MAX ? KL_E_COSTLY : KL_OK;
+}
+
+/* Writes the replacement for a large response to `out`, and leaves the request's sink empty. */
+static void encode_lost(
+    struct kl__run *r, const struct kl__results *a, const struct kl__workspace *ws, struct kl_buf *out) {
+    struct kl_exec *x = r->request;
+    struct kl_notices *notices = x->notices;
+    struct kl_steps steps = {.left = RESPONSE_STEPS, .brief = true};
+    kl_buf_puts(out, LOST);
+    x->set_response(x, KL_S(""));
+    x->notices = NULL; /* they could be the reason for the size */
+    bool has_key = kl_plan_is_dml(r->stmts[r->n_stmts - 1].bound.plan) &&
+                   kl__results_send_key(a, ws, &steps, &(struct kl_err){0}) == KL_OK;
+    if (has_key && x->get_response(x).len <= RESPONSE_MAX) {
+        kl_buf_slice(out, x->get_response(x));
+    }
+    x->notices = notices;
+    x->set_response(x, KL_S(""));
+    kl__results_rewind(a);
+}
+
 enum kl_rc kl__idempotency_store(struct kl__run *r, const struct kl__results *a, const struct kl__workspace *ws,
     int64_t change, struct kl_err *err) {
-    bool fits = kl__results_bytes(a) <= ROWS_MAX;
-    if (fits) {
-        struct kl_steps steps = {.left = RESPONSE_STEPS, .brief = true};
-        enum kl_rc rc = kl__results_send(a, ws, &steps, err);
-        fits = rc != KL_E_COSTLY;
-        KL_TRY(fits ? rc : KL_OK);
-    }
-    struct kl_slice response = r->request->get_response(r->request);
-    if (!fits || response.len > RESPONSE_MAX) {
-        kl_fail(err, KL_E_TOO_LARGE, "the response to a request with an Idempotency-Key exceeds the limit of %zu bytes",
-            RESPONSE_MAX);
-        kl_err_hint(err, "The response is stored for retries. Return fewer rows.");
-        kl_err_set_mark(err, KL_MARK_KEY_REJECTED);
-        return KL_E_TOO_LARGE;
+    struct kl__idempotency *o = r->idempotency;
+    enum kl_rc rc = encode_response(r, a, ws, err);
+    o->is_unsent = rc == KL_E_COSTLY;
+    KL_TRY(o->is_unsent ? KL_OK : rc);
+
+    kl_auto_buf lost = {0};
+    if (o->is_unsent) {
+        kl_err_clear(err);
+        encode_lost(r, a, ws, &lost);
+        KL_ASSERT(!lost.failed);
     }
     finish_sources(r, a);
-    put_record(r, &r->idempotency->response, response, change);
-    if (r->idempotency->has_claim) {
-        put_record(r, &r->idempotency->claim, KL_SLICE_NONE, 0);
+    put_record(r, &o->response, o->is_unsent ? kl_buf_view(&lost) : r->request->get_response(r->request), change);
+    if (o->has_claim) {
+        put_record(r, &o->claim, KL_SLICE_NONE, 0);
     }
     return KL_OK;
+}
+
+bool kl__idempotency_has_responded(const struct kl__run *r) {
+    return r->idempotency != NULL && !r->idempotency->is_unsent;
 }
 
 enum kl_rc kl__idempotency_after_failure(struct kl__run *r, enum kl_rc rc) {
@@ -741,7 +786,7 @@ enum kl_rc kl__idempotency_after_failure(struct kl__run *r, enum kl_rc rc) {
     if (rc != KL_E_KEY_REUSED && replay_from_store(r, &ignored) == KL_E_END) {
         return KL_OK;
     }
-    return r->idempotency->is_erased ? fail_erased(r, r->err) : rc;
+    return r->idempotency->loss != NULL ? fail_lost(r, r->idempotency->loss, r->err) : rc;
 }
 
 /* ---- imports ---- */

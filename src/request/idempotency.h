@@ -37,10 +37,12 @@ enum kl_rc kl__idempotency_recheck(struct kl__run *r, struct kl__writer *w, stru
 /* Records that the request accesses a table as `user`, so that an erasure can find its response. Accepts a request
  * without a key. Called on the thread that owns the request. */
 void kl__idempotency_add_table(struct kl__run *r, const struct kl_table *t, struct kl_slice user);
-/* Sends the buffered results to the request's sink and adds the idempotency record to the batch. Called on the writer
- * thread after the transaction's last change. Returns KL_E_TOO_LARGE if the response is too large to store. */
+/* Adds the idempotency record to the batch, and sends the buffered results to the request's sink unless they are too
+ * large to store. Called on the writer thread after the transaction's last change. */
 enum kl_rc kl__idempotency_store(
     struct kl__run *r, const struct kl__results *a, const struct kl__workspace *ws, int64_t change, struct kl_err *err);
+/* Returns false if the request has no key, or if the caller must still send the results after the commit. */
+bool kl__idempotency_has_responded(const struct kl__run *r);
 /* Examines a record that another group has under the request's key, which may be empty. Returns KL_E_UNCHANGED if it
  * has a response, which kl__idempotency_after_failure then uses, and KL_E_KEY_REUSED if it is of another request. */
 enum kl_rc kl__idempotency_use_record(struct kl__run *r, struct kl_slice record, struct kl_err *err);

@@ -158,6 +158,7 @@ struct kl_exec {
     int64_t change;    /* change ID of the request's last commit that UNDO can revert; 0 if there is none */
     bool under_policy; /* true if a statement uses a table whose policies hide rows from the caller */
     bool repeated; /* true if the response is the stored response of an earlier request with the same Idempotency-Key */
+    bool is_lost;  /* true if that response was too large to store, so that it has only the key of the written row */
     enum kl_rc rc;
     /* The error. Its message starts with "Statement N failed: " if executing statement N failed. Its position is
      * relative to the request's SQL text, or to one of them if there are several. */

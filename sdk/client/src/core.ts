@@ -162,7 +162,7 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     } catch (error) {
       if (!isKeyless(error as KalamError) && !(ownKey && (error as { key_rejected?: boolean }).key_rejected)) {
         // The request is retried without its idempotency key only for a STREAM table, or if a generated key caused
-        // the error. This happens if the response is too large to store, or if the statement reads a system table.
+        // the error. This happens if the statement reads a system table, or calls a function that runs DDL.
         throw error;
       }
       return send();

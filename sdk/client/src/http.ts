@@ -2,7 +2,7 @@
 import { runAttempt, type Attempt } from './attempt.js';
 import { aborted, KalamError } from './errors.js';
 import { parseJson } from './json.js';
-import type { ErrorResponse, SqlFailure, SqlRequest, SqlStatement } from './messages.js';
+import type { ErrorResponse, SqlFailure, SqlRequest, SqlResponse, SqlStatement } from './messages.js';
 import type { Servers } from './servers.js';
 import type { RowWrite } from './writes.js';
 
@@ -273,12 +273,18 @@ async function send<T>(
   const { committed, message } = (result as Partial<SqlFailure> | null)?.error ?? {};
   if (committed) {
     // Only the response is lost. An error would invite the caller to repeat the write with a new key.
-    return { status: 'success', results: [{ row_count: 0, message }], erased: true } as T;
+    return { status: 'success', results: [{ row_count: 0, message }], lost: true } as T;
   }
   if (!response.ok || (result as ErrorResponse).error) {
     throw toError(response, result as SqlFailure | ErrorResponse);
   }
   onSuccess(response.headers);
+  const { lost, results } = result as SqlResponse;
+  if (lost) {
+    // The row has only its key, so the application must not receive it as the result.
+    const outcome = { row_count: 1, message: 'the write has committed, but its response was too large to store' };
+    return { ...(result as SqlResponse), results: [outcome], key: results[0] } as T;
+  }
   return result as T;
 }
 

@@ -121,6 +121,11 @@ export interface SqlResponse {
   key_ignored?: boolean;
   /** True if `skip_streams` took effect. There are then no results. */
   skipped?: boolean;
+  /**
+   * True if an earlier attempt with this `Idempotency-Key` has written one row, and its response was too large to
+   * store. The result has only the returned key columns and `_seq`.
+   */
+  lost?: boolean;
 }
 
 /** The result of one statement: either rows or a message. */
@@ -207,13 +212,12 @@ export interface SqlError {
   /** True if `key_optional` took effect before the request failed. */
   key_ignored?: boolean;
   /**
-   * True if the request had no effect and may succeed without its `Idempotency-Key`, for example because the response
-   * is too large to store.
+   * True if the request had no effect and may succeed without its `Idempotency-Key`, for example because it runs DDL.
    */
   key_rejected?: boolean;
   /**
-   * True if an earlier attempt with this `Idempotency-Key` has committed, and an erasure has removed its response.
-   * Treat the write as successful.
+   * True if an earlier attempt with this `Idempotency-Key` has committed, and its response was too large to store or
+   * has been erased. Treat the write as successful.
    */
   committed?: boolean;
   /** In a sharded cluster, the Raft group in which the request or its transaction must be retried. */

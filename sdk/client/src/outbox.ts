@@ -17,14 +17,12 @@ export interface Stored extends QueuedWrite {
   claimedUntil?: number;
   /** The time of the first attempt that may have reached the server. It is stored before that attempt. */
   sentAt?: number;
-  /** The COMMIT request and the response of a transaction that may have committed; see queued_transaction.ts. */
-  attempt?: { path: string; body: SqlRequest; key: string; answer: SqlResponse };
 }
 
 /** Thrown if a write was removed, or changed by another tab, while this tab was sending it. */
 export class Superseded extends Error {}
 
-const versionOf = (write?: Stored) => String([write?.key, write?.attempt?.body.transaction_id, write?.error?.code]);
+const versionOf = (write?: Stored) => String([write?.key, write?.error?.code]);
 
 /** A change to one write in the outbox. If `write` is absent, the write was removed. */
 export interface Update {

@@ -306,7 +306,7 @@ export function createOverlay<T>(
       }
       layer.isAcked = true;
       layer.entry = undefined;
-      layer.values = row ?? layer.values;
+      layer.values = { ...layer.values, ...row }; // after a lost response, `row` has only the key
       if (row && layer.since < Infinity) {
         layer.since = Infinity;
         layer.id = idOf(cellsOf(layer), rows.keys);

@@ -47,8 +47,8 @@ export interface QueryResponse {
   took?: number;
   /** The id that `UNDO` accepts for the last commit. Absent if the commit recorded no history. */
   changeId?: string;
-  /** True if the write has committed, but an erasure removed its results before a retry could fetch them. */
-  erased?: boolean;
+  /** True if the write has committed, but a retry could not fetch its results, which were too large or are erased. */
+  lost?: boolean;
   error?: Pick<SqlError, 'code' | 'message' | 'details'>;
 }
 

@@ -11,11 +11,10 @@ import { isKeyless, isUnsent, mayHaveRun, newKey, pause, post } from './http.js'
 import type { SqlResponse } from './messages.js';
 import type { QueueOptions } from './offline.js';
 import { packed, readWrite, Superseded, tablesOf, type Outbox, type Stored } from './outbox.js';
-import { sendInTransaction } from './queued_transaction.js';
 import { keysOf } from './rows.js';
 import type { Records } from './storage.js';
 import { toBody, withValues } from './uploads.js';
-import { rowRequest, writtenRow, type RowWrite, type Writes } from './writes.js';
+import { rowRequest, rowResult, writtenRow, type RowWrite, type Writes } from './writes.js';
 
 /** The maximum number of waiting writes per user, and of rejected writes that are retained. */
 export const MAX_QUEUED = 1000;
@@ -33,7 +32,8 @@ interface Claim {
 }
 
 /** Returns the columns that identify the row in a response. */
-function keyColumns({ results: [result] }: SqlResponse): string[] {
+function keyColumns(response: SqlResponse): string[] {
+  const result = rowResult(response);
   const keys = result && 'schema' in result ? keysOf(result.schema) : [];
   return keys.length > 0 ? keys : ['_seq'];
 }
@@ -113,7 +113,7 @@ async function markRejected(
   const { key, id, row } = write;
   const later = row?.kind === 'insert' ? changesTo(write, outbox, nameOf) : [];
   const revised = later.reduce((all, other) => withRow(all, withValues(all.row!, other.row!)), write);
-  const rejected = { ...revised, attempt: undefined, error: packed(error) };
+  const rejected = { ...revised, error: packed(error) };
   // A delete cannot name a generated key that is unknown, so the user must learn that the row may remain.
   const isUnknown = error.code === 'OUTCOME_UNKNOWN';
   const isRemoved = later.some(({ row }) => row!.kind === 'remove' && !(isUnknown && row!.after));
@@ -258,30 +258,17 @@ export function createSender(
     const request: Core['request'] = (path, body, more) =>
       post(servers, path, body, { ...more, token, repeatable: false });
     const body = await toBody(write.request, write, (lookup) => request('/v1/api/sql', lookup, { isIdempotent: true }));
-    const isForm = body instanceof FormData; // a transaction cannot upload files
-    if (!write.attempt || isForm) {
-      try {
-        const { fetch, isRepeatable } = callers.get(write.key) ?? {};
-        const isKeyOptional = isRecent(write);
-        const content = isForm || isKeyOptional ? body : { ...body, skip_streams: true };
-        // A late write always has its key, because only then does the server skip a STREAM table.
-        const idempotencyKey = isRepeatable && isKeyOptional ? undefined : write.key;
-        const options = { idempotencyKey, isKeyOptional, isIdempotent: isRepeatable, fetch };
-        const response = await request<SqlResponse>('/v1/api/sql', content, options);
-        if (response.key_ignored) {
-          rememberStream(write);
-        }
-        return response;
-      } catch (error) {
-        if (isForm || isKeyless(error as KalamError) || !(error as { key_rejected?: boolean }).key_rejected) {
-          throw error;
-        }
-      }
+    const { fetch, isRepeatable } = callers.get(write.key) ?? {};
+    const isKeyOptional = isRecent(write);
+    const content = body instanceof FormData || isKeyOptional ? body : { ...body, skip_streams: true };
+    // A late write always has its key, because only then does the server skip a STREAM table.
+    const idempotencyKey = isRepeatable && isKeyOptional ? undefined : write.key;
+    const options = { idempotencyKey, isKeyOptional, isIdempotent: isRepeatable, fetch };
+    const response = await request<SqlResponse>('/v1/api/sql', content, options);
+    if (response.key_ignored) {
+      rememberStream(write);
     }
-    return sendInTransaction({ ...write, request: body }, request, async (attempt) => {
-      await outbox.change([{ key: write.key, write: claimed({ ...write, attempt }) }], 'strict', write);
-      write.attempt = attempt;
-    });
+    return response;
   }
 
   /** Sends one write. Returns true if the outcome is final. Otherwise returns false or throws, and must be retried. */
@@ -319,7 +306,7 @@ export function createSender(
         notify(onConflict, await markRejected(outbox, write, error, nameOf), error);
       } else {
         uncertain = mayHaveRun(error) ? { key: write.key, error } : uncertain;
-        if (isFirst && !hasResponse && !write.attempt && (isUnsent(error) || [401, 429].includes(error.status))) {
+        if (isFirst && !hasResponse && (isUnsent(error) || [401, 429].includes(error.status))) {
           await markUnsent(write).catch(() => undefined);
         }
         await (error.status === 401 && tokens.renew(token));

@@ -459,9 +459,7 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
       if (change.after) {
         throw new KalamError('NOT_FOUND', `no row has the key ${$key}`);
       }
-      // The key makes retries safe, but the server rejects it if the response is too large to store.
-      const run = (idempotencyKey?: string) => source.run(rowRequest(change), { idempotencyKey, row: change });
-      return run(id).catch((error) => (error.key_rejected ? run() : Promise.reject(error)));
+      return source.run(rowRequest(change), { idempotencyKey: id, row: change });
     }
 
     const change = describe();
@@ -478,7 +476,7 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
       results: [outcome],
     } = await sending;
     if (!outcome || !('schema' in outcome) || !outcome.rows[0]) {
-      return undefined; // the row no longer exists, or an erasure has removed the response
+      return undefined; // the row no longer exists, or the response is lost
     }
     const { schema } = outcome;
     const row = Object.fromEntries(schema.map(({ name }, i) => [name, outcome.rows[0]![i]]));

@@ -1,5 +1,5 @@
 // Single-row writes, and their distribution to all watches of the table, which show them optimistically.
-import type { Row, SqlRequest, SqlResponse } from './messages.js';
+import type { Row, SqlRequest, SqlResponse, SqlResult } from './messages.js';
 import { tableParts, writeRow } from './statements.js';
 import { byColumn } from './values/columns.js';
 
@@ -55,11 +55,16 @@ export const rowRequest = ({ kind, table, values, keys, json_strings }: RowWrite
   return { sql: returns ? `${sql} RETURNING *` : sql, params, json_strings };
 };
 
+/** Returns the result of a `rowRequest`. If that was lost, returns the one with only the row's key, if any. */
+export const rowResult = ({ results, key }: SqlResponse & { key?: SqlResult }): SqlResult | undefined =>
+  key ?? results[0];
+
 /**
  * Returns the row from the response to a `rowRequest`: null if no row was written, or undefined if the request had no
- * RETURNING.
+ * RETURNING. If the response was lost, the row has only its key and `_seq`.
  */
-export function writtenRow({ results: [result] }: SqlResponse): Row | null | undefined {
+export function writtenRow(response: SqlResponse): Row | null | undefined {
+  const result = rowResult(response);
   if (!result || !('schema' in result)) {
     return undefined;
   }

@@ -44,7 +44,7 @@ class KalamError(Exception):
     constraint: str | None = None
     """The name of the violated constraint or unique index."""
     committed: bool = False
-    """True if an earlier attempt has committed, and an erasure has removed its response."""
+    """True if an earlier attempt has committed, and its response was too large to store or has been erased."""
 
     def __str__(self) -> str:
         return f"{self.code}: {self.message}" + (f"\nHint: {self.hint}" if self.hint else "")

@@ -316,13 +316,17 @@ class Login:
         return await self.servers.send(request)
 
     async def fetch_json(self, request: Request) -> Json:
-        """Returns the parsed response. A committed write whose response was erased succeeds without rows."""
+        """Returns the parsed response. A committed write whose response is lost succeeds without rows."""
         try:
-            return (await self.send(request)).json()
+            response = (await self.send(request)).json()
         except KalamError as error:
             if not error.committed:
                 raise
-            return {"results": [{"row_count": 0, "message": error.message}]}
+            return {"results": [{"row_count": 0, "message": error.message}], "lost": True}
+        if response.get("lost"):  # the row has only its key
+            message = "the write has committed, but its response was too large to store"
+            return {**response, "results": [{"row_count": 1, "message": message}]}
+        return response
 
     async def post(self, path: str, body: Json, *, repeatable: bool = False, key: str | None = None) -> Json:
         return await self.fetch_json(json_request(path, body, repeatable=repeatable, key=key))

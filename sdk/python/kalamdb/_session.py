@@ -60,7 +60,7 @@ class AsyncSession(AsyncQueries):
             try:
                 return await self._post_with_key(body)
             except KalamError as error:
-                # Large responses do not support a key. A rejected request has written nothing.
+                # Some statements do not support a key. A rejected request has written nothing.
                 if error.unavailable or not (error.key_unsupported or error.key_rejected):
                     raise
         request = json_request(SQL_PATH, body)

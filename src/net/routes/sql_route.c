@@ -94,6 +94,7 @@ void kl_net__sql_done(struct kl_exec *x) {
     struct kl_msg_sql_response response = {.took = kl_net__stop_clock(r, now_ns), .transaction_id = x->transaction_id};
     response.key_ignored = r->sql.key_optional && r->headers.idempotency_key.ptr == NULL;
     response.skipped = is_skipped;
+    response.lost = x->is_lost;
     if (x->change != 0) {
         kl_buf_i64(&change, x->change);
         response.change_id = kl_buf_view(&change);

@@ -200,6 +200,46 @@ enum kl_rc kl__results_send(
     return KL_OK;
 }
 
+void kl__results_rewind(const struct kl__results *a) {
+    for (struct kl__buffered_result *r = a->first; r != NULL; r = r->next) {
+        r->is_interrupted = false;
+    }
+}
+
+enum kl_rc kl__results_send_key(
+    const struct kl__results *a, const struct kl__workspace *ws, struct kl_steps *steps, struct kl_err *err) {
+    const struct kl__buffered_result *only = a->first;
+    if (only == NULL || only->next != NULL || only->rows == NULL || only->rows->n != 1) {
+        return KL_E_DECLINED;
+    }
+
+    const struct kl_val *row = kl__rows_next(only->rows, &(struct kl__rows_pos){0});
+    kl_autofree struct kl_sink_col *cols = kl_xcalloc(only->rows->n_cols + 1, sizeof(*cols));
+    kl_autofree struct kl_val *vals = kl_xcalloc(only->rows->n_cols + 1, sizeof(*vals));
+    size_t n = 0;
+    for (size_t i = 0; i < only->rows->n_cols; i++) {
+        cols[n] = only->rows->cols[i];
+        vals[n] = row[i];
+        bool is_seq = kl_type_is_seq(cols[n].type);
+        if (is_seq && ws != NULL) {
+            replace_seq(&vals[n], ws);
+        }
+        n += is_seq || cols[n].flags & KL_COL_PK;
+    }
+    if (n == 0) {
+        return KL_E_DECLINED;
+    }
+
+    struct kl_sink *to = a->request->sink;
+    a->request->statement = only->statement;
+    a->request->as_user = only->as_user;
+    KL_TRY(to->begin(to, cols, n, err));
+    struct kl_steps *outer = kl_steps_enter(steps);
+    KL_TRY(kl_steps_leave(outer, to->row(to, vals, err), err));
+    to->end(to, 1);
+    return KL_OK;
+}
+
 /* ---- after a commit ---- */
 
 struct kl_steps *kl__steps_after_commit(struct kl__run *r) {

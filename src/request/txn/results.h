@@ -38,6 +38,12 @@ void kl__results_clear(struct kl__results *a);
  * If the encoding exhausts `steps`, the sink discards the current result, and another call continues with it. */
 enum kl_rc kl__results_send(
     const struct kl__results *a, const struct kl__workspace *ws, struct kl_steps *steps, struct kl_err *err);
+/* Makes the next kl__results_send start with the first result again. */
+void kl__results_rewind(const struct kl__results *a);
+/* If the only result is one row, sends its primary key columns and its _seq, like kl__results_send. Returns
+ * KL_E_DECLINED if there is no such row or column. */
+enum kl_rc kl__results_send_key(
+    const struct kl__results *a, const struct kl__workspace *ws, struct kl_steps *steps, struct kl_err *err);
 /* Sends the rows of one statement to `to`, like kl__results_send. `steps` may be NULL if `to` only buffers them. */
 enum kl_rc kl__send_result_rows(const struct kl__rows *rows, const struct kl__workspace *ws, struct kl_sink *to,
     struct kl_steps *steps, struct kl_err *err);

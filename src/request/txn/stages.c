@@ -403,7 +403,7 @@ static void end_transaction(struct kl__run *r) {
     } else {
         r->current = x->implicit ? x->to - 1 : x->to;
         r->request->change = x->change != 0 ? x->change : r->request->change;
-        bool has_results = r->idempotency != NULL && x->writes;
+        bool has_results = kl__idempotency_has_responded(r) && x->writes;
         if (!has_results) {
             kl__run_send(r, kl__results_weight(&x->results), send_results, release_transaction);
             return;

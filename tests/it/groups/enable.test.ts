@@ -158,10 +158,10 @@ test('a late attempt of a call cannot commit after its key was rejected', async 
     CREATE SHARED TABLE mode (own BOOLEAN, n INT); INSERT INTO mode VALUES (true, 0);
     CREATE FUNCTION f() RETURNS text LANGUAGE plpgsql AS $$ BEGIN
       IF (SELECT own FROM mode) THEN INSERT INTO u VALUES (1); ELSE INSERT INTO s VALUES (1); END IF;
-      RETURN repeat('x', (SELECT n FROM mode)); END $$`);
+      IF (SELECT n FROM mode) > 1 THEN CREATE TABLE rejected (id INT); END IF; RETURN 'x'; END $$`);
   for (const first of [true, false]) {
     for (const mode of [
-      [first, 100_000],
+      [first, 2],
       [true, 1],
       [false, 1],
     ]) {

@@ -203,6 +203,36 @@ test('each request runs exactly once across kill -9', { timeout: 60_000 }, async
   }
 });
 
+test('a large response is sent once, and a retry receives only the key of a single row', async () => {
+  await root.ok('CREATE USER TABLE i.large (id SERIAL PRIMARY KEY, text TEXT)');
+  const insert = 'INSERT INTO i.large (text) SELECT repeat($1, $2::int) FROM generate_series(1, $3::int) RETURNING';
+  for (const [columns, bytes, n, stored] of [
+    ['text, id, _seq', 1_000_000, 1, ['id', '_seq']],
+    ['text, id', 70_000, 1, ['id']],
+    ['text', 70_000, 1],
+    ['text, id', 1000, 100],
+    ['text, id', 100_000, 50],
+  ] as [string, number, number, string[]?][]) {
+    await ann.ok('TRUNCATE i.large');
+    const request = { sql: `${insert} ${columns}`, params: ['x', bytes, n] };
+    const post = () => ann.post('/v1/api/sql', request, { 'idempotency-key': `large ${columns} ${bytes}` });
+    const first = await (await post()).json();
+    const [{ rows }, ...others] = first.results;
+    assert.deepEqual([rows.length, rows[n - 1][0].length, others, first.lost], [n, bytes, [], undefined]);
+
+    const retry = await post();
+    const { results, lost, error } = await retry.json();
+    if (stored) {
+      const names = results[0].schema.map(({ name }: { name: string }) => name);
+      assert.deepEqual([retry.status, lost, names, results[0].rows], [200, true, stored, [rows[0].slice(1)]]);
+      assert.deepEqual(await ann.rows(`SELECT ${stored} FROM i.large`), results[0].rows);
+    } else {
+      assert.deepEqual([retry.status, error.committed], [422, true]);
+    }
+    assert.equal(await count(ann, 'i.large'), n);
+  }
+});
+
 test('invalid keys and unsupported requests are rejected, and reads ignore the key', async () => {
   const insert = "INSERT INTO i.mine (text) VALUES ('x')";
   const invalid: [string, string | object, RegExp][] = [
@@ -212,16 +242,6 @@ test('invalid keys and unsupported requests are rejected, and reads ignore the k
     ['k5', `${insert}; EXECUTE AS USER 'ann' (${insert})`, /can run as only one user/],
     ['k5', 'CREATE TABLE i.no (id INT)', /is not allowed in this transaction/],
     ['k5', 'INSERT INTO i.passing VALUES (1)', /^a request for a STREAM table cannot use an Idempotency-Key/],
-    [
-      'k5',
-      "INSERT INTO i.mine (text) SELECT repeat('x', 1000) FROM generate_series(1, 100) RETURNING text",
-      /Idempotency-Key exceeds the limit of 65536 bytes/,
-    ],
-    [
-      'k5',
-      "INSERT INTO i.mine (text) SELECT repeat('x', 100) FROM generate_series(1, 50000) RETURNING text",
-      /Idempotency-Key exceeds the limit of 65536 bytes/,
-    ],
   ];
   const definition = await send(root, 'k5', 'CREATE TABLE i.no (id INT)');
   assert.match(definition.error!.hint ?? '', /Send it without the key/);
