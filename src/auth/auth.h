@@ -31,10 +31,9 @@ struct kl_last_ids {
 
 /* State of a PostgreSQL protocol connection. It outlives the connection's requests and changes only between them. */
 struct kl_connection {
-    int32_t id;               /* the value that pg_backend_pid() returns */
-    struct kl_slice database; /* database name that the client requested */
-    /* session settings (sql/settings/settings.h), which the connection's statements may change */
-    struct kl_settings *settings;
+    int32_t id;                   /* the value that pg_backend_pid() returns */
+    struct kl_slice database;     /* database name that the client requested */
+    struct kl_settings *settings; /* owned; kl_session.settings of the connection's statements */
     /* number of the namespace for the connection's temporary tables, or 0 if it has none; set by the engine */
     _Atomic uint64_t temporary;
     struct kl_last_ids last_ids; /* latest sequence values; written by the engine during the current request */
@@ -100,6 +99,10 @@ struct kl_session {
     int64_t *links_due_us;
     /* true if an update stores a new row version even if it changes no value, so that subscribers receive it */
     bool writes_unchanged;
+    /* The store (sql/settings/settings.h) of the connection, or else of the running request. It is NULL in a
+     * subscription, whose result other sessions may share. */
+    struct kl_settings *settings;
+    const struct kl_clauses *clauses; /* the SET clauses of the innermost function that has any, or NULL */
 };
 
 /* Returns the number of the session's namespace for temporary tables, or 0 if it has none or is resolving names in a

@@ -205,6 +205,9 @@ static enum kl_rc encode_insert(const struct kl__ddl *d, struct kl_buf *out, str
     kl_buf_u8(out, d->def.type == KL_TABLE_STREAM);
     kl_session_encode(&s->session, out);
     kl_buf_lstr(out, kl_buf_view(&sql));
+    if (s->session.connection == NULL) {
+        kl_settings_encode(s->session.settings, out);
+    }
     out->failed |= sql.failed;
     kl_buf_deinit(&sql);
     return out->failed ? kl_fail_memory_limit(err) : KL_OK;

@@ -84,6 +84,8 @@ static struct kl_session session_of(const struct rewrite *x, struct kl_slice use
         .sequences = kl_role_is_admin(caller->role) ? caller->sequences : NULL,
         .time = x->ddl->stmt->bound.plan->time,
         .connection = x->ddl->stmt->session.connection, /* USING has the same meaning as in a query */
+        .settings = caller->settings,
+        .clauses = caller->clauses,
         .role = KL_ROLE_SYSTEM,
         .actor = user,
         .actor_role = KL_ROLE_SYSTEM,

@@ -10,7 +10,7 @@
  * The statement's record (jobs/all_users_record.h), in which strings have a length prefix:
  *
  *   format u8 1 | now() i64 le | account | namespace | reason | SQL | number of parameters u16 le | parameters |
- *   for a PostgreSQL connection: database | settings
+ *   database, which is empty without a PostgreSQL connection | settings
  *
  *   parameter: type u8 | is null u8 | scale u8 | flags u8 | unless null: a string, or the 16 bytes of other values */
 #include "engine/all_users_job.h"
@@ -37,6 +37,7 @@ struct statement {
     int64_t now_us;
     struct kl_session session;
     struct kl_connection connection; /* owns its settings */
+    struct kl_slice settings;        /* encoded */
     struct kl_exec_part part;
     struct kl_val *params; /* owned */
 };
@@ -66,10 +67,8 @@ static void encode_statement(const struct kl__run *r, struct kl_buf *out) {
             kl_buf_le64(out, (uint64_t)v->dec.hi);
         }
     }
-    if (s->session.connection != NULL) {
-        kl_buf_lstr(out, s->session.connection->database);
-        kl_settings_encode(s->session.connection->settings, out);
-    }
+    kl_buf_lstr(out, s->session.connection != NULL ? s->session.connection->database : KL_S(""));
+    kl_settings_encode(s->session.settings, out);
 }
 
 /* Decodes a record into the zeroed *s, which borrows from it and must be freed even after an error. */
@@ -98,11 +97,12 @@ static enum kl_rc decode_statement(struct kl_slice record, struct statement *s, 
             v->dec.hi = (int64_t)kl_read_le64(&r);
         }
     }
-    if (r.ptr != r.end) {
+    s->connection.database = kl_read_lstr(&r);
+    s->settings = kl_read_bytes(&r, (size_t)(r.end - r.ptr));
+    if (s->connection.database.len > 0) {
         s->session.connection = &s->connection;
-        s->connection.database = kl_read_lstr(&r);
-        s->connection.settings = kl_settings_new();
-        is_valid &= kl_settings_decode(s->connection.settings, kl_read_bytes(&r, (size_t)(r.end - r.ptr)));
+        s->session.settings = s->connection.settings = kl_settings_new();
+        is_valid &= kl_settings_decode(s->connection.settings, s->settings);
     }
     if (!is_valid || r.failed) {
         return kl_fail(err, KL_E_CORRUPT, "the statement of a write over all users is corrupt");
@@ -124,6 +124,7 @@ static enum kl_rc run_batch(
         .parts = &s->part,
         .n_parts = 1,
         .commit_hook = &batch->hook,
+        .settings = s->settings,
         .block.started_us = s->now_us};
     struct kl_arena arena;
     kl_arena_init(&arena, 0);

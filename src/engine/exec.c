@@ -106,21 +106,6 @@ static enum kl_rc use_namespace(struct kl__run *r, struct kl_slice name) {
     return KL_OK;
 }
 
-static enum kl_rc change_setting(struct kl__run *r, const struct kl_plan *p) {
-    /* Only the timeouts have an effect, because every other setting has a single valid value. An empty value restores
-     * the default, and an empty name applies to both. */
-    if (p->name.len == 0 || kl_slice_ieq_str(p->name, "statement_timeout")) {
-        r->timeout_ms = kl_statement_timeout_ms(&r->request->session, r->engine->options.statement_timeout_ms);
-        r->timeout_is_explicit = kl_parse_i64(p->text, &r->timeout_ms);
-    }
-    if (p->name.len == 0 || kl_slice_ieq_str(p->name, "lock_timeout")) {
-        int64_t ms;
-        r->request->lock_timeout_ms = kl_parse_i64(p->text, &ms) ? ms : 0;
-    }
-    kl__run_message(r, 0, "SET");
-    return KL_OK;
-}
-
 /* Returns the SQL command that error messages use for a transaction control statement. */
 static const char *transaction_command_name(enum kl_plan_kind kind) {
     switch (kind) {
@@ -176,7 +161,10 @@ static bool run_immediately(struct kl__run *r, const struct kl__stmt *s) {
         kl__run_message(r, 0, "SET CONSTRAINTS");
         return true;
     case KL_PLAN_SET:
-        r->rc = change_setting(r, p);
+        r->rc = kl__settings_change(r, p);
+        if (r->rc == KL_OK) {
+            kl__run_message(r, 0, "SET");
+        }
         return true;
     default:
         return false;
@@ -611,6 +599,9 @@ static void run_statements(struct kl__run *r) {
         }
         if (r->open != NULL && r->do_block == NULL && s->piece == 0 && s->step_index == 0) {
             kl__open_mark(r->open); /* precedes everything that can fail with KL_E_WRONG_GROUP */
+            if (r->open->mark.is_valid) {
+                kl__settings_save(r);
+            }
         }
         if (kl__needs_account_table(r, s, kl__run_catalog(r))) {
             if (start_in_pool(r, create_account_table)) {
@@ -1026,7 +1017,7 @@ static bool can_skip_read_barrier(struct kl_raft *c, const struct kl_exec *x) {
 
 /* Applies the check of SET ROLE for set_config(). Runs on the thread that evaluates the call. */
 static enum kl_rc check_role(struct kl_sequence_calls *calls, struct kl_slice role, struct kl_err *err) {
-    struct kl__run *r = KL_CONTAINER_OF(calls, struct kl__run, calls.sequences);
+    struct kl__run *r = KL_CONTAINER_OF(calls, struct kl__run, sequences);
     struct kl_session login = r->request->session;
     if (kl_slice_eq_str(role, "none") || kl_slice_eq(role, login.user)) {
         return KL_OK;
@@ -1054,9 +1045,12 @@ void kl_engine_resume(struct kl_engine_loop *l, struct kl_exec *x, const struct 
     if (last_ids != NULL) {
         r->last_ids = *last_ids;
     }
-    r->calls.sequences.call = kl__sequence_call;
-    r->calls.sequences.notify = kl__notify;
-    r->calls.sequences.check_role = check_role;
+    if (x->statement > 0) {
+        kl__settings_apply(r);
+    }
+    r->sequences.call = kl__sequence_call;
+    r->sequences.notify = kl__notify;
+    r->sequences.check_role = check_role;
 
     if (!can_skip_read_barrier(l->engine->cluster, x) && !is_status_query(r)) {
         kl__run_after_read_barrier(r, after_read_barrier);

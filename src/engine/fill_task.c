@@ -1,6 +1,6 @@
 /* Inserts the rows of CREATE TABLE AS in the Raft group of its user. ddl/ddl_ctas.c starts the task.
  *
- *     input    is a STREAM table u8 | session | INSERT
+ *     input    is a STREAM table u8 | session | INSERT | without a connection: settings
  *     result   number of rows u64, which is committed with the rows so that a new leader does not insert them again
  *
  * STREAM rows are not part of a commit, so an empty result is committed before them, and a new leader fails. */
@@ -59,6 +59,7 @@ static enum kl_rc run_fill(struct kl__task *t, struct kl_err *err) {
     kl_session_decode(&r, &caller);
     const struct kl_exec_part part = {.sql = kl_read_lstr(&r)};
     struct kl_exec x = {.session = caller.session, .parts = &part, .n_parts = 1, .commit_hook = &f.hook};
+    x.settings = kl_read_bytes(&r, (size_t)(r.end - r.ptr));
     f.shard = kl_shard_of_user(x.session.user, t->engine->user_shards);
 
     struct kl__request_runner runner;

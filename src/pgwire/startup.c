@@ -460,6 +460,7 @@ void kl_pgwire_accept(struct kl_pgwire *s, const struct kl_session *caller) {
         s->caller.actor = caller->user;
         s->caller.actor_role = caller->role;
         s->caller.connection = &s->connection;
+        s->caller.settings = s->connection.settings;
         s->options.statement_timeout_ms = kl_statement_timeout_ms(caller, s->options.statement_timeout_ms);
         snprintf(s->request_id, sizeof s->request_id, "pg-%d", s->connection.id);
         s->caller.request_id = kl_slice_str(s->request_id);

@@ -9,7 +9,6 @@
  * In the IDLE state, the statements of one Query message, or all statements up to a Sync, form an implicit transaction.
  * It commits before ReadyForQuery unless one of the statements failed. */
 #include "pgwire/internal.h"
-#include "sql/settings/marks.h"
 
 #include <stdlib.h>
 

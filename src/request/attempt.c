@@ -3,7 +3,6 @@
 
 #include "request/run.h"
 #include "sql/exec/exec.h"
-#include "sql/settings/marks.h"
 #include "sql/settings/settings.h"
 
 void kl__attempt_begin(struct kl__attempt *a, struct kl__context *ctx) {
@@ -11,7 +10,7 @@ void kl__attempt_begin(struct kl__attempt *a, struct kl__context *ctx) {
     a->moves.n = 0;
     a->last_ids = *ctx->last_ids;
     ctx->counter_moves = &a->moves;
-    a->settings = ctx->session->connection != NULL ? ctx->session->connection->settings : NULL;
+    a->settings = ctx->session->settings;
     a->settings_mark = a->settings != NULL ? kl_settings_mark(a->settings) : 0;
 }
 

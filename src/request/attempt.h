@@ -10,7 +10,7 @@
 struct kl__attempt {
     struct kl__counter_moves moves;
     struct kl_last_ids last_ids;
-    struct kl_settings *settings; /* NULL without a PostgreSQL connection */
+    struct kl_settings *settings;
     size_t settings_mark;
 };
 /* Starts to record such effects in *a, until kl__attempt_end. */

@@ -326,7 +326,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
 
     /* Each statement has its own copy of the session, so that EXECUTE AS affects no other statement. */
     s->session = r->request->session;
-    s->session.sequences = &r->calls.sequences;
+    s->session.sequences = &r->sequences;
     s->inner = s->text.text;
     s->all_users = false;
     kl_err_clear(r->err);

@@ -184,6 +184,8 @@ static struct kl_slice name_of_block(const struct kl__run *r, const struct kl__d
 static void finish(struct kl__run *r) {
     struct kl__do_block *block = r->do_block;
     kl__run_release_statements(r);
+    kl__settings_end_statement(r);
+    kl_clauses_leave(&block->clauses, &r->request->session);
     r->do_block = block->outer.block;
     r->do_routine = r->do_block != NULL ? r->do_block->frame.routine : NULL;
     r->request->session.ns = block->outer.ns;
@@ -307,6 +309,8 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
     r->open->locks_writes |= has_own_transaction || !r->request->keep_transaction;
 
     kl_sql_enter_function(&r->request->session, block->frame.routine->search_path, block->frame.routine->is_definer);
+    block->clauses = block->frame.routine->clauses;
+    kl_clauses_enter(&block->clauses, &r->request->session);
     block->frame.outer_bytes = r->do_block != NULL ? kl_routine_held_bytes(&r->do_block->frame) : 0;
     r->do_block = block;
     r->do_routine = block->frame.routine;

@@ -13,6 +13,7 @@ struct kl__do_block {
     bool needs_arguments;
     unsigned depth;
     struct kl_frame frame;
+    struct kl_clauses clauses; /* in the session of the request while the block runs */
     struct kl_sink sink;
     struct kl_routine_result result;
     struct kl_exec_part part;

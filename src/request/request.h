@@ -117,6 +117,9 @@ struct kl_exec {
     bool sets_timeout;       /* true if timeout_ms overrides the server's statement timeout */
     int64_t timeout_ms;      /* statement timeout if sets_timeout is true; 0 means no timeout */
     int64_t lock_timeout_ms; /* limit on each wait for a row lock; if 0, only the statement timeout applies */
+    /* Without a connection: the settings (kl_settings_encode) with which the request starts, or empty for the defaults.
+     * A request that ends with KL_E_WRONG_GROUP replaces them with those that its remaining statements need. */
+    struct kl_slice settings;
     /* The Idempotency-Key, or empty. A request that is sent again with the same key within a day receives the first
      * response instead of running again. A key requires get_response and set_response, which may be called on any
      * thread. */

@@ -29,7 +29,6 @@
 #include "sql/expr/node.h"
 #include "sql/expr/seq.h"
 #include "sql/plan/step.h"
-#include "sql/settings/settings.h"
 #include "sql/statement/statement.h"
 #include "storage/writer/exclusive.h"
 #include "storage/writer/locks/locks.h"
@@ -575,21 +574,12 @@ static bool is_only_statement(const struct kl__run *r) {
 }
 
 enum kl_rc kl__set_local_timeout(struct kl__run *r, const char *value, struct kl_err *err) {
-    kl_auto_arena arena;
-    kl_arena_init(&arena, 0);
-    struct kl_slice duration;
-    KL_TRY(kl_setting_validate(KL_S("statement_timeout"), kl_slice_str(value), &arena, &duration, err));
-
-    /* As in PostgreSQL, the running statement keeps its deadline. */
-    if (is_only_statement(r)) {
-        return KL_OK;
-    }
-
-    /* A scheduled job's transaction ends with its request. Only an open one sets a deadline for each statement. */
-    if (r->open != NULL && kl__migration_is_marked(r) && kl_role_is_admin(r->request->session.actor_role)) {
-        r->timeout_ms = kl_setting_ms(duration);
-        r->timeout_is_explicit = true;
-        return KL_OK;
+    /* As in PostgreSQL, the running statement keeps its deadline. Only an open transaction sets one for each later
+     * statement. */
+    bool is_migration = kl__migration_is_marked(r) && kl_role_is_admin(r->request->session.actor_role);
+    if (is_only_statement(r) || (r->open != NULL && is_migration)) {
+        return kl_settings_set(
+            r->request->session.settings, KL_S("statement_timeout"), kl_slice_str(value), KL_SETTING_LOCAL, err);
     }
     kl_fail(err, KL_E_UNSUPPORTED,
         "SET LOCAL statement_timeout is not supported in a transaction with several statements over HTTP");

@@ -14,10 +14,9 @@
 #include "request/idempotency.h"
 #include "request/marks.h"
 #include "request/notices.h"
-#include "request/timeout.h"
+#include "request/settings.h"
 #include "request/write_reach.h"
 #include "sql/settings/migration.h"
-#include "sql/settings/settings.h"
 #include "storage/writer/locks/locks.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/replicate.h"
@@ -75,9 +74,9 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->query.cancelled = &x->cancelled;
 
     r->binding.cpu_ns = KL__TURN_NS;
-    r->timeout_ms =
-        x->sets_timeout ? x->timeout_ms : kl_statement_timeout_ms(&x->session, r->engine->options.statement_timeout_ms);
-    r->timeout_is_explicit = x->sets_timeout;
+    if (!kl__settings_begin(r)) {
+        return NULL;
+    }
     r->ctx = (struct kl__context){.session = &x->session,
         .charge = x->charge,
         .until.cancelled = &x->cancelled,
@@ -176,8 +175,8 @@ static void end_run(struct kl__run *r, enum kl_rc rc) {
         rc = kl__idempotency_after_failure(r, rc);
     }
     kl__run_release_statements(r);
-    kl_settings_free(r->calls.settings);
     kl__running_leave(r->engine->activity.queries, &r->query.running);
+    kl__settings_end(r);
 
     /* The run is in the request's arena, which the callback may free, so the callback comes last. */
     kl_notices_finish(x->notices, x->arena);

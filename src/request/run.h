@@ -5,7 +5,7 @@
 
 #include "request/call_retry.h"
 #include "request/request.h"
-#include "sql/func/routine_settings.h"
+#include "sql/settings/settings.h"
 #include "storage/jobs/running.h"
 #include "storage/writer/pool.h"
 #include "txn/dml/dml.h"
@@ -86,7 +86,7 @@ struct kl__run {
     struct kl_catalog_state defined;
     struct kl__idempotency *idempotency; /* idempotency state (idempotency.h), or NULL if no Idempotency-Key applies */
     struct kl_type *inferred;            /* receives inferred parameter types; see struct kl_sql_ctx */
-    int64_t timeout_ms;                  /* statement timeout; 0 means no timeout */
+    int64_t timeout_ms;                  /* statement_timeout as parsed from the settings; 0 means no timeout */
     bool timeout_is_explicit;            /* true if the client set the timeout */
     /* The comment that ends the request's SQL; see marks.h. */
     enum kl__mark { KL__MARK_NONE, KL__MARK_MIGRATION, KL__MARK_SCHEDULED, KL__MARK_COMPLETE } mark;
@@ -99,7 +99,8 @@ struct kl__run {
         bool only_reads;
     } probe; /* the last search for other users' rows, and for a routine's writes (migration/backfill.c) */
     struct kl__backfills *committing_backfills; /* see kl__backfill_prepare_commit; in the arena, or NULL */
-    struct kl_request_calls calls;
+    struct kl_sequence_calls sequences;
+    struct kl_settings settings; /* the store of a request without a connection (settings.h) */
     /* the settings before the current statement's first attempt (settings.h), if it has begun */
     size_t settings_mark;
     bool has_settings_mark;

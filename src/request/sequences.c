@@ -299,7 +299,7 @@ static enum kl_rc await_sequence(struct kl__run *r, struct kl_err *err) {
 }
 
 enum kl_rc kl__sequence_call(struct kl_sequence_calls *s, struct kl_sequence_call *c, struct kl_err *err) {
-    struct kl__run *r = KL_CONTAINER_OF(s, struct kl__run, calls.sequences);
+    struct kl__run *r = KL_CONTAINER_OF(s, struct kl__run, sequences);
     for (;;) {
         struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
         enum kl_rc rc = call(r, cat, c, err);

@@ -415,7 +415,7 @@ static struct kl_topic *topic_of_channel(const struct kl_cat *cat, const struct 
 
 enum kl_rc kl__notify(struct kl_sequence_calls *calls, const struct kl_session *s, struct kl_slice channel,
     struct kl_slice payload, struct kl_err *err) {
-    struct kl__run *r = KL_CONTAINER_OF(calls, struct kl__run, calls.sequences);
+    struct kl__run *r = KL_CONTAINER_OF(calls, struct kl__run, sequences);
     struct kl__writer *w = r->writer != NULL ? r->writer : kl__writer_current();
     KL_TRY(kl_agent_require_scope(s, KL_AGENT_WRITE, "pg_notify()", err));
     if (w == NULL) {

@@ -74,6 +74,7 @@ static void free_txn(struct kl__open_txn *t) {
     kl__running_leave(t->engine->activity.txns, &t->entry.running);
     kl__open_drop_changes(t);
     free(t->uses.list);
+    kl_buf_deinit(&t->settings);
     free(t->actor);
     free(t);
 }

@@ -51,6 +51,7 @@ struct kl__open_savepoint {
     struct kl__open_savepoint *below;
     struct kl__savepoint at;
     size_t n_uses, n_locks;
+    size_t settings_mark; /* see request/settings.h */
     char *name;
 };
 
@@ -102,6 +103,8 @@ struct kl__open_txn {
     size_t n_dropped;
     struct kl__table_uses uses;
     struct kl__open_mark mark;
+    /* Without a connection: the encoded settings at the end of the last request, or else at a valid `mark`. */
+    struct kl_buf settings;
     _Atomic bool is_leaving;    /* a transfer has begun, so a transaction with the same ID may be adopted */
     struct kl__txn_entry entry; /* entry in system.transactions */
 };

@@ -1,13 +1,14 @@
 /* Implements transfer.h. `s` is a length-prefixed string, and each list ends with a zero byte.
  *
  *     transaction   feed position u64 | s id | session | flags u8 | start time i64 | tables | keys | topic operations |
- *                   s notifications | savepoints | modes
+ *                   s notifications | savepoints | modes | s settings
  *     table         1 | id u32 | schema version u32 | is read u8 | is read by a policy u8 | newest _seq i64 |
  *                   GC horizon i64
  *     key           1 | column family u8 | s key | exists u8 | s value
  *     operation     1 | topic u32 | kind u8 | partition u32 | offset u64 | consumer u64 | exclusive u8 | has key u8 |
  *                   s key | s value | s user | s consumer group
- *     savepoint     1 | s name | number of topic operations u64 | bytes of notifications u64 | modes
+ *     savepoint     1 | s name | mark of the settings varint | number of topic operations u64 |
+ *                   bytes of notifications u64 | modes
  *     mode          1 | deferred u8 | s namespace | s constraint, or empty for all */
 #include "txn/transfer.h"
 
@@ -112,6 +113,7 @@ static void put_savepoints(const struct kl__open_savepoint *s, struct kl_buf *ou
     put_savepoints(s->below, out);
     kl_buf_u8(out, 1);
     kl_buf_lstr(out, kl_slice_str(s->name));
+    kl_buf_varint(out, s->settings_mark);
     kl_buf_le64(out, s->at.n_topic_ops);
     kl_buf_le64(out, s->at.notification_bytes);
     put_modes(s->at.deferred.modes, out);
@@ -134,6 +136,8 @@ static void put_transaction(const struct kl__open_txn *t, const struct kl_sessio
     put_savepoints(t->mark.savepoints, out);
     kl_buf_u8(out, 0);
     put_modes(t->mark.modes, out);
+    kl_buf_lstr(out, kl_buf_view(&t->settings));
+    out->failed |= t->settings.failed;
 }
 
 /* ---- decoding ---- */
@@ -238,6 +242,7 @@ static enum kl_rc read_modes(
 static enum kl_rc read_savepoints(struct kl__open_txn *t, struct kl_reader *in, struct kl_err *err) {
     while (kl_read_u8(in) != 0) {
         KL_TRY(kl__open_savepoint(t, kl_read_lstr(in), err));
+        t->savepoints->settings_mark = (size_t)kl_read_varint(in);
         struct kl__savepoint *at = &t->savepoints->at;
         uint64_t n_topic_ops = kl_read_le64(in), notification_bytes = kl_read_le64(in);
         in->failed |= n_topic_ops > at->n_topic_ops || notification_bytes > at->notification_bytes;
@@ -268,6 +273,7 @@ static enum kl_rc read_state(struct kl__open_txn *t, struct kl_reader *in, struc
     kl_buf_slice(&ws->writer.notifications, kl_read_lstr(in));
     KL_TRY(read_savepoints(t, in, err));
     KL_TRY(read_modes(&ws->writer.drain, in, &ws->writer.deferred.modes, err));
+    kl_buf_slice(&t->settings, kl_read_lstr(in));
     in->failed |= ws->writer.notifications.failed;
     KL_TRY(kl__check_read(in, err));
     return kl__open_charge(t, err);

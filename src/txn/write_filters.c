@@ -6,6 +6,7 @@
 #include "sql/exec/exec.h"
 #include "sql/exec/subquery.h"
 #include "sql/expr/node.h"
+#include "sql/settings/settings.h"
 #include "txn/internal.h"
 #include "txn/validate.h"
 
@@ -43,6 +44,28 @@ static bool copy_string(struct kl_arena *arena, struct kl_slice *s) {
     return s->len == 0 || (*s = kl_arena_dup(arena, *s)).ptr != NULL;
 }
 
+/* Replaces a session's SET clauses with a copy. Returns false if the arena is full. */
+static bool copy_clauses(struct kl_arena *arena, const struct kl_clauses **list) {
+    while (*list != NULL) {
+        struct kl_clauses *copy = KL_ARENA_NEW(arena, struct kl_clauses);
+        const char **items = KL_ARENA_ARRAY(arena, const char *, (*list)->n);
+        if (copy == NULL || items == NULL) {
+            return false;
+        }
+        *copy = **list;
+        for (size_t i = 0; i < copy->n; i++) {
+            items[i] = kl_arena_printf(arena, "%s", copy->items[i]);
+            if (items[i] == NULL) {
+                return false;
+            }
+        }
+        copy->items = items;
+        *list = copy;
+        list = &copy->outer;
+    }
+    return true;
+}
+
 bool kl__workspace_reads_matches(struct kl__workspace *ws, struct kl_plan *p, struct kl_eval *ev) {
     KL_ASSERT(p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE);
     struct kl__txn_partition *partition =
@@ -69,7 +92,7 @@ bool kl__workspace_reads_matches(struct kl__workspace *ws, struct kl_plan *p, st
     }
     f->session = *ev->session;
     if (!copy_string(arena, &f->session.user) || !copy_string(arena, &f->session.ns) ||
-        !copy_string(arena, &f->session.claims)) {
+        !copy_string(arena, &f->session.claims) || !copy_clauses(arena, &f->session.clauses)) {
         return false;
     }
 

@@ -354,10 +354,9 @@ struct kl_net__body {
 };
 /* The state that accompanies a request from one Raft group to the next (routing.h). */
 struct kl_net__progress {
-    uint64_t feed_position; /* the receiver first applies the global data up to this position */
-    size_t statement;       /* number of SQL statements that have been executed; the next fields are their effects */
-    int64_t timeout_ms;     /* statement timeout, or -1 for the default */
-    int64_t lock_timeout_ms;
+    uint64_t feed_position;   /* the receiver first applies the global data up to this position */
+    size_t statement;         /* number of SQL statements that have been executed; the next fields are their effects */
+    struct kl_slice settings; /* see kl_exec.settings; in the request's arena */
     int64_t change;
     int64_t arrived_us; /* time at which the group of the first statement received the request */
     struct kl_slice ns;

@@ -4,13 +4,16 @@
 void kl_net__progress_encode(const struct kl_net__request *r, uint16_t group, struct kl_buf *out) {
     const struct kl_net__progress *p = &r->progress;
     uint64_t own_position = kl_net__engine(r)->sharding->feed_position;
-    kl_buf_printf(out, "%u %llu %zu %lld %lld %lld %lld %d ", group,
-        (unsigned long long)KL_MAX(p->feed_position, own_position), p->statement, (long long)p->timeout_ms,
-        (long long)p->lock_timeout_ms, (long long)p->change, (long long)p->arrived_us, p->has_transaction);
+    kl_buf_printf(out, "%u %llu %zu %lld %lld %d ", group, (unsigned long long)KL_MAX(p->feed_position, own_position),
+        p->statement, (long long)p->change, (long long)p->arrived_us, p->has_transaction);
     kl_percent_encode(out, p->statement > 0 ? p->ns : KL_S("-"), "");
     for (size_t i = 0; p->last_ids != NULL && i < KL_LEN(p->last_ids->of) && p->last_ids->of[i].table != 0; i++) {
         const struct kl_last_id *id = &p->last_ids->of[i];
         kl_buf_printf(out, "/%u/%u/%lld", id->table, id->column, (long long)id->value);
+    }
+    if (p->settings.len > 0) {
+        kl_buf_putc(out, ' ');
+        kl_hex_encode(out, p->settings);
     }
 }
 
@@ -31,8 +34,8 @@ static const struct kl_last_ids *decode_last_ids(struct kl_net__request *r, stru
 }
 
 bool kl_net__progress_decode(struct kl_net__request *r, struct kl_slice text, uint16_t *ret_group) {
-    int64_t numbers[8];
-    struct kl_slice ns;
+    int64_t numbers[6];
+    struct kl_slice ns, settings = KL_SLICE_NONE;
     for (size_t i = 0; i < KL_LEN(numbers); i++) {
         const char *space = text.len > 0 ? memchr(text.ptr, ' ', text.len) : NULL;
         if (space == NULL || !kl_parse_i64(kl_slice(text.ptr, (size_t)(space - text.ptr)), &numbers[i])) {
@@ -40,6 +43,17 @@ bool kl_net__progress_decode(struct kl_net__request *r, struct kl_slice text, ui
         }
         text = kl_slice_from(text, (size_t)(space - text.ptr) + 1);
     }
+
+    const char *space = text.len > 0 ? memchr(text.ptr, ' ', text.len) : NULL;
+    if (space != NULL) {
+        kl_auto_buf bytes = {0};
+        if (!kl_hex_decode(&bytes, kl_slice_from(text, (size_t)(space - text.ptr) + 1)) ||
+            (settings = kl_arena_dup(&r->arena, kl_buf_view(&bytes))).ptr == NULL) {
+            return false;
+        }
+        text = kl_slice_head(text, (size_t)(space - text.ptr));
+    }
+
     if ((uint64_t)numbers[0] >= KL_RAFT_GROUPS_MAX || !kl_net__path_part(r, &text, &ns)) {
         return false;
     }
@@ -48,8 +62,8 @@ bool kl_net__progress_decode(struct kl_net__request *r, struct kl_slice text, ui
         return false;
     }
     *ret_group = (uint16_t)numbers[0];
-    r->progress = (struct kl_net__progress){(uint64_t)numbers[1], (size_t)numbers[2], numbers[3], numbers[4],
-        numbers[5], numbers[6], ns, ids, numbers[7] != 0};
+    r->progress = (struct kl_net__progress){
+        (uint64_t)numbers[1], (size_t)numbers[2], settings, numbers[3], numbers[4], ns, ids, numbers[5] != 0};
     return true;
 }
 
@@ -86,6 +100,6 @@ void kl_net__progress_advance(struct kl_net__request *r) {
     kl_buf_putc(&r->out, ',');
     int64_t arrived_us =
         p->statement > 0 ? p->arrived_us : kl_clock_wall_us() - (kl_clock_mono_ns() - r->start_ns) / 1000;
-    *p = (struct kl_net__progress){p->feed_position, x->statement, x->sets_timeout ? x->timeout_ms : -1,
-        x->lock_timeout_ms, x->change, arrived_us, x->session.ns, kl_engine_last_ids(x), x->transaction_id.len > 0};
+    *p = (struct kl_net__progress){p->feed_position, x->statement, x->settings, x->change, arrived_us, x->session.ns,
+        kl_engine_last_ids(x), x->transaction_id.len > 0};
 }

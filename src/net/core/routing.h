@@ -4,8 +4,8 @@
  * group. A forwarded request is never forwarded again: its receiver responds with a redirect, which the first node
  * follows. Both directions use one header, which is trusted only between nodes:
  *
- *     X-Kalam-Route: <group> <feed position> <executed statements> <timeout> <lock timeout> <change id> <arrival>
- *                    <has transaction> <namespace>
+ *     X-Kalam-Route: <group> <feed position> <executed statements> <change id> <arrival> <has transaction>
+ *                    <namespace>[ <settings in hexadecimal>]
  *
  * For currval() and lastval(), "/<table>/<column>/<value>" follows the namespace for each sequence that was used.
  * A redirect has status 503, and its body has the results of the statements that the receiver has executed. */

@@ -249,9 +249,7 @@ enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sq
     if (r->progress.statement > 0) {
         x->statement = r->progress.statement;
         x->session.ns = r->progress.ns;
-        x->sets_timeout = r->progress.timeout_ms >= 0;
-        x->timeout_ms = r->progress.timeout_ms;
-        x->lock_timeout_ms = r->progress.lock_timeout_ms;
+        x->settings = r->progress.settings;
         x->session.arrived_us = r->progress.arrived_us;
         x->change = r->progress.change;
         x->transaction_id = r->progress.has_transaction ? x->transaction_id : KL_SLICE_NONE;

@@ -1,6 +1,7 @@
 /* Implements home.h. A home is represented by a shard, where KL_SHARD_META stands for group 0. */
 #include "request/groups/home.h"
 #include "request/groups/shared_write.h"
+#include "request/settings.h"
 #include "request/write_reach.h"
 #include "sql/plan/undo.h"
 #include "topic_log/topic_log.h"
@@ -323,9 +324,8 @@ enum kl_rc kl__run_redirect(struct kl__run *r, enum kl_rc rc) {
     if (x->session.ns.ptr == NULL) {
         return kl_fail_memory_limit(r->err);
     }
+    KL_TRY(kl__settings_forward(r));
     x->statement = r->stmts[r->n_final].number - 1;
-    x->sets_timeout = r->timeout_is_explicit;
-    x->timeout_ms = r->timeout_ms;
     return rc;
 }
 

@@ -2,6 +2,7 @@
 #include "request/groups/commit_search.h"
 #include "request/groups/home.h"
 #include "request/idempotency.h"
+#include "request/settings.h"
 #include "txn/open.h"
 
 /* Rejects a request that forms a transaction of its own, and therefore cannot take part in an open transaction. */
@@ -95,7 +96,7 @@ enum kl_rc kl__run_acquire_open(struct kl__run *r) {
     if (rc != KL_OK && rc != KL_E_OVERLOADED && !kl__commit_needs_search(r, rc)) {
         x->transaction_id = KL_SLICE_NONE;
     }
-    return rc;
+    return rc == KL_OK ? kl__settings_restore(r) : rc;
 }
 
 void kl__run_end_open(struct kl__run *r) {
@@ -125,6 +126,7 @@ enum kl_rc kl__run_detach_open(struct kl__run *r, enum kl_rc rc) {
         /* The read set has changed, so no savepoint can recover the transaction. */
         kl__open_drop_changes(t);
     }
+    kl__settings_save(r);
     r->open = NULL;
     kl__open_detach(t);
     return rc;

@@ -6,7 +6,6 @@
 #include "sql/exec/reads.h"
 #include "sql/exec/routine.h"
 #include "sql/expr/node.h"
-#include "sql/expr/set_clauses.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/validate.h"
 
@@ -133,18 +132,14 @@ enum kl_rc kl__txn_execute(struct kl__txn *x, const struct kl__txn_part *part, s
     }
 
     KL_TRY(kl__backfill_note(x->run, part->bound->plan, err));
-    struct kl_set_clauses clauses = {0};
     if (x->run->do_block != NULL) {
-        clauses = (struct kl_set_clauses){.items = x->run->do_routine->settings, .n = x->run->do_routine->n_settings};
         KL_TRY(kl__backfill_note_query(x->run, x->run->do_routine, part->bound->plan, err));
     }
 
     struct kl__read_mark *outer_mark = kl__txn_isolate_reads(x, part->bound);
     struct kl_reads reads, *outer_reads = x->run->reads;
     x->run->reads = kl__txn_begin_reads(x, part->bound->plan, &reads);
-    kl_set_clauses_enter(&clauses);
     enum kl_rc rc = part->write != NULL ? execute_write(x, part, err) : execute_query(x, part, err);
-    kl_set_clauses_leave();
     kl__workspace_pop_mark(x->ws, outer_mark);
 
     /* The reads count even after an error, which a handler or the client can act on. Nobody sees an attempt that will

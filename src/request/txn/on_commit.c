@@ -72,7 +72,8 @@ static enum kl_rc delete_rows(struct kl__run *r, struct kl__workspace *ws, struc
         .actor = user,
         .actor_role = KL_ROLE_SYSTEM,
         .ns = kl_slice_str(t->ns),
-        .connection = r->request->session.connection};
+        .connection = r->request->session.connection,
+        .settings = r->request->session.settings};
     const struct kl_sql_ctx ctx = {.cat = w->cat, .session = &session, .skips_triggers = true};
     kl_autofree char *sql = kl_xprintf("TRUNCATE \"%s\".\"%s\"", t->ns, t->name);
     struct kl_bound truncate;

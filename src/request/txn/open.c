@@ -25,6 +25,7 @@
 #include "request/migration/backfill.h"
 #include "request/migration/migration.h"
 #include "request/routine_host.h"
+#include "request/settings.h"
 #include "request/txn/export.h"
 #include "request/txn/stages.h"
 #include "request/write_reach.h"
@@ -575,6 +576,7 @@ static void roll_back_to(struct kl__run *r, const struct kl_plan *p) {
     r->rc = t->ws == NULL ? kl_fail(r->err, KL_E_CONFLICT, "%s", conflict_message)
                           : kl__open_rollback_to(t, p->name, r->err);
     if (r->rc == KL_OK) {
+        kl__settings_savepoint(r, p);
         kl__run_message(r, 0, "Rolled back to savepoint %.*s", KL_FMT(p->name));
     }
     kl__run_resume(r);
@@ -582,7 +584,11 @@ static void roll_back_to(struct kl__run *r, const struct kl_plan *p) {
 
 static void change_savepoint(struct kl__run *r, const struct kl_plan *p) {
     bool set = p->kind == KL_PLAN_SAVEPOINT;
-    r->rc = set ? kl__open_savepoint(r->open, p->name, r->err) : kl__open_release_savepoint(r->open, p->name, r->err);
+    r->rc = set ? kl__open_savepoint(r->open, p->name, r->err) : KL_OK;
+    if (r->rc == KL_OK) {
+        kl__settings_savepoint(r, p);
+        r->rc = set ? KL_OK : kl__open_release_savepoint(r->open, p->name, r->err);
+    }
     if (r->rc == KL_OK) {
         kl__run_message(r, 0, set ? "Savepoint %.*s" : "Released savepoint %.*s", KL_FMT(p->name));
     }

@@ -7,6 +7,7 @@
 #include "sql/bind/hybrid.h"
 #include "sql/bind/policy/role_tests.h"
 #include "sql/bind/routine/compiler.h"
+#include "sql/bind/routine/inline.h"
 #include "sql/bind/routine/overload.h"
 #include "sql/bind/search_path.h"
 #include "sql/bind/stored_code.h"
@@ -63,6 +64,27 @@ uint16_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
         }
     }
     return uses;
+}
+
+/* Makes *e, a call of current_setting() with the argument `name`, return the values in the SET clauses of the functions
+ * that are being inlined. */
+static enum kl_rc apply_clauses(struct kl_binder *b, struct kl_expr *name, struct kl_expr **e, struct kl_err *err) {
+    struct kl_clauses clauses = {.in_policy = b->eb.in_policy};
+    KL_TRY(kl_call__inherit_clauses(b->ctx->session, b->eb.arena, &clauses, err));
+    for (size_t i = 0; i < clauses.n; i++) {
+        const struct kl_slice parameter = kl_clause_name(clauses.items[i]);
+        if (kl_expr__is_const(name) && (name->value.null || !kl_slice_ieq(kl_val_slice(&name->value), parameter))) {
+            continue;
+        }
+        struct kl_expr *args[4] = {name, *e};
+        struct kl_slice value;
+        KL_TRY(kl_clause_value(clauses.items[i], b->eb.arena, &value, err));
+        KL_TRY(kl_expr_const(&b->eb, kl_val_text(parameter), &args[2], err));
+        KL_TRY(kl_expr_const(&b->eb, kl_val_text(value), &args[3], err));
+        KL_TRY(kl_sql__bind_template(
+            b, kl_sql__bind_expr, "CASE lower(#1) WHEN lower(#3) THEN #4 ELSE #2 END", args, e, err));
+    }
+    return KL_OK;
 }
 
 /* Binds json_object_keys(json, path..) outside FROM, which returns an array to HTTP clients. */
@@ -292,7 +314,9 @@ enum kl_rc kl_sql__bind_call(
     if (n == 2 && flags & KL_FUNC_SEARCH) {
         return kl_sql__bind_search(b, name, args[0], args[1], at, ret, err);
     }
-    return kl_expr_call(&b->eb, name, args, n, at, ret, err);
+    KL_TRY(kl_expr_call(&b->eb, name, args, n, at, ret, err));
+    bool reads_setting = b->ctx != NULL && kl_slice_eq_str(name, "current_setting");
+    return reads_setting ? apply_clauses(b, (*ret)->args[0], ret, err) : KL_OK;
 }
 
 /* Selects the role for a role test. The binder decides it if possible, because a SECURITY DEFINER function that is

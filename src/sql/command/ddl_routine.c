@@ -241,10 +241,9 @@ static enum kl_rc parse_create(struct kl_parser *p, enum kl_routine_kind kind) {
     KL_TRY(kl_sql_function_header(definition, p->arena, &header, p->err));
     KL_TRY(check_kind(p, &header, kind));
     for (size_t i = 0; i < header.n_settings; i++) {
-        const struct kl_slice name = kl_slice(header.settings[i], strcspn(header.settings[i], "="));
-        struct kl_slice value = kl_slice_str(name.ptr + name.len + 1);
-        if (kl_setting_is_allowed_in_routine(name)) {
-            KL_TRY(kl_setting_validate(name, value, p->arena, &value, p->err));
+        struct kl_slice value;
+        if (kl_setting_is_allowed_in_routine(kl_clause_name(header.settings[i]))) {
+            KL_TRY(kl_clause_value(header.settings[i], p->arena, &value, p->err));
         }
     }
     KL_TRY(kl_sql__check_function(p->ctx, &header, p->arena, &p->plan->notice, p->err));

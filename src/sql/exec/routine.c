@@ -6,7 +6,6 @@
 #include "sql/exec/routine_frame.h"
 #include "sql/exec/trigger_depth.h"
 #include "sql/exec/trigger_session.h"
-#include "sql/expr/set_clauses.h"
 
 #define DEPTH_MAX 64 /* maximum number of nested routines that run statements */
 #define INSTRUCTION_STEPS 50
@@ -429,11 +428,8 @@ static enum kl_rc eval_instruction(struct kl_frame *f, struct kl_eval *ev, struc
 
     if (in->sql != NULL) {
         const struct kl_frame *outer = running;
-        struct kl_set_clauses clauses = {.items = f->routine->settings, .n = f->routine->n_settings};
         running = f;
-        kl_set_clauses_enter(&clauses);
         enum kl_rc rc = run_sql(f, ev, &result, err);
-        kl_set_clauses_leave();
         running = outer;
         KL_TRY(rc);
     } else if (host != NULL && in->op == KL_DO_TRY) {
@@ -497,7 +493,8 @@ enum kl_rc kl_routine_check_depth(unsigned depth, struct kl_err *err) {
         "nested function calls and recursion are limited to %d levels", DEPTH_MAX);
 }
 
-enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, struct kl_err *err) {
+/* Implements kl_routine_eval in a session that has the routine's SET clauses. */
+static enum kl_rc eval_routine(struct kl_frame *f, const struct kl_eval *caller, struct kl_err *err) {
     struct kl_routine_host *host = f->routine->needs_host ? caller->routines : NULL;
     struct kl_eval ev = *caller;
     ev.params = f->values;
@@ -520,6 +517,21 @@ enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, str
     enum kl_rc rc = run_instructions(f, &ev, err);
     host->depth--;
     host->sees_writes = saw_writes;
+    return rc;
+}
+
+enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, struct kl_err *err) {
+    if (f->routine->clauses.n == 0 || caller->session == NULL) {
+        return eval_routine(f, caller, err);
+    }
+    struct kl_session session = *caller->session;
+    struct kl_clauses clauses = f->routine->clauses;
+    struct kl_eval ev = *caller;
+    ev.session = &session;
+
+    kl_clauses_enter(&clauses, &session);
+    enum kl_rc rc = eval_routine(f, &ev, err);
+    kl_clauses_leave(&clauses, &session);
     return rc;
 }
 

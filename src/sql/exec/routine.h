@@ -16,6 +16,7 @@
 #include "sql/exec/notices.h"
 #include "sql/func/host.h"
 #include "sql/plan/plan.h"
+#include "sql/settings/settings.h"
 
 struct kl_domain_check; /* defined in expr/domain_check.h */
 struct kl_variable {
@@ -124,8 +125,7 @@ struct kl_routine {
     struct kl_time_settings time; /* the settings that the routine was compiled for */
     size_t found, result;         /* indexes of FOUND and of the variable that holds the return value */
     const char *search_path;      /* the namespace of SET search_path, or NULL */
-    const char *const *settings;  /* the SET clauses, as "name=value" */
-    size_t n_settings;            /* their number */
+    struct kl_clauses clauses;    /* the SET clauses, after those of any inlined callers */
     size_t old_table, new_table;  /* indexes of the arrays that hold a trigger's transition tables, or 0 */
     bool is_definer;
     bool is_stable;  /* declared STABLE or IMMUTABLE, so it cannot write, and reads the caller's snapshot */

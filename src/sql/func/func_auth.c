@@ -1,11 +1,10 @@
 /* Functions that identify the caller, under the names that Supabase policies use, and functions that read or change the
- * settings of the caller's connection. */
+ * settings of the caller's session. */
 #include "sql/expr/caller.h"
-#include "sql/expr/set_clauses.h"
 #include "sql/func/family.h"
 #include "sql/func/host.h"
 #include "sql/func/routine_settings.h"
-#include "sql/func/settings.h"
+#include "sql/settings/settings.h"
 
 /* Returns the caller's session, or NULL if the caller is anonymous. */
 static const struct kl_session *caller(const struct kl_eval *ev) {
@@ -93,19 +92,12 @@ static enum kl_rc reject_request_setting(const struct kl_session *s, struct kl_s
     return KL_OK;
 }
 
-/* Returns the state of the caller's request, or NULL. */
-static struct kl_request_calls *request_of(const struct kl_eval *ev) {
-    struct kl_sequence_calls *calls = ev->session != NULL ? ev->session->sequences : NULL;
-    return calls != NULL ? KL_CONTAINER_OF(calls, struct kl_request_calls, sequences) : NULL;
-}
-
-/* Returns true if the session's time settings, which a live query keeps without the text of the parameters, differ from
- * the default of this parameter. */
-static bool is_changed_time_setting(const struct kl_session *s, struct kl_slice name) {
-    return s != NULL && !s->in_policy &&
-           ((kl_slice_ieq_str(name, "TimeZone") && !kl_time_is_utc(s->time)) ||
-               (kl_slice_ieq_str(name, "IntervalStyle") && s->time.iso_intervals) ||
-               (kl_slice_ieq_str(name, "bytea_output") && s->time.escapes_bytes));
+/* Returns true if a session without a store, such as that of a subscription, does not have the default of this
+ * parameter. A subscription keeps the time settings without their text, and has its own timeout. */
+static bool is_unknown_without_store(const struct kl_session *s, struct kl_slice name) {
+    return kl_setting_is_allowed_in_routine(name) || (kl_slice_ieq_str(name, "TimeZone") && !kl_time_is_utc(s->time)) ||
+           (kl_slice_ieq_str(name, "IntervalStyle") && s->time.iso_intervals) ||
+           (kl_slice_ieq_str(name, "bytea_output") && s->time.escapes_bytes);
 }
 
 enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
@@ -118,32 +110,27 @@ enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
         return claim_text(ev, kl_slice_from(name, claim_prefix.len), ret, err);
     }
     KL_TRY(reject_request_setting(ev->session, name, err));
-    KL_TRY(kl_set_clauses_check(name, err));
-    if (kl_func__settings(ev) == NULL && kl_setting_is_allowed_in_routine(name)) { /* changes are not recorded */
-        return kl_fail(
-            err, KL_E_UNSUPPORTED, "current_setting('%.*s') requires a PostgreSQL protocol connection", KL_FMT(name));
-    }
-    bool missing_ok = e->n_args > 1 && args[1].b;
-    struct kl_slice value;
-    struct kl_settings *settings = kl_func__visible_settings(e, ev);
-    if (!e->in_policy && kl_func__settings(ev) == NULL && request_of(ev) != NULL && !ev->session->in_policy) {
-        settings = request_of(ev)->settings;
-    }
-    if (settings == NULL && !e->in_policy && is_changed_time_setting(ev->session, name)) {
+
+    const struct kl_session *s = ev->session;
+    if (s != NULL && s->settings == NULL && !s->in_policy && !e->in_policy && is_unknown_without_store(s, name) &&
+        kl_session_clause(s, false, name) == NULL) {
         kl_fail(err, KL_E_UNSUPPORTED, "current_setting('%.*s') is not supported in a subscription", KL_FMT(name));
         kl_err_hint(err, "Write the value of the parameter in the query.");
         return KL_E_UNSUPPORTED;
     }
-    enum kl_rc rc = kl_settings_get(settings, name, ev->arena, &value, err);
+
+    bool missing_ok = e->n_args > 1 && args[1].b;
+    struct kl_slice value;
+    enum kl_rc rc = kl_session_setting(s, e->in_policy, name, ev->arena, &value, err);
     if (rc == KL_OK) {
         *ret = kl_val_text(value);
     }
     return rc == KL_E_NOT_FOUND && missing_ok ? KL_OK : rc;
 }
 
-/* Implements set_config() for these settings, which may be NULL. */
-static enum kl_rc set_config(struct kl_settings *settings, struct kl_eval *ev, const struct kl_val *args,
-    struct kl_val *ret, struct kl_err *err) {
+/* Implements set_config(). Without a connection, a client can only change planner settings for its transaction. */
+static enum kl_rc set_config(
+    struct kl_eval *ev, bool is_stored_code, const struct kl_val *args, struct kl_val *ret, struct kl_err *err) {
     if (args[0].null) {
         return kl_fail(err, KL_E_INVALID_INPUT, "SET requires parameter name");
     }
@@ -154,13 +141,10 @@ static enum kl_rc set_config(struct kl_settings *settings, struct kl_eval *ev, c
     }
 
     bool is_local = !args[2].null && args[2].b;
-    if (settings == NULL) {
-        if (!is_local || !kl_setting_is_tuning(name)) {
-            return kl_fail(err, KL_E_UNSUPPORTED, "set_config() requires a PostgreSQL protocol connection");
-        }
-        KL_TRY(kl_setting_validate(name, value, ev->arena, &value, err));
-        *ret = kl_val_text(value);
-        return KL_OK;
+    struct kl_settings *settings = ev->session != NULL ? ev->session->settings : NULL;
+    if (settings == NULL ||
+        !(ev->session->connection != NULL || is_stored_code || (is_local && kl_setting_is_tuning(name)))) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "set_config() requires a PostgreSQL protocol connection");
     }
 
     if (kl_slice_ieq_str(name, "role") && value.len > 0) {
@@ -178,7 +162,7 @@ static enum kl_rc set_config(struct kl_settings *settings, struct kl_eval *ev, c
     return KL_OK;
 }
 
-enum kl_rc kl_func__set_config(KL_FUNC_ARGS) { return set_config(kl_func__settings(ev), ev, args, ret, err); }
+enum kl_rc kl_func__set_config(KL_FUNC_ARGS) { return set_config(ev, false, args, ret, err); }
 
 /* ---- parameters in stored code ---- */
 
@@ -202,15 +186,9 @@ enum kl_rc kl_check_routine_parameter(struct kl_slice name, struct kl_err *err) 
 }
 
 enum kl_rc kl_func__routine_set_config(KL_FUNC_ARGS) {
-    struct kl_request_calls *request = request_of(ev);
-    if (request == NULL) {
+    if (ev->session == NULL || ev->session->sequences == NULL) {
         return kl_fail(err, KL_E_UNSUPPORTED, "set_config() cannot be called in this statement");
     }
     KL_TRY(args[0].null ? KL_OK : kl_check_routine_parameter(kl_val_slice(&args[0]), err));
-
-    struct kl_settings *settings = kl_func__settings(ev);
-    if (settings == NULL && request->settings == NULL) {
-        request->settings = kl_settings_new();
-    }
-    return set_config(settings != NULL ? settings : request->settings, ev, args, ret, err);
+    return set_config(ev, true, args, ret, err);
 }

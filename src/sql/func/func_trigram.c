@@ -1,8 +1,8 @@
 /* The functions and operators of the extensions pg_trgm and unaccent. The thresholds are read from the session whenever
  * an operator is evaluated, so a cached plan does not depend on them. */
 #include "sql/func/family.h"
-#include "sql/func/settings.h"
 #include "sql/func/trigram.h"
+#include "sql/settings/settings.h"
 #include "text/trigram.h"
 #include "text/unaccent.h"
 #include "types/array.h"
@@ -54,8 +54,7 @@ static enum kl_rc read_threshold(
     struct kl_slice text;
     struct kl_val v;
     KL_TRY(kl_eval_charge(ev, SETTING_STEPS, err));
-    KL_TRY(
-        kl_settings_get(kl_func__visible_settings(e, ev), kl_slice_str(threshold_names[kind]), ev->arena, &text, err));
+    KL_TRY(kl_session_setting(ev->session, e->in_policy, kl_slice_str(threshold_names[kind]), ev->arena, &text, err));
     KL_TRY(kl_val_parse(KL_TYPE(DOUBLE), text, NULL, &v, err));
     *ret = v.d;
     return KL_OK;
@@ -73,8 +72,7 @@ enum kl_rc kl_func__show_limit(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__set_limit(KL_FUNC_ARGS) {
-    struct kl_settings *settings = kl_func__settings(ev);
-    if (settings == NULL) {
+    if (ev->session == NULL || ev->session->connection == NULL) {
         kl_fail(err, KL_E_UNSUPPORTED, "set_limit() requires a PostgreSQL protocol connection");
         kl_err_hint(err, "Compare the result of similarity() with the threshold instead.");
         return KL_E_UNSUPPORTED;
@@ -84,7 +82,7 @@ enum kl_rc kl_func__set_limit(KL_FUNC_ARGS) {
     KL_TRY(kl_val_cast(&args[0], KL_TYPE(FLOAT), KL_CAST_EXPLICIT, ev->arena, ret, err));
     KL_TRY(kl_val_cast(ret, KL_TYPE(TEXT), KL_CAST_EXPLICIT, ev->arena, &text, err));
     struct kl_slice name = kl_slice_str(threshold_names[KL_SIMILARITY_WHOLE]);
-    return kl_settings_set(settings, name, kl_val_slice(&text), KL_SETTING_SESSION, err);
+    return kl_settings_set(ev->session->settings, name, kl_val_slice(&text), KL_SETTING_SESSION, err);
 }
 
 /* ---- comparing strings ---- */

@@ -1,5 +1,4 @@
-/* The parameters that functions, triggers and DO blocks can change with set_config(). They are stored in the settings
- * of the PostgreSQL connection, or else in those of the request. Any thread. */
+/* The parameters that functions, triggers and DO blocks can change with set_config(). Any thread. */
 #ifndef KL_SQL_FUNC_ROUTINE_SETTINGS_H
 #define KL_SQL_FUNC_ROUTINE_SETTINGS_H
 
@@ -7,12 +6,6 @@
 
 /* The internal function that replaces set_config() in stored code. */
 #define KL_ROUTINE_SET_CONFIG "_set_param"
-
-/* The state of a request that its statements can reach. kl_session.sequences points to the first member. */
-struct kl_request_calls {
-    struct kl_sequence_calls sequences;
-    struct kl_settings *settings; /* owned; NULL until a routine changes a parameter without a connection */
-};
 
 /* Returns true for a custom parameter, such as app.tenant, that has no meaning for the server. */
 bool kl_setting_is_of_application(struct kl_slice name);

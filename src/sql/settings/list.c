@@ -9,12 +9,14 @@
 
 #define REPORTED KL_SETTING_REPORTED
 #define FIXED KL_SETTING_FIXED
+#define HTTP KL_SETTING_HTTP
 #define TEXT KL_SETTING_TEXT
 #define BOOL KL_SETTING_BOOL
 #define ENUM KL_SETTING_ENUM
 #define INTEGER KL_SETTING_INTEGER
 #define DURATION KL_SETTING_DURATION
 #define FRACTION KL_SETTING_FRACTION
+#define UTC_NAMES "UTC|Etc/UTC|GMT|Etc/GMT"
 #define LEVELS "read committed|serializable|repeatable read|read uncommitted"
 #define NO_EFFECT "Accepted for compatibility with PostgreSQL; has no effect."
 
@@ -23,17 +25,17 @@ const struct kl_setting_def kl_setting_list[] = {
     {"application_name", "", TEXT, REPORTED, NULL, "The name of the client application, shown in pg_stat_activity."},
     {"bytea_output", "hex", ENUM, 0, "hex|escape", "The output format for binary strings."},
     {"check_function_bodies", "on", BOOL, 0, NULL, "Whether CREATE FUNCTION resolves the names in an SQL body."},
-    {"client_encoding", "UTF8", TEXT, REPORTED, "UTF8|SQL_ASCII", "The client's character set."},
+    {"client_encoding", "UTF8", TEXT, REPORTED | HTTP, "UTF8|SQL_ASCII", "The client's character set."},
     {"client_min_messages", "notice", ENUM, 0, "debug5|debug4|debug3|debug2|debug1|debug|log|info|notice|warning|error",
         "The lowest message severity that is sent to the client."},
     {"cpu_index_tuple_cost", "0.005", TEXT, 0, NULL, NO_EFFECT},
     {"cpu_operator_cost", "0.0025", TEXT, 0, NULL, NO_EFFECT},
     {"cpu_tuple_cost", "0.01", TEXT, 0, NULL, NO_EFFECT},
-    {"DateStyle", "ISO, MDY", TEXT, REPORTED, "ISO, MDY|ISO, YMD", "The display format for dates and times."},
+    {"DateStyle", "ISO, MDY", TEXT, REPORTED | HTTP, "ISO, MDY|ISO, YMD", "The display format for dates and times."},
     {"default_table_access_method", "heap", TEXT, 0, "heap", NO_EFFECT},
     {"default_tablespace", "", TEXT, 0, NULL, NO_EFFECT},
     {"default_transaction_deferrable", "off", BOOL, 0, NULL, NO_EFFECT},
-    {"default_transaction_isolation", "read committed", ENUM, 0, LEVELS, "The isolation level of new transactions."},
+    {"default_transaction_isolation", "read committed", ENUM, HTTP, LEVELS, "The isolation level of new transactions."},
     {"default_transaction_read_only", "off", BOOL, REPORTED, NULL,
         "Whether new transactions are read-only by default."},
     {"default_with_oids", "off", BOOL, 0, "off", NO_EFFECT},
@@ -67,7 +69,7 @@ const struct kl_setting_def kl_setting_list[] = {
         "Closes a connection that is idle outside a transaction for this long. 0 disables the timeout."},
     {"in_hot_standby", "off", BOOL, REPORTED | FIXED, NULL,
         "Always off, because every node of a cluster accepts writes."},
-    {"integer_datetimes", "on", BOOL, REPORTED | FIXED, NULL,
+    {"integer_datetimes", "on", BOOL, REPORTED | FIXED | HTTP, NULL,
         "Always on, because times are stored as integer microseconds."},
     {"IntervalStyle", "postgres", ENUM, REPORTED, "postgres|iso_8601", "The display format for intervals."},
     {"is_superuser", "off", BOOL, REPORTED | FIXED, NULL, "Whether the user has the role dba or system."},
@@ -83,7 +85,7 @@ const struct kl_setting_def kl_setting_list[] = {
     {"lc_collate", "C", TEXT, FIXED, NULL, "The collation. Strings are sorted by their bytes."},
     {"lc_ctype", "C.UTF-8", TEXT, FIXED, NULL, "The locale for character classification and case conversion."},
     {"lc_messages", "C", TEXT, 0, NULL, NO_EFFECT},
-    {"lock_timeout", "0", DURATION, 0, NULL,
+    {"lock_timeout", "0", DURATION, HTTP, NULL,
         "The maximum time to wait for a row that another transaction has changed."},
     {"maintenance_work_mem", "64MB", TEXT, 0, NULL, NO_EFFECT},
     {"max_identifier_length", "63", INTEGER, FIXED, NULL, "The maximum length of an identifier, in bytes."},
@@ -108,15 +110,15 @@ const struct kl_setting_def kl_setting_list[] = {
         "The PostgreSQL version that the server is compatible with."},
     {"server_version_num", "150000", INTEGER, FIXED, NULL, "The value of server_version as an integer."},
     {"session_authorization", "", TEXT, REPORTED | FIXED, NULL, "The user that the connection is authenticated as."},
-    {"standard_conforming_strings", "on", BOOL, REPORTED, "on",
+    {"standard_conforming_strings", "on", BOOL, REPORTED | HTTP, "on",
         "Backslashes in '...' strings are ordinary characters."},
-    {"statement_timeout", "0", DURATION, 0, NULL,
+    {"statement_timeout", "0", DURATION, HTTP, NULL,
         "The maximum duration of a statement. 0 disables the timeout. Only dba and system can exceed the server's "
         "limit."},
     {"synchronize_seqscans", "on", BOOL, 0, NULL,
         "If off while search_path is empty, the connection is treated as that of pg_dump."},
     {"synchronous_commit", "on", ENUM, 0, "on|off|local|remote_write|remote_apply", NO_EFFECT},
-    {"TimeZone", "UTC", TEXT, REPORTED, NULL, "The time zone for parsing and displaying timestamps."},
+    {"TimeZone", "UTC", TEXT, REPORTED | HTTP, NULL, "The time zone for parsing and displaying timestamps."},
     {"transaction_deferrable", "off", BOOL, KL_SETTING_TRANSACTION, NULL, NO_EFFECT},
     {"transaction_isolation", "read committed", ENUM, KL_SETTING_TRANSACTION, LEVELS,
         "The isolation level of the current transaction."},
@@ -187,7 +189,7 @@ int64_t kl_setting_ms(struct kl_slice value) {
     return ms <= INT32_MAX ? ms : -1;
 }
 
-static void put_duration(int64_t ms, struct kl_buf *out) {
+void kl_setting__put_duration(int64_t ms, struct kl_buf *out) {
     size_t i = 0;
     while (ms % units[i].ms != 0) {
         i++;
@@ -279,7 +281,7 @@ static bool parse_offset(struct kl_slice value, double *ret_seconds) {
 
 /* Writes the name that SHOW displays for a time zone to the empty buffer `out`. Returns false if it is invalid. */
 static bool put_zone(struct kl_slice value, struct kl_buf *out) {
-    struct kl_slice utc = find_in("UTC|Etc/UTC|GMT|Etc/GMT", value);
+    struct kl_slice utc = find_in(UTC_NAMES, value);
     struct kl_time_settings time;
     double seconds;
     if (!parse_offset(value, &seconds)) {
@@ -311,7 +313,7 @@ enum kl_rc kl_setting__check(
         if (ms < 0) {
             return reject_value(d, value, err);
         }
-        put_duration(ms, out);
+        kl_setting__put_duration(ms, out);
         return KL_OK;
     }
     if (d->type == FRACTION) {
@@ -333,4 +335,19 @@ enum kl_rc kl_setting__check(
     }
     kl_buf_slice(out, known);
     return KL_OK;
+}
+
+enum kl_rc kl_setting_check_http(
+    const struct kl_setting_def *d, struct kl_slice value, struct kl_buf *out, struct kl_err *err) {
+    KL_ASSERT(d->flags & HTTP);
+    enum kl_rc rc = kl_setting__check(d, value, out, err);
+    if (d->type == DURATION || d->type == ENUM) {
+        return rc;
+    }
+    if (rc == KL_OK && find_in(strcmp(d->name, "TimeZone") == 0 ? UTC_NAMES : d->initial, kl_buf_view(out)).ptr) {
+        return KL_OK;
+    }
+    kl_err_clear(err);
+    return kl_fail(err, KL_E_UNSUPPORTED, "%s supports only the value %s over HTTP, not \"%.*s\"", d->name, d->initial,
+        KL_FMT(kl_utf8_cut(value, 60)));
 }

@@ -1,15 +1,13 @@
-/* Stores a connection's settings as a list of changes. The newest change for a name determines its value.
+/* Stores a session's settings as a list of changes. The newest change for a name determines its value.
  *
  *     | set by the server or at startup | committed | current transaction |
  *                                                   ^ n_committed
  *
  * A rollback truncates the list. A commit removes local changes and changes that later ones override. */
 #include "sql/settings/settings.h"
-#include "sql/settings/marks.h"
 #include "sql/settings/migration.h"
 #include "types/zone.h"
 
-#include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -18,7 +16,7 @@
 #define CHANGES_MAX 1000
 #define BYTES_MAX ((size_t)64 << 10)
 
-struct change {
+struct kl_setting__change {
     char *name; /* one allocation that holds the name, its NUL terminator and the value */
     const char *value;
     enum kl_setting_scope scope;
@@ -26,23 +24,18 @@ struct change {
     size_t n_marks; /* the number of unreleased marks directly after this change */
 };
 
-struct kl_settings {
-    pthread_mutex_t lock; /* protects all fields except the atomic ones */
-    struct change *changes;
-    size_t n, cap, n_committed, bytes;
-    size_t n_pinned; /* up to this position, the list may have marks that n_marks does not count */
-    _Atomic uint64_t version, reported_version;
-    struct kl_time_settings time; /* the parsed values as of time_version */
-    uint64_t time_version;
-};
+void kl_settings_init(struct kl_settings *s, int64_t statement_timeout_ms, int64_t lock_timeout_ms) {
+    *s = (struct kl_settings){.statement_timeout_ms = statement_timeout_ms, .lock_timeout_ms = lock_timeout_ms};
+    pthread_mutex_init(&s->lock, NULL);
+}
 
 struct kl_settings *kl_settings_new(void) {
-    struct kl_settings *s = kl_xcalloc(1, sizeof *s);
-    pthread_mutex_init(&s->lock, NULL);
+    struct kl_settings *s = kl_xmalloc(sizeof *s);
+    kl_settings_init(s, 0, 0);
     return s;
 }
 
-static void free_change(struct kl_settings *s, struct change *c) {
+static void free_change(struct kl_settings *s, struct kl_setting__change *c) {
     s->bytes -= strlen(c->name) + strlen(c->value);
     s->reported_version += c->is_reported;
     free(c->name);
@@ -56,11 +49,15 @@ static void truncate_changes(struct kl_settings *s, size_t n) {
     s->n_pinned = KL_MIN(s->n_pinned, n);
 }
 
+void kl_settings_deinit(struct kl_settings *s) {
+    truncate_changes(s, 0);
+    pthread_mutex_destroy(&s->lock);
+    free(s->changes);
+}
+
 void kl_settings_free(struct kl_settings *s) {
     if (s != NULL) {
-        truncate_changes(s, 0);
-        pthread_mutex_destroy(&s->lock);
-        free(s->changes);
+        kl_settings_deinit(s);
         free(s);
     }
 }
@@ -74,7 +71,7 @@ uint64_t kl_settings_reported_version(const struct kl_settings *s) { return 1 + 
 /* Returns the value of the newest change to `name` whose scope is at most `max_scope`, or NULL if there is none. */
 static const char *changed_value(const struct kl_settings *s, struct kl_slice name, enum kl_setting_scope max_scope) {
     for (size_t i = s != NULL ? s->n : 0; i-- > 0;) {
-        const struct change *c = &s->changes[i];
+        const struct kl_setting__change *c = &s->changes[i];
         size_t name_len = (size_t)(c->value - c->name) - 1;
         if (name_len == name.len && c->scope <= max_scope && kl_slice_ieq_str(name, c->name)) {
             return c->value;
@@ -97,8 +94,8 @@ static bool is_set_to(struct kl_settings *s, struct kl_slice name, const char *e
 bool kl_settings_all_users(struct kl_settings *s) { return is_set_to(s, KL_S("kalam.users"), "all"); }
 
 bool kl_session_is_dump(const struct kl_session *session) {
-    struct kl_settings *s = session->connection != NULL ? session->connection->settings : NULL;
-    return is_set_to(s, KL_S("synchronize_seqscans"), "off") && is_set_to(s, KL_S("search_path"), "");
+    return is_set_to(session->settings, KL_S("synchronize_seqscans"), "off") &&
+           is_set_to(session->settings, KL_S("search_path"), "");
 }
 
 void kl_connection_mark_migration(const struct kl_connection *c) {
@@ -160,6 +157,24 @@ static const char *value_of(const struct kl_settings *s, struct kl_slice name, e
     return value;
 }
 
+/* Returns the store's own default for a timeout, or NULL for any other name. Resetting a timeout to that default
+ * records an empty value. */
+static const int64_t *default_timeout(const struct kl_settings *s, struct kl_slice name) {
+    if (s != NULL && kl_slice_ieq_str(name, "statement_timeout")) {
+        return &s->statement_timeout_ms;
+    }
+    return s != NULL && kl_slice_ieq_str(name, "lock_timeout") ? &s->lock_timeout_ms : NULL;
+}
+
+bool kl_settings_timeout(struct kl_settings *s, struct kl_slice name, int64_t *ret_ms) {
+    pthread_mutex_lock(&s->lock);
+    const char *value = changed_value(s, name, KL_SETTING_LOCAL);
+    bool is_set = value != NULL && value[0] != '\0';
+    *ret_ms = is_set ? kl_setting_ms(kl_slice_str(value)) : *default_timeout(s, name);
+    pthread_mutex_unlock(&s->lock);
+    return is_set;
+}
+
 static enum kl_rc unknown(struct kl_slice name, struct kl_err *err) {
     return kl_fail(
         err, KL_E_NOT_FOUND, "unrecognized configuration parameter \"%.*s\"", KL_FMT(kl_utf8_cut(name, 100)));
@@ -167,6 +182,15 @@ static enum kl_rc unknown(struct kl_slice name, struct kl_err *err) {
 
 enum kl_rc kl_settings_get(
     struct kl_settings *s, struct kl_slice name, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err) {
+    int64_t ms;
+    if (default_timeout(s, name) != NULL && !kl_settings_timeout(s, name, &ms)) {
+        char storage[32];
+        struct kl_buf text = kl_buf_on(storage, sizeof storage);
+        kl_setting__put_duration(ms, &text);
+        *ret = kl_arena_dup(arena, kl_buf_view(&text));
+        return ret->ptr != NULL ? KL_OK : kl_fail_memory_limit(err);
+    }
+
     if (s != NULL) {
         pthread_mutex_lock(&s->lock);
     }
@@ -195,7 +219,7 @@ static void append(struct kl_settings *s, struct kl_slice name, struct kl_slice 
     KL_GROW(s->changes, s->cap, s->n + 1);
     const struct kl_setting_def *d = kl_setting_find(name);
     bool is_reported = d != NULL && d->flags & KL_SETTING_REPORTED;
-    s->changes[s->n++] = (struct change){both, both + name.len + 1, scope, is_reported, 0};
+    s->changes[s->n++] = (struct kl_setting__change){both, both + name.len + 1, scope, is_reported, 0};
     s->reported_version += is_reported;
     s->bytes += name.len + value.len;
     s->version++;
@@ -205,6 +229,12 @@ static bool is_read_only(const struct kl_settings *s) {
     return strcmp(value_of(s, KL_S("transaction_read_only"), KL_SETTING_LOCAL), "on") == 0;
 }
 
+static void remove_change(struct kl_settings *s, size_t i) {
+    free_change(s, &s->changes[i]);
+    memmove(&s->changes[i], &s->changes[i + 1], (--s->n - i) * sizeof(*s->changes));
+    s->version++;
+}
+
 /* Removes the changes before position `end` that a change of this name and scope makes unreachable, so that a trigger
  * can set a parameter for each of many rows. Stops at a mark, because a rollback needs the earlier changes. Returns the
  * number of removed changes. */
@@ -212,9 +242,7 @@ static size_t forget_replaced(struct kl_settings *s, size_t end, struct kl_slice
     const size_t n_before = s->n;
     for (size_t i = end; i-- > KL_MAX(s->n_pinned, s->n_committed) && s->changes[i].n_marks == 0;) {
         if (s->changes[i].scope == scope && kl_slice_ieq_str(name, s->changes[i].name)) {
-            free_change(s, &s->changes[i]);
-            memmove(&s->changes[i], &s->changes[i + 1], (--s->n - i) * sizeof(*s->changes));
-            s->version++;
+            remove_change(s, i);
         }
     }
     return n_before - s->n;
@@ -226,15 +254,16 @@ static enum kl_rc change(struct kl_settings *s, struct kl_slice name, struct kl_
     enum kl_setting_scope scope, struct kl_err *err) {
     bool resets = value.ptr == NULL;
     if (resets) {
-        const char *start = value_of(s, name, KL_SETTING_START);
+        const char *start = default_timeout(s, name) != NULL ? changed_value(s, name, KL_SETTING_START)
+                                                             : value_of(s, name, KL_SETTING_START);
         value = kl_slice_str(start != NULL ? start : "");
     }
     if (scope > KL_SETTING_START && kl_slice_ieq_str(name, "default_transaction_read_only") && is_read_only(s)) {
         /* default_transaction_read_only affects only later transactions, so the current one stays read-only. */
         KL_TRY(change(s, KL_S("transaction_read_only"), KL_S("on"), KL_SETTING_LOCAL, err));
     }
-    const struct change *last = s->n > s->n_committed ? &s->changes[s->n - 1] : NULL;
-    if (last != NULL && last->scope == scope && kl_slice_ieq_str(name, last->name) &&
+    const struct kl_setting__change *last = s->n > s->n_committed ? &s->changes[s->n - 1] : NULL;
+    if (last != NULL && last->n_marks == 0 && last->scope == scope && kl_slice_ieq_str(name, last->name) &&
         kl_slice_eq_str(value, last->value)) {
         /* Skip a repeat of the last change, as happens when a query calls set_config for every row. */
         return KL_OK;
@@ -244,7 +273,7 @@ static enum kl_rc change(struct kl_settings *s, struct kl_slice name, struct kl_
     }
     if (!has_capacity(s, name.len + value.len)) {
         return kl_fail(err, KL_E_TOO_LARGE,
-            "too many settings: a connection is limited to %d changes with a total size of %zu bytes", CHANGES_MAX,
+            "too many settings: a session is limited to %d changes with a total size of %zu bytes", CHANGES_MAX,
             BYTES_MAX);
     }
     append(s, name, value, scope);
@@ -312,13 +341,10 @@ enum kl_rc kl_settings_keep_read_only(
 
 enum kl_rc kl_setting_validate(
     struct kl_slice name, struct kl_slice value, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err) {
-    struct kl_settings *s = kl_settings_new();
-    enum kl_rc rc = kl_settings_set(s, name, value, KL_SETTING_SESSION, err);
-    if (rc == KL_OK) {
-        rc = kl_settings_get(s, name, arena, ret, err);
-    }
-    kl_settings_free(s);
-    return rc;
+    __attribute__((cleanup(kl_settings_deinit))) struct kl_settings s;
+    kl_settings_init(&s, 0, 0);
+    KL_TRY(kl_settings_set(&s, name, value, KL_SETTING_SESSION, err));
+    return kl_settings_get(&s, name, arena, ret, err);
 }
 
 enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err) {
@@ -373,6 +399,26 @@ void kl_settings_roll_back(struct kl_settings *s, size_t mark) {
     pthread_mutex_unlock(&s->lock);
 }
 
+bool kl_settings__has_changed(struct kl_settings *s, size_t mark, struct kl_slice name) {
+    bool has_changed = false;
+    pthread_mutex_lock(&s->lock);
+    for (size_t i = s->n_committed + mark; i < s->n; i++) {
+        has_changed |= kl_slice_ieq_str(name, s->changes[i].name);
+    }
+    pthread_mutex_unlock(&s->lock);
+    return has_changed;
+}
+
+void kl_settings__roll_back_local(struct kl_settings *s, size_t mark, struct kl_slice name) {
+    pthread_mutex_lock(&s->lock);
+    for (size_t i = s->n; i-- > s->n_committed + mark;) {
+        if (s->changes[i].scope == KL_SETTING_LOCAL && kl_slice_ieq_str(name, s->changes[i].name)) {
+            remove_change(s, i);
+        }
+    }
+    pthread_mutex_unlock(&s->lock);
+}
+
 static bool is_overridden(const struct kl_settings *s, size_t i) {
     for (size_t k = KL_MAX(i + 1, s->n_committed); k < s->n; k++) {
         if (s->changes[k].scope == KL_SETTING_SESSION &&
@@ -388,7 +434,7 @@ void kl_settings_commit(struct kl_settings *s) {
     if (s->n > s->n_committed) {
         size_t n = 0;
         for (size_t i = 0; i < s->n; i++) {
-            struct change c = s->changes[i];
+            struct kl_setting__change c = s->changes[i];
             if (c.scope == KL_SETTING_LOCAL || (c.scope == KL_SETTING_SESSION && is_overridden(s, i))) {
                 free_change(s, &c);
             } else {
@@ -418,7 +464,7 @@ void kl_settings_encode(struct kl_settings *s, struct kl_buf *out) {
 /* Returns true if `r` holds exactly the changes of `s`. The caller holds the lock. */
 static bool has_same_changes(const struct kl_settings *s, struct kl_reader r) {
     for (size_t i = 0; i < s->n; i++) {
-        const struct change *c = &s->changes[i];
+        const struct kl_setting__change *c = &s->changes[i];
         if (kl_read_u8(&r) != c->scope || !kl_slice_eq_str(kl_read_lstr(&r), c->name) ||
             !kl_slice_eq_str(kl_read_lstr(&r), c->value)) {
             return false;
@@ -455,4 +501,10 @@ bool kl_settings_decode(struct kl_settings *s, struct kl_slice bytes) {
     r.failed |= !parse_time_settings(s);
     pthread_mutex_unlock(&s->lock);
     return !r.failed;
+}
+
+void kl_settings_limit_marks(struct kl_settings *s, size_t mark) {
+    pthread_mutex_lock(&s->lock);
+    s->n_pinned = KL_MIN(s->n_pinned, s->n_committed + mark);
+    pthread_mutex_unlock(&s->lock);
 }

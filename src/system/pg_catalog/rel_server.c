@@ -1,6 +1,5 @@
 /* Fills the pg_catalog relations that describe the database, accounts, connections and settings. Only administrators
  * see accounts other than their own, and password hashes are never shown. */
-#include "sql/expr/set_clauses.h"
 #include "sql/settings/created_database.h"
 #include "sql/settings/settings.h"
 #include "storage/jobs/connections.h"
@@ -166,7 +165,7 @@ static struct kl_val setting_value(struct kl__pg_rows *r, const struct kl_settin
     return kl__pg_take_text(r);
 }
 
-/* Fills pg_settings with the connection's settings, or with their defaults if the session has no connection. */
+/* Fills pg_settings with the values that current_setting() returns. */
 static enum kl_rc fill_settings(struct kl__pg_rows *r, struct kl_err *err) {
     static const char *const types[] = {[KL_SETTING_TEXT] = "string",
         [KL_SETTING_BOOL] = "bool",
@@ -174,11 +173,9 @@ static enum kl_rc fill_settings(struct kl__pg_rows *r, struct kl_err *err) {
         [KL_SETTING_INTEGER] = "integer",
         [KL_SETTING_DURATION] = "integer",
         [KL_SETTING_FRACTION] = "real"};
-    const struct kl_connection *own = r->catalog->session->connection;
     for (const struct kl_setting_def *d = kl_setting_list; d < kl_setting_list + kl_setting_count; d++) {
         struct kl_slice value;
-        KL_TRY(kl_set_clauses_check(kl_slice_str(d->name), err));
-        KL_TRY(kl_settings_get(own != NULL ? own->settings : NULL, kl_slice_str(d->name), &r->arena, &value, err));
+        KL_TRY(kl_session_setting(r->catalog->session, false, kl_slice_str(d->name), &r->arena, &value, err));
         struct kl_slice initial = d->initial != NULL ? kl_slice_str(d->initial) : value;
         ROW(r, COL(name, d->name), COL(setting, setting_value(r, d, value)),
             COL(unit, d->type == KL_SETTING_DURATION ? "ms" : NULL), COL(category, "Client Connection Defaults"),

@@ -75,7 +75,7 @@ const OTHERS: Record<string, Probe> = {
       user,
       '/v1/api/sql',
       { sql: `SELECT 1; ${sql}`, is_server_sql: true },
-      { 'x-kalam-route': '0 0 1 -1 0 0 0 0 default' },
+      { 'x-kalam-route': '0 0 1 0 0 0 default' },
     ),
   'all tables': (user) => subscribe(user, { userId: user.user }),
 };

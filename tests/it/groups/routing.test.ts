@@ -56,7 +56,7 @@ describe('routing between groups', { concurrency: false }, () => {
     }
     assert.equal((await ann.post('/g/0/v1/api/auth/logout', {})).status, 404);
     const forged = await send(ann, { sql: 'SELECT id FROM a.u; SELECT 2' }, '', {
-      'x-kalam-route': '1 0 1 -1 0 0 0 0 a',
+      'x-kalam-route': '1 0 1 0 0 0 a',
     });
     assert.equal(forged.results.length, 2);
   });

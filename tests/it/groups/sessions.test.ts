@@ -2,7 +2,7 @@
 // Her shard is in group 1, and everything else is in group 0.
 import assert from 'node:assert/strict';
 import { after, before, describe, test, type TestContext } from 'node:test';
-import { type Sharded, startGroups, stopGroups } from '../lib/groups.js';
+import { type Sharded, startGroups, stopGroups, through } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { shardOf } from '../lib/moves.js';
@@ -92,6 +92,39 @@ describe('a session in another group', { concurrency: false }, () => {
     await wire.rows("SET TIME ZONE 'Asia/Tokyo'; SET app.ticket = 'T-7'");
     await wire.rows("UNDO ALL BY TOKEN 'writer'");
     assert.deepEqual(await root.rows('SELECT note FROM deletions'), [['T-7 2030-01-01 09:00:00+09']]);
+  });
+
+  test('the settings of an HTTP request or transaction follow it', async () => {
+    await root.all(`CREATE USER TABLE tickets (note TEXT); CREATE FUNCTION put(v TEXT, is_local BOOL) RETURNS TEXT
+      LANGUAGE sql AS $$ SELECT set_config('app.ticket', v, is_local) $$`);
+    const ticket = "current_setting('app.ticket')";
+    const insert = `INSERT INTO tickets VALUES (${ticket})`;
+    for (const node of [zero, one]) {
+      const client = through(node, ann);
+      await client.all(`SELECT put('request', false); DELETE FROM deletions WHERE note = ''; ${insert}`);
+
+      const post = async (sql: string, transaction_id?: string) => {
+        const response = await client.post('/g/0/v1/api/sql', { sql, transaction_id, keep_transaction: true });
+        const reply = (await response.json()) as { error?: unknown; transaction_id?: string };
+        assert.equal(reply.error, undefined, sql);
+        return reply.transaction_id;
+      };
+      const id = await post('BEGIN');
+      await post("SELECT put('kept', true); SAVEPOINT a", id);
+      await post(`SELECT put('undone', true); ${insert}; ROLLBACK TO a`, id);
+      await post(`${insert}; COMMIT`, id);
+      assert.deepEqual((await ann.rows('DELETE FROM tickets WHERE true RETURNING note')).flat().sort(), [
+        'kept',
+        'request',
+      ]);
+    }
+
+    await ann.all(`SELECT put('copied', false); CREATE USER TABLE ticket_copy AS SELECT ${ticket} AS note`);
+    assert.equal(await ann.value('SELECT note FROM ticket_copy'), 'copied');
+    await root.ok('CREATE USER TABLE marks (id INT PRIMARY KEY, note TEXT)');
+    await ann.ok('INSERT INTO marks VALUES (1)');
+    await root.all(`SELECT put('all', false); EXECUTE AS ALL USERS (UPDATE marks SET note = ${ticket} WHERE true)`);
+    assert.equal(await ann.value('SELECT note FROM marks'), 'all');
   });
 
   test('lock_timeout applies to the later statements of an HTTP request', async (t) => {

@@ -181,7 +181,9 @@ test('over HTTP, a local timeout applies to later statements or is rejected', as
   }
   assert.equal(await state('BEGIN; SELECT hurry() + 1; SELECT 1; COMMIT /* kalam: migration */'), '0A000');
   assert.equal(await state("SELECT set_config('statement_timeout', '1s', true)"), '0A000');
-  assert.equal(await state("SELECT set_config('work_mem', '8MB', true), current_setting('work_mem')"), '0A000');
+  assert.deepEqual(await root.rows("SELECT set_config('work_mem', '8MB', true), current_setting('work_mem')"), [
+    ['8MB', '8MB'],
+  ]);
 });
 
 test('CREATE TABLE AS shows its table only with all rows, while its source changes', async () => {
@@ -629,14 +631,6 @@ test('a volatile subquery cannot be assigned to several columns', async () => {
   for (const query of ['SELECT random(), drawn.a', 'SELECT x, x FROM (SELECT random() AS x) s']) {
     await root.fail(`UPDATE drawn SET (a, b) = (${query}) WHERE TRUE`, undefined, /volatile function/);
   }
-});
-
-test('current_setting fails for the parameter of a SET clause', async () => {
-  const call = (name: string) =>
-    state(`CREATE OR REPLACE FUNCTION reads_setting() RETURNS text LANGUAGE sql SET search_path = public
-      AS $$ SELECT current_setting('${name}', true) $$; SELECT reads_setting()`);
-  assert.equal(await call('search_path'), '0A000');
-  assert.equal(await call('app.other'), undefined);
 });
 
 test("a rename cannot change the meaning of an argument's default", async () => {

@@ -58,21 +58,3 @@ test('DDL cannot break a * in BEGIN ATOMIC, or the default of a domain', async (
   assert.equal(await db.value('INSERT INTO other.t DEFAULT VALUES RETURNING id'), '1');
   await db.rows('ALTER DOMAIN id DROP DEFAULT; DROP SEQUENCE ids');
 });
-
-test('no function reads the session value of a parameter under a SET clause', async () => {
-  await db.rows(`CREATE TABLE single AS SELECT 1 a; SET app.x = 'x';
-    CREATE FUNCTION setting(n text) RETURNS text LANGUAGE sql AS 'SELECT current_setting(n)'`);
-  for (const body of [
-    'RETURN current_setting(n)',
-    'RETURN (SELECT current_setting(n) FROM single)',
-    'RETURN (SELECT setting(n) FROM single)',
-    "EXECUTE 'SELECT setting($1)' INTO n USING n; RETURN n",
-    'CREATE TABLE IF NOT EXISTS single (a int); RETURN (SELECT setting(n) FROM single)',
-  ]) {
-    await db.rows(`CREATE OR REPLACE FUNCTION outer_setting(n text) RETURNS text LANGUAGE plpgsql SET work_mem = '1GB'
-      AS $$ BEGIN ${body}; END $$`);
-    await assert.rejects(db.rows("SELECT outer_setting('work_mem')"), /SET clause/, body);
-    assert.equal(await db.value("SELECT outer_setting('app.x')"), 'x', body);
-  }
-  assert.equal(await db.value("SELECT setting('work_mem')"), '4MB');
-});

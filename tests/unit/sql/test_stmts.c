@@ -91,23 +91,23 @@ static void setting_is(const char *sql, const char *name, const char *ms, int li
 /* Checks SET and RESET: values of statement_timeout, settings with a fixed value, unsupported settings and
  * permissions. */
 static void settings(void **state) {
-    TIMEOUT("SET statement_timeout = 1500", "1500");
-    TIMEOUT("SET SESSION Statement_Timeout TO '5s'", "5000");
-    TIMEOUT("SET statement_timeout = ' 2 min '", "120000");
-    TIMEOUT("SET statement_timeout = '1us';", "1");
+    TIMEOUT("SET statement_timeout = 1500", "1500ms");
+    TIMEOUT("SET SESSION Statement_Timeout TO '5s'", "5s");
+    TIMEOUT("SET statement_timeout = ' 2 min '", "2min");
+    TIMEOUT("SET statement_timeout = '1us';", "1ms");
     TIMEOUT("SET statement_timeout = '0'", "0");
-    TIMEOUT("SET statement_timeout = '24d'", "2073600000");
-    TIMEOUT("SET statement_timeout = 2147483647", "2147483647");
+    TIMEOUT("SET statement_timeout = '24d'", "24d");
+    TIMEOUT("SET statement_timeout = 2147483647", "2147483647ms");
     TIMEOUT("SET statement_timeout = DEFAULT", "");
     TIMEOUT("RESET statement_timeout", "");
     setting_is("RESET ALL", "", "", __LINE__);
-    setting_is("SET lock_timeout = '5s'", "lock_timeout", "5000", __LINE__);
-    FAILS_AT("SET statement_timeout = 2147483648", KL_E_INVALID_SQL, "at most 2147483647 ms", 25);
-    FAILS("SET statement_timeout = -1", KL_E_INVALID_SQL, "got \"-1\"");
-    FAILS("SET statement_timeout = '5 weeks'", KL_E_INVALID_SQL, "got \"5 weeks\"");
-    FAILS("SET statement_timeout = ''", KL_E_INVALID_SQL, "got \"\"");
-    FAILS("SET statement_timeout = '25d'", KL_E_INVALID_SQL, "");
-    FAILS("SET statement_timeout = '99999999999999999999s'", KL_E_INVALID_SQL, "");
+    setting_is("SET lock_timeout = '5s'", "lock_timeout", "5s", __LINE__);
+    FAILS_AT("SET statement_timeout = 2147483648", KL_E_INVALID_INPUT, "invalid value for parameter", 25);
+    FAILS("SET statement_timeout = -1", KL_E_INVALID_INPUT, "\"-1\"");
+    FAILS("SET statement_timeout = '5 weeks'", KL_E_INVALID_INPUT, "\"5 weeks\"");
+    FAILS("SET statement_timeout = ''", KL_E_INVALID_INPUT, "\"\"");
+    FAILS("SET statement_timeout = '25d'", KL_E_INVALID_INPUT, "");
+    FAILS("SET statement_timeout = '99999999999999999999s'", KL_E_INVALID_INPUT, "");
     FAILS("SET LOCAL statement_timeout = 5", KL_E_UNSUPPORTED, "SET LOCAL over HTTP");
     static const char *const fine[] = {"SET client_encoding = 'UTF8'", "SET NAMES 'utf-8'",
         "SET client_encoding TO UTF8", "SET TIME ZONE 'UTC'", "SET timezone = GMT",
@@ -118,8 +118,8 @@ static void settings(void **state) {
     for (size_t i = 0; i < KL_LEN(fine); i++) {
         assert_int_equal(plan(fine[i])->kind, KL_PLAN_SET);
     }
-    FAILS("SET client_encoding = 'LATIN1'", KL_E_UNSUPPORTED, "client_encoding supports only the value utf8");
-    FAILS("SET TIME ZONE 'Europe/Vienna'", KL_E_UNSUPPORTED, "timezone supports only the value utc");
+    FAILS("SET client_encoding = 'LATIN1'", KL_E_UNSUPPORTED, "client_encoding supports only the value UTF8");
+    FAILS("SET TIME ZONE 'Europe/Vienna'", KL_E_UNSUPPORTED, "TimeZone supports only the value UTC");
     FAILS_AT("SET work_mem = '4MB'", KL_E_UNSUPPORTED, "SET work_mem is not available", 5);
     HINT("statement_timeout");
     FAILS("SET search_path TO app, public", KL_E_UNSUPPORTED, "SET search_path is not available");

@@ -8,12 +8,10 @@
 #include "sql/expr/long_names.h"
 #include "sql/expr/node.h"
 #include "sql/expr/record.h"
-#include "sql/expr/set_clauses.h"
 #include "sql/expr/slots.h"
 #include "sql/expr/uses.h"
 
 static _Thread_local unsigned depth; /* the number of nested bodies that this thread is binding */
-static _Thread_local struct kl_set_clauses clauses[KL_CALL_DEPTH_MAX];
 
 enum kl_rc kl_call__enter(struct kl_call *call, const char *sql) {
     struct kl_err *err = call->compiler.err;
@@ -29,26 +27,42 @@ enum kl_rc kl_call__enter(struct kl_call *call, const char *sql) {
         pg_query__parse_result__free_unpacked(call->tree, NULL);
         return kl_sql__unavailable(err, "inlining a statement other than SELECT");
     }
-    clauses[depth] = (struct kl_set_clauses){.items = call->header.settings, .n = call->header.n_settings};
-    kl_set_clauses_enter(&clauses[depth++]);
+    call->clauses = (struct kl_clauses){
+        call->header.settings, call->header.n_settings, .in_policy = call->compiler.in_policy, .is_inlined = true};
+    kl_clauses_enter(&call->clauses, &call->session);
+    depth++;
     kl_uses__enter_body(call->compiler.in_definition);
-
-    enum kl_rc rc = kl_set_clauses_check_text(sql, err);
-    if (rc != KL_OK) {
-        kl_call__leave(call);
-    }
-    return rc;
+    return KL_OK;
 }
 
 void kl_call__leave(struct kl_call *call) {
     kl_uses__leave_body(call->compiler.in_definition);
-    kl_set_clauses_leave();
+    kl_clauses_leave(&call->clauses, &call->session);
     depth--;
     pg_query__parse_result__free_unpacked(call->tree, NULL);
     call->tree = NULL;
 }
 
 bool kl_call__is_inlining(void) { return depth > 0; }
+
+enum kl_rc kl_call__inherit_clauses(
+    const struct kl_session *session, struct kl_arena *arena, struct kl_clauses *clauses, struct kl_err *err) {
+    /* The clauses of running functions must stay out of the plan, which other callers share. */
+    const bool in_policy = clauses->in_policy || session->in_policy;
+    for (const struct kl_clauses *c = session->clauses; c != NULL && c->is_inlined && (c->in_policy || !in_policy);
+         c = c->outer) {
+        const char **items = KL_ARENA_ARRAY(arena, const char *, c->n + clauses->n);
+        if (items == NULL) {
+            return kl_sql__no_memory(err);
+        }
+        for (size_t i = 0; i < c->n + clauses->n; i++) {
+            items[i] = i < c->n ? c->items[i] : clauses->items[i - c->n];
+        }
+        clauses->items = items;
+        clauses->n += c->n;
+    }
+    return KL_OK;
+}
 
 /* Casts *e to a declared type. A DECIMAL keeps its own scale, and a vector its own dimension. */
 static enum kl_rc convert(struct kl_binder *b, struct kl_type type, struct kl_expr **e, struct kl_err *err) {

@@ -30,6 +30,7 @@ struct kl_call {
     size_t n_columns;
     bool is_scalar;             /* true if the only column is the result itself, rather than a field of it */
     PgQuery__ParseResult *tree; /* set between kl_call__enter and kl_call__leave */
+    struct kl_clauses clauses;  /* in `session` during that time */
 };
 
 /* ---- query.c ---- */
@@ -54,6 +55,10 @@ enum kl_rc kl_sql__bind_rows_call(struct kl_binder *b, kl_sql__bind_fn *bind_exp
 enum kl_rc kl_call__enter(struct kl_call *call, const char *sql);
 /* Frees call->tree. */
 void kl_call__leave(struct kl_call *call);
+/* Prepends to *clauses those of the functions that are being inlined in `session`, which have no frame to apply them.
+ * The items are allocated in `arena`. */
+enum kl_rc kl_call__inherit_clauses(
+    const struct kl_session *session, struct kl_arena *arena, struct kl_clauses *clauses, struct kl_err *err);
 /* Returns true while this thread binds the inlined body of a function. */
 bool kl_call__is_inlining(void);
 /* Converts the arguments to their declared types. Fails if one cannot be evaluated repeatedly. */

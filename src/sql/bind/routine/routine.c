@@ -13,7 +13,6 @@
 #include "sql/expr/domain_check.h"
 #include "sql/expr/node.h"
 #include "sql/expr/record.h"
-#include "sql/expr/set_clauses.h"
 #include "sql/expr/uses.h"
 #include "sql/expr/wrapper.h"
 #include "sql/func/array.h"
@@ -70,8 +69,8 @@ enum kl_rc kl_compiler__function(
         header->search_path = kl_cron_namespace; /* lets the function write the extension's tables */
     }
     c->routine->search_path = header->search_path;
-    c->routine->settings = header->settings;
-    c->routine->n_settings = header->n_settings;
+    c->routine->clauses = (struct kl_clauses){header->settings, header->n_settings, .in_policy = c->in_policy};
+    KL_TRY(kl_call__inherit_clauses(c->ctx->session, c->arena, &c->routine->clauses, c->err));
     c->routine->is_definer = header->is_security_definer;
     c->routine->is_stable = header->volatility != 'v';
     for (size_t i = 0; i < n_callers; i++) {
@@ -83,13 +82,11 @@ enum kl_rc kl_compiler__function(
         return kl_fail(
             c->err, KL_E_TOO_LARGE, "function calls can be nested at most %d levels deep", KL_CALL_DEPTH_MAX);
     }
-    if (kl_call__is_inlining()) { /* an inlined caller has no frame that could activate its clauses later */
-        KL_TRY(kl_set_clauses_check_text(header->body, c->err));
-    }
 
     const struct kl_sql_ctx *outer = c->ctx;
     struct kl_session session = *outer->session;
     const struct kl_sql_ctx ctx = {.cat = outer->cat, .session = &session, .dialect = KL_DIALECT_POSTGRES};
+    session.clauses = NULL; /* the routine applies them when it runs */
     if (header->search_path != NULL || outer->live) {
         session.time = kl_session_time(outer->session);
         session.connection = NULL;
