@@ -241,8 +241,21 @@ static size_t key_of_output(const struct kl_select *sel, size_t output) {
     return key;
 }
 
-/* Returns true if an output is evaluated after the sort. */
+/* Returns true if an expression may call current_setting(). */
+static bool may_read_setting(const struct kl_expr *e) {
+    bool may_read = e->kind == KL_EXPR_KIND_CALL && e->func != NULL && e->func->flags & KL_FUNC_CLAIMS;
+    for (size_t i = 0; !may_read && i < e->n_args; i++) {
+        may_read = may_read_setting(e->args[i]);
+    }
+    return may_read;
+}
+
+/* Returns true if an output is evaluated after the sort. Without ORDER BY, an output must see the settings that the
+ * earlier ones have changed. */
 static bool is_late(const struct kl_select *sel, size_t output) {
+    if (sel->n_order == 0 && may_read_setting(sel->output[output])) {
+        return true;
+    }
     return kl_expr_volatile(sel->output[output]) && key_of_output(sel, output) == sel->n_order;
 }
 
@@ -287,10 +300,12 @@ static enum kl_rc find_late_inputs(struct run *r, struct kl_err *err) {
 static enum kl_rc project_early(struct run *r, struct kl_err *err) {
     const struct kl_select *sel = r->sel;
     for (size_t i = 0; i < sel->n_output; i++) {
-        if (!kl_expr_volatile(sel->output[i])) {
-            KL_TRY(kl_expr_eval(sel->output[i], r->ev, &r->out[i], err));
+        if (is_late(sel, i)) {
+            r->out[i] = kl_val_null(KL_T_NULL);
+        } else if (kl_expr_volatile(sel->output[i])) {
+            r->out[i] = r->keys[key_of_output(sel, i)];
         } else {
-            r->out[i] = is_late(sel, i) ? kl_val_null(KL_T_NULL) : r->keys[key_of_output(sel, i)];
+            KL_TRY(kl_expr_eval(sel->output[i], r->ev, &r->out[i], err));
         }
     }
     for (size_t i = 0; i < r->n_late_inputs; i++) {
