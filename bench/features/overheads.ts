@@ -118,9 +118,9 @@ async function supabase(): Promise<void> {
   const config = { ...supabaseConfig, 'supabase.user_sql': true };
   const server = await Server.start({ binary: releaseBinary, config });
   await server.root().all(`
-    CREATE SHARED TABLE messages (id BIGSERIAL PRIMARY KEY, sender TEXT DEFAULT auth.uid(), room INT, body TEXT,
+    CREATE SHARED TABLE messages (id BIGSERIAL PRIMARY KEY, sender TEXT DEFAULT current_user_id(), room INT, body TEXT,
       sent_at TIMESTAMPTZ DEFAULT now());
-    CREATE POLICY own ON messages USING (sender = auth.uid())`);
+    CREATE POLICY own ON messages USING (sender = current_user_id())`);
   const agent = new Agent({ keepAlive: true, maxSockets: 16 });
   const { token } = await server.createUser('ada');
   const common = { apikey: publishableKey, authorization: `Bearer ${token}`, 'content-type': 'application/json' };
@@ -158,8 +158,9 @@ async function realtime(): Promise<void> {
   const config = { ...supabaseConfig, 'supabase.user_sql': true, 'auth.allow_anonymous': true };
   const server = await Server.start({ binary: releaseBinary, config });
   const root = server.root();
-  await root.all(`CREATE SHARED TABLE members (login TEXT DEFAULT auth.uid(), room INT, PRIMARY KEY (login, room));
-    CREATE POLICY own ON members USING (login = auth.uid())`);
+  await root.all(`CREATE SHARED TABLE members (login TEXT DEFAULT current_user_id(), room INT,
+      PRIMARY KEY (login, room));
+    CREATE POLICY own ON members USING (login = current_user_id())`);
   for (const table of ['native', 'channels']) {
     await root.all(`CREATE SHARED TABLE ${table} (id BIGSERIAL PRIMARY KEY, room INT, body TEXT, sent_at TIMESTAMPTZ DEFAULT now());
       CREATE POLICY joined ON ${table} USING (room IN (SELECT room FROM members))`);

@@ -1,10 +1,11 @@
 /* Implements directory.h. */
 #include "auth/directory.h"
 #include "auth/internal.h"
+#include "catalog/account_table.h"
 
 #include <xxhash.h>
 
-#define COUNT_FORMAT 2 /* a directory with another format is built again */
+#define COUNT_FORMAT 3 /* a directory with another format is built again */
 #define BY_HASH 3
 #define HASH_KEY_HEAD 6
 #define ENTRY_BYTES (2 + KL_EMAIL_MAX + 1 + KL_USER_ID_MAX)
@@ -28,6 +29,7 @@ static enum kl_rc get_count(struct kl_kv *s, struct kl_batch *b, struct kl_direc
         ret->accounts = kl_read_le64(&r);
         ret->users = kl_read_le64(&r);
         ret->admins = kl_read_le64(&r);
+        ret->text_ids = kl_read_le64(&r);
         rc = r.failed || format != COUNT_FORMAT ? KL_E_CORRUPT : KL_OK;
     }
     kl_buf_deinit(&record);
@@ -35,12 +37,13 @@ static enum kl_rc get_count(struct kl_kv *s, struct kl_batch *b, struct kl_direc
 }
 
 static void put_count(struct kl_batch *b, struct kl_directory_counts count) {
-    char bytes[32];
+    char bytes[64];
     struct kl_buf record = kl_buf_on(bytes, sizeof(bytes));
     kl_buf_u8(&record, COUNT_FORMAT);
     kl_buf_le64(&record, count.accounts);
     kl_buf_le64(&record, count.users);
     kl_buf_le64(&record, count.admins);
+    kl_buf_le64(&record, count.text_ids);
     kl_batch_put(b, KL_CF_META, count_key(), kl_buf_view(&record));
 }
 
@@ -59,6 +62,8 @@ static void add_to_count(struct kl_directory_counts *count, const struct kl_user
         count->accounts += (uint64_t)sign;
         count->users += (uint64_t)(sign * (u->deleted_us == 0));
         count->admins += (uint64_t)(sign * kl_directory_is_admin(u));
+        bool has_text_id = u->deleted_us == 0 && u->role == KL_ROLE_USER && !kl_account_id_is_uuid(u->id);
+        count->text_ids += (uint64_t)(sign * has_text_id);
     }
 }
 

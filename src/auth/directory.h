@@ -1,6 +1,6 @@
 /* The user directory, with which administrators count, search and sample accounts without reading all of them.
  *
- *   key 20 | u8 1                                 -> u8 format 2 | u64 le for each field of kl_directory_counts
+ *   key 20 | u8 1                                 -> u8 format 3 | u64 le for each field of kl_directory_counts
  *   key 20 | u8 2 | folded address, 0 | user id   -> nothing
  *   key 20 | u8 3 | u32 le hash of id | user id   -> nothing; the first keys are a uniform sample of the accounts
  *
@@ -25,6 +25,7 @@ struct kl_directory_counts {
     uint64_t accounts; /* includes dropped users */
     uint64_t users;    /* accounts that are not dropped */
     uint64_t admins;   /* accounts that satisfy kl_directory_is_admin */
+    uint64_t text_ids; /* accounts of the role user that are not dropped, and whose ids are not lowercase UUIDs */
 };
 /* Returns the numbers of accounts. Scans the accounts if the directory is incomplete. */
 enum kl_rc kl_directory_count(struct kl_kv *s, struct kl_directory_counts *ret, struct kl_err *err);

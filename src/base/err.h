@@ -40,6 +40,7 @@ enum kl_err_mark {
     KL_MARK_PASSWORD_LENGTH, /* a new password is too short or too long */
     KL_MARK_PASSWORD_COMMON, /* a new password is in the list of common passwords */
     KL_MARK_NO_BUCKET,       /* the bucket of an object does not exist */
+    KL_MARK_NO_UUID,         /* auth.uid() was called for an account whose id is not a UUID */
 };
 
 /* The optional fields of an error. They have the meanings and the tags of PostgreSQL's ErrorResponse. */

@@ -6,6 +6,7 @@
  *   metadata writer   with the other writers paused, checks the remaining rows and publishes the new version
  *
  * This way no row escapes the check, and the writers are normally paused only while a few rows are checked. */
+#include "auth/directory.h"
 #include "catalog/stored_sql.h"
 #include "ddl/ddl_groups.h"
 #include "ddl/ddl_internal.h"
@@ -660,6 +661,19 @@ static void report_unchanged(struct kl__ddl *d, const struct kl_table *t, const 
     kl_buf_deinit(&description);
 }
 
+/* Adds a notice if a new or changed policy calls auth.uid(), and that call fails for existing users. */
+static enum kl_rc warn_of_text_ids(struct kl__ddl *d, struct kl_err *err) {
+    struct kl_directory_counts counts = {0};
+    if (d->stmt->bound.plan->uses & KL_USES_UUID) {
+        KL_TRY(kl_directory_count(d->run->engine->options.store, &counts, err));
+    }
+    if (counts.text_ids > 0) {
+        kl__ddl_add_notice(d, "some users have ids that are not lowercase UUIDs, and auth.uid() raises an error for "
+                              "them; use current_user_id() and TEXT columns to support them");
+    }
+    return KL_OK;
+}
+
 /* Applies the operation to the draft catalog, updates dependent key entries, and writes the
  * message and audit entry. Returns KL_E_UNCHANGED if the operation has no effect. */
 static enum kl_rc change_table(
@@ -690,7 +704,7 @@ static enum kl_rc change_table(
     kl_buf_putc(&description, 0);
     enum kl_rc rc = kl__ddl_audit(d, description.failed ? "" : description.data);
     kl_buf_deinit(&description);
-    return rc;
+    return rc == KL_OK && a->op == KL_ALTER_POLICY ? warn_of_text_ids(d, err) : rc;
 }
 
 enum kl_rc kl__ddl_alter_table(struct kl__ddl *d, struct kl_err *err) {

@@ -11,6 +11,7 @@
 #include "live/refresh.h"
 
 #include "base/self_check.h"
+#include "catalog/account_table.h"
 
 #define STATE_PER_RESULT_BYTE 4   /* the maintained state may have this many times live.max_result_bytes */
 #define COST_MAX 5000000          /* cost budget (enum kl_cost) of an update; DuckDB is faster for larger queries */
@@ -134,6 +135,11 @@ static enum kl_rc admit_viewer(struct run *r, struct kl_live__viewer *v, struct 
     v->admission = NULL;
     r->has_new_admissions = true;
     if (spent_ns > ADMISSION_CPU_NS) {
+        return KL_OK;
+    }
+
+    /* The runner also evaluates the policies that the test skips, so its error would end the sharing for everyone. */
+    if (r->refresh->query->plan->query->uses & KL_USES_UUID && !kl_account_id_is_uuid(user)) {
         return KL_OK;
     }
 

@@ -111,9 +111,6 @@ struct kl_val {
 #define KL_VAL_IGNORE_ZONE 8
 /* Marks a literal of a stored definition, such as a view: without an offset it is in UTC for every session. */
 #define KL_VAL_UTC 16
-/* Mark the result of auth.uid() for a caller without a UUID: its cast to UUID yields NULL, or fails. */
-#define KL_VAL_NULL_UUID 32
-#define KL_VAL_NOT_UUID 64
 
 /* A session's TimeZone, IntervalStyle and bytea_output, which affect casts and output. Valid only in this process. */
 struct kl_time_settings {

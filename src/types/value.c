@@ -190,13 +190,9 @@ enum kl_rc kl_val_cast(const struct kl_val *v, struct kl_type to, enum kl_cast m
 enum kl_rc kl_val_cast_in(struct kl_time_settings time, const struct kl_val *v, struct kl_type to, enum kl_cast mode,
     struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     const struct kl_types__cast c = {v, to, mode, arena, err, v->flags & KL_VAL_UTC ? KL_TIME_DEFAULTS : time};
-    if (v->null || (to.id == KL_T_UUID && v->flags & KL_VAL_NULL_UUID)) {
+    if (v->null) {
         *ret = kl_val_null(to.id);
         return KL_OK;
-    }
-    if (to.id == KL_T_UUID && v->flags & KL_VAL_NOT_UUID) {
-        return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,
-            "the id of account \"%.*s\" is not a lowercase UUID", KL_FMT(kl_val_slice(v)));
     }
     if (v->flags & KL_VAL_UNKNOWN) {
         bool quote = (v->flags & KL_VAL_JSON_STRING) && to.id == KL_T_JSON && mode == KL_CAST_ASSIGN;

@@ -17,7 +17,8 @@ static void start(const struct kl_session *session) {
     define("CREATE STREAM TABLE a.s (k TEXT, v BYTES) RETENTION 5", session);
     define("CREATE SHARED TABLE a.h (a INT, b TEXT, n DECIMAL(10,2), PRIMARY KEY (a, b))", session);
     define("CREATE SHARED TABLE a.p (id INT PRIMARY KEY, a INT, b TEXT)", session);
-    define("CREATE POLICY p ON a.p USING (a IN (SELECT a FROM a.h WHERE b = auth.uid())) WITH CHECK (b = auth.uid())",
+    define("CREATE POLICY p ON a.p USING (a IN (SELECT a FROM a.h WHERE b = current_user_id())) WITH CHECK (b = "
+           "current_user_id())",
         session);
 }
 

@@ -68,9 +68,9 @@ enum kl_rc kl_sql__check_filter(
     const struct kl_table *t, struct kl_slice expr, struct kl_arena *arena, struct kl_err *err);
 
 /* Checks that the conditions of a policy are valid for the table, and that the caller may read the tables that they
- * refer to. */
-enum kl_rc kl_sql_check_policy(
-    const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p, struct kl_err *err);
+ * refer to. Sets *ret_uses to their enum kl_plan_uses. */
+enum kl_rc kl_sql_check_policy(const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p,
+    uint16_t *ret_uses, struct kl_err *err);
 /* Fails with KL_E_PERMISSION_DENIED if the caller is subject to policies and some policy reads table t. Such a caller
  * may change t only through policies on t itself, because it could otherwise grant itself any membership. Call this for
  * callers whose role allows them to write or alter t. */

@@ -1,7 +1,6 @@
 /* Binds array constructors, casts, subscripts, ANY and ALL. See bind_array.h. */
 #include "sql/bind/bind_array.h"
 #include "sql/bind/bind_catalog.h"
-#include "sql/expr/caller.h"
 #include "sql/expr/key.h"
 #include "sql/expr/long_names.h"
 #include "sql/func/func.h"
@@ -171,12 +170,6 @@ enum kl_rc kl_sql__bind_quantified(struct kl_binder *b, kl_sql__bind_fn *bind, c
     if (compares) {
         KL_TRY(kl_expr_truncate_names(&b->eb, &value, &array, 1, err));
     }
-
-    struct kl_expr *pair[] = {value, array};
-    bool is_equality = opcode == KL_OP_EQ || opcode == KL_OP_NE;
-    KL_TRY(kl_expr_match_user_ids(&b->eb, is_equality ? KL_UUID_EQUALITY : KL_UUID_VALUE, pair, 2, err));
-    value = pair[0];
-    array = pair[1];
 
     element = kl_array_element(array->type);
     if (kl_expr__is_unknown(value)) {

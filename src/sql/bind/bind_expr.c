@@ -10,7 +10,6 @@
 #include "sql/bind/routine/call.h"
 #include "sql/bind/scope.h"
 #include "sql/bind/table_expressions.h"
-#include "sql/expr/caller.h"
 #include "sql/expr/condition_order.h"
 #include "sql/expr/long_names.h"
 #include "sql/expr/uses.h"
@@ -478,24 +477,6 @@ static enum kl_rc bind_pair(struct kl_binder *b, const PgQuery__AExpr *e, struct
     return kl_sql__bind_expr(b, e->rexpr, &pair[1], err);
 }
 
-/* Binds IS [NOT] DISTINCT FROM. If it compares auth.uid() with the literal NULL, it must agree with IS NULL. */
-static enum kl_rc bind_distinct(
-    struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **ret, struct kl_err *err) {
-    bool negate = e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NOT_DISTINCT;
-    int at = kl_sql__at(b, e->location);
-    struct kl_expr *pair[2];
-    KL_TRY(bind_pair(b, e, pair, err));
-
-    if (kl_pg__is_null(e->lexpr) || kl_pg__is_null(e->rexpr)) {
-        struct kl_expr *other = kl_pg__is_null(e->rexpr) ? pair[0] : pair[1], *tested = other;
-        KL_TRY(kl_expr_null_test_operand(&b->eb, &tested, err));
-        if (tested != other) {
-            return kl_expr_is(&b->eb, negate ? KL_EXPR_IS_NULL : KL_EXPR_IS_NOT_NULL, tested, at, ret, err);
-        }
-    }
-    return kl_expr_distinct(&b->eb, negate, pair[0], pair[1], at, ret, err);
-}
-
 /* Binds an A_Expr node, which represents an operator, ANY, ALL, IN, LIKE, BETWEEN, NULLIF or IS DISTINCT FROM. */
 static enum kl_rc bind_a_expr(struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *pair[2];
@@ -509,7 +490,9 @@ static enum kl_rc bind_a_expr(struct kl_binder *b, const PgQuery__AExpr *e, stru
         return bind_any(b, e, true, ret, err);
     case PG_QUERY__A__EXPR__KIND__AEXPR_DISTINCT:
     case PG_QUERY__A__EXPR__KIND__AEXPR_NOT_DISTINCT:
-        return bind_distinct(b, e, ret, err);
+        KL_TRY(bind_pair(b, e, pair, err));
+        return kl_expr_distinct(
+            &b->eb, e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NOT_DISTINCT, pair[0], pair[1], at, ret, err);
     case PG_QUERY__A__EXPR__KIND__AEXPR_NULLIF:
         KL_TRY(bind_pair(b, e, pair, err));
         return kl_expr_call(&b->eb, KL_S("nullif"), pair, 2, at, ret, err);
@@ -560,7 +543,6 @@ static enum kl_rc bind_null_test(
         *ret = arg;
         return kl_expr_test_fields(&b->eb, !not_null, ret, err);
     }
-    KL_TRY(kl_expr_null_test_operand(&b->eb, &arg, err));
     return kl_expr_is(
         &b->eb, not_null ? KL_EXPR_IS_NOT_NULL : KL_EXPR_IS_NULL, arg, kl_sql__at(b, t->location), ret, err);
 }
@@ -770,9 +752,7 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
     case PG_QUERY__NODE__NODE_CASE_EXPR:
         return bind_case(b, n->case_expr, ret, err);
     case PG_QUERY__NODE__NODE_FUNC_CALL:
-        KL_TRY(kl_sql__bind_call(b, n->func_call, ret, err));
-        kl_uses__add_user_id(*ret, n->func_call->location);
-        return KL_OK;
+        return kl_sql__bind_call(b, n->func_call, ret, err);
     case PG_QUERY__NODE__NODE_SQLVALUE_FUNCTION:
         return kl_sql__bind_value_function(b, n->sqlvalue_function, ret, err);
     case PG_QUERY__NODE__NODE_COLLATE_CLAUSE:

@@ -57,6 +57,7 @@ uint16_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
                           kl_slice_eq_str(name, KL_ROUTINE_SET_CONFIG);
         uses |= needs_host ? KL_USES_SEQUENCE | KL_USES_STATEMENTS : 0;
         uses |= kl_slice_eq_str(name, "file_url") ? KL_USES_FILE_URL : 0;
+        uses |= kl_slice_eq_str(name, "auth.uid") ? KL_USES_UUID : 0;
         if (f->flags & KL_FUNC_VOLATILE) {
             uses |= KL_USES_RANDOM;
         } else if (f->flags & KL_FUNC_STABLE) {

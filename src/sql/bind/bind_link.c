@@ -277,9 +277,9 @@ static enum kl_rc bind_link(
     }
     KL_TRY(bind_parts(b->scope, from, &l));
     if (l.kind == KL_QUERY_VALUE && l.query->n_relations + l.query->where.n == 0 && kl_query__is_plain(l.query)) {
-        /* (SELECT auth.uid()) must be comparable with a UUID, like the call itself. */
+        /* (SELECT auth.uid()) is a common idiom. As a plain call, it does not make a live query re-run. */
         *ret = (struct kl_expr *)l.query->select.output[0];
-        if ((*ret)->kind == KL_EXPR_KIND_CALL && (*ret)->func->flags & KL_FUNC_USER_ID) {
+        if ((*ret)->kind == KL_EXPR_KIND_CALL && (*ret)->func->flags & KL_FUNC_CALLER) {
             return KL_OK;
         }
     }

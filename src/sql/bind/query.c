@@ -2,7 +2,6 @@
  * or subqueries. See query.h. */
 #include "sql/bind/query.h"
 #include "sql/exec/stages.h"
-#include "sql/expr/caller.h"
 #include "sql/expr/wrapper.h"
 
 #define WORK_MAX 5000000
@@ -86,11 +85,7 @@ enum kl_rc kl_planner__variable(struct kl_planner *p, const struct kl_relation *
     if (column > INT16_MAX) {
         return kl_planner__too_many(p, "a query", INT16_MAX, "columns");
     }
-    KL_TRY(kl_expr_slot(&eb, kl_variable(r->number, column), type, nullable, ret, p->err));
-    const struct kl_select *source = r->query != NULL ? &r->query->select : NULL;
-    (*ret)->is_user_id = type.id == KL_T_TEXT && source != NULL && column < source->n_output &&
-                         kl_expr_is_user_id(source->output[column]);
-    return KL_OK;
+    return kl_expr_slot(&eb, kl_variable(r->number, column), type, nullable, ret, p->err);
 }
 
 enum kl_rc kl_query__add(struct kl_planner *p, struct kl_query_block *q, const struct kl_relation *r, bool left) {

@@ -15,10 +15,4 @@ enum kl_rc kl_sql__check_new_function(struct kl_parser *p, const struct kl_funct
 /* Fails with KL_E_UNSUPPORTED if the function of the trigger in p->plan uses a feature that the trigger cannot run. */
 enum kl_rc kl_sql__check_new_trigger(struct kl_parser *p);
 
-enum kl_caller_type { KL_CALLER_UNKNOWN, KL_CALLER_TEXT, KL_CALLER_UUID };
-/* Returns the type of auth.uid() in the body of a function of the namespace `ns`. `rest` is the part of the body that
- * follows the call. The type is unknown if the call cannot be bound in advance, and another call is a UUID. */
-enum kl_caller_type kl_sql_caller_type(
-    const struct kl_cat *cat, const char *ns, const struct kl_function *f, struct kl_slice rest);
-
 #endif

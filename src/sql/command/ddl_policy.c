@@ -221,7 +221,9 @@ static enum kl_rc take_clauses(struct kl_parser *p, struct kl_policy base) {
     }
     p->plan->alter->policy = policy;
     KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.expressions = {policy->using, policy->check}}));
-    KL_TRY(kl_sql_check_policy(p->ctx, p->plan->table, policy, p->err));
+    uint16_t uses;
+    KL_TRY(kl_sql_check_policy(p->ctx, p->plan->table, policy, &uses, p->err));
+    p->plan->uses |= policy->roles & KL_POLICY_TO_USER ? uses & KL_USES_UUID : 0;
     return warn_of_negation(p, p->plan->table, policy);
 }
 

@@ -358,7 +358,7 @@ static enum kl_rc bind_definition(
         struct kl_policy policy = d->name != NULL ? *kl_table_policy(t, d->name) : (struct kl_policy){0};
         policy.using = d->part == KL_PART_USING ? text : "";
         policy.check = d->part == KL_PART_CHECK ? text : "";
-        return kl_sql_check_policy(ctx, t, &policy, err);
+        return kl_sql_check_policy(ctx, t, &policy, &(uint16_t){0}, err);
     }
     case KL_DEFINITION_TRIGGER: {
         const struct kl_trigger unnamed = {.type = KL_TRIGGER_ROW | KL_TRIGGER_UPDATE, .when = text};

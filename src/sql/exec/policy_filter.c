@@ -1,7 +1,13 @@
 /* Tests rows against policy filters. See subquery.h. */
 #include "sql/exec/subquery.h"
+#include "sql/expr/caller.h"
 
 enum kl_rc kl_policy_filter_mask_error(enum kl_rc rc, const struct kl_table *t, struct kl_err *err) {
+    /* This error concerns only the caller. It is created again, because a function may have added details. */
+    if (rc == KL_E_TYPE && err != NULL && err->mark == KL_MARK_NO_UUID) {
+        return kl_caller_fail_no_uuid(err);
+    }
+
     /* A function of an enclosing policy must not be able to catch the lack of a feature. */
     bool is_unsupported =
         rc == KL_E_UNSUPPORTED || (rc != KL_OK && err != NULL && err->state == KL_STATE_FEATURE_NOT_SUPPORTED);

@@ -89,8 +89,8 @@ enum kl_rc kl_subquery_eval(const struct kl_expr *e, struct kl_eval *ev, struct 
 
 /* ---- policy filters (policy_filter.c) ---- */
 /* Replaces the message of an evaluation error with a generic one, because it may quote a value that the user must not
- * see. Returns the error code to report. Apply this to the result of every evaluation of a policy, or of part of one,
- * on rows of t. */
+ * see. The error of auth.uid() is kept. Returns the error code to report. Apply this to the result of every evaluation
+ * of a policy, or of part of one, on rows of t. */
 enum kl_rc kl_policy_filter_mask_error(enum kl_rc rc, const struct kl_table *t, struct kl_err *err);
 /* Sets *ret to whether the row in ev->row passes policy filter g and all filters chained to it. The columns in g->cols
  * must be filled. Every row passes if g is NULL. Error messages never contain the row's values. */

@@ -7,7 +7,6 @@
  *
  * The scale of a decimal expression's type bounds the significant fractional digits of its values, unless the precision
  * is 0. Such a type is unconstrained. */
-#include "sql/expr/caller.h"
 #include "sql/expr/catalog.h"
 #include "sql/expr/charged.h"
 #include "sql/expr/expr_in.h"
@@ -430,7 +429,6 @@ static enum kl_rc cast_explicitly(struct kl_expr_builder *b, struct kl_expr *arg
 
 enum kl_rc kl_expr_convert(struct kl_expr_builder *b, struct kl_expr **e, struct kl_type to, enum kl_cast context,
     int position, struct kl_err *err) {
-    KL_TRY(kl_expr_assign_user_id(b, to, e, err));
     struct kl_type from = (*e)->type;
     if (to.id == KL_T_NULL) {
         return KL_OK;
@@ -528,7 +526,6 @@ enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size
     int position, struct kl_type *ret, struct kl_err *err) {
     struct kl_type common = KL_TYPE(NULL);
     bool has_array = false, has_untyped = false;
-    KL_TRY(kl_expr_match_user_ids(b, KL_UUID_VALUE, list, n, err));
     for (size_t i = 0; i < n; i++) {
         has_array |= list[i]->type.id == KL_T_ARRAY;
     }

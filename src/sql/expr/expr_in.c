@@ -146,8 +146,7 @@ static enum kl_rc use_set(struct kl_expr_builder *b, struct kl_expr *e, struct k
     return KL_OK;
 }
 
-/* Builds IN as separate comparisons, for an operand whose type depends on the element that it is compared with, such as
- * auth.uid(). */
+/* Builds IN as separate comparisons, for an operand that must be cast for some of the elements. */
 static enum kl_rc compare_each(struct kl_expr_builder *b, bool negate, struct kl_expr *arg, struct kl_expr *const *list,
     size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **each = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);

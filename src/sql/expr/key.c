@@ -1,6 +1,5 @@
 /* Builds the comparison keys of expressions. See key.h. */
 #include "sql/expr/key.h"
-#include "sql/expr/caller.h"
 #include "sql/expr/record.h"
 #include "sql/expr/wrapper.h"
 
@@ -111,11 +110,6 @@ enum kl_rc kl_expr_operand_keys(
     enum kl_key_use use = op == KL_OP_EQ || op == KL_OP_NE ? KL_KEY_EQUALITY : KL_KEY_ORDER;
     for (size_t i = 0; use == KL_KEY_ORDER && i < n; i++) {
         KL_TRY(kl_expr_check_order(operands[i]->type, err));
-    }
-
-    /* A longer list can mix strings and UUIDs, so its builder resolves each pair. */
-    if (n == 2) {
-        KL_TRY(kl_expr_match_user_ids(b, use == KL_KEY_EQUALITY ? KL_UUID_EQUALITY : KL_UUID_VALUE, operands, n, err));
     }
 
     bool uses_keys;

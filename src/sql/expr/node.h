@@ -109,7 +109,6 @@ struct kl_expr {
     int position; /* for an untyped literal: its position in the statement, or 0 if unknown */
     uint8_t op;
     bool negate, fold, has_operand, has_else;
-    bool is_user_id;              /* the node reads a subquery's output that is auth.uid(); see caller.h */
     bool in_policy;               /* whether the node is part of a policy's condition; copied from the builder */
     struct kl_time_settings time; /* copied from the builder */
     struct kl_expr_set *set;      /* sorted values of an IN list of constants (expr_in.c) */
@@ -313,11 +312,10 @@ enum kl_func_flag {
     KL_FUNC_SEARCH = 1 << 12,        /* takes a document and a query, which are bound like the operands of @@ */
     KL_FUNC_SILENT = 1 << 13,        /* returns NULL if a JSON path has the wrong kind of result */
     KL_FUNC_BUILDS_JSON = 1 << 14,   /* its result must be normalized if it is jsonb */
-    KL_FUNC_USER_ID = 1 << 15,       /* returns the user's id as text, which can be compared with a UUID */
+    KL_FUNC_CALLER = 1 << 15,        /* returns the account id of the session's user, as text or as a UUID */
     KL_FUNC_COALESCE = 1 << 16,      /* returns the first argument that is not NULL, and skips the others */
     KL_FUNC_LEAST = 1 << 17,         /* distinguishes LEAST from GREATEST */
     KL_FUNC_PADS = 1 << 18,          /* reads the trailing spaces of a CHAR(n) in its first argument */
-    KL_FUNC_CALLER = 1 << 19,        /* returns the account id of the session's user */
 };
 /* Implements a function. No argument is NULL unless the function has KL_FUNC_CALLED_ON_NULL. On entry, *ret is a NULL
  * of the result type. */

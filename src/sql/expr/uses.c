@@ -60,7 +60,6 @@ bool kl_uses__stop(void) {
 
 void kl_uses_deinit(struct kl_uses *uses) {
     free(uses->items);
-    free(uses->user_ids);
     kl_arena_deinit(&uses->strings);
     *uses = (struct kl_uses){0};
 }
@@ -136,31 +135,6 @@ void kl_uses__add_view_depth(unsigned depth) {
     if (current != NULL) {
         current->view_depth = KL_MAX(current->view_depth, depth);
     }
-}
-
-/* ---- auth.uid() ---- */
-
-static bool records_user_ids(void) { return current != NULL && current->n_pauses <= current->user_id_pauses; }
-
-void kl_uses__add_user_id(const struct kl_expr *e, int location) {
-    if (records_user_ids() && e->kind == KL_EXPR_KIND_CALL && e->func->flags & KL_FUNC_USER_ID) {
-        KL_GROW(current->user_ids, current->cap_user_ids, current->n_user_ids + 1);
-        current->user_ids[current->n_user_ids++] = (struct kl_user_id_use){
-            .location = current->n_bodies > 0 ? -1 : location, .bound_location = location, .call = e};
-    }
-}
-
-void kl_uses__mark_uuid(const struct kl_expr *e) {
-    if (!records_user_ids() || current->n_user_ids == 0) {
-        return;
-    }
-
-    /* The output of a subquery does not identify its call, so the latest one is assumed. */
-    size_t i = current->n_user_ids;
-    while (i > 0 && current->user_ids[i - 1].call != e) {
-        i--;
-    }
-    current->user_ids[(i > 0 ? i : current->n_user_ids) - 1].is_uuid = true;
 }
 
 /* ---- string literals ---- */

@@ -44,22 +44,11 @@ struct kl_use {
     size_t order;
 };
 
-/* A call of auth.uid(), whose type depends on its context (caller.h). */
-struct kl_user_id_use {
-    int location;
-    int bound_location; /* position in the text that was bound, even if that is a function body */
-    bool is_uuid;
-    const struct kl_expr *call; /* private */
-};
-
 struct kl_uses {
     struct kl_use *items; /* sorted by location */
     size_t n, cap;
-    struct kl_user_id_use *user_ids;
-    size_t n_user_ids, cap_user_ids;
-    unsigned user_id_pauses; /* number of pauses during which user_ids is still recorded */
-    unsigned view_depth;     /* the deepest nesting of views below the definition */
-    bool with_bodies;        /* functions are inlined, so that the uses of their bodies are recorded too */
+    unsigned view_depth; /* the deepest nesting of views below the definition */
+    bool with_bodies;    /* functions are inlined, so that the uses of their bodies are recorded too */
     /* The remaining fields are private. */
     const struct kl_cat *cat;
     const char *ns;
@@ -102,9 +91,5 @@ void kl_uses__mark_label(const struct kl_expr *e, const struct kl_user_type *typ
 void kl_uses__mark_timestamp(const struct kl_expr *e, struct kl_type type);
 /* Marks `e` as the name of a sequence, if it is a recorded string literal and the sequence exists. */
 void kl_uses__mark_sequence(const struct kl_expr *e);
-/* Records `e` if it is a call of auth.uid(). */
-void kl_uses__add_user_id(const struct kl_expr *e, int location);
-/* Records that `e`, a call of auth.uid() or the output of a subquery that yields one, is converted to a UUID. */
-void kl_uses__mark_uuid(const struct kl_expr *e);
 
 #endif

@@ -1,6 +1,5 @@
 /* Array constructors, ANY and ALL, and the typing of array operands. See array.h. */
 #include "sql/func/array.h"
-#include "sql/expr/caller.h"
 #include "sql/func/func.h"
 #include "sql/func/signature.h"
 #include "types/composite.h"
@@ -35,7 +34,6 @@ enum kl_rc kl_expr_unify_arrays(struct kl_expr_builder *b, const uint8_t *params
     int position, struct kl_err *err) {
     struct kl_type common = KL_TYPE(NULL);
     bool has_untyped = false;
-    KL_TRY(kl_expr_match_user_ids(b, KL_UUID_VALUE, args, n, err));
     for (size_t i = 0; i < n; i++) {
         enum kl_sig param = kl_sig_param(params, i);
         if (param == KL_SIG_ANY_ARRAY && !is_untyped_array(args[i])) {
@@ -102,7 +100,6 @@ enum kl_rc kl_expr_array(struct kl_expr_builder *b, struct kl_expr **items, size
     static const struct kl_func constructor = {.name = "array", .flags = KL_FUNC_CALLED_ON_NULL};
     bool is_nested = kl_expr__first_type(items, n).id == KL_T_ARRAY;
     struct kl_type type = KL_TYPE(NULL);
-    KL_TRY(kl_expr_match_user_ids(b, KL_UUID_VALUE, items, n, err));
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_expr__check_enums(type, items[i]->type, "ARRAY", err));
         if (!kl_type_common(type, items[i]->type, &type)) {

@@ -3,7 +3,6 @@
  *
  * A function is strict unless it has KL_FUNC_CALLED_ON_NULL: all arguments are evaluated, and the result is NULL if any
  * argument is NULL. */
-#include "sql/expr/caller.h"
 #include "sql/expr/catalog.h"
 #include "sql/expr/charged.h"
 #include "sql/expr/key.h"
@@ -101,7 +100,7 @@ static bool matches(const struct kl_func *f, struct kl_expr *const *args, size_t
         enum kl_sig param = kl_sig_param(f->params, i);
         bool fits =
             param == KL_SIG_ANY_ARRAY ? kl_expr_may_be_array(args[i]) : kl_sig_accepts(param, args[i]->type, &ignored);
-        if (!fits && !(param == KL_SIG_UUID && args[i]->type.id == KL_T_TEXT && kl_expr_is_user_id(args[i]))) {
+        if (!fits) {
             return false;
         }
     }
@@ -166,9 +165,6 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
             KL_TRY(kl_expr_oid_as_name(b, &args[i], err));
             KL_TRY(kl_expr_pad(b, &args[i], err));
         }
-    }
-    if (has_arrays && f->result == KL_SIG_BOOLEAN) { /* @>, <@ and && only test elements for equality */
-        KL_TRY(kl_expr_match_user_ids(b, KL_UUID_EQUALITY, args, n, err));
     }
     if (has_arrays) {
         KL_TRY(kl_expr_unify_arrays(b, f->params, args, n, position, err));
@@ -253,18 +249,6 @@ static enum kl_rc special_node(struct kl_expr_builder *b, const struct kl_func *
     return KL_OK;
 }
 
-/* If *e is a call of auth.uid(), makes it yield NULL whenever `auth.uid() IS NULL` is true. */
-static enum kl_rc skip_null_user_id(struct kl_expr_builder *b, int position, struct kl_expr **e, struct kl_err *err) {
-    struct kl_expr *tested = *e;
-    KL_TRY(kl_expr_null_test_operand(b, &tested, err));
-    if (tested == *e) {
-        return KL_OK;
-    }
-    struct kl_expr_when has_id = {.result = *e};
-    KL_TRY(kl_expr_is(b, KL_EXPR_IS_NOT_NULL, tested, position, &has_id.cond, err));
-    return kl_expr_case(b, NULL, &has_id, 1, NULL, position, e, err);
-}
-
 /* Builds COALESCE, GREATEST or LEAST, casting the arguments to a common type. The result is nullable only if every
  * argument is. */
 static enum kl_rc build_unified(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *inputs,
@@ -284,9 +268,6 @@ static enum kl_rc build_unified(struct kl_expr_builder *b, const struct kl_func 
     KL_TRY(kl_expr__unify(b, args, n, construct, position, &type, err));
     if (!(f->flags & KL_FUNC_COALESCE)) {
         KL_TRY(kl_expr_check_order(type, err));
-    }
-    for (size_t i = 0; f->flags & KL_FUNC_COALESCE && i + 1 < n; i++) {
-        KL_TRY(skip_null_user_id(b, position, &args[i], err));
     }
     KL_TRY(special_node(b, f, type, args, n, &e, err));
     for (size_t i = 0; i < n; i++) {
@@ -309,7 +290,6 @@ static enum kl_rc build_nullif(struct kl_expr_builder *b, const struct kl_func *
     size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *args[2] = {inputs[0], inputs[1]}, *e;
     kl_expr_cmp_fn *cmp;
-    KL_TRY(kl_expr_match_user_ids(b, KL_UUID_VALUE, args, 2, err));
     if (args[1]->type.id == KL_T_DATETIME && kl_expr__mixes_zones(b, args[0]->type, args[1]->type)) {
         struct kl_expr_when differs = {.result = args[0]}; /* the result is not converted */
         KL_TRY(kl_expr_distinct(b, false, args[0], args[1], position, &differs.cond, err));

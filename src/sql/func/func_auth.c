@@ -11,10 +11,7 @@ static const struct kl_session *caller(const struct kl_eval *ev) {
     return ev->session != NULL && ev->session->role != KL_ROLE_ANONYMOUS ? ev->session : NULL;
 }
 
-enum kl_rc kl_func__auth_uid(KL_FUNC_ARGS) {
-    *ret = kl_caller_uid(ev->session);
-    return KL_OK;
-}
+enum kl_rc kl_func__auth_uid(KL_FUNC_ARGS) { return kl_caller_uuid(ev, ret, err); }
 
 enum kl_rc kl_func__auth_actor(KL_FUNC_ARGS) {
     if (caller(ev) != NULL && kl_session_delegate(ev->session).len > 0) {

@@ -341,6 +341,7 @@ enum kl_plan_uses {
     KL_USES_ROUTINE = 128, /* a user-defined function, which DuckDB cannot call; set with KL_USES_RANDOM */
     KL_USES_NOTIFY = 256,  /* calls pg_notify(); set with KL_USES_SEQUENCE, because it must not restart either */
     KL_USES_CATALOG = 512, /* relations or functions of PostgreSQL's catalog; set with KL_USES_SESSION */
+    KL_USES_UUID = 1024,   /* may call auth.uid(), which fails for some accounts; set with KL_USES_SESSION */
     /* calls a function that runs SQL statements; set with KL_USES_SEQUENCE, because it must not restart either */
     KL_USES_STATEMENTS = 2048,
     KL_USES_INLINED_VOLATILE = 4096, /* contains the query of a VOLATILE function */

@@ -2,7 +2,6 @@
  * expression for each cell. Casts to the column's type, defaults and NOT NULL checks are applied when the row is built
  * (write_row.c), because a cell's type may be unknown until its value is available. Any other source is bound as a
  * query whose columns correspond to the targets (bind_source.c). */
-#include "sql/expr/caller.h"
 #include "sql/plan/insert_owners.h"
 #include "sql/statement/write.h"
 
@@ -110,7 +109,6 @@ static enum kl_rc bind_cells(
                 KL_TRY(kl_sql__bind_expr(b, row->items[i], &e, err));
             }
             kl_expr_expect(&b->eb, e, b->plan->table->cols[ins->targets[i]].type);
-            KL_TRY(kl_expr_assign_user_id(&b->eb, b->plan->table->cols[ins->targets[i]].type, &e, err));
             ins->cells[r * ins->n_targets + i] = e;
         }
     }

@@ -1,5 +1,4 @@
 /* Binds the SET lists of UPDATE, ON CONFLICT DO UPDATE and MERGE. */
-#include "sql/expr/caller.h"
 #include "sql/expr/seq.h"
 #include "sql/statement/write.h"
 #include "types/conform.h"
@@ -161,7 +160,6 @@ enum kl_rc kl_sql__bind_set_exprs(
         struct kl_expr *e;
         KL_TRY(kl_sql__bind_expr(b, set->values[i], &e, err));
         kl_expr_expect(&b->eb, e, b->plan->table->cols[set->cols[i]].type);
-        KL_TRY(kl_expr_assign_user_id(&b->eb, b->plan->table->cols[set->cols[i]].type, &e, err));
         KL_TRY(kl_expr_committed_seq(&b->eb, &e, err));
         exprs[i] = e;
     }

@@ -233,9 +233,6 @@ void kl__pg_write_sql(const struct kl__pg_catalog *c, struct kl_definition d, st
 /* Writes a text of a function or domain in the same way, but does not qualify relations. */
 void kl__pg_write_body(const struct kl__pg_catalog *c, const struct kl__pg_object *function, struct kl_slice text,
     bool is_definer, struct kl_buf *out);
-/* Does the same for the default of a function's argument of the given type. */
-void kl__pg_write_argument_default(const struct kl__pg_catalog *c, const struct kl__pg_object *function,
-    struct kl_slice text, const char *type, struct kl_buf *out);
 /* Returns true if a view may group by the primary key of `t`, or of any table if that is NULL. */
 bool kl__pg_groups_by_key(const struct kl_table *view, const struct kl_uses *uses, const struct kl_table *t);
 /* Writes the query of a view for pg_dump. */

@@ -9,7 +9,6 @@
 #include "base/snowflake.h"
 #include "catalog/sequence.h"
 #include "sql/bind/builtin_names.h"
-#include "sql/command/check_routine.h"
 #include "sql/lex/lex.h"
 #include "sql/plan/fingerprint.h"
 #include "system/pg_catalog/internal.h"
@@ -23,8 +22,12 @@
 #define CLAIMS                                                                                                         \
     "COALESCE(CASE WHEN SESSION_USER = 'authenticator' THEN "                                                          \
     "NULLIF(current_setting('request.jwt.claims', true), '') END, '{}')::jsonb"
-#define USER_ID "COALESCE(" CLAIMS " ->> 'sub', NULLIF(NULLIF(" CALLER ", 'anon'), 'authenticated'))"
-#define USER_UUID "CAST(substring(" USER_ID " FROM '^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$') AS uuid)"
+/* Only visitors and backends have no id, because policies may treat NULL as a backend. */
+#define ROLE_ID "NULLIF(NULLIF(NULLIF(" CALLER ", 'anon'), 'authenticated'), 'service_role')"
+#define USER_ID "COALESCE(" CLAIMS " ->> 'sub', CASE current_setting('is_superuser') WHEN 'off' THEN " ROLE_ID " END)"
+/* The prefix makes the cast fail for other spellings of a UUID, too. */
+#define OTHER_IDS "'^(?![0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$)'"
+#define USER_UUID "CAST(regexp_replace(" USER_ID ", " OTHER_IDS ", 'not a lowercase UUID: ') AS uuid)"
 #define CLOCK_MS "(extract(epoch FROM clock_timestamp()) * 1000)::bigint"
 _Static_assert(KL_SNOWFLAKE_EPOCH_MS == 1704067200000, "the replacement of snowflake_id() contains the epoch");
 
@@ -32,7 +35,7 @@ _Static_assert(KL_SNOWFLAKE_EPOCH_MS == 1704067200000, "the replacement of snowf
 static const struct {
     const char *schema, *name, *sql;
 } replacements[] = {
-    {"auth", "uid", USER_ID},
+    {"auth", "uid", USER_UUID},
     {"auth", "jwt", "(" CLAIMS ")"},
     {"auth", "email", "(" CLAIMS " ->> 'email')"},
     {"auth", "role", "COALESCE(substring(" CALLER " FROM '^(?:anon|service_role)$'), 'authenticated')"},
@@ -51,9 +54,6 @@ struct rewriter {
     const struct kl__pg_catalog *catalog;
     const struct kl_definition *definition;
     bool is_definer;
-    const struct kl_function *function; /* set if the text is its body */
-    bool has_uuids;                     /* every call of auth.uid() is a UUID */
-    int next_user_id; /* in a WHEN condition, the lowest bound_location of the remaining calls of auth.uid() */
     struct kl_uses uses;
     size_t next_use; /* the uses before this index precede the current token */
     struct kl_lexer lexer;
@@ -92,47 +92,6 @@ static const struct kl_use *use_named(const struct rewriter *w, enum kl_use_kind
 static int location_of(const struct rewriter *w, const struct kl_tok *token) {
     int prefix = w->definition->kind == KL_DEFINITION_VIEW ? 0 : (int)strlen(KL_STORED_PREFIX);
     return (int)(token->text.ptr - w->lexer.start) + prefix;
-}
-
-/* Returns true if the next call of auth.uid() in a WHEN condition is used as a UUID. The calls are matched by their
- * order, because the compiler binds a text in which it has replaced the fields of NEW and OLD. */
-static bool is_next_uuid(struct rewriter *w) {
-    const struct kl_user_id_use *next = NULL;
-    for (size_t i = 0; i < w->uses.n_user_ids; i++) {
-        const struct kl_user_id_use *use = &w->uses.user_ids[i];
-        if (use->bound_location >= w->next_user_id && (next == NULL || use->bound_location <= next->bound_location)) {
-            next = use;
-        }
-    }
-    if (next == NULL) {
-        return false;
-    }
-    w->next_user_id = next->bound_location + 1;
-    return next->is_uuid;
-}
-
-/* Returns true if the call of auth.uid() that starts at the token is used as a UUID. Calls must arrive in order. */
-static bool is_uuid_at(struct rewriter *w, const struct kl_tok *token) {
-    if (w->definition->kind == KL_DEFINITION_TRIGGER) {
-        return is_next_uuid(w);
-    }
-
-    bool is_uuid = w->has_uuids;
-    for (size_t i = 0; !is_uuid && i < w->uses.n_user_ids; i++) {
-        is_uuid = w->uses.user_ids[i].is_uuid && w->uses.user_ids[i].location == location_of(w, token);
-    }
-    return is_uuid;
-}
-
-/* Returns the replacement for the call of auth.uid() that starts at the token and has just been consumed. */
-static const char *user_id_at(struct rewriter *w, const struct kl_tok *token) {
-    if (w->function == NULL) {
-        return is_uuid_at(w, token) ? USER_UUID : USER_ID;
-    }
-    /* If the type is unknown, an id that is not a UUID must raise an error instead of becoming NULL. */
-    static const char *const sql[] = {
-        [KL_CALLER_UNKNOWN] = "CAST(" USER_ID " AS uuid)", [KL_CALLER_TEXT] = USER_ID, [KL_CALLER_UUID] = USER_UUID};
-    return sql[kl_sql_caller_type(w->catalog->cat, w->definition->ns, w->function, kl_slice_str(w->lexer.cur))];
 }
 
 /* Returns the use of a relation, column or sequence that starts at the token, or NULL. Tokens must arrive in order. */
@@ -215,8 +174,7 @@ static bool put_function(struct rewriter *w, const struct name *name) {
     for (size_t i = 0; has_no_arguments && i < KL_LEN(replacements); i++) {
         if (kl_slice_ieq_str(schema, replacements[i].schema) && kl_slice_eq_str(name->last, replacements[i].name)) {
             w->lexer = after;
-            kl_buf_puts(
-                w->out, kl_slice_eq_str(name->last, "uid") ? user_id_at(w, &name->parts[0]) : replacements[i].sql);
+            kl_buf_puts(w->out, replacements[i].sql);
             return true;
         }
     }
@@ -415,32 +373,17 @@ void kl__pg_write_sql(const struct kl__pg_catalog *c, struct kl_definition d, st
     rewrite(&w);
 }
 
-/* Writes a text of a function or domain with a rewriter that has no definition yet. */
-static void write_unbound(struct rewriter *w, const struct kl__pg_object *function, struct kl_slice text) {
-    const struct kl__pg_catalog *c = w->catalog;
+void kl__pg_write_body(const struct kl__pg_catalog *c, const struct kl__pg_object *function, struct kl_slice text,
+    bool is_definer, struct kl_buf *out) {
     if (!c->for_dump) {
-        kl_buf_slice(w->out, text);
+        kl_buf_slice(out, text);
         return;
     }
     const struct kl_definition d = {.kind = KL_DEFINITION_FUNCTION,
         .ns = kl_cat_resolve_namespace(c->cat, kl_slice_str(function->schema->name)).ptr,
         .text = text};
-    w->definition = &d;
-    rewrite(w);
-    w->definition = NULL;
-}
-
-void kl__pg_write_body(const struct kl__pg_catalog *c, const struct kl__pg_object *function, struct kl_slice text,
-    bool is_definer, struct kl_buf *out) {
-    struct rewriter w = {.catalog = c, .is_definer = is_definer, .function = function->function, .out = out};
-    w.has_uuids = w.function == NULL && function->domain->base.id == KL_T_UUID;
-    write_unbound(&w, function, text);
-}
-
-void kl__pg_write_argument_default(const struct kl__pg_catalog *c, const struct kl__pg_object *function,
-    struct kl_slice text, const char *type, struct kl_buf *out) {
-    struct rewriter w = {.catalog = c, .has_uuids = strcasecmp(type, "uuid") == 0, .out = out};
-    write_unbound(&w, function, text);
+    struct rewriter w = {.catalog = c, .definition = &d, .is_definer = is_definer, .out = out};
+    rewrite(&w);
 }
 
 /* ---- views ---- */

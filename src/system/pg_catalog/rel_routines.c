@@ -172,7 +172,7 @@ static void put_parameters(struct kl__pg_call *f, const struct kl__pg_object *o,
         struct kl_slice value = with_defaults ? p->default_sql : KL_SLICE_NONE;
         if (value.len > 0) {
             kl_buf_puts(&f->out, " DEFAULT ");
-            kl__pg_write_argument_default(f->catalog, o, value, p->type, &f->out);
+            kl__pg_write_body(f->catalog, o, value, false, &f->out);
         }
     }
 }

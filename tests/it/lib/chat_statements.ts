@@ -61,7 +61,7 @@ export const chatSchema = `${chatTables}
   CREATE FUNCTION team.history(r BIGINT) RETURNS SETOF team.messages STABLE LANGUAGE sql
     AS 'SELECT * FROM team.messages WHERE room = r';
   CREATE FUNCTION team.is_member(r BIGINT) RETURNS BOOLEAN STABLE SECURITY DEFINER LANGUAGE sql
-    AS 'SELECT EXISTS (SELECT FROM team.members WHERE room = r AND user_id = auth.uid())';
+    AS 'SELECT EXISTS (SELECT FROM team.members WHERE room = r AND user_id = current_user_id())';
   GRANT EXECUTE ON FUNCTION team.is_member TO authenticated;
   CREATE FUNCTION team.preview(r BIGINT) RETURNS TEXT STABLE LANGUAGE plpgsql AS $$
     DECLARE m record;

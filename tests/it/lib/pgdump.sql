@@ -35,7 +35,7 @@ CREATE SEQUENCE tens INCREMENT 10;
 CREATE SEQUENCE unused START 7;
 CREATE TABLE "Teams" (id INT GENERATED ALWAYS AS IDENTITY (START WITH 5) PRIMARY KEY, name TEXT NOT NULL UNIQUE);
 CREATE TABLE members (team INT REFERENCES "Teams" ON DELETE CASCADE, who TEXT, PRIMARY KEY (who, team));
-CREATE TABLE posts (id SERIAL PRIMARY KEY, team INT, author TEXT DEFAULT auth.uid(), "State" state DEFAULT 'new',
+CREATE TABLE posts (id SERIAL PRIMARY KEY, team INT, author TEXT DEFAULT current_user_id(), "State" state DEFAULT 'new',
   n INT DEFAULT nextval('tens'), parent INT REFERENCES posts DEFERRABLE INITIALLY DEFERRED);
 CREATE SHARED TABLE log (line TEXT);
 INSERT INTO "Teams" (name) VALUES ('a'), ('b'), ('c');
@@ -43,8 +43,8 @@ DELETE FROM "Teams" WHERE name = 'c';
 INSERT INTO members VALUES (5, 'ann'), (6, 'bob');
 INSERT INTO posts (team) VALUES (5), (6);
 CREATE POLICY own ON members USING (who = CURRENT_USER());
-CREATE POLICY of_team ON posts TO authenticated USING (team IN (SELECT team FROM members WHERE who = auth.uid()))
-  WITH CHECK (author = auth.uid() AND EXISTS (SELECT 1 FROM members WHERE members.team = posts.team));
+CREATE POLICY of_team ON posts TO authenticated USING (team IN (SELECT team FROM members WHERE who = current_user_id()))
+  WITH CHECK (author = current_user_id() AND EXISTS (SELECT 1 FROM members WHERE members.team = posts.team));
 CREATE POLICY open ON posts AS RESTRICTIVE FOR DELETE USING (state = 'new'::state);
 CREATE FUNCTION shout(t TEXT) RETURNS TEXT IMMUTABLE STRICT LANGUAGE sql AS 'SELECT upper(t)';
 CREATE FUNCTION is_new(s state) RETURNS BOOLEAN LANGUAGE plpgsql AS $$ BEGIN RETURN s = 'new'; END $$;
@@ -58,7 +58,7 @@ GRANT EXECUTE ON FUNCTION caller TO authenticated;
 CREATE FUNCTION shout(n INT) RETURNS TEXT IMMUTABLE LANGUAGE sql AS $$ SELECT repeat('!', n) $$;
 CREATE PROCEDURE halve(INOUT n INT) LANGUAGE sql AS 'SELECT n / 2';
 CREATE FUNCTION note() RETURNS trigger SECURITY DEFINER LANGUAGE plpgsql
-  AS $$ BEGIN INSERT INTO log VALUES (auth.uid() || NEW.id); RETURN NULL; END $$;
+  AS $$ BEGIN INSERT INTO log VALUES (current_user_id() || NEW.id); RETURN NULL; END $$;
 CREATE TRIGGER note AFTER INSERT OR UPDATE OF team ON posts FOR EACH ROW WHEN (NEW.state = 'new'::state)
   EXECUTE FUNCTION note();
 CREATE TRIGGER disabled AFTER INSERT ON posts REFERENCING NEW TABLE added EXECUTE FUNCTION note('it''s', 1);

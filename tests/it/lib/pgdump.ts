@@ -16,7 +16,7 @@ const VECTORS = `CREATE TABLE points (id INT PRIMARY KEY, a EMBEDDING(3) DEFAULT
   CREATE INDEX by_angle ON points USING hnsw (a vector_cosine_ops);
   CREATE VIEW near AS SELECT id, vector_dims(b) FROM points WHERE a <-> '[1,2,3]'::vector < 1 AND a <=> a < 1`;
 const SUPABASE = `CREATE DOMAIN app.recent AS TEXT CHECK (VALUE::DATETIME > '2020-01-01');
-  CREATE TABLE app.chats (id INT PRIMARY KEY, owner UUID DEFAULT auth.uid(), name TEXT DEFAULT auth.uid(),
+  CREATE TABLE app.chats (id INT PRIMARY KEY, owner UUID DEFAULT auth.uid(), name TEXT DEFAULT current_user_id(),
     editor UUID, guests UUID[], since app.recent, at TEXT CHECK (at::DATETIME > '2020-01-01'));
   CREATE TABLE app.guests (chat INT, guest UUID);
   CREATE FUNCTION app.same(a UUID, b UUID) RETURNS BOOLEAN STABLE LANGUAGE sql AS 'SELECT a = b';
@@ -27,22 +27,24 @@ const SUPABASE = `CREATE DOMAIN app.recent AS TEXT CHECK (VALUE::DATETIME > '202
     AS 'BEGIN IF NEW.owner = auth.uid() THEN NEW.editor := auth.uid(); END IF; RETURN NEW; END';
   CREATE TRIGGER sign BEFORE INSERT ON app.chats FOR EACH ROW EXECUTE FUNCTION app.sign();
   CREATE TRIGGER resign BEFORE UPDATE ON app.chats FOR EACH ROW
-    WHEN (new.owner = auth.uid() AND old.name = auth.uid() AND auth.uid() <> old.editor) EXECUTE FUNCTION app.sign();
+    WHEN (new.owner = auth.uid() AND old.name = current_user_id() AND auth.uid() <> old.editor)
+    EXECUTE FUNCTION app.sign();
   CREATE FUNCTION app.mixed(who TEXT DEFAULT auth.uid(), key UUID DEFAULT auth.uid()) RETURNS TEXT LANGUAGE plpgsql AS $$
     BEGIN PERFORM FROM app.chats WHERE owner = (SELECT auth.uid()) OR editor = (SELECT auth.uid())
-      OR name = (SELECT auth.uid());
-    PERFORM FROM app.chats WHERE owner = "auth"."uid"() OR name = auth.uid(); RETURN who || auth.uid(); END $$;
+      OR name = (SELECT current_user_id());
+    PERFORM FROM app.chats WHERE owner = "auth"."uid"() OR name = current_user_id(); RETURN who || auth.uid(); END $$;
   CREATE FUNCTION app.me() RETURNS UUID LANGUAGE sql AS 'SELECT auth.uid()';
   CREATE FUNCTION app.member() RETURNS UUID LANGUAGE sql AS 'SELECT auth.uid() FROM app.chats';
-  CREATE FUNCTION app.named() RETURNS UUID LANGUAGE sql AS 'SELECT owner FROM app.chats WHERE name = auth.uid()';
+  CREATE FUNCTION app.named() RETURNS UUID LANGUAGE sql AS 'SELECT owner FROM app.chats WHERE name = current_user_id()';
   ALTER TABLE app.chats ENABLE ROW LEVEL SECURITY;
-  CREATE POLICY a ON app.chats USING (owner = auth.uid() OR name = auth.uid()) WITH CHECK (auth.uid() IS NOT NULL);
+  CREATE POLICY a ON app.chats USING (owner = auth.uid() OR name = current_user_id())
+    WITH CHECK (auth.uid() IS NOT NULL);
   CREATE POLICY b ON app.chats FOR SELECT USING ((SELECT auth.uid()) = editor OR auth.uid() = ANY (guests));
   CREATE POLICY c ON app.chats FOR SELECT USING (auth.uid() IN (SELECT guest FROM app.guests WHERE chat = id));
   CREATE POLICY d ON app.chats FOR SELECT USING (app.same(owner, auth.uid()) AND auth.role() = 'authenticated');
   CREATE POLICY e ON app.chats FOR SELECT USING (auth.jwt() ->> 'email' = auth.email()
     OR EXISTS (SELECT 1 FROM app.guests WHERE guest = auth.uid()) OR auth.uid() IN (owner, editor));
-  CREATE VIEW app.own_chats AS SELECT id FROM app.chats WHERE owner = COALESCE(auth.uid(), editor)`;
+  CREATE VIEW app.own_chats AS SELECT id, auth.uid() AS me FROM app.chats WHERE owner = COALESCE(auth.uid(), editor)`;
 const EXPRESSIONS = [
   `SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint
     WHERE connamespace::regnamespace::text IN ('public', 'app') ORDER BY 1, 2`,
@@ -152,7 +154,7 @@ export function testPgDump(bin: string, hasVectors: boolean): void {
     }
   });
 
-  test('kalam dump --postgres creates the same objects, and auth.uid() has the type of its context', async (t) => {
+  test('kalam dump --postgres creates the same objects, and auth.uid() is a UUID', async (t) => {
     const source = await Server.start();
     t.after(() => source.stop());
     await source.createUser('admin', 'dba');
@@ -189,10 +191,14 @@ export function testPgDump(bin: string, hasVectors: boolean): void {
     assert.deepEqual(await rows(insert(1)), [[id, id, id]]);
     assert.deepEqual(await rows('SELECT app.me(), app.member(), app.named()'), [[id, id, id]]);
     assert.deepEqual(await rows('SELECT id, app.mine(), app.has_any() FROM app.own_chats'), [['1', '1', 't']]);
-    await pg.ok(`SET ROLE ann; SET request.jwt.claims = '{"sub": "${id}"}'`);
-    assert.deepEqual(await rows(insert(2)), [[null, null, 'ann']]);
-    assert.deepEqual(await rows('SELECT id FROM app.chats'), [['2']]);
-    assert.deepEqual(await rows('SELECT app.mixed()'), [['annann']]);
+    assert.deepEqual(await rows('SELECT app.mixed() FROM app.own_chats JOIN app.chats ON me = owner'), [[id + id]]);
+    await pg.ok('RESET ROLE');
+    assert.deepEqual(await rows('SELECT app.me()'), [[null]]);
+    await pg.ok(`CREATE ROLE "${id.toUpperCase()}"; SET request.jwt.claims = '{"sub": "${id}"}'`);
+    for (const role of ['ann', id.toUpperCase()]) {
+      await pg.ok(`SET ROLE "${role}"`);
+      assert.equal((await pg.query('SELECT app.me()')).error?.code, '22P02');
+    }
     await pg.ok('SET ROLE anon');
     assert.equal((await pg.query(insert(3))).error?.code, '42501');
   });

@@ -102,7 +102,11 @@ export class PolicyGenerator {
 
   private me(): string {
     // In a SECURITY DEFINER function, PostgreSQL's CURRENT_USER is the owner.
-    return this.random.pick([this.inDefiner ? 'auth.uid()' : 'CURRENT_USER', 'auth.uid()', '(SELECT auth.uid())']);
+    return this.random.pick([
+      this.inDefiner ? 'current_user_id()' : 'CURRENT_USER',
+      'current_user_id()',
+      '(SELECT current_user_id())',
+    ]);
   }
   private number(rel: string): string {
     return `${rel}.${this.random.pick(['room', 'room', 'n', 'id'])}`;
@@ -307,10 +311,10 @@ export class PolicyGenerator {
   private byKey(t: Table): string {
     return t.key.map((k) => `${t.name}.${k} = ${this.value(k)}`).join(' AND ');
   }
-  // Returns a condition that reads a column of the table. Simple conditions avoid (SELECT auth.uid()), because that
-  // subquery alone would send the statement to DuckDB.
+  // Returns a condition that reads a column of the table. Simple conditions avoid (SELECT current_user_id()), because
+  // that subquery alone would send the statement to DuckDB.
   private where(t: Table): string {
-    const plain = () => this.plain(t.name).replaceAll('(SELECT auth.uid())', 'auth.uid()');
+    const plain = () => this.plain(t.name).replaceAll('(SELECT current_user_id())', 'current_user_id()');
     return this.one(
       plain,
       plain,

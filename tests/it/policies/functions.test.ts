@@ -87,7 +87,7 @@ test('a live query follows the rows, the body and the privileges of a function',
   await Promise.all(copies.map(isRevoked));
 });
 
-const own = 'FROM members WHERE who = auth.uid()::text';
+const own = 'FROM members WHERE who = current_user_id()';
 for (const [name, condition, definition] of [
   ['plain', 'plain(room)', `(r INT) RETURNS BOOL LANGUAGE sql AS 'SELECT EXISTS (SELECT 1 ${own} AND room = r)'`],
   ['listed', 'room IN (SELECT listed())', `() RETURNS SETOF INT LANGUAGE sql AS 'SELECT room ${own}'`],

@@ -260,5 +260,5 @@ test('a REVOKE on the schema auth reports that the built-in functions stay avail
   await root.fail('REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA auth FROM PUBLIC', undefined, /auth\.uid\(\)/);
   assert.match((await admin.exec('REVOKE USAGE ON SCHEMA auth FROM PUBLIC')).join(), /^N 00000/);
   await ann.fail('SELECT auth.own()', undefined, /permission denied for schema auth/);
-  assert.equal(await ann.value('SELECT auth.uid()'), 'ann');
+  assert.equal(await ann.value('SELECT auth.role()'), 'authenticated');
 });

@@ -31,7 +31,7 @@ before(async () => {
   server = await Server.start();
   await server.root().all(`CREATE USER 'ann';
     CREATE TABLE b.cards (id INT PRIMARY KEY, owner UUID DEFAULT auth.uid(), title TEXT);
-    CREATE POLICY own ON b.cards USING (owner = auth.uid());
+    CREATE POLICY own ON b.cards USING (owner::text = current_user_id());
     CREATE TABLE b.here (who TEXT PRIMARY KEY) WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 30)`);
 });
 after(() => server.stop());

@@ -56,11 +56,12 @@ const IS_OWNER = [
 for (const executor of ['native', 'duckdb']) {
   describe(executor, () => {
     let server: Server;
-    let root: Client, ann: Client, mallory: Client, twin: Client, backend: Client;
+    let root: Client, ann: Client, ben: Client, mallory: Client, twin: Client, backend: Client;
     before(async () => {
       server = await Server.start({ config: { 'execution.executor': executor } });
       root = server.root();
       ann = await server.createUser(ANN);
+      ben = await server.createUser(BEN);
       twin = await server.createUser(ANN.toUpperCase());
       mallory = await server.createUser('mallory');
       backend = await server.createUser('backend', 'service');
@@ -206,9 +207,12 @@ for (const executor of ['native', 'duckdb']) {
       await root.all(`${define('late', 'ann')}; DROP POLICY later ON rooms`);
     });
 
-    test('an id that is not a lowercase UUID is unequal to every UUID', async () => {
+    test('auth.uid() can be compared with UUIDs, and fails for an id that is not a lowercase UUID', async () => {
       for (const is of IS_OWNER) {
-        for (const client of [ann, mallory, twin]) {
+        for (const client of [mallory, twin]) {
+          await client.fail(`SELECT bool_and(${is}) FROM rooms`, undefined, /current_user_id\(\)/);
+        }
+        for (const client of [ann, ben]) {
           assert.equal(await client.value(`SELECT bool_and(${is}) FROM rooms`), client === ann, is);
           assert.equal(await liveIds(client, `SELECT id FROM rooms WHERE ${is}`), client === ann ? '1' : '', is);
         }
@@ -224,7 +228,8 @@ for (const executor of ['native', 'duckdb']) {
         CREATE USER TABLE notes (owner UUID DEFAULT auth.uid(), readers UUID[]);
         CREATE USER TABLE lists (readers UUID[] DEFAULT ARRAY[auth.uid()])`);
       for (const sql of [
-        'SELECT auth.uid()::uuid',
+        'SELECT auth.uid()',
+        'SELECT auth.uid()::text',
         'SELECT held()',
         'SELECT listed()',
         'INSERT INTO notes (owner) SELECT DISTINCT auth.uid() FROM rooms ORDER BY 1 RETURNING owner',
@@ -247,13 +252,11 @@ for (const executor of ['native', 'duckdb']) {
         assert.deepEqual([await backend.value(sql), await ann.value(sql)], [null, ANN], sql);
         await twin.fail(sql, undefined, /not a lowercase UUID/);
       }
-      const sql = 'SELECT auth.uid(), auth.uid() IS NULL';
-      assert.deepEqual([await text(backend, sql), await text(mallory, sql)], ['backend,true', 'mallory,false']);
-      const distinct = 'SELECT auth.uid() IS DISTINCT FROM NULL, NULL IS NOT DISTINCT FROM auth.uid()';
-      assert.deepEqual([await text(backend, distinct), await text(mallory, distinct)], ['false,true', 'true,false']);
-      const fallback = `SELECT coalesce(auth.uid(), 'nobody'), coalesce(NULL, (SELECT auth.uid()), plan) FROM rooms`;
-      assert.equal(await text(backend, fallback), 'nobody,authenticated');
-      assert.equal(await text(mallory, fallback), 'mallory,mallory');
+      for (const sql of ['auth.uid() IS NULL', 'auth.uid() IS NOT DISTINCT FROM NULL', 'count(auth.uid()) = 0']) {
+        assert.deepEqual([await backend.value(`SELECT ${sql}`), await ann.value(`SELECT ${sql}`)], [true, false], sql);
+        await mallory.fail(`SELECT ${sql}`, undefined, /not a lowercase UUID/);
+      }
+      await ann.fail('SELECT id FROM rooms WHERE plan = auth.uid()', undefined, /operator does not exist/);
     });
 
     test('current_user cannot meet a role name in a constraint, or through a view or namesake', async () => {

@@ -8,7 +8,7 @@ import { awaitJob, jobOf } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { cleanEnv, cliBinary, Server } from '../lib/server.js';
 
-const MEMBER = 'room IN (SELECT room FROM s.members WHERE who = auth.uid())';
+const MEMBER = 'room IN (SELECT room FROM s.members WHERE who = current_user_id())';
 let server: Server, root: Client, ann: Client;
 
 function kalam(at: Server, ...args: string[]): string {
@@ -181,7 +181,7 @@ test("a restore cannot break another namespace's policy, and a service cannot re
   await job("BACKUP DATABASE lists TO 'before'");
   await root.all(`CREATE TABLE lists.readers (who TEXT PRIMARY KEY); INSERT INTO lists.readers VALUES ('ann');
     CREATE TABLE docs.pages (id INT PRIMARY KEY); INSERT INTO docs.pages VALUES (1);
-    CREATE POLICY readers ON docs.pages USING (auth.uid() IN (SELECT who FROM lists.readers))`);
+    CREATE POLICY readers ON docs.pages USING (current_user_id() IN (SELECT who FROM lists.readers))`);
   await root.ok('ALTER TABLE docs.pages FORCE ROW LEVEL SECURITY');
   await job("BACKUP DATABASE TO 'after'");
   const failed = await awaitJob(root, jobOf(await root.message("RESTORE DATABASE lists FROM 'before'"))!);

@@ -245,12 +245,12 @@ test('a resume under a policy that reads claims reloads all rows, because the cl
 const policies = [
   mine,
   `sender = CURRENT_USER() OR ${mine}`,
-  'sender = auth.uid()',
-  `EXISTS (SELECT FROM members m WHERE m.room = messages.room AND m.user_id = auth.uid()
+  'sender = current_user_id()',
+  `EXISTS (SELECT FROM members m WHERE m.room = messages.room AND m.user_id = current_user_id()
     AND m.level > messages.id % 3)`,
   `room IN (SELECT id FROM rooms WHERE open) OR ${mine}`,
   `EXISTS (SELECT FROM members m JOIN rooms r ON r.team = m.room
-    WHERE m.user_id = auth.uid() AND r.id = messages.room)`,
+    WHERE m.user_id = current_user_id() AND r.id = messages.room)`,
   `room > 0 AND room NOT IN (SELECT room FROM members WHERE user_id = CURRENT_USER() AND level = 2)`,
   `room IN (SELECT room FROM messages WHERE sender = CURRENT_USER())`,
 ];

@@ -30,7 +30,7 @@ beforeEach(() =>
 );
 
 const joined = '(SELECT room FROM t.members WHERE who = current_user)';
-const owned = '(SELECT id FROM t.rooms WHERE owner = auth.uid())';
+const owned = '(SELECT id FROM t.rooms WHERE owner = current_user_id())';
 const visible = async (from = 't.messages') => (await ann.rows(`SELECT room FROM ${from} ORDER BY 1`)).flat();
 async function assertRecursion(client: Client, sql: string): Promise<void> {
   const error = await client.fail(sql);

@@ -292,8 +292,8 @@ test('statements under random policies behave as in PostgreSQL', { skip: Postgre
   }
   await (await postgres.connect()).ok(`CREATE ROLE root SUPERUSER; CREATE ROLE anon; CREATE ROLE authenticated;
     ${users.map((user) => `CREATE ROLE ${user} IN ROLE authenticated;`).join('')}
-    CREATE SCHEMA auth; GRANT USAGE ON SCHEMA auth TO PUBLIC;
-    CREATE FUNCTION auth.uid() RETURNS text LANGUAGE sql STABLE AS $$SELECT current_setting('app.uid')$$;
+    CREATE FUNCTION pg_catalog.current_user_id() RETURNS text LANGUAGE sql STABLE
+      AS $$SELECT current_setting('app.uid')$$;
     ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO anon, authenticated`);
   await servers[0].createUser('migrator', 'dba');
 

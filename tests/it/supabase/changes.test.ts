@@ -97,7 +97,7 @@ test('filters convert their values, and select limits the columns', async () => 
 
 test('a membership applies from its own commit until its removal', async () => {
   await define('members', 'login TEXT');
-  await define('messages', 'room INT', 'room IN (SELECT id FROM members WHERE login = auth.uid())');
+  await define('messages', 'room INT', 'room IN (SELECT id FROM members WHERE login = current_user_id())');
   const { ids, states } = await watch(ada, 'messages');
   const all = await watch(backend, 'messages');
   await root.all(`INSERT INTO messages VALUES (1, 1);
@@ -113,8 +113,9 @@ test('a membership applies from its own commit until its removal', async () => {
 test('a deletion sends the key if the user could read the row before the commit', async () => {
   await define('guests', 'login TEXT');
   await root.ok(`CREATE FUNCTION is_guest(r INT) RETURNS BOOLEAN LANGUAGE plpgsql STABLE AS $$ BEGIN
-    FOR i IN 1..1 LOOP RETURN EXISTS (SELECT FROM guests WHERE id = r AND login = auth.uid()); END LOOP; END $$`);
-  const policies = ['room IN (SELECT id FROM guests WHERE login = auth.uid())', 'is_guest(room)'];
+    FOR i IN 1..1 LOOP RETURN EXISTS (SELECT FROM guests WHERE id = r AND login = current_user_id());
+    END LOOP; END $$`);
+  const policies = ['room IN (SELECT id FROM guests WHERE login = current_user_id())', 'is_guest(room)'];
   for (const [i, policy] of policies.entries()) {
     const notes = `notes${i}`;
     await define(notes, 'room INT, body TEXT', policy);
@@ -156,7 +157,7 @@ test('a row for which a policy raises an error is hidden, whether or not it matc
 });
 
 test('a new token applies without a lost or repeated change', async () => {
-  await define('busy', 'reader TEXT', 'reader IS NULL OR reader = auth.uid()');
+  await define('busy', 'reader TEXT', 'reader IS NULL OR reader = current_user_id()');
   const tokens = [token, (await server.createUser('ben')).token];
   const socket = await openSocket(server);
   await socket.subscribe(token, 'busy');
@@ -192,7 +193,7 @@ test("a provider's token supplies the claims until it expires", { tier: 'slow' }
 
 test('no change is lost while memberships keep changing', async () => {
   await define('seats', 'login TEXT');
-  await define('posts', 'room INT', 'EXISTS (SELECT FROM seats s WHERE s.id = room AND login = auth.uid())');
+  await define('posts', 'room INT', 'EXISTS (SELECT FROM seats s WHERE s.id = room AND login = current_user_id())');
   const { ids, states } = await watch(ada, 'posts');
   const expected = Array.from({ length: 1200 }, (_, i) => i);
   const steps = expected.slice(0, 200).map(

@@ -17,16 +17,17 @@ const config = { ...supabaseConfig, 'supabase.public_access': true };
 const USERS = ['', 'ada', 'ben'];
 
 const POLICIES = [
-  'room IN (SELECT id FROM members WHERE login = auth.uid())',
+  'room IN (SELECT id FROM members WHERE login = current_user_id())',
   'has_joined(room)',
-  'is_member(room) OR author = auth.uid()',
-  'author = auth.uid() OR room = 0',
-  'EXISTS (SELECT FROM members m WHERE m.id = room AND m.login = auth.uid())',
+  'is_member(room) OR author = current_user_id()',
+  'author = current_user_id() OR room = 0',
+  'EXISTS (SELECT FROM members m WHERE m.id = room AND m.login = current_user_id())',
   `EXISTS (SELECT FROM rooms r WHERE r.id = room AND
-    (r.is_open OR EXISTS (SELECT FROM members m WHERE m.id = r.id AND m.login = auth.uid())))`,
-  `NOT EXISTS (SELECT FROM members m WHERE m.id = room AND m.id > 0 AND m.login = auth.uid())`,
+    (r.is_open OR EXISTS (SELECT FROM members m WHERE m.id = r.id AND m.login = current_user_id())))`,
+  `NOT EXISTS (SELECT FROM members m WHERE m.id = room AND m.id > 0 AND m.login = current_user_id())`,
   `room = 0 OR (SELECT is_open FROM rooms r WHERE r.id = room) AND now() > '2020-01-01'`,
-  `author = auth.uid() OR room = 0 OR EXISTS (SELECT FROM members m WHERE m.id = 1 AND m.login = auth.uid())`,
+  `author = current_user_id() OR room = 0
+    OR EXISTS (SELECT FROM members m WHERE m.id = 1 AND m.login = current_user_id())`,
 ];
 /** The options of each binding, and its condition in SQL. */
 const BINDINGS: [object, string][] = [
@@ -48,11 +49,12 @@ const SCHEMA = `
   INSERT INTO rooms VALUES (0, false), (1, false), (2, true);
   INSERT INTO members VALUES (0, 'ada'), (0, 'ben');
   CREATE FUNCTION is_member(r int) RETURNS boolean LANGUAGE sql STABLE SECURITY DEFINER AS
-    'SELECT EXISTS (SELECT FROM members WHERE id = r AND login = auth.uid())';
+    'SELECT EXISTS (SELECT FROM members WHERE id = r AND login = current_user_id())';
   CREATE FUNCTION has_joined(r int) RETURNS boolean LANGUAGE plpgsql STABLE SECURITY DEFINER AS $$
     DECLARE m record;
     BEGIN
-      FOR m IN SELECT id FROM members WHERE login = auth.uid() LOOP IF m.id = r THEN RETURN true; END IF; END LOOP;
+      FOR m IN SELECT id FROM members WHERE login = current_user_id()
+      LOOP IF m.id = r THEN RETURN true; END IF; END LOOP;
       RETURN false;
     END $$`;
 
@@ -62,7 +64,8 @@ before(async () => {
   postgres = await Postgres.start(['jit=off']);
   pg = await postgres.connect();
   await pg.ok(`CREATE ROLE anon; CREATE ROLE authenticated; CREATE SCHEMA auth; GRANT USAGE ON SCHEMA auth TO PUBLIC;
-    CREATE FUNCTION auth.uid() RETURNS text LANGUAGE sql AS $$SELECT nullif(current_setting('app.uid'), '')$$;
+    CREATE FUNCTION pg_catalog.current_user_id() RETURNS text LANGUAGE sql
+      AS $$SELECT nullif(current_setting('app.uid'), '')$$;
     CREATE FUNCTION auth.log() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$BEGIN
       -- KalamDB writes a version for such an update only in /rest/v1.
       IF NEW = OLD AND current_setting('role') = 'none' THEN RETURN NULL; END IF;
@@ -202,7 +205,8 @@ async function watchKeys(node: Server, token: string): Promise<void> {
 async function watchCascade(node: Server, token: string): Promise<void> {
   await node.root().all(`CREATE TABLE chats (id int PRIMARY KEY);
     CREATE TABLE seats (chat int PRIMARY KEY REFERENCES chats ON DELETE CASCADE, login text);
-    CREATE POLICY p ON seats USING (login = auth.uid()); CREATE POLICY p ON chats USING (id IN (SELECT chat FROM seats));
+    CREATE POLICY p ON seats USING (login = current_user_id());
+    CREATE POLICY p ON chats USING (id IN (SELECT chat FROM seats));
     INSERT INTO chats VALUES (1), (2); INSERT INTO seats VALUES (1, 'ben'), (2, 'ada')`);
   const client = connect(node, publishableKey, token);
   try {

@@ -46,7 +46,8 @@ before(async () => {
     INSERT INTO rooms SELECT i, 'room ' || i, nullif(i / 2, 0) FROM generate_series(1, 8) i;
     CREATE VIEW names AS SELECT name FROM rooms WHERE id = 1;
     CREATE FUNCTION me() RETURNS text LANGUAGE sql STABLE
-      AS $$SELECT concat_ws(' ', auth.role(), auth.uid())$$`);
+      AS $$SELECT concat_ws(' ', auth.role(), CASE auth.role() WHEN 'authenticated' THEN current_user_id()
+        ELSE auth.uid()::text END)$$`);
 });
 after(() => server.stop());
 
@@ -476,7 +477,7 @@ test('a volatile function has a second page only if nothing that it reaches can 
       GRANT EXECUTE ON FUNCTION paged TO authenticated`);
 
   for (const statement of [
-    'PERFORM depth(2), random(), auth.uid()',
+    'PERFORM depth(2), random(), auth.role()',
     'FOR r IN SELECT * FROM rooms LOOP PERFORM lower(r.name) FROM generate_series(1, r.id); END LOOP',
     'PERFORM FROM reading',
   ]) {

@@ -29,8 +29,8 @@ const SCHEMA = `
   INSERT INTO messages SELECT 6 * r.id + p.id, p.n, CASE r.id WHEN 4 THEN 'canary' ELSE p.body END, p.tags, r.doc,
     r.id, p.id, nullif(p.id / 2, 0) FROM rooms r, people p WHERE r.id < 5;
   ${['people', 'rooms', 'members', 'messages'].map((t) => `ALTER TABLE ${t} ENABLE ROW LEVEL SECURITY;`).join('')}
-  CREATE POLICY p ON people FOR SELECT USING (id < 3 OR auth.uid() IS NOT NULL);
-  CREATE POLICY p ON members FOR SELECT USING (login = auth.uid());
+  CREATE POLICY p ON people FOR SELECT USING (id < 3 OR current_user_id() IN ('ada', 'ben'));
+  CREATE POLICY p ON members FOR SELECT USING (login = current_user_id());
   CREATE POLICY p ON rooms FOR SELECT USING (id = 1 OR id IN (SELECT room FROM members));
   CREATE POLICY visitors ON messages FOR SELECT TO anon USING (room = 1 AND n > 0);
   CREATE POLICY users ON messages TO authenticated USING (room IN (SELECT room FROM members))`;
@@ -187,8 +187,8 @@ let pg: PgClient;
 before(async () => {
   postgres = await Postgres.start(['jit=off']);
   pg = await postgres.connect();
-  await pg.ok(`CREATE ROLE anon; CREATE ROLE authenticated; CREATE SCHEMA auth;
-    CREATE FUNCTION auth.uid() RETURNS text LANGUAGE sql AS $$SELECT nullif(current_setting('app.uid'), '')$$`);
+  await pg.ok(`CREATE ROLE anon; CREATE ROLE authenticated;
+    CREATE FUNCTION current_user_id() RETURNS text LANGUAGE sql AS $$SELECT nullif(current_setting('app.uid'), '')$$`);
 });
 after(async () => {
   pg.close();

@@ -19,12 +19,12 @@ const FOLDERS = ['one', 'two', 'open', 'drop'];
 const SCHEMA = `
   CREATE TABLE members (login text, room text, PRIMARY KEY (login, room));
   ALTER TABLE members ENABLE ROW LEVEL SECURITY;
-  CREATE POLICY own ON members USING (login = auth.uid());
+  CREATE POLICY own ON members USING (login = current_user_id());
   CREATE POLICY rooms ON storage.objects TO authenticated
-    USING (EXISTS (SELECT 1 FROM members WHERE room = (storage.foldername(name))[1] AND login = auth.uid()));
+    USING (EXISTS (SELECT 1 FROM members WHERE room = (storage.foldername(name))[1] AND login = current_user_id()));
   CREATE POLICY reads ON storage.objects FOR SELECT USING (name LIKE 'open/%');
   CREATE POLICY adds ON storage.objects FOR INSERT WITH CHECK ((storage.foldername(name))[1] IN ('open', 'drop'));
-  CREATE POLICY edits ON storage.objects FOR UPDATE USING (owner_id = auth.uid());
+  CREATE POLICY edits ON storage.objects FOR UPDATE USING (owner_id = current_user_id());
   CREATE POLICY removes ON storage.objects FOR DELETE TO anon USING (owner_id IS NULL);
   CREATE POLICY frozen ON storage.objects AS RESTRICTIVE FOR UPDATE USING (name NOT LIKE '%/b')`;
 
@@ -33,12 +33,13 @@ let pg: PgClient;
 before(async () => {
   postgres = await Postgres.start(['jit=off']);
   pg = await postgres.connect();
-  await pg.ok(`CREATE ROLE anon; CREATE ROLE authenticated; CREATE SCHEMA auth; CREATE SCHEMA storage;
-    CREATE FUNCTION auth.uid() RETURNS text LANGUAGE sql AS $$SELECT nullif(current_setting('app.uid'), '')$$;
+  await pg.ok(`CREATE ROLE anon; CREATE ROLE authenticated; CREATE SCHEMA storage;
+    CREATE FUNCTION current_user_id() RETURNS text LANGUAGE sql AS $$SELECT nullif(current_setting('app.uid'), '')$$;
     CREATE FUNCTION storage.foldername(text) RETURNS text[] RETURN trim_array(string_to_array($1, '/'), 1);
-    CREATE TABLE storage.objects (name text COLLATE "C" PRIMARY KEY, content text, owner_id text DEFAULT auth.uid());
+    CREATE TABLE storage.objects (name text COLLATE "C" PRIMARY KEY, content text,
+      owner_id text DEFAULT current_user_id());
     ALTER TABLE storage.objects ENABLE ROW LEVEL SECURITY; ${SCHEMA};
-    GRANT USAGE ON SCHEMA storage, auth TO PUBLIC; GRANT ALL ON storage.objects, members TO PUBLIC`);
+    GRANT USAGE ON SCHEMA storage TO PUBLIC; GRANT ALL ON storage.objects, members TO PUBLIC`);
 });
 after(async () => {
   pg.close();
@@ -70,7 +71,7 @@ function request({ bucket, links }: Caller): [string, Promise<unknown>] {
   const body = random.chance(0.5) ? content : new Blob([content]);
   const upsert = random.chance(0.5);
   const insert = `INSERT INTO storage.objects VALUES ('${name}', '${content}')
-    ${upsert ? `ON CONFLICT (name) DO UPDATE SET content = excluded.content, owner_id = auth.uid()` : ''}`;
+    ${upsert ? `ON CONFLICT (name) DO UPDATE SET content = excluded.content, owner_id = current_user_id()` : ''}`;
   const both = `FROM storage.objects WHERE name IN ('${name}', '${other}')`;
   const select = (wanted: string) => `SELECT content FROM storage.objects WHERE name = '${wanted}'`;
 

@@ -3,7 +3,6 @@
 #include "sql/bind/access/step.h"
 #include "sql/bind/binder.h"
 #include "sql/exec/join.h"
-#include "sql/expr/caller.h"
 
 static enum kl_rc too_many(struct kl_err *err) {
     return kl_fail(
@@ -212,7 +211,6 @@ enum kl_rc kl_sql__add_subquery(struct kl_expr_builder *b, struct kl_plan *plan,
                 (in->is_volatile && in->n_outer_params > 0 ? KL_EXPR_VOLATILE : 0);
     e->eval = kl_query_eval;
     e->query = q;
-    e->is_user_id = in->kind == KL_QUERY_VALUE && kl_expr_is_user_id(in->select->output[0]);
     q->number = (unsigned)plan->n_queries++;
     return KL_OK;
 }

@@ -153,6 +153,7 @@ static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *pla
         KL_TRY(reject_text_json_comparison(plan, test, err));
         ret[i] = test;
     }
+    plan->uses |= s.binder.uses;
     for (size_t i = 0; i < plan->n_subqueries; i++) {
         const struct kl_table *read = plan->subqueries[i]->table;
         KL_TRY(kl_auth_may_read(kl_auth_role_for_table(ctx->session, read), read, err));
@@ -160,11 +161,12 @@ static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *pla
     return KL_OK;
 }
 
-enum kl_rc kl_sql_check_policy(
-    const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p, struct kl_err *err) {
+enum kl_rc kl_sql_check_policy(const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p,
+    uint16_t *ret_uses, struct kl_err *err) {
     struct kl_plan *plan = kl_sql__plan_new(KL_PLAN_SELECT, ctx);
     const struct kl_expr *conditions[2];
     enum kl_rc rc = check_policy(ctx, plan, t, p, conditions, err);
+    *ret_uses = plan->uses;
     kl_plan_unref(plan);
     return rc;
 }

@@ -81,6 +81,7 @@ static enum kl_rc declare_reads(struct kl_binder *b, const struct kl_call *call,
     }
 
     b->uses |= KL_USES_SESSION | KL_USES_CLAIMS | (reads_clock(&words) ? KL_USES_CLOCK : 0);
+    b->uses |= kl_words_occur_in(&words, KL_S("uid")) ? KL_USES_UUID : 0;
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         struct kl_table *t = kl_cat_table_at(cat, i);
         /* A service account can write a policy, which must not read more than that account. */

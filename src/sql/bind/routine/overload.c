@@ -4,7 +4,6 @@
 #include "sql/bind/routine/inline.h"
 #include "sql/bind/search_path.h"
 #include "sql/bind/table_expressions.h"
-#include "sql/expr/caller.h"
 #include "sql/expr/node.h"
 #include "sql/expr/uses.h"
 #include "types/composite.h"
@@ -146,14 +145,6 @@ static bool converts_implicitly(struct kl_type from, struct kl_type to) {
     return category_of(from) == 'S' && category_of(to) == 'S';
 }
 
-/* Returns UUID or UUID[] for auth.uid() or an array of it, and otherwise the expression's own type. */
-static struct kl_type type_as_uuid(const struct kl_expr *e) {
-    if (!kl_expr_is_user_id(e)) {
-        return e->type;
-    }
-    return e->type.id == KL_T_ARRAY ? kl_array_type(KL_TYPE(UUID)) : KL_TYPE(UUID);
-}
-
 static bool accepts_type(struct kl_type from, struct kl_type to) {
     struct kl_type common;
     if (kl_type_fields(from) != NULL && kl_type_fields(to) != NULL && from.fields->name != NULL) {
@@ -176,7 +167,7 @@ bool kl_sql__accepts_http_value(const struct kl_binder *b, const struct kl_expr 
 }
 
 bool kl_sql__accepts_argument(const struct kl_expr *argument, struct kl_type to) {
-    return accepts_type(type_as_uuid(argument), to) || accepts_type(argument->type, to);
+    return accepts_type(argument->type, to);
 }
 
 /* ---- signatures ---- */
@@ -385,7 +376,7 @@ static struct kl_type argument_type(const struct kl_binder *b, const PgQuery__No
     }
     kl_sql__missed_constants +=
         b->dialect == KL_DIALECT_HTTP && e->kind == KL_EXPR_KIND_PARAM && kl_type_is_number(e->type.id);
-    return type_as_uuid(e);
+    return e->type;
 }
 
 /* Adds a candidate, unless an earlier one hides it by taking the same types. */
@@ -433,13 +424,12 @@ static int keep_best(struct resolution *r) {
 }
 
 /* Keeps the choices that accept all arguments, and returns false if there are none. If PostgreSQL would find no
- * function, the wider rules of kl_sql__accepts_argument apply to auth.uid() and to the values of HTTP requests. */
+ * function, the wider rules of kl_sql__accepts_argument apply to the values of HTTP requests. */
 static bool keep_convertible(struct resolution *r, const struct kl_binder *b, struct kl_expr *const *args) {
     for (struct choice *c = r->choices; c < r->choices + r->n; c++) {
         bool is_implicit = true, is_accepted = true;
         for (size_t i = 0; i < r->n_arguments; i++) {
-            bool converts = converts_implicitly(r->types[i], c->types[i]),
-                 is_loose = b->dialect == KL_DIALECT_HTTP || kl_expr_is_user_id(args[i]);
+            bool converts = converts_implicitly(r->types[i], c->types[i]), is_loose = b->dialect == KL_DIALECT_HTTP;
             is_implicit &= converts;
             is_accepted &= converts || kl_sql__accepts_http_value(b, args[i], c->types[i]) ||
                            (is_loose && kl_sql__accepts_argument(args[i], c->types[i]));

@@ -9,7 +9,6 @@
 #include "sql/bind/routine/inline.h"
 #include "sql/bind/search_path.h"
 #include "sql/exec/trigger_depth.h"
-#include "sql/expr/caller.h"
 #include "sql/expr/domain_check.h"
 #include "sql/expr/node.h"
 #include "sql/expr/record.h"
@@ -35,19 +34,6 @@ static const char *namespace_of(const struct kl_cat *cat, const struct kl_functi
         }
     }
     return NULL;
-}
-
-/* Converts the expressions with auth.uid() that a compiled routine assigns to UUID variables. */
-static enum kl_rc convert_user_ids(struct kl_compiler *c) {
-    struct kl_expr_builder eb = {.arena = c->arena};
-    for (const struct kl_instruction *in = c->routine->first; in != NULL; in = in->next) {
-        const size_t *targets = in->op == KL_DO_ASSIGN ? &in->variable : in->targets;
-        size_t n = in->op == KL_DO_ASSIGN ? 1 : in->n_targets;
-        for (size_t i = 0; in->error == NULL && i < KL_MIN(in->n_exprs, n); i++) {
-            KL_TRY(kl_expr_assign_user_id(&eb, c->routine->variables[targets[i]].column.type, &in->exprs[i], c->err));
-        }
-    }
-    return KL_OK;
 }
 
 enum kl_rc kl_compiler__function(
@@ -99,7 +85,7 @@ enum kl_rc kl_compiler__function(
     kl_uses__resume();
     n_callers--;
     c->ctx = outer;
-    return rc == KL_OK ? convert_user_ids(c) : rc;
+    return rc;
 }
 
 /* ---- calls ---- */
@@ -454,9 +440,6 @@ enum kl_rc kl_call__interpret(struct kl_call *call, struct kl_binder *b, struct 
         .is_strict = call->header.is_strict,
         .needs_statements = call_needs_statements(call),
         .has_no_result = has_no_result(call)};
-    for (size_t i = 0; i < call->header.n_arguments; i++) {
-        KL_TRY(kl_expr_assign_user_id(&b->eb, c->routine->variables[i].column.type, &call->args[i], c->err));
-    }
     KL_TRY(kl_expr__node(&b->eb, KL_EXPR_KIND_CALL, c->routine->variables[c->routine->result].column.type, call->args,
         call->header.n_arguments, ret, c->err));
     (*ret)->func = &bound->func;
