@@ -19,10 +19,11 @@ struct route {
     unsigned methods;
     void (*run)(struct kl_net__request *r);
     unsigned flags;
+    const struct kl_net__endpoint *endpoint; /* NULL for the defaults, with AUTH_ENVELOPE, and with SUPABASE */
 };
 /* Route flags:
  *
- *     AUTH_ENVELOPE   errors are sent as an error_response
+ *     AUTH_ENVELOPE   uses kl_net__auth_endpoint once the common checks have passed
  *     UNLIMITED       exempt from the per-address rate limit and from server.require_tls; used for probes and nodes
  *     LEADER          in a cluster, forwarded to the leader unless the method is GET or HEAD
  *     STORE           forwarded to the leader while this node awaits a snapshot transfer
@@ -53,73 +54,75 @@ enum {
 };
 
 static const struct route routes[] = {
-    {"/", GET, kl_net__welcome, 0},
-    {"/openapi.json", GET, kl_net__openapi, 0},
-    {"/sdk/", GET, kl_net__sdk, 0},
-    {"/ui", GET, kl_net__ui, 0},
-    {"/ui/", GET, kl_net__ui, 0},
-    {"/v1/api/sql", POST, kl_net__sql, NODE_HEADER | LONG_BODY | STREAMS_FORM},
-    {"/api/sql", POST, kl_net__sql, NODE_HEADER | LONG_BODY | STREAMS_FORM},
-    {"/api/v1/query", POST, kl_net__sql, NODE_HEADER | LONG_BODY | STREAMS_FORM},
-    {"/v1/api/copy", POST, kl_net__copy, LEADER | LONG_BODY | STREAMS_BODY},
-    {"/rest/v1/", GET | POST | PUT | DELETE | PATCH, kl_net__supabase_rest, SUPABASE | LEADER | STORE | LONG_BODY},
-    {"/mcp", POST, kl_net__mcp, LONG_BODY},
-    {"/mcp/", POST, kl_net__mcp, EXACT | LONG_BODY},
-    {"/v1/ws", GET, kl_net__ws_upgrade, STORE_HERE | GLOBAL_DATA},
-    {"/v1/ws/migration", GET, kl_net__pg_migration, STORE_HERE | GLOBAL_DATA},
-    {"/ws", GET, kl_net__ws_upgrade, STORE_HERE | GLOBAL_DATA},
-    {"/realtime/v1/websocket", GET, kl_net__realtime_upgrade, SUPABASE | STORE_HERE | GLOBAL_DATA},
-    {"/realtime/v1/api/broadcast", POST, kl_net__realtime_broadcast, SUPABASE | LEADER | STORE},
-    {"/realtime/v1/api/broadcast/", POST, kl_net__realtime_broadcast, SUPABASE | LEADER | STORE},
-    {KL_NET__REALTIME_WRITE_PATH, POST, kl_net__realtime_write, SUPABASE}, /* must not be forwarded unchecked */
-    {KL_NET__PG_PROXY_PATH, GET, kl_net__pg_upgrade, STORE_HERE},
-    {KL_NET__MUX_PATH, GET, kl_net__mux_upgrade, UNLIMITED},
-    {"/v1/exports/", GET, kl_net__export, STORE_HERE},
-    {"/v1/files/", GET, kl_net__file, STORE_HERE | GLOBAL_DATA},
-    {"/api/v1/files/", GET, kl_net__file, STORE_HERE | GLOBAL_DATA},
+    {"/", GET, kl_net__welcome, 0, NULL},
+    {"/openapi.json", GET, kl_net__openapi, 0, NULL},
+    {"/sdk/", GET, kl_net__sdk, 0, NULL},
+    {"/ui", GET, kl_net__ui, 0, NULL},
+    {"/ui/", GET, kl_net__ui, 0, NULL},
+    {"/v1/api/sql", POST, kl_net__sql, NODE_HEADER | LONG_BODY | STREAMS_FORM, &kl_net__sql_endpoint},
+    {"/api/sql", POST, kl_net__sql, NODE_HEADER | LONG_BODY | STREAMS_FORM, &kl_net__sql_endpoint},
+    {"/api/v1/query", POST, kl_net__sql, NODE_HEADER | LONG_BODY | STREAMS_FORM, &kl_net__sql_endpoint},
+    {"/v1/api/copy", POST, kl_net__copy, LEADER | LONG_BODY | STREAMS_BODY, &kl_net__sql_endpoint},
+    {"/rest/v1/", GET | POST | PUT | DELETE | PATCH, kl_net__supabase_rest, SUPABASE | LEADER | STORE | LONG_BODY,
+        NULL},
+    {"/mcp", POST, kl_net__mcp, LONG_BODY, &kl_net__mcp_endpoint},
+    {"/mcp/", POST, kl_net__mcp, EXACT | LONG_BODY, &kl_net__mcp_endpoint},
+    {"/v1/ws", GET, kl_net__ws_upgrade, STORE_HERE | GLOBAL_DATA, NULL},
+    {"/v1/ws/migration", GET, kl_net__pg_migration, STORE_HERE | GLOBAL_DATA, NULL},
+    {"/ws", GET, kl_net__ws_upgrade, STORE_HERE | GLOBAL_DATA, NULL},
+    {"/realtime/v1/websocket", GET, kl_net__realtime_upgrade, SUPABASE | STORE_HERE | GLOBAL_DATA, NULL},
+    {"/realtime/v1/api/broadcast", POST, kl_net__realtime_broadcast, SUPABASE | LEADER | STORE, NULL},
+    {"/realtime/v1/api/broadcast/", POST, kl_net__realtime_broadcast, SUPABASE | LEADER | STORE, NULL},
+    {KL_NET__REALTIME_WRITE_PATH, POST, kl_net__realtime_write, SUPABASE, NULL}, /* must not be forwarded unchecked */
+    {KL_NET__PG_PROXY_PATH, GET, kl_net__pg_upgrade, STORE_HERE, NULL},
+    {KL_NET__MUX_PATH, GET, kl_net__mux_upgrade, UNLIMITED, NULL},
+    {"/v1/exports/", GET, kl_net__export, STORE_HERE, NULL},
+    {"/v1/files/", GET, kl_net__file, STORE_HERE | GLOBAL_DATA, NULL},
+    {"/api/v1/files/", GET, kl_net__file, STORE_HERE | GLOBAL_DATA, NULL},
     {"/storage/v1/", GET | POST | PUT | DELETE | PATCH, kl_net__bucket_route,
-        SUPABASE | LEADER | STORE_HERE | LONG_BODY | STREAMS_BODY},
-    {"/v1/api/topics/consume", POST, kl_net__topic_consume, LEADER | LONG_BODY},
-    {"/v1/api/topics/ack", POST, kl_net__topic_ack, LEADER | LONG_BODY},
-    {"/v1/api/topics/nack", POST, kl_net__topic_nack, LEADER | LONG_BODY},
-    {"/v1/api/topics/renew", POST, kl_net__topic_renew, LEADER | LONG_BODY},
-    {"/v1/api/topics/publish", POST, kl_net__topic_publish, LEADER | LONG_BODY},
-    {"/v1/streams/", GET | POST | PUT | DELETE, kl_net__stream, LEADER | STORE_HERE | LONG_BODY},
-    {"/metrics", GET, kl_net__metrics, AUTH_ENVELOPE | NODE_HEADER},
-    {"/health", GET, kl_net__health, UNLIMITED},
-    {"/health/live", GET, kl_net__health_live, UNLIMITED},
-    {"/health/ready", GET, kl_net__health_ready, UNLIMITED},
-    {"/health/leader", GET, kl_net__health_leader, UNLIMITED},
-    {"/v1/api/healthcheck", GET, kl_net__health, UNLIMITED},
-    {"/v1/api/cluster/health", GET, kl_net__cluster_health, UNLIMITED},
-    {"/v1/api/auth/login", POST, kl_net__auth_login, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/code", POST, kl_net__auth_code, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/authorize", POST, kl_net__auth_authorize, AUTH_ENVELOPE},
-    {"/v1/api/auth/exchange", POST, kl_net__auth_exchange, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/refresh", POST, kl_net__auth_refresh, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/logout", POST, kl_net__auth_logout, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/password", POST, kl_net__auth_password, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/signup", POST, kl_net__auth_signup, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/anonymous", POST, kl_net__auth_anonymous, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/confirm", POST, kl_net__auth_confirm, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/recover", POST, kl_net__auth_recover, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/reset", POST, kl_net__auth_reset, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/email", POST, kl_net__auth_change_email, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/email/confirm", POST, kl_net__auth_confirm_change, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/metadata", POST, kl_net__auth_metadata, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/delete", POST, kl_net__auth_delete_account, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/me", GET, kl_net__auth_me, AUTH_ENVELOPE | STORE},
-    {"/v1/api/auth/setup", POST, kl_net__auth_setup, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/status", GET, kl_net__auth_status, AUTH_ENVELOPE | STORE},
-    {"/auth/v1/", GET | POST | PUT | DELETE, kl_net__account_route, SUPABASE},
-    {"/.well-known/oauth-protected-resource", GET, kl_net__oauth_resource, 0},
-    {"/.well-known/oauth-protected-resource/mcp", GET, kl_net__oauth_resource, 0},
-    {"/.well-known/oauth-protected-resource/mcp/", GET, kl_net__oauth_resource, EXACT},
-    {"/.well-known/oauth-authorization-server", GET, kl_net__oauth_server, 0},
-    {"/oauth/register", POST, kl_net__oauth_register, AUTH_ENVELOPE | STORE},
-    {"/oauth/authorize", GET, kl_net__oauth_authorize, AUTH_ENVELOPE | STORE},
-    {"/oauth/consent", POST, kl_net__oauth_consent, AUTH_ENVELOPE | LEADER},
-    {"/oauth/token", POST, kl_net__oauth_token, AUTH_ENVELOPE | LEADER},
+        SUPABASE | LEADER | STORE_HERE | LONG_BODY | STREAMS_BODY, NULL},
+    {"/v1/api/topics/consume", POST, kl_net__topic_consume, LEADER | LONG_BODY, &kl_net__consume_endpoint},
+    {"/v1/api/topics/ack", POST, kl_net__topic_ack, LEADER | LONG_BODY, &kl_net__lease_endpoint},
+    {"/v1/api/topics/nack", POST, kl_net__topic_nack, LEADER | LONG_BODY, &kl_net__lease_endpoint},
+    {"/v1/api/topics/renew", POST, kl_net__topic_renew, LEADER | LONG_BODY, &kl_net__lease_endpoint},
+    {"/v1/api/topics/publish", POST, kl_net__topic_publish, LEADER | LONG_BODY, &kl_net__publish_endpoint},
+    {"/v1/streams/", GET | POST | PUT | DELETE, kl_net__stream, LEADER | STORE_HERE | LONG_BODY,
+        &kl_net__stream_endpoint},
+    {"/metrics", GET, kl_net__metrics, AUTH_ENVELOPE | NODE_HEADER, NULL},
+    {"/health", GET, kl_net__health, UNLIMITED, NULL},
+    {"/health/live", GET, kl_net__health_live, UNLIMITED, NULL},
+    {"/health/ready", GET, kl_net__health_ready, UNLIMITED, NULL},
+    {"/health/leader", GET, kl_net__health_leader, UNLIMITED, NULL},
+    {"/v1/api/healthcheck", GET, kl_net__health, UNLIMITED, NULL},
+    {"/v1/api/cluster/health", GET, kl_net__cluster_health, UNLIMITED, NULL},
+    {"/v1/api/auth/login", POST, kl_net__auth_login, AUTH_ENVELOPE | LEADER, NULL},
+    {"/v1/api/auth/code", POST, kl_net__auth_code, AUTH_ENVELOPE | LEADER, NULL},
+    {"/v1/api/auth/authorize", POST, kl_net__auth_authorize, AUTH_ENVELOPE, NULL},
+    {"/v1/api/auth/exchange", POST, kl_net__auth_exchange, AUTH_ENVELOPE | LEADER, NULL},
+    {"/v1/api/auth/refresh", POST, kl_net__auth_refresh, AUTH_ENVELOPE | LEADER, NULL},
+    {"/v1/api/auth/logout", POST, kl_net__auth_logout, AUTH_ENVELOPE | LEADER, NULL},
+    {"/v1/api/auth/password", POST, kl_net__auth_password, AUTH_ENVELOPE | LEADER, NULL},
+    {"/v1/api/auth/signup", POST, kl_net__auth_signup, AUTH_ENVELOPE | LEADER, NULL},
+    {"/v1/api/auth/anonymous", POST, kl_net__auth_anonymous, AUTH_ENVELOPE | LEADER, NULL},
+    {"/v1/api/auth/confirm", POST, kl_net__auth_confirm, AUTH_ENVELOPE | LEADER, NULL},
+    {"/v1/api/auth/recover", POST, kl_net__auth_recover, AUTH_ENVELOPE | LEADER, NULL},
+    {"/v1/api/auth/reset", POST, kl_net__auth_reset, AUTH_ENVELOPE | LEADER, NULL},
+    {"/v1/api/auth/email", POST, kl_net__auth_change_email, AUTH_ENVELOPE | LEADER, NULL},
+    {"/v1/api/auth/email/confirm", POST, kl_net__auth_confirm_change, AUTH_ENVELOPE | LEADER, NULL},
+    {"/v1/api/auth/metadata", POST, kl_net__auth_metadata, AUTH_ENVELOPE | LEADER, NULL},
+    {"/v1/api/auth/delete", POST, kl_net__auth_delete_account, AUTH_ENVELOPE | LEADER, NULL},
+    {"/v1/api/auth/me", GET, kl_net__auth_me, AUTH_ENVELOPE | STORE, NULL},
+    {"/v1/api/auth/setup", POST, kl_net__auth_setup, AUTH_ENVELOPE | LEADER, NULL},
+    {"/v1/api/auth/status", GET, kl_net__auth_status, AUTH_ENVELOPE | STORE, NULL},
+    {"/auth/v1/", GET | POST | PUT | DELETE, kl_net__account_route, SUPABASE, NULL},
+    {"/.well-known/oauth-protected-resource", GET, kl_net__oauth_resource, 0, NULL},
+    {"/.well-known/oauth-protected-resource/mcp", GET, kl_net__oauth_resource, 0, NULL},
+    {"/.well-known/oauth-protected-resource/mcp/", GET, kl_net__oauth_resource, EXACT, NULL},
+    {"/.well-known/oauth-authorization-server", GET, kl_net__oauth_server, 0, NULL},
+    {"/oauth/register", POST, kl_net__oauth_register, AUTH_ENVELOPE | STORE, NULL},
+    {"/oauth/authorize", GET, kl_net__oauth_authorize, AUTH_ENVELOPE | STORE, NULL},
+    {"/oauth/consent", POST, kl_net__oauth_consent, AUTH_ENVELOPE | LEADER, NULL},
+    {"/oauth/token", POST, kl_net__oauth_token, AUTH_ENVELOPE | LEADER, NULL},
 };
 
 static unsigned method_of(const struct kl_net__request *r) {
@@ -146,6 +149,21 @@ static const struct route *find_route(const struct kl_net__request *r) {
         }
     }
     return NULL;
+}
+
+/* The authentication endpoints have no such alias, because cookies depend on the path. */
+void kl_net__read_prefix(struct kl_net__request *r) {
+    const struct kl_slice rest = kl_slice_from(r->path, strlen("/g/"));
+    const char *slash = memchr(rest.ptr, '/', rest.len);
+    size_t digits = slash != NULL ? (size_t)(slash - rest.ptr) : 0;
+    const struct kl_slice path = kl_slice_from(rest, digits);
+    uint64_t group;
+    if (kl_parse_u64(kl_slice(rest.ptr, digits), &group) && group < KL_RAFT_GROUPS_MAX &&
+        !kl_slice_starts_with(path, KL_S("/v1/api/auth/")) && !kl_slice_starts_with(path, KL_S("/oauth/"))) {
+        r->path = path;
+        r->has_prefix = true;
+        r->prefix_group = (uint8_t)group;
+    }
 }
 
 static void respond_not_found(struct kl_net__request *r) {
@@ -219,7 +237,10 @@ void kl_net__route(struct kl_net__request *r) {
         kl_net__holder_reset(&r->conn->transport, &r->ip);
     }
     const struct route *route = find_route(r);
-    kl_net__supabase_select_protocol(r);
+    const struct kl_net__endpoint *endpoint = route && route->endpoint ? route->endpoint : kl_net__supabase_endpoint(r);
+    if (endpoint != NULL) {
+        kl_net__set_endpoint(r, endpoint);
+    }
     bool is_probe = route && route->flags & UNLIMITED;
     if (r->hides_client && !is_probe && !r->forwarded) {
         kl_engine_note_hidden_client(kl_net__engine(r));
@@ -247,7 +268,9 @@ void kl_net__route(struct kl_net__request *r) {
         kl_net__add_header(r, "allow", allowed);
         kl_net__respond_error(r, 405, "method_not_allowed", "method is not allowed for this path");
     } else if (!kl_net__reject_if_outdated(r)) {
-        r->auth_envelope = route->flags & AUTH_ENVELOPE;
+        if (route->flags & AUTH_ENVELOPE) {
+            kl_net__set_endpoint(r, &kl_net__auth_endpoint);
+        }
         if (r->forwarded && kl__is_sharded(kl_net__engine(r))) {
             kl_net__receive_routed(r, run_again);
         } else if (!(route->flags & NODE_HEADER && kl_net__forward_if_named(r))) {

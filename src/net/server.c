@@ -309,6 +309,9 @@ static const struct kl_net__handlers handlers = {.accept_long_body = kl_net__acc
     .reject = kl_net__respond_error,
     .reject_body_size = kl_net__respond_body_too_large,
     .redirect = kl_net__redirect,
+    .read_prefix = kl_net__read_prefix,
+    .cancel_forward = kl_net__cancel_forward,
+    .watch_login = kl_net__watch_login,
     .postgres = kl_net__pg_open,
     .accept_stream = {
         [KL_NET__MUX_HTTP] = kl_net__mux_accept_http, [KL_NET__MUX_POSTGRES] = kl_net__pg_accept_statement}};

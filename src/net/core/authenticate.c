@@ -184,7 +184,7 @@ static void basic_digest(const struct kl_net *n, struct kl_slice credentials, ui
 }
 
 struct basic {
-    struct kl_net__request *request;
+    struct kl_auth_op login;
     uint64_t generation;
     uint8_t digest[32];
 };
@@ -192,8 +192,8 @@ struct basic {
 /* Completes the password check for Basic credentials: caches a success, then continues the request or responds with the
  * error. */
 static void on_login(struct kl_auth_op *op) {
-    struct basic *b = op->ctx;
-    struct kl_net__request *r = b->request;
+    struct basic *b = KL_CONTAINER_OF(op, struct basic, login);
+    struct kl_net__request *r = op->ctx;
     struct kl_net__loop *l = r->loop;
     struct kl_net__identity identity = {.user = op->record.id,
         .grant = {.epoch = op->record.token_epoch,
@@ -247,15 +247,14 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
     struct kl_net__loop *l = r->loop;
     struct kl_slice user, password;
     struct kl_cached_session cached;
-    struct basic *b = KL_ARENA_NEW(&r->arena, struct basic);
-    if (!r->local || !b || !decode_basic(r, text, &user, &password)) {
+    if (!r->local || !decode_basic(r, text, &user, &password)) {
         fail(r, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
         return;
     }
-    b->request = r;
-    b->generation = kl_tokens_generation(l->net->options.tokens);
-    basic_digest(l->net, text, b->digest);
-    if (find_cached(l, kl_slice(b->digest, sizeof b->digest), &cached)) {
+    uint64_t generation = kl_tokens_generation(l->net->options.tokens);
+    uint8_t digest[32];
+    basic_digest(l->net, text, digest);
+    if (find_cached(l, kl_slice(digest, sizeof digest), &cached)) {
         struct kl_net__identity identity = {0};
         struct kl_err err = {0};
         enum kl_rc rc = kl_feed_check_isolation(l->net->options.engine, (enum kl_role)cached.grant.role, &err);
@@ -266,7 +265,7 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
             kl_net__respond_failure(r, rc, &err);
         } else {
             identity.expires_s = KL_NET__NO_EXPIRY;
-            accept_session(r, &identity, b->generation);
+            accept_session(r, &identity, generation);
         }
         return;
     }
@@ -274,7 +273,15 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
         kl_net__forward(r);
         return;
     }
-    r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
+
+    struct basic *b = KL_ARENA_NEW(&r->arena, struct basic);
+    if (b == NULL) {
+        fail(r, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
+        return;
+    }
+    b->generation = generation;
+    memcpy(b->digest, digest, sizeof digest);
+    b->login = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
         .user = user,
         .password = password,
         .verify_only = true,
@@ -283,9 +290,10 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
         .cancelled = &r->exec.cancelled,
         .arena = &r->arena,
         .done = on_login,
-        .ctx = b};
+        .ctx = r};
+    r->attempt = &b->login;
     kl_net__request_hold(r);
-    kl_engine_auth(l->engine, &r->auth);
+    kl_engine_auth(l->engine, &b->login);
 }
 
 static void authenticate_after_feed(struct kl_net__request *r) {
@@ -388,7 +396,6 @@ static void authenticate_agent_token(struct kl_net__request *r) {
     }
     r->session = s;
     r->session_expires_s = s.agent->expires_us != 0 ? s.agent->expires_us / KL_US_PER_SEC : INT64_MAX;
-    r->on_watch = kl_net__watch_login;
     kl_net__body_begin(r);
 }
 

@@ -8,8 +8,8 @@
  * request has a connection of its own (upstream.c), so that TCP provides the flow control.
  *
  * A request is retried at the next leader if it cannot have run: either no connection was established, or the target
- * was no longer the leader. Requests with an Idempotency-Key or a Producer-Id are retried even if their outcome is
- * unknown. So are the requests of topic consumers, which may safely arrive twice.
+ * was no longer the leader. Idempotent requests are retried even if their outcome is unknown. The endpoint decides
+ * which those are (struct kl_net__endpoint).
  *
  * With several Raft groups, the target is the leader of the request's group (routing.h). Responses other than those of
  * SQL requests are then relayed in parts, because downloads and event streams may be of any length.
@@ -124,7 +124,6 @@ static bool end(struct kl_net__forward *f) {
     kl_buf_deinit(&f->results);
     kl_loop_cancel(r->loop->loop, &f->again);
     r->forward = NULL;
-    r->on_cancel = NULL;
     return kl_net__request_release(r);
 }
 
@@ -335,7 +334,7 @@ static void send_to_leader(struct kl_net__forward *f) {
 
 /* ---- the response ---- */
 
-/* Returns true if the response is the error `rc`. The code is in `error.code`, or in `code` for the topic endpoints. */
+/* Returns true if the response is the error `rc`. The code is in `error.code`, or in `code` of an error_response. */
 static bool is_error(const struct kl_http *response, enum kl_rc rc) {
     if (response->status != kl_rc_http_status(rc)) {
         return false;
@@ -459,26 +458,8 @@ static void follow_redirect(struct kl_net__forward *f, const struct kl_http *res
     f->n_redirects++;
 }
 
-/* Returns true if the request cannot have committed anything, because it runs in an open transaction and contains no
- * statement that commits. */
-static bool cannot_have_committed(const struct kl_net__request *r) {
-    const struct kl_msg_sql_request *body = &r->sql;
-    bool may_commit = kl_engine_may_commit(body->sql);
-    for (size_t i = 0; i < body->n_statements; i++) {
-        may_commit = may_commit || kl_engine_may_commit(body->statements[i].sql);
-    }
-    return body->transaction_id.len > 0 && !may_commit;
-}
-
-/* Returns true if the request is idempotent. Streams use producer ids for this instead of an Idempotency-Key, and
- * the Supabase API has neither. */
 static bool is_idempotent(const struct kl_net__request *r) {
-    if (!kl_slice_starts_with(r->path, KL_NET__STREAMS)) {
-        return r->headers.idempotency_key.len > 0 && r->put_error == NULL;
-    }
-    const struct kl_slice method = r->head.method;
-    return kl_slice_eq_str(method, "PUT") ||
-           (kl_slice_eq_str(method, "POST") && kl_net__header(r, "producer-id").len > 0);
+    return r->endpoint->is_idempotent != NULL ? r->endpoint->is_idempotent(r) : r->headers.idempotency_key.len > 0;
 }
 
 /* Completes one attempt: retries the request if that is safe, and otherwise relays the response or reports the
@@ -489,21 +470,20 @@ static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *
         follow_redirect(f, c->response);
         return;
     }
-    bool consumer = kl_slice_starts_with(f->request->path, KL_S("/v1/api/topics/")) &&
-                    !kl_slice_eq_str(f->request->path, "/v1/api/topics/publish");
-    bool refused = rc == KL_OK && (is_error(c->response, KL_E_NOT_LEADER) || (consumer && c->response->status == 503));
+    const struct kl_net__endpoint *endpoint = f->request->endpoint;
+    bool refused = rc == KL_OK &&
+                   (is_error(c->response, KL_E_NOT_LEADER) || (endpoint->is_repeatable && c->response->status == 503));
     refused |= rc == KL_OK && kl_http_header(c->response, "x-kalam-not-leader").ptr != NULL;
     if (is_for_other_group(f) && (refused || rc != KL_OK)) {
         kl__group_skip_node(kl_net__engine(f->request), f->group, f->target);
     }
     bool unknown = rc == KL_OK ? is_error(c->response, KL_E_COMMIT_UNKNOWN) : c->sent;
-    if (consumer && !f->failed) {
-        /* restart the retry deadline on the first failure, because a topic consumer may have spent a long time waiting
-         * for messages */
+    if (endpoint->is_repeatable && !f->failed) {
+        /* restart the retry deadline on the first failure, because the request may have waited for a long time */
         f->until_ms = kl_clock_mono_ms() + f->request->loop->net->options.leader_timeout_ms;
     }
     bool again = (refused || ((unknown || rc != KL_OK) && !f->named)) && !f->begun &&
-                 (!unknown || consumer || is_idempotent(f->request)) && may_retry(f);
+                 (!unknown || endpoint->is_repeatable || is_idempotent(f->request)) && may_retry(f);
     f->failed = true;
     f->named = 0;
     struct kl_err err = {0};
@@ -511,7 +491,7 @@ static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *
     kl_net__body_stop(f->request);
     if (again) {
         kl_loop_post_later(f->request->loop->loop, &f->again, RETRY_MS);
-    } else if (unknown && cannot_have_committed(f->request)) {
+    } else if (unknown && endpoint->cannot_commit != NULL && endpoint->cannot_commit(f->request)) {
         kl_fail(&err, KL_E_CONFLICT, KL_TRANSACTION_LOST);
         fail_forward(f, KL_E_CONFLICT, &err);
     } else if (rc == KL_OK && f->request->progress.statement > 0 &&
@@ -561,13 +541,12 @@ bool kl_net__may_forward(struct kl_net__request *r) {
     }
     struct kl_raft_state s;
     kl_raft_state(c, &s);
-    r->term = s.role != KL_ROLE_LEADER ? s.term : 0;
-    return r->term > 0;
+    return s.role != KL_ROLE_LEADER && s.term > 0;
 }
 
-static void on_cancel(struct kl_net__request *r) {
+void kl_net__cancel_forward(struct kl_net__request *r) {
     struct kl_net__forward *f = r->forward;
-    if (f && !f->cancelled) {
+    if (!f->cancelled) {
         f->cancelled = true;
         kl_net__body_stop(r);
         cancel_attempt(f);
@@ -600,12 +579,11 @@ static void forward_to(struct kl_net__request *r, uint16_t group, uint16_t named
     if (r->progress.statement > 0) {
         kl_buf_slice(&f->results, kl_buf_view(&r->out));
     }
-    if (f->is_sharded && (kl_net__is_read_method(r) || kl_slice_starts_with(r->path, KL_S("/mcp")))) {
+    if (f->is_sharded && (kl_net__is_read_method(r) || r->endpoint->streams_response)) {
         f->call.part = relay_part;
     }
     r->forward = f;
-    r->on_cancel = on_cancel;
-    r->waited = kl_slice_eq_str(r->path, "/v1/api/topics/consume");
+    r->waited = r->endpoint->is_long_poll;
     kl_net__request_hold(r);
     send_to_leader(f);
 }

@@ -138,6 +138,9 @@ struct kl_net__handlers {
     void (*reject_body_size)(struct kl_net__request *r, size_t max_bytes);
     /* sends a request that failed with KL_E_WRONG_GROUP to its home; otherwise returns false, and may change *err */
     bool (*redirect)(struct kl_net__request *r, struct kl_err *err);
+    void (*read_prefix)(struct kl_net__request *r);    /* removes /g/N from the path, unless the path has no alias */
+    void (*cancel_forward)(struct kl_net__request *r); /* cancels a request that another node is handling */
+    void (*watch_login)(struct kl_net__request *r);    /* cancels a held request whose login was revoked */
     /* takes over a connection that begins with the PostgreSQL protocol */
     void (*postgres)(struct kl_net__conn *c, struct kl_slice input);
     /* creates the state of a stream that another node has opened; the stream's callbacks free it */
@@ -335,12 +338,6 @@ struct kl_net__headers {
     struct kl_slice forwarded, forwarded_for, forwarded_proto, real_ip;
     struct kl_slice kalam_forwarded; /* X-Kalam-Forwarded header (forward.c) */
 };
-/* Messages that a response delivers to a consumer group. They are returned to the group if the response cannot be
- * sent. */
-struct kl_net__deliveries {
-    struct kl_delivery *items; /* array with space for the request's message limit; NULL if the request has no group */
-    size_t n;
-};
 /* Progress of reading a request's body. */
 struct kl_net__body {
     bool has_more; /* part of the body has not been read yet */
@@ -351,6 +348,7 @@ struct kl_net__body {
     struct kl_buf *out; /* destination of the pending kl_net__body_next, or NULL */
     size_t piece_start; /* length of `out` before the current piece */
     void (*next)(struct kl_net__request *r, enum kl_rc rc);
+    void *receiver; /* state of the code that supplies `next`, in the request's arena; may be NULL */
 };
 /* The state that accompanies a request from one Raft group to the next (routing.h). */
 struct kl_net__progress {
@@ -362,6 +360,40 @@ struct kl_net__progress {
     struct kl_slice ns;
     const struct kl_last_ids *last_ids; /* in the request's arena; may be NULL */
     bool has_transaction;               /* the transaction that the request names is still open */
+};
+/* Describes what distinguishes the requests of an endpoint. Every member may be zero. The callbacks run on the event
+ * loop, also for a request that is rejected or forwarded before its endpoint has run, whose state is still zeroed. */
+struct kl_net__endpoint {
+    size_t state_size; /* size of r->state */
+    /* Cancels the endpoint's operation, if that is what holds the request. It must not release the request. */
+    void (*cancel)(struct kl_net__request *r);
+    /* Replaces kl_net__watch_login, which runs four times per second while the request is held. It must not release
+     * the request. */
+    void (*watch)(struct kl_net__request *r, int64_t now_ns);
+    void (*detach)(struct kl_net__request *r); /* called when the connection releases the request */
+    /* Returns false after it has rejected an authenticated caller. Called when the body is available. */
+    bool (*admit)(struct kl_net__request *r);
+
+    /* For a protocol with its own errors: appends an error to r->out, and returns its HTTP status. `status` is the one
+     * that the native API would send. */
+    int (*put_error)(struct kl_net__request *r, int status, const struct kl_err *err);
+    bool has_plain_errors; /* every error is an error_response, and never a sql_failure */
+    /* CORS headers that the protocol needs, regardless of the security.cors settings. */
+    const char *allowed_headers, *exposed_headers;
+    bool allows_any_header;
+
+    /* The remaining members control forwarding (forward.c, routing.h). */
+    bool is_repeatable;    /* a request may arrive twice, so it is also retried after status 503 */
+    bool is_long_poll;     /* the other node may wait for new data */
+    bool streams_response; /* the response may be of any length, even if the method is not GET */
+    /* Returns true if a request with an unknown outcome may be retried. By default, it needs an Idempotency-Key. */
+    bool (*is_idempotent)(const struct kl_net__request *r);
+    /* Returns true if a request with an unknown outcome has at most changed an open transaction. */
+    bool (*cannot_commit)(const struct kl_net__request *r);
+    /* Returns true if the request cannot run in a Raft group other than its caller's. */
+    bool (*needs_callers_group)(const struct kl_net__request *r);
+    /* Returns the list of statement results within r->out, or an absent slice if r->exec has not written one. */
+    struct kl_slice (*results)(const struct kl_net__request *r);
 };
 /* An HTTP request. It lives until its connection has released it and no asynchronous operation holds it. */
 struct kl_net__request {
@@ -388,7 +420,6 @@ struct kl_net__request {
     bool local;         /* the client is on this machine, and the request did not come through a proxy */
     bool hides_client;  /* the request came through a proxy on this machine that did not add the client's address */
     bool https;         /* the client used HTTPS, to this server or to a trusted proxy */
-    bool auth_envelope; /* errors use the format of /v1/api/auth */
     bool stopped;       /* the request was canceled by the server's shutdown rather than by the client */
     bool waited;        /* the request waits for new data, so it is left out of the latency histogram */
     bool forwarded;     /* another node of the cluster forwarded this request */
@@ -402,11 +433,6 @@ struct kl_net__request {
     struct kl_slice path, query;
     struct kl_net__headers headers;
     struct kl_net__reader reader; /* watched while the response waits for space in the socket */
-    struct kl_sink sink;
-    size_t n_rows, n_cols;
-    int json_col;             /* index of the column that is written as JSON rather than as a string, or -1 */
-    size_t results_at;        /* offset in `out` at which the list of results begins */
-    size_t current_result_at; /* offset in `out` of the current result, including the comma before it */
     struct kl_session session;
     struct kl_net__login *login; /* owned; NULL for an agent, an API key or a visitor */
     int64_t session_expires_s;   /* expiry of the token, without the leeway that `login` has */
@@ -421,47 +447,29 @@ struct kl_net__request {
     void (*on_resolved)(struct kl_net__request *r);
     struct kl_slice token; /* bearer token of the caller; absent for Basic authentication */
     struct kl_exec exec;
-    struct kl_auth_op auth;
-    struct kl_topic_request topic;
-    struct kl_net__upload *upload;     /* state of a multipart request; allocated in the arena */
-    struct kl_net__download *download; /* state of a download; allocated in the arena */
-    struct kl_net__deliveries deliveries;
+    const struct kl_auth_op *attempt; /* the latest check of credentials, whose user is logged without a session */
+    const struct kl_net__endpoint *endpoint; /* never NULL */
+    void *state;                             /* belongs to the endpoint; allocated in the arena */
+    struct kl_net__download *download;       /* state of a download; allocated in the arena */
     /* called when the content of a kl_net__send that was not the last one has been written */
     void (*on_sent)(struct kl_net__request *r);
     /* called if the connection breaks before the whole response has been written; may be NULL */
     void (*on_undelivered)(struct kl_net__request *r);
-    void (*on_detach)(struct kl_net__request *r); /* called when the connection releases the request; may be NULL */
     /* pool task and callbacks of kl_net__in_pool; the task is also used by /metrics and by streams */
     struct kl_fair_task turn;
     void (*work)(struct kl_net__request *r), (*work_done)(struct kl_net__request *r);
-    enum kl_rc gunzip_rc;     /* result of decompressing the body */
-    struct kl_slice sql_text; /* body of a /v1/api/sql request; `sql` is its parsed form */
-    struct kl_msg_sql_request sql;
+    enum kl_rc gunzip_rc;            /* result of decompressing the body */
     struct kl_delayed later;         /* timer for a delayed rejection */
     struct kl_net__forward *forward; /* forwarding state while another node handles the request, else NULL */
-    /* cancels the operation that currently holds the request; may be NULL */
-    void (*on_cancel)(struct kl_net__request *r);
-    struct kl_net__mcp *mcp; /* state of an MCP request (mcp_route.c); NULL for other paths */
-    /* Set only under the prefixes of the Supabase API (net/supabase/). Appends an error to `out` in the format of that
-     * protocol, and returns its HTTP status. `status` is the one that the native API would send. */
-    int (*put_error)(struct kl_net__request *r, int status, const struct kl_err *err);
-    void (*on_identified)(struct kl_net__request *r); /* callback of kl_net__supabase_identify */
-    void *supabase;                                   /* state of the endpoint; allocated in the arena */
-    struct kl_net__stream *stream; /* state of a durable stream request (durable.h); NULL for other paths */
-    /* Called four times per second while an asynchronous operation holds the request, unless NULL. It must not release
-     * the request. */
-    void (*on_watch)(struct kl_net__request *r, int64_t now_ns);
-    struct kl_slice forward_body; /* unmodified copy of the body for forwarding to another node; may be absent */
-    uint64_t term;    /* Raft term seen by kl_net__may_forward; 0 if this node is the leader or there is no cluster */
-    unsigned retry_s; /* value of Retry-After in a rejection, in seconds; 0 means one second */
+    struct kl_slice forward_body;    /* unmodified copy of the body for forwarding to another node; may be absent */
+    unsigned retry_s;                /* value of Retry-After in a rejection, in seconds; 0 means one second */
     /* The following fields are used only with sharding. */
     struct kl_net__progress progress;
     uint64_t password_digest; /* of a login that is forwarded to group 0 (see struct kl_auth_op), or 0 */
     int missing_group;        /* after kl_net__after_feed, the group that did not respond, or -1 */
     bool has_prefix;          /* the URL began with /g/N, which `path` omits */
     uint8_t prefix_group;
-    bool needs_callers_group; /* the request cannot run in a group other than its caller's */
-    bool is_body_mapped;      /* forward_body is a memory mapping that the request owns */
+    bool is_body_mapped; /* forward_body is a memory mapping that the request owns */
 };
 /* Returns an empty request object for the connection, which releases it with kl_net__request_detach. */
 struct kl_net__request *kl_net__request_new(struct kl_net__conn *c);
@@ -469,6 +477,8 @@ struct kl_net__request *kl_net__request_new(struct kl_net__conn *c);
 void kl_net__request_read_head(struct kl_net__request *r);
 /* Counts the request, and sets its start time, client address and id. Called before it is routed or rejected. */
 void kl_net__request_begin(struct kl_net__request *r);
+/* Assigns the request to an endpoint, and allocates its zeroed state. Called before the request is authenticated. */
+void kl_net__set_endpoint(struct kl_net__request *r, const struct kl_net__endpoint *endpoint);
 /* Releases the connection's reference. Cancels the request if it is held, and recycles it otherwise. */
 void kl_net__request_detach(struct kl_net__request *r);
 /* Returns the request to the loop's free list, or frees it. Neither its connection nor an asynchronous operation may
@@ -479,7 +489,6 @@ void kl_net__request_free_idle(struct kl_net__loop *l);
 /* Frees the response buffer if it has grown large. */
 void kl_net__trim_out(struct kl_net__request *r);
 bool kl_net__is_read_method(const struct kl_net__request *r); /* Returns true if the method is GET or HEAD. */
-#define KL_NET__STREAMS KL_S("/v1/streams/") /* path prefix of the Durable Streams protocol (durable.h) */
 /* Returns true if `token` is the local root token. The caller must check separately that the client is local. */
 bool kl_net__is_root_token(const struct kl_net *n, struct kl_slice token);
 /* Returns the value of any request header, or an absent slice. The value is borrowed from the request. */
@@ -602,7 +611,7 @@ void kl_net__send(struct kl_net__request *r, struct kl_slice content, bool is_la
 bool kl_net__wants_body(const struct kl_net__request *r); /* Returns true unless the method is HEAD. */
 /* Responds with an error_response of api/messages.def. */
 void kl_net__respond_error(struct kl_net__request *r, int status, const char *code, const char *message);
-/* Responds with the error as a sql_failure, or as an error_response if r->auth_envelope is set. */
+/* Responds with the error in the format of the endpoint, which is a sql_failure by default. */
 void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err);
 /* Logs an internal error, and replaces its text with the request id unless the caller is an administrator. */
 void kl_net__hide_internals(struct kl_net__request *r, enum kl_rc rc, struct kl_err *err);
@@ -753,8 +762,8 @@ enum kl_net__login_state kl_net__login_check(
 void kl_net__login_attach(const struct kl_net__login *login, struct kl_topic_request *x);
 /* Sets the request's session and login to an identity that was valid at `generation`. */
 void kl_net__request_log_in(struct kl_net__request *r, const struct kl_net__identity *identity, uint64_t generation);
-/* Cancels a request whose login was revoked. This is the on_watch callback of an authenticated request by default. */
-void kl_net__watch_login(struct kl_net__request *r, int64_t now_ns);
+/* Cancels a held request if its login was revoked. Implements kl_net__handlers.watch_login. */
+void kl_net__watch_login(struct kl_net__request *r);
 /* Checks the request's login before a delivery, and fails as a new request would. Fails with KL_E_CONFLICT if the
  * claims of r->session no longer give the same access. May be called while another thread works on the request. */
 enum kl_rc kl_net__check_login(struct kl_net__request *r, struct kl_err *err);
@@ -850,11 +859,13 @@ bool kl_net__verify_forwarded(struct kl_net__request *r);
 
 /* ==== forward.c: requests that only the leader of the cluster can run ==== */
 /* Returns true if the request can be forwarded: this node is not the leader, the method is not GET or HEAD, and no
- * other node has forwarded the request. Records the current term in r->term. */
+ * other node has forwarded the request. */
 bool kl_net__may_forward(struct kl_net__request *r);
 /* Forwards the request to the leader and relays its response. The body must be either completely read or not read at
  * all. */
 void kl_net__forward(struct kl_net__request *r);
+/* Cancels a request that is being forwarded. Implements kl_net__handlers.cancel_forward. */
+void kl_net__cancel_forward(struct kl_net__request *r);
 /* Forwards the request to the node that X-Kalam-Node names, or rejects an invalid header. Returns false if this node
  * should handle the request. */
 bool kl_net__forward_if_named(struct kl_net__request *r);

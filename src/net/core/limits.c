@@ -35,7 +35,7 @@ static void respond_rate_limited(struct kl_task *t) {
     if (!kl_net__request_release(r)) {
         return;
     }
-    if (r->put_error != NULL) {
+    if (r->endpoint->put_error != NULL) {
         struct kl_err err = {0};
         kl_net__respond_failure(r, kl_fail(&err, KL_E_RATE_LIMIT, "too many requests from this address"), &err);
         return;

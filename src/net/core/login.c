@@ -179,7 +179,6 @@ void kl_net__request_log_in(struct kl_net__request *r, const struct kl_net__iden
         .claims = identity->claims,
         .acts_for_all = identity->grant.acts_for_all};
     r->session_expires_s = identity->expires_s;
-    r->on_watch = kl_net__watch_login;
 
     free(r->login);
     r->login = kl_net__login_of(identity, generation);
@@ -302,10 +301,10 @@ enum kl_rc kl_net__check_caller(struct kl_exec *x) {
     return KL_OK;
 }
 
-void kl_net__watch_login(struct kl_net__request *r, int64_t now_ns) {
-    /* A statement or an operation on an account may end its own login, and must still report its success. The engine
-     * checks a statement (request/access.h), and another node checks a forwarded request. */
-    if (r->auth_envelope || r->exec.run != NULL || r->forward != NULL) {
+void kl_net__watch_login(struct kl_net__request *r) {
+    /* A statement may end its own login, and must still report its success. The engine checks a statement
+     * (request/access.h), and another node checks a forwarded request. */
+    if ((r->login == NULL && r->session.agent == NULL) || r->exec.run != NULL || r->forward != NULL) {
         return;
     }
     struct kl_err err = {0};

@@ -90,11 +90,11 @@ static size_t length_of_objects(struct kl_slice list, size_t n) {
 void kl_net__progress_advance(struct kl_net__request *r) {
     const struct kl_exec *x = &r->exec;
     struct kl_net__progress *p = &r->progress;
-    if (x->sink != &r->sink || x->statement <= p->statement) {
+    const struct kl_slice results = r->endpoint->results != NULL ? r->endpoint->results(r) : KL_SLICE_NONE;
+    if (results.ptr == NULL || x->statement <= p->statement) {
         kl_buf_clear(&r->out);
         return;
     }
-    const struct kl_slice results = kl_slice_from(kl_buf_view(&r->out), r->results_at);
     r->out.len = length_of_objects(results, x->statement - p->statement);
     memmove(r->out.data, results.ptr, r->out.len);
     kl_buf_putc(&r->out, ',');

@@ -73,15 +73,16 @@ bool kl_net__is_root_token(const struct kl_net *n, struct kl_slice token) {
 void kl_net__cancel(struct kl_net__request *r) {
     atomic_store(&r->exec.cancelled, true);
     kl_net__body_cancel(r);
-    if (r->on_cancel) {
-        r->on_cancel(r);
+    if (r->forward != NULL) {
+        r->loop->handlers->cancel_forward(r);
+    } else if (r->endpoint->cancel != NULL) {
+        r->endpoint->cancel(r);
     }
-    kl_engine_topic_cancelled(&r->topic);
 }
 
 void kl_net__request_detach(struct kl_net__request *r) {
-    if (r->on_detach) {
-        r->on_detach(r);
+    if (r->endpoint->detach != NULL) {
+        r->endpoint->detach(r);
     }
     kl_net__body_stop(r);
     r->conn = NULL;
@@ -263,26 +264,22 @@ static size_t skip_origin(struct kl_slice target) {
 }
 
 struct kl_net__request *kl_net__request_new(struct kl_net__conn *c) {
+    static const struct kl_net__endpoint defaults;
     struct kl_net__request *r = acquire_request(c->loop);
     const size_t reused = offsetof(struct kl_net__request, conn);
     memset((char *)r + reused, 0, sizeof *r - reused);
     r->conn = c;
+    r->endpoint = &defaults;
     r->session.role = r->session.actor_role = KL_ROLE_ANONYMOUS;
     return r;
 }
 
-/* Removes /g/N from the path. The authentication endpoints have no such alias, because cookies depend on the path. */
-static void read_group_prefix(struct kl_net__request *r) {
-    const struct kl_slice rest = kl_slice_from(r->path, strlen("/g/"));
-    const char *slash = memchr(rest.ptr, '/', rest.len);
-    size_t digits = slash != NULL ? (size_t)(slash - rest.ptr) : 0;
-    const struct kl_slice path = kl_slice_from(rest, digits);
-    uint64_t group;
-    if (kl_parse_u64(kl_slice(rest.ptr, digits), &group) && group < KL_RAFT_GROUPS_MAX &&
-        !kl_slice_starts_with(path, KL_S("/v1/api/auth/")) && !kl_slice_starts_with(path, KL_S("/oauth/"))) {
-        r->path = path;
-        r->has_prefix = true;
-        r->prefix_group = (uint8_t)group;
+void kl_net__set_endpoint(struct kl_net__request *r, const struct kl_net__endpoint *endpoint) {
+    KL_ASSERT(r->state == NULL && r->charge.budget == NULL);
+    r->endpoint = endpoint;
+    if (endpoint->state_size > 0) {
+        r->state = kl_arena_calloc(&r->arena, 1, endpoint->state_size);
+        KL_ASSERT(r->state != NULL); /* no budget applies yet, so this fails only where kl_xcalloc would */
     }
 }
 
@@ -295,7 +292,7 @@ void kl_net__request_read_head(struct kl_net__request *r) {
     }
     r->path = kl_slice_from(target, skip_origin(target));
     if (kl_slice_starts_with(r->path, KL_S("/g/")) && kl__is_sharded(kl_net__engine(r))) {
-        read_group_prefix(r);
+        r->loop->handlers->read_prefix(r);
     }
     find_headers(r);
 }

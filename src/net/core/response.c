@@ -8,17 +8,6 @@
 #include <stdio.h>
 #include <time.h>
 
-/* The Durable Streams protocol needs these CORS headers, regardless of the security.cors settings. */
-#define STREAM_HEADERS_IN                                                                                              \
-    "Authorization,Content-Type,If-None-Match,Last-Event-ID,Stream-Seq,Stream-TTL,Stream-Expires-At,Stream-Closed,"    \
-    "Stream-Forked-From,Stream-Fork-Offset,Stream-Fork-Sub-Offset,Producer-Id,Producer-Epoch,Producer-Seq,"            \
-    "Stream-Id,traceparent"
-#define STREAM_HEADERS_OUT                                                                                             \
-    "ETag,Location,Stream-Next-Offset,Stream-Cursor,Stream-Up-To-Date,Stream-Closed,Stream-TTL,Stream-Expires-At,"     \
-    "Stream-Id,Document-Id,Document-Epoch,Document-Restarted,Document-Snapshot-Offset,Document-Free-Bytes,"            \
-    "Document-Max-Update-Bytes,"                                                                                       \
-    "Stream-SSE-Data-Encoding,Producer-Epoch,Producer-Seq,Producer-Expected-Seq,Producer-Received-Seq"
-
 /* ---- headers ---- */
 
 void kl_net__add_header(struct kl_net__request *r, const char *lower_name, struct kl_slice value) {
@@ -72,10 +61,8 @@ static void add_cors(struct kl_net__request *r) {
     if (cors->expose && *cors->expose) {
         add_header_str(r, "access-control-expose-headers", cors->expose);
     }
-    if (kl_slice_starts_with(r->path, KL_NET__STREAMS)) {
-        add_header_str(r, "access-control-expose-headers", STREAM_HEADERS_OUT);
-    } else if (r->put_error != NULL) {
-        add_header_str(r, "access-control-expose-headers", "Content-Range");
+    if (r->endpoint->exposed_headers != NULL) {
+        add_header_str(r, "access-control-expose-headers", r->endpoint->exposed_headers);
     }
 }
 
@@ -95,13 +82,13 @@ void kl_net__preflight(struct kl_net__request *r) {
     const struct kl_net_cors *cors = &r->loop->net->options.cors;
     if (r->headers.origin.len && kl_net__origin_allowed(r->loop->net, r->headers.origin)) {
         struct kl_slice requested = kl_net__header(r, "access-control-request-headers");
-        bool any = r->put_error != NULL || (cors->headers && strcmp(cors->headers, "*") == 0);
+        bool any = r->endpoint->allows_any_header || (cors->headers && strcmp(cors->headers, "*") == 0);
         char age[16];
         snprintf(age, sizeof age, "%u", cors->max_age_s);
         add_header_str(r, "access-control-allow-methods", cors->methods ? cors->methods : "");
         kl_net__add_header(r, "access-control-allow-headers", any ? requested : kl_slice_str(cors->headers));
-        if (kl_slice_starts_with(r->path, KL_NET__STREAMS)) {
-            add_header_str(r, "access-control-allow-headers", STREAM_HEADERS_IN);
+        if (r->endpoint->allowed_headers != NULL) {
+            add_header_str(r, "access-control-allow-headers", r->endpoint->allowed_headers);
         }
         add_header_str(r, "access-control-max-age", age);
     }
@@ -266,6 +253,7 @@ void kl_net__log_request(struct kl_net__request *r, int status, const char *code
     if (x->parts != NULL) {
         sql = x->failed_sql.len > 0 ? x->failed_sql : x->parts[0].sql;
     }
+    const struct kl_slice claimed_user = r->attempt != NULL ? r->attempt->user : KL_SLICE_NONE;
     struct kl_err redacted;
     if (status >= 400 && x->parts != NULL && x->rc != KL_OK && kl_err_is_raised(&x->err)) {
         redacted = x->err;
@@ -274,7 +262,7 @@ void kl_net__log_request(struct kl_net__request *r, int status, const char *code
     }
     kl_engine_request_ended(
         r->loop->net->options.engine, &(struct kl_request_end){.id = kl_slice_str(r->id),
-                                          .user = r->session.actor.len > 0 ? r->session.actor : r->auth.user,
+                                          .user = r->session.actor.len > 0 ? r->session.actor : claimed_user,
                                           .address = kl_slice_str(r->ip_text),
                                           .path = r->path,
                                           .traceparent = r->headers.traceparent,
@@ -287,17 +275,17 @@ void kl_net__log_request(struct kl_net__request *r, int status, const char *code
                                           .ended_ns = end_ns});
 }
 
-/* Responds with an error in the format of r->put_error. */
+/* Responds with an error in the format of the endpoint's protocol. */
 static void respond_translated(struct kl_net__request *r, int status, const char *code, const struct kl_err *err) {
     kl_net__trim_out(r);
     kl_buf_clear(&r->out);
-    status = r->put_error(r, status, err);
+    status = r->endpoint->put_error(r, status, err);
     kl_net__log_request(r, status, code, err->msg);
     kl_net__respond_json(r, status);
 }
 
 void kl_net__respond_error(struct kl_net__request *r, int status, const char *code, const char *message) {
-    if (r->put_error != NULL) {
+    if (r->endpoint->put_error != NULL) {
         struct kl_err err = {0};
         kl_fail(&err, KL_E_INVALID_INPUT, "%s", message);
         respond_translated(r, status, code, &err);
@@ -315,6 +303,11 @@ void kl_net__respond_error(struct kl_net__request *r, int status, const char *co
 int64_t kl_net__stop_clock(struct kl_net__request *r, int64_t now_ns) {
     r->end_ns = now_ns;
     return reported_ns(r, now_ns) / 1000;
+}
+
+/* Returns true if the endpoint has removed the client's Idempotency-Key from r->headers. */
+static bool is_key_ignored(const struct kl_net__request *r) {
+    return r->headers.idempotency_key.ptr == NULL && kl_net__header(r, "idempotency-key").ptr != NULL;
 }
 
 /* Writes the error to r->out as a sql_failure. */
@@ -335,7 +328,7 @@ static void put_failure(struct kl_net__request *r, enum kl_rc rc, const struct k
         .group = group >= 0 ? kl_slice_str(kl_arena_printf(&r->arena, "%d", group)) : KL_SLICE_NONE,
         .retryable = kl_rc_retryable(rc),
         .key_unsupported = err->mark == KL_MARK_KEY_UNSUPPORTED && r->exec.idempotency_key.len > 0,
-        .key_ignored = r->sql.key_optional && r->headers.idempotency_key.ptr == NULL,
+        .key_ignored = is_key_ignored(r),
         .key_rejected = err->mark == KL_MARK_KEY_REJECTED && r->exec.idempotency_key.len > 0,
         .committed = rc == KL_E_KEY_REUSED && r->exec.repeated};
     kl_msg_put_sql_failure(&r->out, &(struct kl_msg_sql_failure){.results = KL_S("[]"),
@@ -364,7 +357,8 @@ void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const str
         }
         rc = err.rc;
     }
-    if (rc == KL_E_NOT_LEADER && r->forwarded && (r->put_error != NULL || kl__has_other_groups(kl_net__engine(r)))) {
+    if (rc == KL_E_NOT_LEADER && r->forwarded &&
+        (r->endpoint->put_error != NULL || kl__has_other_groups(kl_net__engine(r)))) {
         add_header_str(r, "x-kalam-not-leader", "true"); /* not every response has a body with the error code */
     }
     if (rc == KL_E_NOMEM && r->charge.refused > 0) {
@@ -385,12 +379,12 @@ void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const str
         kl_net__add_header(r, "accept-encoding", KL_S("gzip"));
     }
     kl_net__count_error(r, rc);
-    if (r->put_error != NULL) {
+    if (r->endpoint->put_error != NULL) {
         err.rc = rc;
         respond_translated(r, status, kl_rc_wire(rc), &err);
         return;
     }
-    if (r->auth_envelope) {
+    if (r->endpoint->has_plain_errors) {
         const char *code = "internal_error";
         if (status == 401) {
             code = "unauthorized";
@@ -418,7 +412,7 @@ void kl_net__respond_body_too_large(struct kl_net__request *r, size_t max_bytes)
     if (r->head.content_length > r->loop->net->options.max_body_bytes) {
         max_bytes = r->loop->net->options.max_body_bytes;
     }
-    if (r->put_error != NULL) {
+    if (r->endpoint->put_error != NULL) {
         kl_net__respond_error(r, 413, "BODY_TOO_LARGE", "request body is too large");
         return;
     }

@@ -5,8 +5,8 @@
 bool kl_net__redirect(struct kl_net__request *r, struct kl_err *err) {
     struct kl_engine *e = kl_net__engine(r);
     const uint16_t group = (uint16_t)err->argument;
-    if (r->needs_callers_group && group != kl__own_group(e) &&
-        kl__group_of_user(e, r->session.user) == kl__own_group(e) &&
+    bool needs_callers_group = r->endpoint->needs_callers_group != NULL && r->endpoint->needs_callers_group(r);
+    if (needs_callers_group && group != kl__own_group(e) && kl__group_of_user(e, r->session.user) == kl__own_group(e) &&
         !kl__shard_arrived_since(e, kl_shard_of_user(r->session.user, e->user_shards), r->start_ns)) {
         kl__fail_two_groups(e, err);
         return false;

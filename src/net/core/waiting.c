@@ -46,7 +46,7 @@ bool kl_net__is_abandoned(const struct kl_net__request *r) {
     return r->conn->input_ended || (poll(&fd, 1, 0) > 0 && fd.revents & (POLLRDHUP | POLLHUP | POLLERR));
 }
 
-/* Checks all requests that wait for an asynchronous operation, and runs their on_watch callbacks. Cancels a request if
+/* Checks all requests that wait for an asynchronous operation, and calls their endpoints. Cancels a request if
  * its client has disconnected, its memory must be reclaimed, or it blocks the shutdown. */
 static void watch_held(struct kl_net__loop *l, int64_t now) {
     struct kl_net__request *batch[WATCH_BATCH];
@@ -55,11 +55,13 @@ static void watch_held(struct kl_net__loop *l, int64_t now) {
     nfds_t n = 0;
     for (struct kl_net__link *at = l->held.next; at != &l->held; at = at->next) {
         struct kl_net__request *r = KL_CONTAINER_OF(at, struct kl_net__request, link);
-        if (r->on_watch) {
-            r->on_watch(r, now);
+        if (r->endpoint->watch != NULL) {
+            r->endpoint->watch(r, now);
+        } else {
+            l->handlers->watch_login(r);
         }
-        if (out_of_time || (l->phase != KL_NET_SERVING && (r->topic.run != NULL || r->waited))) {
-            /* during shutdown, cancel requests that may wait for a long time, such as topic requests, at once */
+        if (out_of_time || (l->phase != KL_NET_SERVING && r->waited)) {
+            /* during shutdown, cancel requests that may wait for a long time at once */
             r->stopped = true;
             kl_net__cancel(r);
         } else if (r->body.out == &r->whole && kl_charge_is_evicted(&r->charge)) {
@@ -118,7 +120,7 @@ static void disconnect_stalled(struct kl_net__loop *l, int64_t now_ms) {
 static void on_watch(uv_timer_t *timer) {
     struct kl_net__loop *l = timer->data;
     int64_t now = kl_clock_mono_ns();
-    (void)kl_net__must_end_subscriptions(l); /* updates l->stale_since_ms for the on_watch callbacks */
+    (void)kl_net__must_end_subscriptions(l); /* updates l->stale_since_ms for the endpoints */
     watch_held(l, now);
     disconnect_stalled(l, now / 1000000);
     if (l->held.next == &l->held && l->readers.next == &l->readers) {

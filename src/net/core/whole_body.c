@@ -51,7 +51,9 @@ static void run_endpoint(struct kl_net__request *r) {
         r->body.is_consumed = true;
         r->forward_body = kl_arena_dup(&r->arena, kl_buf_view(&r->whole));
     }
-    r->authenticated(r);
+    if (r->endpoint->admit == NULL || r->endpoint->admit(r)) {
+        r->authenticated(r);
+    }
 }
 
 /* ---- compressed bodies ---- */

@@ -10,6 +10,12 @@
 
 #define BODY_MAX 16384
 
+/* An operation on an account may end its own login, and must still report its success. */
+static void ignore_login(struct kl_net__request *r, int64_t now_ns) {}
+
+const struct kl_net__endpoint kl_net__auth_endpoint = {
+    .state_size = sizeof(struct kl_net__auth), .watch = ignore_login, .has_plain_errors = true};
+
 static int status_of(enum kl_rc rc, const char *code) {
     static const struct {
         const char *code;
@@ -134,17 +140,18 @@ static void on_done(struct kl_auth_op *op) {
     kl_net__respond_json(r, 200);
 }
 
-void kl_net__submit_auth(struct kl_net__request *r) {
-    r->auth.loopback = r->local;
-    r->auth.client_ip = kl_slice_str(r->ip_text);
-    r->auth.agent = kl_arena_dup(&r->arena, kl_net__header(r, "user-agent"));
-    r->auth.address = kl_ip_limit_key(&r->ip);
-    r->auth.cancelled = &r->exec.cancelled;
-    r->auth.arena = &r->arena;
-    r->auth.done = r->auth.done != NULL ? r->auth.done : on_done;
-    r->auth.ctx = r;
+void kl_net__submit_auth(struct kl_net__request *r, struct kl_auth_op *op) {
+    op->loopback = r->local;
+    op->client_ip = kl_slice_str(r->ip_text);
+    op->agent = kl_arena_dup(&r->arena, kl_net__header(r, "user-agent"));
+    op->address = kl_ip_limit_key(&r->ip);
+    op->cancelled = &r->exec.cancelled;
+    op->arena = &r->arena;
+    op->done = op->done != NULL ? op->done : on_done;
+    op->ctx = r;
+    r->attempt = op;
     kl_net__request_hold(r);
-    kl_engine_auth(r->loop->engine, &r->auth);
+    kl_engine_auth(r->loop->engine, op);
 }
 
 bool kl_net__admit_login(struct kl_net__request *r) {
@@ -189,8 +196,9 @@ static void log_in_by_code(struct kl_net__request *r, const struct kl_msg_login_
             "a new one");
         return;
     }
-    r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN, .user = KL_S("root"), .proof = "with a code of `kalam ui`"};
-    kl_net__submit_auth(r);
+    kl_net__auth(r)->op =
+        (struct kl_auth_op){.kind = KL_AUTH_LOGIN, .user = KL_S("root"), .proof = "with a code of `kalam ui`"};
+    kl_net__submit_auth(r, &kl_net__auth(r)->op);
 }
 
 /* Forwards a login to Raft group 0, which decides its result. If this node has rejected the password, group 0 hashes it
@@ -227,16 +235,17 @@ void kl_net__auth_login(struct kl_net__request *r) {
         kl_net__respond_failure(r, KL_E_INVALID_INPUT, &err);
         return;
     }
-    r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN, .user = m.user, .email = m.email, .password = m.password};
+    struct kl_auth_op *op = &kl_net__auth(r)->op;
+    *op = (struct kl_auth_op){.kind = KL_AUTH_LOGIN, .user = m.user, .email = m.email, .password = m.password};
     if (m.user.len > 0 && memchr(m.user.ptr, '@', m.user.len) != NULL) {
-        r->auth.email = m.user; /* login forms use one field for both the user name and the email address */
+        op->email = m.user; /* login forms use one field for both the user name and the email address */
     }
-    r->auth.password_digest = r->password_digest;
+    op->password_digest = r->password_digest;
     if (!is_in_group0) {
-        r->auth.verify_only = r->auth.prepares = true;
-        r->auth.done = forward_login;
+        op->verify_only = op->prepares = true;
+        op->done = forward_login;
     }
-    kl_net__submit_auth(r);
+    kl_net__submit_auth(r, op);
 }
 
 static struct kl_slice cookie(const struct kl_net__request *r, const char *name) {
@@ -286,8 +295,8 @@ void kl_net__auth_refresh(struct kl_net__request *r) {
         kl_net__respond_error(r, 401, "unauthorized", "a refresh token is required");
         return;
     }
-    r->auth = (struct kl_auth_op){.kind = KL_AUTH_REFRESH, .token = kl_arena_dup(&r->arena, token)};
-    kl_net__submit_auth(r);
+    kl_net__auth(r)->op = (struct kl_auth_op){.kind = KL_AUTH_REFRESH, .token = kl_arena_dup(&r->arena, token)};
+    kl_net__submit_auth(r, &kl_net__auth(r)->op);
 }
 
 void kl_net__auth_logout(struct kl_net__request *r) {
@@ -307,11 +316,11 @@ void kl_net__auth_logout(struct kl_net__request *r) {
     if (rc != KL_OK && rc != KL_E_TOKEN_EXPIRED && kl_net__oidc_resolve_request(r, token, kl_net__auth_logout)) {
         return;
     }
-    r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGOUT,
+    kl_net__auth(r)->op = (struct kl_auth_op){.kind = KL_AUTH_LOGOUT,
         .verified = rc == KL_OK ? &identity->token : NULL,
         .token = token.len ? kl_arena_dup(&r->arena, token) : KL_SLICE_NONE,
         .token2 = refresh.len ? kl_arena_dup(&r->arena, refresh) : KL_SLICE_NONE};
-    kl_net__submit_auth(r);
+    kl_net__submit_auth(r, &kl_net__auth(r)->op);
 }
 
 void kl_net__auth_me(struct kl_net__request *r) {
@@ -400,13 +409,13 @@ void kl_net__auth_setup(struct kl_net__request *r) {
         kl_net__respond_failure(r, rc, &err);
         return;
     }
-    r->auth = (struct kl_auth_op){.kind = KL_AUTH_SETUP,
+    kl_net__auth(r)->op = (struct kl_auth_op){.kind = KL_AUTH_SETUP,
         .user = m.user,
         .password = m.password,
         .root_password = m.root_password,
         .proof = proof_of_root(r),
         .email = m.email};
-    kl_net__submit_auth(r);
+    kl_net__submit_auth(r, &kl_net__auth(r)->op);
 }
 
 /* ---- password change: runs ALTER USER, then logs in with the new password ---- */
@@ -422,8 +431,9 @@ static void log_in_again(struct kl_exec *x) {
         return;
     }
     kl_buf_clear(&r->out);
-    r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN, .user = r->session.user, .password = r->auth.password};
-    kl_net__submit_auth(r);
+    kl_net__auth(r)->op =
+        (struct kl_auth_op){.kind = KL_AUTH_LOGIN, .user = r->session.user, .password = kl_net__auth(r)->op.password};
+    kl_net__submit_auth(r, &kl_net__auth(r)->op);
 }
 
 /* Builds the ALTER USER statement that changes the caller's password, and stores it in r->exec. */
@@ -468,10 +478,9 @@ static void change_password(struct kl_net__request *r) {
         kl_net__respond_failure(r, rc, &err);
         return;
     }
-    kl_net__sink_init(r);
-    r->auth.password = m.new_password;
+    kl_net__auth(r)->op.password = m.new_password;
     r->exec.session = r->session;
-    r->exec.sink = &r->sink;
+    r->exec.sink = kl_net__results_init(&kl_net__auth(r)->results, r);
     r->exec.arena = &r->arena;
     r->exec.is_server_sql = true;
     r->exec.done = log_in_again;

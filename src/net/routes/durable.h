@@ -14,8 +14,9 @@
 #include "modules/durable/durable.h"
 #include "net/core/internal.h"
 #include "net/routes/routes.h"
+#include "net/ws/ws.h"
 
-/* State of a stream request, allocated in the request's arena. */
+/* The state of kl_net__stream_endpoint. */
 struct kl_net__stream {
     const char *path;                  /* decoded path, relative to KL_NET__STREAMS */
     struct kl_net__document *document; /* NULL unless the path names a document */
@@ -23,7 +24,10 @@ struct kl_net__stream {
     int64_t row_seq;                   /* _seq of the row that kl_net__stream_find_row has found, or 0 */
     struct kl_net__stream_write *write;
     struct kl_net__stream_reader *reader;
+    bool needs_callers_group; /* the request cannot run in a Raft group other than its caller's */
 };
+/* Returns the state of a stream request. */
+static inline struct kl_net__stream *kl_net__stream_of(const struct kl_net__request *r) { return r->state; }
 
 /* ---- durable_text.c ---- */
 /* Decodes and validates a stream path, which may start with KL_NET__STREAMS. *ret is allocated in the request's arena.
@@ -48,7 +52,7 @@ void kl_net__stream_fail(
     struct kl_net__request *r, enum kl_rc rc, enum kl_durable_refusal refusal, const struct kl_err *err);
 
 /* ---- durable_document.c ---- */
-/* Creates r->stream->document for a path under KL_DURABLE_DOCUMENTS. */
+/* Creates the `document` of the state for a path under KL_DURABLE_DOCUMENTS. */
 enum kl_rc kl_net__document_new(struct kl_net__request *r, struct kl_err *err);
 /* Reads the document's row as the caller, and calls `then` with the document's current location. If the row is not
  * visible, responds with an error instead. The request must not be held. */
@@ -65,6 +69,12 @@ void kl_net__stream_find_row(struct kl_net__request *r, int64_t existed_at,
 /* ---- durable_write.c ---- */
 /* Sets x->body to the request's body, which must not exceed the limit of an append. */
 enum kl_rc kl_net__stream_body(struct kl_net__request *r, struct kl_durable_write *x, struct kl_err *err);
+
+/* ---- durable_read.c: callbacks of kl_net__stream_endpoint ---- */
+void kl_net__stream_cancel(struct kl_net__request *r); /* Wakes a live reader. */
+/* Wakes a live reader whose timeout has expired or whose login has ended. Checks the login of other requests. */
+void kl_net__stream_watch(struct kl_net__request *r, int64_t now_ns);
+void kl_net__stream_detach(struct kl_net__request *r); /* Removes a live reader from its user's count. */
 
 /* ---- method handlers: each one responds to the request ---- */
 /* Handles PUT (create), POST (append or close) and DELETE for an authenticated request. */

@@ -55,13 +55,13 @@ enum kl_rc kl_net__document_new(struct kl_net__request *r, struct kl_err *err) {
             kl_net__is_read_method(r) ? KL_PLAN_SELECT : KL_PLAN_UPDATE, &r->arena);
     }
 
-    struct kl_net__document *d = r->stream->document = KL_ARENA_NEW(&r->arena, struct kl_net__document);
+    struct kl_net__document *d = kl_net__stream_of(r)->document = KL_ARENA_NEW(&r->arena, struct kl_net__document);
     if (d == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     d->request = r;
     d->write.session = &r->session;
-    d->write.path = r->stream->path;
+    d->write.path = kl_net__stream_of(r)->path;
     d->sink = kl_net__stream_sink(receive_id);
     return KL_OK;
 }
@@ -103,7 +103,7 @@ static void fail_lookup(struct kl_net__document *d, enum kl_rc rc, struct kl_err
 /* Handles the result of the SELECT. A row that a policy hides is reported like a missing row. */
 static void on_selected(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
-    struct kl_net__document *d = r->stream->document;
+    struct kl_net__document *d = kl_net__stream_of(r)->document;
     if (!kl_net__request_release(r)) {
         return;
     }
@@ -116,7 +116,7 @@ static void on_selected(struct kl_exec *x) {
 
 void kl_net__document_find(
     struct kl_net__request *r, void (*then)(struct kl_net__request *r, const struct kl_document *found)) {
-    struct kl_net__document *d = r->stream->document;
+    struct kl_net__document *d = kl_net__stream_of(r)->document;
     if (!kl_net__check_serving(r)) {
         return;
     }
@@ -138,7 +138,7 @@ static void update_row(struct kl_net__request *r, const struct kl_document *foun
 /* Responds with the outcome of the UPDATE, or looks up the row again if the UPDATE did not find it. */
 static void on_updated(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
-    struct kl_net__document *d = r->stream->document;
+    struct kl_net__document *d = kl_net__stream_of(r)->document;
     struct kl_engine *e = r->loop->net->options.engine;
     if (x->rc == KL_OK) {
         kl_document_row_committed(e, &d->row);
@@ -168,7 +168,7 @@ static void on_updated(struct kl_exec *x) {
 
 /* Starts the UPDATE for the version that the SELECT has found, unless it has already failed for that version. */
 static void update_row(struct kl_net__request *r, const struct kl_document *found) {
-    struct kl_net__document *d = r->stream->document;
+    struct kl_net__document *d = kl_net__stream_of(r)->document;
     struct kl_err *err = &d->write.err;
     enum kl_rc rc = KL_OK;
     if (found->table == d->attempted.table && found->id == d->attempted.id) {
@@ -252,7 +252,7 @@ static enum kl_rc read_request(struct kl_net__document *d, struct kl_err *err) {
 }
 
 void kl_net__document_write(struct kl_net__request *r) {
-    struct kl_net__document *d = r->stream->document;
+    struct kl_net__document *d = kl_net__stream_of(r)->document;
     enum kl_rc rc = read_request(d, &d->write.err);
     if (rc != KL_OK) {
         fail_request(d, rc, &d->write.err);

@@ -40,6 +40,7 @@ struct kl_net__stream_reader {
     struct kl_document document; /* the version that read.document points to */
     uint64_t epoch;              /* the document's epoch to which read.from belongs, or 0 if unknown */
     bool is_page_authorized;
+    bool is_counted;      /* kl_durable_enter has counted the reader */
     bool awaits_creation; /* a missing stream is not an error */
     bool is_optional;     /* a row without a document is not an error */
 };
@@ -76,13 +77,25 @@ static bool is_stale(const struct kl_net__stream_reader *d) {
     return d->mode != IMMEDIATE && l->stale_since_ms != 0 && kl_net__must_end_subscriptions(l);
 }
 
-static void on_cancel(struct kl_net__request *r) { kl_durable_interrupt(engine_of(r), &r->stream->reader->waiter); }
+/* Returns the request's reader if it is a long poll or an event stream that counts for its user. Otherwise NULL. */
+static struct kl_net__stream_reader *live_reader(const struct kl_net__request *r) {
+    struct kl_net__stream_reader *d = kl_net__stream_of(r)->reader;
+    return d != NULL && d->is_counted ? d : NULL;
+}
 
-static void on_watch(struct kl_net__request *r, int64_t now_ns) {
-    const struct kl_net__stream_reader *d = r->stream->reader;
+void kl_net__stream_cancel(struct kl_net__request *r) {
+    if (live_reader(r) != NULL) {
+        kl_durable_interrupt(engine_of(r), &live_reader(r)->waiter);
+    }
+}
+
+void kl_net__stream_watch(struct kl_net__request *r, int64_t now_ns) {
+    const struct kl_net__stream_reader *d = live_reader(r);
     struct kl_err err = {0};
-    if (now_ns >= d->quiet_until_ns || is_stale(d) || kl_net__check_login(r, &err) != KL_OK) {
-        on_cancel(r);
+    if (d == NULL) {
+        kl_net__watch_login(r);
+    } else if (now_ns >= d->quiet_until_ns || is_stale(d) || kl_net__check_login(r, &err) != KL_OK) {
+        kl_net__stream_cancel(r);
     }
 }
 
@@ -211,7 +224,7 @@ static void put_events(struct kl_net__stream_reader *d) {
 }
 
 static void on_sent(struct kl_net__request *r) {
-    struct kl_net__stream_reader *d = r->stream->reader;
+    struct kl_net__stream_reader *d = kl_net__stream_of(r)->reader;
     if (is_at_tail(&d->read) && !must_end(d->request)) {
         wait_for_data(d);
     } else {
@@ -307,7 +320,7 @@ static bool log_page(struct kl_net__stream_reader *d, enum kl_rc rc) {
 /* Continues with the page if it belongs to the row's current document. Otherwise, reads that document from the same
  * offset, or from the start if the offset belongs to another epoch. */
 static void on_document_found(struct kl_net__request *r, const struct kl_document *found) {
-    struct kl_net__stream_reader *d = r->stream->reader;
+    struct kl_net__stream_reader *d = kl_net__stream_of(r)->reader;
     if (found->table == d->document.table && found->id == d->document.id) {
         const uint64_t expected = d->epoch;
         d->epoch = d->rc == KL_OK ? kl_document_epoch(found, &d->read.stream) : expected;
@@ -334,7 +347,7 @@ static void on_shared_row(struct kl_net__request *r, enum kl_rc rc, const struct
         kl_net__stream_fail(r, rc, KL_DURABLE_MISSING, err);
         return;
     }
-    r->stream->reader->is_page_authorized = true;
+    kl_net__stream_of(r)->reader->is_page_authorized = true;
     on_page(r);
 }
 
@@ -355,7 +368,7 @@ static void await_creation(struct kl_net__stream_reader *d, bool is_late) {
 /* Continues after a page has been read: checks the token, logs an agent's read, and then sends the page, waits for data
  * or ends the response. */
 static void on_page(struct kl_net__request *r) {
-    struct kl_net__stream_reader *d = r->stream->reader;
+    struct kl_net__stream_reader *d = kl_net__stream_of(r)->reader;
     const struct kl_durable_read *x = &d->read;
     if (x->document != NULL && !d->is_page_authorized) {
         kl_net__document_find(r, on_document_found);
@@ -423,7 +436,7 @@ static void fill_page(struct kl_net__stream_reader *d, bool may_wait) {
     }
 }
 
-static void read_in_pool(struct kl_net__request *r) { fill_page(r->stream->reader, true); }
+static void read_in_pool(struct kl_net__request *r) { fill_page(kl_net__stream_of(r)->reader, true); }
 
 /* Reads the next page, starting where the previous one ended and from the same stream id. Moves to the query pool if
  * the read is too costly for the event loop. */
@@ -469,11 +482,11 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
     if (live.ptr && d->mode == IMMEDIATE) {
         return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"live\" must be \"long-poll\" or \"sse\"");
     }
-    if (d->mode == EVENTS && (d->request->stream->document != NULL || d->read.writer.len > 0)) {
+    if (d->mode == EVENTS && (kl_net__stream_of(d->request)->document != NULL || d->read.writer.len > 0)) {
         return kl_fail(
             err, KL_E_INVALID_INPUT, "parameter \"live\" must be \"long-poll\" for a document or with \"writer\"");
     }
-    if (d->request->stream->document != NULL) {
+    if (kl_net__stream_of(d->request)->document != NULL) {
         KL_TRY(kl_net__document_epoch(d->request, &d->epoch, err));
         KL_TRY(kl_net__stream_flag(d->request, "optional", &d->is_optional, err));
     }
@@ -493,7 +506,7 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
         }
     }
     KL_TRY(kl_net__stream_flag(d->request, "wait", &d->awaits_creation, err));
-    if (d->awaits_creation && (d->mode == IMMEDIATE || d->request->stream->document != NULL)) {
+    if (d->awaits_creation && (d->mode == IMMEDIATE || kl_net__stream_of(d->request)->document != NULL)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"wait\" requires a live read of a stream");
     }
     d->awaits_creation = d->awaits_creation && kl_durable_offset_eq(d->read.from, (struct kl_durable_offset){0});
@@ -502,7 +515,11 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
     return KL_OK;
 }
 
-static void uncount_reader(struct kl_net__request *r) { kl_durable_leave(engine_of(r), r->session.user); }
+void kl_net__stream_detach(struct kl_net__request *r) {
+    if (live_reader(r) != NULL) {
+        kl_durable_leave(engine_of(r), r->session.user);
+    }
+}
 
 /* Adds a long-poll or SSE reader to its user's count of such readers, until the response ends. */
 static enum kl_rc count_reader(struct kl_net__request *r, struct kl_err *err) {
@@ -511,10 +528,8 @@ static enum kl_rc count_reader(struct kl_net__request *r, struct kl_err *err) {
             "a user can have at most %u live readers per server (durable_streams.max_user_readers)",
             kl_durable_options(engine_of(r))->max_user_readers);
     }
-    r->on_detach = uncount_reader;
+    kl_net__stream_of(r)->reader->is_counted = true;
     r->waited = true;
-    r->on_cancel = on_cancel;
-    r->on_watch = on_watch;
     return KL_OK;
 }
 
@@ -532,7 +547,8 @@ static void on_call_begun(struct kl_agent_call *c) {
 }
 
 void kl_net__stream_read(struct kl_net__request *r) {
-    struct kl_net__stream_reader *d = r->stream->reader = KL_ARENA_NEW(&r->arena, struct kl_net__stream_reader);
+    struct kl_net__stream *s = kl_net__stream_of(r);
+    struct kl_net__stream_reader *d = s->reader = KL_ARENA_NEW(&r->arena, struct kl_net__stream_reader);
     bool is_head = !kl_net__wants_body(r);
     if (!d) {
         kl_net__respond_error(r, 500, "internal_error", "out of memory");
@@ -540,8 +556,8 @@ void kl_net__stream_read(struct kl_net__request *r) {
     }
     d->request = r;
     d->waiter.loop = r->loop->loop;
-    d->read = (struct kl_durable_read){
-        .session = &r->session, .path = r->stream->path, .writer = r->stream->writer, .from_tail = is_head};
+    d->read =
+        (struct kl_durable_read){.session = &r->session, .path = s->path, .writer = s->writer, .from_tail = is_head};
 
     enum kl_rc rc = is_head ? KL_OK : read_query(d, r->query, &r->exec.err);
     if (rc == KL_OK && d->mode != IMMEDIATE) {
@@ -556,7 +572,7 @@ void kl_net__stream_read(struct kl_net__request *r) {
     d->read.whole_characters = d->mode == EVENTS;
     restart_quiet(d);
 
-    if (r->stream->document != NULL) {
+    if (s->document != NULL) {
         kl_net__document_find(r, on_document_found);
         return;
     }

@@ -9,6 +9,17 @@
 #include "net/routes/durable.h"
 #include "net/routes/routes.h"
 
+/* The headers of the protocol, for CORS. */
+#define STREAM_HEADERS_IN                                                                                              \
+    "Authorization,Content-Type,If-None-Match,Last-Event-ID,Stream-Seq,Stream-TTL,Stream-Expires-At,Stream-Closed,"    \
+    "Stream-Forked-From,Stream-Fork-Offset,Stream-Fork-Sub-Offset,Producer-Id,Producer-Epoch,Producer-Seq,"            \
+    "Stream-Id,traceparent"
+#define STREAM_HEADERS_OUT                                                                                             \
+    "ETag,Location,Stream-Next-Offset,Stream-Cursor,Stream-Up-To-Date,Stream-Closed,Stream-TTL,Stream-Expires-At,"     \
+    "Stream-Id,Document-Id,Document-Epoch,Document-Restarted,Document-Snapshot-Offset,Document-Free-Bytes,"            \
+    "Document-Max-Update-Bytes,"                                                                                       \
+    "Stream-SSE-Data-Encoding,Producer-Epoch,Producer-Seq,Producer-Expected-Seq,Producer-Received-Seq"
+
 /* Decodes a query parameter that names a user. *ret is empty if the parameter is absent or names the session's user. */
 static enum kl_rc read_other_user(
     struct kl_net__request *r, const char *name, struct kl_slice *ret, struct kl_err *err) {
@@ -23,16 +34,17 @@ static enum kl_rc read_other_user(
 
 /* Applies the parameters user_id, which switches the session to another user, and writer. */
 static enum kl_rc select_user(struct kl_net__request *r, struct kl_err *err) {
+    struct kl_net__stream *s = r->state;
     struct kl_slice user = KL_SLICE_NONE;
     KL_TRY(read_other_user(r, "user_id", &user, err));
     if (user.len > 0) {
         KL_TRY(kl_engine_act_as(kl_net__engine(r), &r->session, user, &r->arena, err));
     }
-    KL_TRY(read_other_user(r, "writer", &r->stream->writer, err));
-    if (r->stream->writer.len == 0) {
+    KL_TRY(read_other_user(r, "writer", &s->writer, err));
+    if (s->writer.len == 0) {
         return KL_OK;
     }
-    if (!kl_net__is_read_method(r) || !kl_durable_is_into(r->stream->path)) {
+    if (!kl_net__is_read_method(r) || !kl_durable_is_into(s->path)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"writer\" is valid only for reading a stream under into/");
     }
     return kl_agent_reject(&r->session, "reading another user's stream", err);
@@ -52,21 +64,22 @@ static void run_method(struct kl_net__request *r) {
     }
     kl_net__charge(r);
 
-    enum kl_rc rc = kl_net__stream_path(r, r->path, &r->stream->path, err);
+    struct kl_net__stream *s = r->state;
+    enum kl_rc rc = kl_net__stream_path(r, r->path, &s->path, err);
     if (rc == KL_OK) {
         rc = select_user(r, err);
     }
-    bool is_document = rc == KL_OK && kl_slice_starts_with(kl_slice_str(r->stream->path), KL_S(KL_DURABLE_DOCUMENTS));
-    if (is_document || (rc == KL_OK && kl_durable_is_into(r->stream->path))) {
-        rc = kl_net__check_exposed(r, namespace_of(r->stream->path), err);
+    bool is_document = rc == KL_OK && kl_slice_starts_with(kl_slice_str(s->path), KL_S(KL_DURABLE_DOCUMENTS));
+    if (is_document || (rc == KL_OK && kl_durable_is_into(s->path))) {
+        rc = kl_net__check_exposed(r, namespace_of(s->path), err);
     }
     if (rc == KL_OK && is_document) {
         rc = kl_net__document_new(r, err);
     }
 
     /* The statements on a document's row determine its group, and a shared stream is in its writer's group. */
-    r->needs_callers_group = r->stream->document == NULL && r->stream->writer.len == 0;
-    if (rc == KL_OK && r->needs_callers_group) {
+    s->needs_callers_group = s->document == NULL && s->writer.len == 0;
+    if (rc == KL_OK && s->needs_callers_group) {
         rc = kl__fence_user(kl_net__engine(r), r->session.user, err);
     }
 
@@ -76,7 +89,7 @@ static void run_method(struct kl_net__request *r) {
         kl_net__stream_read(r);
     } else if (r->forward_body.ptr != NULL && kl_net__may_forward(r)) {
         kl_net__forward(r);
-    } else if (r->stream->document != NULL) {
+    } else if (s->document != NULL) {
         kl_net__document_write(r);
     } else {
         kl_net__stream_write(r);
@@ -84,11 +97,6 @@ static void run_method(struct kl_net__request *r) {
 }
 
 void kl_net__stream(struct kl_net__request *r) {
-    r->stream = KL_ARENA_NEW(&r->arena, struct kl_net__stream);
-    if (!r->stream) {
-        kl_net__respond_error(r, 500, "internal_error", "out of memory");
-        return;
-    }
     /* EventSource, and other readers that accept only a URL, cannot send headers, so reads may use the login cookie. */
     bool by_cookie = kl_net__is_read_method(r) && !r->headers.authorization.len;
     if (by_cookie) {
@@ -97,3 +105,21 @@ void kl_net__stream(struct kl_net__request *r) {
         kl_net__authenticate_either(r, run_method);
     }
 }
+
+/* Streams use producer ids instead of an Idempotency-Key. */
+static bool is_idempotent(const struct kl_net__request *r) {
+    const struct kl_slice method = r->head.method;
+    return kl_slice_eq_str(method, "PUT") ||
+           (kl_slice_eq_str(method, "POST") && kl_net__header(r, "producer-id").len > 0);
+}
+
+static bool needs_callers_group(const struct kl_net__request *r) { return kl_net__stream_of(r)->needs_callers_group; }
+
+const struct kl_net__endpoint kl_net__stream_endpoint = {.state_size = sizeof(struct kl_net__stream),
+    .cancel = kl_net__stream_cancel,
+    .watch = kl_net__stream_watch,
+    .detach = kl_net__stream_detach,
+    .allowed_headers = STREAM_HEADERS_IN,
+    .exposed_headers = STREAM_HEADERS_OUT,
+    .is_idempotent = is_idempotent,
+    .needs_callers_group = needs_callers_group};

@@ -24,9 +24,9 @@ static void on_selected(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
     bool is_replaced = l->existed_at != 0 && l->seq > l->existed_at &&
                        !kl_durable_row_existed_at(r->loop->net->options.engine, &l->row, l->existed_at, &r->arena);
-    r->stream->row_seq = is_replaced ? 0 : l->seq;
+    kl_net__stream_of(r)->row_seq = is_replaced ? 0 : l->seq;
     enum kl_rc rc = x->rc;
-    if (rc == KL_E_PERMISSION_DENIED || (rc == KL_OK && r->stream->row_seq == 0)) {
+    if (rc == KL_E_PERMISSION_DENIED || (rc == KL_OK && kl_net__stream_of(r)->row_seq == 0)) {
         rc = kl_fail(&x->err, KL_E_STREAM_REJECTED, "the stream's target is not an existing row of a SHARED table");
     }
     l->then(r, rc, &x->err);
@@ -39,7 +39,7 @@ void kl_net__stream_find_row(struct kl_net__request *r, int64_t existed_at,
         then(r, kl_fail(&r->exec.err, KL_E_NOMEM, "out of memory"), &r->exec.err);
         return;
     }
-    l->target = (struct kl_durable_write){.session = &r->session, .path = r->stream->path};
+    l->target = (struct kl_durable_write){.session = &r->session, .path = kl_net__stream_of(r)->path};
     l->sink = kl_net__stream_sink(receive_row);
     l->existed_at = existed_at;
     l->then = then;

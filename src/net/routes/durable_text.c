@@ -80,7 +80,7 @@ void kl_net__stream_security_headers(struct kl_net__request *r, bool cacheable) 
 void kl_net__stream_log(struct kl_net__request *r, const char *action, const char *source, struct kl_agent_call *call) {
     struct kl_buf arguments = {0};
     kl_buf_printf(&arguments, "{\"action\":\"%s\",\"path\":", action);
-    kl_json_str(&arguments, kl_slice_str(r->stream->path));
+    kl_json_str(&arguments, kl_slice_str(kl_net__stream_of(r)->path));
     if (source) {
         kl_buf_puts(&arguments, ",\"source\":");
         kl_json_str(&arguments, kl_slice_str(source));

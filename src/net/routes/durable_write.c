@@ -302,7 +302,7 @@ static void on_row_sent(struct kl_task *t) {
 /* Has Raft group 0 write the row. Runs in the query pool. */
 static void send_row(struct kl_task *t) {
     struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, turn.task);
-    kl_durable_row_send(kl_net__engine(r), &r->stream->write->row, &r->exec);
+    kl_durable_row_send(kl_net__engine(r), &kl_net__stream_of(r)->write->row, &r->exec);
     t->run = on_row_sent;
     kl_loop_post(r->loop->loop, t);
 }
@@ -324,7 +324,7 @@ static void write_row(struct kl_net__stream_write *w, const struct kl_exec_part 
 /* Handles the result of writing a closing stream's content to its table row. Falls back to INSERT if the row is
  * missing, and restarts the write after a concurrent change. */
 static void on_row_written(struct kl_exec *x) {
-    struct kl_net__stream_write *w = ((struct kl_net__request *)x->ctx)->stream->write;
+    struct kl_net__stream_write *w = kl_net__stream_of(x->ctx)->write;
     bool inserted = x->parts != &w->row.update;
     if (w->row.needs_close && (x->rc == KL_OK || x->rc == KL_E_UNCHANGED)) {
         w->call.change = x->change;
@@ -349,7 +349,7 @@ static void on_row_written(struct kl_exec *x) {
 }
 
 static void on_content(struct kl_task *t) {
-    struct kl_net__stream_write *w = KL_CONTAINER_OF(t, struct kl_net__request, turn.task)->stream->write;
+    struct kl_net__stream_write *w = kl_net__stream_of(KL_CONTAINER_OF(t, struct kl_net__request, turn.task))->write;
     if (w->write.rc == KL_OK) {
         write_row(w, &w->row.update);
     } else {
@@ -360,7 +360,7 @@ static void on_content(struct kl_task *t) {
 /* Loads the content of a closing stream, to be stored in its table row. Runs in the query pool. */
 static void read_content(struct kl_task *t) {
     struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, turn.task);
-    struct kl_net__stream_write *w = r->stream->write;
+    struct kl_net__stream_write *w = kl_net__stream_of(r)->write;
     w->write.rc = kl_durable_row_load(r->loop->net->options.engine, &w->row, &r->arena);
     t->run = on_content;
     kl_loop_post(r->loop->loop, t);
@@ -387,8 +387,8 @@ static void on_written(struct kl_durable_write *x) {
 }
 
 static void on_shared_row(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err) {
-    struct kl_net__stream_write *w = r->stream->write;
-    w->write.shared_seq = rc == KL_OK ? r->stream->row_seq : 0;
+    struct kl_net__stream_write *w = kl_net__stream_of(r)->write;
+    w->write.shared_seq = rc == KL_OK ? kl_net__stream_of(r)->row_seq : 0;
     if (rc == KL_OK || rc == KL_E_STREAM_REJECTED) {
         submit_write(w);
         return;
@@ -398,7 +398,7 @@ static void on_shared_row(struct kl_net__request *r, enum kl_rc rc, const struct
 }
 
 static void on_described(struct kl_exec *x) {
-    struct kl_net__stream_write *w = ((struct kl_net__request *)x->ctx)->stream->write;
+    struct kl_net__stream_write *w = kl_net__stream_of(x->ctx)->write;
     /* An agent's text must pass its budget and the policies before other users see it. */
     if (x->rc == KL_OK && x->session.agent == NULL && w->row.select.sql.len > 0) {
         kl_net__stream_find_row(w->request, 0, on_shared_row);
@@ -459,7 +459,7 @@ static void on_call_begun(struct kl_agent_call *c) {
 static void begin_write(struct kl_net__request *r) {
     static const char *const actions[] = {
         [KL_DURABLE_CREATE] = "create", [KL_DURABLE_APPEND] = "close", [KL_DURABLE_DELETE] = "delete"};
-    struct kl_net__stream_write *w = r->stream->write;
+    struct kl_net__stream_write *w = kl_net__stream_of(r)->write;
     const struct kl_durable_write *x = &w->write;
     if (!kl_net__check_serving(r)) {
         return;
@@ -478,13 +478,13 @@ static void begin_write(struct kl_net__request *r) {
 }
 
 static void find_messages(struct kl_net__request *r) {
-    struct kl_durable_write *x = &r->stream->write->write;
+    struct kl_durable_write *x = &kl_net__stream_of(r)->write->write;
     x->rc = kl_durable_find_messages(x, &r->arena) ? KL_OK : kl_fail(&x->err, KL_E_NOMEM, "out of memory");
 }
 
 void kl_net__stream_write(struct kl_net__request *r) {
     const struct kl_slice method = r->head.method;
-    struct kl_net__stream_write *w = r->stream->write = KL_ARENA_NEW(&r->arena, struct kl_net__stream_write);
+    struct kl_net__stream_write *w = kl_net__stream_of(r)->write = KL_ARENA_NEW(&r->arena, struct kl_net__stream_write);
     if (!w) {
         kl_net__respond_error(r, 500, "internal_error", "out of memory");
         return;
@@ -500,7 +500,7 @@ void kl_net__stream_write(struct kl_net__request *r) {
     }
     x->session = &r->session;
     x->begun_ns = r->start_ns;
-    x->path = r->stream->path;
+    x->path = kl_net__stream_of(r)->path;
     x->done = on_written;
     x->rc = read_request(r, x, &x->err);
     bool may_be_json = x->rc == KL_OK && x->body.len > 0 &&

@@ -15,10 +15,13 @@ struct kl_net__mcp {
     struct kl_mcp_request request;
     struct kl_net__request *http_request;
     enum kl_mcp_need need;
+    bool is_running; /* from kl_mcp_start until `done` */
     /* The following fields are used only for event streams. */
     char *events; /* events that are being sent; allocated in the arena */
     bool streams, is_sending, has_ended;
 };
+
+static struct kl_net__mcp *state_of(const struct kl_net__request *r) { return r->state; }
 
 static struct kl_net__mcp *mcp_of(struct kl_mcp_request *m) { return KL_CONTAINER_OF(m, struct kl_net__mcp, request); }
 
@@ -29,13 +32,13 @@ static void respond_error(struct kl_net__request *r, enum kl_rc rc, const char *
 
 /* ---- the response ---- */
 
-static void return_messages(struct kl_net__request *r) { kl_mcp_undelivered(&r->mcp->request); }
+static void return_messages(struct kl_net__request *r) { kl_mcp_undelivered(&state_of(r)->request); }
 
 static void send_last_event(struct kl_net__request *r) { kl_net__send(r, kl_buf_view(&r->out), true); }
 
 static void on_events_sent(struct kl_net__request *r) {
-    r->mcp->is_sending = false;
-    if (r->mcp->has_ended) {
+    state_of(r)->is_sending = false;
+    if (state_of(r)->has_ended) {
         send_last_event(r);
     }
 }
@@ -65,7 +68,7 @@ static bool send_events(struct kl_mcp_request *m, struct kl_slice events) {
 
 /* Sends the result of a completed MCP request, or forwards the request if this node is no longer the leader. */
 static void respond(struct kl_net__request *r) {
-    struct kl_mcp_request *m = &r->mcp->request;
+    struct kl_mcp_request *m = &state_of(r)->request;
     m->rc = kl_net__client_error(r, m->rc, &m->err);
     if (kl_rc_http_status(m->rc) == 401 || (m->rc == KL_OK && m->missing_scopes != 0)) {
         kl_net__add_challenge(r, m->rc == KL_OK ? r->session.agent->scopes | m->missing_scopes : 0);
@@ -76,7 +79,7 @@ static void respond(struct kl_net__request *r) {
         kl_net__respond_failure(r, m->rc, &m->err);
     } else if (m->status == 202) {
         kl_net__respond(r, 202, NULL);
-    } else if (m->status == 200 && r->mcp->need == KL_MCP_WRITES) {
+    } else if (m->status == 200 && state_of(r)->need == KL_MCP_WRITES) {
         kl_net__log_request(r, 200, "", "");
         kl_net__respond_watched(r, return_messages);
     } else {
@@ -89,7 +92,7 @@ static void respond(struct kl_net__request *r) {
 static void on_done(struct kl_mcp_request *m) {
     struct kl_net__mcp *d = mcp_of(m);
     struct kl_net__request *r = d->http_request;
-    r->on_cancel = NULL;
+    d->is_running = false;
     if (!r->conn) {
         return_messages(r);
     }
@@ -122,14 +125,18 @@ static void charge_planning(struct kl_mcp_request *m, int64_t start_ns, int64_t 
     kl_net__planning_charge(r->loop, kl_net__caller_id(r->loop->net, &r->session, &r->ip), start_ns, cpu_ns);
 }
 
-static void on_cancel(struct kl_net__request *r) { kl_mcp_cancel(&r->mcp->request); }
+static void cancel(struct kl_net__request *r) {
+    if (state_of(r)->is_running) {
+        kl_mcp_cancel(&state_of(r)->request);
+    }
+}
 
-static void read_message(struct kl_net__request *r) { r->mcp->need = kl_mcp_read(&r->mcp->request); }
+static void read_message(struct kl_net__request *r) { state_of(r)->need = kl_mcp_read(&state_of(r)->request); }
 
 /* Starts the call in its user's Raft group. If a tool turns out to need group 0, that group runs the call again, and
  * logs it in the user's group. */
 static void start_message(struct kl_net__request *r) {
-    struct kl_net__mcp *d = r->mcp;
+    struct kl_net__mcp *d = state_of(r);
     bool may_be_global = d->need != KL_MCP_WAITS && r->forwarded && kl__owns_global_data(kl_net__engine(r));
     if (d->need != KL_MCP_COMPLETE && !may_be_global && !kl_net__check_user_group(r, r->session.user)) {
         return;
@@ -140,7 +147,7 @@ static void start_message(struct kl_net__request *r) {
         kl_net__forward(r);
     } else if (kl_net__check_serving(r)) {
         r->waited = d->need == KL_MCP_WAITS;
-        r->on_cancel = on_cancel;
+        d->is_running = true;
         kl_net__request_hold(r);
         kl_mcp_start(&d->request);
     }
@@ -168,13 +175,12 @@ static void handle_request(struct kl_net__request *r) {
     kl_net__charge(r);
     body = kl_net__own_body(r, body);
     r->forward_body = r->whole.data ? body : KL_SLICE_NONE;
-    r->mcp = body.ptr ? KL_ARENA_NEW(&r->arena, struct kl_net__mcp) : NULL;
-    if (!r->mcp) {
+    if (!body.ptr) {
         respond_error(r, KL_E_NOMEM, "out of memory");
         return;
     }
-    r->mcp->http_request = r;
-    r->mcp->request = (struct kl_mcp_request){.body = body,
+    state_of(r)->http_request = r;
+    state_of(r)->request = (struct kl_mcp_request){.body = body,
         .version_header = kl_net__header(r, "mcp-protocol-version"),
         .method_header = kl_net__header(r, "mcp-method"),
         .name_header = kl_net__header(r, "mcp-name"),
@@ -223,3 +229,6 @@ void kl_net__mcp(struct kl_net__request *r) {
         kl_net__authenticate_agent(r, handle_request);
     }
 }
+
+const struct kl_net__endpoint kl_net__mcp_endpoint = {
+    .state_size = sizeof(struct kl_net__mcp), .cancel = cancel, .streams_response = true};

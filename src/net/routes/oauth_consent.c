@@ -26,6 +26,7 @@ static const struct {
 
 /* A client's authorization request, and what the user has entered so far. */
 struct consent {
+    struct kl_auth_op login;
     struct kl_net__request *request;
     struct kl_slice query, client_id, uri, state, challenge;
     struct kl_oauth_client client;
@@ -194,7 +195,7 @@ static void check_password(struct consent *a, struct kl_slice password) {
     struct kl_user named;
     bool is_email = memchr(a->user.ptr, '@', a->user.len) != NULL &&
                     kl_user_get(r->loop->net->options.store, a->user, &r->arena, &named, NULL) != KL_OK;
-    r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
+    a->login = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
         .user = is_email ? KL_SLICE_NONE : a->user,
         .email = is_email ? a->user : KL_SLICE_NONE,
         .password = password,
@@ -206,8 +207,9 @@ static void check_password(struct consent *a, struct kl_slice password) {
         .arena = &r->arena,
         .done = grant_code,
         .ctx = a};
+    r->attempt = &a->login;
     kl_net__request_hold(r);
-    kl_engine_auth(r->loop->engine, &r->auth);
+    kl_engine_auth(r->loop->engine, &a->login);
 }
 
 void kl_net__oauth_consent(struct kl_net__request *r) {

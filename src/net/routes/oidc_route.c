@@ -46,10 +46,10 @@ static void log_in_verified(struct kl_net__oidc_task *in) {
         job->rc = kl_oidc_account(o->tokens, o->store, &job->identity, &in->arena, &job->err);
     }
     if (resume_request(r, job)) {
-        r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
+        kl_net__auth(r)->op = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
             .user = kl_arena_dup(&r->arena, job->identity.token.subject),
             .proof = "by an identity provider"};
-        kl_net__submit_auth(r);
+        kl_net__submit_auth(r, &kl_net__auth(r)->op);
     }
 }
 

@@ -5,22 +5,25 @@
 #include "net/routes/routes.h"
 #include "sql/exec/notices.h"
 
-static struct kl_net__request *owner(struct kl_sink *s) { return KL_CONTAINER_OF(s, struct kl_net__request, sink); }
+static struct kl_net__results *results_of(struct kl_sink *s) {
+    return KL_CONTAINER_OF(s, struct kl_net__results, sink);
+}
 
-static void begin_result(struct kl_net__request *r) {
-    r->current_result_at = r->out.len;
-    if (r->out.len > r->results_at) {
-        kl_buf_putc(&r->out, ',');
+static void begin_result(struct kl_net__results *w) {
+    w->current_result_at = w->request->out.len;
+    if (w->request->out.len > w->results_at) {
+        kl_buf_putc(&w->request->out, ',');
     }
 }
 
 /* Charges written bytes to the thread's CPU budget. If that is exhausted, removes the current result from the response,
  * so that the query pool can write it again. */
-static enum kl_rc charge_output(struct kl_net__request *r, size_t bytes, struct kl_err *err) {
+static enum kl_rc charge_output(struct kl_net__results *w, size_t bytes, struct kl_err *err) {
     enum kl_rc rc = kl_steps_spend(bytes, err);
     if (rc != KL_OK) {
-        r->out.len = r->current_result_at;
-        r->out.failed = false; /* an interrupted encoder sets it, and sink_begin has checked the earlier results */
+        w->request->out.len = w->current_result_at;
+        /* An interrupted encoder sets this flag, and sink_begin has checked the earlier results. */
+        w->request->out.failed = false;
     }
     return rc;
 }
@@ -48,11 +51,13 @@ static int subscription_column(const struct kl_sink_col *cols, size_t n) {
     return -1;
 }
 
+/* Starts a result with rows by writing the description of its columns. */
 static enum kl_rc sink_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    struct kl_net__request *r = owner(s);
-    begin_result(r);
-    r->n_cols = n;
-    r->n_rows = 0;
+    struct kl_net__results *w = results_of(s);
+    struct kl_net__request *r = w->request;
+    begin_result(w);
+    w->n_cols = n;
+    w->n_rows = 0;
     kl_msg_put_rows_result(&r->out, NULL);
     if (kl_loop_is_current(r->loop->loop)) {
         kl_schema_cache_write(r->loop->schemas, &r->out, cols, n);
@@ -60,34 +65,35 @@ static enum kl_rc sink_begin(struct kl_sink *s, const struct kl_sink_col *cols, 
         kl_msg_put_columns(&r->out, cols, n);
     }
     kl_msg_put_rows_result_after_schema(&r->out, NULL);
-    r->json_col = subscription_column(cols, n);
+    w->json_col = subscription_column(cols, n);
     return check_result_size(r, err);
 }
 
-static void put_cell(struct kl_net__request *r, const struct kl_val *vals, size_t i) {
-    if ((int)i == r->json_col && !vals[i].null && vals[0].type == KL_T_TEXT && !vals[0].null &&
+static void put_cell(struct kl_net__results *w, const struct kl_val *vals, size_t i) {
+    if ((int)i == w->json_col && !vals[i].null && vals[0].type == KL_T_TEXT && !vals[0].null &&
         kl_slice_eq(kl_val_slice(&vals[0]), KL_S("subscription_required"))) {
-        kl_buf_slice(&r->out, kl_val_slice(&vals[i]));
+        kl_buf_slice(&w->request->out, kl_val_slice(&vals[i]));
     } else {
-        kl_val_to_json(&vals[i], &r->out);
+        kl_val_to_json(&vals[i], &w->request->out);
     }
 }
 
 /* Appends a row to the response as a JSON array. Fails if the request was canceled or the result is too large. */
 static enum kl_rc sink_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
-    struct kl_net__request *r = owner(s);
+    struct kl_net__results *w = results_of(s);
+    struct kl_net__request *r = w->request;
     if (atomic_load_explicit(&r->exec.cancelled, memory_order_relaxed)) {
         return kl_fail(err, KL_E_CANCELLED, "the client has disconnected");
     }
-    kl_buf_puts(&r->out, r->n_rows++ ? ",[" : "[");
-    atomic_store_explicit(&r->exec.rows_so_far, r->n_rows, memory_order_relaxed);
-    for (size_t i = 0; i < r->n_cols; i++) {
+    kl_buf_puts(&r->out, w->n_rows++ ? ",[" : "[");
+    atomic_store_explicit(&r->exec.rows_so_far, w->n_rows, memory_order_relaxed);
+    for (size_t i = 0; i < w->n_cols; i++) {
         if (i) {
             kl_buf_putc(&r->out, ',');
         }
         size_t at = r->out.len;
-        put_cell(r, vals, i);
-        KL_TRY(charge_output(r, r->out.len - at, err));
+        put_cell(w, vals, i);
+        KL_TRY(charge_output(w, r->out.len - at, err));
     }
     kl_buf_putc(&r->out, ']');
     return check_result_size(r, err);
@@ -96,7 +102,7 @@ static enum kl_rc sink_row(struct kl_sink *s, const struct kl_val *vals, struct 
 static struct kl_slice user_of(const struct kl_exec *x) { return x->as_user.ptr ? x->as_user : x->session.user; }
 
 static void sink_end(struct kl_sink *s, uint64_t row_count) {
-    struct kl_net__request *r = owner(s);
+    struct kl_net__request *r = results_of(s)->request;
     r->exec.rows = row_count;
 
     __attribute__((cleanup(kl_buf_deinit))) struct kl_buf raised = {0};
@@ -122,9 +128,9 @@ static struct kl_slice string_array(const char *const *strings, size_t n, struct
 
 /* Writes the result of a statement that returns no rows, and resets its fields for the next statement. */
 static void sink_message(struct kl_sink *s, uint64_t row_count, struct kl_slice message) {
-    struct kl_net__request *r = owner(s);
+    struct kl_net__request *r = results_of(s)->request;
     r->exec.rows = row_count;
-    begin_result(r);
+    begin_result(results_of(s));
 
     __attribute__((cleanup(kl_buf_deinit))) struct kl_buf raised = {0}, extended = {0};
     kl_notices_join(r->exec.notices, r->exec.statement, &raised);
@@ -149,22 +155,13 @@ static void sink_message(struct kl_sink *s, uint64_t row_count, struct kl_slice 
     *fields = (struct kl_result_fields){0};
 }
 
-void kl_net__sink_init(struct kl_net__request *r) {
-    r->sink = (struct kl_sink){.begin = sink_begin, .row = sink_row, .end = sink_end, .message = sink_message};
-    r->n_cols = r->n_rows = 0;
-    r->json_col = -1;
+struct kl_sink *kl_net__results_init(struct kl_net__results *w, struct kl_net__request *r) {
     kl_buf_clear(&r->out);
     kl_msg_put_sql_response(&r->out, NULL);
-    r->results_at = r->out.len;
-}
-
-struct kl_slice kl_net__written_results(struct kl_exec *x) {
-    const struct kl_net__request *r = x->ctx;
-    return kl_slice_from(kl_buf_view(&r->out), r->results_at);
-}
-
-void kl_net__replay_results(struct kl_exec *x, struct kl_slice results) {
-    struct kl_net__request *r = x->ctx;
-    kl_net__sink_init(r);
-    kl_buf_slice(&r->out, results);
+    *w = (struct kl_net__results){
+        .sink = {.begin = sink_begin, .row = sink_row, .end = sink_end, .message = sink_message},
+        .request = r,
+        .json_col = -1,
+        .results_at = r->out.len};
+    return &w->sink;
 }

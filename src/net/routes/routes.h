@@ -4,14 +4,33 @@
 
 #include "net/core/internal.h"
 
+/* ==== result.c ==== */
+/* A sink that writes statement results into the body of a response. */
+struct kl_net__results {
+    struct kl_sink sink;
+    struct kl_net__request *request;
+    size_t n_rows, n_cols;
+    int json_col;             /* index of the column that is written as JSON rather than as a string, or -1 */
+    size_t results_at;        /* offset in the body at which the list of results begins */
+    size_t current_result_at; /* offset in the body of the current result, including the comma before it */
+};
+/* Replaces the body of r's response with the beginning of a sql_response, and returns the sink for its results. */
+struct kl_sink *kl_net__results_init(struct kl_net__results *w, struct kl_net__request *r);
+
 /* ==== endpoints: each one responds to the request ==== */
-/* Prepares r->sink to write statement results into the response body (result.c). */
-void kl_net__sink_init(struct kl_net__request *r);
-/* Returns the results written to the response body so far, which the engine stores for an idempotent request. The slice
- * is borrowed from the body. */
-struct kl_slice kl_net__written_results(struct kl_exec *x);
-/* Replaces the response body with the stored results of an earlier request that had the same Idempotency-Key. */
-void kl_net__replay_results(struct kl_exec *x, struct kl_slice results);
+/* The tables to which the routes refer. SQL requests share theirs with COPY, and ack with nack and renew. */
+extern const struct kl_net__endpoint kl_net__sql_endpoint, kl_net__auth_endpoint, kl_net__mcp_endpoint,
+    kl_net__stream_endpoint, kl_net__consume_endpoint, kl_net__lease_endpoint, kl_net__publish_endpoint;
+/* The state of kl_net__auth_endpoint. */
+struct kl_net__auth {
+    struct kl_auth_op op;
+    struct kl_net__results results; /* of a statement that changes the account */
+};
+/* Returns the state of a request whose route has the flag AUTH_ENVELOPE. */
+static inline struct kl_net__auth *kl_net__auth(const struct kl_net__request *r) {
+    KL_ASSERT(r->endpoint == &kl_net__auth_endpoint);
+    return r->state;
+}
 void kl_net__sql(struct kl_net__request *r); /* Handles POST /v1/api/sql (sql_route.c). */
 /* Prepares r->exec to run the statements of `body`. The endpoints for uploads and COPY use it too. */
 enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sql_request *body, struct kl_err *err);
@@ -46,9 +65,9 @@ bool kl_net__admit_login(struct kl_net__request *r);
 /* Calls kl_net__admit_login and parses the JSON body into *ret, whose strings live as long as the request. Returns
  * false if an error response has been sent. */
 bool kl_net__read_login(struct kl_net__request *r, size_t limit, const struct kl_msg_shape *shape, void *ret);
-/* Holds the request and submits r->auth to the engine. If r->auth.done is NULL, the standard response for the
- * operation's kind is sent. */
-void kl_net__submit_auth(struct kl_net__request *r);
+/* Holds the request and submits `op`, which must be part of r->state. If op->done is NULL, the standard response for
+ * the operation's kind is sent. */
+void kl_net__submit_auth(struct kl_net__request *r, struct kl_auth_op *op);
 /* Sets the cookies of a successful login and returns the response message, which borrows from `op` and *ret_user. */
 struct kl_msg_login_response kl_net__login_response(
     struct kl_net__request *r, const struct kl_auth_op *op, struct kl_msg_user *ret_user);
@@ -122,6 +141,8 @@ void kl_net__ui(struct kl_net__request *r);      /* Handles GET /ui/... (ui.c). 
 /* ==== net/routes.c: mapping of paths to endpoints ==== */
 /* Returns true if the request's endpoint accepts a long body. Implements kl_net__handlers.accept_long_body. */
 bool kl_net__accept_long_body(struct kl_net__request *r);
+/* Removes /g/N from the path, and records the group. Implements kl_net__handlers.read_prefix. */
+void kl_net__read_prefix(struct kl_net__request *r);
 /* Applies the common checks and dispatches the request to its endpoint. Implements kl_net__handlers.route. */
 void kl_net__route(struct kl_net__request *r);
 

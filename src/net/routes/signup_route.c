@@ -36,7 +36,7 @@ static void respond_message(struct kl_net__request *r, const char *message) {
 
 static void log_in(struct kl_net__request *r) {
     if (kl_net__check_serving(r)) {
-        kl_net__submit_auth(r);
+        kl_net__submit_auth(r, &kl_net__auth(r)->op);
     }
 }
 
@@ -66,10 +66,11 @@ static void on_signup_done(struct kl_signup_op *op) {
         return;
     }
     if (op->user.len > 0) {
-        r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
+        kl_net__auth(r)->op = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
             .user = op->user,
             .proof = "by sign-up or an email link",
             .done = op->kind == KL_SIGNUP_EMAIL ? respond_session : NULL};
+        r->attempt = &kl_net__auth(r)->op;
         if (op->kind == KL_SIGNUP_RESET) { /* a reset revokes the earlier tokens */
             kl_net__after_feed(r, KL_FEED_CONFIRMED, log_in);
         } else {
@@ -226,13 +227,12 @@ static void apply_change(struct kl_net__request *r, struct account_change *c) {
     c->user = kl_val_text(r->session.user);
     c->drop = (struct kl_exec_part){KL_S("DROP USER $1"), &c->user, 1};
     kl_net__clear_exec(r);
-    kl_net__sink_init(r);
     r->exec.session = r->session;
     r->exec.session.role = KL_ROLE_DBA;
     r->exec.is_server_sql = true;
     r->exec.parts = &c->drop;
     r->exec.n_parts = 1;
-    r->exec.sink = &r->sink;
+    r->exec.sink = kl_net__results_init(&kl_net__auth(r)->results, r);
     r->exec.arena = &r->arena;
     r->exec.done = on_dropped;
     r->exec.ctx = r;

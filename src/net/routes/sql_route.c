@@ -11,6 +11,16 @@
 #define KEY_MAX 255                    /* maximum length of an Idempotency-Key */
 #define SPARE_BYTES ((size_t)64 << 10) /* unused capacity that a response buffer may keep while it is sent */
 
+/* The state of a request. `body` stays empty for COPY and for a multipart request. */
+struct sql_state {
+    struct kl_slice text; /* the JSON of which `body` is the parsed form */
+    struct kl_msg_sql_request body;
+    struct kl_net__results results;
+    bool is_follower; /* this node can forward the request to the leader of the only Raft group */
+};
+
+static struct sql_state *state_of(const struct kl_net__request *r) { return r->state; }
+
 static void respond_too_large(struct kl_net__request *r) {
     struct kl_err err = {0};
     kl_fail(&err, KL_E_TOO_LARGE, "the result exceeds the limit of %zu bytes (limits.max_result_bytes)",
@@ -24,10 +34,11 @@ static void return_messages(struct kl_net__request *r) { kl_engine_exec_undelive
 /* Returns true if the request can be forwarded, which requires its original body. Parsing modifies a long body in
  * place, and only a follower keeps a copy. */
 static bool can_forward(const struct kl_net__request *r) {
-    if (r->upload != NULL && !r->forwarded && kl__has_other_groups(kl_net__engine(r))) {
+    const struct kl_msg_sql_request *body = &state_of(r)->body;
+    if (r->body.receiver != NULL && !r->forwarded && kl__has_other_groups(kl_net__engine(r))) {
         return r->forward_body.ptr != NULL || !r->body.is_consumed;
     }
-    return !r->forwarded && (r->sql.sql.ptr || r->sql.n_statements > 0) && (r->forward_body.ptr || !r->whole.data);
+    return !r->forwarded && (body->sql.ptr || body->n_statements > 0) && (r->forward_body.ptr || !r->whole.data);
 }
 
 static void execute(struct kl_net__request *r);
@@ -36,7 +47,7 @@ static void execute(struct kl_net__request *r);
  * nothing. */
 static bool is_for_stream(const struct kl_net__request *r) {
     return r->exec.rc != KL_OK && r->exec.err.mark == KL_MARK_KEY_UNSUPPORTED &&
-           r->headers.idempotency_key.ptr != NULL && r->sql.transaction_id.len == 0;
+           r->headers.idempotency_key.ptr != NULL && state_of(r)->body.transaction_id.len == 0;
 }
 
 /* Writes a description as results without rows: one for the parameters, and one for the columns if there are any. */
@@ -61,6 +72,7 @@ static enum kl_rc put_description(struct kl_exec *x) {
 
 void kl_net__sql_done(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
+    struct sql_state *s = state_of(r);
     int64_t now_ns = kl_clock_mono_ns();
     if (!r->conn || x->rc != KL_OK) {
         return_messages(r);
@@ -72,11 +84,11 @@ void kl_net__sql_done(struct kl_exec *x) {
         kl_net__forward(r);
         return;
     }
-    bool is_skipped = is_for_stream(r) && r->sql.skip_streams;
+    bool is_skipped = is_for_stream(r) && s->body.skip_streams;
     if (is_skipped) {
         kl_net__clear_exec(r);
-        kl_net__sink_init(r);
-    } else if (is_for_stream(r) && r->sql.key_optional) {
+        kl_net__results_init(&s->results, r);
+    } else if (is_for_stream(r) && s->body.key_optional) {
         r->headers.idempotency_key = KL_SLICE_NONE;
         kl_net__clear_exec(r);
         execute(r);
@@ -92,7 +104,7 @@ void kl_net__sql_done(struct kl_exec *x) {
     char digits[24];
     struct kl_buf change = kl_buf_on(digits, sizeof(digits));
     struct kl_msg_sql_response response = {.took = kl_net__stop_clock(r, now_ns), .transaction_id = x->transaction_id};
-    response.key_ignored = r->sql.key_optional && r->headers.idempotency_key.ptr == NULL;
+    response.key_ignored = s->body.key_optional && r->headers.idempotency_key.ptr == NULL;
     response.skipped = is_skipped;
     response.lost = x->is_lost;
     if (x->change != 0) {
@@ -170,14 +182,14 @@ static enum kl_rc set_sql_text(struct kl_net__request *r, struct kl_slice body, 
     if (!kl_media_type_is(r->headers.content_type, "application/json")) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Invalid JSON payload: Content-Type must be application/json");
     }
-    r->sql_text = kl_net__own_body(r, body);
-    return r->sql_text.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    state_of(r)->text = kl_net__own_body(r, body);
+    return state_of(r)->text.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
 static void parse_body(struct kl_net__request *r) {
-    struct kl_slice text = r->sql_text;
-    r->exec.rc = kl_msg_read_sql_request((char *)text.ptr, text.len, &r->arena, &r->sql, &r->exec.err);
-    r->sql.key_optional &= r->headers.idempotency_key.ptr != NULL; /* an absent key is not reported as ignored */
+    struct sql_state *s = state_of(r);
+    r->exec.rc = kl_msg_read_sql_request((char *)s->text.ptr, s->text.len, &r->arena, &s->body, &r->exec.err);
+    s->body.key_optional &= r->headers.idempotency_key.ptr != NULL; /* an absent key is not reported as ignored */
 }
 
 /* Copies the statements and the transaction options of the request body into r->exec. */
@@ -216,6 +228,19 @@ static enum kl_rc set_staleness(struct kl_exec *x, struct kl_slice text, struct 
         err, KL_E_INVALID_INPUT, "max_staleness_ms must be a whole number of milliseconds, or -1 for no limit");
 }
 
+/* Returns the results in the response body so far, which the engine stores for an idempotent request. */
+static struct kl_slice get_results(struct kl_exec *x) {
+    const struct kl_net__request *r = x->ctx;
+    return kl_slice_from(kl_buf_view(&r->out), state_of(r)->results.results_at);
+}
+
+/* Replaces the response body with the stored results of an earlier request that had the same Idempotency-Key. */
+static void replay_results(struct kl_exec *x, struct kl_slice results) {
+    struct kl_net__request *r = x->ctx;
+    kl_net__results_init(&state_of(r)->results, r);
+    kl_buf_slice(&r->out, results);
+}
+
 /* Sets up idempotency if the request has an Idempotency-Key. An empty key is an error, because the client would wrongly
  * assume that retries are safe. */
 static enum kl_rc set_key(struct kl_net__request *r, struct kl_err *err) {
@@ -227,8 +252,8 @@ static enum kl_rc set_key(struct kl_net__request *r, struct kl_err *err) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Idempotency-Key must have 1 to %d bytes", KEY_MAX);
     }
     r->exec.idempotency_key = kl_arena_dup(&r->arena, key);
-    r->exec.get_response = kl_net__written_results;
-    r->exec.set_response = kl_net__replay_results;
+    r->exec.get_response = get_results;
+    r->exec.set_response = replay_results;
     return r->exec.idempotency_key.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
@@ -241,7 +266,7 @@ enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sq
     if (body->reason.len > KL_REASON_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT, "reason is longer than %d bytes", KL_REASON_MAX);
     }
-    kl_net__sink_init(r);
+    x->sink = kl_net__results_init(&state_of(r)->results, r);
     kl_net__charge(r);
     x->session = r->session;
     x->session.reason = body->reason;
@@ -256,7 +281,6 @@ enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sq
     }
     x->forwarded = kl_net__is_for_leader(r);
     x->charge = &r->charge;
-    x->sink = &r->sink;
     x->arena = &r->arena;
     x->check_caller = kl_net__check_caller;
     x->done = kl_net__sql_done;
@@ -279,14 +303,14 @@ static bool is_for_leader(const struct kl_msg_sql_request *body) {
 }
 
 /* Returns the Raft group that receives the request first. It runs the statements that any group could run. */
-static uint16_t first_group(struct kl_net__request *r) {
+static uint16_t first_group(struct kl_net__request *r, const struct sql_state *s) {
     struct kl_engine *e = kl_net__engine(r);
-    if (r->sql.transaction_id.len > 0) {
-        return kl_engine_transaction_group(e, r->sql.transaction_id);
+    if (s->body.transaction_id.len > 0) {
+        return kl_engine_transaction_group(e, s->body.transaction_id);
     }
 
     /* The data of a service account's transaction may be in any group, to which it will be transferred. */
-    bool is_users_transaction = r->sql.keep_transaction && r->session.role <= KL_ROLE_USER;
+    bool is_users_transaction = s->body.keep_transaction && r->session.role <= KL_ROLE_USER;
     uint16_t group = is_users_transaction ? kl__group_of_user(e, r->session.user) : kl__own_group(e);
     if (r->has_prefix && kl__group_is_active(e, r->prefix_group)) {
         group = r->prefix_group;
@@ -299,24 +323,25 @@ static uint16_t first_group(struct kl_net__request *r) {
 /* Runs the parsed request in the engine, or forwards it if this node is a follower and the request needs the leader. */
 static void execute(struct kl_net__request *r) {
     struct kl_exec *x = &r->exec;
+    const struct sql_state *s = state_of(r);
     enum kl_rc rc = x->rc;
     struct kl_engine *e = kl_net__engine(r);
     if (rc == KL_OK && kl__has_other_groups(e) && can_forward(r)) {
-        uint16_t group = first_group(r);
+        uint16_t group = first_group(r, s);
         if (group != kl__own_group(e)) {
             kl_net__forward_to_group(r, group);
             return;
         }
-    } else if (rc == KL_OK && r->term > 0 && is_for_leader(&r->sql)) {
+    } else if (rc == KL_OK && s->is_follower && is_for_leader(&s->body)) {
         kl_net__forward(r);
         return;
     }
 
     if (rc == KL_OK) {
-        rc = kl_net__use_namespace(r, r->sql.namespace_id, &x->err);
+        rc = kl_net__use_namespace(r, s->body.namespace_id, &x->err);
     }
     if (rc == KL_OK) {
-        rc = kl_net__sql_prepare(r, &r->sql, &x->err);
+        rc = kl_net__sql_prepare(r, &s->body, &x->err);
     }
     if (rc != KL_OK) {
         kl_net__respond_failure(r, rc, &x->err);
@@ -339,6 +364,7 @@ static void run(struct kl_net__request *r) {
     enum kl_rc rc = kl_net__body(r, r->loop->net->options.max_body_bytes, &body, &x->err);
     /* With several Raft groups, the statements must be bound to find their leader. */
     bool is_follower = !kl__has_other_groups(kl_net__engine(r)) && kl_net__may_forward(r);
+    state_of(r)->is_follower = is_follower;
     if (rc != KL_OK) {
         kl_net__respond_failure(r, rc, &x->err);
         return;
@@ -370,3 +396,21 @@ static void run(struct kl_net__request *r) {
 }
 
 void kl_net__sql(struct kl_net__request *r) { kl_net__authenticate(r, run); }
+
+/* Returns true if the request runs in an open transaction, and contains no statement that commits. */
+static bool cannot_commit(const struct kl_net__request *r) {
+    const struct kl_msg_sql_request *body = &state_of(r)->body;
+    bool may_commit = kl_engine_may_commit(body->sql);
+    for (size_t i = 0; i < body->n_statements; i++) {
+        may_commit = may_commit || kl_engine_may_commit(body->statements[i].sql);
+    }
+    return body->transaction_id.len > 0 && !may_commit;
+}
+
+static struct kl_slice executed_results(const struct kl_net__request *r) {
+    const struct kl_net__results *w = &state_of(r)->results;
+    return r->exec.sink == &w->sink ? kl_slice_from(kl_buf_view(&r->out), w->results_at) : KL_SLICE_NONE;
+}
+
+const struct kl_net__endpoint kl_net__sql_endpoint = {
+    .state_size = sizeof(struct sql_state), .cannot_commit = cannot_commit, .results = executed_results};

@@ -8,6 +8,17 @@
 #define DEFAULT_LIMIT 100
 #define DEFAULT_WAIT_S 2
 
+/* The state of a request. */
+struct topic_state {
+    struct kl_topic_request request;
+    /* The messages that the response delivers to a consumer group, to which they return if it cannot be sent. The array
+     * has space for the request's limit, and is NULL without a group. */
+    struct kl_delivery *deliveries;
+    size_t n_deliveries;
+};
+
+static struct topic_state *state_of(const struct kl_net__request *r) { return r->state; }
+
 /* Responds with an error in the format of the topic endpoints, {"error": .., "code": ..}, which has its own error
  * codes. */
 static void respond_error(struct kl_net__request *r, enum kl_rc rc, struct kl_err *err) {
@@ -42,15 +53,17 @@ static void respond_error(struct kl_net__request *r, enum kl_rc rc, struct kl_er
 
 static enum kl_rc put_message(void *ctx, const struct kl_message *m, struct kl_err *err) {
     struct kl_net__request *r = ctx;
-    if (r->deliveries.items != NULL) {
-        r->deliveries.items[r->deliveries.n++] = (struct kl_delivery){m->offset, m->partition, m->deliveries};
+    struct topic_state *s = state_of(r);
+    if (s->deliveries != NULL) {
+        s->deliveries[s->n_deliveries++] = (struct kl_delivery){m->offset, m->partition, m->deliveries};
     }
-    return kl_net__put_topic_message(&r->out, r->topic.topic, m, err);
+    return kl_net__put_topic_message(&r->out, s->request.topic, m, err);
 }
 
 static void return_messages(struct kl_net__request *r) {
-    kl_engine_topic_return(r->loop->engine, &r->topic, r->deliveries.items, r->deliveries.n);
-    r->deliveries.n = 0;
+    struct topic_state *s = state_of(r);
+    kl_engine_topic_return(r->loop->engine, &s->request, s->deliveries, s->n_deliveries);
+    s->n_deliveries = 0;
 }
 
 static void respond_renewed(struct kl_net__request *r, const struct kl_topic_request *x) {
@@ -75,7 +88,7 @@ static void respond(struct kl_net__request *r, const struct kl_topic_request *x)
             &r->out, &(struct kl_msg_consume_response){.next_offset = (int64_t)x->ret_offset,
                          .partition_id = x->ret_partition,
                          .has_more = x->count == x->limit});
-        if (r->deliveries.n > 0) {
+        if (state_of(r)->n_deliveries > 0) {
             /* the response leases messages, which must return to the consumer group if it cannot be delivered */
             kl_net__respond_watched(r, return_messages);
             return;
@@ -106,7 +119,7 @@ static void on_done(struct kl_topic_request *x) {
     r->waited = x->waited;
     if (x->action == KL_TOPIC_DO_CONSUME && x->rc == KL_OK) {
         x->rc = kl_net__renew_login(r, &x->err);
-        if ((r->conn == NULL || x->rc != KL_OK) && r->deliveries.n > 0) {
+        if ((r->conn == NULL || x->rc != KL_OK) && state_of(r)->n_deliveries > 0) {
             return_messages(r);
         }
     }
@@ -161,8 +174,8 @@ static enum kl_rc read_consume(struct kl_net__request *r, struct kl_topic_reques
     }
     KL_TRY(kl_net__read_topic_start(m.start, x, err));
     if (x->group.len > 0) {
-        r->deliveries.items = KL_ARENA_ARRAY(&r->arena, struct kl_delivery, x->limit);
-        if (!r->deliveries.items) {
+        state_of(r)->deliveries = KL_ARENA_ARRAY(&r->arena, struct kl_delivery, x->limit);
+        if (!state_of(r)->deliveries) {
             return kl_fail(err, KL_E_NOMEM, "out of memory");
         }
     }
@@ -231,27 +244,27 @@ static enum kl_rc read_publish(struct kl_net__request *r, struct kl_topic_reques
 static void start(struct kl_net__request *r, enum kl_topic_action operation,
     enum kl_rc (*read)(struct kl_net__request *r, struct kl_topic_request *x, struct kl_err *err)) {
     struct kl_err err = {0};
-    r->topic = (struct kl_topic_request){.action = operation,
+    struct kl_topic_request *x = &state_of(r)->request;
+    *x = (struct kl_topic_request){.action = operation,
         .session = &r->session,
         .cancelled = &r->exec.cancelled,
         .visit = put_message,
         .done = on_done,
         .ctx = r};
-    r->deliveries = (struct kl_net__deliveries){0};
     if (!kl_net__check_serving(r)) {
         return;
     }
     kl_net__charge(r);
-    enum kl_rc rc = read(r, &r->topic, &err);
+    enum kl_rc rc = read(r, x, &err);
     if (rc != KL_OK) {
         respond_error(r, rc, &err);
         return;
     }
     if (operation == KL_TOPIC_DO_CONSUME) {
-        kl_net__login_attach(r->login, &r->topic);
+        kl_net__login_attach(r->login, x);
     }
     kl_net__request_hold(r);
-    kl_engine_topic(r->loop->engine, &r->topic);
+    kl_engine_topic(r->loop->engine, x);
 }
 
 static void consume(struct kl_net__request *r) { start(r, KL_TOPIC_DO_CONSUME, read_consume); }
@@ -265,3 +278,21 @@ void kl_net__topic_ack(struct kl_net__request *r) { kl_net__authenticate(r, ack)
 void kl_net__topic_nack(struct kl_net__request *r) { kl_net__authenticate(r, nack); }
 void kl_net__topic_renew(struct kl_net__request *r) { kl_net__authenticate(r, renew); }
 void kl_net__topic_publish(struct kl_net__request *r) { kl_net__authenticate(r, publish); }
+
+/* ---- callbacks ---- */
+
+static void cancel(struct kl_net__request *r) { kl_engine_topic_cancelled(&state_of(r)->request); }
+
+/* Cancels a running operation as soon as the shutdown begins, because it may wait for a long time. */
+static void watch(struct kl_net__request *r, int64_t now_ns) {
+    kl_net__watch_login(r);
+    if (r->loop->phase != KL_NET_SERVING && state_of(r)->request.run != NULL) {
+        r->stopped = true;
+        kl_net__cancel(r);
+    }
+}
+
+#define TOPIC_ENDPOINT .state_size = sizeof(struct topic_state), .cancel = cancel, .watch = watch
+const struct kl_net__endpoint kl_net__consume_endpoint = {TOPIC_ENDPOINT, .is_repeatable = true, .is_long_poll = true};
+const struct kl_net__endpoint kl_net__lease_endpoint = {TOPIC_ENDPOINT, .is_repeatable = true};
+const struct kl_net__endpoint kl_net__publish_endpoint = {TOPIC_ENDPOINT};

@@ -278,7 +278,7 @@ static void end_upload(struct kl_net__upload *u) { to_pool(u, clean_up); }
 
 static void on_executed(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
-    end_upload(r->upload);
+    end_upload(r->body.receiver);
 }
 
 /* ---- on the loop ---- */
@@ -316,7 +316,7 @@ static void run_piece(struct kl_task *t) {
 }
 
 static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
-    struct kl_net__upload *u = r->upload;
+    struct kl_net__upload *u = r->body.receiver;
     u->last = !r->body.has_more;
     if (rc == KL_OK) {
         to_pool(u, run_piece);
@@ -357,7 +357,7 @@ void kl_net__receive_form(struct kl_net__request *r, const struct kl_net__form *
         return;
     }
     u->http_request = r;
-    r->upload = u;
+    r->body.receiver = u;
     u->form = *form;
     kl_net__charge(r);
     x->ctx = r;
@@ -390,7 +390,8 @@ static void set_fingerprint(struct kl_net__upload *u) {
 /* Reads the statement from the text parts. Implements kl_net__form_ops.choose_statement. */
 static enum kl_rc read_sql(
     struct kl_net__request *r, const struct kl_net__form *form, struct kl_upload *upload, struct kl_err *err) {
-    struct kl_msg_sql_request *request = &r->upload->request;
+    struct kl_net__upload *u = r->body.receiver;
+    struct kl_msg_sql_request *request = &u->request;
     const struct kl_slice params = form->values[PARAMS];
     request->sql = form->values[SQL];
     request->reason = form->values[REASON];
@@ -406,7 +407,7 @@ static enum kl_rc read_sql(
     /* Storing the files binds the statement, so it is checked here. The engine receives the server's rewritten text. */
     KL_TRY(kl_user_statements_check_text(kl_net__engine(r), &r->session, request->sql, err));
     r->exec.is_server_sql = true;
-    set_fingerprint(r->upload);
+    set_fingerprint(u);
     upload->sql = request->sql;
     upload->params = request->params.vals;
     upload->n_params = request->params.n;
@@ -414,8 +415,9 @@ static enum kl_rc read_sql(
 }
 
 static enum kl_rc prepare_sql(struct kl_net__request *r, struct kl_slice sql, struct kl_err *err) {
-    r->upload->request.sql = sql;
-    return kl_net__sql_prepare(r, &r->upload->request, err);
+    struct kl_net__upload *u = r->body.receiver;
+    u->request.sql = sql;
+    return kl_net__sql_prepare(r, &u->request, err);
 }
 
 void kl_net__multipart(struct kl_net__request *r, struct kl_slice body) {

@@ -10,7 +10,7 @@
 
 #define KL_NET__ACCOUNT_PREFIX "/auth/v1/"
 
-/* The state of a request, in r->supabase. Its strings live as long as the request. */
+/* The state of a request. Its strings live as long as the request. */
 struct kl_net__account {
     const struct kl_net__account_endpoint *endpoint;
     struct kl_slice body; /* a JSON object */
@@ -23,18 +23,19 @@ struct kl_net__account {
     struct kl_slice new_email; /* an address that the user has requested */
     struct kl_net__identity caller;
     struct kl_oauth_code code;
+    struct kl_auth_op auth;
     const char *error_code; /* if NULL, the status determines the code */
     enum kl_err_mark error_mark;
 };
-/* Returns the state of a request that kl_net__account_route has begun. */
-static inline struct kl_net__account *kl_net__account(const struct kl_net__request *r) { return r->supabase; }
+/* Returns the state of a request under KL_NET__ACCOUNT_PREFIX. */
+static inline struct kl_net__account *kl_net__account(const struct kl_net__request *r) { return r->state; }
 /* Returns a string member of the body. The result's ptr is NULL if there is none. */
 static inline struct kl_slice kl_net__account_text(struct kl_net__request *r, const char *name) {
     return kl_json_text(kl_net__account(r)->body, name, &r->arena);
 }
 
 /* ==== auth_response.c ==== */
-/* Implements kl_net__request.put_error. */
+/* Implements kl_net__endpoint.put_error. */
 int kl_net__account_put_error(struct kl_net__request *r, int status, const struct kl_err *err);
 /* Responds with an error, and returns false. */
 bool kl_net__account_reject(struct kl_net__request *r, int status, const char *code, const char *fmt, ...)
@@ -51,7 +52,7 @@ bool kl_net__account_find(struct kl_net__request *r, struct kl_slice id, struct 
 void kl_net__account_put_user(struct kl_net__request *r, const struct kl_user *u, bool is_confirmed);
 /* Responds with the account that the state names. */
 void kl_net__account_respond_user(struct kl_net__request *r);
-/* Responds with the session in r->auth, as JSON or in a redirect. */
+/* Responds with the session in the state's `auth`, as JSON or in a redirect. */
 void kl_net__account_respond_session(struct kl_net__request *r);
 /* Responds with a redirect to the state's target. See kl_supabase_redirect_put. */
 void kl_net__account_redirect(struct kl_net__request *r, struct kl_slice query, struct kl_slice fragment);

@@ -49,14 +49,14 @@ int kl_net__account_put_error(struct kl_net__request *r, int status, const struc
         status = 503;
     }
 
-    const char *code = a != NULL && a->error_code != NULL ? a->error_code : default_code(status, err->rc);
+    const char *code = a->error_code != NULL ? a->error_code : default_code(status, err->rc);
     kl_buf_printf(&r->out, "{\"code\":%d,\"error_code\":\"%s\",\"msg\":", status, code);
     kl_json_str(&r->out, kl_slice_str(err->msg));
-    if (a != NULL && strcmp(code, "weak_password") == 0) {
+    if (strcmp(code, "weak_password") == 0) {
         kl_buf_printf(&r->out, ",\"weak_password\":{\"reasons\":[\"%s\"]}", weakness_of(a->error_mark));
     }
     kl_buf_putc(&r->out, '}');
-    if (a == NULL || a->redirect_to.len == 0 || status == 503) {
+    if (a->redirect_to.len == 0 || status == 503) {
         return status;
     }
 
@@ -228,8 +228,8 @@ void kl_net__account_respond_session(struct kl_net__request *r) {
     struct kl_token_claims claims;
     struct kl_user u; /* read again, because the login's triggers may have changed the metadata */
     kl_auto_buf access = {0};
-    if (!kl_net__account_find(r, r->auth.record.id, &u) ||
-        !kl_net__account_check(r, kl_tokens_verify(tokens, r->auth.access, &r->arena, &claims, &r->exec.err)) ||
+    if (!kl_net__account_find(r, a->auth.record.id, &u) ||
+        !kl_net__account_check(r, kl_tokens_verify(tokens, a->auth.access, &r->arena, &claims, &r->exec.err)) ||
         !kl_net__account_check(r, kl_tokens_add_profile(tokens, &claims, &u, &access))) {
         return;
     }
@@ -238,7 +238,7 @@ void kl_net__account_respond_session(struct kl_net__request *r) {
     if (a->redirect_to.len > 0) {
         kl_auto_buf fields = {0};
         kl_buf_printf(&fields, "access_token=%.*s&expires_at=%lld&expires_in=%lld&refresh_token=%.*s&token_type=bearer",
-            KL_FMT(kl_buf_view(&access)), expires_at, expires_in, KL_FMT(r->auth.refresh));
+            KL_FMT(kl_buf_view(&access)), expires_at, expires_in, KL_FMT(a->auth.refresh));
         if (a->link_type.len > 0) {
             kl_buf_printf(&fields, "&type=%.*s", KL_FMT(a->link_type));
         }
@@ -248,7 +248,7 @@ void kl_net__account_respond_session(struct kl_net__request *r) {
     kl_buf_printf(
         &r->out, "{\"token_type\":\"bearer\",\"expires_in\":%lld,\"expires_at\":%lld", expires_in, expires_at);
     put_text(&r->out, "access_token", kl_buf_view(&access));
-    put_text(&r->out, "refresh_token", r->auth.refresh);
+    put_text(&r->out, "refresh_token", a->auth.refresh);
     kl_buf_puts(&r->out, ",\"user\":");
     kl_net__account_put_user(r, &u, true);
     kl_buf_putc(&r->out, '}');

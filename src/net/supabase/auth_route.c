@@ -177,12 +177,8 @@ static void reject_unknown(struct kl_net__request *r, struct kl_slice path) {
 }
 
 void kl_net__account_route(struct kl_net__request *r) {
-    struct kl_net__account *a = r->supabase = KL_ARENA_NEW(&r->arena, struct kl_net__account);
+    struct kl_net__account *a = kl_net__account(r);
     kl_net__set_anonymous(r);
-    if (a == NULL) {
-        kl_net__account_check(r, KL_E_NOMEM);
-        return;
-    }
 
     /* HEAD matches no endpoint, so that a mail scanner's probe does not use a link. */
     const struct kl_slice path = kl_slice_from(r->path, strlen(KL_NET__ACCOUNT_PREFIX));
@@ -205,3 +201,6 @@ void kl_net__account_route(struct kl_net__request *r) {
         choose_node(r);
     }
 }
+
+const struct kl_net__endpoint kl_net__accounts_endpoint = {
+    KL_NET__SUPABASE_ENDPOINT, .state_size = sizeof(struct kl_net__account), .put_error = kl_net__account_put_error};

@@ -54,7 +54,7 @@ bool kl_net__account_select_target(struct kl_net__request *r, struct kl_slice re
 
 static void reject_credential(struct kl_net__request *r) {
     kl_net__count_error(r, KL_E_INVALID_CREDENTIALS);
-    if (r->auth.kind == KL_AUTH_REFRESH) {
+    if (kl_net__account(r)->auth.kind == KL_AUTH_REFRESH) {
         kl_net__account_reject(r, 400, "refresh_token_not_found", "the refresh token is invalid, used or expired");
     } else {
         /* Applications compare this message. */
@@ -88,9 +88,9 @@ void kl_net__account_log_in(struct kl_net__request *r, struct kl_slice user) {
         return;
     }
     if (a->redirect_to.len == 0 || a->challenge.len == 0) {
-        r->auth = (struct kl_auth_op){
+        kl_net__account(r)->auth = (struct kl_auth_op){
             .kind = KL_AUTH_LOGIN, .user = u.id, .proof = "by sign-up, an email link or a provider", .done = on_login};
-        kl_net__submit_auth(r);
+        kl_net__submit_auth(r, &kl_net__account(r)->auth);
         return;
     }
 
@@ -109,31 +109,32 @@ void kl_net__account_log_in(struct kl_net__request *r, struct kl_slice user) {
 }
 
 void kl_net__account_password_grant(struct kl_net__request *r) {
-    r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
+    struct kl_auth_op *op = &kl_net__account(r)->auth;
+    *op = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
         .email = kl_net__account_text(r, "email"),
         .password = kl_net__account_text(r, "password"),
         .done = on_login};
-    if (r->auth.password.len == 0 || r->auth.email.len == 0 || kl_email_check(r->auth.email, &r->exec.err) != KL_OK) {
+    if (op->password.len == 0 || op->email.len == 0 || kl_email_check(op->email, &r->exec.err) != KL_OK) {
         reject_credential(r);
         return;
     }
 
     /* An account that this API does not handle is treated like an unknown one, in the same time. */
     struct kl_user u;
-    enum kl_rc rc = kl_user_by_email(r->loop->net->options.store, NULL, r->auth.email, &r->arena, &u, &r->exec.err);
-    r->auth.verify_only = rc != KL_OK || !kl_net__account_is_visible(&u);
-    kl_net__submit_auth(r);
+    enum kl_rc rc = kl_user_by_email(r->loop->net->options.store, NULL, op->email, &r->arena, &u, &r->exec.err);
+    op->verify_only = rc != KL_OK || !kl_net__account_is_visible(&u);
+    kl_net__submit_auth(r, op);
 }
 
 void kl_net__account_refresh_grant(struct kl_net__request *r) {
     const struct kl_slice token = kl_net__account_text(r, "refresh_token");
     struct kl_token_claims claims;
-    r->auth = (struct kl_auth_op){.kind = KL_AUTH_REFRESH, .token = token, .done = on_login};
+    kl_net__account(r)->auth = (struct kl_auth_op){.kind = KL_AUTH_REFRESH, .token = token, .done = on_login};
     if (kl_tokens_verify(r->loop->net->options.tokens, token, &r->arena, &claims, NULL) == KL_OK &&
         !kl_net__account_is_visible(&(struct kl_user){.id = claims.subject, .role = claims.role})) {
         reject_credential(r);
     } else {
-        kl_net__submit_auth(r);
+        kl_net__submit_auth(r, &kl_net__account(r)->auth);
     }
 }
 
@@ -234,8 +235,8 @@ void kl_net__account_logout(struct kl_net__request *r) {
     *claims = (struct kl_token_claims){.subject = caller->user, .expires_s = caller->expires_s};
     struct kl_buf id = kl_buf_on(claims->session, sizeof(claims->session));
     kl_hex_encode(&id, kl_slice(caller->grant.session, sizeof(caller->grant.session)));
-    r->auth = (struct kl_auth_op){
+    kl_net__account(r)->auth = (struct kl_auth_op){
         .kind = KL_AUTH_LOGOUT, .verified = claims, .arena = &r->arena, .done = on_logout, .ctx = r};
     kl_net__request_hold(r);
-    kl_engine_auth_with_scope(r->loop->engine, &r->auth, scope);
+    kl_engine_auth_with_scope(r->loop->engine, &kl_net__account(r)->auth, scope);
 }

@@ -60,14 +60,14 @@ static void continue_operation(struct kl_task *t) {
 /* Continues in a new task, because the engine is still using the request's arena. */
 static void on_done(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
-    struct operation *op = r->supabase;
+    struct operation *op = r->state;
     op->task.run = continue_operation;
     kl_loop_post(r->loop->loop, &op->task);
 }
 
 /* Prepares the cleared r->exec for `sql`, with the translation's parameters. Implements kl_net__form_ops.prepare. */
 static enum kl_rc prepare(struct kl_net__request *r, struct kl_slice sql, struct kl_err *err) {
-    struct operation *op = r->supabase;
+    struct operation *op = r->state;
     op->part = (struct kl_exec_part){sql, op->request.params, op->request.n_params};
     kl_bucket_result_init(&op->result, &r->out);
     kl_net__supabase_prepare(r, &op->result.sink, on_done);
@@ -84,7 +84,7 @@ enum mode { AS_CALLER, UNRESTRICTED, ROLLED_BACK };
 
 /* Runs the translated statement, and calls `next` if it succeeds. */
 static void execute(struct kl_net__request *r, enum mode mode, void (*next)(struct kl_net__request *r)) {
-    struct operation *op = r->supabase;
+    struct operation *op = r->state;
     struct kl_exec *x = &r->exec;
     kl_net__clear_exec(r);
     enum kl_rc rc = prepare(r, op->request.sql, &x->err);
@@ -101,7 +101,7 @@ static void execute(struct kl_net__request *r, enum mode mode, void (*next)(stru
 }
 
 static void respond(struct kl_net__request *r) {
-    struct operation *op = r->supabase;
+    struct operation *op = r->state;
     enum kl_rc rc = kl_bucket_finish(&op->request, &op->result, &r->exec.err);
     if (rc != KL_OK) {
         fail(r, rc);
@@ -112,14 +112,14 @@ static void respond(struct kl_net__request *r) {
 }
 
 static void translate(struct kl_net__request *r) {
-    struct operation *op = r->supabase;
+    struct operation *op = r->state;
     r->exec.rc = kl_bucket_translate(&op->request, &r->exec.err);
 }
 
 static void send_object(struct kl_net__request *r);
 
 static void execute_translation(struct kl_net__request *r) {
-    const struct kl_bucket_request *q = &((struct operation *)r->supabase)->request;
+    const struct kl_bucket_request *q = &((struct operation *)r->state)->request;
     if (r->exec.rc != KL_OK) {
         fail(r, r->exec.rc);
     } else if (q->op == KL_BUCKET_DOWNLOAD) {
@@ -131,7 +131,7 @@ static void execute_translation(struct kl_net__request *r) {
 
 /* Translates and runs any operation other than an upload. */
 static void run_statement(struct kl_net__request *r) {
-    struct kl_bucket_request *q = &((struct operation *)r->supabase)->request;
+    struct kl_bucket_request *q = &((struct operation *)r->state)->request;
     enum kl_rc rc = kl_net__body(r, KL_BUCKET_BODY_MAX, &q->body, &r->exec.err);
     if (rc != KL_OK) {
         fail(r, rc);
@@ -146,7 +146,7 @@ static void run_statement(struct kl_net__request *r) {
 /* ---- downloads ---- */
 
 static void retry_download(struct kl_net__request *r) {
-    struct operation *op = r->supabase;
+    struct operation *op = r->state;
     op->request.access = op->first_access;
     if (++op->n_downloads < DOWNLOAD_ATTEMPTS) {
         run_statement(r);
@@ -157,7 +157,7 @@ static void retry_download(struct kl_net__request *r) {
 
 /* Sends the file that the query has found. That query was the check of the caller's rights. */
 static void send_object(struct kl_net__request *r) {
-    struct operation *op = r->supabase;
+    struct operation *op = r->state;
     if (op->result.n_rows == 0 && op->request.access == KL_BUCKET_BY_KEY) {
         op->request.access = KL_BUCKET_PUBLIC;
         run_statement(r);
@@ -193,7 +193,7 @@ enum field { CACHE_SECONDS, CONTENT_TYPE, METADATA };
 /* Implements kl_net__form_ops.choose_statement. The fields of a form replace the headers. */
 static enum kl_rc translate_upload(
     struct kl_net__request *r, const struct kl_net__form *form, struct kl_upload *upload, struct kl_err *err) {
-    struct kl_bucket_request *q = &((struct operation *)r->supabase)->request;
+    struct kl_bucket_request *q = &((struct operation *)r->state)->request;
     if (upload->n_parts != 1) {
         return kl_fail(err, KL_E_INVALID_INPUT, "the form contains no file");
     }
@@ -234,7 +234,7 @@ static void receive_object(struct kl_net__request *r) {
     static const struct kl_net__form_ops ops = {
         {[CACHE_SECONDS] = "cacheControl", [CONTENT_TYPE] = "contentType", [METADATA] = "metadata"}, translate_upload,
         prepare, on_done};
-    struct operation *op = r->supabase;
+    struct operation *op = r->state;
     struct kl_bucket_request *q = &op->request;
     struct kl_slice body;
     kl_net__clear_exec(r);
@@ -260,7 +260,7 @@ static void receive_object(struct kl_net__request *r) {
 /* ---- the caller ---- */
 
 static void on_bucket_read(struct kl_net__request *r) {
-    const struct operation *op = r->supabase;
+    const struct operation *op = r->state;
     if (op->result.n_rows == 0) {
         fail(r, kl_bucket_fail_missing(true, &r->exec.err));
     } else if (op->request.op != KL_BUCKET_UPLOAD) {
@@ -336,7 +336,7 @@ static enum kl_rc check_tables(struct kl_net__request *r, struct kl_err *err) {
 
 /* Handles a request whose caller is known. */
 static void run(struct kl_net__request *r) {
-    struct kl_bucket_request *q = &((struct operation *)r->supabase)->request;
+    struct kl_bucket_request *q = &((struct operation *)r->state)->request;
     if (q->access == KL_BUCKET_BY_KEY && !kl_net__check_query_rate(r)) {
         return;
     }
@@ -379,8 +379,8 @@ void kl_net__bucket_route(struct kl_net__request *r) {
     if (!kl_net__check_serving(r)) {
         return;
     }
-    struct operation *op = r->supabase = KL_ARENA_NEW(&r->arena, struct operation);
-    enum kl_rc rc = op != NULL ? read_url(r, op, &r->exec.err) : kl_fail_memory_limit(&r->exec.err);
+    struct operation *op = r->state;
+    enum kl_rc rc = read_url(r, op, &r->exec.err);
     if (rc != KL_OK) {
         fail(r, rc);
     } else if (op->request.access == KL_BUCKET_BY_KEY) {
@@ -391,3 +391,10 @@ void kl_net__bucket_route(struct kl_net__request *r) {
         kl_net__body_begin(r);
     }
 }
+
+static int put_error(struct kl_net__request *r, int status, const struct kl_err *err) {
+    return kl_bucket_put_error(err, status, kl_slice_starts_with(r->path, KL_S("/storage/v1/object")), &r->out);
+}
+
+const struct kl_net__endpoint kl_net__bucket_endpoint = {
+    KL_NET__SUPABASE_ENDPOINT, .state_size = sizeof(struct operation), .put_error = put_error};

@@ -25,7 +25,7 @@ enum kl_net__api_key kl_net__supabase_request_key(struct kl_net__request *r) {
 }
 
 bool kl_net__supabase_has_secret_key(struct kl_net__request *r) {
-    return r->put_error != NULL && kl_net__supabase_request_key(r) == KL_NET__SECRET_KEY;
+    return r->endpoint->admit == kl_net__supabase_check_role && kl_net__supabase_request_key(r) == KL_NET__SECRET_KEY;
 }
 
 struct kl_session kl_net__supabase_key_session(enum kl_net__api_key key) {
@@ -58,13 +58,13 @@ bool kl_net__supabase_check_key(struct kl_net__request *r) {
     return false;
 }
 
-static void check_role(struct kl_net__request *r) {
-    if (r->session.role == KL_ROLE_USER) {
-        r->on_identified(r);
-    } else {
-        reject(r, KL_E_INVALID_CREDENTIALS, "this API accepts only tokens of the role user",
-            "A backend uses supabase.secret_key.");
+bool kl_net__supabase_check_role(struct kl_net__request *r) {
+    if (r->login == NULL || r->session.role == KL_ROLE_USER) {
+        return true;
     }
+    reject(r, KL_E_INVALID_CREDENTIALS, "this API accepts only tokens of the role user",
+        "A backend uses supabase.secret_key.");
+    return false;
 }
 
 /* Implements kl_net__supabase_identify, but rejects the role anon unless `admits_anon` is true. */
@@ -80,8 +80,8 @@ static void identify(struct kl_net__request *r, bool admits_anon, void (*next)(s
     if (key == KL_NET__NO_KEY && token.ptr == NULL) {
         reject(r, KL_E_INVALID_CREDENTIALS, "invalid Authorization header", "Use the scheme Bearer.");
     } else if (key == KL_NET__NO_KEY) {
-        r->on_identified = next;
-        kl_net__authenticate(r, check_role);
+        KL_ASSERT(r->endpoint->admit == kl_net__supabase_check_role);
+        kl_net__authenticate(r, next);
     } else if (key == KL_NET__PUBLISHABLE_KEY && !admits_anon) {
         reject(r, KL_E_PERMISSION_DENIED, "permission denied for the role anon",
             "Log in, or set supabase.public_access to serve visitors without a login.");

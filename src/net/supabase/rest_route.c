@@ -6,6 +6,7 @@
 #include "net/routes/routes.h"
 #include "net/supabase/supabase.h"
 #include "supabase/rest.h"
+#include "supabase/rest_error.h"
 
 #define PREFIX KL_S("/rest/v1/")
 #define PARAMS_MAX 1000
@@ -141,7 +142,7 @@ static enum kl_rc read_request(struct kl_net__request *r, struct kl_rest_request
 
 /* Sends the result or the error in r->exec. */
 static void respond(struct kl_net__request *r) {
-    struct rest *state = r->supabase;
+    struct rest *state = r->state;
     struct kl_exec *x = &r->exec;
     struct kl_rest_response response;
     enum kl_rc rc = x->rc != KL_OK ? x->rc : kl_rest_finish(&state->translation, &response, &x->err);
@@ -164,13 +165,13 @@ static void on_done(struct kl_exec *x) {
 }
 
 static enum kl_rc check_row_count(struct kl_exec *x, uint64_t n_rows, struct kl_err *err) {
-    const struct rest *state = ((struct kl_net__request *)x->ctx)->supabase;
+    const struct rest *state = ((struct kl_net__request *)x->ctx)->state;
     return kl_rest_check_row_count(&state->translation, n_rows, err);
 }
 
 /* Runs the translated statements in the caller's session. */
 static void execute(struct kl_net__request *r) {
-    struct rest *state = r->supabase;
+    struct rest *state = r->state;
     struct kl_rest_translation *t = &state->translation;
     struct kl_exec *x = &r->exec;
     if (x->rc == KL_OK) { /* the translation may have waited for the query pool */
@@ -202,7 +203,7 @@ static void execute(struct kl_net__request *r) {
 }
 
 static void translate(struct kl_net__request *r) {
-    struct rest *state = r->supabase;
+    struct rest *state = r->state;
     kl_auto_cat *cat = kl_catalog_acquire(kl_engine_catalog(kl_net__engine(r)));
     r->exec.rc = kl_rest_translate(&state->request, cat, &r->arena, &r->out, &state->translation, &r->exec.err);
 }
@@ -215,8 +216,8 @@ static void run(struct kl_net__request *r) {
     }
 
     kl_net__charge(r);
-    struct rest *state = r->supabase = KL_ARENA_NEW(&r->arena, struct rest);
-    r->exec.rc = state != NULL ? read_request(r, &state->request, &r->exec.err) : kl_fail_memory_limit(&r->exec.err);
+    struct rest *state = r->state;
+    r->exec.rc = read_request(r, &state->request, &r->exec.err);
     if (r->exec.rc != KL_OK) {
         respond(r);
         return;
@@ -235,3 +236,12 @@ static void run(struct kl_net__request *r) {
 }
 
 void kl_net__supabase_rest(struct kl_net__request *r) { kl_net__supabase_admit(r, run); }
+
+static int put_error(struct kl_net__request *r, int status, const struct kl_err *err) {
+    return kl_rest_put_error(err, status, r->session.role == KL_ROLE_ANONYMOUS, &r->out);
+}
+
+const struct kl_net__endpoint kl_net__rest_endpoint = {
+    KL_NET__SUPABASE_ENDPOINT, .state_size = sizeof(struct rest), .put_error = put_error};
+/* The clients of Realtime read only the `message` of an error. */
+const struct kl_net__endpoint kl_net__realtime_endpoint = {KL_NET__SUPABASE_ENDPOINT, .put_error = put_error};

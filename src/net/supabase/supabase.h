@@ -25,12 +25,22 @@ void kl_net__supabase_identify(struct kl_net__request *r, void (*next)(struct kl
 void kl_net__supabase_admit(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
 /* Prepares the cleared r->exec for SQL that an endpoint has generated, in the caller's session. */
 void kl_net__supabase_prepare(struct kl_net__request *r, struct kl_sink *sink, void (*done)(struct kl_exec *x));
+/* Rejects a login whose role is not user. Implements kl_net__endpoint.admit. */
+bool kl_net__supabase_check_role(struct kl_net__request *r);
+/* Returns false, because this API has no idempotency keys. Implements kl_net__endpoint.is_idempotent. */
+static inline bool kl_net__supabase_is_idempotent(const struct kl_net__request *r) { return false; }
+/* The members that all endpoints of this API share. */
+#define KL_NET__SUPABASE_ENDPOINT                                                                                      \
+    .admit = kl_net__supabase_check_role, .exposed_headers = "Content-Range", .allows_any_header = true,               \
+    .is_idempotent = kl_net__supabase_is_idempotent
 
 /* ==== rest_route.c ==== */
 void kl_net__supabase_rest(struct kl_net__request *r); /* Handles all methods of /rest/v1/... */
 
 /* ==== protocols.c ==== */
-/* Sets r->put_error if the API is enabled and the path has one of its prefixes. */
-void kl_net__supabase_select_protocol(struct kl_net__request *r);
+extern const struct kl_net__endpoint kl_net__rest_endpoint, kl_net__realtime_endpoint, kl_net__bucket_endpoint,
+    kl_net__accounts_endpoint;
+/* Returns one of these if the API is enabled and the path has one of its prefixes. Otherwise returns NULL. */
+const struct kl_net__endpoint *kl_net__supabase_endpoint(const struct kl_net__request *r);
 
 #endif

@@ -4,6 +4,8 @@
 
 #include "net/core/internal.h"
 
+#define KL_NET__STREAMS KL_S("/v1/streams/") /* path prefix of the Durable Streams protocol (durable.h) */
+
 /* ==== ws_send.c: WebSocket output ==== */
 struct kl_net__ws {
     struct kl_net__transport transport;
