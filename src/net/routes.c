@@ -161,8 +161,7 @@ void kl_net__read_prefix(struct kl_net__request *r) {
     if (kl_parse_u64(kl_slice(rest.ptr, digits), &group) && group < KL_RAFT_GROUPS_MAX &&
         !kl_slice_starts_with(path, KL_S("/v1/api/auth/")) && !kl_slice_starts_with(path, KL_S("/oauth/"))) {
         r->path = path;
-        r->has_prefix = true;
-        r->prefix_group = (uint8_t)group;
+        r->prefix_group = (int)group;
     }
 }
 

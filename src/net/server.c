@@ -323,6 +323,7 @@ static enum kl_rc init_loop(struct kl_net *n, unsigned i, struct kl_err *err) {
     l->listener = -1;
     l->handlers = &handlers;
     kl_net__list_init(&l->held);
+    kl_net__list_init(&l->idle);
     kl_net__list_init(&l->readers);
     kl_net__list_init(&l->upstreams);
     kl_net__list_init(&l->calls);

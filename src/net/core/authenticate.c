@@ -218,7 +218,7 @@ static void on_login(struct kl_auth_op *op) {
         return;
     }
     if (op->rc != KL_OK) {
-        r->retry_s = op->retry_s;
+        r->response.retry_s = op->retry_s;
         kl_net__respond_failure(r, op->rc, &op->err);
         return;
     }
@@ -291,7 +291,7 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
         .arena = &r->arena,
         .done = on_login,
         .ctx = r};
-    r->attempt = &b->login;
+    r->credentials.attempt = &b->login;
     kl_net__request_hold(r);
     kl_engine_auth(l->engine, &b->login);
 }
@@ -299,7 +299,7 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
 static void authenticate_after_feed(struct kl_net__request *r) {
     struct kl_net__identity identity = {0};
     uint64_t generation = kl_tokens_generation(r->loop->net->options.tokens);
-    enum kl_rc rc = kl_net__check_token(r->loop, r->token, r->local, &r->arena, &identity, &r->exec.err);
+    enum kl_rc rc = kl_net__check_token(r->loop, r->credentials.token, r->local, &r->arena, &identity, &r->exec.err);
     if (rc == KL_OK) {
         accept_session(r, &identity, generation);
     } else {
@@ -307,16 +307,18 @@ static void authenticate_after_feed(struct kl_net__request *r) {
     }
 }
 
-/* Authenticates the request with r->token. A rejected token may belong to a user that this node does not know yet, so
+/* Authenticates the request with its token. A rejected token may belong to a user that this node does not know yet, so
  * the request is retried after fetching the OIDC provider's keys and creating the account, at the leader, or after a
  * read barrier. */
 static void authenticate_token(struct kl_net__request *r) {
     struct kl_net__identity identity = {0};
     struct kl_err *err = &r->exec.err;
     uint64_t generation = kl_tokens_generation(r->loop->net->options.tokens);
-    enum kl_rc rc = r->token.ptr ? kl_net__check_token(r->loop, r->token, r->local, &r->arena, &identity, err)
-                                 : kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
-    if ((rc != KL_OK || identity.has_new_email) && kl_net__oidc_resolve_request(r, r->token, authenticate_token)) {
+    enum kl_rc rc = r->credentials.token.ptr
+                        ? kl_net__check_token(r->loop, r->credentials.token, r->local, &r->arena, &identity, err)
+                        : kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
+    if ((rc != KL_OK || identity.has_new_email) &&
+        kl_net__oidc_resolve_request(r, r->credentials.token, authenticate_token)) {
         return;
     }
     if (rc == KL_OK) {
@@ -325,7 +327,7 @@ static void authenticate_token(struct kl_net__request *r) {
         kl_net__forward(r);
     } else if (!kl_net__is_caught_up(r)) {
         kl_net__when_caught_up(r, authenticate_token);
-    } else if (r->token.ptr && !kl__owns_global_data(r->loop->net->options.engine)) {
+    } else if (r->credentials.token.ptr && !kl__owns_global_data(r->loop->net->options.engine)) {
         kl_net__after_feed(r, KL_FEED_CATCH_UP, authenticate_after_feed);
     } else {
         kl_net__respond_failure(r, rc, err);
@@ -334,7 +336,7 @@ static void authenticate_token(struct kl_net__request *r) {
 
 void kl_net__authenticate(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
     struct kl_slice header = r->headers.authorization;
-    r->authenticated = next;
+    r->credentials.next = next;
     kl_net__set_anonymous(r);
     if (!kl_net__check_serving(r)) {
         return;
@@ -348,7 +350,7 @@ void kl_net__authenticate(struct kl_net__request *r, void (*next)(struct kl_net_
         basic(r, credentials);
         return;
     }
-    r->token = kl_auth_scheme(header, "Bearer");
+    r->credentials.token = kl_auth_scheme(header, "Bearer");
     authenticate_token(r);
 }
 
@@ -389,24 +391,24 @@ static void authenticate_agent_token(struct kl_net__request *r) {
         }
         return;
     }
-    enum kl_rc rc = kl_agent_verify(r->loop->net->options.tokens, r->token, &r->arena, &s, err);
+    enum kl_rc rc = kl_agent_verify(r->loop->net->options.tokens, r->credentials.token, &r->arena, &s, err);
     if (rc != KL_OK) {
         reject_agent(r, rc);
         return;
     }
     r->session = s;
-    r->session_expires_s = s.agent->expires_us != 0 ? s.agent->expires_us / KL_US_PER_SEC : INT64_MAX;
+    r->credentials.expires_s = s.agent->expires_us != 0 ? s.agent->expires_us / KL_US_PER_SEC : INT64_MAX;
     kl_net__body_begin(r);
 }
 
 void kl_net__authenticate_agent(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
-    r->authenticated = next;
+    r->credentials.next = next;
     kl_net__set_anonymous(r);
     if (!kl_net__check_serving(r)) {
         return;
     }
-    r->token = kl_auth_scheme(r->headers.authorization, "Bearer");
-    if (kl_agent_is_secret(r->token)) {
+    r->credentials.token = kl_auth_scheme(r->headers.authorization, "Bearer");
+    if (kl_agent_is_secret(r->credentials.token)) {
         authenticate_agent_token(r);
     } else {
         kl_net__add_challenge(r, 0);
@@ -433,10 +435,10 @@ void kl_net__authenticate_link(struct kl_net__request *r, void (*next)(struct kl
         kl_net__authenticate(r, next);
         return;
     }
-    r->authenticated = next;
+    r->credentials.next = next;
     kl_net__set_anonymous(r);
     if (kl_net__check_serving(r)) {
-        r->token = cookie;
+        r->credentials.token = cookie;
         authenticate_token(r);
     }
 }

@@ -100,8 +100,8 @@ static void conn_free(struct kl_net__conn *c) {
 }
 
 static void destroy(struct kl_net__conn *c) {
-    if (c->request != NULL && c->request->on_undelivered != NULL) {
-        c->request->on_undelivered(c->request);
+    if (c->request != NULL && c->request->response.on_undelivered != NULL) {
+        c->request->response.on_undelivered(c->request);
     }
     struct kl_net__tunnel *tunnel = c->tunnel;
     if (tunnel == NULL) {
@@ -156,7 +156,7 @@ static bool end_response(struct kl_net__conn *c) {
 static void flush(struct kl_net__conn *c) {
     ssize_t left;
     if (c->tunnel != NULL) {
-        KL_ASSERT(!c->request->sends_chunks);
+        KL_ASSERT(!c->request->response.sends_chunks);
         left = c->tunnel->write(c->tunnel, &c->unsent[0], &c->unsent[1], c->is_last_output) ? 0 : 1;
     } else {
         left = kl_net__transport_drain(&c->transport, c->unsent, KL_LEN(c->unsent));
@@ -368,7 +368,7 @@ static void advance(struct kl_net__conn *c) {
     }
     if (c->output == KL_CONN_SENT && !c->is_last_output) {
         c->output = KL_CONN_NO_OUTPUT;
-        c->request->on_sent(c->request);
+        c->request->response.on_sent(c->request);
         return;
     }
     if (c->output == KL_CONN_SENT && !end_response(c)) {

@@ -100,11 +100,11 @@ static void run_chunk(struct kl_task *t) {
     kl_loop_post(d->request->loop->loop, t);
 }
 
-static void on_sent(struct kl_net__request *r) { post_read(r->download, run_chunk); }
+static void on_sent(struct kl_net__request *r) { post_read(r->response.download, run_chunk); }
 
 static void on_undelivered(struct kl_net__request *r) {
     if (!r->busy) { /* if a pool task is running, release_download closes the source later */
-        close_source(r->download);
+        close_source(r->response.download);
     }
 }
 
@@ -127,9 +127,9 @@ static void start_sending(struct kl_net__download *d) {
         return;
     }
     const char *type = d->source->describe(d);
-    r->download = d;
-    r->on_sent = on_sent;
-    r->on_undelivered = on_undelivered;
+    r->response.download = d;
+    r->response.on_sent = on_sent;
+    r->response.on_undelivered = on_undelivered;
     kl_net__start_response(r, d->is_partial ? 206 : 200, type, d->end - first);
     send_chunk(d);
 }

@@ -142,7 +142,7 @@ static void fail_forward(struct kl_net__forward *f, enum kl_rc rc, const struct 
     if (!end(f)) {
         return;
     }
-    if (r->has_sent_head) {
+    if (r->response.has_sent_head) {
         kl_net__conn_abort(r->conn);
     } else if (r->progress.statement > 0 && (kl_rc_retryable(rc) || rc == KL_E_CANCELLED)) {
         struct kl_err partial;
@@ -388,9 +388,9 @@ static void relay_part(struct kl_net__call *c) {
     struct kl_net__forward *f = KL_CONTAINER_OF(c, struct kl_net__forward, call);
     struct kl_net__request *r = f->request;
     f->begun = true;
-    if (!r->has_sent_head) {
+    if (!r->response.has_sent_head) {
         r->waited = declared_length(c->response) == KL_NET__UNKNOWN_LENGTH;
-        r->on_sent = on_part_sent;
+        r->response.on_sent = on_part_sent;
         relay_head(r, c->response, declared_length(c->response));
     }
     kl_buf_clear(&r->out);
@@ -424,7 +424,7 @@ static void relay(struct kl_net__forward *f, const struct kl_http *response) {
     if (!end(f)) {
         return;
     }
-    if (!r->has_sent_head) {
+    if (!r->response.has_sent_head) {
         relay_head(r, response, f->call.is_head ? declared_length(response) : r->out.len);
     }
     kl_net__send(r, kl_buf_view(&r->out), true);

@@ -204,7 +204,7 @@ struct kl_net__loop {
     bool drained; /* this stopping loop has no operations left and has been counted in net->n_stopped */
     struct kl_session_cache *sessions;
     struct kl_schema_cache *schemas;
-    struct kl_net__request *idle; /* free list of request objects */
+    struct kl_net__link idle; /* request objects for reuse, the most recent one last */
     size_t n_idle;
     uv_timer_t tick; /* drives the timer wheel; runs while the loop has a WebSocket */
     bool ticking;
@@ -350,6 +350,31 @@ struct kl_net__body {
     void (*next)(struct kl_net__request *r, enum kl_rc rc);
     void *receiver; /* state of the code that supplies `next`, in the request's arena; may be NULL */
 };
+/* Progress of sending a request's response. */
+struct kl_net__response {
+    bool has_sent_head;           /* r->framing has been passed to the connection */
+    bool sends_chunks;            /* the response has the chunked transfer coding */
+    unsigned retry_s;             /* value of Retry-After in a rejection, in seconds; 0 means one second */
+    int64_t end_ns;               /* time at which the result was ready, or 0 if not recorded */
+    struct kl_net__reader reader; /* watched while the response waits for space in the socket */
+    /* called when the content of a kl_net__send that was not the last one has been written */
+    void (*on_sent)(struct kl_net__request *r);
+    /* called if the connection breaks before the whole response has been written; may be NULL */
+    void (*on_undelivered)(struct kl_net__request *r);
+    struct kl_net__download *download; /* source of the body (download.c), or NULL; allocated in the arena */
+};
+/* What a request's caller has presented, and the progress of checking it (authenticate.c, login.c). */
+struct kl_net__credentials {
+    struct kl_slice token;      /* bearer token of the caller; absent for Basic authentication */
+    int64_t expires_s;          /* expiry of the token, without the leeway that r->login has */
+    uint64_t target_generation; /* if the session acts as another user, kl_tokens_generation when that was checked */
+    uint64_t password_digest;   /* of a login that is forwarded to group 0 (see struct kl_auth_op), or 0 */
+    const struct kl_auth_op *attempt; /* the engine's latest check, whose user is logged if there is no session */
+    bool is_link;                     /* kl_net__admit_link has accepted the request */
+    bool is_resolved;                 /* kl_net__oidc_resolve_request has run */
+    bool is_revoked;                  /* the request was canceled because its login has ended */
+    void (*next)(struct kl_net__request *r); /* runs once the caller is authenticated and the body is available */
+};
 /* The state that accompanies a request from one Raft group to the next (routing.h). */
 struct kl_net__progress {
     uint64_t feed_position;   /* the receiver first applies the global data up to this position */
@@ -409,67 +434,47 @@ struct kl_net__request {
     struct kl_charge charge;        /* charges `arena`, `out` and `whole` to the user, once the user is known */
 
     /* All fields from `conn` on are zeroed for each request, so that nothing leaks from an earlier one. */
-    struct kl_net__conn *conn;    /* NULL once the response has been sent or has failed */
-    struct kl_net__link link;     /* entry in loop->held while the request is busy */
-    struct kl_net__request *next; /* next object in the loop's free list */
-    struct kl_http_head head;     /* empty if the request is malformed */
-    struct kl_net__body body;
-    bool has_sent_head; /* `framing` has been passed to the connection */
-    bool sends_chunks;  /* the response has the chunked transfer coding */
-    bool busy;          /* an asynchronous operation holds the request, and its callback is pending */
-    bool local;         /* the client is on this machine, and the request did not come through a proxy */
-    bool hides_client;  /* the request came through a proxy on this machine that did not add the client's address */
-    bool https;         /* the client used HTTPS, to this server or to a trusted proxy */
-    bool stopped;       /* the request was canceled by the server's shutdown rather than by the client */
-    bool waited;        /* the request waits for new data, so it is left out of the latency histogram */
-    bool forwarded;     /* another node of the cluster forwarded this request */
-    bool is_link;       /* kl_net__admit_link has accepted the request */
-    bool caught_up;     /* the request has passed the cluster's read barrier */
-    struct kl_ip ip;    /* address of the client */
-    char ip_text[KL_IP_TEXT_MAX];
+    struct kl_net__conn *conn; /* NULL once the response has been sent or has failed */
+    struct kl_net__link link;  /* entry in loop->held while the request is busy, or in loop->idle after it has ended */
     char id[65];
-    int64_t start_ns; /* 0 until the request is routed or rejected */
-    int64_t end_ns;   /* time at which the result was ready, or 0 if not recorded */
+    int64_t start_ns;         /* 0 until the request is routed or rejected */
+    struct kl_http_head head; /* empty if the request is malformed */
     struct kl_slice path, query;
     struct kl_net__headers headers;
-    struct kl_net__reader reader; /* watched while the response waits for space in the socket */
+    struct kl_net__body body;
+    struct kl_net__response response;
+
+    /* The caller. */
+    struct kl_ip ip; /* address of the client */
+    char ip_text[KL_IP_TEXT_MAX];
+    bool local;        /* the client is on this machine, and the request did not come through a proxy */
+    bool hides_client; /* the request came through a proxy on this machine that did not add the client's address */
+    bool https;        /* the client used HTTPS, to this server or to a trusted proxy */
     struct kl_session session;
     struct kl_net__login *login; /* owned; NULL for an agent, an API key or a visitor */
-    int64_t session_expires_s;   /* expiry of the token, without the leeway that `login` has */
-    uint64_t target_generation;  /* if the session acts as another user, kl_tokens_generation when that was checked */
-    bool is_revoked;             /* the request was canceled because its login has ended */
-    /* callback that runs once the caller is authenticated and the body is available */
-    void (*authenticated)(struct kl_net__request *r);
-    /* Task with which kl_net__when_caught_up waits for the read barrier before it calls on_caught_up. */
-    struct kl_task barrier_task;
-    void (*on_caught_up)(struct kl_net__request *r);
-    /* callback of kl_net__oidc_resolve_request; NULL if the request has not used that function */
-    void (*on_resolved)(struct kl_net__request *r);
-    struct kl_slice token; /* bearer token of the caller; absent for Basic authentication */
-    struct kl_exec exec;
-    const struct kl_auth_op *attempt; /* the latest check of credentials, whose user is logged without a session */
+    struct kl_net__credentials credentials;
+
+    /* The endpoint, and the operation for which the request waits. There is one such operation at a time. */
     const struct kl_net__endpoint *endpoint; /* never NULL */
     void *state;                             /* belongs to the endpoint; allocated in the arena */
-    struct kl_net__download *download;       /* state of a download; allocated in the arena */
-    /* called when the content of a kl_net__send that was not the last one has been written */
-    void (*on_sent)(struct kl_net__request *r);
-    /* called if the connection breaks before the whole response has been written; may be NULL */
-    void (*on_undelivered)(struct kl_net__request *r);
-    /* pool task and callbacks of kl_net__in_pool; the task is also used by /metrics and by streams */
-    struct kl_fair_task turn;
-    void (*work)(struct kl_net__request *r), (*work_done)(struct kl_net__request *r);
-    enum kl_rc gunzip_rc;            /* result of decompressing the body */
-    struct kl_delayed later;         /* timer for a delayed rejection */
+    struct kl_exec exec;      /* the caller's statements; other operations also use its `cancelled` and `err` */
+    bool busy;                /* an asynchronous operation holds the request, and its callback is pending */
+    bool stopped;             /* the request was canceled by the server's shutdown rather than by the client */
+    bool waited;              /* the request waits for new data, so it is left out of the latency histogram */
+    struct kl_fair_task turn; /* the task of that operation, in a pool or on the event loop */
+    struct kl_delayed later;  /* timer for a delayed rejection */
+    void (*work)(struct kl_net__request *r);   /* see kl_net__in_pool */
+    void (*resume)(struct kl_net__request *r); /* continues the request after that operation */
+
+    /* The cluster. */
+    bool forwarded;                  /* another node forwarded this request */
+    bool caught_up;                  /* the request has passed the read barrier */
     struct kl_net__forward *forward; /* forwarding state while another node handles the request, else NULL */
     struct kl_slice forward_body;    /* unmodified copy of the body for forwarding to another node; may be absent */
-    unsigned retry_s;                /* value of Retry-After in a rejection, in seconds; 0 means one second */
-    /* The following fields are used only with sharding. */
+    bool is_body_mapped;             /* forward_body is a memory mapping that the request owns */
     struct kl_net__progress progress;
-    uint64_t password_digest; /* of a login that is forwarded to group 0 (see struct kl_auth_op), or 0 */
-    int missing_group;        /* after kl_net__after_feed, the group that did not respond, or -1 */
-    bool has_prefix;          /* the URL began with /g/N, which `path` omits */
-    uint8_t prefix_group;
-    bool is_body_mapped; /* forward_body is a memory mapping that the request owns */
+    int missing_group; /* after kl_net__after_feed, the Raft group that did not respond, or -1 */
+    int prefix_group;  /* N if the URL began with /g/N, which `path` omits; otherwise -1 */
 };
 /* Returns an empty request object for the connection, which releases it with kl_net__request_detach. */
 struct kl_net__request *kl_net__request_new(struct kl_net__conn *c);
@@ -524,6 +529,8 @@ void kl_net__cancel(struct kl_net__request *r);
 /* Clears the busy mark that kl_net__request_hold set. Returns false if the client has disconnected; the request has
  * then been recycled and must not be used. */
 bool kl_net__request_release(struct kl_net__request *r);
+/* Releases the request whose `turn` is `t`, and calls r->resume unless the client has disconnected. */
+void kl_net__resume(struct kl_task *t);
 /* Registers an asynchronous operation that is not an HTTP request, such as one of a WebSocket. A stopping loop waits
  * for it. */
 void kl_net__loop_hold(struct kl_net__loop *l);
@@ -555,7 +562,7 @@ void kl_net__conns_evict(struct kl_net__loop *l);
 struct kl_net__conn *kl_net__conn_open(
     struct kl_net__loop *l, int fd, const struct kl_ip *ip, _Atomic uint32_t *same_address);
 /* Moves the connection to another protocol's transport, and frees `c` with its request. Appends the input that has not
- * been consumed to `unread`, unless that is NULL. Must be called from r->on_sent or from the `postgres` handler. */
+ * been consumed to `unread`, unless that is NULL. Must be called from `on_sent` or from the `postgres` handler. */
 void kl_net__conn_hand_over(struct kl_net__conn *c, struct kl_net__transport *to, struct kl_buf *unread);
 /* Writes the parts, which must stay valid until then. Afterward, ends the request if `is_last` is true, and calls its
  * on_sent otherwise. Only one write may be in progress. */
@@ -592,7 +599,8 @@ void kl_net__in_pool(
 /* ==== response.c ==== */
 /* Adds a response header. The name and the value are copied, and line breaks in the value become spaces. */
 void kl_net__add_header(struct kl_net__request *r, const char *lower_name, struct kl_slice value);
-void kl_net__add_retry(struct kl_net__request *r); /* Adds a Retry-After header with the value of r->retry_s. */
+void kl_net__add_retry(
+    struct kl_net__request *r); /* Adds a Retry-After header with the value of r->response.retry_s. */
 /* Sends the response with r->out as its body, or without a body if content_type is NULL. The request must not be used
  * afterward. */
 void kl_net__respond(struct kl_net__request *r, int status, const char *content_type);
@@ -605,7 +613,7 @@ void kl_net__respond_watched(struct kl_net__request *r, void (*on_undelivered)(s
 /* Starts a response by setting its status and headers. The caller then sends the body of `length` bytes with
  * kl_net__send. If the request's body has not been read completely, the connection closes after the response. */
 void kl_net__start_response(struct kl_net__request *r, int status, const char *content_type, size_t length);
-/* Sends part of the response body, which is omitted for HEAD. `content` must stay valid until r->on_sent is called for
+/* Sends part of the response body, which is omitted for HEAD. `content` must stay valid until `on_sent` is called for
  * the next part, or until the request ends if `is_last` is true. */
 void kl_net__send(struct kl_net__request *r, struct kl_slice content, bool is_last);
 bool kl_net__wants_body(const struct kl_net__request *r); /* Returns true unless the method is HEAD. */
@@ -635,7 +643,7 @@ void kl_net__respond_body_too_large(struct kl_net__request *r, size_t max_bytes)
 
 /* ==== whole_body.c ==== */
 /* Continues a request after authentication. Reads and decompresses the whole body, unless the endpoint reads it in
- * pieces, and then calls r->authenticated. */
+ * pieces, and then calls r->credentials.next. */
 void kl_net__body_begin(struct kl_net__request *r);
 
 /* ==== limits.c ==== */

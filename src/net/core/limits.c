@@ -23,7 +23,7 @@ bool kl_net__check_serving(struct kl_net__request *r) {
 }
 
 enum kl_rc kl_net__client_error(const struct kl_net__request *r, enum kl_rc rc, struct kl_err *err) {
-    if (r->is_revoked && rc == KL_E_CANCELLED) {
+    if (r->credentials.is_revoked && rc == KL_E_CANCELLED) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
     }
     return r->stopped && rc == KL_E_CANCELLED ? kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down") : rc;
@@ -111,7 +111,7 @@ bool kl_net__admit_link(struct kl_net__request *r, struct kl_slice owner) {
     if (r->charge.budget == NULL) {
         kl_charge_begin(&r->charge, n->options.budget, kl_slice_str(payer));
     }
-    r->is_link = true;
+    r->credentials.is_link = true;
     if (!needs_holder(r)) {
         return true;
     }
@@ -124,7 +124,7 @@ bool kl_net__admit_link(struct kl_net__request *r, struct kl_slice owner) {
 
 bool kl_net__admit_caller(struct kl_net__request *r) {
     struct kl_net__conn *c = r->conn;
-    if (r->is_link || !needs_holder(r)) {
+    if (r->credentials.is_link || !needs_holder(r)) {
         return true;
     }
     uint64_t caller = kl_net__caller_id(r->loop->net, &r->session, &r->ip);

@@ -178,11 +178,12 @@ void kl_net__request_log_in(struct kl_net__request *r, const struct kl_net__iden
         .client_ip = kl_slice_str(r->ip_text),
         .claims = identity->claims,
         .acts_for_all = identity->grant.acts_for_all};
-    r->session_expires_s = identity->expires_s;
+    r->credentials.expires_s = identity->expires_s;
 
     free(r->login);
     r->login = kl_net__login_of(identity, generation);
-    r->login->has_own_metadata = r->token.ptr && kl_claims_are_foreign(identity->claims) && carries_metadata(r->token);
+    r->login->has_own_metadata =
+        r->credentials.token.ptr && kl_claims_are_foreign(identity->claims) && carries_metadata(r->credentials.token);
     if (identity->expires_s < KL_NET__NO_EXPIRY - KL_AUTH_LEEWAY_S) {
         r->login->expires_s += KL_AUTH_LEEWAY_S + 1; /* a new request would still be accepted until then */
     }
@@ -209,7 +210,7 @@ static enum kl_rc check_account(struct kl_net__request *r, struct kl_err *err) {
     }
 
     /* Like a connection, a request that waits for new data ends when its token expires, without the leeway. */
-    if (state == KL_NET__LOGIN_VALID && r->waited && kl_clock_wall_us() / KL_US_PER_SEC >= r->session_expires_s) {
+    if (state == KL_NET__LOGIN_VALID && r->waited && kl_clock_wall_us() / KL_US_PER_SEC >= r->credentials.expires_s) {
         state = KL_NET__LOGIN_EXPIRED;
     }
     switch (state) {
@@ -231,7 +232,7 @@ static enum kl_rc check_target(
     struct kl_net__request *r, struct kl_arena *arena, struct kl_slice *ret_claims, struct kl_err *err) {
     const struct kl_net_options *o = &r->loop->net->options;
     uint64_t generation = kl_tokens_generation(o->tokens);
-    if (kl_tokens_changed_at(o->tokens, r->session.user) <= r->target_generation) {
+    if (kl_tokens_changed_at(o->tokens, r->session.user) <= r->credentials.target_generation) {
         return KL_OK;
     }
 
@@ -240,7 +241,7 @@ static enum kl_rc check_target(
     now.role = now.actor_role;
     KL_TRY(kl_engine_act_as(o->engine, &now, r->session.user, arena, err));
     if (kl_claims_same(now.claims, r->session.claims)) {
-        r->target_generation = generation;
+        r->credentials.target_generation = generation;
     }
     *ret_claims = now.claims;
     return KL_OK;
@@ -309,7 +310,7 @@ void kl_net__watch_login(struct kl_net__request *r) {
     }
     struct kl_err err = {0};
     if (kl_net__check_login(r, &err) == KL_E_INVALID_CREDENTIALS) {
-        r->is_revoked = true;
+        r->credentials.is_revoked = true;
         kl_net__cancel(r);
     }
 }

@@ -539,7 +539,7 @@ void kl_net__mux_upgrade(struct kl_net__request *r) {
     if (!r->forwarded || r->conn->tunnel != NULL || !kl_slice_eq_str(kl_net__header(r, "upgrade"), UPGRADE)) {
         kl_net__respond_error(r, 403, "forbidden", "this path is reserved for the nodes of a cluster");
     } else if (kl_net__check_serving(r)) {
-        r->on_sent = on_upgraded;
+        r->response.on_sent = on_upgraded;
         kl_net__add_header(r, "upgrade", KL_S(UPGRADE));
         kl_net__start_response(r, 101, NULL, 0);
         kl_net__send(r, KL_SLICE_NONE, false);

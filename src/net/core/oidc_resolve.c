@@ -122,7 +122,7 @@ static void resume_request(struct kl_net__oidc_task *in) {
         return;
     }
     if (in->job.rc == KL_OK || kl_net__awaits_snapshot(r->loop->net)) {
-        r->on_resolved(r);
+        r->resume(r);
     } else {
         kl_net__respond_failure(r, in->job.rc, &in->job.err);
     }
@@ -130,11 +130,12 @@ static void resume_request(struct kl_net__oidc_task *in) {
 
 bool kl_net__oidc_resolve_request(
     struct kl_net__request *r, struct kl_slice token, void (*next)(struct kl_net__request *r)) {
-    if (r->on_resolved || !kl_oidc_is_provider_token(r->loop->net->options.oidc, token)) {
+    if (r->credentials.is_resolved || !kl_oidc_is_provider_token(r->loop->net->options.oidc, token)) {
         return false;
     }
     if (kl_net__check_serving(r)) {
-        r->on_resolved = next;
+        r->credentials.is_resolved = true;
+        r->resume = next;
         kl_net__request_hold(r);
         kl_net__oidc_resolve(r->loop, token, resume_request, r);
     }

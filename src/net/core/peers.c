@@ -90,14 +90,14 @@ static void sign(const struct kl_net__request *r, const uint8_t key[32], struct 
 
 /* The value has the form "1767225600 -lr 203.0.113.7 <signature>". Flag l means that the
  * client is local to the forwarding node, r that it used that node's root token, and s that it used HTTPS. The last
- * flag may be p, which r->password_digest follows in decimal. */
+ * flag may be p, which r->credentials.password_digest follows in decimal. */
 void kl_net__put_claim(const struct kl_net__request *r, bool signs, struct kl_buf *out) {
     uint8_t signature[32];
     size_t at = out->len;
     kl_buf_printf(out, "%lld -%s%s%s", (long long)(kl_clock_wall_us() / KL_US_PER_SEC), r->local ? "l" : "",
         kl_net__uses_root_token(r) ? "r" : "", r->https ? "s" : "");
-    if (r->password_digest != 0) {
-        kl_buf_printf(out, "p%llu", (unsigned long long)r->password_digest);
+    if (r->credentials.password_digest != 0) {
+        kl_buf_printf(out, "p%llu", (unsigned long long)r->credentials.password_digest);
     }
     kl_buf_printf(out, " %s", r->ip_text);
     if (!signs) {
@@ -145,7 +145,7 @@ bool kl_net__verify_forwarded(struct kl_net__request *r) {
     r->forwarded = true;
     const char *flag = memchr(words[1].ptr, 'p', words[1].len);
     if (flag != NULL &&
-        !kl_parse_u64(kl_slice_from(words[1], (size_t)(flag + 1 - words[1].ptr)), &r->password_digest)) {
+        !kl_parse_u64(kl_slice_from(words[1], (size_t)(flag + 1 - words[1].ptr)), &r->credentials.password_digest)) {
         return false;
     }
     if (memchr(words[1].ptr, 'r', words[1].len)) {

@@ -16,14 +16,14 @@ bool kl_net__is_caught_up(const struct kl_net__request *r) {
 }
 
 static void on_barrier_done(struct kl_task *t) {
-    struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, barrier_task);
+    struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, turn.task);
     KL_ASSERT_ON_LOOP(r->loop->loop);
     struct kl_err err = {0};
     if (!kl_net__request_release(r)) {
         return;
     }
     if (r->caught_up) {
-        r->on_caught_up(r);
+        r->resume(r);
     } else {
         kl_net__respond_failure(
             r, kl_engine_read_barrier_error(r->loop->net->options.engine, r->forwarded, &err), &err);
@@ -32,18 +32,11 @@ static void on_barrier_done(struct kl_task *t) {
 
 void kl_net__when_caught_up(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
     if (kl_net__check_serving(r)) {
-        r->on_caught_up = next;
-        r->barrier_task.run = on_barrier_done;
+        r->resume = next;
+        r->turn.task.run = on_barrier_done;
         kl_net__request_hold(r);
         bool needs_leader = r->forwarded && !r->head.upgrade; /* any node serves a proxied WebSocket */
-        kl_raft_read_barrier(cluster_of(r->loop), r->loop->loop, &r->barrier_task, needs_leader, &r->caught_up);
-    }
-}
-
-static void on_feed_done(struct kl_task *t) {
-    struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, barrier_task);
-    if (kl_net__request_release(r)) {
-        r->on_caught_up(r);
+        kl_raft_read_barrier(cluster_of(r->loop), r->loop->loop, &r->turn.task, needs_leader, &r->caught_up);
     }
 }
 
@@ -55,10 +48,10 @@ void kl_net__after_feed(
         next(r);
         return;
     }
-    r->on_caught_up = next;
-    r->barrier_task.run = on_feed_done;
+    r->resume = next;
+    r->turn.task.run = kl_net__resume;
     kl_net__request_hold(r);
-    kl_feed_await(e,
-        &(struct kl_feed_wait){
-            .condition = condition, .loop = r->loop->loop, .then = &r->barrier_task, .ret_missing = &r->missing_group});
+    kl_feed_await(
+        e, &(struct kl_feed_wait){
+               .condition = condition, .loop = r->loop->loop, .then = &r->turn.task, .ret_missing = &r->missing_group});
 }

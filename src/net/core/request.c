@@ -60,8 +60,7 @@ void kl_net__recycle(struct kl_net__request *r) {
         request_free(r);
         return;
     }
-    r->next = l->idle;
-    l->idle = r;
+    kl_net__list_add(&l->idle, &r->link);
     l->n_idle++;
 }
 
@@ -86,7 +85,7 @@ void kl_net__request_detach(struct kl_net__request *r) {
     }
     kl_net__body_stop(r);
     r->conn = NULL;
-    kl_net__reader_stop(&r->reader);
+    kl_net__reader_stop(&r->response.reader);
     if (r->busy) {
         kl_net__cancel(r);
     } else {
@@ -237,13 +236,13 @@ static void choose_id(struct kl_net__request *r) {
 
 /* Returns a request object from the loop's free list, or allocates a new one. */
 static struct kl_net__request *acquire_request(struct kl_net__loop *l) {
-    struct kl_net__request *r = l->idle;
-    if (r) {
-        l->idle = r->next;
+    if (l->n_idle > 0) {
+        struct kl_net__request *r = KL_CONTAINER_OF(l->idle.prev, struct kl_net__request, link);
+        kl_net__list_del(&r->link);
         l->n_idle--;
         return r;
     }
-    r = kl_xcalloc(1, sizeof *r);
+    struct kl_net__request *r = kl_xcalloc(1, sizeof *r);
     r->loop = l;
     r->parser = kl_http_parser_new();
     kl_buf_init(&r->short_body, KL_MIN(l->net->options.max_body_bytes, KL_NET__SHORT_BODY));
@@ -270,6 +269,7 @@ struct kl_net__request *kl_net__request_new(struct kl_net__conn *c) {
     memset((char *)r + reused, 0, sizeof *r - reused);
     r->conn = c;
     r->endpoint = &defaults;
+    r->prefix_group = -1;
     r->session.role = r->session.actor_role = KL_ROLE_ANONYMOUS;
     return r;
 }
@@ -371,12 +371,9 @@ enum kl_rc kl_net__read_json(
 }
 
 void kl_net__request_free_idle(struct kl_net__loop *l) {
-    while (l->idle) {
-        struct kl_net__request *r = l->idle;
-        l->idle = r->next;
-        request_free(r);
+    while (l->n_idle > 0) {
+        request_free(acquire_request(l));
     }
-    l->n_idle = 0;
 }
 
 void kl_net__charge(struct kl_net__request *r) {

@@ -27,7 +27,7 @@ static void add_header_str(struct kl_net__request *r, const char *name, const ch
 
 void kl_net__add_retry(struct kl_net__request *r) {
     char seconds[16];
-    snprintf(seconds, sizeof seconds, "%u", KL_MAX(r->retry_s, 1u));
+    snprintf(seconds, sizeof seconds, "%u", KL_MAX(r->response.retry_s, 1u));
     add_header_str(r, "retry-after", seconds);
 }
 
@@ -119,7 +119,7 @@ static const char *reason_of(int status) {
 /* Counts the response and its duration. Reads the clock only if kl_net__stop_clock has not already done so. */
 static void count_response(struct kl_net__request *r, int status) {
     struct kl_net__counts *counts = &r->loop->counts;
-    int64_t end_ns = r->end_ns ? r->end_ns : kl_clock_mono_ns();
+    int64_t end_ns = r->response.end_ns ? r->response.end_ns : kl_clock_mono_ns();
     kl_count(&counts->responses[status / 100 - 1], 1);
     if (!r->waited && status != 101) {
         kl_histogram_ns(&counts->duration_ns, end_ns - r->start_ns);
@@ -147,9 +147,9 @@ void kl_net__start_response(struct kl_net__request *r, int status, const char *c
     count_response(r, status);
 
     /* HTTP/1.0 and tunnels have no chunks, so only the end of the connection can delimit a body of unknown length. */
-    r->sends_chunks = length == KL_NET__UNKNOWN_LENGTH && r->head.is_http_1_1 && r->conn->tunnel == NULL;
+    r->response.sends_chunks = length == KL_NET__UNKNOWN_LENGTH && r->head.is_http_1_1 && r->conn->tunnel == NULL;
     if (r->body.has_more || r->loop->phase != KL_NET_SERVING || kl_net__is_cut_off(r->loop->net) ||
-        (length == KL_NET__UNKNOWN_LENGTH && !r->sends_chunks)) {
+        (length == KL_NET__UNKNOWN_LENGTH && !r->response.sends_chunks)) {
         r->head.keep_alive = false;
     }
 
@@ -165,7 +165,7 @@ void kl_net__start_response(struct kl_net__request *r, int status, const char *c
     } else {
         kl_buf_puts(head, r->head.keep_alive ? "keep-alive" : "close");
     }
-    if (r->sends_chunks) {
+    if (r->response.sends_chunks) {
         kl_buf_slice(head, KL_S("\r\nTransfer-Encoding: chunked"));
     } else if (length != KL_NET__UNKNOWN_LENGTH && status != 101 && status != 204 && status != 304) {
         kl_buf_slice(head, KL_S("\r\nContent-Length: "));
@@ -189,17 +189,17 @@ bool kl_net__wants_body(const struct kl_net__request *r) { return !kl_slice_eq(r
 
 void kl_net__send(struct kl_net__request *r, struct kl_slice content, bool is_last) {
     struct kl_slice chunk_end = KL_SLICE_NONE;
-    if (r->has_sent_head) {
+    if (r->response.has_sent_head) {
         kl_buf_clear(&r->framing);
     }
-    r->has_sent_head = true;
+    r->response.has_sent_head = true;
 
     if (!kl_net__wants_body(r)) {
         content = KL_SLICE_NONE;
-    } else if (r->sends_chunks && content.len > 0) {
+    } else if (r->response.sends_chunks && content.len > 0) {
         kl_buf_printf(&r->framing, "%zx\r\n", content.len);
         chunk_end = is_last ? KL_S("\r\n0\r\n\r\n") : KL_S("\r\n");
-    } else if (r->sends_chunks && is_last) {
+    } else if (r->response.sends_chunks && is_last) {
         chunk_end = KL_S("0\r\n\r\n");
     }
 
@@ -233,7 +233,7 @@ void kl_net__respond_watched(struct kl_net__request *r, void (*on_undelivered)(s
     if (r->out.failed || kl_net__is_abandoned(r)) {
         on_undelivered(r);
     } else {
-        r->on_undelivered = on_undelivered;
+        r->response.on_undelivered = on_undelivered;
     }
     kl_net__respond_json(r, 200);
 }
@@ -248,12 +248,12 @@ static int64_t reported_ns(const struct kl_net__request *r, int64_t end_ns) {
 
 void kl_net__log_request(struct kl_net__request *r, int status, const char *code, const char *message) {
     const struct kl_exec *x = &r->exec;
-    int64_t end_ns = r->end_ns ? r->end_ns : kl_clock_mono_ns();
+    int64_t end_ns = r->response.end_ns ? r->response.end_ns : kl_clock_mono_ns();
     struct kl_slice sql = KL_SLICE_NONE;
     if (x->parts != NULL) {
         sql = x->failed_sql.len > 0 ? x->failed_sql : x->parts[0].sql;
     }
-    const struct kl_slice claimed_user = r->attempt != NULL ? r->attempt->user : KL_SLICE_NONE;
+    const struct kl_slice claimed_user = r->credentials.attempt != NULL ? r->credentials.attempt->user : KL_SLICE_NONE;
     struct kl_err redacted;
     if (status >= 400 && x->parts != NULL && x->rc != KL_OK && kl_err_is_raised(&x->err)) {
         redacted = x->err;
@@ -301,7 +301,7 @@ void kl_net__respond_error(struct kl_net__request *r, int status, const char *co
 /* ---- failures ---- */
 
 int64_t kl_net__stop_clock(struct kl_net__request *r, int64_t now_ns) {
-    r->end_ns = now_ns;
+    r->response.end_ns = now_ns;
     return reported_ns(r, now_ns) / 1000;
 }
 
@@ -373,7 +373,7 @@ void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const str
     if (status == 503 || rc == KL_E_RATE_LIMIT) {
         kl_net__add_retry(r);
     } else if (rc == KL_E_QUOTA && err.argument > 0) {
-        r->retry_s = err.argument;
+        r->response.retry_s = err.argument;
         kl_net__add_retry(r);
     } else if (rc == KL_E_CONTENT_ENCODING) {
         kl_net__add_header(r, "accept-encoding", KL_S("gzip"));

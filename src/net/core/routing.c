@@ -42,13 +42,6 @@ bool kl_net__check_user_group(struct kl_net__request *r, struct kl_slice user) {
     return rc == KL_OK;
 }
 
-static void on_feed_applied(struct kl_task *t) {
-    struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, barrier_task);
-    if (kl_net__request_release(r)) {
-        r->on_caught_up(r);
-    }
-}
-
 /* If the wait times out, the request still runs, because users must be served while group 0 is unavailable. The fences
  * do not depend on the wait. */
 void kl_net__receive_routed(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
@@ -63,11 +56,11 @@ void kl_net__receive_routed(struct kl_net__request *r, void (*next)(struct kl_ne
         next(r);
         return;
     }
-    r->on_caught_up = next;
-    r->barrier_task.run = on_feed_applied;
+    r->resume = next;
+    r->turn.task.run = kl_net__resume;
     kl_net__request_hold(r);
     kl_feed_await(e, &(struct kl_feed_wait){.condition = KL_FEED_POSITION,
                          .position = r->progress.feed_position,
                          .loop = r->loop->loop,
-                         .then = &r->barrier_task});
+                         .then = &r->turn.task});
 }

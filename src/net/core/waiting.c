@@ -157,7 +157,7 @@ void kl_net__reader_stop(struct kl_net__reader *reader) {
 /* ---- the readers of HTTP responses ---- */
 
 static struct kl_net__request *request_of(struct kl_net__reader *reader) {
-    return KL_CONTAINER_OF(reader, struct kl_net__request, reader);
+    return KL_CONTAINER_OF(reader, struct kl_net__request, response.reader);
 }
 
 static struct kl_slice response_payer(struct kl_net__reader *reader) { return request_of(reader)->charge.user; }
@@ -189,9 +189,9 @@ void kl_net__watch_send(struct kl_net__request *r, bool is_blocked) {
         .is_evicted = response_is_evicted,
         .abort = abort_response};
     if (is_blocked) {
-        kl_net__reader_start(&r->reader, r->loop, fd_of(r), &ops);
+        kl_net__reader_start(&r->response.reader, r->loop, fd_of(r), &ops);
     } else {
-        kl_net__reader_stop(&r->reader);
+        kl_net__reader_stop(&r->response.reader);
     }
 }
 
@@ -239,4 +239,11 @@ bool kl_net__request_release(struct kl_net__request *r) {
         return false;
     }
     return true;
+}
+
+void kl_net__resume(struct kl_task *t) {
+    struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, turn.task);
+    if (kl_net__request_release(r)) {
+        r->resume(r);
+    }
 }

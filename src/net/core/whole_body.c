@@ -6,25 +6,17 @@
 
 /* ---- work on long bodies ---- */
 
-static void on_work_done(struct kl_task *t) {
-    struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, turn.task);
-    KL_ASSERT_ON_LOOP(r->loop->loop);
-    if (kl_net__request_release(r)) {
-        r->work_done(r);
-    }
-}
-
 static void on_turn(struct kl_task *t) {
     struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, turn.task);
     r->work(r);
-    t->run = on_work_done;
+    t->run = kl_net__resume;
     kl_loop_post(r->loop->loop, t);
 }
 
 void kl_net__in_pool(
     struct kl_net__request *r, void (*work)(struct kl_net__request *r), void (*work_done)(struct kl_net__request *r)) {
     r->work = work;
-    r->work_done = work_done;
+    r->resume = work_done;
     r->turn = (struct kl_fair_task){.task.run = on_turn};
     kl_net__request_hold(r);
     kl_engine_pool_post_for(r->loop->net->options.engine, &r->turn, r->session.user);
@@ -38,7 +30,7 @@ static void respond_failure(struct kl_net__request *r, enum kl_rc rc, struct kl_
     kl_net__respond_failure(r, rc, err);
 }
 
-/* Calls r->authenticated. Keeps a copy of the body if another Raft group may need it, because parsing modifies it. */
+/* Runs the endpoint. Keeps a copy of the body if another Raft group may need it, because parsing modifies it. */
 static void run_endpoint(struct kl_net__request *r) {
     /* A client can delay a long body until its login has ended. */
     enum kl_rc rc = r->whole.data != NULL ? kl_net__renew_login(r, &r->exec.err) : KL_OK;
@@ -52,7 +44,7 @@ static void run_endpoint(struct kl_net__request *r) {
         r->forward_body = kl_arena_dup(&r->arena, kl_buf_view(&r->whole));
     }
     if (r->endpoint->admit == NULL || r->endpoint->admit(r)) {
-        r->authenticated(r);
+        r->credentials.next(r);
     }
 }
 
@@ -61,24 +53,24 @@ static void run_endpoint(struct kl_net__request *r) {
 static void decompress(struct kl_net__request *r) {
     struct kl_buf plain = {.limit = r->whole.limit, .charge = r->whole.charge};
     const struct kl_buf *compressed = r->whole.data ? &r->whole : &r->short_body;
-    r->gunzip_rc = kl_buf_reserve(&plain, 1) ? kl_gunzip(kl_buf_view(compressed), &plain) : KL_E_NOMEM;
+    r->exec.rc = kl_buf_reserve(&plain, 1) ? kl_gunzip(kl_buf_view(compressed), &plain) : KL_E_NOMEM;
     kl_buf_deinit(&r->whole);
     r->whole = plain;
 }
 
 static void on_decompressed(struct kl_net__request *r) {
     struct kl_err err = {0};
-    if (r->gunzip_rc == KL_OK) {
+    if (r->exec.rc == KL_OK) {
         r->headers.content_encoding = KL_SLICE_NONE;
         r->whole.data[r->whole.len] = '\0';
         run_endpoint(r);
     } else {
-        kl_net__respond_failure(r, kl_net__gunzip_error(r->gunzip_rc, r->whole.limit, &err), &err);
+        kl_net__respond_failure(r, kl_net__gunzip_error(r->exec.rc, r->whole.limit, &err), &err);
     }
 }
 
 /* Continues once the body is available: decompresses it in the query pool if necessary, and then calls
- * r->authenticated. */
+ * r->credentials.next. */
 static void begin(struct kl_net__request *r) {
     if (!kl_net__is_gzipped(r)) {
         run_endpoint(r);

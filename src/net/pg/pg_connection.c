@@ -390,7 +390,7 @@ void kl_net__pg_upgrade(struct kl_net__request *r) {
     } else if (!kl_net__is_caught_up(r)) { /* with old accounts, this node would consider the login revoked */
         kl_net__when_caught_up(r, kl_net__pg_upgrade);
     } else if (kl_net__check_serving(r)) {
-        r->on_sent = on_upgraded;
+        r->response.on_sent = on_upgraded;
         kl_net__start_response(r, 101, NULL, 0);
         kl_net__send(r, KL_SLICE_NONE, false);
     }

@@ -116,7 +116,7 @@ static void on_done(struct kl_auth_op *op) {
         return;
     }
     if (op->rc != KL_OK) {
-        r->retry_s = op->retry_s;
+        r->response.retry_s = op->retry_s;
         kl_net__respond_auth_error(r, op->rc, op->code, &op->err);
         return;
     }
@@ -149,7 +149,7 @@ void kl_net__submit_auth(struct kl_net__request *r, struct kl_auth_op *op) {
     op->arena = &r->arena;
     op->done = op->done != NULL ? op->done : on_done;
     op->ctx = r;
-    r->attempt = op;
+    r->credentials.attempt = op;
     kl_net__request_hold(r);
     kl_engine_auth(r->loop->engine, op);
 }
@@ -209,7 +209,7 @@ static void forward_login(struct kl_auth_op *op) {
         OPENSSL_cleanse((char *)op->password.ptr, op->password.len);
     }
     if (kl_net__request_release(r)) {
-        r->password_digest = op->password_digest;
+        r->credentials.password_digest = op->password_digest;
         kl_net__forward_to_group(r, 0);
     }
 }
@@ -240,7 +240,7 @@ void kl_net__auth_login(struct kl_net__request *r) {
     if (m.user.len > 0 && memchr(m.user.ptr, '@', m.user.len) != NULL) {
         op->email = m.user; /* login forms use one field for both the user name and the email address */
     }
-    op->password_digest = r->password_digest;
+    op->password_digest = r->credentials.password_digest;
     if (!is_in_group0) {
         op->verify_only = op->prepares = true;
         op->done = forward_login;

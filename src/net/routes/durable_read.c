@@ -235,7 +235,7 @@ static void on_sent(struct kl_net__request *r) {
 static void begin_events(struct kl_net__stream_reader *d) {
     struct kl_net__request *r = d->request;
     d->has_begun = true;
-    r->on_sent = on_sent;
+    r->response.on_sent = on_sent;
     kl_net__stream_security_headers(r, true);
     kl_net__add_header(r, "x-accel-buffering", KL_S("no")); /* disables response buffering in nginx */
     if (!kl_durable_is_text(d->read.stream.content_type)) {
@@ -452,7 +452,7 @@ static void read_page(struct kl_net__stream_reader *d) {
         x->from = x->next;
         x->from_tail = x->from_tail && d->mode == IMMEDIATE;
     }
-    x->refreshes_ttl = kl_net__wants_body(r) && kl_clock_wall_us() / KL_US_PER_SEC < r->session_expires_s;
+    x->refreshes_ttl = kl_net__wants_body(r) && kl_clock_wall_us() / KL_US_PER_SEC < r->credentials.expires_s;
     x->page_appends = d->call.session ? KL_MAX(d->call.reads_left, (uint64_t)1) : 0;
     d->is_page_logged = d->is_page_authorized = false;
     kl_buf_clear(&r->out);

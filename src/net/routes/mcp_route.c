@@ -55,7 +55,7 @@ static bool send_events(struct kl_mcp_request *m, struct kl_slice events) {
     memcpy(d->events, events.ptr, events.len);
     if (!d->streams) {
         d->streams = true;
-        r->on_sent = on_events_sent;
+        r->response.on_sent = on_events_sent;
         kl_net__add_header(r, "cache-control", KL_S("no-store"));
         kl_net__add_header(r, "x-accel-buffering", KL_S("no")); /* disables response buffering in nginx */
         kl_net__log_request(r, 200, "", "");

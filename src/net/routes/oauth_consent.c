@@ -171,7 +171,7 @@ static void grant_code(struct kl_auth_op *op) {
         return;
     }
     if (op->rc != KL_OK) {
-        r->retry_s = op->retry_s;
+        r->response.retry_s = op->retry_s;
         kl_net__count_error(r, op->rc);
         respond_form(a, status == 429 ? 429 : 403, status == 429 ? op->err.msg : "Incorrect user name or password.");
         return;
@@ -207,7 +207,7 @@ static void check_password(struct consent *a, struct kl_slice password) {
         .arena = &r->arena,
         .done = grant_code,
         .ctx = a};
-    r->attempt = &a->login;
+    r->credentials.attempt = &a->login;
     kl_net__request_hold(r);
     kl_engine_auth(r->loop->engine, &a->login);
 }

@@ -70,7 +70,7 @@ static void on_signup_done(struct kl_signup_op *op) {
             .user = op->user,
             .proof = "by sign-up or an email link",
             .done = op->kind == KL_SIGNUP_EMAIL ? respond_session : NULL};
-        r->attempt = &kl_net__auth(r)->op;
+        r->credentials.attempt = &kl_net__auth(r)->op;
         if (op->kind == KL_SIGNUP_RESET) { /* a reset revokes the earlier tokens */
             kl_net__after_feed(r, KL_FEED_CONFIRMED, log_in);
         } else {
@@ -100,7 +100,7 @@ static bool admit_hourly(struct kl_net__request *r) {
     }
     struct kl_err err = {0};
     kl_fail(&err, KL_E_RATE_LIMIT, "too many sign-up or email requests from this address; try again later");
-    r->retry_s = 3600 / n->options.max_signups_per_ip_per_hour + 1;
+    r->response.retry_s = 3600 / n->options.max_signups_per_ip_per_hour + 1;
     kl_net__respond_auth_error(r, KL_E_RATE_LIMIT, "rate_limited", &err);
     return false;
 }
@@ -254,7 +254,7 @@ static void on_password_verified(struct kl_auth_op *login) {
     } else if (login->rc == KL_E_INVALID_CREDENTIALS) {
         kl_net__respond_error(r, 403, "wrong_password", "the current password is wrong or missing");
     } else {
-        r->retry_s = login->retry_s;
+        r->response.retry_s = login->retry_s;
         kl_net__respond_auth_error(r, login->rc, login->code, &login->err);
     }
 }

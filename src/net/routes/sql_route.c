@@ -312,8 +312,8 @@ static uint16_t first_group(struct kl_net__request *r, const struct sql_state *s
     /* The data of a service account's transaction may be in any group, to which it will be transferred. */
     bool is_users_transaction = s->body.keep_transaction && r->session.role <= KL_ROLE_USER;
     uint16_t group = is_users_transaction ? kl__group_of_user(e, r->session.user) : kl__own_group(e);
-    if (r->has_prefix && kl__group_is_active(e, r->prefix_group)) {
-        group = r->prefix_group;
+    if (r->prefix_group >= 0 && kl__group_is_active(e, (uint16_t)r->prefix_group)) {
+        group = (uint16_t)r->prefix_group;
     }
 
     /* That group is only a guess. If it is offline, the request may still find its data in another one. */

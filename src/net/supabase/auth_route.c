@@ -119,7 +119,7 @@ static void run_for_user(struct kl_net__request *r) {
     if (r->session.role != KL_ROLE_USER) {
         kl_net__account_reject(r, 401, "no_authorization", "this request requires a user's access token");
     } else if (kl_net__account_check(
-                   r, kl_net__check_token(r->loop, r->token, false, &r->arena, &a->caller, &r->exec.err))) {
+                   r, kl_net__check_token(r->loop, r->credentials.token, false, &r->arena, &a->caller, &r->exec.err))) {
         a->user = a->caller.user;
         run_endpoint(r);
     }

@@ -76,7 +76,7 @@ static void on_login(struct kl_auth_op *op) {
     } else if (op->rc == KL_OK || op->rc == KL_E_INVALID_CREDENTIALS || op->rc == KL_E_TOKEN_EXPIRED) {
         reject_credential(r);
     } else {
-        r->retry_s = op->retry_s;
+        r->response.retry_s = op->retry_s;
         kl_net__respond_failure(r, op->rc, &op->err);
     }
 }

@@ -387,7 +387,7 @@ void kl_net__bucket_route(struct kl_net__request *r) {
         kl_net__supabase_admit(r, run);
     } else if (op->request.access != KL_BUCKET_BY_TOKEN || kl_net__admit_link(r, op->request.user)) {
         /* Only the address's rate limit applies, so that a link cannot exhaust that of its creator. */
-        r->authenticated = run;
+        r->credentials.next = run;
         kl_net__body_begin(r);
     }
 }

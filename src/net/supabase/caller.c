@@ -90,8 +90,8 @@ static void identify(struct kl_net__request *r, bool admits_anon, void (*next)(s
         r->session = kl_net__supabase_key_session(key);
         r->session.request_id = kl_slice_str(r->id);
         r->session.client_ip = kl_slice_str(r->ip_text);
-        r->session_expires_s = INT64_MAX;
-        r->authenticated = next;
+        r->credentials.expires_s = INT64_MAX;
+        r->credentials.next = next;
         kl_net__body_begin(r);
     }
 }

@@ -362,8 +362,8 @@ static void init_ws(struct kl_net__ws *ws, const struct kl_net__request *r) {
     ws->ip = r->ip;
     ws->local = r->local;
     ws->forwarded = r->forwarded;
-    ws->is_pinned = r->has_prefix;
-    ws->group = r->prefix_group;
+    ws->is_pinned = r->prefix_group >= 0;
+    ws->group = (uint8_t)KL_MAX(r->prefix_group, 0);
     ws->gzip = kl_slice_eq_str(compress, "true") || kl_slice_eq_str(compression, "gzip");
     ws->no_gzip = kl_slice_eq_str(compress, "false") || kl_slice_eq_str(compression, "none");
     ws->proxied = r->headers.forwarded_for.len || r->headers.real_ip.len || r->headers.forwarded.len;
@@ -468,7 +468,7 @@ void kl_net__ws_accept(struct kl_net__request *r, void (*upgraded)(struct kl_net
     }
     kl_net__add_header(r, "upgrade", KL_S("websocket"));
     kl_net__add_header(r, "sec-websocket-accept", kl_slice(accept, 28));
-    r->on_sent = upgraded;
+    r->response.on_sent = upgraded;
     kl_net__start_response(r, 101, NULL, 0);
     kl_net__send(r, KL_SLICE_NONE, false);
 }
