@@ -41,9 +41,18 @@ static void add_column(struct kl__backfills *list, const struct kl_table *t, uin
     kl__backfills_add(list, (struct kl__backfill){.table = t->id, .column = column});
 }
 
+/* Adds the column at index `col`. A generated column changes with its inputs, which may be any of the others. */
+static void add_source(struct kl__backfills *list, const struct kl_table *t, size_t col) {
+    for (size_t i = 0; i < t->n_cols; i++) {
+        if (i == col || t->cols[col].def.kind == KL_DEFAULT_GENERATED) {
+            add_column(list, t, t->cols[i].id);
+        }
+    }
+}
+
 static void add_expression(struct kl__backfills *list, const struct kl_table *t, const struct kl_expr *e) {
     if (e != NULL && e->kind == KL_EXPR_KIND_SLOT && e->index < t->n_cols) {
-        add_column(list, t, t->cols[e->index].id);
+        add_source(list, t, e->index);
     }
     for (uint32_t i = 0; e != NULL && i < e->n_args; i++) {
         add_expression(list, t, e->args[i]);
@@ -95,20 +104,14 @@ static unsigned target_events(const struct kl_plan *p) {
     return events;
 }
 
-/* Returns true if a write fires a trigger in its target, or in a table that its foreign key actions reach. Adds the
- * USER tables whose existing rows those triggers receive. */
-static bool add_fired_tables(struct kl__backfills *list, const struct kl_cat *cat, const struct kl_plan *p) {
-    kl_autofree struct firing *queue = NULL;
+/* Lists the target of a write, and then the tables that its foreign key actions reach. Returns their number. The caller
+ * frees *ret. */
+static size_t list_firings(const struct kl_cat *cat, const struct kl_plan *p, struct firing **ret) {
+    struct firing *queue = NULL;
     size_t n = 0, cap = 0;
-    bool fires = false;
     KL_GROW(queue, cap, 1);
     queue[n++] = (struct firing){.table = p->table, .events = target_events(p)};
     for (size_t i = 0; i < n; i++) {
-        const struct firing on_old_rows = {.table = queue[i].table, .events = queue[i].events & ~KL_TRIGGER_INSERT};
-        fires |= fires_trigger(queue[i]);
-        if (is_user_table(queue[i].table) && fires_trigger(on_old_rows)) {
-            add_column(list, queue[i].table, KL__BACKFILL_TABLE);
-        }
         for (struct kl_referencing x = {0}; kl_cat_next_referencing(cat, queue[i].table, &x);) {
             unsigned caused = action_events(&x.key->rules, queue[i].events);
             for (size_t k = 0; k < n; k++) { /* the keys can form a cycle */
@@ -118,6 +121,22 @@ static bool add_fired_tables(struct kl__backfills *list, const struct kl_cat *ca
                 KL_GROW(queue, cap, n + 1);
                 queue[n++] = (struct firing){.table = x.child, .events = caused};
             }
+        }
+    }
+    *ret = queue;
+    return n;
+}
+
+/* Returns true if a write fires a trigger in any of those tables. Adds the USER tables whose existing rows the triggers
+ * receive. */
+static bool add_fired_tables(struct kl__backfills *list, const struct kl_cat *cat, const struct kl_plan *p) {
+    kl_autofree struct firing *firings = NULL;
+    bool fires = false;
+    for (size_t i = 0, n = list_firings(cat, p, &firings); i < n; i++) {
+        const struct firing on_old_rows = {.table = firings[i].table, .events = firings[i].events & ~KL_TRIGGER_INSERT};
+        fires |= fires_trigger(firings[i]);
+        if (is_user_table(firings[i].table) && fires_trigger(on_old_rows)) {
+            add_column(list, firings[i].table, KL__BACKFILL_TABLE);
         }
     }
     return fires;
@@ -149,7 +168,7 @@ static void add_scan(
     add_column(list, t, strcmp(t->ns, to) != 0 ? KL__BACKFILL_EXPORTED : KL__BACKFILL_TABLE);
     for (size_t i = 0; i < n; i++) {
         if (slots[i] >= 0) {
-            add_column(list, t, t->cols[slots[i]].id);
+            add_source(list, t, (size_t)slots[i]);
         }
     }
 }
@@ -343,29 +362,6 @@ static enum kl_rc store_partial(struct kl__run *r, struct kl__backfills sources,
     return kl__backfills_store(r->engine, &partial, err);
 }
 
-enum kl_rc kl__backfill_note(struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
-    if (!kl__backfill_may_be_partial(r, p)) {
-        return KL_OK;
-    }
-    if (!kl__run_may_wait(r)) {
-        return KL_E_NEEDS_POOL;
-    }
-    AUTO_BACKFILLS sources = {0};
-    list_sources(r, &r->stmts[r->current], p, &sources);
-    return store_partial(r, sources, err);
-}
-
-enum kl_rc kl__backfill_check_migration(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
-    enum kl_rc rc = kl__migration_check(r, s, err);
-    const struct kl_plan *p = s->bound.plan;
-    bool is_copy = p->kind == KL_PLAN_CREATE_TABLE_AS;
-    bool is_rejected = rc == KL_E_UNSUPPORTED && (is_copy || r->do_block != NULL);
-    if (is_rejected || (rc == KL_OK && is_copy && kl_temporary_number(p->create->ns) != 0)) {
-        KL_TRY(kl__backfill_note(r, p, err));
-    }
-    return rc;
-}
-
 /* Returns true if the client's statement may store what its routines read. The request remembers the result, because
  * they can run many queries. */
 static bool may_store(struct kl__run *r) {
@@ -389,26 +385,26 @@ static bool writes_own_rows(const struct kl__run *r) {
            !kl__backfill_may_be_partial(r, s->bound.plan);
 }
 
-enum kl_rc kl__backfill_note_query(
-    struct kl__run *r, const struct kl_routine *routine, const struct kl_plan *p, struct kl_err *err) {
-    if (p->kind != KL_PLAN_SELECT || p->access.pk != NULL || !has_implicit_user(r) ||
-        (routine->is_trigger && writes_own_rows(r))) {
-        return KL_OK;
-    }
-
-    /* The query may only decide whether a write runs, so the columns that matter are unknown. */
+/* Records every column of the USER tables that a query reads, except for the table `exempt`, if its rows may be stored.
+ * The query may only decide whether a write runs, so the columns that matter are unknown. `routine` contains the query,
+ * or is NULL. */
+static enum kl_rc note_tables(struct kl__run *r, const struct kl_routine *routine, const struct kl_plan *p,
+    const struct kl_table *exempt, struct kl_err *err) {
     AUTO_BACKFILLS sources = {0};
     const struct kl_table *t;
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        if (!is_user_table(t) || kl__has_chosen_users(&r->stmts[r->current].session) || !may_store(r)) {
+        bool is_source = is_user_table(t) && (exempt == NULL || t->id != exempt->id);
+        if (!is_source || kl__has_chosen_users(&r->stmts[r->current].session) || !may_store(r)) {
             continue;
         }
         if (!kl__run_may_wait(r)) {
             return KL_E_NEEDS_POOL;
         }
-        kl_auto_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
-        bool is_target[KL_ROW_MAX_COLS];
-        kl_routine_find_targets(cat, routine, t, is_target);
+        bool is_target[KL_ROW_MAX_COLS] = {0};
+        if (routine != NULL) {
+            kl_auto_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
+            kl_routine_find_targets(cat, routine, t, is_target);
+        }
         for (size_t k = 0; k < t->n_cols; k++) {
             add_column(&sources, t, t->cols[k].id);
             sources.items[sources.n - 1].fingerprint =
@@ -416,6 +412,50 @@ enum kl_rc kl__backfill_note_query(
         }
     }
     return sources.n > 0 ? store_partial(r, sources, err) : KL_OK;
+}
+
+enum kl_rc kl__backfill_note_query(
+    struct kl__run *r, const struct kl_routine *routine, const struct kl_plan *p, struct kl_err *err) {
+    if (p->kind != KL_PLAN_SELECT || !has_implicit_user(r) || (routine->is_trigger && writes_own_rows(r))) {
+        return KL_OK;
+    }
+    if (p->access.pk == NULL) {
+        return note_tables(r, routine, p, NULL, err);
+    }
+
+    /* A lookup by key is ordinary work, unless a backfill repeats it for each of its rows. The record of a write
+     * already protects its own target from its routines. */
+    const struct kl__stmt *s = &r->stmts[r->current];
+    bool is_in_backfill = r->probe.statement_us == r->ctx.statement_us;
+    const struct kl_table *target = s->is_bound && kl_plan_is_dml(s->bound.plan) ? s->bound.plan->table : NULL;
+    return is_in_backfill ? note_tables(r, routine, p, target, err) : KL_OK;
+}
+
+enum kl_rc kl__backfill_note(struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
+    bool passes_rows_to_routine = p->kind == KL_PLAN_SELECT && p->uses & KL_USES_STATEMENTS && p->access.pk == NULL;
+    if (passes_rows_to_routine && has_implicit_user(r) && r->stmts[r->current].bound.plan == p) {
+        KL_TRY(note_tables(r, NULL, p, NULL, err));
+    }
+    if (!kl__backfill_may_be_partial(r, p)) {
+        return KL_OK;
+    }
+    if (!kl__run_may_wait(r)) {
+        return KL_E_NEEDS_POOL;
+    }
+    AUTO_BACKFILLS sources = {0};
+    list_sources(r, &r->stmts[r->current], p, &sources);
+    return store_partial(r, sources, err);
+}
+
+enum kl_rc kl__backfill_check_migration(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
+    enum kl_rc rc = kl__migration_check(r, s, err);
+    const struct kl_plan *p = s->bound.plan;
+    bool is_copy = p->kind == KL_PLAN_CREATE_TABLE_AS;
+    bool is_rejected = rc == KL_E_UNSUPPORTED && (is_copy || r->do_block != NULL);
+    if (is_rejected || (rc == KL_OK && is_copy && kl_temporary_number(p->create->ns) != 0)) {
+        KL_TRY(kl__backfill_note(r, p, err));
+    }
+    return rc;
 }
 
 enum kl_rc kl__backfill_note_rejected(
@@ -698,23 +738,37 @@ static bool may_precede(
     return copies && is_recorded;
 }
 
-/* Returns true if a write replaces the values that a record of another backfill protects, or deletes the rows that it
- * has copied. */
-static bool overwrites_source(const struct kl_plan *p, const struct kl__backfill *b) {
-    if (b->table != p->table->id || (b->fingerprint & KL__BACKFILL_TARGET_MASK) == kl__backfill_target(p)) {
-        return false;
-    }
-    for (size_t i = 0; i < p->table->n_cols; i++) {
-        if (names_column(b->column, &p->table->cols[i])) {
-            return kl__plan_assigns(p, i);
+/* Returns true if a write, or one of its foreign key actions, replaces the values that a record protects or deletes the
+ * rows that its backfill has copied. */
+static bool overwrites_source(const struct kl_cat *cat, const struct kl_plan *p, const struct kl__backfill *b) {
+    kl_autofree struct firing *firings = NULL;
+    const bool names_copied_rows = b->column >= KL__BACKFILL_EXPORTED && b->fingerprint & KL__BACKFILL_INSERTS;
+    bool fires = false;
+    for (size_t i = 0, n = list_firings(cat, p, &firings); i < n; i++) {
+        const struct firing x = firings[i];
+        fires |= fires_trigger(x);
+        if (x.table->id != b->table) {
+            continue;
+        }
+        if (names_copied_rows && x.events & KL_TRIGGER_DELETE) {
+            return true;
+        }
+        const bool sets_reference = i > 0 && x.events & KL_TRIGGER_UPDATE && firings[0].events & KL_TRIGGER_DELETE;
+        for (size_t k = 0; k < x.table->n_cols; k++) {
+            if (names_column(b->column, &x.table->cols[k]) && (i == 0 ? kl__plan_assigns(p, k) : sets_reference)) {
+                return true;
+            }
         }
     }
-    return p->kind == KL_PLAN_DELETE && b->column >= KL__BACKFILL_EXPORTED && b->fingerprint & KL__BACKFILL_INSERTS;
+
+    /* A trigger can assign any column of the tables that it writes. An inserted row replaces no values. */
+    const bool changes_old_rows = firings[0].events != KL_TRIGGER_INSERT;
+    return fires && (changes_old_rows || b->table != p->table->id) && kl_triggers_may_write(cat, p->table, b->table);
 }
 
 enum kl_rc kl__backfill_check_write(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
     const struct kl_plan *p = s->bound.plan;
-    bool only_inserts = p->kind == KL_PLAN_INSERT && (p->insert->conflict == NULL || !p->insert->conflict->update);
+    bool only_inserts = target_events(p) == KL_TRIGGER_INSERT && !p->write->fires_triggers;
     if (!is_user_table(p->table) || only_inserts || s->n_pieces > 0 || kl__user_batch_of(r->request) != NULL) {
         return KL_OK;
     }
@@ -724,10 +778,14 @@ enum kl_rc kl__backfill_check_write(struct kl__run *r, const struct kl__stmt *s,
 
     AUTO_BACKFILLS list = {0};
     KL_TRY(kl__backfills_load(r->engine, &r->ctx.until, &list, err));
+    kl_auto_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
     for (size_t i = 0; i < list.n; i++) {
-        if (overwrites_source(p, &list.items[i]) && !is_repeated(r->open, &list.items[i]) &&
-            !may_precede(p, &list.items[i], &list)) {
-            return reject_drop(r, p->table, &list.items[i], err);
+        const struct kl__backfill *b = &list.items[i];
+        const struct kl_table *t = kl_cat_table_by_id(cat, b->table);
+        bool is_own_record = (b->fingerprint & KL__BACKFILL_TARGET_MASK) == kl__backfill_target(p);
+        if (t != NULL && !is_own_record && !is_repeated(r->open, b) && overwrites_source(cat, p, b) &&
+            !may_precede(p, b, &list)) {
+            KL_TRY(reject_drop(r, t, b, err));
         }
     }
     return KL_OK;

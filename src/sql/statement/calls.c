@@ -275,6 +275,17 @@ enum kl_rc kl_function_each_missing_call(
     return x.rc;
 }
 
+bool kl_triggers_may_write(const struct kl_cat *cat, const struct kl_table *fired, uint32_t table) {
+    struct search x = {.cat = cat, .follows_triggers = true};
+    add_object(&x, (struct object){.table = fired});
+    run_search(&x, &x.is_incomplete);
+    bool may_write = x.is_incomplete;
+    for (const struct object *o = x.objects; o < x.objects + x.n_objects; o++) {
+        may_write |= o->table != NULL && o->table->id == table;
+    }
+    return may_write;
+}
+
 /* ---- the definitions of the reachable code ---- */
 
 static void append_function(const char *ns, const struct kl_function *f, struct kl_buf *out) {

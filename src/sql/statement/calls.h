@@ -17,6 +17,10 @@ bool kl_function_may_run_ddl(const struct kl_cat *cat, const char *ns, const str
  * SQL, these are all definitions of the catalog. */
 void kl_statement_code(const struct kl_cat *cat, struct kl_slice sql, const struct kl_table *fired, struct kl_buf *out);
 
+/* Returns true if a write to `fired`, its foreign key actions or any of their triggers may write the table with this
+ * id. */
+bool kl_triggers_may_write(const struct kl_cat *cat, const struct kl_table *fired, uint32_t table);
+
 struct kl_routine;
 /* Sets ret[i] to true if the routine assigns column i of `t` with UPDATE, and otherwise only tests it for NULL. */
 void kl_routine_find_targets(

@@ -1,6 +1,6 @@
 // Tests that the source of a backfill cannot be dropped until the backfill has covered all users.
 import assert from 'node:assert/strict';
-import { after, before } from 'node:test';
+import { after, before, type TestContext } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { Server } from '../lib/server.js';
 import { runJob } from '../lib/group_recovery.js';
@@ -349,6 +349,79 @@ test("a write over all users can overwrite a loop's target, but not its source",
     await root.ok(drop);
   }
 });
+
+const lookUp = 'SELECT old INTO v FROM t WHERE id =';
+for (const [name, definitions, copy] of [
+  [
+    'a query that calls a writing function',
+    "CREATE FUNCTION hidden(v text) RETURNS void LANGUAGE sql AS 'INSERT INTO copies VALUES (v)'",
+    'SELECT hidden(old) FROM t',
+  ],
+  [
+    "a function's lookups by key",
+    `CREATE FUNCTION hidden(k int) RETURNS text LANGUAGE plpgsql AS $$ DECLARE v text; BEGIN ${lookUp} k; RETURN v; END $$`,
+    'UPDATE parent SET title = hidden(id) WHERE true',
+  ],
+  [
+    "a trigger's lookups by key",
+    `CREATE FUNCTION hidden() RETURNS trigger LANGUAGE plpgsql
+       AS $$ DECLARE v text; BEGIN ${lookUp} NEW.id; NEW.title := v; RETURN NEW; END $$;
+     CREATE TRIGGER fill BEFORE UPDATE ON parent FOR EACH ROW EXECUTE FUNCTION hidden()`,
+    'UPDATE parent SET title = NULL WHERE true',
+  ],
+  [
+    "a loop's lookups by key",
+    'SELECT 1',
+    `DO $$ DECLARE k int; v text; BEGIN FOR k IN SELECT id FROM parent LOOP
+       ${lookUp} k; UPDATE parent SET title = v WHERE id = k; END LOOP; END $$`,
+  ],
+]) {
+  test(`a drop fails after ${name}`, async (t) => {
+    await setUpParent(t);
+    await root.all(definitions);
+    await root.ok(copy);
+    await isBlocked();
+  });
+}
+
+/** Also creates a table with one row for each row of t, which is dropped with the function hidden after the test. */
+async function setUpParent(context: TestContext) {
+  await setUp();
+  await root.ok('CREATE USER TABLE parent (id INT PRIMARY KEY, title TEXT)');
+  context.after(() =>
+    root.all('ALTER TABLE parent DISMISS BACKFILL; DROP TABLE parent CASCADE; DROP FUNCTION IF EXISTS hidden CASCADE'),
+  );
+  for (const user of [ann, root]) await user.ok('INSERT INTO parent VALUES (1)');
+}
+
+const clear = (table: string, body: string) => `CREATE FUNCTION hidden() RETURNS trigger LANGUAGE plpgsql
+  AS $$ BEGIN ${body}; RETURN NEW; END $$;
+  CREATE TRIGGER clear BEFORE UPDATE ON ${table} FOR EACH ROW EXECUTE FUNCTION hidden()`;
+for (const [name, script, write] of [
+  [
+    'a cascade',
+    'ALTER TABLE t ADD FOREIGN KEY (id) REFERENCES parent ON DELETE CASCADE; INSERT INTO copies SELECT old FROM t',
+    'DELETE FROM parent WHERE true',
+  ],
+  ['a trigger', `${fill}; ${clear('t', 'NEW.old := NULL')}`, "UPDATE t SET unused = 'x' WHERE true"],
+  [
+    "another table's trigger",
+    `${fill}; ${clear('parent', 'UPDATE t SET old = NULL')}`,
+    "UPDATE parent SET title = 'x' WHERE true",
+  ],
+  [
+    'the input of a generated column',
+    'ALTER TABLE t ADD loud TEXT GENERATED ALWAYS AS (upper(old)) STORED; UPDATE t SET fresh = loud WHERE true',
+    'UPDATE t SET old = NULL WHERE true',
+  ],
+]) {
+  test(`a write over all users cannot destroy the source through ${name}`, async (t) => {
+    await setUpParent(t);
+    await root.all(script);
+    await isBlocked(`EXECUTE AS ALL USERS (${write})`);
+    assert.equal(await ann.value('SELECT old FROM t'), 'text');
+  });
+}
 
 test('a backup contains the records', async () => {
   await setUp();
