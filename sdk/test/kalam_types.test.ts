@@ -103,7 +103,7 @@ const renamed = await client.sql<Renamed>\`UPDATE shop.people AS p SET name = \$
 const eve: string = renamed[0].name;
 await client.sql\`DELETE FROM shop.people WHERE id = 'a'\`;
 await client.sql\`SELECT 1 AS one\`;
-const one: Queries['SELECT 1 AS one']['row'] = { one: '1' };
+const one: Queries['SELECT 1 AS one']['row'] = { one: 1 };
 const moved = await client.sql<Moved>\`WITH x AS (SELECT 'bob' AS id) INSERT INTO shop.people_new SELECT id FROM x
   LIMIT 1 RETURNING id\`;
 const bob: string = moved[0].id;

@@ -75,7 +75,7 @@ test('introspection lists tables, and the migrator applies each migration once',
   );
   assert.deepEqual(orders[0]!.columns[0], {
     name: 'id',
-    dataType: 'bigint',
+    dataType: 'int8',
     isNullable: false,
     hasDefaultValue: true,
     isAutoIncrementing: true,
@@ -98,7 +98,7 @@ test('introspection lists tables, and the migrator applies each migration once',
   assert.deepEqual(await migrate({ 1: add('shop.one') }), ['1 Success']);
   assert.deepEqual(await migrate({ 1: add('shop.one'), 2: add('shop.two') }), ['2 Success']);
   assert.deepEqual(await migrate({ 1: add('shop.one'), 2: add('shop.two') }), []);
-  assert.equal((await db.introspection.getTables()).filter(({ schema }) => schema === 'default').length, 0);
+  assert.equal((await db.introspection.getTables()).filter(({ schema }) => schema === 'public').length, 0);
 });
 
 test('Kysely transactions and streaming are rejected, but client.transaction() works', async () => {

@@ -102,7 +102,7 @@ test('Drizzle supports inserts with defaults, returning, upserts, joins, $count 
     .returning();
   assert.deepEqual(updated, [{ id: '2', name: 'Bob "the.builder" $1"x.y"' }]);
   assert.deepEqual(await db.execute(sql`SELECT id, name, '"a.b"' AS t, 1 + 1 AS n FROM ${users} WHERE id = ${'1'}`), [
-    { id: '1', name: 'Anna', t: '"a.b"', n: '2' },
+    { id: '1', name: 'Anna', t: '"a.b"', n: 2 },
   ]);
   const totals = await db.select({ user: orders.userId, n: count() }).from(orders).groupBy(orders.userId);
   assert.deepEqual(totals, [{ user: '1', n: 1 }]);

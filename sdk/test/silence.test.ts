@@ -77,7 +77,7 @@ describe('requests without a response', { concurrency: true }, () => {
       loseServer(reader.proxy, n === 1);
       loseServer(user.proxy, n === 1);
       const [rows, login] = await Promise.all([reader.client.sql('SELECT 1 AS n'), user.client.login()]);
-      assert.deepEqual([rows[0].n, typeof login.access_token], ['1', 'string']);
+      assert.deepEqual([rows[0].n, typeof login.access_token], [1, 'string']);
     });
 
     test(`${name}, an unsafe request is not sent again`, { timeout: 30_000 }, async (t) => {

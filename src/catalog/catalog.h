@@ -7,7 +7,7 @@
  * Reading: any thread, between kl_catalog_acquire and kl_cat_release. Snapshots share tables, and each table has its
  * own reference count, so a cached plan can hold a table longer than the snapshot that it came from.
  *
- * System relations (system.*, information_schema.*) appear in every snapshot as tables of type SYSTEM. Their columns
+ * System relations (system.*) appear in every snapshot as tables of type SYSTEM. Their columns
  * are defined in catalog/system_tables.def, and other modules produce their rows.
  *
  * Names keep their case, but lookups are case-insensitive. A name has 1 to 64 bytes of [A-Za-z0-9_], does not start

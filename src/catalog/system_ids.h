@@ -13,7 +13,7 @@ enum kl_sys_table {
 #undef KL_SYS_COL
     KL_SYS_COUNT
 };
-/* Table IDs of the system relations (KL_SYS_NAMESPACES, KL_SYS_IS_COLUMNS, ...), for use in a switch on kl_table.id. */
+/* Table IDs of the system relations (KL_SYS_NAMESPACES, KL_SYS_COLUMNS, ...), for use in a switch on kl_table.id. */
 enum {
 #define KL_SYS_TABLE(id, ns, name, comment) KL_SYS_##id = KL_SYS_TABLE_BASE + KL_SYS_INDEX_##id,
 #define KL_SYS_COL(id, name, type, flags)

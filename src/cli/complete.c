@@ -141,7 +141,7 @@ size_t kl_words__match(const struct kl_words *words, struct kl_slice word, char 
 }
 
 /* Runs a query and adds the names that it returns to the completion words: namespace and table pairs if `tables` is
- * set, and otherwise the first column. Errors are ignored, because completion is best effort. */
+ * set, and otherwise column names. Errors are ignored, because completion is best effort. */
 static void fetch(struct kl_cli *cli, const char *sql, bool tables) {
     struct kl_reply reply = {0};
     if (kl_cli__query(cli, kl_slice_str(sql), &reply, NULL) != KL_OK) {
@@ -149,9 +149,10 @@ static void fetch(struct kl_cli *cli, const char *sql, bool tables) {
     }
     size_t i;
     json_t *row;
-    json_array_foreach(json_object_get(json_array_get(reply.results, 0), "rows"), i, row) {
-        const char *first = json_string_value(json_array_get(row, 0));
-        const char *second = json_string_value(json_array_get(row, 1));
+    const json_t *result = json_array_get(reply.results, 0);
+    json_array_foreach(json_object_get(result, "rows"), i, row) {
+        const char *first = json_string_value(kl_cli__cell_of(result, row, tables ? "namespace_id" : "column_name"));
+        const char *second = tables ? json_string_value(kl_cli__cell_of(result, row, "table_name")) : NULL;
         if (tables && first && second) {
             kl_words__add_table(&cli->words, first, second);
             kl_words__add_table(&cli->words, first, NULL);
@@ -188,10 +189,10 @@ size_t kl_cli__complete(struct kl_cli *cli, struct kl_slice word, char ***ret) {
     bool command = word.len > 0 && word.ptr[0] == '\\';
     if (cli->words == NULL && !command) {
         kl_words__add(&cli->words, "system.");
-        fetch(cli, "SELECT table_schema, table_name FROM information_schema.tables", true);
+        fetch(cli, "SHOW TABLES", true);
         fetch(cli,
             "SELECT DISTINCT column_name FROM information_schema.columns "
-            "WHERE table_schema NOT IN ('system', 'information_schema', 'dba')",
+            "WHERE table_schema NOT IN ('system', 'information_schema', 'pg_catalog', 'dba')",
             false);
         fetch_topics(cli);
     }

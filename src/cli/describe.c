@@ -163,6 +163,12 @@ static bool fetch(struct kl_cli *cli, struct kl_buf *sql, struct kl_reply *ret) 
     return ok;
 }
 
+static void put_table_name(struct kl_buf *sql, struct kl_slice space, struct kl_slice table) {
+    put_quoted(sql, space, '"');
+    kl_buf_putc(sql, '.');
+    put_quoted(sql, table, '"');
+}
+
 /* Prints the indexes of a table, if it has any. */
 static bool show_indexes(struct kl_cli *cli, struct kl_slice space, struct kl_slice table) {
     static const char *const names[] = {"index", "kind", "columns", NULL};
@@ -172,9 +178,7 @@ static bool show_indexes(struct kl_cli *cli, struct kl_slice space, struct kl_sl
     size_t i;
     json_t *row;
     kl_buf_puts(&sql, "SHOW INDEXES FROM ");
-    put_quoted(&sql, space, '"');
-    kl_buf_putc(&sql, '.');
-    put_quoted(&sql, table, '"');
+    put_table_name(&sql, space, table);
     bool ok = fetch(cli, &sql, &reply);
     const json_t *all = first_result(&reply);
     if (ok && json_array_size(json_object_get(all, "rows")) > 0) {
@@ -201,13 +205,6 @@ static bool show_indexes(struct kl_cli *cli, struct kl_slice space, struct kl_sl
     return ok;
 }
 
-static void put_table_filter(struct kl_buf *sql, struct kl_slice space, struct kl_slice table) {
-    kl_buf_puts(sql, " WHERE table_schema = ");
-    put_quoted(sql, space, '\'');
-    kl_buf_puts(sql, " AND table_name = ");
-    put_quoted(sql, table, '\'');
-}
-
 /* Runs a SELECT and prints the result, unless it has no rows. Frees `sql`. */
 static bool show_rows(struct kl_cli *cli, struct kl_buf *sql) {
     struct kl_reply reply = {0};
@@ -219,24 +216,54 @@ static bool show_rows(struct kl_cli *cli, struct kl_buf *sql) {
     return ok;
 }
 
+/* Prints the declared columns of a table. */
 static bool show_columns(struct kl_cli *cli, struct kl_slice space, struct kl_slice table) {
+    static const char *const names[] = {"namespace", "column", "type", "nullable", "default", NULL};
+    struct kl_reply reply = {0};
     struct kl_buf sql = {0};
-    kl_buf_puts(&sql, "SELECT ");
-    /* add a namespace column, except in the output format `table`, whose title shows the namespace */
-    kl_buf_puts(&sql, cli->format == KL_CLI_TABLE ? "" : "table_schema AS namespace, ");
-    kl_buf_puts(&sql, "column_name AS \"column\", data_type AS type, is_nullable AS nullable, "
-                      "COALESCE(column_default, '') AS \"default\" FROM information_schema.columns");
-    put_table_filter(&sql, space, table);
-    kl_buf_puts(&sql, " AND column_name NOT IN ('_seq', '_deleted') ORDER BY ordinal_position");
-    return show_rows(cli, &sql);
+    kl_buf_puts(&sql, "DESCRIBE TABLE ");
+    put_table_name(&sql, space, table);
+    bool ok = fetch(cli, &sql, &reply);
+    if (ok) {
+        const bool omits_namespace = cli->format == KL_CLI_TABLE; /* the title of that format shows it */
+        const json_t *all = first_result(&reply);
+        struct local_result m;
+        size_t i;
+        json_t *row;
+        local_result_init(&m, names + omits_namespace);
+        json_array_foreach(json_object_get(all, "rows"), i, row) {
+            const char *name = text(all, row, "column_name");
+            if (strcmp(name, "_seq") == 0 || strcmp(name, "_deleted") == 0) {
+                continue;
+            }
+            json_t *shown = json_pack("[s%, s, s, s, s]", space.ptr, space.len, name, text(all, row, "data_type"),
+                json_is_true(kl_cli__cell_of(all, row, "is_nullable")) ? "YES" : "NO",
+                text(all, row, "column_default"));
+            if (omits_namespace) {
+                json_array_remove(shown, 0);
+            }
+            json_array_append_new(m.rows, shown);
+        }
+        ok = local_result_show(cli, &m, reply.took_ms);
+    }
+    kl_reply_deinit(&reply);
+    return ok;
+}
+
+/* Appends an expression for the OID of a table. */
+static void put_table_oid(struct kl_buf *sql, struct kl_slice space, struct kl_slice table) {
+    kl_auto_buf name = {0};
+    put_table_name(&name, space, table);
+    put_quoted(sql, kl_buf_view(&name), '\'');
+    kl_buf_puts(sql, "::regclass");
 }
 
 static bool show_checks(struct kl_cli *cli, struct kl_slice space, struct kl_slice table) {
     struct kl_buf sql = {0};
-    kl_buf_puts(&sql,
-        "SELECT constraint_name AS \"check\", check_clause AS condition FROM information_schema.check_constraints");
-    put_table_filter(&sql, space, table);
-    kl_buf_puts(&sql, " ORDER BY constraint_name");
+    kl_buf_puts(&sql, "SELECT conname AS \"check\", pg_get_expr(conbin, conrelid) AS condition "
+                      "FROM pg_catalog.pg_constraint WHERE contype = 'c' AND conrelid = ");
+    put_table_oid(&sql, space, table);
+    kl_buf_puts(&sql, " ORDER BY 1");
     return show_rows(cli, &sql);
 }
 
@@ -244,13 +271,10 @@ static bool show_checks(struct kl_cli *cli, struct kl_slice space, struct kl_sli
 static bool show_foreign_keys(struct kl_cli *cli, struct kl_slice space, struct kl_slice table, bool incoming) {
     struct kl_buf sql = {0};
     kl_buf_printf(&sql,
-        "SELECT %s c.conname AS \"foreign key\", pg_get_constraintdef(c.oid) AS definition "
-        "FROM pg_catalog.pg_constraint c JOIN pg_catalog.pg_class t ON t.oid = c.%s "
-        "JOIN pg_catalog.pg_namespace n ON n.oid = t.relnamespace WHERE c.contype = 'f' AND n.nspname = ",
-        incoming ? "c.conrelid::regclass::text AS \"referenced by\"," : "", incoming ? "confrelid" : "conrelid");
-    put_quoted(&sql, space, '\'');
-    kl_buf_puts(&sql, " AND t.relname = ");
-    put_quoted(&sql, table, '\'');
+        "SELECT %s conname AS \"foreign key\", pg_get_constraintdef(oid) AS definition "
+        "FROM pg_catalog.pg_constraint WHERE contype = 'f' AND %s = ",
+        incoming ? "conrelid::regclass::text AS \"referenced by\"," : "", incoming ? "confrelid" : "conrelid");
+    put_table_oid(&sql, space, table);
     kl_buf_puts(&sql, " ORDER BY 1, 2");
     return show_rows(cli, &sql);
 }

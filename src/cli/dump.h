@@ -23,7 +23,7 @@ struct kl_dump {
     bool has_conflict;  /* a concurrent change has failed the dump, so another attempt could succeed */
     bool has_root_rows; /* root has rows in a USER table */
     size_t n_tables;    /* number of tables and views written */
-    struct kl_reply generated; /* generated columns of the current table, in the PostgreSQL output format */
+    struct kl_reply columns; /* the columns of the current table, in the PostgreSQL output format */
 };
 
 /* The data of one step that belongs to one user, or to all users of a SHARED table. */

@@ -65,9 +65,10 @@ static enum kl_rc put_cell(struct kl_buf *out, const json_t *cell, struct kl_typ
 static bool is_generated(const struct kl_dump *d, const char *column) {
     size_t i;
     json_t *row;
-    KL_DUMP_EACH_ROW(&d->generated, i, row) {
-        if (strcmp(kl_dump__text(&d->generated, row, "column_name"), column) == 0) {
-            return true;
+    KL_DUMP_EACH_ROW(&d->columns, i, row) {
+        if (strcmp(kl_dump__text(&d->columns, row, "column_name"), column) == 0) {
+            return kl_slice_starts_with(
+                kl_slice_str(kl_dump__text(&d->columns, row, "column_default")), KL_S("GENERATED "));
         }
     }
     return false;
@@ -104,21 +105,16 @@ static enum kl_rc put_partition(struct kl_dump *d, const struct kl_dump_partitio
 
 /* Writes a COPY statement with all rows of a table. */
 static enum kl_rc put_copy(struct kl_dump *d, const json_t *step, struct kl_err *err) {
-    struct kl_buf table = {0};
-    kl_text_to_sql(kl_slice_str(kl_dump__text(&d->steps, step, "name")), &table);
-    kl_autofree char *generated =
-        kl_xprintf("SELECT column_name FROM information_schema.columns WHERE "
-                   "table_schema = '%s' AND table_name = %.*s AND column_default LIKE 'GENERATED %%'",
-            kl_dump__text(&d->steps, step, "namespace_id"), KL_FMT(kl_buf_view(&table)));
-    kl_buf_deinit(&table);
-    enum kl_rc rc = kl_dump__query(d->cli, generated, &d->generated, err);
+    kl_autofree char *table = kl_dump__step_name(d, step);
+    kl_autofree char *describe = kl_xprintf("DESCRIBE TABLE %s", table);
+    enum kl_rc rc = kl_dump__query(d->cli, describe, &d->columns, err);
     if (rc == KL_OK) {
         kl_dump__definition(d, step);
         rc = kl_dump__each_partition(d, step, put_partition, err);
         kl_buf_puts(&d->out, "\\.\n");
     }
-    kl_reply_deinit(&d->generated);
-    d->generated = (struct kl_reply){0};
+    kl_reply_deinit(&d->columns);
+    d->columns = (struct kl_reply){0};
     return rc;
 }
 

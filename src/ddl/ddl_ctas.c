@@ -158,7 +158,6 @@ static enum kl_rc bind_insert(struct kl__ctas *c, struct kl_err *err) {
     struct kl_sql_budget budget = kl__run_pool_budget(r);
     struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(d->catalog),
         .session = &d->stmt->session,
-        .dialect = KL_DIALECT_POSTGRES,
         .executor = r->engine->options.executor,
         .budget = &budget};
     enum kl_rc rc = kl_sql_bind(&ctx, text, NULL, 0, r->request->arena, &c->insert, err);

@@ -67,11 +67,8 @@ static void skip_checks(const struct rewrite *x, const struct kl_plan *p) {
 
 /* Binds the UPDATE without a source query, so that the expression can see only the row that is being updated. */
 static enum kl_rc bind_update(struct rewrite *x, const struct kl_session *s, struct kl_bound *ret, struct kl_err *err) {
-    const struct kl_sql_ctx ctx = {.cat = kl__writer_current()->cat,
-        .session = s,
-        .dialect = KL_DIALECT_POSTGRES,
-        .forbids_source_query = true,
-        .skips_triggers = true};
+    const struct kl_sql_ctx ctx = {
+        .cat = kl__writer_current()->cat, .session = s, .forbids_source_query = true, .skips_triggers = true};
     enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(x->sql), NULL, 0, x->ddl->run->request->arena, ret, err);
     err->position = 0;
     return rc;

@@ -57,11 +57,8 @@ static enum kl_rc bind_view(struct kl__ddl *d, struct kl_cat *cat, struct kl_bou
         return kl_fail_memory_limit(err);
     }
     struct kl_sql_budget budget = kl__run_pool_budget(r);
-    struct kl_sql_ctx ctx = {.cat = cat,
-        .session = &d->stmt->session,
-        .dialect = KL_DIALECT_POSTGRES,
-        .executor = r->engine->options.executor,
-        .budget = &budget};
+    struct kl_sql_ctx ctx = {
+        .cat = cat, .session = &d->stmt->session, .executor = r->engine->options.executor, .budget = &budget};
     enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, r->request->arena, ret, err);
     if (rc != KL_OK) {
         err->position = 0;

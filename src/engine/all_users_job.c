@@ -51,7 +51,7 @@ static void encode_statement(const struct kl__run *r, struct kl_buf *out) {
     kl_buf_lstr(out, s->session.user);
     kl_buf_lstr(out, s->session.ns);
     kl_buf_lstr(out, s->session.reason);
-    /* The mark gives the job's requests the dialect of this one. */
+    /* The mark gives the job's requests the options of this one. */
     kl_autofree char *sql =
         kl_xprintf("%.*s%s", KL_FMT(s->text.text), kl__migration_is_marked(r) ? "\n" KL__MIGRATION_MARKER : "");
     kl_buf_lstr(out, kl_slice_str(sql));

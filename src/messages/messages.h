@@ -27,7 +27,7 @@ struct kl_msg_whole {
 };
 /* The SQL parameter values of a request. When they are parsed, strings become text with KL_VAL_UNKNOWN, and also with
  * KL_VAL_JSON_STRING if the request sets `json_strings`. Arrays and objects become KL_T_JSON, except that the JSON form
- * of a Node.js Buffer becomes KL_T_BYTES. */
+ * of a Node.js Buffer becomes KL_T_BYTES. All have KL_VAL_FROM_JSON. */
 struct kl_msg_params {
     const struct kl_val *vals;
     size_t n;

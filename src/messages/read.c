@@ -448,6 +448,7 @@ static enum kl_rc read_params(struct reader *r, struct kl_msg_params *ret) {
     for (;;) {
         KL_TRY(grow(r, &vals, n, &cap));
         KL_TRY(read_param(r, &vals[n]));
+        vals[n].flags |= KL_VAL_FROM_JSON;
         n++;
         char c = peek(r);
         if (c != ',' && c != ']') {

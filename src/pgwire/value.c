@@ -206,6 +206,7 @@ static enum kl_rc read_untyped_text(struct kl_type t, struct kl_slice text, stru
             err, KL_E_TYPE, KL_STATE_CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence for encoding \"UTF8\"");
     }
     *ret = kl_pg_untyped_text(t, text);
+    ret->flags |= KL_VAL_IGNORE_ZONE;
     return KL_OK;
 }
 

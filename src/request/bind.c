@@ -298,11 +298,11 @@ static enum kl_rc check_plan(
     return check_row_security(&s->session, s->bound.plan, policy_table, kl__statement_arena(r), r->err);
 }
 
-/* Returns the dialect of the statements in r->stmts. The binder ignores it for DDL, which always has PostgreSQL's. */
-static enum kl_dialect dialect_of(const struct kl__run *r) {
+/* Returns true if the statements in r->stmts are an HTTP client's own. */
+static bool has_http_options(const struct kl__run *r) {
     bool is_stored = r->do_block != NULL || kl__migration_is_marked(r);
     bool is_postgres_client = r->request->session.connection != NULL || r->request->is_translated;
-    return is_stored || is_postgres_client ? KL_DIALECT_POSTGRES : KL_DIALECT_HTTP;
+    return !is_stored && !is_postgres_client;
 }
 
 /* Returns true if the current statement belongs to a routine that may change parameters. The DO block of an untrusted
@@ -369,7 +369,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         .cache = own ? NULL : cache,
         .cat = keeps ? newest_catalog(r->engine_loop) : kl_catalog_acquire(catalog),
         .session = &s->session,
-        .dialect = dialect_of(r),
+        .http_options = has_http_options(r),
         .executor = kl__allowed_executor(r, &s->session),
         .action = prepare_action(s),
         .users = users,
@@ -442,7 +442,6 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, struct kl__stmt *s, struct kl_
         .cache = kl__run_catalog(r) == r->engine->options.catalog ? worker->cache : NULL,
         .cat = r->writer->cat,
         .session = r->ctx.session,
-        .dialect = KL_DIALECT_POSTGRES,
         .executor = kl__allowed_executor(r, r->ctx.session),
         .users = kl__nested_users_mode(r),
         .budget = &budget,

@@ -46,7 +46,7 @@ static enum kl_rc bind_text(const struct kl_sql_ctx *ctx, struct kl_slice query,
     KL_TRY(kl_sql__check_text(query, err));
     KL_TRY(kl_sql__parse_live(ctx, query, params, arena, &text, err));
     live.live = true;
-    live.dialect = KL_DIALECT_HTTP; /* the subscribers of all protocols share plans */
+    live.http_options = true; /* the subscribers of all protocols share plans */
     enum kl_rc rc = kl_sql__bind_text(&live, text.live.sql, params, arena, &bound, err);
     if (rc == KL_OK) {
         *ret = bound;

@@ -18,7 +18,7 @@
 #include "sql/statement/statement.h"
 
 /* Binds one statement. The caller releases *ret with kl_bound_release. `params` holds the values of $1, $2 and so on;
- * strings, JSON arrays and JSON objects are passed as KL_VAL_UNKNOWN text. Returns KL_E_INVALID_PARAMETER if a
+ * those with KL_VAL_FROM_JSON are converted to the type of their context. Returns KL_E_INVALID_PARAMETER if a
  * parameter has no value. Unused values are allowed, because all statements of a request share them;
  * kl_sql_check_params checks them against the whole request. */
 enum kl_rc kl_sql_bind(const struct kl_sql_ctx *ctx, struct kl_slice stmt, const struct kl_val *params, size_t n_params,

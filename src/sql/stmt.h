@@ -9,6 +9,27 @@
  * place of literals) first, and falls back to the original text. The caller releases *ret with kl_bound_release. */
 enum kl_rc kl_sql__bind_text(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,
     struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err);
+/* Builds the cache key for a statement's original text in the arena. The key is empty if the text is too long. */
+enum kl_rc kl_sql__plain_key(struct kl_slice prefix, struct kl_slice stmt, struct kl_params params,
+    struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err);
+/* Builds the binder's input for a statement's original text in the arena. */
+enum kl_rc kl_sql__plain_input(struct kl_slice stmt, struct kl_params params, struct kl_arena *arena,
+    struct kl_query_input *ret, struct kl_err *err);
+
+/* A statement whose parameters come from JSON. */
+struct kl_typing {
+    const struct kl_sql_ctx *ctx;
+    struct kl_slice stmt, prefix; /* the prefix of its cache keys must differ from that of plans */
+    struct kl_arena *arena;
+    struct kl_err *err;
+    bool writes_scalars_as_text;   /* a number or boolean becomes a string if its inferred type is TEXT */
+    bool has_scalar_for_text;      /* output: such a value has kept its type instead */
+    struct kl_inference inference; /* output: set if the types were not cached */
+};
+/* Copies the parameters into the arena, and converts those with KL_VAL_FROM_JSON to the types that their context
+ * implies. Fails only if a limit is exceeded or a value is missing; binding reports a value that does not fit. */
+enum kl_rc kl_sql__type_params(struct kl_typing *t, struct kl_params params, struct kl_params *ret);
+
 /* Parses the options of EXPLAIN [ANALYZE] [VERBOSE] statement or EXPLAIN (option, ...) statement. Sets *ret_inner to
  * the explained statement, which borrows from `stmt`. */
 enum kl_rc kl_sql__explain_options(

@@ -15,15 +15,13 @@
 
 #include <stdio.h>
 
-#define MAX_PLAIN_KEY 4096
 /* Planning steps charged per byte of SQL text, which must be scanned even if the plan is cached. */
 #define BYTE_STEPS 20
 
 struct binding {
     const struct kl_sql_ctx *ctx;
     struct kl_slice stmt;
-    const struct kl_val *params;
-    size_t n_params;
+    struct kl_params params;
     struct kl_arena *arena;
     struct kl_bound *ret;
     struct kl_err *err;
@@ -83,11 +81,6 @@ static enum kl_rc finish(
     struct binding *b, struct kl_plan *plan, struct kl_val *vals, size_t n_vals, size_t spare, size_t rows) {
     size_t from = plan->n_values, width = from + plan->n_derived;
     size_t n = plan->n_derived > 0 ? KL_MAX(rows, (size_t)1) : 0;
-    for (size_t i = 0; b->ctx->dialect == KL_DIALECT_POSTGRES && i < n_vals; i++) {
-        if (vals[i].flags & KL_VAL_UNKNOWN) {
-            vals[i].flags |= KL_VAL_IGNORE_ZONE;
-        }
-    }
     if (n > 1 || (n == 1 && spare < plan->n_derived)) {
         struct kl_val *wide = kl_arena_alloc(b->arena, n * width * sizeof(*wide));
         if (!wide) {
@@ -101,8 +94,9 @@ static enum kl_rc finish(
     for (size_t r = 0; r < n; r++) {
         KL_TRY(kl_sql__derive_row(plan, vals + r * width, b->arena, b->err));
     }
-    if (plan->kind == KL_PLAN_INSERT && plan->insert->cells) {
-        kl_sql__convert_cells(plan, vals, width, rows, b->arena);
+    if (plan->kind == KL_PLAN_INSERT && plan->insert->cells &&
+        !kl_sql__convert_cells(plan, vals, width, rows, b->arena)) {
+        return KL_E_DECLINED; /* only a fingerprint has untyped numbers, and the original text yields the error */
     }
     b->ret->plan = plan;
     b->ret->vals = vals;
@@ -114,56 +108,15 @@ static enum kl_rc finish(
     return KL_OK;
 }
 
-static const struct kl_cached *find_cached(const struct kl_sql_ctx *ctx, struct kl_slice key) {
-    if (!ctx->cache) {
-        return NULL;
-    }
-    kl_sql__cache_sync(ctx->cache, ctx->cat);
-    return kl_sql__cache_get(ctx->cache, kl_cat_version(ctx->cat), key);
-}
-
 /* ---- binding from the original text ---- */
-static enum kl_rc plain_key(struct binding *b, struct kl_slice prefix, struct kl_slice *ret) {
-    if (b->stmt.len + b->n_params * 5 > MAX_PLAIN_KEY) {
-        *ret = KL_SLICE_NONE;
-        return KL_OK;
-    }
-    char *key = kl_arena_alloc(b->arena, prefix.len + 1 + b->n_params * 5 + b->stmt.len), *out = key;
-    if (!key) {
-        return kl_sql__no_memory(b->err);
-    }
-    memcpy(out, prefix.ptr, prefix.len);
-    out += prefix.len;
-    *out++ = '\x03'; /* distinguishes this key from fingerprints, which never start with this byte */
-    for (size_t i = 0; i < b->n_params; i++) {
-        struct kl_type t = kl_sql__param_type(&b->params[i]);
-        *out++ = (char)t.id;
-        *out++ = (char)(t.id == KL_T_NULL ? t.pg : t.precision);
-        *out++ = (char)t.scale;
-        memcpy(out, &t.dim, 2);
-        out += 2;
-    }
-    memcpy(out, b->stmt.ptr, b->stmt.len);
-    *ret = kl_slice(key, (size_t)(out - key) + b->stmt.len);
-    return KL_OK;
-}
-
 /* Parses and plans the statement with its literals in place. Error positions are mapped back to the original text. */
 static enum kl_rc new_plain_plan(struct binding *b, struct kl_plan **ret) {
-    struct kl_query_input in = {.plain = true, .n_types = (unsigned)b->n_params};
-    struct kl_type *types = KL_ARENA_ARRAY(b->arena, struct kl_type, 2 * b->n_params + 1);
-    char *text;
-    if (!types) {
+    struct kl_query_input in;
+    KL_TRY(kl_sql__plain_input(b->stmt, b->params, b->arena, &in, b->err));
+    in.declared = !b->ctx->http_options;
+    if (b->ctx->inferred && !(in.inferred = KL_ARENA_ARRAY(b->arena, struct kl_inferred, b->params.n + 1))) {
         return kl_sql__no_memory(b->err);
     }
-    for (size_t i = 0; i < b->n_params; i++) {
-        types[i] = kl_sql__param_type(&b->params[i]);
-    }
-    KL_TRY(kl_sql__plain_text(b->stmt, b->arena, &text, b->err));
-    in.text = text;
-    in.types = types;
-    in.declared = b->ctx->dialect == KL_DIALECT_POSTGRES;
-    in.inferred = b->ctx->inferred ? types + b->n_params : NULL;
     enum kl_rc rc = kl_sql__bind_query(b->ctx, &in, ret, b->err);
     if (rc != KL_OK && b->err && b->err->position > 0) {
         b->err->position = kl_sql__original_position(b->stmt, b->err->position);
@@ -182,14 +135,14 @@ static enum kl_rc store_live_text(struct binding *b, struct kl_plan *plan, struc
 }
 
 /* Binds the statement with its literals in place. The plan is cached under the text and the parameter types, unless
- * these exceed MAX_PLAIN_KEY. */
+ * these are too long. */
 static enum kl_rc bind_plain(struct binding *b, struct kl_slice prefix) {
     struct kl_plan_cache *cache = b->ctx->cache;
     uint64_t version = kl_cat_version(b->ctx->cat);
     struct kl_slice key;
     struct kl_plan *plan = NULL;
-    KL_TRY(plain_key(b, prefix, &key));
-    const struct kl_cached *known = key.ptr ? find_cached(b->ctx, key) : NULL;
+    KL_TRY(kl_sql__plain_key(prefix, b->stmt, b->params, b->arena, &key, b->err));
+    const struct kl_cached *known = key.ptr ? kl_sql__find_cached(b->ctx, key) : NULL;
     if (known) {
         plan = known->plan;
         kl_plan_ref(plan);
@@ -201,16 +154,18 @@ static enum kl_rc bind_plain(struct binding *b, struct kl_slice prefix) {
         }
     }
     b->ret->cache_key = cache ? key : KL_SLICE_NONE;
-    for (unsigned i = 0; b->ctx->inferred && plan->inferred && i < b->n_params; i++) {
-        kl_expr_infer_type(b->ctx->inferred, i, plan->inferred[i]);
+    for (unsigned i = 0; b->ctx->inferred && plan->inferred && i < b->params.n; i++) {
+        if (b->ctx->inferred[i].id == KL_T_NULL) {
+            b->ctx->inferred[i] = plan->inferred[i].type;
+        }
     }
-    struct kl_val *vals = KL_ARENA_ARRAY(b->arena, struct kl_val, b->n_params + plan->n_derived + 1);
+    struct kl_val *vals = KL_ARENA_ARRAY(b->arena, struct kl_val, b->params.n + plan->n_derived + 1);
     enum kl_rc rc = KL_E_TOO_LARGE;
     if (vals) {
-        if (b->n_params > 0) {
-            memcpy(vals, b->params, b->n_params * sizeof(*vals));
+        if (b->params.n > 0) {
+            memcpy(vals, b->params.vals, b->params.n * sizeof(*vals));
         }
-        rc = finish(b, plan, vals, b->n_params, plan->n_derived, 0);
+        rc = finish(b, plan, vals, b->params.n, plan->n_derived, 0);
     } else {
         kl_sql__no_memory(b->err);
     }
@@ -229,7 +184,7 @@ static enum kl_rc new_fingerprint_plan(
     KL_TRY(kl_sql__fingerprint_text(fingerprint, b->arena, &text, &types, b->err));
     in.text = text;
     in.types = types;
-    in.declared = b->ctx->dialect == KL_DIALECT_POSTGRES;
+    in.declared = !b->ctx->http_options;
     unsigned missed = kl_sql__missed_constants;
     KL_TRY(kl_sql__bind_query(b->ctx, &in, ret, b->err));
     if (missed != kl_sql__missed_constants && !b->ctx->live) {
@@ -246,7 +201,7 @@ static enum kl_rc bind_fingerprint(
     struct binding *b, const struct kl_fingerprint *fingerprint, struct kl_slice numbered, bool *ret_new) {
     struct kl_plan_cache *cache = b->ctx->cache;
     uint64_t version = kl_cat_version(b->ctx->cat);
-    const struct kl_cached *known = find_cached(b->ctx, fingerprint->key);
+    const struct kl_cached *known = kl_sql__find_cached(b->ctx, fingerprint->key);
     struct kl_plan *plan = NULL;
     if (known && !known->plan) {
         return KL_E_DECLINED;
@@ -278,10 +233,9 @@ static enum kl_rc bind_by_fingerprint(struct binding *b, struct kl_slice prefix)
     kl_auto_buf numbered = {0};
     struct kl_fingerprint_input in = {.stmt = b->stmt,
         .prefix = prefix,
-        .params = b->params,
-        .n_params = b->n_params,
+        .params = b->params.vals,
+        .n_params = b->params.n,
         .arena = b->arena,
-        .has_int_literals = b->ctx->dialect == KL_DIALECT_POSTGRES,
         .numbered = b->ctx->live ? &numbered : NULL};
     struct kl_fingerprint fingerprint;
     bool is_new_fingerprint = false;
@@ -310,7 +264,7 @@ static enum kl_rc bind_by_fingerprint(struct binding *b, struct kl_slice prefix)
 static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_t cap) {
     const struct kl_session *s = ctx->session;
     const uint8_t fields[] = {s->role, kl_auth_bypasses_policies(s), kl_session_delegate(s).len > 0, s->in_definer,
-        ctx->dialect, ctx->users, ctx->executor, (bool)ctx->live, (bool)ctx->inferred, (bool)ctx->as_of,
+        ctx->http_options, ctx->users, ctx->executor, (bool)ctx->live, (bool)ctx->inferred, (bool)ctx->as_of,
         kl_user_is_api_key(s->user), ctx->sends_only_selected, kl_sql_binds_stored_code()};
     size_t n = 0;
     for (; n < KL_LEN(fields); n++) {
@@ -349,26 +303,60 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
     return kl_slice(buf, n);
 }
 
+typedef enum kl_rc bind_fn(struct binding *b, struct kl_slice prefix);
+
+static bool has_json_values(struct kl_params params) {
+    for (size_t i = 0; i < params.n; i++) {
+        if (params.vals[i].flags & KL_VAL_FROM_JSON) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Converts the parameters of a JSON request to the types of their context, and then binds the statement with `bind`. */
+static enum kl_rc bind_typed(struct binding b, bind_fn *bind) {
+    char buf[1 + PREFIX_BYTES];
+    buf[0] = '\5'; /* only the keys of inferred types start with this byte */
+    const struct kl_slice prefix = key_prefix(b.ctx, buf + 1, PREFIX_BYTES);
+    const struct kl_params json = b.params;
+    if (!has_json_values(json)) {
+        return bind(&b, prefix);
+    }
+
+    struct kl_typing typing = {
+        .ctx = b.ctx, .stmt = b.stmt, .prefix = kl_slice(buf, prefix.len + 1), .arena = b.arena, .err = b.err};
+    KL_TRY(kl_sql__type_params(&typing, json, &b.params));
+    enum kl_rc rc = bind(&b, prefix);
+
+    /* The binder also infers TEXT if the context leaves the type open, as in SELECT $1 or $1 < $2. A number therefore
+     * remains a number, unless the statement needs a string. */
+    if (rc == KL_E_TYPE && typing.has_scalar_for_text) {
+        kl_err_clear(b.err);
+        typing.writes_scalars_as_text = true;
+        KL_TRY(kl_sql__type_params(&typing, json, &b.params));
+        rc = bind(&b, prefix);
+    }
+    b.ret->inference = typing.inference;
+    return rc;
+}
+
 enum kl_rc kl_sql__bind_text(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,
     struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err) {
-    struct binding b = {
-        .ctx = ctx, .stmt = stmt, .params = params.vals, .n_params = params.n, .arena = arena, .ret = ret, .err = err};
-    char buf[PREFIX_BYTES];
-    return bind_by_fingerprint(&b, key_prefix(ctx, buf, sizeof(buf)));
+    struct binding b = {.ctx = ctx, .stmt = stmt, .params = params, .arena = arena, .ret = ret, .err = err};
+    return bind_typed(b, bind_by_fingerprint);
 }
 
 /* Removes an AS OF clause and binds the rest of the statement with `bind`. The timestamp is stored in the bound
  * statement rather than the plan, so all timestamps share one plan. */
-static enum kl_rc bind_as_of(struct binding *b, enum kl_rc (*bind)(struct binding *b, struct kl_slice prefix)) {
+static enum kl_rc bind_as_of(struct binding *b, bind_fn *bind) {
     struct kl_sql_ctx ctx = *b->ctx;
     struct binding cut = *b;
-    char buf[PREFIX_BYTES];
     int64_t as_of_us;
-    KL_TRY(
-        kl_sql__strip_as_of(&ctx, &cut.stmt, (struct kl_params){b->params, b->n_params}, b->arena, &as_of_us, b->err));
+    KL_TRY(kl_sql__strip_as_of(&ctx, &cut.stmt, b->params, b->arena, &as_of_us, b->err));
     ctx.as_of = as_of_us != 0;
     cut.ctx = &ctx;
-    enum kl_rc rc = bind(&cut, key_prefix(&ctx, buf, sizeof(buf)));
+    enum kl_rc rc = bind_typed(cut, bind);
     if (rc != KL_OK || as_of_us == 0) {
         return rc == KL_E_INVALID_SQL ? kl_sql__reject_as_of(cut.stmt, false, rc, b->err) : rc;
     }
@@ -388,11 +376,11 @@ static enum kl_rc bind_as_of(struct binding *b, enum kl_rc (*bind)(struct bindin
 /* Binds the statement inside EXECUTE AS USER and records the target user. Rejects transaction control statements. */
 static enum kl_rc bind_wrapped(struct binding *b) {
     struct kl_slice user, inner;
-    KL_TRY(kl_sql_execute_as(b->stmt, (struct kl_params){b->params, b->n_params}, b->arena, &user, &inner, b->err));
+    KL_TRY(kl_sql_execute_as(b->stmt, b->params, b->arena, &user, &inner, b->err));
     if (!user.ptr) {
         return kl_sql__unavailable(b->err, "EXECUTE of a prepared statement");
     }
-    enum kl_rc rc = kl_sql_bind(b->ctx, inner, b->params, b->n_params, b->arena, b->ret, b->err);
+    enum kl_rc rc = kl_sql_bind(b->ctx, inner, b->params.vals, b->params.n, b->arena, b->ret, b->err);
     if (rc != KL_OK) {
         if (b->err && b->err->position > 0) {
             b->err->position += (int)(inner.ptr - b->stmt.ptr);
@@ -476,15 +464,12 @@ static enum kl_rc bind_any(struct binding *b) {
         return bind_as_of(b, b->ctx->inferred || b->ctx->step ? bind_plain : bind_by_fingerprint);
     case FORM_PLAIN:
         return bind_as_of(b, bind_plain);
-    case FORM_CALL: {
-        char buf[PREFIX_BYTES];
-        struct kl_slice prefix = key_prefix(b->ctx, buf, sizeof(buf));
-        return b->ctx->inferred ? bind_plain(b, prefix) : bind_by_fingerprint(b, prefix);
-    }
+    case FORM_CALL:
+        return bind_typed(*b, b->ctx->inferred ? bind_plain : bind_by_fingerprint);
     case FORM_WRAPPED:
         return bind_wrapped(b);
     case FORM_LIVE:
-        return kl_sql_bind_live(b->ctx, b->stmt, &(struct kl_params){b->params, b->n_params}, b->arena, b->ret, b->err);
+        return kl_sql_bind_live(b->ctx, b->stmt, &b->params, b->arena, b->ret, b->err);
     case FORM_EXPLAIN:
         return bind_explain(b);
     case FORM_COMMAND:
@@ -495,7 +480,7 @@ static enum kl_rc bind_any(struct binding *b) {
     if (!kl_slice_ieq_str(kl_slice_head(b->stmt, 4), "copy")) { /* other commands store their query or its rows */
         ctx.users = kl_users_nested(ctx.users);
     }
-    enum kl_rc rc = kl_sql__bind_command(&ctx, b->stmt, (struct kl_params){b->params, b->n_params}, &plan, b->err);
+    enum kl_rc rc = kl_sql__bind_command(&ctx, b->stmt, b->params, &plan, b->err);
     if (rc == KL_E_INVALID_SQL) {
         return kl_sql__reject_as_of(b->stmt, false, rc, b->err);
     }
@@ -582,7 +567,7 @@ enum kl_rc kl_sql_bind(const struct kl_sql_ctx *ctx, struct kl_slice stmt, const
     struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err) {
     struct kl_bound bound = {0};
     struct binding b = {
-        .ctx = ctx, .stmt = stmt, .params = params, .n_params = n_params, .arena = arena, .ret = &bound, .err = err};
+        .ctx = ctx, .stmt = stmt, .params = {params, n_params}, .arena = arena, .ret = &bound, .err = err};
     if (stmt.len == 0) {
         return kl_fail(err, KL_E_EMPTY_SQL, "No SQL statements provided");
     }
@@ -592,8 +577,7 @@ enum kl_rc kl_sql_bind(const struct kl_sql_ctx *ctx, struct kl_slice stmt, const
     if (rc == KL_OK) {
         rc = bind_any(&b);
     }
-    if (rc == KL_E_UNSUPPORTED && bound.plan == NULL && ctx->dialect == KL_DIALECT_POSTGRES && !ctx->live &&
-        !ctx->step && form_of(stmt) == FORM_FINGERPRINT) {
+    if (rc == KL_E_UNSUPPORTED && bound.plan == NULL && !ctx->live && !ctx->step && form_of(stmt) == FORM_FINGERPRINT) {
         rc = bind_select_into(&b);
     }
     if (rc == KL_OK) {

@@ -1,4 +1,4 @@
-/* The entry point for scans of system.* and information_schema.*. Rows are generated on demand from one catalog
+/* The entry point for scans of system.*. Rows are generated on demand from one catalog
  * snapshot, in the column order of catalog/system_tables.def. The system_*.c files fill the individual tables. Scans
  * normally run in the query pool. */
 #include "sql/plan/plan.h"
@@ -8,7 +8,7 @@
 
 static enum kl_rc fill_relation(struct kl__sys *r, uint32_t relation, struct kl_err *err) {
     static enum kl_rc (*const fillers[])(struct kl__sys * r, uint32_t relation, struct kl_err * err) = {
-        kl__sys_catalog, kl__sys_information, kl__sys_server, kl__sys_topics};
+        kl__sys_catalog, kl__sys_server, kl__sys_topics};
     for (size_t i = 0; i < KL_LEN(fillers); i++) {
         enum kl_rc rc = fillers[i](r, relation, err);
         if (rc != KL_E_DECLINED) {

@@ -1,4 +1,4 @@
-/* Generates the rows of system.* and information_schema.*, and collects the metrics and logs that they show. */
+/* Generates the rows of system.*, and collects the metrics and logs that they show. */
 #ifndef KL_SYSTEM_SYSTEM_H
 #define KL_SYSTEM_SYSTEM_H
 

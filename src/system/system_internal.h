@@ -1,4 +1,4 @@
-/* Internal declarations for the files that generate the rows of system.* and information_schema.*.
+/* Internal declarations for the files that generate the rows of system.*.
  *
  * A function that fills a table appends its rows to a struct kl__sys, and shows only the rows that the session may see.
  * It returns KL_E_TOO_LARGE, possibly without a message, or sets `failed`, if the rows do not fit in the arena. */
@@ -90,8 +90,6 @@ static inline bool kl__sys_is_user_defined(const struct kl_table *t) { return t-
 
 /* Fills a table that describes the catalog, such as system.tables. Returns KL_E_DECLINED for any other table. */
 enum kl_rc kl__sys_catalog(struct kl__sys *r, uint32_t relation, struct kl_err *err);
-/* Fills a table of information_schema. Returns KL_E_DECLINED for any other table. */
-enum kl_rc kl__sys_information(struct kl__sys *r, uint32_t relation, struct kl_err *err);
 /* Fills a table that describes the server's users or activity. Returns KL_E_DECLINED for any other table. */
 enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *err);
 /* Fills a table that describes topics. Returns KL_E_DECLINED for any other table. */

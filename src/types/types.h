@@ -106,11 +106,13 @@ struct kl_val {
 /* Used with KL_VAL_UNKNOWN: assigning the string to a JSON column produces a JSON string. Without this flag, the string
  * must be valid JSON. */
 #define KL_VAL_JSON_STRING 4
-/* Marks a string from a PostgreSQL client: a cast to TIMESTAMP ignores its time zone offset instead of converting to
- * UTC. */
+/* Marks a literal, or a string from a PostgreSQL client: a cast to TIMESTAMP ignores its time zone offset instead of
+ * converting to UTC. */
 #define KL_VAL_IGNORE_ZONE 8
 /* Marks a literal of a stored definition, such as a view: without an offset it is in UTC for every session. */
 #define KL_VAL_UTC 16
+/* Marks a parameter that has the type of its JSON value, until binding converts it to the type of its context. */
+#define KL_VAL_FROM_JSON 32
 
 /* A session's TimeZone, IntervalStyle and bytea_output, which affect casts and output. Valid only in this process. */
 struct kl_time_settings {

@@ -64,7 +64,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         KL_ASSERT(kl_rest_put_error(&err, 400, false, &out) < 500 && kl_json_valid(kl_buf_view(&out)));
         return 0;
     }
-    const struct kl_sql_ctx ctx = {.cat = cat, .session = &session, .dialect = KL_DIALECT_POSTGRES};
+    const struct kl_sql_ctx ctx = {.cat = cat, .session = &session};
     for (size_t i = 0; i < t.n_statements; i++) {
         check_statement(&ctx, &t.statements[i], &arena);
     }

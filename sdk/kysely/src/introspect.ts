@@ -17,9 +17,9 @@ export const introspector = (db: Kysely<any>): DatabaseIntrospector => ({
   async getTables(options) {
     const { rows } = await sql<FoundColumn>`
 SELECT table_schema AS schema, table_name AS table, table_type = 'VIEW' AS "isView", column_name AS name,
-lower(data_type) AS "dataType", is_nullable = 'YES' AS "isNullable", column_default AS preset
+udt_name AS "dataType", is_nullable = 'YES' AS "isNullable", column_default AS preset
 FROM information_schema.columns JOIN information_schema.tables USING (table_schema, table_name)
-WHERE table_schema NOT IN ('information_schema', 'pg_catalog', 'system', 'dba') AND column_name !~ '^_(seq|deleted)$'
+WHERE table_schema NOT IN ('information_schema', 'pg_catalog', 'system', 'dba')
 ORDER BY table_schema, table_name, ordinal_position`.execute(db);
     const tables: (TableMetadata & { columns: object[] })[] = [];
     for (const { schema, table, isView, preset, ...column } of rows) {

@@ -58,9 +58,9 @@ struct kl_slice kl_copy__missing_namespace(struct kl_cli *cli, struct kl_slice t
     bool quoted = name.len > 1 && name.ptr[0] == '"';
     struct kl_buf sql = {0};
     struct kl_reply reply = {0};
-    kl_buf_puts(&sql, "SELECT schema_name FROM information_schema.schemata WHERE lower(schema_name) = lower(");
+    kl_buf_puts(&sql, "SELECT name FROM system.namespaces WHERE lower(");
     kl_text_to_sql(quoted ? kl_slice(name.ptr + 1, name.len - 2) : name, &sql);
-    kl_buf_putc(&sql, ')');
+    kl_buf_puts(&sql, ") IN (lower(name), 'public')");
     bool missing = rest.len > 0 && kl_cli__query(cli, kl_buf_view(&sql), &reply, NULL) == KL_OK && !reply.failed &&
                    json_array_size(json_object_get(json_array_get(reply.results, 0), "rows")) == 0;
     kl_reply_deinit(&reply);

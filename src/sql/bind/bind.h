@@ -94,7 +94,7 @@ struct kl_query_input {
      * to a client */
     bool declared;
     /* receives the inferred types of the n_types parameters, as in struct kl_sql_ctx; may be NULL */
-    struct kl_type *inferred;
+    struct kl_inferred *inferred;
     /* For the source of an INSERT: its table, and the columns that receive the first n_targets outputs. */
     const struct kl_table *target;
     const uint16_t *targets;

@@ -29,13 +29,8 @@ enum kl_rc kl_sql__bind_template(struct kl_binder *b, kl_sql__bind_fn *bind, con
     for (char *c = text; (c = strpbrk(c, "$#")) != NULL;) {
         *c = 'a';
     }
-    struct template_binder inner = {{.ctx = b->ctx,
-                                        .plan = b->plan,
-                                        .in = b->in,
-                                        .eb = b->eb,
-                                        .dialect = KL_DIALECT_POSTGRES,
-                                        .bind_column = bind_argument},
-        args};
+    struct template_binder inner = {
+        {.ctx = b->ctx, .plan = b->plan, .in = b->in, .eb = b->eb, .bind_column = bind_argument}, args};
     PgQuery__ParseResult *tree;
     KL_TRY(kl_pg__parse(text, false, &tree, err));
     kl_uses__pause();
@@ -61,9 +56,8 @@ static struct kl_slice session_schema(const struct kl_binder *b) {
     const struct kl_sql_ctx *ctx = b->ctx;
     const struct kl_namespace *ns = kl_cat_namespace(
         ctx->cat, kl_cat_resolve_namespace(ctx->cat, kl_sql_current_namespace(ctx->cat, ctx->session)));
-    bool is_postgres = ns != NULL && b->dialect == KL_DIALECT_POSTGRES;
-    return is_postgres ? kl_slice_str(kl_cat_schema_name(ctx->cat, ns->name))
-                       : kl_sql_current_namespace(ctx->cat, ctx->session);
+    return ns != NULL ? kl_slice_str(kl_cat_schema_name(ctx->cat, ns->name))
+                      : kl_sql_current_namespace(ctx->cat, ctx->session);
 }
 
 /* Binds current_schema() as a constant, because plans are cached for each search path. */
@@ -133,9 +127,6 @@ enum kl_rc kl_sql__bind_catalog_call(
     const struct kl_pg_function *fn = kl_sql__pg_function(f);
     if (fn == NULL) {
         return KL_OK;
-    }
-    if (b->dialect == KL_DIALECT_HTTP && strcmp(fn->name, "version") == 0) {
-        return kl_expr_const(&b->eb, kl_val_text(KL_S("KalamDB " KL_VERSION)), ret, err);
     }
     struct kl_type result = kl_catalog_value_type(kl_pg_relation_type(kl_slice_str(fn->result)));
     if (fn->template != NULL && strncmp(fn->template, field_prefix, strlen(field_prefix)) == 0) {

@@ -12,10 +12,8 @@ static enum kl_rc bind_constraint(
     const struct kl_binder *outer, kl_sql__bind_fn *bind, struct kl_domain_check *check, size_t i, struct kl_err *err) {
     struct kl_column value;
     struct kl_table row = kl_sql__domain_row(check->type->domain->base, &value);
-    struct kl_binder b = {.table = &row,
-        .eb = {.arena = outer->eb.arena, .time = outer->eb.time},
-        .dialect = KL_DIALECT_POSTGRES,
-        .in_definition = true};
+    struct kl_binder b = {
+        .table = &row, .eb = {.arena = outer->eb.arena, .time = outer->eb.time}, .in_definition = true};
     PgQuery__ParseResult *tree;
     const PgQuery__Node *n;
     KL_TRY(kl_sql__scope_slots(&b, false, err));

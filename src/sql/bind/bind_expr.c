@@ -28,7 +28,7 @@ static enum kl_rc number_const(
         return kl_fail_at(
             err, KL_E_TYPE, kl_sql__at(b, location), "number \"%.*s\" has more than 38 digits", KL_FMT(s));
     }
-    return kl_expr_const(&b->eb, b->dialect == KL_DIALECT_POSTGRES ? kl_sql__narrowed(v) : v, ret, err);
+    return kl_expr_const(&b->eb, kl_sql__narrowed(v), ret, err);
 }
 
 static enum kl_rc bit_const(
@@ -47,9 +47,6 @@ static enum kl_rc bit_const(
 /* Returns the flags of a string literal. That of a check constraint is in UTC, so that it does not start to depend on
  * the writer's time zone if a column changes from TIMESTAMP to TIMESTAMPTZ. */
 static uint8_t string_flags(const struct kl_binder *b) {
-    if (b->dialect == KL_DIALECT_HTTP) {
-        return KL_VAL_UNKNOWN;
-    }
     bool is_table_expression = b->ctx == NULL && !b->plain;
     return KL_VAL_UNKNOWN | KL_VAL_IGNORE_ZONE | (is_table_expression ? KL_VAL_UTC : 0);
 }
@@ -61,8 +58,7 @@ static enum kl_rc bind_const(struct kl_binder *b, const PgQuery__AConst *c, stru
     }
     switch (c->val_case) {
     case PG_QUERY__A__CONST__VAL_IVAL:
-        return kl_expr_const(
-            &b->eb, kl_val_int(b->dialect == KL_DIALECT_POSTGRES ? KL_T_INT : KL_T_BIGINT, c->ival->ival), ret, err);
+        return kl_expr_const(&b->eb, kl_val_int(KL_T_INT, c->ival->ival), ret, err);
     case PG_QUERY__A__CONST__VAL_FVAL:
         return number_const(b, c->fval->fval, c->location, ret, err);
     case PG_QUERY__A__CONST__VAL_BOOLVAL:
@@ -93,7 +89,7 @@ static enum kl_rc bind_param(
             "parameter $%d has no value (%u given)", p->number, b->n_types);
     }
     unsigned i = (unsigned)p->number - 1;
-    const struct kl_type *met = b->eb.inferred && b->types[i].id == KL_T_NULL ? &b->eb.inferred[i] : NULL;
+    const struct kl_type *met = b->eb.inferred && b->types[i].id == KL_T_NULL ? &b->eb.inferred[i].type : NULL;
     /* true if an earlier use has already determined the parameter's type */
     bool decided = met && !kl_type_is_text(met->id) && met->id != KL_T_DECIMAL;
     KL_TRY(kl_expr_param(&b->eb, i, decided ? *met : b->types[i], ret, err));
@@ -653,8 +649,7 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
         KL_TRY(kl_expr_cast(&b->eb, arg, to, at, &arg, err)); /* gives a parameter its type */
         KL_TRY(kl_expr_call(&b->eb, KL_S(":single_byte"), &arg, 1, at, &arg, err));
     }
-    if (b->dialect == KL_DIALECT_POSTGRES && to.id == KL_T_TIMESTAMP && arg->type.id == KL_T_TEXT &&
-        !c->type_name->pct_type) {
+    if (to.id == KL_T_TIMESTAMP && arg->type.id == KL_T_TEXT && !c->type_name->pct_type) {
         KL_TRY(kl_expr_call(&b->eb, KL_S(":read_local"), &arg, 1, at, &arg, err));
     }
     return c->type_name->pct_type ? kl_expr_try_cast(&b->eb, arg, to, at, ret, err)

@@ -48,7 +48,6 @@ static enum kl_rc open_scope(struct kl_planner *p, const struct kl_select_scope 
         .types = b->types,
         .n_types = b->n_types,
         .plain = b->plain,
-        .dialect = b->dialect,
         .scope = s,
         .bind_column = kl_scope__bind_column,
         .bind_link = b->bind_link};
@@ -145,7 +144,6 @@ static enum kl_rc bind_view_text(const struct kl_from_side *to, const struct kl_
     inner->withs = NULL;
     inner->binder.ctx = &ctx;
     inner->binder.n_types = 0;
-    inner->binder.dialect = ctx.dialect = KL_DIALECT_POSTGRES;
 
     struct kl_scope_item item = {0};
     KL_TRY(bind_scope(inner));

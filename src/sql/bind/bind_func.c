@@ -88,20 +88,7 @@ static enum kl_rc apply_clauses(struct kl_binder *b, struct kl_expr *name, struc
     return KL_OK;
 }
 
-/* Binds json_object_keys(json, path..) outside FROM, which returns an array to HTTP clients. */
-static enum kl_rc bind_key_array(
-    struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_expr *args[2];
-    int at = kl_sql__at(b, f->location);
-    KL_TRY(kl_sql__bind_expr(b, f->args[0], &args[0], err));
-    for (size_t i = 1; i < f->n_args; i++) {
-        KL_TRY(kl_sql__bind_expr(b, f->args[i], &args[1], err));
-        KL_TRY(kl_expr_call(&b->eb, KL_S("json_get"), args, 2, at, &args[0], err));
-    }
-    return kl_expr_call(&b->eb, KL_S(":json_keys"), args, 1, at, ret, err);
-}
-
-/* Binds pg_typeof() as the name of its argument's type, which is PostgreSQL's name over that protocol. */
+/* Binds pg_typeof() as PostgreSQL's name for the type of its argument. */
 static enum kl_rc bind_typeof(struct kl_binder *b, const PgQuery__Node *arg, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *value;
     char name[96];
@@ -112,9 +99,8 @@ static enum kl_rc bind_typeof(struct kl_binder *b, const PgQuery__Node *arg, str
     struct kl_type type = value->type;
     struct kl_type element = kl_pg_is_array(type) ? kl_pg_element_of(type) : type;
     const struct kl_user_type *e = kl_type_enum(type);
-    const char *base = b->dialect == KL_DIALECT_POSTGRES && element.id != KL_T_NULL
-                           ? kl_pg_types[kl_pg_type_id(element)].sql_name
-                           : kl_type_ops(element.id)->name;
+    const char *base =
+        element.id != KL_T_NULL ? kl_pg_types[kl_pg_type_id(element)].sql_name : kl_type_ops(element.id)->name;
     if (kl_type_fields(type) != NULL && type.fields->name != NULL) {
         base = type.fields->name;
     }
@@ -231,9 +217,6 @@ enum kl_rc kl_sql__bind_call(
     struct kl_slice name = kl_sql__func_name(f);
     enum kl_agg_kind kind;
     const struct kl_list_function *set = kl_sql__list_function(f);
-    if (set != NULL && b->dialect == KL_DIALECT_HTTP && kl_slice_eq_str(name, "json_object_keys")) {
-        return bind_key_array(b, f, ret, err);
-    }
     if (set != NULL && b->scope != NULL) {
         return set->columns[1] == NULL ? kl_sql__bind_set_call(b->scope, kl_sql__bind_expr, f, ret)
                                        : kl_sql__bind_row_function(b, kl_sql__bind_expr, f, ret, err);

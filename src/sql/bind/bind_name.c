@@ -161,10 +161,6 @@ enum kl_rc kl_sql__find_table(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret, struct kl_err *err) {
     struct kl_slice ns = kl_sql_namespace_of(ctx->cat, ctx->session, name->ns, name->name);
     struct kl_table *t = lookup(ctx->cat, ns, name->name);
-    if (!t && kl_slice_ieq_str(name->name, "pg_policies") &&
-        (name->ns.len == 0 || kl_slice_ieq_str(ns, "pg_catalog"))) {
-        t = lookup(ctx->cat, KL_S("system"), name->name); /* PostgreSQL users expect pg_policies to be in pg_catalog */
-    }
     if (!t) {
         KL_TRY(name->ns.len > 0 ? kl_auth_need_usage(ctx->session, ctx->cat, ns, err) : KL_OK);
         return fail_no_table(ctx, name, ns, err);
@@ -233,13 +229,8 @@ static struct kl_table *find_step_result(const struct kl_sql_ctx *ctx, struct kl
 }
 
 /* Returns the PostgreSQL catalog relation with this name, or NULL. A table in the session's namespace hides a
- * pg_catalog relation of the same name. In HTTP's dialect, information_schema and pg_policies come from
- * system_tables.def instead. */
+ * pg_catalog relation of the same name. */
 static struct kl_table *find_pg_relation(const struct kl_sql_ctx *ctx, const struct kl_rel_name *name) {
-    bool own = kl_slice_ieq_str(name->ns, "information_schema") || kl_slice_ieq_str(name->name, "pg_policies");
-    if (own && ctx->dialect == KL_DIALECT_HTTP) {
-        return NULL;
-    }
     if (name->ns.len > 0) {
         return kl_namespace_is_system(name->ns) ? kl_pg_relation_named(name->ns, name->name) : NULL;
     }

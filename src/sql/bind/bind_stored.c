@@ -56,7 +56,6 @@ static enum kl_rc bind_text(
     PgQuery__ParseResult *tree;
     const PgQuery__Node *n;
     KL_TRY(kl_sql__parse_stored(expr, b->eb.arena, &tree, &n, err));
-    b->dialect = KL_DIALECT_POSTGRES;
     enum kl_rc rc = bind_tree(b, n, use, ret, err);
     pg_query__parse_result__free_unpacked(tree, NULL);
     return rc;
@@ -66,9 +65,8 @@ static enum kl_rc bind_text(
 static struct kl_binder stored_binder(
     struct kl_stored_ctx ctx, const char *ns, struct kl_arena *arena, struct kl_sql_ctx *ret_ctx) {
     static const struct kl_session admin = {.role = KL_ROLE_SYSTEM, .actor_role = KL_ROLE_SYSTEM};
-    *ret_ctx = (struct kl_sql_ctx){.cat = (struct kl_cat *)ctx.cat,
-        .session = ctx.session != NULL ? ctx.session : &admin,
-        .dialect = KL_DIALECT_POSTGRES};
+    *ret_ctx =
+        (struct kl_sql_ctx){.cat = (struct kl_cat *)ctx.cat, .session = ctx.session != NULL ? ctx.session : &admin};
     return (struct kl_binder){
         .eb = {.arena = arena, .time = ctx.time}, .in_definition = true, .definition_ns = ns, .call_ctx = ret_ctx};
 }
@@ -203,7 +201,6 @@ enum kl_rc kl_sql__bind_default(struct kl_stored_ctx ctx, const char *ns, const 
     struct kl_sql_ctx calls;
     struct kl_binder b = stored_binder(ctx, ns, arena, &calls);
     b.plain = true;
-    b.dialect = KL_DIALECT_POSTGRES;
     b.no_columns = "DEFAULT";
     enum kl_rc rc = n ? kl_sql__bind_expr(&b, n, ret, err)
                       : kl_fail(err, KL_E_INVALID_SQL, "a default must be a single expression");

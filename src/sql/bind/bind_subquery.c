@@ -480,7 +480,6 @@ static enum kl_rc open_scope(
                                       .bind_link = bind_link,
                                       .bind_body = bind_body,
                                       .interpret_call = kl_policy__interpret_call,
-                                      .dialect = outer->binder.dialect,
                                       .in_definition = true,
                                       .definition_ns = outer->binder.definition_ns},
         .outer = outer,

@@ -35,8 +35,7 @@ void kl_sql__binder_init(
         .types = in->types,
         .n_types = in->n_types,
         .plain = in->plain,
-        .internal = in->internal,
-        .dialect = ctx->dialect};
+        .internal = in->internal};
     b->eb = (struct kl_expr_builder){.arena = &plan->arena,
         .derive = derive,
         .derive_ctx = b,

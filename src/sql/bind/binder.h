@@ -22,8 +22,7 @@ struct kl_binder {
     struct kl_expr_builder eb;
     const struct kl_type *types; /* types of the parameters $1, $2 and so on */
     unsigned n_types;
-    bool plain, internal;    /* copies of the flags with the same names in struct kl_query_input */
-    enum kl_dialect dialect; /* that of `ctx`, except in a stored definition */
+    bool plain, internal; /* copies of the flags with the same names in struct kl_query_input */
     /* The table in scope, or NULL if there is none. */
     struct kl_table *table;
     struct kl_slice alias; /* alias of the table; empty if the table is referred to by its own name */

@@ -16,10 +16,8 @@ static enum kl_rc no_function(struct kl_planner *p, const struct kl_list_functio
 static enum kl_rc type_time_series(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l) {
     struct kl_planner *p = s->planner;
     uint8_t start = l->args[0]->type.id, stop = l->args[1]->type.id;
-    bool has_zone = start == KL_T_DATETIME || stop == KL_T_DATETIME;
-    if (!has_zone && start != KL_T_TIMESTAMP && stop != KL_T_TIMESTAMP) {
-        has_zone = s->binder.dialect == KL_DIALECT_POSTGRES;
-    }
+    bool has_zone =
+        start == KL_T_DATETIME || stop == KL_T_DATETIME || (start != KL_T_TIMESTAMP && stop != KL_T_TIMESTAMP);
     l->call.types[0] = has_zone ? KL_TYPE(DATETIME) : KL_TYPE(TIMESTAMP);
     for (size_t i = 0; i < 3; i++) {
         uint8_t type = l->args[i]->type.id;
@@ -35,7 +33,7 @@ static enum kl_rc type_time_series(struct kl_select_scope *s, const struct kl_li
 /* Casts the arguments of a series to a common integer or decimal type. */
 static enum kl_rc type_number_series(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l) {
     struct kl_planner *p = s->planner;
-    bool is_narrow = s->binder.dialect == KL_DIALECT_POSTGRES, has_decimal = false;
+    bool is_narrow = true, has_decimal = false;
     for (size_t i = 0; i < 3; i++) {
         uint8_t type = l->args[i]->type.id;
         if (type != KL_T_NULL && type != KL_T_DECIMAL && !kl_type_is_integer(type)) {

@@ -36,7 +36,7 @@ static bool changes_padding(struct kl_type from, struct kl_type to) {
 }
 
 enum kl_rc kl_sql__check_assignment(
-    enum kl_dialect dialect, struct kl_type from, struct kl_slice column, struct kl_type to, struct kl_err *err) {
+    struct kl_type from, struct kl_slice column, struct kl_type to, struct kl_err *err) {
     if (changes_padding(from, to)) {
         /* The cast of a value does not know its source type, so it can neither add nor remove the padding. */
         kl_fail(err, KL_E_UNSUPPORTED, "assigning this value of type character to column \"%.*s\" requires a cast",
@@ -46,7 +46,7 @@ enum kl_rc kl_sql__check_assignment(
     }
 
     /* Strings are checked by the cast of each value, because the type TEXT also stands for literals and parameters. */
-    if (dialect == KL_DIALECT_HTTP || kl_type_scalar(from).id == KL_T_TEXT || kl_sql__is_assignable(from, to)) {
+    if (kl_type_scalar(from).id == KL_T_TEXT || kl_sql__is_assignable(from, to)) {
         return KL_OK;
     }
     kl_fail(err, KL_E_TYPE, "column \"%.*s\" is of type %s but expression is of type %s", KL_FMT(column),
@@ -56,19 +56,18 @@ enum kl_rc kl_sql__check_assignment(
     return KL_E_TYPE;
 }
 
-static enum kl_rc check_column(
-    enum kl_dialect dialect, struct kl_type from, const struct kl_column *c, struct kl_err *err) {
-    return kl_sql__check_assignment(dialect, from, kl_slice_str(c->name), c->type, err);
+static enum kl_rc check_column(struct kl_type from, const struct kl_column *c, struct kl_err *err) {
+    return kl_sql__check_assignment(from, kl_slice_str(c->name), c->type, err);
 }
 
-enum kl_rc kl_sql__check_assignments(enum kl_dialect dialect, const struct kl_plan *plan, struct kl_err *err) {
+enum kl_rc kl_sql__check_assignments(const struct kl_plan *plan, struct kl_err *err) {
     const struct kl_column *cols = plan->table->cols;
     const struct kl_select *source = plan->write->query != NULL ? plan->write->query->select : NULL;
     for (size_t i = 0; plan->kind == KL_PLAN_UPDATE && i < plan->dml->n_set; i++) {
         const struct kl_expr *e = plan->dml->set_exprs[i];
         if (e != NULL) { /* NULL stands for DEFAULT, and the first output of a source query is _seq */
-            KL_TRY(check_column(
-                dialect, source != NULL ? source->cols[i + 1].type : e->type, &cols[plan->dml->set_cols[i]], err));
+            KL_TRY(
+                check_column(source != NULL ? source->cols[i + 1].type : e->type, &cols[plan->dml->set_cols[i]], err));
         }
     }
     if (plan->kind != KL_PLAN_INSERT) {
@@ -77,18 +76,18 @@ enum kl_rc kl_sql__check_assignments(enum kl_dialect dialect, const struct kl_pl
 
     const struct kl_plan_insert *insert = plan->insert;
     for (size_t i = 0; source != NULL && i < KL_MIN(insert->n_targets, source->n_output); i++) {
-        KL_TRY(check_column(dialect, source->cols[i].type, &cols[insert->targets[i]], err));
+        KL_TRY(check_column(source->cols[i].type, &cols[insert->targets[i]], err));
     }
     for (size_t i = 0; insert->cells != NULL && i < insert->n_rows * insert->n_targets; i++) {
         if (insert->cells[i] != NULL) {
-            KL_TRY(check_column(dialect, insert->cells[i]->type, &cols[insert->targets[i % insert->n_targets]], err));
+            KL_TRY(check_column(insert->cells[i]->type, &cols[insert->targets[i % insert->n_targets]], err));
         }
     }
 
     const struct kl_plan_conflict *conflict = insert->conflict;
     for (size_t i = 0; conflict != NULL && i < conflict->n_set; i++) {
         if (conflict->set_exprs[i] != NULL) {
-            KL_TRY(check_column(dialect, conflict->set_exprs[i]->type, &cols[conflict->set_cols[i]], err));
+            KL_TRY(check_column(conflict->set_exprs[i]->type, &cols[conflict->set_cols[i]], err));
         }
     }
     return KL_OK;

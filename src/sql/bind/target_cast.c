@@ -57,6 +57,12 @@ enum kl_rc kl_sql__cast_untyped(
     if (!text && !open) {
         return KL_OK;
     }
+    if (open) { /* the cast would make it an operand */
+        struct kl_expr *param;
+        KL_TRY(kl_expr_param(&b->eb, (unsigned)val->param_ref->number - 1, KL_TYPE(NULL), &param, err));
+        kl_expr_expect_assigned(&b->eb, param, type);
+    }
+
     PgQuery__Node *n = kl_pg__new_node(b->eb.arena, PG_QUERY__NODE__NODE_TYPE_CAST);
     PgQuery__TypeCast *c = n ? KL_ARENA_NEW(b->eb.arena, PgQuery__TypeCast) : NULL;
     if (!c) {

@@ -375,7 +375,7 @@ enum kl_rc kl_sql__take_default(
     }
     struct kl_val v = ret->value;
     if (!v.null) {
-        KL_TRY(kl_sql__check_assignment(KL_DIALECT_POSTGRES, kl_sql__param_type(&v), column, type, p->err));
+        KL_TRY(kl_sql__check_assignment(kl_sql__param_type(&v), column, type, p->err));
     }
     v.flags |= KL_VAL_IGNORE_ZONE;
     rc = kl_val_cast_in(p->plan->time, &v, type, KL_CAST_ASSIGN, p->arena, &ret->value, p->err);

@@ -57,11 +57,8 @@ static enum kl_rc parse_create(struct kl_parser *p) {
     return kl_sql__take(p, "user") ? kl_sql__parse_create_user(p) : KL_E_DECLINED;
 }
 
-/* Plans the NOTIFY of a scheduled job as a block, which turns it into a call of pg_notify(). */
+/* Plans a NOTIFY that no connection runs as a block, which turns it into a call of pg_notify(). */
 static enum kl_rc parse_notify(struct kl_parser *p) {
-    if (p->ctx->dialect == KL_DIALECT_HTTP) {
-        return KL_E_DECLINED;
-    }
     const char *body = kl_arena_printf(p->arena, "BEGIN %.*s\n; END", KL_FMT(p->stmt));
     if (body == NULL) {
         return kl_sql__no_memory(p->err);
@@ -338,11 +335,9 @@ static enum kl_rc reject_external_effects(const struct kl_parser *p) {
 
 enum kl_rc kl_sql__bind_command(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,
     struct kl_plan **ret, struct kl_err *err) {
-    /* DDL has PostgreSQL's rules for all clients, so that a definition does not depend on the protocol. */
+    /* DDL ignores HTTP's options, so that a definition does not depend on the protocol. */
     struct kl_sql_ctx command_ctx = *ctx;
-    if (kl_sql__is_ddl(stmt)) {
-        command_ctx.dialect = KL_DIALECT_POSTGRES;
-    }
+    command_ctx.http_options = ctx->http_options && !kl_sql__is_ddl(stmt);
 
     struct kl_parser p;
     kl_sql__parser_init(&p, &command_ctx, stmt, err);

@@ -9,7 +9,6 @@ static enum kl_rc plan_listing(struct kl_parser *p, const char *sql) {
     struct kl_sql_ctx ctx = *p->ctx;
     struct kl_plan *plan;
     ctx.executor = KL_EXECUTOR_NATIVE;
-    ctx.dialect = KL_DIALECT_HTTP; /* a listing has the same types for all clients */
     KL_TRY(kl_sql__need_end(p));
     KL_TRY(kl_sql__bind_query(&ctx, &in, &plan, p->err));
     kl_plan_unref(p->plan);

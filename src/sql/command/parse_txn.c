@@ -48,8 +48,8 @@ static enum kl_rc plan_set(struct kl_parser *p, const struct kl_session_statemen
         p->plan->text = KL_S("serializable");
         return KL_OK;
     }
-    p->plan->name = s->name;                                 /* empty for RESET ALL */
-    bool is_stored = p->ctx->dialect == KL_DIALECT_POSTGRES; /* a connection runs its own SET */
+    p->plan->name = s->name;                /* empty for RESET ALL */
+    bool is_stored = !p->ctx->http_options; /* a connection runs its own SET */
     if (is_stored && kl_setting_is_tuning(s->name)) {
         return kl_setting_validate(s->name, s->value, p->arena, &p->plan->text, p->err);
     }

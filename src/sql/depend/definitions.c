@@ -394,7 +394,7 @@ enum kl_rc kl_definition_uses(
         .ns = kl_slice_str(ns),
         .in_view = true,
         .view_temporary = d->kind == KL_DEFINITION_VIEW ? kl_temporary_number(kl_slice_str(d->ns)) : 0};
-    const struct kl_sql_ctx ctx = {.cat = (struct kl_cat *)cat, .session = &admin, .dialect = KL_DIALECT_POSTGRES};
+    const struct kl_sql_ctx ctx = {.cat = (struct kl_cat *)cat, .session = &admin};
     struct kl_arena arena;
     kl_arena_init(&arena, 0);
 

@@ -13,7 +13,6 @@ static enum kl_rc bind_step(const struct kl_compiler *c, const char *search_path
     kl_sql_enter_function(&session, search_path, false);
     const struct kl_sql_ctx ctx = {.cat = c->ctx->cat,
         .session = &session,
-        .dialect = KL_DIALECT_POSTGRES,
         .executor = KL_EXECUTOR_NATIVE,
         .skips_triggers = true,
         .step = step->step,

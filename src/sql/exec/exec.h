@@ -182,8 +182,8 @@ enum kl_rc kl_sql__derive_row(
     const struct kl_plan *plan, struct kl_val *vals, struct kl_arena *arena, struct kl_err *err);
 /* Casts the literals of a VALUES list to their column types at bind time, to take that work off the writer thread. vals
  * holds `rows` rows of `width` values. A value that cannot be cast is left unchanged, and kl_sql_insert_row reports the
- * error later. */
-void kl_sql__convert_cells(
+ * error later. Returns false if a date or time is an integer, which the cast accepts but SQL does not. */
+bool kl_sql__convert_cells(
     const struct kl_plan *plan, struct kl_val *vals, size_t width, size_t rows, struct kl_arena *arena);
 
 /* ---- evaluating rows for INSERT and UPDATE (write_row.c) ---- */

@@ -117,7 +117,7 @@ enum kl_rc kl_sql_eval_default(
     return kl_val_cast(&value, c->type, KL_CAST_EXPLICIT, ev->arena, ret, err);
 }
 
-void kl_sql__convert_cells(
+bool kl_sql__convert_cells(
     const struct kl_plan *plan, struct kl_val *vals, size_t width, size_t rows, struct kl_arena *arena) {
     const struct kl_plan_insert *ins = plan->insert;
     struct kl_eval ev = {.arena = arena, .time = plan->time, .steps = kl_sql__cast_steps()};
@@ -129,11 +129,15 @@ void kl_sql__convert_cells(
         const struct kl_column *c = &plan->table->cols[ins->targets[i]];
         for (size_t r = 0; r < rows; r++) {
             struct kl_val *v = &vals[r * width + cell->index], value = *v;
+            if (!v->null && kl_type_is_integer(v->type) && kl_type_is_temporal(c->type.id)) {
+                return false;
+            }
             if (to_column(c, &ev, &value, NULL) == KL_OK) {
                 *v = value;
             }
         }
     }
+    return true;
 }
 
 static const struct kl_expr *default_of(const struct kl_plan *plan, size_t col) {

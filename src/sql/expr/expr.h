@@ -107,6 +107,12 @@ struct kl_expr; /* an expression node, owned by the arena in which it was built 
 struct kl_type kl_expr_type(const struct kl_expr *e);
 bool kl_expr_nullable(const struct kl_expr *e); /* Returns false if the expression is known never to be NULL. */
 
+/* The type that the context implies for an untyped parameter, or KL_T_NULL. */
+struct kl_inferred {
+    struct kl_type type;
+    bool is_assigned; /* the parameter is the value of a column, rather than an operand */
+};
+
 /* ---- building ----
  * Nodes are allocated from the builder's arena. `position` is the 1-based byte offset in the statement that errors
  * report, or 0 if unknown. */
@@ -121,14 +127,15 @@ struct kl_expr_builder {
     bool client_params;
     bool in_policy;               /* the expression is part of a policy's condition */
     struct kl_time_settings time; /* the settings that the expressions are built for */
-    struct kl_type *inferred; /* optional output: for each untyped parameter, the first type that its context implies */
-    unsigned depth;           /* current nesting depth; more than 512 fails with KL_E_INVALID_SQL */
-    struct kl_steps folding;  /* CPU budget of about a millisecond for constant folding */
+    struct kl_inferred *inferred; /* optional output, with an element for each parameter */
+    unsigned depth;               /* current nesting depth; more than 512 fails with KL_E_INVALID_SQL */
+    struct kl_steps folding;      /* CPU budget of about a millisecond for constant folding */
 };
-/* Records t as the inferred type of a parameter, unless it already has one. Any length or scale is dropped. */
-void kl_expr_infer_type(struct kl_type *inferred, unsigned param, struct kl_type t);
-/* Records t as the inferred type of e, if e is an untyped parameter and the builder collects inferred types. */
+/* Records t as the inferred type of e, if e is an untyped parameter and the builder collects inferred types. The
+ * first type remains, without any length or scale. */
 void kl_expr_expect(struct kl_expr_builder *b, const struct kl_expr *e, struct kl_type t);
+/* Like kl_expr_expect, for the value of a column. */
+void kl_expr_expect_assigned(struct kl_expr_builder *b, const struct kl_expr *e, struct kl_type t);
 /* Builds a constant from a deep copy of v. */
 enum kl_rc kl_expr_const(struct kl_expr_builder *b, struct kl_val v, struct kl_expr **ret, struct kl_err *err);
 /* Builds a reference to the statement's parameter value at `index`. `type` is the type of the value at run time, or

@@ -172,19 +172,22 @@ static enum kl_rc type_const(struct kl_expr_builder *b, struct kl_expr *e, struc
     return KL_OK;
 }
 
-void kl_expr_infer_type(struct kl_type *inferred, unsigned param, struct kl_type t) {
+static void expect(struct kl_expr_builder *b, const struct kl_expr *e, struct kl_type t, bool is_assigned) {
+    bool is_untyped = b->inferred != NULL && e != NULL && e->kind == KL_EXPR_KIND_PARAM && kl_expr__is_unknown(e);
+    if (!is_untyped || t.id == KL_T_NULL || b->inferred[e->index].type.id != KL_T_NULL) {
+        return;
+    }
     if (kl_type_has_records(t)) { /* A row type has no OID of its own, so the client sends the text form. */
         t = KL_TYPE(TEXT);
     }
-    if (inferred[param].id == KL_T_NULL && t.id != KL_T_NULL) {
-        inferred[param] = (struct kl_type){.id = t.id, .pg = t.pg, .dim = t.id == KL_T_EMBEDDING ? t.dim : 0};
-    }
+    b->inferred[e->index] =
+        (struct kl_inferred){{.id = t.id, .pg = t.pg, .dim = t.id == KL_T_EMBEDDING ? t.dim : 0}, is_assigned};
 }
 
-void kl_expr_expect(struct kl_expr_builder *b, const struct kl_expr *e, struct kl_type t) {
-    if (b->inferred && e && e->kind == KL_EXPR_KIND_PARAM && kl_expr__is_unknown(e)) {
-        kl_expr_infer_type(b->inferred, e->index, t);
-    }
+void kl_expr_expect(struct kl_expr_builder *b, const struct kl_expr *e, struct kl_type t) { expect(b, e, t, false); }
+
+void kl_expr_expect_assigned(struct kl_expr_builder *b, const struct kl_expr *e, struct kl_type t) {
+    expect(b, e, t, true);
 }
 
 /* Gives an untyped parameter the type `to`, by a cast that runs once per statement if possible and otherwise with a

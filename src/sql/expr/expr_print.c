@@ -163,8 +163,10 @@ static void print(const struct kl_expr *e, const struct kl_expr_names *s, struct
         return;
     case KL_EXPR_KIND_CAST:
         print(e->args[0], s, out);
-        kl_buf_puts(out, "::");
-        kl_column_type_text(e->type, out);
+        if (e->args[0]->type.id != KL_T_INT || e->type.id != KL_T_BIGINT) { /* such as the implicit one of LIMIT 10 */
+            kl_buf_puts(out, "::");
+            kl_column_type_text(e->type, out);
+        }
         return;
     default:
         break;

@@ -413,20 +413,3 @@ enum kl_rc kl_func__compare_json_scalars(
     *ret = compare_scalars(&m, a, b);
     return m.rc;
 }
-
-/* Returns the keys of an object as an array, or NULL for any other value. */
-enum kl_rc kl_func__json_keys(KL_FUNC_ARGS) {
-    struct kl_array_builder keys = {.arena = ev->arena, .element = KL_T_TEXT};
-    struct kl_json_walk walk;
-    struct kl_slice key, value;
-    KL_TRY(kl_func__check_json(&args[0], err));
-    if (!kl_json_walk(&walk, kl_val_slice(&args[0]), true)) {
-        return KL_OK;
-    }
-    while (kl_json_next(&walk, &key, &value)) {
-        KL_TRY(kl_json_unquote(key, ev->arena, &key, err));
-        const struct kl_val text = kl_val_text(key);
-        kl_array_add(&keys, &text);
-    }
-    return kl_array_finish(&keys, NULL, ret, err);
-}

@@ -176,8 +176,12 @@ static enum outcome emit_marker(struct fingerprinter *s, const struct kl_val *v,
         *out++ = kl_sql__param_type(v).precision <= 18 ? '1' : '2';
         *out++ = (char)(0x20 + v->scale);
     } else {
-        static const char kinds[] = {
-            [KL_T_BIGINT] = 'i', [KL_T_DOUBLE] = 'f', [KL_T_BOOLEAN] = 'b', [KL_T_BYTES] = 'x', [KL_T_TEXT] = 't'};
+        static const char kinds[] = {[KL_T_INT] = 'i',
+            [KL_T_BIGINT] = 'l',
+            [KL_T_DOUBLE] = 'f',
+            [KL_T_BOOLEAN] = 'b',
+            [KL_T_BYTES] = 'x',
+            [KL_T_TEXT] = 't'};
         char k = v->type < sizeof(kinds) ? kinds[v->type] : 0;
         *out++ = k ? k : 'T';
         if (!k) {
@@ -365,14 +369,14 @@ static enum kl_rc parse_literal(struct fingerprinter *s, const struct kl_tok *t,
         struct kl_slice text;
         KL_TRY(kl_sql__string(t, s->in->arena, &text));
         *ret = kl_val_text(text);
-        ret->flags = KL_VAL_UNKNOWN;
+        ret->flags = KL_VAL_UNKNOWN | KL_VAL_IGNORE_ZONE;
         return KL_OK;
     }
     case KL_TOK_BYTES:
         return kl_sql__bytes(kl_sql__tok_body(t), s->in->arena, ret);
     default:
         KL_TRY(kl_sql__number(t->text, negative, ret));
-        *ret = s->in->has_int_literals ? kl_sql__narrowed(*ret) : *ret;
+        *ret = kl_sql__narrowed(*ret);
         return KL_OK;
     }
 }
@@ -410,7 +414,7 @@ static enum outcome on_literal(struct fingerprinter *s) {
     if (may_replace(s)) {
         struct kl_val v;
         enum kl_rc rc = parse_literal(s, &s->tok, false, &v);
-        if (rc == KL_OK && s->in->has_int_literals && v.type == KL_T_BIGINT && v.i == -(int64_t)INT32_MIN) {
+        if (rc == KL_OK && v.type == KL_T_BIGINT && v.i == -(int64_t)INT32_MIN) {
             return UNUSABLE; /* 2147483648 is a BIGINT, but an INT after a minus sign */
         }
         if (rc == KL_OK) {
@@ -510,6 +514,7 @@ static bool any_array(
     struct kl_slice text;
     /* true if the parameter is declared as numeric[], so that its elements must be converted to decimals */
     bool decimals = false;
+    uint8_t zone_flag = KL_VAL_IGNORE_ZONE;
     kl_sql__scan(scan, &t);
     bool any = kl_slice_ieq_str(t.text, "any") || kl_slice_ieq_str(t.text, "some");
     if (t.kind != KL_TOK_WORD || !(all ? kl_slice_ieq_str(t.text, "all") : any) || !kl_sql__scan_punct(scan, '(')) {
@@ -522,6 +527,7 @@ static bool any_array(
                kl_type_is_text(s->in->params[n].type) && !s->in->params[n].null) {
         text = kl_val_slice(&s->in->params[n]);
         decimals = s->in->params[n].scale == (KL_PG_NUMERIC | KL_PG_ARRAY);
+        zone_flag &= s->in->params[n].flags;
     } else {
         return false;
     }
@@ -538,9 +544,11 @@ static bool any_array(
     }
     bool is = kl_sql__scan_punct(scan, ')') && kl_sql__read_array(text, s->in->arena, ret) && ret->n > 0 &&
               ret->n <= MAX_ELEMENTS;
-    for (size_t i = 0; is && decimals && i < ret->n; i++) {
+    for (size_t i = 0; is && i < ret->n; i++) {
+        ret->vals[i].flags |= zone_flag;
         const struct kl_val v = ret->vals[i];
-        is = kl_val_cast(&v, KL_TYPE(DECIMAL), KL_CAST_EXPLICIT, s->in->arena, &ret->vals[i], NULL) == KL_OK;
+        is = !decimals ||
+             kl_val_cast(&v, KL_TYPE(DECIMAL), KL_CAST_EXPLICIT, s->in->arena, &ret->vals[i], NULL) == KL_OK;
     }
     return is;
 }

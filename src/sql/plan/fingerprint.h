@@ -7,7 +7,7 @@
  *     0x01 o           untyped: a whole cell of an INSERT, which is cast when the row is built
  *     0x01 s           a quoted literal, or a string or untyped NULL parameter, whose type is not known yet
  *     0x01 a N         like s, for an array parameter; N is its type (types/pg_type.h)
- *     0x01 i f b x t   BIGINT, DOUBLE, BOOLEAN, BYTES, TEXT
+ *     0x01 i l f b x t INT, BIGINT, DOUBLE, BOOLEAN, BYTES, TEXT
  *     0x01 d P S       DECIMAL; P is 1 for up to 18 digits or 2 for up to 38; S is 0x20 + scale
  *     0x01 T N         any other type; N is 0x20 + its type ID
  *     0x02 H L         a repeated $n: the value at index H * 64 + L, with 0x20 added to both H and L
@@ -45,7 +45,6 @@ struct kl_fingerprint_input {
     const struct kl_val *params;
     size_t n_params;
     struct kl_arena *arena;
-    bool has_int_literals; /* give integer literals the type INT if they fit in it */
     /* If not NULL, receives the statement as it was written, with $i in place of value i. Not for an INSERT. */
     struct kl_buf *numbered;
 };

@@ -8,6 +8,8 @@
 static struct kl_type marker_type(const char **p) {
     switch (*(*p)++) {
     case 'i':
+        return KL_TYPE(INT);
+    case 'l':
         return KL_TYPE(BIGINT);
     case 'f':
         return KL_TYPE(DOUBLE);

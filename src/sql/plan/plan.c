@@ -22,7 +22,7 @@ struct kl_plan *kl_sql__plan_new(enum kl_plan_kind kind, const struct kl_sql_ctx
     p->refs = 1;
     p->kind = kind;
     p->time = kl_session_time(ctx->session);
-    p->dialect = ctx->dialect;
+    p->http_options = ctx->http_options;
     p->id = atomic_fetch_add_explicit(&next_id, 1, memory_order_relaxed);
     p->catalog_version = kl_cat_version(ctx->cat);
     kl_arena_init(&p->arena, PLAN_BYTES);
@@ -67,8 +67,11 @@ static void drop_content(struct kl_plan *p) {
 }
 
 void kl_sql__plan_reset(struct kl_plan *p, enum kl_plan_kind kind) {
-    struct kl_plan empty = {
-        .kind = kind, .id = p->id, .catalog_version = p->catalog_version, .dialect = p->dialect, .time = p->time};
+    struct kl_plan empty = {.kind = kind,
+        .id = p->id,
+        .catalog_version = p->catalog_version,
+        .http_options = p->http_options,
+        .time = p->time};
     drop_content(p);
     empty.refs = 1;
     *p = empty;

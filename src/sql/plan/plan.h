@@ -9,10 +9,6 @@
 #include "sql/plan/executor.h"
 #include "sql/plan/lock_mode.h"
 
-/* The rules by which SQL is bound. A client's own statement over HTTP or a WebSocket relaxes some of PostgreSQL's,
- * which docs/reference/differences.md lists. Functions, triggers, DO blocks, migrations and scheduled jobs never do. */
-enum kl_dialect { KL_DIALECT_HTTP, KL_DIALECT_POSTGRES };
-
 struct kl_select;        /* defined in sql/exec/exec.h */
 struct kl_policy_filter; /* defined in sql/plan/policy_filter.h */
 struct kl_subquery;      /* defined in sql/plan/policy_filter.h */
@@ -451,9 +447,9 @@ struct kl_plan {
     enum kl_plan_kind kind;
     uint64_t id; /* unique within the process; other modules use it as the key of prepared statements */
     uint64_t catalog_version;
-    bool volatile_; /* whether the plan must not be cached */
-    uint16_t uses;  /* bit mask of enum kl_plan_uses: the kinds of functions that the plan calls */
-    enum kl_dialect dialect;
+    bool volatile_;               /* whether the plan must not be cached */
+    uint16_t uses;                /* bit mask of enum kl_plan_uses: the kinds of functions that the plan calls */
+    bool http_options;            /* that of the struct kl_sql_ctx in which it was bound */
     struct kl_time_settings time; /* the settings that the plan was made for */
     struct kl_table *table;       /* the statement's only target table, or NULL; the plan holds a reference to it */
     bool if_exists, if_not_exists;
@@ -536,7 +532,7 @@ struct kl_plan {
         struct kl_type to;
     } * derived;
     /* n_values inferred parameter types, if the plan was bound with kl_sql_ctx.inferred */
-    const struct kl_type *inferred;
+    const struct kl_inferred *inferred;
     struct kl_arena arena;
 };
 /* Adds a reference to the plan. Thread-safe. */
@@ -608,7 +604,9 @@ struct kl_sql_ctx {
     struct kl_plan_cache *cache;       /* plan cache, or NULL; must be NULL if there are cte_results */
     struct kl_cat *cat;
     const struct kl_session *session;
-    enum kl_dialect dialect;
+    /* Set for a client's own statement over HTTP or a WebSocket: `*` includes the system columns, UPDATE and DELETE
+     * need WHERE, and the count of a write omits unchanged rows. Never set for stored code or a migration. */
+    bool http_options;
     enum kl_executor executor; /* NATIVE accelerates no query, and DUCKDB every query that it can */
     bool forbids_source_query; /* rejects DML that needs a query to supply its rows, such as UPDATE with a subquery */
     enum kl_users_mode users;
@@ -637,6 +635,13 @@ struct kl_bound_live {
     int64_t last_rows, batch_size, from; /* values from OPTIONS; -1 if not specified */
     bool from_number;                    /* whether `from` was written as a number rather than a string */
 };
+/* The inferred types of a statement's n values, and their key in the plan cache. n is 0 for a fingerprint that cannot
+ * be planned. */
+struct kl_inference {
+    struct kl_slice key;
+    const struct kl_inferred *types;
+    size_t n;
+};
 /* A statement that is ready to run: a plan and the values for one execution. */
 struct kl_bound {
     struct kl_plan *plan; /* owned reference, released by kl_bound_release */
@@ -645,12 +650,13 @@ struct kl_bound {
      * arena or borrowed from the statement text and parameters. */
     const struct kl_val *vals;
     size_t n_vals;
-    size_t n_rows;             /* for INSERT: number of rows in the VALUES list */
-    struct kl_slice as_user;   /* target of EXECUTE AS USER; ptr is NULL if there is none */
-    int64_t as_of_us;          /* timestamp of SELECT ... AS OF, or 0 for the present */
-    enum kl_explain explain;   /* EXPLAIN mode; if set, `plan` is the plan of the explained statement */
-    struct kl_bound_live live; /* set for plans of kind KL_PLAN_SUBSCRIBE */
-    struct kl_slice cache_key; /* the plan's cache key, in the arena; empty if no cache was used */
+    size_t n_rows;                 /* for INSERT: number of rows in the VALUES list */
+    struct kl_slice as_user;       /* target of EXECUTE AS USER; ptr is NULL if there is none */
+    int64_t as_of_us;              /* timestamp of SELECT ... AS OF, or 0 for the present */
+    enum kl_explain explain;       /* EXPLAIN mode; if set, `plan` is the plan of the explained statement */
+    struct kl_bound_live live;     /* set for plans of kind KL_PLAN_SUBSCRIBE */
+    struct kl_slice cache_key;     /* the plan's cache key, in the arena; empty if no cache was used */
+    struct kl_inference inference; /* for JSON parameters, in the arena; the key is empty if it was already cached */
 };
 /* Releases the reference to the plan and sets b->plan to NULL. */
 void kl_bound_release(struct kl_bound *b);
@@ -671,6 +677,8 @@ enum kl_rc kl_sql__plan_dup(struct kl_plan *p, struct kl_slice s, struct kl_slic
 struct kl_cached {
     /* cached plan, or NULL if statements with this fingerprint must be planned from their original text */
     struct kl_plan *plan;
+    const struct kl_inferred *inferred; /* the types of a struct kl_inference, which is cached without a plan */
+    size_t n_inferred;
 };
 /* Looks up a key. Returns NULL if it is not cached, or if the cache is for another catalog version (see
  * kl_sql__cache_sync). */
@@ -678,5 +686,8 @@ const struct kl_cached *kl_sql__cache_get(struct kl_plan_cache *c, uint64_t cata
 /* Adds a plan to the cache, which takes its own reference. A NULL plan records that the fingerprint cannot be
  * planned. */
 void kl_sql__cache_put(struct kl_plan_cache *c, uint64_t catalog_version, struct kl_slice key, struct kl_plan *plan);
+/* Adds a copy of inferred types to the cache, unless their key is empty. Any change to the catalog evicts them. */
+void kl_sql__cache_put_inference(
+    struct kl_plan_cache *c, uint64_t catalog_version, const struct kl_inference *inference);
 
 #endif

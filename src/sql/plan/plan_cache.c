@@ -56,6 +56,7 @@ static void evict(struct kl_plan_cache *c, struct entry *e) {
     kl_map_del(&c->by_key, kl_slice(e->key, e->key_len));
     c->bytes -= e->bytes;
     kl_plan_unref(e->content.plan);
+    free((void *)e->content.inferred);
     free(e->key);
     free(e);
 }
@@ -178,6 +179,14 @@ const struct kl_cached *kl_sql__cache_get(struct kl_plan_cache *c, uint64_t cata
     return e ? &e->content : NULL;
 }
 
+const struct kl_cached *kl_sql__find_cached(const struct kl_sql_ctx *ctx, struct kl_slice key) {
+    if (!ctx->cache) {
+        return NULL;
+    }
+    kl_sql__cache_sync(ctx->cache, ctx->cat);
+    return kl_sql__cache_get(ctx->cache, kl_cat_version(ctx->cat), key);
+}
+
 size_t kl_plan_bytes(const struct kl_plan *p) {
     if (p == NULL) {
         return 0;
@@ -186,15 +195,17 @@ size_t kl_plan_bytes(const struct kl_plan *p) {
 }
 
 void kl_plan_cache_adopt(struct kl_plan_cache *c, const struct kl_bound *b) {
+    kl_sql__cache_put_inference(c, b->plan->catalog_version, &b->inference);
     if (b->cache_key.len > 0) {
         kl_sql__cache_put(c, b->plan->catalog_version, b->cache_key, b->plan);
     }
 }
 
-void kl_sql__cache_put(struct kl_plan_cache *c, uint64_t catalog_version, struct kl_slice key, struct kl_plan *plan) {
-    size_t bytes = key.len + kl_plan_bytes(plan);
+/* Adds an empty entry whose content will use `content_bytes`. Returns NULL if it is not to be cached. */
+static struct entry *add(struct kl_plan_cache *c, uint64_t catalog_version, struct kl_slice key, size_t content_bytes) {
+    size_t bytes = key.len + content_bytes;
     if (c->max == 0 || bytes > c->max_bytes / 4 || catalog_version != c->version || kl_map_get(&c->by_key, key)) {
-        return;
+        return NULL;
     }
     while (c->by_key.count >= c->max || c->bytes + bytes > c->max_bytes) {
         evict(c, c->oldest);
@@ -202,13 +213,28 @@ void kl_sql__cache_put(struct kl_plan_cache *c, uint64_t catalog_version, struct
     struct entry *e = kl_xcalloc(1, sizeof(*e));
     e->bytes = bytes;
     c->bytes += bytes;
-    if (plan) {
-        kl_plan_ref(plan);
-    }
-    e->content.plan = plan;
     e->key = kl_xmalloc(key.len + 1);
     e->key_len = key.len;
     memcpy(e->key, key.ptr, key.len);
     kl_map_put(&c->by_key, key, e);
     link_newest(c, e);
+    return e;
+}
+
+void kl_sql__cache_put(struct kl_plan_cache *c, uint64_t catalog_version, struct kl_slice key, struct kl_plan *plan) {
+    struct entry *e = add(c, catalog_version, key, kl_plan_bytes(plan));
+    if (e != NULL && plan != NULL) {
+        kl_plan_ref(plan);
+        e->content.plan = plan;
+    }
+}
+
+void kl_sql__cache_put_inference(
+    struct kl_plan_cache *c, uint64_t catalog_version, const struct kl_inference *inference) {
+    size_t bytes = inference->n * sizeof(*inference->types);
+    struct entry *e = inference->key.len > 0 ? add(c, catalog_version, inference->key, bytes) : NULL;
+    if (e != NULL && bytes > 0) {
+        e->content.inferred = memcpy(kl_xmalloc(bytes), inference->types, bytes);
+        e->content.n_inferred = inference->n;
+    }
 }

@@ -121,7 +121,7 @@ static enum kl_rc bind_by_query(
 static enum kl_rc bind_change(
     struct kl_binder *b, const struct kl_change_parts *parts, struct kl_plan_dml *dml, struct kl_err *err) {
     struct kl_err native = {0};
-    if (!parts->where && b->dialect == KL_DIALECT_HTTP) {
+    if (!parts->where && b->ctx->http_options) {
         kl_fail(err, KL_E_INVALID_SQL, "%s requires a WHERE clause", kl_write_keyword(b->plan));
         kl_err_hint(err, "To affect every row, use WHERE TRUE.");
         return KL_E_INVALID_SQL;

@@ -108,7 +108,7 @@ static enum kl_rc bind_cells(
             if (!kl_pg__is_default(row->items[i])) {
                 KL_TRY(kl_sql__bind_expr(b, row->items[i], &e, err));
             }
-            kl_expr_expect(&b->eb, e, b->plan->table->cols[ins->targets[i]].type);
+            kl_expr_expect_assigned(&b->eb, e, b->plan->table->cols[ins->targets[i]].type);
             ins->cells[r * ins->n_targets + i] = e;
         }
     }

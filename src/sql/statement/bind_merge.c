@@ -119,7 +119,7 @@ static enum kl_rc bind_rules(struct kl_binder *b, struct kl_merge_action *action
     }
 
     b->reads_columns = reads && action->is_matched; /* an inserted row is not read */
-    enum kl_rc rc = kl_sql__check_assignments(b->ctx->dialect, plan, err);
+    enum kl_rc rc = kl_sql__check_assignments(plan, err);
     if (rc == KL_OK) {
         rc = kl_sql__bind_write_policies(b, err);
     }

@@ -159,7 +159,7 @@ enum kl_rc kl_sql__bind_set_exprs(
         }
         struct kl_expr *e;
         KL_TRY(kl_sql__bind_expr(b, set->values[i], &e, err));
-        kl_expr_expect(&b->eb, e, b->plan->table->cols[set->cols[i]].type);
+        kl_expr_expect_assigned(&b->eb, e, b->plan->table->cols[set->cols[i]].type);
         KL_TRY(kl_expr_committed_seq(&b->eb, &e, err));
         exprs[i] = e;
     }

@@ -101,9 +101,9 @@ static enum kl_rc bind_procedure(struct kl_binder *b, PgQuery__FuncCall *call, s
 }
 
 /* Returns the outcome of binding a write. Marks an error for a STREAM table, so that a client's queue discards the
- * write instead of retaining it. Stored code has PostgreSQL's dialect, and its errors belong to the calling write. */
+ * write instead of retaining it. The errors of stored code belong to the calling write. */
 static enum kl_rc finish_write(const struct kl_binder *b, enum kl_rc rc, struct kl_err *err) {
-    bool is_for_stream = b->ctx->dialect == KL_DIALECT_HTTP && b->table != NULL && b->table->type == KL_TABLE_STREAM;
+    bool is_for_stream = b->ctx->http_options && b->table != NULL && b->table->type == KL_TABLE_STREAM;
     if (rc != KL_OK && is_for_stream && err != NULL && err->mark == KL_MARK_NONE) {
         kl_err_set_mark(err, KL_MARK_KEY_UNSUPPORTED);
     }
@@ -203,7 +203,7 @@ enum kl_rc kl_sql__bind_statement(const struct kl_sql_ctx *ctx, const struct kl_
     if (definitions_run_statements(plan)) {
         plan->uses |= KL_USES_STATEMENTS | KL_USES_SEVERAL_CALLS;
     }
-    KL_TRY(kl_sql__check_assignments(ctx->dialect, plan, err));
+    KL_TRY(kl_sql__check_assignments(plan, err));
     return kl_sql__bind_write_triggers(ctx, plan, err);
 }
 

@@ -49,7 +49,6 @@ static enum kl_rc bind_sql(struct query *q, struct kl_slice sql, struct kl_bound
     const struct kl_sql_ctx ctx = {.cat = q->host->root->subqueries.plan->policy_cat,
         .cache = q->host->plans,
         .session = &session,
-        .dialect = KL_DIALECT_POSTGRES,
         .executor = KL_EXECUTOR_NATIVE,
         .budget = &q->budget};
     return kl_sql_bind(&ctx, sql, params.vals, params.n, &q->arena, ret, err);

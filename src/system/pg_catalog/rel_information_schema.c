@@ -1,4 +1,4 @@
-/* Fills information_schema with the columns and values that PostgreSQL uses, for clients of its protocol. */
+/* Fills information_schema with the columns and values that PostgreSQL uses. */
 #include "system/pg_catalog/internal.h"
 
 /* the octet length that PostgreSQL reports for a string type without a declared length */

@@ -668,7 +668,7 @@ test("system tables and pg_catalog hide the victim's data from restricted caller
   const [world] = worlds;
   const relations = (
     await world.root.rows(`SELECT table_schema || '.' || table_name FROM information_schema.tables
-    WHERE table_type = 'SYSTEM VIEW'`)
+    WHERE table_schema IN ('system', 'information_schema')`)
   ).flat() as string[];
   relations.push(...['class', 'attrdef', 'roles', 'user', 'stat_activity', 'sequences'].map((name) => `pg_${name}`));
   for (const relation of relations) {

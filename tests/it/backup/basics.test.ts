@@ -231,9 +231,9 @@ describe('round trips', { concurrency: false }, () => {
     await run(dba, "RESTORE DATABASE FROM 'backups/all'");
     users[1] = await server.login('bob'); // bob's password was changed after the backup
     assert.deepEqual(await snapshotOf('app', [root, ...users]), first);
-    assert.equal(await (await server.login('eve')).value('SELECT 1'), '1');
-    assert.equal(await late.value('SELECT 1'), '1', 'users created after the backup remain');
-    assert.equal(await dba.value('SELECT 1'), '1', 'a user with unchanged privileges stays logged in');
+    assert.equal(await (await server.login('eve')).value('SELECT 1'), 1);
+    assert.equal(await late.value('SELECT 1'), 1, 'users created after the backup remain');
+    assert.equal(await dba.value('SELECT 1'), 1, 'a user with unchanged privileges stays logged in');
     await root.fail('SELECT * FROM since.t', undefined, /not found|does not exist/i);
     await assert.rejects(server.login('bob', 'Another-One-8!'));
 

@@ -131,7 +131,7 @@ describe('non-interactive use', () => {
     );
     assert.equal(
       kalam(['--json', '-c', 'SELECT 1 AS a, 2 AS a; SELECT id FROM c.t WHERE id = 77']).out,
-      '[{"a":"1","a_2":"2"}]\n[]\n',
+      '[{"a":1,"a_2":2}]\n[]\n',
     );
   });
   test('--csv quotes values and distinguishes NULL from the empty string', () => {
@@ -175,7 +175,7 @@ describe('non-interactive use', () => {
     const r = kalam(['-c', '\\d t']).out;
     assert.match(
       r,
-      /^c\.t, type user[^\n]*\n[^]*\(4 rows\)[^]*^d\.t, type shared[^\n]*\n[^]*\(1 row\)[^]*│ t_n_check │ n > 0/m,
+      /^c\.t, type user[^\n]*\n[^]*\(4 rows\)[^]*^d\.t, type shared[^\n]*\n[^]*\(1 row\)[^]*│ t_n_check │ \(n > 0\)/m,
     );
     assert.equal(kalam(['--csv', '-c', '\\dt d']).out, 'namespace,table,type\nd,t,shared\n');
     const described = kalam(['-c', 'DESCRIBE TABLE d.t;']).out;

@@ -164,8 +164,8 @@ describe('import --create', () => {
     assert.match(kalam(['import', file, 'f.made']).err, /table "f\.made" does not exist[^]*--create/);
     assert.match(kalam(['import', file, 'f.made', '--create', 'user']).err, /--yes/);
     assert.match(mustImport(file, 'f.made', '--create', 'user', '--yes').out, /^Imported 2 rows into f\.made/);
-    const types = await root().rows(`SELECT column_name, data_type FROM information_schema.columns
-      WHERE table_schema = 'f' AND table_name = 'made' AND column_name NOT LIKE '\\_%' ORDER BY ordinal_position`);
+    const types = await root().rows(`SELECT column_name, data_type FROM system.columns
+      WHERE namespace_id = 'f' AND table_name = 'made' AND column_name NOT LIKE '\\_%' ORDER BY ordinal`);
     assert.deepEqual(
       types.map(([name, type]) => `${name} ${type}`.toLowerCase()),
       [

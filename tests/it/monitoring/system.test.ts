@@ -111,8 +111,6 @@ const expected: Record<string, string> = {
   'system.indexes':
     'index_name T!, namespace_id T!, table_name T!, columns T!, is_unique Bo!, is_primary Bo!, state T!, ' +
     'created_at TS!, method T!',
-  'information_schema.tables': 'table_catalog T!, table_schema T!, table_name T!, table_type T!',
-  'information_schema.views': 'table_catalog T!, table_schema T!, table_name T!, view_definition T',
 };
 const stats = `schema_cache_size schema_registry_size total_users total_tables server_version server_workers_effective
   max_connections
@@ -176,7 +174,7 @@ describe('columns', () => {
 
   test('every listed relation can be read, and its NOT NULL columns contain no NULLs', async () => {
     const listed = await root.rows(
-      "SELECT table_schema, table_name FROM information_schema.tables WHERE table_type = 'SYSTEM VIEW'",
+      "SELECT table_schema, table_name FROM information_schema.tables WHERE table_schema IN ('system', 'information_schema')",
     );
     assert.ok(listed.length >= 29);
     for (const [schema, name] of listed) {
@@ -357,9 +355,7 @@ describe('visibility', () => {
       'system.user_stats',
       'system.quotas',
     ];
-    for (const relation of Object.keys(expected).filter(
-      (r) => !r.startsWith('information_schema') && !open.includes(r),
-    )) {
+    for (const relation of Object.keys(expected).filter((r) => !open.includes(r))) {
       const error = await ann.fail(`SELECT * FROM ${relation}`, 'PERMISSION_DENIED');
       if (relation.startsWith('system.')) {
         assert.equal(

@@ -180,7 +180,7 @@ test('hidden rows leave no trace in system relations and exports', async () => {
   await root.ok("INSERT INTO c.members VALUES ('eve', 1)");
   await eve.ok('INSERT INTO c.own SELECT id, title FROM c.posts');
   const relations = await root.rows(`SELECT table_schema || '.' || table_name FROM information_schema.tables
-    WHERE table_type = 'SYSTEM VIEW'`);
+    WHERE table_schema IN ('system', 'information_schema')`);
   assert.ok(relations.length > 30);
   for (const [name] of relations) {
     const { results, error } = await eve.sql(`SELECT * FROM ${name}`);

@@ -56,7 +56,7 @@ test('pg_policies and SHOW POLICIES list the policies', async () => {
   assert.deepEqual(await root.rows('SHOW POLICIES ON s.posts'), posts);
   assert.deepEqual(
     await root.rows(`SELECT schemaname, tablename, policyname, permissive, roles, cmd, qual, with_check
-    FROM pg_policies WHERE pg_policies.tablename = 'posts' ORDER BY policyname`),
+    FROM system.pg_policies WHERE pg_policies.tablename = 'posts' ORDER BY policyname`),
     posts,
   );
   assert.deepEqual(await root.rows('SELECT tablename, count(*) FROM pg_catalog.pg_policies GROUP BY 1 ORDER BY 1'), [
@@ -66,13 +66,16 @@ test('pg_policies and SHOW POLICIES list the policies', async () => {
   assert.equal((await root.objects('SHOW POLICIES ON s.members'))[0].with_check, 'who = CURRENT_USER()');
   await root.fail('SHOW POLICIES ON s.nothing', undefined, /not found/);
 
-  for (const sql of ['SHOW POLICIES', 'SELECT * FROM pg_policies']) {
+  for (const sql of ['SHOW POLICIES', 'SELECT * FROM system.pg_policies']) {
     // Users see no policy expressions, and no policies of tables that they cannot access.
     assert.deepEqual(
       await ann.rows(sql),
       posts.map((row) => [...row.slice(0, 6), null, null]),
     );
   }
+  assert.deepEqual(await ann.rows('SELECT DISTINCT tablename, qual, with_check FROM pg_policies'), [
+    ['posts', null, null],
+  ]);
   assert.deepEqual(await ann.rows('SHOW POLICIES ON s.members'), []);
 });
 

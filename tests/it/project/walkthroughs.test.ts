@@ -420,7 +420,7 @@ describe('D: legacy syntax', { concurrency: false }, () => {
     for (const path of ['/v1/api/sql', '/api/sql', '/api/v1/query']) {
       const reply = await root.post(path, { sql: 'SELECT 1' });
       assert.equal(reply.status, 200, path);
-      assert.deepEqual(((await reply.json()) as any).results[0].rows, [['1']], path);
+      assert.deepEqual(((await reply.json()) as any).results[0].rows, [[1]], path);
     }
     await root.message("INSERT INTO app.messages VALUES (1, 'old'), (2, 'older')");
     const socket = await Socket.open(root, { path: `/ws?token=${root.token}`, header: false });

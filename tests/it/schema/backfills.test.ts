@@ -350,7 +350,7 @@ test("a write over all users can overwrite a loop's target, but not its source",
   }
 });
 
-const lookUp = 'SELECT old INTO v FROM t WHERE id =';
+const lookUp = 'SELECT t.old INTO v FROM t WHERE id =';
 for (const [name, definitions, copy] of [
   [
     'a query that calls a writing function',

@@ -104,8 +104,8 @@ describe('response format', () => {
         ['d', 4],
       ],
     );
-    assert.equal(result.schema[0].data_type, 'BigInt');
-    assert.deepEqual(result.rows[0].slice(0, 4), ['1', 'x', null, true]);
+    assert.equal(result.schema[0].data_type, 'Int');
+    assert.deepEqual(result.rows[0].slice(0, 4), [1, 'x', null, true]);
     assert.equal(result.row_count, 1);
     assert.equal(result.as_user, 'root');
     assert.equal('message' in result, false);
@@ -507,7 +507,7 @@ describe('routes', () => {
       r.write('{"sql":"SEL');
       setTimeout(() => r.end('ECT 5"}'), 30);
     });
-    assert.deepEqual(JSON.parse(reply).results[0].rows, [['5']]);
+    assert.deepEqual(JSON.parse(reply).results[0].rows, [[5]]);
     const body = '{"sql":"SELECT 6"}';
     const one =
       `POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nAuthorization: Bearer ` +
@@ -521,7 +521,7 @@ describe('routes', () => {
         .on('close', () => done(got))
         .on('error', fail);
     });
-    assert.equal(text.split('[["6"]]').length - 1, 3);
+    assert.equal(text.split('[[6]]').length - 1, 3);
   });
 });
 

@@ -182,7 +182,7 @@ for (const scheme of ['http', 'https']) {
         socket.write(byte);
         await sleep(1); // lets the server read the byte on its own
       }
-      assert.match(await readAll(socket), /^HTTP\/1.1 200 .*x-request-id: abc\r\n.*"rows":\[\["1"\]\]/s);
+      assert.match(await readAll(socket), /^HTTP\/1.1 200 .*x-request-id: abc\r\n.*"rows":\[\[1\]\]/s);
     });
 
     test('pipelined requests with short and long bodies and responses are answered in order', async () => {
@@ -195,7 +195,7 @@ for (const scheme of ['http', 'https']) {
           .join('') + LAST,
       );
       await sleep(200); // lets the responses fill the socket
-      const rows = [...(await readAll(socket)).matchAll(/"rows":\[\["(\d+)","(x*)"/g)];
+      const rows = [...(await readAll(socket)).matchAll(/"rows":\[\[(\d+),"(x*)"/g)];
       assert.deepEqual(
         rows.map((row) => [Number(row[1]), row[2].length]),
         ids.map((id) => [id, width(id)]),

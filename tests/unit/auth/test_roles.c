@@ -35,8 +35,8 @@ static void tables(void **state) {
         {"system.users", table(KL_TABLE_SYSTEM, KL_ACCESS_DBA, "system", KL_SYS_USERS), "dy", "", "", ""},
         {"system.tables", table(KL_TABLE_SYSTEM, KL_ACCESS_DBA, "system", KL_SYS_TABLES), "dy", "", "", ""},
         {"system.namespaces", table(KL_TABLE_SYSTEM, KL_ACCESS_DBA, "system", KL_SYS_NAMESPACES), "usdy", "", "", ""},
-        {"information_schema", table(KL_TABLE_SYSTEM, KL_ACCESS_DBA, "information_schema", KL_SYS_IS_TABLES), "ausdy",
-            "", "", ""},
+        {"information_schema", table(KL_TABLE_SYSTEM, KL_ACCESS_DBA, "information_schema", KL_SYS_TABLES), "ausdy", "",
+            "", ""},
     };
     for (size_t i = 0; i < KL_LEN(rows); i++) {
         for (int role = KL_ROLE_ANONYMOUS; role <= KL_ROLE_SYSTEM; role++) {

@@ -11,11 +11,11 @@ static void boot(void **state) {
         assert_string_equal(kl_cat_namespace_at(cat, i)->name, expected[i]);
     }
     assert_int_equal(kl_cat_n_tables(cat), KL_SYS_COUNT);
-    struct kl_table *t = kl_cat_table_by_id(cat, KL_SYS_IS_COLUMNS);
-    assert_string_equal(t->ns, "information_schema");
+    struct kl_table *t = kl_cat_table_by_id(cat, KL_SYS_COLUMNS);
+    assert_string_equal(t->ns, "system");
     assert_string_equal(t->name, "columns");
-    assert_int_equal(kl_table_col(t, KL_S("ordinal_position")), 4);
-    assert_ptr_equal(kl_cat_table(cat, KL_S("information_schema"), KL_S("columns")), t);
+    assert_int_equal(kl_table_col(t, KL_S("column_name")), 4);
+    assert_ptr_equal(kl_cat_table(cat, KL_S("system"), KL_S("columns")), t);
     assert_string_equal(kl_cat_table(cat, KL_S("system"), KL_S("live_queries"))->name, "live");
     assert_string_equal(kl_cat_table(cat, KL_S("system"), KL_S("storage_locations"))->name, "storages");
     assert_string_equal(kl_cat_table(cat, KL_S("system"), KL_S("table_schemas"))->name, "schemas");

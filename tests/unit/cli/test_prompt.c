@@ -32,11 +32,11 @@ static bool handle_request(int fd, const char *request, const char *body) {
     }
     json_t *in = json_loads(body, 0, NULL);
     const char *sql = json_string_value(json_object_get(in, "sql"));
-    if (sql && strstr(sql, "information_schema.tables")) {
+    if (sql && strstr(sql, "SHOW TABLES")) {
         fake_json(fd, 200,
             "{\"status\":\"success\",\"took\":1,\"results\":[{\"row_count\":1,\"schema\":[{"
-            "\"name\":\"a\"},"
-            "{\"name\":\"b\"}],\"rows\":[[\"chat\",\"messages\"]]}]}");
+            "\"name\":\"namespace_id\"},"
+            "{\"name\":\"table_name\"}],\"rows\":[[\"chat\",\"messages\"]]}]}");
     } else if (sql && strstr(sql, "many")) {
         json_t *rows = json_array();
         for (int i = 1; i <= 3000; i++) {

@@ -381,7 +381,7 @@ static void backups(void **state) {
 static void unavailable(void **state) {
     static const char *const statements[] = {"SET x = 1", "PREPARE TRANSACTION 'x'", "COMMIT PREPARED 'x'",
         "COMMIT AND CHAIN", "REFRESH MATERIALIZED VIEW x", "DISCARD ALL", "GRANT ALL ON t TO u",
-        "CREATE AGGREGATE f(int) (stype = int)", "LISTEN x", "SELECT 1 INTO x", "EXECUTE x"};
+        "CREATE AGGREGATE f(int) (stype = int)", "LISTEN x", "EXECUTE x"};
     for (size_t i = 0; i < KL_LEN(statements); i++) {
         FAILS(statements[i], KL_E_UNSUPPORTED, "is not available in this version");
     }

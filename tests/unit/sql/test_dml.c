@@ -35,7 +35,7 @@ static void insert_and_read(void **state) {
     ROWS("SELECT id FROM chat.messages ORDER BY content DESC", "1\n2");
     GIVES("SELECT count(*), max(id), sum(id) + 1 FROM chat.messages WHERE id < 10",
         "count:BIGINT nn,max:BIGINT,?column?:DECIMAL(38, 0)\n2|2|4");
-    GIVES("SELECT 1, 'x' AS a, lower('Q'), NULL", "?column?:BIGINT,a:TEXT,lower:TEXT,?column?:TEXT\n1|x|q|NULL");
+    GIVES("SELECT 1, 'x' AS a, lower('Q'), NULL", "?column?:INT,a:TEXT,lower:TEXT,?column?:TEXT\n1|x|q|NULL");
     ROWS("SELECT _seq, _deleted FROM chat.messages WHERE _deleted = false AND _seq > 1", "2|false");
     ROWS("select \"id\", `role_id` from `chat`.`messages` where `id` = 1", "1|bot");
 }

@@ -180,7 +180,7 @@ static void rows(void **state) {
     kl_buf_u8(&many, 0);
     unusable(many.data);
     kl_buf_deinit(&many);
-    struct kl_val param_values[] = {kl_val_i64(7), kl_val_i64(8)};
+    struct kl_val param_values[] = {kl_val_int(KL_T_INT, 7), kl_val_int(KL_T_INT, 8)};
     params = param_values;
     n_params = 2;
     expect_fingerprint("INSERT INTO t VALUES ($1), ($2) ON CONFLICT (k) DO UPDATE SET v = $2, w = $2, x = $1",
@@ -205,7 +205,7 @@ static void rows(void **state) {
 
 /* Checks that client parameters are merged with extracted literals, and that a missing parameter is an error. */
 static void user_params(void **state) {
-    struct kl_val p[] = {kl_val_i64(7), kl_val_text(KL_S("x")), kl_val_double(0.5), kl_val_bool(true),
+    struct kl_val p[] = {kl_val_int(KL_T_INT, 7), kl_val_text(KL_S("x")), kl_val_double(0.5), kl_val_bool(true),
         kl_val_null(KL_T_NULL), kl_val_int(KL_T_DATE, 1)};
     p[1].flags = KL_VAL_UNKNOWN;
     params = p;
@@ -236,7 +236,7 @@ static void as_text(void **state) {
     assert_int_equal(types[0].id, KL_T_DECIMAL);
     assert_int_equal(types[0].scale, 1);
     assert_int_equal(types[1].id, KL_T_NULL);
-    assert_int_equal(types[2].id, KL_T_BIGINT);
+    assert_int_equal(types[2].id, KL_T_INT);
     assert_int_equal(kl_sql__plain_text(KL_S("SELECT `a``b`, /* ( */ CURRENT_USER ( ) , t.current_user() -- ` \n, '`'"),
                          &arena, &text, &err),
         KL_OK);

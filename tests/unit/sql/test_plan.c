@@ -28,7 +28,7 @@ static void sharing(void **state) {
     uint64_t id = ID("SELECT a FROM app.t WHERE id = 1 AND a = 'x'");
     assert_int_equal(ID("select  A from APP.t where ID=22 /* c */ and a = 'y'"), id);
     assert_int_equal(ID("SELECT a FROM app.t WHERE id = 1 AND a = 'x';"), id);
-    struct kl_val p[] = {kl_val_i64(5), kl_val_text(KL_S("z"))};
+    struct kl_val p[] = {kl_val_int(KL_T_INT, 5), kl_val_text(KL_S("z"))};
     p[1].flags = KL_VAL_UNKNOWN;
     assert_int_equal(plan_id("SELECT a FROM app.t WHERE id = $1 AND a = $2", p, 2), id);
     assert_int_not_equal(ID("SELECT a FROM app.t WHERE id = '1' AND a = 'x'"), id);

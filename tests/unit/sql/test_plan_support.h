@@ -44,7 +44,8 @@ static struct db {
 
 /* Returns a binder context for the current catalog snapshot, session and executor setting. */
 static inline struct kl_sql_ctx db_ctx(void) {
-    return (struct kl_sql_ctx){.cache = db.cache, .cat = db.cat, .session = &db.session, .executor = db.executor};
+    return (struct kl_sql_ctx){
+        .cache = db.cache, .cat = db.cat, .session = &db.session, .executor = db.executor, .http_options = true};
 }
 
 /* Replaces `db.cat` with the latest catalog snapshot. */

@@ -12,7 +12,6 @@ enum kl_rc kl_policy__enter_call(struct kl_policy_scope *s, struct kl_call *call
     s->call = call;
     s->binder.ctx = &call->ctx;
     s->binder.definition_ns = NULL;
-    s->binder.dialect = KL_DIALECT_POSTGRES;
     return KL_OK;
 }
 
@@ -21,7 +20,6 @@ void kl_policy__leave_call(struct kl_policy_scope *s, const struct kl_policy_sco
     s->variables = saved->variables;
     s->binder.ctx = saved->binder.ctx;
     s->binder.definition_ns = saved->binder.definition_ns;
-    s->binder.dialect = saved->binder.dialect;
 }
 
 enum kl_rc kl_policy__bind_body(

@@ -14,7 +14,6 @@ static enum kl_rc bind_text(struct kl_policy_scope *s, const char *text, struct 
     KL_TRY(kl_sql__plain_text(kl_slice_str(text), s->binder.eb.arena, &plain, err));
     KL_TRY(kl_sql__parse_stored(kl_slice_str(plain), s->binder.eb.arena, &tree, &n, err));
     *s->attempts = ATTEMPTS;
-    s->binder.dialect = KL_DIALECT_POSTGRES;
     enum kl_rc rc;
     if (n == NULL) {
         rc = kl_fail(err, KL_E_INVALID_SQL, "USING and WITH CHECK of a policy must each contain a single condition");

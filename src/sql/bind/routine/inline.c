@@ -183,7 +183,6 @@ enum kl_rc kl_call__open_scope(struct kl_call *call, struct kl_select_scope *cal
         .conflict = call->query.conflict};
     s->binder.scope = s;
     s->binder.ctx = &call->ctx;
-    s->binder.dialect = KL_DIALECT_POSTGRES;
     s->binder.plain = false;
 
     struct kl_scope_item item;

@@ -155,15 +155,14 @@ static bool accepts_type(struct kl_type from, struct kl_type to) {
            (kl_type_common(from, to, &common) && common.id == to.id);
 }
 
-bool kl_sql__accepts_http_value(const struct kl_binder *b, const struct kl_expr *argument, struct kl_type to) {
-    if (b->dialect == KL_DIALECT_POSTGRES) {
+bool kl_sql__accepts_json_value(const struct kl_binder *b, const struct kl_expr *argument, struct kl_type to) {
+    if (b->ctx == NULL || !b->ctx->http_options || argument->kind != KL_EXPR_KIND_PARAM) {
         return false;
     }
-    if (kl_expr__is_json_param(argument)) {
+    if (argument->type.id == KL_T_JSON) {
         return to.id == KL_T_ARRAY || kl_type_is_vector(to.id);
     }
-    bool is_value = argument->kind == KL_EXPR_KIND_PARAM || argument->kind == KL_EXPR_KIND_CONST;
-    return is_value && argument->type.id == KL_T_DOUBLE && (to.id == KL_T_FLOAT || to.id == KL_T_DECIMAL);
+    return argument->type.id == KL_T_DOUBLE && (to.id == KL_T_FLOAT || to.id == KL_T_DECIMAL);
 }
 
 bool kl_sql__accepts_argument(const struct kl_expr *argument, struct kl_type to) {
@@ -363,19 +362,14 @@ struct resolution {
     size_t n;
 };
 
-/* Returns the type that PostgreSQL gives to an argument. Over HTTP, numeric literals have wider types. */
-static struct kl_type argument_type(const struct kl_binder *b, const PgQuery__Node *n, const struct kl_expr *e) {
+/* Returns the type that PostgreSQL gives to an argument. A literal that exceeds a decimal is bound as a DOUBLE. */
+static struct kl_type argument_type(const PgQuery__Node *n, const struct kl_expr *e) {
     if (n->node_case == PG_QUERY__NODE__NODE_NAMED_ARG_EXPR) {
         n = n->named_arg_expr->arg;
-    }
-    if (n->node_case == PG_QUERY__NODE__NODE_A_CONST && n->a_const->val_case == PG_QUERY__A__CONST__VAL_IVAL) {
-        return KL_TYPE(INT);
     }
     if (n->node_case == PG_QUERY__NODE__NODE_A_CONST && kl_type_is_float(e->type.id)) {
         return KL_TYPE(DECIMAL);
     }
-    kl_sql__missed_constants +=
-        b->dialect == KL_DIALECT_HTTP && e->kind == KL_EXPR_KIND_PARAM && kl_type_is_number(e->type.id);
     return e->type;
 }
 
@@ -424,15 +418,14 @@ static int keep_best(struct resolution *r) {
 }
 
 /* Keeps the choices that accept all arguments, and returns false if there are none. If PostgreSQL would find no
- * function, the wider rules of kl_sql__accepts_argument apply to the values of HTTP requests. */
+ * function, a JSON parameter may still fit one. */
 static bool keep_convertible(struct resolution *r, const struct kl_binder *b, struct kl_expr *const *args) {
     for (struct choice *c = r->choices; c < r->choices + r->n; c++) {
         bool is_implicit = true, is_accepted = true;
         for (size_t i = 0; i < r->n_arguments; i++) {
-            bool converts = converts_implicitly(r->types[i], c->types[i]), is_loose = b->dialect == KL_DIALECT_HTTP;
+            bool converts = converts_implicitly(r->types[i], c->types[i]);
             is_implicit &= converts;
-            is_accepted &= converts || kl_sql__accepts_http_value(b, args[i], c->types[i]) ||
-                           (is_loose && kl_sql__accepts_argument(args[i], c->types[i]));
+            is_accepted &= converts || kl_sql__accepts_json_value(b, args[i], c->types[i]);
         }
         c->score = is_implicit ? 2 : is_accepted;
     }
@@ -516,7 +509,7 @@ enum kl_rc kl_sql__choose_candidate(const struct kl_binder *b, const struct kl_c
     kl_autofree struct resolution *r = kl_xcalloc(1, sizeof(*r));
     r->choices = choices;
     for (; r->n_arguments < node->n_args; r->n_arguments++) {
-        r->types[r->n_arguments] = argument_type(b, node->args[r->n_arguments], args[r->n_arguments]);
+        r->types[r->n_arguments] = argument_type(node->args[r->n_arguments], args[r->n_arguments]);
     }
     for (size_t i = 0; i < list->n; i++) {
         add_choice(r, b, &list->items[i]);

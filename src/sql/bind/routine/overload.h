@@ -46,9 +46,10 @@ bool kl_call__must_interpret(const struct kl_candidates *candidates, struct kl_a
  * types. Fails with SQLSTATE 42883 if no candidate accepts them, and with 42725 if none is the best. */
 enum kl_rc kl_sql__choose_candidate(const struct kl_binder *b, const struct kl_candidates *list,
     const PgQuery__FuncCall *node, struct kl_expr *const *args, const struct kl_candidate **ret, struct kl_err *err);
-/* Returns true for a value that HTTP has no closer type for: JSON as an array or vector, or DOUBLE as a fraction. */
-bool kl_sql__accepts_http_value(const struct kl_binder *b, const struct kl_expr *argument, struct kl_type to);
-/* Returns true if an argument can be passed as this type. Integers may narrow, because HTTP numbers are BIGINT. */
+/* Returns true for a JSON parameter that can be an array, a vector or a fraction of this type. Its value decides if the
+ * overloads of a function leave its type open. */
+bool kl_sql__accepts_json_value(const struct kl_binder *b, const struct kl_expr *argument, struct kl_type to);
+/* Returns true if an argument can be passed as this type. Integers may narrow. */
 bool kl_sql__accepts_argument(const struct kl_expr *argument, struct kl_type to);
 
 #endif

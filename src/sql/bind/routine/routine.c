@@ -71,7 +71,7 @@ enum kl_rc kl_compiler__function(
 
     const struct kl_sql_ctx *outer = c->ctx;
     struct kl_session session = *outer->session;
-    const struct kl_sql_ctx ctx = {.cat = outer->cat, .session = &session, .dialect = KL_DIALECT_POSTGRES};
+    const struct kl_sql_ctx ctx = {.cat = outer->cat, .session = &session};
     session.clauses = NULL; /* the routine applies them when it runs */
     if (header->search_path != NULL || outer->live) {
         session.time = kl_session_time(outer->session);
@@ -193,13 +193,9 @@ static enum kl_rc bind_default(
     struct kl_call *call, struct kl_binder *caller, const struct kl_function_parameter *p, struct kl_expr **ret) {
     struct kl_compiler *c = &call->compiler;
     const struct kl_session session = kl_sql_name_session(kl_sql__call_ctx(caller)->session, call->ns);
-    const struct kl_sql_ctx ctx = {
-        .cat = call->ctx.cat, .session = &session, .dialect = KL_DIALECT_POSTGRES, .live = call->ctx.live};
-    struct kl_binder b = {.ctx = &ctx,
-        .eb = caller->eb,
-        .dialect = KL_DIALECT_POSTGRES,
-        .no_columns = "DEFAULT",
-        .in_definition = caller->in_definition};
+    const struct kl_sql_ctx ctx = {.cat = call->ctx.cat, .session = &session, .live = call->ctx.live};
+    struct kl_binder b = {
+        .ctx = &ctx, .eb = caller->eb, .no_columns = "DEFAULT", .in_definition = caller->in_definition};
     KL_TRY(kl_call__enter(call, kl_arena_printf(c->arena, "SELECT (%.*s)", KL_FMT(p->default_sql))));
     enum kl_rc rc =
         c->bind_expr(&b, call->tree->stmts[0]->stmt->select_stmt->target_list[0]->res_target->val, ret, c->err);
@@ -218,7 +214,7 @@ static enum kl_rc expect_argument(struct kl_call *call, struct kl_binder *b, str
     kl_uses__mark_label(e, kl_type_enum(type));
     kl_uses__mark_timestamp(e, type);
     kl_expr_expect(&b->eb, e, type);
-    bool is_accepted = kl_sql__accepts_argument(e, type) || kl_sql__accepts_http_value(b, e, type);
+    bool is_accepted = kl_sql__accepts_argument(e, type) || kl_sql__accepts_json_value(b, e, type);
     return is_accepted ? KL_OK : fail_arguments(call->function, call->compiler.err);
 }
 
@@ -256,7 +252,7 @@ static enum kl_rc place_arguments(
             KL_TRY(pack_variadic(call, b, args + at, n - at, type, e));
         } else {
             *e = args[at];
-            if (kl_expr__is_json_param(*e) && kl_sql__accepts_http_value(b, *e, type)) { /* parsed like a string */
+            if (kl_expr__is_json_param(*e) && kl_sql__accepts_json_value(b, *e, type)) { /* parsed like a string */
                 KL_TRY(kl_expr_param(&b->eb, (*e)->index, KL_TYPE(NULL), e, c->err));
             }
             KL_TRY(expect_argument(call, b, *e, type));
@@ -376,7 +372,7 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
 
     *call = (struct kl_call){.function = f, .ns = name.ns, .session = *ctx->session, .ctx = *ctx};
     call->ctx.session = &call->session;
-    call->ctx.dialect = KL_DIALECT_POSTGRES;
+    call->ctx.http_options = false;
     call->ctx.n_cte_results = 0;
     call->ctx.users = kl_users_nested(call->ctx.users);
     const char *path;

@@ -618,8 +618,7 @@ static enum kl_rc bind_outputs(struct kl_compiler *c, struct kl_instruction *in,
         .eb = {.arena = c->arena, .time = c->routine->time, .in_policy = c->in_policy},
         .in_definition = c->in_definition,
         .types = types,
-        .n_types = (unsigned)n,
-        .dialect = KL_DIALECT_POSTGRES};
+        .n_types = (unsigned)n};
     KL_BIND_AS_STORED_CODE(true);
     in->n_exprs = select->n_target_list;
     in->exprs = KL_ARENA_ARRAY(c->arena, struct kl_expr *, in->n_exprs + 1);

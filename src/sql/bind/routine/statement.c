@@ -55,7 +55,7 @@ static enum kl_rc compile_when(struct kl_compiler *c, const struct kl_trigger *t
     struct kl_sql_ctx ctx = *outer;
     session.skips_usage = true;
     ctx.session = &session;
-    ctx.dialect = KL_DIALECT_POSTGRES;
+    ctx.http_options = false;
     c->ctx = &ctx;
     enum kl_rc rc = kl_compiler__sql(c, in, "SELECT ", kl_arena_printf(c->arena, "(%s\n) IS TRUE", trigger->when));
     c->ctx = outer;

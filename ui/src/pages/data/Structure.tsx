@@ -281,9 +281,9 @@ function Constraints({ table, start }: { table: DataTable; start: (step: Step) =
   const name = fullName(table);
   const indexes = useSql<Index>(`SHOW INDEXES FROM ${name}`);
   const checks = useSql<{ constraint_name: string; check_clause: string }>(
-    'SELECT constraint_name, check_clause ' +
-      `FROM information_schema.check_constraints WHERE table_schema = $1 AND table_name = $2`,
-    [table.namespace, table.name],
+    'SELECT conname AS constraint_name, pg_get_expr(conbin, conrelid) AS check_clause ' +
+      `FROM pg_catalog.pg_constraint WHERE contype = 'c' AND conrelid = $1::regclass`,
+    [name],
   );
   const versions = useSql<Version>(`DESCRIBE TABLE ${name} HISTORY`);
   const columns = table.columns.filter((column) => !isSystemColumn(column.name)).map((column) => column.name);
