@@ -258,15 +258,14 @@ test('other values, key orders, pages and a reloaded queue match the recorded st
   assert.equal(queue.refused.length, 0);
   assert.deepEqual(await server.root().rows('SELECT sql FROM system.unlisted_statements'), []);
 
-  // Writes that cannot run have no effect, and remain on the device.
+  // A large result needs no further entry. A write that cannot run has no effect, and remains on the device.
   const count = (body: string) =>
     server.root().value(`EXECUTE AS USER 'ann' (SELECT count(*)::int FROM app.notes WHERE body = '${body}')`);
-  const large = client.call('app.add', { word: 'large', times: 20_000 });
-  await assert.rejects(large, { code: 'UNSUPPORTED', message: /was not applied/ });
+  assert.equal(await client.call('app.add', { word: 'large', times: 20_000 }), 'large'.repeat(20_000));
   await assert.rejects(client.insert('app.notes', { body: 'new' }), { sqlstate: '42501' });
-  assert.deepEqual([await count('offline'), await count('large'), queue.refused.length], [1, 0, 2]);
-  await server.root().ok(`ALLOW STATEMENT added AS '${queue.refused[1].request.sql}'`);
-  await queue.retry(queue.refused[1]);
+  assert.deepEqual([await count('offline'), await count('large'), queue.refused.length], [1, 1, 1]);
+  await server.root().ok(`ALLOW STATEMENT added AS '${queue.refused[0].request.sql}'`);
+  await queue.retry(queue.refused[0]);
   await eventually(async () => assert.equal(await count('new'), 1));
 });
 
