@@ -107,10 +107,16 @@ test('a user receives no row or notice from work that is rolled back', async () 
   const running = () => root.rows("SELECT query_id FROM system.queries WHERE user_id = 'ann'");
   const untilRunning = (n: number) => eventually(async () => assert.equal((await running()).length, n));
 
+  // A result that exceeds its limit is withheld too, although its transaction commits.
+  const oversized = await send(ann, request(1, 2 << 20, 0));
+  assert.match(oversized.error?.message ?? '', /has committed.*exceeds/);
+  assert.doesNotMatch(JSON.stringify(oversized), /verdict/);
+  assert.equal(await attempts(), 1);
+  await root.ok("EXECUTE AS USER 'ann' (DELETE FROM attempts WHERE true)");
+
   const key = { 'idempotency-key': 'k' };
   for (const headers of [{}, key]) {
     await assertHidden(await send(ann, request(0, 1, 0), headers), /division by zero/i);
-    await assertHidden(await send(ann, request(1, 2 << 20, 0), headers), /exceeds/);
     await assertHidden(await send(ann, { sql: 'SELECT guess()', read_only: true }, headers), /read.only/);
     // With sharding, a key that was rejected for a function call cannot be used again.
     const rejected = hasMovingShards && headers === key ? { 'idempotency-key': 'rejected' } : headers;
