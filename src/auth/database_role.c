@@ -1,4 +1,3 @@
-/* Implements database_role.h. */
 #include "auth/database_role.h"
 
 #include <ctype.h>

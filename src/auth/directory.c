@@ -1,4 +1,3 @@
-/* Implements directory.h. */
 #include "auth/directory.h"
 #include "auth/internal.h"
 #include "catalog/account_table.h"

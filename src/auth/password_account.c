@@ -1,4 +1,4 @@
-/* Implements password_account.h. The auth_data of a password account is empty, or a JSON object with optional members:
+/* The auth_data of a password account is empty, or a JSON object with optional members:
  *
  *   kept_session, epoch   the session, in hex, that has survived the increment of the token epoch to this value
  *   email_proved          true if the address is proved; an account without the member has an unproved address

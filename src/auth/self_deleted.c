@@ -1,4 +1,4 @@
-/* Implements self_deleted.h. The keys are longer than those of email.c, which have the same kind:
+/* The keys are longer than those of email.c, which have the same kind:
  *
  *   key 1a | 'd' | digest of the address    -> i64 le time of the deletion | user id
  *   key 1a | 'u' | SHA-256 of the user id   -> the first key

@@ -1,4 +1,3 @@
-/* Implements user_keys.h. */
 #include "auth/user_keys.h"
 #include "auth/auth.h"
 #include "commit/commit.h"

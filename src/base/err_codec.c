@@ -1,4 +1,3 @@
-/* Implements err_codec.h. */
 #include "base/err_codec.h"
 
 #include <string.h>

@@ -1,4 +1,3 @@
-/* Implements float_text.h. */
 #include "base/float_text.h"
 
 #include "base/steps_scope.h"

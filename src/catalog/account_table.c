@@ -1,4 +1,3 @@
-/* Implements account_table.h. */
 #include "catalog/account_table.h"
 
 bool kl_account_id_is_uuid(struct kl_slice id) {

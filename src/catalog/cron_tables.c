@@ -1,4 +1,3 @@
-/* Implements cron_tables.h. */
 #include "catalog/cron_tables.h"
 
 const char kl_cron_namespace[] = "cron";

@@ -1,4 +1,3 @@
-/* Implements redaction.h. */
 #include "catalog/redaction.h"
 #include "base/json.h"
 

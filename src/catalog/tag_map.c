@@ -1,4 +1,3 @@
-/* Implements tag_map.h, and the choice of a user's shard. */
 #include "catalog/tag_map.h"
 #include "base/json.h"
 #include "catalog/internal.h"

@@ -1,4 +1,3 @@
-/* Implements snapshot.h. */
 #include "cli/snapshot.h"
 
 #include <stdlib.h>

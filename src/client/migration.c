@@ -1,5 +1,5 @@
-/* Implements migration.h with the simple query protocol. The WebSocket handshake authenticates the account, so the
- * server sends no challenge. A response is converted to the JSON of an HTTP response, which the caller can display. */
+/* Sends migrations with the simple query protocol. The WebSocket handshake authenticates the account, so the server
+ * sends no challenge. A response is converted to the JSON of an HTTP response, which the caller can display. */
 #include "client/migration.h"
 #include "client/internal.h"
 

@@ -1,4 +1,3 @@
-/* Implements file.h. */
 #include "crypto/file.h"
 
 #include <errno.h>

@@ -1,4 +1,3 @@
-/* Implements hmac.h. */
 #include "crypto/hmac.h"
 #include "base/assert.h"
 

@@ -1,4 +1,4 @@
-/* Implements keyset.h. A change is stored before it takes effect, so no file can depend on a key that a crash loses. */
+/* A change is stored before it takes effect, so no file can depend on a key that a crash loses. */
 #include "crypto/keyset.h"
 #include "os/os.h"
 

@@ -1,4 +1,4 @@
-/* Implements master_key.h. No error quotes a setting, because it may be a key. */
+/* No error quotes a setting, because it may be a key. */
 #include "crypto/master_key.h"
 #include "crypto/hmac.h"
 #include "os/command.h"

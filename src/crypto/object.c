@@ -1,4 +1,3 @@
-/* Implements object.h. */
 #include "crypto/object.h"
 
 #include <errno.h>

@@ -1,4 +1,3 @@
-/* Implements pipe.h. */
 #include "crypto/pipe.h"
 #include "os/os.h"
 

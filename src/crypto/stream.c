@@ -1,4 +1,4 @@
-/* Implements crypto.h with OpenSSL. Its calls fail only if memory runs out or the library lacks an algorithm, and the
+/* The primitives come from OpenSSL. Its calls fail only if memory runs out or the library lacks an algorithm, and the
  * process then aborts, as it does in kl_xmalloc. */
 #include "crypto/crypto.h"
 

@@ -1,5 +1,5 @@
-/* Implements ddl_connector.h. A statement validates its options in the query pool, where it may block. The metadata
- * writer then commits the record, the consumer group and any new topic together. */
+/* A statement validates its options in the query pool, where it may block. The metadata writer then commits the record,
+ * the consumer group and any new topic together. */
 #include "ddl/ddl_connector.h"
 #include "modules/topics/connector_groups.h"
 #include "sql/plan/connector.h"

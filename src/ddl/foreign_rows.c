@@ -1,6 +1,4 @@
-/* Implements foreign_rows.h.
- *
- * DDL applies to all partitions. A constraint or an index would reveal whether the rows of other services and of
+/* DDL applies to all partitions. A constraint or an index would reveal whether the rows of other services and of
  * administrators satisfy a condition, and any change could block their writes. The check therefore precedes the
  * statement's own validation. An account that writes its first row during the statement is not protected, just as if
  * the change had already existed. Only administrators can drop tables or change triggers. */

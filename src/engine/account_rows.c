@@ -1,6 +1,4 @@
-/* Implements account_rows.h.
- *
- * The table is created empty, and then filled in batches. Account changes do not wait for the fill, because they write
+/* The table is created empty, and then filled in batches. Account changes do not wait for the fill, because they write
  * their own rows as soon as the table exists, and each batch commits only if its accounts are unchanged. The table gets
  * its comment after the last batch. Until then, every statement that would have created it repeats the fill. */
 #include "engine/account_rows.h"

@@ -1,6 +1,4 @@
-/* Implements all_users_job.h.
- *
- * Each batch is an ordinary request with the original statement, so permissions are checked again for it. Its commit
+/* Each batch is an ordinary request with the original statement, so permissions are checked again for it. Its commit
  * hook (request/each_user.h) limits it to the next users and stores the position. The client's request waits on its
  * event loop, and the job does not depend on it.
  *

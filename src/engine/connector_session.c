@@ -1,5 +1,4 @@
-/* Implements connector_session.h. A transaction is an ordinary request, so constraints, triggers, quotas and history
- * apply to it. */
+/* A transaction is an ordinary request, so constraints, triggers, quotas and history apply to it. */
 #include "engine/connector_session.h"
 #include "engine/request_runner.h"
 #include "modules/topics/connectors.h"

@@ -1,5 +1,4 @@
-/* Implements costly_reads.h. Plans are identified by their address. If an address is reused, the new plan only starts
- * in the pool a few times. */
+/* Plans are identified by their address. If an address is reused, the new plan only starts in the pool a few times. */
 #include "engine/costly_reads.h"
 
 #include "os/pool_limits.h"

@@ -1,4 +1,4 @@
-/* Implements request_runner.h. The callbacks of a request run on the runner's event loop. */
+/* The callbacks of a request run on the runner's event loop. */
 #include "engine/request_runner.h"
 #include "cluster/replica/state.h"
 #include "request/groups/shared_write.h"

@@ -1,6 +1,4 @@
-/* Implements scheduled_command.h.
- *
- * A command starts in group 0, and is sent on if it fails with KL_E_WRONG_GROUP before it has had an effect. Ordinary
+/* A command starts in group 0, and is sent on if it fails with KL_E_WRONG_GROUP before it has had an effect. Ordinary
  * requests to another group are repeated after a failure. Therefore, only an empty request that finds the leader is
  * sent that way, and the command itself is sent to that node once. "s" is a string with a length prefix.
  *

@@ -1,4 +1,4 @@
-/* Implements scheduler.h, and defines the module of scheduled jobs.
+/* The module of scheduled jobs.
  *
  * A timer on the leader of group 0 queues a task for each job that is due. It reads cron.job only if a row has changed,
  * or the earliest next_run has passed. A task has three steps:

@@ -1,4 +1,4 @@
-/* Implements batch_cursor.h by merging the batch's sorted runs with its few remaining operations.
+/* Merges the batch's sorted runs with its few remaining operations.
  *
  * The cursor copies nothing from the runs, so a seek takes logarithmic time however large the transaction is. It keeps
  * no position in them either, because another cursor may merge them. Each move instead searches them for the current

@@ -1,5 +1,5 @@
-/* Implements rewrite.h. Retiring a key that a file still needs would lose data. The decision therefore depends only on
- * the headers of the files on disk, and not on what a compaction is expected to do. */
+/* Retiring a key that a file still needs would lose data. The decision therefore depends only on the headers of the
+ * files on disk, and not on what a compaction is expected to do. */
 #include "kv/rewrite.h"
 #include "kv/internal.h"
 

@@ -1,4 +1,3 @@
-/* Implements change_queue.h. */
 #include "live/change_queue.h"
 
 #include "types/packed.h"

@@ -1,4 +1,3 @@
-/* Implements commit_copy.h. */
 #include "live/commit_copy.h"
 
 #include "kv/recent.h"

@@ -1,4 +1,4 @@
-/* Implements observer.h. Everything here runs on the event loop, except for run_tests and its helpers.
+/* Everything here runs on the event loop, except for run_tests and its helpers.
  *
  * The writer thread normally tests the policies. It cannot do so while the policy sets are being read, if a policy
  * would make the query a re-run query, or if it has no time. It then sends an *undecided* event, which stands for the

@@ -1,4 +1,4 @@
-/* Implements refresh.h, in the query pool.
+/* Runs in the query pool.
  *
  * A maintained result needs exactly the changes between two snapshots. A run therefore opens the queues of its watches,
  * takes its snapshot, waits until the writer threads have reported all commits in it, and takes the changes up to the

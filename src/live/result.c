@@ -1,6 +1,6 @@
-/* Implements result.h. Each row is stored with a hash as the JSON text of its cells, without column names, and all rows
- * share one block. The rows that a run sends to the sink are compared with those that it has not kept, and their text
- * is then appended to the block. The block is compacted when a third of it is unused.
+/* Each row is stored with a hash as the JSON text of its cells, without column names, and all rows share one block. The
+ * rows that a run sends to the sink are compared with those that it has not kept, and their text is then appended to
+ * the block. The block is compacted when a third of it is unused.
  *
  * A position is not part of a row's text, so that a row which has only moved still equals its earlier version. */
 #include "live/result.h"

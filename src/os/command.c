@@ -1,4 +1,4 @@
-/* Implements command.h. The input is a file in memory, so writing it can neither block nor raise SIGPIPE. */
+/* The input is a file in memory, so writing it can neither block nor raise SIGPIPE. */
 #include "os/command.h"
 
 #include <errno.h>

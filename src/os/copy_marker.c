@@ -1,4 +1,4 @@
-/* Implements copy_marker.h. The marker is one decimal number. */
+/* The marker file contains one decimal number. */
 #include "os/copy_marker.h"
 #include "os/os.h"
 

@@ -1,4 +1,3 @@
-/* Implements memory_file.h. */
 #include "os/memory_file.h"
 
 #include <errno.h>

@@ -1,4 +1,3 @@
-/* Implements writeback.h. */
 #include "os/writeback.h"
 
 #include <errno.h>

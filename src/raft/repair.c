@@ -1,5 +1,5 @@
-/* Implements repair.h. The node appends entries and votes as usual, but discards the committed entries, and never
- * compacts its log. It reports an unusable store, so snapshot_transfer.c downloads another one. */
+/* The node appends entries and votes as usual, but discards the committed entries, and never compacts its log. It
+ * reports an unusable store, so snapshot_transfer.c downloads another one. */
 #include "raft/repair.h"
 #include "raft/members.h"
 #include "raft/node.h"

@@ -1,5 +1,4 @@
-/* Implements access.h. The protocol checks the login (kl_exec.check_caller), and the user whom a statement acts as is
- * checked here. */
+/* The protocol checks the login (kl_exec.check_caller), and the user whom a statement acts as is checked here. */
 #include "request/access.h"
 #include "auth/claims.h"
 #include "modules/users/users.h"

@@ -1,4 +1,3 @@
-/* Implements account_request.h. Any thread. */
 #include "request/account_request.h"
 #include "catalog/account_table.h"
 #include "sql/command/account_reference.h"

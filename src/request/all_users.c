@@ -1,4 +1,4 @@
-/* Implements all_users.h. Runs on the thread that binds the statement.
+/* Runs on the thread that binds the statement.
  *
  * Plans contain no permission. The account is read each time a statement is bound, even if its plan is cached, and
  * read/read.c opens a scan over all users only for a statement that has passed that check. */

@@ -1,4 +1,4 @@
-/* Implements attempt.h. Runs on the thread that owns the request. */
+/* Runs on the thread that owns the request. */
 #include "request/attempt.h"
 
 #include "request/run.h"

@@ -1,4 +1,4 @@
-/* Implements connector_hook.h. The hook runs on a writer thread. */
+/* The hook runs on a writer thread. */
 #include "request/connector_hook.h"
 #include "modules/topics/connectors.h"
 

@@ -1,6 +1,4 @@
-/* Implements each_user.h.
- *
- * One plan runs in a different session for each user, so its scans cannot leave that user's partitions. Accounts are
+/* One plan runs in a different session for each user, so its scans cannot leave that user's partitions. Accounts are
  * visited in the order of their ids. Unlike a query over all users, a write includes dropped users, who can still be
  * restored, and an administrator's write includes every role, because a later ALTER TABLE affects all of those rows. */
 #include "request/each_user.h"

@@ -1,4 +1,4 @@
-/* Implements lock_tables.h. Foreign keys and triggers lock further tables as they reach them (txn/dml/lock.c).
+/* Foreign keys and triggers lock further tables as they reach them (txn/dml/lock.c).
  *
  * DDL outside a transaction holds its locks only for its catalog change. They do not conflict with those of other
  * statements outside a transaction, which are simply bound again. */

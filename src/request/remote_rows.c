@@ -1,5 +1,5 @@
-/* Implements remote_rows.h. Calls to other nodes wait outside the query pool, because that pool may be full of the very
- * queries that are to be listed or killed. */
+/* Calls to other nodes wait outside the query pool, because that pool may be full of the very queries that are to be
+ * listed or killed. */
 #include "request/remote_rows.h"
 #include "storage/writer/relay.h"
 #include "system/remote.h"

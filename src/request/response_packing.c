@@ -1,4 +1,3 @@
-/* Implements response_packing.h. */
 #include "request/response_packing.h"
 
 #define ESCAPE 1 /* precedes a byte of the text that would otherwise be read as a code */

@@ -1,4 +1,3 @@
-/* Implements server_tables.h. */
 #include "request/server_tables.h"
 #include "catalog/cron_tables.h"
 #include "sql/exec/routine.h"

@@ -1,5 +1,5 @@
-/* Implements user_statements.h. A request takes at most two hash lookups: one of its exact key, and one of its
- * collapsed key, which counts only for an entry with REPEAT. */
+/* A request takes at most two hash lookups: one of its exact key, and one of its collapsed key, which counts only for
+ * an entry with REPEAT. */
 #include "request/user_statements.h"
 #include "sql/lex/lex.h"
 #include "sql/lex/request_key.h"

@@ -1,4 +1,4 @@
-/* Implements write_reach.h. The commit hook runs on a writer thread. */
+/* The commit hook runs on a writer thread. */
 #include "request/write_reach.h"
 
 #include "sql/plan/insert_owners.h"

@@ -1,6 +1,5 @@
-/* Implements child.h. A child has no listening socket and no root token. Its standard input is one end of an unnamed
- * SOCK_SEQPACKET pair, the channel, so only its parent can reach it. Both sides run the same executable, so the
- * messages need no version:
+/* A child has no listening socket and no root token. Its standard input is one end of an unnamed SOCK_SEQPACKET pair,
+ * the channel, so only its parent can reach it. Both sides run the same executable, so the messages need no version:
  *
  *     first message   the configuration in TOML                                                  has a response
  *     connect         'C' | connection id u32 | session (sql/settings/session_codec.h), a socket has a response

@@ -1,4 +1,3 @@
-/* Implements database_files.h. */
 #include "server/database_files.h"
 
 #include <dirent.h>

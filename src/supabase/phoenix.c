@@ -1,4 +1,3 @@
-/* Implements phoenix.h. */
 #include "supabase/phoenix.h"
 
 #include "base/json.h"

@@ -1,4 +1,4 @@
-/* Implements redirect.h. The target receives a session, so a URL that a browser could parse differently is rejected. */
+/* The target receives a session, so a URL that a browser could parse differently is rejected. */
 #include "supabase/redirect.h"
 #include "base/assert.h"
 

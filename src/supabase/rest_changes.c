@@ -1,4 +1,3 @@
-/* Implements rest_changes.h. */
 #include "supabase/rest_changes.h"
 
 #include "base/json.h"

@@ -1,4 +1,3 @@
-/* Implements rest_error.h. */
 #include "supabase/rest_error.h"
 #include "base/text.h"
 

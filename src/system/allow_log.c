@@ -1,6 +1,4 @@
-/* Implements allow_log.h.
- *
- * A row belongs to the user who sent its request first. If the log is full, a new row replaces the least recent row of
+/* A row belongs to the user who sent its request first. If the log is full, a new row replaces the least recent row of
  * the user with the most rows, so a user who floods the log displaces only rows beyond the others' equal share. */
 #include "system/allow_log.h"
 #include "system/state.h"

@@ -1,5 +1,5 @@
-/* Implements gather.h. The leader of each other group returns the rows for the shards that it owns. The results are
- * combined only if all groups had the same shard map, so that a move neither omits nor repeats a user.
+/* The leader of each other group returns the rows for the shards that it owns. The results are combined only if all
+ * groups had the same shard map, so that a move neither omits nor repeats a user.
  *
  *     gather     relation u32 | column count u16 | session | is list u8 | count u32 | the listed users
  *     response   version of the shard map u64 | values, row by row, as in remote.c */

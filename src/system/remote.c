@@ -1,4 +1,4 @@
-/* Implements remote.h. The messages between nodes have these formats, where `s` is a length-prefixed string:
+/* The messages between nodes have these formats, where `s` is a length-prefixed string:
  *
  *     list   relation u32 | session                 response: column count varint | values, row by row
  *     kill   target u8 | session | s id               response: empty, or an error

@@ -1,5 +1,5 @@
-/* Implements unaccent.h. Text search has its own table (accents.c), which covers only lowercase letters and determines
- * the words that text indexes store. */
+/* Text search has its own table (accents.c), which covers only lowercase letters and determines the words that text
+ * indexes store. */
 #include "text/unaccent.h"
 #include "base/steps_scope.h"
 #include "base/text.h"

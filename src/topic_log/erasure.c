@@ -1,4 +1,4 @@
-/* Implements erasure.h. Messages are read from a snapshot and replaced in commits of limited size. */
+/* Messages are read from a snapshot and replaced in commits of limited size. */
 #include "topic_log/erasure.h"
 #include "topic_log/internal.h"
 

@@ -1,4 +1,3 @@
-/* Implements export.h. */
 #include "topic_log/export.h"
 #include "base/json.h"
 #include "topic_log/internal.h"

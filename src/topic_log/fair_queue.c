@@ -1,4 +1,4 @@
-/* Implements fair.h. These data structures have no locks and do no I/O. */
+/* These data structures have no locks and do no I/O. */
 #include "topic_log/fair.h"
 
 #include <stdlib.h>

@@ -1,5 +1,5 @@
-/* Implements progress.h. The offsets are divided into blocks, each of which has a bitmap of its acknowledgments and a
- * sorted array of slots. The size of a block therefore bounds the cost of adding or removing a slot.
+/* The offsets are divided into blocks, each of which has a bitmap of its acknowledgments and a sorted array of slots.
+ * The size of a block therefore bounds the cost of adding or removing a slot.
  *
  * No bit is set at or below the floor, so a group that acknowledges in order stores no bitmap. */
 #include "topic_log/progress.h"

@@ -1,4 +1,4 @@
-/* Implements skips.h. Searches start at the end, because most offsets are above all ranges. */
+/* Searches start at the end, because most offsets are above all ranges. */
 #include "topic_log/skips.h"
 
 #include <stdlib.h>

@@ -1,4 +1,3 @@
-/* Implements file_copies.h. */
 #include "txn/file_copies.h"
 
 #include "storage/scan/pinned_paths.h"

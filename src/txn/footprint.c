@@ -1,4 +1,3 @@
-/* Implements footprint.h. */
 #include "txn/internal.h"
 #include "txn/state.h"
 

@@ -1,6 +1,6 @@
-/* Implements group_locks.h. Each request lists all locks of a lease, so one idempotent request acquires, renews and
- * releases them. It never waits for a lock. A statement repeats it until its lock is granted, and one background task
- * sends the renewals and releases of all leases. `s` is a length-prefixed string.
+/* Each request lists all locks of a lease, so one idempotent request acquires, renews and releases them. It never waits
+ * for a lock. A statement repeats it until its lock is granted, and one background task sends the renewals and releases
+ * of all leases. `s` is a length-prefixed string.
  *
  *     table-locks   lease u64 | serial u64 | feed position u64 | is open u8 | has locks u8 | s name | s account |
  *                   for each lock: table u32 | mode u8

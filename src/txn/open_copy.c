@@ -1,4 +1,3 @@
-/* Implements open_copy.h. */
 #include "txn/open_copy.h"
 #include "sql/plan/plan_cache.h"
 

@@ -1,4 +1,4 @@
-/* Implements orphans.h. A node is queried only while one of its connections has an idle transaction with locks.
+/* A node is queried only while one of its connections has an idle transaction with locks.
  *
  *     connection-ages   empty; the response has, for each connection: id u32 | age in milliseconds u64 */
 #include "txn/orphans.h"

@@ -1,4 +1,3 @@
-/* Implements topic_ops.h. */
 #include "txn/topic_ops.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"

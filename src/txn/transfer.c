@@ -1,4 +1,4 @@
-/* Implements transfer.h. `s` is a length-prefixed string, and each list ends with a zero byte.
+/* In the following format, `s` is a length-prefixed string, and each list ends with a zero byte.
  *
  *     transaction   feed position u64 | s id | session | flags u8 | start time i64 | tables | keys | topic operations |
  *                   s notifications | savepoints | modes | s settings

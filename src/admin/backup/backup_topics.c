@@ -1,4 +1,3 @@
-/* Implements backup_topics.h. */
 #include "admin/backup/backup_topics.h"
 #include "admin/backup/encrypt.h"
 #include "modules/topics/topics.h"

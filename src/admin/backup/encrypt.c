@@ -1,4 +1,3 @@
-/* Implements encrypt.h. */
 #include "admin/backup/encrypt.h"
 #include "modules/state.h"
 #include "modules/users/erasure/erasure.h"

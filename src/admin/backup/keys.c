@@ -1,4 +1,3 @@
-/* Implements keys.h. */
 #include "admin/backup/keys.h"
 #include "crypto/hmac.h"
 #include "crypto/object.h"

@@ -1,4 +1,3 @@
-/* Implements log_blocks.h. */
 #include "admin/backup/log_blocks.h"
 #include "admin/backup/backup_topics.h"
 #include "admin/backup/directory_internal.h"

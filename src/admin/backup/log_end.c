@@ -1,4 +1,3 @@
-/* Implements log_end.h. */
 #include "admin/backup/log_end.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_dir.h"

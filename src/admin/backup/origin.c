@@ -1,4 +1,3 @@
-/* Implements origin.h. */
 #include "admin/backup/origin.h"
 #include "admin/backup/schedule.h"
 #include "ddl/change.h"

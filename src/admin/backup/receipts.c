@@ -1,5 +1,5 @@
-/* Implements receipts.h. Every node of group 0 writes the files in directories, because each may have backups on its
- * own disk. Only the leader writes those in remote storages. */
+/* Every node of group 0 writes the files in directories, because each may have backups on its own disk. Only the leader
+ * writes those in remote storages. */
 #include "admin/backup/receipts.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_dir.h"

@@ -1,4 +1,4 @@
-/* Implements pages.h. The responses are in a list under e->sharding->lock. */
+/* The responses are in a list under e->sharding->lock. */
 #include "cluster/sharding/pages.h"
 
 #include <stdlib.h>

@@ -1,4 +1,4 @@
-/* Implements post.h with libcurl's multi interface, whose requests share a pool of connections.
+/* The requests use libcurl's multi interface, and share a pool of connections.
  *
  * The address is checked when a socket is opened, because a name can resolve differently each time. It is checked again
  * before a request is sent, because a request that allows private addresses may have opened the connection. */

@@ -1,5 +1,5 @@
-/* Implements debezium.h. A number or a byte string is first decoded as the type that its schema declares, and then
- * assigned to the column's type. An encoding that is not known here is rejected. */
+/* A number or a byte string is first decoded as the type that its schema declares, and then assigned to the column's
+ * type. An encoding that is not known here is rejected. */
 #include "modules/connectors/debezium.h"
 #include "base/json.h"
 #include "types/array.h"

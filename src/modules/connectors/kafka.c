@@ -1,4 +1,4 @@
-/* Implements kafka.h. librdkafka is loaded when the first client is created. Any thread. */
+/* librdkafka is loaded when the first client is created. Any thread. */
 #include "modules/connectors/kafka.h"
 #include "base/json.h"
 

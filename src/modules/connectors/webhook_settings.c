@@ -1,4 +1,3 @@
-/* Implements webhook.h. Any thread. */
 #include "base/json.h"
 #include "modules/connectors/webhook.h"
 

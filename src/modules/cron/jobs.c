@@ -1,4 +1,4 @@
-/* Implements jobs.h. The tables are never altered or archived, so all rows are in the store and have one layout. */
+/* The tables are never altered or archived, so all rows are in the store and have one layout. */
 #include "modules/cron/jobs.h"
 #include "storage/writer/state.h"
 

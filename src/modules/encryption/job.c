@@ -1,4 +1,4 @@
-/* Implements encryption.h. The job runs on the leader. The task of the other Raft groups has this form:
+/* The job runs on the leader. The task of the other Raft groups has this form:
  *
  *     input    step u8 | fingerprint of the master key u64 | random u64, so that no earlier result is reused
  *     result   nothing, or a description of what a conversion has to wait for */

@@ -1,4 +1,4 @@
-/* Implements connector_groups.h.
+/* The message between Raft groups has this format:
  *
  *     connector-stop/   name with a length prefix | definition with only the id, version, state and error */
 #include "modules/topics/connector_groups.h"

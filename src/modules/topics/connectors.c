@@ -1,4 +1,4 @@
-/* Implements connectors.h. A connector's commits are commands for the metadata writer. */
+/* A connector's commits are commands for the metadata writer. */
 #include "modules/topics/connector_groups.h"
 #include "modules/topics/topics.h"
 #include "storage/writer/erased.h"

@@ -1,4 +1,3 @@
-/* Implements message_codec.h. */
 #include "modules/topics/message_codec.h"
 
 enum { TAG_MESSAGE = 1, TAG_WITH_CAUSE = 2 };

@@ -1,4 +1,3 @@
-/* Implements account_change.h. */
 #include "modules/users/account_change.h"
 #include "auth/database_role.h"
 #include "base/json.h"

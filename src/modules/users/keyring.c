@@ -1,4 +1,4 @@
-/* Implements keyring.h. The set of copied pages is kept only in memory, so each new leader compares all of them. */
+/* The set of copied pages is kept only in memory, so each new leader compares all of them. */
 #include "modules/users/keyring.h"
 #include "modules/state.h"
 #include "raft/members.h"

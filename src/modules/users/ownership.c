@@ -1,6 +1,4 @@
-/* Implements ownership.h.
- *
- * Values are compared as text, because the columns of a foreign key may have different types. The collected keys are
+/* Values are compared as text, because the columns of a foreign key may have different types. The collected keys are
  * stored as 128-bit hashes, so they take about 100 bytes for each owned row that can be referenced. */
 #include "modules/users/ownership.h"
 #include "catalog/profiles.h"

@@ -1,4 +1,3 @@
-/* Implements reserved_names.h. */
 #include "modules/users/reserved_names.h"
 #include "modules/users/erasure/erasure.h"
 

@@ -1,4 +1,3 @@
-/* Implements scrub_groups.h. */
 #include "modules/users/scrub_groups.h"
 #include "storage/rpc/routing.h"
 #include "storage/writer/feed.h"

@@ -1,5 +1,5 @@
-/* Implements signup_mail.h. Each request stores a token even if it sends no email, so that its timing does not reveal
- * whether the address has an account. */
+/* Each request stores a token even if it sends no email, so that its timing does not reveal whether the address has an
+ * account. */
 #include "modules/users/signup_mail.h"
 #include "auth/supabase.h"
 #include "modules/topics/topics.h"

@@ -1,5 +1,5 @@
-/* Implements mux.h. A connection begins as a signed HTTP request (upstream.c), which the other node upgrades. Frames
- * follow in both directions:
+/* A connection begins as a signed HTTP request (upstream.c), which the other node upgrades. Frames follow in both
+ * directions:
  *
  *     u8 type | u8 protocol | u16 length | u64 stream | payload
  *

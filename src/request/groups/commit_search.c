@@ -1,4 +1,4 @@
-/* Implements commit_search.h. `s` is a length-prefixed string.
+/* The messages between nodes have these formats, where `s` is a length-prefixed string:
  *
  *     commit-search   s transaction ID | s actor | s user | digest of the key
  *     response        is open u8 | s record, or empty | for each shard: was searched u8

@@ -1,4 +1,3 @@
-/* Implements cross_shard.h. */
 #include "request/groups/cross_shard.h"
 #include "request/connector_hook.h"
 #include "request/idempotency.h"

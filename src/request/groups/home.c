@@ -1,4 +1,4 @@
-/* Implements home.h. A home is represented by a shard, where KL_SHARD_META stands for group 0. */
+/* A home is represented by a shard, where KL_SHARD_META stands for group 0. */
 #include "request/groups/home.h"
 #include "request/groups/shared_write.h"
 #include "request/settings.h"

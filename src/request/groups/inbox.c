@@ -1,4 +1,3 @@
-/* Implements inbox.h. */
 #include "request/groups/inbox.h"
 #include "kv/key.h"
 #include "modules/topics/route.h"

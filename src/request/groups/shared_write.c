@@ -1,4 +1,4 @@
-/* Implements shared_write.h. Numbers are varints, and "s" is a string with a length prefix.
+/* In the following formats, numbers are varints, and "s" is a string with a length prefix.
  *
  *     request    session | with an agent: usage | kind | row or undo
  *     usage      start of the agent's hour | rows written

@@ -1,4 +1,3 @@
-/* Implements empty_result.h. */
 #include "request/migration/empty_result.h"
 
 #include "storage/scan/scan.h"

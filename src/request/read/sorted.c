@@ -1,4 +1,4 @@
-/* Implements sorted.h (Knuth, The Art of Computer Programming, section 5.4).
+/* An external merge sort (Knuth, The Art of Computer Programming, section 5.4).
  *
  * The query runs without its ORDER BY, and returns the sort keys before its outputs. Whenever these rows fill a
  * buffer, they are sorted and written to a temporary file as one run. A single pass then merges all runs, with one

@@ -1,4 +1,3 @@
-/* Implements temp_file.h. */
 #include "request/read/temp_file.h"
 #include "base/fault.h"
 #include "crypto/crypto.h"

@@ -1,4 +1,3 @@
-/* Implements execute.h. */
 #include "request/txn/execute.h"
 #include "request/migration/backfill.h"
 #include "request/routine_host.h"

@@ -1,4 +1,3 @@
-/* Implements on_commit.h. */
 #include "request/txn/on_commit.h"
 #include "catalog/sequence.h"
 #include "request/function_call.h"

@@ -1,4 +1,3 @@
-/* Implements supabase.h. */
 #include "sql/bind/supabase.h"
 #include "base/base.h"
 

@@ -1,4 +1,3 @@
-/* Implements target_cast.h. Any thread. */
 #include "sql/bind/target_cast.h"
 #include "sql/expr/node.h"
 #include "types/array.h"

@@ -1,5 +1,5 @@
-/* Implements account_reference.h. It works on tokens, because the statement cannot be bound before the table exists,
- * and the body of a PL/pgSQL function is bound only when it runs. */
+/* The search works on tokens, because the statement cannot be bound before the table exists, and the body of a PL/pgSQL
+ * function is bound only when it runs. */
 #include "sql/command/account_reference.h"
 #include "catalog/account_table.h"
 #include "sql/command/check_routine.h"

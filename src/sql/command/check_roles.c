@@ -1,5 +1,5 @@
-/* Implements check_roles.h. It does not trace values, so it also rejects some definitions in which the two never meet.
- * Errors in the SQL are ignored, because other checks report them. */
+/* The check does not trace values, so it also rejects some definitions in which the two never meet. Errors in the SQL
+ * are ignored, because other checks report them. */
 #include "sql/command/check_roles.h"
 #include "catalog/cron_tables.h"
 #include "catalog/routine.h"

@@ -1,4 +1,3 @@
-/* Implements import_script.h. */
 #include "sql/command/import_script.h"
 #include "sql/bind/stored_text.h"
 #include "sql/command/parse.h"

@@ -1,4 +1,4 @@
-/* Implements routine_clauses.h. The definition and the actions are both read as sequences of clauses. */
+/* The definition and the actions are both read as sequences of clauses. */
 #include "sql/command/routine_clauses.h"
 
 enum clause {

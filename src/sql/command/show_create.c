@@ -1,4 +1,4 @@
-/* Implements show_create.h and SHOW CREATE TABLE. The default settings of a table are omitted. */
+/* Prints definitions, also for SHOW CREATE TABLE. The default settings of a table are omitted. */
 #include "sql/command/show_create.h"
 #include "catalog/account_table.h"
 #include "catalog/index.h"

@@ -1,4 +1,3 @@
-/* Implements function_body.h. */
 #include "sql/depend/function_body.h"
 #include "sql/bind/routine/call.h"
 #include "sql/bind/stored_code.h"

@@ -1,4 +1,4 @@
-/* Implements mixed_tables.h. The rule is that of request/groups/cross_shard.h, which enforces it. */
+/* The rule is that of request/groups/cross_shard.h, which enforces it. */
 #include "sql/depend/mixed_tables.h"
 #include "sql/bind/routine/call.h"
 #include "sql/depend/function_body.h"

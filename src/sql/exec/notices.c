@@ -1,4 +1,3 @@
-/* Implements notices.h. */
 #include "sql/exec/notices.h"
 
 #define LIST_BYTES 65536

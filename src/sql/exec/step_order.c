@@ -1,4 +1,3 @@
-/* Implements step_order.h. */
 #include "sql/exec/step_order.h"
 #include "sql/exec/stages.h"
 

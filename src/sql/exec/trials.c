@@ -1,4 +1,3 @@
-/* Implements trials.h. */
 #include "sql/exec/trials.h"
 #include "sql/plan/hidden_rows.h"
 #include "sql/plan/nearest.h"

@@ -1,4 +1,3 @@
-/* Implements trigger_depth.h. */
 #include "sql/exec/trigger_depth.h"
 #include "sql/expr/node.h"
 

@@ -1,4 +1,3 @@
-/* Implements long_names.h. */
 #include "sql/expr/long_names.h"
 
 #include "catalog/catalog.h"

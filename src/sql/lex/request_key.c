@@ -1,4 +1,3 @@
-/* Implements request_key.h. */
 #include "sql/lex/request_key.h"
 #include "sql/lex/lex.h"
 

@@ -1,4 +1,4 @@
-/* Implements hidden_rows.h. The functions only read the plan, so any thread can call them. */
+/* The functions only read the plan, so any thread can call them. */
 #include "sql/plan/hidden_rows.h"
 
 #include "sql/expr/node.h"

@@ -1,4 +1,4 @@
-/* Implements created_database.h. The variables do not change while statements run, so they need no lock. */
+/* The variables do not change while statements run, so they need no lock. */
 #include "sql/settings/created_database.h"
 
 static struct kl_database_manager *manager;

@@ -1,4 +1,4 @@
-/* Implements database.h. The names do not change while statements run, so they need no lock. */
+/* The names do not change while statements run, so they need no lock. */
 #include "sql/settings/database.h"
 
 #include <fnmatch.h>

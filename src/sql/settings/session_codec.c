@@ -1,4 +1,4 @@
-/* Implements session_codec.h. Numbers and booleans are varints, and `s` is a string with a length prefix.
+/* In the following format, numbers and booleans are varints, and `s` is a string with a length prefix.
  *
  *     session      s user | role | s actor | actor's role | s namespace | s request id | s client address | arrival |
  *                  s claims | s reason | acts for all | in view | view's temporary namespace | in definer | cause |

@@ -1,4 +1,4 @@
-/* Implements each_user.h. Runs on the thread that binds the statement.
+/* Runs on the thread that binds the statement.
  *
  * All rows that one execution sees have the same owner, so _user is replaced with CURRENT_USER. The statement is
  * rejected if the two could differ: an outer join can make the column NULL, and another column can have its name. It

@@ -1,4 +1,3 @@
-/* Implements write_scope.h. */
 #include "sql/statement/write_scope.h"
 #include "sql/accelerate/accelerate.h"
 #include "sql/bind/access/step.h"

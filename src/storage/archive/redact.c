@@ -1,6 +1,6 @@
-/* Implements redact.h. The table's row movement lock is held throughout, so no flush can archive a tombstone after the
- * files were examined. The horizon is raised before a tombstone is removed, so that a subscriber that has missed the
- * deletion receives all rows again (retention.c). */
+/* The table's row movement lock is held throughout, so no flush can archive a tombstone after the files were examined.
+ * The horizon is raised before a tombstone is removed, so that a subscriber that has missed the deletion receives all
+ * rows again (retention.c). */
 #include "storage/archive/redact.h"
 #include "storage/archive/archive.h"
 #include "storage/archive/segment_writer.h"

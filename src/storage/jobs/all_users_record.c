@@ -1,4 +1,3 @@
-/* Implements all_users_record.h. */
 #include "storage/jobs/all_users_record.h"
 
 #include "base/err_codec.h"

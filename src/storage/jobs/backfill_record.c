@@ -1,4 +1,4 @@
-/* Implements backfill_record.h. The input and the result of the task are sequences of keys with their values. */
+/* The input and the result of the task are sequences of keys with their values. */
 #include "storage/jobs/backfill_record.h"
 
 #include <stdlib.h>

@@ -1,4 +1,3 @@
-/* Implements unused_ids.h. */
 #include "storage/quota/unused_ids.h"
 
 #include "auth/api_key.h"

@@ -1,4 +1,3 @@
-/* Implements owner_key.h. */
 #include "storage/rpc/owner_key.h"
 #include "storage/rpc/routing.h"
 #include "storage/writer/erased.h"

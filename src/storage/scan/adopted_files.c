@@ -1,4 +1,3 @@
-/* Implements adopted_files.h. */
 #include "storage/scan/adopted_files.h"
 #include "storage/rpc/owner_key.h"
 

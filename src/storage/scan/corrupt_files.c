@@ -1,6 +1,6 @@
-/* Implements corrupt_files.h. The list is saved as `corrupt-files` in the data directory. That file is encrypted with
- * the store's keys, because the keys of the records contain user ids. It is only a hint, so it is ignored if it cannot
- * be read. For each listed file, it has (s is a length-prefixed string):
+/* The list is saved as `corrupt-files` in the data directory. That file is encrypted with the store's keys, because the
+ * keys of the records contain user ids. It is only a hint, so it is ignored if it cannot be read. For each listed file,
+ * it has (s is a length-prefixed string):
  *
  *     column family u8 | s key of the record | s path | s error | time of the detection i64
  *

@@ -1,4 +1,4 @@
-/* Implements deterministic.h. The functions run on the thread that reads the scan. */
+/* The functions run on the thread that reads the scan. */
 #include "storage/scan/deterministic.h"
 
 #include "catalog/index.h"

@@ -1,4 +1,3 @@
-/* Implements encrypted_upload.h. */
 #include "storage/scan/encrypted_upload.h"
 #include "crypto/object.h"
 #include "storage/rpc/owner_key.h"

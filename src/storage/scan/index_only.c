@@ -1,6 +1,4 @@
-/* Implements index_only.h.
- *
- * A path qualifies if it is a single unordered range with an equality, and constrains every column that is read. The
+/* A path qualifies if it is a single unordered range with an equality, and constrains every column that is read. The
  * filter then has no condition on another column, so the alternative paths are not worth counting. */
 #include "storage/scan/index_only.h"
 

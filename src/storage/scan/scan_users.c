@@ -1,6 +1,4 @@
-/* Implements scan_users.h.
- *
- * The scan reads one key range after another: each user shard or, if the query lists values of _user, each of those
+/* The scan reads one key range after another: each user shard or, if the query lists values of _user, each of those
  * partitions. A range has three iterators, for hot rows, segment records and delete markers. All three are ordered by
  * scope | table | _seq and only move forward, so the scan is a merge and its memory does not depend on the number of
  * users. A partition's segments are read first, because the last one determines which hot rows are leftover copies.

@@ -1,4 +1,3 @@
-/* Implements account_metadata.h. */
 #include "storage/writer/account_metadata.h"
 #include "auth/changes.h"
 #include "base/snowflake.h"

@@ -1,4 +1,3 @@
-/* Implements closed_tables.h. */
 #include "storage/writer/closed_tables.h"
 #include "kv/key.h"
 #include "sql/plan/plan.h"

@@ -1,4 +1,4 @@
-/* Implements cursors.h. The records are read on demand and have no copy in memory. */
+/* The records are read on demand and have no copy in memory. */
 #include "storage/writer/cursors.h"
 #include "commit/filter.h"
 #include "os/copy_marker.h"

@@ -1,4 +1,4 @@
-/* Implements pipeline.h as a ring of slots, which exchange their buffers with the writer.
+/* The pipeline is a ring of slots, which exchange their buffers with the writer.
  *
  * Batches start at intervals of a fraction of the commit latency. Starting one for each command would cost more CPU
  * time, and a burst would fill the ring and then wait for a whole round trip. */

@@ -1,4 +1,3 @@
-/* Implements released_names.h. */
 #include "storage/writer/released_names.h"
 #include "storage/writer/shard_map.h"
 

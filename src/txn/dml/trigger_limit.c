@@ -1,4 +1,3 @@
-/* Implements trigger_limit.h. */
 #include "txn/dml/trigger_limit.h"
 
 int64_t kl__trigger_limit_begin(const struct kl_engine *e, struct kl__context *ctx) {

@@ -1,4 +1,3 @@
-/* Implements erasures.h, except for the filter. */
 #include "admin/backup/restore/erasures.h"
 #include "admin/backup/receipts.h"
 #include "admin/backup/restore/groups.h"

@@ -1,4 +1,4 @@
-/* Implements lost_shards.h. Shards stay lost until the last commit of a restore, so a failed one can be repeated. */
+/* Shards stay lost until the last commit of a restore, so a failed one can be repeated. */
 #include "admin/backup/restore/lost_shards.h"
 #include "storage/archive/archive.h"
 #include "storage/jobs/tasks.h"

@@ -1,4 +1,3 @@
-/* Implements notes.h. */
 #include "modules/users/erasure/notes.h"
 #include "catalog/redaction.h"
 #include "kv/key.h"

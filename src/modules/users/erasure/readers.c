@@ -1,4 +1,3 @@
-/* Implements readers.h. */
 #include "modules/users/erasure/readers.h"
 #include "kv/scrub.h"
 #include "storage/writer/erased.h"

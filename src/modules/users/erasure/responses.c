@@ -1,4 +1,4 @@
-/* Implements responses.h. Runs on a job's thread. */
+/* Runs on a job's thread. */
 #include "modules/users/erasure/responses.h"
 #include "kv/key.h"
 #include "modules/users/erasure/notes.h"

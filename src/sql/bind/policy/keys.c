@@ -1,4 +1,3 @@
-/* Implements keys.h. */
 #include "sql/bind/policy/keys.h"
 
 #include "sql/bind/policy/policy.h"

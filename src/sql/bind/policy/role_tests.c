@@ -1,5 +1,5 @@
-/* Implements role_tests.h. Each side of a comparison is reduced to its leaves, the expressions that supply its
- * values. For example, the leaves of ANY (ARRAY['anon'::name, x]) are 'anon' and x. */
+/* Each side of a comparison is reduced to its leaves, the expressions that supply its values. For example, the leaves
+ * of ANY (ARRAY['anon'::name, x]) are 'anon' and x. */
 #include "sql/bind/policy/role_tests.h"
 
 #include <stdlib.h>

@@ -1,4 +1,3 @@
-/* Implements overload.h. */
 #include "sql/bind/routine/overload.h"
 #include "sql/bind/builtin_names.h"
 #include "sql/bind/routine/inline.h"

@@ -1,6 +1,5 @@
-/* Implements cursor.h. A cursor that needs more than one chunk holds a reference to its partition, and is in
- * the partition's list. The list changes under the read lock together with cursors_lock, so the write lock suffices to
- * read it. */
+/* A cursor that needs more than one chunk holds a reference to its partition, and is in the partition's list. The list
+ * changes under the read lock together with cursors_lock, so the write lock suffices to read it. */
 #include "storage/writer/stream/cursor.h"
 
 #include <stdlib.h>
