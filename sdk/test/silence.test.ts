@@ -58,6 +58,32 @@ describe('requests without a response', { concurrency: true }, () => {
     assert.equal(running.filter((row) => String(row).includes('pg_sleep')).length, 1);
   });
 
+  for (const repeatWrites of [true, false]) {
+    const outcome = repeatWrites ? 'is sent again' : 'reports an unknown outcome';
+    test(`after a network change, a write to a single server ${outcome}`, { timeout: 30_000 }, async (t) => {
+      const single = await Server.start();
+      await single.root().ok('CREATE USER TABLE t (id INT PRIMARY KEY)');
+      const proxy = await Chaos.start(single.port, seeded('silence'));
+      const auth = Auth.jwt(single.rootToken());
+      const client = createClient({ url: proxy.url, auth, logLevel: LogLevel.None, pingIntervalMs: 500, repeatWrites });
+      t.after(async () => {
+        await client.disconnect();
+        proxy.stop();
+        await single.stop();
+      });
+      const watch = client.watch('SELECT * FROM t');
+      t.after(watch.subscribe(() => undefined));
+      await watch.ready();
+      await client.insert('t', { id: 1 });
+      await new Promise(setImmediate); // the connection returns to the pool
+
+      proxy.injectFault('hold');
+      const write = client.insert('t', { id: 2 });
+      await (repeatWrites ? write : assert.rejects(write, UNKNOWN));
+      assert.equal(await single.root().value('SELECT count(*) FROM t'), repeatWrites ? '2' : '1');
+    });
+  }
+
   for (const [name, n] of Object.entries({ 'with several URLs': 2, 'behind a load balancer': 1 })) {
     test(`${name}, the queue and its watch resume`, { timeout: 30_000 }, async (t) => {
       const storage = await openAsyncStorage(createItems(new Map()));

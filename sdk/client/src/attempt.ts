@@ -1,4 +1,5 @@
-// One attempt of an HTTP request. It ends with a response, when its server is silent, or at its deadline.
+// One attempt of an HTTP request. It ends with a response, when its server or its connection is silent, or at its
+// deadline.
 //
 // Behind a load balancer, the probes of liveness.ts reach healthy servers while a request still waits for a dead one.
 // A request that is safe to repeat is therefore hedged: the client sends copies of it, and the first success wins. The
@@ -21,6 +22,7 @@ export interface Attempt<T> {
 }
 
 const COPY_AFTER_MS = [8000, 16_000, 32_000];
+const SUSPECT_MS = 8000; // the time that a request gets, from its start, if the client's WebSocket has died
 const BALANCED_TIMEOUT_MS = 60_000;
 const TIMEOUT_MS = 300_000;
 const BYTES_PER_MS = 16; // the slowest upload that meets its deadline
@@ -28,7 +30,7 @@ const LARGE_BYTES = 65_536;
 const MAX_TIMER_MS = 2 ** 31 - 1;
 
 /** Runs an attempt at `url`. Rejects with `NETWORK` if its outcome is unknown. */
-export function runAttempt<T>({ others, timeoutMs }: Servers, url: string, attempt: Attempt<T>): Promise<T> {
+export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: string, attempt: Attempt<T>): Promise<T> {
   const { bytes, waitMs = 0, signal, copies } = attempt;
   if (signal?.aborted) {
     return Promise.reject(aborted(signal));
@@ -37,12 +39,16 @@ export function runAttempt<T>({ others, timeoutMs }: Servers, url: string, attem
   const mayBeBalanced = () => others === 0 && !liveness.isStandalone;
   const running = new Set<AbortController>();
   let timer: ReturnType<typeof setTimeout> | undefined;
+  let suspectTimer: typeof timer;
   let hasHeaders = false;
+  const startedAt = Date.now();
 
   return new Promise<T>((done, fail) => {
     function end(): void {
       unwatch();
+      requests.delete(suspect);
       clearTimeout(timer);
+      clearTimeout(suspectTimer);
       signal?.removeEventListener('abort', onAbort);
       running.forEach((request) => request.abort());
     }
@@ -55,6 +61,15 @@ export function runAttempt<T>({ others, timeoutMs }: Servers, url: string, attem
       reject(new KalamError('NETWORK', `${url} ${reason}; the request may have run`, { retryable: true }));
     const unwatch = liveness.watch({ isLarge: bytes > LARGE_BYTES, onSilence: () => abandon('is not responding') });
     signal?.addEventListener('abort', onAbort);
+
+    // After a network change, the probes succeed on new connections, while this request waits on an old one.
+    function suspect(): void {
+      suspectTimer ??= setTimeout(
+        () => abandon('lost its connection'),
+        Math.max(0, startedAt + SUSPECT_MS - Date.now()),
+      );
+    }
+    requests.add(suspect);
 
     function start(isCopy: boolean): void {
       const request = new AbortController();

@@ -19,6 +19,8 @@ export interface Servers {
   query: string;
   /** Reports that `url` has failed, and switches to the next URL unless another request has already done so. */
   leave(url: string): void;
+  /** Has a function for each running HTTP request, to be called if the client's connections may have died. */
+  readonly requests: Set<() => void>;
   /** The path prefix for statements and the WebSocket, such as `/g/1`, or an empty string. */
   prefix: string;
   /** Updates the route from the headers of a successful response to a request that had the prefix `used`. */
@@ -59,6 +61,7 @@ export function createServers(urls: string | readonly string[], directRouting = 
     timeoutMs,
     query: '',
     prefix: '',
+    requests: new Set(),
     get url() {
       return all[position % all.length]!;
     },

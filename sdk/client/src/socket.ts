@@ -253,6 +253,7 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
       // Double the ping timeout, because the server may only be busy with a slow query from this client, and the next
       // connection will run that query again.
       pingLimit *= 2;
+      suspectRequests();
       return failOver('server not responding');
     }
     enter('open', everyMs || MINUTE / 2, tick);
@@ -299,6 +300,11 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
     } else {
       fail(error);
     }
+  }
+
+  /** Reports a silent connection to the running HTTP requests, whose connections have probably died with it. */
+  function suspectRequests(): void {
+    servers.requests.forEach((suspect) => suspect());
   }
 
   function failOver(message: string, code?: number): void {
@@ -358,6 +364,7 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
   // has received nothing for two ping intervals.
   function wake(): void {
     if (state === 'open' && Date.now() - receivedAt > 2 * (options.pingIntervalMs || 5000)) {
+      suspectRequests();
       onLost('connection timed out', undefined, 0);
     } else if (state === 'waiting') {
       void open();
