@@ -202,25 +202,17 @@ static bool choose_path(const struct kl_reference *r, struct path *ret) {
     return false;
 }
 
-/* Number of foreign key values that are each looked up with their own iterator, which does not have to skip the deleted
- * entries of other values. Any further values share one iterator. */
-#define FEW_VALUES 8
-
-static struct kl_iter *open_entries(struct kl__dml *d, const struct path *p, struct kl_slice prefix) {
-    const struct kl_iter_options o = {.cf = p->index != NULL ? KL_CF_IDX : KL_CF_PK,
-        .prefix = prefix,
-        .max_deleted = kl__limits(d->writer->thread)->max_deleted};
-    return kl_batch_iter(d->shard->batch, &o);
-}
-
 /* Visits the child rows whose primary key or index entries start with `prefix`. */
 static enum kl_rc visit_entries(struct kl__dml *d, const struct kl__children *c, const struct kl__key_value *value,
-    struct kl_iter *it, struct kl_slice prefix) {
-    for (kl_iter_seek(it, prefix); kl_iter_valid(it); kl_iter_next(it)) {
+    struct kl_iter *it, const struct kl_key *prefix) {
+    /* Without bounds, each seek would step over the deleted entries of all later values, in quadratic time. */
+    struct kl_key end = *prefix;
+    bool has_end = kl_key_next_prefix(&end);
+    KL_ASSERT(has_end); /* a partition's prefix does not consist of 0xFF bytes */
+    kl_iter_narrow(it, kl_key_view(prefix), kl_key_view(&end));
+
+    for (kl_iter_seek(it, kl_key_view(prefix)); kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_slice key = kl_iter_key(it), entry = kl_iter_value(it);
-        if (!kl_slice_eq(kl_slice_head(key, prefix.len), prefix)) {
-            break;
-        }
         if (entry.len > 0 && entry.len < sizeof(int64_t)) {
             return kl_fail(
                 d->err, KL_E_CORRUPT, "an index entry of table \"%s\" is corrupt", c->reference->child->name);
@@ -237,26 +229,23 @@ static enum kl_rc visit_entries(struct kl__dml *d, const struct kl__children *c,
 
 /* Visits the children of each value through a primary key or index. */
 static enum kl_rc each_by_path(struct kl__dml *d, const struct kl__children *c, const struct path *p) {
-    struct kl_iter *all = NULL;
     struct kl_key prefix;
-    enum kl_rc rc = KL_OK;
-    size_t i = 0;
-    for (const struct kl__key_value *v = c->values; rc == KL_OK && v != NULL; v = v->next) {
-        if (i++ == FEW_VALUES) {
-            kl_key_partition(&prefix, &d->scope, p->index != NULL ? p->index->id : p->table->id);
-            all = open_entries(d, p, kl_key_view(&prefix));
-        }
+    kl_key_partition(&prefix, &d->scope, p->index != NULL ? p->index->id : p->table->id);
+    const struct kl_iter_options options = {.cf = p->index != NULL ? KL_CF_IDX : KL_CF_PK,
+        .prefix = kl_key_view(&prefix),
+        .max_deleted = kl__limits(d->writer->thread)->max_deleted};
+    kl_auto_iter *it = kl_batch_iter(d->shard->batch, &options);
+
+    for (const struct kl__key_value *v = c->values; v != NULL; v = v->next) {
         struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
         bool possible = encode_path(p, &d->scope, v->vals, &d->writer->scratch, &prefix);
         kl_arena_rewind(&d->writer->scratch, mark);
-        rc = kl__dml_check_stop(d, ++*c->rows);
-        if (rc == KL_OK && possible) {
-            struct kl_iter *it = all != NULL ? all : open_entries(d, p, kl_key_view(&prefix));
-            rc = visit_entries(d, c, v, it, kl_key_view(&prefix));
-            rc = all != NULL ? rc : kl_iter_end(it, rc, d->err);
+        KL_TRY(kl__dml_check_stop(d, ++*c->rows));
+        if (possible) {
+            KL_TRY(visit_entries(d, c, v, it, &prefix));
         }
     }
-    return all != NULL ? kl_iter_end(all, rc, d->err) : rc;
+    return KL_OK;
 }
 
 /* Encodes the values using the types of the child's columns. Returns false if no child can have them. */

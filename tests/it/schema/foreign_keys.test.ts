@@ -332,3 +332,15 @@ test('foreign keys hold over the PostgreSQL protocol, in READ COMMITTED and for 
   a.close();
   b.close();
 });
+
+test('a cascade through a chain of replies takes linear time', async () => {
+  await root.all(`CREATE TABLE chats (id INT PRIMARY KEY);
+    CREATE TABLE replies (id INT PRIMARY KEY, chat INT REFERENCES chats ON DELETE CASCADE,
+      parent INT REFERENCES replies ON DELETE CASCADE);
+    CREATE INDEX ON replies (chat); CREATE INDEX ON replies (parent); INSERT INTO chats VALUES (1)`);
+  await root.ok('INSERT INTO replies SELECT i, 1, nullif(i - 1, 0) FROM generate_series(1, 20000) i');
+
+  // In quadratic time, this needs 200 million steps and exceeds the statement timeout.
+  await root.ok('DELETE FROM chats WHERE id = 1');
+  assert.equal(await count('replies'), 0);
+});
