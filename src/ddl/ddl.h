@@ -10,6 +10,9 @@ void kl__ddl_start(struct kl__run *r, struct kl__stmt *s);
 /* Starts CREATE, ALTER, DROP or RESTORE USER from the event loop. The request continues on that loop when the statement
  * completes, with the result in r->rc and r->err. */
 void kl__user_start(struct kl__run *r, struct kl__stmt *s);
+/* If the statement has dropped an account that may have scheduled jobs, starts to deactivate them and returns true.
+ * Calls `then` afterward. Called on the event loop. */
+bool kl__user_deactivate_jobs(struct kl__run *r, void (*then)(struct kl__run *r));
 /* Starts CREATE, ALTER or DROP TOKEN from the event loop. The request continues on that loop when the statement
  * completes, with the result in r->rc and r->err. */
 void kl__token_start(struct kl__run *r, struct kl__stmt *s);

@@ -1,5 +1,5 @@
 /* CREATE TABLE AS. The query's rows are buffered in memory, the table is created with the query's columns, and the rows
- * are then written by a single INSERT. These steps share a transaction, which engine/exec.c opens if necessary.
+ * are then written by a single INSERT. These steps share a transaction, which engine/atomic.c opens if necessary.
  *
  * Outside a transaction, STREAM tables, temporary tables and the USER tables of a sharded database need two commits:
  *

@@ -3,6 +3,7 @@
 #include "auth/changes.h"
 #include "auth/password_account.h"
 #include "auth/self_deleted.h"
+#include "catalog/cron_tables.h"
 #include "ddl/ddl.h"
 #include "modules/state.h"
 #include "modules/users/account_change.h"
@@ -11,6 +12,7 @@
 #include "modules/users/hashing.h"
 #include "modules/users/reserved_names.h"
 #include "modules/users/users.h"
+#include "request/steps.h"
 #include "storage/writer/erased.h"
 #include "txn/open.h"
 
@@ -600,4 +602,20 @@ void kl__user_start(struct kl__run *r, struct kl__stmt *s) {
         r->rc = rc;
         kl__run_resume(r);
     }
+}
+
+static void deactivate_jobs(struct kl__run *r) {
+    r->engine->modules->deactivate_jobs_of(r->engine, r->stmts[r->current].bound.plan->user->id);
+}
+
+bool kl__user_deactivate_jobs(struct kl__run *r, void (*then)(struct kl__run *r)) {
+    const struct kl__stmt *s = &r->stmts[r->current];
+    if (r->rc != KL_OK || !s->is_bound || s->bound.plan->kind != KL_PLAN_DROP_USER ||
+        s->bound.explain != KL_EXPLAIN_NONE) {
+        return false;
+    }
+    struct kl_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
+    bool has_extension = kl_cat_cron_jobs(cat) != NULL;
+    kl_cat_release(cat);
+    return has_extension && kl__run_via_pool(r, deactivate_jobs, then) == KL_OK;
 }

@@ -13,6 +13,7 @@
  *   parameter: type u8 | is null u8 | scale u8 | flags u8 | unless null: a string, or the 16 bytes of other values */
 #include "engine/all_users_job.h"
 
+#include "ddl/ddl.h"
 #include "engine/request_runner.h"
 #include "request/marks.h"
 #include "request/migration/backfill.h"
@@ -480,4 +481,16 @@ void kl__all_users_job_start(struct kl__run *r) {
         r->ctx.until.deadline_ns = 0;
     }
     kl_loop_post(r->engine_loop->loop, &w->timer.task);
+}
+
+void kl__suggest_batches(const struct kl__stmt *s, struct kl_err *err) {
+    const struct kl_plan *p = s->bound.plan;
+    if (kl__write_reach(s) == KL__REACH_ALL) {
+        kl_err_hint(err,
+            "To commit in batches, run the statement outside a transaction, without RETURNING or an Idempotency-Key.");
+        kl_err_set_mark(err, KL_MARK_KEY_REJECTED);
+    } else if (kl__ddl_alters_each_row(p) && p->text.len > 0 && kl_table_has_owners(p->table)) {
+        kl_err_hint(err, "Add a column without a default, and fill it with EXECUTE AS ALL USERS (UPDATE ...), which "
+                         "commits in batches outside a transaction.");
+    }
 }

@@ -12,5 +12,7 @@ extern const struct kl__task_kind kl__all_users_task;
 void kl__all_users_job_start(struct kl__run *r);
 /* Returns true if the session of an unfinished job's statement has this reason. Blocks. */
 bool kl__all_users_job_has_reason(struct kl_engine *e, struct kl_slice reason);
+/* Sets the hint for a statement that has exceeded a limit, if it writes all users' rows in one transaction. */
+void kl__suggest_batches(const struct kl__stmt *s, struct kl_err *err);
 
 #endif

@@ -2,7 +2,7 @@
 #include "request/access.h"
 #include "auth/claims.h"
 #include "modules/users/users.h"
-#include "request/run.h"
+#include "request/function_call.h"
 #include "txn/open.h"
 
 /* Checks the caller, and returns the claims with which the statement would be bound now. */
@@ -51,4 +51,25 @@ enum kl_rc kl__run_check_access(struct kl__run *r) {
         return kl_fail(r->err, KL_E_CONFLICT, "the user's claims changed while the statement was running");
     }
     return KL_OK;
+}
+
+void kl__run_check_query_access(struct kl__run *r) {
+    /* The query may have waited for its snapshot, and then have read rows that were written after a revocation. */
+    const struct kl__stmt *s = &r->stmts[r->current];
+    if (r->rc == KL_OK && s->is_bound && s->bound.plan->kind == KL_PLAN_SELECT && !kl_plan_is_write(s->bound.plan) &&
+        !kl__is_function_call(s)) {
+        r->rc = kl__run_check_access(r);
+    }
+}
+
+enum kl_rc kl__check_role(struct kl_sequence_calls *calls, struct kl_slice role, struct kl_err *err) {
+    struct kl__run *r = KL_CONTAINER_OF(calls, struct kl__run, sequences);
+    struct kl_session login = r->request->session;
+    if (kl_slice_eq_str(role, "none") || kl_slice_eq(role, login.user)) {
+        return KL_OK;
+    }
+
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    return kl_engine_act_as(r->engine, &login, role, &arena, err);
 }

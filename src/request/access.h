@@ -6,10 +6,15 @@
 #include "request/request.h"
 
 struct kl__run;
+struct kl_sequence_calls;
 
 /* Checks the caller before statement r->current begins, and binds it again if its user's claims have changed. */
 enum kl_rc kl__run_renew_access(struct kl__run *r);
 /* Checks the caller of a statement that has begun. Also fails if the claims of its user now give other access. */
 enum kl_rc kl__run_check_access(struct kl__run *r);
+/* Does the same after a query has succeeded, and stores the result in r->rc. */
+void kl__run_check_query_access(struct kl__run *r);
+/* Applies the check of SET ROLE for set_config(). Runs on the thread that evaluates the call. */
+enum kl_rc kl__check_role(struct kl_sequence_calls *calls, struct kl_slice role, struct kl_err *err);
 
 #endif

@@ -1,5 +1,8 @@
 #include "request/account_request.h"
 #include "catalog/account_table.h"
+#include "modules/state.h"
+#include "modules/users/account_change.h"
+#include "request/steps.h"
 #include "sql/command/account_reference.h"
 #include "sql/exec/routine.h"
 
@@ -48,4 +51,23 @@ bool kl__needs_account_table(const struct kl__run *r, const struct kl__stmt *s, 
     }
     /* The transaction's own catalog may have the application's table, or may predate the server's. */
     return kl__lacks_account_table(r->engine->options.catalog) && kl__lacks_account_table(catalog);
+}
+
+static void create_table(struct kl__run *r) {
+    kl_err_clear(r->err);
+    r->rc = r->engine->modules->account_rows->create_table(r->engine, &r->request->cancelled, r->err);
+    r->bound_until = 0;
+}
+
+bool kl__run_await_account_table(struct kl__run *r, struct kl_catalog *catalog, void (*then)(struct kl__run *r)) {
+    if (!kl__needs_account_table(r, &r->stmts[r->current], catalog)) {
+        return false;
+    }
+    kl__run_enter(r);
+    enum kl_rc rc = kl__run_via_pool(r, create_table, then);
+    if (rc != KL_OK) {
+        r->rc = rc;
+        then(r);
+    }
+    return true;
 }

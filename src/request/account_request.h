@@ -22,5 +22,8 @@ const struct kl__account_hook *kl__account_hook_of(const struct kl_exec *x);
 bool kl__lacks_account_table(struct kl_catalog *catalog);
 /* Returns true if the server must create or fill auth.users before the statement runs. `catalog` is the request's. */
 bool kl__needs_account_table(const struct kl__run *r, const struct kl__stmt *s, struct kl_catalog *catalog);
+/* If statement r->current needs that, creates the table in commits of its own, calls `then` with the result in r->rc,
+ * and returns true. Called on the event loop. */
+bool kl__run_await_account_table(struct kl__run *r, struct kl_catalog *catalog, void (*then)(struct kl__run *r));
 
 #endif

@@ -58,6 +58,7 @@
 #include "request/function_call.h"
 #include "request/groups/commit_search.h"
 #include "request/response_packing.h"
+#include "request/steps.h"
 #include "request/txn/stages.h"
 #include "request/write_reach.h"
 #include "sql/exec/notices.h"
@@ -557,13 +558,23 @@ enum kl_rc kl__idempotency_close(struct kl__run *r, struct kl_err *err) {
     return fetch_record(r, kl__user_scope(r->engine, r->idempotency->user).shard, true, err);
 }
 
-bool kl__idempotency_must_search(const struct kl__run *r) {
-    return r->idempotency != NULL && r->idempotency->needs_search;
+/* Sets r->rc to KL_E_UNCHANGED if an earlier attempt has committed in any group. Called in the query pool; blocks. */
+static void search(struct kl__run *r) {
+    r->rc = fetch_record(r, KL_SHARD_META, false, r->err);
+    if (r->rc == KL_OK) {
+        r->rc = fetch_record(r, kl__user_scope(r->engine, r->idempotency->user).shard, false, r->err);
+    }
 }
 
-enum kl_rc kl__idempotency_search(struct kl__run *r, struct kl_err *err) {
-    KL_TRY(fetch_record(r, KL_SHARD_META, false, err));
-    return fetch_record(r, kl__user_scope(r->engine, r->idempotency->user).shard, false, err);
+bool kl__idempotency_search(struct kl__run *r, void (*then)(struct kl__run *r)) {
+    if (r->rc != KL_OK || r->idempotency == NULL || !r->idempotency->needs_search) {
+        return false;
+    }
+    enum kl_rc rc = kl__run_via_pool(r, search, then);
+    if (rc != KL_OK) {
+        r->rc = kl_fail(r->err, rc, "the server is overloaded; try again");
+    }
+    return rc == KL_OK;
 }
 
 /* ---- processing a request ---- */

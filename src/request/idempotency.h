@@ -13,10 +13,9 @@ enum kl_rc kl__idempotency_begin(struct kl__run *r);
  * acquired, because a committed transaction no longer exists. Only a COMMIT may have a key there, which
  * kl__idempotency_begin checks later. */
 enum kl_rc kl__idempotency_begin_commit(struct kl__run *r);
-/* Returns true if the request needs kl__idempotency_search before it runs. Accepts a request without a key. */
-bool kl__idempotency_must_search(const struct kl__run *r);
-/* Returns KL_E_UNCHANGED if an earlier attempt has committed in any group. Called in the query pool; blocks. */
-enum kl_rc kl__idempotency_search(struct kl__run *r, struct kl_err *err);
+/* Returns true if it has started to search other groups for an earlier attempt, after which it calls `then`. Reports
+ * its result in r->rc. Accepts a request without a key. Called on the event loop. */
+bool kl__idempotency_search(struct kl__run *r, void (*then)(struct kl__run *r));
 /* Maximum number of shards that one request needs for its idempotency records (stored responses and key claims). */
 #define KL__IDEMPOTENCY_SHARDS 3
 /* Chooses the place of the request's idempotency records from the shards that the transaction has so far. Stores the

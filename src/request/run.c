@@ -4,7 +4,6 @@
  * engine/exec.c decides which statement runs next, and statements return to it through r->resume. */
 #include "modules/users/audit.h"
 #include "modules/users/users.h"
-#include "os/pool_limits.h"
 #include "request/account_request.h"
 #include "request/attempt.h"
 #include "request/connector_hook.h"
@@ -397,83 +396,4 @@ enum kl_rc kl__run_check_audit(struct kl__run *r) {
         }
     }
     return KL_OK;
-}
-
-/* ---- moving between threads ---- */
-
-static void run_step(struct kl_task *t) {
-    struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
-    r->query.waits = false;
-    r->step(r);
-}
-
-void kl__run_enter(struct kl__run *r) {
-    kl__running_enter(r->engine->activity.queries, &r->query.running);
-    r->ctx.begun_ns = r->query.running.started_ns;
-}
-
-void kl__run_to_loop(struct kl__run *r, void (*step)(struct kl__run *r)) {
-    r->step = step;
-    r->task.run = run_step;
-    kl_loop_post(r->engine_loop->loop, &r->task);
-}
-
-void kl__run_after_read_barrier(struct kl__run *r, void (*step)(struct kl__run *r)) {
-    r->step = step;
-    r->task.run = run_step;
-    kl_raft_read_barrier(r->engine->cluster, r->engine_loop->loop, &r->task, r->request->forwarded, &r->is_caught_up);
-}
-
-static void send_in_pool(struct kl__run *r) {
-    r->send(r);
-    kl__run_to_loop(r, r->sent);
-}
-
-static void run_step_in_pool(struct kl_task *t) {
-    struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
-    if (r->step != send_in_pool) { /* that statement may have committed */
-        kl_pool_allow_preemption(&r->request->cancelled);
-    }
-    run_step(t);
-}
-
-enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
-    r->step = step;
-    r->query.waits = true;
-    r->turn = (struct kl_fair_task){.task.run = run_step_in_pool,
-        .owner = kl_slice_hash(r->request->session.actor),
-        .deadline_ns = r->ctx.until.deadline_ns};
-    if (r->engine->stopping) {
-        return KL_E_SHUTTING_DOWN;
-    }
-    return kl__may_block_others(&r->request->session) ? kl_pool_post_trusted(r->engine->pool, &r->turn)
-                                                      : kl_pool_post_fair(r->engine->pool, &r->turn);
-}
-
-void kl__run_send(struct kl__run *r, size_t bytes, void (*send)(struct kl__run *r), void (*sent)(struct kl__run *r)) {
-    if (bytes <= KL__LOOP_BYTES_MAX) {
-        enum kl_rc outcome = r->rc;
-        r->ctx.steps = kl_steps_brief();
-        send(r);
-        if (!kl__needs_pool(r->rc)) {
-            sent(r);
-            return;
-        }
-        kl_err_clear(r->err);
-        r->rc = outcome;
-    }
-
-    if (r->optimistic != NULL) {
-        /* Unblock other commits to the write's partitions, so that they do not wait for the query pool. */
-        kl__txn_hold_end(r->optimistic->hold);
-        r->optimistic->hold = NULL;
-    }
-    r->ctx.steps = kl_steps_with_deadline(r->ctx.until);
-    r->send = send;
-    r->sent = sent;
-    if (kl__run_to_pool(r, send_in_pool) != KL_OK) {
-        /* The result is sent here if the pool rejects the task, because its statement may have committed. */
-        send(r);
-        sent(r);
-    }
 }

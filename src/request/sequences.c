@@ -9,9 +9,11 @@
 #include "catalog/sequence.h"
 #include "request/groups/cross_shard.h"
 #include "request/lock_wait.h"
+#include "request/steps.h"
 #include "sql/bind/bind.h"
 #include "sql/settings/settings.h"
 #include "storage/quota/unused_ids.h"
+#include "storage/rpc/routing.h"
 #include "storage/writer/locks/locks.h"
 #include "storage/writer/sequence.h"
 #include "storage/writer/shard_map.h"
@@ -370,4 +372,41 @@ void kl__run_store_counters(struct kl__run *r, void (*done)(struct kl__run *r)) 
     x->run = r;
     x->done = done;
     post_next(x);
+}
+
+static void continue_after_counters(struct kl__run *r) {
+    if (r->rc == KL_OK) {
+        r->step(r);
+    } else {
+        r->n_final = r->rc == KL_E_WRONG_GROUP ? r->n_stmts : r->n_final; /* values have already been returned */
+        kl__run_fail(r, r->rc);
+    }
+}
+
+bool kl__run_await_counters(struct kl__run *r, void (*then)(struct kl__run *r)) {
+    if (r->counters.n == 0 || r->open != NULL || !kl__has_other_groups(r->engine)) {
+        return false;
+    }
+    kl__run_enter(r); /* another group may run the rest of the request */
+    r->step = then;
+    kl__run_store_counters(r, continue_after_counters);
+    return true;
+}
+
+static void end_after_counters(struct kl__run *r) {
+    if (r->rc == KL_OK) {
+        kl__run_end(r, KL_OK);
+    } else {
+        r->current = r->n_stmts - 1;
+        kl__run_fail(r, r->rc);
+    }
+}
+
+void kl__run_end_after_counters(struct kl__run *r) {
+    if (r->counters.n > 0) {
+        kl__run_enter(r);
+        kl__run_store_counters(r, end_after_counters);
+        return;
+    }
+    kl__run_end(r, KL_OK);
 }

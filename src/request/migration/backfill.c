@@ -10,6 +10,7 @@
 #include "request/groups/validation.h"
 #include "request/migration/backfill_fingerprint.h"
 #include "request/migration/migration.h"
+#include "request/steps.h"
 #include "request/write_reach.h"
 #include "sql/exec/exec.h"
 #include "sql/exec/notices.h"
@@ -554,7 +555,9 @@ static bool list_ended(const struct kl__run *r, bool may_block, struct kl__backf
     return has_succeeded;
 }
 
-bool kl__backfill_has_ended(const struct kl__run *r) {
+/* Returns true if the statement or transaction that has ended with r->rc contains a backfill over all users, or if
+ * sharding has rejected it. */
+static bool has_ended(const struct kl__run *r) {
     if (r->request->session.role <= KL_ROLE_USER || r->current >= r->n_stmts || r->rc == KL_E_WRONG_GROUP ||
         r->engine->follows || kl__user_batch_of(r->request) != NULL) {
         return false;
@@ -564,7 +567,8 @@ bool kl__backfill_has_ended(const struct kl__run *r) {
     return list.n > 0 || r->committing_backfills != NULL || r->rc == KL_E_CROSS_SHARD;
 }
 
-enum kl_rc kl__backfill_end(struct kl__run *r, struct kl_err *err) {
+/* Deletes the records of those backfills if they are committed, and otherwise stores them. */
+static enum kl_rc record_outcome(struct kl__run *r, struct kl_err *err) {
     const struct kl__backfills *committing = r->committing_backfills;
     r->committing_backfills = NULL;
     if (committing != NULL && r->open == NULL) {
@@ -596,6 +600,17 @@ enum kl_rc kl__backfill_end(struct kl__run *r, struct kl_err *err) {
         list.items[i].fingerprint |= KL__BACKFILL_UNCOMMITTED;
     }
     return kl__backfills_store(r->engine, &list, err);
+}
+
+static void end_in_pool(struct kl__run *r) {
+    struct kl_err err = {0};
+    if (record_outcome(r, &err) != KL_OK) { /* this does not change the statement's result */
+        kl_log_warn("sql", "could not record the outcome of a backfill: %s", err.msg);
+    }
+}
+
+bool kl__backfill_end(struct kl__run *r, void (*then)(struct kl__run *r)) {
+    return has_ended(r) && kl__run_via_pool(r, end_in_pool, then) == KL_OK;
 }
 
 /* ---- drops ---- */

@@ -26,11 +26,9 @@ enum kl_rc kl__backfill_check_migration(struct kl__run *r, const struct kl__stmt
 enum kl_rc kl__backfill_begin_job(const struct kl__run *r, int64_t number, struct kl_err *err);
 /* Saves the backfills of r->open for kl__backfill_end, which runs after the transaction has been freed. */
 void kl__backfill_prepare_commit(struct kl__run *r);
-/* Returns true if the statement or transaction that has ended with r->rc contains a backfill over all users, or if
- * sharding has rejected it. */
-bool kl__backfill_has_ended(const struct kl__run *r);
-/* Deletes the records of those backfills if they are committed, and otherwise stores them. */
-enum kl_rc kl__backfill_end(struct kl__run *r, struct kl_err *err);
+/* Returns true if it has started to record the outcome of a backfill that has ended with r->rc, after which it calls
+ * `then`. Called on the event loop. */
+bool kl__backfill_end(struct kl__run *r, void (*then)(struct kl__run *r));
 
 /* Returns true if the DDL statement needs kl__backfill_check. */
 bool kl__backfill_concerns(const struct kl_plan *p);

@@ -2,6 +2,18 @@
  * ends with KL_E_WRONG_GROUP, and the protocol sends the statement to that group. */
 #include "txn/transfer.h"
 #include "request/groups/home.h"
+#include "request/settings.h"
+#include "request/steps.h"
+
+void kl__run_mark_transfer(struct kl__run *r) {
+    const struct kl__stmt *s = &r->stmts[r->current];
+    if (r->open != NULL && r->do_block == NULL && s->piece == 0 && s->step_index == 0) {
+        kl__open_mark(r->open);
+        if (r->open->mark.is_valid) {
+            kl__settings_save(r);
+        }
+    }
+}
 
 static void end_after_transfer(struct kl__run *r) { kl__run_fail(r, r->rc); }
 
@@ -25,7 +37,6 @@ static void transfer_in_pool(struct kl__run *r) {
     } else {
         *r->err = err;
     }
-    kl__run_to_loop(r, end_after_transfer);
 }
 
 bool kl__run_transfer(struct kl__run *r) {
@@ -34,5 +45,5 @@ bool kl__run_transfer(struct kl__run *r) {
         return false;
     }
     kl__run_enter(r);
-    return kl__run_to_pool(r, transfer_in_pool) == KL_OK;
+    return kl__run_via_pool(r, transfer_in_pool, end_after_transfer) == KL_OK;
 }

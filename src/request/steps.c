@@ -1,0 +1,101 @@
+/* Moves a run between its event loop and the query pool. Any file of this directory may call these functions. */
+#include "request/steps.h"
+#include "os/pool_limits.h"
+#include "raft/api.h"
+
+static void run_step(struct kl_task *t) {
+    struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
+    r->query.waits = false;
+    r->step(r);
+}
+
+void kl__run_enter(struct kl__run *r) {
+    kl__running_enter(r->engine->activity.queries, &r->query.running);
+    r->ctx.begun_ns = r->query.running.started_ns;
+}
+
+void kl__run_to_loop(struct kl__run *r, void (*step)(struct kl__run *r)) {
+    r->step = step;
+    r->task.run = run_step;
+    kl_loop_post(r->engine_loop->loop, &r->task);
+}
+
+void kl__run_after_read_barrier(struct kl__run *r, void (*step)(struct kl__run *r)) {
+    r->step = step;
+    r->task.run = run_step;
+    kl_raft_read_barrier(r->engine->cluster, r->engine_loop->loop, &r->task, r->request->forwarded, &r->is_caught_up);
+}
+
+static void send_in_pool(struct kl__run *r) {
+    r->send(r);
+    kl__run_to_loop(r, r->sent);
+}
+
+static void run_step_in_pool(struct kl_task *t) {
+    struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
+    if (r->step != send_in_pool) { /* that statement may have committed */
+        kl_pool_allow_preemption(&r->request->cancelled);
+    }
+    run_step(t);
+}
+
+enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
+    r->step = step;
+    r->query.waits = true;
+    r->turn = (struct kl_fair_task){.task.run = run_step_in_pool,
+        .owner = kl_slice_hash(r->request->session.actor),
+        .deadline_ns = r->ctx.until.deadline_ns};
+    if (r->engine->stopping) {
+        return KL_E_SHUTTING_DOWN;
+    }
+    return kl__may_block_others(&r->request->session) ? kl_pool_post_trusted(r->engine->pool, &r->turn)
+                                                      : kl_pool_post_fair(r->engine->pool, &r->turn);
+}
+
+bool kl__start_in_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
+    kl__run_enter(r);
+
+    /* After a successful post, a pool thread may already be using the run, so r->rc is set only on failure. */
+    enum kl_rc rc = kl__run_to_pool(r, step);
+    if (rc != KL_OK) {
+        r->rc = rc;
+    }
+    return rc != KL_OK;
+}
+
+/* Works like send_in_pool, but can be preempted. */
+static void work_in_pool(struct kl__run *r) { send_in_pool(r); }
+
+enum kl_rc kl__run_via_pool(struct kl__run *r, void (*work)(struct kl__run *r), void (*then)(struct kl__run *r)) {
+    r->send = work;
+    r->sent = then;
+    return kl__run_to_pool(r, work_in_pool);
+}
+
+void kl__run_send(struct kl__run *r, size_t bytes, void (*send)(struct kl__run *r), void (*sent)(struct kl__run *r)) {
+    if (bytes <= KL__LOOP_BYTES_MAX) {
+        enum kl_rc outcome = r->rc;
+        r->ctx.steps = kl_steps_brief();
+        send(r);
+        if (!kl__needs_pool(r->rc)) {
+            sent(r);
+            return;
+        }
+        kl_err_clear(r->err);
+        r->rc = outcome;
+    }
+
+    if (r->optimistic != NULL) {
+        /* Unblock other commits to the write's partitions, so that they do not wait for the query pool. */
+        kl__txn_hold_end(r->optimistic->hold);
+        r->optimistic->hold = NULL;
+    }
+    r->ctx.steps = kl_steps_with_deadline(r->ctx.until);
+    r->send = send;
+    r->sent = sent;
+    if (kl__run_to_pool(r, send_in_pool) != KL_OK) {
+        /* The result is sent here if the pool rejects the task, because its statement may have committed. */
+        send(r);
+        sent(r);
+    }
+}
