@@ -31,7 +31,10 @@ struct kl_commit_log *kl_commit_log_new(struct kl_kv *s, bool sync) {
     return l;
 }
 
-void kl_commit_log_set_writers(struct kl_commit_log *l, unsigned n_writers) { l->n_writers = n_writers; }
+void kl_commit_log_set_writers(struct kl_commit_log *l, unsigned n_writers) {
+    KL_ASSERT(n_writers > 0 && n_writers <= MAX_SHARDS);
+    l->n_writers = n_writers;
+}
 
 void kl_commit_log_free(struct kl_commit_log *l) { free(l); }
 
@@ -52,6 +55,7 @@ static void put_state(struct kl_commit_log *l, const struct kl_commit *c, int64_
         return;
     }
     struct writer_state *w = &l->writers[c->shard];
+    KL_ASSERT(w->needs_record && w->last_seq >= c->last_seq);
     uint64_t number = w->n_commits + 1;
     memcpy(value + 1, &w->last_seq, 8);
     memcpy(value + 9, &number, 8);
@@ -92,6 +96,7 @@ enum kl_rc kl_commit_log_commit(
     /* The counters advance only on success, so that a commit that a full disk rejects leaves no gap in the numbers. */
     KL_TRY(kl_kv_commit(l->store, batches, n, l->sync, err));
     for (size_t i = 0; i < n_writers; i++) {
+        KL_ASSERT(!l->writers[writers[i]].needs_record);
         l->writers[writers[i]].n_commits++;
     }
     return KL_OK;

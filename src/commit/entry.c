@@ -49,6 +49,7 @@ enum kl_rc kl__entry_end_section(struct kl_entry_writer *w, const struct kl__sta
     kl_buf_le64(&b, s->number);
     kl_buf_le64(&b, (uint64_t)s->time_us);
     kl_buf_le32(&b, (uint32_t)length);
+    KL_ASSERT(b.len == HEAD_BYTES && w->section + HEAD_BYTES <= w->out->len);
     memcpy(w->out->data + w->section, head, sizeof(head));
     w->section = 0;
     return KL_OK;

@@ -32,6 +32,8 @@ static void each_removed(
 static void record_removed(void *batch, uint32_t id) { kl__cleanup_record(batch, id); }
 
 void kl__catalog_record(struct kl__writer *w) {
+    KL_ASSERT_ON_WRITER(w);
+    KL_ASSERT(w->index == 0);
     struct kl_engine *e = w->engine;
     each_removed(w->cat, kl_catalog_draft(e->options.catalog), record_removed, kl__shard(e, KL_SHARD_META)->batch);
     kl__due_on_catalog_change(e, w->cat, kl_catalog_draft(e->options.catalog));
@@ -52,6 +54,8 @@ static void start_cleaning(void *ctx, uint32_t id) {
 }
 
 void kl__catalog_publish(struct kl__writer *w, bool all, int64_t seq) {
+    KL_ASSERT_ON_WRITER(w);
+    KL_ASSERT(w->index == 0 && (!all || w->engine->pause.wanted));
     struct kl_engine *e = w->engine;
     struct cleaning c = {e, w->cat};
     kl_catalog_publish(e->options.catalog);

@@ -64,6 +64,7 @@ static enum kl_rc run_body(struct kl__txn_command *c, struct kl__writer *w, stru
 
 /* Runs a command that changes the catalog, and arranges for the change to be published after the commit. */
 static enum kl_rc run_with_ddl(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
+    KL_ASSERT(c->pauses_writers && w->first == NULL);
     struct kl_catalog *catalog = w->engine->options.catalog;
     KL_TRY(kl_catalog_begin(catalog, kl__shard(w->engine, KL_SHARD_META)->batch, err));
     c->defined_seq = kl_engine_cursor(w->engine, KL_TABLE_USER);
@@ -83,7 +84,10 @@ static enum kl_rc run_with_ddl(struct kl__txn_command *c, struct kl__writer *w, 
 
 /* Runs the command atomically: afterwards, either all of its changes are in the batches of its shards, or none is. */
 static enum kl_rc run_command(struct kl__txn_command *c, struct kl__writer *w) {
-    KL_ASSERT(w->kind == KL__ON_WRITER && (!c->pauses_writers || w->index == 0));
+    KL_ASSERT(w->kind == KL__ON_WRITER && (!c->pauses_writers || (w->index == 0 && w->engine->pause.wanted)));
+    for (size_t i = 0; !c->pauses_writers && i < c->n_shards; i++) {
+        KL_ASSERT_ON_WRITER(&w->engine->writers[kl_engine_writer_of(w->engine, c->shards[i].shard->id)]);
+    }
 
     /* The batches and lists may contain the work of earlier commands, which a failure of this one must preserve. */
     size_t changes = w->n_changes, topic_ops = kl_publisher_count(w->publisher), notified = w->notifications.len;
@@ -184,6 +188,7 @@ static void run_collected(struct kl_shard_call *call) {
     struct kl__writer *w = kl__writer_current();
     struct kl_engine *e = w->engine;
     struct kl__cmd *next = w->spanning;
+    KL_ASSERT(w->index == 0 && w->first == NULL);
     w->spanning = w->last_spanning = NULL;
 
     kl__writers_pause_for_rows(w);
@@ -219,6 +224,7 @@ static void collect(struct kl_task *t) {
         return;
     }
 
+    KL_ASSERT(c->pauses_writers && !c->changes_catalog);
     c->cmd.next = NULL;
     if (w->spanning == NULL) {
         w->spanning = &c->cmd;

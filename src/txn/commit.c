@@ -94,6 +94,7 @@ static void limit_lead(struct kl_engine *e, const struct kl_snowflake_block *ids
 
 /* Writes the workspace's large batches to table files ahead of the commit. */
 static enum kl_rc write_bulks(struct kl__workspace *ws, size_t n_ops, struct kl_err *err) {
+    KL_ASSERT(ws->prepared && ws->bulks == NULL);
     struct kl__writer *w = &ws->writer;
     size_t ahead_ms = KL_MIN(AHEAD_MS + n_ops / OPS_PER_MS, KL__ID_LEAD_MS + n_ops / FAST_OPS_PER_MS);
     ws->ahead = kl_snowflake_propose(ws->engine->options.ids, KL_MAX(w->n_seqs, 1), (int64_t)ahead_ms);
@@ -112,6 +113,7 @@ static enum kl_rc write_bulks(struct kl__workspace *ws, size_t n_ops, struct kl_
 }
 
 enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
+    KL_ASSERT_MAY_BLOCK();
     KL_ASSERT(ws->snap == NULL);
     kl__txn_drop_bulks(ws);
 
@@ -186,6 +188,7 @@ void kl__txn_mark_archived(
  * been archived since, and invalidates its cached maximum key. */
 static enum kl_rc commit_partition(
     struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl__shard *s, struct kl_err *err) {
+    KL_ASSERT(p->written && s->id == p->scope.shard);
     struct kl_key key;
     struct kl__partition now = kl__txn_partition(ws, p, NULL);
     int64_t upto = 0;
@@ -348,6 +351,7 @@ static enum kl_rc commit_notifications(const struct kl__workspace *ws, struct kl
 
 enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err) {
     struct kl__writer *own = &ws->writer;
+    KL_ASSERT_ON_WRITER(w);
     KL_ASSERT(ws->prepared && w->kind == KL__ON_WRITER);
 
     /* This thread owns the command's shards, or has paused their writers, so no other write can come between this

@@ -154,6 +154,7 @@ static void forget_rows(struct kl__workspace *ws, const struct kl__txn_partition
 }
 
 void kl__workspace_end_ddl(struct kl__workspace *ws, bool keep) {
+    KL_ASSERT(ws->own != NULL);
     const struct kl_cat *now = keep ? kl_catalog_draft(ws->own) : NULL;
     struct kl_batch *meta = kl__txn_open_shard(ws, KL_SHARD_META)->batch;
     if (keep) {

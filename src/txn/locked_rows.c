@@ -105,6 +105,7 @@ bool kl__workspace_may_miss_lockers(const struct kl__workspace *ws, int64_t orig
 
 enum kl_rc kl__workspace_lock(
     struct kl__workspace *ws, struct kl__writer *w, struct kl__locker *locker, struct kl_err *err) {
+    KL_ASSERT_ON_WRITER(w);
     for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         if (p->written) { /* the transaction may have lost these locks */
             KL_TRY(kl__lock_table_for_rows(w, locker, p->table, p->user, KL_LOCK_ROW_EXCLUSIVE));

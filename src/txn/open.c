@@ -60,7 +60,7 @@ void kl__open_drop_changes(struct kl__open_txn *t) {
 }
 
 void kl__open_restart(struct kl__open_txn *t) {
-    KL_ASSERT(t->state == KL__OPEN);
+    KL_ASSERT(t->in_use && t->state == KL__OPEN);
     drop_workspace(t);
     kl__locks_forget_lost(&t->locker);
     t->uses.n = t->n_dropped = 0;
@@ -286,7 +286,8 @@ enum kl_rc kl__open_acquire(
 void kl__open_end(struct kl__open_txn *t) {
     struct kl__open_list *l = t->engine->txn->open;
     pthread_mutex_lock(&l->lock);
-    unlink_matching(l, kl_slice_str(t->actor), is_same, t);
+    const struct kl__open_txn *unlinked = unlink_matching(l, kl_slice_str(t->actor), is_same, t);
+    KL_ASSERT(unlinked == t && t->in_use);
     pthread_mutex_unlock(&l->lock);
     free_txn(t);
 }
@@ -313,6 +314,7 @@ int kl__open_transferred_to(struct kl_engine *e, struct kl_slice id) {
 }
 
 void kl__open_detach(struct kl__open_txn *t) {
+    KL_ASSERT(t->in_use);
     struct kl__open_list *l = t->engine->txn->open;
     kl__open_expire_snapshot(t);
     pthread_mutex_lock(&l->lock);
@@ -349,6 +351,7 @@ void kl__open_expire_snapshot(struct kl__open_txn *t) {
 }
 
 void kl__open_restore(struct kl__open_txn *t, struct kl__savepoint *s) {
+    KL_ASSERT(t->in_use && t->ws != NULL);
     if (t->read_committed) { /* a serializable transaction depends on everything that it has read */
         kl__workspace_forget_parents(t->ws, s);
     }
@@ -356,6 +359,7 @@ void kl__open_restore(struct kl__open_txn *t, struct kl__savepoint *s) {
 }
 
 void kl__open_fail(struct kl__open_txn *t) {
+    KL_ASSERT(t->in_use && t->state != KL__OPEN_TIMED_OUT);
     kl__open_copy_free(t);
     t->state = KL__OPEN_FAILED;
     t->entry.state = KL__TXN_FAILED;
@@ -363,6 +367,7 @@ void kl__open_fail(struct kl__open_txn *t) {
 }
 
 enum kl_rc kl__open_charge(struct kl__open_txn *t, struct kl_err *err) {
+    KL_ASSERT(t->in_use && t->ws != NULL);
     size_t written = kl__workspace_bytes(t->ws), now = written + t->locker.n_locks * KL__LOCK_BYTES;
     if (now > t->batch_bytes && !kl_charge_add(&t->charge, now - t->batch_bytes)) {
         kl_fail(err, KL_E_TOO_LARGE, "the transaction's changes exceed the memory available for uncommitted changes");
@@ -388,6 +393,7 @@ enum kl_rc kl__open_drop_on_commit(struct kl__open_txn *t, uint32_t table, struc
 }
 
 enum kl_rc kl__open_savepoint(struct kl__open_txn *t, struct kl_slice name, struct kl_err *err) {
+    KL_ASSERT(t->in_use);
     size_t n = 0;
     for (const struct kl__open_savepoint *s = t->savepoints; s != NULL; s = s->below) {
         n++;
@@ -421,6 +427,7 @@ static enum kl_rc find_savepoint(
 }
 
 enum kl_rc kl__open_rollback_to(struct kl__open_txn *t, struct kl_slice name, struct kl_err *err) {
+    KL_ASSERT(t->in_use && t->state != KL__OPEN_TIMED_OUT);
     struct kl__open_savepoint *to;
     KL_TRY(find_savepoint(t, name, &to, err));
     for (struct kl__open_savepoint *s = t->savepoints; s != to; s = s->below) {
@@ -467,6 +474,7 @@ void kl__open_end_if(struct kl_engine *e, bool (*ends)(struct kl__open_txn *t, c
     for (size_t it = 0; (user = kl_map_next(&l->users, &it)) != NULL;) {
         struct kl__open_txn *some = unlink_matching(l, kl_slice(user->key, user->key_len), ends, arg);
         for (struct kl__open_txn *next; some != NULL; some = next) {
+            KL_ASSERT(!some->in_use);
             next = some->next;
             some->next = out;
             out = some;
@@ -565,6 +573,7 @@ void kl__open_sweep(struct kl_engine *e) {
     kl__open_end_if(e, is_forgotten, &(struct sweep){kl_clock_mono_ns(), &idle});
     for (struct kl__open_txn *t = idle, *next; t != NULL; t = next) {
         next = t->timed_out;
+        KL_ASSERT(t->in_use && t->state == KL__OPEN_TIMED_OUT);
         kl__running_leave(e->activity.txns, &t->entry.running);
         kl__open_drop_changes(t);
         kl__open_detach(t);

@@ -167,6 +167,7 @@ void kl__workspace_pause(struct kl__workspace *ws) {
     if (ws->n_ranges == 0) {
         kl__workspace_release_snapshots(ws);
     } else if (ws->snap != NULL) {
+        KL_ASSERT(ws->retained == NULL);
         ws->retained = ws->snap;
         ws->snap = NULL;
     }
@@ -207,6 +208,7 @@ void kl__workspace_set_loop(struct kl__workspace *ws, struct kl__worker *worker)
 }
 
 struct kl__writer *kl__workspace_enter(struct kl__workspace *ws) {
+    KL_ASSERT(kl__writer_current() != &ws->writer);
     /* Further changes would be missing from the files of an earlier preparation. */
     ws->prepared = false;
     kl__txn_drop_bulks(ws);
@@ -254,6 +256,7 @@ struct kl__savepoint kl__workspace_save(struct kl__workspace *ws) {
 }
 
 void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s) {
+    KL_ASSERT(s->n_shards <= ws->writer.n_own);
     kl_catalog_state_release(&s->definitions);
     for (size_t i = 0; i < s->n_shards; i++) {
         kl_batch_release_save_point(ws->shards[i].batch);
@@ -262,6 +265,8 @@ void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s) {
 
 void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
     struct kl__writer *w = &ws->writer;
+    KL_ASSERT(kl__writer_current() != w);
+    KL_ASSERT(s->n_shards <= w->n_own && s->n_changes <= w->n_changes);
 
     /* A shard that was opened after the savepoint has no save point in its batch. */
     for (size_t i = 0; i < w->n_own; i++) {
@@ -342,6 +347,7 @@ void kl__workspace_pop_mark(struct kl__workspace *ws, struct kl__read_mark *prev
     if (previous == NULL) {
         return;
     }
+    KL_ASSERT(previous->n_shards <= ws->writer.n_own);
     kl__workspace_mark(ws, false);
     ws->writer.reads_before = previous->was_set;
     for (size_t i = 0; i < previous->n_shards; i++) {

@@ -82,6 +82,7 @@ static bool is_reportable(enum kl_rc rc) {
 /* Fails the commands of a batch whose commit failed. A command that changed nothing also fails if it read the batch
  * after a write, because a result such as "no such row" or "the key exists" may have depended on that write. */
 static void fail_durable(struct kl__writer *w, const struct kl__batch_commit *commit) {
+    KL_ASSERT(commit->rc != KL_OK);
     enum kl_rc rc = commit->rc;
     const struct kl_err *cause = &commit->err;
     bool after_write = commit->follows_failure;
@@ -159,6 +160,7 @@ void kl__finish_commands(struct kl__cmd *c) {
 }
 
 void kl__writer_announce_changes(struct kl__writer *w) {
+    KL_ASSERT_ON_WRITER(w);
     kl__matcher_begin_commit(w);
     for (const struct kl_change *c = w->changes; c < w->changes + w->n_changes; c++) {
         _Atomic int64_t *lowest = &w->engine->writers[c->shard % w->engine->n_writers].unreported_seq;
@@ -241,6 +243,7 @@ static void clear_changes(struct kl__writer *w) {
 }
 
 void kl__writer_end_batch(struct kl__writer *w) {
+    KL_ASSERT_ON_WRITER(w);
     release_batch(w);
     report_batch(w, FLUSH_OWN);
     clear_changes(w);
@@ -256,6 +259,7 @@ static void end_commit(struct kl__writer *w, struct kl__batch_commit *c, enum fl
     /* A reader can take a snapshot as soon as the store has the commit. A catalog change must therefore be
      * announced first, and the cached partitions updated. The `committed` callback publishes or aborts that change. */
     bool changes_catalog = first != NULL && first->committed != NULL;
+    KL_ASSERT(!changes_catalog || (first == w->last && !c->is_pipelined));
     if (c->rc == KL_OK && changes_catalog) {
         kl_catalog_announce(e->options.catalog);
     }
@@ -386,6 +390,8 @@ static void propose_batch(struct kl__writer *w) {
 
 /* Commits the current batch, through the pipeline if possible. */
 static void flush_batch(struct kl__writer *w, enum flush_mode mode) {
+    KL_ASSERT_ON_WRITER(w);
+    KL_ASSERT(mode != FLUSH_ALL || (w->index == 0 && w->engine->pause.wanted));
     bool may_defer = mode == FLUSH_DEFERRED;
     bool is_empty = w->first == NULL && w->n_changes == 0;
     if (!is_empty && (may_defer || !kl__pipeline_is_empty(w)) && can_pipeline(w)) {
@@ -432,6 +438,7 @@ void kl__writer_submit(struct kl__writer *w) { flush_batch(w, FLUSH_DEFERRED); }
 
 void kl__writer_flush(struct kl__writer *w) {
     flush_batch(w, FLUSH_OWN);
+    KL_ASSERT(w->first == NULL && kl__pipeline_is_empty(w));
     kl__matcher_drain(w);
 }
 

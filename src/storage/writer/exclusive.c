@@ -2,12 +2,20 @@
 #include "storage/writer/exclusive.h"
 #include "storage/writer/writer.h"
 
+static void assert_exclusive(const struct kl__writer *w) {
+    const struct kl__writer *current = kl__writer_current();
+    KL_ASSERT_THREAD(current == w || (current == w->engine->writers && w->engine->pause.wanted),
+        "must run on its writer, or while that is paused");
+}
+
 void kl__partition_close(struct kl__writer *w, struct kl__closed *c) {
+    assert_exclusive(w);
     c->next = w->closed;
     w->closed = c;
 }
 
 void kl__partition_open(struct kl__writer *w, const struct kl__closed *c) {
+    assert_exclusive(w);
     struct kl__closed **at = &w->closed;
     while (*at != c) {
         KL_ASSERT(*at != NULL);
@@ -34,6 +42,7 @@ bool kl__scope_is_closed(const struct kl_engine *e, const struct kl_scope *scope
 }
 
 void kl__wait_for_opening(struct kl__writer *w, struct kl_task *t) {
+    assert_exclusive(w);
     t->next = NULL;
     *(w->last_waiting != NULL ? &w->last_waiting->next : &w->waiting) = t;
     w->last_waiting = t;

@@ -73,6 +73,7 @@ static void run_calls(struct kl_task *calls) {
 
 /* Runs the calls or reports the commit, releases the job, and finishes its commands. */
 static void run_job(struct kl__matcher *m, const struct job *job) {
+    KL_ASSERT(job->calls == NULL || (job->n_changes == 0 && job->commands == NULL));
     const struct kl_engine_options *o = &m->writer->engine->options;
     if (job->lags) {
         usleep(FAULT_LAG_US);
@@ -149,6 +150,7 @@ void kl__matcher_stop(struct kl__writer *w) {
     if (m->has_thread) {
         pthread_join(m->thread, NULL);
     }
+    KL_ASSERT(m->n_done == m->n_queued);
 }
 
 void kl__matcher_deinit(struct kl__writer *w) {
@@ -173,6 +175,7 @@ static void wait_for_jobs(struct kl__matcher *m, uint64_t n) {
 static void enqueue(struct kl__matcher *m, struct job job) {
     pthread_mutex_lock(&m->lock);
     wait_for_jobs(m, JOBS_MAX - 1);
+    KL_ASSERT(m->has_thread && !m->is_stopping);
     if (job.calls == NULL) {
         job.lowest_seq = atomic_exchange(&m->writer->unreported_seq, 0);
     }
@@ -253,6 +256,7 @@ static struct kl_change *copy_changes(const struct kl_change *changes, size_t n)
 }
 
 bool kl__matcher_hand_over(struct kl__writer *w, const struct kl_change *changes, size_t n, struct kl__cmd *commands) {
+    KL_ASSERT_ON_WRITER(w);
     struct kl__matcher *m = w->matcher;
     const struct kl_engine_options *o = &w->engine->options;
     size_t n_commands = 0;
@@ -351,6 +355,7 @@ bool kl__matcher_call(struct kl_engine *e, struct kl_shard_call *c, void (*captu
 }
 
 struct kl_task *kl__matcher_take_calls(struct kl__writer *w) {
+    KL_ASSERT_ON_WRITER(w);
     struct kl__matcher *m = w->matcher;
     struct kl_task *calls = NULL;
     pthread_mutex_lock(&m->lock);
@@ -363,6 +368,7 @@ struct kl_task *kl__matcher_take_calls(struct kl__writer *w) {
 }
 
 void kl__matcher_start_calls(struct kl__writer *w, struct kl_task *calls) {
+    KL_ASSERT(w->first == NULL);
     if (calls == NULL) {
         return;
     }

@@ -134,6 +134,7 @@ struct kl__batch_commit *kl__pipeline_push(struct kl__writer *w, const struct kl
     KL_ASSERT(w->engine->n_writers == 1 && p->n_pushed - p->n_popped < SLOTS);
     struct slot *s = &p->slots[p->n_pushed++ % SLOTS];
     swap_batch(w, s);
+    KL_ASSERT(w->first == NULL && w->n_changes == 0 && w->n_changing == 0);
     s->commit = *c;
     s->commit.is_pipelined = true;
     s->commit.publication = kl_publish_detach(w->publisher);
@@ -175,6 +176,7 @@ struct kl__batch_commit *kl__pipeline_begin_pop(struct kl__writer *w) {
     struct slot *s = oldest_slot(p);
     for (size_t i = 0; i < s->commit.n; i++) {
         uint16_t shard = s->commit.commits[i].shard;
+        KL_ASSERT(p->n_proposed[shard] >= s->n_ops[i]);
         kl_batch_remove_first(w->engine->shards[shard].batch, s->n_ops[i]);
         p->n_proposed[shard] -= s->n_ops[i];
     }

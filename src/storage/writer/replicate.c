@@ -78,6 +78,7 @@ static enum kl_rc prepare_entry(
 enum kl_rc kl__replicate_begin(
     struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_raft_proposal **ret, struct kl_err *err) {
     kl_auto_buf entry = {0};
+    KL_ASSERT(e->cluster == NULL || e->n_writers == 1);
     enum kl_rc rc = prepare_entry(e, commits, n, &entry, err);
     if (rc != KL_OK) {
         kl__due_after_commit(e, commits, n, false);

@@ -209,6 +209,7 @@ static void record_move(struct kl__counter_moves *moves, struct kl__counter *c) 
         i++;
     }
 
+    KL_ASSERT(i < KL_LEN(moves->all));
     struct kl__counter_move *m = &moves->all[i];
     bool is_consecutive = i < moves->n && m->n_moves + 1 == c->n_moves;
     *m = (struct kl__counter_move){c, is_consecutive ? m->from : c->at, c->n_moves};
@@ -221,6 +222,7 @@ static void record_move(struct kl__counter_moves *moves, struct kl__counter *c) 
 void kl__counter_moves_end(struct kl_engine *e, struct kl__counter_moves *moves, bool undo) {
     for (; moves->n > 0; moves->n--) {
         const struct kl__counter_move *m = &moves->all[moves->n - 1];
+        KL_ASSERT(m->counter->holders > 0);
         if (undo) {
             pthread_mutex_lock(&e->counters->lock);
             if (m->counter->n_moves == m->n_moves) {
@@ -344,6 +346,7 @@ void kl__counter_store(
 
 void kl__counters_release(struct kl__held_counters *held) {
     for (size_t i = 0; i < held->n; i++) {
+        KL_ASSERT(held->all[i]->holders > 0);
         held->all[i]->holders--;
     }
     free(held->all);

@@ -31,6 +31,7 @@ void kl__watch_end(struct kl_engine *e, struct kl__watch *x) {
     pthread_mutex_lock(&e->watches.lock);
     struct kl__watch **at = &e->watches.first;
     while (*at != x) {
+        KL_ASSERT(*at != NULL);
         at = &(*at)->next;
     }
     *at = x->next;

@@ -37,13 +37,6 @@
 #define DRAIN_BYTES ((size_t)1 << 30)
 #define SCRATCH_BYTES ((size_t)256 << 20)
 
-static __thread struct kl__writer *current_writer;
-
-struct kl__writer *kl__writer_current(void) {
-    return current_writer;
-}
-void kl__writer_set_current(struct kl__writer *w) { current_writer = w; }
-
 struct kl__shard *kl__shard(struct kl_engine *e, uint16_t id) {
     KL_ASSERT(id < e->n_shards);
     return &e->shards[id];
@@ -89,7 +82,7 @@ void kl__writer_add(struct kl__writer *w, struct kl__cmd *c) {
 static void run_cmd(struct kl_task *t) {
     struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
     KL_ASSERT_ON_WRITER(writer_of(c->engine, c->shard));
-    struct kl__writer *w = current_writer;
+    struct kl__writer *w = kl__writer_current();
     struct kl__shard *s = kl__shard(c->engine, c->shard);
     if (w->closed != NULL && c->is_closed != NULL && c->is_closed(c)) {
         kl__wait_for_opening(w, t);
@@ -199,6 +192,7 @@ int64_t kl__writer_first_seq(struct kl__writer *w) {
 
 enum kl_rc kl__writer_add_read(struct kl__writer *w, struct kl__shard *s, enum kl_cf cf, struct kl_slice key,
     struct kl_slice value, struct kl_err *err) {
+    KL_ASSERT(w->kind == KL__PRIVATE);
     struct kl__key_read *k = KL_ARENA_NEW(&w->drain, struct kl__key_read);
     if (k != NULL) {
         *k = (struct kl__key_read){.next = w->read_set,
@@ -250,6 +244,7 @@ static enum kl_rc renumber_row(
 
 enum kl_rc kl__writer_take(
     struct kl__writer *w, struct kl__writer *from, const struct kl_snowflake_block *seqs, struct kl_err *err) {
+    KL_ASSERT(w->kind == KL__ON_WRITER && from->kind == KL__PRIVATE);
     KL_GROW(w->changes, w->cap_changes, w->n_changes + from->n_changes);
     KL_GROW(w->changing, w->cap_changing, w->n_changing + from->n_changing);
     for (size_t i = 0; i < from->n_changes; i++) {
@@ -281,6 +276,7 @@ void kl__key_changing(struct kl__writer *w, struct kl_slice key) {
 }
 
 void kl__keys_changing(struct kl__writer *w, bool begin) {
+    KL_ASSERT(w->kind == KL__PRIVATE);
     for (size_t i = 0; i < w->n_changing; i++) {
         if (begin) {
             kl__key_change_begin(w->engine->cache.key_stamps, w->changing[i]);
@@ -318,6 +314,7 @@ void kl__tables_changed(struct kl_engine *e, const struct kl_cat *before, const 
 static bool next_table_change(struct kl__writer *w, struct kl__table_change *ret) {
     struct kl_engine *e = w->engine;
     pthread_mutex_lock(&e->table_log.lock);
+    KL_ASSERT(w->changes_seen <= e->table_log.n);
     bool more = w->changes_seen < e->table_log.n;
     if (more) {
         *ret = e->table_log.changes[w->changes_seen++];
@@ -373,12 +370,13 @@ void kl__writer_refresh(struct kl__writer *w) {
 
 /* Flushes the batch, and then blocks this writer thread until writer 0 calls kl__writers_resume. */
 static void run_pause(struct kl_task *t) {
-    struct kl__writer *w = current_writer;
+    struct kl__writer *w = kl__writer_current();
     struct kl_engine *e = w->engine;
     kl__writer_flush(w);
     KL__ACTIVITY("paused by writer 0");
     pthread_mutex_lock(&e->pause.lock);
     e->pause.n_paused++;
+    KL_ASSERT(w->index != 0 && e->pause.wanted && e->pause.n_paused < e->n_writers);
     pthread_cond_broadcast(&e->pause.cond);
     while (e->pause.wanted) {
         pthread_cond_wait(&e->pause.cond, &e->pause.lock);
@@ -407,7 +405,8 @@ static bool try_borrow(struct kl__writer *other) {
 /* Returns once every other writer is either borrowed or blocked in run_pause. */
 static void pause_writers(struct kl__writer *w, bool wakes_all) {
     struct kl_engine *e = w->engine;
-    KL_ASSERT(w->index == 0);
+    KL_ASSERT_ON_WRITER(w);
+    KL_ASSERT(w->index == 0 && !e->pause.wanted);
     KL__ACTIVITY("waiting for the other writers to pause");
     pthread_mutex_lock(&e->pause.lock);
     while (e->pause.n_paused > 0) { /* wait until all writers have left the previous pause */
@@ -441,6 +440,8 @@ void kl__writers_pause_for_rows(struct kl__writer *w) { pause_writers(w, false);
 
 void kl__writers_resume(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
+    KL_ASSERT_ON_WRITER(w);
+    KL_ASSERT(w->index == 0 && e->pause.wanted);
     for (struct kl__writer *other = w + 1; other < w + e->n_writers; other++) {
         if (other->is_borrowed) {
             pthread_mutex_unlock(&other->busy);
@@ -456,8 +457,8 @@ void kl__writers_resume(struct kl__writer *w) {
 
 static void run_call(struct kl_task *t) {
     struct kl_shard_call *c = KL_CONTAINER_OF(t, struct kl_shard_call, task);
-    kl__writer_flush(current_writer);
-    kl__writer_refresh(current_writer);
+    kl__writer_flush(kl__writer_current());
+    kl__writer_refresh(kl__writer_current());
     c->run(c);
 }
 
@@ -505,7 +506,7 @@ static void *writer_main(void *arg) {
     snprintf(name, sizeof(name), "writer-%u", w->index);
     kl_thread_name(name);
     struct kl__watchdog *watchdog = kl__watchdog_start(w->index, &w->box);
-    current_writer = w;
+    kl__writer_set_current(w);
     pthread_mutex_lock(&w->busy);
     kl__writer_refresh(w);
     const void *last_task = NULL;
@@ -518,6 +519,7 @@ static void *writer_main(void *arg) {
 
         /* run_timers leaves the batch empty, so writer 0 may borrow this writer while `busy` is unlocked. */
         int64_t timeout = run_timers(w);
+        KL_ASSERT(w->first == NULL);
         pthread_mutex_unlock(&w->busy);
         kl__watchdog_progress(watchdog, NULL, NULL);
         struct kl_task *list = kl_mailbox_wait(&w->box, KL__DRAIN_MAX, kl__pipeline_is_empty(w) ? timeout : 0);

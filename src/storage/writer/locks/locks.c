@@ -373,6 +373,8 @@ static void remove_request(struct kl__lock_request **link) {
     struct kl__locker *me = (*link)->owner;
     struct kl__locks *l = me->locks;
     struct kl__lock_request *r = *link, *queue = queue_of(l, &r->lock), **at = &queue;
+    KL_ASSERT((r->state == WAITING) == (me->awaited == r));
+    KL_ASSERT(me->n_locks > 0 && me->n_lost >= r->prevents_commit);
     while (*at != r) {
         at = &(*at)->next;
     }
@@ -666,7 +668,8 @@ void kl__locks_release(struct kl__locker *me) {
 
     /* The interests are withdrawn last, because writer threads must check the queues as long as a lock is held. */
     for (size_t i = 0; i < me->n_interests; i++) {
-        me->locks->stripes[me->interests[i].stripe].lockers--;
+        uint32_t n_lockers = me->locks->stripes[me->interests[i].stripe].lockers--;
+        KL_ASSERT(n_lockers > 0);
     }
     free(me->interests);
     me->interests = NULL;
