@@ -296,7 +296,7 @@ static enum kl_rc check_new_column(struct row_check *p, struct kl_alter *a, stru
     struct kl_expr *e = NULL;
     if (c.def.kind == KL_DEFAULT_EXPR) {
         struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(d->run));
-        const struct kl_stored_ctx ctx = {ev.time, cat, &d->stmt->session};
+        const struct kl_stored_ctx ctx = {.time = ev.time, .cat = cat, .session = &d->stmt->session};
         enum kl_rc rc = kl_sql_bind_default(ctx, p->table, &c, ev.arena, &e, err);
         kl_cat_release(cat);
         KL_TRY(rc);
@@ -338,7 +338,8 @@ static enum kl_rc choose_row_check(struct row_check *p, struct kl_err *err) {
         struct kl_slice condition = validated != NULL ? kl_slice_str(validated->expr) : a->check;
         struct kl_expr *e;
         struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(p->ddl->run));
-        const struct kl_stored_ctx ctx = {p->ddl->stmt->bound.plan->time, cat, &p->ddl->stmt->session};
+        const struct kl_stored_ctx ctx = {
+            .time = p->ddl->stmt->bound.plan->time, .cat = cat, .session = &p->ddl->stmt->session};
         struct kl_arena *arena = p->ddl->run->request->arena;
         const struct kl_checked_value value = {p->col, p->table->cols[p->col].type};
         enum kl_rc rc = a->domain != NULL ? kl_sql_bind_domain_check(ctx, value, condition, arena, &e, err)

@@ -16,7 +16,6 @@
 #include "request/read/join.h"
 #include "request/run.h"
 #include "request/server_tables.h"
-#include "sql/bind/stored_code.h"
 #include "sql/command/routine_syntax.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/settings/settings.h"
@@ -322,8 +321,6 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         s->is_bound = false;
     }
 
-    KL_BIND_AS_STORED_CODE(is_stored_code(r));
-
     /* Each statement has its own copy of the session, so that EXECUTE AS affects no other statement. */
     s->session = r->request->session;
     s->session.sequences = &r->sequences;
@@ -370,6 +367,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         .cat = keeps ? newest_catalog(r->engine_loop) : kl_catalog_acquire(catalog),
         .session = &s->session,
         .http_options = has_http_options(r),
+        .is_stored_code = is_stored_code(r),
         .executor = kl__allowed_executor(r, &s->session),
         .action = prepare_action(s),
         .users = users,
@@ -434,7 +432,6 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
 }
 
 enum kl_rc kl__run_bind_nested(struct kl__run *r, struct kl__stmt *s, struct kl_arena *arena, struct kl_err *err) {
-    KL_BIND_AS_STORED_CODE(true);
     const struct kl_exec_part *sql = s->part;
     struct kl__worker *worker = kl__run_worker(r);
     struct kl_sql_budget budget = kl__run_nested_budget(r);
@@ -444,6 +441,7 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, struct kl__stmt *s, struct kl_
         .session = r->ctx.session,
         .executor = kl__allowed_executor(r, r->ctx.session),
         .users = kl__nested_users_mode(r),
+        .is_stored_code = true,
         .budget = &budget,
     };
     s->session = *r->ctx.session;

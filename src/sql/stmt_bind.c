@@ -7,7 +7,6 @@
  * text could, the cache marks the fingerprint as unusable and stores the plain plan under the text itself. */
 #include "auth/api_key.h"
 #include "sql/bind/search_path.h"
-#include "sql/bind/stored_code.h"
 #include "sql/bind/table_expressions.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/settings/settings.h"
@@ -265,7 +264,7 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
     const struct kl_session *s = ctx->session;
     const uint8_t fields[] = {s->role, kl_auth_bypasses_policies(s), kl_session_delegate(s).len > 0, s->in_definer,
         ctx->http_options, ctx->users, ctx->executor, (bool)ctx->live, (bool)ctx->inferred, (bool)ctx->as_of,
-        kl_user_is_api_key(s->user), ctx->sends_only_selected, kl_sql_binds_stored_code()};
+        kl_user_is_api_key(s->user), ctx->sends_only_selected, ctx->is_stored_code};
     size_t n = 0;
     for (; n < KL_LEN(fields); n++) {
         buf[n] = (char)('0' + fields[n]);

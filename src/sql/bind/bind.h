@@ -51,6 +51,7 @@ struct kl_stored_ctx {
     struct kl_time_settings time;
     const struct kl_cat *cat;         /* has the functions that the expression may call; NULL if it may call none */
     const struct kl_session *session; /* needs their EXECUTE privilege; NULL if the expression is only validated */
+    bool is_stored_code;              /* as in struct kl_sql_ctx */
 };
 /* Binds the DEFAULT expression of a column and casts it to the column's type. The result is allocated in `arena`. */
 enum kl_rc kl_sql_bind_default(struct kl_stored_ctx ctx, const struct kl_table *t, const struct kl_column *c,

@@ -10,7 +10,6 @@
 #include "sql/bind/routine/inline.h"
 #include "sql/bind/routine/overload.h"
 #include "sql/bind/search_path.h"
-#include "sql/bind/stored_code.h"
 #include "sql/bind/supabase.h"
 #include "sql/expr/caller.h"
 #include "sql/expr/uses.h"
@@ -256,7 +255,8 @@ enum kl_rc kl_sql__bind_call(
     if (!kl_expr_has_function(name)) {
         return unknown_function(b, f, err);
     }
-    if (!kl_sql_binds_stored_code() && kl_slice_ieq_str(name, KL_ROUTINE_SET_CONFIG)) {
+    const struct kl_sql_ctx *ctx = kl_sql__call_ctx(b);
+    if ((ctx == NULL || !ctx->is_stored_code) && kl_slice_ieq_str(name, KL_ROUTINE_SET_CONFIG)) {
         kl_fail_at(err, KL_E_UNSUPPORTED, at, "this statement cannot change a parameter");
         kl_err_hint(err, "Call set_config() in a stored function, or over a PostgreSQL protocol connection.");
         return KL_E_UNSUPPORTED;

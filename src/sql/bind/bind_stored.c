@@ -65,14 +65,15 @@ static enum kl_rc bind_text(
 static struct kl_binder stored_binder(
     struct kl_stored_ctx ctx, const char *ns, struct kl_arena *arena, struct kl_sql_ctx *ret_ctx) {
     static const struct kl_session admin = {.role = KL_ROLE_SYSTEM, .actor_role = KL_ROLE_SYSTEM};
-    *ret_ctx =
-        (struct kl_sql_ctx){.cat = (struct kl_cat *)ctx.cat, .session = ctx.session != NULL ? ctx.session : &admin};
+    *ret_ctx = (struct kl_sql_ctx){.cat = (struct kl_cat *)ctx.cat,
+        .session = ctx.session != NULL ? ctx.session : &admin,
+        .is_stored_code = ctx.is_stored_code};
     return (struct kl_binder){
         .eb = {.arena = arena, .time = ctx.time}, .in_definition = true, .definition_ns = ns, .call_ctx = ret_ctx};
 }
 
 static struct kl_stored_ctx statement_ctx(const struct kl_binder *b) {
-    return (struct kl_stored_ctx){b->eb.time, b->ctx->cat, b->ctx->session};
+    return (struct kl_stored_ctx){b->eb.time, b->ctx->cat, b->ctx->session, b->ctx->is_stored_code};
 }
 
 enum kl_rc kl_sql_bind_check(struct kl_stored_ctx ctx, const struct kl_table *t, struct kl_slice expr,

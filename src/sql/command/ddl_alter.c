@@ -44,7 +44,7 @@ static enum kl_rc missing_value(
         return KL_OK;
     }
     if (kind == KL_DEFAULT_EXPR) {
-        const struct kl_stored_ctx ctx = {p->plan->time, p->ctx->cat, p->ctx->session};
+        const struct kl_stored_ctx ctx = {p->plan->time, p->ctx->cat, p->ctx->session, p->ctx->is_stored_code};
         KL_TRY(kl_sql_bind_default(ctx, t, &as_column, p->arena, &e, p->err));
     }
     if (kind == KL_DEFAULT_SNOWFLAKE || kind == KL_DEFAULT_UUID_V7 || kind == KL_DEFAULT_ULID ||

@@ -52,7 +52,7 @@ static enum kl_rc take_default(struct draft *d) {
 
     const struct kl_user_type type = {.domain = &d->domain};
     const struct kl_column column = {.name = "", .type = d->domain.base, .domain = &type};
-    const struct kl_stored_ctx ctx = {.time = p->plan->time};
+    const struct kl_stored_ctx ctx = {.time = p->plan->time, .is_stored_code = p->ctx->is_stored_code};
     struct kl_expr *e;
     KL_TRY(explain(kl_sql_bind_default(ctx, &(struct kl_table){.ns = ""}, &column, p->arena, &e, p->err), p->err));
     if (kl_expr__is_const(e) && e->value.null) {

@@ -253,7 +253,7 @@ enum kl_rc kl_sql__validate_check(struct kl_parser *p, const struct kl_table *t,
     KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.expressions = {cond->ptr}}));
 
     struct kl_expr *e;
-    const struct kl_stored_ctx ctx = {p->plan->time, p->ctx->cat, p->ctx->session};
+    const struct kl_stored_ctx ctx = {p->plan->time, p->ctx->cat, p->ctx->session, p->ctx->is_stored_code};
     enum kl_rc rc = kl_sql_bind_check(ctx, t, *cond, p->arena, &e, p->err);
     if (rc != KL_OK && p->err && p->err->position == 0) {
         p->err->position = position;
@@ -397,7 +397,7 @@ enum kl_rc kl_sql__take_default_expr(struct kl_parser *p, struct kl_type type, s
     if (ns == NULL) {
         return no_memory(p);
     }
-    const struct kl_stored_ctx ctx = {p->plan->time, p->ctx->cat, p->ctx->session};
+    const struct kl_stored_ctx ctx = {p->plan->time, p->ctx->cat, p->ctx->session, p->ctx->is_stored_code};
     enum kl_rc rc = kl_sql__bind_default(ctx, ns, text, p->arena, &e, p->err);
     if (rc != KL_OK) {
         /* Clamp the error position to the expression, because the enclosing "SELECT (" and ")" are not part of the

@@ -1,6 +1,5 @@
 #include "sql/depend/function_body.h"
 #include "sql/bind/routine/call.h"
-#include "sql/bind/stored_code.h"
 #include "sql/expr/uses.h"
 #include "sql/plan/merge.h"
 #include "sql/statement/statement.h"
@@ -14,6 +13,7 @@ static enum kl_rc bind_step(const struct kl_compiler *c, const char *search_path
         .session = &session,
         .executor = KL_EXECUTOR_NATIVE,
         .skips_triggers = true,
+        .is_stored_code = true,
         .step = step->step,
         .cte_results = step->cte_results,
         .n_cte_results = step->n_cte_results};
@@ -25,7 +25,6 @@ static enum kl_rc bind_step(const struct kl_compiler *c, const char *search_path
     }
     const struct kl_query_input input = {
         .text = in->sql, .types = types, .n_types = (unsigned)n, .plain = true, .declared = true};
-    KL_BIND_AS_STORED_CODE(true);
     enum kl_rc rc = kl_sql__bind_query(&ctx, &input, ret, c->err);
     c->err->position = 0;
     return rc;

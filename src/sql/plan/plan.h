@@ -617,6 +617,9 @@ struct kl_sql_ctx {
     bool skips_triggers;      /* set for the writes of restores and ALTER TABLE, which also skip NOT VALID checks */
     bool keeps_checks;        /* NOT VALID checks apply despite skips_triggers, as in the preview of an erasure */
     bool avoids_inlining;     /* scalar functions that read tables are called */
+    /* Set for the statement of a routine, which alone may call KL_ROUTINE_SET_CONFIG. A client that called it could
+     * forge a parameter that a trigger trusts. */
+    bool is_stored_code;
     /* An optional array with one type per parameter. Each KL_T_NULL element receives the type that the parameter's
      * context implies, if any. A plan that is bound this way must not be executed. */
     struct kl_type *inferred;

@@ -369,7 +369,8 @@ static enum kl_rc bind_expressions(struct acting *a) {
     const struct kl_table *t = a->reference->child;
     struct kl_arena *arena = &a->dml->keys->arena;
     struct kl_expr *e = NULL;
-    const struct kl_stored_ctx ctx = {a->dml->ev.time, a->dml->writer->cat, a->dml->cmd->ctx->session};
+    const struct kl_stored_ctx ctx = {
+        .time = a->dml->ev.time, .cat = a->dml->writer->cat, .session = a->dml->cmd->ctx->session};
     a->checks.checks = KL_ARENA_ARRAY(arena, const struct kl_expr *, kl_table_n_conditions(t) + 1);
     if (a->checks.checks == NULL) {
         return fail_too_large(a->dml);

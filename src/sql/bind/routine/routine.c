@@ -193,7 +193,8 @@ static enum kl_rc bind_default(
     struct kl_call *call, struct kl_binder *caller, const struct kl_function_parameter *p, struct kl_expr **ret) {
     struct kl_compiler *c = &call->compiler;
     const struct kl_session session = kl_sql_name_session(kl_sql__call_ctx(caller)->session, call->ns);
-    const struct kl_sql_ctx ctx = {.cat = call->ctx.cat, .session = &session, .live = call->ctx.live};
+    const struct kl_sql_ctx ctx = {
+        .cat = call->ctx.cat, .session = &session, .live = call->ctx.live, .is_stored_code = call->ctx.is_stored_code};
     struct kl_binder b = {
         .ctx = &ctx, .eb = caller->eb, .no_columns = "DEFAULT", .in_definition = caller->in_definition};
     KL_TRY(kl_call__enter(call, kl_arena_printf(c->arena, "SELECT (%.*s)", KL_FMT(p->default_sql))));

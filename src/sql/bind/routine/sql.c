@@ -4,7 +4,6 @@
  * parameters in the text, so the binder and both executors need no knowledge of variables. */
 #include "sql/bind/bind_domain.h"
 #include "sql/bind/routine/compiler.h"
-#include "sql/bind/stored_code.h"
 #include "sql/exec/absent_row.h"
 #include "sql/func/func.h"
 #include "types/array.h"
@@ -614,12 +613,13 @@ static enum kl_rc bind_outputs(struct kl_compiler *c, struct kl_instruction *in,
     for (size_t i = 0; i < n; i++) {
         types[i] = c->routine->variables[i].column.type;
     }
-    struct kl_binder b = {.ctx = c->ctx,
+    struct kl_sql_ctx ctx = *c->ctx;
+    ctx.is_stored_code = true;
+    struct kl_binder b = {.ctx = &ctx,
         .eb = {.arena = c->arena, .time = c->routine->time, .in_policy = c->in_policy},
         .in_definition = c->in_definition,
         .types = types,
         .n_types = (unsigned)n};
-    KL_BIND_AS_STORED_CODE(true);
     in->n_exprs = select->n_target_list;
     in->exprs = KL_ARENA_ARRAY(c->arena, struct kl_expr *, in->n_exprs + 1);
     if (in->exprs == NULL) {
