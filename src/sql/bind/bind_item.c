@@ -54,7 +54,8 @@ static enum kl_rc add_relation(const struct kl_from_side *to, struct kl_relation
 /* ---- tables ---- */
 
 /* Binds the policy filter of a table relation, or reuses that of an earlier relation for the same table. */
-static enum kl_rc bind_policy_filter(struct kl_planner *p, const struct kl_relation *r) {
+static enum kl_rc bind_policy_filter(const struct kl_select_scope *s, const struct kl_relation *r) {
+    struct kl_planner *p = s->planner;
     for (unsigned i = 0; i < r->number; i++) {
         if (p->relations[i]->table == r->table) {
             const struct kl_policy_filter *filter = p->policy_filters[i];
@@ -65,8 +66,10 @@ static enum kl_rc bind_policy_filter(struct kl_planner *p, const struct kl_relat
             return KL_OK;
         }
     }
+    struct kl_sql_ctx ctx = *p->top->ctx;
+    ctx.inline_depth = s->binder.ctx->inline_depth;
     KL_TRY(kl_sql__bind_policy_filter(
-        p->top->ctx, p->top->plan, r->table, KL_POLICY_USE_READ, &p->policy_filters[r->number], p->err));
+        &ctx, p->top->plan, r->table, KL_POLICY_USE_READ, &p->policy_filters[r->number], p->err));
     p->policy_uses |= p->policy_filters[r->number] != NULL ? p->policy_filters[r->number]->uses : 0;
     return KL_OK;
 }
@@ -86,7 +89,7 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
     if (item.columns == NULL) {
         return kl_sql__no_memory(p->err);
     }
-    KL_TRY(bind_policy_filter(p, r));
+    KL_TRY(bind_policy_filter(to->scope, r));
     for (size_t i = 0; i < item.n_columns; i++) {
         struct kl_scope_column *c = &item.columns[i];
         c->is_system = i >= t->n_cols;

@@ -620,6 +620,9 @@ struct kl_sql_ctx {
     /* Set for the statement of a routine, which alone may call KL_ROUTINE_SET_CONFIG. A client that called it could
      * forge a parameter that a trigger trusts. */
     bool is_stored_code;
+    /* These two limit the binder's recursion, so a context for a part of a function must inherit them. */
+    uint8_t inline_depth; /* the number of nested bodies and parameter defaults that are being inlined */
+    const struct kl_compiled_function *compiling; /* the innermost function that is being compiled, or NULL */
     /* An optional array with one type per parameter. Each KL_T_NULL element receives the type that the parameter's
      * context implies, if any. A plan that is bound this way must not be executed. */
     struct kl_type *inferred;

@@ -11,14 +11,12 @@
 #include "sql/expr/slots.h"
 #include "sql/expr/uses.h"
 
-static _Thread_local unsigned depth; /* the number of nested bodies that this thread is binding */
-
 enum kl_rc kl_call__enter(struct kl_call *call, const char *sql) {
     struct kl_err *err = call->compiler.err;
     if (sql == NULL) {
         return kl_sql__no_memory(err);
     }
-    if (depth == KL_CALL_DEPTH_MAX) {
+    if (call->ctx.inline_depth == KL_CALL_DEPTH_MAX) {
         return kl_fail(
             err, KL_E_COSTLY, "nested function calls and recursion are limited to %d levels", KL_CALL_DEPTH_MAX);
     }
@@ -30,7 +28,7 @@ enum kl_rc kl_call__enter(struct kl_call *call, const char *sql) {
     call->clauses = (struct kl_clauses){
         call->header.settings, call->header.n_settings, .in_policy = call->compiler.in_policy, .is_inlined = true};
     kl_clauses_enter(&call->clauses, &call->session);
-    depth++;
+    call->ctx.inline_depth++;
     kl_uses__enter_body(call->compiler.in_definition);
     return KL_OK;
 }
@@ -38,12 +36,10 @@ enum kl_rc kl_call__enter(struct kl_call *call, const char *sql) {
 void kl_call__leave(struct kl_call *call) {
     kl_uses__leave_body(call->compiler.in_definition);
     kl_clauses_leave(&call->clauses, &call->session);
-    depth--;
+    call->ctx.inline_depth--;
     pg_query__parse_result__free_unpacked(call->tree, NULL);
     call->tree = NULL;
 }
-
-bool kl_call__is_inlining(void) { return depth > 0; }
 
 enum kl_rc kl_call__inherit_clauses(
     const struct kl_session *session, struct kl_arena *arena, struct kl_clauses *clauses, struct kl_err *err) {

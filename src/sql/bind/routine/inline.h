@@ -50,7 +50,7 @@ enum kl_rc kl_sql__bind_rows_call(struct kl_binder *b, kl_sql__bind_fn *bind_exp
     struct kl_expr **ret, struct kl_err *err);
 
 /* ---- inline.c ---- */
-/* Parses `sql` into call->tree, so that the caller can bind it as a part of the function. Fails if calls nest too
+/* Parses `sql` into call->tree, so that the caller can bind it in call->ctx. Fails if calls nest too
  * deeply, or if `sql` is NULL for lack of memory. On success, the caller must call kl_call__leave. */
 enum kl_rc kl_call__enter(struct kl_call *call, const char *sql);
 /* Frees call->tree. */
@@ -59,8 +59,6 @@ void kl_call__leave(struct kl_call *call);
  * The items are allocated in `arena`. */
 enum kl_rc kl_call__inherit_clauses(
     const struct kl_session *session, struct kl_arena *arena, struct kl_clauses *clauses, struct kl_err *err);
-/* Returns true while this thread binds the inlined body of a function. */
-bool kl_call__is_inlining(void);
 /* Converts the arguments to their declared types. Fails if one cannot be evaluated repeatedly. */
 enum kl_rc kl_call__convert_arguments(struct kl_call *call, struct kl_binder *b);
 /* Converts a value that the body returns to its declared type. Fails if there is no assignment cast. */

@@ -19,9 +19,10 @@
 #include "sql/settings/settings.h"
 #include "types/array.h"
 
-/* The functions that this thread is compiling, outermost first. */
-static _Thread_local const struct kl_function *callers[KL_CALL_DEPTH_MAX];
-static _Thread_local size_t n_callers;
+struct kl_compiled_function {
+    const struct kl_function *function;
+    const struct kl_compiled_function *caller; /* NULL for the outermost function */
+};
 
 /* ---- bodies ---- */
 
@@ -59,8 +60,9 @@ enum kl_rc kl_compiler__function(
     KL_TRY(kl_call__inherit_clauses(c->ctx->session, c->arena, &c->routine->clauses, c->err));
     c->routine->is_definer = header->is_security_definer;
     c->routine->is_stable = header->volatility != 'v';
-    for (size_t i = 0; i < n_callers; i++) {
-        if (callers[i] == f) {
+    size_t n_callers = 0;
+    for (const struct kl_compiled_function *at = c->ctx->compiling; at != NULL; at = at->caller, n_callers++) {
+        if (at->function == f) {
             return kl_sql__unavailable(c->err, "recursion"); /* the host binds the call when it is reached */
         }
     }
@@ -71,7 +73,9 @@ enum kl_rc kl_compiler__function(
 
     const struct kl_sql_ctx *outer = c->ctx;
     struct kl_session session = *outer->session;
-    const struct kl_sql_ctx ctx = {.cat = outer->cat, .session = &session};
+    const struct kl_compiled_function compiling = {f, outer->compiling};
+    const struct kl_sql_ctx ctx = {
+        .cat = outer->cat, .session = &session, .inline_depth = outer->inline_depth, .compiling = &compiling};
     session.clauses = NULL; /* the routine applies them when it runs */
     if (header->search_path != NULL || outer->live) {
         session.time = kl_session_time(outer->session);
@@ -79,11 +83,9 @@ enum kl_rc kl_compiler__function(
     }
     kl_sql_enter_function(&session, header->search_path, header->is_security_definer);
     c->ctx = &ctx;
-    callers[n_callers++] = f;
     kl_uses__pause();
     enum kl_rc rc = kl_compiler__body(c);
     kl_uses__resume();
-    n_callers--;
     c->ctx = outer;
     return rc;
 }
@@ -193,11 +195,15 @@ static enum kl_rc bind_default(
     struct kl_call *call, struct kl_binder *caller, const struct kl_function_parameter *p, struct kl_expr **ret) {
     struct kl_compiler *c = &call->compiler;
     const struct kl_session session = kl_sql_name_session(kl_sql__call_ctx(caller)->session, call->ns);
-    const struct kl_sql_ctx ctx = {
-        .cat = call->ctx.cat, .session = &session, .live = call->ctx.live, .is_stored_code = call->ctx.is_stored_code};
+    KL_TRY(kl_call__enter(call, kl_arena_printf(c->arena, "SELECT (%.*s)", KL_FMT(p->default_sql))));
+    const struct kl_sql_ctx ctx = {.cat = call->ctx.cat,
+        .session = &session,
+        .live = call->ctx.live,
+        .is_stored_code = call->ctx.is_stored_code,
+        .inline_depth = call->ctx.inline_depth,
+        .compiling = call->ctx.compiling};
     struct kl_binder b = {
         .ctx = &ctx, .eb = caller->eb, .no_columns = "DEFAULT", .in_definition = caller->in_definition};
-    KL_TRY(kl_call__enter(call, kl_arena_printf(c->arena, "SELECT (%.*s)", KL_FMT(p->default_sql))));
     enum kl_rc rc =
         c->bind_expr(&b, call->tree->stmts[0]->stmt->select_stmt->target_list[0]->res_target->val, ret, c->err);
     kl_call__leave(call);
@@ -396,8 +402,8 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
         kl_err_hint(err, "An administrator can allow the call with GRANT EXECUTE ON FUNCTION.");
         return KL_E_PERMISSION_DENIED;
     }
-    if (rc == KL_E_UNSUPPORTED && n_callers == 0) {
-        return kl_fail_state(err, kl_call__is_inlining() ? rc : KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED,
+    if (rc == KL_E_UNSUPPORTED && ctx->compiling == NULL) {
+        return kl_fail_state(err, ctx->inline_depth > 0 ? rc : KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED,
             "function %s(): %s", f->name, err->msg);
     }
     KL_TRY(rc);
@@ -501,12 +507,14 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
         return kl_call__interpret(call, b, ret);
     }
 
+    const bool is_inlining = call->ctx.inline_depth > 0;
+
     /* A plan has the privileges of one session, except that the subqueries of policies need none. */
-    bool prefers_call = !b->in_definition && b->ctx != NULL && !kl_call__is_inlining() &&
-                        (b->ctx->avoids_inlining || must_see_writes(call, b));
+    bool prefers_call =
+        !b->in_definition && b->ctx != NULL && !is_inlining && (b->ctx->avoids_inlining || must_see_writes(call, b));
     bool may_inline = form == CALL_OR_INLINE && !call->header.is_security_definer && !prefers_call;
     may_inline |= b->bind_body != NULL && form != CALL_ROWS;
-    if (b->call_ctx != NULL && !kl_call__is_inlining()) {
+    if (b->call_ctx != NULL && !is_inlining) {
         /* A default or a check constraint runs in the write that uses it. A default has a new value for each row. */
         c->uses = b->no_columns != NULL ? KL_USES_RANDOM : 0;
         return kl_call__interpret(call, b, ret);
@@ -523,7 +531,7 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
     if (b->interpret_call != NULL) {
         return b->interpret_call(b, call, ret);
     }
-    if (b->in_definition || kl_call__is_inlining()) {
+    if (b->in_definition || is_inlining) {
         return kl_fail(err, KL_E_UNSUPPORTED,
             "function %s() accesses tables and cannot be inlined, which is not supported here", c->name);
     }
