@@ -7,7 +7,6 @@
  * text could, the cache marks the fingerprint as unusable and stores the plain plan under the text itself. */
 #include "auth/api_key.h"
 #include "sql/bind/search_path.h"
-#include "sql/bind/table_expressions.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/settings/settings.h"
 #include "sql/stmt.h"
@@ -184,9 +183,11 @@ static enum kl_rc new_fingerprint_plan(
     in.text = text;
     in.types = types;
     in.declared = !b->ctx->http_options;
-    unsigned missed = kl_sql__missed_constants;
-    KL_TRY(kl_sql__bind_query(b->ctx, &in, ret, b->err));
-    if (missed != kl_sql__missed_constants && !b->ctx->live) {
+    bool misses_constants = false;
+    struct kl_sql_ctx ctx = *b->ctx;
+    ctx.misses_constants = &misses_constants;
+    KL_TRY(kl_sql__bind_query(&ctx, &in, ret, b->err));
+    if (misses_constants && !b->ctx->live) {
         kl_plan_unref(*ret);
         return KL_E_DECLINED;
     }

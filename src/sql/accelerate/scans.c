@@ -87,6 +87,7 @@ enum kl_rc kl_print__plan_scan(
     }
     KL_TRY(kl_sql__combine_conditions(planner->eb, KL_EXPR_AND, list, c.n, &filter, planner->err));
     const struct kl_access_input in = {.as_of = planner->top->ctx->as_of,
+        .misses_constants = planner->top->ctx->misses_constants,
         .table = r->table,
         .slots = slots,
         .n_slots = n,

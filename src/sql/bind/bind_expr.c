@@ -9,7 +9,6 @@
 #include "sql/bind/in_list.h"
 #include "sql/bind/routine/call.h"
 #include "sql/bind/scope.h"
-#include "sql/bind/table_expressions.h"
 #include "sql/expr/condition_order.h"
 #include "sql/expr/long_names.h"
 #include "sql/expr/uses.h"
@@ -594,7 +593,8 @@ static enum kl_rc check_type_usage(const struct kl_binder *b, const PgQuery__Typ
         return KL_OK;
     }
     if (c->arg->node_case == PG_QUERY__NODE__NODE_PARAM_REF) {
-        kl_sql__missed_constants++; /* the parameter may replace a literal, so the original text must be bound */
+        /* The parameter may replace a literal, so the original text must be bound. */
+        kl_sql__report(b->ctx->misses_constants, true);
         return KL_OK;
     }
     return kl_auth_fail_usage(resolved, err);

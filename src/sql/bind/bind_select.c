@@ -10,7 +10,6 @@
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/hybrid.h"
 #include "sql/bind/scope.h"
-#include "sql/bind/table_expressions.h"
 #include "sql/bind/target_cast.h"
 #include "sql/expr/key.h"
 #include "sql/expr/seq.h"
@@ -290,7 +289,7 @@ static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, c
         ret->expr = kl_sql__repeated_output(s, sel, n);
         /* A key can match a volatile output only if their literals have not become separate parameters. */
         for (size_t i = 0; ret->expr == NULL && n->node_case != PG_QUERY__NODE__NODE_COLUMN_REF && i < o->n; i++) {
-            kl_sql__missed_constants += kl_expr_volatile(o->exprs[i]);
+            kl_sql__report(b->ctx->misses_constants, kl_expr_volatile(o->exprs[i]));
         }
     }
     kl_sql__order_direction(sort, &ret->descending, &ret->nulls_first);
@@ -408,6 +407,7 @@ enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *s
     }
     struct kl_access_input in = {
         .as_of = b->ctx->as_of,
+        .misses_constants = b->ctx->misses_constants,
         .table = b->table,
         .slots = b->slots,
         .n_slots = b->n_slots,

@@ -74,6 +74,13 @@ static inline const struct kl_sql_ctx *kl_sql__call_ctx(const struct kl_binder *
     return b->ctx != NULL ? b->ctx : b->call_ctx;
 }
 
+/* Sets an optional output flag of struct kl_sql_ctx if `is_true`. */
+static inline void kl_sql__report(bool *flag, bool is_true) {
+    if (flag != NULL && is_true) {
+        *flag = true;
+    }
+}
+
 /* Converts a 0-based parse tree location to a 1-based error position. Returns 0 if the location is unknown or the text
  * is not what the client wrote. */
 static inline int kl_sql__at(const struct kl_binder *b, int location) {
@@ -316,6 +323,7 @@ struct kl_access_input {
      * condition */
     const struct kl_agg *aggs;
     size_t n_aggs;
+    bool *misses_constants; /* as in struct kl_sql_ctx; NULL in a policy, which contains no literal of the statement */
     struct kl_arena *arena;
 };
 /* Chooses the most promising access path, and attaches alternative paths that the engine may use instead at run time.

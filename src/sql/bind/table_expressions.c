@@ -9,8 +9,6 @@
 
 #define ARENA_BYTES ((size_t)16 << 20)
 
-_Thread_local unsigned kl_sql__missed_constants;
-
 /* Binds the predicate and the key of one index, and adds the key's new expressions to all->keys. */
 static enum kl_rc bind_index(
     const struct kl_table *t, const struct kl_index *x, struct kl_table_expressions *all, struct kl_err *err) {

@@ -53,8 +53,4 @@ bool kl_sql__matches_indexed(const struct kl_index_matcher *m, const struct kl_e
 /* Returns true if every row that satisfies `filter`, which may be NULL, provably satisfies the index's predicate. */
 bool kl_sql__implies(const struct kl_index_matcher *m, const struct kl_expr *filter, const struct kl_expr *predicate);
 
-/* Counts the access paths and sort keys chosen by this thread that might differ if parameters had been constants.
- * If it increases while a fingerprint is planned, the statement is planned again with its literals in place. */
-extern _Thread_local unsigned kl_sql__missed_constants;
-
 #endif

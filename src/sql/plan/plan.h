@@ -626,6 +626,8 @@ struct kl_sql_ctx {
     /* An optional array with one type per parameter. Each KL_T_NULL element receives the type that the parameter's
      * context implies, if any. A plan that is bound this way must not be executed. */
     struct kl_type *inferred;
+    bool *has_inlined;            /* unless NULL, set if the binder tries to inline a scalar call */
+    bool *misses_constants;       /* unless NULL, set if the plan might differ if its parameters were constants */
     struct kl_sql_budget *budget; /* limits parsing and binding; may be NULL */
 };
 

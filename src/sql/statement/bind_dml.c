@@ -76,6 +76,7 @@ static enum kl_rc bind_native(
 
 static enum kl_rc choose_access(struct kl_binder *b, const struct kl_plan_dml *dml, struct kl_err *err) {
     struct kl_access_input in = {.table = b->table,
+        .misses_constants = b->ctx->misses_constants,
         .slots = b->slots,
         .n_slots = b->n_slots,
         .filter = dml->filter,

@@ -151,16 +151,17 @@ static bool hides_writes(const struct kl_plan *plan) {
 /* Like bind_node, but if inlining has failed or changed the meaning of a query, calls its scalar functions instead. */
 static enum kl_rc bind_with_functions(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__Node *n,
     struct kl_plan *plan, struct kl_err *err) {
-    uint64_t n_inlined = kl_call__count_inlined();
-    enum kl_rc rc = bind_node(ctx, in, n, plan, err);
-    bool has_failed = rc == KL_E_UNSUPPORTED && kl_call__count_inlined() != n_inlined;
+    bool has_inlined = false;
+    struct kl_sql_ctx attempt = *ctx;
+    attempt.has_inlined = &has_inlined;
+    enum kl_rc rc = bind_node(&attempt, in, n, plan, err);
+    bool has_failed = rc == KL_E_UNSUPPORTED && has_inlined;
     if (n->node_case == PG_QUERY__NODE__NODE_SELECT_STMT && !ctx->live &&
         (has_failed || (rc == KL_OK && hides_writes(plan)))) {
-        struct kl_sql_ctx calling = *ctx;
-        calling.avoids_inlining = true;
+        attempt.avoids_inlining = true;
         kl_err_clear(err);
         kl_sql__plan_reset(plan, KL_PLAN_SELECT);
-        rc = bind_node(&calling, in, n, plan, err);
+        rc = bind_node(&attempt, in, n, plan, err);
     }
     KL_TRY(rc);
 

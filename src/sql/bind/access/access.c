@@ -704,7 +704,7 @@ static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) 
     size_t n_ranges;
     bool stored = in->table->type != KL_TABLE_STREAM;
     KL_TRY(choose_path(c, p));
-    kl_sql__missed_constants += p->score < SCORE_UNIQUE && kl_chooser__misses_constants(c);
+    kl_sql__report(in->misses_constants, p->score < SCORE_UNIQUE && kl_chooser__misses_constants(c));
     /* The duration of an index search would reveal the words of hidden rows, so the policy narrows the scan instead. */
     if (in->filter && stored && p->score < SCORE_PREFIX && !kl_policy_filter_depends_on_row(in->policy_filter)) {
         KL_TRY(kl_sql__find_search(in, &search, c->err));

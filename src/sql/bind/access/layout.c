@@ -387,6 +387,7 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
 static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struct kl_step *step) {
     struct kl_access_path *path = KL_ARENA_NEW(p->eb->arena, struct kl_access_path);
     struct kl_access_input in = {.as_of = p->top->ctx->as_of,
+        .misses_constants = p->top->ctx->misses_constants,
         .table = step->table,
         .first = step->first,
         .slots = step->slots,
@@ -474,7 +475,7 @@ static enum kl_rc add_steps(struct kl_planner *p, struct kl_select *sel) {
         if (step->table != NULL) {
             KL_TRY(choose_path(p, sel, step));
         }
-        KL_TRY(kl_sql__add_step(p->top->plan, step, p->err));
+        KL_TRY(kl_sql__add_step(p->top->ctx, p->top->plan, step, p->err));
         sel->n_order_slots = sel->n_filter_slots = step->first + step->n_filter_slots;
     }
     /* The last join step reads the columns for its filter and for sorting first, and the others only for rows that are
@@ -598,7 +599,7 @@ enum kl_rc kl_sql__lay_out_shared(struct kl_planner *p, const struct kl_query_bl
     KL_TRY(kl_sql__lay_out(p, whole, &laid_out));
     step->query = laid_out.select;
     *ret = step;
-    return kl_sql__add_step(p->top->plan, step, p->err);
+    return kl_sql__add_step(p->top->ctx, p->top->plan, step, p->err);
 }
 
 enum kl_rc kl_sql__lay_out_plan(struct kl_planner *p, const struct kl_query_block *q) {

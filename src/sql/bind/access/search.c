@@ -144,7 +144,7 @@ enum kl_rc kl_sql__find_search(
     struct kl_access_search found = {0}, *copy;
     *ret = NULL;
     if (!find((struct cover){.in = in}, in->filter, &found)) {
-        kl_sql__missed_constants += find((struct cover){.in = in, .trusts_params = true}, in->filter, &found);
+        kl_sql__report(in->misses_constants, find((struct cover){.in = in, .trusts_params = true}, in->filter, &found));
         return KL_OK;
     }
     copy = KL_ARENA_NEW(in->arena, struct kl_access_search);

@@ -94,7 +94,8 @@ static enum kl_rc classify_conditions(struct kl_plan *plan, struct kl_step *step
 
 /* Decides whether the table of a join step may be materialized, and chooses the access path for loading its rows. If
  * the query relies on the order of the step's path, only a full scan of the same index can replace that path. */
-static enum kl_rc plan_materialization(struct kl_plan *plan, struct kl_step *step, struct kl_err *err) {
+static enum kl_rc plan_materialization(
+    const struct kl_sql_ctx *ctx, struct kl_plan *plan, struct kl_step *step, struct kl_err *err) {
     const struct kl_access_path *p = step->path;
     bool narrows = p->score >= KL_SCORE_RANGE || p->search != NULL || p->nearest != NULL;
     step->may_materialize = step->n_keys > 0 || (step->is_correlated ? !narrows : p->nearest == NULL);
@@ -117,11 +118,13 @@ static enum kl_rc plan_materialization(struct kl_plan *plan, struct kl_step *ste
         .n_filter_slots = step->n_filter_slots,
         .policy_filter = step->policy_filter,
         .plan = plan,
+        .misses_constants = ctx->misses_constants,
         .arena = &plan->arena};
     return kl_sql__choose_access(&in, &step->fixed_path, err);
 }
 
-enum kl_rc kl_sql__add_step(struct kl_plan *plan, struct kl_step *step, struct kl_err *err) {
+enum kl_rc kl_sql__add_step(
+    const struct kl_sql_ctx *ctx, struct kl_plan *plan, struct kl_step *step, struct kl_err *err) {
     if (plan->steps == NULL) {
         plan->steps = KL_ARENA_ARRAY(&plan->arena, const struct kl_step *, KL_PLAN_STEPS_MAX);
     }
@@ -138,7 +141,7 @@ enum kl_rc kl_sql__add_step(struct kl_plan *plan, struct kl_step *step, struct k
         KL_TRY(classify_conditions(plan, step, err));
     }
     if (step->table != NULL) {
-        KL_TRY(plan_materialization(plan, step, err));
+        KL_TRY(plan_materialization(ctx, plan, step, err));
         kl_table_ref(step->table);
         plan->uses |= step->policy_filter != NULL ? step->policy_filter->uses : 0;
     }

@@ -8,7 +8,8 @@
 /* Adds a step (one source of rows in a join) to the plan and determines whether it can be materialized. Call this once
  * per step, after all other fields are set and the step is at its final address in the plan's arena. The plan takes a
  * reference to the step's table. Fails with KL_E_UNSUPPORTED if the plan has too many steps. */
-enum kl_rc kl_sql__add_step(struct kl_plan *plan, struct kl_step *step, struct kl_err *err);
+enum kl_rc kl_sql__add_step(
+    const struct kl_sql_ctx *ctx, struct kl_plan *plan, struct kl_step *step, struct kl_err *err);
 
 /* Creates a node that reads outer parameter number `index` of the enclosing query. */
 enum kl_rc kl_sql__outer_param(struct kl_expr_builder *b, unsigned index, struct kl_type type, bool nullable,

@@ -18,8 +18,6 @@ struct kl_routine_call {
     bool has_no_result; /* a procedure without outputs */
 };
 
-/* Returns the number of scalar calls that this thread has tried to inline. */
-uint64_t kl_call__count_inlined(void);
 /* Returns true if e itself calls a function that runs statements. */
 bool kl_sql_runs_statements(const struct kl_expr *e);
 /* Returns true if e, which may be NULL, contains such a call. */

@@ -458,10 +458,6 @@ enum kl_rc kl_call__interpret(struct kl_call *call, struct kl_binder *b, struct 
     return KL_OK;
 }
 
-static _Thread_local uint64_t n_inlined;
-
-uint64_t kl_call__count_inlined(void) { return n_inlined; }
-
 /* Returns true if the body has an assignment that a scalar subquery cannot express: INTO the fields of a row, or to a
  * variable or result that has a domain. */
 static bool needs_assignment(const struct kl_compiler *c) {
@@ -521,7 +517,7 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
     }
     if (may_inline && call->query.sql != NULL && !needs_assignment(c)) {
         b->uses |= declared;
-        n_inlined++;
+        kl_sql__report(call->ctx.has_inlined, true);
         enum kl_rc rc = kl_call__inline(call, b, ret);
         if (rc != KL_E_UNSUPPORTED || b->interpret_call == NULL) {
             return rc;
