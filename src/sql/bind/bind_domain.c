@@ -1,5 +1,6 @@
 /* Binds the constraints of domains. See bind_domain.h. */
 #include "sql/bind/bind_domain.h"
+#include "sql/bind/stored_text.h"
 #include "sql/expr/uses.h"
 
 struct kl_table kl_sql__domain_row(struct kl_type base, struct kl_column *value) {
@@ -15,10 +16,12 @@ static enum kl_rc bind_constraint(
     struct kl_binder b = {
         .table = &row, .eb = {.arena = outer->eb.arena, .time = outer->eb.time}, .in_definition = true};
     PgQuery__ParseResult *tree;
-    const PgQuery__Node *n;
+    char *query;
     KL_TRY(kl_sql__scope_slots(&b, false, err));
     const struct kl_slice text = kl_slice_str(kl_domain_constraint(check->type, i).expr);
-    KL_TRY(kl_sql__parse_stored(text, b.eb.arena, &tree, &n, err));
+    KL_TRY(kl_sql__as_select(text, b.eb.arena, &query, err));
+    KL_TRY(kl_pg__parse_collecting(query, false, outer->ctx != NULL ? outer->ctx->role_uses : NULL, &tree, err));
+    const PgQuery__Node *n = kl_sql__only_output(tree);
 
     kl_uses__pause();
     enum kl_rc rc = n != NULL ? bind(&b, n, &check->conditions[i], err) : KL_E_CORRUPT;

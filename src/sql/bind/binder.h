@@ -129,6 +129,9 @@ enum kl_rc kl_sql__combine_conditions(struct kl_expr_builder *eb, enum kl_expr_b
 /* Parses `text` with PostgreSQL's parser. If `plain` is set, a syntax error includes its position. The caller frees the
  * tree with pg_query__parse_result__free_unpacked. */
 enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret, struct kl_err *err);
+/* Works like kl_pg__parse, and adds the tree's uses of roles to `uses`, which may be NULL. */
+enum kl_rc kl_pg__parse_collecting(
+    const char *text, bool plain, struct kl_role_uses *uses, PgQuery__ParseResult **ret, struct kl_err *err);
 
 /* ---- bind_expr.c, bind_type.c ---- */
 /* Binds a scalar expression. Fails with KL_E_UNSUPPORTED if it is not supported in this context. */

@@ -5,17 +5,17 @@
 #include "catalog/routine.h"
 #include "sql/bind/policy/role_tests.h"
 
-static void read_statements(const char *sql) {
+static void read_statements(const struct kl_sql_ctx *ctx, const char *sql) {
     PgQuery__ParseResult *tree;
-    if (kl_pg__parse(sql, false, &tree, &(struct kl_err){0}) == KL_OK) {
+    if (kl_pg__parse_collecting(sql, false, ctx->role_uses, &tree, &(struct kl_err){0}) == KL_OK) {
         pg_query__parse_result__free_unpacked(tree, NULL);
     }
 }
 
-static void read_expression(struct kl_slice sql) {
+static void read_expression(const struct kl_sql_ctx *ctx, struct kl_slice sql) {
     if (sql.len > 0) {
         kl_autofree char *query = kl_xprintf("SELECT (%.*s\n)", KL_FMT(sql));
-        read_statements(query);
+        read_statements(ctx, query);
     }
 }
 
@@ -23,7 +23,7 @@ static void read_function(const struct kl_sql_ctx *ctx, const struct kl_function
     const char *notice;
     (void)!kl_sql__check_function(ctx, h, arena, &notice, &(struct kl_err){0});
     for (size_t i = 0; i < h->n_parameters; i++) {
-        read_expression(h->parameters[i].default_sql);
+        read_expression(ctx, h->parameters[i].default_sql);
     }
 }
 
@@ -42,15 +42,15 @@ static bool is_other_view(const struct kl_parser *p, const struct kl_role_check 
 
 /* Reads the used functions and views that are not in `done`, or returns false if none is left. A call's search path and
  * argument types are not known yet, so every object of that name counts. */
-static bool read_callees(const struct kl_parser *p, const struct kl_role_uses *uses, const struct kl_role_check *next,
+static bool read_callees(const struct kl_parser *p, const struct kl_sql_ctx *ctx, const struct kl_role_check *next,
     struct kl_map *done, struct kl_arena *arena) {
-    const struct kl_sql_ctx *ctx = p->ctx;
+    const struct kl_role_uses *uses = ctx->role_uses;
     bool has_read = false;
     for (size_t i = 0; uses->relations.count > 0 && i < kl_cat_n_tables(ctx->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(ctx->cat, i);
         if (is_other_view(p, next, t) && kl_map_get(&uses->relations, kl_slice_str(t->name)) != NULL &&
             kl_map_put(done, kl_slice(&t, sizeof(t)), done) == NULL) {
-            read_expression(kl_slice_str(t->view_sql));
+            read_expression(ctx, kl_slice_str(t->view_sql));
             has_read = true;
         }
     }
@@ -66,6 +66,8 @@ static bool read_callees(const struct kl_parser *p, const struct kl_role_uses *u
                 continue;
             }
 
+            kl_autofree char *create = kl_xprintf("CREATE FUNCTION f %s", f->definition);
+            read_statements(ctx, create); /* its SET clauses can name a role */
             struct kl_function_header header;
             if (kl_sql_function_header(f->definition, arena, &header, &(struct kl_err){0}) == KL_OK) {
                 read_function(ctx, &header, arena);
@@ -93,42 +95,42 @@ static enum kl_rc check(
     kl_map_init(&uses.functions);
     kl_map_init(&done);
 
-    kl_role_tests_collect(&uses);
+    struct kl_sql_ctx collecting = *p->ctx, *ctx = &collecting;
+    collecting.role_uses = &uses;
     for (size_t i = 0; i < KL_LEN(d.expressions); i++) {
-        read_expression(kl_pg__slice(d.expressions[i]));
+        read_expression(ctx, kl_pg__slice(d.expressions[i]));
     }
     if (d.statements.len > 0) {
         kl_autofree char *sql = kl_xprintf("%.*s", KL_FMT(d.statements));
-        read_statements(sql);
+        read_statements(ctx, sql);
     }
     if (d.block != NULL) {
         read_function(
-            p->ctx, &(struct kl_function_header){.language = "plpgsql", .result = "void", .body = d.block}, &arena);
+            ctx, &(struct kl_function_header){.language = "plpgsql", .result = "void", .body = d.block}, &arena);
     }
     if (d.function != NULL) {
-        read_function(p->ctx, d.function, &arena);
+        read_function(ctx, d.function, &arena);
     }
     if (d.trigger != NULL) {
-        read_expression(kl_pg__slice(d.trigger->when));
+        read_expression(ctx, kl_pg__slice(d.trigger->when));
         kl_map_put(&uses.functions, kl_slice_str(d.trigger->function.name), &uses);
         for (size_t i = 0; i < d.trigger->n_arguments; i++) {
             uses.of_names |= kl_database_roles_in(kl_slice_str(d.trigger->arguments[i])) != 0 ? KL_ROLE_USE_PASSED : 0;
         }
     }
     for (bool has_more = true, is_pending = next != NULL; has_more;) {
-        has_more = read_callees(p, &uses, next, &done, &arena);
+        has_more = read_callees(p, ctx, next, &done, &arena);
         if (is_pending && next->view != NULL && kl_map_get(&uses.relations, next->view->name) != NULL) {
-            read_expression(kl_slice_str(next->expressions[0]));
+            read_expression(ctx, kl_slice_str(next->expressions[0]));
         } else if (is_pending && next->function != NULL &&
                    kl_map_get(&uses.functions, kl_slice_str(new_name(p->plan))) != NULL) {
-            read_function(p->ctx, next->function, &arena);
+            read_function(ctx, next->function, &arena);
         } else {
             continue;
         }
         is_pending = false;
         has_more = true;
     }
-    kl_role_tests_collect(NULL);
     kl_map_deinit(&uses.functions);
     kl_map_deinit(&uses.relations);
     kl_map_deinit(&done);

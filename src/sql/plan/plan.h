@@ -626,9 +626,10 @@ struct kl_sql_ctx {
     /* An optional array with one type per parameter. Each KL_T_NULL element receives the type that the parameter's
      * context implies, if any. A plan that is bound this way must not be executed. */
     struct kl_type *inferred;
-    bool *has_inlined;            /* unless NULL, set if the binder tries to inline a scalar call */
-    bool *misses_constants;       /* unless NULL, set if the plan might differ if its parameters were constants */
-    struct kl_sql_budget *budget; /* limits parsing and binding; may be NULL */
+    bool *has_inlined;              /* unless NULL, set if the binder tries to inline a scalar call */
+    bool *misses_constants;         /* unless NULL, set if the plan might differ if its parameters were constants */
+    struct kl_role_uses *role_uses; /* unless NULL, receives the uses in a routine that is checked (role_tests.h) */
+    struct kl_sql_budget *budget;   /* limits parsing and binding; may be NULL */
 };
 
 /* Returns the mode for SQL that assumes a single partition, such as a view, whose joins would mix users' rows. */

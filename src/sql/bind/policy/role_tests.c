@@ -4,10 +4,6 @@
 
 #include <stdlib.h>
 
-static _Thread_local struct kl_role_uses *collected;
-
-void kl_role_tests_collect(struct kl_role_uses *uses) { collected = uses; }
-
 /* ---- leaves ---- */
 
 struct side {
@@ -142,7 +138,7 @@ static bool is_claimed_role(const ProtobufCMessage *m) {
 }
 
 static void classify_claim(struct side *s, ProtobufCMessage *m) {
-    if (collected != NULL && s->compared != NULL) {
+    if (s->compared != NULL) {
         kl_map_put(s->compared, kl_slice(&m, sizeof(m)), m);
     }
 }
@@ -282,16 +278,16 @@ static void resolve_side(struct kl_role_tests *t, const struct side *own, const 
             mark(own->leaves[i], keeps_id && !is_role ? other->roles : KL_ROLE_TEST_SETTING - 1);
         }
         ProtobufCMessage *m = message_of(own->leaves[i]);
-        if (collected != NULL && (c != NULLIF || other->has_caller)) {
+        if (t->uses != NULL && (c != NULLIF || other->has_caller)) {
             kl_map_put(&t->compared, kl_slice(&m, sizeof(m)), m);
         }
     }
 
-    if (collected != NULL && other->has_variable) {
-        collected->of_caller |= own->has_caller ? KL_ROLE_USE_COMPARED : 0;
-        collected->of_claim |= own->has_claimed_role ? KL_ROLE_USE_COMPARED : 0;
-        collected->compares_variables |= own->has_variable && !is_fixed(own) && !is_fixed(other);
-        collected->of_names |= own->roles != 0 ? KL_ROLE_USE_COMPARED : 0;
+    if (t->uses != NULL && other->has_variable) {
+        t->uses->of_caller |= own->has_caller ? KL_ROLE_USE_COMPARED : 0;
+        t->uses->of_claim |= own->has_claimed_role ? KL_ROLE_USE_COMPARED : 0;
+        t->uses->compares_variables |= own->has_variable && !is_fixed(own) && !is_fixed(other);
+        t->uses->of_names |= own->roles != 0 ? KL_ROLE_USE_COMPARED : 0;
     }
 }
 
@@ -300,7 +296,8 @@ static void compare(
     if (left == NULL) {
         return;
     }
-    struct side l = {.compared = c != NULLIF ? &t->compared : NULL}, r = {.compared = &t->compared};
+    struct kl_map *compared = t->uses != NULL ? &t->compared : NULL;
+    struct side l = {.compared = c != NULLIF ? compared : NULL}, r = {.compared = compared};
     add_value(&l, left);
     add_values(&r, right, n_right);
     resolve_side(t, &l, &r, c);
@@ -356,11 +353,11 @@ static bool may_compute_name(const ProtobufCMessage *m) {
 
 /* ---- the traversal ---- */
 
-bool kl_role_tests_begin(struct kl_role_tests *tests, const char *text) {
-    if (collected == NULL && !strcasestr(text, "user") && !strcasestr(text, "role")) {
+bool kl_role_tests_begin(struct kl_role_tests *tests, const char *text, struct kl_role_uses *uses) {
+    if (uses == NULL && !strcasestr(text, "user") && !strcasestr(text, "role")) {
         return false;
     }
-    *tests = (struct kl_role_tests){0};
+    *tests = (struct kl_role_tests){.uses = uses};
     kl_map_init(&tests->compared);
     return true;
 }
@@ -377,12 +374,12 @@ static void collect_claims(struct kl_role_tests *t, ProtobufCMessage *m) {
     }
 
     if (kl_map_get(&t->compared, kl_slice(&m, sizeof(m))) == NULL) {
-        collected->of_claim |= is_claimed_role(m) ? KL_ROLE_USE_PASSED : 0;
-        collected->copies_claims |= is_claims(m);
+        t->uses->of_claim |= is_claimed_role(m) ? KL_ROLE_USE_PASSED : 0;
+        t->uses->copies_claims |= is_claims(m);
     }
     if (m->descriptor == &pg_query__a__const__descriptor) {
         const char *key = string_of((PgQuery__AConst *)m).ptr;
-        collected->names_role_key |= key != NULL && IS_ONE_OF(key, "role", "{role}", "$.role");
+        t->uses->names_role_key |= key != NULL && IS_ONE_OF(key, "role", "{role}", "$.role");
     }
 }
 
@@ -398,15 +395,15 @@ static void collect(struct kl_role_tests *t, ProtobufCMessage *m) {
         free(row.leaves);
     }
     collect_claims(t, m);
-    collected->of_names |= may_compute_name(m) ? KL_ROLE_USE_PASSED : 0;
+    t->uses->of_names |= may_compute_name(m) ? KL_ROLE_USE_PASSED : 0;
 
     if (m->descriptor == &pg_query__range_var__descriptor) {
-        kl_map_put(&collected->relations, kl_slice_str(((PgQuery__RangeVar *)m)->relname), collected);
+        kl_map_put(&t->uses->relations, kl_slice_str(((PgQuery__RangeVar *)m)->relname), t->uses);
     }
     if (m->descriptor == &pg_query__func_call__descriptor) {
         const PgQuery__FuncCall *f = (PgQuery__FuncCall *)m;
         const char *name = last_name(f->funcname, f->n_funcname);
-        kl_map_put(&collected->functions, kl_slice_str(name), collected);
+        kl_map_put(&t->uses->functions, kl_slice_str(name), t->uses);
         for (size_t i = 0; strcmp(name, "pg_has_role") == 0 && i < f->n_args; i++) {
             compare(t, f->args[i], NULL, 0, EQUALITY); /* the function finds the role of an account itself */
         }
@@ -416,14 +413,14 @@ static void collect(struct kl_role_tests *t, ProtobufCMessage *m) {
         const char *sql = string_of((PgQuery__AConst *)m).ptr;
         if (sql != NULL && strpbrk(sql, "$%") != NULL &&
             (strcasestr(sql, "current_user") || strcasestr(sql, "session_user"))) {
-            collected->of_caller |= KL_ROLE_USE_COMPARED;
+            t->uses->of_caller |= KL_ROLE_USE_COMPARED;
         }
     }
 
     bool is_name =
         m->descriptor == &pg_query__a__const__descriptor && kl_database_roles_in(string_of((PgQuery__AConst *)m)) != 0;
     if ((is_name || is_caller(m)) && kl_map_get(&t->compared, kl_slice(&m, sizeof(m))) == NULL) {
-        *(is_name ? &collected->of_names : &collected->of_caller) |= KL_ROLE_USE_PASSED;
+        *(is_name ? &t->uses->of_names : &t->uses->of_caller) |= KL_ROLE_USE_PASSED;
     }
 }
 
@@ -438,7 +435,7 @@ void kl_role_tests_visit(void *tests, ProtobufCMessage *m) {
         bool is_equality = IS_ONE_OF(last_name(e->oper_name, e->n_oper_name), "=", "<>");
         compare(tests, e->testexpr, &e->subselect, 1, is_equality ? EQUALITY : PATTERN);
     }
-    if (collected != NULL) {
+    if (((struct kl_role_tests *)tests)->uses != NULL) {
         collect(tests, m);
     }
 }

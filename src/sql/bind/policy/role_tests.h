@@ -29,16 +29,15 @@ struct kl_role_uses {
     struct kl_map functions;      /* the unqualified names of the called functions */
     struct kl_map relations;      /* the same for tables and views */
 };
-/* Makes this thread add the uses in each tree that it parses to `uses`, until it passes NULL. */
-void kl_role_tests_collect(struct kl_role_uses *uses);
 
 /* The state of a traversal of one tree. */
 struct kl_role_tests {
-    struct kl_map compared; /* the addresses of the messages that were classified as a part of a comparison */
+    struct kl_map compared;    /* the addresses of the messages that were classified as a part of a comparison */
+    struct kl_role_uses *uses; /* receives the uses in the tree, unless it is NULL */
     bool is_ambiguous;
 };
 /* Returns false if the tree of this text needs no traversal. */
-bool kl_role_tests_begin(struct kl_role_tests *tests, const char *text);
+bool kl_role_tests_begin(struct kl_role_tests *tests, const char *text, struct kl_role_uses *uses);
 /* Marks the role tests in m. The caller passes each message of the tree, before its descendants. */
 void kl_role_tests_visit(void *tests, ProtobufCMessage *m);
 /* Frees the state. Returns KL_E_UNSUPPORTED if a comparison could mean either the account id or the role. */

@@ -161,7 +161,7 @@ static enum kl_rc compile_call(struct kl_pl *p) {
 
     kl_autofree char *sql = kl_xprintf("CALL %s", text);
     PgQuery__ParseResult *tree;
-    KL_TRY(kl_pg__parse(sql, false, &tree, p->c->err));
+    KL_TRY(kl_pg__parse_collecting(sql, false, p->c->ctx->role_uses, &tree, p->c->err));
     enum kl_rc rc = set_call_targets(p, in, tree->stmts[0]->stmt->call_stmt->funccall);
     pg_query__parse_result__free_unpacked(tree, NULL);
     KL_TRY(rc);

@@ -650,7 +650,7 @@ enum kl_rc kl_compiler__sql(struct kl_compiler *c, struct kl_instruction *in, co
         return kl_sql__no_memory(c->err);
     }
     KL_TRY(kl_compiler__transition_tables(c, in));
-    KL_TRY(kl_pg__parse(in->sql, false, &tree, c->err));
+    KL_TRY(kl_pg__parse_collecting(in->sql, false, c->ctx->role_uses, &tree, c->err));
     enum kl_rc rc = prepare_statement(c, in, tree);
     pg_query__parse_result__free_unpacked(tree, NULL);
     if (rc == KL_OK && !c->runs_statements) {

@@ -276,9 +276,10 @@ static enum kl_rc unpack_tree(
 }
 
 /* Marks the comparisons with role names. Frees the tree if that fails. */
-static enum kl_rc mark_role_tests(const char *text, PgQuery__ParseResult **tree, struct kl_err *err) {
+static enum kl_rc mark_role_tests(
+    const char *text, struct kl_role_uses *uses, PgQuery__ParseResult **tree, struct kl_err *err) {
     struct kl_role_tests tests;
-    if (!kl_role_tests_begin(&tests, text)) {
+    if (!kl_role_tests_begin(&tests, text, uses)) {
         return KL_OK;
     }
     walk_message(&(*tree)->base, &(struct walk){NULL, kl_role_tests_visit, &tests});
@@ -290,7 +291,8 @@ static enum kl_rc mark_role_tests(const char *text, PgQuery__ParseResult **tree,
     return rc;
 }
 
-enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret, struct kl_err *err) {
+enum kl_rc kl_pg__parse_collecting(
+    const char *text, bool plain, struct kl_role_uses *uses, PgQuery__ParseResult **ret, struct kl_err *err) {
     struct kl_slice written = kl_slice_str(text);
     KL_TRY(kl_sql__check_depth(written, err));
 
@@ -316,5 +318,9 @@ enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret
     pg_query_free_protobuf_parse_result(result);
     kl_pg__quoted_deinit(&quoted);
     free(copy);
-    return rc == KL_OK ? mark_role_tests(text, ret, err) : rc;
+    return rc == KL_OK ? mark_role_tests(text, uses, ret, err) : rc;
+}
+
+enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret, struct kl_err *err) {
+    return kl_pg__parse_collecting(text, plain, NULL, ret, err);
 }
