@@ -199,3 +199,31 @@ test('a statement that runs again does not see the parameters of its earlier att
   await Promise.all(calls);
   assert.equal(await root.value('SELECT n::text FROM counters'), '20');
 });
+
+test('recursion through parameter defaults, inlined bodies and policies is limited', async () => {
+  const define = (name: string, parameters: string, body: string) =>
+    root.ok(`CREATE OR REPLACE FUNCTION ${name}(${parameters}) RETURNS int LANGUAGE sql STABLE AS '${body}'`);
+  await root.all('CREATE SHARED TABLE looped (id INT PRIMARY KEY)');
+  await define('by_default', 'n int DEFAULT 1', 'SELECT n');
+  await define('by_default', 'n int DEFAULT by_default()', 'SELECT n');
+  await define('by_body', '', 'SELECT by_default() + 1');
+  for (const sql of ['SELECT by_default()', 'SELECT by_body()']) {
+    assert.match(JSON.stringify(await ann.sql(sql)), /limited to 16 levels/, sql);
+  }
+
+  await define('by_query', '', 'SELECT 1');
+  await define('by_query', '', 'SELECT by_query() FROM looped');
+  for (const sql of ['SELECT by_query() FROM looped', 'CREATE POLICY calls ON looped USING (id = by_query())']) {
+    assert.match(JSON.stringify(await root.sql(sql)), /limited to 16 levels|too many subqueries/, sql);
+  }
+});
+
+test('current_user cannot meet a role name in a domain, or in the SET clause of a callee', async () => {
+  await root.all(`CREATE DOMAIN role_name AS TEXT CHECK (VALUE <> 'anon');
+    CREATE FUNCTION is_role(v TEXT) RETURNS boolean LANGUAGE sql SET app.role = 'anon'
+      AS $$ SELECT v = current_setting('app.role') $$`);
+  for (const body of ['DECLARE v role_name := current_user; BEGIN END', 'BEGIN PERFORM is_role(current_user); END']) {
+    const result = await root.sql(`CREATE FUNCTION meets() RETURNS void LANGUAGE plpgsql AS $$ ${body} $$`);
+    assert.match(JSON.stringify(result), /comparing current_user with a role name/, body);
+  }
+});
