@@ -64,10 +64,8 @@ export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: str
 
     // After a network change, the probes succeed on new connections, while this request waits on an old one.
     function suspect(): void {
-      suspectTimer ??= setTimeout(
-        () => abandon('lost its connection'),
-        Math.max(0, startedAt + SUSPECT_MS - Date.now()),
-      );
+      const leftMs = startedAt + SUSPECT_MS + waitMs + bytes / BYTES_PER_MS - Date.now();
+      suspectTimer ??= setTimeout(() => abandon('lost its connection'), Math.min(MAX_TIMER_MS, Math.max(0, leftMs)));
     }
     requests.add(suspect);
 
