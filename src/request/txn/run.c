@@ -285,15 +285,12 @@ static size_t bytes_written(const struct kl__txn *x) {
     return x->ws != NULL ? kl__workspace_bytes(x->ws) : n;
 }
 
-/* Returns true if a query of the transaction calls a function. Like a DO block, that can run any number of statements,
- * so only the statement timeout and the memory budget limit it. */
+/* Returns true if the only statement is a query that calls a user-defined function. Like a DO block, that can run any
+ * number of statements, so only the statement timeout and the memory budget limit it. */
 static bool calls_function(const struct kl__txn *x) {
-    for (const struct kl__stmt *s = x->run->stmts + x->from; s < x->run->stmts + x->to; s++) {
-        if (kl__is_function_call(s) && s->bound.plan->kind == KL_PLAN_SELECT) {
-            return true;
-        }
-    }
-    return false;
+    const struct kl__stmt *s = &x->run->stmts[x->from];
+    return x->to - x->from == 1 && kl__is_function_call(s) && s->bound.plan->kind == KL_PLAN_SELECT &&
+           s->bound.plan->uses & KL_USES_ROUTINE;
 }
 
 /* Runs the transaction's statements in order, enforcing the size limit and checking deferred foreign keys. Returns

@@ -340,3 +340,13 @@ test('a user with read-only access to a table never blocks its writers', { tier:
     await writer;
   }
 });
+
+test('a function call does not exempt other statements from the transaction timeout', async (t) => {
+  const own = await Server.start({ config: { 'execution.transaction_timeout_ms': 200 } });
+  t.after(() => own.stop());
+  await own.root().all(`CREATE USER TABLE notes (n INT); CREATE FUNCTION note(seconds float) RETURNS int
+    LANGUAGE plpgsql AS $$ BEGIN INSERT INTO notes VALUES (1); PERFORM pg_sleep(seconds); RETURN 1; END $$`);
+  const ann = await own.createUser('ann');
+  await ann.fail('BEGIN; SELECT note(0); INSERT INTO notes SELECT 2 FROM pg_sleep(5); COMMIT', undefined, /200/);
+  assert.equal(await ann.value('SELECT note(0.3)'), 1);
+});
