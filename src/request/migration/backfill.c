@@ -7,6 +7,7 @@
 #include "catalog/foreign_key.h"
 #include "catalog/routine.h"
 #include "catalog/user_type.h"
+#include "request/do_block.h"
 #include "request/groups/validation.h"
 #include "request/migration/backfill_fingerprint.h"
 #include "request/migration/migration.h"
@@ -233,6 +234,11 @@ static void list_read_columns(const struct kl_plan *p, struct kl__backfills *lis
     }
 }
 
+/* Adds a column's name to a hash of code, because the code reads the column by that name. */
+static uint64_t name_code(uint64_t code, const struct kl_column *c) {
+    return ((code ^ kl__backfill_hash(kl_slice_str(c->name))) & KL__BACKFILL_CODE_MASK) | KL__BACKFILL_HAS_CODE;
+}
+
 /* Adds the entries that protect the columns from the triggers and functions of a plan, whose own entries are listed. */
 static void add_code(
     struct kl__backfills *list, const struct kl__run *r, const struct kl__stmt *s, const struct kl_plan *p) {
@@ -255,9 +261,11 @@ static void add_code(
         const struct kl_table *t = reads_any ? kl_cat_table_by_id(cat, entry.table) : NULL;
         bool is_column = entry.column < KL__BACKFILL_LOST;
         for (size_t k = 0; t != NULL && !is_column && k < t->n_cols; k++) {
-            add_column(list, t, code | t->cols[k].id);
+            add_column(list, t, name_code(code, &t->cols[k]) | t->cols[k].id);
         }
-        if (is_column) {
+        if (is_column && fires) { /* a trigger can skip the rows, so it must not release what a plain statement read */
+            list->items[i].column |= code;
+        } else if (is_column) {
             kl__backfills_add(list, (struct kl__backfill){.table = entry.table, .column = code | entry.column});
         }
     }
@@ -415,6 +423,18 @@ static enum kl_rc note_tables(struct kl__run *r, const struct kl_routine *routin
     return sources.n > 0 ? store_partial(r, sources, err) : KL_OK;
 }
 
+/* Records a statement for one key, which is ordinary work unless a block or a backfill may repeat it for many rows. The
+ * record of a write already protects its own target from its routines. */
+static enum kl_rc note_by_key(
+    struct kl__run *r, const struct kl_routine *routine, const struct kl_plan *p, struct kl_err *err) {
+    const struct kl__stmt *s = &r->stmts[r->current];
+    bool is_in_block = r->do_block != NULL && r->do_block->call == NULL;
+    bool is_in_backfill = r->probe.statement_us == r->ctx.statement_us;
+    bool is_routine_of_write = s->is_bound && s->bound.plan != p && kl_plan_is_dml(s->bound.plan);
+    const struct kl_table *target = is_routine_of_write ? s->bound.plan->table : NULL;
+    return is_in_block || is_in_backfill ? note_tables(r, routine, p, target, err) : KL_OK;
+}
+
 enum kl_rc kl__backfill_note_query(
     struct kl__run *r, const struct kl_routine *routine, const struct kl_plan *p, struct kl_err *err) {
     if (p->kind != KL_PLAN_SELECT || !has_implicit_user(r) || (routine->is_trigger && writes_own_rows(r))) {
@@ -424,12 +444,7 @@ enum kl_rc kl__backfill_note_query(
         return note_tables(r, routine, p, NULL, err);
     }
 
-    /* A lookup by key is ordinary work, unless a backfill repeats it for each of its rows. The record of a write
-     * already protects its own target from its routines. */
-    const struct kl__stmt *s = &r->stmts[r->current];
-    bool is_in_backfill = r->probe.statement_us == r->ctx.statement_us;
-    const struct kl_table *target = s->is_bound && kl_plan_is_dml(s->bound.plan) ? s->bound.plan->table : NULL;
-    return is_in_backfill ? note_tables(r, routine, p, target, err) : KL_OK;
+    return note_by_key(r, routine, p, err);
 }
 
 enum kl_rc kl__backfill_note(struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
@@ -438,7 +453,9 @@ enum kl_rc kl__backfill_note(struct kl__run *r, const struct kl_plan *p, struct 
         KL_TRY(note_tables(r, NULL, p, NULL, err));
     }
     if (!kl__backfill_may_be_partial(r, p)) {
-        return KL_OK;
+        bool changes_rows = p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE;
+        bool passes_row_to_trigger = changes_rows && fires_trigger((struct firing){p->table, target_events(p)});
+        return passes_row_to_trigger && has_implicit_user(r) ? note_by_key(r, NULL, p, err) : KL_OK;
     }
     if (!kl__run_may_wait(r)) {
         return KL_E_NEEDS_POOL;

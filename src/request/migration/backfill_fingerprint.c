@@ -45,6 +45,8 @@ uint64_t kl__backfill_column_target(const struct kl_table *t, const struct kl_co
     return to_target(hash_text(0, t->qualified, false) + hash_text(0, kl_slice_str(c->name), false));
 }
 
+uint64_t kl__backfill_hash(struct kl_slice text) { return hash_text(0, text, false); }
+
 uint64_t kl__backfill_code(const struct kl_cat *cat, struct kl_slice sql, const struct kl_table *fired) {
     kl_auto_buf code = {0};
     kl_statement_code(cat, sql, fired, &code);

@@ -13,6 +13,8 @@ uint64_t kl__backfill_target(const struct kl_plan *p);
 uint64_t kl__backfill_fingerprint(const struct kl__stmt *s, const struct kl_plan *p);
 /* Returns the bits KL__BACKFILL_CODE_MASK for the code that kl_statement_code lists, or 0 if there is none. */
 uint64_t kl__backfill_code(const struct kl_cat *cat, struct kl_slice sql, const struct kl_table *fired);
+/* Returns a hash that is the same on all servers. */
+uint64_t kl__backfill_hash(struct kl_slice text);
 /* Returns the target of an UPDATE that assigns only this column. */
 uint64_t kl__backfill_column_target(const struct kl_table *t, const struct kl_column *c);
 /* Returns true if a write assigns the column at index `col` in existing rows. */

@@ -342,6 +342,8 @@ void kl_statement_code(
     for (const struct object *o = x.objects; o < x.objects + x.n_objects; o++) {
         if (o->function != NULL) {
             append_function(o->ns, o->function, out);
+        } else if (o->table->type == KL_TABLE_VIEW) {
+            kl_buf_printf(out, "%s\n", o->table->view_sql);
         } else {
             append_triggers(o->table, out);
         }

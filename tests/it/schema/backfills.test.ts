@@ -370,6 +370,12 @@ for (const [name, definitions, copy] of [
     'UPDATE parent SET title = NULL WHERE true',
   ],
   [
+    "a loop's writes by key that fire a trigger",
+    `CREATE FUNCTION hidden() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.fresh := NEW.old; RETURN NEW; END $$;
+     CREATE TRIGGER fill BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION hidden()`,
+    'DO $$ BEGIN FOR k IN 1..10 LOOP UPDATE t SET unused = NULL WHERE id = k; END LOOP; END $$',
+  ],
+  [
     "a loop's lookups by key",
     'SELECT 1',
     `DO $$ DECLARE k int; v text; BEGIN FOR k IN SELECT id FROM parent LOOP
@@ -422,6 +428,22 @@ for (const [name, script, write] of [
     assert.equal(await ann.value('SELECT old FROM t'), 'text');
   });
 }
+
+test('a repetition whose rows a new trigger skips releases nothing', async (t) => {
+  await setUpParent(t);
+  await root.all(`${fill}; ${clear('t', 'RETURN NULL')}`);
+  await root.ok(fillAll);
+  await isBlocked();
+});
+
+test('a repetition releases nothing if its trigger reads another column under the same name', async (t) => {
+  await setUpParent(t);
+  const touch = 'UPDATE t SET id = id WHERE true';
+  await root.all(`${clear('t', 'NEW.fresh := NEW.old')}; ${touch}`);
+  await root.all('ALTER TABLE t RENAME old TO former; ALTER TABLE t RENAME unused TO old');
+  await root.ok(`EXECUTE AS ALL USERS (${touch})`);
+  await isBlocked('ALTER TABLE t DROP former');
+});
 
 test('a backup contains the records', async () => {
   await setUp();
