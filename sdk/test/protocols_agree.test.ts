@@ -259,3 +259,31 @@ test('a statement has the same values and types however it is sent', async (t) =
   assert.equal(differences.length, 0, differences.slice(0, 20).join('\n\n'));
   assert.ok(failed < statements.length / 10, `${failed} statements failed in every protocol`);
 });
+
+test('a parameter keeps its whole value for each of its uses', async (t) => {
+  const server = await Server.start();
+  const root = server.root();
+  const wire = await Wire.connect(server, { user: 'token', password: server.rootToken() });
+  t.after(() => (wire.close(), server.stop()));
+  await root.ok('CREATE TABLE w (id INT, day DATE, at TIMESTAMPTZ, label TEXT, single REAL, exact NUMERIC)');
+  const cases: [string, string | number, string][] = [
+    ['INSERT INTO w (day, at) VALUES ($1, $1) RETURNING at::text', '2026-07-01T15:30:00Z', '2026-07-01 15:30:00+00'],
+    ['INSERT INTO w (id, label) VALUES ($1, $1) RETURNING label', '007', '007'],
+    ['INSERT INTO w (single, exact) VALUES ($1, $1) RETURNING exact::text', 1234567.89, '1234567.89'],
+    ['UPDATE w SET id = $1, label = $1 WHERE id = 7 RETURNING label', '008', '008'],
+    ['SELECT label FROM w WHERE id + 1 = $1 OR label = $1', '008', '008'],
+  ];
+  for (const [sql, value, expected] of cases) {
+    await wire.exec('BEGIN');
+    const { rows, error } = await runQuery(wire, { sql, values: [String(value)] });
+    await wire.exec('ROLLBACK');
+    assert.deepEqual([error, String(rows[0]), await root.value(sql, [value])], [undefined, expected, expected], sql);
+  }
+
+  const response = await fetch(`${server.url}/v1/api/sql`, {
+    method: 'POST',
+    headers: { 'content-type': 'application/json', authorization: `Bearer ${server.rootToken()}` },
+    body: '{"sql":"SELECT $1::numeric, $2::numeric","params":[0.12345678901234567891,-12345678901234567890123]}',
+  });
+  assert.deepEqual((await response.json()).results[0].rows, [['0.12345678901234567891', '-12345678901234567890123']]);
+});

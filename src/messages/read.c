@@ -337,10 +337,11 @@ static enum kl_rc skip_value(struct reader *r, int depth) {
     }
 }
 
-#define DECIMAL_DIGITS 38
+#define DOUBLE_DIGITS 17                /* the most significant digits that the text of a double needs */
+#define DOUBLE_LIMIT 100000000000000000 /* the least number with more */
 
-/* Parses a number as a BIGINT if possible, as a DECIMAL if it is a larger integer of up to 38 digits, and otherwise as
- * a DOUBLE. */
+/* Parses a number as a BIGINT if possible, as a DECIMAL of up to 38 digits if a DOUBLE would lose some, and otherwise
+ * as a DOUBLE. */
 static enum kl_rc read_number(struct reader *r, struct kl_val *ret) {
     const char *begin = r->p;
     bool integer;
@@ -351,13 +352,11 @@ static enum kl_rc read_number(struct reader *r, struct kl_val *ret) {
         *ret = kl_val_i64(i);
         return KL_OK;
     }
-    bool negative = *begin == '-';
-    if (integer && s.len - negative <= DECIMAL_DIGITS) {
-        __int128 v = 0;
-        for (size_t k = negative; k < s.len; k++) {
-            v = v * 10 + (s.ptr[k] - '0');
-        }
-        *ret = kl_val_decimal(negative ? -v : v, 0);
+    __int128 unscaled;
+    uint8_t scale, precision;
+    bool is_exact = s.len > DOUBLE_DIGITS && kl_dec_parse(s, &unscaled, &scale, &precision) == KL_OK;
+    if (is_exact && (integer || (scale > 0 && (unscaled >= DOUBLE_LIMIT || unscaled <= -DOUBLE_LIMIT)))) {
+        *ret = kl_val_decimal(unscaled, scale);
         return KL_OK;
     }
     double d;

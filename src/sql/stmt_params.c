@@ -92,6 +92,8 @@ static enum kl_rc infer_by_fingerprint(struct kl_typing *t, struct kl_params unt
         size_t number = placeholder_number(&fingerprint.vals[i]);
         if (number > 0 && types[number - 1].type.id == KL_T_NULL) {
             types[number - 1] = inference.types[i % inference.n];
+        } else if (number > 0) { /* in VALUES, each occurrence of a parameter is a value of its own */
+            types[number - 1].is_reused = true;
         }
     }
     return KL_OK;
@@ -168,7 +170,13 @@ static enum kl_rc convert(struct kl_typing *t, struct kl_inferred to, struct kl_
         *v = kl_pg_untyped_text(to.type, kl_val_slice(v));
         return KL_OK;
     }
-    if (is_scalar && (to.type.id == KL_T_JSON || (kl_type_is_number(v->type) && kl_type_is_number(to.type.id)))) {
+
+    /* Each use converts such a value itself, because the type of one column could lose a part that another use needs. */
+    const bool are_numbers = kl_type_is_number(v->type) && kl_type_is_number(to.type.id);
+    if (to.is_assigned && to.is_reused && (is_string || are_numbers)) {
+        return KL_OK;
+    }
+    if (are_numbers || (is_scalar && to.type.id == KL_T_JSON)) {
         return convert_scalar(t, to, v);
     }
 

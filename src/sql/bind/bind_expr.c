@@ -91,6 +91,9 @@ static enum kl_rc bind_param(
     const struct kl_type *met = b->eb.inferred && b->types[i].id == KL_T_NULL ? &b->eb.inferred[i].type : NULL;
     /* true if an earlier use has already determined the parameter's type */
     bool decided = met && !kl_type_is_text(met->id) && met->id != KL_T_DECIMAL;
+    if (decided) {
+        b->eb.inferred[i].is_reused = true;
+    }
     KL_TRY(kl_expr_param(&b->eb, i, decided ? *met : b->types[i], ret, err));
     bool is_array = kl_pg_is_array((*ret)->type);
     return is_array ? kl_expr_as_array(&b->eb, ret, (*ret)->type, kl_sql__at(b, p->location), err) : KL_OK;

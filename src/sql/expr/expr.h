@@ -111,6 +111,7 @@ bool kl_expr_nullable(const struct kl_expr *e); /* Returns false if the expressi
 struct kl_inferred {
     struct kl_type type;
     bool is_assigned; /* the parameter is the value of a column, rather than an operand */
+    bool is_reused;   /* it occurs again after that use */
 };
 
 /* ---- building ----

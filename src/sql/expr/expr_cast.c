@@ -181,12 +181,19 @@ static void expect(struct kl_expr_builder *b, const struct kl_expr *e, struct kl
         t = KL_TYPE(TEXT);
     }
     b->inferred[e->index] =
-        (struct kl_inferred){{.id = t.id, .pg = t.pg, .dim = t.id == KL_T_EMBEDDING ? t.dim : 0}, is_assigned};
+        (struct kl_inferred){{.id = t.id, .pg = t.pg, .dim = t.id == KL_T_EMBEDDING ? t.dim : 0}, is_assigned, false};
 }
 
 void kl_expr_expect(struct kl_expr_builder *b, const struct kl_expr *e, struct kl_type t) { expect(b, e, t, false); }
 
 void kl_expr_expect_assigned(struct kl_expr_builder *b, const struct kl_expr *e, struct kl_type t) {
+    /* A value of one column's type could lose a part that the other column stores, so the client sends a string. */
+    struct kl_inferred *first =
+        b->inferred != NULL && e != NULL && e->kind == KL_EXPR_KIND_PARAM ? &b->inferred[e->index] : NULL;
+    bool are_integers = first != NULL && kl_type_is_integer(first->type.id) && kl_type_is_integer(t.id);
+    if (first != NULL && first->is_assigned && first->type.id != t.id && !are_integers) {
+        first->type = KL_TYPE(TEXT);
+    }
     expect(b, e, t, true);
 }
 

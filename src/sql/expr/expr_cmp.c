@@ -80,6 +80,9 @@ static enum kl_rc number_as_text(
         !kl_type_is_text(other->type.id)) {
         return KL_OK;
     }
+    if (b->inferred != NULL) { /* an earlier use must not turn '007' into 7 */
+        b->inferred[(*e)->index].type = KL_TYPE(TEXT);
+    }
     return kl_expr__coerce(b, *e, KL_TYPE(TEXT), position, e, err);
 }
 
