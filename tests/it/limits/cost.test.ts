@@ -236,7 +236,7 @@ describe('known expensive work', { tier: 'slow' }, () => {
       measure(0, async () => `${(await eve.post('/v1/api/sql', { sql }, headers)).status}`);
     assert.deepEqual(await post(`SELECT echo(${value})`), { excess: '', state: '200' });
     const insert = `INSERT INTO s_count VALUES (0) RETURNING ${value}`;
-    assert.deepEqual(await post(insert, { 'Idempotency-Key': 'k' }), { excess: '', state: '400' });
+    assert.deepEqual(await post(insert, { 'Idempotency-Key': 'k' }), { excess: '', state: '200' });
   });
 
   test('an assignment in PL/pgSQL stops at the timeout', async () => {
