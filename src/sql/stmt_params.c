@@ -171,7 +171,7 @@ static enum kl_rc convert(struct kl_typing *t, struct kl_inferred to, struct kl_
         return KL_OK;
     }
 
-    /* Each use converts such a value itself, because the type of one column could lose a part that another use needs. */
+    /* Each use converts such a value itself, because one column's type could lose a part that another use needs. */
     const bool are_numbers = kl_type_is_number(v->type) && kl_type_is_number(to.type.id);
     if (to.is_assigned && to.is_reused && (is_string || are_numbers)) {
         return KL_OK;

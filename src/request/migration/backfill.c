@@ -423,16 +423,16 @@ static enum kl_rc note_tables(struct kl__run *r, const struct kl_routine *routin
     return sources.n > 0 ? store_partial(r, sources, err) : KL_OK;
 }
 
-/* Records a statement for one key, which is ordinary work unless a block or a backfill may repeat it for many rows. The
- * record of a write already protects its own target from its routines. */
+/* Records a statement for one key, which is ordinary work unless a block's loop or a backfill repeats it.
+ * The record of a write already protects its own target from its routines. */
 static enum kl_rc note_by_key(
     struct kl__run *r, const struct kl_routine *routine, const struct kl_plan *p, struct kl_err *err) {
     const struct kl__stmt *s = &r->stmts[r->current];
-    bool is_in_block = r->do_block != NULL && r->do_block->call == NULL;
+    bool is_in_loop = r->do_block != NULL && r->do_block->call == NULL && r->do_routine->has_loops;
     bool is_in_backfill = r->probe.statement_us == r->ctx.statement_us;
     bool is_routine_of_write = s->is_bound && s->bound.plan != p && kl_plan_is_dml(s->bound.plan);
     const struct kl_table *target = is_routine_of_write ? s->bound.plan->table : NULL;
-    return is_in_block || is_in_backfill ? note_tables(r, routine, p, target, err) : KL_OK;
+    return is_in_loop || is_in_backfill ? note_tables(r, routine, p, target, err) : KL_OK;
 }
 
 enum kl_rc kl__backfill_note_query(
@@ -448,7 +448,8 @@ enum kl_rc kl__backfill_note_query(
 }
 
 enum kl_rc kl__backfill_note(struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
-    bool passes_rows_to_routine = p->kind == KL_PLAN_SELECT && p->uses & KL_USES_STATEMENTS && p->access.pk == NULL;
+    bool calls_routine = p->uses & KL_USES_ROUTINE && p->uses & KL_USES_STATEMENTS;
+    bool passes_rows_to_routine = p->kind == KL_PLAN_SELECT && calls_routine && p->access.pk == NULL;
     if (passes_rows_to_routine && has_implicit_user(r) && r->stmts[r->current].bound.plan == p) {
         KL_TRY(note_tables(r, NULL, p, NULL, err));
     }

@@ -81,6 +81,7 @@ static enum kl_rc bind_const(struct kl_binder *b, const PgQuery__AConst *c, stru
     }
 }
 
+/* Binds $n. While types are inferred, an untyped parameter has the type that its first use has implied. */
 static enum kl_rc bind_param(
     struct kl_binder *b, const PgQuery__ParamRef *p, struct kl_expr **ret, struct kl_err *err) {
     if (p->number < 1 || (unsigned)p->number > b->n_types) {
