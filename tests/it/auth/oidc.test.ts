@@ -255,7 +255,7 @@ describe('tokens', () => {
         [[2], [3]],
       ],
     );
-    assert.deepEqual(await as(one.token('no uuid')).rows(plans), []);
+    await as(one.token('no uuid')).fail(plans, undefined, /use current_user_id\(\)/);
     const socket = await Socket.open(blue);
     socket.subscribe('plans', 'SELECT id, team FROM app.plans', {});
     const first = JSON.stringify(await socket.find((m) => m.type === 'initial_data_batch'));
@@ -437,6 +437,7 @@ test('in a cluster, any node can create the account, and it is created once', { 
     await denied(tokenClient(second, provider.token('carol')), /was dropped/);
     assert.equal((await socket.waitClosed()).code, 1008);
     await tokenClient(first, ada).post('/v1/api/auth/logout', '');
+    await denied(tokenClient(second, ada)); // a follower may receive the logout only during this request
     await denied(tokenClient(second, ada), /revoked by a logout/);
 
     await leader.stop();

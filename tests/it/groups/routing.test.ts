@@ -408,6 +408,7 @@ describe('routing between groups', { concurrency: false }, () => {
   });
 
   test('statements that need every group are rejected', async () => {
+    await leader.root().ok('ALTER TABLE a.u DISMISS BACKFILL'); // an earlier test has passed its rows to a function
     const sql = 'ALTER TABLE a.u ALTER body TYPE INT USING length(body)';
     await leader.root().fail(sql, undefined, /sharded database does not support/);
   });

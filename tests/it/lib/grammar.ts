@@ -4,7 +4,7 @@
 // SELECTs, writes and live queries come from pgrandom.ts and liverandom.ts, and run on USER, SHARED and STREAM tables.
 // All other statements are expanded from the rules below, in which {word} is replaced by a random form of that rule.
 import { Generator as LiveGenerator, materializedKinds } from './liverandom.js';
-import { forKalam, Generator, type Table } from './pgrandom.js';
+import { toSql, Generator, type Table } from './pgrandom.js';
 import type { Random } from './random.js';
 import type { Statement } from './statements.js';
 
@@ -358,13 +358,13 @@ export class Grammar {
       'CREATE TOPIC made.q',
       'ALTER TOPIC made.q ADD SOURCE made.b ON INSERT WHERE id < 50',
     ];
-    this.rows = this.tables.map((t) => forKalam(this.generator.rows(t, 0, 20)));
+    this.rows = this.tables.map((t) => toSql(this.generator.rows(t, 0, 20)));
   }
 
   private readonly generators: Record<string, () => string> = {
     fixed: () => this.random.pick([...this.tables, ...this.live.tables]).name,
-    select: () => forKalam(this.generator.select(this.tables, this.random.int(4)).sql),
-    write: () => forKalam(this.generator.write(this.tables, () => this.next++).sql),
+    select: () => toSql(this.generator.select(this.tables, this.random.int(4)).sql),
+    write: () => toSql(this.generator.write(this.tables, () => this.next++).sql),
     change: () => this.live.request(1).join('; '),
   };
   private fill(form: string): string {

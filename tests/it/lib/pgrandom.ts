@@ -2,8 +2,7 @@
 // expanded from the forms below: {kind} is a random expression of that type, {a} and {b} each stand for one random
 // comparable type, and {cmp} is a comparison operator.
 //
-// A bare integer literal is a BIGINT in KalamDB and an INT in PostgreSQL (docs/reference/types.md). Such a literal is
-// written as `~7`, which forKalam() and forPg() translate.
+// A bare integer literal is written as `~7`, so that toSql() can put a negative one in parentheses.
 import type { Random } from './random.js';
 
 export type Kind =
@@ -33,11 +32,8 @@ export interface Table {
   columns: Column[];
 }
 
-export function forKalam(sql: string): string {
+export function toSql(sql: string): string {
   return sql.replace(/~(-?\d+)/g, (_, n: string) => (n.startsWith('-') ? `(${n})` : n));
-}
-export function forPg(sql: string): string {
-  return sql.replace(/~(-?\d+)/g, (_, n: string) => `'${n}'::BIGINT`);
 }
 
 const stored: Kind[] = [
@@ -685,7 +681,7 @@ const aggregates: [kind: Kind, form: string][] = [
 ];
 
 export interface Statement {
-  sql: string; // SQL in which BIGINT literals are marked with a tilde, such as ~7, for forKalam() and forPg()
+  sql: string; // SQL in which integer literals are marked with a tilde, such as ~7, for toSql()
   sorted: boolean; // true if the statement defines the order of its rows
   writes?: string; // name of the table that the statement modifies
 }

@@ -81,7 +81,7 @@ describe('size limits', { concurrency: false }, () => {
   test('a request may contain 2,000 statements but not 10,001', async () => {
     const results = await root.all(Array.from({ length: 2000 }, (_, i) => `SELECT ${i}`).join(';'));
     assert.equal(results.length, 2000);
-    assert.deepEqual(results[1999].rows, [['1999']]);
+    assert.deepEqual(results[1999].rows, [[1999]]);
     await root.fail(';'.repeat(10) + Array.from({ length: 10_001 }, () => 'SELECT 1').join(';'));
     await alive('many statements');
   });
@@ -310,7 +310,7 @@ describe('size limits', { concurrency: false }, () => {
     const joined = many(3000, () => ' || v');
     assert.equal(await value(`SELECT length(v${joined}) FROM l.j`), 3001);
     assert.equal(await value(`SELECT length(max(v${joined} || 1)) FROM l.j GROUP BY ROLLUP (id) LIMIT 1`), 3002);
-    assert.equal(await value(`SELECT id${many(3000, () => ' + 1')} FROM l.j`), '3001');
+    assert.equal(await value(`SELECT id${many(3000, () => ' + 1')} FROM l.j`), 3001);
     assert.equal(
       await value(`SELECT sum(a) FROM (SELECT 1 AS a${many(999, (i) => ` UNION ALL SELECT ${i}`)}) u`),
       '498502',

@@ -187,7 +187,7 @@ describe('execution', () => {
 
   test('a chain of operators over an outer column takes linear time', async () => {
     const sum = `abs(o.k) + ${list(50, () => '(SELECT 1)', ' + ')}`;
-    assert.equal(await user.value(`SELECT (SELECT ${sum} FROM big.small LIMIT 1) FROM big.keys o WHERE k = 2`), '52');
+    assert.equal(await user.value(`SELECT (SELECT ${sum} FROM big.small LIMIT 1) FROM big.keys o WHERE k = 2`), 52);
   });
 
   test('a sort is charged to the user', async () => {

@@ -188,7 +188,7 @@ test('every route and WebSocket message has an entry, or a reason why it needs n
   const source = (path: string) => readFileSync(new URL(`../../../src/net/${path}`, import.meta.url), 'utf8');
   const routes = /struct route routes\[\] = \{.*?\n\};/s.exec(source('routes.c'))![0];
   const messages = /\} messages\[\] = \{.*?\n\};/s.exec(source('ws/ws_messages.c'))![0];
-  const served = [...routes.matchAll(/\bkl_net__(\w+)/g), ...messages.matchAll(/\{"(\w+)",/g)].map((m) => m[1]);
+  const served = [...routes.matchAll(/ kl_net__(\w+)/g), ...messages.matchAll(/\{"(\w+)",/g)].map((m) => m[1]);
   const listed = [
     ...Object.values(endpoints).flatMap((endpoint) => endpoint.covers ?? []),
     ...Object.values(exempt).flatMap((names) => names.split(/\s+/)),

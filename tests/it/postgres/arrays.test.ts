@@ -255,11 +255,11 @@ describe('arrays', { skip: Postgres.missing() }, () => {
 
   test('a JSON parameter takes the type of the array that the statement expects', async () => {
     const rows = await server.root().rows('SELECT coalesce($1, ARRAY[1]), $2::jsonb[]', [[2], ['{"a":1}', { b: 2 }]]);
-    assert.deepEqual(rows, [[['2'], ['{"a": 1}', '{"b": 2}']]]);
+    assert.deepEqual(rows, [[[2], ['{"a": 1}', '{"b": 2}']]]);
   });
 
   test('over HTTP, arrays are JSON', async () => {
     const sql = "SELECT array_append($1, 3), $2::text[] = ARRAY['a'], 2 > ANY($1), ARRAY[[DATE '2024-01-02']]";
-    assert.deepEqual(await server.root().rows(sql, [[1, null], ['a']]), [[['1', null, '3'], true, true, [[19724]]]]);
+    assert.deepEqual(await server.root().rows(sql, [[1, null], ['a']]), [[[1, null, 3], true, true, [[19724]]]]);
   });
 });

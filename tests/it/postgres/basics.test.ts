@@ -10,7 +10,7 @@ import { asSecond, type Client, type Reply } from '../lib/http.js';
 import { Postgres, type PgClient, type PgReply } from '../lib/pg.js';
 import { compare, type Verdict } from '../lib/pgcompare.js';
 import { CorrelatedGenerator } from '../lib/pgcorrelated.js';
-import { Generator, forKalam, forPg, type Statement, type Table } from '../lib/pgrandom.js';
+import { Generator, toSql, type Statement, type Table } from '../lib/pgrandom.js';
 import { Random, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 
@@ -60,7 +60,7 @@ class Lane {
     await this.pg.ok(`CREATE SCHEMA ${this.name}; SET search_path = ${this.name}`);
   }
   private async everywhere(sql: string): Promise<void> {
-    await Promise.all([...this.clients.map((c) => c.ok(forKalam(sql), undefined, this.name)), this.pg.ok(forPg(sql))]);
+    await Promise.all([...this.clients.map((c) => c.ok(toSql(sql), undefined, this.name)), this.pg.ok(toSql(sql))]);
   }
   // Runs one round and returns the number of statements that it ran. The round ends early if the three servers no
   // longer hold the same rows.
@@ -117,16 +117,17 @@ class Lane {
     return await this.read(s, single);
   }
   private async read(s: Statement, single: boolean): Promise<boolean> {
-    const [kalam, pg] = [forKalam(s.sql), forPg(s.sql)];
+    const sql = toSql(s.sql);
     const [theirs, ...mine] = await Promise.all([
-      this.pg.query(pg),
-      ...this.clients.map((c) => c.sql(kalam, undefined, this.name)),
+      this.pg.query(sql),
+      ...this.clients.map((c) => c.sql(sql, undefined, this.name)),
     ]);
-    const planning = single && theirs.error !== undefined && (await this.pg.query(`EXPLAIN ${pg}`)).error !== undefined;
+    const planning =
+      single && theirs.error !== undefined && (await this.pg.query(`EXPLAIN ${sql}`)).error !== undefined;
     const known =
-      single && theirs.error === undefined && mine.some((r) => r.status === 'error') && (await this.isPlannedNull(pg));
+      single && theirs.error === undefined && mine.some((r) => r.status === 'error') && (await this.isPlannedNull(sql));
     for (const [i, reply] of mine.entries()) {
-      const verdict = compare(reply, theirs, { strict: single, sorted: s.sorted, sql: pg, planning, known });
+      const verdict = compare(reply, theirs, { strict: single, sorted: s.sorted, sql, planning, known });
       this.count(s, executors[i], verdict);
     }
     return true;
@@ -145,7 +146,7 @@ class Lane {
         .replace(/"[^"]*"|\d+/g, '*')
         .replace(/(result|row \*:) .*/, '$1')
         .slice(0, 120);
-      const example = `${executor}: ${forKalam(s.sql)}\n    ${verdict.what}`;
+      const example = `${executor}: ${toSql(s.sql)}\n    ${verdict.what}`;
       const known = differences.get(about);
       differences.set(about, {
         count: (known?.count ?? 0) + 1,
@@ -161,7 +162,7 @@ class Lane {
   // Runs a write on all servers and then compares the whole table. A statement that KalamDB does not support is not
   // sent to PostgreSQL. Returns false if the servers may now hold different rows.
   private async write(s: Statement): Promise<boolean> {
-    const mine: Reply[] = await Promise.all(this.clients.map((c) => c.sql(forKalam(s.sql), undefined, this.name)));
+    const mine: Reply[] = await Promise.all(this.clients.map((c) => c.sql(toSql(s.sql), undefined, this.name)));
     const failed = mine.map((r) => (r.status === 'error' ? r.error!.message : undefined));
     const none: PgReply = { columns: [], rows: [], tag: '' };
     const refusal =
@@ -171,7 +172,7 @@ class Lane {
       return true;
     }
     this.setup.push(s.sql);
-    const theirs = await this.pg.query(forPg(s.sql));
+    const theirs = await this.pg.query(toSql(s.sql));
     const verdicts = mine.map((r) => compare(r, theirs, { strict: false, sorted: s.sorted, sql: s.sql }));
     verdicts.forEach((v, i) => this.count(s, executors[i], v));
     // The write failed on only one side, so the tables may differ. Either the error depends on an unspecified order of
@@ -180,7 +181,7 @@ class Lane {
       counts.lost++;
       if (process.env.KL_IT_ALL) {
         console.log(
-          `lost: ${forKalam(s.sql)}\n    ${executors.map((e, i) => `${e}: ${failed[i] ?? 'done'}`).join('; ')}` +
+          `lost: ${toSql(s.sql)}\n    ${executors.map((e, i) => `${e}: ${failed[i] ?? 'done'}`).join('; ')}` +
             `; postgresql: ${theirs.error?.message ?? 'done'}`,
         );
       }

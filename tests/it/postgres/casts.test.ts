@@ -143,7 +143,6 @@ const dates = ['DATE', 'TIMESTAMP', 'TIMESTAMPTZ'];
 // The known differences: for each string, the target types for which the result differs from PostgreSQL's.
 const knownDifferences: Record<string, string[]> = {
   '12000-01-01': dates,
-  '2024-02-29 10:11:12 +05:30': ['TIMESTAMP'],
   '2024-02-29T10:11:12Z': ['TIME'],
   NaN: ['NUMERIC(8,2)'],
   '0x1F': ['REAL', 'DOUBLE PRECISION'],

@@ -12,7 +12,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { asSecond, type Client } from '../lib/http.js';
-import { Generator, forKalam, type Kind, type Table } from '../lib/pgrandom.js';
+import { Generator, toSql, type Kind, type Table } from '../lib/pgrandom.js';
 import { scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 
@@ -29,7 +29,7 @@ after(async () => {
 // Runs a query and returns its rows as sorted JSON strings. Returns undefined if the query fails, because a predicate
 // can raise an error that the unfiltered query does not.
 async function rows(client: Client, sql: string): Promise<string[] | undefined> {
-  const reply = await client.sql(forKalam(sql), undefined, 'l');
+  const reply = await client.sql(toSql(sql), undefined, 'l');
   return reply.status === 'success' ? reply.results[0].rows!.map((r) => JSON.stringify(r)).sort() : undefined;
 }
 const exact: Kind[] = ['int2', 'int4', 'int8', 'num', 'text', 'bool', 'date', 'ts', 'time', 'uuid'];
@@ -99,7 +99,7 @@ test('random predicates give consistent results (TLP and NoREC)', { timeout: 1_2
     for (const c of clients) {
       await c.ok(`${create} WITH (TYPE = '${round % 2 ? 'USER' : 'SHARED'}')`, undefined, 'l');
     }
-    const fill = forKalam(generator.rows(t, 1, random.pick([3, 20, 60])));
+    const fill = toSql(generator.rows(t, 1, random.pick([3, 20, 60])));
     for (const c of clients) {
       await c.ok(fill, undefined, 'l');
     }
@@ -123,7 +123,7 @@ test('random predicates give consistent results (TLP and NoREC)', { timeout: 1_2
             const zero = (v: string[]) => (v.length === 1 && v[0] === '0' ? [] : v);
             if (JSON.stringify(zero(want)) !== JSON.stringify(zero(have))) {
               wrong.push(
-                `${executors[k]}: ${forKalam(check.all)}\n    ${check.parts.map(forKalam).join('\n    ')}\n    ` +
+                `${executors[k]}: ${toSql(check.all)}\n    ${check.parts.map(toSql).join('\n    ')}\n    ` +
                   `${want.slice(0, 3)} | ${have.slice(0, 3)}`,
               );
             }

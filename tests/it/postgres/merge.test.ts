@@ -34,7 +34,7 @@ test('a joined UPDATE or DELETE applies SELECT policies only if it reads its tab
   const from = '(VALUES (1)) v (k) WHERE k = 1';
   assert.equal(await ann.message(`UPDATE m.joined SET n = 7 FROM ${from}`), 'Updated 2 row(s)');
   assert.equal(await ann.message(`UPDATE m.joined SET n = n + 1 FROM ${from}`), 'Updated 1 row(s)');
-  assert.deepEqual(await ann.rows(`UPDATE m.joined SET n = 9 FROM ${from} RETURNING k`), [['1'], ['1']]);
+  assert.deepEqual(await ann.rows(`UPDATE m.joined SET n = 9 FROM ${from} RETURNING k`), [[1], [1]]);
   assert.deepEqual(await ann.rows(`UPDATE m.joined SET n = 8 FROM ${from} RETURNING (SELECT id)`), [[1]]);
   for (const reads of ['j._seq > 0', 'j IS NOT NULL', 'EXISTS (SELECT WHERE j.n > 0)']) {
     await ann.ok(`DELETE FROM m.joined j USING ${from} AND ${reads}`);

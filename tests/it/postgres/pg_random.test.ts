@@ -13,7 +13,7 @@ import { Copy, canonical } from '../lib/copy.js';
 import { Postgres, type PgReply } from '../lib/pg.js';
 import { ServerPair, runQuery, type PgResult, type PgRequest, type Pair } from '../lib/pgpair.js';
 import { asReply, compare } from '../lib/pgcompare.js';
-import { Generator, forKalam, type Statement, type Table } from '../lib/pgrandom.js';
+import { Generator, toSql, type Statement, type Table } from '../lib/pgrandom.js';
 import { eventually, scaled, seeded, type Random } from '../lib/random.js';
 
 const skip = Postgres.missing();
@@ -80,7 +80,7 @@ class Run {
     this.tables = Array.from({ length: this.r.range(1, 3) }, (_, i) => g.table(`t${i}`));
     for (const t of this.tables) {
       await this.pair.ok(g.create(t));
-      await this.pair.ok(forKalam(g.rows(t, 1, this.r.pick([1, 5, 12]))));
+      await this.pair.ok(toSql(g.rows(t, 1, this.r.pick([1, 5, 12]))));
     }
     let done = 1;
     while ((await this.statement(g)) && done < statements) {
@@ -103,7 +103,7 @@ class Run {
     } else {
       s = g.select(this.tables, choice < 0.8 ? 0 : 2);
     }
-    const a = await withParameters(this.pair, this.r, forKalam(s.sql));
+    const a = await withParameters(this.pair, this.r, toSql(s.sql));
     const [here, there] = await this.pair.runQuery({ ...a, simple: a.values!.length === 0 && this.r.chance(0.5) });
     const diff =
       (await this.difference(s, single, here, there)) ??
@@ -115,7 +115,7 @@ class Run {
   }
 
   private async difference(s: Statement, single: boolean, here: PgResult, there: PgResult) {
-    const sql = forKalam(s.sql);
+    const sql = toSql(s.sql);
     const plan =
       single && !here.error !== !there.error
         ? await runQuery(this.pair.there, { sql: `EXPLAIN VERBOSE ${sql}` })

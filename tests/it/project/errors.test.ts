@@ -329,11 +329,11 @@ const catalog: Record<string, Trigger> = {
     { sql: "SELECT 'x'::INT", message: /invalid input syntax for type integer: "x"$/, at: "'x'" },
     { sql: "SELECT 'x'::JSON", message: /invalid input syntax for type json: "x"$/, at: "'x'", hint: /double quotes/ },
     { sql: "SELECT ~ '::1'::INET", message: /^operator does not exist: ~ inet$/, at: '~' },
-    { sql: "SELECT 'a' + 1", message: /invalid input syntax for type bigint: "a"$/, at: "'a'" },
-    { sql: "SELECT 1 + 'a'", message: /invalid input syntax for type bigint: "a"$/, at: "'a'" },
+    { sql: "SELECT 'a' + 1", message: /invalid input syntax for type integer: "a"$/, at: "'a'" },
+    { sql: "SELECT 1 + 'a'", message: /invalid input syntax for type integer: "a"$/, at: "'a'" },
     {
       sql: 'SELECT id FROM e.t WHERE 1 + id',
-      message: /argument of WHERE must be type boolean, not type bigint$/,
+      message: /argument of WHERE must be type boolean, not type integer$/,
       at: '1 + id',
     },
     {
@@ -343,7 +343,7 @@ const catalog: Record<string, Trigger> = {
     },
     {
       sql: 'SELECT id FROM e.t WHERE v + 1 > 2',
-      message: /operator does not exist: text \+ bigint$/,
+      message: /operator does not exist: text \+ integer$/,
       at: '+',
       hint: /explicit type casts/,
     },

@@ -324,9 +324,9 @@ describe('names and declarations', () => {
   });
   test('literals have the expected types', async () => {
     const r = await root.ok("SELECT 1, 1.5, 'x', TRUE, NULL, DATE '2026-01-01', 2147483648, -1");
-    assert.deepEqual(r.rows![0], ['1', r.rows![0][1], 'x', true, null, at(2026, 1, 1) / day, '2147483648', '-1']);
+    assert.deepEqual(r.rows![0], [1, r.rows![0][1], 'x', true, null, at(2026, 1, 1) / day, '2147483648', -1]);
     assert.equal(Number(r.rows![0][1]), 1.5);
-    assert.equal(r.schema![0].data_type, 'BigInt');
+    assert.equal(r.schema![0].data_type, 'Int');
     assert.equal(await root.value('SELECT COUNT(*) FROM ty.names'), '0');
   });
   test('column defaults generate values', async () => {

@@ -231,7 +231,7 @@ test('a read-only transaction stays read-only after its first query', { singleGr
   assert.equal(await errorOf('DELETE FROM times'), undefined);
 });
 
-test('the offset in a TIMESTAMP string is ignored over the PostgreSQL protocol', async () => {
+test('the offset in a TIMESTAMP string is ignored, except in a JSON parameter', async () => {
   const local = '2026-07-01T12:00:00.000+02:00';
   await wire.rows(`CREATE TABLE visits (id INT PRIMARY KEY, at TIMESTAMP DEFAULT '${local}', t TEXT DEFAULT '${local}');
     INSERT INTO visits (id) VALUES (1); INSERT INTO visits VALUES (2, '${local}'), (3, NULL);
@@ -255,7 +255,8 @@ test('the offset in a TIMESTAMP string is ignored over the PostgreSQL protocol',
       assert.equal(await wire.value(`SELECT ${count} FROM visits WHERE ${condition}`), '5', `${count}, ${condition}`);
     }
   }
-  assert.equal(await root.value(`SELECT TIMESTAMP '${local}'::TEXT`), '2026-07-01 10:00:00');
+  assert.equal(await root.value(`SELECT TIMESTAMP '${local}'::TEXT`), '2026-07-01 12:00:00');
+  assert.equal(await root.value('SELECT $1::TIMESTAMP::TEXT', [local]), '2026-07-01 10:00:00');
 });
 
 test('jsonb - $1 removes the keys of an array parameter', async () => {

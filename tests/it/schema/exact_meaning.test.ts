@@ -179,7 +179,7 @@ test('assignments and type changes apply only assignment casts', async () => {
     ),
   );
   await expect('42846', 'ALTER TABLE replies ALTER n TYPE DATE USING n::date');
-  assert.equal(await overHttp(update), 'ok');
+  assert.equal(await overHttp(update), '42804');
   assert.equal(await overHttp(`${update};${MIGRATION}`), '42804');
   await expect(
     'ok',

@@ -106,9 +106,9 @@ static void binds_parameters(void **state) {
     assert_true(v[5].type == KL_T_DECIMAL && kl_val_dec(&v[5]) == (__int128)INT64_MAX + 1);
     assert_true(v[6].type == KL_T_DOUBLE && v[6].d == 1.5);
     assert_true(v[7].type == KL_T_DOUBLE && v[7].d == 100.0);
-    assert_true(v[8].type == KL_T_TEXT && v[8].flags == KL_VAL_UNKNOWN);
+    assert_true(v[8].type == KL_T_TEXT && v[8].flags == (KL_VAL_UNKNOWN | KL_VAL_FROM_JSON));
     assert_text(kl_val_slice(&v[8]), "tA");
-    assert_true(v[9].type == KL_T_JSON && v[9].flags == 0);
+    assert_true(v[9].type == KL_T_JSON && v[9].flags == KL_VAL_FROM_JSON);
     assert_text(kl_val_slice(&v[9]), "[1, {\"a\":\"\\n\"}]"); /* a nested value keeps its original JSON text */
     assert_text(kl_val_slice(&v[10]), "{\"k\":[]}");
     assert_true(v[11].type == KL_T_BIGINT && v[11].i == 0);

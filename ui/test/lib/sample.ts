@@ -49,7 +49,7 @@ export async function loadSampleData(server: Server): Promise<void> {
     CREATE TABLE chat.unread (conversation_id BIGINT PRIMARY KEY, n INT NOT NULL) WITH (TYPE = 'USER');
     CREATE TABLE chat.typing (id BIGINT PRIMARY KEY, who TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60);
     CREATE INDEX messages_by_conversation ON chat.messages (conversation_id, created_at);
-    INSERT INTO chat.messages SELECT 393541207715840000 + n * 1048576, 100 + n / 2 % 400,
+    INSERT INTO chat.messages SELECT 393541207715840000 + n::bigint * 1048576, 100 + n / 2 % 400,
         CASE WHEN n % 2 = 0 THEN 'user' ELSE 'assistant' END, CASE WHEN n % 2 = 0 THEN ${questions} ELSE ${answers} END,
         TIMESTAMP '2026-12-21 08:00:00' + n * INTERVAL '17.318 seconds',
         CASE WHEN n % 2 = 0 THEN '{"lang":"en"}' ELSE '{"model":"m3","tokens":' || (9 + n % 23) || '}' END
