@@ -349,7 +349,7 @@ const catalog: Record<string, Trigger> = {
     },
     {
       sql: 'SELECT 1 + true',
-      message: /operator does not exist: bigint \+ boolean$/,
+      message: /operator does not exist: integer \+ boolean$/,
       at: '+',
       hint: /explicit type casts/,
     },
