@@ -120,7 +120,7 @@ test('results that nobody reads use at most twice the budget', async () => {
   ]);
 });
 
-test('large results on many event loops use at most twice the budget', { tier: 'slow' }, async (t) => {
+test('large results on many event loops use at most twice the budget', { tier: 'long' }, async (t) => {
   // Each event loop and its allocator also keep a few megabytes, so this server has the default budget.
   const budget = 128 << 20;
   const wide = await Server.start({ config: { 'server.workers': 8, 'limits.user_memory_bytes': budget } });
