@@ -363,12 +363,12 @@ struct kl_net__response {
     void (*on_undelivered)(struct kl_net__request *r);
     struct kl_net__download *download; /* source of the body (download.c), or NULL; allocated in the arena */
 };
-/* What a request's caller has presented, and the progress of checking it (authenticate.c, login.c). */
+/* The credentials of a request's caller, and the progress of their check (authenticate.c, login.c). */
 struct kl_net__credentials {
     struct kl_slice token;      /* bearer token of the caller; absent for Basic authentication */
     int64_t expires_s;          /* expiry of the token, without the leeway that r->login has */
     uint64_t target_generation; /* if the session acts as another user, kl_tokens_generation when that was checked */
-    uint64_t password_digest;   /* of a login that is forwarded to group 0 (see struct kl_auth_op), or 0 */
+    uint64_t password_digest;   /* set if the login is forwarded to group 0 (see struct kl_auth_op) */
     const struct kl_auth_op *attempt; /* the engine's latest check, whose user is logged if there is no session */
     bool is_link;                     /* kl_net__admit_link has accepted the request */
     bool is_resolved;                 /* kl_net__oidc_resolve_request has run */

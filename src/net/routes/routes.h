@@ -24,7 +24,7 @@ extern const struct kl_net__endpoint kl_net__sql_endpoint, kl_net__auth_endpoint
 /* The state of kl_net__auth_endpoint. */
 struct kl_net__auth {
     struct kl_auth_op op;
-    struct kl_net__results results; /* of a statement that changes the account */
+    struct kl_net__results results; /* filled by a statement that changes the account */
 };
 /* Returns the state of a request whose route has the flag AUTH_ENVELOPE. */
 static inline struct kl_net__auth *kl_net__auth(const struct kl_net__request *r) {

@@ -440,11 +440,7 @@ enum kl_rc kl__backfill_note_query(
     if (p->kind != KL_PLAN_SELECT || !has_implicit_user(r) || (routine->is_trigger && writes_own_rows(r))) {
         return KL_OK;
     }
-    if (p->access.pk == NULL) {
-        return note_tables(r, routine, p, NULL, err);
-    }
-
-    return note_by_key(r, routine, p, err);
+    return p->access.pk != NULL ? note_by_key(r, routine, p, err) : note_tables(r, routine, p, NULL, err);
 }
 
 enum kl_rc kl__backfill_note(struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {

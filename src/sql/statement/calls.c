@@ -25,7 +25,7 @@ struct search {
     struct object objects[OBJECTS_MAX];
     size_t n_objects;
     bool may_write;        /* also set if `is_incomplete` is */
-    bool may_run_ddl;      /* likewise */
+    bool may_run_ddl;      /* also set if `is_incomplete` is */
     bool is_incomplete;    /* some code cannot be examined, so it may reach any object */
     bool follows_triggers; /* whether a written table is an object, which reaches the functions of its triggers */
     kl_missing_call_fn *visit;

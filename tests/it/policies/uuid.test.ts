@@ -1,4 +1,4 @@
-// Tests that auth.uid() fails for an account whose id is not a UUID, and that the error affects nobody else.
+// Tests that auth.uid() fails for an account whose id is not a UUID, and that the error affects no other user.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { after, before } from 'node:test';
@@ -134,7 +134,7 @@ test("another user's commit ends only the subscriptions of the account without a
 test('the error does not disturb a shared result', async () => {
   // Mallory passes the policy that decides the sharing, but not the one that is evaluated first.
   await define('lobby', 'owner = auth.uid()');
-  await root.all(`CREATE POLICY shown ON lobby USING (room = 1 AND current_user_id() <> 'nobody');
+  await root.all(`CREATE POLICY shown ON lobby USING (room = 1 AND current_user_id() <> 'unused');
     INSERT INTO lobby VALUES (1, '${ANN}')`);
   const sql = 'SELECT id, owner FROM lobby WHERE room = 1 ORDER BY id LIMIT 5';
   const [first, second] = [await Watcher.open(ann, [sql]), await Watcher.open(ben, [sql])];
