@@ -20,6 +20,7 @@ const documents = [
   'docs/reference/sdk.md',
   'docs/llms.txt',
   'docs/guides/auth-users.md',
+  'docs/guides/scale-chat.md#follow-a-room-with-plain-filters',
   'docs/guides/scale-chat.md#store-each-room-in-its-own-account',
   'docs/guides/scale-chat.md#give-each-member-a-private-copy',
   'docs/guides/push-notifications.md',
