@@ -728,7 +728,7 @@ struct kl_live__turn {
 struct kl_live__scheduler {
     struct kl_map queues;                    /* user -> struct kl_live__run_queue, owned */
     struct kl_live__run_queue *first, *last; /* queues with waiting runs, in round-robin order */
-    unsigned n_running;
+    unsigned n_waiting, n_running;
     struct kl_live__turn *_Atomic finished; /* runs that the pool has returned, newest first */
     struct kl_task dispatch;
     _Atomic bool is_posted; /* `dispatch` is in the loop's mailbox */
@@ -739,6 +739,8 @@ struct kl_live__scheduler {
 };
 /* Returns the number of a user's re-run queries that are queued or running. */
 size_t kl_live__turns_count(const struct kl_live__hub *h, struct kl_slice user);
+/* Returns true if the event loop's queued and active runs already fill a batch, so that another one would wait. */
+bool kl_live__turns_have_backlog(const struct kl_live__hub *h);
 /* Appends a run of a re-run query to the queue of a user. */
 void kl_live__turn_wait(struct kl_live__hub *h, struct kl_live__turn *t, struct kl_slice user);
 /* Frees the per-user queues. Called at shutdown, after all threads have stopped. */

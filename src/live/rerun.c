@@ -5,6 +5,9 @@
  * subscribers receive the differences from the previous result. Equal queries on one event loop share a group, its runs
  * and its result, even across users if the result does not depend on the user.
  *
+ * A cheap update of a maintained result may run early, so that a quick reply is not delayed. It borrows a later
+ * interval, so continuous writes cause no additional runs.
+ *
  * Users also share a group if policies only admit or exclude each of them. A new subscriber is first tested in a group
  * of its own, so that an outsider neither causes nor waits for the members' runs. A subscriber that is not admitted
  * moves to an unshared group, with a copy of the last result that it was allowed to see. All subscribers move if a run
@@ -31,6 +34,7 @@
  *
  * Each pending timer, queue entry, run and writer reply has a hold on the group. */
 #include "base/budget_resize.h"
+#include "base/fault.h"
 #include "live/refresh.h"
 #include "storage/writer/closed_tables.h"
 
@@ -45,6 +49,9 @@
 #define COPY_BYTES_MAX ((size_t)256 << 10)
 /* The same limit for new parameters. It is higher, because a subscription makes only one copy per run. */
 #define REPLACE_BYTES_MAX ((size_t)8 << 20)
+#define EARLY_RUNS_MAX 4 /* number of intervals that a result may borrow */
+#define CHEAP_US 1000    /* an update is cheap if computing and delivering it takes less time */
+#define DELIVERY_US 10   /* estimated time to write an update to one subscriber's socket */
 
 /* The fallback reason of a result whose maintained state the memory budget has rejected. It is compared by address. */
 static const char over_budget[] = "exceeds the memory budget";
@@ -59,6 +66,8 @@ struct kl_live__rerun {
     bool closed;           /* the group accepts no new subscribers */
     int64_t sent_began_ns; /* start time (began_ns) of the last completed run of the query */
     int64_t ran_ms;        /* monotonic time at which the last run started */
+    int64_t repaid_ms;     /* monotonic time at which one interval will have elapsed for every run */
+    bool is_cheap;         /* the last run suggests that the next one is a cheap update */
     struct kl_delayed timer;
     struct kl_delayed clock;   /* timer that fires when the passage of time may have changed the query's result */
     bool ticking;              /* the `clock` timer is set */
@@ -546,6 +555,7 @@ static bool start_run(struct kl_live__turn *t) {
     remove_former_viewers(r);
     r->run.query = query_of(r);
     r->ran_ms = kl_clock_mono_ms();
+    r->repaid_ms = KL_MAX(r->repaid_ms, r->ran_ms) + r->group->hub->live->options.reevaluate_min_interval_ms;
     return true;
 }
 
@@ -674,15 +684,28 @@ static void handle_failed_run(struct kl_live__rerun *r) {
     }
 }
 
+/* Returns true if the run that has just ended was cheap, and the next one can be expected to read only the changes. The
+ * first run is always complete, so only its duration counts. A fault point makes tests independent of that duration. */
+static bool predicts_cheap_update(const struct kl_live__rerun *r) {
+    bool is_first = r->sent_began_ns == 0;
+    if (r->run.maintained == NULL || (r->run.was_complete && !is_first)) {
+        return false;
+    }
+    int64_t run_us = kl_fault("live.instant_run") ? 0 : r->run.run_us;
+    return run_us + (int64_t)r->group->n_subs * DELIVERY_US < CHEAP_US;
+}
+
 /* Handles the end of a run on the event loop, and schedules further runs. */
 static void finish_run(struct kl_live__turn *t) {
     struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, turn);
     struct kl_live__hub *h = r->group->hub;
     kl_count(&h->runs, 1);
     set_run_state(r, IDLE);
+    r->is_cheap = false;
     if (r->run.rc == KL_OK) {
         separate_viewers(r, false);
-        charge_result(r);
+        charge_result(r); /* may discard the maintained state */
+        r->is_cheap = predicts_cheap_update(r);
         publish_method(r);
         post_watches(r);
         notify_subscribers(r);
@@ -725,15 +748,21 @@ static struct kl_slice choose_user(const struct kl_live__group *g) {
     return best;
 }
 
+static bool may_run_early(const struct kl_live__rerun *r, int64_t now_ms) {
+    const struct kl_live__hub *h = r->group->hub;
+    return r->is_cheap && !kl_live__turns_have_backlog(h) &&
+           r->repaid_ms - now_ms <= EARLY_RUNS_MAX * h->live->options.reevaluate_min_interval_ms;
+}
+
 /* Queues a run if the result is out of date and no run or watch request is pending. Sets a timer instead if the minimum
- * interval has not elapsed. */
+ * interval applies and has not elapsed. */
 static void schedule_run(struct kl_live__rerun *r) {
     struct kl_live__hub *h = r->group->hub;
     int64_t now = kl_clock_mono_ms(), due = r->ran_ms > 0 ? r->ran_ms + h->live->options.reevaluate_min_interval_ms : 0;
     if (!r->dirty || r->state != IDLE || r->n_pending > 0 || r->group->n_subs == 0) {
         return;
     }
-    if (due > now) {
+    if (due > now && !may_run_early(r, now)) {
         kl_live__group_hold(r->group);
         set_run_state(r, DELAYED);
         r->timer.task.run = run_timer;

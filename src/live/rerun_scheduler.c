@@ -58,6 +58,7 @@ static struct kl_live__turn *next_turn(struct kl_live__scheduler *s) {
     q->first = t->next;
     q->n_running++;
     s->n_running++;
+    s->n_waiting--;
     if (--q->n_waiting > 0) {
         append_queue(s, q);
     }
@@ -165,6 +166,10 @@ size_t kl_live__turns_count(const struct kl_live__hub *h, struct kl_slice user) 
     return q != NULL ? q->n_waiting + q->n_running : 0;
 }
 
+bool kl_live__turns_have_backlog(const struct kl_live__hub *h) {
+    return h->scheduler.n_waiting + h->scheduler.n_running >= FIRST_RUNS_MAX;
+}
+
 void kl_live__turn_wait(struct kl_live__hub *h, struct kl_live__turn *t, struct kl_slice user) {
     struct kl_live__scheduler *s = &h->scheduler;
     struct kl_live__run_queue *q = kl_map_get(&s->queues, user);
@@ -179,6 +184,7 @@ void kl_live__turn_wait(struct kl_live__hub *h, struct kl_live__turn *t, struct 
     t->next = NULL;
     *(q->n_waiting > 0 ? &q->last->next : &q->first) = t;
     q->last = t;
+    s->n_waiting++;
     if (q->n_waiting++ == 0) {
         append_queue(s, q);
     }
