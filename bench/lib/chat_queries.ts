@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
-import { CHAT_OUTPUT, type ChatResults } from '../../scripts/docs/benchmark_chat.js';
+import { CHAT_OUTPUT, type ChatResults, saturatedRates } from '../../scripts/docs/benchmark_chat.js';
 import { chatWithAssistant } from '../../tests/it/lib/chat_schema.js';
 import type { Client } from '../../tests/it/lib/http.js';
 import { scrape } from '../../tests/it/lib/metrics.js';
@@ -193,6 +193,7 @@ export async function measureSustained(): Promise<void> {
     if (p99 >= P99_MS) break;
   }
   console.log(`  sustained: ${steps.at(-2)?.rate ?? 0} messages per second`);
+  console.log(`  saturated rates: ${saturatedRates(steps).join(', ') || 'none'}`);
   const results: ChatResults = {
     users,
     rooms_per_user: ROOMS_PER_USER,

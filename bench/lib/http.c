@@ -59,11 +59,16 @@ void kl_bench_send(int fd, const char *data, size_t len) {
 }
 
 char *kl_bench_http_post(const char *path, const char *token, const char *body, size_t body_len, size_t *ret_len) {
+    return kl_bench_http_post_with(path, token, "", body, body_len, ret_len);
+}
+
+char *kl_bench_http_post_with(
+    const char *path, const char *token, const char *headers, const char *body, size_t body_len, size_t *ret_len) {
     char *request;
     int head = asprintf(&request,
-        "POST %s HTTP/1.1\r\nHost: 127.0.0.1\r\n%s%s%sContent-Type: "
+        "POST %s HTTP/1.1\r\nHost: 127.0.0.1\r\n%s%s%s%sContent-Type: "
         "application/json\r\nContent-Length: %zu\r\n\r\n",
-        path, token ? "Authorization: Bearer " : "", token ? token : "", token ? "\r\n" : "", body_len);
+        path, token ? "Authorization: Bearer " : "", token ? token : "", token ? "\r\n" : "", headers, body_len);
     if (head < 0 || (request = realloc(request, (size_t)head + body_len + 1)) == NULL) {
         kl_bench_die("out of memory");
     }

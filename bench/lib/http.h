@@ -17,6 +17,9 @@ void kl_bench_send(int fd, const char *data, size_t len);
 
 /* Builds a keep-alive POST request with a JSON body. `token` may be NULL. The caller frees the result. */
 char *kl_bench_http_post(const char *path, const char *token, const char *body, size_t body_len, size_t *ret_len);
+/* Like kl_bench_http_post, but adds `headers`, each of which must end with CRLF. */
+char *kl_bench_http_post_with(
+    const char *path, const char *token, const char *headers, const char *body, size_t body_len, size_t *ret_len);
 
 /* Builds a POST request that runs `sql`. The caller frees the result. */
 char *kl_bench_http_sql(const char *token, const char *sql, size_t *ret_len);

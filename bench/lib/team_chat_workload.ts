@@ -17,6 +17,8 @@ export const OPERATIONS = {
   largeOpen: 'Opening the large room',
   largeMessage: 'A message in the large room',
   largeJoin: 'A new member of the large room',
+  sending: 'Sending only, saturated',
+  sendingOneRoom: 'The same in one room',
 };
 /** The server's CPU time for one operation, in milliseconds. */
 export type Costs = Partial<Record<keyof typeof OPERATIONS, number>>;

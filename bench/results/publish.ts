@@ -1,5 +1,5 @@
-// Measures the parts of the benchmarks page that have no publishable results yet, or else the named parts. If all parts
-// then have such results, it copies them to this directory.
+// Measures the parts of the benchmarks page that have no publishable results yet, or else the named parts. If all parts,
+// or all named ones, then have such results, it copies them to this directory.
 //
 //   make bench-page [ONLY='chat live']
 import { execFileSync, spawn } from 'node:child_process';
@@ -8,6 +8,7 @@ import { existsSync, mkdirSync, readFileSync, realpathSync, rmSync, statfsSync, 
 import { tmpdir } from 'node:os';
 import { resolve } from 'node:path';
 import {
+  CONDITIONS_FILE,
   INTERVAL_SECONDS,
   PART_NAMES,
   PARTS,
@@ -68,11 +69,12 @@ try {
     const run = readRun(name);
     if (named.length > 0 ? named.includes(name) : problemOf(run)) {
       await measure(name);
-    } else if (!problemOf(run)) {
+    } else if (named.length === 0) {
       console.log(`== ${name}: reusing the run of ${run!.conditions.when} at commit ${run!.conditions.commit}`);
     }
   }
-  const files = publishedFiles(Object.fromEntries(PART_NAMES.map((name) => [name, readRun(name)])));
+  const runs = Object.fromEntries(PART_NAMES.map((name) => [name, readRun(name)]));
+  const files = publishedFiles(runs, named.length > 0 ? named : PART_NAMES, readJson(CONDITIONS_FILE));
   for (const [file, content] of Object.entries(files)) writeJson(file, content);
 } catch (error) {
   console.error(`nothing was published:\n${(error as Error).message}`);

@@ -5,6 +5,10 @@ import {
   CHAT_OUTPUT,
   type ChatResults,
   chatSection,
+  DELIVERY_FILE,
+  DELIVERY_OUTPUT,
+  type DeliveryResults,
+  deliveryParagraphs,
   TEMPLATE_FILE,
   TEMPLATE_OUTPUT,
   type TemplateResults,
@@ -19,7 +23,11 @@ export const CONDITIONS_FILE = 'bench/results/published-conditions.json';
 
 /** The command of each part, and the file that the command writes. */
 export const PARTS = {
-  template: { command: 'tsx bench/features/team_chat.ts --no-postgres', output: TEMPLATE_OUTPUT },
+  delivery: { command: 'tsx bench/features/team_chat.ts steady sustained', output: DELIVERY_OUTPUT },
+  template: {
+    command: 'tsx bench/features/team_chat.ts --no-postgres new aged large sending',
+    output: TEMPLATE_OUTPUT,
+  },
   chat: { command: 'tsx bench/features/chat.ts sustained', output: CHAT_OUTPUT },
   groups: { command: 'tsx bench/features/groups.ts', output: GROUPS_OUTPUT },
   applications: {
@@ -73,24 +81,37 @@ export function problemOf(run: PartRun | undefined): string | undefined {
   return undefined;
 }
 
-/** Returns the content of each data file of the page, by its path. Throws unless every part can be published. */
-export function publishedFiles(runs: Partial<Record<PartName, PartRun>>): Record<string, unknown> {
-  const rejected = PART_NAMES.filter((name) => problemOf(runs[name]));
-  if (rejected.length > 0) throw new Error(rejected.map((name) => `part ${name} ${problemOf(runs[name])}`).join('\n'));
-  const { template, chat, groups, applications, sql, live, million } = runs as Record<PartName, PartRun>;
+/**
+ * Returns the content of the data files of the named parts, by path. Throws unless all of them can be published. The
+ * other parts keep their files, and their conditions in `earlier`. `sql` and `live` share a file, so each needs both.
+ */
+export function publishedFiles(
+  all: Partial<Record<PartName, PartRun>>,
+  named = PART_NAMES,
+  earlier: Record<string, Conditions> = {},
+): Record<string, unknown> {
+  const needsBoth = named.some((name) => name in RUNS);
+  const names = PART_NAMES.filter((name) => named.includes(name) || (needsBoth && name in RUNS));
+  const rejected = names.filter((name) => problemOf(all[name]));
+  if (rejected.length > 0) throw new Error(rejected.map((name) => `part ${name} ${problemOf(all[name])}`).join('\n'));
+  const runs: typeof all = Object.fromEntries(names.map((name) => [name, all[name]]));
+  const { delivery, template, chat, groups, applications, sql, live, million } = runs;
 
   // These throw if the page cannot show the results.
-  templateSection(template.results as TemplateResults);
-  chatSection(chat.results as ChatResults);
-  return {
-    [DATA_FILE]: importResults({ sql: sql.results as RunOutput, live: live.results as RunOutput }),
-    [TEMPLATE_FILE]: template.results,
-    [CHAT_FILE]: chat.results,
-    [GROUPS_FILE]: groups.results,
-    [APPLICATIONS_FILE]: applications.results,
-    [SCALE_FILE]: million.results,
-    [CONDITIONS_FILE]: Object.fromEntries(PART_NAMES.map((name) => [name, runs[name]!.conditions])),
+  if (delivery) deliveryParagraphs(delivery.results as DeliveryResults);
+  if (template) templateSection(template.results as TemplateResults);
+  if (chat) chatSection(chat.results as ChatResults);
+  const files = {
+    [DATA_FILE]: sql && importResults({ sql: sql.results as RunOutput, live: live!.results as RunOutput }),
+    [DELIVERY_FILE]: delivery?.results,
+    [TEMPLATE_FILE]: template?.results,
+    [CHAT_FILE]: chat?.results,
+    [GROUPS_FILE]: groups?.results,
+    [APPLICATIONS_FILE]: applications?.results,
+    [SCALE_FILE]: million?.results,
+    [CONDITIONS_FILE]: { ...earlier, ...Object.fromEntries(names.map((name) => [name, runs[name]!.conditions])) },
   };
+  return Object.fromEntries(Object.entries(files).filter(([, content]) => content));
 }
 
 /** Returns the paragraphs that report the conditions of each part. */

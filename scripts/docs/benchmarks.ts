@@ -7,6 +7,8 @@ import {
   CHAT_FILE,
   type ChatResults,
   chatSection,
+  DELIVERY_FILE,
+  type DeliveryResults,
   TEMPLATE_FILE,
   type TemplateResults,
   templateSection,
@@ -192,6 +194,7 @@ function page(data: Published, comparisons: Comparison[], leading: string[], tra
 /** The results that do not come from bench/run.sh. The page omits a section that has none. */
 interface OtherResults {
   template?: TemplateResults;
+  delivery?: DeliveryResults;
   chat?: ChatResults;
   applications?: ApplicationResults;
   scale?: Scale;
@@ -202,7 +205,7 @@ interface OtherResults {
 /** Returns the page, followed by its charts, with paths relative to the repository. Throws if a value is missing. */
 export function renderBenchmarks(
   data: Published,
-  { template, chat, applications, scale, groups, conditions }: OtherResults = {},
+  { template, delivery, chat, applications, scale, groups, conditions }: OtherResults = {},
 ): { path: string; text: string }[] {
   const comparisons = Object.values(SECTIONS)
     .flat()
@@ -212,7 +215,7 @@ export function renderBenchmarks(
   if (conditions) paragraphs.push(...conditionsSection(conditions));
   const transactions = applications && applicationsSection(applications);
   const leading = [
-    ...(template ? templateSection(template) : []),
+    ...(template ? templateSection(template, delivery) : []),
     ...(chat ? chatSection(chat) : []),
     ...(transactions?.paragraphs ?? []),
   ];
@@ -230,6 +233,7 @@ export function benchmarkFiles(root: string): { path: string; text: string }[] {
   const read = <T>(file: string) => JSON.parse(readFileSync(join(root, file), 'utf8')) as T;
   const files = renderBenchmarks(read(DATA_FILE), {
     template: read(TEMPLATE_FILE),
+    delivery: existsSync(join(root, DELIVERY_FILE)) ? read(DELIVERY_FILE) : undefined,
     chat: read(CHAT_FILE),
     applications: read(APPLICATIONS_FILE),
     scale: read(SCALE_FILE),

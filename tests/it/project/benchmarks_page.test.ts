@@ -3,8 +3,16 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { parseTicks, summarize } from '../../../bench/lib/disturbance.js';
+import { findSustained } from '../../../bench/lib/team_chat_rates.js';
 import { APPLICATIONS_FILE } from '../../../scripts/docs/benchmark_applications.js';
-import { CHAT_FILE, type ChatResults, type TemplateResults } from '../../../scripts/docs/benchmark_chat.js';
+import {
+  CHAT_FILE,
+  type ChatResults,
+  DELIVERY_FILE,
+  type DeliveryResults,
+  saturatedRates,
+  type TemplateResults,
+} from '../../../scripts/docs/benchmark_chat.js';
 import { importResults, type RunOutput, shownValues } from '../../../scripts/docs/benchmark_data.js';
 import { CONDITIONS_FILE, type Conditions, PART_NAMES, publishedFiles } from '../../../scripts/docs/benchmark_parts.js';
 import { renderBenchmarks } from '../../../scripts/docs/benchmarks.js';
@@ -122,13 +130,13 @@ const chat: ChatResults = {
     { rate: 125, p99_ms: null, cpu_ms: 1 },
   ],
 };
-const template: TemplateResults = {
-  ...chat,
-  steps: [
-    { rate: 30, p99_ms: 50, cpu_ms: 3 },
-    { rate: 40, p99_ms: 250, cpu_ms: 3 },
-  ],
+const runAt = (rate: number, p99_ms = 50) => ({ rate, seconds: 30, p99_ms, cpu_ms: 3, client_ms: 0.3 });
+const delivery: DeliveryResults = {
   history: 1000,
+  limit_ms: 200,
+  sizes: [{ pages: 200, steady: runAt(10), sustained: runAt(30), saturated: runAt(40) }],
+};
+const template: TemplateResults = {
   cpu_ms: { 'A message': 4 },
   pages: 200,
   large: { members: 100, viewers: 25 },
@@ -141,7 +149,7 @@ const quiet: Conditions = {
 };
 
 test('nothing is published if any part is disturbed, old or missing', () => {
-  const results: Record<string, unknown> = { ...outputs(), template, chat };
+  const results: Record<string, unknown> = { ...outputs(), delivery, template, chat };
   const runs = Object.fromEntries(PART_NAMES.map((name) => [name, { conditions: quiet, results: results[name] }]));
   const files = publishedFiles(runs);
   assert.equal(files[CHAT_FILE], chat);
@@ -160,6 +168,28 @@ test('nothing is published if any part is disturbed, old or missing', () => {
   }
 });
 
+test('a named part is published alone, and the others keep their conditions', () => {
+  const runs = { delivery: { conditions: quiet, results: delivery }, chat: { conditions: quiet, results: chat } };
+  const old = { ...quiet, commit: 'def5678' };
+  assert.deepEqual(publishedFiles(runs, ['delivery'], { delivery: old, chat: old }), {
+    [DELIVERY_FILE]: delivery,
+    [CONDITIONS_FILE]: { delivery: quiet, chat: old },
+  });
+  const sql = { conditions: quiet, results: outputs().sql };
+  assert.throws(() => publishedFiles({ sql }, ['sql']), /part live has no results/);
+});
+
+test('the search finds the sustained rate from above and from below, or fails', async () => {
+  const limitedTo = (capacity: number) => async (rate: number) => runAt(rate, rate <= capacity ? 199 : 200);
+  for (const first of [100, 400, 1600]) assert.equal((await findSustained(first, 2, limitedTo(500))).rate, 400);
+  await assert.rejects(findSustained(100, 2, limitedTo(0)), /not delivered within 200 ms/);
+});
+
+test('rates are saturated once the total CPU time stops growing', () => {
+  assert.deepEqual(saturatedRates(chat.steps), []);
+  assert.deepEqual(saturatedRates([...chat.steps, { rate: 250, p99_ms: null, cpu_ms: 0.51 }]), [125, 250]);
+});
+
 test('a burst of stolen time is the peak, but a short last interval is not', () => {
   const samples = [
     { ...parseTicks('cpu  100 0 0 100 0 0 0 50 0 0\ncpu0 1 2'), others: 500 },
@@ -174,6 +204,7 @@ test('the page begins with the highest rates that the template and the chat sust
   const applications = JSON.parse(readFileSync(new URL(`../../../${APPLICATIONS_FILE}`, import.meta.url), 'utf8'));
   const [{ path, text }] = renderBenchmarks(importResults(outputs()), {
     template,
+    delivery,
     chat,
     applications,
     conditions: { chat: quiet },
