@@ -97,7 +97,7 @@ describe('kalam ui', () => {
     const child = spawn(cliBinary, ['ui', '-p', `${server.port}`], { env: all, stdio: ['ignore', 'pipe', 'ignore'] });
     let out = '';
     child.stdout.on('data', (d) => (out += d));
-    return { opened, ended: once(child, 'exit'), out: () => out.trim() };
+    return { opened, ended: once(child, 'close'), out: () => out.trim() };
   }
 
   test('passes the code to the browser, but not to other users of the machine', async () => {

@@ -4,6 +4,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { mkdirSync, renameSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before } from 'node:test';
+import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
 import { Server, cleanEnv, cliBinary } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
@@ -635,11 +636,16 @@ describe('jobs', { concurrency: false }, () => {
     });
     let out = '';
     child.stdout.on('data', (d) => (out += d));
-    const ended = new Promise<number | null>((done) => child.once('exit', done));
+    const ended = new Promise<number | null>((done) => child.once('close', done));
     const state = async () =>
       (await root.objects("SELECT status FROM system.jobs WHERE idempotency_key = 'flush-stuck-t'"))[0]?.status;
     await eventually(async () => assert.equal(await state(), 'retrying'));
     assert.match(onTerminal('\\jobs').stdout, /│ FL-[0-9a-f]{12} │ retrying/);
+    // The child knows of the job only once it polls, and no other client runs statements.
+    const statements = async () =>
+      (await scrape(server.url, { authorization: `Bearer ${root.token}` })).get('statements_total');
+    const earlier = await statements();
+    await eventually(async () => assert.ok((await statements()) > earlier));
     child.kill('SIGINT');
     assert.equal(await ended, 130);
     assert.match(out, /^1 job is still running in the background/m);

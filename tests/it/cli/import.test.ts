@@ -388,7 +388,7 @@ describe('an interrupted import', { tier: 'slow' }, () => {
     let err = '';
     child.stderr.on('data', (piece) => (err += piece));
     child.stdin.on('error', () => undefined);
-    return { child, end: once(child, 'exit').then(([code]) => ({ code: code as number, err })) };
+    return { child, end: once(child, 'close').then(([code]) => ({ code: code as number, err })) };
   };
   const complete = (table: string) => async () =>
     assert.deepEqual(await root().rows(`SELECT count(*), count(DISTINCT n), sum(n) FROM ${table}`), [
