@@ -43,7 +43,9 @@ enum kl_rc kl__deadline_restore(struct kl__context *ctx, int64_t deadline_ns, en
 
 bool kl__plan_may_be_short(const struct kl_plan *p) {
     bool joins = p->kind == KL_PLAN_SELECT && (p->n_steps > 0 || p->select->stages != NULL);
-    return !joins && p->kind != KL_PLAN_SET_CONSTRAINTS && p->kind != KL_PLAN_UNDO && p->kind != KL_PLAN_SHOW_CHANGE &&
-           !(kl_plan_is_dml(p) && kl_write_runs_queries(p)) && !kl__plan_locks_rows(p) &&
-           !(p->uses & (KL_USES_NOTIFY | KL_USES_CATALOG));
+    bool runs_queries = joins || (kl_plan_is_dml(p) && kl_write_runs_queries(p));
+    bool locks_many_rows = kl__plan_locks_rows(p) && p->access.pk == NULL;
+    bool needs_workspace = p->kind == KL_PLAN_SET_CONSTRAINTS || p->kind == KL_PLAN_UNDO ||
+                           p->kind == KL_PLAN_SHOW_CHANGE || p->uses & (KL_USES_NOTIFY | KL_USES_CATALOG);
+    return !runs_queries && !locks_many_rows && !needs_workspace;
 }

@@ -1,5 +1,8 @@
 /* Locks the rows that a query with FOR UPDATE or FOR SHARE returns. The executor calls this code for each row, after
- * sorting and before LIMIT counts the row. */
+ * sorting and before LIMIT counts the row.
+ *
+ * No other write can intervene on a writer thread. A trigger that runs there therefore locks a row as a write does: it
+ * waits for other holders, and then keeps them out until the batch has been committed. */
 #include "auth/agent.h"
 #include "request/groups/cross_shard.h"
 #include "request/txn/stages.h"
@@ -7,6 +10,7 @@
 #include "storage/scan/tiers.h"
 #include "storage/writer/locks/locks.h"
 #include "txn/dml/foreign_keys.h"
+#include "txn/dml/read_tracker.h"
 
 struct locking {
     struct kl__txn *txn;
@@ -93,11 +97,17 @@ static enum kl_rc decode_row(
 static enum kl_rc acquire(const struct locking *l, enum kl_cf cf, const struct kl_key *key, struct kl_err *err) {
     const struct kl__run *r = l->txn->run;
     struct kl__locker *locker = r->ctx.locker;
+    const struct kl__lock lock =
+        kl__lock_of(r->engine->locks, &l->scope, l->clause->table->id, cf, kl_key_view(key), l->clause->mode);
+    if (r->writer->kind == KL__ON_WRITER) {
+        struct kl__batch_locks *batch = r->writer->locks;
+        return kl__batch_needs_locks(batch, lock.stripe) ? kl__batch_lock(batch, locker, lock) : KL_OK;
+    }
+
     bool needs_lock = locker->is_open && (!kl_trigger_is_running() || l->clause->wait == KL_LOCK_SKIP);
     bool is_full = needs_lock && locker->n_locks >= KL__LOCKS_MAX;
     uint64_t n_acquired = locker->n_acquired;
-    KL_TRY(kl__lock_acquire(
-        locker, kl__lock_of(r->engine->locks, &l->scope, l->clause->table->id, cf, kl_key_view(key), l->clause->mode)));
+    KL_TRY(kl__lock_acquire(locker, lock));
     if (is_full && locker->n_acquired != n_acquired) {
         kl_fail(err, KL_E_TOO_LARGE, "the transaction exceeds its limit of %d locks", KL__LOCKS_MAX);
         kl_err_hint(err, "Lock fewer rows in one transaction, or use LOCK TABLE instead.");
@@ -153,6 +163,24 @@ static enum kl_rc acquire_all(const struct locking *l, const struct kl_row_view 
     return rc;
 }
 
+/* Records a lock for the validation of the workspace. A writer thread instead records what a workspace's commit would:
+ * that the row was locked but not changed, so that its next holder reads the other rows of this commit. */
+static enum kl_rc record_lock(const struct locking *l, const struct kl_row_head *head, struct kl_err *err) {
+    struct kl__writer *w = l->txn->run->writer;
+    struct kl_table *t = l->clause->table;
+    if (w->kind == KL__PRIVATE) {
+        return w->record_locked_row(w, t, l->txn->run->ctx.session->user, head, l->clause->mode, err);
+    }
+
+    for (size_t i = w->n_changes; i-- > w->earlier_changes;) {
+        if (w->changes[i].seq == head->seq && w->changes[i].table->id == t->id) {
+            return KL_OK; /* the command has written this version itself */
+        }
+    }
+    kl__note_unchanged_row(t->id, head->origin_seq != 0 ? head->origin_seq : head->seq);
+    return KL_OK;
+}
+
 /* Locks a stored row, and makes the transaction depend on this version of it. */
 static enum kl_rc lock_stored_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
     struct locking *l = ctx;
@@ -169,7 +197,7 @@ static enum kl_rc lock_stored_row(void *ctx, struct kl_slice bytes, int64_t seq,
     KL_TRY(kl__row_lock_key(t, &l->scope, &view.head, row, &r->writer->pk, &cf, &key, err));
     enum kl_rc rc = !kl__row_is_private(t, &view.head) ? acquire_all(l, &view, cf, &key, err) : KL_OK;
     if (rc == KL_OK) {
-        return r->writer->record_locked_row(r->writer, t, r->ctx.session->user, &view.head, l->clause->mode, err);
+        return record_lock(l, &view.head, err);
     }
     if (rc != KL_E_LOCKED) {
         return rc;
@@ -182,18 +210,32 @@ static enum kl_rc lock_stored_row(void *ctx, struct kl_slice bytes, int64_t seq,
     return l->is_skipped ? KL_OK : rc;
 }
 
-/* Locks a row that the transaction has written, which may need a stronger lock than that write has taken. */
-static enum kl_rc lock_own_row(struct locking *l, int64_t seq, struct kl_err *err) {
-    struct kl__writer *w = l->txn->run->writer;
-    struct kl_key key;
-    kl_key_row(&key, &l->scope, l->clause->table->id, seq);
-    enum kl_rc rc =
-        kl_batch_get(kl__writer_shard(w, l->scope.shard)->batch, KL_CF_ROW, kl_key_view(&key), &w->old, err);
-    if (rc == KL_E_NOT_FOUND) { /* an earlier step of the same statement has replaced the row */
-        return KL_OK;
+/* Reads the row version `seq`, and locks it. */
+static enum kl_rc lock_version(struct locking *l, int64_t seq, struct kl_err *err) {
+    const struct kl__run *r = l->txn->run;
+    struct kl__partition at = {.engine = r->engine,
+        .thread = kl__run_thread(r),
+        .table = l->clause->table,
+        .scope = l->scope,
+        .snap = r->snap,
+        .until = &r->ctx.until};
+
+    /* A row that the transaction has written may need a stronger lock than that write has taken. On a writer thread,
+     * any row may be uncommitted. */
+    bool is_own = seq >= KL_PROVISIONAL_SEQ;
+    if (is_own || r->writer->kind == KL__ON_WRITER) {
+        kl_auto_buf bytes = {0};
+        struct kl_key key;
+        kl_key_row(&key, &l->scope, at.table->id, seq);
+        at.batch = kl__writer_shard(r->writer, l->scope.shard)->batch;
+        enum kl_rc rc = kl_batch_get(at.batch, KL_CF_ROW, kl_key_view(&key), &bytes, err);
+        if (rc != KL_E_NOT_FOUND) {
+            return rc == KL_OK ? lock_stored_row(l, kl_buf_view(&bytes), seq, err) : rc;
+        }
     }
-    KL_TRY(rc);
-    return lock_stored_row(l, kl_buf_view(&w->old), seq, err);
+
+    /* An own row is missing if an earlier step of the same statement has replaced it. */
+    return is_own ? KL_OK : kl__visit_row_at(&at, seq, lock_stored_row, l, err);
 }
 
 enum kl_rc kl__txn_lock_row(struct kl_row_locker *locker, const struct kl_row_lock *clause, int64_t seq,
@@ -202,21 +244,11 @@ enum kl_rc kl__txn_lock_row(struct kl_row_locker *locker, const struct kl_row_lo
     const struct kl__run *r = x->run;
     struct locking l = {
         x, clause, ev, kl_table_scope(clause->table, r->ctx.session->user, r->engine->user_shards), false};
-    const struct kl__partition at = {.engine = r->engine,
-        .thread = kl__run_thread(r),
-        .table = clause->table,
-        .scope = l.scope,
-        .snap = r->snap,
-        .until = &r->ctx.until};
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     KL_TRY(check_privilege(r->ctx.session, clause, err));
     KL_TRY(kl__footprint_add_write(x->run, clause->table, err));
-    KL_TRY(kl__lock_table_for_rows(NULL, r->ctx.locker, clause->table, l.scope.user, KL_LOCK_ROW_SHARE));
-    if (seq < KL_PROVISIONAL_SEQ) {
-        KL_TRY(kl__visit_row_at(&at, seq, lock_stored_row, &l, err));
-    } else {
-        KL_TRY(lock_own_row(&l, seq, err));
-    }
+    KL_TRY(kl__lock_table_for_rows(r->writer, r->ctx.locker, clause->table, l.scope.user, KL_LOCK_ROW_SHARE));
+    KL_TRY(lock_version(&l, seq, err));
     kl_arena_rewind(ev->arena, mark);
     *ret_skipped = l.is_skipped;
     return KL_OK;

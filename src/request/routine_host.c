@@ -9,8 +9,8 @@
  * The outer statement may be in the middle of a scan or of a row. It scans only the transaction's earlier changes
  * (kl__txn_isolate_reads), and the nested statement puts aside all state that the two would share (struct suspended).
  *
- * A writer thread has no workspace. It runs AFTER triggers directly over its pending batch, so that they cannot
- * conflict. A routine that needs more than that returns KL_E_NEEDS_POOL. */
+ * A writer thread has no workspace. It runs triggers directly over its pending batch, so that they cannot conflict.
+ * That batch has no earlier states to read. A routine that needs one, or more time, returns KL_E_NEEDS_POOL. */
 #include "request/routine_host.h"
 #include "request/attempt.h"
 #include "request/do_block.h"
@@ -504,14 +504,10 @@ static void exchange(struct kl__routine_host *host, struct suspended *s) {
     SWAP(s->is_between_statements, host->is_between_statements);
 }
 
-/* Implements kl_routine_host.run. */
-static enum kl_rc run_statement(struct kl_routine_host *base, struct kl_frame *f, const struct kl_session *session,
+/* Suspends the running statement, and runs that of the frame's current instruction. */
+static enum kl_rc run_nested(struct kl__routine_host *host, struct kl_frame *f, const struct kl_session *session,
     struct kl_routine_result *ret, struct kl_err *err) {
-    struct kl__routine_host *host = KL_CONTAINER_OF(base, struct kl__routine_host, base);
     struct kl__run *r = host->txn->run;
-    if (!host->is_between_statements && !kl__writer_may_wait(r->writer)) {
-        return KL_E_NEEDS_POOL;
-    }
     if (r->writer->cat_is_ahead) {
         return KL_E_STALE_PLAN; /* a new plan could use an index whose entries the snapshot lacks */
     }
@@ -524,9 +520,9 @@ static enum kl_rc run_statement(struct kl_routine_host *base, struct kl_frame *f
         .frame = f,
         .arena.charge = r->writer->scratch.charge,
         .worker.engine = r->engine,
-        .sees_writes = base->sees_writes};
+        .sees_writes = host->base.sees_writes};
     struct suspended other = {
-        .session = session, .steps = r->ctx.steps, .reads_before = r->writer->reads_before && !base->sees_writes};
+        .session = session, .steps = r->ctx.steps, .reads_before = r->writer->reads_before && !n.sees_writes};
     exchange(host, &other);
     enum kl_rc rc = run_instruction(&n, ret, err);
     exchange(host, &other);
@@ -536,6 +532,61 @@ static enum kl_rc run_statement(struct kl_routine_host *base, struct kl_frame *f
     kl_arena_deinit(&n.arena);
     err->position = 0; /* it does not refer to the client's statement */
     return rc;
+}
+
+/* Returns true for a write whose BEFORE triggers can run their statements on a writer thread. It has no open scan that
+ * they could disturb, and no expression that reads tables. Accepts NULL. */
+static bool allows_triggers_on_writer(const struct kl__write *write) {
+    if (write == NULL || write->input_rows != NULL || write->bound->plan->uses & KL_USES_STATEMENTS) {
+        return false;
+    }
+    return write->bound->plan->kind == KL_PLAN_INSERT || write->bound->plan->access.pk != NULL;
+}
+
+/* Returns true if the policies of a plan read a table that one of the changes from w->changes[first] on affects. */
+static bool policies_read_changes(const struct kl_plan *p, const struct kl__writer *w, size_t first) {
+    for (size_t i = 0; i < p->n_subqueries; i++) {
+        for (size_t k = first; k < w->n_changes; k++) {
+            if (w->changes[k].table->id == p->subqueries[i]->table->id) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+/* Runs a statement of a BEFORE trigger on a writer thread. A STABLE trigger and the policies of the outer write must
+ * read the state from before that write, so the attempt is abandoned once the batch could show them anything else. */
+static enum kl_rc run_within_write(struct kl__routine_host *host, struct kl_frame *f, const struct kl_session *session,
+    struct kl_routine_result *ret, struct kl_err *err) {
+    struct kl__txn *x = host->txn;
+    const struct kl__txn_statement *outer = x->statement;
+    const struct kl__writer *w = x->run->writer;
+    const size_t first = w->n_changes;
+    KL_ASSERT(w->kind == KL__ON_WRITER && kl_table_is_stored(outer->write->bound->plan->table));
+    if (!host->base.sees_writes && first > outer->first_change) {
+        return KL_E_NEEDS_POOL;
+    }
+
+    const struct kl__timed_work work = kl__txn_begin_timed(x);
+    KL_TRY(kl__txn_end_timed(x, work, run_nested(host, f, session, ret, err)));
+
+    /* These changes include those of the statement's own triggers and foreign key actions. */
+    return policies_read_changes(outer->write->bound->plan, w, first) ? KL_E_NEEDS_POOL : KL_OK;
+}
+
+/* Implements kl_routine_host.run. */
+static enum kl_rc run_statement(struct kl_routine_host *base, struct kl_frame *f, const struct kl_session *session,
+    struct kl_routine_result *ret, struct kl_err *err) {
+    struct kl__routine_host *host = KL_CONTAINER_OF(base, struct kl__routine_host, base);
+    const struct kl__txn *x = host->txn;
+    if (host->is_between_statements || kl__writer_may_wait(x->run->writer)) {
+        return run_nested(host, f, session, ret, err);
+    }
+    if (x->ws == NULL && allows_triggers_on_writer(x->statement->write)) {
+        return run_within_write(host, f, session, ret, err);
+    }
+    return KL_E_NEEDS_POOL;
 }
 
 /* ---- blocks with exception handlers ---- */
@@ -723,11 +774,8 @@ static struct kl__routine_host *host_of(const struct kl__txn *x) {
 
 /* Fires the events within the time that the transaction may still use on the writer thread. */
 static enum kl_rc fire_on_writer(struct kl__txn *x, struct kl__trigger_queue *queue, struct kl_err *err) {
-    int64_t begun_ns = kl_clock_mono_ns();
-    int64_t deadline_ns = kl__deadline_shorten(&x->run->ctx, KL__TXN_READ_NS - x->read_ns);
-    enum kl_rc rc = fire_queue(host_of(x), queue, err);
-    x->read_ns += kl_clock_mono_ns() - begun_ns;
-    return kl__deadline_restore(&x->run->ctx, deadline_ns, rc);
+    const struct kl__timed_work work = kl__txn_begin_timed(x);
+    return kl__txn_end_timed(x, work, fire_queue(host_of(x), queue, err));
 }
 
 enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl__trigger_queue *queue, struct kl_err *err) {

@@ -1,4 +1,5 @@
 #include "request/txn/execute.h"
+#include "request/attempt.h"
 #include "request/migration/backfill.h"
 #include "request/routine_host.h"
 #include "sql/bind/routine/call.h"
@@ -82,7 +83,7 @@ static enum kl_rc execute_write(struct kl__txn *x, const struct kl__txn_part *pa
     struct kl__run *r = x->run;
     struct kl__writer *w = r->writer;
     struct kl__write *write = part->write;
-    const struct kl__txn_statement *s = x->statement;
+    struct kl__txn_statement *s = x->statement;
     const struct kl_plan *p = part->bound->plan;
     if (p->write->query != NULL && part->worker != NULL) {
         KL_TRY(kl__write_query(r, write, part->worker, part->arena, err));
@@ -100,7 +101,10 @@ static enum kl_rc execute_write(struct kl__txn *x, const struct kl__txn_part *pa
     write->triggers = s->triggers;
     write->unseen_seq = s->unseen_seq;
     write->keys = s->postpones_keys ? KL__KEYS_LATER : write->keys;
+    s->write = write;
+    s->first_change = w->n_changes;
     enum kl_rc rc = kl__dml_run(write, w, kl__writer_shard(w, scope.shard), err);
+    s->write = NULL;
     write->triggers = NULL;
 
     if (s->outer != NULL) {
@@ -198,4 +202,17 @@ void kl__txn_statement_deinit(struct kl__txn_statement *s) {
     kl__workspace_pop_mark(s->txn->ws, s->steps);
     kl__trigger_queue_clear(&s->own_triggers);
     s->txn->statement = s->outer;
+}
+
+/* ---- the time on a writer thread ---- */
+
+struct kl__timed_work kl__txn_begin_timed(struct kl__txn *x) {
+    return (struct kl__timed_work){.begun_ns = kl_clock_mono_ns(),
+        .deadline_ns = kl__deadline_shorten(&x->run->ctx, KL__TXN_READ_NS - x->read_ns),
+        .read_ns = x->read_ns};
+}
+
+enum kl_rc kl__txn_end_timed(struct kl__txn *x, struct kl__timed_work work, enum kl_rc rc) {
+    x->read_ns = work.read_ns + kl_clock_mono_ns() - work.begun_ns; /* replaces what the nested periods have added */
+    return kl__deadline_restore(&x->run->ctx, work.deadline_ns, rc);
 }

@@ -23,6 +23,8 @@ struct kl__txn_statement {
     /* For a data-modifying WITH, the state that all steps read, and the lowest _seq of the rows that they write. */
     struct kl__read_mark *steps;
     int64_t unseen_seq;
+    const struct kl__write *write; /* the part that is writing its rows, or NULL */
+    size_t first_change;           /* the writer's n_changes when that part began */
 };
 
 /* One part of a statement. */
@@ -55,5 +57,15 @@ static inline struct kl__stmt *kl__with_item(struct kl__stmt *s) { return s->ste
 /* Hides the writes of a plan's routines from the plan's own reads, if necessary. kl__txn_execute does that itself, but
  * reuses the mark of an enclosing call. Pass the result, which may be NULL, to kl__workspace_pop_mark. */
 struct kl__read_mark *kl__txn_isolate_reads(struct kl__txn *x, const struct kl_bound *b);
+
+/* A period of work that counts against the time for which a transaction may use a writer thread. Periods can nest. */
+struct kl__timed_work {
+    int64_t begun_ns;
+    int64_t deadline_ns, read_ns; /* the statement's deadline and x->read_ns at that time */
+};
+/* Shortens the statement's deadline to the rest of KL__TXN_READ_NS. */
+struct kl__timed_work kl__txn_begin_timed(struct kl__txn *x);
+/* Counts the elapsed time, and restores the deadline. Returns rc, or KL_E_NEEDS_POOL if that time has run out. */
+enum kl_rc kl__txn_end_timed(struct kl__txn *x, struct kl__timed_work work, enum kl_rc rc);
 
 #endif

@@ -1,7 +1,6 @@
 /* Runs the statements of a transaction in order, either on a writer thread or in the transaction's workspace,
  * which records its read set. */
 #include "modules/undo/undo.h"
-#include "request/attempt.h"
 #include "request/do_block.h"
 #include "request/each_user.h"
 #include "request/function_call.h"
@@ -218,11 +217,8 @@ static enum kl_rc run_short(struct kl__txn *x, struct kl__stmt *s, struct kl__wr
         return KL_OK;
     }
 
-    int64_t begun_ns = kl_clock_mono_ns();
-    int64_t deadline_ns = kl__deadline_shorten(&x->run->ctx, KL__TXN_READ_NS - x->read_ns);
-    enum kl_rc rc = run_timed(x, s, w, w->worker, err);
-    x->read_ns += kl_clock_mono_ns() - begun_ns;
-    return kl__deadline_restore(&x->run->ctx, deadline_ns, rc);
+    const struct kl__timed_work work = kl__txn_begin_timed(x);
+    return kl__txn_end_timed(x, work, run_timed(x, s, w, w->worker, err));
 }
 
 /* ---- running all statements ---- */

@@ -426,6 +426,9 @@ static bool may_be_short(const struct kl__txn *x) {
         if (s->step != NULL || s->all_users || kl__is_function_call(s) || !kl__plan_may_be_short(p)) {
             return false;
         }
+        if (kl__plan_locks_rows(p)) {
+            return false; /* on a writer thread, only triggers lock rows */
+        }
     }
     return true;
 }

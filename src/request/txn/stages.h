@@ -73,7 +73,7 @@ void kl__txn_add_record_shards(struct kl__txn *x);
  * read-only transaction. Returns KL_E_END for ROLLBACK, and a code of kl__needs_pool if the work would block the
  * writer thread for too long. */
 enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worker *q, struct kl_err *err);
-/* Implements kl_row_locker.lock for the `row_locker` member of a transaction that has a workspace. Returns KL_E_LOCKED
+/* Implements kl_row_locker.lock for the `row_locker` member of a writing transaction. Returns KL_E_LOCKED
  * if the statement must be rolled back and wait. Defined in lock_rows.c. */
 enum kl_rc kl__txn_lock_row(struct kl_row_locker *locker, const struct kl_row_lock *clause, int64_t seq,
     struct kl_eval *ev, bool *ret_skipped, struct kl_err *err);

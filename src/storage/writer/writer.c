@@ -153,11 +153,6 @@ enum kl_rc kl__awaited_end(struct kl__awaited *a, enum kl_rc posted, struct kl_e
 }
 
 enum kl_rc kl__writer_change(struct kl__writer *w, const struct kl_change *c, struct kl_err *err) {
-    if (w->kind == KL__ON_WRITER && w->engine->options.listener.committed == NULL &&
-        w->engine->options.resident_bytes == 0 && w->engine->watches.n == 0 && w->journal == NULL &&
-        !kl_table_has_accounts(c->table) && !kl_publisher_wants(w->publisher, c->table->id)) {
-        return KL_OK;
-    }
     KL_GROW(w->changes, w->cap_changes, w->n_changes + 1);
     struct kl_change copy = *c;
     copy.new_row = kl_arena_dup(&w->drain, c->new_row);
