@@ -3,7 +3,11 @@
 
 #include "request/run.h"
 #include "sql/exec/exec.h"
+#include "sql/exec/routine.h"
 #include "sql/settings/settings.h"
+#include "storage/writer/pool.h"
+
+#define BYPASSED_WRITES_MAX 32
 
 void kl__attempt_begin(struct kl__attempt *a, struct kl__context *ctx) {
     KL_ASSERT(ctx->counter_moves == NULL);
@@ -48,4 +52,47 @@ bool kl__plan_may_be_short(const struct kl_plan *p) {
     bool needs_workspace = p->kind == KL_PLAN_SET_CONSTRAINTS || p->kind == KL_PLAN_UNDO ||
                            p->kind == KL_PLAN_SHOW_CHANGE || p->uses & (KL_USES_NOTIFY | KL_USES_CATALOG);
     return !runs_queries && !locks_many_rows && !needs_workspace;
+}
+
+/* ---- costly triggers ---- */
+
+bool kl__plan_has_triggers(const struct kl_plan *p) {
+    if (!kl_plan_is_dml(p)) {
+        return false;
+    }
+    const struct kl_plan_write *write = p->write;
+    return write->after_insert != NULL || write->after_update != NULL || write->after_delete != NULL ||
+           (kl_table_is_stored(p->table) && kl_triggers_need_host(write));
+}
+
+static struct kl__costly_triggers *recent_attempts(struct kl_engine_loop *l, const struct kl_plan *p) {
+    size_t event = (p->kind == KL_PLAN_UPDATE) + 2 * (p->kind == KL_PLAN_DELETE);
+    return &l->costly_triggers[(3 * (size_t)p->table->id + event) % KL_LEN(l->costly_triggers)];
+}
+
+bool kl__attempt_is_bypassed(struct kl_engine_loop *l, const struct kl_plan *p) {
+    if (!kl__plan_has_triggers(p) || recent_attempts(l, p)->to_bypass == 0) {
+        return false;
+    }
+    recent_attempts(l, p)->to_bypass--;
+    return true;
+}
+
+void kl__attempt_record(struct kl_engine_loop *l, const struct kl_plan *p, enum kl_rc rc) {
+    if (kl__needs_pool(rc)) {
+        l->abandoned_writes++;
+    }
+    if (!kl__plan_has_triggers(p)) {
+        return;
+    }
+
+    /* A trigger can be costly for only a few rows, and those must not move the others to the pool, where they would
+     * conflict. The backoff therefore starts at zero, and grows only with successive abandoned attempts. */
+    struct kl__costly_triggers *recent = recent_attempts(l, p);
+    if (rc == KL_OK) {
+        *recent = (struct kl__costly_triggers){0};
+    } else if (kl__needs_pool(rc) && rc != KL_E_ARCHIVED) {
+        recent->to_bypass = recent->next_bypass;
+        recent->next_bypass = (uint8_t)KL_MIN(4 * recent->next_bypass + 2, BYPASSED_WRITES_MAX);
+    }
 }

@@ -27,4 +27,12 @@ enum kl_rc kl__deadline_restore(struct kl__context *ctx, int64_t deadline_ns, en
 /* Returns true if the plan suggests that a writer thread can run the statement. */
 bool kl__plan_may_be_short(const struct kl_plan *p);
 
+/* Returns true for a write that has AFTER triggers, or BEFORE triggers that run statements. */
+bool kl__plan_has_triggers(const struct kl_plan *p);
+/* Returns true if a statement should start in the query pool, because the triggers of similar ones were recently too
+ * costly for a writer thread. Call it once for each statement, on its event loop. */
+bool kl__attempt_is_bypassed(struct kl_engine_loop *l, const struct kl_plan *p);
+/* Records the result of a statement on a writer thread, for the function above and the metrics. Event loop only. */
+void kl__attempt_record(struct kl_engine_loop *l, const struct kl_plan *p, enum kl_rc rc);
+
 #endif

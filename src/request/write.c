@@ -25,8 +25,6 @@
 #include "storage/writer/pool.h"
 #include "txn/dml/foreign_keys.h"
 
-#define BYPASSED_WRITES 32 /* see kl_engine_loop.costly_triggers */
-
 enum kl_rc kl__write_send_result(struct kl__run *r, const struct kl__write *x, const struct kl__workspace *ws,
     struct kl_steps *steps, struct kl_err *err) {
     const struct kl_plan *p = x->bound->plan;
@@ -218,11 +216,6 @@ static enum kl_rc apply_with_triggers(struct kl__cmd *c, struct kl__writer *w, s
     return kl__journal_end(w, &r->write.change, &c->err);
 }
 
-static uint8_t *writes_to_bypass(const struct kl__run *r) {
-    struct kl_engine_loop *l = r->engine_loop;
-    return &l->costly_triggers[r->write.bound->plan->table->id % KL_LEN(l->costly_triggers)];
-}
-
 static bool is_closed(const struct kl__cmd *c) {
     const struct kl__write *x = KL_CONTAINER_OF(c, const struct kl__write, cmd);
     const struct kl_table *t = x->bound->plan->table;
@@ -345,6 +338,7 @@ static void write_done(struct kl_task *t) {
     struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
     struct kl__run *r = KL_CONTAINER_OF(c, struct kl__run, write.cmd);
     bool in_stream = r->write.bound->plan->table->type == KL_TABLE_STREAM;
+    kl__attempt_record(r->engine_loop, r->write.bound->plan, c->rc);
 
     /* The writer finishes a command only after the commit of its batch, so a success can be acknowledged. */
     r->rc = c->rc;
@@ -360,10 +354,6 @@ static void write_done(struct kl_task *t) {
     }
     bool takes_long = kl__needs_pool(r->rc);
     if (takes_long && !in_stream) {
-        /* The next writes to this table would probably be abandoned too, after delaying the writer. */
-        if (c->apply == apply_with_triggers && r->rc != KL_E_ARCHIVED) {
-            *writes_to_bypass(r) = BYPASSED_WRITES;
-        }
         start_optimistic(r);
         return;
     }
@@ -409,25 +399,20 @@ static void prepare_and_post(struct kl__run *r) {
 void kl__write_start(struct kl__run *r) {
     const struct kl_bound *b = &r->stmts[r->current].bound;
     const struct kl_scope scope = kl_table_scope(b->plan->table, r->ctx.session->user, r->engine->user_shards);
-    const struct kl_plan_write *write = b->plan->write;
     bool has_query = kl_write_runs_queries(b->plan);
-    bool has_triggers = write->after_insert != NULL || write->after_update != NULL || write->after_delete != NULL ||
-                        (kl_table_is_stored(b->plan->table) && kl_triggers_need_host(write));
 
     kl__write_init(r, b, &r->write);
     r->write.cmd = (struct kl__cmd){.engine = r->engine,
         .loop = r->engine_loop->loop,
         .shard = scope.shard,
         .is_closed = is_closed,
-        .apply = has_triggers ? apply_with_triggers : kl__dml_apply,
+        .apply = kl__plan_has_triggers(b->plan) ? apply_with_triggers : kl__dml_apply,
         .reads_batch = b->plan->table->type != KL_TABLE_STREAM,
         .finish = write_done};
 
     /* A query could delay every other write of the writer thread, and so could triggers that were recently too slow for
      * it. */
-    bool bypasses_writer = has_triggers && *writes_to_bypass(r) > 0;
-    *writes_to_bypass(r) -= bypasses_writer;
-    if (bypasses_writer || (has_query && b->plan->table->type != KL_TABLE_STREAM)) {
+    if (b->plan->table->type != KL_TABLE_STREAM && (has_query || kl__attempt_is_bypassed(r->engine_loop, b->plan))) {
         start_optimistic(r);
         return;
     }

@@ -10,6 +10,7 @@
 #include "system/system.h"
 #include "topic_log/topic_log.h"
 
+/* Adds the counters of all event loops to *ret. */
 static void add_loops(struct kl_engine *e, struct kl_engine_stats *ret) {
     pthread_mutex_lock(&e->activity.loops_lock);
     for (const struct kl_engine_loop *l = e->activity.loops; l != NULL; l = l->next) {
@@ -22,6 +23,7 @@ static void add_loops(struct kl_engine *e, struct kl_engine_stats *ret) {
         ret->row_cache_misses += rows.misses;
         ret->plan_cache_hits += plans.hits;
         ret->plan_cache_misses += plans.misses;
+        ret->abandoned_writes += l->abandoned_writes;
     }
     pthread_mutex_unlock(&e->activity.loops_lock);
 }

@@ -8,7 +8,8 @@
 struct kl_engine_stats {
     uint64_t statements, writes, batch_commands_max, plan_cache_size, stream_rows, stream_bytes;
     uint64_t slow_statements;
-    uint64_t duck_fallbacks; /* queries that the native executor abandoned and handed to DuckDB */
+    uint64_t duck_fallbacks;   /* queries that the native executor abandoned and handed to DuckDB */
+    uint64_t abandoned_writes; /* writes and transactions that a writer thread handed to the query pool */
     /* cache metrics, summed over all event loops */
     uint64_t plan_cache_hits, plan_cache_misses, row_cache_bytes, row_cache_hits, row_cache_misses;
     uint64_t resident_partitions, resident_bytes, cold_cache_bytes, vector_bytes;

@@ -40,6 +40,7 @@ static void put_engine_metrics(struct kl__sys *r) {
         {"statements_total", s.statements},
         {"slow_statements_total", s.slow_statements},
         {"queries_given_up_total", s.duck_fallbacks},
+        {"write_attempts_abandoned_total", s.abandoned_writes},
         {"plan_cache_size", s.plan_cache_size},
         {"plan_cache_hits", s.plan_cache_hits},
         {"plan_cache_misses", s.plan_cache_misses},

@@ -307,6 +307,15 @@ static void repost_after_wait(struct kl__run *r) {
     }
 }
 
+/* Records the result of a short transaction for each statement that it has reached. */
+static void record_attempt(const struct kl__txn *x, enum kl_rc rc) {
+    const struct kl__run *r = x->run;
+    size_t last = KL_MIN(r->current, x->to - 1);
+    for (size_t i = x->from; i <= last; i++) {
+        kl__attempt_record(r->engine_loop, r->stmts[i].bound.plan, i == last ? rc : KL_OK);
+    }
+}
+
 /* Handles the result of the transaction's writer command. Repeats the command if it needs a row lock, and restarts a
  * short transaction optimistically if it was too slow. Called on the event loop. */
 static void command_done(struct kl_task *t) {
@@ -314,6 +323,9 @@ static void command_done(struct kl_task *t) {
     struct kl__txn *x = KL_CONTAINER_OF(c, struct kl__txn, command);
     struct kl__run *r = x->run;
     r->rc = c->cmd.rc;
+    if (x->stage == KL__STAGE_SHORT) {
+        record_attempt(x, r->rc);
+    }
     if (r->rc == KL_E_LOCKED) {
         kl__run_wait_for_lock(r, repost_after_wait);
         return;
@@ -415,7 +427,7 @@ static void end_transaction(struct kl__run *r) {
 
 /* ---- starting a transaction ---- */
 
-/* Returns true if the plans suggest that the transaction is short enough to run on the writer thread. */
+/* Returns true if the plans and recent attempts suggest that the transaction is short enough for a writer thread. */
 static bool may_be_short(const struct kl__txn *x) {
     for (size_t i = x->from; i < x->to; i++) {
         const struct kl__stmt *s = &x->run->stmts[i];
@@ -428,6 +440,9 @@ static bool may_be_short(const struct kl__txn *x) {
         }
         if (kl__plan_locks_rows(p)) {
             return false; /* on a writer thread, only triggers lock rows */
+        }
+        if (kl__attempt_is_bypassed(x->run->engine_loop, p)) {
+            return false;
         }
     }
     return true;

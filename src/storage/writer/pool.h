@@ -12,9 +12,12 @@ struct kl_engine_loop {
     struct kl_arena scratch;
     struct kl__row_cache *rows;
     size_t plans_counted;
-    /* By table ID modulo its length: the number of writes with AFTER triggers that bypass the writer thread, because
-     * a recent one was too costly for it. */
-    uint8_t costly_triggers[256];
+    /* The recent attempts to run triggers on a writer thread, by a hash of the table and the kind of write. */
+    struct kl__costly_triggers {
+        uint8_t to_bypass;   /* number of writes that start in the query pool before the next attempt */
+        uint8_t next_bypass; /* that number if the next attempt is abandoned */
+    } costly_triggers[1024];
+    _Atomic uint64_t abandoned_writes; /* attempts that moved from a writer thread to the pool; any thread reads it */
     struct kl_cat *cat; /* latest catalog snapshot seen, cached so that statements need not lock the catalog */
 };
 /* State of a query pool thread. */
