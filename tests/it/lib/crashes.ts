@@ -68,7 +68,7 @@ export class CrashCluster {
     const cluster = await startGroups([3], { 'logging.level': 'info' }, { env }, links);
     await addGroup(cluster, 3, { env });
     const self = new CrashCluster(cluster, random);
-    await self.root.all(ListAppend.SCHEMA.replace('CREATE TABLE', 'CREATE USER TABLE'));
+    await self.root.all(ListAppend.SCHEMA.replaceAll('CREATE TABLE', 'CREATE USER TABLE'));
     await self.load.start(2);
     await self.load.startService(0);
     await self.addUser(0);

@@ -135,7 +135,16 @@ const numbersOf = (items: string | null) => items?.trim().split(' ').map(Number)
 /** Runs random transactions on the table `lists` over the PostgreSQL protocol, and records their history. */
 export class ListAppend {
   static readonly SCHEMA = `CREATE TABLE lists (id INT PRIMARY KEY, indexed INT, plain INT, items TEXT);
-    CREATE INDEX ON lists (indexed)`;
+    CREATE INDEX ON lists (indexed);
+    CREATE TABLE list_requests (source INT, target INT, element INT, locks BOOLEAN, seen TEXT);
+    CREATE OR REPLACE FUNCTION read_and_append() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+      IF NEW.locks THEN PERFORM FROM lists WHERE id = NEW.source FOR UPDATE; END IF;
+      SELECT items INTO NEW.seen FROM lists WHERE id = NEW.source;
+      INSERT INTO lists VALUES (NEW.target, NEW.target, NEW.target, ' ' || NEW.element)
+        ON CONFLICT (id) DO UPDATE SET items = lists.items || excluded.items;
+      RETURN NEW;
+    END $$;
+    CREATE TRIGGER read_and_append BEFORE INSERT ON list_requests FOR EACH ROW EXECUTE FUNCTION read_and_append()`;
   readonly history: Transaction[] = [];
   private readonly wires = new Set<Wire>();
   private appends = 0;
@@ -166,7 +175,11 @@ export class ListAppend {
     if (random.chance(0.4)) {
       const operations = [operation(false), operation(true)];
       const [read, write] = operations.map((o) => this.toSql(o));
-      return { operations, sql: [random.pick([`WITH w AS (${write}) ${read}`, `${write} RETURNING (${read})`])] };
+      const [source, target] = operations;
+      const inTrigger = `INSERT INTO list_requests
+        VALUES (${source.key}, ${target.key}, ${target.append}, ${random.chance(0.3)}) RETURNING seen`;
+      const forms = [`WITH w AS (${write}) ${read}`, `${write} RETURNING (${read})`, inTrigger];
+      return { operations, sql: [random.pick(forms)] };
     }
     const operations = Array.from({ length: random.range(1, 4) }, () => operation(random.chance(0.4)));
     const statements = operations.map((o) => this.toSql(o));

@@ -17,7 +17,7 @@ const random = seeded('list append');
 /** Runs `count` transactions on a new table, and returns the anomalies. One client calls `sometimes` between them. */
 async function run(addresses: Address[], level: string, count: number, sometimes?: () => Promise<unknown>) {
   const wire = await Wire.connect(addresses[0], { user: 'postgres' });
-  await wire.rows(`DROP TABLE IF EXISTS lists; ${ListAppend.SCHEMA}`).finally(() => wire.close());
+  await wire.rows(`DROP TABLE IF EXISTS lists, list_requests; ${ListAppend.SCHEMA}`).finally(() => wire.close());
   const lists = new ListAppend(random, 'postgres', level);
   await Promise.all(
     Array.from({ length: CLIENTS }, async (_, i) => {
