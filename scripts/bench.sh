@@ -13,9 +13,23 @@ prepare() {
     scripts/build.sh release kalamdb-server test-server kalam bench/all unit
 }
 
+# Installs the other live databases, and builds the program that embeds PocketBase.
+install_peers() {
+    if ! command -v go >/dev/null; then
+        echo "the benchmark \"peers\" needs Go 1.25 or later" >&2
+        exit 1
+    fi
+    scripts/setup-clients.sh pocketbase zero || exit
+    CGO_ENABLED=0 go build -C build/deps/clients/pocketbase -o server "$PWD/bench/peers/pocketbase.go"
+}
+
 case "$name" in
 sql) prepare && bench/run.sh "${arguments[@]}" ;;
-page) prepare && tsx bench/results/publish.ts "${arguments[@]}" && tsx scripts/generate.ts ;;
+page)
+    prepare
+    [[ " ${arguments[*]:-peers} " != *" peers "* ]] || install_peers
+    tsx bench/results/publish.ts "${arguments[@]}" && tsx scripts/generate.ts
+    ;;
 live | cold) prepare && bench/run.sh "--$name" "${arguments[@]}" ;;
 cluster)
     prepare
@@ -31,13 +45,14 @@ all_users | applications | backup | chat | checkpoints | connections | encryptio
     prepare && tsx "bench/features/$name.ts" "${arguments[@]}"
     ;;
 connectors) prepare kafka && tsx bench/features/connectors.ts "${arguments[@]}" ;;
+peers) prepare && install_peers && tsx bench/features/peers.ts "${arguments[@]}" ;;
 streams) prepare durable-streams && tsx bench/features/streams.ts "${arguments[@]}" ;;
 search) prepare && for part in search search_filtered search_text; do tsx "bench/features/$part.ts"; done ;;
 queries) prepare prisma && tsx bench/queries/main.ts "${arguments[@]}" ;;
 *)
     echo "unknown benchmark \"$name\": the names are sql, live, cold, all_users, applications, backup, chat," \
         "checkpoints, cluster, connections, connectors, encryption, groups, history, joins, locks, memory, million," \
-        "overheads, pgwire, policies, python, queries, queue, routines, search, streams, team_chat, topics," \
+        "overheads, peers, pgwire, policies, python, queries, queue, routines, search, streams, team_chat, topics," \
         "tpch, triggers and writes" >&2
     exit 2
     ;;

@@ -32,6 +32,9 @@ from_pypi() {
 from_go() {
     retry go build github.com/jackc/pgx/v5
 }
+from_go_modules() {
+    retry go mod download
+}
 from_crates() {
     mkdir src
     echo 'fn main() {}' >src/main.rs
@@ -96,6 +99,8 @@ for name in "$@"; do
     lobehub) install_set lobehub npm from_npm_archive ;;
     activerecord) install_set activerecord apt-get from_debian ;;
     pgx) install_set pgx go from_go ;;
+    pocketbase) install_set pocketbase go from_go_modules ;; # only for bench/peers, like zero
+    zero) install_set zero npm from_npm ;;
     sqlx) install_set sqlx cargo from_crates ;;
     jdbc) install_set jdbc mvn from_maven ;;
     kafka | flink | supabase-kotlin) install_set "$name" mvn from_pom ;;

@@ -16,6 +16,7 @@ import {
 } from './benchmark_chat.js';
 import { DATA_FILE, importResults, RUNS, type RunOutput } from './benchmark_data.js';
 import { GROUPS_FILE, GROUPS_OUTPUT } from './benchmark_groups.js';
+import { PEERS_FILE, PEERS_OUTPUT } from './benchmark_peers.js';
 import { SCALE_FILE, SCALE_OUTPUT } from './benchmark_users.js';
 import { table } from './reference.js';
 
@@ -28,6 +29,7 @@ export const PARTS = {
     command: 'tsx bench/features/team_chat.ts --no-postgres new aged large sending',
     output: TEMPLATE_OUTPUT,
   },
+  peers: { command: 'tsx bench/features/peers.ts', output: PEERS_OUTPUT },
   chat: { command: 'tsx bench/features/chat.ts sustained', output: CHAT_OUTPUT },
   groups: { command: 'tsx bench/features/groups.ts', output: GROUPS_OUTPUT },
   applications: {
@@ -95,7 +97,7 @@ export function publishedFiles(
   const rejected = names.filter((name) => problemOf(all[name]));
   if (rejected.length > 0) throw new Error(rejected.map((name) => `part ${name} ${problemOf(all[name])}`).join('\n'));
   const runs: typeof all = Object.fromEntries(names.map((name) => [name, all[name]]));
-  const { delivery, template, chat, groups, applications, sql, live, million } = runs;
+  const { delivery, template, peers, chat, groups, applications, sql, live, million } = runs;
 
   // These throw if the page cannot show the results.
   if (delivery) deliveryParagraphs(delivery.results as DeliveryResults);
@@ -105,6 +107,7 @@ export function publishedFiles(
     [DATA_FILE]: sql && importResults({ sql: sql.results as RunOutput, live: live!.results as RunOutput }),
     [DELIVERY_FILE]: delivery?.results,
     [TEMPLATE_FILE]: template?.results,
+    [PEERS_FILE]: peers?.results,
     [CHAT_FILE]: chat?.results,
     [GROUPS_FILE]: groups?.results,
     [APPLICATIONS_FILE]: applications?.results,

@@ -16,6 +16,7 @@ import {
 import { DATA_FILE, type Published, type Run, valueOf } from './benchmark_data.js';
 import { GROUPS_FILE, type GroupResults, groupsSection } from './benchmark_groups.js';
 import { CONDITIONS_FILE, type Conditions, conditionsSection } from './benchmark_parts.js';
+import { PEERS_FILE, type PeerResults, peersSection } from './benchmark_peers.js';
 import { SCALE_FILE, type Scale, scaleSection } from './benchmark_users.js';
 import { COSTS, KALAMDB, type Metric, SECTIONS, type System, type Workload } from './benchmark_workloads.js';
 import { slugify } from './markdown.js';
@@ -163,7 +164,8 @@ function page(data: Published, comparisons: Comparison[], leading: string[], tra
   return [
     '# Benchmarks',
     `<!-- Generated from ${DATA_FILE} by \`make generate\`. Do not edit. -->`,
-    `This page compares KalamDB with PostgreSQL and Redis on one machine with ${data.machine.cores} cores. The ` +
+    'This page compares KalamDB with PocketBase, Zero, PostgreSQL and Redis on one machine with ' +
+      `${data.machine.cores} cores. The ` +
       "systems in each chart were measured in the same run. KalamDB's developers chose the workloads, so also " +
       '[run the benchmarks](#reproduce-the-results) on your hardware, and test your own queries.',
     ...leading,
@@ -184,7 +186,7 @@ function page(data: Published, comparisons: Comparison[], leading: string[], tra
     ),
     ...trailing,
     '## Reproduce the results',
-    'Run `make bench-page` in the source directory, on an idle Debian 12 machine. It installs PostgreSQL and Redis, ' +
+    'Run `make bench-page` in the source directory, on an idle Debian 12 machine with Go. It installs the baselines, ' +
       'runs all benchmarks in about an hour, and updates this page. It also prints further measurements.',
     "The [benchmark's documentation](../../bench/README.md) describes the methodology, and further benchmarks for " +
       'archived rows, clusters and randomly generated queries.',
@@ -195,6 +197,7 @@ function page(data: Published, comparisons: Comparison[], leading: string[], tra
 interface OtherResults {
   template?: TemplateResults;
   delivery?: DeliveryResults;
+  peers?: PeerResults;
   chat?: ChatResults;
   applications?: ApplicationResults;
   scale?: Scale;
@@ -205,7 +208,7 @@ interface OtherResults {
 /** Returns the page, followed by its charts, with paths relative to the repository. Throws if a value is missing. */
 export function renderBenchmarks(
   data: Published,
-  { template, delivery, chat, applications, scale, groups, conditions }: OtherResults = {},
+  { template, delivery, peers, chat, applications, scale, groups, conditions }: OtherResults = {},
 ): { path: string; text: string }[] {
   const comparisons = Object.values(SECTIONS)
     .flat()
@@ -216,6 +219,7 @@ export function renderBenchmarks(
   const transactions = applications && applicationsSection(applications);
   const leading = [
     ...(template ? templateSection(template, delivery) : []),
+    ...(peers ? peersSection(peers, conditions?.peers !== undefined) : []),
     ...(chat ? chatSection(chat) : []),
     ...(transactions?.paragraphs ?? []),
   ];
@@ -234,6 +238,7 @@ export function benchmarkFiles(root: string): { path: string; text: string }[] {
   const files = renderBenchmarks(read(DATA_FILE), {
     template: read(TEMPLATE_FILE),
     delivery: existsSync(join(root, DELIVERY_FILE)) ? read(DELIVERY_FILE) : undefined,
+    peers: read(PEERS_FILE),
     chat: read(CHAT_FILE),
     applications: read(APPLICATIONS_FILE),
     scale: read(SCALE_FILE),

@@ -15,6 +15,7 @@ import {
 } from '../../../scripts/docs/benchmark_chat.js';
 import { importResults, type RunOutput, shownValues } from '../../../scripts/docs/benchmark_data.js';
 import { CONDITIONS_FILE, type Conditions, PART_NAMES, publishedFiles } from '../../../scripts/docs/benchmark_parts.js';
+import type { PeerRun, Variant } from '../../../scripts/docs/benchmark_peers.js';
 import { renderBenchmarks } from '../../../scripts/docs/benchmarks.js';
 import { checkFile } from '../../../scripts/prose/rules.js';
 
@@ -213,4 +214,32 @@ test('the page begins with the highest rates that the template and the chat sust
   assert.match(text.split('\n## ')[2], /^Group chat with live inboxes.*100 messages per second.*125 \| over 200 ms/s);
   assert.ok(text.includes('| `abc1234` | 2% (10%) | 0% (0.5%) |'));
   assert.deepEqual(checkFile(path, text, new Set()), []);
+});
+
+test('each loss to the best live peer is listed, and results without a check of the load are marked', () => {
+  const phase = { messages: 100, rate: 100, cpu_ms: 1, p50_ms: 2 };
+  const run = (variant: Variant, memory_mb: number, rate: number): PeerRun => ({
+    variant,
+    users: 20,
+    open_ms: 1,
+    memory_mb,
+    single: phase,
+    busy: { ...phase, rate },
+  });
+  const runs = [
+    run('kalamdb', 30, 40),
+    run('kalamdb-filter', 10, 900),
+    run('pocketbase', 20, 80),
+    run('zero', 90, 120),
+  ];
+  const peers = { pocketbase: '0.1.0', zero: '1.0.0', seconds: 5, runs };
+  const data = importResults(outputs());
+  const [{ path, text }] = renderBenchmarks(data, { peers, conditions: { peers: quiet } });
+  assert.deepEqual(text.match(/^.*\| 20 \| KalamDB.*$/gm), [
+    '| Messages per second in busy rooms | 20 | KalamDB, live query | Zero | 3.00× |',
+    '| Memory | 20 | KalamDB, live query | PocketBase, access rule | 1.50× |',
+  ]);
+  assert.deepEqual(checkFile(path, text, new Set()), []);
+  assert.doesNotMatch(text, /preliminary/);
+  assert.match(renderBenchmarks(data, { peers })[0].text, /preliminary/);
 });

@@ -1,0 +1,65 @@
+// Compares a chat on KalamDB, PocketBase and Zero. bench/peers has the workload and each product's implementation.
+//
+//   make bench NAME=peers [ARGS='--users 200 --seconds 5 kalamdb zero']
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { parseArgs } from 'node:util';
+import {
+  PEERS_OUTPUT,
+  type PeerResults,
+  type PeerRun,
+  peerTables,
+  VARIANTS,
+} from '../../scripts/docs/benchmark_peers.js';
+import { makeTempDir } from '../../tests/it/lib/server.js';
+import { INSTALLED } from '../peers/processes.js';
+import { ROOM_SIZE } from '../peers/workload.js';
+
+const { values, positionals } = parseArgs({
+  allowPositionals: true,
+  options: { users: { type: 'string', default: '20,200' }, seconds: { type: 'string', default: '5' } },
+});
+const names = Object.keys(VARIANTS);
+const variants = positionals.length > 0 ? positionals : names;
+const sizes = values.users.split(',').map(Number);
+assert.ok(
+  variants.every((name) => names.includes(name)),
+  `the variants are ${names.join(', ')}`,
+);
+assert.ok(
+  sizes.every((n) => n > 0 && n % ROOM_SIZE === 0),
+  `--users must be a multiple of ${ROOM_SIZE}`,
+);
+
+/** Measures a variant in a network namespace that has only loopback, because Zero listens on all addresses. */
+function measure(variant: string, users: number): PeerRun {
+  console.log(`${variant} with ${users} users`);
+  const file = join(makeTempDir(), 'run.json');
+  const unprivileged = process.getuid!() === 0 ? [] : ['--map-current-user', '--keep-caps'];
+  const namespaces = [...unprivileged, '--net', '--ipc', '--pid', '--mount-proc', '--kill-child'];
+  const loopback = ['sh', '-c', 'ip link set lo up && exec "$@"', 'sh'];
+  const program = [
+    process.execPath,
+    '--import=tsx',
+    'bench/peers/measure.ts',
+    variant,
+    `${users}`,
+    values.seconds,
+    file,
+  ];
+  execFileSync('unshare', [...namespaces, ...loopback, ...program], { stdio: 'inherit' });
+  return JSON.parse(readFileSync(file, 'utf8'), (_, v) => (typeof v === 'number' ? Number(v.toFixed(3)) : v));
+}
+
+const readInstalled = (path: string) => readFileSync(join(INSTALLED, path), 'utf8');
+const results: PeerResults = {
+  pocketbase: /pocketbase\/pocketbase v(\S+)/.exec(readInstalled('pocketbase/go.mod'))![1],
+  zero: JSON.parse(readInstalled('zero/package.json')).dependencies['@rocicorp/zero'],
+  seconds: Number(values.seconds),
+  runs: sizes.flatMap((users) => variants.map((variant) => measure(variant, users))),
+};
+mkdirSync(dirname(PEERS_OUTPUT), { recursive: true });
+writeFileSync(PEERS_OUTPUT, JSON.stringify(results));
+console.log(`\n${peerTables(results).join('\n\n')}`);
