@@ -1,16 +1,14 @@
-/* The server log. Each line is formatted into its own buffer, and then written under a lock with one write(2) per
- * destination. Lines from different threads therefore never interleave, and reconfiguration never closes the file
- * during a write.
+/* The server log. Each line is formatted into its own buffer, and then sent to the destinations (log_queue.h).
  *
  *   compact: 2026-01-01T10:00:00.123Z INFO target message
  *   json:    {"timestamp":"…","level":"INFO","target":"…","thread":"…","message":"…"}
  *
  * Control characters are escaped in both formats, so an event is always one line. A message longer than LONGEST_MESSAGE
- * is truncated. The level is read atomically without the lock, so a disabled call costs one load and one branch. Write
- * errors are ignored, because there is nowhere to report them. */
+ * is truncated. The level is read atomically without the lock, so a disabled call costs one load and one branch. */
 #include "base/log.h"
 #include "base/clock.h"
 #include "base/internal.h"
+#include "base/log_queue.h"
 #include "base/log_recent.h"
 #include "base/self_check.h"
 #include "base/text.h"
@@ -30,8 +28,6 @@ _Static_assert(LONGEST_LINE < KL_LOG_RECENT_BYTES / 4,
 
 static _Atomic int current_level = KL_LOG_INFO;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-static bool to_console = true; /* protected by lock */
-static int file_fd = -1;       /* protected by lock */
 static _Atomic bool json;
 static char recent[KL_LOG_RECENT_BYTES]; /* the most recent complete lines; protected by lock */
 static size_t recent_len;
@@ -44,16 +40,11 @@ enum kl_rc kl_log_configure(const struct kl_log_config *config, struct kl_err *e
             return kl_fail(err, KL_E_IO, "cannot open log file \"%s\": %s", config->path, strerror(errno));
         }
     }
-    pthread_mutex_lock(&lock);
-    int old_fd = file_fd;
-    file_fd = fd;
-    to_console = config->to_console;
-    pthread_mutex_unlock(&lock);
+    kl_log_flush(); /* the queued lines belong to the previous destinations */
+    kl_base__log_set_fd(KL_LOG_FILE, fd);
+    kl_base__log_set_fd(KL_LOG_CONSOLE, config->to_console ? STDERR_FILENO : -1);
     atomic_store(&json, config->json);
     atomic_store(&current_level, (int)config->level);
-    if (old_fd >= 0) {
-        close(old_fd);
-    }
     return KL_OK;
 }
 
@@ -61,23 +52,10 @@ bool kl_log_enabled(enum kl_log_level level) {
     return (int)level <= atomic_load_explicit(&current_level, memory_order_relaxed);
 }
 
-static void write_all(int fd, const char *p, size_t n) {
-    while (n > 0) {
-        ssize_t done = write(fd, p, n);
-        if (done < 0 && errno == EINTR) {
-            continue;
-        }
-        if (done <= 0) {
-            return;
-        }
-        p += done;
-        n -= (size_t)done;
-    }
-}
-
 /* Appends a line to the in-memory buffer of recent lines. If it is full, drops the older half, up to a line
  * boundary. */
 static void remember_line(struct kl_slice line) {
+    pthread_mutex_lock(&lock);
     if (recent_len + line.len > sizeof recent) {
         const char *half = recent + recent_len / 2;
         const char *end = memchr(half, '\n', (size_t)(recent + recent_len - half));
@@ -86,6 +64,7 @@ static void remember_line(struct kl_slice line) {
     }
     memcpy(recent + recent_len, line.ptr, line.len);
     recent_len += line.len;
+    pthread_mutex_unlock(&lock);
 }
 
 void kl_log_recent(struct kl_buf *out) {
@@ -169,16 +148,10 @@ static void write_event(
         put_compact(&line, names[level], target, message);
     }
     if (!line.failed) {
-        pthread_mutex_lock(&lock);
-        if (to_console) {
-            write_all(STDERR_FILENO, line.data, line.len);
-        }
-        if (file_fd >= 0) {
-            write_all(file_fd, line.data, line.len);
-        } else {
+        kl_base__log_send(KL_LOG_CONSOLE, kl_buf_view(&line));
+        if (!kl_base__log_send(KL_LOG_FILE, kl_buf_view(&line))) {
             remember_line(kl_buf_view(&line));
         }
-        pthread_mutex_unlock(&lock);
     }
     kl_buf_deinit(&line);
     errno = saved_errno;

@@ -6,6 +6,7 @@
  *
  * SIGHUP reopens the log and reloads the configuration. SIGUSR1 and SIGUSR2 are ignored. A cluster node can also
  * restart itself; see restart.c. */
+#include "base/log_queue.h"
 #include "server/child.h"
 #include "server/server.h"
 #include "sql/sql.h"
@@ -53,10 +54,12 @@ static bool ends_with_terminal(void) {
 }
 
 static int report_error(const struct kl_err *err, int code) {
-    fprintf(stderr, "kalamdb-server: %s\n", err->msg);
+    kl_auto_buf text = {0};
+    kl_buf_printf(&text, "kalamdb-server: %s\n", err->msg);
     if (err->hint[0] != '\0') {
-        fprintf(stderr, "HINT: %s\n", err->hint);
+        kl_buf_printf(&text, "HINT: %s\n", err->hint);
     }
+    kl_log_print(kl_buf_view(&text));
     return code;
 }
 
@@ -90,6 +93,7 @@ static _Noreturn void stop_immediately(const struct signal_wait *w) {
         kl_root_token_remove(w->server->port);
     }
     kl_log_warn("server", "stopped without closing the store, because RocksDB ran out of disk space");
+    kl_log_flush();
     _exit(code);
 }
 
@@ -158,10 +162,11 @@ static int serve(const struct kl_config *config, const struct kl_config_source *
         return report_error(&err, 1);
     }
     if (!is_child && !kl_server_inherited()) {
+        kl_log_flush(); /* on a terminal, the address follows the messages of the start */
         print_ready(&server);
     }
     if (pthread_create(&signals, NULL, wait_for_signals, &wait) != 0) {
-        fprintf(stderr, "kalamdb-server: cannot start a thread\n");
+        kl_log_print(KL_S("kalamdb-server: cannot start a thread\n"));
         kl_root_token_remove(server.port);
         return 1;
     }
@@ -251,6 +256,7 @@ int main(int argc, char **argv) {
         return 0;
     }
     kl_memory_init();
+    KL_ASSERT(atexit(kl_log_flush) == 0);
     kl_thread_set_stack_size(KL_SQL_STACK_BYTES);
     signal(SIGPIPE, SIG_IGN);
     if (args.keyring != NULL) {

@@ -3,6 +3,7 @@
  * A reload changes only the log's level, format and destinations. All other values were passed to their components at
  * startup, so a change to one of them is logged and takes effect at the next start. The log is first opened on the main
  * thread, before other threads exist, and reloads run on the signal thread. */
+#include "base/log_queue.h"
 #include "server/server.h"
 
 #include <stdlib.h>
@@ -18,14 +19,16 @@ enum kl_rc kl_server_open_log(const struct kl_config *c, struct kl_err *err) {
     if (c->logging_logs_path[0]) {
         KL_TRY(kl_dir_create(c->logging_logs_path, 0700, err));
     }
-    char *path = log_path(c);
+    kl_autofree char *path = log_path(c);
     struct kl_log_config log = {.level = (enum kl_log_level)c->logging_level,
         .to_console = c->logging_log_to_console,
         .json = c->logging_format == KL_CONFIG_LOG_JSON,
         .path = path};
-    enum kl_rc rc = kl_log_configure(&log, err);
-    free(path);
-    return rc;
+    KL_TRY(kl_log_configure(&log, err));
+    if (!kl_log_start_threads(kl_thread_start)) {
+        kl_log_warn(TARGET, "cannot start a thread for the log, so a blocked log will delay clients");
+    }
+    return KL_OK;
 }
 
 static bool is_reloadable(const struct kl_config_key *key) {

@@ -1,6 +1,7 @@
 /* Restarts a cluster node with exec, after it has received a snapshot transfer or its store has deadlocked. Restarting
  * avoids replacing the store under running queries, and reusing the process means that a supervisor sees no exit. The
  * listening sockets stay open, so connections that arrive during the restart wait. */
+#include "base/log_queue.h"
 #include "server/server.h"
 
 #include <errno.h>
@@ -27,6 +28,7 @@ const char *kl_server_inherited(void) { return inherited; }
 
 /* Executes /proc/self/exe, because the file at the program's path may have been replaced by another version. */
 enum kl_rc kl_server_exec(char *const *argv, const char *listeners, struct kl_err *err) {
+    kl_log_flush();
     fflush(NULL);
     if (setenv(VARIABLE, listeners, 1) == 0) {
         execv("/proc/self/exe", argv);

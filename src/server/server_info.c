@@ -1,5 +1,6 @@
 /* Callbacks that supply the system tables with information from outside the engine: settings, process and network
  * metrics, the log, and details of this node. Any thread may call them. */
+#include "base/log_queue.h"
 #include "server/log_file.h"
 #include "server/server.h"
 
@@ -253,10 +254,12 @@ static void get_node_info(void *ctx, struct kl_engine_node *ret) {
 }
 
 static enum kl_rc logs(void *ctx, kl_log_file_visit *visit, void *vctx, struct kl_err *err) {
-    char *path = kl_server_log_path(ctx);
-    enum kl_rc rc = path != NULL ? kl_log_file_read(path, visit, vctx, err) : kl_log_memory_read(visit, vctx);
-    free(path);
-    return rc;
+    kl_autofree char *path = kl_server_log_path(ctx);
+    if (path == NULL) {
+        return kl_log_memory_read(visit, vctx);
+    }
+    kl_log_flush();
+    return kl_log_file_read(path, visit, vctx, err);
 }
 
 struct kl_server_info kl_server_info_callbacks(struct kl_server *s) {

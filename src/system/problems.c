@@ -4,6 +4,7 @@
  * Problems are computed on demand from records and metrics that the server maintains anyway. The exception is the
  * reachability of storages, which the background thread probes in advance (scan/storage_health.c). */
 #include "base/json.h"
+#include "base/log_queue.h"
 #include "kv/corruption.h"
 #include "modules/connectors/connector.h"
 #include "modules/cron/jobs.h"
@@ -48,6 +49,7 @@
 #define LOG_OPEN_MS 10000                 /* time that a new leader may need to open that log */
 #define REPAIRED_US (60 * MINUTE_US)      /* how long a repair of the store is reported */
 #define REJECTED_US (60 * MINUTE_US)      /* how long the rejections of an unlisted statement count */
+#define LOG_DROPPED_MS 600000             /* how long dropped log lines are reported */
 #define DISK_LOW_PERCENT 10
 #define RECENT_ERRORS_SQL "SELECT * FROM system.server_logs WHERE level = 'ERROR' ORDER BY timestamp DESC LIMIT 20"
 #define RECORDS_BYTES ((size_t)64 << 20)
@@ -148,6 +150,9 @@ static const struct {
     [KL_PROBLEM_STATEMENT_REJECTED] = {"statement_rejected", false,
         "If your application sends these statements, run kalam allow in its project, and deploy the migration. Any "
         "user can cause this warning, so allow only statements that you recognize."},
+    [KL_PROBLEM_LOG_BLOCKED] = {"log_blocked", false,
+        "Check the program that collects standard error, and the disk of logging.logs_path. If they are only slow, "
+        "reduce logging.level or logging.requests."},
 };
 
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
@@ -244,6 +249,25 @@ static void check_corruption(struct checker *l) {
         check_repair(l);
     }
     kl__corrupt_files_each(l->engine, report_corrupt_file, l);
+}
+
+/* Reports the destinations of the log that are blocked, or that have recently dropped lines. */
+static void check_log(struct checker *l) {
+    for (enum kl_log_destination which = 0; which < KL_LOG_DESTINATIONS; which++) {
+        const struct kl_log_status s = kl_log_status(which);
+        if (s.writing_ms >= KL_LOG_BLOCKED_MS) {
+            kl_buf_printf(
+                &l->message, "A write to %s has been blocked for %lld s", s.name, (long long)s.writing_ms / 1000);
+        } else if (s.n_dropped > 0 && kl_clock_mono_ms() - s.dropped_at_ms < LOG_DROPPED_MS) {
+            kl_buf_printf(&l->message, "Recent writes to %s were too slow", s.name);
+        } else {
+            continue;
+        }
+        kl_buf_printf(&l->message, ", and %llu log lines have been dropped", (unsigned long long)s.n_dropped);
+        kl_buf_puts(&l->page, "settings");
+        kl_buf_puts(&l->sql, "SELECT name, value FROM system.settings WHERE name LIKE 'logging.%'");
+        report(l, KL_PROBLEM_LOG_BLOCKED, kl_slice_str(s.name), 0);
+    }
 }
 
 /* ---- consumer groups ---- */
@@ -968,6 +992,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
         .ctx = ctx,
         .now_us = kl_clock_wall_us()};
     check_store(&l);
+    check_log(&l);
     kl__storage_failures_each(e, report_storage, &l);
     check_topics(&l);
     (void)kl_connectors_report(e->connectors, check_connector, &l, &(struct kl_err){0});

@@ -207,7 +207,13 @@ export class Server {
   get dataDir(): string {
     return this.options.dataDir ?? join(this.dir, 'data');
   }
+  /** Returns the path of the log, once the server has written the lines that it has queued so far. */
   get logFile(): string {
+    const loggers = this.alive() ? this.threads('logger') : [];
+    const isWriting = (thread: string) => /\) [RD] /.test(readThreadFile(thread, 'stat') ?? '');
+    for (let ms = 0; ms < 2000 && loggers.some(isWriting); ms++) {
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1);
+    }
     return join(this.dir, 'server.log');
   }
   get pid(): number {
@@ -288,7 +294,8 @@ export class Server {
   }
 
   log(): string {
-    return existsSync(this.logFile) ? readFileSync(this.logFile, 'utf8').slice(-8000) : '';
+    const path = this.logFile;
+    return existsSync(path) ? readFileSync(path, 'utf8').slice(-8000) : '';
   }
 
   /** Returns the processor time of the process in milliseconds, including threads that have exited. */
