@@ -27,6 +27,7 @@ struct kl__compound_results {
     uint64_t rows;
     struct kl_buf messages;
     bool can_restart;
+    int64_t started_ns; /* the priority of all attempts in the lock manager */
     struct kl__call_retries retries;
     struct kl_arena attempt; /* the variables of a block that can restart */
     /* the withheld result of a call that can restart; borrowed from its plan and from `attempt` */
@@ -70,6 +71,11 @@ static void collect_end(struct kl_sink *s, uint64_t row_count) {
     g->has_rows = true;
 }
 
+static void allow_restart(struct kl__locker *locker, const struct kl__compound_results *g) {
+    locker->can_restart = true;
+    locker->priority_ns = g->started_ns;
+}
+
 enum kl_rc kl__compound_begin(struct kl__run *r) {
     struct kl__compound_results *g = KL_ARENA_NEW(kl__statement_arena(r), struct kl__compound_results);
     if (g == NULL) {
@@ -85,10 +91,13 @@ enum kl_rc kl__compound_begin(struct kl__run *r) {
         .to = r->request->sink,
         .attempt = {.limit = r->request->arena->limit, .charge = r->ctx.charge},
         .has_own_transaction = r->open == NULL,
+        .started_ns = kl_clock_mono_ns(),
         .can_restart = is_block && r->open == NULL && r->request->session.connection == NULL};
     if (r->open == NULL) {
         KL_TRY(kl__open_begin(r->engine, &r->request->session, true, &r->open, r->err));
-        r->open->locker.can_restart = g->can_restart;
+        if (g->can_restart) {
+            allow_restart(&r->open->locker, g);
+        }
         r->open->read_committed = kl__is_function_call(s) && r->request->block.read_committed;
     }
     r->compound_results = g;
@@ -125,7 +134,7 @@ bool kl__compound_restart(struct kl__run *r) {
     } else if (kl__open_begin(r->engine, &r->request->session, true, &r->open, NULL) != KL_OK) {
         return false;
     }
-    r->open->locker.can_restart = true;
+    allow_restart(&r->open->locker, g);
 
     kl__settings_roll_back(r, 0);
     g->value = NULL;

@@ -79,6 +79,8 @@ static void finish_attempt(struct kl__run *r) {
     if (b->rc == KL_E_CONFLICT &&
         (++b->conflicts <= CONFLICTS_MAX || (b->retries_longer && kl__call_may_retry(&b->call_retries)))) {
         if (b->conflicts < HOLD_AFTER || b->hold != NULL) {
+            /* A hold does not stop the commit of a write that has a hold of its own, but row locks do. */
+            r->ctx.holds_locks |= b->hold != NULL && !b->ignores_locks;
             start_attempt(r);
             return;
         }
@@ -98,6 +100,8 @@ static void finish_attempt(struct kl__run *r) {
         b->hold = NULL;
         b->deadline_shortened = false;
         r->ctx.holds_locks = true;
+        /* Yielding a lock to an older statement can cause a conflict, which must not use up the attempts. */
+        b->conflicts = KL_MIN(b->conflicts, HOLD_AFTER);
         r->locker.blocked.for_commit &=
             r->locker.blocked.mode >= KL_LOCK_ROW_SHARE; /* the next attempt keeps row locks */
         kl__run_wait_for_lock(r, retry_after_wait);

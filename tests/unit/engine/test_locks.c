@@ -82,8 +82,55 @@ static void a_cycle_through_the_queue_order_is_resolved(void **state) {
     wait_for(&b, 1, KL_LOCK_UPDATE);
     wait_for(&c, 1, KL_LOCK_SHARE);
     wait_for(&a, 2, KL_LOCK_UPDATE);
-    now_ms += 1001;
+    assert_false(kl__lock_is_waiting(&c));
+}
+
+static void the_oldest_statement_wins_a_cycle_that_it_completes(void **state) {
+    a.is_open = b.is_open = c.is_open = false;
+    assert_true(acquires(&c, 1, KL_LOCK_UPDATE) && acquires(&b, 2, KL_LOCK_UPDATE));
+    wait_for(&a, 1, KL_LOCK_UPDATE);
+    kl__locks_release(&c);
+    now_ms++;
+    wait_for(&b, 1, KL_LOCK_UPDATE);
+    wait_for(&c, 2, KL_LOCK_UPDATE);
+    kl__locks_begin_attempt(&a);
+    assert_false(acquires(&a, 2, KL_LOCK_UPDATE));
+    assert_int_equal(kl__lock_enqueue(&a, 0, NULL), KL_OK);
+    assert_true(is_granted(&a));
+    assert_false(is_granted(&b) || is_granted(&c));
+}
+
+static void a_statement_that_is_sent_again_keeps_its_priority(void **state) {
+    b.is_open = c.is_open = false;
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
+    wait_for(&b, 1, KL_LOCK_UPDATE);
+    now_ms += 50;
+    assert_false(acquires(&c, 1, KL_LOCK_UPDATE));
+    assert_int_equal(kl__lock_enqueue(&c, 100, NULL), KL_OK);
+    kl__locks_release(&a);
     assert_true(is_granted(&c));
+}
+
+static void a_weak_lock_does_not_let_a_statement_pass_the_queue(void **state) {
+    c.is_open = false;
+    assert_true(acquires(&a, 1, KL_LOCK_SHARE));
+    wait_for(&b, 1, KL_LOCK_WRITE_ROW);
+    assert_true(acquires(&c, 1, KL_LOCK_KEY_SHARE));
+    assert_false(acquires(&c, 1, KL_LOCK_SHARE));
+}
+
+static void a_failed_block_keeps_an_awaited_lock_until_the_statement_ends(void **state) {
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
+    wait_for(&b, 1, KL_LOCK_UPDATE);
+    kl__locks_release(&a);
+    kl__locks_begin_attempt(&b);
+    uint64_t mark = b.n_uses;
+    assert_true(acquires(&b, 1, KL_LOCK_UPDATE) && acquires(&b, 2, KL_LOCK_UPDATE));
+    kl__locks_release_used(&b, mark);
+    assert_true(acquires(&a, 2, KL_LOCK_UPDATE));
+    assert_false(acquires(&a, 1, KL_LOCK_UPDATE));
+    kl__locks_end_statement(&b);
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
 }
 
 static void a_table_lock_is_overtaken_only_in_a_cycle(void **state) {
@@ -193,9 +240,10 @@ static void a_user_cannot_make_another_role_the_victim_of_a_deadlock(void **stat
     assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
     assert_true(acquires(&b, 2, KL_LOCK_UPDATE));
     wait_for(&a, 2, KL_LOCK_KEY_SHARE);
-    wait_for(&b, 1, KL_LOCK_UPDATE);
-    now_ms += KL__LOCK_CONTENDED_MS + 1;
+    assert_false(acquires(&b, 1, KL_LOCK_UPDATE));
+    assert_int_equal(kl__lock_enqueue(&b, 0, NULL), KL_OK);
     assert_true(is_granted(&b));
+    assert_int_equal(kl__locks_check(&a, NULL), KL_E_CONFLICT);
 }
 
 /* A full queue rejects the role `user`, but not other roles. */
@@ -314,6 +362,10 @@ int main(void) {
         TEST(waiters_are_served_in_order),
         TEST(a_holder_passes_the_queue_but_a_newcomer_does_not),
         TEST(a_cycle_through_the_queue_order_is_resolved),
+        TEST(the_oldest_statement_wins_a_cycle_that_it_completes),
+        TEST(a_statement_that_is_sent_again_keeps_its_priority),
+        TEST(a_weak_lock_does_not_let_a_statement_pass_the_queue),
+        TEST(a_failed_block_keeps_an_awaited_lock_until_the_statement_ends),
         TEST(a_table_lock_is_overtaken_only_in_a_cycle),
         TEST(a_deadlock_fails_the_transaction_that_completes_it),
         TEST(a_statement_outside_a_transaction_yields_in_a_deadlock),

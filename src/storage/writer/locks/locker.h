@@ -32,6 +32,9 @@ struct kl__locker {
     uint64_t n_acquired;     /* increases whenever kl__lock_acquire succeeds for a lock that was not yet held */
     uint64_t n_uses;         /* increases when an attempt first needs a lock; see kl__locks_release_used */
     struct kl__lock blocked; /* the lock that caused the latest KL_E_LOCKED */
+    /* Monotonic time that determines the priority; see locks.h. The owner sets it together with can_restart. Otherwise
+     * it is when the current statement first waited, or 0. */
+    int64_t priority_ns;
     /* The remaining fields are private to locks.c. */
     struct kl__lock_request *newest;
     uint64_t attempt, first_attempt; /* the latest attempt to run the current statement, and the first one */

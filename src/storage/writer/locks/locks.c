@@ -1,6 +1,6 @@
 /* The lock manager; see locks.h.
  *
- * Each lock that is in use has a queue of requests in arrival order, some granted and some waiting. Each mode of
+ * Each lock that is in use has a queue of requests in the order of service, some granted and some waiting. Each mode of
  * a held lock is a separate request, so that a savepoint can release it alone. One mutex protects all queues.
  *
  * Writer threads avoid that mutex with two counters for each stripe of partitions. A batch announces that it writes a
@@ -15,7 +15,7 @@
 #include <xxhash.h>
 
 /* After waiting this long, a request may pass earlier requests that are waiting too (may_overtake), and a statement
- * outside a transaction loses the locks that it already has. */
+ * outside a transaction loses the locks that it already has (has_waited_long). */
 #define YIELD_MS 1000
 #define SEARCH_DEPTH_MAX 100   /* maximum length of a cycle that deadlock detection finds */
 #define RELEASE_STEP 256       /* number of locks that are released without unlocking the mutex */
@@ -56,6 +56,7 @@ struct kl__lock_request {
     int64_t contended_since_ns; /* when a shared advisory lock first blocked another locker, or 0 */
     enum { WAITING, GRANTED, LOST } state;
     bool overtakes;       /* true if the request waits only for holders */
+    bool was_awaited;     /* true if the request was added by kl__lock_enqueue */
     bool prevents_commit; /* true if the request counts in its owner's n_lost */
 };
 
@@ -193,6 +194,21 @@ static bool has_lasted(int64_t since_ns, int64_t ms) {
     return since_ns != 0 && kl_clock_mono_ns() - since_ns > ms * 1000000;
 }
 
+static bool is_restartable(const struct kl__locker *me) { return !me->is_open || me->can_restart; }
+
+/* Compares the ages of two lockers that are waiting. The order is total. */
+static bool is_younger(const struct kl__locker *a, const struct kl__locker *b) {
+    KL_ASSERT(a->priority_ns != 0 && b->priority_ns != 0);
+    return a->priority_ns != b->priority_ns ? a->priority_ns > b->priority_ns : (uintptr_t)a > (uintptr_t)b;
+}
+
+/* Returns true if the current wait has lasted for YIELD_MS, and for half of the statement's age. With a fixed limit,
+ * slow statements could take each other's locks forever. */
+static bool has_waited_long(const struct kl__locker *me) {
+    int64_t earlier_ms = (me->awaited_since_ns - me->priority_ns) / 1000000;
+    return has_lasted(me->awaited_since_ns, KL_MAX(earlier_ms, (int64_t)YIELD_MS));
+}
+
 /* Returns true if a locker has been idle for long enough to lose its locks. */
 static bool is_idle(const struct kl__locker *holder) {
     if (holder->locks->idle_ms != 0) {
@@ -214,8 +230,7 @@ static bool has_lapsed(const struct kl__lock_request *q, const struct kl__locker
     }
 
     /* A statement outside a transaction runs again after its own wait, so it need not keep others waiting meanwhile. */
-    if (!other->is_open && other->awaited != NULL && q->state == GRANTED &&
-        has_lasted(other->awaited_since_ns, YIELD_MS)) {
+    if (!other->is_open && other->awaited != NULL && q->state == GRANTED && has_waited_long(other)) {
         return true;
     }
     if (!other->is_limited) {
@@ -264,24 +279,46 @@ static bool is_covered(const struct kl__lock_request *queue, const struct kl__lo
     return (conflicting_modes[lock->mode] & ~excluded) == 0;
 }
 
+/* Returns the modes of the earlier waiters that `me` need not wait for. A holder that needs a stronger mode goes first,
+ * because they may be waiting for it. A restartable one passes only those that are, or else any newcomer could pass the
+ * oldest statement by checking a foreign key first. */
+static unsigned passed_modes(const struct kl__lock_request *queue, const struct kl__locker *me) {
+    unsigned modes = me->awaited != NULL && me->awaited->overtakes ? ~0u : 0;
+    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        if (is_own(q, me) && q->state == GRANTED) {
+            modes |= is_restartable(me) && is_row_lock(&q->lock) ? conflicting_modes[q->lock.mode] : ~0u;
+        }
+    }
+    return modes;
+}
+
 /* Returns true if the lock cannot be granted to `me` now, because of a holder or an earlier waiter. */
 static bool must_wait(const struct kl__lock_request *queue, const struct kl__locker *me, const struct kl__lock *lock) {
     if (lock->id == RECOVERY_ID) {
         return kl_clock_mono_ms() < me->locks->recovered_ms;
     }
-    bool is_earlier = true, has_earlier_waiter = false, is_holder = false;
+    bool is_earlier = true;
+    unsigned earlier_modes = 0;
     for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
         is_earlier &= q != me->awaited;
-        is_holder |= is_own(q, me) && q->state == GRANTED;
         if (conflicts(q, me, lock) && !has_lapsed(q, me)) {
             if (q->state == GRANTED) {
                 return true;
             }
-            has_earlier_waiter |= is_earlier;
+            earlier_modes |= (unsigned)is_earlier << q->lock.mode;
         }
     }
-    /* A holder that needs a stronger mode goes first, because the waiters may be waiting for it. */
-    return has_earlier_waiter && !is_holder && !(me->awaited != NULL && me->awaited->overtakes);
+    return earlier_modes != 0 && (earlier_modes & ~passed_modes(queue, me)) != 0;
+}
+
+/* Returns true if a holder keeps the waiting request r from being granted. */
+static bool waits_for_holder(const struct kl__lock_request *queue, const struct kl__lock_request *r) {
+    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        if (q->state == GRANTED && conflicts(q, r->owner, &r->lock) && !has_lapsed(q, r->owner)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* Starts the time after which the untrusted holders that block `me` lose their locks (has_lapsed). */
@@ -309,14 +346,18 @@ static int64_t inherited_contention(const struct kl__lock_request *q, const stru
     return 0;
 }
 
+/* Takes a lock away from its holder, which then cannot commit if it relies on the lock. */
+static void revoke_lock(struct kl__lock_request *q) {
+    q->state = LOST;
+    q->prevents_commit = !q->lock.for_commit && !q->lock.is_optional; /* a commit acquires its own locks again */
+    q->owner->n_lost += q->prevents_commit;
+}
+
 /* Takes the lock away from the conflicting holders. Called when must_wait has found that all of them have lapsed. */
 static void revoke_lapsed(struct kl__lock_request *queue, const struct kl__locker *me, const struct kl__lock *lock) {
     for (struct kl__lock_request *q = queue; q != NULL; q = q->next) {
         if (q->state == GRANTED && conflicts(q, me, lock)) {
-            q->state = LOST;
-            /* The commit acquires its own locks again. */
-            q->prevents_commit = !q->lock.for_commit && !q->lock.is_optional;
-            q->owner->n_lost += q->prevents_commit;
+            revoke_lock(q);
         }
     }
 }
@@ -338,6 +379,31 @@ static struct kl__lock_request *add_request(
         queue = queue->next;
     }
     return queue->next = r;
+}
+
+/* Moves r, which is last in its queue, ahead of the younger restartable waiters that directly precede it. */
+static void advance_by_age(struct kl__lock_request *r) {
+    struct kl__locks *l = r->owner->locks;
+    struct kl__lock_request *queue = queue_of(l, &r->lock), **link = &queue, **position = NULL;
+    KL_ASSERT(r->next == NULL);
+    for (; *link != r; link = &(*link)->next) {
+        const struct kl__lock_request *q = *link;
+        if (q->state != WAITING) {
+            continue;
+        }
+        if (!is_restartable(q->owner) || !is_younger(q->owner, r->owner)) {
+            position = NULL;
+        } else if (position == NULL) {
+            position = link;
+        }
+    }
+
+    if (position != NULL) {
+        *link = NULL;
+        r->next = *position;
+        *position = r;
+        kl_map_put(&l->queues, id_of(&r->lock), queue);
+    }
 }
 
 /* Grants the waiting request r and wakes its owner, if possible. Returns whether it was granted. */
@@ -401,21 +467,32 @@ static void remove_request(struct kl__lock_request **link) {
 
 struct search {
     const struct kl__locker *target;
-    bool follows_waiters; /* true if a request also waits for the earlier waiters in its queue */
-    bool ignores_users;   /* true if the target can take the locks of an untrusted account instead of failing */
-    struct kl__lock_request *revocable; /* a lock in the cycle that its holder can do without, or NULL */
+    bool follows_all_queues;            /* true if the order of waiters also counts for table and advisory locks */
+    struct kl__lock_request *victim;    /* the request of the youngest locker in the cycle that can yield, or NULL */
+    struct kl__lock_request *blocked;   /* the request that waits for `victim` */
+    struct kl__lock_request *untrusted; /* a lock in the cycle that an untrusted account holds, or NULL */
 };
 
 /* Returns true if `from` waits for s->target, directly or through other lockers. */
 static bool leads_to(const struct kl__locker *from, struct search *s, unsigned depth) {
     struct kl__locks *l = from->locks;
     const struct kl__lock *lock = &from->awaited->lock;
-    bool defers = s->follows_waiters && !from->awaited->overtakes;
-    for (struct kl__lock_request *q = queue_of(l, lock); q != NULL; q = q->next) {
+    struct kl__lock_request *queue = queue_of(l, lock);
+    unsigned skipped_modes = is_row_lock(lock) || s->follows_all_queues ? passed_modes(queue, from) : ~0u;
+    for (struct kl__lock_request *q = queue; q != NULL; q = q->next) {
         struct kl__locker *holder = q->owner;
-        defers &= q != from->awaited;
-        if ((q->state != GRANTED && !defers) || !conflicts(q, from, lock) || (holder->is_limited && s->ignores_users)) {
+        if (q == from->awaited) {
+            skipped_modes = ~0u;
+        }
+        bool is_skipped = q->state == WAITING && skipped_modes >> q->lock.mode & 1;
+        if (is_skipped || !conflicts(q, from, lock)) {
             continue;
+        }
+
+        /* Following every waiter would take quadratic time. If a cycle includes only a later one of this mode,
+         * kl__lock_poll finds it once that one is the first. */
+        if (q->state == WAITING) {
+            skipped_modes |= 1u << q->lock.mode;
         }
 
         /* A holder that is not waiting itself is still blocked if another locker of its connection is. */
@@ -426,10 +503,13 @@ static bool leads_to(const struct kl__locker *from, struct search *s, unsigned d
 
         next->search = l->n_searches;
         if (next == s->target || (depth < SEARCH_DEPTH_MAX && leads_to(next, s, depth + 1))) {
-            /* Prefer the lock of the new waiter, which is found first. The earlier waiters then keep their locks and
-             * advance, whereas statements that took each other's locks in turn would never finish. */
-            if (s->revocable == NULL && next == holder && (!holder->is_open || holder->can_restart || is_leftover(q))) {
-                s->revocable = q;
+            bool can_yield = next == holder && (q->state == WAITING || is_restartable(holder) || is_leftover(q));
+            if (can_yield && (s->victim == NULL || is_younger(holder, s->victim->owner))) {
+                s->victim = q;
+                s->blocked = from->awaited;
+            }
+            if (holder->is_limited && q->state == GRANTED) {
+                s->untrusted = q;
             }
             return true;
         }
@@ -437,8 +517,8 @@ static bool leads_to(const struct kl__locker *from, struct search *s, unsigned d
     return false;
 }
 
-/* Breaks the cycles through the new waiter `me`, by revoking locks of statements that will run again anyway. Returns
- * false if a cycle has no such lock. */
+/* Breaks the cycles through the waiter `me`. In each, one locker yields its position in a queue, or a lock of work that
+ * can run again. Returns false if a cycle has no such locker. */
 static bool break_cycles(struct kl__locker *me) {
     /* Several cycles may pass through `me`, so the search is repeated until none is left or its lock is granted. */
     while (me->awaited != NULL) {
@@ -446,44 +526,44 @@ static bool break_cycles(struct kl__locker *me) {
         me->locks->n_searches++;
         bool has_cycle = leads_to(me, &s, 0);
 
-        /* Unless it waits for an advisory lock, a trusted locker does not fail because of an untrusted account, whose
-         * locks it can take when they lapse. */
-        if (has_cycle && s.revocable == NULL && !me->is_limited && !is_advisory(&me->blocked)) {
-            s.ignores_users = true;
-            me->locks->n_searches++;
-            has_cycle = leads_to(me, &s, 0);
+        /* Unless it waits for an advisory lock, a trusted locker does not fail because of an untrusted account. That
+         * account's lock would lapse anyway, and nobody in the cycle could continue until then. */
+        if (s.victim == NULL && s.untrusted != NULL && !me->is_limited && !is_advisory(&me->blocked)) {
+            revoke_lock(s.untrusted);
+            grant_waiters(queue_of(me->locks, &s.untrusted->lock));
+            continue;
         }
-        if (s.revocable == NULL) {
+        if (s.victim == NULL) {
             return !has_cycle;
         }
 
-        /* An open transaction must restart if one of its earlier statements has taken the lock. */
-        struct kl__locker *holder = s.revocable->owner;
-        KL_ASSERT(s.revocable->state == GRANTED);
-        s.revocable->state = LOST;
-        s.revocable->prevents_commit = holder->is_open && !is_leftover(s.revocable);
-        holder->n_lost += s.revocable->prevents_commit;
-        grant_waiters(queue_of(me->locks, &s.revocable->lock));
+        if (s.victim->state == WAITING) {
+            s.blocked->overtakes = true;
+        } else {
+            /* An open transaction must restart if one of its earlier statements has taken the lock. */
+            struct kl__locker *holder = s.victim->owner;
+            s.victim->state = LOST;
+            s.victim->prevents_commit = holder->is_open && !is_leftover(s.victim);
+            holder->n_lost += s.victim->prevents_commit;
+        }
+        grant_waiters(queue_of(me->locks, &s.victim->lock));
     }
     return true;
 }
 
-/* Returns true if a request that has waited for YIELD_MS need not wait for its turn any longer. Overlapping writers
- * would starve a migration, so a table or advisory lock is passed only if the queue order causes a cycle, or if the
- * role `user` holds up the queue. */
+/* Returns true if a request that has waited for YIELD_MS, and that no holder blocks, need not wait for its turn.
+ * Overlapping writers would starve a migration, so a table or advisory lock is passed only if the queue order causes a
+ * cycle, or if the role `user` holds up the queue. */
 static bool may_overtake(const struct kl__lock_request *queue, const struct kl__lock_request *r) {
     if (is_row_lock(&r->lock)) {
         return true;
     }
     bool has_user = false;
     for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
-        if (q->state == GRANTED && conflicts(q, r->owner, &r->lock) && !has_lapsed(q, r->owner)) {
-            return false;
-        }
         has_user |= q->state == GRANTED && q->owner->is_limited;
     }
     r->owner->locks->n_searches++;
-    return has_user || leads_to(r->owner, &(struct search){.target = r->owner, .follows_waiters = true}, 0);
+    return has_user || leads_to(r->owner, &(struct search){.target = r->owner, .follows_all_queues = true}, 0);
 }
 
 /* ---- acquiring and releasing ---- */
@@ -612,6 +692,9 @@ void kl__locks_end_statement(struct kl__locker *me) {
     /* Other threads read these fields only while `me` is waiting. */
     me->first_attempt = ++me->attempt;
     me->stalled_since_ns = 0;
+    if (!me->can_restart) {
+        me->priority_ns = 0;
+    }
 }
 
 void kl__locks_release_used(struct kl__locker *me, uint64_t n) {
@@ -620,14 +703,20 @@ void kl__locks_release_used(struct kl__locker *me, uint64_t n) {
     /* These are the newest requests, except for those that an earlier attempt has left. */
     struct kl__lock_request **link = &me->newest;
     while (me->n_uses > n && *link != NULL && (*link)->attempt >= me->first_attempt) {
-        if ((*link)->attempt == me->attempt && (*link)->use > n) {
-            pthread_mutex_lock(&me->locks->mutex);
-            remove_request(link);
-            pthread_mutex_unlock(&me->locks->mutex);
-            me->n_uses--;
-        } else {
-            link = &(*link)->older;
+        struct kl__lock_request *q = *link;
+        if (q->attempt != me->attempt || q->use <= n) {
+            link = &q->older;
+            continue;
         }
+
+        pthread_mutex_lock(&me->locks->mutex);
+        if (q->was_awaited && is_row_lock(&q->lock) && q->attempt > me->first_attempt) {
+            q->attempt--; /* otherwise each further attempt could have to wait for it again */
+        } else {
+            remove_request(link);
+        }
+        pthread_mutex_unlock(&me->locks->mutex);
+        me->n_uses--;
     }
 }
 
@@ -759,6 +848,13 @@ enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_
         if (me->stalled_since_ns == 0) {
             me->stalled_since_ns = me->awaited_since_ns - KL_MIN(waited_ms, KL__LOCK_CONTENDED_MS) * 1000000;
         }
+        if (me->priority_ns == 0) {
+            me->priority_ns = me->awaited_since_ns - KL_MIN(waited_ms, (me->awaited_since_ns - 1) / 1000000) * 1000000;
+        }
+        me->awaited->was_awaited = true;
+        if (is_restartable(me) && is_row_lock(&me->blocked)) {
+            advance_by_age(me->awaited);
+        }
     }
 
     /* The new wait may have closed a cycle. If that cannot be broken, `me` is the victim, and withdraws the request
@@ -783,10 +879,15 @@ enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_
 bool kl__lock_poll(struct kl__locker *me, struct kl_loop *loop, struct kl_task *wake) {
     pthread_mutex_lock(&me->locks->mutex);
     struct kl__lock_request *r = me->awaited, *queue = r != NULL ? queue_of(me->locks, &r->lock) : NULL;
-    if (r != NULL && !r->overtakes && has_lasted(me->awaited_since_ns, YIELD_MS)) {
-        r->overtakes = may_overtake(queue, r);
+    me->wake = NULL;
+    if (r != NULL && !r->overtakes && !waits_for_holder(queue, r)) {
+        if (has_lasted(me->awaited_since_ns, YIELD_MS)) {
+            r->overtakes = may_overtake(queue, r);
+        } else if (is_row_lock(&r->lock)) {
+            break_cycles(me); /* only kl__lock_enqueue reports a deadlock */
+        }
     }
-    bool is_granted = r == NULL || try_grant(queue, r);
+    bool is_granted = me->awaited == NULL || try_grant(queue, r);
     if (!is_granted) {
         note_contention(queue, me, &r->lock);
     }
@@ -828,9 +929,7 @@ void kl__token_revoke(struct kl__locks *l, uint64_t token, bool if_idle) {
     pthread_mutex_lock(&l->mutex);
     struct kl__lock_request *q = queue_of(l, &(struct kl__lock){.id = token});
     if (q != NULL && q->state == GRANTED && (!if_idle || is_idle(q->owner))) {
-        q->state = LOST;
-        q->prevents_commit = !q->lock.is_optional;
-        q->owner->n_lost += q->prevents_commit;
+        revoke_lock(q);
     }
     pthread_mutex_unlock(&l->mutex);
 }

@@ -13,10 +13,26 @@
  * A row lock is a leftover if an earlier attempt of the current statement took it, and the latest one has not. It keeps
  * the statement from starving, but is released when the statement ends or the lock would cause a deadlock.
  *
- * A holder can lose a lock to a waiter. It then cannot commit, because the application may rely on the lock to protect
- * other rows. A lock can be lost:
+ * Progress. A locker is restartable if the server can run all of its work again: a request outside a transaction, or
+ * one with can_restart. Its age (priority_ns) stays the same in all attempts, on any thread.
+ *
+ *   1. In the queue of a row lock, it waits ahead of younger restartable lockers.
+ *   2. It keeps a row lock that it has waited for in its later attempts, even if an EXCEPTION block rolls back.
+ *   3. A cycle of waits, for holders or for earlier waiters, is broken by its youngest locker that can yield.
+ *
+ * Among restartable lockers, the oldest therefore loses no lock, and waits at most once for each lock that it needs.
+ * Each wait ends, because no cycle persists, and a holder that yields queues behind it. A locked row causes no further
+ * conflict in validation, so the oldest finishes, and every locker eventually becomes the oldest.
+ *
+ * A client's open transaction cannot restart, so even the oldest yields to it in a cycle. Because such a transaction
+ * can also be idle, a long wait may cost a statement its locks: see YIELD_MS in locks.c, and check_forwarded in
+ * request/lock_wait.c. The statement keeps its age in these cases too.
+ *
+ * A holder can also lose a lock to a waiter. It then cannot commit, because the application may rely on the lock to
+ * protect other rows. A lock can be lost:
  *
  *   - after its holder has been idle for execution.row_lock_idle_ms, which by default limits only untrusted holders;
+ *   - if its holder is untrusted, in a deadlock that a trusted locker completes;
  *   - if its holder is untrusted, KL__LOCK_CONTENDED_MS after the first wait for it began. A statement also
  *     waits at most that long for all such holders together, so that several connections cannot block it by taking
  *     turns. Only an open transaction of that role waits for each exclusive holder separately.
@@ -80,7 +96,8 @@ enum kl_rc kl__locks_check(const struct kl__locker *me, struct kl_err *err);
 void kl__locks_forget_lost(struct kl__locker *me);
 /* Releases the locks that were requested after me->n_locks had the value n, and ends any wait. */
 void kl__locks_release_after(struct kl__locker *me, size_t n);
-/* Releases the locks that the running attempt of a statement has first needed after me->n_uses had the value n. */
+/* Releases the locks that the running attempt of a statement has first needed after me->n_uses had the value n.
+ * Row locks that it has waited for become leftovers instead. */
 void kl__locks_release_used(struct kl__locker *me, uint64_t n);
 /* Releases the held and awaited locks for which `keeps` returns false. Invalidates saved values of me->n_locks. */
 void kl__locks_retain(struct kl__locker *me, bool (*keeps)(void *ctx, const struct kl__lock *lock), void *ctx);
