@@ -18,6 +18,7 @@ before(async () => {
     import { tabs } from '@kalamdb/client/tabs';
     const [url, token] = location.hash.slice(1).split(',') as [string, string];
     const client = createClient({ url, authProvider: async () => Auth.jwt(token), share: tabs });
+    Object.assign(globalThis, { client });
     await client.live('SELECT id, body FROM sdk.notes',
       (rows) => (document.title = rows.map((row) => row.id!.asInt()).join()));`);
   site = await Site.start(
@@ -70,4 +71,31 @@ test('all tabs share one connection, and another tab takes it over without losin
   await ann.ok("INSERT INTO sdk.notes VALUES (5, 'x')");
   await shows(pages, '1,2,3,4,5');
   await context.close();
+});
+
+test('if the shared connection is silent, the waiting requests of every tab end', { timeout: 60_000 }, async (t) => {
+  const bob = await server.createUser('bob', 'dba');
+  await bob.all("TRUNCATE sdk.notes; INSERT INTO sdk.notes VALUES (1, 'x')");
+  const context = await browser.newContext();
+  t.after(() => context.close());
+  const pages = [await context.newPage(), await context.newPage()];
+  for (const page of pages) {
+    await page.goto(`${site.url}/#${server.url},${bob.token}`);
+    await shows([page], '1');
+  }
+
+  let held = 0;
+  await context.route('**/v1/api/sql*', () => void held++);
+  const writes = pages.map((page) => page.evaluate("client.insert('sdk.notes', { id: 2 }).catch((e) => e.message)"));
+  await eventually(() => assert.equal(held, 2));
+
+  // The device wakes up a minute later on another network. Only the first tab has a socket that can notice it.
+  for (const page of [...pages].reverse()) {
+    await page.evaluate(
+      "{ const { now } = Date; Date.now = () => now() + 60000; dispatchEvent(new Event('online')); }",
+    );
+  }
+  for (const message of await Promise.all(writes)) {
+    assert.match(String(message), /lost its connection; the request may have run/);
+  }
 });

@@ -72,6 +72,8 @@ export interface SocketEvents {
   /** Called when the connection is authenticated, so that messages can be sent. */
   opened(user: string): void;
   message(message: ServerMessage): void;
+  /** Called before a silent connection is dropped. The connections of HTTP requests have probably died with it. */
+  silent(): void;
   /** Called when an open connection is lost and will be reopened. */
   lost(): void;
   /** Called when the connection has failed and will not be reopened automatically. */
@@ -253,7 +255,7 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
       // Double the ping timeout, because the server may only be busy with a slow query from this client, and the next
       // connection will run that query again.
       pingLimit *= 2;
-      suspectRequests();
+      events.silent();
       return failOver('server not responding');
     }
     enter('open', everyMs || MINUTE / 2, tick);
@@ -300,11 +302,6 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
     } else {
       fail(error);
     }
-  }
-
-  /** Reports a silent connection to the running HTTP requests, whose connections have probably died with it. */
-  function suspectRequests(): void {
-    servers.requests.forEach((suspect) => suspect());
   }
 
   function failOver(message: string, code?: number): void {
@@ -364,7 +361,7 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
   // has received nothing for two ping intervals.
   function wake(): void {
     if (state === 'open' && Date.now() - receivedAt > 2 * (options.pingIntervalMs || 5000)) {
-      suspectRequests();
+      events.silent();
       onLost('connection timed out', undefined, 0);
     } else if (state === 'waiting') {
       void open();

@@ -129,6 +129,7 @@ export function createConnection(
         }
       },
       message: (message) => receive(socket, message),
+      silent: () => servers.requests.forEach((suspect) => suspect()),
       lost() {
         endReads(socket, connectionLost());
         carriedBy(socket).forEach((shared) => notifyAll(shared, { type: 'reconnecting' }));

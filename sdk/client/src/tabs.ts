@@ -13,6 +13,7 @@ import type { Socket, SocketEvents, SocketFactory, SocketState } from './socket.
 type RelayEvent =
   | { is: 'opened'; user: string }
   | { is: 'message'; message: ServerMessage }
+  | { is: 'silent' }
   | { is: 'lost' }
   | { is: 'failed'; code: string; text: string };
 
@@ -58,6 +59,7 @@ function createRelay(create: (events: SocketEvents) => Socket, emit: (event: Rel
         emit({ is: 'message', message: { ...message, subscription_id: subscription_id! } }, tab);
       }
     },
+    silent: () => emit({ is: 'silent' }),
     lost: () => emit({ is: 'lost' }),
     failed: ({ code, message: text }) => emit({ is: 'failed', code, text }),
   });
@@ -119,6 +121,8 @@ export const tabs =
         events.opened(event.user);
       } else if (event.is === 'message' && state === 'open') {
         events.message(event.message);
+      } else if (event.is === 'silent') {
+        events.silent();
       } else if (event.is === 'lost' && state === 'open') {
         state = 'joining';
         events.lost();

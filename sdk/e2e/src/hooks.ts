@@ -77,6 +77,7 @@ const wrapSocket =
         events.opened(user);
         ended.forEach((before, id) => subscriptions.get(id) === before && subscriptions.delete(id));
       }),
+      silent: () => events.silent(),
       lost: dropping(events.lost),
       failed: dropping(events.failed),
       message(message) {
