@@ -167,7 +167,11 @@ test('the policies resist a hostile member, a removed member and an outsider', a
   const [{ id }] = await ada.sql`INSERT INTO team.messages (room, body) VALUES (${room}, 'Secret') RETURNING id`;
   await ada.insert('team.reactions', { room, message: id, emoji: '👍' });
   await ben.insert('team.reactions', { room, message: id, emoji: '🎉' });
-  await ada.insert('team.marks', { room, seen: 1 });
+  // A mark never moves backward, and changes only its user's row.
+  for (const seen of [1, 0]) await ada.sql(MARK_READ, [String(room), seen]);
+  await ben.sql(MARK_READ, [String(room), 2]);
+  assert.deepEqual([...(await ada.sql`SELECT seen::int FROM team.marks`)], [{ seen: 1 }]);
+  await ben.sql`DELETE FROM team.marks WHERE room = ${room}`;
 
   async function isOutside(client: Client) {
     await ada.insert('team.typing', { room });
@@ -183,7 +187,6 @@ test('the policies resist a hostile member, a removed member and an outsider', a
       'DELETE FROM team.reactions WHERE TRUE',
       'DELETE FROM team.messages WHERE TRUE',
       "UPDATE team.messages SET body = 'x' WHERE TRUE",
-      MARK_READ.replaceAll('$1', `${room}`).replaceAll('$2', `${id}`),
     );
     await expect(
       client,
@@ -530,6 +533,7 @@ async function chatBriefly(t: TestContext, nodes: Server[]) {
   }
   assert.ok(marks.length <= 1 + (Date.now() - began) / MARK_READ_MS, `${marks.length} marks`);
   await ada.page.getByRole('link', { name: 'Settings' }).click();
+  await ben.button('Back').click();
   for (const [id] of await root.rows('SELECT id FROM team.people')) {
     const seen = `EXECUTE AS USER '${id}' (SELECT seen::int FROM team.marks)`;
     await eventually(async () => assert.deepEqual(await root.rows(seen), [[6]]));
@@ -770,20 +774,62 @@ test('an open editor keeps its text if newer messages push its message out of th
   assert.deepEqual(ada.errors, []);
 });
 
-test('a sent message is marked before it is shown, and a logout sends the delayed marks', async (t) => {
+/** Holds the timer of the read marks, so that only the test fires it. */
+const HOLD_MARKS = `{
+  const original = setTimeout;
+  window.setTimeout = (run, ms, ...rest) => {
+    if (run.name !== 'sendMarks') return original(run, ms, ...rest);
+    window.held = { run, ms };
+    return -1;
+  };
+}`;
+
+test('a room is marked when it opens, after a delay, when it closes, when the page is hidden and at logout', async (t) => {
   const browser = await startBrowser(t);
   const { server, chat } = await start(t);
   const root = server.root();
-  const { page, button, field, enter, send, shows } = await signUp(browser, await chat.serve(), 'Ada');
+  const { page, button, field, enter, open, send, shows } = await signUp(browser, await chat.serve(), 'Ada');
+  await page.addInitScript(HOLD_MARKS);
+  await page.evaluate(HOLD_MARKS);
   await enter('New room', 'Lisbon');
   await field('Message').waitFor();
   const id = await root.value('SELECT id FROM team.people');
   const seen = () => root.rows(`EXECUTE AS USER '${id}' (SELECT seen::int FROM team.marks)`);
   const post = (body: string) =>
     root.ok("INSERT INTO team.messages (room, sender, body) SELECT id, 'gone', $1 FROM team.rooms", [body]);
-  await post('Hello');
+  const sent: number[] = [];
+  page.on('request', (request) => {
+    if (request.postData()?.includes('INTO team.marks')) sent.push(Number(request.postDataJSON().params[1]));
+  });
+  const hasMarked = (...numbers: number[]) =>
+    eventually(async () => assert.deepEqual([await seen(), sent], [[numbers.slice(-1)], numbers]), 40_000);
+  const closeRoom = () => page.getByRole('link', { name: 'Settings' }).click();
+  async function receive(...texts: string[]) {
+    for (const text of texts) {
+      await post(text);
+      await shows('nav .list small', text);
+      await shows('.unread');
+    }
+  }
+
+  await closeRoom();
+  await field('Message').waitFor({ state: 'detached' });
+  await post('1');
+  await shows('.unread', '1');
+  await open('Lisbon');
   await shows('article b', 'Former member');
-  await eventually(async () => assert.deepEqual(await seen(), [[1]]));
+  await hasMarked(1);
+  await shows('.unread');
+  await receive('2', '3');
+  assert.equal(await page.evaluate('held.run(), held.ms'), MARK_READ_MS);
+  await hasMarked(1, 3);
+  await receive('4', '5');
+  await page.evaluate("document.dispatchEvent(new Event('visibilitychange'))");
+  await hasMarked(1, 3, 5);
+  await receive('6', '7');
+  await closeRoom();
+  await hasMarked(1, 3, 5, 7);
+  await open('Lisbon');
 
   // This page receives no changes, so only an insert's response can cause a mark.
   let isFrozen = false;
@@ -792,15 +838,18 @@ test('a sent message is marked before it is shown, and a logout sends the delaye
     upstream.onMessage((data) => isFrozen || socket.send(data));
   });
   await page.reload();
-  await shows('article p', 'Hello');
+  await shows('article p', ...'1234567');
   isFrozen = true;
-  await send('One');
-  await eventually(async () => assert.deepEqual(await seen(), [[2]]));
-  await send('Two');
-  await shows('[aria-busy=false] p', 'Hello', 'One', 'Two');
+  await page.evaluate("void Object.defineProperty(document, 'hidden', { value: true, configurable: true })");
+  await send('8');
+  await eventually(async () => assert.deepEqual(await seen(), [[8]]), 40_000);
+  await page.evaluate('delete document.hidden, delete window.held');
+  await send('9');
+  await page.waitForFunction("'held' in window");
+  assert.deepEqual(await seen(), [[8]]);
   await button('Log out').click();
   await field('Email').waitFor();
-  assert.deepEqual(await seen(), [[3]]);
+  assert.deepEqual(await seen(), [[9]]);
 });
 
 test('a message that the queue does not retain keeps its text, also through a new login', {
@@ -857,12 +906,15 @@ test('an invitation survives the confirmation email, and each write is one reque
   await page.goto(`${site}?reload#confirm=${mails.messages.at(-1)!.payload.token}`);
   await enter('New password', password);
 
+  await page.evaluate(HOLD_MARKS);
   const statements: string[] = [];
   page.on('request', (request) => request.url().endsWith('/sql') && statements.push(request.postDataJSON().sql));
   await enter('Your name', 'Ben');
   await button('Join the room').click();
   await send('Hello');
   await reads('Hello');
+  await page.waitForFunction("'held' in window");
+  await page.evaluate('held.run()');
   // In development, React runs the effect that reads the room's name twice.
   const writes = () => statements.filter((sql) => !sql.includes('find_room'));
   const targets = () =>

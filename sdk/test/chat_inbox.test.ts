@@ -95,7 +95,9 @@ test('the stored inbox equals the computed one, and an erasure leaves no copy', 
   async function markRead(user: User, room: string, offset: number) {
     const id = await pickMessage(room, offset);
     if (id || offset === 0) {
-      await user.client.sql(page.MARK_READ, [room, id ?? '0']);
+      const source = offset === 0 ? `team.latest WHERE room = ${room}` : `team.messages WHERE id = ${id}`;
+      const number = await root.value(`SELECT coalesce(max(number), 0) FROM ${source}`);
+      await user.client.sql(page.MARK_READ, [room, String(number)]);
       const ids = offset === 0 ? sent.get(room)! : [BigInt(id!)];
       user.read.set(
         room,

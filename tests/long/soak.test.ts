@@ -67,8 +67,7 @@ async function measure(nodes: Server[], load: ChatLoad, rate: number, seconds: n
 
 /** Returns the highest rate that is delivered in time. */
 async function measureCapacity(nodes: Server[], load: ChatLoad): Promise<number> {
-  const attempt = async (rate: number) => ({ p99_ms: await measure(nodes, load, rate, STEP_SECONDS) });
-  const { capacity } = await findCapacity(40, 1.25, attempt);
+  const capacity = await findCapacity(40, 1.25, (rate) => measure(nodes, load, rate, STEP_SECONDS));
   assert.ok(capacity > 0, `even the lowest rate is not delivered within ${P99_MS} ms`);
   log(`capacity: ${capacity} messages/s`);
   return capacity;

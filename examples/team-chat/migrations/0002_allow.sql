@@ -11,11 +11,7 @@ ALLOW STATEMENT rooms AS $$
 ALLOW STATEMENT inbox AS $$SELECT room, number, message, sender, preview FROM team.latest$$;
 ALLOW STATEMENT marks AS $$SELECT room, seen FROM team.marks$$;
 ALLOW STATEMENT mark_read AS $$
-  INSERT INTO team.marks
-  SELECT room, CASE WHEN message > $2
-    THEN coalesce((SELECT number FROM team.messages WHERE room = $1 AND id <= $2 ORDER BY id DESC LIMIT 1), 0)
-    ELSE number END
-  FROM team.latest WHERE room = $1
+  INSERT INTO team.marks VALUES ($1, $2)
   ON CONFLICT (room) DO UPDATE SET seen = excluded.seen WHERE marks.seen < excluded.seen$$;
 ALLOW STATEMENT messages AS $$
   SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,

@@ -13,7 +13,7 @@ import type { Server } from './server.js';
 import { Socket } from './ws.js';
 
 const ROOMS = 100;
-export const USERS = 2 * ROOMS;
+const USERS = 2 * ROOMS;
 const ROOMS_PER_USER = 5;
 const PAGE_ROWS = 50;
 const MAX_ACTIONS = 256; // in progress at one time
@@ -28,6 +28,8 @@ interface Room {
   /** The id of each acknowledged message by its number, except for those of guests. */
   acknowledged: Map<number, string>;
   newest?: string;
+  /** The highest `number` of an acknowledged message. */
+  total: number;
 }
 
 interface User {
@@ -37,8 +39,7 @@ interface User {
   copies: Copy[];
   /** The scheduled time of each message that the user has yet to receive, by its body. */
   awaited: Map<string, number>;
-  /** The last message that the user has read but not marked, and the timer that delays the mark. */
-  unmarked?: unknown;
+  /** The timer of the delayed read mark. */
   timer?: NodeJS.Timeout;
   heartbeat?: NodeJS.Timeout;
 }
@@ -69,19 +70,11 @@ export const pageQueries = (statements: Record<string, string>, room: string): [
 
 /**
  * Multiplies the rate of messages by `factor` until the p99 delivery time reaches P99_MS. A rate must fail twice,
- * because one stall is not a limit. Returns the highest rate that passed, or 0, and the last attempt at each rate.
+ * because one stall is not a limit. Returns the highest rate that passed, or 0.
  */
-export async function findCapacity<Attempt extends { p99_ms: number }>(
-  firstRate: number,
-  factor: number,
-  attempt: (rate: number) => Promise<Attempt>,
-) {
-  const steps: Attempt[] = [];
+export async function findCapacity(firstRate: number, factor: number, measureP99: (rate: number) => Promise<number>) {
   for (let capacity = 0, rate = firstRate; ; capacity = rate, rate = Math.round(rate * factor)) {
-    const first = await attempt(rate);
-    const step = first.p99_ms < P99_MS ? first : await attempt(rate);
-    steps.push(step);
-    if (step.p99_ms >= P99_MS) return { capacity, steps };
+    if ((await measureP99(rate)) >= P99_MS && (await measureP99(rate)) >= P99_MS) return capacity;
   }
 }
 
@@ -98,13 +91,11 @@ export class ChatLoad {
   /**
    * The users are distributed evenly over `nodes`.
    * `allowed` is the text of the migration that lists the statements.
-   * `marks` describes how the page sends read marks.
    */
   constructor(
     private readonly nodes: Server[],
     private readonly random: Random,
     allowed: string,
-    private readonly marks = { intervalMs: MARK_READ_MS, repeatable: true },
   ) {
     this.statements = parseStatements(allowed);
   }
@@ -115,9 +106,9 @@ export class ChatLoad {
     for (let u = 0; u < USERS; u++) {
       const client = await this.createUser(`u${u}`);
       if (u < ROOMS) {
-        const [[id]] = await this.run(client, 'create_room', [`Room ${u}`]);
+        const [{ r: id }] = await this.run(client, 'create_room', [`Room ${u}`]);
         const invitation = String(await root.value('SELECT invitation FROM team.rooms WHERE id = $1', [id]));
-        this.rooms.push({ id: String(id), invitation, members: [], viewers: [], acknowledged: new Map() });
+        this.rooms.push({ id: String(id), invitation, members: [], viewers: [], acknowledged: new Map(), total: 0 });
       }
       const user: User = {
         client,
@@ -171,13 +162,12 @@ export class ChatLoad {
   /**
    * Sends `rate` messages per second, and waits for their delivery. Returns their number and the p99 latencies. A
    * latency starts at the scheduled time, so a stall counts for every message that it delays.
-   * The load ends early if `isDone` returns true.
    */
-  async drive(rate: number, seconds: number, isDone = () => false) {
+  async drive(rate: number, seconds: number) {
     this.latencies = { send: [], delivery: [] };
     const began = performance.now();
     let sent = 0;
-    for (; performance.now() < began + seconds * 1000 && !isDone(); sent++) {
+    for (; performance.now() < began + seconds * 1000; sent++) {
       const due = began + (sent * 1000) / rate;
       if (due > performance.now()) await sleep(due - performance.now());
       while (this.actions.size >= MAX_ACTIONS) await sleep(1); // limits the connections during a stall
@@ -208,7 +198,7 @@ export class ChatLoad {
       const room = this.random.pick(this.rooms);
       await this.run(client, 'join_room', [room.invitation]);
       const id = await this.send(client, room, `#${name} ${i}`, performance.now());
-      await this.run(client, 'mark_read', [room.id, id]);
+      await this.run(client, 'mark_read', [room.id, room.total]);
       await this.run(room.viewers[0].client, 'react', [room.id, id, '🎉']);
       await this.untilDelivered(room.viewers);
     }
@@ -250,14 +240,16 @@ export class ChatLoad {
   }
 
   /** Runs an allowed statement, and returns its rows. It has an idempotency key if the page would send one. */
-  private async run(client: Client, name: string, params: unknown[]): Promise<unknown[][]> {
-    const isKeyless =
-      ['start_typing', 'heartbeat', 'search'].includes(name) || (name === 'mark_read' && this.marks.repeatable);
+  private async run(client: Client, name: string, params: unknown[]): Promise<Row[]> {
+    const isKeyless = ['start_typing', 'heartbeat', 'search', 'mark_read'].includes(name);
     const headers = isKeyless ? undefined : { 'idempotency-key': randomUUID() };
     for (const deadline = Date.now() + WAIT_MS; ; this.counts.retries++) {
       const response = await client.post('/v1/api/sql', { sql: this.statements[name], params }, headers);
       const { results, error } = (await response.json()) as Reply;
-      if (response.ok) return results[0].rows ?? [];
+      if (response.ok) {
+        const [{ schema, rows }] = results;
+        return (rows ?? []).map((row) => Object.fromEntries(row.map((value, i) => [schema![i].name, value])));
+      }
       const mayRepeat = error?.retryable || error?.sqlstate === '40003'; // each statement has a key or is repeatable
       assert.ok(mayRepeat && Date.now() < deadline, `${name} failed: ${JSON.stringify(error)}`);
       await sleep(100); // backs off
@@ -277,7 +269,7 @@ export class ChatLoad {
     room.newest = await this.send(client, room, bodyOf(n), due);
     room.acknowledged.set(n, room.newest);
     // A member opens the room and catches up.
-    await this.run(this.random.pick(room.members), 'mark_read', [room.id, room.newest]);
+    await this.run(this.random.pick(room.members), 'mark_read', [room.id, room.total]);
     if (this.random.chance(0.1)) {
       const reaction = [room.id, room.newest, '👍'];
       await this.run(client, 'react', reaction);
@@ -290,7 +282,8 @@ export class ChatLoad {
   private async send(client: Client, room: Room, body: string, due: number): Promise<string> {
     for (const { awaited } of room.viewers) awaited.set(body, due);
     const quoted = this.random.chance(0.1) ? room.newest : null;
-    const [[id]] = await this.run(client, 'send_message', [null, body, quoted, room.id]);
+    const [{ id, number }] = await this.run(client, 'send_message', [null, body, quoted, room.id]);
+    room.total = Math.max(room.total, Number(number));
     this.latencies.send.push(performance.now() - due);
     return String(id);
   }
@@ -308,24 +301,18 @@ export class ChatLoad {
   /** Records the arrival of messages, and marks them as read. */
   private receive(user: User, rows: Row[]): void {
     const { awaited, reconnects } = user;
-    for (const { id, body } of rows) {
+    for (const { body } of rows) {
       const due = awaited.get(String(body));
       if (due === undefined) continue;
       awaited.delete(String(body));
       if (!reconnects) this.latencies.delivery.push(performance.now() - due);
-      user.unmarked = id;
-      if (!user.timer) this.markAndPause(user);
+      user.timer ??= setTimeout(() => this.sendMark(user), MARK_READ_MS);
     }
   }
 
-  /** Sends the user's read mark, if there is a new one, and delays the next one as the page does. */
-  private markAndPause(user: User): void {
-    const { client, room, unmarked } = user;
-    user.unmarked = user.timer = undefined;
-    if (unmarked) {
-      this.inBackground(this.run(client, 'mark_read', [room.id, unmarked]));
-      user.timer = setTimeout(() => this.markAndPause(user), this.marks.intervalMs);
-    }
+  private sendMark(user: User): void {
+    user.timer = undefined;
+    this.inBackground(this.run(user.client, 'mark_read', [user.room.id, user.room.total]));
   }
 
   /** Waits until the users have received the messages that were sent before this call. */

@@ -1,7 +1,7 @@
 // An open room: its messages, read mark and typing indicators.
 import type { Watched } from '@kalamdb/client';
 import { useLiveQuery, WhenVisible } from '@kalamdb/react';
-import { useMemo, useRef, useState } from 'react';
+import { useEffect, useMemo, useRef, useState } from 'react';
 import { Composer } from './Composer';
 import { client } from './client';
 import { Back } from './Inbox';
@@ -14,7 +14,7 @@ import { Online } from './presence';
 import { CONTEXT, findContext, type InboxRow, loadOlder, MEMBERS, MESSAGES, type MessageRow, TYPING } from './queries';
 import { save, Unsaved } from './Unsaved';
 import { Alert, useAction } from './ui';
-import type { useInbox } from './useInbox';
+import { sendMarks, type useInbox } from './useInbox';
 
 const WRITABLE = { table: 'team.messages' };
 
@@ -49,10 +49,21 @@ export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbo
   const mentions = inbox.mentionsIn(room);
   const isCurrent = live && !context;
 
+  // The messages that were unread when the room opened are marked at once, and later ones after a delay.
+  const hasCaughtUp = useRef(false);
+  useEffect(() => {
+    hasCaughtUp.current ||= live && room.unread === 0;
+  });
+  function markRead() {
+    inbox.markRead(room);
+    if (!hasCaughtUp.current) {
+      sendMarks();
+    }
+  }
   function send(body: string, attachment: File | null) {
     const row = { room: room.id, body, reply_to: quoted?.id ?? null, attachment };
     // The response has all columns of the table, including the message's number.
-    const insert = () => newest.insert(row).then((stored: unknown) => stored && inbox.markUpTo(stored as TeamMessages));
+    const insert = () => newest.insert(row).then((stored: unknown) => stored && inbox.markSent(stored as TeamMessages));
     save(insert, body || attachment?.name);
     setQuoted(undefined);
     showNewest();
@@ -110,9 +121,7 @@ export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbo
               />
             ))}
             {!context && draft && <Draft text={draft} />}
-            {isCurrent && room.unread > 0 && (
-              <WhenVisible key={`read ${room.last!.number}`} run={() => inbox.markRead(room)} />
-            )}
+            {isCurrent && room.unread > 0 && <WhenVisible key={`read ${room.last!.number}`} run={markRead} />}
             {isCurrent && mentions.length > 0 && (
               <WhenVisible key={`seen ${mentions.map(({ message }) => message)}`} run={() => dismiss(mentions)} />
             )}

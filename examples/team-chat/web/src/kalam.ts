@@ -172,7 +172,7 @@ export interface Queries {
     params: [string | number | bigint | null, string | number | bigint | null, string | null];
     row: never;
   };
-  '\n  INSERT INTO team.marks\n  SELECT room, CASE WHEN message > $2\n    THEN coalesce((SELECT number FROM team.messages WHERE room = $1 AND id <= $2 ORDER BY id DESC LIMIT 1), 0)\n    ELSE number END\n  FROM team.latest WHERE room = $1\n  ON CONFLICT (room) DO UPDATE SET seen = excluded.seen WHERE marks.seen < excluded.seen': {
+  '\n  INSERT INTO team.marks VALUES ($1, $2)\n  ON CONFLICT (room) DO UPDATE SET seen = excluded.seen WHERE marks.seen < excluded.seen': {
     params: [string | number | bigint | null, string | number | bigint | null];
     row: never;
   };

@@ -32,15 +32,11 @@ export function combineInbox(
 }
 export type InboxRow = ReturnType<typeof combineInbox>[number];
 
-/** Every viewer of a room marks each message as read, so a page sends its marks at most once in this time. */
-export const MARK_READ_MS = 3000;
-/** Marks a room as read up to the message $2. If that is its newest, the deleted messages after it are included. */
+/** Every viewer of a room reads each message, so a page waits this long, and then sends only its latest mark. */
+export const MARK_READ_MS = 15_000;
+/** Marks a room as read up to the message with the number $2. */
 export const MARK_READ = `
-  INSERT INTO team.marks
-  SELECT room, CASE WHEN message > $2
-    THEN coalesce((SELECT number FROM team.messages WHERE room = $1 AND id <= $2 ORDER BY id DESC LIMIT 1), 0)
-    ELSE number END
-  FROM team.latest WHERE room = $1
+  INSERT INTO team.marks VALUES ($1, $2)
   ON CONFLICT (room) DO UPDATE SET seen = excluded.seen WHERE marks.seen < excluded.seen`;
 
 /** `quote` and `reactions` are null while a message is pending. */

@@ -7,21 +7,20 @@ import { useMentions } from './mentions';
 import { useHeartbeat } from './presence';
 import { combineInbox, INBOX, type InboxRow, MARK_READ, MARK_READ_MS, MARKS, ROOMS } from './queries';
 
-/** The last message that was read in each room, until its mark is sent. */
-const unsent = new Map<string, string>();
+/** The number of the last message that was read in each room, until its mark is sent. */
+const unsent = new Map<string, number>();
 let timer: ReturnType<typeof setTimeout> | undefined;
 
 /** Sends the delayed marks. A mark never moves backward, so it is harmless to repeat. */
 export function sendMarks() {
   const marks = [...unsent];
   unsent.clear();
+  clearTimeout(timer);
+  timer = undefined;
   return Promise.all(marks.map((params) => client.sql(MARK_READ, params, { repeatable: true }).catch(ignore)));
 }
-function sendAndPause() {
-  timer = unsent.size > 0 ? setTimeout(sendAndPause, MARK_READ_MS) : undefined;
-  sendMarks();
-}
-document.addEventListener('visibilitychange', sendMarks); // This also fires when the page closes.
+document.addEventListener('visibilitychange', sendMarks);
+addEventListener('pagehide', sendMarks); // A page that is already hidden receives only this event when it closes.
 
 /** `open` is the id of the open room. A local mark clears a badge at once, and lasts until the server has stored it. */
 export function useInbox(me: string, open: string) {
@@ -41,18 +40,21 @@ export function useInbox(me: string, open: string) {
   });
 
   /** Marks a room as read up to a message, unless it already is. */
-  function markUpTo({ room, id, number }: Pick<TeamMessages, 'room' | 'id' | 'number'>) {
+  function markUpTo({ room, number }: Pick<TeamMessages, 'room' | 'number'>) {
     if (shown.current.some((one) => one.id === room && one.seen < +number)) {
       setLocal((all) => [...all, { room, seen: number }]);
-      if (BigInt(id) > BigInt(unsent.get(room) ?? -1)) {
-        unsent.set(room, id);
-      }
-      if (!timer) {
-        sendAndPause();
-      }
+      unsent.set(room, Math.max(+number, unsent.get(room) ?? 0));
+      timer ??= setTimeout(sendMarks, MARK_READ_MS);
     }
   }
-  const markRead = ({ id, last }: InboxRow) => markUpTo({ room: id, id: last!.message ?? '0', number: last!.number });
+  const markRead = ({ last }: InboxRow) => markUpTo(last!);
+  /** Marks the user's own message. A hidden page does not wait, because the browser may suspend its timers. */
+  function markSent(message: TeamMessages) {
+    markUpTo(message);
+    if (document.hidden) {
+      sendMarks();
+    }
+  }
   useEffect(() => {
     const isStored = (one: TeamMarks) => marks.rows.some(({ room, seen }) => room === one.room && +seen >= +one.seen);
     setLocal((all) => all.filter((one) => !isStored(one)));
@@ -62,5 +64,5 @@ export function useInbox(me: string, open: string) {
   useEffect(() => rows.filter(({ last, unmarked }) => unmarked > 0 && last!.sender === me).forEach(markRead));
 
   const error = rooms.error ?? latest.error ?? marks.error ?? mentions.error;
-  return { rows, markRead, markUpTo, mentionsIn, error, isOffline: rooms.status === 'reconnecting' };
+  return { rows, markRead, markSent, mentionsIn, error, isOffline: rooms.status === 'reconnecting' };
 }
