@@ -8,7 +8,8 @@ const NEWEST = `FROM chat.messages WHERE room = $1 ORDER BY n DESC LIMIT ${PAGE_
 const FILTER = 'SELECT * FROM chat.messages WHERE room = $1 AND n >= $2 ORDER BY n DESC';
 
 export async function startKalamDb(data: Data, mode: 'query' | 'filter'): Promise<Product> {
-  const server = await Server.start({ binary: releaseBinary, port: 8080 });
+  // Linux can divide the CPU time between sessions, and the peers' servers have their own.
+  const server = await Server.start({ binary: releaseBinary, port: 8080, wrapper: ['setsid'] });
   await server.root().all(`CREATE NAMESPACE chat; ${tablesSql('chat', data)}
     CREATE POLICY own ON chat.members FOR SELECT USING (user_id = CURRENT_USER());
     CREATE POLICY see ON chat.messages FOR SELECT USING (${IS_MEMBER});
