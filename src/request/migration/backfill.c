@@ -797,7 +797,8 @@ static bool overwrites_source(const struct kl_cat *cat, const struct kl_plan *p,
 
 enum kl_rc kl__backfill_check_write(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
     const struct kl_plan *p = s->bound.plan;
-    bool only_inserts = target_events(p) == KL_TRIGGER_INSERT && !p->write->fires_triggers;
+    bool only_inserts =
+        target_events(p) == KL_TRIGGER_INSERT && !fires_trigger((struct firing){p->table, KL_TRIGGER_INSERT});
     if (!is_user_table(p->table) || only_inserts || s->n_pieces > 0 || kl__user_batch_of(r->request) != NULL) {
         return KL_OK;
     }
