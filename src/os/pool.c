@@ -12,8 +12,10 @@
  *
  * A pool with spare threads also has a monitor thread, which checks the workers every few milliseconds while they are
  * busy. It ends time slices, starts spare threads, and lowers the priority of workers with long-running tasks. A thread
- * cannot raise its priority again, so such a worker exits after its task and the monitor replaces it. The monitor
- * sleeps while no worker is busy. It is woken when a task starts, a worker exits, or a new task cannot start.
+ * cannot raise its priority again, so such a worker exits after its task and the monitor replaces it.
+ *
+ * Waking the monitor costs as much as a short task. It therefore checks rarely if it finds no task, and sleeps if none
+ * has started recently. It is woken when a task cannot start or a worker exits, and by the first task after its sleep.
  *
  * pool_limits.h describes how the threads are divided once nearly all of them are busy.
  *
@@ -31,8 +33,8 @@
 #include <unistd.h>
 
 #define CHECK_INTERVAL_NS 5000000
-#define SLOW_INTERVAL_NS 100000000 /* used if only old tasks run, such as those that hold a connection */
-#define IDLE_CHECKS 50             /* number of checks without a new or queued task after which the monitor sleeps */
+#define SLOW_INTERVAL_NS 100000000 /* used if no task runs, or only old ones, such as those that hold a connection */
+#define RECENT_NS 250000000        /* age up to which a task counts as recent */
 #define SLICE_NS 10000000
 #define LONG_NS 100000000 /* CPU time after which a task's thread gets a lower priority */
 #define LONG_NICE 5
@@ -77,8 +79,9 @@ struct kl_pool {
     bool closed;
     pthread_t monitor;
     pthread_cond_t monitor_wakeup; /* wakes the monitor */
-    bool has_monitor, sleeping;
-    int checks_left; /* until the monitor sleeps */
+    bool has_monitor;
+    enum monitor_pace { FAST, SLOW, ASLEEP } pace;
+    int64_t last_started_ns; /* start time of the latest task */
 };
 
 static _Thread_local void *thread_state;
@@ -149,8 +152,8 @@ static struct kl_task *next_task(struct worker *w, struct kl_os__lane **ret_lane
 }
 
 static void wake_monitor(struct kl_pool *p) {
-    if (p->sleeping) {
-        p->sleeping = false;
+    if (p->pace != FAST) {
+        p->pace = FAST;
         pthread_cond_signal(&p->monitor_wakeup);
     }
 }
@@ -167,6 +170,14 @@ static bool wake_worker(struct kl_pool *p) {
     return false;
 }
 
+/* Wakes a worker for a new task. If the pool is at its concurrency limit or no worker is idle, wakes the monitor, which
+ * ends time slices and starts workers. The caller holds the lock. */
+static void wake_for_task(struct kl_pool *p) {
+    if (p->slots_used >= p->options.threads || !wake_worker(p)) {
+        wake_monitor(p);
+    }
+}
+
 static void wake_all_workers(struct kl_pool *p) {
     while (wake_worker(p)) {
     }
@@ -179,12 +190,13 @@ static void run_task(struct worker *w, struct kl_task *t, struct kl_os__lane *la
     struct kl_pool *p = w->pool;
     p->busy++;
     w->lane = lane;
-    w->started_ns = now_ns();
+    w->started_ns = p->last_started_ns = now_ns();
     w->cpu_ns = 0;
-    p->checks_left = IDLE_CHECKS;
-    wake_monitor(p);
-    if (p->tasks.count > 0 && p->slots_used < p->options.threads) {
-        wake_worker(p);
+    if (p->pace == ASLEEP) {
+        wake_monitor(p);
+    }
+    if (p->tasks.count > 0) {
+        wake_for_task(p);
     }
     pthread_mutex_unlock(&p->lock);
     t->run(t);
@@ -383,23 +395,34 @@ static void check_workers(struct kl_pool *p) {
     }
 }
 
+static enum monitor_pace choose_pace(const struct kl_pool *p) {
+    bool has_recent_task = now_ns() - p->last_started_ns < RECENT_NS;
+    if (p->tasks.count > 0 || (p->busy > 0 && has_recent_task)) {
+        return FAST;
+    }
+    return p->busy > 0 || has_recent_task ? SLOW : ASLEEP;
+}
+
 /* Runs the monitor thread until the pool is closed and has finished all tasks. */
 static void *monitor_main(void *arg) {
     struct kl_pool *p = arg;
     kl_thread_name(p->name);
     pthread_mutex_lock(&p->lock);
     while (!p->closed || p->tasks.count > 0 || p->busy > 0) {
-        p->checks_left = p->tasks.count > 0 ? IDLE_CHECKS : KL_MAX(p->checks_left - 1, 0);
-        p->sleeping = p->checks_left == 0;
-        if (!p->sleeping || p->busy > 0) {
-            int64_t at = now_ns() + (p->sleeping ? SLOW_INTERVAL_NS : CHECK_INTERVAL_NS);
+        const enum monitor_pace pace = p->pace;
+        if (pace != ASLEEP) {
+            int64_t at = now_ns() + (pace == SLOW ? SLOW_INTERVAL_NS : CHECK_INTERVAL_NS);
             struct timespec until = {.tv_sec = at / 1000000000, .tv_nsec = at % 1000000000};
             pthread_cond_timedwait(&p->monitor_wakeup, &p->lock, &until);
         } else {
             pthread_cond_wait(&p->monitor_wakeup, &p->lock);
         }
-        p->sleeping = false;
         check_workers(p);
+
+        /* After wake_monitor, the pace stays fast for one interval, which limits the rate of such wake-ups. */
+        if (p->pace == pace) {
+            p->pace = choose_pace(p);
+        }
     }
     pthread_mutex_unlock(&p->lock);
     return NULL;
@@ -483,14 +506,6 @@ static bool ensure_threads(struct kl_pool *p) {
         }
     }
     return p->started > 0;
-}
-
-/* Wakes a worker for a new task. If the pool is at its concurrency limit or no worker is idle, wakes the monitor, which
- * ends time slices and starts workers. The caller holds the lock. */
-static void wake_for_task(struct kl_pool *p) {
-    if (p->slots_used >= p->options.threads || !wake_worker(p)) {
-        wake_monitor(p);
-    }
 }
 
 static enum kl_rc post(struct kl_pool *p, struct kl_task *t, const struct kl_fair_task *fair, bool is_trusted) {
