@@ -307,12 +307,13 @@ static void repost_after_wait(struct kl__run *r) {
     }
 }
 
-/* Records the result of a short transaction for each statement that it has reached. */
+/* Records the result of a short transaction for all of its statements, or else only for the one that has failed. */
 static void record_attempt(const struct kl__txn *x, enum kl_rc rc) {
     const struct kl__run *r = x->run;
-    size_t last = KL_MIN(r->current, x->to - 1);
-    for (size_t i = x->from; i <= last; i++) {
-        kl__attempt_record(r->engine_loop, r->stmts[i].bound.plan, i == last ? rc : KL_OK);
+    for (size_t i = x->from; i < x->to; i++) {
+        if (rc == KL_OK || i == KL_MIN(r->current, x->to - 1)) {
+            kl__attempt_record(r->engine_loop, r->stmts[i].bound.plan, rc);
+        }
     }
 }
 

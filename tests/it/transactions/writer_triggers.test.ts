@@ -124,6 +124,12 @@ for (const [how, send] of Object.entries(SENDERS)) {
   }
 }
 
+test('a transaction whose later statement is costly is rarely attempted', async () => {
+  const ns = await createSchema(`${COUNT} IF NEW.v = 1 THEN ${JOIN} END IF;`);
+  const sql = `INSERT INTO ${ns}.t (v) VALUES (0); INSERT INTO ${ns}.t (v) VALUES (1)`;
+  assert.equal(await countAbandoned(60, () => withKey(eve, sql)), 5);
+});
+
 test('a trigger obeys NOWAIT and SKIP LOCKED', async (t) => {
   const ns = await createSchema(`IF NEW.v = 0 THEN PERFORM FROM rooms WHERE id = 1 FOR UPDATE NOWAIT; END IF;
     SELECT n INTO NEW.v FROM rooms WHERE id = 1 FOR UPDATE SKIP LOCKED;`);
