@@ -169,10 +169,3 @@ void kl_log_flush(void) {
         }
     }
 }
-
-void kl_log_print(struct kl_slice text) {
-    if (!kl_base__log_send(KL_LOG_CONSOLE, text)) {
-        write_all(STDERR_FILENO, text);
-    }
-    kl_log_flush();
-}

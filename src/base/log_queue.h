@@ -20,8 +20,6 @@ bool kl_log_start_threads(int (*start)(pthread_t *ret, void *(*main)(void *), vo
 /* Waits until the lines that are queued now have been written, but for at most KL_LOG_BLOCKED_MS for each destination,
  * and not for a blocked one. Call it before the process ends. It takes no lock and allocates no memory. */
 void kl_log_flush(void);
-/* Writes text to standard error after the queued lines, and then calls kl_log_flush. */
-void kl_log_print(struct kl_slice text);
 
 struct kl_log_status {
     const char *name;      /* a static description of the destination, such as "standard error" */

@@ -18,6 +18,8 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
+#define ERROR_TIMEOUT_S 5
+
 extern char **environ;
 
 /* Returns the signals that stop the server. They are blocked before the first thread is created, so that only the
@@ -53,13 +55,15 @@ static bool ends_with_terminal(void) {
     return sigaction(SIGHUP, NULL, &hangup) == 0 && hangup.sa_handler != SIG_IGN && has_terminal();
 }
 
+/* Prints the error with which the process is about to exit. If standard error is blocked, SIGALRM ends the process. */
 static int report_error(const struct kl_err *err, int code) {
-    kl_auto_buf text = {0};
-    kl_buf_printf(&text, "kalamdb-server: %s\n", err->msg);
+    kl_log_flush();
+    alarm(ERROR_TIMEOUT_S);
+    fprintf(stderr, "kalamdb-server: %s\n", err->msg);
     if (err->hint[0] != '\0') {
-        kl_buf_printf(&text, "HINT: %s\n", err->hint);
+        fprintf(stderr, "HINT: %s\n", err->hint);
     }
-    kl_log_print(kl_buf_view(&text));
+    alarm(0);
     return code;
 }
 
@@ -166,9 +170,9 @@ static int serve(const struct kl_config *config, const struct kl_config_source *
         print_ready(&server);
     }
     if (pthread_create(&signals, NULL, wait_for_signals, &wait) != 0) {
-        kl_log_print(KL_S("kalamdb-server: cannot start a thread\n"));
         kl_root_token_remove(server.port);
-        return 1;
+        kl_fail(&err, KL_E_NOMEM, "cannot start a thread");
+        return report_error(&err, 1);
     }
     kl_server_notify("READY=1");
     kl_server_run(&server);
