@@ -20,13 +20,20 @@
  *   2. It keeps a row lock that it has waited for in its later attempts, even if an EXCEPTION block rolls back.
  *   3. A cycle of waits, for holders or for earlier waiters, is broken by its youngest locker that can yield.
  *
- * Among restartable lockers, the oldest therefore loses no lock, and waits at most once for each lock that it needs.
+ * Among restartable lockers, the oldest therefore loses no lock in a cycle, and waits once for each lock that it needs.
  * Each wait ends, because no cycle persists, and a holder that yields queues behind it. A locked row causes no further
  * conflict in validation, so the oldest finishes, and every locker eventually becomes the oldest.
  *
- * A client's open transaction cannot restart, so even the oldest yields to it in a cycle. Because such a transaction
- * can also be idle, a long wait may cost a statement its locks: see YIELD_MS in locks.c, and check_forwarded in
- * request/lock_wait.c. The statement keeps its age in these cases too.
+ * That argument has four limits:
+ *
+ *   - A wait of over a second can cost a statement its other locks, so that a slow or idle holder does not stall
+ *     unrelated rows (has_waited_long). That time grows with the statement's age, and eventually exceeds any attempt of
+ *     another statement. The limit for a forwarded statement does not grow (check_forwarded in request/lock_wait.c).
+ *   - After a second, a request that is compatible with the holders passes the waiters. As in PostgreSQL, slow and
+ *     overlapping holders of a shared lock can then delay an exclusive request indefinitely, if they are trusted.
+ *   - A client's open transaction cannot restart, so even the oldest yields to it in a cycle.
+ *   - Locks do not cover the ranges that a serializable statement searches. Its conflicts there mean that others have
+ *     committed, and their number is limited (request/txn/optimistic.c).
  *
  * A holder can also lose a lock to a waiter. It then cannot commit, because the application may rely on the lock to
  * protect other rows. A lock can be lost:
