@@ -852,6 +852,29 @@ test('a room is marked when it opens, after a delay, when it closes, when the pa
   assert.deepEqual(await seen(), [[9]]);
 });
 
+test('a delayed mark survives the end of its page', { tier: 'slow' }, async (t) => {
+  const browser = await startBrowser(t);
+  const { server, chat } = await start(t);
+  const root = server.root();
+  const { page, field, enter, reads, shows } = await signUp(browser, await chat.serve(), 'Ada');
+  await enter('New room', 'Lisbon');
+  const id = await root.value('SELECT id FROM team.people');
+  const cdp = await page.context().newCDPSession(page); // page.close() would close the whole context
+  for (const n of [1, 2]) {
+    await field('Message').waitFor();
+    await page.evaluate(HOLD_MARKS);
+    await enter('Message', `Question ${n}`);
+    await reads(`Question ${n}`);
+    await root.ok(`INSERT INTO team.messages (room, sender, body) SELECT id, 'gone', 'Answer ${n}' FROM team.rooms`);
+    await shows('nav .list small', `Answer ${n}`);
+    await shows('.unread');
+    await (n === 1 ? page.goto('about:blank') : cdp.send('Page.close'));
+    const seen = `EXECUTE AS USER '${id}' (SELECT seen::int FROM team.marks)`;
+    await eventually(async () => assert.deepEqual(await root.rows(seen), [[2 * n]]));
+    if (n === 1) await page.goBack();
+  }
+});
+
 test('a message that the queue does not retain keeps its text, also through a new login', {
   tier: 'slow',
 }, async (t) => {

@@ -192,6 +192,21 @@ function attachQueue(
       void sendAll();
     });
 
+  /**
+   * Sends a copy of a repeatable write from a hidden page, which may close before the queue has stored the write. The
+   * browser completes a `keepalive` request in any case. The copy must not overtake queued writes.
+   */
+  function sendBeforeClose(
+    statements: SqlRequest,
+    { repeatable, idempotencyKey, files, signal }: RequestOptions,
+  ): void {
+    const isHarmless = repeatable && !idempotencyKey && outbox.waiting().length === 0;
+    if (isHarmless && !files && globalThis.document?.hidden) {
+      const lasting: typeof fetch = (url, init) => fetch(url, { ...init, keepalive: true });
+      run(statements, { repeatable, signal, fetch: lasting }).catch(() => undefined);
+    }
+  }
+
   let added: Promise<unknown> = loaded; // settles when the previous write has been stored, which preserves the order
   async function runQueued(statements: SqlRequest, options: RequestOptions = {}): Promise<SqlResponse> {
     const { signal, row, files, fetch, idempotencyKey: key = row?.id ?? newKey() } = options;
@@ -205,7 +220,10 @@ function attachQueue(
     };
     const adding = added.then(async () => {
       const isStream = tables.some((table) => outbox.streams.includes(table));
-      await (isStream || add(statements, key, options));
+      if (!isStream) {
+        sendBeforeClose(statements, options);
+        await add(statements, key, options);
+      }
       return isStream;
     });
     added = adding.catch(() => undefined);

@@ -19,8 +19,7 @@ export function sendMarks() {
   timer = undefined;
   return Promise.all(marks.map((params) => client.sql(MARK_READ, params, { repeatable: true }).catch(ignore)));
 }
-document.addEventListener('visibilitychange', sendMarks);
-addEventListener('pagehide', sendMarks); // A page that is already hidden receives only this event when it closes.
+document.addEventListener('visibilitychange', sendMarks); // This also fires when a visible page closes.
 
 /** `open` is the id of the open room. A local mark clears a badge at once, and lasts until the server has stored it. */
 export function useInbox(me: string, open: string) {
