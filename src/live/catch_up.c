@@ -12,6 +12,7 @@
  *   - the policies or the encoding of a row take too long    KL_LIVE__LOST, from match_changes.c
  *   - its lane has used up its share of writer time          KL_LIVE__LOST, from match_changes.c
  *   - a commit is too large to be matched row by row         KL_LIVE__LOST, from match_changes.c
+ *   - a follower lacks the old version of an archived row    KL_LIVE__LOST, from match_changes.c
  *   - the table is altered                                   kl_live__sub_table_altered
  *
  * To catch up, a subscription acquires a load slot on its event loop, requests a sync point from the writer thread, and

@@ -38,6 +38,11 @@ struct kl_live__commit {
     struct kl_live__commit *older, *newer; /* in live->commits, while `copy` is set */
 };
 
+/* Returns true if the change replaces an archived version that the writer thread has not read. */
+static inline bool kl_live__lacks_old_row(const struct kl_change *c) {
+    return (c->op == KL_CHANGE_UPDATE || c->op == KL_CHANGE_DELETE) && c->old_row.len == 0 &&
+           kl_table_is_stored(c->table);
+}
 /* Returns true if changes[i] and its successor are the halves of an update of a primary key, and sets *ret to it. */
 bool kl_live__merge_key_update(const struct kl_change *changes, size_t n, size_t i, struct kl_change *ret);
 /* Returns the handle of the commit that the writer thread is matching, borrowed from `r`, or NULL if out of memory.

@@ -20,6 +20,9 @@
  * summarized: only the indexed columns are decoded, and the subscriptions that they find read it from storage. After a
  * second budget, all subscriptions of the partition do so, because a large commit must not block the writer thread.
  *
+ * A follower reports a change without its old version if that is in a file that it would have to download. Any filter
+ * may have matched that version, so all subscriptions of the partition read the rest of the commit from storage.
+ *
  * Observers cannot read operations from storage. In each of these cases, they receive a copy of the commit instead, and
  * test it in the query pool (commit_copy.h). */
 #include "base/steps_scope.h"
@@ -361,7 +364,9 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c,
     /* Without a summary, the rest of the commit is treated as one change of many rows that starts at this _seq. */
     struct kl_change rest = {.op = KL_CHANGE_MANY, .table = c->table, .prev_seq = c->seq};
     kl_arena_reset(&r->arena);
-    if (p->steps <= 0 && c->op != KL_CHANGE_MANY) {
+    if (kl_live__lacks_old_row(c)) {
+        v.change = &rest;
+    } else if (p->steps <= 0 && c->op != KL_CHANGE_MANY) {
         if (summarize_change(r, p, c)) {
             return;
         }

@@ -12,6 +12,7 @@
 #include "live/commit_copy.h"
 #include "live/load.h"
 #include "os/pool_limits.h"
+#include "storage/scan/tiers.h"
 
 #define WAITING_BYTES_MAX ((size_t)4 << 20)
 #define WAITING_EVENTS_MAX 100000
@@ -158,12 +159,40 @@ static enum kl_rc test_policies(
     return is_raised ? KL_OK : rc;
 }
 
+/* Sets c->old_row to a copy of the archived version in the arena. The commit's snapshot still has that version's
+ * segment. May wait for a storage. */
+static enum kl_rc read_old_row(const struct test *t, struct kl_arena *arena, struct kl_change *c) {
+    struct kl_engine *e = t->commit->live->engine;
+    const struct kl__partition partition = {.engine = e,
+        .table = c->table,
+        .scope = kl_table_scope(c->table, c->user, e->user_shards),
+        .snap = t->commit->snap,
+        .thread = KL_THREAD_BACKGROUND,
+        .until = t->after.state.base_scan.until};
+    struct kl_block *block;
+    struct kl_slice row;
+    struct kl_err err; /* not reported, because it may describe a hidden row */
+    kl_err_clear(&err);
+    KL_TRY(kl__cold_row(&partition, c->prev_seq, &block, &row, &err));
+    c->old_row = kl_arena_dup(arena, row);
+    kl_block_release(block);
+    return c->old_row.ptr != NULL ? KL_OK : KL_E_NOMEM;
+}
+
 /* Adds an operation to o->visible if it passes the policies under `ev`, and then the filter. */
 static enum kl_rc test_operation(
     struct kl_live_observer *o, const struct test *t, struct kl_eval *ev, const struct kl_live__operation *op) {
     const struct kl_policy_filter *policies = policy_plan(o->policies)->policy_filter;
-    const struct kl_change change = {
-        .op = op->op, .seq = op->seq, .prev_seq = op->prev_seq, .new_row = op->new_row, .old_row = op->old_row};
+    struct kl_change change = {.op = op->op,
+        .table = o->filter->plan->table,
+        .user = op->owner,
+        .seq = op->seq,
+        .prev_seq = op->prev_seq,
+        .new_row = op->new_row,
+        .old_row = op->old_row};
+    if (kl_live__lacks_old_row(&change)) {
+        KL_TRY(read_old_row(t, ev->arena, &change));
+    }
     struct kl_live__versions v = {.change = &change};
     kl_live__decode_versions(ev->arena, &v, o->filter->plan->table);
     if (v.broken) {

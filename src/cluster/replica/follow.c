@@ -12,7 +12,8 @@
  *
  * Each entry is read in two passes. The first builds the batch and handles everything except rows. The second handles
  * rows, because they may need table definitions from the same entry. A change notification needs the row's old version,
- * which the commit removes, so old versions are read before the commit. */
+ * which the commit removes, so old versions are read before the commit. They are read only from this server's disk,
+ * because every later entry and read waits for this entry. */
 #include "cluster/replica/follow.h"
 #include "cluster/replica/repair.h"
 #include "cluster/replica/replica.h"
@@ -46,9 +47,9 @@ struct follow {
     struct kl_map erased;  /* users whose data this entry erases */
     /* flushes of rows to segments, to report to clients: table u32 | user -> struct kl_flushed */
     struct kl_map flushes;
-    struct kl_map files;      /* records that may reference a file, for repair.c */
-    struct kl_map rows;       /* maps the _seq of each row in this entry to 1 + its index in writer->changes */
-    struct kl_deadline until; /* deadline for reading archived old versions; set at the first such read */
+    struct kl_map files; /* records that may reference a file, for repair.c */
+    struct kl_map rows;  /* maps the _seq of each row in this entry to 1 + its index in writer->changes */
+    int64_t deadline_ns; /* deadline for reading archived old versions; set at the first such read */
 
     struct kl__replicated replicated;
     struct kl__kind_iter owner;             /* the kind of the previous record */
@@ -227,17 +228,17 @@ static enum kl_rc apply_op(struct follow *f, const struct kl_op *op, struct kl_e
 static struct kl_slice seq_key(const int64_t *seq) { return kl_slice(seq, sizeof(*seq)); }
 
 /* Returns true if there is time left to read archived rows. All rows of an entry share one deadline, because later
- * entries and reads wait for this entry, and a slow storage must not delay them once per row. */
+ * entries and reads wait for this entry, and a slow disk must not delay them once per row. */
 static bool has_time(struct follow *f) {
     int64_t now_ns = kl_clock_mono_ns();
-    if (f->until.deadline_ns == 0) {
-        f->until.deadline_ns = now_ns + OLD_ROWS_NS;
+    if (f->deadline_ns == 0) {
+        f->deadline_ns = now_ns + OLD_ROWS_NS;
     }
-    return now_ns < f->until.deadline_ns;
+    return now_ns < f->deadline_ns;
 }
 
 /* Returns the row version that c replaces, from this entry, the hot store or an archived segment. Returns an empty
- * slice if it cannot be read, and the listener then receives the change without an old row. */
+ * slice if this server has no intact copy, and the listener then receives the change without an old row. */
 static struct kl_slice find_old_row(struct follow *f, const struct kl_change *c) {
     /* A version that this entry has written is not in the store yet. */
     uintptr_t change_number = (uintptr_t)kl_map_get(&f->rows, seq_key(&c->prev_seq));
@@ -245,11 +246,12 @@ static struct kl_slice find_old_row(struct follow *f, const struct kl_change *c)
         return f->writer->changes[change_number - 1].new_row;
     }
 
+    const struct kl_deadline expired = {.deadline_ns = 1}; /* no download from a storage or another node starts */
     const struct kl__partition partition = {.engine = f->engine,
         .thread = KL_THREAD_BACKGROUND,
         .table = c->table,
         .scope = f->entry.scope,
-        .until = &f->until};
+        .until = &expired};
     kl_auto_pinned hot = {0};
     struct kl_key key;
     struct kl_err err;

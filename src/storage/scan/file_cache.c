@@ -8,7 +8,8 @@
  *
  * The directory holds at most storage.cache_bytes, or less if the disk would become too full for the hot store. The
  * least recently used files are evicted first, but never a file that is in use. Any thread that may block can call
- * these functions. */
+ * these functions. A caller whose deadline has expired still gets a file that is on this disk, but neither starts a
+ * download nor waits for one. */
 #include "storage/scan/file_cache.h"
 #include "kv/key.h"
 #include "object_store/silence.h"
@@ -228,6 +229,7 @@ static enum kl_rc check_or_download(struct kl_engine *e, struct copy *u, const s
     if (exists && kl_parquet_verify(s, path, NULL) == KL_OK) {
         return KL_OK;
     }
+    KL_TRY(kl_deadline_check(until, err));
     KL_TRY(kl_dir_create(c->dir, 0700, err));
     pthread_mutex_lock(&c->lock);
     if (exists && unlink(path) == 0) {

@@ -143,6 +143,7 @@ enum kl_rc kl__replica_ensure(
     if (e->cluster == NULL) {
         return KL_OK;
     }
+    KL_TRY(kl_deadline_check(until, err));
     KL_TRY(kl__archive_open(e, f->storage_id, &s, err));
     enum kl_rc rc = KL_OK;
     if (has_replicas(e, s) && is_missing(s, f->path)) {
@@ -157,7 +158,8 @@ bool kl__replica_replace(struct kl_engine *e, const struct kl__stored_file *f, c
     struct kl__open_storage *s;
     struct kl_err ignored;
     bool is_replaced = false;
-    if (e->cluster == NULL || kl__archive_open(e, f->storage_id, &s, &ignored) != KL_OK) {
+    if (e->cluster == NULL || kl_deadline_status(until) != KL_OK ||
+        kl__archive_open(e, f->storage_id, &s, &ignored) != KL_OK) {
         return false;
     }
     if (has_replicas(e, s) && kl__archive_claim(e, f->storage_id, f->path, false)) {
