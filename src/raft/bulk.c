@@ -336,16 +336,18 @@ struct call_target {
     bool is_in_other_group; /* there is no Raft connection to observe, so only the deadline applies */
 };
 
-static bool is_linked(struct kl_raft *c, uint16_t node) {
+/* Returns true if it is worth waiting for the node. One that is sidelined still sends heartbeats, but its handlers may
+ * wait for its disk indefinitely. */
+static bool is_working(struct kl_raft *c, uint16_t node) {
     struct kl_raft_state s;
     kl_raft_state(c, &s);
     const struct kl_raft_member *m = kl_raft_find(&s, node);
-    return m && m != s.members && m->reachable && m->silent_ms < TIMEOUT_MS;
+    return m && m != s.members && m->reachable && m->silent_ms < TIMEOUT_MS && m->report.is_sidelined <= 0;
 }
 
 static bool is_target_alive(void *ctx) {
     const struct call_target *a = ctx;
-    return a->is_in_other_group || is_linked(a->cluster, a->node);
+    return a->is_in_other_group || is_working(a->cluster, a->node);
 }
 
 /* Takes an idle connection to `node` from the cache, and closes expired ones. An idle connection that is readable was
@@ -511,7 +513,7 @@ static enum kl_rc fetch_all(struct fetch *x, struct kl_err *err) {
     while ((rc = fetch_chunks(x, err)) != KL_OK && !is_complete(x)) {
         progress_ms = x->at > had ? kl__now_ms() : progress_ms;
         had = x->at;
-        int64_t timeout_ms = is_linked(x->bulk->cluster, x->fetch->node) ? STALL_TIMEOUT_MS : DISCONNECTED_TIMEOUT_MS;
+        int64_t timeout_ms = is_working(x->bulk->cluster, x->fetch->node) ? STALL_TIMEOUT_MS : DISCONNECTED_TIMEOUT_MS;
         bool is_retryable = !x->is_final && (rc == KL_E_IO || rc == KL_E_END);
         if (!is_retryable || kl__now_ms() - progress_ms > timeout_ms) {
             return add_node_to_error(rc, x->is_final, x->fetch->node, err);

@@ -529,11 +529,11 @@ static enum kl_rc open_cluster(struct kl_engine *e, struct kl_raft_options *opti
 
     struct kl_raft *c;
     KL_TRY(kl_raft_open(options, &c, err));
-    e->cluster = c;
+    e->replication.peer_pools = kl__peer_pools_new(options->commit_timeout_ms);
+    e->cluster = c;           /* set after the pools, because other threads then use them */
     kl_raft_retain_log(c, 0); /* as in become_follower */
 
     e->replica->repair = kl__repair_start(e);
-    e->replication.peer_pools = kl__peer_pools_new(options->commit_timeout_ms);
     serve_peer_requests(e);
     e->replication.relay_out = kl__relay_out_new(e, c);
     e->replication.relay_in = kl__relay_in_start(e, c);

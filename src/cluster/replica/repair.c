@@ -470,7 +470,9 @@ static void *run_repair(void *arg) {
         if (kl_clock_mono_ns() >= r->scan_ns) {
             run_full_scan(r);
         }
-        if (kl_clock_mono_ns() >= r->exports_ns) {
+        if (kl_raft_is_sidelined(e->cluster)) { /* the leader offers no exports meanwhile */
+            r->exports_ns = kl__deadline_in(RETRY_MS);
+        } else if (kl_clock_mono_ns() >= r->exports_ns) {
             r->exports_ns = kl__deadline_in(kl__exports_fetch(e, KL_SLICE_NONE) ? SCAN_MS : RETRY_MS);
         }
         if (!fetch_due(r)) {

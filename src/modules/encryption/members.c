@@ -12,6 +12,7 @@
 #include <stdlib.h>
 
 #define STORED_MS 10000
+#define CHECK_MS 10000
 #define LOG_MS 3000
 
 struct request {
@@ -153,7 +154,8 @@ enum kl_rc kl__encrypt_members(
     kl_buf_le64(&body, request.stored);
     for (size_t i = 0; i < peers.n; i++) {
         struct kl_err cause = {0};
-        enum kl_rc rc = kl__peer_call(e, peers.list[i].node, "encryption/", kl_buf_view(&body), stop, &cause);
+        const struct kl_deadline until = {kl__deadline_in(step == KL__MEMBER_CHECK ? CHECK_MS : KL__REWRITE_MS), stop};
+        enum kl_rc rc = kl__peer_call(e, &peers.list[i], "encryption/", kl_buf_view(&body), until, &cause);
         if (rc != KL_OK) {
             bool keeps_code = rc == KL_E_TIMEOUT || rc == KL_E_EXEC || *stop;
             return kl_fail(err, keeps_code ? rc : KL_E_IO, "server %u: %s", peers.list[i].node, cause.msg);

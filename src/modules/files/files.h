@@ -33,9 +33,14 @@ struct kl_upload {
     size_t n_files;
     int64_t begun_ns;
 };
-/* Stores the files in the storage of the table that the statement writes to, and sets x->text. The files become
- * permanent once a row references them. The caller must call kl_engine_upload_end afterwards, even on failure. */
+/* Reserves the files in the storage of the table that the statement writes to, and sets x->text. The caller must call
+ * kl_engine_upload_end afterwards, even on failure. */
 enum kl_rc kl_engine_upload(struct kl_engine *e, struct kl_upload *x, struct kl_err *err);
+/* Stores the reserved files, which become permanent once a row references them. Call it from a task of
+ * kl_engine_upload_post. */
+enum kl_rc kl_engine_upload_store(struct kl_engine *e, struct kl_upload *x, struct kl_err *err);
+/* Queues a user's task that stores files. In a cluster, it waits for other nodes, so it gets no query thread. */
+void kl_engine_upload_post(struct kl_engine *e, struct kl_fair_task *t, struct kl_slice user);
 /* Removes the uploaded files that no row references. Call it after the statement has run, or after kl_engine_upload has
  * failed. */
 void kl_engine_upload_end(struct kl_engine *e, struct kl_upload *x);

@@ -423,7 +423,12 @@ static enum kl_rc put_content(struct kl_engine *e, const struct kl_upload *x, co
     return rc;
 }
 
-static enum kl_rc put_files(struct kl_engine *e, struct kl_upload *x, struct kl_err *err) {
+void kl_engine_upload_post(struct kl_engine *e, struct kl_fair_task *t, struct kl_slice user) {
+    t->owner = kl_slice_hash(user);
+    kl_pool_post_fair_always(e->cluster != NULL ? e->replication.peer_pools->uploads : e->pool, t);
+}
+
+enum kl_rc kl_engine_upload_store(struct kl_engine *e, struct kl_upload *x, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     kl_pool_wait_begin();
     for (size_t i = 0; rc == KL_OK && i < x->n_files; i++) {
@@ -468,8 +473,6 @@ enum kl_rc kl_engine_upload(struct kl_engine *e, struct kl_upload *x, struct kl_
     }
     kl_cat_release(cat);
     KL_TRY(rc);
-
-    KL_TRY(put_files(e, x, err));
     return substitute_references(x, calls, n, &x->text, err);
 }
 

@@ -2,7 +2,8 @@
  *
  *   loop  authenticate
  *   pool  parse a piece of the body and stage its files   (repeated; the loop reads each piece)
- *   pool  store the files
+ *   pool  reserve the files
+ *   pool  store the files                                 (in a cluster, in the pool for uploads)
  *   loop  run the statement, with references in place of the files
  *   pool  remove the files that no row references
  *   loop  respond
@@ -206,7 +207,7 @@ static void end_spool(struct kl_net__upload *u) {
 
 /* ---- the complete request, in the pool ---- */
 
-static enum kl_rc store_files(struct kl_net__upload *u, struct kl_err *err) {
+static enum kl_rc reserve_files(struct kl_net__upload *u, struct kl_err *err) {
     struct kl_net__request *r = u->http_request;
     u->stored = (struct kl_upload){.session = &r->session,
         .parts = u->files,
@@ -219,7 +220,7 @@ static enum kl_rc store_files(struct kl_net__upload *u, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Parses a piece of the body. After the last one, checks the statement and stores the files. */
+/* Parses a piece of the body. After the last one, checks the statement and reserves the files. */
 static enum kl_rc process_piece(struct kl_net__upload *u, struct kl_err *err) {
     const struct kl_slice piece = kl_buf_view(&u->piece);
     if (u->is_raw && u->file == NULL) {
@@ -233,7 +234,7 @@ static enum kl_rc process_piece(struct kl_net__upload *u, struct kl_err *err) {
         return KL_OK;
     }
     KL_TRY(u->is_raw ? end_part(u, err) : kl_multipart_end(&u->parser, err));
-    return store_files(u, err);
+    return reserve_files(u, err);
 }
 
 static void to_loop(struct kl_net__upload *u, void (*run)(struct kl_task *t)) {
@@ -309,10 +310,22 @@ static void on_piece_processed(struct kl_task *t) {
     }
 }
 
+static void store_files(struct kl_task *t) {
+    struct kl_net__upload *u = KL_CONTAINER_OF(t, struct kl_net__upload, turn.task);
+    u->http_request->exec.rc = kl_engine_upload_store(engine_of(u), &u->stored, &u->http_request->exec.err);
+    to_loop(u, on_piece_processed);
+}
+
 static void run_piece(struct kl_task *t) {
     struct kl_net__upload *u = KL_CONTAINER_OF(t, struct kl_net__upload, turn.task);
-    u->http_request->exec.rc = process_piece(u, &u->http_request->exec.err);
-    to_loop(u, on_piece_processed);
+    struct kl_net__request *r = u->http_request;
+    r->exec.rc = process_piece(u, &r->exec.err);
+    if (r->exec.rc == KL_OK && u->last && u->n_files > 0) {
+        u->turn = (struct kl_fair_task){.task.run = store_files};
+        kl_engine_upload_post(engine_of(u), &u->turn, r->session.user);
+    } else {
+        to_loop(u, on_piece_processed);
+    }
 }
 
 static void on_piece(struct kl_net__request *r, enum kl_rc rc) {

@@ -19,12 +19,15 @@ struct kl__peer_pools *kl__peer_pools_new(int64_t leader_ms) {
     p->topics = kl_pool_new(&(struct kl_pool_options){.name = "consumers", .threads = 8, .capacity = 16384});
     p->lists = kl_pool_new(&(struct kl_pool_options){.name = "lists", .threads = 2, .capacity = 64});
     p->calls = kl_pool_new(&(struct kl_pool_options){.name = "calls", .threads = 8, .capacity = 16384});
+    p->uploads = kl_pool_new(
+        &(struct kl_pool_options){.name = "uploads", .threads = 2, .spare = 32, .share = 4, .capacity = 16384});
     return p;
 }
 
 void kl__peer_pools_stop(struct kl__peer_pools *p) {
     if (p != NULL) {
         p->end_ns = kl_clock_mono_ns() + STOP_MS * MS;
+        kl_pool_stop(p->uploads);
         kl_pool_stop(p->calls);
         kl_pool_stop(p->lists);
         kl_pool_stop(p->topics);
@@ -34,6 +37,7 @@ void kl__peer_pools_stop(struct kl__peer_pools *p) {
 
 void kl__peer_pools_free(struct kl__peer_pools *p) {
     if (p != NULL) {
+        kl_pool_free(p->uploads);
         kl_pool_free(p->calls);
         kl_pool_free(p->lists);
         kl_pool_free(p->topics);

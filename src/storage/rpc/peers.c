@@ -1,5 +1,6 @@
 /* Status of and requests to the other cluster members. See peers.h. */
 #include "storage/rpc/peers.h"
+#include "storage/rpc/peer_requests.h"
 #include "storage/rpc/routing.h"
 #include "storage/writer/replicate.h"
 
@@ -7,14 +8,21 @@
 #include <time.h>
 
 #define POLL_MS 10
-#define RESPONSE_MS (3600 * 1000) /* response timeout for a member that stays in contact */
 #define CURRENT_MS 5000
 
 /* ---- member status ---- */
 
-static int compare_silence(const void *x, const void *y) {
-    uint64_t a = (uint64_t)((const struct kl__peer *)x)->silent_ms,
-             b = (uint64_t)((const struct kl__peer *)y)->silent_ms;
+/* A member with a slow disk still sends heartbeats, so its silence is only the last criterion. */
+static int compare_responsiveness(const void *left, const void *right) {
+    const struct kl__peer *x = left, *y = right;
+    if (x->present != y->present) {
+        return x->present ? -1 : 1;
+    }
+    if (x->timed_out_ns != y->timed_out_ns) {
+        return x->timed_out_ns < y->timed_out_ns ? -1 : 1;
+    }
+
+    uint64_t a = (uint64_t)x->silent_ms, b = (uint64_t)y->silent_ms;
     /* The comparison is unsigned, so a member that has never sent a message (-1) sorts last. */
     return (a > b) - (a < b);
 }
@@ -28,20 +36,26 @@ void kl__peers_status(struct kl_engine *e, struct kl__peers *ret) {
         const struct kl_raft_member *m = &s.members[i];
         bool present = strcmp(kl_raft_status(&s, m), "offline") != 0 && kl_raft_progress(&s, m) < 0;
         uint64_t bit = KL__SELF_BIT << m->slot;
-        ret->list[ret->n++] = (struct kl__peer){m->node, bit, m->is_voter, m->reachable, present, m->silent_ms};
+        ret->list[ret->n++] = (struct kl__peer){m->node, bit, m->is_voter, m->reachable, present, m->silent_ms,
+            m->report.is_sidelined > 0, e->replication.peer_pools->timed_out_ns[m->slot]};
         ret->present |= present ? bit : 0;
         ret->all_present = ret->all_present && present;
         voters += m->is_voter;
     }
     ret->majority = voters / 2 + 1;
-    qsort(ret->list, ret->n, sizeof(*ret->list), compare_silence);
+    qsort(ret->list, ret->n, sizeof(*ret->list), compare_responsiveness);
 }
 
-enum kl_rc kl__peer_call(struct kl_engine *e, uint16_t node, const char *name, struct kl_slice text,
-    const _Atomic bool *stop, struct kl_err *err) {
-    const struct kl_deadline until = {kl__deadline_in(RESPONSE_MS), stop != NULL ? stop : &e->stopping};
+enum kl_rc kl__peer_call(struct kl_engine *e, const struct kl__peer *m, const char *name, struct kl_slice text,
+    struct kl_deadline until, struct kl_err *err) {
+    KL_ASSERT(until.deadline_ns != 0);
+    until.cancelled = until.cancelled != NULL ? until.cancelled : &e->stopping;
     struct kl_buf response = {0};
-    enum kl_rc rc = kl_peer_call(e->cluster, &(struct kl_peer_request){node, name, text, &until, NULL}, &response, err);
+    enum kl_rc rc =
+        kl_peer_call(e->cluster, &(struct kl_peer_request){m->node, name, text, &until, NULL}, &response, err);
+    if (rc == KL_E_TIMEOUT) {
+        e->replication.peer_pools->timed_out_ns[__builtin_ctzll(m->bit)] = kl_clock_mono_ns();
+    }
     kl_buf_deinit(&response);
     return rc;
 }

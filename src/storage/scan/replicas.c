@@ -5,9 +5,13 @@
  *   readers/              request: log index u64 | timeout in ms u64, little-endian. The node responds once it
  *                         has no reader of a snapshot older than that index.
  *
- * A node claims the path while it fetches or removes a replica, so a removal never overtakes a fetch. */
+ * A node claims the path while it fetches or removes a replica, so a removal never overtakes a fetch.
+ *
+ * A fetch continues if its requester stops waiting, and a repeated request waits for the same fetch. The leader uses
+ * this to turn from a slow node to the next one and back, until any quorum has the file. */
 #include "storage/scan/replicas.h"
 #include "file_column/file_column.h"
+#include "os/pool_limits.h"
 #include "storage/writer/replicate.h"
 
 #include <stdio.h>
@@ -16,7 +20,12 @@
 
 #define NAME_BYTES (KL_PEER_NAME_MAX + 1)
 #define ID_BYTES 80
-#define MAJORITY_MS 5000 /* timeout for replicating a file to a quorum */
+#define REJECTED_MS 5000 /* timeout for replicating a file that the nodes reject, or if they are unreachable */
+#define TURN_MS 500      /* the first wait for a node to fetch a small file, before the next node is tried */
+#define TURN_MAX_MS 8000
+#define TURN_BYTES_PER_MS 20000
+#define CLAIM_MS 400 /* a handler's wait for a running fetch; short, so that abandoned requests free their threads */
+#define RESPONSE_MS 5000 /* timeout for a request that transfers no file */
 #define RETRY_MS 200
 #define READERS_MIN_MS 1000 /* minimum wait, because a follower applies a log entry slightly later than the leader */
 #define READERS_MAX_MS 60000
@@ -105,20 +114,23 @@ static enum kl_rc fetch_from_any(struct kl_engine *e, struct kl__open_storage *s
     return rc;
 }
 
-/* Acquires the exclusive right to the path, and fetches the file if it is still missing, either from `node` or, if that
- * is 0, from any node. */
-static enum kl_rc fetch_missing(struct kl_engine *e, uint16_t node, struct kl__open_storage *s,
-    const struct kl__stored_file *f, const struct kl_deadline *until, struct kl_err *err) {
-    while (!kl__archive_claim(e, f->storage_id, f->path, false)) {
+/* Works like kl__archive_claim, and waits until the deadline. */
+static enum kl_rc claim_path(struct kl_engine *e, const char *storage_id, const char *path,
+    const struct kl_deadline *until, struct kl_err *err) {
+    while (!kl__archive_claim(e, storage_id, path, false)) {
         KL_TRY(kl_deadline_check(until, err));
         if (!kl__poll_again(e, INT64_MAX)) {
             return kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down");
         }
     }
-    enum kl_rc rc = KL_OK;
-    if (is_missing(s, f->path)) {
-        rc = node != 0 ? fetch_from(e, node, s, f, until, err) : fetch_from_any(e, s, f, until, err);
-    }
+    return KL_OK;
+}
+
+/* Acquires the exclusive right to the path, and fetches the file from any node if it is still missing. */
+static enum kl_rc fetch_missing(struct kl_engine *e, struct kl__open_storage *s, const struct kl__stored_file *f,
+    const struct kl_deadline *until, struct kl_err *err) {
+    KL_TRY(claim_path(e, f->storage_id, f->path, until, err));
+    enum kl_rc rc = is_missing(s, f->path) ? fetch_from_any(e, s, f, until, err) : KL_OK;
     kl__archive_release(e, f->storage_id, f->path);
     return rc;
 }
@@ -147,7 +159,7 @@ enum kl_rc kl__replica_ensure(
     KL_TRY(kl__archive_open(e, f->storage_id, &s, err));
     enum kl_rc rc = KL_OK;
     if (has_replicas(e, s) && is_missing(s, f->path)) {
-        rc = fetch_missing(e, 0, s, f, until != NULL ? until : &stop, err);
+        rc = fetch_missing(e, s, f, until != NULL ? until : &stop, err);
     }
     kl__archive_close(e, s);
     return rc;
@@ -178,43 +190,67 @@ bool kl__replica_replace(struct kl_engine *e, const struct kl__stored_file *f, c
 
 /* ---- replicating a new file ---- */
 
-/* Requests that voting nodes fetch the file, and returns true once a quorum has it. *has is the bitmask of the nodes
- * that have it. Nodes are contacted one at a time, because one is enough in a three-node cluster. */
-static bool offer_file(
-    struct kl_engine *e, const char *name, const _Atomic bool *stop, uint64_t *has, struct kl_err *err) {
+struct offer {
+    char name[NAME_BYTES];
+    const _Atomic bool *stop;
+    int64_t turn_ms;    /* how long to wait for each node */
+    uint64_t has;       /* bitmask of the nodes that have the file */
+    uint16_t slow_node; /* a node that was still fetching the file in the last round, or 0 */
+    struct kl_err err;  /* the last failure */
+};
+
+/* Requests that voting nodes fetch the file, and returns true once a quorum has it. Nodes are contacted one at a time,
+ * because one is enough in a three-node cluster. */
+static bool offer_file(struct kl_engine *e, struct offer *o) {
     struct kl__peers p;
     kl__peers_status(e, &p);
-    for (size_t i = 0; i < p.n && (size_t)__builtin_popcountll(*has) + 1 < p.majority; i++) {
+    o->slow_node = 0;
+    for (size_t i = 0; i < p.n && (size_t)__builtin_popcountll(o->has) + 1 < p.majority; i++) {
         const struct kl__peer *m = &p.list[i];
-        bool eligible = m->votes && m->reachable && !(*has & m->bit);
-        if (eligible && kl__peer_call(e, m->node, name, KL_S("t"), stop, err) == KL_OK) {
-            *has |= m->bit;
+        if (!m->votes || !m->reachable || m->is_sidelined || o->has & m->bit) {
+            continue;
+        }
+        const struct kl_deadline until = {kl__deadline_in(o->turn_ms), o->stop};
+        enum kl_rc rc = kl__peer_call(e, m, o->name, KL_S("t"), until, &o->err);
+        if (rc == KL_OK) {
+            o->has |= m->bit;
+        } else if (rc == KL_E_TIMEOUT) {
+            o->slow_node = m->node;
         }
     }
-    return (size_t)__builtin_popcountll(*has) + 1 >= p.majority;
+    return (size_t)__builtin_popcountll(o->has) + 1 >= p.majority;
 }
 
 enum kl_rc kl__replicate_file(
     struct kl_engine *e, struct kl__open_storage *s, const char *path, const _Atomic bool *stop, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = stop};
-    int64_t deadline_ns = kl__deadline_in(MAJORITY_MS);
-    char name[NAME_BYTES];
-    struct kl_err peer_err;
-    uint64_t has = 0;
+    uint64_t bytes;
     if (!has_replicas(e, s)) {
         return KL_OK;
     }
-    format_resource_name(kl__archive_id(s), path, name);
-    kl_fail(&peer_err, KL_E_IO, "the other nodes are not responding");
-    while (!offer_file(e, name, stop, &has, &peer_err)) {
+    KL_TRY(kl_object_store_size(kl__archive_blob(s), path, &bytes, &until, err));
+
+    struct offer o = {.stop = stop, .turn_ms = KL_MIN(TURN_MS + (int64_t)(bytes / TURN_BYTES_PER_MS), TURN_MAX_MS)};
+    format_resource_name(kl__archive_id(s), path, o.name);
+    kl_fail(&o.err, KL_E_IO, "the other nodes are not responding");
+    for (int64_t began_ns = kl_clock_mono_ns(); !offer_file(e, &o);) {
         if (e->follows) {
             return kl__fail_not_leader(e, err);
         }
         KL_TRY(kl_deadline_check(&until, err));
-        if (e->stopping || kl_clock_mono_ns() >= deadline_ns) {
+
+        int64_t waited_ns = kl_clock_mono_ns() - began_ns, timeout_ms = REJECTED_MS;
+        if (o.slow_node != 0) {
+            kl_fail(&o.err, KL_E_TIMEOUT, "node %u has not stored it in time", o.slow_node);
+            o.turn_ms = KL_MIN(2 * o.turn_ms, TURN_MAX_MS);
+            /* The longer timeout applies only while no other task needs this thread. */
+            timeout_ms =
+                kl_pool_stall(waited_ns) ? kl__transfer_ms(bytes) : REJECTED_MS + (int64_t)(bytes / TURN_BYTES_PER_MS);
+        }
+        if (e->stopping || waited_ns / 1000000 >= timeout_ms) {
             return kl_fail(err, KL_E_OVERLOADED,
                 "could not replicate a file of storage \"%s\" to a majority of the nodes: %s", kl__archive_id(s),
-                peer_err.msg);
+                o.err.msg);
         }
         for (int64_t retry_ns = kl__deadline_in(RETRY_MS); kl__poll_again(e, retry_ns);) {
         }
@@ -224,13 +260,18 @@ enum kl_rc kl__replicate_file(
 
 /* ---- removing a file ---- */
 
+static int64_t readers_timeout_ms(uint64_t requested_ms) {
+    return KL_MAX((int64_t)KL_MIN(requested_ms, (uint64_t)READERS_MAX_MS), (int64_t)READERS_MIN_MS);
+}
+
 static enum kl_rc wait_for_node_readers(
-    struct kl_engine *e, uint16_t node, uint64_t index, int64_t ms, struct kl_err *err) {
+    struct kl_engine *e, const struct kl__peer *m, uint64_t index, int64_t ms, struct kl_err *err) {
     char request_buf[32];
     struct kl_buf request = kl_buf_on(request_buf, sizeof(request_buf));
     kl_buf_le64(&request, index);
     kl_buf_le64(&request, (uint64_t)ms);
-    return kl__peer_call(e, node, "readers/", kl_buf_view(&request), NULL, err);
+    const struct kl_deadline until = {.deadline_ns = kl__deadline_in(readers_timeout_ms((uint64_t)ms) + RESPONSE_MS)};
+    return kl__peer_call(e, m, "readers/", kl_buf_view(&request), until, err);
 }
 
 /* Returns true if the node may still be reading an old snapshot. A node that was disconnected only recently can
@@ -251,8 +292,7 @@ enum kl_rc kl__replicas_wait_for_readers(struct kl_engine *e, uint64_t index, in
     kl__peers_status(e, &p);
     for (size_t i = 0; i < p.n; i++) {
         const struct kl__peer *m = &p.list[i];
-        if (may_read(e, m) &&
-            (!m->present || wait_for_node_readers(e, m->node, index, timeout_ms, &peer_err) != KL_OK)) {
+        if (may_read(e, m) && (!m->present || wait_for_node_readers(e, m, index, timeout_ms, &peer_err) != KL_OK)) {
             return kl_fail(err, m->present && peer_err.rc == KL_E_TIMEOUT ? KL_E_TIMEOUT : KL_E_CLUSTER_UNAVAILABLE,
                 "obsolete files may still be in use on node %u", m->node);
         }
@@ -267,7 +307,8 @@ uint64_t kl__replicas_remove(struct kl_engine *e, struct kl__peers *p, const cha
     for (size_t i = 0; i < p->n; i++) {
         struct kl__peer *m = &p->list[i];
         struct kl_err peer_err;
-        enum kl_rc rc = m->present ? kl__peer_call(e, m->node, name, KL_S("r"), NULL, &peer_err) : KL_E_IO;
+        const struct kl_deadline until = {.deadline_ns = kl__deadline_in(RESPONSE_MS)};
+        enum kl_rc rc = m->present ? kl__peer_call(e, m, name, KL_S("r"), until, &peer_err) : KL_E_IO;
         if (rc == KL_OK) {
             done |= m->bit;
         } else if (rc != KL_E_EXEC) {
@@ -304,7 +345,7 @@ static enum kl_rc open_replica(void *ctx, const char *rest, int *ret_fd, struct 
 }
 
 /* Fetches a new file from the node `from`. Fails if the disk is full, because the remaining space is reserved for the
- * log. */
+ * log. Returns KL_E_TIMEOUT if an earlier request is still fetching the file. */
 static enum kl_rc receive_replica(
     struct kl_engine *e, uint16_t from, struct kl__open_storage *s, const char *path, struct kl_err *err) {
     const struct kl__stored_file f = {.storage_id = kl__archive_id(s), .path = path};
@@ -313,16 +354,24 @@ static enum kl_rc receive_replica(
     if (!kl_kv_is_writable(e->options.store)) {
         return kl_fail(err, KL_E_DISK_FULL, "the disk of node %u is full", e->options.server_info.node_id);
     }
-    KL_TRY(fetch_missing(e, from, s, &f, &until, err));
+    KL_TRY(claim_path(e, f.storage_id, path, &(struct kl_deadline){.deadline_ns = kl__deadline_in(CLAIM_MS)}, err));
+
+    /* The leader may continue without this node. An erasure waits for older snapshots, so this one keeps the file from
+     * arriving after its user's directory has been emptied. */
+    struct kl_snapshot *snap = kl_snapshot_take(e->options.store);
+    enum kl_rc rc = is_missing(s, path) ? fetch_from(e, from, s, &f, &until, err) : KL_OK;
+    kl_snapshot_release(e->options.store, snap);
+    kl__archive_release(e, f.storage_id, path);
+    KL_TRY(rc);
     return kl_object_store_size(kl__archive_blob(s), path, &bytes, NULL, err);
 }
 
 /* Removes this node's replica and cached copy of a file. Fails with KL_E_EXEC, from which the leader concludes that the
- * node is reachable and only this storage has a problem. */
+ * node is reachable and only this storage has a problem. Returns KL_E_TIMEOUT if a fetch of the file does not end. */
 static enum kl_rc remove_replica(
     struct kl_engine *e, struct kl__open_storage *s, const char *path, struct kl_err *err) {
     const char *id = kl__archive_id(s);
-    kl__archive_claim(e, id, path, true);
+    KL_TRY(claim_path(e, id, path, &(struct kl_deadline){.deadline_ns = kl__deadline_in(RESPONSE_MS)}, err));
     enum kl_rc rc = kl__archive_is_filesystem(s) ? kl_object_store_delete(kl__archive_blob(s), path, NULL, err) : KL_OK;
     kl__archive_release(e, id, path);
     kl__archive_drop_copy(e, id, path);
@@ -359,7 +408,7 @@ static enum kl_rc handle_readers_request(
     (void)from, (void)rest, (void)response;
     kl_reader_init(&r, request);
     uint64_t index = kl_read_le64(&r), requested_ms = kl_read_le64(&r);
-    int64_t timeout_ms = KL_MAX((int64_t)KL_MIN(requested_ms, (uint64_t)READERS_MAX_MS), (int64_t)READERS_MIN_MS);
+    int64_t timeout_ms = readers_timeout_ms(requested_ms);
     int64_t deadline_ns = kl__deadline_in(timeout_ms);
     if (r.failed) {
         return kl_fail(err, KL_E_INVALID_INPUT, "another node sent a malformed request to wait for running queries");

@@ -7,6 +7,8 @@ import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, afterEach, before } from 'node:test';
 import { assertSameData, findLeader, problemSubjects, readiness, startCluster, untilHealthy } from '../lib/cluster.js';
+import { awaitJob } from '../lib/cold.js';
+import { filesBelow } from '../lib/files.js';
 import { Inserts } from '../lib/inserts.js';
 import { scrape } from '../lib/metrics.js';
 import { preload } from '../lib/preload.js';
@@ -90,6 +92,15 @@ test('an idle follower with a stalled disk is not ready, and cannot become the l
   await becomes(() => problemSubjects(leader, 'disk_stalled'), [idOf(followers[0])]);
   const { error } = await leader.root().sql(`CLUSTER TRANSFER LEADER ${idOf(followers[0])}`);
   assert.match(error!.message, /cannot become the leader/);
+});
+
+test('an export completes without a stalled follower, which fetches it afterward', async () => {
+  const ann = await leader.createUser('ann');
+  stall(followers[0]); // the leader has not detected this yet when it offers the export
+  const job = await awaitJob(leader.root(), /Job ID: ([\w-]+)/.exec(await ann.message('EXPORT USER DATA'))![1]);
+  assert.equal(job.status, 'completed');
+  resume(followers[0]);
+  await becomes(async () => filesBelow(join(followers[0].dataDir, 'exports')).length, 1);
 });
 
 test('a node sends no vote that is not on its disk', async () => {

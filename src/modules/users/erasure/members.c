@@ -307,7 +307,8 @@ enum kl_rc kl__erasure_run_on_members(
         if (is_offline) {
             one = KL_E_CLUSTER_UNAVAILABLE;
         } else if (i < p.n) {
-            one = kl__peer_call(e, (uint16_t)node, "erasure/", kl_buf_view(&request), q->stop, &node_err);
+            const struct kl_deadline until = {kl__deadline_in(KL__REWRITE_MS), q->stop};
+            one = kl__peer_call(e, &p.list[i], "erasure/", kl_buf_view(&request), until, &node_err);
         } else {
             one = run_step(e, q, stored, &node_err);
         }

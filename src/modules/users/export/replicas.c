@@ -17,6 +17,7 @@
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #define KIND "export/"
@@ -96,13 +97,20 @@ enum kl_rc kl__export_replicate(
     if (e->cluster == NULL) {
         return KL_OK;
     }
+    struct stat st;
+    if (stat(path, &st) != 0) {
+        return kl_fail(err, KL_E_IO, "could not read the export file: %s", strerror(errno));
+    }
+
     kl_autofree char *name = kl_xprintf(KIND "%.*s%s", KL_FMT(user), strrchr(path, '/'));
     kl_fail(&peer_err, KL_E_IO, "the other nodes are not responding");
     kl__peers_status(e, &p);
     for (size_t i = 0; i < p.n; i++) {
         const struct kl__peer *m = &p.list[i];
-        replicas +=
-            m->reachable && kl__peer_call(e, m->node, name, KL_SLICE_NONE, stop, &peer_err) == KL_OK && m->votes;
+        const struct kl_deadline until = {kl__deadline_in(kl__transfer_ms((uint64_t)st.st_size)), stop};
+        if (m->reachable && !m->is_sidelined) { /* the others fetch the export when they return */
+            replicas += kl__peer_call(e, m, name, KL_SLICE_NONE, until, &peer_err) == KL_OK && m->votes;
+        }
     }
     if (replicas < p.majority) {
         return kl_fail(err, KL_E_IO, "could not replicate the export to a quorum of nodes: %s", peer_err.msg);
