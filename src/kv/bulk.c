@@ -480,6 +480,7 @@ static enum kl_rc ingest_table(struct kl_kv *s, enum kl_cf cf, const char *path,
     rocksdb_ingestexternalfileoptions_t *o = rocksdb_ingestexternalfileoptions_create();
     char *error = NULL;
     rocksdb_ingestexternalfileoptions_set_move_files(o, 1);
+    kl_kv__inventory_pin(s->inventory);
     rocksdb_ingest_external_file_cf(s->db, s->cf[cf], &path, 1, o, &error);
     rocksdb_ingestexternalfileoptions_destroy(o);
     return error ? kl_kv__error(error, "cannot ingest the staging files of a large commit", err) : KL_OK;
@@ -524,6 +525,7 @@ static enum kl_rc replay_ops(struct kl_kv *s, struct kl_slice number, struct kl_
 static enum kl_rc remove_record(struct kl_kv *s, struct kl_slice name, struct kl_err *err) {
     char *error = NULL;
     rocksdb_delete_cf(s->db, s->write_synced, s->cf_default, name.ptr, name.len, &error);
+    kl_kv__inventory_pin(s->inventory); /* without the deletion, a recovery would need the operations file */
     return kl_kv__end_write(s, error, "cannot commit", err);
 }
 

@@ -4,8 +4,8 @@
 #include "kv/encryption.h"
 #include "kv/inventory.h"
 
-#include <atomic>
 #include <cstring>
+#include <mutex>
 #include <rocksdb/file_system.h>
 #include <rocksdb/sst_file_reader.h>
 #include <rocksdb/utilities/object_registry.h>
@@ -146,24 +146,19 @@ class ListedFile : public FSWritableFileOwnerWrapper {
   public:
     ListedFile(unique_ptr<FSWritableFile> file, kl_kv__inventory *inventory, const kl_kv__listed_file &entry)
         : FSWritableFileOwnerWrapper(std::move(file)), inventory_(inventory), entry_(entry) {
-        if (entry.is_manifest) {
-            hash_ = XXH3_createState();
-            if (XXH3_64bits_reset(hash_) != XXH_OK) {
-                abort(); /* out of memory */
-            }
+        if (XXH3_64bits_reset(hash_) != XXH_OK) {
+            abort(); /* out of memory */
         }
     }
     ~ListedFile() override { XXH3_freeState(hash_); }
 
     IOStatus Append(const Slice &data, const IOOptions &o, IODebugContext *debug) override {
         IOStatus status = FSWritableFileOwnerWrapper::Append(data, o, debug);
-        if (!status.ok()) {
-            has_failed_ = true;
-        } else if (!has_failed_) { /* after a partial write, the contents are unknown */
+        std::lock_guard<std::mutex> guard(lock_);
+        has_failed_ |= !status.ok();
+        if (!has_failed_) {
             bytes_ += data.size();
-            if (hash_ != nullptr) {
-                XXH3_64bits_update(hash_, data.data(), data.size());
-            }
+            XXH3_64bits_update(hash_, data.data(), data.size());
         }
         return status;
     }
@@ -174,11 +169,19 @@ class ListedFile : public FSWritableFileOwnerWrapper {
     }
 
     IOStatus Sync(const IOOptions &o, IODebugContext *debug) override {
+        /* The sync may not cover bytes that are appended while it runs, so the length is taken first. */
         kl_kv__listed_file synced = entry_;
+        std::unique_lock<std::mutex> guard(lock_);
         synced.bytes = bytes_;
-        synced.checksum = hash_ != nullptr ? XXH3_64bits_digest(hash_) : 0;
+        synced.checksum = XXH3_64bits_digest(hash_);
+        guard.unlock();
+
         IOStatus status = FSWritableFileOwnerWrapper::Sync(o, debug);
-        if (status.ok()) {
+        guard.lock();
+        has_failed_ |= !status.ok();
+        bool is_durable = !has_failed_;
+        guard.unlock();
+        if (is_durable) {
             kl_kv__inventory_update(inventory_, &synced);
         }
         return status;
@@ -187,8 +190,10 @@ class ListedFile : public FSWritableFileOwnerWrapper {
   private:
     kl_kv__inventory *inventory_;
     const kl_kv__listed_file entry_;
-    std::atomic<uint64_t> bytes_{0};
-    XXH3_state_t *hash_ = nullptr;
+    std::mutex lock_; /* protects the remaining fields */
+    uint64_t bytes_ = 0;
+    XXH3_state_t *hash_ = XXH3_createState();
+    /* A write or a sync has failed. The contents are then unknown, even if a later sync succeeds. */
     bool has_failed_ = false;
 };
 

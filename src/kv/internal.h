@@ -219,7 +219,11 @@ enum kl_rc kl_kv__recheck_corruption(struct kl_kv *s, struct kl_err *err);
 /* Sets s->inventory, also after an error. Returns KL_E_CORRUPT if RocksDB would mistake the store for a new one, or for
  * an older state of it. Changes no file. */
 enum kl_rc kl_kv__open_inventory(struct kl_kv *s, struct kl_err *err);
-/* Frees the inventory after the database has been closed. Accepts NULL. */
+/* Starts writing the inventory in the background if a log has newly synced bytes. Never blocks. */
+void kl_kv__inventory_poll(struct kl_kv__inventory *inv);
+/* Notes that table files depend on the synced part of the newest log, so that its loss cannot be accepted. */
+void kl_kv__inventory_pin(struct kl_kv__inventory *inv);
+/* Writes pending changes and frees the inventory, after the database has been closed. Accepts NULL. */
 void kl_kv__inventory_free(struct kl_kv__inventory *inv);
 
 /* ---- scrub.c ---- */

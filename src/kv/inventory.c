@@ -5,15 +5,21 @@
  * INVENTORY therefore lists the MANIFEST files and logs, with the parts of them that have been synced.
  *
  * The inventory never claims more than is durable. It is extended after a sync, so a crash may lose that update, and an
- * entry is removed durably before its file is. The length of a log is written only once a newer log exists, so commits
- * do not write the inventory. RocksDB's own track_and_verify_wals_in_manifest omits the newest log altogether.
+ * entry is removed durably before its file is. A commit only notes the synced part of a log in memory. The
+ * thread "inventory" writes that about once a second, and closing the store writes it too. RocksDB's own
+ * track_and_verify_wals_in_manifest omits the newest log altogether.
+ *
+ * An operator can accept that the newest log has lost its end (log_loss.h), because the rest is then an earlier state
+ * of the store. That does not hold if a table file has newer data than the rest. A flush starts a new log, and a large
+ * commit, which ingests table files, pins the part of the log that precedes it.
  *
  * The file is overwritten in place, which works on a full disk. A store also opens without a valid inventory, because a
  * crash can tear it, and a checkpoint has none. It contains no user data, and is not encrypted. Little-endian layout:
- *   u64 XXH3 of the rest, up to the last entry | u8 version (1) | u32 number of entries
- *   for each entry: u64 file number | u8 1 for a MANIFEST, 0 for a log | u64 bytes | u64 checksum */
+ *   u64 XXH3 of the rest, up to the last entry | u8 version (2) | u32 number of entries
+ *   for each entry: u64 file number | u8 1 for a MANIFEST, 0 for a log | u64 bytes | u64 checksum | u64 pinned bytes */
 #include "kv/inventory.h"
 #include "kv/internal.h"
+#include "kv/log_loss.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -24,10 +30,12 @@
 #include <unistd.h>
 #include <xxhash.h>
 
-#define VERSION 1
+#define VERSION 2
 #define LOGS_MAX 4096 /* number of entries from which further logs are not listed */
 #define FILE_BYTES_MAX ((size_t)1 << 20)
 #define CURRENT_BYTES_MAX 256
+#define READ_BYTES ((size_t)256 << 10)
+#define ZEROED_MIN 32 /* number of zeros from which the end of a corrupt log counts as lost; a record can end in some */
 #define MANIFEST_PREFIX "MANIFEST-"
 
 struct kl_kv__inventory {
@@ -35,9 +43,21 @@ struct kl_kv__inventory {
     char *path;
     struct stat identity; /* of the directory, because RocksDB writes its path in several forms */
     bool lists_logs;
-    pthread_mutex_t lock; /* protects the file and the remaining fields; no other lock is acquired while it is held */
+    struct kl_pool *recorder; /* the thread that runs record_task, started on first use */
+    struct kl_task record_task;
+    atomic_bool is_recording; /* record_task is queued or running */
+    atomic_bool is_outdated;  /* a log has synced bytes that the file may not list durably */
+    pthread_mutex_t
+        file_lock;        /* orders the writes of the file; held to add or remove an entry; acquired before `lock` */
+    pthread_mutex_t lock; /* protects the remaining fields; never held during I/O, because each commit acquires it */
     struct kl_kv__listed_file *files;
     size_t n, cap;
+};
+
+/* The synced bytes that are missing at the end of the newest log. */
+struct log_loss {
+    struct kl_kv__listed_file *log; /* NULL if there are none */
+    uint64_t bytes;
 };
 
 /* ---- entries ---- */
@@ -53,6 +73,12 @@ static bool parse_name(struct kl_slice name, struct kl_kv__listed_file *ret) {
            kl_parse_u64(kl_slice(name.ptr, digits), &ret->number);
 }
 
+/* Returns the path of a listed file. The caller frees it. */
+static char *path_of(const struct kl_kv__inventory *inv, const struct kl_kv__listed_file *file) {
+    return file->is_manifest ? kl_xprintf("%s/" MANIFEST_PREFIX "%06" PRIu64, inv->dir, file->number)
+                             : kl_xprintf("%s/%06" PRIu64 ".log", inv->dir, file->number);
+}
+
 static struct kl_kv__listed_file *find(struct kl_kv__inventory *inv, const struct kl_kv__listed_file *file) {
     for (size_t i = 0; i < inv->n; i++) {
         if (inv->files[i].number == file->number && inv->files[i].is_manifest == file->is_manifest) {
@@ -63,8 +89,10 @@ static struct kl_kv__listed_file *find(struct kl_kv__inventory *inv, const struc
 }
 
 static void append(struct kl_kv__inventory *inv, const struct kl_kv__listed_file *file) {
+    pthread_mutex_lock(&inv->lock);
     KL_GROW(inv->files, inv->cap, inv->n + 1);
     inv->files[inv->n++] = *file;
+    pthread_mutex_unlock(&inv->lock);
 }
 
 /* Returns the number of the newest listed log, or 0 if there is none. */
@@ -94,6 +122,7 @@ static enum kl_rc load(struct kl_kv__inventory *inv, struct kl_err *err) {
         file.is_manifest = kl_read_u8(&r) != 0;
         file.bytes = kl_read_le64(&r);
         file.checksum = kl_read_le64(&r);
+        file.pinned_bytes = kl_read_le64(&r);
         append(inv, &file);
     }
     if (r.failed || version != VERSION || XXH3_64bits(start.ptr, (size_t)(r.ptr - start.ptr)) != checksum) {
@@ -102,18 +131,21 @@ static enum kl_rc load(struct kl_kv__inventory *inv, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Writes the entries, or empties the file if they do not fit. Returns false if the previous entries may remain. */
-static bool save(const struct kl_kv__inventory *inv, bool sync) {
+/* Writes the entries, or empties the file if they do not fit. Returns false if the previous entries may remain. The
+ * caller holds file_lock, unless the store is closed. */
+static bool save(struct kl_kv__inventory *inv, bool sync) {
     kl_auto_buf body = {0};
-    uint64_t growing = newest_log(inv);
+    pthread_mutex_lock(&inv->lock);
     kl_buf_u8(&body, VERSION);
     kl_buf_le32(&body, (uint32_t)inv->n);
     for (size_t i = 0; i < inv->n; i++) {
         kl_buf_le64(&body, inv->files[i].number);
         kl_buf_u8(&body, inv->files[i].is_manifest);
-        kl_buf_le64(&body, !inv->files[i].is_manifest && inv->files[i].number == growing ? 0 : inv->files[i].bytes);
+        kl_buf_le64(&body, inv->files[i].bytes);
         kl_buf_le64(&body, inv->files[i].checksum);
+        kl_buf_le64(&body, inv->files[i].pinned_bytes);
     }
+    pthread_mutex_unlock(&inv->lock);
     kl_auto_buf out = {0};
     kl_buf_le64(&out, XXH3_64bits(body.data, body.len));
     kl_buf_slice(&out, kl_buf_view(&body));
@@ -123,9 +155,31 @@ static bool save(const struct kl_kv__inventory *inv, bool sync) {
         return !kl_path_exists(inv->path);
     }
     bool is_written = !body.failed && !out.failed && pwrite(fd, out.data, out.len, 0) == (ssize_t)out.len;
+    if (!is_written) {
+        inv->is_outdated = true;
+    }
     bool ok = (is_written || ftruncate(fd, 0) == 0) && (!sync || fdatasync(fd) == 0);
     close(fd);
     return ok;
+}
+
+/* Writes and syncs the entries if a log has grown. After a failure, the next call retries. */
+static void record(struct kl_kv__inventory *inv) {
+    if (!atomic_exchange(&inv->is_outdated, false)) {
+        return;
+    }
+    pthread_mutex_lock(&inv->file_lock);
+    bool is_saved = save(inv, false);
+    pthread_mutex_unlock(&inv->file_lock);
+
+    /* The sync holds no lock, because a commit that starts a new log would wait for it. */
+    int fd = open(inv->path, O_WRONLY | O_CLOEXEC);
+    if (!is_saved || fd < 0 || fdatasync(fd) != 0) {
+        inv->is_outdated = true;
+    }
+    if (fd >= 0) {
+        close(fd);
+    }
 }
 
 /* ---- verifying ---- */
@@ -153,37 +207,88 @@ static enum kl_rc verify_new(const char *dir, const char *current, struct kl_err
     return has_data ? fail_corrupt(current, "the file is missing", err) : KL_OK;
 }
 
-/* Fails unless a file exists, and still has the part that was synced. */
-static enum kl_rc verify_file(const char *dir, const struct kl_kv__listed_file *file, struct kl_err *err) {
-    kl_autofree char *path = file->is_manifest ? kl_xprintf("%s/" MANIFEST_PREFIX "%06" PRIu64, dir, file->number)
-                                               : kl_xprintf("%s/%06" PRIu64 ".log", dir, file->number);
-    struct stat st;
-    if (stat(path, &st) != 0) {
+/* The part of a file that its entry describes, as it is stored now. */
+struct contents {
+    uint64_t bytes, checksum;
+    uint64_t trailing_zeros;
+    bool is_encrypted;
+};
+
+/* Reads up to `limit` bytes of a file. It does so in steps, because a log can be larger than the write buffers. */
+static enum kl_rc read_contents(const char *path, uint64_t limit, struct contents *ret, struct kl_err *err) {
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0) {
         return errno == ENOENT ? fail_corrupt(path, "the file is missing", err)
                                : kl_fail(err, KL_E_IO, "cannot read %s: %s", path, strerror(errno));
     }
-    if ((uint64_t)st.st_size < file->bytes) {
-        kl_autofree char *problem = kl_xprintf(
-            "the file is truncated from %" PRIu64 " to %" PRIu64 " bytes", file->bytes, (uint64_t)st.st_size);
-        return fail_corrupt(path, problem, err);
-    }
-    if (!file->is_manifest || file->bytes == 0) {
-        return KL_OK;
-    }
+    kl_autofree char *step = kl_xmalloc(READ_BYTES);
+    XXH3_state_t *hash = XXH3_createState();
+    KL_ASSERT(XXH3_64bits_reset(hash) == XXH_OK);
 
-    /* RocksDB's checksums are not sufficient, because zeros or a wrong record length also resemble a torn write. */
-    kl_auto_buf contents = {0};
-    KL_TRY(kl_file_read(path, (size_t)st.st_size, &contents, err));
-    bool is_intact = contents.len >= file->bytes && XXH3_64bits(contents.data, file->bytes) == file->checksum;
-    if (is_intact) {
-        return KL_OK;
+    struct contents c = {0};
+    ssize_t n;
+    while ((n = TEMP_FAILURE_RETRY(read(fd, step, KL_MIN(READ_BYTES, limit - c.bytes)))) > 0) {
+        size_t len = (size_t)n, zeros = 0;
+        while (zeros < len && step[len - 1 - zeros] == 0) {
+            zeros++;
+        }
+        c.trailing_zeros = zeros == len ? c.trailing_zeros + zeros : zeros;
+        c.is_encrypted |= c.bytes == 0 && kl_slice_starts_with(kl_slice(step, len), KL_CRYPTO_MAGIC);
+        c.bytes += len;
+        XXH3_64bits_update(hash, step, len);
     }
-    bool is_encrypted = kl_slice_starts_with(kl_buf_view(&contents), KL_CRYPTO_MAGIC);
-    return fail_corrupt(path, is_encrypted ? "the encrypted data was modified" : "the file has a wrong checksum", err);
+    enum kl_rc rc = n == 0 ? KL_OK : kl_fail(err, KL_E_IO, "cannot read %s: %s", path, strerror(errno));
+    c.checksum = XXH3_64bits_digest(hash);
+    XXH3_freeState(hash);
+    close(fd);
+    *ret = c;
+    return rc;
 }
 
-/* Loads the inventory, and verifies CURRENT, the MANIFEST that it names, and the logs. */
-static enum kl_rc verify(struct kl_kv__inventory *inv, struct kl_err *err) {
+/* Returns true if a file is the newest log. Reads the directory too, because a crash can lose a newer log's entry. */
+static bool is_newest_log(const struct kl_kv__inventory *inv, const struct kl_kv__listed_file *file) {
+    DIR *listing = opendir(inv->dir);
+    if (listing == NULL) {
+        return false;
+    }
+    bool is_newest = !file->is_manifest && file->number == newest_log(inv);
+    for (const struct dirent *entry; is_newest && (entry = readdir(listing)) != NULL;) {
+        struct kl_kv__listed_file other;
+        is_newest =
+            !parse_name(kl_slice_str(entry->d_name), &other) || other.is_manifest || other.number <= file->number;
+    }
+    closedir(listing);
+    return is_newest;
+}
+
+/* Fails unless a file exists, and still has the part that was synced. If an operator could accept the file's loss, sets
+ * *ret_loss instead. */
+static enum kl_rc verify_file(const struct kl_kv__inventory *inv, struct kl_kv__listed_file *file,
+    struct log_loss *ret_loss, struct kl_err *err) {
+    kl_autofree char *path = path_of(inv, file);
+    struct contents c = {0};
+    KL_TRY(read_contents(path, file->bytes, &c, err));
+
+    /* RocksDB's checksums are not sufficient, because zeros or a wrong record length also resemble a torn write. */
+    if (c.bytes == file->bytes && (c.bytes == 0 || c.checksum == file->checksum)) {
+        return KL_OK;
+    }
+    uint64_t remaining = c.bytes - (c.trailing_zeros >= ZEROED_MIN ? c.trailing_zeros : 0);
+    if (remaining < file->bytes && remaining >= file->pinned_bytes && is_newest_log(inv, file)) {
+        *ret_loss = (struct log_loss){file, file->bytes - remaining};
+        return KL_OK;
+    }
+    if (c.bytes < file->bytes) {
+        kl_autofree char *problem =
+            kl_xprintf("the file is truncated from %" PRIu64 " to %" PRIu64 " bytes", file->bytes, c.bytes);
+        return fail_corrupt(path, problem, err);
+    }
+    return fail_corrupt(
+        path, c.is_encrypted ? "the encrypted data was modified" : "the file has a wrong checksum", err);
+}
+
+/* Loads the inventory, and verifies CURRENT, the MANIFEST that it names, and the logs. The caller zeroes *ret_loss. */
+static enum kl_rc verify(struct kl_kv__inventory *inv, struct log_loss *ret_loss, struct kl_err *err) {
     kl_autofree char *current = kl_xprintf("%s/CURRENT", inv->dir);
     kl_auto_buf name = {0};
     struct kl_kv__listed_file manifest;
@@ -217,27 +322,48 @@ static enum kl_rc verify(struct kl_kv__inventory *inv, struct kl_err *err) {
     }
     for (size_t i = 0; i < inv->n; i++) {
         if (!inv->files[i].is_manifest || inv->files[i].number == manifest.number) {
-            KL_TRY(verify_file(inv->dir, &inv->files[i], err));
+            KL_TRY(verify_file(inv, &inv->files[i], ret_loss, err));
         }
     }
     return KL_OK;
 }
 
-enum kl_rc kl_kv__open_inventory(struct kl_kv *s, struct kl_err *err) {
+static struct kl_kv__inventory *inventory_new(const char *dir) {
     struct kl_kv__inventory *inv = kl_xcalloc(1, sizeof(*inv));
-    inv->dir = s->path;
-    inv->path = kl_xprintf("%s/INVENTORY", s->path);
-    inv->lists_logs = !s->no_log;
+    inv->dir = dir;
+    inv->path = kl_xprintf("%s/INVENTORY", dir);
+    inv->recorder = kl_pool_new(&(struct kl_pool_options){.name = "inventory", .threads = 1, .capacity = 1});
+    pthread_mutex_init(&inv->file_lock, NULL);
     pthread_mutex_init(&inv->lock, NULL);
+    return inv;
+}
+
+enum kl_rc kl_kv__open_inventory(struct kl_kv *s, struct kl_err *err) {
+    struct kl_kv__inventory *inv = inventory_new(s->path);
+    inv->lists_logs = !s->no_log;
     s->inventory = inv;
     if (stat(s->path, &inv->identity) != 0) {
         return kl_fail(err, KL_E_IO, "cannot read %s: %s", s->path, strerror(errno));
     }
-    return verify(inv, err);
+    struct log_loss loss = {0};
+    KL_TRY(verify(inv, &loss, err));
+    if (loss.log == NULL) {
+        return KL_OK;
+    }
+    kl_autofree char *path = path_of(inv, loss.log);
+    kl_fail(err, KL_E_CORRUPT,
+        "cannot open the store: %s: the write-ahead log has lost the last %" PRIu64 " of %" PRIu64 " synced bytes",
+        path, loss.bytes, loss.log->bytes);
+    kl_err_hint(err, "Nothing was changed. Restore the file, or run kalamdb-server once with --accept-log-loss to "
+                     "continue without those commits. See docs/operating/corruption.md.");
+    return KL_E_CORRUPT;
 }
 
 void kl_kv__inventory_free(struct kl_kv__inventory *inv) {
     if (inv != NULL) {
+        kl_pool_free(inv->recorder);
+        record(inv);
+        pthread_mutex_destroy(&inv->file_lock);
         pthread_mutex_destroy(&inv->lock);
         free(inv->files);
         free(inv->path);
@@ -245,7 +371,74 @@ void kl_kv__inventory_free(struct kl_kv__inventory *inv) {
     }
 }
 
+/* ---- accepting a loss ---- */
+
+enum kl_rc kl_kv_measure_log_loss(const char *dir, uint64_t *ret_bytes, struct kl_err *err) {
+    struct kl_kv__inventory *inv = inventory_new(dir);
+    struct log_loss loss = {0};
+    enum kl_rc rc = verify(inv, &loss, err);
+    kl_kv__inventory_free(inv);
+    *ret_bytes = loss.bytes;
+    return rc;
+}
+
+/* Removes any zeroed end, so that the log ends like a torn write, and then lists only the rest. */
+static enum kl_rc shorten_log(struct kl_kv__inventory *inv, const struct log_loss *loss, struct kl_err *err) {
+    kl_autofree char *path = path_of(inv, loss->log);
+    struct contents rest = {0};
+    KL_TRY(read_contents(path, loss->log->bytes - loss->bytes, &rest, err));
+    int fd = open(path, O_WRONLY | O_CLOEXEC);
+    enum kl_rc rc = KL_OK;
+    if (fd < 0 || ftruncate(fd, (off_t)rest.bytes) != 0 || fsync(fd) != 0) {
+        rc = kl_fail(err, KL_E_IO, "cannot write %s: %s", path, strerror(errno));
+    }
+    if (fd >= 0) {
+        close(fd);
+    }
+    KL_TRY(rc);
+
+    loss->log->bytes = rest.bytes;
+    loss->log->checksum = rest.checksum;
+    return save(inv, true) ? KL_OK : kl_fail(err, KL_E_IO, "cannot write %s", inv->path);
+}
+
+enum kl_rc kl_kv_accept_log_loss(const char *dir, struct kl_err *err) {
+    struct kl_kv__inventory *inv = inventory_new(dir);
+    struct log_loss loss = {0};
+    enum kl_rc rc = verify(inv, &loss, err);
+    if (rc == KL_OK && loss.log != NULL) {
+        rc = shorten_log(inv, &loss, err);
+    }
+    kl_kv__inventory_free(inv);
+    return rc;
+}
+
 /* ---- recording ---- */
+
+static void run_record(struct kl_task *task) {
+    struct kl_kv__inventory *inv = KL_CONTAINER_OF(task, struct kl_kv__inventory, record_task);
+    record(inv);
+    inv->is_recording = false;
+}
+
+void kl_kv__inventory_poll(struct kl_kv__inventory *inv) {
+    if (inv->is_outdated && !atomic_exchange(&inv->is_recording, true)) {
+        inv->record_task.run = run_record;
+        if (kl_pool_post(inv->recorder, &inv->record_task) != KL_OK) {
+            inv->is_recording = false;
+        }
+    }
+}
+
+void kl_kv__inventory_pin(struct kl_kv__inventory *inv) {
+    pthread_mutex_lock(&inv->lock);
+    struct kl_kv__listed_file *log = find(inv, &(struct kl_kv__listed_file){.number = newest_log(inv)});
+    if (log != NULL) {
+        log->pinned_bytes = log->bytes;
+        inv->is_outdated = true;
+    }
+    pthread_mutex_unlock(&inv->lock);
+}
 
 bool kl_kv__inventory_covers(const struct kl_kv__inventory *inv, const char *path, struct kl_kv__listed_file *ret) {
     const char *name = basename(path);
@@ -262,27 +455,34 @@ bool kl_kv__inventory_add(struct kl_kv__inventory *inv, const struct kl_kv__list
     if (!file->is_manifest && (!inv->lists_logs || kl_file_sync_parent(inv->path, NULL) != KL_OK)) {
         return false;
     }
-    pthread_mutex_lock(&inv->lock);
+    pthread_mutex_lock(&inv->file_lock);
     bool fits = file->is_manifest || inv->n < LOGS_MAX;
     if (fits) {
         append(inv, file);
         /* An inventory that was ignored as out of date may still describe another MANIFEST with this number. */
         (void)save(inv, file->is_manifest);
     }
-    pthread_mutex_unlock(&inv->lock);
+    pthread_mutex_unlock(&inv->file_lock);
     return fits;
 }
 
 void kl_kv__inventory_update(struct kl_kv__inventory *inv, const struct kl_kv__listed_file *file) {
     pthread_mutex_lock(&inv->lock);
     struct kl_kv__listed_file *entry = find(inv, file);
-    if (entry != NULL && entry->bytes < file->bytes) {
-        *entry = *file;
-        if (file->is_manifest || file->number != newest_log(inv)) {
-            (void)save(inv, false); /* the previous entries remain true */
-        }
+    bool has_grown = entry != NULL && entry->bytes < file->bytes;
+    if (has_grown) {
+        entry->bytes = file->bytes;
+        entry->checksum = file->checksum;
     }
     pthread_mutex_unlock(&inv->lock);
+
+    if (has_grown && file->is_manifest) {
+        pthread_mutex_lock(&inv->file_lock);
+        (void)save(inv, false); /* the previous entries remain true */
+        pthread_mutex_unlock(&inv->file_lock);
+    } else if (has_grown) {
+        inv->is_outdated = true;
+    }
 }
 
 bool kl_kv__inventory_remove(struct kl_kv__inventory *inv, const char *path) {
@@ -290,17 +490,18 @@ bool kl_kv__inventory_remove(struct kl_kv__inventory *inv, const char *path) {
     if (!kl_kv__inventory_covers(inv, path, &file)) {
         return true;
     }
+    pthread_mutex_lock(&inv->file_lock);
     pthread_mutex_lock(&inv->lock);
     struct kl_kv__listed_file *entry = find(inv, &file);
-    bool ok = true;
     if (entry != NULL) {
         file = *entry;
         *entry = inv->files[--inv->n];
-        ok = save(inv, true);
     }
+    pthread_mutex_unlock(&inv->lock);
+    bool ok = entry == NULL || save(inv, true);
     if (!ok) {
         append(inv, &file); /* the next attempt must write the inventory again */
     }
-    pthread_mutex_unlock(&inv->lock);
+    pthread_mutex_unlock(&inv->file_lock);
     return ok;
 }

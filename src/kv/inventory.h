@@ -14,8 +14,9 @@ struct kl_kv__inventory;
 struct kl_kv__listed_file {
     uint64_t number; /* RocksDB's file number */
     bool is_manifest;
-    uint64_t bytes;    /* length of the part that is known to be durable */
-    uint64_t checksum; /* XXH3 of that part of a MANIFEST */
+    uint64_t bytes;        /* length of the part that is known to be durable */
+    uint64_t checksum;     /* XXH3 of that part */
+    uint64_t pinned_bytes; /* length of the part of a log that ingested table files depend on */
 };
 
 /* Returns true and initializes *ret if `path` is a MANIFEST or a write-ahead log in the store's own directory. Returns

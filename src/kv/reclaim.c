@@ -105,6 +105,7 @@ static void reclaim_ranges(struct kl_kv *s, bool is_urgent) {
 }
 
 void kl_kv_poll_disk(struct kl_kv *s) {
+    kl_kv__inventory_poll(s->inventory);
     kl_kv__save_corruption(s);
     if (!s->has_reserve) {
         s->has_reserve = kl_kv__create_reserve(s->path, s->headroom_bytes);

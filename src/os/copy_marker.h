@@ -6,6 +6,8 @@
 
 #include "base/base.h"
 
+#define KL_COPY_MARKER_FILE "copy-marker" /* its name in a data directory */
+
 /* Returns true if the marker exists, but is not the unmodified file that kl_copy_marker_write has created. */
 bool kl_copy_marker_is_copy(const char *path);
 /* Replaces the marker atomically with a new file, so that an older marker is a copy even if it overwrites this one. */

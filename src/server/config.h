@@ -109,6 +109,7 @@ enum kl_config_action {
     KL_CONFIG_VERSION,
     KL_CONFIG_CHECK,
     KL_CONFIG_RECOVER,
+    KL_CONFIG_ACCEPT_LOG_LOSS,
     KL_CONFIG_CHILD, /* serve a created database; only the server itself uses this option (child.h) */
 };
 struct kl_config_args {

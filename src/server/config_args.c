@@ -12,6 +12,8 @@ static const char usage[] =
     "                      a free port; put an IPv6 address in brackets\n"
     "  --check             check the data directory of a stopped server for consistency,\n"
     "                      print any problems, and exit with status 0 if there are none\n"
+    "  --accept-log-loss   let a stopped single server start without the commits that the\n"
+    "                      end of its write-ahead log has lost, and exit\n"
     "  --verify-backup DIR\n"
     "                      read a backup as a restore would, print its contents, and exit\n"
     "                      with status 0 if it is complete and can be restored\n"
@@ -57,6 +59,7 @@ enum kl_rc kl_config_args_parse(int argc, char *const *argv, struct kl_config_ar
         {"-h", NULL, KL_CONFIG_HELP},
         {"--check", NULL, KL_CONFIG_CHECK},
         {"--cluster-recover", NULL, KL_CONFIG_RECOVER},
+        {"--accept-log-loss", NULL, KL_CONFIG_ACCEPT_LOG_LOSS},
         {"--child", NULL, KL_CONFIG_CHILD},
         {"--version", NULL, KL_CONFIG_VERSION},
         {"-V", NULL, KL_CONFIG_VERSION},

@@ -230,6 +230,10 @@ static int run(const struct kl_config_args *args, char **argv) {
         if (kl_server_check(&config, &err) != KL_OK) {
             code = report_error(&err, 1);
         }
+    } else if (args->action == KL_CONFIG_ACCEPT_LOG_LOSS) {
+        if (kl_server_accept_log_loss(&config, &err) != KL_OK) {
+            code = report_error(&err, 1);
+        }
     } else if (args->from != NULL) {
         if (kl_server_rebuild(&config, args->from, &err) != KL_OK) {
             code = report_error(&err, 1);

@@ -17,7 +17,9 @@
 #include "cluster/sharding/sharding.h"
 #include "commit/format_record.h"
 #include "engine/scheduler.h"
+#include "kv/log_loss.h"
 #include "oidc/oidc.h"
+#include "os/copy_marker.h"
 #include "request/read/temp_file.h"
 #include "server/child.h"
 #include "server/databases.h"
@@ -747,6 +749,40 @@ enum kl_rc kl_server_check(const struct kl_config *config, struct kl_err *err) {
     pthread_mutex_init(&s.cpu_lock, NULL);
     pthread_mutex_init(&s.reload_lock, NULL);
     enum kl_rc rc = check(&s, err);
+    kl_server_free(&s);
+    return rc;
+}
+
+/* Locks the data directory, and accepts any loss without opening the store. The caller frees the server. */
+static enum kl_rc accept_log_loss(struct kl_server *s, struct kl_err *err) {
+    if (kl_server_is_clustered(s->config)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "--accept-log-loss requires the configuration of a single server");
+    }
+    KL_TRY(require_database(s->config, err));
+    KL_TRY(open_data_dir(s, err));
+    kl_autofree char *store = kl_xprintf("%s/rocksdb", s->config->storage_data_path);
+    uint64_t bytes;
+    KL_TRY(kl_kv_measure_log_loss(store, &bytes, err));
+    if (bytes == 0) {
+        puts("No loss was found in the write-ahead log. Nothing was changed.");
+        return KL_OK;
+    }
+
+    /* An empty marker begins a new history (ADR 123). It must be durable before the store can open again. */
+    kl_autofree char *marker = kl_xprintf("%s/" KL_COPY_MARKER_FILE, s->config->storage_data_path);
+    KL_TRY(kl_file_write_atomic(marker, KL_S(""), 0600, err));
+    KL_TRY(kl_kv_accept_log_loss(store, err));
+    printf("Accepted the loss of %llu bytes of the write-ahead log.\n"
+           "Run kalamdb-server with --check, and then start the server as usual.\n",
+        (unsigned long long)bytes);
+    return KL_OK;
+}
+
+enum kl_rc kl_server_accept_log_loss(const struct kl_config *config, struct kl_err *err) {
+    struct kl_server s = {.config = config, .lock_fd = -1};
+    pthread_mutex_init(&s.cpu_lock, NULL);
+    pthread_mutex_init(&s.reload_lock, NULL);
+    enum kl_rc rc = accept_log_loss(&s, err);
     kl_server_free(&s);
     return rc;
 }

@@ -120,6 +120,9 @@ char *kl_server_log_path(struct kl_server *s);
 /* Checks the entire data directory for consistency, and prints each problem (--check). Returns KL_E_CORRUPT if there is
  * any. */
 enum kl_rc kl_server_check(const struct kl_config *config, struct kl_err *err);
+/* Lets a standalone server start, with a new history, although its newest write-ahead log has lost its end
+ * (--accept-log-loss). Changes no data if nothing is lost. */
+enum kl_rc kl_server_accept_log_loss(const struct kl_config *config, struct kl_err *err);
 /* Makes this server the only node of its cluster, and prints which writes may be lost (--cluster-recover). */
 enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err);
 /* Prepares an empty data directory, so that its server rebuilds group 0 from the other groups. `contact` is the RPC

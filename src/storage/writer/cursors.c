@@ -323,7 +323,7 @@ enum kl_rc kl__cursors_start(struct kl_engine *e, struct kl_err *err) {
         return record_startup(e, false, err);
     }
 
-    kl_autofree char *marker = kl_xprintf("%s/copy-marker", e->options.data_dir);
+    kl_autofree char *marker = kl_xprintf("%s/" KL_COPY_MARKER_FILE, e->options.data_dir);
     KL_TRY(record_startup(e, kl_copy_marker_is_copy(marker), err));
     struct kl_err cause = {0};
     if (kl_copy_marker_write(marker, &cause) != KL_OK) {

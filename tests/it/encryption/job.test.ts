@@ -3,7 +3,7 @@
 // Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { cpSync, existsSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { describe, test, type TestContext } from 'node:test';
 import { assertSameData, findLeader, makeLeader, startCluster, untilHealthy } from '../lib/cluster.js';
@@ -149,6 +149,7 @@ describe('the encryption job', { concurrency: 3 }, () => {
         .at(-1)!,
       'x'.repeat(99),
     );
+    rmSync(join(server.dataDir, 'rocksdb/INVENTORY')); // Otherwise, its checksum may reject the log first.
     await assert.rejects(server.start(), /not encrypted/);
   });
 

@@ -80,6 +80,7 @@ describe('an encrypted store', { concurrency: true }, () => {
       await assert.rejects(server.start(), new RegExp(`(${files.join('|')}): the encrypted data was modified`));
       files.forEach((file) => flipBit(file, -20));
     }
+    rmSync(join(store, 'INVENTORY')); // It may list the last write as synced, in which case that cannot be torn.
     writeFileSync(log, Buffer.alloc(100));
     await assert.rejects(server.start(), /not encrypted/);
     writeFileSync(log, contents);

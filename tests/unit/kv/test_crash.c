@@ -173,13 +173,14 @@ static void create_log(void) {
 }
 
 /* Opens the newest write-ahead log file and returns its descriptor. Asserts that the file is larger than `least` bytes,
- * and stores its size in *ret_size. */
+ * and stores its size in *ret_size. Removes the inventory, to simulate bytes that it does not list yet. */
 static int open_newest_log(off_t least, off_t *ret_size) {
     DIR *dir = opendir(store_dir);
     char path[1024] = "";
     const struct dirent *e;
     long newest = -1;
     assert_non_null(dir);
+    assert_int_equal(unlinkat(dirfd(dir), "INVENTORY", 0), 0);
     while ((e = readdir(dir))) {
         const char *dot = strrchr(e->d_name, '.');
         if (dot && strcmp(dot, ".log") == 0 && atol(e->d_name) > newest) {

@@ -1,6 +1,7 @@
 /* Tests that a store with lost files does not open, and that the files which a crash leaves are not mistaken for that.
  * tests/it/durability/lost_files.test.ts covers the server and encryption. */
 #include "kv/internal.h"
+#include "kv/log_loss.h"
 #include "store_test.h"
 #include <fcntl.h>
 #include <glob.h>
@@ -81,6 +82,52 @@ static void test_lost_bytes(void **state) {
     expect_intact();
 }
 
+/* Checks each truncation of the last commit, and that only the present loss is accepted. */
+static void test_lost_end_of_the_newest_log(void **state) {
+    struct kl_kv *s = open_store(store_dir);
+    put(s, KL_CF_ROW, "first");
+    kl_autofree char *path = first_file("*.log");
+    struct stat first, both;
+    assert_int_equal(stat(path, &first), 0);
+    put(s, KL_CF_ROW, "second");
+    kl_kv_close(s);
+    assert_int_equal(stat(path, &both), 0);
+
+    for (off_t n = both.st_size - 1; n > first.st_size; n--) {
+        uint64_t lost;
+        assert_int_equal(truncate(path, n), 0);
+        expect_corrupt("has lost the last");
+        assert_ok(kl_kv_measure_log_loss(store_dir, &lost, NULL));
+        assert_int_equal(lost, both.st_size - n);
+    }
+    assert_ok(kl_kv_accept_log_loss(store_dir, NULL));
+    assert_int_equal(truncate(path, first.st_size), 0);
+    expect_corrupt("has lost the last 1 of");
+    assert_ok(kl_kv_accept_log_loss(store_dir, NULL));
+    s = open_store(store_dir);
+    expect_key(s, KL_CF_ROW, "first");
+    kl_kv_close(s);
+}
+
+static void test_wrong_record_length(void **state) {
+    struct kl_kv *s = open_store(store_dir);
+    put(s, KL_CF_ROW, "first");
+    kl_kv_close(s);
+    kl_autofree char *path = first_file("*.log");
+    int fd = open(path, O_WRONLY);
+    assert_int_equal(pwrite(fd, "\1", 1, 5), 1); /* the record now seems to be torn */
+    close(fd);
+    expect_corrupt("wrong checksum");
+}
+
+static void test_loss_in_an_older_log_is_not_accepted(void **state) {
+    create_store();
+    kl_autofree char *path = first_file("*.log");
+    assert_int_equal(truncate(path, 1), 0);
+    assert_int_equal(kl_kv_accept_log_loss(store_dir, NULL), KL_E_CORRUPT);
+    expect_corrupt("is truncated");
+}
+
 static void test_zeros_at_the_end_of_the_manifest(void **state) {
     create_store();
     kl_autofree char *path = first_file("MANIFEST-*");
@@ -143,6 +190,9 @@ int main(void) {
     store_dir = clean_test_dir("inventory");
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_teardown(test_lost_bytes, clean_up),
+        cmocka_unit_test_teardown(test_lost_end_of_the_newest_log, clean_up),
+        cmocka_unit_test_teardown(test_wrong_record_length, clean_up),
+        cmocka_unit_test_teardown(test_loss_in_an_older_log_is_not_accepted, clean_up),
         cmocka_unit_test_teardown(test_zeros_at_the_end_of_the_manifest, clean_up),
         cmocka_unit_test_teardown(test_older_manifest, clean_up),
         cmocka_unit_test_teardown(test_torn_write_to_the_manifest, clean_up),

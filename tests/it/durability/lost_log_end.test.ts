@@ -1,0 +1,91 @@
+// Tests that a server whose newest write-ahead log has lost its end starts only after --accept-log-loss.
+import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { readdirSync, readFileSync, statSync, truncateSync } from 'node:fs';
+import { join } from 'node:path';
+import { checkServer } from '../lib/cold.js';
+import { digestFiles, masterKey } from '../lib/encryption.js';
+import { eventually } from '../lib/random.js';
+import { makeTempDir, Server, serverBinary } from '../lib/server.js';
+import { test } from '../lib/test.js';
+
+const storeOf = (server: Server) => join(server.dataDir, 'rocksdb');
+const newestLog = (server: Server) =>
+  join(storeOf(server), readdirSync(storeOf(server)).findLast((name) => name.endsWith('.log'))!);
+
+function acceptLoss({ dir, dataDir }: Server): string {
+  const args = ['--config', join(dir, 'server.toml'), '--data', dataDir, '--accept-log-loss'];
+  const { status, stdout, stderr } = spawnSync(serverBinary, args, { encoding: 'utf8' });
+  return `${status}: ${stdout}${stderr}`;
+}
+
+/** Returns the length that the inventory records for the newest log. See src/kv/inventory.c for the layout. */
+function recordedBytes(server: Server): number {
+  const inventory = readFileSync(join(storeOf(server), 'INVENTORY'));
+  const entries = Array.from({ length: inventory.readUInt32LE(9) }, (_, i) => inventory.subarray(13 + 33 * i));
+  const number = Number(/(\d+)\.log$/.exec(newestLog(server))![1]);
+  return entries.find((entry) => entry.readUInt32LE(0) === number && entry[8] === 0)!.readUInt32LE(9);
+}
+
+for (const [isEncrypted, isZeroed, isKilled] of [
+  [false, false, false],
+  [false, true, true],
+  [true, false, true],
+  [true, true, false],
+]) {
+  const kind = `${isZeroed ? 'zeroed' : 'truncated'} ${isEncrypted ? 'encrypted' : 'plain'} log`;
+  test(`a ${kind} is detected after a ${isKilled ? 'kill' : 'shutdown'}`, async (t) => {
+    const server = await Server.start({
+      config: isEncrypted ? { 'encryption.master_key': masterKey('1') } : {},
+      dir: makeTempDir(),
+    });
+    t.after(() => server.kill());
+    const root = server.root();
+    await root.all(`CREATE NAMESPACE c; CREATE SHARED TABLE c.t (id INT PRIMARY KEY, body TEXT);
+      CREATE TOPIC c.events; ALTER TOPIC c.events ADD SOURCE c.t ON INSERT`);
+    const insert = (id: number) => root.ok(`INSERT INTO c.t VALUES (${id}, repeat('x', 2000))`);
+    await insert(1);
+    const log = newestLog(server);
+    const cut = statSync(log).size + 1000;
+    await insert(2);
+    assert.match(acceptLoss(server), /^1: .*in use by another server/);
+    if (isKilled) {
+      await eventually(() => assert.equal(recordedBytes(server), statSync(log).size), 60_000);
+      await server.kill();
+    } else {
+      await server.stop();
+    }
+    assert.match(acceptLoss(server), /^0: No loss was found/);
+
+    const size = recordedBytes(server);
+    truncateSync(log, cut);
+    if (isZeroed) truncateSync(log, size);
+    const before = digestFiles(storeOf(server));
+    const lost = isZeroed ? '\\d+' : size - cut;
+    await assert.rejects(server.start(), new RegExp(`${log}: .* last ${lost} of ${size} .*--accept-log-loss`, 's'));
+    assert.deepEqual(digestFiles(storeOf(server)), before);
+
+    assert.match(acceptLoss(server), new RegExp(`^0: Accepted the loss of ${lost} bytes`));
+    assert.match(checkServer(server), /no problems/i);
+    await server.start();
+    await insert(3);
+    assert.deepEqual(await root.rows('SELECT id FROM c.t ORDER BY id'), [[1], [3]]);
+    // In the new history, the offset of the lost message is not used again.
+    assert.equal(await root.value('SELECT max(next_offset) > 1e12 FROM system.topic_partitions'), true);
+
+    await server.stop();
+    truncateSync(newestLog(server), 0);
+    await assert.rejects(server.start(), new RegExp(`${newestLog(server)}: the write-ahead log has lost`));
+  });
+}
+
+test('the loss of a large commit is not accepted, because its table files remain', async (t) => {
+  const server = await Server.start({ dir: makeTempDir() });
+  t.after(() => server.kill());
+  await server.root().ok('CREATE SHARED TABLE t (id INT PRIMARY KEY)');
+  await server.root().ok('INSERT INTO t SELECT * FROM generate_series(1, 30000)');
+  await server.stop();
+  truncateSync(newestLog(server), 0);
+  assert.match(acceptLoss(server), /^1: .*the file is truncated/);
+  await assert.rejects(server.start(), /the file is truncated/);
+});
