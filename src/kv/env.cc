@@ -206,13 +206,18 @@ class ListingFileSystem : public FileSystemWrapper {
 
     IOStatus NewWritableFile(
         const string &path, const FileOptions &o, unique_ptr<FSWritableFile> *ret, IODebugContext *debug) override {
+        kl_kv__listed_file entry;
+        bool is_covered = kl_kv__inventory_covers(inventory_, path.c_str(), &entry);
+        /* RocksDB would replay a new log even if a power failure has cut off the previous one, although its commits
+         * depend on the lost ones. Nothing is appended to the previous log from here on. */
+        if (is_covered && !entry.is_manifest && !kl_kv__inventory_sync_log(inventory_)) {
+            return IOStatus::IOError(path, "cannot sync the previous write-ahead log");
+        }
         IOStatus status = unlist(path); /* the number of a file from an interrupted startup can be used again */
         if (status.ok()) {
             status = target()->NewWritableFile(path, o, ret, debug);
         }
-        kl_kv__listed_file entry;
-        if (status.ok() && kl_kv__inventory_covers(inventory_, path.c_str(), &entry) &&
-            kl_kv__inventory_add(inventory_, &entry)) {
+        if (status.ok() && is_covered && kl_kv__inventory_add(inventory_, &entry)) {
             *ret = std::make_unique<ListedFile>(std::move(*ret), inventory_, entry);
         }
         return status;

@@ -450,6 +450,26 @@ bool kl_kv__inventory_covers(const struct kl_kv__inventory *inv, const char *pat
     return stat(dir, &st) == 0 && st.st_dev == inv->identity.st_dev && st.st_ino == inv->identity.st_ino;
 }
 
+bool kl_kv__inventory_sync_log(struct kl_kv__inventory *inv) {
+    pthread_mutex_lock(&inv->lock);
+    const struct kl_kv__listed_file *log = find(inv, &(struct kl_kv__listed_file){.number = newest_log(inv)});
+    kl_autofree char *path = log != NULL ? path_of(inv, log) : NULL;
+    uint64_t synced_bytes = log != NULL ? log->bytes : 0;
+    pthread_mutex_unlock(&inv->lock);
+    if (path == NULL) {
+        return true;
+    }
+
+    int fd = open(path, O_WRONLY | O_CLOEXEC);
+    if (fd < 0) {
+        return errno == ENOENT; /* it has become obsolete */
+    }
+    struct stat st;
+    bool ok = fstat(fd, &st) == 0 && ((uint64_t)st.st_size == synced_bytes || fdatasync(fd) == 0);
+    close(fd);
+    return ok;
+}
+
 bool kl_kv__inventory_add(struct kl_kv__inventory *inv, const struct kl_kv__listed_file *file) {
     /* A listed log must exist after a power failure. A MANIFEST is required only once CURRENT names it. */
     if (!file->is_manifest && (!inv->lists_logs || kl_file_sync_parent(inv->path, NULL) != KL_OK)) {

@@ -305,8 +305,8 @@ static enum kl_rc record_startup(struct kl_engine *e, bool is_copy, struct kl_er
         add_gap(&g, (struct gap){0, seq});
     }
 
-    /* A crash invalidates all cursors, and not only those above the last surviving commit. An earlier commit may be
-     * lost as well (kv/README.md), and a client with an old cursor may have seen a lost policy or membership. */
+    /* A crash invalidates all cursors, and not only those above the last surviving commit. A client with an old
+     * cursor may have seen a lost policy or membership. */
     g.open_after = e->options.sync ? NO_GAP : 0;
     enum kl_rc rc = commit_gaps(e, &g, seq, err);
 
