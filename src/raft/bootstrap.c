@@ -272,6 +272,14 @@ void kl__node_publish_state(struct kl_raft *c) {
     note_leader(c, &c->published.state, &s);
     pthread_mutex_lock(&c->published.lock);
     c->published.state = s;
+    for (const struct kl_raft_member *m = s.members + 1; m < s.members + s.n_members; m++) {
+        if (!m->reachable) {
+            struct kl__link_state link;
+            kl__links_state(c->links, m->node, &link);
+            snprintf(
+                c->published.rejections[m->slot - 1], sizeof link.problem, "%s", link.is_rejected ? link.problem : "");
+        }
+    }
     c->published.hello = c->hello;
     pthread_mutex_unlock(&c->published.lock);
 }

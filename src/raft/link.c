@@ -110,7 +110,8 @@ static void retry_later(struct kl__peer *p) {
 }
 
 /* Logs a connection error unless it repeats the previous one. `p` is NULL for an unidentified connection. */
-static void log_problem(struct kl__links *l, struct kl__peer *p, const char *address, const char *reason) {
+static void log_problem(
+    struct kl__links *l, struct kl__peer *p, const char *address, const char *reason, bool is_rejection) {
     char *logged = p ? p->state.problem : l->unauthenticated_problem, text[KL__PROBLEM_MAX + 1];
     snprintf(text, sizeof text, "%s", reason);
     if (strcmp(logged, text) == 0) {
@@ -118,6 +119,7 @@ static void log_problem(struct kl__links *l, struct kl__peer *p, const char *add
     }
     memcpy(logged, text, sizeof text);
     if (p) {
+        p->state.is_rejected = is_rejection;
         kl_log_warn("cluster", "no connection to node %u at %s: %s", p->node, address, reason);
     } else {
         kl_log_warn("cluster", "rejected a connection from %s: %s", address, reason);
@@ -143,7 +145,7 @@ void kl__link_drop(struct kl__conn *c, enum kl_rc rc, const char *reason) {
     *at = c->next;
     c->links->n_unauthenticated -= p == NULL;
     if (c->state != REFUSING && (p || rc != KL_E_END)) { /* do not log unidentified connections that simply close */
-        log_problem(c->links, p, c->address, reason);
+        log_problem(c->links, p, c->address, reason, rc == KL_E_PERMISSION_DENIED || rc == KL_E_UNSUPPORTED);
     }
     if (p && p->open == c) {
         p->open = NULL;
@@ -204,7 +206,7 @@ static enum kl_rc check_hello(
 }
 
 static void refuse(struct kl__conn *c, const struct kl_err *err) {
-    log_problem(c->links, c->peer, c->address, err->msg);
+    log_problem(c->links, c->peer, c->address, err->msg, true);
     c->state = REFUSING;
     c->deadline_ms = kl__now_ms() + REFUSE_MS;
     kl__conn_frame(c, KL__FRAME_REFUSED, kl_slice_str(err->msg));
@@ -248,6 +250,7 @@ static enum kl_rc on_hello(struct kl__conn *c, const struct kl__frame *f, struct
     snprintf(p->state.api_addr, sizeof p->state.api_addr, "%.*s", KL_FMT(h.api_addr));
     snprintf(p->advertised_addr, sizeof p->advertised_addr, "%.*s", KL_FMT(h.rpc_addr));
     p->state.problem[0] = 0;
+    p->state.is_rejected = false;
     kl_log_info("cluster", "connected to node %u at %s", p->node, c->address);
     c->links->options.ops->connected(c->links->options.ctx, &h);
     return KL_OK;
@@ -372,7 +375,7 @@ static void dial_next(struct kl__peer *p) {
     if (p->dialing) {
         add_conn(l, p->dialing, p);
     } else {
-        log_problem(l, p, p->rpc_addr, strerror(errno));
+        log_problem(l, p, p->rpc_addr, strerror(errno), false);
         retry_later(p);
     }
 }
@@ -385,7 +388,7 @@ static void store_addresses(struct kl__peer *p, int status, const char *problem,
         }
     }
     if (p->n_addresses == 0) {
-        log_problem(p->links, p, p->rpc_addr, status ? problem : "the host name has no addresses");
+        log_problem(p->links, p, p->rpc_addr, status ? problem : "the host name has no addresses", false);
         retry_later(p);
     }
 }

@@ -196,6 +196,7 @@ struct kl__link_state {
     int64_t pong_ms; /* kl__now_ms time of the last pong, which proves that the peer can hear this node; 0 if none */
     char api_addr[KL__ADDRESS_MAX + 1];
     char problem[KL__PROBLEM_MAX + 1]; /* reason why the peer is not connected, or empty */
+    bool is_rejected;                  /* `problem` is a rejection by either side, and not a network error */
 };
 /* Copies the connection state of `node`, which must be a known peer. */
 void kl__links_state(const struct kl__links *l, uint16_t node, struct kl__link_state *ret);

@@ -256,6 +256,8 @@ struct kl__node_published {
     struct kl_err log_error;                  /* error from the log thread */
     struct kl_raft_report report;             /* status metrics set by kl_raft_set_report */
     uint16_t unreachable_apis[KL__PEERS_MAX]; /* set by kl_raft_set_unreachable_apis */
+
+    char rejections[KL__PEERS_MAX][KL__PROBLEM_MAX + 1]; /* for each peer; see rejection.h */
 };
 
 struct kl_raft {

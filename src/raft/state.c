@@ -1,11 +1,20 @@
 /* Access to a node's published state, and posting tasks to the cluster thread. Any thread. */
 #include "raft/members.h"
 #include "raft/node.h"
+#include "raft/rejection.h"
 
 void kl_raft_state(struct kl_raft *c, struct kl_raft_state *ret) {
     pthread_mutex_lock(&c->published.lock);
     *ret = c->published.state;
     pthread_mutex_unlock(&c->published.lock);
+}
+
+void kl_raft_rejection(struct kl_raft *c, const struct kl_raft_member *m, struct kl_buf *out) {
+    if (m->slot > 0 && !m->reachable) {
+        pthread_mutex_lock(&c->published.lock);
+        kl_buf_puts(out, c->published.rejections[m->slot - 1]);
+        pthread_mutex_unlock(&c->published.lock);
+    }
 }
 
 const struct kl_raft_member *kl_raft_find(const struct kl_raft_state *s, uint16_t node) {

@@ -13,6 +13,7 @@
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/keyring.h"
 #include "raft/members.h"
+#include "raft/rejection.h"
 #include "raft/repair.h"
 #include "sql/settings/created_database.h"
 #include "storage/jobs/jobs.h"
@@ -96,7 +97,8 @@ static const struct {
         "Reads and writes are unavailable. Try to start the other servers first, because a forced recovery loses data "
         "that only they have."},
     [KL_PROBLEM_SERVER_UNREACHABLE] = {"server_away", true,
-        "Check /health/live on that server. Start it if it is down. If it runs, repair the network between the "
+        "If the connection is rejected, correct the cause that the message names. Otherwise, "
+        "check /health/live on that server. Start it if it is down. If it runs, repair the network between the "
         "servers instead of restarting any. The cluster keeps running while it has a quorum."},
     [KL_PROBLEM_SERVER_FULL] = {"server_full", true,
         "Free some disk space on that server. It then catches up automatically."},
@@ -709,7 +711,11 @@ static void check_servers(struct checker *l) {
                 check_forwarding(l, &s, m);
             }
         } else if (m->silent_ms < 0 || m->silent_ms >= UNREACHABLE_MS) {
-            kl_buf_printf(&l->message, "Server %u at %s is not responding", m->node, m->rpc_addr);
+            kl_auto_buf reason = {0};
+            kl_raft_rejection(l->engine->cluster, m, &reason);
+            kl_buf_printf(&l->message, "Server %u at %s %s", m->node, m->rpc_addr,
+                reason.len > 0 ? "is running, but the connection is rejected: " : "is not responding");
+            kl_buf_slice(&l->message, kl_buf_view(&reason));
             report_server(l, KL_PROBLEM_SERVER_UNREACHABLE, m->node, "status, api_addr",
                 m->silent_ms < 0 ? 0 : l->now_us - m->silent_ms * 1000);
         }

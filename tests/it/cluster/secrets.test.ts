@@ -103,11 +103,13 @@ test('the secret can be rotated one node at a time without client errors', async
   assert.equal(await count(nodes[0]), String(rows));
 });
 
-test('a node with a different secret is reported in the logs of all nodes', { tier: 'slow' }, async () => {
+test('a node with a different secret is reported by all nodes', { tier: 'slow' }, async () => {
   nodes[2].configure(secrets(oldSecret));
   await nodes[2].restart();
   for (const node of nodes) {
     await soon(() => assert.match(node.log(), /has a different secret: auth\.jwt_secret must be the same/));
+    const problems = "SELECT message FROM system.problems WHERE problem = 'server_away'";
+    await soon(async () => assert.match(String(await node.root().rows(problems)), /is rejected: .*auth\.jwt_secret/));
   }
   await count(nodes[0]);
   nodes[2].configure(secrets(newSecret));

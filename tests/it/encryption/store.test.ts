@@ -134,6 +134,8 @@ describe('an encrypted store', { concurrency: true }, () => {
       other.configure({ 'encryption.master_key': key, 'encryption.previous_master_key': '' });
       await other.start();
       await eventually(async () => assert.match(other.log(), error), 30_000);
+      const problems = () => other.root().rows('SELECT message FROM system.problems');
+      await eventually(async () => assert.match(String(await problems()), error), 30_000);
     }
   });
 
