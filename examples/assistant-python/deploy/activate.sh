@@ -12,6 +12,11 @@ caddy adapt --config deploy/Caddyfile >/dev/null
 # The database restarts only if its configuration has changed, and returns to the previous one if it cannot start.
 config=/etc/kalamdb/server.toml
 if ! cmp -s deploy/server.toml $config; then
+    if [ -e $config.deployed ] && ! cmp -s $config.deployed $config; then
+        echo "$config was edited on this machine. Move the changes to deploy/server.toml, or to" >&2
+        echo "/etc/kalamdb/environment if they apply only here. Then delete $config.deployed." >&2
+        exit 1
+    fi
     install -m 644 --backup=simple deploy/server.toml $config
     if ! systemctl restart kalamdb; then
         mv $config~ $config
@@ -21,6 +26,7 @@ if ! cmp -s deploy/server.toml $config; then
         exit 1
     fi
 fi
+cp $config $config.deployed
 
 # The previous backend still runs during and after the migrations, so they must be compatible with it.
 variables=/etc/assistant-migrations.env
