@@ -216,11 +216,13 @@ enum kl_rc kl__lock_tables(struct kl__run *r, const struct kl__stmt *s, struct k
     } else if (kl_statement_has(p->kind, KL_STATEMENT_TXN_DDL)) {
         KL_TRY(lock_for_ddl(r, p));
     }
-    if (r->open != NULL && kl__locks_are_unsettled(r->ctx.locker)) {
-        if (kl_loop_is_current(r->engine_loop->loop)) {
-            return KL_E_NEEDS_POOL;
-        }
-        kl__await_unlocked_batches(r->engine, r->ctx.locker);
+    return r->open != NULL ? kl__settle_locks(r) : KL_OK;
+}
+
+enum kl_rc kl__settle_locks(struct kl__run *r) {
+    if (kl__locks_are_unsettled(r->ctx.locker) && kl_loop_is_current(r->engine_loop->loop)) {
+        return KL_E_NEEDS_POOL;
     }
+    kl__await_unlocked_batches(r->engine, r->ctx.locker);
     return KL_OK;
 }

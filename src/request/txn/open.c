@@ -218,6 +218,7 @@ enum kl_rc kl__open_step(struct kl__run *r, kl__step_in_open *step, struct kl_er
             return KL_OK;
         }
         KL_TRY(kl_deadline_check(&r->ctx.until, err));
+        KL_TRY(kl__settle_locks(r));
     }
 }
 

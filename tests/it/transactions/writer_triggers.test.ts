@@ -9,7 +9,7 @@ import { flush } from '../lib/cold.js';
 import type { Client, Reply } from '../lib/http.js';
 import { scrape } from '../lib/metrics.js';
 import { Postgres } from '../lib/pg.js';
-import { eventually, quick, type Random, scaled, seeded } from '../lib/random.js';
+import { eventually, quick, type Random, scaled, seeded, sleep } from '../lib/random.js';
 import { isSanitized, Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { Wire, type WireError } from '../lib/wire.js';
@@ -139,6 +139,26 @@ test('a trigger obeys NOWAIT and SKIP LOCKED', async (t) => {
   assert.equal((await eve.sql(`INSERT INTO ${ns}.t (v) VALUES (0)`)).error?.sqlstate, '55P03');
   assert.equal(await eve.value(`INSERT INTO ${ns}.t (v) VALUES (1) RETURNING v`), null);
 });
+
+for (const lock of ['PERFORM FROM rooms WHERE id = 1 FOR UPDATE', 'UPDATE rooms SET n = n WHERE id = 1']) {
+  test(`a trigger in the query pool reads the commits of those on the writer after ${lock}`, async (t) => {
+    const ns = await createSchema(
+      `${lock}; SELECT v INTO x FROM t ORDER BY v DESC LIMIT 1; NEW.v := coalesce(x, 0) + 1;`,
+    );
+    await root.ok(`CREATE INDEX ON ${ns}.t (v)`);
+    const random = seeded('lock holders');
+    async function runClient(source: string): Promise<void> {
+      const wire = await Wire.connect(server, { user: 'postgres' });
+      t.after(() => wire.close());
+      for (let i = 0; i < (quick ? 200 : scaled(1500)); i++) {
+        await wire.rows(`INSERT INTO ${ns}.t (v) ${source}`);
+        if (random.chance(0.5)) await sleep(random.int(3)); // lets the writer begin batches without locks
+      }
+    }
+    await Promise.all([`SELECT 0 FROM ${ns}.rooms`, ...Array(6).fill('VALUES (0)')].map(runClient));
+    assert.equal(await root.value(`SELECT count(*) - count(DISTINCT v) FROM ${ns}.t`), '0');
+  });
+}
 
 test('only a VOLATILE trigger sees the earlier rows of its statement', async () => {
   for (const [volatility, seen] of Object.entries({ VOLATILE: 1, STABLE: null })) {

@@ -603,8 +603,13 @@ static enum kl_rc acquire(struct kl__locker *me, struct kl__locker *owner, const
     return KL_OK;
 }
 
-/* Makes the writer threads take locks in the lock's partition until `me` has released all of its own. */
+/* Makes the writer threads take locks in the lock's partition until `me` has released all of its own. They ignore
+ * the queues of a stripe without interested lockers, so a lock alone would not stop them. */
 static void register_interest(struct kl__locker *me, const struct kl__lock *lock) {
+    bool blocks_writers = conflicting_modes[lock->mode] & (BIT(WRITE_KEY) | BIT(ROW_EXCLUSIVE));
+    if (!blocks_writers || lock->for_commit) {
+        return;
+    }
     for (size_t i = me->n_interests; i-- > 0;) {
         if (me->interests[i].stripe == lock->stripe && me->interests[i].shard == lock->shard) {
             return;
@@ -619,12 +624,7 @@ static void register_interest(struct kl__locker *me, const struct kl__lock *lock
 }
 
 enum kl_rc kl__lock_acquire(struct kl__locker *me, struct kl__lock lock) {
-    /* Writer threads ignore the queues of a stripe without interested lockers, so a lock alone would not stop them. */
-    bool blocks_writers = conflicting_modes[lock.mode] & (BIT(WRITE_KEY) | BIT(ROW_EXCLUSIVE));
-    if (blocks_writers && !lock.for_commit) {
-        register_interest(me, &lock);
-    }
-
+    register_interest(me, &lock);
     pthread_mutex_lock(&me->locks->mutex);
     enum kl_rc rc = acquire(me, me, &lock);
     pthread_mutex_unlock(&me->locks->mutex);
@@ -836,6 +836,7 @@ static size_t count_waiters(const struct kl__lock_request *queue) {
 
 enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_err *err) {
     struct kl__locks *l = me->locks;
+    register_interest(me, &me->blocked); /* the failed request may have been only for a commit */
     pthread_mutex_lock(&l->mutex);
     KL_ASSERT(me->awaited == NULL);
 
