@@ -169,10 +169,10 @@ void kl_raft_scrub_begin(struct kl_raft *c, uint64_t index);
  * KL_E_TIMEOUT if `until` expires first. */
 enum kl_rc kl_raft_scrub(struct kl_raft *c, uint64_t index, const struct kl_deadline *until, struct kl_err *err);
 
-/* Metrics that each node reports to the others; -1 means unknown. `room` is an enum kl_disk_space, and disk_stall.c
- * explains the last two. Add a new metric at the end of this list, and set its value in system/system_cluster.c. The
- * order must not change, because nodes of different versions exchange reports and skip trailing metrics that they do
- * not know. */
+/* Metrics that each node reports to the others; -1 means unknown. `room` is an enum kl_disk_space. disk_stall.c and
+ * disk_speed.c explain the other metrics of the disk. Add a new metric at the end of this list, and set its value in
+ * system/system_cluster.c. The order must not change, because nodes of different versions exchange reports and skip
+ * trailing metrics that they do not know. */
 #define KL_RAFT_METRICS(F)                                                                                             \
     F(applied_index)                                                                                                   \
     F(lag_entries)                                                                                                     \
@@ -190,7 +190,9 @@ enum kl_rc kl_raft_scrub(struct kl_raft *c, uint64_t index, const struct kl_dead
     F(durable_index)                                                                                                   \
     F(disk_stall_ms)                                                                                                   \
     F(is_sidelined)                                                                                                    \
-    F(store_state)
+    F(store_state)                                                                                                     \
+    F(longest_sync_ms)                                                                                                 \
+    F(slow_sync_ms)
 #define KL_RAFT_METRIC(name) int64_t name;
 struct kl_raft_report {
     KL_RAFT_METRICS(KL_RAFT_METRIC)
@@ -211,6 +213,7 @@ struct kl_raft_member {
     char rpc_addr[256], api_addr[256];
     bool is_leader, is_voter, reachable;
     bool is_api_blocked; /* a majority of the voters cannot forward requests to the node */
+    bool has_slow_disk;  /* the speed of its disk counts against the node as a leader (disk_speed.c) */
     /* newest data format that the node's binary supports (base/format.h); 0 if it never connected */
     unsigned newest_format;
     uint64_t last_index; /* on the leader, the node's match index; otherwise 0 */

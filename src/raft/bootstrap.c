@@ -269,6 +269,7 @@ void kl__node_publish_state(struct kl_raft *c) {
         }
     }
     kl__mark_blocked_apis(&s);
+    kl__mark_slow_disks(&s);
     note_leader(c, &c->published.state, &s);
     pthread_mutex_lock(&c->published.lock);
     c->published.state = s;

@@ -17,6 +17,10 @@
 /* number of election timeouts by which kl__core_hold_back delays this member's candidacy, so that the other members can
  * attempt two elections first */
 #define HOLD_BACK_ELECTIONS 5
+/* An election needs a sync of the candidate and then one of a voter, and each may wait for a sync in progress. */
+#define ELECTION_SYNCS 4
+/* limit of extension_ms, in election timeouts; a randomized timeout of up to two makes ten in total */
+#define EXTENSION_ELECTIONS 8
 
 /* ---- entries ---- */
 
@@ -67,7 +71,8 @@ uint64_t kl__core_term_of(const struct kl__core *c, uint64_t index) {
 static void save_vote(struct kl__core *c) {
     uint64_t term = raft_current_term(&c->raft), vote = raft_voted_for(&c->raft);
     if (term != c->term || vote != c->vote) {
-        c->ops->vote(c->ctx, term, vote);
+        c->vote_waits = !c->ops->vote(c->ctx, term, vote);
+        c->n_held = 0;
     }
     c->term = term;
     c->vote = vote;
@@ -180,6 +185,19 @@ static void send_entries(struct kl__core *c, struct kl__message *m) {
     }
 }
 
+/* Keeps or drops a message while the term and vote are not on disk.
+ *
+ * Rule: a vote and a request for one are kept, because libraft sends them only once in a term. All other messages are
+ * repeated, and can be dropped. */
+static void hold(struct kl__core *c, const struct raft_message *m) {
+    bool is_sent_once = (m->type == RAFT_REQUEST_VOTE && !m->request_vote.pre_vote) ||
+                        (m->type == RAFT_REQUEST_VOTE_RESULT && !m->request_vote_result.pre_vote);
+    if (is_sent_once && c->n_held < KL_LEN(c->held) && !kl_fault("core.held_votes")) {
+        c->held[c->n_held] = *m;
+        c->held[c->n_held++].server_address = ""; /* a membership change may free the original */
+    }
+}
+
 /* Sends a message from libraft, after adding the entries, the leader's clock or the disk capacity, depending on its
  * type. */
 static void send(struct kl__core *c, const struct raft_message *raft) {
@@ -188,6 +206,10 @@ static void send(struct kl__core *c, const struct raft_message *raft) {
     if (raft->server_id == 0) {
         /* Drop a message without a recipient. This happens to a response to the leader if on_request_vote has cleared
          * the leader's id. */
+        return;
+    }
+    if (c->vote_waits) {
+        hold(c, raft);
         return;
     }
 
@@ -270,6 +292,16 @@ static void copy_members(const struct raft_configuration *from, struct raft_conf
     }
 }
 
+/* Gives libraft the election timeout for the current role. Only a leader has the extended one, because a follower would
+ * notice a failure later. A candidate's extension is added by kl__core_deadline_ms. */
+static void update_timeout(struct kl__core *c) {
+    bool is_extended = c->raft.state == RAFT_LEADER && !kl_fault("core.leader_waits");
+    unsigned timeout_ms = (unsigned)(c->election_ms + (is_extended ? c->extension_ms : 0));
+    if (timeout_ms != c->raft.election_timeout) {
+        raft_set_election_timeout(&c->raft, timeout_ms);
+    }
+}
+
 enum kl_rc kl__core_process_event(struct kl__core *c, struct raft_event *event, struct kl__entry *const *event_entries,
     uint64_t first, struct kl_err *err) {
     uint64_t term = c->term;
@@ -289,6 +321,7 @@ enum kl_rc kl__core_process_event(struct kl__core *c, struct raft_event *event, 
     if (c->term != term && c->raft.state != RAFT_LEADER && !kl_fault("core.redraw")) {
         raft_set_election_timeout(&c->raft, (unsigned)c->election_ms);
     }
+    update_timeout(c);
     return KL_OK;
 }
 
@@ -299,16 +332,67 @@ void kl__core_tick(struct kl__core *c, int64_t now_ms) {
 
 void kl__core_set_full(struct kl__core *c, bool is_full) { c->is_full = is_full; }
 
+void kl__core_set_sync_ms(struct kl__core *c, int64_t sync_ms) {
+    int64_t limit_ms = EXTENSION_ELECTIONS * c->election_ms;
+    int64_t lacking_ms = ELECTION_SYNCS * KL_MIN(sync_ms, limit_ms) - c->election_ms;
+    c->extension_ms = KL_MIN(KL_MAX(lacking_ms, 0), limit_ms);
+    update_timeout(c);
+}
+
+/* Returns true if this member is a candidate that has voted for itself. A pre-vote involves no disk. */
+static bool awaits_votes(const struct kl__core *c) {
+    return c->raft.state == RAFT_CANDIDATE && !c->raft.candidate_state.in_pre_vote;
+}
+
 void kl__core_timeout(struct kl__core *c, int64_t now_ms) {
     kl__core_tick(c, now_ms);
+    if (awaits_votes(c) && c->vote_waits) { /* the requests have not been sent yet */
+        c->raft.election_timer_start = (raft_time)c->now_ms;
+        return;
+    }
+
+    /* Rule: a failed election is followed by an ordinary pre-vote. libraft would begin the next term at once, so two
+     * candidates with slow disks would keep voting for themselves. It would also let the target of a transfer override
+     * the leases of later leaders. */
+    if (awaits_votes(c) && !kl_fault("core.prevote_again")) {
+        c->raft.candidate_state.in_pre_vote = true;
+        c->raft.candidate_state.disrupt_leader = false;
+    }
+
+    /* A transfer blocks writes, so it does not get the leader's extended timeout. */
+    if (c->raft.state == RAFT_LEADER && raft_transferee(&c->raft) != 0 &&
+        c->now_ms - (int64_t)c->raft.leader_state.transfer_start >= c->election_ms) {
+        c->raft.leader_state.transferee = 0;
+        c->raft.leader_state.transferring = false;
+    }
     KL_ASSERT(kl__core_process_event(c, &(struct raft_event){.type = RAFT_TIMEOUT}, NULL, 0, NULL) == KL_OK);
 }
 
 void kl__core_hold_back(struct kl__core *c, bool holds_back) { c->holds_back = holds_back; }
 
 int64_t kl__core_deadline_ms(const struct kl__core *c) {
+    if (awaits_votes(c) && !kl_fault("core.candidate_waits")) {
+        return (int64_t)raft_timeout(&c->raft) + c->extension_ms;
+    }
     bool waits = c->holds_back && c->raft.state == RAFT_FOLLOWER;
     return (int64_t)raft_timeout(&c->raft) + (waits ? (HOLD_BACK_ELECTIONS - 1) * c->election_ms : 0);
+}
+
+void kl__core_vote_persisted(struct kl__core *c, int64_t now_ms) {
+    if (!c->vote_waits) {
+        return;
+    }
+    kl__core_tick(c, now_ms);
+    c->vote_waits = false;
+
+    /* The other members can react only from now on. */
+    if (c->n_held > 0 && c->raft.state != RAFT_LEADER) {
+        c->raft.election_timer_start = (raft_time)c->now_ms;
+    }
+    for (size_t i = 0; i < c->n_held; i++) {
+        send(c, &c->held[i]);
+    }
+    c->n_held = 0;
 }
 
 void kl__core_persisted(struct kl__core *c, int64_t now_ms, uint64_t number) {
@@ -672,8 +756,10 @@ int64_t kl__core_lease_ms(const struct kl__core *c) {
 
     /* Except in a transfer, a follower helps to elect no other leader for election_ms after it has received a message.
      * The lease starts earlier, when the message was sent, and is a tenth shorter to allow for unequal clock rates.
-     * This assumes that all members have the same election_ms, which lease_end_ms in node.c checks. */
-    return ack_ms + c->election_ms * 9 / 10;
+     * This assumes that all members have the same election_ms, which lease_end_ms in node.c checks.
+     *
+     * Rule: slow disks do not extend the lease, because they do not extend a follower's refusal to vote. */
+    return ack_ms + c->election_ms * 9 / 10 + (kl_fault("core.fixed_lease") ? c->extension_ms : 0);
 }
 
 void kl__core_send_heartbeats(struct kl__core *c, int64_t now_ms) {

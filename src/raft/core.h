@@ -37,8 +37,9 @@ struct kl__message {
 struct kl__core_ops {
     /* Sends a message, which may be lost. The callee must take references to any entries that it keeps. */
     void (*send)(void *ctx, const struct kl__message *m);
-    /* Persists the term and vote. They must be on disk when the callback returns. */
-    void (*vote)(void *ctx, uint64_t term, uint64_t vote);
+    /* Persists the term and vote. Returns true if they are on disk. Otherwise the core sends nothing until the owner
+     * calls kl__core_vote_persisted. */
+    bool (*vote)(void *ctx, uint64_t term, uint64_t vote);
     /* Appends entries to the log at entries[0]->shown.at.index, replacing any entries from that index on. The callee
      * takes references and returns immediately. It later reports completions in order with kl__core_persisted(number);
      * `number` increases by one with each call. */
@@ -91,6 +92,12 @@ enum kl_rc kl__core_receive(struct kl__core *c, int64_t now_ms, const struct kl_
 /* Records that the log writes requested by the `append` callback are on disk, up to the call with sequence number
  * `number`. */
 void kl__core_persisted(struct kl__core *c, int64_t now_ms, uint64_t number);
+/* Records that the values of the latest `vote` callback are on disk, and sends the messages that have waited for that.
+ * Does nothing if the core already knows it. */
+void kl__core_vote_persisted(struct kl__core *c, int64_t now_ms);
+/* Sets how long a sync takes on the disks that this member needs for a quorum. If they are slow, a candidate waits
+ * longer for votes, and a leader for its quorum, up to ten times election_ms. No other timeout changes. */
+void kl__core_set_sync_ms(struct kl__core *c, int64_t sync_ms);
 /* Runs the election or heartbeat timeout. Call this at kl__core_deadline_ms(). */
 void kl__core_timeout(struct kl__core *c, int64_t now_ms);
 /* Sets whether the disk is full. While it is, the member accepts no entries, but still handles heartbeats and votes. It

@@ -26,7 +26,11 @@ struct kl__core {
     const struct kl__core_ops *ops;
     void *ctx;
     int64_t election_ms, now_ms, started_ms;
-    uint64_t term, vote; /* term and vote as persisted on disk */
+    uint64_t term, vote;                       /* term and vote as last passed to the `vote` callback */
+    bool vote_waits;                           /* they are not on disk yet, so no message may be sent */
+    struct raft_message held[KL__MAX_MEMBERS]; /* votes and requests for votes that wait for that write */
+    size_t n_held;
+    int64_t extension_ms; /* how much longer a candidate or a leader waits because of slow disks */
     /* the member cannot have acknowledged a leader before this startup, so it need not wait for a lease to expire
      * before voting */
     bool may_vote;

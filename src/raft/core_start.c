@@ -124,7 +124,7 @@ static void begin_term(struct kl__core *c) {
         is_voter |= members[i].is_voter && members[i].id == c->raft.id;
     }
     if (is_voter && voters == 1 && !kl_fault("core.new_term")) {
-        c->ops->vote(c->ctx, ++c->term, c->vote = c->raft.id);
+        c->vote_waits = !c->ops->vote(c->ctx, ++c->term, c->vote = c->raft.id);
     }
 }
 

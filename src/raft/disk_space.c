@@ -61,7 +61,6 @@ void kl__node_check_disk_space(struct kl_raft *c) {
     } else if (majority == KL_SPACE_AMPLE && before != KL_SPACE_AMPLE) {
         kl_log_warn("cluster", "a quorum has free disk space again: writes are accepted");
     }
-    c->disk.vote_waits = c->disk.vote_waits && !kl__raft_log_has_vote(c->log);
     c->disk.falls_behind = c->disk.space == KL_SPACE_NONE && majority != KL_SPACE_NONE;
     if (c->core) {
         kl__core_set_full(c->core, c->disk.falls_behind || log == KL_SPACE_NONE || c->disk.is_sidelined);

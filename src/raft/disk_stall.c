@@ -52,10 +52,11 @@ void kl__node_check_disk_stall(struct kl_raft *c, int64_t now_ms) {
     }
 }
 
-/* A candidate has begun its next election after two timeouts, so a longer wait would only block the cluster thread. */
+/* The wait blocks the cluster thread, and only saves a tick, so it is skipped if the disk is known to be slow. */
 int64_t kl__node_vote_wait_ms(const struct kl_raft *c) {
     int64_t limit_ms = KL_MAX(2 * c->config.election_ms, KL_RAFT_DISK_SLOW_MS);
-    return c->disk.is_sidelined ? 0 : KL_MAX(limit_ms - kl__raft_log_stall_ms(c->log), 0);
+    bool is_known_slow = c->disk.is_sidelined || kl__raft_log_slow_sync_ms(c->log) > 0;
+    return is_known_slow ? 0 : KL_MAX(limit_ms - kl__raft_log_stall_ms(c->log), 0);
 }
 
 bool kl_raft_is_sidelined(const struct kl_raft *c) { return c->disk.is_sidelined; }

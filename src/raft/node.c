@@ -56,10 +56,7 @@ static uint64_t commit_to_send(const struct kl_raft *c, uint64_t commit_index) {
 /* Sends a message of the core to another node, or drops it. */
 static void core_send(void *ctx, const struct kl__message *m) {
     struct kl_raft *c = ctx;
-
-    /* A message may depend on a term or vote that is not on disk. Dropping it is safe, because Raft tolerates lost
-     * messages. */
-    if (c->halted || c->disk.vote_waits) {
+    if (c->halted) {
         return;
     }
 
@@ -88,14 +85,15 @@ static const char *vote_fault_point(const struct kl_raft *c, uint64_t vote, bool
     return is_written ? "election.voted" : "election.vote";
 }
 
-static void core_vote(void *ctx, uint64_t term, uint64_t vote) {
+static bool core_vote(void *ctx, uint64_t term, uint64_t vote) {
     struct kl_raft *c = ctx;
     (void)kl_fault(vote_fault_point(c, vote, false));
-    c->disk.vote_waits = !c->halted && !kl__raft_log_vote_within(c->log, term, vote, kl__node_vote_wait_ms(c));
+    bool is_written = !c->halted && kl__raft_log_vote_within(c->log, term, vote, kl__node_vote_wait_ms(c));
     (void)kl_fault(vote_fault_point(c, vote, true));
-    if (c->disk.vote_waits && atomic_load(&c->shared.log_failed)) {
-        halt_on_log_error(c); /* halt before any message that depends on the vote is sent */
+    if (!is_written && atomic_load(&c->shared.log_failed)) {
+        halt_on_log_error(c);
     }
+    return is_written;
 }
 
 static void core_append(void *ctx, uint64_t number, struct kl__entry *const *entries, unsigned n) {

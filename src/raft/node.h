@@ -157,7 +157,6 @@ struct kl__node_compaction {
 /* Free disk space (disk_space.c), and stalls (disk_stall.c). Any thread may read the atomic fields. */
 struct kl__node_disk {
     enum kl_disk_space space;                /* free space level of this node */
-    bool vote_waits;                         /* the latest vote is not on disk yet, so no Raft message may be sent */
     _Atomic enum kl_disk_space quorum_space; /* best level that a quorum of voters has */
     _Atomic bool falls_behind;               /* this node's disk is full while the other nodes continue to commit */
     bool is_slow;                            /* the disk does not count as responsive */
@@ -365,12 +364,16 @@ bool kl__reaches_disk_quorum(const struct kl_raft_state *s);
 /* Handles a KL__FRAME_REPORT frame, which holds a peer's status metrics. */
 void kl__node_on_report(struct kl_raft *c, uint64_t from, struct kl_slice body);
 
-/* ---- disk_space.c, disk_stall.c, clock.c, preference.c: disks, clocks and leader preference, based on `state` ---- */
+/* ---- disk_*.c, clock.c, preference.c: disks, clocks and leader preference, based on `state` ---- */
 
 /* Decides whether this node is sidelined because of a stalled disk. Call periodically. */
 void kl__node_check_disk_stall(struct kl_raft *c, int64_t now_ms);
 /* Returns how long the cluster thread may wait for the log to write a vote. */
 int64_t kl__node_vote_wait_ms(const struct kl_raft *c);
+/* Passes the quorum's sync time to the core, and the completion of a vote that was written late. Call periodically. */
+void kl__node_check_disk_speed(struct kl_raft *c, int64_t now_ms);
+/* Sets has_slow_disk for each member, from the reports. */
+void kl__mark_slow_disks(struct kl_raft_state *s);
 /* Updates the free space levels of this node and of the quorum. Call periodically. */
 void kl__node_check_disk_space(struct kl_raft *c);
 /* Initializes the node's wall clock. Call this before the cluster thread starts. */

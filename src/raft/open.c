@@ -117,6 +117,7 @@ static void on_tick(struct kl_task *t) {
     kl__peers_tick(c, kl__now_ms());
     kl__node_note_contact(c, kl__now_ms());
     kl__node_check_disk_stall(c, kl__now_ms());
+    kl__node_check_disk_speed(c, kl__now_ms());
     kl__node_check_disk_space(c);
     kl__node_check_clocks(c);
     kl__node_check_fitness(c, kl__now_ms());

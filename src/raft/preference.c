@@ -1,4 +1,4 @@
-/* Leader preference: a node with a stalled or full disk, a corrupt store, a blocked API address or a skewed clock
+/* Leader preference: a node with a stalled, slow or full disk, a corrupt store, a blocked API address or a skewed clock
  * yields leadership to a fitter node.
  *
  * While a fitter node is responsive, this node delays its candidacy. It can still be elected if no other node has all
@@ -21,7 +21,7 @@ int kl__unfitness(const struct kl_raft_member *m) {
     const struct kl_raft_report *r = &m->report;
     const bool defects[] = {r->store_state == KL_STORE_UNUSABLE, r->is_sidelined > 0, r->room >= KL_SPACE_NONE,
         m->is_api_blocked, r->store_state == KL_STORE_CORRUPT, r->clock_error_ms > KL_RAFT_CLOCK_WRONG_MS,
-        r->room == KL_SPACE_LOW};
+        r->room == KL_SPACE_LOW, m->has_slow_disk};
 
     /* Each defect outweighs all that follow it. */
     int unfitness = 0;
@@ -72,7 +72,11 @@ static const char *describe_unfitness(const struct kl_raft *c) {
     if (c->disk.space != KL_SPACE_AMPLE || c->disk.is_sidelined) {
         return "disk";
     }
-    return c->published.state.members[0].is_api_blocked ? "unreachable API address" : "clock";
+    const struct kl_raft_member *self = &c->published.state.members[0];
+    if (self->is_api_blocked) {
+        return "unreachable API address";
+    }
+    return self->report.clock_error_ms > KL_RAFT_CLOCK_WRONG_MS ? "clock" : "slow disk";
 }
 
 void kl__node_yield_leadership(struct kl_raft *c, int64_t now_ms) {
@@ -88,7 +92,7 @@ void kl__node_yield_leadership(struct kl_raft *c, int64_t now_ms) {
 }
 
 /* A leadership transfer would leave the outcome of a pending proposal unknown. It is therefore deferred to the next
- * proposal, unless the pending one is stuck. */
+ * proposal, unless the pending one is stuck. On a slow disk, a proposal normally takes up to two syncs. */
 void kl__node_check_fitness(struct kl_raft *c, int64_t now_ms) {
     const struct kl_raft_state *s = &c->published.state;
     const struct kl_raft_member *m = s->role == KL_ROLE_LEADER ? find_fittest(s) : NULL;
@@ -104,7 +108,8 @@ void kl__node_check_fitness(struct kl_raft *c, int64_t now_ms) {
         kl__node_request_pause(c, now_ms);
     }
     const struct kl_raft_proposal *oldest = c->proposals.first;
-    if (oldest == NULL || (kl_clock_mono_ns() - oldest->submitted_ns) / 1000000 > c->config.election_ms) {
+    int64_t stuck_ms = c->config.election_ms + 2 * s->members[0].report.slow_sync_ms;
+    if (oldest == NULL || (kl_clock_mono_ns() - oldest->submitted_ns) / 1000000 > stuck_ms) {
         kl__node_yield_leadership(c, now_ms);
     }
 }

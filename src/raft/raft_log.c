@@ -20,6 +20,8 @@
 #define FULL_DISK_MS 200           /* retry interval while the disk is full */
 #define PROBE_MS 1000              /* time without a sync after which the disk is probed */
 #define SLOWEST_BYTES_PER_MS 10000 /* a write at this rate does not count as a stall */
+#define SLOW_SYNC_MS 250           /* duration from which a sync counts as slow */
+#define SLOW_PERIOD_MS 5000        /* how long all syncs must be slow before the disk counts as slow */
 
 enum job_kind { JOB_APPEND, JOB_VOTE, JOB_COMPACT, JOB_SEAL };
 struct job {
@@ -54,6 +56,27 @@ static void fail_log(struct kl__raft_log *l, const char *action, const char *pat
  * jobs. */
 static void begin_io(struct kl__raft_log *l, size_t bytes) {
     l->io_due_ms = kl_clock_mono_ms() + (int64_t)(bytes / SLOWEST_BYTES_PER_MS);
+}
+
+/* Records the duration of the sync that began at the last begin_io. */
+static void end_sync(struct kl__raft_log *l) {
+    int64_t took_ms = kl__raft_log_stall_ms(l);
+    l->synced_ms = kl_clock_mono_ms();
+    l->recent_sync_ms[l->n_syncs++ % RECENT_SYNCS] = took_ms;
+    if (took_ms < SLOW_SYNC_MS) {
+        l->slow_since_ms = 0;
+    } else if (l->slow_since_ms == 0) {
+        l->slow_since_ms = l->synced_ms;
+    }
+
+    int64_t shortest_ms = took_ms, longest_ms = took_ms;
+    for (size_t i = 0; i < RECENT_SYNCS; i++) {
+        shortest_ms = KL_MIN(shortest_ms, l->recent_sync_ms[i]);
+        longest_ms = KL_MAX(longest_ms, l->recent_sync_ms[i]);
+    }
+    bool is_slow = shortest_ms >= SLOW_SYNC_MS && l->synced_ms - l->slow_since_ms >= SLOW_PERIOD_MS;
+    l->longest_sync_ms = longest_ms;
+    l->slow_sync_ms = is_slow ? shortest_ms : 0;
 }
 
 /* Writes the output buffer to the current segment without syncing. Retries while the disk is full, unless the log is
@@ -93,7 +116,7 @@ static void sync_segment(struct kl__raft_log *l) {
     kl_histogram_ns(&l->sync_ns, kl_clock_mono_ns() - since_ns);
     l->synced_to = kl__position(l->segment, l->at);
     l->unsynced_bytes = 0;
-    l->synced_ms = kl_clock_mono_ms();
+    end_sync(l);
 }
 
 /* Writes and syncs one byte, so that a stalled disk is noticed while the log is idle. Only the duration matters, so
@@ -108,7 +131,7 @@ static void probe_disk(struct kl__raft_log *l) {
     if (l->probe_fd >= 0 && pwrite(l->probe_fd, "", 1, 0) == 1) {
         (void)fdatasync(l->probe_fd);
     }
-    l->synced_ms = kl_clock_mono_ms();
+    end_sync(l);
 }
 
 static char *next_path(const struct kl__raft_log *l) { return kl_xprintf("%s/next", l->dir); }
@@ -559,6 +582,10 @@ int64_t kl__raft_log_stall_ms(const struct kl__raft_log *l) {
     int64_t now_ms = kl_clock_mono_ms(), due_ms = l->io_due_ms;
     return due_ms != 0 ? KL_MAX(now_ms - due_ms, 0) : 0;
 }
+
+int64_t kl__raft_log_longest_sync_ms(const struct kl__raft_log *l) { return l->longest_sync_ms; }
+
+int64_t kl__raft_log_slow_sync_ms(const struct kl__raft_log *l) { return l->slow_sync_ms; }
 
 enum kl_disk_space kl__raft_log_disk_space(const struct kl__raft_log *l) { return l->space; }
 

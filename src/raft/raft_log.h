@@ -56,6 +56,11 @@ bool kl__raft_log_has_vote(const struct kl__raft_log *l);
 /* Returns how long the log thread has been waiting for one disk operation, less an allowance for its size. An idle log
  * probes the disk every second, so this does not depend on appends. Any thread. */
 int64_t kl__raft_log_stall_ms(const struct kl__raft_log *l);
+/* Returns the duration of the longest of the last few syncs, less the same allowance. Any thread. */
+int64_t kl__raft_log_longest_sync_ms(const struct kl__raft_log *l);
+/* Returns the duration of the shortest of them if every sync has been slow for several seconds, and otherwise 0. Any
+ * thread. */
+int64_t kl__raft_log_slow_sync_ms(const struct kl__raft_log *l);
 /* Returns KL_SPACE_LOW if the log is using the space that it preallocated for a full disk, and KL_SPACE_NONE if records
  * are waiting for free space. Any thread. */
 enum kl_disk_space kl__raft_log_disk_space(const struct kl__raft_log *l);

@@ -118,6 +118,8 @@ struct kl_raft_report kl__node_own_report(struct kl_raft *c, uint64_t commit_ind
     r.lag_entries = KL_MAX((int64_t)commit_index - r.applied_index, 0);
     r.room = c->disk.space;
     r.disk_stall_ms = kl__raft_log_stall_ms(c->log);
+    r.longest_sync_ms = kl__raft_log_longest_sync_ms(c->log);
+    r.slow_sync_ms = kl__raft_log_slow_sync_ms(c->log);
     r.is_sidelined = c->disk.is_sidelined;
     r.store_state = kl__node_store_state(c);
     r.clock_error_ms = c->clock.error_ms;

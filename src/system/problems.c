@@ -105,6 +105,9 @@ static const struct {
     [KL_PROBLEM_DISK_STALLED] = {"disk_stalled", true,
         "Check that server's disk or network volume. The server catches up when its disk responds. If the disk is "
         "lost, replace the server."},
+    [KL_PROBLEM_DISK_SLOW] = {"disk_slow", false,
+        "Check whether that server's disk is overloaded or its network volume is throttled. If a majority of the disks "
+        "are slow, so are all writes and elections."},
     [KL_PROBLEM_CANNOT_FORWARD] = {"cannot_forward", true,
         "Check the firewall, that server's server.host, and its address in cluster.peers or cluster.api_addr."},
     [KL_PROBLEM_CLOCK_WRONG] = {"clock_wrong", false, "Synchronize the clocks of all machines with NTP."},
@@ -638,7 +641,7 @@ static void report_server(
     report(l, kind, kl_slice_str(subject), since_us);
 }
 
-/* Reports a reachable node's full or stalled disk, clock skew and differing settings. */
+/* Reports a reachable node's full, stalled or slow disk, clock skew and differing settings. */
 static void check_server(struct checker *l, const struct kl_raft_member *m) {
     if (m->slot != 0 && m->report.store_state > KL_STORE_INTACT) { /* check_corruption reports this node's store */
         kl_buf_printf(&l->message, "The store of server %u is corrupt", m->node);
@@ -656,6 +659,11 @@ static void check_server(struct checker *l, const struct kl_raft_member *m) {
             m->report.is_sidelined > 0 ? ", so the other servers continue without it" : "");
         report_server(l, KL_PROBLEM_DISK_STALLED, m->node, "role, status, replication_lag",
             l->now_us - m->report.disk_stall_ms * 1000);
+    }
+    if (m->report.slow_sync_ms > 0) {
+        kl_buf_printf(&l->message, "The disk of server %u needs %lld ms or more for each sync", m->node,
+            (long long)m->report.slow_sync_ms);
+        report_server(l, KL_PROBLEM_DISK_SLOW, m->node, "role, status, replication_lag", 0);
     }
     if (m->report.clock_error_ms >= KL_RAFT_CLOCK_WARN_MS) {
         kl_buf_printf(&l->message, "The clock of server %u differs from the majority by %.1f s%s", m->node,

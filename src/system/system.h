@@ -81,6 +81,7 @@ enum kl_problem_kind {
     KL_PROBLEM_SERVER_UNREACHABLE, /* another node of the cluster is not responding */
     KL_PROBLEM_SERVER_FULL,
     KL_PROBLEM_DISK_STALLED,
+    KL_PROBLEM_DISK_SLOW,
     KL_PROBLEM_CANNOT_FORWARD,
     KL_PROBLEM_CLOCK_WRONG,
     KL_PROBLEM_SETTINGS_DIFFER,

@@ -262,6 +262,62 @@ static void restart_before_changes(struct sim *s) {
     s->idle = false;
 }
 
+static void slow_down_all(struct sim *s) {
+    for (unsigned i = 0; i < s->n_nodes; i++) {
+        s->nodes[i].disk.slow_us = SIM_SLOWEST_SYNC_US;
+    }
+}
+
+/* The leader fails while every sync takes four election timeouts. */
+static void elect_on_slow_disks(struct sim *s) {
+    slow_down_all(s);
+    sim_run(s, 3000 * MS, NULL);
+    fail_permanently(s, sim_leader(s));
+    sim_run(s, 10000 * MS, NULL);
+}
+
+/* Entries follow each other so closely that the leader sends no heartbeats, and slow followers respond only after a
+ * sync. The leader must keep its role. */
+static void stream_to_slow_disks(struct sim *s) {
+    unsigned leader = sim_leader(s);
+    slow_down_all(s);
+    for (unsigned i = 0; i < 100; i++) {
+        sim_submit(s, leader);
+        sim_run(s, 50 * MS, NULL);
+        if (!kl__core_leader_term(s->nodes[leader].core)) {
+            sim_report_violation(s, "resignation", "member %u has resigned although its followers are running", leader);
+        }
+    }
+}
+
+/* A leader with a slow disk is isolated. It still waits for its quorum while the others commit in the next term. */
+static void isolate_slow_leader(struct sim *s) {
+    unsigned leader = sim_leader(s);
+    s->nodes[leader].disk.slow_us = SIM_SLOWEST_SYNC_US;
+    sim_run(s, 1000 * MS, NULL);
+    connect_only(s, ~(1u << leader));
+    sim_run(s, 5000 * MS, NULL);
+}
+
+/* The target of a transfer cannot send its requests for votes. When it can again, a later leader holds a lease. */
+static void resume_failed_transfer(struct sim *s) {
+    unsigned leader = sim_leader(s), target = (leader + 1) % 3, other = (leader + 2) % 3;
+    s->idle = true;
+    sim_run(s, 300 * MS, NULL);
+    kl__core_transfer_leadership(s->nodes[leader].core, sim_clock_ms(s, &s->nodes[leader]), SIM_FIRST_ID + target);
+    connect_only(s, ~(1u << target));
+    sim_run(s, 1000 * MS, NULL);
+    kl__core_transfer_leadership(s->nodes[leader].core, sim_clock_ms(s, &s->nodes[leader]), SIM_FIRST_ID + other);
+    sim_run(s, 2000 * MS, NULL);
+
+    connect_only(s, ~(1u << other));
+    for (unsigned i = 0; i < 50; i++) {
+        sim_submit(s, target);
+        sim_run(s, 10 * MS, NULL);
+    }
+    s->idle = false;
+}
+
 static const struct {
     const char *rule;
     unsigned founders, nodes;
@@ -279,6 +335,11 @@ static const struct {
     {"core.members_apart", 5, 5, roll_back_change},
     {"core.four_voters", 3, 4, replace_dead},
     {"core.commit_members", 3, 4, restart_before_changes},
+    {"core.held_votes", 3, 3, elect_on_slow_disks},
+    {"core.candidate_waits", 3, 3, elect_on_slow_disks},
+    {"core.leader_waits", 3, 3, stream_to_slow_disks},
+    {"core.fixed_lease", 3, 3, isolate_slow_leader},
+    {"core.prevote_again", 3, 3, resume_failed_transfer},
     {"sim.incarnation", 3, 5, recover_alone},
 };
 

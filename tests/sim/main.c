@@ -54,10 +54,11 @@ static const char *run(uint64_t seed, struct sim *s, bool verbose) {
     sim_begin(s, seed, 0, 0);
     sim_run(s, (5 + (int64_t)sim_below(s, 60)) * SECOND_US, NULL);
     sim_heal(s);
-    sim_run(s, 20 * SECOND_US, sim_has_converged);
+    int limit_s = s->has_slow_disks ? 60 : 20;
+    sim_run(s, limit_s * SECOND_US, sim_has_converged);
     if (!s->violation && !sim_has_converged(s)) {
         sim_report_violation(
-            s, "progress", "20 s after all failures ended, members still differ or nothing is committed");
+            s, "progress", "%d s after all failures ended, members still differ or nothing is committed", limit_s);
     }
     if (verbose) {
         show_members(s);

@@ -10,6 +10,7 @@
 
 #define SIM_MAX_NODES 7
 #define SIM_FIRST_ID 11 /* Raft ID of node 0; node i has the ID SIM_FIRST_ID + i */
+#define SIM_SLOWEST_SYNC_US 2000000
 
 enum sim_kind {
     SIM_MESSAGE,
@@ -48,6 +49,8 @@ struct sim_disk {
     struct sim_record *records;
     size_t n, cap, synced;
     bool syncing;
+    int64_t slow_us;        /* longest sync of a slow disk, which writes votes asynchronously; 0 for a healthy disk */
+    size_t vote_end;        /* number of records up to the latest vote */
     struct kl__entry **log; /* the current log entries by index, derived from `records` */
     size_t log_cap;
     /* `before` is the log index that precedes the first record; `first` and `last` delimit the readable entries */
@@ -113,6 +116,7 @@ struct sim {
     bool changes_members;   /* the run adds, removes, promotes and demotes members */
     unsigned failure_kinds; /* bit mask of the enabled failures, indexed like the `failures` table in world.c */
     bool idle;              /* clients submit no entries */
+    bool has_slow_disks;    /* the run gives each node its own sync time, which sim_heal does not change */
     unsigned founders;
     bool readers; /* clients read from all nodes through the read barrier */
     /* a leader confirms a read by sending heartbeats immediately, instead of waiting for the next interval */
@@ -167,8 +171,8 @@ void sim_send_event(struct sim *s, unsigned from, uint64_t to, struct sim_event 
 void sim_recover(struct sim *s, unsigned node);
 /* Returns a node that considers itself the leader, or a random node if there is none. */
 unsigned sim_leader(struct sim *s);
-/* Ends all failures: restores all links and disks, starts every node that is not marked `gone`, and stops those that
- * are. */
+/* Ends all failures: restores all links and full disks, starts every node that is not marked `gone`, and stops those
+ * that are. */
 void sim_heal(struct sim *s);
 
 /* ---- readers.c ---- */

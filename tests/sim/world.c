@@ -134,8 +134,9 @@ static void sync_disk(struct sim *s, unsigned node) {
     struct sim_disk *d = &s->nodes[node].disk;
     if (!d->syncing && d->synced < d->n) {
         d->syncing = true;
-        post(s, delay_us(s, s->disk_us),
-            (struct sim_event){.kind = SIM_SYNCED, .node = node, .life = s->nodes[node].life, .records = d->n});
+        int64_t us =
+            d->slow_us ? d->slow_us - (int64_t)sim_below(s, (uint64_t)d->slow_us / 10 + 1) : delay_us(s, s->disk_us);
+        post(s, us, (struct sim_event){.kind = SIM_SYNCED, .node = node, .life = s->nodes[node].life, .records = d->n});
     }
 }
 
@@ -153,13 +154,20 @@ static void append(void *ctx, uint64_t number, struct kl__entry *const *entries,
     sync_disk(p->sim, p->node);
 }
 
-static void vote(void *ctx, uint64_t term, uint64_t member) {
+static bool vote(void *ctx, uint64_t term, uint64_t member) {
     const struct sim_node_ctx *p = ctx;
     struct sim_disk *d = &p->sim->nodes[p->node].disk;
     put_record(d, (struct sim_record){.term = term, .vote = member});
-    if (!kl_fault("sim.vote_synced")) {
-        d->synced = d->n;
+    d->vote_end = d->n;
+    if (kl_fault("sim.vote_synced")) {
+        return true;
     }
+    if (d->slow_us) {
+        sync_disk(p->sim, p->node);
+        return false;
+    }
+    d->synced = d->n;
+    return true;
 }
 
 static unsigned read_log(void *ctx, uint64_t index, struct kl__entry **ret, unsigned n) {
@@ -196,6 +204,15 @@ static const struct kl__core_ops ops = {send, vote, append, read_log, needs_snap
 
 /* ---- members ---- */
 
+/* Returns the longest sync time of the running nodes. Real nodes learn these times from status reports. */
+static int64_t longest_sync_ms(const struct sim *s) {
+    int64_t us = s->disk_us;
+    for (unsigned i = 0; i < s->n_nodes; i++) {
+        us = KL_MAX(us, s->nodes[i].core ? s->nodes[i].disk.slow_us : 0);
+    }
+    return us / 1000;
+}
+
 /* Applies and checks newly committed entries, advances reads, and schedules the node's timer. Must run after each call
  * into the node's Raft core. */
 static void after_event(struct sim *s, unsigned node) {
@@ -210,6 +227,7 @@ static void after_event(struct sim *s, unsigned node) {
     }
     sim_check_leader(s, node);
     sim_readers_advance(s, node);
+    kl__core_set_sync_ms(n->core, longest_sync_ms(s));
     int64_t deadline_us = (kl__core_deadline_ms(n->core) * 1000 - n->clock_offset_us) * 1000 / n->clock_per_mille + 1;
     deadline_us = KL_MAX(deadline_us, s->now_us + 500);
     if (n->timer_us <= s->now_us || deadline_us < n->timer_us) {
@@ -329,6 +347,9 @@ static void synced(struct sim *s, const struct sim_event *e) {
     d->synced = KL_MAX(d->synced, e->records);
     for (size_t i = d->synced; i-- > 0 && number == 0;) {
         number = d->records[i].append;
+    }
+    if (d->synced >= d->vote_end) {
+        kl__core_vote_persisted(s->nodes[e->node].core, sim_clock_ms(s, &s->nodes[e->node]));
     }
     kl__core_persisted(s->nodes[e->node].core, sim_clock_ms(s, &s->nodes[e->node]), number);
     sync_disk(s, e->node);
@@ -643,6 +664,10 @@ static void randomize_config(struct sim *s) {
     s->writers_wait = chance(s, 800);
     s->instant_heartbeats = chance(s, 500);
     s->readers = chance(s, 500);
+    s->has_slow_disks = chance(s, 250);
+    for (unsigned i = 0; s->has_slow_disks && i < s->n_nodes; i++) {
+        s->nodes[i].disk.slow_us = 1 + (int64_t)sim_below(s, chance(s, 600) ? SIM_SLOWEST_SYNC_US : 50000);
+    }
 }
 
 void sim_begin(struct sim *s, uint64_t seed, unsigned founders, unsigned nodes) {

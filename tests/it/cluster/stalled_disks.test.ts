@@ -139,7 +139,7 @@ test('a stall of all disks causes no election', { tier: 'long' }, async (t) => {
 });
 
 test('slow disks cause no election', { tier: 'long' }, async (t) => {
-  writeFileSync(delayFile, '');
+  writeFileSync(delayFile, '500');
   const inserts = new Inserts(nodes, 't');
   t.after(() => inserts.stop());
   await assertUndisturbed(() => inserts.awaitMore(12));
