@@ -192,7 +192,8 @@ enum kl_rc kl_raft_scrub(struct kl_raft *c, uint64_t index, const struct kl_dead
     F(is_sidelined)                                                                                                    \
     F(store_state)                                                                                                     \
     F(longest_sync_ms)                                                                                                 \
-    F(slow_sync_ms)
+    F(slow_sync_ms)                                                                                                    \
+    F(transfer_lacks_space)
 #define KL_RAFT_METRIC(name) int64_t name;
 struct kl_raft_report {
     KL_RAFT_METRICS(KL_RAFT_METRIC)

@@ -113,6 +113,7 @@ struct kl_raft_report kl__node_own_report(struct kl_raft *c, uint64_t commit_ind
     memcpy(r.unreachable_apis, c->published.unreachable_apis, sizeof(r.unreachable_apis));
     pthread_mutex_unlock(&c->published.lock);
     r.transfer_percent = KL_MAX(kl__transfer_percent(c->transfer), kl__node_awaits_snapshot(c) ? 0 : -1);
+    r.transfer_lacks_space = kl__transfer_lacks_space(c->transfer);
     r.applied_index = (int64_t)atomic_load(&c->shared.applied);
     r.durable_index = (int64_t)atomic_load(&c->shared.durable);
     r.lag_entries = KL_MAX((int64_t)commit_index - r.applied_index, 0);

@@ -58,6 +58,7 @@ struct kl__transfer {
     bool removes_in;        /* the cleanup job also removes the download directory */
     _Atomic bool cancelled, is_stopping;
     _Atomic uint64_t bytes, total_bytes;
+    _Atomic bool lacks_space; /* an attempt has failed on a full disk, and no later one has found enough space */
 
     /* Owned by the cluster thread. */
     bool wanted;  /* the leader has compacted entries that this node needs */
@@ -226,6 +227,7 @@ static enum kl_rc fetch_checkpoint(struct kl__transfer *f, struct kl_err *err) {
     KL_TRY(prepare_download_dir(f, err));
     KL_TRY(remove_stale_files(f, err));
     KL_TRY(check_disk_space(f, err));
+    f->lacks_space = false;
     for (size_t i = 0; i < f->attempt.n_files; i++) {
         if (!f->attempt.files[i].is_downloaded) {
             KL_TRY(fetch_file(f, &f->attempt.files[i], err));
@@ -309,6 +311,9 @@ static void note_failure(struct kl__transfer *f) {
     if (a->rc != KL_E_AGAIN && a->rc != KL_E_CANCELLED && strcmp(a->err.msg, f->logged_error.msg) != 0) {
         kl_log_warn("cluster", "snapshot transfer from node %u failed, will retry: %s", a->sender, a->err.msg);
         f->logged_error = a->err;
+    }
+    if (a->rc == KL_E_DISK_FULL) {
+        f->lacks_space = true;
     }
     f->retry_ms = kl__now_ms() + f->pause_ms;
     f->pause_ms = KL_MIN(2 * f->pause_ms, RETRY_MAX_MS);
@@ -419,6 +424,9 @@ void kl__transfer_tick(struct kl__transfer *f, int64_t now_ms) {
     struct kl_raft *c = f->cluster;
     struct kl__link_state s;
     advance_repair(f, now_ms);
+    if (!f->wanted && !f->repairs) {
+        f->lacks_space = false;
+    }
     if (f->busy && f->attempt.sender) {
         kl__links_state(c->links, f->attempt.sender, &s);
         if (!s.connected || s.silent_ms > SILENT_MS) {
@@ -437,6 +445,8 @@ int kl__transfer_percent(const struct kl__transfer *f) {
     }
     return total == 0 ? 0 : (int)KL_MIN(atomic_load(&f->bytes) * 100 / total, 99u);
 }
+
+bool kl__transfer_lacks_space(const struct kl__transfer *f) { return f->lacks_space; }
 
 /* ---- lifecycle ---- */
 

@@ -57,6 +57,8 @@ void kl__transfer_cancel(struct kl__transfer *f);
 void kl__transfer_tick(struct kl__transfer *f, int64_t now_ms);
 /* Returns the download progress in percent, or -1 if no snapshot is needed. */
 int kl__transfer_percent(const struct kl__transfer *f);
+/* Returns true if this node needs a snapshot that does not fit on its disk. */
+bool kl__transfer_lacks_space(const struct kl__transfer *f);
 
 /* ---- install.c ---- */
 

@@ -221,6 +221,20 @@ static void check_store(struct checker *l) {
     }
 }
 
+/* Reports the stalled disk of a single server. A cluster measures the disks with its log; see check_server. */
+static void check_store_wait(struct checker *l) {
+    int64_t wait_ms = 0;
+    for (unsigned i = 0; l->engine->cluster == NULL && i < l->engine->n_writers; i++) {
+        wait_ms = KL_MAX(wait_ms, atomic_load(&l->engine->writers[i].store_wait_ms));
+    }
+    if (wait_ms >= DISK_STALLED_MS) {
+        kl_buf_printf(&l->message, "The disk has not completed a write for %lld s", (long long)wait_ms / 1000);
+        kl_buf_puts(&l->page, "logs");
+        kl_buf_puts(&l->sql, "SELECT * FROM system.queries");
+        report(l, KL_PROBLEM_DISK_STALLED, KL_SLICE_NONE, l->now_us - wait_ms * 1000);
+    }
+}
+
 static void report_corrupt_file(void *ctx, const char *path, const char *error, int64_t since_us) {
     struct checker *l = ctx;
     kl_buf_printf(&l->message, "A stored file is corrupt or missing: %s", error);
@@ -647,7 +661,11 @@ static void check_server(struct checker *l, const struct kl_raft_member *m) {
         kl_buf_printf(&l->message, "The store of server %u is corrupt", m->node);
         report_server(l, KL_PROBLEM_STORE_CORRUPT, m->node, "status, catchup_progress_pct", 0);
     }
-    if (m->report.room > KL_SPACE_AMPLE) {
+    if (m->report.transfer_lacks_space > 0) {
+        kl_buf_printf(
+            &l->message, "The disk of server %u has no space for the copy of the store that it needs", m->node);
+        report_server(l, KL_PROBLEM_SERVER_FULL, m->node, "disk_free_mb, disk_total_mb", 0);
+    } else if (m->report.room > KL_SPACE_AMPLE) {
         kl_buf_printf(&l->message, "The disk of server %u is %s", m->node,
             m->report.room == KL_SPACE_LOW ? "nearly full, so it yields leadership"
                                            : "full, so it no longer applies changes");
@@ -1006,6 +1024,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
         .ctx = ctx,
         .now_us = kl_clock_wall_us()};
     check_store(&l);
+    check_store_wait(&l);
     check_log(&l);
     kl__storage_failures_each(e, report_storage, &l);
     check_topics(&l);

@@ -122,7 +122,7 @@ static enum kl_rc store_commits(struct kl_engine *e, const struct kl_commit *com
     if (kl__has_other_groups(e) && kl__owns_global_data(e) && !kl__is_joining(e)) {
         KL_TRY(kl__feed_record(e, commits, n, err));
     }
-    KL__ACTIVITY("writing to the store");
+    KL__ACTIVITY(KL__WRITING_TO_STORE);
     while ((rc = kl_commit_log_apply(e->log, &e->replication.applied, commits, n, err)) == KL_E_DISK_FULL &&
            !e->stopping) {
         KL__ACTIVITY("waiting for free disk space");
@@ -168,7 +168,7 @@ int64_t kl_engine_cursor(struct kl_engine *e, enum kl_table_type type) {
 
 enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     if (e->cluster == NULL) {
-        KL__ACTIVITY("writing to the store");
+        KL__ACTIVITY(KL__WRITING_TO_STORE);
         enum kl_rc rc = kl_commit_log_commit(e->log, commits, n, err);
         kl__due_after_commit(e, commits, n, rc == KL_OK);
         return rc == KL_OK ? kl__shard_map_update(e, commits, n, err) : rc;

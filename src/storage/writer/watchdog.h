@@ -1,18 +1,23 @@
-/* Logs what a stalled writer thread is doing. The writer thread calls all of these functions. */
+/* Logs why writes are waiting. The writer thread calls all of these functions. */
 #ifndef KL_STORAGE_WATCHDOG_H
 #define KL_STORAGE_WATCHDOG_H
 
 #include "os/os.h"
 
 struct kl__watchdog;
+struct kl__writer;
 
-/* Starts watching the calling thread. Borrows its mailbox until kl__watchdog_stop. */
-struct kl__watchdog *kl__watchdog_start(unsigned writer, struct kl_mailbox *box);
+/* Starts watching the calling thread. Borrows its writer until kl__watchdog_stop. */
+struct kl__watchdog *kl__watchdog_start(struct kl__writer *w);
 /* Joins the watchdog's thread, and frees the watchdog. */
 void kl__watchdog_stop(struct kl__watchdog *d);
 /* Records that the writer begins new work. `activity` is a static string, or NULL if the writer is idle. `function` is
  * the address of the task's function, or NULL. */
 void kl__watchdog_progress(struct kl__watchdog *d, const char *activity, const void *function);
+/* Records the tasks that the writer has taken from its mailbox. They count as waiting until it is idle again. */
+void kl__watchdog_dequeued(struct kl__watchdog *d, const struct kl_task *list);
+
+#define KL__WRITING_TO_STORE "writing to the store" /* the activity in which a wait indicates a stalled disk */
 
 /* Names the writer's activity until the end of the scope, in words that complete "the writer is". Does nothing on other
  * threads. */

@@ -500,7 +500,7 @@ static void *writer_main(void *arg) {
     char name[16];
     snprintf(name, sizeof(name), "writer-%u", w->index);
     kl_thread_name(name);
-    struct kl__watchdog *watchdog = kl__watchdog_start(w->index, &w->box);
+    struct kl__watchdog *watchdog = kl__watchdog_start(w);
     kl__writer_set_current(w);
     pthread_mutex_lock(&w->busy);
     kl__writer_refresh(w);
@@ -518,6 +518,7 @@ static void *writer_main(void *arg) {
         pthread_mutex_unlock(&w->busy);
         kl__watchdog_progress(watchdog, NULL, NULL);
         struct kl_task *list = kl_mailbox_wait(&w->box, KL__DRAIN_MAX, kl__pipeline_is_empty(w) ? timeout : 0);
+        kl__watchdog_dequeued(watchdog, list);
         pthread_mutex_lock(&w->busy);
         kl__watchdog_progress(watchdog, "refreshing the catalog", NULL);
         if (list == NULL) {

@@ -138,7 +138,8 @@ struct kl__writer {
     unsigned index;
     pthread_t pthread;
     struct kl_mailbox box;
-    struct kl_cat *cat; /* latest catalog snapshot that this writer has acquired */
+    _Atomic int64_t store_wait_ms; /* how long the current commit has waited for the store; set by the watchdog */
+    struct kl_cat *cat;            /* latest catalog snapshot that this writer has acquired */
     /* number of table changes in engine->table_log.changes that this writer has processed; protected by
      * table_log.lock */
     size_t changes_seen;

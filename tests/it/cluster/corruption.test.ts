@@ -8,6 +8,7 @@ import type { TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { assertSameData, findLeader, makeLeader, startCluster, untilHealthy } from '../lib/cluster.js';
 import { criticalProblems, LOSSES, largestTableFile, MESSAGES, toggleBit } from '../lib/corruption.js';
+import { lowFreeBytes, startOnSmallDisks, withoutSmallDisks } from '../lib/disks.js';
 import { digestFiles, masterKey } from '../lib/encryption.js';
 import { eventually } from '../lib/random.js';
 import type { Config, Server } from '../lib/server.js';
@@ -115,6 +116,31 @@ for (const [name, config] of Object.entries(configs)) {
     assert.doesNotMatch(logOf(nodes[2]), /the store is corrupt \(see/);
   });
 }
+
+test('a repair that lacks disk space is a problem', { skip: withoutSmallDisks() }, async (t) => {
+  const { nodes, disks } = await startOnSmallDisks(256);
+  t.after(() => Promise.all(nodes.map((node) => node.kill())));
+  await makeLeader(nodes[0]);
+  const root = nodes[0].root();
+  await root.ok('CREATE SHARED TABLE noise (id SERIAL PRIMARY KEY, bytes BYTEA)');
+  for (let i = 0; i < 12; i++) {
+    await root.ok('INSERT INTO noise (bytes) SELECT gen_random_bytes(1000) FROM generate_series(1, 2000)');
+  }
+  await eventually(async () => assert.equal(Number(await nodes[2].root().value('SELECT count(*) FROM noise')), 24_000));
+  await nodes[2].stop();
+  rmSync(largestTableFile(nodes[2]));
+  await disks[2].fill(lowFreeBytes);
+
+  const messages = async () =>
+    (await root.rows("SELECT message FROM system.problems WHERE problem = 'server_full'")).join();
+  const freeSpace = async () => {
+    await eventually(async () => assert.match(await messages(), /server 3 has no space for the copy/), 30_000);
+    disks[2].removeFiller();
+  };
+  await Promise.all([nodes[2].start(), freeSpace()]);
+  await eventually(async () => assert.equal(await messages(), ''), 30_000);
+  await untilHealthy(nodes);
+});
 
 test('without an intact peer, a node changes nothing, and later keeps the writes that it has acknowledged', async (t) => {
   const nodes = await start(t);

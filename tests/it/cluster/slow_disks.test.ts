@@ -34,6 +34,7 @@ function untilReported(observer: Server, slow: Server[]): Promise<void> {
 before(async () => {
   const env = preload('slow_sync.c');
   nodes = await startCluster({ each: (id) => ({ env: { ...env, KL_DELAY_SYNC: join(dir, String(id)) } }) });
+  await untilHealthy(nodes);
   await nodes[0].root().ok('CREATE SHARED TABLE t (id BIGINT PRIMARY KEY, v TEXT)');
 });
 beforeEach(async () => {
