@@ -409,10 +409,7 @@ bool kl_kv_can_ingest(struct kl_kv *s, enum kl_cf cf) {
     if (s->no_log || kl_kv__background_errors(s) > 0) {
         return false;
     }
-    char *files = rocksdb_property_value_cf(s->db, s->cf[cf], "rocksdb.num-files-at-level0");
-    bool has_space = files != NULL && strtoul(files, NULL, 10) < LEVEL0_FILES_MAX;
-    rocksdb_free(files);
-    return has_space;
+    return kl_kv__level0_files(s, cf) < LEVEL0_FILES_MAX;
 }
 
 enum kl_rc kl_bulk_from_sorted(

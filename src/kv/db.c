@@ -91,6 +91,13 @@ uint64_t kl_kv__property(struct kl_kv *s, rocksdb_column_family_handle_t *cf, co
     return rocksdb_property_int_cf(s->db, cf, name, &value) == 0 ? value : 0;
 }
 
+uint64_t kl_kv__level0_files(struct kl_kv *s, enum kl_cf cf) {
+    char *files = rocksdb_property_value_cf(s->db, s->cf[cf], "rocksdb.num-files-at-level0");
+    uint64_t n = files != NULL ? strtoul(files, NULL, 10) : UINT64_MAX;
+    rocksdb_free(files);
+    return n;
+}
+
 uint64_t kl_kv__background_errors(struct kl_kv *s) {
     return kl_kv__property(s, s->cf_default, "rocksdb.background-errors");
 }

@@ -2,20 +2,21 @@
  * from any thread. */
 #include "kv/internal.h"
 #include "os/os.h"
+#include "os/pacing.h"
 #include <time.h>
 
 /* RocksDB's kForce, which also rewrites the last level. kForceOptimized would skip the output of a concurrent
  * compaction, which can contain deleted values if it began while a snapshot needed them. */
 #define FORCE_BOTTOMMOST 2
+#define SKIP_BOTTOMMOST 0 /* kSkip; the default would rewrite that level because of paced_compaction.c */
 #define FLUSH_POLL_MS 2
 #define FLUSH_TIMEOUT_MS 60000
 
 void kl_kv__compact(
     struct kl_kv *s, rocksdb_column_family_handle_t *cf, struct kl_slice from, struct kl_slice to, bool force) {
     rocksdb_compactoptions_t *o = rocksdb_compactoptions_create();
-    if (force) {
-        rocksdb_compactoptions_set_bottommost_level_compaction(o, FORCE_BOTTOMMOST);
-    }
+    rocksdb_compactoptions_set_bottommost_level_compaction(o, force ? FORCE_BOTTOMMOST : SKIP_BOTTOMMOST);
+    kl_pacing_release();
     kl_kv__begin_manual_flush(s);
     rocksdb_compact_range_cf_opt(s->db, cf, o, from.ptr, from.len, to.ptr, to.len);
     kl_kv__end_manual_flush(s);

@@ -183,6 +183,8 @@ enum kl_rc kl_kv__flush_all(struct kl_kv *s, struct kl_err *err);
 enum kl_rc kl_kv__check_not_failed(struct kl_kv *s, struct kl_err *err);
 /* Returns an integer property of a column family, or 0 if RocksDB does not have that property. */
 uint64_t kl_kv__property(struct kl_kv *s, rocksdb_column_family_handle_t *cf, const char *name);
+/* Returns the number of files in level 0 of a column family, or UINT64_MAX if it is unknown. */
+uint64_t kl_kv__level0_files(struct kl_kv *s, enum kl_cf cf);
 /* Returns the number of flushes and compactions that have failed since the store was opened. */
 uint64_t kl_kv__background_errors(struct kl_kv *s);
 /* Returns true if a flush of the column family has been requested and has not completed. */

@@ -10,6 +10,7 @@
  *
  * The functions can be called from any thread. */
 #include "kv/internal.h"
+#include "kv/paced_compaction.h"
 #include "os/os.h"
 
 /* Nice levels of compactions relative to flushes, which can block writers. Compactions then have the priority of jobs,
@@ -64,6 +65,7 @@ static rocksdb_block_based_table_options_t *table_options(const struct family *f
 rocksdb_options_t *kl_kv__family_options(enum kl_cf cf, rocksdb_cache_t *cache, size_t write_buffer) {
     const struct family *f = &families[cf];
     rocksdb_options_t *o = rocksdb_options_create();
+    kl_kv__pace_compactions(o);
     rocksdb_block_based_table_options_t *t = table_options(f, cache);
     rocksdb_options_set_block_based_table_factory(o, t);
     rocksdb_block_based_options_destroy(t);
@@ -78,7 +80,7 @@ rocksdb_options_t *kl_kv__family_options(enum kl_cf cf, rocksdb_cache_t *cache, 
     rocksdb_options_set_target_file_size_base(o, 32 << 20);
     /* Rows of all users arrive interleaved, so each level 0 compaction rewrites much of the next level. Fewer, larger
      * compactions are cheaper: with 16 files instead of 8, the server does 20% less work for the same INSERTs. */
-    rocksdb_options_set_level0_file_num_compaction_trigger(o, 16);
+    rocksdb_options_set_level0_file_num_compaction_trigger(o, KL_KV__LEVEL0_TRIGGER);
     /* A compaction processes all level 0 files at once and keeps up with the writes, so early throttling is
      * unnecessary. It tripled the p99 latency of INSERT. */
     rocksdb_options_set_level0_slowdown_writes_trigger(o, 64);

@@ -5,6 +5,7 @@
  * indefinitely. Each commit therefore records the size of the ranges that it deletes, and the store's "reclaim" thread
  * compacts a column family when enough of it has been deleted. The sizes are not preserved across a restart. */
 #include "kv/internal.h"
+#include "kv/paced_compaction.h"
 
 #define LEVELS 7                      /* number of levels in RocksDB's LSM tree; level 0 has the newest files */
 #define MIN_BYTES ((uint64_t)8 << 20) /* a smaller amount of deleted data never causes a compaction */
@@ -107,6 +108,7 @@ static void reclaim_ranges(struct kl_kv *s, bool is_urgent) {
 void kl_kv_poll_disk(struct kl_kv *s) {
     kl_kv__inventory_poll(s->inventory);
     kl_kv__save_corruption(s);
+    kl_kv__poll_pacing(s);
     if (!s->has_reserve) {
         s->has_reserve = kl_kv__create_reserve(s->path, s->headroom_bytes);
     }

@@ -1,5 +1,6 @@
 /* Performs one attempt of an HTTP request to a store: builds the URL, supplies the body, and records the response. */
 #include "object_store/internal.h"
+#include "os/pacing.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -119,5 +120,6 @@ enum kl_rc kl_object_store__exchange(struct kl_object_store *b, struct kl_object
         .check = on_wait,
         .ctx = &(struct exchange){.store = b, .request = r, .response = a}};
     a->text.limit = TEXT_BYTES;
+    kl_pacing_release();
     return kl_curl_send(b->web, &request, &a->status, err);
 }

@@ -16,6 +16,7 @@
  * kl_loop_free() closes any remaining handles without calling their close callbacks, so owners must close their handles
  * first. */
 #include "os/internal.h"
+#include "os/pacing.h"
 
 #include <sched.h>
 #include <stdio.h>
@@ -33,6 +34,7 @@ struct kl_loop {
     struct kl_mailbox box;
     unsigned index; /* never changes after kl_loop_new */
     _Atomic bool stopping;
+    _Atomic int64_t woken_ns; /* see kl_pacing_wait_start; set when the mailbox receives its first task */
     _Atomic unsigned posting; /* number of threads that are posting and may still access the loop */
     bool started;             /* used only by the thread that owns the loop object */
     pthread_t thread;         /* used only by the thread that owns the loop object */
@@ -56,6 +58,7 @@ static void on_wake(uv_poll_t *poll, int status, int events) {
     eventfd_read(l->wake_fd, &n); /* reset before taking the tasks, so that a later post wakes the loop again */
     /* read the stop flag before taking the tasks, so that all tasks posted before the stop request still run */
     bool stopping = atomic_load(&l->stopping);
+    kl_pacing_note_wait(KL_QUEUE_LOOP, atomic_exchange(&l->woken_ns, 0));
     run_all(l);
     if (stopping) {
         uv_stop(&l->uv);
@@ -64,6 +67,7 @@ static void on_wake(uv_poll_t *poll, int status, int events) {
 
 static void wake(void *ctx) {
     struct kl_loop *l = ctx;
+    atomic_store_explicit(&l->woken_ns, kl_pacing_wait_start(), memory_order_relaxed);
     eventfd_write(l->wake_fd, 1);
 }
 

@@ -22,6 +22,7 @@
  * A pool must not be freed by one of its own tasks. */
 #include "base/preemption.h"
 #include "os/internal.h"
+#include "os/pacing.h"
 #include "os/pool_limits.h"
 
 #include <sched.h>
@@ -77,6 +78,8 @@ struct kl_pool {
     struct worker *workers; /* array of max_threads() workers */
     unsigned started, busy, stalled, slots_used;
     bool closed;
+    const struct kl_task *sampled; /* the queued task whose wait is being measured for pacing, or NULL */
+    int64_t sampled_ns;
     pthread_t monitor;
     pthread_cond_t monitor_wakeup; /* wakes the monitor */
     bool has_monitor;
@@ -188,6 +191,10 @@ static void wake_all_workers(struct kl_pool *p) {
 /* Runs a task with the lock released, and then releases the worker's concurrency slot. The caller holds the lock. */
 static void run_task(struct worker *w, struct kl_task *t, struct kl_os__lane *lane) {
     struct kl_pool *p = w->pool;
+    if (t == p->sampled) {
+        kl_pacing_note_wait(KL_QUEUE_POOL, p->sampled_ns);
+        p->sampled = NULL;
+    }
     p->busy++;
     w->lane = lane;
     w->started_ns = p->last_started_ns = now_ns();
@@ -508,6 +515,15 @@ static bool ensure_threads(struct kl_pool *p) {
     return p->started > 0;
 }
 
+/* Queues a task. Only clients have tasks with an owner, and with spare threads, those wait only for the CPU. */
+static void put_task(struct kl_pool *p, struct kl_task *t, const struct kl_fair_task *fair, bool is_trusted) {
+    kl_os__fair_queue_put(&p->tasks, t, fair, is_trusted);
+    if (fair != NULL && p->options.spare > 0 && p->sampled == NULL) {
+        p->sampled = t;
+        p->sampled_ns = kl_pacing_wait_start();
+    }
+}
+
 static enum kl_rc post(struct kl_pool *p, struct kl_task *t, const struct kl_fair_task *fair, bool is_trusted) {
     enum kl_rc rc = KL_OK;
     pthread_mutex_lock(&p->lock);
@@ -516,7 +532,7 @@ static enum kl_rc post(struct kl_pool *p, struct kl_task *t, const struct kl_fai
     } else if (p->tasks.count >= p->options.capacity || !ensure_threads(p)) {
         rc = KL_E_OVERLOADED;
     } else {
-        kl_os__fair_queue_put(&p->tasks, t, fair, is_trusted);
+        put_task(p, t, fair, is_trusted);
         wake_for_task(p);
     }
     pthread_mutex_unlock(&p->lock);
@@ -535,7 +551,7 @@ static void post_always(struct kl_pool *p, struct kl_task *first, bool is_fair) 
     }
     for (struct kl_task *t = first, *next; t != NULL; t = next) {
         next = t->next;
-        kl_os__fair_queue_put(&p->tasks, t, is_fair ? KL_CONTAINER_OF(t, struct kl_fair_task, task) : NULL, false);
+        put_task(p, t, is_fair ? KL_CONTAINER_OF(t, struct kl_fair_task, task) : NULL, false);
     }
     wake_for_task(p);
     pthread_mutex_unlock(&p->lock);

@@ -3,6 +3,7 @@
  * Creating an instance takes about 10 ms, and an instance serves one thread at a time, so instances are kept and reused
  * across threads. */
 #include "duckdb/api.h"
+#include "os/pacing.h"
 #include "parquet/internal.h"
 
 #include <stdlib.h>
@@ -49,6 +50,7 @@ void kl_parquet_free(struct kl_parquet *c) {
 enum kl_rc kl_parquet__borrow(struct kl_parquet *c, struct kl_duckdb **ret, struct kl_err *err) {
     pthread_mutex_lock(&c->lock);
     while (c->n_borrowed == KL_PARQUET__INSTANCES) {
+        kl_pacing_release();
         pthread_cond_wait(&c->returned, &c->lock);
     }
     c->n_borrowed++;

@@ -3,6 +3,7 @@
  * The rows are decoded from the file's row groups, one group at a time, so both representations return the same bytes.
  * The copy overwrites the footer, which is then written again after it. The footer remains valid, because its offsets
  * refer only to the row groups. Runs on the thread that writes the segment. */
+#include "os/pacing.h"
 #include "parquet/internal.h"
 
 #include <errno.h>
@@ -152,6 +153,7 @@ static enum kl_rc put_group(struct writer *w, const struct kl_block *rows, struc
         uint64_t before = (uint64_t)seq;
         kl_buf_clear(&w->plain);
         while (i < rows->n_rows && w->plain.len < BLOCK_BYTES) {
+            kl_pace_row();
             put_row(&w->plain, rows, i++, &seq);
         }
 

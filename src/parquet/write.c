@@ -7,6 +7,7 @@
  * Dictionary encoding is disabled, because DuckDB's dictionaries treat -0 as 0, and because files are smaller and
  * faster to write without it. column.c can decode only the output of these options. */
 #include "duckdb/api.h"
+#include "os/pacing.h"
 #include "parquet/internal.h"
 
 #include <stdlib.h>
@@ -56,6 +57,7 @@ static enum kl_rc next(struct kl_source *base, struct kl_val *row, struct kl_err
     if (is_full(n)) {
         return KL_E_END;
     }
+    kl_pace_row(); /* only other jobs wait for the DuckDB instance */
     KL_TRY(n->write->rows->next(n->write->rows, row, err));
     int64_t seq = row[KL_PARQUET__SEQ].i;
     if (seq < 0 || (n->rows > 0 && seq <= n->last_seq)) {

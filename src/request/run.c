@@ -4,6 +4,7 @@
  * engine/exec.c decides which statement runs next, and statements return to it through r->resume. */
 #include "modules/users/audit.h"
 #include "modules/users/users.h"
+#include "os/pacing.h"
 #include "request/account_request.h"
 #include "request/attempt.h"
 #include "request/connector_hook.h"
@@ -268,6 +269,11 @@ static int64_t transaction_start_us(const struct kl__run *r) {
     return r->txn_started_us != 0 ? r->txn_started_us : r->ctx.statement_us;
 }
 
+/* Returns true for a query or a write, unless it only polls a system table, for example for the progress of a job. */
+static bool is_client_work(const struct kl_plan *p) {
+    return kl_plan_is_dml(p) || (p->kind == KL_PLAN_SELECT && (p->table == NULL || p->table->type != KL_TABLE_SYSTEM));
+}
+
 void kl__run_begin_statement(struct kl__run *r, size_t i) {
     const struct kl__stmt *s = &r->stmts[i];
     KL_ASSERT(i < r->n_stmts && s->is_bound);
@@ -282,6 +288,9 @@ void kl__run_begin_statement(struct kl__run *r, size_t i) {
     r->ctx.now_us = transaction_start_us(r);
     r->request->as_user = s->session.user;
     r->request->statement = s->number - 1;
+    if (is_client_work(s->bound.plan)) {
+        kl_pacing_note_client();
+    }
 }
 
 void kl__run_message(struct kl__run *r, uint64_t rows, const char *fmt, ...) {

@@ -1,5 +1,6 @@
 /* Writes the rows of a table at a snapshot to a file of a backup. backup.h describes the format. */
 #include "admin/backup/encrypt.h"
+#include "os/pacing.h"
 #include "storage/scan/replicas.h"
 
 #include <stdlib.h>
@@ -208,6 +209,7 @@ static enum kl_rc dump_partition(void *ctx, const struct kl_scope *scope, struct
     struct kl_iter *it = kl_iter_new(d->run->engine->options.store, &o);
     enum kl_rc rc = seek_start(d, scope, it, err);
     for (; rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        kl_pace_row();
         if (d->n++ % CHECK_EVERY == 0 && *d->run->stop) {
             rc = kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
             break;

@@ -11,6 +11,7 @@
  * The thread also detects nodes that become reachable again, and prompts the leader to resume the work that was waiting
  * for them. */
 #include "cluster/replica/repair.h"
+#include "os/pacing.h"
 #include "storage/writer/pool.h"
 
 #include "modules/users/export/files.h"
@@ -202,7 +203,11 @@ static bool fetch_due(struct kl__repair *r) {
     }
     pthread_mutex_unlock(&r->lock);
     kl_reader_init(&in, kl_buf_view(&keys));
+
+    /* A quorum already has these files, and a query fetches a missing file itself. */
+    kl_pacing_begin();
     for (size_t i = 0; i < n && !keys.failed && !r->engine->stopping; i++) {
+        kl_pace();
         struct kl_slice key = kl_read_lstr(&in);
         struct kl_snapshot *snap = kl_snapshot_take(store);
         struct kl_err err;
@@ -212,6 +217,7 @@ static bool fetch_due(struct kl__repair *r) {
         kl_arena_reset(&r->arena);
         finish_attempt(r, key, rc, &err);
     }
+    kl_pacing_end();
     kl_buf_deinit(&keys);
     return n > 0;
 }

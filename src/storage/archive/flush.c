@@ -28,6 +28,7 @@
  * threads flush partitions concurrently, so that they share disk syncs and commits. Flushing thousands of users with a
  * few rows each therefore takes only seconds. */
 #include "catalog/account_table.h"
+#include "os/pacing.h"
 #include "storage/archive/archive.h"
 #include "storage/archive/segment_writer.h"
 #include "storage/jobs/tasks.h"
@@ -39,7 +40,7 @@
 #define FEW 4096
 #define VALUES_BYTES ((size_t)64 << 20)
 #define LISTED_MAX 10000 /* maximum number of partitions listed at a time */
-#define THREADS 32       /* maximum number of flush threads; high because they mostly wait for the disk */
+#define THREADS 32       /* maximum number of flush threads; while clients are active, os/pacing.h admits fewer */
 
 /* ---- state and writer commands ---- */
 
@@ -345,13 +346,16 @@ static void *flush_thread(void *arg) {
      * other threads. */
     enum kl_rc rc = kl__segment_build_init(&f.build, all->build.engine, all->build.table->id, all->build.stop);
     f.build.commit = apply_commit;
+    kl_pacing_begin();
     while ((l = take_listed(all)) != NULL) {
+        kl_pace();
         if (rc == KL_OK) {
             rc = flush_partition(&f, &l->scope, &err);
         }
         end_partition(all, rc, &err);
         free(l);
     }
+    kl_pacing_end();
     kl__segment_build_deinit(&f.build);
 
     pthread_mutex_lock(&all->lock);

@@ -2,6 +2,7 @@
  * The horizon is raised before a tombstone is removed, so that a subscriber that has missed the deletion receives all
  * rows again (retention.c). */
 #include "storage/archive/redact.h"
+#include "os/pacing.h"
 #include "storage/archive/archive.h"
 #include "storage/archive/segment_writer.h"
 #include "storage/scan/user_records.h"
@@ -34,6 +35,7 @@ static enum kl_rc inspect_if_tombstone(void *ctx, struct kl_slice row, int64_t s
     struct redacting *x = ctx;
     struct kl_row_head head;
     bool is_removed = false;
+    kl_pace_row();
     if (kl_row_head(row, seq, &head) == KL_OK && head.tombstone) {
         KL_TRY(inspect_version(x, row, seq, &is_removed, err));
     }

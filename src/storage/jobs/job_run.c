@@ -4,6 +4,7 @@
  * oldest runnable job: its kind is registered and below its concurrency limit, and its retry delay has passed. A job
  * that was running during CRASHES_MAX consecutive crashes is failed, because it might otherwise crash the server
  * forever. */
+#include "os/pacing.h"
 #include "storage/jobs/jobs_internal.h"
 
 #include <stdio.h>
@@ -105,11 +106,13 @@ static enum kl_rc run_kind(struct kl__jobs *j, const struct kl__job_kind *k, str
     if (job->stop) {
         return KL_E_CANCELLED;
     }
+    kl_pacing_begin();
     enum kl_rc rc =
         job->crashes < CRASHES_MAX
             ? k->run(j->engine, job, err)
             : kl_fail(err, KL_E_INTERNAL,
                   "aborted because the server crashed %u times in a row while the job was running", job->crashes);
+    kl_pacing_end();
     rc = rc == KL_E_END && job->is_deferred ? KL_OK : rc;
     if (rc != KL_OK && rc != KL_E_UNCHANGED && rc != KL_E_CANCELLED && !job->stop) {
         if (err->msg[0] == '\0') {

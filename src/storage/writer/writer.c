@@ -18,6 +18,7 @@
 #include "catalog/compare.h"
 #include "catalog/privilege.h"
 #include "commit/writers.h"
+#include "os/pacing.h"
 #include "storage/writer/batch_commit.h"
 #include "storage/writer/exclusive.h"
 #include "storage/writer/locks/locks.h"
@@ -533,9 +534,13 @@ static void *writer_main(void *arg) {
         kl__matcher_start_calls(w, calls);
 
         /* The dequeued commands share one commit (group commit), unless a barrier or KL__BATCH_BYTES divides them. */
+        int64_t dequeued_ns = kl_pacing_wait_start(); /* excludes the sync of the previous commit */
         uint64_t n = 0;
         for (struct kl_task *next; list != NULL; list = next, n++) {
             next = list->next;
+            if (next == NULL) {
+                kl_pacing_note_wait(KL_QUEUE_WRITER, dequeued_ns);
+            }
             last_task = function_of(list);
             kl__watchdog_progress(watchdog, "running a task", last_task);
             list->run(list);

@@ -4,6 +4,7 @@
 #include "modules/users/erasure/notes.h"
 #include "modules/users/erasure/readers.h"
 #include "modules/users/ownership.h"
+#include "os/pacing.h"
 #include "storage/writer/shard_map.h"
 
 #define KEY_BYTES_PER_COMMIT ((size_t)8 << 10) /* about 150 records, which the writer thread reads again */
@@ -82,6 +83,7 @@ static enum kl_rc sweep_records(struct sweep *x, const struct kl_deadline *until
         struct kl_scope scope;
         struct kl_slice name;
         uint32_t id;
+        kl_pace_row();
         KL_TRY(kl_deadline_check(until, err));
         if (kl_key_parse(kl_iter_key(it), &scope, &id, &name) != KL_OK || id == UINT32_MAX) {
             return kl_fail(err, KL_E_CORRUPT, "a key in the store is corrupt");

@@ -22,6 +22,7 @@
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/export/files.h"
 #include "modules/users/ownership.h"
+#include "os/pacing.h"
 #include "os/writeback.h"
 #include "os/zip_stream.h"
 #include "sql/exec/subquery.h"
@@ -133,6 +134,7 @@ static bool omits_rows(const struct export *x) { return x->table->type == KL_TAB
 static enum kl_rc read_own_row(struct export *x, struct kl_val *row, struct kl_err *err) {
     bool is_included = true;
     do {
+        kl_pace_row();
         if (x->n_read++ % CHECK_EVERY == 0 && (*kl__job_stop(x->job) || kl__is_erased(x->engine, x->user))) {
             return kl_fail(err, KL_E_CANCELLED, "the export was canceled");
         }
