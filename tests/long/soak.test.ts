@@ -19,6 +19,7 @@ const ROUNDS = Math.ceil(QUARTER_SECONDS / 300); // of maintenance, in each quar
 const IS_CLUSTER = process.env.KL_IT_NODES === '3';
 const SHARE_OF_CAPACITY = IS_CLUSTER ? 1 / 3 : 1 / 2;
 const TARGETS = { rss: 1.1, p99: 1.25 }; // for the last quarter, relative to the second
+const JOBS_TARGET = 3; // for the highest p99 of a quarter, relative to that without maintenance
 const HISTORY = 100_000;
 const STEP_SECONDS = 5;
 const JOB_MS = 600_000;
@@ -147,6 +148,7 @@ test('the team chat loses no message under sustained load', async (t) => {
   const rate = Number(
     process.env.KL_IT_SOAK_RATE ?? Math.round((await measureCapacity(nodes, load)) * SHARE_OF_CAPACITY),
   );
+  const quietP99 = await measure(nodes, load, rate, Math.min(QUARTER_SECONDS, 45));
   const quarters: { rss: number[]; p99: number[] }[] = [];
   for (const quarter of [1, 2, 3, 4]) {
     const [p99, memory] = await Promise.all([
@@ -166,6 +168,8 @@ test('the team chat loses no message under sustained load', async (t) => {
     const verdict = ratio <= TARGETS[key] ? 'met' : 'missed';
     log(`${key} of quarter 4 / quarter 2: ${ratio.toFixed(2)} (target ${TARGETS[key]}, ${verdict})`);
   }
+  const slowdown = Math.max(...quarters.flatMap(({ p99 }) => p99)) / quietP99;
+  log(`p99 of the worst quarter / without maintenance: ${slowdown.toFixed(2)} (target ${JOBS_TARGET})`);
 
   // An erasure can outlast its quarter, because a table's archived files are rewritten only once per minute.
   const receipts = await root.rows(
