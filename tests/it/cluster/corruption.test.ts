@@ -18,8 +18,8 @@ const READ = 'SELECT max(body) FROM chat.messages';
 const logOf = (node: Server) => readFileSync(node.logFile, 'utf8');
 const untilLogged = (node: Server, text: RegExp) => eventually(async () => assert.match(logOf(node), text), 60_000);
 
-/** Starts three nodes whose messages are in table files, and in no cache. */
-async function start(t: TestContext, config: Config = {}): Promise<Server[]> {
+/** Starts three nodes whose messages are in table files, and in no cache. `later` applies once those files exist. */
+async function start(t: TestContext, config: Config = {}, later: Config = {}): Promise<Server[]> {
   const nodes = await startCluster({
     config: { 'logging.level': 'info', 'cluster.replace_after_ms': 1000, ...config },
   });
@@ -28,8 +28,19 @@ async function start(t: TestContext, config: Config = {}): Promise<Server[]> {
   await (await findLeader(nodes)).root().all(`${MESSAGES}; CREATE SHARED TABLE chat.acks (id INT PRIMARY KEY)`);
   await assertSameData(nodes);
   await Promise.all(nodes.map((node) => node.stop()));
+  const flushed = nodes.map(largestTableFile);
+  for (const node of nodes) {
+    node.configure(later);
+  }
   await Promise.all(nodes.map((node) => node.start()));
   await untilHealthy(nodes);
+
+  // RocksDB compacts the first file of a column family once, when a snapshot is released. If that compaction had
+  // already read the bit that a test changes, it would replace the corrupt file with an intact one.
+  await eventually(async () => {
+    await Promise.all(nodes.map((node) => node.root().rows('SELECT * FROM chat.acks')));
+    assert.deepEqual(flushed.filter(existsSync), []);
+  }, 60_000);
   return nodes;
 }
 
@@ -171,7 +182,7 @@ test('without an intact peer, a node changes nothing, and later keeps the writes
 });
 
 test('a node whose compaction fails on a corrupt file is repaired instead of stopping', async (t) => {
-  const nodes = await start(t, { 'storage.write_buffer_bytes': 4 << 20 });
+  const nodes = await start(t, {}, { 'storage.write_buffer_bytes': 4 << 20 });
   await makeLeader(nodes[0]);
   toggleBit(largestTableFile(nodes[1]));
   for (let i = 0; !logOf(nodes[1]).includes('applies no more changes'); i++) {

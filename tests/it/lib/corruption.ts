@@ -23,7 +23,8 @@ export function toggleBit(file: string): void {
 export function largestTableFile(server: Server): string {
   const files = filesBelow(join(server.dataDir, 'rocksdb')).filter((file) => file.endsWith('.sst'));
   assert.ok(files.length > 0);
-  return files.sort((a, b) => statSync(b).size - statSync(a).size)[0];
+  const sizeOf = (file: string) => statSync(file, { throwIfNoEntry: false })?.size ?? 0; // compactions delete files
+  return files.sort((a, b) => sizeOf(b) - sizeOf(a))[0];
 }
 
 const manifestOf = (store: string) => join(store, readFileSync(join(store, 'CURRENT'), 'utf8').trim());
