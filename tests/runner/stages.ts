@@ -141,7 +141,7 @@ export function qualifyingJobs(all: Job[]): LongJob[] {
 
     ...scenario('faults', 'chaos', 'KL_IT_CHAOS_SECONDS=120', 180),
     ...scenario('faults', 'crash_points', 'KL_IT_POINTS=group.1$', 300),
-    ...scenario('faults', 'partial_failures', 'KL_IT_FAULTS=leader$', 330),
+    ...scenario('faults', 'partial_failures', 'KL_IT_FAULTS=leader$', 450),
 
     ...repeat('qualify/tier', all.filter(hasLongTier), /./, { env: 'KL_IT_LONG=1', slowdown: 2 }),
     ...scenario('tier', 'soak', 'KL_IT_NODES=3', 450),

@@ -29,9 +29,9 @@ export async function scrapeAll(urls: string[]): Promise<Scrape> {
   return scrape;
 }
 
-/** Returns the alerts that fire at any time, if the scrapes are 15 seconds apart and the last one repeats for 2 minutes. */
-export function firingAlerts(scrapes: Scrape[]): string[] {
-  const all = [...scrapes, ...Array<Scrape>(120 / INTERVAL_S).fill(scrapes.at(-1)!)];
+/** Returns the alerts that fire at any time, if the scrapes are 15 seconds apart and the last one lasts `minutes`. */
+export function firingAlerts(scrapes: Scrape[], minutes = 2): string[] {
+  const all = [...scrapes, ...Array<Scrape>((minutes * 60) / INTERVAL_S).fill(scrapes.at(-1)!)];
   const series = new Set(scrapes.flatMap((scrape) => [...scrape.keys()]));
   const [interval, duration] = [`${INTERVAL_S}s`, `${(all.length - 1) * INTERVAL_S}s`];
   const input = [...series].map((name) => ({ series: name, values: all.map((s) => s.get(name) ?? 'stale').join(' ') }));
