@@ -497,6 +497,30 @@ test("one user's questions do not occupy the assistant", async (t) => {
   (await model.next()).end('A reply');
 });
 
+test('an unfinished reply stays while the model pauses', { tier: 'slow' }, async (t) => {
+  const [browser, { server, chat }, model] = await Promise.all([startBrowser(t), start(t), startModel()]);
+  t.after(model.stop);
+  await chat.startBackend({ OPENAI_BASE_URL: model.url, OPENAI_MODEL: 'model' });
+  const ada = await signUp(browser, await chat.serve(), 'Ada');
+  await ada.enter('New room', 'Lisbon');
+  await ada.send('@assistant Hello');
+  const call = await model.next();
+  call.write('Let me think.');
+  const draft = ada.page.getByText('Let me think.', { exact: true });
+  await draft.waitFor();
+
+  // When a newer row has expired, so has the first version of the draft.
+  const root = server.root();
+  await root.ok("INSERT INTO team.typing (room, sender) VALUES (0, 'clock')");
+  await eventually(async () => assert.deepEqual(await root.rows('SELECT 1 FROM team.typing WHERE room = 0'), []));
+  await eventually(async () => assert.equal(await root.value('SELECT max(draft) FROM team.typing'), 'Let me think.'));
+  await draft.waitFor();
+
+  call.end(' Done.');
+  await ada.reads('Let me think. Done.');
+  await draft.waitFor({ state: 'detached' });
+});
+
 /** Two users chat, each on their own node if there are several. */
 async function chatBriefly(t: TestContext, nodes: Server[]) {
   const browser = await startBrowser(t);

@@ -1,6 +1,7 @@
 // The assistant, which replies to messages that mention it. Its service account bypasses the policies, so each query
 // must name the room of the question.
 import { createServer } from 'node:http';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { Auth, type Change, createConsumerClient, type RunContext, runConsumer } from '@kalamdb/consumer';
 import type { TeamMessages } from '../web/src/kalam';
 import { complete, ModelError, type Prompt } from './llm';
@@ -29,20 +30,28 @@ async function generate({ id, room }: TeamMessages): Promise<string> {
   const timeout = AbortSignal.timeout(120_000);
 
   let draft = '';
-  let sentAt = 0;
+  let isDone = false;
+  // A row of team.typing expires, so the draft is also sent while the model pauses.
+  async function sendDrafts() {
+    while (!isDone) {
+      await db.sql`INSERT INTO team.typing (room, draft) VALUES (${room}, ${draft})`.catch(console.warn);
+      await sleep(250);
+    }
+  }
+  let sending: Promise<void> | undefined;
   try {
     for await (const piece of complete(prompt, timeout)) {
       draft += piece;
-      if (Date.now() - sentAt >= 250) {
-        sentAt = Date.now();
-        await db.sql`INSERT INTO team.typing (room, draft) VALUES (${room}, ${draft})`.catch(console.warn);
-      }
+      sending ??= sendDrafts();
     }
   } catch (error) {
     if (error instanceof ModelError) {
       return error.message;
     }
     throw error;
+  } finally {
+    isDone = true;
+    await sending; // The page would show a draft that is newer than the reply.
   }
   return timeout.aborted ? 'The model did not finish its reply in time.' : draft;
 }
