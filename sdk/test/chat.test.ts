@@ -924,6 +924,23 @@ test('a message that the queue does not retain keeps its text, also through a ne
   await shows('.refused');
 });
 
+test('a pending photo is shown by its name until it is stored', { tier: 'slow' }, async (t) => {
+  const [browser, { chat }] = await Promise.all([startBrowser(t), start(t)]);
+  const { page, field, enter, send, reads } = await signUp(browser, await chat.serve(), 'Ada');
+  await enter('New room', 'Lisbon');
+  await send('Hello');
+  await reads('Hello');
+  const buffer = await page.screenshot({ clip: { x: 0, y: 0, width: 8, height: 8 } });
+
+  await page.route('**/sql', (route) => route.abort());
+  await field('Attach a file').setInputFiles({ name: 'tram.png', mimeType: 'image/png', buffer });
+  await send('Look');
+  await page.locator('article[aria-busy=true]').getByText('tram.png').waitFor();
+  assert.equal(await page.locator('article img').count(), 0);
+  await page.unroute('**/sql');
+  await page.waitForFunction(() => document.querySelector<HTMLImageElement>('article img')?.naturalWidth === 8);
+});
+
 test('two users chat on different nodes of a cluster', { tier: 'long' }, async (t) => {
   const nodes = await startCluster({ config });
   await findLeader(nodes);

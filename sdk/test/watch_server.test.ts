@@ -43,6 +43,29 @@ test('the option `last` returns the last rows in the given order', async () => {
   await eventually(() => assert.equal(bodies(watch.getSnapshot()), 'b,new,c'));
 });
 
+test('a copy of a pending row keeps $pending, which is never sent', async (t) => {
+  await client.query(`CREATE TABLE w.copies (id INT PRIMARY KEY, data JSONB);
+    CREATE FUNCTION w.id_of(id INT, data JSONB) RETURNS INT LANGUAGE sql AS 'SELECT id'`);
+  const watch = client.watch<{ id: number; data: unknown }>('SELECT id, data FROM w.copies');
+  t.after(watch.subscribe(() => undefined));
+  await watch.ready();
+  const sent = watch.insert({ id: 1, data: null });
+  const copy = { ...watch.getSnapshot().rows[0]!, _seq: undefined };
+  assert.equal(copy.$pending, true);
+  await sent;
+  await eventually(() => assert.ok(!{ ...watch.getSnapshot().rows[0]! }.$pending));
+
+  await watch.insert({ ...copy, id: 2, data: copy });
+  await client.insert('w.copies', { ...copy, id: 3 });
+  await client.update('w.copies', 3, { ...copy, id: undefined, data: { $pending: true } });
+  const rows = await client.sql<{ data: object }>`SELECT data FROM w.copies ORDER BY id`;
+  assert.deepEqual(
+    rows.map((row) => Object.hasOwn(row.data ?? {}, '$pending')),
+    [false, false, true],
+  );
+  assert.equal(await client.call('w.id_of', copy), 1);
+});
+
 test('optimistic rows get column defaults, and respect the filter, order and limit of a watch', async () => {
   await client.query(`CREATE TABLE w.tasks (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), body TEXT NOT NULL,
     done BOOLEAN NOT NULL DEFAULT FALSE, owner TEXT NOT NULL DEFAULT CURRENT_USER(),
@@ -134,7 +157,7 @@ test('a column can have the name of a property of Object.prototype', async () =>
   assert.equal(String(Object.entries((await client.queryOne(sql))!)[1]), '__proto__,a');
 
   const watch = client.watch<Record<string, unknown>>(sql);
-  const shown = () => watch.getSnapshot().rows.map(({ _seq, ...row }) => Object.entries(row));
+  const shown = () => watch.getSnapshot().rows.map(({ _seq, $pending, ...row }) => Object.entries(row));
   watch.subscribe(() => undefined);
   await watch.ready();
   assert.deepEqual(shown(), [car(1, 'a', 'Lotus', 0)]);
@@ -398,7 +421,13 @@ test('a pending row appears in its own watch, and in those that it certainly mat
 
   const sending = own.insert({ room: 1, parent: 7, body: 'null' });
   assert.deepEqual(counts(), expected);
-  assert.deepEqual({ ...certain[2].getSnapshot().rows[0] }, { key: null, id: 1, pinned: false, _seq: null });
+  assert.deepEqual(structuredClone(certain[2].getSnapshot().rows[0]), {
+    key: null,
+    id: 1,
+    pinned: false,
+    _seq: null,
+    $pending: true,
+  });
   const row = await sending;
   await client[core].live.sync();
   assert.deepEqual(counts(), expected);

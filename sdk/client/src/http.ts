@@ -4,6 +4,7 @@ import { aborted, KalamError } from './errors.js';
 import { parseJson } from './json.js';
 import type { ErrorResponse, SqlFailure, SqlRequest, SqlResponse, SqlStatement } from './messages.js';
 import type { Servers } from './servers.js';
+import { PENDING } from './values/columns.js';
 import type { RowWrite } from './writes.js';
 
 /** Options of every method that sends a request to the server. */
@@ -107,7 +108,7 @@ export function encode(value: unknown): string {
     if (/^(function|symbol)$/.test(typeof raw) || (isNumber && !isFinite(+raw)) || isOpaque(part)) {
       throw new KalamError('INVALID_INPUT', `not a JSON value: ${String(raw).slice(0, 50)}`);
     }
-    return part;
+    return name === '$pending' && PENDING in this ? undefined : part;
   });
 }
 

@@ -14,11 +14,12 @@ import { batchOf, createRows, idOf, keysOf, type Rows } from './rows.js';
 import { filterOf, selects, type Select } from './statements.js';
 import { unref } from './timers.js';
 import { toColumnValues, wrapper } from './values/cell.js';
+import { PENDING } from './values/columns.js';
 import type { FileRef } from './values/file.js';
 import { plain, type PlainOptions } from './values/plain.js';
 import { rowRequest, writtenRow, type RowWrite, type Writes } from './writes.js';
 
-/** A row of a watch. Its extra properties are not enumerable, so loops and JSON.stringify skip them. */
+/** A row of a watch. Copies, loops and JSON.stringify skip its extra properties, except for a true `$pending`. */
 export type Watched<T> = T & {
   /** A stable key for the row. It does not change when a new row receives its real primary key. */
   readonly $key: string;
@@ -165,7 +166,8 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
   function show(row: Row, schema: readonly Column[], $key: string, $pending = false): Watched<T> {
     const read = readers.get(schema) ?? (cells ? wrapper(schema) : plain<object>(schema, options));
     readers.set(schema, read);
-    return Object.defineProperties(read(row), { $key: { value: $key }, $pending: { value: $pending } }) as Watched<T>;
+    const mark = { value: $pending, enumerable: $pending };
+    return Object.defineProperties(read(row), { $key: { value: $key }, $pending: mark, [PENDING]: mark }) as Watched<T>;
   }
 
   function newRows(): Rows<Watched<T>> {

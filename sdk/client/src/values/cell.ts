@@ -157,12 +157,13 @@ export const wrapper = (schema?: readonly Column[]) => byColumn(schema, KalamCel
 export const wrapRowMap = (row: Record<string, unknown>): RowData => wrapper()(row);
 
 /**
- * Returns the columns that an insert or update writes. Undefined columns are left out, and a cell of a JSON column,
- * which holds JSON text, is replaced with its value.
+ * Returns the columns that an insert or update writes. `$pending` and undefined columns are left out, and a cell of a
+ * JSON column, which holds JSON text, is replaced with its value.
  */
 export const toColumnValues = (row: object): Record<string, unknown> =>
   Object.fromEntries(
     Object.entries(row)
+      .filter(([name]) => name !== '$pending')
       .filter(([, value]) => value !== undefined && !(value instanceof KalamCellValue && value.isUnreadable))
       .map(([name, value]) => [
         name,

@@ -3,6 +3,9 @@ import { KalamError } from '../errors.js';
 import type { LiveEvent } from '../live.js';
 import type { Cell, Column, DataType, Row } from '../messages.js';
 
+/** Marks a pending row and its copies, to distinguish their `$pending` from a key in the application's own JSON. */
+export const PENDING = Symbol.for('$pending');
+
 /** Returns the value for a column, and never an inherited property such as `constructor`. */
 export const getColumn = <V>(row: Record<string, V> | undefined, name: string): V | undefined =>
   row && Object.hasOwn(row, name) ? row[name] : undefined;
