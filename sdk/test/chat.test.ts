@@ -125,6 +125,17 @@ test('the guide to threads leads from a migration to a project that can be relea
   await ada.enter('Reply in thread', 'At noon');
   await ada.shows('summary', 'Replies: 1');
   await ada.shows('article p', 'Lunch?', 'Ada: At noon');
+
+  // The text of a rejected statement outlasts its form and the page.
+  await server.root().ok("ALTER TABLE team.messages ADD CONSTRAINT early CHECK (body <> 'At three')");
+  await ada.enter('Reply in thread', 'At three');
+  await ada.shows('.refused blockquote', 'At three');
+  await ada.page.reload();
+  await ada.shows('.refused blockquote', 'At three');
+  await server.root().ok('ALTER TABLE team.messages DROP CONSTRAINT early');
+  await ada.button('Retry').click();
+  await ada.shows('summary', 'Replies: 2');
+
   await ada.act('Lunch?', 'Delete');
   await eventually(async () => assert.equal(await server.root().value('SELECT count(*) FROM team.messages'), '0'));
   assert.deepEqual(ada.errors, []);

@@ -55,6 +55,17 @@ export function save(write: () => Promise<unknown>, text?: string) {
   });
 }
 
+/** Returns the strings in a statement's parameters, one on each line, except for generated ids. */
+function textOf(value: unknown): string {
+  if (typeof value === 'string') {
+    return /^(\d{17,19}|[\da-f-]{36})$/.test(value) ? '' : value;
+  }
+  return Object.values(value ?? {})
+    .map(textOf)
+    .filter(Boolean)
+    .join('\n');
+}
+
 /** A queued write can be rejected long after it was made, so the queue retains it on the device. */
 export function Unsaved() {
   const user = useUser()?.id;
@@ -72,7 +83,7 @@ export function Unsaved() {
         <Entry
           key={write.key}
           error={write.error}
-          text={String(write.row?.values.body ?? '')}
+          text={write.row ? String(write.row.values.body ?? '') : textOf(write.request.params)}
           onRetry={() => queue.retry(write).catch(ignore)}
           onDiscard={() => queue.discard(write)}
         />
