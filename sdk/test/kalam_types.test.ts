@@ -132,7 +132,7 @@ const bought: string | null = await typed.call('shop.buy', { item: 'tea', n: 1 }
 await typed.call('shop.buy', { item: 'tea', n: 'one' }); // wrong
 await typed.call('shop.buy', { item: 'tea' }); // wrong
 await typed.call('shop.orders', {}); // wrong
-const sizes: { n: number | null; 'a "tag"': string[] | null }[] = await typed.callRows('shop.sizes', {});
+const sizes: { n: number | null; 'a "tag"': (string | null)[] | null }[] = await typed.callRows('shop.sizes', {});
 const recent: { price: string | null; at: Date | null }[] = await typed.callRows('shop.recent', {});
 await typed.callRows('shop.sizes', { most: 'two' }); // wrong
 (await typed.callRows('shop.sizes', { most: 1 }))[0]!.missing; // wrong
@@ -144,9 +144,14 @@ const ORDERS = \`
   WHERE o.n = $1 AND o.item = ANY($2) AND o.at > $3\`;
 const RENAME = 'UPDATE shop.people SET name = $1 WHERE id = $2';
 const [first] = await client.sql(ORDERS, [1, ['tea'], new Date()]);
-const exact: { id: string; ns: number[] | null; name: string | null } = first;
+const exact: { id: string; ns: (number | null)[] | null; name: string | null } = first;
 const joined: string = first.name; // wrong
 first.item; // wrong
+const elements: number[] | null = first.ns; // wrong
+const [proved] = await client.sql(
+  "SELECT coalesce(paid, false) paid, count(*)::int n, EXISTS (SELECT) found, 'a' kind FROM shop.orders GROUP BY 1",
+);
+proved satisfies { paid: boolean; n: number; found: boolean; kind: string };
 const [pair] = await client.sql('SELECT o.item, p.name FROM shop.orders o RIGHT JOIN shop.people p ON true');
 const right: string = pair.name;
 const left: string = pair.item; // wrong
@@ -207,6 +212,28 @@ test('describe returns types, and runs nothing', async () => {
   }
   const { token } = await server.createUser('ann');
   assert.equal((await describe({ describe: 'SELECT * FROM system.users' }, token)).error.code, 'PERMISSION_DENIED');
+});
+
+test('functions have the types of their arrays and enums', async (t) => {
+  await server.root().all(`CREATE NAMESPACE poll; CREATE TYPE poll.state AS ENUM ('open', 'closed');
+    CREATE TYPE "Size" AS ENUM ('big'); CREATE TYPE score AS ENUM ('high'); CREATE DOMAIN poll.score AS INT;
+    CREATE TABLE poll.t (id INT PRIMARY KEY, states poll.state[])`);
+  t.after(() => server.root().all('DROP NAMESPACE poll CASCADE; DROP TYPE "Size"; DROP TYPE score'));
+  await server.root().all(`CREATE FUNCTION poll.a(options TEXT[], size "Size", other public.score DEFAULT 'high')
+      RETURNS poll.state[] LANGUAGE sql AS 'SELECT states FROM poll.t';
+    USE poll;
+    CREATE FUNCTION poll.b(s state, n score, f FILE) RETURNS SETOF poll.t
+      LANGUAGE sql AS 'SELECT id, states FROM poll.t'`);
+  const text = types('--namespace', 'poll');
+  for (const expected of [
+    "{ result: Array<'open' | 'closed' | null> | null }",
+    "{ options: Array<string | null> | null; size: 'big' | null; other?: 'high' | null; }",
+    "{ s: 'open' | 'closed' | null; n: unknown | null; f: FileRef | null; }",
+    "PollBRow {\n  id: number | null;\n  states: Array<'open' | 'closed' | null> | null;",
+    'import type { FileRef }',
+  ]) {
+    assert.ok(text.includes(expected), `${expected} is not in ${text}`);
+  }
 });
 
 test('generated columns are not writable', async (t) => {
@@ -274,5 +301,5 @@ test('invalid queries and options are reported with an exit status and a message
 test('a function that returns rows can be called, and has a Python model', async () => {
   assert.deepEqual(await client.callRows('shop.sizes', { most: 1 }), [{ n: 1, 'a "tag"': ['1'] }]);
   assert.deepEqual(await client.callRows('shop.sizes', { most: 0 }), []);
-  assert.match(types('--format', 'python'), /ShopSizesRow = TypedDict\([^)]*"n": int \| None,[^)]*list\[str\]/);
+  assert.match(types('--format', 'python'), /ShopSizesRow = TypedDict\([^)]*"n": int \| None,[^)]*list\[str \| None\]/);
 });

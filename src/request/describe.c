@@ -2,7 +2,7 @@
  *
  * The statement is bound twice. The first time, its parameters are untyped, and the binder infers the type of each from
  * its context. The second time, they are NULLs of those types. This yields the plan that will run, because a plan
- * depends only on the types of its values. Both plans are cached.
+ * depends only on the types of its values. Both plans are cached. Over HTTP, a third one determines nullability.
  *
  * KalamDB-specific statements read their parameters during parsing, so they are given a placeholder string that is
  * valid as a name, a number and JSON. If that fails, they are given one that is valid as a name and a timestamp. As in
@@ -53,7 +53,16 @@ static enum kl_rc bind_query(
                                            : kl_pg_null(types[i]);
     }
     KL_TRY(rc);
-    return bind_steps(r, cache);
+    KL_TRY(bind_steps(r, cache));
+
+    /* Only a plan for inference keeps its literals, and can prove that they are not NULL. PostgreSQL's protocol does
+     * not report that. */
+    if (r->request->session.connection == NULL) {
+        r->inferred = types;
+        rc = bind_steps(r, cache);
+        r->inferred = NULL;
+    }
+    return rc;
 }
 
 /* Binds a KalamDB-specific statement with placeholder values. Ignores errors that those values may have caused. */

@@ -126,7 +126,13 @@ static void put_result(
     kl_buf_puts(out, h->returns_set ? "TABLE" : "ROW");
     for (; t != NULL && n < t->n_cols; n++) {
         put_result_column(n, t->cols[n].name, out);
-        kl_type_sql_name(t->cols[n].type, out);
+        const struct kl_type type = t->cols[n].type;
+        const struct kl_user_type *e = kl_type_enum(kl_type_scalar(type));
+        if (e != NULL) {
+            kl_buf_printf(out, "%s.%s%s", e->ns, e->name, type.id == KL_T_ARRAY ? "[]" : "");
+        } else {
+            kl_type_sql_name(type, out);
+        }
     }
     for (size_t i = 0; t == NULL && i < h->n_parameters; i++) {
         const struct kl_function_parameter *p = &h->parameters[i];

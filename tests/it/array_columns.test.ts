@@ -81,8 +81,8 @@ for (const file of ['t.csv', 't.jsonl', 't.parquet']) {
 }
 
 test('kalam types generates list types', async () => {
-  assert.match(kalam('types'), /c4: Array<Date> \| null;[^}]*c8: Array<'ok'> \| null;/);
-  assert.match(kalam('types', '--format', 'python'), /c7: list\[Any\] \| None/);
+  assert.match(kalam('types'), /c4: Array<Date \| null> \| null;[^}]*c8: Array<'ok' \| null> \| null;/);
+  assert.match(kalam('types', '--format', 'python'), /c7: list\[Any \| None\] \| None/);
   const client = createClient({ url: server.url, auth: Auth.jwt(server.root().token) });
   assert.match(await generateSchema(client), /c5: date\('c5'\)\.array\(\)\.default/);
   const { c9 } = JSON.parse(kalam('types', '--format', 'json-schema')).$defs['app.t'].properties;

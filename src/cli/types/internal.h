@@ -46,8 +46,8 @@ struct kl_types {
     struct kl_types_table *tables; /* sorted by qualified name */
     size_t n_tables;
     struct kl_types_queries queries; /* sorted by SQL text */
-    /* Maps "ns.name()" to {"arguments": {name: type}, "result": type}, and may be NULL. A function that returns rows
-     * also has "columns", like those of a table, and "type", which is the name of their generated type. */
+    /* Maps "ns.name()" to {"arguments": [column], "result": column}, and may be NULL. A function that returns rows
+     * has no "result", but "columns", like those of a table, and "type", the name of their generated type. */
     json_t *functions;
     const char *bigint; /* TypeScript type for BIGINT: "string", "bigint" or "number" */
 };

@@ -136,7 +136,7 @@ static void put_type(const json_t *column, const char *type, struct kl_buf *out)
         kl_buf_puts(out, i > 0 ? " | " : "");
         put_quoted(out, json_is_string(label) ? json_string_value(label) : "");
     }
-    kl_buf_puts(out, is_array ? ">" : "");
+    kl_buf_puts(out, is_array ? " | null>" : "");
 }
 
 /* Returns the TypeScript type that a column accepts in an INSERT. */
@@ -184,39 +184,28 @@ static void put_new(const struct kl_types *t, const struct kl_types_table *table
     kl_buf_puts(out, "}\n\n");
 }
 
-/* Returns the TypeScript type for a type name from system.routines. */
-static const char *type_named(const char *name, const char *bigint) {
-    const char *const types[][2] = {{"bool", "boolean"}, {"int2", "number"}, {"int4", "number"}, {"int8", bigint},
-        {"float4", "number"}, {"float8", "number"}, {"timestamp", "Date"}, {"timestamptz", "Date"},
-        {"bytea", "Uint8Array"}, {"text", "string"}, {"varchar", "string"}, {"bpchar", "string"}, {"uuid", "string"},
-        {"numeric", "string"}, {"date", "string"}, {"time", "string"}, {"inet", "string"}};
-    for (size_t i = 0; i < KL_LEN(types); i++) {
-        if (kl_slice_eq_str(kl_slice(name, strcspn(name, " ")), types[i][0])) {
-            return types[i][1];
-        }
-    }
-    return "unknown";
-}
-
 /* Appends the members of Schema that describe functions. */
 static void put_functions(const struct kl_types *t, struct kl_buf *out) {
-    const char *key, *name;
-    json_t *function, *type;
+    size_t i;
+    const char *key;
+    json_t *function, *argument;
     json_object_foreach(t->functions, key, function) {
-        json_t *arguments = json_object_get(function, "arguments");
+        const json_t *result = json_object_get(function, "result");
         kl_buf_puts(out, "  ");
         put_quoted(out, key);
         if (kl_types__result(function).columns != NULL) {
             kl_buf_printf(out, ": { row: { rows: %s[] }; new: {", text_of(function, "type"));
         } else {
-            kl_buf_printf(
-                out, ": { row: { result: %s | null }; new: {", type_named(text_of(function, "result"), t->bigint));
+            kl_buf_puts(out, ": { row: { result: ");
+            put_type(result, type_of(result, t->bigint), out);
+            kl_buf_puts(out, " | null }; new: {");
         }
-        json_object_foreach(arguments, name, type) {
+        json_array_foreach(json_object_get(function, "arguments"), i, argument) {
             kl_buf_putc(out, ' ');
-            put_key(out, name);
-            kl_buf_puts(out, strstr(text_of(arguments, name), " DEFAULT") != NULL ? "?" : "");
-            kl_buf_printf(out, ": %s | null;", type_named(text_of(arguments, name), t->bigint));
+            put_key(out, text_of(argument, "column_name"));
+            kl_buf_puts(out, json_is_true(json_object_get(argument, "is_optional")) ? "?: " : ": ");
+            put_type(argument, type_of(argument, t->bigint), out);
+            kl_buf_puts(out, kl_cli__column_type(argument).id == KL_T_VECTOR ? " | Float32Array | null;" : " | null;");
         }
         kl_buf_puts(out, " } };\n");
     }
@@ -358,6 +347,10 @@ static bool has_files(const struct kl_types *t) {
     const char *key;
     json_t *function;
     json_object_foreach(t->functions, key, function) {
+        has |= kl_cli__column_type(json_object_get(function, "result")).id == KL_T_FILE;
+        json_array_foreach(json_object_get(function, "arguments"), i, column) {
+            has |= kl_cli__column_type(column).id == KL_T_FILE;
+        }
         json_array_foreach(kl_types__result(function).columns, i, column) {
             has |= kl_cli__column_type(column).id == KL_T_FILE;
         }

@@ -55,7 +55,7 @@ static void put_type(struct module *m, const json_t *column) {
     const char *name = type_of(column);
     kl_buf_puts(&m->body, is_list(column) ? "list[" : "");
     put_name(m, name);
-    kl_buf_puts(&m->body, is_list(column) ? "]" : "");
+    kl_buf_puts(&m->body, is_list(column) ? " | None]" : "");
     if (json_is_true(json_object_get(column, "is_nullable")) && (is_list(column) || strcmp(name, "Any") != 0)) {
         kl_buf_puts(&m->body, " | None");
     }

@@ -144,13 +144,57 @@ static enum kl_rc read_tables(struct work *w, struct kl_err *err) {
 
 /* ---- functions ---- */
 
-/* Returns the definition of a nullable column. It has no data type if the SQL type is user-defined. */
-static json_t *new_column(struct kl_slice name, struct kl_slice sql_type) {
+/* The enums that a function's signature can name. */
+struct enums {
+    const json_t *rows; /* the result of ENUMS_QUERY */
+    const char *ns;     /* the namespace of the function */
+};
+
+/* Domains have no labels, and are included because they can hide an enum of the default namespace. */
+#define ENUMS_QUERY                                                                                                    \
+    "SELECT namespace_id || '.' || type_name, labels::text FROM system.enums UNION ALL "                               \
+    "SELECT domain_schema || '.' || domain_name, NULL FROM information_schema.domains"
+
+/* Returns a new array with the labels of the named type, or NULL if it is not an enum. */
+static json_t *find_labels(struct enums enums, struct kl_slice sql_type) {
+    kl_auto_buf unquoted = {0};
+    for (size_t i = 0; i < sql_type.len; i++) {
+        if (sql_type.ptr[i] != '"') {
+            kl_buf_putc(&unquoted, sql_type.ptr[i]);
+        }
+    }
+    struct kl_slice name = kl_buf_view(&unquoted);
+    size_t alias_len = kl_slice_starts_with(name, KL_S("public.")) ? strlen("public.") : 0;
+    kl_autofree char *local = kl_xprintf("%s.%.*s", enums.ns, KL_FMT(name));
+    kl_autofree char *fallback = kl_xprintf("default.%.*s", KL_FMT(kl_slice_from(name, alias_len)));
+    const struct kl_slice candidates[] = {name, kl_slice_str(local), kl_slice_str(fallback)};
+
+    for (size_t k = 0; k < KL_LEN(candidates); k++) {
+        size_t i;
+        json_t *row;
+        json_array_foreach(enums.rows, i, row) {
+            const char *qualified = json_string_value(json_array_get(row, 0));
+            const char *labels = json_string_value(json_array_get(row, 1));
+            if (qualified != NULL && kl_slice_ieq_str(candidates[k], qualified)) {
+                return labels != NULL ? json_loads(labels, 0, NULL) : NULL;
+            }
+        }
+    }
+    return NULL;
+}
+
+/* Returns the definition of a nullable column. It has no data type unless the SQL type is built in or an enum. */
+static json_t *new_column(struct enums enums, struct kl_slice name, struct kl_slice sql_type) {
     json_t *column = json_pack("{ss%sb}", "column_name", name.ptr, name.len, "is_nullable", true);
     bool is_array = sql_type.len > 2 && sql_type.ptr[sql_type.len - 1] == ']';
-    struct kl_type type;
+    struct kl_type type = KL_TYPE(TEXT);
     sql_type.len -= is_array ? 2 : 0;
-    if (kl_type_parse(sql_type, &type, &(struct kl_err){0}) == KL_OK) {
+    bool is_built_in = kl_type_parse(sql_type, &type, &(struct kl_err){0}) == KL_OK;
+    json_t *labels = is_built_in ? NULL : find_labels(enums, sql_type);
+    if (labels != NULL) {
+        json_object_set_new(column, "enum_labels", labels);
+    }
+    if (is_built_in || labels != NULL) {
         struct kl_buf json = {0};
         kl_type_json_name(is_array ? kl_array_type(type) : type, &json);
         json_object_set_new(column, "data_type", json_loadb(json.data, json.len, JSON_DECODE_ANY, NULL));
@@ -159,8 +203,23 @@ static json_t *new_column(struct kl_slice name, struct kl_slice sql_type) {
     return column;
 }
 
+/* Converts the column `arguments` of system.routines to a new array of column definitions. */
+static json_t *argument_columns(struct enums enums, const char *arguments) {
+    json_auto_t *types = json_loads(arguments, 0, NULL);
+    json_t *columns = json_array(), *value;
+    const char *name;
+    json_object_foreach(types, name, value) {
+        const char *type = json_is_string(value) ? json_string_value(value) : "", *suffix = strstr(type, " DEFAULT");
+        size_t len = suffix != NULL ? (size_t)(suffix - type) : strlen(type);
+        json_t *column = new_column(enums, kl_slice_str(name), kl_slice(type, len));
+        json_object_set_new(column, "is_optional", json_boolean(suffix != NULL));
+        json_array_append_new(columns, column);
+    }
+    return columns;
+}
+
 /* Parses the columns of a result type such as TABLE("id" int4, "body" text). Returns NULL if it has none. */
-static json_t *result_columns(const char *result) {
+static json_t *result_columns(struct enums enums, const char *result) {
     const char *at = strstr(result, "(\"");
     json_t *columns = at != NULL ? json_array() : NULL;
     while (at != NULL) {
@@ -171,7 +230,7 @@ static json_t *result_columns(const char *result) {
         const char *next = strstr(at, ", \""), *end = next != NULL ? next : strrchr(at, ')');
         if (end != NULL) {
             struct kl_slice type = kl_slice_trim(kl_slice(at + 1, (size_t)(end - at) - 1));
-            json_array_append_new(columns, new_column(kl_buf_view(&name), type));
+            json_array_append_new(columns, new_column(enums, kl_buf_view(&name), type));
         }
         kl_buf_deinit(&name);
         at = next;
@@ -214,7 +273,7 @@ static enum kl_rc read_functions(struct work *w, struct kl_err *err) {
     struct kl_reply reply = {0};
     size_t i;
     json_t *row;
-    KL_TRY(kl_cli__query(w->cli, KL_S(FUNCTIONS_QUERY), &reply, err));
+    KL_TRY(kl_cli__query(w->cli, KL_S(FUNCTIONS_QUERY "; " ENUMS_QUERY), &reply, err));
     enum kl_rc rc = KL_OK;
     if (reply.failed && strcmp(reply.code, "PERMISSION_DENIED") != 0 && strcmp(reply.code, "NOT_FOUND") != 0) {
         rc = kl_fail(err, KL_E_EXEC, "%s", reply.message);
@@ -229,11 +288,13 @@ static enum kl_rc read_functions(struct work *w, struct kl_err *err) {
         const char *type = json_string_value(kl_cli__cell_of(result, row, "result_type"));
         if (ns && name && arguments && type && strcmp(type, "trigger") != 0 && is_wanted(w->cli, ns)) {
             char *key = kl_xprintf("%s.%s()", ns, name);
-            json_t *columns = result_columns(type);
+            const struct enums enums = {json_object_get(json_array_get(reply.results, 1), "rows"), ns};
+            json_t *columns = result_columns(enums, type);
+            json_t *value = columns == NULL ? new_column(enums, KL_S("result"), kl_slice_str(type)) : NULL;
             kl_autofree char *row_type = columns != NULL ? name_result_type(&w->types, ns, name) : NULL;
             json_object_set_new(w->types.functions, key,
-                json_pack("{so ss so* ss*}", "arguments", json_loads(arguments, 0, NULL), "result", type, "columns",
-                    columns, "type", row_type));
+                json_pack("{so so* so* ss*}", "arguments", argument_columns(enums, arguments), "result", value,
+                    "columns", columns, "type", row_type));
             free(key);
         }
     }

@@ -161,6 +161,37 @@ static void record_output(const PgQuery__ResTarget *target) {
     }
 }
 
+/* Returns true if an output cannot be NULL, which generated types rely on. A node inherits its nullability from its
+ * arguments by default, so only that of the leaves is trusted. The columns on the optional side of a join are nullable
+ * slots, and bind_group.c clears the flags for grouping sets later. A parameter proves nothing even if it replaces a
+ * literal, because a statement with a NULL parameter can share the plan. */
+static bool is_never_null(const struct kl_expr *e) {
+    uint32_t n_proved = 0;
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        n_proved += is_never_null(e->args[i]);
+    }
+    switch (e->kind) {
+    case KL_EXPR_KIND_CONST:
+    case KL_EXPR_KIND_SLOT:
+    case KL_EXPR_KIND_RESULT:
+    case KL_EXPR_KIND_IS:
+    case KL_EXPR_KIND_DISTINCT:
+    case KL_EXPR_KIND_QUERY:
+        return !kl_expr_nullable(e);
+    case KL_EXPR_KIND_CMP:
+    case KL_EXPR_KIND_LOGIC:
+        return n_proved == e->n_args;
+    case KL_EXPR_KIND_CAST:
+        return e->op != KL_EXPR_CAST_TRY && n_proved == e->n_args;
+    case KL_EXPR_KIND_OP:
+        return e->op >= KL_OP_ADD && e->op <= KL_OP_CONCAT && n_proved == e->n_args;
+    case KL_EXPR_KIND_CALL:
+        return (e->func->flags & KL_FUNC_COALESCE) && n_proved > 0;
+    default:
+        return false;
+    }
+}
+
 enum kl_rc kl_sql__bind_outputs(
     struct kl_binder *b, PgQuery__Node *const *targets, size_t n_targets, struct kl_outputs *o, struct kl_err *err) {
     size_t n = 0;
@@ -201,7 +232,8 @@ enum kl_rc kl_sql__bind_outputs(
             col = kl_sql__sink_col(b->table, index);
         } else {
             col.name = kl_slice_str(kl_sql__output_name(target->val));
-            col.flags = kl_pg__is_count(target->val) ? KL_COL_NOT_NULL : 0;
+            bool is_count = e->kind == KL_EXPR_KIND_RESULT && kl_pg__is_count(target->val); /* also over a window */
+            col.flags = is_count || is_never_null(e) ? KL_COL_NOT_NULL : 0;
         }
         if (target->name && target->name[0]) {
             col.name = kl_pg__slice(target->name);

@@ -68,7 +68,7 @@ static void output_names(void **state) {
           "THEN 1 END, now() IS NULL, nullif(1, 2), greatest(1, 2),"
           " CAST(1 AS bigint), lower('x') || 'y', current_user FROM app.messages WHERE false",
         "count:BIGINT nn,total:DECIMAL(38, "
-        "0),coalesce:INT,int4:INT,text:TEXT,case:INT,?column?:BOOLEAN,nullif:INT,greatest:INT,"
+        "0),coalesce:INT,int4:INT,text:TEXT,case:INT,?column?:BOOLEAN nn,nullif:INT,greatest:INT,"
         "int8:BIGINT,?column?:TEXT,current_user:TEXT\n0|NULL|1|1|a|1|false|1|2|1|xy|root");
     GIVES("SELECT id AS \"Big Name\", id, id FROM app.messages",
         "Big Name:BIGINT pk nn uq,id:BIGINT pk nn uq,id:BIGINT pk nn uq");

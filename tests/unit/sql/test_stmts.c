@@ -567,9 +567,9 @@ static void listings(void **state) {
     assert_int_equal(plan("SHOW COLUMNS IN m FROM app;")->kind, KL_PLAN_DESCRIBE);
     assert_int_equal(plan("DESC VIEW app.v")->kind, KL_PLAN_DESCRIBE);
     RUN("SHOW ALL");
-    GIVES("SHOW timezone", "TimeZone:TEXT\nUTC");
-    GIVES("SHOW search_path", "search_path:TEXT\ndefault");
-    GIVES("SHOW transaction isolation level", "transaction_isolation:TEXT\nserializable");
+    GIVES("SHOW timezone", "TimeZone:TEXT nn\nUTC");
+    GIVES("SHOW search_path", "search_path:TEXT nn\ndefault");
+    GIVES("SHOW transaction isolation level", "transaction_isolation:TEXT nn\nserializable");
     FAILS("SHOW work_mem", KL_E_UNSUPPORTED, "SHOW is available for");
     FAILS("SHOW COLUMNS FROM app.nope", KL_E_NOT_FOUND, "app.nope");
     FAILS("SHOW CREATE TABLE system.users", KL_E_EXEC, "system relation");

@@ -85,7 +85,7 @@ export interface Schema {
   'app.replies': { row: AppReplies; new: AppRepliesNew };
   'app.ask()': { row: { result: string | null }; new: { chat: string | null; question: string | null; } };
   'app.retry()': { row: { result: unknown | null }; new: { question_id: string | null; } };
-  'app.search_notes()': { row: { rows: AppSearchNotesRow[] }; new: { words: string | null; model_name: string | null; meaning: unknown | null; } };
+  'app.search_notes()': { row: { rows: AppSearchNotesRow[] }; new: { words: string | null; model_name: string | null; meaning: number[] | Float32Array | null; } };
   'app.stop()': { row: { result: unknown | null }; new: { question_id: string | null; } };
 }
 
@@ -115,8 +115,8 @@ export interface Queries {
     row: {
       id: string;
       name: string;
-      passages: number | null;
-      vectors: number | null;
+      passages: number;
+      vectors: number;
     };
   };
   'SELECT q.id, q.body AS question, r.body AS reply, r.error, r.stopped\n  FROM app.questions q LEFT JOIN app.replies r ON r.question = q.id WHERE q.conversation = $1 ORDER BY q.id': {

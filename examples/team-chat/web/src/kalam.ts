@@ -155,7 +155,7 @@ export interface Schema {
   'team.typing': { row: TeamTyping; new: TeamTypingNew };
   'team.create_room()': { row: { result: string | null }; new: { title: string | null; } };
   'team.find_admin()': { row: { result: string | null }; new: { room_id: string | null; } };
-  'team.find_names()': { row: { result: unknown | null }; new: { body: string | null; } };
+  'team.find_names()': { row: { result: Array<string | null> | null }; new: { body: string | null; } };
   'team.find_room()': { row: { result: string | null }; new: { code: string | null; } };
   'team.join_room()': { row: { result: string | null }; new: { code: string | null; } };
   'team.open_direct()': { row: { result: string | null }; new: { person: string | null; } };
@@ -237,7 +237,7 @@ export interface Queries {
     params: [];
     row: {
       id: string;
-      name: string | null;
+      name: string;
       invitation: string | null;
       peer: string | null;
       since: string;
