@@ -498,6 +498,9 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
     case KL_PLAN_RESTORE_TABLE:
         kl__backup_start(r, s);
         return false;
+    case KL_PLAN_DROP_RESTORED_COPY:
+        kl__drop_restored_copy_start(r, s);
+        return false;
     case KL_PLAN_ORIGINAL_IS_RUNNING:
     case KL_PLAN_ORIGINAL_IS_GONE:
         kl__alter_original_start(r, s);

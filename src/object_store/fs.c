@@ -522,6 +522,42 @@ static enum kl_rc fs_list(struct kl_object_store *b, const char *prefix, const s
     return walk_prefix(&w, prefix, err);
 }
 
+/* Ends the walk at the first file, and sets *ctx if the walk, whose path began empty, has entered a directory. */
+static enum kl_rc note_nested_file(void *ctx, const struct kl_object_store_item *item, struct kl_err *err) {
+    *(bool *)ctx = item->path[0] == '/';
+    return KL_E_END;
+}
+
+enum kl_rc kl_object_store__fs_directories(struct kl_object_store *b, const char *stem,
+    const struct kl_object_store_visitor *v, const struct kl_deadline *until, struct kl_err *err) {
+    int fd;
+    const char *name;
+    enum kl_rc rc = open_parent(b, "", TO_REMOVE, &fd, &name, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+
+    kl_auto_buf names = {0};
+    rc = read_names(fd, &names, err);
+    for (size_t at = 0; rc == KL_OK && at < names.len; at += strlen(name) + 1) {
+        name = names.data + at;
+        if (strncmp(name, stem, strlen(stem)) != 0) {
+            continue;
+        }
+        bool has_file = false;
+        const struct kl_object_store_visitor first = {note_nested_file, &has_file};
+        struct walk w = {.blob = b, .visitor = &first, .until = until};
+        rc = walk_entry(&w, fd, name, err);
+        kl_buf_deinit(&w.path);
+        if (rc == KL_E_END) {
+            kl_autofree char *path = kl_xprintf("%s/", name);
+            rc = has_file ? v->each(v->ctx, &(struct kl_object_store_item){.path = path}, err) : KL_OK;
+        }
+    }
+    close(fd);
+    return rc;
+}
+
 const struct kl_object_store__ops kl_object_store__fs = {.put = fs_put,
     .get = fs_get,
     .size = fs_size,

@@ -192,6 +192,12 @@ enum kl_rc kl_object_store__delete_remote(
 /* Lists the remote objects under a prefix page by page, and calls the visitor for each. */
 enum kl_rc kl_object_store__list_remote(struct kl_object_store *b, const char *prefix,
     const struct kl_object_store_visitor *v, const struct kl_deadline *until, struct kl_err *err);
+/* Implements kl_object_store_list_directories for a remote store. */
+enum kl_rc kl_object_store__remote_directories(struct kl_object_store *b, const char *stem,
+    const struct kl_object_store_visitor *v, const struct kl_deadline *until, struct kl_err *err);
+/* Implements kl_object_store_list_directories for a local directory. */
+enum kl_rc kl_object_store__fs_directories(struct kl_object_store *b, const char *stem,
+    const struct kl_object_store_visitor *v, const struct kl_deadline *until, struct kl_err *err);
 /* Returns the part size for uploading `size` bytes to a store that accepts at most `max` parts. */
 uint64_t kl_object_store__part_bytes(const struct kl_object_store *b, uint64_t size, uint64_t max);
 

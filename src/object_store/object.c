@@ -81,11 +81,11 @@ enum kl_rc kl_object_store__delete_remote(
 /* The query parameters and XML element names that each protocol uses for listings. */
 static const struct dialect {
     struct kl_curl_header query[3];
-    const char *token, *next, *item, *name, *bytes;
+    const char *token, *next, *item, *name, *bytes, *directory, *directory_name;
 } s3_dialect = {{{"list-type", "2"}, {"max-keys", "1000"}}, "continuation-token", "NextContinuationToken", "Contents",
-    "Key", "Size"},
+    "Key", "Size", "CommonPrefixes", "Prefix"},
   azure_dialect = {{{"restype", "container"}, {"comp", "list"}, {"maxresults", "1000"}}, "marker", "NextMarker", "Blob",
-      "Name", "Content-Length"};
+      "Name", "Content-Length", "BlobPrefix", "Name"};
 
 struct listing {
     struct kl_object_store *blob;
@@ -93,7 +93,8 @@ struct listing {
     const char *prefix; /* the listed prefix, including the store's key prefix */
     const struct kl_object_store_visitor *visitor;
     const struct kl_deadline *until;
-    struct kl_buf next; /* NUL-terminated token of the next page; empty before the first page and after the last */
+    bool wants_directories; /* the items are the directories directly after the prefix, instead of objects */
+    struct kl_buf next;     /* NUL-terminated token of the next page; empty before the first page and after the last */
 };
 
 /* Parses the XML of one listed object and passes the object to the visitor. */
@@ -102,8 +103,9 @@ static enum kl_rc visit_item(struct listing *l, struct kl_slice text, struct kl_
     struct kl_arena arena;
     size_t at_name = 0, at_bytes = 0, prefix_len = strlen(l->blob->key_prefix);
     kl_arena_init(&arena, 0);
-    const char *name = kl_object_store__xml_next(text, &at_name, l->d->name, &arena);
-    const char *bytes = kl_object_store__xml_next(text, &at_bytes, l->d->bytes, &arena);
+    const char *name =
+        kl_object_store__xml_next(text, &at_name, l->wants_directories ? l->d->directory_name : l->d->name, &arena);
+    const char *bytes = l->wants_directories ? "0" : kl_object_store__xml_next(text, &at_bytes, l->d->bytes, &arena);
     enum kl_rc rc = KL_OK;
     if (!name || strncmp(name, l->prefix, strlen(l->prefix)) != 0 || !kl_parse_u64(kl_slice_str(bytes), &item.bytes)) {
         rc = kl_fail(err, KL_E_IO, "cannot parse the object store's listing");
@@ -127,7 +129,7 @@ static enum kl_rc visit_page(struct listing *l, struct kl_slice page, struct kl_
         kl_buf_append(&l->next, next, strlen(next) + 1);
     }
     kl_arena_deinit(&arena);
-    for (at = 0; kl_object_store__xml_element(page, &at, l->d->item, &item);) {
+    for (at = 0; kl_object_store__xml_element(page, &at, l->wants_directories ? l->d->directory : l->d->item, &item);) {
         KL_TRY(visit_item(l, item, err));
     }
     return KL_OK;
@@ -142,6 +144,9 @@ static enum kl_rc next_page(struct listing *l, struct kl_err *err) {
         kl_object_store__query(&r, l->d->query[i].name, l->d->query[i].value);
     }
     kl_object_store__query(&r, "prefix", l->prefix);
+    if (l->wants_directories) {
+        kl_object_store__query(&r, "delimiter", "/");
+    }
     if (l->next.len > 0) {
         kl_object_store__query(&r, l->d->token, l->next.data);
     }
@@ -154,12 +159,14 @@ static enum kl_rc next_page(struct listing *l, struct kl_err *err) {
     return rc;
 }
 
-enum kl_rc kl_object_store__list_remote(struct kl_object_store *b, const char *prefix,
+/* Visits the objects or the directories on all pages of a listing. */
+static enum kl_rc list_pages(struct kl_object_store *b, const char *prefix, bool wants_directories,
     const struct kl_object_store_visitor *v, const struct kl_deadline *until, struct kl_err *err) {
     kl_autofree char *full_prefix = kl_xprintf("%s%s", b->key_prefix, prefix);
     struct listing l = {.blob = b,
         .d = b->config.type == KL_OBJECT_STORE_AZURE ? &azure_dialect : &s3_dialect,
         .prefix = full_prefix,
+        .wants_directories = wants_directories,
         .visitor = v,
         .until = until};
     enum kl_rc rc;
@@ -168,6 +175,16 @@ enum kl_rc kl_object_store__list_remote(struct kl_object_store *b, const char *p
     } while (rc == KL_OK && l.next.len > 0);
     kl_buf_deinit(&l.next);
     return rc;
+}
+
+enum kl_rc kl_object_store__list_remote(struct kl_object_store *b, const char *prefix,
+    const struct kl_object_store_visitor *v, const struct kl_deadline *until, struct kl_err *err) {
+    return list_pages(b, prefix, false, v, until, err);
+}
+
+enum kl_rc kl_object_store__remote_directories(struct kl_object_store *b, const char *stem,
+    const struct kl_object_store_visitor *v, const struct kl_deadline *until, struct kl_err *err) {
+    return list_pages(b, stem, true, v, until, err);
 }
 
 /* ---- uploads ---- */

@@ -1,6 +1,7 @@
 /* The API of object_store.h: opens stores, validates paths, and dispatches to the backend. The functions block, and can
  * be called from any thread. */
 #include "object_store/copy.h"
+#include "object_store/directories.h"
 #include "object_store/internal.h"
 #include "os/os.h"
 
@@ -294,6 +295,16 @@ enum kl_rc kl_object_store_list(struct kl_object_store *b, const char *prefix, c
         rc = b->ops->list(b, prefix, v, until, err);
     }
     return rc == KL_E_END ? KL_OK : kl_object_store__prefix_error(b, "list", prefix, rc, err);
+}
+
+enum kl_rc kl_object_store_list_directories(struct kl_object_store *b, const char *stem,
+    const struct kl_object_store_visitor *v, const struct kl_deadline *until, struct kl_err *err) {
+    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT(stem[0] != '\0' && strchr(stem, '/') == NULL);
+    enum kl_rc rc = b->config.type == KL_OBJECT_STORE_FILESYSTEM
+                        ? kl_object_store__fs_directories(b, stem, v, until, err)
+                        : kl_object_store__remote_directories(b, stem, v, until, err);
+    return rc == KL_E_END ? KL_OK : kl_object_store__prefix_error(b, "list", stem, rc, err);
 }
 
 /* ---- deleting ---- */

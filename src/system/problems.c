@@ -20,6 +20,7 @@
 #include "storage/rpc/group_requests.h"
 #include "storage/scan/corrupt_files.h"
 #include "storage/scan/origins.h"
+#include "storage/scan/restored_copies.h"
 #include "storage/scan/storages.h"
 #include "storage/writer/closed_tables.h"
 #include "system/allow_log.h"
@@ -158,6 +159,9 @@ static const struct {
     [KL_PROBLEM_LOG_BLOCKED] = {"log_blocked", false,
         "Check the program that collects standard error, and the disk of logging.logs_path. If they are only slow, "
         "reduce logging.level or logging.requests."},
+    [KL_PROBLEM_RESTORED_COPY] = {"restored_copy", false,
+        "After a test of a backup, run DROP RESTORED COPY on the test server. If that database is in use, keep the "
+        "directory, and erase users there too."},
 };
 
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
@@ -999,6 +1003,14 @@ static void check_origins(struct checker *l) {
     }
 }
 
+static void report_restored_copy(void *ctx, const char *location) {
+    struct checker *l = ctx;
+    kl_buf_printf(&l->message, "Erasures do not change the files that another restored database has in %s", location);
+    kl_buf_puts(&l->page, "storage");
+    kl_buf_puts(&l->sql, "SELECT * FROM system.storages");
+    report(l, KL_PROBLEM_RESTORED_COPY, kl_slice_str(location), 0);
+}
+
 /* Reports the tables that a restore has left closed, even if its job no longer exists. */
 static void check_closed_tables(struct checker *l) {
     for (size_t i = 0; i < kl_cat_n_tables(l->cat); i++) {
@@ -1034,6 +1046,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
         check_backups(&l, backup_us);
         check_erasures(&l);
         check_origins(&l);
+        kl__restored_copies_each(e, report_restored_copy, &l);
         check_closed_tables(&l);
         (void)kl__cron_each_job(e, l.cat, check_scheduled_job, &l, &(struct kl_err){0});
     }

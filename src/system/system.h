@@ -104,6 +104,7 @@ enum kl_problem_kind {
     KL_PROBLEM_BACKUP_LOG_LATE,
     KL_PROBLEM_STATEMENT_REJECTED,
     KL_PROBLEM_LOG_BLOCKED,
+    KL_PROBLEM_RESTORED_COPY,
     KL_PROBLEM_KINDS
 };
 /* Returns the static name of a problem kind, such as "disk_full". */

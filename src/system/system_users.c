@@ -6,6 +6,7 @@
 #include "modules/users/export/files.h"
 #include "storage/quota/quota.h"
 #include "storage/scan/origins.h"
+#include "storage/scan/restored_copies.h"
 #include "system/system_internal.h"
 
 #include <stdlib.h>
@@ -254,6 +255,11 @@ static void append_inherited(struct kl_engine *e, struct kl_buf *list) {
     }
 }
 
+static void append_restored_copy(void *ctx, const char *location) {
+    struct kl_buf *list = ctx;
+    kl_buf_printf(list, "%s%s (a restored copy)", list->len > 0 ? KL__ERASURE_SEPARATOR : "", location);
+}
+
 /* Appends the row of system.erasures for a record. */
 static enum kl_rc erasure_row(struct kl__sys *r, const struct kl__erasure *x) {
     struct kl_buf hex = {0};
@@ -280,6 +286,7 @@ static enum kl_rc erasure_row(struct kl__sys *r, const struct kl__erasure *x) {
         kl_buf_puts(&outstanding, outstanding.len > 0 ? KL__ERASURE_SEPARATOR "keyring" : "keyring");
     }
     append_inherited(r->engine, &outstanding);
+    kl__restored_copies_each(r->engine, append_restored_copy, &outstanding);
     kl__sys_optional(r, KL_T_TEXT, kl_buf_view(&outstanding));
     kl__sys_time(r, x->keys_destroyed_us);
     kl__sys_i64(r, (int64_t)x->shared_rows);

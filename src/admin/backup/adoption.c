@@ -26,7 +26,9 @@ struct state_change {
 };
 
 static enum kl_rc apply_state(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    kl__origin_put(s->batch, &KL_CONTAINER_OF(c, struct state_change, awaited.cmd)->origin, true);
+    const struct kl__origin *origin = &KL_CONTAINER_OF(c, struct state_change, awaited.cmd)->origin;
+    KL_TRY(kl__origin_is_gone(origin) ? kl__fate_put(s->batch, KL__FATE_SUCCESSOR, &c->err) : KL_OK);
+    kl__origin_put(s->batch, origin, true);
     return KL_OK;
 }
 
@@ -205,8 +207,12 @@ static enum kl_rc alter_original(struct kl__ddl *d, struct kl_err *err) {
     kl__audit_of(plan, &d->stmt->session, d->run->request->arena, &audit);
     KL_TRY(kl__audit_sync(e, &audit, err));
     if (plan->kind == KL_PLAN_ORIGINAL_IS_RUNNING) {
+        uint64_t own_id;
+        KL_TRY(kl__database_id(e, &own_id, err));
         KL_TRY(set_state(e, origin, KL__ORIGIN_RUNNING, err));
-        kl__ddl_set_message(d, "The locations of original database '%s' will not be changed", id);
+        kl__ddl_set_message(d,
+            "The locations of original database '%s' will not be changed. This database has the id '%016" PRIx64 "'",
+            id, own_id);
         return KL_OK;
     }
     KL_TRY(set_state(e, origin, KL__ORIGIN_ADOPTING, err));

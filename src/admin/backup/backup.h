@@ -248,6 +248,8 @@ enum kl_rc kl__backup_user_records(struct kl__backup_run *run, const struct kl_m
 void kl__backup_start(struct kl__run *r, struct kl__stmt *s);
 /* Starts ALTER ORIGINAL (adoption.c). Calls kl__run_resume when it has finished. */
 void kl__alter_original_start(struct kl__run *r, struct kl__stmt *s);
+/* Starts DROP RESTORED COPY (drop_copy.c). Calls kl__run_resume when it has finished. */
+void kl__drop_restored_copy_start(struct kl__run *r, struct kl__stmt *s);
 /* Starts ALTER ENCRYPTION (ddl_encryption.c). Calls kl__run_resume when it has finished. */
 void kl__alter_encryption_start(struct kl__run *r, struct kl__stmt *s);
 /* Starts a CREATE, ALTER or DROP BACKUP SCHEDULE statement (ddl_schedule.c). Calls kl__run_resume when it has

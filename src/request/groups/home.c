@@ -101,6 +101,7 @@ static int home_of(const struct kl_engine *e, const struct kl__stmt *s) {
     case KL_PLAN_ALTER_ENCRYPTION:
     case KL_PLAN_ORIGINAL_IS_RUNNING:
     case KL_PLAN_ORIGINAL_IS_GONE:
+    case KL_PLAN_DROP_RESTORED_COPY:
     case KL_PLAN_CREATE_TOPIC:
     case KL_PLAN_ALTER_TOPIC:
     case KL_PLAN_DROP_TOPIC:

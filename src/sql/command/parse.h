@@ -210,6 +210,8 @@ enum kl_rc kl_sql__parse_alter_schedule(struct kl_parser *p);
 enum kl_rc kl_sql__parse_drop_schedule(struct kl_parser *p);
 /* Parses ALTER ORIGINAL. */
 enum kl_rc kl_sql__parse_alter_original(struct kl_parser *p);
+/* Parses DROP RESTORED COPY. */
+enum kl_rc kl_sql__parse_drop_restored_copy(struct kl_parser *p);
 /* Parses ALTER ENCRYPTION. */
 enum kl_rc kl_sql__parse_alter_encryption(struct kl_parser *p);
 /* Parses CREATE CONNECTOR. */

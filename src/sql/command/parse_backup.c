@@ -145,6 +145,15 @@ enum kl_rc kl_sql__parse_alter_original(struct kl_parser *p) {
     return kl_sql__need_end(p);
 }
 
+enum kl_rc kl_sql__parse_drop_restored_copy(struct kl_parser *p) {
+    if (p->ctx->session->role != KL_ROLE_SYSTEM) {
+        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "DROP RESTORED COPY requires the role system");
+    }
+    kl_sql__start_plan(p, KL_PLAN_DROP_RESTORED_COPY);
+    KL_TRY(kl_sql__take_string(p, &p->plan->name));
+    return kl_sql__need_end(p);
+}
+
 static enum kl_rc start_restore_rows(struct kl_parser *p) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_RESTORE, p->err));
     kl_sql__start_plan(p, KL_PLAN_RESTORE_TABLE);

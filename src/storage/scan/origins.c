@@ -11,6 +11,7 @@
 #define RECORDS_BYTES ((size_t)64 << 20)
 
 static const char id_key[] = {KL_META_ORIGIN, 'd'};
+static const char fate_key[] = {KL_META_ORIGIN, 'f'};
 
 static enum kl_rc fail_corrupt(struct kl_err *err) {
     return kl_fail(err, KL_E_CORRUPT, "the record of a restored database's origin is corrupt");
@@ -61,6 +62,43 @@ enum kl_rc kl__database_id_assign(struct kl_batch *batch, uint64_t *ret, struct 
     return KL_OK;
 }
 
+enum kl_rc kl__fail_fate(enum kl__fate fate, struct kl_err *err) {
+    return kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE, "%s",
+        fate == KL__FATE_DROPPED ? "this database was dropped with DROP RESTORED COPY"
+                                 : "this database has adopted the locations of an original, so it is not a copy");
+}
+
+/* Fails unless the stored record has the allowed fate. */
+static enum kl_rc check_fate(struct kl_slice value, enum kl__fate allowed, struct kl_err *err) {
+    int fate = value.len == 2 && value.ptr[0] == VERSION ? value.ptr[1] : 0;
+    if (fate != KL__FATE_SUCCESSOR && fate != KL__FATE_DROPPED) {
+        return fail_corrupt(err);
+    }
+    return fate == (int)allowed ? KL_OK : kl__fail_fate((enum kl__fate)fate, err);
+}
+
+enum kl_rc kl__fate_put(struct kl_batch *batch, enum kl__fate fate, struct kl_err *err) {
+    const struct kl_slice key = kl_slice(fate_key, sizeof(fate_key));
+    kl_auto_buf old = {0};
+    enum kl_rc rc = kl_batch_get(batch, KL_CF_META, key, &old, err);
+    if (rc != KL_E_NOT_FOUND) {
+        return rc == KL_OK ? check_fate(kl_buf_view(&old), fate, err) : rc;
+    }
+    kl_batch_put(batch, KL_CF_META, key, kl_slice((char[]){VERSION, (char)fate}, 2));
+    return KL_OK;
+}
+
+static enum kl_rc check_not_dropped(struct kl_engine *e, struct kl_err *err) {
+    struct kl_pinned found;
+    enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, kl_slice(fate_key, sizeof(fate_key)), &found, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    rc = check_fate(found.value, KL__FATE_SUCCESSOR, err);
+    kl_pinned_release(&found);
+    return rc;
+}
+
 void kl__directory_of(uint64_t id, char ret[KL__OWN_DIRECTORY_BYTES]) {
     snprintf(ret, KL__OWN_DIRECTORY_BYTES, KL__OWN_DIRECTORY "%016" PRIx64 "/", id);
 }
@@ -77,6 +115,7 @@ enum kl_rc kl__own_directory(struct kl_engine *e, char ret[KL__OWN_DIRECTORY_BYT
         it, kl_slice((char[]){KL_META_ORIGIN, 'o', 0, 0, 0, 0, 0, 0, 0, 1}, 10)); /* skips the former layouts */
     if (kl_iter_valid(it)) {
         kl__directory_of(id, ret);
+        KL_TRY(check_not_dropped(e, err));
     }
     return kl_iter_status(it, err);
 }

@@ -7,6 +7,7 @@
  * The records have these keys after KL_META_ORIGIN. Each value starts with its version, u8 1.
  *
  *   'd'                                        -> id u64 le of this database
+ *   'f'                                        -> fate u8 of this database
  *   'o' | id u64 be                            -> state u8 | time of the first restore i64 le | has a directory u8
  *   'o' | id u64 be | kind u8 | fields         an inherited location; each field ends with a NUL byte
  *   'u' | alias                                an erased user's name in encrypted storages (rpc/owner_key.h)
@@ -94,8 +95,19 @@ enum kl_rc kl__database_id(struct kl_engine *e, uint64_t *ret, struct kl_err *er
 enum kl_rc kl__database_id_assign(struct kl_batch *batch, uint64_t *ret, struct kl_err *err);
 /* Writes the directory of the restored database with this id, with a final slash. */
 void kl__directory_of(uint64_t id, char ret[KL__OWN_DIRECTORY_BYTES]);
-/* Gets the prefix of this database's new files. It ends with a slash, and is empty if the database has no origin. */
+/* Gets the prefix of this database's new files. It ends with a slash, and is empty if the database has no origin.
+ * Fails if the database was dropped. */
 enum kl_rc kl__own_directory(struct kl_engine *e, char ret[KL__OWN_DIRECTORY_BYTES], struct kl_err *err);
+
+/* The final decision about a restored database. The numbers are stored on disk. */
+enum kl__fate {
+    KL__FATE_SUCCESSOR = 1, /* it has begun an adoption, even if that origin was later declared to be running */
+    KL__FATE_DROPPED = 2,   /* DROP RESTORED COPY may have deleted its files */
+};
+/* Adds the fate to the metadata shard's batch. Fails if the database has the other one. */
+enum kl_rc kl__fate_put(struct kl_batch *batch, enum kl__fate fate, struct kl_err *err);
+/* Sets and returns the error for an operation that this fate forbids. */
+enum kl_rc kl__fail_fate(enum kl__fate fate, struct kl_err *err);
 
 /* Appends the key of an origin's record to `key`, without KL_META_ORIGIN, and its value to `value`. */
 void kl__origin_encode(const struct kl__origin *o, struct kl_buf *key, struct kl_buf *value);

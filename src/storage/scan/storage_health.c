@@ -1,6 +1,7 @@
 /* Tracks unreachable storages for system.problems. The background thread probes the storages in periodic rounds. */
 #include "catalog/tag_map.h"
 #include "storage/scan/corrupt_files.h"
+#include "storage/scan/restored_copies.h"
 #include "storage/scan/storages.h"
 
 #include <errno.h>
@@ -24,17 +25,23 @@ struct kl__storage_health {
     struct failing *first; /* list of failing storages; protected by lock and modified only by the background thread */
     unsigned rounds;       /* number of periodic checks so far; used only by the background thread */
     struct kl__corrupt_files *corrupt_files;
+    struct kl__restored_copies *restored_copies;
 };
 
 struct kl__storage_health *kl__storage_health_new(struct kl_engine *e) {
     struct kl__storage_health *h = kl_xcalloc(1, sizeof(*h));
     pthread_mutex_init(&h->lock, NULL);
     h->corrupt_files = kl__corrupt_files_new(e);
+    h->restored_copies = kl__restored_copies_new();
     return h;
 }
 
 struct kl__corrupt_files *kl__corrupt_files_of(struct kl_engine *e) {
     return e->archive.storage_health != NULL ? e->archive.storage_health->corrupt_files : NULL;
+}
+
+struct kl__restored_copies *kl__restored_copies_of(struct kl_engine *e) {
+    return e->archive.storage_health->restored_copies;
 }
 
 static void remove_unseen(struct kl__storage_health *h) {
@@ -55,6 +62,7 @@ void kl__storage_health_free(struct kl__storage_health *h) {
          * check. */
         remove_unseen(h);
         kl__corrupt_files_free(h->corrupt_files);
+        kl__restored_copies_free(h->restored_copies);
         pthread_mutex_destroy(&h->lock);
         free(h);
     }
@@ -75,7 +83,7 @@ static bool has_archived(struct kl_engine *e, const struct kl_cat *cat, const ch
 
 /* Probes a storage by requesting an object that does not exist; "not found" counts as success. A directory on an
  * unmounted disk fails, because its marker file is missing. The directory's existence is checked first, because opening
- * the storage would create it. */
+ * the storage would create it. A reachable storage is also searched for restored copies. */
 static enum kl_rc probe_storage(
     struct kl_engine *e, const struct kl_cat *cat, const struct kl_storage *s, struct kl_err *err) {
     const struct kl_deadline until = {
@@ -96,6 +104,9 @@ static enum kl_rc probe_storage(
     KL_TRY(kl__archive_open(e, s->id, &open, err));
     enum kl_rc rc = kl_object_store_size(kl__archive_blob(open), "kalamdb-is-it-there", &bytes, &until, err);
     kl__archive_close(e, open);
+    if (rc == KL_OK || rc == KL_E_NOT_FOUND) { /* a slow listing does not make the storage unreachable */
+        (void)kl__restored_copies_refresh(e, s, &until, &(struct kl_err){0});
+    }
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
@@ -141,6 +152,20 @@ void kl__storage_health_check(struct kl_engine *e) {
     pthread_mutex_lock(&h->lock);
     remove_unseen(h);
     pthread_mutex_unlock(&h->lock);
+}
+
+void kl__restored_copies_search(struct kl_engine *e) {
+    struct kl__storage_health *h = e->archive.storage_health;
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    for (size_t i = 0; i < kl_cat_n_storages(cat); i++) {
+        const struct kl_storage *s = kl_cat_storage_at(cat, i);
+        pthread_mutex_lock(&h->lock);
+        bool is_failing = find_failing(h, s->id) != NULL;
+        pthread_mutex_unlock(&h->lock);
+        if (!is_failing && kl__storage_is_external(e, s)) {
+            (void)probe_storage(e, cat, s, &(struct kl_err){0}); /* the periodic check reports failures */
+        }
+    }
 }
 
 void kl__storage_failures_each(struct kl_engine *e, kl__visit_storage_failure *visit, void *ctx) {

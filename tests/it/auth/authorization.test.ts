@@ -367,6 +367,7 @@ const PROBES: Record<string, Probe[]> = {
     sql('DESCRIBE', 'DESCRIBE dba.ledger', { rejects: MISSING }),
     sql('SELECT', 'SHOW CREATE TABLE dba.ledger', { rejects: MISSING }),
   ],
+  '`DROP RESTORED COPY`, which requires the role `system`': [sql('DROP_RESTORED_COPY', "DROP RESTORED COPY 'id'")],
 };
 
 // Routes that this test does not request: pages, health checks, logins (which have their own tests) and aliases. Agents
@@ -716,7 +717,11 @@ test('service and dba have the documented privileges, and each probe has its dec
       const outcome = await world.attempt(caller, probe, nameOf(probe, caller));
       problems.push(...checkPermission(probe, caller, outcome));
       if (caller === 'dba' && probe.kind) {
-        expectedLines.push(`${outcome.requestId} ${probe.kind} ${titleOf(probe)}`);
+        // A rejected statement has no plan, so root sends those that a dba cannot run.
+        const requestId = permissions.get(probe.operation)!.includes(caller)
+          ? outcome.requestId
+          : (await world.root.sql(probe.sql!)).headers.get('x-request-id');
+        expectedLines.push(`${requestId} ${probe.kind} ${titleOf(probe)}`);
       }
     }
   }

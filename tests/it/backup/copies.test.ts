@@ -1,12 +1,13 @@
 // Tests that a restored copy and its original never change each other's files, and that an adoption completes erasures.
 import assert from 'node:assert/strict';
-import { readdirSync } from 'node:fs';
+import { readdirSync, renameSync } from 'node:fs';
 import type { TestContext } from 'node:test';
+import { findLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import { digestFiles, filesBelow, masterKey } from '../lib/encryption.js';
 import { uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
-import { startS3 } from '../lib/objectstores.js';
+import { startAzure, startGcs, startS3 } from '../lib/objectstores.js';
 import { eventually, seeded } from '../lib/random.js';
 import { type Config, makeStorageDir, Server } from '../lib/server.js';
 import { slowIf, test } from '../lib/test.js';
@@ -36,10 +37,11 @@ async function createLocation(t: TestContext, kind: string): Promise<[string, ()
     const list = async () => digestFiles(dir).map((file) => file.slice(dir.length + 1));
     return [`TYPE filesystem BASE_DIRECTORY '${dir}'`, async () => (await list()).filter((file) => file[0] !== '.')];
   }
-  const store = await startS3();
+  const store = await { bucket: startS3, 'GCS bucket': startGcs, container: startAzure }[kind]!();
   t.after(() => store.stop());
   const options = `CREDENTIALS '${JSON.stringify(store.credentials)}' CONFIG '${JSON.stringify(store.config)}'`;
-  return [`TYPE s3 BUCKET '${store.bucket}' ${options}`, () => store.objects('')];
+  const scheme = { s3: 's3', gcs: 'gs', azure: 'az' }[store.type];
+  return [`TYPE ${store.type} BASE_DIRECTORY '${scheme}://${store.bucket}' ${options}`, () => store.objects('')];
 }
 
 /** Creates archived USER and SHARED rows and an upload for each user. */
@@ -58,6 +60,13 @@ async function fill(server: Server, storage: string): Promise<void> {
 
 const isCopy = (file: string) => file.startsWith('restored..');
 const DROP = 'DROP NAMESPACE chat CASCADE';
+const COPIES = "SELECT subject FROM system.problems WHERE problem = 'restored_copy'";
+const dropCopy = (id: string) => `DROP RESTORED COPY '${id}'`;
+
+/** Declares that the original is running, and returns the id of the copy. */
+async function declareRunning(copy: Client): Promise<string> {
+  return /has the id '(\w{16})'/.exec(await copy.message('ALTER ORIGINAL IS RUNNING'))![1];
+}
 
 for (const kind of ['directory', 'bucket']) {
   for (const isEncrypted of [false, true]) {
@@ -189,7 +198,7 @@ test('a tenant that has moved is erased on each server separately', async (t) =>
   await current.ok(`CREATE STORAGE cold ${storage} USER_TABLES_TEMPLATE '{namespace}/{tableName}/{userId}'`);
   await run(old, `BACKUP USER '%n' TO '${dir}/tenant'`);
   await run(current, `RESTORE USER '%n' FROM '${dir}/tenant'`);
-  await current.ok('ALTER ORIGINAL IS RUNNING');
+  await current.fail(dropCopy(await declareRunning(current)), undefined, /not in a namespace that RESTORE DATABASE/);
   assert.deepEqual(await current.rows(PROBLEM), []);
 
   await run(old, 'DROP USER ann IMMEDIATELY');
@@ -305,4 +314,100 @@ test('an adoption finds the files of earlier templates, and those from before a 
   await run(recovered, 'ALTER ORIGINAL IS GONE');
   await run(recovered, 'DROP USER ann IMMEDIATELY');
   assert.deepEqual(await layouts(), new Set());
+});
+
+// GCS has the listing format of S3. It is used because s3rver omits directories without files of their own.
+for (const kind of ['directory', 'GCS bucket', 'container']) {
+  const options = { tier: slowIf(kind !== 'directory'), singleGroup: 'rejected statement' } as const;
+  test(`a recovered database reports a drill until the drill deletes its own files: a ${kind}`, options, async (t) => {
+    const dir = makeStorageDir();
+    const [storage, files] = await createLocation(t, kind);
+    const servers = await Promise.all([start(t), start(t), start(t)]);
+    const [lost, production, drill] = servers.map((server) => server.root());
+    await fill(servers[0], storage);
+    await run(lost, `BACKUP DATABASE TO '${dir}/lost'`);
+    await lost.fail(dropCopy(''), undefined, /inherited no location/);
+    await servers[0].stop();
+
+    await run(production, `RESTORE DATABASE FROM '${dir}/lost'`);
+    await run(production, 'ALTER ORIGINAL IS GONE');
+    await run(production, `BACKUP DATABASE TO '${dir}/drill'`);
+    const productionId = /\w{16}/.exec((await files()).find(isCopy)!)![0];
+    await production.fail(dropCopy(productionId), undefined, /has adopted/);
+    await production.fail(dropCopy(await declareRunning(production)), undefined, /has adopted/);
+
+    await run(drill, `RESTORE DATABASE FROM '${dir}/drill'`);
+    await run(production, 'DROP USER ann IMMEDIATELY');
+    await eventually(async () => assert.equal((await production.rows(COPIES)).length, 1), WAIT_MS);
+    const reported = (await production.rows(COPIES)).flat();
+    const outstanding = "SELECT outstanding FROM system.erasures WHERE user_id = 'ann'";
+    assert.equal(await production.value(outstanding), `${reported[0]} (a restored copy)`);
+    await run(drill, 'DROP USER ben IMMEDIATELY');
+    assert.deepEqual(await drill.rows(COPIES), []);
+
+    const id = /restored\.\.(\w{16})\/$/.exec(String(reported[0]))![1];
+    const others = (await files()).filter((file) => !file.includes(id));
+    await production.fail(dropCopy(id), undefined, /not the id of this database/);
+    await drill.fail(dropCopy(id), undefined, /not declared to be running/);
+    assert.equal(await declareRunning(drill), id);
+    for (const wrong of [productionId, '', `${id}/..`]) {
+      await drill.fail(dropCopy(wrong), undefined, /not the id of this database/);
+    }
+    assert.match(await drill.message(dropCopy(id)), /Deleted [1-9]\d* file/);
+    assert.equal((await servers[2].wait()).code, 0);
+    assert.deepEqual(await files(), others);
+
+    // STORAGE CHECK starts a round of the health check, and some rounds include the remote storages.
+    await eventually(async () => {
+      await production.ok('STORAGE CHECK cold');
+      assert.deepEqual(await production.rows(COPIES), []);
+    }, WAIT_MS);
+    assert.equal(await production.value(outstanding), null);
+  });
+}
+
+test('an interrupted DROP RESTORED COPY can be repeated, but not undone', {
+  tier: 'slow',
+  singleGroup: 'rejected statement',
+}, async (t) => {
+  const dir = makeStorageDir();
+  const servers = await Promise.all([start(t), start(t)]);
+  await fill(servers[0], `TYPE filesystem BASE_DIRECTORY '${dir}/cold'`);
+  await run(servers[0].root(), `BACKUP DATABASE TO '${dir}/drill'`);
+  const before = digestFiles(`${dir}/cold`);
+  await run(servers[1].root(), `RESTORE DATABASE FROM '${dir}/drill'`);
+  await servers[0].restart();
+  await eventually(async () => assert.equal((await servers[0].root().rows(COPIES)).length, 1), WAIT_MS);
+  await servers[0].stop();
+
+  const drop = dropCopy(await declareRunning(servers[1].root()));
+  const marker = `${dir}/cold/.kl-storage-cold`;
+  renameSync(marker, `${dir}/marker`); // like an unmounted disk
+  assert.match((await servers[1].root().sql(drop)).error!.message, /marker file .* is missing/);
+  await servers[1].kill();
+  renameSync(`${dir}/marker`, marker);
+  await servers[1].start();
+
+  const drill = servers[1].root();
+  const original = /'\w{16}'/.exec(await drill.message('ALTER ORIGINAL IS RUNNING'))![0];
+  await drill.fail(`ALTER ORIGINAL ${original} IS GONE`, undefined, /was dropped/);
+  await drill.ok('INSERT INTO chat.notes DEFAULT VALUES');
+  for (const sql of ['STORAGE FLUSH TABLE chat.notes', `BACKUP DATABASE TO '${dir}/incomplete'`]) {
+    assert.match(await run(drill, sql, /failed/), /was dropped/);
+  }
+  await drill.ok(drop);
+  assert.equal((await servers[1].wait()).code, 0);
+  assert.deepEqual(digestFiles(`${dir}/cold`), before);
+});
+
+test('a cluster rejects DROP RESTORED COPY', { tier: 'slow' }, async (t) => {
+  const dir = makeStorageDir();
+  const original = (await start(t)).root();
+  await original.ok(`CREATE STORAGE cold TYPE filesystem BASE_DIRECTORY '${dir}/cold'`);
+  await run(original, `BACKUP DATABASE TO '${dir}/drill'`);
+  const nodes = await startCluster();
+  t.after(() => Promise.all(nodes.map((node) => node.kill())));
+  const drill = (await findLeader(nodes)).root();
+  await run(drill, `RESTORE DATABASE FROM '${dir}/drill'`);
+  await drill.fail(dropCopy(await declareRunning(drill)), undefined, /standalone server/);
 });

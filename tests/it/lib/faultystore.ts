@@ -13,8 +13,9 @@ export type StoreFault =
 
 const skewedMs = 15 * 60_000;
 
-// Recognizes the request that the server sends periodically to check whether the store is reachable.
-const isProbe = (url?: string) => url?.endsWith('/kalamdb-is-it-there');
+// Recognizes the periodic requests that check whether the store is reachable, and whether it has restored copies.
+const isProbe = (url?: string) =>
+  url?.endsWith('/kalamdb-is-it-there') || /[?&]prefix=[^&]*restored\.\.(&|$)/.test(url ?? '');
 
 function signedAt(request: IncomingMessage): number {
   const [, y, m, d, h, i, s] = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z$/.exec(String(request.headers['x-amz-date']))!;

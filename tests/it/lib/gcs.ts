@@ -242,11 +242,18 @@ export class Gcs {
   private list(query: URLSearchParams, response: ServerResponse): void {
     const prefix = query.get('prefix') ?? '';
     const after = Buffer.from(query.get('continuation-token') ?? '', 'base64').toString();
-    const keys = [...this.objects.keys()].filter((key) => key.startsWith(prefix) && key > after).sort();
+    const directoryOf = (key: string) =>
+      query.get('delimiter') === '/' ? key.slice(0, key.indexOf('/', prefix.length) + 1) : '';
+    const names = new Set([...this.objects.keys()].map((key) => directoryOf(key) || key));
+    const keys = [...names].filter((key) => key.startsWith(prefix) && key > after).sort();
     const page = keys.slice(0, pageItems);
     const next = keys.length > page.length ? Buffer.from(page.at(-1)!).toString('base64') : undefined;
     const items = page
-      .map((key) => `<Contents><Key>${escape(key)}</Key><Size>${this.objects.get(key)!.length}</Size></Contents>`)
+      .map((key) =>
+        directoryOf(key)
+          ? `<CommonPrefixes><Prefix>${escape(key)}</Prefix></CommonPrefixes>`
+          : `<Contents><Key>${escape(key)}</Key><Size>${this.objects.get(key)!.length}</Size></Contents>`,
+      )
       .join('');
     response.end(
       "<?xml version='1.0' encoding='UTF-8'?><ListBucketResult " +

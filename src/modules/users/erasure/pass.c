@@ -22,6 +22,7 @@
 #include "storage/rpc/owner_key.h"
 #include "storage/rpc/peers.h"
 #include "storage/scan/origins.h"
+#include "storage/scan/restored_copies.h"
 #include "storage/scan/user_records.h"
 #include "storage/writer/due/due.h"
 #include "storage/writer/module.h"
@@ -343,6 +344,7 @@ static enum kl_rc run_steps(struct pass *p, struct kl_err *err) {
         set_result(p->all[i], rc, err);
         removed_files |= rc == KL_OK && (p->all[i]->record.files > 0 || has_shared_rows);
     }
+    kl__restored_copies_search(e); /* the receipts name a copy as soon as they are done */
     enum kl_rc rc = e->cluster != NULL ? erase_cluster(p, err) : KL_OK;
     if (rc == KL_OK && e->modules->keyring != NULL) {
         rc = kl__keyring_sync(e->modules->keyring, p->stop, err);
