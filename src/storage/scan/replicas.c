@@ -233,14 +233,15 @@ enum kl_rc kl__replicate_file(
     struct offer o = {.stop = stop, .turn_ms = KL_MIN(TURN_MS + (int64_t)(bytes / TURN_BYTES_PER_MS), TURN_MAX_MS)};
     format_resource_name(kl__archive_id(s), path, o.name);
     kl_fail(&o.err, KL_E_IO, "the other nodes are not responding");
-    for (int64_t began_ns = kl_clock_mono_ns(); !offer_file(e, &o);) {
+    for (int64_t began_ns = kl_clock_mono_ns(), last_slow_ms = 0; !offer_file(e, &o);) {
         if (e->follows) {
             return kl__fail_not_leader(e, err);
         }
         KL_TRY(kl_deadline_check(&until, err));
 
-        int64_t waited_ns = kl_clock_mono_ns() - began_ns, timeout_ms = REJECTED_MS;
+        int64_t waited_ns = kl_clock_mono_ns() - began_ns, timeout_ms = last_slow_ms + REJECTED_MS;
         if (o.slow_node != 0) {
+            last_slow_ms = waited_ns / 1000000;
             kl_fail(&o.err, KL_E_TIMEOUT, "node %u has not stored it in time", o.slow_node);
             o.turn_ms = KL_MIN(2 * o.turn_ms, TURN_MAX_MS);
             /* The longer timeout applies only while no other task needs this thread. */
