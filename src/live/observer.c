@@ -179,6 +179,17 @@ static enum kl_rc read_old_row(const struct test *t, struct kl_arena *arena, str
     return c->old_row.ptr != NULL ? KL_OK : KL_E_NOMEM;
 }
 
+/* Decodes the versions of a change into the arena. May wait for a storage if the old version is archived. */
+static enum kl_rc load_versions(
+    const struct test *t, struct kl_arena *arena, struct kl_change *c, struct kl_live__versions *ret) {
+    if (kl_live__lacks_old_row(c)) {
+        KL_TRY(read_old_row(t, arena, c));
+    }
+    *ret = (struct kl_live__versions){.change = c};
+    kl_live__decode_versions(arena, ret, c->table);
+    return ret->broken ? KL_E_CORRUPT : KL_OK;
+}
+
 /* Adds an operation to o->visible if it passes the policies under `ev`, and then the filter. */
 static enum kl_rc test_operation(
     struct kl_live_observer *o, const struct test *t, struct kl_eval *ev, const struct kl_live__operation *op) {
@@ -190,14 +201,11 @@ static enum kl_rc test_operation(
         .prev_seq = op->prev_seq,
         .new_row = op->new_row,
         .old_row = op->old_row};
-    if (kl_live__lacks_old_row(&change)) {
-        KL_TRY(read_old_row(t, ev->arena, &change));
-    }
-    struct kl_live__versions v = {.change = &change};
-    kl_live__decode_versions(ev->arena, &v, o->filter->plan->table);
-    if (v.broken) {
-        return KL_E_CORRUPT;
-    }
+    /* An update is tested by its new version alone, like an insertion, so only a match waits for a storage. */
+    bool defers_old = op->op == KL_CHANGE_UPDATE && kl_live__lacks_old_row(&change);
+    change.op = defers_old ? KL_CHANGE_INSERT : op->op;
+    struct kl_live__versions v;
+    KL_TRY(load_versions(t, ev->arena, &change, &v));
     const struct kl_live__row *row = op->op == KL_CHANGE_DELETE ? &v.old : &v.new_row;
     if (t->range.col >= 0 && !kl_range_contains(&t->range, &row->vals[t->range.col])) {
         return KL_OK;
@@ -212,6 +220,10 @@ static enum kl_rc test_operation(
     }
     if (!matches) {
         return KL_OK;
+    }
+    if (defers_old) {
+        change.op = KL_CHANGE_UPDATE;
+        KL_TRY(load_versions(t, ev->arena, &change, &v));
     }
     if (op->op == KL_CHANGE_UPDATE) {
         KL_TRY(test_policies(policies, ev, &v.old, &shows_old));

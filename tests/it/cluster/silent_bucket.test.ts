@@ -93,6 +93,20 @@ test('a channel receives the old versions from the bucket, under its policies', 
   assert.deepEqual(states, []);
 });
 
+test('a channel does not need the bucket for updates that it does not receive', async (t) => {
+  await create('unrelated');
+  const client = connect(follower, publishableKey, ann.token);
+  t.after(() => disconnect([client]));
+  const { ids, states } = await watch(client, 'unrelated', { filter: 'room=lt.2' });
+  await archive('unrelated');
+  await proxy.inject({ kind: 'status', status: 403, code: 'AccessDenied' });
+  await leader.root().ok('UPDATE unrelated SET room = -1 WHERE id = 0'); // fails the policy
+  await leader.root().ok('UPDATE unrelated SET room = 2 WHERE id = 1'); // fails the filter
+  await leader.root().ok('UPDATE unrelated SET room = 1 WHERE id = 1');
+  await becomes(ids, [1]);
+  assert.deepEqual(states, []);
+});
+
 test('subscribers get an error if a deleted row is unavailable', async (t) => {
   await create('denied');
   const client = connect(follower, publishableKey, ann.token);
