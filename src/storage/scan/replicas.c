@@ -191,7 +191,7 @@ bool kl__replica_replace(struct kl_engine *e, const struct kl__stored_file *f, c
 /* ---- replicating a new file ---- */
 
 struct offer {
-    char name[NAME_BYTES];
+    const char *name;
     const _Atomic bool *stop;
     int64_t turn_ms;    /* how long to wait for each node */
     uint64_t has;       /* bitmask of the nodes that have the file */
@@ -221,17 +221,11 @@ static bool offer_file(struct kl_engine *e, struct offer *o) {
     return (size_t)__builtin_popcountll(o->has) + 1 >= p.majority;
 }
 
-enum kl_rc kl__replicate_file(
-    struct kl_engine *e, struct kl__open_storage *s, const char *path, const _Atomic bool *stop, struct kl_err *err) {
+enum kl_rc kl__offer_to_quorum(struct kl_engine *e, const char *name, uint64_t bytes, const _Atomic bool *stop,
+    uint64_t *ret_has, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = stop};
-    uint64_t bytes;
-    if (!has_replicas(e, s)) {
-        return KL_OK;
-    }
-    KL_TRY(kl_object_store_size(kl__archive_blob(s), path, &bytes, &until, err));
-
-    struct offer o = {.stop = stop, .turn_ms = KL_MIN(TURN_MS + (int64_t)(bytes / TURN_BYTES_PER_MS), TURN_MAX_MS)};
-    format_resource_name(kl__archive_id(s), path, o.name);
+    struct offer o = {
+        .name = name, .stop = stop, .turn_ms = KL_MIN(TURN_MS + (int64_t)(bytes / TURN_BYTES_PER_MS), TURN_MAX_MS)};
     kl_fail(&o.err, KL_E_IO, "the other nodes are not responding");
     for (int64_t began_ns = kl_clock_mono_ns(), last_slow_ms = 0; !offer_file(e, &o);) {
         if (e->follows) {
@@ -249,14 +243,37 @@ enum kl_rc kl__replicate_file(
                 kl_pool_stall(waited_ns) ? kl__transfer_ms(bytes) : REJECTED_MS + (int64_t)(bytes / TURN_BYTES_PER_MS);
         }
         if (e->stopping || waited_ns / 1000000 >= timeout_ms) {
-            return kl_fail(err, KL_E_OVERLOADED,
-                "could not replicate a file of storage \"%s\" to a majority of the nodes: %s", kl__archive_id(s),
-                o.err.msg);
+            return kl_fail(err, KL_E_OVERLOADED, "%s", o.err.msg);
         }
         for (int64_t retry_ns = kl__deadline_in(RETRY_MS); kl__poll_again(e, retry_ns);) {
         }
     }
+    *ret_has = o.has;
     return KL_OK;
+}
+
+enum kl_rc kl__replicate_file(
+    struct kl_engine *e, struct kl__open_storage *s, const char *path, const _Atomic bool *stop, struct kl_err *err) {
+    const struct kl_deadline until = {.cancelled = stop};
+    char name[NAME_BYTES];
+    uint64_t bytes, has;
+    if (!has_replicas(e, s)) {
+        return KL_OK;
+    }
+    KL_TRY(kl_object_store_size(kl__archive_blob(s), path, &bytes, &until, err));
+
+    format_resource_name(kl__archive_id(s), path, name);
+    enum kl_rc rc = kl__offer_to_quorum(e, name, bytes, stop, &has, err);
+    if (rc == KL_E_OVERLOADED) {
+        const struct kl_err cause = *err;
+        kl_fail(err, rc, "could not replicate a file of storage \"%s\" to a majority of the nodes: %s",
+            kl__archive_id(s), cause.msg);
+    }
+    return rc;
+}
+
+enum kl_rc kl__offer_claim(struct kl_engine *e, const char *storage_id, const char *path, struct kl_err *err) {
+    return claim_path(e, storage_id, path, &(struct kl_deadline){.deadline_ns = kl__deadline_in(CLAIM_MS)}, err);
 }
 
 /* ---- removing a file ---- */
@@ -355,7 +372,7 @@ static enum kl_rc receive_replica(
     if (!kl_kv_is_writable(e->options.store)) {
         return kl_fail(err, KL_E_DISK_FULL, "the disk of node %u is full", e->options.server_info.node_id);
     }
-    KL_TRY(claim_path(e, f.storage_id, path, &(struct kl_deadline){.deadline_ns = kl__deadline_in(CLAIM_MS)}, err));
+    KL_TRY(kl__offer_claim(e, f.storage_id, path, err));
 
     /* The leader may continue without this node. An erasure waits for older snapshots, so this one keeps the file from
      * arriving after its user's directory has been emptied. */

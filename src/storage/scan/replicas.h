@@ -55,4 +55,12 @@ enum kl_rc kl__replicas_wait_for_readers(struct kl_engine *e, uint64_t index, in
  * Returns the bitmask of the nodes that did so. A node that does not respond is marked as absent in *p. */
 uint64_t kl__replicas_remove(struct kl_engine *e, struct kl__peers *p, const char *storage_id, const char *path);
 
+/* Requests that voting nodes fetch the peer resource `name`, in turns, until a quorum has it. Sets *ret_has to the
+ * bitmask of those nodes. Returns KL_E_OVERLOADED with the last failure on a timeout. Blocks; only on the leader. */
+enum kl_rc kl__offer_to_quorum(struct kl_engine *e, const char *name, uint64_t bytes, const _Atomic bool *stop,
+    uint64_t *ret_has, struct kl_err *err);
+/* Claims a path in the handler of such a request, which then calls kl__archive_release. Returns KL_E_TIMEOUT if the
+ * request of an earlier turn is still fetching the file. */
+enum kl_rc kl__offer_claim(struct kl_engine *e, const char *storage_id, const char *path, struct kl_err *err);
+
 #endif

@@ -1,4 +1,4 @@
-// Tests uploads and flushes while followers apply the log, but cannot store files.
+// Tests uploads, flushes and exports while followers apply the log, but cannot store files.
 import assert from 'node:assert/strict';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -49,6 +49,19 @@ test('either follower completes the quorum, and the other one gets the files lat
     await flush(leader.root(), 'public.docs');
     await recover();
   }
+});
+
+test('an export completes with a quorum, and the slow follower gets it later', async () => {
+  const copies = () => followers.map((node) => filesBelow(join(node.dataDir, 'exports')).length);
+  const ann = await leader.createUser('ann');
+  stall(followers[0]);
+  const id = /UE-\w+/.exec(await ann.message('EXPORT USER DATA'))![0];
+  // The limit is below the 30 seconds for which the leader waits for a node that the quorum needs.
+  const status = `SELECT status FROM system.jobs WHERE job_id = '${id}'`;
+  await eventually(async () => assert.equal(await leader.root().value(status), 'completed'), 25_000);
+  assert.deepEqual(copies(), [0, 1]);
+  resume(followers[0]);
+  await eventually(() => assert.deepEqual(copies(), [1, 1]), 30_000);
 });
 
 test('uploads wait for a quorum without delaying queries', async () => {

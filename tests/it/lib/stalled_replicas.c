@@ -9,7 +9,8 @@
 int fdatasync(int fd) {
     char link[64], path[4096] = "";
     snprintf(link, sizeof(link), "/proc/self/fd/%d", fd);
-    int is_replica = readlink(link, path, sizeof(path) - 1) > 0 && strstr(path, "/replica-") != NULL;
+    int is_replica = readlink(link, path, sizeof(path) - 1) > 0 &&
+                     (strstr(path, "/replica-") != NULL || strstr(path, "/export-") != NULL);
     while (is_replica && access(getenv("KL_BLOCK_REPLICAS"), F_OK) == 0) {
         usleep(10000); /* polling interval */
     }

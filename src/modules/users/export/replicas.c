@@ -7,6 +7,7 @@
  *                          "<user>/<name>" for each export.
  *
  * A file name never contains '/', so "<user>/<name>" is split at the last slash. */
+#include "storage/scan/replicas.h"
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/export/files.h"
 #include "storage/rpc/peers.h"
@@ -22,6 +23,7 @@
 
 #define KIND "export/"
 #define LIST_MS 10000
+#define NOTIFY_MS 2000 /* the wait for a node that the quorum does not need */
 
 /* Parses "<user>/<name>" as received from another node. ret->user points into `rest`, and the caller frees the local
  * path in *ret_path, which is NULL if this node lacks the file. Returns KL_E_NOT_FOUND if `rest` cannot name an
@@ -92,7 +94,7 @@ enum kl_rc kl__export_replicate(
     struct kl_engine *e, struct kl_slice user, const char *path, const _Atomic bool *stop, struct kl_err *err) {
     struct kl__peers p;
     struct kl_err peer_err;
-    size_t replicas = 1;
+    uint64_t has;
     KL_TRY(kl__export_upload(e, user, path, stop, err));
     if (e->cluster == NULL) {
         return KL_OK;
@@ -103,17 +105,20 @@ enum kl_rc kl__export_replicate(
     }
 
     kl_autofree char *name = kl_xprintf(KIND "%.*s%s", KL_FMT(user), strrchr(path, '/'));
-    kl_fail(&peer_err, KL_E_IO, "the other nodes are not responding");
+    if (kl__offer_to_quorum(e, name, (uint64_t)st.st_size, stop, &has, &peer_err) != KL_OK) {
+        return kl_fail(err, KL_E_IO, "could not replicate the export to a quorum of nodes: %s", peer_err.msg);
+    }
+
+    /* No log entry announces an export, and a node lists only its own copies. The remaining nodes therefore get one
+     * request each, whose fetch continues after the timeout. Absent nodes fetch the export when they return. */
     kl__peers_status(e, &p);
     for (size_t i = 0; i < p.n; i++) {
         const struct kl__peer *m = &p.list[i];
-        const struct kl_deadline until = {kl__deadline_in(kl__transfer_ms((uint64_t)st.st_size)), stop};
-        if (m->reachable && !m->is_sidelined) { /* the others fetch the export when they return */
-            replicas += kl__peer_call(e, m, name, KL_SLICE_NONE, until, &peer_err) == KL_OK && m->votes;
+        const struct kl_deadline until = {kl__deadline_in(NOTIFY_MS), stop};
+        if (m->reachable && !m->is_sidelined && !(has & m->bit) &&
+            kl__peer_call(e, m, name, KL_SLICE_NONE, until, &peer_err) != KL_OK) {
+            kl_log_info("export", "completing an export that node %u has not stored yet", m->node);
         }
-    }
-    if (replicas < p.majority) {
-        return kl_fail(err, KL_E_IO, "could not replicate the export to a quorum of nodes: %s", peer_err.msg);
     }
     return KL_OK;
 }
@@ -201,7 +206,10 @@ static enum kl_rc handle_request(
     void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     if (rest[0] != '\0') {
         KL_TRY(kl__wait_current(ctx, err));
-        return fetch_export(ctx, from, rest, err);
+        KL_TRY(kl__offer_claim(ctx, KIND, rest, err));
+        enum kl_rc rc = fetch_export(ctx, from, rest, err);
+        kl__archive_release(ctx, KIND, rest);
+        return rc;
     }
     if (request.len == 0) {
         return kl__exports_each_all(ctx, list_export, response);
