@@ -11,6 +11,7 @@
 #include "modules/users/audit.h"
 #include "sql/settings/created_database.h"
 #include "storage/scan/storages.h"
+#include "storage/writer/identity_keys.h"
 
 #include <inttypes.h>
 #include <signal.h>
@@ -63,6 +64,18 @@ static enum kl_rc check_tables(struct kl_engine *e, const struct kl__inheritance
     return KL_OK;
 }
 
+/* Fails with the message if this database has the mark. */
+static enum kl_rc check_no_mark(struct kl_engine *e, struct kl_slice key, const char *message, struct kl_err *err) {
+    kl_auto_pinned mark = {0};
+    enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, key, &mark, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE, "%s", message);
+    kl_err_hint(err, "If no server needs the files, stop this one, and delete its directory in each storage.");
+    return KL_E_EXEC;
+}
+
 /* Checks that this database is a disposable copy with the given id, and gets its directory. */
 static enum kl_rc check_copy(
     struct kl_engine *e, struct kl_slice name, char ret_directory[KL__OWN_DIRECTORY_BYTES], struct kl_err *err) {
@@ -78,6 +91,10 @@ static enum kl_rc check_copy(
         return KL_E_EXEC;
     }
     KL_TRY(check_tables(e, &h, err));
+    KL_TRY(check_no_mark(
+        e, KL__COPIED_ID_KEY, "the data directory was copied, so another server may use the same files", err));
+    KL_TRY(check_no_mark(
+        e, KL__RECEIVED_USERS_KEY, "this database has restored individual users, whose data may exist only here", err));
 
     /* Other nodes would continue without their files, and an embedded database must not stop its process. */
     if (e->cluster != NULL || kl_database_manager() == NULL) {

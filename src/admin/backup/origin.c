@@ -2,6 +2,7 @@
 #include "admin/backup/schedule.h"
 #include "ddl/change.h"
 #include "storage/rpc/peers.h"
+#include "storage/writer/identity_keys.h"
 
 #define LISTING_MS 30000
 #define SCHEDULES_BYTES ((size_t)64 << 20)
@@ -210,6 +211,9 @@ enum kl_rc kl__restore_inherit(struct kl__restore_run *run, struct kl_batch *bat
     struct kl__origin origin;
     uint64_t own_id;
     KL_TRY(find_origin(run, batch, &origin, err));
+    if (run->user.len > 0) {
+        kl_batch_put(batch, KL_CF_META, KL__RECEIVED_USERS_KEY, KL__IDENTITY_MARK);
+    }
     if (origin.id == 0) {
         return KL_OK;
     }

@@ -1,6 +1,7 @@
 /* Encodes and reads the records of origins.h. */
 #include "storage/scan/origins.h"
 #include "storage/scan/storages.h"
+#include "storage/writer/identity_keys.h"
 #include "storage/writer/state.h"
 
 #include <inttypes.h>
@@ -10,7 +11,6 @@
 #define VERSION 1
 #define RECORDS_BYTES ((size_t)64 << 20)
 
-static const char id_key[] = {KL_META_ORIGIN, 'd'};
 static const char fate_key[] = {KL_META_ORIGIN, 'f'};
 
 static enum kl_rc fail_corrupt(struct kl_err *err) {
@@ -39,7 +39,7 @@ static enum kl_rc decode_id(struct kl_slice value, uint64_t *ret, struct kl_err 
 enum kl_rc kl__database_id(struct kl_engine *e, uint64_t *ret, struct kl_err *err) {
     struct kl_pinned found;
     *ret = 0;
-    enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, kl_slice(id_key, sizeof(id_key)), &found, err);
+    enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, KL__DATABASE_ID_KEY, &found, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
@@ -49,7 +49,7 @@ enum kl_rc kl__database_id(struct kl_engine *e, uint64_t *ret, struct kl_err *er
 }
 
 enum kl_rc kl__database_id_assign(struct kl_batch *batch, uint64_t *ret, struct kl_err *err) {
-    const struct kl_slice key = kl_slice(id_key, sizeof(id_key));
+    const struct kl_slice key = KL__DATABASE_ID_KEY;
     kl_auto_buf value = {0};
     enum kl_rc rc = kl_batch_get(batch, KL_CF_META, key, &value, err);
     if (rc != KL_E_NOT_FOUND) {

@@ -4,6 +4,7 @@
 #include "os/copy_marker.h"
 #include "raft/history.h"
 #include "raft/members.h"
+#include "storage/writer/identity_keys.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
 
@@ -261,8 +262,19 @@ static enum kl_rc read_gaps(struct kl_engine *e, struct kl_snapshot *snap, struc
     return KL_OK;
 }
 
+/* Records that another server may have this database's id, if it has one yet. */
+static enum kl_rc mark_copied_id(struct kl_batch *batch, struct kl_err *err) {
+    kl_auto_buf id = {0};
+    enum kl_rc rc = kl_batch_get(batch, KL_CF_META, KL__DATABASE_ID_KEY, &id, err);
+    if (rc == KL_OK) {
+        kl_batch_put(batch, KL_CF_META, KL__COPIED_ID_KEY, KL__IDENTITY_MARK);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
 /* Commits the gaps with a sync, which also makes all earlier commits durable. The ids of later runs exceed `seq`. */
-static enum kl_rc commit_gaps(struct kl_engine *e, const struct gaps *g, int64_t seq, struct kl_err *err) {
+static enum kl_rc commit_gaps(
+    struct kl_engine *e, const struct gaps *g, int64_t seq, bool is_copy, struct kl_err *err) {
     char key[KEY_BYTES];
     kl_auto_buf value = {0};
     kl_buf_u8(&value, 1);
@@ -275,6 +287,7 @@ static enum kl_rc commit_gaps(struct kl_engine *e, const struct gaps *g, int64_t
     KL_ASSERT(!value.failed);
     kl_auto_batch *batch = kl_batch_new(e->options.store);
     kl_batch_put(batch, KL_CF_META, record_key(GAPS, 0, key), kl_buf_view(&value));
+    KL_TRY(is_copy ? mark_copied_id(batch, err) : KL_OK);
 
     /* The engine's own log may not sync. It reloads the shard's state afterwards, to continue the commit numbers. */
     int64_t *last_seq = &kl__shard(e, KL_SHARD_META)->last_seq;
@@ -308,7 +321,7 @@ static enum kl_rc record_startup(struct kl_engine *e, bool is_copy, struct kl_er
     /* A crash invalidates all cursors, and not only those above the last surviving commit. A client with an old
      * cursor may have seen a lost policy or membership. */
     g.open_after = e->options.sync ? NO_GAP : 0;
-    enum kl_rc rc = commit_gaps(e, &g, seq, err);
+    enum kl_rc rc = commit_gaps(e, &g, seq, is_copy, err);
 
     /* The server must start on a full disk. A gap that stays open covers this run too, and ends at first_id. */
     if (rc == KL_E_DISK_FULL && was_open && !is_copy) {
@@ -338,9 +351,9 @@ static enum kl_rc record_shutdown(struct kl_engine *e, struct kl_err *err) {
     int64_t seq = kl_snowflake_next(e->options.ids);
     KL_TRY(read_gaps(e, NULL, &g, err));
     g.open_after = 0;
-    KL_TRY(commit_gaps(e, &g, seq, err));
+    KL_TRY(commit_gaps(e, &g, seq, false, err));
     g.open_after = seq;
-    return commit_gaps(e, &g, seq, err);
+    return commit_gaps(e, &g, seq, false, err);
 }
 
 void kl__cursors_stop(struct kl_engine *e) {
