@@ -9,7 +9,7 @@
 #include "sql/expr/expr_in.h"
 #include "sql/func/in_array.h"
 #include "sql/plan/plan.h"
-#include "system/system_internal.h"
+#include "system/erasure_scan.h"
 
 #include <stdlib.h>
 
@@ -146,9 +146,15 @@ struct record_scan {
     struct kl_iter *it;
     size_t range;       /* position in the list of users; without a list, there is one range */
     bool is_positioned; /* the iterator is in the current range */
+    struct kl__erasure_locations of_done, of_pending;
     size_t n_keys, n_slots;
     int16_t slots[];
 };
+
+struct kl__erasure_locations *kl__sys_erasure_locations(struct kl__sys *r, bool is_done) {
+    struct record_scan *s = KL_CONTAINER_OF(r, struct record_scan, row);
+    return is_done ? &s->of_done : &s->of_pending;
+}
 
 /* Returns the user id or address at the start of the current key. */
 static struct kl_slice key_subject(const struct record_scan *s) {
@@ -239,6 +245,8 @@ static void records_close(struct kl_source *source) {
     if (s->row.cat != NULL) {
         kl_cat_release(s->row.cat);
     }
+    kl_buf_deinit(&s->of_done.list);
+    kl_buf_deinit(&s->of_pending.list);
     free(s->one_row);
     free(s);
 }

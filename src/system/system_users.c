@@ -7,6 +7,7 @@
 #include "storage/quota/quota.h"
 #include "storage/scan/origins.h"
 #include "storage/scan/restored_copies.h"
+#include "system/erasure_scan.h"
 #include "system/system_internal.h"
 
 #include <stdlib.h>
@@ -260,6 +261,42 @@ static void append_restored_copy(void *ctx, const char *location) {
     kl_buf_printf(list, "%s%s (a restored copy)", list->len > 0 ? KL__ERASURE_SEPARATOR : "", location);
 }
 
+/* Appends the storages that may have unknown copies. Each is searched first, so that a healthy one is not reported
+ * after a restart or an outage. */
+static void append_unsearched(struct kl__sys *r, struct kl_buf *list) {
+    struct kl_engine *e = r->engine;
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    for (size_t i = 0; i < kl_cat_n_storages(cat); i++) {
+        const struct kl_storage *s = kl_cat_storage_at(cat, i);
+        if (!kl__restored_copies_is_searched(e, s) && kl_pool_may_wait() &&
+            kl_deadline_check(r->until, &(struct kl_err){0}) == KL_OK) {
+            kl_pool_wait_begin();
+            kl__restored_copies_search_in(e, cat, s);
+            kl_pool_wait_end();
+        }
+        if (!kl__restored_copies_is_searched(e, s)) {
+            kl_buf_printf(
+                list, "%s%s (not searched for restored copies)", list->len > 0 ? KL__ERASURE_SEPARATOR : "", s->id);
+        }
+    }
+}
+
+/* Appends the locations that erasures do not reach. A pending erasure promises nothing, so it waits for no search. */
+static void append_locations(struct kl__sys *r, bool is_done, struct kl_buf *list) {
+    struct kl__erasure_locations *l = kl__sys_erasure_locations(r, is_done);
+    if (!l->is_known) {
+        append_inherited(r->engine, &l->list);
+        if (is_done) {
+            append_unsearched(r, &l->list);
+        }
+        kl__restored_copies_each(r->engine, append_restored_copy, &l->list);
+        l->is_known = true;
+    }
+    if (l->list.len > 0) {
+        kl_buf_printf(list, "%s%.*s", list->len > 0 ? KL__ERASURE_SEPARATOR : "", KL_FMT(kl_buf_view(&l->list)));
+    }
+}
+
 /* Appends the row of system.erasures for a record. */
 static enum kl_rc erasure_row(struct kl__sys *r, const struct kl__erasure *x) {
     struct kl_buf hex = {0};
@@ -285,8 +322,7 @@ static enum kl_rc erasure_row(struct kl__sys *r, const struct kl__erasure *x) {
     if (r->engine->modules->keyring != NULL && x->state != KL__ERASURE_DONE && x->keys_destroyed_us == 0) {
         kl_buf_puts(&outstanding, outstanding.len > 0 ? KL__ERASURE_SEPARATOR "keyring" : "keyring");
     }
-    append_inherited(r->engine, &outstanding);
-    kl__restored_copies_each(r->engine, append_restored_copy, &outstanding);
+    append_locations(r, x->state == KL__ERASURE_DONE, &outstanding);
     kl__sys_optional(r, KL_T_TEXT, kl_buf_view(&outstanding));
     kl__sys_time(r, x->keys_destroyed_us);
     kl__sys_i64(r, (int64_t)x->shared_rows);

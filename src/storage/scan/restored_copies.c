@@ -7,6 +7,7 @@
 #define DIRECTORIES_MAX 64 /* further ones in a storage are reported when these have been deleted */
 
 struct listing {
+    bool is_current; /* no later search has failed */
     size_t n;
     char directories[DIRECTORIES_MAX][KL__OWN_DIRECTORY_BYTES];
 };
@@ -50,12 +51,41 @@ enum kl_rc kl__restored_copies_refresh(
     enum kl_rc rc = kl_object_store_list_directories(kl__archive_blob(o), KL__OWN_DIRECTORY, &v, until, err);
     kl__archive_close(e, o);
     KL_TRY(rc);
+    l->is_current = true;
 
     struct kl__restored_copies *c = kl__restored_copies_of(e);
     pthread_mutex_lock(&c->lock);
     l = kl_map_put(&c->listings, kl_slice_str(kl__storage_base(e, s)), l); /* the previous listing is freed */
     pthread_mutex_unlock(&c->lock);
     return KL_OK;
+}
+
+void kl__restored_copies_set_searched(struct kl_engine *e, const struct kl_storage *s, bool is_searched) {
+    struct kl__restored_copies *c = kl__restored_copies_of(e);
+    if (!kl__storage_is_external(e, s)) {
+        return;
+    }
+    const struct kl_slice base = kl_slice_str(kl__storage_base(e, s));
+    pthread_mutex_lock(&c->lock);
+    struct listing *l = kl_map_get(&c->listings, base);
+    if (l == NULL) {
+        l = kl_xcalloc(1, sizeof(*l));
+        kl_map_put(&c->listings, base, l);
+    }
+    l->is_current = is_searched;
+    pthread_mutex_unlock(&c->lock);
+}
+
+bool kl__restored_copies_is_searched(struct kl_engine *e, const struct kl_storage *s) {
+    struct kl__restored_copies *c = kl__restored_copies_of(e);
+    if (!kl__storage_is_external(e, s)) {
+        return true;
+    }
+    pthread_mutex_lock(&c->lock);
+    const struct listing *l = kl_map_get(&c->listings, kl_slice_str(kl__storage_base(e, s)));
+    bool is_searched = l != NULL && l->is_current;
+    pthread_mutex_unlock(&c->lock);
+    return is_searched;
 }
 
 /* Returns true if the directory belongs to this database, to an origin, or to a database that an origin has adopted. */

@@ -17,6 +17,12 @@ struct kl__restored_copies *kl__restored_copies_of(struct kl_engine *e);
 /* Lists a storage again, if it is external. After an error, the previous listing remains. Blocks. */
 enum kl_rc kl__restored_copies_refresh(
     struct kl_engine *e, const struct kl_storage *s, const struct kl_deadline *until, struct kl_err *err);
+/* Records whether a search has succeeded. A directory that has not been created yet needs no listing for that. */
+void kl__restored_copies_set_searched(struct kl_engine *e, const struct kl_storage *s, bool is_searched);
+/* Returns true if this node's latest search of the storage has succeeded, or if the storage is not external. */
+bool kl__restored_copies_is_searched(struct kl_engine *e, const struct kl_storage *s);
+/* Searches one storage, even if it was unreachable (storage_health.c). Blocks for at most one probe's timeout. */
+void kl__restored_copies_search_in(struct kl_engine *e, const struct kl_cat *cat, const struct kl_storage *s);
 /* Lists all reachable storages again (storage_health.c). Blocks for at most one probe's timeout for each. */
 void kl__restored_copies_search(struct kl_engine *e);
 /* Receives the full path or URL of a directory. Runs under a lock, and must not block. */

@@ -84,8 +84,8 @@ static bool has_archived(struct kl_engine *e, const struct kl_cat *cat, const ch
 /* Probes a storage by requesting an object that does not exist; "not found" counts as success. A directory on an
  * unmounted disk fails, because its marker file is missing. The directory's existence is checked first, because opening
  * the storage would create it. A reachable storage is also searched for restored copies. */
-static enum kl_rc probe_storage(
-    struct kl_engine *e, const struct kl_cat *cat, const struct kl_storage *s, struct kl_err *err) {
+static enum kl_rc probe_and_list(
+    struct kl_engine *e, const struct kl_cat *cat, const struct kl_storage *s, bool *ret_searched, struct kl_err *err) {
     const struct kl_deadline until = {
         .deadline_ns = kl_clock_mono_ns() + PROBE_TIMEOUT_MS * 1000000LL, .cancelled = &e->stopping};
     struct kl__open_storage *open;
@@ -96,6 +96,7 @@ static enum kl_rc probe_storage(
         snprintf(inside, sizeof(inside), "%s/.", base); /* "/." makes the check fail for a regular file */
         if (access(inside, R_OK | W_OK | X_OK) != 0) {
             if (errno == ENOENT && !has_archived(e, cat, s->id)) {
+                *ret_searched = true;
                 return KL_OK;
             }
             return kl_fail(err, KL_E_IO, "could not access directory \"%s\": %s", base, strerror(errno));
@@ -105,9 +106,18 @@ static enum kl_rc probe_storage(
     enum kl_rc rc = kl_object_store_size(kl__archive_blob(open), "kalamdb-is-it-there", &bytes, &until, err);
     kl__archive_close(e, open);
     if (rc == KL_OK || rc == KL_E_NOT_FOUND) { /* a slow listing does not make the storage unreachable */
-        (void)kl__restored_copies_refresh(e, s, &until, &(struct kl_err){0});
+        *ret_searched = kl__restored_copies_refresh(e, s, &until, &(struct kl_err){0}) == KL_OK;
     }
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+/* Probes a storage, and records whether the search for restored copies has succeeded. */
+static enum kl_rc probe_storage(
+    struct kl_engine *e, const struct kl_cat *cat, const struct kl_storage *s, struct kl_err *err) {
+    bool is_searched = false;
+    enum kl_rc rc = probe_and_list(e, cat, s, &is_searched, err);
+    kl__restored_copies_set_searched(e, s, is_searched);
+    return rc;
 }
 
 static struct failing *find_failing(const struct kl__storage_health *h, const char *id) {
@@ -154,6 +164,10 @@ void kl__storage_health_check(struct kl_engine *e) {
     pthread_mutex_unlock(&h->lock);
 }
 
+void kl__restored_copies_search_in(struct kl_engine *e, const struct kl_cat *cat, const struct kl_storage *s) {
+    (void)probe_storage(e, cat, s, &(struct kl_err){0}); /* the periodic check reports failures */
+}
+
 void kl__restored_copies_search(struct kl_engine *e) {
     struct kl__storage_health *h = e->archive.storage_health;
     kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
@@ -163,7 +177,7 @@ void kl__restored_copies_search(struct kl_engine *e) {
         bool is_failing = find_failing(h, s->id) != NULL;
         pthread_mutex_unlock(&h->lock);
         if (!is_failing && kl__storage_is_external(e, s)) {
-            (void)probe_storage(e, cat, s, &(struct kl_err){0}); /* the periodic check reports failures */
+            kl__restored_copies_search_in(e, cat, s);
         }
     }
 }

@@ -1,6 +1,6 @@
 // Tests that a restored copy and its original never change each other's files, and that an adoption completes erasures.
 import assert from 'node:assert/strict';
-import { readdirSync, renameSync } from 'node:fs';
+import { cpSync, readdirSync, renameSync } from 'node:fs';
 import type { TestContext } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
@@ -410,4 +410,55 @@ test('a cluster rejects DROP RESTORED COPY', { tier: 'slow' }, async (t) => {
   const drill = (await findLeader(nodes)).root();
   await run(drill, `RESTORE DATABASE FROM '${dir}/drill'`);
   await drill.fail(dropCopy(await declareRunning(drill)), undefined, /standalone server/);
+});
+
+test('a copied data directory and a server with a received tenant reject DROP RESTORED COPY', {
+  singleGroup: 'rejected statement',
+}, async (t) => {
+  const dir = makeStorageDir();
+  const [original, restored] = await Promise.all([start(t), start(t)]);
+  await fill(original, `TYPE filesystem BASE_DIRECTORY '${dir}/cold'`);
+  await run(original.root(), `BACKUP DATABASE TO '${dir}/seed'`);
+  await run(restored.root(), `RESTORE DATABASE FROM '${dir}/seed'`);
+  const drop = dropCopy(await declareRunning(restored.root()));
+
+  await (await original.createUser('eve')).ok('INSERT INTO chat.notes DEFAULT VALUES');
+  await run(original.root(), `BACKUP USER 'e%' TO '${dir}/tenant'`);
+  await run(restored.root(), `RESTORE USER 'e%' FROM '${dir}/tenant'`);
+  await restored.restart();
+  await restored.root().fail(drop, undefined, /restored individual users/);
+
+  await restored.stop();
+  renameSync(restored.dataDir, `${restored.dataDir}.source`);
+  cpSync(`${restored.dataDir}.source`, restored.dataDir, { recursive: true });
+  await restored.start();
+  await restored.restart(); // only the first start detects the copy
+  await restored.root().fail(drop, undefined, /data directory was copied/);
+});
+
+test('receipts name a storage that cannot be searched for copies, but never a healthy one', {
+  tier: 'slow',
+}, async (t) => {
+  const dir = makeStorageDir();
+  const server = await start(t);
+  await fill(server, `TYPE filesystem BASE_DIRECTORY '${dir}/cold'`);
+  for (const user of ['eve', 'fay']) {
+    await server.createUser(user);
+    await run(server.root(), `DROP USER ${user} IMMEDIATELY`);
+  }
+  const expect = async (text: string | null) =>
+    assert.deepEqual(await server.root().rows('SELECT outstanding FROM system.erasures'), [[text], [text]]);
+  await server.restart();
+  await expect(null);
+
+  const unsearched = 'cold (not searched for restored copies)';
+  renameSync(`${dir}/cold`, `${dir}/away`);
+  await eventually(() => expect(unsearched), WAIT_MS);
+  await server.restart();
+  await expect(unsearched);
+
+  const copy = 'restored..0123456789abcdef/';
+  cpSync(`${dir}/away/shared`, `${dir}/away/${copy}`, { recursive: true });
+  renameSync(`${dir}/away`, `${dir}/cold`);
+  await expect(`${dir}/cold/${copy} (a restored copy)`);
 });
