@@ -49,6 +49,7 @@ struct kl_kv {
         _Atomic uint64_t position; /* position of the latest range deletion */
         uint64_t polled_bytes;     /* value of `bytes` at the previous poll; used only by kl_kv_poll_disk */
     } deleted_ranges[KL_CF_COUNT];
+    struct kl_kv__monitor *monitor;
     struct kl_pool *reclaimer; /* the thread that compacts deleted ranges, started on first use */
     atomic_bool is_reclaiming; /* reclaim_task is queued or running, and owns the next three fields */
     struct kl_task reclaim_task;
@@ -59,6 +60,7 @@ struct kl_kv {
         _Atomic uint64_t skipped; /* deleted entries that iterators have stepped over since the last compaction */
         _Atomic int64_t next_ns;  /* earliest time of the next compaction; INT64_MAX from a selection until its end */
         atomic_bool is_selected;  /* an iterator has set cf and prefix, and kl_kv_poll_disk has yet to post the task */
+        atomic_bool is_compacting;
         struct kl_task task;
         enum kl_cf cf;
         struct kl_key prefix;
@@ -221,9 +223,9 @@ enum kl_rc kl_kv__recheck_corruption(struct kl_kv *s, struct kl_err *err);
 /* Sets s->inventory, also after an error. Returns KL_E_CORRUPT if RocksDB would mistake the store for a new one, or for
  * an older state of it. Changes no file. */
 enum kl_rc kl_kv__open_inventory(struct kl_kv *s, struct kl_err *err);
-/* Starts writing the inventory in the background if a log has newly synced bytes. Never blocks. */
-void kl_kv__inventory_poll(struct kl_kv__inventory *inv);
-/* Notes that table files depend on the synced part of the newest log, so that its loss cannot be accepted. */
+/* Writes and syncs the inventory if a log has newly synced bytes. After a failure, the next call retries. */
+void kl_kv__inventory_record(struct kl_kv__inventory *inv);
+/* Durably records that table files depend on the synced part of the newest log, so its loss cannot be accepted. */
 void kl_kv__inventory_pin(struct kl_kv__inventory *inv);
 /* Writes pending changes and frees the inventory, after the database has been closed. Accepts NULL. */
 void kl_kv__inventory_free(struct kl_kv__inventory *inv);

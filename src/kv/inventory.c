@@ -6,7 +6,7 @@
  *
  * The inventory never claims more than is durable. It is extended after a sync, so a crash may lose that update, and an
  * entry is removed durably before its file is. A commit only notes the synced part of a log in memory. The
- * thread "inventory" writes that about once a second, and closing the store writes it too. RocksDB's own
+ * monitor (monitor.h) writes that about once a second, and closing the store writes it too. RocksDB's own
  * track_and_verify_wals_in_manifest omits the newest log altogether.
  *
  * An operator can accept that the newest log has lost its end (log_loss.h), because the rest is then an earlier state
@@ -43,12 +43,9 @@ struct kl_kv__inventory {
     char *path;
     struct stat identity; /* of the directory, because RocksDB writes its path in several forms */
     bool lists_logs;
-    struct kl_pool *recorder; /* the thread that runs record_task, started on first use */
-    struct kl_task record_task;
-    atomic_bool is_recording; /* record_task is queued or running */
-    atomic_bool is_outdated;  /* a log has synced bytes that the file may not list durably */
-    pthread_mutex_t
-        file_lock;        /* orders the writes of the file; held to add or remove an entry; acquired before `lock` */
+    atomic_bool is_outdated; /* a log has synced bytes that the file may not list durably */
+    /* orders the writes of the file; held to add or remove an entry; acquired before `lock` */
+    pthread_mutex_t file_lock;
     pthread_mutex_t lock; /* protects the remaining fields; never held during I/O, because each commit acquires it */
     struct kl_kv__listed_file *files;
     size_t n, cap;
@@ -163,8 +160,7 @@ static bool save(struct kl_kv__inventory *inv, bool sync) {
     return ok;
 }
 
-/* Writes and syncs the entries if a log has grown. After a failure, the next call retries. */
-static void record(struct kl_kv__inventory *inv) {
+void kl_kv__inventory_record(struct kl_kv__inventory *inv) {
     if (!atomic_exchange(&inv->is_outdated, false)) {
         return;
     }
@@ -332,7 +328,6 @@ static struct kl_kv__inventory *inventory_new(const char *dir) {
     struct kl_kv__inventory *inv = kl_xcalloc(1, sizeof(*inv));
     inv->dir = dir;
     inv->path = kl_xprintf("%s/INVENTORY", dir);
-    inv->recorder = kl_pool_new(&(struct kl_pool_options){.name = "inventory", .threads = 1, .capacity = 1});
     pthread_mutex_init(&inv->file_lock, NULL);
     pthread_mutex_init(&inv->lock, NULL);
     return inv;
@@ -361,8 +356,7 @@ enum kl_rc kl_kv__open_inventory(struct kl_kv *s, struct kl_err *err) {
 
 void kl_kv__inventory_free(struct kl_kv__inventory *inv) {
     if (inv != NULL) {
-        kl_pool_free(inv->recorder);
-        record(inv);
+        kl_kv__inventory_record(inv);
         pthread_mutex_destroy(&inv->file_lock);
         pthread_mutex_destroy(&inv->lock);
         free(inv->files);
@@ -415,29 +409,19 @@ enum kl_rc kl_kv_accept_log_loss(const char *dir, struct kl_err *err) {
 
 /* ---- recording ---- */
 
-static void run_record(struct kl_task *task) {
-    struct kl_kv__inventory *inv = KL_CONTAINER_OF(task, struct kl_kv__inventory, record_task);
-    record(inv);
-    inv->is_recording = false;
-}
-
-void kl_kv__inventory_poll(struct kl_kv__inventory *inv) {
-    if (inv->is_outdated && !atomic_exchange(&inv->is_recording, true)) {
-        inv->record_task.run = run_record;
-        if (kl_pool_post(inv->recorder, &inv->record_task) != KL_OK) {
-            inv->is_recording = false;
-        }
-    }
-}
-
 void kl_kv__inventory_pin(struct kl_kv__inventory *inv) {
+    pthread_mutex_lock(&inv->file_lock);
     pthread_mutex_lock(&inv->lock);
     struct kl_kv__listed_file *log = find(inv, &(struct kl_kv__listed_file){.number = newest_log(inv)});
-    if (log != NULL) {
+    bool has_grown = log != NULL && log->pinned_bytes < log->bytes;
+    if (has_grown) {
         log->pinned_bytes = log->bytes;
-        inv->is_outdated = true;
     }
     pthread_mutex_unlock(&inv->lock);
+    if (has_grown && !save(inv, true)) {
+        inv->is_outdated = true;
+    }
+    pthread_mutex_unlock(&inv->file_lock);
 }
 
 bool kl_kv__inventory_covers(const struct kl_kv__inventory *inv, const char *path, struct kl_kv__listed_file *ret) {

@@ -4,6 +4,7 @@
  * (options.c). kl_kv__recover_bulks then completes any large commit whose record is still in the store (bulk.c). Both
  * steps can be repeated if the server crashes again. */
 #include "kv/internal.h"
+#include "kv/monitor.h"
 #include "os/os.h"
 #include <stdlib.h>
 
@@ -160,6 +161,9 @@ enum kl_rc kl_kv_open(const struct kl_kv_options *options, struct kl_kv **ret, s
     if (rc == KL_OK) {
         rc = kl_kv__recheck_corruption(s, err);
     }
+    if (rc == KL_OK) {
+        rc = kl_kv__start_monitor(s, err);
+    }
     if (rc != KL_OK) {
         kl_kv_close(s);
         return rc;
@@ -198,6 +202,7 @@ void kl_kv_close(struct kl_kv *s) {
     if (!s) {
         return;
     }
+    kl_kv__monitor_free(s->monitor);
     if (s->db) {
         kl_kv__save_corruption(s);
         close_db(s);

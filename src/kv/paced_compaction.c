@@ -33,14 +33,23 @@ void kl_kv__pace_compactions(rocksdb_options_t *o) {
         o, rocksdb_compactionfilterfactory_create(NULL, destroy_factory, create_filter, name));
 }
 
-void kl_kv__poll_pacing(struct kl_kv *s) {
-    bool is_urgent = kl_kv_check_file_space(s, NULL) != KL_OK ||
-                     kl_kv__property(s, s->cf_default, "rocksdb.actual-delayed-write-rate") > 0 ||
-                     kl_kv__property(s, s->cf_default, "rocksdb.is-write-stopped") > 0;
-    for (enum kl_cf cf = 0; !is_urgent && cf < KL_CF_COUNT; cf++) {
-        is_urgent = kl_kv__level0_files(s, cf) >= KL_KV__LEVEL0_TRIGGER;
+/* Returns true if RocksDB delays writes until compactions have caught up, or is about to. */
+static bool has_compaction_debt(struct kl_kv *s) {
+    for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
+        if (kl_kv__level0_files(s, cf) >= KL_KV__LEVEL0_TRIGGER) {
+            return true;
+        }
     }
-    if (is_urgent) {
+    return kl_kv__property(s, s->cf_default, "rocksdb.actual-delayed-write-rate") > 0 ||
+           kl_kv__property(s, s->cf_default, "rocksdb.is-write-stopped") > 0;
+}
+
+void kl_kv__poll_pacing(struct kl_kv *s) {
+    if (!kl_pacing_is_in_use()) {
+        return;
+    }
+    /* The readers of a slow index cause the very delay that would slow down its compaction. */
+    if (s->slow_index.is_compacting || has_compaction_debt(s) || kl_kv_check_file_space(s, NULL) != KL_OK) {
         kl_pacing_suspend(SUSPEND_MS);
     }
 }

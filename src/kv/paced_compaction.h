@@ -8,7 +8,7 @@
 
 /* Adds the pacing of manual compactions to the options of a column family. */
 void kl_kv__pace_compactions(rocksdb_options_t *o);
-/* Suspends all pacing if writes may soon depend on compactions or on free space. Call it about once a second. */
+/* Suspends all pacing if clients may soon depend on compactions or on free space. Call it about once a second. */
 void kl_kv__poll_pacing(struct kl_kv *s);
 
 #endif

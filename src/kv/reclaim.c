@@ -5,7 +5,6 @@
  * indefinitely. Each commit therefore records the size of the ranges that it deletes, and the store's "reclaim" thread
  * compacts a column family when enough of it has been deleted. The sizes are not preserved across a restart. */
 #include "kv/internal.h"
-#include "kv/paced_compaction.h"
 
 #define LEVELS 7                      /* number of levels in RocksDB's LSM tree; level 0 has the newest files */
 #define MIN_BYTES ((uint64_t)8 << 20) /* a smaller amount of deleted data never causes a compaction */
@@ -58,7 +57,9 @@ static void compact_slow_index(struct kl_task *task) {
     const struct kl_slice from = kl_key_view(&x->prefix), to = kl_key_view(&end);
     if (has_end && !s->is_low && kl_kv_is_writable(s) &&
         kl_kv_range_bytes(s, x->cf, from, to) / BYTES_PER_SKIP <= x->skipped && kl_kv_flush(s, x->cf, NULL) == KL_OK) {
+        x->is_compacting = true;
         kl_kv__compact(s, s->cf[x->cf], from, to, true);
+        x->is_compacting = false;
         x->skipped = 0;
     }
     x->next_ns = start_ns + (kl_clock_mono_ns() - start_ns) * PAUSE_FACTOR;
@@ -106,9 +107,7 @@ static void reclaim_ranges(struct kl_kv *s, bool is_urgent) {
 }
 
 void kl_kv_poll_disk(struct kl_kv *s) {
-    kl_kv__inventory_poll(s->inventory);
     kl_kv__save_corruption(s);
-    kl_kv__poll_pacing(s);
     if (!s->has_reserve) {
         s->has_reserve = kl_kv__create_reserve(s->path, s->headroom_bytes);
     }

@@ -51,6 +51,8 @@ void kl_pacing_note_client(void) {
     }
 }
 
+bool kl_pacing_is_in_use(void) { return n_paced > 0; }
+
 int64_t kl_pacing_wait_start(void) { return n_paced > 0 ? read_clock(CLOCK_MONOTONIC) : 0; }
 
 static bool is_active(enum kl_client_queue queue, int64_t now_ns) {

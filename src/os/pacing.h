@@ -25,6 +25,8 @@ void kl_pace(void);
 void kl_pace_row(void);
 /* Releases the slot of a thread that is about to block. */
 void kl_pacing_release(void);
+/* Returns true if any thread is paced. */
+bool kl_pacing_is_in_use(void);
 /* Lifts all limits for duration_ms, because clients would soon have to wait for the jobs instead. */
 void kl_pacing_suspend(int64_t duration_ms);
 
