@@ -95,6 +95,8 @@ static enum kl_rc check_copy(
         e, KL__COPIED_ID_KEY, "the data directory was copied, so another server may use the same files", err));
     KL_TRY(check_no_mark(
         e, KL__RECEIVED_USERS_KEY, "this database has restored individual users, whose data may exist only here", err));
+    KL_TRY(check_no_mark(
+        e, KL__WAS_ORIGINAL_KEY, "this database made backups before it restored another, so it is not a copy", err));
 
     /* Other nodes would continue without their files, and an embedded database must not stop its process. */
     if (e->cluster != NULL || kl_database_manager() == NULL) {

@@ -207,6 +207,18 @@ static enum kl_rc pause_shared_schedules(struct kl__restore_run *run, struct kl_
     return KL_OK;
 }
 
+/* Marks a database that is about to get its first origin, but is not a new test server: a backup has given it an id. */
+static enum kl_rc mark_original(struct kl_engine *e, struct kl_batch *batch, struct kl_err *err) {
+    char directory[KL__OWN_DIRECTORY_BYTES];
+    uint64_t id;
+    KL_TRY(kl__database_id(e, &id, err));
+    KL_TRY(kl__own_directory(e, directory, err));
+    if (id != 0 && directory[0] == '\0') {
+        kl_batch_put(batch, KL_CF_META, KL__WAS_ORIGINAL_KEY, KL__IDENTITY_MARK);
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl__restore_inherit(struct kl__restore_run *run, struct kl_batch *batch, struct kl_err *err) {
     struct kl__origin origin;
     uint64_t own_id;
@@ -218,6 +230,7 @@ enum kl_rc kl__restore_inherit(struct kl__restore_run *run, struct kl_batch *bat
         return KL_OK;
     }
     KL_TRY(kl__database_id_assign(batch, &own_id, err));
+    KL_TRY(mark_original(run->engine, batch, err));
     KL_TRY(keep_former_layouts(run, batch, err));
 
     for (size_t i = 0; i < run->origins.n; i++) {

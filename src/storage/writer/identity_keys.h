@@ -1,4 +1,4 @@
-/* The keys of this database's id (scan/origins.h), and of two permanent marks that forbid DROP RESTORED COPY. */
+/* The keys of this database's id (scan/origins.h), and of the permanent marks that forbid DROP RESTORED COPY. */
 #ifndef KL_STORAGE_WRITER_IDENTITY_KEYS_H
 #define KL_STORAGE_WRITER_IDENTITY_KEYS_H
 
@@ -9,6 +9,8 @@
 #define KL__COPIED_ID_KEY kl_slice((const char[]){KL_META_ORIGIN, 'c'}, 2)
 /* A restore of individual users has begun. They may have moved here, and exist nowhere else. */
 #define KL__RECEIVED_USERS_KEY kl_slice((const char[]){KL_META_ORIGIN, 't'}, 2)
+/* This database made backups of its own data before it first restored another one's. */
+#define KL__WAS_ORIGINAL_KEY kl_slice((const char[]){KL_META_ORIGIN, 'w'}, 2)
 /* The value of a mark is only its version. */
 #define KL__IDENTITY_MARK KL_S("\1")
 

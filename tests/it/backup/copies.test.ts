@@ -436,6 +436,19 @@ test('a copied data directory and a server with a received tenant reject DROP RE
   await restored.root().fail(drop, undefined, /data directory was copied/);
 });
 
+test("an original that has restored its copy's backup rejects DROP RESTORED COPY", {
+  singleGroup: 'rejected statement',
+}, async (t) => {
+  const dir = makeStorageDir();
+  const [original, drill] = await Promise.all([start(t), start(t)]);
+  await fill(original, `TYPE filesystem BASE_DIRECTORY '${dir}/cold'`);
+  await run(original.root(), `BACKUP DATABASE TO '${dir}/seed'`);
+  await run(drill.root(), `RESTORE DATABASE FROM '${dir}/seed'`);
+  await run(drill.root(), `BACKUP DATABASE TO '${dir}/repaired'`);
+  await run(original.root(), `RESTORE DATABASE chat FROM '${dir}/repaired'`);
+  await original.root().fail(dropCopy(await declareRunning(original.root())), undefined, /it is not a copy/);
+});
+
 test('receipts name a storage that cannot be searched for copies, but never a healthy one', {
   tier: 'slow',
 }, async (t) => {
