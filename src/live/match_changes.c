@@ -20,7 +20,7 @@
  * summarized: only the indexed columns are decoded, and the subscriptions that they find read it from storage. After a
  * second budget, all subscriptions of the partition do so, because a large commit must not block the writer thread.
  *
- * A follower reports a change without its old version if that is in a file that it would have to download. Any filter
+ * A follower reports a change without its old version if it cannot download that version's file in time. Any filter
  * may have matched that version, so all subscriptions of the partition read the rest of the commit from storage.
  *
  * Observers cannot read operations from storage. In each of these cases, they receive a copy of the commit instead, and

@@ -12,9 +12,9 @@
  *
  * Each entry is read in two passes. The first builds the batch and handles everything except rows. The second handles
  * rows, because they may need table definitions from the same entry. A change notification needs the row's old version,
- * which the commit removes, so old versions are read before the commit. They are read only from this server's disk,
- * because every later entry and read waits for this entry. */
+ * which the commit removes, so old versions are read before the commit. old_rows.c reads the archived ones. */
 #include "cluster/replica/follow.h"
+#include "cluster/replica/old_rows.h"
 #include "cluster/replica/repair.h"
 #include "cluster/replica/replica.h"
 #include "cluster/replica/state.h"
@@ -238,7 +238,7 @@ static bool has_time(struct follow *f) {
 }
 
 /* Returns the row version that c replaces, from this entry, the hot store or an archived segment. Returns an empty
- * slice if this server has no intact copy, and the listener then receives the change without an old row. */
+ * slice if it cannot be read in time, and the listener then receives the change without an old row. */
 static struct kl_slice find_old_row(struct follow *f, const struct kl_change *c) {
     /* A version that this entry has written is not in the store yet. */
     uintptr_t change_number = (uintptr_t)kl_map_get(&f->rows, seq_key(&c->prev_seq));
@@ -246,29 +246,18 @@ static struct kl_slice find_old_row(struct follow *f, const struct kl_change *c)
         return f->writer->changes[change_number - 1].new_row;
     }
 
-    const struct kl_deadline expired = {.deadline_ns = 1}; /* no download from a storage or another node starts */
-    const struct kl__partition partition = {.engine = f->engine,
-        .thread = KL_THREAD_BACKGROUND,
-        .table = c->table,
-        .scope = f->entry.scope,
-        .until = &expired};
     kl_auto_pinned hot = {0};
     struct kl_key key;
     struct kl_err err;
-    kl_key_row(&key, &partition.scope, c->table->id, c->prev_seq);
+    kl_key_row(&key, &f->entry.scope, c->table->id, c->prev_seq);
     if (kl_kv_get(f->engine->options.store, NULL, KL_CF_ROW, kl_key_view(&key), &hot, &err) == KL_OK) {
         return kl_arena_dup(&f->writer->scratch, hot.value);
     }
 
-    /* Errors are ignored, because an unavailable storage must not keep this node from applying the entry. */
-    struct kl_slice found = KL_SLICE_NONE;
-    struct kl_block *block;
-    if (kl__may_have_segments(f->engine, c->table->id) && has_time(f) &&
-        kl__cold_row(&partition, c->prev_seq, &block, &found, &err) == KL_OK) {
-        found = kl_arena_dup(&f->writer->scratch, found);
-        kl_block_release(block);
+    if (!kl__may_have_segments(f->engine, c->table->id) || !has_time(f)) {
+        return KL_SLICE_NONE;
     }
-    return found;
+    return kl__archived_old_row(f->writer, c->table, f->entry.scope, c->prev_seq);
 }
 
 /* Returns true if the engine's listener wants the changes of this partition. */

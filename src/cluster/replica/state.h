@@ -10,6 +10,8 @@ struct kl__replica_layer {
     bool requested_restart;    /* the store was found deadlocked; used only by the cluster thread */
     /* Unused runners for the writes of other groups. A thread takes ownership of one by replacing it with NULL. */
     struct kl__request_runner *_Atomic idle_runners[4];
+    _Atomic bool downloads_old_row; /* a task of old_rows.c is in the query pool */
+    int64_t waits_paid_until_ns;    /* the leaky bucket of the waits for those tasks; writer 0 only */
 };
 
 #endif

@@ -59,6 +59,27 @@ async function archive(table: string): Promise<void> {
   await leader.root().rows(`SELECT * FROM ${table}`);
 }
 
+test('edits of hidden archived rows do not keep resyncing a subscriber', async (t) => {
+  await leader.root().all(`CREATE SHARED TABLE hidden (id INT PRIMARY KEY, room INT) WITH (STORAGE_ID = 'far');
+    CREATE POLICY visible ON hidden USING (room > 0);
+    INSERT INTO hidden SELECT i, 0 FROM generate_series(1, 1000) s(i)`);
+  await archive('hidden');
+  await leader.root().ok('INSERT INTO hidden VALUES (0, 7)');
+  const watcher = await Watcher.open(ann, ['SELECT id, _seq FROM hidden WHERE room = 7']);
+  t.after(() => watcher.socket.close());
+  let id = 0;
+  const editResyncs = async () => {
+    const { resyncs } = watcher.copies[0];
+    await leader.root().ok(`UPDATE hidden SET room = -1 WHERE id = ${++id}`);
+    await watcher.check('an edit');
+    return watcher.copies[0].resyncs > resyncs;
+  };
+
+  await proxy.inject({ kind: 'delay', ms: 700 }); // the download outlasts the follower's wait
+  while (await editResyncs()) assert.ok(id < 990, 'the follower never downloads the file');
+  for (let i = 0; i < 10; i++) assert.equal(await editResyncs(), false);
+});
+
 test('a follower applies the log while a bucket is silent, and its subscribers catch up', async (t) => {
   await create('silent');
   const watcher = await Watcher.open(ann, ['SELECT id, room, _seq FROM silent WHERE room = 1']);
