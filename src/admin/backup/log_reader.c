@@ -26,6 +26,7 @@
 #include "raft/history.h"
 #include "storage/jobs/backfill_record.h"
 #include "storage/rpc/routing.h"
+#include "storage/writer/cursors.h"
 #include "system/state.h"
 #include "topic_log/backup.h"
 
@@ -73,6 +74,8 @@ struct kl__log_readers {
     /* the engine's first_id at the last pass over the schedules; it changes with each leadership term, which means that
      * other leaders may have extended the backups' logs */
     int64_t first_id;
+    uint64_t startup_position; /* the store's next log position when the engine started */
+    int64_t startup_us;
     _Atomic bool pass_pending;
     _Atomic uint64_t drains_requested, drains_done; /* a pass flushes the logs if these counters differ */
     struct kl_task task;
@@ -137,6 +140,24 @@ static enum kl_rc start_encryption(struct pass *p, struct reader *r, const char 
     return rc;
 }
 
+/* Returns KL_E_END if a single server's store may lack commits that are in the backup or its log, which ends at
+ * r->first. New commits reuse their positions, so appending them would make the log impossible to restore. */
+static enum kl_rc check_history(struct kl_engine *e, const struct reader *r, int64_t taken_us, struct kl_err *err) {
+    const struct kl__log_readers *all = e->admin->log_readers;
+    int64_t rewind;
+    KL_TRY(kl__cursors_last_rewind(e, &rewind, err));
+    int64_t rewind_us = kl_snowflake_ms(rewind) * 1000, now_us = kl_clock_wall_us();
+
+    /* Times in the future are ignored. Otherwise, every new backup would be rejected after the clock was set back. */
+    bool was_rewound = taken_us < rewind_us && rewind_us <= now_us;
+    /* A reverted snapshot of the file system leaves no record, so only the position reveals it. */
+    bool was_behind = r->first > all->startup_position && r->read_us < all->startup_us && all->startup_us <= now_us;
+    if (was_rewound || was_behind) {
+        return kl_fail(err, KL_E_END, "the data directory may have lost commits since the last backup");
+    }
+    return KL_OK;
+}
+
 /* Positions the reader after the last log file of the backup at `location`. Returns KL_E_END if the backup's positions
  * refer to a log other than the one that this server writes. */
 static enum kl_rc reader_start(struct pass *p, struct reader *r, const char *location, struct kl_err *err) {
@@ -166,6 +187,9 @@ static enum kl_rc reader_start(struct pass *p, struct reader *r, const char *loc
         set_logged_until(p->engine, r, r->read_us);
     }
     free(files);
+    if (cluster == NULL) {
+        KL_TRY(check_history(p->engine, r, summary.taken_us, err));
+    }
     r->tail = cluster == NULL && r->first > 0 ? kl_tail_new(p->engine->options.store, r->first) : NULL;
     r->index = cluster != NULL ? r->first : 0;
     /* The log's age counts from its end, so that changes of the leader cannot keep postponing the next file. */
@@ -649,6 +673,8 @@ static void drain(void *ctx, const _Atomic bool *stop) {
 struct kl__log_readers *kl__log_readers_new(struct kl_engine *e) {
     struct kl__log_readers *all = kl_xcalloc(1, sizeof(*all));
     all->engine = e;
+    all->startup_position = kl_kv_next_position(e->options.store);
+    all->startup_us = kl_clock_wall_us();
     all->task.run = run_pass;
     kl_kv_set_log_drain(e->options.store, drain, e);
     return all;

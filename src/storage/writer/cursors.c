@@ -364,13 +364,19 @@ void kl__cursors_stop(struct kl_engine *e) {
     }
 }
 
-enum kl_rc kl__cursors_history_start(struct kl_engine *e, int64_t *ret, struct kl_err *err) {
+enum kl_rc kl__cursors_last_rewind(struct kl_engine *e, int64_t *ret, struct kl_err *err) {
     struct gaps g;
     KL_TRY(read_gaps(e, NULL, &g, err));
     int64_t gap_end = g.n > 0 && g.closed[0].after == 0 ? g.closed[0].before : 0; /* the gap of a crash or a copy */
-    int64_t seq, log_id;
+    *ret = without_lead(gap_end);
+    return KL_OK;
+}
+
+enum kl_rc kl__cursors_history_start(struct kl_engine *e, int64_t *ret, struct kl_err *err) {
+    int64_t rewind, seq, log_id;
+    KL_TRY(kl__cursors_last_rewind(e, &rewind, err));
     KL_TRY(read_history(e, &seq, &log_id, err));
-    *ret = KL_MAX(without_lead(gap_end), log_id == 0 ? without_lead(seq) : seq);
+    *ret = KL_MAX(rewind, log_id == 0 ? without_lead(seq) : seq);
     return KL_OK;
 }
 

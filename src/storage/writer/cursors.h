@@ -38,6 +38,8 @@ enum kl_rc kl__cursor_predates_account(
     struct kl_engine *e, struct kl_slice user, const struct kl_table *t, int64_t cursor, bool *ret, struct kl_err *err);
 /* Sets *ret to an id with the time, without the lead, before which commits may have been lost, or to 0. Any thread. */
 enum kl_rc kl__cursors_history_start(struct kl_engine *e, int64_t *ret, struct kl_err *err);
+/* Does the same, but only for a crash or a copy of a single server, after which the store may reuse log positions. */
+enum kl_rc kl__cursors_last_rewind(struct kl_engine *e, int64_t *ret, struct kl_err *err);
 
 /* ---- definitions; on the metadata shard's writer thread ---- */
 

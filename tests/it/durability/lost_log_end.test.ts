@@ -1,9 +1,9 @@
 // Tests that a server whose newest write-ahead log has lost its end starts only after --accept-log-loss.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { readdirSync, readFileSync, statSync, truncateSync } from 'node:fs';
+import { cpSync, readdirSync, readFileSync, rmSync, statSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
-import { checkServer } from '../lib/cold.js';
+import { awaitJob, checkServer, jobOf } from '../lib/cold.js';
 import { digestFiles, masterKey } from '../lib/encryption.js';
 import { eventually } from '../lib/random.js';
 import { makeTempDir, Server, serverBinary } from '../lib/server.js';
@@ -89,3 +89,57 @@ test('the loss of a large commit is not accepted, because its table files remain
   assert.match(acceptLoss(server), /^1: .*the file is truncated/);
   await assert.rejects(server.start(), /the file is truncated/);
 });
+
+for (const isReverted of [false, true]) {
+  test(`a schedule starts a new backup after ${isReverted ? 'the store is reverted' : 'a loss'}`, async (t) => {
+    const server = await Server.start({ dir: makeTempDir() });
+    t.after(() => server.kill());
+    const root = server.root();
+    const backupAfter = (previous: unknown) =>
+      eventually(async () => {
+        const path = await root.value('SELECT last_backup FROM system.backup_schedules');
+        assert.notEqual(path, previous);
+        return path;
+      }, 60_000);
+    await root.all(`CREATE SHARED TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1);
+      CREATE BACKUP SCHEDULE s TO '${makeTempDir()}' EVERY '1 day' WITH LOG`);
+    const first = await backupAfter(null);
+    // A shutdown completes the log only if its reader has started.
+    await eventually(() => statSync(`${first}/data/log`), 60_000);
+    const snapshot = makeTempDir();
+    if (isReverted) {
+      await server.stop();
+      cpSync(storeOf(server), snapshot, { recursive: true });
+      await server.start();
+      const isReading = 'SELECT restorable_until > last_success_at FROM system.backup_schedules';
+      await eventually(async () => assert.equal(await root.value(isReading), true), 60_000);
+    }
+    const cut = statSync(newestLog(server)).size;
+    await root.ok('INSERT INTO t VALUES (2)');
+    await server.stop();
+    if (isReverted) {
+      rmSync(storeOf(server), { recursive: true });
+      cpSync(snapshot, storeOf(server), { recursive: true });
+    } else {
+      truncateSync(newestLog(server), cut);
+      assert.match(acceptLoss(server), /^0: Accepted/);
+    }
+
+    await server.start();
+    for (const id of [3, 4, 5]) await root.ok(`INSERT INTO t VALUES (${id})`);
+    const second = await backupAfter(first);
+    await root.ok('INSERT INTO t VALUES (6)');
+    await server.stop();
+    for (const [path, ids] of [
+      [first, [1, 2]],
+      [second, [1, 3, 4, 5, 6]],
+    ]) {
+      const target = await Server.start();
+      t.after(() => target.kill());
+      const admin = target.root();
+      const job = await awaitJob(admin, jobOf(await admin.message(`RESTORE DATABASE FROM '${path}' TO LATEST`))!);
+      assert.equal(job.status, 'completed', JSON.stringify(job));
+      assert.deepEqual((await admin.rows('SELECT id FROM t ORDER BY id')).flat(), ids);
+    }
+  });
+}
