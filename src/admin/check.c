@@ -1,5 +1,5 @@
 /* Verifies the consistency of a data directory. No server may have the directory open, so the data does not change
- * during the check, and the check modifies nothing. It verifies that:
+ * during the check, and only kl_check_delete_orphans modifies anything. The check verifies that:
  *
  *   - the segments of a partition are in order, and their files exist and are intact
  *   - every live row has its primary key and index entries, and there are no other entries
@@ -10,6 +10,7 @@
 #include "admin/check_files.h"
 #include "modules/users/erasure/erasure.h"
 #include "storage/rpc/owner_key.h"
+#include "storage/scan/adopted_files.h"
 #include "storage/scan/storages.h"
 #include "storage/writer/module.h"
 #include "storage/writer/shard_map.h"
@@ -23,12 +24,16 @@
 #define CHUNK_BYTES ((uint64_t)1 << 20)
 #define RECORD_BYTES ((size_t)64 << 20)
 
+enum mode { CHECK_ALL, FIND_MISSING, DELETE_ORPHANS };
+
 struct check {
     struct kl_engine engine; /* partially initialized, with only the parts that reads need */
     struct kl_check_report *report;
-    bool only_existence;  /* checks only that the referenced files exist */
-    struct kl_map files;  /* paths in the storage `local` that a record in the store references */
-    struct kl_map erased; /* users whose erasure is in progress */
+    bool only_existence;           /* checks only that the referenced files exist */
+    struct kl_map files;           /* paths in the storage `local` that a record in the store references */
+    struct kl_map others;          /* referenced paths in the other storages */
+    struct kl_object_store *local; /* set while the storage `local` is listed */
+    struct kl_map erased;          /* users whose erasure is in progress */
     struct kl_table *table;
     const struct kl_scope *scope;
     /* true if the partition's owner is being erased, so any of its rows, keys and files may be missing */
@@ -171,9 +176,7 @@ static void check_counts(struct check *c) {
 /* ---- segments ---- */
 
 static void mark_referenced(struct check *c, const char *storage_id, const char *path) {
-    if (strcmp(storage_id, "local") == 0) {
-        kl_map_put(&c->files, kl_slice_str(path), c);
-    }
+    kl_map_put(strcmp(storage_id, "local") == 0 ? &c->files : &c->others, kl_slice_str(path), c);
 }
 
 /* Reports a missing file. Returns any other error, so that an unavailable storage causes only one timeout. */
@@ -225,8 +228,9 @@ static enum kl_rc check_segments(struct check *c, struct kl_err *err) {
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
         if (!c->only_existence) {
             check_segment(c, &list[i], before, err);
-        } else if (list[i].rows > 0 && !c->is_being_erased) {
-            rc = check_exists(c, list[i].storage_id, list[i].path, err);
+        } else if (list[i].rows > 0) {
+            mark_referenced(c, list[i].storage_id, list[i].path);
+            rc = c->is_being_erased ? KL_OK : check_exists(c, list[i].storage_id, list[i].path, err);
         }
         before = list[i].last_seq;
     }
@@ -380,6 +384,21 @@ static enum kl_rc check_file(void *ctx, const struct kl_object_store_item *item,
     return KL_OK;
 }
 
+/* Deletes a file in the storage `local` if it is an unreferenced segment or upload. No backup needs it, because a
+ * backup has its own copies, outside the data directory. */
+static enum kl_rc delete_orphan(void *ctx, const struct kl_object_store_item *item, struct kl_err *err) {
+    struct check *c = ctx;
+    bool is_needed = kl_map_get(&c->files, kl_slice_str(item->path)) != NULL, is_managed = false;
+
+    /* Every suffix of the path is compared, because another storage's directory may be inside this one. */
+    for (const char *rest = item->path; rest != NULL; rest = strchr(rest, '/')) {
+        rest += *rest == '/';
+        is_needed |= kl_map_get(&c->others, kl_slice_str(rest)) != NULL || strcmp(rest, KL__MANIFEST) == 0;
+        is_managed |= kl__is_partition_file(rest);
+    }
+    return is_managed && !is_needed ? kl_object_store_delete(c->local, item->path, NULL, err) : KL_OK;
+}
+
 static void mark_pending_deletion(void *ctx, const char *storage_id, const char *path) {
     mark_referenced(ctx, storage_id, path);
 }
@@ -395,8 +414,8 @@ static enum kl_rc has_other_groups(struct check *c, bool *ret, struct kl_err *er
     return kl_iter_end(it, KL_OK, err);
 }
 
-/* Reports the unreferenced files, unless the storage may also hold the files of other groups, or backups. */
-static enum kl_rc check_files(struct check *c, struct kl_err *err) {
+/* Reports or deletes the unreferenced files, unless the storage may also hold the files of other groups, or backups. */
+static enum kl_rc check_files(struct check *c, enum mode mode, struct kl_err *err) {
     const char *url = c->engine.options.sharding.local_url;
     bool is_shared;
     KL_TRY(has_other_groups(c, &is_shared, err));
@@ -404,12 +423,13 @@ static enum kl_rc check_files(struct check *c, struct kl_err *err) {
         return KL_OK;
     }
 
-    const struct kl_object_store_visitor v = {check_file, c};
+    const struct kl_object_store_visitor v = {mode == DELETE_ORPHANS ? delete_orphan : check_file, c};
     struct kl__open_storage *o;
     KL_TRY(kl__garbage_each(&c->engine, mark_pending_deletion, c, err));
     KL_TRY(kl__cleanup_each_file(&c->engine, mark_pending_deletion, c, err));
     KL_TRY(kl__archive_open(&c->engine, "local", &o, err));
-    enum kl_rc rc = kl_object_store_list(kl__archive_blob(o), "", &v, NULL, err);
+    c->local = kl__archive_blob(o);
+    enum kl_rc rc = kl_object_store_list(c->local, "", &v, NULL, err);
     kl__archive_close(&c->engine, o);
     return rc;
 }
@@ -475,14 +495,15 @@ static enum kl_rc check_counter(struct check *c, struct kl_err *err) {
     return rc;
 }
 
-/* Runs all checks, or only the search for missing files. */
+/* Runs the checks of a mode. */
 static enum kl_rc run_check(const struct kl_engine_options *o, const struct kl__engine_registry *registry,
-    bool only_existence, struct kl_check_report *report, struct kl_err *err) {
+    enum mode mode, struct kl_check_report *report, struct kl_err *err) {
     struct check c = {.engine = {.options = *o, .user_shards = kl_catalog_user_shards(o->catalog)}, .report = report};
-    c.only_existence = only_existence;
+    c.only_existence = mode != CHECK_ALL;
     c.engine.registry = *registry;
     c.engine.n_shards = KL_SHARD_USER0 + c.engine.user_shards;
     kl_map_init(&c.files);
+    kl_map_init(&c.others);
     kl_map_init(&c.erased);
     kl_arena_init(&c.arena, RECORD_BYTES);
     c.engine.cache.partitions = kl__partition_cache_new(0);
@@ -502,8 +523,8 @@ static enum kl_rc run_check(const struct kl_engine_options *o, const struct kl__
     if (rc == KL_OK && !c.only_existence) {
         rc = check_modules(&c, err);
     }
-    if (rc == KL_OK && !c.only_existence) {
-        rc = check_files(&c, err);
+    if (rc == KL_OK && (mode == CHECK_ALL || (mode == DELETE_ORPHANS && report->problems == 0))) {
+        rc = check_files(&c, mode, err);
     }
     kl_tag_map_reset();
     kl__cold_free(&c.engine);
@@ -511,15 +532,21 @@ static enum kl_rc run_check(const struct kl_engine_options *o, const struct kl__
     kl_buf_deinit(&c.tmp);
     kl_arena_deinit(&c.arena);
     kl_map_deinit(&c.files);
+    kl_map_deinit(&c.others);
     kl_map_deinit(&c.erased);
     return rc;
 }
 
 enum kl_rc kl__check_directory(const struct kl_engine_options *o, const struct kl__engine_registry *registry,
     struct kl_check_report *report, struct kl_err *err) {
-    return run_check(o, registry, false, report, err);
+    return run_check(o, registry, CHECK_ALL, report, err);
 }
 
 enum kl_rc kl_check_files_exist(const struct kl_engine_options *o, struct kl_check_report *report, struct kl_err *err) {
-    return run_check(o, &(struct kl__engine_registry){0}, true, report, err);
+    return run_check(o, &(struct kl__engine_registry){0}, FIND_MISSING, report, err);
+}
+
+enum kl_rc kl_check_delete_orphans(
+    const struct kl_engine_options *o, struct kl_check_report *report, struct kl_err *err) {
+    return run_check(o, &(struct kl__engine_registry){0}, DELETE_ORPHANS, report, err);
 }

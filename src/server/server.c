@@ -754,7 +754,7 @@ enum kl_rc kl_server_check(const struct kl_config *config, struct kl_err *err) {
 }
 
 /* Locks the data directory, and accepts any loss without opening the store. The caller frees the server. */
-static enum kl_rc accept_log_loss(struct kl_server *s, struct kl_err *err) {
+static enum kl_rc accept_log_loss(struct kl_server *s, bool *ret_accepted, struct kl_err *err) {
     if (kl_server_is_clustered(s->config)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "--accept-log-loss requires the configuration of a single server");
     }
@@ -763,6 +763,7 @@ static enum kl_rc accept_log_loss(struct kl_server *s, struct kl_err *err) {
     kl_autofree char *store = kl_xprintf("%s/rocksdb", s->config->storage_data_path);
     uint64_t bytes;
     KL_TRY(kl_kv_measure_log_loss(store, &bytes, err));
+    *ret_accepted = bytes > 0;
     if (bytes == 0) {
         puts("No loss was found in the write-ahead log. Nothing was changed.");
         return KL_OK;
@@ -778,12 +779,33 @@ static enum kl_rc accept_log_loss(struct kl_server *s, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Deletes the files that the lost commits have written, because no cleanup or erasure has a record of them. */
+static void delete_orphans(const struct kl_config *config) {
+    struct kl_server s = {.config = config, .lock_fd = -1};
+    struct kl_check_report r = {.on_problem = print_problem};
+    struct kl_engine_options o;
+    struct kl_err err = {0};
+    pthread_mutex_init(&s.cpu_lock, NULL);
+    pthread_mutex_init(&s.reload_lock, NULL);
+    bool has_failed = open_for_check(&s, &o, &err) != KL_OK || kl_check_delete_orphans(&o, &r, &err) != KL_OK;
+    if (has_failed || r.problems > 0) {
+        printf("Warning: the files of the lost commits were not deleted: %s\n"
+               "Read \"A log that has lost its end\" in docs/operating/corruption.md.\n",
+            has_failed ? err.msg : "other files are missing");
+    }
+    kl_server_free(&s);
+}
+
 enum kl_rc kl_server_accept_log_loss(const struct kl_config *config, struct kl_err *err) {
     struct kl_server s = {.config = config, .lock_fd = -1};
     pthread_mutex_init(&s.cpu_lock, NULL);
     pthread_mutex_init(&s.reload_lock, NULL);
-    enum kl_rc rc = accept_log_loss(&s, err);
+    bool accepted = false;
+    enum kl_rc rc = accept_log_loss(&s, &accepted, err);
     kl_server_free(&s);
+    if (rc == KL_OK && accepted) {
+        delete_orphans(config);
+    }
     return rc;
 }
 

@@ -10,8 +10,7 @@ struct sweep {
     const char *pattern; /* matches the directories of the partitions, after the origin's own directory */
 };
 
-/* Returns true if a path relative to a partition's directory is that of a segment, a manifest or an upload. */
-static bool is_partition_file(const char *path) {
+bool kl__is_partition_file(const char *path) {
     static const char *const names[] = {"batch-*.parquet", KL__MANIFEST, "files/*", "f[0-9]*/*"};
     for (size_t i = 0; i < KL_LEN(names); i++) {
         if (fnmatch(names[i], path, FNM_PATHNAME) == 0) {
@@ -35,7 +34,7 @@ static enum kl_rc delete_if_matching(void *ctx, const struct kl_object_store_ite
         rest = strchrnul(rest, '/');
         rest += *rest == '/';
     }
-    return is_partition_file(rest) ? kl_object_store_delete(x->blob, item->path, x->until, err) : KL_OK;
+    return kl__is_partition_file(rest) ? kl_object_store_delete(x->blob, item->path, x->until, err) : KL_OK;
 }
 
 /* Deletes the files of the partitions for which a placeholder of the template has this path component as its value. */

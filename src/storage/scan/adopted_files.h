@@ -9,6 +9,8 @@
 #include "storage/scan/origins.h"
 #include "storage/scan/storages.h"
 
+/* Returns true if a path relative to a partition's directory is that of a segment, a manifest or an upload. */
+bool kl__is_partition_file(const char *path);
 /* Returns a storage of the catalog that has the inherited location, or NULL. */
 const struct kl_storage *kl__inherited_storage(
     const struct kl_engine *e, const struct kl_cat *cat, const struct kl__inherited *x);

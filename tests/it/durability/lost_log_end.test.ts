@@ -3,8 +3,9 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { cpSync, readdirSync, readFileSync, rmSync, statSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
-import { awaitJob, checkServer, jobOf } from '../lib/cold.js';
+import { awaitJob, checkServer, flush, jobOf } from '../lib/cold.js';
 import { digestFiles, masterKey } from '../lib/encryption.js';
+import { uploadOk } from '../lib/files.js';
 import { eventually } from '../lib/random.js';
 import { makeTempDir, Server, serverBinary } from '../lib/server.js';
 import { test } from '../lib/test.js';
@@ -140,6 +141,46 @@ for (const isReverted of [false, true]) {
       const job = await awaitJob(admin, jobOf(await admin.message(`RESTORE DATABASE FROM '${path}' TO LATEST`))!);
       assert.equal(job.status, 'completed', JSON.stringify(job));
       assert.deepEqual((await admin.rows('SELECT id FROM t ORDER BY id')).flat(), ids);
+    }
+  });
+}
+
+for (const isMissing of [false, true]) {
+  test(`the files of lost commits ${isMissing ? 'remain if another file is missing' : 'are deleted'}`, async (t) => {
+    const server = await Server.start({ dir: makeTempDir() });
+    t.after(() => server.kill());
+    const root = server.root();
+    const files = () =>
+      readdirSync(join(server.dataDir, 'storage'), { recursive: true, withFileTypes: true })
+        .filter((entry) => entry.isFile() && !/^(\.|manifest)/.test(entry.name))
+        .map((entry) => join(entry.parentPath, entry.name))
+        .sort();
+    async function write(id: number): Promise<void> {
+      for (const table of ['c.s', 'c.u']) {
+        await uploadOk(root, `INSERT INTO ${table} VALUES (${id}, FILE('f'))`, { f: `content ${id}` });
+        await flush(root, table);
+      }
+    }
+    await root.all(`CREATE NAMESPACE c; CREATE SHARED TABLE c.s (id INT PRIMARY KEY, f FILE);
+      CREATE USER TABLE c.u (id INT PRIMARY KEY, f FILE)`);
+    await write(1);
+    await server.stop();
+    const needed = files();
+    await server.start();
+    const cut = statSync(newestLog(server)).size;
+    await write(2);
+    await server.stop();
+    assert.deepEqual([needed.length, files().length], [4, 8]);
+    truncateSync(newestLog(server), cut);
+
+    if (isMissing) {
+      rmSync(needed[0]!);
+      assert.match(acceptLoss(server), /^0: Accepted.*is missing.*were not deleted/s);
+      assert.equal(files().length, 7);
+    } else {
+      assert.match(acceptLoss(server), /^0: Accepted/);
+      assert.deepEqual(files(), needed);
+      assert.match(checkServer(server), /no problems/);
     }
   });
 }
