@@ -11,4 +11,7 @@ enum kl_rc kl_kv_measure_log_loss(const char *dir, uint64_t *ret_bytes, struct k
 /* Lets the store open without those bytes. Fails in the same cases, and can be repeated after a crash. Blocks. */
 enum kl_rc kl_kv_accept_log_loss(const char *dir, struct kl_err *err);
 
+/* A file in the data directory that exists while storages may have files that only the lost commits referenced. */
+#define KL_LOST_COMMITS_FILE "lost-commits"
+
 #endif

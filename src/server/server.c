@@ -772,6 +772,8 @@ static enum kl_rc accept_log_loss(struct kl_server *s, bool *ret_accepted, struc
     /* An empty marker begins a new history (ADR 123). It must be durable before the store can open again. */
     kl_autofree char *marker = kl_xprintf("%s/" KL_COPY_MARKER_FILE, s->config->storage_data_path);
     KL_TRY(kl_file_write_atomic(marker, KL_S(""), 0600, err));
+    kl_autofree char *lost = kl_xprintf("%s/" KL_LOST_COMMITS_FILE, s->config->storage_data_path);
+    KL_TRY(kl_file_write_atomic(lost, KL_S(""), 0600, err));
     KL_TRY(kl_kv_accept_log_loss(store, err));
     printf("Accepted the loss of %llu bytes of the write-ahead log.\n"
            "Run kalamdb-server with --check, and then start the server as usual.\n",
@@ -779,7 +781,14 @@ static enum kl_rc accept_log_loss(struct kl_server *s, bool *ret_accepted, struc
     return KL_OK;
 }
 
-/* Deletes the files that the lost commits have written, because no cleanup or erasure has a record of them. */
+/* Returns true if a storage is outside the data directory, where unreferenced files may be another database's. */
+static bool has_external_storage(const struct kl_engine_options *o) {
+    kl_auto_cat *cat = kl_catalog_acquire(o->catalog);
+    return kl_cat_n_storages(cat) > 1 || kl_slice_str(o->sharding.local_url).len > 0;
+}
+
+/* Deletes the files that the lost commits have written, because no cleanup or erasure has a record of them. If some
+ * may remain, so does the file that makes the receipts of erasures report them. */
 static void delete_orphans(const struct kl_config *config) {
     struct kl_server s = {.config = config, .lock_fd = -1};
     struct kl_check_report r = {.on_problem = print_problem};
@@ -792,6 +801,12 @@ static void delete_orphans(const struct kl_config *config) {
         printf("Warning: the files of the lost commits were not deleted: %s\n"
                "Read \"A log that has lost its end\" in docs/operating/corruption.md.\n",
             has_failed ? err.msg : "other files are missing");
+    } else if (has_external_storage(&o)) {
+        puts("Warning: files of the lost commits may remain in storages outside the data directory.\n"
+             "Read \"A log that has lost its end\" in docs/operating/corruption.md.");
+    } else {
+        kl_autofree char *lost = kl_xprintf("%s/" KL_LOST_COMMITS_FILE, config->storage_data_path);
+        (void)remove(lost); /* a failure only causes a needless report */
     }
     kl_server_free(&s);
 }

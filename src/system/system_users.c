@@ -1,5 +1,6 @@
 /* Generates the system tables that describe users' sessions, agent tokens, quotas, exports and erasures. */
 #include "auth/agent.h"
+#include "kv/log_loss.h"
 #include "modules/state.h"
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/erasure/notes.h"
@@ -256,6 +257,17 @@ static void append_inherited(struct kl_engine *e, struct kl_buf *list) {
     }
 }
 
+/* Appends the files that --accept-log-loss could not delete. No record names them, so an erasure can miss them. */
+static void append_lost_files(const struct kl_engine *e, struct kl_buf *list) {
+    if (e->options.data_dir == NULL) {
+        return;
+    }
+    kl_autofree char *path = kl_xprintf("%s/" KL_LOST_COMMITS_FILE, e->options.data_dir);
+    if (kl_path_exists(path)) {
+        kl_buf_printf(list, "%sany files of lost commits", list->len > 0 ? KL__ERASURE_SEPARATOR : "");
+    }
+}
+
 static void append_restored_copy(void *ctx, const char *location) {
     struct kl_buf *list = ctx;
     kl_buf_printf(list, "%s%s (a restored copy)", list->len > 0 ? KL__ERASURE_SEPARATOR : "", location);
@@ -286,6 +298,7 @@ static void append_locations(struct kl__sys *r, bool is_done, struct kl_buf *lis
     struct kl__erasure_locations *l = kl__sys_erasure_locations(r, is_done);
     if (!l->is_known) {
         append_inherited(r->engine, &l->list);
+        append_lost_files(r->engine, &l->list);
         if (is_done) {
             append_unsearched(r, &l->list);
         }

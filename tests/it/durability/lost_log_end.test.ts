@@ -1,13 +1,13 @@
 // Tests that a server whose newest write-ahead log has lost its end starts only after --accept-log-loss.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { cpSync, readdirSync, readFileSync, rmSync, statSync, truncateSync } from 'node:fs';
+import { cpSync, existsSync, readdirSync, readFileSync, rmSync, statSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
 import { awaitJob, checkServer, flush, jobOf } from '../lib/cold.js';
 import { digestFiles, masterKey } from '../lib/encryption.js';
 import { uploadOk } from '../lib/files.js';
 import { eventually } from '../lib/random.js';
-import { makeTempDir, Server, serverBinary } from '../lib/server.js';
+import { makeStorageDir, makeTempDir, Server, serverBinary } from '../lib/server.js';
 import { test } from '../lib/test.js';
 
 const storeOf = (server: Server) => join(server.dataDir, 'rocksdb');
@@ -182,5 +182,27 @@ for (const isMissing of [false, true]) {
       assert.deepEqual(files(), needed);
       assert.match(checkServer(server), /no problems/);
     }
+    assert.equal(existsSync(join(server.dataDir, 'lost-commits')), isMissing);
   });
 }
+
+test('a receipt warns of the files that lost commits may have in another storage', async (t) => {
+  const server = await Server.start({ dir: makeTempDir() });
+  t.after(() => server.kill());
+  const root = server.root();
+  await root.ok(`CREATE STORAGE cold TYPE filesystem BASE_DIRECTORY '${makeStorageDir()}'`);
+  await server.createUser('ann');
+  const cut = statSync(newestLog(server)).size;
+  await root.ok('CREATE NAMESPACE lost');
+  await server.stop();
+  truncateSync(newestLog(server), cut);
+  assert.match(acceptLoss(server), /^0: Accepted.*may remain in storages/s);
+
+  await server.start();
+  await root.ok("DROP USER 'ann' IMMEDIATELY");
+  await eventually(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')), 90_000);
+  const outstanding = () => root.value('SELECT outstanding FROM system.erasures');
+  assert.equal(await outstanding(), 'any files of lost commits');
+  rmSync(join(server.dataDir, 'lost-commits'));
+  assert.equal(await outstanding(), null);
+});
