@@ -201,6 +201,8 @@ enum kl_rc kl_zip_finish(struct kl_zip *z, uint64_t *ret_bytes, struct kl_err *e
 /* Starts a thread that can run statements. It blocks all signals except those caused by its own faults. Returns 0 or an
  * errno value. */
 int kl_thread_start(pthread_t *ret_thread, void *(*main)(void *), void *arg);
+/* Starts a thread like kl_thread_start, but with a stack of 1 MiB, for simple work without recursion. */
+int kl_thread_start_small(pthread_t *ret_thread, void *(*main)(void *), void *arg);
 /* Sets the stack size for threads that run statements and are started later. A stack uses physical memory only as
  * needed, but counts in full toward limits on allocations (RLIMIT_DATA, vm.overcommit_memory=2), so other threads keep
  * the system's default size. */

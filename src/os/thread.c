@@ -12,6 +12,7 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
+#define SMALL_STACK_BYTES ((size_t)1 << 20)
 #define GUARD_BYTES ((size_t)64 << 10) /* size of the guard area below a stack; a multiple of every page size */
 
 static size_t stack_bytes;
@@ -61,13 +62,22 @@ int kl_os__thread_start(pthread_t *ret_thread, void *(*main)(void *), void *arg)
 
 void kl_thread_set_stack_size(size_t bytes) { stack_bytes = bytes; }
 
-int kl_thread_start(pthread_t *ret_thread, void *(*main)(void *), void *arg) {
+/* Starts a thread with a stack of the given size, or of the default size if that is 0. */
+static int start_sized(pthread_t *ret_thread, size_t bytes, void *(*main)(void *), void *arg) {
     pthread_attr_t attr;
     KL_ASSERT(pthread_attr_init(&attr) == 0);
-    KL_ASSERT(stack_bytes == 0 || pthread_attr_setstacksize(&attr, stack_bytes) == 0);
+    KL_ASSERT(bytes == 0 || pthread_attr_setstacksize(&attr, bytes) == 0);
     int rc = start(ret_thread, &attr, main, arg);
     pthread_attr_destroy(&attr);
     return rc;
+}
+
+int kl_thread_start(pthread_t *ret_thread, void *(*main)(void *), void *arg) {
+    return start_sized(ret_thread, stack_bytes, main, arg);
+}
+
+int kl_thread_start_small(pthread_t *ret_thread, void *(*main)(void *), void *arg) {
+    return start_sized(ret_thread, SMALL_STACK_BYTES, main, arg);
 }
 
 static void unmap_stack(char *stack) {

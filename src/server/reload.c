@@ -25,7 +25,7 @@ enum kl_rc kl_server_open_log(const struct kl_config *c, struct kl_err *err) {
         .json = c->logging_format == KL_CONFIG_LOG_JSON,
         .path = path};
     KL_TRY(kl_log_configure(&log, err));
-    if (!kl_log_start_threads(kl_thread_start)) {
+    if (!kl_log_start_threads(kl_thread_start_small)) {
         kl_log_warn(TARGET, "cannot start a thread for the log, so a blocked log will delay clients");
     }
     return KL_OK;
