@@ -168,7 +168,11 @@ test('only a VOLATILE trigger sees the earlier rows of its statement', async () 
 });
 
 test('the statements of a BEFORE trigger share one budget', async () => {
-  const ns = await createSchema(`FOR i IN 1..1500 LOOP ${COUNT} END LOOP;`);
+  // Each statement takes tens of microseconds. One fits the budget, and 1,500 exceed it even on a fast machine.
+  const count = `UPDATE rooms SET n = n + length(md5(n::text || '${'x'.repeat(20_000)}')) / 32 WHERE id = 1;`;
+  const once = await createSchema(count);
+  await assertOnWriter(() => eve.sql(`INSERT INTO ${once}.t (v) VALUES (0)`));
+  const ns = await createSchema(`FOR i IN 1..1500 LOOP ${count} END LOOP;`);
   assert.equal(await countAbandoned(1, () => eve.sql(`INSERT INTO ${ns}.t (v) VALUES (0)`)), 1);
   assert.equal(await root.value(`SELECT n FROM ${ns}.rooms`), 1500);
 });
