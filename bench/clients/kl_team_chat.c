@@ -92,7 +92,7 @@ static struct run {
     bool is_active;
     uint64_t rate, window, max_late, begin_ns, end_ns, cpu_ns;
     uint64_t sent, late, marks, retries;
-    struct kl_bench_samples latencies; /* of the deliveries, or of the responses if there are no pages */
+    struct kl_bench_samples latencies; /* delivery times, or response times if there are no pages */
 } run;
 
 static struct kl_bench_live live;

@@ -12,10 +12,10 @@ import { type Costs, range, Workload } from './team_chat_workload.js';
 
 export const DELIVERY_PARTS = ['steady', 'saturated', 'sustained'] as const;
 export const JOBS = ['backup', 'flush', 'erasure', 'both'];
-const USERS = 200; // of `sending` and `maintenance`
+const USERS = 200; // number of users in `sending` and `maintenance`
 const STEADY_RATE = 100;
 const MIN_RATE = 20;
-const BUSY_SHARE = 0.8; // of all cores, before a job starts
+const BUSY_SHARE = 0.8; // utilization of all cores before a job starts
 const REWRITE_SECONDS = 60; // before an erasure can rewrite a table's archived files again
 
 export interface LoadOptions {

@@ -527,7 +527,7 @@ static bool break_cycles(struct kl__locker *me) {
         bool has_cycle = leads_to(me, &s, 0);
 
         /* Unless it waits for an advisory lock, a trusted locker does not fail because of an untrusted account. That
-         * account's lock would lapse anyway, and nobody in the cycle could continue until then. */
+         * account's lock would expire anyway, and nobody in the cycle could continue until then. */
         if (s.victim == NULL && s.untrusted != NULL && !me->is_limited && !is_advisory(&me->blocked)) {
             revoke_lock(s.untrusted);
             grant_waiters(queue_of(me->locks, &s.untrusted->lock));
