@@ -70,6 +70,7 @@ struct reader {
     struct kl_arena *arena;
     struct kl_err *err;
     bool has_mismatch; /* a field did not match its declaration; `err` describes the first such field */
+    bool allows_nul;   /* inside an array or object parameter, whose conversion to text rejects an escaped NUL later */
 };
 
 static enum kl_rc syntax_error(struct reader *r, const char *problem) {
@@ -134,7 +135,7 @@ static enum kl_rc read_unicode(struct reader *r, uint32_t *ret) {
         code = 0x10000 + ((code - 0xD800) << 10) + (low - 0xDC00);
     } else if (code >= 0xDC00 && code <= 0xDFFF) {
         return syntax_error(r, "lone surrogate");
-    } else if (code == 0) {
+    } else if (code == 0 && !r->allows_nul) {
         return kl_fail_state(r->err, KL_E_INVALID_INPUT, KL_STATE_UNTRANSLATABLE_CHARACTER,
             "Invalid JSON payload: %s at byte %zu", "\\u0000 is not allowed in text", (size_t)(r->p - r->start));
     }
@@ -403,7 +404,9 @@ static enum kl_rc read_param(struct reader *r, struct kl_val *ret) {
         return read_number(r, ret);
     }
     const char *begin = r->p;
+    r->allows_nul = true;
     KL_TRY(skip_value(r, 0));
+    r->allows_nul = false;
     if (c == 'n') {
         *ret = kl_val_null(KL_T_NULL);
     } else if (c == 't' || c == 'f') {
