@@ -136,7 +136,13 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
 }
 
 /** The statement methods of a client, bound to one transaction. */
-export type Transaction<S extends Tables<S> = AnyTables> = Omit<QueryCalls<S>, 'transaction'>;
+export interface Transaction<S extends Tables<S> = AnyTables> extends Omit<QueryCalls<S>, 'transaction'> {
+  /**
+   * Returns a view of the same transaction whose statements run as `user`. Throws a `TypeError` if the id is empty, or
+   * if the client has encryption keys, which belong to its own user.
+   */
+  asUser(user: string): Transaction<S>;
+}
 
 /** A statement with its parameters, from the `sql` template tag or from the compiler of a query builder. */
 export interface Statement {
@@ -151,6 +157,9 @@ export const sql = (text: TemplateStringsArray, ...params: unknown[]): Statement
   sql: text.reduce((before, part, i) => `${before}$${i}${part}`),
   params,
 });
+
+/** The id is a literal, because as a parameter it would replace a missing one. The newline ends a trailing comment. */
+const asUserSql = (sql: string, user: string) => `EXECUTE AS USER '${user.replaceAll("'", "''")}' STRICT (${sql}\n)`;
 
 function addNamedRows(result: SqlResult): void {
   let rows: Record<string, JsonValue>[] | undefined;
@@ -211,6 +220,23 @@ export function createQueryCalls<S extends Tables<S>>(
     return { baseUrl: servers.url, namespace: parts.at(-2) ?? namespace, table: parts.at(-1)! };
   }
 
+  /** Returns the methods of the transaction that `runInside` belongs to, acting as `user` if there is one. */
+  function bindTransaction(runInside: Core['run'], user?: string): Transaction<S> {
+    const run: Core['run'] = (request, more) =>
+      runInside(user ? { ...request, sql: asUserSql(request.sql!, user) } : request, more);
+    // `tx` has no `transaction` method, because a nested transaction would commit independently.
+    const { transaction: _, ...tx } = createQueryCalls<S>({ ...core, run }, options);
+    return {
+      ...tx,
+      asUser(id) {
+        if (!id || core.keys) {
+          throw new TypeError(id ? 'asUser is not supported with encryption keys' : 'asUser needs a user');
+        }
+        return bindTransaction(runInside, id);
+      },
+    };
+  }
+
   return {
     query,
     sql: <T>(text: TemplateStringsArray | string, ...values: unknown[]) =>
@@ -232,7 +258,7 @@ export function createQueryCalls<S extends Tables<S>>(
       if (!/[^;\s]/.test(sql) || !user.trim()) {
         throw new TypeError('executeAsUser needs a statement and a user');
       }
-      return query(`EXECUTE AS USER '${user.trim().replaceAll("'", "''")}' STRICT (${sql}\n)`, params, more);
+      return query(asUserSql(sql, user.trim()), params, more);
     },
 
     call: async (...call) => (await invoke<{ r: never }>((f) => `SELECT ${f} r`, ...call))[0]?.r as never,
@@ -244,18 +270,7 @@ export function createQueryCalls<S extends Tables<S>>(
 
     async transaction<T>(input: readonly Statement[] | ((tx: Transaction<S>) => T), more?: RequestOptions) {
       if (typeof input === 'function') {
-        return inTransaction(
-          core,
-          (run) => {
-            // `tx` has no `transaction` method, because a nested transaction would commit independently.
-            const { transaction: _, ...tx } = createQueryCalls<S>(
-              { ...core, run: core.keys?.run(run) ?? run },
-              options,
-            );
-            return input(tx);
-          },
-          more,
-        ) as never;
+        return inTransaction(core, (run) => input(bindTransaction(core.keys?.run(run) ?? run)), more) as never;
       }
       const statements = input.map(({ sql, params, parameters = params }) => ({ sql, params: parameters?.slice() }));
       return (await send({ transaction: true, statements }, more)).results as never;

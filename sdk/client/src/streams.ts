@@ -1,12 +1,15 @@
-// `@kalamdb/client/streams`: reads a durable stream (docs/guides/durable-streams.md), or builds its URL and credentials
-// for other clients of the Durable Streams protocol.
+// `@kalamdb/client/streams`: reads or writes a durable stream (docs/guides/durable-streams.md), or builds its URL and
+// credentials for other clients of the Durable Streams protocol.
 import { core, type Core } from './core.js';
 import { KalamError } from './errors.js';
-import { pause } from './http.js';
+import { isUnavailable, newKey, pause } from './http.js';
 import { tablePath } from './statements.js';
 
 const POLL_MS = 60_000; // at least as long as the server delays the response to a poll
 const RETRY_MS = 500;
+const OUTAGE_MS = 600_000;
+const MAX_APPEND_BYTES = 256 << 10;
+const APPEND_INTERVAL_MS = 50; // otherwise, each token of a model would become a request and a commit
 const AGENT_TOKEN_PREFIX = 'kalam_';
 
 /** The table cell that receives the content of a stream when the stream is closed. */
@@ -138,4 +141,156 @@ export async function* readStream(
       yield text;
     }
   }
+}
+
+export interface WriteStreamOptions {
+  /** The stream's owner, if a backend writes for a user. */
+  user?: string;
+  /** Discards existing content, whose writer then fails with `STREAM_RESTARTED`. */
+  restart?: boolean;
+  /** The stream expires this long after its last use. */
+  ttlSeconds?: number;
+}
+
+/** After an append has failed, all methods but `delete` reject with its error. */
+export interface StreamWriter {
+  /** Queues text, and waits only if more than 256 KiB are unsent. */
+  write(text: string): Promise<void>;
+  /** Waits until everything that was written is on the server's disk. */
+  flush(): Promise<void>;
+  /** Sends the remaining text, and closes the stream. */
+  close(): Promise<void>;
+  /** Discards the unsent text, and deletes the stream if it still exists. */
+  delete(): Promise<void>;
+}
+
+interface StreamRequest {
+  method: 'PUT' | 'POST' | 'DELETE';
+  query: Record<string, string>;
+  headers: Record<string, string>;
+  body?: Uint8Array<ArrayBuffer>;
+  signal?: AbortSignal;
+}
+
+/** Sends an idempotent request, and repeats it while the server is unavailable. Returns the stream's id. */
+async function sendThroughOutage({ request }: Core, route: string, sent: StreamRequest): Promise<string> {
+  const { method, body, signal } = sent;
+  // This replaces the POST of `request`, as in `readStream`.
+  const exchange: typeof fetch = async (url, init) => {
+    const query = Object.entries(sent.query).map(([name, value]) => `${name}=${encodeURIComponent(value)}`);
+    const [base, ...recovery] = String(url).split('?');
+    const headers = { ...init!.headers, 'content-type': 'text/plain', ...sent.headers };
+    const response = await fetch(`${base}?${[...recovery, ...query].join('&')}`, { ...init, method, headers, body });
+    if (!response.ok) {
+      return response;
+    }
+    await response.text();
+    return new Response(JSON.stringify({ id: response.headers.get('stream-id') }));
+  };
+
+  const deadline = Date.now() + OUTAGE_MS;
+  for (;;) {
+    try {
+      return (await request<{ id: string }>(route, {}, { fetch: exchange, repeatable: true, signal })).id;
+    } catch (error) {
+      if (!isUnavailable(error as KalamError) || Date.now() > deadline) {
+        throw error;
+      }
+    }
+    await pause(RETRY_MS * (1 + Math.random()), signal);
+  }
+}
+
+/**
+ * Creates or continues a text stream, and returns its writer. The first piece is sent immediately, and later ones
+ * together, at least 50 ms apart. Appends have sequence numbers, so that a retry never duplicates text.
+ */
+export async function writeStream(
+  client: { readonly [core]: Core },
+  path: string | StreamTarget,
+  { user, restart, ttlSeconds }: WriteStreamOptions = {},
+): Promise<StreamWriter> {
+  if (user !== undefined && !user) {
+    throw new TypeError('the user id is empty');
+  }
+  const route = routeOf(path, client[core].namespace);
+  const send = (request: StreamRequest) => sendThroughOutage(client[core], route, request);
+  const query = { ...(user && { user_id: user }) };
+  const id = await send({
+    method: 'PUT',
+    query: { ...query, ...(restart && { restart: 'true' }) },
+    headers: ttlSeconds === undefined ? {} : { 'stream-ttl': String(ttlSeconds) },
+  });
+
+  const producer = { 'stream-id': id, 'producer-id': newKey(), 'producer-epoch': '0' };
+  const encoder = new TextEncoder();
+  const deletion = new AbortController();
+  const { signal } = deletion;
+  let sequence = 0;
+  let queued = '';
+  let halfPair = ''; // a trailing high surrogate, which cannot be encoded until the next piece arrives
+  let unsentBytes = 0;
+  let nextAppendAt = 0;
+  let sending: Promise<void> | undefined; // stays rejected after a failure, so that no text follows a gap
+  let hasFailed = false;
+  let closing: Promise<void> | undefined;
+
+  async function append(body: StreamRequest['body'], more = {}): Promise<void> {
+    const headers = { ...producer, 'producer-seq': String(sequence++), ...more };
+    await send({ method: 'POST', query, headers, body, signal });
+  }
+
+  async function drain(): Promise<void> {
+    while (queued) {
+      while (performance.now() < nextAppendAt) {
+        await pause(nextAppendAt - performance.now(), signal);
+      }
+      nextAppendAt = performance.now() + APPEND_INTERVAL_MS;
+      const buffer = new Uint8Array(Math.min(unsentBytes, MAX_APPEND_BYTES));
+      const { read, written } = encoder.encodeInto(queued, buffer);
+      queued = queued.slice(read);
+      await append(buffer.subarray(0, written));
+      unsentBytes -= written;
+    }
+    sending = undefined;
+  }
+
+  function enqueue(text: string): void {
+    queued += text;
+    unsentBytes += encoder.encode(text).length;
+    if (queued && !sending) {
+      sending = drain();
+      sending.catch(() => (hasFailed = true));
+    }
+  }
+
+  async function finish(): Promise<void> {
+    enqueue(halfPair);
+    await sending;
+    await append(undefined, { 'stream-closed': 'true' });
+  }
+
+  return {
+    async write(text) {
+      if (closing || signal.aborted) {
+        throw new TypeError('the stream is closed or deleted');
+      }
+      const piece = halfPair + text;
+      halfPair = /[\ud800-\udbff]/.test(piece.slice(-1)) ? piece.slice(-1) : '';
+      enqueue(halfPair ? piece.slice(0, -1) : piece);
+      if (hasFailed || unsentBytes > MAX_APPEND_BYTES) {
+        await sending;
+      }
+    },
+    flush: async () => sending,
+    close: () => (closing ??= finish()),
+    async delete() {
+      deletion.abort();
+      await send({ method: 'DELETE', query, headers: {} }).catch((error: KalamError) => {
+        if (error.status !== 404 && error.status !== 410) {
+          throw error;
+        }
+      });
+    },
+  };
 }

@@ -76,17 +76,17 @@ class AsyncSession(AsyncQueries):
                 return await self._login.post(SQL_PATH, {**body, "read_only": True}, repeatable=True)
             raise
 
-    def transaction(self) -> AbstractAsyncContextManager[AsyncTransaction]:
+    def transaction(self, *, reason: str | None = None) -> AbstractAsyncContextManager[AsyncTransaction]:
         """Commits when the block ends, or rolls back if it raises. A conflict raises SQLSTATE 40001."""
-        return Attempt(self._login, self._user).open()
+        return Attempt(self._login, self._user, reason).open()
 
-    async def transact(self, work: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
+    async def transact(self, work: Callable[[AsyncTransaction], Awaitable[T]], *, reason: str | None = None) -> T:
         """Runs `work` in a transaction and returns its result.
 
         After a conflict or a server failure, `work` runs again, up to five times in total, so it must have no other
-        side effects.
+        side effects. `system.changes` shows the `reason` of a commit that has history.
         """
-        attempt = Attempt(self._login, self._user)
+        attempt = Attempt(self._login, self._user, reason)
         while True:
             try:
                 async with attempt.open() as transaction:
@@ -95,13 +95,15 @@ class AsyncSession(AsyncQueries):
                 attempt = await attempt.retry(error)
 
     @asynccontextmanager
-    async def batch(self, *, idempotency_key: str | None = None) -> AsyncIterator[AsyncBatch]:
+    async def batch(
+        self, *, idempotency_key: str | None = None, reason: str | None = None
+    ) -> AsyncIterator[AsyncBatch]:
         """Commits the block's statements in one request. With a key, a repetition within a day has no effect."""
         statements = Statements()
         yield AsyncBatch(statements, self._user)
         body = await statements.end(self._login)
         if body["statements"]:
-            await self._login.post(SQL_PATH, body, key=idempotency_key)
+            await self._login.post(SQL_PATH, {**body, "reason": reason}, key=idempotency_key)
 
     def watch(
         self, sql: str, /, *params: object, model: type[Model] | None = None
@@ -137,12 +139,15 @@ class AsyncSession(AsyncQueries):
             path += f"?user_id={quote(self._user, safe='')}"
         return (await self._login.send(Request("GET", path, repeatable=True))).body
 
-    def stream(self, path: str, *, restart: bool = False) -> AbstractAsyncContextManager[AsyncStreamWriter]:
+    def stream(
+        self, path: str, *, restart: bool = False, ttl_seconds: int | None = None
+    ) -> AbstractAsyncContextManager[AsyncStreamWriter]:
         """Writes text to a durable stream, and closes it when the block ends. If the block raises, it stays open.
 
         With `restart`, existing content is discarded, and its writer fails with the code `STREAM_RESTARTED`.
+        With `ttl_seconds`, the stream expires that long after its last use.
         """
-        return open_writer(self._login, path, self._user, restart)
+        return open_writer(self._login, path, self._user, restart, ttl_seconds)
 
     def read_stream(self, path: str, *, writer: str | None = None) -> AsyncIterator[str]:
         """Yields the whole text of a stream after each change, until it is closed. Waits for a missing stream.

@@ -112,9 +112,12 @@ class AsyncQueries(ABC):
 class Attempt:
     """One attempt at an interactive transaction. It begins with its first statement, and runs one at a time."""
 
-    def __init__(self, login: Login, user: str | None, number: int = 1, group: int | None = None) -> None:
+    def __init__(
+        self, login: Login, user: str | None, reason: str | None, number: int = 1, group: int | None = None
+    ) -> None:
         self._login = login
         self._user = user
+        self._reason = reason
         self._number = number
         self._group = group
         self._id: str | None = None
@@ -125,7 +128,7 @@ class Attempt:
 
     async def _send(self, body: Json, *, repeatable: bool = False, key: str | None = None) -> Json:
         path = SQL_PATH if self._group is None else f"/g/{self._group}{SQL_PATH}"
-        body = {**body, "keep_transaction": True, "json_strings": True}
+        body = {**body, "keep_transaction": True, "json_strings": True, "reason": self._reason}
         if self._id:
             body["transaction_id"] = self._id
         return await self._login.post(path, body, repeatable=repeatable, key=key)
@@ -193,7 +196,7 @@ class Attempt:
             raise error
         await asyncio.sleep(random.uniform(0, 0.01 * 2**self._number))
         group = self._group if self._failure.group is None else self._failure.group
-        return Attempt(self._login, self._user, self._number + 1, group)
+        return Attempt(self._login, self._user, self._reason, self._number + 1, group)
 
 
 class AsyncTransaction(AsyncQueries):

@@ -4,6 +4,7 @@ import asyncio
 import codecs
 import itertools
 import secrets
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from urllib.parse import quote, urlencode
@@ -13,6 +14,7 @@ from ._http import Login, Request, Response, through_outage
 
 _CONTENT_TYPE = "text/plain"
 _MAX_APPEND_BYTES = 256 << 10
+_APPEND_INTERVAL_SECONDS = 0.05  # Otherwise, each token of a model would become a request and a commit.
 _POLL_SECONDS = 20
 
 
@@ -29,7 +31,7 @@ async def _send(login: Login, request: Request) -> Response:
 
 
 class AsyncStreamWriter:
-    """Appends to a stream. Pieces that are written while a request is in flight are sent together in the next one."""
+    """Appends to a stream. The first piece is sent immediately, and later ones together, at least 50 ms apart."""
 
     def __init__(self, login: Login, url: str, stream_id: str) -> None:
         self._login = login
@@ -43,6 +45,7 @@ class AsyncStreamWriter:
         self._sequence = itertools.count()
         self._content = bytearray()
         self._sent_bytes = 0
+        self._next_append_at = time.monotonic()
         self._sender = asyncio.create_task(self._drain())
         self._ended = False
 
@@ -67,7 +70,10 @@ class AsyncStreamWriter:
         await asyncio.shield(self._sender)
 
     async def _drain(self) -> None:
-        while body := bytes(self._content[self._sent_bytes : self._sent_bytes + _MAX_APPEND_BYTES]):
+        while self._sent_bytes < len(self._content):
+            await asyncio.sleep(self._next_append_at - time.monotonic())
+            self._next_append_at = time.monotonic() + _APPEND_INTERVAL_SECONDS
+            body = bytes(self._content[self._sent_bytes : self._sent_bytes + _MAX_APPEND_BYTES])
             await self._append(body, {})
             self._sent_bytes += len(body)
 
@@ -77,9 +83,12 @@ class AsyncStreamWriter:
 
 
 @asynccontextmanager
-async def open_writer(login: Login, path: str, user: str | None, restart: bool) -> AsyncIterator[AsyncStreamWriter]:
+async def open_writer(
+    login: Login, path: str, user: str | None, restart: bool, ttl_seconds: int | None
+) -> AsyncIterator[AsyncStreamWriter]:
     url = stream_url(path, user_id=user, restart="true" if restart else None)
-    created = await _send(login, Request("PUT", url, headers={"Content-Type": _CONTENT_TYPE}))
+    lifetime = {} if ttl_seconds is None else {"Stream-TTL": str(ttl_seconds)}
+    created = await _send(login, Request("PUT", url, headers={"Content-Type": _CONTENT_TYPE, **lifetime}))
     writer = AsyncStreamWriter(login, stream_url(path, user_id=user), created.headers["Stream-Id"])
     try:
         yield writer

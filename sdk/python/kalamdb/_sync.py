@@ -147,11 +147,11 @@ class Session(Queries):
     download = _blocking(AsyncSession.download)
     delete_stream = _blocking(AsyncSession.delete_stream)
 
-    def transaction(self) -> AbstractContextManager[Transaction]:
-        return _entered(self._inner.transaction(), Transaction)
+    def transaction(self, *, reason: str | None = None) -> AbstractContextManager[Transaction]:
+        return _entered(self._inner.transaction(reason=reason), Transaction)
 
-    def transact(self, work: Callable[[Transaction], T]) -> T:
-        attempt = Attempt(self._inner._login, self._inner._user)
+    def transact(self, work: Callable[[Transaction], T], *, reason: str | None = None) -> T:
+        attempt = Attempt(self._inner._login, self._inner._user, reason)
         while True:
             try:
                 with _entered(attempt.open(), Transaction) as transaction:
@@ -159,16 +159,18 @@ class Session(Queries):
             except Exception as error:
                 attempt = _wait(attempt.retry(error))
 
-    def batch(self, *, idempotency_key: str | None = None) -> AbstractContextManager[Batch]:
-        return _entered(self._inner.batch(idempotency_key=idempotency_key), Batch)
+    def batch(self, *, idempotency_key: str | None = None, reason: str | None = None) -> AbstractContextManager[Batch]:
+        return _entered(self._inner.batch(idempotency_key=idempotency_key, reason=reason), Batch)
 
     def watch(
         self, sql: str, /, *params: object, model: type[Model] | None = None
     ) -> AbstractContextManager[Iterator[list[Model]]]:
         return _entered(self._inner.watch(sql, *params, model=model), _iterate)
 
-    def stream(self, path: str, *, restart: bool = False) -> AbstractContextManager[StreamWriter]:
-        return _entered(self._inner.stream(path, restart=restart), StreamWriter)
+    def stream(
+        self, path: str, *, restart: bool = False, ttl_seconds: int | None = None
+    ) -> AbstractContextManager[StreamWriter]:
+        return _entered(self._inner.stream(path, restart=restart, ttl_seconds=ttl_seconds), StreamWriter)
 
     def read_stream(self, path: str, *, writer: str | None = None) -> Iterator[str]:
         return _iterate(self._inner.read_stream(path, writer=writer))

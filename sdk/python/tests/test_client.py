@@ -267,3 +267,14 @@ def test_metadata_is_set_at_sign_up_and_merged_later() -> None:
 def test_a_sign_up_sends_its_placement() -> None:
     with Kalam(token="") as guest, pytest.raises(KalamError, match="signup_placements"):
         guest.sign_up("eve@example.org", "analytical engine", placement="eu")
+
+
+def test_each_form_of_transaction_records_its_reason(admin: Kalam) -> None:
+    admin.execute("CREATE USER TABLE app.labeled (id INT PRIMARY KEY) WITH (HISTORY = '1 day')")
+    admin.transact(lambda tx: tx.insert("app.labeled", id=1), reason="function")
+    with admin.transaction(reason="block") as tx:
+        tx.insert("app.labeled", id=2)
+    with admin.batch(reason="batch") as batch:
+        batch.insert("app.labeled", id=3)
+    changes = admin.sql("SELECT reason FROM system.changes WHERE reason IS NOT NULL ORDER BY change_id")
+    assert [change["reason"] for change in changes] == ["function", "block", "batch"]

@@ -1,6 +1,7 @@
 """Durable streams."""
 
 import asyncio
+import time
 
 import pytest
 from conftest import Proxy, crash_server, eventually
@@ -63,3 +64,18 @@ async def test_an_empty_stream_yields_its_final_text(db: AsyncKalam) -> None:
     async with db.stream("answers/empty"):
         pass
     assert [text async for text in db.read_stream("answers/empty")] == [""]
+
+
+async def test_appends_are_paced(proxy: Proxy) -> None:
+    async with AsyncKalam(proxy.url) as db, db.stream("answers/paced") as out:
+        start = time.monotonic()
+        for _ in range(30):
+            await out.write("w")
+            await asyncio.sleep(0.005)
+        await out.flush()
+        assert proxy.sent.count(b"Producer-Seq") <= 2 + (time.monotonic() - start) / 0.05
+
+
+def test_a_stream_can_have_a_lifetime(admin: Kalam) -> None:
+    with admin.stream("answers/brief", ttl_seconds=3600):
+        assert admin.value("SELECT expires_at FROM system.streams WHERE path = 'answers/brief'")
