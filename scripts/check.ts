@@ -183,7 +183,7 @@ function checkPaths(): Result {
       }
     }
     // Do not check the file paths in the tutorial, because they refer to the reader's own project.
-    if (file === 'docs/start/tutorial.md') continue;
+    if (file === 'docs/start/from-scratch.md') continue;
     read(file)
       .split('\n')
       .forEach((line, i) => {

@@ -104,7 +104,7 @@ for name in "$@"; do
     sqlx) install_set sqlx cargo from_crates ;;
     jdbc) install_set jdbc mvn from_maven ;;
     kafka | flink | supabase-kotlin) install_set "$name" mvn from_pom ;;
-    prometheus) install_set prometheus apt-get from_debian_archive ;;
+    prometheus | caddy) install_set "$name" apt-get from_debian_archive ;;
     psql17 | postgres18) install_set "$name" micromamba from_conda ;;
     *)
         echo "unknown set \"$name\": the sets are the directories in tests/clients/pins" >&2

@@ -10,7 +10,7 @@ const statements = readdirSync(join(root, 'docs/reference/sql'))
 
 /** Each section has a title, a directory below docs/, and the names of its pages. */
 const sections: [string, string, string[]][] = [
-  ['Getting started', 'start', ['install', 'macos-windows', 'first-live-query', 'tutorial']],
+  ['Getting started', 'start', ['install', 'macos-windows', 'first-live-query', 'tutorial', 'from-scratch']],
   [
     'Build a chat',
     'guides',
@@ -19,6 +19,7 @@ const sections: [string, string, string[]][] = [
       'projects',
       'chat-recipes',
       'threads',
+      'assistants',
       'pagination',
       'files',
       'text-search',

@@ -49,6 +49,7 @@ async function startBrowser(t: TestContext) {
 
 function checkTypes(dir: string) {
   symlinkSync(join(repository, 'node_modules'), join(dir, 'node_modules'));
+  symlinkSync(join(repository, 'build/deps/clients/assistant-web/node_modules'), join(dir, 'backend/node_modules'));
   writeFileSync(join(dir, 'vite.d.ts'), 'interface ImportMeta { env: Record<string, string> }');
   const tsconfig = {
     extends: join(repository, 'tsconfig.json'),
@@ -500,7 +501,7 @@ test("one user's questions do not occupy the assistant", async (t) => {
   await eventually(async () => assert.equal(await busy(), 27));
   await ask('ada', '0', 1);
   calls.push(await model.next());
-  assert.match(calls[3].body.messages.at(-1)!.content, /from ada/);
+  assert.match(String(calls[3].body.messages.at(-1)!.content), /from ada/);
 
   calls.forEach((call) => call.end('A reply'));
   await eventually(async () => assert.equal(await busy(), 27 + 49));

@@ -15,7 +15,7 @@ import { cleanEnv, cliBinary, makeTempDir, Server } from '../../tests/it/lib/ser
 import { test } from '../../tests/it/lib/test.js';
 import { buildPackages } from '../build.js';
 import { openBrowser } from './lib/browser.js';
-import { startModel } from './lib/openai.js';
+import { PIXEL, startModel } from './lib/openai.js';
 import { python, sources } from './lib/python.js';
 
 const root = resolve(import.meta.dirname, '../..');
@@ -25,6 +25,9 @@ const password = 'Long-Enough-7!';
 const WAIT_MS = 120_000;
 const LANGUAGES = ['python', 'typescript'];
 const PATH = `${process.env.PATH}:${join(root, 'node_modules/.bin')}`;
+
+const ASK = `INSERT INTO app.prompts (id, conversation, parts)
+  VALUES (gen_random_uuid()::text, gen_random_uuid(), '[{"type":"text","text":"Why?"}]')`;
 
 const PLAN = `Here is a relaxed plan, with **vegetarian** food on both days.
 
@@ -43,7 +46,8 @@ async function startServer(t: TestContext, mode = 'any'): Promise<Server> {
   const server = await Server.start({ config });
   t.after(() => server.stop());
   await server.createUser('backend', 'service');
-  await server.root().all(`BEGIN; ${read('migrations/0001_start.sql')} ${read('migrations/0002_allow.sql')} COMMIT`);
+  const env = cleanEnv(server.dir, { KALAMDB_URL: server.url, KALAMDB_TOKEN: server.rootToken() });
+  execFileSync(cliBinary, ['migrate'], { cwd: template, env });
   return server;
 }
 
@@ -80,6 +84,24 @@ function run(t: TestContext, project: string, name: string, env: Record<string, 
   return kill;
 }
 
+/** Builds the page, and serves it with the project's Caddyfile, in which only the addresses differ. */
+function serveWithCaddy(t: TestContext, project: string, port: number, server: Server, backendPort: string) {
+  execFileSync(join(root, 'scripts/setup-clients.sh'), ['caddy']);
+  // The test's server starts without confirmation emails.
+  execFileSync('sed', ['-i', 's/CONFIRMS_EMAIL = .*/CONFIRMS_EMAIL = false;/', join(project, 'web/src/Account.tsx')]);
+  const env = cleanEnv(project, { PATH });
+  execFileSync('npm', ['run', 'build'], { cwd: join(project, 'web'), env, stdio: ['ignore', 2, 2] });
+  const site = read('deploy/Caddyfile')
+    .replace('app.example.com {', `http://127.0.0.1:${port} {\nbind 127.0.0.1`)
+    .replaceAll(':8080', `:${server.port}`)
+    .replace(':8000', `:${backendPort}`)
+    .replace('/opt/assistant/current', project);
+  writeFileSync(join(project, 'Caddyfile'), `{\nadmin off\n}\n${site}`);
+  const program = join(root, 'build/deps/clients/caddy/usr/bin/caddy');
+  const caddy = spawn(program, ['run'], { cwd: project, env, stdio: ['ignore', 2, 2] });
+  t.after(() => caddy.kill('SIGKILL'));
+}
+
 async function screenshot(page: Page, name: string): Promise<void> {
   if (process.env.SCREENSHOTS) {
     for (const colorScheme of ['dark', 'light'] as const) {
@@ -92,25 +114,27 @@ async function screenshot(page: Page, name: string): Promise<void> {
 test('the tests pin the versions that the template installs', () => {
   const pins = (dir: string) => JSON.parse(read(join(root, dir, 'package.json'))).dependencies;
   const { dependencies, devDependencies } = JSON.parse(read('web/package.json'));
+  const backend = JSON.parse(read('../assistant-typescript/backend/package.json'));
+  assert.deepEqual([dependencies.ai, dependencies.zod], [backend.dependencies.ai, backend.dependencies.zod]);
   assert.deepEqual(
-    { ...dependencies, ...devDependencies },
+    { ...dependencies, ...devDependencies, ...backend.dependencies },
     {
       ...pins('tests/clients/pins/assistant-web'),
       typescript: pins('.').typescript,
       '@kalamdb/client': 'file:../vendor/client.tgz',
+      '@kalamdb/consumer': 'file:../vendor/consumer.tgz',
       '@kalamdb/react': 'file:../vendor/react.tgz',
     },
   );
-  const backend = JSON.parse(read('../assistant-typescript/backend/package.json')).devDependencies;
   const tools = JSON.parse(read(join(root, 'package.json')));
-  for (const [name, version] of Object.entries(backend)) {
+  for (const [name, version] of Object.entries(backend.devDependencies)) {
     assert.equal(version, tools.dependencies[name] ?? tools.devDependencies[name], name);
   }
   const pinned = read(join(root, 'tests/clients/pins/python-sdk/requirements.txt')).split('\n');
   assert.deepEqual(
     read('backend/requirements.txt')
       .match(/^\w.*/gm)!
-      .filter((line) => !pinned.includes(line)),
+      .filter((line) => !pinned.includes(line.replace(/\[.*]/, ''))),
     [],
   );
 });
@@ -128,36 +152,55 @@ test('a user cannot write as the assistant or exceed the quota', async (t) => {
   const server = await startServer(t);
   const client = createClient({ url: server.url });
   await client.signUp({ email: 'eve@example.org', password });
-  const ask = () => client.call('app.ask', { chat: crypto.randomUUID(), question: 'Why?' });
-  const insertReply = `INSERT INTO app.replies (question, body) VALUES (${await ask()}, 'Because')`;
-  await assert.rejects(client.query(insertReply), { sqlstate: '42501' });
-  await assert.rejects(client.sql`UPDATE app.questions SET body = 'How?' WHERE true`, { sqlstate: '42501' });
-  const insertStopped =
-    "INSERT INTO app.replies (question, body, stopped) SELECT id, 'Forged', true FROM app.questions";
-  await assert.rejects(client.query(insertStopped), { sqlstate: '42501' });
-  await assert.rejects(client.sql`INSERT INTO app.passages (note, body) VALUES (1, 'x')`, { sqlstate: '42501' });
-
-  await Promise.all(Array.from({ length: 9 }, ask));
-  await assert.rejects(ask(), { code: 'QUOTA_EXCEEDED' });
+  await Promise.all(Array.from({ length: 10 }, () => client.query(ASK)));
+  await assert.rejects(client.query(ASK), { code: 'QUOTA_EXCEEDED' });
   assert.equal((await client.sql`SELECT id FROM app.conversations`).length, 10);
 
-  await (await server.login('backend')).ok(`EXECUTE AS USER '${client.currentUser()!.id}' (${insertReply})`);
-  await client.sql`UPDATE app.replies SET body = 'Forged' WHERE true`;
-  await client.sql`DELETE FROM app.replies WHERE true`;
-  assert.deepEqual([...(await client.sql`SELECT body FROM app.replies`)], [{ body: 'Because' }]);
-
-  // Without any quota left, a user can stop a question, but cannot retry it. Stopping does not change a stored reply.
-  for (const { id } of await client.sql`SELECT id FROM app.questions`) {
-    await client.call('app.stop', { question_id: id });
-    await assert.rejects(client.call('app.retry', { question_id: id }), { code: 'QUOTA_EXCEEDED' });
+  const [{ id: reply }] = await client.sql`SELECT id FROM app.replies`;
+  const finish = `SELECT app.advance(${reply}, 0, '[]', 'done', NULL)`;
+  for (const forgery of [
+    finish,
+    'SELECT app.charge(-1000, 0)',
+    'INSERT INTO app.replies (prompt, conversation) SELECT id, conversation FROM app.prompts',
+    "UPDATE app.replies SET parts = '[]', approved = true WHERE true",
+    'DELETE FROM app.replies WHERE true',
+    `INSERT INTO app.steps VALUES (${reply}, 1)`,
+    'DELETE FROM app.usage WHERE true',
+    'UPDATE app.prompts SET parts = parts WHERE true',
+    "INSERT INTO app.passages (note, body) VALUES (1, 'x')",
+  ]) {
+    await assert.rejects(client.query(forgery), { sqlstate: '42501' }, forgery);
   }
-  assert.equal((await client.sql`SELECT question FROM app.replies WHERE stopped`).length, 9);
+
+  const backend = createClient({ url: server.url, auth: Auth.basic('backend', password) });
+  const asBackend = (sql: string) => backend.query(`EXECUTE AS USER '${client.currentUser()!.id}' (${sql})`);
+  await assert.rejects(asBackend(`SELECT app.decide(${reply}, 0, true)`), /only the user/);
+  await asBackend(finish);
+
+  // Without any quota left, a user can stop a reply, but cannot regenerate it. Stopping does not change a finished one.
+  for (const { id } of await client.sql`SELECT id FROM app.prompts`) {
+    await client.call('app.stop', { prompt_id: id });
+    await assert.rejects(client.call('app.regenerate', { prompt_id: id, new_id: 'new' }), { code: 'QUOTA_EXCEEDED' });
+  }
+  assert.equal((await client.sql`SELECT id FROM app.replies WHERE status = 'stopped'`).length, 9);
+});
+
+test('the accounts of the seed can log in', async (t) => {
+  const server = await startServer(t, 'listed');
+  await server.root().all(read('seed.sql'));
+  const counts = [];
+  for (const [, secret, email] of read('seed.sql').matchAll(/PASSWORD '(.*)' EMAIL '(.*)'/g)) {
+    const client = createClient({ url: server.url });
+    await client.login({ email, password: secret });
+    counts.push((await client.sql`SELECT * FROM app.memories ORDER BY id DESC`).length);
+  }
+  assert.deepEqual(counts, [2, 1]);
 });
 
 async function discardsMessages(t: TestContext, language: string) {
   const server = await startServer(t);
   const ann = await server.createUser('ann');
-  await ann.ok(`SELECT app.ask('${crypto.randomUUID()}', 'Why?')`);
+  await ann.ok(ASK);
   await ann.ok("INSERT INTO app.notes (name, body) VALUES ('a.txt', 'A note')");
   await server.root().ok("DROP USER 'ann'");
   const login = { KALAMDB_URL: server.url, KALAMDB_USER: 'backend', KALAMDB_PASSWORD: password };
@@ -166,7 +209,7 @@ async function discardsMessages(t: TestContext, language: string) {
     BACKEND_PORT: String(await freePort()),
     PYTHONPATH: sources,
   });
-  const drained = "SELECT count(*) FROM system.topic_groups WHERE topic_id LIKE 'app.un%' AND lag = 0";
+  const drained = "SELECT count(*) FROM system.topic_groups WHERE topic_id LIKE 'app.%' AND lag = 0";
   await eventually(async () => assert.equal(Number(await server.root().value(drained)), 2), WAIT_MS);
   assert.deepEqual(await server.root().rows('CONSUME FROM app.failed FROM EARLIEST LIMIT 1'), []);
 }
@@ -196,7 +239,7 @@ async function worksInChromium(t: TestContext, language: string) {
   const server = await startServer(t, 'listed');
   await server.createUser('bob');
   const asBob = (sql: string) => server.root().ok(`EXECUTE AS USER 'bob' (${sql})`);
-  await server.root().ok("ALTER TABLE app.questions SET (USER_WRITES = '100 per day')");
+  await server.root().ok("ALTER TABLE app.prompts SET (USER_WRITES = '100 per day')");
   const env = {
     KALAMDB_URL: server.url,
     KALAMDB_USER: 'backend',
@@ -217,7 +260,12 @@ async function worksInChromium(t: TestContext, language: string) {
   }
   const port = await freePort();
   const site = `http://127.0.0.1:${port}/`;
-  run(t, project, 'web', env, `-- --host 127.0.0.1 --port ${port} --strictPort`);
+  // Both templates have the same page, so one tests it as in development, and the other as in production.
+  if (language === 'python') {
+    run(t, project, 'web', env, `-- --host 127.0.0.1 --port ${port} --strictPort`);
+  } else {
+    serveWithCaddy(t, project, port, server, env.BACKEND_PORT);
+  }
   await eventually(() => fetch(site), WAIT_MS);
 
   const page = await browser.newPage({ viewport: { width: 1120, height: 660 } });
@@ -249,12 +297,17 @@ async function worksInChromium(t: TestContext, language: string) {
     await sees('How can I help?');
     return await ask(question);
   }
+  type Call = Awaited<ReturnType<typeof ask>>;
+  /** Returns the quoted memories and passages, which precede the text of the last prompt. */
+  const contextOf = (call: Call) => JSON.parse(call.texts('user').at(-1)!.split('\n')[1]);
+  const historyOf = (call: Call) =>
+    call.body.messages.slice(1).map(({ content }) => (Array.isArray(content) ? content.at(-1)!.text : content));
   const asAllUsers = (sql: string) => server.root().value(`EXECUTE AS ALL USERS (${sql})`);
   /** Waits until the only reply to the newest question is `text`, on the page and in the table. */
   async function stored(text: string) {
     await shows('article[aria-busy=false]', text);
-    const newest = await asAllUsers('SELECT max(id) FROM app.questions');
-    assert.equal(await asAllUsers(`SELECT string_agg(body, '|') FROM app.replies WHERE question = ${newest}`), text);
+    const newest = await asAllUsers('SELECT max(id) FROM app.replies');
+    assert.equal(await asAllUsers(`SELECT parts -> 1 ->> 'text' FROM app.replies WHERE id = ${newest}`), text);
   }
   /** Runs a step that depends on the previous ones, so a failure ends the test. */
   async function step(name: string, body: () => Promise<void>) {
@@ -264,7 +317,7 @@ async function worksInChromium(t: TestContext, language: string) {
     });
   }
 
-  await step('a new user gets a reply that explains how to configure a model', async () => {
+  await step('a new user gets a scripted reply, and approves and undoes its call', async () => {
     await page.goto(site);
     await button('Create an account').click();
     await screenshot(page, 'signup');
@@ -272,7 +325,20 @@ async function worksInChromium(t: TestContext, language: string) {
     await sees('0 of 100 daily messages');
     await screenshot(page, 'empty');
     await button('Explain database indexes').click();
-    await page.locator('article[aria-busy=false] pre', { hasText: 'OPENAI_MODEL' }).waitFor();
+    await sees('This reply is scripted');
+    await shows('.call header span', 'Done', 'Needs your approval');
+    await screenshot(page, 'approval');
+    await page.setViewportSize({ width: 375, height: 660 });
+    await page.reload();
+    await button('Approve').click({ trial: true });
+    await screenshot(page, 'phone-approval');
+    await button('Approve').click();
+    await page.locator('article[aria-busy=false] code', { hasText: 'OPENAI_MODEL' }).waitFor();
+    await screenshot(page, 'phone-undo');
+    assert.equal(await button('Try again').count(), 0);
+    await button('Undo').click();
+    await button('Undone').waitFor();
+    await page.setViewportSize({ width: 1120, height: 660 });
     await sees('1 of 100 daily messages');
     await screenshot(page, 'unconfigured');
   });
@@ -328,7 +394,7 @@ async function worksInChromium(t: TestContext, language: string) {
   await step('the prompt has the memories, and the reply is Markdown', async () => {
     const call = await startChat('Plan a weekend in Lisbon');
     assert.deepEqual([call.body.model, call.response.req.headers.authorization], ['small', 'Bearer sk-test']);
-    assert.deepEqual(call.body.messages[0].content.match(/(?<=noted: ).*/g), ['I am a vegetarian', 'I live in Oslo']);
+    assert.deepEqual(Object.values(contextOf(call).memories).sort(), ['I am a vegetarian', 'I live in Oslo']);
     call.end(PLAN);
     await shows('article[aria-busy=false] th', 'Day', 'Morning', 'Afternoon', 'Dinner');
     await screenshot(page, 'chat');
@@ -346,13 +412,10 @@ async function worksInChromium(t: TestContext, language: string) {
     await screenshot(page, 'errors');
     await button('Try again').click();
     const call = await model.next();
-    assert.deepEqual(
-      call.body.messages.slice(1).map(({ content }) => content),
-      ['Plan a weekend in Lisbon', PLAN, '???'],
-    );
-    call.end('Done ![](/leak) <img src="/leak">');
-    await sees('Done');
-    assert.equal(await page.locator('img').count(), 0);
+    assert.deepEqual(historyOf(call), ['Plan a weekend in Lisbon', PLAN, '???']);
+    call.end('Done ![](/leak) <img src="/leak"> <script>x()</script> [a](javascript:x()) [b](https://b.example/?q=1)');
+    await shows('article[aria-busy=false] a', 'https://b.example/?q=1');
+    assert.equal(await page.locator('img, article script').count(), 0);
   });
 
   await step('deleting a conversation during a reply leaves no data', async () => {
@@ -394,10 +457,27 @@ async function worksInChromium(t: TestContext, language: string) {
     await sees('You stopped this reply.');
     await restartBackend();
     const call = await ask('And now?');
-    const history = call.body.messages.slice(1).map(({ content }) => content);
+    const history = historyOf(call);
     assert.deepEqual(history, ['Tell me a long story', 'The end', 'And now?']);
     call.end('Yes');
     await shows('article[aria-busy=false]', 'The end', '', 'Yes');
+  });
+
+  await step('a prompt has an image, a reply that wrote can continue, and an undo shows skipped rows', async () => {
+    await page.locator('input[type=file]').setInputFiles({ name: 'dot.png', mimeType: 'image/png', buffer: PIXEL });
+    (await ask('Remember this dot')).callTools(['add_memory', { body: 'A dot' }]);
+    await page.getByAltText('Attachment').evaluate((image: HTMLImageElement) => image.decode());
+    await button('Approve').click();
+    await model.next();
+    await button('Stop').click();
+    const ada = await server.root().value("SELECT user_id FROM system.users WHERE email = 'ada@example.org'");
+    await server.root().ok(`EXECUTE AS USER '${ada}' (UPDATE app.memories SET body = 'A spot' WHERE body = 'A dot')`);
+    await button('Undo').click();
+    await sees('These rows were skipped: app.memories');
+    await screenshot(page, 'continue');
+    await button('Continue').click();
+    (await model.next()).end('Remembered');
+    await page.locator('article[aria-busy=false]', { hasText: 'Remembered' }).waitFor();
   });
 
   await step('notes are found by words, and with an embedding model also by meaning', async () => {
@@ -409,7 +489,7 @@ async function worksInChromium(t: TestContext, language: string) {
       const call = await startChat(question);
       call.end('Noted');
       await stored('Noted');
-      return call.body.messages[0].content.split('\nFrom the note ').slice(1);
+      return contextOf(call).notes.map(({ name, body }: Record<string, string>) => `"${name}": ${body}`);
     }
     await asBob("INSERT INTO app.notes (name, body) VALUES ('bob.txt', 'My key is lost')");
     await upload('key.txt', 'The spare key is with Mrs Okafor.');
@@ -441,9 +521,9 @@ async function worksInChromium(t: TestContext, language: string) {
     await killBackend();
     await button('What do you know about me?').click();
     const worker = createConsumerClient({ url: server.url, auth: Auth.basic('backend', password) });
-    await server.root().ok('ALTER TOPIC app.unanswered SET (visibility_timeout_seconds = 1)');
+    await server.root().ok('ALTER TOPIC app.work SET (visibility_timeout_seconds = 1)');
     await eventually(async () => {
-      const { messages } = await worker.consumeBatch({ topic: 'app.unanswered', group_id: 'replies' });
+      const { messages } = await worker.consumeBatch({ topic: 'app.work', group_id: 'replies' });
       assert.ok(messages.some((message) => message.delivery_count >= 3));
     }, WAIT_MS);
     await restartBackend();
@@ -451,7 +531,7 @@ async function worksInChromium(t: TestContext, language: string) {
   });
 
   await step('on a phone, a message over the quota is rejected and kept', async () => {
-    await server.root().ok("ALTER TABLE app.questions SET (USER_WRITES = '9 per day')");
+    await server.root().ok("ALTER TABLE app.prompts SET (USER_WRITES = '9 per day')");
     await page.setViewportSize({ width: 375, height: 660 });
     await button('Menu').click();
     await screenshot(page, 'phone-menu');
@@ -460,8 +540,9 @@ async function worksInChromium(t: TestContext, language: string) {
     await page.getByRole('textbox').fill('One more');
     await page.keyboard.press('Enter');
     await shows('[role=alert]', 'You have reached your limit. Try again in 24 h.');
-    assert.equal(await page.getByRole('textbox').inputValue(), 'One more');
+    await shows('.refused blockquote', 'One more');
     await screenshot(page, 'phone');
+    await button('Discard').click();
     await page.setViewportSize({ width: 1120, height: 660 });
   });
 

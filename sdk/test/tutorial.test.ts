@@ -37,7 +37,7 @@ async function send(page: Page, text: string): Promise<void> {
 test('the chat of the tutorial streams replies, isolates users and survives a crash of the worker', async (t) => {
   const server = await Server.start({ env: { KALAMDB_ALLOW_ANONYMOUS: 'true' } });
   t.after(() => server.stop());
-  const { dir, files } = createProject('start/tutorial', server.url);
+  const { dir, files } = createProject('start/from-scratch', server.url);
   await server.root().all(files['schema.sql']!);
   await server.root().ok('ALTER TOPIC chat.questions SET (visibility_timeout_seconds = 2)');
 
@@ -95,7 +95,7 @@ test('the chat of the tutorial streams replies, isolates users and survives a cr
   await eve.fail(`${insert} VALUES ('assistant', 'Forged')`, undefined, /policy "authors"/);
   await eve.fail("UPDATE chat.messages SET role = 'assistant' WHERE id > 0", undefined, /permission denied/);
   await eve.fail(`${insert} SELECT 'user', 'Hi' FROM generate_series(1, 41)`, 'QUOTA_EXCEEDED');
-  const [report] = /^EXECUTE AS ALL.*/m.exec(readFileSync(join(root, 'docs/start/tutorial.md'), 'utf8'))!;
+  const [report] = /^EXECUTE AS ALL.*/m.exec(readFileSync(join(root, 'docs/start/from-scratch.md'), 'utf8'))!;
   assert.deepEqual((await server.root().rows(report)).sort(), [
     ['assistant', '2', '2'],
     ['user', '2', '2'],

@@ -29,14 +29,18 @@ add_files("assistant-python;assistant-typescript;team-chat" assistant-python
     deploy/backups.sql deploy/compose.yml deploy/release.sh deploy/server.toml web/src/Account.tsx web/src/base.css
     web/src/ui.tsx web/tsconfig.json web/vite.config.ts)
 add_files("assistant-python;assistant-typescript" assistant-python
-    .env.example README.md migrations/0001_start.sql screenshot.png web/index.html web/package.json web/src/Chat.tsx
+    .env.example README.md migrations/0001_start.sql screenshot.png web/index.html web/package.json seed.sql
+    web/src/Conversation.tsx web/src/Reply.tsx web/src/chat.ts web/src/parts.ts
     web/src/Memory.tsx web/src/Notes.tsx web/src/Sidebar.tsx web/src/client.ts web/src/icons.tsx web/src/kalam.ts
     web/src/main.tsx web/src/style.css migrations/0002_allow.sql)
 add_files("assistant-typescript;team-chat" assistant-typescript
-    backend/llm.ts backend/package.json backend/tsconfig.json deploy/backend.sh kalam.toml)
+    backend/provider.ts backend/package.json backend/tsconfig.json deploy/backend.sh kalam.toml)
 add_files(assistant-python assistant-python
-    backend/llm.py backend/main.py backend/models.py backend/requirements.txt deploy/backend.sh kalam.toml)
-add_files(assistant-typescript assistant-typescript backend/main.ts backend/stream.ts)
+    backend/database.py backend/prompt.py backend/protocol.py backend/provider.py backend/scripted.py backend/search.py
+    backend/tools.py backend/main.py backend/models.py backend/requirements.txt deploy/backend.sh kalam.toml)
+add_files(assistant-typescript assistant-typescript
+    backend/database.ts backend/main.ts backend/prompt.ts backend/protocol.ts backend/scripted.ts backend/search.ts
+    backend/tools.ts)
 add_files(team-chat team-chat
     .env.example README.md backend/main.ts migrations/0001_start.sql web/index.html web/package.json
     web/src/Composer.tsx web/src/Inbox.tsx web/src/Message.tsx web/src/Panels.tsx web/src/Room.tsx web/src/Unsaved.tsx

@@ -22,7 +22,7 @@ const account = { email: 'ada@example.org', password: 'Long-Enough-7!' };
 const skip = process.getuid?.() !== 0 && 'a new machine needs root';
 
 // Starts a machine until this script is stopped, and writes `ssh` and `scp` programs for it. The machine gets this one's
-// certificate authorities and pip configuration, which a package mirror may need.
+// certificate authorities and pip configuration, which a package mirror may need, and its Node, which no mirror has.
 const MACHINE = `set -e; bin=$PWD/bin; mkdir -p $bin; cd ${root}; . scripts/machine.sh; start_machine
   { echo '#!/bin/bash'; declare -p starter; declare -f on_machine
     echo '[ "$1" != -l ] || shift 2; shift; on_machine sh -c "$*"'; } >$bin/ssh
@@ -30,6 +30,7 @@ const MACHINE = `set -e; bin=$PWD/bin; mkdir -p $bin; cd ${root}; . scripts/mach
   chmod +x $bin/*
   cp -r /usr/local/share/ca-certificates $machine/usr/local/share/
   [ ! -e /etc/pip.conf ] || cp /etc/pip.conf $machine/etc/
+  cp -L build/deps/bin/node $machine/usr/local/bin/
   on_machine update-ca-certificates
   echo started; read`;
 
@@ -194,15 +195,14 @@ async function operateAssistant(t: TestContext, template: string) {
   await onServer('systemctl stop assistant');
   await ask('two');
   const ada = await value(`SELECT user_id FROM system.users WHERE email = '${account.email}'`);
-  await value(`EXECUTE AS USER '${ada}' (SELECT app.ask(gen_random_uuid(), 'more') FROM generate_series(1, 3))`);
-  await run(`sed -i 's/^class AppQuestions:/&\\n    language: str/' backend/*.[pt][ys]
-    sed -i -E 's/(content"?: )question.body/\\1question.body + "@" + question.language/' backend/main.*
-    sed -i 's/^export interface AppQuestions {/& language: string;/' web/src/kalam.ts`);
+  await value(`EXECUTE AS USER '${ada}' (INSERT INTO app.prompts (id, conversation, parts)
+    SELECT i::text, gen_random_uuid(), parts FROM app.prompts, generate_series(1, 3) i WHERE parts -> 0 ->> 'text' = 'one')`);
+  await run(`sed -i "s/p.parts -> 0 ->> 'text'/(&) || '@' || p.language/" backend/protocol.*`);
   await follow('Deploy a second release');
   const answered = [await reply(), await reply(), await reply(), await reply()].map((texts) => texts.at(-1));
-  assert.deepEqual(answered.sort(), ['more@en', 'more@en', 'more@en', 'two@en']);
+  assert.deepEqual(answered.sort(), ['one@en', 'one@en', 'one@en', 'two@en']);
   await sees('Re two');
-  const replies = () => value('EXECUTE AS ALL USERS (SELECT count(*) FROM app.replies WHERE error IS NULL)');
+  const replies = () => value("EXECUTE AS ALL USERS (SELECT count(*) FROM app.replies WHERE status = 'done')");
   await eventually(async () => assert.equal(await replies(), '5'), WAIT_MS);
 
   await steps.activateInvalidReleases();
@@ -211,7 +211,7 @@ async function operateAssistant(t: TestContext, template: string) {
   await onServer('systemctl stop assistant');
   await ask('three');
   await steps.recover();
-  assert.deepEqual(await reply(), ['one', 'Re one', 'two', 'Re two@en', 'three@en']);
+  assert.deepEqual(await reply(), ['one@en', 'Re one', 'two@en', 'Re two@en', 'three@en']);
 
   const conversation = page.url();
   await steps.logInAgain();

@@ -9,7 +9,7 @@ import { shorten } from './short.js';
 
 const CLIENTS: Setup = { command: 'scripts/setup-clients.sh', seconds: 600 };
 const SCENARIOS: Setup = {
-  command: 'scripts/setup.sh test regress && scripts/setup-clients.sh prometheus',
+  command: 'scripts/setup.sh test regress && scripts/setup-clients.sh prometheus caddy',
   seconds: 30,
 };
 const FUZZ_BUILD: Setup = { command: 'scripts/setup.sh fuzz && scripts/build.sh fuzz', seconds: 480 };

@@ -1,8 +1,11 @@
 # Written by `kalam types`; do not edit.
 
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import date, datetime
+from typing import Any
 from uuid import UUID
+
+from kalamdb import FileRef
 
 
 @dataclass
@@ -35,18 +38,36 @@ class AppPassages:
 
 
 @dataclass
-class AppQuestions:
-    id: int
+class AppPrompts:
+    id: str
+    position: int
     conversation: UUID
-    body: str
+    parts: Any
+    image: FileRef | None
 
 
 @dataclass
 class AppReplies:
-    question: int
-    body: str
+    id: int
+    prompt: str
+    conversation: UUID
+    parts: Any
+    status: str
+    step: int
+    approved: bool | None
     error: str | None
-    stopped: bool
+
+
+@dataclass
+class AppSteps:
+    reply: int
+    step: int
+
+
+@dataclass
+class AppUsage:
+    day: date
+    tokens: int
 
 
 @dataclass

@@ -7,26 +7,48 @@ CREATE USER TABLE app.conversations (
   updated_at TIMESTAMP NOT NULL DEFAULT now()
 );
 
--- Each question costs a call to the model, so the table has a quota.
-CREATE USER TABLE app.questions (
-  id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(),
+-- A prompt is one text part of a UIMessage, and at most one image. It costs calls to the model, so it has a quota.
+CREATE USER TABLE app.prompts (
+  id TEXT PRIMARY KEY CHECK (length(id) <= 64),
+  position BIGINT NOT NULL DEFAULT SNOWFLAKE_ID(),
   conversation UUID NOT NULL REFERENCES app.conversations ON DELETE CASCADE,
-  body TEXT NOT NULL CHECK (length(body) BETWEEN 1 AND 8000)
-) WITH (USER_WRITES = '10 per minute, 100 per day');
-CREATE INDEX ON app.questions (conversation);
+  parts JSONB NOT NULL,
+  image FILE,
+  CONSTRAINT one_text CHECK (jsonb_array_length(parts) = 1 AND length(parts::text) <= 50000
+    AND coalesce(length(parts -> 0 ->> 'text'), 0) BETWEEN 1 AND 8000),
+  CONSTRAINT small_image CHECK ((image ->> 'size')::bigint <= 5000000
+    AND image ->> 'mime' IN ('image/png', 'image/jpeg', 'image/gif', 'image/webp'))
+) WITH (USER_WRITES = '10 per minute, 100 per day', USER_BYTES = '200 MB');
+CREATE INDEX ON app.prompts (conversation);
 
--- Replies have their own table, so that they do not count toward the quota.
+-- A reply advances in steps, each of which calls either the model or one tool.
 CREATE USER TABLE app.replies (
-  question BIGINT PRIMARY KEY REFERENCES app.questions ON DELETE CASCADE,
-  body TEXT NOT NULL,
-  error TEXT,
-  stopped BOOLEAN NOT NULL DEFAULT false
+  id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(),
+  prompt TEXT NOT NULL UNIQUE REFERENCES app.prompts ON DELETE CASCADE,
+  conversation UUID NOT NULL REFERENCES app.conversations ON DELETE CASCADE,
+  parts JSON NOT NULL DEFAULT '[]', -- JSONB would reject U+0000, and reorder the keys of a tool's input.
+  status TEXT NOT NULL DEFAULT 'running' CHECK (status IN ('running', 'waiting', 'done', 'stopped', 'failed')),
+  step INT NOT NULL DEFAULT 0,
+  approved BOOLEAN, -- the user's decision on the call of this step
+  error TEXT
+);
+CREATE INDEX ON app.replies (conversation);
+
+-- An insert queues the step for a worker.
+CREATE USER TABLE app.steps (
+  reply BIGINT REFERENCES app.replies ON DELETE CASCADE,
+  step INT,
+  PRIMARY KEY (reply, step)
 );
 
+CREATE USER TABLE app.usage (day DATE PRIMARY KEY, tokens BIGINT NOT NULL);
+
+-- Give HISTORY to each table that a tool writes, so that the user can undo the call. The tables above have none, so an
+-- undo preserves the conversation.
 CREATE USER TABLE app.memories (
   id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(),
   body TEXT NOT NULL CHECK (length(body) BETWEEN 1 AND 1000)
-) WITH (USER_BYTES = '1 MB');
+) WITH (USER_BYTES = '1 MB', HISTORY = '7 days');
 
 -- Each note costs calls to the embedding model, so this table has a quota too.
 CREATE USER TABLE app.notes (
@@ -45,36 +67,83 @@ CREATE USER TABLE app.passages (
 );
 CREATE INDEX ON app.passages (note);
 
--- Users connect directly. These rules reserve the text of replies and passages for the backend, and prevent changes
--- to a question or a note.
-CREATE POLICY backend_inserts ON app.replies AS RESTRICTIVE FOR INSERT
-  WITH CHECK (auth.actor() = 'backend' OR (stopped AND body = '' AND error IS NULL));
-CREATE POLICY backend_updates ON app.replies AS RESTRICTIVE FOR UPDATE USING (auth.actor() = 'backend');
-CREATE POLICY backend_deletes ON app.replies AS RESTRICTIVE FOR DELETE USING (auth.actor() = 'backend');
-REVOKE INSERT, UPDATE ON app.questions FROM authenticated;
-REVOKE INSERT, UPDATE ON app.notes FROM authenticated;
-REVOKE INSERT, UPDATE ON app.passages FROM authenticated;
+-- Users connect directly. These rules reserve replies, usage and passages for the backend, and prevent changes to a
+-- prompt or a note.
+REVOKE INSERT, UPDATE, DELETE ON app.replies, app.steps, app.usage FROM authenticated;
+REVOKE INSERT, UPDATE ON app.prompts, app.notes, app.passages FROM authenticated;
 GRANT INSERT (name, body) ON app.notes TO authenticated;
-GRANT INSERT (conversation, body) ON app.questions TO authenticated;
+GRANT INSERT (id, conversation, parts, image) ON app.prompts TO authenticated;
 
--- A function is one transaction, so a rejected question does not leave an empty conversation.
-CREATE FUNCTION app.ask(chat UUID, question TEXT) RETURNS BIGINT LANGUAGE sql AS $$
-  INSERT INTO app.conversations (id, title) VALUES (chat, left(question, 80))
+CREATE FUNCTION app.touch_conversation() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+  INSERT INTO app.conversations (id, title) VALUES (NEW.conversation, left(NEW.parts -> 0 ->> 'text', 80))
     ON CONFLICT (id) DO UPDATE SET updated_at = now();
-  INSERT INTO app.questions (conversation, body) VALUES (chat, question) RETURNING id;
+  RETURN NEW;
+END $$;
+CREATE TRIGGER touch_conversation BEFORE INSERT ON app.prompts FOR EACH ROW EXECUTE FUNCTION app.touch_conversation();
+
+-- A new prompt stops the unfinished reply, which also cancels its request for approval.
+CREATE FUNCTION app.start_reply() RETURNS trigger SECURITY DEFINER LANGUAGE plpgsql AS $$
+DECLARE created BIGINT;
+BEGIN
+  UPDATE app.replies SET status = 'stopped' WHERE conversation = NEW.conversation AND status IN ('running', 'waiting');
+  INSERT INTO app.replies (prompt, conversation) VALUES (NEW.id, NEW.conversation) RETURNING id INTO created;
+  INSERT INTO app.steps VALUES (created, 0);
+  RETURN NEW;
+END $$;
+CREATE TRIGGER start_reply AFTER INSERT ON app.prompts FOR EACH ROW EXECUTE FUNCTION app.start_reply();
+
+-- Stops a reply, even if no worker is running. No tool's transaction can commit afterward.
+CREATE FUNCTION app.stop(prompt_id TEXT) RETURNS VOID SECURITY DEFINER LANGUAGE sql AS $$
+  UPDATE app.replies SET status = 'stopped' WHERE prompt = prompt_id AND status IN ('running', 'waiting');
 $$;
 
--- Stores an empty reply, so stopping works even if no worker is running. A worker adds the text that it has so far.
-CREATE FUNCTION app.stop(question_id BIGINT) RETURNS VOID LANGUAGE sql AS $$
-  INSERT INTO app.replies (question, body, stopped) SELECT id, '', true FROM app.questions WHERE id = question_id
-    ON CONFLICT (question) DO NOTHING;
+-- Approves or denies a tool call. Returns false unless the reply waits at that step, so the first decision wins.
+CREATE FUNCTION app.decide(reply_id BIGINT, at_step INT, allow BOOLEAN) RETURNS BOOLEAN
+SECURITY DEFINER LANGUAGE plpgsql AS $$
+BEGIN
+  IF auth.jwt() ->> 'token_id' IS NOT NULL OR auth.actor() IS NOT NULL OR allow IS NULL THEN
+    RAISE EXCEPTION 'only the user can approve or deny a tool call' USING ERRCODE = '42501';
+  END IF;
+  UPDATE app.replies SET status = 'running', approved = allow, step = step + 1
+    WHERE id = reply_id AND step = at_step AND status = 'waiting';
+  IF NOT FOUND THEN RETURN false; END IF;
+  INSERT INTO app.steps VALUES (reply_id, at_step + 1);
+  RETURN true;
+END $$;
+GRANT EXECUTE ON FUNCTION app.stop, app.decide TO authenticated;
+
+-- Replaces a prompt and its reply with a copy of the prompt, which counts toward the quota.
+CREATE FUNCTION app.regenerate(prompt_id TEXT, new_id TEXT) RETURNS VOID LANGUAGE sql AS $$
+  INSERT INTO app.prompts (id, conversation, parts, image)
+    SELECT new_id, conversation, parts, image FROM app.prompts WHERE id = prompt_id;
+  DELETE FROM app.prompts WHERE id = prompt_id;
 $$;
 
--- Replaces a question and its reply with a new question, which counts toward the quota.
-CREATE FUNCTION app.retry(question_id BIGINT) RETURNS VOID LANGUAGE sql AS $$
-  SELECT app.ask(conversation, body) FROM app.questions WHERE id = question_id;
-  DELETE FROM app.questions WHERE id = question_id;
-$$;
+-- The next two functions are for the backend. They must not be SECURITY DEFINER, or users could call them.
+
+-- Stores the result of a step, and queues the next one. Raises an error, which rolls back a tool's writes, unless the
+-- reply is running at that step. The status 'stopped' instead stores the result of the step that Stop interrupted.
+CREATE FUNCTION app.advance(reply_id BIGINT, at_step INT, new_parts JSON, new_status TEXT, failure TEXT) RETURNS VOID
+LANGUAGE plpgsql AS $$
+BEGIN
+  UPDATE app.replies SET parts = new_parts, status = new_status, step = step + 1, approved = NULL, error = failure
+    WHERE id = reply_id AND step = at_step
+      AND status = CASE new_status WHEN 'stopped' THEN 'stopped' ELSE 'running' END;
+  IF NOT FOUND THEN RAISE EXCEPTION 'the step is no longer current' USING ERRCODE = 'KA001'; END IF;
+  DELETE FROM app.steps WHERE reply = reply_id;
+  IF new_status = 'running' THEN INSERT INTO app.steps VALUES (reply_id, at_step + 1); END IF;
+END $$;
+
+-- Adds tokens to the day's usage, and returns that day. Returns NULL if they would exceed the budget.
+CREATE FUNCTION app.charge(amount BIGINT, budget BIGINT) RETURNS DATE LANGUAGE plpgsql AS $$
+DECLARE today DATE := (now() AT TIME ZONE 'UTC')::date;
+BEGIN
+  INSERT INTO app.usage VALUES (today, 0) ON CONFLICT DO NOTHING;
+  UPDATE app.usage SET tokens = tokens + amount WHERE day = today AND tokens + amount <= budget;
+  IF NOT FOUND THEN RETURN NULL; END IF;
+  RETURN today;
+END $$;
 
 -- Returns the four passages that are closest in meaning, and the four that share the most words with the question.
 -- Without an embedding, it searches only by words.
@@ -90,9 +159,9 @@ $$;
 -- The workers' queues. They deliver a message again 10 seconds after a worker crashes, and move it to app.failed after
 -- 10 deliveries.
 CREATE TOPIC app.failed;
-CREATE TOPIC app.unanswered
+CREATE TOPIC app.work
   WITH (fair = true, visibility_timeout_seconds = 10, max_deliveries = 10, dead_letter = 'app.failed');
-ALTER TOPIC app.unanswered ADD SOURCE app.questions ON INSERT;
+ALTER TOPIC app.work ADD SOURCE app.steps ON INSERT;
 CREATE TOPIC app.unindexed
   WITH (fair = true, visibility_timeout_seconds = 10, max_deliveries = 10, dead_letter = 'app.failed');
 ALTER TOPIC app.unindexed ADD SOURCE app.notes ON INSERT WITH (payload = 'key');

@@ -3,14 +3,15 @@
 import { createServer } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Auth, type Change, createConsumerClient, type RunContext, runConsumer } from '@kalamdb/consumer';
+import { streamText } from 'ai';
 import type { TeamMessages } from '../web/src/kalam';
-import { complete, ModelError, type Prompt } from './llm';
+import { configuredModel, explain, INCOMPLETE, isComplete } from './provider';
 
 const INSTRUCTIONS = 'You are the assistant in a team chat. Reply to the last message concisely, in plain text.';
 const MAX_WAITING = 3; // questions of one user
 const BUSY = 'The assistant is busy with your earlier questions. Ask again after its replies.';
 
-const { KALAMDB_URL: url, KALAMDB_USER, KALAMDB_PASSWORD, OPENAI_MODEL, BACKEND_PORT = 8000 } = process.env;
+const { KALAMDB_URL: url, KALAMDB_USER, KALAMDB_PASSWORD, BACKEND_PORT = 8000 } = process.env;
 if (!url || !KALAMDB_USER || !KALAMDB_PASSWORD) {
   throw new Error('set KALAMDB_URL, KALAMDB_USER and KALAMDB_PASSWORD');
 }
@@ -18,16 +19,23 @@ const db = createConsumerClient({ url, auth: Auth.basic(KALAMDB_USER, KALAMDB_PA
 
 /** Returns the model's reply or error message. Meanwhile, sends the draft to the room up to four times per second. */
 async function generate({ id, room }: TeamMessages): Promise<string> {
-  if (!OPENAI_MODEL) {
+  if (!configuredModel) {
     return 'No language model is configured yet. Copy .env.example to .env, fill it in, and restart the backend.';
   }
-  const history = await db.sql<Prompt[number]>`
+  const history = await db.sql<{ role: 'user' | 'assistant'; content: string }>`
     SELECT CASE WHEN m.sender = CURRENT_USER() THEN 'assistant' ELSE 'user' END AS role,
       concat(p.name || ': ', m.body) AS content
     FROM team.messages m LEFT JOIN team.people p ON p.id = m.sender AND p.id <> CURRENT_USER()
     WHERE m.room = ${room} AND m.id <= ${id} ORDER BY m.id DESC LIMIT 20`;
-  const prompt: Prompt = [{ role: 'system', content: INSTRUCTIONS }, ...history.reverse()];
   const timeout = AbortSignal.timeout(120_000);
+  const { stream } = streamText({
+    model: configuredModel,
+    instructions: INSTRUCTIONS,
+    messages: history.reverse(),
+    maxRetries: 0,
+    abortSignal: timeout,
+    onError() {}, // The stream has the error too.
+  });
 
   let draft = '';
   let isDone = false;
@@ -40,15 +48,18 @@ async function generate({ id, room }: TeamMessages): Promise<string> {
   }
   let sending: Promise<void> | undefined;
   try {
-    for await (const piece of complete(prompt, timeout)) {
-      draft += piece;
-      sending ??= sendDrafts();
+    for await (const event of stream) {
+      if (event.type === 'text-delta') {
+        draft += event.text;
+        sending ??= sendDrafts();
+      } else if (event.type === 'error') {
+        throw event.error;
+      } else if (event.type === 'finish' && !isComplete(event.finishReason)) {
+        return INCOMPLETE;
+      }
     }
   } catch (error) {
-    if (error instanceof ModelError) {
-      return error.message;
-    }
-    throw error;
+    return explain(error);
   } finally {
     isDone = true;
     await sending; // The page would show a draft that is newer than the reply.

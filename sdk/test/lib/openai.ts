@@ -9,17 +9,46 @@ import { eventually } from '../../../tests/it/lib/random.js';
 /** A request for a streamed chat completion, which stays open until the test ends it. */
 class Completion {
   constructor(
-    readonly body: { model: string; messages: { role: string; content: string }[] },
+    readonly body: {
+      model: string;
+      messages: { role: string; content: string | { text?: string }[] | null }[];
+      max_tokens?: number;
+    },
     readonly response: ServerResponse,
   ) {}
 
-  write(content: string, finish_reason: string | null = null): void {
-    this.response.write(`data: ${JSON.stringify({ choices: [{ index: 0, delta: { content }, finish_reason }] })}\n\n`);
+  /** Returns the text of each message with this role. */
+  texts(role: string): string[] {
+    return this.body.messages
+      .filter((message) => message.role === role)
+      .map(({ content }) => (Array.isArray(content) ? content.map(({ text }) => text).join('\n') : (content ?? '')));
+  }
+
+  private send(delta: object, finish_reason: string | null): void {
+    const usage = finish_reason && { prompt_tokens: 10, completion_tokens: 5, total_tokens: 15 };
+    this.response.write(`data: ${JSON.stringify({ choices: [{ index: 0, delta, finish_reason }], usage })}\n\n`);
+    if (finish_reason) {
+      this.response.end('data: [DONE]\n\n');
+    }
+  }
+
+  write(content: string): void {
+    this.send({ content }, null);
   }
 
   end(content: string): void {
-    this.write(content, 'stop');
-    this.response.end('data: [DONE]\n\n');
+    this.send({ content }, 'stop');
+  }
+
+  /** Ends the response with calls of tools. Every response reuses the same ids, as some models do. */
+  callTools(...calls: [name: string, input: object | string][]): void {
+    const tool_calls = calls.map(([name, input], index) => ({
+      index,
+      id: `call${index}`,
+      type: 'function',
+      function: { name, arguments: typeof input === 'string' ? input : JSON.stringify(input) },
+    }));
+    this.send({ tool_calls }, 'tool_calls');
   }
 
   fail(status: number, message: string): void {
@@ -27,12 +56,20 @@ class Completion {
   }
 }
 
+/** A PNG file with one pixel. */
+export const PIXEL = Buffer.from(
+  'iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNk+M9QDwADhgGAWjR9awAAAABJRU5ErkJggg==',
+  'base64',
+);
+
 /** A stand-in for an embedding model. Each dimension is a subject, and is 1 if the text has one of its words. */
 const SUBJECTS = [/radiator|heating/, /invoice|bill/];
 const embed = (text: string) => [...SUBJECTS.map((subject) => Number(subject.test(text))), 0.1];
 
 export async function startModel() {
   const waiting: Completion[] = [];
+  const enqueue = (call: Completion): void => void waiting.push(call);
+  let receive = enqueue;
   const http = createServer(async (request, response) => {
     if (request.url === '/v1/embeddings') {
       const { model, input } = (await json(request)) as { model: string; input: string[] };
@@ -42,13 +79,18 @@ export async function startModel() {
     }
     assert.equal(request.url, '/v1/chat/completions');
     response.setHeader('content-type', 'text/event-stream');
-    waiting.push(new Completion((await json(request)) as Completion['body'], response));
+    receive(new Completion((await json(request)) as Completion['body'], response));
   }).listen(0, '127.0.0.1');
   await once(http, 'listening');
   return {
     url: `http://127.0.0.1:${(http.address() as AddressInfo).port}/v1`,
     /** Waits for the next request. */
     next: () => eventually(() => waiting.shift() ?? assert.fail('the model was not called'), 120_000),
+    /** Passes the requests to a handler instead of `next`, until the returned function is called. */
+    respond(handler: typeof receive) {
+      receive = handler;
+      return () => void (receive = enqueue);
+    },
     stop: () => http.close().closeAllConnections(),
   };
 }

@@ -30,7 +30,8 @@ export async function createChat(t: TestContext, server: Server) {
 
   async function startBackend(more: Record<string, string> = {}) {
     const outfile = join(dir, 'backend.cjs');
-    await build({ ...bundling, entryPoints: [join(dir, 'backend/main.ts')], platform: 'node', outfile });
+    const nodePaths = [join(root, 'build/deps/clients/assistant-web/node_modules')];
+    await build({ ...bundling, nodePaths, entryPoints: [join(dir, 'backend/main.ts')], platform: 'node', outfile });
     const login = { KALAMDB_URL: server.url, KALAMDB_USER: 'backend', KALAMDB_PASSWORD: password, BACKEND_PORT: '0' };
     const child = spawn(process.execPath, [outfile], { env: { ...login, ...more }, stdio: ['ignore', 2, 2] });
     t.after(() => child.kill('SIGKILL'));

@@ -24,7 +24,9 @@ const documents = [
 // The encryption guide needs keys and restarts, so encryption/guide.test.ts runs it.
 // groups/guide.test.ts, groups/tags.test.ts and groups/recovery.test.ts run the scale-out pages.
 // sdk/test/tutorial.test.ts runs the testing guide, and pgwire/databases.test.ts runs its test databases in psql.
-const TESTED_ELSEWHERE = /^docs\/(operating\/(cluster-|scale-out)|reference\/sdk-|guides\/(encryption|testing)\.)/;
+// sdk/test/template_workers.test.ts runs the tutorial.
+const TESTED_ELSEWHERE =
+  /^docs\/(start\/tutorial|operating\/(cluster-|scale-out)|reference\/sdk-|guides\/(encryption|testing)\.)/;
 
 // These pages extend the template team-chat.
 const ON_TEAM_CHAT = /^docs\/guides\/(chat-recipes|threads)\.md$/;

@@ -2,7 +2,7 @@
 import { useLiveQuery } from '@kalamdb/react';
 import { Brain, Trash2 } from 'lucide-react';
 import { useEffect, useState } from 'react';
-import { backend } from './client';
+import { backend, showInForm } from './client';
 import type { AppMemories } from './kalam';
 import { Alert, Form, useAction } from './ui';
 
@@ -16,11 +16,13 @@ export function Memory() {
   return (
     <div className="page">
       <h1>Memory</h1>
-      <p className="muted">The assistant uses these facts in all of your conversations.</p>
+      <p className="muted">
+        The assistant uses these facts in all of your conversations. A forgotten fact stays recoverable for 7 days.
+      </p>
       <Form
         className="inline"
         button="Remember"
-        submit={({ body }) => memories.insert({ body }).then(() => setQuery(''))}
+        submit={({ body }) => memories.insert({ body }).then(() => setQuery(''), showInForm)}
       >
         <input name="body" aria-label="New memory" placeholder="I am a vegetarian" required maxLength={1000} />
       </Form>

@@ -2,7 +2,7 @@
 import type { RowOf } from '@kalamdb/client';
 import { useLiveQuery } from '@kalamdb/react';
 import { FileText, Trash2, Upload } from 'lucide-react';
-import { client } from './client';
+import { client, showInForm } from './client';
 import { Alert, useAction } from './ui';
 
 type Note = RowOf<typeof NOTES>;
@@ -20,7 +20,7 @@ async function upload(files: File[]) {
     if (body === '' || body.includes('\0')) {
       throw new Error(`The file ${file.name} is empty, or is not a text file.`);
     }
-    await client.insert('app.notes', { name: file.name, body });
+    await client.insert('app.notes', { name: file.name, body }).catch(showInForm);
   }
 }
 

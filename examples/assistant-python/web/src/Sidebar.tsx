@@ -2,7 +2,7 @@ import type { RowOf } from '@kalamdb/client';
 import { useLiveQuery } from '@kalamdb/react';
 import { Brain, FileText, LogOut, Settings, SquarePen, Trash2 } from 'lucide-react';
 import { useEffect, useState } from 'react';
-import { client } from './client';
+import { client, queue } from './client';
 import type { AppConversations } from './kalam';
 import { Logo } from './icons';
 import { Alert, useAction } from './ui';
@@ -21,6 +21,9 @@ export function Sidebar({ route, email }: { route: string; email: string }) {
     }
   }
   function logout() {
+    if (queue.pending + queue.refused.length > 0 && !confirm('Log out and discard your unsent messages?')) {
+      return;
+    }
     location.replace('#');
     run(client.logout);
   }
@@ -73,7 +76,7 @@ export function Sidebar({ route, email }: { route: string; email: string }) {
 }
 
 const DAILY_USAGE = `SELECT used_writes::int AS used, limit_writes::int AS allowed FROM system.quotas
-  WHERE table_name = 'questions' AND period = 'day'`;
+  WHERE table_name = 'prompts' AND period = 'day'`;
 
 /** Shows the daily quota. System tables are not live, so it reloads on focus and when `activity` changes. */
 function Quota({ activity }: { activity: unknown }) {

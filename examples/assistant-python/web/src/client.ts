@@ -1,10 +1,26 @@
-import { createClient } from '@kalamdb/client';
+import { createClient, type KalamError } from '@kalamdb/client';
+import { createQueue } from '@kalamdb/client/offline';
+import type { Schema } from './kalam';
 
 /**
  * The page connects directly to the database, as the user who is logged in. `kalam dev` sets KALAMDB_URL. In production,
  * the database has the page's own origin, because deploy/Caddyfile forwards its paths.
  */
-export const client = createClient({ url: import.meta.env.KALAMDB_URL || location.origin });
+export const url = import.meta.env.KALAMDB_URL || location.origin;
+
+/** Stores each write on the device until the server has committed it. It retains rejected writes too. */
+export const queue = createQueue();
+export const client = createClient<Schema>({ url, queue });
+
+export const findRefused = ({ requestId, message }: KalamError) =>
+  queue.refused.find(({ error }) => error.requestId === requestId && error.message === message);
+
+/** Rethrows the error of a write whose form shows it, so that the queue need not retain the write. */
+export async function showInForm(error: KalamError): Promise<never> {
+  const write = findRefused(error);
+  await (write && queue.discard(write));
+  throw error;
+}
 
 /** Calls a route of the backend as the same user. Rejects unless the status is 2xx. */
 export async function backend<T>(path: string): Promise<T> {

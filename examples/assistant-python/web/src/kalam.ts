@@ -1,4 +1,5 @@
 // Written by `kalam types`; do not edit.
+import type { FileRef } from '@kalamdb/client';
 
 export interface AppConversations {
   id: string;
@@ -46,28 +47,58 @@ export interface AppPassagesNew {
   embedding?: number[] | null;
 }
 
-export interface AppQuestions {
+export interface AppPrompts {
   id: string;
+  position: string;
   conversation: string;
-  body: string;
+  parts: unknown;
+  image: FileRef | null;
 }
-export interface AppQuestionsNew {
-  id?: string;
+export interface AppPromptsNew {
+  id: string;
+  position?: string;
   conversation: string;
-  body: string;
+  parts: unknown;
+  image?: FileRef | Blob | null;
 }
 
 export interface AppReplies {
-  question: string;
-  body: string;
+  id: string;
+  prompt: string;
+  conversation: string;
+  parts: unknown;
+  status: string;
+  step: number;
+  approved: boolean | null;
   error: string | null;
-  stopped: boolean;
 }
 export interface AppRepliesNew {
-  question: string;
-  body: string;
+  id?: string;
+  prompt: string;
+  conversation: string;
+  parts?: unknown;
+  status?: string;
+  step?: number;
+  approved?: boolean | null;
   error?: string | null;
-  stopped?: boolean;
+}
+
+export interface AppSteps {
+  reply: string;
+  step: number;
+}
+export interface AppStepsNew {
+  reply: string;
+  step: number;
+}
+
+export interface AppUsage {
+  day: string;
+  tokens: string;
+}
+export interface AppUsageNew {
+  day: string;
+  tokens: string;
 }
 
 export interface AppSearchNotesRow {
@@ -81,12 +112,16 @@ export interface Schema {
   'app.memories': { row: AppMemories; new: AppMemoriesNew };
   'app.notes': { row: AppNotes; new: AppNotesNew };
   'app.passages': { row: AppPassages; new: AppPassagesNew };
-  'app.questions': { row: AppQuestions; new: AppQuestionsNew };
+  'app.prompts': { row: AppPrompts; new: AppPromptsNew };
   'app.replies': { row: AppReplies; new: AppRepliesNew };
-  'app.ask()': { row: { result: string | null }; new: { chat: string | null; question: string | null; } };
-  'app.retry()': { row: { result: unknown | null }; new: { question_id: string | null; } };
+  'app.steps': { row: AppSteps; new: AppStepsNew };
+  'app.usage': { row: AppUsage; new: AppUsageNew };
+  'app.advance()': { row: { result: unknown | null }; new: { reply_id: string | null; at_step: number | null; new_parts: unknown | null; new_status: string | null; failure: string | null; } };
+  'app.charge()': { row: { result: string | null }; new: { amount: string | null; budget: string | null; } };
+  'app.decide()': { row: { result: boolean | null }; new: { reply_id: string | null; at_step: number | null; allow: boolean | null; } };
+  'app.regenerate()': { row: { result: unknown | null }; new: { prompt_id: string | null; new_id: string | null; } };
   'app.search_notes()': { row: { rows: AppSearchNotesRow[] }; new: { words: string | null; model_name: string | null; meaning: number[] | Float32Array | null; } };
-  'app.stop()': { row: { result: unknown | null }; new: { question_id: string | null; } };
+  'app.stop()': { row: { result: unknown | null }; new: { prompt_id: string | null; } };
 }
 
 /** The types of each query in the program, by its text. They are `never` if it is invalid. */
@@ -110,6 +145,13 @@ export interface Queries {
       _deleted: boolean;
     };
   };
+  'SELECT change_id, undone_by FROM system.changes WHERE actor = \'backend\' AND reason = $1': {
+    params: [string | null];
+    row: {
+      change_id: string;
+      undone_by: string | null;
+    };
+  };
   'SELECT n.id, n.name, count(p.id)::int AS passages, count(p.model)::int AS vectors\n  FROM app.notes n LEFT JOIN app.passages p ON p.note = n.id GROUP BY n.id, n.name ORDER BY n.id DESC': {
     params: [];
     row: {
@@ -119,21 +161,35 @@ export interface Queries {
       vectors: number;
     };
   };
-  'SELECT q.id, q.body AS question, r.body AS reply, r.error, r.stopped\n  FROM app.questions q LEFT JOIN app.replies r ON r.question = q.id WHERE q.conversation = $1 ORDER BY q.id': {
+  'SELECT p.id, p.position, p.parts, FILE_URL(p.image, 86400) AS link,\n    r.id AS reply, r.parts::text AS reply_parts, r.status, r.step, r.approved, r.error\n  FROM app.prompts p LEFT JOIN app.replies r ON r.prompt = p.id WHERE p.conversation = $1 ORDER BY p.position': {
     params: [string | null];
     row: {
       id: string;
-      question: string;
+      position: string;
+      parts: unknown;
+      link: string | null;
       reply: string | null;
+      reply_parts: string | null;
+      status: string | null;
+      step: number | null;
+      approved: boolean | null;
       error: string | null;
-      stopped: boolean | null;
     };
   };
-  'SELECT used_writes::int AS used, limit_writes::int AS allowed FROM system.quotas\n  WHERE table_name = \'questions\' AND period = \'day\'': {
+  'SELECT used_writes::int AS used, limit_writes::int AS allowed FROM system.quotas\n  WHERE table_name = \'prompts\' AND period = \'day\'': {
     params: [];
     row: {
       used: number | null;
       allowed: number | null;
+    };
+  };
+  'UNDO $1': {
+    params: [string | null];
+    row: {
+      table_name: string | null;
+      key: unknown | null;
+      outcome: string | null;
+      detail: string | null;
     };
   };
 }

@@ -1,11 +1,11 @@
 // Selects the page from the URL's fragment: #chat=ID, #memory, #notes, #settings, or the link in an account email.
 import { KalamProvider } from '@kalamdb/react';
 import { Menu } from 'lucide-react';
-import { StrictMode, useState, useSyncExternalStore } from 'react';
+import { StrictMode, useMemo, useState, useSyncExternalStore } from 'react';
 import { createRoot } from 'react-dom/client';
 import { ChoosePassword, ConfirmAddress, Login, Settings } from './Account';
-import { Chat } from './Chat';
 import { client } from './client';
+import { Conversation } from './Conversation';
 import { Memory } from './Memory';
 import { Notes } from './Notes';
 import { Sidebar } from './Sidebar';
@@ -20,6 +20,8 @@ function App() {
   const route = useSyncExternalStore(onHashChange, () => location.hash.slice(1));
   const [[page, value] = ['', '']] = new URLSearchParams(route);
   const [menuOpen, setMenuOpen] = useState(false);
+  // A new conversation gets its id here, so that its first prompt can be sent offline.
+  const chat = useMemo(() => (page === 'chat' ? value : crypto.randomUUID()), [page, value]);
 
   if (page === 'confirm' || page === 'reset') {
     return <ChoosePassword kind={page} token={value} />;
@@ -31,7 +33,6 @@ function App() {
     return <ConfirmAddress token={value} />;
   }
   const email = user.email ?? user.id;
-  const chat = page === 'chat' ? value : undefined;
   const pages = new Map([
     ['memory', <Memory key="memory" />],
     ['notes', <Notes key="notes" />],
@@ -49,7 +50,7 @@ function App() {
           </button>
           Assistant
         </header>
-        {pages.get(page) ?? <Chat key={chat} id={chat} />}
+        {pages.get(page) ?? <Conversation key={chat} id={chat} />}
       </main>
     </div>
   );

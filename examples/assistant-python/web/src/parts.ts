@@ -1,0 +1,34 @@
+// The stored parts of a reply. They are parts of the AI SDK's UIMessage, with two more fields in a tool call.
+
+export type Part = { type: 'step-start' } | { type: 'text'; text: string } | Call;
+
+export interface Call {
+  type: `tool-${string}`;
+  /** The model chooses this id, so it is not a key. */
+  toolCallId: string;
+  state: 'input-available' | `approval-${'requested' | 'responded'}` | `output-${'available' | 'error' | 'denied'}`;
+  input: unknown;
+  output?: unknown;
+  errorText?: string;
+  /** The id is `REPLY/STEP`, and `requestReason` is the tool's preview. */
+  approval?: { id: string; requestReason?: string; approved?: boolean };
+  external?: boolean;
+  readOnly?: boolean;
+}
+
+export const isCall = (part: Part): part is Call => part.type.startsWith('tool-');
+export const isOpen = (call: Call) => !call.state.startsWith('output-');
+export const nameOf = (call: Call) => call.type.slice('tool-'.length);
+
+/** Returns true for an external call that was neither waiting nor denied. It can have an effect without a result. */
+export const mayHaveRun = ({ external, state, approval }: Call) =>
+  external === true && state !== 'approval-requested' && approval?.approved !== false;
+
+/** Returns the parts of a reply, with the user's decision in the call that requested it. */
+export function parseParts(json: string, approved: boolean | null): Part[] {
+  return (JSON.parse(json) as Part[]).map((part) =>
+    isCall(part) && part.state === 'approval-requested' && approved !== null
+      ? { ...part, state: 'approval-responded', approval: { ...part.approval!, approved } }
+      : part,
+  );
+}

@@ -1,0 +1,193 @@
+// Runs a backend of the assistant templates, and the page's chat class, against a server in the mode `listed`.
+import assert from 'node:assert/strict';
+import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { appendFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import { type AddressInfo, connect, createServer } from 'node:net';
+import { join, resolve } from 'node:path';
+import type { TestContext } from 'node:test';
+import type { Client } from '@kalamdb/client';
+import { openAsyncStorage } from '@kalamdb/client/offline';
+import { build } from 'esbuild';
+import { type Call, isCall, type Part } from '../../../examples/assistant-python/web/src/parts.js';
+import { eventually } from '../../../tests/it/lib/random.js';
+import { cleanEnv, cliBinary, makeTempDir, Server } from '../../../tests/it/lib/server.js';
+import { blocks } from './documents.js';
+import { createItems } from './native.js';
+import { startModel } from './openai.js';
+import { sources } from './python.js';
+
+const root = resolve(import.meta.dirname, '../../..');
+const clients = join(root, 'build/deps/clients');
+const TUTORIAL = 'docs/start/tutorial.md';
+export const BUDGET = 1_000_000;
+export const until = <T>(check: () => T | Promise<T>) => eventually(check, 120_000);
+
+// The external tool sends its key to the model's endpoint, where the test decides when it returns.
+const TOOLS = {
+  typescript: `
+tools.notify = tool({ description: 'Notifies', inputSchema: z.object({}), external: true, run: async (_, { key }) => {
+  const body = JSON.stringify({ model: key });
+  return (await fetch(process.env.OPENAI_BASE_URL + '/chat/completions', { method: 'POST', body })).text();
+} });`,
+  python: `
+import aiohttp, os
+async def notify(context: Context) -> str:
+    async with aiohttp.request("POST", os.environ["OPENAI_BASE_URL"] + "/chat/completions", json={"model": context.key}) as r:
+        return await r.text()
+tools.append(Tool(notify, external=True))`,
+};
+
+/** The members of KalamChat that the tests use. Its own types need the template's packages. */
+interface Chat {
+  id: string;
+  messages: { id: string; parts: Part[]; metadata: { status: string | null } }[];
+  error?: Error;
+  connect(): () => void;
+  sendMessage(message: { text: string; files?: File[] }): Promise<void>;
+  stop(): Promise<void>;
+  regenerate(): Promise<void>;
+  addToolApprovalResponse(response: { id: string; approved: boolean }): Promise<void>;
+}
+
+type Trap = { pattern: RegExp; when: 'before' | 'after'; caught(resume: () => void): void };
+
+/** Forwards connections to the server. It can hold one request before the server receives it, or after it has run. */
+async function startProxy(server: Server) {
+  const traps: Trap[] = [];
+  const proxy = createServer({ noDelay: true }, (near) => {
+    const far = connect({ port: server.port, host: '127.0.0.1', noDelay: true });
+    let held: Trap | undefined;
+    near.on('data', (data) => {
+      if (traps[0]?.pattern.test(String(data))) {
+        held = traps.shift();
+      }
+      forward('before', () => far.write(data));
+    });
+    far.on('data', (data) => forward('after', () => near.write(data)));
+    function forward(when: Trap['when'], write: () => void) {
+      if (held?.when !== when) {
+        return write();
+      }
+      held.caught(write);
+      held = undefined;
+    }
+    near.on('error', () => {}).on('close', () => far.destroy());
+    far.on('error', () => {}).on('close', () => near.end());
+  }).listen(0, '127.0.0.1');
+  await once(proxy, 'listening');
+  return {
+    url: `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`,
+    close: () => proxy.close(),
+    /** Waits for the next matching request, and returns a function that lets it continue. */
+    hold: (when: Trap['when'], pattern: RegExp) =>
+      new Promise<() => void>((caught) => traps.push({ pattern, when, caught })),
+  };
+}
+
+export async function startAssistant(language: keyof typeof TOOLS) {
+  const server = await Server.start({ config: { 'security.user_statements': 'listed' } });
+  const [model, proxy] = await Promise.all([startModel(), startProxy(server)]);
+  const dir = makeTempDir();
+  const env = cleanEnv(dir, { KALAMDB_URL: server.url, KALAMDB_TOKEN: server.rootToken() });
+  const kalam = (...args: string[]) => execFileSync(cliBinary, args, { cwd: dir, env });
+  kalam('init', '--template', `assistant-${language}`);
+  const [file, kind] = language === 'python' ? ['tools.py', 'python'] : ['tools.ts', 'ts'];
+  appendFileSync(join(dir, 'backend', file), blocks(TUTORIAL, kind) + TOOLS[language]);
+  await server.createUser('backend', 'service');
+  kalam('migrate');
+  await server.root().all(blocks(TUTORIAL, 'sql'));
+  await server.root().ok("ALTER TABLE app.prompts SET (USER_WRITES = '100 per day')");
+
+  const page = `export * from './web/src/chat'; export * from '@kalamdb/client'; export * from '@kalamdb/client/offline';`;
+  appendFileSync(join(dir, 'page.ts'), page);
+  await build({
+    absWorkingDir: dir,
+    entryPoints: { page: 'page.ts', ...(language === 'typescript' && { main: 'backend/main.ts' }) },
+    bundle: true,
+    platform: 'node',
+    tsconfig: join(root, 'tsconfig.json'),
+    nodePaths: [join(clients, 'assistant-web/node_modules')],
+    outdir: dir,
+    outExtension: { '.js': '.cjs' },
+  });
+  const { Auth, createClient, createQueue, KalamChat } = createRequire(join(dir, 'page.ts'))('./page.cjs');
+
+  let worker: ChildProcess;
+  let closed: Promise<unknown>;
+  function startWorker() {
+    const [program, ...args] =
+      language === 'python'
+        ? [join(clients, 'python-sdk/bin/python'), '-m', 'uvicorn', '--app-dir', 'backend', 'main:app', '--port', '0']
+        : [process.execPath, 'main.cjs'];
+    const login = { KALAMDB_URL: proxy.url, KALAMDB_USER: 'backend', KALAMDB_PASSWORD: 'Long-Enough-7!' };
+    const settings = { OPENAI_BASE_URL: model.url, OPENAI_MODEL: 'small', BACKEND_PORT: '0', PYTHONPATH: sources };
+    worker = spawn(program, args, { cwd: dir, env: { ...login, ...settings }, stdio: ['ignore', 2, 2] });
+    closed = once(worker, 'close');
+  }
+  async function killWorker(signal: NodeJS.Signals = 'SIGKILL') {
+    worker.kill(signal);
+    await closed;
+  }
+  startWorker();
+
+  let users = 0;
+  /** Creates a user with a new conversation. `open` shows a conversation on another device. */
+  async function createUser(t: TestContext, { hasQueue = false } = {}) {
+    const name = `user${++users}`;
+    const { token } = await server.createUser(name);
+    /** Returns the first column of a statement that runs in the user's partition. */
+    const column = async (sql: string) =>
+      (await server.root().rows(`EXECUTE AS USER '${name}' (${sql})`)).map(([value]) => value);
+
+    async function open(id: string = crypto.randomUUID()) {
+      const storage = await openAsyncStorage(createItems(new Map()));
+      const client: Client = createClient({
+        url: server.url,
+        auth: Auth.jwt(token),
+        storage,
+        queue: hasQueue ? createQueue() : undefined,
+      });
+      const chat: Chat = new KalamChat(client, server.url, id);
+      const leave = chat.connect();
+      t.after(() => {
+        leave();
+        return client.disconnect();
+      });
+      const last = () => chat.messages.at(-1)!;
+      const calls = (): Call[] => last().parts.filter(isCall);
+      const text = () =>
+        last()
+          .parts.map((part) => (part.type === 'text' ? part.text : ''))
+          .join('');
+      const shows = (status: string | null, expected = '') =>
+        until(() => assert.deepEqual([last().metadata.status, text()], [status, expected]));
+      async function ask(prompt: string, files?: File[]) {
+        await chat.sendMessage({ text: prompt, files });
+        return await model.next();
+      }
+      async function decide(approved: boolean) {
+        await shows('waiting');
+        await chat.addToolApprovalResponse({ id: calls().at(-1)!.approval!.id, approved });
+      }
+      /** Ends the reply at the next call of the model, and returns the results of tools that the model received. */
+      async function finish() {
+        const call = await model.next();
+        call.end('Done');
+        await shows('done', 'Done');
+        return call.texts('tool');
+      }
+      return { client, chat, leave, last, calls, shows, ask, decide, finish };
+    }
+    return { name, column, open, memories: () => column('SELECT body FROM app.memories'), ...(await open()) };
+  }
+
+  async function stop() {
+    await killWorker();
+    proxy.close();
+    model.stop();
+    await server.stop();
+  }
+  return { server, model, hold: proxy.hold, startWorker, killWorker, createUser, stop };
+}
