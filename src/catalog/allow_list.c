@@ -72,3 +72,53 @@ void kl_allowed_text(const char *ns, const struct kl_allowed *entry, bool if_not
         }
     }
 }
+
+/* ---- allowed operations ---- */
+
+unsigned kl_column_operations(const struct kl_table *t, size_t col) {
+    for (size_t i = 0; i < t->privileges.n_columns; i++) {
+        if (t->privileges.columns[i].column_id == t->cols[col].id) {
+            return t->privileges.columns[i].allowed;
+        }
+    }
+    return 0;
+}
+
+unsigned kl_table_operations(const struct kl_table *t) {
+    for (size_t i = 0; t->privileges.allowed & KL_PRIVILEGE_UPDATE && i < t->n_cols; i++) {
+        if (kl_column_operations(t, i) & KL_PRIVILEGE_UPDATE) {
+            return t->privileges.allowed;
+        }
+    }
+    return t->privileges.allowed & ~(unsigned)KL_PRIVILEGE_UPDATE; /* its columns may have been dropped */
+}
+
+void kl_operation_text(
+    const struct kl_table *t, unsigned operation, const uint8_t *on_columns, bool returns, struct kl_buf *out) {
+    kl_buf_printf(out, "ALLOW %s", kl_privilege_name(operation));
+    if (operation & KL_COLUMN_PRIVILEGES) {
+        kl_buf_puts(out, " (");
+        for (size_t i = 0, n = 0; i < t->n_cols; i++) {
+            if ((on_columns != NULL ? on_columns[i] : kl_column_operations(t, i)) & operation) {
+                kl_buf_puts(out, n++ > 0 ? ", " : "");
+                kl_name_print(t->cols[i].name, out);
+            }
+        }
+        kl_buf_putc(out, ')');
+    }
+    kl_buf_puts(out, " ON ");
+    kl_name_print(t->ns, out);
+    kl_buf_putc(out, '.');
+    kl_name_print(t->name, out);
+    kl_buf_puts(out, returns ? " RETURNING" : "");
+}
+
+bool kl_arguments_have(struct kl_slice list, struct kl_slice name) {
+    struct kl_reader r;
+    for (kl_reader_init(&r, list); r.ptr != r.end && !r.failed;) {
+        if (kl_slice_eq(kl_read_lstr(&r), name)) {
+            return true;
+        }
+    }
+    return false;
+}

@@ -1,11 +1,14 @@
 /* The allowed statements of a namespace: the requests that users may send with it as their default namespace.
  *
  * A list is stored in its namespace's record, so that it shares that record's transactions, replication and backups.
- * Snapshots share it, and any thread may read it. The catalog treats the keys (sql/lex/request_key.h) as opaque. */
+ * Snapshots share it, and any thread may read it. The catalog treats the keys (sql/lex/request_key.h) as opaque.
+ *
+ * The allowed operations of ALLOW belong to a table or a function instead, and are stored with its privileges. An
+ * operation on a table is an enum kl_privilege. sql/operations.h matches statements with them. */
 #ifndef KL_CATALOG_ALLOW_LIST_H
 #define KL_CATALOG_ALLOW_LIST_H
 
-#include "catalog/catalog.h"
+#include "catalog/privilege.h"
 
 #define KL_ALLOW_LIST_MAX 4096
 #define KL_ALLOW_LIST_BYTES (4u << 20)
@@ -37,6 +40,19 @@ void kl_allowed_text(const char *ns, const struct kl_allowed *entry, bool if_not
 /* Adds or drops an entry. Returns KL_E_EXISTS if its name is taken, or KL_E_NOT_FOUND if it or its namespace is
  * missing. Runs on the thread that changes the catalog. */
 enum kl_rc kl_cat_change_allow_list(struct kl_catalog *c, const struct kl_allow_change *change, struct kl_err *err);
+
+/* Returns the mask of the table's allowed operations. */
+unsigned kl_table_operations(const struct kl_table *t);
+/* Returns the mask of the allowed operations that name the column with index `col`. */
+unsigned kl_column_operations(const struct kl_table *t, size_t col);
+/* Appends the ALLOW statement of one operation. `on_columns` has a mask per column, or is NULL for the stored ones. */
+void kl_operation_text(
+    const struct kl_table *t, unsigned operation, const uint8_t *on_columns, bool returns, struct kl_buf *out);
+/* Returns true if a list in the format of kl_function.allowed_arguments has the name. */
+bool kl_arguments_have(struct kl_slice list, struct kl_slice name);
+/* Appends the ALLOW CALL statement for such a list of a function's arguments. */
+void kl_allowed_call_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f,
+    struct kl_slice arguments, struct kl_buf *out);
 
 /* Appends the encoding of an entry. */
 void kl_catalog__allowed_encode(const struct kl_allowed *entry, struct kl_buf *out);

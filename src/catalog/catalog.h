@@ -227,6 +227,7 @@ static inline unsigned kl_grantee_roles(unsigned grantees) {
 struct kl_privileges {
     uint8_t revoked[KL_USER_ROLES];        /* privileges that a role has neither initially nor through a grant */
     uint8_t granted[KL_GRANTEES];          /* grants on the whole table */
+    uint8_t allowed, returning;            /* allowed operations (allow_list.h), and those that may return the row */
     const struct kl_column_grant *columns; /* grants on single columns */
     size_t n_columns;
 };

@@ -1,5 +1,6 @@
 /* Changes and prints the privileges of a table. See privilege.h. */
 #include "catalog/privilege.h"
+#include "catalog/allow_list.h"
 #include "catalog/internal.h"
 #include "catalog/sequence.h"
 #include "catalog/sequence_privilege.h"
@@ -48,6 +49,24 @@ static enum kl_rc check_columns(
     return KL_OK;
 }
 
+/* Returns the allowed operations that a DISALLOW removes entirely: those for which it names no column, or all. */
+static unsigned ended_operations(const struct kl_table *t, const struct kl_privilege_change *change) {
+    unsigned named = 0, remaining = 0;
+    for (size_t i = 0; i < t->n_cols; i++) {
+        named |= change->on_columns[i];
+        remaining |= kl_column_operations(t, i) & ~(unsigned)change->on_columns[i];
+    }
+    return change->on_table & ~(named & remaining);
+}
+
+/* Returns a mask of allowed operations after a change that names those in `named`. */
+static uint8_t apply_allow(const struct kl_privilege_change *change, unsigned had, unsigned named) {
+    if (!change->is_allow) {
+        return (uint8_t)had;
+    }
+    return (uint8_t)(change->revokes ? had & ~named : had | named);
+}
+
 enum kl_rc kl_catalog__change_privileges(const struct kl_table *t, const struct kl_privilege_change *change,
     struct kl_arena *arena, struct kl_privileges *ret, bool *ret_changed, struct kl_err *err) {
     struct kl_column_grant *columns = KL_ARENA_ARRAY(arena, struct kl_column_grant, t->n_cols);
@@ -72,6 +91,11 @@ enum kl_rc kl_catalog__change_privileges(const struct kl_table *t, const struct 
         }
     }
 
+    const unsigned allowed = kl_table_operations(t), ended = change->revokes ? ended_operations(t, change) : 0;
+    ret->allowed = apply_allow(change, allowed, change->revokes ? ended : change->on_table);
+    ret->returning = apply_allow(change, t->privileges.returning & allowed, change->returning) & ret->allowed;
+    *ret_changed |= ret->allowed != t->privileges.allowed || ret->returning != t->privileges.returning;
+
     /* As in PostgreSQL, revoking a privilege on the table also revokes it on each column. */
     for (size_t i = 0; i < t->n_cols; i++) {
         struct kl_column_grant *column = &columns[ret->n_columns];
@@ -83,7 +107,9 @@ enum kl_rc kl_catalog__change_privileges(const struct kl_table *t, const struct 
             any |= column->granted[g];
             *ret_changed |= column->granted[g] != had;
         }
-        ret->n_columns += any != 0;
+        column->allowed = apply_allow(change, kl_column_operations(t, i), change->on_columns[i] | ended);
+        *ret_changed |= column->allowed != kl_column_operations(t, i);
+        ret->n_columns += (any | column->allowed) != 0;
     }
     return KL_OK;
 }

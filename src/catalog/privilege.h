@@ -18,15 +18,18 @@
 struct kl_column_grant {
     uint32_t column_id; /* may identify a dropped column, because IDs are never reused */
     uint8_t granted[KL_GRANTEES];
+    uint8_t allowed; /* the allowed operations that name the column */
 };
 
-/* The effect of one GRANT or REVOKE on one object. */
+/* The effect of one GRANT, REVOKE, ALLOW or DISALLOW on one object. */
 struct kl_privilege_change {
     bool revokes;
     bool renews;         /* creates a schema version even if the privileges stay the same */
     uint8_t grantees;    /* mask of enum kl_grantee */
     uint8_t on_table;    /* bit mask of enum kl_privilege */
     uint8_t *on_columns; /* one such mask for each column of the table */
+    bool is_allow;       /* changes the allowed operations, which have no grantees */
+    uint8_t returning;   /* the operations to which RETURNING applies */
 };
 
 /* Returns the name of one privilege, such as "SELECT". */
@@ -35,7 +38,7 @@ const char *kl_privilege_name(unsigned privilege);
 static inline bool kl_table_has_revoked(const struct kl_table *t) {
     return t->privileges.revoked[KL_GRANTEE_ANONYMOUS] != 0 || t->privileges.revoked[KL_GRANTEE_USER] != 0;
 }
-/* Returns true if no GRANT or REVOKE is in effect on the table. */
+/* Returns true if no GRANT, REVOKE or ALLOW is in effect on the table. */
 bool kl_table_has_initial_privileges(const struct kl_table *t);
 /* Returns the privileges that a role has on the column with index `col`, but not on the whole table. */
 unsigned kl_column_privileges(const struct kl_table *t, size_t col, unsigned role);

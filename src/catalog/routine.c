@@ -1,5 +1,6 @@
 /* Looks up functions, and formats functions and triggers as SQL. Any thread. */
 #include "catalog/routine.h"
+#include "catalog/allow_list.h"
 #include "catalog/compare.h"
 #include "catalog/privilege.h"
 
@@ -73,6 +74,25 @@ static void put_target(const struct kl_cat *cat, const char *ns, const struct kl
     }
 }
 
+void kl_allowed_call_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f,
+    struct kl_slice arguments, struct kl_buf *out) {
+    const struct kl_qualified name = {ns, f->name};
+    kl_buf_puts(out, "ALLOW CALL ");
+    put_qualified(cat, name, kl_name_print, out);
+    if (kl_cat_count_overloads(cat, name) > 1) {
+        kl_buf_printf(out, "(%s)", f->signature);
+    }
+    kl_buf_puts(out, " (");
+    struct kl_reader r;
+    for (kl_reader_init(&r, arguments); r.ptr != r.end;) {
+        const struct kl_slice argument = kl_read_lstr(&r);
+        kl_autofree char *text = kl_xprintf("%.*s", KL_FMT(argument));
+        kl_name_print(text, out);
+        kl_buf_puts(out, r.ptr != r.end ? ", " : "");
+    }
+    kl_buf_putc(out, ')');
+}
+
 void kl_function_properties_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f,
     kl_write_name *write_name, struct kl_buf *out) {
     if (f->comment != NULL) {
@@ -95,6 +115,10 @@ void kl_function_properties_text(const struct kl_cat *cat, const char *ns, const
         put_target(cat, ns, f, write_name, out);
         kl_buf_puts(out, " TO ");
         kl_grantees_text(f->granted, out);
+    }
+    if (f->is_allowed) {
+        kl_buf_puts(out, ";\n");
+        kl_allowed_call_text(cat, ns, f, f->allowed_arguments, out);
     }
 }
 

@@ -17,12 +17,14 @@
 
 struct kl_function {
     const char *name;
-    const char *signature;  /* normalized types of the input arguments, such as "int4, text" */
-    const char *result;     /* normalized result type, such as "trigger"; empty for a procedure */
-    const char *definition; /* text of CREATE FUNCTION after the name */
-    const char *comment;    /* text set by COMMENT ON, or NULL */
-    uint8_t granted;        /* mask of the grantees (enum kl_grantee) to which EXECUTE has been granted */
-    uint8_t revoked;        /* roles (enum kl_policy_role) that have lost the initial EXECUTE privilege */
+    const char *signature;             /* normalized types of the input arguments, such as "int4, text" */
+    const char *result;                /* normalized result type, such as "trigger"; empty for a procedure */
+    const char *definition;            /* text of CREATE FUNCTION after the name */
+    const char *comment;               /* text set by COMMENT ON, or NULL */
+    uint8_t granted;                   /* mask of the grantees (enum kl_grantee) to which EXECUTE has been granted */
+    uint8_t revoked;                   /* roles (enum kl_policy_role) that have lost the initial EXECUTE privilege */
+    bool is_allowed;                   /* set by ALLOW CALL */
+    struct kl_slice allowed_arguments; /* the names that ALLOW CALL has listed, each written with kl_buf_lstr */
 };
 /* Returns true if f was defined with CREATE PROCEDURE. */
 static inline bool kl_function_is_procedure(const struct kl_function *f) { return f->result[0] == '\0'; }

@@ -35,8 +35,8 @@ enum kl_rc kl_cat_drop_triggers_using(struct kl_catalog *c, const char *ns, int6
 }
 
 /* Appends a function to `out`, and its optional parts to the other buffers. Returns true if it has such a part. */
-static bool encode_function(
-    struct kl_buf *out, struct kl_buf *privileges, struct kl_buf *comments, const struct kl_function *f) {
+static bool encode_function(struct kl_buf *out, struct kl_buf *privileges, struct kl_buf *comments,
+    struct kl_buf *allowed, const struct kl_function *f) {
     kl_buf_lstr(out, kl_slice_str(f->name));
     kl_buf_lstr(out, kl_slice_str(f->signature));
     kl_buf_lstr(out, kl_slice_str(f->result));
@@ -44,7 +44,11 @@ static bool encode_function(
     kl_buf_u8(privileges, f->granted);
     kl_buf_u8(privileges, f->revoked);
     kl_buf_lstr(comments, kl_slice_str(f->comment));
-    return f->granted != 0 || f->revoked != 0 || f->comment != NULL;
+    kl_buf_u8(allowed, f->is_allowed);
+    if (f->is_allowed) {
+        kl_buf_lstr(allowed, f->allowed_arguments);
+    }
+    return f->is_allowed || f->granted != 0 || f->revoked != 0 || f->comment != NULL;
 }
 
 void kl_catalog__store_functions(struct kl_catalog *c, struct kl_slice ns, struct kl_functions *list) {
@@ -80,26 +84,30 @@ enum kl_rc kl_cat_change_function(struct kl_catalog *c, const char *ns_name, con
     size_t n_old = ns->functions != NULL ? ns->functions->n : 0, n = n_old - (old != NULL) + (function != NULL);
     struct kl_buf record, privileges = {0};
     kl_auto_buf comments = {0};
+    kl_auto_buf allowed = {0};
     bool has_options = false;
     kl_buf_init(&record, FUNCTIONS_BYTES);
     kl_buf_varint(&record, n);
     for (size_t i = 0; i < n_old; i++) {
         if (&ns->functions->all[i] != old) {
-            has_options |= encode_function(&record, &privileges, &comments, &ns->functions->all[i]);
+            has_options |= encode_function(&record, &privileges, &comments, &allowed, &ns->functions->all[i]);
         }
     }
     if (function != NULL) {
-        has_options |= encode_function(&record, &privileges, &comments, function);
+        has_options |= encode_function(&record, &privileges, &comments, &allowed, function);
     }
     if (has_options) {
         kl_buf_slice(&record, kl_buf_view(&privileges));
         record.failed |= privileges.failed;
     }
     kl_buf_deinit(&privileges);
-    if (comments.len > n) { /* an empty comment takes one byte */
+    if (comments.len > n || allowed.len > n) { /* an absent part takes one byte */
         kl_buf_slice(&record, kl_buf_view(&comments));
     }
-    record.failed |= comments.failed;
+    if (allowed.len > n) {
+        kl_buf_slice(&record, kl_buf_view(&allowed));
+    }
+    record.failed |= comments.failed || allowed.failed;
 
     struct kl_functions *list = NULL;
     bool fits = !record.failed && (n == 0 || kl_catalog__functions_decode(kl_buf_view(&record), &list) == KL_OK);

@@ -2,6 +2,7 @@
  * is opened, and all snapshots share them. */
 #include "catalog/internal.h"
 #include "catalog/system_ids.h"
+#include "types/array.h"
 
 enum { KEY = 1, REQ = 2, OPT = 4 };
 
@@ -42,7 +43,7 @@ static struct kl_table *build_system_table(enum kl_sys_table index, int64_t crea
             cols[position - 1] = (struct kl_column){.id = position,
                 .ordinal = position,
                 .name = c->name,
-                .type = c->type,
+                .type = c->type.id == KL_T_ARRAY ? kl_array_type(KL_TYPE(TEXT)) : c->type,
                 .nullable = c->flags == OPT,
                 .pk_pos = c->flags == KEY ? ++n_keys : 0,
                 .def.value = kl_val_null(c->type.id),

@@ -16,6 +16,10 @@ static enum kl_rc change_function(
     if (g->change.grantees & KL_GRANTED_TO_PUBLIC) {
         function.revoked = g->change.revokes ? KL_POLICY_TO_PUBLIC : 0;
     }
+    if (g->change.is_allow) {
+        function.is_allowed = !g->change.revokes || g->allowed_arguments.len > 0;
+        function.allowed_arguments = g->allowed_arguments;
+    }
     *ret_is_public = function.revoked == 0;
     return kl_cat_change_function(d->catalog, g->name.ns, &function, &function, kl__ddl_now_us(d->run->engine), err);
 }
@@ -66,12 +70,17 @@ enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
         bool is_for_functions = g->object == KL_GRANT_ON_FUNCTION ||
                                 (g->object == KL_GRANT_ON_DEFAULTS && g->change.on_table == KL_PRIVILEGE_EXECUTE);
         spares_service |= g->change.revokes && g->change.grantees & KL_POLICY_TO_SERVICE && !is_for_functions;
-        if (g->change.revokes && is_public) {
+        if (g->change.revokes && is_public && !g->change.is_allow) {
             notice = "the roles keep the privileges that PUBLIC has; revoke those from PUBLIC too";
         }
     }
 
-    kl__ddl_set_message(d, "Privileges %s successfully", p->kind == KL_PLAN_GRANT ? "granted" : "revoked");
+    if (p->grant != NULL && p->grant->change.is_allow) {
+        kl__ddl_set_message(
+            d, "Operations on %.*s %s", KL_FMT(p->name), p->kind == KL_PLAN_GRANT ? "allowed" : "disallowed");
+    } else {
+        kl__ddl_set_message(d, "Privileges %s successfully", p->kind == KL_PLAN_GRANT ? "granted" : "revoked");
+    }
     kl__ddl_add_notice(d, notice);
     if (spares_service) {
         kl__ddl_add_warning(d, "REVOKE has no effect on service_role, which can still use these schemas, tables and "

@@ -43,6 +43,8 @@ static enum kl_rc prepare_create(
         ret->comment = (*ret_old)->comment;
         ret->granted = (*ret_old)->granted;
         ret->revoked = (*ret_old)->revoked;
+        ret->is_allowed = (*ret_old)->is_allowed;
+        ret->allowed_arguments = (*ret_old)->allowed_arguments;
         return kl_sql_check_replacement(*ret_old, ret, d->run->request->arena, err);
     }
 

@@ -102,8 +102,20 @@ static void after_read_barrier(struct kl__run *r) {
 }
 
 static void match_in_pool(struct kl__run *r) {
-    r->rc = kl_user_statements_check(r->engine, r->request, r->err);
+    r->rc = kl_user_statements_check(r);
     kl__run_to_loop(r, begin_request);
+}
+
+/* Matches a short request. If security.unlisted_wait_ms is set, an unlisted one first waits for an entry. */
+static void match_on_loop(struct kl_task *t) {
+    struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, lock_wait.timer.task);
+    if (kl_user_statements_must_wait(r->engine, r->request, r->lock_wait.since_ms)) {
+        kl__run_enter(r);
+        kl_loop_post_later(r->engine_loop->loop, &r->lock_wait.timer, KL_UNLISTED_POLL_MS);
+        return;
+    }
+    r->rc = kl_user_statements_check(r);
+    begin_request(r);
 }
 
 /* Compares the request with the allowed statements, in the query pool if it is long. */
@@ -111,7 +123,9 @@ static void match_request(struct kl__run *r) {
     if (!kl_user_statements_apply(r->engine, &r->request->session)) {
         r->rc = KL_OK;
     } else if (!kl__must_bind_in_pool(r)) {
-        r->rc = kl_user_statements_check(r->engine, r->request, r->err);
+        r->lock_wait = (struct kl__lock_wait){.timer.task.run = match_on_loop, .since_ms = kl_clock_mono_ms()};
+        match_on_loop(&r->lock_wait.timer.task);
+        return;
     } else if (move_to_pool(r, match_in_pool)) {
         return;
     }

@@ -144,6 +144,8 @@ struct kl_live_subscribe {
 /* Starts a subscription, replacing any with the same id on this connection. The response is queued as a
  * subscription_ack or error frame. */
 void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe *s);
+/* Returns the result of kl_user_statements_must_wait for a subscription to `sql`. */
+bool kl_live_must_wait(struct kl_live_client *c, struct kl_slice sql, int64_t since_ms);
 /* Ends the subscription with this id, if it exists, without sending a message. */
 void kl_live_unsubscribe(struct kl_live_client *c, struct kl_slice id);
 

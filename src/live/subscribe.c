@@ -198,6 +198,12 @@ uint32_t kl_live_max_per_user(const struct kl_live *l) { return l->options.max_p
 
 uint32_t kl_live_max_per_connection(const struct kl_live *l) { return l->options.max_per_connection; }
 
+bool kl_live_must_wait(struct kl_live_client *c, struct kl_slice sql, int64_t since_ms) {
+    const struct kl_exec_part part = {.sql = sql};
+    const struct kl_exec x = {.session = kl_live__client_session(c), .parts = &part, .n_parts = 1};
+    return !c->by_backend_agent && kl_user_statements_must_wait(c->hub->live->engine, &x, since_ms);
+}
+
 void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe *req) { kl_live_observe(c, req, NULL); }
 
 void kl_live_observe(struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_live_observer *o) {

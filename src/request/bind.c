@@ -16,6 +16,7 @@
 #include "request/read/join.h"
 #include "request/run.h"
 #include "request/server_tables.h"
+#include "request/user_statements.h"
 #include "sql/command/routine_syntax.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/settings/settings.h"
@@ -380,8 +381,11 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         ctx.cache = NULL;
     }
 
-    enum kl_rc rc = KL_OK;
-    if (s->step != NULL) {
+    /* Since the request was matched, its key may have been dropped, or another object may have got the name. */
+    enum kl_rc rc = r->is_allowed_operation && r->do_block == NULL && s->part == r->request->parts
+                        ? kl_user_statements_check_again(r, ctx.cat)
+                        : KL_OK;
+    if (rc == KL_OK && s->step != NULL) {
         ctx.step = s->step;
         rc = list_step_results(s, kl__statement_arena(r), &ctx, r->err);
     }

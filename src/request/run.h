@@ -53,7 +53,7 @@ struct kl__stmt {
 /* maximum number of retries for a statement whose table keeps changing between binding and execution */
 #define KL__STALE_RETRIES 50
 
-/* The state of a request that is waiting for a row lock (lock_wait.c). */
+/* The state of a request that is waiting for a row lock (lock_wait.c), or for an allowed statement. */
 struct kl__lock_wait {
     struct kl_task granted;
     struct kl_delayed timer;
@@ -87,6 +87,7 @@ struct kl__run {
     struct kl__idempotency *idempotency; /* idempotency state (idempotency.h), or NULL if no Idempotency-Key applies */
     struct kl_type *inferred;            /* receives inferred parameter types; see struct kl_sql_ctx */
     int64_t timeout_ms;                  /* statement_timeout as parsed from the settings; 0 means no timeout */
+    bool is_allowed_operation;           /* only an allowed operation admits the request (user_statements.h) */
     bool timeout_is_explicit;            /* true if the client set the timeout */
     /* The comment that ends the request's SQL; see marks.h. */
     enum kl__mark { KL__MARK_NONE, KL__MARK_MIGRATION, KL__MARK_SCHEDULED, KL__MARK_COMPLETE } mark;

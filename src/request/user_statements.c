@@ -1,6 +1,7 @@
 /* A request takes at most two hash lookups: one of its exact key, and one of its collapsed key, which counts only for
- * an entry with REPEAT. */
+ * an entry with REPEAT. If both fail, it is compared with the allowed operations of the object that it names. */
 #include "request/user_statements.h"
+#include "request/run.h"
 #include "sql/lex/lex.h"
 #include "sql/lex/request_key.h"
 #include "storage/writer/state.h"
@@ -10,6 +11,7 @@
 
 #define REDACTED_BYTES 1000
 #define REDACTED_PARTS 16
+#define RECORDED_BYTES 8192 /* a longer statement gets no suggestion of an allowed operation */
 #define NAME_DIGEST_BYTES 6
 
 struct request {
@@ -18,7 +20,20 @@ struct request {
     size_t n_parts;
     bool is_transaction;
     const char *reason; /* why no entry can allow it, or NULL */
+    bool may_call;
+    /* the results of `match`, borrowed from its catalog snapshot */
+    const struct kl_namespace *ns;
+    struct kl_allowed *entry;
+    bool is_operation;
 };
+
+/* An operation must be alone in its request. Otherwise a later statement could roll it back, or prolong its locks. */
+static struct kl_operation_request operation_of(const struct request *r) {
+    bool is_alone = r->n_parts == 1 && !r->is_transaction && r->reason == NULL;
+    return (struct kl_operation_request){.ns = r->session->ns.len > 0 ? r->session->ns : KL_S("default"),
+        .sql = is_alone ? r->parts[0].sql : KL_SLICE_NONE,
+        .may_call = r->may_call};
+}
 
 bool kl_user_statements_apply(const struct kl_engine *e, const struct kl_session *session) {
     if (e->options.user_statements.mode == KL_USER_STATEMENTS_ANY) {
@@ -83,9 +98,9 @@ static struct kl_slice printable(struct kl_slice text) {
     return text.len == 0 || (kl_utf8_valid(text) && memchr(text.ptr, '\0', text.len) == NULL) ? text : KL_S("...");
 }
 
-/* Records an unlisted request, and rejects it unless the mode is `log`. `ns` is NULL if it does not exist. */
-static enum kl_rc report_unlisted(
-    struct kl_engine *e, const struct request *r, const struct kl_namespace *ns, struct kl_err *err) {
+/* Records an unlisted request, and rejects it unless the mode is `log`. */
+static enum kl_rc report_unlisted(struct kl_engine *e, const struct request *r, struct kl_err *err) {
+    const struct kl_namespace *ns = r->ns;
     const struct kl_user_statement_options *options = &e->options.user_statements;
     kl_auto_buf redacted = {0};
     for (size_t i = 0; i < KL_MIN(r->n_parts, (size_t)REDACTED_PARTS) && redacted.len < REDACTED_BYTES; i++) {
@@ -106,6 +121,9 @@ static enum kl_rc report_unlisted(
         row.reason = key.problem;
         row.key = key.problem == NULL ? kl_request_key_view(&key) : KL_SLICE_NONE;
         row.needs_repeat = key.has_collapsed;
+        if (operation_of(r).sql.len <= RECORDED_BYTES) {
+            row.operation = operation_of(r);
+        }
     }
     if (options->mode == KL_USER_STATEMENTS_LOG && !allow_sql.failed) {
         row.allow_sql = kl_buf_view(&allow_sql);
@@ -119,7 +137,7 @@ static enum kl_rc report_unlisted(
     kl_fail(err, KL_E_PERMISSION_DENIED, "request is not an allowed statement (%s)%s%s", options->setting,
         r->reason != NULL ? ": " : "", r->reason != NULL ? r->reason : "");
     if (r->reason == NULL) {
-        kl_err_hint(err, "An administrator can add it with ALLOW STATEMENT. See system.unlisted_statements.");
+        kl_err_hint(err, "An administrator can add it with ALLOW or ALLOW STATEMENT. See system.unlisted_statements.");
     }
     return KL_E_PERMISSION_DENIED;
 }
@@ -146,11 +164,8 @@ static struct kl_allowed *find_entry(const struct kl_namespace *ns, const struct
     return entry != NULL && entry->repeats ? entry : NULL;
 }
 
-/* Matches the request of a restricted session, and records the outcome. */
-static enum kl_rc check(struct kl_engine *e, struct request *r, struct kl_err *err) {
-    if (!kl_user_statements_apply(e, r->session)) {
-        return KL_OK;
-    }
+/* Returns true if the request is allowed, and stores the details in `r`. */
+static bool match(const struct kl_engine *e, const struct kl_cat *cat, struct request *r) {
     size_t bytes = 0;
     for (size_t i = 0; i < r->n_parts; i++) {
         bytes += r->parts[i].sql.len;
@@ -163,31 +178,71 @@ static enum kl_rc check(struct kl_engine *e, struct request *r, struct kl_err *e
         r->reason = "it exceeds limits.max_sql_bytes";
     }
 
+    const struct kl_operation_request operation = operation_of(r);
+    r->ns = kl_cat_namespace(cat, operation.ns);
+    if (r->ns == NULL) {
+        r->ns = kl_cat_namespace(cat, kl_cat_resolve_namespace(cat, operation.ns));
+    }
+    r->entry = r->reason == NULL ? find_entry(r->ns, r) : NULL;
+    r->is_operation = r->entry == NULL && kl_sql_match_operation(cat, &operation, NULL);
+    return r->entry != NULL || r->is_operation;
+}
+
+/* Matches the request of a restricted session, and records the outcome. */
+static enum kl_rc check(struct kl_engine *e, struct request *r, struct kl_err *err) {
+    if (!kl_user_statements_apply(e, r->session)) {
+        return KL_OK;
+    }
     kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
-    struct kl_slice name = r->session->ns.len > 0 ? r->session->ns : KL_S("default");
-    const struct kl_namespace *ns = kl_cat_namespace(cat, name);
-    if (ns == NULL) {
-        ns = kl_cat_namespace(cat, kl_cat_resolve_namespace(cat, name));
+    if (!match(e, cat, r)) {
+        return report_unlisted(e, r, err);
     }
-    struct kl_allowed *entry = r->reason == NULL ? find_entry(ns, r) : NULL;
-    if (entry == NULL) {
-        return report_unlisted(e, r, ns, err);
+    if (r->entry != NULL) {
+        kl__allow_log_add_use(e, r->ns, r->entry);
     }
-    kl__allow_log_add_use(e, ns, entry);
     return KL_OK;
 }
 
-enum kl_rc kl_user_statements_check(struct kl_engine *e, const struct kl_exec *x, struct kl_err *err) {
-    /* A request that continues here was checked in the group that ran its first statement. Since then, USE may have
-     * changed its namespace. Only an authenticated node can make a request continue. */
-    if (x->is_server_sql || x->statement > 0) {
+/* A request that continues here was checked in the group that ran its first statement. Since then, USE may have
+ * changed its namespace. Only an authenticated node can make a request continue. */
+static bool is_exempt(const struct kl_exec *x) { return x->is_server_sql || x->statement > 0; }
+
+static struct request request_of(const struct kl_exec *x) {
+    bool spans_requests = x->keep_transaction || x->transaction_id.len > 0;
+    return (struct request){.session = &x->session,
+        .parts = x->parts,
+        .n_parts = x->n_parts,
+        .is_transaction = x->transaction,
+        .reason = spans_requests ? "a user's transaction cannot span several requests" : NULL,
+        .may_call = true};
+}
+
+enum kl_rc kl_user_statements_check(struct kl__run *r) {
+    struct request request = request_of(r->request);
+    KL_TRY(is_exempt(r->request) ? KL_OK : check(r->engine, &request, r->err));
+    r->is_allowed_operation = request.is_operation && kl_user_statements_restrict(r->engine, request.session);
+    return KL_OK;
+}
+
+enum kl_rc kl_user_statements_check_again(struct kl__run *r, const struct kl_cat *cat) {
+    const struct request request = request_of(r->request);
+    const struct kl_operation_request operation = operation_of(&request);
+    if (kl_sql_match_operation(cat, &operation, NULL)) {
         return KL_OK;
     }
-    struct request r = {&x->session, x->parts, x->n_parts, x->transaction, NULL};
-    if (x->keep_transaction || x->transaction_id.len > 0) {
-        r.reason = "a user's transaction cannot span several requests";
+    return kl_fail(r->err, KL_E_PERMISSION_DENIED, "request is not an allowed statement (%s)",
+        r->engine->options.user_statements.setting);
+}
+
+bool kl_user_statements_must_wait(struct kl_engine *e, const struct kl_exec *x, int64_t since_ms) {
+    int64_t wait_ms = e->options.user_statements.wait_ms;
+    if (wait_ms == 0 || is_exempt(x) || !kl_user_statements_restrict(e, &x->session) || x->cancelled || e->stopping ||
+        kl_clock_mono_ms() - since_ms >= wait_ms) {
+        return false;
     }
-    return check(e, &r, err);
+    struct request r = request_of(x);
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    return !match(e, cat, &r) && r.reason == NULL;
 }
 
 enum kl_rc kl_user_statements_check_text(

@@ -292,11 +292,11 @@ static void start_file_links(struct kl_server *s) {
 /* Returns the restriction of users' SQL. Schemas for Supabase assume that users can neither roll back nor send SQL. */
 static struct kl_user_statement_options user_statements_of(const struct kl_config *c) {
     if (c->supabase_enabled && !c->supabase_user_sql) {
-        return (struct kl_user_statement_options){
-            KL_USER_STATEMENTS_LISTED, "security.user_statements is listed unless supabase.user_sql is set"};
+        return (struct kl_user_statement_options){KL_USER_STATEMENTS_LISTED,
+            "security.user_statements is listed unless supabase.user_sql is set", c->security_unlisted_wait_ms};
     }
     return (struct kl_user_statement_options){
-        (enum kl_user_statements)c->security_user_statements, "security.user_statements"};
+        (enum kl_user_statements)c->security_user_statements, "security.user_statements", c->security_unlisted_wait_ms};
 }
 
 /* Starts the engine with the configured options, attaches the live queries, and joins the cluster if there is one. */

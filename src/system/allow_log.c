@@ -3,6 +3,7 @@
 #include "system/allow_log.h"
 #include "system/state.h"
 #include "system/system_internal.h"
+#include "types/array.h"
 
 #include <stdlib.h>
 
@@ -109,6 +110,83 @@ enum kl_rc kl__sys_allowed_statements(struct kl__sys *r) {
     return kl__sys_rc(r);
 }
 
+/* ---- allowed operations ---- */
+
+static void add_name(struct kl_array_builder *array, struct kl_slice name) {
+    const struct kl_val element = kl_val_text(name);
+    kl_array_add(array, &element);
+}
+
+static void put_names(struct kl__sys *r, struct kl_array_builder *array) {
+    struct kl_val value = kl_val_null(KL_T_ARRAY);
+    r->failed |= kl_array_finish(array, NULL, &value, &(struct kl_err){0}) != KL_OK;
+    kl__sys_put(r, value);
+}
+
+/* Appends the row of one operation on a table. */
+static void put_operation(struct kl__sys *r, const struct kl_table *t, unsigned operation) {
+    kl_auto_buf text = {0};
+    kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->ns));
+    kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->name));
+    kl__sys_text(r, kl_privilege_name(operation));
+    struct kl_array_builder array = {.arena = r->arena, .element = KL_T_TEXT};
+    for (size_t i = 0; i < t->n_cols; i++) {
+        if (kl_column_operations(t, i) & operation) {
+            add_name(&array, kl_slice_str(t->cols[i].name));
+        }
+    }
+    put_names(r, &array);
+
+    bool returns = t->privileges.returning & operation;
+    kl__sys_bool(r, returns);
+    kl_operation_text(t, operation, NULL, returns, &text);
+    kl__sys_buf(r, KL_T_TEXT, &text);
+    struct kl_err err = {0};
+    bool is_usable = kl_sql_check_operation(r->cat, t, operation, &err) == KL_OK;
+    kl__sys_optional(r, KL_T_TEXT, is_usable ? KL_SLICE_NONE : kl_slice_str(err.msg));
+}
+
+/* Appends the row of an allowed function. */
+static void put_call(struct kl__sys *r, const char *ns, const struct kl_function *f) {
+    kl_auto_buf text = {0};
+    kl__sys_copy(r, KL_T_TEXT, kl_slice_str(ns));
+    kl__sys_copy(r, KL_T_TEXT, kl_slice_str(f->name));
+    kl__sys_text(r, "CALL");
+    struct kl_array_builder array = {.arena = r->arena, .element = KL_T_TEXT};
+    struct kl_reader names;
+    for (kl_reader_init(&names, f->allowed_arguments); names.ptr != names.end;) {
+        add_name(&array, kl_read_lstr(&names));
+    }
+    put_names(r, &array);
+
+    kl__sys_bool(r, false);
+    kl_allowed_call_text(r->cat, ns, f, f->allowed_arguments, &text);
+    kl__sys_buf(r, KL_T_TEXT, &text);
+    struct kl_err err = {0};
+    bool is_usable = kl_sql_check_allowed_call(r->cat, ns, f, &err) == KL_OK;
+    kl__sys_optional(r, KL_T_TEXT, is_usable ? KL_SLICE_NONE : kl_slice_str(err.msg));
+}
+
+enum kl_rc kl__sys_allowed_operations(struct kl__sys *r) {
+    for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(r->cat, i);
+        for (unsigned operation = KL_PRIVILEGE_SELECT; operation <= KL_PRIVILEGE_DELETE; operation <<= 1) {
+            if (kl_table_operations(t) & operation) {
+                put_operation(r, t, operation);
+            }
+        }
+    }
+    for (size_t i = 0; i < kl_cat_n_namespaces(r->cat); i++) {
+        const struct kl_namespace *ns = kl_cat_namespace_at(r->cat, i);
+        for (size_t k = 0; ns->functions != NULL && k < ns->functions->n; k++) {
+            if (ns->functions->all[k].is_allowed) {
+                put_call(r, ns->name, &ns->functions->all[k]);
+            }
+        }
+    }
+    return kl__sys_rc(r);
+}
+
 /* ---- unlisted requests ---- */
 
 static void evict_row(struct kl__allow_log *log) {
@@ -128,7 +206,8 @@ static struct row *add_row(struct kl__allow_log *log, const struct kl__unlisted 
         evict_row(log);
     }
     struct kl__unlisted copy = *request;
-    struct kl_slice *const strings[] = {&copy.ns, &copy.user, &copy.sql, &copy.key, &copy.allow_sql};
+    struct kl_slice *const strings[] = {
+        &copy.ns, &copy.user, &copy.sql, &copy.key, &copy.allow_sql, &copy.operation.ns, &copy.operation.sql};
     size_t bytes = 0;
     for (size_t i = 0; i < KL_LEN(strings); i++) {
         bytes += strings[i]->len;
@@ -191,10 +270,12 @@ void kl__allow_log_forget_user(struct kl_engine *e, struct kl_slice user) {
     pthread_mutex_unlock(&log->lock);
 }
 
-/* Returns true if an entry has been added for the request since it was recorded. */
-static bool is_allowed(const struct kl_cat *cat, const struct kl__unlisted *request) {
+/* Returns true if an entry has been added for the request since it was recorded. `suggestion` is passed to
+ * kl_sql_match_operation. */
+static bool is_allowed(const struct kl_cat *cat, const struct kl__unlisted *request, struct kl_buf *suggestion) {
     const struct kl_allowed *entry = kl_allowed_find(kl_cat_namespace(cat, request->ns), request->key);
-    return entry != NULL && (entry->repeats || !request->needs_repeat);
+    return (entry != NULL && (entry->repeats || !request->needs_repeat)) ||
+           kl_sql_match_operation(cat, &request->operation, suggestion);
 }
 
 size_t kl__allow_log_count_shared(struct kl_engine *e, int64_t after_us, int64_t *ret_since_us) {
@@ -205,7 +286,7 @@ size_t kl__allow_log_count_shared(struct kl_engine *e, int64_t after_us, int64_t
     pthread_mutex_lock(&log->lock);
     for (size_t i = 0; i < log->n_rows; i++) {
         const struct row *row = log->rows[i];
-        if (row->other_us > after_us && row->request.reason == NULL && !is_allowed(cat, &row->request)) {
+        if (row->other_us > after_us && row->request.reason == NULL && !is_allowed(cat, &row->request, NULL)) {
             since_us = KL_MIN(since_us, row->first_us);
             n++;
         }
@@ -222,12 +303,14 @@ enum kl_rc kl__sys_unlisted_statements(struct kl__sys *r) {
     for (size_t i = 0; i < log->n_rows; i++) {
         const struct row *row = log->rows[i];
         const struct kl__unlisted *request = &row->request;
-        if (is_allowed(cat, request)) {
+        kl_auto_buf suggestion = {0};
+        if (is_allowed(cat, request, &suggestion)) {
             continue;
         }
         kl__sys_copy(r, KL_T_TEXT, request->ns);
         kl__sys_copy(r, KL_T_TEXT, request->sql);
-        kl__sys_optional(r, KL_T_TEXT, request->allow_sql);
+        kl__sys_optional(r, KL_T_TEXT, request->allow_sql.len > 0 ? request->allow_sql : kl_buf_view(&suggestion));
+        r->failed |= suggestion.failed;
         kl__sys_text(r, request->reason);
         kl__sys_copy(r, KL_T_TEXT, request->user);
         kl__sys_i64(r, row->calls);

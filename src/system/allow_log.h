@@ -2,7 +2,7 @@
 #ifndef KL_SYSTEM_ALLOW_LOG_H
 #define KL_SYSTEM_ALLOW_LOG_H
 
-#include "catalog/allow_list.h"
+#include "sql/operations.h"
 
 struct kl_engine;
 struct kl__sys;
@@ -15,6 +15,7 @@ struct kl__unlisted {
     struct kl_slice allow_sql; /* may be empty */
     const char *reason;        /* a static string that explains why it cannot be allowed, or NULL */
     bool needs_repeat;
+    struct kl_operation_request operation; /* its SQL is empty if no allowed operation could match */
 };
 
 /* Creates an empty log, which the caller frees. */
@@ -32,6 +33,8 @@ void kl__allow_log_forget_user(struct kl_engine *e, struct kl_slice user);
 size_t kl__allow_log_count_shared(struct kl_engine *e, int64_t after_us, int64_t *ret_since_us);
 /* Appends the rows of system.allowed_statements. */
 enum kl_rc kl__sys_allowed_statements(struct kl__sys *r);
+/* Appends the rows of system.allowed_operations. */
+enum kl_rc kl__sys_allowed_operations(struct kl__sys *r);
 /* Appends this node's rows of system.unlisted_statements. */
 enum kl_rc kl__sys_unlisted_statements(struct kl__sys *r);
 

@@ -280,6 +280,8 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
         return kl__sys_statements(r);
     case KL_SYS_ALLOWED_STATEMENTS:
         return kl__sys_allowed_statements(r);
+    case KL_SYS_ALLOWED_OPERATIONS:
+        return kl__sys_allowed_operations(r);
     case KL_SYS_UNLISTED_STATEMENTS:
         return kl__sys_unlisted_statements(r);
     case KL_SYS_REQUESTS:

@@ -2,6 +2,7 @@
  *
  *   privileges:  u8 revoked from anon | u8 revoked from authenticated | grants
  *                | v columns, each: u32 column ID | grants
+ *                | [u8 allowed operations | u8 those with RETURNING | u8 for each of the columns]; omitted if none
  *   grants:      u8 for each enum kl_grantee
  *
  * The masks of the table also have the bits of sequence_privilege.h. */
@@ -10,7 +11,7 @@
 
 bool kl_table_has_initial_privileges(const struct kl_table *t) {
     static const uint8_t none[KL_GRANTEES];
-    return !kl_table_has_revoked(t) && t->privileges.n_columns == 0 &&
+    return !kl_table_has_revoked(t) && t->privileges.n_columns == 0 && t->privileges.allowed == 0 &&
            memcmp(t->privileges.granted, none, sizeof(none)) == 0;
 }
 
@@ -22,6 +23,13 @@ void kl_catalog__privileges_encode(struct kl_buf *out, const struct kl_table *t)
     for (size_t i = 0; i < p->n_columns; i++) {
         kl_buf_le32(out, p->columns[i].column_id);
         kl_buf_append(out, p->columns[i].granted, KL_GRANTEES);
+    }
+    if (p->allowed != 0) {
+        kl_buf_u8(out, p->allowed);
+        kl_buf_u8(out, p->returning);
+        for (size_t i = 0; i < p->n_columns; i++) {
+            kl_buf_u8(out, p->columns[i].allowed);
+        }
     }
 }
 
@@ -46,6 +54,15 @@ enum kl_rc kl_catalog__privileges_decode(struct kl_reader *r, struct kl_table *t
     for (size_t i = 0; i < n; i++) {
         columns[i].column_id = kl_read_le32(r);
         decode_masks(r, KL_COLUMN_PRIVILEGES, KL_GRANTEES, columns[i].granted);
+    }
+    if (r->ptr != r->end) {
+        decode_masks(r, KL_PRIVILEGE_ALL & ~KL_PRIVILEGE_TRUNCATE, 1, &t->privileges.allowed);
+        const unsigned allowed = t->privileges.allowed;
+        r->failed |= allowed == 0;
+        decode_masks(r, allowed & ~(unsigned)KL_PRIVILEGE_SELECT, 1, &t->privileges.returning);
+        for (size_t i = 0; i < n; i++) {
+            decode_masks(r, allowed & KL_COLUMN_PRIVILEGES, 1, &columns[i].allowed);
+        }
     }
     t->privileges.columns = columns;
     t->privileges.n_columns = n;

@@ -2,7 +2,8 @@
  *
  *   functions:  v count, each: s name | s signature | s result | s definition
  *               | [for each function: u8 granted roles | u8 revoked roles]; omitted if all are 0 and nothing follows
- *               | [for each function: s comment]; omitted if all are empty
+ *               | [for each function: s comment]; omitted if all are empty and nothing follows
+ *               | [for each function: u8 1 if allowed | if so, s (each allowed argument: s)]; omitted if all are 0
  *   triggers:   v count, each: s name | v type | s function's namespace | s function's name | s WHEN
  *               | v columns, each: u32 column ID; the type of a disabled trigger includes TRIGGER_DISABLED
  *               | [s old table | s new table | v arguments, each: s value]; only if the type includes TRIGGER_INPUTS
@@ -176,6 +177,15 @@ static enum kl_rc decode_functions(struct kl_functions *list) {
     for (struct kl_function *f = list->all; has_comments && f < list->all + list->n; f++) {
         KL_TRY(decode_text(&r, &list->arena, &f->comment));
         f->comment = f->comment[0] != '\0' ? f->comment : NULL;
+    }
+    bool has_allowed = r.ptr != r.end;
+    for (struct kl_function *f = list->all; has_allowed && f < list->all + list->n; f++) {
+        f->is_allowed = kl_read_u8(&r) != 0;
+        f->allowed_arguments = f->is_allowed ? kl_read_lstr(&r) : KL_SLICE_NONE;
+        struct kl_reader names;
+        for (kl_reader_init(&names, f->allowed_arguments); names.ptr != names.end && !r.failed;) {
+            r.failed = kl_read_lstr(&names).len == 0;
+        }
     }
     return !r.failed && r.ptr == r.end ? KL_OK : KL_E_CORRUPT;
 }

@@ -166,6 +166,22 @@ static void on_updated(struct kl_exec *x) {
     }
 }
 
+/* Matches the write as an update of its columns by the row's key, without the server's test of the version. */
+static enum kl_rc check_allowed(struct kl_net__request *r, const struct kl_net__document *d, struct kl_err *err) {
+    kl_auto_buf sql = {0};
+    kl_buf_printf(&sql, "UPDATE %s SET %s = $1", d->row.table, d->row.column);
+    if (d->text_column != NULL) {
+        kl_buf_puts(&sql, ", ");
+        kl_name_to_sql(kl_slice_str(d->text_column), &sql);
+        kl_buf_puts(&sql, " = $2");
+    }
+    kl_buf_printf(&sql, " WHERE %s = $%d", d->row.key, d->text_column != NULL ? 3 : 2);
+    if (sql.failed) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    return kl_user_statements_check_text(r->loop->net->options.engine, &r->session, kl_buf_view(&sql), err);
+}
+
 /* Starts the UPDATE for the version that the SELECT has found, unless it has already failed for that version. */
 static void update_row(struct kl_net__request *r, const struct kl_document *found) {
     struct kl_net__document *d = kl_net__stream_of(r)->document;
@@ -177,8 +193,8 @@ static void update_row(struct kl_net__request *r, const struct kl_document *foun
         rc = kl_fail(err, KL_E_OVERLOADED, "could not write the document because of concurrent snapshots");
     } else if (!kl_document_row_prepare(&d->row, d->text_column, d->text, &r->arena)) {
         rc = kl_fail(err, KL_E_NOMEM, "out of memory");
-    } else if (d->text_column != NULL) { /* the client can name any column */
-        rc = kl_user_statements_check_text(r->loop->net->options.engine, &r->session, d->row.update.sql, err);
+    } else {
+        rc = check_allowed(r, d, err);
     }
     if (rc != KL_OK) {
         fail_request(d, rc, err);

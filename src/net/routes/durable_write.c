@@ -249,7 +249,7 @@ static void end_write(struct kl_net__stream_write *w, enum kl_rc rc) {
 
 /* ---- the target row of a stream under into/ ---- */
 
-/* Resolves the target row. The stream has the effect of an upsert, so a restricted user needs an entry for that. */
+/* Resolves the target row. The stream updates or inserts it, so a restricted user needs an entry for each. */
 static enum kl_rc find_row(struct kl_net__stream_write *w) {
     struct kl_net__request *r = w->request;
     uint64_t nonce = w->row.nonce != 0 ? w->row.nonce : kl_random_u64() | 1;
@@ -261,7 +261,11 @@ static enum kl_rc find_row(struct kl_net__stream_write *w) {
             kl_net__engine(r), &r->session, KL_S("INSERT INTO invalid_stream_target"), &w->write.err));
     }
     KL_TRY(rc);
-    return kl_user_statements_check_text(kl_net__engine(r), &r->session, w->row.upsert.sql, &w->write.err);
+
+    /* Both are checked even if the first fails, so that system.unlisted_statements shows every missing entry. */
+    rc = kl_user_statements_check_text(kl_net__engine(r), &r->session, w->row.insert.sql, &w->write.err);
+    KL_TRY(kl_user_statements_check_text(kl_net__engine(r), &r->session, w->row.update.sql, &w->write.err));
+    return rc;
 }
 
 static void submit_write(struct kl_net__stream_write *w) {

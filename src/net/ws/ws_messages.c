@@ -10,6 +10,7 @@
 #include "cluster/sharding/sharding.h"
 #include "net/core/routing.h"
 #include "net/ws/ws.h"
+#include "request/user_statements.h"
 
 #include <stdlib.h>
 
@@ -369,8 +370,10 @@ struct subscribing {
     struct kl_msg_subscribe message;
     const char *problem; /* the parse error of the message, or NULL */
     struct kl_err err;
-    struct kl_cat *cat; /* set if the message requests every USER table */
-    size_t next, n;     /* position in the message's list, or in the catalog's tables */
+    struct kl_cat *cat;     /* set if the message requests every USER table */
+    size_t next, n;         /* position in the message's list, or in the catalog's tables */
+    struct kl_delayed poll; /* posted while a query waits to be allowed */
+    int64_t since_ms;
 };
 
 static void await_planning(struct subscribing *s);
@@ -378,6 +381,7 @@ static void on_planned(struct kl_net__planning *job);
 
 static void subscribing_free(struct subscribing *s) {
     kl_net__planning_cancel(&s->job);
+    kl_loop_cancel(s->ws->transport.loop->loop, &s->poll);
     if (s->cat != NULL) {
         kl_cat_release(s->cat);
     }
@@ -430,10 +434,32 @@ static void count_steps(struct subscribing *s) {
     }
 }
 
+/* Starts planning, unless a query must wait for security.unlisted_wait_ms. Returns true if planning is complete. */
+static bool start_planning(struct subscribing *s) {
+    const struct kl_msg_subscription *list =
+        s->message.subscription ? s->message.subscription : s->message.subscriptions;
+    for (size_t i = 0; list != NULL && s->ws->client != NULL && i < s->n; i++) {
+        if (list[i].sql.len > 0 && kl_live_must_wait(s->ws->client, list[i].sql, s->since_ms)) {
+            kl_loop_post_later(s->ws->transport.loop->loop, &s->poll, KL_UNLISTED_POLL_MS);
+            return false;
+        }
+    }
+    return kl_net__planning_start(s->ws->transport.loop, &s->job);
+}
+
+static void on_poll(struct kl_task *t) {
+    struct subscribing *s = KL_CONTAINER_OF(t, struct subscribing, poll.task);
+    if (start_planning(s)) {
+        on_planned(&s->job);
+    }
+}
+
 /* Handles a `subscribe` message. It is parsed into an arena of its own, because its planning may have to wait. */
 static void on_subscribe(struct kl_net__ws *ws, const struct incoming *in) {
     struct subscribing *s = kl_xcalloc(1, sizeof *s);
     s->ws = ws;
+    s->poll.task.run = on_poll;
+    s->since_ms = kl_clock_mono_ms();
     kl_arena_init(&s->arena, READ_BYTES + 2 * in->text.len);
     if (read_message(&(struct incoming){in->text, &s->arena}, kl_msg_shape_subscribe(), &s->message, &s->err) !=
         KL_OK) {
@@ -444,7 +470,7 @@ static void on_subscribe(struct kl_net__ws *ws, const struct incoming *in) {
     s->job = (struct kl_net__planning){.caller = ws->login ? caller_of(ws) : 0, .step = plan_next, .done = on_planned};
     while (ws->login == NULL && plan_next(&s->job)) { /* each step only sends an error */
     }
-    if (ws->login == NULL || kl_net__planning_start(ws->transport.loop, &s->job)) {
+    if (ws->login == NULL || start_planning(s)) {
         subscribing_free(s);
     } else {
         await_planning(s);

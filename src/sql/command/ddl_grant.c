@@ -34,8 +34,8 @@ struct grant {
 
 static bool covers_users(const struct grant *g) { return kl_grantee_roles(g->grantees) & USER_ROLES; }
 
-/* Consumes a list of columns after its opening parenthesis, and adds `privilege` to their masks. */
-static enum kl_rc take_columns(struct kl_parser *p, const struct kl_table *t, unsigned privilege, uint8_t *masks) {
+enum kl_rc kl_sql__take_granted_columns(
+    struct kl_parser *p, const struct kl_table *t, unsigned privilege, uint8_t *masks) {
     if (t == NULL || privilege & ~(unsigned)KL_COLUMN_PRIVILEGES) {
         kl_fail(
             p->err, KL_E_UNSUPPORTED, "only the INSERT and UPDATE privileges of a table can have a list of columns");
@@ -83,7 +83,7 @@ static enum kl_rc read_privileges(
             return kl_fail(p.err, KL_E_INVALID_SQL, "invalid privilege type \"%s\" for this object", known[i].words);
         }
         if (kl_sql__take_punct(&p, '(')) {
-            KL_TRY(take_columns(&p, t, privileges, on_columns));
+            KL_TRY(kl_sql__take_granted_columns(&p, t, privileges, on_columns));
         } else {
             *ret |= privileges;
         }

@@ -129,6 +129,13 @@ enum kl_rc kl_sql__parse_drop_schema(struct kl_parser *p);
 enum kl_rc kl_sql__parse_use(struct kl_parser *p);
 /* Parses ALLOW STATEMENT. */
 enum kl_rc kl_sql__parse_allow(struct kl_parser *p);
+/* Parses the rest of ALLOW for the operations on a table or for a call. */
+enum kl_rc kl_sql__parse_allow_operations(struct kl_parser *p);
+/* Parses the rest of DISALLOW. */
+enum kl_rc kl_sql__parse_disallow(struct kl_parser *p);
+/* Consumes a list of t's columns after its opening parenthesis, and adds `privilege` to their masks. */
+enum kl_rc kl_sql__take_granted_columns(
+    struct kl_parser *p, const struct kl_table *t, unsigned privilege, uint8_t *masks);
 /* Parses DROP ALLOWED STATEMENT. */
 enum kl_rc kl_sql__parse_drop_allowed(struct kl_parser *p);
 /* Parses GRANT. */

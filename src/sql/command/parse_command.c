@@ -123,6 +123,7 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"alter encryption", kl_sql__parse_alter_encryption}, {"alter original", kl_sql__parse_alter_original},
         {"reindex", kl_sql__parse_reindex}, {"drop extension", kl_sql__parse_drop_extension},
         {"allow statement", kl_sql__parse_allow}, {"drop allowed statement", kl_sql__parse_drop_allowed},
+        {"allow", kl_sql__parse_allow_operations}, {"disallow", kl_sql__parse_disallow},
         {"drop restored copy", kl_sql__parse_drop_restored_copy}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_sql__take(p, known[i].word)) {

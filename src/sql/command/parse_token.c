@@ -124,7 +124,7 @@ enum kl_rc kl_sql__take_new_column(struct kl_parser *p, struct kl_slice *ret) {
 }
 
 bool kl_sql__is_ddl(struct kl_slice stmt) {
-    static const char *const verbs[] = {"create", "alter", "drop", "comment", "grant", "revoke"};
+    static const char *const verbs[] = {"create", "alter", "drop", "comment", "grant", "revoke", "allow", "disallow"};
     struct kl_parser start;
     kl_sql__parser_init(&start, NULL, stmt, NULL);
     for (size_t i = 0; i < KL_LEN(verbs); i++) {

@@ -1,6 +1,7 @@
 /* Prints definitions, also for SHOW CREATE TABLE. The default settings of a table are omitted. */
 #include "sql/command/show_create.h"
 #include "catalog/account_table.h"
+#include "catalog/allow_list.h"
 #include "catalog/index.h"
 #include "catalog/privilege.h"
 #include "catalog/sequence_privilege.h"
@@ -348,6 +349,12 @@ static void put_privileges(struct kl_buf *out, const struct kl_table *t) {
     put_table(&name, t);
     kl_table_privileges_text(t, kl_buf_view(&name), false, out);
     kl_sequence_privileges_text(t, out);
+    for (unsigned operation = KL_PRIVILEGE_SELECT; operation <= KL_PRIVILEGE_DELETE; operation <<= 1) {
+        if (kl_table_operations(t) & operation) {
+            kl_buf_puts(out, ";\n");
+            kl_operation_text(t, operation, NULL, t->privileges.returning & operation, out);
+        }
+    }
     out->failed |= name.failed;
     kl_buf_deinit(&name);
 }

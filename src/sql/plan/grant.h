@@ -1,5 +1,5 @@
-/* The plan of GRANT and REVOKE: a list with one entry per object. The list is empty if the statement has
- * nothing to store, and is valid only for the plan's catalog version. */
+/* The plan of GRANT, REVOKE, ALLOW and DISALLOW: a list with one entry per object. The list is empty if the statement
+ * has nothing to store, and is valid only for the plan's catalog version. */
 #ifndef KL_SQL_PLAN_GRANT_H
 #define KL_SQL_PLAN_GRANT_H
 
@@ -16,6 +16,7 @@ struct kl_plan_grant {
     struct kl_qualified name;
     const char *signature; /* the argument types of a function */
     struct kl_privilege_change change;
+    struct kl_slice allowed_arguments; /* for ALLOW CALL and DISALLOW CALL, the function's new list */
 };
 
 #endif

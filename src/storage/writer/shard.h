@@ -121,6 +121,7 @@ struct kl_sharding_options {
 struct kl_user_statement_options {
     enum kl_user_statements { KL_USER_STATEMENTS_ANY, KL_USER_STATEMENTS_LOG, KL_USER_STATEMENTS_LISTED } mode;
     const char *setting; /* the setting that has selected the mode, for error messages; must outlive the engine */
+    int64_t wait_ms;     /* how long an unlisted request waits for an entry */
 };
 struct kl_engine_options {
     struct kl_kv *store;

@@ -89,9 +89,8 @@ const TEXTS = [
 
 /** Creates the user ann, and the schema with its allowed statements. */
 async function prepare(server: Server): Promise<Client> {
-  const upsert = '("body", "id") VALUES ($1, $2) ON CONFLICT ("id") DO UPDATE SET "body" = excluded."body"';
   await server.root().all(`CREATE NAMESPACE app;
-    CREATE USER TABLE notes (id SERIAL PRIMARY KEY, title TEXT, body TEXT, scan FILE, page DOCUMENT);
+    CREATE USER TABLE notes (id SERIAL PRIMARY KEY, title TEXT, body TEXT, scan FILE, page DOCUMENT, draft DOCUMENT);
     CREATE SHARED TABLE app.guesses (id SERIAL PRIMARY KEY, body TEXT);
     CREATE POLICY everyone ON app.guesses USING (true);
     CREATE FUNCTION guess(code int) RETURNS text LANGUAGE plpgsql AS $$ BEGIN
@@ -104,8 +103,9 @@ async function prepare(server: Server): Promise<Client> {
     ALLOW STATEMENT guess AS 'SELECT guess($1) FROM notes';
     ALLOW STATEMENT guess_alone AS 'SELECT guess($1)';
     ALLOW STATEMENT divide WITH (TRANSACTION) AS 'SELECT 1; SELECT guess(1); SELECT 1 / $1::int';
-    ALLOW STATEMENT into_note AS $$INSERT INTO "default"."notes" ${upsert}$$;
-    ALLOW STATEMENT into_guess AS $$INSERT INTO "app"."guesses" ${upsert}$$;
+    ALLOW INSERT (id, body), UPDATE (body, page) ON notes;
+    ALLOW INSERT (id, body), UPDATE (body) ON app.guesses;
+    ALLOW CALL guess (code);
     ALLOW STATEMENT drop_token AS $$DROP TOKEN 'own'$$;
     ALLOW STATEMENT token AS $$CREATE TOKEN 'own' WITH (SCOPE = 'read, write')$$`);
   return await server.createUser('ann');
@@ -157,6 +157,7 @@ async function checkPermitted(user: Client, id: number): Promise<void> {
   assert.match(await streams.read(document), /text/);
   const withText = await streams.fetch('POST', `${document}?text_column=title&text_bytes=1`, 'text');
   assert.match(await withText.text(), UNLISTED);
+  assert.match(await (await streams.fetch('POST', document.replace('page', 'draft'), 'text')).text(), UNLISTED);
 
   const divide = (by: number) =>
     post(user, '/v1/api/sql', {
@@ -168,7 +169,7 @@ async function checkPermitted(user: Client, id: number): Promise<void> {
   assert.doesNotMatch(await divide(0), /verdict/);
 
   // The right code writes nothing. If it succeeded where writes are impossible, wrong codes would not be counted.
-  for (const sql of ['SELECT guess($1)', 'SELECT guess($1) FROM notes']) {
+  for (const sql of ['SELECT guess($1)', 'SELECT guess($1) FROM notes', 'SELECT * FROM guess(code => $1)']) {
     assert.match(await post(user, '/v1/api/sql', { sql, params: [7], read_only: true }), /"status":"error"/);
     assert.match(await subscribe(user, { subscription: { id: 'a', sql, params: [7], options: {} } }), /"type":"error"/);
   }
@@ -268,6 +269,12 @@ test('followers and other Raft groups match or reject each entry point', { tier:
     await user.ok('SELECT 5');
     await root.ok('DROP ALLOWED STATEMENT late');
     await user.fail('SELECT 5', 'PERMISSION_DENIED', UNLISTED);
+    for (const table of ['notes', 'app.guesses']) {
+      await node.root().ok(`ALLOW DELETE ON ${table}`);
+      await user.ok(`DELETE FROM ${table} WHERE id = $1`, [100 + i]);
+      await root.ok(`DISALLOW DELETE ON ${table}`);
+      await user.fail(`DELETE FROM ${table} WHERE id = $1`, 'PERMISSION_DENIED', UNLISTED);
+    }
   }
   assert.equal(Number(await root.value('SELECT count(DISTINCT node_id) FROM system.unlisted_statements')), 4);
 });

@@ -201,8 +201,17 @@ export const SAMPLES: Record<string, Sample> = {
     create: [
       `ALLOW STATEMENT o.pages AS $$SELECT 'a;' FROM pages WHERE id = $1$$;
       ALLOW STATEMENT o.batch WITH (TRANSACTION, REPEAT) AS 'DELETE FROM pages WHERE id IN ($1)', 'SELECT $$b$$'`,
+      `CREATE USER TABLE o.allowed (id INT PRIMARY KEY, "Title" TEXT, secret TEXT);
+      CREATE VIEW o.allowed_ids AS SELECT id FROM o.allowed;
+      CREATE FUNCTION o.allowed_call(n INT) RETURNS INT LANGUAGE sql AS 'SELECT 1';
+      CREATE FUNCTION o.allowed_call(n TEXT) RETURNS INT LANGUAGE sql AS 'SELECT 2'`,
+      `ALLOW INSERT (id, "Title"), DELETE ON o.allowed; ALLOW UPDATE ("Title") ON o.allowed RETURNING;
+      ALLOW SELECT ON o.allowed_ids; ALLOW CALL o.allowed_call(text) (n)`,
     ],
-    read: ['SELECT namespace_id, name, sql, definition FROM system.allowed_statements'],
+    read: [
+      'SELECT namespace_id, name, sql, definition FROM system.allowed_statements',
+      'SELECT definition FROM system.allowed_operations',
+    ],
   },
   messages: {
     create: [

@@ -1,4 +1,5 @@
 /* Reads the clauses of CREATE FUNCTION. See routine.h. */
+#include "catalog/allow_list.h"
 #include "sql/bind/routine/compiler.h"
 #include "sql/bind/search_path.h"
 #include "sql/settings/settings.h"
@@ -285,6 +286,13 @@ enum kl_rc kl_sql_check_replacement(
         (KL_MAX(a.n_outputs, b.n_outputs) > 1 && (a.n_outputs != b.n_outputs || !has_same_outputs(&a, &b)))) {
         return kl_fail_state(
             err, KL_E_EXEC, KL_STATE_INVALID_FUNCTION_DEFINITION, "cannot change return type of existing function");
+    }
+    for (size_t i = 0; i < KL_MIN(a.n_arguments, b.n_arguments); i++) {
+        if (kl_arguments_have(old->allowed_arguments, kl_slice_str(a.names[i])) &&
+            strcmp(a.names[i], b.names[i]) != 0) {
+            return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_FUNCTION_DEFINITION,
+                "cannot rename argument \"%s\" of function %s(), because ALLOW CALL lists it", a.names[i], old->name);
+        }
     }
     if (b.n_defaults < a.n_defaults) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_FUNCTION_DEFINITION,

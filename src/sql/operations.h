@@ -1,0 +1,38 @@
+/* Matches a statement with the allowed operations (catalog/allow_list.h). Only the lexer reads the statement, so an
+ * unlisted one never reaches a parser. These are the forms, which the SDKs generate:
+ *
+ *   INSERT INTO table {(column, ...) VALUES (value, ...) | DEFAULT VALUES} [RETURNING *]
+ *   UPDATE table SET column = value, ... WHERE column = $n AND ... [RETURNING *]
+ *   DELETE FROM table WHERE column = $n AND ... [RETURNING *]
+ *   SELECT * [, _seq] FROM table [WHERE filter AND ...] [ORDER BY column [ASC | DESC], ...] [LIMIT $n]
+ *   SELECT column, ... FROM table LIMIT 0
+ *   SELECT function(argument => $n, ...) [r]
+ *   SELECT * FROM function(argument => $n, ...)
+ *
+ *   value:   $n [::DOUBLE] | FILE('name') | DEFAULT (only in INSERT)
+ *   filter:  column {= $n | = ANY($n) | IS NULL}
+ *
+ * Parameters are numbered consecutively, so none gets its type from another use. There are no comments, which could be
+ * directives. No list repeats a column, which bounds the work. Any thread. */
+#ifndef KL_SQL_OPERATIONS_H
+#define KL_SQL_OPERATIONS_H
+
+#include "catalog/allow_list.h"
+
+struct kl_operation_request {
+    struct kl_slice ns; /* default namespace */
+    struct kl_slice sql;
+    bool may_call;
+};
+
+/* Returns true if an allowed operation admits the statement. Otherwise, if it has an SDK's form and quoting, and its
+ * objects exist, appends the ALLOW statement that it needs to `suggestion`, which may be NULL. */
+bool kl_sql_match_operation(
+    const struct kl_cat *cat, const struct kl_operation_request *request, struct kl_buf *suggestion);
+/* Returns the error that keeps the role `user` from using an allowed operation of the table, or KL_OK. */
+enum kl_rc kl_sql_check_operation(struct kl_cat *cat, const struct kl_table *t, unsigned operation, struct kl_err *err);
+/* Does the same for an allowed function of the namespace `ns`. */
+enum kl_rc kl_sql_check_allowed_call(
+    const struct kl_cat *cat, const char *ns, const struct kl_function *f, struct kl_err *err);
+
+#endif

@@ -1,0 +1,190 @@
+// Tests ALLOW, DISALLOW and security.unlisted_wait_ms. See also allowed_mutations.test.ts.
+import assert from 'node:assert/strict';
+import { after, before } from 'node:test';
+import type { Client } from '../lib/http.js';
+import { eventually } from '../lib/random.js';
+import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
+import { Socket } from '../lib/ws.js';
+
+const UNLISTED = /not an allowed statement/;
+const config = { 'security.user_statements': 'listed' };
+let server: Server, root: Client, ann: Client;
+
+before(async () => {
+  server = await Server.start({ config });
+  root = server.root();
+  ann = await server.createUser('ann');
+  await root.ok('CREATE NAMESPACE app');
+});
+after(() => server.stop());
+
+let nextValue = 0;
+async function accepts(...texts: string[]): Promise<void> {
+  for (const sql of texts)
+    await ann.ok(
+      sql,
+      sql.match(/\$\d/g)?.map(() => ++nextValue),
+    );
+}
+async function rejects(...texts: string[]): Promise<void> {
+  for (const sql of texts) await ann.fail(sql, 'PERMISSION_DENIED', UNLISTED);
+}
+const entriesOf = async (name: string, column = 'definition') =>
+  (
+    await root.rows(`SELECT ${column} FROM system.allowed_operations WHERE object_name = $1 ORDER BY operation`, [name])
+  ).flat();
+
+test('entries accumulate, and open only what they name', async () => {
+  await root.all(`CREATE USER TABLE app.t (id SERIAL PRIMARY KEY, a INT, b INT, c INT);
+    ALLOW INSERT (a) ON app.t RETURNING; ALLOW UPDATE (b) ON app.t`);
+  const update = 'UPDATE app.t SET b = $1 WHERE id = $2';
+  await accepts(
+    update,
+    'INSERT INTO app.t DEFAULT VALUES RETURNING *',
+    'INSERT INTO app.t (a, b) VALUES (DEFAULT, $1)',
+  );
+  await accepts('SELECT a, b FROM app.t LIMIT 0');
+  await rejects(
+    `${update} RETURNING *`,
+    `${update}; ${update}`,
+    `${update} /* kalam: complete */`,
+    'SELECT * FROM app.t',
+  );
+  await rejects('UPDATE app.t SET a = $1 WHERE id = $2', 'INSERT INTO app.t (c) VALUES ($1)');
+  await rejects('SELECT c FROM app.t LIMIT 0', 'SELECT a FROM app.t LIMIT 1', 'DELETE FROM app.t WHERE id = $1');
+  assert.match(await (await ann.post('/v1/api/sql', { sql: update, transaction: true })).text(), UNLISTED);
+
+  await root.all(
+    'ALLOW INSERT (c), DELETE ON app.t; BEGIN; ALLOW SELECT ON app.t; ROLLBACK; GRANT ALL ON app.t TO PUBLIC',
+  );
+  assert.deepEqual(await entriesOf('t', 'columns'), [[], ['a', 'c'], ['b']]);
+  await root.all('BEGIN; DISALLOW INSERT (a) ON app.t RETURNING; DISALLOW UPDATE, DELETE ON app.t; COMMIT');
+  assert.deepEqual(await entriesOf('t'), ['ALLOW INSERT (c) ON app.t']);
+  await root.ok('DISALLOW INSERT (c) ON app.t');
+  await rejects(update, 'INSERT INTO app.t DEFAULT VALUES');
+
+  for (const rest of [
+    'INSERT ON app.t',
+    'UPDATE () ON app.t',
+    'UPDATE (x) ON app.t',
+    'SELECT (a) ON app.t',
+    'SELECT ON system.users',
+    'CALL',
+    'CALL ()',
+  ]) {
+    await root.fail(`ALLOW ${rest}`);
+  }
+});
+
+test('only a whole key without hidden columns identifies a row', async () => {
+  await root.all(`CREATE USER TABLE app.k (a INT, b INT, code INT UNIQUE, "user" INT UNIQUE, p INT, PRIMARY KEY (a, b));
+    CREATE UNIQUE INDEX ON app.k (p) WHERE p > 0; ALLOW DELETE ON app.k`);
+  const where = (...conditions: string[]) => conditions.map((text) => `DELETE FROM app.k WHERE ${text}`);
+  await accepts(...where('b = $1 AND a = $2', '_seq = $1'));
+  await rejects(
+    ...where('a = $1', 'a = $1 AND a = $2', 'code = $1', 'a = $1 AND b = $2 AND p = $3', '_seq = $1::DOUBLE'),
+  );
+  assert.match(String(await entriesOf('k', 'problem')), /no single-column key/);
+  await root.ok('ALLOW SELECT ON app.k');
+  await accepts(...where('code = $1', '"user" = $1'));
+  await rejects(...where('user = $1', 'p = $1', 'code = $1::DOUBLE'));
+});
+
+test('entries follow their table or view', async () => {
+  await root.all(`CREATE USER TABLE app.old (id INT PRIMARY KEY, a INT, b INT);
+    ALLOW INSERT (a, b) ON app.old; ALLOW UPDATE (b) ON app.old RETURNING;
+    ALTER TABLE app.old RENAME a TO c; ALTER TABLE app.old DROP b; ALTER TABLE app.old ADD b INT;
+    ALTER TABLE app.old RENAME TO renamed; ALLOW UPDATE (c) ON app.renamed;
+    CREATE VIEW app.v AS SELECT id FROM app.renamed; ALLOW SELECT ON app.v;
+    CREATE OR REPLACE VIEW app.v AS SELECT id, c FROM app.renamed;
+    CREATE USER TABLE app.copied (LIKE app.renamed INCLUDING ALL)`);
+  assert.deepEqual(await entriesOf('renamed'), ['ALLOW INSERT (c) ON app.renamed', 'ALLOW UPDATE (c) ON app.renamed']);
+  assert.deepEqual(await entriesOf('copied'), []);
+  await accepts('SELECT * FROM app.v WHERE c = $1 ORDER BY id DESC LIMIT $2');
+  await root.fail('ALLOW DELETE ON app.v');
+  await root.all('DROP TABLE app.renamed CASCADE; CREATE USER TABLE app.renamed (id INT PRIMARY KEY, c INT)');
+  assert.deepEqual(await entriesOf('renamed'), []);
+});
+
+test('entries follow their function, and do not open its overloads', async () => {
+  const create = (head: string) => `CREATE OR REPLACE FUNCTION app.${head} RETURNS INT LANGUAGE sql AS 'SELECT 1'`;
+  await root.all(`${create('e(a INT, b INT = 0)')}; ALLOW CALL app.e (a); ${create('e(a INT, b INT = 1)')};
+    ALTER FUNCTION app.e RENAME TO f; ${create('f(other BOOLEAN)')}`);
+  const call = 'SELECT app.f(a => $1) r';
+  await accepts(call, 'SELECT * FROM app.f(a => $1)');
+  await rejects('SELECT app.f(a => $1, b => $2)', 'SELECT app.f(other => $1)', 'SELECT app.f($1)');
+  await root.fail(create('f(b INT, a INT = 0)'), undefined, /cannot rename argument "a"/);
+  await root.ok(create('f(a TEXT)'));
+  await rejects(call);
+  await root.fail('ALLOW CALL app.f (a)', undefined, /not unique/);
+  await root.all('DROP FUNCTION app.f(TEXT); ALLOW CALL app.f(INT, INT) (b)');
+  await accepts('SELECT app.f(a => $1, b => $2)');
+  await root.ok('DISALLOW CALL app.f(INT, INT) (a)');
+  assert.match(String(await entriesOf('f', 'problem')), /argument "a"/);
+  await root.ok('DISALLOW CALL app.f(INT, INT) ()');
+  assert.deepEqual(await entriesOf('f'), []);
+});
+
+test('a missing privilege is reported as a problem', async () => {
+  await root.all(`CREATE NAMESPACE own; CREATE TYPE own.mood AS ENUM ('a'); CREATE DOMAIN own.sure AS INT NOT NULL;
+    CREATE SHARED TABLE own.p (id INT PRIMARY KEY, a TEXT NOT NULL, f FILE, d DOCUMENT, m own.mood, s own.sure, v VECTOR(2));
+    CREATE POLICY everyone ON own.p USING (true);
+    CREATE FUNCTION own.p() RETURNS INT SECURITY DEFINER LANGUAGE sql AS 'SELECT 1';
+    ALLOW SELECT, INSERT (id, a, s), UPDATE (a, f, d, m, s, v), DELETE ON own.p; ALLOW CALL own.p ()`);
+  const missingAfter = async (sql: string) => {
+    await root.all(sql);
+    return (await entriesOf('p', 'problem')).map((text) => /(\w+) privilege/.exec(String(text))?.[1] ?? text).join();
+  };
+  assert.equal(await missingAfter('SELECT 1'), 'EXECUTE,,,,');
+  assert.equal(
+    await missingAfter('GRANT EXECUTE ON FUNCTION own.p TO PUBLIC; REVOKE SELECT ON own.p FROM PUBLIC'),
+    ',SELECT,,SELECT,SELECT',
+  );
+  assert.equal(
+    await missingAfter('REVOKE ALL ON own.p FROM PUBLIC; GRANT SELECT, INSERT (id) ON own.p TO PUBLIC'),
+    ',DELETE,INSERT,,UPDATE',
+  );
+  assert.equal(await missingAfter('REVOKE USAGE ON SCHEMA own FROM PUBLIC'), 'USAGE,USAGE,USAGE,USAGE,USAGE');
+});
+
+test('a rejection reveals nothing, and administrators see the entry to add', async () => {
+  await root.all(`CREATE USER TABLE app.s (id SERIAL PRIMARY KEY, a INT);
+    CREATE FUNCTION app.s(a INT) RETURNS INT LANGUAGE sql AS 'SELECT 1'`);
+  const texts = ['INSERT INTO "app"."s" ("a") VALUES ($1) RETURNING *', 'SELECT "app"."s"("a" => $1) r'];
+  const errors = new Set<string>();
+  for (const sql of texts.flatMap((text) =>
+    ['"app"', '"s"', '"a"', '"no"'].map((name) => text.replace(name, '"no"')),
+  )) {
+    errors.add(JSON.stringify({ ...(await ann.sql(sql)).error, request_id: null }));
+  }
+  assert.equal(errors.size, 1);
+
+  const suggested = 'SELECT DISTINCT allow_sql FROM system.unlisted_statements WHERE allow_sql IS NOT NULL ORDER BY 1';
+  const lines = (await root.rows(suggested)).flat();
+  assert.deepEqual(lines, ['ALLOW CALL app.s (a)', 'ALLOW INSERT (a) ON app.s RETURNING']);
+  await root.all(lines.join(';'));
+  await accepts(...texts);
+  assert.deepEqual(await root.rows('SELECT sql FROM system.unlisted_statements WHERE sql = ANY($1)', [texts]), []);
+});
+
+test('unlisted requests and subscriptions can wait for their entry', { tier: 'slow' }, async (t) => {
+  const waiting = await Server.start({ config: { ...config, 'security.unlisted_wait_ms': 5000 } });
+  t.after(() => waiting.stop());
+  const [admin, user] = [waiting.root(), await waiting.createUser('ann')];
+  await admin.ok('CREATE USER TABLE t (id INT PRIMARY KEY)');
+  const sql = 'SELECT id FROM t';
+  const [socket, other] = [await Socket.open(user), await Socket.open(user)];
+  socket.send({ type: 'subscribe', subscription: { id: 'a', sql } });
+  other.send({ type: 'subscribe', subscription: { id: 'a', sql: 'SELECT 2' } });
+  const replies = Promise.all([user.ok(sql), user.fail('SELECT 2', 'PERMISSION_DENIED', UNLISTED)]);
+  await eventually(async () =>
+    assert.equal((await admin.rows("SELECT 1 FROM system.queries WHERE user_id = 'ann'")).length, 2),
+  );
+
+  await admin.ok(`ALLOW STATEMENT late AS '${sql}'`);
+  assert.equal((await socket.find((m) => m.subscription_id === 'a')).type, 'subscription_ack');
+  await replies;
+  assert.match(JSON.stringify(await other.find((m) => m.subscription_id === 'a')), UNLISTED);
+  await Promise.all([socket.close(), other.close()]);
+});
