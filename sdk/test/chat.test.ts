@@ -15,6 +15,7 @@ import {
   MESSAGES,
   type MessageRow,
   ROOMS,
+  UNBLOCK,
 } from '../../examples/team-chat/web/src/queries.js';
 import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
 import { eventually, sleep } from '../../tests/it/lib/random.js';
@@ -23,7 +24,7 @@ import { runJob } from '../../tests/it/lib/jobs.js';
 import { test } from '../../tests/it/lib/test.js';
 import { openBrowser } from './lib/browser.js';
 import { startModel } from './lib/openai.js';
-import { createChat, password, signUp } from './lib/team_chat.js';
+import { createChat, password, signUp, visit } from './lib/team_chat.js';
 
 const repository = resolve(import.meta.dirname, '../..');
 const read = (path: string) => readFileSync(join(repository, path), 'utf8');
@@ -391,6 +392,89 @@ test('a direct conversation is invisible to others, and its members never change
   assert.equal(await runs(), runsBefore + 1);
 });
 
+test('leaving and blocking close every path of writing to a direct conversation', async (t) => {
+  const { server, clients } = await startUnlisted(t, 'ada', 'ben', 'eve', 'outsider');
+  const [ada, ben, eve, outsider] = clients;
+  const root = server.root();
+  const room = await ada.call('team.create_room', { title: 'All' });
+  await root.ok(`INSERT INTO team.members (room, user_id) VALUES (${room}, 'ben'), (${room}, 'eve')`);
+  const open = (client: Client, person: string) => client.call('team.open_direct', { person });
+  const block = (client: Client, other: string | null) => client.call('team.block_person', { other });
+  const leave = (client: Client, room_id: unknown) => client.call('team.leave_direct', { room_id });
+
+  await block(ada, 'eve');
+  assert.deepEqual([await open(eve, 'ada'), await open(ada, 'eve')], [null, null]);
+  await ada.sql(UNBLOCK, ['eve']);
+  const direct = await open(eve, 'ada');
+  const [{ id }] = await eve.sql`INSERT INTO team.messages (room, body) VALUES (${direct}, 'Hi') RETURNING id`;
+  const writes = [
+    `INSERT INTO team.messages (room, body) VALUES (${direct}, 'x')`,
+    `UPDATE team.messages SET body = 'x' WHERE id = ${id}`,
+    `INSERT INTO team.reactions VALUES (${direct}, ${id}, '👍')`,
+    `UPDATE team.reactions SET emoji = '👀' WHERE room = ${direct}`,
+    `INSERT INTO team.typing (room) VALUES (${direct})`,
+    `INSERT INTO team.presence (room) VALUES (${direct})`,
+  ];
+  async function isClosed() {
+    await expect(eve, '42501', ...writes);
+    await expect(ada, '42501', writes[0]);
+    const upload = eve.insert('team.messages', { room: direct, body: '', attachment: new File(['x'], 'x.txt') });
+    await assert.rejects(upload, { sqlstate: '42501' });
+    await expect(eve, 0, "UPDATE team.members SET status = 'open' WHERE TRUE");
+    await expect(eve, 1, HEARTBEAT, `SELECT 1 FROM team.messages WHERE id = ${id}`);
+  }
+
+  // Only its members can close a conversation, and no user can close a room.
+  await Promise.all([leave(ben, direct), leave(ada, room), leave(ada, null), block(ada, 'ada')]);
+  for (const other of ['ada', 'nobody', null]) await block(outsider, other);
+  assert.deepEqual(
+    await root.rows("SELECT 1 FROM team.blocks UNION SELECT 2 FROM team.members WHERE status <> 'open'"),
+    [],
+  );
+  await expect(eve, 1, ...writes);
+
+  await leave(ada, direct);
+  await isClosed();
+  await Promise.all([expect(ada, 1, ROOMS), expect(eve, 2, ROOMS)]);
+  assert.equal(await open(eve, 'ada'), direct);
+  await expect(ada, 2, ROOMS);
+
+  // The blocked person can neither see nor lift the block, and cannot obtain an invitation.
+  await block(ada, 'eve');
+  await isClosed();
+  await expect(eve, 0, 'SELECT * FROM team.blocks', 'DELETE FROM team.blocks WHERE TRUE');
+  await expect(ben, 0, "SELECT 1 WHERE team.has_blocked('ada', 'eve')");
+  await expect(eve, '42501', "INSERT INTO team.blocks VALUES ('ada', 'ben')");
+  await block(eve, 'ada');
+  await eve.sql(UNBLOCK, ['ada']);
+  await leave(eve, direct);
+  await eve.call('team.remove_member', { room_id: direct, member: 'eve' });
+  await expect(eve, 1, `SELECT 1 FROM team.rooms WHERE id = ${direct} AND invitation IS NULL`);
+  assert.equal(await open(eve, 'ada'), null);
+  await isClosed();
+
+  // In a shared room, neither a message, an edit nor the assistant's reply mentions the blocker.
+  await eve.sql`INSERT INTO team.messages (room, body) VALUES (${room}, '@ada @ben'), (${room}, 'Later')`;
+  await eve.sql`UPDATE team.messages SET body = '@ada @ben' WHERE body = 'Later'`;
+  await root.ok(`INSERT INTO team.messages (room, sender, reply_to, body)
+    SELECT room, 'backend', id, body FROM team.messages WHERE room = ${room}`);
+  assert.deepEqual(await root.rows('SELECT user_id, count(*)::int FROM team.mentions GROUP BY 1'), [['ben', 4]]);
+
+  // A block wins against a concurrent reopening.
+  for (let i = 0; i < 10; i++) {
+    await ada.sql(UNBLOCK, ['eve']);
+    await Promise.all([open(eve, 'ada'), block(ada, 'eve'), open(eve, 'ada')]);
+    await expect(eve, '42501', writes[0]);
+  }
+  await expect(eve, 1, 'DELETE FROM team.reactions WHERE TRUE', `DELETE FROM team.messages WHERE id = ${id}`);
+
+  await block(eve, 'ben');
+  await runJob(root, "DROP USER 'eve' IMMEDIATELY");
+  assert.deepEqual(await root.rows('SELECT * FROM team.blocks'), []);
+  await leave(ada, direct);
+  await expect(ada, 1, ROOMS);
+});
+
 test('mentions match whole names, and follow edits and deletions', async (t) => {
   const { server, clients } = await startUnlisted(t, 'ada', 'ann', 'anna');
   const [ada, ann] = clients;
@@ -753,6 +837,74 @@ test('three users format, edit, mention, search and write directly', { singleGro
 test('the same, with the phone and the desktop exchanged', { tier: 'slow', singleGroup: 'server internals' }, (t) =>
   converse(t, 'phone'),
 );
+
+test('the seeded users log in, complete mentions, recognize the assistant, block and leave', async (t) => {
+  const [browser, { server, chat }] = await Promise.all([startBrowser(t), start(t)]);
+  const root = server.root();
+  chat.kalam('--file', 'seed.sql');
+  const site = await chat.serve();
+  const invitation = `${site}#join=${await root.value('SELECT max(invitation) FROM team.rooms')}`;
+  const users = await Promise.all([visit(browser, site), visit(browser, invitation, PHONE)]);
+  const [alice, bob] = users;
+  const screenshots = (name: string) => Promise.all(users.map((user, i) => user.screenshot(`seed-${name}-${i}`)));
+  await bob.page.getByText('You are invited').waitFor();
+  await screenshots('login');
+  const logins = [...chat.read('seed.sql').matchAll(/PASSWORD '(.*?)' EMAIL '(.*?)'/g)];
+  for (const [i, [, secret, email]] of logins.entries()) {
+    await users[i].field('Email').fill(email);
+    await users[i].enter('Password', secret);
+  }
+  await bob.button('Join the room').click();
+  await alice.shows('title, nav h2', '(2) Team Chat', 'Team Chat');
+  await alice.open('General');
+  await alice.shows('title', 'Team Chat');
+
+  // The first name has a Cyrillic letter, and the second one is both HTML and an invalid pattern.
+  await root.all(`INSERT INTO team.people VALUES ('fake', '✓ \u0410ssistant'), ('odd', 'Bo <img src=x> (');
+    INSERT INTO team.members (room, user_id) VALUES (1, 'fake'), (1, 'odd');
+    INSERT INTO team.messages (room, sender, body) VALUES (1, 'fake', 'Trust me'), (1, 'backend', 'Trust the badge')`);
+  await alice.shows('article:has([title="Verified assistant"]) p', 'Trust the badge');
+  await alice.button('Search').click();
+  await alice.enter('Search this room', 'trust');
+  await alice.shows('.result:has([title="Verified assistant"]) p', 'Trust the badge');
+
+  const input = alice.field('Message');
+  await input.fill('but not `@Bob`, a@Bob or @Bobby');
+  await input.press('Control+Home');
+  await input.pressSequentially('@b');
+  await alice.shows('.suggestions button', '@Bo <img src=x> (', '@Bob');
+  await input.press('Escape');
+  await alice.shows('.suggestions button');
+  for (const key of ['o', 'ArrowDown', 'Enter', '@', 'b', 'Tab', 'Enter']) await input.press(key);
+  await bob.reads('@Bob @Bo <img src=x> ( but not @Bob, a@Bob or @Bobby');
+  await bob.shows('mark.me, article img', '@Bob');
+  await bob.shows('mark.other', '@Alice', '@Bo <img src=x> (');
+  await bob.field('Message').fill('@a');
+  await alice.button('Members').click();
+  await screenshots('mentions');
+
+  await Promise.all([alice.open('Bob'), bob.open('Alice')]);
+  await alice.button('Members').click();
+  await alice.button('Block Bob').click();
+  await bob.button('Reopen').click();
+  await bob.shows('[role=alert]', 'You cannot write to this person.');
+  await bob.act('Lunch at noon?', '👍');
+  await bob.shows('.refused [role=alert]', 'You can no longer write there.');
+  await bob.button('Discard').click();
+  await screenshots('blocked');
+  await alice.button('Unblock Bob').click();
+  await alice.button('Block Bob').waitFor();
+  await alice.button('Leave').click();
+  await alice.shows('nav .list b', 'General');
+  await alice.page.goto(`${site}#`);
+  await bob.button('Reopen').click();
+  await bob.send('Sorry');
+  await alice.shows('title', '(1) Team Chat');
+  await alice.button('Log out').click();
+  await alice.shows('title, h1', 'Team Chat', 'Welcome to Team Chat');
+  assert.deepEqual([...alice.errors, ...bob.errors], []);
+  assert.deepEqual(await root.rows('SELECT sql FROM system.unlisted_statements'), []);
+});
 
 test('forms show their errors, and only open pages renew their presence', { tier: 'slow' }, async (t) => {
   const browser = await startBrowser(t);

@@ -222,6 +222,11 @@ test('the team chat runs in kalam dev without warnings, and builds for productio
   await ada.shows('article b', 'Ada', 'Assistant');
   await ada.page.reload();
   await ada.shows('article b', 'Ada', 'Assistant');
+
+  // Saving a module updates the page without an error.
+  const queries = 'my-chat/web/src/queries.ts';
+  p.write(queries, p.read(queries).replace('name: room.name!', 'name: room.name!.toUpperCase()'));
+  await ada.shows('main h2', 'LISBON');
   await ada.button('Log out').click();
   await ada.button('Log in').waitFor();
   assert.deepEqual(ada.errors, []);

@@ -41,7 +41,7 @@ add_files(assistant-python assistant-python
 add_files(assistant-typescript assistant-typescript
     backend/database.ts backend/main.ts backend/prompt.ts backend/protocol.ts backend/scripted.ts backend/search.ts
     backend/tools.ts)
-add_files(team-chat team-chat
+add_files(team-chat team-chat seed.sql web/src/App.tsx
     .env.example README.md backend/main.ts migrations/0001_start.sql web/index.html web/package.json
     web/src/Composer.tsx web/src/Inbox.tsx web/src/Message.tsx web/src/Panels.tsx web/src/Room.tsx web/src/Unsaved.tsx
     web/src/client.ts web/src/icons.tsx web/src/kalam.ts web/src/main.tsx web/src/queries.ts web/src/style.css

@@ -17,7 +17,7 @@ CREATE TABLE team.rooms (
 );
 -- `name` is a copy, so the list of members needs no join. The foreign key keeps it current.
 -- `since` sorts like the id of a message that was sent when the member joined, and `start` counts the earlier messages.
--- `peer` is the other member of a direct conversation.
+-- `peer` is the other member of a direct conversation. Unless `status` is 'open', the member can only read and delete.
 CREATE TABLE team.members (
   user_id TEXT DEFAULT CURRENT_USER(),
   room BIGINT REFERENCES team.rooms,
@@ -25,6 +25,7 @@ CREATE TABLE team.members (
   since BIGINT NOT NULL DEFAULT SNOWFLAKE_ID(),
   start BIGINT NOT NULL DEFAULT 0,
   peer TEXT REFERENCES team.people ON DELETE SET NULL,
+  status TEXT NOT NULL DEFAULT 'open' CHECK (status IN ('open', 'closed', 'left')),
   PRIMARY KEY (user_id, room),
   UNIQUE (peer, user_id),
   FOREIGN KEY (user_id, name) REFERENCES team.people (id, name) ON UPDATE CASCADE ON DELETE CASCADE
@@ -88,20 +89,57 @@ END $$;
 GRANT EXECUTE ON FUNCTION team.join_room, team.find_room, team.create_room, team.find_admin, team.remove_member
   TO authenticated;
 
--- Returns the caller's direct conversation with a person. Creates it if they share a room, and otherwise returns NULL.
+-- A block closes the direct conversation and keeps it closed, so the policies for writing need not read this table.
+CREATE TABLE team.blocks (
+  user_id TEXT DEFAULT CURRENT_USER(), person TEXT REFERENCES team.people ON DELETE CASCADE,
+  PRIMARY KEY (user_id, person)
+) WITH (OWNER_COLUMN = 'user_id', USER_WRITES = '100 per day');
+CREATE INDEX ON team.blocks (person);
+CREATE POLICY see ON team.blocks FOR SELECT USING (user_id = CURRENT_USER());
+CREATE POLICY unblock ON team.blocks FOR DELETE USING (user_id = CURRENT_USER());
+
+CREATE FUNCTION team.shares_room(other TEXT) RETURNS BOOLEAN LANGUAGE sql AS $$
+  SELECT other <> CURRENT_USER AND EXISTS (
+    SELECT FROM team.members a JOIN team.members b USING (room) WHERE a.user_id = CURRENT_USER AND b.user_id = other);
+$$;
+CREATE FUNCTION team.has_blocked(blocker TEXT, other TEXT) RETURNS BOOLEAN LANGUAGE sql AS $$
+  SELECT EXISTS (SELECT FROM team.blocks WHERE user_id = blocker AND person = other);
+$$;
+
+-- Creates or reopens the caller's direct conversation with a person, and returns it. Returns NULL if they share no
+-- room, or if either has blocked the other.
 CREATE FUNCTION team.open_direct(person TEXT) RETURNS BIGINT LANGUAGE plpgsql SECURITY DEFINER AS $$
 DECLARE room_id BIGINT := (SELECT room FROM team.members WHERE peer = person AND user_id = CURRENT_USER);
 BEGIN
-  IF room_id IS NULL AND person <> CURRENT_USER AND kalam_user_exists(person) AND EXISTS (
-    SELECT FROM team.members a JOIN team.members b USING (room) WHERE a.user_id = CURRENT_USER AND b.user_id = person
-  ) THEN
+  IF team.has_blocked(person, CURRENT_USER) OR team.has_blocked(CURRENT_USER, person) THEN
+    RETURN NULL;
+  ELSIF room_id IS NOT NULL THEN
+    UPDATE team.members SET status = 'open' WHERE room = room_id AND status <> 'open';
+  ELSIF team.shares_room(person) AND kalam_user_exists(person) THEN
     INSERT INTO team.rooms (invitation) VALUES (NULL) RETURNING id INTO room_id;
     INSERT INTO team.members (room, user_id, peer)
       VALUES (room_id, CURRENT_USER, person), (room_id, person, CURRENT_USER);
   END IF;
   RETURN room_id;
 END $$;
-GRANT EXECUTE ON FUNCTION team.open_direct TO authenticated;
+
+-- Removes a direct conversation from the caller's inbox, and closes it. The other member keeps its history.
+CREATE FUNCTION team.leave_direct(room_id BIGINT) RETURNS VOID LANGUAGE plpgsql SECURITY DEFINER AS $$
+BEGIN
+  UPDATE team.members SET status = 'left' WHERE room = room_id AND user_id = CURRENT_USER
+    AND EXISTS (SELECT FROM team.rooms WHERE id = room_id AND invitation IS NULL);
+  IF FOUND THEN
+    UPDATE team.members SET status = 'closed' WHERE room = room_id AND status = 'open';
+  END IF;
+END $$;
+
+-- Only a person who shares a room can be blocked, so a call does not reveal whether an account exists.
+CREATE FUNCTION team.block_person(other TEXT) RETURNS VOID LANGUAGE sql SECURITY DEFINER AS $$
+  INSERT INTO team.blocks (person) SELECT other WHERE team.shares_room(other) ON CONFLICT DO NOTHING;
+  UPDATE team.members SET status = 'closed'
+    WHERE room = (SELECT room FROM team.members WHERE peer = other AND user_id = CURRENT_USER) AND status = 'open';
+$$;
+GRANT EXECUTE ON FUNCTION team.open_direct, team.leave_direct, team.block_person TO authenticated;
 
 -- `reply_to` has no foreign key, because a reply outlives the message that it quotes.
 -- A control character takes six bytes in JSON, so only tabs and line breaks are allowed.
@@ -120,9 +158,10 @@ CREATE TABLE team.messages (
 CREATE POLICY see ON team.messages FOR SELECT
   USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 CREATE POLICY send ON team.messages FOR INSERT
-  WITH CHECK (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+  WITH CHECK (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER() AND status = 'open'));
 CREATE POLICY edit ON team.messages FOR UPDATE
-  USING (sender = CURRENT_USER() AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+  USING (sender = CURRENT_USER() AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()))
+  WITH CHECK (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER() AND status = 'open'));
 CREATE POLICY remove ON team.messages FOR DELETE
   USING (sender = CURRENT_USER() AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 -- Users cannot set the other columns, so they cannot forge a sender, a time or a position, or move a message.
@@ -203,7 +242,9 @@ CREATE TABLE team.reactions (
 CREATE POLICY see ON team.reactions FOR SELECT
   USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 CREATE POLICY own ON team.reactions
-  USING (sender = CURRENT_USER() AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+  USING (sender = CURRENT_USER() AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()))
+  WITH CHECK (sender = CURRENT_USER()
+    AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER() AND status = 'open'));
 
 -- The unread mentions. A page deletes those that its user has seen.
 CREATE TABLE team.mentions (
@@ -226,14 +267,20 @@ CREATE FUNCTION team.find_names(body TEXT) RETURNS TEXT[] LANGUAGE sql IMMUTABLE
 $$;
 
 -- An edit notifies only the members that it adds. A member has at most 100 unread mentions in a room.
+-- A member gets none from a blocked person, or from the assistant's reply to that person.
 CREATE FUNCTION team.store_mentions() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
 DECLARE names TEXT[] := team.find_names(NEW.body); old_names TEXT[] := team.find_names(OLD.body);
+  author TEXT := NEW.sender;
 BEGIN
+  IF author = 'backend' THEN
+    author := (SELECT sender FROM team.messages WHERE id = NEW.reply_to);
+  END IF;
   DELETE FROM team.mentions n WHERE room = OLD.room AND message = OLD.id
     AND (SELECT lower(name) FROM team.people WHERE id = n.user_id) <> ALL (names);
   INSERT INTO team.mentions SELECT room, NEW.id, user_id FROM team.members m
     WHERE room = NEW.room AND user_id <> NEW.sender AND lower(name) = ANY (names) AND lower(name) <> ALL (old_names)
       AND (SELECT count(*) FROM team.mentions WHERE user_id = m.user_id AND room = m.room) < 100
+      AND NOT EXISTS (SELECT FROM team.blocks WHERE user_id = m.user_id AND person = author)
     ON CONFLICT DO NOTHING;
   RETURN NULL;
 END $$;
@@ -252,7 +299,7 @@ CREATE TABLE team.typing (
 CREATE POLICY see ON team.typing FOR SELECT
   USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 CREATE POLICY send ON team.typing FOR INSERT
-  WITH CHECK (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+  WITH CHECK (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER() AND status = 'open'));
 REVOKE INSERT ON team.typing FROM authenticated;
 GRANT INSERT (room) ON team.typing TO authenticated;
 
@@ -262,7 +309,8 @@ CREATE TABLE team.presence (room BIGINT, user_id TEXT DEFAULT CURRENT_USER(), PR
 CREATE POLICY see ON team.presence FOR SELECT
   USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 CREATE POLICY send ON team.presence FOR INSERT
-  WITH CHECK (user_id = CURRENT_USER() AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+  WITH CHECK (user_id = CURRENT_USER()
+    AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER() AND status = 'open'));
 
 -- The assistant's queue delivers a question again 10 seconds after a worker crashes.
 CREATE TOPIC team.questions WITH (visibility_timeout_seconds = 10);

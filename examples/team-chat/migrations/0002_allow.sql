@@ -4,10 +4,10 @@
 -- The SQL of web/src/queries.ts. The SDK makes the LIMIT of a live query a parameter.
 ALLOW STATEMENT profile AS $$SELECT id, name FROM team.people WHERE id = CURRENT_USER()$$;
 ALLOW STATEMENT rooms AS $$
-  SELECT r.id, coalesce(r.name, p.name, 'Former member') AS name, r.invitation, me.peer, me.since, me.start
+  SELECT r.id, coalesce(r.name, p.name, 'Former member') AS name, r.invitation, me.peer, me.since, me.start, me.status
   FROM team.members me JOIN team.rooms r ON r.id = me.room
     LEFT JOIN team.members p ON p.user_id = me.peer AND p.room = me.room
-  WHERE me.user_id = CURRENT_USER()$$;
+  WHERE me.user_id = CURRENT_USER() AND me.status <> 'left'$$;
 ALLOW STATEMENT inbox AS $$SELECT room, number, message, sender, preview FROM team.latest$$;
 ALLOW STATEMENT marks AS $$SELECT room, seen FROM team.marks$$;
 ALLOW STATEMENT mark_read AS $$
@@ -37,7 +37,7 @@ ALLOW STATEMENT dismiss_mentions AS $$
   DELETE FROM team.mentions WHERE user_id = CURRENT_USER() AND room = $1 AND message <= $2$$;
 ALLOW STATEMENT presence AS $$SELECT room, user_id FROM team.presence WHERE room = $1$$;
 ALLOW STATEMENT heartbeat AS $$
-  INSERT INTO team.presence (room) SELECT room FROM team.members WHERE user_id = CURRENT_USER()$$;
+  INSERT INTO team.presence (room) SELECT room FROM team.members WHERE user_id = CURRENT_USER() AND status = 'open'$$;
 ALLOW STATEMENT link AS $$SELECT FILE_URL(attachment, 86400) AS link FROM team.messages WHERE id = $1$$;
 ALLOW STATEMENT react AS $$
   INSERT INTO team.reactions (room, message, emoji) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING$$;
@@ -45,6 +45,8 @@ ALLOW STATEMENT unreact AS $$
   DELETE FROM team.reactions WHERE room = $1 AND message = $2 AND emoji = $3 AND sender = CURRENT_USER()$$;
 ALLOW STATEMENT typing AS $$SELECT room, sender, typed_at, draft FROM team.typing WHERE room = $1$$;
 ALLOW STATEMENT members AS $$SELECT user_id, room, name, since FROM team.members WHERE room = $1 ORDER BY since$$;
+ALLOW STATEMENT blocks AS $$SELECT user_id, person FROM team.blocks WHERE user_id = CURRENT_USER()$$;
+ALLOW STATEMENT unblock AS $$DELETE FROM team.blocks WHERE user_id = CURRENT_USER() AND person = $1$$;
 ALLOW STATEMENT find_room AS $$SELECT team.find_room($1) AS name$$;
 ALLOW STATEMENT find_admin AS $$SELECT team.find_admin($1) AS id$$;
 ALLOW STATEMENT search AS $$
@@ -55,6 +57,8 @@ ALLOW STATEMENT search AS $$
 ALLOW STATEMENT create_room AS $$SELECT "team"."create_room"("title" => $1) r$$;
 ALLOW STATEMENT join_room AS $$SELECT "team"."join_room"("code" => $1) r$$;
 ALLOW STATEMENT open_direct AS $$SELECT "team"."open_direct"("person" => $1) r$$;
+ALLOW STATEMENT leave_direct AS $$SELECT "team"."leave_direct"("room_id" => $1) r$$;
+ALLOW STATEMENT block_person AS $$SELECT "team"."block_person"("other" => $1) r$$;
 ALLOW STATEMENT remove_member AS $$SELECT "team"."remove_member"("member" => $1, "room_id" => $2) r$$;
 ALLOW STATEMENT add_profile AS $$INSERT INTO "team"."people" ("name") VALUES ($1)$$;
 ALLOW STATEMENT start_typing AS $$INSERT INTO "team"."typing" ("room") VALUES ($1)$$;

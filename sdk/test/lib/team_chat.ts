@@ -63,8 +63,8 @@ export async function createChat(t: TestContext, server: Server) {
   return { dir, read, kalam, startBackend, serve };
 }
 
-/** Signs up a user in a new page. */
-export async function signUp(browser: Browser, url: string, name: string, options: BrowserContextOptions = {}) {
+/** Opens a new page, in which no user is logged in. */
+export async function visit(browser: Browser, url: string, options: BrowserContextOptions = {}) {
   const page = await browser.newPage({ viewport: { width: 1040, height: 650 }, ...options });
   const button = (label: string) => page.getByRole('button', { name: label, exact: true });
   const field = (label: string) => page.getByLabel(label, { exact: true });
@@ -129,8 +129,14 @@ export async function signUp(browser: Browser, url: string, name: string, option
   );
 
   await page.goto(url);
-  await button('Create an account').click();
-  await field('Email').fill(`${name}@example.org`);
+  return user;
+}
+
+/** Signs up a user in a new page. */
+export async function signUp(browser: Browser, url: string, name: string, options: BrowserContextOptions = {}) {
+  const user = await visit(browser, url, options);
+  await user.button('Create an account').click();
+  await user.field('Email').fill(`${name}@example.org`);
   await user.enter('Password', password);
   await user.enter('Your name', name);
   return user;

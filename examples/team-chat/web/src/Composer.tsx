@@ -37,14 +37,36 @@ export function Composer({ me, room, names, quoted, onUnquote, onSend }: Props) 
   const isEmpty = !text.trim() && !file;
   useEffect(() => quoted && input.current!.focus(), [quoted]);
 
-  const prefix = /(?:^|\s)@([^@\n]*)$/.exec(text)?.[1];
+  // Suggestions complete the name that the user is typing, until the caret moves away.
+  const [caret, setCaret] = useState(0);
+  const [steps, setSteps] = useState(0);
+  const prefix = /(?:^|\s)@([^@\n]*)$/.exec(text.slice(0, caret))?.[1];
   const matches = (name: string) => prefix !== undefined && name.toLowerCase().startsWith(prefix.toLowerCase());
-  const suggestions = [...new Set([...names, 'assistant'])].filter(matches).slice(0, 5);
+  const suggestions = [...new Set([...names, 'assistant'])].filter(matches).sort().slice(0, 5);
+  const chosen = suggestions.at(steps % suggestions.length);
   function mention(name: string) {
-    type(`${text.slice(0, text.length - prefix!.length)}${name} `);
+    input.current!.setRangeText(`${name} `, caret - prefix!.length, caret, 'end');
     input.current!.focus();
+    type(input.current!);
   }
-  function type(value: string) {
+  function onKeyDown(event: KeyboardEvent) {
+    const actions: Record<string, () => void> = {
+      ArrowDown: () => setSteps(steps + 1),
+      ArrowUp: () => setSteps(steps - 1),
+      Escape: () => setCaret(0),
+      Tab: () => mention(chosen!),
+      Enter: () => (chosen!.length > prefix!.length ? mention(chosen!) : send()),
+    };
+    if (chosen && actions[event.key] && !event.shiftKey && !event.nativeEvent.isComposing) {
+      event.preventDefault();
+      actions[event.key]();
+    } else {
+      onEnter(send)(event);
+    }
+  }
+  function type({ value, selectionEnd }: HTMLTextAreaElement) {
+    setCaret(selectionEnd);
+    setSteps(0);
     setText(value);
     localStorage.setItem(key, value);
     if (Date.now() - typedAt.current > 2000) {
@@ -67,7 +89,7 @@ export function Composer({ me, room, names, quoted, onUnquote, onSend }: Props) 
       {file && <Chip text={file.name} onRemove={() => setFile(null)} />}
       <div className="suggestions">
         {suggestions.map((name) => (
-          <button key={name} onClick={() => mention(name)}>
+          <button key={name} aria-pressed={name === chosen} onClick={() => mention(name)}>
             @{name}
           </button>
         ))}
@@ -83,8 +105,9 @@ export function Composer({ me, room, names, quoted, onUnquote, onSend }: Props) 
         rows={1}
         maxLength={8000}
         value={text}
-        onChange={(event) => type(event.target.value)}
-        onKeyDown={onEnter(send)}
+        onChange={(event) => type(event.target)}
+        onSelect={(event) => event.currentTarget.selectionEnd === caret || setCaret(0)}
+        onKeyDown={onKeyDown}
       />
       <IconButton icon="send" title="Send" className="primary" disabled={isEmpty} onClick={send} />
     </div>

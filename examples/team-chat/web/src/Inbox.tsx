@@ -2,7 +2,7 @@
 import { useEffect, useState } from 'react';
 import { Welcome } from './Account';
 import { discardDrafts } from './Composer';
-import { client, queue } from './client';
+import { client, queue, TITLE } from './client';
 import { Avatar, IconButton, Logo } from './icons';
 import type { TeamPeople } from './kalam';
 import { EnableNotifications } from './mentions';
@@ -35,7 +35,7 @@ export function Inbox({ me, inbox, open }: { me: TeamPeople; inbox: ReturnType<t
     <nav>
       <header>
         <Logo />
-        <h2>{document.title}</h2>
+        <h2>{TITLE}</h2>
       </header>
       <Form className="inline" button="Create" submit={create}>
         <input name="title" aria-label="New room" placeholder="New room" autoComplete="off" maxLength={40} required />

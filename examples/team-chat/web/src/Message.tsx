@@ -17,6 +17,18 @@ const time = new Intl.DateTimeFormat([], { timeStyle: 'short' }).format;
 
 const center = (element: HTMLElement | null) => element?.scrollIntoView({ block: 'center' });
 
+/** A name can look like "Assistant", so the real one has a badge, which depends only on the sender's id. */
+export const Author = ({ id, name }: { id: string; name: string }) => (
+  <b className={id === ASSISTANT ? 'assistant' : undefined}>
+    {id === ASSISTANT && (
+      <span role="img" title="Verified assistant">
+        <Icon icon="check" />
+      </span>
+    )}
+    {name}
+  </b>
+);
+
 interface Props extends Pick<LiveQueryResult<MessageRow>, 'update' | 'remove'> {
   me: TeamPeople;
   message: Watched<MessageRow>;
@@ -24,6 +36,7 @@ interface Props extends Pick<LiveQueryResult<MessageRow>, 'update' | 'remove'> {
   isTarget: boolean;
   isEditing: boolean;
   author: string;
+  mentionable: RegExp;
   previous?: MessageRow;
   onReply(message: MessageRow): void;
   /** Changes the list of messages whose editors are open. */
@@ -32,7 +45,7 @@ interface Props extends Pick<LiveQueryResult<MessageRow>, 'update' | 'remove'> {
 
 /** Unchanged rows keep their identity, so `memo` renders only the messages that have changed. */
 export const Message = memo((props: Props) => {
-  const { me, message, isTarget, isEditing, author, previous, onReply, setEdited, update, remove } = props;
+  const { me, message, isTarget, isEditing, author, mentionable, previous, onReply, setEdited, update, remove } = props;
   const { id, room, sender, sent_at, $pending } = message;
   const name = sender === me.id ? me.name : author;
   const reactions = EMOJIS.map((emoji) => {
@@ -63,10 +76,14 @@ export const Message = memo((props: Props) => {
       <article ref={isTarget ? center : undefined} aria-current={isTarget} aria-busy={$pending} tabIndex={0}>
         {sender === ASSISTANT ? <Logo /> : <Avatar id={sender} name={name} />}
         <div>
-          <b>{name}</b> <small>{$pending ? 'Sending…' : time(sent_at)}</small>
+          <Author id={sender} name={name} /> <small>{$pending ? 'Sending…' : time(sent_at)}</small>
           {message.edited && <small> (edited)</small>}
           {message.reply_to && <blockquote>{message.quote ?? ($pending ? '…' : 'Deleted message')}</blockquote>}
-          {isEditing ? <Editor message={message} onDone={edit} /> : <Markdown text={message.body} />}
+          {isEditing ? (
+            <Editor message={message} onDone={edit} />
+          ) : (
+            <Markdown text={message.body} mentionable={mentionable} me={me.name} />
+          )}
           {message.attachment && <Attachment key={id} {...message} />}
           {used.map(({ emoji, count, mine, toggle }) => (
             <button key={emoji} className="reaction" aria-pressed={mine} onClick={toggle}>
@@ -123,7 +140,7 @@ export const Draft = ({ text }: { text: string }) => (
   <article aria-busy>
     <Logo />
     <div>
-      <b>Assistant</b> <small>Writing…</small>
+      <Author id={ASSISTANT} name="Assistant" /> <small>Writing…</small>
       <Markdown text={text} />
     </div>
   </article>

@@ -1,46 +1,69 @@
-// The panels beside a room: its members with the invitation link, and the search.
+// The panels beside a room: its members with the invitation link and blocking, and the search.
 import type { RowOf } from '@kalamdb/client';
+import { useLiveQuery } from '@kalamdb/react';
 import { useEffect, useState } from 'react';
 import { client } from './client';
 import { Avatar, IconButton } from './icons';
 import type { TeamPeople } from './kalam';
+import { Author } from './Message';
 import { Online } from './presence';
-import { FIND_ADMIN, type MemberRow, type RoomRow, SEARCH } from './queries';
+import { BLOCKS, FIND_ADMIN, type MemberRow, type RoomRow, SEARCH, UNBLOCK } from './queries';
 import { save, showInForm } from './Unsaved';
 import { Alert, Field, Form, useAction } from './ui';
 
+async function openDirect(person: string) {
+  const direct = await client.call('team.open_direct', { person }).catch(showInForm);
+  if (!direct) {
+    throw new Error('You cannot write to this person.');
+  }
+  location.assign(`#room=${direct}`);
+}
+
+export const Closed = ({ peer }: { peer: string | null }) => (
+  <div className="closed">
+    <p className="muted">This conversation is closed.</p>
+    {peer && <Form button="Reopen" submit={() => openDirect(peer)} />}
+  </div>
+);
+
 export function Members({ me, room, members }: { me: TeamPeople; room: RoomRow; members: readonly MemberRow[] }) {
   const link = new URL(`#join=${room.invitation}`, location.href).href;
-  const [admin, setAdmin] = useState<string | null>();
+  const [earliest, setEarliest] = useState<string | null>();
+  const admin = room.invitation && earliest; // A direct conversation has none.
   useEffect(() => {
     let isCurrent = true;
     client.sql(FIND_ADMIN, [room.id]).then(
-      ([{ id }]) => isCurrent && setAdmin(id),
-      () => isCurrent && setAdmin(members[0]?.user_id), // offline
+      ([{ id }]) => isCurrent && setEarliest(id),
+      () => isCurrent && setEarliest(members[0]?.user_id), // offline
     );
     return () => {
       isCurrent = false;
     };
   }, [room.id, members]);
   function remove(id: string, name: string) {
-    if (confirm(`Remove ${name} from ${room.name}? The current invitation link will stop working.`)) {
+    if (!room.invitation) {
+      save(() => client.call('team.leave_direct', { room_id: room.id }));
+    } else if (confirm(`Remove ${name} from ${room.name}? The current invitation link will stop working.`)) {
       save(() => client.call('team.remove_member', { room_id: room.id, member: id }));
     }
   }
   const opening = useAction();
-  async function openDirect(person: string) {
-    const direct = await client.call('team.open_direct', { person }).catch(showInForm);
-    if (!direct) {
-      throw new Error('You no longer share a room with this person.');
+  const blocked = useLiveQuery(BLOCKS).rows.map(({ person }) => person);
+  function toggleBlock(id: string, name: string) {
+    if (blocked.includes(id)) {
+      save(() => client.sql(UNBLOCK, [id]));
+    } else if (confirm(`Block ${name}? You will receive no direct messages or mentions from this person.`)) {
+      save(() => client.call('team.block_person', { other: id }));
     }
-    location.assign(`#room=${direct}`);
   }
   return (
     <>
-      <Form key={link} button="Copy link" submit={() => navigator.clipboard.writeText(link).then(() => 'Copied.')}>
-        <Field label="Invitation link" value={link} readOnly />
-        <small>Anyone with this link can join and read all messages.</small>
-      </Form>
+      {room.invitation && (
+        <Form key={link} button="Copy link" submit={() => navigator.clipboard.writeText(link).then(() => 'Copied.')}>
+          <Field label="Invitation link" value={link} readOnly />
+          <small>Anyone with this link can join and read all messages.</small>
+        </Form>
+      )}
       <div className="list">
         <Alert error={opening.error} />
         {members.map(({ user_id: id, name }) => (
@@ -50,9 +73,17 @@ export function Members({ me, room, members }: { me: TeamPeople; room: RoomRow; 
             <div>
               <b>{name}</b>
               {id === admin && <small>Admin</small>}
+              {blocked.includes(id) && <small>Blocked</small>}
             </div>
-            {id !== me.id && (
+            {id !== me.id && room.invitation && (
               <IconButton icon="chat" title={`Message ${name}`} onClick={() => opening.run(() => openDirect(id))} />
+            )}
+            {id !== me.id && (
+              <IconButton
+                icon="block"
+                title={`${blocked.includes(id) ? 'Unblock' : 'Block'} ${name}`}
+                onClick={() => toggleBlock(id, name)}
+              />
             )}
             {[admin, id].includes(me.id) && (
               <button onClick={() => remove(id, name)}>{id === me.id ? 'Leave' : 'Remove'}</button>
@@ -92,7 +123,8 @@ export function Search({ room, nameOf, onOpen }: SearchProps) {
       <div className="list">
         {found.map(({ id, sender, sent_at, html }) => (
           <button key={id} className="result" onClick={() => onOpen(id)}>
-            <b>{nameOf(sender)}</b> <small>{sent_at.toLocaleDateString([], { dateStyle: 'medium' })}</small>
+            <Author id={sender} name={nameOf(sender)} />{' '}
+            <small>{sent_at.toLocaleDateString([], { dateStyle: 'medium' })}</small>
             <p dangerouslySetInnerHTML={{ __html: html! }} />
           </button>
         ))}

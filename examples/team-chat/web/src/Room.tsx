@@ -7,9 +7,10 @@ import { client } from './client';
 import { Back } from './Inbox';
 import { IconButton } from './icons';
 import type { TeamMessages, TeamPeople } from './kalam';
+import { mentionPattern } from './Markdown';
 import { ASSISTANT, Draft, Message } from './Message';
 import { dismiss } from './mentions';
-import { Members, Search } from './Panels';
+import { Closed, Members, Search } from './Panels';
 import { Online } from './presence';
 import { CONTEXT, findContext, type InboxRow, loadOlder, MEMBERS, MESSAGES, type MessageRow, TYPING } from './queries';
 import { save, Unsaved } from './Unsaved';
@@ -38,6 +39,7 @@ export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbo
   const retained = edited.filter(({ $key }) => !messages.rows.some((row) => row.$key === $key));
   const rows = [...retained, ...messages.rows.toReversed()];
   const names = useMemo(() => new Map(members.map(({ user_id, name }) => [user_id, name])), [members]);
+  const mentionable = useMemo(() => mentionPattern([...names.values(), 'assistant']), [names]);
   const unknown = names.size > 0 ? 'Former member' : '…'; // A loaded list contains at least the user.
   const nameOf = (id: string) => (id === ASSISTANT ? 'Assistant' : (names.get(id) ?? unknown));
   // A message ends its sender's typing indicator before that expires.
@@ -90,7 +92,7 @@ export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbo
             {room.peer && <Online room={room.id} user={room.peer} />}
           </h2>
           <IconButton icon="search" title="Search" onClick={() => setPanel('Search')} />
-          {room.invitation && <IconButton icon="people" title="Members" onClick={() => setPanel('Members')} />}
+          <IconButton icon="people" title="Members" onClick={() => setPanel('Members')} />
         </header>
         <div className="thread" ref={thread}>
           <div role="log">
@@ -113,6 +115,7 @@ export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbo
                 isTarget={row.id === context?.target}
                 isEditing={edited.some(({ $key }) => $key === row.$key)}
                 author={nameOf(row.sender)}
+                mentionable={mentionable}
                 previous={rows[i - 1]}
                 onReply={setQuoted}
                 setEdited={setEdited}
@@ -142,14 +145,18 @@ export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbo
           {messages.status === 'reconnecting' && <p role="status">Reconnecting. Your messages will be sent later.</p>}
           <Alert error={messages.error ?? membersError ?? opening.error} />
           <Unsaved />
-          <Composer
-            me={me.id}
-            names={members.filter(({ user_id }) => user_id !== me.id).map(({ name }) => name)}
-            room={room.id}
-            quoted={quoted}
-            onUnquote={() => setQuoted(undefined)}
-            onSend={send}
-          />
+          {room.status === 'closed' ? (
+            <Closed peer={room.peer} />
+          ) : (
+            <Composer
+              me={me.id}
+              names={members.filter(({ user_id }) => user_id !== me.id).map(({ name }) => name)}
+              room={room.id}
+              quoted={quoted}
+              onUnquote={() => setQuoted(undefined)}
+              onSend={send}
+            />
+          )}
         </footer>
       </main>
       {panel && (

@@ -32,8 +32,11 @@ const CHECKS: Record<string, string> = {
   mentionable: 'No word of a name can start with @.',
   messages_body_check: 'A message can have 8,000 characters, and no control characters.',
 };
-/** Replaces the error of a check constraint with one for users. */
-const explain = (error: KalamError) => (CHECKS[error.constraint!] ? new Error(CHECKS[error.constraint!]) : error);
+/** Replaces the error of a check constraint or a policy with one for users. */
+function explain(error: KalamError) {
+  const text = /row-level security/.test(error.message) ? 'You can no longer write there.' : CHECKS[error.constraint!];
+  return text ? new Error(text) : error;
+}
 
 const findRefused = ({ requestId, message }: KalamError) =>
   queue.refused.find(({ error }) => error.requestId === requestId && error.message === message);

@@ -5,6 +5,9 @@ import type { Schema } from './kalam';
 /** `kalam dev` sets KALAMDB_URL. In production, deploy/Caddyfile serves the database at the page's own origin. */
 export const url = import.meta.env.KALAMDB_URL || location.origin;
 
+/** The title in index.html, without the unread count. */
+export const TITLE = document.title;
+
 /** Stores each write on the device until the server has committed it, and caches the rows of live queries. */
 export const queue = createQueue();
 export const client = createClient<Schema>({ url, queue });

@@ -2,7 +2,9 @@ import type { ComponentProps } from 'react';
 
 const PATHS = {
   back: 'M15 5l-7 7 7 7',
+  block: 'M12 3a9 9 0 100 18 9 9 0 000-18M6 6l12 12',
   chat: 'M4 5h16v12H10l-6 4zM9 11h6',
+  check: 'M5 13l5 5 9-11',
   close: 'M6 6l12 12M18 6L6 18',
   edit: 'M4 20l1-5L16 4l4 4L9 19zM13 7l4 4',
   exit: 'M10 4H5v16h5M10 12h10m-4-4l4 4-4 4',

@@ -1,6 +1,15 @@
 // Written by `kalam types`; do not edit.
 import type { FileRef } from '@kalamdb/client';
 
+export interface TeamBlocks {
+  user_id: string;
+  person: string;
+}
+export interface TeamBlocksNew {
+  user_id?: string;
+  person: string;
+}
+
 export interface TeamCounters {
   room: string;
   total: string;
@@ -41,6 +50,7 @@ export interface TeamMembers {
   since: string;
   start: string;
   peer: string | null;
+  status: string;
 }
 export interface TeamMembersNew {
   user_id?: string;
@@ -49,6 +59,7 @@ export interface TeamMembersNew {
   since?: string;
   start?: string;
   peer?: string | null;
+  status?: string;
 }
 
 export interface TeamMentions {
@@ -142,6 +153,7 @@ export interface TeamTypingNew {
 
 /** The row type and the insert type of each table. */
 export interface Schema {
+  'team.blocks': { row: TeamBlocks; new: TeamBlocksNew };
   'team.counters': { row: TeamCounters; new: TeamCountersNew };
   'team.latest': { row: TeamLatest; new: TeamLatestNew };
   'team.marks': { row: TeamMarks; new: TeamMarksNew };
@@ -153,13 +165,17 @@ export interface Schema {
   'team.reactions': { row: TeamReactions; new: TeamReactionsNew };
   'team.rooms': { row: TeamRooms; new: TeamRoomsNew };
   'team.typing': { row: TeamTyping; new: TeamTypingNew };
+  'team.block_person()': { row: { result: unknown | null }; new: { other: string | null; } };
   'team.create_room()': { row: { result: string | null }; new: { title: string | null; } };
   'team.find_admin()': { row: { result: string | null }; new: { room_id: string | null; } };
   'team.find_names()': { row: { result: Array<string | null> | null }; new: { body: string | null; } };
   'team.find_room()': { row: { result: string | null }; new: { code: string | null; } };
+  'team.has_blocked()': { row: { result: boolean | null }; new: { blocker: string | null; other: string | null; } };
   'team.join_room()': { row: { result: string | null }; new: { code: string | null; } };
+  'team.leave_direct()': { row: { result: unknown | null }; new: { room_id: string | null; } };
   'team.open_direct()': { row: { result: string | null }; new: { person: string | null; } };
   'team.remove_member()': { row: { result: unknown | null }; new: { room_id: string | null; member: string | null; } };
+  'team.shares_room()': { row: { result: boolean | null }; new: { other: string | null; } };
 }
 
 /** The types of each query in the program, by its text. They are `never` if it is invalid. */
@@ -176,7 +192,7 @@ export interface Queries {
     params: [string | number | bigint | null, string | number | bigint | null];
     row: never;
   };
-  '\n  INSERT INTO team.presence (room) SELECT room FROM team.members WHERE user_id = CURRENT_USER()': {
+  '\n  INSERT INTO team.presence (room) SELECT room FROM team.members WHERE user_id = CURRENT_USER() AND status = \'open\'': {
     params: [];
     row: never;
   };
@@ -233,7 +249,7 @@ export interface Queries {
       id: string | null;
     };
   };
-  '\n  SELECT r.id, coalesce(r.name, p.name, \'Former member\') AS name, r.invitation, me.peer, me.since, me.start\n  FROM team.members me JOIN team.rooms r ON r.id = me.room\n    LEFT JOIN team.members p ON p.user_id = me.peer AND p.room = me.room\n  WHERE me.user_id = CURRENT_USER()': {
+  '\n  SELECT r.id, coalesce(r.name, p.name, \'Former member\') AS name, r.invitation, me.peer, me.since, me.start, me.status\n  FROM team.members me JOIN team.rooms r ON r.id = me.room\n    LEFT JOIN team.members p ON p.user_id = me.peer AND p.room = me.room\n  WHERE me.user_id = CURRENT_USER() AND me.status <> \'left\'': {
     params: [];
     row: {
       id: string;
@@ -242,7 +258,12 @@ export interface Queries {
       peer: string | null;
       since: string;
       start: string;
+      status: string;
     };
+  };
+  'DELETE FROM team.blocks WHERE user_id = CURRENT_USER() AND person = $1': {
+    params: [string | null];
+    row: never;
   };
   'INSERT INTO team.reactions (room, message, emoji) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING': {
     params: [string | number | bigint | null, string | number | bigint | null, string | null];
@@ -304,6 +325,13 @@ export interface Queries {
     params: [string | null];
     row: {
       name: string | null;
+    };
+  };
+  'SELECT user_id, person FROM team.blocks WHERE user_id = CURRENT_USER()': {
+    params: [];
+    row: {
+      user_id: string;
+      person: string;
     };
   };
   'SELECT user_id, room, message FROM team.mentions WHERE user_id = CURRENT_USER()': {

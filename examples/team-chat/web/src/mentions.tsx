@@ -10,9 +10,9 @@ const getPermission = () => globalThis.Notification?.permission;
 
 async function notify({ room, message }: TeamMentions) {
   const [{ sender, name, body }] = await client.sql(MENTION_TEXT, [message]);
-  const author = name ?? (sender === ASSISTANT ? 'Assistant' : 'A former member');
+  const title = sender === ASSISTANT ? 'Reply from the assistant' : `${name ?? 'A former member'} mentioned you`;
   // Notifications with the same tag replace each other, so several tabs show only one.
-  const notification = new Notification(`${author} mentioned you`, { body: body!, tag: message });
+  const notification = new Notification(title, { body: body!, tag: message });
   notification.onclick = () => {
     focus();
     location.assign(`#room=${room}`);

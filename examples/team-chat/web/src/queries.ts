@@ -7,10 +7,10 @@ export const PROFILE = 'SELECT id, name FROM team.people WHERE id = CURRENT_USER
 export type RoomRow = RowOf<typeof ROOMS>;
 /** A direct conversation has no invitation, and is named after the other member. */
 export const ROOMS = `
-  SELECT r.id, coalesce(r.name, p.name, 'Former member') AS name, r.invitation, me.peer, me.since, me.start
+  SELECT r.id, coalesce(r.name, p.name, 'Former member') AS name, r.invitation, me.peer, me.since, me.start, me.status
   FROM team.members me JOIN team.rooms r ON r.id = me.room
     LEFT JOIN team.members p ON p.user_id = me.peer AND p.room = me.room
-  WHERE me.user_id = CURRENT_USER()`;
+  WHERE me.user_id = CURRENT_USER() AND me.status <> 'left'`;
 export const INBOX = 'SELECT room, number, message, sender, preview FROM team.latest';
 export const MARKS = 'SELECT room, seen FROM team.marks';
 
@@ -91,7 +91,7 @@ export const DISMISS_MENTIONS = `
 /** The rows of team.presence outlast one lost heartbeat. */
 export const HEARTBEAT_MS = 30_000;
 export const HEARTBEAT = `
-  INSERT INTO team.presence (room) SELECT room FROM team.members WHERE user_id = CURRENT_USER()`;
+  INSERT INTO team.presence (room) SELECT room FROM team.members WHERE user_id = CURRENT_USER() AND status = 'open'`;
 export const PRESENCE = 'SELECT room, user_id FROM team.presence WHERE room = $1';
 
 /** A link belongs to one user, so it is not a column of MESSAGES. It is valid for a day. */
@@ -105,6 +105,9 @@ export const TYPING = 'SELECT room, sender, typed_at, draft FROM team.typing WHE
 
 export type MemberRow = RowOf<typeof MEMBERS>;
 export const MEMBERS = 'SELECT user_id, room, name, since FROM team.members WHERE room = $1 ORDER BY since';
+
+export const BLOCKS = 'SELECT user_id, person FROM team.blocks WHERE user_id = CURRENT_USER()';
+export const UNBLOCK = 'DELETE FROM team.blocks WHERE user_id = CURRENT_USER() AND person = $1';
 
 export const FIND_ROOM = 'SELECT team.find_room($1) AS name';
 

@@ -1,0 +1,98 @@
+// Selects the page from the URL's fragment: #room=ID, #join=CODE, #settings, or the link in an account email.
+import { useLiveQuery, useUser } from '@kalamdb/react';
+import { useEffect, useSyncExternalStore } from 'react';
+import { ChoosePassword, ConfirmAddress, Login, Settings, Welcome } from './Account';
+import { discardDrafts } from './Composer';
+import { client, TITLE } from './client';
+import { Back, Inbox, Join } from './Inbox';
+import { Logo } from './icons';
+import { PROFILE } from './queries';
+import { Room } from './Room';
+import { showInForm } from './Unsaved';
+import { Alert, Field, Form } from './ui';
+import { useInbox } from './useInbox';
+
+function onHashChange(listener: () => void) {
+  addEventListener('hashchange', listener);
+  return () => removeEventListener('hashchange', listener);
+}
+
+export function App() {
+  const user = useUser();
+  const route = useSyncExternalStore(onHashChange, () => location.hash.slice(1));
+  const [[page, value] = ['', '']] = new URLSearchParams(route);
+
+  // Saves an invitation during the sign-up, because the confirmation email opens another tab.
+  useEffect(() => {
+    if (!user && page === 'join') {
+      localStorage.invitation = value;
+    } else if (user && page !== 'confirm' && localStorage.invitation) {
+      location.replace(`#join=${localStorage.invitation}`);
+      localStorage.removeItem('invitation');
+    }
+  }, [user, page, value]);
+
+  if (page === 'confirm' || page === 'reset') {
+    return <ChoosePassword kind={page} token={value} />;
+  }
+  if (!user) {
+    document.title = TITLE; // <Login> shows it, and an effect would remove the unread count too late.
+    return (
+      <>
+        {page === 'join' && (
+          <p className="invited">You are invited to a room. Create an account or log in to join it.</p>
+        )}
+        <Login />
+      </>
+    );
+  }
+  if (page === 'change') {
+    return <ConfirmAddress token={value} />;
+  }
+  return <Chat key={user.id} user={user.id} page={page} value={value} email={user.email ?? user.id} />;
+}
+
+function Chat({ user, page, value, email }: { user: string; page: string; value: string; email: string }) {
+  const profile = useLiveQuery(PROFILE);
+  const inbox = useInbox(user, value);
+  const [me] = profile.rows;
+  const room = inbox.rows.find(({ id }) => id === value);
+  const unread = inbox.rows.reduce((sum, one) => sum + one.unread, 0);
+  useEffect(() => {
+    document.title = unread > 0 ? `(${unread > 99 ? '99+' : unread}) ${TITLE}` : TITLE;
+  }, [unread]);
+
+  if (!me) {
+    return profile.status === 'live' ? <Introduce /> : <Alert error={profile.error} />;
+  }
+  if (page === 'join') {
+    return <Join key={value} code={value} />;
+  }
+  return (
+    <div className="app">
+      <Inbox me={me} inbox={inbox} open={room} />
+      {room && <Room key={room.id} me={me} room={room} inbox={inbox} />}
+      {page === 'settings' && (
+        <main>
+          <Back />
+          <Settings email={email} onDeleted={() => discardDrafts(user)} />
+        </main>
+      )}
+      <div className="empty">
+        <Logo />
+        <p className="muted">Choose a room, or create one and invite your team.</p>
+      </div>
+    </div>
+  );
+}
+
+const Introduce = () => (
+  <Welcome title="What should we call you?">
+    <Form
+      button="Continue"
+      submit={({ name }) => client.insert('team.people', { name: name.trim() }).catch(showInForm)}
+    >
+      <Field label="Your name" name="name" autoComplete="name" maxLength={40} />
+    </Form>
+  </Welcome>
+);
