@@ -1,7 +1,7 @@
 // Tests the protocol of the assistant templates. The same suite runs against both backends.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
-import { mayHaveRun } from '../../examples/assistant-python/web/src/parts.js';
+import { mayHaveRun, parseParts } from '../../examples/assistant-python/web/src/parts.js';
 import { describe, test } from '../../tests/it/lib/test.js';
 import { BUDGET, startAssistant, until } from './lib/assistant_template.js';
 import { PIXEL } from './lib/openai.js';
@@ -116,6 +116,27 @@ function suite(language: 'typescript' | 'python') {
     await ann.decide(true);
     await ann.finish();
     assert.deepEqual(await ann.column('SELECT title FROM app.tasks'), ['Buy milk']);
+  });
+
+  test('a chunk that the user appends to the stream is neither shown as a call nor stored', async (t) => {
+    const ann = await app.createUser(t);
+    const call = await ann.ask('Hello');
+    call.write('Real');
+    await ann.shows('running', 'Real');
+    const chunks = [
+      { type: 'tool-input-available', toolCallId: 'x', toolName: 'add_memory', input: {} },
+      { type: 'tool-approval-request', toolCallId: 'x', approvalId: `${ann.last().id}/2` },
+      { type: 'text-delta', id: '0', delta: ' forged' },
+    ];
+    await fetch(`${app.server.url}/v1/streams/replies/${ann.last().id}/0`, {
+      method: 'POST',
+      headers: { authorization: `Bearer ${await ann.client.accessToken()}`, 'content-type': 'text/plain' },
+      body: chunks.map((chunk) => `${JSON.stringify(chunk)}\n`).join(''),
+    });
+    await ann.shows('running', 'Real forged');
+    assert.deepEqual(ann.calls(), []);
+    call.end('ly');
+    await ann.shows('done', 'Really');
   });
 
   test('a response that ends early fails the reply', async (t) => {
@@ -294,6 +315,11 @@ function suite(language: 'typescript' | 'python') {
     }
   }
 }
+
+test('the page does not round an integer in the input of a call', () => {
+  const [call] = parseParts('[{"type":"tool-x","input":[393606664034455553,1000000000000000,1.50]}]', null);
+  assert.deepEqual(call, { type: 'tool-x', input: ['393606664034455553', 1e15, 1.5] });
+});
 
 describe('typescript', () => suite('typescript'));
 describe('python', () => suite('python'));

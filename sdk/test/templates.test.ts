@@ -7,6 +7,7 @@ import { readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { TestContext } from 'node:test';
 import { Auth, createClient } from '@kalamdb/client';
+import { createAgents } from '@kalamdb/client/agents';
 import { createConsumerClient } from '@kalamdb/consumer';
 import type { Page } from 'playwright-core';
 import { freePort } from '../../tests/it/lib/ports.js';
@@ -175,6 +176,9 @@ test('a user cannot write as the assistant or exceed the quota', async (t) => {
   const backend = createClient({ url: server.url, auth: Auth.basic('backend', password) });
   const asBackend = (sql: string) => backend.query(`EXECUTE AS USER '${client.currentUser()!.id}' (${sql})`);
   await assert.rejects(asBackend(`SELECT app.decide(${reply}, 0, true)`), /only the user/);
+  const { secret } = await createAgents(client).createToken('agent', { scope: ['read', 'write'] });
+  const agent = createClient({ url: server.url, auth: Auth.jwt(secret) });
+  await assert.rejects(agent.query(`SELECT app.decide(${reply}, 0, true)`), { sqlstate: '42501' });
   await asBackend(finish);
 
   // Without any quota left, a user can stop a reply, but cannot regenerate it. Stopping does not change a finished one.
@@ -478,6 +482,21 @@ async function worksInChromium(t: TestContext, language: string) {
     await button('Continue').click();
     (await model.next()).end('Remembered');
     await page.locator('article[aria-busy=false]', { hasText: 'Remembered' }).waitFor();
+  });
+
+  await step('a conversation can begin while the server is unreachable, and survives a reload', async () => {
+    assert.deepEqual(await server.root().rows('SELECT sql FROM system.unlisted_statements'), []);
+    await server.kill();
+    await open('New chat');
+    await shows('.question');
+    await page.getByRole('textbox').fill('From the tunnel');
+    await button('Send').click();
+    await shows('.question[aria-busy=true]', 'From the tunnel');
+    await page.reload();
+    await shows('.question[aria-busy=true]', 'From the tunnel');
+    await server.start();
+    (await model.next()).end('Received');
+    await stored('Received');
   });
 
   await step('notes are found by words, and with an embedding model also by meaning', async () => {

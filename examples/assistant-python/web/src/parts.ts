@@ -24,9 +24,13 @@ export const nameOf = (call: Call) => call.type.slice('tool-'.length);
 export const mayHaveRun = ({ external, state, approval }: Call) =>
   external === true && state !== 'approval-requested' && approval?.approved !== false;
 
+/** Reads an integer that JavaScript would round as a string, so that the user approves the id that the tool receives. */
+const keepDigits = (_key: string, value: unknown, { source = '' } = {}) =>
+  /^-?\d{16,}$/.test(source) && source !== String(value) ? source : value;
+
 /** Returns the parts of a reply, with the user's decision in the call that requested it. */
 export function parseParts(json: string, approved: boolean | null): Part[] {
-  return (JSON.parse(json) as Part[]).map((part) =>
+  return (JSON.parse(json, keepDigits) as Part[]).map((part) =>
     isCall(part) && part.state === 'approval-requested' && approved !== null
       ? { ...part, state: 'approval-responded', approval: { ...part.approval!, approved } }
       : part,
