@@ -491,9 +491,9 @@ async function worksInChromium(t: TestContext, language: string) {
     await shows('.question');
     await page.getByRole('textbox').fill('From the tunnel');
     await button('Send').click();
-    await shows('.question[aria-busy=true]', 'From the tunnel');
+    await sees('Your message is saved');
     await page.reload();
-    await shows('.question[aria-busy=true]', 'From the tunnel');
+    await sees('Your message is saved');
     await server.start();
     (await model.next()).end('Received');
     await stored('Received');

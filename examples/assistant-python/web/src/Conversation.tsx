@@ -24,6 +24,8 @@ export function Conversation({ id }: { id: string }) {
   useEffect(() => chat.connect(), [chat]);
   const { messages, status, sendMessage, stop, regenerate } = useChat({ chat });
   const connection = useSyncExternalStore(chat.watch.subscribe, chat.watch.getSnapshot);
+  // A live query can show an unsent prompt only after its first result.
+  const isQueued = useSyncExternalStore(queue.subscribe, () => queue.pending > 0) && connection.status === 'loading';
 
   const [text, setText] = useState('');
   const [image, setImage] = useState<File>();
@@ -111,6 +113,7 @@ export function Conversation({ id }: { id: string }) {
       </div>
       <footer>
         {connection.status === 'reconnecting' && <p role="status">Reconnecting…</p>}
+        {isQueued && <p role="status">Your message is saved, and will be sent when you are online.</p>}
         <Refused />
         <Alert error={isTooLarge ? new Error('The image is larger than 5 MB.') : (error ?? connection.error)} />
         {image && (
