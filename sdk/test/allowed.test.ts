@@ -160,7 +160,7 @@ test('a query that never ran fails the release, works after kalam allow, and has
     import { client } from './client';
     export const NEWEST_MEMORIES = '${NEWEST}';
     export const body: string = client.watch(NEWEST_MEMORIES, [1]).getSnapshot().rows[0].body;
-    client.transaction([sql\`DELETE FROM app.memories WHERE id = \${1}\`, sql\`SELECT 1\`]);
+    client.transaction([sql\`DELETE FROM app.memories WHERE id > \${1}\`, sql\`SELECT 1\`]);
     client.sql(\`SELECT 2 FROM \${body}\`);`;
   p.write('web/src/new.ts', page);
   p.write('web/src/new.test.ts', "export const SECRET = 'SELECT 3';");
@@ -187,8 +187,8 @@ test('a query that never ran fails the release, works after kalam allow, and has
   t.after(() => client.disconnect());
   await client.loginAnonymously();
   await client.watch(NEWEST, [1]).ready();
-  await client.transaction([sql`DELETE FROM app.memories WHERE id = ${1}`, sql`SELECT 1`]);
-  await assert.rejects(client.sql`DELETE FROM app.memories WHERE id = ${1}`, { sqlstate: '42501' });
+  await client.transaction([sql`DELETE FROM app.memories WHERE id > ${1}`, sql`SELECT 1`]);
+  await assert.rejects(client.sql`DELETE FROM app.memories WHERE id > ${1}`, { sqlstate: '42501' });
 
   symlinkSync(join(repository, 'node_modules'), join(p.dir, 'node_modules'));
   p.write('vite.d.ts', 'interface ImportMeta { env: Record<string, string> }');

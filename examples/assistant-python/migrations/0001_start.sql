@@ -165,3 +165,12 @@ ALTER TOPIC app.work ADD SOURCE app.steps ON INSERT;
 CREATE TOPIC app.unindexed
   WITH (fair = true, visibility_timeout_seconds = 10, max_deliveries = 10, dead_letter = 'app.failed');
 ALTER TOPIC app.unindexed ADD SOURCE app.notes ON INSERT WITH (payload = 'key');
+
+-- The writes and calls that the page can make with the SDK's methods. `kalam allow` lists its other SQL.
+ALLOW INSERT (id, conversation, parts, image) ON app.prompts RETURNING;
+ALLOW DELETE ON app.conversations RETURNING;
+ALLOW INSERT (body), DELETE ON app.memories RETURNING;
+ALLOW INSERT (name, body), DELETE ON app.notes;
+ALLOW CALL app.stop(prompt_id);
+ALLOW CALL app.decide(reply_id, at_step, allow);
+ALLOW CALL app.regenerate(prompt_id, new_id);

@@ -16,20 +16,6 @@ ALLOW STATEMENT daily_usage AS $$
   SELECT used_writes::int AS used, limit_writes::int AS allowed FROM system.quotas
   WHERE table_name = 'prompts' AND period = 'day'$$;
 
--- The SQL that the SDK generates for calls and writes.
-ALLOW STATEMENT send AS $$INSERT INTO "app"."prompts" ("conversation", "id", "parts") VALUES ($1, $2, $3) RETURNING *$$;
-ALLOW STATEMENT send_image AS $$INSERT INTO "app"."prompts" ("conversation", "id", "image", "parts")
-  VALUES ($1, $2, FILE('file3'), $3) RETURNING *$$;
-ALLOW STATEMENT image_type AS $$SELECT "image" FROM "app"."prompts" LIMIT 0$$;
-ALLOW STATEMENT stop AS $$SELECT "app"."stop"("prompt_id" => $1) r$$;
-ALLOW STATEMENT decide AS $$SELECT "app"."decide"("allow" => $1, "at_step" => $2, "reply_id" => $3) r$$;
-ALLOW STATEMENT regenerate AS $$SELECT "app"."regenerate"("new_id" => $1, "prompt_id" => $2) r$$;
-ALLOW STATEMENT delete_conversation AS $$DELETE FROM "app"."conversations" WHERE "id" = $1 RETURNING *$$;
-ALLOW STATEMENT add_memory AS $$INSERT INTO "app"."memories" ("body") VALUES ($1) RETURNING *$$;
-ALLOW STATEMENT delete_memory AS $$DELETE FROM "app"."memories" WHERE "id" = $1 RETURNING *$$;
-ALLOW STATEMENT add_note AS $$INSERT INTO "app"."notes" ("body", "name") VALUES ($1, $2)$$;
-ALLOW STATEMENT delete_note AS $$DELETE FROM "app"."notes" WHERE "id" = $1$$;
-
 -- The backend sends this query with the user's own token.
 ALLOW STATEMENT search_memories AS $$
   SELECT * FROM app.memories WHERE body @@ question_to_tsquery('english', $1) ORDER BY RANK() DESC LIMIT 20$$;
