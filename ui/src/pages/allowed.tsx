@@ -16,10 +16,15 @@ interface Entry {
   definition: string;
   last_used_at: Date | null;
 }
+interface Operation {
+  definition: string;
+  problem: string | null;
+}
 interface Unlisted {
   id: string;
   sql: string;
   reason: string | null;
+  remedy: string | null;
   user_id: string;
   calls: string;
   last_seen_at: Date;
@@ -28,13 +33,15 @@ interface Unlisted {
 const MODE = "SELECT value FROM system.settings WHERE name = 'security.user_statements'";
 const ENTRIES = `SELECT namespace_id || '.' || name AS id, sql, definition, last_used_at
   FROM system.allowed_statements ORDER BY 1`;
-// The column allow_sql is not selected, because it contains literals.
+const OPERATIONS = 'SELECT definition, problem FROM system.allowed_operations ORDER BY namespace_id, object_name, 1';
+// A suggested ALLOW STATEMENT is not selected, because it contains literals.
 const UNLISTED = `SELECT md5(sql) AS id, sql, max(reason) AS reason, min(user_id) AS user_id, sum(calls) AS calls,
-  max(last_seen_at) AS last_seen_at FROM system.unlisted_statements GROUP BY sql ORDER BY 6 DESC`;
+  max(last_seen_at) AS last_seen_at, max(allow_sql) FILTER (WHERE allow_sql NOT LIKE 'ALLOW STATEMENT%') AS remedy
+  FROM system.unlisted_statements GROUP BY sql ORDER BY 6 DESC`;
 
 const EFFECTS: Record<string, string> = {
   any: 'users can run any statement',
-  log: 'unlisted requests run, and are recorded for kalam allow',
+  log: 'unlisted requests run, and are recorded',
   listed: 'users can run only the listed statements',
 };
 
@@ -47,6 +54,7 @@ const statement = {
 export default function Allowed() {
   const mode = useSql<{ value: string }>(MODE).value?.[0]?.value;
   const entries = useSql<Entry>(ENTRIES, [], { live: true });
+  const operations = useSql<Operation>(OPERATIONS, [], { live: true });
   const unlisted = useSql<Unlisted>(UNLISTED, [], { live: true });
   const [open] = route.value.rest;
   const entry = entries.value?.find(({ id }) => id === open);
@@ -84,6 +92,22 @@ export default function Allowed() {
           </States>
         </section>
         <section>
+          <h2>Operations</h2>
+          <States of={operations} empty={<p class="quiet">No operations</p>}>
+            {(all) => (
+              <Table
+                label="Operations"
+                rows={all}
+                keyOf={(one) => one.definition}
+                columns={[
+                  { ...statement, show: (one) => statement.show({ sql: one.definition }) },
+                  { title: 'Problem', wide: true, show: (one) => one.problem },
+                ]}
+              />
+            )}
+          </States>
+        </section>
+        <section>
           <h2>Entries</h2>
           <States of={entries} empty={<p class="quiet">No entries</p>}>
             {(all) => (
@@ -105,6 +129,12 @@ export default function Allowed() {
         <Panel title={entry?.id ?? 'Request'} back={href('allowed')}>
           <CodeBlock text={entry?.definition ?? request!.sql} />
           {request?.reason && <p>It cannot be listed: {request.reason}</p>}
+          {request?.remedy && (
+            <>
+              <p>If your application sends this request, add this statement to a migration:</p>
+              <CodeBlock text={request.remedy} />
+            </>
+          )}
         </Panel>
       )}
     </Page>
