@@ -91,6 +91,24 @@ test('only a whole key without hidden columns identifies a row', async () => {
   await rejects(...where('user = $1', 'p = $1', 'code = $1::DOUBLE'));
 });
 
+test('no spelling of a parameter equals several keys', async () => {
+  const big = '4611686018427387904';
+  await root.all(`CREATE USER TABLE app.near (id BIGINT PRIMARY KEY, d DECIMAL(30, 2) UNIQUE, s TEXT UNIQUE, n INT);
+    ALLOW SELECT, UPDATE (n) ON app.near;
+    EXECUTE AS USER 'ann' (INSERT INTO app.near
+      SELECT ${big} + i, ${big} + i, repeat('0', i::int) || '${big}' FROM generate_series(0, 200) i)`);
+  const [{ _seq }] = await ann.objects('SELECT *, _seq FROM app.near WHERE id = $1', [String(BigInt(big) + 99n)]);
+  for (const [column, key] of Object.entries({ id: big, d: big, s: big, _seq })) {
+    for (const value of [key, `${key}.0`, `${key}.5`, `${key}e0`, `"${key}e0"`, `[${key}]`]) {
+      const body = `{"sql":"UPDATE app.near SET n = $1 WHERE ${column} = $2","params":[${++nextValue},${value}]}`;
+      const reply = await ann.post('/v1/api/sql', body, { 'content-type': 'application/json' });
+      assert.doesNotMatch(await reply.text(), UNLISTED);
+      const changed = await ann.rows('SELECT * FROM app.near WHERE n = $1', [nextValue]);
+      assert.ok(changed.length <= 1, body);
+    }
+  }
+});
+
 test('entries follow their table or view', async () => {
   await root.all(`CREATE USER TABLE app.old (id INT PRIMARY KEY, a INT, b INT);
     ALLOW INSERT (a, b) ON app.old; ALLOW UPDATE (b) ON app.old RETURNING;
