@@ -61,8 +61,9 @@ static bool take_parameter(struct form *f) {
 /* A keyword is not a name: `user = $1` would be true for every row, even if the table has such a column. */
 static bool take_name(struct form *f, char ret[NAME_BYTES]) {
     bool is_quoted = f->tok.kind == KL_TOK_IDENT && f->tok.text.ptr[0] == '"';
-    if (!is_quoted && (f->tok.kind != KL_TOK_WORD || kl_name_is_keyword(f->tok.text) ||
-                          kl_slice_ieq_str(f->tok.text, "system_user"))) {
+    bool is_plain =
+        f->tok.kind == KL_TOK_WORD && !kl_name_is_keyword(f->tok.text) && !kl_slice_ieq_str(f->tok.text, "system_user");
+    if (!is_quoted && !is_plain && !kl_sql__is_qualifier(&f->lexer, &f->tok)) {
         return false;
     }
     const struct kl_slice body = kl_sql__tok_body(&f->tok);

@@ -102,7 +102,13 @@ export async function toBody(
   const lookup = { sql: `SELECT ${candidates.map(quote)} FROM ${quoteTable(row!.table)} LIMIT 0`, namespace_id };
   const schema = await query(lookup).then(
     ({ results: [result] }) => (result && 'schema' in result ? result.schema : []),
-    (error: KalamError) => (error.sqlstate === '42501' ? [] : Promise.reject(error)),
+    (error: KalamError) => {
+      if (error.sqlstate !== '42501') {
+        throw error;
+      }
+      // An unlisted write is sent as an upload. As bytes, it could fail for its size or type instead.
+      return /allowed statement/.test(error.message) ? candidates.map((name) => ({ name, data_type: 'File' })) : [];
+    },
   );
   const uploads: Record<string, unknown> = {};
   const others: unknown[] = [];
