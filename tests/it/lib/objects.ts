@@ -89,7 +89,11 @@ export const SAMPLES: Record<string, Sample> = {
   },
   comment: {
     create: ["COMMENT ON TABLE o.notes IS 'private'; COMMENT ON COLUMN o.notes.body IS 'plain text'"],
-    read: ['SELECT description FROM pg_description'],
+    // The fixtures record this result, so it must not change if a later version adds a system table.
+    read: [
+      `SELECT description FROM pg_description WHERE objoid NOT IN
+        (SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = 'system')`,
+    ],
   },
   rows: {
     create: [
