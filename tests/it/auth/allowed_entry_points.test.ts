@@ -168,6 +168,8 @@ async function checkPermitted(user: Client, id: number): Promise<void> {
   assert.match(await divide(1), /verdict/);
   assert.doesNotMatch(await divide(0), /verdict/);
 
+  assert.equal(await user.value('SELECT guess(code => $1) r', [1]), 'verdict');
+
   // The right code writes nothing. If it succeeded where writes are impossible, wrong codes would not be counted.
   for (const sql of ['SELECT guess($1)', 'SELECT guess($1) FROM notes', 'SELECT * FROM guess(code => $1)']) {
     assert.match(await post(user, '/v1/api/sql', { sql, params: [7], read_only: true }), /"status":"error"/);
