@@ -3,6 +3,7 @@
  *
  * bcrypt reads at most 72 bytes and stops at a NUL. Passwords that are longer or contain a NUL are rejected rather than
  * truncated, because two different passwords would otherwise match the same hash. */
+#include "auth/imported_hash.h"
 #include "auth/internal.h"
 #include <crypt.h>
 #include <openssl/crypto.h>
@@ -117,37 +118,94 @@ enum kl_rc kl_password_hash(int cost, struct kl_slice password, char ret[KL_PASS
     if (!gensalt(cost, setting) || !bcrypt(setting, password, ret)) {
         return kl_fail(err, KL_E_INTERNAL, "could not hash the password");
     }
-    if (!kl_fault("auth.no_verifier")) {
-        /* the injected test fault simulates older releases, which stored no SCRAM verifier */
-        kl_scram_add(password, ret);
+    kl_scram_add(password, ret);
+    return KL_OK;
+}
+
+/* Returns the cost of a bcrypt hash of the variant 2a, 2b or 2y, or -1 for any other string. */
+static int cost_of(struct kl_slice h) {
+    static const char alphabet[] = "./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
+    if (h.len != BCRYPT_HASH_LEN || memchr(h.ptr, 0, h.len) || memcmp(h.ptr, "$2", 2) != 0 ||
+        !strchr("aby", h.ptr[2]) || h.ptr[3] != '$' || !strchr("0123", h.ptr[4]) || !strchr("0123456789", h.ptr[5]) ||
+        h.ptr[6] != '$') {
+        return -1;
+    }
+    for (size_t i = strlen("$2b$NN$"); i < h.len; i++) {
+        if (!strchr(alphabet, h.ptr[i])) {
+            return -1;
+        }
+    }
+    return (h.ptr[4] - '0') * 10 + (h.ptr[5] - '0');
+}
+
+bool kl_password_is_bcrypt_hash(struct kl_slice hash) {
+    int cost = cost_of(hash);
+    return cost >= BCRYPT_COST_MIN && cost <= BCRYPT_COST_MAX;
+}
+
+/* Returns the name of a hash format other than bcrypt, or NULL if the prefix is unknown. */
+static const char *other_format_of(struct kl_slice hash) {
+    static const struct {
+        const char *prefix, *name;
+    } formats[] = {{"$argon2", "Argon2"}, {"argon2$", "Argon2"}, {"$fbscrypt$", "Firebase scrypt"},
+        {"$scrypt$", "scrypt"}, {"scrypt", "scrypt"}, {"$7$", "scrypt"}, {"$y$", "yescrypt"}, {"$pbkdf2", "PBKDF2"},
+        {"pbkdf2", "PBKDF2"}, {"SCRAM-SHA-256$", "SCRAM-SHA-256"}, {"md5", "MD5"}, {"$1$", "MD5"},
+        {"$5$", "SHA-256 crypt"}, {"$6$", "SHA-512 crypt"}, {"$2x$", "bcrypt 2x"}};
+    for (size_t i = 0; i < KL_LEN(formats); i++) {
+        if (kl_slice_starts_with(hash, kl_slice_str(formats[i].prefix))) {
+            return formats[i].name;
+        }
+    }
+    return NULL;
+}
+
+enum kl_rc kl_password_check_hash(const struct kl_password_policy *p, struct kl_slice hash, struct kl_err *err) {
+    const char *format = other_format_of(hash);
+    int cost = cost_of(hash);
+    if (format != NULL) {
+        kl_fail(err, KL_E_INVALID_INPUT, "password hashes of the format %s are not supported, only bcrypt", format);
+        kl_err_hint(err, "Create the account without a password, and let its user set one through recovery.");
+        return KL_E_INVALID_INPUT;
+    }
+    if (cost < BCRYPT_COST_MIN) {
+        kl_fail(err, KL_E_INVALID_INPUT, "password hash is not a valid bcrypt hash");
+        kl_err_hint(err, "A bcrypt hash has 60 characters, the variant 2a, 2b or 2y, and a cost of at least 4.");
+        return KL_E_INVALID_INPUT;
+    }
+    if (cost > p->bcrypt_cost) { /* the time of a failed login would reveal the account */
+        kl_fail(err, KL_E_INVALID_INPUT, "password hash has cost %d, which exceeds auth.bcrypt_cost (%d)", cost,
+            p->bcrypt_cost);
+        kl_err_hint(
+            err, "Raise auth.bcrypt_cost, up to %d, or create the account without a password.", BCRYPT_COST_MAX);
+        return KL_E_INVALID_INPUT;
     }
     return KL_OK;
 }
 
-/* Returns true if `h` has the length of a bcrypt hash, starts with "$2a$", "$2b$" or "$2y$", and has a cost that can be
- * computed within seconds. */
-static bool is_bcrypt_hash(struct kl_slice h) {
-    if (h.len != BCRYPT_HASH_LEN || memcmp(h.ptr, "$2", 2) != 0 || !strchr("aby", h.ptr[2]) || h.ptr[3] != '$' ||
-        h.ptr[6] != '$' || memchr(h.ptr, 0, h.len)) {
-        return false;
-    }
-    int64_t cost;
-    return kl_parse_i64(kl_slice(h.ptr + 4, 2), &cost) && cost >= BCRYPT_COST_MIN && cost <= BCRYPT_COST_MAX;
+/* Takes as long as the verification of a hash with this cost. */
+static void imitate_verification(int cost) {
+    char setting[64], ignored[64];
+    snprintf(setting, sizeof(setting), "$2b$%02d$abcdefghijklmnopqrstuu", cost);
+    bcrypt(setting, KL_SLICE_NONE, ignored);
 }
 
 bool kl_password_verify(struct kl_slice hash, struct kl_slice password, int cost_if_no_hash) {
-    char setting[64], got[64];
+    const int full_cost = KL_MIN(KL_MAX(cost_if_no_hash, BCRYPT_COST_MIN), BCRYPT_COST_MAX);
     hash = kl_scram_of(hash, &(struct kl_scram){0}) ? kl_slice_head(hash, BCRYPT_HASH_LEN) : hash;
-    bool real = is_bcrypt_hash(hash);
-    if (real) {
-        memcpy(setting, hash.ptr, hash.len);
-        setting[hash.len] = 0;
-    } else {
-        int cost = KL_MIN(KL_MAX(cost_if_no_hash, BCRYPT_COST_MIN), BCRYPT_COST_MAX);
-        snprintf(setting, sizeof(setting), "$2b$%02d$abcdefghijklmnopqrstuu", cost);
+    if (!kl_password_is_bcrypt_hash(hash) || !fits_bcrypt(password)) {
+        imitate_verification(full_cost);
+        return false;
     }
-    bool fits = fits_bcrypt(password);
-    bool hashed = bcrypt(setting, fits ? password : KL_SLICE_NONE, got);
-    bool same = hashed && CRYPTO_memcmp(got, setting, BCRYPT_HASH_LEN) == 0;
-    return real && fits && same;
+
+    char setting[64], got[64];
+    memcpy(setting, hash.ptr, hash.len);
+    setting[hash.len] = 0;
+    if (bcrypt(setting, password, got) && CRYPTO_memcmp(got, setting, BCRYPT_HASH_LEN) == 0) {
+        return true;
+    }
+    /* Each step doubles the work so far, so a cheaper hash fails after the same time as a missing one. */
+    for (int cost = cost_of(hash); cost < full_cost; cost++) {
+        imitate_verification(cost);
+    }
+    return false;
 }

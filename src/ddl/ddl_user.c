@@ -1,6 +1,7 @@
 /* CREATE, ALTER, DROP and RESTORE USER. Passwords are hashed on dedicated threads, and the metadata writer then changes
  * the user record, together with its row in auth.users (account_change.h). */
 #include "auth/changes.h"
+#include "auth/imported_hash.h"
 #include "auth/password_account.h"
 #include "auth/self_deleted.h"
 #include "catalog/cron_tables.h"
@@ -13,6 +14,7 @@
 #include "modules/users/reserved_names.h"
 #include "modules/users/users.h"
 #include "request/steps.h"
+#include "sql/plan/plan_account.h"
 #include "storage/writer/erased.h"
 #include "txn/open.h"
 
@@ -25,7 +27,7 @@ struct user_stmt {
     struct kl__account_change change;
     struct kl__run *run;
     struct kl__stmt *stmt;
-    char hash[KL_PASSWORD_HASH_MAX]; /* hash of the new password */
+    char hash[KL_PASSWORD_HASH_MAX]; /* hash of the new password, or empty if the statement sets none */
     /* hash that the old password was verified against, or empty if the statement has no old password */
     char old_hash[KL_PASSWORD_HASH_MAX];
     char message[640];
@@ -111,10 +113,21 @@ static enum kl_rc save_user(struct user_stmt *u, const struct kl_user *user) {
     return kl__account_save(&u->change, kl__writer_current(), user, KL_SLICE_NONE);
 }
 
-/* Records whether the address that the statement sets counts as proved. A service account cannot vouch for one, because
- * a tenant could otherwise keep its password in the account of any address's owner. */
+/* Records whether the address counts as proved, if the statement affects that. A service account cannot vouch for one,
+ * because a tenant could otherwise keep its password in the account of any address's owner. Likewise, an imported hash
+ * may belong to a stranger who has registered the address in the other system. */
 static enum kl_rc record_proof(const struct user_stmt *u, struct kl_user *user, struct kl_err *err) {
-    return kl_user_set_email_proved(user, kl_role_is_admin(u->stmt->session.role), &kl__writer_current()->scratch, err);
+    const struct kl_plan_account *a = kl_plan_account(u->stmt->bound.plan);
+    bool has_hash = a->password_hash.ptr != NULL;
+    if (!a->set_proved && !a->user.set_email && !has_hash) {
+        return KL_OK;
+    }
+    if (a->is_proved && (user->email.len == 0 || user->auth_type != KL_AUTH_PASSWORD)) {
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "EMAIL PROVED requires a password account with an address, but user \"%.*s\" is not one", KL_FMT(user->id));
+    }
+    bool is_proved = a->set_proved ? a->is_proved : kl_role_is_admin(u->stmt->session.role) && !has_hash;
+    return kl_user_set_email_proved(user, is_proved, &kl__writer_current()->scratch, err);
 }
 
 /* Reports that the user record has changed since hash_password read it. */
@@ -224,7 +237,7 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
         return fail_concurrent_change(p, err);
     }
     /* hash_password reuses the stored hash if the password is unchanged, so equal hashes mean no change. */
-    if (p->set_password && !kl_slice_eq_str(old->password_hash, u->hash)) {
+    if (u->hash[0] != '\0' && !kl_slice_eq_str(old->password_hash, u->hash)) {
         old->password_hash = kl_slice_str(u->hash);
         old->auth_type = is_root(p->id) ? KL_AUTH_INTERNAL : KL_AUTH_PASSWORD;
         u->ends_sessions = true;
@@ -245,8 +258,8 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
     old->token_epoch += u->ends_sessions;
     if (p->set_email) {
         old->email = p->email;
-        KL_TRY(record_proof(u, old, err));
     }
+    KL_TRY(record_proof(u, old, err));
     if (p->set_storage) {
         old->storage_id = p->storage_id;
     }
@@ -381,6 +394,7 @@ static enum kl_rc change_user(struct user_stmt *u, struct kl__writer *w, struct 
 /* Returns a description of the changed attributes for the audit log. It never contains the password. */
 static struct kl_slice describe_change(const struct kl_plan *plan, struct kl_arena *arena) {
     const struct kl_plan_user *p = plan->user;
+    const struct kl_plan_account *a = kl_plan_account(plan);
     struct kl_buf text = {0};
     if (plan->kind == KL_PLAN_CREATE_USER && p->immediately) {
         kl_buf_puts(&text, ", reserved digest");
@@ -389,7 +403,11 @@ static struct kl_slice describe_change(const struct kl_plan *plan, struct kl_are
     }
     kl_buf_puts(&text, plan->replace ? ", reuse name" : "");
     kl_buf_puts(&text, p->set_password ? ", password" : "");
+    kl_buf_puts(&text, a->password_hash.ptr != NULL ? ", password hash" : "");
     kl_buf_puts(&text, p->set_email ? ", email" : "");
+    if (a->set_proved) {
+        kl_buf_puts(&text, a->is_proved ? ", email proved" : ", email unproved");
+    }
     if (p->set_storage) {
         kl_buf_printf(&text, ", storage %.*s", KL_FMT(p->storage_id.len > 0 ? p->storage_id : KL_S("default")));
     }
@@ -502,6 +520,12 @@ static void user_done(struct kl_task *t) {
 static enum kl_rc check_password(struct user_stmt *u, struct kl_err *err) {
     struct kl_password_policy policy = u->run->engine->options.passwords;
     struct kl_slice password = u->stmt->bound.plan->user->password;
+    if (kl_role_is_admin(u->stmt->session.role) && kl_password_is_bcrypt_hash(password)) {
+        /* anyone who can read the other system's hashes could log in with them */
+        kl_fail(err, KL_E_INVALID_INPUT, "password is already hashed");
+        kl_err_hint(err, "To import a bcrypt hash, use PASSWORD HASH '...'.");
+        return KL_E_INVALID_INPUT;
+    }
     u->is_short = policy.allows_short && password.len > 0 && password.len < policy.min_len;
     policy.min_len = u->is_short ? 1 : policy.min_len;
     return kl_password_check(&policy, password, err);
@@ -519,7 +543,7 @@ static enum kl_rc to_writer(struct user_stmt *u) {
 
 /* Verifies the old password, if one is specified, and hashes the new one into u->hash. The user record is read first,
  * both for that verification and to avoid hashing if the writer will not set the password. An unchanged password keeps
- * its stored hash. */
+ * its stored hash, unless that was imported. */
 static enum kl_rc hash_password(struct user_stmt *u, struct kl_err *err) {
     const struct kl_plan_user *p = u->stmt->bound.plan->user;
     struct kl_engine *e = u->run->engine;
@@ -544,7 +568,7 @@ static enum kl_rc hash_password(struct user_stmt *u, struct kl_err *err) {
         }
         snprintf(u->old_hash, sizeof(u->old_hash), "%.*s", KL_FMT(now.password_hash));
     }
-    if (!creates && now.password_hash.len > 0 &&
+    if (!creates && kl_scram_of(now.password_hash, &(struct kl_scram){0}) &&
         kl_password_verify(now.password_hash, p->password, e->options.passwords.bcrypt_cost) &&
         !kl_scram_is_outdated(now.password_hash, p->password)) {
         snprintf(u->hash, sizeof(u->hash), "%.*s", KL_FMT(now.password_hash));
@@ -583,6 +607,11 @@ static enum kl_rc begin_user(struct kl__run *r, struct kl__stmt *s) {
     KL_TRY(check_service(u, r->err));
     if (p->email.len > KL_EMAIL_MAX) {
         return kl_fail(r->err, KL_E_INVALID_INPUT, "email address is too long (at most %d bytes)", KL_EMAIL_MAX);
+    }
+    const struct kl_slice imported = kl_plan_account(s->bound.plan)->password_hash;
+    if (imported.ptr != NULL) {
+        KL_TRY(kl_password_check_hash(&r->engine->options.passwords, imported, r->err));
+        snprintf(u->hash, sizeof(u->hash), "%.*s", KL_FMT(imported));
     }
     if (!p->set_password) {
         return to_writer(u);

@@ -150,7 +150,7 @@ static enum kl_rc apply_login(struct op_run *r, struct kl__shard *s, struct kl_a
     }
     u.last_login_us = r->now_us;
     if (r->hash[0] != '\0' && kl_slice_eq(u.password_hash, r->op->record.password_hash)) {
-        u.password_hash = kl_slice_str(r->hash); /* the new value contains the same bcrypt hash plus a SCRAM verifier */
+        u.password_hash = kl_slice_str(r->hash); /* the password is the same, so no session ends */
     }
     struct kl__audit_entry e;
     if (audit_of_login(r->op, &u, arena, &e)) {
@@ -342,7 +342,9 @@ enum kl_rc kl_engine_record_login_attempt(
 enum kl_rc kl__password_verify(
     struct kl_engine *e, const struct kl__attempt *a, struct kl_slice hash, unsigned *ret_wait_s, struct kl_err *err) {
     KL_TRY(check_throttle(e, a, ret_wait_s, err));
-    if (!kl_password_verify(hash, a->password, e->options.passwords.bcrypt_cost)) {
+    /* Other systems may store the hash of an empty string for an account without a password. */
+    if (!kl_password_verify(
+            a->password.len > 0 ? hash : KL_SLICE_NONE, a->password, e->options.passwords.bcrypt_cost)) {
         kl_throttle_record_failure(e->modules->login_throttle, a->address, a->account, kl_clock_mono_ns());
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, INVALID);
     }
@@ -393,8 +395,11 @@ static enum kl_rc check_login(struct op_run *r) {
     }
     rc = verify_login(r, exists ? u->password_hash : KL_SLICE_NONE, &err);
     if (rc == KL_OK && !kl_scram_of(u->password_hash, &(struct kl_scram){0})) {
-        snprintf(r->hash, sizeof(r->hash), "%.*s", KL_FMT(u->password_hash));
-        kl_scram_add(op->password, r->hash);
+        /* The hash was imported. This also gives a suspended account's failure the time of the configured cost. */
+        rc = kl_password_hash(r->engine->options.passwords.bcrypt_cost, op->password, r->hash, &op->err);
+        if (rc != KL_OK) {
+            return internal_error(op, rc);
+        }
     }
     if (rc != KL_OK && needs_setup && !op->loopback) {
         return reject_login(op, KL_E_REMOTE_ACCESS_DENIED, "forbidden", "remote access denied: root has no password");

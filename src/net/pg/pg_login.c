@@ -1,9 +1,8 @@
 /* Authentication of PostgreSQL clients. The server must choose the method before it has seen a password:
  *
  *     the user name `token`           cleartext: the password is a token, and the session is that token's user
- *     an account without a verifier   cleartext: its token, or its password, from which a verifier is then created
- *     root without a password         cleartext: the local root token
- *     all other names                 SCRAM; a name without a password gets a mock verifier that never matches
+ *     root without a verifier         cleartext, on the same machine: the local root token, or an imported password
+ *     all other names                 SCRAM; a name without a verifier gets a mock verifier that never matches
  *
  * Cleartext authentication is requested only over TLS or the loopback interface. */
 #include "auth/claims.h"
@@ -152,9 +151,10 @@ static void choose_challenge(struct kl_task *t) {
     kl_scram_mock(o->tokens, in->credentials.user, &verifier);
     bool exists = kl_user_get(o->store, in->credentials.user, &in->arena, &u, NULL) == KL_OK && u.deleted_us == 0;
     bool has_verifier = exists && kl_scram_of(u.password_hash, &verifier);
-    bool has_other = exists && (u.password_hash.len > 0 || (c->local && kl_slice_eq_str(u.id, "root")));
+    /* An imported hash also gets the mock verifier, because a request for cleartext would reveal its account. */
+    bool is_local_root = exists && c->local && kl_slice_eq_str(u.id, "root");
     in->account = has_verifier ? u : (struct kl_user){0};
-    challenge(c, by_token || (!has_verifier && has_other && is_private) ? NULL : &verifier);
+    challenge(c, by_token || (!has_verifier && is_local_root) ? NULL : &verifier);
 }
 
 static void start_read_barrier(struct kl_task *t) {

@@ -4,13 +4,18 @@
  * account with CREATEROLE may create and drop users, which the engine verifies against the account's record. A dba
  * cannot grant the system role. Any user may run EXPORT USER DATA. */
 #include "sql/command/parse.h"
+#include "sql/plan/plan_account.h"
 
 #define STORAGE_LIMIT_MAX (INT64_C(1) << 50)
 
 static enum kl_rc start_plan(struct kl_parser *p, enum kl_plan_kind kind) {
     kl_sql__start_plan(p, kind);
-    p->plan->user = KL_ARENA_NEW(p->arena, struct kl_plan_user);
-    return p->plan->user ? KL_OK : kl_sql__no_memory(p->err);
+    struct kl_plan_account *account = KL_ARENA_NEW(p->arena, struct kl_plan_account);
+    if (account == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    p->plan->user = &account->user;
+    return KL_OK;
 }
 
 static enum kl_rc start_admin_plan(struct kl_parser *p, enum kl_plan_kind kind) {
@@ -120,6 +125,44 @@ static enum kl_rc take_acts_for(struct kl_parser *p) {
         "FOR requires a user name pattern, in which %% matches any characters, of 1 to %d bytes", KL_USER_ID_MAX);
 }
 
+/* Rejects a clause unless the caller is an administrator, also if the caller may run the statement without it. */
+static enum kl_rc need_admin(struct kl_parser *p, const char *clause) {
+    if (!kl_role_is_admin(p->ctx->session->role)) {
+        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "%s requires the role dba or system", clause);
+    }
+    return KL_OK;
+}
+
+/* Consumes what follows PASSWORD. An error about a hash has no position, because psql would print the line. */
+static enum kl_rc take_password(struct kl_parser *p) {
+    struct kl_plan_account *a = kl_plan_account(p->plan);
+    if (a->user.set_password || a->password_hash.ptr != NULL) {
+        return kl_fail(p->err, KL_E_INVALID_SQL, "PASSWORD is specified more than once");
+    }
+    if (!kl_sql__take(p, "hash")) {
+        a->user.set_password = true;
+        return kl_sql__take_string(p, &a->user.password);
+    }
+    KL_TRY(need_admin(p, "PASSWORD HASH"));
+    if (p->tok.kind != KL_TOK_STRING && p->tok.kind != KL_TOK_PARAM) {
+        return kl_fail(p->err, KL_E_INVALID_SQL, "PASSWORD HASH requires a string in single quotes");
+    }
+    return kl_sql__take_string(p, &a->password_hash);
+}
+
+/* Consumes what follows EMAIL: an address, PROVED or UNPROVED. */
+static enum kl_rc take_email(struct kl_parser *p) {
+    struct kl_plan_account *a = kl_plan_account(p->plan);
+    if (take_switch(p, "proved", "unproved", &a->set_proved, &a->is_proved)) {
+        return need_admin(p, a->is_proved ? "EMAIL PROVED" : "EMAIL UNPROVED");
+    }
+    if (a->user.set_email) {
+        return kl_sql__syntax_error(p);
+    }
+    a->user.set_email = true;
+    return kl_sql__take_string(p, &a->user.email);
+}
+
 enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
     KL_TRY(start_for_service(p, KL_PLAN_CREATE_USER));
     struct kl_plan_user *u = p->plan->user;
@@ -133,8 +176,7 @@ enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
     }
     bool with = kl_sql__take(p, "with");
     if (kl_sql__take(p, "password")) {
-        u->set_password = true;
-        KL_TRY(kl_sql__take_string(p, &u->password));
+        KL_TRY(take_password(p));
     } else if (kl_sql__take(p, "oauth")) {
         KL_TRY(take_oauth(p));
     } else if (kl_sql__take(p, "internal")) {
@@ -146,9 +188,8 @@ enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
     while (p->tok.kind != KL_TOK_END && p->tok.punct != ';') {
         if (!u->set_role && kl_sql__take(p, "role")) {
             KL_TRY(take_role(p));
-        } else if (!u->set_email && kl_sql__take(p, "email")) {
-            u->set_email = true;
-            KL_TRY(kl_sql__take_string(p, &u->email));
+        } else if (kl_sql__take(p, "email")) {
+            KL_TRY(take_email(p));
         } else if (!u->set_acts_for && kl_sql__take(p, "for")) {
             KL_TRY(take_acts_for(p));
         } else if (!u->set_all_users && kl_sql__take(p, "all users")) {
@@ -210,9 +251,8 @@ static enum kl_rc storage_limit(struct kl_parser *p) {
 /* Consumes one attribute of ALTER USER into plan->user. A repeated attribute is a syntax error. */
 static enum kl_rc take_change(struct kl_parser *p) {
     struct kl_plan_user *u = p->plan->user;
-    if (!u->set_password && kl_sql__take(p, "password")) {
-        u->set_password = true;
-        return kl_sql__take_string(p, &u->password);
+    if (kl_sql__take(p, "password")) {
+        return take_password(p);
     }
     if (!u->old_password.ptr && kl_sql__take(p, "old password")) {
         return kl_sql__take_string(p, &u->old_password);
@@ -220,9 +260,8 @@ static enum kl_rc take_change(struct kl_parser *p) {
     if (!u->set_role && kl_sql__take(p, "role")) {
         return take_role(p);
     }
-    if (!u->set_email && kl_sql__take(p, "email")) {
-        u->set_email = true;
-        return kl_sql__take_string(p, &u->email);
+    if (kl_sql__take(p, "email")) {
+        return take_email(p);
     }
     if (!u->set_acts_for && kl_sql__take(p, "for")) {
         return take_acts_for(p);

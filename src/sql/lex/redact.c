@@ -113,6 +113,7 @@ void kl_sql_redact(struct kl_slice stmt, size_t max, struct kl_buf *out) {
      * redacted. */
     bool secret = false;
     bool values = false, connector = false;
+    bool is_hash_next = false; /* the previous tokens are PASSWORD HASH */
     kl_sql__scan_init(&s, stmt);
     for (kl_sql__scan(&s, &t); t.kind != KL_TOK_END; kl_sql__scan(&s, &t)) {
         bool first = before.text.ptr == NULL, value = is_value(&t);
@@ -125,6 +126,8 @@ void kl_sql_redact(struct kl_slice stmt, size_t max, struct kl_buf *out) {
             kl_buf_putc(out, ' ');
         }
         secret = secret && continues_secret(&before, &t) && !(connector && ends_option(&s, &before, &t));
+        secret = secret || is_hash_next;
+        is_hash_next = is_word(&before, "password") && is_word(&t, "hash");
         values = begins_values(&t, values);
         if (value || (secret && t.kind != KL_TOK_OP) || is_misquoted(&s, &before, &t, values)) {
             kl_buf_putc(out, '?');

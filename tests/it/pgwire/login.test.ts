@@ -268,15 +268,15 @@ test('a user has a limited number of connections', async () => {
   await eventually(() => visit({ user: 'pool' }));
 });
 
-test('an account without a SCRAM verifier gets one at its next login', async () => {
-  const old = await Server.start({ env: { KALAMDB_FAULT: 'auth.no_verifier:1+' } });
-  await old.root().all(['a', 'b'].map((id) => `CREATE USER '${id}' WITH PASSWORD '${PASSWORD}'`).join(';'));
+test('an imported hash looks like a missing account, and gets a SCRAM verifier at its first login', async () => {
+  const old = await Server.start();
+  const hash = await old.root().value(`SELECT crypt('${PASSWORD}', gen_salt('bf', 4))`);
+  await old.root().ok(`CREATE USER 'a' WITH PASSWORD HASH '${hash}'`);
   await (remoteAddress && assert.rejects(visit({ user: 'a', from: remoteAddress }, old), /28P01/));
   await assert.rejects(visit({ user: 'a', password: 'wrong' }, old), /28P01/);
-  assert.equal(await visit({ user: 'a' }, old), 'a by password');
+  await assert.rejects(visit({ user: 'a' }, old), /28P01/);
+  await old.login('a');
   assert.equal(await visit({ user: 'a' }, old), 'a by SCRAM');
-  await old.login('b');
-  assert.equal(await visit({ user: 'b' }, old), 'b by SCRAM');
   await old.stop();
 });
 

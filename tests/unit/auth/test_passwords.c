@@ -1,6 +1,8 @@
 /* Tests the password policy, password hashing, and the inputs that verification must reject. */
 #include "helper.h"
 
+#include <time.h>
+
 static void check(const struct kl_password_policy *p, const char *password, const char *text) {
     struct kl_err err = {0};
     enum kl_rc rc = kl_password_check(p, kl_slice_str(password), &err);
@@ -112,6 +114,20 @@ static void missing_hash_takes_as_long_as_a_real_one(void **state) {
     assert_true(none > real / 4);
 }
 
+/* Checks that a wrong password for a cheap hash takes the time of the configured cost, which is 32 times its own. */
+static void cheap_hash_fails_as_slowly_as_a_missing_one(void **state) {
+    char hash[KL_PASSWORD_HASH_MAX];
+    OK(kl_password_hash(4, KL_S("x"), hash, &world.err));
+    const struct kl_slice hashes[] = {kl_slice_head(kl_slice_str(hash), 60), KL_SLICE_NONE};
+    double took[2];
+    for (size_t i = 0; i < KL_LEN(hashes); i++) {
+        clock_t start = clock();
+        assert_false(kl_password_verify(hashes[i], KL_S("y"), 9));
+        took[i] = (double)(clock() - start);
+    }
+    assert_true(took[0] > took[1] / 3 && took[0] < took[1] * 3);
+}
+
 /* Checks the examples of RFC 4013, and passwords that PostgreSQL uses unchanged because SASLprep rejects them. */
 static void verifiers_apply_saslprep(void **state) {
     static const struct {
@@ -136,6 +152,6 @@ static void verifiers_apply_saslprep(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {CASE(policy), CASE(hash_and_verify), CASE(known_hash),
         CASE(invalid_hash_matches_no_password), CASE(missing_hash_takes_as_long_as_a_real_one),
-        CASE(verifiers_apply_saslprep)};
+        CASE(cheap_hash_fails_as_slowly_as_a_missing_one), CASE(verifiers_apply_saslprep)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
