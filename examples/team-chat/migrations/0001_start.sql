@@ -38,6 +38,8 @@ CREATE POLICY see ON team.rooms FOR SELECT
   USING (id IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 CREATE POLICY see ON team.people FOR SELECT USING (id = CURRENT_USER());
 CREATE POLICY introduce ON team.people FOR INSERT WITH CHECK (id = CURRENT_USER());
+-- The page can use the SDK's writes and calls only as far as ALLOW lists them.
+ALLOW INSERT (name) ON team.people;
 
 -- Counts each room's messages. The total has a table of its own, because it must outlast any erasure.
 CREATE TABLE team.counters (room BIGINT PRIMARY KEY, total BIGINT NOT NULL);
@@ -88,6 +90,9 @@ BEGIN
 END $$;
 GRANT EXECUTE ON FUNCTION team.join_room, team.find_room, team.create_room, team.find_admin, team.remove_member
   TO authenticated;
+ALLOW CALL team.join_room(code);
+ALLOW CALL team.create_room(title);
+ALLOW CALL team.remove_member(room_id, member);
 
 -- A block closes the direct conversation and keeps it closed, so the policies for writing need not read this table.
 CREATE TABLE team.blocks (
@@ -140,6 +145,9 @@ CREATE FUNCTION team.block_person(other TEXT) RETURNS VOID LANGUAGE sql SECURITY
     WHERE room = (SELECT room FROM team.members WHERE peer = other AND user_id = CURRENT_USER) AND status = 'open';
 $$;
 GRANT EXECUTE ON FUNCTION team.open_direct, team.leave_direct, team.block_person TO authenticated;
+ALLOW CALL team.open_direct(person);
+ALLOW CALL team.leave_direct(room_id);
+ALLOW CALL team.block_person(other);
 
 -- `reply_to` has no foreign key, because a reply outlives the message that it quotes.
 -- A control character takes six bytes in JSON, so only tabs and line breaks are allowed.
@@ -167,6 +175,7 @@ CREATE POLICY remove ON team.messages FOR DELETE
 -- Users cannot set the other columns, so they cannot forge a sender, a time or a position, or move a message.
 REVOKE INSERT, UPDATE ON team.messages FROM authenticated;
 GRANT INSERT (room, body, reply_to, attachment), UPDATE (body) ON team.messages TO authenticated;
+ALLOW INSERT (room, body, reply_to, attachment), UPDATE (body), DELETE ON team.messages RETURNING;
 
 CREATE FUNCTION team.mark_edited() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.edited := true; RETURN NEW; END $$;
 CREATE TRIGGER mark_edited BEFORE UPDATE OF body ON team.messages
@@ -302,6 +311,7 @@ CREATE POLICY send ON team.typing FOR INSERT
   WITH CHECK (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER() AND status = 'open'));
 REVOKE INSERT ON team.typing FROM authenticated;
 GRANT INSERT (room) ON team.typing TO authenticated;
+ALLOW INSERT (room) ON team.typing;
 
 -- A visible page renews a row for each room of its user, so a heartbeat reaches only the members of those rooms.
 CREATE TABLE team.presence (room BIGINT, user_id TEXT DEFAULT CURRENT_USER(), PRIMARY KEY (room, user_id))

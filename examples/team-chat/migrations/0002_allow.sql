@@ -1,5 +1,4 @@
--- The statements that users can run in production. `kalam allow` writes a migration for the new queries in web/src, and
--- for the statements that the SDK has generated under `kalam dev`.
+-- The statements that users can run in production. `kalam allow` writes a migration for the new queries in web/src.
 
 -- The SQL of web/src/queries.ts. The SDK makes the LIMIT of a live query a parameter.
 ALLOW STATEMENT profile AS $$SELECT id, name FROM team.people WHERE id = CURRENT_USER()$$;
@@ -52,22 +51,3 @@ ALLOW STATEMENT find_admin AS $$SELECT team.find_admin($1) AS id$$;
 ALLOW STATEMENT search AS $$
   SELECT id, sender, sent_at, HIGHLIGHT(body) AS html FROM team.messages
   WHERE room = $1 AND body @@ $2 ORDER BY id DESC LIMIT 50$$;
-
--- The SQL that the SDK generates for calls and writes.
-ALLOW STATEMENT create_room AS $$SELECT "team"."create_room"("title" => $1) r$$;
-ALLOW STATEMENT join_room AS $$SELECT "team"."join_room"("code" => $1) r$$;
-ALLOW STATEMENT open_direct AS $$SELECT "team"."open_direct"("person" => $1) r$$;
-ALLOW STATEMENT leave_direct AS $$SELECT "team"."leave_direct"("room_id" => $1) r$$;
-ALLOW STATEMENT block_person AS $$SELECT "team"."block_person"("other" => $1) r$$;
-ALLOW STATEMENT remove_member AS $$SELECT "team"."remove_member"("member" => $1, "room_id" => $2) r$$;
-ALLOW STATEMENT add_profile AS $$INSERT INTO "team"."people" ("name") VALUES ($1)$$;
-ALLOW STATEMENT start_typing AS $$INSERT INTO "team"."typing" ("room") VALUES ($1)$$;
-ALLOW STATEMENT send_message AS $$
-  INSERT INTO "team"."messages" ("attachment", "body", "reply_to", "room")
-  VALUES ($1, $2, $3, $4) RETURNING *$$;
-ALLOW STATEMENT edit_message AS $$UPDATE "team"."messages" SET "body" = $1 WHERE "id" = $2 RETURNING *$$;
-ALLOW STATEMENT delete_message AS $$DELETE FROM "team"."messages" WHERE "id" = $1 RETURNING *$$;
-ALLOW STATEMENT attachment_type AS $$SELECT "attachment" FROM "team"."messages" LIMIT 0$$;
-ALLOW STATEMENT send_file AS $$
-  INSERT INTO "team"."messages" ("attachment", "body", "reply_to", "room")
-  VALUES (FILE('file1'), $1, $2, $3) RETURNING *$$;

@@ -48,11 +48,23 @@ const bodyOf = (n: number) =>
   `#${n} ${n % 100 ? 'about' : '@assistant'} topic${n % 47} `.padEnd(40 + (n % 120), 'word ');
 const p99 = (values: number[]) => Float64Array.from(values).sort()[Math.floor(values.length * 0.99)];
 
-/** Returns the statements of a migration that lists them, by name. */
-export const parseStatements = (allowed: string): Record<string, string> =>
-  Object.fromEntries(
+/** The SQL that the SDK generates for the page's calls and writes. */
+const GENERATED = {
+  create_room: 'SELECT "team"."create_room"("title" => $1) r',
+  join_room: 'SELECT "team"."join_room"("code" => $1) r',
+  add_profile: 'INSERT INTO "team"."people" ("name") VALUES ($1)',
+  start_typing: 'INSERT INTO "team"."typing" ("room") VALUES ($1)',
+  send_message:
+    'INSERT INTO "team"."messages" ("attachment","body","reply_to","room") VALUES ($1,$2,$3,$4) RETURNING *',
+};
+
+/** Returns the statements that the SDK generates and those of a migration that lists them, by name. */
+export const parseStatements = (allowed: string): Record<string, string> => ({
+  ...GENERATED,
+  ...Object.fromEntries(
     [...allowed.matchAll(/ALLOW STATEMENT (\w+) AS \$\$(.*?)\$\$/gs)].map(([, name, sql]) => [name, sql]),
-  );
+  ),
+});
 
 /** Returns the name and the parameters of each live query of a page that shows `room` and its members. */
 export const pageQueries = (statements: Record<string, string>, room: string): [string, unknown[]][] =>
