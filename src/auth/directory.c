@@ -1,4 +1,5 @@
 #include "auth/directory.h"
+#include "auth/identity.h"
 #include "auth/internal.h"
 #include "catalog/account_table.h"
 
@@ -178,6 +179,7 @@ void kl_auth__directory_update(struct kl_batch *b, struct kl_slice id, const str
     struct kl_user old;
     kl_arena_init(&arena, 0);
     enum kl_rc rc = kl_user_get_in_batch(b, id, &arena, &old, NULL);
+    kl_auth__identities_update(b, rc == KL_OK ? &old : NULL, user);
     if (rc == KL_OK || rc == KL_E_NOT_FOUND) {
         rc = apply_change(b, rc == KL_OK ? &old : NULL, user);
     }

@@ -21,6 +21,8 @@ struct kl_tokens {
     int64_t access_s, refresh_s; /* token lifetimes in seconds; constant */
     int64_t user_refresh_s;      /* replaces refresh_s for the role user; constant */
     char *supabase_url;          /* see kl_tokens_supabase_url; constant */
+    /* see kl_tokens_providers; constant */
+    const struct kl_oidc *providers;
     /* the current generation, and those of the latest change to all users and to each slot; written under lock */
     _Atomic uint64_t generation, all_changed_at, changed_at[KL_USER_SLOTS];
     _Atomic size_t n_revoked; /* number of revoked sessions; lets verification skip the lock while there are none */

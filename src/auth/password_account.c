@@ -3,15 +3,18 @@
  *   kept_session, epoch   the session, in hex, that has survived the increment of the token epoch to this value
  *   email_proved          true if the address is proved; an account without the member has an unproved address
  *   expulsions            how often the mailbox's owner has taken the account over from a possible stranger
+ *   identities            the links of identity.h
  *
  * They are part of the user's record, so that replication, backups and restores keep them consistent with it. */
 #include "auth/password_account.h"
+#include "auth/identity.h"
 #include "base/json.h"
 
 #define SESSION_HEX_BYTES 32
 
 struct account_data {
     struct kl_slice kept_session; /* empty if there is none */
+    struct kl_slice identities;   /* a JSON array, or empty */
     int64_t epoch, expulsions;
     bool is_proved;
 };
@@ -28,6 +31,7 @@ static struct account_data decode_data(const struct kl_user *u) {
     if (!kl_json_int(u->auth_data, "expulsions", &d.expulsions)) {
         d.expulsions = 0;
     }
+    d.identities = kl_user_identities_json(u);
     d.is_proved = kl_json_kind(kl_json_member(u->auth_data, KL_S("email_proved"))) == KL_JSON_TRUE;
     return d;
 }
@@ -44,6 +48,9 @@ static enum kl_rc store_data(struct kl_user *u, struct account_data d, struct kl
     }
     if (d.expulsions > 0) {
         kl_buf_printf(&members, ",\"expulsions\":%lld", (long long)d.expulsions);
+    }
+    if (d.identities.len > 0) {
+        kl_buf_printf(&members, ",\"" KL_IDENTITIES_MEMBER "\":%.*s", KL_FMT(d.identities));
     }
 
     const char *json =
@@ -81,6 +88,7 @@ enum kl_rc kl_user_record_expulsion(struct kl_user *u, struct kl_arena *arena, s
     }
     struct account_data d = decode_data(u);
     d.expulsions++;
+    d.identities = KL_SLICE_NONE;
     return store_data(u, d, arena, err);
 }
 

@@ -13,8 +13,8 @@ enum kl_rc kl_user_set_email_proved(struct kl_user *u, bool is_proved, struct kl
 
 /* Returns a number that differs for each account with this id, and after each expulsion. Signed URLs include it. */
 int64_t kl_user_incarnation(const struct kl_user *u);
-/* Changes the incarnation of a password account that a stranger may have held. The new auth_data is allocated in the
- * arena. */
+/* Changes the incarnation of a password account that a stranger may have held, and removes its linked identities. The
+ * new auth_data is allocated in the arena. */
 enum kl_rc kl_user_record_expulsion(struct kl_user *u, struct kl_arena *arena, struct kl_err *err);
 
 /* Returns true if the account can log in, and has the role and the token epoch of the session or has exempted it from

@@ -1,1 +1,1 @@
-kl_library(ddl DEPS request)
+kl_library(ddl DEPS request oidc)

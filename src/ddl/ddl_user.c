@@ -6,6 +6,7 @@
 #include "auth/self_deleted.h"
 #include "catalog/cron_tables.h"
 #include "ddl/ddl.h"
+#include "ddl/ddl_identity.h"
 #include "modules/state.h"
 #include "modules/users/account_change.h"
 #include "modules/users/audit.h"
@@ -30,7 +31,7 @@ struct user_stmt {
     char hash[KL_PASSWORD_HASH_MAX]; /* hash of the new password, or empty if the statement sets none */
     /* hash that the old password was verified against, or empty if the statement has no old password */
     char old_hash[KL_PASSWORD_HASH_MAX];
-    char message[640];
+    char message[768];
     bool is_short;      /* the new password is shorter than the configured minimum */
     bool is_backend;    /* the statement gives the role service to an account without FOR */
     bool ends_sessions; /* the statement invalidates the user's tokens */
@@ -200,6 +201,7 @@ static enum kl_rc create_user(
         n.token_epoch = (uint32_t)kl_random_u64() | 1;
     }
     KL_TRY(record_proof(u, &n, err));
+    KL_TRY(kl__identities_apply(kl__writer_current(), kl_plan_account(u->stmt->bound.plan), &n, err));
     KL_TRY(save_user(u, &n));
     snprintf(u->message, sizeof(u->message), "User '%.*s' created", KL_FMT(p->id));
     return KL_OK;
@@ -215,7 +217,7 @@ static enum kl_rc reserve_name(struct user_stmt *u, struct kl__shard *s, struct 
 }
 
 /* Applies ALTER USER to the record `old` and saves it. Changing the password, the role or the users that the account
- * acts for invalidates the account's tokens, and so does a suspension. */
+ * acts for invalidates the account's tokens, and so do a suspension and the removal of a linked identity. */
 static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl_err *err) {
     const struct kl_plan_user *p = u->stmt->bound.plan->user;
     KL_TRY(check_role(u, old, err));
@@ -255,6 +257,9 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
         old->is_suspended = p->is_suspended;
         u->ends_sessions = true; /* after LOGIN, the new epoch shows a lagging node that its record is outdated */
     }
+    const struct kl_plan_account *a = kl_plan_account(u->stmt->bound.plan);
+    KL_TRY(kl__identities_apply(kl__writer_current(), a, old, err));
+    u->ends_sessions |= a->unlinked.n > 0;
     old->token_epoch += u->ends_sessions;
     if (p->set_email) {
         old->email = p->email;
@@ -408,6 +413,12 @@ static struct kl_slice describe_change(const struct kl_plan *plan, struct kl_are
     if (a->set_proved) {
         kl_buf_puts(&text, a->is_proved ? ", email proved" : ", email unproved");
     }
+    for (size_t i = 0; i < a->unlinked.n; i++) {
+        kl_buf_printf(&text, ", drop identity of %.*s", KL_FMT(a->unlinked.items[i].issuer));
+    }
+    for (size_t i = 0; i < a->linked.n; i++) {
+        kl_buf_printf(&text, ", add identity of %.*s", KL_FMT(a->linked.items[i].issuer));
+    }
     if (p->set_storage) {
         kl_buf_printf(&text, ", storage %.*s", KL_FMT(p->storage_id.len > 0 ? p->storage_id : KL_S("default")));
     }
@@ -507,6 +518,9 @@ static void user_done(struct kl_task *t) {
         if (u->is_backend) {
             add_notice(u, ". Notice: this service account acts for all users, and bypasses policies; use ALTER USER "
                           "... FOR 'pattern' to restrict it to some users");
+        }
+        if (kl__identities_lack_provider(r->engine->options.tokens, kl_plan_account(u->stmt->bound.plan))) {
+            add_notice(u, ". Notice: an identity cannot log in until a section of oauth.providers has its issuer");
         }
         r->message = kl_slice_str(u->message);
     }

@@ -7,12 +7,18 @@
  *   anything else              <provider>~<SHA-256 of the subject>
  *
  * Different subjects of one provider always have different IDs. A matching ID alone grants no access: the account must
- * be of type OAuth, and its data must name the issuer, as in {"issuer": "https://...", "subject": "..."}. */
+ * be of type OAuth, and its data must name the issuer, as in {"issuer": "https://...", "subject": "..."}.
+ *
+ * A link that an administrator has created (auth/identity.h) takes precedence over this ID. */
 #include "base/snowflake.h"
 #include "catalog/account_table.h"
 #include "oidc/internal.h"
+#include "oidc/link.h"
 
 #include <openssl/sha.h>
+#include <stdlib.h>
+
+#define ISSUER_MAX 512
 
 /* Appends a UUID of version 8 with the SHA-256 of the issuer and the subject (RFC 9562, appendix B.2). */
 static void derive_uuid(const char *issuer, struct kl_slice subject, struct kl_buf *out) {
@@ -64,23 +70,52 @@ static int64_t issued_us(const struct kl_oidc_identity *identity) {
     return identity->token.issued_s > 0 ? identity->token.issued_s * KL_US_PER_SEC : kl_clock_wall_us();
 }
 
-enum kl_rc kl_oidc_account(struct kl_tokens *t, struct kl_kv *s, struct kl_oidc_identity *identity,
-    struct kl_arena *arena, struct kl_err *err) {
-    struct kl_user user;
-    enum kl_rc rc = kl_user_get(s, identity->token.subject, arena, &user, err);
+static bool belongs_to(const struct kl_user *u, struct kl_slice issuer, struct kl_arena *arena) {
+    return u->auth_type == KL_AUTH_OAUTH && kl_oidc__is_issuer(kl_json_text(u->auth_data, "issuer", arena), issuer);
+}
+
+/* Reads the account of a subject without a link. */
+static enum kl_rc use_own_account(struct kl_kv *s, struct kl_oidc_identity *identity, struct kl_arena *arena,
+    struct kl_user *ret, struct kl_err *err) {
+    enum kl_rc rc = kl_user_get(s, identity->token.subject, arena, ret, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND
                    ? reject_account(identity, "does not exist and must be created by an administrator", err)
                    : rc;
     }
-    if (user.auth_type != KL_AUTH_OAUTH ||
-        !kl_oidc__is_issuer(kl_json_text(user.auth_data, "issuer", arena), identity->issuer)) {
+    if (!belongs_to(ret, identity->issuer, arena)) {
         return reject_account(identity, "does not belong to this provider", err);
     }
+    identity->has_new_email = kl_email_is_newer(ret, identity->token.email, issued_us(identity));
+    return KL_OK;
+}
+
+/* Makes the identity that of its linked account. The provider only authenticates the user, so policies see the
+ * account's id, address and metadata instead of the token's claims. */
+static enum kl_rc use_linked_account(
+    const struct kl_user *u, struct kl_oidc_identity *identity, struct kl_arena *arena, struct kl_err *err) {
+    identity->token.subject = u->id;
+    identity->token.email = u->email;
+    identity->has_new_email = false;
+    if (u->role != KL_ROLE_USER) {
+        return reject_account(identity, "does not have the role user, so a linked identity cannot log in to it", err);
+    }
+    return kl_user_claims(u, arena, &identity->claims, err);
+}
+
+enum kl_rc kl_oidc_account(struct kl_tokens *t, struct kl_kv *s, struct kl_oidc_identity *identity,
+    struct kl_arena *arena, struct kl_err *err) {
+    struct kl_user user;
+    enum kl_rc rc = kl_oidc_linked_account(s, identity, arena, &user, err);
+    if (rc == KL_OK) {
+        rc = use_linked_account(&user, identity, arena, err);
+    } else if (rc == KL_E_NOT_FOUND) {
+        rc = use_own_account(s, identity, arena, &user, err);
+    }
+    KL_TRY(rc);
     if (!kl_user_can_login(&user)) {
         return reject_account(identity, user.deleted_us != 0 ? "was dropped" : "is suspended", err);
     }
-    identity->has_new_email = kl_email_is_newer(&user, identity->token.email, issued_us(identity));
     identity->token.role = user.role;
     identity->token.epoch = user.token_epoch;
     const struct kl_grant grant = kl_grant_of(&identity->token);
@@ -130,4 +165,60 @@ enum kl_rc kl_oidc_add_profile(struct kl_oidc_job *job, struct kl_user *u) {
     u->app_metadata =
         kl_slice_str(kl_arena_printf(job->arena, "{\"provider\":\"%s\",\"providers\":[\"%s\"]}", name, name));
     return u->user_metadata.ptr && u->app_metadata.ptr ? KL_OK : kl_fail(&job->err, KL_E_NOMEM, "out of memory");
+}
+
+/* ---- links ---- */
+
+static bool is_text(struct kl_slice s, size_t max) {
+    return s.len > 0 && s.len <= max && kl_utf8_valid(s) && memchr(s.ptr, '\0', s.len) == NULL;
+}
+
+enum kl_rc kl_oidc_link_check(struct kl_identity *identity, struct kl_err *err) {
+    identity->issuer = kl_oidc__trim_issuer(identity->issuer);
+    if (!is_text(identity->issuer, ISSUER_MAX) || identity->issuer.ptr[identity->issuer.len - 1] == '/' ||
+        !(kl_slice_starts_with(identity->issuer, KL_S("https://")) ||
+            kl_slice_starts_with(identity->issuer, KL_S("http://")))) {
+        kl_fail(err, KL_E_INVALID_INPUT, "the issuer of an identity must be a URL of at most %d bytes", ISSUER_MAX);
+        kl_err_hint(err, "Use the provider's setting issuer, such as 'https://accounts.google.com'.");
+        return KL_E_INVALID_INPUT;
+    }
+    if (!is_text(identity->subject, KL_OIDC__SUBJECT_MAX)) {
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "the subject of an identity must have 1 to %d bytes", KL_OIDC__SUBJECT_MAX);
+    }
+    return KL_OK;
+}
+
+const struct kl_oidc_provider *kl_oidc_provider_of(const struct kl_oidc *o, struct kl_slice issuer) {
+    for (size_t i = 0; o != NULL && i < o->n; i++) {
+        if (kl_slice_eq(o->providers[i].issuer, issuer)) {
+            return &o->providers[i].config;
+        }
+    }
+    return NULL;
+}
+
+enum kl_rc kl_oidc_own_account(const struct kl_oidc *o, struct kl_batch *b, struct kl_identity identity,
+    struct kl_arena *arena, struct kl_user *ret, struct kl_err *err) {
+    const struct kl_oidc_provider *configured = kl_oidc_provider_of(o, identity.issuer);
+    kl_autofree char *plain = kl_xprintf("%.*s", KL_FMT(identity.issuer));
+    kl_autofree char *with_slash = kl_xprintf("%s/", plain);
+    /* A derived UUID depends on the spelling of the issuer in the settings. */
+    const struct kl_oidc_provider variants[] = {{.issuer = plain, .uuid_ids = true},
+        {.issuer = with_slash, .uuid_ids = true}, {.name = configured != NULL ? configured->name : NULL}};
+    for (size_t i = 0; i < KL_LEN(variants) - (configured == NULL); i++) {
+        struct kl_slice id;
+        KL_TRY(kl_oidc__account_id(&variants[i], identity.subject, arena, &id, err));
+        enum kl_rc rc = kl_user_get_in_batch(b, id, arena, ret, err);
+        if (rc == KL_OK && belongs_to(ret, identity.issuer, arena)) {
+            return KL_OK;
+        }
+        KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    }
+    return KL_E_NOT_FOUND;
+}
+
+enum kl_rc kl_oidc_linked_account(struct kl_kv *s, const struct kl_oidc_identity *identity, struct kl_arena *arena,
+    struct kl_user *ret, struct kl_err *err) {
+    return kl_user_by_identity(s, NULL, (struct kl_identity){identity->issuer, identity->subject}, arena, ret, err);
 }

@@ -11,6 +11,7 @@
 #define KL_OIDC__TOKEN_MAX (8u << 10)      /* maximum size of a token, in bytes */
 #define KL_OIDC__DOCUMENT_MAX (256u << 10) /* maximum size of a provider's response, in bytes */
 #define KL_OIDC__URL_MAX 1024
+#define KL_OIDC__SUBJECT_MAX 255
 /* Timeout for fetching the discovery document and the keys together, and for exchanging an authorization code. */
 #define KL_OIDC__TIMEOUT_NS INT64_C(5000000000)
 

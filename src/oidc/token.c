@@ -8,7 +8,6 @@
 #include <openssl/sha.h>
 
 #define LEEWAY_S 60 /* allowed clock skew between the provider and this server */
-#define SUBJECT_MAX 255
 #define SECONDS_MAX 1e12
 
 static enum kl_rc check_signature(struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt, struct kl_err *err) {
@@ -138,9 +137,9 @@ enum kl_rc kl_oidc__verify(struct kl_oidc__provider *p, const struct kl_oidc__jw
     KL_TRY(check_audience(p, jwt->claims, expected, err));
     KL_TRY(check_times(jwt->claims, &identity.token, err));
     identity.subject = kl_json_text(jwt->claims, "sub", arena);
-    if (identity.subject.len == 0 || identity.subject.len > SUBJECT_MAX) {
-        return kl_fail(
-            err, KL_E_INVALID_CREDENTIALS, "the token must have a \"sub\" claim of 1 to %d bytes", SUBJECT_MAX);
+    if (identity.subject.len == 0 || identity.subject.len > KL_OIDC__SUBJECT_MAX) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token must have a \"sub\" claim of 1 to %d bytes",
+            KL_OIDC__SUBJECT_MAX);
     }
     KL_TRY(kl_oidc__account_id(&p->config, identity.subject, arena, &identity.token.subject, err));
     KL_TRY(normalize_email(&identity, arena, err));

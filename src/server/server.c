@@ -12,6 +12,7 @@
  * this. */
 #include "server/server.h"
 #include "admin/check_files.h"
+#include "auth/identity.h"
 #include "auth/supabase.h"
 #include "auth/user_keys.h"
 #include "cluster/sharding/sharding.h"
@@ -233,7 +234,9 @@ static enum kl_rc start_oidc(struct kl_server *s, struct kl_err *err) {
                 .authorized_parties = {p->authorized_parties.items, p->authorized_parties.count}};
         }
     }
-    return o.n_providers > 0 ? kl_oidc_new(&o, &s->oidc, err) : KL_OK;
+    KL_TRY(o.n_providers > 0 ? kl_oidc_new(&o, &s->oidc, err) : KL_OK);
+    kl_tokens_set_providers(s->tokens, s->oidc);
+    return KL_OK;
 }
 
 /* ---- engine ---- */
@@ -906,7 +909,6 @@ void kl_server_free(struct kl_server *s) {
     if (s->has_root_token) {
         kl_root_token_remove(s->port);
     }
-    kl_oidc_free(s->oidc);
     kl_net_free(s->net);
     kl_temp_space_free(s->temp_space);
     if (s->live) {
@@ -914,6 +916,7 @@ void kl_server_free(struct kl_server *s) {
     }
     kl_engine_free(s->engine);
     kl_databases_free(s->databases);
+    kl_oidc_free(s->oidc);
     kl_tokens_free(s->tokens);
     if (s->catalog) {
         kl_catalog_close(s->catalog);

@@ -513,7 +513,14 @@ static enum kl_rc queue_hash_job(struct op_run *r) {
 static enum kl_rc start_preauthenticated(struct op_run *r) {
     struct kl_auth_op *op = r->op;
     enum kl_rc rc = kl_user_get(r->engine->options.store, op->user, op->arena, &op->record, &op->err);
-    return rc == KL_OK ? submit_to_writer(r) : internal_error(op, rc);
+    if (rc != KL_OK) {
+        return internal_error(op, rc);
+    }
+    /* The account may have lost its link, or gained a role, since the provider's token was checked against it. */
+    if (op->verified != NULL && op->verified->epoch != op->record.token_epoch) {
+        return reject_login(op, KL_E_INVALID_CREDENTIALS, "unauthorized", INVALID);
+    }
+    return submit_to_writer(r);
 }
 
 /* ---- refresh and logout ---- */

@@ -6,6 +6,8 @@
  * The same request may arrive twice, or from several nodes concurrently. The metadata writer thread serializes them. */
 #include "modules/users/provision.h"
 #include "auth/changes.h"
+#include "auth/identity.h"
+#include "base/json.h"
 #include "modules/users/account_change.h"
 #include "modules/users/audit.h"
 #include "modules/users/erasure/erasure.h"
@@ -22,6 +24,16 @@ struct provision {
     bool updated;                           /* set if the email address of an existing account was changed */
 };
 
+/* Returns KL_E_NOT_FOUND unless the subject of the new account has a link, which the requesting node may not know. */
+static enum kl_rc find_link(struct kl_batch *b, const struct kl_user *u, struct kl_arena *arena, struct kl_err *err) {
+    if (u->auth_type != KL_AUTH_OAUTH) {
+        return KL_E_NOT_FOUND;
+    }
+    const struct kl_identity identity = {
+        kl_json_text(u->auth_data, "issuer", arena), kl_json_text(u->auth_data, "subject", arena)};
+    return kl_user_by_identity(NULL, b, identity, arena, &(struct kl_user){0}, err);
+}
+
 /* Creates the account, or updates its address. Runs on the metadata writer. */
 static enum kl_rc apply_provision(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct provision *p = KL_CONTAINER_OF(c, struct provision, change.cmd);
@@ -35,6 +47,9 @@ static enum kl_rc apply_provision(struct kl__cmd *c, struct kl__writer *w, struc
         old.updated_us = KL_MAX(p->issued_us, old.created_us + 1);
         p->updated = true;
         return kl__account_save(&p->change, w, &old, KL_SLICE_NONE);
+    }
+    if (rc == KL_E_NOT_FOUND) {
+        rc = find_link(s->batch, u, &w->scratch, &c->err);
     }
     if (rc != KL_E_NOT_FOUND) {
         return rc;

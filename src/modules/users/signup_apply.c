@@ -1,6 +1,7 @@
 /* The changes of accounts for each kind of sign-up operation. Runs on the metadata writer thread, possibly several
  * times for one operation (account_change.h). See signup.c for the design, and signup_mail.h for the emails. */
 #include "modules/users/signup_apply.h"
+#include "auth/identity.h"
 #include "auth/mail_details.h"
 #include "auth/password_account.h"
 #include "auth/self_deleted.h"
@@ -236,7 +237,8 @@ static enum kl_rc audit_change(
 }
 
 /* Gives the account to the owner of its mailbox: sets the password to x->hash, which may be empty, and invalidates the
- * account's sessions, agent tokens and email tokens. If the address is unproved, also invalidates its signed URLs. */
+ * account's sessions, agent tokens and email tokens. If the address is unproved, also invalidates its signed URLs
+ * and removes its linked identities. */
 static enum kl_rc reset_credentials(
     struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_user *u) {
     KL_TRY(audit_change(x, w, s, "RESET_PASSWORD", u->id));
@@ -347,9 +349,11 @@ static enum kl_rc create_for_link(struct kl__signup *x, struct kl__writer *w, st
 }
 
 /* Lets a magic link or recovery link log in. If the address was never proved, another person may have registered it,
- * and must lose access. Without auth.confirm_email no address is proved, so a recovery link then changes nothing. */
+ * and must lose access. Without auth.confirm_email no address is proved, so a recovery link then changes nothing,
+ * unless the account has linked identities, which a new password would not remove. */
 static enum kl_rc open_account(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_user *u) {
-    if (w->engine->options.signup.confirm_email && !kl_user_email_is_proved(u)) {
+    bool resets_unproved = w->engine->options.signup.confirm_email || kl_user_identities_json(u).len > 0;
+    if (resets_unproved && !kl_user_email_is_proved(u)) {
         return reset_credentials(x, w, s, u);
     }
     x->user = kl_arena_dup(x->op->arena, u->id);

@@ -15,7 +15,7 @@ struct kl_auth_op {
     struct kl_slice token, token2;
     /* for LOGIN without a password and SETUP, how the caller was authenticated, for the audit log; otherwise NULL */
     const char *proof;
-    /* for LOGOUT, the verified claims of `token` if an identity provider signed it */
+    /* an identity provider's claims: of `token` for LOGOUT; for LOGIN, of `proof`, and read only during the call */
     const struct kl_token_claims *verified;
     bool verify_only; /* for LOGIN, only check the password, without issuing tokens or creating a session */
     /* For LOGIN, only compute `password_digest` for the node that will run the login. Requires verify_only. */

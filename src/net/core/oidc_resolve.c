@@ -10,6 +10,7 @@
 #include "net/core/internal.h"
 
 #include "modules/users/provision.h"
+#include "oidc/link.h"
 
 #include <stdlib.h>
 
@@ -65,13 +66,18 @@ static void write_account(struct kl_task *t) {
 /* Returns true if the account of the verified identity has to be created, or has an outdated email address. */
 static bool needs_write(struct kl_net__oidc_task *in) {
     const struct kl_net_options *o = &in->loop->net->options;
-    struct kl_oidc_identity *identity = &in->job.identity;
+    struct kl_oidc_identity identity = in->job.identity; /* a link may replace the account ID, but may not last */
     struct kl_user user;
-    struct kl_err ignored;
-    if (kl_user_get(o->store, identity->token.subject, &in->arena, &user, NULL) == KL_E_NOT_FOUND) {
+    struct kl_err ignored = {0};
+    if (kl_oidc_linked_account(o->store, &identity, &in->arena, &user, &ignored) != KL_E_NOT_FOUND) {
+        return false;
+    }
+    if (kl_user_get(o->store, identity.token.subject, &in->arena, &user, NULL) == KL_E_NOT_FOUND) {
         return o->auto_provision;
     }
-    return kl_oidc_account(o->tokens, o->store, identity, &in->arena, &ignored) == KL_OK && identity->has_new_email;
+    in->job.identity.has_new_email =
+        kl_oidc_account(o->tokens, o->store, &identity, &in->arena, &ignored) == KL_OK && identity.has_new_email;
+    return in->job.identity.has_new_email;
 }
 
 static void check_account(struct kl_task *t) {

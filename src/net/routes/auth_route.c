@@ -5,6 +5,7 @@
 #include "net/core/feed_wait.h"
 #include "net/core/routing.h"
 #include "net/routes/routes.h"
+#include "oidc/link.h"
 
 #include <openssl/crypto.h>
 
@@ -315,6 +316,11 @@ void kl_net__auth_logout(struct kl_net__request *r) {
     enum kl_rc rc = identity ? kl_oidc_verify(oidc, token, &r->arena, identity, NULL) : KL_E_TOKEN_EXPIRED;
     if (rc != KL_OK && rc != KL_E_TOKEN_EXPIRED && kl_net__oidc_resolve_request(r, token, kl_net__auth_logout)) {
         return;
+    }
+    struct kl_user linked;
+    if (rc == KL_OK &&
+        kl_oidc_linked_account(r->loop->net->options.store, identity, &r->arena, &linked, NULL) == KL_OK) {
+        identity->token.subject = linked.id; /* the token is cached under this account */
     }
     kl_net__auth(r)->op = (struct kl_auth_op){.kind = KL_AUTH_LOGOUT,
         .verified = rc == KL_OK ? &identity->token : NULL,

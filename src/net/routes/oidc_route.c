@@ -48,6 +48,7 @@ static void log_in_verified(struct kl_net__oidc_task *in) {
     if (resume_request(r, job)) {
         kl_net__auth(r)->op = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
             .user = kl_arena_dup(&r->arena, job->identity.token.subject),
+            .verified = &job->identity.token,
             .proof = "by an identity provider"};
         kl_net__submit_auth(r, &kl_net__auth(r)->op);
     }

@@ -19,6 +19,8 @@ struct kl_net__account {
     struct kl_slice redirect_to;
     struct kl_slice challenge;      /* if not empty, that redirect has a PKCE code instead of a session */
     struct kl_slice provable_email; /* if not empty, the exchange of that code proves this address */
+    const struct kl_token_claims
+        *verified; /* during kl_net__account_log_in, the result of a provider's check, or NULL */
     struct kl_slice link_type;
     struct kl_slice new_email; /* an address that the user has requested */
     struct kl_net__identity caller;

@@ -74,6 +74,7 @@ static void log_in_verified(struct kl_net__oidc_task *task) {
         job->rc = kl_oidc_account(o->tokens, o->store, &job->identity, &task->arena, &job->err);
     }
     if (resume_request(r, job)) {
+        kl_net__account(r)->verified = &job->identity.token;
         kl_net__account_log_in(r, kl_slice_str(kl_arena_dup(&r->arena, job->identity.token.subject).ptr));
     }
 }

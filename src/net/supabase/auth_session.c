@@ -88,8 +88,11 @@ void kl_net__account_log_in(struct kl_net__request *r, struct kl_slice user) {
         return;
     }
     if (a->redirect_to.len == 0 || a->challenge.len == 0) {
-        kl_net__account(r)->auth = (struct kl_auth_op){
-            .kind = KL_AUTH_LOGIN, .user = u.id, .proof = "by sign-up, an email link or a provider", .done = on_login};
+        kl_net__account(r)->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
+            .user = u.id,
+            .verified = a->verified,
+            .proof = "by sign-up, an email link or a provider",
+            .done = on_login};
         kl_net__submit_auth(r, &kl_net__account(r)->auth);
         return;
     }
@@ -98,7 +101,7 @@ void kl_net__account_log_in(struct kl_net__request *r, struct kl_slice user) {
     struct kl_oauth_code code = {.expires_s = kl_clock_wall_us() / KL_US_PER_SEC + CODE_LIFETIME_S,
         .user = u.id,
         .user_created_us = u.created_us,
-        .epoch = u.token_epoch,
+        .epoch = a->verified != NULL ? a->verified->epoch : u.token_epoch,
         .challenge = a->challenge};
     kl_auto_buf query = {0};
     kl_token_id_new(code.id);

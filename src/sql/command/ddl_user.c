@@ -107,6 +107,10 @@ static enum kl_rc take_oauth(struct kl_parser *p) {
         if (!kl_json_valid(u->auth_data)) {
             return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "OAUTH data must be JSON");
         }
+        if (kl_user_identities_json(&(struct kl_user){.auth_data = u->auth_data}).len > 0) {
+            return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
+                "OAUTH data must not have the member \"" KL_IDENTITIES_MEMBER "\"; use the clause IDENTITY");
+        }
     }
     return KL_OK;
 }
@@ -163,6 +167,18 @@ static enum kl_rc take_email(struct kl_parser *p) {
     return kl_sql__take_string(p, &a->user.email);
 }
 
+/* Consumes 'subject' ISSUER 'url', which follows IDENTITY, and appends it to the list. */
+static enum kl_rc take_identity(struct kl_parser *p, struct kl_identities *list) {
+    KL_TRY(need_admin(p, "IDENTITY"));
+    if (list->n == KL_IDENTITIES_MAX) {
+        return kl_fail(p->err, KL_E_INVALID_INPUT, "an account can have at most %d identities", KL_IDENTITIES_MAX);
+    }
+    struct kl_identity *identity = &list->items[list->n++];
+    KL_TRY(kl_sql__take_string(p, &identity->subject));
+    KL_TRY(kl_sql__need(p, "issuer"));
+    return kl_sql__take_string(p, &identity->issuer);
+}
+
 enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
     KL_TRY(start_for_service(p, KL_PLAN_CREATE_USER));
     struct kl_plan_user *u = p->plan->user;
@@ -190,6 +206,8 @@ enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
             KL_TRY(take_role(p));
         } else if (kl_sql__take(p, "email")) {
             KL_TRY(take_email(p));
+        } else if (kl_sql__take(p, "identity")) {
+            KL_TRY(take_identity(p, &kl_plan_account(p->plan)->linked));
         } else if (!u->set_acts_for && kl_sql__take(p, "for")) {
             KL_TRY(take_acts_for(p));
         } else if (!u->set_all_users && kl_sql__take(p, "all users")) {
@@ -262,6 +280,12 @@ static enum kl_rc take_change(struct kl_parser *p) {
     }
     if (kl_sql__take(p, "email")) {
         return take_email(p);
+    }
+    if (kl_sql__take(p, "add identity")) {
+        return take_identity(p, &kl_plan_account(p->plan)->linked);
+    }
+    if (kl_sql__take(p, "drop identity")) {
+        return take_identity(p, &kl_plan_account(p->plan)->unlinked);
     }
     if (!u->set_acts_for && kl_sql__take(p, "for")) {
         return take_acts_for(p);

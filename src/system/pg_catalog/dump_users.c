@@ -1,5 +1,7 @@
 /* Lists the records of kalam_definitions() that belong to users: accounts, storage limits and scheduled jobs. They are
  * not part of the catalog snapshot. Runs in the query pool. */
+#include "auth/identity.h"
+#include "auth/password_account.h"
 #include "catalog/system_ids.h"
 #include "modules/cron/jobs.h"
 #include "modules/users/reserved_names.h"
@@ -24,6 +26,19 @@ static enum kl_rc add_for_account(struct kl__dump *d, const struct kl_user *u) {
     return d->rows->failed ? KL_E_TOO_LARGE : KL_OK;
 }
 
+/* Appends the links of an account. An unproved address stays unproved, because a link may be a stranger's. */
+static void put_identities(struct kl__dump *d, const struct kl_user *u, const struct kl_identities *links) {
+    if (u->role != KL_ROLE_USER) {
+        kl_buf_puts(d->text, " /* had identities, which its role disables */");
+        return;
+    }
+    kl_buf_puts(d->text, u->email.len > 0 && !kl_user_email_is_proved(u) ? " EMAIL UNPROVED" : "");
+    for (size_t i = 0; i < links->n; i++) {
+        put_clause(d, " IDENTITY ", links->items[i].subject);
+        put_clause(d, " ISSUER ", links->items[i].issuer);
+    }
+}
+
 /* Adds CREATE USER for one account. */
 static enum kl_rc add_user(void *ctx, const struct kl_user *u) {
     struct kl__dump *d = ctx;
@@ -31,9 +46,16 @@ static enum kl_rc add_user(void *ctx, const struct kl_user *u) {
         return KL_OK;
     }
 
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    struct kl_identities links;
+    struct kl_user unlinked = *u;
+    KL_TRY(kl_user_identities(u, &arena, &links, d->err));
+    KL_TRY(links.n > 0 ? kl_user_set_identities(&unlinked, &(struct kl_identities){0}, &arena, d->err) : KL_OK);
+
     put_clause(d, "CREATE USER IF NOT EXISTS ", u->id);
     if (u->auth_type == KL_AUTH_OAUTH) {
-        put_clause(d, " WITH OAUTH ", u->auth_data.len > 0 ? u->auth_data : KL_S("{}"));
+        put_clause(d, " WITH OAUTH ", unlinked.auth_data.len > 0 ? unlinked.auth_data : KL_S("{}"));
     }
     put_clause(d, " ROLE ", kl_slice_str(kl_role_name(u->role)));
     put_clause(d, " EMAIL ", u->email);
@@ -42,6 +64,9 @@ static enum kl_rc add_user(void *ctx, const struct kl_user *u) {
     kl_buf_puts(d->text, u->all_users == KL_ALL_USERS_READ ? " ALL USERS READ" : "");
     kl_buf_puts(d->text, u->all_users == KL_ALL_USERS_WRITE ? " ALL USERS WRITE" : "");
     put_clause(d, " FOR ", u->acts_for);
+    if (links.n > 0) {
+        put_identities(d, u, &links);
+    }
     kl_buf_puts(d->text, u->password_hash.len > 0 ? " /* had a password */" : "");
     return add_for_account(d, u);
 }

@@ -10,6 +10,7 @@
 #include "admin/backup/restore/names.h"
 #include "admin/backup/restore/replay.h"
 #include "admin/backup/schedule.h"
+#include "auth/identity.h"
 #include "catalog/profiles.h"
 #include "catalog/topic_copy.h"
 #include "ddl/ddl_connector.h"
@@ -184,12 +185,31 @@ static enum kl_rc put_tables(struct job *j, struct kl__ddl_change *c, struct kl_
 
 static bool same_rights(const struct kl_user *a, const struct kl_user *b) {
     return a->role == b->role && a->auth_type == b->auth_type && (a->deleted_us != 0) == (b->deleted_us != 0) &&
-           a->is_suspended == b->is_suspended && kl_slice_eq(a->password_hash, b->password_hash);
+           a->is_suspended == b->is_suspended && kl_slice_eq(a->password_hash, b->password_hash) &&
+           kl_slice_eq(kl_user_identities_json(a), kl_user_identities_json(b));
+}
+
+/* Removes the links of a restored account from the other accounts that have them now, and ends their sessions. */
+static enum kl_rc take_identities(struct job *j, struct kl_batch *batch, const struct kl_user *u, struct kl_err *err) {
+    kl_auto_arena scratch;
+    kl_arena_init(&scratch, 0);
+    struct kl_identity identity;
+    struct kl_user holder;
+    enum kl_rc rc;
+    while ((rc = kl_user_find_taken_identity(batch, u, &scratch, &identity, &holder, err)) == KL_OK) {
+        kl_log_warn("backup", "the restore moves an identity of user \"%.*s\" to user \"%.*s\"", KL_FMT(holder.id),
+            KL_FMT(u->id));
+        KL_TRY(kl_user_unlink(&holder, identity, &scratch, err));
+        holder.token_epoch++;
+        kl_user_put(batch, &holder);
+        KL_TRY(kl__restore_list_add(&j->run, &j->changed, holder.id, KL_S(""), err));
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
 /* Restores one account, and invalidates its logins if its role or credentials change. root keeps its current password
  * if the backup has none, because otherwise the next client could set it. If another account now has the email
- * address, the restored account takes it over. */
+ * address or a linked identity, the restored account takes it over. */
 static enum kl_rc put_user(
     struct job *j, struct kl_batch *batch, const struct kl__restore_item *x, struct kl_err *err) {
     struct kl_user u, old, holder;
@@ -216,6 +236,7 @@ static enum kl_rc put_user(
             KL_TRY(kl__restore_list_add(&j->run, &j->changed, x->name, KL_S(""), err));
         }
     }
+    KL_TRY(take_identities(j, batch, &u, err));
     struct kl_arena scratch;
     kl_arena_init(&scratch, 0);
     rc = kl_user_by_email(NULL, batch, u.email, &scratch, &holder, err);

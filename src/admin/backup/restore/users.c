@@ -6,6 +6,7 @@
 #include "modules/users/users.h"
 #include "admin/backup/restore/groups.h"
 #include "admin/backup/restore/names.h"
+#include "auth/identity.h"
 #include "ddl/ddl.h"
 #include "modules/users/erasure/erasure.h"
 
@@ -67,7 +68,7 @@ static enum kl_rc create_tables(struct kl__restore_run *run, struct kl__ddl_chan
     return kl_cat_check_types(kl_catalog_draft(catalog), err);
 }
 
-/* Creates an account unless it exists. Fails if another account has its email address. */
+/* Creates an account unless it exists. Fails if another account has its email address or one of its links. */
 static enum kl_rc create_account(
     struct kl__restore_run *run, struct kl_batch *batch, const struct kl__restore_item *x, struct kl_err *err) {
     struct kl_user u;
@@ -76,7 +77,13 @@ static enum kl_rc create_account(
         return rc;
     }
     KL_TRY(kl_user_decode(x->name, x->record, &u, err));
-    rc = kl_user_change(batch, &u, KL_EMAIL_REJECT, &run->arena, err);
+    struct kl_user holder;
+    rc = kl_user_find_taken_identity(batch, &u, &run->arena, &(struct kl_identity){0}, &holder, err);
+    if (rc == KL_OK) {
+        rc = kl_fail(err, KL_E_EXISTS, "one of its identities is linked to user \"%.*s\"", KL_FMT(holder.id));
+    } else if (rc == KL_E_NOT_FOUND) {
+        rc = kl_user_change(batch, &u, KL_EMAIL_REJECT, &run->arena, err);
+    }
     if (rc != KL_OK) {
         kl_err_prefix(err, "cannot create user \"%.*s\"", KL_FMT(x->name));
         return rc;
