@@ -108,7 +108,8 @@ test('the guide to threads leads from a migration to a project that can be relea
         chat.read(path).replaceAll(before, () => after),
       );
     } else if (kind !== 'sh') {
-      const path = text.slice(3, text.indexOf('\n'));
+      const name = text.slice(3, text.indexOf('\n'));
+      const path = name.startsWith('migrations/') ? /^migrations\/\d{14}_threads.sql$/m.exec(output)![0] : name;
       appendFileSync(join(chat.dir, path), text);
     } else if (!text.includes('release.sh')) {
       output += shell(text); // The release needs a network, and tests/long/deploy.test.ts covers it.

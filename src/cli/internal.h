@@ -72,7 +72,7 @@ struct kl_project_options {
     const char *words[2]; /* the arguments after the command */
     size_t n_words;
     const char *template_name; /* NULL for the default */
-    bool reset, test, check, dry_run;
+    bool reset, test, check, dry_run, out_of_order;
 };
 
 struct kl_cli_options {

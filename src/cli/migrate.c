@@ -27,10 +27,17 @@
 #define RESOLVE_HINT                                                                                                   \
     "If it is no longer running (see system.queries and system.jobs), check whether it took effect. Then run "         \
     "\"kalam migrate resolve done\" or \"kalam migrate resolve retry\"."
+#define RESTORE_HINT                                                                                                   \
+    "Restore the file, and add a new migration instead. In development, \"kalam dev --reset\" deletes the database "   \
+    "and applies all files again."
+#define MISSING_FILE "%s was applied, but its file is missing"
 
 struct runner {
     struct kl_cli *cli;
     struct kl_migrations list;
+    /* What read_ledger found: */
+    size_t n_recorded;  /* number of files that have a row; the others follow them, sorted by version */
+    const char *latest; /* name of the one with the highest number, or NULL */
     /* The progress that read_progress last found: */
     size_t applied; /* number of complete files; it exceeds list.n if the database is newer than the files */
     size_t steps;   /* number of complete steps of the next file */
@@ -41,40 +48,130 @@ struct runner {
     size_t failed_at;                     /* offset of the reply's error in the file, or SIZE_MAX */
 };
 
-/* Checks that a row of the ledger describes the file that has the same position. */
-static bool verify(struct runner *r, const struct kl_migration *m, const json_t *row, size_t steps) {
+/* ---- the ledger ---- */
+
+static bool is_complete(const json_t *row) { return !json_is_null(json_object_get(row, "applied_at")); }
+
+static size_t steps_of(const json_t *row) { return (size_t)json_integer_value(json_object_get(row, "steps")); }
+
+/* Checks that a row of the ledger describes the file that has its number. Leading zeros may have changed. */
+static bool verify(struct runner *r, const struct kl_migration *m, const json_t *row) {
     const char *name = kl_project__text(row, "name");
-    if (m->version < strtoll(name, NULL, 10)) {
-        const char *hint = "Give it the highest number.";
-        return kl_project__fail(r->cli, hint, "%s precedes %s, which is already applied", m->name, name);
+    if (strcmp(name + strspn(name, "0"), m->name + strspn(m->name, "0")) != 0) {
+        return kl_project__fail(r->cli, RESTORE_HINT, MISSING_FILE, name);
     }
-    const char *hint = "Restore the file, and add a new migration instead. In development, \"kalam dev --reset\" "
-                       "deletes the database and applies all files again.";
-    if (strcmp(name, m->name) != 0) {
-        return kl_project__fail(r->cli, hint, "%s was applied, but its file is missing", name);
-    }
-    kl_autofree char *checksum = kl_migrate__checksum(m, steps);
+    kl_autofree char *checksum = kl_migrate__checksum(m, is_complete(row) ? SIZE_MAX : steps_of(row));
     return strcmp(checksum, kl_project__text(row, "checksum")) == 0 ||
-           kl_project__fail(r->cli, hint, "%s was modified after it was applied", name);
+           kl_project__fail(r->cli, RESTORE_HINT, "%s was modified after it was applied", name);
 }
 
-/* Reads the ledger after the files that are known to be applied, and verifies those rows against the files. */
+/* Reads and verifies the rows of the files after those that are known to be applied. */
 static bool read_progress(struct runner *r) {
-    kl_autofree char *sql = kl_xprintf("SELECT * FROM dba.migrations ORDER BY version OFFSET %zu", r->applied);
-    json_t *rows = kl_project__rows(r->cli, sql);
-    bool ok = rows != NULL, complete = true;
     r->steps = 0;
     r->claimed = false;
-    for (size_t i = 0; ok && complete && i < json_array_size(rows); i++) {
-        const json_t *row = json_array_get(rows, i);
-        complete = !json_is_null(json_object_get(row, "applied_at"));
-        r->steps = complete ? 0 : (size_t)json_integer_value(json_object_get(row, "steps"));
-        r->claimed = !json_is_null(json_object_get(row, "running_since"));
-        ok = r->applied >= r->list.n || verify(r, &r->list.files[r->applied], row, complete ? SIZE_MAX : r->steps);
-        r->applied += complete;
+    for (; r->applied < r->list.n; r->applied++) {
+        const struct kl_migration *m = &r->list.files[r->applied];
+        kl_autofree char *sql = kl_xprintf("SELECT * FROM dba.migrations WHERE version = %" PRId64, m->version);
+        json_auto_t *rows = kl_project__rows(r->cli, sql);
+        const json_t *row = json_array_get(rows, 0);
+        if (row == NULL) {
+            return rows != NULL;
+        }
+        if (!verify(r, m, row)) {
+            return false;
+        }
+        if (!is_complete(row)) {
+            r->steps = steps_of(row);
+            r->claimed = !json_is_null(json_object_get(row, "running_since"));
+            break;
+        }
     }
-    json_decref(rows);
-    return ok;
+    return true;
+}
+
+/* Reads the whole ledger, and moves the files that have a row to the front of the list, in the order in which they were
+ * applied. A row without a file is valid only if it belongs to a later release. */
+static bool read_ledger(struct runner *r) {
+    json_auto_t *rows =
+        kl_project__rows(r->cli, "SELECT * FROM dba.migrations ORDER BY applied_at NULLS LAST, version");
+    struct kl_migration *files = r->list.files;
+    const int64_t highest = r->list.n > 0 ? files[r->list.n - 1].version : -1;
+    const char *first_unknown = NULL, *inserted = NULL; /* `inserted` is an unknown row with a number below `highest` */
+    size_t n_recorded = 0, i;
+    json_t *row;
+    json_array_foreach(rows, i, row) {
+        const char *name = kl_project__text(row, "name");
+        const int64_t version = strtoll(name, NULL, 10);
+        size_t at = n_recorded;
+        while (at < r->list.n && files[at].version != version) {
+            at++;
+        }
+        if (at == r->list.n) {
+            first_unknown = first_unknown != NULL ? first_unknown : name;
+            inserted = version < highest ? name : inserted;
+            continue;
+        }
+        if (inserted != NULL) {
+            return kl_project__fail(r->cli, RESTORE_HINT, MISSING_FILE, inserted);
+        }
+        const struct kl_migration m = files[at];
+        if (!verify(r, &m, row)) {
+            return false;
+        }
+        memmove(&files[n_recorded + 1], &files[n_recorded], (at - n_recorded) * sizeof(*files));
+        files[n_recorded++] = m;
+        r->applied += is_complete(row);
+        r->latest = r->latest == NULL || version > strtoll(r->latest, NULL, 10) ? m.name : r->latest;
+    }
+
+    if (first_unknown != NULL && r->applied < r->list.n) {
+        return kl_project__fail(r->cli, RESTORE_HINT, MISSING_FILE, first_unknown);
+    }
+    r->applied += first_unknown != NULL;
+    r->n_recorded = n_recorded;
+    return rows != NULL && read_progress(r);
+}
+
+/* Appends the running command with the option --out-of-order, and without its secrets. */
+static void put_command(const struct kl_cli_options *o, struct kl_buf *out) {
+    const char *const options[][2] = {{"url", o->url}, {"host", o->host}, {"user", o->user}, {"provider", o->provider}};
+    kl_buf_printf(out, "kalam %s", o->command);
+    for (size_t i = 0; i < o->project.n_words; i++) {
+        kl_buf_printf(out, " %s", o->project.words[i]);
+    }
+    kl_buf_puts(out, " --out-of-order");
+    for (size_t i = 0; i < KL_LEN(options); i++) {
+        if (options[i][1] != NULL) {
+            kl_buf_printf(out, " --%s %s", options[i][0], options[i][1]);
+        }
+    }
+    if (o->port != 0) {
+        kl_buf_printf(out, " --port %d", o->port);
+    }
+}
+
+/* Rejects pending files whose order is doubtful. */
+static bool check_order(struct runner *r) {
+    const size_t first = KL_MAX(r->n_recorded, r->applied);
+    for (size_t i = first + 1; i < r->list.n; i++) {
+        const char *earlier = r->list.files[i - 1].name, *later = r->list.files[i].name;
+        if (strcmp(earlier, later) > 0) {
+            const char *hint = "Other tools sort by name. Give the numbers the same length: add leading zeros to keep "
+                               "the order by number, or add the time 000000 to a date to keep the order by name.";
+            return kl_project__fail(r->cli, hint, "%s precedes %s by number, but follows it by name", earlier, later);
+        }
+    }
+    if (first >= r->list.n || r->latest == NULL || r->list.files[first].version > strtoll(r->latest, NULL, 10) ||
+        r->cli->options.project.out_of_order) {
+        return true;
+    }
+    kl_auto_buf command = {0};
+    put_command(&r->cli->options, &command);
+    kl_autofree char *hint =
+        kl_xprintf("If the order of these files does not matter, run \"%.*s\".%s", KL_FMT(kl_buf_view(&command)),
+            kl_path_exists("deploy/release.sh") ? " For a release, pass --out-of-order to deploy/release.sh." : "");
+    return kl_project__fail(
+        r->cli, hint, "%s precedes %s, which is already applied", r->list.files[first].name, r->latest);
 }
 
 static bool has_state(const struct kl_reply *reply, const char *sqlstate) {
@@ -307,8 +404,9 @@ static bool claim_and_run(struct runner *r, const struct kl_migration *m) {
         return false;
     }
     int64_t claimed = kl_project__execute(r->cli,
-        "UPDATE dba.migrations SET running_since = now()" WHERE_STEP " AND name = '%s' AND running_since IS NULL",
-        m->version, r->steps, m->name);
+        "UPDATE dba.migrations SET running_since = now()" WHERE_STEP
+        " AND ltrim(name, '0') = '%s' AND running_since IS NULL",
+        m->version, r->steps, m->name + strspn(m->name, "0"));
 
     for (; claimed > 0 && r->steps < m->n_steps; r->steps++) {
         const enum outcome outcome = run_step(r, m);
@@ -377,12 +475,12 @@ static bool apply_file(struct runner *r) {
 }
 
 static bool start_runner(struct runner *r) {
-    return kl_migrations_init(&r->list, r->cli) && kl_project__execute(r->cli, CREATE_LEDGER) >= 0 && read_progress(r);
+    return kl_migrations_init(&r->list, r->cli) && kl_project__execute(r->cli, CREATE_LEDGER) >= 0 && read_ledger(r);
 }
 
 bool kl_migrate__apply(struct kl_cli *cli) {
     struct runner r = {.cli = cli};
-    bool ok = start_runner(&r);
+    bool ok = start_runner(&r) && check_order(&r);
     if (ok && r.applied >= r.list.n) {
         kl_project__log(
             cli, "migrate", r.applied == r.list.n ? "up to date" : "the database is newer than these files");
@@ -407,12 +505,47 @@ static bool resolve(struct kl_cli *cli, bool done) {
     return ok;
 }
 
+/* Records the pending files up to the one with this name or path, in one statement and without running them. */
+static bool baseline(struct runner *r, const char *path) {
+    const char *slash = strrchr(path, '/'), *name = slash != NULL ? slash + 1 : path;
+    size_t last = 0;
+    while (last < r->list.n && strcmp(r->list.files[last].name, name) != 0) {
+        last++;
+    }
+    if (last == r->list.n) {
+        const char *hint =
+            "Name the last file whose changes the database has. \"kalam migrate status\" lists the files.";
+        return kl_project__fail(r->cli, hint, "migration \"%s\" does not exist", name);
+    }
+    if (last < r->applied) {
+        kl_project__log(r->cli, "migrate", "%s is already applied", name);
+        return true;
+    }
+    if (r->applied < r->n_recorded) {
+        const char *hint = "Complete it with \"kalam migrate\".";
+        return kl_project__fail(r->cli, hint, "%s is partly applied", r->list.files[r->applied].name);
+    }
+
+    kl_auto_buf values = {0};
+    for (size_t i = r->applied; i <= last; i++) {
+        const struct kl_migration *m = &r->list.files[i];
+        kl_autofree char *checksum = kl_migrate__checksum(m, m->n_steps);
+        kl_buf_printf(&values, "%s(%" PRId64 ", '%s', '%s', %zu, now())", i > r->applied ? ", " : "", m->version,
+            m->name, checksum, m->n_steps);
+    }
+    bool ok = kl_project__execute(r->cli, INSERT_ROW "%.*s", KL_FMT(kl_buf_view(&values))) >= 0;
+    for (size_t i = r->applied; ok && i <= last; i++) {
+        kl_project__log(r->cli, "marked", "%s", r->list.files[i].name);
+    }
+    return ok;
+}
+
 /* Prints the state of each file. It does not create the ledger, so it changes nothing. */
 static bool show_status(struct kl_cli *cli) {
     struct runner r = {.cli = cli};
     int64_t ledgers = kl_project__execute(
         cli, "SELECT 1 FROM system.tables WHERE namespace_id = 'dba' AND table_name = 'migrations'");
-    bool ok = ledgers >= 0 && kl_migrations_init(&r.list, cli) && (ledgers == 0 || read_progress(&r));
+    bool ok = ledgers >= 0 && kl_migrations_init(&r.list, cli) && (ledgers == 0 || read_ledger(&r));
     for (size_t i = 0; ok && i < r.list.n; i++) {
         const struct kl_migration *m = &r.list.files[i];
         if (i == r.applied && (r.steps > 0 || r.claimed)) {
@@ -424,6 +557,7 @@ static bool show_status(struct kl_cli *cli) {
     if (ok && r.applied > r.list.n) {
         kl_project__log(cli, "migrate", "the database is newer than these files");
     }
+    ok = ok && check_order(&r);
     kl_migrations_deinit(&r.list);
     return ok;
 }
@@ -445,6 +579,12 @@ bool kl_project__migrate(struct kl_cli *cli, const struct kl_project *project) {
         kl_client_free(cli->client);
         cli->client = NULL;
         return ok && kl_project__check_unlisted(cli, project);
+    }
+    if (o->n_words > 0 && strcmp(o->words[0], "baseline") == 0) {
+        struct runner r = {.cli = cli};
+        bool ok = kl_project__connect(cli) && start_runner(&r) && check_order(&r) && baseline(&r, o->words[1]);
+        kl_migrations_deinit(&r.list);
+        return ok;
     }
     if (o->dry_run || (o->n_words > 0 && strcmp(o->words[0], "status") == 0)) {
         return kl_project__connect(cli) && show_status(cli);

@@ -7,6 +7,7 @@
 #include <inttypes.h>
 #include <openssl/sha.h>
 #include <stdlib.h>
+#include <time.h>
 
 #define DIRECTORY "migrations"
 #define FILE_MAX_BYTES ((size_t)16 << 20)
@@ -237,6 +238,26 @@ static void split_steps(struct kl_migration *m) {
     }
 }
 
+/* Rejects the line with which another tool starts the statements that revert a migration. They would run directly after
+ * the others. Like those tools, it reads lines instead of tokens. */
+static bool check_down_section(struct kl_cli *cli, const struct kl_migration *m) {
+    static const char *const markers[] = {"migrate:down", "+goose down", "+migrate down"};
+    const struct kl_slice text = kl_buf_view(&m->text);
+    for (size_t start = 0, end; start < text.len; start = end + 1) {
+        const char *newline = memchr(text.ptr + start, '\n', text.len - start);
+        end = newline != NULL ? (size_t)(newline - text.ptr) : text.len;
+        const struct kl_slice line = kl_slice_trim(kl_slice(text.ptr + start, end - start));
+        for (size_t i = 0; kl_slice_starts_with(line, KL_S("--")) && i < KL_LEN(markers); i++) {
+            if (starts_with_tokens(kl_slice_from(line, 2), markers[i], &(size_t){0})) {
+                return kl_migrate__fail_at(cli, m, (size_t)(line.ptr - text.ptr),
+                    "a migration cannot have a down section",
+                    "Its statements would run too. Delete this line and the statements of its section.");
+            }
+        }
+    }
+    return true;
+}
+
 /* Reads a file, and splits it into validated steps. */
 static bool read_file(struct kl_cli *cli, struct kl_migration *m) {
     struct kl_err err = {0};
@@ -246,13 +267,12 @@ static bool read_file(struct kl_cli *cli, struct kl_migration *m) {
     if (kl_slice_starts_with(kl_buf_view(&m->text), KL_S("\xef\xbb\xbf"))) {
         memset(m->text.data, ' ', 3); /* byte order mark */
     }
-    /* A blank file is one that `kalam migrate new` has just created, but a file of comments is deliberate. */
-    if (kl_slice_trim(kl_buf_view(&m->text)).len == 0) {
-        const char *hint = "Write the migration, or delete the file.";
-        return kl_project__fail(cli, hint, "%s has no statements", m->path);
+    m->is_blank = kl_slice_trim(kl_buf_view(&m->text)).len == 0;
+    if (m->text.len == 0) {
+        kl_buf_putc(&m->text, '\n'); /* split_steps needs a text */
     }
     split_steps(m);
-    if (!read_directives(cli, m) || !kl_migrate__check_blocks(cli, m)) {
+    if (!check_down_section(cli, m) || !read_directives(cli, m) || !kl_migrate__check_blocks(cli, m)) {
         return false;
     }
     for (size_t i = 0; i < m->n_steps; i++) {
@@ -273,19 +293,29 @@ static bool read_file(struct kl_cli *cli, struct kl_migration *m) {
     return ok;
 }
 
+static void migration_deinit(struct kl_migration *m) {
+    free(m->path);
+    free(m->steps);
+    kl_buf_deinit(&m->text);
+}
+
 bool kl_migrations_init(struct kl_migrations *list, struct kl_cli *cli) {
     bool ok = list_files(list, cli);
     for (size_t i = 0; ok && i < list->n; i++) {
         ok = read_file(cli, &list->files[i]);
+    }
+
+    /* `kalam migrate new` may just have created these files, and they could not be edited once they are applied. */
+    while (ok && list->n > 0 && list->files[list->n - 1].is_blank) {
+        kl_project__log(cli, "skipped", "%s is still empty", list->files[list->n - 1].name);
+        migration_deinit(&list->files[--list->n]);
     }
     return ok;
 }
 
 void kl_migrations_deinit(struct kl_migrations *list) {
     for (size_t i = 0; i < list->n; i++) {
-        free(list->files[i].path);
-        free(list->files[i].steps);
-        kl_buf_deinit(&list->files[i].text);
+        migration_deinit(&list->files[i]);
     }
     free(list->files);
 }
@@ -299,8 +329,11 @@ bool kl_migrate__new(struct kl_cli *cli, const char *name, struct kl_slice text)
     }
     bool ok = list_files(&list, cli);
     if (ok) {
-        int64_t version = list.n > 0 ? list.files[list.n - 1].version + 1 : 1;
-        kl_autofree char *path = kl_xprintf(DIRECTORY "/%04" PRId64 "_%s.sql", version, name);
+        char now[32];
+        strftime(now, sizeof(now), "%Y%m%d%H%M%S", gmtime_r(&(time_t){time(NULL)}, &(struct tm){0}));
+        const int64_t next = list.n > 0 ? list.files[list.n - 1].version + 1 : 0, by_time = strtoll(now, NULL, 10);
+        const int64_t version = KL_MAX(next, by_time); /* another computer's clock may be ahead */
+        kl_autofree char *path = kl_xprintf(DIRECTORY "/%" PRId64 "_%s.sql", version, name);
         ok = kl_project__ok(cli, kl_dir_create(DIRECTORY, 0755, &err), &err) &&
              kl_project__ok(cli, kl_file_write_atomic(path, text, 0644, &err), &err) && puts(path) >= 0;
     }

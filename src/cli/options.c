@@ -9,7 +9,7 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "Usage: kalam [OPTION]...\n"
                              "       kalam init [--template NAME] [DIRECTORY]\n"
                              "       kalam dev [OPTION]...\n"
-                             "       kalam migrate [OPTION]... [new NAME|status|resolve done|resolve retry]\n"
+                             "       kalam migrate [OPTION]... [new NAME|status|baseline FILE|resolve ...]\n"
                              "       kalam allow [OPTION]...\n"
                              "       kalam import [OPTION]... FILE TABLE\n"
                              "       kalam export [OPTION]... TABLE|QUERY FILE\n"
@@ -81,7 +81,10 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "kalam migrate: apply the new files in migrations/\n"
                              "      --check            use a temporary server, and report breaking changes,\n"
                              "                         invalid queries and unlisted statements\n"
-                             "      new NAME           create the next file\n"
+                             "      --out-of-order     also apply files that sort before an applied one;\n"
+                             "                         kalam dev accepts this option too\n"
+                             "      new NAME           create a file, named by the UTC time\n"
+                             "      baseline FILE      mark the files up to FILE as applied; run none of them\n"
                              "      status, --dry-run  list the applied and pending files, and change nothing\n"
                              "      resolve done|retry skip or repeat an interrupted statement, and continue\n"
                              "\n"
@@ -196,6 +199,7 @@ enum {
     OPT_RESET,
     OPT_TEST,
     OPT_CHECK,
+    OPT_OUT_OF_ORDER,
     OPT_DRY_RUN
 };
 
@@ -247,6 +251,7 @@ static const struct option long_options[] = {
     {"reset", no_argument, NULL, OPT_RESET},
     {"test", no_argument, NULL, OPT_TEST},
     {"check", no_argument, NULL, OPT_CHECK},
+    {"out-of-order", no_argument, NULL, OPT_OUT_OF_ORDER},
     {"dry-run", no_argument, NULL, OPT_DRY_RUN},
     {"version", no_argument, NULL, 'v'},
     {"help", no_argument, NULL, 'h'},
@@ -572,6 +577,9 @@ static enum kl_rc apply_option(struct kl_cli_options *o, int which, struct kl_er
     case OPT_TEST:
         o->project.test = true;
         return KL_OK;
+    case OPT_OUT_OF_ORDER:
+        o->project.out_of_order = true;
+        return KL_OK;
     case OPT_CHECK:
         o->project.check = true;
         return KL_OK;
@@ -686,7 +694,8 @@ static bool is_migrate_subcommand(const struct kl_project_options *p) {
         return false;
     }
     bool is_outcome = strcmp(p->words[1], "done") == 0 || strcmp(p->words[1], "retry") == 0;
-    return strcmp(p->words[0], "new") == 0 || (strcmp(p->words[0], "resolve") == 0 && is_outcome);
+    return strcmp(p->words[0], "new") == 0 || strcmp(p->words[0], "baseline") == 0 ||
+           (strcmp(p->words[0], "resolve") == 0 && is_outcome);
 }
 
 /* Validates the options and arguments of init, dev, migrate and allow. */
@@ -701,6 +710,8 @@ static enum kl_rc check_project(const struct kl_cli_options *o, struct kl_err *e
         text = "--template is an option of kalam init";
     } else if ((p->reset || p->test) && p->command != KL_PROJECT_DEV) {
         text = "--reset and --test are options of kalam dev";
+    } else if (p->out_of_order && p->command != KL_PROJECT_MIGRATE && p->command != KL_PROJECT_DEV) {
+        text = "--out-of-order is an option of kalam migrate and kalam dev";
     } else if (p->reset && p->test) {
         text = "--reset cannot be combined with --test";
     } else if (p->check && p->command != KL_PROJECT_MIGRATE) {
@@ -710,7 +721,7 @@ static enum kl_rc check_project(const struct kl_cli_options *o, struct kl_err *e
     } else if (is_local && (o->url || o->host || o->user || o->token || o->provider || (o->port && !accepts_port))) {
         text = "init, dev and migrate --check do not connect to an existing server";
     } else if (p->command == KL_PROJECT_MIGRATE && p->n_words > 0 && !is_migrate_subcommand(p)) {
-        text = "migrate accepts one of --check, new NAME, status, resolve done and resolve retry";
+        text = "migrate accepts one of --check, new NAME, status, baseline FILE, resolve done and resolve retry";
     } else if (p->command == KL_PROJECT_ALLOW && p->n_words > 0 &&
                (p->n_words != 2 || strcmp(p->words[0], "dismiss") != 0 || p->dry_run || o->url || o->host || o->port)) {
         text = "allow accepts dismiss NAME or dismiss all, without --dry-run or a server";

@@ -76,13 +76,14 @@ struct kl_migration {
     struct kl_buf text;
     struct kl_split_part *steps; /* the statements; a block from BEGIN to COMMIT is one step */
     size_t n_steps;
-    bool no_transaction, allow_breaking;
+    bool no_transaction, allow_breaking, is_blank;
 };
 struct kl_migrations {
-    struct kl_migration *files; /* sorted by version */
+    struct kl_migration *files; /* sorted by version, until a runner moves the applied ones to the front */
     size_t n;
 };
-/* Reads and validates all migration files into a zeroed list. The caller deinitializes it in either case. */
+/* Reads and validates the migration files into a zeroed list, except for blank ones at its end. The caller
+ * deinitializes the list in either case. */
 bool kl_migrations_init(struct kl_migrations *list, struct kl_cli *cli);
 /* Frees the files. */
 void kl_migrations_deinit(struct kl_migrations *list);
@@ -93,7 +94,7 @@ bool kl_migrate__expand(struct kl_cli *cli, const struct kl_migration *m, struct
 /* Reports an error at a byte offset of a migration. */
 bool kl_migrate__fail_at(
     struct kl_cli *cli, const struct kl_migration *m, size_t offset, const char *message, const char *hint);
-/* Creates the next migration file with this text, and prints its path. */
+/* Creates a migration file with this text, named by the UTC time, and prints its path. */
 bool kl_migrate__new(struct kl_cli *cli, const char *name, struct kl_slice text);
 
 /* ---- migrate_state.c ---- */

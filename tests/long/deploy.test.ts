@@ -135,10 +135,10 @@ async function deploy(t: TestContext, template: string) {
   /** Checks that a release with an invalid configuration or migration leaves the active one running. */
   async function activateInvalidReleases() {
     const active = await onServer('readlink /opt/assistant/current');
-    for (const file of ['deploy/server.toml', 'migrations/0004_bad.sql']) {
+    for (const file of ['deploy/server.toml', 'migrations/99990101000000_bad.sql']) {
       const output = await onServer(`cp -a /opt/assistant/current/. /opt/assistant/bad; cd /opt/assistant/bad
       echo 'invalid text' >>${file}; sh deploy/activate.sh </dev/null || echo rejected; rm -r /opt/assistant/bad`);
-      assert.match(output, /(did not start with deploy\/server.toml|0004_bad)[^]*rejected/);
+      assert.match(output, /(did not start with deploy\/server.toml|0_bad)[^]*rejected/);
       assert.equal(await onServer('readlink /opt/assistant/current'), active);
       assert.equal(await onServer('systemctl is-active kalamdb assistant'), 'active\nactive\n');
     }

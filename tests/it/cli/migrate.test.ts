@@ -33,7 +33,10 @@ async function setup(t: TestContext, existing?: Server) {
 async function race(t: TestContext, server?: Server) {
   const p = await setup(t, server);
   for (let i = 2; i <= 11; i++) {
-    p.write(`migrations/${i}_add.sql`, `${i % 2 ? STEPWISE : ''}${COUNT}ALTER TABLE app.notes ADD c${i} INT;${COUNT}`);
+    p.write(
+      `migrations/${200 + i}_add.sql`,
+      `${i % 2 ? STEPWISE : ''}${COUNT}ALTER TABLE app.notes ADD c${i} INT;${COUNT}`,
+    );
   }
   const outputs = await Promise.all([1, 2, 3].map(() => p.run('kalam migrate')));
   assert.equal(outputs.join('').match(/^migrate .*sql$/gm)!.length, 11);
@@ -55,12 +58,12 @@ test('concurrent runs apply each file once on a sharded cluster', { tier: 'long'
   await p.root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
   await p.root.ok("EXECUTE AS USER 'ann' (INSERT INTO app.notes (id) VALUES (1))");
   const constrain = `${COUNT}ALTER TABLE app.notes ALTER body SET NOT NULL;`;
-  p.write('migrations/12_required.sql', constrain);
+  p.write('migrations/212_required.sql', constrain);
   assert.match(await p.run('kalam migrate', 1), /rolled back/);
   const fill = "EXECUTE AS ALL USERS (UPDATE app.notes SET body = '' WHERE id = 1);";
-  p.write('migrations/12_required.sql', `${STEPWISE}DELETE FROM app.notes WHERE true;`);
+  p.write('migrations/212_required.sql', `${STEPWISE}DELETE FROM app.notes WHERE true;`);
   assert.match(await p.run('kalam migrate', 1), /only your own rows/);
-  p.write('migrations/12_required.sql', STEPWISE + fill + constrain);
+  p.write('migrations/212_required.sql', STEPWISE + fill + constrain);
   await p.run('kalam migrate');
   assert.equal(await p.count(), 21);
 });
@@ -91,6 +94,76 @@ test('a file that has only comments or an empty block is recorded as applied', a
   assert.equal((await p.run('kalam migrate status')).match(/^applied /gm)!.length, 4);
   p.write('migrations/2_comment.sql', COUNT);
   assert.match(await p.run('kalam migrate', 1), /modified after it was applied/);
+});
+
+test('a new file is named by the time, and is recorded only once it has a text or a successor', async (t) => {
+  const p = await setup(t);
+  const now = () => new Date().toISOString().replace(/\D/g, '').slice(0, 14);
+  const before = now();
+  const [, first] = /^migrations\/(\d{14})_a.sql\n$/.exec(await p.run('TZ=EST5 kalam migrate new a'))!;
+  assert.ok(before <= first && first <= now(), first);
+  p.write('migrations/allowed.sql', '');
+  assert.match(await p.run('kalam migrate'), /^skipped +\d+_a.sql is still empty\nmigrate +1_start.sql$/m);
+
+  const second = (await p.run('kalam migrate new b')).trim();
+  p.write(second, COUNT);
+  assert.match(await p.run('kalam migrate'), /^migrate +\d+_a.sql\nmigrate +\d+_b.sql$/m);
+  assert.equal(await p.count(), 1);
+  p.write('migrations/29990101000000_ahead.sql', COUNT);
+  assert.equal(await p.run('kalam migrate new c'), 'migrations/29990101000001_c.sql\n');
+});
+
+test('a file that precedes an applied one needs --out-of-order, and the previous release still runs', async (t) => {
+  const p = await setup(t);
+  p.write('migrations/5_ours.sql', COUNT);
+  await p.run('kalam migrate');
+  p.write('migrations/2_theirs.sql', COUNT);
+  p.write('migrations/3_theirs.sql', `${STEPWISE}${COUNT}SELECT 1 / 0;`);
+  p.write('migrations/6_next.sql', COUNT);
+  const output = await p.run(`kalam migrate --url ${p.server.url} --token ${p.server.rootToken()}`, 1);
+  assert.match(output, /2_theirs.sql precedes 5_ours.sql/);
+  const command = /"(kalam .*)"/.exec(output)![1];
+  assert.equal(command, `kalam migrate --out-of-order --url ${p.server.url}`);
+  assert.match(await p.run('kalam migrate status', 1), /^applied +5_ours.sql\npending +2_theirs.sql$/m);
+  assert.equal(await p.count(), 1);
+
+  assert.match(await p.run(command, 1), /division by zero/);
+  p.write('migrations/3_theirs.sql', STEPWISE + COUNT + COUNT);
+  await p.run('mv migrations/6_next.sql .; kalam migrate');
+  assert.equal(await p.count(), 4);
+  assert.match(await p.run('mv migrations/*_theirs.sql .; kalam migrate'), /database is newer/);
+  assert.match(await p.run('mv 6_next.sql migrations; kalam migrate', 1), /2_theirs.sql was applied, but/);
+  await p.run('mv *_theirs.sql migrations; kalam migrate');
+  assert.equal(await p.count(), 5);
+  assert.match(await p.run('rm migrations/3_theirs.sql; kalam migrate', 1), /3_theirs.sql was applied, but/);
+});
+
+test('nothing is applied if the pending files sort differently by name and by number', async (t) => {
+  const p = await setup(t);
+  p.write('migrations/20260517090000_chat.sql', COUNT);
+  p.write('migrations/20260525_fix.sql', COUNT);
+  assert.match(await p.run('kalam migrate', 1), /20260525_fix.sql precedes 20260517090000_chat.sql by number/);
+  assert.equal(await p.root.value('SELECT count(*) FROM dba.migrations'), '0');
+  await p.run('mv migrations/20260525{,000000}_fix.sql; kalam migrate');
+  assert.match(await p.run('mv migrations/{,00}1_start.sql; kalam migrate'), /up to date/);
+});
+
+test('baseline marks files as applied without running them', async (t) => {
+  const p = await setup(t);
+  await p.root.all(START);
+  for (const name of ['2_old', '3_new']) p.write(`migrations/${name}.sql`, COUNT);
+  assert.match(await p.run('kalam migrate baseline 2_odd.sql', 1), /does not exist/);
+  assert.match(await p.run('kalam migrate baseline migrations/2_old.sql'), /^marked +1_start.sql\nmarked +2_old.sql$/m);
+  assert.match(await p.run('kalam migrate baseline 2_old.sql'), /already applied/);
+  assert.equal(await p.count(), 0);
+  await p.run('kalam migrate');
+  assert.equal(await p.count(), 1);
+
+  p.write('migrations/4_half.sql', `${STEPWISE}${COUNT}SELECT 1 / 0;`);
+  await p.run('kalam migrate', 1);
+  assert.match(await p.run('kalam migrate baseline 4_half.sql', 1), /partly applied/);
+  p.write('migrations/2_old.sql', COUNT + COUNT);
+  assert.match(await p.run('kalam migrate', 1), /2_old.sql was modified/);
 });
 
 test('a run prints the messages that have a notice, whatever the others contain', async (t) => {
@@ -342,10 +415,11 @@ test('a table with ON COMMIT does not outlast its block', async (t) => {
 test('a failing file changes nothing, and applied files cannot change', async (t) => {
   const p = await setup(t);
   await p.run('kalam migrate');
-  assert.equal(await p.run('kalam migrate new tags'), 'migrations/0002_tags.sql\n');
   const valid = `${COUNT}CREATE TABLE app.tags (id INT PRIMARY KEY);\n`;
   for (const [text, error] of [
-    ['', /has no statements/],
+    [`-- migrate:up\n${valid}-- migrate:down\nDROP TABLE app.tags;`, /0002_tags.sql:4[^]*down section/],
+    [`-- +goose Up\r\n${valid} --  +goose Down\r\nDROP TABLE app.tags;`, /down section/],
+    [`-- +migrate Up\n${valid}-- +migrate Down notransaction\nDROP TABLE app.tags;`, /down section/],
     [`${valid}INSERT INTO app.tags VALUES (1), (1);`, /0002_tags.sql:3[^]*rolled back/],
     [`${valid}\nSELEC 1;`, /0002_tags.sql:4/],
     [`${valid}CREATE USER 'ann';`, /no-transaction/],
@@ -371,7 +445,7 @@ test('a failing file changes nothing, and applied files cannot change', async (t
   await p.run('kalam migrate');
   p.write('migrations/0002_tags.sql', valid + COUNT);
   assert.match(await p.run('kalam migrate', 1), /0002_tags.sql was modified/);
-  assert.match(await p.run('mv migrations/{0002,0}_tags.sql; kalam migrate', 1), /precedes/);
+  assert.match(await p.run('mv migrations/{0002,0}_tags.sql; kalam migrate', 1), /0002_tags.sql was applied, but/);
   assert.match(await p.run('mv migrations/{0,1}_tags.sql; kalam migrate', 1), /same number/);
   assert.match(await p.run('mv migrations/{1,3}_tags.sql; kalam migrate', 1), /file is missing/);
   assert.match(await p.run('rm migrations/3_tags.sql; kalam migrate'), /database is newer/);
