@@ -303,6 +303,7 @@ const parts: Record<string, () => Result | Promise<Result>> = {
   layers: () => run('', 'node_modules/.bin/tsx', 'scripts/layers.ts', '--allow', ALLOWED_LAYER_FAULTS),
   biome: () => run('', 'node_modules/.bin/biome', 'check', '--error-on-warnings', '--colors=off'),
   types: () => run('tsc', 'node_modules/.bin/tsc', '--noEmit'),
+  hooks: () => run('tsc', 'node_modules/.bin/tsc', '-p', 'sdk/react/tsconfig.users.json'),
   ui: () => run('tsc', 'node_modules/.bin/tsc', '--noEmit', '-p', 'ui'),
   current: () => run('generated files', 'node_modules/.bin/tsx', 'scripts/generate.ts', '--check'),
   prose: () => run('', 'node_modules/.bin/tsx', 'scripts/prose/main.ts'),

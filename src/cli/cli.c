@@ -105,7 +105,9 @@ static int run(struct kl_cli *cli) {
     }
     bool ok;
     if (cli->options.types.wanted) {
-        ok = kl_cli__types(cli);
+        bool is_listed = false;
+        ok = (cli->options.types.format != KL_TYPES_TS || kl_cli__project_is_listed(cli, &is_listed)) &&
+             kl_cli__types(cli, is_listed);
     } else if (cli->options.copy.mode == KL_COPY_IMPORT) {
         ok = kl_cli__import(cli, &cli->options.copy);
     } else if (cli->options.copy.mode == KL_COPY_EXPORT) {

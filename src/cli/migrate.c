@@ -574,7 +574,7 @@ bool kl_project__migrate(struct kl_cli *cli, const struct kl_project *project) {
     if (o->check) {
         struct kl_local_server server = {0};
         bool ok = kl_local_server_start(&server, cli, project, NULL) && kl_migrate__apply(cli) &&
-                  kl_project__check_queries(cli, project);
+                  kl_project__check_queries(cli, project) && kl_project__refresh_types(cli, project);
         kl_local_server_stop(&server);
         kl_client_free(cli->client);
         cli->client = NULL;

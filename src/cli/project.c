@@ -91,6 +91,8 @@ static enum kl_rc visit_key(void *ctx, const char *path, const struct kl_toml *v
     }
     if (setting != NULL && value->type != KL_TOML_FLOAT && value->type != KL_TOML_TABLES) {
         put_setting(&p->server, setting, value);
+        p->allows_any |= strcmp(setting, "security.user_statements") == 0 && value->type == KL_TOML_STRING &&
+                         kl_slice_eq_str(value->text, "any");
     } else if (list_of(p, path) != NULL && value->type == KL_TOML_ARRAY) {
         for (size_t i = 0; i < value->n_items; i++) {
             json_array_append_new(list_of(p, path), json_sprintf("%.*s", KL_FMT(value->items[i])));
@@ -133,13 +135,47 @@ char *kl_cli__project_url(void) {
     return dir != NULL ? kl_project__dev_url(dir) : NULL;
 }
 
-static bool load(struct kl_cli *cli, struct kl_project *project) {
+static void project_init(struct kl_project *p) {
+    *p = (struct kl_project){.types = json_object(),
+        .setup = json_object(),
+        .run = json_object(),
+        .env = json_object(),
+        .services = json_array(),
+        .browser = json_array(),
+        .backend = json_array()};
+}
+
+static void project_deinit(struct kl_project *p) {
+    json_decref(p->types);
+    json_decref(p->setup);
+    json_decref(p->run);
+    json_decref(p->env);
+    json_decref(p->services);
+    json_decref(p->browser);
+    json_decref(p->backend);
+    free(p->seed);
+    free(p->app_url);
+    kl_buf_deinit(&p->server);
+}
+
+static bool load(struct kl_cli *cli, const char *path, struct kl_project *project) {
     struct kl_buf text = {0};
     struct kl_err err = {0};
-    bool ok = kl_file_read(PROJECT_FILE, KL_TOML_MAX_BYTES, &text, &err) == KL_OK &&
+    bool ok = kl_file_read(path, KL_TOML_MAX_BYTES, &text, &err) == KL_OK &&
               kl_toml_parse(kl_buf_view(&text), visit_key, &(struct loader){project, &err}, &err) == KL_OK;
     kl_buf_deinit(&text);
     return ok || kl_project__fail(cli, NULL, PROJECT_FILE ": %s", err.msg);
+}
+
+bool kl_cli__project_is_listed(struct kl_cli *cli, bool *ret) {
+    kl_autofree char *dir = find_project();
+    kl_autofree char *path = dir != NULL ? kl_xprintf("%s/" PROJECT_FILE, dir) : NULL;
+    struct kl_project p;
+    project_init(&p);
+    bool ok = path == NULL || load(cli, path, &p);
+    *ret = kl_project__is_listed(&p);
+    project_deinit(&p);
+    return ok;
 }
 
 bool kl_cli__project(struct kl_cli *cli) {
@@ -154,28 +190,14 @@ bool kl_cli__project(struct kl_cli *cli) {
         return kl_project__fail(cli, hint, "no " PROJECT_FILE " in this directory or its parents");
     }
 
-    struct kl_project p = {.types = json_object(),
-        .setup = json_object(),
-        .run = json_object(),
-        .env = json_object(),
-        .services = json_array(),
-        .browser = json_array(),
-        .backend = json_array()};
-    bool ok = !found || load(cli, &p);
+    struct kl_project p;
+    project_init(&p);
+    bool ok = !found || load(cli, PROJECT_FILE, &p);
     if (ok && command == KL_PROJECT_ALLOW) {
         ok = kl_project__allow(cli, &p);
     } else if (ok) {
         ok = command == KL_PROJECT_DEV ? kl_project__dev(cli, &p) : kl_project__migrate(cli, &p);
     }
-    json_decref(p.types);
-    json_decref(p.setup);
-    json_decref(p.run);
-    json_decref(p.env);
-    json_decref(p.services);
-    json_decref(p.browser);
-    json_decref(p.backend);
-    free(p.seed);
-    free(p.app_url);
-    kl_buf_deinit(&p.server);
+    project_deinit(&p);
     return ok;
 }

@@ -22,7 +22,17 @@ struct kl_project {
     json_t *browser, *backend; /* arrays of the glob patterns in [queries] */
     char *seed, *app_url;      /* NULL if not set */
     struct kl_buf server;      /* the [server] tables, as a configuration file for the server */
+    bool allows_any;           /* true if they set user_statements to "any" */
 };
+/* Returns true if the project's browser can send only allowed statements. */
+static inline bool kl_project__is_listed(const struct kl_project *project) {
+    return json_array_size(project->browser) > 0 && !project->allows_any;
+}
+
+/* ---- types/types.c ---- */
+/* Generates the TypeScript file of a project with listed statements from the connected server, so that the page's type
+ * check cannot rely on an outdated one. Returns false after reporting an error. */
+bool kl_project__refresh_types(struct kl_cli *cli, const struct kl_project *project);
 
 /* ---- project_session.c ---- */
 /* Reports an error with a hint, which may be NULL, and returns false. */

@@ -22,7 +22,7 @@ export interface Client<S extends Tables<S> = AnyTables>
     FileCalls,
     LiveCalls,
     Iterators,
-    OlderLiveCalls,
+    OlderLiveCalls<S>,
     SessionCalls,
     AccountCalls,
     WatchCalls<S> {

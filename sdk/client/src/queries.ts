@@ -1,5 +1,6 @@
 // Methods that run statements. `query` returns the server's response, `sql` returns typed objects, and `queryOne` and
 // `queryAll` return rows of `KalamCellValue` cells.
+import type { AllowedTable, AllowedValues } from './allowed.js';
 import type { Core } from './core.js';
 import { newKey, type RequestOptions } from './http.js';
 import type { Column, SqlError, SqlRequest, SqlResponse, SqlResult } from './messages.js';
@@ -90,28 +91,36 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
   /** Runs one statement as another user. Rejects with a `TypeError` if the statement or the user is empty. */
   executeAsUser(sql: string, user: string, params?: Params, options?: RequestOptions): Promise<Reply>;
   /** Calls an SQL function with named arguments, and returns its result. It is queued and retried like a write. */
-  call<Name extends FunctionName<S>>(
+  call<Name extends FunctionName<S>, Given = FunctionArguments<S, Name>>(
     name: Name,
-    args: FunctionArguments<S, Name>,
+    args: AllowedValues<S, Name, 'CALL', FunctionArguments<S, Name>, Given>,
     options?: RequestOptions,
   ): Promise<FunctionResult<S, Name>>;
   /** Works like `call`, for a function that returns a set or a row. Returns the rows as plain objects. */
-  callRows<Name extends FunctionName<S>>(
+  callRows<Name extends FunctionName<S>, Given = FunctionArguments<S, Name>>(
     name: Name,
-    args: FunctionArguments<S, Name>,
+    args: AllowedValues<S, Name, 'CALL', FunctionArguments<S, Name>, Given>,
     options?: RequestOptions,
   ): Promise<FunctionRows<S, Name>>;
   /** Inserts one row. Properties that are undefined are omitted, so their columns get their defaults. */
-  insert<Name extends TableName<S>>(table: Name, row: S[Name]['new'], options?: RequestOptions): Promise<Reply>;
+  insert<Name extends TableName<S>, Given = S[Name]['new']>(
+    table: Name,
+    row: AllowedValues<S, Name, 'INSERT', S[Name]['new'], Given>,
+    options?: RequestOptions,
+  ): Promise<Reply>;
   /** Updates the row whose column `id` has this value. Rejects with a `TypeError` if `changes` is empty. */
-  update<Name extends TableName<S>>(
+  update<Name extends TableName<S>, Given = S[Name]['new']>(
     table: Name,
     id: unknown,
-    changes: Partial<S[Name]['new']>,
+    changes: AllowedValues<S, Name, 'UPDATE', Partial<S[Name]['new']>, Given>,
     options?: RequestOptions,
   ): Promise<Reply>;
   /** Deletes the row whose column `id` has this value. */
-  delete(table: TableName<S>, id: unknown, options?: RequestOptions): Promise<void>;
+  delete<Name extends TableName<S>>(
+    table: AllowedTable<S, Name, 'DELETE'>,
+    id: unknown,
+    options?: RequestOptions,
+  ): Promise<void>;
   /**
    * Runs the statements in one request and one transaction, and returns one result for each:
    *
@@ -264,8 +273,8 @@ export function createQueryCalls<S extends Tables<S>>(
     call: async (...call) => (await invoke<{ r: never }>((f) => `SELECT ${f} r`, ...call))[0]?.r as never,
     callRows: async (...call) => (await invoke((f) => `SELECT * FROM ${f}`, ...call)) as never,
 
-    insert: async (table, row, more) => write('insert', table, row, {}, more),
-    update: async (table, id, changes, more) => write('update', table, changes, { id }, more),
+    insert: async (table, row, more) => write('insert', table, row as object, {}, more),
+    update: async (table, id, changes, more) => write('update', table, changes as object, { id }, more),
     delete: async (table, id, more) => void (await write('remove', table, {}, { id }, more)),
 
     async transaction<T>(input: readonly Statement[] | ((tx: Transaction<S>) => T), more?: RequestOptions) {

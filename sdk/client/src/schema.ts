@@ -23,13 +23,16 @@ export type FunctionResult<S, Name extends string> =
 export type FunctionRows<S, Name extends string> =
   S extends Record<`${Name}()`, { row: { rows: infer Rows } }> ? Rows : Record<string, unknown>[];
 
+/** A string with whitespace, which a table's name lacks. */
+export type SqlLike = `${string}${' ' | '\n'}${string}`;
+
 /**
  * A string that can be SQL. If the schema is known, a string without whitespace is excluded, because it would be a
  * table name.
  */
 export type SqlText<S, Text extends string> = string extends keyof S | Text
   ? Text
-  : Text extends `${string}${' ' | '\n'}${string}`
+  : Text extends SqlLike
     ? Text
     : never;
 

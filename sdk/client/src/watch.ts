@@ -1,4 +1,5 @@
 // `watch` and `preload`: live queries as stores. Callers with the same query share one store.
+import type { AllowedSource, AllowedTable, AllowedWatch, TableOf } from './allowed.js';
 import { KalamError, notify } from './errors.js';
 import { encode } from './http.js';
 import type { SubscriptionAck } from './messages.js';
@@ -11,9 +12,9 @@ import { createWatch, type Preloaded, type WatchSpec, type Snapshot, type Watch,
 export type { Preloaded, Snapshot, Target, Watch, Watched } from './store.js';
 export type { TableQuery } from './statements.js';
 
-export interface WatchOptions {
+export interface WatchOptions<Table extends string = string> {
   /** The table to write to. Required for writes if the SQL names several tables. */
-  table?: string;
+  table?: Table | (string & {}); // a caller's type argument keeps `Table` from being inferred
   /** A result of `preload`, which is displayed until the live rows arrive. */
   initial?: Preloaded;
   /** If true, rows consist of `KalamCellValue` cells, as in `live`, instead of plain values. */
@@ -33,17 +34,17 @@ export interface WatchCalls<S extends Tables<S> = AnyTables> {
    * If `source` is null, the watch is idle and sends nothing. Throws a `TypeError` if the table name or `query` is
    * invalid. Errors from the server appear in the snapshot, and are logged unless the application reads its `error`.
    */
-  watch<T = Record<string, unknown>, Text extends string = string>(
-    source: SqlText<S, Text> | null,
-    ...rest: QueryArguments<Text, WatchQuery, WatchOptions>
-  ): Watch<RowOf<Text, T>>;
+  watch<T = Record<string, unknown>, Text extends string = string, Table extends string = never>(
+    source: AllowedSource<S, SqlText<S, Text>, T> | null,
+    ...rest: QueryArguments<Text, WatchQuery, WatchOptions<Table>>
+  ): AllowedWatch<S, TableOf<Text, Table>, RowOf<Text, T>>;
   watch<Name extends TableName<S>>(
-    table: Name,
+    table: AllowedTable<S, Name, 'SELECT'>,
     query?: TableQuery<S[Name]['row']>,
     options?: WatchOptions,
-  ): Watch<S[Name]['row'], S[Name]['new']>;
+  ): AllowedWatch<S, Name, S[Name]['row'], Watch<S[Name]['row'], S[Name]['new']>>;
   /** Fetches the current rows of a query once, for the `initial` option of a watch. Rejects with a `KalamError`. */
-  preload(source: string, query?: WatchQuery): Promise<Preloaded>;
+  preload<Text extends string>(source: AllowedSource<S, Text>, query?: WatchQuery): Promise<Preloaded>;
 }
 
 const IDLE: Snapshot<never> = { status: 'idle', rows: [], hasMore: false };

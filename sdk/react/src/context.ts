@@ -1,5 +1,5 @@
 // The React context through which hooks find their client.
-import type { Client } from '@kalamdb/client';
+import type { Client, PageSchema } from '@kalamdb/client';
 import { createContext, createElement, useContext, type ReactElement, type ReactNode } from 'react';
 
 const Context = createContext<Client | undefined>(undefined);
@@ -17,7 +17,12 @@ export function KalamProvider({ client, children }: KalamProviderProps): ReactEl
 /**
  * Returns `explicit` if it is set, and otherwise the client of the nearest `KalamProvider`. Throws if there is neither.
  */
-export function useKalamClient(explicit?: Client): Client {
+export function useKalamClient(explicit?: Client): Client<PageSchema> {
+  return useAnyClient(explicit) as never;
+}
+
+/** Works like `useKalamClient`, but the result is not restricted to the page's schema. */
+export function useAnyClient(explicit?: Client): Client {
   const client = useContext(Context);
   if (!(explicit ?? client)) {
     throw new Error('no client; wrap the component in <KalamProvider client={…}>');

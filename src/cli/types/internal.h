@@ -49,6 +49,10 @@ struct kl_types {
     /* Maps "ns.name()" to {"arguments": [column], "result": column}, and may be NULL. A function that returns rows
      * has no "result", but "columns", like those of a table, and "type", the name of their generated type. */
     json_t *functions;
+    /* Maps "ns.table" or "ns.name()" to an object that maps each allowed operation to an array of its columns, and
+     * RETURNING to an array of operations. It is NULL if the browser's statements are not restricted. */
+    json_t *allowed;
+    char *backend_type; /* name of the unrestricted schema; NULL if `allowed` is */
     const char *bigint; /* TypeScript type for BIGINT: "string", "bigint" or "number" */
 };
 /* Describes the result of a function as a table, which borrows from it. `columns` is NULL for a single value. */
@@ -98,5 +102,8 @@ enum kl_rc kl_types__describe(
     struct kl_cli *cli, struct kl_types_queries *queries, size_t *ret_n_invalid, struct kl_err *err);
 /* Appends the text that the SDK sends for a watch. It must agree with selectOf in sdk/client/src/statements.ts. */
 void kl_types__watch_text(struct kl_slice sql, struct kl_buf *out);
+/* Appends, as ns.name, the table that a watch of this query writes to. Returns false unless the query names exactly
+ * one. It must agree with toSpec in sdk/client/src/watch.ts. */
+bool kl_types__watch_table(const char *sql, struct kl_buf *out);
 
 #endif

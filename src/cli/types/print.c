@@ -184,6 +184,28 @@ static void put_new(const struct kl_types *t, const struct kl_types_table *table
     kl_buf_puts(out, "}\n\n");
 }
 
+/* Ends the member of Schema for a table or function. If the types are restricted, adds the allowed operations, in the
+ * form that sdk/client/src/allowed.ts describes. */
+static void end_member(const struct kl_types *t, const char *key, struct kl_buf *out) {
+    json_t *operations = json_object_get(t->allowed, key), *names, *name;
+    const char *operation;
+    size_t i;
+    if (t->allowed == NULL || operations == NULL) {
+        kl_buf_puts(out, t->allowed == NULL ? " };\n" : "; allowed: object };\n");
+        return;
+    }
+    kl_buf_puts(out, "; allowed: {\n");
+    json_object_foreach(operations, operation, names) {
+        kl_buf_printf(out, "    %s: %s", operation, json_array_size(names) == 0 ? "never" : "");
+        json_array_foreach(names, i, name) {
+            kl_buf_puts(out, i > 0 ? " | " : "");
+            put_quoted(out, json_is_string(name) ? json_string_value(name) : "");
+        }
+        kl_buf_puts(out, ";\n");
+    }
+    kl_buf_puts(out, "  } };\n");
+}
+
 /* Appends the members of Schema that describe functions. */
 static void put_functions(const struct kl_types *t, struct kl_buf *out) {
     size_t i;
@@ -207,7 +229,8 @@ static void put_functions(const struct kl_types *t, struct kl_buf *out) {
             put_type(argument, type_of(argument, t->bigint), out);
             kl_buf_puts(out, kl_cli__column_type(argument).id == KL_T_VECTOR ? " | Float32Array | null;" : " | null;");
         }
-        kl_buf_puts(out, " } };\n");
+        kl_buf_puts(out, " }");
+        end_member(t, key, out);
     }
 }
 
@@ -218,15 +241,18 @@ static void put_schema(const struct kl_types *t, struct kl_buf *out) {
         const struct kl_types_table *table = &t->tables[i];
         kl_buf_puts(out, "  ");
         put_quoted(out, table->qualified);
-        kl_buf_printf(out, ": { row: %s; new: ", table->type);
-        if (kl_types__is_view(table)) {
-            kl_buf_puts(out, "never };\n");
-        } else {
-            kl_buf_printf(out, "%s };\n", table->new_type);
-        }
+        kl_buf_printf(out, ": { row: %s; new: %s", table->type, kl_types__is_view(table) ? "never" : table->new_type);
+        end_member(t, table->qualified, out);
     }
     put_functions(t, out);
     kl_buf_puts(out, "}\n");
+    if (t->allowed != NULL) {
+        kl_buf_printf(out,
+            "/** The schema for a backend, whose statements need no ALLOW. */\n"
+            "export type %s = { [Name in keyof Schema]: Omit<Schema[Name], 'allowed'> };\n"
+            "declare global {\n  interface KalamPage { schema: Schema }\n}\n",
+            t->backend_type);
+    }
 }
 
 static bool is_nullable(const json_t *column) {
@@ -304,6 +330,16 @@ static void put_params(const struct kl_types_query *q, struct kl_buf *out) {
     kl_buf_putc(out, ']');
 }
 
+/* Appends the table that a watch of the query writes to, if the restricted types need it. */
+static void put_watch_table(const struct kl_types *t, const struct kl_types_query *q, struct kl_buf *out) {
+    kl_auto_buf table = {0};
+    if (t->allowed != NULL && q->schema != NULL && kl_types__watch_table(q->sql, &table)) {
+        kl_autofree char *name = kl_xprintf("%.*s", KL_FMT(kl_buf_view(&table)));
+        kl_buf_puts(out, ";\n    table: ");
+        put_quoted(out, name);
+    }
+}
+
 /* Appends the Queries interface, from which the SDK reads the types for a text, and an alias for each named query. */
 static void put_queries(const struct kl_types *t, struct kl_buf *out) {
     const struct kl_types_query *all = t->queries.all, *end = all + t->queries.n;
@@ -318,6 +354,7 @@ static void put_queries(const struct kl_types *t, struct kl_buf *out) {
             put_params(q, out);
             kl_buf_puts(out, ";\n    row: ");
             put_row(t, q, out);
+            put_watch_table(t, q, out);
             kl_buf_puts(out, ";\n  };\n");
         }
     }

@@ -3,6 +3,7 @@
 #include "os/os.h"
 #include "sql/lex/lex.h"
 
+#include <ctype.h>
 #include <stdlib.h>
 
 #define SOURCE_MAX ((size_t)16 << 20)
@@ -153,4 +154,42 @@ void kl_types__watch_text(struct kl_slice sql, struct kl_buf *out) {
     } else {
         kl_buf_slice(out, sql);
     }
+}
+
+static bool is_word_byte(char c) { return isalnum((unsigned char)c) || c == '_'; }
+
+/* Appends the qualified name at the start of a string, without its quotes, and returns the number of its parts. */
+static size_t put_table_name(const char *at, struct kl_buf *out) {
+    size_t n_parts = 1;
+    const char *start = at;
+    for (bool is_quoted = false; *at != '\0'; at++) {
+        if (*at == '"') {
+            is_quoted = !is_quoted;
+        } else if (is_quoted) {
+            kl_buf_putc(out, *at);
+        } else if (is_word_byte(*at) || *at == '$' || *at == '.' || (unsigned char)*at >= 0x80) {
+            n_parts += *at == '.';
+            kl_buf_putc(out, (char)tolower((unsigned char)*at));
+        } else {
+            break;
+        }
+    }
+    return at > start ? n_parts : 0;
+}
+
+bool kl_types__watch_table(const char *sql, struct kl_buf *out) {
+    kl_auto_buf name = {0};
+    size_t n_tables = 0, n_parts = 0;
+    for (const char *at = sql; *at != '\0'; at++) {
+        bool is_keyword = strncasecmp(at, "from", 4) == 0 || strncasecmp(at, "join", 4) == 0;
+        if (is_keyword && (at == sql || !is_word_byte(at[-1])) && isspace((unsigned char)at[4])) {
+            size_t n = put_table_name(at + 4 + strspn(at + 4, " \t\r\n"), &name);
+            n_tables += n > 0;
+            n_parts += n;
+        }
+    }
+    if (n_tables == 1) {
+        kl_buf_printf(out, "%s%.*s", n_parts == 1 ? "default." : "", KL_FMT(kl_buf_view(&name)));
+    }
+    return n_tables == 1;
 }

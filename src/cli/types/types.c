@@ -2,6 +2,7 @@
  * and writes them as type definitions.
  *
  * With --watch, it checks again every second and rewrites the output if anything has changed. */
+#include "cli/project.h"
 #include "cli/types/internal.h"
 #include "types/array.h"
 
@@ -11,10 +12,12 @@
 #include <unistd.h>
 
 #define WATCH_MS 1000
+#define OUTPUT_MAX_BYTES ((size_t)64 << 20)
 
 struct work {
     struct kl_cli *cli;
     struct kl_types types;
+    bool is_listed;   /* true if the browser can send only allowed statements */
     size_t n_invalid; /* number of invalid queries that this run has reported */
 };
 
@@ -302,6 +305,48 @@ static enum kl_rc read_functions(struct work *w, struct kl_err *err) {
     return rc;
 }
 
+/* ---- allowed operations ---- */
+
+#define ALLOWED_QUERY                                                                                                  \
+    "SELECT namespace_id || '.' || object_name || CASE operation WHEN 'CALL' THEN '()' ELSE '' END AS object, "        \
+    "operation, to_json(columns)::text AS names, returns_rows FROM system.allowed_operations ORDER BY 1, 2"
+
+/* Fetches the entries of ALLOW. Fails if the account may not read them, because the types would accept too much. */
+static enum kl_rc read_allowed(struct work *w, struct kl_err *err) {
+    json_auto_t *rows = NULL;
+    json_t *row;
+    size_t i;
+    enum kl_rc rc = kl_project__fetch_rows(w->cli, ALLOWED_QUERY, &rows, err);
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "cannot read the operations that the project's browser may use");
+        return rc;
+    }
+
+    w->types.allowed = json_object();
+    json_array_foreach(rows, i, row) {
+        const char *object = kl_project__text(row, "object"), *operation = kl_project__text(row, "operation");
+        if (json_object_get(w->types.allowed, object) == NULL) {
+            json_object_set_new(w->types.allowed, object, json_object());
+        }
+        json_t *entry = json_object_get(w->types.allowed, object);
+        bool has_names = strcmp(operation, "SELECT") != 0 && strcmp(operation, "DELETE") != 0;
+        json_object_set_new(entry, operation, json_loads(has_names ? kl_project__text(row, "names") : "[]", 0, NULL));
+        if (json_is_true(json_object_get(row, "returns_rows"))) {
+            json_t *returning = json_array();
+            json_array_extend(returning, json_object_get(entry, "RETURNING"));
+            json_array_append_new(returning, json_string(operation));
+            json_object_del(entry, "RETURNING"); /* so that it is the last key */
+            json_object_set_new(entry, "RETURNING", returning);
+        }
+    }
+
+    w->types.backend_type = kl_xstrdup("BackendSchema");
+    while (has_row_type(&w->types, w->types.backend_type)) {
+        w->types.backend_type = append_underscore(w->types.backend_type);
+    }
+    return KL_OK;
+}
+
 /* ---- queries ---- */
 
 static int by_text(const void *a, const void *b) {
@@ -435,6 +480,9 @@ static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err
     if (w->cli->options.types.format == KL_TYPES_TS || w->cli->options.types.format == KL_TYPES_PYTHON) {
         KL_TRY(read_functions(w, err));
     }
+    if (w->is_listed) {
+        KL_TRY(read_allowed(w, err));
+    }
     KL_TRY(read_queries(w, err));
     if (is_unchanged(w, seen)) {
         return KL_OK;
@@ -455,9 +503,10 @@ static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err
 
 /* Generates the type definitions once. *seen is the hash of the tables and query texts from the previous run, or 0 if
  * there was none. Invalid queries are reported and counted, and get types that fail the type check. */
-static enum kl_rc write_once(struct kl_cli *cli, uint64_t *seen, size_t *ret_n_invalid, struct kl_err *err) {
+static enum kl_rc write_once(
+    struct kl_cli *cli, bool is_listed, uint64_t *seen, size_t *ret_n_invalid, struct kl_err *err) {
     const char *bigint = cli->options.types.bigint;
-    struct work w = {.cli = cli, .types.bigint = bigint != NULL ? bigint : "string"};
+    struct work w = {.cli = cli, .is_listed = is_listed, .types.bigint = bigint != NULL ? bigint : "string"};
     kl_err_clear(err);
     enum kl_rc rc = write_types(&w, seen, err);
     for (size_t i = 0; i < w.types.n_tables; i++) {
@@ -465,18 +514,20 @@ static enum kl_rc write_once(struct kl_cli *cli, uint64_t *seen, size_t *ret_n_i
     }
     kl_types__queries_deinit(&w.types.queries);
     json_decref(w.types.functions);
+    json_decref(w.types.allowed);
+    free(w.types.backend_type);
     free(w.types.tables);
     *ret_n_invalid = w.n_invalid;
     return rc;
 }
 
-bool kl_cli__types(struct kl_cli *cli) {
+bool kl_cli__types(struct kl_cli *cli, bool is_listed) {
     struct kl_err err, previous = {0};
     uint64_t seen = 0;
     size_t n_invalid;
     enum kl_rc rc;
     do {
-        rc = write_once(cli, &seen, &n_invalid, &err);
+        rc = write_once(cli, is_listed, &seen, &n_invalid, &err);
         seen = rc == KL_OK ? seen : 0;
         if (rc != KL_OK && strcmp(err.msg, previous.msg) != 0) { /* do not repeat the previous error */
             kl_cli__report_error(cli, &err);
@@ -484,4 +535,29 @@ bool kl_cli__types(struct kl_cli *cli) {
         previous = err;
     } while (cli->options.types.watch && kl_cli__sleep(WATCH_MS));
     return rc == KL_OK && n_invalid == 0;
+}
+
+bool kl_project__refresh_types(struct kl_cli *cli, const struct kl_project *project) {
+    const char *path = json_string_value(json_object_get(project->types, "ts"));
+    if (path == NULL || !kl_project__is_listed(project)) {
+        return true;
+    }
+    const struct kl_types_options saved = cli->options.types;
+    struct kl_types_options *o = &cli->options.types;
+    *o = (struct kl_types_options){.format = KL_TYPES_TS, .output = path};
+    _Static_assert(KL_LEN(o->queries) >= KL_PROJECT_PATTERNS_MAX, "the options must hold a project's patterns");
+    size_t i, n_invalid;
+    json_t *pattern;
+    json_array_foreach(project->browser, i, pattern) { o->queries[o->n_queries++] = json_string_value(pattern); }
+    json_array_foreach(project->backend, i, pattern) { o->queries[o->n_queries++] = json_string_value(pattern); }
+
+    kl_auto_buf before = {0};
+    struct kl_err err = {0};
+    bool existed = kl_file_read(path, OUTPUT_MAX_BYTES, &before, &err) == KL_OK;
+    bool ok = kl_project__ok(cli, write_once(cli, true, &(uint64_t){0}, &n_invalid, &err), &err) && n_invalid == 0;
+    cli->options.types = saved;
+    if (ok && !(existed && has_text(path, kl_buf_view(&before)))) {
+        kl_project__log(cli, "types", "%s was outdated, and has been generated again", path);
+    }
+    return ok;
 }

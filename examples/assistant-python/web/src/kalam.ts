@@ -108,20 +108,44 @@ export interface AppSearchNotesRow {
 
 /** The row type and the insert type of each table. */
 export interface Schema {
-  'app.conversations': { row: AppConversations; new: AppConversationsNew };
-  'app.memories': { row: AppMemories; new: AppMemoriesNew };
-  'app.notes': { row: AppNotes; new: AppNotesNew };
-  'app.passages': { row: AppPassages; new: AppPassagesNew };
-  'app.prompts': { row: AppPrompts; new: AppPromptsNew };
-  'app.replies': { row: AppReplies; new: AppRepliesNew };
-  'app.steps': { row: AppSteps; new: AppStepsNew };
-  'app.usage': { row: AppUsage; new: AppUsageNew };
-  'app.advance()': { row: { result: unknown | null }; new: { reply_id: string | null; at_step: number | null; new_parts: unknown | null; new_status: string | null; failure: string | null; } };
-  'app.charge()': { row: { result: string | null }; new: { amount: string | null; budget: string | null; } };
-  'app.decide()': { row: { result: boolean | null }; new: { reply_id: string | null; at_step: number | null; allow: boolean | null; } };
-  'app.regenerate()': { row: { result: unknown | null }; new: { prompt_id: string | null; new_id: string | null; } };
-  'app.search_notes()': { row: { rows: AppSearchNotesRow[] }; new: { words: string | null; model_name: string | null; meaning: number[] | Float32Array | null; } };
-  'app.stop()': { row: { result: unknown | null }; new: { prompt_id: string | null; } };
+  'app.conversations': { row: AppConversations; new: AppConversationsNew; allowed: {
+    DELETE: never;
+    RETURNING: 'DELETE';
+  } };
+  'app.memories': { row: AppMemories; new: AppMemoriesNew; allowed: {
+    DELETE: never;
+    INSERT: 'body';
+    RETURNING: 'DELETE' | 'INSERT';
+  } };
+  'app.notes': { row: AppNotes; new: AppNotesNew; allowed: {
+    DELETE: never;
+    INSERT: 'name' | 'body';
+  } };
+  'app.passages': { row: AppPassages; new: AppPassagesNew; allowed: object };
+  'app.prompts': { row: AppPrompts; new: AppPromptsNew; allowed: {
+    INSERT: 'id' | 'conversation' | 'parts' | 'image';
+    RETURNING: 'INSERT';
+  } };
+  'app.replies': { row: AppReplies; new: AppRepliesNew; allowed: object };
+  'app.steps': { row: AppSteps; new: AppStepsNew; allowed: object };
+  'app.usage': { row: AppUsage; new: AppUsageNew; allowed: object };
+  'app.advance()': { row: { result: unknown | null }; new: { reply_id: string | null; at_step: number | null; new_parts: unknown | null; new_status: string | null; failure: string | null; }; allowed: object };
+  'app.charge()': { row: { result: string | null }; new: { amount: string | null; budget: string | null; }; allowed: object };
+  'app.decide()': { row: { result: boolean | null }; new: { reply_id: string | null; at_step: number | null; allow: boolean | null; }; allowed: {
+    CALL: 'reply_id' | 'at_step' | 'allow';
+  } };
+  'app.regenerate()': { row: { result: unknown | null }; new: { prompt_id: string | null; new_id: string | null; }; allowed: {
+    CALL: 'prompt_id' | 'new_id';
+  } };
+  'app.search_notes()': { row: { rows: AppSearchNotesRow[] }; new: { words: string | null; model_name: string | null; meaning: number[] | Float32Array | null; }; allowed: object };
+  'app.stop()': { row: { result: unknown | null }; new: { prompt_id: string | null; }; allowed: {
+    CALL: 'prompt_id';
+  } };
+}
+/** The schema for a backend, whose statements need no ALLOW. */
+export type BackendSchema = { [Name in keyof Schema]: Omit<Schema[Name], 'allowed'> };
+declare global {
+  interface KalamPage { schema: Schema }
 }
 
 /** The types of each query in the program, by its text. They are `never` if it is invalid. */
@@ -135,6 +159,7 @@ export interface Queries {
       _seq: string;
       _deleted: boolean;
     };
+    table: 'app.conversations';
   };
   'SELECT * FROM app.memories ORDER BY id DESC': {
     params: [];
@@ -144,6 +169,7 @@ export interface Queries {
       _seq: string;
       _deleted: boolean;
     };
+    table: 'app.memories';
   };
   'SELECT change_id, undone_by FROM system.changes WHERE actor = \'backend\' AND reason = $1': {
     params: [string | null];
@@ -151,6 +177,7 @@ export interface Queries {
       change_id: string;
       undone_by: string | null;
     };
+    table: 'system.changes';
   };
   'SELECT n.id, n.name, count(p.id)::int AS passages, count(p.model)::int AS vectors\n  FROM app.notes n LEFT JOIN app.passages p ON p.note = n.id GROUP BY n.id, n.name ORDER BY n.id DESC': {
     params: [];
@@ -182,6 +209,7 @@ export interface Queries {
       used: number | null;
       allowed: number | null;
     };
+    table: 'system.quotas';
   };
   'UNDO $1': {
     params: [string | null];

@@ -29,7 +29,7 @@ export const Author = ({ id, name }: { id: string; name: string }) => (
   </b>
 );
 
-interface Props extends Pick<LiveQueryResult<MessageRow>, 'update' | 'remove'> {
+interface Props extends Pick<LiveQueryResult<MessageRow, 'team.messages'>, 'update' | 'remove'> {
   me: TeamPeople;
   message: Watched<MessageRow>;
   /** True for the search result that the user has opened. */

@@ -17,7 +17,7 @@ import { save, Unsaved } from './Unsaved';
 import { Alert, useAction } from './ui';
 import { sendMarks, type useInbox } from './useInbox';
 
-const WRITABLE = { table: 'team.messages' };
+const WRITABLE = { table: 'team.messages' } as const;
 
 export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbox: ReturnType<typeof useInbox> }) {
   // For a search result or a distant page, the messages around it replace the newest ones.

@@ -153,29 +153,55 @@ export interface TeamTypingNew {
 
 /** The row type and the insert type of each table. */
 export interface Schema {
-  'team.blocks': { row: TeamBlocks; new: TeamBlocksNew };
-  'team.counters': { row: TeamCounters; new: TeamCountersNew };
-  'team.latest': { row: TeamLatest; new: TeamLatestNew };
-  'team.marks': { row: TeamMarks; new: TeamMarksNew };
-  'team.members': { row: TeamMembers; new: TeamMembersNew };
-  'team.mentions': { row: TeamMentions; new: TeamMentionsNew };
-  'team.messages': { row: TeamMessages; new: TeamMessagesNew };
-  'team.people': { row: TeamPeople; new: TeamPeopleNew };
-  'team.presence': { row: TeamPresence; new: TeamPresenceNew };
-  'team.reactions': { row: TeamReactions; new: TeamReactionsNew };
-  'team.rooms': { row: TeamRooms; new: TeamRoomsNew };
-  'team.typing': { row: TeamTyping; new: TeamTypingNew };
-  'team.block_person()': { row: { result: unknown | null }; new: { other: string | null; } };
-  'team.create_room()': { row: { result: string | null }; new: { title: string | null; } };
-  'team.find_admin()': { row: { result: string | null }; new: { room_id: string | null; } };
-  'team.find_names()': { row: { result: Array<string | null> | null }; new: { body: string | null; } };
-  'team.find_room()': { row: { result: string | null }; new: { code: string | null; } };
-  'team.has_blocked()': { row: { result: boolean | null }; new: { blocker: string | null; other: string | null; } };
-  'team.join_room()': { row: { result: string | null }; new: { code: string | null; } };
-  'team.leave_direct()': { row: { result: unknown | null }; new: { room_id: string | null; } };
-  'team.open_direct()': { row: { result: string | null }; new: { person: string | null; } };
-  'team.remove_member()': { row: { result: unknown | null }; new: { room_id: string | null; member: string | null; } };
-  'team.shares_room()': { row: { result: boolean | null }; new: { other: string | null; } };
+  'team.blocks': { row: TeamBlocks; new: TeamBlocksNew; allowed: object };
+  'team.counters': { row: TeamCounters; new: TeamCountersNew; allowed: object };
+  'team.latest': { row: TeamLatest; new: TeamLatestNew; allowed: object };
+  'team.marks': { row: TeamMarks; new: TeamMarksNew; allowed: object };
+  'team.members': { row: TeamMembers; new: TeamMembersNew; allowed: object };
+  'team.mentions': { row: TeamMentions; new: TeamMentionsNew; allowed: object };
+  'team.messages': { row: TeamMessages; new: TeamMessagesNew; allowed: {
+    DELETE: never;
+    INSERT: 'room' | 'body' | 'reply_to' | 'attachment';
+    UPDATE: 'body';
+    RETURNING: 'DELETE' | 'INSERT' | 'UPDATE';
+  } };
+  'team.people': { row: TeamPeople; new: TeamPeopleNew; allowed: {
+    INSERT: 'name';
+  } };
+  'team.presence': { row: TeamPresence; new: TeamPresenceNew; allowed: object };
+  'team.reactions': { row: TeamReactions; new: TeamReactionsNew; allowed: object };
+  'team.rooms': { row: TeamRooms; new: TeamRoomsNew; allowed: object };
+  'team.typing': { row: TeamTyping; new: TeamTypingNew; allowed: {
+    INSERT: 'room';
+  } };
+  'team.block_person()': { row: { result: unknown | null }; new: { other: string | null; }; allowed: {
+    CALL: 'other';
+  } };
+  'team.create_room()': { row: { result: string | null }; new: { title: string | null; }; allowed: {
+    CALL: 'title';
+  } };
+  'team.find_admin()': { row: { result: string | null }; new: { room_id: string | null; }; allowed: object };
+  'team.find_names()': { row: { result: Array<string | null> | null }; new: { body: string | null; }; allowed: object };
+  'team.find_room()': { row: { result: string | null }; new: { code: string | null; }; allowed: object };
+  'team.has_blocked()': { row: { result: boolean | null }; new: { blocker: string | null; other: string | null; }; allowed: object };
+  'team.join_room()': { row: { result: string | null }; new: { code: string | null; }; allowed: {
+    CALL: 'code';
+  } };
+  'team.leave_direct()': { row: { result: unknown | null }; new: { room_id: string | null; }; allowed: {
+    CALL: 'room_id';
+  } };
+  'team.open_direct()': { row: { result: string | null }; new: { person: string | null; }; allowed: {
+    CALL: 'person';
+  } };
+  'team.remove_member()': { row: { result: unknown | null }; new: { room_id: string | null; member: string | null; }; allowed: {
+    CALL: 'room_id' | 'member';
+  } };
+  'team.shares_room()': { row: { result: boolean | null }; new: { other: string | null; }; allowed: object };
+}
+/** The schema for a backend, whose statements need no ALLOW. */
+export type BackendSchema = { [Name in keyof Schema]: Omit<Schema[Name], 'allowed'> };
+declare global {
+  interface KalamPage { schema: Schema }
 }
 
 /** The types of each query in the program, by its text. They are `never` if it is invalid. */
@@ -204,6 +230,7 @@ export interface Queries {
       sent_at: Date;
       html: string | null;
     };
+    table: 'team.messages';
   };
   '\n  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,\n    left(coalesce(nullif(q.body, \'\'), q.attachment ->> \'name\'), 120) AS quote,\n    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions\n      WHERE room = m.room AND message = m.id) AS reactions\n  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room\n  WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT 50': {
     params: [string | number | bigint | null, string | number | bigint | null];
@@ -248,6 +275,7 @@ export interface Queries {
     row: {
       id: string | null;
     };
+    table: 'team.messages';
   };
   '\n  SELECT r.id, coalesce(r.name, p.name, \'Former member\') AS name, r.invitation, me.peer, me.since, me.start, me.status\n  FROM team.members me JOIN team.rooms r ON r.id = me.room\n    LEFT JOIN team.members p ON p.user_id = me.peer AND p.room = me.room\n  WHERE me.user_id = CURRENT_USER() AND me.status <> \'left\'': {
     params: [];
@@ -274,6 +302,7 @@ export interface Queries {
     row: {
       link: string | null;
     };
+    table: 'team.messages';
   };
   'SELECT id, name FROM team.people WHERE id = CURRENT_USER()': {
     params: [];
@@ -281,6 +310,7 @@ export interface Queries {
       id: string;
       name: string;
     };
+    table: 'team.people';
   };
   'SELECT room, number, message, sender, preview FROM team.latest': {
     params: [];
@@ -291,6 +321,7 @@ export interface Queries {
       sender: string | null;
       preview: string | null;
     };
+    table: 'team.latest';
   };
   'SELECT room, seen FROM team.marks': {
     params: [];
@@ -298,6 +329,7 @@ export interface Queries {
       room: string;
       seen: string;
     };
+    table: 'team.marks';
   };
   'SELECT room, sender, typed_at, draft FROM team.typing WHERE room = $1': {
     params: [string | number | bigint | null];
@@ -307,6 +339,7 @@ export interface Queries {
       typed_at: Date;
       draft: string | null;
     };
+    table: 'team.typing';
   };
   'SELECT room, user_id FROM team.presence WHERE room = $1': {
     params: [string | number | bigint | null];
@@ -314,6 +347,7 @@ export interface Queries {
       room: string;
       user_id: string;
     };
+    table: 'team.presence';
   };
   'SELECT team.find_admin($1) AS id': {
     params: [string | number | bigint | null];
@@ -333,6 +367,7 @@ export interface Queries {
       user_id: string;
       person: string;
     };
+    table: 'team.blocks';
   };
   'SELECT user_id, room, message FROM team.mentions WHERE user_id = CURRENT_USER()': {
     params: [];
@@ -341,6 +376,7 @@ export interface Queries {
       room: string;
       message: string;
     };
+    table: 'team.mentions';
   };
   'SELECT user_id, room, name, since FROM team.members WHERE room = $1 ORDER BY since': {
     params: [string | number | bigint | null];
@@ -350,6 +386,7 @@ export interface Queries {
       name: string;
       since: string;
     };
+    table: 'team.members';
   };
 }
 declare global {

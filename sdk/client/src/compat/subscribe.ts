@@ -1,16 +1,22 @@
 // Legacy aliases of `live` and `liveEvents`, and methods that report on subscriptions.
+import type { Selectable } from '../allowed.js';
 import type { LiveCalls } from '../callbacks.js';
 import type { Unsubscribe } from '../client.js';
 import type { LiveEventsOptions, LiveOptions, SubscriptionEvent } from '../events.js';
+import type { AnyTables } from '../schema.js';
 import { tableParts } from '../statements.js';
 import type { RowData } from '../values/cell.js';
 import type { SeqId } from '../values/seq.js';
 
 type Listener = (event: SubscriptionEvent) => void;
 
-export interface OlderLiveCalls {
-  liveTable<T = RowData>(table: string, callback: (rows: T[]) => void, options?: LiveOptions<T>): Promise<Unsubscribe>;
-  subscribe(table: string, callback: Listener, options?: LiveEventsOptions): Promise<Unsubscribe>;
+export interface OlderLiveCalls<S = AnyTables> {
+  liveTable<T = RowData>(
+    table: Selectable<S>,
+    callback: (rows: T[]) => void,
+    options?: LiveOptions<T>,
+  ): Promise<Unsubscribe>;
+  subscribe(table: Selectable<S>, callback: Listener, options?: LiveEventsOptions): Promise<Unsubscribe>;
   subscribeWithSql(sql: string, callback: Listener, options?: LiveEventsOptions): Promise<Unsubscribe>;
   unsubscribeAll(): Promise<void>;
   getSubscriptionCount(): number;
