@@ -10,7 +10,7 @@ struct kl_slice kl_user_identities_json(const struct kl_user *u) {
     return u != NULL && u->auth_data.len > 0 ? kl_json_member(u->auth_data, KL_S(KL_IDENTITIES_MEMBER)) : KL_SLICE_NONE;
 }
 
-static void encode_element(struct kl_buf *out, struct kl_identity identity) {
+void kl_auth__identity_encode(struct kl_buf *out, struct kl_identity identity) {
     kl_buf_puts(out, "{\"issuer\":");
     kl_json_str(out, identity.issuer);
     kl_buf_puts(out, ",\"subject\":");
@@ -23,7 +23,7 @@ static bool walk_elements(struct kl_json_walk *w, const struct kl_user *u) {
     return array.len > 0 && kl_json_walk(w, array, false);
 }
 
-static bool has_element(const struct kl_user *u, struct kl_slice wanted) {
+bool kl_auth__has_identity(const struct kl_user *u, struct kl_slice wanted) {
     struct kl_json_walk w;
     struct kl_slice name, element;
     for (bool has_links = walk_elements(&w, u); has_links && kl_json_next(&w, &name, &element);) {
@@ -63,7 +63,7 @@ enum kl_rc kl_user_set_identities(
     }
     for (size_t i = 0; i < list->n; i++) {
         kl_buf_puts(&members, i == 0 ? ",\"" KL_IDENTITIES_MEMBER "\":[" : ",");
-        encode_element(&members, list->items[i]);
+        kl_auth__identity_encode(&members, list->items[i]);
         kl_buf_puts(&members, i + 1 == list->n ? "]" : "");
     }
 
@@ -90,53 +90,10 @@ enum kl_rc kl_user_unlink(struct kl_user *u, struct kl_identity identity, struct
 
 /* ---- the index ---- */
 
-static struct kl_slice index_key(struct kl_slice element, struct kl_auth__key *k) {
-    unsigned char name[1 + SHA256_DIGEST_LENGTH] = {'i'};
-    SHA256((const unsigned char *)element.ptr, element.len, name + 1);
-    kl_auth__key(k, KL_META_EMAIL, kl_slice(name, sizeof(name)));
+struct kl_slice kl_auth__identity_key(struct kl_slice element, struct kl_auth__key *k) {
+    *k = (struct kl_auth__key){.data = {KL_META_EMAIL, 'i'}, .len = 2 + SHA256_DIGEST_LENGTH};
+    SHA256((const unsigned char *)element.ptr, element.len, (unsigned char *)k->data + 2);
     return kl_auth__key_view(k);
-}
-
-enum kl_rc kl_user_by_identity(struct kl_kv *s, struct kl_batch *b, struct kl_identity identity, struct kl_arena *arena,
-    struct kl_user *ret, struct kl_err *err) {
-    kl_auto_buf element = {0};
-    kl_auto_buf id = {0};
-    struct kl_auth__key key;
-    struct kl_user u;
-    encode_element(&element, identity);
-    if (element.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
-
-    struct kl_err failure = {0};
-    enum kl_rc rc = kl_auth__get(s, b, index_key(kl_buf_view(&element), &key), &id, &failure);
-    if (rc == KL_OK) {
-        rc = b != NULL ? kl_user_get_in_batch(b, kl_buf_view(&id), arena, &u, &failure)
-                       : kl_user_get(s, kl_buf_view(&id), arena, &u, &failure);
-    }
-    if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? rc : kl_fail(err, rc, "%s", failure.msg);
-    }
-    if (!has_element(&u, kl_buf_view(&element))) {
-        return KL_E_NOT_FOUND;
-    }
-    *ret = u;
-    return KL_OK;
-}
-
-enum kl_rc kl_user_find_taken_identity(struct kl_batch *b, const struct kl_user *u, struct kl_arena *arena,
-    struct kl_identity *ret, struct kl_user *ret_holder, struct kl_err *err) {
-    struct kl_identities list;
-    KL_TRY(kl_user_identities(u, arena, &list, err));
-    for (size_t i = 0; i < list.n; i++) {
-        enum kl_rc rc = kl_user_by_identity(NULL, b, list.items[i], arena, ret_holder, err);
-        if (rc == KL_OK && !kl_slice_eq(ret_holder->id, u->id)) {
-            *ret = list.items[i];
-            return KL_OK;
-        }
-        KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
-    }
-    return KL_E_NOT_FOUND;
 }
 
 void kl_auth__identities_update(struct kl_batch *b, const struct kl_user *old, const struct kl_user *user) {
@@ -144,19 +101,13 @@ void kl_auth__identities_update(struct kl_batch *b, const struct kl_user *old, c
     struct kl_slice name, element;
     struct kl_auth__key key;
     for (bool had_links = walk_elements(&w, old); had_links && kl_json_next(&w, &name, &element);) {
-        if (!has_element(user, element)) {
-            kl_batch_del(b, KL_CF_META, index_key(element, &key));
+        if (!kl_auth__has_identity(user, element)) {
+            kl_batch_del(b, KL_CF_META, kl_auth__identity_key(element, &key));
         }
     }
     for (bool has_links = walk_elements(&w, user); has_links && kl_json_next(&w, &name, &element);) {
-        if (!has_element(old, element)) {
-            kl_batch_put(b, KL_CF_META, index_key(element, &key), user->id);
+        if (!kl_auth__has_identity(old, element)) {
+            kl_batch_put(b, KL_CF_META, kl_auth__identity_key(element, &key), user->id);
         }
     }
 }
-
-/* ---- the providers ---- */
-
-void kl_tokens_set_providers(struct kl_tokens *t, const struct kl_oidc *providers) { t->providers = providers; }
-
-const struct kl_oidc *kl_tokens_providers(const struct kl_tokens *t) { return t != NULL ? t->providers : NULL; }

@@ -70,6 +70,15 @@ void kl_auth__email_digest(struct kl_slice email, char ret[KL_AUTH_EMAIL_DIGEST]
 enum kl_rc kl_auth__get(
     struct kl_kv *s, struct kl_batch *b, struct kl_slice key, struct kl_buf *out, struct kl_err *err);
 
+/* ---- identity.c ---- */
+struct kl_identity;
+/* Appends the JSON element that represents a link in a user's record. */
+void kl_auth__identity_encode(struct kl_buf *out, struct kl_identity identity);
+/* Builds the index key of such an element, and returns it as a slice that points into `k`. */
+struct kl_slice kl_auth__identity_key(struct kl_slice element, struct kl_auth__key *k);
+/* Returns true if the record has such an element. Accepts NULL. */
+bool kl_auth__has_identity(const struct kl_user *u, struct kl_slice wanted);
+
 /* ---- last_use.c ---- */
 /* Records in memory that the session or agent token with this 16-byte id was used. `user` is empty if unknown. */
 void kl_auth__record_use(struct kl_tokens *t, struct kl_slice user, const void *id, uint32_t rotation);

@@ -19,6 +19,7 @@ struct account_data {
     bool is_proved;
 };
 
+/* Returns the members of auth_data, which are all absent unless `u` is a password account. */
 static struct account_data decode_data(const struct kl_user *u) {
     struct account_data d = {0};
     if (u->auth_type != KL_AUTH_PASSWORD || u->auth_data.len == 0) {

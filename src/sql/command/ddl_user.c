@@ -98,6 +98,7 @@ static enum kl_rc take_role(struct kl_parser *p) {
     return KL_OK;
 }
 
+/* Consumes the optional JSON data after OAUTH. It must not bypass the checks of the clause IDENTITY. */
 static enum kl_rc take_oauth(struct kl_parser *p) {
     struct kl_plan_user *u = p->plan->user;
     int at = kl_sql__here(p);
