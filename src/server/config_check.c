@@ -2,6 +2,7 @@
  * that a server reachable from other machines has a strong secret. The checks run on the loading thread, after all
  * layers have been applied. */
 #include "auth/auth.h"
+#include "base/redirect.h"
 #include "server/config_internal.h"
 #include <arpa/inet.h>
 #include <stdio.h>
@@ -278,6 +279,12 @@ static enum kl_rc check_supabase(struct kl_config_loader *l) {
     }
     if (c->supabase_url[0] != '\0' && !is_origin(c->supabase_url, true)) {
         return FAIL(l, supabase_url, c->supabase_url, "must be http(s)://host[:port] without a path");
+    }
+    for (size_t i = 0; i < c->supabase_redirect_urls.count; i++) {
+        const char *entry = c->supabase_redirect_urls.items[i], *rule = kl_redirect_check(entry, i == 0);
+        if (rule != NULL) {
+            return FAIL(l, supabase_redirect_urls, entry, "%s", rule);
+        }
     }
 
     if (c->supabase_schemas.count == 0) {

@@ -56,8 +56,10 @@ void kl_net__account_put_user(struct kl_net__request *r, const struct kl_user *u
 void kl_net__account_respond_user(struct kl_net__request *r);
 /* Responds with the session in the state's `auth`, as JSON or in a redirect. */
 void kl_net__account_respond_session(struct kl_net__request *r);
-/* Responds with a redirect to the state's target. See kl_supabase_redirect_put. */
+/* Responds with a redirect to the state's target. See kl_redirect_put. */
 void kl_net__account_redirect(struct kl_net__request *r, struct kl_slice query, struct kl_slice fragment);
+void kl_net__account_health(struct kl_net__request *r);   /* Handles GET /health. */
+void kl_net__account_settings(struct kl_net__request *r); /* Handles GET /settings. */
 
 /* ==== auth_session.c ==== */
 /* Returns the keys that sign the values for one purpose. */

@@ -1,8 +1,10 @@
-/* The responses of /auth/v1: errors, users, sessions and redirects. Typed clients fail if a field is missing. */
+/* The responses of /auth/v1: errors, users, sessions, redirects and settings. Typed clients fail if a field is
+ * missing. */
 #include "auth/supabase.h"
+#include "base/redirect.h"
 #include "catalog/account_table.h"
+#include "net/core/routing.h"
 #include "net/supabase/auth.h"
-#include "supabase/redirect.h"
 
 #include <openssl/crypto.h>
 #include <stdio.h>
@@ -11,7 +13,7 @@
 
 static void add_location(struct kl_net__request *r, struct kl_slice query, struct kl_slice fragment) {
     kl_auto_buf url = {0};
-    kl_supabase_redirect_put(kl_net__account(r)->redirect_to, query, fragment, &url);
+    kl_redirect_put(kl_net__account(r)->redirect_to, query, fragment, &url);
     kl_net__add_header(r, "location", kl_buf_view(&url));
 }
 
@@ -218,6 +220,35 @@ void kl_net__account_respond_user(struct kl_net__request *r) {
         kl_net__account_put_user(r, &u, true);
         kl_net__respond_json(r, 200);
     }
+}
+
+/* ---- the server ---- */
+
+void kl_net__account_health(struct kl_net__request *r) {
+    if (kl_net__check_serving(r)) {
+        kl_buf_printf(
+            &r->out, "{\"version\":\"%s\",\"name\":\"KalamDB\",\"description\":\"Authentication API\"}", KL_VERSION);
+        kl_net__respond_json(r, 200);
+    }
+}
+
+static const char *json_bool(bool value) { return value ? "true" : "false"; }
+
+void kl_net__account_settings(struct kl_net__request *r) {
+    const struct kl_signup_options *o = &kl_net__engine(r)->options.signup;
+    const struct kl_oidc_provider *p;
+    kl_buf_puts(&r->out, "{\"external\":{");
+    for (size_t i = 0; (p = kl_oidc_provider_at(r->loop->net->options.oidc, i)) != NULL; i++) {
+        if (p->uuid_ids && !kl_net__account_is_listed(kl_slice_str(p->name), "anonymous_users,email,phone")) {
+            kl_json_str(&r->out, kl_slice_str(p->name));
+            kl_buf_puts(&r->out, ":true,");
+        }
+    }
+    kl_buf_printf(&r->out,
+        "\"anonymous_users\":%s,\"email\":true,\"phone\":false},\"disable_signup\":%s,\"mailer_autoconfirm\":%s,"
+        "\"phone_autoconfirm\":false,\"sms_provider\":\"\",\"saml_enabled\":false}",
+        json_bool(o->allow_anonymous), json_bool(!o->allow_signup), json_bool(!o->confirm_email));
+    kl_net__respond_json(r, 200);
 }
 
 /* ---- sessions ---- */

@@ -10,6 +10,7 @@
 #define ADMIN_FIELDS "email,password,email_confirm,user_metadata,app_metadata"
 
 enum caller {
+    MONITOR, /* needs a key, and is served by any node, because it uses no account */
     BROWSER, /* needs no key, and has no JSON body */
     VISITOR, /* needs a key; a bearer token has no effect, because clients send an expired one with a refresh */
     USER,
@@ -23,6 +24,8 @@ static const struct kl_net__account_endpoint {
     const char *fields; /* the members that the body may have */
     const char *grant_type;
 } endpoints[] = {
+    {"GET", "health", MONITOR, kl_net__account_health, "", NULL},
+    {"GET", "settings", MONITOR, kl_net__account_settings, "", NULL},
     {"GET", "user", USER, kl_net__account_respond_user, "", NULL},
     {"PUT", "user", USER, kl_net__account_update, "email,password,data" PKCE, NULL},
     {"POST", "token", VISITOR, kl_net__account_refresh_grant, "refresh_token", "refresh_token"},
@@ -197,7 +200,12 @@ void kl_net__account_route(struct kl_net__request *r) {
     }
     if (a->endpoint == NULL) {
         reject_unknown(r, path);
-    } else if (a->endpoint->caller == BROWSER || kl_net__supabase_check_key(r)) {
+    } else if (a->endpoint->caller != BROWSER && !kl_net__supabase_check_key(r)) {
+        return;
+    } else if (a->endpoint->caller == MONITOR) {
+        kl_net__add_header(r, "cache-control", KL_S("no-store"));
+        a->endpoint->run(r);
+    } else {
         choose_node(r);
     }
 }

@@ -3,12 +3,12 @@
  * A PKCE code is a signed kl_oauth_code, under other keys than those for MCP. Only its redemption is stored, so it
  * works on any node, and the session begins only when the client has presented the verifier. Its field `client`
  * holds the digest of the email address that the exchange proves, or that of an empty string. */
+#include "base/redirect.h"
 #include "modules/users/logout.h"
 #include "modules/users/redeem.h"
 #include "net/core/feed_wait.h"
 #include "net/routes/routes.h"
 #include "net/supabase/auth.h"
-#include "supabase/redirect.h"
 
 #include <openssl/crypto.h>
 #include <openssl/sha.h>
@@ -46,7 +46,7 @@ bool kl_net__account_select_target(struct kl_net__request *r, struct kl_slice re
         return kl_net__account_reject(
             r, 400, "validation_failed", "email links and providers require supabase.url and supabase.redirect_urls");
     }
-    *ret = kl_supabase_redirect_select(requested, o->redirect_urls, o->n_redirect_urls);
+    *ret = kl_redirect_select(requested, o->redirect_urls, o->n_redirect_urls);
     return true;
 }
 

@@ -6,7 +6,7 @@ import { adjustableClock } from '../lib/clock.js';
 import { CLIENT_SECRET, FakeProvider, logInAt, startProvider } from '../lib/providers.js';
 import { Server } from '../lib/server.js';
 import { authOk, lastToken, mailsTo } from '../lib/signup.js';
-import { connect } from '../lib/supabase.js';
+import { connect, publishableKey } from '../lib/supabase.js';
 import { deployments, fails, lastLink, newPassword, ok, password } from '../lib/supabase_auth.js';
 import { api, codeOf, config, fragment, open, openMail, site, withCookies } from '../lib/supabase_links.js';
 import { describe, slowIf, test } from '../lib/test.js';
@@ -186,6 +186,21 @@ for (const [name, start] of Object.entries(deployments)) {
       }
     });
 
+    test('health and settings need only a key', async () => {
+      const get = (path: string, apikey = publishableKey) =>
+        fetch(`${server.url}/auth/v1/${path}`, { headers: { apikey } });
+      assert.deepEqual([(await get('health', 'wrong')).status, (await get('settings', 'wrong')).status], [401, 401]);
+      assert.deepEqual(Object.keys((await (await get('health')).json()) as object), ['version', 'name', 'description']);
+      assert.deepEqual(await (await get('settings')).json(), {
+        external: { apple: true, google: true, anonymous_users: true, email: true, phone: false },
+        disable_signup: false,
+        mailer_autoconfirm: false,
+        phone_autoconfirm: false,
+        sms_provider: '',
+        saml_enabled: false,
+      });
+    });
+
     test("a provider's code needs its own state", async () => {
       const auth = withCookies(server);
       const logIn = async (person: string) => {
@@ -233,6 +248,53 @@ for (const [name, start] of Object.entries(deployments)) {
     });
   });
 }
+
+test('wildcards match only unambiguous targets, and unsupported ones prevent the start', async (t) => {
+  const start = (...urls: string[]) => Server.start({ config: { ...config, 'supabase.redirect_urls': urls } });
+  const [app, pages] = ['http://localhost:3000/app', 'https://b.org'];
+  const server = await start(site, `${app}/**`, `${pages}/*/in`, 'myapp://**', 'http://[::1]/*', `${pages}/?a=1`);
+  t.after(() => server.stop());
+  const allowed = [
+    `${app}/`,
+    `${app}/a/b.c?next=/../x`,
+    `${app}/@ann`,
+    `${pages}/en/in`,
+    'myapp://a/b',
+    'http://[::1]/a',
+  ];
+  const dots = ['..', '.', '%2e%2E', '.%2e', '%252e%252e', '..;', 'a%2f..', '..%2fa', 'a\\b', 'a%5Cb', '.\t.'];
+  const others = [
+    ...dots.map((segment) => `${app}/${segment}/x`),
+    ...['a/b', 'a.b', 'a?', 'a#', '%2e%2e'].map((segment) => `${pages}/${segment}/in`),
+    ...[
+      `${app}/..`,
+      `${app}/..?a`,
+      `${app}x`,
+      `${app}/${'x'.repeat(600)}`,
+      `${pages}/en/in/x`,
+      `${pages}.evil.org/a/in`,
+    ],
+    ...['myapp://a@b', 'myapp://a%40b', 'myapp:///a@b', 'myapp://../a', 'myapp2://a'],
+  ];
+  for (const to of [...allowed, ...others]) {
+    const link = new URL(`${api}/auth/v1/verify?type=signup&redirect_to=${encodeURIComponent(to)}`);
+    assert.equal((await open(server, link)).href.split(/[?&]error=/)[0], allowed.includes(to) ? to : site, to);
+  }
+
+  const hosts = [
+    'https://*.b.org',
+    'HTTPS://*.b.org/',
+    'https://b.org**',
+    'http://b.org:*/',
+    'https:///**',
+    'https:**',
+  ];
+  const paths = ['?', 'a?b=*', '[a-z]', '{a,b}', '***', '../*'].map((path) => `${pages}/${path}`);
+  for (const entry of [...hosts, ...paths, '**', '*://b.org/', '//b.org/*', 'https://b?.org']) {
+    await assert.rejects(start(site, entry), /redirect_urls/, entry);
+  }
+  await assert.rejects(start(`${pages}/**`), /first entry is the default/);
+});
 
 test('links and codes expire, and a resent link keeps the sign-up', async (t) => {
   const clock = adjustableClock();
