@@ -12,7 +12,27 @@ struct kl_mail_details {
     /* The client address (kl_ip_limit_key) of the link's requester. It is empty if the requester may not be the person
      * who has chosen the token's password. */
     struct kl_slice requester;
+    /* For a sign-up with PKCE, the hash of the request's own password, which no other request can dispute. */
+    struct kl_slice own_password_hash;
+    bool is_applied; /* the link has taken effect, and now only logs in to the token's user */
 };
+struct kl_mail_link {
+    struct kl_mail_token token;
+    struct kl_mail_details details;
+};
+/* Identifies a link without revealing its token, so it is no proof of access to the mailbox. */
+struct kl_mail_link_id {
+    char address[16]; /* the digest of the address */
+    unsigned char secret_hash[32];
+};
+/* Computes the id of a token. Returns false if the token is malformed. */
+bool kl_mail_link_id_of(struct kl_slice token, struct kl_mail_link_id *ret);
+/* Works like kl_mail_token_check, but finds only links, including those that are applied. */
+enum kl_rc kl_mail_link_get(struct kl_kv *s, struct kl_batch *b, const struct kl_mail_link_id *id,
+    struct kl_arena *arena, struct kl_mail_link *ret, struct kl_err *err);
+/* Stores a link that kl_mail_link_get has returned again, as an applied link for the account `u`. */
+void kl_mail_link_keep(struct kl_batch *b, const struct kl_mail_link *link, const struct kl_user *u);
+
 /* Decides if a link is sent although its address has received another within KL_MAIL_PAUSE_S. */
 struct kl_mail_flow {
     struct kl_slice id;     /* encodes whatever decides if the client can use the email, such as its PKCE challenge */
@@ -37,14 +57,10 @@ enum kl_rc kl_mail_token_add_details(struct kl_batch *b, enum kl_mail_purpose pu
 enum kl_rc kl_mail_token_details(struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena,
     struct kl_mail_details *ret, struct kl_err *err);
 
-/* The latest sign-up for a new account. Its password hash is empty unless all pending sign-ups have the same one. */
-struct kl_pending_signup {
-    struct kl_mail_token token;
-    struct kl_mail_details details;
-};
-/* Reads the pending sign-up for an address from `b`, or from `s` if `b` is NULL. Zeroes *ret if there is none. */
+/* Reads the latest sign-up for a new account from `b`, or from `s` if `b` is NULL. Zeroes *ret if none is pending. The
+ * token's password hash is empty unless all pending sign-ups for the address have the same one. */
 enum kl_rc kl_pending_signup_get(struct kl_kv *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
-    struct kl_pending_signup *ret, struct kl_err *err);
+    struct kl_mail_link *ret, struct kl_err *err);
 
 /* Sets *ret to whether a request for a magic link is pending for an address without an account, even if it sent no
  * email. */

@@ -10,13 +10,15 @@
  *   u8 format 1 | SHA-256 of the secret, 32 bytes | s email | s user | s password hash | u32 token epoch
  *     | u8 the user exists | i64 sent | i64 expires | optional: s metadata of the sign-up
  *     | only for a link: s PKCE challenge | s session id | optional: s client address of the requester
+ *     | optional: s the request's own password hash | u8 the link is applied
  *
  * The sign-up of an anonymous user also writes the value under a third key, which limits such emails per address:
  *
  *   's' | u8 slot below ANONYMOUS_MAILS                the latest email that has used this slot
  *
- * If links are enabled, a request for recovery or a magic link writes up to two of these keys. The value of 'n' has
- * no secret, and a count in place of the token epoch. That of 'w' has no secret, and a flow's id as its metadata.
+ * If links are enabled, a request for a sign-up, recovery or magic link writes up to two of these keys. The value of
+ * 'n' has no secret, and a count in place of the token epoch. That of 'w' has no secret, and a flow's id as its
+ * metadata.
  *
  *   'f' | first 16 bytes of SHA-256 of account, flow   the latest email of this flow (kl_mail_token_put_for_flow)
  *   'n'                                                the emails that were sent despite the pause, until it expires
@@ -28,7 +30,8 @@
  *
  * A token's account is the existing account that it is bound to, together with the token epoch, or none. A request is
  * therefore dropped only if an equivalent token has just been sent, and a request never invalidates a token. Using a
- * token removes the first two records. A dropped request still updates the password hash of the latest request.
+ * token removes the first two records. A dropped request still updates the password hash of the latest request. A PKCE
+ * link that has taken effect before the exchange of its code keeps the first record, which is then marked as applied.
  *
  * Any thread may read; only the owner of the batch may write. */
 #include "auth/internal.h"
@@ -111,6 +114,8 @@ static void encode_details(const struct kl_mail_details *d, struct kl_buf *recor
         kl_buf_lstr(record, d->challenge);
         kl_buf_lstr(record, d->session);
         kl_buf_lstr(record, d->requester);
+        kl_buf_lstr(record, d->own_password_hash);
+        kl_buf_u8(record, d->is_applied);
     }
     KL_ASSERT(!record->failed);
 }
@@ -139,6 +144,8 @@ static enum kl_rc decode_token(
     ret_details->mail.challenge = r.ptr != r.end ? kl_read_lstr(&r) : KL_SLICE_NONE;
     ret_details->mail.session = ret_details->mail.is_link ? kl_read_lstr(&r) : KL_SLICE_NONE;
     ret_details->mail.requester = r.ptr != r.end ? kl_read_lstr(&r) : KL_SLICE_NONE;
+    ret_details->mail.own_password_hash = r.ptr != r.end ? kl_read_lstr(&r) : KL_SLICE_NONE;
+    ret_details->mail.is_applied = r.ptr != r.end && kl_read_u8(&r) != 0;
     if (r.failed || r.ptr != r.end || format != KL_AUTH_RECORD_FORMAT || ret->email.len > KL_EMAIL_MAX ||
         (ret->user.len > 0 && kl_user_id_check(ret->user, NULL) != KL_OK)) {
         return kl_fail(err, KL_E_CORRUPT, "the record of an email token is corrupt");
@@ -339,22 +346,65 @@ enum kl_rc kl_mail_token_put_for_flow(struct kl_batch *b, const struct kl_mail_t
     return rc;
 }
 
-enum kl_rc kl_mail_token_check(struct kl_kv *s, struct kl_batch *b, struct kl_slice token, struct kl_arena *arena,
-    struct kl_mail_token *t, struct kl_err *err) {
+bool kl_mail_link_id_of(struct kl_slice token, struct kl_mail_link_id *ret) {
+    _Static_assert(sizeof(ret->address) == KL_AUTH_EMAIL_DIGEST, "the id begins with the digest of the address");
     char bytes[KL_AUTH_EMAIL_DIGEST + SECRET_BYTES + 1];
     struct kl_buf decoded = kl_buf_on(bytes, sizeof(bytes));
+    if (token.len != 2 * (sizeof(bytes) - 1) || !kl_hex_decode(&decoded, token) || decoded.len != sizeof(bytes) - 1) {
+        return false;
+    }
+    memcpy(ret->address, bytes, KL_AUTH_EMAIL_DIGEST);
+    SHA256((const unsigned char *)bytes + KL_AUTH_EMAIL_DIGEST, SECRET_BYTES, ret->secret_hash);
+    return true;
+}
+
+/* Reads the unexpired token with this id, and with the purpose that the caller has set in ret->token. */
+static enum kl_rc find_token(struct kl_kv *s, struct kl_batch *b, const struct kl_mail_link_id *id,
+    struct kl_arena *arena, struct kl_mail_link *ret, struct kl_err *err) {
+    struct kl_mail_token *t = &ret->token;
     struct kl_auth__key prefix;
     struct details stored;
-    if (token.len != 2 * (sizeof(bytes) - 1) || !kl_hex_decode(&decoded, token) || decoded.len != sizeof(bytes) - 1) {
-        return KL_E_NOT_FOUND;
-    }
-    SHA256((const unsigned char *)bytes + KL_AUTH_EMAIL_DIGEST, SECRET_BYTES, t->secret_hash);
-    address_key(t->purpose, bytes, &prefix);
+    memcpy(t->secret_hash, id->secret_hash, sizeof(t->secret_hash));
+    address_key(t->purpose, id->address, &prefix);
     const struct kl_auth__key key = with_suffix(prefix, 't', t->secret_hash);
     KL_TRY(read_token(s, b, kl_auth__key_view(&key), arena, t, &stored, err));
+    ret->details = stored.mail;
     bool is_valid = CRYPTO_memcmp(t->secret_hash, stored.hash.ptr, SHA256_DIGEST_LENGTH) == 0 && t->user.len > 0 &&
                     kl_clock_wall_us() < t->expires_us;
     return is_valid ? KL_OK : KL_E_NOT_FOUND;
+}
+
+enum kl_rc kl_mail_token_check(struct kl_kv *s, struct kl_batch *b, struct kl_slice token, struct kl_arena *arena,
+    struct kl_mail_token *t, struct kl_err *err) {
+    struct kl_mail_link_id id;
+    struct kl_mail_link found = {.token.purpose = t->purpose};
+    KL_TRY(kl_mail_link_id_of(token, &id) ? find_token(s, b, &id, arena, &found, err) : KL_E_NOT_FOUND);
+    *t = found.token;
+    return found.details.is_applied ? KL_E_NOT_FOUND : KL_OK;
+}
+
+enum kl_rc kl_mail_link_get(struct kl_kv *s, struct kl_batch *b, const struct kl_mail_link_id *id,
+    struct kl_arena *arena, struct kl_mail_link *ret, struct kl_err *err) {
+    KL_TRY(find_token(s, b, id, arena, ret, err));
+    return ret->details.is_link ? KL_OK : KL_E_NOT_FOUND;
+}
+
+void kl_mail_link_keep(struct kl_batch *b, const struct kl_mail_link *link, const struct kl_user *u) {
+    struct kl_mail_token t = link->token;
+    t.user = u->id;
+    t.token_epoch = u->token_epoch;
+    t.password_hash = KL_SLICE_NONE;
+    const struct kl_mail_details details = {.is_link = true,
+        .is_applied = true,
+        .challenge = link->details.challenge,
+        .session = link->details.session,
+        .requester = link->details.requester};
+
+    kl_auto_buf record = {0};
+    encode_token(&t, t.secret_hash, &record);
+    encode_details(&details, &record);
+    const struct kl_auth__key key = with_suffix(address_key_of(&t), 't', t.secret_hash);
+    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
 }
 
 enum kl_rc kl_mail_token_add_details(struct kl_batch *b, enum kl_mail_purpose purpose, struct kl_slice token,
@@ -384,13 +434,13 @@ enum kl_rc kl_mail_token_details(struct kl_batch *b, const struct kl_mail_token 
 }
 
 enum kl_rc kl_pending_signup_get(struct kl_kv *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
-    struct kl_pending_signup *ret, struct kl_err *err) {
+    struct kl_mail_link *ret, struct kl_err *err) {
     struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM, .email = email};
     const struct kl_auth__key key = request_key(&t);
     struct details details;
     enum kl_rc rc = read_token(s, b, kl_auth__key_view(&key), arena, &t, &details, err);
     bool is_pending = rc == KL_OK && kl_clock_wall_us() < end_us(&t, &details);
-    *ret = is_pending ? (struct kl_pending_signup){t, details.mail} : (struct kl_pending_signup){0};
+    *ret = is_pending ? (struct kl_mail_link){t, details.mail} : (struct kl_mail_link){0};
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 

@@ -193,7 +193,7 @@ static enum kl_rc check_signup(struct kl__signup *x) {
         KL_TRY(kl__account_metadata_parse(op->app_metadata, op->arena, &x->change.app_metadata, &x->change.cmd.err));
     }
     if (stores_password(x)) {
-        struct kl_pending_signup pending;
+        struct kl_mail_link pending;
         KL_TRY(kl_pending_signup_get(o->store, NULL, op->email, op->arena, &pending, &x->change.cmd.err));
         x->signup_hashes[0] = pending.token.password_hash;
     }

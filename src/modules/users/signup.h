@@ -2,6 +2,7 @@
 #ifndef KL_MODULES_USERS_SIGNUP_H
 #define KL_MODULES_USERS_SIGNUP_H
 
+#include "auth/mail_details.h"
 #include "storage/writer/shard.h"
 
 enum kl_signup_kind {
@@ -21,12 +22,13 @@ enum kl_signup_kind {
     KL_SIGNUP_UPDATE,     /* changes any of `email`, `password` and the metadata of `user` in one commit */
     KL_SIGNUP_RESEND,     /* sends another link for the pending sign-up of `email` */
     KL_SIGNUP_MAGIC_LINK, /* requests a link that logs in as `email`; `metadata` applies only to a new account */
-    /* uses the `token` of a link with link.purpose, and returns link.challenge, and link.redirect_to if it replaces the
-     * link's target; `email` is empty or its recipient */
+    /* These use a link with link.purpose. They return link.id, link.challenge, and link.redirect_to if that replaces
+     * the link's target. */
+    KL_SIGNUP_USE_LINK, /* ends the link of `token`, and returns its user; `email` is empty or its recipient */
+    /* does the same unless it returns a challenge; the caller must then issue a PKCE code, and not log the user in */
     KL_SIGNUP_OPEN_LINK,
-    /* marks `email` as proved if `user` still has it and `verified_epoch`; the caller must have verified the PKCE code
-     * of a link that returned link.provable_email */
-    KL_SIGNUP_PROVE,
+    /* ends the link with link.id; the caller must have verified such a code, and the verifier of its link.challenge */
+    KL_SIGNUP_EXCHANGE,
 };
 /* An email link that logs its user in without further input (ADR 089). */
 struct kl_signup_link {
@@ -34,8 +36,8 @@ struct kl_signup_link {
     struct kl_slice redirect_to, challenge; /* either may be empty */
     enum kl_mail_purpose purpose;
     bool may_create; /* for KL_SIGNUP_MAGIC_LINK, an address without an account gets a link too */
-    /* Returned by KL_SIGNUP_OPEN_LINK: the address that the verifier of `challenge` would prove, or empty. */
-    struct kl_slice provable_email;
+    struct kl_mail_link_id id;
+    struct kl_slice opener; /* for KL_SIGNUP_EXCHANGE, the client address that has obtained the code */
 };
 struct kl_signup_op {
     enum kl_signup_kind kind;
@@ -65,6 +67,8 @@ struct kl_signup_op {
     const char *code; /* error code of the sign-up API, such as "weak_password"; if NULL, `rc` determines the code */
     struct kl_err err;
 };
+/* Returns true for the kinds that use a link. */
+static inline bool kl_signup_uses_link(enum kl_signup_kind kind) { return kind >= KL_SIGNUP_USE_LINK; }
 /* Starts a sign-up operation and calls op->done when it has finished. Call it on the event loop; `op` must stay valid
  * until the callback. */
 void kl_engine_signup(struct kl_engine_loop *l, struct kl_signup_op *op);

@@ -72,7 +72,8 @@ static enum kl_rc save_user(struct kl__signup *x, struct kl__writer *w, struct k
 
 /* Records how the operation has obtained the new address of `u`: from an email token, an administrator, or the user. */
 static enum kl_rc record_proof(struct kl__signup *x, struct kl__writer *w, struct kl_user *u) {
-    bool is_proved = (x->op->token.len > 0 && !x->is_unproved) || is_by_admin(x->op);
+    bool is_proved =
+        ((x->op->token.len > 0 || kl_signup_uses_link(x->op->kind)) && !x->is_unproved) || is_by_admin(x->op);
     return kl_user_set_email_proved(u, is_proved, &w->scratch, &x->change.cmd.err);
 }
 
@@ -192,34 +193,34 @@ static enum kl_rc erase_predecessor(
     return KL_OK;
 }
 
-/* Uses a confirmation token, and completes its account with `metadata`, or if that is NULL, with the metadata of the
- * token's sign-up. */
-static enum kl_rc apply_confirm(
-    struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const struct kl_slice *metadata) {
-    struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM};
-    struct kl_user u;
-    enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->change.cmd.err);
-    if (rc == KL_OK && w->engine->options.signup.confirm_email && x->change.row == NULL) {
+/* Uses a valid confirmation token, and completes its account with x->hash and `metadata`. */
+static enum kl_rc confirm_signup(
+    struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_mail_token t, struct kl_slice metadata) {
+    if (w->engine->options.signup.confirm_email && x->change.row == NULL) {
         KL_TRY(erase_predecessor(x, w, s, t.email));
         if (x->is_postponed) {
             return KL_OK;
         }
     }
-    if (rc == KL_OK) {
-        if (kl_cat_account_table(w->cat) != NULL) {
-            struct kl_mail_details details;
-            KL_TRY(kl_mail_token_details(s->batch, &t, &w->scratch, &details, &x->change.cmd.err));
-            x->metadata = metadata != NULL ? *metadata : details.metadata;
-        }
-        kl_mail_token_remove(s->batch, &t);
-        KL_TRY(find_signup(x, w, s, &t));
-        rc = find_anonymous(x, w, s, &t, &u);
+    if (kl_cat_account_table(w->cat) != NULL) {
+        x->metadata = metadata;
     }
-    if (rc == KL_E_NOT_FOUND) {
-        return kl__signup_reject_token(x);
-    }
-    KL_TRY(rc);
+    kl_mail_token_remove(s->batch, &t);
+    KL_TRY(find_signup(x, w, s, &t));
+
+    struct kl_user u;
+    enum kl_rc rc = find_anonymous(x, w, s, &t, &u);
+    KL_TRY(rc == KL_E_NOT_FOUND ? kl__signup_reject_token(x) : rc);
     return complete_user(x, w, &t, &u);
+}
+
+static enum kl_rc apply_confirm(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM};
+    struct kl_mail_details details;
+    enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->change.cmd.err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? kl__signup_reject_token(x) : rc);
+    KL_TRY(kl_mail_token_details(s->batch, &t, &w->scratch, &details, &x->change.cmd.err));
+    return confirm_signup(x, w, s, t, details.metadata);
 }
 
 static enum kl_rc audit_change(
@@ -323,17 +324,32 @@ static enum kl_rc apply_metadata(struct kl__signup *x, struct kl__writer *w, str
 
 /* ---- links ---- */
 
+/* A link that an operation uses, and the other requests for its address. */
+struct link_use {
+    struct kl_mail_link link, pending; /* the latter is the latest sign-up */
+    struct kl_address_claim claim;
+    bool has_claim;
+    /* The link is opened with PKCE. A mail scanner may do that, so the link stays valid until a code is exchanged. */
+    bool awaits_exchange;
+    /* The link's requester exchanges its code, and so has the mailbox. No other request can dispute the link then. */
+    bool is_by_requester;
+};
+
 /* Removes the token of a link, and the waiting flow that the link has completed, if any. */
-static void remove_link(const struct kl__signup *x, struct kl__shard *s, const struct kl_mail_token *t) {
-    kl_mail_token_remove(s->batch, t);
+static void remove_link(const struct kl__signup *x, struct kl__shard *s, const struct link_use *l) {
+    kl_mail_token_remove(s->batch, &l->link.token);
     if (x->op->link.redirect_to.len > 0) {
-        kl_waiting_flow_remove(s->batch, t, x->op->address);
+        kl_waiting_flow_remove(s->batch, &l->link.token, x->op->address);
+    } else if (x->op->kind == KL_SIGNUP_EXCHANGE && !l->is_by_requester) {
+        kl_waiting_flow_remove(s->batch, &l->link.token, x->op->link.opener);
     }
 }
 
-/* Creates the account of a magic link, without a password. Its metadata is that which all pending requests agree on. */
-static enum kl_rc create_for_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s,
-    const struct kl_mail_token *t, const struct kl_address_claim *claim) {
+/* Creates the account of a magic link, without a password. Unless the link's requester does so, its metadata is that
+ * which all pending requests agree on. */
+static enum kl_rc create_for_link(
+    struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const struct link_use *l) {
+    const struct kl_mail_token *t = &l->link.token;
     if (x->change.row == NULL) {
         KL_TRY(erase_predecessor(x, w, s, t->email));
         if (x->is_postponed) {
@@ -343,31 +359,42 @@ static enum kl_rc create_for_link(struct kl__signup *x, struct kl__writer *w, st
     struct kl_user u;
     enum kl_rc rc = find_anonymous(x, w, s, t, &u);
     KL_TRY(rc == KL_E_NOT_FOUND ? kl__signup_reject_token(x) : rc);
-    x->metadata = kl_slice_eq(claim->user, KL__MAGIC_LINK_CLAIMANT) ? claim->metadata : KL_SLICE_NONE;
-    remove_link(x, s, t);
+    if (l->is_by_requester) {
+        x->metadata = l->link.details.metadata;
+    } else {
+        x->metadata = kl_slice_eq(l->claim.user, KL__MAGIC_LINK_CLAIMANT) ? l->claim.metadata : KL_SLICE_NONE;
+    }
+    remove_link(x, s, l);
     return complete_user(x, w, t, &u);
+}
+
+static enum kl_rc return_user(struct kl__signup *x, const struct kl_user *u) {
+    x->user = kl_arena_dup(x->op->arena, u->id);
+    return x->user.ptr != NULL ? KL_OK : kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
 }
 
 /* Lets a magic link or recovery link log in. If the address was never proved, another person may have registered it,
  * and must lose access. Without auth.confirm_email no address is proved, so a recovery link then changes nothing,
  * unless the account has linked identities, which a new password would not remove. */
-static enum kl_rc open_account(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_user *u) {
-    bool resets_unproved = w->engine->options.signup.confirm_email || kl_user_identities_json(u).len > 0;
-    if (resets_unproved && !kl_user_email_is_proved(u)) {
-        return reset_credentials(x, w, s, u);
+static enum kl_rc open_account(
+    struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const struct link_use *l, struct kl_user *u) {
+    if (l->awaits_exchange) {
+        return KL_OK;
     }
-    x->user = kl_arena_dup(x->op->arena, u->id);
-    return x->user.ptr != NULL ? KL_OK : kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
+    remove_link(x, s, l);
+    bool resets_unproved = w->engine->options.signup.confirm_email || kl_user_identities_json(u).len > 0;
+    return resets_unproved && !kl_user_email_is_proved(u) ? reset_credentials(x, w, s, u) : return_user(x, u);
 }
 
-/* Uses the token of a magic link. A link for a new address also opens an account that has been created since, because
- * the recipient may have opened a stranger's link first, whose PKCE code is useless. */
-static enum kl_rc apply_magic_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s,
-    const struct kl_mail_token *t, const struct kl_address_claim *claim) {
+/* Uses a magic link. A link for a new address also opens an account that has been created since, because the recipient
+ * may have opened a stranger's link first. */
+static enum kl_rc apply_magic_link(
+    struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const struct link_use *l) {
+    const struct kl_mail_token *t = &l->link.token;
     struct kl_user u;
     enum kl_rc rc = kl_user_by_email(NULL, s->batch, t->email, &w->scratch, &u, &x->change.cmd.err);
     if (rc == KL_E_NOT_FOUND && !t->user_exists && w->engine->options.signup.allow_signup) {
-        return create_for_link(x, w, s, t, claim);
+        return l->awaits_exchange ? KL_OK : create_for_link(x, w, s, l);
     }
     KL_TRY(rc == KL_E_NOT_FOUND ? kl__signup_reject_token(x) : rc);
 
@@ -376,96 +403,165 @@ static enum kl_rc apply_magic_link(struct kl__signup *x, struct kl__writer *w, s
     if (!kl__signup_may_open(&u) || !is_current || (t->user_exists && !kl_slice_eq(u.id, t->user))) {
         return kl__signup_reject_token(x);
     }
-    remove_link(x, s, t);
-    return open_account(x, w, s, &u);
+    return open_account(x, w, s, l, &u);
 }
 
-/* Leaves the address of a link unproved, because its recipient or a mail scanner may have opened it for an attacker who
- * keeps a password or a session. Only the link's PKCE verifier can then prove the address (apply_prove). */
-static enum kl_rc withhold_proof(struct kl__signup *x, struct kl_slice email, const struct kl_mail_details *details) {
-    x->is_unproved = true;
-    x->op->link.provable_email = kl_arena_dup(x->op->arena, details->requester.len > 0 ? email : KL_S(""));
-    return x->op->link.provable_email.ptr != NULL ? KL_OK : kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
+/* Returns true if the person who has chosen the credentials of an undisputed link is the one who uses it. Its recipient
+ * or a mail scanner may otherwise open it for an attacker, so the address stays unproved. Without PKCE, only the client
+ * address of a sign-up can show this. */
+static bool proves_address(const struct kl__signup *x, const struct link_use *l) {
+    const struct kl_slice requester = l->link.details.requester;
+    bool is_same_client = l->link.token.purpose == KL_MAIL_CONFIRM && kl_slice_eq(requester, x->op->address);
+    return requester.len > 0 && (l->is_by_requester || is_same_client);
 }
 
-/* Marks the address as proved, unless the account has changed since its link was opened. */
-static enum kl_rc apply_prove(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
-    struct kl_user u;
-    KL_TRY(kl_user_get_in_batch(s->batch, x->op->user, &w->scratch, &u, &x->change.cmd.err));
-    if (u.deleted_us != 0 || u.token_epoch != x->op->verified_epoch || !kl_slice_ieq(u.email, x->op->email)) {
-        return kl__signup_reject_token(x);
+/* Keeps a link that has just taken effect, if it awaits the exchange of a code. */
+static enum kl_rc keep_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const struct link_use *l) {
+    if (!l->awaits_exchange || x->is_postponed) {
+        return KL_OK;
     }
-    KL_TRY(kl_user_set_email_proved(&u, true, &w->scratch, &x->change.cmd.err));
-    kl_user_put(s->batch, &u);
-    x->user = x->op->user;
+    struct kl_user u;
+    KL_TRY(kl_user_get_in_batch(s->batch, x->user, &w->scratch, &u, &x->change.cmd.err));
+    struct kl_mail_link kept = l->link;
+    if (!kl_slice_eq(kept.details.challenge, x->op->link.challenge)) { /* a waiting flow has not chosen the password */
+        kept.details.challenge = x->op->link.challenge;
+        kept.details.requester = KL_SLICE_NONE;
+    }
+    kl_mail_link_keep(s->batch, &kept, &u);
     return KL_OK;
 }
 
-/* Uses the token of a link, and returns its account after confirming the sign-up or the new address, if any. */
-static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
+/* Uses the link of a sign-up. If other requests dispute it, it keeps its password only for its own requester. */
+static enum kl_rc apply_signup_link(
+    struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const struct link_use *l) {
+    const struct kl_mail_token *t = &l->link.token;
+    const struct kl_mail_details *details = &l->link.details;
+    bool is_disputed = !kl_slice_eq(l->claim.user, t->user) || t->password_hash.len == 0 ||
+                       !kl_slice_eq(t->password_hash, l->pending.token.password_hash);
+    if (is_disputed && l->awaits_exchange) {
+        enum kl_rc rc =
+            kl_user_by_email(NULL, s->batch, t->email, &w->scratch, &(struct kl_user){0}, &x->change.cmd.err);
+        KL_TRY(rc == KL_OK ? kl__signup_reject_token(x) : KL_OK);
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+
+    struct kl_slice hash = t->password_hash, metadata = details->metadata;
+    if (l->is_by_requester && details->own_password_hash.len > 0) {
+        hash = details->own_password_hash;
+    } else if (is_disputed) {
+        hash = KL_S("");
+        metadata = l->claim.metadata;
+    } else {
+        x->is_unproved = !proves_address(x, l);
+    }
+    snprintf(x->hash, sizeof(x->hash), "%.*s", KL_FMT(hash));
+    KL_TRY(confirm_signup(x, w, s, *t, metadata));
+    return keep_link(x, w, s, l);
+}
+
+/* Gives the address of a link to the account `u`, which has requested it. */
+static enum kl_rc apply_change_link(
+    struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const struct link_use *l, struct kl_user *u) {
+    const struct kl_mail_token *t = &l->link.token;
+    bool has_signup;
+    KL_TRY(kl_magic_link_is_pending(s->batch, t->email, &w->scratch, &has_signup, &x->change.cmd.err));
+    has_signup |= l->pending.token.expires_us > x->now_us;
+    bool is_disputed = !l->is_by_requester && (has_signup || !kl_slice_eq(l->claim.user, t->user));
+    if (is_disputed && l->awaits_exchange) {
+        return KL_OK;
+    }
+    /* A recipient who has just signed up could mistake this email, from another person's account, for their own. */
+    if (is_disputed && has_signup) {
+        return kl__signup_reject(x, KL_E_EXISTS, "user_exists", "a sign-up with this address awaits its confirmation");
+    }
+
+    remove_link(x, s, l);
+    u->password_hash = u->auth_type == KL_AUTH_ANONYMOUS ? t->password_hash : u->password_hash;
+    if (is_disputed) { /* the account may be an attacker's, so only this link and recovery may open it */
+        u->password_hash = KL_SLICE_NONE;
+        u->token_epoch++;
+        x->ends_sessions = true;
+    } else {
+        x->is_unproved = !proves_address(x, l);
+    }
+    KL_TRY(set_email(x, w, s, t->email, u));
+    if (is_disputed) {
+        KL_TRY(kl_user_record_expulsion(u, &w->scratch, &x->change.cmd.err));
+    }
+    KL_TRY(save_user(x, w, u));
+    return keep_link(x, w, s, l);
+}
+
+/* Logs in with a link that has taken effect. Its account may have an attacker's credentials, so a later request for the
+ * address disputes the link, as it would have before. */
+static enum kl_rc finish_applied_link(
+    struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const struct link_use *l, struct kl_user *u) {
+    bool is_chosen_by_caller = l->is_by_requester && proves_address(x, l);
+    if (l->awaits_exchange || (l->has_claim && !is_chosen_by_caller)) {
+        return open_account(x, w, s, l, u);
+    }
+    remove_link(x, s, l);
+    if (proves_address(x, l)) {
+        KL_TRY(kl_user_set_email_proved(u, true, &w->scratch, &x->change.cmd.err));
+        kl_user_put(s->batch, u);
+    }
+    return return_user(x, u);
+}
+
+/* Reads the link of the operation and the other requests for its address, and selects the flow that it completes. */
+static enum kl_rc find_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, struct link_use *ret) {
+    struct kl_signup_op *op = x->op;
     struct kl_err *err = &x->change.cmd.err;
-    struct kl_mail_token t = {.purpose = x->op->link.purpose};
-    struct kl_mail_details details;
-    struct kl_pending_signup pending;
-    enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? kl__signup_reject_token(x) : rc);
-    KL_TRY(kl_mail_token_details(s->batch, &t, &w->scratch, &details, err));
-    if (!details.is_link || (x->op->email.len > 0 && !kl_slice_ieq(x->op->email, t.email))) {
+    const struct kl_mail_token *t = &ret->link.token;
+    *ret = (struct link_use){.link.token.purpose = op->link.purpose};
+    if (op->kind != KL_SIGNUP_EXCHANGE && !kl_mail_link_id_of(op->token, &op->link.id)) {
         return kl__signup_reject_token(x);
     }
-    KL_TRY(kl_pending_signup_get(NULL, s->batch, t.email, &w->scratch, &pending, err));
-    KL_TRY(kl__signup_select_flow(x, w, s, &t, &details));
-
-    struct kl_address_claim claim;
-    rc = kl_address_claim_get(s->batch, t.email, &w->scratch, &claim, err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
-    if (t.purpose == KL_MAIL_LOGIN) {
-        return apply_magic_link(x, w, s, &t, &claim);
+    enum kl_rc rc = kl_mail_link_get(NULL, s->batch, &op->link.id, &w->scratch, &ret->link, err);
+    if (rc == KL_E_NOT_FOUND || (rc == KL_OK && op->email.len > 0 && !kl_slice_ieq(op->email, t->email))) {
+        return kl__signup_reject_token(x);
     }
-    bool is_contested = !kl_slice_eq(claim.user, t.user);
-    if (t.purpose == KL_MAIL_CONFIRM) {
-        is_contested |= t.password_hash.len == 0 || !kl_slice_eq(t.password_hash, pending.token.password_hash);
-        const struct kl_slice hash = is_contested ? KL_S("") : t.password_hash;
-        snprintf(x->hash, sizeof(x->hash), "%.*s", KL_FMT(hash));
-        /* Without PKCE, only the client address can show that the person who has chosen the password opens the link. */
-        if (!is_contested && (details.requester.len == 0 || !kl_slice_eq(details.requester, x->op->address))) {
-            KL_TRY(withhold_proof(x, t.email, &details));
-        }
-        return apply_confirm(x, w, s, is_contested ? &claim.metadata : NULL);
+    KL_TRY(rc);
+
+    if (op->kind == KL_SIGNUP_EXCHANGE) {
+        ret->is_by_requester = kl_slice_eq(op->link.challenge, ret->link.details.challenge);
+    } else {
+        KL_TRY(kl__signup_select_flow(x, w, s, t, &ret->link.details));
+        ret->awaits_exchange = op->kind == KL_SIGNUP_OPEN_LINK && op->link.challenge.len > 0;
+    }
+    KL_TRY(kl_pending_signup_get(NULL, s->batch, t->email, &w->scratch, &ret->pending, err));
+    rc = kl_address_claim_get(s->batch, t->email, &w->scratch, &ret->claim, err);
+    ret->has_claim = rc == KL_OK;
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+/* Uses a link, and returns its account after confirming the sign-up or the new address, if any. */
+static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
+    struct link_use l;
+    KL_TRY(find_link(x, w, s, &l));
+    const struct kl_mail_token *t = &l.link.token;
+    bool is_applied = l.link.details.is_applied;
+    if (t->purpose == KL_MAIL_LOGIN) {
+        return apply_magic_link(x, w, s, &l);
+    }
+    if (t->purpose == KL_MAIL_CONFIRM && !is_applied) {
+        return apply_signup_link(x, w, s, &l);
     }
 
     struct kl_user u;
-    rc = kl_user_get_in_batch(s->batch, t.user, &w->scratch, &u, err);
+    enum kl_rc rc = kl_user_get_in_batch(s->batch, t->user, &w->scratch, &u, &x->change.cmd.err);
     KL_TRY(rc == KL_E_NOT_FOUND ? kl__signup_reject_token(x) : rc);
-    if (u.token_epoch != t.token_epoch || u.role != KL_ROLE_USER || !kl_user_can_login(&u) ||
-        kl_session_is_revoked(w->engine->options.tokens, details.session)) {
+    if (u.token_epoch != t->token_epoch || u.role != KL_ROLE_USER || !kl_user_can_login(&u) ||
+        kl_session_is_revoked(w->engine->options.tokens, l.link.details.session)) {
         return kl__signup_reject_token(x);
     }
-    remove_link(x, s, &t);
-    if (t.purpose == KL_MAIL_RESET) {
-        return kl__signup_may_open(&u) && kl_slice_ieq(u.email, t.email) ? open_account(x, w, s, &u)
-                                                                         : kl__signup_reject_token(x);
+    if (t->purpose == KL_MAIL_CHANGE && !is_applied) {
+        return apply_change_link(x, w, s, &l, &u);
     }
-
-    /* A recipient who has just signed up could mistake this email, from another person's account, for their own. */
-    bool has_magic_link;
-    KL_TRY(kl_magic_link_is_pending(s->batch, t.email, &w->scratch, &has_magic_link, err));
-    if (has_magic_link || pending.token.expires_us > x->now_us) {
-        return kl__signup_reject(x, KL_E_EXISTS, "user_exists", "a sign-up with this address awaits its confirmation");
+    if (!kl__signup_may_open(&u) || !kl_slice_ieq(u.email, t->email)) {
+        return kl__signup_reject_token(x);
     }
-    u.password_hash = u.auth_type == KL_AUTH_ANONYMOUS ? t.password_hash : u.password_hash;
-    if (is_contested) { /* the account may be an attacker's, so only this link and recovery may open it */
-        u.password_hash = KL_SLICE_NONE;
-        u.token_epoch++;
-        x->ends_sessions = true;
-    } else {
-        KL_TRY(withhold_proof(x, t.email, &details));
-    }
-    KL_TRY(set_email(x, w, s, t.email, &u));
-    if (is_contested) {
-        KL_TRY(kl_user_record_expulsion(&u, &w->scratch, err));
-    }
-    return save_user(x, w, &u);
+    return is_applied ? finish_applied_link(x, w, s, &l, &u) : open_account(x, w, s, &l, &u);
 }
 
 /* ---- other changes ---- */
@@ -558,10 +654,10 @@ enum kl_rc kl__signup_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__
         return kl__signup_send_signup_link(x, w, s);
     case KL_SIGNUP_MAGIC_LINK:
         return kl__signup_send_magic_link(x, w, s);
+    case KL_SIGNUP_USE_LINK:
     case KL_SIGNUP_OPEN_LINK:
+    case KL_SIGNUP_EXCHANGE:
         return apply_link(x, w, s);
-    case KL_SIGNUP_PROVE:
-        return apply_prove(x, w, s);
     case KL_SIGNUP_SET_METADATA:
         return apply_metadata(x, w, s);
     case KL_SIGNUP_ANONYMOUS:
@@ -570,7 +666,7 @@ enum kl_rc kl__signup_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__
         KL_TRY(x->op->placement.ptr != NULL ? place_new_id(x) : KL_OK);
         return apply_email(x, w, s);
     case KL_SIGNUP_CONFIRM:
-        return apply_confirm(x, w, s, NULL);
+        return apply_confirm(x, w, s);
     case KL_SIGNUP_RECOVER:
         return kl__signup_send_recovery(x, w, s);
     case KL_SIGNUP_RESET:

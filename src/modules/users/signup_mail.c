@@ -45,19 +45,26 @@ enum kl_rc kl__signup_send_mail(
     }
     t->sent_us = x->now_us;
     t->expires_us = x->now_us + (int64_t)w->engine->options.signup.mail_token_minutes * 60 * KL_US_PER_SEC;
-    const struct kl_mail_details details = {.metadata = t->purpose == KL_MAIL_CONFIRM ? x->metadata : KL_SLICE_NONE,
+    bool has_challenge = x->op->link.challenge.len > 0;
+    bool is_signup = t->purpose == KL_MAIL_CONFIRM;
+    const struct kl_mail_details details = {
+        .metadata = is_signup || (t->purpose == KL_MAIL_LOGIN && has_challenge) ? x->metadata : KL_SLICE_NONE,
+        /* The password of a resent link may be another person's. */
+        .own_password_hash =
+            is_signup && has_challenge && x->op->kind == KL_SIGNUP_EMAIL ? t->password_hash : KL_SLICE_NONE,
         .is_link = x->op->link.is_requested,
         .challenge = x->op->link.challenge,
         .session = kl__signup_session_of(x->op),
         .requester = x->requester};
-    bool takes_address = t->purpose == KL_MAIL_CONFIRM || t->purpose == KL_MAIL_CHANGE;
+    bool takes_address = is_signup || t->purpose == KL_MAIL_CHANGE;
     if (takes_address && kl_tokens_supabase_url(w->engine->options.tokens) != NULL) {
         KL_TRY(kl_address_claim_add(s->batch, t, details.metadata, &w->scratch, &x->change.cmd.err));
     }
 
     /* A stranger's link may be useless to the owner, so it must not suppress the owner's own. */
     kl_auto_buf flow_id = {0};
-    bool has_flow = x->op->kind == KL_SIGNUP_RECOVER || (x->op->kind == KL_SIGNUP_MAGIC_LINK && t->user.len > 0);
+    bool has_flow = x->op->kind == KL_SIGNUP_RECOVER || (x->op->kind == KL_SIGNUP_MAGIC_LINK && t->user.len > 0) ||
+                    (is_signup && details.is_link);
     if (has_flow && kl_tokens_supabase_url(w->engine->options.tokens) != NULL) {
         kl_buf_lstr(&flow_id, details.challenge);
         kl_buf_lstr(&flow_id, x->op->link.redirect_to);
@@ -88,7 +95,7 @@ enum kl_rc kl__signup_select_flow(struct kl__signup *x, struct kl__writer *w, st
     struct kl_slice challenge = details->challenge, target = KL_S(""), flow_id;
 
     /* A client's own link keeps its challenge, so that a thief on the same device cannot replace it. */
-    enum kl_rc rc = kl_slice_eq(details->requester, op->address)
+    enum kl_rc rc = details->is_applied || kl_slice_eq(details->requester, op->address)
                         ? KL_E_NOT_FOUND
                         : kl_waiting_flow_get(s->batch, t, op->address, &w->scratch, &flow_id, &x->change.cmd.err);
     KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
@@ -130,7 +137,7 @@ enum kl_rc kl__signup_send_reset(
 
 enum kl_rc kl__signup_send_signup_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
     struct kl_signup_op *op = x->op;
-    struct kl_pending_signup pending;
+    struct kl_mail_link pending;
     KL_TRY(kl_pending_signup_get(NULL, s->batch, op->email, &w->scratch, &pending, &x->change.cmd.err));
     const struct kl_slice hash = pending.token.password_hash;
     struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM,

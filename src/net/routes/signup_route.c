@@ -108,8 +108,7 @@ static bool admit_hourly(struct kl_net__request *r) {
 void kl_net__submit_signup(struct kl_net__request *r, const struct kl_signup_op *request) {
     bool is_admin =
         request->kind == KL_SIGNUP_CREATE || (request->kind == KL_SIGNUP_UPDATE && request->session == NULL);
-    bool may_send =
-        request->email.ptr != NULL && request->kind != KL_SIGNUP_OPEN_LINK && request->kind != KL_SIGNUP_PROVE;
+    bool may_send = request->email.ptr != NULL && !kl_signup_uses_link(request->kind);
     if ((request->kind == KL_SIGNUP_ANONYMOUS || may_send) && !is_admin && !admit_hourly(r)) {
         return;
     }

@@ -17,10 +17,9 @@ struct kl_net__account {
     struct kl_slice user; /* the account that the request changes or logs in */
     /* If not empty, the result or the error is a redirect to this allowed target. */
     struct kl_slice redirect_to;
-    struct kl_slice challenge;      /* if not empty, that redirect has a PKCE code instead of a session */
-    struct kl_slice provable_email; /* if not empty, the exchange of that code proves this address */
-    const struct kl_token_claims
-        *verified; /* during kl_net__account_log_in, the result of a provider's check, or NULL */
+    struct kl_slice challenge; /* if not empty, that redirect has a PKCE code instead of a session */
+    /* During kl_net__account_log_in, the result of a provider's check, or NULL. */
+    const struct kl_token_claims *verified;
     struct kl_slice link_type;
     struct kl_slice new_email; /* an address that the user has requested */
     struct kl_net__identity caller;
@@ -71,6 +70,8 @@ bool kl_net__account_read_challenge(
 bool kl_net__account_select_target(struct kl_net__request *r, struct kl_slice requested, struct kl_slice *ret);
 /* Responds with a session or a PKCE code for a user whose identity the caller has established. */
 void kl_net__account_log_in(struct kl_net__request *r, struct kl_slice user);
+/* Responds with a session or a PKCE code for an operation that has used a link. Implements kl_signup_op.done. */
+void kl_net__account_link_used(struct kl_signup_op *op);
 void kl_net__account_password_grant(struct kl_net__request *r); /* Logs in with an address and a password. */
 void kl_net__account_refresh_grant(struct kl_net__request *r);  /* Exchanges a refresh token. */
 void kl_net__account_pkce_grant(struct kl_net__request *r);     /* Exchanges a PKCE code. */

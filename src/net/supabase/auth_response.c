@@ -99,6 +99,7 @@ bool kl_net__account_resume(struct kl_signup_op *op) {
         {"weak_password", -1, 422, "weak_password"},
         {"user_exists", KL_SIGNUP_EMAIL, 422, "user_already_exists"},
         {"user_exists", -1, 422, "email_exists"},
+        {"invalid_token", KL_SIGNUP_EXCHANGE, 404, "flow_state_not_found"},
         {"invalid_token", -1, 403, "otp_expired"},
         {"forbidden", KL_SIGNUP_ANONYMOUS, 422, "anonymous_provider_disabled"},
         {"forbidden", KL_SIGNUP_EMAIL, 422, "signup_disabled"},

@@ -1,8 +1,11 @@
 /* The grants of /auth/v1/token, and /auth/v1/logout.
  *
- * A PKCE code is a signed kl_oauth_code, under other keys than those for MCP. Only its redemption is stored, so it
- * works on any node, and the session begins only when the client has presented the verifier. Its field `client`
- * holds the digest of the email address that the exchange proves, or that of an empty string. */
+ * A PKCE code is a signed kl_oauth_code, under other keys than those for MCP. It is not stored, so it works on any
+ * node, and the session begins only when the client has presented the verifier. There are two kinds:
+ *
+ *   - The code of a provider names an account, and its redemption is stored.
+ *   - The code of an email link has the link's id in `issuer`, its purpose in `scopes`, and the client address that has
+ *     opened it in `user`. Its exchange uses the link, which ends all of the link's codes. */
 #include "base/redirect.h"
 #include "modules/users/logout.h"
 #include "modules/users/redeem.h"
@@ -81,6 +84,17 @@ static void on_login(struct kl_auth_op *op) {
     }
 }
 
+/* Completes a PKCE code, and redirects with it. */
+static void redirect_with_code(struct kl_net__request *r, struct kl_oauth_code code) {
+    const struct kl_oauth_keys keys = kl_net__account_keys(r, CODE_KEYS);
+    kl_auto_buf query = {0};
+    kl_token_id_new(code.id);
+    code.expires_s = kl_clock_wall_us() / KL_US_PER_SEC + CODE_LIFETIME_S;
+    kl_buf_puts(&query, "code=");
+    kl_oauth_code_seal(&keys, &code, &query);
+    kl_net__account_redirect(r, kl_buf_view(&query), KL_SLICE_NONE);
+}
+
 void kl_net__account_log_in(struct kl_net__request *r, struct kl_slice user) {
     const struct kl_net__account *a = kl_net__account(r);
     struct kl_user u;
@@ -94,21 +108,38 @@ void kl_net__account_log_in(struct kl_net__request *r, struct kl_slice user) {
             .proof = "by sign-up, an email link or a provider",
             .done = on_login};
         kl_net__submit_auth(r, &kl_net__account(r)->auth);
+    } else {
+        redirect_with_code(r, (struct kl_oauth_code){.user = u.id,
+                                  .user_created_us = u.created_us,
+                                  .epoch = a->verified != NULL ? a->verified->epoch : u.token_epoch,
+                                  .challenge = a->challenge});
+    }
+}
+
+static void log_in_by_link(struct kl_net__request *r) { kl_net__account_log_in(r, kl_net__account(r)->user); }
+
+void kl_net__account_link_used(struct kl_signup_op *op) {
+    struct kl_net__request *r = op->ctx;
+    if (!kl_net__account_resume(op)) {
+        return;
+    }
+    struct kl_slice *target = &kl_net__account(r)->redirect_to;
+    if (target->len > 0 && op->link.redirect_to.len > 0 &&
+        !kl_net__account_select_target(r, op->link.redirect_to, target)) {
         return;
     }
 
-    const struct kl_oauth_keys keys = kl_net__account_keys(r, CODE_KEYS);
-    struct kl_oauth_code code = {.expires_s = kl_clock_wall_us() / KL_US_PER_SEC + CODE_LIFETIME_S,
-        .user = u.id,
-        .user_created_us = u.created_us,
-        .epoch = a->verified != NULL ? a->verified->epoch : u.token_epoch,
-        .challenge = a->challenge};
-    kl_auto_buf query = {0};
-    kl_token_id_new(code.id);
-    kl_oauth_digest(a->provable_email.len > 0 ? a->provable_email : KL_S(""), code.client);
-    kl_buf_puts(&query, "code=");
-    kl_oauth_code_seal(&keys, &code, &query);
-    kl_net__account_redirect(r, kl_buf_view(&query), KL_SLICE_NONE);
+    kl_net__account(r)->user = op->user;
+    if (op->kind == KL_SIGNUP_OPEN_LINK && op->link.challenge.len > 0) {
+        redirect_with_code(r, (struct kl_oauth_code){.issuer = kl_slice(&op->link.id, sizeof(op->link.id)),
+                                  .scopes = op->link.purpose,
+                                  .user = op->address,
+                                  .challenge = op->link.challenge});
+    } else if (op->has_ended_sessions) { /* all groups must first end the sessions that the link has discarded */
+        kl_net__after_feed(r, KL_FEED_CONFIRMED, log_in_by_link);
+    } else {
+        log_in_by_link(r);
+    }
 }
 
 void kl_net__account_password_grant(struct kl_net__request *r) {
@@ -145,22 +176,16 @@ static void reject_code(struct kl_net__request *r) {
     kl_net__account_reject(r, 404, "flow_state_not_found", "the code is invalid or already used");
 }
 
-static bool proves_email(const struct kl_oauth_code *code, struct kl_slice email) {
-    uint8_t digest[KL_OAUTH_DIGEST_BYTES];
-    if (email.len == 0) {
-        return false;
-    }
-    kl_oauth_digest(email, digest);
-    return memcmp(digest, code->client, sizeof(digest)) == 0;
+/* Uses the link that a verified code refers to. */
+static void exchange_link_code(struct kl_net__request *r, const struct kl_oauth_code *code) {
+    struct kl_signup_op op = {.kind = KL_SIGNUP_EXCHANGE,
+        .link = {.purpose = (enum kl_mail_purpose)code->scopes, .challenge = code->challenge, .opener = code->user},
+        .done = kl_net__account_link_used};
+    memcpy(&op.link.id, code->issuer.ptr, sizeof(op.link.id));
+    kl_net__submit_signup(r, &op);
 }
 
-static void on_proved(struct kl_signup_op *op) {
-    if (kl_net__account_resume(op)) {
-        kl_net__account_log_in(op->ctx, op->user);
-    }
-}
-
-/* Logs the code's user in, after recording the proof of the address that the code completes, if any. */
+/* Logs the user of a provider's code in, unless the account has changed. */
 static void on_redeemed(struct kl_redeem *x) {
     struct kl_net__request *r = x->ctx;
     const struct kl_oauth_code *code = &kl_net__account(r)->code;
@@ -172,10 +197,6 @@ static void on_redeemed(struct kl_redeem *x) {
         reject_code(r);
     } else if (x->rc != KL_OK) {
         kl_net__respond_failure(r, x->rc, &x->err);
-    } else if (proves_email(code, u.email)) {
-        const struct kl_signup_op op = {
-            .kind = KL_SIGNUP_PROVE, .user = u.id, .email = u.email, .verified_epoch = code->epoch, .done = on_proved};
-        kl_net__submit_signup(r, &op);
     } else {
         kl_net__account_log_in(r, u.id);
     }
@@ -193,6 +214,8 @@ void kl_net__account_pkce_grant(struct kl_net__request *r) {
         kl_net__account_reject(r, 422, "flow_state_expired", "the code has expired");
     } else if (!kl_oauth_check_verifier(kl_net__account_text(r, "code_verifier"), code->challenge)) {
         kl_net__account_reject(r, 400, "bad_code_verifier", "the verifier does not match the code's challenge");
+    } else if (code->issuer.len == sizeof(struct kl_mail_link_id)) {
+        exchange_link_code(r, code);
     } else {
         *x = (struct kl_redeem){
             .id = kl_slice_str(code->id), .expires_s = code->expires_s, .done = on_redeemed, .ctx = r};

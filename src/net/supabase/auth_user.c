@@ -149,36 +149,16 @@ void kl_net__account_resend(struct kl_net__request *r) {
     }
 }
 
-static void log_in_by_link(struct kl_net__request *r) { kl_net__account_log_in(r, kl_net__account(r)->user); }
-
-/* Logs the link's user in, after all groups have ended the sessions that the link has discarded. */
-static void on_link_used(struct kl_signup_op *op) {
-    struct kl_net__request *r = op->ctx;
-    if (!kl_net__account_resume(op)) {
-        return;
-    }
-    struct kl_slice *target = &kl_net__account(r)->redirect_to;
-    if (target->len > 0 && op->link.redirect_to.len > 0 &&
-        !kl_net__account_select_target(r, op->link.redirect_to, target)) {
-        return;
-    }
-    kl_net__account(r)->challenge = op->link.challenge;
-    kl_net__account(r)->provable_email = op->link.provable_email;
-    kl_net__account(r)->user = op->user;
-    if (op->has_ended_sessions) {
-        kl_net__after_feed(r, KL_FEED_CONFIRMED, log_in_by_link);
-    } else {
-        log_in_by_link(r);
-    }
-}
-
 static bool is_signup_token(struct kl_net__request *r, struct kl_slice token) {
-    struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM};
-    return kl_mail_token_check(r->loop->net->options.store, NULL, token, &r->arena, &t, NULL) == KL_OK;
+    struct kl_mail_link_id id;
+    struct kl_mail_link link = {.token.purpose = KL_MAIL_CONFIRM};
+    return kl_mail_link_id_of(token, &id) &&
+           kl_mail_link_get(r->loop->net->options.store, NULL, &id, &r->arena, &link, NULL) == KL_OK;
 }
 
 /* Submits a link's token, and then logs its user in. `email` is optional. */
-static void use_link(struct kl_net__request *r, struct kl_slice type, struct kl_slice token, struct kl_slice email) {
+static void use_link(struct kl_net__request *r, enum kl_signup_kind kind, struct kl_slice type, struct kl_slice token,
+    struct kl_slice email) {
     static const struct {
         const char *name;
         enum kl_mail_purpose purpose;
@@ -192,11 +172,11 @@ static void use_link(struct kl_net__request *r, struct kl_slice type, struct kl_
 
     for (size_t i = 0; i < KL_LEN(types); i++) {
         if (kl_slice_eq_str(name, types[i].name)) {
-            const struct kl_signup_op op = {.kind = KL_SIGNUP_OPEN_LINK,
+            const struct kl_signup_op op = {.kind = kind,
                 .email = email,
                 .token = token,
                 .link.purpose = types[i].purpose,
-                .done = on_link_used};
+                .done = kl_net__account_link_used};
             kl_net__account(r)->link_type = type;
             kl_net__submit_signup(r, &op);
             return;
@@ -208,7 +188,8 @@ static void use_link(struct kl_net__request *r, struct kl_slice type, struct kl_
 void kl_net__account_open_link(struct kl_net__request *r) {
     const struct kl_slice requested = kl_net__form_value(r, r->query, "redirect_to");
     if (kl_net__account_select_target(r, requested, &kl_net__account(r)->redirect_to)) {
-        use_link(r, kl_net__form_value(r, r->query, "type"), kl_net__form_value(r, r->query, "token"), KL_SLICE_NONE);
+        use_link(r, KL_SIGNUP_OPEN_LINK, kl_net__form_value(r, r->query, "type"),
+            kl_net__form_value(r, r->query, "token"), KL_SLICE_NONE);
     }
 }
 
@@ -219,6 +200,6 @@ void kl_net__account_verify(struct kl_net__request *r) {
             r, 400, "validation_failed", "numeric codes are not supported; pass the token of the link");
         return;
     }
-    use_link(r, kl_net__account_text(r, "type"), token.len > 0 ? token : kl_net__account_text(r, "token_hash"),
-        kl_net__account_text(r, "email"));
+    use_link(r, KL_SIGNUP_USE_LINK, kl_net__account_text(r, "type"),
+        token.len > 0 ? token : kl_net__account_text(r, "token_hash"), kl_net__account_text(r, "email"));
 }

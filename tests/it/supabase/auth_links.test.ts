@@ -43,7 +43,6 @@ for (const [name, start] of Object.entries(deployments)) {
       await fetch(server.url + link.pathname + link.search, { method: 'HEAD' });
       const target = await open(server, link);
       assert.match(target.href, /^myapp:\/\/login\?code=[\w-]+$/);
-      assert.equal(fragment(await open(server, link)).error_code, 'otp_expired');
 
       const thief = withCookies(server);
       await ok(thief.resetPasswordForEmail('unknown@example.org'));
@@ -51,6 +50,7 @@ for (const [name, start] of Object.entries(deployments)) {
       const copy = new Map(jar);
       await ok(withCookies(nodes.at(-1)!, jar).exchangeCodeForSession(codeOf(target)));
       await fails(withCookies(server, copy).exchangeCodeForSession(codeOf(target)), 404, 'flow_state_not_found');
+      assert.equal(fragment(await open(server, link)).error_code, 'otp_expired');
       const confirmed = (await ok(withCookies(server, jar).getUser())).user;
       assert.deepEqual([confirmed.id, confirmed.user_metadata], [user!.id, options.data]);
       await ok(connect(server).auth.signInWithPassword({ email, password }));

@@ -122,10 +122,10 @@ for (const [name, start] of Object.entries(deployments)) {
       const link = await lastLink(server, email);
       const target = await open(nodes.at(-1)!, link);
       assert.match(target.href, /^myapp:\/\/login\?code=[\w-]+$/);
-      assert.equal(fragment(await open(server, link)).error_code, 'otp_expired');
       await fails(thief.exchangeCodeForSession(codeOf(target)), 400, 'bad_code_verifier');
       const { user } = await ok(auth.exchangeCodeForSession(codeOf(target)));
       assert.deepEqual([user.email, user.is_anonymous, user.user_metadata], [email, false, options.data]);
+      assert.equal(fragment(await open(server, link)).error_code, 'otp_expired');
 
       // Without PKCE, the session is in the fragment. The metadata of an existing account does not change.
       await request(server, email, { data: { name: 'Eve' }, emailRedirectTo: 'https://evil.org' });
@@ -246,7 +246,7 @@ for (const [name, start] of Object.entries(deployments)) {
       const target = await openMail(server, own);
       await send(server, 'PUT user', { email }, session);
       await openMail(server, email);
-      await exchange(server, target);
+      await assert.rejects(exchange(server, target), /flow_state_not_found/);
       await logIn(server, email);
       await passwordFails(server, email);
     });
