@@ -23,6 +23,7 @@ struct kl_tokens {
     char *supabase_url;          /* see kl_tokens_supabase_url; constant */
     /* see kl_tokens_providers; constant */
     const struct kl_oidc *providers;
+    unsigned code_digits; /* see kl_mail_code_digits; constant */
     /* the current generation, and those of the latest change to all users and to each slot; written under lock */
     _Atomic uint64_t generation, all_changed_at, changed_at[KL_USER_SLOTS];
     _Atomic size_t n_revoked; /* number of revoked sessions; lets verification skip the lock while there are none */
@@ -78,6 +79,12 @@ void kl_auth__identity_encode(struct kl_buf *out, struct kl_identity identity);
 struct kl_slice kl_auth__identity_key(struct kl_slice element, struct kl_auth__key *k);
 /* Returns true if the record has such an element. Accepts NULL. */
 bool kl_auth__has_identity(const struct kl_user *u, struct kl_slice wanted);
+
+/* ---- mail_code.c ---- */
+#define KL_AUTH_MAIL_CODE_PURPOSE 0 /* takes the place of the purpose in the keys of that file's records */
+/* Sets *ret to whether such a record has expired, or is a code for the address, which may be empty. */
+enum kl_rc kl_auth__mail_code_is_obsolete(
+    struct kl_slice key, struct kl_slice record, struct kl_slice erased_email, bool *ret, struct kl_err *err);
 
 /* ---- last_use.c ---- */
 /* Records in memory that the session or agent token with this 16-byte id was used. `user` is empty if unknown. */

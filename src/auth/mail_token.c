@@ -33,6 +33,8 @@
  * token removes the first two records. A dropped request still updates the password hash of the latest request. A PKCE
  * link that has taken effect before the exchange of its code keeps the first record, which is then marked as applied.
  *
+ * The keys with the purpose 0 belong to mail_code.c.
+ *
  * Any thread may read; only the owner of the batch may write. */
 #include "auth/internal.h"
 #include "auth/mail_details.h"
@@ -533,8 +535,14 @@ enum kl_rc kl_mail_tokens_sweep(struct kl_kv *s, struct kl_batch *b, const struc
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_mail_token t;
         struct details details;
-        rc = decode_token(kl_iter_value(it), &t, &details, err);
-        bool should_delete = rc == KL_OK && (now_us >= end_us(&t, &details) || belongs_to_user(&t, erased));
+        bool should_delete = false;
+        if (kl_iter_key(it).len > 1 && kl_iter_key(it).ptr[1] == KL_AUTH_MAIL_CODE_PURPOSE) {
+            const struct kl_slice email = erased != NULL ? erased->email : KL_SLICE_NONE;
+            rc = kl_auth__mail_code_is_obsolete(kl_iter_key(it), kl_iter_value(it), email, &should_delete, err);
+        } else {
+            rc = decode_token(kl_iter_value(it), &t, &details, err);
+            should_delete = rc == KL_OK && (now_us >= end_us(&t, &details) || belongs_to_user(&t, erased));
+        }
         if (should_delete && !kl_batch_has(b, KL_CF_META, kl_iter_key(it))) {
             /* keys that the batch already contains are skipped, because their records are being replaced */
             kl_batch_del(b, KL_CF_META, kl_iter_key(it));

@@ -118,6 +118,10 @@ static void print_line(struct dev *d, struct program *p) {
     if (json_object_get(mail, "link") != NULL) {
         kl_project__log(d->cli, p->name, "%s %s: %s", kl_project__text(mail, "type"), kl_project__text(mail, "email"),
             kl_project__text(mail, "link"));
+        if (json_object_get(mail, "code") != NULL) {
+            kl_project__log(
+                d->cli, p->name, "code for %s: %s", kl_project__text(mail, "email"), kl_project__text(mail, "code"));
+        }
     } else if (mail != NULL) {
         const char *type = kl_project__text(mail, "type");
         kl_project__log(d->cli, p->name, "%s %s: %s#%s=%s", type, kl_project__text(mail, "email"),

@@ -237,7 +237,8 @@ static const char *const equal_settings[] = {"storage.credentials_secret", "auth
     "retention.default_deleted_retention_hours", "user_management.deletion_grace_period_days",
     "user_management.export_retention_days", "flush.default_row_limit", "flush.default_time_interval",
     "stream.default_max_buffer", "topics.visibility_timeout_secs", "files.user_bytes", "limits.user_storage_bytes",
-    "limits.anonymous_storage_bytes", "cluster.election_timeout_ms"};
+    "limits.anonymous_storage_bytes", "cluster.election_timeout_ms", "supabase.numeric_codes",
+    "supabase.numeric_code_digits"};
 
 /* Returns the first 64 bits of the SHA-256 of "key=value", which lets nodes compare a setting without revealing it. */
 static uint64_t digest_value(const struct kl_config *c, const struct kl_config_key *key) {

@@ -13,6 +13,7 @@
 #include "server/server.h"
 #include "admin/check_files.h"
 #include "auth/identity.h"
+#include "auth/mail_code.h"
 #include "auth/supabase.h"
 #include "auth/user_keys.h"
 #include "cluster/sharding/sharding.h"
@@ -212,6 +213,7 @@ static enum kl_rc open_tokens(struct kl_server *s, struct kl_err *err) {
     KL_TRY(kl_tokens_new(s->store, &o, &s->tokens, err));
     if (c->supabase_enabled) {
         kl_tokens_enable_supabase(s->tokens, c->supabase_url, (uint32_t)c->supabase_session_days);
+        kl_mail_codes_enable(s->tokens, c->supabase_numeric_codes ? (unsigned)c->supabase_numeric_code_digits : 0);
     }
     return KL_OK;
 }

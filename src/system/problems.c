@@ -3,6 +3,7 @@
  *
  * Problems are computed on demand from records and metrics that the server maintains anyway. The exception is the
  * reachability of storages, which the background thread probes in advance (scan/storage_health.c). */
+#include "auth/mail_code.h"
 #include "base/json.h"
 #include "base/log_queue.h"
 #include "kv/corruption.h"
@@ -148,6 +149,9 @@ static const struct {
     [KL_PROBLEM_PROXY_HIDES_CLIENTS] = {"proxy_hides_clients", false,
         "Make the proxy set X-Forwarded-For, and list it in security.trusted_proxy_ranges. Until then, all visitors "
         "share the rate limits of one address, and some may count as clients on the server's machine."},
+    [KL_PROBLEM_CODES_BLOCKED] = {"codes_blocked", false,
+        "Users can still open the links in their emails. Block the attacker at your proxy, or raise "
+        "supabase.numeric_code_digits. Each wrong code counts for a day."},
     [KL_PROBLEM_ERASURE_KEPT] = {"erasure_kept", false,
         "Repair the constraint or trigger, or reassign the rows. Then repeat DROP USER … IMMEDIATELY for each user."},
     [KL_PROBLEM_INHERITED] = {"inherited_locations", false,
@@ -913,6 +917,15 @@ static void check_proxy(struct checker *l) {
     }
 }
 
+static void check_numeric_codes(struct checker *l) {
+    if (kl_mail_codes_are_blocked(l->engine->options.tokens)) {
+        kl_buf_puts(&l->message, "Numeric codes are rejected, because the daily limit of wrong guesses was reached");
+        kl_buf_puts(&l->page, "settings");
+        kl_buf_puts(&l->sql, "SELECT * FROM system.requests LIMIT 20");
+        report(l, KL_PROBLEM_CODES_BLOCKED, KL_SLICE_NONE, 0);
+    }
+}
+
 /* Reports unlisted statements that several accounts have sent, which suggests that a release has omitted them. */
 static void check_statements(struct checker *l) {
     int64_t since_us;
@@ -1046,6 +1059,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
         check_backups(&l, backup_us);
         check_erasures(&l);
         check_origins(&l);
+        check_numeric_codes(&l);
         kl__restored_copies_each(e, report_restored_copy, &l);
         check_closed_tables(&l);
         (void)kl__cron_each_job(e, l.cat, check_scheduled_job, &l, &(struct kl_err){0});

@@ -3,6 +3,7 @@
  * The mailer thread is a consumer of auth.mails on the leader, so requests never wait for the relay. A message
  * is acknowledged after the relay has accepted it, and may be sent twice after a crash. A failure is recorded as the
  * reason of a nack, which system.problems shows if it persists. */
+#include "auth/mail_code.h"
 #include "auth/supabase.h"
 #include "base/json.h"
 #include "http/curl/mail.h"
@@ -72,6 +73,7 @@ static enum kl_rc compose(struct kl__mailer *m, struct kl_curl_mail *mail, struc
         return kl_fail(err, KL_E_DECLINED, "the message is not JSON");
     }
     const char *name = member(m, "type"), *token = member(m, "token"), *link = member(m, "link");
+    const char *code = member(m, "code");
     const struct mail_type *type = NULL;
     struct kl_val expires;
     for (size_t i = 0; i < KL_LEN(types); i++) {
@@ -80,6 +82,7 @@ static enum kl_rc compose(struct kl__mailer *m, struct kl_curl_mail *mail, struc
     mail->to = member(m, "email");
     if (type == NULL || (link[0] != '\0' ? !is_own_link(m, link) : type->fragment == NULL) ||
         strlen(token) > TOKEN_MAX || token[strspn(token, "0123456789abcdef")] != '\0' ||
+        strlen(code) > KL_MAIL_CODE_DIGITS_MAX || code[strspn(code, "0123456789")] != '\0' ||
         kl_email_check(kl_slice_str(mail->to), err) != KL_OK ||
         kl_val_parse(KL_TYPE(DATETIME), kl_slice_str(member(m, "expires_at")), &m->arena, &expires, err) != KL_OK) {
         return kl_fail(err, KL_E_DECLINED, "the message does not describe an account email");
@@ -91,6 +94,10 @@ static enum kl_rc compose(struct kl__mailer *m, struct kl_curl_mail *mail, struc
     const char *text = link[0] != '\0' && type->link_text != NULL ? type->link_text : type->text;
     if (link[0] == '\0') {
         link = kl_arena_printf(&m->arena, "%s#%s=%s", m->engine->options.signup.app_url, type->fragment, token);
+    }
+    if (link != NULL && code[0] != '\0') {
+        link = kl_arena_printf(&m->arena, "%s\r\n\r\nOr enter this code within %d minutes. Never share it:\r\n\r\n%s",
+            link, KL_MAIL_CODE_MINUTES, code);
     }
     if (link == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");

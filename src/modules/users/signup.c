@@ -63,6 +63,11 @@ static void finish_signup(struct kl_task *task) {
     if (kl__account_change_continue(&x->change) || await_predecessor(x)) {
         return;
     }
+    if (op->kind == KL_SIGNUP_GUESS && !x->is_guess_counted && x->change.cmd.rc == KL_OK) {
+        x->is_guess_counted = true;
+        repeat_command(&x->poll.task);
+        return;
+    }
     if (x->must_compare && x->change.cmd.rc == KL_OK) { /* a concurrent sign-up may have had the same password */
         x->must_compare = x->change.cmd.durable = false;
         enum kl_rc rc = kl__hashing_post(e->modules->hashing, &x->job);
@@ -154,6 +159,18 @@ static enum kl_rc check_placement(struct kl__signup *x, const struct kl_signup_o
     return kl__signup_reject(x, KL_E_PERMISSION_DENIED, "forbidden", "the placement is not in auth.signup_placements");
 }
 
+enum kl_rc kl__signup_check_purpose(struct kl__signup *x, enum kl_mail_purpose purpose) {
+    const struct kl_signup_options *o = &x->change.cmd.engine->options.signup;
+    if (purpose == KL_MAIL_CONFIRM && !o->allow_signup) {
+        return kl__signup_reject(
+            x, KL_E_PERMISSION_DENIED, "forbidden", "sign-up is disabled: auth.allow_signup is off");
+    }
+    if (purpose == KL_MAIL_LOGIN && !o->confirm_email) {
+        return kl__signup_reject(x, KL_E_INVALID_INPUT, "invalid_input", "magic links require auth.confirm_email");
+    }
+    return KL_OK;
+}
+
 /* Checks that the server's settings allow the operation, and validates its email address or token. Also converts the
  * address to lowercase. */
 static enum kl_rc check_signup(struct kl__signup *x) {
@@ -164,20 +181,16 @@ static enum kl_rc check_signup(struct kl__signup *x) {
         return kl__signup_reject(
             x, KL_E_PERMISSION_DENIED, "forbidden", "anonymous users are disabled: auth.allow_anonymous is off");
     }
-    bool confirms = op->kind == KL_SIGNUP_CONFIRM || op->link.purpose == KL_MAIL_CONFIRM;
-    if ((op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_RESEND || confirms) && !o->signup.allow_signup) {
-        return kl__signup_reject(
-            x, KL_E_PERMISSION_DENIED, "forbidden", "sign-up is disabled: auth.allow_signup is off");
+    if (op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_RESEND || op->kind == KL_SIGNUP_CONFIRM) {
+        KL_TRY(kl__signup_check_purpose(x, KL_MAIL_CONFIRM));
     }
-    if ((op->kind == KL_SIGNUP_MAGIC_LINK || op->link.purpose == KL_MAIL_LOGIN) && !o->signup.confirm_email) {
-        return kl__signup_reject(x, KL_E_INVALID_INPUT, "invalid_input", "magic links require auth.confirm_email");
-    }
+    KL_TRY(kl__signup_check_purpose(x, op->kind == KL_SIGNUP_MAGIC_LINK ? KL_MAIL_LOGIN : op->link.purpose));
     if (op->placement.ptr != NULL) {
         KL_TRY(check_placement(x, &o->signup));
     }
     if (op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_RECOVER || op->kind == KL_SIGNUP_CHANGE_EMAIL ||
         op->kind == KL_SIGNUP_CREATE || op->kind == KL_SIGNUP_RESEND || op->kind == KL_SIGNUP_MAGIC_LINK ||
-        op->email.len > 0) {
+        op->kind == KL_SIGNUP_GUESS || op->email.len > 0) {
         if (kl_email_check(op->email, &err) != KL_OK) {
             return kl__signup_reject(x, KL_E_INVALID_INPUT, "invalid_email", err.msg);
         }

@@ -27,6 +27,9 @@ enum kl_signup_kind {
     KL_SIGNUP_USE_LINK, /* ends the link of `token`, and returns its user; `email` is empty or its recipient */
     /* does the same unless it returns a challenge; the caller must then issue a PKCE code, and not log the user in */
     KL_SIGNUP_OPEN_LINK,
+    /* works like KL_SIGNUP_USE_LINK for a numeric code in `token`, which must have the configured length; requires
+     * `email`, and link.purposes in place of link.purpose */
+    KL_SIGNUP_GUESS,
     /* ends the link with link.id; the caller must have verified such a code, and the verifier of its link.challenge */
     KL_SIGNUP_EXCHANGE,
 };
@@ -35,7 +38,8 @@ struct kl_signup_link {
     bool is_requested;                      /* the operation's emails contain such links */
     struct kl_slice redirect_to, challenge; /* either may be empty */
     enum kl_mail_purpose purpose;
-    bool may_create; /* for KL_SIGNUP_MAGIC_LINK, an address without an account gets a link too */
+    unsigned purposes; /* for KL_SIGNUP_GUESS, a mask of the bits 1 << purpose */
+    bool may_create;   /* for KL_SIGNUP_MAGIC_LINK, an address without an account gets a link too */
     struct kl_mail_link_id id;
     struct kl_slice opener; /* for KL_SIGNUP_EXCHANGE, the client address that has obtained the code */
 };

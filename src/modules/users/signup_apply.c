@@ -2,7 +2,7 @@
  * times for one operation (account_change.h). See signup.c for the design, and signup_mail.h for the emails. */
 #include "modules/users/signup_apply.h"
 #include "auth/identity.h"
-#include "auth/mail_details.h"
+#include "auth/mail_code.h"
 #include "auth/password_account.h"
 #include "auth/self_deleted.h"
 #include "auth/supabase.h"
@@ -514,7 +514,8 @@ static enum kl_rc find_link(struct kl__signup *x, struct kl__writer *w, struct k
     struct kl_err *err = &x->change.cmd.err;
     const struct kl_mail_token *t = &ret->link.token;
     *ret = (struct link_use){.link.token.purpose = op->link.purpose};
-    if (op->kind != KL_SIGNUP_EXCHANGE && !kl_mail_link_id_of(op->token, &op->link.id)) {
+    bool has_id = op->kind == KL_SIGNUP_EXCHANGE || op->kind == KL_SIGNUP_GUESS;
+    if (!has_id && !kl_mail_link_id_of(op->token, &op->link.id)) {
         return kl__signup_reject_token(x);
     }
     enum kl_rc rc = kl_mail_link_get(NULL, s->batch, &op->link.id, &w->scratch, &ret->link, err);
@@ -562,6 +563,27 @@ static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct 
         return kl__signup_reject_token(x);
     }
     return is_applied ? finish_applied_link(x, w, s, &l, &u) : open_account(x, w, s, &l, &u);
+}
+
+/* Uses the link of a numeric code. The first run only counts the guess, in a commit of its own, because a failed
+ * command is rolled back, and a failed commit must not reveal a result. */
+static enum kl_rc apply_guess(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_signup_op *op = x->op;
+    struct kl_tokens *tokens = w->engine->options.tokens;
+    struct kl_err *err = &x->change.cmd.err;
+    if (!x->is_guess_counted) {
+        return kl_mail_guess_count(tokens, s->batch, op->email, x->now_us, err);
+    }
+
+    struct kl_mail_code code = {.email = op->email};
+    snprintf(code.text, sizeof(code.text), "%.*s", KL_FMT(op->token));
+    enum kl_rc rc = kl_mail_code_find(tokens, s->batch, op->link.purposes, &code, err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? kl__signup_reject_token(x) : rc);
+    KL_TRY(kl__signup_check_purpose(x, code.purpose));
+    op->link.purpose = code.purpose;
+    op->link.id = code.link;
+    KL_TRY(apply_link(x, w, s));
+    return x->is_postponed ? KL_OK : kl_mail_guess_refund(s->batch, op->email, x->now_us, err);
 }
 
 /* ---- other changes ---- */
@@ -658,6 +680,8 @@ enum kl_rc kl__signup_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__
     case KL_SIGNUP_OPEN_LINK:
     case KL_SIGNUP_EXCHANGE:
         return apply_link(x, w, s);
+    case KL_SIGNUP_GUESS:
+        return apply_guess(x, w, s);
     case KL_SIGNUP_SET_METADATA:
         return apply_metadata(x, w, s);
     case KL_SIGNUP_ANONYMOUS:

@@ -23,6 +23,7 @@ struct kl__signup {
     bool ends_sessions;        /* true if it has incremented the account's token epoch */
     bool must_compare;         /* the command has done nothing, because signup_hashes[0] is outdated */
     bool is_unproved;          /* a link sets the address, but another person may hold the account's credentials */
+    bool is_guess_counted;     /* for GUESS, an earlier run of the command has committed the guess */
     struct kl_slice requester; /* for kl_mail_details.requester */
     int64_t now_us;
     /* For CONFIRM, the state of a predecessor: an account with the same address that its own user has deleted. */
@@ -37,6 +38,8 @@ struct kl__signup {
 enum kl_rc kl__signup_reject(struct kl__signup *x, enum kl_rc rc, const char *code, const char *message);
 /* Rejects the operation because its email token is invalid. */
 enum kl_rc kl__signup_reject_token(struct kl__signup *x);
+/* Rejects the operation if the server's settings forbid links with this purpose. */
+enum kl_rc kl__signup_check_purpose(struct kl__signup *x, enum kl_mail_purpose purpose);
 /* Applies the operation's changes to the metadata shard's batch, according to its kind. */
 enum kl_rc kl__signup_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s);
 

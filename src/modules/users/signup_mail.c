@@ -1,6 +1,7 @@
 /* Each request stores a token even if it sends no email, so that its timing does not reveal whether the address has an
  * account. */
 #include "modules/users/signup_mail.h"
+#include "auth/mail_code.h"
 #include "auth/supabase.h"
 #include "modules/topics/topics.h"
 #include "txn/topic_ops.h"
@@ -14,9 +15,22 @@ struct kl_slice kl__signup_session_of(const struct kl_signup_op *op) {
     return op->session != NULL ? kl_slice(op->session->session, sizeof(op->session->session)) : KL_SLICE_NONE;
 }
 
-/* Appends the JSON payload of a message in auth.mails. */
+/* Stores a numeric code for the link of `token`. Leaves ret->text empty if the email gets none. */
+static enum kl_rc add_code(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s,
+    const struct kl_mail_token *t, struct kl_slice token, struct kl_mail_code *ret) {
+    struct kl_tokens *tokens = w->engine->options.tokens;
+    *ret = (struct kl_mail_code){.email = t->email, .purpose = t->purpose};
+    bool is_expected = t->purpose == KL_MAIL_RESET ? x->op->kind == KL_SIGNUP_RECOVER : t->purpose != KL_MAIL_CHANGE;
+    if (kl_mail_code_digits(tokens) == 0 || !x->op->link.is_requested || !is_expected ||
+        !kl_mail_link_id_of(token, &ret->link)) {
+        return KL_OK;
+    }
+    return kl_mail_code_put(tokens, s->batch, x->op->address, &w->scratch, ret, &x->change.cmd.err);
+}
+
+/* Appends the JSON payload of a message in auth.mails. `code` may be empty. */
 static void describe_mail(const struct kl__signup *x, const char *type, const struct kl_mail_token *t,
-    struct kl_slice token, struct kl_buf *out) {
+    struct kl_slice token, const char *code, struct kl_buf *out) {
     kl_buf_printf(out, "{\"type\":\"%s\",\"email\":", type);
     kl_json_str(out, t->email);
     kl_buf_puts(out, ",\"user_id\":");
@@ -31,6 +45,9 @@ static void describe_mail(const struct kl__signup *x, const char *type, const st
         kl_buf_printf(out, "\",\"link\":\"%s/verify?token=%.*s&type=%s&redirect_to=",
             kl_tokens_supabase_url(x->change.cmd.engine->options.tokens), KL_FMT(token), types[t->purpose]);
         kl_percent_encode(out, x->op->link.redirect_to, "");
+    }
+    if (code[0] != '\0') {
+        kl_buf_printf(out, "\",\"code\":\"%s", code);
     }
     kl_buf_puts(out, "\"}");
 }
@@ -77,8 +94,13 @@ enum kl_rc kl__signup_send_mail(
         rc = kl_mail_token_add_details(
             s->batch, t->purpose, kl_buf_view(&token), &details, &w->scratch, &x->change.cmd.err);
     }
-    if (rc == KL_OK && t->user.len > 0 && type != NULL) {
-        describe_mail(x, type, t, kl_buf_view(&token), &mail);
+    bool is_sent = rc == KL_OK && t->user.len > 0 && type != NULL;
+    struct kl_mail_code code;
+    if (is_sent) {
+        rc = add_code(x, w, s, t, kl_buf_view(&token), &code);
+    }
+    if (is_sent && rc == KL_OK) {
+        describe_mail(x, type, t, kl_buf_view(&token), code.text, &mail);
         const struct kl_topic_op op = {
             .kind = KL_TOPIC_PUBLISH, .topic = topic, .value = kl_buf_view(&mail), .user = t->user};
         rc = token.failed || mail.failed ? kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory")

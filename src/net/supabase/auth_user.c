@@ -1,5 +1,5 @@
 /* The endpoints of /auth/v1 with which users create, confirm, recover and change their accounts. */
-#include "auth/mail_details.h"
+#include "auth/mail_code.h"
 #include "auth/supabase.h"
 #include "net/core/feed_wait.h"
 #include "net/core/routing.h"
@@ -8,7 +8,6 @@
 
 #define FIRST_LOGIN_US (10 * KL_US_PER_SEC) /* from an account's creation to the session that its sign-up returns */
 #define RECENT_LOGIN_US (86400 * KL_US_PER_SEC)
-#define NUMERIC_CODE_MAX 10 /* the length of the longest code that Supabase sends */
 
 struct kl_slice kl_net__account_metadata(const struct kl_net__request *r, const char *name) {
     const struct kl_slice json = kl_json_member(kl_net__account(r)->body, kl_slice_str(name));
@@ -149,6 +148,24 @@ void kl_net__account_resend(struct kl_net__request *r) {
     }
 }
 
+/* Returns the purposes that a type covers, as a mask of the bits 1 << purpose. Rejects an unknown type. */
+static unsigned read_purposes(struct kl_net__request *r, struct kl_slice type) {
+    static const struct {
+        const char *name;
+        unsigned purposes;
+    } types[] = {{"signup", 1u << KL_MAIL_CONFIRM}, {"magiclink", 1u << KL_MAIL_LOGIN},
+        {"recovery", 1u << KL_MAIL_RESET}, {"email_change", 1u << KL_MAIL_CHANGE},
+        {"email", 1u << KL_MAIL_CONFIRM | 1u << KL_MAIL_LOGIN}};
+    for (size_t i = 0; i < KL_LEN(types); i++) {
+        if (kl_slice_eq_str(type, types[i].name)) {
+            kl_net__account(r)->link_type = type;
+            return types[i].purposes;
+        }
+    }
+    kl_net__account_reject(r, 400, "validation_failed", "links of the type \"%.*s\" are not supported", KL_FMT(type));
+    return 0;
+}
+
 static bool is_signup_token(struct kl_net__request *r, struct kl_slice token) {
     struct kl_mail_link_id id;
     struct kl_mail_link link = {.token.purpose = KL_MAIL_CONFIRM};
@@ -156,33 +173,52 @@ static bool is_signup_token(struct kl_net__request *r, struct kl_slice token) {
            kl_mail_link_get(r->loop->net->options.store, NULL, &id, &r->arena, &link, NULL) == KL_OK;
 }
 
-/* Submits a link's token, and then logs its user in. `email` is optional. */
+/* Submits a link's token. `email` is optional. */
 static void use_link(struct kl_net__request *r, enum kl_signup_kind kind, struct kl_slice type, struct kl_slice token,
     struct kl_slice email) {
-    static const struct {
-        const char *name;
-        enum kl_mail_purpose purpose;
-    } types[] = {{"signup", KL_MAIL_CONFIRM}, {"magiclink", KL_MAIL_LOGIN}, {"recovery", KL_MAIL_RESET},
-        {"email_change", KL_MAIL_CHANGE}};
-    struct kl_slice name = type;
-    if (kl_slice_eq_str(type, "email")) { /* this type covers both sign-ups and magic links */
-        bool has_magic_links = kl_net__engine(r)->options.signup.confirm_email;
-        name = has_magic_links && !is_signup_token(r, token) ? KL_S("magiclink") : KL_S("signup");
+    unsigned purposes = read_purposes(r, type);
+    if (purposes == 0) {
+        return;
     }
+    struct kl_signup_op op = {.kind = kind, .email = email, .token = token, .done = kl_net__account_link_used};
+    op.link.purpose = (enum kl_mail_purpose)__builtin_ctz(purposes);
+    if ((purposes & 1u << KL_MAIL_LOGIN) != 0 && op.link.purpose == KL_MAIL_CONFIRM &&
+        kl_net__engine(r)->options.signup.confirm_email && !is_signup_token(r, token)) {
+        op.link.purpose = KL_MAIL_LOGIN;
+    }
+    kl_net__submit_signup(r, &op);
+}
 
-    for (size_t i = 0; i < KL_LEN(types); i++) {
-        if (kl_slice_eq_str(name, types[i].name)) {
-            const struct kl_signup_op op = {.kind = kind,
-                .email = email,
-                .token = token,
-                .link.purpose = types[i].purpose,
-                .done = kl_net__account_link_used};
-            kl_net__account(r)->link_type = type;
-            kl_net__submit_signup(r, &op);
-            return;
+static bool has_only_digits(struct kl_slice text) {
+    for (size_t i = 0; i < text.len; i++) {
+        if (text.ptr[i] < '0' || text.ptr[i] > '9') {
+            return false;
         }
     }
-    kl_net__account_reject(r, 400, "validation_failed", "links of the type \"%.*s\" are not supported", KL_FMT(type));
+    return true;
+}
+
+/* Submits a numeric code. A text that cannot be a code does not count as a guess. */
+static void use_code(struct kl_net__request *r, struct kl_slice type, struct kl_slice code, struct kl_slice email) {
+    unsigned digits = kl_mail_code_digits(r->loop->net->options.tokens), purposes = read_purposes(r, type);
+    if (purposes == 0) {
+        return;
+    }
+    if (digits == 0) {
+        kl_net__account_reject(
+            r, 400, "validation_failed", "numeric codes require supabase.numeric_codes; pass the token of the link");
+    } else if (purposes == 1u << KL_MAIL_CHANGE) {
+        kl_net__account_reject(
+            r, 400, "validation_failed", "a change of address has no numeric code; pass the token of the link");
+    } else if (code.len != digits || !has_only_digits(code)) {
+        kl_net__account_reject(r, 403, "otp_expired", "the code must have %u digits", digits);
+    } else {
+        kl_net__submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_GUESS,
+                                     .email = email,
+                                     .token = code,
+                                     .link.purposes = purposes,
+                                     .done = kl_net__account_link_used});
+    }
 }
 
 void kl_net__account_open_link(struct kl_net__request *r) {
@@ -194,12 +230,11 @@ void kl_net__account_open_link(struct kl_net__request *r) {
 }
 
 void kl_net__account_verify(struct kl_net__request *r) {
-    const struct kl_slice token = kl_net__account_text(r, "token");
-    if (token.len > 0 && token.len <= NUMERIC_CODE_MAX) {
-        kl_net__account_reject(
-            r, 400, "validation_failed", "numeric codes are not supported; pass the token of the link");
-        return;
+    const struct kl_slice type = kl_net__account_text(r, "type"), token = kl_net__account_text(r, "token");
+    const struct kl_slice email = kl_net__account_text(r, "email");
+    if (token.len > 0 && token.len <= KL_MAIL_CODE_DIGITS_MAX) {
+        use_code(r, type, token, email);
+    } else {
+        use_link(r, KL_SIGNUP_USE_LINK, type, token.len > 0 ? token : kl_net__account_text(r, "token_hash"), email);
     }
-    use_link(r, KL_SIGNUP_USE_LINK, kl_net__account_text(r, "type"),
-        token.len > 0 ? token : kl_net__account_text(r, "token_hash"), kl_net__account_text(r, "email"));
 }

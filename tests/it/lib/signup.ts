@@ -22,6 +22,7 @@ export interface Mail {
   token: string;
   expires_at: string;
   link?: string;
+  code?: string;
 }
 
 export async function callAuth(

@@ -32,6 +32,7 @@ test('a page confirms, recovers and logs in with a magic link and a provider', a
     config: {
       ...authConfig,
       'supabase.url': url,
+      'supabase.numeric_codes': true,
       'supabase.redirect_urls': [site.url],
       'mail.smtp_url': `smtps://localhost:${await listen(smtp)}`,
       'mail.user': 'app',
@@ -69,6 +70,12 @@ test('a page confirms, recovers and logs in with a magic link and a provider', a
   await call('signInWithOtp', { email: 'cem@example.org' });
   await openMail(2);
   await page.getByText('SIGNED_IN cem@example.org').waitFor();
+  await call('signOut');
+
+  await call('signInWithOtp', { email: 'dan@example.org' });
+  const token = await eventually(() => /^\d{8}$/m.exec(received[3].text)![0], 30_000);
+  await call('verifyOtp', { type: 'email', email: 'dan@example.org', token });
+  await page.getByText('SIGNED_IN dan@example.org').waitFor();
   await call('signOut');
 
   await page.evaluate(`void auth.signInWithOAuth({ provider: 'google' })`);
