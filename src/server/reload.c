@@ -1,10 +1,11 @@
 /* Opens the log, and reloads the configuration while the server runs.
  *
- * A reload changes only the log's level, format and destinations. All other values were passed to their components at
- * startup, so a change to one of them is logged and takes effect at the next start. The log is first opened on the main
+ * A reload changes only the log's level, format, redaction and destinations. All other values were passed to their
+ * components at startup, so a change to one of them is logged and takes effect at the next start. The log is first opened on the main
  * thread, before other threads exist, and reloads run on the signal thread. */
 #include "base/log_queue.h"
 #include "server/server.h"
+#include "sql/lex/redact_error.h"
 
 #include <stdlib.h>
 
@@ -25,6 +26,7 @@ enum kl_rc kl_server_open_log(const struct kl_config *c, struct kl_err *err) {
         .json = c->logging_format == KL_CONFIG_LOG_JSON,
         .path = path};
     KL_TRY(kl_log_configure(&log, err));
+    kl_sql_keep_raised_messages(c->logging_raised_messages);
     if (!kl_log_start_threads(kl_thread_start_small)) {
         kl_log_warn(TARGET, "cannot start a thread for the log, so a blocked log will delay clients");
     }
@@ -33,7 +35,7 @@ enum kl_rc kl_server_open_log(const struct kl_config *c, struct kl_err *err) {
 
 static bool is_reloadable(const struct kl_config_key *key) {
     static const char *const keys[] = {
-        "logging.level", "logging.logs_path", "logging.log_to_console", "logging.format"};
+        "logging.level", "logging.logs_path", "logging.log_to_console", "logging.format", "logging.raised_messages"};
     for (size_t i = 0; i < KL_LEN(keys); i++) {
         if (strcmp(key->key, keys[i]) == 0) {
             return true;

@@ -227,8 +227,12 @@ static void put_condition(enum kl_sqlstate state, struct kl_buf *out) {
     }
 }
 
+static _Atomic bool keeps_raised_messages;
+
+void kl_sql_keep_raised_messages(bool keeps) { keeps_raised_messages = keeps; }
+
 void kl_sql_redact_error(struct kl_err *err) {
-    if (err->rc == KL_OK || kl_rc_http_status(err->rc) >= 500) {
+    if (err->rc == KL_OK || kl_rc_http_status(err->rc) >= 500 || (keeps_raised_messages && kl_err_is_raised(err))) {
         return;
     }
     const struct kl_err cause = *err;

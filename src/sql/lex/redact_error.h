@@ -7,5 +7,7 @@
 /* Replaces the message of a data exception or of RAISE with the name of its condition. Other errors lose their quoted
  * values and their fields. Failures of the server itself, such as I/O errors, are unchanged. */
 void kl_sql_redact_error(struct kl_err *err);
+/* Sets whether kl_sql_redact_error leaves the errors of RAISE unchanged, for the whole process. */
+void kl_sql_keep_raised_messages(bool keeps);
 
 #endif
