@@ -81,14 +81,14 @@ static void set_tag(struct kl_sink *sink, uint64_t row_count) {
     r->tag[tag.len] = '\0';
 }
 
-/* Returns whether a statement's success message should be sent as a notice. For statements that PostgreSQL also has,
- * the command tag is enough, unless the statement did nothing or produced a warning. KalamDB's own statements always
- * send their message, which may name a job. */
+/* Returns whether a statement's success message should be sent as a notice. For ALLOW, and for statements that
+ * PostgreSQL also has, the command tag is enough, unless the statement did nothing or produced a warning. KalamDB's
+ * other statements always send their message, which may name a job. */
 static bool needs_notice(const char *tag, const struct kl_result_fields *fields) {
     static const char *const plain[] = {
         "INSERT", "SELECT", "COMMIT", "ROLLBACK", "SAVEPOINT", "RELEASE", "SET", "VACUUM", "ANALYZE", "LOCK", "CALL"};
-    static const char *const standard[] = {
-        "CREATE", "ALTER", "DROP", "UPDATE", "DELETE", "MERGE", "TRUNCATE", "COMMENT", "GRANT", "REVOKE", "COPY", "DO"};
+    static const char *const standard[] = {"CREATE", "ALTER", "DROP", "UPDATE", "DELETE", "MERGE", "TRUNCATE",
+        "COMMENT", "GRANT", "REVOKE", "COPY", "DO", "ALLOW", "DISALLOW"};
     struct kl_slice verb = kl_slice(tag, strcspn(tag, " "));
     if (fields->n_warnings > 0) {
         return true;
