@@ -127,6 +127,7 @@ const sections: [string, string, string[]][] = [
       'migrations',
       'quotas',
       'kalam-toml',
+      'kalam-allow',
     ],
   ],
   ['TypeScript SDK', 'reference', ['sdk', 'sdk-live', 'sdk-queries', 'sdk-frameworks', 'sdk-agents', 'sdk-workers']],

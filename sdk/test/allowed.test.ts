@@ -1,7 +1,5 @@
-// Tests `kalam allow`, and that the SDK's rare paths send the statements that one ordinary run records.
+// Tests `kalam allow`, the release check and `kalam dev`, and that the SDK's rare paths need no further entry.
 import assert from 'node:assert/strict';
-import { symlinkSync } from 'node:fs';
-import { join } from 'node:path';
 import type { TestContext } from 'node:test';
 import { Auth, createClient, sql } from '@kalamdb/client';
 import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
@@ -13,198 +11,201 @@ import { test } from '../../tests/it/lib/test.js';
 import { blocks } from './lib/documents.js';
 import { createItems } from './lib/native.js';
 
+type Project = ReturnType<typeof createProject>;
+
 const GUIDE = 'docs/guides/allowed-statements.md';
+const NOTES = 'SELECT id FROM app.notes ORDER BY id LIMIT 5';
+const CONFIG = `[server.auth]
+bcrypt_cost = 4
+allow_anonymous = true
+[queries]
+browser = ["src/**/*.ts"]
+backend = ["./src/*.server.ts", "*.py"]
+`;
 const files = {
-  'kalam.toml': '[server.auth]\nbcrypt_cost = 4\nallow_anonymous = true',
+  'kalam.toml': CONFIG,
+  'src/a.ts': `const NOTES = '${NOTES}'; client.watch(NOTES);`,
   'migrations/1_start.sql': `CREATE USER TABLE app.notes (id SERIAL PRIMARY KEY, body TEXT, n INT, scan FILE);
     CREATE FUNCTION app.add(word TEXT, times INT) RETURNS TEXT LANGUAGE sql AS $$
       INSERT INTO app.notes (body) VALUES (word) RETURNING repeat(body, times) $$`,
 };
 
-test('adding a query takes one run under kalam dev and one command', async (t) => {
-  const allow = blocks(GUIDE, 'sh').trim();
-  const p = createProject(t, files);
+const listed = (p: Project) => p.read('migrations/allowed.sql').match(/(?<=\$\$)[A-Z].*(?=\$\$)/g) ?? [];
+
+async function visitor(t: TestContext, url: string, namespace?: string) {
+  const client = createClient({ url, namespace });
+  t.after(() => client.disconnect());
+  await client.loginAnonymously();
+  return client;
+}
+
+async function startDev(t: TestContext, p: Project) {
   const port = await freePort();
   const dev = p.start(`exec kalam dev -p ${port}`);
   await dev.prints(/1_start/);
-  const client = createClient({ url: `http://127.0.0.1:${port}` });
-  await client.loginAnonymously();
-  await client.loginAnonymously(); // validates the session
-  assert.match(await p.run(allow), /no new statements/);
-
-  async function useApplication(n: number) {
-    await client.sql`SELECT body FROM app.notes WHERE id = ${n}`;
-    await client.call('app.add', { word: 'a', times: n });
-    await client.transaction([sql`DELETE FROM app.notes WHERE n = ${n}`, sql`SELECT count(*) FROM app.notes`]);
-    await client.sql("SELECT 1 FROM app.notes WHERE body = '\x1b[2J\u202e\r\n$$;\\ '' :''HOME'''");
-  }
-  await useApplication(1);
-  await client.transaction((tx) => tx.sql`SELECT 2`);
-  const preview = await p.run(`${allow} --dry-run`);
-  const output = await p.run(allow);
-  const migration = p.read('migrations/0002_allow.sql');
-  assert.ok(preview.endsWith(migration));
-  const names = migration.match(/\w+(?=_[\da-f]{12})/g)!;
-  assert.deepEqual(names.sort(), ['add_select', 'notes_delete', 'notes_select', 'notes_select']);
-  assert.equal(output.match(/^warning .*matches only the value/gm)!.length, 1);
-  assert.match(output, /^skipped +request_\w+: BEGIN/m);
-  assert.match(output + migration, /^[ -~\n]*$/);
-  assert.match(await p.run(allow), /no new statements/);
-
-  await p.run('kalam allow dismiss all'); // the interactive transaction
-
-  await dev.stop();
-  p.write('kalam.toml', `${files['kalam.toml']}\n${/\[server\.[^]*/.exec(blocks(GUIDE, 'toml'))}`);
-  await p.start(`exec kalam dev -p ${port}`).prints(/0002_allow/);
-  await useApplication(2);
-  await assert.rejects(client.sql`SELECT * FROM app.notes`, { sqlstate: '42501' });
-  assert.match(await p.run(allow, 1), /does not record statements/);
-
-  p.write('migrations/3_drop.sql', `DROP ALLOWED STATEMENT ${/add_select\w+/.exec(migration)}`);
-  assert.match(await p.run('kalam migrate --check', 1), /^breaking .*add_select/m);
-});
-
-const QUERIES = `${files['kalam.toml']}
-[types]
-ts = "src/kalam.ts"
-[queries]
-browser = ["src/**/*.ts"]
-backend = ["./src/*.server.ts"]
-`;
-
-async function startDev(p: ReturnType<typeof createProject>) {
-  const port = await freePort();
-  const dev = p.start(`exec kalam dev -p ${port}`);
-  await dev.prints(/^types/m);
-  const client = createClient({ url: `http://127.0.0.1:${port}` });
-  await client.loginAnonymously();
-  return { dev, client };
+  return { dev, client: await visitor(t, `http://127.0.0.1:${port}`) };
 }
 
-test('the record survives a restart, and an experiment can be dismissed', async (t) => {
-  const OLD = 'SELECT n FROM app.notes';
-  const p = createProject(t, { ...files, 'kalam.toml': QUERIES, 'src/a.ts': `const NOTES = '${OLD}';` });
-  const first = await startDev(p);
-  const experiment = 'SELECT count(*) FROM app.notes';
-  for (const text of [OLD, experiment, experiment]) {
-    await first.client.sql(text);
-  }
-  const [, name] = await first.dev.prints(/^unlisted (\w+): SELECT count/m);
-  p.write('src/a.ts', 'const NOTES = "SELECT nonsense FROM app.notes";');
-  await first.dev.prints(/src\/a.ts:1: .*column "nonsense" does not exist/);
-  await first.client.sql(experiment);
-  await first.client.insert('app.notes', { body: 'just before the end' });
-  assert.equal(await first.dev.stop(), 130);
-  assert.equal(first.dev.output.match(/^unlisted .*SELECT (count|n )/gm)!.length, 2);
-
-  // An invalid query does not prevent a start. The earlier text of an edited query is not in the record.
-  const { dev, client } = await startDev(p);
-  await dev.prints(/does not exist[^]*does not exist/);
-  p.write('src/a.ts', 'const NOTES = "SELECT id FROM app.notes";');
-  await eventually(() => assert.match(p.read('src/kalam.ts'), /'SELECT id FROM app.notes'/));
-  const unlisted = async () => (await p.run('kalam migrate --check', 1)).match(/(?<=^unlisted \S+ )\w+ \w+/gm)!.sort();
-  assert.deepEqual(await unlisted(), ['INSERT INTO', 'SELECT count', 'SELECT id']);
-
-  await client.sql(experiment);
-  await p.run(`kalam allow dismiss ${name}`);
-  assert.doesNotMatch(await p.run('kalam allow --dry-run'), /count/);
-  await client.sql(experiment);
-  assert.match(await p.run('kalam allow --dry-run'), /count/);
-  assert.match(await p.run('kalam allow dismiss notes', 1), /no recorded statement is named "notes"/);
-
-  await dev.stop('SIGKILL');
-  await eventually(() => p.run(`kalam allow dismiss ${name}`));
-  assert.match(await p.run('kalam allow'), /^allow +notes \(src\/a.ts:1\)\nallow +notes_insert_\w+\nmigrations/);
-  await p.run('kalam migrate --check');
-});
-
-test('an entry without REPEAT does not hide a longer list', async (t) => {
-  const entry = 'ALLOW STATEMENT one AS $$SELECT n FROM app.notes WHERE id IN ($1)$$';
-  const p = createProject(t, { ...files, 'kalam.toml': QUERIES, 'src/a.ts': '', 'migrations/2_allow.sql': entry });
-  const { client } = await startDev(p);
-  await client.sql('SELECT n FROM app.notes WHERE id IN ($1, $2)', [1, 2]);
-  assert.match(await p.run('kalam allow && cat migrations/0003*'), /WITH \(REPEAT\)/);
-  assert.match(await p.run('kalam allow'), /no new statements/);
-});
-
-test('a query is never missed silently, and that of a backend is never listed', async (t) => {
-  const NOTES = 'SELECT id FROM app.notes ORDER BY id LIMIT 5';
-  const backend = { 'src/b.server.ts': "const SECRET = 'SELECT body FROM app.notes';" };
-  const p = createProject(t, { ...files, ...backend, 'kalam.toml': QUERIES, 'src/a.ts': `const NOTES = '${NOTES}';` });
-  const { client } = await startDev(p);
-  await eventually(() => assert.match(p.read('src/kalam.ts'), /'SELECT body FROM app.notes'/));
-  const listed = async () => (await p.run('kalam allow --dry-run')).match(/(?<=\$\$)SELECT[^$]*/g);
-  assert.deepEqual(await listed(), [NOTES, NOTES.slice(0, -1)]); // A wrapper may watch the constant.
-
-  // The query is recorded once the source no longer shows it.
-  await client.sql(NOTES);
-  await listed();
-  p.write('src/a.ts', `const QUERIES = { notes: '${NOTES}' };`);
-  await client.sql(NOTES);
-  assert.deepEqual(await listed(), [NOTES]);
-
-  await p.run("kalam -c 'ALLOW STATEMENT by_hand AS $$SELECT 1$$'");
-  assert.match(await p.run('kalam migrate --check', 1), /^warning .*default.by_hand, which is in no migration/m);
-  for (const pattern of ['src/*.{ts,tsx}', 'src', 'src/*.js']) {
-    p.write('kalam.toml', QUERIES.replace('src/**/*.ts', pattern));
-    assert.match(await p.run('kalam allow --dry-run', 1), /has braces, or is a directory|no file matches/);
-  }
-});
-
-test('a query that never ran fails the release, works after kalam allow, and has types', async (t) => {
-  const repository = join(import.meta.dirname, '../..');
-  const p = createProject(t);
-  await p.run('kalam init --template assistant-typescript && sed -i s/example.com/example.org/ deploy/*');
-  const NEWEST = 'SELECT id, body FROM app.memories WHERE length(body) > $1 ORDER BY id DESC LIMIT 5';
-  const page = `import { sql } from '@kalamdb/client';
-    import { client } from './client';
-    export const NEWEST_MEMORIES = '${NEWEST}';
-    export const body: string = client.watch(NEWEST_MEMORIES, [1]).getSnapshot().rows[0].body;
-    client.transaction([sql\`DELETE FROM app.memories WHERE id > \${1}\`, sql\`SELECT 1\`]);
-    client.sql(\`SELECT 2 FROM \${body}\`);`;
-  p.write('web/src/new.ts', page);
-  p.write('web/src/new.test.ts', "export const SECRET = 'SELECT 3';");
-  p.write('backend/new.ts', "export const SECRET = 'SELECT 4';");
-  const release = await p.run('sh deploy/release.sh', 1);
-  assert.deepEqual(release.match(/^(unlisted|warning) +\S+/gm), [
-    'warning  web/src/new.ts:6:',
-    'unlisted web/src/new.ts:3:',
-    'unlisted web/src/new.ts:5:',
-  ]);
-  await p.run('kalam allow && kalam migrate --check');
-  assert.deepEqual(p.read('migrations/0003_allow.sql').match(/(?<=default\.)\w+/g), [
-    'newest_memories',
-    'memories_delete',
-  ]);
-
-  const config = { 'security.user_statements': 'listed', 'auth.allow_anonymous': true };
-  const server = await Server.start({ config });
+/** Starts a server in the mode `listed`, and returns it with the command that migrates it. */
+async function startProduction(t: TestContext) {
+  const server = await Server.start({ config: { 'security.user_statements': 'listed', 'auth.allow_anonymous': true } });
   t.after(() => server.stop());
-  await server.createUser('backend', 'service');
-  const kalam = `KALAMDB_URL=${server.url} KALAMDB_TOKEN=${server.rootToken()} kalam`;
-  await p.run(`${kalam} migrate`);
-  const client = createClient({ url: server.url });
-  t.after(() => client.disconnect());
-  await client.loginAnonymously();
-  await client.watch(NEWEST, [1]).ready();
-  await client.transaction([sql`DELETE FROM app.memories WHERE id > ${1}`, sql`SELECT 1`]);
-  await assert.rejects(client.sql`DELETE FROM app.memories WHERE id > ${1}`, { sqlstate: '42501' });
+  return { server, migrate: `KALAMDB_URL=${server.url} KALAMDB_TOKEN=${server.rootToken()} kalam migrate` };
+}
 
-  symlinkSync(join(repository, 'node_modules'), join(p.dir, 'node_modules'));
-  p.write('vite.d.ts', 'interface ImportMeta { env: Record<string, string> }');
-  const compilerOptions = { module: 'preserve', moduleResolution: 'bundler', incremental: false };
-  const include = ['web/src/new.ts', 'web/src/wrong.ts', 'web/src/kalam.ts', 'vite.d.ts'];
-  p.write('tsconfig.json', JSON.stringify({ extends: join(repository, 'tsconfig.json'), compilerOptions, include }));
-  const types = `${kalam} types -o web/src/kalam.ts --queries 'web/src/*.ts'`;
-  const errors = async () => [...new Set((await p.run('! node_modules/.bin/tsc')).match(/^\S+\(\d+/gm))];
-  p.write('web/src/wrong.ts', `import { client } from './client';\nclient.sql('${NEWEST}', ['one']);`);
-  await p.run(`${types} && rm -f web/src/new.test.ts`);
-  assert.deepEqual(await errors(), ['web/src/wrong.ts(2']);
+test('kalam dev enforces the list of the saved source, and prints each rejection once', async (t) => {
+  const seed =
+    "CREATE USER ada PASSWORD 'Try-KalamDB-1' EMAIL 'ada@example.com'; CREATE USER bob PASSWORD 'Secret-12';";
+  const p = createProject(t, {
+    ...files,
+    'kalam.toml': `${CONFIG}[dev]\nseed = "seed.sql"`,
+    'seed.sql': seed + 'INSERT INTO app.notes (n) VALUES (1);'.repeat(20),
+    'migrations/2_fail.sql': `CREATE FUNCTION app.fail() RETURNS INT LANGUAGE plpgsql
+      AS $$BEGIN RAISE 'the room is full'; END$$; ALLOW CALL app.fail()`,
+  });
+  const { dev, client } = await startDev(t, p);
+  await client.watch(NOTES).ready();
+  assert.match(dev.output, /^login +ada@example.com, password Try-KalamDB-1\nlogin +bob, password Secret-12$/m);
+  assert.ok(dev.output.trim().split('\n').length <= 10, dev.output);
 
-  p.write('migrations/4_rename.sql', '-- kalam: allow-breaking\nALTER TABLE app.memories RENAME COLUMN id TO n');
-  assert.match(await p.run('kalam migrate --check', 1), /web\/src\/new.ts:3: .*column "id" does not exist/);
-  await p.run(`${kalam} migrate && ! ${types}`);
-  assert.deepEqual(await errors(), ['web/src/new.ts(4', 'web/src/wrong.ts(2']);
+  // The first request after a save works, and the previous text no longer does.
+  p.write('src/a.ts', 'client.sql`SELECT body FROM app.notes WHERE n = ${1}`');
+  await client.sql`SELECT body FROM app.notes WHERE n = ${1}`;
+  assert.deepEqual(listed(p), ['SELECT body FROM app.notes WHERE n = $1']);
+  const rejected = [
+    client.preload(NOTES),
+    client.insert('app.notes', { body: 'a' }),
+    client.insert('app.notes', { body: 'b' }),
+  ];
+  await Promise.all(rejected.map((request) => assert.rejects(request, /not an allowed statement/)));
+  const [, entry] = await dev.prints(/^hint +Add this line to a migration: (.*)/m);
+  await dev.prints(/^unlisted SELECT id FROM app.notes.*\nhint .*kalam: allow/m);
+  p.write('migrations/3_insert.sql', entry);
+  await p.run('kalam migrate');
+  await client.insert('app.notes', { body: 'a' });
+
+  await assert.rejects(client.call('app.fail', {}));
+  await dev.prints(/^server .*the room is full/m);
+  assert.equal(dev.output.match(/INSERT INTO/g)!.length, 1, dev.output);
+});
+
+test('the check compares the development database with the migrations', async (t) => {
+  const p = createProject(t, {
+    ...files,
+    'migrations/3_b.sql': 'ALTER TABLE app.notes ADD b INT; ALLOW INSERT (b) ON app.notes',
+  });
+  const { client } = await startDev(t, p);
+  await client.watch(NOTES).ready();
+
+  // Rows, accounts and the order of columns do not count.
+  p.write('migrations/2_a.sql', 'ALTER TABLE app.notes ADD a INT; ALLOW INSERT (a) ON app.notes');
+  await p.run(`kalam migrate --out-of-order && kalam -c "CREATE USER ann; INSERT INTO app.notes (n) VALUES (1)"`);
+  await p.run('kalam migrate --check');
+
+  const changes = [
+    'CREATE POLICY few ON app.notes',
+    'CREATE INDEX by_n ON app.notes',
+    'ALLOW DELETE ON app.notes',
+    'ALLOW STATEMENT',
+    'CREATE TOPIC app.events',
+  ];
+  p.write(
+    'console.sql',
+    `${changes[0]} AS RESTRICTIVE USING (n < 9); ${changes[1]} (n); ${changes[2]}; ${changes[3]} one AS 'SELECT 1';
+    ${changes[4]}; DROP FUNCTION app.add; REVOKE UPDATE ON app.notes FROM authenticated`,
+  );
+  const output = await p.run('kalam -f console.sql && kalam migrate --check', 1);
+  const [, extra, missing] = output.split(/^differs .*/m);
+  for (const change of [...changes, 'REVOKE']) assert.ok(extra.includes(change), `${change}\n${output}`);
+  assert.match(missing, /FUNCTION app.add/);
+  await p.run('kalam migrate --check --ignore-dev');
+});
+
+test('the check names each request that production would reject', async (t) => {
+  const p = createProject(t, {
+    ...files,
+    'migrations/2_rooms.sql': `CREATE TABLE app.rooms (id INT PRIMARY KEY, name TEXT);
+      CREATE POLICY everyone ON app.rooms USING (true); REVOKE UPDATE, DELETE ON app.rooms FROM authenticated;
+      ALLOW UPDATE (name) ON app.rooms;`,
+    'src/b.ts': `client.sql\`DELETE FROM app.rooms WHERE id = \${1}\`;
+      client.sql('SELECT 1 FROM ' + table);
+      client.transaction(async (tx) => tx.sql\`SELECT 2\`);
+      createClient({ url, namespace: 'app' });
+      import { kalamDialect } from '@kalamdb/kysely';
+      client.sql('SELECT 3 FROM ' + table); // kalam: ignore`,
+    'src/c.server.ts': "client.sql`DELETE FROM app.rooms WHERE id > 0`; client.sql('SELECT 4 FROM ' + table);",
+  });
+  const output = await p.run('kalam migrate --check', 1);
+  assert.deepEqual(output.match(/^(unlisted|unknown) +\S+/gm)!.sort(), [
+    ...[2, 3, 4, 5].map((line) => `unknown  src/b.ts:${line}:`),
+    'unlisted src/a.ts:1:',
+    'unlisted src/b.ts:1:',
+  ]);
+  assert.match(output, /src\/b.ts:1: .*DELETE privilege/);
+  assert.match(output, /2_rooms.sql:3: .*users cannot use "ALLOW UPDATE \(name\) ON app.rooms"/);
+
+  p.write('src/b.ts', '');
+  p.write('migrations/3_grant.sql', 'GRANT UPDATE ON app.rooms TO authenticated');
+  await p.run(blocks(GUIDE, 'sh'));
+  p.write('migrations/4_less.sql', 'DISALLOW UPDATE (name) ON app.rooms');
+  assert.match(await p.run('kalam migrate --check', 1), /^breaking ALLOW UPDATE \(name\) ON app.rooms/m);
+});
+
+test('the list has the browser queries and the marked ones, and is equal everywhere', async (t) => {
+  const p = createProject(t, {
+    ...files,
+    'src/a.ts': `const NOTES = '${NOTES}';\r\nclient.transaction([sql\`DELETE FROM app.notes\r\nWHERE id = \${1}\`]);`,
+    'src/a.test.ts': "const SECRET = 'SELECT 1';",
+    'src/b.server.ts': "const SECRET = 'SELECT 2';\n// kalam: allow\nconst OWN = 'SELECT 3';",
+    'main.py': 'db.sql("SELECT 4")\n# kalam: allow\ndb.sql("SELECT 5")',
+  });
+  await p.run('kalam allow');
+  const text = p.read('migrations/allowed.sql');
+  assert.deepEqual(listed(p).sort(), ['SELECT 3', 'SELECT 5', NOTES.replace('5', '$1'), NOTES]);
+  assert.deepEqual(text.match(/auto_[a-z]+/g), ['auto_delete', 'auto_notes', 'auto_notes', 'auto_own', 'auto_select']);
+
+  // Neither paths nor line endings matter.
+  await p.run(`mv src/a.ts src/z.ts && sed -i 's/\\r//' src/z.ts && sed -i 's/$/\\r/' migrations/allowed.sql`);
+  await p.run('kalam migrate --check && rm migrations/allowed.sql && kalam allow');
+  assert.equal(p.read('migrations/allowed.sql'), text);
+
+  for (const pattern of ['src/*.{ts,tsx}', 'src', 'src/*.js']) {
+    p.write('kalam.toml', CONFIG.replace('src/**/*.ts', pattern));
+    assert.match(await p.run('kalam allow', 1), /has braces, or is a directory|no file matches/);
+  }
+});
+
+test('a release only adds entries, and an older release restores none', async (t) => {
+  const { server, migrate } = await startProduction(t);
+  const p = createProject(t, {
+    ...files,
+    'kalam.toml': `${CONFIG}namespace = "app"`,
+    'src/a.ts': `createClient({ url, namespace: 'app' }); const LEAK = 'SELECT body FROM notes'; client.sql(LEAK);
+      client.watch('${NOTES}'); client.transaction([sql\`SELECT 1\`, sql\`SELECT 2\`])`,
+  });
+  assert.match(await p.run(migrate), /^warning .*allowed.sql is missing/m);
+  await p.run(`kalam allow && kalam migrate --check && ${migrate} && mkdir old && cp -r kalam.toml migrations old`);
+  const client = await visitor(t, server.url, 'app');
+  await Promise.all([client.sql`SELECT body FROM notes`, client.preload(NOTES), client.watch(NOTES).ready()]);
+
+  p.write('src/a.ts', 'client.sql`SELECT n FROM notes`');
+  p.write(
+    'migrations/2_leak.sql',
+    `DROP ALLOWED STATEMENT IF EXISTS ${/app.auto_leak\w+/.exec(p.read('migrations/allowed.sql'))}`,
+  );
+  const output = await p.run(`kalam allow && kalam migrate --check >/dev/null && ${migrate}`);
+  assert.equal(output.match(/^older +auto_select/gm)!.length, 3);
+  await client.transaction([sql`SELECT 1`, sql`SELECT 2`]);
+  assert.match(await p.run(`cd old && ${migrate} --prune`), /skipped .* newer migrations/);
+  await assert.rejects(client.sql`SELECT body FROM notes`, { sqlstate: '42501' });
+
+  await server.root().ok("ALLOW STATEMENT app.by_hand AS 'SELECT 7'");
+  await p.run(`${migrate} --prune`);
+  await assert.rejects(client.transaction([sql`SELECT 1`, sql`SELECT 2`]), { sqlstate: '42501' });
+  await Promise.all([client.sql`SELECT n FROM notes`, client.sql`SELECT 7`]);
+
+  p.write('migrations/allowed.sql', 'DROP TABLE app.notes;');
+  assert.match(await p.run(migrate, 1), /not a generated entry/);
 });
 
 async function openDevice(t: TestContext, url: string, token: string, disk = new Map<string, string>()) {
@@ -215,32 +216,32 @@ async function openDevice(t: TestContext, url: string, token: string, disk = new
   return { client, queue, disk };
 }
 
-test('other values, key orders, pages and a reloaded queue match the recorded statements', async (t) => {
-  const server = await Server.start({ config: { 'security.user_statements': 'log' } });
+test('other values, key orders, pages and a reloaded queue need no further entry', async (t) => {
+  const server = await Server.start({ config: { 'security.user_statements': 'listed' } });
   t.after(() => server.stop());
   const p = createProject(t, files, { KALAMDB_URL: server.url, KALAMDB_TOKEN: server.rootToken() });
   await p.run('kalam migrate');
+  await server.root().all(`ALLOW SELECT, INSERT (body, n, scan), UPDATE (body, n) ON app.notes RETURNING;
+    ALLOW CALL app.add (word, times)`);
   const token = (await server.createUser('ann')).token!;
   const first = await openDevice(t, server.url, token);
-  const recorded = first.client.watch('app.notes', { where: { body: 'a', n: 1 }, orderBy: 'id', limit: 5 });
-  await recorded.ready();
-  await recorded.update(await recorded.insert({ body: 'a', n: 1 }), { body: 'b', n: 1 });
+  const watched = first.client.watch('app.notes', { where: { body: 'a', n: 1 }, orderBy: 'id', limit: 5 });
+  await watched.ready();
+  await watched.update(await watched.insert({ body: 'a', n: 1 }), { body: 'b', n: 1 });
   await first.client.insert('app.notes', { body: 'a', n: 1, scan: new File(['a'], 'a.txt') });
   await first.client.call('app.add', { word: 'a', times: 1 });
-  await p.run('kalam allow && kalam migrate');
 
   await server.kill();
   const writes = [
-    recorded.insert({ n: 1, body: 'a' }),
+    watched.insert({ n: 1, body: 'a' }),
     first.client.insert('app.notes', { scan: new File(['bc'], 'b.txt'), n: 2, body: 'c' }),
     first.client.call('app.add', { times: 2, word: 'offline' }),
   ];
-  const pending = await eventually(() => recorded.getSnapshot().rows.find((row) => row.$pending) ?? assert.fail());
-  void Promise.allSettled([...writes, recorded.update(pending, { n: 2, body: 'c' })]);
+  const pending = await eventually(() => watched.getSnapshot().rows.find((row) => row.$pending) ?? assert.fail());
+  void Promise.allSettled([...writes, watched.update(pending, { n: 2, body: 'c' })]);
   await eventually(() => assert.equal(first.queue.pending, 4));
   const disk = new Map(first.disk);
   await first.client.logout().catch(() => undefined); // discards this copy of the queue
-  server.configure({ 'security.user_statements': 'listed' });
   await server.start();
 
   const { client, queue } = await openDevice(t, server.url, token, disk);
@@ -262,9 +263,9 @@ test('other values, key orders, pages and a reloaded queue match the recorded st
   const count = (body: string) =>
     server.root().value(`EXECUTE AS USER 'ann' (SELECT count(*)::int FROM app.notes WHERE body = '${body}')`);
   assert.equal(await client.call('app.add', { word: 'large', times: 20_000 }), 'large'.repeat(20_000));
-  await assert.rejects(client.insert('app.notes', { body: 'new' }), { sqlstate: '42501' });
+  await assert.rejects(client.insert('app.notes', { id: 99, body: 'new' }), { sqlstate: '42501' });
   assert.deepEqual([await count('offline'), await count('large'), queue.refused.length], [1, 1, 1]);
-  await server.root().ok(`ALLOW STATEMENT added AS '${queue.refused[0].request.sql}'`);
+  await server.root().ok('ALLOW INSERT (id) ON app.notes');
   await queue.retry(queue.refused[0]);
   await eventually(async () => assert.equal(await count('new'), 1));
 });

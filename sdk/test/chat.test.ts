@@ -74,12 +74,8 @@ test('the guide has the SQL of the template, and the versions are those of the o
   }
 });
 
-test('the generated types are current, and the project passes the type check', async (t) => {
+test('the project passes the type check', async (t) => {
   const { chat } = await start(t);
-  assert.equal(
-    chat.kalam('types', '--queries', `${chat.dir}/web/src/*.ts*`),
-    read('examples/team-chat/web/src/kalam.ts'),
-  );
   checkTypes(chat.dir);
 });
 
@@ -116,7 +112,6 @@ test('the guide to threads leads from a migration to a project that can be relea
     }
   }
   assert.match(output, /^\S+ pass 1$/m);
-  write('web/src/kalam.ts', chat.kalam('types', '--queries', `${chat.dir}/web/src/*.ts*`));
   checkTypes(chat.dir);
 
   // The server runs only listed statements, as in production.

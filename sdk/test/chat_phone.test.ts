@@ -58,7 +58,7 @@ async function run(t: TestContext, room: string): Promise<void> {
   t.after(async () => {
     for (const cleanup of cleanups.reverse()) await cleanup();
   });
-  const statements = parseStatements((await createChat(t, server)).read('migrations/0002_allow.sql'));
+  const statements = parseStatements((await createChat(t, server)).read('migrations/allowed.sql'));
   const [ann, bob] = [await server.createUser('ann'), await server.createUser('bob')];
   const send = (to: string, body: string) => bob.ok(statements.send_message, [null, body, null, to]);
   await root.all(`ALTER TABLE team.messages SET (USER_WRITES = 'off');

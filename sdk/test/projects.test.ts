@@ -51,13 +51,22 @@ test('init writes the template and the packages that the server serves, and repl
 test('the TypeScript template replaces only the backend', async (t) => {
   const p = createProject(t);
   const expected = `cp -r ${root}/examples/assistant-python expected && rm -r expected/backend &&
-    cp -r ${root}/examples/assistant-typescript/{backend,deploy,kalam.toml} expected`;
+    cp -r ${root}/examples/assistant-typescript/{backend,deploy,web,kalam.toml} expected`;
   await p.run(`${expected} && kalam init --template assistant-typescript app && diff -r -x vendor expected app`);
+});
+
+test('the generated files of each template are current, and pass the release check', async (t) => {
+  const check = async (template: string) =>
+    assert.doesNotMatch(
+      await createProject(t).run(`kalam init --template ${template} && kalam migrate --check`),
+      /outdated/,
+    );
+  await Promise.all(['assistant-python', 'assistant-typescript', 'team-chat'].map(check));
 });
 
 test('the blank template runs without any programs', async (t) => {
   const p = createProject(t);
-  await p.run(`kalam init --template blank && diff -r -x vendor . ${root}/examples/blank`);
+  await p.run(`kalam init --template blank && rm AGENTS.md && diff -r -x vendor . ${root}/examples/blank`);
   const dev = p.start(`exec kalam dev -p ${await freePort()}`);
   await dev.prints(/0001_start/);
   await p.run('kalam -c "CREATE USER TABLE app.notes (body TEXT)"');
@@ -230,7 +239,7 @@ test('the team chat runs in kalam dev without warnings, and builds for productio
   await ada.button('Log out').click();
   await ada.button('Log in').waitFor();
   assert.deepEqual(ada.errors, []);
-  assert.match(await p.run('cd my-chat && kalam allow'), /no new statements/);
+  assert.match(await p.run('cd my-chat && kalam allow'), /is up to date/);
   assert.doesNotMatch(dev.output, /^server .*(warn|error)/im);
 
   await dev.stop('SIGINT');

@@ -22,6 +22,7 @@ struct kl_types_options {
     const char *bigint;                /* TypeScript type for BIGINT; NULL means string */
     const char *queries[16];           /* glob patterns of the source files to search for queries */
     size_t n_queries;
+    const char *query_namespace; /* their default namespace, or NULL */
 };
 
 /* Options of `kalam import`, `kalam export`, \copy and `kalam dump`. */
@@ -73,6 +74,7 @@ struct kl_project_options {
     size_t n_words;
     const char *template_name; /* NULL for the default */
     bool reset, test, check, dry_run, out_of_order;
+    bool listed, prune, ignore_dev;
 };
 
 struct kl_cli_options {

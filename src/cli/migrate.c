@@ -17,6 +17,7 @@
 #define CONFLICTS_MAX 10 /* maximum number of attempts at a transaction that conflicts */
 #define WAIT_MS 60000    /* default time to wait for another runner's step */
 #define POLL_MS 200
+#define DEV_NAMES_MAX 3 /* `kalam dev` summarizes more pending files than this */
 
 #define CREATE_LEDGER                                                                                                  \
     "CREATE SHARED TABLE IF NOT EXISTS dba.migrations (version BIGINT PRIMARY KEY, name TEXT NOT NULL, "               \
@@ -35,6 +36,7 @@
 struct runner {
     struct kl_cli *cli;
     struct kl_migrations list;
+    size_t n_summarized; /* number of pending files that are reported on one line, or 0 */
     /* What read_ledger found: */
     size_t n_recorded;  /* number of files that have a row; the others follow them, sorted by version */
     const char *latest; /* name of the one with the highest number, or NULL */
@@ -195,6 +197,14 @@ static void show_results(struct kl_cli *cli, const json_t *results) {
     }
 }
 
+static void report_applied(const struct runner *r, const struct kl_migration *m) {
+    if (r->n_summarized == 0) {
+        kl_project__log(r->cli, "migrate", "%s", m->name);
+    } else if (m == &r->list.files[r->list.n - 1]) {
+        kl_project__log(r->cli, "migrate", "%zu files, up to %s", r->n_summarized, m->name);
+    }
+}
+
 /* ---- the session ---- */
 
 static bool open_session(struct runner *r) {
@@ -317,7 +327,7 @@ static bool apply_transaction(struct runner *r, const struct kl_migration *m) {
         close_session(r);
 
         if (outcome == DONE) {
-            kl_project__log(r->cli, "migrate", "%s", m->name);
+            report_applied(r, m);
             show_results(r->cli, results);
         }
         json_decref(results);
@@ -346,7 +356,7 @@ static int64_t finish_step(struct runner *r, const struct kl_migration *m, bool 
         "UPDATE dba.migrations SET running_since = %s, steps = %zu, checksum = '%s', applied_at = %s" WHERE_STEP,
         continues ? "now()" : "NULL", steps, checksum, steps >= m->n_steps ? "now()" : "NULL", m->version, r->steps);
     if (count > 0 && steps >= m->n_steps) {
-        kl_project__log(r->cli, "migrate", "%s", m->name);
+        report_applied(r, m);
     }
     return count;
 }
@@ -485,8 +495,17 @@ bool kl_migrate__apply(struct kl_cli *cli) {
         kl_project__log(
             cli, "migrate", r.applied == r.list.n ? "up to date" : "the database is newer than these files");
     }
+    const struct kl_project_options *o = &cli->options.project;
+    if (o->command == KL_PROJECT_DEV && r.list.n > r.applied + DEV_NAMES_MAX) {
+        r.n_summarized = r.list.n - r.applied;
+    }
     while (ok && r.applied < r.list.n) {
         ok = apply_file(&r);
+    }
+
+    /* `kalam dev` and --check use the list of the current source code instead. */
+    if (ok && (o->command == KL_PROJECT_MIGRATE ? !o->check : o->listed)) {
+        ok = kl_migrate__allow_file(cli, r.list.n);
     }
     kl_reply_deinit(&r.reply);
     kl_migrations_deinit(&r.list);
@@ -565,20 +584,14 @@ static bool show_status(struct kl_cli *cli) {
 bool kl_project__migrate(struct kl_cli *cli, const struct kl_project *project) {
     const struct kl_project_options *o = &cli->options.project;
     if (o->n_words > 0 && strcmp(o->words[0], "new") == 0) {
-        return kl_migrate__new(cli, o->words[1], KL_S(""));
+        return kl_migrate__new(cli, o->words[1]);
     }
     if (!kl_path_exists("migrations")) {
         const char *hint = "Create a migration with \"kalam migrate new NAME\".";
         return kl_project__fail(cli, hint, "directory \"migrations\" does not exist");
     }
     if (o->check) {
-        struct kl_local_server server = {0};
-        bool ok = kl_local_server_start(&server, cli, project, NULL) && kl_migrate__apply(cli) &&
-                  kl_project__check_queries(cli, project) && kl_project__refresh_types(cli, project);
-        kl_local_server_stop(&server);
-        kl_client_free(cli->client);
-        cli->client = NULL;
-        return ok && kl_project__check_unlisted(cli, project);
+        return kl_migrate__check(cli, project);
     }
     if (o->n_words > 0 && strcmp(o->words[0], "baseline") == 0) {
         struct runner r = {.cli = cli};

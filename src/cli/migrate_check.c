@@ -1,8 +1,21 @@
-/* Compares the schemas before and after a migration, to detect changes that break older clients. */
+/* Implements `kalam migrate --check`, which applies the migrations to a temporary server, and reports what would fail
+ * in production. It needs only the project's files. It continues after a problem, so that one run names them all. */
 #include "cli/project.h"
-#include "cli/types/internal.h"
 
 #include <stdlib.h>
+
+/* The account that binds the users' queries. Its id is a UUID, as auth.uid() requires. */
+#define CHECK_USER "00000000-0000-4000-8000-000000000001"
+
+/* One row for each thing that ALLOW has opened, so that every DISALLOW removes a row. */
+#define ALLOWED                                                                                                        \
+    "SELECT definition FROM system.allowed_statements UNION ALL "                                                      \
+    "SELECT 'ALLOW ' || operation || ' ON ' || namespace_id || '.' || object_name || part "                            \
+    "FROM system.allowed_operations, unnest(ARRAY['', CASE WHEN returns_rows THEN ' RETURNING' ELSE '' END]) part "    \
+    "UNION ALL SELECT 'ALLOW ' || operation || ' (' || name || ') ON ' || namespace_id || '.' || object_name "         \
+    "FROM system.allowed_operations, unnest(columns) name"
+
+/* ---- breaking changes ---- */
 
 static void add_object(json_t *schema, char *name, json_t *columns) {
     json_object_set_new(schema, name, columns);
@@ -13,8 +26,7 @@ json_t *kl_migrate__schema(struct kl_cli *cli) {
     json_t *tables = kl_project__rows(cli, "SHOW TABLES");
     json_t *functions =
         tables != NULL ? kl_project__rows(cli, "SELECT * FROM system.routines WHERE result_type <> 'trigger'") : NULL;
-    json_t *allowed =
-        functions != NULL ? kl_project__rows(cli, "SELECT definition FROM system.allowed_statements") : NULL;
+    json_t *allowed = functions != NULL ? kl_project__rows(cli, ALLOWED) : NULL;
     json_t *schema = allowed != NULL ? json_object() : NULL, *row, *column;
     size_t i, k;
     json_array_foreach(tables, i, row) {
@@ -82,4 +94,99 @@ size_t kl_migrate__compare(struct kl_cli *cli, json_t *before, json_t *after) {
         json_decref(both);
     }
     return count;
+}
+
+/* ---- entries of ALLOW ---- */
+
+/* Returns true if a statement has this word, or this quoted name. */
+static bool has_word(struct kl_slice statement, const char *word) {
+    size_t position = 0;
+    for (struct kl_slice token; (token = kl_cli__next_token(statement, &position)).len > 0;) {
+        bool is_quoted = token.ptr[0] == '"' && token.len > 2;
+        if (kl_slice_ieq_str(is_quoted ? kl_slice(token.ptr + 1, token.len - 2) : token, word)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Reports the problem of a row of system.allowed_operations, at the last ALLOW that names its object and operation.
+ * There is none if the object has been renamed since. */
+static void report_operation(struct kl_cli *cli, const struct kl_migrations *list, const json_t *row) {
+    kl_autofree char *message = kl_xprintf(
+        "users cannot use \"%s\": %s", kl_project__text(row, "definition"), kl_project__text(row, "problem"));
+    const char *hint = "Add the missing privilege, key or argument in a migration, or remove the entry.";
+    for (size_t i = list->n; i-- > 0;) {
+        const struct kl_migration *m = &list->files[i];
+        for (size_t k = m->n_steps; k-- > 0;) {
+            const struct kl_slice text = m->steps[k].text;
+            if (has_word(text, "allow") && has_word(text, kl_project__text(row, "operation")) &&
+                has_word(text, kl_project__text(row, "object_name"))) {
+                kl_migrate__fail_at(cli, m, m->steps[k].offset, message, hint);
+                return;
+            }
+        }
+    }
+    kl_project__fail(cli, hint, "%s", message);
+}
+
+/* Returns false after reporting the entries of ALLOW that the role user cannot use, if there are any. */
+static bool check_operations(struct kl_cli *cli) {
+    __attribute__((cleanup(kl_migrations_deinit))) struct kl_migrations list = {0};
+    json_auto_t *rows = kl_project__rows(cli, "SELECT * FROM system.allowed_operations WHERE problem IS NOT NULL");
+    if (json_array_size(rows) > 0 && kl_migrations_init(&list, cli)) {
+        for (size_t i = 0; i < json_array_size(rows); i++) {
+            report_operation(cli, &list, json_array_get(rows, i));
+        }
+    }
+    return rows != NULL && json_array_size(rows) == 0;
+}
+
+/* ---- the command ---- */
+
+/* Reads the definitions of the running `kalam dev` into *ret, which stays NULL if there is none. */
+static bool read_development(struct kl_cli *cli, json_t **ret) {
+    kl_autofree char *url = kl_project__dev_url(".");
+    if (url == NULL || cli->options.project.ignore_dev) {
+        return true;
+    }
+    *ret = kl_project__connect(cli) ? kl_migrate__definitions(cli) : NULL;
+    kl_client_free(cli->client);
+    cli->client = NULL;
+    return *ret != NULL;
+}
+
+/* Runs the checks on the temporary server. The client is no longer that of root afterward. */
+static bool check_server(struct kl_cli *cli, const struct kl_project *project, const struct kl_local_server *server,
+    struct kl_allow_list *list, json_t *development) {
+    /* The account precedes the migrations, whose triggers on auth.users could reject it. */
+    if (kl_project__execute(cli, "CREATE USER '" CHECK_USER "' WITH PASSWORD '%s'", server->password) < 0 ||
+        !kl_migrate__apply(cli)) {
+        return false;
+    }
+    bool ok = check_operations(cli);
+    ok &= development == NULL || kl_migrate__check_drift(cli, development);
+    ok &= kl_allow_list_bind(list, cli, false) && kl_project__refresh_types(cli, project);
+    if (kl_project__is_listed(project) || kl_path_exists(KL_ALLOW_FILE)) {
+        const struct kl_allow_options options = {.n_migrations = SIZE_MAX, .is_quiet = true};
+        ok &= kl_allow_list_check(list, cli);
+        ok &= kl_migrate__allow(cli, kl_buf_view(&list->text), &options);
+    }
+
+    struct kl_err err = {0};
+    cli->local_token = false;
+    return kl_project__ok(cli, kl_client_login(cli->client, CHECK_USER, server->password, &err), &err) &&
+           kl_allow_list_bind(list, cli, true) && ok;
+}
+
+bool kl_migrate__check(struct kl_cli *cli, const struct kl_project *project) {
+    __attribute__((cleanup(kl_allow_list_deinit))) struct kl_allow_list list = {0};
+    struct kl_local_server server = {0};
+    json_auto_t *development = NULL;
+    struct kl_err err = {0};
+    bool ok = kl_project__ok(cli, kl_allow_list_init(&list, project, &err), &err) &&
+              read_development(cli, &development) && kl_local_server_start(&server, cli, project, NULL) &&
+              check_server(cli, project, &server, &list, development);
+    kl_local_server_stop(&server);
+    return ok;
 }

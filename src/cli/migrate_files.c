@@ -320,7 +320,7 @@ void kl_migrations_deinit(struct kl_migrations *list) {
     free(list->files);
 }
 
-bool kl_migrate__new(struct kl_cli *cli, const char *name, struct kl_slice text) {
+bool kl_migrate__new(struct kl_cli *cli, const char *name) {
     struct kl_migrations list = {0};
     struct kl_err err = {0};
     if (name[strspn(name, NAME_CHARACTERS)] != '\0') {
@@ -335,7 +335,7 @@ bool kl_migrate__new(struct kl_cli *cli, const char *name, struct kl_slice text)
         const int64_t version = KL_MAX(next, by_time); /* another computer's clock may be ahead */
         kl_autofree char *path = kl_xprintf(DIRECTORY "/%" PRId64 "_%s.sql", version, name);
         ok = kl_project__ok(cli, kl_dir_create(DIRECTORY, 0755, &err), &err) &&
-             kl_project__ok(cli, kl_file_write_atomic(path, text, 0644, &err), &err) && puts(path) >= 0;
+             kl_project__ok(cli, kl_file_write_atomic(path, KL_S(""), 0644, &err), &err) && puts(path) >= 0;
     }
     kl_migrations_deinit(&list);
     return ok;

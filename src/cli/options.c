@@ -10,7 +10,7 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "       kalam init [--template NAME] [DIRECTORY]\n"
                              "       kalam dev [OPTION]...\n"
                              "       kalam migrate [OPTION]... [new NAME|status|baseline FILE|resolve ...]\n"
-                             "       kalam allow [OPTION]...\n"
+                             "       kalam allow\n"
                              "       kalam import [OPTION]... FILE TABLE\n"
                              "       kalam export [OPTION]... TABLE|QUERY FILE\n"
                              "       kalam dump [OPTION]... [NAMESPACE]\n"
@@ -77,10 +77,14 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "      --reset            delete the development database first\n"
                              "      --test             run only a temporary, migrated server until standard\n"
                              "                         input ends, and print its credentials as JSON\n"
+                             "      --listed           with --test, accept only the allowed statements\n"
                              "\n"
                              "kalam migrate: apply the new files in migrations/\n"
                              "      --check            use a temporary server, and report breaking changes,\n"
-                             "                         invalid queries and unlisted statements\n"
+                             "                         invalid queries, unlisted statements, and changes that\n"
+                             "                         only the development database has\n"
+                             "      --ignore-dev       with --check, do not compare the development database\n"
+                             "      --prune            drop the generated entries that allowed.sql lacks\n"
                              "      --out-of-order     also apply files that sort before an applied one;\n"
                              "                         kalam dev accepts this option too\n"
                              "      new NAME           create a file, named by the UTC time\n"
@@ -88,9 +92,7 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "      status, --dry-run  list the applied and pending files, and change nothing\n"
                              "      resolve done|retry skip or repeat an interrupted statement, and continue\n"
                              "\n"
-                             "kalam allow: write a migration that allows the browser's new statements\n"
-                             "      --dry-run          print the migration instead\n"
-                             "      dismiss NAME|all   forget a recorded statement, until it is sent again\n"
+                             "kalam allow: write the source code's queries to migrations/allowed.sql\n"
                              "\n"
                              "kalam import: load a file or URL into a table; - is standard input\n"
                              "      --format FORMAT    csv, tsv, json, jsonl, parquet or text (PostgreSQL's\n"
@@ -121,6 +123,8 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "      --namespace NAME   include only the tables of this namespace\n"
                              "      --bigint TYPE      map BIGINT to string (default), bigint or number\n"
                              "      --queries PATTERN  include the queries in these files, e.g. 'src/**/*.ts'\n"
+                             "      --query-namespace NAME\n"
+                             "                         namespace of the unqualified names in those queries\n"
                              "      --watch            regenerate after every change, until Ctrl+C\n"
                              "\n"
                              "kalam ui: open the web console as root; run this on the server's machine\n"
@@ -200,6 +204,10 @@ enum {
     OPT_TEST,
     OPT_CHECK,
     OPT_OUT_OF_ORDER,
+    OPT_LISTED,
+    OPT_PRUNE,
+    OPT_IGNORE_DEV,
+    OPT_QUERY_NAMESPACE,
     OPT_DRY_RUN
 };
 
@@ -252,6 +260,10 @@ static const struct option long_options[] = {
     {"test", no_argument, NULL, OPT_TEST},
     {"check", no_argument, NULL, OPT_CHECK},
     {"out-of-order", no_argument, NULL, OPT_OUT_OF_ORDER},
+    {"listed", no_argument, NULL, OPT_LISTED},
+    {"prune", no_argument, NULL, OPT_PRUNE},
+    {"ignore-dev", no_argument, NULL, OPT_IGNORE_DEV},
+    {"query-namespace", required_argument, NULL, OPT_QUERY_NAMESPACE},
     {"dry-run", no_argument, NULL, OPT_DRY_RUN},
     {"version", no_argument, NULL, 'v'},
     {"help", no_argument, NULL, 'h'},
@@ -580,6 +592,18 @@ static enum kl_rc apply_option(struct kl_cli_options *o, int which, struct kl_er
     case OPT_OUT_OF_ORDER:
         o->project.out_of_order = true;
         return KL_OK;
+    case OPT_LISTED:
+        o->project.listed = true;
+        return KL_OK;
+    case OPT_PRUNE:
+        o->project.prune = true;
+        return KL_OK;
+    case OPT_IGNORE_DEV:
+        o->project.ignore_dev = true;
+        return KL_OK;
+    case OPT_QUERY_NAMESPACE:
+        o->types.query_namespace = optarg;
+        return KL_OK;
     case OPT_CHECK:
         o->project.check = true;
         return KL_OK;
@@ -625,6 +649,8 @@ static enum kl_rc check_conflicts(const struct kl_cli_options *o, struct kl_err 
     } else if (!t->wanted && ((t->output && o->copy.mode != KL_COPY_DUMP) || (t->namespace_id && !o->agent.wanted) ||
                                  t->bigint || t->n_queries > 0 || t->watch)) {
         text = "--output, --namespace, --bigint, --queries and --watch are options of kalam types";
+    } else if (t->query_namespace && t->n_queries == 0) {
+        text = "--query-namespace requires kalam types --queries";
     } else if (o->copy.postgres && o->copy.mode != KL_COPY_DUMP) {
         text = "--postgres is an option of kalam dump";
     } else if (t->wanted && t->format != KL_TYPES_TS && t->n_queries > 0) {
@@ -701,7 +727,7 @@ static bool is_migrate_subcommand(const struct kl_project_options *p) {
 /* Validates the options and arguments of init, dev, migrate and allow. */
 static enum kl_rc check_project(const struct kl_cli_options *o, struct kl_err *err) {
     const struct kl_project_options *p = &o->project;
-    bool is_local = p->command == KL_PROJECT_INIT || p->command == KL_PROJECT_DEV || p->check;
+    bool is_local = p->command != KL_PROJECT_NOTHING && (p->command != KL_PROJECT_MIGRATE || p->check);
     bool accepts_port = p->command == KL_PROJECT_DEV && !p->test;
     const char *text = NULL;
     if (p->command != KL_PROJECT_NOTHING && (o->n_runs > 0 || o->subscribe || o->consume || o->format_name)) {
@@ -716,15 +742,18 @@ static enum kl_rc check_project(const struct kl_cli_options *o, struct kl_err *e
         text = "--reset cannot be combined with --test";
     } else if (p->check && p->command != KL_PROJECT_MIGRATE) {
         text = "--check is an option of kalam migrate";
-    } else if (p->dry_run && p->command != KL_PROJECT_ALLOW && (p->command != KL_PROJECT_MIGRATE || p->check)) {
-        text = "--dry-run is an option of kalam migrate and kalam allow, and cannot be combined with --check";
+    } else if (p->listed && !p->test) {
+        text = "--listed is an option of kalam dev --test";
+    } else if (p->ignore_dev && !p->check) {
+        text = "--ignore-dev is an option of kalam migrate --check";
+    } else if (p->dry_run && (p->command != KL_PROJECT_MIGRATE || p->check)) {
+        text = "--dry-run is an option of kalam migrate, and cannot be combined with --check";
+    } else if (p->prune && (p->command != KL_PROJECT_MIGRATE || p->check || p->dry_run || p->n_words > 0)) {
+        text = "--prune is an option of kalam migrate when it applies the files";
     } else if (is_local && (o->url || o->host || o->user || o->token || o->provider || (o->port && !accepts_port))) {
-        text = "init, dev and migrate --check do not connect to an existing server";
+        text = "init, dev, allow and migrate --check do not connect to an existing server";
     } else if (p->command == KL_PROJECT_MIGRATE && p->n_words > 0 && !is_migrate_subcommand(p)) {
         text = "migrate accepts one of --check, new NAME, status, baseline FILE, resolve done and resolve retry";
-    } else if (p->command == KL_PROJECT_ALLOW && p->n_words > 0 &&
-               (p->n_words != 2 || strcmp(p->words[0], "dismiss") != 0 || p->dry_run || o->url || o->host || o->port)) {
-        text = "allow accepts dismiss NAME or dismiss all, without --dry-run or a server";
     }
     return text ? kl_fail(err, KL_E_INVALID_INPUT, "%s", text) : KL_OK;
 }
@@ -813,7 +842,7 @@ static bool parse_users_argument(struct kl_users_options *u, const char *word) {
 /* Parses the subcommand init, dev, migrate or allow, or one of its arguments. Returns false for any other word. */
 static bool parse_project_argument(struct kl_project_options *p, const char *word) {
     static const char *const commands[] = {"init", "dev", "migrate", "allow", NULL};
-    static const size_t words_max[] = {[KL_PROJECT_INIT] = 1, [KL_PROJECT_MIGRATE] = 2, [KL_PROJECT_ALLOW] = 2};
+    static const size_t words_max[] = {[KL_PROJECT_INIT] = 1, [KL_PROJECT_MIGRATE] = 2, [KL_PROJECT_ALLOW] = 0};
     int at;
     if (p->command == KL_PROJECT_NOTHING && find_name(commands, word, &at)) {
         p->command = (enum kl_project_command)(KL_PROJECT_INIT + at);

@@ -64,6 +64,8 @@ static bool set_string(struct kl_project *p, const char *path, struct kl_slice t
         p->seed = kl_xprintf("%.*s", KL_FMT(text));
     } else if (strcmp(path, "dev.app_url") == 0 && p->app_url == NULL) {
         p->app_url = kl_xprintf("%.*s", KL_FMT(text));
+    } else if (strcmp(path, "queries.namespace") == 0 && p->namespace_id == NULL) {
+        p->namespace_id = kl_xprintf("%.*s", KL_FMT(text));
     } else {
         return false;
     }
@@ -89,10 +91,12 @@ static enum kl_rc visit_key(void *ctx, const char *path, const struct kl_toml *v
     if (value->type == KL_TOML_TABLE) {
         return KL_OK;
     }
+    if (strcmp(path, "server.security.user_statements") == 0 && value->type == KL_TOML_STRING) {
+        free(p->user_statements);
+        p->user_statements = kl_xprintf("%.*s", KL_FMT(value->text));
+    }
     if (setting != NULL && value->type != KL_TOML_FLOAT && value->type != KL_TOML_TABLES) {
         put_setting(&p->server, setting, value);
-        p->allows_any |= strcmp(setting, "security.user_statements") == 0 && value->type == KL_TOML_STRING &&
-                         kl_slice_eq_str(value->text, "any");
     } else if (list_of(p, path) != NULL && value->type == KL_TOML_ARRAY) {
         for (size_t i = 0; i < value->n_items; i++) {
             json_array_append_new(list_of(p, path), json_sprintf("%.*s", KL_FMT(value->items[i])));
@@ -155,6 +159,8 @@ static void project_deinit(struct kl_project *p) {
     json_decref(p->backend);
     free(p->seed);
     free(p->app_url);
+    free(p->namespace_id);
+    free(p->user_statements);
     kl_buf_deinit(&p->server);
 }
 
@@ -185,7 +191,7 @@ bool kl_cli__project(struct kl_cli *cli) {
     }
     kl_autofree char *dir = find_project();
     bool found = dir != NULL && chdir(dir) == 0;
-    if (!found && command == KL_PROJECT_DEV) {
+    if (!found && (command == KL_PROJECT_DEV || command == KL_PROJECT_ALLOW)) {
         const char *hint = "Create a project with \"kalam init\".";
         return kl_project__fail(cli, hint, "no " PROJECT_FILE " in this directory or its parents");
     }

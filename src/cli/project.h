@@ -3,7 +3,7 @@
 #ifndef KL_CLI_PROJECT_H
 #define KL_CLI_PROJECT_H
 
-#include "cli/internal.h"
+#include "cli/types/internal.h"
 #include "os/os.h"
 
 #include <sys/types.h>
@@ -21,12 +21,17 @@ struct kl_project {
     json_t *services;          /* array of account names */
     json_t *browser, *backend; /* arrays of the glob patterns in [queries] */
     char *seed, *app_url;      /* NULL if not set */
+    char *namespace_id;        /* the namespace of the page's client, or NULL */
+    char *user_statements;     /* the value of server.security.user_statements, or NULL */
     struct kl_buf server;      /* the [server] tables, as a configuration file for the server */
-    bool allows_any;           /* true if they set user_statements to "any" */
 };
-/* Returns true if the project's browser can send only allowed statements. */
+/* Returns true if the project's users can run only listed statements. */
 static inline bool kl_project__is_listed(const struct kl_project *project) {
-    return json_array_size(project->browser) > 0 && !project->allows_any;
+    const char *mode = project->user_statements;
+    if (json_array_size(project->browser) > 0) {
+        return mode == NULL || strcmp(mode, "any") != 0;
+    }
+    return mode != NULL && strcmp(mode, "listed") == 0;
 }
 
 /* ---- types/types.c ---- */
@@ -49,6 +54,8 @@ json_t *kl_project__rows(struct kl_cli *cli, const char *sql);
 enum kl_rc kl_project__fetch_rows(struct kl_cli *cli, const char *sql, json_t **ret, struct kl_err *err);
 /* Returns a string member of an object, or "" if there is none. */
 const char *kl_project__text(const json_t *object, const char *key);
+/* Returns a statement with one space instead of each run of white space. The caller frees it. */
+char *kl_project__one_line(const char *sql);
 
 /* ---- project_server.c ---- */
 /* A child process that leads its own process group. */
@@ -104,8 +111,8 @@ bool kl_migrate__expand(struct kl_cli *cli, const struct kl_migration *m, struct
 /* Reports an error at a byte offset of a migration. */
 bool kl_migrate__fail_at(
     struct kl_cli *cli, const struct kl_migration *m, size_t offset, const char *message, const char *hint);
-/* Creates a migration file with this text, named by the UTC time, and prints its path. */
-bool kl_migrate__new(struct kl_cli *cli, const char *name, struct kl_slice text);
+/* Creates an empty migration file, named by the UTC time, and prints its path. */
+bool kl_migrate__new(struct kl_cli *cli, const char *name);
 
 /* ---- migrate_state.c ---- */
 /* Returns the number of SET statements at the start of a file that can precede the insertion of its record. */
@@ -125,58 +132,55 @@ bool kl_migrate__check_resumable(struct kl_cli *cli, const struct kl_migrations 
 json_t *kl_migrate__schema(struct kl_cli *cli);
 /* Prints the differences between two schemas that can break existing clients, and returns their number. */
 size_t kl_migrate__compare(struct kl_cli *cli, json_t *before, json_t *after);
+/* Runs `kalam migrate --check`. Returns false after reporting every problem that it has found. */
+bool kl_migrate__check(struct kl_cli *cli, const struct kl_project *project);
 
-/* ---- project_entries.c; no I/O ---- */
-/* An allowed statement. Its keys are those of sql/lex/request_key.h, preceded by the namespace. */
+/* ---- migrate_drift.c ---- */
+/* Returns the definitions and privileges of the connected server, which the caller owns, or NULL after reporting an
+ * error. */
+json_t *kl_migrate__definitions(struct kl_cli *cli);
+/* Returns false after printing the differences between those definitions and the connected server's, if any. */
+bool kl_migrate__check_drift(struct kl_cli *cli, json_t *development);
+
+/* ---- project_allow.c ---- */
+#define KL_ALLOW_FILE "migrations/allowed.sql"
+#define KL_ALLOW_FILE_MAX_BYTES ((size_t)64 << 20)
+#define KL_ALLOW_PREFIX "auto_" /* starts the name of each generated entry */
 struct kl_allow_entry {
-    char *name; /* qualified */
-    struct kl_buf exact, collapsed;
-    bool repeats;
-    const char *problem; /* why the server would reject the entry, or NULL */
+    char *name, *definition;
+    const struct kl_types_query *query; /* belongs to the list */
 };
-struct kl_entries {
-    struct kl_allow_entry *all;
-    size_t n;
+/* The requests that a project's source code sends as a user. */
+struct kl_allow_list {
+    struct kl_types_queries browser, backend;
+    const char *namespace_id;       /* borrowed from the project */
+    struct kl_allow_entry *entries; /* sorted by name; equal names have equal tokens */
+    size_t n_entries;
+    struct kl_buf text; /* the contents of KL_ALLOW_FILE */
+    json_t *problems;   /* a string with the file and line of each request that cannot be listed */
 };
-/* How a request can match an entry without REPEAT: by its text, with any lengths of its lists, or not at all. */
-enum kl_entry_match { KL_MATCH_EXACT, KL_MATCH_COLLAPSED, KL_MATCH_REPEAT };
-/* Applies each ALLOW STATEMENT and DROP ALLOWED STATEMENT of a script to a list, which starts zeroed. */
-void kl_entries_apply(struct kl_entries *list, struct kl_slice script);
-/* Returns the entry with this qualified name, or NULL. */
-struct kl_allow_entry *kl_entries_named(const struct kl_entries *list, const char *name);
-/* Returns true if an entry allows the request. */
-bool kl_entries_match(const struct kl_entries *list, const struct kl_allow_entry *request, enum kl_entry_match how);
-/* Frees the entries. */
-void kl_entries_deinit(struct kl_entries *list);
+/* Reads the source files. The caller deinitializes the list in either case. */
+enum kl_rc kl_allow_list_init(struct kl_allow_list *list, const struct kl_project *project, struct kl_err *err);
+/* Frees the members. Accepts a zeroed list. */
+void kl_allow_list_deinit(struct kl_allow_list *list);
+/* Writes KL_ALLOW_FILE, unless it is current. */
+enum kl_rc kl_allow_list_write(const struct kl_allow_list *list, struct kl_err *err);
+/* Returns false after reporting that KL_ALLOW_FILE is outdated, or that the list has problems. */
+bool kl_allow_list_check(const struct kl_allow_list *list, struct kl_cli *cli);
+/* Binds the queries with the rights of the connected account, except for those that an earlier call has found invalid.
+ * With `only_listed`, binds only the users' queries. Returns false after reporting the errors. */
+bool kl_allow_list_bind(struct kl_allow_list *list, struct kl_cli *cli, bool only_listed);
 
-/* ---- project_unlisted.c ---- */
-#define KL_UNLISTED_HINT "Run \"kalam allow\" before a release, or \"kalam allow dismiss NAME\" for an experiment."
-/* The statements of a project that no migration allows. */
-struct kl_unlisted {
-    /* Objects with `sql`, with `allow_sql` or `reason`, and with a recorded `name` or a `location` in the source.
-     * `is_named` is true if the name in `allow_sql` is that of a constant. */
-    json_t *statements;
-    json_t *warnings;                 /* strings that name the reasons why statements may be missing */
-    struct kl_entries listed, source; /* the entries of the migrations, and the requests of the browser's source */
+/* ---- migrate_allowed.c; these functions return false after reporting an error ---- */
+struct kl_allow_options {
+    size_t n_migrations; /* nothing is applied if the database has more migrations than this */
+    bool prunes;         /* drops the generated entries that the text lacks */
+    bool is_quiet;
 };
-struct kl_unlisted_options {
-    /* The server that `cli` is connected to. The rows of the development server are saved in the record. */
-    enum { KL_UNLISTED_NO_SERVER, KL_UNLISTED_DEV_SERVER, KL_UNLISTED_OTHER_SERVER } server;
-    const char *dismissed; /* the name of a recorded statement to dismiss, or "all", or NULL */
-};
-/* Finds the statements, and updates the record. The caller deinitializes `u` in either case. */
-enum kl_rc kl_unlisted_init(struct kl_unlisted *u, struct kl_cli *cli, const struct kl_project *project,
-    const struct kl_unlisted_options *o, struct kl_err *err);
-/* Frees the members. Accepts a zeroed struct. */
-void kl_unlisted_deinit(struct kl_unlisted *u);
-/* Prints a statement on one line, with its name or location. */
-void kl_unlisted_print(struct kl_cli *cli, const char *label, const json_t *statement);
-/* Prints u->warnings. */
-void kl_unlisted_warn(struct kl_cli *cli, const struct kl_unlisted *u);
-/* Returns false after reporting the unlisted statements, if there are any. May connect `cli` to `kalam dev`. */
-bool kl_project__check_unlisted(struct kl_cli *cli, const struct kl_project *project);
-/* Returns false after reporting the queries in the source that are invalid on the connected server, if any. */
-bool kl_project__check_queries(struct kl_cli *cli, const struct kl_project *project);
+/* Adds the entries in the text of KL_ALLOW_FILE to the connected server. */
+bool kl_migrate__allow(struct kl_cli *cli, struct kl_slice text, const struct kl_allow_options *options);
+/* Applies KL_ALLOW_FILE for a project with this number of migrations, or warns if the server needs a missing one. */
+bool kl_migrate__allow_file(struct kl_cli *cli, size_t n_migrations);
 
 /* ---- the commands; they return false after reporting an error ---- */
 /* Applies the pending migrations to the connected server. With --check, also reports breaking changes. */

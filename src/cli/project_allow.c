@@ -1,245 +1,350 @@
-/* Implements `kalam allow`, which writes the unlisted statements of a project as a migration, and does not apply it.
+/* Implements `kalam allow`, which writes the requests of a project's source code to migrations/allowed.sql.
  *
- * Each one already has its ALLOW STATEMENT. This file adds a table or function to its name, and prepares it for review.
- * Any user can choose the recorded text, so the file must not contain characters that a terminal interprets. */
+ * The file depends only on the source, and is equal on every computer: it has no paths or line numbers, and its entries
+ * are sorted. An entry's name ends with a hash of what it allows, so a changed query gets a new entry, and the old one
+ * can stay on a server for the pages that still send it. */
+#include "catalog/catalog.h"
 #include "cli/project.h"
-#include "sql/lex/lex.h"
+#include "sql/lex/request_key.h"
 
 #include <ctype.h>
+#include <openssl/sha.h>
 #include <stdlib.h>
 
-#define OBJECT_MAX_BYTES 30         /* keeps the name of an entry within the limit on identifiers */
-#define DECODED_MAX_BYTES (1 << 20) /* far above the server's limit on an entry */
-#define HEADER "-- Every user can run these statements with any parameters. Review them before you apply this file.\n"
-#define IS_RECORDING                                                                                                   \
-    "SELECT 1 FROM system.settings HAVING bool_or(name = 'security.user_statements' AND value = 'log') AND "           \
-    "bool_or(name || '=' || value IN ('supabase.enabled=false', 'supabase.user_sql=true'))"
+#define HEADER                                                                                                         \
+    "-- Written by `kalam allow` from the source code; do not edit. Run that command after a merge conflict too.\n"    \
+    "-- `kalam migrate` adds these entries after the migrations.\n"
+#define NAME_MAX_BYTES 40 /* leaves space for the prefix and the hash within the limit on identifiers */
+#define HASH_BYTES 6
+#define IGNORE_HINT                                                                                                    \
+    "If you have allowed it in a migration, or users never send it, add the comment \"// kalam: ignore\" to that "     \
+    "line."
 
-static bool is_one_of(struct kl_slice token, const char *const *words) {
-    while (*words != NULL && !kl_slice_ieq_str(token, *words)) {
-        words++;
-    }
-    return *words != NULL;
-}
+/* ---- the source ---- */
 
-static bool is_name(const struct kl_tok *t) { return t->kind == KL_TOK_WORD || t->kind == KL_TOK_IDENT; }
-
-static bool next(struct kl_lexer *lexer, struct kl_tok *ret) {
-    kl_sql__scan(lexer, ret);
-    return ret->kind != KL_TOK_END;
-}
-
-/* Returns the first table outside parentheses, or else the first function, or else an empty slice. */
-static struct kl_slice object_of(struct kl_slice sql) {
-    struct kl_lexer lexer;
-    struct kl_slice function = KL_S("");
-    bool expects_table = false;
-    int depth = 0;
-    kl_sql__scan_init(&lexer, sql);
-    for (struct kl_tok t, previous = {0}; next(&lexer, &t); previous = t) {
-        if (t.punct == '(' && function.len == 0 && is_name(&previous)) {
-            function = kl_sql__tok_body(&previous);
-        }
-        depth += (t.punct == '(') - (t.punct == ')');
-        if (!expects_table || !is_name(&t)) {
-            expects_table = depth == 0 && is_one_of(t.text, (const char *[]){"from", "into", "update", NULL});
-        } else if (!kl_sql__scan_punct(&lexer, '.')) {
-            return kl_sql__tok_body(&t);
-        }
-    }
-    return function;
-}
-
-/* Returns the first literal that is compared, stored, or passed to a qualified function, or else an empty slice. */
-static struct kl_slice suspicious_literal(struct kl_slice sql) {
-    static const char *const operators[] = {
-        "=", "<>", "!=", "<", "<=", ">", ">=", "=>", "@@", "like", "ilike", "between", "offset", NULL};
-    struct kl_lexer lexer;
-    bool in_list = false;
-    kl_sql__scan_init(&lexer, sql);
-    for (struct kl_tok t, previous = {0}; next(&lexer, &t); previous = t) {
-        if (is_name(&t)) {
-            struct kl_lexer ahead = lexer;
-            in_list = kl_sql__scan_punct(&ahead, '(') &&
-                      (previous.punct == '.' || is_one_of(t.text, (const char *[]){"values", "in", NULL}));
-        }
-        bool is_literal = t.kind == KL_TOK_STRING || t.kind == KL_TOK_INT || t.kind == KL_TOK_NUMBER;
-        if (is_literal && (in_list || is_one_of(previous.text, operators))) {
-            return t.text;
-        }
-    }
-    return KL_S("");
-}
-
-/* Appends a string token. If it has control characters other than newlines and tabs, it becomes an escape string. */
-static void put_string(struct kl_buf *out, struct kl_slice token, struct kl_slice value) {
-    struct kl_buf doubled = {0}, escaped = {0};
-    size_t n_harmless = 0;
-    for (const char *c = value.ptr; c < value.ptr + value.len; c++) {
-        n_harmless += *c == '\n' || *c == '\t';
-        kl_buf_putc(&doubled, *c);
-        if (*c == '\\' || *c == '\'') {
-            kl_buf_putc(&doubled, *c);
-        }
-    }
-    kl_cli__sanitize(&escaped, kl_buf_view(&doubled));
-    if (escaped.len == doubled.len + n_harmless) { /* the escape of a newline or tab adds one byte */
-        kl_buf_slice(out, token);
-    } else {
-        kl_buf_printf(out, "E'%.*s'", KL_FMT(kl_buf_view(&escaped)));
-    }
-    kl_buf_deinit(&doubled);
-    kl_buf_deinit(&escaped);
-}
-
-/* The parts of an ALLOW STATEMENT. */
-struct entry {
-    struct kl_slice head, name; /* point into the server's text; `head` precedes the unqualified name */
-    struct kl_buf tail;         /* the options and the strings */
-    struct kl_buf prefix;       /* the start of the new name, such as "messages_" */
-    struct kl_buf warning;      /* sanitized; empty if there is none */
+struct source_reader {
+    struct kl_types_queries *queries;
+    json_t *excluded; /* has a member for the real path of each file that is skipped */
+    size_t n_files;
 };
 
-static void entry_deinit(struct entry *e) {
-    kl_buf_deinit(&e->tail);
-    kl_buf_deinit(&e->prefix);
-    kl_buf_deinit(&e->warning);
+static bool is_test(const char *path) {
+    static const char *const marks[] = {
+        ".test.", ".spec.", "/setupTests.", "/test/", "/tests/", "/__tests__/", "/__mocks__/", "/e2e/"};
+    kl_autofree char *rooted = kl_xprintf("/%s", path);
+    bool found = false;
+    for (size_t i = 0; i < KL_LEN(marks); i++) {
+        found |= strstr(rooted, marks[i]) != NULL;
+    }
+    return found;
 }
 
-/* Sets the prefix and the warning from a statement of the entry, unless an earlier statement has set them. */
-static void describe(struct entry *e, struct kl_slice sql) {
-    struct kl_slice object = object_of(sql), literal = suspicious_literal(sql);
-    if (e->prefix.len == 0 && object.len > 0 && isalpha((unsigned char)object.ptr[0])) {
-        for (size_t i = 0; i < object.len && i < OBJECT_MAX_BYTES; i++) {
-            unsigned char c = (unsigned char)object.ptr[i];
-            kl_buf_putc(&e->prefix, isalnum(c) ? (char)tolower(c) : '_');
+static enum kl_rc exclude_file(void *ctx, const char *path, struct kl_err *err) {
+    struct source_reader *r = ctx;
+    kl_autofree char *real = realpath(path, NULL);
+    json_object_set_new_nocheck(r->excluded, real != NULL ? real : path, json_true());
+    return KL_OK;
+}
+
+static enum kl_rc read_source_file(void *ctx, const char *path, struct kl_err *err) {
+    struct source_reader *r = ctx;
+    kl_autofree char *real = realpath(path, NULL);
+    bool is_excluded = is_test(path) || json_object_get(r->excluded, real != NULL ? real : path) != NULL;
+    r->n_files++;
+    return is_excluded ? KL_OK : kl_types__read_file(r->queries, path, err);
+}
+
+/* Appends the queries of the browser or of the backend, without those of tests. A file that matches the patterns of
+ * both belongs to the backend, even if they write its path differently. */
+static enum kl_rc read_source(
+    const struct kl_project *project, bool is_browser, struct kl_types_queries *out, struct kl_err *err) {
+    json_auto_t *excluded = json_object();
+    struct source_reader reader = {.queries = out, .excluded = excluded};
+    for (size_t i = 0; is_browser && i < json_array_size(project->backend); i++) {
+        KL_TRY(kl_types__each_file(json_string_value(json_array_get(project->backend, i)), exclude_file, &reader, err));
+    }
+
+    const json_t *patterns = is_browser ? project->browser : project->backend;
+    for (size_t i = 0; i < json_array_size(patterns); i++) {
+        KL_TRY(kl_types__each_file(json_string_value(json_array_get(patterns, i)), read_source_file, &reader, err));
+    }
+    if (is_browser && json_array_size(patterns) > 0 && reader.n_files == 0) {
+        kl_fail(err, KL_E_NOT_FOUND, "no file matches queries.browser in kalam.toml");
+        kl_err_hint(err, "A pattern is relative to the project's directory, and ** matches subdirectories.");
+        return KL_E_NOT_FOUND;
+    }
+    kl_types__resolve(out);
+    return KL_OK;
+}
+
+/* ---- entries ---- */
+
+static void add_problem(struct kl_allow_list *list, const char *path, unsigned line, const char *reason) {
+    json_t *problem = json_sprintf("%s:%u: %s", path, line, reason);
+    if (json_equal(problem, json_array_get(list->problems, json_array_size(list->problems) - 1))) {
+        json_decref(problem);
+    } else {
+        json_array_append_new(list->problems, problem != NULL ? problem : json_string(reason));
+    }
+}
+
+/* Appends the name of a query's constant in snake case, or else its first word. */
+static void put_name(const struct kl_types_query *q, struct kl_buf *out) {
+    size_t position = 0, start = out->len;
+    struct kl_slice word =
+        q->constant != NULL ? kl_slice_str(q->constant) : kl_cli__next_token(kl_slice_str(q->sql), &position);
+    for (size_t i = 0; i < word.len && out->len - start < NAME_MAX_BYTES; i++) {
+        unsigned char c = (unsigned char)word.ptr[i];
+        bool starts_word = i > 0 && isupper(c) && islower((unsigned char)word.ptr[i - 1]);
+        kl_buf_puts(out, starts_word ? "_" : "");
+        if (c < 0x80 && (isalnum(c) || c == '_')) {
+            kl_buf_putc(out, (char)tolower(c));
         }
-        kl_buf_putc(&e->prefix, '_');
-    }
-    if (e->warning.len == 0 && literal.len > 0) {
-        kl_buf_puts(&e->warning, "matches only the value ");
-        kl_cli__sanitize(&e->warning, literal);
-        kl_buf_puts(&e->warning, "; if it varies, pass it as a parameter");
     }
 }
 
-/* Splits the server's statement into a zeroed entry. Returns false if it is malformed. */
-static bool entry_init(struct entry *e, struct kl_slice text) {
-    struct kl_lexer lexer;
-    struct kl_tok t;
-    kl_sql__scan_init(&lexer, text);
-    while (next(&lexer, &t) && t.punct != '.') {
+static void put_literal(struct kl_slice sql, struct kl_buf *out) {
+    sql = kl_slice_trim(sql);
+    if (sql.len == 0 || memmem(sql.ptr, sql.len, "$$", 2) != NULL || sql.ptr[sql.len - 1] == '$') {
+        kl_text_to_sql(sql, out);
+    } else {
+        kl_buf_printf(out, "$$%.*s$$", KL_FMT(sql));
     }
-    if (!next(&lexer, &t) || t.kind != KL_TOK_WORD) {
-        return false;
-    }
-    e->head = kl_slice_head(text, (size_t)(t.text.ptr - text.ptr));
-    e->name = t.text;
+}
 
-    struct kl_arena arena;
-    kl_arena_init(&arena, DECODED_MAX_BYTES);
-    bool ok = true;
-    for (const char *copied = lexer.cur; ok && next(&lexer, &t); copied = lexer.cur) {
-        struct kl_slice sql;
-        if (t.kind != KL_TOK_STRING) {
-            kl_buf_append(&e->tail, copied, (size_t)(lexer.cur - copied));
-        } else if ((ok = kl_sql__string(&t, &arena, &sql) == KL_OK)) {
-            kl_buf_puts(&e->tail, "\n  ");
-            put_string(&e->tail, t.text, sql);
-            describe(e, sql);
+/* Adds the entry for a request in a namespace. `sql` is the text that is sent, unless the query is a transaction. */
+static void add_entry(struct kl_allow_list *list, const struct kl_types_query *q, const char *ns, struct kl_slice sql) {
+    kl_auto_buf strings = {0};
+    struct kl_request_key key;
+    kl_request_key_init(&key, q->statements != NULL);
+    for (size_t i = 0; i < KL_MAX(json_array_size(q->statements), (size_t)1); i++) {
+        struct kl_slice text = q->statements ? kl_slice_str(json_string_value(json_array_get(q->statements, i))) : sql;
+        kl_request_key_add(&key, text);
+        kl_request_key_validate(&key, text);
+        kl_buf_puts(&strings, i > 0 ? ",\n  " : "\n  ");
+        put_literal(text, &strings);
+    }
+    if (key.problem != NULL || !kl_utf8_valid(kl_buf_view(&strings))) {
+        kl_autofree char *reason =
+            kl_xprintf("the request cannot be allowed: %s", key.problem ? key.problem : "it is not valid UTF-8");
+        add_problem(list, q->path, q->line, reason);
+        return;
+    }
+
+    /* The hash covers the tokens, so that reformatting a query keeps its entry. */
+    kl_auto_buf hashed = {0}, name = {0}, definition = {0};
+    uint8_t digest[SHA256_DIGEST_LENGTH];
+    kl_buf_printf(&hashed, "%s.", ns);
+    kl_buf_slice(&hashed, kl_request_key_view(&key));
+    SHA256((const uint8_t *)hashed.data, hashed.len, digest);
+    kl_buf_puts(&name, KL_ALLOW_PREFIX);
+    put_name(q, &name);
+    kl_buf_putc(&name, '_');
+    kl_hex_encode(&name, kl_slice(digest, HASH_BYTES));
+
+    kl_buf_puts(&definition, "ALLOW STATEMENT IF NOT EXISTS ");
+    kl_name_print(ns, &definition);
+    kl_buf_printf(&definition, ".%.*s%s AS%.*s;\n", KL_FMT(kl_buf_view(&name)),
+        q->statements != NULL ? " WITH (TRANSACTION)" : "", KL_FMT(kl_buf_view(&strings)));
+    list->entries = kl_xrealloc(list->entries, (list->n_entries + 1) * sizeof(*list->entries));
+    list->entries[list->n_entries++] = (struct kl_allow_entry){.name = kl_xprintf("%.*s", KL_FMT(kl_buf_view(&name))),
+        .definition = kl_xprintf("%.*s", KL_FMT(kl_buf_view(&definition))),
+        .query = q};
+}
+
+/* Returns the uses that a query needs entries for. A constant without a known use may reach either method through the
+ * application's own function. */
+static unsigned listed_uses(const struct kl_types_query *q, bool is_browser) {
+    if (q->is_computed || !(is_browser || q->is_marked)) {
+        return 0;
+    }
+    return q->uses != 0 ? q->uses & ~(unsigned)KL_TYPES_PART : KL_TYPES_RUN | KL_TYPES_WATCH;
+}
+
+/* Adds the requests of a query. A subscription has no namespace, but `preload` sends a watch's text as a request. */
+static void add_query(struct kl_allow_list *list, const struct kl_types_query *q, unsigned uses, const char *ns) {
+    if (uses & KL_TYPES_RUN) {
+        add_entry(list, q, ns, kl_slice_str(q->sql));
+    }
+    if (uses & KL_TYPES_SUBSCRIBE) {
+        add_entry(list, q, "default", kl_slice_str(q->sql));
+    }
+    if (uses & KL_TYPES_WATCH) {
+        kl_auto_buf text = {0};
+        kl_types__watch_text(kl_slice_str(q->sql), &text);
+        add_entry(list, q, "default", kl_buf_view(&text));
+        add_entry(list, q, ns, kl_buf_view(&text));
+    }
+}
+
+/* Adds a problem for code whose requests the list would miss. */
+static void add_gap(struct kl_allow_list *list, const struct kl_types_gap *gap, const char *ns) {
+    static const char *const reasons[] = {
+        [KL_TYPES_GAP_COMPUTED] = "the SQL is concatenated, or is not a constant; use one string with parameters, "
+                                  "or mark a fixed string with \"// kalam: allow\"",
+        [KL_TYPES_GAP_BUILDER] = "a query builder composes its SQL at run time; write the queries as constants",
+        [KL_TYPES_GAP_TRANSACTION] = "users can run a transaction only as an array of sql templates; pass such an "
+                                     "array, or call a function"};
+    if (gap->kind != KL_TYPES_GAP_NAMESPACE) {
+        add_problem(list, gap->path, gap->line, reasons[gap->kind]);
+    } else if (gap->name == NULL) {
+        add_problem(list, gap->path, gap->line, "the client's namespace is not a string literal");
+    } else if (strcmp(gap->name, ns) != 0) {
+        kl_autofree char *reason = kl_xprintf(
+            "the client's namespace is \"%s\", but queries.namespace in kalam.toml is \"%s\"", gap->name, ns);
+        add_problem(list, gap->path, gap->line, reason);
+    }
+}
+
+static void add_queries(struct kl_allow_list *list, bool is_browser) {
+    const struct kl_types_queries *queries = is_browser ? &list->browser : &list->backend;
+    for (const struct kl_types_query *q = queries->all; q < queries->all + queries->n; q++) {
+        add_query(list, q, listed_uses(q, is_browser), list->namespace_id);
+    }
+    for (const struct kl_types_gap *gap = queries->gaps; gap < queries->gaps + queries->n_gaps; gap++) {
+        if (is_browser || gap->is_marked) {
+            add_gap(list, gap, list->namespace_id);
         }
     }
-    kl_arena_deinit(&arena);
-    return ok;
 }
 
-/* Returns a name for the entry that no other has, and adds the entry to `listed`. The caller frees the name. */
-static char *claim_name(const struct entry *e, bool is_named, struct kl_entries *listed) {
-    struct kl_slice prefix = is_named ? KL_S("") : kl_buf_view(&e->prefix);
-    for (size_t number = 1, n = listed->n;; number++) {
-        kl_autofree char *suffix = number > 1 ? kl_xprintf("_%zu", number) : kl_xstrdup("");
-        char *name = kl_xprintf("%.*s%.*s%s", KL_FMT(prefix), KL_FMT(e->name), suffix);
-        kl_autofree char *start = kl_xprintf("%.*s%s", KL_FMT(e->head), name);
-        kl_entries_apply(listed, kl_slice_str(start));
-        if (listed->n > n || number > n) {
-            return name;
+static int by_name(const void *a, const void *b) {
+    const struct kl_allow_entry *x = a, *y = b;
+    int order = strcmp(x->name, y->name);
+    return order != 0 ? order : strcmp(x->definition, y->definition);
+}
+
+/* Returns true if the sorted entry at a position has the name, and therefore the tokens, of the previous one. */
+static bool is_duplicate(const struct kl_allow_list *list, size_t i) {
+    return i > 0 && strcmp(list->entries[i - 1].name, list->entries[i].name) == 0;
+}
+
+enum kl_rc kl_allow_list_init(struct kl_allow_list *list, const struct kl_project *project, struct kl_err *err) {
+    *list = (struct kl_allow_list){
+        .problems = json_array(), .namespace_id = project->namespace_id != NULL ? project->namespace_id : "default"};
+    KL_TRY(read_source(project, true, &list->browser, err));
+    KL_TRY(read_source(project, false, &list->backend, err));
+    add_queries(list, true);
+    add_queries(list, false);
+
+    if (list->n_entries > 0) {
+        qsort(list->entries, list->n_entries, sizeof(*list->entries), by_name);
+    }
+    kl_buf_puts(&list->text, HEADER);
+    for (size_t i = 0; i < list->n_entries; i++) {
+        if (!is_duplicate(list, i)) {
+            kl_buf_printf(&list->text, "\n%s", list->entries[i].definition);
         }
-        free(name);
+    }
+    return list->text.failed ? kl_fail(err, KL_E_TOO_LARGE, KL_ALLOW_FILE " would be too large") : KL_OK;
+}
+
+void kl_allow_list_deinit(struct kl_allow_list *list) {
+    for (size_t i = 0; i < list->n_entries; i++) {
+        free(list->entries[i].name);
+        free(list->entries[i].definition);
+    }
+    free(list->entries);
+    json_decref(list->problems);
+    kl_buf_deinit(&list->text);
+    kl_types__queries_deinit(&list->browser);
+    kl_types__queries_deinit(&list->backend);
+}
+
+/* ---- the file ---- */
+
+/* Reads the file without carriage returns, which Git may have added. A missing file is empty. */
+static enum kl_rc read_file(struct kl_buf *out, struct kl_err *err) {
+    if (kl_path_exists(KL_ALLOW_FILE)) {
+        KL_TRY(kl_file_read(KL_ALLOW_FILE, KL_ALLOW_FILE_MAX_BYTES, out, err));
+    }
+    size_t n = 0;
+    for (size_t i = 0; i < out->len; i++) {
+        if (out->data[i] != '\r' || i + 1 == out->len || out->data[i + 1] != '\n') {
+            out->data[n++] = out->data[i];
+        }
+    }
+    out->len = n;
+    return KL_OK;
+}
+
+/* Prints each entry that the file's text lacks, with its location. */
+static void print_new(struct kl_cli *cli, const struct kl_allow_list *list, struct kl_slice file, const char *label) {
+    for (size_t i = 0; i < list->n_entries; i++) {
+        const struct kl_allow_entry *e = &list->entries[i];
+        if (!is_duplicate(list, i) && (file.len == 0 || memmem(file.ptr, file.len, e->name, strlen(e->name)) == NULL)) {
+            kl_autofree char *sql = kl_project__one_line(e->query->sql);
+            kl_project__log(cli, label, "%s:%u: %s", e->query->path, e->query->line, sql);
+        }
     }
 }
 
-/* Appends the entry for an unlisted statement to `out`, unless it cannot be listed. */
-static bool put_entry(struct kl_cli *cli, const json_t *statement, struct kl_entries *listed, struct kl_buf *out) {
-    if (kl_project__text(statement, "reason")[0] != '\0') {
-        kl_unlisted_print(cli, "skipped", statement);
-        return true;
+enum kl_rc kl_allow_list_write(const struct kl_allow_list *list, struct kl_err *err) {
+    kl_auto_buf file = {0};
+    KL_TRY(read_file(&file, err));
+    if (kl_slice_eq(kl_buf_view(&file), kl_buf_view(&list->text))) {
+        return KL_OK;
     }
-    __attribute__((cleanup(entry_deinit))) struct entry e = {0};
-    if (!entry_init(&e, kl_slice_str(kl_project__text(statement, "allow_sql")))) {
-        return kl_project__fail(cli, NULL, "the server returned an invalid ALLOW STATEMENT");
-    }
-    kl_autofree char *name = claim_name(&e, json_is_true(json_object_get(statement, "is_named")), listed);
-    const char *location = kl_project__text(statement, "location");
-
-    kl_buf_puts(out, out->len == 0 ? HEADER "\n" : "\n");
-    kl_project__log(cli, "allow", location[0] != '\0' ? "%s (%s)" : "%s%s", name, location);
-    if (e.warning.len > 0 && location[0] == '\0') { /* a literal in the source does not vary */
-        kl_project__log(cli, "warning", "%s %.*s", name, KL_FMT(kl_buf_view(&e.warning)));
-        kl_buf_printf(out, "-- Warning: this entry %.*s.\n", KL_FMT(kl_buf_view(&e.warning)));
-    }
-    kl_buf_printf(out, "%.*s%s%.*s;\n", KL_FMT(e.head), name, KL_FMT(kl_buf_view(&e.tail)));
-    return true;
+    KL_TRY(kl_dir_create("migrations", 0755, err));
+    return kl_file_write_atomic(KL_ALLOW_FILE, kl_buf_view(&list->text), 0644, err);
 }
 
-/* Selects the server whose rows are added to the record, and connects to it. A project needs none. */
-static bool select_server(struct kl_cli *cli, const struct kl_project *project, struct kl_unlisted_options *o) {
-    const char *variable = getenv("KALAMDB_URL");
-    bool is_named = cli->options.url != NULL || cli->options.host != NULL || cli->options.port != 0;
-    bool is_project = kl_path_exists(KL_PROJECT_STATE_DIR) || json_array_size(project->browser) > 0;
-    kl_autofree char *dev_url = kl_project__dev_url(".");
-    if (!is_named && dev_url != NULL) {
-        o->server = KL_UNLISTED_DEV_SERVER;
-    } else if (o->dismissed == NULL && (is_named || !is_project || (variable != NULL && variable[0] != '\0'))) {
-        o->server = KL_UNLISTED_OTHER_SERVER;
+/* Returns false after reporting the code whose requests are unknown, if there is any. */
+static bool check_problems(struct kl_cli *cli, const struct kl_allow_list *list) {
+    size_t n = json_array_size(list->problems);
+    for (size_t i = 0; i < n; i++) {
+        kl_project__log(cli, "unknown", "%s", json_string_value(json_array_get(list->problems, i)));
     }
-    return o->server == KL_UNLISTED_NO_SERVER || kl_project__connect(cli);
+    return n == 0 ||
+           kl_project__fail(cli, IGNORE_HINT, "the requests of %zu line%s cannot be listed", n, n > 1 ? "s" : "");
+}
+
+bool kl_allow_list_check(const struct kl_allow_list *list, struct kl_cli *cli) {
+    kl_auto_buf file = {0};
+    struct kl_err err = {0};
+    bool ok = kl_project__ok(cli, read_file(&file, &err), &err);
+    if (ok && !kl_slice_eq(kl_buf_view(&file), kl_buf_view(&list->text))) {
+        print_new(cli, list, kl_buf_view(&file), "unlisted");
+        ok = kl_project__fail(cli, "Run \"kalam allow\", and commit the file.", "file " KL_ALLOW_FILE " is %s",
+            kl_path_exists(KL_ALLOW_FILE) ? "outdated" : "missing");
+    }
+    return check_problems(cli, list) && ok;
 }
 
 bool kl_project__allow(struct kl_cli *cli, const struct kl_project *project) {
-    __attribute__((cleanup(kl_unlisted_deinit))) struct kl_unlisted u = {0};
-    struct kl_unlisted_options options = {.dismissed = cli->options.project.words[1]};
+    __attribute__((cleanup(kl_allow_list_deinit))) struct kl_allow_list list = {0};
+    kl_auto_buf file = {0};
     struct kl_err err = {0};
-    if (!select_server(cli, project, &options) ||
-        !kl_project__ok(cli, kl_unlisted_init(&u, cli, project, &options, &err), &err)) {
+    if (!kl_project__ok(cli, kl_allow_list_init(&list, project, &err), &err) ||
+        !kl_project__ok(cli, read_file(&file, &err), &err) ||
+        !kl_project__ok(cli, kl_allow_list_write(&list, &err), &err)) {
         return false;
     }
-    if (options.dismissed != NULL) {
-        kl_project__log(cli, "dismiss", "%s", options.dismissed);
-        return true;
-    }
+    print_new(cli, &list, kl_buf_view(&file), "allow");
+    bool is_unchanged = kl_slice_eq(kl_buf_view(&file), kl_buf_view(&list.text));
+    kl_project__log(cli, "allow", is_unchanged ? KL_ALLOW_FILE " is up to date" : "wrote " KL_ALLOW_FILE);
+    return check_problems(cli, &list);
+}
 
-    int64_t recording = options.server != KL_UNLISTED_NO_SERVER ? kl_project__execute(cli, IS_RECORDING) : 1;
-    if (recording == 0 && json_array_size(u.statements) == 0 && json_array_size(project->browser) == 0) {
-        const char *hint = "Use the application under \"kalam dev\", or set security.user_statements to \"log\" "
-                           "and supabase.user_sql to true.";
-        return kl_project__fail(cli, hint, "the server does not record statements");
-    }
-    if (recording == 0) {
-        kl_project__log(cli, "warning", "the server does not record the statements that the SDK generates");
-    }
-    kl_unlisted_warn(cli, &u);
+/* ---- binding ---- */
 
-    kl_auto_buf out = {0};
-    bool ok = recording >= 0;
-    for (size_t i = 0; ok && i < json_array_size(u.statements); i++) {
-        ok = put_entry(cli, json_array_get(u.statements, i), &u.listed, &out);
-    }
-    if (ok && out.len == 0) {
-        kl_project__log(cli, "allow", "no new statements");
-    } else if (ok && cli->options.project.dry_run) {
-        kl_cli__print(cli, &out);
-    } else if (ok) {
-        ok = kl_migrate__new(cli, "allow", kl_buf_view(&out));
+/* Binds one query in a namespace. Returns false after reporting its error. */
+static bool bind_query(struct kl_cli *cli, struct kl_types_query *q, const char *ns) {
+    struct kl_err err = {0};
+    size_t n_invalid = 0;
+    struct kl_types_queries one = {.all = q, .n = 1};
+    return kl_project__ok(cli, kl_types__describe(cli, &one, ns, &n_invalid, &err), &err) && n_invalid == 0;
+}
+
+bool kl_allow_list_bind(struct kl_allow_list *list, struct kl_cli *cli, bool only_listed) {
+    bool ok = true;
+    for (size_t i = 0; i < list->browser.n + list->backend.n && !kl_cli__interrupted(); i++) {
+        bool is_browser = i < list->browser.n;
+        struct kl_types_query *q = is_browser ? &list->browser.all[i] : &list->backend.all[i - list->browser.n];
+        if (!q->is_invalid && (!only_listed || listed_uses(q, is_browser) != 0)) {
+            bool subscribes = q->uses & (KL_TYPES_WATCH | KL_TYPES_SUBSCRIBE);
+            ok &= bind_query(cli, q, subscribes ? NULL : list->namespace_id);
+        }
     }
     return ok;
 }

@@ -1,11 +1,10 @@
 /* Implements `kalam dev`, which runs a project's server and programs, and prints their output with labels.
  *
  * Types and account emails come from further kalam processes (`types --watch` and `--consume`). The main loop
- * copies their lines, and saves the server's unlisted statements once a second. */
+ * copies their lines, keeps the allowed statements equal to the source code, and prints the rejected ones. */
 #include "cli/project.h"
 
 #include <poll.h>
-#include <signal.h>
 #include <stdlib.h>
 #include <unistd.h>
 
@@ -16,8 +15,12 @@
 #define SELF "/proc/self/exe"
 #define PROGRAMS_MAX (KL_PROJECT_COMMANDS_MAX + 8) /* includes one program per type format, and one for emails */
 #define POLL_MS 200
-#define RECORD_MS 1000
-#define PRINTED_MAX 65536 /* after this many unlisted statements, they are printed again */
+#define SCAN_MS 400
+#define PRINTED_MAX 65536 /* after this many messages about statements, they are printed again */
+#define LOGINS_MAX 3
+#define SEED_MAX_BYTES ((size_t)64 << 20)
+#define UNLISTED "SELECT sql, allow_sql, reason FROM system.unlisted_statements ORDER BY first_seen_at"
+#define UNLISTED_LOG_LINE "(security.user_statements)" /* part of the server's line about the same requests */
 
 struct program {
     struct kl_child child;
@@ -36,11 +39,12 @@ struct dev {
     struct program log; /* reads the output of `server`, which owns the process */
     struct program programs[PROGRAMS_MAX];
     size_t n_programs;
-    json_t *printed; /* set of the unlisted statements and errors that were printed; NULL before the migrations */
-    int64_t next_record_ms;
+    json_t *printed;       /* set of the messages about statements that were printed */
+    struct kl_buf allowed; /* the text of the list that was last applied */
+    int64_t next_scan_ms;  /* 0 before the migrations */
 };
 
-/* ---- unlisted statements ---- */
+/* ---- allowed statements ---- */
 
 /* Returns true if the text is passed for the first time. */
 static bool is_new(struct dev *d, const char *text) {
@@ -50,36 +54,65 @@ static bool is_new(struct dev *d, const char *text) {
     return json_object_get(d->printed, text) == NULL && json_object_set_new_nocheck(d->printed, text, json_true()) == 0;
 }
 
-/* Saves the record, and prints the unlisted statements that are new. */
-static void record_statements(struct dev *d) {
-    __attribute__((cleanup(kl_unlisted_deinit))) struct kl_unlisted u = {0};
+/* Rewrites and applies the list if the source has changed. Older entries are dropped, so that they cannot hide a
+ * request that the list has lost. After an error, the previous list remains until the next change. */
+static void apply_list(struct dev *d) {
+    __attribute__((cleanup(kl_allow_list_deinit))) struct kl_allow_list list = {0};
     struct kl_err err = {0};
-    enum kl_rc rc =
-        kl_unlisted_init(&u, d->cli, d->project, &(struct kl_unlisted_options){.server = KL_UNLISTED_DEV_SERVER}, &err);
-    if (rc != KL_OK && !kl_cli__interrupted() && kl_child_status(&d->server.child) < 0 && is_new(d, err.msg)) {
-        kl_project__log(d->cli, "unlisted", "cannot check the statements: %s", err.msg);
+    if (kl_allow_list_init(&list, d->project, &err) != KL_OK || kl_allow_list_write(&list, &err) != KL_OK) {
+        if (is_new(d, err.msg)) {
+            kl_project__log(d->cli, "allow", "cannot update " KL_ALLOW_FILE ": %s", err.msg);
+        }
+        return;
     }
-    for (size_t i = 0; rc == KL_OK && i < json_array_size(u.statements); i++) {
-        const json_t *statement = json_array_get(u.statements, i);
-        if (is_new(d, kl_project__text(statement, json_object_get(statement, "name") != NULL ? "name" : "sql"))) {
-            kl_unlisted_print(d->cli, "unlisted", statement);
+    for (size_t i = 0; i < json_array_size(list.problems); i++) {
+        const char *problem = json_string_value(json_array_get(list.problems, i));
+        if (is_new(d, problem)) {
+            kl_project__log(d->cli, "unknown", "%s", problem);
         }
     }
-    if (rc == KL_OK && json_array_size(u.statements) > 0 && is_new(d, KL_UNLISTED_HINT)) {
-        kl_project__log(d->cli, "hint", KL_UNLISTED_HINT);
+    if (!kl_slice_eq(kl_buf_view(&list.text), kl_buf_view(&d->allowed))) {
+        kl_buf_clear(&d->allowed);
+        kl_buf_slice(&d->allowed, kl_buf_view(&list.text));
+        const struct kl_allow_options options = {.n_migrations = SIZE_MAX, .prunes = true, .is_quiet = true};
+        kl_migrate__allow(d->cli, kl_buf_view(&d->allowed), &options);
     }
-    d->next_record_ms = kl_clock_mono_ms() + RECORD_MS;
 }
 
-/* Saves the last statements before the server stops. A further signal interrupts this. */
-static void finish_record(struct dev *d) {
-    bool was_interrupted = kl_cli__interrupted();
-    kl_cli__interrupt_clear();
-    record_statements(d);
-    json_decref(d->printed);
-    if (was_interrupted) {
-        raise(SIGINT); /* the exit status depends on it */
+/* Prints each statement that the server has rejected once, with its remedy. */
+static void print_rejected(struct dev *d) {
+    json_auto_t *rows = NULL;
+    json_t *row;
+    size_t i;
+    if (kl_project__fetch_rows(d->cli, UNLISTED, &rows, &(struct kl_err){0}) != KL_OK) {
+        return; /* the server is stopping, and the main loop reports that */
     }
+    json_array_foreach(rows, i, row) {
+        kl_autofree char *sql = kl_project__one_line(kl_project__text(row, "sql"));
+        const char *entry = kl_project__text(row, "allow_sql"), *reason = kl_project__text(row, "reason");
+        if (!is_new(d, sql[0] != '\0' ? sql : reason)) {
+            continue;
+        }
+        kl_project__log(d->cli, "unlisted", "%s", sql[0] != '\0' ? sql : "a request without SQL");
+        if (entry[0] != '\0') {
+            kl_project__log(d->cli, "hint", "Add this line to a migration: %s;", entry);
+        } else if (reason[0] != '\0') {
+            kl_project__log(d->cli, "hint", "It cannot be allowed, because %s.", reason);
+        } else {
+            kl_project__log(d->cli, "hint",
+                "Write it in a file of queries.browser. If it is there, or in a backend, add this line above it: "
+                "// kalam: allow");
+        }
+    }
+}
+
+/* Follows the source code and the rejected statements, if the project lists its statements. */
+static void scan(struct dev *d) {
+    if (kl_project__is_listed(d->project)) {
+        apply_list(d);
+        print_rejected(d);
+    }
+    d->next_scan_ms = kl_clock_mono_ms() + SCAN_MS;
 }
 
 /* ---- programs ---- */
@@ -111,6 +144,12 @@ static bool start_commands(struct dev *d, json_t *commands) {
     return true;
 }
 
+/* Returns true if the buffered line is the server's report of a request that print_rejected prints. */
+static bool is_printed_elsewhere(const struct dev *d, const struct program *p) {
+    return p == &d->log && kl_project__is_listed(d->project) &&
+           memmem(p->line, p->len, UNLISTED_LOG_LINE, strlen(UNLISTED_LOG_LINE)) != NULL;
+}
+
 /* Prints and clears the buffered line. An account email is printed as its link. */
 static void print_line(struct dev *d, struct program *p) {
     json_t *message = p->prints_mails ? json_loadb(p->line, p->len, 0, NULL) : NULL;
@@ -127,7 +166,7 @@ static void print_line(struct dev *d, struct program *p) {
         kl_project__log(d->cli, p->name, "%s %s: %s#%s=%s", type, kl_project__text(mail, "email"),
             d->project->app_url != NULL ? d->project->app_url : "", strcmp(type, "exists") == 0 ? "reset" : type,
             kl_project__text(mail, "token"));
-    } else if (p->len > 0) {
+    } else if (p->len > 0 && !is_printed_elsewhere(d, p)) {
         kl_project__log(d->cli, p->name, "%.*s", (int)p->len, p->line);
     }
     json_decref(message);
@@ -164,8 +203,8 @@ static bool supervise(struct dev *d, bool until_done) {
         if (status >= 0) {
             return kl_project__fail(d->cli, NULL, "the server exited with status %d", status);
         }
-        if (d->printed != NULL && kl_clock_mono_ms() >= d->next_record_ms) {
-            record_statements(d);
+        if (d->next_scan_ms > 0 && kl_clock_mono_ms() >= d->next_scan_ms) {
+            scan(d);
         }
         for (struct program *p = d->programs; p < d->programs + d->n_programs; p++) {
             if (p->child.pid == 0) {
@@ -212,13 +251,60 @@ static enum kl_rc open_state(bool reset, int *ret_lock, struct kl_err *err) {
     return kl_file_write_atomic(STATE_DIR "/.gitignore", KL_S("*\n"), 0644, err);
 }
 
+/* Returns the text of a token without its quotes. */
+static struct kl_slice unquoted(struct kl_slice token) {
+    bool has_quotes = token.len >= 2 && (token.ptr[0] == '\'' || token.ptr[0] == '"');
+    return has_quotes ? kl_slice(token.ptr + 1, token.len - 2) : token;
+}
+
+/* Prints the address or name and the password of a CREATE USER. Returns false for any other statement. */
+static bool print_login(struct dev *d, struct kl_slice sql) {
+    size_t position = 0;
+    if (!kl_slice_ieq_str(kl_cli__next_token(sql, &position), "create") ||
+        !kl_slice_ieq_str(kl_cli__next_token(sql, &position), "user")) {
+        return false;
+    }
+    struct kl_slice login = kl_cli__next_token(sql, &position), password = KL_S("");
+    for (struct kl_slice token, previous = KL_S(""); (token = kl_cli__next_token(sql, &position)).len > 0;
+         previous = token) {
+        if (kl_slice_ieq_str(previous, "password") && token.ptr[0] == '\'') {
+            password = token;
+        } else if (kl_slice_ieq_str(previous, "exists") ||
+                   (kl_slice_ieq_str(previous, "email") && token.ptr[0] == '\'')) {
+            login = token;
+        }
+    }
+    if (password.len > 0) {
+        kl_project__log(d->cli, "login", "%.*s, password %.*s", KL_FMT(unquoted(login)), KL_FMT(unquoted(password)));
+    }
+    return password.len > 0;
+}
+
+/* Runs the seed script on a new database, and prints its first accounts at every start. */
 static bool seed(struct dev *d) {
     struct kl_err err = {0};
-    if (d->project->seed == NULL || kl_path_exists(SEEDED)) {
+    kl_auto_buf script = {0};
+    if (d->project->seed == NULL) {
         return true;
     }
-    return start_program(d, "seed", (const char *[]){SELF, "--file", d->project->seed, NULL}, false) &&
-           supervise(d, true) && kl_project__ok(d->cli, kl_file_write_atomic(SEEDED, KL_S(""), 0644, &err), &err);
+    if (!kl_path_exists(SEEDED)) {
+        const char *argv[] = {SELF, "--csv", "--file", d->project->seed, NULL}; /* that format prints only rows */
+        kl_project__log(d->cli, "seed", "%s", d->project->seed);
+        if (!start_program(d, "seed", argv, false) || !supervise(d, true) ||
+            !kl_project__ok(d->cli, kl_file_write_atomic(SEEDED, KL_S(""), 0644, &err), &err)) {
+            return false;
+        }
+    }
+
+    if (kl_file_read(d->project->seed, SEED_MAX_BYTES, &script, &err) != KL_OK) {
+        return true; /* the logins are only a convenience */
+    }
+    for (size_t position = 0, n = 0; position < script.len && n < LOGINS_MAX;) {
+        struct kl_split_part part;
+        kl_cli__split_next(kl_buf_view(&script), &position, &part);
+        n += part.kind != KL_SPLIT_NONE && print_login(d, part.text);
+    }
+    return true;
 }
 
 /* Starts `kalam types` for each file of [types]. */
@@ -226,7 +312,7 @@ static bool start_types(struct dev *d, bool watch) {
     const char *format;
     json_t *path;
     json_object_foreach(d->project->types, format, path) {
-        const char *argv[8 + 2 * KL_PROJECT_PATTERNS_MAX] = {
+        const char *argv[10 + 2 * KL_PROJECT_PATTERNS_MAX] = {
             SELF, "types", "--format", format, "--output", json_string_value(path)};
         size_t n = 6, i;
         json_auto_t *patterns = json_array();
@@ -238,6 +324,10 @@ static bool start_types(struct dev *d, bool watch) {
         json_array_foreach(patterns, i, pattern) {
             argv[n++] = "--queries";
             argv[n++] = json_string_value(pattern);
+        }
+        if (json_array_size(patterns) > 0 && d->project->namespace_id != NULL) {
+            argv[n++] = "--query-namespace";
+            argv[n++] = d->project->namespace_id;
         }
         argv[n] = watch ? "--watch" : NULL;
         if (!watch) {
@@ -272,7 +362,7 @@ static bool develop(struct dev *d) {
         !kl_migrate__apply(d->cli) || !seed(d)) {
         return false;
     }
-    d->printed = json_object();
+    scan(d);
     if (!start_types(d, false) || !supervise(d, true)) {
         return false;
     }
@@ -303,7 +393,7 @@ static bool serve_test(struct dev *d) {
 }
 
 bool kl_project__dev(struct kl_cli *cli, const struct kl_project *project) {
-    struct dev d = {.cli = cli, .project = project};
+    struct dev d = {.cli = cli, .project = project, .printed = json_object()};
     struct kl_err err = {0};
     int lock = -1;
     bool ok;
@@ -316,9 +406,8 @@ bool kl_project__dev(struct kl_cli *cli, const struct kl_project *project) {
     while (d.n_programs > 0) {
         kl_child_stop(&d.programs[--d.n_programs].child);
     }
-    if (d.printed != NULL) {
-        finish_record(&d);
-    }
+    json_decref(d.printed);
+    kl_buf_deinit(&d.allowed);
     kl_local_server_stop(&d.server);
     kl_file_unlock(lock);
     return ok;

@@ -16,6 +16,7 @@
 
 #define STOP_MS 10000
 #define DEFAULT_PORT 8080
+#define UNLISTED_WAIT_MS "3000" /* covers a scan of the source, so that a saved query works after a reload */
 
 /* Forks, and returns only in the new process. The calling process exits with its status, and terminates the whole
  * process group if kalam is killed. A parent-death signal alone would reach a shell, but not the shell's children. */
@@ -150,24 +151,43 @@ static bool create_services(struct kl_local_server *server, struct kl_cli *cli, 
     return count >= 0;
 }
 
+/* Returns the start of the line that sets a key, or NULL. */
+static char *find_setting(const struct kl_buf *config, const char *key) {
+    kl_autofree char *start = kl_xprintf("%s = ", key);
+    return config->len > 0 ? memmem(config->data, config->len, start, strlen(start)) : NULL;
+}
+
 static void put_default(struct kl_buf *config, const char *key, const char *value) {
-    if (config->len == 0 || memmem(config->data, config->len, key, strlen(key)) == NULL) {
+    if (find_setting(config, key) == NULL) {
         kl_buf_printf(config, "%s = %s\n", key, value);
     }
 }
 
-/* Writes the project's settings, followed by defaults for development or for a temporary server. */
-static enum kl_rc write_config(const char *path, const struct kl_project *project, bool temporary, struct kl_err *err) {
+static void put_override(struct kl_buf *config, const char *key, const char *value) {
+    char *old = find_setting(config, key);
+    if (old != NULL) {
+        *old = '#';
+    }
+    put_default(config, key, value);
+}
+
+/* Writes the project's settings, followed by those for development or for a temporary server. */
+static enum kl_rc write_config(
+    const char *path, const struct kl_project *project, const struct kl_project_options *o, struct kl_err *err) {
     struct kl_buf config = {0};
     kl_buf_slice(&config, kl_buf_view(&project->server));
     put_default(&config, "logging.level", "'warn'");
+    put_default(&config, "logging.raised_messages", "true");
     put_default(&config, "connectors.loopback_only", "true"); /* the migrations may name production systems */
-    if (temporary) {
+    if (o->test || o->check) {
         put_default(&config, "auth.bcrypt_cost", "4"); /* hashing would take most of a test's time */
+        put_override(&config, "security.user_statements", o->listed ? "'listed'" : "'any'");
+        put_override(&config, "supabase.user_sql", "true"); /* otherwise that API would override the mode */
     } else {
         put_default(&config, "logging.requests", "'failed'");
-        put_default(&config, "security.user_statements", "'log'");
-        put_default(&config, "supabase.user_sql", "true"); /* otherwise that API would override the mode */
+        put_default(&config, "security.user_statements", kl_project__is_listed(project) ? "'listed'" : "'any'");
+        put_default(&config, "security.unlisted_wait_ms", kl_project__is_listed(project) ? UNLISTED_WAIT_MS : "0");
+        put_default(&config, "supabase.user_sql", "true");
     }
     enum kl_rc rc = kl_file_write_atomic(path, kl_buf_view(&config), 0600, err);
     kl_buf_deinit(&config);
@@ -204,7 +224,7 @@ bool kl_local_server_start(
     kl_autofree char *data = kl_xprintf("%s/data", dir);
     kl_autofree char *address = kl_xprintf("127.0.0.1:%d", port);
     const char *argv[] = {program, "--config", config, "--data", data, "--listen", address, NULL};
-    if (!kl_project__ok(cli, write_config(config, project, server->temporary != NULL, &err), &err) ||
+    if (!kl_project__ok(cli, write_config(config, project, &cli->options.project, &err), &err) ||
         !kl_child_start(cli, argv, server->temporary == NULL, &server->child)) {
         return false;
     }

@@ -1,6 +1,8 @@
 /* Output and queries that the project commands share. */
 #include "cli/project.h"
 
+#include <ctype.h>
+
 bool kl_project__fail(struct kl_cli *cli, const char *hint, const char *format, ...) {
     char message[1024];
     va_list arguments;
@@ -89,4 +91,18 @@ enum kl_rc kl_project__fetch_rows(struct kl_cli *cli, const char *sql, json_t **
 const char *kl_project__text(const json_t *object, const char *key) {
     const char *text = json_string_value(json_object_get(object, key));
     return text != NULL ? text : "";
+}
+
+char *kl_project__one_line(const char *sql) {
+    char *line = kl_xstrdup(sql);
+    size_t n = 0;
+    for (const char *c = sql; *c != '\0'; c++) {
+        if (!isspace((unsigned char)*c)) {
+            line[n++] = *c;
+        } else if (n > 0 && c[1] != '\0' && !isspace((unsigned char)c[1])) {
+            line[n++] = ' ';
+        }
+    }
+    line[n] = '\0';
+    return line;
 }

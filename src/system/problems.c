@@ -158,7 +158,7 @@ static const struct {
         "On a copy, run ALTER ORIGINAL IS RUNNING. Only if the original database will never run again, run ALTER "
         "ORIGINAL IS GONE."},
     [KL_PROBLEM_STATEMENT_REJECTED] = {"statement_rejected", false,
-        "If your application sends these statements, run kalam allow in its project, and deploy the migration. Any "
+        "If your application sends these statements, run kalam migrate --check in its project, and release it. Any "
         "user can cause this warning, so allow only statements that you recognize."},
     [KL_PROBLEM_LOG_BLOCKED] = {"log_blocked", false,
         "Check the program that collects standard error, and the disk of logging.logs_path. If they are only slow, "

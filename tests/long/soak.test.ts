@@ -130,7 +130,7 @@ test('the team chat loses no message under sustained load', async (t) => {
   const [server] = nodes;
   const root = server.root();
   const chat = await createChat(t, server);
-  const load = new ChatLoad(nodes, seeded('soak'), chat.read('migrations/0002_allow.sql'));
+  const load = new ChatLoad(nodes, seeded('soak'), chat.read('migrations/allowed.sql'));
   t.after(async () => {
     load.closePages();
     await Promise.all(nodes.map((node) => node.stop()));

@@ -55,6 +55,8 @@ async def index(job: AsyncJob[dict[str, Any]]) -> None:
 async def recall(user: Sql, text: str) -> list[AppMemories]:
     """Returns the memories that share the most words with the text."""
     return await user.sql(
+        # This query also runs with the user's own token.
+        # kalam: allow
         "SELECT * FROM app.memories WHERE body @@ question_to_tsquery('english', $1) ORDER BY RANK() DESC LIMIT 20",
         words(text),
         model=AppMemories,

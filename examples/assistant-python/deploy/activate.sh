@@ -1,6 +1,6 @@
 #!/bin/sh
 # Activates the release that contains this file. Run it as root on the server. If the installation, the configuration
-# check or a migration fails, the previous backend and page keep running.
+# check or a migration fails, the previous backend and page keep running. Its options go to `kalam migrate`.
 set -eu
 umask 022
 cd -P "$(dirname "$0")/.."
@@ -33,7 +33,11 @@ variables=/etc/assistant-migrations.env
 touch $variables
 chmod 600 $variables
 # shellcheck source=/dev/null
-(set -a && . $variables && kalam migrate)
+if ! (set -a && . $variables && kalam migrate "$@"); then
+    echo 'The previous release stays active. To pass an option to kalam migrate, add it to deploy/release.sh, as in:' >&2
+    echo '  sh deploy/release.sh --out-of-order root@SERVER' >&2
+    exit 1
+fi
 kalam --file deploy/backups.sql
 
 ln -sfn "$PWD" /opt/assistant/current

@@ -20,10 +20,11 @@ export interface TestServer {
 
 /**
  * Starts a server for the project that contains `directory`. The caller stops it. Rejects with the output of `kalam` if
- * the server cannot start or a migration fails.
+ * the server cannot start or a migration fails. Users can send any SQL, so that tests reach the policies. With `listed`,
+ * they can send only the allowed statements, as in production.
  */
-export async function startServer(directory = '.'): Promise<TestServer> {
-  const child = spawn('kalam', ['dev', '--test'], { cwd: directory });
+export async function startServer(directory = '.', { listed = false } = {}): Promise<TestServer> {
+  const child = spawn('kalam', ['dev', '--test', ...(listed ? ['--listed'] : [])], { cwd: directory });
   const closed = new Promise((resolve) => child.once('close', resolve));
   let errors = '';
   child.stderr.on('data', (text) => {
@@ -61,13 +62,21 @@ export async function startServer(directory = '.'): Promise<TestServer> {
   };
 }
 
-/** A fixture that gives each test a new server. Pass it to Vitest as `test.extend({ kalam })`. */
-// biome-ignore lint/correctness/noEmptyPattern: Vitest reads a fixture's dependencies from this pattern.
-export async function kalam({}: object, use: (server: TestServer) => Promise<void>): Promise<void> {
-  const server = await startServer();
+type Use = (server: TestServer) => Promise<void>;
+
+async function provide(use: Use, listed: boolean): Promise<void> {
+  const server = await startServer('.', { listed });
   try {
     await use(server);
   } finally {
     await server.stop();
   }
 }
+
+/** A fixture that gives each test a new server. Pass it to Vitest as `test.extend({ kalam })`. */
+// biome-ignore lint/correctness/noEmptyPattern: Vitest reads a fixture's dependencies from this pattern.
+export const kalam = ({}: object, use: Use): Promise<void> => provide(use, false);
+
+/** Works like `kalam`, but the server accepts only the allowed statements from users. */
+// biome-ignore lint/correctness/noEmptyPattern: Vitest reads a fixture's dependencies from this pattern.
+export const kalamListed = ({}: object, use: Use): Promise<void> => provide(use, true);

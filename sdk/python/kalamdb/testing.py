@@ -38,10 +38,8 @@ class Server:
         return self._users[id]
 
 
-@pytest.fixture
-def kalam(request: pytest.FixtureRequest) -> Iterator[Server]:
-    """Starts a new server for the project that contains the test file, and deletes it after the test."""
-    command = ["kalam", "dev", "--test"]
+def _serve(request: pytest.FixtureRequest, *options: str) -> Iterator[Server]:
+    command = ["kalam", "dev", "--test", *options]
     with (
         subprocess.Popen(command, cwd=request.path.parent, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process,
         ExitStack() as cleanup,
@@ -51,3 +49,15 @@ def kalam(request: pytest.FixtureRequest) -> Iterator[Server]:
         if not credentials:
             pytest.fail("kalam dev --test failed; see the captured stderr", pytrace=False)
         yield Server(credentials, cleanup)
+
+
+@pytest.fixture
+def kalam(request: pytest.FixtureRequest) -> Iterator[Server]:
+    """Starts a new server for the project that contains the test file, and deletes it after the test."""
+    yield from _serve(request)
+
+
+@pytest.fixture
+def kalam_listed(request: pytest.FixtureRequest) -> Iterator[Server]:
+    """Works like `kalam`, but the server accepts only the allowed statements from users, as in production."""
+    yield from _serve(request, "--listed")

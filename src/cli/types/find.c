@@ -1,5 +1,7 @@
 /* Finds the queries in a program's source files: tagged templates such as client.sql`SELECT ...`, the first argument of
- * calls such as client.watch('SELECT ...'), and constants whose value looks like SQL.
+ * calls such as client.watch('SELECT ...'), constants whose value looks like SQL, and the next literal after the comment
+ * "kalam: allow". It also finds the gaps: lines whose requests are known only at run time, unless they have or follow
+ * the comment "kalam: ignore".
  *
  * This is a heuristic scanner, not a TypeScript parser. It knows comments, literals and brackets. The text in JSX is
  * scanned like code, so a quote starts a string only if it does not follow a letter and is closed on its line. */
@@ -7,13 +9,12 @@
 #include "sql/lex/lex.h"
 
 #include <ctype.h>
-#include <dirent.h>
-#include <errno.h>
 #include <stdlib.h>
-#include <sys/stat.h>
 
 #define DEPTH_MAX 64
 #define LOOKAHEAD_BYTES 4096 /* maximum length of a type argument or a regular expression */
+#define ALLOW_MARK "kalam: allow"
+#define IGNORE_MARK "kalam: ignore"
 
 /* ---- scanning source text ---- */
 
@@ -195,12 +196,13 @@ static bool looks_like_sql(struct kl_slice text) {
         return false;
     }
     bool is_call = kl_slice_eq_str(first.text, "SELECT") || kl_slice_eq_str(first.text, "CALL");
+    bool is_undo = kl_slice_ieq_str(first.text, "undo");
     bool is_capitalized = isupper((unsigned char)first.text.ptr[0]) && islower((unsigned char)first.text.ptr[1]);
     bool has_form = false, has_signs = false, has_more = false;
     for (kl_sql__scan(&lexer, &t); t.kind != KL_TOK_END; kl_sql__scan(&lexer, &t)) {
         has_more = true;
         has_signs |= t.kind == KL_TOK_PARAM || kl_slice_eq_str(t.text, "*") || kl_slice_eq_str(t.text, "=");
-        has_form |= t.punct == '(' && kl_slice_eq_str(first.text, "select");
+        has_form |= (t.punct == '(' && kl_slice_eq_str(first.text, "select")) || (is_undo && t.kind == KL_TOK_PARAM);
         for (size_t i = 0; i < KL_LEN(forms); i++) {
             has_form |= kl_slice_ieq_str(first.text, forms[i][0]) && kl_slice_ieq_str(t.text, forms[i][1]);
         }
@@ -208,16 +210,46 @@ static bool looks_like_sql(struct kl_slice text) {
     return (is_call && has_more) || (has_form && (has_signs || !is_capitalized));
 }
 
+/* ---- marks ---- */
+
+/* A comment that affects one line: its own if that has code, and otherwise the next. */
+struct mark {
+    const char *line, *line_end; /* NULL if the source has no further mark */
+    const char *end;             /* the position after the mark's text */
+};
+
+static const char *end_of_line(const char *at, const char *end) {
+    const char *newline = memchr(at, '\n', (size_t)(end - at));
+    return newline != NULL ? newline + 1 : end;
+}
+
+/* Returns the first mark with this text at or after `from`. */
+static struct mark next_mark(struct kl_slice source, const char *from, const char *text) {
+    const char *end = source.ptr + source.len, *at = memmem(from, (size_t)(end - from), text, strlen(text));
+    if (at == NULL) {
+        return (struct mark){0};
+    }
+    const char *line = at;
+    bool is_alone = true;
+    for (; line > source.ptr && line[-1] != '\n'; line--) {
+        is_alone = is_alone && strchr(" \t/*#{", line[-1]) != NULL;
+    }
+    line = is_alone ? end_of_line(at, end) : line;
+    return (struct mark){line, end_of_line(line, end), at + strlen(text)};
+}
+
 /* ---- finding queries ---- */
 
 struct finder {
     struct scanner s;
+    struct kl_slice source;
     const char *path;
     struct kl_types_queries *out;
     const char *counted; /* the position whose line is `line` */
     unsigned line;
-    int depth;             /* number of open brackets */
-    int transaction_depth; /* depth of the arguments of transaction(), or 0 outside of them */
+    struct mark allow, ignore; /* the next mark of each kind that may still apply */
+    int depth;                 /* number of open brackets */
+    int transaction_depth;     /* depth of the arguments of transaction(), or 0 outside of them */
     struct argument {
         int depth; /* 0 outside the first argument of a call that accepts a query */
         unsigned use;
@@ -235,8 +267,35 @@ static unsigned line_of(struct finder *f, const char *at) {
     return f->line;
 }
 
-/* Appends a query at the current token, and returns it. */
-static struct kl_types_query *add(struct finder *f, struct kl_slice sql, unsigned use) {
+/* Returns true if the current token is the first literal after the comment "kalam: allow". */
+static bool take_allow_mark(struct finder *f) {
+    bool is_marked = false;
+    while (f->allow.line != NULL && f->allow.line <= f->s.now.text.ptr) {
+        f->allow = next_mark(f->source, f->allow.end, ALLOW_MARK);
+        is_marked = true;
+    }
+    return is_marked;
+}
+
+/* Returns true if the comment "kalam: ignore" applies to the line of the current token. */
+static bool is_ignored(struct finder *f) {
+    while (f->ignore.line != NULL && f->ignore.line_end <= f->s.now.text.ptr) {
+        f->ignore = next_mark(f->source, f->ignore.end, IGNORE_MARK);
+    }
+    return f->ignore.line != NULL && f->ignore.line <= f->s.now.text.ptr;
+}
+
+/* Appends a gap at the current token. The gap of a transaction also covers its statements. */
+static void add_gap(struct finder *f, enum kl_types_gap_kind kind, struct kl_slice name, bool is_marked) {
+    struct kl_types_queries *out = f->out;
+    if (!is_ignored(f) && f->transaction_depth == 0) {
+        out->gaps = kl_xrealloc(out->gaps, (out->n_gaps + 1) * sizeof(*out->gaps));
+        out->gaps[out->n_gaps++] =
+            (struct kl_types_gap){kind, copy_name(name), kl_xstrdup(f->path), line_of(f, f->s.now.text.ptr), is_marked};
+    }
+}
+
+static struct kl_types_query *append(struct finder *f, struct kl_slice sql, unsigned use) {
     struct kl_types_queries *out = f->out;
     out->all = kl_xrealloc(out->all, (out->n + 1) * sizeof(*out->all));
     out->all[out->n] = (struct kl_types_query){.sql = copy_name(sql),
@@ -246,9 +305,23 @@ static struct kl_types_query *add(struct finder *f, struct kl_slice sql, unsigne
     return &out->all[out->n++];
 }
 
+/* Appends a query at the current token, and returns it. Unless `sql` is its exact text, also appends a gap. */
+static struct kl_types_query *add(struct finder *f, struct kl_slice sql, unsigned use, bool is_exact, bool is_marked) {
+    if (!is_exact) {
+        add_gap(f, KL_TYPES_GAP_COMPUTED, KL_SLICE_NONE, is_marked);
+    }
+    struct kl_types_query *q = append(f, sql, use);
+    q->is_computed = !is_exact || is_ignored(f);
+    q->is_marked = is_marked;
+    return q;
+}
+
 /* Appends a reference to a name, which may be that of a constant with a query. */
 static void add_reference(struct finder *f, struct kl_slice name, unsigned use) {
-    add(f, KL_SLICE_NONE, use)->constant = copy_name(name);
+    append(f, KL_SLICE_NONE, use)->constant = copy_name(name);
+    if (use == KL_TYPES_PART) {
+        add_gap(f, KL_TYPES_GAP_COMPUTED, name, false);
+    }
 }
 
 /* Appends a reference for each `${name}` in the current template. */
@@ -262,23 +335,43 @@ static void find_interpolated(struct finder *f) {
     }
 }
 
+/* Returns the text between the quotes of a literal. */
+static struct kl_slice body_of(struct token t) { return kl_slice(t.text.ptr + 1, KL_MAX(t.text.len, (size_t)2) - 2); }
+
+/* Returns true if the current literal is a template that directly follows its tag. */
+static bool has_tag(const struct scanner *s) {
+    bool is_adjacent = s->previous.text.ptr + s->previous.text.len == s->now.text.ptr;
+    return s->now.text.ptr[0] == '`' && is_adjacent && (s->previous.kind == WORD || is_sign(s->previous, ">"));
+}
+
 /* Handles the current literal. `constant` is the name that it initializes, or empty. */
 static void find_literal(struct finder *f, struct kl_slice constant) {
-    find_interpolated(f);
+    if (kl_slice_eq_str(body_of(f->s.now), "@kalamdb/kysely") || kl_slice_eq_str(body_of(f->s.now), "@kalamdb/orm")) {
+        add_gap(f, KL_TYPES_GAP_BUILDER, KL_SLICE_NONE, false);
+    }
+    const bool is_marked = take_allow_mark(f), is_tagged = is_marked && has_tag(&f->s);
+    if (!is_tagged) {
+        find_interpolated(f);
+    }
+
     kl_auto_buf text = {0};
-    bool is_exact = read_text(f->s.now.text, false, &text);
+    bool is_exact = read_text(f->s.now.text, is_tagged, &text);
     struct kl_slice sql = kl_buf_view(&text), trimmed = kl_slice_trim(sql);
     struct token after = peek(f->s);
     bool is_argument = f->argument.depth > 0 && f->argument.depth == f->depth && is_sign(f->s.previous, "(?:") &&
                        is_sign(after, ",):");
     bool has_words =
         trimmed.len > 0 && (memchr(trimmed.ptr, ' ', trimmed.len) || memchr(trimmed.ptr, '\n', trimmed.len));
-    if (!has_words || !((is_argument && f->argument.is_sql) || looks_like_sql(sql))) {
+    if (!has_words && is_marked) {
+        add_gap(f, KL_TYPES_GAP_COMPUTED, KL_SLICE_NONE, true);
+    }
+    if (!has_words || !(is_marked || (is_argument && f->argument.is_sql) || looks_like_sql(sql))) {
         return;
     }
-    struct kl_types_query *q = add(f, sql, is_argument ? f->argument.use : 0);
-    q->is_computed = !is_exact || !(is_argument || (constant.len > 0 && !is_sign(after, "+.")));
-    q->constant = copy_name(constant);
+
+    bool is_whole = is_argument || ((constant.len > 0 || is_marked) && !is_sign(after, "+."));
+    unsigned use = is_tagged ? KL_TYPES_RUN : 0;
+    add(f, sql, is_argument ? f->argument.use : use, is_exact && is_whole, is_marked)->constant = copy_name(constant);
 }
 
 /* Handles `const NAME = literal` and `const NAME: string = literal`, after the keyword. */
@@ -292,6 +385,18 @@ static void find_constant(struct finder *f) {
         f->s = s;
         find_literal(f, name.text);
     }
+}
+
+/* Returns true if the arguments of transaction() are those of IndexedDB or a similar library, which take strings. */
+static bool is_other_transaction(struct scanner s) {
+    if (is_sign(advance(&s), "[")) {
+        advance(&s);
+    }
+    if (s.now.kind == WORD && !is(s.now, "sql") && is_sign(advance(&s), ",]")) {
+        while (is_sign(advance(&s), ",")) {
+        }
+    }
+    return s.now.kind == TEXT;
 }
 
 /* Handles the arguments of transaction(). If they start with an array of sql templates, that is one request. */
@@ -308,10 +413,34 @@ static void find_transaction(struct finder *f) {
         kl_buf_printf(&all, "%s%.*s", all.len > 0 ? "; " : "", KL_FMT(kl_buf_view(&text)));
     }
     if (is_known && all.len > 0 && is_sign(peek(s), ",)")) {
-        add(f, kl_buf_view(&all), KL_TYPES_RUN)->statements = json_incref(statements);
+        add(f, kl_buf_view(&all), KL_TYPES_RUN, true, take_allow_mark(f))->statements = json_incref(statements);
         f->s = s;
-    } else if (f->transaction_depth == 0) {
+    } else if (f->transaction_depth == 0 && !is_other_transaction(f->s)) {
+        add_gap(f, KL_TYPES_GAP_TRANSACTION, KL_SLICE_NONE, take_allow_mark(f));
         f->transaction_depth = f->depth;
+    }
+}
+
+/* Handles the current word createClient or createCore. If its options are a literal, appends their namespace. */
+static void find_client(struct finder *f) {
+    struct scanner s = f->s;
+    read_type(&s);
+    if (!is_sign(advance(&s), "(") || !is_sign(advance(&s), "{")) {
+        return;
+    }
+    bool may_have_more = false;
+    for (int depth = 1; depth > 0 && advance(&s).kind != END;) {
+        bool starts_member = depth == 1 && is_sign(s.previous, "{,");
+        depth += is_sign(s.now, "([{") - is_sign(s.now, ")]}");
+        may_have_more |= starts_member && is_sign(s.now, ".");
+        if (starts_member && is(s.now, "namespace")) {
+            bool is_literal = is_sign(advance(&s), ":") && advance(&s).kind == TEXT && is_sign(peek(s), ",}");
+            add_gap(f, KL_TYPES_GAP_NAMESPACE, is_literal ? body_of(s.now) : KL_SLICE_NONE, false);
+            return;
+        }
+    }
+    if (!may_have_more) {
+        add_gap(f, KL_TYPES_GAP_NAMESPACE, KL_S("default"), false);
     }
 }
 
@@ -321,9 +450,9 @@ static bool find_call(struct finder *f) {
         const char *name;
         unsigned use;
     } calls[] = {{"useLiveQuery", KL_TYPES_WATCH}, {"sql", KL_TYPES_RUN}, {"watch", KL_TYPES_WATCH},
-        {"preload", KL_TYPES_WATCH}, {"events", KL_TYPES_RUN}, {"live", KL_TYPES_RUN}, {"liveEvents", KL_TYPES_RUN},
-        {"query", KL_TYPES_RUN}, {"queryOne", KL_TYPES_RUN}, {"queryAll", KL_TYPES_RUN}, {"queryRows", KL_TYPES_RUN},
-        {"transaction", KL_TYPES_PART}};
+        {"preload", KL_TYPES_WATCH}, {"events", KL_TYPES_SUBSCRIBE}, {"live", KL_TYPES_SUBSCRIBE},
+        {"liveEvents", KL_TYPES_SUBSCRIBE}, {"query", KL_TYPES_RUN}, {"queryOne", KL_TYPES_RUN},
+        {"queryAll", KL_TYPES_RUN}, {"queryRows", KL_TYPES_RUN}, {"transaction", KL_TYPES_PART}};
     size_t i = 0;
     while (i < KL_LEN(calls) && !is(f->s.now, calls[i].name)) {
         i++;
@@ -343,9 +472,7 @@ static bool find_call(struct finder *f) {
     if (is_tag) {
         kl_auto_buf text = {0};
         bool is_exact = read_text(s.now.text, true, &text);
-        struct kl_types_query *q = add(f, kl_buf_view(&text), KL_TYPES_RUN);
-        q->type = copy_name(type);
-        q->is_computed = !is_exact;
+        add(f, kl_buf_view(&text), KL_TYPES_RUN, is_exact, take_allow_mark(f))->type = copy_name(type);
     } else if (calls[i].use == KL_TYPES_PART) {
         find_transaction(f);
     } else {
@@ -360,16 +487,55 @@ static void find_reference(struct finder *f, bool in_argument) {
     while (next < f->s.end && isspace((unsigned char)*next)) {
         next++;
     }
-    if (is_sign(f->s.previous, "+") || (next < f->s.end && *next == '+')) {
+    bool has_method = in_argument && next < f->s.end && *next == '.';
+    if (is_sign(f->s.previous, "+") || (next < f->s.end && *next == '+') || has_method) {
         add_reference(f, f->s.now.text, KL_TYPES_PART);
     } else if (in_argument || f->transaction_depth > 0) {
         add_reference(f, f->s.now.text, f->argument.use);
     }
 }
 
+/* Appends the marked string of a Python file that starts at the quote `at`. Returns the position after it. */
+static const char *find_python_string(struct finder *f, const char *at) {
+    const char *end = f->s.end, quotes[] = {*at, *at, *at};
+    size_t n_quotes = end - at >= 3 && memcmp(at, quotes, 3) == 0 ? 3 : 1;
+    const char *body = at + n_quotes, *close = memmem(body, (size_t)(end - body), quotes, n_quotes);
+    const char *after = close != NULL ? close + n_quotes : end, *next = after;
+    while (next < end && isspace((unsigned char)*next)) {
+        next++;
+    }
+    struct kl_slice sql = kl_slice(body, close != NULL ? (size_t)(close - body) : 0);
+    bool has_prefix = is_word(at[-1]), continues = next < end && strchr("+%.'\"", *next) != NULL;
+    f->s.now.text = kl_slice(at, 1);
+    bool is_exact = sql.len > 0 && !has_prefix && !continues && memchr(sql.ptr, '\\', sql.len) == NULL;
+    add(f, sql, KL_TYPES_RUN, is_exact, true);
+    return after;
+}
+
+/* Finds the marked strings of a Python file. Its other syntax is unknown to the scanner. */
+static void find_python(struct finder *f) {
+    for (const char *at = f->source.ptr + 1; f->allow.line != NULL;) {
+        for (at = KL_MAX(at, f->allow.line); at < f->s.end && *at != '"' && *at != '\''; at++) {
+        }
+        at = at < f->s.end ? find_python_string(f, at) : at;
+        f->allow = next_mark(f->source, f->allow.end, ALLOW_MARK);
+    }
+}
+
 enum kl_rc kl_types__find(struct kl_slice source, const char *path, struct kl_types_queries *out, struct kl_err *err) {
-    struct finder f = {
-        .s = {source.ptr, source.ptr + source.len}, .path = path, .out = out, .counted = source.ptr, .line = 1};
+    struct finder f = {.s = {source.ptr, source.ptr + source.len},
+        .source = source,
+        .path = path,
+        .out = out,
+        .counted = source.ptr,
+        .line = 1,
+        .allow = next_mark(source, source.ptr, ALLOW_MARK),
+        .ignore = next_mark(source, source.ptr, IGNORE_MARK)};
+    if (kl_types__is_python(path)) {
+        find_python(&f);
+        return KL_OK;
+    }
+
     while (advance(&f.s).kind != END) {
         struct token t = f.s.now;
         bool in_argument = f.argument.depth > 0 && f.argument.depth == f.depth;
@@ -377,8 +543,12 @@ enum kl_rc kl_types__find(struct kl_slice source, const char *path, struct kl_ty
             find_literal(&f, KL_SLICE_NONE);
         } else if (is(t, "const")) {
             find_constant(&f);
+        } else if (is(t, "createClient") || is(t, "createCore")) {
+            find_client(&f);
         } else if (t.kind == WORD && !find_call(&f)) {
             find_reference(&f, in_argument);
+        } else if (is_sign(t, "+") && in_argument && f.argument.is_sql) {
+            add_gap(&f, KL_TYPES_GAP_COMPUTED, KL_SLICE_NONE, false);
         } else if (is_sign(t, "([{")) {
             f.depth++;
         } else if (is_sign(t, ",)]}")) {
@@ -394,104 +564,4 @@ enum kl_rc kl_types__find(struct kl_slice source, const char *path, struct kl_ty
         return KL_E_INVALID_INPUT;
     }
     return KL_OK;
-}
-
-/* ---- files ---- */
-
-bool kl_types__matches(const char *pattern, const char *path) {
-    for (; *pattern; pattern++, path++) {
-        if (pattern[0] == '*' && pattern[1] == '*') {
-            pattern += pattern[2] == '/' ? 3 : 2;
-            for (; *path; path++) {
-                /* for "**", try the rest of the glob pattern in this directory and in each subdirectory */
-                if (kl_types__matches(pattern, path)) {
-                    return true;
-                }
-                path += strcspn(path, "/");
-                if (*path == '\0') {
-                    break;
-                }
-            }
-            return *pattern == '\0';
-        }
-        if (*pattern == '*') {
-            size_t max_len = strcspn(path, "/");
-            for (size_t n = 0; n <= max_len; n++) {
-                if (kl_types__matches(pattern + 1, path + n)) {
-                    return true;
-                }
-            }
-            return false;
-        }
-        if (*path == '\0' || (*pattern == '?' ? *path == '/' : *pattern != *path)) {
-            return false;
-        }
-    }
-    return *path == '\0';
-}
-
-struct walk {
-    const char *pattern;
-    enum kl_rc (*visit)(void *ctx, const char *path, struct kl_err *err);
-    void *ctx;
-};
-
-static enum kl_rc walk_directory(const struct walk *w, const char *dir, int depth, struct kl_err *err);
-
-static enum kl_rc walk_entry(const struct walk *w, const char *path, int depth, struct kl_err *err) {
-    struct stat st;
-    if (lstat(path, &st) != 0) {
-        return KL_OK; /* the file was deleted during the scan */
-    }
-    if (S_ISDIR(st.st_mode)) {
-        return walk_directory(w, path, depth + 1, err);
-    }
-    return kl_types__matches(w->pattern, path) ? w->visit(w->ctx, path, err) : KL_OK;
-}
-
-/* Visits the matching files in a directory and its subdirectories, in alphabetical order and up to DEPTH_MAX levels
- * deep. */
-static enum kl_rc walk_directory(const struct walk *w, const char *dir, int depth, struct kl_err *err) {
-    struct dirent **entries;
-    const char *dir_name = dir[0] ? dir : ".";
-    if (depth >= DEPTH_MAX) {
-        return KL_OK;
-    }
-    int n = scandir(dir_name, &entries, NULL, alphasort);
-    if (n < 0) {
-        return kl_fail(err, KL_E_IO, "%s: %s", dir_name, strerror(errno));
-    }
-    enum kl_rc rc = KL_OK;
-    for (int i = 0; i < n; i++) {
-        const char *name = entries[i]->d_name;
-        if (rc == KL_OK && name[0] != '.' && strcmp(name, "node_modules") != 0) {
-            bool slash = dir[0] && dir[strlen(dir) - 1] != '/';
-            char *path = kl_xprintf("%s%s%s", dir, slash ? "/" : "", name);
-            rc = walk_entry(w, path, depth, err);
-            free(path);
-        }
-        free(entries[i]);
-    }
-    free(entries);
-    return rc;
-}
-
-enum kl_rc kl_types__each_file(const char *pattern,
-    enum kl_rc (*visit)(void *ctx, const char *path, struct kl_err *err), void *ctx, struct kl_err *err) {
-    struct stat st;
-    if (strchr(pattern, '{') != NULL || (stat(pattern, &st) == 0 && S_ISDIR(st.st_mode))) {
-        kl_fail(err, KL_E_INVALID_INPUT, "pattern \"%s\" has braces, or is a directory", pattern);
-        kl_err_hint(err, "Write one pattern for each kind of file, such as \"src/**/*.ts\".");
-        return KL_E_INVALID_INPUT;
-    }
-
-    struct walk w = {pattern, visit, ctx};
-    size_t n = strcspn(pattern, "*?");
-    while (n > 0 && pattern[n - 1] != '/') { /* start at the deepest directory that has no wildcard */
-        n--;
-    }
-    char *dir = kl_xprintf("%.*s", (int)n, pattern);
-    enum kl_rc rc = walk_directory(&w, dir, 0, err);
-    free(dir);
-    return rc;
 }

@@ -19,9 +19,10 @@ struct kl_types_table {
 static inline bool kl_types__is_view(const struct kl_types_table *t) { return strcmp(t->kind, "view") == 0; }
 /* The ways in which a program uses a query. */
 enum kl_types_use {
-    KL_TYPES_RUN = 1,   /* as a request of its own */
-    KL_TYPES_WATCH = 2, /* in a watch, which may replace its LIMIT */
-    KL_TYPES_PART = 4,  /* in a request that the program composes at run time, so that its text is not known */
+    KL_TYPES_RUN = 1,       /* as a request of its own */
+    KL_TYPES_WATCH = 2,     /* in a watch, which may replace its LIMIT */
+    KL_TYPES_PART = 4,      /* in a request that the program composes at run time, so that its text is not known */
+    KL_TYPES_SUBSCRIBE = 8, /* in a subscription that sends it unchanged */
 };
 /* A query found in the program's source code. */
 struct kl_types_query {
@@ -33,14 +34,29 @@ struct kl_types_query {
     char *path;
     unsigned line;
     unsigned uses;    /* enum kl_types_use; 0 for a constant without a known use */
-    bool is_computed; /* `sql` is only a piece of the query */
+    bool is_computed; /* `sql` is only a piece of the query, or its line has the comment "kalam: ignore" */
+    bool is_marked;   /* it follows the comment "kalam: allow" */
     /* Set by kl_types__describe: */
     json_t *params, *schema; /* the columns of the description; `schema` is NULL if the query returns no rows */
     bool is_invalid;         /* if false and `params` is NULL, the query has several statements */
 };
+/* A line that can send requests which are not among the queries that were found. */
+struct kl_types_gap {
+    enum kl_types_gap_kind {
+        KL_TYPES_GAP_COMPUTED,    /* `name` is the constant that is concatenated, or NULL for a literal */
+        KL_TYPES_GAP_BUILDER,     /* the import of a query builder */
+        KL_TYPES_GAP_TRANSACTION, /* a transaction that is not an array of sql templates */
+        KL_TYPES_GAP_NAMESPACE,   /* the creation of a client; `name` is its namespace, or NULL if that is computed */
+    } kind;
+    char *name, *path;
+    unsigned line;
+    bool is_marked; /* as for a query */
+};
 struct kl_types_queries {
     struct kl_types_query *all;
     size_t n;
+    struct kl_types_gap *gaps;
+    size_t n_gaps;
 };
 struct kl_types {
     struct kl_types_table *tables; /* sorted by qualified name */
@@ -75,9 +91,14 @@ char *kl_types__type(const char *variable);
 bool kl_types__has_default(const json_t *column);
 
 /* ---- queries in source files (find.c) ---- */
-/* Appends the queries of a source file, and its references to constants that may be queries. Performs no I/O. Fails if
- * the file ends inside a template or a comment, because queries may then have been missed. */
+/* Appends the queries and gaps of a source file, and its references to constants that may be queries. Of a Python file,
+ * it finds only the marked queries. Performs no I/O. Fails if the file ends inside a template or a comment, because
+ * queries may then have been missed. */
 enum kl_rc kl_types__find(struct kl_slice source, const char *path, struct kl_types_queries *out, struct kl_err *err);
+
+/* ---- source files (files.c) ---- */
+/* Returns true if the path is that of a Python file. */
+bool kl_types__is_python(const char *path);
 /* Returns true if a path matches a glob pattern. * matches within one directory, ** matches any number of directories,
  * and ? matches one character. */
 bool kl_types__matches(const char *pattern, const char *path);
@@ -90,16 +111,17 @@ enum kl_rc kl_types__each_file(const char *pattern,
 #define KL_TYPES_HEADER "// Written by `kalam types`; do not edit.\n"
 /* Appends the queries of a source file to the struct kl_types_queries in `queries`. Skips generated files. */
 enum kl_rc kl_types__read_file(void *queries, const char *path, struct kl_err *err);
-/* Adds the uses of the references to their constants, and removes the references. Call it after the last file. */
+/* Adds the uses of the references to their constants, and removes the references, and the gaps of names that are not
+ * queries. Call it after the last file. */
 void kl_types__resolve(struct kl_types_queries *queries);
 /* Frees the members of a query. */
 void kl_types__query_deinit(struct kl_types_query *q);
 /* Frees the queries. */
 void kl_types__queries_deinit(struct kl_types_queries *queries);
-/* Fetches the types of the queries without running them. Reports each invalid query with its file and line, and stores
- * their number in *ret_n_invalid. Fails only if the server cannot respond. */
+/* Fetches the types of the queries without running them. `ns` is their default namespace, or NULL. Reports each invalid
+ * query with its file and line, and stores their number in *ret_n_invalid. Fails only if the server cannot respond. */
 enum kl_rc kl_types__describe(
-    struct kl_cli *cli, struct kl_types_queries *queries, size_t *ret_n_invalid, struct kl_err *err);
+    struct kl_cli *cli, struct kl_types_queries *queries, const char *ns, size_t *ret_n_invalid, struct kl_err *err);
 /* Appends the text that the SDK sends for a watch. It must agree with selectOf in sdk/client/src/statements.ts. */
 void kl_types__watch_text(struct kl_slice sql, struct kl_buf *out);
 /* Appends, as ns.name, the table that a watch of this query writes to. Returns false unless the query names exactly

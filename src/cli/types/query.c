@@ -32,7 +32,16 @@ void kl_types__query_deinit(struct kl_types_query *q) {
     json_decref(q->schema);
 }
 
+static void gap_deinit(struct kl_types_gap *gap) {
+    free(gap->name);
+    free(gap->path);
+}
+
 void kl_types__queries_deinit(struct kl_types_queries *queries) {
+    for (size_t i = 0; i < queries->n_gaps; i++) {
+        gap_deinit(&queries->gaps[i]);
+    }
+    free(queries->gaps);
     for (size_t i = 0; i < queries->n; i++) {
         kl_types__query_deinit(&queries->all[i]);
     }
@@ -53,6 +62,20 @@ static bool add_use(struct kl_types_queries *queries, const struct kl_types_quer
     return found;
 }
 
+/* Removes the gaps that concatenate a name which is not that of a query. */
+static void resolve_gaps(struct kl_types_queries *queries) {
+    size_t n = 0;
+    for (struct kl_types_gap *gap = queries->gaps; gap < queries->gaps + queries->n_gaps; gap++) {
+        const struct kl_types_query reference = {.constant = gap->name};
+        if (gap->kind == KL_TYPES_GAP_COMPUTED && gap->name != NULL && !add_use(queries, &reference, false)) {
+            gap_deinit(gap);
+        } else {
+            queries->gaps[n++] = *gap;
+        }
+    }
+    queries->n_gaps = n;
+}
+
 void kl_types__resolve(struct kl_types_queries *queries) {
     for (struct kl_types_query *q = queries->all; q < queries->all + queries->n; q++) {
         if (q->sql == NULL && q->constant != NULL && !add_use(queries, q, true)) {
@@ -68,6 +91,7 @@ void kl_types__resolve(struct kl_types_queries *queries) {
         }
     }
     queries->n = n;
+    resolve_gaps(queries);
 }
 
 static bool has_several_statements(struct kl_slice sql) {
@@ -84,12 +108,14 @@ static bool has_several_statements(struct kl_slice sql) {
 
 /* Describes one statement of a query, and reports it if it is invalid. A string of several statements is skipped,
  * because one of them can depend on the effect of another. */
-static enum kl_rc describe(struct kl_cli *cli, struct kl_types_query *q, const char *sql, struct kl_err *err) {
+static enum kl_rc describe(
+    struct kl_cli *cli, struct kl_types_query *q, const char *sql, const char *ns, struct kl_err *err) {
     struct kl_reply reply = {0};
     if (has_several_statements(kl_slice_str(sql))) {
         return KL_OK;
     }
-    KL_TRY(kl_cli__send_query(cli, (struct kl_query){.sql = kl_slice_str(sql), .describe = true}, &reply, err));
+    const struct kl_query request = {.sql = kl_slice_str(sql), .namespace_id = ns, .describe = true};
+    KL_TRY(kl_cli__send_query(cli, request, &reply, err));
     enum kl_rc rc = KL_OK;
     if (reply.failed && (reply.http_status >= 500 || reply.http_status == 401 || reply.http_status == 429)) {
         rc = kl_fail(err, KL_E_EXEC, "%s:%u: %s", q->path, q->line, reply.message);
@@ -107,14 +133,14 @@ static enum kl_rc describe(struct kl_cli *cli, struct kl_types_query *q, const c
 }
 
 enum kl_rc kl_types__describe(
-    struct kl_cli *cli, struct kl_types_queries *queries, size_t *ret_n_invalid, struct kl_err *err) {
+    struct kl_cli *cli, struct kl_types_queries *queries, const char *ns, size_t *ret_n_invalid, struct kl_err *err) {
     size_t n_invalid = 0;
     for (struct kl_types_query *q = queries->all; q < queries->all + queries->n; q++) {
         if (q->statements == NULL && !q->is_computed) {
-            KL_TRY(describe(cli, q, q->sql, err));
+            KL_TRY(describe(cli, q, q->sql, ns, err));
         }
         for (size_t i = 0; i < json_array_size(q->statements); i++) {
-            KL_TRY(describe(cli, q, json_string_value(json_array_get(q->statements, i)), err));
+            KL_TRY(describe(cli, q, json_string_value(json_array_get(q->statements, i)), ns, err));
         }
         n_invalid += q->is_invalid;
     }

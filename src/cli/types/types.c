@@ -389,7 +389,7 @@ static enum kl_rc read_queries(struct work *w, struct kl_err *err) {
 
     size_t n = 0;
     for (size_t i = 0; i < queries->n; i++) {
-        if (all[i].is_computed || (n > 0 && by_text(&all[n - 1], &all[i]) == 0)) {
+        if (all[i].is_computed || kl_types__is_python(all[i].path) || (n > 0 && by_text(&all[n - 1], &all[i]) == 0)) {
             kl_types__query_deinit(&all[i]);
         } else {
             all[n++] = all[i];
@@ -487,7 +487,7 @@ static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err
     if (is_unchanged(w, seen)) {
         return KL_OK;
     }
-    KL_TRY(kl_types__describe(w->cli, &w->types.queries, &w->n_invalid, err));
+    KL_TRY(kl_types__describe(w->cli, &w->types.queries, w->cli->options.types.query_namespace, &w->n_invalid, err));
     print_types(w->cli, &w->types, &out);
     enum kl_rc rc = KL_OK;
     if (out.failed) {
@@ -544,7 +544,7 @@ bool kl_project__refresh_types(struct kl_cli *cli, const struct kl_project *proj
     }
     const struct kl_types_options saved = cli->options.types;
     struct kl_types_options *o = &cli->options.types;
-    *o = (struct kl_types_options){.format = KL_TYPES_TS, .output = path};
+    *o = (struct kl_types_options){.format = KL_TYPES_TS, .output = path, .query_namespace = project->namespace_id};
     _Static_assert(KL_LEN(o->queries) >= KL_PROJECT_PATTERNS_MAX, "the options must hold a project's patterns");
     size_t i, n_invalid;
     json_t *pattern;

@@ -58,11 +58,14 @@ const GENERATED = {
     'INSERT INTO "team"."messages" ("attachment","body","reply_to","room") VALUES ($1,$2,$3,$4) RETURNING *',
 };
 
-/** Returns the statements that the SDK generates and those of a migration that lists them, by name. */
+/** Returns the statements that the SDK generates and those of `allowed.sql`, by name. */
 export const parseStatements = (allowed: string): Record<string, string> => ({
   ...GENERATED,
   ...Object.fromEntries(
-    [...allowed.matchAll(/ALLOW STATEMENT (\w+) AS \$\$(.*?)\$\$/gs)].map(([, name, sql]) => [name, sql]),
+    [...allowed.matchAll(/ALLOW STATEMENT .*?\.auto_(\w+)_\w+ AS\s+\$\$(.*?)\$\$/gs)].map(([, name, sql]) => [
+      name,
+      sql,
+    ]),
   ),
 });
 
@@ -102,7 +105,7 @@ export class ChatLoad {
 
   /**
    * The users are distributed evenly over `nodes`.
-   * `allowed` is the text of the migration that lists the statements.
+   * `allowed` is the text of `allowed.sql`.
    */
   constructor(
     private readonly nodes: Server[],

@@ -49,6 +49,49 @@ static void finds_calls(void **state) {
     expect_found("", "");
 }
 
+/* Compares the gaps and the marked queries of a source file. */
+static void expect_gaps(const char *path, const char *source, const char *expect) {
+    static const char *const kinds[] = {"computed", "builder", "transaction", "namespace"};
+    struct kl_types_queries queries = {0};
+    kl_auto_buf found = {0};
+    assert_int_equal(kl_types__find(kl_slice_str(source), path, &queries, &(struct kl_err){0}), KL_OK);
+    kl_types__resolve(&queries);
+    for (const struct kl_types_gap *gap = queries.gaps; gap < queries.gaps + queries.n_gaps; gap++) {
+        kl_buf_printf(&found, "%u %s %s\n", gap->line, kinds[gap->kind], gap->name != NULL ? gap->name : "-");
+    }
+    for (const struct kl_types_query *q = queries.all; q < queries.all + queries.n; q++) {
+        if (q->is_marked && !q->is_computed) {
+            kl_buf_printf(&found, "%u marked %s\n", q->line, q->sql);
+        }
+    }
+    kl_types__queries_deinit(&queries);
+    kl_buf_putc(&found, '\0');
+    assert_string_equal(found.data, expect);
+}
+
+/* Checks the lines whose requests are unknown, and the comments that mark or ignore a query. */
+static void finds_gaps_and_marks(void **state) {
+    (void)state;
+    expect_gaps("a.ts", "const A = 'SELECT 1';\nc.sql(A.replace(a, b));\nx = a + b;", "2 computed A\n");
+    expect_gaps("a.ts", "c.sql(verb + rest);\nc.query(a + b)", "1 computed -\n");
+    expect_gaps("a.ts", "c.sql(`SELECT ${a}`); // kalam: ignore\n{/* kalam: ignore */}\nf('SELECT 1');\nf('SELECT 2')",
+        "4 computed -\n");
+    expect_gaps("a.ts", "import { a } from '@kalamdb/kysely';\nimport('@kalamdb/orm')", "1 builder -\n2 builder -\n");
+    expect_gaps("a.ts", "c.transaction(async (tx) => {\n tx.sql(`SELECT ${a}`) });\nc.transaction(work)",
+        "1 transaction -\n3 transaction -\n");
+    expect_gaps("a.ts", "db.transaction('a'); db.transaction([A], 'readwrite'); db.transaction(A, 'readonly')", "");
+    expect_gaps("a.ts", "createClient<T>({ a: { namespace: 'x' }, namespace: 'b' });\ncreateClient({ namespace })",
+        "1 namespace b\n2 namespace -\n");
+    expect_gaps("a.ts", "createClient({ url }); createClient({ ...more }); createClient(o)", "1 namespace default\n");
+    expect_gaps("a.ts", "// kalam: allow\nconst f = () =>\n  sql<R>`SHOW ${a}`; g('a b')", "3 marked SHOW $1\n");
+    expect_gaps("a.ts", "x = { a: 'SELECT 1' }; // kalam: allow\n// kalam: allow\ny = () => `SELECT ${a}`",
+        "3 computed -\n1 marked SELECT 1\n");
+    expect_gaps("a.py", "# don't `\n# kalam: allow\nf(\"\"\"SELECT\n'a'\"\"\", 'b c')", "3 marked SELECT\n'a'\n");
+    expect_gaps("a.py", "# kalam: allow\nf(f'SELECT {a}')\n# kalam: allow\nf('SELECT' ' 1')\n# kalam: allow",
+        "2 computed -\n4 computed -\n");
+    expect_found("const A = 'UNDO $1'; const B = 'Undo this'", "1 A 0: UNDO $1\n");
+}
+
 static void finds_constants_and_transactions(void **state) {
     (void)state;
     expect_found(
@@ -95,7 +138,7 @@ static void matches_paths(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {cmocka_unit_test(finds_calls),
-        cmocka_unit_test(finds_constants_and_transactions), cmocka_unit_test(predicts_the_text_of_a_watch),
-        cmocka_unit_test(matches_paths)};
+        cmocka_unit_test(finds_constants_and_transactions), cmocka_unit_test(finds_gaps_and_marks),
+        cmocka_unit_test(predicts_the_text_of_a_watch), cmocka_unit_test(matches_paths)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -206,6 +206,13 @@ declare global {
 
 /** The types of each query in the program, by its text. They are `never` if it is invalid. */
 export interface Queries {
+  '\n    SELECT CASE WHEN m.sender = CURRENT_USER() THEN \'assistant\' ELSE \'user\' END AS role,\n      concat(p.name || \': \', m.body) AS content\n    FROM team.messages m LEFT JOIN team.people p ON p.id = m.sender AND p.id <> CURRENT_USER()\n    WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT 20': {
+    params: [string | number | bigint | null, string | number | bigint | null];
+    row: {
+      role: string | null;
+      content: string | null;
+    };
+  };
   '\n  DELETE FROM team.mentions WHERE user_id = CURRENT_USER() AND room = $1 AND message <= $2': {
     params: [string | number | bigint | null, string | number | bigint | null];
     row: never;
@@ -293,8 +300,16 @@ export interface Queries {
     params: [string | null];
     row: never;
   };
+  'INSERT INTO team.messages (room, reply_to, body)\n      SELECT room, id, left($1, 8000) FROM team.messages WHERE id = $2': {
+    params: [string | null, string | number | bigint | null];
+    row: never;
+  };
   'INSERT INTO team.reactions (room, message, emoji) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING': {
     params: [string | number | bigint | null, string | number | bigint | null, string | null];
+    row: never;
+  };
+  'INSERT INTO team.typing (room, draft) VALUES ($1, $2)': {
+    params: [string | number | bigint | null, string | null];
     row: never;
   };
   'SELECT FILE_URL(attachment, 86400) AS link FROM team.messages WHERE id = $1': {

@@ -1,0 +1,240 @@
+// Written by `kalam types`; do not edit.
+import type { FileRef } from '@kalamdb/client';
+
+export interface AppConversations {
+  id: string;
+  title: string;
+  updated_at: Date;
+}
+export interface AppConversationsNew {
+  id: string;
+  title: string;
+  updated_at?: Date;
+}
+
+export interface AppMemories {
+  id: string;
+  body: string;
+}
+export interface AppMemoriesNew {
+  id?: string;
+  body: string;
+}
+
+export interface AppNotes {
+  id: string;
+  name: string;
+  body: string;
+}
+export interface AppNotesNew {
+  id?: string;
+  name: string;
+  body: string;
+}
+
+export interface AppPassages {
+  id: string;
+  note: string;
+  body: string;
+  model: string | null;
+  embedding: number[] | null;
+}
+export interface AppPassagesNew {
+  id?: string;
+  note: string;
+  body: string;
+  model?: string | null;
+  embedding?: number[] | null;
+}
+
+export interface AppPrompts {
+  id: string;
+  position: string;
+  conversation: string;
+  parts: unknown;
+  image: FileRef | null;
+}
+export interface AppPromptsNew {
+  id: string;
+  position?: string;
+  conversation: string;
+  parts: unknown;
+  image?: FileRef | Blob | null;
+}
+
+export interface AppReplies {
+  id: string;
+  prompt: string;
+  conversation: string;
+  parts: unknown;
+  status: string;
+  step: number;
+  approved: boolean | null;
+  error: string | null;
+}
+export interface AppRepliesNew {
+  id?: string;
+  prompt: string;
+  conversation: string;
+  parts?: unknown;
+  status?: string;
+  step?: number;
+  approved?: boolean | null;
+  error?: string | null;
+}
+
+export interface AppSteps {
+  reply: string;
+  step: number;
+}
+export interface AppStepsNew {
+  reply: string;
+  step: number;
+}
+
+export interface AppUsage {
+  day: string;
+  tokens: string;
+}
+export interface AppUsageNew {
+  day: string;
+  tokens: string;
+}
+
+export interface AppSearchNotesRow {
+  name: string | null;
+  body: string | null;
+}
+
+/** The row type and the insert type of each table. */
+export interface Schema {
+  'app.conversations': { row: AppConversations; new: AppConversationsNew; allowed: {
+    DELETE: never;
+    RETURNING: 'DELETE';
+  } };
+  'app.memories': { row: AppMemories; new: AppMemoriesNew; allowed: {
+    DELETE: never;
+    INSERT: 'body';
+    RETURNING: 'DELETE' | 'INSERT';
+  } };
+  'app.notes': { row: AppNotes; new: AppNotesNew; allowed: {
+    DELETE: never;
+    INSERT: 'name' | 'body';
+  } };
+  'app.passages': { row: AppPassages; new: AppPassagesNew; allowed: object };
+  'app.prompts': { row: AppPrompts; new: AppPromptsNew; allowed: {
+    INSERT: 'id' | 'conversation' | 'parts' | 'image';
+    RETURNING: 'INSERT';
+  } };
+  'app.replies': { row: AppReplies; new: AppRepliesNew; allowed: object };
+  'app.steps': { row: AppSteps; new: AppStepsNew; allowed: object };
+  'app.usage': { row: AppUsage; new: AppUsageNew; allowed: object };
+  'app.advance()': { row: { result: unknown | null }; new: { reply_id: string | null; at_step: number | null; new_parts: unknown | null; new_status: string | null; failure: string | null; }; allowed: object };
+  'app.charge()': { row: { result: string | null }; new: { amount: string | null; budget: string | null; }; allowed: object };
+  'app.decide()': { row: { result: boolean | null }; new: { reply_id: string | null; at_step: number | null; allow: boolean | null; }; allowed: {
+    CALL: 'reply_id' | 'at_step' | 'allow';
+  } };
+  'app.regenerate()': { row: { result: unknown | null }; new: { prompt_id: string | null; new_id: string | null; }; allowed: {
+    CALL: 'prompt_id' | 'new_id';
+  } };
+  'app.search_notes()': { row: { rows: AppSearchNotesRow[] }; new: { words: string | null; model_name: string | null; meaning: number[] | Float32Array | null; }; allowed: object };
+  'app.stop()': { row: { result: unknown | null }; new: { prompt_id: string | null; }; allowed: {
+    CALL: 'prompt_id';
+  } };
+}
+/** The schema for a backend, whose statements need no ALLOW. */
+export type BackendSchema = { [Name in keyof Schema]: Omit<Schema[Name], 'allowed'> };
+declare global {
+  interface KalamPage { schema: Schema }
+}
+
+/** The types of each query in the program, by its text. They are `never` if it is invalid. */
+export interface Queries {
+  '\n    SELECT * FROM app.memories WHERE body @@ question_to_tsquery(\'english\', $1) ORDER BY RANK() DESC LIMIT 20': {
+    params: [string | null];
+    row: {
+      id: string;
+      body: string;
+      _seq: string;
+      _deleted: boolean;
+    };
+    table: 'app.memories';
+  };
+  'INSERT INTO app.passages (note, body, model, embedding)\n        VALUES ($1, $2, $3, $4::vector)': {
+    params: [string | number | bigint | null, string | null, string | null, number[] | Float32Array | null];
+    row: never;
+  };
+  'SELECT * FROM app.conversations ORDER BY updated_at DESC': {
+    params: [];
+    row: {
+      id: string;
+      title: string;
+      updated_at: Date;
+      _seq: string;
+      _deleted: boolean;
+    };
+    table: 'app.conversations';
+  };
+  'SELECT * FROM app.memories ORDER BY id DESC': {
+    params: [];
+    row: {
+      id: string;
+      body: string;
+      _seq: string;
+      _deleted: boolean;
+    };
+    table: 'app.memories';
+  };
+  'SELECT change_id, undone_by FROM system.changes WHERE actor = \'backend\' AND reason = $1': {
+    params: [string | null];
+    row: {
+      change_id: string;
+      undone_by: string | null;
+    };
+    table: 'system.changes';
+  };
+  'SELECT n.id, n.name, count(p.id)::int AS passages, count(p.model)::int AS vectors\n  FROM app.notes n LEFT JOIN app.passages p ON p.note = n.id GROUP BY n.id, n.name ORDER BY n.id DESC': {
+    params: [];
+    row: {
+      id: string;
+      name: string;
+      passages: number;
+      vectors: number;
+    };
+  };
+  'SELECT p.id, p.position, p.parts, FILE_URL(p.image, 86400) AS link,\n    r.id AS reply, r.parts::text AS reply_parts, r.status, r.step, r.approved, r.error\n  FROM app.prompts p LEFT JOIN app.replies r ON r.prompt = p.id WHERE p.conversation = $1 ORDER BY p.position': {
+    params: [string | null];
+    row: {
+      id: string;
+      position: string;
+      parts: unknown;
+      link: string | null;
+      reply: string | null;
+      reply_parts: string | null;
+      status: string | null;
+      step: number | null;
+      approved: boolean | null;
+      error: string | null;
+    };
+  };
+  'SELECT used_writes::int AS used, limit_writes::int AS allowed FROM system.quotas\n  WHERE table_name = \'prompts\' AND period = \'day\'': {
+    params: [];
+    row: {
+      used: number | null;
+      allowed: number | null;
+    };
+    table: 'system.quotas';
+  };
+  'UNDO $1': {
+    params: [string | null];
+    row: {
+      table_name: string | null;
+      key: unknown | null;
+      outcome: string | null;
+      detail: string | null;
+    };
+  };
+}
+declare global {
+  interface KalamQueries extends Queries {}
+}
