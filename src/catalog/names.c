@@ -2,9 +2,8 @@
  * messages. Any thread. */
 #include "catalog/internal.h"
 
-static const char *const reserved_namespaces[] = {"system", "sys", "root", "kalamdb", "kalam", "main", "default", "sql",
-    "admin", "internal", "information_schema", "pg_catalog", "datafusion", "pg_temp"};
-static const char *const system_namespaces[] = {"system", "information_schema", "pg_catalog", "datafusion"};
+static const char *const reserved_namespaces[] = {"system", "default", "information_schema", "pg_catalog", "pg_temp"};
+static const char *const system_namespaces[] = {"system", "information_schema", "pg_catalog"};
 /* The system columns, and the fields that accompany a row in segments, live queries and topic messages. In
  * JavaScript, a member named __proto__ would set the prototype of a row. */
 static const char *const reserved_columns[] = {

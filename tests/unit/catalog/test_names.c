@@ -46,8 +46,7 @@ static void names(void **state) {
     for (size_t i = 0; i < KL_LEN(free_names); i++) {
         check("column", free_names[i], NULL);
     }
-    const char *reserved[] = {"system", "sys", "root", "kalamdb", "kalam", "main", "default", "sql", "admin",
-        "internal", "information_schema", "pg_catalog", "datafusion"};
+    const char *reserved[] = {"system", "default", "information_schema", "pg_catalog", "pg_temp"};
     for (size_t i = 0; i < KL_LEN(reserved); i++) {
         char text[200];
         snprintf(text, sizeof(text), "Namespace '%s' is reserved and cannot be used", reserved[i]);
