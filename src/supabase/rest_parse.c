@@ -510,8 +510,15 @@ static enum kl_rc parse_names(struct parser *p, struct kl_rest__name **end) {
     return expect_end(p);
 }
 
-static enum kl_rc parse_row_count(const struct parser *p, int64_t *ret) {
-    if (!kl_parse_i64(p->text, ret)) {
+/* Parses a limit or an offset. As in PostgREST, a word such as `undefined` or `NaN` means `absent`, except in PATCH and
+ * DELETE, which would then change all rows. Other text is rejected, because it may be meant as a filter. */
+static enum kl_rc parse_row_count(const struct parser *p, int64_t absent, int64_t *ret) {
+    bool is_ignored = p->t->request->method != KL_REST_PATCH && p->t->request->method != KL_REST_DELETE;
+    for (size_t i = 0; i < p->text.len; i++) {
+        is_ignored &= isalpha((unsigned char)p->text.ptr[i]) != 0;
+    }
+    *ret = absent;
+    if (!is_ignored && !kl_parse_i64(p->text, ret)) {
         return fail_expecting(p, "an integer");
     }
     return *ret >= 0 ? KL_OK : kl_rest_fail(p->t->err, KL_REST_RANGE, "%s must not be negative", p->what);
@@ -593,9 +600,9 @@ static enum kl_rc parse_param(struct kl_rest__translator *t, const struct kl_res
     case ORDER:
         return parse_order(&p, &q->order);
     case LIMIT:
-        return parse_row_count(&p, &q->limit);
+        return parse_row_count(&p, KL_REST__NO_LIMIT, &q->limit);
     case OFFSET:
-        return parse_row_count(&p, &q->offset);
+        return parse_row_count(&p, 0, &q->offset);
     case SELECT:
         return KL_OK;
     default:

@@ -259,6 +259,8 @@ test('pages respect max_rows and Range, and counts are exact', async () => {
   assert.deepEqual(await send('rooms?select=id', { range: '7-' }), [200, '[{"id":8}]']);
   // The Python client repeats both parameters for each further page.
   assert.deepEqual(await send('rooms?select=id&offset=0&limit=3&offset=3&limit=1'), [200, '[{"id":4}]']);
+  assert.deepEqual(await send('rooms?select=id&id=eq.3&limit=undefined&offset=NaN'), [200, '[{"id":3}]']);
+  assert.equal((await send(`rooms?select=id&offset=${'9'.repeat(20)}`))[0], 400);
 });
 
 test('rows without an order appear as they were written', async () => {
@@ -514,6 +516,7 @@ test('invalid and unsupported requests are rejected, and change nothing', async 
     [400, '21000', 'rooms', {}, 'DELETE'],
     [400, '21000', 'rooms?select=rooms!inner()&rooms.id=eq.2', {}, 'PATCH', '{"name": ""}'],
     [400, '0A000', 'rooms?id=gt.0&limit=1', {}, 'DELETE'],
+    [400, 'PGRST100', 'rooms?id=gt.0&limit=undefined', {}, 'DELETE'],
     [400, '0A000', 'rooms?id=eq.8', { prefer: 'tx=rollback' }, 'DELETE'],
     [400, '0A000', 'rooms?id=gt.6', { prefer: 'handling=strict, max-affected=1' }, 'DELETE'],
     [400, '0A000', 'names', {}, 'POST', '{}'],
