@@ -8,6 +8,7 @@
  * because clients generate their ids in the same manner. */
 struct addressed {
     struct kl_slice id;
+    bool has_older_form;
     struct kl_frame *frame;
 };
 
@@ -17,16 +18,16 @@ static struct kl_frame *address_change(
     struct kl_live__hub *h, struct addressed cache[16], const struct kl_live__sub *s, struct kl_slice event) {
     struct kl_slice id = kl_live__sub_id(s);
     struct addressed *a = &cache[s->link.hash % 16];
-    if (a->frame != NULL && kl_slice_eq(a->id, id)) {
+    if (a->frame != NULL && kl_slice_eq(a->id, id) && a->has_older_form == s->has_older_form) {
         return a->frame;
     }
     kl_buf_clear(&h->text);
-    kl_live__encode_change(&h->text, id, event, false);
+    kl_live__encode_change(&h->text, s, event, false);
     kl_live__output_count_work(s->client, h->text.len);
     struct kl_frame *f = kl_live__frame_of(&h->text);
     if (f != NULL) {
         kl_frame_unref(a->frame);
-        *a = (struct addressed){id, f};
+        *a = (struct addressed){id, s->has_older_form, f};
     }
     return f;
 }

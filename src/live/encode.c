@@ -14,11 +14,13 @@
  * The key is the selected columns of the primary key, under the names that the query gives them. If it does not select
  * all of them, old_values also contains _prev_seq. That is the _seq of the replaced or removed version, by which a
  * client finds the row. A row has no other member that the acknowledgement does not list. */
+#include "base/json.h"
 #include "catalog/pg_relations.h"
 #include "live/internal.h"
 #include "messages/messages.h"
 #include "types/pg_type.h"
 
+#include <ctype.h>
 #include <time.h>
 
 /* ---- members of a row object; `out` must end with '{' or a previous member ---- */
@@ -252,8 +254,37 @@ void kl_live__encode_flush(struct kl_buf *out, const struct kl_flushed *f) {
         &(struct kl_msg_flush_event){.table = f->table->qualified, .row_count = (int64_t)f->rows, ._seq = f->last_seq});
 }
 
-void kl_live__encode_change(struct kl_buf *out, struct kl_slice id, struct kl_slice event, bool has_more) {
-    kl_msg_put_change(out, &(struct kl_msg_change){.subscription_id = id, .has_more = has_more, .rest = event});
+/* Appends a change in the older form, which has the kind of the event as its type, and its only row as `data`. */
+static void put_older_change(struct kl_buf *out, struct kl_slice id, struct kl_slice event, bool has_more) {
+    const struct kl_slice kind = kl_json_member(event, KL_S("change_type"));
+    const struct kl_slice row = kl_json_element(kl_json_member(event, KL_S("rows")), 0);
+    const struct kl_slice old = kl_json_element(kl_json_member(event, KL_S("old_values")), 0);
+    kl_buf_puts(out, "{\"type\":");
+    for (size_t i = 0; i < kind.len; i++) {
+        kl_buf_putc(out, (char)toupper((unsigned char)kind.ptr[i]));
+    }
+    put_name(out, KL_S("query_id"));
+    kl_json_str(out, id);
+    put_name(out, KL_S("data"));
+    if (row.len > 0 && old.len > 0) {
+        kl_buf_slice(out, row);
+        put_name(out, KL_S("old_values"));
+        kl_buf_slice(out, old);
+    } else if (row.len > 0 || old.len > 0) {
+        kl_buf_slice(out, row.len > 0 ? row : old);
+    } else {
+        kl_buf_slice(out, event); /* a flush */
+    }
+    kl_buf_puts(out, has_more ? ",\"has_more\":true}" : "}");
+}
+
+void kl_live__encode_change(struct kl_buf *out, const struct kl_live__sub *s, struct kl_slice event, bool has_more) {
+    const struct kl_slice id = kl_live__sub_id(s);
+    if (s->has_older_form) {
+        put_older_change(out, id, event, has_more);
+    } else {
+        kl_msg_put_change(out, &(struct kl_msg_change){.subscription_id = id, .has_more = has_more, .rest = event});
+    }
 }
 
 /* ---- acknowledgement and batches ---- */

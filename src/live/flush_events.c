@@ -33,7 +33,7 @@ static bool reads_partition(const struct kl_live__query *q, const struct flush_e
 static void send_event(struct kl_live__sub *s, struct kl_slice event) {
     struct kl_buf *text = &s->client->hub->text;
     kl_buf_clear(text);
-    kl_live__encode_change(text, kl_live__sub_id(s), event, false);
+    kl_live__encode_change(text, s, event, false);
     struct kl_frame *f = kl_live__output_is_full(s->client, text->len) ? NULL : kl_live__frame_of(text);
     if (f != NULL) {
         kl_live__sub_send(s, f);

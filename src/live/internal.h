@@ -269,9 +269,9 @@ void kl_live__encode_flush(struct kl_buf *out, const struct kl_flushed *f);
 static inline size_t kl_live__change_bytes(struct kl_slice id, struct kl_slice event) {
     return sizeof("{\"type\":\"change\",\"subscription_id\":\"\",}") + id.len + event.len;
 }
-/* Appends a change message that carries `event` to subscription `id`. `has_more` announces that further changes of the
+/* Appends a change message that carries `event` to subscription `s`. `has_more` announces that further changes of the
  * same result follow. */
-void kl_live__encode_change(struct kl_buf *out, struct kl_slice id, struct kl_slice event, bool has_more);
+void kl_live__encode_change(struct kl_buf *out, const struct kl_live__sub *s, struct kl_slice event, bool has_more);
 /* Returns the protocol's error code for a result code, as a static string. */
 const char *kl_live__error_code(enum kl_rc rc);
 
@@ -469,8 +469,9 @@ struct kl_live__sub {
     /* Hash bucket of the subscription's user; constant. Subscriptions in the same bucket share a quota of writer thread
      * time and of concurrent storage reads. */
     uint8_t lane;
-    bool snapshot; /* the client requested the initial rows; never modified */
-    char id[];     /* the subscription id, followed by the user named in EXECUTE AS USER */
+    bool snapshot;       /* the client requested the initial rows; never modified */
+    bool has_older_form; /* as in struct kl_live_subscribe; never modified */
+    char id[];           /* the subscription id, followed by the user named in EXECUTE AS USER */
 };
 enum {
     KL_LIVE__SUB_MEMBER = 1, /* the subscription is in the member array of sub->group */

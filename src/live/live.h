@@ -127,14 +127,15 @@ void kl_live_client_retryable_error(
 
 struct kl_live_subscribe {
     struct kl_slice id, sql;
-    struct kl_slice ns; /* namespace for unqualified names; empty means `default` */
-    bool snapshot;      /* send the initial rows; set if the request has options, even an empty object */
-    int64_t from;       /* _seq after which to resume; -1 if not specified */
-    int64_t last_rows;  /* send only this many of the newest rows initially; -1 if not specified */
-    int64_t batch_size; /* rows per batch; -1 selects the default */
-    bool flushes;       /* send an event when rows that the query reads are flushed to a storage */
-    bool deltas;        /* the client holds all rows, so an update may be relative to the previous version */
-    bool keeps_rows;    /* the client keeps the rows of the subscription with this id, and accepts differences */
+    struct kl_slice ns;  /* namespace for unqualified names; empty means `default` */
+    bool snapshot;       /* send the initial rows; set if the request has options, even an empty object */
+    int64_t from;        /* _seq after which to resume; -1 if not specified */
+    int64_t last_rows;   /* send only this many of the newest rows initially; -1 if not specified */
+    int64_t batch_size;  /* rows per batch; -1 selects the default */
+    bool flushes;        /* send an event when rows that the query reads are flushed to a storage */
+    bool deltas;         /* the client holds all rows, so an update may be relative to the previous version */
+    bool keeps_rows;     /* the client keeps the rows of the subscription with this id, and accepts differences */
+    bool has_older_form; /* the client has sent the id as query_id, and expects changes in the older form */
     struct kl_params params;
     struct kl_time_settings time; /* applies to the query, but not to its policies */
     struct kl_slice client_ip;    /* address for the audit log; empty if unknown */

@@ -255,6 +255,6 @@ enum kl_rc kl_live__load_add_change(struct kl_live__load *ld, struct kl_live__fr
         break;
     }
     kl_buf_clear(&ld->text);
-    kl_live__encode_change(&ld->text, kl_live__sub_id(ld->sub), kl_buf_view(&ld->event), false);
+    kl_live__encode_change(&ld->text, ld->sub, kl_buf_view(&ld->event), false);
     return kl_live__load_add_message(ld, to, false);
 }

@@ -436,7 +436,7 @@ static void send_changes(struct kl_live__rerun *r, struct kl_live__sub *s) {
         struct kl_frame *f = NULL;
         if (!kl_live__output_is_full(s->client, kl_live__change_bytes(id, event))) {
             kl_buf_clear(&h->text);
-            kl_live__encode_change(&h->text, id, event, i + 1 < r->run.changes.n);
+            kl_live__encode_change(&h->text, s, event, i + 1 < r->run.changes.n);
             kl_live__output_count_work(s->client, h->text.len);
             f = kl_live__frame_of(&h->text);
         }

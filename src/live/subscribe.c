@@ -35,6 +35,7 @@ static struct kl_live__sub *create_sub(struct kl_live_client *c, const struct kl
     s->created_cs = kl_live__now_cs(c->hub->live);
     s->updated_cs = s->created_cs;
     s->snapshot = req->snapshot || has_options;
+    s->has_older_form = req->has_older_form;
     s->id_len = (uint16_t)req->id.len;
     memcpy(s->id, req->id.ptr, req->id.len);
     s->as_len = (uint16_t)as.len;
@@ -190,7 +191,7 @@ static void add_to_client(struct kl_live__sub *s) {
 static bool can_keep_rows(
     const struct kl_live__sub *old, const struct kl_live__sub *s, const struct kl_live__query *q) {
     return old != NULL && old->state == KL_LIVE__LIVE && old->group->rerun != NULL && kl_live__query_is_rerun(q) &&
-           kl_slice_eq(kl_live__sub_as(old), kl_live__sub_as(s)) &&
+           old->has_older_form == s->has_older_form && kl_slice_eq(kl_live__sub_as(old), kl_live__sub_as(s)) &&
            kl_slice_eq(old->group->query->plan->text, q->plan->text);
 }
 

@@ -773,8 +773,10 @@ export interface Subscribe {
 
 /** A live query. */
 export interface Subscription {
-  /** An id that the client chooses. A new query with the same id replaces the existing one. */
-  id: string;
+  /** An id that the client chooses, which is required. A new query with the same id replaces the existing one. */
+  id?: string;
+  /** Replaces `id` for older clients, which then receive changes in the older form. */
+  query_id?: string;
   /** A SELECT statement. */
   sql: string;
   /** Values for $1, $2 and so on. */

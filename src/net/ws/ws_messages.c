@@ -318,22 +318,26 @@ static void subscribe_one(struct kl_net__ws *ws, const struct kl_net__planning *
     const struct kl_msg_subscription *m, const char *problem) {
     static const struct kl_msg_subscribe_options none;
     const struct kl_msg_subscribe_options *o = m->options ? m->options : &none;
-    if (!kl_slice_trim(m->id).len || m->id.len > ID_MAX) {
+    const struct kl_slice id = m->id.ptr != NULL ? m->id : m->query_id;
+    if (!kl_slice_trim(id).len || id.len > ID_MAX) {
         kl_net__ws_error(
             ws, KL_S("invalid_subscription"), "INVALID_SUBSCRIPTION_ID", "the subscription id is blank or too long");
         return;
     }
-    if (!may_plan(ws, job, m->id)) {
+    if (!may_plan(ws, job, id)) {
         return;
+    }
+    if (problem == NULL && m->query_id.ptr != NULL && (m->id.ptr != NULL || o->deltas)) {
+        problem = "query_id cannot be combined with id or deltas; use only id";
     }
     problem = problem ? problem : options_problem(o);
     if (problem) {
-        kl_net__ws_error(ws, m->id, m->sql.ptr ? "PROTOCOL" : "INVALID_SQL", problem);
+        kl_net__ws_error(ws, id, m->sql.ptr ? "PROTOCOL" : "INVALID_SQL", problem);
         return;
     }
     char ip[KL_IP_TEXT_MAX];
     kl_ip_format(&ws->ip, ip);
-    kl_live_subscribe(ws->client, &(struct kl_live_subscribe){.id = m->id,
+    kl_live_subscribe(ws->client, &(struct kl_live_subscribe){.id = id,
                                       .sql = m->sql,
                                       .params = {.vals = m->params.vals, .n = m->params.n},
                                       .snapshot = m->options,
@@ -343,6 +347,7 @@ static void subscribe_one(struct kl_net__ws *ws, const struct kl_net__planning *
                                       .batch_size = value_of(&o->batch_size),
                                       .flushes = o->flush_events,
                                       .deltas = o->deltas,
+                                      .has_older_form = m->query_id.ptr != NULL,
                                       .keeps_rows = o->keep_rows,
                                       .client_ip = kl_slice_str(ip)});
 }

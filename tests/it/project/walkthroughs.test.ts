@@ -431,6 +431,25 @@ describe('D: legacy syntax', { concurrency: false }, () => {
       batch.rows.map((r) => r.content),
       ['old', 'older'],
     );
+
+    // The same id and query on another socket must not share the messages of the older form.
+    const current = await Socket.open(root);
+    current.subscribe('q1', 'SELECT * FROM app.messages');
+    await current.sync();
+    const changes = [
+      ['INSERT', "INSERT INTO app.messages VALUES (9, 'a')", 'a', undefined],
+      ['UPDATE', "UPDATE app.messages SET content = 'b' WHERE id = 9", 'b', 'a'],
+      ['DELETE', 'DELETE FROM app.messages WHERE id = 9', 'b', undefined],
+    ] as const;
+    for (const [type, sql, content, old] of changes) {
+      await root.ok(sql);
+      const change = (await socket.find((m) => m.type === type)) as any;
+      assert.deepEqual([change.query_id, change.data.content, change.old_values?.content], ['q1', content, old]);
+      await current.find((m) => m.type === 'change' && (m as Change).change_type === type.toLowerCase());
+    }
+    await current.close();
+    socket.send({ subscriptions: [{ query_id: 'q2', sql: 'SELECT * FROM app.messages', options: { deltas: true } }] });
+    await socket.find((m) => m.type === 'error' && m.subscription_id === 'q2');
     await socket.close();
 
     const follower = await Socket.open(root, { path: '/ws' });
