@@ -217,6 +217,7 @@ static enum kl_rc reject_name(struct kl_slice name, struct kl_slice words, struc
     static const struct {
         const char *names, *hint;
     } missing[] = {{"timetz|time with time zone", "Use TIMESTAMPTZ, or store a TIME and the name of its zone."},
+        {"halfvec", "Use vector, which has the same dimension and stores each element in 4 bytes."},
         {"citext", "Use TEXT, with a unique index on lower(column)."},
         {"money", "Use NUMERIC(19,2), which holds the same values."}, {"cidr", "Use INET."}, {"hstore", "Use JSONB."},
         {"int4range|int8range|numrange|tsrange|tstzrange|daterange|int4multirange|int8multirange|nummultirange|"
@@ -225,7 +226,7 @@ static enum kl_rc reject_name(struct kl_slice name, struct kl_slice words, struc
         {"bit|bit varying|varbit|xml|macaddr|macaddr8|point|line|lseg|box|path|polygon|circle|tsquery|jsonpath|"
          "name|oid|tid|xid|xid8|cid|int2vector|oidvector|aclitem|refcursor|pg_lsn|pg_snapshot|txid_snapshot|"
          "regclass|regcollation|regconfig|regdictionary|regnamespace|regoper|regoperator|regproc|regprocedure|"
-         "regrole|regtype|ltree|halfvec|sparsevec|geometry|geography",
+         "regrole|regtype|ltree|sparsevec|geometry|geography",
             "Store the values as TEXT."}};
     enum kl_rc rc = unsupported(name, err);
     for (size_t i = 0; err != NULL && i < KL_LEN(missing); i++) {

@@ -604,11 +604,25 @@ static enum kl_rc check_type_usage(const struct kl_binder *b, const PgQuery__Typ
     return kl_auth_fail_usage(resolved, err);
 }
 
+/* Returns true for NULL::unknown and 'text'::unknown, which is how PostgreSQL prints a literal without a type. */
+static bool is_untyped_literal(const PgQuery__TypeCast *c) {
+    const PgQuery__TypeName *type = c->type_name;
+    if (c->arg->node_case != PG_QUERY__NODE__NODE_A_CONST || type->n_names != 1 || type->n_typmods > 0 ||
+        type->n_array_bounds > 0) {
+        return false;
+    }
+    return (c->arg->a_const->isnull || c->arg->a_const->val_case == PG_QUERY__A__CONST__VAL_SVAL) &&
+           kl_slice_eq_str(kl_pg__slice(kl_pg__string(type->names[0])), "unknown");
+}
+
 /* Binds CAST, :: or TRY_CAST. */
 static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, struct kl_expr **ret, struct kl_err *err) {
     struct kl_type to;
     struct kl_expr *arg;
     KL_TRY(check_type_usage(b, c, err));
+    if (is_untyped_literal(c)) {
+        return kl_sql__bind_expr(b, c->arg, ret, err);
+    }
     if (c->type_name->n_array_bounds > 0) {
         KL_TRY(kl_sql__bind_array_cast(b, kl_sql__bind_expr, c, ret, err));
         return kl_expr_set_domain(&b->eb, NULL, ret, err);

@@ -216,6 +216,9 @@ enum kl_rc kl_sql__take_copy_clauses(struct kl_parser *p, struct kl_copy_clauses
     unsigned seen = 0;
     if (kl_sql__take_punct(p, '(')) {
         do {
+            if (p->tok.kind == KL_TOK_IDENT) { /* In this syntax, the names of options are identifiers. */
+                p->tok = (struct kl_tok){.kind = KL_TOK_WORD, .text = kl_sql__tok_body(&p->tok)};
+            }
             KL_TRY(reject_repeated(p, &seen));
             KL_TRY(take_option(p, c));
         } while (kl_sql__take_punct(p, ','));

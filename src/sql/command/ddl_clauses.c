@@ -71,7 +71,7 @@ bool kl_sql__at_table_constraint(const struct kl_parser *p) {
 enum kl_rc kl_sql__take_column_collation(struct kl_parser *p, struct kl_type type) {
     struct kl_slice name;
     int at = kl_sql__here(p);
-    if (kl_sql__take(p, "pg_catalog")) {
+    if (kl_sql__take_identifier(p, "pg_catalog")) {
         KL_TRY(kl_sql__need_punct(p, '.'));
     }
     KL_TRY(kl_sql__take_name(p, &name));

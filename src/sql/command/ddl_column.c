@@ -8,13 +8,9 @@
 #include "types/array.h"
 #include "types/pg_type.h"
 
-static enum kl_rc unsupported(struct kl_parser *p, const char *feature) {
-    return kl_sql__unsupported_here(p, feature, NULL);
-}
-
 /* ---- types ---- */
-/* Skips the parenthesized modifiers after a type name, if there are any, and moves *end past them. */
-static enum kl_rc skip_type_modifiers(struct kl_parser *p, const char **end) {
+/* Skips the parenthesized modifiers after a type name, if there are any. */
+static enum kl_rc skip_type_modifiers(struct kl_parser *p) {
     if (p->tok.punct != '(') {
         return KL_OK;
     }
@@ -24,7 +20,6 @@ static enum kl_rc skip_type_modifiers(struct kl_parser *p, const char **end) {
         }
         depth += p->tok.punct == '(';
         depth -= p->tok.punct == ')';
-        *end = p->tok.text.ptr + p->tok.text.len;
         if (depth == 0) {
             kl_sql__advance(p);
             return KL_OK;
@@ -56,8 +51,8 @@ static bool is_one_of(struct kl_slice word, const char *const *names) {
 static bool is_wide_decimal(struct kl_parser ahead, struct kl_type *ret) {
     int64_t precision, scale = 0;
     ahead.err = NULL;
-    if ((!kl_sql__take(&ahead, "decimal") && !kl_sql__take(&ahead, "numeric")) || !kl_sql__take_punct(&ahead, '(') ||
-        kl_sql__take_count(&ahead, "", 39, 1000, &precision) != KL_OK ||
+    if ((!kl_sql__take(&ahead, "decimal") && !kl_sql__take_identifier(&ahead, "numeric")) ||
+        !kl_sql__take_punct(&ahead, '(') || kl_sql__take_count(&ahead, "", 39, 1000, &precision) != KL_OK ||
         (kl_sql__take_punct(&ahead, ',') && kl_sql__take_count(&ahead, "", 0, precision, &scale) != KL_OK)) {
         return false;
     }
@@ -67,17 +62,53 @@ static bool is_wide_decimal(struct kl_parser ahead, struct kl_type *ret) {
     return true;
 }
 
-/* Consumes the schema and the dot if the qualified name of an extension's type is next. */
-static void skip_extension_schema(struct kl_parser *p) {
-    static const char *const schemas[] = {"public", "extensions", NULL}, *const types[] = {"vector", "citext", NULL};
+/* Consumes the schema and the dot if the qualified name of a built-in type or of an extension's type is next, and
+ * returns whether it was. */
+static bool take_type_schema(struct kl_parser *p) {
+    static const char *const types[] = {
+        "vector", "halfvec", "sparsevec", "citext", "hstore", "ltree", "geometry", "geography", NULL};
     struct kl_parser ahead = *p;
-    struct kl_slice schema, name;
-    ahead.err = NULL;
-    if (kl_sql__take_name(&ahead, &schema) == KL_OK && is_one_of(schema, schemas) && kl_sql__take_punct(&ahead, '.') &&
-        kl_sql__take_name(&ahead, &name) == KL_OK && is_one_of(name, types)) {
-        kl_sql__advance(p);
-        kl_sql__advance(p);
+    bool is_builtin = kl_sql__take_identifier(&ahead, "pg_catalog");
+    if (!is_builtin && !kl_sql__take_identifier(&ahead, "public") && !kl_sql__take_identifier(&ahead, "extensions")) {
+        return false;
     }
+    if (!kl_sql__take_punct(&ahead, '.') || (!is_builtin && !is_one_of(kl_sql__tok_body(&ahead.tok), types))) {
+        return false;
+    }
+    *p = ahead;
+    return true;
+}
+
+/* Fails if the quoted or qualified name of a type is one that only a keyword can spell. */
+static enum kl_rc reject_type_keyword(struct kl_parser *p, struct kl_slice name) {
+    static const char *const keywords[] = {"smallint", "int", "integer", "bigint", "real", "float", "double precision",
+        "dec", "decimal", "boolean", "character", "character varying", "nchar", NULL};
+    if (kl_slice_eq_str(name, "char")) {
+        return kl_sql__unsupported_here(p, "a column of the one-byte type \"char\"", "Use CHAR(1), without quotes.");
+    }
+    if (!is_one_of(name, keywords)) {
+        return KL_OK;
+    }
+    kl_fail_state_at(p->err, KL_E_INVALID_SQL, KL_STATE_UNDEFINED_OBJECT, kl_sql__here(p),
+        "type \"%.*s\" does not exist", KL_FMT(name));
+    kl_err_hint(p->err, "Write this type without quotes and without a schema, because it is a keyword.");
+    return KL_E_INVALID_SQL;
+}
+
+/* Parses the built-in type whose tokens start at `from`, and end before the current token of p. */
+static enum kl_rc parse_type_tokens(struct kl_parser *p, struct kl_parser from, struct kl_type *ret) {
+    kl_auto_buf name = {0};
+    int at = kl_sql__here(&from);
+    for (const char *end = NULL; from.tok.text.ptr < p->tok.text.ptr; kl_sql__advance(&from)) {
+        kl_buf_puts(&name, end != NULL && end < from.tok.text.ptr ? " " : "");
+        kl_buf_slice(&name, end == NULL ? kl_sql__tok_body(&from.tok) : from.tok.text);
+        end = from.tok.text.ptr + from.tok.text.len;
+    }
+    enum kl_rc rc = name.failed ? kl_sql__no_memory(p->err) : kl_type_parse(kl_buf_view(&name), ret, p->err);
+    if (rc != KL_OK && p->err != NULL) {
+        p->err->position = at;
+    }
+    return rc;
 }
 
 /* Consumes a type name and its modifiers, up to any array brackets. */
@@ -94,45 +125,27 @@ static enum kl_rc take_scalar_type(struct kl_parser *p, struct kl_type *ret, boo
         *ret_serial = false;
         return KL_OK;
     }
-    skip_extension_schema(p);
+    bool is_keyword = !take_type_schema(p) && p->tok.kind == KL_TOK_WORD;
     const struct kl_parser start = *p;
-    int at = kl_sql__here(p);
-    const char *from = p->tok.text.ptr, *end;
     if (p->tok.kind != KL_TOK_WORD && p->tok.kind != KL_TOK_IDENT) {
         return kl_sql__syntax_error(p);
     }
-    struct kl_slice first = p->tok.kind == KL_TOK_IDENT ? kl_sql__tok_body(&p->tok) : p->tok.text;
-    from = first.ptr;
-    end = first.ptr + first.len;
-    bool national = kl_sql__take(p, "national");
-    if (!national || (p->tok.kind == KL_TOK_WORD && (end = p->tok.text.ptr + p->tok.text.len))) {
+    struct kl_slice first = kl_sql__tok_body(&p->tok);
+    KL_TRY(is_keyword ? KL_OK : reject_type_keyword(p, first));
+    if (!kl_sql__take(p, "national") || p->tok.kind == KL_TOK_WORD) {
         kl_sql__advance(p);
     }
-    bool with_zone = false;
-    for (bool more = true; more;) {
-        KL_TRY(skip_type_modifiers(p, &end));
+    bool has_modifiers = p->tok.punct == '(', with_zone = false;
+    do {
+        KL_TRY(skip_type_modifiers(p));
         with_zone |= kl_sql__at_word(p, "with");
-        const char *before = p->tok.text.ptr;
-        more = take_type_word(p, first);
-        if (more) { /* extend the type name over the words just consumed, excluding trailing white space */
-            struct kl_slice words = kl_slice_trim(kl_slice(before, (size_t)(p->tok.text.ptr - before)));
-            end = words.ptr + words.len;
-        }
-    }
+    } while (is_keyword && take_type_word(p, first));
     *ret_serial = false;
     if (is_wide_decimal(start, ret)) {
         return KL_OK;
     }
-    enum kl_rc rc = kl_type_parse(kl_slice(from, (size_t)(end - from)), ret, p->err);
-    if (rc != KL_OK && kl_slice_ieq_str(first, "pg_catalog")) {
-        rc = unsupported(p, "a column type that is qualified with pg_catalog");
-    }
-    if (rc != KL_OK) {
-        if (p->err) {
-            p->err->position = at;
-        }
-        return rc;
-    }
+    KL_TRY(parse_type_tokens(p, start, ret));
+
     static const char *const small[] = {"smallserial", "serial2", NULL}, *const plain[] = {"serial", "serial4", NULL},
                              *const big[] = {"bigserial", "serial8", NULL};
     if (is_one_of(first, small)) {
@@ -144,10 +157,10 @@ static enum kl_rc take_scalar_type(struct kl_parser *p, struct kl_type *ret, boo
     if (ret->id == KL_T_TIMESTAMP && with_zone) {
         ret->id = KL_T_DATETIME;
     }
-    if (kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "float")) {
+    if (kl_slice_ieq_str(first, "float") && !has_modifiers) {
         *ret = KL_TYPE(DOUBLE);
     }
-    if (ret->id == KL_T_DECIMAL && end == first.ptr + first.len) {
+    if (ret->id == KL_T_DECIMAL && !has_modifiers) {
         *ret = KL_TYPE_NUMERIC;
     }
     if (ret->id == KL_T_DECIMAL && ret->precision > 0) {
@@ -174,7 +187,6 @@ static bool take_array_name(struct kl_parser *p, struct kl_type *ret) {
 }
 
 enum kl_rc kl_sql__take_type(struct kl_parser *p, struct kl_type *ret, bool *ret_serial) {
-    struct kl_parser second = *p;
     int at = kl_sql__here(p);
     if (take_array_name(p, ret)) {
         *ret_serial = false;
@@ -197,8 +209,7 @@ enum kl_rc kl_sql__take_type(struct kl_parser *p, struct kl_type *ret, bool *ret
         return kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "an array column cannot have elements of type %s",
             *ret_serial ? "serial" : kl_type_ops(ret->id)->name);
     }
-    kl_sql__advance(&second);
-    if (ret->id == KL_T_DECIMAL && second.tok.punct != '(') {
+    if (kl_type_has_any_scale(*ret)) {
         *ret = KL_TYPE(DECIMAL); /* Each element keeps its own scale. */
     }
     *ret = kl_array_type(*ret);
@@ -226,7 +237,7 @@ static bool default_call(struct kl_parser *p, struct kl_type type, enum kl_defau
     static const struct {
         const char *name;
         enum kl_default_kind kind;
-        bool bare; /* true if the function may be called without parentheses */
+        bool bare; /* true for a keyword, which may be used without parentheses */
     } known[] = {{"now", KL_DEFAULT_NOW, false}, {"current_timestamp", KL_DEFAULT_NOW, true},
         {"localtimestamp", KL_DEFAULT_NOW, true}, {"transaction_timestamp", KL_DEFAULT_NOW, false},
         {"current_date", KL_DEFAULT_NOW, true}, {"snowflake_id", KL_DEFAULT_SNOWFLAKE, false},
@@ -234,7 +245,7 @@ static bool default_call(struct kl_parser *p, struct kl_type type, enum kl_defau
         {"current_user", KL_DEFAULT_CURRENT_USER, true}, {"current_user_id", KL_DEFAULT_CURRENT_USER, false}};
     struct kl_parser before = *p;
     for (size_t i = 0; i < KL_LEN(known); i++) {
-        if (!kl_sql__take(p, known[i].name)) {
+        if (!(known[i].bare ? kl_sql__take(p, known[i].name) : kl_sql__take_identifier(p, known[i].name))) {
             continue;
         }
         bool open = kl_sql__take_punct(p, '(');
@@ -352,7 +363,7 @@ static enum kl_rc simple_default(
 static bool is_only_nextval(struct kl_parser ahead) {
     struct kl_slice argument;
     ahead.err = &(struct kl_err){0};
-    return kl_sql__take(&ahead, "nextval") && kl_sql__take_parens(&ahead, &argument) == KL_OK &&
+    return kl_sql__take_identifier(&ahead, "nextval") && kl_sql__take_parens(&ahead, &argument) == KL_OK &&
            (column_ends(&ahead) || kl_sql__ends_default(&ahead));
 }
 

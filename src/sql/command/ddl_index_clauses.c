@@ -226,7 +226,7 @@ static enum kl_rc take_included(struct kl_parser *p, struct clauses *c) {
 /* Consumes the option language = 'german' of a text index. */
 static enum kl_rc take_language(struct kl_parser *p, struct clauses *c) {
     int language;
-    if (!kl_sql__take(p, "language")) {
+    if (!kl_sql__take_identifier(p, "language")) {
         return UNSUPPORTED(p, "an option of a text index other than language");
     }
     KL_TRY(kl_sql__need_op(p, "="));
@@ -244,24 +244,24 @@ static enum kl_rc take_language(struct kl_parser *p, struct clauses *c) {
 static enum kl_rc take_parameter(struct kl_parser *p, struct clauses *c) {
     static const char *const known[KL_ACCESS_METHODS][2] = {[KL_USING_BTREE] = {"fillfactor", "deduplicate_items"},
         [KL_USING_HNSW] = {"m", "ef_construction"},
-        [KL_USING_HASH] = {"fillfactor", ""},
+        [KL_USING_HASH] = {"fillfactor", "fillfactor"},
         [KL_USING_GIN] = {"fastupdate", "gin_pending_list_limit"},
         [KL_USING_GIST] = {"fillfactor", "buffering"},
         [KL_USING_BRIN] = {"pages_per_range", "autosummarize"},
-        [KL_USING_IVFFLAT] = {"lists", ""}};
+        [KL_USING_IVFFLAT] = {"lists", "lists"}};
     struct kl_index_declaration *d = c->declared;
     struct kl_slice name, value;
     if (d->method == KL_USING_HNSW) {
         struct kl_parser ahead = *p;
         KL_TRY(kl_sql__take_hnsw_option(&ahead, &c->hnsw));
-    } else if (!kl_sql__at_word(p, known[d->method][0]) && !kl_sql__at_word(p, known[d->method][1])) {
+    } else if (!kl_sql__at_identifier(p, known[d->method][0]) && !kl_sql__at_identifier(p, known[d->method][1])) {
         return UNSUPPORTED(p, "this parameter in the WITH clause of an index");
     } else {
         p->plan->notice = "storage parameters such as fillfactor and lists are recorded, but have no effect";
     }
     KL_TRY(kl_sql__take_name(p, &name));
     KL_TRY(kl_sql__need_op(p, "="));
-    value = p->tok.kind == KL_TOK_STRING ? kl_sql__tok_body(&p->tok) : p->tok.text;
+    value = kl_sql__tok_body(&p->tok);
     bool is_valid = value.len > 0 && value.len + (d->with ? strlen(d->with) : 0) < WITH_BYTES_MAX;
     for (size_t i = 0; is_valid && i < value.len; i++) {
         is_valid = isalnum((unsigned char)value.ptr[i]);

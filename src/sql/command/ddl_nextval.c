@@ -31,13 +31,14 @@ static enum kl_rc parse_sequence_name(struct kl_parser *p, struct kl_slice text,
  * returns that token in *ret_token and its value in *ret_text. Sets ret_token->kind to KL_TOK_END if there is none. */
 static enum kl_rc take_next_sequence_literal(struct kl_parser *p, struct kl_tok *ret_token, struct kl_slice *ret_text) {
     while (p->tok.kind != KL_TOK_END && p->tok.kind != KL_TOK_BAD) {
-        if (!kl_sql__take(p, "nextval") && !kl_sql__take(p, "currval") && !kl_sql__take(p, "setval")) {
+        if (!kl_sql__take_identifier(p, "nextval") && !kl_sql__take_identifier(p, "currval") &&
+            !kl_sql__take_identifier(p, "setval")) {
             kl_sql__advance(p);
         } else if (kl_sql__take_punct(p, '(') && p->tok.kind == KL_TOK_STRING) {
             *ret_token = p->tok;
             KL_TRY(kl_sql__take_string(p, ret_text));
             if (p->tok.punct == ')' || p->tok.punct == ',' ||
-                (kl_sql__take_op(p, "::") && kl_sql__take(p, "regclass"))) {
+                (kl_sql__take_op(p, "::") && kl_sql__take_identifier(p, "regclass"))) {
                 return KL_OK;
             }
         }
@@ -109,8 +110,8 @@ enum kl_rc kl_sql__take_nextval(struct kl_parser *p, struct kl_default *ret) {
     KL_TRY(kl_agent_reject(p->ctx->session, "DEFAULT nextval(), which affects the other users of a sequence,", p->err));
     KL_TRY(kl_sql__need_punct(p, '('));
     KL_TRY(kl_sql__take_string(p, &text));
-    if (kl_sql__take_op(p, "::")) {
-        KL_TRY(kl_sql__need(p, "regclass"));
+    if (kl_sql__take_op(p, "::") && !kl_sql__take_identifier(p, "regclass")) {
+        return kl_sql__syntax_error(p);
     }
     KL_TRY(kl_sql__need_punct(p, ')'));
 

@@ -141,13 +141,13 @@ static bool parse_write_limits(struct kl_slice list, struct kl_table_quotas *q) 
 }
 
 bool kl_sql__at_quota_option(struct kl_parser *p) {
-    return kl_sql__at_word(p, "user_writes") || kl_sql__at_word(p, "user_bytes");
+    return kl_sql__at_identifier(p, "user_writes") || kl_sql__at_identifier(p, "user_bytes");
 }
 
 enum kl_rc kl_sql__take_quota_option(struct kl_parser *p, struct kl_table_clauses *c) {
     int at = kl_sql__here(p);
-    bool is_writes = kl_sql__take(p, "user_writes");
-    if (!is_writes && !kl_sql__take(p, "user_bytes")) {
+    bool is_writes = kl_sql__take_identifier(p, "user_writes");
+    if (!is_writes && !kl_sql__take_identifier(p, "user_bytes")) {
         return kl_sql__unsupported_here(p, "combining a quota with another option", "Use a separate SET (...).");
     }
     const char *name = is_writes ? "USER_WRITES" : "USER_BYTES";

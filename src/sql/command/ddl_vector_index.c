@@ -39,10 +39,10 @@ static enum kl_rc take_number(struct kl_parser *p, const char *label, int64_t mi
 }
 
 enum kl_rc kl_sql__take_hnsw_option(struct kl_parser *p, struct kl_hnsw *h) {
-    if (kl_sql__take(p, "m")) {
+    if (kl_sql__take_identifier(p, "m")) {
         return take_number(p, "m", 2, KL_HNSW_M_MAX, &h->m);
     }
-    if (kl_sql__take(p, "ef_construction")) {
+    if (kl_sql__take_identifier(p, "ef_construction")) {
         return take_number(p, "ef_construction", 4, KL_HNSW_EF_MAX, &h->ef);
     }
     return kl_sql__unsupported_here(p, "an option of a vector index other than m and ef_construction", NULL);

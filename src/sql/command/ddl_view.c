@@ -17,9 +17,9 @@ static enum kl_rc take_options(struct kl_parser *p) {
     int at = kl_sql__here(p);
     kl_sql__advance(p);
     KL_TRY(kl_sql__need_punct(p, '('));
-    bool invoker = kl_sql__take(p, "security_invoker");
+    bool invoker = kl_sql__take_identifier(p, "security_invoker");
     if (invoker && kl_sql__take_op(p, "=")) {
-        struct kl_slice value = p->tok.kind == KL_TOK_STRING ? kl_sql__tok_body(&p->tok) : p->tok.text;
+        struct kl_slice value = kl_sql__tok_body(&p->tok);
         invoker = kl_slice_ieq_str(value, "true") || kl_slice_ieq_str(value, "on");
         kl_sql__advance(p);
     }

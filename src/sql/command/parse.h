@@ -36,6 +36,11 @@ bool kl_sql__at_word(const struct kl_parser *p, const char *word);
 /* Consumes a sequence of space-separated keywords, such as "if not exists", and returns true. If any of them does not
  * match, consumes nothing and returns false. */
 bool kl_sql__take(struct kl_parser *p, const char *words);
+/* Returns true if the current token is the identifier `name`, which is lowercase, with or without quotes. Use it for
+ * words that are not keywords in PostgreSQL's grammar, such as the names of options and functions. Consumes nothing. */
+bool kl_sql__at_identifier(const struct kl_parser *p, const char *name);
+/* Consumes the identifier `name` if it is next, and returns whether it was. */
+bool kl_sql__take_identifier(struct kl_parser *p, const char *name);
 /* Consumes the punctuation character `c` if it is next, and returns whether it was. */
 bool kl_sql__take_punct(struct kl_parser *p, char c);
 /* Consumes the operator `op` if it is next, and returns whether it was. */
@@ -58,7 +63,7 @@ enum kl_rc kl_sql__take_spelled_name(struct kl_parser *p, struct kl_slice *ret);
 /* Consumes a namespace name and resolves it to the stored name; see kl_cat_resolve_namespace. */
 enum kl_rc kl_sql__take_namespace(struct kl_parser *p, struct kl_slice *ret);
 /* Fails if the current token is an unquoted reserved keyword, which cannot name a new object. A keyword that is
- * directly followed by a dot is accepted. Consumes nothing. */
+ * followed by a dot is accepted. Consumes nothing. */
 enum kl_rc kl_sql__reject_keyword(struct kl_parser *p);
 /* Consumes the name of a new column, preserving its case if it is quoted. Rejects unquoted reserved keywords. */
 enum kl_rc kl_sql__take_new_column(struct kl_parser *p, struct kl_slice *ret);

@@ -62,11 +62,12 @@ static enum kl_rc take_number(struct kl_parser *p, const char *what, int64_t cou
     return KL_OK;
 }
 
-/* Consumes an unquoted address. It is not a single SQL token, so the raw text is read up to the next white space or
- * semicolon. */
+/* Consumes an unquoted address. It is not a single SQL token, so the raw text is read up to the next white space,
+ * semicolon or block comment. A host name can contain two hyphens, so they do not start a comment. */
 static struct kl_slice take_unquoted(struct kl_parser *p) {
     const char *start = p->tok.text.ptr, *end = start;
-    while (end < p->scan.end && *end != ';' && !isspace((unsigned char)*end)) {
+    while (end < p->scan.end && *end != ';' && !isspace((unsigned char)*end) &&
+           !kl_slice_starts_with(kl_slice(end, (size_t)(p->scan.end - end)), KL_S("/*"))) {
         end++;
     }
     p->scan.cur = end;
@@ -77,8 +78,9 @@ static struct kl_slice take_unquoted(struct kl_parser *p) {
 /* Consumes a quoted or unquoted address, optionally preceded by the keyword `label`. *ret is allocated in p->arena. */
 static enum kl_rc take_address(struct kl_parser *p, const char *label, const char **ret) {
     struct kl_slice text;
-    if (kl_sql__at_word(p, label) && p->scan.cur < p->scan.end && isspace((unsigned char)*p->scan.cur)) {
-        /* Skip the keyword. If no white space followed it, it would be the start of a host name instead. */
+    if (kl_sql__at_word(p, label) && p->scan.cur < p->scan.end &&
+        (isspace((unsigned char)*p->scan.cur) || *p->scan.cur == '/')) {
+        /* Skip the keyword. If no white space or comment followed it, it would be the start of a host name instead. */
         kl_sql__advance(p);
     }
     int at = kl_sql__here(p);

@@ -91,10 +91,11 @@ enum kl_rc kl_sql__parse_lock(struct kl_parser *p) {
 
 static bool take_parameter_name(struct kl_parser *p) {
     struct kl_parser ahead = *p;
-    if (kl_sql__take(&ahead, "toast") && !kl_sql__take_punct(&ahead, '.')) {
+    if (kl_sql__take_identifier(&ahead, "toast") && !kl_sql__take_punct(&ahead, '.')) {
         return false;
     }
-    if (!kl_sql__at_word(&ahead, "fillfactor") && !kl_slice_ieq_str(kl_slice_head(ahead.tok.text, 11), "autovacuum_")) {
+    struct kl_slice name = ahead.tok.kind == KL_TOK_IDENT ? kl_sql__tok_body(&ahead.tok) : ahead.tok.text;
+    if (!kl_sql__at_identifier(&ahead, "fillfactor") && !kl_slice_ieq_str(kl_slice_head(name, 11), "autovacuum_")) {
         return false;
     }
     *p = ahead;
@@ -103,7 +104,7 @@ static bool take_parameter_name(struct kl_parser *p) {
 }
 
 enum kl_rc kl_sql__take_storage_parameter(struct kl_parser *p) {
-    if (kl_sql__take(p, "oids")) {
+    if (kl_sql__take_identifier(p, "oids")) {
         bool is_off = kl_sql__take_op(p, "=") && kl_sql__take(p, "false");
         return is_off ? KL_OK : kl_sql__unsupported_here(p, "a table with OIDS", NULL);
     }
@@ -133,7 +134,7 @@ static enum kl_rc take_replica_identity(struct kl_parser *p) {
 static enum kl_rc take_column_options(struct kl_parser *p, bool has_values) {
     KL_TRY(kl_sql__need_punct(p, '('));
     do {
-        if (!kl_sql__take(p, "n_distinct") && !kl_sql__take(p, "n_distinct_inherited")) {
+        if (!kl_sql__take_identifier(p, "n_distinct") && !kl_sql__take_identifier(p, "n_distinct_inherited")) {
             return kl_fail_state_at(p->err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, kl_sql__here(p),
                 "unrecognized parameter \"%.*s\"", KL_FMT(kl_utf8_cut(p->tok.text, 64)));
         }

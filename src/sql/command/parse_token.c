@@ -36,6 +36,18 @@ bool kl_sql__take(struct kl_parser *p, const char *words) {
     return true;
 }
 
+bool kl_sql__at_identifier(const struct kl_parser *p, const char *name) {
+    return p->tok.kind == KL_TOK_IDENT ? kl_slice_eq_str(kl_sql__tok_body(&p->tok), name) : kl_sql__at_word(p, name);
+}
+
+bool kl_sql__take_identifier(struct kl_parser *p, const char *name) {
+    if (!kl_sql__at_identifier(p, name)) {
+        return false;
+    }
+    kl_sql__advance(p);
+    return true;
+}
+
 bool kl_sql__take_punct(struct kl_parser *p, char c) {
     if (p->tok.punct != c) {
         return false;
@@ -81,7 +93,7 @@ enum kl_rc kl_sql__need_end(struct kl_parser *p) {
 }
 
 /* Consumes the identifier whose copy is `name`, and truncates it as PostgreSQL does. */
-static enum kl_rc take_identifier(struct kl_parser *p, struct kl_slice name, struct kl_slice *ret) {
+static enum kl_rc take_copied_name(struct kl_parser *p, struct kl_slice name, struct kl_slice *ret) {
     *ret = name;
     if (name.ptr != NULL && name.len > KL_NAME_PARSED_BYTES && p->plan != NULL) {
         *ret = kl_arena_dup(p->arena, kl_utf8_cut(name, KL_NAME_PARSED_BYTES));
@@ -95,13 +107,14 @@ enum kl_rc kl_sql__take_name(struct kl_parser *p, struct kl_slice *ret) {
     if (p->tok.kind != KL_TOK_WORD && p->tok.kind != KL_TOK_IDENT) {
         return kl_sql__syntax_error(p);
     }
-    return take_identifier(p, kl_sql__name(&p->tok, p->arena), ret);
+    return take_copied_name(p, kl_sql__name(&p->tok, p->arena), ret);
 }
 
 enum kl_rc kl_sql__reject_keyword(struct kl_parser *p) {
     struct kl_slice word = p->tok.text;
-    bool qualifies = p->scan.cur < p->scan.end && *p->scan.cur == '.';
-    if (p->tok.kind != KL_TOK_WORD || qualifies || !kl_name_is_keyword(word)) {
+    struct kl_parser next = *p;
+    kl_sql__advance(&next);
+    if (p->tok.kind != KL_TOK_WORD || next.tok.punct == '.' || !kl_name_is_keyword(word)) {
         return KL_OK;
     }
     kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "Name '%.*s' is a reserved SQL keyword and cannot be used",
@@ -115,7 +128,7 @@ enum kl_rc kl_sql__take_spelled_name(struct kl_parser *p, struct kl_slice *ret) 
     if (p->tok.kind != KL_TOK_WORD && p->tok.kind != KL_TOK_IDENT) {
         return kl_sql__syntax_error(p);
     }
-    return take_identifier(p, kl_sql__spelled_name(&p->tok, p->arena), ret);
+    return take_copied_name(p, kl_sql__spelled_name(&p->tok, p->arena), ret);
 }
 
 enum kl_rc kl_sql__take_new_column(struct kl_parser *p, struct kl_slice *ret) {
@@ -203,7 +216,7 @@ enum kl_rc kl_sql__take_text(struct kl_parser *p, struct kl_slice *ret) {
     if (p->tok.kind != KL_TOK_WORD && p->tok.kind != KL_TOK_IDENT) {
         return kl_sql__syntax_error(p);
     }
-    *ret = kl_arena_dup(p->arena, p->tok.kind == KL_TOK_IDENT ? kl_sql__tok_body(&p->tok) : p->tok.text);
+    *ret = p->tok.kind == KL_TOK_IDENT ? kl_sql__spelled_name(&p->tok, p->arena) : kl_arena_dup(p->arena, p->tok.text);
     kl_sql__advance(p);
     return ret->ptr ? KL_OK : kl_sql__no_memory(p->err);
 }

@@ -13,6 +13,20 @@ enum clause {
     SEARCH_PATH = 128,
 };
 
+/* Consumes `verb`, the name search_path and the keywords `rest`. If they are not next, consumes nothing. */
+static bool take_search_path(struct kl_parser *p, const char *verb, const char *rest) {
+    struct kl_parser ahead = *p;
+    if (!kl_sql__take(&ahead, verb) || !kl_slice_ieq_str(kl_sql__tok_body(&ahead.tok), "search_path")) {
+        return false;
+    }
+    kl_sql__advance(&ahead);
+    if (!kl_sql__take(&ahead, rest)) {
+        return false;
+    }
+    *p = ahead;
+    return true;
+}
+
 /* Consumes one clause that ALTER FUNCTION can replace, and returns its kind. Returns NONE if something else is next. */
 static enum clause take_clause(struct kl_parser *p) {
     static const struct {
@@ -23,7 +37,7 @@ static enum clause take_clause(struct kl_parser *p) {
         {"security definer", SECURITY}, {"security invoker", SECURITY}, {"external security definer", SECURITY},
         {"external security invoker", SECURITY}, {"leakproof", LEAKPROOF}, {"not leakproof", LEAKPROOF},
         {"parallel safe", PARALLEL}, {"parallel restricted", PARALLEL}, {"parallel unsafe", PARALLEL}, {"cost", COST},
-        {"rows", ROWS}, {"set search_path from current", SEARCH_PATH}};
+        {"rows", ROWS}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_sql__take(p, known[i].words)) {
             if (known[i].kind == COST || known[i].kind == ROWS) {
@@ -33,11 +47,13 @@ static enum clause take_clause(struct kl_parser *p) {
         }
     }
 
+    if (take_search_path(p, "set", "from current")) {
+        return SEARCH_PATH;
+    }
     struct kl_parser ahead = *p;
-    if (!kl_sql__take(&ahead, "set") || !kl_slice_ieq_str(kl_sql__tok_body(&ahead.tok), "search_path")) {
+    if (!take_search_path(&ahead, "set", "")) {
         return NONE;
     }
-    kl_sql__advance(&ahead);
     if (!kl_sql__take(&ahead, "to") && !kl_sql__take_op(&ahead, "=")) {
         return NONE;
     }
@@ -78,8 +94,8 @@ static void put_other_clauses(const char *definition, unsigned kinds, struct kl_
 /* Consumes the actions, and appends those that are stored to `out`. Sets *ret_kinds to the mask of their kinds. */
 static enum kl_rc take_actions(struct kl_parser *p, struct kl_buf *out, unsigned *ret_kinds) {
     do {
-        if (kl_sql__take(p, "reset search_path") || kl_sql__take(p, "reset all") ||
-            kl_sql__take(p, "set search_path to default")) {
+        if (take_search_path(p, "reset", "") || kl_sql__take(p, "reset all") ||
+            take_search_path(p, "set", "to default")) {
             *ret_kinds |= SEARCH_PATH;
             continue;
         }

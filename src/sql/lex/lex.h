@@ -14,9 +14,9 @@ enum kl_tok_kind {
     KL_TOK_END,
     KL_TOK_WORD,   /* unquoted identifier or keyword */
     KL_TOK_IDENT,  /* quoted identifier: "x" or `x` */
-    KL_TOK_STRING, /* string literal: 'x', E'x' or $tag$x$tag$ */
+    KL_TOK_STRING, /* string literal: 'x' or E'x', with its continuations on later lines, or $tag$x$tag$ */
     KL_TOK_BYTES,  /* hexadecimal bytes literal, such as X'DEAD' */
-    /* literals that only PostgreSQL's parser decodes: B'01', N'x', U&'x', U&"x", and E'x' continued on another line */
+    /* literals that only PostgreSQL's parser decodes: B'01', N'x', U&'x' and U&"x" */
     KL_TOK_OTHER,
     KL_TOK_INT,
     KL_TOK_NUMBER, /* a number with a decimal point or an exponent */
@@ -26,11 +26,12 @@ enum kl_tok_kind {
     KL_TOK_BAD,
 };
 enum kl_tok_flag {
-    KL_TOK_DOUBLED = 1,      /* the text between the quotes contains a doubled quote */
-    KL_TOK_ESCAPES = 2,      /* an E'' string, in which backslashes start escape sequences */
-    KL_TOK_DOLLAR = 4,       /* a dollar-quoted string, whose body is all text between the tags */
-    KL_TOK_OPEN_QUOTE = 8,   /* a KL_TOK_BAD token for an unterminated quote */
-    KL_TOK_OPEN_COMMENT = 16 /* a KL_TOK_BAD token for an unterminated comment */
+    KL_TOK_DOUBLED = 1,       /* the text between the quotes contains a doubled quote */
+    KL_TOK_ESCAPES = 2,       /* an E'' string, in which backslashes start escape sequences */
+    KL_TOK_DOLLAR = 4,        /* a dollar-quoted string, whose body is all text between the tags */
+    KL_TOK_OPEN_QUOTE = 8,    /* a KL_TOK_BAD token for an unterminated quote */
+    KL_TOK_OPEN_COMMENT = 16, /* a KL_TOK_BAD token for an unterminated comment */
+    KL_TOK_CONTINUED = 32, /* a string of several parts, whose body includes the quotes and line breaks between them */
 };
 struct kl_tok {
     uint8_t kind, flags;
@@ -60,6 +61,9 @@ const char *kl_sql__scan_plain(struct kl_lexer *s, const char *last);
 /* Returns the first occurrence of `comment` in the white space and comments of `text`, or NULL. Text in a string or in
  * a quoted identifier does not count. */
 const char *kl_sql__find_comment(struct kl_slice text, const char *comment);
+/* Returns the quote that continues the string before p, or NULL. Only white space and -- comments may come between
+ * the two parts, and they must include a line break. */
+const char *kl_sql__find_continuation(const char *p, const char *end);
 /* Returns the 1-based byte position of a token in the input. */
 static inline int kl_sql__tok_pos(const struct kl_lexer *s, const struct kl_tok *t) {
     return (int)(t->text.ptr - s->start) + 1;
@@ -96,7 +100,7 @@ enum kl_rc kl_sql__bytes(struct kl_slice hex, struct kl_arena *arena, struct kl_
 struct kl_slice kl_sql__name(const struct kl_tok *t, struct kl_arena *arena);
 /* Returns a name like kl_sql__name, but preserves the case of a quoted identifier. */
 struct kl_slice kl_sql__spelled_name(const struct kl_tok *t, struct kl_arena *arena);
-/* Returns true if t is the word `default` or `user` and is directly followed by a dot. PostgreSQL's parser accepts
+/* Returns true if t is the word `default` or `user` and the next token is a dot. PostgreSQL's parser accepts
  * these namespace names only in quotes. t must be the last token that was read from s. */
 bool kl_sql__is_qualifier(const struct kl_lexer *s, const struct kl_tok *t);
 /* Decodes a user name from a string or an identifier, preserving its case. Returns KL_E_TOO_LARGE if the arena is full,

@@ -70,7 +70,7 @@ static bool decode_escape(const char **p, const char *end, char **out) {
 enum kl_rc kl_sql__string(const struct kl_tok *t, struct kl_arena *arena, struct kl_slice *ret) {
     struct kl_slice body = kl_sql__tok_body(t);
     bool escapes = (t->flags & KL_TOK_ESCAPES) && body.len > 0 && memchr(body.ptr, '\\', body.len);
-    if (!escapes && !(t->flags & KL_TOK_DOUBLED)) {
+    if (!escapes && !(t->flags & (KL_TOK_DOUBLED | KL_TOK_CONTINUED))) {
         *ret = body;
         return KL_OK;
     }
@@ -85,10 +85,10 @@ enum kl_rc kl_sql__string(const struct kl_tok *t, struct kl_arena *arena, struct
             if (p == end || !decode_escape(&p, end, &out)) {
                 return KL_E_INVALID_SQL;
             }
+        } else if (*p == '\'' && p[1] != '\'') {
+            p = kl_sql__find_continuation(p + 1, end) + 1; /* the lexer has found the same quote */
         } else {
-            if (*p == '\'' && p + 1 < end) {
-                p++;
-            }
+            p += *p == '\'';
             *out++ = *p++;
         }
     }
@@ -174,8 +174,13 @@ struct kl_slice kl_sql__spelled_name(const struct kl_tok *t, struct kl_arena *ar
 }
 
 bool kl_sql__is_qualifier(const struct kl_lexer *s, const struct kl_tok *t) {
-    return s->cur < s->end && *s->cur == '.' && t->kind == KL_TOK_WORD &&
-           (kl_slice_ieq_str(t->text, "default") || kl_slice_ieq_str(t->text, "user"));
+    if (t->kind != KL_TOK_WORD || (!kl_slice_ieq_str(t->text, "default") && !kl_slice_ieq_str(t->text, "user"))) {
+        return false;
+    }
+    struct kl_lexer ahead = *s;
+    struct kl_tok next;
+    kl_sql__scan(&ahead, &next);
+    return next.punct == '.';
 }
 
 enum kl_rc kl_sql__user_id(const struct kl_tok *t, struct kl_arena *arena, struct kl_slice *ret) {

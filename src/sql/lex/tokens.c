@@ -133,9 +133,7 @@ static void read_quoted(
     make_bad_token(s, t, from, s->end, KL_TOK_OPEN_QUOTE);
 }
 
-/* Returns the quote that continues the string before p, or NULL. Only white space and -- comments may come between
- * the two parts, and they must include a line break. */
-static const char *find_continuation(const char *p, const char *end) {
+const char *kl_sql__find_continuation(const char *p, const char *end) {
     bool has_break = false, in_comment = false;
     for (; p < end; p++) {
         if (*p == '\n' || *p == '\r') {
@@ -150,13 +148,16 @@ static const char *find_continuation(const char *p, const char *end) {
     return NULL;
 }
 
-/* Reads E'...' with its continuations, in which a backslash also escapes a quote. */
-static void read_escape_string(struct kl_lexer *s, struct kl_tok *t) {
+/* Reads '...' or E'...' with its continuations. `escapes` is true for the second form. */
+static void read_string(struct kl_lexer *s, struct kl_tok *t, bool escapes) {
     const char *from = s->cur, *open;
-    read_quoted(s, t, KL_TOK_STRING, from, from + 1, true);
-    while ((open = find_continuation(s->cur, s->end)) != NULL) {
-        read_quoted(s, t, KL_TOK_OTHER, from, open, true);
-        t->body_off = 2;
+    read_quoted(s, t, KL_TOK_STRING, from, from + escapes, escapes);
+    while ((open = kl_sql__find_continuation(s->cur, s->end)) != NULL) {
+        read_quoted(s, t, KL_TOK_STRING, from, open, escapes);
+        if (t->kind == KL_TOK_STRING) {
+            t->flags |= KL_TOK_CONTINUED;
+            t->body_off = 1 + escapes;
+        }
     }
 }
 
@@ -231,7 +232,7 @@ static void read_word(struct kl_lexer *s, struct kl_tok *t) {
         switch (*from) {
         case 'e':
         case 'E':
-            read_escape_string(s, t);
+            read_string(s, t, true);
             return;
         case 'x':
         case 'X':
@@ -305,7 +306,7 @@ void kl_sql__scan(struct kl_lexer *s, struct kl_tok *t) {
         read_number(s, t);
         return;
     case C_QUOTE:
-        read_quoted(s, t, KL_TOK_STRING, p, p, false);
+        read_string(s, t, false);
         return;
     case C_IDENT:
         read_quoted(s, t, KL_TOK_IDENT, p, p, false);

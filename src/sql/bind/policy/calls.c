@@ -45,6 +45,21 @@ struct kl_expr *kl_policy__variable(const struct kl_policy_scope *s, const PgQue
     return NULL;
 }
 
+/* Returns true if n is *, or names the only column of the function f through the alias, as in SELECT a.b FROM f() a(b).
+ * Any other name may be a column of an enclosing query. */
+static bool selects_result(const PgQuery__Node *n, const PgQuery__RangeFunction *f) {
+    if (n->node_case != PG_QUERY__NODE__NODE_COLUMN_REF || n->column_ref->n_fields > 2) {
+        return false;
+    }
+    const PgQuery__ColumnRef *ref = n->column_ref;
+    const char *column = kl_pg__string(ref->fields[ref->n_fields - 1]);
+    if (ref->n_fields == 2 && (f->alias == NULL || strcmp(kl_pg__string(ref->fields[0]), f->alias->aliasname) != 0)) {
+        return false;
+    }
+    return column == NULL ||
+           (f->alias != NULL && f->alias->n_colnames == 1 && strcmp(column, kl_pg__string(f->alias->colnames[0])) == 0);
+}
+
 const PgQuery__FuncCall *kl_policy__set_call(const struct kl_policy_scope *s, const PgQuery__Node *query) {
     const PgQuery__SelectStmt *select = query->select_stmt;
     PgQuery__SelectStmt bare = *select;
@@ -60,9 +75,7 @@ const PgQuery__FuncCall *kl_policy__set_call(const struct kl_policy_scope *s, co
         const PgQuery__Node *from = select->from_clause[0];
         const PgQuery__RangeFunction *f =
             from->node_case == PG_QUERY__NODE__NODE_RANGE_FUNCTION ? from->range_function : NULL;
-        const PgQuery__ColumnRef *star;
-        if (f == NULL || f->ordinality || f->is_rowsfrom || f->n_coldeflist > 0 || !kl_pg__is_star(n, &star) ||
-            star->n_fields > 1) {
+        if (f == NULL || f->ordinality || f->is_rowsfrom || f->n_coldeflist > 0 || !selects_result(n, f)) {
             return NULL;
         }
         n = f->functions[0]->list->items[0];

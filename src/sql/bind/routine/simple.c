@@ -334,24 +334,18 @@ static enum kl_rc compile_return(struct kl_pl *p) {
 
 /* ---- RAISE ---- */
 
-/* Consumes a string literal, including its continuations on later lines. */
+/* Consumes a string literal. */
 static enum kl_rc read_string(struct kl_pl *p, const char **ret) {
-    *ret = "";
-    do {
-        struct kl_slice part;
-        if (p->token.kind == KL_TOK_OTHER) {
-            return kl_pl__reject(p, "this form of string");
-        }
-        if (p->token.kind != KL_TOK_STRING || kl_sql__string(&p->token, p->c->arena, &part) != KL_OK) {
-            return kl_pl__syntax_error(p);
-        }
-        *ret = kl_arena_printf(p->c->arena, "%s%.*s", *ret, KL_FMT(part));
-        if (*ret == NULL) {
-            return kl_sql__no_memory(p->c->err);
-        }
-        kl_pl__advance(p);
-    } while (p->token.kind == KL_TOK_STRING && memchr(p->consumed, '\n', (size_t)(p->token.text.ptr - p->consumed)));
-    return KL_OK;
+    struct kl_slice text;
+    if (p->token.kind == KL_TOK_OTHER) {
+        return kl_pl__reject(p, "this form of string");
+    }
+    if (p->token.kind != KL_TOK_STRING || kl_sql__string(&p->token, p->c->arena, &text) != KL_OK) {
+        return kl_pl__syntax_error(p);
+    }
+    *ret = kl_arena_printf(p->c->arena, "%.*s", KL_FMT(text));
+    kl_pl__advance(p);
+    return *ret != NULL ? KL_OK : kl_sql__no_memory(p->c->err);
 }
 
 /* Returns true if PostgreSQL has a condition of this name. */
