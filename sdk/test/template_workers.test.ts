@@ -1,7 +1,10 @@
 // Tests the protocol of the assistant templates. The same suite runs against both backends.
+// Runs alone: it measures how long a reply waits for another user's replies.
 import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
 import { after, before } from 'node:test';
 import { mayHaveRun, parseParts } from '../../examples/assistant-python/web/src/parts.js';
+import { assertTiming } from '../../tests/it/lib/random.js';
 import { describe, test } from '../../tests/it/lib/test.js';
 import { BUDGET, startAssistant, until } from './lib/assistant_template.js';
 import { PIXEL } from './lib/openai.js';
@@ -207,22 +210,36 @@ function suite(language: 'typescript' | 'python') {
     tier: 'slow',
   }, async (t) => {
     const [eve, ann] = [await app.createUser(t), await app.createUser(t)];
+    const secret = 'Qz7vXk2wJp9y';
+    await eve.client.insert('app.notes', { name: 'a.txt', body: secret });
+    await eve.chat.sendMessage({ text: secret, files: [new File([PIXEL, secret], 'a.png')] });
+    (await app.model.next()).callTools(['add_memory', { body: secret }]);
+    await eve.decide(true);
+    await eve.finish();
+    await drained();
+
     await eve.column(`INSERT INTO app.prompts (id, conversation, parts)
       SELECT i::text, gen_random_uuid(), '[{"type":"text","text":"Slow"}]' FROM generate_series(1, 50) i
       RETURNING 1`);
     const slow = [await app.model.next(), await app.model.next()];
+    slow[0].write(secret);
     const start = performance.now();
     const call = await ann.ask('Quick');
-    t.diagnostic(`the other user's call began after ${Math.round(performance.now() - start)} ms`);
+    const waitMs = performance.now() - start;
+    assertTiming(waitMs < 1000, `the other user's call began after ${waitMs} ms`);
     assert.deepEqual(call.texts('user'), ['Quick']);
     call.end('Yes');
     await ann.shows('done', 'Yes');
 
     await until(async () => assert.equal((await eve.column('SELECT path FROM system.streams')).length, 2));
     const root = app.server.root();
+    const filesWithSecret = () => String(spawnSync('grep', ['-rlF', secret, app.server.dir]).stdout);
+    assert.notEqual(filesWithSecret(), '');
     await root.ok(`DROP USER '${eve.name}' IMMEDIATELY`);
     await until(() => assert.ok(slow.every(({ response }) => response.destroyed)));
     await drained();
+    await until(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')));
+    assert.equal(filesWithSecret(), '');
     await until(() => root.ok(`CREATE USER '${eve.name}' REUSE NAME`));
     for (const table of [
       'app.conversations',
@@ -230,6 +247,10 @@ function suite(language: 'typescript' | 'python') {
       'app.replies',
       'app.steps',
       'app.usage',
+      'app.memories',
+      'app.notes',
+      'app.passages',
+      'system.changes',
       'system.streams',
     ]) {
       assert.deepEqual(await eve.column(`SELECT 1 FROM ${table}`), [], table);
