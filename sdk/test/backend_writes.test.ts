@@ -33,7 +33,7 @@ test('a stream writer sends its first piece alone, and paces the later ones', as
   }
   await out.flush();
   const appends = mock.calls.flatMap((call) => call.arguments[1]?.body ?? []);
-  assert.ok(appends.length <= 1 + (performance.now() - start) / 50);
+  assert.ok(appends.length <= 1 + (performance.now() - start) / 100);
   assert.deepEqual(appends[0], new TextEncoder().encode('first'));
   assert.equal(await textOf('paced'), `first${'🎉'.repeat(15)}`);
 

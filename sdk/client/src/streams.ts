@@ -9,7 +9,7 @@ const POLL_MS = 60_000; // at least as long as the server delays the response to
 const RETRY_MS = 500;
 const OUTAGE_MS = 600_000;
 const MAX_APPEND_BYTES = 256 << 10;
-const APPEND_INTERVAL_MS = 50; // otherwise, each token of a model would become a request and a commit
+const APPEND_INTERVAL_MS = 100; // otherwise, each token of a model would become a request and a commit
 const AGENT_TOKEN_PREFIX = 'kalam_';
 
 /** The table cell that receives the content of a stream when the stream is closed. */
@@ -203,7 +203,7 @@ async function sendThroughOutage({ request }: Core, route: string, sent: StreamR
 
 /**
  * Creates or continues a text stream, and returns its writer. The first piece is sent immediately, and later ones
- * together, at least 50 ms apart. Appends have sequence numbers, so that a retry never duplicates text.
+ * together, at least 100 ms apart. Appends have sequence numbers, so that a retry never duplicates text.
  */
 export async function writeStream(
   client: { readonly [core]: Core },

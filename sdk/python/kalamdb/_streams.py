@@ -14,7 +14,7 @@ from ._http import Login, Request, Response, through_outage
 
 _CONTENT_TYPE = "text/plain"
 _MAX_APPEND_BYTES = 256 << 10
-_APPEND_INTERVAL_SECONDS = 0.05  # Otherwise, each token of a model would become a request and a commit.
+_APPEND_INTERVAL_SECONDS = 0.1  # Otherwise, each token of a model would become a request and a commit.
 _POLL_SECONDS = 20
 
 
@@ -31,7 +31,7 @@ async def _send(login: Login, request: Request) -> Response:
 
 
 class AsyncStreamWriter:
-    """Appends to a stream. The first piece is sent immediately, and later ones together, at least 50 ms apart."""
+    """Appends to a stream. The first piece is sent immediately, and later ones together, at least 100 ms apart."""
 
     def __init__(self, login: Login, url: str, stream_id: str) -> None:
         self._login = login

@@ -73,7 +73,7 @@ async def test_appends_are_paced(proxy: Proxy) -> None:
             await out.write("w")
             await asyncio.sleep(0.005)
         await out.flush()
-        assert proxy.sent.count(b"Producer-Seq") <= 2 + (time.monotonic() - start) / 0.05
+        assert proxy.sent.count(b"Producer-Seq") <= 2 + (time.monotonic() - start) / 0.1
 
 
 def test_a_stream_can_have_a_lifetime(admin: Kalam) -> None:
