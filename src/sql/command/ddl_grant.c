@@ -15,10 +15,10 @@ enum {
     EXECUTE = KL_PRIVILEGE_EXECUTE,
     USAGE = KL_PRIVILEGE_USAGE,
     CREATE = 128,
-    REFERENCES_OR_TRIGGER = 256,
+    TABLE_DDL = 256,
     CONNECT_OR_TEMPORARY = 512
 };
-#define TABLE_PRIVILEGES (KL_PRIVILEGE_ALL | REFERENCES_OR_TRIGGER)
+#define TABLE_PRIVILEGES (KL_PRIVILEGE_ALL | TABLE_DDL)
 #define USER_ROLES (KL_POLICY_TO_ANONYMOUS | KL_POLICY_TO_USER)
 
 struct grant {
@@ -65,7 +65,7 @@ static enum kl_rc read_privileges(
         unsigned privileges;
     } known[] = {{"all privileges", ~0u}, {"all", ~0u}, {"select", KL_PRIVILEGE_SELECT},
         {"insert", KL_PRIVILEGE_INSERT}, {"update", KL_PRIVILEGE_UPDATE}, {"delete", KL_PRIVILEGE_DELETE},
-        {"truncate", KL_PRIVILEGE_TRUNCATE}, {"references", REFERENCES_OR_TRIGGER}, {"trigger", REFERENCES_OR_TRIGGER},
+        {"truncate", KL_PRIVILEGE_TRUNCATE}, {"references", TABLE_DDL}, {"trigger", TABLE_DDL}, {"maintain", TABLE_DDL},
         {"execute", EXECUTE}, {"usage", USAGE}, {"create", CREATE}, {"connect", CONNECT_OR_TEMPORARY},
         {"temporary", CONNECT_OR_TEMPORARY}, {"temp", CONNECT_OR_TEMPORARY}};
     struct kl_parser p = g->privileges;
@@ -152,7 +152,7 @@ static enum kl_rc add_table(struct grant *g, const struct kl_table *t) {
         if (kl_table_is_shared(t) && t->n_policies == 0) {
             p->plan->notice =
                 "a grant alone does not give users access to a SHARED table; they also need CREATE POLICY";
-        } else if (on_table & REFERENCES_OR_TRIGGER && on_table != TABLE_PRIVILEGES) {
+        } else if (on_table & TABLE_DDL && on_table != TABLE_PRIVILEGES) {
             p->plan->notice = "REFERENCES and TRIGGER have no effect, because users cannot run DDL";
         }
     }
