@@ -436,7 +436,7 @@ static enum kl_rc parse_set(struct kl_parser *p, struct kl_table *t, struct kl_a
     if (kl_sql__at_quota_option(p)) {
         return set_quotas(p, a);
     }
-    if (!kl_sql__take(p, "history")) {
+    if (!kl_sql__take_identifier(p, "history")) {
         return set_owner(p, t, a);
     }
     a->op = KL_ALTER_HISTORY;

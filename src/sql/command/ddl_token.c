@@ -115,7 +115,7 @@ static enum kl_rc take_options(struct kl_parser *p, enum option last) {
     do {
         int at = kl_sql__here(p);
         unsigned i = 0;
-        while (i <= last && !kl_sql__take(p, names[i])) {
+        while (i <= last && !kl_sql__take_identifier(p, names[i])) {
             i++;
         }
         if (i > last) {

@@ -219,10 +219,10 @@ static enum kl_rc take_source_options(struct kl_parser *p, struct kl_topic_sourc
     bool has_payload = false, has_causes = false;
     KL_TRY(kl_sql__need_punct(p, '('));
     do {
-        if (!has_payload && kl_sql__take(p, "payload")) {
+        if (!has_payload && kl_sql__take_identifier(p, "payload")) {
             has_payload = true;
             KL_TRY(take_payload(p, &source->payload));
-        } else if (!has_causes && kl_sql__take(p, "causes")) {
+        } else if (!has_causes && kl_sql__take_identifier(p, "causes")) {
             has_causes = true;
             KL_TRY(take_causes(p, &source->omitted_causes));
         } else {

@@ -38,6 +38,47 @@ static char *replace_try_cast(const char *text) {
     return copy;
 }
 
+/* Replaces the text between the parts of the continued string t, which is in a writable copy, with white space. */
+static void blank_continuations(const struct kl_tok *t) {
+    const struct kl_slice body = kl_sql__tok_body(t);
+    for (char *p = (char *)body.ptr; p < body.ptr + body.len; p++) {
+        if ((*p == '\\' && t->flags & KL_TOK_ESCAPES) || (*p == '\'' && p[1] == '\'')) {
+            p++;
+        } else if (*p == '\'') {
+            size_t gap = (size_t)(kl_sql__find_continuation(p + 1, body.ptr + body.len) - (p + 1));
+            memset(p + 1, '\n', gap);
+            p += gap + 1;
+        }
+    }
+}
+
+/* Overwrites the comments that libpg_query, unlike PostgreSQL, does not skip: those after a keyword for which its parser
+ * looks ahead, as in NOT IN, and those in a continued string. *copy is NULL or an allocated variant of the text with the
+ * same length. It is created if necessary, and the caller frees it. */
+static void blank_comments(const char *text, char **copy) {
+    static const char *const keywords[] = {"not", "nulls", "with", "without"};
+    if (strstr(text, "--") == NULL && strstr(text, "/*") == NULL) {
+        return;
+    }
+    *copy = *copy != NULL ? *copy : kl_xstrdup(text);
+    struct kl_lexer s;
+    struct kl_tok t;
+    char *gap = NULL;
+    kl_sql__scan_init(&s, kl_slice_str(*copy));
+    for (kl_sql__scan(&s, &t); t.kind != KL_TOK_END && t.kind != KL_TOK_BAD; kl_sql__scan(&s, &t)) {
+        if (gap != NULL) {
+            memset(gap, ' ', (size_t)(t.text.ptr - gap));
+            gap = NULL;
+        }
+        for (size_t i = 0; t.kind == KL_TOK_WORD && i < KL_LEN(keywords); i++) {
+            gap = kl_slice_ieq_str(t.text, keywords[i]) ? (char *)s.cur : gap;
+        }
+        if (t.flags & KL_TOK_CONTINUED) {
+            blank_continuations(&t);
+        }
+    }
+}
+
 /* Returns true if the CAST keyword at byte offset `cast` was written as TRY_CAST in the original text. */
 static bool was_try_cast(const char *text, size_t len, int cast) {
     return cast >= 4 && (size_t)cast + 4 <= len && strncasecmp(text + cast - 4, WORD, 8) == 0;
@@ -297,6 +338,8 @@ enum kl_rc kl_pg__parse_collecting(
     KL_TRY(kl_sql__check_depth(written, err));
 
     char *copy = replace_try_cast(text);
+    bool has_try_cast = copy != NULL;
+    blank_comments(text, &copy);
     const char *standard = copy ? copy : text;
     struct kl_pg_quoted quoted;
     kl_pg__quoted_init(&quoted, standard);
@@ -304,14 +347,14 @@ enum kl_rc kl_pg__parse_collecting(
     PgQueryProtobufParseResult result = pg_query_parse_protobuf(quoted.text ? quoted.text : standard);
     enum kl_rc rc;
     if (result.error) {
-        rc = syntax_error(result.error, text, &quoted, plain, err);
+        rc = syntax_error(result.error, standard, &quoted, plain, err);
     } else {
         rc = unpack_tree(result.parse_tree, &quoted, ret, err);
     }
     if (rc == KL_OK && has_leading_underscore(text)) {
         kl_pg__each(*ret, &pg_query__type_name__descriptor, expand_array_name, NULL);
     }
-    if (rc == KL_OK && copy) {
+    if (rc == KL_OK && has_try_cast) {
         walk_message(&(*ret)->base, &(struct walk){&pg_query__type_cast__descriptor, mark_cast, &written});
     }
 
