@@ -106,7 +106,7 @@ const wrapSocket =
       if (message.type === 'subscribe') {
         const { id, sql, options } = message.subscription!;
         delete options?.deltas; // decryption needs complete rows
-        subscriptions.set(id, { ...subscriptions.get(id), sql });
+        subscriptions.set(id!, { ...subscriptions.get(id!), sql });
       } else if (message.type === 'unsubscribe') {
         subscriptions.delete(message.subscription_id);
       }
