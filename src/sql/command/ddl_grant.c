@@ -153,7 +153,7 @@ static enum kl_rc add_table(struct grant *g, const struct kl_table *t) {
             p->plan->notice =
                 "a grant alone does not give users access to a SHARED table; they also need CREATE POLICY";
         } else if (on_table & TABLE_DDL && on_table != TABLE_PRIVILEGES) {
-            p->plan->notice = "REFERENCES and TRIGGER have no effect, because users cannot run DDL";
+            p->plan->notice = "REFERENCES, TRIGGER and MAINTAIN have no effect, because users cannot run DDL";
         }
     }
     return add_entry(g, (struct kl_plan_grant){.object = KL_GRANT_ON_TABLE,

@@ -52,9 +52,9 @@ static void blank_continuations(const struct kl_tok *t) {
     }
 }
 
-/* Overwrites the comments that libpg_query, unlike PostgreSQL, does not skip: those after a keyword for which its parser
- * looks ahead, as in NOT IN, and those in a continued string. *copy is NULL or an allocated variant of the text with the
- * same length. It is created if necessary, and the caller frees it. */
+/* Overwrites the comments that libpg_query, unlike PostgreSQL, does not skip: those after a keyword for which its
+ * parser looks ahead, as in NOT IN, and those in a continued string. *copy is NULL or an allocated variant of the text
+ * with the same length. It is created if necessary, and the caller frees it. */
 static void blank_comments(const char *text, char **copy) {
     static const char *const keywords[] = {"not", "nulls", "with", "without"};
     if (strstr(text, "--") == NULL && strstr(text, "/*") == NULL) {
