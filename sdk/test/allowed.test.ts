@@ -117,7 +117,7 @@ test('the check compares the development database with the migrations', async (t
   const output = await p.run('kalam -f console.sql && kalam migrate --check', 1);
   const [, extra, missing] = output.split(/^differs .*/m);
   for (const change of [...changes, 'REVOKE']) assert.ok(extra.includes(change), `${change}\n${output}`);
-  assert.match(missing, /FUNCTION app.add/);
+  assert.match(missing, /CREATE OR REPLACE FUNCTION "app"."add"/);
   await p.run('kalam migrate --check --ignore-dev');
 });
 

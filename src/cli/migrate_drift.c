@@ -6,9 +6,10 @@
 
 #include <stdlib.h>
 
+/* The statements may be copied to a migration, which must not skip its checks as a dump does. */
 #define DEFINITIONS                                                                                                    \
-    "SELECT definition FROM kalam_definitions() WHERE phase IN ('before_data', 'after_data') AND definition <> '' "    \
-    "AND kind NOT IN ('user', 'storage_limit') ORDER BY step"
+    "SELECT replace(definition, ' /* kalam: unchecked */', '') AS definition FROM kalam_definitions() "                \
+    "WHERE phase IN ('before_data', 'after_data') AND kind NOT IN ('user', 'storage_limit') ORDER BY step"
 
 static int by_text(const void *a, const void *b) {
     return kl_slice_cmp(*(const struct kl_slice *)a, *(const struct kl_slice *)b);
