@@ -49,14 +49,15 @@ static enum kl_rc check_columns(
     return KL_OK;
 }
 
-/* Returns the allowed operations that a DISALLOW removes entirely: those for which it names no column, or all. */
+/* Returns the allowed operations that a DISALLOW removes entirely: those for which it names no column, or the last. */
 static unsigned ended_operations(const struct kl_table *t, const struct kl_privilege_change *change) {
-    unsigned named = 0, remaining = 0;
+    unsigned named = 0, removed = 0, remaining = 0;
     for (size_t i = 0; i < t->n_cols; i++) {
         named |= change->on_columns[i];
+        removed |= kl_column_operations(t, i) & change->on_columns[i];
         remaining |= kl_column_operations(t, i) & ~(unsigned)change->on_columns[i];
     }
-    return change->on_table & ~(named & remaining);
+    return change->on_table & (~named | (removed & ~remaining));
 }
 
 /* Returns a mask of allowed operations after a change that names those in `named`. */

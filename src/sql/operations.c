@@ -409,7 +409,7 @@ static struct kl_session any_user(void) {
 
 /* Appends a statement that needs all the privileges of an operation, and returns the number of its parameters. */
 static size_t put_example(const struct kl_table *t, unsigned operation, struct kl_buf *out) {
-    static const char *const heads[] = {[KL_PRIVILEGE_SELECT] = "SELECT * FROM ",
+    static const char *const heads[] = {[KL_PRIVILEGE_SELECT] = "SELECT *, _seq FROM ",
         [KL_PRIVILEGE_INSERT] = "INSERT INTO ",
         [KL_PRIVILEGE_UPDATE] = "UPDATE ",
         [KL_PRIVILEGE_DELETE] = "DELETE FROM "};

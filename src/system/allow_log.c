@@ -309,7 +309,7 @@ enum kl_rc kl__sys_unlisted_statements(struct kl__sys *r) {
         }
         kl__sys_copy(r, KL_T_TEXT, request->ns);
         kl__sys_copy(r, KL_T_TEXT, request->sql);
-        kl__sys_optional(r, KL_T_TEXT, request->allow_sql.len > 0 ? request->allow_sql : kl_buf_view(&suggestion));
+        kl__sys_optional(r, KL_T_TEXT, suggestion.len > 0 ? kl_buf_view(&suggestion) : request->allow_sql);
         r->failed |= suggestion.failed;
         kl__sys_text(r, request->reason);
         kl__sys_copy(r, KL_T_TEXT, request->user);

@@ -207,6 +207,9 @@ static enum kl_rc take_call(struct kl_parser *p, struct kl_plan_grant *g) {
             kl_buf_lstr(&list, kl_slice_str(h.names[i]));
         }
     }
+    if (f->is_allowed && has_names && f->allowed_arguments.len == 0) {
+        g->change.revokes = false; /* there is no argument to remove, so the entry stays as it is */
+    }
     g->object = KL_GRANT_ON_FUNCTION;
     g->name = (struct kl_qualified){found.ns, f->name};
     g->signature = kl_arena_dup(p->arena, kl_slice_str(f->signature)).ptr;

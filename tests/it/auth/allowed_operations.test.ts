@@ -64,6 +64,12 @@ test('entries accumulate, and open only what they name', async () => {
   await root.ok('DISALLOW INSERT (c) ON app.t');
   await rejects(update, 'INSERT INTO app.t DEFAULT VALUES');
 
+  // A name that was not allowed removes nothing, and one that stays insertable causes a warning.
+  await root.all('ALLOW INSERT (), UPDATE (b) ON app.t; DISALLOW INSERT (a) ON app.t');
+  assert.equal((await entriesOf('t')).length, 2);
+  assert.match(JSON.stringify(await root.ok('DISALLOW INSERT (b) ON app.t')), /can still set/);
+  await root.ok('DISALLOW INSERT, UPDATE ON app.t');
+
   for (const rest of [
     'INSERT ON app.t',
     'UPDATE () ON app.t',
@@ -120,6 +126,7 @@ test('entries follow their table or view', async () => {
   assert.deepEqual(await entriesOf('renamed'), ['ALLOW INSERT (c) ON app.renamed', 'ALLOW UPDATE (c) ON app.renamed']);
   assert.deepEqual(await entriesOf('copied'), []);
   await accepts('SELECT * FROM app.v WHERE c = $1 ORDER BY id DESC LIMIT $2');
+  assert.match(String(await entriesOf('v', 'problem')), /_seq/);
   await root.fail('ALLOW DELETE ON app.v');
   await root.all('DROP TABLE app.renamed CASCADE; CREATE USER TABLE app.renamed (id INT PRIMARY KEY, c INT)');
   assert.deepEqual(await entriesOf('renamed'), []);
