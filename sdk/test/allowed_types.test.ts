@@ -13,6 +13,7 @@ const START = `CREATE NAMESPACE app;
 CREATE TYPE app.mood AS ENUM ('calm', 'glad');
 CREATE USER TABLE app.notes (id SERIAL PRIMARY KEY, body TEXT NOT NULL, mood app.mood, photo FILE, "Odd name" TEXT);
 CREATE USER TABLE app.tags (id SERIAL PRIMARY KEY, name TEXT);
+CREATE USER TABLE app.pins (room INT, id INT, PRIMARY KEY (room, id)); ALLOW DELETE, UPDATE (room) ON app.pins RETURNING;
 CREATE USER TABLE plain (id SERIAL PRIMARY KEY);
 CREATE FUNCTION app.add(a INT, b INT DEFAULT 1) RETURNS INT LANGUAGE sql AS 'SELECT a + b';
 CREATE FUNCTION app.digits() RETURNS TABLE (n INT) LANGUAGE sql AS 'SELECT generate_series(0, 9)';`;
@@ -67,6 +68,9 @@ client.insert('default.plain', {}); // ALLOW INSERT () ON default.plain"
 client.update('app.notes', 1, { body: '' });
 client.update('app.notes', 1, { mood: 'calm' }); // ALLOW UPDATE (mood) ON app.notes"
 client.delete('app.tags', 1);
+client.update('app.pins', 1, { room: 2 }); // id is not a key of app.pins
+client.watch('SELECT * FROM app.pins', [], { table: 'app.pins' } as const).update(1, { room: 2 });
+client.delete('app.pins', 1); // id is not a key of app.pins
 client.delete('app.notes', 1); // ALLOW DELETE ON app.notes"
 client.call('app.add', { a: 1 });
 const both = { a: 1, b: 2 };

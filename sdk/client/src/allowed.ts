@@ -5,7 +5,8 @@
 //     allowed: { INSERT: 'room' | 'body'; DELETE: never; RETURNING: 'INSERT' }
 //
 // Its keys are the allowed operations, with their columns or arguments. If a use is not allowed, the type of its
-// parameter is the text of the missing ALLOW statement, so that the compiler's error contains it.
+// parameter is the text of the missing ALLOW statement, so that the compiler's error contains it. The key
+// NO_ID marks a table in which the column `id` is not a key.
 import type { AnyTables, SqlLike } from './schema.js';
 import type { Target, Watch, Watched } from './store.js';
 
@@ -43,6 +44,13 @@ type Entry<S, Name extends string, Op extends Operation, R extends Returning> =
       : false
     : false;
 
+/** `Valid`, unless the client's method for `Op` would find its row by a column `id` that is not a key. */
+type ById<S, Name extends string, Op extends string, Valid> = Op extends 'UPDATE' | 'DELETE'
+  ? S extends Record<Name, { allowed: { NO_ID: never } }>
+    ? `id is not a key of ${Name}; write SQL, or use a watch`
+    : Valid
+  : Valid;
+
 /** The columns of any member of a union, without the properties that a watch adds to its rows. */
 type Columns<Given> = Given extends unknown ? Exclude<keyof Given & string, keyof Watched<unknown>> : never;
 
@@ -76,14 +84,18 @@ export type AllowedValues<S, Name extends string, Op extends Operation, Valid, G
       : Entry<S, Name, Op, R> extends [infer Allowed]
         ? [Columns<Given>] extends [Allowed]
           ? [Given] extends [Valid]
-            ? Given
+            ? ById<S, Name, `${Op}${R}`, Given>
             : Valid
           : Statement<Name, Op, Exclude<Columns<Given>, Allowed>, R>
         : Statement<Name, Op, Columns<Given>, R>;
 
 /** The type of a table's name in an operation without columns. */
 export type AllowedTable<S, Name extends string, Op extends 'DELETE' | 'SELECT'> =
-  IsListed<S> extends false ? Name : Entry<S, Name, Op, ''> extends false ? `ALLOW ${Op} ON ${Name}` : Name;
+  IsListed<S> extends false
+    ? Name
+    : Entry<S, Name, Op, ''> extends false
+      ? `ALLOW ${Op} ON ${Name}`
+      : ById<S, Name, Op, Name>;
 
 /** The names of the tables that can be watched. */
 export type Selectable<S> =

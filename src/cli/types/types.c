@@ -309,7 +309,9 @@ static enum kl_rc read_functions(struct work *w, struct kl_err *err) {
 
 #define ALLOWED_QUERY                                                                                                  \
     "SELECT namespace_id || '.' || object_name || CASE operation WHEN 'CALL' THEN '()' ELSE '' END AS object, "        \
-    "operation, to_json(columns)::text AS names, returns_rows FROM system.allowed_operations ORDER BY 1, 2"
+    "operation, to_json(columns)::text AS names, returns_rows, operation IN ('UPDATE', 'DELETE') AND NOT EXISTS ("     \
+    "SELECT 1 FROM system.indexes i WHERE i.namespace_id = o.namespace_id AND i.table_name = o.object_name AND "       \
+    "i.is_unique AND i.columns = 'id') AS lacks_id FROM system.allowed_operations o ORDER BY 1, 2"
 
 /* Fetches the entries of ALLOW. Fails if the account may not read them, because the types would accept too much. */
 static enum kl_rc read_allowed(struct work *w, struct kl_err *err) {
@@ -331,6 +333,9 @@ static enum kl_rc read_allowed(struct work *w, struct kl_err *err) {
         json_t *entry = json_object_get(w->types.allowed, object);
         bool has_names = strcmp(operation, "SELECT") != 0 && strcmp(operation, "DELETE") != 0;
         json_object_set_new(entry, operation, json_loads(has_names ? kl_project__text(row, "names") : "[]", 0, NULL));
+        if (json_is_true(json_object_get(row, "lacks_id"))) {
+            json_object_set_new(entry, "NO_ID", json_array());
+        }
         if (json_is_true(json_object_get(row, "returns_rows"))) {
             json_t *returning = json_array();
             json_array_extend(returning, json_object_get(entry, "RETURNING"));
