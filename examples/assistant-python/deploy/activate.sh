@@ -1,6 +1,6 @@
 #!/bin/sh
 # Activates the release that contains this file. Run it as root on the server. If the installation, the configuration
-# check or a migration fails, the previous backend and page keep running. Its options go to `kalam migrate`.
+# check or a migration fails, the previous backend and page keep running. It accepts --out-of-order and --prune.
 set -eu
 umask 022
 cd -P "$(dirname "$0")/.."
@@ -32,12 +32,16 @@ cp $config $config.deployed
 variables=/etc/assistant-migrations.env
 touch $variables
 chmod 600 $variables
+out_of_order='' prune=''
+for option; do
+    case $option in
+    --out-of-order) out_of_order=$option ;;
+    --prune) prune=$option ;;
+    *) echo "Unknown option $option" >&2 && exit 2 ;;
+    esac
+done
 # shellcheck source=/dev/null
-if ! (set -a && . $variables && kalam migrate "$@"); then
-    echo 'The previous release stays active. To pass an option to kalam migrate, add it to deploy/release.sh, as in:' >&2
-    echo '  sh deploy/release.sh --out-of-order root@SERVER' >&2
-    exit 1
-fi
+(set -a && . $variables && kalam migrate ${out_of_order:+"$out_of_order"})
 kalam --file deploy/backups.sql
 
 ln -sfn "$PWD" /opt/assistant/current
@@ -51,5 +55,9 @@ systemctl reload-or-restart caddy
 if ! curl -s -o /dev/null --retry 30 --retry-delay 1 --retry-connrefused http://127.0.0.1:8000/; then
     echo 'The backend did not start. See: journalctl -u assistant' >&2
     exit 1
+fi
+# The previous page needed its statements until now.
+if [ -n "$prune" ]; then
+    kalam migrate --prune
 fi
 echo "Activated $PWD"

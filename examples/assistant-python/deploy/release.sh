@@ -1,6 +1,6 @@
 #!/bin/sh
 # sh deploy/release.sh [--out-of-order] [--prune] [--ignore-dev] [root@SERVER]: builds release.tar.gz. With a server,
-# also uploads and activates the release. The options are those of `kalam migrate`.
+# also uploads and activates the release. See `kalam migrate` for the options.
 set -eu
 cd "$(dirname "$0")/.."
 
