@@ -132,7 +132,8 @@ test('the check names each request that production would reject', async (t) => {
       client.transaction(async (tx) => tx.sql\`SELECT 2\`);
       createClient({ url, namespace: 'app' });
       import { kalamDialect } from '@kalamdb/kysely';
-      client.sql('SELECT 3 FROM ' + table); // kalam: ignore`,
+      client.sql('SELECT 3 FROM ' + table); // kalam: ignore
+      client.sql('SELECT 4; DELETE FROM app.missing');`,
     'src/c.server.ts': "client.sql`DELETE FROM app.rooms WHERE id > 0`; client.sql('SELECT 4 FROM ' + table);",
   });
   const output = await p.run('kalam migrate --check', 1);
@@ -140,8 +141,10 @@ test('the check names each request that production would reject', async (t) => {
     ...[2, 3, 4, 5].map((line) => `unknown  src/b.ts:${line}:`),
     'unlisted src/a.ts:1:',
     'unlisted src/b.ts:1:',
+    'unlisted src/b.ts:7:',
   ]);
   assert.match(output, /src\/b.ts:1: .*DELETE privilege/);
+  assert.match(output, /src\/b.ts:7: .*app.missing/);
   assert.match(output, /2_rooms.sql:3: .*users cannot use "ALLOW UPDATE \(name\) ON app.rooms"/);
 
   p.write('src/b.ts', '');
@@ -155,6 +158,8 @@ test('the list has the browser queries and the marked ones, and is equal everywh
   const p = createProject(t, {
     ...files,
     'src/a.ts': `const NOTES = '${NOTES}';\r\nclient.transaction([sql\`DELETE FROM app.notes\r\nWHERE id = \${1}\`]);`,
+    'src/wrapped.ts': "import { NOTES } from './a'; client.sql(NOTES); useRows(NOTES);",
+    'src/action.ts': "'use server'; client.sql`SELECT 6`",
     'src/a.test.ts': "const SECRET = 'SELECT 1';",
     'src/b.server.ts': "const SECRET = 'SELECT 2';\n// kalam: allow\nconst OWN = 'SELECT 3';",
     'main.py': 'db.sql("SELECT 4")\n# kalam: allow\ndb.sql("SELECT 5")',
@@ -188,24 +193,33 @@ test('a release only adds entries, and an older release restores none', async (t
   const client = await visitor(t, server.url, 'app');
   await Promise.all([client.sql`SELECT body FROM notes`, client.preload(NOTES), client.watch(NOTES).ready()]);
 
-  p.write('src/a.ts', 'client.sql`SELECT n FROM notes`');
+  // The constant is renamed in a release that this server never gets.
+  p.write('src/a.ts', "const OWN = 'SELECT body FROM notes'; client.sql(OWN); client.sql`SELECT body FROM notes`");
+  await p.run('kalam allow');
+  assert.equal(listed(p).length, 1);
   p.write(
     'migrations/2_leak.sql',
-    `DROP ALLOWED STATEMENT IF EXISTS ${/app.auto_leak\w+/.exec(p.read('migrations/allowed.sql'))}`,
+    `DROP ALLOWED STATEMENT IF EXISTS ${/app.auto_own\w+/.exec(p.read('migrations/allowed.sql'))}`,
   );
+  assert.match(await p.run('kalam migrate --check'), /^warning .*2_leak.sql drops the entry of this query/m);
+  p.write('src/a.ts', 'client.sql`SELECT n FROM notes`');
   const output = await p.run(`kalam allow && kalam migrate --check >/dev/null && ${migrate}`);
   assert.equal(output.match(/^older +auto_select/gm)!.length, 3);
   await client.transaction([sql`SELECT 1`, sql`SELECT 2`]);
   assert.match(await p.run(`cd old && ${migrate} --prune`), /skipped .* newer migrations/);
   await assert.rejects(client.sql`SELECT body FROM notes`, { sqlstate: '42501' });
 
-  await server.root().ok("ALLOW STATEMENT app.by_hand AS 'SELECT 7'");
+  await server.root().ok("ALLOW STATEMENT app.auto_save AS 'SELECT 7'");
   await p.run(`${migrate} --prune`);
   await assert.rejects(client.transaction([sql`SELECT 1`, sql`SELECT 2`]), { sqlstate: '42501' });
   await Promise.all([client.sql`SELECT n FROM notes`, client.sql`SELECT 7`]);
 
-  p.write('migrations/allowed.sql', 'DROP TABLE app.notes;');
-  assert.match(await p.run(migrate, 1), /not a generated entry/);
+  p.write('migrations/3_later.sql', 'CREATE TABLE app.later (id INT)');
+  for (const text of ['DROP TABLE app.notes;', '']) {
+    p.write('migrations/allowed.sql', text);
+    assert.match(await p.run(`${migrate} --prune`, 1), /not a generated entry|is empty/);
+  }
+  assert.match(await p.run(`${migrate} status`), /^pending +3_later/m);
 });
 
 async function openDevice(t: TestContext, url: string, token: string, disk = new Map<string, string>()) {

@@ -6,6 +6,23 @@ struct kl_allowed *kl_allowed_find(const struct kl_namespace *ns, struct kl_slic
     return ns != NULL && ns->allowed != NULL ? kl_map_get(&ns->allowed->by_key, key) : NULL;
 }
 
+struct kl_slice kl_allowed_hash(struct kl_slice name) {
+    if (name.len <= strlen(KL_ALLOWED_PREFIX) + KL_ALLOWED_HASH_DIGITS ||
+        !kl_slice_starts_with(name, KL_S(KL_ALLOWED_PREFIX))) {
+        return KL_S("");
+    }
+    const struct kl_slice hash = kl_slice_from(name, name.len - KL_ALLOWED_HASH_DIGITS);
+    bool is_hash = hash.ptr[-1] == '_';
+    for (size_t i = 0; i < hash.len; i++) {
+        is_hash = is_hash && hash.ptr[i] != '\0' && strchr("0123456789abcdef", hash.ptr[i]) != NULL;
+    }
+    return is_hash ? hash : KL_S("");
+}
+
+static bool is_same_entry(struct kl_slice a, struct kl_slice b) {
+    return kl_allowed_hash(a).len > 0 ? kl_slice_eq(kl_allowed_hash(a), kl_allowed_hash(b)) : kl_slice_ieq(a, b);
+}
+
 enum kl_rc kl_cat_change_allow_list(struct kl_catalog *c, const struct kl_allow_change *change, struct kl_err *err) {
     const struct kl_namespace *old;
     KL_TRY(kl_catalog__find_namespace(c, change->ns, &old, err));
@@ -15,7 +32,7 @@ enum kl_rc kl_cat_change_allow_list(struct kl_catalog *c, const struct kl_allow_
     size_t n = old->allowed != NULL ? old->allowed->n : 0;
     bool exists = false;
     for (size_t i = 0; i < n; i++) {
-        if (kl_slice_ieq(old->allowed->entries[i].name, name)) {
+        if (is_same_entry(old->allowed->entries[i].name, name)) {
             exists = true;
         } else {
             kl_catalog__allowed_encode(&old->allowed->entries[i], &record);

@@ -37,6 +37,12 @@ struct kl_allow_change {
 struct kl_allowed *kl_allowed_find(const struct kl_namespace *ns, struct kl_slice key);
 /* Appends the statement that creates the entry. */
 void kl_allowed_text(const char *ns, const struct kl_allowed *entry, bool if_not_exists, struct kl_buf *out);
+/* The name of a generated entry is this prefix, any label, an underscore, and a hash of its request in hexadecimal. */
+#define KL_ALLOWED_PREFIX "auto_"
+#define KL_ALLOWED_HASH_DIGITS 12
+/* Returns the hash in the name of a generated entry, or an empty slice for any other name. The hash alone identifies
+ * such an entry, so that a request has one entry, and can be dropped under any label that it has had. */
+struct kl_slice kl_allowed_hash(struct kl_slice name);
 /* Adds or drops an entry. Returns KL_E_EXISTS if its name is taken, or KL_E_NOT_FOUND if it or its namespace is
  * missing. Runs on the thread that changes the catalog. */
 enum kl_rc kl_cat_change_allow_list(struct kl_catalog *c, const struct kl_allow_change *change, struct kl_err *err);

@@ -490,23 +490,21 @@ static bool start_runner(struct runner *r) {
 
 bool kl_migrate__apply(struct kl_cli *cli) {
     struct runner r = {.cli = cli};
-    bool ok = start_runner(&r) && check_order(&r);
+    const struct kl_project_options *o = &cli->options.project;
+    /* `kalam dev` and --check apply the list of the current source code instead. */
+    const bool applies_list = o->command == KL_PROJECT_MIGRATE ? !o->check : o->listed;
+    bool ok = (!applies_list || kl_migrate__validate_allow_file(cli)) && start_runner(&r) && check_order(&r);
     if (ok && r.applied >= r.list.n) {
         kl_project__log(
             cli, "migrate", r.applied == r.list.n ? "up to date" : "the database is newer than these files");
     }
-    const struct kl_project_options *o = &cli->options.project;
     if (o->command == KL_PROJECT_DEV && r.list.n > r.applied + DEV_NAMES_MAX) {
         r.n_summarized = r.list.n - r.applied;
     }
     while (ok && r.applied < r.list.n) {
         ok = apply_file(&r);
     }
-
-    /* `kalam dev` and --check use the list of the current source code instead. */
-    if (ok && (o->command == KL_PROJECT_MIGRATE ? !o->check : o->listed)) {
-        ok = kl_migrate__allow_file(cli, r.list.n);
-    }
+    ok = ok && (!applies_list || kl_migrate__allow_file(cli, r.list.n));
     kl_reply_deinit(&r.reply);
     kl_migrations_deinit(&r.list);
     return ok;
@@ -534,7 +532,7 @@ static bool baseline(struct runner *r, const char *path) {
     if (last == r->list.n) {
         const char *hint =
             "Name the last file whose changes the database has. \"kalam migrate status\" lists the files.";
-        return kl_project__fail(r->cli, hint, "migration \"%s\" does not exist", name);
+        return kl_project__fail(r->cli, hint, "migration \"%s\" does not exist, or is blank", name);
     }
     if (last < r->applied) {
         kl_project__log(r->cli, "migrate", "%s is already applied", name);

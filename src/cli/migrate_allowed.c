@@ -3,7 +3,7 @@
  * The file only adds entries, because open pages and offline queues still send those of earlier releases. An older
  * release must not add any, because a later migration may have dropped one that leaked a column. The transaction
  * therefore counts the applied migrations, and conflicts with a runner that applies another one meanwhile. */
-#include "catalog/catalog.h"
+#include "catalog/allow_list.h"
 #include "cli/project.h"
 #include "client/migration.h"
 
@@ -11,13 +11,11 @@
 
 #define ATTEMPTS 10
 #define RETRY_MS 200
-#define GENERATED                                                                                                      \
-    "SELECT name, namespace_id FROM system.allowed_statements WHERE starts_with(name, '" KL_ALLOW_PREFIX "') "         \
-    "ORDER BY name"
+#define ENTRIES "SELECT name, namespace_id FROM system.allowed_statements ORDER BY name"
 #define IS_LISTED "SELECT 1 FROM system.settings HAVING bool_or(name = 'security.user_statements' AND value = 'listed')"
 
-/* Returns the unqualified name of a generated entry's statement, or an empty slice for any other statement. */
-static struct kl_slice entry_name(struct kl_slice statement) {
+/* Returns the hash in a generated entry's statement, or an empty slice for any other statement. */
+static struct kl_slice entry_hash(struct kl_slice statement) {
     static const char *const head[] = {"ALLOW", "STATEMENT", "IF", "NOT", "EXISTS", NULL, "."};
     size_t position = 0;
     for (size_t i = 0; i < KL_LEN(head); i++) {
@@ -26,11 +24,10 @@ static struct kl_slice entry_name(struct kl_slice statement) {
             return KL_S("");
         }
     }
-    struct kl_slice name = kl_cli__next_token(statement, &position);
-    return kl_slice_starts_with(name, KL_S(KL_ALLOW_PREFIX)) ? name : KL_S("");
+    return kl_allowed_hash(kl_cli__next_token(statement, &position));
 }
 
-/* Returns an object that maps the name of each entry to its statement, or NULL after reporting an error. */
+/* Returns an object that maps the hash of each entry to its statement, or NULL after reporting an error. */
 static json_t *parse_entries(struct kl_cli *cli, struct kl_slice text) {
     json_auto_t *entries = json_object();
     for (size_t position = 0; position < text.len;) {
@@ -39,9 +36,9 @@ static json_t *parse_entries(struct kl_cli *cli, struct kl_slice text) {
         if (part.kind == KL_SPLIT_NONE) {
             continue;
         }
-        struct kl_slice name = entry_name(part.text);
-        if (name.len == 0 ||
-            json_object_setn_new(entries, name.ptr, name.len, json_stringn(part.text.ptr, part.text.len)) != 0) {
+        struct kl_slice hash = entry_hash(part.text);
+        if (hash.len == 0 ||
+            json_object_setn_new(entries, hash.ptr, hash.len, json_stringn(part.text.ptr, part.text.len)) != 0) {
             kl_cli__print_failure(cli, &(struct kl_cli_failure){.message = "this is not a generated entry",
                                            .hint = "Run \"kalam allow\". Write your own entries in a migration.",
                                            .source = text,
@@ -59,7 +56,7 @@ struct attempt {
     struct kl_reply reply; /* the response to the last statement */
     bool is_newer;         /* the database has more migrations than the project */
     size_t n_added;
-    json_t *stale; /* the rows of GENERATED that the file lacks */
+    json_t *stale; /* the rows of ENTRIES for the generated ones that the file lacks */
 };
 
 static void attempt_deinit(struct attempt *a) {
@@ -106,18 +103,19 @@ static enum kl_rc run_transaction(
 
     json_auto_t *missing = json_copy(entries);
     json_t *row, *statement;
-    const char *name;
+    const char *key;
     size_t i;
-    KL_TRY(run(a, GENERATED, err));
+    KL_TRY(run(a, ENTRIES, err));
     json_array_foreach(rows_of(a), i, row) {
-        if (json_object_del(missing, json_string_value(json_array_get(row, 0))) != 0) {
+        struct kl_slice hash = kl_allowed_hash(kl_slice_str(json_string_value(json_array_get(row, 0))));
+        if (hash.len > 0 && json_object_deln(missing, hash.ptr, hash.len) != 0) {
             json_array_append(a->stale, row);
         }
     }
     for (i = 0; o->prunes && i < json_array_size(a->stale); i++) {
         KL_TRY(drop_entry(a, json_array_get(a->stale, i), err));
     }
-    json_object_foreach(missing, name, statement) { KL_TRY(run(a, json_string_value(statement), err)); }
+    json_object_foreach(missing, key, statement) { KL_TRY(run(a, json_string_value(statement), err)); }
     a->n_added = json_object_size(missing);
     return run(a, "COMMIT", err);
 }
@@ -153,16 +151,32 @@ bool kl_migrate__allow(struct kl_cli *cli, struct kl_slice text, const struct kl
     return false;
 }
 
+/* Reads the file into `text`, which stays empty if there is none. Returns false after reporting an error. */
+static bool read_file(struct kl_cli *cli, struct kl_buf *text) {
+    const char *hint = "Write it with \"kalam allow\".";
+    struct kl_err err = {0};
+    if (!kl_path_exists(KL_ALLOW_FILE)) {
+        return !cli->options.project.prune ||
+               kl_project__fail(cli, hint, "cannot prune without the file " KL_ALLOW_FILE);
+    }
+    return kl_project__ok(cli, kl_file_read(KL_ALLOW_FILE, KL_ALLOW_FILE_MAX_BYTES, text, &err), &err) &&
+           (text->len > 0 || kl_project__fail(cli, hint, "file " KL_ALLOW_FILE " is empty"));
+}
+
+bool kl_migrate__validate_allow_file(struct kl_cli *cli) {
+    kl_auto_buf text = {0};
+    json_auto_t *entries = read_file(cli, &text) ? parse_entries(cli, kl_buf_view(&text)) : NULL;
+    return entries != NULL;
+}
+
 bool kl_migrate__allow_file(struct kl_cli *cli, size_t n_migrations) {
     const struct kl_allow_options options = {.n_migrations = n_migrations, .prunes = cli->options.project.prune};
     kl_auto_buf text = {0};
-    struct kl_err err = {0};
-    if (kl_path_exists(KL_ALLOW_FILE)) {
-        return kl_project__ok(cli, kl_file_read(KL_ALLOW_FILE, KL_ALLOW_FILE_MAX_BYTES, &text, &err), &err) &&
-               kl_migrate__allow(cli, kl_buf_view(&text), &options);
+    if (!read_file(cli, &text)) {
+        return false;
     }
-    if (options.prunes) {
-        return kl_project__fail(cli, "Write it with \"kalam allow\".", "cannot prune without the file " KL_ALLOW_FILE);
+    if (text.len > 0) {
+        return kl_migrate__allow(cli, kl_buf_view(&text), &options);
     }
     int64_t is_listed = kl_project__execute(cli, IS_LISTED);
     if (is_listed > 0) {

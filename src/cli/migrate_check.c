@@ -1,5 +1,6 @@
 /* Implements `kalam migrate --check`, which applies the migrations to a temporary server, and reports what would fail
  * in production. It needs only the project's files. It continues after a problem, so that one run names them all. */
+#include "catalog/allow_list.h"
 #include "cli/project.h"
 
 #include <stdlib.h>
@@ -9,16 +10,21 @@
 
 /* One row for each thing that ALLOW has opened, so that every DISALLOW removes a row. */
 #define ALLOWED                                                                                                        \
-    "SELECT definition FROM system.allowed_statements UNION ALL "                                                      \
-    "SELECT 'ALLOW ' || operation || ' ON ' || namespace_id || '.' || object_name || part "                            \
-    "FROM system.allowed_operations, unnest(ARRAY['', CASE WHEN returns_rows THEN ' RETURNING' ELSE '' END]) part "    \
-    "UNION ALL SELECT 'ALLOW ' || operation || ' (' || name || ') ON ' || namespace_id || '.' || object_name "         \
-    "FROM system.allowed_operations, unnest(columns) name"
+    "WITH o AS (SELECT 'ALLOW ' || operation AS head, ' ON ' || namespace_id || '.' || object_name AS tail, * "        \
+    "FROM system.allowed_operations) SELECT definition FROM system.allowed_statements "                                \
+    "UNION ALL SELECT head || tail FROM o UNION ALL SELECT head || tail || ' RETURNING' FROM o WHERE returns_rows "    \
+    "UNION ALL SELECT head || ' (' || name || ')' || tail FROM o, unnest(columns) name"
 
 /* ---- breaking changes ---- */
 
+/* Adds an object, and frees its name. Overloads are numbered, so that the loss of one is noticed. */
 static void add_object(json_t *schema, char *name, json_t *columns) {
-    json_object_set_new(schema, name, columns);
+    kl_autofree char *key = kl_xstrdup(name);
+    for (size_t number = 2; json_object_get(schema, key) != NULL; number++) {
+        free(key);
+        key = kl_xprintf("one of %zu overloads of %s", number, name);
+    }
+    json_object_set_new(schema, key, columns);
     free(name);
 }
 
@@ -131,15 +137,28 @@ static void report_operation(struct kl_cli *cli, const struct kl_migrations *lis
 }
 
 /* Returns false after reporting the entries of ALLOW that the role user cannot use, if there are any. */
-static bool check_operations(struct kl_cli *cli) {
-    __attribute__((cleanup(kl_migrations_deinit))) struct kl_migrations list = {0};
+static bool check_operations(struct kl_cli *cli, const struct kl_migrations *files) {
     json_auto_t *rows = kl_project__rows(cli, "SELECT * FROM system.allowed_operations WHERE problem IS NOT NULL");
-    if (json_array_size(rows) > 0 && kl_migrations_init(&list, cli)) {
-        for (size_t i = 0; i < json_array_size(rows); i++) {
-            report_operation(cli, &list, json_array_get(rows, i));
-        }
+    for (size_t i = 0; i < json_array_size(rows); i++) {
+        report_operation(cli, files, json_array_get(rows, i));
     }
     return rows != NULL && json_array_size(rows) == 0;
+}
+
+/* Warns of each query whose entry a migration names, which it does to drop it. This is not an error, because a query
+ * may return after its table has been fixed. */
+static void warn_of_dropped(struct kl_cli *cli, const struct kl_migrations *files, const struct kl_request_list *list) {
+    for (const struct kl_migration *m = files->files; m < files->files + files->n; m++) {
+        for (size_t i = 0; m->text.len > 0 && i < list->n_entries; i++) {
+            const struct kl_allow_entry *e = &list->entries[i];
+            const struct kl_slice hash = kl_allowed_hash(kl_slice_str(e->name));
+            if (memmem(m->text.data, m->text.len, hash.ptr, hash.len) != NULL) {
+                kl_project__log(cli, "warning",
+                    "%s:%u: %s drops the entry of this query, but the release adds it again", e->query->path,
+                    e->query->line, m->name);
+            }
+        }
+    }
 }
 
 /* ---- the command ---- */
@@ -158,33 +177,35 @@ static bool read_development(struct kl_cli *cli, json_t **ret) {
 
 /* Runs the checks on the temporary server. The client is no longer that of root afterward. */
 static bool check_server(struct kl_cli *cli, const struct kl_project *project, const struct kl_local_server *server,
-    struct kl_allow_list *list, json_t *development) {
+    struct kl_request_list *list, json_t *development) {
+    __attribute__((cleanup(kl_migrations_deinit))) struct kl_migrations files = {0};
     /* The account precedes the migrations, whose triggers on auth.users could reject it. */
     if (kl_project__execute(cli, "CREATE USER '" CHECK_USER "' WITH PASSWORD '%s'", server->password) < 0 ||
-        !kl_migrate__apply(cli)) {
+        !kl_migrate__apply(cli) || !kl_migrations_init(&files, cli)) {
         return false;
     }
-    bool ok = check_operations(cli);
+    warn_of_dropped(cli, &files, list);
+    bool ok = check_operations(cli, &files);
     ok &= development == NULL || kl_migrate__check_drift(cli, development);
-    ok &= kl_allow_list_bind(list, cli, false) && kl_project__refresh_types(cli, project);
+    ok &= kl_request_list_bind(list, cli, false) && kl_project__refresh_types(cli, project);
     if (kl_project__is_listed(project) || kl_path_exists(KL_ALLOW_FILE)) {
         const struct kl_allow_options options = {.n_migrations = SIZE_MAX, .is_quiet = true};
-        ok &= kl_allow_list_check(list, cli);
+        ok &= kl_request_list_check(list, cli);
         ok &= kl_migrate__allow(cli, kl_buf_view(&list->text), &options);
     }
 
     struct kl_err err = {0};
     cli->local_token = false;
     return kl_project__ok(cli, kl_client_login(cli->client, CHECK_USER, server->password, &err), &err) &&
-           kl_allow_list_bind(list, cli, true) && ok;
+           kl_request_list_bind(list, cli, true) && ok;
 }
 
 bool kl_migrate__check(struct kl_cli *cli, const struct kl_project *project) {
-    __attribute__((cleanup(kl_allow_list_deinit))) struct kl_allow_list list = {0};
+    __attribute__((cleanup(kl_request_list_deinit))) struct kl_request_list list = {0};
     struct kl_local_server server = {0};
     json_auto_t *development = NULL;
     struct kl_err err = {0};
-    bool ok = kl_project__ok(cli, kl_allow_list_init(&list, project, &err), &err) &&
+    bool ok = kl_project__ok(cli, kl_request_list_init(&list, project, &err), &err) &&
               read_development(cli, &development) && kl_local_server_start(&server, cli, project, NULL) &&
               check_server(cli, project, &server, &list, development);
     kl_local_server_stop(&server);

@@ -2,6 +2,7 @@
  * were made in the console and would never reach production.
  *
  * Both sides are the statements of a dump, without rows, accounts and the entries that follow the source code. */
+#include "catalog/allow_list.h"
 #include "cli/project.h"
 
 #include <stdlib.h>
@@ -68,7 +69,7 @@ static bool is_generated_entry(struct kl_slice sql) {
         tokens[i] = kl_cli__next_token(sql, &position);
     }
     return kl_slice_eq_str(tokens[0], "ALLOW") && kl_slice_eq_str(tokens[1], "STATEMENT") &&
-           kl_slice_starts_with(tokens[4], KL_S(KL_ALLOW_PREFIX));
+           kl_allowed_hash(tokens[4]).len > 0;
 }
 
 json_t *kl_migrate__definitions(struct kl_cli *cli) {

@@ -334,7 +334,10 @@ bool kl_migrate__new(struct kl_cli *cli, const char *name) {
         const int64_t next = list.n > 0 ? list.files[list.n - 1].version + 1 : 0, by_time = strtoll(now, NULL, 10);
         const int64_t version = KL_MAX(next, by_time); /* another computer's clock may be ahead */
         kl_autofree char *path = kl_xprintf(DIRECTORY "/%" PRId64 "_%s.sql", version, name);
-        ok = kl_project__ok(cli, kl_dir_create(DIRECTORY, 0755, &err), &err) &&
+        const char *last = list.n > 0 ? list.files[list.n - 1].path : "";
+        const char *hint = "Add leading zeros to the numbers of the files, which is safe even if they are applied.";
+        ok = (strcmp(last, path) < 0 || kl_project__fail(cli, hint, "%s would follow the new file by name", last)) &&
+             kl_project__ok(cli, kl_dir_create(DIRECTORY, 0755, &err), &err) &&
              kl_project__ok(cli, kl_file_write_atomic(path, KL_S(""), 0644, &err), &err) && puts(path) >= 0;
     }
     kl_migrations_deinit(&list);

@@ -145,31 +145,30 @@ bool kl_migrate__check_drift(struct kl_cli *cli, json_t *development);
 /* ---- project_allow.c ---- */
 #define KL_ALLOW_FILE "migrations/allowed.sql"
 #define KL_ALLOW_FILE_MAX_BYTES ((size_t)64 << 20)
-#define KL_ALLOW_PREFIX "auto_" /* starts the name of each generated entry */
 struct kl_allow_entry {
     char *name, *definition;
     const struct kl_types_query *query; /* belongs to the list */
 };
 /* The requests that a project's source code sends as a user. */
-struct kl_allow_list {
+struct kl_request_list {
     struct kl_types_queries browser, backend;
     const char *namespace_id;       /* borrowed from the project */
-    struct kl_allow_entry *entries; /* sorted by name; equal names have equal tokens */
+    struct kl_allow_entry *entries; /* sorted by name, with one for each hash */
     size_t n_entries;
     struct kl_buf text; /* the contents of KL_ALLOW_FILE */
     json_t *problems;   /* a string with the file and line of each request that cannot be listed */
 };
 /* Reads the source files. The caller deinitializes the list in either case. */
-enum kl_rc kl_allow_list_init(struct kl_allow_list *list, const struct kl_project *project, struct kl_err *err);
+enum kl_rc kl_request_list_init(struct kl_request_list *list, const struct kl_project *project, struct kl_err *err);
 /* Frees the members. Accepts a zeroed list. */
-void kl_allow_list_deinit(struct kl_allow_list *list);
+void kl_request_list_deinit(struct kl_request_list *list);
 /* Writes KL_ALLOW_FILE, unless it is current. */
-enum kl_rc kl_allow_list_write(const struct kl_allow_list *list, struct kl_err *err);
+enum kl_rc kl_request_list_write(const struct kl_request_list *list, struct kl_err *err);
 /* Returns false after reporting that KL_ALLOW_FILE is outdated, or that the list has problems. */
-bool kl_allow_list_check(const struct kl_allow_list *list, struct kl_cli *cli);
+bool kl_request_list_check(const struct kl_request_list *list, struct kl_cli *cli);
 /* Binds the queries with the rights of the connected account, except for those that an earlier call has found invalid.
  * With `only_listed`, binds only the users' queries. Returns false after reporting the errors. */
-bool kl_allow_list_bind(struct kl_allow_list *list, struct kl_cli *cli, bool only_listed);
+bool kl_request_list_bind(struct kl_request_list *list, struct kl_cli *cli, bool only_listed);
 
 /* ---- migrate_allowed.c; these functions return false after reporting an error ---- */
 struct kl_allow_options {
@@ -179,6 +178,8 @@ struct kl_allow_options {
 };
 /* Adds the entries in the text of KL_ALLOW_FILE to the connected server. */
 bool kl_migrate__allow(struct kl_cli *cli, struct kl_slice text, const struct kl_allow_options *options);
+/* Validates KL_ALLOW_FILE without a server, so that its errors are reported before any migration is applied. */
+bool kl_migrate__validate_allow_file(struct kl_cli *cli);
 /* Applies KL_ALLOW_FILE for a project with this number of migrations, or warns if the server needs a missing one. */
 bool kl_migrate__allow_file(struct kl_cli *cli, size_t n_migrations);
 

@@ -3,7 +3,7 @@
  * The file depends only on the source, and is equal on every computer: it has no paths or line numbers, and its entries
  * are sorted. An entry's name ends with a hash of what it allows, so a changed query gets a new entry, and the old one
  * can stay on a server for the pages that still send it. */
-#include "catalog/catalog.h"
+#include "catalog/allow_list.h"
 #include "cli/project.h"
 #include "sql/lex/request_key.h"
 
@@ -15,7 +15,6 @@
     "-- Written by `kalam allow` from the source code; do not edit. Run that command after a merge conflict too.\n"    \
     "-- `kalam migrate` adds these entries after the migrations.\n"
 #define NAME_MAX_BYTES 40 /* leaves space for the prefix and the hash within the limit on identifiers */
-#define HASH_BYTES 6
 #define IGNORE_HINT                                                                                                    \
     "If you have allowed it in a migration, or users never send it, add the comment \"// kalam: ignore\" to that "     \
     "line."
@@ -30,7 +29,7 @@ struct source_reader {
 
 static bool is_test(const char *path) {
     static const char *const marks[] = {
-        ".test.", ".spec.", "/setupTests.", "/test/", "/tests/", "/__tests__/", "/__mocks__/", "/e2e/"};
+        ".test.", ".spec.", ".stories.", "/setupTests.", "/test/", "/tests/", "/__tests__/", "/__mocks__/", "/e2e/"};
     kl_autofree char *rooted = kl_xprintf("/%s", path);
     bool found = false;
     for (size_t i = 0; i < KL_LEN(marks); i++) {
@@ -79,11 +78,12 @@ static enum kl_rc read_source(
 
 /* ---- entries ---- */
 
-static void add_problem(struct kl_allow_list *list, const char *path, unsigned line, const char *reason) {
-    json_t *problem = json_sprintf("%s:%u: %s", path, line, reason);
-    if (json_equal(problem, json_array_get(list->problems, json_array_size(list->problems) - 1))) {
-        json_decref(problem);
-    } else {
+/* Adds a problem, unless the previous one has the same line. */
+static void add_problem(struct kl_request_list *list, const char *path, unsigned line, const char *reason) {
+    kl_autofree char *location = kl_xprintf("%s:%u: ", path, line);
+    const char *previous = json_string_value(json_array_get(list->problems, json_array_size(list->problems) - 1));
+    if (previous == NULL || strncmp(previous, location, strlen(location)) != 0) {
+        json_t *problem = json_sprintf("%s%s", location, reason); /* NULL if the path is not UTF-8 */
         json_array_append_new(list->problems, problem != NULL ? problem : json_string(reason));
     }
 }
@@ -113,7 +113,8 @@ static void put_literal(struct kl_slice sql, struct kl_buf *out) {
 }
 
 /* Adds the entry for a request in a namespace. `sql` is the text that is sent, unless the query is a transaction. */
-static void add_entry(struct kl_allow_list *list, const struct kl_types_query *q, const char *ns, struct kl_slice sql) {
+static void add_entry(
+    struct kl_request_list *list, const struct kl_types_query *q, const char *ns, struct kl_slice sql) {
     kl_auto_buf strings = {0};
     struct kl_request_key key;
     kl_request_key_init(&key, q->statements != NULL);
@@ -137,10 +138,10 @@ static void add_entry(struct kl_allow_list *list, const struct kl_types_query *q
     kl_buf_printf(&hashed, "%s.", ns);
     kl_buf_slice(&hashed, kl_request_key_view(&key));
     SHA256((const uint8_t *)hashed.data, hashed.len, digest);
-    kl_buf_puts(&name, KL_ALLOW_PREFIX);
+    kl_buf_puts(&name, KL_ALLOWED_PREFIX);
     put_name(q, &name);
     kl_buf_putc(&name, '_');
-    kl_hex_encode(&name, kl_slice(digest, HASH_BYTES));
+    kl_hex_encode(&name, kl_slice(digest, KL_ALLOWED_HASH_DIGITS / 2));
 
     kl_buf_puts(&definition, "ALLOW STATEMENT IF NOT EXISTS ");
     kl_name_print(ns, &definition);
@@ -152,17 +153,17 @@ static void add_entry(struct kl_allow_list *list, const struct kl_types_query *q
         .query = q};
 }
 
-/* Returns the uses that a query needs entries for. A constant without a known use may reach either method through the
- * application's own function. */
+/* Returns the uses that a query needs entries for. An unknown use may reach either method. */
 static unsigned listed_uses(const struct kl_types_query *q, bool is_browser) {
-    if (q->is_computed || !(is_browser || q->is_marked)) {
+    if (q->is_computed || !((is_browser && !q->is_on_server) || q->is_marked)) {
         return 0;
     }
-    return q->uses != 0 ? q->uses & ~(unsigned)KL_TYPES_PART : KL_TYPES_RUN | KL_TYPES_WATCH;
+    unsigned unknown = q->uses == 0 || q->has_other_use ? KL_TYPES_RUN | KL_TYPES_WATCH : 0;
+    return (q->uses | unknown) & ~(unsigned)KL_TYPES_PART;
 }
 
 /* Adds the requests of a query. A subscription has no namespace, but `preload` sends a watch's text as a request. */
-static void add_query(struct kl_allow_list *list, const struct kl_types_query *q, unsigned uses, const char *ns) {
+static void add_query(struct kl_request_list *list, const struct kl_types_query *q, unsigned uses, const char *ns) {
     if (uses & KL_TYPES_RUN) {
         add_entry(list, q, ns, kl_slice_str(q->sql));
     }
@@ -178,10 +179,12 @@ static void add_query(struct kl_allow_list *list, const struct kl_types_query *q
 }
 
 /* Adds a problem for code whose requests the list would miss. */
-static void add_gap(struct kl_allow_list *list, const struct kl_types_gap *gap, const char *ns) {
+static void add_gap(struct kl_request_list *list, const struct kl_types_gap *gap, const char *ns) {
     static const char *const reasons[] = {
         [KL_TYPES_GAP_COMPUTED] = "the SQL is concatenated, or is not a constant; use one string with parameters, "
                                   "or mark a fixed string with \"// kalam: allow\"",
+        [KL_TYPES_GAP_ARGUMENT] = "the query is neither a string nor a constant of the files in queries.browser",
+        [KL_TYPES_GAP_MARK] = "no SQL string directly follows the comment \"kalam: allow\"; move it above one",
         [KL_TYPES_GAP_BUILDER] = "a query builder composes its SQL at run time; write the queries as constants",
         [KL_TYPES_GAP_TRANSACTION] = "users can run a transaction only as an array of sql templates; pass such an "
                                      "array, or call a function"};
@@ -196,7 +199,7 @@ static void add_gap(struct kl_allow_list *list, const struct kl_types_gap *gap, 
     }
 }
 
-static void add_queries(struct kl_allow_list *list, bool is_browser) {
+static void add_queries(struct kl_request_list *list, bool is_browser) {
     const struct kl_types_queries *queries = is_browser ? &list->browser : &list->backend;
     for (const struct kl_types_query *q = queries->all; q < queries->all + queries->n; q++) {
         add_query(list, q, listed_uses(q, is_browser), list->namespace_id);
@@ -214,32 +217,43 @@ static int by_name(const void *a, const void *b) {
     return order != 0 ? order : strcmp(x->definition, y->definition);
 }
 
-/* Returns true if the sorted entry at a position has the name, and therefore the tokens, of the previous one. */
-static bool is_duplicate(const struct kl_allow_list *list, size_t i) {
-    return i > 0 && strcmp(list->entries[i - 1].name, list->entries[i].name) == 0;
+/* Sorts the entries, and keeps only the first of those that allow the same request. */
+static void sort_entries(struct kl_request_list *list) {
+    if (list->n_entries > 0) {
+        qsort(list->entries, list->n_entries, sizeof(*list->entries), by_name);
+    }
+    json_auto_t *seen = json_object();
+    size_t n = 0;
+    for (struct kl_allow_entry *e = list->entries; e < list->entries + list->n_entries; e++) {
+        const char *hash = kl_allowed_hash(kl_slice_str(e->name)).ptr;
+        if (json_object_get(seen, hash) == NULL) {
+            json_object_set_new(seen, hash, json_true());
+            list->entries[n++] = *e;
+        } else {
+            free(e->name);
+            free(e->definition);
+        }
+    }
+    list->n_entries = n;
 }
 
-enum kl_rc kl_allow_list_init(struct kl_allow_list *list, const struct kl_project *project, struct kl_err *err) {
-    *list = (struct kl_allow_list){
+enum kl_rc kl_request_list_init(struct kl_request_list *list, const struct kl_project *project, struct kl_err *err) {
+    *list = (struct kl_request_list){
         .problems = json_array(), .namespace_id = project->namespace_id != NULL ? project->namespace_id : "default"};
     KL_TRY(read_source(project, true, &list->browser, err));
     KL_TRY(read_source(project, false, &list->backend, err));
     add_queries(list, true);
     add_queries(list, false);
 
-    if (list->n_entries > 0) {
-        qsort(list->entries, list->n_entries, sizeof(*list->entries), by_name);
-    }
+    sort_entries(list);
     kl_buf_puts(&list->text, HEADER);
     for (size_t i = 0; i < list->n_entries; i++) {
-        if (!is_duplicate(list, i)) {
-            kl_buf_printf(&list->text, "\n%s", list->entries[i].definition);
-        }
+        kl_buf_printf(&list->text, "\n%s", list->entries[i].definition);
     }
     return list->text.failed ? kl_fail(err, KL_E_TOO_LARGE, KL_ALLOW_FILE " would be too large") : KL_OK;
 }
 
-void kl_allow_list_deinit(struct kl_allow_list *list) {
+void kl_request_list_deinit(struct kl_request_list *list) {
     for (size_t i = 0; i < list->n_entries; i++) {
         free(list->entries[i].name);
         free(list->entries[i].definition);
@@ -269,17 +283,17 @@ static enum kl_rc read_file(struct kl_buf *out, struct kl_err *err) {
 }
 
 /* Prints each entry that the file's text lacks, with its location. */
-static void print_new(struct kl_cli *cli, const struct kl_allow_list *list, struct kl_slice file, const char *label) {
+static void print_new(struct kl_cli *cli, const struct kl_request_list *list, struct kl_slice file, const char *label) {
     for (size_t i = 0; i < list->n_entries; i++) {
         const struct kl_allow_entry *e = &list->entries[i];
-        if (!is_duplicate(list, i) && (file.len == 0 || memmem(file.ptr, file.len, e->name, strlen(e->name)) == NULL)) {
+        if (file.len == 0 || memmem(file.ptr, file.len, e->name, strlen(e->name)) == NULL) {
             kl_autofree char *sql = kl_project__one_line(e->query->sql);
             kl_project__log(cli, label, "%s:%u: %s", e->query->path, e->query->line, sql);
         }
     }
 }
 
-enum kl_rc kl_allow_list_write(const struct kl_allow_list *list, struct kl_err *err) {
+enum kl_rc kl_request_list_write(const struct kl_request_list *list, struct kl_err *err) {
     kl_auto_buf file = {0};
     KL_TRY(read_file(&file, err));
     if (kl_slice_eq(kl_buf_view(&file), kl_buf_view(&list->text))) {
@@ -290,7 +304,7 @@ enum kl_rc kl_allow_list_write(const struct kl_allow_list *list, struct kl_err *
 }
 
 /* Returns false after reporting the code whose requests are unknown, if there is any. */
-static bool check_problems(struct kl_cli *cli, const struct kl_allow_list *list) {
+static bool check_problems(struct kl_cli *cli, const struct kl_request_list *list) {
     size_t n = json_array_size(list->problems);
     for (size_t i = 0; i < n; i++) {
         kl_project__log(cli, "unknown", "%s", json_string_value(json_array_get(list->problems, i)));
@@ -299,7 +313,7 @@ static bool check_problems(struct kl_cli *cli, const struct kl_allow_list *list)
            kl_project__fail(cli, IGNORE_HINT, "the requests of %zu line%s cannot be listed", n, n > 1 ? "s" : "");
 }
 
-bool kl_allow_list_check(const struct kl_allow_list *list, struct kl_cli *cli) {
+bool kl_request_list_check(const struct kl_request_list *list, struct kl_cli *cli) {
     kl_auto_buf file = {0};
     struct kl_err err = {0};
     bool ok = kl_project__ok(cli, read_file(&file, &err), &err);
@@ -312,12 +326,12 @@ bool kl_allow_list_check(const struct kl_allow_list *list, struct kl_cli *cli) {
 }
 
 bool kl_project__allow(struct kl_cli *cli, const struct kl_project *project) {
-    __attribute__((cleanup(kl_allow_list_deinit))) struct kl_allow_list list = {0};
+    __attribute__((cleanup(kl_request_list_deinit))) struct kl_request_list list = {0};
     kl_auto_buf file = {0};
     struct kl_err err = {0};
-    if (!kl_project__ok(cli, kl_allow_list_init(&list, project, &err), &err) ||
+    if (!kl_project__ok(cli, kl_request_list_init(&list, project, &err), &err) ||
         !kl_project__ok(cli, read_file(&file, &err), &err) ||
-        !kl_project__ok(cli, kl_allow_list_write(&list, &err), &err)) {
+        !kl_project__ok(cli, kl_request_list_write(&list, &err), &err)) {
         return false;
     }
     print_new(cli, &list, kl_buf_view(&file), "allow");
@@ -336,7 +350,7 @@ static bool bind_query(struct kl_cli *cli, struct kl_types_query *q, const char 
     return kl_project__ok(cli, kl_types__describe(cli, &one, ns, &n_invalid, &err), &err) && n_invalid == 0;
 }
 
-bool kl_allow_list_bind(struct kl_allow_list *list, struct kl_cli *cli, bool only_listed) {
+bool kl_request_list_bind(struct kl_request_list *list, struct kl_cli *cli, bool only_listed) {
     bool ok = true;
     for (size_t i = 0; i < list->browser.n + list->backend.n && !kl_cli__interrupted(); i++) {
         bool is_browser = i < list->browser.n;

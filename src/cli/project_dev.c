@@ -16,6 +16,7 @@
 #define PROGRAMS_MAX (KL_PROJECT_COMMANDS_MAX + 8) /* includes one program per type format, and one for emails */
 #define POLL_MS 200
 #define SCAN_MS 400
+#define RETRY_MS 5000     /* after the server has rejected the list */
 #define PRINTED_MAX 65536 /* after this many messages about statements, they are printed again */
 #define LOGINS_MAX 3
 #define SEED_MAX_BYTES ((size_t)64 << 20)
@@ -55,15 +56,15 @@ static bool is_new(struct dev *d, const char *text) {
 }
 
 /* Rewrites and applies the list if the source has changed. Older entries are dropped, so that they cannot hide a
- * request that the list has lost. After an error, the previous list remains until the next change. */
-static void apply_list(struct dev *d) {
-    __attribute__((cleanup(kl_allow_list_deinit))) struct kl_allow_list list = {0};
+ * request that the list has lost. Returns false if the server has rejected the list. */
+static bool apply_list(struct dev *d) {
+    __attribute__((cleanup(kl_request_list_deinit))) struct kl_request_list list = {0};
     struct kl_err err = {0};
-    if (kl_allow_list_init(&list, d->project, &err) != KL_OK || kl_allow_list_write(&list, &err) != KL_OK) {
+    if (kl_request_list_init(&list, d->project, &err) != KL_OK || kl_request_list_write(&list, &err) != KL_OK) {
         if (is_new(d, err.msg)) {
             kl_project__log(d->cli, "allow", "cannot update " KL_ALLOW_FILE ": %s", err.msg);
         }
-        return;
+        return true;
     }
     for (size_t i = 0; i < json_array_size(list.problems); i++) {
         const char *problem = json_string_value(json_array_get(list.problems, i));
@@ -71,12 +72,14 @@ static void apply_list(struct dev *d) {
             kl_project__log(d->cli, "unknown", "%s", problem);
         }
     }
-    if (!kl_slice_eq(kl_buf_view(&list.text), kl_buf_view(&d->allowed))) {
-        kl_buf_clear(&d->allowed);
-        kl_buf_slice(&d->allowed, kl_buf_view(&list.text));
-        const struct kl_allow_options options = {.n_migrations = SIZE_MAX, .prunes = true, .is_quiet = true};
-        kl_migrate__allow(d->cli, kl_buf_view(&d->allowed), &options);
+    const struct kl_allow_options options = {.n_migrations = SIZE_MAX, .prunes = true, .is_quiet = true};
+    if (!kl_slice_eq(kl_buf_view(&list.text), kl_buf_view(&d->allowed)) &&
+        !kl_migrate__allow(d->cli, kl_buf_view(&list.text), &options)) {
+        return false;
     }
+    kl_buf_clear(&d->allowed);
+    kl_buf_slice(&d->allowed, kl_buf_view(&list.text));
+    return true;
 }
 
 /* Prints each statement that the server has rejected once, with its remedy. */
@@ -100,19 +103,20 @@ static void print_rejected(struct dev *d) {
             kl_project__log(d->cli, "hint", "It cannot be allowed, because %s.", reason);
         } else {
             kl_project__log(d->cli, "hint",
-                "Write it in a file of queries.browser. If it is there, or in a backend, add this line above it: "
-                "// kalam: allow");
+                "If this is your SQL, write it in a file of queries.browser, or put \"// kalam: allow\" above its "
+                "string. If the SDK has generated it, check that its columns exist, and that it names a row by a key.");
         }
     }
 }
 
 /* Follows the source code and the rejected statements, if the project lists its statements. */
 static void scan(struct dev *d) {
+    bool ok = true;
     if (kl_project__is_listed(d->project)) {
-        apply_list(d);
+        ok = apply_list(d);
         print_rejected(d);
     }
-    d->next_scan_ms = kl_clock_mono_ms() + SCAN_MS;
+    d->next_scan_ms = kl_clock_mono_ms() + (ok ? SCAN_MS : RETRY_MS);
 }
 
 /* ---- programs ---- */

@@ -184,6 +184,7 @@ static enum kl_rc write_config(
         put_override(&config, "security.user_statements", o->listed ? "'listed'" : "'any'");
         put_override(&config, "supabase.user_sql", "true"); /* otherwise that API would override the mode */
     } else {
+        put_default(&config, "auth.bcrypt_cost", "10"); /* the seed's accounts would be logged as slow statements */
         put_default(&config, "logging.requests", "'failed'");
         put_default(&config, "security.user_statements", kl_project__is_listed(project) ? "'listed'" : "'any'");
         put_default(&config, "security.unlisted_wait_ms", kl_project__is_listed(project) ? UNLISTED_WAIT_MS : "0");

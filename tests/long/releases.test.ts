@@ -46,7 +46,7 @@ test('a release names each statement that production would reject, and works aft
       await client.insert('team.drafts', { body: 'a', scan: new File(['a'], 'a.txt') });
       await client.update('team.drafts', 1, { body: 'b' });
       const drafts = client.watch('team.drafts');
-      await drafts.delete(drafts.getSnapshot().rows[0]);
+      await drafts.remove(drafts.getSnapshot().rows[0]);
       await client.call('team.shout', { word: 'a' });
       await client.sql('${COUNT}');
     }`;
@@ -76,7 +76,7 @@ test('a release names each statement that production would reject, and works aft
   await client.update('team.drafts', 1, { body: 'b' });
   const drafts = client.watch('team.drafts');
   await drafts.ready();
-  await drafts.delete(drafts.getSnapshot().rows[0]);
+  await drafts.remove(drafts.getSnapshot().rows[0]);
   assert.equal(await client.call('team.shout', { word: 'a' }), 'A');
   assert.equal(Number((await client.sql(COUNT))[0].n), 0);
 

@@ -1,5 +1,5 @@
 /* Finds the queries in a program's source files: tagged templates such as client.sql`SELECT ...`, the first argument of
- * calls such as client.watch('SELECT ...'), constants whose value looks like SQL, and the next literal after the comment
+ * calls such as client.watch('SELECT ...'), constants whose value looks like SQL, and the literal directly after the comment
  * "kalam: allow". It also finds the gaps: lines whose requests are known only at run time, unless they have or follow
  * the comment "kalam: ignore".
  *
@@ -238,6 +238,14 @@ static struct mark next_mark(struct kl_slice source, const char *from, const cha
     return (struct mark){line, end_of_line(line, end), at + strlen(text)};
 }
 
+/* Returns the position before which a marked literal must start: on the mark's line, or on the next one if the first
+ * ends in the middle of an expression. A later literal could be a query that users must not run. */
+static const char *reach_of(const struct mark *m, struct kl_slice source) {
+    const struct kl_slice line = kl_slice_trim(kl_slice(m->line, (size_t)(m->line_end - m->line)));
+    bool continues = line.len > 0 && strchr("=(>", line.ptr[line.len - 1]) != NULL;
+    return continues ? end_of_line(m->line_end, source.ptr + source.len) : m->line_end;
+}
+
 /* ---- finding queries ---- */
 
 struct finder {
@@ -248,12 +256,15 @@ struct finder {
     const char *counted; /* the position whose line is `line` */
     unsigned line;
     struct mark allow, ignore; /* the next mark of each kind that may still apply */
+    bool is_on_server;         /* as for a query */
+    struct token receiver;     /* the last token that preceded a dot */
     int depth;                 /* number of open brackets */
     int transaction_depth;     /* depth of the arguments of transaction(), or 0 outside of them */
     struct argument {
         int depth; /* 0 outside the first argument of a call that accepts a query */
         unsigned use;
         bool is_sql; /* no other library is likely to have a function of this name */
+        bool is_sdk; /* the call is that, or belongs to an object that is named like a client */
     } argument;
 };
 
@@ -267,12 +278,27 @@ static unsigned line_of(struct finder *f, const char *at) {
     return f->line;
 }
 
-/* Returns true if the current token is the first literal after the comment "kalam: allow". */
+static void append_gap(struct finder *f, struct kl_types_gap gap) {
+    struct kl_types_queries *out = f->out;
+    gap.path = kl_xstrdup(f->path);
+    out->gaps = kl_xrealloc(out->gaps, (out->n_gaps + 1) * sizeof(*out->gaps));
+    out->gaps[out->n_gaps++] = gap;
+}
+
+/* Passes the comments "kalam: allow" whose reach ends at or before a position, and appends a gap for each. */
+static void pass_allow_marks(struct finder *f, const char *at) {
+    for (; f->allow.line != NULL && reach_of(&f->allow, f->source) <= at;
+         f->allow = next_mark(f->source, f->allow.end, ALLOW_MARK)) {
+        append_gap(f, (struct kl_types_gap){KL_TYPES_GAP_MARK, .line = line_of(f, f->allow.end), .is_marked = true});
+    }
+}
+
+/* Returns true if the comment "kalam: allow" applies to the current literal. */
 static bool take_allow_mark(struct finder *f) {
-    bool is_marked = false;
-    while (f->allow.line != NULL && f->allow.line <= f->s.now.text.ptr) {
+    pass_allow_marks(f, f->s.now.text.ptr);
+    bool is_marked = f->allow.line != NULL && f->allow.line <= f->s.now.text.ptr;
+    if (is_marked) {
         f->allow = next_mark(f->source, f->allow.end, ALLOW_MARK);
-        is_marked = true;
     }
     return is_marked;
 }
@@ -287,12 +313,15 @@ static bool is_ignored(struct finder *f) {
 
 /* Appends a gap at the current token. The gap of a transaction also covers its statements. */
 static void add_gap(struct finder *f, enum kl_types_gap_kind kind, struct kl_slice name, bool is_marked) {
-    struct kl_types_queries *out = f->out;
-    if (!is_ignored(f) && f->transaction_depth == 0) {
-        out->gaps = kl_xrealloc(out->gaps, (out->n_gaps + 1) * sizeof(*out->gaps));
-        out->gaps[out->n_gaps++] =
-            (struct kl_types_gap){kind, copy_name(name), kl_xstrdup(f->path), line_of(f, f->s.now.text.ptr), is_marked};
+    if (!is_ignored(f) && f->transaction_depth == 0 && (is_marked || !f->is_on_server)) {
+        append_gap(f, (struct kl_types_gap){kind, copy_name(name), NULL, line_of(f, f->s.now.text.ptr), is_marked});
     }
+}
+
+/* Adds a name to a set, which is created if it is NULL. */
+static void add_name(json_t **set, struct kl_slice name) {
+    *set = *set != NULL ? *set : json_object();
+    json_object_setn_new_nocheck(*set, name.ptr, name.len, json_true());
 }
 
 static struct kl_types_query *append(struct finder *f, struct kl_slice sql, unsigned use) {
@@ -313,6 +342,7 @@ static struct kl_types_query *add(struct finder *f, struct kl_slice sql, unsigne
     struct kl_types_query *q = append(f, sql, use);
     q->is_computed = !is_exact || is_ignored(f);
     q->is_marked = is_marked;
+    q->is_on_server = f->is_on_server;
     return q;
 }
 
@@ -363,7 +393,7 @@ static void find_literal(struct finder *f, struct kl_slice constant) {
     bool has_words =
         trimmed.len > 0 && (memchr(trimmed.ptr, ' ', trimmed.len) || memchr(trimmed.ptr, '\n', trimmed.len));
     if (!has_words && is_marked) {
-        add_gap(f, KL_TYPES_GAP_COMPUTED, KL_SLICE_NONE, true);
+        add_gap(f, KL_TYPES_GAP_MARK, KL_SLICE_NONE, true);
     }
     if (!has_words || !(is_marked || (is_argument && f->argument.is_sql) || looks_like_sql(sql))) {
         return;
@@ -383,7 +413,12 @@ static void find_constant(struct finder *f) {
     }
     if (name.kind == WORD && is_sign(s.now, "=") && advance(&s).kind == TEXT) {
         f->s = s;
+        size_t n = f->out->n;
         find_literal(f, name.text);
+        bool is_table = memchr(s.now.text.ptr, ' ', s.now.text.len) == NULL && !is_sign(peek(s), "+.");
+        if (is_table || (f->out->n > n && f->out->all[f->out->n - 1].sql != NULL)) {
+            add_name(&f->out->strings, name.text);
+        }
     }
 }
 
@@ -444,6 +479,12 @@ static void find_client(struct finder *f) {
     }
 }
 
+/* Returns true if a name is one that programs give to the SDK's client. */
+static bool is_client(struct token t) {
+    struct kl_slice end = kl_slice_from(t.text, t.text.len - KL_MIN(t.text.len, strlen("client")));
+    return kl_slice_ieq_str(end, "client") || is(t, "db") || is(t, "kalam");
+}
+
 /* Handles the current word if it starts a call or a tagged template that accepts a query, and returns true if so. */
 static bool find_call(struct finder *f) {
     static const struct {
@@ -476,7 +517,8 @@ static bool find_call(struct finder *f) {
     } else if (calls[i].use == KL_TYPES_PART) {
         find_transaction(f);
     } else {
-        f->argument = (struct argument){f->depth, calls[i].use, i == 0 || strcmp(calls[i].name, "sql") == 0};
+        bool is_sql = i == 0 || strcmp(calls[i].name, "sql") == 0;
+        f->argument = (struct argument){f->depth, calls[i].use, is_sql, is_sql || is_client(f->receiver)};
     }
     return true;
 }
@@ -487,12 +529,44 @@ static void find_reference(struct finder *f, bool in_argument) {
     while (next < f->s.end && isspace((unsigned char)*next)) {
         next++;
     }
-    bool has_method = in_argument && next < f->s.end && *next == '.';
+    bool has_method = next + 1 < f->s.end && next[0] == '.' && is_word(next[1]) && isupper(f->s.now.text.ptr[0]);
     if (is_sign(f->s.previous, "+") || (next < f->s.end && *next == '+') || has_method) {
         add_reference(f, f->s.now.text, KL_TYPES_PART);
     } else if (in_argument || f->transaction_depth > 0) {
         add_reference(f, f->s.now.text, f->argument.use);
+    } else if (!is(f->s.previous, "typeof")) {
+        add_name(&f->out->mentioned, f->s.now.text);
     }
+}
+
+/* Handles the end of a value in the first argument of the SDK's call. Unless it is a literal or a constant, the request
+ * is unknown. */
+static void find_value(struct finder *f) {
+    const struct token value = f->s.previous;
+    if (value.kind == WORD && !is(value, "null") && !is(value, "undefined")) {
+        add_gap(f, KL_TYPES_GAP_ARGUMENT, value.text, false);
+    } else if (is_sign(value, ")]!")) {
+        add_gap(f, KL_TYPES_GAP_ARGUMENT, KL_SLICE_NONE, false);
+    }
+}
+
+/* Skips the names of `import { A, B as C }`, which are not uses. An alias hides the uses of its constant. */
+static void skip_imported_names(struct finder *f) {
+    for (advance(&f->s); !is_sign(f->s.now, "}") && advance(&f->s).kind != END;) {
+        if (is(f->s.now, "as")) {
+            add_name(&f->out->mentioned, f->s.previous.text);
+        }
+    }
+}
+
+/* Returns true if a file follows a framework's convention for code that runs only on a server. */
+static bool is_server_file(struct scanner s, const char *path) {
+    if (is(advance(&s), "import")) {
+        advance(&s);
+    }
+    struct kl_slice first = s.now.kind == TEXT ? body_of(s.now) : KL_S("");
+    return strstr(path, ".server.") != NULL || kl_slice_eq_str(first, "use server") ||
+           kl_slice_eq_str(first, "server-only");
 }
 
 /* Appends the marked string of a Python file that starts at the quote `at`. Returns the position after it. */
@@ -515,10 +589,15 @@ static const char *find_python_string(struct finder *f, const char *at) {
 /* Finds the marked strings of a Python file. Its other syntax is unknown to the scanner. */
 static void find_python(struct finder *f) {
     for (const char *at = f->source.ptr + 1; f->allow.line != NULL;) {
-        for (at = KL_MAX(at, f->allow.line); at < f->s.end && *at != '"' && *at != '\''; at++) {
+        const char *reach = reach_of(&f->allow, f->source);
+        for (at = KL_MAX(at, f->allow.line); at < reach && *at != '"' && *at != '\''; at++) {
         }
-        at = at < f->s.end ? find_python_string(f, at) : at;
-        f->allow = next_mark(f->source, f->allow.end, ALLOW_MARK);
+        if (at < reach) {
+            f->allow = next_mark(f->source, f->allow.end, ALLOW_MARK);
+            at = find_python_string(f, at);
+        } else {
+            pass_allow_marks(f, reach);
+        }
     }
 }
 
@@ -536,13 +615,22 @@ enum kl_rc kl_types__find(struct kl_slice source, const char *path, struct kl_ty
         return KL_OK;
     }
 
+    f.is_on_server = is_server_file(f.s, path);
     while (advance(&f.s).kind != END) {
         struct token t = f.s.now;
         bool in_argument = f.argument.depth > 0 && f.argument.depth == f.depth;
+        pass_allow_marks(&f, t.text.ptr);
+        f.receiver = is_sign(t, ".") ? f.s.previous : f.receiver;
+        if (in_argument && f.argument.is_sdk && is_sign(t, ",):")) {
+            find_value(&f);
+        }
+
         if (t.kind == TEXT) {
             find_literal(&f, KL_SLICE_NONE);
         } else if (is(t, "const")) {
             find_constant(&f);
+        } else if (is(t, "import") && is_sign(peek(f.s), "{")) {
+            skip_imported_names(&f);
         } else if (is(t, "createClient") || is(t, "createCore")) {
             find_client(&f);
         } else if (t.kind == WORD && !find_call(&f)) {
@@ -557,6 +645,7 @@ enum kl_rc kl_types__find(struct kl_slice source, const char *path, struct kl_ty
             f.transaction_depth = f.depth < f.transaction_depth ? 0 : f.transaction_depth;
         }
     }
+    pass_allow_marks(&f, f.s.end);
 
     if (f.s.unclosed != NULL) {
         kl_fail(err, KL_E_INVALID_INPUT, "%s:%u: unterminated template or comment", path, line_of(&f, f.s.unclosed));

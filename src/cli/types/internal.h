@@ -33,9 +33,11 @@ struct kl_types_query {
     char *constant;     /* the name of the constant that holds it, or NULL */
     char *path;
     unsigned line;
-    unsigned uses;    /* enum kl_types_use; 0 for a constant without a known use */
-    bool is_computed; /* `sql` is only a piece of the query, or its line has the comment "kalam: ignore" */
-    bool is_marked;   /* it follows the comment "kalam: allow" */
+    unsigned uses;      /* enum kl_types_use; 0 for a constant without a known use */
+    bool is_computed;   /* `sql` is only a piece of the query, or its line has the comment "kalam: ignore" */
+    bool is_marked;     /* it follows the comment "kalam: allow" */
+    bool is_on_server;  /* its file's name or first statement declares that it never runs in a browser */
+    bool has_other_use; /* its constant is also used outside the SDK's calls, for example by a wrapper */
     /* Set by kl_types__describe: */
     json_t *params, *schema; /* the columns of the description; `schema` is NULL if the query returns no rows */
     bool is_invalid;         /* if false and `params` is NULL, the query has several statements */
@@ -44,6 +46,8 @@ struct kl_types_query {
 struct kl_types_gap {
     enum kl_types_gap_kind {
         KL_TYPES_GAP_COMPUTED,    /* `name` is the constant that is concatenated, or NULL for a literal */
+        KL_TYPES_GAP_ARGUMENT,    /* `name` is the variable that is passed as a query, or NULL for an expression */
+        KL_TYPES_GAP_MARK,        /* the comment "kalam: allow" without a query */
         KL_TYPES_GAP_BUILDER,     /* the import of a query builder */
         KL_TYPES_GAP_TRANSACTION, /* a transaction that is not an array of sql templates */
         KL_TYPES_GAP_NAMESPACE,   /* the creation of a client; `name` is its namespace, or NULL if that is computed */
@@ -57,6 +61,8 @@ struct kl_types_queries {
     size_t n;
     struct kl_types_gap *gaps;
     size_t n_gaps;
+    /* Sets of names, which may be NULL: the constants that are strings, and the names in any other expression. */
+    json_t *strings, *mentioned;
 };
 struct kl_types {
     struct kl_types_table *tables; /* sorted by qualified name */

@@ -42,6 +42,8 @@ void kl_types__queries_deinit(struct kl_types_queries *queries) {
         gap_deinit(&queries->gaps[i]);
     }
     free(queries->gaps);
+    json_decref(queries->strings);
+    json_decref(queries->mentioned);
     for (size_t i = 0; i < queries->n; i++) {
         kl_types__query_deinit(&queries->all[i]);
     }
@@ -62,12 +64,18 @@ static bool add_use(struct kl_types_queries *queries, const struct kl_types_quer
     return found;
 }
 
-/* Removes the gaps that concatenate a name which is not that of a query. */
+/* Returns false if the name in a gap shows that its line sends no unknown request. */
+static bool is_gap(struct kl_types_queries *queries, const struct kl_types_gap *gap) {
+    if (gap->kind == KL_TYPES_GAP_COMPUTED && gap->name != NULL) {
+        return add_use(queries, &(struct kl_types_query){.constant = gap->name}, false);
+    }
+    return gap->kind != KL_TYPES_GAP_ARGUMENT || gap->name == NULL || !json_object_get(queries->strings, gap->name);
+}
+
 static void resolve_gaps(struct kl_types_queries *queries) {
     size_t n = 0;
     for (struct kl_types_gap *gap = queries->gaps; gap < queries->gaps + queries->n_gaps; gap++) {
-        const struct kl_types_query reference = {.constant = gap->name};
-        if (gap->kind == KL_TYPES_GAP_COMPUTED && gap->name != NULL && !add_use(queries, &reference, false)) {
+        if (!is_gap(queries, gap)) {
             gap_deinit(gap);
         } else {
             queries->gaps[n++] = *gap;
@@ -81,6 +89,7 @@ void kl_types__resolve(struct kl_types_queries *queries) {
         if (q->sql == NULL && q->constant != NULL && !add_use(queries, q, true)) {
             add_use(queries, q, false);
         }
+        q->has_other_use = q->constant != NULL && json_object_get(queries->mentioned, q->constant) != NULL;
     }
     size_t n = 0;
     for (size_t i = 0; i < queries->n; i++) {
@@ -94,27 +103,22 @@ void kl_types__resolve(struct kl_types_queries *queries) {
     resolve_gaps(queries);
 }
 
-static bool has_several_statements(struct kl_slice sql) {
-    struct kl_lexer lexer;
-    struct kl_tok t = {0};
-    bool has_ended = false;
-    kl_sql__scan_init(&lexer, sql);
-    do {
-        has_ended |= t.punct == ';';
-        kl_sql__scan(&lexer, &t);
-    } while (t.kind != KL_TOK_END && (!has_ended || t.punct == ';'));
-    return t.kind != KL_TOK_END;
+/* Returns true if a statement can change the meaning of those that follow it in a request. */
+static bool affects_later_statements(struct kl_slice sql) {
+    static const char *const verbs[] = {"create", "alter", "drop", "set", "use", "prepare", "declare", "do"};
+    size_t position = 0;
+    const struct kl_slice verb = kl_cli__next_token(sql, &position);
+    bool found = false;
+    for (size_t i = 0; i < KL_LEN(verbs); i++) {
+        found |= kl_slice_ieq_str(verb, verbs[i]);
+    }
+    return found;
 }
 
-/* Describes one statement of a query, and reports it if it is invalid. A string of several statements is skipped,
- * because one of them can depend on the effect of another. */
+/* Describes one statement of a query, and reports it if it is invalid. Stores its types if it is the whole query. */
 static enum kl_rc describe(
-    struct kl_cli *cli, struct kl_types_query *q, const char *sql, const char *ns, struct kl_err *err) {
+    struct kl_cli *cli, struct kl_types_query *q, struct kl_query request, bool is_whole, struct kl_err *err) {
     struct kl_reply reply = {0};
-    if (has_several_statements(kl_slice_str(sql))) {
-        return KL_OK;
-    }
-    const struct kl_query request = {.sql = kl_slice_str(sql), .namespace_id = ns, .describe = true};
     KL_TRY(kl_cli__send_query(cli, request, &reply, err));
     enum kl_rc rc = KL_OK;
     if (reply.failed && (reply.http_status >= 500 || reply.http_status == 401 || reply.http_status == 429)) {
@@ -124,7 +128,7 @@ static enum kl_rc describe(
         kl_cli__print_failure(
             cli, &(struct kl_cli_failure){.message = message, .hint = reply.hint, .offset = SIZE_MAX});
         q->is_invalid = true;
-    } else if (q->statements == NULL) {
+    } else if (is_whole) {
         q->params = json_incref(json_object_get(json_array_get(reply.results, 0), "schema"));
         q->schema = json_incref(json_object_get(json_array_get(reply.results, 1), "schema"));
     }
@@ -132,15 +136,29 @@ static enum kl_rc describe(
     return rc;
 }
 
+/* Describes the statements of one string, up to the first whose effect the others may need. */
+static enum kl_rc describe_string(
+    struct kl_cli *cli, struct kl_types_query *q, const char *text, const char *ns, struct kl_err *err) {
+    const struct kl_slice sql = kl_slice_str(text);
+    for (size_t at = 0, next; at != SIZE_MAX; at = next) {
+        next = kl_cli__statement_at(sql, at, 2);
+        const struct kl_slice statement = kl_slice(sql.ptr + at, KL_MIN(next, sql.len) - at);
+        const struct kl_query request = {.sql = statement, .namespace_id = ns, .describe = true};
+        KL_TRY(describe(cli, q, request, q->statements == NULL && statement.len == sql.len, err));
+        next = affects_later_statements(statement) ? SIZE_MAX : next;
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_types__describe(
     struct kl_cli *cli, struct kl_types_queries *queries, const char *ns, size_t *ret_n_invalid, struct kl_err *err) {
     size_t n_invalid = 0;
     for (struct kl_types_query *q = queries->all; q < queries->all + queries->n; q++) {
         if (q->statements == NULL && !q->is_computed) {
-            KL_TRY(describe(cli, q, q->sql, ns, err));
+            KL_TRY(describe_string(cli, q, q->sql, ns, err));
         }
-        for (size_t i = 0; i < json_array_size(q->statements); i++) {
-            KL_TRY(describe(cli, q, json_string_value(json_array_get(q->statements, i)), ns, err));
+        for (size_t i = 0; !q->is_computed && i < json_array_size(q->statements); i++) {
+            KL_TRY(describe_string(cli, q, json_string_value(json_array_get(q->statements, i)), ns, err));
         }
         n_invalid += q->is_invalid;
     }

@@ -51,7 +51,7 @@ static void finds_calls(void **state) {
 
 /* Compares the gaps and the marked queries of a source file. */
 static void expect_gaps(const char *path, const char *source, const char *expect) {
-    static const char *const kinds[] = {"computed", "builder", "transaction", "namespace"};
+    static const char *const kinds[] = {"computed", "argument", "mark", "builder", "transaction", "namespace"};
     struct kl_types_queries queries = {0};
     kl_auto_buf found = {0};
     assert_int_equal(kl_types__find(kl_slice_str(source), path, &queries, &(struct kl_err){0}), KL_OK);
@@ -72,8 +72,16 @@ static void expect_gaps(const char *path, const char *source, const char *expect
 /* Checks the lines whose requests are unknown, and the comments that mark or ignore a query. */
 static void finds_gaps_and_marks(void **state) {
     (void)state;
-    expect_gaps("a.ts", "const A = 'SELECT 1';\nc.sql(A.replace(a, b));\nx = a + b;", "2 computed A\n");
-    expect_gaps("a.ts", "c.sql(verb + rest);\nc.query(a + b)", "1 computed -\n");
+    expect_gaps("a.ts", "const A = 'SELECT 1';\nc.sql(A.replace(a, b));\nx = a + b;", "2 computed A\n2 argument -\n");
+    expect_gaps("a.ts", "c.sql(verb + rest);\nc.query(a + b)", "1 computed -\n1 argument rest\n");
+    expect_gaps("a.ts",
+        "const A = 'SELECT 1'; const T = 'a.b';\nc.sql(on ? A : null); client.watch(T); form.watch(x);\n"
+        "let q = A; client.watch(q);\nc.sql([A, b].join(' '))",
+        "3 argument q\n4 argument -\n");
+    expect_gaps("a.ts", "'use server'; c.sql(q)", "");
+    expect_gaps("a.ts", "// kalam: allow\nuser(OWN);\nadmin('SELECT 1');\n// kalam: allow",
+        "1 mark -\n3 computed -\n4 mark -\n");
+    expect_gaps("a.py", "# kalam: allow\nuser(OWN)\nadmin('SELECT 1')", "1 mark -\n");
     expect_gaps("a.ts", "c.sql(`SELECT ${a}`); // kalam: ignore\n{/* kalam: ignore */}\nf('SELECT 1');\nf('SELECT 2')",
         "4 computed -\n");
     expect_gaps("a.ts", "import { a } from '@kalamdb/kysely';\nimport('@kalamdb/orm')", "1 builder -\n2 builder -\n");
@@ -88,7 +96,7 @@ static void finds_gaps_and_marks(void **state) {
         "3 computed -\n1 marked SELECT 1\n");
     expect_gaps("a.py", "# don't `\n# kalam: allow\nf(\"\"\"SELECT\n'a'\"\"\", 'b c')", "3 marked SELECT\n'a'\n");
     expect_gaps("a.py", "# kalam: allow\nf(f'SELECT {a}')\n# kalam: allow\nf('SELECT' ' 1')\n# kalam: allow",
-        "2 computed -\n4 computed -\n");
+        "2 computed -\n4 computed -\n5 mark -\n");
     expect_found("const A = 'UNDO $1'; const B = 'Undo this'", "1 A 0: UNDO $1\n");
 }
 
