@@ -408,7 +408,7 @@ static bool may_replace(const struct fingerprinter *s) {
 static enum outcome on_literal(struct fingerprinter *s) {
     bool string = s->tok.kind == KL_TOK_STRING;
     if (string && s->prev_string) {
-        return UNUSABLE; /* adjacent strings separated by a newline form one literal */
+        return UNUSABLE; /* a syntax error, because the lexer has joined any continuation */
     }
     enum outcome o;
     if (may_replace(s)) {

@@ -107,7 +107,8 @@ static void preserved_literals(void **state) {
         "with x as (select 1) select * from x where a = 2", "with x as(select<i>)select*from x where a=<i>", "1|2");
     expect_fingerprint("select current_user(), current_user, now()", "select current_user,current_user,now()", "");
     expect_fingerprint("select a at time zone 'UTC'", "select a at time zone 'UTC'", "");
-    unusable("select 'a'\n'b'");
+    expect_fingerprint("select 'a'\n'b'", "select<s>", "ab");
+    unusable("select 'a' 'b'");
     unusable("select `a`");
     unusable("select E'\\xff'");
     unusable("select 1a");
