@@ -259,23 +259,19 @@ static void put_older_change(struct kl_buf *out, struct kl_slice id, struct kl_s
     const struct kl_slice kind = kl_json_member(event, KL_S("change_type"));
     const struct kl_slice row = kl_json_element(kl_json_member(event, KL_S("rows")), 0);
     const struct kl_slice old = kl_json_element(kl_json_member(event, KL_S("old_values")), 0);
-    kl_buf_puts(out, "{\"type\":");
-    for (size_t i = 0; i < kind.len; i++) {
-        kl_buf_putc(out, (char)toupper((unsigned char)kind.ptr[i]));
+    char type[sizeof("INSERT")] = "";
+    for (size_t i = 0; i + 2 < kind.len && i + 1 < sizeof(type); i++) {
+        type[i] = (char)toupper((unsigned char)kind.ptr[i + 1]);
     }
-    put_name(out, KL_S("query_id"));
-    kl_json_str(out, id);
-    put_name(out, KL_S("data"));
-    if (row.len > 0 && old.len > 0) {
-        kl_buf_slice(out, row);
-        put_name(out, KL_S("old_values"));
-        kl_buf_slice(out, old);
-    } else if (row.len > 0 || old.len > 0) {
-        kl_buf_slice(out, row.len > 0 ? row : old);
-    } else {
-        kl_buf_slice(out, event); /* a flush */
+
+    struct kl_msg_older_change m = {.type = type, .query_id = id, .data = event, .has_more = has_more};
+    if (row.len > 0) {
+        m.data = row;
+        m.old_values = old.len > 0 ? old : KL_SLICE_NONE;
+    } else if (old.len > 0) {
+        m.data = old;
     }
-    kl_buf_puts(out, has_more ? ",\"has_more\":true}" : "}");
+    kl_msg_put_older_change(out, &m);
 }
 
 void kl_live__encode_change(struct kl_buf *out, const struct kl_live__sub *s, struct kl_slice event, bool has_more) {

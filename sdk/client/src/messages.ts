@@ -1025,6 +1025,20 @@ export type Change = ChangeEvent & {
   has_more?: boolean;
 };
 
+/** Replaces `change` for a subscription that has a `query_id`. */
+export interface OlderChange {
+  /** The kind of change. */
+  type: "INSERT" | "UPDATE" | "DELETE" | "FLUSH";
+  /** The id of the live query. */
+  query_id: string;
+  /** The new or deleted row, or the fields of the flush event. */
+  data: Row;
+  /** For an update, the previous values of the changed columns, and the columns that identify the row. */
+  old_values?: Row;
+  /** True if the next change belongs to the same new result. */
+  has_more?: boolean;
+}
+
 /** The details of a change to a live query. */
 export type ChangeEvent = InsertEvent | UpdateEvent | DeleteEvent | FlushEvent;
 
@@ -1171,6 +1185,7 @@ export type ServerMessage =
   | SubscriptionAck
   | InitialDataBatch
   | Change
+  | OlderChange
   | LiveError
   | Synced
   | Moving
