@@ -34,6 +34,7 @@ struct op_run {
     struct kl_engine_loop *engine_loop;
     struct kl_engine *engine;
     struct kl__hash_job job;
+    struct kl_slice login_name; /* the user id or lowercase email address under which failures are counted */
     char hash[KL_PASSWORD_HASH_MAX], root_hash[KL_PASSWORD_HASH_MAX];
     struct kl_token_claims claims[2]; /* claims of the tokens that the client presented */
     size_t n_claims;
@@ -364,7 +365,7 @@ static uint64_t digest_password(struct kl_slice hash, struct kl_slice password) 
 /* Works like kl__password_verify, but trusts another node that has checked the same password against the same hash. */
 static enum kl_rc verify_login(struct op_run *r, struct kl_slice hash, struct kl_err *err) {
     struct kl_auth_op *op = r->op;
-    const struct kl__attempt a = {.address = op->address, .account = op->user, .password = op->password};
+    const struct kl__attempt a = {.address = op->address, .account = r->login_name, .password = op->password};
     if (op->password_digest != 0 && hash.len > 0 && op->password_digest == digest_password(hash, op->password)) {
         KL_TRY(check_throttle(r->engine, &a, &op->retry_s, err));
         kl_throttle_record_success(r->engine->modules->login_throttle, a.address, a.account);
@@ -481,8 +482,10 @@ static void run_hash_job(struct kl__hash_job *j) {
 }
 
 /* Resolves op->email to a user id in op->user. If op->user is already set, an account with that id takes precedence. An
- * address without an account is used as the user id, so that it costs the same time and is throttled like any other
- * unknown user. */
+ * address without an account is used as the user id, so that it costs the same time as any other unknown user.
+ *
+ * Failures always count for the address. If they counted for its account, a client could fill the counter, and then
+ * test which name is throttled in a protocol that does not look up addresses. */
 static enum kl_rc find_by_email(struct op_run *r) {
     struct kl_auth_op *op = r->op;
     enum kl_rc rc = kl_user_get(r->engine->options.store, op->user, op->arena, &op->record, &op->err);
@@ -493,19 +496,21 @@ static enum kl_rc find_by_email(struct op_run *r) {
         return internal_error(op, rc);
     }
     kl_err_clear(&op->err);
-    op->user = rc == KL_OK ? op->record.id : kl_email_lower(op->email, op->arena);
-    return op->user.ptr != NULL ? KL_OK : internal_error(op, KL_E_NOMEM);
+    r->login_name = kl_email_lower(op->email, op->arena);
+    op->user = rc == KL_OK ? op->record.id : r->login_name;
+    return r->login_name.ptr != NULL ? KL_OK : internal_error(op, KL_E_NOMEM);
 }
 
 static enum kl_rc queue_hash_job(struct op_run *r) {
     struct kl_auth_op *op = r->op;
+    r->login_name = op->user;
     if (op->kind == KL_AUTH_LOGIN && op->email.ptr != NULL) {
         KL_TRY(find_by_email(r));
     }
     r->job = (struct kl__hash_job){.run = run_hash_job,
         .cancelled = op->cancelled,
         .client = kl_throttle_address_key(r->engine->modules->login_throttle, op->address),
-        .known = kl_throttle_is_known(r->engine->modules->login_throttle, op->address, op->user)};
+        .known = kl_throttle_is_known(r->engine->modules->login_throttle, op->address, r->login_name)};
     enum kl_rc rc = kl__hashing_post(r->engine->modules->hashing, &r->job);
     return rc == KL_OK ? KL_OK : internal_error(op, rc);
 }

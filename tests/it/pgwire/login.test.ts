@@ -12,6 +12,7 @@ import { SECRET } from '../lib/cluster.js';
 import { pgBin } from '../lib/pg.js';
 import { eventually } from '../lib/random.js';
 import { Server, makeTempDir } from '../lib/server.js';
+import { authFails, callAuth } from '../lib/signup.js';
 import {
   PASSWORD,
   Wire,
@@ -169,6 +170,19 @@ test('after five wrong passwords, even the correct one is throttled, also over H
   for (let i = 0; i < 5; i++) await assert.rejects(visit({ user: 'guessed', password: `guess ${i}` }), /28P01/);
   await assert.rejects(visit({ user: 'guessed' }), /too many wrong passwords/);
   await assert.rejects(server.login('guessed'), /429/);
+});
+
+test('the throttle does not reveal whether an email address has an account, or which one', async () => {
+  await server.root().ok(`CREATE USER petra PASSWORD '${PASSWORD}' EMAIL 'petra@example.org'`);
+  for (const email of ['nobody@example.org', 'petra@example.org']) {
+    for (let i = 0; i < 5; i++) {
+      const guess = { email: i % 2 ? email : email.toUpperCase(), password: `guess ${i}` };
+      await authFails(callAuth(server, 'login', guess), 401, 'unauthorized');
+    }
+    await authFails(callAuth(server, 'login', { user: email, password: PASSWORD }), 429, 'rate_limited');
+    await assert.rejects(visit({ user: email }), /too many wrong passwords/, email);
+  }
+  assert.equal(await visit({ user: 'petra' }), 'petra by SCRAM');
 });
 
 test('a token is accepted as the password of the user name "token"', async () => {
