@@ -5,6 +5,7 @@
 #include "sql/bind/search_path.h"
 #include "sql/command/name_case.h"
 #include "sql/command/parse.h"
+#include "sql/lex/redact_error.h"
 #include "sql/settings/database.h"
 #include <stdarg.h>
 #include <stdio.h>
@@ -69,6 +70,8 @@ enum kl_rc kl_sql__syntax_error(struct kl_parser *p) {
         kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "syntax error at end of input");
     } else if (p->tok.flags & KL_TOK_OPEN_QUOTE && p->tok.kind == KL_TOK_BAD) {
         kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "unterminated quoted string");
+    } else if (kl_sql_has_password_hash(p->tok.text)) {
+        kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "syntax error at or near a password hash");
     } else {
         struct kl_slice near = kl_slice_head(p->tok.text, 100);
         kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "syntax error at or near \"%.*s\"", KL_FMT(near));

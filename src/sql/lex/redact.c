@@ -28,6 +28,21 @@ static bool begins_connector(const struct kl_tok *before, const struct kl_tok *t
     return is_word(t, "connector") && (is_word(before, "create") || is_word(before, "alter"));
 }
 
+/* Returns true for CREATE or ALTER of a user or a role, in which a misspelled keyword may precede a password. */
+static bool begins_account(const struct kl_tok *before, const struct kl_tok *t) {
+    return (is_word(t, "user") || is_word(t, "role")) && (is_word(before, "create") || is_word(before, "alter"));
+}
+
+bool kl_sql_has_password_hash(struct kl_slice text) {
+    for (size_t i = 0; i + strlen("$2b$NN$") <= text.len; i++) {
+        const char *c = text.ptr + i;
+        if (c[0] == '$' && c[1] == '2' && c[2] >= 'a' && c[2] <= 'z' && c[3] == '$' && c[6] == '$') {
+            return true;
+        }
+    }
+    return false;
+}
+
 static bool is_one_of(const struct kl_tok *t, const char *const *words, size_t n) {
     while (n > 0 && !is_word(t, words[n - 1])) {
         n--;
@@ -116,7 +131,7 @@ void kl_sql_redact(struct kl_slice stmt, size_t max, struct kl_buf *out) {
     bool is_hash_next = false; /* the previous tokens are PASSWORD HASH */
     kl_sql__scan_init(&s, stmt);
     for (kl_sql__scan(&s, &t); t.kind != KL_TOK_END; kl_sql__scan(&s, &t)) {
-        bool first = before.text.ptr == NULL, value = is_value(&t);
+        bool first = before.text.ptr == NULL, value = is_value(&t) || kl_sql_has_password_hash(t.text);
         bool readable = t.kind != KL_TOK_BAD && !begins_with_curly_quote(t.text) && (balanced || !is_quoted(&t));
         if (!readable || out->len - start + t.text.len + 1 > max) {
             kl_buf_puts(out, "...");
@@ -140,7 +155,8 @@ void kl_sql_redact(struct kl_slice stmt, size_t max, struct kl_buf *out) {
     }
 }
 
-/* Text that cannot be tokenized is assumed to contain a secret, because a stray quote swaps strings and code. */
+/* Text that cannot be tokenized is assumed to contain a secret, because a stray quote swaps strings and code. So is a
+ * statement that defines an account or a connector, or has a bcrypt hash. */
 bool kl_sql_has_secret(struct kl_slice stmt) {
     struct kl_lexer s;
     struct kl_tok t = {0};
@@ -148,11 +164,11 @@ bool kl_sql_has_secret(struct kl_slice stmt) {
     do {
         const struct kl_tok before = t;
         kl_sql__scan(&s, &t);
-        if (begins_connector(&before, &t)) {
+        if (begins_connector(&before, &t) || begins_account(&before, &t)) {
             return true;
         }
     } while (t.kind != KL_TOK_END && t.kind != KL_TOK_BAD && !is_secret_keyword(&t));
-    return t.kind != KL_TOK_END;
+    return t.kind != KL_TOK_END || kl_sql_has_password_hash(stmt);
 }
 
 /* ---- error messages ---- */

@@ -112,6 +112,35 @@ test('other formats are rejected by name, and no hash is disclosed', async () =>
   assert.doesNotMatch(server.log(), /SECRETSEC/i);
 });
 
+test('a misspelled statement discloses no hash or password', async () => {
+  const [root, hash] = [server.root(), '$2b$04$SECRETSECRETSECRETSECO.SECRETSECRETSECRET/SECRETSECRu'];
+  for (const sql of [
+    `CREATE USER hal PASSWORD_HASH '${hash}'`,
+    `CREATE USER hal PASSWORD_HASH "${hash}"`,
+    `CREATE USER hal PASSWORD_HASH ${hash}`,
+    "CREATE USER hal PASSWORD_HASH '$argon2id$SECRETSECRET'",
+    `CREATE USER hal '${hash}'`,
+    `CREATE USER hal WITH HASH '${hash}'`,
+    `ALTER USER root PASSWORD HASH ('${hash}')`,
+    `ALTER USER root PASSWORD HASH '$2b$04$' '${hash}'`,
+    `ALTER USER root PASSWORD "${hash}"`,
+    "ALTER USER root PASWORD 'SECRETSECRET'",
+    "CREATE ROLE hal PASWORD 'SECRETSECRET'",
+    `UPDATE auth.users SET encrypted_password = '${hash}'`,
+    `INSERT INTO auth.users VALUES (1, '${hash}')`,
+  ]) {
+    const reply = await root.sql(sql);
+    assert.ok(reply.error, sql);
+    assert.doesNotMatch(JSON.stringify(reply), /SECRETSEC/i, sql);
+  }
+  await root.ok('CREATE USER hal PASSWORD HASH $1', [hash]);
+  assert.doesNotMatch(JSON.stringify(await root.sql('CREATE USER hal PASSWORD HASH $1', [hash])), /SECRETSEC/i);
+  for (const table of ['queries', 'requests', 'statements', 'audit_log', 'server_logs']) {
+    assert.doesNotMatch(JSON.stringify(await root.rows(`SELECT * FROM system.${table}`)), /SECRETSEC/i, table);
+  }
+  assert.doesNotMatch(server.log(), /SECRETSEC/i);
+});
+
 test('the hash of an empty password opens no account', async () => {
   await server.root().ok(`CREATE USER gus PASSWORD HASH '${await hashOf('')}'`);
   assert.notEqual((await callAuth(server, 'login', { user: 'gus', password: '' })).http, 200);
