@@ -5,7 +5,10 @@
  *
  *   - The code of a provider names an account, and its redemption is stored.
  *   - The code of an email link has the link's id in `issuer`, its purpose in `scopes`, and the client address that has
- *     opened it in `user`. Its exchange uses the link, which ends all of the link's codes. */
+ *     opened it in `user`. Its exchange uses the link, which ends all of the link's codes.
+ *
+ * A code is not encrypted, and can leak through a URL. It therefore has only a hash of the challenge. With the challenge
+ * itself, a stranger could request a link with another password, and the owner's verifier would complete that one. */
 #include "base/redirect.h"
 #include "modules/users/logout.h"
 #include "modules/users/redeem.h"
@@ -25,17 +28,20 @@ struct kl_oauth_keys kl_net__account_keys(const struct kl_net__request *r, const
     return keys;
 }
 
+/* Returns the S256 challenge of a text in the request's arena. Its ptr is NULL if the arena is full. */
+static struct kl_slice challenge_of(struct kl_net__request *r, struct kl_slice text) {
+    uint8_t digest[SHA256_DIGEST_LENGTH];
+    char buffer[64];
+    struct kl_buf encoded = kl_buf_on(buffer, sizeof(buffer));
+    SHA256((const uint8_t *)text.ptr, text.len, digest);
+    kl_base64_encode(&encoded, kl_slice(digest, sizeof(digest)), true);
+    return kl_arena_dup(&r->arena, kl_buf_view(&encoded));
+}
+
 bool kl_net__account_read_challenge(
     struct kl_net__request *r, struct kl_slice challenge, struct kl_slice method, struct kl_slice *ret) {
-    *ret = challenge;
     bool is_plain = challenge.len > 0 && kl_slice_ieq_str(method, "plain"); /* React Native lacks SHA-256 */
-    if (is_plain) {
-        uint8_t digest[SHA256_DIGEST_LENGTH];
-        kl_auto_buf text = {0};
-        SHA256((const uint8_t *)challenge.ptr, challenge.len, digest);
-        kl_base64_encode(&text, kl_slice(digest, sizeof(digest)), true);
-        *ret = kl_arena_dup(&r->arena, kl_buf_view(&text));
-    }
+    *ret = is_plain ? challenge_of(r, challenge) : challenge;
     if (challenge.len > 0 &&
         !((is_plain || kl_slice_ieq_str(method, "s256")) && ret->ptr && kl_oauth_is_challenge(*ret))) {
         return kl_net__account_reject(r, 400, "validation_failed", "invalid code_challenge or code_challenge_method");
@@ -88,6 +94,12 @@ static void on_login(struct kl_auth_op *op) {
 static void redirect_with_code(struct kl_net__request *r, struct kl_oauth_code code) {
     const struct kl_oauth_keys keys = kl_net__account_keys(r, CODE_KEYS);
     kl_auto_buf query = {0};
+    code.challenge = challenge_of(r, code.challenge);
+    if (code.challenge.ptr == NULL) {
+        kl_net__account_check(r, KL_E_NOMEM);
+        return;
+    }
+
     kl_token_id_new(code.id);
     code.expires_s = kl_clock_wall_us() / KL_US_PER_SEC + CODE_LIFETIME_S;
     kl_buf_puts(&query, "code=");
@@ -176,10 +188,10 @@ static void reject_code(struct kl_net__request *r) {
     kl_net__account_reject(r, 404, "flow_state_not_found", "the code is invalid or already used");
 }
 
-/* Uses the link that a verified code refers to. */
-static void exchange_link_code(struct kl_net__request *r, const struct kl_oauth_code *code) {
+/* Uses the link that a verified code refers to. `challenge` is that of the caller's verifier. */
+static void exchange_link_code(struct kl_net__request *r, const struct kl_oauth_code *code, struct kl_slice challenge) {
     struct kl_signup_op op = {.kind = KL_SIGNUP_EXCHANGE,
-        .link = {.purpose = (enum kl_mail_purpose)code->scopes, .challenge = code->challenge, .opener = code->user},
+        .link = {.purpose = (enum kl_mail_purpose)code->scopes, .challenge = challenge, .opener = code->user},
         .done = kl_net__account_link_used};
     memcpy(&op.link.id, code->issuer.ptr, sizeof(op.link.id));
     kl_net__submit_signup(r, &op);
@@ -206,17 +218,22 @@ void kl_net__account_pkce_grant(struct kl_net__request *r) {
     const struct kl_oauth_keys keys = kl_net__account_keys(r, CODE_KEYS);
     struct kl_oauth_code *code = &kl_net__account(r)->code;
     struct kl_redeem *x = KL_ARENA_NEW(&r->arena, struct kl_redeem);
-    if (x == NULL) {
+    struct kl_token_claims *claims = KL_ARENA_NEW(&r->arena, struct kl_token_claims);
+    const struct kl_slice verifier = kl_net__account_text(r, "code_verifier"), challenge = challenge_of(r, verifier);
+    if (x == NULL || claims == NULL || challenge.ptr == NULL) {
         kl_net__account_check(r, KL_E_NOMEM);
     } else if (!kl_oauth_code_open(&keys, kl_net__account_text(r, "auth_code"), &r->arena, code)) {
         reject_code(r);
     } else if (code->expires_s < kl_clock_wall_us() / KL_US_PER_SEC) {
         kl_net__account_reject(r, 422, "flow_state_expired", "the code has expired");
-    } else if (!kl_oauth_check_verifier(kl_net__account_text(r, "code_verifier"), code->challenge)) {
+    } else if (!kl_oauth_check_verifier(verifier, challenge) || /* rejects a malformed verifier */
+               !kl_oauth_check_verifier(challenge, code->challenge)) {
         kl_net__account_reject(r, 400, "bad_code_verifier", "the verifier does not match the code's challenge");
     } else if (code->issuer.len == sizeof(struct kl_mail_link_id)) {
-        exchange_link_code(r, code);
+        exchange_link_code(r, code, challenge);
     } else {
+        claims->epoch = code->epoch; /* the account may lose its link even after on_redeemed has checked it */
+        kl_net__account(r)->verified = claims;
         *x = (struct kl_redeem){
             .id = kl_slice_str(code->id), .expires_s = code->expires_s, .done = on_redeemed, .ctx = r};
         kl_net__request_hold(r);

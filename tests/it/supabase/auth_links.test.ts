@@ -1,6 +1,6 @@
 // Tests email links, PKCE and identity providers through Supabase's unmodified clients.
 import assert from 'node:assert/strict';
-import { createHash } from 'node:crypto';
+import { createHash, randomUUID } from 'node:crypto';
 import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { CLIENT_SECRET, FakeProvider, logInAt, startProvider } from '../lib/providers.js';
@@ -16,13 +16,15 @@ for (const [name, start] of Object.entries(deployments)) {
     let nodes: Server[];
     let server: Server;
     let apple: FakeProvider;
+    let google: string;
     before(async () => {
       apple = await FakeProvider.start();
+      google = await startProvider([`${api}/auth/v1/callback`]);
       nodes = await start({
         ...config,
         ...apple.settings('apple'),
         'oauth.providers.apple.uuid_ids': true,
-        'oauth.providers.google.issuer': await startProvider([`${api}/auth/v1/callback`]),
+        'oauth.providers.google.issuer': google,
         'oauth.providers.google.client_id': 'console',
         'oauth.providers.google.client_secret': CLIENT_SECRET,
         'oauth.providers.google.uuid_ids': true,
@@ -227,6 +229,30 @@ for (const [name, start] of Object.entries(deployments)) {
       assert.equal((await ok(auth.exchangeCodeForSession(codeOf(target)))).user.id, user.id);
       for (const query of ['github', 'google&scopes=calendar', 'google&redirect_uri=x']) {
         assert.equal((await fetch(`${server.url}/auth/v1/authorize?provider=${query}`)).status, 400);
+      }
+    });
+
+    test("a linked identity logs in through the provider's page, and its code ends with the link", async () => {
+      const [auth, root] = [withCookies(server), nodes.at(-1)!.root()];
+      const obtainCode = async (person: string) => {
+        const { url } = await ok(auth.signInWithOAuth({ provider: 'google', options: { skipBrowserRedirect: true } }));
+        return codeOf(await open(server, await logInAt((await open(server, new URL(url))).href, person)));
+      };
+      for (const person of ['unlinked', 'promoted', 'expelled']) {
+        const [id, email] = [randomUUID(), `linked-${person}@example.org`];
+        const identity = `IDENTITY '${person}' ISSUER '${google}'`;
+        await root.ok(`CREATE USER '${id}' EMAIL '${email}' EMAIL UNPROVED ${identity}`);
+        const { user } = await ok(auth.exchangeCodeForSession(await obtainCode(person)));
+        assert.deepEqual([user.id, user.email, user.user_metadata], [id, email, {}]);
+
+        const code = await obtainCode(person);
+        if (person === 'expelled') {
+          await ok(connect(server).auth.signInWithOtp({ email }));
+          await openMail(server, email);
+        } else {
+          await root.ok(`ALTER USER '${id}' ${person === 'promoted' ? 'ROLE dba' : `DROP ${identity}`}`);
+        }
+        assert.equal((await auth.exchangeCodeForSession(code)).error?.status, 404, person);
       }
     });
 

@@ -163,6 +163,23 @@ for (const [name, start] of Object.entries(deployments)) {
       }
     });
 
+    test("a leaked code does not let a stranger's sign-up pass for the owner's", async () => {
+      const email = 'leaked@example.org';
+      const { auth } = connect(server);
+      await ok(auth.signInWithOtp({ email, options: { shouldCreateUser: false } }));
+      const { link, exchange } = await request('signup', email, own);
+      const leaked = Buffer.from(codeOf(await open(server, link, scanner)), 'base64url').toString('latin1');
+      // The challenge in a code follows its length, which is the character '+'.
+      const code_challenge = /\+([\w-]{43})\0/.exec(leaked)![1];
+      const body = JSON.stringify({ email, password: newPassword, code_challenge, code_challenge_method: 's256' });
+      const init = { method: 'POST', headers: { apikey: publishableKey }, body };
+      assert.equal((await fetch(`${server.url}/auth/v1/signup?redirect_to=myapp://login`, init)).status, 200);
+
+      await fails(exchange(await openMail(server, email)), 400, 'bad_code_verifier');
+      await ok(exchange(await open(server, link)));
+      await fails(logIn(server, email, newPassword), 400, 'invalid_credentials');
+    });
+
     test("without an exchange, the owner's sign-up after a stranger's works, but stays disputed", async () => {
       const { auth } = connect(server);
       const strangers = await request('signup', 'implicit@example.org', evil, newPassword);
