@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
+import { cpSync } from 'node:fs';
+import { join } from 'node:path';
 import { after, before } from 'node:test';
 import { untilErased } from '../lib/erasure.js';
 import { runJob } from '../lib/jobs.js';
@@ -185,4 +187,41 @@ test('links survive a dump, a restart and a restore', async (t) => {
   for (const { session } of sessions) {
     await fails(connect(node).auth.refreshSession(session), 400, 'refresh_token_not_found');
   }
+});
+
+test("a tenant's restore fails if another account has one of its links", async (t) => {
+  const copy = await Server.start({ config });
+  t.after(() => copy.stop());
+  const [root, link] = [copy.root(), identity('hal', other)];
+  await server.root().ok(`CREATE USER 'acme-hal' ${link}`);
+  await runJob(server.root(), "BACKUP USER 'acme-%' TO 'acme'");
+  cpSync(join(server.dir, 'acme'), join(copy.dir, 'acme'), { recursive: true });
+  const caller = () => tokenClient(copy, other.token('hal')).value('SELECT current_user_id()');
+  const restore = "RESTORE USER 'acme-%' FROM 'acme'";
+
+  await root.all(`CREATE USER holder ${link}; ${restore}`);
+  await eventually(async () => {
+    const jobs = await root.rows('SELECT message, exception_trace FROM system.jobs');
+    assert.match(JSON.stringify(jobs), /one of its identities is linked to user/);
+  });
+  assert.equal(await caller(), 'holder');
+  await root.ok(`ALTER USER holder DROP ${link}`);
+  await root.ok(restore);
+  await eventually(() => root.ok("ALTER USER 'acme-hal' LOGIN"));
+  assert.equal(await caller(), 'acme-hal');
+});
+
+test('a restore does not readmit a stranger whom the owner of the address has expelled', async (t) => {
+  const node = await Server.start({ config });
+  t.after(() => node.stop());
+  const [email, { auth }] = ['ida@example.org', connect(node)];
+  const id = await create(`PASSWORD '${password}' EMAIL '${email}' EMAIL UNPROVED ${identity('stranger')}`, node);
+  await runJob(node.root(), "BACKUP DATABASE TO 'all'");
+  await authOk(node, 'recover', { email });
+  await authOk(node, 'reset', { token: await lastToken(node, email), password: newPassword });
+
+  await runJob(node.root(), "RESTORE DATABASE FROM 'all'");
+  assert.notEqual(await idOf('stranger', node), id);
+  await fails(auth.signInWithPassword({ email, password }), 400, 'invalid_credentials');
+  assert.equal((await ok(auth.signInWithPassword({ email, password: newPassword }))).user.id, id);
 });

@@ -545,13 +545,20 @@ test('links follow the settings, and proofs survive restarts and restores', asyn
     await attacker.assertDiscarded();
   }
 
-  // The backup has the attacker's password, and the unproved address that goes with it.
   await runJob(server.root(), "RESTORE DATABASE FROM 'all'");
-  await ok(authOf(server).signInWithPassword({ email: squatted, password }));
-  await logIn(server, squatted);
   await passwordFails(server, squatted);
-  await logIn(server, kept);
-  await ok(authOf(server).signInWithPassword({ email: kept, password }));
+
+  // Another server gets the attacker's password from the backup, and the unproved address that goes with it.
+  const copy = await Server.start({ config: settings });
+  t.after(() => copy.stop());
+  await runJob(copy.root(), `RESTORE DATABASE FROM '${server.dir}/all'`);
+  await ok(authOf(copy).signInWithPassword({ email: squatted, password }));
+  await logIn(copy, squatted);
+  await passwordFails(copy, squatted);
+  for (const node of [server, copy]) {
+    await logIn(node, kept);
+    await ok(authOf(node).signInWithPassword({ email: kept, password }));
+  }
 });
 
 test("resending a stranger's sign-up does not prove its password", async (t) => {

@@ -11,6 +11,7 @@
 #include "admin/backup/restore/replay.h"
 #include "admin/backup/schedule.h"
 #include "auth/identity.h"
+#include "auth/password_account.h"
 #include "catalog/profiles.h"
 #include "catalog/topic_copy.h"
 #include "ddl/ddl_connector.h"
@@ -207,6 +208,18 @@ static enum kl_rc take_identities(struct job *j, struct kl_batch *batch, const s
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
+/* Gives the restored account `u` its current address and credentials if the owner of that address has expelled a
+ * possible stranger since the backup. A privileged account gets those of the backup, because no mailbox may open it. */
+static void keep_expulsion(const struct kl_user *current, struct kl_user *u) {
+    if (u->role == KL_ROLE_USER && current->created_us == u->created_us &&
+        kl_user_incarnation(current) > kl_user_incarnation(u)) {
+        u->auth_type = current->auth_type;
+        u->email = current->email;
+        u->password_hash = current->password_hash;
+        u->auth_data = current->auth_data;
+    }
+}
+
 /* Restores one account, and invalidates its logins if its role or credentials change. root keeps its current password
  * if the backup has none, because otherwise the next client could set it. If another account now has the email
  * address or a linked identity, the restored account takes it over. */
@@ -227,6 +240,7 @@ static enum kl_rc put_user(
         if (kl_slice_eq(u.id, KL_S("root")) && u.password_hash.len == 0) {
             u.password_hash = old.password_hash;
         }
+        keep_expulsion(&old, &u);
         bool same = same_rights(&u, &old);
         if (!same || u.created_us != old.created_us || u.updated_us != old.updated_us) {
             kl__cursors_on_account_change(j->run.engine, u.id);
