@@ -4,6 +4,7 @@ import { randomUUID } from 'node:crypto';
 import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { findLeader, startCluster } from '../lib/cluster.js';
+import { runJob } from '../lib/jobs.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { authOk, mailsTo } from '../lib/signup.js';
@@ -197,6 +198,25 @@ test('codes expire, and guesses outlast right codes, crashes and erasures', asyn
   await isBlocked(server, email, await request(server, email));
   clock.set(48.3);
   await ok(guess(server, email, await request(server, email)));
+});
+
+test('a backup has no codes, and a restore neither revives one nor resets the guesses', async (t) => {
+  const [server, copy] = await Promise.all([Server.start({ config }), Server.start({ config })]);
+  t.after(() => Promise.all([server.stop(), copy.stop()]));
+  const [used, guessed] = ['used@example.org', 'guessed@example.org'];
+  await Promise.all([create(server, used), create(server, guessed)]);
+  const codes = [await request(server, used), await request(server, guessed)];
+  await runJob(server.root(), "BACKUP DATABASE TO 'all'");
+  await ok(guess(server, used, codes[0]));
+  await Promise.all(Array.from({ length: 10 }, () => isWrong(server, guessed, other(codes[1]))));
+  await runJob(server.root(), "RESTORE DATABASE FROM 'all'");
+  await isWrong(server, used, codes[0]);
+  await isBlocked(server, guessed, codes[1]);
+
+  await runJob(server.root(), `BACKUP DATABASE TO '${copy.dir}/later'`);
+  await runJob(copy.root(), "RESTORE DATABASE FROM 'later'");
+  assert.deepEqual(await mailsTo(copy, guessed), []);
+  await isWrong(copy, guessed, codes[1]);
 });
 
 test('the database rejects all codes at its limit, and reports that', { tier: 'slow' }, async (t) => {
