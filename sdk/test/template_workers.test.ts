@@ -315,7 +315,8 @@ function suite(language: 'typescript' | 'python') {
     for (const when of ['before', 'after'] as const) {
       test(`a call writes once if the ${victim} is killed ${when} each commit`, LONG, async (t) => {
         await app.server.root().ok('ALTER TOPIC app.work SET (visibility_timeout_seconds = 3)');
-        const ann = await app.createUser(t);
+        // The approval can be sent while the server is down. As in the page, the queue then retains it.
+        const ann = await app.createUser(t, { hasQueue: true });
         t.after(
           app.model.respond((call) =>
             call.texts('tool').length > 0 ? call.end('Done') : call.callTools(['add_memory', { body: 'Tea' }]),
