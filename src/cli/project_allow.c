@@ -319,8 +319,9 @@ bool kl_request_list_check(const struct kl_request_list *list, struct kl_cli *cl
     bool ok = kl_project__ok(cli, read_file(&file, &err), &err);
     if (ok && !kl_slice_eq(kl_buf_view(&file), kl_buf_view(&list->text))) {
         print_new(cli, list, kl_buf_view(&file), "unlisted");
-        ok = kl_project__fail(cli, "Run \"kalam allow\", and commit the file.", "file " KL_ALLOW_FILE " is %s",
-            kl_path_exists(KL_ALLOW_FILE) ? "outdated" : "missing");
+        const char *hint = "Run \"kalam allow\", and commit the file.";
+        const char *state = kl_path_exists(KL_ALLOW_FILE) ? "outdated" : "missing";
+        ok = kl_project__fail(cli, hint, "file " KL_ALLOW_FILE " is %s", state);
     }
     return check_problems(cli, list) && ok;
 }

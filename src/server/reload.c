@@ -1,8 +1,8 @@
 /* Opens the log, and reloads the configuration while the server runs.
  *
  * A reload changes only the log's level, format, redaction and destinations. All other values were passed to their
- * components at startup, so a change to one of them is logged and takes effect at the next start. The log is first opened on the main
- * thread, before other threads exist, and reloads run on the signal thread. */
+ * components at startup, so a change to one of them is logged and takes effect at the next start. The log is first
+ * opened on the main thread, before other threads exist, and reloads run on the signal thread. */
 #include "base/log_queue.h"
 #include "server/server.h"
 #include "sql/lex/redact_error.h"

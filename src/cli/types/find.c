@@ -1,7 +1,7 @@
 /* Finds the queries in a program's source files: tagged templates such as client.sql`SELECT ...`, the first argument of
- * calls such as client.watch('SELECT ...'), constants whose value looks like SQL, and the literal directly after the comment
- * "kalam: allow". It also finds the gaps: lines whose requests are known only at run time, unless they have or follow
- * the comment "kalam: ignore".
+ * calls such as client.watch('SELECT ...'), constants whose value looks like SQL, and the literal directly after the
+ * comment "kalam: allow". It also finds the gaps: lines whose requests are known only at run time, unless they have or
+ * follow the comment "kalam: ignore".
  *
  * This is a heuristic scanner, not a TypeScript parser. It knows comments, literals and brackets. The text in JSX is
  * scanned like code, so a quote starts a string only if it does not follow a letter and is closed on its line. */
