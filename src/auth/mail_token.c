@@ -528,11 +528,21 @@ static bool belongs_to_user(const struct kl_mail_token *t, const struct kl_user 
 }
 
 enum kl_rc kl_mail_tokens_sweep(struct kl_kv *s, struct kl_batch *b, const struct kl_user *erased, struct kl_err *err) {
+    static const char guesses[] = {KL_META_MAIL_TOKEN, KL_AUTH_MAIL_CODE_PURPOSE, 'g'};
+    static const char after_guesses[] = {KL_META_MAIL_TOKEN, KL_AUTH_MAIL_CODE_PURPOSE, 'g' + 1};
     char prefix = KL_META_MAIL_TOKEN;
     struct kl_iter *it = kl_iter_new(s, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = kl_slice(&prefix, 1)});
     int64_t now_us = kl_clock_wall_us();
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        /* Guesses belong to no account, and strangers decide their number, so only the periodic sweep reads them. */
+        if (erased != NULL && kl_slice_starts_with(kl_iter_key(it), kl_slice(guesses, sizeof(guesses)))) {
+            kl_iter_seek(it, kl_slice(after_guesses, sizeof(after_guesses)));
+            if (!kl_iter_valid(it)) {
+                break;
+            }
+        }
+
         struct kl_mail_token t;
         struct details details;
         bool should_delete = false;
