@@ -99,11 +99,12 @@ for (const [first, second] of [
     const { p, client, commit, release } = await start(t);
     const QUERIES = 'app/web/src/queries.ts';
     const original = p.read(QUERIES);
-    const marks = (...columns: string[]) => `SELECT ${['room', 'seen', ...columns].join(', ')} FROM team.marks`;
-    const select = (...columns: string[]) => p.write(QUERIES, original.replace(marks(), marks(...columns)));
+    const profile = (...columns: string[]) =>
+      `SELECT ${['id', 'name', ...columns].join(', ')} FROM team.people WHERE id = CURRENT_USER()`;
+    const select = (...columns: string[]) => p.write(QUERIES, original.replace(profile(), profile(...columns)));
     for (const [day, name] of ['early', 'late'].entries()) {
       await p.run(`cd app && git checkout -qb ${name} main`);
-      p.write(`app/migrations/2030010${day + 1}000000_${name}.sql`, `ALTER TABLE team.marks ADD ${name} INT;`);
+      p.write(`app/migrations/2030010${day + 1}000000_${name}.sql`, `ALTER TABLE team.people ADD ${name} INT;`);
       select(name);
       await p.run('cd app && kalam allow && kalam migrate --check');
       await commit();
@@ -121,10 +122,10 @@ for (const [first, second] of [
     }
     await release(second === 'early' ? '--out-of-order' : '');
     for (const columns of [[], [first], [first, second]]) {
-      await client.watch(marks(...columns)).ready();
+      await client.watch(profile(...columns)).ready();
     }
 
     await release('--prune');
-    await assert.rejects(client.sql(marks(first)), { sqlstate: '42501' });
+    await assert.rejects(client.sql(profile(first)), { sqlstate: '42501' });
   });
 }

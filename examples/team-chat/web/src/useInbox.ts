@@ -7,6 +7,8 @@ import { useMentions } from './mentions';
 import { useHeartbeat } from './presence';
 import { combineInbox, INBOX, type InboxRow, MARK_READ, MARK_READ_MS, MARKS, ROOMS } from './queries';
 
+type Mark = Pick<TeamMarks, 'room' | 'seen'>;
+
 /** The number of the last message that was read in each room, until its mark is sent. */
 const unsent = new Map<string, number>();
 let timer: ReturnType<typeof setTimeout> | undefined;
@@ -27,7 +29,7 @@ export function useInbox(me: string, open: string) {
   const latest = useLiveQuery(INBOX);
   const marks = useLiveQuery(MARKS);
   const mentions = useMentions(open);
-  const [local, setLocal] = useState<TeamMarks[]>([]);
+  const [local, setLocal] = useState<Mark[]>([]);
   const isLoading = latest.status === 'loading' || marks.status === 'loading';
   const rows = combineInbox(me, isLoading ? [] : rooms.rows, latest.rows, [...marks.rows, ...local]);
   const mentionsIn = ({ id }: InboxRow) => mentions.rows.filter(({ room }) => room === id);
@@ -55,7 +57,7 @@ export function useInbox(me: string, open: string) {
     }
   }
   useEffect(() => {
-    const isStored = (one: TeamMarks) => marks.rows.some(({ room, seen }) => room === one.room && +seen >= +one.seen);
+    const isStored = (one: Mark) => marks.rows.some(({ room, seen }) => room === one.room && +seen >= +one.seen);
     setLocal((all) => all.filter((one) => !isStored(one)));
   }, [marks.rows]);
   useEffect(() => () => void sendMarks(), [open]);
