@@ -74,6 +74,7 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "                         team-chat or blank\n"
                              "\n"
                              "kalam dev: run the server and the programs of the project in kalam.toml\n"
+                             "  -p, --port PORT        port of the server (default 8080)\n"
                              "      --reset            delete the development database first\n"
                              "      --test             run only a temporary, migrated server until standard\n"
                              "                         input ends, and print its credentials as JSON\n"
