@@ -149,6 +149,20 @@ test('the generated types are current', async (t) => {
   }
 });
 
+test('a user cannot break the page with a prompt, or fill the list of changes that the backend reads', async (t) => {
+  const server = await startServer(t);
+  const client = createClient({ url: server.url });
+  await client.signUp({ email: 'eve@example.org', password });
+  const prompt = { id: 'a', conversation: crypto.randomUUID(), parts: [{ text: { toString: 1 } }] };
+  await assert.rejects(client.insert('app.prompts', prompt), { sqlstate: '23514' });
+
+  // Undoing a deletion counts as a write too.
+  await client.sql`INSERT INTO app.memories (body) SELECT 'a' FROM generate_series(1, 200)`;
+  await client.sql`DELETE FROM app.memories WHERE id > 0`;
+  const [{ id }] = await client.sql`SELECT max(change_id) AS id FROM system.changes`;
+  await assert.rejects(client.sql`UNDO ${id}`, { code: 'QUOTA_EXCEEDED' });
+});
+
 test('a user cannot write as the assistant or exceed the quota', async (t) => {
   const server = await startServer(t);
   const client = createClient({ url: server.url });

@@ -15,7 +15,8 @@ CREATE USER TABLE app.prompts (
   parts JSONB NOT NULL,
   image FILE,
   CONSTRAINT one_text CHECK (jsonb_array_length(parts) = 1 AND length(parts::text) <= 50000
-    AND coalesce(length(parts -> 0 ->> 'text'), 0) BETWEEN 1 AND 8000),
+    AND coalesce(jsonb_typeof(parts -> 0 -> 'text') = 'string', false)
+    AND length(parts -> 0 ->> 'text') BETWEEN 1 AND 8000),
   CONSTRAINT small_image CHECK ((image ->> 'size')::bigint <= 5000000
     AND image ->> 'mime' IN ('image/png', 'image/jpeg', 'image/gif', 'image/webp'))
 ) WITH (USER_WRITES = '10 per minute, 100 per day', USER_BYTES = '200 MB');
@@ -44,11 +45,11 @@ CREATE USER TABLE app.steps (
 CREATE USER TABLE app.usage (day DATE PRIMARY KEY, tokens BIGINT NOT NULL);
 
 -- Give HISTORY to each table that a tool writes, so that the user can undo the call. The tables above have none, so an
--- undo preserves the conversation.
+-- undo preserves the conversation. Also give it USER_WRITES, because each model call reads the user's list of changes.
 CREATE USER TABLE app.memories (
   id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(),
   body TEXT NOT NULL CHECK (length(body) BETWEEN 1 AND 1000)
-) WITH (USER_BYTES = '1 MB', HISTORY = '7 days');
+) WITH (USER_WRITES = '200 per day', USER_BYTES = '1 MB', HISTORY = '7 days');
 
 -- Each note costs calls to the embedding model, so this table has a quota too.
 CREATE USER TABLE app.notes (
