@@ -184,7 +184,9 @@ enum kl_rc kl_sql_bind_immutable(const struct kl_table *t, const char *sql, enum
     /* A literal such as 'now' that is no longer a string has been replaced by the current time. */
     kl_sql__scan_init(&s, kl_slice_str(sql));
     for (kl_sql__scan(&s, &tok); tok.kind != KL_TOK_END && tok.kind != KL_TOK_BAD; kl_sql__scan(&s, &tok)) {
-        words -= tok.kind == KL_TOK_STRING && kl_sql__is_clock_word(kl_sql__tok_body(&tok));
+        struct kl_slice text;
+        words -=
+            tok.kind == KL_TOK_STRING && kl_sql__string(&tok, arena, &text) == KL_OK && kl_sql__is_clock_word(text);
     }
     if (is_mutable || words < 0) {
         return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_OBJECT_DEFINITION,

@@ -79,19 +79,20 @@ static bool take_type_schema(struct kl_parser *p) {
     return true;
 }
 
-/* Fails if the quoted or qualified name of a type is one that only a keyword can spell. */
+/* Fails if the quoted or qualified name of a type is one that only keywords can spell, or includes its modifiers. */
 static enum kl_rc reject_type_keyword(struct kl_parser *p, struct kl_slice name) {
-    static const char *const keywords[] = {"smallint", "int", "integer", "bigint", "real", "float", "double precision",
-        "dec", "decimal", "boolean", "character", "character varying", "nchar", NULL};
+    static const char *const keywords[] = {"smallint", "int", "integer", "bigint", "real", "float", "dec", "decimal",
+        "boolean", "character", "nchar", NULL};
     if (kl_slice_eq_str(name, "char")) {
         return kl_sql__unsupported_here(p, "a column of the one-byte type \"char\"", "Use CHAR(1), without quotes.");
     }
-    if (!is_one_of(name, keywords)) {
+    if (!is_one_of(name, keywords) && memchr(name.ptr, ' ', name.len) == NULL &&
+        memchr(name.ptr, '(', name.len) == NULL) {
         return KL_OK;
     }
     kl_fail_state_at(p->err, KL_E_INVALID_SQL, KL_STATE_UNDEFINED_OBJECT, kl_sql__here(p),
         "type \"%.*s\" does not exist", KL_FMT(name));
-    kl_err_hint(p->err, "Write this type without quotes and without a schema, because it is a keyword.");
+    kl_err_hint(p->err, "Write this type without quotes and without a schema.");
     return KL_E_INVALID_SQL;
 }
 

@@ -148,15 +148,16 @@ const char *kl_sql__find_continuation(const char *p, const char *end) {
     return NULL;
 }
 
-/* Reads '...' or E'...' with its continuations. `escapes` is true for the second form. */
-static void read_string(struct kl_lexer *s, struct kl_tok *t, bool escapes) {
+/* Reads a string with its continuations. `prefix` is the length of the text before its quote, such as E or U&. */
+static void read_string(struct kl_lexer *s, struct kl_tok *t, enum kl_tok_kind kind, uint8_t prefix) {
     const char *from = s->cur, *open;
-    read_quoted(s, t, KL_TOK_STRING, from, from + escapes, escapes);
+    const bool escapes = *from == 'e' || *from == 'E';
+    read_quoted(s, t, kind, from, from + prefix, escapes);
     while ((open = kl_sql__find_continuation(s->cur, s->end)) != NULL) {
-        read_quoted(s, t, KL_TOK_STRING, from, open, escapes);
-        if (t->kind == KL_TOK_STRING) {
+        read_quoted(s, t, kind, from, open, escapes);
+        if (t->kind == kind) {
             t->flags |= KL_TOK_CONTINUED;
-            t->body_off = 1 + escapes;
+            t->body_off = 1 + prefix;
         }
     }
 }
@@ -232,7 +233,7 @@ static void read_word(struct kl_lexer *s, struct kl_tok *t) {
         switch (*from) {
         case 'e':
         case 'E':
-            read_string(s, t, true);
+            read_string(s, t, KL_TOK_STRING, 1);
             return;
         case 'x':
         case 'X':
@@ -242,14 +243,18 @@ static void read_word(struct kl_lexer *s, struct kl_tok *t) {
         case 'B':
         case 'n':
         case 'N':
-            read_quoted(s, t, KL_TOK_OTHER, from, p, false);
+            read_string(s, t, KL_TOK_OTHER, 1);
             return;
         default:
             break;
         }
     }
     if ((*from == 'u' || *from == 'U') && end - p >= 2 && p[0] == '&' && (p[1] == '\'' || p[1] == '"')) {
-        read_quoted(s, t, KL_TOK_OTHER, from, p + 1, false);
+        if (p[1] == '"') {
+            read_quoted(s, t, KL_TOK_OTHER, from, p + 1, false);
+        } else {
+            read_string(s, t, KL_TOK_OTHER, 2);
+        }
         return;
     }
     while (p < end && is_word_part(p)) {
@@ -306,7 +311,7 @@ void kl_sql__scan(struct kl_lexer *s, struct kl_tok *t) {
         read_number(s, t);
         return;
     case C_QUOTE:
-        read_string(s, t, false);
+        read_string(s, t, KL_TOK_STRING, 0);
         return;
     case C_IDENT:
         read_quoted(s, t, KL_TOK_IDENT, p, p, false);
