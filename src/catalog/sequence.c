@@ -69,6 +69,14 @@ struct kl_table *kl_cat_next_owned_sequence(const struct kl_cat *cat, const stru
 
 /* ---- changes ---- */
 
+const struct kl_column *kl_alter_detached_serial(const struct kl_table *t, const struct kl_alter *a) {
+    bool detaches =
+        a->op == KL_ALTER_DROP_DEFAULT || (a->op == KL_ALTER_SET_DEFAULT && a->def.kind != KL_DEFAULT_SEQUENCE);
+    int col = detaches ? kl_table_col(t, a->column) : -1;
+    const struct kl_column *c = col >= 0 ? &t->cols[col] : NULL;
+    return c != NULL && c->def.kind == KL_DEFAULT_SEQUENCE && c->def.sequence.kind == KL_SEQUENCE_SERIAL ? c : NULL;
+}
+
 /* Returns a column whose default is the sequence, in a table of the same type, or NULL. */
 static const struct kl_column *find_use(
     const struct kl_cat *cat, const struct kl_table *sequence, struct kl_table **ret_table) {
@@ -188,8 +196,13 @@ static enum kl_rc attach_defaults(
     return KL_OK;
 }
 
-/* Returns true if a column other than `own` has been given a sequence with the same name, for example by a rename. */
+/* Returns true if a standalone sequence has the name of the sequence of `own`, or another column has been given it, for
+ * example by a rename. */
 static bool is_name_taken(const struct kl_cat *cat, const char *ns, const struct kl_column *own) {
+    const struct kl_table *standalone = kl_cat_table(cat, kl_slice_str(ns), kl_val_slice(&own->def.value));
+    if (standalone != NULL && kl_table_is_sequence(standalone)) {
+        return true;
+    }
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         for (const struct kl_column *c = t->cols; c < t->cols + t->n_cols; c++) {

@@ -23,6 +23,8 @@ const struct kl_column *kl_cat_sequence_owner(
     const struct kl_cat *cat, const struct kl_table *sequence, struct kl_table **ret_table);
 /* Returns the next sequence that a column of t owns, or NULL. *position starts at 0. */
 struct kl_table *kl_cat_next_owned_sequence(const struct kl_cat *cat, const struct kl_table *t, size_t *position);
+/* Returns the serial column of t whose default the operation removes or replaces, or NULL. */
+const struct kl_column *kl_alter_detached_serial(const struct kl_table *t, const struct kl_alter *a);
 
 /* Checks and updates the references between tables and sequences, after the entry `id` was created, altered or dropped
  * in the current catalog change. `before` is its previous definition, or NULL; the caller holds a reference to it.

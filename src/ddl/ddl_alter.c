@@ -7,6 +7,7 @@
  *
  * This way no row escapes the check, and the writers are normally paused only while a few rows are checked. */
 #include "auth/directory.h"
+#include "catalog/sequence.h"
 #include "catalog/sequence_privilege.h"
 #include "catalog/stored_sql.h"
 #include "ddl/ddl_groups.h"
@@ -22,6 +23,7 @@
 #include "storage/scan/walk_rows.h"
 #include "storage/writer/sequence.h"
 #include "storage/writer/watch.h"
+#include "txn/dml/dml.h"
 #include "txn/open.h"
 #include "txn/validate.h"
 #include "types/array.h"
@@ -677,24 +679,22 @@ static enum kl_rc warn_of_text_ids(struct kl__ddl *d, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Returns the serial column of t whose default the operation removes or replaces, or NULL. */
-static const struct kl_column *detached_serial(const struct kl_table *t, const struct kl_alter *a) {
-    bool detaches =
-        a->op == KL_ALTER_DROP_DEFAULT || (a->op == KL_ALTER_SET_DEFAULT && a->def.kind != KL_DEFAULT_SEQUENCE);
-    int col = detaches ? kl_table_col(t, a->column) : -1;
-    const struct kl_column *c = col >= 0 ? &t->cols[col] : NULL;
-    return c != NULL && c->def.kind == KL_DEFAULT_SEQUENCE && c->def.sequence.kind == KL_SEQUENCE_SERIAL ? c : NULL;
-}
-
 /* Replaces the sequence of the serial column c, which has just lost its default, with a standalone sequence that the
- * column owns. It has the same name, options, privileges and next value. */
+ * column owns. It has the same name, options, privileges and next value. The table's lock stops the old counter. */
 static enum kl_rc keep_sequence(
     struct kl__ddl *d, const struct kl_table *t, const struct kl_column *c, struct kl_err *err) {
+    if (!kl__may_block_others(&d->run->request->session)) {
+        kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied to detach sequence %.*s from its column",
+            KL_FMT(kl_val_slice(&c->def.value)));
+        kl_err_hint(err, "An administrator can change the default. DROP SEQUENCE ... CASCADE removes both.");
+        return KL_E_PERMISSION_DENIED;
+    }
+
     struct kl_column_def column = {.name = KL_S("last_value"), .type = c->type, .def = c->def};
     struct kl_sequence *s = &column.def.sequence;
     const struct kl__counter_ref counter = {.table = t, .column = c, .scope = kl_table_scope(t, KL_SLICE_NONE, 1)};
     bool is_taken;
-    KL_TRY(kl__counter_get(d->run->engine, &counter, &s->first, &is_taken, err));
+    KL_TRY(kl__counter_get(d->run->engine, &counter, kl__writer_current(), &s->first, &is_taken, err));
     if (is_taken && (__builtin_add_overflow(s->first, s->step, &s->first) || s->first > kl_sequence_max(s, c->type))) {
         kl__ddl_add_notice(d, "the column's sequence is also dropped, because it has no values left");
         return KL_OK;
@@ -747,7 +747,8 @@ static enum kl_rc change_table(
     enum kl_rc rc = kl__ddl_audit(d, description.failed ? "" : description.data);
     kl_buf_deinit(&description);
     /* DROP SEQUENCE .. CASCADE is also planned as DROP DEFAULT. */
-    const struct kl_column *serial = rc == KL_OK && !d->stmt->bound.plan->cascade ? detached_serial(t, a) : NULL;
+    const struct kl_column *serial =
+        rc == KL_OK && !d->stmt->bound.plan->cascade ? kl_alter_detached_serial(t, a) : NULL;
     if (serial != NULL && t->type == KL_TABLE_SHARED) {
         return keep_sequence(d, t, serial, err);
     }

@@ -1,7 +1,8 @@
 /* Foreign keys and triggers lock further tables as they reach them (txn/dml/lock.c).
  *
  * DDL outside a transaction holds its locks only for its catalog change. They do not conflict with those of other
- * statements outside a transaction, which are simply bound again. */
+ * statements outside a transaction, which are simply bound again. The exception is DDL that copies the position of a
+ * sequence, because a statement cannot take back the values that it has obtained. */
 #include "request/lock_tables.h"
 
 #include "catalog/sequence.h"
@@ -62,6 +63,16 @@ static enum kl_rc lock_definition(struct kl__run *r, const struct kl_table *t, e
     struct kl__lock lock = kl__table_lock(r->engine->locks, t->id, KL_SLICE_NONE, mode);
     lock.for_commit = r->open == NULL;
     return lock_everywhere(r, t, lock, false);
+}
+
+/* Stops all use of a serial column's counter if ALTER TABLE will copy its position to a standalone sequence. */
+static enum kl_rc lock_for_counter(struct kl__run *r, const struct kl_plan *p) {
+    const struct kl_table *t = p->table;
+    if (t == NULL || !kl_table_is_shared(t) || kl_alter_detached_serial(t, p->alter) == NULL ||
+        !kl__may_block_others(&r->request->session)) {
+        return KL_OK;
+    }
+    return kl__lock_acquire(r->ctx.locker, kl__table_lock(r->engine->locks, t->id, KL_SLICE_NONE, KL_LOCK_EXCLUSIVE));
 }
 
 /* Returns a lock of LOCK TABLE. The transaction fails if it loses the lock. */
@@ -189,6 +200,7 @@ static enum kl_rc lock_for_ddl(struct kl__run *r, const struct kl_plan *p) {
         if (p->table != NULL && p->alter->op == KL_ALTER_VALIDATE) { /* writers already enforce the constraint */
             return lock_definition(r, p->table, KL_LOCK_SHARE_UPDATE_EXCLUSIVE);
         }
+        KL_TRY(lock_for_counter(r, p));
         KL_TRY(lock_definition(r, p->table, KL_LOCK_EXCLUSIVE));
         break;
     case KL_PLAN_DROP_TABLE:

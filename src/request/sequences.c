@@ -35,7 +35,7 @@ static enum kl_rc read_state(
         kl_err_hint(err, "Use kalam dump --postgres, or skip the position with --exclude-table-data.");
         return KL_E_UNSUPPORTED;
     }
-    KL_TRY(kl__counter_get(r->engine, ref, &c->value, &c->is_called, err));
+    KL_TRY(kl__counter_get(r->engine, ref, r->writer, &c->value, &c->is_called, err));
 
     /* ALTER does not visit the counters, so one can be outside the new bounds. Past the end, it is exhausted. */
     const struct kl_sequence *s = &ref->column->def.sequence;
@@ -185,6 +185,25 @@ static enum kl_rc count_unused(struct kl__run *r, const struct kl_cat *cat, cons
     return kl__unused_ids_take(r->engine, s, is_default ? owner : ref->table, max, r->ctx.now_us, err);
 }
 
+/* Fails if a standalone sequence has replaced the counter of a serial column since the caller read its catalog. Both
+ * would return the same values. The caller has locked the table. */
+static enum kl_rc check_attached(struct kl_engine *e, const struct kl__counter_ref *ref, struct kl_err *err) {
+    if (ref->column->def.sequence.kind != KL_SEQUENCE_SERIAL || !kl_table_is_shared(ref->table)) {
+        return KL_OK;
+    }
+    struct kl_table *now = kl_catalog_table(e->options.catalog, ref->table->id);
+    bool is_detached = false;
+    for (size_t i = 0; now != NULL && i < now->n_cols; i++) {
+        is_detached |= now->cols[i].id == ref->column->id && now->cols[i].def.kind != KL_DEFAULT_SEQUENCE;
+    }
+    kl_table_unref(now);
+    if (is_detached) {
+        return kl_fail(err, KL_E_CONFLICT, "sequence %.*s was changed by a concurrent ALTER TABLE",
+            KL_FMT(kl_val_slice(&ref->column->def.value)));
+    }
+    return KL_OK;
+}
+
 /* Implements nextval() and setval(): checks permissions and bounds, changes the counter, and records the value for
  * currval(). */
 static enum kl_rc change_counter(struct kl__run *r, const struct kl_cat *cat, struct kl_table *t,
@@ -222,6 +241,7 @@ static enum kl_rc change_counter(struct kl__run *r, const struct kl_cat *cat, st
     }
     KL_TRY(kl__footprint_add_write(r, t, err));
     KL_TRY(kl__lock_table_for_rows(kl__writer_current(), r->ctx.locker, t, ref->scope.user, KL_LOCK_ROW_SHARE));
+    KL_TRY(check_attached(r->engine, ref, err));
     if (c->op == KL_SETVAL) {
         KL_TRY(kl__counter_set(r->engine, ref, own, held, c->value, c->is_called, err));
     } else {

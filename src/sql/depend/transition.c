@@ -122,8 +122,15 @@ bool kl_transition_follow(const struct kl_transition *x, const struct kl_use *us
     if (ret->column == NULL) {
         return false;
     }
+    if (use->kind == KL_USE_SEQUENCE && ret->column->def.kind != KL_DEFAULT_SEQUENCE) {
+        /* The sequence of a serial column can outlive the default as a standalone sequence. */
+        struct kl_table *kept = NULL;
+        ret->column =
+            kl_cat_sequence(x->after, kl_slice_str(ret->table->ns), kl_val_slice(&use->column->def.value), &kept);
+        ret->table = kept;
+    }
     if (use->kind == KL_USE_SEQUENCE) {
-        return ret->column->def.kind == KL_DEFAULT_SEQUENCE;
+        return ret->column != NULL;
     }
     if (strcmp(use->name, use->column->name) == 0) { /* otherwise the name is an alias */
         ret->name = ret->column->name;

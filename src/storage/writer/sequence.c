@@ -269,15 +269,22 @@ enum kl_rc kl__counter_set(struct kl_engine *e, const struct kl__counter_ref *re
     return move(e, ref, own, held, &(struct kl__counter_position){value, is_taken}, &value, err);
 }
 
-enum kl_rc kl__counter_get(
-    struct kl_engine *e, const struct kl__counter_ref *ref, int64_t *ret, bool *ret_is_taken, struct kl_err *err) {
+enum kl_rc kl__counter_get(struct kl_engine *e, const struct kl__counter_ref *ref, const struct kl__writer *w,
+    int64_t *ret, bool *ret_is_taken, struct kl_err *err) {
+    struct kl_batch *own = NULL;
+    for (size_t i = 0; w != NULL && w->kind == KL__PRIVATE && i < w->n_own; i++) {
+        own = w->own[i].id == ref->scope.shard ? w->own[i].batch : own;
+    }
+
     struct kl__held_counters read = {0};
     struct kl__counter *c;
     pthread_mutex_lock(&e->counters->lock);
     enum kl_rc rc = open_counter(e, ref, &read, &c, err);
     if (rc == KL_OK) {
-        *ret = c->at.value;
-        *ret_is_taken = c->at.is_taken;
+        struct kl__counter_position at = c->at;
+        read_own(c, own, &at);
+        *ret = at.value;
+        *ret_is_taken = at.is_taken;
     }
     pthread_mutex_unlock(&e->counters->lock);
     kl__counters_release(&read);

@@ -55,9 +55,10 @@ enum kl_rc kl__counter_next(struct kl_engine *e, const struct kl__counter_ref *r
  * the counters that the commit must store. */
 enum kl_rc kl__counter_set(struct kl_engine *e, const struct kl__counter_ref *ref, struct kl_batch *own,
     struct kl__held_counters *held, int64_t value, bool is_taken, struct kl_err *err);
-/* Reads the position of the counter, as kl__counter_set accepts it. */
-enum kl_rc kl__counter_get(
-    struct kl_engine *e, const struct kl__counter_ref *ref, int64_t *ret, bool *ret_is_taken, struct kl_err *err);
+/* Reads the position of the counter, as kl__counter_set accepts it. It includes a restart by the transaction of the
+ * writer `w`, which may be NULL. */
+enum kl_rc kl__counter_get(struct kl_engine *e, const struct kl__counter_ref *ref, const struct kl__writer *w,
+    int64_t *ret, bool *ret_is_taken, struct kl_err *err);
 /* Advances the counter to the position of the counter `from`, unless it is already there or beyond. Adds the counter to
  * *held, the counters that the commit must store. */
 enum kl_rc kl__counter_raise(struct kl_engine *e, const struct kl__counter_ref *ref, const struct kl__counter_ref *from,

@@ -256,3 +256,24 @@ test('a serial sequence keeps its name when its table or column is renamed', asy
   assert.deepEqual(await db.rows(`SELECT ${next}`), [['2', '2', '1', '1']]);
   await db.ok('ALTER SEQUENCE t_id_seq RENAME TO o_id_seq');
 });
+
+test('nextval() repeats no value while the default of its serial column is dropped', async () => {
+  const db = server.root();
+  await db.ok('CREATE NAMESPACE detach');
+  for (let round = 0; round < 10; round++) {
+    await db.ok(`CREATE SHARED TABLE detach.t${round} (id SERIAL)`);
+    const values: unknown[] = [];
+    let isAltered = false;
+    const draw = async (count: number) => {
+      for (let after = 0; after < 2; after += Number(isAltered)) {
+        const reply = await db.sql(`${next(`detach.t${round}_id_seq`)} FROM generate_series(1, ${count})`);
+        if (reply.error) assert.match(reply.error.message, /concurrent ALTER TABLE/);
+        else values.push(...reply.results[0].rows!.flat());
+      }
+    };
+    const alter = db.ok(`ALTER TABLE detach.t${round} ALTER id DROP DEFAULT`).finally(() => (isAltered = true));
+    await Promise.all([draw(1), draw(300), draw(300), alter]);
+    assert.equal(new Set(values).size, values.length);
+  }
+  await db.ok('DROP NAMESPACE detach CASCADE');
+});
