@@ -7,7 +7,11 @@
  *
  * With sharding, a SHARED row is written first, and a second commit closes the stream. The row's commit includes an
  * idempotency record with the stream's id as its name, the digest of the final append, and the number of earlier
- * appends as its response. A stream that is created closed has no id yet, so a request from another group supplies one.
+ * appends as its response.
+ *
+ * A stream that is created closed has no id yet, so an earlier commit reserves one, which a repeated request finds. The
+ * reservation is an idempotency record in the user's shard, with the SHA-256 of the path as its name, the digest of the
+ * content, and the id as its response. Closing any stream at that path deletes it, so a later request is a new one.
  *
  * UPDATE and INSERT are separate attempts, because INSERT .. ON CONFLICT would need values for the other NOT NULL
  * columns even if the row exists. */
@@ -20,9 +24,12 @@
 #include "request/idempotency.h"
 #include "storage/quota/documents.h"
 #include "storage/scan/scan.h"
+#include "storage/writer/erased.h"
 #include "storage/writer/shard_map.h"
 
+#include <inttypes.h>
 #include <openssl/sha.h>
+#include <stdlib.h>
 
 #define REFUSE(x, ...) ((x)->refusal = KL_DURABLE_INVALID, kl_fail(&(x)->err, KL_E_STREAM_REJECTED, __VA_ARGS__))
 
@@ -58,28 +65,110 @@ static enum kl_rc record_content(struct kl_durable_row *row, struct kl__writer *
     return KL_OK;
 }
 
+/* Returns true if the row is written before its stream exists. */
+static bool needs_reservation(const struct kl_durable_row *row) {
+    return row->is_split && row->write->kind == KL_DURABLE_CREATE;
+}
+
+/* Builds the key of the reservation for the stream's path, and reads its record into w->value. Returns KL_E_NOT_FOUND
+ * if there is none. Called on the writer thread. */
+static enum kl_rc find_reservation(const struct kl_durable_write *x, struct kl__writer *w, struct kl__shard *s,
+    struct kl_key *ret_key, struct kl_err *err) {
+    const struct kl_scope scope = kl__durable_scope(w->engine, x->session->user).scope;
+    uint8_t name[KL__DIGEST_BYTES];
+    SHA256((const unsigned char *)x->path, strlen(x->path), name);
+    kl_key_pk(ret_key, &scope, KL_IDEMPOTENCY_ID, kl_slice(name, sizeof(name)));
+    return kl_batch_get(s->batch, KL_CF_DEAD, kl_key_view(ret_key), &w->value, err);
+}
+
+/* Sets row->read.id to the id that is reserved for this content, or reserves a new one. Called on the writer thread. */
+static enum kl_rc apply_reserve(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_durable_row *row = KL_CONTAINER_OF(c, struct kl_durable_row, command);
+    const struct kl_durable_write *x = row->write;
+    struct kl__durable_scope in = kl__durable_scope(w->engine, x->session->user);
+    struct kl_durable_stream existing;
+    in.batch = s->batch;
+    enum kl_rc rc = kl__durable_get(&in, x->path, &existing, &c->err);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    bool exists = rc == KL_OK && !kl__durable_has_ended(&existing, kl_clock_wall_us());
+    if ((exists && !x->restart) || kl__is_erased_since(w->engine, x->session->user, x->begun_ns)) {
+        return kl_fail(&c->err, KL_E_UNCHANGED, "the stream or its user has changed concurrently");
+    }
+
+    struct kl_key key;
+    struct kl_slice digest, id;
+    rc = find_reservation(x, w, s, &key, &c->err);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    if (rc == KL_OK && kl__idempotency_decode(kl_buf_view(&w->value), &digest, &id) &&
+        kl_slice_eq(digest, kl_slice(row->digest, sizeof(row->digest))) && kl_parse_u64(id, &row->read.id)) {
+        return KL_OK;
+    }
+
+    row->read.id = kl_random_u64() | 1;
+    kl_autofree char *text = kl_xprintf("%" PRIu64, row->read.id);
+    kl_buf_clear(&w->value);
+    kl__idempotency_encode(row->digest, kl_slice_str(text), &w->value);
+    kl_batch_put(s->batch, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(&w->value));
+    return KL_OK;
+}
+
+/* Reports the result of apply_reserve. Called on the event loop. */
+static void finish_reserve(struct kl_task *t) {
+    struct kl_durable_row *row = KL_CONTAINER_OF(t, struct kl_durable_row, command.task);
+    row->write->rc = row->command.rc;
+    row->write->err = row->command.err;
+    row->on_reserved(row);
+}
+
+/* Closes the stream, and deletes the reservation for its path. Called on the writer thread. */
 static enum kl_rc apply_close(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    struct kl_durable_row *row = KL_CONTAINER_OF(c, struct kl_durable_row, close);
+    struct kl_durable_row *row = KL_CONTAINER_OF(c, struct kl_durable_row, command);
+    struct kl_key key;
     KL_TRY(kl_fault_check("stream.close", &c->err));
+    enum kl_rc rc = find_reservation(row->write, w, s, &key, &c->err);
+    if (rc == KL_OK) {
+        kl_batch_del(s->batch, KL_CF_DEAD, kl_key_view(&key));
+    } else if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
     return kl__durable_apply(row->write, w, &row->read, &c->err);
 }
 
+/* Wakes the stream's readers, and reports the result of apply_close. Called on the event loop. */
 static void finish_close(struct kl_task *t) {
-    struct kl_durable_row *row = KL_CONTAINER_OF(t, struct kl_durable_row, close.task);
-    row->write->rc = row->close.rc;
-    row->write->err = row->close.err;
-    kl_durable_row_committed(row->close.engine, row);
+    struct kl_durable_row *row = KL_CONTAINER_OF(t, struct kl_durable_row, command.task);
+    row->write->rc = row->command.rc;
+    row->write->err = row->command.err;
+    kl_durable_row_committed(row->command.engine, row);
     row->write->done(row->write);
 }
 
+/* Posts a command to the shard of the stream's user. Called on the event loop. */
+static void post_command(struct kl_engine_loop *l, struct kl_durable_row *row, struct kl__cmd command) {
+    row->command = command;
+    row->command.engine = l->engine;
+    row->command.loop = l->loop;
+    row->command.shard = kl_shard_of_user(row->write->session->user, l->engine->user_shards);
+    row->command.reads_batch = true;
+    kl__cmd_post_always(&row->command);
+}
+
+void kl_durable_row_reserve(
+    struct kl_engine_loop *l, struct kl_durable_row *row, void (*done)(struct kl_durable_row *row)) {
+    if (!needs_reservation(row)) {
+        done(row);
+        return;
+    }
+    row->on_reserved = done;
+    post_command(l, row, (struct kl__cmd){.apply = apply_reserve, .finish = finish_reserve});
+}
+
 void kl_durable_row_close(struct kl_engine_loop *l, struct kl_durable_row *row) {
-    row->close = (struct kl__cmd){.engine = l->engine,
-        .loop = l->loop,
-        .shard = kl_shard_of_user(row->write->session->user, l->engine->user_shards),
-        .apply = apply_close,
-        .finish = finish_close,
-        .reads_batch = true};
-    kl__cmd_post_always(&row->close);
+    post_command(l, row, (struct kl__cmd){.apply = apply_close, .finish = finish_close});
 }
 
 /* Closes the stream as the commit hook of the row's transaction, unless the row is missing or the stream has changed.
@@ -90,8 +179,7 @@ static enum kl_rc close_stream(
     row->is_missing = matched == 0;
     row->is_stale = false;
     if (row->is_split && !row->is_missing) {
-        row->needs_close = row->write->kind == KL_DURABLE_CREATE && row->read.id == 0; /* it is never sent again */
-        return row->needs_close ? KL_OK : record_content(row, w, err);
+        return record_content(row, w, err);
     }
     enum kl_rc rc = row->is_missing ? KL_OK : kl__durable_apply(row->write, w, &row->read, err);
     row->is_stale = !row->is_missing && (rc == KL_E_STREAM_REJECTED || (rc == KL_OK && row->write->repeated));
@@ -298,6 +386,10 @@ enum kl_rc kl_durable_row_load(struct kl_engine *e, struct kl_durable_row *row, 
     KL_TRY(rc);
     if (content.ptr == NULL) {
         return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
+    }
+    if (needs_reservation(row)) {
+        _Static_assert(sizeof(row->digest) == KL__DIGEST_BYTES, "the digest must fit an idempotency record");
+        SHA256((const unsigned char *)content.ptr, content.len, row->digest);
     }
     return kl__durable_row_set_content(row, content, arena);
 }

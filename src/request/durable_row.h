@@ -22,8 +22,6 @@ struct kl_durable_row {
      * returned KL_E_UNCHANGED */
     bool needs_close;
     bool is_split; /* output: the row is SHARED, so Raft groups other than 0 must use kl_durable_row_send */
-    /* input of kl_durable_row_send: replaces the id of a new stream, and is the same for all attempts of a request */
-    uint64_t nonce;
     /* private fields */
     struct kl_durable_write *write;
     uint32_t table;
@@ -31,7 +29,9 @@ struct kl_durable_row {
     struct kl_column column;       /* copy of the target column's name, type and declaration, allocated in the arena */
     struct kl_durable_stream read; /* state of the stream when its content was read */
     struct kl_slice content;       /* the content before its conversion to the column's type */
-    struct kl__cmd close;
+    uint8_t digest[32];            /* SHA-256 of the content, if an id must be reserved */
+    struct kl__cmd command;        /* reserves the id, or closes the stream */
+    void (*on_reserved)(struct kl_durable_row *row);
 };
 /* Resolves the table, column and primary key in the stream's path, and points x->column into *ret. Returns
  * KL_E_STREAM_REJECTED, with the reason stored in x, if the target is invalid. */
@@ -46,6 +46,11 @@ bool kl_durable_row_existed_at(
 enum kl_rc kl_durable_row_load(struct kl_engine *e, struct kl_durable_row *row, struct kl_arena *arena);
 /* Sets the borrowed content as the statements' parameter. Reports errors as kl_durable_row_find does. */
 enum kl_rc kl__durable_row_set_content(struct kl_durable_row *row, struct kl_slice content, struct kl_arena *arena);
+/* Reserves an id if the row is split and its stream is created closed, so that a repeated request does not write the
+ * row again. Calls `done` with the result in the write's `rc`, where KL_E_UNCHANGED means that the write must start
+ * over. Called on the event loop after kl_durable_row_load has succeeded. */
+void kl_durable_row_reserve(
+    struct kl_engine_loop *l, struct kl_durable_row *row, void (*done)(struct kl_durable_row *row));
 /* Closes the stream in a commit of its own, and calls the write's `done`. Called on the event loop. */
 void kl_durable_row_close(struct kl_engine_loop *l, struct kl_durable_row *row);
 /* Wakes the stream's readers. Called after the row's transaction has committed. */

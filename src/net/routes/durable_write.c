@@ -252,9 +252,7 @@ static void end_write(struct kl_net__stream_write *w, enum kl_rc rc) {
 /* Resolves the target row. The stream updates or inserts it, so a restricted user needs an entry for each. */
 static enum kl_rc find_row(struct kl_net__stream_write *w) {
     struct kl_net__request *r = w->request;
-    uint64_t nonce = w->row.nonce != 0 ? w->row.nonce : kl_random_u64() | 1;
     enum kl_rc rc = kl_durable_row_find(kl_net__engine(r), &w->write, &r->arena, &w->row);
-    w->row.nonce = nonce;
     if (rc != KL_OK && rc != KL_E_NOMEM && kl_user_statements_restrict(kl_net__engine(r), &r->session)) {
         /* An invalid target fails like an unlisted one. */
         KL_TRY(kl_user_statements_check_text(
@@ -352,10 +350,23 @@ static void on_row_written(struct kl_exec *x) {
     }
 }
 
+/* Writes the row, or restarts the write if another request has created the stream meanwhile. */
+static void on_reserved(struct kl_durable_row *row) {
+    struct kl_net__stream_write *w = KL_CONTAINER_OF(row, struct kl_net__stream_write, row);
+    if (w->write.rc == KL_OK) {
+        write_row(w, &row->update);
+    } else if (w->write.rc == KL_E_UNCHANGED) {
+        submit_write(w);
+    } else {
+        end_write(w, w->write.rc);
+    }
+}
+
+/* Continues on the event loop after read_content. */
 static void on_content(struct kl_task *t) {
     struct kl_net__stream_write *w = kl_net__stream_of(KL_CONTAINER_OF(t, struct kl_net__request, turn.task))->write;
     if (w->write.rc == KL_OK) {
-        write_row(w, &w->row.update);
+        kl_durable_row_reserve(w->request->loop->engine, &w->row, on_reserved);
     } else {
         end_write(w, w->write.rc);
     }

@@ -2,7 +2,7 @@
  *
  *     request    session | with an agent: usage | kind | row or undo
  *     usage      start of the agent's hour | rows written
- *     row        s user, if not the caller | s path | creates | stream id | appends | s final append | s content
+ *     row        s user, if not the caller | s path | stream id | appends | s final append | s content
  *     undo       s user | s token | since | lock timeout
  *     response   change id | rows that the agent wrote | timeout error, or OK (base/err_codec.h) | result
  *     result     is unchanged | is missing | needs close; or the rows of an undo */
@@ -60,9 +60,7 @@ void kl_durable_row_send(struct kl_engine *e, struct kl_durable_row *row, struct
     kl_buf_varint(&c.request, x->parts == &row->upsert ? ROW_UPSERT : kind);
     kl_buf_lstr(&c.request, x->role);
     kl_buf_lstr(&c.request, kl_slice_str(row->write->path));
-    bool creates = row->write->kind == KL_DURABLE_CREATE;
-    kl_buf_varint(&c.request, creates);
-    kl_buf_varint(&c.request, creates ? row->nonce : row->read.id);
+    kl_buf_varint(&c.request, row->read.id);
     kl_buf_varint(&c.request, row->read.tail.appends);
     kl_buf_lstr(&c.request, row->write->body);
     kl_buf_lstr(&c.request, row->content);
@@ -145,7 +143,6 @@ static enum kl_rc serve_row(struct served *v, uint64_t kind, struct kl_err *err)
     struct kl_durable_stream read = {0};
     struct kl_durable_row row;
     write.path = kl_arena_dup(&v->arena, kl_read_lstr(&v->in)).ptr;
-    write.kind = kl_read_varint(&v->in) != 0 ? KL_DURABLE_CREATE : KL_DURABLE_APPEND;
     read.id = kl_read_varint(&v->in);
     read.tail.appends = kl_read_varint(&v->in);
     write.body = kl_read_lstr(&v->in);

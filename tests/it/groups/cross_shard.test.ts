@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { setTimeout } from 'node:timers/promises';
 import { adjustableClock } from '../lib/clock.js';
+import { CLOSE, Streams } from '../lib/durable.js';
 import type { Client, Reply } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
@@ -156,6 +157,37 @@ test('a stream writes its SHARED row once, even if closing it has to be repeated
   assert.equal(await write('POST', 'two', true), 204);
   assert.equal(await write('POST', 'three', false), 409);
   assert.equal(await root.value('SELECT body FROM a.common WHERE id = 30'), 'edited');
+});
+
+test("a repeated request that creates a closed stream runs the SHARED row's triggers once", async (t) => {
+  const own = await Server.start({ env: { KALAMDB_FAULT: 'stream.close:1' } });
+  t.after(() => own.stop());
+  await own.root().all(`CREATE NAMESPACE a; CREATE SHARED TABLE a.t (id INT PRIMARY KEY, body TEXT, n INT DEFAULT 0);
+    CREATE FUNCTION a.count() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.n = NEW.n + 1; RETURN NEW; END $$;
+    CREATE TRIGGER count BEFORE INSERT OR UPDATE ON a.t FOR EACH ROW EXECUTE FUNCTION a.count()`);
+  await own.root().ok('CLUSTER ENABLE SHARDING');
+  const path = 'into/a.t/body/1';
+  /** Creates the stream closed, and returns the class of the status and the row. */
+  const put = async (body: string, query = '') => {
+    const { status } = await new Streams(own, own.root().token!).fetch('PUT', path + query, body, CLOSE);
+    return [status >= 500 ? 'failed' : status, ...(await own.root().rows('SELECT body, n FROM a.t')).flat()];
+  };
+  assert.deepEqual(await put('a'), ['failed', 'a', 1]);
+  assert.deepEqual(await put('a'), [201, 'a', 1]);
+  assert.deepEqual(await put('a'), [200, 'a', 1]);
+
+  // After a success, the same request creates another stream, which writes the row again.
+  await new Streams(own, own.root().token!).expect(204, 'DELETE', path);
+  assert.deepEqual(await put('a'), [201, 'a', 2]);
+  assert.deepEqual(await put('a', '?restart=true'), [201, 'a', 3]);
+
+  // Each restart arms the fault again. A request with other content is not a repetition.
+  await own.restart();
+  assert.deepEqual(await put('b', '?restart=true'), ['failed', 'b', 4]);
+  await own.restart();
+  assert.deepEqual(await put('b', '?restart=true'), ['failed', 'b', 4]);
+  assert.deepEqual(await put('c', '?restart=true'), [201, 'c', 5]);
+  assert.deepEqual(await put('b', '?restart=true'), [201, 'b', 6]);
 });
 
 test('the stored response of a write to a SHARED table is erased with its user, and expires', async () => {
