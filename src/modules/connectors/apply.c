@@ -160,7 +160,9 @@ static enum kl_rc run_attempt(struct attempt *a, struct kl_err *err) {
     if (kl_cat_version(a->cat) != kl_catalog_version(in->host->catalog)) {
         return rc; /* the statement may have been generated for an earlier version of the table */
     }
-    kl_connector__rows_explain(a->rows, err);
+    if (kl_connector__rows_explain(a->rows, err)) {
+        a->dead_letter = NULL; /* a dead letter would lack the value, and a later message could overwrite the row */
+    }
     return reject_change(a, err);
 }
 

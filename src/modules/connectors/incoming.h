@@ -61,8 +61,9 @@ enum kl_rc kl_connector__rows_add(struct kl_connector__rows *rows, const struct 
 /* Generates the statements in the arena. */
 enum kl_rc kl_connector__rows_finish(
     struct kl_connector__rows *rows, struct kl_connector_statement **ret, size_t *ret_n, struct kl_err *err);
-/* Rewords the error of a single change's statements if it does not show the cause. */
-void kl_connector__rows_explain(const struct kl_connector__rows *rows, struct kl_err *err);
+/* Rewords the error of a single change's statements if it does not show the cause. Returns true if the change may
+ * be a change of the key that would lose a value. */
+bool kl_connector__rows_explain(const struct kl_connector__rows *rows, struct kl_err *err);
 
 /* Appends the dead letter of an incoming message. Defined in format.c. */
 void kl_connector__rejected_json(

@@ -31,7 +31,8 @@ enum availability {
     AVAILABLE,
     UNCHANGED,
     UNCHANGED_OR_NULL,     /* can be applied only if the stored value is NULL, because both meanings then agree */
-    OMITTED_IF_LARGE,      /* a deletion can be applied only if the stored value is not large */
+    OMITTED,               /* a deletion can be applied only if the stored value is NULL or that of the message */
+    OMITTED_IF_LARGE,      /* the same, but any stored value that is not large is accepted too */
     OMITTED_UNLESS_INLINE, /* the same, if no insertion in the transaction would reveal the loss of a smaller value */
 };
 
@@ -49,7 +50,6 @@ struct image {
     bool is_encoded;         /* see struct kl_connector__field */
     bool may_be_partial;     /* placeholders are not ordinary values */
     bool has_ambiguous_null; /* see kl_connector__lacks_placeholder */
-    bool has_new_key;        /* the row is deleted because its key has changed */
     bool has_insertion;      /* see struct kl_connector__message */
     bool may_have_new_key;   /* the row is deleted, and the headers do not rule out that reason */
 };
@@ -241,27 +241,28 @@ static enum kl_rc parse_value(
     return kl_connector__decode_field(field, column->type, rows->arena, &change->values[i], err);
 }
 
-/* Returns true if the deletion in the reader must not remove a large value from column i. */
-static bool protects_large_value(const struct kl_connector__rows *rows, const struct image *image, size_t i) {
+/* Returns which stored values of column i the deletion in the reader must not remove, or else AVAILABLE. */
+static enum availability protection_of(const struct kl_connector__rows *rows, const struct image *image, size_t i) {
     const struct kl_column *column = &rows->table->cols[i];
     const struct kl_copy_cell *cell = &rows->reader.cells[i];
-    if (!image->may_have_new_key || column->pk_pos > 0) {
-        return false;
-    }
+    unsigned type = column->type.id;
     /* A tombstone has only the key, whereas a column that an envelope lacks does not exist in the source. */
-    bool is_omitted = cell->kind == KL_COPY_ABSENT ? !image->is_encoded
-                                                   : cell->kind == KL_COPY_NULL || cell->text.len <= FILLER_BYTES_MAX;
-    /* An ordinary deletion is more likely, so it is rejected only if the insertion would not reveal the loss. */
-    return is_omitted && (image->has_new_key || kl_connector__lacks_placeholder(column, rows->field_schemas[i]));
-}
+    if (!image->may_have_new_key || column->pk_pos > 0 || (cell->kind == KL_COPY_ABSENT && image->is_encoded)) {
+        return AVAILABLE;
+    }
 
-/* Returns true if the first half of a key change has arrived alone, and PostgreSQL can omit values of column i. */
-static bool protects_small_value(const struct kl_connector__rows *rows, const struct image *image, size_t i) {
-    const struct kl_copy_cell *cell = &rows->reader.cells[i];
-    unsigned type = rows->table->cols[i].type.id;
-    bool is_variable = type == KL_T_TEXT || type == KL_T_BYTES || type == KL_T_JSON || type == KL_T_ARRAY;
-    return image->has_new_key && !image->has_insertion && is_variable && rows->table->cols[i].pk_pos == 0 &&
-           cell->kind != KL_COPY_ABSENT;
+    /* Only a placeholder in the same transaction reveals a loss. The text of JSON or an array can be much shorter than
+     * its stored form, so its length proves nothing. */
+    if (kl_connector__lacks_placeholder(column, rows->field_schemas[i]) ||
+        (!image->has_insertion && (type == KL_T_JSON || type == KL_T_ARRAY))) {
+        return OMITTED;
+    }
+    if (!image->has_insertion && (type == KL_T_TEXT || type == KL_T_BYTES)) {
+        return OMITTED_UNLESS_INLINE;
+    }
+    bool may_be_filler =
+        cell->kind == KL_COPY_ABSENT || cell->kind == KL_COPY_NULL || cell->text.len <= FILLER_BYTES_MAX;
+    return may_be_filler ? OMITTED_IF_LARGE : AVAILABLE;
 }
 
 /* Adds the values that the change does not have yet, and sets its key if that is then complete. */
@@ -274,16 +275,16 @@ static enum kl_rc parse_values(struct kl_connector__rows *rows, const struct ima
     KL_TRY(kl_copy_json_object(&rows->reader, image->object, err));
     for (size_t i = 0; i < table->n_cols; i++) {
         const struct kl_copy_cell *cell = &rows->reader.cells[i];
-        if (protects_small_value(rows, image, i)) {
-            KL_TRY(mark_partial(rows, change, i, OMITTED_UNLESS_INLINE, err));
-            if (parse_value(rows, image, i, change, &(struct kl_err){0}) != KL_OK) { /* a filler need not be valid */
-                change->values[i] = kl_val_null(table->cols[i].type.id);
-            }
-        } else if (protects_large_value(rows, image, i)) {
-            KL_TRY(mark_partial(rows, change, i, OMITTED_IF_LARGE, err));
+        enum availability protection = protection_of(rows, image, i);
+        if (protection != AVAILABLE) {
+            KL_TRY(mark_partial(rows, change, i, protection, err));
         }
-        bool is_needed =
-            !only_key || table->cols[i].pk_pos > 0 || (image->has_ambiguous_null && cell->kind == KL_COPY_NULL);
+        /* The message may have the real value instead of a filler, which need not be valid. */
+        if ((protection == OMITTED || protection == OMITTED_UNLESS_INLINE) && cell->kind != KL_COPY_ABSENT &&
+            parse_value(rows, image, i, change, &(struct kl_err){0}) != KL_OK) {
+            change->values[i] = kl_val_null(table->cols[i].type.id);
+        }
+        bool is_needed = !only_key || table->cols[i].pk_pos > 0;
         if (!is_needed || cell->kind == KL_COPY_ABSENT || has_value(change, i)) {
             continue;
         }
@@ -414,7 +415,6 @@ static enum kl_rc parse_envelope(struct kl_connector__rows *rows, const struct k
     if (kl_json_has(producer, KL_S("postgresql"))) {
         after.may_be_partial &= op.ptr[1] != 'c' || !message->keeps_key;
         after.has_ambiguous_null = op.ptr[1] == 'u' && kl_json_kind(before.object) != KL_JSON_OBJECT;
-        before.has_ambiguous_null = before.has_new_key = op.ptr[1] == 'd' && message->has_new_key;
         before.has_insertion = message->has_insertion;
         before.may_have_new_key = op.ptr[1] == 'd' && (message->has_new_key || !message->keeps_key);
     }
@@ -514,13 +514,15 @@ static void put_check(struct builder *b, const struct change *change) {
     put_where(b, change);
     kl_buf_puts(b->sql, change->is_delete ? " AND NOT (true" : " AND (true");
     for (size_t i = 0; i < b->table->n_cols; i++) {
-        if (change->partial[i] == UNCHANGED_OR_NULL) {
-            put_name(b->sql, " AND ", b->table->cols[i].name);
+        enum availability availability = change->partial[i];
+        if (availability != AVAILABLE && availability != UNCHANGED) {
+            put_name(b->sql, " AND (", b->table->cols[i].name);
             kl_buf_puts(b->sql, " IS NULL");
-        } else if (change->partial[i] == OMITTED_IF_LARGE || change->partial[i] == OMITTED_UNLESS_INLINE) {
-            put_name(b->sql, " AND (coalesce(octet_length(", b->table->cols[i].name);
-            kl_buf_printf(b->sql, "::text), 0) <= %d",
-                change->partial[i] == OMITTED_IF_LARGE ? LARGE_VALUE_BYTES : INLINE_VALUE_BYTES);
+            if (availability == OMITTED_IF_LARGE || availability == OMITTED_UNLESS_INLINE) {
+                put_name(b->sql, " OR octet_length(", b->table->cols[i].name);
+                kl_buf_printf(
+                    b->sql, "::text) <= %d", availability == OMITTED_IF_LARGE ? LARGE_VALUE_BYTES : INLINE_VALUE_BYTES);
+            }
             if (!change->values[i].null) { /* the message may have the real value instead of a filler */
                 struct kl_type type = b->table->cols[i].type;
                 const char *as_jsonb = type.id == KL_T_ARRAY ? "::jsonb[]" : "::jsonb"; /* json has no equality */
@@ -623,16 +625,20 @@ static enum kl_rc build_statement(struct kl_connector__rows *rows, const struct 
     return save_text(rows, &ret->sql, err);
 }
 
-void kl_connector__rows_explain(const struct kl_connector__rows *rows, struct kl_err *err) {
-    bool has_check = false;
+bool kl_connector__rows_explain(const struct kl_connector__rows *rows, struct kl_err *err) {
+    bool has_check = false, has_deletion = false;
     for (size_t i = 0; i < rows->n_changes; i++) {
         has_check |= rows->changes[i].partial != NULL;
+        has_deletion |= rows->changes[i].is_delete;
     }
-    if (has_check && err->state == KL_STATE_DIVISION_BY_ZERO) {
-        kl_fail(err, KL_E_TYPE,
-            "the message omits a large value that cannot be determined from the stored row; "
-            "set REPLICA IDENTITY FULL on the source table");
+    if (!has_check || err->state != KL_STATE_DIVISION_BY_ZERO) {
+        return false;
     }
+    kl_fail(err, KL_E_TYPE, "%s; set REPLICA IDENTITY FULL on the source table%s",
+        has_deletion ? "the message may be a change of the key that would lose a value of the stored row"
+                     : "the message omits a large value that cannot be determined from the stored row",
+        has_deletion ? ", and update or delete the stored row as in the source" : "");
+    return has_deletion;
 }
 
 enum kl_rc kl_connector__rows_finish(

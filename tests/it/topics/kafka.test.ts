@@ -34,6 +34,14 @@ async function setUp(t: TestContext, sql: string, partitions = 1) {
       root.ok(`CREATE CONNECTOR k.${name}
       ${route.replace('KAFKA', `KAFKA '${kafka.address}'`)} WITH (topic = 't'${options && ', '}${options})`),
     until: (expected: Parameters<typeof untilConnector>[2]) => untilConnector(root, 'k.c', expected),
+    /** Expects a key change to stop the connector at each of the offsets, and skips it. */
+    skipKeyChanges: async (...offsets: number[]) => {
+      for (const offset of offsets) {
+        const error = new RegExp(`offset ${offset} of .*change of the key.*REPLICA IDENTITY FULL`);
+        await untilConnector(root, 'k.c', { state: 'failed', last_error: error });
+        await root.ok('ALTER CONNECTOR k.c SKIP');
+      }
+    },
     deadLetters: async () =>
       (await root.objects('CONSUME FROM k.dead FROM EARLIEST')).map((message) => JSON.parse(String(message.payload))),
   };
@@ -103,16 +111,16 @@ describe('Kafka', { concurrency: true }, () => {
       const definitions = String(fixture('source.sql'))
         .match(/^CREATE [^;]+/gm)!
         .join(';');
-      const { kafka, root, create, until, deadLetters } = await setUp(
+      const { kafka, root, create, until, skipKeyChanges, deadLetters } = await setUp(
         t,
         `USE k; ${definitions.replace('TABLE', 'SHARED TABLE')}`,
       );
       await kafka.produce('t', messages);
       await create('FROM KAFKA TO TABLE k.t', "format = 'debezium', dead_letter = 'k.dead'");
-      await until({ done: /^[1-9]/, lag: 0 });
+      await skipKeyChanges(13);
+      await until({ done: messages.length - 4, given_up: 1, lag: 0 });
       for (const { reason } of await deadLetters()) assert.match(reason, /REPLICA IDENTITY FULL/);
-      await until({ done: messages.length - 4, given_up: 4 });
-      // The rejected change of the key has three messages, and leaves the old row.
+      // The skipped change of the key has three messages, and leaves the old row.
       assert.deepEqual(await root.rows('DELETE FROM k.t WHERE id = 8 RETURNING txt'), [['x'.repeat(3000)]]);
       const columns = Object.keys(recording.rows[0]).map((name) => `${name}::text AS ${name}`);
       assert.deepEqual(await root.objects(`SELECT ${columns} FROM k.t ORDER BY t.id`), recording.rows);
@@ -164,7 +172,7 @@ describe('Kafka', { concurrency: true }, () => {
   });
 
   test('a deletion that may belong to a change of the key does not remove a large value', async (t) => {
-    const { kafka, root, create, until, deadLetters } = await setUp(
+    const { kafka, root, create, until, skipKeyChanges } = await setUp(
       t,
       `CREATE SHARED TABLE k.t (id INT PRIMARY KEY, body TEXT, list TEXT[]);
       INSERT INTO k.t (id, body) SELECT i, repeat('x', 3000) FROM generate_series(1, 4) AS g(i);
@@ -181,15 +189,14 @@ describe('Kafka', { concurrency: true }, () => {
     await kafka.produce('t', remove(6), '-H', '__debezium.context.connectorName=postgresql');
 
     await create('FROM KAFKA TO TABLE k.t', "format = 'debezium', dead_letter = 'k.dead'");
-    await until({ done: /^[1-9]/, lag: 0 });
-    for (const { reason } of await deadLetters()) assert.match(reason, /REPLICA IDENTITY FULL/);
-    assert.deepEqual(await root.rows('SELECT id FROM k.t ORDER BY id'), [[1], [2], [5]]);
-    await until({ given_up: 4 });
+    await skipKeyChanges(0, 2, 8, 9, 10, 11);
+    await until({ done: 8, given_up: 0, lag: 0 });
+    assert.deepEqual(await root.rows('SELECT id FROM k.t ORDER BY id'), [[1], [2], [4], [5]]);
   });
 
   test('no unchanged value is lost if the column has another type, or if the key changes', async (t) => {
     const unavailable = { __debezium_unavailable_value: '__debezium_unavailable_value' };
-    const { kafka, root, create, until, deadLetters } = await setUp(
+    const { kafka, root, create, until, skipKeyChanges, deadLetters } = await setUp(
       t,
       `CREATE SHARED TABLE k.t (id INT PRIMARY KEY, vec JSON, i2_a INT[], mood_a TEXT[], txt_a TEXT[], js JSON);
       INSERT INTO k.t VALUES (1, '[1]', '{1}', '{a}', '{a}', '1');
@@ -213,7 +220,8 @@ describe('Kafka', { concurrency: true }, () => {
     await kafka.produce('t', [floats, change('c', { id: 5, txt_a: [placeholder] })], ...context);
 
     await create('FROM KAFKA TO TABLE k.t', "format = 'debezium', dead_letter = 'k.dead'");
-    await until({ done: /^[1-9]/, lag: 0 });
+    await skipKeyChanges(6);
+    await until({ done: 8, lag: 0 });
     assert.deepEqual(await root.rows('SELECT id, vec, i2_a, mood_a, txt_a, js FROM k.t ORDER BY id'), [
       [1, '[1]', [1], ['a'], ['a'], '1'],
       [5, null, null, null, [placeholder], null],
@@ -221,7 +229,7 @@ describe('Kafka', { concurrency: true }, () => {
     const letters = await deadLetters();
     assert.deepEqual(
       letters.map(({ offset }) => offset),
-      [0, 1, 2, 3, 6, 11],
+      [0, 1, 2, 3, 11],
     );
     for (const { reason } of letters) assert.match(reason, /REPLICA IDENTITY FULL/);
   });
@@ -287,7 +295,7 @@ describe('Kafka', { concurrency: true }, () => {
   });
 
   test('the parts of a key change are applied or rejected together across partitions', { tier: 'slow' }, async (t) => {
-    const { kafka, root, create, until } = await setUp(t, keyTable, 2);
+    const { kafka, root, create, until, skipKeyChanges } = await setUp(t, keyTable, 2);
     await create('FROM KAFKA TO TABLE k.t', `format = 'debezium', dead_letter = 'k.dead'`);
 
     // The connector waits for a lock until both partitions have arrived.
@@ -295,12 +303,13 @@ describe('Kafka', { concurrency: true }, () => {
     await open.all('LOCK TABLE k.t');
     await kafka.produce('t', [envelope('d', 1, 4)], '-p', '0');
     await soon(async () => assert.ok(await root.value('SELECT count(*) > 0 FROM system.lock_waits')));
-    await kafka.produce('t', [envelope('d', 2, 1), '{"id":1}|', envelope('c', 3, 12), envelope('d', 4, 3)], '-p', '0');
-    const incomplete = envelope('c', 2, 11, '__debezium_unavailable_value');
-    await kafka.produce('t', [incomplete, envelope('d', 3, 2), envelope('c', 4, 1e12)], '-p', '1');
+    await kafka.produce('t', [envelope('c', 2, 12), envelope('d', 3, 3), envelope('d', 4, 1), '{"id":1}|'], '-p', '0');
+    const incomplete = envelope('c', 4, 11, '__debezium_unavailable_value');
+    await kafka.produce('t', [envelope('d', 2, 2), envelope('c', 3, 1e12), incomplete], '-p', '1');
     await kafka.consume('t');
     await open.all('COMMIT');
-    await until({ done: 3, given_up: 5, lag: 0 });
+    await skipKeyChanges(3);
+    await until({ state: 'running', done: 3, given_up: 2, lag: 0 });
     assert.equal((await root.rows('SELECT id FROM k.t ORDER BY id')).join(), '1,3,12');
   });
 
