@@ -1,11 +1,19 @@
 /* Connectors from Kafka. Everything runs on the connector's own thread, except for `configure`.
  *
  * The consumer belongs to no consumer group. Its position is the next offset of each partition in decimal, separated
- * by spaces. A partition that is not listed, or has the offset -2, is read from its beginning. */
+ * by spaces. A partition that is not listed, or has the offset -2, is read from its beginning.
+ *
+ * Offsets cannot show that the topic was recreated, and librdkafka 2.0 does not report a topic's id. The position
+ * therefore ends with an anchor, "@partition:offset:digest", which identifies the last message that was read. A second
+ * client reads that offset again after a batch has arrived, and before it is applied. If it finds the same message, the
+ * batch is from the same topic. This is repeated at most every VERIFY_MS, and proves nothing if the offset has no
+ * message, as after a compaction. */
 #include "modules/connectors/incoming.h"
 #include "modules/connectors/kafka.h"
 
 #include <inttypes.h>
+#include <openssl/sha.h>
+#include <stdio.h>
 #include <stdlib.h>
 
 #define PARTITIONS_MAX 1024
@@ -16,6 +24,16 @@
 #define REQUEST_MS 3000
 #define DISCOVERY_MS 30000
 #define RETRY_MS 1000
+#define VERIFY_MS 500 /* librdkafka waits this long after a fetch has failed, as it does while a topic is missing */
+#define ANCHOR_WAIT_MS 10000
+
+/* A message by which the topic is recognized. */
+struct anchor {
+    bool is_set;
+    int32_t partition;
+    int64_t offset;
+    uint32_t digest; /* of the timestamp, key and value */
+};
 
 struct consumer {
     struct kl_connector__incoming *in;
@@ -26,6 +44,9 @@ struct consumer {
     bool has_fetched;            /* a partition has returned a message or its end */
     bool is_lag_stale;           /* the stored backlog may include a message that was skipped */
     int64_t discovered_ms;
+    struct anchor anchor;
+    struct kl_kafka_client *verifier; /* owned client that reads the anchor, or NULL before its first use */
+    int64_t verified_ms;              /* time at which the last verification began, or 0 */
     /* For each partition, the next offset before and after the batch, and the last known end. */
     int64_t before[PARTITIONS_MAX], after[PARTITIONS_MAX], end[PARTITIONS_MAX];
     struct kl_connector__batch batch;
@@ -38,13 +59,20 @@ static const char *const properties[] = {"enable.auto.commit", "false", "enable.
     "auto.offset.reset", "error", "isolation.level", "read_committed", "enable.partition.eof", "true", "check.crcs",
     "true", "queued.max.messages.kbytes", "4096", "queued.min.messages", "10000", "fetch.wait.max.ms", "100", NULL};
 
+static const char *const verifier_properties[] = {"enable.auto.commit", "false", "enable.auto.offset.store", "false",
+    "auto.offset.reset", "error", "isolation.level", "read_uncommitted", "enable.partition.eof", "true", "check.crcs",
+    "true", "queued.min.messages", "1", "fetch.wait.max.ms", "10", NULL};
+
 /* ---- positions ---- */
 
 /* Returns a position, which the caller frees. */
-static char *encode_position(const int64_t *offsets, int n) {
+static char *encode_position(const int64_t *offsets, int n, struct anchor anchor) {
     struct kl_buf text = {0};
     for (int i = 0; i < n; i++) {
         kl_buf_printf(&text, "%s%" PRId64, i > 0 ? " " : "", offsets[i]);
+    }
+    if (anchor.is_set) {
+        kl_buf_printf(&text, " @%" PRId32 ":%" PRId64 ":%" PRIu32, anchor.partition, anchor.offset, anchor.digest);
     }
     KL_ASSERT(!text.failed);
     char *position = kl_xprintf("%.*s", KL_FMT(kl_buf_view(&text)));
@@ -52,12 +80,29 @@ static char *encode_position(const int64_t *offsets, int n) {
     return position;
 }
 
-/* Sets c->after to the stored position. */
+/* Parses the anchor that ends a position. Returns false if it is invalid, or not in one of the first n partitions. */
+static bool decode_anchor(const char *text, int n, struct anchor *ret) {
+    int64_t fields[3];
+    for (size_t i = 0; i < KL_LEN(fields); i++) {
+        size_t len = text[0] == (i == 0 ? '@' : ':') ? strcspn(++text, ":") : 0;
+        if (!kl_parse_i64(kl_slice(text, len), &fields[i]) || fields[i] < 0) {
+            return false;
+        }
+        text += len;
+    }
+    if (*text != '\0' || fields[0] >= n || fields[2] > UINT32_MAX) {
+        return false;
+    }
+    *ret = (struct anchor){true, (int32_t)fields[0], fields[1], (uint32_t)fields[2]};
+    return true;
+}
+
+/* Sets c->after and c->anchor to the stored position. */
 static enum kl_rc decode_position(struct consumer *c, const char *text, struct kl_err *err) {
     for (int i = 0; i < PARTITIONS_MAX; i++) {
         c->after[i] = RD_KAFKA_OFFSET_BEGINNING;
     }
-    while (*text != '\0') {
+    while (*text != '\0' && !decode_anchor(text, c->n_partitions, &c->anchor)) {
         size_t len = strcspn(text, " ");
         int64_t offset;
         if (c->n_partitions == PARTITIONS_MAX || !kl_parse_i64(kl_slice(text, len), &offset) ||
@@ -87,7 +132,90 @@ static char *position_after(const struct kl_connector__batch *batch, size_t n, s
     if (batch->n > 0) {
         status->position_ms = kl_kafka.message_timestamp(c->received[KL_MIN(n, batch->n - 1)], NULL);
     }
-    return encode_position(offsets, c->n_partitions);
+    return encode_position(offsets, c->n_partitions, c->anchor);
+}
+
+/* ---- recognizing the topic ---- */
+
+/* Returns the anchor that identifies a message. */
+static struct anchor anchor_of(const rd_kafka_message_t *m) {
+    uint8_t key[SHA256_DIGEST_LENGTH], value[SHA256_DIGEST_LENGTH];
+    SHA256(m->key, m->key_len, key);
+    SHA256(m->payload, m->len, value);
+    uint32_t digest = (uint32_t)kl_kafka.message_timestamp(m, NULL);
+    for (size_t i = 0; i < sizeof(digest); i++) {
+        digest ^= (uint32_t)(key[i] ^ value[sizeof(digest) + i]) << (8 * i);
+    }
+    return (struct anchor){true, m->partition, m->offset, digest};
+}
+
+/* Reads the message at an offset, with a client that is not reading that partition. ret->is_set is false if there is no
+ * such message. Blocks for up to timeout_ms. */
+static enum kl_rc read_anchor(struct kl_kafka_client *client, int32_t partition, int64_t offset, int timeout_ms,
+    struct anchor *ret, struct kl_err *err) {
+    rd_kafka_queue_t *queue = kl_kafka.queue_new(client->handle);
+    bool has_started = kl_kafka.consume_start_queue(client->topic, partition, offset, queue) == 0;
+    rd_kafka_message_t *m = has_started ? kl_kafka.consume_queue(queue, timeout_ms) : NULL;
+    rd_kafka_resp_err_t code = m != NULL ? m->err : kl_kafka.last_error();
+    bool has_result = m != NULL && (code == 0 || code == RD_KAFKA_RESP_ERR__PARTITION_EOF ||
+                                       code == RD_KAFKA_RESP_ERR__AUTO_OFFSET_RESET);
+    if (has_result) {
+        *ret = code == 0 && m->offset == offset ? anchor_of(m) : (struct anchor){0};
+    }
+
+    if (m != NULL) {
+        kl_kafka.message_destroy(m);
+    }
+    if (has_started) {
+        kl_kafka.consume_stop(client->topic, partition);
+    }
+    kl_kafka.queue_destroy(queue);
+    return has_result ? KL_OK : kl_fail(err, KL_E_EXEC, "cannot read from Kafka: %s", kl_kafka.err2str(code));
+}
+
+/* Fails the connector because its offsets belong to another topic, and returns KL_E_END. */
+static enum kl_rc fail_recreated(struct consumer *c, struct kl_err *err) {
+    kl_fail(err, KL_E_NOT_FOUND,
+        "the Kafka topic was recreated or truncated, so the stored offsets are invalid "
+        "(SKIP reads all partitions from their beginning)");
+    kl_autofree char *position = encode_position(&(int64_t){RD_KAFKA_OFFSET_BEGINNING}, 1, (struct anchor){0});
+    return kl_connector__incoming_fail(c->in, position, err);
+}
+
+/* Fails the connector if the topic has another message at the anchor's offset, or ends before it. Does nothing if the
+ * last verification is recent. */
+static enum kl_rc verify_topic(struct consumer *c, struct kl_err *err) {
+    const struct anchor *anchor = &c->anchor;
+    int64_t now_ms = kl_clock_mono_ms();
+    if (c->verified_ms != 0 && now_ms - c->verified_ms < VERIFY_MS) {
+        return KL_OK;
+    }
+    c->verified_ms = now_ms;
+    if (!anchor->is_set) {
+        return KL_OK;
+    }
+    if (c->verifier == NULL) {
+        KL_TRY(kl_connector__kafka_new(&c->in->connector, verifier_properties, NULL, &c->verifier, err));
+    }
+
+    int n = 0;
+    KL_TRY(kl_connector__kafka_partitions(c->verifier, REQUEST_MS, &n, err));
+    if (anchor->partition >= n) {
+        return fail_recreated(c, err);
+    }
+    struct anchor found = {0};
+    KL_TRY(read_anchor(c->verifier, anchor->partition, anchor->offset, ANCHOR_WAIT_MS, &found, err));
+    if (found.is_set) {
+        return found.digest == anchor->digest ? KL_OK : fail_recreated(c, err);
+    }
+
+    int64_t low, high;
+    rd_kafka_resp_err_t code =
+        kl_kafka.query_watermark_offsets(c->verifier->handle, c->topic, anchor->partition, &low, &high, REQUEST_MS);
+    if (code != 0) {
+        return kl_fail(err, KL_E_IO, "cannot read from Kafka: %s", kl_kafka.err2str(code));
+    }
+    return high > anchor->offset ? KL_OK : fail_recreated(c, err);
 }
 
 /* ---- partitions ---- */
@@ -138,12 +266,15 @@ static enum kl_rc handle_error(struct consumer *c, const rd_kafka_message_t *m, 
         (c->after[i] >= low && c->after[i] <= high)) {
         return kl_fail(err, KL_E_IO, "cannot read from Kafka: %s", kl_kafka.message_errstr(m));
     }
+    if (c->after[i] > high) {
+        return fail_recreated(c, err);
+    }
     kl_fail(err, KL_E_NOT_FOUND,
         "offset %" PRId64 " of partition %d is no longer in Kafka, where the partition starts at %" PRId64
         " and ends at %" PRId64,
         c->after[i], i, low, high);
     c->after[i] = RD_KAFKA_OFFSET_BEGINNING;
-    kl_autofree char *position = encode_position(c->after, c->n_partitions);
+    kl_autofree char *position = encode_position(c->after, c->n_partitions, c->anchor);
     return kl_connector__incoming_fail(c->in, position, err);
 }
 
@@ -218,12 +349,14 @@ static enum kl_rc consume_batch(struct consumer *c, struct kl_err *err) {
         kl_connector__join_key_changes(c->messages, c->batch.n);
     }
 
-    enum kl_rc rc = KL_OK;
-    if (c->batch.n > 0 || memcmp(c->before, c->after, sizeof(c->before)) != 0 || (c->has_fetched && c->is_lag_stale)) {
+    bool has_advanced = c->batch.n > 0 || memcmp(c->before, c->after, sizeof(c->before)) != 0;
+    enum kl_rc rc = has_advanced || (c->has_fetched && c->verified_ms == 0) ? verify_topic(c, err) : KL_OK;
+    if (rc == KL_OK && (has_advanced || (c->has_fetched && c->is_lag_stale))) {
+        c->anchor = c->batch.n > 0 ? anchor_of(c->received[c->batch.n - 1]) : c->anchor;
         c->is_lag_stale = false;
         update_ends(c, false);
         rc = kl_connector__apply(c->in, &c->batch, err);
-    } else if (was_busy) {
+    } else if (rc == KL_OK && was_busy) {
         update_ends(c, true);
     }
     for (size_t i = 0; i < c->batch.n; i++) {
@@ -263,6 +396,7 @@ static enum kl_rc receive(struct kl_connector__incoming *in, struct kl_err *err)
     }
     kl_kafka.queue_destroy(c->queue);
     kl_connector__kafka_free(c->client);
+    kl_connector__kafka_free(c->verifier);
     return rc;
 }
 
@@ -291,7 +425,16 @@ static enum kl_rc find_start(struct kl_kafka_client *client, struct kl_connector
     if (code != 0) {
         return kl_fail(err, KL_E_EXEC, "cannot find the end of the Kafka topic: %s", kl_kafka.err2str(code));
     }
-    kl_autofree char *position = encode_position(offsets, n);
+
+    int longest = 0;
+    for (int i = 1; i < n; i++) {
+        longest = offsets[i] > offsets[longest] ? i : longest;
+    }
+    struct anchor anchor = {0};
+    if (offsets[longest] > 0) {
+        KL_TRY(read_anchor(client, longest, offsets[longest] - 1, REQUEST_MS, &anchor, err));
+    }
+    kl_autofree char *position = encode_position(offsets, n, anchor);
     c->position = kl_arena_dup(change->arena, kl_slice_str(position)).ptr;
     return c->position != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
