@@ -411,6 +411,21 @@ test('numbers in JSON keep every digit, and timestamps work over the whole suppo
   await client.disconnect();
 });
 
+test('a parameter can contain U+0000 only inside an object or array that becomes JSON', async (t) => {
+  const client = createClient({ url: server.url, authProvider: () => Auth.jwt(server.rootToken()) });
+  t.after(() => client.disconnect());
+  await client.query('CREATE TABLE default.nul (id INT PRIMARY KEY, doc JSON, docb JSONB, body TEXT, list TEXT[])');
+  const doc = [{ 'k\0': 'a\0b' }];
+  await client.sql`INSERT INTO default.nul (id, doc) VALUES (1, ${doc})`;
+  await client.insert('default.nul', { id: 2, doc: doc[0] });
+  const rejected = { sqlstate: '22P05' };
+  await assert.rejects(client.sql`INSERT INTO default.nul (id, docb) VALUES (3, ${doc})`, rejected);
+  await assert.rejects(client.sql`INSERT INTO default.nul (id, list) VALUES (3, ${['a\0b']})`, rejected);
+  await assert.rejects(client.sql`INSERT INTO default.nul (id, doc, body) VALUES (3, ${doc}, ${'a\0b'})`, rejected);
+  await assert.rejects(client.sql`SELECT ${{ k: 'a\0b' }}::json ->> 'k'`, rejected);
+  assert.deepEqual(await client.sql`SELECT doc FROM default.nul ORDER BY id`, [{ doc }, { doc: doc[0] }]);
+});
+
 test('cell accessors convert every type', () => {
   const [row, empty] = result.rows!.map(wrapper(result.schema as never));
   assert.equal(row.id.asBigInt(), 9007199254740993n);

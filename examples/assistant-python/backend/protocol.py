@@ -88,7 +88,7 @@ class Step:
 
 async def run_step(job: AsyncJob[AppSteps], tools: list[Tool]) -> None:
     """Runs the step that a message names, unless it is no longer current."""
-    # The parts are read and written as text, because an object cannot contain U+0000.
+    # The parts are read and written as text, so that only this program decides how numbers and surrogates convert.
     query = f"SELECT id, step, prompt, conversation, parts::text AS parts, approved {CURRENT}"
     reply = await find(job.as_user, query, job.row.reply, job.row.step)
     if not reply:

@@ -52,7 +52,7 @@ const MODEL_TIMEOUT_MS = 120_000;
 const EXTERNAL_TIMEOUT_MS = 30_000;
 const MAY_HAVE_RUN = 'The call has no result, but it may have run.';
 
-/** The parts are read and written as text, because an object cannot contain U+0000. */
+/** The parts are read and written as text, so that only this program decides how numbers and surrogates convert. */
 type Row = { id: string; prompt: string; conversation: string; parts: string; approved: boolean | null };
 type Step = Omit<Row, 'parts'> & { job: RunContext; user: string; sql: Sql; number: number; parts: Part[] };
 type Outcome = { parts: Part[]; status: 'running' | 'waiting' | 'done' | 'stopped' | 'failed'; error?: string };
