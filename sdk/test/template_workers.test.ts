@@ -11,6 +11,7 @@ import { PIXEL } from './lib/openai.js';
 
 const CHANGE = "SELECT change_id, undone_by FROM system.changes WHERE actor = 'backend' AND reason = $1";
 const TOOL_COMMIT = /^(?=.*"transaction_id").*"COMMIT"/s;
+const MAY_HAVE_RUN = 'The call has no result, but it may have run.';
 const LONG = { tier: 'long' } as const;
 
 function suite(language: 'typescript' | 'python') {
@@ -160,6 +161,47 @@ function suite(language: 'typescript' | 'python') {
     await ann.decide(true);
     await ann.finish();
     assert.equal(ann.calls()[0].state, 'output-error');
+  });
+
+  test('a tool that throws writes nothing, and the model receives only the message of a ToolError', async (t) => {
+    const ann = await app.createUser(t);
+    const cases = [
+      ['write', 'insert, crash', 'The tool failed.'],
+      ['write', 'insert, typo', 'The tool failed.'],
+      ['write', 'insert, refuse', 'No such city.'],
+      ['read', 'crash', 'The tool failed.'],
+      ['read', 'mute', ''],
+      ['show', 'crash', 'The tool failed.'],
+      ['send', 'crash', MAY_HAVE_RUN],
+      ['send', 'refuse', 'No such city.'],
+    ];
+    (await ann.ask('Try')).callTools(...cases.map(([name, how]): [string, object] => [name, { how }]));
+    const expected = cases.map(([, , message]) => message);
+    assert.deepEqual(await ann.finish(), expected);
+    assert.ok(ann.calls().every(({ state }) => state === 'output-error'));
+    assert.deepEqual(await ann.memories(), []);
+  });
+
+  test('a tool runs again after a transient error of the database', { tier: 'slow' }, async (t) => {
+    const ann = await app.createUser(t);
+    (await ann.ask('Try')).callTools(['write', { how: 'insert, busy' }]);
+    assert.deepEqual([await ann.finish(), await ann.memories()], [['Fine'], ['Tea']]);
+  });
+
+  test('every tool and preview times out, and its transaction does not commit', LONG, async (t) => {
+    t.after(
+      app.model.respond((call) => {
+        const [name, how] = call.texts('user')[0].split(':');
+        return call.texts('tool').length > 0 ? call.end(call.texts('tool')[0]) : call.callTools([name, { how }]);
+      }),
+    );
+    const check = async (text: string) => {
+      const ann = await app.createUser(t);
+      await ann.chat.sendMessage({ text });
+      await ann.shows('done', text === 'send:hang' ? MAY_HAVE_RUN : 'The tool timed out.');
+      assert.deepEqual([ann.calls()[0].state, await ann.memories()], ['output-error', []]);
+    };
+    await Promise.all(['read:hang', 'show:hang', 'write:insert, hang', 'send:hang'].map(check));
   });
 
   test("a tool's transaction cannot commit after Stop", async (t) => {

@@ -10,7 +10,7 @@ import inspect
 import json
 import logging
 from collections.abc import Awaitable, Callable, Coroutine
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Any, get_type_hints
 
@@ -30,11 +30,19 @@ MAX_STEPS = 40
 MAX_RESULT_BYTES = 16_000
 IMAGE_TOKENS = 3000
 MODEL_TIMEOUT_SECONDS = 120
-EXTERNAL_TIMEOUT_SECONDS = 30
+TOOL_TIMEOUT_SECONDS = 30
 MAY_HAVE_RUN = "The call has no result, but it may have run."
 CURRENT = "FROM app.replies WHERE id = $1 AND step = $2 AND status = 'running'"
 
 Part = dict[str, Any]  # web/src/parts.ts describes the fields.
+
+
+class ToolError(Exception):
+    """Fails a call with a message that the model and the user receive. Other errors are only logged."""
+
+
+class ToolTimeout(Exception):
+    pass
 
 
 @dataclass
@@ -145,6 +153,34 @@ def failure(text: str) -> Part:
     return {"state": "output-error", "errorText": text[:4000]}
 
 
+async def with_timeout(work: Awaitable[object]) -> object:
+    """Runs a tool's `run` or `preview`. Raises at the timeout, even if the function ignores its cancellation."""
+    task = asyncio.ensure_future(work)
+    try:
+        await asyncio.wait([task], timeout=TOOL_TIMEOUT_SECONDS)
+        if not task.done():
+            raise ToolTimeout("the tool timed out")
+        return task.result()
+    finally:
+        task.cancel()
+
+
+def describe_error(error: Exception, tool: Tool, has_effect: bool = False) -> str:
+    """Returns what the model learns about a tool's error. Raises it if the step must be retried, or has ended."""
+    if isinstance(error, ToolError):
+        return str(error)
+    if isinstance(error, KalamError) and not has_effect:
+        if error.retryable or (error.sqlstate or "").startswith(("40", "KA001")):
+            raise error
+        # The model can react to an invalid value, a violated constraint, a RAISE or a quota.
+        if (error.sqlstate or "").startswith(("22", "23", "P0")) or error.code == "QUOTA_EXCEEDED":
+            return error.message
+    logging.error("the tool %s failed", tool.name, exc_info=error)  # The error can quote a secret.
+    if has_effect:
+        return MAY_HAVE_RUN
+    return "The tool timed out." if isinstance(error, ToolTimeout) else "The tool failed."
+
+
 async def run_tool(step: Step, index: int) -> None:
     reply, call = step.reply, step.parts[index]
 
@@ -161,36 +197,38 @@ async def run_tool(step: Step, index: int) -> None:
     except ValidationError as error:
         return await store(failure(f"The input is invalid: {error.json(include_url=False, include_input=False)}"))
 
-    context = Context(step.user, str(step.job.user), f"{reply['id']}/{reply['step']}")
+    async def invoke(work: Callable[..., Awaitable[object]], db: Sql = step.user) -> object:
+        context = Context(db, str(step.job.user), f"{reply['id']}/{reply['step']}")
+        return await with_timeout(work(context, **arguments))
 
     async def run(db: Sql) -> None:
-        await store(success(await tool.run(replace(context, db=db), **arguments)), "running", db)
+        await store(success(await invoke(tool.run, db)), "running", db)
+
+    must_wait = tool.needs_approval and not reply["approved"]
+    if tool.external and not must_wait:
+        try:
+            result = success(await invoke(tool.run))
+        except Exception as error:
+            result = failure(describe_error(error, tool, has_effect=True))
+        # Stop cannot cancel the effect, so a stopped reply gets the result too.
+        if not await is_current(store(result)):
+            await store(result, "stopped")
+        return
 
     try:
-        if tool.needs_approval and not reply["approved"]:
+        if must_wait:
             approval = {"id": f"{reply['id']}/{reply['step'] + 1}"}
             if tool.preview:
-                approval["requestReason"] = to_json(await tool.preview(context, **arguments), indent=2)
+                approval["requestReason"] = to_json(await invoke(tool.preview), indent=2)
             await store({"state": "approval-requested", "approval": approval}, "waiting")
-        elif tool.external:
-            try:
-                result = success(await asyncio.wait_for(tool.run(context, **arguments), EXTERNAL_TIMEOUT_SECONDS))
-            except Exception:
-                logging.exception("the tool %s failed", tool.name)
-                result = failure(MAY_HAVE_RUN)
-            # Stop cannot cancel the effect, so a stopped reply gets the result too.
-            if not await is_current(store(result)):
-                await store(result, "stopped")
         elif tool.read_only:
             await run(step.user)
         else:
+            # An error or a timeout rolls back the transaction, which then rejects the tool's further statements.
             # The page finds the change by this reason, to undo it.
             await step.user.transact(run, reason=f"assistant:{reply['id']}/{index}")
-    except KalamError as error:
-        # The model can react to an invalid value, a violated constraint, a RAISE or a quota. Other errors are retried.
-        if (error.sqlstate or "")[:2] not in ("22", "23", "P0") and error.code != "QUOTA_EXCEEDED":
-            raise
-        await store(failure(error.message))
+    except Exception as error:
+        await store(failure(describe_error(error, tool)))
 
 
 def report(call: Part) -> object:
@@ -198,7 +236,7 @@ def report(call: Part) -> object:
     if call.get("approval", {}).get("approved") is False:
         return "The user denied this call."
     if call["state"].startswith("output-"):
-        return call.get("errorText") or call["output"]
+        return call["errorText"] if "errorText" in call else call["output"]
     return MAY_HAVE_RUN if call.get("external") and call["state"] != "approval-requested" else "The call was canceled."
 
 

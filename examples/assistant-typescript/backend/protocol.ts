@@ -21,7 +21,7 @@ export interface Context {
   user: string;
   /** The idempotency key for an external service. It is equal for every attempt at this call. */
   key: string;
-  /** Aborts when the time of an external tool has ended. */
+  /** Aborts after 30 seconds, when the call fails. Pass it to `fetch`. */
   signal: AbortSignal;
 }
 
@@ -41,6 +41,10 @@ export interface Tool<Input> {
 }
 export type Tools = Record<string, Tool<unknown>>;
 
+/** Fails a call with a message that the model and the user receive. Other errors are only logged. */
+export class ToolError extends Error {}
+class ToolTimeout extends Error {}
+
 /** Infers the type of a tool's input from its schema. */
 export const tool = <Input>(definition: Tool<Input>): Tool<unknown> => definition;
 
@@ -49,7 +53,7 @@ const MAX_STEPS = 40;
 const MAX_RESULT_BYTES = 16_000;
 const IMAGE_TOKENS = 3000;
 const MODEL_TIMEOUT_MS = 120_000;
-const EXTERNAL_TIMEOUT_MS = 30_000;
+const TOOL_TIMEOUT_MS = 30_000;
 const MAY_HAVE_RUN = 'The call has no result, but it may have run.';
 
 /** The parts are read and written as text, so that only this program decides how numbers and surrogates convert. */
@@ -105,6 +109,36 @@ function truncate(output: unknown): unknown {
   return bytes.length > MAX_RESULT_BYTES ? `${bytes.subarray(0, MAX_RESULT_BYTES)} [truncated]` : (output ?? null);
 }
 
+/** Runs a tool's `run` or `preview`. Rejects at the timeout, even if the function ignores the signal. */
+async function withTimeout(work: (signal: AbortSignal) => Promise<unknown>): Promise<unknown> {
+  const timeout = new AbortController();
+  const timer = setTimeout(() => timeout.abort(new ToolTimeout('the tool timed out')), TOOL_TIMEOUT_MS);
+  const expired = new Promise((_, reject) => (timeout.signal.onabort = () => reject(timeout.signal.reason)));
+  try {
+    return await Promise.race([expired, work(timeout.signal)]);
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+/** Returns what the model learns about a tool's error. Rethrows the error if the step must be retried, or has ended. */
+function describeError(error: unknown, call: Call, hasEffect = false): string {
+  if (error instanceof ToolError) {
+    return error.message;
+  }
+  if (error instanceof KalamError && !hasEffect) {
+    if (error.retryable || /^(40|KA001)/.test(error.sqlstate ?? '')) {
+      throw error;
+    }
+    // The model can react to an invalid value, a violated constraint, a RAISE or a quota.
+    if (/^(22|23|P0)/.test(error.sqlstate ?? '') || error.code === 'QUOTA_EXCEEDED') {
+      return error.message;
+    }
+  }
+  console.error(`the tool ${nameOf(call)} failed:`, error); // The error can quote a secret.
+  return hasEffect ? MAY_HAVE_RUN : error instanceof ToolTimeout ? 'The tool timed out.' : 'The tool failed.';
+}
+
 async function runTool(step: Step, call: Call, tools: Tools): Promise<unknown> {
   const index = step.parts.indexOf(call);
   const store = (change: Partial<Call>, status: Outcome['status'] = 'running', sql = step.sql) =>
@@ -124,44 +158,36 @@ async function runTool(step: Step, call: Call, tools: Tools): Promise<unknown> {
     return await store(failure(`The input is invalid: ${z.prettifyError(invalid)}`));
   }
 
-  const signal = AbortSignal.timeout(EXTERNAL_TIMEOUT_MS);
-  const context = { sql: step.sql, user: step.user, key: `${step.id}/${step.number}`, signal };
+  const invoke = (work: typeof run, sql = step.sql) =>
+    withTimeout((signal) => work(input, { sql, user: step.user, key: `${step.id}/${step.number}`, signal }));
+  const mustWait = needsApproval && !step.approved;
+  if (external && !mustWait) {
+    const result = await invoke(run)
+      .then(success)
+      .catch((error) => failure(describeError(error, call, true)));
+    // Stop cannot cancel the effect, so a stopped reply gets the result too.
+    return (await isCurrent(store(result))) || (await store(result, 'stopped'));
+  }
+
   try {
-    if (needsApproval && !step.approved) {
-      const requestReason = preview && toJson(await preview(input, context), 2);
+    if (mustWait) {
+      const requestReason = preview && toJson(await invoke(preview), 2);
       const approval = { id: `${step.id}/${step.number + 1}`, requestReason };
       await store({ state: 'approval-requested', approval }, 'waiting');
-    } else if (external) {
-      const result = await new Promise((resolve, reject) => {
-        signal.addEventListener('abort', () => reject(signal.reason));
-        run(input, context).then(resolve, reject);
-      }).then(success, (error) => {
-        console.error(`the tool ${nameOf(call)} failed:`, error);
-        return failure(MAY_HAVE_RUN);
-      });
-      // Stop cannot cancel the effect, so a stopped reply gets the result too.
-      if (!(await isCurrent(store(result)))) {
-        await store(result, 'stopped');
-      }
     } else if (readOnly) {
-      await store(success(await run(input, context)));
+      await store(success(await invoke(run)));
     } else {
+      // An error or a timeout rolls back the transaction, which then rejects the tool's further statements.
       await db.transaction(
         async (tx) => {
           const { sql } = tx.asUser(step.user);
-          await store(success(await run(input, { ...context, sql })), 'running', sql);
+          await store(success(await invoke(run, sql)), 'running', sql);
         },
         { reason: `assistant:${step.id}/${index}` }, // The page finds the change by this reason, to undo it.
       );
     }
   } catch (error) {
-    // The model can react to an invalid value, a violated constraint, a RAISE or a quota. Other errors are retried.
-    if (
-      !(error instanceof KalamError && (/^(22|23|P0)/.test(error.sqlstate ?? '') || error.code === 'QUOTA_EXCEEDED'))
-    ) {
-      throw error;
-    }
-    await store(failure(error.message));
+    await store(failure(describeError(error, call)));
   }
 }
 

@@ -25,18 +25,56 @@ export const BUDGET = 1_000_000;
 export const until = <T>(check: () => T | Promise<T>) => eventually(check, 120_000);
 
 // The external tool sends its key to the model's endpoint, where the test decides when it returns.
+// The tools `read`, `write`, `send` and `show` share one function, whose input selects how it fails.
 const TOOLS = {
   typescript: `
 tools.notify = tool({ description: 'Notifies', inputSchema: z.object({}), external: true, run: async (_, { key }) => {
   const body = JSON.stringify({ model: key });
   return (await fetch(process.env.OPENAI_BASE_URL + '/chat/completions', { method: 'POST', body })).text();
-} });`,
+} });
+import { type Context, ToolError } from './protocol';
+async function act({ how }: { how: string }, { sql }: Context) {
+  if (how.includes('insert')) await sql\`INSERT INTO app.memories (body) VALUES ('Tea')\`;
+  if (how.includes('hang')) await new Promise(() => {});
+  if (how.includes('crash')) throw new Error('sk-secret');
+  if (how.includes('refuse')) throw new ToolError('No such city.');
+  if (how.includes('mute')) throw new ToolError();
+  if (how.includes('typo')) await sql\`SELECT * FROM app.missing\`;
+  if (how.includes('busy') && !busy++) throw new KalamError('OVERLOADED', 'busy', { retryable: true });
+  return 'Fine';
+}
+import { KalamError } from '@kalamdb/client';
+let busy = 0;
+const acting = { description: 'Acts', inputSchema: z.object({ how: z.string() }), run: act, needsApproval: false };
+tools.read = tool({ ...acting, readOnly: true });
+tools.write = tool(acting);
+tools.send = tool({ ...acting, external: true });
+tools.show = tool({ ...acting, needsApproval: true, preview: act });`,
   python: `
 import aiohttp, os
 async def notify(context: Context) -> str:
     async with aiohttp.request("POST", os.environ["OPENAI_BASE_URL"] + "/chat/completions", json={"model": context.key}) as r:
         return await r.text()
-tools.append(Tool(notify, external=True))`,
+tools.append(Tool(notify, external=True))
+import asyncio, itertools
+from kalamdb import KalamError
+from protocol import ToolError
+busy = itertools.count()
+async def act(context: Context, how: str) -> object:
+    if "insert" in how: await context.db.execute("INSERT INTO app.memories (body) VALUES ('Tea')")
+    if "hang" in how:
+        try: await asyncio.Event().wait()
+        except asyncio.CancelledError: await asyncio.sleep(600)
+    if "crash" in how: raise ValueError("sk-secret")
+    if "refuse" in how: raise ToolError("No such city.")
+    if "mute" in how: raise ToolError()
+    if "typo" in how: await context.db.sql("SELECT * FROM app.missing")
+    if "busy" in how and not next(busy): raise KalamError("OVERLOADED", "busy", retryable=True)
+    return "Fine"
+for act.__name__, options in dict(read={"read_only": True}, write={}, send={"external": True}).items():
+    tools.append(Tool(act, needs_approval=False, **options))
+act.__name__ = "show"
+tools.append(Tool(act, preview=act))`,
 };
 
 /** The members of KalamChat that the tests use. Its own types need the template's packages. */
