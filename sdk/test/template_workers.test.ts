@@ -6,6 +6,7 @@ import { after, before } from 'node:test';
 import { mayHaveRun, parseParts } from '../../examples/assistant-python/web/src/parts.js';
 import { assertTiming } from '../../tests/it/lib/random.js';
 import { describe, test } from '../../tests/it/lib/test.js';
+import { parseJson } from '../client/src/json.js';
 import { BUDGET, startAssistant, until } from './lib/assistant_template.js';
 import { PIXEL } from './lib/openai.js';
 
@@ -202,6 +203,16 @@ function suite(language: 'typescript' | 'python') {
       assert.deepEqual([ann.calls()[0].state, await ann.memories()], ['output-error', []]);
     };
     await Promise.all(['read:hang', 'show:hang', 'write:insert, hang', 'send:hang'].map(check));
+  });
+
+  test('a result and a preview are stored as JSON, with every digit', async (t) => {
+    const ann = await app.createUser(t);
+    (await ann.ask('Show')).callTools(['show', { how: 'record' }]);
+    await ann.decide(true);
+    const [received] = await ann.finish();
+    const [{ output, approval }] = ann.calls();
+    const expected = [{ id: '393606664034455553', day: '2027-01-02', ratio: null }];
+    assert.deepEqual([output, parseJson(approval!.requestReason!), parseJson(received)], Array(3).fill(expected));
   });
 
   test("a tool's transaction cannot commit after Stop", async (t) => {

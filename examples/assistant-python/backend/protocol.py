@@ -19,6 +19,7 @@ from kalamdb import AsyncBatch, AsyncJob, AsyncSession, AsyncStreamWriter, Kalam
 from pydantic import ValidationError, create_model
 from pydantic_ai.direct import model_request_stream
 from pydantic_ai.models import ModelRequestParameters
+from pydantic_core import to_jsonable_python
 
 from database import Sql, charge, find
 from models import AppSteps
@@ -137,7 +138,7 @@ def parse_parts(reply: dict[str, Any]) -> list[Part]:
 
 def to_json(value: object, indent: int | None = None) -> str:
     """Encodes a value, and replaces unpaired surrogates and the numbers that JSON lacks, such as NaN."""
-    finite = json.loads(json.dumps(value, default=str), parse_constant=lambda _: None)
+    finite = json.loads(json.dumps(value), parse_constant=lambda _: None)
     text = json.dumps(finite, ensure_ascii=False, indent=indent)
     return text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
 
@@ -199,7 +200,7 @@ async def run_tool(step: Step, index: int) -> None:
 
     async def invoke(work: Callable[..., Awaitable[object]], db: Sql = step.user) -> object:
         context = Context(db, str(step.job.user), f"{reply['id']}/{reply['step']}")
-        return await with_timeout(work(context, **arguments))
+        return to_jsonable_python(await with_timeout(work(context, **arguments)), bytes_mode="base64", fallback=str)
 
     async def run(db: Sql) -> None:
         await store(success(await invoke(tool.run, db)), "running", db)

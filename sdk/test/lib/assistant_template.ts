@@ -41,6 +41,7 @@ async function act({ how }: { how: string }, { sql }: Context) {
   if (how.includes('mute')) throw new ToolError();
   if (how.includes('typo')) await sql\`SELECT * FROM app.missing\`;
   if (how.includes('busy') && !busy++) throw new KalamError('OVERLOADED', 'busy', { retryable: true });
+  if (how.includes('record')) return [{ id: '393606664034455553', day: '2027-01-02', ratio: NaN }];
   return 'Fine';
 }
 import { KalamError } from '@kalamdb/client';
@@ -56,10 +57,11 @@ async def notify(context: Context) -> str:
     async with aiohttp.request("POST", os.environ["OPENAI_BASE_URL"] + "/chat/completions", json={"model": context.key}) as r:
         return await r.text()
 tools.append(Tool(notify, external=True))
-import asyncio, itertools
+import asyncio, dataclasses, datetime, itertools
 from kalamdb import KalamError
 from protocol import ToolError
 busy = itertools.count()
+Record = dataclasses.make_dataclass("Record", ["id", "day", "ratio"])
 async def act(context: Context, how: str) -> object:
     if "insert" in how: await context.db.execute("INSERT INTO app.memories (body) VALUES ('Tea')")
     if "hang" in how:
@@ -70,6 +72,7 @@ async def act(context: Context, how: str) -> object:
     if "mute" in how: raise ToolError()
     if "typo" in how: await context.db.sql("SELECT * FROM app.missing")
     if "busy" in how and not next(busy): raise KalamError("OVERLOADED", "busy", retryable=True)
+    if "record" in how: return [Record(393606664034455553, datetime.date(2027, 1, 2), float("nan"))]
     return "Fine"
 for act.__name__, options in dict(read={"read_only": True}, write={}, send={"external": True}).items():
     tools.append(Tool(act, needs_approval=False, **options))
