@@ -3,11 +3,12 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { after, before } from 'node:test';
+import type { Client } from '@kalamdb/client';
 import { mayHaveRun, parseParts } from '../../examples/assistant-python/web/src/parts.js';
 import { assertTiming } from '../../tests/it/lib/random.js';
 import { describe, test } from '../../tests/it/lib/test.js';
 import { parseJson } from '../client/src/json.js';
-import { BUDGET, startAssistant, until } from './lib/assistant_template.js';
+import { BUDGET, MAX_STREAMS, startAssistant, until } from './lib/assistant_template.js';
 import { PIXEL } from './lib/openai.js';
 
 const CHANGE = "SELECT change_id, undone_by FROM system.changes WHERE actor = 'backend' AND reason = $1";
@@ -25,6 +26,10 @@ function suite(language: 'typescript' | 'python') {
     until(async () =>
       assert.equal(Number(await app.server.root().value('SELECT sum(lag) FROM system.topic_groups')), 0),
     );
+  async function streamRequest(client: Client, method: string, path: string) {
+    const headers = { authorization: `Bearer ${await client.accessToken()}` };
+    assert.ok((await fetch(`${app.server.url}/v1/streams/${path}`, { method, headers })).ok);
+  }
 
   test('a reply continues after a reload, on every device, with any characters', async (t) => {
     const ann = await app.createUser(t);
@@ -213,6 +218,35 @@ function suite(language: 'typescript' | 'python') {
     const [{ output, approval }] = ann.calls();
     const expected = [{ id: '393606664034455553', day: '2027-01-02', ratio: null }];
     assert.deepEqual([output, parseJson(approval!.requestReason!), parseJson(received)], Array(3).fill(expected));
+  });
+
+  test('a reply is stored without a second call if its stream is deleted', async (t) => {
+    const ann = await app.createUser(t);
+    const call = await ann.ask('Hello');
+    call.write('One');
+    await ann.shows('running', 'One');
+    await streamRequest(ann.client, 'DELETE', `replies/${ann.last().id}/0`);
+    const appended = app.hold('after', /^POST \/v1\/streams\/replies/);
+    call.write(' two');
+    (await appended)();
+    // This piece exceeds the writer's buffer, so the worker receives the append's error before the call ends.
+    const rest = 'x'.repeat(300_000);
+    call.write(rest);
+    call.end('!');
+    await ann.shows('done', `One two${rest}!`);
+    assert.deepEqual(await ann.column('SELECT tokens::int FROM app.usage'), [15]);
+  });
+
+  test('a reply is stored if its stream cannot be created', async (t) => {
+    const ann = await app.createUser(t);
+    for (let i = 0; i < MAX_STREAMS; i++) {
+      await streamRequest(ann.client, 'PUT', `other/${i}`);
+    }
+    const call = await ann.ask('Hello');
+    assert.deepEqual(await ann.column("SELECT path FROM system.streams WHERE path LIKE 'replies/%'"), []);
+    call.end('Hi');
+    await ann.shows('done', 'Hi');
+    assert.deepEqual(await ann.column('SELECT tokens::int FROM app.usage'), [15]);
   });
 
   test("a tool's transaction cannot commit after Stop", async (t) => {

@@ -9,7 +9,8 @@ import asyncio
 import inspect
 import json
 import logging
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Any, get_type_hints
@@ -36,6 +37,7 @@ MAY_HAVE_RUN = "The call has no result, but it may have run."
 CURRENT = "FROM app.replies WHERE id = $1 AND step = $2 AND status = 'running'"
 
 Part = dict[str, Any]  # web/src/parts.ts describes the fields.
+Send = Callable[[Part], Awaitable[None]]  # appends a chunk to a stream
 
 
 class ToolError(Exception):
@@ -310,6 +312,36 @@ class Draft:
     calls: list[Part] = field(default_factory=list)
 
 
+@contextmanager
+def log_stream_error(path: str) -> Iterator[None]:
+    try:
+        yield
+    except KalamError as error:
+        logging.error("the stream %s failed: %s", path, error)
+
+
+@asynccontextmanager
+async def open_stream(user: AsyncSession, path: str) -> AsyncIterator[Send]:
+    """Restarts a stream. It is only a preview, so an error is logged and ends the writing, but not the step."""
+    writer: AsyncStreamWriter | None = None
+
+    async def send(chunk: Part) -> None:
+        nonlocal writer
+        try:
+            if writer:
+                await writer.write(json.dumps(chunk) + "\n")
+        except KalamError:
+            writer = None  # Closing the stream raises the error again.
+
+    async with AsyncExitStack() as stack:
+        with log_stream_error(path):
+            # The stream expires, because a crash can leave it behind.
+            writer = await stack.enter_async_context(user.stream(path, restart=True, ttl_seconds=3600))
+        yield send
+        with log_stream_error(path):
+            await stack.aclose()
+
+
 async def run_model(step: Step) -> None:
     messages, tokens = await load_messages(step)
     definitions = [(t.name, t.definition.description, t.definition.parameters_json_schema) for t in step.tools.values()]
@@ -320,9 +352,8 @@ async def run_model(step: Step) -> None:
 
     draft = Draft(reserved)
     path = f"replies/{step.reply['id']}/{step.reply['step']}"
-    # The stream expires, because a crash can leave it behind.
-    async with step.user.stream(path, restart=True, ttl_seconds=3600) as out:
-        await race(generate(step, messages, out, draft), wait_for_stop(step), asyncio.sleep(MODEL_TIMEOUT_SECONDS))
+    async with open_stream(step.user, path) as send:
+        await race(generate(step, messages, send, draft), wait_for_stop(step), asyncio.sleep(MODEL_TIMEOUT_SECONDS))
     parts = [*step.parts, {"type": "step-start"}, *([{"type": "text", "text": draft.text}] if draft.text else [])]
 
     async def commit(calls: list[Part], status: str, error: str | None) -> None:
@@ -333,14 +364,15 @@ async def run_model(step: Step) -> None:
     status = "failed" if draft.error else "running" if draft.calls else "done"
     if not await is_current(commit(draft.calls, status, draft.error)):
         await is_current(commit([], "stopped", None))
-    await step.user.delete_stream(path)
+    with log_stream_error(path):
+        await step.user.delete_stream(path)
 
 
-async def generate(step: Step, messages: list[ai.ModelMessage], out: AsyncStreamWriter, draft: Draft) -> None:
+async def generate(step: Step, messages: list[ai.ModelMessage], send: Send, draft: Draft) -> None:
     """Calls the model, and streams its text as chunks of the AI SDK. Stores the result in `draft`."""
     # The library receives only the definitions of the tools, so it cannot run them.
     tools = ModelRequestParameters(function_tools=[tool.definition for tool in step.tools.values()])
-    await out.write('{"type":"text-start","id":"0"}\n')
+    await send({"type": "text-start", "id": "0"})
     try:
         async with model_request_stream(
             model, messages, model_settings={"max_tokens": MAX_OUTPUT_TOKENS}, model_request_parameters=tools
@@ -352,10 +384,8 @@ async def generate(step: Step, messages: list[ai.ModelMessage], out: AsyncStream
                         | ai.PartDeltaEvent(delta=ai.TextPartDelta(content_delta=delta))
                     ):
                         draft.text += delta
-                        await out.write(json.dumps({"type": "text-delta", "id": "0", "delta": delta}) + "\n")
+                        await send({"type": "text-delta", "id": "0", "delta": delta})
             response = events.get()
-    except KalamError:
-        raise
     except Exception as error:
         draft.error = explain(error)
         return

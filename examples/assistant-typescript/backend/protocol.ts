@@ -250,6 +250,22 @@ async function loadImage({ sql, prompt, user }: Step): Promise<FilePart | undefi
   return { type: 'file', mediaType: mime, data: new Uint8Array(await response.arrayBuffer()) };
 }
 
+/** Restarts the step's stream. It is only a preview, so an error is logged and ends the writing, but not the step. */
+async function openStream({ id, number, user }: Step) {
+  let hasFailed = false;
+  function logError(error: unknown): undefined {
+    console.error(`the stream of reply ${id} failed: ${error}`);
+    hasFailed = true;
+  }
+  // The stream expires, because a crash can leave it behind.
+  const options = { user, restart: true, ttlSeconds: 3600 };
+  const writer = await writeStream(db, `replies/${id}/${number}`, options).catch(logError);
+  return {
+    send: async (chunk: object) => hasFailed || (await writer?.write(`${JSON.stringify(chunk)}\n`).catch(logError)),
+    delete: async () => await writer?.delete().catch(logError),
+  };
+}
+
 async function runModel(step: Step, tools: Tools): Promise<unknown> {
   const [messages, image] = await Promise.all([loadMessages(step), loadImage(step)]);
   const prompt = messages.findLast((message) => message.role === 'user');
@@ -268,10 +284,7 @@ async function runModel(step: Step, tools: Tools): Promise<unknown> {
     prompt.content.push(image);
   }
 
-  // The stream expires, because a crash can leave it behind.
-  const options = { user: step.user, restart: true, ttlSeconds: 3600 };
-  const stream = await writeStream(db, `replies/${step.id}/${step.number}`, options);
-  const send = (chunk: object) => stream.write(`${JSON.stringify(chunk)}\n`);
+  const stream = await openStream(step);
   const ended = new AbortController();
   const current = `EXECUTE AS USER '${step.user.replaceAll("'", "''")}'
     (SELECT id FROM app.replies WHERE id = $1 AND step = $2 AND status = 'running')`;
@@ -283,9 +296,9 @@ async function runModel(step: Step, tools: Tools): Promise<unknown> {
 
   const draft: Draft = { text: '', calls: [] };
   try {
-    await send({ type: 'text-start', id: '0' });
+    await stream.send({ type: 'text-start', id: '0' });
     for await (const delta of generate(messages, tools, ended.signal, draft)) {
-      await send({ type: 'text-delta', id: '0', delta });
+      await stream.send({ type: 'text-delta', id: '0', delta });
     }
   } finally {
     unwatch();

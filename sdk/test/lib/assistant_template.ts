@@ -22,6 +22,7 @@ const root = resolve(import.meta.dirname, '../../..');
 const clients = join(root, 'build/deps/clients');
 const TUTORIAL = 'docs/start/tutorial.md';
 export const BUDGET = 1_000_000;
+export const MAX_STREAMS = 10;
 export const until = <T>(check: () => T | Promise<T>) => eventually(check, 120_000);
 
 // The external tool sends its key to the model's endpoint, where the test decides when it returns.
@@ -128,7 +129,8 @@ async function startProxy(server: Server) {
 }
 
 export async function startAssistant(language: keyof typeof TOOLS) {
-  const server = await Server.start({ config: { 'security.user_statements': 'listed' } });
+  const config = { 'security.user_statements': 'listed', 'durable_streams.max_user_streams': MAX_STREAMS };
+  const server = await Server.start({ config });
   const [model, proxy] = await Promise.all([startModel(), startProxy(server)]);
   const dir = makeTempDir();
   const env = cleanEnv(dir, { KALAMDB_URL: server.url, KALAMDB_TOKEN: server.rootToken() });
