@@ -249,6 +249,46 @@ function suite(language: 'typescript' | 'python') {
     assert.deepEqual(await ann.column('SELECT tokens::int FROM app.usage'), [15]);
   });
 
+  test('the signature of a call returns to the provider', async (t) => {
+    const ann = await app.createUser(t);
+    const signature = { google: { thought_signature: 'c2lnbmVk' } };
+    (await ann.ask('Search')).callTools(['search_notes', { query: 'tea' }, signature]);
+    const call = await app.model.next();
+    call.end('Done');
+    await ann.shows('done', 'Done');
+    assert.deepEqual(call.body.messages.at(-2)!.tool_calls![0].extra_content, signature);
+  });
+
+  test('a step is retried if the live query that detects Stop fails', { tier: 'slow' }, async (t) => {
+    const ann = await app.createUser(t);
+    const first = await ann.ask('Hello');
+    first.write('Half');
+    await ann.shows('running', 'Half');
+    const root = app.server.root();
+    const watches = `SELECT live_id FROM system.live WHERE query LIKE '%''${ann.name}''%''running''%'`;
+    await root.ok(`KILL LIVE QUERY '${await until(async () => (await root.rows(watches))[0][0])}'`);
+    await until(() => assert.ok(first.response.destroyed));
+    await ann.finish();
+  });
+
+  test('a prompt that is deleted or regenerated while its step loads costs nothing', async (t) => {
+    const ann = await app.createUser(t);
+    let calls = 0;
+    t.after(app.model.respond((call) => call.end(`Reply ${++calls}`)));
+    await ann.chat.sendMessage({ text: 'First' });
+    await ann.shows('done', 'Reply 1');
+    for (const remove of ["SELECT app.regenerate($id, 'new')", 'DELETE FROM app.prompts WHERE id = $id RETURNING 1']) {
+      const held = app.hold('before', /ORDER BY r\.id DESC/);
+      await ann.chat.sendMessage({ text: 'Second' });
+      const resume = await held;
+      const [id] = await ann.column('SELECT id FROM app.prompts ORDER BY position DESC LIMIT 1');
+      await ann.column(remove.replace('$id', `'${id}'`));
+      resume();
+      await drained();
+    }
+    assert.deepEqual([calls, await ann.column('SELECT sum(tokens)::int FROM app.usage')], [2, [30]]);
+  });
+
   test("a tool's transaction cannot commit after Stop", async (t) => {
     const ann = await app.createUser(t);
     (await ann.ask('Remember')).callTools(['add_memory', { body: 'Tea' }]);

@@ -252,7 +252,8 @@ def to_messages(parts: list[Part]) -> list[ai.ModelMessage]:
         for part in group:
             if is_call(part):
                 name = part["type"].removeprefix("tool-")
-                response.append(ai.ToolCallPart(name, to_json(part["input"]), part["toolCallId"]))
+                metadata = part.get("callProviderMetadata", {}).get("pydantic_ai", {})
+                response.append(ai.ToolCallPart(name, to_json(part["input"]), part["toolCallId"], **metadata))
                 results.append(ai.ToolReturnPart(name, report(part), part["toolCallId"]))
             elif part["type"] == "text":
                 response.append(ai.TextPart(part["text"]))
@@ -264,7 +265,10 @@ def to_messages(parts: list[Part]) -> list[ai.ModelMessage]:
 
 
 async def load_messages(step: Step) -> tuple[list[ai.ModelMessage], int]:
-    """Returns the recent exchanges and the current one, and an upper bound of their tokens."""
+    """Returns the recent exchanges and the current one, and an upper bound of their tokens.
+
+    Returns no messages if the current exchange was deleted or regenerated.
+    """
     # Only the text of a prompt is copied, because the user wrote its parts.
     rows = await step.user.sql(
         """SELECT r.id, p.parts -> 0 ->> 'text' AS text, p.image, r.parts::text AS parts, r.approved, r.status
@@ -274,6 +278,8 @@ async def load_messages(step: Step) -> tuple[list[ai.ModelMessage], int]:
         step.reply["id"],
         HISTORY + 1,
     )
+    if not rows or rows[0]["id"] != step.reply["id"]:
+        return [], 0
     undone = await step.user.sql("SELECT reason FROM system.changes WHERE actor = 'backend' AND undone_by IS NOT NULL")
     reasons = {change["reason"] for change in undone}
 
@@ -344,6 +350,8 @@ async def open_stream(user: AsyncSession, path: str) -> AsyncIterator[Send]:
 
 async def run_model(step: Step) -> None:
     messages, tokens = await load_messages(step)
+    if not messages:
+        return
     definitions = [(t.name, t.definition.description, t.definition.parameters_json_schema) for t in step.tools.values()]
     reserved = tokens + count_tokens(definitions) + MAX_OUTPUT_TOKENS
     day = await charge(step.user, reserved)
@@ -401,6 +409,9 @@ async def generate(step: Step, messages: list[ai.ModelMessage], send: Send, draf
             part["input"] = json.loads(call.args) if call.args and isinstance(call.args, str) else call.args or {}
         except ValueError:
             part["input"] = call.args  # The tool's step rejects it.
+        if call.id or call.provider_details:  # Some providers reject a call that returns without its signature.
+            metadata = {"id": call.id, "provider_name": call.provider_name, "provider_details": call.provider_details}
+            part["callProviderMetadata"] = {"pydantic_ai": to_jsonable_python(metadata, bytes_mode="base64")}
         if tool := step.tools.get(call.tool_name):
             part |= {"external": tool.external, "readOnly": tool.read_only}
         draft.calls.append(part)

@@ -206,12 +206,16 @@ function report(call: Call, isUndone: boolean): Call {
   return rest;
 }
 
-/** Returns the recent exchanges and the current one. Only the text of a prompt is copied, because the user wrote it. */
+/** Returns the recent exchanges and the current one, or nothing if the current one was deleted or regenerated. */
 async function loadMessages({ sql, id, conversation }: Step): Promise<ModelMessage[]> {
+  // Only the text of a prompt is copied, because the user wrote its parts.
   const rows = await sql<Row & { text: string; status: string }>`
     SELECT r.id, p.parts -> 0 ->> 'text' AS text, r.parts::text AS parts, r.approved, r.status
     FROM app.replies r JOIN app.prompts p ON p.id = r.prompt
     WHERE r.conversation = ${conversation} AND r.id <= ${id} ORDER BY r.id DESC LIMIT ${HISTORY + 1}`;
+  if (rows[0]?.id !== id) {
+    return [];
+  }
   const undone = await sql<{ reason: string }>`SELECT reason FROM system.changes
     WHERE actor = 'backend' AND undone_by IS NOT NULL`;
   const reasons = new Set(undone.map(({ reason }) => reason));
@@ -270,7 +274,7 @@ async function runModel(step: Step, tools: Tools): Promise<unknown> {
   const [messages, image] = await Promise.all([loadMessages(step), loadImage(step)]);
   const prompt = messages.findLast((message) => message.role === 'user');
   if (!Array.isArray(prompt?.content)) {
-    return; // The conversation was deleted.
+    return; // The prompt was deleted or regenerated.
   }
 
   // A token has at least one byte, so rare characters cannot cost more than the reservation.
@@ -288,8 +292,10 @@ async function runModel(step: Step, tools: Tools): Promise<unknown> {
   const ended = new AbortController();
   const current = `EXECUTE AS USER '${step.user.replaceAll("'", "''")}'
     (SELECT id FROM app.replies WHERE id = $1 AND step = $2 AND status = 'running')`;
-  const unwatch = db.watch(current, [step.id, step.number]).subscribe(({ status, rows }) => {
+  let watchError: unknown;
+  const unwatch = db.watch(current, [step.id, step.number]).subscribe(({ status, rows, error }) => {
     if (status === 'error' || (status === 'live' && rows.length === 0)) {
+      watchError = error;
       ended.abort();
     }
   });
@@ -303,6 +309,9 @@ async function runModel(step: Step, tools: Tools): Promise<unknown> {
   } finally {
     unwatch();
     ended.abort();
+  }
+  if (watchError && draft.error) {
+    throw watchError; // The model has not failed, so the step is retried.
   }
 
   // An interrupted call reports no usage, so it keeps its reservation.

@@ -11,7 +11,11 @@ class Completion {
   constructor(
     readonly body: {
       model: string;
-      messages: { role: string; content: string | { text?: string }[] | null }[];
+      messages: {
+        role: string;
+        content: string | { text?: string }[] | null;
+        tool_calls?: { extra_content?: object }[];
+      }[];
       max_tokens?: number;
     },
     readonly response: ServerResponse,
@@ -41,9 +45,10 @@ class Completion {
   }
 
   /** Ends the response with calls of tools. Every response reuses the same ids, as some models do. */
-  callTools(...calls: [name: string, input: object | string][]): void {
-    const tool_calls = calls.map(([name, input], index) => ({
+  callTools(...calls: [name: string, input: object | string, extra?: object][]): void {
+    const tool_calls = calls.map(([name, input, extra_content], index) => ({
       index,
+      extra_content,
       id: `call${index}`,
       type: 'function',
       function: { name, arguments: typeof input === 'string' ? input : JSON.stringify(input) },
