@@ -2,16 +2,18 @@
 // Runs alone: it measures how long a reply waits for another user's replies.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { text as readText } from 'node:stream/consumers';
 import { after, before } from 'node:test';
 import type { Client } from '@kalamdb/client';
-import { mayHaveRun, parseParts } from '../../examples/assistant-python/web/src/parts.js';
+import { BACKEND_USER, mayHaveRun, parseParts } from '../../examples/assistant-python/web/src/parts.js';
 import { assertTiming } from '../../tests/it/lib/random.js';
 import { describe, test } from '../../tests/it/lib/test.js';
 import { parseJson } from '../client/src/json.js';
 import { BUDGET, MAX_STREAMS, startAssistant, until } from './lib/assistant_template.js';
 import { PIXEL } from './lib/openai.js';
 
-const CHANGE = "SELECT change_id, undone_by FROM system.changes WHERE actor = 'backend' AND reason = $1";
+const CHANGE = 'SELECT change_id, undone_by FROM system.changes WHERE actor = $1 AND reason = $2';
 const TOOL_COMMIT = /^(?=.*"transaction_id").*"COMMIT"/s;
 const MAY_HAVE_RUN = 'The call has no result, but it may have run.';
 const LONG = { tier: 'long' } as const;
@@ -113,7 +115,7 @@ function suite(language: 'typescript' | 'python') {
     assert.deepEqual(JSON.parse(ann.calls()[0].approval!.requestReason!), [{ body: 'Tea' }]);
     assert.deepEqual(await ann.memories(), []);
 
-    const [change] = await ann.client.sql(CHANGE, [`assistant:${ann.last().id}/1`]);
+    const [change] = await ann.client.sql(CHANGE, [BACKEND_USER, `assistant:${ann.last().id}/1`]);
     await ann.client.sql`UNDO ${change.change_id}`;
     assert.deepEqual(await ann.memories(), ['Tea']);
     await ann.chat.sendMessage({ text: 'And now?' });
@@ -287,6 +289,16 @@ function suite(language: 'typescript' | 'python') {
       await drained();
     }
     assert.deepEqual([calls, await ann.column('SELECT sum(tokens)::int FROM app.usage')], [2, [30]]);
+  });
+
+  test('a worker does not start with an account whose changes Undo would not find', { tier: 'slow' }, async (t) => {
+    await app.server.createUser('other', 'service');
+    const worker = app.spawnWorker('other', 'pipe');
+    t.after(() => worker.kill('SIGKILL'));
+    const exited = once(worker, 'exit', { signal: AbortSignal.timeout(120_000) });
+    const [log, [status]] = await Promise.all([readText(worker.stderr!), exited]);
+    assert.match(log, /KALAMDB_USER must be "backend"/);
+    assert.equal(status, 1);
   });
 
   test("a tool's transaction cannot commit after Stop", async (t) => {

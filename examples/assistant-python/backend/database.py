@@ -10,7 +10,14 @@ from kalamdb import AsyncKalam, AsyncSession, AsyncTransaction, KalamError
 load_dotenv()
 DAILY_TOKENS = int(os.getenv("DAILY_TOKENS") or 1_000_000)
 
-db = AsyncKalam()  # reads KALAMDB_URL, KALAMDB_USER and KALAMDB_PASSWORD
+BACKEND_USER = "backend"  # Undo finds the changes of tools by this name, so the page must have the same one.
+if os.getenv("KALAMDB_USER") != BACKEND_USER:
+    raise RuntimeError(
+        f'KALAMDB_USER must be "{BACKEND_USER}" for Undo to work, '
+        "or change BACKEND_USER in backend/database.py and web/src/parts.ts"
+    )
+
+db = AsyncKalam(user=BACKEND_USER)  # reads KALAMDB_URL and KALAMDB_PASSWORD
 
 Sql = AsyncSession | AsyncTransaction  # runs statements as one user
 

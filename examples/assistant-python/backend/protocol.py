@@ -22,7 +22,7 @@ from pydantic_ai.direct import model_request_stream
 from pydantic_ai.models import ModelRequestParameters
 from pydantic_core import to_jsonable_python
 
-from database import Sql, charge, find
+from database import BACKEND_USER, Sql, charge, find
 from models import AppSteps
 from prompt import HISTORY, INSTRUCTIONS, MAX_OUTPUT_TOKENS, with_context
 from provider import explain, model
@@ -280,7 +280,9 @@ async def load_messages(step: Step) -> tuple[list[ai.ModelMessage], int]:
     )
     if not rows or rows[0]["id"] != step.reply["id"]:
         return [], 0
-    undone = await step.user.sql("SELECT reason FROM system.changes WHERE actor = 'backend' AND undone_by IS NOT NULL")
+    undone = await step.user.sql(
+        "SELECT reason FROM system.changes WHERE actor = $1 AND undone_by IS NOT NULL", BACKEND_USER
+    )
     reasons = {change["reason"] for change in undone}
 
     messages: list[ai.ModelMessage] = [ai.ModelRequest([ai.SystemPromptPart(INSTRUCTIONS)])]

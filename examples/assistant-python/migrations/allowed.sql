@@ -1,8 +1,8 @@
 -- Written by `kalam allow` from the source code; do not edit. Run that command after a merge conflict too.
 -- `kalam migrate` adds these entries after the migrations.
 
-ALLOW STATEMENT IF NOT EXISTS "default".auto_change_2eb427a3dc32 AS
-  $$SELECT change_id, undone_by FROM system.changes WHERE actor = 'backend' AND reason = $1$$;
+ALLOW STATEMENT IF NOT EXISTS "default".auto_change_ce2914ac2091 AS
+  $$SELECT change_id, undone_by FROM system.changes WHERE actor = $1 AND reason = $2$$;
 
 ALLOW STATEMENT IF NOT EXISTS "default".auto_daily_usage_148083c62094 AS
   $$SELECT used_writes::int AS used, limit_writes::int AS allowed FROM system.quotas

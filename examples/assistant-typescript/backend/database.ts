@@ -1,10 +1,16 @@
 // The connection to the database, and the users' daily budgets.
 import { Auth } from '@kalamdb/client';
 import { createConsumerClient } from '@kalamdb/consumer';
+import { BACKEND_USER } from '../web/src/parts';
 
 const { KALAMDB_URL, KALAMDB_USER, KALAMDB_PASSWORD } = process.env;
 if (!KALAMDB_URL || !KALAMDB_USER || !KALAMDB_PASSWORD) {
   throw new Error('set KALAMDB_URL, KALAMDB_USER and KALAMDB_PASSWORD');
+}
+if (KALAMDB_USER !== BACKEND_USER) {
+  throw new Error(
+    `KALAMDB_USER must be "${BACKEND_USER}" for Undo to work, or change BACKEND_USER in web/src/parts.ts`,
+  );
 }
 const DAILY_TOKENS = Number(process.env.DAILY_TOKENS || 1_000_000);
 

@@ -9,7 +9,7 @@ import type { Change, RunContext } from '@kalamdb/consumer';
 import { convertToModelMessages, type FilePart, jsonSchema, type ModelMessage, streamText, type UIMessage } from 'ai';
 import { z } from 'zod';
 import type { AppSteps } from '../web/src/kalam';
-import { type Call, isCall, isOpen, mayHaveRun, nameOf, type Part, parseParts } from '../web/src/parts';
+import { BACKEND_USER, type Call, isCall, isOpen, mayHaveRun, nameOf, type Part, parseParts } from '../web/src/parts';
 import { charge, db, type Sql, url } from './database';
 import { HISTORY, INSTRUCTIONS, MAX_OUTPUT_TOKENS, withContext } from './prompt';
 import { configuredModel, explain, INCOMPLETE, isComplete } from './provider';
@@ -217,7 +217,7 @@ async function loadMessages({ sql, id, conversation }: Step): Promise<ModelMessa
     return [];
   }
   const undone = await sql<{ reason: string }>`SELECT reason FROM system.changes
-    WHERE actor = 'backend' AND undone_by IS NOT NULL`;
+    WHERE actor = ${BACKEND_USER} AND undone_by IS NOT NULL`;
   const reasons = new Set(undone.map(({ reason }) => reason));
 
   const messages: { role: string; parts: Part[] }[] = [];

@@ -159,14 +159,17 @@ export async function startAssistant(language: keyof typeof TOOLS) {
 
   let worker: ChildProcess;
   let closed: Promise<unknown>;
-  function startWorker() {
+  function spawnWorker(user: string, stderr: 2 | 'pipe') {
     const [program, ...args] =
       language === 'python'
         ? [join(clients, 'python-sdk/bin/python'), '-m', 'uvicorn', '--app-dir', 'backend', 'main:app', '--port', '0']
         : [process.execPath, 'main.cjs'];
-    const login = { KALAMDB_URL: proxy.url, KALAMDB_USER: 'backend', KALAMDB_PASSWORD: 'Long-Enough-7!' };
+    const login = { KALAMDB_URL: proxy.url, KALAMDB_USER: user, KALAMDB_PASSWORD: 'Long-Enough-7!' };
     const settings = { OPENAI_BASE_URL: model.url, OPENAI_MODEL: 'small', BACKEND_PORT: '0', PYTHONPATH: sources };
-    worker = spawn(program, args, { cwd: dir, env: { ...login, ...settings }, stdio: ['ignore', 2, 2] });
+    return spawn(program, args, { cwd: dir, env: { ...login, ...settings }, stdio: ['ignore', 2, stderr] });
+  }
+  function startWorker() {
+    worker = spawnWorker('backend', 2);
     closed = once(worker, 'close');
   }
   async function killWorker(signal: NodeJS.Signals = 'SIGKILL') {
@@ -232,5 +235,5 @@ export async function startAssistant(language: keyof typeof TOOLS) {
     model.stop();
     await server.stop();
   }
-  return { server, model, hold: proxy.hold, startWorker, killWorker, createUser, stop };
+  return { server, model, hold: proxy.hold, spawnWorker, startWorker, killWorker, createUser, stop };
 }

@@ -6,10 +6,10 @@ import Markdown from 'react-markdown';
 import remarkGfm from 'remark-gfm';
 import type { KalamChat, Message } from './chat';
 import { client, showInForm } from './client';
-import { type Call, isCall, mayHaveRun, nameOf, type Part } from './parts';
+import { BACKEND_USER, type Call, isCall, mayHaveRun, nameOf, type Part } from './parts';
 import { Alert, useAction } from './ui';
 
-const CHANGE = `SELECT change_id, undone_by FROM system.changes WHERE actor = 'backend' AND reason = $1`;
+const CHANGE = `SELECT change_id, undone_by FROM system.changes WHERE actor = $1 AND reason = $2`;
 
 export const Reply = memo(({ chat, message }: { chat: KalamChat; message: Message }) => {
   const { status, error } = message.metadata!;
@@ -128,7 +128,10 @@ function ToolCall({ id, chat, call, status }: { id: string; chat: KalamChat; cal
 function Undo({ reason }: { reason: string }) {
   const [change, setChange] = useState<RowOf<typeof CHANGE>>();
   const { run, busy, error } = useAction();
-  const load = useCallback(() => client.sql(CHANGE, [reason]).then(([row]) => setChange(row), console.warn), [reason]);
+  const load = useCallback(
+    () => client.sql(CHANGE, [BACKEND_USER, reason]).then(([row]) => setChange(row), console.warn),
+    [reason],
+  );
   useEffect(() => {
     load();
     addEventListener('focus', load);

@@ -16,6 +16,9 @@ export interface Call {
   readOnly?: boolean;
 }
 
+/** The worker's account. Undo finds the changes of tools by this name, so a Python backend must have the same one. */
+export const BACKEND_USER = 'backend';
+
 export const isCall = (part: Part): part is Call => part.type.startsWith('tool-');
 export const isOpen = (call: Call) => !call.state.startsWith('output-');
 export const nameOf = (call: Call) => call.type.slice('tool-'.length);

@@ -185,8 +185,8 @@ export interface Queries {
     };
     table: 'app.memories';
   };
-  'SELECT change_id, undone_by FROM system.changes WHERE actor = \'backend\' AND reason = $1': {
-    params: [string | null];
+  'SELECT change_id, undone_by FROM system.changes WHERE actor = $1 AND reason = $2': {
+    params: [string | null, string | null];
     row: {
       change_id: string;
       undone_by: string | null;
