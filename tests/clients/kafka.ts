@@ -73,6 +73,12 @@ export class Broker extends Kafka {
     await eventually(async () => assert.match(await this.kcat(['-L', '-t', name]), /partition 3, leader 1/), 120_000);
   }
 
+  /** Deletes a topic, and creates it again. */
+  async recreateTopic(name: string): Promise<void> {
+    await java('kafka', join(import.meta.dirname, 'DeleteTopic.java'), this.address, name);
+    await this.createTopic(name);
+  }
+
   stop(): void {
     this.child?.kill('SIGKILL');
   }

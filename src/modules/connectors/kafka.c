@@ -12,6 +12,17 @@
 struct kl_kafka kl_kafka;
 static pthread_mutex_t load_lock = PTHREAD_MUTEX_INITIALIZER; /* leaf lock; protects the assignment of kl_kafka */
 
+/* The functions that report a topic's id, which librdkafka has since version 2.3. Assigned together with kl_kafka. */
+static struct {
+    bool is_available;
+    void *(*TopicCollection_of_topic_names)(const char **names, size_t n);
+    void (*TopicCollection_destroy)(void *topics);
+    void (*DescribeTopics)(rd_kafka_t *, const void *topics, const rd_kafka_AdminOptions_t *, rd_kafka_queue_t *);
+    const void **(*DescribeTopics_result_topics)(const rd_kafka_event_t *result, size_t *ret_n);
+    const void *(*TopicDescription_topic_id)(const void *description);
+    int64_t (*Uuid_least_significant_bits)(const void *id);
+} ids;
+
 /* Opens librdkafka and resolves its functions. The caller must hold load_lock. */
 static enum kl_rc load_library(struct kl_err *err) {
     const char *path = getenv("KALAMDB_KAFKA_LIBRARY");
@@ -31,6 +42,16 @@ static enum kl_rc load_library(struct kl_err *err) {
         dlclose(handle);
         return kl_fail(err, KL_E_UNSUPPORTED, "librdkafka is too old: version 2.0 or later is required");
     }
+
+    ids.is_available = true;
+#define X(fn) ids.is_available &= (ids.fn = (__typeof__(ids.fn))dlsym(handle, "rd_kafka_" #fn)) != NULL
+    X(TopicCollection_of_topic_names);
+    X(TopicCollection_destroy);
+    X(DescribeTopics);
+    X(DescribeTopics_result_topics);
+    X(TopicDescription_topic_id);
+    X(Uuid_least_significant_bits);
+#undef X
     kl_kafka = table;
     return KL_OK;
 }
@@ -199,6 +220,53 @@ enum kl_rc kl_connector__kafka_partitions(
     }
     kl_kafka.metadata_destroy(metadata);
     return code == 0 ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "cannot use the Kafka topic: %s", kl_kafka.err2str(code));
+}
+
+/* Sends DescribeTopics to the broker, and sets *ret to the id in its response, if any. Blocks for up to timeout_ms. */
+static rd_kafka_resp_err_t describe_topic(
+    struct kl_kafka_client *client, const char *name, int32_t broker, int timeout_ms, int64_t *ret) {
+    char reason[128];
+    rd_kafka_AdminOptions_t *options = kl_kafka.AdminOptions_new(client->handle, RD_KAFKA_ADMIN_OP_ANY);
+    kl_kafka.AdminOptions_set_broker(options, broker, reason, sizeof(reason));
+    kl_kafka.AdminOptions_set_request_timeout(options, timeout_ms, reason, sizeof(reason));
+    void *topics = ids.TopicCollection_of_topic_names(&name, 1);
+    rd_kafka_queue_t *queue = kl_kafka.queue_new(client->handle);
+    ids.DescribeTopics(client->handle, topics, options, queue);
+    ids.TopicCollection_destroy(topics);
+    kl_kafka.AdminOptions_destroy(options);
+
+    rd_kafka_event_t *result = kl_kafka.queue_poll(queue, timeout_ms);
+    rd_kafka_resp_err_t code = result != NULL ? kl_kafka.event_error(result) : RD_KAFKA_RESP_ERR__TIMED_OUT;
+    size_t n = 0;
+    const void **descriptions = code == 0 ? ids.DescribeTopics_result_topics(result, &n) : NULL;
+    if (n == 1) {
+        *ret = ids.Uuid_least_significant_bits(ids.TopicDescription_topic_id(descriptions[0])) & INT64_MAX;
+    }
+    if (result != NULL) {
+        kl_kafka.event_destroy(result);
+    }
+    kl_kafka.queue_destroy(queue);
+    return code;
+}
+
+enum kl_rc kl_connector__kafka_topic_id(
+    struct kl_kafka_client *client, int timeout_ms, int64_t *ret, struct kl_err *err) {
+    int64_t id = 0;
+    const struct rd_kafka_metadata *metadata = NULL;
+    rd_kafka_resp_err_t code =
+        ids.is_available ? kl_kafka.metadata(client->handle, 0, client->topic, &metadata, timeout_ms) : 0;
+    if (metadata != NULL) {
+        /* By default, the request would wait for the controller, which not every cluster exposes. */
+        if (metadata->topic_cnt == 1 && metadata->broker_cnt > 0) {
+            code = describe_topic(client, metadata->topics[0].topic, metadata->brokers[0].id, timeout_ms, &id);
+        }
+        kl_kafka.metadata_destroy(metadata);
+    }
+    if (code != 0) {
+        return kl_fail(err, KL_E_EXEC, "cannot read the id of the Kafka topic: %s", kl_kafka.err2str(code));
+    }
+    *ret = id;
+    return KL_OK;
 }
 
 enum kl_rc kl_connector__kafka_probe(struct kl_kafka_client *client, int *ret, struct kl_err *err) {

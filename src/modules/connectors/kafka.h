@@ -9,6 +9,8 @@
 
 /* clang-format off */
 #define KL_KAFKA_FUNCTIONS(X) \
+    X(AdminOptions_destroy) X(AdminOptions_new) X(AdminOptions_set_broker) X(AdminOptions_set_request_timeout) \
+    X(event_destroy) X(event_error) X(queue_poll) \
     X(conf_destroy) X(conf_new) X(conf_set) X(conf_set_dr_msg_cb) X(conf_set_error_cb) X(conf_set_log_cb) \
     X(conf_set_opaque) X(consume_queue) X(consume_start_queue) X(consume_stop) X(destroy) X(err2str) \
     X(get_watermark_offsets) X(header_get_last) X(last_error) X(message_destroy) X(message_errstr) \
@@ -43,6 +45,10 @@ enum kl_rc kl_connector__kafka_new(const struct kl_connector *c, const char *con
 void kl_connector__kafka_free(struct kl_kafka_client *client);
 /* Requests the topic's number of partitions. Blocks for up to timeout_ms. */
 enum kl_rc kl_connector__kafka_partitions(struct kl_kafka_client *client, int timeout_ms, int *ret, struct kl_err *err);
+/* Requests 63 bits of the topic's id, which changes if the topic is recreated. Sets *ret to 0 if the library or the
+ * broker reports none. Blocks for up to twice timeout_ms. */
+enum kl_rc kl_connector__kafka_topic_id(
+    struct kl_kafka_client *client, int timeout_ms, int64_t *ret, struct kl_err *err);
 /* Works like kl_connector__kafka_partitions for CREATE, which waits up to 7 seconds for a broker that is slow. */
 enum kl_rc kl_connector__kafka_probe(struct kl_kafka_client *client, int *ret, struct kl_err *err);
 

@@ -3,17 +3,16 @@
  * The consumer belongs to no consumer group. Its position is the next offset of each partition in decimal, separated
  * by spaces. A partition that is not listed, or has the offset -2, is read from its beginning.
  *
- * Offsets cannot show that the topic was recreated, and librdkafka 2.0 does not report a topic's id. The position
- * therefore ends with an anchor, "@partition:offset:digest", which identifies the last message that was read. A second
- * client reads that offset again after a batch has arrived, and before it is applied. If it finds the same message, the
- * batch is from the same topic. This is repeated at most every VERIFY_MS, and proves nothing if the offset has no
- * message, as after a compaction. */
+ * Offsets cannot show that the topic was recreated. They are therefore followed by "#id", if the library and the broker
+ * report the topic's id, and by an anchor, "@partition:offset:digest", which identifies the last message that was read.
+ * A second client reads both again after a batch has arrived, and before it is applied. If they are unchanged, the
+ * batch is from the same topic. This is repeated at most every VERIFY_MS. The anchor proves nothing if its offset has
+ * no message, as after a compaction. */
 #include "modules/connectors/incoming.h"
 #include "modules/connectors/kafka.h"
 
 #include <inttypes.h>
 #include <openssl/sha.h>
-#include <stdio.h>
 #include <stdlib.h>
 
 #define PARTITIONS_MAX 1024
@@ -44,8 +43,9 @@ struct consumer {
     bool has_fetched;            /* a partition has returned a message or its end */
     bool is_lag_stale;           /* the stored backlog may include a message that was skipped */
     int64_t discovered_ms;
+    int64_t topic_id; /* 0 if it is unknown */
     struct anchor anchor;
-    struct kl_kafka_client *verifier; /* owned client that reads the anchor, or NULL before its first use */
+    struct kl_kafka_client *verifier; /* owned client for verify_topic, or NULL before its first use */
     int64_t verified_ms;              /* time at which the last verification began, or 0 */
     /* For each partition, the next offset before and after the batch, and the last known end. */
     int64_t before[PARTITIONS_MAX], after[PARTITIONS_MAX], end[PARTITIONS_MAX];
@@ -61,15 +61,18 @@ static const char *const properties[] = {"enable.auto.commit", "false", "enable.
 
 static const char *const verifier_properties[] = {"enable.auto.commit", "false", "enable.auto.offset.store", "false",
     "auto.offset.reset", "error", "isolation.level", "read_uncommitted", "enable.partition.eof", "true", "check.crcs",
-    "true", "queued.min.messages", "1", "fetch.wait.max.ms", "10", NULL};
+    "true", "fetch.wait.max.ms", "10", NULL};
 
 /* ---- positions ---- */
 
 /* Returns a position, which the caller frees. */
-static char *encode_position(const int64_t *offsets, int n, struct anchor anchor) {
+static char *encode_position(const int64_t *offsets, int n, int64_t topic_id, struct anchor anchor) {
     struct kl_buf text = {0};
     for (int i = 0; i < n; i++) {
         kl_buf_printf(&text, "%s%" PRId64, i > 0 ? " " : "", offsets[i]);
+    }
+    if (topic_id != 0) {
+        kl_buf_printf(&text, " #%" PRId64, topic_id);
     }
     if (anchor.is_set) {
         kl_buf_printf(&text, " @%" PRId32 ":%" PRId64 ":%" PRIu32, anchor.partition, anchor.offset, anchor.digest);
@@ -97,19 +100,24 @@ static bool decode_anchor(const char *text, int n, struct anchor *ret) {
     return true;
 }
 
-/* Sets c->after and c->anchor to the stored position. */
+/* Sets c->after, c->topic_id and c->anchor to the stored position. */
 static enum kl_rc decode_position(struct consumer *c, const char *text, struct kl_err *err) {
     for (int i = 0; i < PARTITIONS_MAX; i++) {
         c->after[i] = RD_KAFKA_OFFSET_BEGINNING;
     }
     while (*text != '\0' && !decode_anchor(text, c->n_partitions, &c->anchor)) {
         size_t len = strcspn(text, " ");
-        int64_t offset;
-        if (c->n_partitions == PARTITIONS_MAX || !kl_parse_i64(kl_slice(text, len), &offset) ||
-            (offset < 0 && offset != RD_KAFKA_OFFSET_BEGINNING)) {
+        int64_t number;
+        bool is_id = text[0] == '#';
+        if (!kl_parse_i64(kl_slice_from(kl_slice(text, len), is_id), &number) ||
+            (number < 0 && number != RD_KAFKA_OFFSET_BEGINNING) || (!is_id && c->n_partitions == PARTITIONS_MAX)) {
             return kl_fail(err, KL_E_CORRUPT, "the connector's position is corrupt");
         }
-        c->after[c->n_partitions++] = offset;
+        if (is_id) {
+            c->topic_id = number;
+        } else {
+            c->after[c->n_partitions++] = number;
+        }
         text += len + (text[len] == ' ');
     }
     return KL_OK;
@@ -132,7 +140,7 @@ static char *position_after(const struct kl_connector__batch *batch, size_t n, s
     if (batch->n > 0) {
         status->position_ms = kl_kafka.message_timestamp(c->received[KL_MIN(n, batch->n - 1)], NULL);
     }
-    return encode_position(offsets, c->n_partitions, c->anchor);
+    return encode_position(offsets, c->n_partitions, c->topic_id, c->anchor);
 }
 
 /* ---- recognizing the topic ---- */
@@ -178,26 +186,13 @@ static enum kl_rc fail_recreated(struct consumer *c, struct kl_err *err) {
     kl_fail(err, KL_E_NOT_FOUND,
         "the Kafka topic was recreated or truncated, so the stored offsets are invalid "
         "(SKIP reads all partitions from their beginning)");
-    kl_autofree char *position = encode_position(&(int64_t){RD_KAFKA_OFFSET_BEGINNING}, 1, (struct anchor){0});
+    kl_autofree char *position = encode_position(&(int64_t){RD_KAFKA_OFFSET_BEGINNING}, 1, 0, (struct anchor){0});
     return kl_connector__incoming_fail(c->in, position, err);
 }
 
-/* Fails the connector if the topic has another message at the anchor's offset, or ends before it. Does nothing if the
- * last verification is recent. */
-static enum kl_rc verify_topic(struct consumer *c, struct kl_err *err) {
+/* Fails the connector if the topic has another message at the anchor's offset, or ends before it. */
+static enum kl_rc verify_anchor(struct consumer *c, struct kl_err *err) {
     const struct anchor *anchor = &c->anchor;
-    int64_t now_ms = kl_clock_mono_ms();
-    if (c->verified_ms != 0 && now_ms - c->verified_ms < VERIFY_MS) {
-        return KL_OK;
-    }
-    c->verified_ms = now_ms;
-    if (!anchor->is_set) {
-        return KL_OK;
-    }
-    if (c->verifier == NULL) {
-        KL_TRY(kl_connector__kafka_new(&c->in->connector, verifier_properties, NULL, &c->verifier, err));
-    }
-
     int n = 0;
     KL_TRY(kl_connector__kafka_partitions(c->verifier, REQUEST_MS, &n, err));
     if (anchor->partition >= n) {
@@ -216,6 +211,26 @@ static enum kl_rc verify_topic(struct consumer *c, struct kl_err *err) {
         return kl_fail(err, KL_E_IO, "cannot read from Kafka: %s", kl_kafka.err2str(code));
     }
     return high > anchor->offset ? KL_OK : fail_recreated(c, err);
+}
+
+/* Fails the connector if the topic's id or the anchor has changed, and otherwise sets c->topic_id. Does nothing if the
+ * last verification is recent. */
+static enum kl_rc verify_topic(struct consumer *c, struct kl_err *err) {
+    int64_t now_ms = kl_clock_mono_ms(), id = 0;
+    if (c->verified_ms != 0 && now_ms - c->verified_ms < VERIFY_MS) {
+        return KL_OK;
+    }
+    c->verified_ms = now_ms;
+    if (c->verifier == NULL) {
+        KL_TRY(kl_connector__kafka_new(&c->in->connector, verifier_properties, NULL, &c->verifier, err));
+    }
+
+    KL_TRY(kl_connector__kafka_topic_id(c->verifier, REQUEST_MS, &id, err));
+    if (id != 0 && c->topic_id != 0 && id != c->topic_id) {
+        return fail_recreated(c, err);
+    }
+    c->topic_id = id != 0 ? id : c->topic_id;
+    return c->anchor.is_set ? verify_anchor(c, err) : KL_OK;
 }
 
 /* ---- partitions ---- */
@@ -274,7 +289,7 @@ static enum kl_rc handle_error(struct consumer *c, const rd_kafka_message_t *m, 
         " and ends at %" PRId64,
         c->after[i], i, low, high);
     c->after[i] = RD_KAFKA_OFFSET_BEGINNING;
-    kl_autofree char *position = encode_position(c->after, c->n_partitions, c->anchor);
+    kl_autofree char *position = encode_position(c->after, c->n_partitions, c->topic_id, c->anchor);
     return kl_connector__incoming_fail(c->in, position, err);
 }
 
@@ -411,7 +426,8 @@ static enum kl_rc find_start(struct kl_kafka_client *client, struct kl_connector
     if (strcmp(kl_connector_option(c, "start", "earliest"), "earliest") == 0) {
         return KL_OK;
     }
-    int64_t offsets[PARTITIONS_MAX] = {0};
+    int64_t offsets[PARTITIONS_MAX] = {0}, topic_id = 0;
+    KL_TRY(kl_connector__kafka_topic_id(client, REQUEST_MS, &topic_id, err));
     rd_kafka_topic_partition_list_t *list = kl_kafka.topic_partition_list_new(n);
     for (int i = 0; i < n; i++) {
         kl_kafka.topic_partition_list_add(list, kl_connector_option(c, "topic", ""), i)->offset = RD_KAFKA_OFFSET_END;
@@ -434,7 +450,7 @@ static enum kl_rc find_start(struct kl_kafka_client *client, struct kl_connector
     if (offsets[longest] > 0) {
         KL_TRY(read_anchor(client, longest, offsets[longest] - 1, REQUEST_MS, &anchor, err));
     }
-    kl_autofree char *position = encode_position(offsets, n, anchor);
+    kl_autofree char *position = encode_position(offsets, n, topic_id, anchor);
     c->position = kl_arena_dup(change->arena, kl_slice_str(position)).ptr;
     return c->position != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }

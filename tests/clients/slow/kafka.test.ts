@@ -66,6 +66,25 @@ describe('Kafka', { skip: missing('kafka') }, () => {
     await untilConnector(server.root(), 'shop.marked', { done: 3, lag: 0 });
   });
 
+  test('a running and a paused connector stop if their topic was recreated', async () => {
+    const root = server.root();
+    await kafka.createTopic('again');
+    await kafka.produce('again', [{}, {}], '-p', '0');
+    for (const name of ['shop.running', 'shop.paused']) {
+      await root.ok(`CREATE CONNECTOR ${name} FROM KAFKA '${kafka.address}' TO TOPIC shop.dead WITH (topic = 'again')`);
+      await untilConnector(root, name, { done: 2 });
+    }
+    await root.ok('ALTER CONNECTOR shop.paused PAUSE');
+    await kafka.recreateTopic('again');
+    await kafka.produce('again', [{}, {}, {}], '-p', '0');
+    await root.ok('ALTER CONNECTOR shop.paused RESUME');
+    for (const name of ['shop.running', 'shop.paused']) {
+      await untilConnector(root, name, { state: 'failed', done: 2, last_error: /topic was recreated/ });
+      await root.ok(`ALTER CONNECTOR ${name} SKIP`);
+      await untilConnector(root, name, { state: 'running', done: 5 });
+    }
+  });
+
   test('only the message that exceeds the limit of the broker is given up', async () => {
     for (const bytes of [1, 510_000, 2, 3]) {
       await server.root().ok("PUBLISH TO shop.events KEY 'a' VALUE $1", ['x'.repeat(bytes)]);

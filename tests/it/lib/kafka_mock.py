@@ -7,7 +7,7 @@ import json
 import os
 import sys
 
-kafka = ctypes.CDLL("librdkafka.so.1")
+kafka = ctypes.CDLL(os.environ.get("KALAMDB_KAFKA_LIBRARY") or "librdkafka.so.1")
 kafka.rd_kafka_new.restype = kafka.rd_kafka_mock_cluster_new.restype = ctypes.c_void_p
 kafka.rd_kafka_mock_cluster_bootstraps.restype = ctypes.c_char_p
 client = ctypes.c_void_p(kafka.rd_kafka_new(0, None, None, ctypes.c_size_t(0)))

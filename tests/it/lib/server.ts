@@ -139,7 +139,7 @@ export function cleanEnv(dir: string, more: Record<string, string> = {}): NodeJS
     ...(process.env.KL_IT_LAGGING_MATCHER && laggingMatcher),
   };
   const sanitizers = ['ASAN_OPTIONS', 'UBSAN_OPTIONS', 'TSAN_OPTIONS', 'LSAN_OPTIONS'];
-  for (const name of [...sanitizers, 'LD_LIBRARY_PATH', 'KALAMDB_DUCKDB_LIBRARY']) {
+  for (const name of [...sanitizers, 'LD_LIBRARY_PATH', 'KALAMDB_DUCKDB_LIBRARY', 'KALAMDB_KAFKA_LIBRARY']) {
     if (process.env[name]) {
       env[name] = process.env[name];
     }

@@ -9,7 +9,7 @@ import { pipeline } from 'node:stream';
 import type { TestContext } from 'node:test';
 import { MockKafka } from '../lib/kafka.js';
 import { Server } from '../lib/server.js';
-import { describe, test } from '../lib/test.js';
+import { describe, slowIf, test } from '../lib/test.js';
 import { untilConnector } from '../lib/webhooks.js';
 
 const RECREATED = { state: 'failed', last_error: /topic was recreated.*RESUME.*SKIP/ };
@@ -45,7 +45,8 @@ function send(kafka: MockKafka, partition: number, ...numbers: number[]): Promis
 
 describe('a recreated Kafka topic', { concurrency: true }, () => {
   for (const [length, numbers] of Object.entries({ shorter: [11], 'as long': [11, 12], longer: [11, 12, 13] })) {
-    test(`stops the connector if it is ${length}, and SKIP reads all partitions again`, async (t) => {
+    const tier = slowIf(length !== 'longer');
+    test(`stops the connector if it is ${length}, and SKIP reads all partitions again`, { tier }, async (t) => {
       const { old, recreated, root, create, use, until, numbers: stored } = await setUp(t);
       await Promise.all([send(old, 1, 1), send(recreated, 0, ...numbers), send(recreated, 1, 21, 22)]);
       await create("dead_letter = 'k.dead'");
@@ -90,6 +91,17 @@ describe('a recreated Kafka topic', { concurrency: true }, () => {
     await until({ ...RECREATED, done: 2 });
     assert.equal(await numbers(), '1,2');
   });
+
+  // Debian 12's library has no topic ids, so this test needs the path of a newer one.
+  if (process.env.KALAMDB_KAFKA_LIBRARY) {
+    test('is recognized by its id if no message can be compared', async (t) => {
+      const { recreated, create, use, until } = await setUp(t);
+      await send(recreated, 0, 11);
+      await create("start = 'latest'");
+      await use(recreated);
+      await until({ ...RECREATED, done: 0 });
+    });
+  }
 
   test('is not suspected if Kafka has deleted only messages that were applied', async (t) => {
     const { old, root, create, until } = await setUp(t);
