@@ -139,7 +139,10 @@ describe('groups of one node', { concurrency: false }, () => {
   test('a group with its own storage does not become active, and cannot change its number', async () => {
     const [node] = await launchGroup(cluster, 2, 1, { config: { 'storage.local_url': makeStorageDir() } });
     await untilLogged(node, /do not share the location of storage .*local/);
-    assert.equal(await first.root().value('SELECT status FROM system.raft_groups WHERE group_id = 2'), 'joining');
+    // The group is offline until its first report arrives, which can follow the log's line.
+    const status = () => first.root().value('SELECT status FROM system.raft_groups WHERE group_id = 2');
+    await eventually(async () => assert.notEqual(await status(), 'offline'));
+    assert.equal(await status(), 'joining');
     await node.stop();
     node.configure({ 'cluster.group_id': 0 });
     await assert.rejects(node.start(), /belongs to group 2/);
