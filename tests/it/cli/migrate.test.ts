@@ -102,7 +102,7 @@ test('a new file is named by the time, and is recorded only once it has a text o
   const before = now();
   const [, first] = /^migrations\/(\d{14})_a.sql\n$/.exec(await p.run('TZ=EST5 kalam migrate new a'))!;
   assert.ok(before <= first && first <= now(), first);
-  p.write('migrations/allowed.sql', '');
+  p.write('migrations/allowed.sql', '-- no entries');
   assert.match(await p.run('kalam migrate'), /^skipped +\d+_a.sql is still empty\nmigrate +1_start.sql$/m);
 
   const second = (await p.run('kalam migrate new b')).trim();
