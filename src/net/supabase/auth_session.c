@@ -7,8 +7,8 @@
  *   - The code of an email link has the link's id in `issuer`, its purpose in `scopes`, and the client address that has
  *     opened it in `user`. Its exchange uses the link, which ends all of the link's codes.
  *
- * A code is not encrypted, and can leak through a URL. It therefore has only a hash of the challenge. With the challenge
- * itself, a stranger could request a link with another password, and the owner's verifier would complete that one. */
+ * A code is not encrypted, and can leak through a URL. It therefore has only a hash of the challenge. With the
+ * challenge, a stranger could request a link with another password, and the owner's verifier would complete that. */
 #include "base/redirect.h"
 #include "modules/users/logout.h"
 #include "modules/users/redeem.h"
