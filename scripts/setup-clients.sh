@@ -56,7 +56,7 @@ from_debian() {
 from_debian_archive() { # unpacks the first package that this release has, because installing it would start a service
     local package
     while read -r package; do
-        if apt-cache show "$package" 2>/dev/null | grep -q '^Filename:'; then
+        if apt-cache show "$package" 2>/dev/null | grep '^Filename:' >/dev/null; then
             retry apt-get download -qq "$package"
             dpkg-deb --extract ./*.deb . && rm ./*.deb
             return
