@@ -23,7 +23,7 @@ export default defineConfig({
         codeSplitting: {
           groups: [
             { name: 'start', tags: ['$initial'] },
-            { name: 'shared', test: /ui\/src\/(?!pages\/)/, minShareCount: 2 },
+            { name: 'shared', test: /ui\/src\/(?!pages\/)|pages\/sql\/studio/, minShareCount: 2 },
             { name: 'small_pages', test: /ui\/src\/pages\/(?!(sql|metrics)\/)/ },
           ],
         },
