@@ -241,6 +241,9 @@ enum kl_rc kl_toml_parse(struct kl_slice text, kl_toml_visit *visit, void *ctx, 
     if (text.len > KL_TOML_MAX_BYTES) {
         return kl_fail(err, KL_E_TOO_LARGE, "the file is longer than %u bytes", KL_TOML_MAX_BYTES);
     }
+    if (text.len == 0) {
+        return KL_OK; /* the pointer may be NULL */
+    }
     if (!kl_utf8_valid(text) || memchr(text.ptr, '\0', text.len)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "the file is not valid UTF-8, or contains a NUL byte");
     }
