@@ -117,7 +117,11 @@ static struct kl_slice variable_of(struct kl_slice text, struct kl_slice token) 
     if (token.len < 3 || token.ptr[0] != '\'' || at < 2 || token.ptr[-1] != ':' || token.ptr[-2] == ':') {
         return KL_S("");
     }
-    size_t n = strspn(token.ptr + 1, "ABCDEFGHIJKLMNOPQRSTUVWXYZ_0123456789"); /* the closing quote ends the span */
+    size_t n = 0;
+    while (n < token.len - 2 && (isupper((unsigned char)token.ptr[n + 1]) || isdigit((unsigned char)token.ptr[n + 1]) ||
+                                    token.ptr[n + 1] == '_')) {
+        n++;
+    }
     return n == token.len - 2 && !isdigit((unsigned char)token.ptr[1]) ? kl_slice(token.ptr + 1, n) : KL_S("");
 }
 

@@ -115,7 +115,8 @@ static bool affects_later_statements(struct kl_slice sql) {
     return found;
 }
 
-/* Describes one statement of a query, and reports it if it is invalid. Stores its types if it is the whole query. */
+/* Describes one statement of a query, and reports it if it is invalid. Stores its types if it is the whole query,
+ * unless an earlier call has. */
 static enum kl_rc describe(
     struct kl_cli *cli, struct kl_types_query *q, struct kl_query request, bool is_whole, struct kl_err *err) {
     struct kl_reply reply = {0};
@@ -128,7 +129,7 @@ static enum kl_rc describe(
         kl_cli__print_failure(
             cli, &(struct kl_cli_failure){.message = message, .hint = reply.hint, .offset = SIZE_MAX});
         q->is_invalid = true;
-    } else if (is_whole) {
+    } else if (is_whole && q->params == NULL) {
         q->params = json_incref(json_object_get(json_array_get(reply.results, 0), "schema"));
         q->schema = json_incref(json_object_get(json_array_get(reply.results, 1), "schema"));
     }
