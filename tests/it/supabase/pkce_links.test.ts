@@ -25,9 +25,10 @@ for (const [name, start] of Object.entries(deployments)) {
   describe(name, { tier: slowIf(name !== 'one server') }, () => {
     let nodes: Server[];
     let server: Server;
+    let origin: Server; // Another group's copy of an account can lag after a link has been opened.
     before(async () => {
       nodes = await start({ ...config, ...proxy });
-      [server] = nodes;
+      [server, origin] = [nodes[0], nodes.at(-1)!];
     });
     after(() => Promise.all(nodes.map((node) => node.stop())));
 
@@ -76,7 +77,7 @@ for (const [name, start] of Object.entries(deployments)) {
 
       const { link, exchange } = await request('login', 'new@example.org');
       await open(server, link, scanner);
-      assert.deepEqual(await account(server, 'new@example.org'), []);
+      assert.deepEqual(await account(origin, 'new@example.org'), []);
       await ok(exchange(await open(server, link)));
     });
 
@@ -100,8 +101,8 @@ for (const [name, start] of Object.entries(deployments)) {
             const type = kind === 'recovery' ? kind : 'email';
             await ok(connect(server).auth.verifyOtp({ type, token_hash: await lastToken(server, email) }));
           } else {
-            const id = await server.root().value('SELECT user_id FROM system.users WHERE email = $1', [email]);
-            await server.root().ok(`ALTER USER '${id}' ${change.replace('$', kind)}`);
+            const id = await origin.root().value('SELECT user_id FROM system.users WHERE email = $1', [email]);
+            await origin.root().ok(`ALTER USER '${id}' ${change.replace('$', kind)}`);
           }
           await fails(exchange(target), 404, 'flow_state_not_found');
           await assertEnded(server, link);
@@ -114,13 +115,13 @@ for (const [name, start] of Object.entries(deployments)) {
       const { link, exchange } = await request('signup', email, own);
       const first = await open(server, link, scanner);
       await ok(logIn(server, email));
-      assert.equal(await isProved(server, email), false);
+      assert.equal(await isProved(origin, email), false);
       const token = await lastToken(server, email);
       await authFails(callAuth(server, 'confirm', { token, password: newPassword }), 400, 'invalid_token');
 
       await ok(connect(server).auth.signInWithOtp({ email })); // A stranger's request has no effect on the exchange.
       assert.deepEqual((await ok(exchange(await open(server, link, scanner)))).user.user_metadata, own.data);
-      assert.equal(await isProved(server, email), true);
+      assert.equal(await isProved(origin, email), true);
       await ok(logIn(server, email));
       await fails(exchange(first), 404, 'flow_state_not_found');
       await assertEnded(server, link);
@@ -153,10 +154,10 @@ for (const [name, start] of Object.entries(deployments)) {
           for (const mail of await mailsTo(server, email)) {
             codeOf(await open(server, new URL(mail.link!), scanner));
           }
-          assert.deepEqual(await account(server, email), []);
+          assert.deepEqual(await account(origin, email), []);
 
           assert.deepEqual((await ok(exchange(await open(server, link)))).user.user_metadata, own.data);
-          assert.equal(await isProved(server, email), true);
+          assert.equal(await isProved(origin, email), true);
           assert.equal((await logIn(server, email)).error === null, kind === 'signup');
           await fails(logIn(server, email, newPassword), 400, 'invalid_credentials');
         }
@@ -214,9 +215,9 @@ for (const [name, start] of Object.entries(deployments)) {
           await request('signup', email, evil, newPassword);
         }
         codeOf(await open(server, link, scanner));
-        assert.equal((await account(server, email)).length, isDisputed ? 0 : 1);
+        assert.equal((await account(origin, email)).length, isDisputed ? 0 : 1);
         await send('POST', 'token?grant_type=pkce', { auth_code: codeOf(await open(server, link)), code_verifier });
-        assert.equal(await isProved(server, email), true);
+        assert.equal(await isProved(origin, email), true);
         await ok(logIn(server, email));
         await assertEnded(server, link);
       }
