@@ -67,7 +67,7 @@ async def act(context: Context, how: str) -> object:
     if "insert" in how: await context.db.execute("INSERT INTO app.memories (body) VALUES ('Tea')")
     if "hang" in how:
         try: await asyncio.Event().wait()
-        except asyncio.CancelledError: await asyncio.sleep(600)
+        except asyncio.CancelledError: await asyncio.Event().wait()
     if "crash" in how: raise ValueError("sk-secret")
     if "refuse" in how: raise ToolError("No such city.")
     if "mute" in how: raise ToolError()
