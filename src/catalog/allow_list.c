@@ -63,6 +63,15 @@ enum kl_rc kl_cat_change_allow_list(struct kl_catalog *c, const struct kl_allow_
     return KL_OK;
 }
 
+void kl_allowed_quote(struct kl_slice sql, struct kl_buf *out) {
+    /* A user may have written the text, and an administrator will run the result, so it must not end its quotes. */
+    if (sql.len == 0 || memmem(sql.ptr, sql.len, "$$", 2) != NULL || sql.ptr[sql.len - 1] == '$') {
+        kl_text_to_sql(sql, out);
+    } else {
+        kl_buf_printf(out, "$$%.*s$$", KL_FMT(sql));
+    }
+}
+
 void kl_allowed_text(const char *ns, const struct kl_allowed *entry, bool if_not_exists, struct kl_buf *out) {
     kl_autofree char *name = kl_xprintf("%.*s", KL_FMT(entry->name));
     kl_buf_puts(out, if_not_exists ? "ALLOW STATEMENT IF NOT EXISTS " : "ALLOW STATEMENT ");
@@ -78,15 +87,8 @@ void kl_allowed_text(const char *ns, const struct kl_allowed *entry, bool if_not
     struct kl_reader texts;
     kl_reader_init(&texts, entry->texts);
     for (const char *separator = " AS "; texts.ptr != texts.end; separator = ", ") {
-        struct kl_slice sql = kl_read_lstr(&texts);
         kl_buf_puts(out, separator);
-
-        /* A user may have written the text, and an administrator will run the result, so it must not end its quotes. */
-        if (memmem(sql.ptr, sql.len, "$$", 2) != NULL || sql.ptr[sql.len - 1] == '$') {
-            kl_text_to_sql(sql, out);
-        } else {
-            kl_buf_printf(out, "$$%.*s$$", KL_FMT(sql));
-        }
+        kl_allowed_quote(kl_read_lstr(&texts), out);
     }
 }
 

@@ -43,6 +43,8 @@ void kl_allowed_text(const char *ns, const struct kl_allowed *entry, bool if_not
 /* Returns the hash in the name of a generated entry, or an empty slice for any other name. The hash alone identifies
  * such an entry, so that a request has one entry, and can be dropped under any label that it has had. */
 struct kl_slice kl_allowed_hash(struct kl_slice name);
+/* Appends one of an entry's SQL strings as a literal, in dollar quotes if those are safe. */
+void kl_allowed_quote(struct kl_slice sql, struct kl_buf *out);
 /* Adds or drops an entry. Returns KL_E_EXISTS if its name is taken, or KL_E_NOT_FOUND if it or its namespace is
  * missing. Runs on the thread that changes the catalog. */
 enum kl_rc kl_cat_change_allow_list(struct kl_catalog *c, const struct kl_allow_change *change, struct kl_err *err);

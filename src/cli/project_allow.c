@@ -103,15 +103,6 @@ static void put_name(const struct kl_types_query *q, struct kl_buf *out) {
     }
 }
 
-static void put_literal(struct kl_slice sql, struct kl_buf *out) {
-    sql = kl_slice_trim(sql);
-    if (sql.len == 0 || memmem(sql.ptr, sql.len, "$$", 2) != NULL || sql.ptr[sql.len - 1] == '$') {
-        kl_text_to_sql(sql, out);
-    } else {
-        kl_buf_printf(out, "$$%.*s$$", KL_FMT(sql));
-    }
-}
-
 /* Adds the entry for a request in a namespace. `sql` is the text that is sent, unless the query is a transaction. */
 static void add_entry(
     struct kl_request_list *list, const struct kl_types_query *q, const char *ns, struct kl_slice sql) {
@@ -123,7 +114,7 @@ static void add_entry(
         kl_request_key_add(&key, text);
         kl_request_key_validate(&key, text);
         kl_buf_puts(&strings, i > 0 ? ",\n  " : "\n  ");
-        put_literal(text, &strings);
+        kl_allowed_quote(kl_slice_trim(text), &strings);
     }
     if (key.problem != NULL || !kl_utf8_valid(kl_buf_view(&strings))) {
         kl_autofree char *reason =
