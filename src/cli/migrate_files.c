@@ -55,7 +55,7 @@ static bool list_files(struct kl_migrations *list, struct kl_cli *cli) {
     }
     list->files = kl_xcalloc(found.gl_pathc + 1, sizeof(*list->files));
     for (size_t i = 0; ok && i < found.gl_pathc; i++) {
-        if (strcmp(found.gl_pathv[i], DIRECTORY "/allowed.sql") == 0) {
+        if (strcmp(found.gl_pathv[i], KL_ALLOW_FILE) == 0) {
             continue; /* the list of allowed statements is not a migration */
         }
         struct kl_migration *m = &list->files[list->n++];
