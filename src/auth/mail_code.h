@@ -16,7 +16,7 @@ unsigned kl_mail_code_digits(const struct kl_tokens *t);
 struct kl_mail_code {
     struct kl_slice email;
     char text[KL_MAIL_CODE_DIGITS_MAX + 1];
-    enum kl_mail_purpose purpose; /* of the link */
+    enum kl_mail_purpose purpose; /* the link's purpose */
     struct kl_mail_link_id link;
 };
 /* Generates code->text and stores its hash, in place of the earlier code of the same client address. Leaves the text

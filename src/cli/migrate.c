@@ -37,7 +37,7 @@ struct runner {
     struct kl_cli *cli;
     struct kl_migrations list;
     size_t n_summarized; /* number of pending files that are reported on one line, or 0 */
-    /* What read_ledger found: */
+    /* The results of read_ledger: */
     size_t n_recorded;  /* number of files that have a row; the others follow them, sorted by version */
     const char *latest; /* name of the one with the highest number, or NULL */
     /* The progress that read_progress last found: */

@@ -131,7 +131,7 @@ static void report(struct kl_cli *cli, const struct attempt *a, bool prunes) {
         kl_project__log(cli, prunes ? "pruned" : "older", "%s", name);
     }
     if (json_array_size(a->stale) > 0 && !prunes) {
-        kl_project__log(cli, "hint", "When no page sends the older statements any more, drop them with --prune.");
+        kl_project__log(cli, "hint", "If pages no longer send the older statements, drop them with --prune.");
     }
 }
 

@@ -31,7 +31,7 @@ struct anchor {
     bool is_set;
     int32_t partition;
     int64_t offset;
-    uint32_t digest; /* of the timestamp, key and value */
+    uint32_t digest; /* hash of the timestamp, key and value */
 };
 
 struct consumer {
