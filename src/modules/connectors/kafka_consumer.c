@@ -6,8 +6,10 @@
  * Offsets cannot show that the topic was recreated. They are therefore followed by "#id", if the library and the broker
  * report the topic's id, and by an anchor, "@partition:offset:digest", which identifies the last message that was read.
  * A second client reads both again after a batch has arrived, and before it is applied. If they are unchanged, the
- * batch is from the same topic. This is repeated at most every VERIFY_MS. The anchor proves nothing if its offset has
- * no message, as after a compaction. */
+ * batch is from the same topic. This is repeated at most every VERIFY_MS.
+ *
+ * The anchor proves nothing if its offset has no message, as after a compaction. Without an id, the connector then
+ * continues only if no message precedes its offsets, because it can then skip nothing even in a new topic. */
 #include "modules/connectors/incoming.h"
 #include "modules/connectors/kafka.h"
 
@@ -157,8 +159,8 @@ static struct anchor anchor_of(const rd_kafka_message_t *m) {
     return (struct anchor){true, m->partition, m->offset, digest};
 }
 
-/* Reads the message at an offset, with a client that is not reading that partition. ret->is_set is false if there is no
- * such message. Blocks for up to timeout_ms. */
+/* Reads the first message at or after an offset, with a client that is not reading that partition. ret->is_set is false
+ * if there is none, or if the offset is outside the partition. Blocks for up to timeout_ms. */
 static enum kl_rc read_anchor(struct kl_kafka_client *client, int32_t partition, int64_t offset, int timeout_ms,
     struct anchor *ret, struct kl_err *err) {
     rd_kafka_queue_t *queue = kl_kafka.queue_new(client->handle);
@@ -168,7 +170,7 @@ static enum kl_rc read_anchor(struct kl_kafka_client *client, int32_t partition,
     bool has_result = m != NULL && (code == 0 || code == RD_KAFKA_RESP_ERR__PARTITION_EOF ||
                                        code == RD_KAFKA_RESP_ERR__AUTO_OFFSET_RESET);
     if (has_result) {
-        *ret = code == 0 && m->offset == offset ? anchor_of(m) : (struct anchor){0};
+        *ret = code == 0 ? anchor_of(m) : (struct anchor){0};
     }
 
     if (m != NULL) {
@@ -181,6 +183,41 @@ static enum kl_rc read_anchor(struct kl_kafka_client *client, int32_t partition,
     return has_result ? KL_OK : kl_fail(err, KL_E_EXEC, "cannot read from Kafka: %s", kl_kafka.err2str(code));
 }
 
+/* Requests a partition's first offset, and the offset after its last one. */
+static enum kl_rc read_watermarks(struct kl_kafka_client *client, const char *topic, int32_t partition,
+    int64_t *ret_low, int64_t *ret_high, struct kl_err *err) {
+    rd_kafka_resp_err_t code =
+        kl_kafka.query_watermark_offsets(client->handle, topic, partition, ret_low, ret_high, REQUEST_MS);
+    return code == 0 ? KL_OK : kl_fail(err, KL_E_EXEC, "cannot read from Kafka: %s", kl_kafka.err2str(code));
+}
+
+/* Finds a message that precedes the offset of one of n partitions. ret->is_set is false if there is none. The search
+ * goes backward from the largest offset, because a recent message expires last. */
+static enum kl_rc find_anchor(struct kl_kafka_client *verifier, const char *topic, const int64_t *offsets, int n,
+    struct anchor *ret, struct kl_err *err) {
+    int longest = 0;
+    for (int i = 1; i < n; i++) {
+        longest = offsets[i] > offsets[longest] ? i : longest;
+    }
+
+    for (int i = 0; i < n; i++) {
+        int32_t partition = (longest + i) % n;
+        int64_t end = offsets[partition], low = 0, high;
+        if (end > 0) {
+            KL_TRY(read_watermarks(verifier, topic, partition, &low, &high, err));
+        }
+        for (int64_t start = end; start > low;) {
+            start -= KL_MIN(end - start + 1, start - low); /* doubles the distance */
+            KL_TRY(read_anchor(verifier, partition, start, REQUEST_MS, ret, err));
+            if (ret->is_set && ret->offset < end) {
+                return KL_OK;
+            }
+        }
+    }
+    *ret = (struct anchor){0};
+    return KL_OK;
+}
+
 /* Fails the connector because its offsets belong to another topic, and returns KL_E_END. */
 static enum kl_rc fail_recreated(struct consumer *c, struct kl_err *err) {
     kl_fail(err, KL_E_NOT_FOUND,
@@ -190,31 +227,51 @@ static enum kl_rc fail_recreated(struct consumer *c, struct kl_err *err) {
     return kl_connector__incoming_fail(c->in, position, err);
 }
 
-/* Fails the connector if the topic has another message at the anchor's offset, or ends before it. */
-static enum kl_rc verify_anchor(struct consumer *c, struct kl_err *err) {
-    const struct anchor *anchor = &c->anchor;
+/* Fails the connector if the topic lacks a partition that was read. */
+static enum kl_rc verify_partitions(struct consumer *c, struct kl_err *err) {
     int n = 0;
     KL_TRY(kl_connector__kafka_partitions(c->verifier, REQUEST_MS, &n, err));
-    if (anchor->partition >= n) {
-        return fail_recreated(c, err);
+    for (int i = n; i < c->n_partitions; i++) {
+        if (c->before[i] > 0 || (c->anchor.is_set && c->anchor.partition == i)) {
+            return fail_recreated(c, err);
+        }
     }
+    return KL_OK;
+}
+
+/* Fails the connector if the topic has another message at the anchor's offset, or ends before it. Clears the anchor if
+ * that offset has no message. */
+static enum kl_rc verify_anchor(struct consumer *c, struct kl_err *err) {
+    const struct anchor anchor = c->anchor;
     struct anchor found = {0};
-    KL_TRY(read_anchor(c->verifier, anchor->partition, anchor->offset, ANCHOR_WAIT_MS, &found, err));
-    if (found.is_set) {
-        return found.digest == anchor->digest ? KL_OK : fail_recreated(c, err);
+    KL_TRY(read_anchor(c->verifier, anchor.partition, anchor.offset, ANCHOR_WAIT_MS, &found, err));
+    if (found.is_set && found.offset == anchor.offset) {
+        return found.digest == anchor.digest ? KL_OK : fail_recreated(c, err);
     }
 
     int64_t low, high;
-    rd_kafka_resp_err_t code =
-        kl_kafka.query_watermark_offsets(c->verifier->handle, c->topic, anchor->partition, &low, &high, REQUEST_MS);
-    if (code != 0) {
-        return kl_fail(err, KL_E_IO, "cannot read from Kafka: %s", kl_kafka.err2str(code));
-    }
-    return high > anchor->offset ? KL_OK : fail_recreated(c, err);
+    KL_TRY(read_watermarks(c->verifier, c->topic, anchor.partition, &low, &high, err));
+    c->anchor = (struct anchor){0};
+    return high > anchor.offset ? KL_OK : fail_recreated(c, err);
 }
 
-/* Fails the connector if the topic's id or the anchor has changed, and otherwise sets c->topic_id. Does nothing if the
- * last verification is recent. */
+/* Fails the connector if a message precedes its offsets in a topic that it cannot recognize. SKIP keeps the offsets,
+ * and makes that message the anchor. */
+static enum kl_rc verify_nothing_skipped(struct consumer *c, struct kl_err *err) {
+    struct anchor found;
+    KL_TRY(find_anchor(c->verifier, c->topic, c->before, c->n_partitions, &found, err));
+    if (!found.is_set) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_NOT_FOUND,
+        "cannot verify the Kafka topic, whose last read message is missing "
+        "(if the topic was recreated, recreate the connector; SKIP keeps the offsets)");
+    kl_autofree char *position = encode_position(c->before, c->n_partitions, c->topic_id, found);
+    return kl_connector__incoming_fail(c->in, position, err);
+}
+
+/* Fails the connector unless the offsets in c->before are safe to use in the topic, and otherwise sets c->topic_id.
+ * Does nothing if the last verification is recent. */
 static enum kl_rc verify_topic(struct consumer *c, struct kl_err *err) {
     int64_t now_ms = kl_clock_mono_ms(), id = 0;
     if (c->verified_ms != 0 && now_ms - c->verified_ms < VERIFY_MS) {
@@ -226,11 +283,27 @@ static enum kl_rc verify_topic(struct consumer *c, struct kl_err *err) {
     }
 
     KL_TRY(kl_connector__kafka_topic_id(c->verifier, REQUEST_MS, &id, err));
-    if (id != 0 && c->topic_id != 0 && id != c->topic_id) {
+    bool has_ids = id != 0 && c->topic_id != 0;
+    if (has_ids && id != c->topic_id) {
         return fail_recreated(c, err);
     }
     c->topic_id = id != 0 ? id : c->topic_id;
-    return c->anchor.is_set ? verify_anchor(c, err) : KL_OK;
+
+    KL_TRY(verify_partitions(c, err));
+    if (c->anchor.is_set) {
+        KL_TRY(verify_anchor(c, err));
+    }
+    return has_ids || c->anchor.is_set ? KL_OK : verify_nothing_skipped(c, err);
+}
+
+/* Sets the anchor for the offsets after the batch. Even an empty batch can need one, if it has passed aborted
+ * messages. */
+static enum kl_rc advance_anchor(struct consumer *c, struct kl_err *err) {
+    if (c->batch.n > 0) {
+        c->anchor = anchor_of(c->received[c->batch.n - 1]);
+        return KL_OK;
+    }
+    return c->anchor.is_set ? KL_OK : find_anchor(c->verifier, c->topic, c->after, c->n_partitions, &c->anchor, err);
 }
 
 /* ---- partitions ---- */
@@ -366,8 +439,10 @@ static enum kl_rc consume_batch(struct consumer *c, struct kl_err *err) {
 
     bool has_advanced = c->batch.n > 0 || memcmp(c->before, c->after, sizeof(c->before)) != 0;
     enum kl_rc rc = has_advanced || (c->has_fetched && c->verified_ms == 0) ? verify_topic(c, err) : KL_OK;
+    if (rc == KL_OK && has_advanced) {
+        rc = advance_anchor(c, err);
+    }
     if (rc == KL_OK && (has_advanced || (c->has_fetched && c->is_lag_stale))) {
-        c->anchor = c->batch.n > 0 ? anchor_of(c->received[c->batch.n - 1]) : c->anchor;
         c->is_lag_stale = false;
         update_ends(c, false);
         rc = kl_connector__apply(c->in, &c->batch, err);
@@ -442,14 +517,12 @@ static enum kl_rc find_start(struct kl_kafka_client *client, struct kl_connector
         return kl_fail(err, KL_E_EXEC, "cannot find the end of the Kafka topic: %s", kl_kafka.err2str(code));
     }
 
-    int longest = 0;
-    for (int i = 1; i < n; i++) {
-        longest = offsets[i] > offsets[longest] ? i : longest;
-    }
-    struct anchor anchor = {0};
-    if (offsets[longest] > 0) {
-        KL_TRY(read_anchor(client, longest, offsets[longest] - 1, REQUEST_MS, &anchor, err));
-    }
+    struct kl_kafka_client *verifier;
+    struct anchor anchor;
+    KL_TRY(kl_connector__kafka_new(c, verifier_properties, NULL, &verifier, err));
+    enum kl_rc rc = find_anchor(verifier, kl_connector_option(c, "topic", ""), offsets, n, &anchor, err);
+    kl_connector__kafka_free(verifier);
+    KL_TRY(rc);
     kl_autofree char *position = encode_position(offsets, n, topic_id, anchor);
     c->position = kl_arena_dup(change->arena, kl_slice_str(position)).ptr;
     return c->position != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");

@@ -85,6 +85,24 @@ describe('Kafka', { skip: missing('kafka') }, () => {
     }
   });
 
+  test("a connector stops if the new topic has a transaction's marker at the checked offset", async () => {
+    const root = server.root();
+    const transactional = ['-p', '0', '-X', 'transactional.id=again', '-m', '60'];
+    await kafka.createTopic('marker');
+    await kafka.produce('marker', [{}], ...transactional);
+    await root.ok(`CREATE CONNECTOR shop.latest FROM KAFKA '${kafka.address}' TO TOPIC shop.dead
+      WITH (topic = 'marker', start = 'latest')`);
+    await kafka.produce('marker', [{}], '-p', '0');
+    await untilConnector(root, 'shop.latest', { state: 'running', done: 1 });
+
+    await root.ok('ALTER CONNECTOR shop.latest PAUSE');
+    await kafka.recreateTopic('marker');
+    await kafka.produce('marker', [{}, {}], ...transactional);
+    await kafka.produce('marker', [{}], '-p', '0');
+    await root.ok('ALTER CONNECTOR shop.latest RESUME');
+    await untilConnector(root, 'shop.latest', { state: 'failed', done: 1, last_error: /topic was recreated/ });
+  });
+
   test('only the message that exceeds the limit of the broker is given up', async () => {
     for (const bytes of [1, 510_000, 2, 3]) {
       await server.root().ok("PUBLISH TO shop.events KEY 'a' VALUE $1", ['x'.repeat(bytes)]);

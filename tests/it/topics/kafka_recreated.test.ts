@@ -13,6 +13,7 @@ import { describe, slowIf, test } from '../lib/test.js';
 import { untilConnector } from '../lib/webhooks.js';
 
 const RECREATED = { state: 'failed', last_error: /topic was recreated.*RESUME.*SKIP/ };
+const LARGE = `0|{"n": 1, "padding": "${'x'.repeat(900_000)}"}`; // the mock broker retains five of these
 
 /** Starts a server, and two brokers whose topic t has two partitions. */
 async function setUp(t: TestContext) {
@@ -103,14 +104,48 @@ describe('a recreated Kafka topic', { concurrency: true }, () => {
     });
   }
 
+  // The library's version decides whether the topic has an id, and so which error a recreated topic causes.
+  if (!process.env.KALAMDB_KAFKA_LIBRARY) {
+    test('stops the connector if its last message is missing, and SKIP keeps the offsets', async (t) => {
+      const { old, root, create, until, numbers } = await setUp(t);
+      await send(old, 1, 7);
+      await create("start = 'earliest'");
+      await until({ done: 1 });
+      await old.produce('t', [LARGE], '-p', '0');
+      await until({ done: 2 });
+      await root.ok('ALTER CONNECTOR k.c PAUSE');
+      await old.produce('t', Array(5).fill(LARGE), '-p', '0');
+      await root.ok('ALTER CONNECTOR k.c RESUME');
+      await until({ state: 'failed', done: 2, last_error: /cannot verify.*recreate the connector.*RESUME.*SKIP$/ });
+
+      await root.ok('ALTER CONNECTOR k.c SKIP');
+      await until({ state: 'running', done: 7, lag: 0 });
+      assert.equal(await numbers(), '1,1,1,1,1,1,7');
+    });
+  }
+
+  test('stops the connector if the checked offset has expired in the new topic', { tier: 'slow' }, async (t) => {
+    const { old, recreated, create, use, until } = await setUp(t);
+    await Promise.all([
+      send(old, 1, 1),
+      send(recreated, 1, 21),
+      recreated.produce('t', Array(6).fill(LARGE), '-p', '0'),
+    ]);
+    await create("start = 'earliest'");
+    await until({ done: 1 });
+    await send(old, 0, 2);
+    await until({ done: 2 });
+    await use(recreated);
+    await until({ state: 'failed', done: 2, last_error: /topic was recreated/ });
+  });
+
   test('is not suspected if Kafka has deleted only messages that were applied', async (t) => {
     const { old, root, create, until } = await setUp(t);
-    const large = `0|{"n": 1, "padding": "${'x'.repeat(900_000)}"}`; // the mock broker retains five of these
-    await old.produce('t', [large], '-p', '0');
+    await old.produce('t', [LARGE], '-p', '0');
     await create("start = 'earliest'");
     await until({ done: 1 });
     await root.ok('ALTER CONNECTOR k.c PAUSE');
-    await old.produce('t', Array(5).fill(large), '-p', '0');
+    await old.produce('t', Array(5).fill(LARGE), '-p', '0');
     await root.ok('ALTER CONNECTOR k.c RESUME');
     await until({ state: 'running', done: 6 });
   });
