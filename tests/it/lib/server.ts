@@ -46,6 +46,8 @@ export interface StartOptions {
   wrapper?: string[]; // command prefix that runs the server, such as prlimit with its options
 }
 
+const WATCHDOG_REPORT = /^.*(has been stalled for|the oldest write of writer|has been without a leader for).*$/gm;
+
 // Default settings for tests, which log in often and send many requests from one address.
 const testConfig: Config = {
   'auth.bcrypt_cost': 4,
@@ -180,6 +182,7 @@ export class Server {
   readonly dir: string;
   url = '';
   binary: string; // executable to use for the next start
+  private checkedLength = 0; // characters of the log that have been searched for stalls
   private child!: ChildProcess;
   private exited!: Promise<{ code: number | null; signal: string | null }>;
   private constructor(
@@ -321,8 +324,18 @@ export class Server {
     return running.has(this.child);
   }
 
+  // Prints the watchdog's new reports, so that the output of every test shows why writes have paused.
+  private printStalls(): void {
+    const log = existsSync(this.logFile) ? readFileSync(this.logFile, 'utf8') : '';
+    for (const [line] of log.slice(this.checkedLength).matchAll(WATCHDOG_REPORT)) {
+      console.error(`watchdog of ${this.url}: ${line}`);
+    }
+    this.checkedLength = log.length;
+  }
+
   // Throws if the log contains a sanitizer report or a failed assertion, which fails the test that stops the server.
   private checkLog(): void {
+    this.printStalls();
     const report = /(AddressSanitizer|ThreadSanitizer|LeakSanitizer|runtime error:|[Aa]ssertion .*failed)[^]*/.exec(
       this.log(),
     );
