@@ -177,7 +177,7 @@ for (const { path, dir, expected } of fixtures.filter(
 }
 
 for (const { path, dir, expected } of fixtures.filter(({ expected }) => expected.awaited)) {
-  const isVariation = /\/(compact|erase_user|export|flush|rotate_keys|shorten_history)\./.test(path);
+  const isVariation = /\/(compact|erase_user|export|flush|kafka|rotate_keys|shorten_history)\./.test(path);
   const tier = expected.groups > 0 ? 'long' : slowIf(isVariation);
   test(`the interrupted job of ${path} is resumed`, { tier }, async (t: TestContext) => {
     fixture.setTime(clock, expected.time);
