@@ -9,6 +9,7 @@ import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
 import { createKeys } from '@kalamdb/e2e';
 import { KalamProvider } from '@kalamdb/yjs';
 import * as Y from 'yjs';
+import { Agent } from '../../tests/it/lib/mcp.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { test } from '../../tests/it/lib/test.js';
@@ -153,6 +154,50 @@ test('unlisted uploads and the management of agents are reported as unlisted', a
   await assert.rejects(client.insert('missing', { secret: file }), UNLISTED);
   await assert.rejects(createAgents(client).tokens(), UNLISTED);
   await assert.rejects(createAgents(client).createToken('helper'), UNLISTED);
+});
+
+test('the documented entries let a user manage only her own agents', async () => {
+  await server.root().all(blocks('docs/reference/sdk-agents.md#allow-the-management-of-agents', 'sql'));
+  const agents = createAgents(connect());
+  const other = createAgents(connect({}, 'ben'));
+  const own = await agents.createToken("it's mine", { scope: ['read', 'write'], expires: '1 day' });
+  await assert.rejects(agents.createToken('other', { maxReads: null }), UNLISTED);
+  await assert.rejects(new Agent(() => server.url, own.secret).ok('query', { sql: QUERY }), /created by a backend/);
+
+  const backend = createAgents(connect({ auth: Auth.jwt(server.rootToken()) }), { user: 'ada' });
+  const { secret, tokenId } = await backend.createToken('helper', { namespace: 'default' });
+  const agent = new Agent(() => server.url, secret);
+  await assert.rejects(agent.write("CREATE TOKEN 'child'"), /agent/);
+  await agents.setBudget('helper', { maxReads: 50, maxWrites: 5 });
+  assert.deepEqual(
+    (await agents.tokens()).map(({ name, maxWrites }) => [name, maxWrites]),
+    [
+      ['helper', 5],
+      ["it's mine", 10_000],
+    ],
+  );
+  assert.deepEqual(await other.tokens(), []);
+  await assert.rejects(other.dropToken(tokenId), /has no token/);
+
+  const write = () => agent.write('INSERT INTO items (n) VALUES (1)');
+  await write();
+  await agents.keep((await agents.pending())[0]);
+  await write();
+  await write();
+  assert.equal((await agents.pending())[0].changes, 2);
+  const [{ changeId }] = await agents.changes({ token: 'helper' });
+  assert.equal((await agents.changes({ byAgents: true, before: changeId })).length, 2);
+  assert.equal((await agents.rowsOf(changeId)).length, 1);
+  assert.equal((await agents.undo(changeId)).rows[0].outcome, 'removed');
+  await agents.undoAll({ token: 'helper' });
+  await agents.keep('helper');
+  assert.deepEqual(await agents.pending(), []);
+  await eventually(async () => assert.equal((await agents.calls({ limit: 2 })).length, 2));
+
+  await agents.dropToken('helper');
+  await agents.dropToken(own.secret);
+  assert.deepEqual(await agents.tokens(), []);
+  await assert.rejects(write());
 });
 
 test('an update that was merged into a rejected insert is accepted', async (t) => {

@@ -1,5 +1,6 @@
 // `@kalamdb/client/agents`: manages the tokens of a user's agents, lists their calls and changes, and undoes changes.
 // The methods run the statements of docs/guides/agents.md and docs/guides/history.md, or read system relations.
+// Values are parameters, so that applications can list these statements (docs/reference/sdk-agents.md).
 import { core, type Core } from './core.js';
 import { KalamError } from './errors.js';
 import type { RequestOptions } from './http.js';
@@ -199,6 +200,8 @@ export interface AgentsOptions {
   user?: string;
 }
 
+const MAX_ID = '9223372036854775807';
+
 const quote = (text: string) => `'${text.replaceAll("'", "''")}'`;
 
 /**
@@ -225,8 +228,11 @@ function rowsIn<T>({ results: [result] }: SqlResponse): T[] {
   return rows.map((row) => Object.fromEntries(schema.map((column, i) => [names[i], cellOf(column, row[i])])) as T);
 }
 
-/** Formats token options as SQL, such as `(SCOPE = 'read', MAX_READS = 5)`. Returns an empty string if none is set. */
-function optionList({ scope, expires, namespace, maxReads, maxWrites }: TokenOptions): string {
+/**
+ * Formats token options as SQL, such as `(SCOPE = $2, MAX_READS = NULL)`, and appends their values to `params`. Returns
+ * an empty string if none is set.
+ */
+function optionList({ scope, expires, namespace, maxReads, maxWrites }: TokenOptions, params: unknown[]): string {
   const all = {
     SCOPE: scope?.join(', '),
     EXPIRES: expires,
@@ -235,7 +241,7 @@ function optionList({ scope, expires, namespace, maxReads, maxWrites }: TokenOpt
     MAX_WRITES: maxWrites,
   };
   const list = Object.entries(all).flatMap(([name, value]) =>
-    value === undefined ? [] : `${name} = ${typeof value === 'string' ? quote(value) : value}`,
+    value === undefined ? [] : `${name} = ${value === null ? 'NULL' : `$${params.push(value)}`}`,
   );
   return list.length ? `(${list.join(', ')})` : '';
 }
@@ -251,7 +257,7 @@ function optionList({ scope, expires, namespace, maxReads, maxWrites }: TokenOpt
 export function createAgents(client: { readonly [core]: Core }, { user }: AgentsOptions = {}): Agents {
   const { run, tokens } = client[core];
   const onAction = new Set<() => void>();
-  const named = (token: string) => quote(token) + (user === undefined ? '' : ` FOR USER ${quote(user)}`);
+  const named = user === undefined ? '$1' : `$1 FOR USER ${quote(user)}`;
   const execute = (sql: string, params?: unknown[], options?: RequestOptions) =>
     run(
       { sql: user === undefined ? sql : `EXECUTE AS USER ${quote(user)} (${sql})`, params, reason: options?.reason },
@@ -263,18 +269,16 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
    * a failure, because a request without a response may still have been executed.
    */
   const mutate = <T>(response: Promise<T>) => response.finally(() => onAction.forEach((refresh) => refresh()));
-  const alter = async (sql: string) => void (await mutate(run({ sql })));
+  const alter = async (sql: string, params: unknown[]) => void (await mutate(run({ sql, params })));
   const undo = async (...call: Parameters<typeof execute>): Promise<Undone> => {
     const response = await mutate(execute(...call));
     return { changeId: response.change_id, rows: rowsIn(response) };
   };
   function list<T>(relation: string, id: string, condition: string, settings: ListOptions = {}): Promise<T[]> {
-    const { token, before, limit = 100, ...options } = settings;
-    const params: unknown[] = [limit];
-    const ofToken = token === undefined ? '' : ` AND $${params.push(token)} IN (token_id, token_name)`;
-    const earlier = before === undefined ? '' : ` AND ${id} < $${params.push(before)}`;
-    const sql = `SELECT * FROM system.${relation} WHERE ${condition}${ofToken}${earlier} ORDER BY ${id} DESC LIMIT $1`;
-    return read<T>(sql, params, options);
+    const { token = null, before = MAX_ID, limit = 100, ...options } = settings;
+    const sql = `SELECT * FROM system.${relation} WHERE ${condition}($1::text IS NULL OR $1 IN (token_id, token_name))
+      AND ${id} < $2 ORDER BY ${id} DESC LIMIT $3`;
+    return read<T>(sql, [token, before, limit], options);
   }
 
   /**
@@ -295,16 +299,16 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
    */
   async function pending(options?: RequestOptions): Promise<Pending[]> {
     const all = await keptUntil(options);
-    const filter = all.map((_, i) => `(token_id = $${2 * i + 1} AND changed_at > $${2 * i + 2})`).join(' OR ');
     return all.length === 0
       ? []
       : read(
           `SELECT token_id, token_name, count(*) AS changes,
       CAST(sum(inserted + updated + deleted) AS BIGINT) AS rows, max(changed_at) AS last_at,
       CAST(max(changed_at) AS TEXT) AS until
-      FROM system.changes WHERE undone_by IS NULL AND NOT is_undo AND (${filter})
+      FROM system.changes WHERE undone_by IS NULL AND NOT is_undo
+      AND changed_at > ($2::timestamp[])[array_position($1::text[], token_id)]
       GROUP BY token_id, token_name ORDER BY token_name`,
-          all.flatMap((one) => [one.tokenId, one.since]),
+          [all.map((one) => one.tokenId), all.map((one) => one.since)],
           options,
         );
   }
@@ -320,29 +324,31 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
   return {
     tokens: (options) => read('SELECT * FROM system.tokens WHERE user_id = current_user() ORDER BY name', [], options),
     async createToken(name, options = {}) {
-      const settings = optionList(options);
-      return rowsIn<NewToken>(await run({ sql: `CREATE TOKEN ${named(name)}${settings && ` WITH ${settings}`}` }))[0]!;
+      const params = [name];
+      const settings = optionList(options, params);
+      const sql = `CREATE TOKEN ${named}${settings && ` WITH ${settings}`}`;
+      return rowsIn<NewToken>(await run({ sql, params }))[0]!;
     },
-    setBudget: (token, { maxReads, maxWrites }) =>
-      alter(`ALTER TOKEN ${named(token)} SET ${optionList({ maxReads, maxWrites })}`),
-    dropToken: (token) => alter(`DROP TOKEN ${named(token)}`),
-    calls: (options) => list('calls', 'call_id', 'TRUE', options),
+    setBudget(token, { maxReads, maxWrites }) {
+      const params = [token];
+      return alter(`ALTER TOKEN ${named} SET ${optionList({ maxReads, maxWrites }, params)}`, params);
+    },
+    dropToken: (token) => alter(`DROP TOKEN ${named}`, [token]),
+    calls: (options) => list('calls', 'call_id', '', options),
     changes: (options) =>
-      list('changes', 'change_id', options?.byAgents ? '(token_id IS NOT NULL OR is_undo)' : 'TRUE', options),
+      list('changes', 'change_id', options?.byAgents ? '(token_id IS NOT NULL OR is_undo) AND ' : '', options),
     rowsOf: (changeId, options) => read('SHOW CHANGE $1', [changeId], options),
     undo: (changeId, options) => undo('UNDO $1', [changeId], options),
     undoAll: async ({ token, since }, options) =>
       undo(
-        `UNDO ALL BY TOKEN ${quote(token)} SINCE $1`,
-        [since ?? (await lastKept(token, { signal: options?.signal }))],
+        'UNDO ALL BY TOKEN $1 SINCE $2',
+        [token, since ?? (await lastKept(token, { signal: options?.signal }))],
         options,
       ),
     keep: (seen) =>
-      alter(
-        typeof seen === 'string'
-          ? `ALTER TOKEN ${named(seen)} KEEP CHANGES`
-          : `ALTER TOKEN ${named(seen.tokenId)} KEEP CHANGES UNTIL ${quote(seen.until)}`,
-      ),
+      typeof seen === 'string'
+        ? alter(`ALTER TOKEN ${named} KEEP CHANGES`, [seen])
+        : alter(`ALTER TOKEN ${named} KEEP CHANGES UNTIL $2`, [seen.tokenId, seen.until]),
     pending,
     watchPending: (options) => watchPending({ pending, tokens, onAction }, options),
   };
