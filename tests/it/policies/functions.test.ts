@@ -287,6 +287,26 @@ test('an interpreted function in a policy can only read the tables that it names
   wire.close();
 });
 
+test('a policy cannot be defined with an interpreted function that names a USER table', async () => {
+  await createPosts('app.vetted');
+  const define = (name: string, body: string) =>
+    `CREATE OR REPLACE FUNCTION app.${name}(r INT) RETURNS BOOL LANGUAGE plpgsql AS $$ DECLARE n INT; BEGIN
+      IF r IS NULL THEN RETURN false; END IF; ${body}; END $$`;
+  await root.all(`CREATE USER TABLE app.own (room INT);
+    ${define('in_return', 'RETURN r IN (SELECT room FROM app.own)')};
+    ${define('in_loop', 'FOR n IN SELECT room FROM own LOOP RETURN true; END LOOP; RETURN false')};
+    CREATE FUNCTION app.own_rooms() RETURNS SETOF INT LANGUAGE sql AS 'SELECT 1 UNION SELECT room FROM app.own'`);
+  for (const condition of ['in_return(room)', 'in_loop(room)', 'room IN (SELECT own_rooms())']) {
+    const { error } = await root.sql(`CREATE POLICY p ON app.vetted USING (${condition})`);
+    assert.match(`${error?.sqlstate} ${error?.message}`, /^0A000 .*app\.own is not a SHARED table/, condition);
+  }
+
+  await root.all(`${define('vet', 'RETURN r IN (WITH own AS (SELECT 7 AS room) SELECT room FROM own)')};
+    CREATE POLICY p ON app.vetted USING (app.vet(room))`);
+  assert.equal(await state(define('vet', 'RETURN r IN (SELECT room FROM app.own)')), '2BP01');
+  assert.equal(await text(ann, 'SELECT id FROM app.vetted'), '1');
+});
+
 test('a transaction fails if a row that an interpreted function has read changes before the commit', async () => {
   await root.ok("UPDATE app.script SET sql = 'SELECT true' WHERE true");
   const wire = await Wire.connect(server, { user: 'token', password: ann.token });

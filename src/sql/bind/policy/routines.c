@@ -173,7 +173,8 @@ enum kl_rc kl_policy__interpret_call(struct kl_binder *b, struct kl_call *call, 
             .arena = c->arena,
             .err = c->err,
             .interprets_rows = true,
-            .in_definition = true};
+            .in_definition = true,
+            .is_policy_set = true};
         KL_TRY(kl_compiler__begin(c));
         KL_TRY(kl_compiler__function(c, call->function, &call->header));
     }

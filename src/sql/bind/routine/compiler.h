@@ -34,6 +34,7 @@ struct kl_compiler {
     uint16_t uses;                 /* enum kl_plan_uses flags of the bound expressions */
     bool interprets_rows;          /* the result of kl_sql__interprets_rows for the call */
     bool in_definition, in_policy; /* copied from the binder of the call */
+    bool is_policy_set;            /* a policy interprets this set function, so `in_policy` must not inline it */
 };
 
 /* ---- routine.c ---- */

@@ -643,6 +643,49 @@ static bool needs_late_binding(const struct kl_compiler *c, const struct kl_inst
            (in->n_targets == 1 && kl_variable_is_untyped_record(&c->routine->variables[in->targets[0]]));
 }
 
+struct table_search {
+    const struct kl_sql_ctx *ctx;
+    PgQuery__ParseResult *tree;
+    const char *name; /* the relation that is being resolved */
+    bool is_cte;
+    const struct kl_table *found;
+};
+
+static void note_cte_name(void *ctx, ProtobufCMessage *m) {
+    struct table_search *s = ctx;
+    s->is_cte |= kl_slice_ieq_str(kl_slice_str(((PgQuery__CommonTableExpr *)m)->ctename), s->name);
+}
+
+/* Records the first table that is not SHARED. Skips a name that may refer to a WITH query, or to a temporary table of
+ * the caller, which the policy does not see. */
+static void note_unshared_table(void *ctx, ProtobufCMessage *m) {
+    struct table_search *s = ctx;
+    const PgQuery__RangeVar *v = (PgQuery__RangeVar *)m;
+    const struct kl_rel_name name = {.ns = kl_pg__slice(v->schemaname), .name = kl_slice_str(v->relname)};
+    struct kl_table *t;
+    if (s->found != NULL || s->is_cte || kl_sql__find_table(s->ctx, &name, &t, &(struct kl_err){0}) != KL_OK ||
+        t->type == KL_TABLE_SHARED || t->type == KL_TABLE_VIEW || kl_temporary_number(kl_slice_str(t->ns)) != 0) {
+        return;
+    }
+    if (name.ns.len == 0) {
+        s->name = v->relname;
+        kl_pg__each(s->tree, &pg_query__common_table_expr__descriptor, note_cte_name, s);
+    }
+    s->found = s->is_cte ? NULL : t;
+}
+
+/* Fails if a statement in a policy's function names a table that storage/scan/policy_host.c would reject. */
+static enum kl_rc check_policy_tables(struct kl_compiler *c, PgQuery__ParseResult *tree) {
+    struct table_search s = {.ctx = c->ctx, .tree = tree};
+    kl_pg__each(tree, &pg_query__range_var__descriptor, note_unshared_table, &s);
+    if (s.found == NULL) {
+        return KL_OK;
+    }
+    c->routine->needs_host = true; /* so that the call reaches kl_policy__interpret_call, which rejects it */
+    return kl_fail_state(
+        c->err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED, "table %s is not a SHARED table", s.found->qualified.ptr);
+}
+
 enum kl_rc kl_compiler__sql(struct kl_compiler *c, struct kl_instruction *in, const char *prefix, const char *text) {
     PgQuery__ParseResult *tree;
     in->sql = text != NULL ? kl_arena_printf(c->arena, "%s%s", prefix, text) : NULL;
@@ -651,7 +694,10 @@ enum kl_rc kl_compiler__sql(struct kl_compiler *c, struct kl_instruction *in, co
     }
     KL_TRY(kl_compiler__transition_tables(c, in));
     KL_TRY(kl_pg__parse_collecting(in->sql, false, c->ctx->role_uses, &tree, c->err));
-    enum kl_rc rc = prepare_statement(c, in, tree);
+    enum kl_rc rc = c->in_policy || c->is_policy_set ? check_policy_tables(c, tree) : KL_OK;
+    if (rc == KL_OK) {
+        rc = prepare_statement(c, in, tree);
+    }
     pg_query__parse_result__free_unpacked(tree, NULL);
     if (rc == KL_OK && !c->runs_statements) {
         KL_TRY(kl_pg__parse(in->sql, false, &tree, c->err));
