@@ -10,6 +10,7 @@ import { Auth, createClient } from '@kalamdb/client';
 import { createAgents } from '@kalamdb/client/agents';
 import { createConsumerClient } from '@kalamdb/consumer';
 import type { Page } from 'playwright-core';
+import { Agent } from '../../tests/it/lib/mcp.js';
 import { freePort } from '../../tests/it/lib/ports.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { cleanEnv, cliBinary, makeTempDir, Server } from '../../tests/it/lib/server.js';
@@ -201,6 +202,31 @@ test('a user cannot write as the assistant or exceed the quota', async (t) => {
     await assert.rejects(client.call('app.regenerate', { prompt_id: id, new_id: 'new' }), { code: 'QUOTA_EXCEEDED' });
   }
   assert.equal((await client.sql`SELECT id FROM app.replies WHERE status = 'stopped'`).length, 9);
+});
+
+test('an agent can delete only the rows that an undo restores', async (t) => {
+  const server = await startServer(t);
+  const ann = await server.createUser('ann');
+  await ann.all(`${ASK}; INSERT INTO app.notes (name, body) VALUES ('a', 'b');
+    INSERT INTO app.memories (body) VALUES ('c')`);
+  await server
+    .root()
+    .ok("EXECUTE AS USER 'ann' (INSERT INTO app.passages (note, body) SELECT id, body FROM app.notes)");
+  const agent = await Agent.create(ann, 'agent');
+  const tables = ['conversations', 'prompts', 'replies', 'notes', 'passages', 'memories'];
+  const counts = () => Promise.all(tables.map((one) => ann.value(`SELECT count(*)::int FROM app.${one}`)));
+
+  for (const table of tables.slice(0, -1)) {
+    await assert.rejects(agent.write(`DELETE FROM app.${table} WHERE true`), /agents cannot|permission/, table);
+    await assert.rejects(agent.write(`TRUNCATE app.${table} CASCADE`), table);
+  }
+  await assert.rejects(agent.write("SELECT app.regenerate(id, 'new') FROM app.prompts"));
+  await agent.write('DELETE FROM app.memories WHERE true');
+  await ann.ok("UNDO ALL BY TOKEN 'agent'");
+  assert.deepEqual(await counts(), [1, 1, 1, 1, 1, 1]);
+
+  await ann.all('DELETE FROM app.conversations WHERE true; DELETE FROM app.notes WHERE true');
+  assert.deepEqual(await counts(), [0, 0, 0, 0, 0, 1]);
 });
 
 test('the accounts of the seed can log in', async (t) => {

@@ -75,6 +75,19 @@ REVOKE INSERT, UPDATE ON app.prompts, app.notes, app.passages FROM authenticated
 GRANT INSERT (name, body) ON app.notes TO authenticated;
 GRANT INSERT (id, conversation, parts, image) ON app.prompts TO authenticated;
 
+-- An UNDO has the user's privileges, so it could not restore these rows after an agent has deleted them.
+CREATE FUNCTION app.reject_agent() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+  IF auth.jwt() ->> 'token_id' IS NOT NULL THEN
+    RAISE EXCEPTION 'agents cannot delete %, because that could not be undone', TG_TABLE_NAME USING ERRCODE = '42501';
+  END IF;
+  RETURN OLD;
+END $$;
+CREATE TRIGGER reject_agent BEFORE DELETE ON app.conversations FOR EACH ROW EXECUTE FUNCTION app.reject_agent();
+CREATE TRIGGER reject_agent BEFORE DELETE ON app.prompts FOR EACH ROW EXECUTE FUNCTION app.reject_agent();
+CREATE TRIGGER reject_agent BEFORE DELETE ON app.notes FOR EACH ROW EXECUTE FUNCTION app.reject_agent();
+CREATE TRIGGER reject_agent BEFORE DELETE ON app.passages FOR EACH ROW EXECUTE FUNCTION app.reject_agent();
+
 CREATE FUNCTION app.touch_conversation() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
   INSERT INTO app.conversations (id, title) VALUES (NEW.conversation, left(NEW.parts -> 0 ->> 'text', 80))
