@@ -7,6 +7,7 @@ import { text as readText } from 'node:stream/consumers';
 import { after, before } from 'node:test';
 import type { Client } from '@kalamdb/client';
 import { BACKEND_USER, mayHaveRun, parseParts } from '../../examples/assistant-python/web/src/parts.js';
+import { runJob } from '../../tests/it/lib/jobs.js';
 import { assertTiming } from '../../tests/it/lib/random.js';
 import { describe, test } from '../../tests/it/lib/test.js';
 import { parseJson } from '../client/src/json.js';
@@ -421,6 +422,24 @@ function suite(language: 'typescript' | 'python') {
     await ann.decide(true);
     await ann.finish();
     assert.deepEqual(await ann.memories(), ['Tea']);
+  });
+
+  test('a reply that was running at the time of a restored backup fails', { tier: 'slow' }, async (t) => {
+    const [ann, root] = [await app.createUser(t), app.server.root()];
+    const call = await ann.ask('Count');
+    await ann.column(`SELECT app.expire('${ann.chat.messages[0].id}')`);
+    assert.deepEqual(await ann.column('SELECT status FROM app.replies'), ['running']);
+    await ann.column("UPDATE app.steps SET queued_at = now() - interval '11 minutes' WHERE true RETURNING step");
+    await runJob(root, "BACKUP DATABASE app TO 'backups/running'");
+    call.end('One');
+    await ann.shows('done', 'One');
+    await drained();
+
+    await runJob(root, "RESTORE DATABASE app FROM 'backups/running'");
+    await ann.shows('failed');
+    assert.equal(ann.chat.error!.message, 'The reply was interrupted.');
+    await ann.chat.regenerate();
+    await ann.finish();
   });
 
   test('a step finishes after SIGTERM', LONG, async (t) => {

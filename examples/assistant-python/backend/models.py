@@ -62,6 +62,7 @@ class AppReplies:
 class AppSteps:
     reply: int
     step: int
+    queued_at: datetime
 
 
 @dataclass

@@ -39,6 +39,7 @@ CREATE INDEX ON app.replies (conversation);
 CREATE USER TABLE app.steps (
   reply BIGINT REFERENCES app.replies ON DELETE CASCADE,
   step INT,
+  queued_at TIMESTAMP NOT NULL DEFAULT now(),
   PRIMARY KEY (reply, step)
 );
 
@@ -112,6 +113,14 @@ CREATE FUNCTION app.stop(prompt_id TEXT) RETURNS VOID SECURITY DEFINER LANGUAGE 
   UPDATE app.replies SET status = 'stopped' WHERE prompt = prompt_id AND status IN ('running', 'waiting');
 $$;
 
+-- Fails a reply whose step is overdue, which the page checks while it waits. No worker receives a step that was
+-- restored from a backup, for example. The interval must exceed the time for all deliveries of a step.
+CREATE FUNCTION app.expire(prompt_id TEXT) RETURNS VOID SECURITY DEFINER LANGUAGE sql AS $$
+  UPDATE app.replies r SET status = 'failed', error = 'The reply was interrupted.'
+  WHERE r.prompt = prompt_id AND r.status = 'running' AND NOT EXISTS (
+    SELECT FROM app.steps s WHERE s.reply = r.id AND s.step = r.step AND s.queued_at > now() - interval '10 minutes');
+$$;
+
 -- Approves or denies a tool call. Returns false unless the reply waits at that step, so the first decision wins.
 CREATE FUNCTION app.decide(reply_id BIGINT, at_step INT, allow BOOLEAN) RETURNS BOOLEAN
 SECURITY DEFINER LANGUAGE plpgsql AS $$
@@ -125,7 +134,7 @@ BEGIN
   INSERT INTO app.steps VALUES (reply_id, at_step + 1);
   RETURN true;
 END $$;
-GRANT EXECUTE ON FUNCTION app.stop, app.decide TO authenticated;
+GRANT EXECUTE ON FUNCTION app.stop, app.expire, app.decide TO authenticated;
 
 -- Replaces a prompt and its reply with a copy of the prompt, which counts toward the quota.
 CREATE FUNCTION app.regenerate(prompt_id TEXT, new_id TEXT) RETURNS VOID LANGUAGE sql AS $$

@@ -26,5 +26,8 @@ ALLOW STATEMENT IF NOT EXISTS "default".auto_select_79efd2ca9ee8 AS
 ALLOW STATEMENT IF NOT EXISTS "default".auto_select_a32b604a21c1 AS
   $$SELECT * FROM app.memories WHERE body @@ question_to_tsquery('english', $1) ORDER BY RANK() DESC LIMIT 20$$;
 
+ALLOW STATEMENT IF NOT EXISTS "default".auto_select_da8c75dd35c9 AS
+  $$SELECT app.expire($1)$$;
+
 ALLOW STATEMENT IF NOT EXISTS "default".auto_undo_ad27e7f4f7a3 AS
   $$UNDO $1$$;

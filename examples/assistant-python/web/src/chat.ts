@@ -11,6 +11,8 @@ export const EXCHANGES = `SELECT p.id, p.position, p.parts, FILE_URL(p.image, 86
     r.id AS reply, r.parts::text AS reply_parts, r.status, r.step, r.approved, r.error
   FROM app.prompts p LEFT JOIN app.replies r ON r.prompt = p.id WHERE p.conversation = $1 ORDER BY p.position`;
 
+const EXPIRE_CHECK_MS = 10_000;
+
 type Exchange = RowOf<typeof EXCHANGES>;
 type Draft = { path: string; parts: Message['parts']; ended: AbortController };
 
@@ -115,7 +117,18 @@ export class KalamChat extends Chat<Message> {
     if (this.#last?.status === 'running') {
       this.#draft = { path, parts: [], ended: new AbortController() };
       this.#read(this.#draft).catch(() => {}); // The stream is only a preview, and is deleted after its step.
+      this.#expireWhenOverdue(this.#last.id, this.#draft.ended.signal);
     }
+  }
+
+  /** Lets the database fail the reply if no worker finishes its step. Unlike `call`, `sql` is not queued offline. */
+  #expireWhenOverdue(prompt: string, stepEnded: AbortSignal) {
+    const timer = setInterval(() => {
+      if (this.#watch.getSnapshot().status === 'live') {
+        this.#client.sql`SELECT app.expire(${prompt})`.catch(console.warn);
+      }
+    }, EXPIRE_CHECK_MS);
+    stepEnded.addEventListener('abort', () => clearInterval(timer));
   }
 
   async #read(draft: Draft) {

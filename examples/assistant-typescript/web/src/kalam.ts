@@ -86,10 +86,12 @@ export interface AppRepliesNew {
 export interface AppSteps {
   reply: string;
   step: number;
+  queued_at: Date;
 }
 export interface AppStepsNew {
   reply: string;
   step: number;
+  queued_at?: Date;
 }
 
 export interface AppUsage {
@@ -134,6 +136,7 @@ export interface Schema {
   'app.decide()': { row: { result: boolean | null }; new: { reply_id: string | null; at_step: number | null; allow: boolean | null; }; allowed: {
     CALL: 'reply_id' | 'at_step' | 'allow';
   } };
+  'app.expire()': { row: { result: unknown | null }; new: { prompt_id: string | null; }; allowed: object };
   'app.regenerate()': { row: { result: unknown | null }; new: { prompt_id: string | null; new_id: string | null; }; allowed: {
     CALL: 'prompt_id' | 'new_id';
   } };
@@ -184,6 +187,12 @@ export interface Queries {
       _deleted: boolean;
     };
     table: 'app.memories';
+  };
+  'SELECT app.expire($1)': {
+    params: [string | null];
+    row: {
+      expire: string | null;
+    };
   };
   'SELECT change_id, undone_by FROM system.changes WHERE actor = $1 AND reason = $2': {
     params: [string | null, string | null];
