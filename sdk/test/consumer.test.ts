@@ -13,7 +13,7 @@ import {
   type RunConsumerOptions,
 } from '@kalamdb/consumer';
 import type { Client } from '../../tests/it/lib/http.js';
-import { eventually } from '../../tests/it/lib/random.js';
+import { eventually, sleep } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 
 interface Job {
@@ -279,36 +279,49 @@ test('a graceful stop does not count as a delivery of the waiting messages', asy
   assert.deepEqual(seen, seen.toSorted());
 });
 
-test('a backlog of one key leaves the other handlers working, and only 1000 messages are held', async () => {
-  await createTopic('work.backlog');
+test('a backlog of one key leaves the other handlers working, and only 1000 payloads are stored', async () => {
+  await createTopic('work.backlog', 'WITH (visibility_timeout_seconds = 3)');
   const backlog = (first: number, n: number) => Array.from({ length: n }, (_, i): [number, string] => [first + i, 'a']);
-  await add(...backlog(10_000, 60), [20_000, 'b'], ...backlog(10_060, 1000));
+  await add(...backlog(10_000, 60), [20_000, 'b'], ...backlog(10_060, 1040), [20_001, 'b']);
   const seen: number[] = [];
-  let release = () => {};
-  const released = new Promise<void>((done) => (release = done));
-  const leased = () =>
-    root.value(`SELECT sum(in_flight)::int FROM system.topic_groups WHERE topic_id = 'work.backlog'`);
-  let isFull = false;
-  await workUntil(
-    async () => {
-      if (!isFull) {
-        assert.deepEqual([seen, await leased()], [[20_000], 1000]);
-        isFull = true;
-        release();
+  const fetched = new WeakSet<object>();
+  let nReadAgain = 0;
+  await workUntil(() => assert.equal(seen.length, 1102), {
+    topic: 'work.backlog',
+    concurrency: 2,
+    orderBy: ({ payload }) => fetched.add(payload) && payload.room,
+    async onChange(_, { data, offset, message }) {
+      if (offset === 0) {
+        await eventually(() => assert.equal(seen.length, 2), 15_000);
+        await sleep(3500); // longer than a lease
       }
-      assert.equal(seen.length, 1061);
+      nReadAgain += Number(!fetched.has(data));
+      seen.push(Number(data.id) * message.delivery_count);
     },
-    {
-      topic: 'work.backlog',
-      concurrency: 20,
-      orderBy: (message) => message.payload.room,
-      async onChange(_, { data: { id, room } }) {
-        await (room === 'a' && released);
-        seen.push(Number(id));
-      },
-    },
-  ).finally(release);
-  assert.deepEqual(seen, [20_000, ...backlog(10_000, 1060).map(([id]) => id)]);
+  });
+  assert.deepEqual(seen, [20_000, 20_001, ...backlog(10_000, 1100).map(([id]) => id)]);
+  assert.equal(nReadAgain, 99);
+  assert.equal(await root.value(`SELECT sum(lag)::int FROM system.topic_groups WHERE topic_id = 'work.backlog'`), 0);
+});
+
+test('a stopping worker releases a large backlog without counting its delivery', async () => {
+  await createTopic('work.released');
+  await add(...Array.from({ length: 1100 }, (_, i): [number, string] => [50_000 + i, 'a']), [60_000, 'b']);
+  const stop = new AbortController();
+  await runConsumer<Job>({
+    client,
+    name: 'test',
+    topic: 'work.released',
+    groupId: 'g',
+    start: 'earliest',
+    stopSignal: stop.signal,
+    concurrency: 2,
+    orderBy: ({ payload }) => payload.room,
+    onChange: async (_, { data }) => void (data.room === 'b' ? stop.abort() : await once(stop.signal, 'abort')),
+  });
+  const next = () => client.consumeBatch({ topic: 'work.released', group_id: 'g', batch_size: 1000 });
+  const messages = [...(await next()).messages, ...(await next()).messages];
+  assert.deepEqual([messages.length, messages.filter((m) => m.delivery_count > 1)], [1099, []]);
 });
 
 test('asUser() adds no parameter, and allows no second statement', async () => {

@@ -8,6 +8,7 @@ import {
   type SqlStatement,
   type TopicRenewResponse,
 } from '@kalamdb/client';
+import { Backlog, type Position, type Waiting } from './backlog.js';
 import {
   readMessage,
   startOnWire,
@@ -15,7 +16,7 @@ import {
   type ConsumeRequest,
   type ConsumeResponse,
 } from './messages.js';
-import { pause, withRetries } from './retry.js';
+import { isUnavailable, pause, withRetries } from './retry.js';
 import { createTransaction, quote, type Transaction } from './sql.js';
 
 export interface ConsumerRequest<T = Record<string, unknown>> extends ConsumeRequest {
@@ -124,9 +125,9 @@ function textOf(error: unknown): string | undefined {
   }
 }
 
-type Position = Pick<ConsumeMessage, 'partition_id' | 'offset'>;
-const idOf = ({ partition_id, offset }: Position) => `${partition_id}/${offset}`;
+const idOf = ({ partition_id, offset }: Partial<Position>) => `${partition_id}/${offset}`;
 const CONCURRENT_ACKS = 16;
+const CONCURRENT_RELEASES = 100;
 
 interface Holder {
   client: Client;
@@ -140,11 +141,34 @@ interface Holder {
   settled(context: { message: Position }): void;
 }
 
-/** Releases a message that no handler has seen, without counting its delivery. */
-async function releaseUnstarted({ client, consumer }: Holder, message: ConsumeMessage<unknown>): Promise<void> {
-  const { topic, group_id, partition_id, offset } = message;
-  const body = { topic_id: topic, group_id, consumer_id: consumer, partition_id, offset, unstarted: true };
-  await post(client, 'nack', body).catch(() => undefined); // the lease expires anyway
+/** Releases messages that no handler has seen, without counting their delivery. If that fails, their leases expire. */
+async function releaseUnstarted(
+  { client, consumer }: Holder,
+  { topic, group_id }: ConsumeRequest,
+  messages: readonly Position[],
+): Promise<void> {
+  const release = ({ partition_id, offset }: Position) =>
+    post(client, 'nack', { topic_id: topic, group_id, consumer_id: consumer, partition_id, offset, unstarted: true });
+  for (let i = 0; i < messages.length; i += CONCURRENT_RELEASES) {
+    const outcomes = await Promise.allSettled(messages.slice(i, i + CONCURRENT_RELEASES).map(release));
+    if (outcomes.every((outcome) => outcome.status === 'rejected' && isUnavailable(outcome.reason))) {
+      return;
+    }
+  }
+}
+
+/** Reads a leased message again, without another delivery. Returns undefined if the topic no longer has it. */
+async function readAgain<T>(
+  client: Client,
+  { topic, group_id }: ConsumeRequest,
+  { partition_id, offset, timestamp_ms, delivery_count }: Waiting<T>,
+  signal: AbortSignal,
+): Promise<ConsumeMessage<T> | undefined> {
+  const body = { topic_id: topic, partition_id, start: startOnWire(offset), limit: 1, timeout_seconds: 0 };
+  const [found] = (await post<Batch>(client, 'consume', body, signal)).messages;
+  // A recreated topic can have another message at this offset.
+  const isSame = found?.offset === offset && found.timestamp_ms === timestamp_ms;
+  return isSame ? { ...readMessage<T>(group_id, found), delivery_count } : undefined;
 }
 
 function hold<T>(
@@ -211,11 +235,14 @@ const AHEAD_MS = 5000;
  */
 const RENEW_MS = 300;
 /**
- * While a handler is idle because all waiting messages have busy keys, a worker fetches more, up to these limits. One
- * request can renew at most 1000 leases.
+ * While a handler is idle because all waiting messages have busy keys, a worker fetches more, up to this limit. It
+ * exceeds the 65,536 open messages of a partition, beyond which a fair topic still serves the other users.
  */
-const MAX_HELD = 1000;
-const MAX_WAITING_BYTES = 64 << 20;
+const MAX_HELD = 100_000;
+/** The size of those fetches grows with the backlog, up to this limit. */
+const MAX_SEARCH_BATCH = 100;
+/** The server's limit for one request. */
+const MAX_RENEWALS = 1000;
 /** How long a stopping worker waits for the response to its last fetch. */
 const LAST_FETCH_MS = 1000;
 
@@ -230,9 +257,8 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
   const { signal } = stopping;
 
   async function run(handler: ConsumerHandler<T>, hooks?: { onBatchSuccess?(): void }): Promise<void> {
-    let waiting: ConsumeContext<T>[] = [];
-    const keys = new WeakMap<ConsumeContext<T>, unknown>(); // the ordering key of each waiting message
-    const held = new Set<ConsumeContext<T>>(); // leased messages, both waiting and in progress
+    const waiting = new Backlog<T>();
+    const started = new Set<Position>(); // the leased messages that have left `waiting`
     let renewal: ReturnType<typeof setTimeout> | undefined;
     let renewing: Promise<void> | undefined;
     let renewMs = RENEW_MS;
@@ -253,12 +279,12 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
       earlier(message) {
         const candidates = [...deferred.values()].filter((m) => m.partition_id === message.partition_id);
         const index = candidates.findIndex((m) => m.offset === message.offset);
-        const isInProgress = [...held].some((context) => context.message === message);
+        const isInProgress = started.has(message);
         return isInProgress ? candidates : candidates.slice(0, Math.max(index, 0));
       },
       stopped: stopped.signal,
       settled(context) {
-        held.delete(context as ConsumeContext<T>);
+        started.delete(context.message);
         deferred.delete(idOf(context.message));
       },
     };
@@ -266,27 +292,45 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
     // Renews the leases of all held messages, because waiting and processing can take longer than a lease. A waiting
     // message whose lease was lost anyway is dropped without being processed.
     async function renew(): Promise<void> {
-      const messages = [...held].map(({ message: { partition_id, offset } }) => ({ partition_id, offset }));
+      const held = [...started, ...waiting.all()].map(({ partition_id, offset }) => ({ partition_id, offset }));
       const { topic: topic_id, group_id } = request;
-      const response =
-        messages.length > 0 &&
-        (await post<TopicRenewResponse>(client, 'renew', { topic_id, group_id, consumer_id: consumer, messages }).catch(
-          () => undefined,
-        ));
-      if (response) {
+      for (let i = 0; i < held.length; i += MAX_RENEWALS) {
+        const body = { topic_id, group_id, consumer_id: consumer, messages: held.slice(i, i + MAX_RENEWALS) };
+        const response = await post<TopicRenewResponse>(client, 'renew', body).catch(() => undefined);
+        if (!response) {
+          break;
+        }
         renewMs = (response.visibility_timeout_seconds * 1000) / 3;
-        const isLost = ({ message }: ConsumeContext<T>) =>
-          response.lost.some((lost) => lost.partition_id === message.partition_id && lost.offset === message.offset);
-        waiting = waiting.filter((context) => !isLost(context) || !held.delete(context));
-        wake();
+        if (response.lost.length > 0) {
+          const lost = new Set(response.lost.map(idOf));
+          waiting.remove((entry) => lost.has(idOf(entry)));
+          wake();
+        }
       }
       planRenewal();
     }
     function planRenewal(): void {
-      renewal = held.size > 0 ? setTimeout(() => (renewing = renew()), renewMs) : undefined;
+      renewal = started.size + waiting.size > 0 ? setTimeout(() => (renewing = renew()), renewMs) : undefined;
     }
 
-    async function work(context: ConsumeContext<T>, key: unknown): Promise<void> {
+    /** Returns a message whose payload was not stored, or releases it if it cannot be processed. */
+    async function load(entry: Waiting<T>): Promise<ConsumeMessage<T> | undefined> {
+      started.add(entry);
+      const message = await withRetries(() => readAgain(client, request, entry, signal), signal).catch(
+        (error) => void (signal.aborted || fail(error)),
+      );
+      started.delete(entry);
+      if (message && !signal.aborted) {
+        return message;
+      }
+      await renewing;
+      await releaseUnstarted(holder, request, [entry]);
+      return undefined;
+    }
+
+    async function handle(message: ConsumeMessage<T>): Promise<void> {
+      const context = hold(holder, message);
+      started.add(message);
       const startedAt = Date.now();
       try {
         await handler(context);
@@ -296,10 +340,15 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
         await context.nack(0, error);
       }
       ahead = AHEAD_MS / (Date.now() - startedAt + 1);
-      if (held.delete(context) && configured === undefined) {
-        const { partition_id, offset } = context.message;
-        deferred.set(idOf(context.message), { partition_id, offset });
+      if (started.delete(message) && configured === undefined) {
+        const { partition_id, offset } = message;
+        deferred.set(idOf(message), { partition_id, offset });
       }
+    }
+
+    async function work(key: unknown, entry: Waiting<T>): Promise<void> {
+      const message = entry.message ?? (await load(entry));
+      await (message && handle(message));
       busy.delete(key);
       begin();
       wake();
@@ -307,37 +356,36 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
 
     function begin(): void {
       while (!signal.aborted && busy.size < concurrency) {
-        const next = waiting.findIndex((context) => !busy.has(keys.get(context)));
-        if (next < 0) {
+        const next = waiting.take(busy);
+        if (!next) {
           return;
         }
-        const [context] = waiting.splice(next, 1);
-        const key = keys.get(context!);
-        busy.add(key);
-        void work(context!, key);
+        busy.add(next.key);
+        void work(next.key, next.entry);
       }
     }
 
-    /** Returns how many messages to fetch now: enough to refill the prefetched ones, or one for each idle handler. */
+    /** Returns how many messages to fetch now: enough to refill the prefetched ones, or to find work for idle handlers. */
     function countWanted(): number {
-      const taken = busy.size + waiting.length;
+      const taken = busy.size + waiting.size;
       const maxHeld = Math.max(concurrency, Math.min(batch_size, Math.floor(concurrency * ahead)));
       if (taken < concurrency || taken <= maxHeld / 2) {
         return maxHeld - taken;
       }
       // A crash counts as a delivery of every held message, so a large backlog must not be taken repeatedly.
-      const isRepeated = waiting.some(({ message }) => message.delivery_count > 1);
-      const forIdle = isRepeated ? 0 : Math.min(concurrency - busy.size, MAX_HELD - taken);
-      const countBytes = () => waiting.reduce((sum, { message }) => sum + payloadLengths.get(message)!, 0);
-      return forIdle > 0 && countBytes() < MAX_WAITING_BYTES ? forIdle : 0;
+      if (busy.size >= concurrency || waiting.nRepeated > 0) {
+        return 0;
+      }
+      const forSearch = Math.min(MAX_SEARCH_BATCH, Math.floor(waiting.size / 10));
+      return Math.max(0, Math.min(Math.max(concurrency - busy.size, forSearch), MAX_HELD - taken));
     }
 
     async function releaseWaiting(): Promise<void> {
-      const released = waiting.splice(0);
+      const released = waiting.all();
       // A renewal that arrived after the release would lease the messages again.
-      released.forEach((context) => held.delete(context));
+      waiting.remove(() => true);
       await renewing;
-      await Promise.all(released.map(({ message }) => releaseUnstarted(holder, message)));
+      await releaseUnstarted(holder, request, released);
     }
 
     // The messages of an aborted fetch stay leased, and count as delivered. With a backlog, the fetch probably has
@@ -346,7 +394,7 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
     let releasing: Promise<unknown> | undefined;
     function endFetch(): void {
       releasing =
-        waiting.length > 0
+        waiting.size > 0
           ? releaseWaiting().then(() => pause(LAST_FETCH_MS, fetching.signal).then(() => fetching.abort()))
           : Promise.resolve(fetching.abort());
     }
@@ -363,16 +411,15 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
         const wanted = { ...request, batch_size: nWanted, timeout_seconds };
         const { messages } = await consumeBatch<T>(client, consumer, wanted, fetching.signal);
         hooks?.onBatchSuccess?.();
-        for (const message of messages) {
-          const context = hold(holder, message);
-          waiting.push(context);
-          held.add(context);
+        let keys: unknown[] = [];
+        try {
+          keys = messages.map((message) => order_by(message));
+        } finally {
+          // If `order_by` has thrown, the messages are added so that they are released.
+          messages.forEach((message, i) => waiting.add(keys[i], message, payloadLengths.get(message)!));
         }
         if (renewal === undefined) {
           planRenewal();
-        }
-        for (const context of waiting.slice(waiting.length - messages.length)) {
-          keys.set(context, order_by(context.message));
         }
         begin();
       } catch (error) {

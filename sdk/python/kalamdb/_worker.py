@@ -1,7 +1,8 @@
 """Workers: fetch messages, run a handler for each, and renew their leases until they are acknowledged or released.
 
-Each held message has a task, which waits for the previous message with the same key and then for a free slot. No
-message and no handler can end a worker; only a permanent error in its first request does.
+Each ordering key has a queue of held messages, and a task that processes them in turn. Beyond a limit, only the
+position of a waiting message is stored, and it is read again when its turn comes. No message and no handler can end a
+worker; only a permanent error in its first request does.
 """
 
 import asyncio
@@ -10,8 +11,10 @@ import inspect
 import json
 import secrets
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Hashable
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Hashable
 from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
 from datetime import datetime, timezone
 from functools import cached_property
 from typing import Any, Generic, Literal, TypedDict
@@ -23,8 +26,12 @@ from ._sql import SQL_PATH, AsyncBatch, Statements, quote
 from ._values import Json, Model, decode, decoders, to_model
 
 _POLL_SECONDS = 20
-_MAX_HELD = 1000  # the server's limit for one request
-_MAX_HELD_BYTES = 64 << 20  # limits the search for messages whose keys are not busy
+_MAX_BATCH = 1000  # the server's limit for one request
+_MAX_HELD = 100_000  # exceeds a partition's 65,536 open messages, beyond which a fair topic still serves other users
+_MAX_PAYLOADS = 1000  # The first message of a key is exempt from this limit and the next.
+_MAX_PAYLOAD_BYTES = 64 << 20
+_MAX_SEARCH_BATCH = 100  # limits a fetch that searches for messages whose keys are not busy
+_CONCURRENT_RELEASES = 100
 _PREFETCH_SECONDS = 5  # A worker holds no more than it can process in this time, so that others are not left idle.
 _FIRST_RENEWAL_SECONDS = 0.3  # shorter than any lease
 _ACKNOWLEDGED = "55000"
@@ -92,14 +99,26 @@ def _default_order(message: Message[Any]) -> Hashable:
     return (message.partition, message.offset) if message.key is None else (message.user, message.key)
 
 
+@dataclass(slots=True)
+class _Lease:
+    partition: int
+    offset: int
+    timestamp_ms: int
+    delivery_count: int
+    job: "AsyncJob[Any] | None" = None
+    """Set while the message waits with its payload."""
+    started: bool = False
+    settled: bool = False
+    """True if the message is acknowledged, released, or leased to another worker."""
+
+
 class AsyncJob(Message[Model]):
     """A leased message. It is acknowledged when the handler returns, unless `once` has already done so."""
 
-    def __init__(self, worker: "Worker[Model]", message: Json) -> None:
+    def __init__(self, worker: "Worker[Model]", message: Json, lease: _Lease) -> None:
         super().__init__(message, worker.model)
         self._worker = worker
-        self._started = False
-        self._settled = False  # acknowledged, released, or leased to another worker
+        self._lease = lease
 
     @property
     def as_user(self) -> AsyncSession:
@@ -115,7 +134,7 @@ class AsyncJob(Message[Model]):
         They run as the message's user, if it has one. If the message was already acknowledged elsewhere, they are
         discarded. If another worker holds it, the block raises KalamError with SQLSTATE 55P03.
         """
-        if self._settled:
+        if self._lease.settled:
             raise RuntimeError("the message is already acknowledged or released")
         worker = self._worker
         statements = Statements()
@@ -132,9 +151,9 @@ class AsyncJob(Message[Model]):
                 error.message = error.message.replace(f"Statement {number} ", f"Statement {number - 1} ", 1)
                 raise
             if error.sqlstate != _ACKNOWLEDGED:
-                self._settled = error.sqlstate == _LEASE_LOST
+                self._lease.settled = error.sqlstate == _LEASE_LOST
                 raise
-        self._settled = True
+        self._lease.settled = True
 
 
 Handler = Callable[[AsyncJob[Model]], Awaitable[None]]
@@ -170,10 +189,10 @@ class Worker(Generic[Model]):
         if unknown := options.keys() - WorkerOptions.__annotations__.keys():
             raise TypeError(f"unknown worker options: {', '.join(sorted(unknown))}")
         self._concurrency = options.get("concurrency", 1)
-        self._prefetch = options.get("prefetch", min(_MAX_HELD, max(20, 5 * self._concurrency)))
+        self._prefetch = options.get("prefetch", min(_MAX_BATCH, max(20, 5 * self._concurrency)))
         self._attempts = options.get("attempts", 3)
-        if not all(1 <= n <= _MAX_HELD for n in (self._concurrency, self._prefetch, self._attempts)):
-            raise ValueError(f"concurrency, prefetch and attempts must be between 1 and {_MAX_HELD}")
+        if not all(1 <= n <= _MAX_BATCH for n in (self._concurrency, self._prefetch, self._attempts)):
+            raise ValueError(f"concurrency, prefetch and attempts must be between 1 and {_MAX_BATCH}")
         self._start = options.get("start", "latest").capitalize()
         self._order_by = options.get("order_by", _default_order)
         name = secrets.token_hex(8)
@@ -185,9 +204,12 @@ class Worker(Generic[Model]):
         self._handler = handler
         self._slots = asyncio.Semaphore(self._concurrency)
         self._capacity = self._concurrency
-        self._held: dict[tuple[int, int], AsyncJob[Model]] = {}
+        self._held: dict[tuple[int, int], _Lease] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        self._last_of_key: dict[Hashable, asyncio.Event] = {}
+        self._queues: dict[Hashable, deque[_Lease]] = {}  # the waiting messages of each key that has a task
+        self._payloads = 0  # of waiting messages
+        self._payload_bytes = 0
+        self._repeated = 0  # the number of waiting messages that have been delivered before
         self._next_acks: dict[int, tuple[list[int], asyncio.Task[bool]]] = {}  # by partition
         self._progress = asyncio.Event()
         self._stopping = False
@@ -210,8 +232,7 @@ class Worker(Generic[Model]):
             self._stopping = True
             fetching.cancel()
             try:
-                unstarted = [job for job in self._held.values() if not job._started]
-                await asyncio.gather(*(self._release(job, unstarted=True) for job in unstarted))
+                await self._release_unstarted()
                 if self._tasks:
                     await asyncio.wait(self._tasks, timeout=grace)
             finally:
@@ -220,23 +241,21 @@ class Worker(Generic[Model]):
                 await asyncio.gather(fetching, renewing, *self._tasks, return_exceptions=True)
 
     def _count_wanted(self) -> int:
-        """Returns how many messages to fetch now: enough to refill the prefetched ones, or one per idle handler."""
+        """Returns how many messages to fetch now: enough to refill the prefetched ones, or to occupy idle handlers."""
         held = len(self._held)
         if held < self._concurrency or held <= self._capacity / 2:
             return self._capacity - held
         # A crash counts as a delivery of every held message, so a large backlog must not be taken repeatedly.
-        if any(job.delivery_count > 1 and not job._started for job in self._held.values()):
+        idle = self._concurrency - len(self._queues)
+        if idle <= 0 or self._repeated:
             return 0
-        for_idle = min(self._concurrency - len(self._last_of_key), _MAX_HELD - held)
-        if for_idle <= 0 or sum(len(job._message["payload"]) for job in self._held.values()) >= _MAX_HELD_BYTES:
-            return 0
-        return for_idle
+        return max(0, min(max(idle, min(_MAX_SEARCH_BATCH, held // 10)), _MAX_HELD - held))
 
     async def _fetch(self) -> None:
         has_worked = False
         failures = 0
         while True:
-            await asyncio.sleep(0)  # lets new tasks register their keys
+            await asyncio.sleep(0)  # lets new tasks start
             if not (wanted := self._count_wanted()):
                 self._progress.clear()
                 await self._progress.wait()
@@ -255,64 +274,124 @@ class Worker(Generic[Model]):
                 continue
             has_worked, failures = True, 0
             for message in batch["messages"]:
-                job = AsyncJob(self, message)
-                # A restarted server delivers the messages again that are still in progress here.
-                known = self._held.get((job.partition, job.offset))
-                if known is None or known._settled:
-                    self._held[job.partition, job.offset] = job
-                    task = asyncio.create_task(self._process(job))
-                    self._tasks.add(task)
-                    task.add_done_callback(self._tasks.discard)
+                self._hold(message)
+
+    def _hold(self, message: Json) -> None:
+        """Adds a fetched message to the queue of its key."""
+        lease = _Lease(message["partition_id"], message["offset"], message["timestamp_ms"], message["delivery_count"])
+        # A restarted server delivers the messages again that are still in progress here.
+        known = self._held.get((lease.partition, lease.offset))
+        if known is not None and not known.settled:
+            return
+        self._held[lease.partition, lease.offset] = lease
+        job = AsyncJob(self, message, lease)
+        try:
+            key = self._order_by(job)
+            queue = self._queues.get(key)
+        except Exception as error:
+            self._spawn(self._reject(lease, error))
+            return
+        if queue is None:
+            queue = self._queues[key] = deque()
+            self._spawn(self._drain(key, queue))
+        size = len(message["payload"])
+        if not queue or (self._payloads < _MAX_PAYLOADS and self._payload_bytes + size <= _MAX_PAYLOAD_BYTES):
+            lease.job = job
+        queue.append(lease)
+        self._count_waiting(lease, 1)
+
+    def _count_waiting(self, lease: _Lease, change: int) -> None:
+        self._repeated += change * (lease.delivery_count > 1)
+        if lease.job is not None:
+            self._payloads += change
+            self._payload_bytes += change * len(lease.job._message["payload"])
+
+    def _spawn(self, work: Coroutine[None, None, None]) -> None:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
     async def _renew(self) -> None:
         interval = _FIRST_RENEWAL_SECONDS
         while True:
             await asyncio.sleep(interval)
-            held = {position: job for position, job in self._held.items() if not job._settled}
-            if not held:
-                continue
-            try:
-                response = await self._post("renew", messages=[{"partition_id": p, "offset": o} for p, o in held])
-            except Exception as error:
-                log.warning("cannot renew the leases of %s: %s", self._member["topic_id"], error)
-                continue
-            interval = response["visibility_timeout_seconds"] / 3
-            for lost in response["lost"]:
-                job = held[lost["partition_id"], lost["offset"]]
-                job._settled |= not job._started
+            leases = list(self._held.items())
+            for first in range(0, len(leases), _MAX_BATCH):
+                held = {position: lease for position, lease in leases[first : first + _MAX_BATCH] if not lease.settled}
+                if not held:
+                    continue
+                try:
+                    response = await self._post("renew", messages=[{"partition_id": p, "offset": o} for p, o in held])
+                except Exception as error:
+                    log.warning("cannot renew the leases of %s: %s", self._member["topic_id"], error)
+                    break
+                interval = response["visibility_timeout_seconds"] / 3
+                for lost in response["lost"]:
+                    lease = held[lost["partition_id"], lost["offset"]]
+                    lease.settled |= not lease.started
 
-    @asynccontextmanager
-    async def _in_order(self, key: Hashable) -> AsyncIterator[None]:
-        previous = self._last_of_key.get(key)
-        done = self._last_of_key[key] = asyncio.Event()
+    async def _drain(self, key: Hashable, queue: deque[_Lease]) -> None:
+        """Processes the messages of one key in order. When the worker stops, `run` releases the remaining ones."""
         try:
-            if previous:
-                await previous.wait()
-            yield
+            while queue and not self._stopping:
+                async with self._slots:
+                    lease = queue.popleft()
+                    self._count_waiting(lease, -1)
+                    await self._process(lease)
         finally:
-            done.set()
-            if self._last_of_key.get(key) is done:
-                del self._last_of_key[key]
-
-    async def _process(self, job: AsyncJob[Model]) -> None:
-        try:
-            async with self._in_order(self._order_by(job)), self._slots:
-                if not job._settled and not self._stopping:
-                    job._started = True
-                    started_at = time.monotonic()
-                    await self._handle(job)
-                    affordable = int(self._concurrency * _PREFETCH_SECONDS / (time.monotonic() - started_at + 0.001))
-                    self._capacity = max(self._concurrency, min(self._prefetch, affordable))
-        except Exception as error:
-            log.exception("message %d:%d of %s failed", job.partition, job.offset, job.topic)
-            # The delay doubles, so that a long outage of another service does not use up the deliveries.
-            delay = min(300, 5 << min(job.delivery_count - 1, 6))
-            await self._release(job, delay_seconds=delay, reason=f"{type(error).__name__}: {error}"[:200])
-        finally:
-            await self._release(job)
-            if self._held.get((job.partition, job.offset)) is job:
-                del self._held[job.partition, job.offset]
+            del self._queues[key]
             self._progress.set()
+
+    async def _process(self, lease: _Lease) -> None:
+        job, lease.job = lease.job, None
+        try:
+            job = job or await self._read_again(lease)
+            if job and not lease.settled and not self._stopping:
+                lease.started = True
+                started_at = time.monotonic()
+                await self._handle(job)
+                affordable = int(self._concurrency * _PREFETCH_SECONDS / (time.monotonic() - started_at + 0.001))
+                self._capacity = max(self._concurrency, min(self._prefetch, affordable))
+        except Exception as error:
+            await self._reject(lease, error)
+        finally:
+            await self._release(lease, unstarted=not lease.started)
+            self._forget(lease)
+
+    async def _read_again(self, lease: _Lease) -> AsyncJob[Model] | None:
+        """Reads a leased message without another delivery. Returns None if it is gone or no longer needed."""
+        topic = self._member["topic_id"]
+        body = {"topic_id": topic, "partition_id": lease.partition, "start": {"Offset": lease.offset}}
+        failures = 0
+        while not lease.settled and not self._stopping:
+            try:
+                request = body | {"limit": 1, "timeout_seconds": 0}
+                batch = await self.login.post("/v1/api/topics/consume", request, repeatable=True)
+            except Exception as error:  # Skipping the message would break the order of its key.
+                if isinstance(error, KalamError) and error.status == 404:
+                    break
+                failures += 1
+                log.warning("cannot read a message of %s, retrying: %s", topic, error)
+                await asyncio.sleep(backoff(failures))
+                continue
+            for message in batch["messages"]:
+                # A recreated topic can have another message at this offset.
+                if (message["offset"], message["timestamp_ms"]) == (lease.offset, lease.timestamp_ms):
+                    return AsyncJob(self, message | {"delivery_count": lease.delivery_count}, lease)
+            break
+        return None
+
+    async def _reject(self, lease: _Lease, error: Exception) -> None:
+        log.error("message %d:%d of %s failed", lease.partition, lease.offset, self._member["topic_id"], exc_info=error)
+        # The delay doubles, so that a long outage of another service does not use up the deliveries.
+        delay = min(300, 5 << min(lease.delivery_count - 1, 6))
+        await self._release(lease, delay_seconds=delay, reason=f"{type(error).__name__}: {error}"[:200])
+        self._forget(lease)
+
+    def _forget(self, lease: _Lease) -> None:
+        if self._held.get((lease.partition, lease.offset)) is lease:
+            del self._held[lease.partition, lease.offset]
+        self._progress.set()
 
     async def _handle(self, job: AsyncJob[Model]) -> None:
         """Calls the handler until it succeeds, and acknowledges the message. An outage is not a failed attempt."""
@@ -324,7 +403,7 @@ class Worker(Generic[Model]):
                 break
             except Exception as error:
                 is_outage = isinstance(error, KalamError) and (error.unavailable or error.status == 507)
-                if job._settled or self._stopping or (job.attempt >= self._attempts and not is_outage):
+                if job._lease.settled or self._stopping or (job.attempt >= self._attempts and not is_outage):
                     raise
                 if is_outage:
                     outage_end = outage_end or time.monotonic() + OUTAGE_SECONDS
@@ -336,9 +415,9 @@ class Worker(Generic[Model]):
             await asyncio.sleep(backoff(failures))
             if self._stopping:
                 return
-        if not job._settled:
+        if not job._lease.settled:
             await self._acknowledge(job)
-            job._settled = True
+            job._lease.settled = True
 
     async def _acknowledge(self, job: AsyncJob[Model]) -> None:
         """Shares one request among the jobs of a partition that finish together, because requests dominate the cost."""
@@ -359,8 +438,19 @@ class Worker(Generic[Model]):
                 return True
         return False
 
-    async def _release(self, job: AsyncJob[Model], **fields: object) -> None:
-        if not job._settled:
-            job._settled = True
-            with suppress(Exception):  # The message is delivered again anyway when its lease expires.
-                await self._post("nack", partition_id=job.partition, offset=job.offset, **fields)
+    async def _release_unstarted(self) -> None:
+        leases = [lease for lease in self._held.values() if not lease.started and not lease.settled]
+        for first in range(0, len(leases), _CONCURRENT_RELEASES):
+            releases = (self._release(lease, unstarted=True) for lease in leases[first : first + _CONCURRENT_RELEASES])
+            if not any(await asyncio.gather(*releases)):
+                return
+
+    async def _release(self, lease: _Lease, **fields: object) -> bool:
+        """Returns False if the server is unavailable. The message is delivered again anyway when its lease expires."""
+        if not lease.settled:
+            lease.settled = True
+            try:
+                await self._post("nack", partition_id=lease.partition, offset=lease.offset, **fields)
+            except Exception as error:
+                return not (isinstance(error, KalamError) and error.unavailable)
+        return True

@@ -72,6 +72,33 @@ async def test_a_backlog_of_one_key_does_not_delay_others(db: AsyncKalam, topic:
     assert done == [60, *range(60)]
 
 
+async def test_a_large_backlog_is_read_again(db: AsyncKalam, admin: Kalam, topic: str) -> None:
+    for first in range(0, 1100, 100):
+        admin.execute(";".join(f"PUBLISH TO {topic} KEY 'backlog' VALUE '{n}'" for n in range(first, first + 100)))
+    await db.publish(topic, 1100, key="other")
+    done: list[int] = []
+    fetched: dict[int, object] = {}
+    read_again: list[int] = []
+
+    def order_by(message: Any) -> str:
+        fetched[message.offset] = message
+        return str(message.key)
+
+    @db.worker(topic, group="g", model=int, start="earliest", concurrency=2, order_by=order_by)
+    async def handle(job: AsyncJob[int]) -> None:
+        if job.row == 0:
+            await eventually(lambda: done == [1100])
+        if fetched[job.offset] is not job:
+            read_again.append(job.row)
+        done.append(job.row * job.delivery_count)
+        if len(done) == 1101:
+            db.stop()
+
+    await asyncio.wait_for(db.run(signals=False), 60)
+    assert done == [1100, *range(1100)]
+    assert read_again == [*range(1001, 1100)]
+
+
 async def test_a_bad_message_is_released_with_its_reason(db: AsyncKalam, admin: Kalam, topic: str) -> None:
     await db.publish(topic, "text")
     await db.publish(topic, 1)
