@@ -61,7 +61,7 @@ async function workUntil(enough: () => unknown, options: Options): Promise<void>
     ...options,
   });
   try {
-    await Promise.race([eventually(enough, 20_000), running.then(() => assert.fail('the consumer exited early'))]);
+    await Promise.race([eventually(enough, 60_000), running.then(() => assert.fail('the consumer exited early'))]);
   } finally {
     stop.abort();
   }

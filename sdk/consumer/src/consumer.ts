@@ -141,20 +141,24 @@ interface Holder {
   settled(context: { message: Position }): void;
 }
 
-/** Releases messages that no handler has seen, without counting their delivery. If that fails, their leases expire. */
+/**
+ * Releases messages that no handler has seen, without counting their delivery. Returns false if the server is
+ * unavailable. Their leases then expire.
+ */
 async function releaseUnstarted(
   { client, consumer }: Holder,
   { topic, group_id }: ConsumeRequest,
   messages: readonly Position[],
-): Promise<void> {
+): Promise<boolean> {
   const release = ({ partition_id, offset }: Position) =>
     post(client, 'nack', { topic_id: topic, group_id, consumer_id: consumer, partition_id, offset, unstarted: true });
   for (let i = 0; i < messages.length; i += CONCURRENT_RELEASES) {
     const outcomes = await Promise.allSettled(messages.slice(i, i + CONCURRENT_RELEASES).map(release));
     if (outcomes.every((outcome) => outcome.status === 'rejected' && isUnavailable(outcome.reason))) {
-      return;
+      return false;
     }
   }
+  return true;
 }
 
 /** Reads a leased message again, without another delivery. Returns undefined if the topic no longer has it. */
@@ -380,12 +384,17 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
       return Math.max(0, Math.min(Math.max(concurrency - busy.size, forSearch), MAX_HELD - taken));
     }
 
+    /** Releases the waiting messages in parts, so that the leases of the later ones are renewed meanwhile. */
     async function releaseWaiting(): Promise<void> {
-      const released = waiting.all();
-      // A renewal that arrived after the release would lease the messages again.
-      waiting.remove(() => true);
-      await renewing;
-      await releaseUnstarted(holder, request, released);
+      while (waiting.size > 0) {
+        const released = new Set(waiting.all().slice(0, MAX_RENEWALS));
+        // A renewal that arrived after the release would lease the messages again.
+        waiting.remove((entry) => released.has(entry));
+        await renewing;
+        if (!(await releaseUnstarted(holder, request, [...released]))) {
+          waiting.remove(() => true);
+        }
+      }
     }
 
     // The messages of an aborted fetch stay leased, and count as delivered. With a backlog, the fetch probably has
