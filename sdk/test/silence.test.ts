@@ -1,6 +1,8 @@
 // Tests requests whose server stops responding without closing its connections. Proxies in front of one node simulate
 // the others. The tests mostly wait, so they run concurrently.
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { createServer, type AddressInfo } from 'node:net';
 import { after, before, type TestContext } from 'node:test';
 import { Auth, createClient, LogLevel, type ClientOptions } from '@kalamdb/client';
 import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
@@ -83,6 +85,22 @@ describe('requests without a response', { concurrency: true }, () => {
       assert.equal(await single.root().value('SELECT count(*) FROM t'), repeatWrites ? '2' : '1');
     });
   }
+
+  test('an unsafe request that never connected is sent to the next server', { timeout: 30_000 }, async (t) => {
+    // A TLS handshake without a response is a connection that never completes, like one to a server without power.
+    const dead = createServer((socket) => t.after(() => socket.destroy())).listen(0, '127.0.0.1');
+    t.after(() => dead.close());
+    await once(dead, 'listening');
+    const url = [`https://127.0.0.1:${(dead.address() as AddressInfo).port}`, server.url];
+    const insert = "INSERT INTO sdk.t (word) VALUES ('unsent')";
+    await Promise.all(
+      [insert, `SELECT 1; ${insert}`, 'CREATE NAMESPACE unsent'].map(async (sql) => {
+        const client = createClient({ url, auth: Auth.jwt(server.rootToken()), repeatWrites: false });
+        await client.sql(sql).finally(() => client.disconnect());
+      }),
+    );
+    assert.equal(await count('unsent'), '2');
+  });
 
   for (const [name, n] of Object.entries({ 'with several URLs': 2, 'behind a load balancer': 1 })) {
     test(`${name}, the queue and its watch resume`, { timeout: 30_000 }, async (t) => {

@@ -19,15 +19,20 @@ export interface Attempt<T> {
   send(signal: AbortSignal, isCopy: boolean, onHeaders: () => void): Promise<T>;
   /** Whether copies may be sent. The server may reject a `read_only` copy although the original is still running. */
   copies: 'none' | 'read_only' | 'equal';
+  /** True if the request can be sent again only with proof that it never connected. */
+  isUnsafe: boolean;
 }
 
 const COPY_AFTER_MS = [8000, 16_000, 32_000];
 const SUSPECT_MS = 8000; // the time that a request gets, from its start, if the client's WebSocket has died
+const CONNECT_TIMEOUT_MS = 15_000; // Node's fetch reports a missing connection after 10 seconds, or later under load
 const BALANCED_TIMEOUT_MS = 60_000;
 const TIMEOUT_MS = 300_000;
 const BYTES_PER_MS = 16; // the slowest upload that meets its deadline
 const LARGE_BYTES = 65_536;
 const MAX_TIMER_MS = 2 ** 31 - 1;
+
+const isNode = () => (globalThis as { process?: { versions?: { node?: string } } }).process?.versions?.node;
 
 /** Runs an attempt at `url`. Rejects with `NETWORK` if its outcome is unknown. */
 export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: string, attempt: Attempt<T>): Promise<T> {
@@ -40,6 +45,7 @@ export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: str
   const running = new Set<AbortController>();
   let timer: ReturnType<typeof setTimeout> | undefined;
   let suspectTimer: typeof timer;
+  let connectTimer: typeof timer;
   let hasHeaders = false;
   const startedAt = Date.now();
 
@@ -49,6 +55,7 @@ export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: str
       requests.delete(suspect);
       clearTimeout(timer);
       clearTimeout(suspectTimer);
+      clearTimeout(connectTimer);
       signal?.removeEventListener('abort', onAbort);
       running.forEach((request) => request.abort());
     }
@@ -59,13 +66,27 @@ export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: str
     const onAbort = () => reject(aborted(signal!));
     const abandon = (reason: string) =>
       reject(new KalamError('NETWORK', `${url} ${reason}; the request may have run`, { retryable: true }));
-    const unwatch = liveness.watch({ isLarge: bytes > LARGE_BYTES, onSilence: () => abandon('is not responding') });
+
+    /** Abandons the request, but first gives Node the time to report that an unsafe one has never connected. */
+    function abandonSilent(reason: string): void {
+      const leftMs = Math.min(CONNECT_TIMEOUT_MS, startedAt + CONNECT_TIMEOUT_MS - Date.now());
+      if (attempt.isUnsafe && !hasHeaders && leftMs > 0 && isNode()) {
+        connectTimer ??= setTimeout(() => abandon(reason), leftMs);
+      } else {
+        abandon(reason);
+      }
+    }
+    const onSilence = () => abandonSilent('is not responding');
+    const unwatch = liveness.watch({ isLarge: bytes > LARGE_BYTES, onSilence });
     signal?.addEventListener('abort', onAbort);
 
     // After a network change, the probes succeed on new connections, while this request waits on an old one.
     function suspect(): void {
       const leftMs = startedAt + SUSPECT_MS + waitMs + bytes / BYTES_PER_MS - Date.now();
-      suspectTimer ??= setTimeout(() => abandon('lost its connection'), Math.min(MAX_TIMER_MS, Math.max(0, leftMs)));
+      suspectTimer ??= setTimeout(
+        () => abandonSilent('lost its connection'),
+        Math.min(MAX_TIMER_MS, Math.max(0, leftMs)),
+      );
     }
     requests.add(suspect);
 

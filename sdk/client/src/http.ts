@@ -57,6 +57,7 @@ export interface PostOptions extends RequestOptions {
   usesSocket?: boolean;
 }
 
+const QUERY = /^\s*(select|with)\b[^;]*;?\s*$/i;
 const RETRIES = 3;
 const MAX_WAIT_MS = 30_000;
 const UNKNOWN_FORM_BYTES = 10 << 20; // assumed in React Native, where a form does not list its parts
@@ -192,6 +193,9 @@ export async function post<T>(servers: Servers, path: string, body: unknown, opt
   const { readRetry } = options;
   const isKeyOptional = options.isKeyOptional && options.idempotencyKey && !(body instanceof FormData);
   const copies = copiesOf(options);
+  // A query is sent again as `read_only` without delay, although it could call a function that writes.
+  const isQuery = readRetry && QUERY.test((body as SqlRequest).sql ?? '');
+  const isSafe = options.repeatable || options.idempotencyKey || options.isIdempotent || isQuery;
   let uncertain: KalamError | undefined;
   for (let repeat = 0; ; repeat++) {
     const flags = readRetry?.after ? { read_only: true } : isKeyOptional && !uncertain && { key_optional: true };
@@ -209,9 +213,10 @@ export async function post<T>(servers: Servers, path: string, body: unknown, opt
     };
     try {
       const { signal, waitMs } = options;
+      const isUnsafe = !isSafe && !readRetry?.after;
       return await (options.usesSocket
         ? sendOnce(signal)
-        : runAttempt(servers, url, { bytes: sizeOf(original), waitMs, signal, copies, send: sendOnce }));
+        : runAttempt(servers, url, { bytes: sizeOf(original), waitMs, signal, copies, isUnsafe, send: sendOnce }));
     } catch (cause) {
       const error = cause as KalamError;
       if (isKeyOptional && uncertain && isKeyless(error)) {

@@ -1,5 +1,8 @@
 """Servers that stop responding without closing their connections."""
 
+import os
+import socket
+
 import pytest
 from conftest import SERVER, Proxy
 
@@ -30,6 +33,17 @@ async def test_an_unsafe_request_is_not_sent_again(proxy: Proxy, table: str) -> 
         with pytest.raises(KalamError, match=r"NETWORK.*not responding"):
             await db.insert(table, body="lost")
         assert await db.value(f"SELECT count(*) FROM {table}") == 0
+
+
+async def test_an_unsafe_request_that_never_connected_goes_to_the_next_server(
+    table: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_http, "_TICK_SECONDS", 2.0)
+    with socket.create_server(("127.0.0.1", 0)) as dead:  # It never completes a TLS handshake.
+        urls = [f"https://127.0.0.1:{dead.getsockname()[1]}", SERVER]
+        async with AsyncKalam(urls, token=os.environ["ANN_TOKEN"], repeat_writes=False) as db:
+            await db.insert(table, body="once")
+            assert await db.value(f"SELECT count(*) FROM {table}") == 1
 
 
 async def test_safe_requests_are_copied_behind_a_load_balancer(
