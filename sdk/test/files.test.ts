@@ -82,6 +82,32 @@ test('files in rows are uploaded, and queued files survive a restart in order', 
   );
 });
 
+test("an update retains a pending row's file, but cannot copy it to another row", async (t) => {
+  await server.root().all(`CREATE USER TABLE sdk.notes (id INT PRIMARY KEY, body TEXT, photo FILE);
+    INSERT INTO sdk.notes VALUES (2, 'other', NULL)`);
+  const storage = await openAsyncStorage(createItems(new Map()));
+  const client = createClient({ url: server.url, auth: Auth.jwt(server.rootToken()), queue: createQueue(), storage });
+  t.after(() => client.disconnect());
+  const notes = client.watch<{ id: number; body: string; photo: FileRef | null }>('sdk.notes', { orderBy: 'id' });
+  const pending = new Promise<ReturnType<typeof notes.getSnapshot>['rows'][number]>((done) =>
+    t.after(notes.subscribe(({ rows: [first] }) => first?.$pending && done(first))),
+  );
+  await notes.ready();
+  const inserting = notes.insert({ id: 1, body: 'a', photo: new File(['meow'], 'cat.txt') });
+  const row = await pending;
+  assert.equal(row.photo!.id, '');
+
+  await Promise.all([inserting, notes.update(row, { ...row, body: 'b' })]);
+  await client.update('sdk.notes', 1, { id: row.id, photo: row.photo, body: 'c' });
+  await assert.rejects(notes.update(notes.getSnapshot().rows[1]!, { body: 'd', photo: row.photo }));
+  await assert.rejects(client.update('sdk.notes', 2, { body: 'd', photo: row.photo }));
+  const stored = await client.sql<typeof row>`SELECT * FROM sdk.notes ORDER BY id`;
+  assert.deepEqual(
+    stored.flatMap(({ body, photo }) => [body, photo?.size]),
+    ['c', 4, 'other', undefined],
+  );
+});
+
 test('uploads in a page', { tier: 'slow' }, async () => {
   const browser = await openBrowser();
   try {

@@ -17,7 +17,7 @@ import type {
 } from './schema.js';
 import { namesOf, quote, quoteTable, tableParts, valuesOf } from './statements.js';
 import { inTransaction, type TransactionOptions } from './transaction.js';
-import { toColumnValues, wrapper, type JsonValue, type RowData } from './values/cell.js';
+import { isPendingFile, toColumnValues, wrapper, type JsonValue, type RowData } from './values/cell.js';
 import { byColumn } from './values/columns.js';
 import { plain, type PlainOptions } from './values/plain.js';
 import { KalamRow } from './values/row.js';
@@ -202,7 +202,11 @@ export function createQueryCalls<S extends Tables<S>>(
     more?: RequestOptions,
   ): Promise<Reply> {
     const id = more?.idempotencyKey ?? newKey();
-    const row = { id, kind, table, values: toColumnValues(input), keys, at: Date.now(), json_strings: true };
+    const all = toColumnValues(input);
+    // A copy of the row itself can describe a file that an earlier write uploads, and which the update retains.
+    const isCopy = kind === 'update' && String(all.id) === String(keys.id);
+    const values = Object.fromEntries(Object.entries(all).filter(([, value]) => !(isCopy && isPendingFile(value))));
+    const row = { id, kind, table, values, keys, at: Date.now(), json_strings: true };
     return send(rowRequest(row, false), { ...more, row });
   }
 

@@ -13,7 +13,7 @@ import { createPages, type Pages } from './pages.js';
 import { batchOf, createRows, idOf, keysOf, type Rows } from './rows.js';
 import { filterOf, selects, type Select } from './statements.js';
 import { unref } from './timers.js';
-import { toColumnValues, wrapper } from './values/cell.js';
+import { isPendingFile, toColumnValues, wrapper } from './values/cell.js';
 import { PENDING } from './values/columns.js';
 import type { FileRef } from './values/file.js';
 import { plain, type PlainOptions } from './values/plain.js';
@@ -145,6 +145,8 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
   const { live, tokens, device, options } = source;
   const name = encode({ sql, params });
   const readers = new WeakMap<readonly Column[], (row: Row) => object>();
+  /** the `$key` of the row that shows each pending file */
+  const pendingFiles = new WeakMap<object, string>();
   const listeners = new Set<(snapshot: Snapshot<T>) => void>();
   let subscription: LiveSubscription | undefined;
   let lingering: ReturnType<typeof setTimeout> | undefined;
@@ -167,7 +169,11 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
     const read = readers.get(schema) ?? (cells ? wrapper(schema) : plain<object>(schema, options));
     readers.set(schema, read);
     const mark = { value: $pending, enumerable: $pending };
-    return Object.defineProperties(read(row), { $key: { value: $key }, $pending: mark, [PENDING]: mark }) as Watched<T>;
+    const shown = read(row);
+    for (const file of $pending ? Object.values(shown).filter(isPendingFile) : []) {
+      pendingFiles.set(file, $key);
+    }
+    return Object.defineProperties(shown, { $key: { value: $key }, $pending: mark, [PENDING]: mark }) as Watched<T>;
   }
 
   function newRows(): Rows<Watched<T>> {
@@ -423,13 +429,16 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
     if (kind !== 'insert' && (names.some(rows.isMisnamed) || !selects(sql, names))) {
       throw new KalamError('INVALID_INPUT', `${kind} requires the key columns of ${table}`);
     }
+    const shown = ($key === undefined ? undefined : overlay.find($key)?.shown) ?? target;
+    // An update need not repeat the row's key, or a file that an earlier write to the row uploads.
+    const isRetained = (name: string, value: unknown) =>
+      rows.keys.includes(name) || (isPendingFile(value) && pendingFiles.get(value) === $key);
     const values: Row = Object.fromEntries(
       Object.entries(toColumnValues(input)).filter(
-        ([name]) => name !== '_seq' && name !== '_deleted' && !(kind === 'update' && rows.keys.includes(name)),
+        ([name, value]) => name !== '_seq' && name !== '_deleted' && !(kind === 'update' && isRetained(name, value)),
       ),
     );
     const id = newKey();
-    const shown = ($key === undefined ? undefined : overlay.find($key)?.shown) ?? target;
 
     /**
      * Builds the write. Its key values come from `row`, which is either the displayed row or the row that the server

@@ -156,6 +156,12 @@ export const wrapper = (schema?: readonly Column[]) => byColumn(schema, KalamCel
 
 export const wrapRowMap = (row: Record<string, unknown>): RowData => wrapper()(row);
 
+/** Returns true for the FILE value of a pending row, which only describes a file that has not been uploaded yet. */
+export function isPendingFile(value: unknown): value is object {
+  const file = value instanceof KalamCellValue && value.type === 'File' ? value.asFile() : value;
+  return file instanceof FileRef && file.id === '';
+}
+
 /**
  * Returns the columns that an insert or update writes. `$pending` and undefined columns are left out, and a cell of a
  * JSON column, which holds JSON text, is replaced with its value.
