@@ -5,12 +5,11 @@ import { assertAccessible, logIn, open, startServer } from './lib/ui.js';
 
 const server = await startServer();
 
-test('an account that was created with `kalam` can log in before an administrator exists', {
-  tier: 'long',
-}, async () => {
+test('an account that was created with `kalam` can log in before an administrator exists', async () => {
   await server.root().ok("CREATE USER 'erin' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'");
   const { page, check } = await open(server);
-  await page.getByRole('button', { name: 'I have an account' }).click();
+  await page.getByText(/No administrator has a password yet. Run "kalam ui"/).waitFor();
+  assert.equal(await page.getByLabel('Root password').count(), 0);
   await page.getByLabel('Username').fill('erin');
   await page.getByLabel('Password').fill('Long-Enough-7!');
   await page.getByRole('button', { name: 'Log in' }).click();

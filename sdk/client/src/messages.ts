@@ -610,6 +610,8 @@ export interface SetupResponse {
 export interface SetupStatus {
   /** True if no administrator has a password yet. */
   needs_setup: boolean;
+  /** True if setup is needed, but this client cannot request it without credentials. */
+  setup_forbidden?: boolean;
   /** A human-readable description of the state. */
   message: string;
   /** Identity providers at which the console and `kalam` can log in. */

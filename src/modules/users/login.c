@@ -413,8 +413,7 @@ static enum kl_rc check_login(struct op_run *r) {
 
 static void note_database(void *ctx, uint32_t id, struct kl_slice name, uint8_t flags) { *(bool *)ctx = true; }
 
-/* Returns true if the server has accounts, tables or databases other than the built-in ones, or if that is unknown. */
-static bool is_in_use(struct kl_engine *e) {
+bool kl_engine_is_in_use(struct kl_engine *e) {
     struct kl_directory_counts count;
     bool is_used = kl_directory_count(e->options.store, &count, NULL) != KL_OK || count.accounts > 1;
     kl_database_each(note_database, &is_used);
@@ -439,7 +438,7 @@ static enum kl_rc hash_setup(struct op_run *r) {
     }
 
     /* A loopback address is not a credential, because a reverse proxy gives it to every visitor. */
-    if (op->proof == NULL && is_in_use(r->engine)) {
+    if (op->proof == NULL && kl_engine_is_in_use(r->engine)) {
         return reject_login(op, KL_E_PERMISSION_DENIED, "forbidden",
             "this server already has users or tables, so setup requires root's token or a one-time code; run "
             "`kalam ui` or `kalam` on the server's machine, and create a user with the role dba");

@@ -54,6 +54,9 @@ enum kl_rc kl_engine_record_login_attempt(
     struct kl_engine *e, struct kl_slice address, struct kl_slice account, bool is_correct, struct kl_err *err);
 /* Returns true if no administrator can log in with a password. Reads only a flag; any thread. */
 bool kl_engine_needs_setup(struct kl_engine *e);
+/* Returns true if the server has accounts, tables or databases other than the built-in ones, or if that is unknown.
+ * Setup then requires credentials. May be called from any thread. */
+bool kl_engine_is_in_use(struct kl_engine *e);
 /* Returns true if the account is an administrator's and can log in with a password. */
 bool kl__is_usable_admin(const struct kl_user *u);
 /* Recomputes the flag that kl_engine_needs_setup reads. Called at startup, and after a commit that changes

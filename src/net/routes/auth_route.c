@@ -390,20 +390,27 @@ static const char *proof_of_root(struct kl_net__request *r) {
     return kl_login_code_use(r->loop->net->codes, bearer(r), kl_clock_mono_ns()) ? "with a one-time code" : NULL;
 }
 
+/* Returns the reason why the configuration forbids a setup request from this client's address, or NULL. */
+static const char *check_setup_client(const struct kl_net__request *r) {
+    if (r->loop->net->options.allow_remote_setup) {
+        return NULL;
+    }
+    if (!r->loop->net->options.allow_local_setup) {
+        return "setup over HTTP is disabled; run kalam on the server's machine, and create an administrator with "
+               "CREATE USER name WITH PASSWORD '...' ROLE dba";
+    }
+    return r->local ? NULL : "setup is only allowed from the server's machine";
+}
+
 void kl_net__auth_setup(struct kl_net__request *r) {
     struct kl_msg_setup_request m;
     struct kl_err err = {0};
     if (!kl_net__admit_login(r)) {
         return;
     }
-    if (!r->loop->net->options.allow_local_setup && !r->loop->net->options.allow_remote_setup) {
-        kl_net__respond_error(r, 403, "forbidden",
-            "setup over HTTP is disabled; run kalam on the server's machine, and create an administrator with "
-            "CREATE USER name WITH PASSWORD '...' ROLE dba");
-        return;
-    }
-    if (!r->local && !r->loop->net->options.allow_remote_setup) {
-        kl_net__respond_error(r, 403, "forbidden", "setup is only allowed from the server's machine");
+    const char *problem = check_setup_client(r);
+    if (problem != NULL) {
+        kl_net__respond_error(r, 403, "forbidden", problem);
         return;
     }
     if (!is_same_origin(r)) {
@@ -502,7 +509,9 @@ void kl_net__auth_password(struct kl_net__request *r) {
 }
 
 void kl_net__auth_status(struct kl_net__request *r) {
-    bool needed = kl_engine_needs_setup(r->loop->net->options.engine);
+    struct kl_engine *engine = r->loop->net->options.engine;
+    bool needed = kl_engine_needs_setup(engine);
+    bool is_forbidden = needed && (check_setup_client(r) != NULL || kl_engine_is_in_use(engine));
     struct kl_msg_provider providers[KL_OIDC_PROVIDERS_MAX];
     const struct kl_oidc_provider *p;
     size_t n = 0;
@@ -513,6 +522,7 @@ void kl_net__auth_status(struct kl_net__request *r) {
     }
     kl_msg_put_setup_status(
         &r->out, &(struct kl_msg_setup_status){.needs_setup = needed,
+                     .setup_forbidden = is_forbidden,
                      .providers = n > 0 ? providers : NULL,
                      .n_providers = n,
                      .message = needed ? KL_S("No administrator has a password yet. Set the first one with POST "

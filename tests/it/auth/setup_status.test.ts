@@ -3,6 +3,9 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Server } from '../lib/server.js';
 
+const isForbidden = async ({ url }: Server) =>
+  ((await (await fetch(`${url}/v1/api/auth/status`)).json()) as { setup_forbidden?: boolean }).setup_forbidden;
+
 test('needs_setup follows the accounts of administrators, also across a restart', async (t) => {
   const server = await Server.start({ config: { 'auth.root_password': '' } });
   t.after(() => server.stop());
@@ -35,6 +38,7 @@ test('with auth.allow_local_setup disabled, a local client cannot set the passwo
   });
   assert.equal(response.status, 403);
   assert.match(await response.text(), /setup over HTTP is disabled; run kalam/);
+  assert.equal(await isForbidden(server), true);
   await assert.rejects(server.login('root', 'Long-Enough-7!'), /401/);
 });
 
@@ -52,7 +56,9 @@ for (const [sql, credential] of [
         body: JSON.stringify({ user: 'boss', password: 'Long-Enough-7!', root_password: 'Long-Enough-7!' }),
       });
     const root = server.root();
+    assert.equal(await isForbidden(server), undefined);
     await root.ok(sql);
+    assert.equal(await isForbidden(server), true);
     const { code } = (await (await post('code', root.token)).json()) as { code: string };
 
     for (const wrong of [undefined, '0'.repeat(code.length)]) {
@@ -64,5 +70,6 @@ for (const [sql, credential] of [
 
     assert.equal((await post('setup', credential === 'code' ? code : root.token)).status, 200);
     await server.login('boss', 'Long-Enough-7!');
+    assert.equal(await isForbidden(server), undefined);
   });
 }

@@ -2,7 +2,14 @@
 // with the HttpOnly refresh cookie. If the session itself expires, the page keeps its state, and pending requests
 // resume after the next login.
 import { signal } from '@preact/signals';
-import { Auth, type KalamError, type AuthCredentials, type LoginResponse, type User } from '@kalamdb/client';
+import {
+  Auth,
+  type KalamError,
+  type AuthCredentials,
+  type LoginResponse,
+  type SetupStatus,
+  type User,
+} from '@kalamdb/client';
 import { post } from '@kalamdb/client/http';
 import { createServers } from '@kalamdb/client/servers';
 import { nameOfAccount } from './account.js';
@@ -109,17 +116,17 @@ const codeInUrl = () => /^#code=(\w+)$/.exec(location.hash)?.[1];
 // Reload if a login link is pasted into an open tab.
 addEventListener('hashchange', () => codeInUrl() && location.reload());
 
-/** Loads the list of identity providers, and returns true if the server needs its initial setup. */
-async function fetchStatus(): Promise<boolean> {
-  const status: { needs_setup?: boolean; providers?: { name: string }[] } = await fetch(
-    `${base}/v1/api/auth/status`,
-  ).then(
+/** Loads the list of identity providers, and returns the state of the server's initial setup. */
+async function fetchStatus(): Promise<Partial<SetupStatus>> {
+  const status: Partial<SetupStatus> = await fetch(`${base}/v1/api/auth/status`).then(
     (r) => r.json(),
     () => ({}),
   );
   providers.value = status.providers?.map(({ name }) => name) ?? [];
-  return Boolean(status.needs_setup);
+  return status;
 }
+
+const NO_ADMINISTRATOR = `No administrator has a password yet. Run "kalam ui" or "kalam" on the server's machine, and create a user with the role dba.`;
 
 export async function start(): Promise<void> {
   const code = codeInUrl();
@@ -148,7 +155,9 @@ export async function start(): Promise<void> {
     }
     reason = code && message;
   }
-  session.value = (await fetchStatus()) ? { state: 'new' } : { state: 'out', reason };
+  const { needs_setup, setup_forbidden } = await fetchStatus();
+  reason ||= setup_forbidden ? NO_ADMINISTRATOR : undefined;
+  session.value = needs_setup && !setup_forbidden ? { state: 'new' } : { state: 'out', reason };
 }
 
 /** Returns true if the user has the dba or system role, which can see server-wide data. */

@@ -110,7 +110,7 @@ function SetupForm() {
 /** Renders the login page. If `ended` is set, renders a dialog over the current page, which keeps its state. */
 export function Login({ ended }: { ended?: boolean }) {
   const { value } = session;
-  // True if the user skips the setup form, for example because the CLI created an account.
+  // True if the user skips the setup form, for example to log in at an identity provider.
   const [hasAccount, setHasAccount] = useState(false);
   if (ended) {
     return (
