@@ -91,6 +91,22 @@ static bool read_progress(struct runner *r) {
     return true;
 }
 
+/* Checks a row of the ledger against the skipped blank file that has its number, if there is one. */
+static bool verify_blank(struct runner *r, int64_t version, const json_t *row) {
+    for (size_t i = r->list.n; i < r->list.n + r->list.n_blank; i++) {
+        if (r->list.files[i].version == version) {
+            return verify(r, &r->list.files[i], row);
+        }
+    }
+    return true;
+}
+
+static void report_blank(const struct runner *r) {
+    for (size_t i = r->list.n; i < r->list.n + r->list.n_blank; i++) {
+        kl_project__log(r->cli, "skipped", "%s is still empty", r->list.files[i].name);
+    }
+}
+
 /* Reads the whole ledger, and moves the files that have a row to the front of the list, in the order in which they were
  * applied. A row without a file is valid only if it belongs to a later release. */
 static bool read_ledger(struct runner *r) {
@@ -109,6 +125,9 @@ static bool read_ledger(struct runner *r) {
             at++;
         }
         if (at == r->list.n) {
+            if (!verify_blank(r, version, row)) {
+                return false;
+            }
             first_unknown = first_unknown != NULL ? first_unknown : name;
             inserted = version < highest ? name : inserted;
             continue;
@@ -485,10 +504,14 @@ static bool apply_file(struct runner *r) {
 }
 
 static bool start_runner(struct runner *r) {
-    return kl_migrations_init(&r->list, r->cli) && kl_project__execute(r->cli, CREATE_LEDGER) >= 0 && read_ledger(r);
+    bool ok = kl_migrations_init(&r->list, r->cli) && kl_project__execute(r->cli, CREATE_LEDGER) >= 0 && read_ledger(r);
+    if (ok) {
+        report_blank(r);
+    }
+    return ok;
 }
 
-bool kl_migrate__apply(struct kl_cli *cli) {
+bool kl_migrate__apply(struct kl_cli *cli, struct kl_migrations *ret_files) {
     struct runner r = {.cli = cli};
     const struct kl_project_options *o = &cli->options.project;
     /* `kalam dev` and --check apply the list of the current source code instead. */
@@ -506,7 +529,11 @@ bool kl_migrate__apply(struct kl_cli *cli) {
     }
     ok = ok && (!applies_list || kl_migrate__allow_file(cli, r.list.n));
     kl_reply_deinit(&r.reply);
-    kl_migrations_deinit(&r.list);
+    if (ret_files != NULL) {
+        *ret_files = r.list;
+    } else {
+        kl_migrations_deinit(&r.list);
+    }
     return ok;
 }
 
@@ -571,6 +598,9 @@ static bool show_status(struct kl_cli *cli) {
             kl_project__log(cli, i < r.applied ? "applied" : "pending", "%s", m->name);
         }
     }
+    if (ok) {
+        report_blank(&r);
+    }
     if (ok && r.applied > r.list.n) {
         kl_project__log(cli, "migrate", "the database is newer than these files");
     }
@@ -601,5 +631,5 @@ bool kl_project__migrate(struct kl_cli *cli, const struct kl_project *project) {
         return kl_project__connect(cli) && show_status(cli);
     }
     return kl_project__connect(cli) && (o->n_words == 0 || resolve(cli, strcmp(o->words[1], "done") == 0)) &&
-           kl_migrate__apply(cli);
+           kl_migrate__apply(cli, NULL);
 }

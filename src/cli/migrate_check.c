@@ -181,7 +181,7 @@ static bool check_server(struct kl_cli *cli, const struct kl_project *project, c
     __attribute__((cleanup(kl_migrations_deinit))) struct kl_migrations files = {0};
     /* The account precedes the migrations, whose triggers on auth.users could reject it. */
     if (kl_project__execute(cli, "CREATE USER '" CHECK_USER "' WITH PASSWORD '%s'", server->password) < 0 ||
-        !kl_migrate__apply(cli) || !kl_migrations_init(&files, cli)) {
+        !kl_migrate__apply(cli, &files)) {
         return false;
     }
     warn_of_dropped(cli, &files, list);

@@ -311,14 +311,14 @@ bool kl_migrations_init(struct kl_migrations *list, struct kl_cli *cli) {
 
     /* `kalam migrate new` may just have created these files, and they could not be edited once they are applied. */
     while (ok && list->n > 0 && list->files[list->n - 1].is_blank) {
-        kl_project__log(cli, "skipped", "%s is still empty", list->files[list->n - 1].name);
-        migration_deinit(&list->files[--list->n]);
+        list->n--;
+        list->n_blank++;
     }
     return ok;
 }
 
 void kl_migrations_deinit(struct kl_migrations *list) {
-    for (size_t i = 0; i < list->n; i++) {
+    for (size_t i = 0; i < list->n + list->n_blank; i++) {
         migration_deinit(&list->files[i]);
     }
     free(list->files);

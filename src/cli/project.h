@@ -98,9 +98,10 @@ struct kl_migration {
 struct kl_migrations {
     struct kl_migration *files; /* sorted by version, until a runner moves the applied ones to the front */
     size_t n;
+    size_t n_blank; /* number of skipped blank files, which follow the first n */
 };
-/* Reads and validates the migration files into a zeroed list, except for blank ones at its end. The caller
- * deinitializes the list in either case. */
+/* Reads and validates the migration files into a zeroed list, and sets aside the blank ones at its end. The
+ * caller deinitializes the list in either case. */
 bool kl_migrations_init(struct kl_migrations *list, struct kl_cli *cli);
 /* Frees the files. */
 void kl_migrations_deinit(struct kl_migrations *list);
@@ -184,8 +185,9 @@ bool kl_migrate__validate_allow_file(struct kl_cli *cli);
 bool kl_migrate__allow_file(struct kl_cli *cli, size_t n_migrations);
 
 /* ---- the commands; they return false after reporting an error ---- */
-/* Applies the pending migrations to the connected server. With --check, also reports breaking changes. */
-bool kl_migrate__apply(struct kl_cli *cli);
+/* Applies the pending migrations to the connected server. With --check, also reports breaking changes. If `ret_files`
+ * is not NULL, it receives the files, and the caller deinitializes it in either case. */
+bool kl_migrate__apply(struct kl_cli *cli, struct kl_migrations *ret_files);
 /* Runs `kalam migrate` and its subcommands. */
 bool kl_project__migrate(struct kl_cli *cli, const struct kl_project *project);
 /* Connects to the server that the options name, or else to that of a running `kalam dev`, or else to KALAMDB_URL. The

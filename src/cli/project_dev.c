@@ -363,7 +363,7 @@ static bool develop(struct dev *d) {
     setenv("NO_COLOR", "1", true);          /* escape sequences would be printed literally */
     struct kl_err err = {0};
     if (!kl_project__ok(d->cli, kl_file_write_atomic(URL, kl_slice_str(d->server.url), 0644, &err), &err) ||
-        !kl_migrate__apply(d->cli) || !seed(d)) {
+        !kl_migrate__apply(d->cli, NULL) || !seed(d)) {
         return false;
     }
     scan(d);
@@ -402,7 +402,7 @@ bool kl_project__dev(struct kl_cli *cli, const struct kl_project *project) {
     int lock = -1;
     bool ok;
     if (cli->options.project.test) {
-        ok = kl_local_server_start(&d.server, cli, project, NULL) && kl_migrate__apply(cli) && serve_test(&d);
+        ok = kl_local_server_start(&d.server, cli, project, NULL) && kl_migrate__apply(cli, NULL) && serve_test(&d);
     } else {
         ok = kl_project__ok(cli, open_state(cli->options.project.reset, &lock, &err), &err) &&
              kl_local_server_start(&d.server, cli, project, STATE_DIR) && develop(&d);

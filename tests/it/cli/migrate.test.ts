@@ -96,6 +96,18 @@ test('a file that has only comments or an empty block is recorded as applied', a
   assert.match(await p.run('kalam migrate', 1), /modified after it was applied/);
 });
 
+test('an applied file that has been emptied is reported as modified', async (t) => {
+  const p = await setup(t);
+  p.write('migrations/2_count.sql', COUNT);
+  await p.run('kalam migrate');
+  p.write('migrations/2_count.sql', '');
+  for (const command of ['kalam migrate', 'kalam migrate status']) {
+    const output = await p.run(`${command} 2>&1; echo "status $?"`);
+    assert.match(output, /2_count.sql was modified after it was applied[^]*status 1/);
+    assert.doesNotMatch(output, /still empty|newer/);
+  }
+});
+
 test('a new file is named by the time, and is recorded only once it has a text or a successor', async (t) => {
   const p = await setup(t);
   const now = () => new Date().toISOString().replace(/\D/g, '').slice(0, 14);
@@ -559,7 +571,8 @@ test('--check reports breaking changes on a temporary server', async (t) => {
     'column app.notes.c is NOT NULL and has no default',
   ]);
   p.write('migrations/3_unsafe.sql', `-- kalam: allow-breaking\n${changes}`);
-  await p.run('kalam migrate --check');
+  p.write('migrations/4_new.sql', '');
+  assert.equal((await p.run('kalam migrate --check')).match(/is still empty/g)?.length, 1);
   assert.deepEqual(readdirSync(p.env.TMPDIR), []);
   await p.run('kalam migrate --check --url db.example.com', 2);
 });
