@@ -1,4 +1,5 @@
 /* Binds the SET lists of UPDATE, ON CONFLICT DO UPDATE and MERGE. */
+#include "sql/expr/node.h"
 #include "sql/expr/seq.h"
 #include "sql/statement/write.h"
 #include "types/conform.h"
@@ -159,7 +160,9 @@ enum kl_rc kl_sql__bind_set_exprs(
         }
         struct kl_expr *e;
         KL_TRY(kl_sql__bind_expr(b, set->values[i], &e, err));
-        kl_expr_expect_assigned(&b->eb, e, b->plan->table->cols[set->cols[i]].type);
+        if (e->kind == KL_EXPR_KIND_PARAM && e->index < b->n_types) { /* a derived value has no inferred type */
+            kl_expr_expect_assigned(&b->eb, e, b->plan->table->cols[set->cols[i]].type);
+        }
         KL_TRY(kl_expr_committed_seq(&b->eb, &e, err));
         exprs[i] = e;
     }
