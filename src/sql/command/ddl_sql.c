@@ -160,6 +160,23 @@ static enum kl_rc bind_part(struct kl_parser *p, struct kl_slice query) {
     return KL_OK;
 }
 
+/* Fails if the query of CREATE TABLE AS, which is a slice of p->stmt, has a parameter. */
+static enum kl_rc reject_params(struct kl_parser *p, struct kl_slice query) {
+    struct kl_lexer scan;
+    struct kl_tok t;
+    kl_sql__scan_init(&scan, query);
+    do {
+        kl_sql__scan(&scan, &t);
+    } while (t.kind != KL_TOK_PARAM && t.kind != KL_TOK_END && t.kind != KL_TOK_BAD);
+    if (t.kind != KL_TOK_PARAM) {
+        return KL_OK;
+    }
+    kl_fail_at(p->err, KL_E_UNSUPPORTED, (int)(t.text.ptr - p->stmt.ptr) + 1,
+        "parameters are not supported in CREATE TABLE AS");
+    kl_err_hint(p->err, "Create the table first, and fill it with INSERT ... SELECT.");
+    return KL_E_UNSUPPORTED;
+}
+
 enum kl_rc kl_sql__take_query(struct kl_parser *p, bool *ret_with_data, struct kl_slice *ret) {
     struct kl_tok last[3];
     KL_TRY(need_query_start(p));
@@ -175,6 +192,9 @@ enum kl_rc kl_sql__take_query(struct kl_parser *p, bool *ret_with_data, struct k
         *ret_with_data = !no;
     } else if (is_word(&last[1], "check") && is_word(&last[2], "option")) {
         return kl_sql__unavailable(p->err, "WITH CHECK OPTION");
+    }
+    if (ret_with_data && p->params.n > 0) {
+        KL_TRY(reject_params(p, query));
     }
     KL_TRY(bind_part(p, query));
     char *text; /* the query in PostgreSQL's syntax, because it is parsed again later */
