@@ -32,6 +32,21 @@ test('a transaction applies all of its statements or none', async () => {
   assert.deepEqual(await client.sql`SELECT id FROM sdk.t`, [{ id: 1 }]);
 });
 
+test("call() passes a string for a JSON argument as a JSON string, and SQL's parameters stay JSON text", async () => {
+  await client.query(`CREATE FUNCTION sdk.kind(doc JSONB) RETURNS TEXT LANGUAGE sql AS 'SELECT jsonb_typeof(doc)';
+    CREATE FUNCTION sdk.echo(doc JSON) RETURNS JSON LANGUAGE plpgsql AS 'BEGIN RETURN doc; END'`);
+  for (const doc of ['1.10', 'say "hi"', '{"a":1}', '', 1.5, true, ['1'], { a: '1' }, null]) {
+    assert.deepEqual(await client.call('sdk.echo', { doc }), doc);
+  }
+  assert.equal(await client.call('sdk.kind', { doc: '1' }), 'string');
+  assert.deepEqual(await client.sql`SELECT sdk.kind(${'1'}) AS kind`, [{ kind: 'number' }]);
+});
+
+test('CREATE TABLE AS reports that it does not support parameters', async () => {
+  await assert.rejects(client.sql`CREATE TABLE sdk.copy AS SELECT ${1} AS n`, { sqlstate: '0A000', hint: /INSERT/ });
+  await client.query("CREATE TABLE sdk.copy AS SELECT '$1' AS s; INSERT INTO sdk.copy VALUES ($1)", ['a']);
+});
+
 test('DDL and DML commit together, in both the array and the callback form of transaction()', async () => {
   await client.transaction([
     sql`CREATE TABLE sdk.migrations (name TEXT PRIMARY KEY) WITH (TYPE = 'SHARED')`,

@@ -75,7 +75,10 @@ export interface SqlRequest {
    * request safely.
    */
   read_only?: boolean;
-  /** If true, a string parameter for a JSON column is stored as a JSON string. Otherwise, it is parsed as JSON. */
+  /**
+   * If true, a string parameter for a JSON column, or for a JSON argument of a user-defined function, is a JSON
+   * string. Otherwise, it is parsed as JSON.
+   */
   json_strings?: boolean;
   /**
    * In a cluster, allows a stale read that can miss the writes of this many preceding milliseconds. -1 allows any

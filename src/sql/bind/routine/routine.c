@@ -220,7 +220,12 @@ static enum kl_rc fail_arguments(const struct kl_function *f, struct kl_err *err
 static enum kl_rc expect_argument(struct kl_call *call, struct kl_binder *b, struct kl_expr *e, struct kl_type type) {
     kl_uses__mark_label(e, kl_type_enum(type));
     kl_uses__mark_timestamp(e, type);
-    kl_expr_expect(&b->eb, e, type);
+    /* `json_strings` applies to an untyped parameter, as it does to the value of a column. */
+    if (type.id == KL_T_JSON && e->type.id == KL_T_NULL) {
+        kl_expr_expect_assigned(&b->eb, e, type);
+    } else {
+        kl_expr_expect(&b->eb, e, type);
+    }
     bool is_accepted = kl_sql__accepts_argument(e, type) || kl_sql__accepts_json_value(b, e, type);
     return is_accepted ? KL_OK : fail_arguments(call->function, call->compiler.err);
 }
