@@ -16,12 +16,9 @@
 #include <xxhash.h>
 
 #define RESERVE_PART 16
-#define SPARE_SEGMENTS 8           /* the next segment is prepared only if the disk has space for this many segments */
-#define FULL_DISK_MS 200           /* retry interval while the disk is full */
-#define PROBE_MS 1000              /* time without a sync after which the disk is probed */
-#define SLOWEST_BYTES_PER_MS 10000 /* a write at this rate does not count as a stall */
-#define SLOW_SYNC_MS 250           /* duration from which a sync counts as slow */
-#define SLOW_PERIOD_MS 5000        /* how long all syncs must be slow before the disk counts as slow */
+#define SPARE_SEGMENTS 8 /* the next segment is prepared only if the disk has space for this many segments */
+#define FULL_DISK_MS 200 /* retry interval while the disk is full */
+#define PROBE_MS 1000    /* time without a sync after which the disk is probed */
 
 enum job_kind { JOB_APPEND, JOB_VOTE, JOB_COMPACT, JOB_SEAL };
 struct job {
@@ -52,39 +49,12 @@ static void fail_log(struct kl__raft_log *l, const char *action, const char *pat
 
 /* ---- writing, on the log thread ---- */
 
-/* Records the start of a disk operation for kl__raft_log_stall_ms. It lasts until the next one or the end of the
- * jobs. */
-static void begin_io(struct kl__raft_log *l, size_t bytes) {
-    l->io_due_ms = kl_clock_mono_ms() + (int64_t)(bytes / SLOWEST_BYTES_PER_MS);
-}
-
-/* Records the duration of the sync that began at the last begin_io. */
-static void end_sync(struct kl__raft_log *l) {
-    int64_t took_ms = kl__raft_log_stall_ms(l);
-    l->synced_ms = kl_clock_mono_ms();
-    l->recent_sync_ms[l->n_syncs++ % RECENT_SYNCS] = took_ms;
-    if (took_ms < SLOW_SYNC_MS) {
-        l->slow_since_ms = 0;
-    } else if (l->slow_since_ms == 0) {
-        l->slow_since_ms = l->synced_ms;
-    }
-
-    int64_t shortest_ms = took_ms, longest_ms = took_ms;
-    for (size_t i = 0; i < RECENT_SYNCS; i++) {
-        shortest_ms = KL_MIN(shortest_ms, l->recent_sync_ms[i]);
-        longest_ms = KL_MAX(longest_ms, l->recent_sync_ms[i]);
-    }
-    bool is_slow = shortest_ms >= SLOW_SYNC_MS && l->synced_ms - l->slow_since_ms >= SLOW_PERIOD_MS;
-    l->longest_sync_ms = longest_ms;
-    l->slow_sync_ms = is_slow ? shortest_ms : 0;
-}
-
 /* Writes the output buffer to the current segment without syncing. Retries while the disk is full, unless the log is
  * closing. */
 static void write_out(struct kl__raft_log *l) {
     size_t offset = l->at - l->out.len;
     for (size_t done = 0; done < l->out.len && l->err.rc == KL_OK;) {
-        begin_io(l, l->out.len - done);
+        kl_disk_meter_begin(&l->meter, l->out.len - done);
         ssize_t n = kl_fault("raft_log.write")
                         ? (errno = EIO, -1)
                         : pwrite(l->fd, l->out.data + done, l->out.len - done, (off_t)(offset + done));
@@ -109,29 +79,14 @@ static void write_out(struct kl__raft_log *l) {
 static void sync_segment(struct kl__raft_log *l) {
     int64_t since_ns = kl_clock_mono_ns();
     write_out(l);
-    begin_io(l, l->unsynced_bytes);
+    kl_disk_meter_begin(&l->meter, l->unsynced_bytes);
     if (l->err.rc == KL_OK && (kl_fault("raft_log.sync") ? (errno = EIO, true) : fdatasync(l->fd) != 0)) {
         fail_log(l, "sync the log in", l->dir);
     }
     kl_histogram_ns(&l->sync_ns, kl_clock_mono_ns() - since_ns);
     l->synced_to = kl__position(l->segment, l->at);
     l->unsynced_bytes = 0;
-    end_sync(l);
-}
-
-/* Writes and syncs one byte, so that a stalled disk is noticed while the log is idle. Only the duration matters, so
- * errors are ignored. The segment is not used, because a sync reports a write error only once. */
-static void probe_disk(struct kl__raft_log *l) {
-    begin_io(l, 0);
-    if (l->probe_fd < 0) {
-        kl_autofree char *path = kl_xprintf("%s/probe", l->dir);
-        l->probe_fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
-        unlink(path);
-    }
-    if (l->probe_fd >= 0 && pwrite(l->probe_fd, "", 1, 0) == 1) {
-        (void)fdatasync(l->probe_fd);
-    }
-    end_sync(l);
+    kl_disk_meter_end_sync(&l->meter);
 }
 
 static char *next_path(const struct kl__raft_log *l) { return kl_xprintf("%s/next", l->dir); }
@@ -169,7 +124,7 @@ static void prefill_next(struct kl__raft_log *l) {
     if (n == 0 || l->next_bytes > 2 * l->at || !has_spare_space(l)) {
         return;
     }
-    begin_io(l, n);
+    kl_disk_meter_begin(&l->meter, n);
     bool ok = open_next(l) && pwrite(l->next_fd, zeros, n, (off_t)l->next_bytes) == (ssize_t)n;
     if (ok && fdatasync(l->next_fd) == 0) {
         l->next_bytes += n;
@@ -371,7 +326,7 @@ static void compact(struct kl__raft_log *l, struct job *j) {
     uint32_t first = l->extents.n ? (uint32_t)(l->extents.items[0].from >> 32) : l->segment;
     pthread_mutex_unlock(&l->lock);
     for (; l->first_segment < first; l->first_segment++) {
-        begin_io(l, 0);
+        kl_disk_meter_begin(&l->meter, 0);
         recycle_segment(l, l->first_segment);
     }
 
@@ -482,7 +437,7 @@ static uint64_t end_jobs(struct kl__raft_log *l, struct kl_task *first) {
 /* Processes a list of jobs with a single sync. With an empty list, retries allocating disk space. */
 static void do_jobs(struct kl__raft_log *l, struct kl_task *first) {
     struct kl_task *done = NULL;
-    begin_io(l, 0);
+    kl_disk_meter_begin(&l->meter, 0);
     if (!first) {
         (void)(l->fd < 0 ? allocate_next(l, 0) : reserve_space(l, 0, 0));
     }
@@ -523,9 +478,9 @@ void *kl__raft_log_run(void *arg) {
     struct kl__raft_log *l = arg;
     kl_thread_name("raft-log");
     do_jobs(l, NULL);
-    for (l->synced_ms = kl_clock_mono_ms();;) {
-        l->io_due_ms = 0;
-        int64_t probe_in_ms = KL_MAX(l->synced_ms + PROBE_MS - kl_clock_mono_ms(), 1);
+    for (l->meter.synced_ms = kl_clock_mono_ms();;) {
+        kl_disk_meter_idle(&l->meter);
+        int64_t probe_in_ms = KL_MAX(l->meter.synced_ms + PROBE_MS - kl_clock_mono_ms(), 1);
         struct kl_task *jobs = kl_mailbox_wait(&l->jobs, JOBS, l->space == KL_SPACE_AMPLE ? probe_in_ms : FULL_DISK_MS);
         if (!jobs && kl_mailbox_closed(&l->jobs)) {
             end_jobs(l, l->appends);
@@ -534,8 +489,8 @@ void *kl__raft_log_run(void *arg) {
         if (jobs || l->space != KL_SPACE_AMPLE) {
             do_jobs(l, jobs);
         }
-        if (!jobs && kl_clock_mono_ms() - l->synced_ms >= PROBE_MS) {
-            probe_disk(l);
+        if (!jobs && kl_clock_mono_ms() - l->meter.synced_ms >= PROBE_MS) {
+            kl_disk_meter_probe(&l->meter, l->dir); /* detects a stalled disk while the log is idle */
         }
     }
 }
@@ -578,14 +533,11 @@ bool kl__raft_log_vote(struct kl__raft_log *l, uint64_t term, uint64_t vote) {
 
 bool kl__raft_log_has_vote(const struct kl__raft_log *l) { return l->votes_synced == l->votes_posted; }
 
-int64_t kl__raft_log_stall_ms(const struct kl__raft_log *l) {
-    int64_t now_ms = kl_clock_mono_ms(), due_ms = l->io_due_ms;
-    return due_ms != 0 ? KL_MAX(now_ms - due_ms, 0) : 0;
-}
+int64_t kl__raft_log_stall_ms(const struct kl__raft_log *l) { return kl_disk_meter_stall_ms(&l->meter); }
 
-int64_t kl__raft_log_longest_sync_ms(const struct kl__raft_log *l) { return l->longest_sync_ms; }
+int64_t kl__raft_log_longest_sync_ms(const struct kl__raft_log *l) { return l->meter.longest_sync_ms; }
 
-int64_t kl__raft_log_slow_sync_ms(const struct kl__raft_log *l) { return l->slow_sync_ms; }
+int64_t kl__raft_log_slow_sync_ms(const struct kl__raft_log *l) { return l->meter.slow_sync_ms; }
 
 enum kl_disk_space kl__raft_log_disk_space(const struct kl__raft_log *l) { return l->space; }
 
@@ -678,7 +630,8 @@ void kl__raft_log_close(struct kl__raft_log *l) {
     }
 
     drop_next(l);
-    for (int i = 0, fds[] = {l->fd, l->dir_fd, l->probe_fd}; i < 3; i++) {
+    kl_disk_meter_deinit(&l->meter);
+    for (int i = 0, fds[] = {l->fd, l->dir_fd}; i < 2; i++) {
         if (fds[i] >= 0) {
             close(fds[i]);
         }

@@ -2,6 +2,7 @@
 #ifndef KL_RAFT_RAFT_LOG_INTERNAL_H
 #define KL_RAFT_RAFT_LOG_INTERNAL_H
 
+#include "os/disk_meter.h"
 #include "raft/raft_log.h"
 #include "raft/segment.h"
 
@@ -9,7 +10,6 @@
 #define WRITE_BYTES ((size_t)1 << 20)
 #define LARGEST_SEGMENT ((size_t)UINT32_MAX) /* a single large entry can make a segment this large */
 #define JOBS 1024
-#define RECENT_SYNCS 3
 
 struct kl__raft_log {
     char *dir;
@@ -37,13 +37,9 @@ struct kl__raft_log {
     struct kl_buf out;
     struct kl__segment_codec codec; /* for the current segment */
     uint64_t last, term, vote, synced_to;
-    uint64_t vote_number;                 /* sequence number of the job that has set `term` and `vote` */
-    size_t unsynced_bytes;                /* written to the current segment since its last sync */
-    int probe_fd;                         /* unnamed file that is written while the log is idle, or -1 */
-    int64_t synced_ms;                    /* end of the last sync or probe */
-    int64_t recent_sync_ms[RECENT_SYNCS]; /* ring with the durations of the last syncs and probes */
-    uint64_t n_syncs;
-    int64_t slow_since_ms; /* end of the first of the slow syncs since the last fast one, or 0 */
+    uint64_t vote_number;  /* sequence number of the job that has set `term` and `vote` */
+    size_t unsynced_bytes; /* written to the current segment since its last sync */
+    struct kl_disk_meter meter;
     /* Number of the first segment that contains only data written after the entries up to sealed_index. */
     uint32_t sealed_segment;
     uint64_t sealed_index;
@@ -52,8 +48,6 @@ struct kl__raft_log {
 
     _Atomic enum kl_disk_space space;
     _Atomic uint64_t scrubbed;
-    _Atomic int64_t longest_sync_ms, slow_sync_ms;
-    _Atomic int64_t io_due_ms;     /* time by which the current disk operation should end; 0 if there is none */
     uint64_t votes_posted;         /* sequence number of the latest vote; owner's thread only */
     _Atomic uint64_t votes_synced; /* sequence number of the latest vote that is on disk */
     struct kl_histogram sync_ns;

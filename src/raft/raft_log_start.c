@@ -239,7 +239,8 @@ enum kl_rc kl__raft_log_open(const struct kl__raft_log_options *o, struct kl__ra
     l->failed = o->failed;
     l->ctx = o->ctx;
     l->first_segment = 1;
-    l->fd = l->next_fd = l->probe_fd = -1;
+    l->fd = l->next_fd = -1;
+    kl_disk_meter_init(&l->meter);
     l->appends_end = &l->appends;
     kl_mailbox_init(&l->jobs, JOBS);
     pthread_mutex_init(&l->lock, NULL);

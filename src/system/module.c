@@ -1,6 +1,7 @@
 /* The module descriptor of system tables and metrics. */
 #include "storage/writer/module.h"
 #include "system/allow_log.h"
+#include "system/disk_probe.h"
 #include "system/remote.h"
 #include "system/state.h"
 #include "system/statements.h"
@@ -20,7 +21,15 @@ static void init(struct kl_engine *e) {
     e->system->digests = kl__digests_new();
 }
 
+static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
+    if (!e->options.follows && e->options.data_dir != NULL) {
+        e->system->disk_probe = kl__disk_probe_new(e->options.data_dir);
+    }
+    return KL_OK;
+}
+
 static void deinit(struct kl_engine *e) {
+    kl__disk_probe_free(e->system->disk_probe);
     pthread_mutex_destroy(&e->system->logged_lock);
     kl_map_deinit(&e->system->logged);
     kl__stats_history_free(e->system->stats_history);
@@ -55,6 +64,7 @@ const struct kl__module kl__system_module = {
         },
     .services = {&kl__digest_requests, &kl__list_requests, &kl__kill_requests},
     .init = init,
+    .start = start,
     .deinit = deinit,
     .forget_user = forget_user,
 };

@@ -1,8 +1,8 @@
 /* Detects the server's current problems and supplies advice for each. system.problems, /metrics and the console's start
  * page all show these results.
  *
- * Problems are computed on demand from records and metrics that the server maintains anyway. The exception is the
- * reachability of storages, which the background thread probes in advance (scan/storage_health.c). */
+ * Problems are computed on demand from records and metrics that the server maintains anyway. The exceptions are the
+ * storages and the disk, which other threads probe in advance (scan/storage_health.c and disk_probe.c). */
 #include "auth/mail_code.h"
 #include "base/json.h"
 #include "base/log_queue.h"
@@ -25,6 +25,8 @@
 #include "storage/scan/storages.h"
 #include "storage/writer/closed_tables.h"
 #include "system/allow_log.h"
+#include "system/disk_probe.h"
+#include "system/state.h"
 #include "system/system_internal.h"
 #include "topic_log/topic_log.h"
 
@@ -229,10 +231,14 @@ static void check_store(struct checker *l) {
     }
 }
 
-/* Reports the stalled disk of a single server. A cluster measures the disks with its log; see check_server. */
-static void check_store_wait(struct checker *l) {
-    int64_t wait_ms = 0;
-    for (unsigned i = 0; l->engine->cluster == NULL && i < l->engine->n_writers; i++) {
+/* Reports the stalled or slow disk of a single server. A cluster measures the disks with its log; see check_server. */
+static void check_disk(struct checker *l) {
+    if (l->engine->system->disk_probe == NULL) {
+        return;
+    }
+    const struct kl_disk_meter *meter = kl__disk_probe_read(l->engine->system->disk_probe);
+    int64_t wait_ms = kl_disk_meter_stall_ms(meter), slow_sync_ms = meter->slow_sync_ms;
+    for (unsigned i = 0; i < l->engine->n_writers; i++) {
         wait_ms = KL_MAX(wait_ms, atomic_load(&l->engine->writers[i].store_wait_ms));
     }
     if (wait_ms >= DISK_STALLED_MS) {
@@ -240,6 +246,12 @@ static void check_store_wait(struct checker *l) {
         kl_buf_puts(&l->page, "logs");
         kl_buf_puts(&l->sql, "SELECT * FROM system.queries");
         report(l, KL_PROBLEM_DISK_STALLED, KL_SLICE_NONE, l->now_us - wait_ms * 1000);
+    }
+    if (slow_sync_ms > 0) {
+        kl_buf_printf(&l->message, "The disk needs %lld ms or more for each sync", (long long)slow_sync_ms);
+        kl_buf_puts(&l->page, "logs");
+        kl_buf_puts(&l->sql, "SELECT * FROM system.queries");
+        report(l, KL_PROBLEM_DISK_SLOW, KL_SLICE_NONE, 0);
     }
 }
 
@@ -1049,7 +1061,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
         .ctx = ctx,
         .now_us = kl_clock_wall_us()};
     check_store(&l);
-    check_store_wait(&l);
+    check_disk(&l);
     check_log(&l);
     kl__storage_failures_each(e, report_storage, &l);
     check_topics(&l);

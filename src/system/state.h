@@ -15,6 +15,7 @@ struct kl__system_layer {
     struct kl__allow_log *allow_log;
     struct kl__size_cache *sizes;
     struct kl__digests *digests;
+    struct kl__disk_probe *disk_probe; /* NULL in a cluster */
 };
 
 #endif

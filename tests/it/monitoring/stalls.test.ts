@@ -38,6 +38,25 @@ test('a writer that waits for the disk or a quorum is logged, and an idle one is
   assert.doesNotMatch(idle.log(), /stalled|resumed|oldest write|without a leader/);
 });
 
+test('an idle single server reports a stalled disk and a slow disk', async (t) => {
+  const [blocker, delay] = [join(makeTempDir(), 'block'), join(makeTempDir(), 'delay')];
+  const env = { ...preload('slow_sync.c'), KL_BLOCK_SYNC: blocker, KL_DELAY_SYNC: delay };
+  const server = await Server.start({ env });
+  t.after(() => server.kill());
+  const countSlowDisks = async () => (await problemSubjects(server, 'disk_slow')).length;
+  assert.equal(await countSlowDisks(), 0); // logs in while the disk works
+
+  writeFileSync(delay, '300');
+  await eventually(async () => assert.equal(await countSlowDisks(), 1), 30_000);
+  rmSync(delay);
+  await eventually(async () => assert.equal(await countSlowDisks(), 0), 30_000);
+
+  writeFileSync(blocker, '');
+  await untilStalledDisks(server, 1);
+  rmSync(blocker);
+  await untilStalledDisks(server, 0);
+});
+
 test('the time without a leader is logged', async (t) => {
   const nodes = await startCluster();
   t.after(() => Promise.all(nodes.map((node) => node.kill())));
