@@ -55,6 +55,9 @@ enum kl_rc kl_raft_check_majority(struct kl_raft *c, struct kl_err *err);
  * the contact with a quorum counts. Lock-free. */
 bool kl_raft_is_cut_off(const struct kl_raft *c);
 
+/* Returns true if this follower lags because of its slow disk, while a quorum has fast disks. Lock-free. */
+bool kl_raft_is_outpaced(const struct kl_raft *c);
+
 /* Returns true if this node has just received an entry that is so large that storing and applying it takes seconds. */
 bool kl_raft_has_large_entry(const struct kl_raft *c);
 

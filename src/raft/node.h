@@ -162,6 +162,8 @@ struct kl__node_disk {
     bool is_slow;                            /* the disk does not count as responsive */
     int64_t slow_alone_ms;     /* since when it is slow while a quorum of other disks is responsive; otherwise 0 */
     _Atomic bool is_sidelined; /* the result of kl_raft_is_sidelined */
+    int64_t outpaced_ms;       /* the latest time at which a quorum of other disks was much faster (disk_speed.c) */
+    _Atomic bool is_outpaced;  /* the result of kl_raft_is_outpaced */
 };
 
 /* The wall clock (clock.c). */

@@ -645,7 +645,7 @@ export interface Probe {
    * `live`, `ready` and `leader` have status 200. The other values have status 503, and give the reason for the
    * failure.
    */
-  status: "live" | "ready" | "leader" | "starting" | "stopping" | "no_leader" | "filling" | "disk_full" | "disk_stalled" | "cannot_forward" | "suspended" | "follower";
+  status: "live" | "ready" | "leader" | "starting" | "stopping" | "no_leader" | "filling" | "disk_full" | "disk_stalled" | "disk_slow" | "cannot_forward" | "suspended" | "follower";
   /** If `status` is `filling`, the percentage of the cluster's data that this server has received. */
   percent?: number;
 }

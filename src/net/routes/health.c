@@ -90,6 +90,8 @@ void kl_net__health_ready(struct kl_net__request *r) {
     bool lags = staleness_ms == INT64_MAX || (staleness_ms - stall_ms > LAG_MS && !kl_raft_has_large_entry(c));
     if (!failure && !has_leader(r, &s)) {
         failure = "no_leader";
+    } else if (!failure && percent < 0 && c != NULL && kl_raft_is_outpaced(c)) {
+        failure = "disk_slow";
     } else if (!failure && (percent >= 0 || lags)) {
         failure = "filling";
     } else if (!failure && kl_net__unreachable_ms(r->loop->net, s.leader) >= CANNOT_FORWARD_MS) {

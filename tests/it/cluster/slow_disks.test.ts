@@ -5,10 +5,10 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, beforeEach } from 'node:test';
-import { assertSameData, findLeader, problemSubjects, startCluster, untilHealthy } from '../lib/cluster.js';
+import { assertSameData, findLeader, problemSubjects, readiness, startCluster, untilHealthy } from '../lib/cluster.js';
 import { Inserts } from '../lib/inserts.js';
 import { preload } from '../lib/preload.js';
-import { eventually } from '../lib/random.js';
+import { eventually, sleep } from '../lib/random.js';
 import { makeTempDir, type Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 
@@ -59,6 +59,29 @@ test('a slow leader and a slow follower are reported, and the fast node takes ov
   await inserts.awaitMore();
   await inserts.check();
   await assertSameData(nodes);
+});
+
+test('a lagging follower is not ready while only its disk is slow', async (t) => {
+  const slow = followers[0];
+  const untilReadiness = (status: string) =>
+    eventually(async () => assert.equal(await readiness(slow), status), TIMEOUT_MS);
+  async function assertSteady(status: string): Promise<void> {
+    for (let i = 0; i < 30; i++) {
+      assert.deepEqual(await Promise.all([slow, leader, followers[1]].map(readiness)), [status, 'ready', 'ready']);
+      await sleep(200);
+    }
+  }
+  const inserts = new Inserts([leader], 't');
+  t.after(() => inserts.stop());
+  setSyncTime([slow], 800);
+  await untilReadiness('disk_slow');
+  await inserts.stop();
+  await assertSteady('disk_slow'); // although it catches up
+
+  setSyncTime(nodes, 800);
+  await untilReadiness('ready');
+  await leader.root().ok('DELETE FROM t WHERE TRUE');
+  await assertSteady('ready');
 });
 
 test('if all disks are slow, the leader does not yield, and its failure is followed by an election', async () => {
