@@ -145,7 +145,8 @@ struct kl_user {
     uint32_t token_epoch; /* incremented to invalidate all of the user's tokens */
     /* CREATEROLE: the service account may create and drop users that match acts_for and have the role user */
     bool create_role;
-    bool is_suspended; /* NOLOGIN: no credential of the account is accepted */
+    bool is_suspended;    /* NOLOGIN: no credential of the account is accepted */
+    bool is_self_deleted; /* the account was dropped by its own user (self_deleted.h) */
     enum kl_all_users all_users;
     /* true if the account was created by a sign-up or an anonymous login, and so has a default storage quota */
     bool signed_up;

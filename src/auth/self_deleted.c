@@ -3,7 +3,8 @@
  *   key 1a | 'd' | digest of the address    -> i64 le time of the deletion | user id
  *   key 1a | 'u' | SHA-256 of the user id   -> the first key
  *
- * The second entry lets an erasure find the first after it has cleared the account's address. Backups omit both. */
+ * The second entry lets an erasure find the first after it has cleared the account's address. Backups omit both,
+ * and kl_user_change adds them again from the flag in a restored account. */
 #include "auth/self_deleted.h"
 #include "auth/internal.h"
 
@@ -37,9 +38,20 @@ enum kl_rc kl_self_deleted_add(struct kl_batch *b, const struct kl_user *u, stru
     }
     struct kl_auth__key address, user;
     kl_auto_buf value = {0};
+    enum kl_rc rc = read_entry(b, address_key(u->email, &address), &value, err);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    struct kl_reader r;
+    kl_reader_init(&r, kl_buf_view(&value));
+    if (rc == KL_OK && (int64_t)kl_read_le64(&r) > u->deleted_us) {
+        return KL_OK; /* a restore adds the accounts in the order of their ids */
+    }
+
+    kl_buf_clear(&value);
     kl_buf_le64(&value, (uint64_t)u->deleted_us);
     kl_buf_slice(&value, u->id);
-    kl_batch_put(b, KL_CF_META, address_key(u->email, &address), kl_buf_view(&value));
+    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&address), kl_buf_view(&value));
     kl_batch_put(b, KL_CF_META, user_key(u->id, &user), kl_auth__key_view(&address));
     return KL_OK;
 }

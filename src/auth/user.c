@@ -3,7 +3,7 @@
  *   key 05 id
  *     u8 format 1 | u8 role | u8 auth type | s password hash | s email | s auth data
  *     | u32 flags: bit 31 CREATEROLE, bit 30 signed up, bit 29 has a storage limit,
- *       bits 27 and 28 enum kl_all_users, bit 26 NOLOGIN; other bits are ignored
+ *       bits 27 and 28 enum kl_all_users, bit 26 NOLOGIN, bit 25 dropped by its own user; other bits are ignored
  *     | u64 storage limit, ignored unless bit 29 is set
  *     | i64 last login | i64 created | i64 updated | i64 deleted
  *     | u32 token epoch | s storage | s acts for | s app metadata | s user metadata
@@ -18,6 +18,7 @@
 #define HAS_STORAGE_LIMIT (UINT32_C(1) << 29)
 #define ALL_USERS_SHIFT 27
 #define SUSPENDED (UINT32_C(1) << 26)
+#define SELF_DELETED (UINT32_C(1) << 25)
 
 const char *kl_all_users_name(enum kl_all_users permission) {
     static const char *const names[] = {"none", "read", "write"};
@@ -73,7 +74,7 @@ static void encode(struct kl_buf *out, const struct kl_user *u) {
     kl_buf_lstr(out, u->auth_data);
     kl_buf_le32(out, (u->create_role ? CREATE_ROLE : 0) | (u->signed_up ? SIGNED_UP : 0) |
                          (u->is_suspended ? SUSPENDED : 0) | (u->has_storage_limit ? HAS_STORAGE_LIMIT : 0) |
-                         (uint32_t)u->all_users << ALL_USERS_SHIFT);
+                         (u->is_self_deleted ? SELF_DELETED : 0) | (uint32_t)u->all_users << ALL_USERS_SHIFT);
     kl_buf_le64(out, u->storage_limit);
     kl_buf_le64(out, (uint64_t)u->last_login_us);
     kl_buf_le64(out, (uint64_t)u->created_us);
@@ -104,6 +105,7 @@ enum kl_rc kl_user_decode(struct kl_slice id, struct kl_slice rec, struct kl_use
     u.create_role = (flags & CREATE_ROLE) != 0;
     u.all_users = (enum kl_all_users)(flags >> ALL_USERS_SHIFT & 3);
     u.is_suspended = (flags & SUSPENDED) != 0;
+    u.is_self_deleted = (flags & SELF_DELETED) != 0;
     u.signed_up = (flags & SIGNED_UP) != 0;
     u.has_storage_limit = (flags & HAS_STORAGE_LIMIT) != 0;
     u.storage_limit = u.has_storage_limit ? storage_limit : 0;

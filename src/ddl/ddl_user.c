@@ -3,7 +3,6 @@
 #include "auth/changes.h"
 #include "auth/imported_hash.h"
 #include "auth/password_account.h"
-#include "auth/self_deleted.h"
 #include "catalog/cron_tables.h"
 #include "ddl/ddl.h"
 #include "ddl/ddl_identity.h"
@@ -313,13 +312,11 @@ static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl_
         return kl_fail(err, KL_E_EXEC, "user \"root\" cannot be dropped");
     }
     old->deleted_us = u->now_us;
+    old->is_self_deleted = kl_slice_eq(old->id, u->stmt->session.user);
     old->updated_us = u->now_us;
     old->token_epoch++;
     u->ends_sessions = true;
     KL_TRY(save_user(u, old));
-    if (kl_slice_eq(old->id, u->stmt->session.user)) {
-        KL_TRY(kl_self_deleted_add(s->batch, old, err));
-    }
     snprintf(u->message, sizeof(u->message), "User '%.*s' dropped (soft delete)", KL_FMT(old->id));
     if (u->stmt->bound.plan->user->immediately || u->run->engine->options.deletion_grace_days == 0) {
         return request_erasure(u, s);
@@ -335,6 +332,7 @@ static enum kl_rc restore_user(struct user_stmt *u, struct kl_user *old, struct 
             err, KL_E_EXEC, "cannot restore user \"%.*s\", because the user has not been dropped", KL_FMT(old->id));
     }
     old->deleted_us = 0;
+    old->is_self_deleted = false;
     old->updated_us = u->now_us;
     old->token_epoch++;
     enum kl_rc rc = save_user(u, old);

@@ -13,7 +13,7 @@ import type { Client } from '../lib/http.js';
 import { Postgres, pgBin } from '../lib/pg.js';
 import { FakeProvider, now, tokenClient } from '../lib/providers.js';
 import { eventually, sleep } from '../lib/random.js';
-import { cleanEnv, cliBinary, Server, type StartOptions } from '../lib/server.js';
+import { cleanEnv, cliBinary, makeStorageDir, Server, type StartOptions } from '../lib/server.js';
 import { authFails, authOk, bearer, callAuth, clientOf, lastToken } from '../lib/signup.js';
 import { test } from '../lib/test.js';
 import { run as extended, sync, Wire } from '../lib/wire.js';
@@ -484,6 +484,33 @@ for (const confirms of [true, false]) {
     assert.doesNotMatch(at.log(), /@example/);
   });
 }
+
+test('a confirmed sign-up erases an account that its user had deleted before the backup', async (t) => {
+  const config = { ...OPEN, 'auth.confirm_email': true };
+  const [original, restored] = await Promise.all([start(t, { config }), start(t, { config })]);
+  const email = 'leaver@example.org';
+  const [newer, older, banned] = ['1', '2', '3'].map((digit) => digit + randomUUID().slice(1));
+  await original.root().all(LIFECYCLE);
+  for (const id of [older, newer, banned]) {
+    const address = id === banned ? 'banned@example.org' : email;
+    await original.root().ok(`CREATE USER '${id}' PASSWORD '${password}' EMAIL '${address}'`);
+    const { access_token } = await authOk(original, 'login', { user: id, password });
+    await authOk(original, 'delete', { password }, bearer(access_token));
+    await original.root().ok(`DELETE FROM people WHERE id = '${older}'`);
+  }
+  await original.root().all(`RESTORE USER '${banned}'; DROP USER '${banned}'`);
+  const backup = join(makeStorageDir(), 'backup');
+  await runJob(original.root(), `BACKUP DATABASE TO '${backup}'`);
+  await runJob(restored.root(), `RESTORE DATABASE FROM '${backup}'`);
+
+  const signUpAgain = async (address: string) => {
+    await authOk(restored, 'signup', { email: address, password });
+    return callAuth(restored, 'confirm', { token: await lastToken(restored, address), password });
+  };
+  assert.equal((await signUpAgain('banned@example.org')).error, 'signup_rejected');
+  assert.equal((await signUpAgain(email)).http, 200);
+  assert.deepEqual(await restored.root().rows('SELECT user_id FROM system.erasures'), [[newer]]);
+});
 
 test('concurrent logins fire their triggers, and a failing trigger rejects the login', async (t) => {
   const at = await start(t);
