@@ -168,6 +168,8 @@ static const struct {
     [KL_PROBLEM_RESTORED_COPY] = {"restored_copy", false,
         "After a test of a backup, run DROP RESTORED COPY on the test server. If that database is in use, keep the "
         "directory, and erase users there too."},
+    [KL_PROBLEM_COPY_DROPPED] = {"copy_dropped", true,
+        "Repeat DROP RESTORED COPY if it was interrupted. Then delete the data directory of this server."},
 };
 
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
@@ -1028,6 +1030,15 @@ static void check_origins(struct checker *l) {
     }
 }
 
+static void check_dropped_copy(struct checker *l) {
+    if (kl__copy_is_dropped(l->engine)) {
+        kl_buf_puts(&l->message, "This database was dropped with DROP RESTORED COPY, and cannot keep new data");
+        kl_buf_puts(&l->page, "storage");
+        kl_buf_puts(&l->sql, "SELECT * FROM system.storages");
+        report(l, KL_PROBLEM_COPY_DROPPED, KL_SLICE_NONE, 0);
+    }
+}
+
 static void report_restored_copy(void *ctx, const char *location) {
     struct checker *l = ctx;
     kl_buf_printf(&l->message, "Erasures do not change the files that another restored database has in %s", location);
@@ -1071,6 +1082,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
         check_backups(&l, backup_us);
         check_erasures(&l);
         check_origins(&l);
+        check_dropped_copy(&l);
         check_numeric_codes(&l);
         kl__restored_copies_each(e, report_restored_copy, &l);
         check_closed_tables(&l);

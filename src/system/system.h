@@ -106,6 +106,7 @@ enum kl_problem_kind {
     KL_PROBLEM_STATEMENT_REJECTED,
     KL_PROBLEM_LOG_BLOCKED,
     KL_PROBLEM_RESTORED_COPY,
+    KL_PROBLEM_COPY_DROPPED,
     KL_PROBLEM_KINDS
 };
 /* Returns the static name of a problem kind, such as "disk_full". */

@@ -8,6 +8,7 @@
 #include "admin/backup/restore/groups.h"
 #include "admin/backup/schedule.h"
 #include "admin/state.h"
+#include "storage/scan/origins.h"
 
 #include <stdlib.h>
 
@@ -19,6 +20,15 @@ static void init(struct kl_engine *e) {
     e->admin->log_reader = kl_pool_new(&log_reader);
     e->admin->log_readers = kl__log_readers_new(e);
     e->admin->receipt_writer = kl__receipt_writer_new(e);
+}
+
+/* A dropped copy must still start, so that an interrupted DROP RESTORED COPY can be repeated. */
+static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
+    if (kl__copy_is_dropped(e)) {
+        kl_log_warn("backup", "this database was dropped with DROP RESTORED COPY: do not write to it, repeat the "
+                              "statement if it was interrupted, and delete the data directory");
+    }
+    return KL_OK;
 }
 
 static void stop(struct kl_engine *e) { kl_pool_stop(e->admin->log_reader); }
@@ -46,6 +56,7 @@ const struct kl__module kl__backups_module = {
         },
     .services = {&kl__backup_requests, &kl__backup_log_service},
     .init = init,
+    .start = start,
     .stop = stop,
     .flush = kl__log_readers_final_flush,
     .deinit = deinit,

@@ -99,6 +99,8 @@ static enum kl_rc check_not_dropped(struct kl_engine *e, struct kl_err *err) {
     return rc;
 }
 
+bool kl__copy_is_dropped(struct kl_engine *e) { return check_not_dropped(e, &(struct kl_err){0}) == KL_E_EXEC; }
+
 void kl__directory_of(uint64_t id, char ret[KL__OWN_DIRECTORY_BYTES]) {
     snprintf(ret, KL__OWN_DIRECTORY_BYTES, KL__OWN_DIRECTORY "%016" PRIx64 "/", id);
 }

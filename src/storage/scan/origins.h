@@ -106,6 +106,8 @@ enum kl__fate {
 };
 /* Adds the fate to the metadata shard's batch. Fails if the database has the other one. */
 enum kl_rc kl__fate_put(struct kl_batch *batch, enum kl__fate fate, struct kl_err *err);
+/* Returns true if the fate is KL__FATE_DROPPED. */
+bool kl__copy_is_dropped(struct kl_engine *e);
 /* Sets and returns the error for an operation that this fate forbids. */
 enum kl_rc kl__fail_fate(enum kl__fate fate, struct kl_err *err);
 

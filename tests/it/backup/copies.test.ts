@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { cpSync, readdirSync, renameSync } from 'node:fs';
 import type { TestContext } from 'node:test';
-import { findLeader, startCluster } from '../lib/cluster.js';
+import { findLeader, problemSubjects, startCluster } from '../lib/cluster.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import { digestFiles, filesBelow, masterKey } from '../lib/encryption.js';
 import { uploadOk } from '../lib/files.js';
@@ -388,6 +388,8 @@ test('an interrupted DROP RESTORED COPY can be repeated, but not undone', {
   renameSync(`${dir}/marker`, marker);
   await servers[1].start();
 
+  assert.match(servers[1].log(), /WARN.*was dropped with DROP RESTORED COPY/);
+  assert.equal((await problemSubjects(servers[1], 'copy_dropped')).length, 1);
   const drill = servers[1].root();
   const original = /'\w{16}'/.exec(await drill.message('ALTER ORIGINAL IS RUNNING'))![0];
   await drill.fail(`ALTER ORIGINAL ${original} IS GONE`, undefined, /was dropped/);
