@@ -45,7 +45,7 @@ static enum kl_rc take_default(struct draft *d) {
     const int at = kl_sql__here(p);
     char *sql;
     KL_TRY(kl_sql__take_default_text(p, &sql));
-    d->domain.default_sql = sql;
+    KL_TRY(kl_sql__stored_expression(p, KL_S(""), kl_slice_str(sql), &d->domain.default_sql));
     KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.expressions = {sql}}));
     KL_TRY(kl_sql__qualify_sequences(p, KL_S(""), at, &d->domain.default_sql)); /* any namespace can use it */
     KL_TRY(kl_default_keep_meaning("", d->domain.base, p->ctx->cat, p->plan, &d->domain.default_sql, p->err));

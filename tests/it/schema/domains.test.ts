@@ -105,3 +105,9 @@ test('domains survive a restart, a dump and a backup', async (t) => {
     assert.equal(await state('INSERT INTO app.boxes VALUES (10, NULL)', copy.root()), '23502');
   }
 });
+
+test('a default is stored without the parentheses that a dump adds', async () => {
+  await server.root().ok('CREATE DOMAIN app.sum AS INT DEFAULT ((1 + 2) * (3))');
+  const sql = "SELECT domain_default FROM information_schema.domains WHERE domain_name = 'sum'";
+  assert.equal(await server.root().value(sql), '(1 + 2) * (3)');
+});
