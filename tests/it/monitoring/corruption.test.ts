@@ -105,5 +105,22 @@ for (const isEncrypted of [false, true]) {
       toggleBit(file);
       await untilClear(server);
     });
+
+    test('an export reports a corrupt upload', { tier: 'slow' }, async (t) => {
+      const server = await start();
+      t.after(() => server.stop());
+      await server.root().all('CREATE NAMESPACE chat; CREATE USER TABLE chat.photos (id INT PRIMARY KEY, photo FILE)');
+      const ann = await server.createUser('ann');
+      await uploadOk(ann, 'INSERT INTO chat.photos VALUES (1, FILE("a"))', { a: randomBytes(5000) });
+      const ref = await reference(ann, 'SELECT photo FROM chat.photos');
+      const file = filesBelow(join(server.dataDir, 'storage')).find((path) => path.includes(`/${ref.sub}/`))!;
+      toggleBit(file);
+      const job = await awaitJob(server.root(), /UE-\w+/.exec(await ann.message('EXPORT USER DATA'))![0]);
+      assert.equal(job.status, 'failed');
+      assert.deepEqual(await criticalProblems(server), ['file_corrupt']);
+
+      toggleBit(file);
+      await untilClear(server);
+    });
   });
 }

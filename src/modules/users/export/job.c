@@ -25,10 +25,12 @@
 #include "os/pacing.h"
 #include "os/writeback.h"
 #include "os/zip_stream.h"
+#include "parquet/parquet.h"
 #include "sql/exec/subquery.h"
 #include "sql/plan/undo.h"
 #include "storage/rpc/owner_key.h"
 #include "storage/rpc/routing.h"
+#include "storage/scan/corrupt_files.h"
 #include "storage/scan/encrypted_upload.h"
 #include "storage/scan/policy_state.h"
 #include "storage/scan/replicas.h"
@@ -422,6 +424,13 @@ static enum kl_rc add_file(struct export *x, const struct kl_file_column_record 
     enum kl_rc rc = kl_object_store_get_file(kl__archive_blob(o), path, NULL, x->parquet_path, &until, err);
     kl__archive_close(x->engine, o);
     if (rc == KL_OK) {
+        const struct kl_segment expected = {.path = path, .bytes = file.bytes, .checksum = file.checksum};
+        rc = kl_parquet_verify(&expected, x->parquet_path, err);
+        if (rc == KL_E_CORRUPT) {
+            kl_fail(err, rc, "file %s in storage '%s' does not match its recorded size or checksum", path, storage_id);
+        }
+    }
+    if (rc == KL_OK) {
         rc = kl_zip_add_file(x->zip, name.data, x->parquet_path, err);
     }
     unlink(x->parquet_path);
@@ -458,7 +467,12 @@ static enum kl_rc add_files(struct export *x, const struct kl_table *t, struct k
             continue;
         }
         KL_TRY(rc);
-        KL_TRY(add_file(x, &f, err));
+        rc = add_file(x, &f, err);
+        if (rc == KL_E_CORRUPT || rc == KL_E_NOT_FOUND) {
+            kl_autofree char *path = kl_xprintf("%.*s", KL_FMT(f.path));
+            kl__note_corrupt_file(x->engine, KL_CF_IDX, kl_iter_key(it), path, err);
+        }
+        KL_TRY(rc);
     }
     return kl_iter_status(it, err);
 }
