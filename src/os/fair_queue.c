@@ -11,8 +11,9 @@ struct kl_os__slow_owner {
     int64_t until_ns;
 };
 
-void kl_os__fair_queue_init(struct kl_os__fair_queue *q, unsigned share) {
-    *q = (struct kl_os__fair_queue){.unowned.is_trusted = true, .share = share};
+void kl_os__fair_queue_init(struct kl_os__fair_queue *q, unsigned share, unsigned extra) {
+    *q = (struct kl_os__fair_queue){
+        .unowned.key.kind = KL_OS__UNOWNED_LANE, .share = share, .parent_share = share + extra};
 }
 
 void kl_os__fair_queue_deinit(struct kl_os__fair_queue *q) {
@@ -27,49 +28,85 @@ void kl_os__fair_queue_deinit(struct kl_os__fair_queue *q) {
 
 /* ---- owners ---- */
 
-static struct kl_slice key_of(const uint64_t *owner) { return kl_slice((const char *)owner, sizeof *owner); }
+static struct kl_slice bytes_of(const struct kl_os__lane_key *key) { return kl_slice((const char *)key, sizeof *key); }
 
-static struct kl_os__lane *open_lane(struct kl_os__fair_queue *q, uint64_t owner) {
-    struct kl_os__lane *l = kl_map_get(&q->lanes, key_of(&owner));
-    if (l == NULL) {
-        l = kl_xcalloc(1, sizeof *l);
-        l->owner = owner;
-        kl_map_put(&q->lanes, key_of(&owner), l);
+static struct kl_os__lane *open_lane(struct kl_os__fair_queue *q, struct kl_os__lane_key key) {
+    struct kl_os__lane *l = kl_map_get(&q->lanes, bytes_of(&key));
+    if (l != NULL) {
+        return l;
+    }
+
+    l = kl_xcalloc(1, sizeof *l);
+    l->key = key;
+    kl_map_put(&q->lanes, bytes_of(&key), l);
+    if (key.kind == KL_OS__CHILD_LANE) {
+        l->parent = open_lane(q, (struct kl_os__lane_key){KL_OS__PARENT_LANE, key.owner, 0});
+        l->parent->n_children++;
     }
     return l;
 }
 
-void kl_os__fair_queue_done(struct kl_os__fair_queue *q, struct kl_os__lane *l) {
-    KL_ASSERT(l->running > 0);
-    if (--l->running == 0 && l->head == NULL && l != &q->unowned) {
-        free(kl_map_del(&q->lanes, key_of(&l->owner)));
+void kl_os__fair_queue_stall(struct kl_os__lane *l) {
+    for (; l != NULL; l = l->parent) {
+        l->stalled++;
+    }
+}
+
+void kl_os__fair_queue_done(struct kl_os__fair_queue *q, struct kl_os__lane *l, bool was_stalled) {
+    for (struct kl_os__lane *parent; l != NULL; l = parent) {
+        KL_ASSERT(l->running > 0);
+        l->running--;
+        l->stalled -= was_stalled;
+        parent = l->parent;
+        bool is_unused = l->running == 0 && l->head == NULL && l->n_children == 0;
+        if (is_unused && l != &q->unowned) {
+            if (parent != NULL) {
+                parent->n_children--;
+            }
+            free(kl_map_del(&q->lanes, bytes_of(&l->key)));
+        }
     }
 }
 
 enum kl_os__owner_class kl_os__fair_queue_class(
     const struct kl_os__fair_queue *q, const struct kl_os__lane *l, int64_t now_ns) {
-    if (l->is_trusted) {
+    if (l->key.kind != KL_OS__UNTRUSTED_LANE) {
         return KL_OS__TRUSTED;
     }
-    const struct kl_os__slow_owner *s = q->slow != NULL ? &q->slow[l->owner % SLOW_OWNERS] : NULL;
-    return s != NULL && s->owner == l->owner && now_ns < s->until_ns ? KL_OS__SLOW : KL_OS__UNTRUSTED;
+    const struct kl_os__slow_owner *s = q->slow != NULL ? &q->slow[l->key.owner % SLOW_OWNERS] : NULL;
+    return s != NULL && s->owner == l->key.owner && now_ns < s->until_ns ? KL_OS__SLOW : KL_OS__UNTRUSTED;
 }
 
 void kl_os__fair_queue_mark_slow(struct kl_os__fair_queue *q, const struct kl_os__lane *l, int64_t until_ns) {
-    if (l->is_trusted) {
+    if (l->key.kind != KL_OS__UNTRUSTED_LANE) {
         return;
     }
     if (q->slow == NULL) {
         q->slow = kl_xcalloc(SLOW_OWNERS, sizeof *q->slow);
     }
-    struct kl_os__slow_owner *s = &q->slow[l->owner % SLOW_OWNERS];
-    if (s->owner != l->owner || s->until_ns < until_ns) {
-        *s = (struct kl_os__slow_owner){l->owner, until_ns};
+    struct kl_os__slow_owner *s = &q->slow[l->key.owner % SLOW_OWNERS];
+    if (s->owner != l->key.owner || s->until_ns < until_ns) {
+        *s = (struct kl_os__slow_owner){l->key.owner, until_ns};
     }
 }
 
 bool kl_os__fair_queue_has_share(const struct kl_os__fair_queue *q, const struct kl_os__lane *l) {
-    return l == &q->unowned || q->share == 0 || l->running - l->stalled < q->share;
+    if (l == &q->unowned || q->share == 0) {
+        return true;
+    }
+    const struct kl_os__lane *parent = l->parent;
+    return l->running - l->stalled < q->share &&
+           (parent == NULL || parent->running - parent->stalled < q->parent_share);
+}
+
+bool kl_os__fair_queue_waits_for_share(const struct kl_os__fair_queue *q, const struct kl_os__lane *l) {
+    for (const struct kl_os__lane *waiting = q->first; waiting != NULL; waiting = waiting->next) {
+        bool has_same_owner = waiting == l || (l->parent != NULL && waiting->parent == l->parent);
+        if (has_same_owner && !kl_os__fair_queue_has_share(q, waiting)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* ---- tasks ---- */
@@ -85,9 +122,13 @@ static void to_back(struct kl_os__fair_queue *q, struct kl_os__lane *l) {
 }
 
 void kl_os__fair_queue_put(
-    struct kl_os__fair_queue *q, struct kl_task *t, const struct kl_fair_task *fair, bool is_trusted) {
-    struct kl_os__lane *l = fair ? open_lane(q, fair->owner) : &q->unowned;
-    l->is_trusted |= is_trusted;
+    struct kl_os__fair_queue *q, struct kl_task *t, const struct kl_fair_task *fair, const uint64_t *user) {
+    struct kl_os__lane *l = &q->unowned;
+    if (user != NULL) {
+        l = open_lane(q, (struct kl_os__lane_key){KL_OS__CHILD_LANE, fair->owner, *user});
+    } else if (fair != NULL) {
+        l = open_lane(q, (struct kl_os__lane_key){KL_OS__UNTRUSTED_LANE, fair->owner, 0});
+    }
     t->next = NULL;
     if (l->head) {
         l->tail->next = t;
@@ -105,6 +146,9 @@ static struct kl_task *take_from(struct kl_os__fair_queue *q, struct kl_os__lane
     struct kl_task *t = l->head;
     l->head = t->next;
     l->running++;
+    if (l->parent != NULL) {
+        l->parent->running++;
+    }
     q->count--;
     if (before) {
         before->next = l->next;

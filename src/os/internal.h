@@ -24,31 +24,44 @@ bool kl_os__thread_lower_priority(pid_t id, int levels);
 
 /* A fair queue schedules tasks round-robin among their owners, regardless of how many tasks each owner has queued. The
  * tasks of an owner wait in a lane, which exists while the owner has queued or running tasks. The queue has no threads
- * or locks; the pool provides those. pool_limits.h describes the classes of owners. */
+ * or locks; the pool provides those. pool_limits.h describes the classes of owners.
+ *
+ * A trusted owner has a child lane for each user for whom it acts. Their parent is a lane without a queue, which counts
+ * all of their running tasks. */
 enum kl_os__owner_class { KL_OS__TRUSTED, KL_OS__UNTRUSTED, KL_OS__SLOW };
+enum kl_os__lane_kind { KL_OS__UNOWNED_LANE, KL_OS__UNTRUSTED_LANE, KL_OS__PARENT_LANE, KL_OS__CHILD_LANE };
+struct kl_os__lane_key {
+    uint64_t kind; /* enum kl_os__lane_kind; this size leaves no padding */
+    uint64_t owner;
+    uint64_t user; /* 0 except in a child */
+};
 struct kl_os__lane {
     struct kl_task *head, *tail;
     struct kl_os__lane *next; /* next lane that has queued tasks */
     unsigned running;         /* number of this lane's tasks that were dequeued and have not finished */
     unsigned stalled;         /* number of those that do not count toward the share; see kl_pool_stall */
-    uint64_t owner;
-    bool is_trusted;
+    struct kl_os__lane_key key;
+    struct kl_os__lane *parent; /* NULL except in a child */
+    unsigned n_children;
 };
 struct kl_os__fair_queue {
-    struct kl_map lanes;            /* maps an owner to its lane */
+    struct kl_map lanes;            /* maps a key to its lane */
     struct kl_os__lane unowned;     /* the tasks that have no owner */
     struct kl_os__slow_owner *slow; /* a hash table without chaining, or NULL if no owner has been slow yet */
     struct kl_os__lane *first, *last;
     size_t count;
-    unsigned share; /* maximum number of tasks of one owner that run concurrently; 0 means no limit */
+    unsigned share;        /* maximum number of tasks of one owner that run concurrently; 0 means no limit */
+    unsigned parent_share; /* the same for all lanes of a trusted owner together */
 };
-/* Initializes an empty queue that runs at most `share` tasks per owner concurrently (0 means no limit). */
-void kl_os__fair_queue_init(struct kl_os__fair_queue *q, unsigned share);
+/* Initializes an empty queue that runs at most `share` tasks per lane concurrently (0 means no limit). The lanes of a
+ * trusted owner together can run `extra` more. */
+void kl_os__fair_queue_init(struct kl_os__fair_queue *q, unsigned share, unsigned extra);
 /* Frees the lanes of the queue. Queued tasks are not run. */
 void kl_os__fair_queue_deinit(struct kl_os__fair_queue *q);
-/* Enqueues a task. `fair` is the struct that contains `t`, or NULL if the task has no owner. */
+/* Enqueues a task. `fair` is the struct that contains `t`, or NULL if the task has no owner. `user` is NULL unless the
+ * owner is trusted, and then points to the hash of the user for whom it acts. */
 void kl_os__fair_queue_put(
-    struct kl_os__fair_queue *q, struct kl_task *t, const struct kl_fair_task *fair, bool is_trusted);
+    struct kl_os__fair_queue *q, struct kl_task *t, const struct kl_fair_task *fair, const uint64_t *user);
 /* Returns the class of a lane's owner. */
 enum kl_os__owner_class kl_os__fair_queue_class(
     const struct kl_os__fair_queue *q, const struct kl_os__lane *l, int64_t now_ns);
@@ -56,6 +69,8 @@ enum kl_os__owner_class kl_os__fair_queue_class(
 void kl_os__fair_queue_mark_slow(struct kl_os__fair_queue *q, const struct kl_os__lane *l, int64_t until_ns);
 /* Returns true if a lane's owner is below its concurrency limit. */
 bool kl_os__fair_queue_has_share(const struct kl_os__fair_queue *q, const struct kl_os__lane *l);
+/* Returns true if a task of the lane's owner waits because of a limit toward which the lane's running tasks count. */
+bool kl_os__fair_queue_waits_for_share(const struct kl_os__fair_queue *q, const struct kl_os__lane *l);
 /* Dequeues the next task of an owner that is below its concurrency limit and whose class is at most `admitted`, or
  * returns NULL. When the task has finished, pass *ret_lane to kl_os__fair_queue_done. */
 struct kl_task *kl_os__fair_queue_take(
@@ -64,7 +79,9 @@ struct kl_task *kl_os__fair_queue_take(
  * NULL if there is none. */
 struct kl_task *kl_os__fair_queue_take_expired(
     struct kl_os__fair_queue *q, int64_t now_ns, struct kl_os__lane **ret_lane);
+/* Records that a running task of this lane no longer counts toward the share. */
+void kl_os__fair_queue_stall(struct kl_os__lane *l);
 /* Records that a task that was dequeued from this lane has finished, which may free the lane. */
-void kl_os__fair_queue_done(struct kl_os__fair_queue *q, struct kl_os__lane *l);
+void kl_os__fair_queue_done(struct kl_os__fair_queue *q, struct kl_os__lane *l, bool was_stalled);
 
 #endif

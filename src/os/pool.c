@@ -211,12 +211,11 @@ static void run_task(struct worker *w, struct kl_task *t, struct kl_os__lane *la
     pthread_mutex_lock(&p->lock);
     p->busy--;
     p->stalled -= w->is_stalled;
-    lane->stalled -= w->is_stalled;
+    kl_os__fair_queue_done(&p->tasks, lane, w->is_stalled);
     w->is_stalled = false;
     w->lane = NULL;
     w->is_preemptible = w->is_preempted = false;
     release_slot(w);
-    kl_os__fair_queue_done(&p->tasks, lane);
 }
 
 /* Runs tasks until the pool is closed and empty, or until this thread's priority has been lowered. */
@@ -333,7 +332,7 @@ static void check_worker(struct worker *w, int64_t now) {
 }
 
 static bool may_preempt(const struct worker *w, int64_t now) {
-    if (w->lane == NULL || w->lane->is_trusted || !w->is_preemptible || w->is_preempted) {
+    if (w->lane == NULL || w->lane->key.kind != KL_OS__UNTRUSTED_LANE || !w->is_preemptible || w->is_preempted) {
         return false;
     }
     int64_t age_ns = now - w->started_ns;
@@ -445,7 +444,7 @@ struct kl_pool *kl_pool_new(const struct kl_pool_options *options) {
     snprintf(p->name, sizeof p->name, "%s", options->name);
     p->options.name = p->name;
     p->workers = kl_xcalloc(max_threads(options), sizeof *p->workers);
-    kl_os__fair_queue_init(&p->tasks, options->share);
+    kl_os__fair_queue_init(&p->tasks, options->share, options->spare / 4);
     KL_ASSERT(pthread_mutex_init(&p->lock, NULL) == 0);
     pthread_condattr_t attr;
     KL_ASSERT(pthread_condattr_init(&attr) == 0);
@@ -516,15 +515,15 @@ static bool ensure_threads(struct kl_pool *p) {
 }
 
 /* Queues a task. Only clients have tasks with an owner, and with spare threads, those wait only for the CPU. */
-static void put_task(struct kl_pool *p, struct kl_task *t, const struct kl_fair_task *fair, bool is_trusted) {
-    kl_os__fair_queue_put(&p->tasks, t, fair, is_trusted);
+static void put_task(struct kl_pool *p, struct kl_task *t, const struct kl_fair_task *fair, const uint64_t *user) {
+    kl_os__fair_queue_put(&p->tasks, t, fair, user);
     if (fair != NULL && p->options.spare > 0 && p->sampled == NULL) {
         p->sampled = t;
         p->sampled_ns = kl_pacing_wait_start();
     }
 }
 
-static enum kl_rc post(struct kl_pool *p, struct kl_task *t, const struct kl_fair_task *fair, bool is_trusted) {
+static enum kl_rc post(struct kl_pool *p, struct kl_task *t, const struct kl_fair_task *fair, const uint64_t *user) {
     enum kl_rc rc = KL_OK;
     pthread_mutex_lock(&p->lock);
     if (p->closed) {
@@ -532,7 +531,7 @@ static enum kl_rc post(struct kl_pool *p, struct kl_task *t, const struct kl_fai
     } else if (p->tasks.count >= p->options.capacity || !ensure_threads(p)) {
         rc = KL_E_OVERLOADED;
     } else {
-        put_task(p, t, fair, is_trusted);
+        put_task(p, t, fair, user);
         wake_for_task(p);
     }
     pthread_mutex_unlock(&p->lock);
@@ -551,22 +550,24 @@ static void post_always(struct kl_pool *p, struct kl_task *first, bool is_fair) 
     }
     for (struct kl_task *t = first, *next; t != NULL; t = next) {
         next = t->next;
-        put_task(p, t, is_fair ? KL_CONTAINER_OF(t, struct kl_fair_task, task) : NULL, false);
+        put_task(p, t, is_fair ? KL_CONTAINER_OF(t, struct kl_fair_task, task) : NULL, NULL);
     }
     wake_for_task(p);
     pthread_mutex_unlock(&p->lock);
 }
 
-enum kl_rc kl_pool_post(struct kl_pool *p, struct kl_task *t) { return post(p, t, NULL, true); }
+enum kl_rc kl_pool_post(struct kl_pool *p, struct kl_task *t) { return post(p, t, NULL, NULL); }
 
 void kl_pool_post_always(struct kl_pool *p, struct kl_task *t) {
     t->next = NULL;
     post_always(p, t, false);
 }
 
-enum kl_rc kl_pool_post_fair(struct kl_pool *p, struct kl_fair_task *t) { return post(p, &t->task, t, false); }
+enum kl_rc kl_pool_post_fair(struct kl_pool *p, struct kl_fair_task *t) { return post(p, &t->task, t, NULL); }
 
-enum kl_rc kl_pool_post_trusted(struct kl_pool *p, struct kl_fair_task *t) { return post(p, &t->task, t, true); }
+enum kl_rc kl_pool_post_trusted(struct kl_pool *p, struct kl_fair_task *t, uint64_t user) {
+    return post(p, &t->task, t, &user);
+}
 
 void kl_pool_post_fair_always(struct kl_pool *p, struct kl_fair_task *t) {
     t->task.next = NULL;
@@ -608,14 +609,15 @@ bool kl_pool_stall(int64_t waited_ns) {
     struct kl_pool *p = w->pool;
     pthread_mutex_lock(&p->lock);
     struct kl_os__lane *l = w->lane;
-    bool may_wait = w->is_stalled || (p->stalled < p->options.spare / 2 && l->stalled < p->options.spare / 4);
+    unsigned owner_stalled = l->parent != NULL ? l->parent->stalled : l->stalled;
+    bool may_wait = w->is_stalled || (p->stalled < p->options.spare / 2 && owner_stalled < p->options.spare / 4);
     if (!may_wait) {
-        bool delays_owner = l->head != NULL && !kl_os__fair_queue_has_share(&p->tasks, l);
+        bool delays_owner = kl_os__fair_queue_waits_for_share(&p->tasks, l);
         may_wait = !delays_owner && (p->tasks.count == 0 || p->busy < max_slow(&p->options));
     } else if (!w->is_stalled && waited_ns >= STALL_NS) {
         w->is_stalled = true;
         p->stalled++;
-        l->stalled++;
+        kl_os__fair_queue_stall(l);
         wake_for_task(p);
     }
     pthread_mutex_unlock(&p->lock);

@@ -4,6 +4,8 @@
  * 2. An untrusted owner is *slow* for a while after one of its tasks was. Slow owners together leave another quarter.
  * 3. An owner is not known to be slow when its first tasks start, so those can occupy that quarter too. If another
  *    owner then has to wait, a long task of the owner with the most threads is preempted.
+ * 4. A trusted owner has a share for each user for whom it acts, so that its slow tasks for one do not delay those for
+ *    others. All of them together can exceed one share by a quarter of the spare threads.
  *
  * A task that waits for a silent service is *stalled*, and does not count toward its owner's share. Stalled tasks get
  * half of the spare threads, and those of one owner a quarter. Further ones must fail if they delay other tasks.
@@ -14,8 +16,8 @@
 
 #include "os/os.h"
 
-/* Works like kl_pool_post_fair, and treats the owner as trusted for as long as it has tasks. */
-enum kl_rc kl_pool_post_trusted(struct kl_pool *p, struct kl_fair_task *t) KL_MUST_CHECK;
+/* Works like kl_pool_post_fair for a trusted owner. `user` is the hash of the user for whom it acts, or its own. */
+enum kl_rc kl_pool_post_trusted(struct kl_pool *p, struct kl_fair_task *t, uint64_t user) KL_MUST_CHECK;
 /* Works like kl_pool_post_fair_always for a list that task.next links, and wakes the workers only once. */
 void kl_pool_post_fair_list(struct kl_pool *p, struct kl_fair_task *first);
 /* Allows the pool to preempt the calling task, unless its owner is trusted. The deadlines whose cancellation flag is

@@ -48,8 +48,10 @@ enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
     if (r->engine->stopping) {
         return KL_E_SHUTTING_DOWN;
     }
-    return kl__may_block_others(&r->request->session) ? kl_pool_post_trusted(r->engine->pool, &r->turn)
-                                                      : kl_pool_post_fair(r->engine->pool, &r->turn);
+    if (kl__may_block_others(&r->request->session)) {
+        return kl_pool_post_trusted(r->engine->pool, &r->turn, kl_slice_hash(r->ctx.session->user));
+    }
+    return kl_pool_post_fair(r->engine->pool, &r->turn);
 }
 
 bool kl__start_in_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {

@@ -11,6 +11,8 @@ import { Socket } from '../lib/ws.js';
 const SHORT = 'SELECT pg_sleep(0.001)'; // always runs in the pool
 const LOOP = "DO 'BEGIN LOOP BEGIN LOOP END LOOP; EXCEPTION WHEN OTHERS THEN NULL; END; END LOOP; END'";
 const JOIN = 'SELECT count(*) FROM t a, t b, t c, t d WHERE a.id + b.id + c.id + d.id = -1';
+const STATES = `SELECT count(*) FILTER (WHERE state = 'running'), count(*) FILTER (WHERE state = 'waiting')
+  FROM system.queries WHERE user_id = 'backend'`;
 
 async function start(t: TestContext, accounts: number, config = {}) {
   const server = await Server.start({ config });
@@ -49,6 +51,29 @@ for (const { name, threads, accounts, each, sql, options } of [
     assert.ok(errors.length <= (accounts * each) / 2, `${errors.length} statements were canceled`);
   });
 }
+
+test("a backend's slow queries for one user delay none for others, and cannot take all threads", async (t) => {
+  const { server, root } = await start(t, 12, { 'execution.query_threads': 1 });
+  const backend = await server.createUser('backend', 'service');
+  await root.all(`CREATE TABLE t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');
+    INSERT INTO t SELECT generate_series(1, 1000)`);
+  const ended: unknown[] = [];
+  const begin = (user: number) =>
+    void backend.ok(`EXECUTE AS USER 'user${user}' (${JOIN})`).catch((error) => ended.push(error));
+  const untilStates = (running: number, waiting: number) =>
+    eventually(async () => assert.deepEqual((await root.rows(STATES))[0].map(Number), [running, waiting]));
+
+  [0, 0, 0, 0, 0, 0].forEach(begin);
+  await untilStates(1, 5);
+  await backend.ok(`EXECUTE AS USER 'user1' (${SHORT})`);
+  await backend.ok(SHORT);
+
+  [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11].forEach(begin);
+  await untilStates(5, 12);
+  await root.ok(SHORT);
+  await untilStates(5, 12);
+  assert.deepEqual(ended, []);
+});
 
 test('a burst of short statements completes, and users have a shorter timeout', async (t) => {
   const { server, root, users } = await start(t, 24, { 'execution.query_threads': 1 });
