@@ -331,58 +331,92 @@ static bool resolve_units(struct matcher *m, uint32_t unit, uint32_t end, size_t
     return false;
 }
 
+#define NOT_TRIED SIZE_MAX
+#define CHAR_MAX_BYTES 4
+
 /* The iterations of a repeated subexpression. ends[i] is the offset at which iteration i ended, and ends[0] is the
  * start. */
 struct iterations {
     size_t *ends, cap, n;
 };
 
-/* Divides the input up to `to` into non-empty iterations of a repetition, backtracking as needed, and resolves the
- * capture groups of the last iteration. Returns false if no division matches. */
-static bool resolve_iterations(struct matcher *m, const struct kl_regex__node *n, size_t to, struct iterations *r) {
+/* Finds the end of the iteration that follows those in `r`, other than `tried` and the ends that are preferred to it.
+ * `tried` is NOT_TRIED at first. As in PostgreSQL, an iteration can be empty only if the rest of the input is too short
+ * for the minimum number of iterations. */
+static bool find_iteration(struct matcher *m, const struct kl_regex__node *n, size_t to, const struct iterations *r,
+    size_t tried, size_t *ret) {
     const struct kl_regex__node *x = &m->re->nodes[n->child];
     bool shortest = x->prefers == KL_REGEX__PREFERS_SHORT;
-    /* limit for the end of the next iteration: minimum if non-greedy, otherwise maximum */
-    size_t bound = shortest ? r->ends[0] + 1 : to;
-    while (m->rc == KL_OK) {
-        size_t at = r->ends[r->n], end = 0;
-        bool more =
-            r->n < n->max && at < to &&
-            find_end(m, x->start, x->end, at, shortest ? bound : at + 1, shortest ? to : bound, shortest, &end) &&
-            (!x->has_backrefs || resolve_captures(m, n->child, at, end));
-        if (more) {
-            KL_GROW(r->ends, r->cap, r->n + 2);
-            r->ends[++r->n] = end;
-            if (end == to && (r->n >= n->min || matches_span(m, x->start, x->end, to, to))) {
-                clear_captures(m, x);
-                return resolve_captures(m, n->child, at, end);
-            }
-            bound = shortest ? end + 1 : to;
-            continue;
-        }
-        /* Try another end offset, because the automaton accepted this iteration but a back reference in it does not
-         * match. */
-        if (end > at) {
-            bound = shortest ? end + 1 : end - 1;
-            continue;
-        }
-        if (r->n == 0) {
+    size_t at = r->ends[r->n];
+    if (r->n >= n->max || at == to) {
+        return false;
+    }
+
+    size_t missing = n->min > r->n ? n->min - r->n : 0;
+    bool may_be_empty = kl_utf8_len(kl_slice(m->text.ptr + at, KL_MIN(to - at, missing * CHAR_MAX_BYTES))) < missing;
+    size_t min_end = may_be_empty ? at : at + 1, max_end = to;
+    if (tried != NOT_TRIED && shortest) {
+        min_end = tried + 1;
+    } else if (tried != NOT_TRIED) {
+        if (tried == min_end) {
             return false;
         }
-        bound = shortest ? r->ends[r->n] + 1 : r->ends[r->n] - 1;
-        r->n--;
+        max_end = tried - 1;
+    }
+    return find_end(m, x->start, x->end, at, min_end, max_end, shortest, ret);
+}
+
+/* Divides the input up to `to` into iterations of a repetition, backtracking as needed, and resolves the capture groups
+ * of the last iteration. Returns false if no division matches. */
+static bool resolve_iterations(struct matcher *m, const struct kl_regex__node *n, size_t to, struct iterations *r) {
+    const struct kl_regex__node *x = &m->re->nodes[n->child];
+    for (size_t tried = NOT_TRIED, end; m->rc == KL_OK;) {
+        if (!find_iteration(m, n, to, r, tried, &end)) {
+            if (r->n == 0) {
+                return false;
+            }
+            tried = r->ends[r->n--];
+            continue;
+        }
+
+        /* The automaton has accepted the iteration, but a back reference in it may not match. */
+        bool is_last = end == to && r->n + 1 >= n->min;
+        clear_captures(m, x);
+        if ((is_last || x->has_backrefs) && !resolve_captures(m, n->child, r->ends[r->n], end)) {
+            tried = end;
+            continue;
+        }
+        if (is_last) {
+            return true;
+        }
+        KL_GROW(r->ends, r->cap, r->n + 2);
+        r->ends[++r->n] = end;
+        tried = NOT_TRIED;
     }
     return false;
 }
 
-static bool resolve_repeat(struct matcher *m, const struct kl_regex__node *n, size_t from, size_t to) {
+/* Resolves a repetition whose span is empty. One empty iteration is preferred to none, unless it is non-greedy. */
+static bool resolve_empty_repeat(struct matcher *m, const struct kl_regex__node *n, size_t at) {
     const struct kl_regex__node *x = &m->re->nodes[n->child];
+    if (x->kind == KL_REGEX__RE_BACKREF) { /* as in PostgreSQL, even \1* fails unless its group has matched */
+        const struct kl_regex_span *g = &m->groups[x->arg - 1];
+        return g->from >= 0 && (n->min == 0 || g->from == g->to);
+    }
+
+    bool may_iterate = n->min == 1 || (n->min == 0 && x->prefers != KL_REGEX__PREFERS_SHORT);
+    if (may_iterate && matches_span(m, x->start, x->end, at, at) && resolve_captures(m, n->child, at, at)) {
+        return true;
+    }
+    clear_captures(m, n);
+    return n->min == 0;
+}
+
+static bool resolve_repeat(struct matcher *m, const struct kl_regex__node *n, size_t from, size_t to) {
     struct iterations r = {0};
     clear_captures(m, n);
-    if (from == to) { /* For an empty span, prefer one empty iteration to none, unless the operand is non-greedy. */
-        bool none = n->min == 0 && x->prefers == KL_REGEX__PREFERS_SHORT;
-        return !none && matches_span(m, x->start, x->end, from, to) ? resolve_captures(m, n->child, from, to)
-                                                                    : n->min == 0;
+    if (from == to) {
+        return resolve_empty_repeat(m, n, from);
     }
     KL_GROW(r.ends, r.cap, 8);
     r.ends[0] = from;

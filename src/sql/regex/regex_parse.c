@@ -447,7 +447,11 @@ static enum kl_rc parse_group(struct parser *p, uint32_t *ret, bool *ret_constra
         return invalid(p, "quantifier operand invalid");
     }
     p->at += 2;
-    return parse_inside(p, ret);
+    KL_TRY(parse_inside(p, ret));
+    if (p->re->nodes[*ret].kind == KL_REGEX__RE_BACKREF) { /* unlike \1*, (?:\1)* matches even without its group */
+        *ret = add_parent(p->re, KL_REGEX__RE_CAT, 0, *ret);
+    }
+    return KL_OK;
 }
 
 /* Parses one atom. Sets *ret_constraint if the atom is an assertion or lookaround, which consumes no input and cannot
