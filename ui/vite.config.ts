@@ -17,14 +17,13 @@ export default defineConfig({
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
     reportCompressedSize: false,
-    // The small modules that several pages share compress much better as one file, as do the small pages.
+    // The small modules that several pages share compress much better in one file with the small pages.
     rolldownOptions: {
       output: {
         codeSplitting: {
           groups: [
             { name: 'start', tags: ['$initial'] },
-            { name: 'shared', test: /ui\/src\/(?!pages\/)|pages\/sql\/studio/, minShareCount: 2 },
-            { name: 'small_pages', test: /ui\/src\/pages\/(?!(sql|metrics)\/)/ },
+            { name: 'small_pages', test: /ui\/src\/(?!pages\/(sql|metrics)\/)|pages\/sql\/studio/ },
           ],
         },
       },
