@@ -316,6 +316,9 @@ async function worksInChromium(t: TestContext, language: string) {
   const errors: Error[] = [];
   page.setDefaultTimeout(WAIT_MS);
   page.on('pageerror', (error) => errors.push(error));
+  await page.addInitScript(`addEventListener('securitypolicyviolation', (event) => {
+    throw new Error('the content security policy blocked ' + event.blockedURI);
+  })`);
   page.on('dialog', (dialog) => dialog.accept());
   const button = (name: string) => page.getByRole('button', { name, exact: true });
   const open = (name: string) => page.getByRole('link', { name }).click();

@@ -1,6 +1,11 @@
 import { createClient, type KalamError } from '@kalamdb/client';
 import { createQueue } from '@kalamdb/client/offline';
+import { config } from 'zod';
 import type { Schema } from './kalam';
+
+// Otherwise the AI SDK's schemas try `eval`, which violates the content security policy.
+// This module must be imported before that SDK.
+config({ jitless: true });
 
 /**
  * The page connects directly to the database, as the user who is logged in. `kalam dev` sets KALAMDB_URL. In production,
