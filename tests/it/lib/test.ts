@@ -1,7 +1,9 @@
 // Extends test() and describe() of node:test with options that select the runs to which a test belongs. In other runs,
 // the test is not declared at all, because the runner treats a skipped test as a missing prerequisite.
 import * as node from 'node:test';
-import { long, quick } from './random.js';
+import { long, quick, scaled } from './random.js';
+
+const DAY_MS = 86_400_000;
 
 /** True in the jobs `moving/`. */
 export const hasMovingShards = process.env.KL_IT_GROUPS === '2';
@@ -34,13 +36,21 @@ function belongsToRun({ tier, singleGroup }: Options): boolean {
   return tier === undefined || (tier === 'slow' ? !quick : long);
 }
 
+/** Returns the options with a timeout that grows with KL_IT_SCALE, as the work of many tests does. */
+function scaleTimeout(options: Options): Options {
+  const { timeout } = options;
+  return timeout === undefined
+    ? options
+    : { ...options, timeout: Math.min(Math.max(timeout, scaled(timeout)), DAY_MS) };
+}
+
 type Arguments<Body> = [Body] | [Options, Body];
 
 /** Declares a test if it belongs to this run. */
 export function test(name: string, ...rest: Arguments<(t: node.TestContext) => unknown>): void {
   const [options, body] = rest.length === 2 ? rest : [{}, rest[0]];
   if (belongsToRun(options)) {
-    node.test(name, options, async (t) => {
+    node.test(name, scaleTimeout(options), async (t) => {
       if (options.pausesMoves && hasMovingShards) {
         t.after(await (await import('./moving.js')).pauseMoves());
       }
@@ -53,7 +63,7 @@ export function test(name: string, ...rest: Arguments<(t: node.TestContext) => u
 export function describe(name: string, ...rest: Arguments<() => void | Promise<void>>): void {
   const [options, body] = rest.length === 2 ? rest : [{}, rest[0]];
   if (belongsToRun(options)) {
-    node.describe(name, options, body);
+    node.describe(name, scaleTimeout(options), body);
   }
 }
 
