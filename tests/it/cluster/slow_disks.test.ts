@@ -68,7 +68,7 @@ test('a lagging follower is not ready while only its disk is slow', async (t) =>
   async function assertSteady(status: string): Promise<void> {
     for (let i = 0; i < 30; i++) {
       assert.deepEqual(await Promise.all([slow, leader, followers[1]].map(readiness)), [status, 'ready', 'ready']);
-      await sleep(200);
+      await sleep(200); // samples a period that is longer than the state outlasts its cause
     }
   }
   const inserts = new Inserts([leader], 't');
