@@ -8,7 +8,6 @@
  *
  * Any thread may read; only the owner of the batch may write. */
 #include "auth/internal.h"
-#include "auth/self_deleted.h"
 
 #include <openssl/sha.h>
 
@@ -147,9 +146,6 @@ enum kl_rc kl_user_change(struct kl_batch *b, const struct kl_user *u, enum kl_e
     }
     if (new_email.len > 0 && (holder.len == 0 || conflict == KL_EMAIL_REASSIGN)) {
         kl_batch_put(b, KL_CF_META, index_key(new_email, &key), u->id);
-    }
-    if (u->is_self_deleted && (rc != KL_OK || old.deleted_us != u->deleted_us)) {
-        KL_TRY(kl_self_deleted_add(b, u, err));
     }
     kl_user_put(b, u);
     kl_err_clear(err);

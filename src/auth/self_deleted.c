@@ -4,7 +4,7 @@
  *   key 1a | 'u' | SHA-256 of the user id   -> the first key
  *
  * The second entry lets an erasure find the first after it has cleared the account's address. Backups omit both,
- * and kl_user_change adds them again from the flag in a restored account. */
+ * and a restore adds them again from the flag in the account. */
 #include "auth/self_deleted.h"
 #include "auth/internal.h"
 
@@ -32,6 +32,9 @@ static enum kl_rc read_entry(struct kl_batch *b, struct kl_slice key, struct kl_
 }
 
 enum kl_rc kl_self_deleted_add(struct kl_batch *b, const struct kl_user *u, struct kl_err *err) {
+    if (!u->is_self_deleted) {
+        return KL_OK;
+    }
     KL_TRY(kl_self_deleted_remove(b, u->id, err));
     if (u->email.len == 0 || u->email.len > KL_EMAIL_MAX) {
         return KL_OK;

@@ -5,7 +5,7 @@
 
 #include "auth/auth.h"
 
-/* Adds a dropped account, if it has an address. It replaces an earlier deletion with that address. */
+/* Adds an account if it has is_self_deleted and an address. It replaces an earlier deletion with that address. */
 enum kl_rc kl_self_deleted_add(struct kl_batch *b, const struct kl_user *u, struct kl_err *err);
 /* Removes an account, if the index has it. */
 enum kl_rc kl_self_deleted_remove(struct kl_batch *b, struct kl_slice id, struct kl_err *err);

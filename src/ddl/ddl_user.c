@@ -3,6 +3,7 @@
 #include "auth/changes.h"
 #include "auth/imported_hash.h"
 #include "auth/password_account.h"
+#include "auth/self_deleted.h"
 #include "catalog/cron_tables.h"
 #include "ddl/ddl.h"
 #include "ddl/ddl_identity.h"
@@ -317,6 +318,7 @@ static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl_
     old->token_epoch++;
     u->ends_sessions = true;
     KL_TRY(save_user(u, old));
+    KL_TRY(kl_self_deleted_add(s->batch, old, err));
     snprintf(u->message, sizeof(u->message), "User '%.*s' dropped (soft delete)", KL_FMT(old->id));
     if (u->stmt->bound.plan->user->immediately || u->run->engine->options.deletion_grace_days == 0) {
         return request_erasure(u, s);

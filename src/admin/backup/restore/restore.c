@@ -12,6 +12,7 @@
 #include "admin/backup/schedule.h"
 #include "auth/identity.h"
 #include "auth/password_account.h"
+#include "auth/self_deleted.h"
 #include "catalog/profiles.h"
 #include "catalog/topic_copy.h"
 #include "ddl/ddl_connector.h"
@@ -261,7 +262,8 @@ static enum kl_rc put_user(
         rc = kl_user_change(batch, &u, KL_EMAIL_REASSIGN, &scratch, err);
     }
     kl_arena_deinit(&scratch);
-    return rc;
+    KL_TRY(rc);
+    return kl_self_deleted_add(batch, &u, err);
 }
 
 /* Removes the user's email address if it now belongs to another account. Call after all accounts are restored, because

@@ -7,6 +7,7 @@
 #include "admin/backup/restore/groups.h"
 #include "admin/backup/restore/names.h"
 #include "auth/identity.h"
+#include "auth/self_deleted.h"
 #include "ddl/ddl.h"
 #include "modules/users/erasure/erasure.h"
 
@@ -89,7 +90,7 @@ static enum kl_rc create_account(
         return rc;
     }
     kl__restore_new_account(run, &u);
-    return KL_OK;
+    return kl_self_deleted_add(batch, &u, err);
 }
 
 static enum kl_rc op_create(struct kl__ddl_change *c, struct kl_err *err) {
