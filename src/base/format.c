@@ -1,7 +1,7 @@
 /* The range of supported format versions. The version of each release is frozen, and every later release must read it.
  * Each release adds at most one version, and its own tests/fixtures.
  *
- *     25   KalamDB 0.1.0 */
+ *     26   KalamDB 0.1.0 */
 #include "base/format.h"
 
 #include <stdatomic.h>

@@ -9,7 +9,7 @@
 
 #include "base/err.h"
 
-#define KL_FORMAT_BASELINE 25 /* the oldest format version that this binary reads */
+#define KL_FORMAT_BASELINE 26 /* the oldest format version that this binary reads */
 
 unsigned kl_format_newest(void); /* Returns the newest format version that this binary supports. */
 /* Returns the format version that this process writes. It can increase while the server runs. */

@@ -111,10 +111,10 @@ static void unsupported_formats(void **state) {
     char key = KL_META_IDENTITY;
     put_raw(kl_slice(&key, 1), KL_S("\1\x63\0\0\0whatever comes with format 99"));
     assert_int_equal(try_open(), KL_E_UNSUPPORTED);
-    assert_err("the data directory has format 99, but the newest format that this server supports is 25");
+    assert_err("the data directory has format 99, but the newest format that this server supports is 26");
     put_raw(kl_slice(&key, 1), KL_S("\1\1\0\0\0whatever came with format 1"));
     assert_int_equal(try_open(), KL_E_UNSUPPORTED);
-    assert_err("the data directory has format 1, but the oldest format that this server supports is 25");
+    assert_err("the data directory has format 1, but the oldest format that this server supports is 26");
 }
 
 /* Checks the framing of a table record's optional sections. Tag 1 is the comment, and tag 4 the history. */
