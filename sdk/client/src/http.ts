@@ -286,8 +286,8 @@ async function send<T>(
   }
   onSuccess(response.headers);
   const { lost, results } = result as SqlResponse;
+  // In the response to a lease renewal, `lost` is a list instead.
   if (lost === true) {
-    // In the response to a lease renewal, `lost` is a list instead.
     // The row has only its key, so the application must not receive it as the result.
     const outcome = { row_count: 1, message: 'the write has committed, but its response was too large to store' };
     return { ...(result as SqlResponse), results: [outcome], key: results[0] } as T;

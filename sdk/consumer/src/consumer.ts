@@ -369,7 +369,7 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
       }
     }
 
-    /** Returns how many messages to fetch now: enough to refill the prefetched ones, or to find work for idle handlers. */
+    /** Returns how many messages to fetch now: enough to refill the prefetched ones, or to occupy idle handlers. */
     function countWanted(): number {
       const taken = busy.size + waiting.size;
       const maxHeld = Math.max(concurrency, Math.min(batch_size, Math.floor(concurrency * ahead)));
