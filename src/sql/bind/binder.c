@@ -4,12 +4,15 @@
 
 /* ---- the binder ---- */
 /* Registers the cast of parameter `param` to type `to` as a derived value of the plan, which is computed once per
- * execution, unless it is already registered. Stores its index in *ret_index. */
+ * execution, unless it is already registered. Stores its index in *ret_index.
+ *
+ * The array of inferred types has one spare element after those of the parameters. While types are inferred, all
+ * derived values therefore share the first index. Such a plan is never executed. */
 static enum kl_rc derive(void *ctx, unsigned param, struct kl_type to, unsigned *ret_index, struct kl_err *err) {
     struct kl_binder *b = ctx;
     struct kl_plan *p = b->plan;
     for (unsigned i = 0; i < p->n_derived; i++) {
-        if (p->derived[i].from == param && kl_type_identical(p->derived[i].to, to)) {
+        if (b->eb.inferred != NULL || (p->derived[i].from == param && kl_type_identical(p->derived[i].to, to))) {
             *ret_index = p->n_values + i;
             return KL_OK;
         }

@@ -2,7 +2,6 @@
  * expression for each cell. Casts to the column's type, defaults and NOT NULL checks are applied when the row is built
  * (write_row.c), because a cell's type may be unknown until its value is available. Any other source is bound as a
  * query whose columns correspond to the targets (bind_source.c). */
-#include "sql/expr/node.h"
 #include "sql/plan/insert_owners.h"
 #include "sql/statement/write.h"
 
@@ -109,10 +108,7 @@ static enum kl_rc bind_cells(
             if (!kl_pg__is_default(row->items[i])) {
                 KL_TRY(kl_sql__bind_expr(b, row->items[i], &e, err));
             }
-            /* A derived value has no inferred type. */
-            if (e != NULL && e->kind == KL_EXPR_KIND_PARAM && e->index < b->n_types) {
-                kl_expr_expect_assigned(&b->eb, e, b->plan->table->cols[ins->targets[i]].type);
-            }
+            kl_expr_expect_assigned(&b->eb, e, b->plan->table->cols[ins->targets[i]].type);
             ins->cells[r * ins->n_targets + i] = e;
         }
     }

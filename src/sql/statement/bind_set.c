@@ -1,5 +1,4 @@
 /* Binds the SET lists of UPDATE, ON CONFLICT DO UPDATE and MERGE. */
-#include "sql/expr/node.h"
 #include "sql/expr/seq.h"
 #include "sql/statement/write.h"
 #include "types/conform.h"
@@ -160,9 +159,7 @@ enum kl_rc kl_sql__bind_set_exprs(
         }
         struct kl_expr *e;
         KL_TRY(kl_sql__bind_expr(b, set->values[i], &e, err));
-        if (e->kind == KL_EXPR_KIND_PARAM && e->index < b->n_types) { /* a derived value has no inferred type */
-            kl_expr_expect_assigned(&b->eb, e, b->plan->table->cols[set->cols[i]].type);
-        }
+        kl_expr_expect_assigned(&b->eb, e, b->plan->table->cols[set->cols[i]].type);
         KL_TRY(kl_expr_committed_seq(&b->eb, &e, err));
         exprs[i] = e;
     }

@@ -6,8 +6,9 @@ import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { Postgres } from '../lib/pg.js';
 import { ServerPair, runQuery, type PgResult, type PgRequest, type Pair, type Value } from '../lib/pgpair.js';
+import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
-import { query, type Wire } from '../lib/wire.js';
+import { parse, query, sync, Wire } from '../lib/wire.js';
 
 const skip = Postgres.missing();
 let servers: ServerPair;
@@ -507,5 +508,18 @@ test('a result column identifies the table column that it returns unchanged', { 
     'INSERT INTO c VALUES (1, 1) RETURNING n, 1',
   ]) {
     assert.deepEqual(await origins(pair.here, sql), await origins(pair.there, sql), sql);
+  }
+});
+
+test('casts of many untyped parameters stay within the array of inferred types', async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  await server.root().ok('CREATE SHARED TABLE t (id INT PRIMARY KEY, s TEXT)');
+  for (const n of [100, 200, 300, 500, 1000]) {
+    const conditions = Array.from({ length: n }, (_, i) => `$${i + 1}::int = s`);
+    const sql = `SELECT count(*) FROM t WHERE ${conditions.join(' AND ')}`;
+    const wire = await Wire.connect(server, { user: 'token', password: server.rootToken() });
+    assert.deepEqual(await wire.exec(parse(sql), sync), ['1', 'Z I']);
+    wire.close();
   }
 });
