@@ -295,8 +295,9 @@ test('a policy cannot be defined with an interpreted function that names a USER 
   await root.all(`CREATE USER TABLE app.own (room INT);
     ${define('in_return', 'RETURN r IN (SELECT room FROM app.own)')};
     ${define('in_loop', 'FOR n IN SELECT room FROM own LOOP RETURN true; END LOOP; RETURN false')};
+    ${define('after_cte', 'RETURN r IN (WITH own AS (SELECT 7 AS room) SELECT 1 FROM own a, app.own b, own c)')};
     CREATE FUNCTION app.own_rooms() RETURNS SETOF INT LANGUAGE sql AS 'SELECT 1 UNION SELECT room FROM app.own'`);
-  for (const condition of ['in_return(room)', 'in_loop(room)', 'room IN (SELECT own_rooms())']) {
+  for (const condition of ['in_return(room)', 'in_loop(room)', 'after_cte(room)', 'room IN (SELECT own_rooms())']) {
     const { error } = await root.sql(`CREATE POLICY p ON app.vetted USING (${condition})`);
     assert.match(`${error?.sqlstate} ${error?.message}`, /^0A000 .*app\.own is not a SHARED table/, condition);
   }

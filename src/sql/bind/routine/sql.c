@@ -663,10 +663,11 @@ static void note_unshared_table(void *ctx, ProtobufCMessage *m) {
     const PgQuery__RangeVar *v = (PgQuery__RangeVar *)m;
     const struct kl_rel_name name = {.ns = kl_pg__slice(v->schemaname), .name = kl_slice_str(v->relname)};
     struct kl_table *t;
-    if (s->found != NULL || s->is_cte || kl_sql__find_table(s->ctx, &name, &t, &(struct kl_err){0}) != KL_OK ||
+    if (s->found != NULL || kl_sql__find_table(s->ctx, &name, &t, &(struct kl_err){0}) != KL_OK ||
         t->type == KL_TABLE_SHARED || t->type == KL_TABLE_VIEW || kl_temporary_number(kl_slice_str(t->ns)) != 0) {
         return;
     }
+    s->is_cte = false;
     if (name.ns.len == 0) {
         s->name = v->relname;
         kl_pg__each(s->tree, &pg_query__common_table_expr__descriptor, note_cte_name, s);
