@@ -162,3 +162,20 @@ describe('requests without a response', { concurrency: true }, () => {
     await page.evaluate('Promise.all([1, 2, 3, 4, 5, 6].map(sleep))');
   });
 });
+
+test('a write is not sent again if its server becomes unreachable after the connection was established', async (t) => {
+  const url = [server.url, server.url.replace('127.0.0.1', 'localhost')];
+  const client = createClient({ url, auth: Auth.jwt(server.rootToken()), repeatWrites: false });
+  t.after(() => client.disconnect());
+  const original = globalThis.fetch;
+  t.mock.method(globalThis, 'fetch', async (target: string, init?: RequestInit) => {
+    const response = await original(target, init);
+    if (target.startsWith(server.url) && String(init?.body).includes('unreachable')) {
+      const cause = Object.assign(new Error('read EHOSTUNREACH'), { code: 'EHOSTUNREACH', syscall: 'read' });
+      throw new TypeError('fetch failed', { cause });
+    }
+    return response;
+  });
+  await assert.rejects(client.sql("INSERT INTO sdk.t (word) VALUES ('unreachable')"), { code: 'NETWORK' });
+  assert.equal(await count('unreachable'), '1');
+});

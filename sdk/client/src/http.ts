@@ -147,10 +147,12 @@ export const isKeyless = (error: KalamError): boolean => !!(error as Partial<Sql
 
 /**
  * Returns true if no connection was established, so the request cannot have run. Node reports this, but browsers do
- * not.
+ * not. An established connection can also fail with EHOSTUNREACH or ENETUNREACH, in a read or a write.
  */
-export const isUnsent = ({ cause }: KalamError): boolean =>
-  /CONNREFUSED|NOTFOUND|UNREACH|CONNECT_TIMEOUT/.test((cause as { cause?: { code?: string } })?.cause?.code ?? '');
+export function isUnsent({ cause }: KalamError): boolean {
+  const { code = '', syscall = '' } = (cause as { cause?: { code?: string; syscall?: string } })?.cause ?? {};
+  return /CONNREFUSED|NOTFOUND|UNREACH|CONNECT_TIMEOUT/.test(code) && !/read|write/.test(syscall);
+}
 
 /** Returns true if a failed request may nevertheless have run. */
 export const mayHaveRun = (error: KalamError): boolean => isUnavailable(error) && !isUnsent(error);
