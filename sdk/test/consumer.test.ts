@@ -304,6 +304,34 @@ test('a backlog of one key leaves the other handlers working, and only 1000 payl
   assert.equal(await root.value(`SELECT sum(lag)::int FROM system.topic_groups WHERE topic_id = 'work.backlog'`), 0);
 });
 
+test('a service account with FOR, which cannot read a message again, stores its backlog up to the limit', async (t) => {
+  await createTopic('work.bound');
+  await root.ok("CREATE USER 'bound' PASSWORD 'Long-Enough-7!' ROLE service FOR 'ann'");
+  const bound = createConsumerClient({ url: server.url, auth: Auth.basic('bound', 'Long-Enough-7!') });
+  t.after(() => bound.disconnect());
+  await add(...Array.from({ length: 1200 }, (_, i): [number, string] => [70_000 + i, 'a']));
+  const leased = () => root.value(`SELECT sum(in_flight)::int FROM system.topic_groups WHERE topic_id = 'work.bound'`);
+  const consumer = bound.consumer<Job>({
+    topic: 'work.bound',
+    group_id: 'bound',
+    start: 'earliest',
+    concurrency: 2,
+    order_by: ({ payload }) => payload.room,
+  });
+  const seen: number[] = [];
+  await consumer.run(async ({ message: { offset } }) => {
+    if (offset === 0) {
+      await eventually(async () => assert.ok(Number(await leased()) > 1001), 15_000);
+      await sleep(300); // time in which a worker without the limit would fetch the rest
+      assert.ok(Number(await leased()) <= 1101);
+    }
+    if (seen.push(offset) === 1200) {
+      consumer.stop();
+    }
+  });
+  assert.deepEqual(seen, [...Array(1200).keys()]);
+});
+
 test('a stopping worker releases a large backlog without counting its delivery', async () => {
   await createTopic('work.released');
   await add(...Array.from({ length: 1100 }, (_, i): [number, string] => [50_000 + i, 'a']), [60_000, 'b']);

@@ -22,16 +22,22 @@ export class Backlog<T> {
   size = 0;
   /** The number of messages that have been delivered before. */
   nRepeated = 0;
+  /** While this is false, every payload is stored, so the caller must stop adding messages at the limits. */
+  canReadAgain = false;
   private readonly queues = new Map<unknown, Waiting<T>[]>();
   private nPayloads = 0;
   private bytes = 0;
   private turns = 0;
 
+  /** Returns true if the stored payloads stay within the limits after `n` more are added. */
+  hasSpace(n: number, bytes: number): boolean {
+    return this.nPayloads + n <= MAX_PAYLOADS && this.bytes + bytes <= MAX_PAYLOAD_BYTES;
+  }
+
   add(key: unknown, message: ConsumeMessage<T>, bytes: number): void {
     const { partition_id, offset, delivery_count, timestamp_ms } = message;
     const queue = this.queues.get(key) ?? [];
-    const fits = queue.length === 0 || (this.nPayloads < MAX_PAYLOADS && this.bytes + bytes <= MAX_PAYLOAD_BYTES);
-    const stored = fits ? message : undefined;
+    const stored = queue.length === 0 || !this.canReadAgain || this.hasSpace(1, bytes) ? message : undefined;
     const entry = { partition_id, offset, delivery_count, timestamp_ms, message: stored, bytes, turn: this.turns++ };
     queue.push(entry);
     this.queues.set(key, queue);

@@ -161,6 +161,15 @@ async function releaseUnstarted(
   return true;
 }
 
+/** Returns true if the account may read without a group, which a service account with FOR may not. */
+function canReadAgain(client: Client, { topic, partition_id }: ConsumeMessage<unknown>, signal: AbortSignal) {
+  const body = { topic_id: topic, partition_id, start: startOnWire('latest'), limit: 1, timeout_seconds: 0 };
+  return post(client, 'consume', body, signal).then(
+    () => true,
+    () => false,
+  );
+}
+
 /** Reads a leased message again, without another delivery. Returns undefined if the topic no longer has it. */
 async function readAgain<T>(
   client: Client,
@@ -380,6 +389,9 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
       if (busy.size >= concurrency || waiting.nRepeated > 0) {
         return 0;
       }
+      if (!waiting.canReadAgain && !waiting.hasSpace(0, 0)) {
+        return 0;
+      }
       const forSearch = Math.min(MAX_SEARCH_BATCH, Math.floor(waiting.size / 10));
       return Math.max(0, Math.min(Math.max(concurrency - busy.size, forSearch), MAX_HELD - taken));
     }
@@ -420,6 +432,10 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
         const wanted = { ...request, batch_size: nWanted, timeout_seconds };
         const { messages } = await consumeBatch<T>(client, consumer, wanted, fetching.signal);
         hooks?.onBatchSuccess?.();
+        const bytes = messages.reduce((sum, message) => sum + payloadLengths.get(message)!, 0);
+        if (messages[0] && !waiting.canReadAgain && !waiting.hasSpace(messages.length, bytes)) {
+          waiting.canReadAgain = await canReadAgain(client, messages[0], signal);
+        }
         let keys: unknown[] = [];
         try {
           keys = messages.map((message) => order_by(message));

@@ -209,6 +209,7 @@ class Worker(Generic[Model]):
         self._queues: dict[Hashable, deque[_Lease]] = {}  # the waiting messages of each key that has a task
         self._payloads = 0  # of waiting messages
         self._payload_bytes = 0
+        self._can_read_again = False  # While this is false, every payload is stored, and the search ends at the limits.
         self._repeated = 0  # the number of waiting messages that have been delivered before
         self._next_acks: dict[int, tuple[list[int], asyncio.Task[bool]]] = {}  # by partition
         self._progress = asyncio.Event()
@@ -232,6 +233,7 @@ class Worker(Generic[Model]):
             self._stopping = True
             fetching.cancel()
             try:
+                await asyncio.wait([fetching])
                 await self._release_unstarted()
                 if self._tasks:
                     await asyncio.wait(self._tasks, timeout=grace)
@@ -248,6 +250,8 @@ class Worker(Generic[Model]):
         # A crash counts as a delivery of every held message, so a large backlog must not be taken repeatedly.
         idle = self._concurrency - len(self._queues)
         if idle <= 0 or self._repeated:
+            return 0
+        if not self._can_read_again and not self._has_space(0, 0):
             return 0
         return max(0, min(max(idle, min(_MAX_SEARCH_BATCH, held // 10)), _MAX_HELD - held))
 
@@ -273,8 +277,25 @@ class Worker(Generic[Model]):
                 await asyncio.sleep(backoff(failures))
                 continue
             has_worked, failures = True, 0
-            for message in batch["messages"]:
-                self._hold(message)
+            messages = batch["messages"]
+            size = sum(len(message["payload"]) for message in messages)
+            try:
+                if messages and not self._can_read_again and not self._has_space(len(messages), size):
+                    with suppress(Exception):  # A service account with FOR may not read without a group.
+                        await self._read(messages[0]["partition_id"], "Latest")
+                        self._can_read_again = True
+            finally:  # If the worker stops meanwhile, it must still release the messages.
+                for message in messages:
+                    self._hold(message)
+
+    def _has_space(self, count: int, size: int) -> bool:
+        return self._payloads + count <= _MAX_PAYLOADS and self._payload_bytes + size <= _MAX_PAYLOAD_BYTES
+
+    async def _read(self, partition: int, start: object) -> Json:
+        """Reads at most one message without a group."""
+        body = {"topic_id": self._member["topic_id"], "partition_id": partition, "start": start}
+        request = body | {"limit": 1, "timeout_seconds": 0}
+        return await self.login.post("/v1/api/topics/consume", request, repeatable=True)
 
     def _hold(self, message: Json) -> None:
         """Adds a fetched message to the queue of its key."""
@@ -294,8 +315,7 @@ class Worker(Generic[Model]):
         if queue is None:
             queue = self._queues[key] = deque()
             self._spawn(self._drain(key, queue))
-        size = len(message["payload"])
-        if not queue or (self._payloads < _MAX_PAYLOADS and self._payload_bytes + size <= _MAX_PAYLOAD_BYTES):
+        if not queue or not self._can_read_again or self._has_space(1, len(message["payload"])):
             lease.job = job
         queue.append(lease)
         self._count_waiting(lease, 1)
@@ -361,12 +381,10 @@ class Worker(Generic[Model]):
     async def _read_again(self, lease: _Lease) -> AsyncJob[Model] | None:
         """Reads a leased message without another delivery. Returns None if it is gone or no longer needed."""
         topic = self._member["topic_id"]
-        body = {"topic_id": topic, "partition_id": lease.partition, "start": {"Offset": lease.offset}}
         failures = 0
         while not lease.settled and not self._stopping:
             try:
-                request = body | {"limit": 1, "timeout_seconds": 0}
-                batch = await self.login.post("/v1/api/topics/consume", request, repeatable=True)
+                batch = await self._read(lease.partition, {"Offset": lease.offset})
             except Exception as error:  # Skipping the message would break the order of its key.
                 if isinstance(error, KalamError) and error.status == 404:
                     break

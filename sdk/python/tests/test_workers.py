@@ -99,6 +99,31 @@ async def test_a_large_backlog_is_read_again(db: AsyncKalam, admin: Kalam, topic
     assert read_again == [*range(1001, 1100)]
 
 
+async def test_an_account_with_for_stores_its_backlog(admin: Kalam, topic: str) -> None:
+    admin.execute("CREATE USER 'bound_worker' PASSWORD 'Long-Enough-7!' ROLE service FOR 'ann'")
+    for first in range(0, 1100, 100):
+        admin.execute(";".join(f"PUBLISH TO {topic} KEY 'backlog' VALUE '{n}'" for n in range(first, first + 100)))
+    fetched: list[int] = []
+    done: list[int] = []
+
+    def order_by(message: Any) -> str:
+        fetched.append(message.offset)
+        return str(message.key)
+
+    async with AsyncKalam(user="bound_worker") as db:
+
+        @db.worker(topic, group="bound_worker", model=int, start="earliest", concurrency=2, order_by=order_by)
+        async def handle(job: AsyncJob[int]) -> None:
+            if job.row == 0:
+                await eventually(lambda: len(fetched) > 1001)
+            done.append(job.row)
+            if len(done) == 1100:
+                db.stop()
+
+        await asyncio.wait_for(db.run(signals=False), 60)
+    assert done == [*range(1100)]
+
+
 async def test_a_bad_message_is_released_with_its_reason(db: AsyncKalam, admin: Kalam, topic: str) -> None:
     await db.publish(topic, "text")
     await db.publish(topic, 1)
