@@ -99,8 +99,8 @@ test("an update retains a pending row's file, but cannot copy it to another row"
 
   await Promise.all([inserting, notes.update(row, { ...row, body: 'b' })]);
   await client.update('sdk.notes', 1, { id: row.id, photo: row.photo, body: 'c' });
-  await assert.rejects(notes.update(notes.getSnapshot().rows[1]!, { body: 'd', photo: row.photo }));
-  await assert.rejects(client.update('sdk.notes', 2, { body: 'd', photo: row.photo }));
+  await assert.rejects(notes.update(notes.getSnapshot().rows[1]!, { body: 'd', photo: row.photo }), /file/i);
+  await assert.rejects(client.update('sdk.notes', 2, { id: 2, body: 'd', photo: row.photo }), /file/i);
   const stored = await client.sql<typeof row>`SELECT * FROM sdk.notes ORDER BY id`;
   assert.deepEqual(
     stored.flatMap(({ body, photo }) => [body, photo?.size]),

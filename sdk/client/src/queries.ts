@@ -17,7 +17,14 @@ import type {
 } from './schema.js';
 import { namesOf, quote, quoteTable, tableParts, valuesOf } from './statements.js';
 import { inTransaction, type TransactionOptions } from './transaction.js';
-import { isPendingFile, toColumnValues, wrapper, type JsonValue, type RowData } from './values/cell.js';
+import {
+  isPendingFile,
+  rowOfPendingFile,
+  toColumnValues,
+  wrapper,
+  type JsonValue,
+  type RowData,
+} from './values/cell.js';
 import { byColumn } from './values/columns.js';
 import { plain, type PlainOptions } from './values/plain.js';
 import { KalamRow } from './values/row.js';
@@ -202,10 +209,10 @@ export function createQueryCalls<S extends Tables<S>>(
     more?: RequestOptions,
   ): Promise<Reply> {
     const id = more?.idempotencyKey ?? newKey();
-    const all = toColumnValues(input);
     // A copy of the row itself can describe a file that an earlier write uploads, and which the update retains.
-    const isCopy = kind === 'update' && String(all.id) === String(keys.id);
-    const values = Object.fromEntries(Object.entries(all).filter(([, value]) => !(isCopy && isPendingFile(value))));
+    const isRetained = (value: unknown) =>
+      kind === 'update' && isPendingFile(value) && String(rowOfPendingFile.get(value)?.id) === String(keys.id);
+    const values = Object.fromEntries(Object.entries(toColumnValues(input)).filter(([, value]) => !isRetained(value)));
     const row = { id, kind, table, values, keys, at: Date.now(), json_strings: true };
     return send(rowRequest(row, false), { ...more, row });
   }

@@ -13,7 +13,7 @@ import { createPages, type Pages } from './pages.js';
 import { batchOf, createRows, idOf, keysOf, type Rows } from './rows.js';
 import { filterOf, selects, type Select } from './statements.js';
 import { unref } from './timers.js';
-import { isPendingFile, toColumnValues, wrapper } from './values/cell.js';
+import { isPendingFile, rowOfPendingFile, toColumnValues, wrapper } from './values/cell.js';
 import { PENDING } from './values/columns.js';
 import type { FileRef } from './values/file.js';
 import { plain, type PlainOptions } from './values/plain.js';
@@ -145,8 +145,6 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
   const { live, tokens, device, options } = source;
   const name = encode({ sql, params });
   const readers = new WeakMap<readonly Column[], (row: Row) => object>();
-  /** the `$key` of the row that shows each pending file */
-  const pendingFiles = new WeakMap<object, string>();
   const listeners = new Set<(snapshot: Snapshot<T>) => void>();
   let subscription: LiveSubscription | undefined;
   let lingering: ReturnType<typeof setTimeout> | undefined;
@@ -171,7 +169,7 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
     const mark = { value: $pending, enumerable: $pending };
     const shown = read(row);
     for (const file of $pending ? Object.values(shown).filter(isPendingFile) : []) {
-      pendingFiles.set(file, $key);
+      rowOfPendingFile.set(file, { $key, id: (shown as Row).id });
     }
     return Object.defineProperties(shown, { $key: { value: $key }, $pending: mark, [PENDING]: mark }) as Watched<T>;
   }
@@ -432,7 +430,7 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
     const shown = ($key === undefined ? undefined : overlay.find($key)?.shown) ?? target;
     // An update need not repeat the row's key, or a file that an earlier write to the row uploads.
     const isRetained = (name: string, value: unknown) =>
-      rows.keys.includes(name) || (isPendingFile(value) && pendingFiles.get(value) === $key);
+      rows.keys.includes(name) || (isPendingFile(value) && rowOfPendingFile.get(value)?.$key === $key);
     const values: Row = Object.fromEntries(
       Object.entries(toColumnValues(input)).filter(
         ([name, value]) => name !== '_seq' && name !== '_deleted' && !(kind === 'update' && isRetained(name, value)),

@@ -156,6 +156,9 @@ export const wrapper = (schema?: readonly Column[]) => byColumn(schema, KalamCel
 
 export const wrapRowMap = (row: Record<string, unknown>): RowData => wrapper()(row);
 
+/** The row that shows each pending file. */
+export const rowOfPendingFile = new WeakMap<object, { $key: string; id?: unknown }>();
+
 /** Returns true for the FILE value of a pending row, which only describes a file that has not been uploaded yet. */
 export function isPendingFile(value: unknown): value is object {
   const file = value instanceof KalamCellValue && value.type === 'File' ? value.asFile() : value;
