@@ -6,7 +6,8 @@
  * Offsets cannot show that the topic was recreated. They are therefore followed by "#id", if the library and the broker
  * report the topic's id, and by an anchor, "@partition:offset:digest", which identifies the last message that was read.
  * A second client reads both again after a batch has arrived, and before it is applied. If they are unchanged, the
- * batch is from the same topic. This is repeated at most every VERIFY_MS.
+ * batch is from the same topic. This is repeated at most every VERIFY_MS. The batches in between leave the anchor
+ * unchanged, so that the next verification also covers them.
  *
  * The anchor proves nothing if its offset has no message, as after a compaction. Without an id, the connector then
  * continues only if no message precedes its offsets, because it can then skip nothing even in a new topic. */
@@ -47,6 +48,7 @@ struct consumer {
     int64_t discovered_ms;
     int64_t topic_id; /* 0 if it is unknown */
     struct anchor anchor;
+    struct anchor unverified;         /* the last message that has arrived since the last verification */
     struct kl_kafka_client *verifier; /* owned client for verify_topic, or NULL before its first use */
     int64_t verified_ms;              /* time at which the last verification began, or 0 */
     /* For each partition, the next offset before and after the batch, and the last known end. */
@@ -270,14 +272,10 @@ static enum kl_rc verify_nothing_skipped(struct consumer *c, struct kl_err *err)
     return kl_connector__incoming_fail(c->in, position, err);
 }
 
-/* Fails the connector unless the offsets in c->before are safe to use in the topic, and otherwise sets c->topic_id.
- * Does nothing if the last verification is recent. */
+/* Fails the connector unless the offsets in c->before are safe to use in the topic, and otherwise sets c->topic_id. */
 static enum kl_rc verify_topic(struct consumer *c, struct kl_err *err) {
-    int64_t now_ms = kl_clock_mono_ms(), id = 0;
-    if (c->verified_ms != 0 && now_ms - c->verified_ms < VERIFY_MS) {
-        return KL_OK;
-    }
-    c->verified_ms = now_ms;
+    int64_t id = 0;
+    c->verified_ms = kl_clock_mono_ms();
     if (c->verifier == NULL) {
         KL_TRY(kl_connector__kafka_new(&c->in->connector, verifier_properties, NULL, &c->verifier, err));
     }
@@ -296,14 +294,28 @@ static enum kl_rc verify_topic(struct consumer *c, struct kl_err *err) {
     return has_ids || c->anchor.is_set ? KL_OK : verify_nothing_skipped(c, err);
 }
 
-/* Sets the anchor for the offsets after the batch. Even an empty batch can need one, if it has passed aborted
- * messages. */
-static enum kl_rc advance_anchor(struct consumer *c, struct kl_err *err) {
+/* Verifies the topic if that is due, and then moves the anchor to the last message. *has_advanced is true if the
+ * batch has changed the position, and becomes true if the anchor does. */
+static enum kl_rc verify_if_due(struct consumer *c, bool *has_advanced, struct kl_err *err) {
     if (c->batch.n > 0) {
-        c->anchor = anchor_of(c->received[c->batch.n - 1]);
+        c->unverified = anchor_of(c->received[c->batch.n - 1]);
+    }
+    bool is_first = c->verified_ms == 0;
+    bool is_needed = *has_advanced || c->unverified.is_set || (is_first && c->has_fetched);
+    bool can_wait = !is_first && c->anchor.is_set && kl_clock_mono_ms() - c->verified_ms < VERIFY_MS;
+    if (!is_needed || can_wait) {
         return KL_OK;
     }
-    return c->anchor.is_set ? KL_OK : find_anchor(c->verifier, c->topic, c->after, c->n_partitions, &c->anchor, err);
+    KL_TRY(verify_topic(c, err));
+
+    if (c->unverified.is_set) {
+        c->anchor = c->unverified;
+        c->unverified = (struct anchor){0};
+        *has_advanced = true;
+    } else if (*has_advanced && !c->anchor.is_set) { /* the offsets may have passed aborted messages */
+        KL_TRY(find_anchor(c->verifier, c->topic, c->after, c->n_partitions, &c->anchor, err));
+    }
+    return KL_OK;
 }
 
 /* ---- partitions ---- */
@@ -438,10 +450,7 @@ static enum kl_rc consume_batch(struct consumer *c, struct kl_err *err) {
     }
 
     bool has_advanced = c->batch.n > 0 || memcmp(c->before, c->after, sizeof(c->before)) != 0;
-    enum kl_rc rc = has_advanced || (c->has_fetched && c->verified_ms == 0) ? verify_topic(c, err) : KL_OK;
-    if (rc == KL_OK && has_advanced) {
-        rc = advance_anchor(c, err);
-    }
+    enum kl_rc rc = verify_if_due(c, &has_advanced, err);
     if (rc == KL_OK && (has_advanced || (c->has_fetched && c->is_lag_stale))) {
         c->is_lag_stale = false;
         update_ends(c, false);
