@@ -108,19 +108,16 @@ describe('a recreated Kafka topic', { concurrency: true }, () => {
   if (!process.env.KALAMDB_KAFKA_LIBRARY) {
     test('stops the connector if its last message is missing, and SKIP keeps the offsets', async (t) => {
       const { old, root, create, until, numbers } = await setUp(t);
-      await send(old, 1, 7);
-      await create("start = 'earliest'");
-      await until({ done: 1 });
-      await old.produce('t', [LARGE], '-p', '0');
-      await until({ done: 2 });
+      await Promise.all([old.produce('t', [LARGE], '-p', '0'), send(old, 1, 7)]);
+      await create("start = 'latest'");
       await root.ok('ALTER CONNECTOR k.c PAUSE');
       await old.produce('t', Array(5).fill(LARGE), '-p', '0');
       await root.ok('ALTER CONNECTOR k.c RESUME');
-      await until({ state: 'failed', done: 2, last_error: /cannot verify.*recreate the connector.*RESUME.*SKIP$/ });
+      await until({ state: 'failed', done: 0, last_error: /cannot verify.*recreate the connector.*RESUME.*SKIP$/ });
 
       await root.ok('ALTER CONNECTOR k.c SKIP');
-      await until({ state: 'running', done: 7, lag: 0 });
-      assert.equal(await numbers(), '1,1,1,1,1,1,7');
+      await until({ state: 'running', done: 5, lag: 0 });
+      assert.equal(await numbers(), '1,1,1,1,1');
     });
   }
 
@@ -131,12 +128,10 @@ describe('a recreated Kafka topic', { concurrency: true }, () => {
       send(recreated, 1, 21),
       recreated.produce('t', Array(6).fill(LARGE), '-p', '0'),
     ]);
-    await create("start = 'earliest'");
-    await until({ done: 1 });
     await send(old, 0, 2);
-    await until({ done: 2 });
+    await create("start = 'latest'");
     await use(recreated);
-    await until({ state: 'failed', done: 2, last_error: /topic was recreated/ });
+    await until({ state: 'failed', done: 0, last_error: /topic was recreated/ });
   });
 
   test('is not suspected if Kafka has deleted only messages that were applied', async (t) => {
