@@ -25,8 +25,10 @@ add_compile_options(-fmacro-prefix-map=${CMAKE_SOURCE_DIR}/=)
 add_compile_definitions(_GNU_SOURCE KL_VERSION="${PROJECT_VERSION}")
 if(KL_SANITIZE)
     add_compile_options(-fsanitize=${KL_SANITIZE} -fno-sanitize-recover=all)
-    if(CMAKE_C_COMPILER_ID STREQUAL "Clang") # Clang reports NULL + 0, which is the end of an empty slice
-        add_compile_options(-fno-sanitize=pointer-overflow)
+    if(CMAKE_C_COMPILER_ID STREQUAL "Clang")
+        add_compile_options(-fno-sanitize=pointer-overflow) # it reports NULL + 0, which is the end of an empty slice
+        # These checks need UBSan's C++ runtime, which the C driver does not link.
+        add_compile_options("$<$<COMPILE_LANGUAGE:CXX>:-fno-sanitize=vptr;-fno-sanitize=function>")
     endif()
     # A sanitizer's dlopen() interceptor searches the program's RPATH, but not its RUNPATH.
     add_link_options(-Wl,--disable-new-dtags)

@@ -125,7 +125,8 @@ static void assert_readable(uint64_t first, uint64_t last) {
 static int setup(void **state) {
     (void)state;
     memset(&written, 0, sizeof(written));
-    segment_bytes = failures = 0;
+    segment_bytes = 0;
+    failures = 0;
     may_fail = false;
     log_ = NULL;
     kl_dir_remove(LOG_DIR);
