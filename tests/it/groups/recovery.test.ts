@@ -19,6 +19,7 @@ import {
 } from '../lib/group_recovery.js';
 import { addGroup, launchGroup, through, untilActive } from '../lib/groups.js';
 import { shardOf } from '../lib/moves.js';
+import { sleep } from '../lib/random.js';
 import { makeTempDir } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { Receiver, soon } from '../lib/webhooks.js';
@@ -175,11 +176,9 @@ test('a group copies the global data again if it has missed more than the retain
   for (let id = 0; id < 140; id++) {
     await root.ok(`INSERT INTO a.s VALUES (${id}, repeat('x', 500000))`);
   }
-  const applied = () => root.value('SELECT max(last_applied_log) FROM system.cluster WHERE node_id = 1');
-  await soon(() => one.root().ok('SELECT count(*) FROM a.s'));
-  const beforeTrim = await applied();
   await root.ok("INSERT INTO a.s VALUES (-1, repeat('x', 600000))");
-  await soon(async () => assert.ok(Number(await applied()) > Number(beforeTrim) + 1));
+  await soon(async () => assert.equal(Number(await one.root().value('SELECT count(*) FROM a.s')), 141));
+  await sleep(3000); // Group 0 trims the confirmed entries once a second, and no table shows that.
   await rollBack();
   await soon(async () => assert.equal(Number(await one.root().value('SELECT count(*) FROM a.s')), 141));
   assert.match(one.log(), /will copy the global data again/);
