@@ -219,9 +219,13 @@ void kl_net__respond(struct kl_net__request *r, int status, const char *content_
     kl_net__send(r, body, true);
 }
 
+/* Frees the part of a body that an error replaces. The error may wait for a slow client, and must not keep the memory
+ * whose shortage may have caused it. */
+static void discard_body(struct kl_net__request *r) { kl_buf_deinit(&r->out); }
+
 void kl_net__respond_json(struct kl_net__request *r, int status) {
     if (r->out.failed) {
-        kl_buf_clear(&r->out);
+        discard_body(r);
         kl_msg_put_error_response(&r->out,
             &(struct kl_msg_error_response){.error = KL_S("internal_error"), .message = KL_S("out of memory")});
         status = 500;
@@ -277,8 +281,7 @@ void kl_net__log_request(struct kl_net__request *r, int status, const char *code
 
 /* Responds with an error in the format of the endpoint's protocol. */
 static void respond_translated(struct kl_net__request *r, int status, const char *code, const struct kl_err *err) {
-    kl_net__trim_out(r);
-    kl_buf_clear(&r->out);
+    discard_body(r);
     status = r->endpoint->put_error(r, status, err);
     kl_net__log_request(r, status, code, err->msg);
     kl_net__respond_json(r, status);
@@ -292,7 +295,7 @@ void kl_net__respond_error(struct kl_net__request *r, int status, const char *co
         return;
     }
     kl_net__log_request(r, status, code, message);
-    kl_buf_clear(&r->out);
+    discard_body(r);
     kl_msg_put_error_response(
         &r->out, &(struct kl_msg_error_response){.error = kl_slice_str(code), .message = kl_slice_str(message)});
     kl_net__respond_json(r, status);
@@ -400,8 +403,7 @@ void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const str
         kl_net__respond_error(r, status, code, err.msg);
         return;
     }
-    kl_net__trim_out(r);
-    kl_buf_clear(&r->out);
+    discard_body(r);
     put_failure(r, rc, &err);
     kl_net__log_request(r, status, kl_rc_wire(rc), err.msg);
     kl_net__respond_json(r, status);

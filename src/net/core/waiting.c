@@ -167,7 +167,8 @@ static size_t response_uncounted(struct kl_net__reader *reader) {
     if (r->busy) { /* another thread may be using the charge */
         return KL_UNCOUNTED_MAX;
     }
-    return r->charge.taken == 0 ? (size_t)KL_MAX(r->charge.bytes, (int64_t)0) : 0;
+    /* charge.bytes omits the buffers that the request has inherited from an earlier one */
+    return r->charge.taken == 0 ? r->out.cap + r->whole.cap + r->arena.used : 0;
 }
 
 static bool response_is_evicted(struct kl_net__reader *reader) {
