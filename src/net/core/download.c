@@ -8,7 +8,7 @@
  * The request is held while a pool thread reads. If the client disconnects in the meantime, the loop notices it
  * afterward. The caller's login is checked before each chunk is sent.
  *
- * An unsent chunk is charged to the memory budget of the paying user. Once a quarter of that share is used, smaller
+ * An unsent chunk is charged to the memory budget of the paying user. Once a tenth of that share is used, smaller
  * chunks are read, so downloads slow down instead of being rejected. The signed URLs of an account have a share of
  * their own, so this also keeps the account's total well below two shares. */
 #include "net/core/internal.h"
@@ -17,7 +17,7 @@
 
 #define CHUNK_BYTES ((size_t)512 << 10)
 #define SMALL_CHUNK_BYTES ((size_t)32 << 10) /* chunk size for a user who holds more than LARGE_PERCENT */
-#define LARGE_PERCENT 25
+#define LARGE_PERCENT 10
 
 static void close_source(struct kl_net__download *d) {
     if (d->open) {
