@@ -62,6 +62,8 @@ export interface Endpoint {
   open(port: number, owner: Owner, n: number): Promise<Socket>;
   /** Causes the output, if the requests only subscribe to it. */
   provoke?(owner: Owner): Promise<unknown>;
+  /** The endpoints between which the sockets alternate, if there are several. */
+  parts?: Endpoint[];
 }
 
 function takeOver(socket: Socket, requests: Buffer[]): Socket {
@@ -128,6 +130,11 @@ const subscribe = (sql: string, options?: object) => (id: string) => ({
 const noToken = () => '';
 const sqlOverHttp = http('/v1/api/sql', { sql: ALL });
 const signedFile = http((owner) => owner.paths.signedFile, undefined, noToken);
+
+function alternate(...parts: Endpoint[]): Endpoint {
+  let sockets = 0;
+  return { parts, open: (...args) => parts[sockets++ % parts.length].open(...args) };
+}
 
 function mcp(name: string, args: object): Endpoint {
   const message = { jsonrpc: '2.0', id: 1, method: 'tools/call', params: { name, arguments: args } };
@@ -204,7 +211,7 @@ export const endpoints: Record<string, Endpoint> = {
   'a Storage object': { ...http('/storage/v1/object/authenticated/b/big'), covers: ['bucket_route'] },
   "a Storage object's signed URL": http((owner) => owner.paths.signedObject, undefined, noToken),
   // The signed URLs of an account have a second budget.
-  'queries and signed URLs together': { open: (...args) => (++ids % 2 ? sqlOverHttp : signedFile).open(...args) },
+  'queries and signed URLs together': alternate(sqlOverHttp, signedFile),
   'an export': { ...http((owner) => owner.paths.export), covers: ['export'] },
   'the OpenAPI description': { ...http('/openapi.json', undefined, noToken), covers: ['openapi'] },
   'the Admin UI without compression': { ...http('/ui/large.js', undefined, noToken), covers: ['ui'] },

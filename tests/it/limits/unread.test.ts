@@ -105,7 +105,7 @@ async function attack(endpoint: Endpoint, { sockets, reads, proxied }: Attack): 
 /** Restarts the server first, because memory that earlier tests have freed would hide the growth. */
 async function assertBounded(endpoint: Endpoint, attacks: Attack[]): Promise<number> {
   await server.restart();
-  await assertLarge(endpoint);
+  for (const part of endpoint.parts ?? [endpoint]) await assertLarge(part);
   const growth = await growthDuring(server, async () => {
     for (const each of attacks) await attack(endpoint, each);
   });
