@@ -1,6 +1,6 @@
 // Kafka for tests of connectors: kcat as the client, and librdkafka's mock cluster as a broker.
 import assert from 'node:assert/strict';
-import { execFile, spawn } from 'node:child_process';
+import { execFile, execFileSync, spawn } from 'node:child_process';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
@@ -38,6 +38,13 @@ export class Kafka {
       .filter(Boolean)
       .map((line) => JSON.parse(line));
   }
+}
+
+/** Returns true if the server's and the mock broker's librdkafka has topic ids, as Debian 13's does, but not 12's. */
+export function hasTopicIds(): boolean {
+  const library = process.env.KALAMDB_KAFKA_LIBRARY || 'librdkafka.so.1';
+  const program = 'import ctypes, sys; print(hasattr(ctypes.CDLL(sys.argv[1]), "rd_kafka_TopicDescription_topic_id"))';
+  return execFileSync('python3', ['-c', program, library], { encoding: 'utf8' }).trim() === 'True';
 }
 
 export class MockKafka extends Kafka {

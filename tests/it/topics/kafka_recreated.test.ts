@@ -7,7 +7,7 @@ import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
 import { pipeline } from 'node:stream';
 import type { TestContext } from 'node:test';
-import { MockKafka } from '../lib/kafka.js';
+import { hasTopicIds, MockKafka } from '../lib/kafka.js';
 import { Server } from '../lib/server.js';
 import { describe, slowIf, test } from '../lib/test.js';
 import { untilConnector } from '../lib/webhooks.js';
@@ -93,8 +93,7 @@ describe('a recreated Kafka topic', { concurrency: true }, () => {
     assert.equal(await numbers(), '1,2');
   });
 
-  // Debian 12's library has no topic ids, so this test needs the path of a newer one.
-  if (process.env.KALAMDB_KAFKA_LIBRARY) {
+  if (hasTopicIds()) {
     test('is recognized by its id if no message can be compared', async (t) => {
       const { recreated, create, use, until } = await setUp(t);
       await send(recreated, 0, 11);
@@ -102,10 +101,7 @@ describe('a recreated Kafka topic', { concurrency: true }, () => {
       await use(recreated);
       await until({ ...RECREATED, done: 0 });
     });
-  }
-
-  // The library's version decides whether the topic has an id, and so which error a recreated topic causes.
-  if (!process.env.KALAMDB_KAFKA_LIBRARY) {
+  } else {
     test('stops the connector if its last message is missing, and SKIP keeps the offsets', async (t) => {
       const { old, root, create, until, numbers } = await setUp(t);
       await Promise.all([old.produce('t', [LARGE], '-p', '0'), send(old, 1, 7)]);
