@@ -434,6 +434,7 @@ test('in a cluster, any node can create the account, and it is created once', { 
     await tokenClient(second, provider.token('carol')).ok('INSERT INTO app.notes VALUES (1)');
     await socket.find((m) => m.type === 'change');
     await leader.root().ok("DROP USER 'p:carol'");
+    await denied(tokenClient(second, provider.token('carol'))); // the follower may receive the drop only now
     await denied(tokenClient(second, provider.token('carol')), /was dropped/);
     assert.equal((await socket.waitClosed()).code, 1008);
     await tokenClient(first, ada).post('/v1/api/auth/logout', '');
