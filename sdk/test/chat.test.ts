@@ -1264,6 +1264,12 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
     }
     await cleo.button('🎉 3').click();
     await ada.shows('.reaction', '🎉 2');
+
+    // Playwright scrolls when it retries a click. The view then no longer follows new messages, whose files get their
+    // links only when they are visible.
+    for (const { page } of users) {
+      await page.locator('.thread').evaluate((thread) => thread.scrollTo({ top: 0 }));
+    }
   });
 
   await step('a message with a file is sent offline', async () => {
