@@ -194,9 +194,8 @@ static enum kl_rc transfer_leadership(struct kl__ddl *d, uint16_t node, struct k
     if (e->cluster == NULL && node != own_node(e)) {
         return fail_standalone(err);
     }
-    KL_TRY(kl__relay_await_copies(e, node, err));
     if (e->cluster != NULL) {
-        KL_TRY(kl_raft_transfer_leadership(e->cluster, node, &o.node, err));
+        KL_TRY(kl__relay_transfer_leadership(e, node, &o.node, err));
     }
     return send_outcomes(d, &o, 1, err);
 }
@@ -223,8 +222,7 @@ static enum kl_rc remove_node(struct kl__ddl *d, uint16_t node, struct kl_err *e
     if (rc == KL_E_DECLINED) {
         /* The node is the current leader: transfer leadership, and request the removal from the new leader. */
         struct outcome next = {0};
-        KL_TRY(kl__relay_await_copies(e, 0, err));
-        KL_TRY(kl_raft_transfer_leadership(e->cluster, 0, &next.node, err));
+        KL_TRY(kl__relay_transfer_leadership(e, 0, &next.node, err));
         rc = run_remotely(e, "remove", &next, err);
     }
     KL_TRY(rc);

@@ -251,6 +251,10 @@ static void become_leader(struct kl_engine *e) {
     if (kl__is_joining(e)) {
         return; /* the group creates no records of its own; see cluster/sharding/join.c */
     }
+    if (e->replication.transfers > 0) {
+        e->replica->leadership_pending = true; /* the successor would miss new STREAM rows; see relay.h */
+        return;
+    }
 
     struct kl_err err;
     kl_err_clear(&err);
@@ -303,7 +307,7 @@ static void run_retry(struct kl_task *t) {
     free(x);
 }
 
-/* Retries a new leader's first commit if it was rejected, for example because disks were full. */
+/* Retries a new leader's first commit if it was postponed, or was rejected, for example because disks were full. */
 static void retry_leadership(struct kl_engine *e) {
     if (e->cluster != NULL && e->follows) {
         post_event(e, kl_xcalloc(1, sizeof(struct cluster_event)), run_retry);
@@ -565,6 +569,7 @@ bool kl_engine_wait_for_streams(struct kl_engine *e) {
 
 void kl_engine_sync_streams(struct kl_engine *e) {
     struct kl_err err;
+    e->replication.transfers++; /* the transfer that follows ends only with the process */
     if (kl__relay_await_copies(e, 0, &err) != KL_OK) {
         kl_log_warn("cluster", "STREAM rows may be lost when this server stops: %s", err.msg);
     }

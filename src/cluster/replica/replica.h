@@ -31,7 +31,7 @@ bool kl_engine_has_streams(const struct kl_engine *e);
  * STREAM rows. Returns false on timeout. Call it in the query pool. */
 bool kl_engine_wait_for_streams(struct kl_engine *e);
 /* Waits up to a few seconds for the followers to receive this node's STREAM rows, and logs a warning if they do not.
- * Call it before transferring leadership. */
+ * Call it before a stopping server transfers leadership. If the node is elected afterward, it accepts no writes. */
 void kl_engine_sync_streams(struct kl_engine *e);
 /* Returns true if the engine has signaled its process to exit because it can no longer take part in the cluster. The
  * process should then exit with an error status. */

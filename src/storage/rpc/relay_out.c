@@ -8,6 +8,7 @@
  *
  * The writer thread and topic consumers add records, and the cluster's threads remove them. The lock is a leaf lock. */
 #include "raft/bulk.h"
+#include "raft/members.h"
 #include "storage/rpc/routing.h"
 #include "storage/writer/channels.h"
 #include "storage/writer/relay.h"
@@ -314,7 +315,9 @@ enum kl_rc kl__relay_await_copies(struct kl_engine *e, uint16_t target, struct k
     pthread_mutex_unlock(&o->lock);
     pthread_cond_broadcast(&o->changed);
     kl_pool_wait_begin();
-    while ((found = find_lacking(o, target, &lacking)) && kl_clock_mono_ms() < end_ms) {
+    /* If the target loses its election, any voter can win the next one, so the others get time for their copies too. */
+    while (
+        ((found = find_lacking(o, target, &lacking)) || find_lacking(o, 0, &lacking)) && kl_clock_mono_ms() < end_ms) {
         usleep(COPIES_POLL_US);
     }
     kl_pool_wait_end();
@@ -325,6 +328,16 @@ enum kl_rc kl__relay_await_copies(struct kl_engine *e, uint16_t target, struct k
     kl_fail(err, KL_E_TIMEOUT, "node %u has not finished copying the rows of STREAM tables", lacking.node);
     kl_err_hint(err, "The leader has not changed. Try again in a few seconds.");
     return KL_E_TIMEOUT;
+}
+
+enum kl_rc kl__relay_transfer_leadership(struct kl_engine *e, uint16_t target, uint16_t *ret, struct kl_err *err) {
+    e->replication.transfers++;
+    enum kl_rc rc = kl__relay_await_copies(e, target, err);
+    if (rc == KL_OK) {
+        rc = kl_raft_transfer_leadership(e->cluster, target, ret, err);
+    }
+    e->replication.transfers--;
+    return rc;
 }
 
 static bool is_drained(const struct kl__relay_out *o) {

@@ -62,6 +62,9 @@ void kl__relay_send(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shar
  * in-memory state. The next leader is node `target`, or any active voter if `target` is 0. Returns KL_E_TIMEOUT if the
  * transfer could lose STREAM rows. Must not be called on an event loop or the writer thread. */
 enum kl_rc kl__relay_await_copies(struct kl_engine *e, uint16_t target, struct kl_err *err);
+/* Calls kl__relay_await_copies, and then kl_raft_transfer_leadership. If the target loses its election and this node is
+ * elected again, Raft repeats the transfer without that wait, so the node accepts no writes until the call returns. */
+enum kl_rc kl__relay_transfer_leadership(struct kl_engine *e, uint16_t target, uint16_t *ret, struct kl_err *err);
 /* Waits briefly until the followers have applied all queued records, then ends their sessions. Call before stopping the
  * cluster. */
 void kl__relay_drain(struct kl_engine *e);

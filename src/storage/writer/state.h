@@ -73,6 +73,7 @@ struct kl__engine_replication {
     _Atomic bool out_of_cluster;
     /* number of referenced files that file repair has found missing on this node, or -1 before its first check */
     _Atomic int64_t files_missing;
+    _Atomic unsigned transfers; /* leadership transfers that this node has begun and not finished */
     /* replicates STREAM rows and leases to followers (relay.h); this and the next two fields are NULL outside a
      * cluster */
     struct kl__relay_out *relay_out;
