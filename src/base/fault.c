@@ -17,25 +17,27 @@ struct point {
     char name[64];
     uint64_t failing_pass; /* the fault triggers when the point is reached for the nth time, counting from 1 */
     uint64_t passed;
-    bool and_later, kills;
+    bool and_later, kills, holds;
 };
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-static struct point points[MAX_POINTS]; /* protected by lock */
-static size_t point_count;              /* protected by lock */
+static pthread_cond_t replaced = PTHREAD_COND_INITIALIZER; /* signaled when the list of points changes */
+static struct point points[MAX_POINTS];                    /* protected by lock */
+static size_t point_count;                                 /* protected by lock */
 _Atomic bool kl_fault__armed;
 
 static void parse_point(struct kl_slice text, struct point *ret) {
     const char *colon = memchr(text.ptr, ':', text.len);
-    KL_ASSERT(colon && "fault point is name:n, name:n+ or name:n!");
+    KL_ASSERT(colon && "fault point is name:n, name:n+, name:n! or name:n=");
     size_t name_len = (size_t)(colon - text.ptr);
     KL_ASSERT(name_len > 0 && name_len < sizeof ret->name);
     struct kl_slice number = kl_slice_from(text, name_len + 1);
     char last = number.len ? number.ptr[number.len - 1] : 0;
-    number.len -= last == '+' || last == '!';
+    number.len -= last == '+' || last == '!' || last == '=';
     uint64_t failing_pass;
     KL_ASSERT(kl_parse_u64(number, &failing_pass) && failing_pass > 0);
-    *ret = (struct point){.failing_pass = failing_pass, .and_later = last == '+', .kills = last == '!'};
+    *ret = (struct point){.failing_pass = failing_pass, .kills = last == '!', .holds = last == '='};
+    ret->and_later = last == '+' || ret->holds;
     memcpy(ret->name, text.ptr, name_len);
 }
 
@@ -51,10 +53,11 @@ void kl_fault_set(const char *spec) {
         rest = kl_slice_from(rest, comma ? len + 1 : len);
     }
     atomic_store(&kl_fault__armed, point_count > 0);
+    pthread_cond_broadcast(&replaced);
     pthread_mutex_unlock(&lock);
 }
 
-/* Counts one execution of a fault point, and returns true if it must fail. The caller holds the lock. */
+/* Counts one execution of a fault point, and returns true if it triggers. The caller holds the lock. */
 static bool pass(struct point *p) {
     p->passed++;
     if (p->passed == p->failing_pass) {
@@ -66,14 +69,28 @@ static bool pass(struct point *p) {
     return p->passed == p->failing_pass || (p->and_later && p->passed > p->failing_pass);
 }
 
+/* Returns true if the armed points hold the threads that reach `name`. The caller holds the lock. */
+static bool is_held(const char *name) {
+    for (size_t i = 0; i < point_count; i++) {
+        if (points[i].holds && strcmp(points[i].name, name) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 bool kl_fault__pass(const char *name) {
-    bool fails = false;
+    bool fails = false, waits = false;
     pthread_mutex_lock(&lock);
     for (size_t i = 0; i < point_count; i++) {
         struct point *p = &points[i];
-        if (strcmp(p->name, name) == 0) {
-            fails |= pass(p);
+        if (strcmp(p->name, name) == 0 && pass(p)) {
+            waits |= p->holds;
+            fails |= !p->holds;
         }
+    }
+    while (waits && is_held(name)) {
+        pthread_cond_wait(&replaced, &lock);
     }
     pthread_mutex_unlock(&lock);
     return fails;

@@ -1,4 +1,4 @@
-/* Named fault points, with which tests make an operation fail or crash the process at a chosen line.
+/* Named fault points, with which tests fail an operation, hold a thread or crash the process at a chosen line.
  *
  * Every build contains the points, so the tests exercise the same object code that is released. A point is inactive
  * until kl_fault_set() arms it, and the released server never calls that function. The server that the tests use,
@@ -11,9 +11,10 @@
 #include <stdatomic.h>
 
 /* Replaces the armed points with those of a comma-separated list; NULL disarms all of them. "store.commit:3" fails the
- * third commit, "store.commit:3+" also fails all later ones, and "store.commit:3!" raises SIGKILL at the third. The
- * first failure is logged to standard error as "fault point store.commit:3". Aborts if the list is malformed, because a
- * test that injects no fault would prove nothing. Any thread. */
+ * third commit, "store.commit:3+" also fails all later ones, and "store.commit:3!" raises SIGKILL at the third.
+ * "store.commit:3=" blocks the threads of the third and later commits until a new list no longer holds that point, and
+ * they then proceed without a failure. The first trigger is logged to standard error as "fault point store.commit:3".
+ * Aborts if the list is malformed, because a test that injects no fault would prove nothing. Any thread. */
 void kl_fault_set(const char *spec);
 
 extern _Atomic bool kl_fault__armed;

@@ -12,7 +12,7 @@
 #include <unistd.h>
 
 #define LIST_BYTES 1024
-#define POLL_US 50000
+#define POLL_US 10000
 
 /* Arms the points in the file if it has changed, and then copies it to PATH.armed as an acknowledgment. */
 static void arm_from_file(const char *path) {

@@ -1,9 +1,8 @@
 // Two groups of three nodes under load, in which a test kills the nodes that reach a fault point.
 import assert from 'node:assert/strict';
-import { readFileSync, renameSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { assertSameData } from './cluster.js';
 import { canonical, Copy } from './copy.js';
+import { armRunning, replaceableFaults } from './faults.js';
 import { addGroup, type Sharded, startGroups, through } from './groups.js';
 import type { Client } from './http.js';
 import type { Links } from './links.js';
@@ -15,7 +14,6 @@ import { Socket } from './ws.js';
 
 export const TIMEOUT_MS = 60_000;
 const PAUSE_MS = 60;
-const FAULT_FILE = 'faults'; // relative to each server's directory
 const FILTER = 'SELECT * FROM lists WHERE length(items) % 3 > 0';
 const MAINTAINED = [
   'SELECT count(*) AS n, sum(length(items)) AS total FROM lists',
@@ -23,17 +21,9 @@ const MAINTAINED = [
 ];
 const RESUBSCRIBE_CODES: unknown[] = ['CLUSTER_UNAVAILABLE', 'NOT_LEADER', 'OVERLOADED', 'WRONG_GROUP'];
 
-/** Replaces the armed fault points, and waits until the running nodes have read them. They apply after restarts too. */
+/** Replaces the armed fault points, but keeps the one that verifies each move. */
 export async function arm(nodes: Server[], faults: string[]): Promise<void> {
-  const list = ['move.verify:1+', ...faults].join();
-  const pathOf = (node: Server, suffix = '') => join(node.dir, FAULT_FILE + suffix);
-  for (const node of nodes) {
-    writeFileSync(pathOf(node, '.new'), list);
-    renameSync(pathOf(node, '.new'), pathOf(node));
-  }
-  for (const node of nodes) {
-    await eventually(() => node.alive() && assert.equal(readFileSync(pathOf(node, '.armed'), 'utf8'), list));
-  }
+  await armRunning(nodes, ['move.verify:1+', ...faults]);
 }
 
 interface User {
@@ -64,7 +54,7 @@ export class CrashCluster {
   }
 
   static async start(random: Random, links?: Links): Promise<CrashCluster> {
-    const env = { KALAMDB_FAULT: 'move.verify:1+', KALAMDB_FAULT_FILE: FAULT_FILE };
+    const env = { KALAMDB_FAULT: 'move.verify:1+', ...replaceableFaults };
     const cluster = await startGroups([3], { 'logging.level': 'info' }, { env }, links);
     await addGroup(cluster, 3, { env });
     const self = new CrashCluster(cluster, random);
