@@ -251,7 +251,10 @@ static bool rebind_query(struct kl_live__sub *s) {
 }
 
 void kl_live__sub_table_altered(struct kl_live__sub *s, int64_t seq) {
-    kl_live__group_leave(s->group, s);
+    /* If the subscription is not a member yet, a pending sync point is for the old group, and its reply is discarded. */
+    if (s->flags & KL_LIVE__SUB_MEMBER) {
+        kl_live__group_leave(s->group, s);
+    }
     if (!rebind_query(s)) {
         return;
     }
@@ -290,12 +293,6 @@ void kl_live__sub_update_claims(struct kl_live__sub *s, struct kl_slice claims, 
         kl_live_client_retryable_error(s->client, kl_live__sub_id(s), "SUBSCRIPTION_FAILED",
             KL_S("the user's claims have changed; subscribe again"));
         kl_live__sub_end(s, NULL, KL_SLICE_NONE);
-        return;
-    }
-    if (!(s->flags & KL_LIVE__SUB_MEMBER)) {
-        /* the writer thread is about to register the subscription with the old claims */
-        kl_live__sub_end(s, "SUBSCRIPTION_FAILED",
-            KL_S("Subscription registration failed: the user's claims changed concurrently; try again"));
         return;
     }
     if (s->flags & KL_LIVE__SUB_STARTED && !kl_live__query_is_rerun(s->group->query)) {
@@ -504,12 +501,12 @@ static void handle_sync_point(struct kl_live__sub *s, struct kl_live__sync_point
     /* True if the query was bound again while the call to the writer thread was pending. */
     bool is_rebound = p->group != s->group;
     s->flags &= (uint8_t)~KL_LIVE__SUB_SYNCING;
-    if (p->joined != NULL && p->joined != s->group) {
-        kl_live__sub_set_group(s, p->joined);
-    }
     if (p->rc != KL_OK || is_rebound) {
         retry_sync_point(s, p, is_rebound);
         return;
+    }
+    if (p->joined != NULL && p->joined != s->group) {
+        kl_live__sub_set_group(s, p->joined);
     }
     s->tries = 0;
 

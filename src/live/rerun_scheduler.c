@@ -147,9 +147,11 @@ static void dispatch(struct kl_live__hub *h) {
         kl_loop_cancel(h->loop, &s->timer);
     }
 
+    /* The runs are taken first, so that the check for new claims in kl_live__hub_begin follows all their snapshots. */
+    struct kl_live__turn *finished = atomic_exchange(&s->finished, NULL);
     kl_live__hub_begin(h);
     s->is_dispatching = true;
-    for (struct kl_live__turn *t = atomic_exchange(&s->finished, NULL), *next; t != NULL; t = next) {
+    for (struct kl_live__turn *t = finished, *next; t != NULL; t = next) {
         next = t->next;
         end_turn(s, t->queue);
         t->finish(t);

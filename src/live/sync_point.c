@@ -161,11 +161,12 @@ static void run_reply(struct kl_task *t) {
     kl_live__hub_begin(h);
 
     /* The subscription becomes a member only now, so it receives none of the batches that precede the reply. If it has
-     * ended meanwhile, the writer thread has still counted it, and must be notified that it has left. */
+     * ended or was bound again meanwhile, the writer thread has still counted it, and must be notified that it has
+     * left. */
     if (p->joined != NULL) {
         kl_live__group_hold(p->joined);
         p->joined->on_unused = leave_writer;
-        if (p->sub->state == KL_LIVE__ENDED) {
+        if (p->sub->state == KL_LIVE__ENDED || p->sub->group != p->group) {
             p->joined->left++;
         } else {
             kl_live__group_enter(p->joined, p->sub);
