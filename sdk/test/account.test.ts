@@ -172,6 +172,33 @@ test('a session is restored from storage, and refreshed when its token is reject
   await assert.rejects(me(other), { code: 'NOT_LOGGED_IN' });
 });
 
+test('another tab finds a session at every step of a renewal', async (t) => {
+  const storage = createStorage();
+  const found = new Set<string | undefined>();
+  const observed =
+    <A extends unknown[]>(change: (...args: A) => void) =>
+    (...args: A) => {
+      change(...args);
+      found.add(connect(t, { storage }).currentUser()?.id);
+    };
+  const client = connect(t, {
+    storage: { ...storage, setItem: observed(storage.setItem), removeItem: observed(storage.removeItem) },
+  });
+  await client.refreshToken((await client.login(ann)).refresh_token);
+  assert.deepEqual([...found], ['ann']);
+  await client.logout();
+});
+
+test('if a session cannot be stored, it remains in memory and the previous one is removed', async (t) => {
+  const storage = createStorage();
+  const client = connect(t, { storage });
+  await client.login(ann);
+  t.mock.method(storage, 'setItem', () => assert.fail('the storage is full'));
+  await client.login(ben);
+  assert.deepEqual([await me(client), storage.items.size], ['ben', 0]);
+  await client.logout();
+});
+
 test('a write of one user is not retried with the credentials of the next user', async (t) => {
   const client = connect(t);
   await client.login(ann);

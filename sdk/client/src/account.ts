@@ -116,9 +116,13 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
     listeners.forEach((listener) => notify(listener, user));
   }
 
+  /** Replaces the stored session in one step, because another tab would take a missing one for a logout. */
   function persist(next: LoginResponse | null): void {
-    attempt(() => storage!.removeItem(key));
-    if (next && !attempt(() => [storage!.setItem(key, JSON.stringify(next))])) {
+    const isStored = next && attempt(() => [storage!.setItem(key, JSON.stringify(next))]);
+    if (!isStored) {
+      attempt(() => storage!.removeItem(key)); // the next page must not find the previous session
+    }
+    if (next && !isStored) {
       storage = null; // storage is not writable, so the session lasts only until the page closes
     }
     adopt(next);
