@@ -3,13 +3,14 @@
 import assert from 'node:assert/strict';
 import { after, before, type TestContext } from 'node:test';
 import { Auth, createClient, type Client, type ClientOptions, type User, type Watch } from '@kalamdb/client';
-import type { WriteQueue } from '@kalamdb/client/offline';
+import { createQueue, openAsyncStorage, type WriteQueue } from '@kalamdb/client/offline';
 import type { Page } from 'playwright-core';
 import { eventually, sleep } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { lastToken } from '../../tests/it/lib/signup.js';
 import { test } from '../../tests/it/lib/test.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
+import { createItems } from './lib/native.js';
 
 const password = 'Long-Enough-7!';
 const [ann, ben] = ['ann', 'ben'].map((name) => ({ email: `${name}@example.org`, password }));
@@ -197,6 +198,33 @@ test('if a session cannot be stored, it remains in memory and the previous one i
   await client.login(ben);
   assert.deepEqual([await me(client), storage.items.size], ['ben', 0]);
   await client.logout();
+});
+
+test('cached rows do not wait for the renewal of a token, and disappear if it is rejected', async (t) => {
+  async function start(disk: Map<string, string>) {
+    const client = connect(t, { storage: await openAsyncStorage(createItems(disk)), queue: createQueue() });
+    const watch = client.watch<{ body: string }>('notes');
+    watch.subscribe(() => undefined);
+    return { client, bodies: () => watch.getSnapshot().rows.map(({ body }) => body) };
+  }
+  const disk = new Map<string, string>();
+  const first = await start(disk);
+  await first.client.login(ann);
+  await eventually(() => assert.match([...disk.values()].join(), /of ann/));
+  await eventually(() => assert.match([...disk].filter(([key]) => key.includes('index')).join(), /notes/));
+  const saved = new Map(disk);
+  await first.client.logout();
+
+  const { fetch } = globalThis;
+  const now = Date.now;
+  let release = () => {};
+  const released = new Promise<void>((done) => (release = done));
+  t.mock.method(globalThis, 'fetch', (...call: Parameters<typeof fetch>) => released.then(() => fetch(...call)));
+  t.mock.method(Date, 'now', () => now() + 25 * 3_600_000);
+  const nextDay = await start(saved);
+  await eventually(() => assert.deepEqual(nextDay.bodies(), ['of ann']));
+  release();
+  await eventually(() => assert.deepEqual([nextDay.client.currentUser(), nextDay.bodies()], [null, []]));
 });
 
 test('a write of one user is not retried with the credentials of the next user', async (t) => {

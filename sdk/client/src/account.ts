@@ -3,7 +3,7 @@
 // The session, which is the response to the last login, is saved in `storage`. All tabs of a browser share that
 // storage, so the session is read again whenever a token is needed: another tab may have used the refresh token or
 // logged out. The core only sees the account as an `authProvider`.
-import { timeLeft, type AuthCredentials } from './auth.js';
+import { timeLeft, type AuthCredentials, type Credentials } from './auth.js';
 import type { Core, CoreOptions } from './core.js';
 import { KalamError, notify } from './errors.js';
 import { post, type PostOptions } from './http.js';
@@ -62,7 +62,7 @@ export interface AccountCalls {
 }
 
 export interface Account {
-  credentials(rejected?: string): Promise<AuthCredentials>;
+  readonly credentials: Credentials;
   readonly calls: AccountCalls & Pick<Core, 'logout'> & { refreshToken(token: string): Promise<LoginResponse> };
 }
 
@@ -150,12 +150,14 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
     }
   }
 
-  async function credentials(rejected?: string): Promise<AuthCredentials> {
+  async function credentials(rejected?: string, needsUserOnly?: boolean): Promise<AuthCredentials> {
     const id = user?.id;
     const found = current();
-    if (found && found.access_token === rejected) {
+    // Even an expired token names its user, so reading the device's data never waits for a request.
+    const mayRefresh = found && !needsUserOnly;
+    if (mayRefresh && found.access_token === rejected) {
       await refresh(found);
-    } else if (found && timeLeft(found.access_token) < RENEW_MS) {
+    } else if (mayRefresh && timeLeft(found.access_token) < RENEW_MS) {
       // Ignore a failed refresh, because the old token still identifies the user while the client is offline.
       await refresh(found).catch(() => undefined);
     }

@@ -108,8 +108,11 @@ export interface Tokens {
   refresh(token: string): Promise<LoginResponse>;
 }
 
-/** An AuthProvider that also receives the token that the server rejected most recently. */
-export type Credentials = (rejected?: string) => ReturnType<AuthProvider>;
+/**
+ * An AuthProvider that also receives the token that the server rejected most recently. With `needsUserOnly`, the caller
+ * will not send the token, so it may be expired or rejected.
+ */
+export type Credentials = (rejected?: string, needsUserOnly?: boolean) => ReturnType<AuthProvider>;
 
 export function createTokens(servers: Servers, provider: Credentials, retry?: AuthProviderRetryOptions): Tokens {
   let type: Tokens['type'] = null;
@@ -132,9 +135,9 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
     session.isKnown = true;
   }
 
-  async function credentials(): Promise<AuthCredentials> {
+  async function credentials(needsUserOnly?: boolean): Promise<AuthCredentials> {
     try {
-      const found = await resolveAuthProviderWithRetry(() => provider(lastRejected), retry);
+      const found = await resolveAuthProviderWithRetry(() => provider(lastRejected, needsUserOnly), retry);
       type = found.type;
       return found;
     } catch (cause) {
@@ -196,7 +199,7 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
       return claims(token).sub;
     },
     async user() {
-      const found: AuthCredentials = token && session.isKnown ? { type: 'jwt', token } : await credentials();
+      const found: AuthCredentials = token && session.isKnown ? { type: 'jwt', token } : await credentials(true);
       return found.type === 'basic' ? found.user : (claims(found.token).sub ?? '');
     },
     renew,

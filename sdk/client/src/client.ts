@@ -32,7 +32,7 @@ export interface Client<S extends Tables<S> = AnyTables>
 /** Creates a client, which sends nothing until its first call. Throws a `TypeError` if `url` is missing or invalid. */
 export function createClient<S extends Tables<S> = AnyTables>(initial: ClientOptions): Client<S> {
   const options = { ...initial }; // a copy, because setters such as `setLogLevel` modify it
-  const server = createCore(options, (refused) => account!.credentials(refused));
+  const server = createCore(options, (...call) => account!.credentials(...call));
   const account: Account | undefined =
     options.auth || options.authProvider ? undefined : createAccount(server, options);
   const queries = createQueryCalls<S>(server, options);
