@@ -227,6 +227,28 @@ test('cached rows do not wait for the renewal of a token, and disappear if it is
   await eventually(() => assert.deepEqual([nextDay.client.currentUser(), nextDay.bodies()], [null, []]));
 });
 
+test("a proxy's page with the status 401 ends neither the session nor a watch", async (t) => {
+  const storage = createStorage();
+  const client = connect(t, { storage });
+  await client.login(ann);
+  let page = '';
+  const proxy = t.mock.method(globalThis, 'fetch', async () => new Response(page, { status: 401 }));
+  for (page of ['<h1>Log in</h1>', 'null', '{"error":"unauthorized"}', '{"error":"Unauthorized","message":"Log in"}']) {
+    const once = connect(t, { storage, authProviderMaxAttempts: 1 });
+    await assert.rejects(me(once), { code: 'HTTP_ERROR', status: 401, retryable: true });
+    assert.equal(once.currentUser()?.id, 'ann');
+  }
+
+  const other = connect(t, { auth: Auth.basic('ann', password), maxReconnectDelayMs: 10 });
+  const watch = other.watch('notes');
+  watch.subscribe(() => undefined);
+  await eventually(() => assert.ok(other.getReconnectAttempts() > 5));
+  proxy.mock.restore();
+  await eventually(() => assert.equal(watch.getSnapshot().status, 'live'));
+  assert.equal(await me(client), 'ann');
+  await client.logout();
+});
+
 test('a write of one user is not retried with the credentials of the next user', async (t) => {
   const client = connect(t);
   await client.login(ann);

@@ -34,7 +34,7 @@ async function route(request: IncomingMessage): Promise<[number, unknown]> {
 
 const http = createServer(async (request, response) => {
   const [status, body] = await route(request).catch((error): [number, unknown] => {
-    if (error instanceof KalamError && error.status === 401) {
+    if (error instanceof KalamError && error.status === 401 && error.code !== 'HTTP_ERROR') {
       return [401, { detail: 'Not authenticated' }];
     }
     console.error('a request failed:', error);

@@ -6,7 +6,7 @@
 import { timeLeft, type AuthCredentials, type Credentials } from './auth.js';
 import type { Core, CoreOptions } from './core.js';
 import { KalamError, notify } from './errors.js';
-import { post, type PostOptions } from './http.js';
+import { isUnauthorized, post, type PostOptions } from './http.js';
 import type {
   LoginResponse,
   MetadataRequest,
@@ -140,7 +140,7 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
    */
   async function refresh({ refresh_token: token, user: { id } }: LoginResponse): Promise<void> {
     const next = await postAuth('refresh', undefined, { token, repeatable: true }).catch((error: KalamError) => {
-      if (error.status !== 401) {
+      if (!isUnauthorized(error)) {
         throw error;
       }
     });

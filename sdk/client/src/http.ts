@@ -58,6 +58,7 @@ export interface PostOptions extends RequestOptions {
 }
 
 const QUERY = /^\s*(select|with)\b[^;]*;?\s*$/i;
+const AUTH_CODES = /^(MISSING_AUTHORIZATION|INVALID_CREDENTIALS|TOKEN_EXPIRED|SETUP_REQUIRED)$/;
 const RETRIES = 3;
 const MAX_WAIT_MS = 30_000;
 const UNKNOWN_FORM_BYTES = 10 << 20; // assumed in React Native, where a form does not list its parts
@@ -68,6 +69,9 @@ const isGatewayError = (status: number) => status > 501 && status < 505;
 /** Returns true if the server is unreachable or unavailable, so that another server may be able to respond. */
 export const isUnavailable = ({ retryable, status }: KalamError): boolean =>
   retryable && (status === 0 || isGatewayError(status));
+
+/** Returns true if the server itself has rejected the credentials. A proxy's page can also have the status 401. */
+export const isUnauthorized = ({ status, code }: KalamError): boolean => status === 401 && code !== 'HTTP_ERROR';
 
 /** Resolves after `ms` milliseconds, or rejects when the signal is aborted. */
 export function pause(ms: number, signal?: AbortSignal): Promise<void> {
@@ -234,7 +238,8 @@ export async function post<T>(servers: Servers, path: string, body: unknown, opt
         servers.leave(url);
       }
       const isLast = repeat === RETRIES + others || (!hasNext && retryAfterMs > MAX_WAIT_MS);
-      if (!retryable || !(may || readRetry) || isLost || isLast) {
+      // After a 401, the caller decides whether to retry with another token.
+      if (!retryable || error.status === 401 || !(may || readRetry) || isLost || isLast) {
         throw error;
       }
       if (readRetry && !may) {
@@ -276,6 +281,9 @@ async function send<T>(
   try {
     result = parseJson(text);
   } catch {
+    // The response is a proxy's page.
+  }
+  if (result === undefined || (response.status === 401 && !isOwnRejection(result))) {
     result = { error: 'http_error', message: `${response.status} ${text.slice(0, 200) || response.statusText}` };
   }
   const { committed, message } = (result as Partial<SqlFailure> | null)?.error ?? {};
@@ -297,11 +305,17 @@ async function send<T>(
   return result as T;
 }
 
+/** Returns true if the body of a 401 has one of the server's two formats. Some proxies also respond with JSON. */
+function isOwnRejection(body: unknown): boolean {
+  const { error, message } = Object(body);
+  return error === 'unauthorized' ? !!message : AUTH_CODES.test(error?.code);
+}
+
 function toError({ status, headers }: Response, body: SqlFailure | ErrorResponse): KalamError {
   const more = {
     status,
     requestId: headers.get('x-request-id') ?? undefined,
-    retryable: status === 429 || isGatewayError(status),
+    retryable: status === 429 || isGatewayError(status) || (status === 401 && body.error === 'http_error'),
     retryAfterMs: Number(headers.get('retry-after')) * 1000 || undefined,
   };
   if (typeof body.error === 'object') {

@@ -125,7 +125,10 @@ class AsyncKalam(AsyncSession):
         return AsyncSession(self._login, check_user(user))
 
     async def authenticate(self, token: str) -> AsyncUser:
-        """Verifies a user's access token with the server. Raises KalamError with status 401 if it is invalid."""
+        """Verifies a user's access token with the server. Raises KalamError with status 401 if it is invalid.
+
+        If the error's code is HTTP_ERROR, a proxy has responded instead of the server, and the token may be valid.
+        """
         if not (token.isascii() and token.isprintable()):
             raise KalamError("UNAUTHORIZED", "the token is malformed", status=401)
         login = Login(self._login.servers, lambda: token)

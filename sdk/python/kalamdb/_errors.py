@@ -5,6 +5,8 @@ from dataclasses import dataclass
 
 import msgspec
 
+_AUTH_CODES = ("MISSING_AUTHORIZATION", "INVALID_CREDENTIALS", "TOKEN_EXPIRED", "SETUP_REQUIRED")
+
 
 @dataclass(eq=False)
 class KalamError(Exception):
@@ -55,11 +57,20 @@ class KalamError(Exception):
         return self.code == "NETWORK" or self.status in (502, 503, 504)
 
 
+def _is_own_rejection(error: object, message: object) -> bool:
+    """Returns true if the body of a 401 has one of the server's two formats. Some proxies also respond with JSON."""
+    if isinstance(error, dict):
+        return error.get("code") in _AUTH_CODES
+    return error == "unauthorized" and bool(message)
+
+
 def from_response(status: int, headers: Mapping[str, str], content: bytes) -> KalamError:
     """Converts any of the server's error formats, or the error page of a proxy."""
     try:
         body = msgspec.json.decode(content)
         found = body["error"]
+        if status == 401 and not _is_own_rejection(found, body.get("message")):
+            raise ValueError("the response is a proxy's")
         if isinstance(found, dict):
             fields = {name: value for name, value in found.items() if name in KalamError.__annotations__}
             error = KalamError(fields.pop("code"), fields.pop("message"), **fields)
@@ -73,6 +84,7 @@ def from_response(status: int, headers: Mapping[str, str], content: bytes) -> Ka
                 )
     except (msgspec.DecodeError, ValueError, KeyError, TypeError):
         error = KalamError("HTTP_ERROR", f"status {status} {content[:200].decode(errors='replace')}")
+        error.retryable = status == 401  # The server has not rejected the credentials.
     error.status = status
     error.retryable |= status == 429 or error.unavailable
     error.request_id = headers.get("X-Request-ID")

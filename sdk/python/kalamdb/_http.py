@@ -210,6 +210,8 @@ class Servers:
                 # After a serialization failure, the whole transaction must restart.
                 if not error.retryable or not is_safe or is_last or error.sqlstate == "40001":
                     raise
+                if error.status == 401:  # The caller decides whether to retry with another token.
+                    raise
             await asyncio.sleep(delay)
 
     async def _send_to(self, url: str, request: Request) -> Response:

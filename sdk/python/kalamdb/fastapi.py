@@ -57,7 +57,7 @@ async def current_user(
         try:
             user = await db.authenticate(bearer.credentials)
         except KalamError as error:
-            if error.status in (401, 403):
+            if error.status in (401, 403) and error.code != "HTTP_ERROR":  # A proxy's page proves nothing.
                 raise unauthorized from error
             log.warning("cannot verify a token: %s", error)
             raise HTTPException(503, "The database is unavailable") from error

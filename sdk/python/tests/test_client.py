@@ -10,13 +10,16 @@ import time
 from typing import Any
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 from conftest import DEAD_SERVER, Proxy
-from fastapi import FastAPI
+from fastapi import FastAPI, HTTPException, Request
+from fastapi.security import HTTPAuthorizationCredentials
 from opentelemetry import trace as telemetry
 
 import kalamdb
 from kalamdb import AsyncKalam, AsyncTransaction, Kalam, KalamError, Transaction
-from kalamdb.fastapi import CurrentUser, lifespan
+from kalamdb.fastapi import CurrentUser, current_user, lifespan
 
 pytestmark = pytest.mark.anyio
 
@@ -254,6 +257,23 @@ async def test_fastapi(proxy: Proxy) -> None:
         response = await get(authorization=f"Bearer {os.environ['ANN_TOKEN']}", traceparent=f"00-{3:032}-{4:016}-01")
         assert response == (200, ["ann", [{"name": "ann", "actor": None}]])
         assert proxy.sent.count(f"traceparent: 00-{3:032}-".encode()) == 2
+
+
+@pytest.mark.parametrize("page", ["<h1>Log in</h1>", '{"error": "Unauthorized", "message": "Log in"}', "null"])
+async def test_status_401_of_a_proxy_does_not_reject_the_token(page: str) -> None:
+    async def respond(_: web.BaseRequest) -> web.Response:
+        return web.Response(status=401, text=page)
+
+    async with RawTestServer(respond) as proxy, AsyncKalam(f"http://127.0.0.1:{proxy.port}") as db:
+        with pytest.raises(KalamError) as raised:
+            await db.authenticate("token")
+        assert (raised.value.code, raised.value.retryable) == ("HTTP_ERROR", True)
+
+        app = FastAPI()
+        app.state.kalam = db
+        bearer = HTTPAuthorizationCredentials(scheme="Bearer", credentials="token")
+        with pytest.raises(HTTPException, match="503"):
+            await anext(current_user(Request({"type": "http", "app": app, "headers": []}), bearer))
 
 
 def test_metadata_is_set_at_sign_up_and_merged_later() -> None:

@@ -42,7 +42,9 @@ function toError(status: number, body: ArrayBuffer): KalamError {
     const { error, message } = JSON.parse(new TextDecoder().decode(body));
     return new KalamError((error.code ?? error).toUpperCase(), error.message ?? message, more);
   } catch {
-    return new KalamError('HTTP_ERROR', `the server responded with status ${status}`, more);
+    // A proxy's page with the status 401 does not mean that the session has ended.
+    const retryable = more.retryable || status === 401;
+    return new KalamError('HTTP_ERROR', `the server responded with status ${status}`, { status, retryable });
   }
 }
 

@@ -10,7 +10,7 @@ import {
   type SetupStatus,
   type User,
 } from '@kalamdb/client';
-import { post } from '@kalamdb/client/http';
+import { isUnauthorized, post } from '@kalamdb/client/http';
 import { createServers } from '@kalamdb/client/servers';
 import { nameOfAccount } from './account.js';
 import { beginLogin, endLogin, isBackFromProvider } from './provider.js';
@@ -70,7 +70,7 @@ async function credentials(): Promise<AuthCredentials> {
       await refreshToken();
     } catch (error) {
       const { value } = session;
-      if ((error as KalamError).status !== 401 || value.state !== 'in') {
+      if (!isUnauthorized(error as KalamError) || value.state !== 'in') {
         throw error;
       }
       session.value = { ...value, ended: true };
@@ -147,8 +147,8 @@ export async function start(): Promise<void> {
       return await refreshToken();
     }
   } catch (error) {
-    const { status, message } = error as KalamError;
-    if (status !== 401 || back) {
+    const { message } = error as KalamError;
+    if (!isUnauthorized(error as KalamError) || back) {
       session.value = { state: 'out', reason: message };
       void fetchStatus();
       return;
