@@ -196,6 +196,26 @@ test('the client reconnects immediately when the page comes online or becomes vi
   }
 });
 
+test('a silent connection is replaced although the clock is set back', { timeout: 30_000 }, async (t) => {
+  const { now } = Date;
+  let isHeld = false;
+  let pings = 0; // since the connection has become silent
+  let backMs = 0;
+  t.mock.method(Date, 'now', () => now() - backMs);
+  const client = createClient({
+    url: proxy.url,
+    authProvider: auth,
+    pingIntervalMs: 50,
+    logLevel: 5,
+    onSend: () => void (isHeld && ++pings === 3 && (backMs = 3_600_000)),
+  });
+  t.after(() => client.disconnect());
+  await client.connect();
+  proxy.injectFault('hold');
+  isHeld = true;
+  await new Promise<void>((done) => client.onConnect(done));
+});
+
 test('authentication timeouts are retried like lost connections', async (t) => {
   const strict = await Server.start({ config: { 'websocket.auth_timeout_secs': 1 } });
   t.after(() => strict.stop());

@@ -62,6 +62,16 @@ test('a token is renewed on the open connection before it expires', async () => 
   await client.disconnect();
 });
 
+test('the renewal of a token is not delayed if the clock is set back', async (t) => {
+  const tokens = [token('ann', 4), token('ann', 3600)];
+  const { client, seen } = await follow(() => Auth.jwt(tokens.length > 1 ? tokens.shift()! : tokens[0]));
+  t.after(() => client.disconnect());
+  const { now } = Date;
+  t.mock.method(Date, 'now', () => now() - 3_600_000);
+  await eventually(() => assert.equal(seen.calls, 2));
+  assert.equal(seen.disconnected, 0);
+});
+
 test('after a change of role or user, subscriptions continue with the rows of the current user', async () => {
   let credentials: AuthCredentials = Auth.basic('ann', password);
   const { client, seen, ids } = await follow(() => credentials);

@@ -3,7 +3,7 @@
 // A request without a response may just be slow. While requests wait and their URL sends nothing, the client therefore
 // probes it every two seconds. If the probes get no response either, the server is silent, and all requests to it end.
 // All clients of a program share this state.
-import { unref } from './timers.js';
+import { stopwatch, unref } from './timers.js';
 
 export interface Waiter {
   /** True for an upload, which can delay the probes on a slow link. */
@@ -43,7 +43,7 @@ function createLiveness(url: string): Liveness {
 
   function probe(): void {
     const { signal } = (probes ??= new AbortController());
-    const start = Date.now();
+    const elapsed = stopwatch();
     fetch(`${url}/v1/api/cluster/health`, { signal })
       .then(
         async (response) => {
@@ -52,8 +52,7 @@ function createLiveness(url: string): Liveness {
           liveness.isStandalone = (await response.json()).is_cluster_mode === false;
         },
         // A prompt failure is a response too: the server is draining, or a proxy rejects the path.
-        ({ cause }) =>
-          signal.aborted || Date.now() - start > 1000 || /UNREACH/.test(cause?.code) || liveness.responded(),
+        ({ cause }) => signal.aborted || elapsed() > 1000 || /UNREACH/.test(cause?.code) || liveness.responded(),
       )
       .catch(() => undefined);
 

@@ -18,6 +18,7 @@ import { parseJson } from './json.js';
 import type { ClientMessage, ServerMessage } from './messages.js';
 import { log, LogLevel, type LogOptions } from './log.js';
 import type { Servers } from './servers.js';
+import { stopwatch } from './timers.js';
 import { openWire, type Wire } from './wire.js';
 
 export type SocketState = 'idle' | 'login' | 'joining' | 'open' | 'waiting';
@@ -104,16 +105,16 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
   let timer: ReturnType<typeof setTimeout> | undefined;
   let wire: Wire | undefined;
   let next: Wire | undefined; // a connection to another server, which will replace the current one (`wire`)
-  let dialedAt = 0; // the time at which `next` was opened
+  let sinceDial = () => 0; // the age of the latest connection attempt
   let generation = 0;
   let attempts = 0;
   let token = '';
-  let renewAt = 0;
+  let needsRenewal: (() => boolean) | undefined; // undefined if no renewal of the token is planned
   let rejections = 0; // authentication failures since a token was last accepted
   let wasAccepted = false;
-  let openedAt = 0;
-  let receivedAt = 0;
-  let pingedAt = 0; // the time of the oldest ping that has no response, or 0
+  let sinceOpen = () => 0;
+  let sinceMessage = () => 0;
+  let sincePing: (() => number) | undefined; // the age of the oldest ping that has no response
   let pingLimit = basePingLimit();
   let url = ''; // the URL that `wire` is connected to
 
@@ -154,6 +155,7 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
   }
 
   function dial(to: string): Wire {
+    sinceDial = stopwatch();
     const base = to.replace(/^http/, 'ws') + (options.prefix ?? servers.prefix);
     const created = openWire(`${base}/v1/ws${servers.query || '?'}`, !options.disableCompression, {
       opened: () => authenticate(created),
@@ -195,13 +197,12 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
     const mine = generation;
     setTimeout(
       () => {
-        if (mine === generation && others && (!next || Date.now() - dialedAt > joinMs())) {
+        if (mine === generation && others && (!next || sinceDial() > joinMs())) {
           if (next) {
             next.close();
             servers.leave(servers.url);
           }
           servers.leave(url);
-          dialedAt = Date.now();
           next = dial(servers.url);
         }
       },
@@ -210,8 +211,8 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
   }
 
   function receive(text: string): void {
-    receivedAt = Date.now();
-    pingedAt = 0;
+    sinceMessage = stopwatch();
+    sincePing = undefined;
     notify(options.onReceive, text);
     const message = parseJson(text) as ServerMessage;
     if (message.type === 'auth_success') {
@@ -239,8 +240,7 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
   function joined(user: string): void {
     rejections = 0;
     wasAccepted = true;
-    openedAt = receivedAt;
-    pingedAt = 0;
+    sinceOpen = sinceMessage;
     tick();
     log(options, LogLevel.Info, 'Connected');
     events.opened(user);
@@ -251,7 +251,7 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
   // it expires.
   function tick(): void {
     const everyMs = options.pingIntervalMs ?? 5000;
-    if (pingedAt && Date.now() - pingedAt > pingLimit * everyMs) {
+    if (sincePing && sincePing() > pingLimit * everyMs) {
       // Double the ping timeout, because the server may only be busy with a slow query from this client, and the next
       // connection will run that query again.
       pingLimit *= 2;
@@ -259,8 +259,8 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
       return failOver('server not responding');
     }
     enter('open', everyMs || MINUTE / 2, tick);
-    if (Date.now() > renewAt) {
-      renewAt = Infinity;
+    if (needsRenewal?.()) {
+      needsRenewal = undefined;
       // If the renewal fails, the server closes the connection, and the reconnect requests a token again.
       const mine = generation;
       tokens.renew().then(
@@ -274,7 +274,7 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
       );
     }
     if (everyMs) {
-      pingedAt ||= Date.now();
+      sincePing ??= stopwatch();
       send({ type: 'sync', id: 0 });
     }
   }
@@ -283,7 +283,8 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
     // If the token's remaining lifetime is negative, the local clock is wrong, so rely on the server to report when the
     // token expires.
     const left = timeLeft(token);
-    renewAt = left > 0 ? Date.now() + Math.max(left / 2, left - MINUTE) : Infinity;
+    const elapsed = stopwatch();
+    needsRenewal = () => left > 0 && elapsed() > Math.max(left / 2, left - MINUTE);
     by.send(JSON.stringify({ type: 'authenticate', method: 'jwt', token, moves: others > 0 }));
     notify(options.onSend, '{"type":"authenticate"}');
   }
@@ -313,7 +314,7 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
     const wasOpen = state === 'open';
     const backoffMs = () =>
       Math.min(options.maxReconnectDelayMs ?? 30_000, (options.reconnectDelayMs ?? 250) * 2 ** rounds());
-    if (wasOpen && Date.now() - openedAt > backoffMs()) {
+    if (wasOpen && sinceOpen() > backoffMs()) {
       // Reset the backoff only if the connection lasted, so that a server that closes each one at once is not flooded.
       attempts = 0;
     }
@@ -360,7 +361,7 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
   // Called when the network returns or the page becomes visible. Reconnects immediately if the socket is waiting, or
   // has received nothing for two ping intervals.
   function wake(): void {
-    if (state === 'open' && Date.now() - receivedAt > 2 * (options.pingIntervalMs || 5000)) {
+    if (state === 'open' && sinceMessage() > 2 * (options.pingIntervalMs || 5000)) {
       events.silent();
       onLost('connection timed out', undefined, 0);
     } else if (state === 'waiting') {

@@ -26,7 +26,7 @@ async function launch(t: TestContext, script: string, url: string, disk: Map<str
   const whileAlive = () => new Promise<void>((done) => isAlive && done());
   const context = createContext({
     ...{ console, atob, btoa, URL, TextEncoder, AbortController, Headers, Response, WebSocket },
-    ...{ queueMicrotask, clearTimeout, clearInterval },
+    ...{ performance, queueMicrotask, clearTimeout, clearInterval },
     setTimeout: (run: () => void, ms: number) => setTimeout(() => isAlive && run(), ms).unref(),
     setInterval: (run: () => void, ms: number) => setInterval(() => isAlive && run(), ms).unref(),
     fetch: (to: string, init: RequestInit) => whileAlive().then(() => send(to, init)),
