@@ -3,8 +3,10 @@ import assert from 'node:assert/strict';
 import { createServer, connect, type AddressInfo, type Server as Listener, type Socket } from 'node:net';
 import { after, before, test } from 'node:test';
 import { Auth, core, createClient, type Client, type LiveEvent, type Row } from '@kalamdb/client';
+import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
+import { createItems } from './lib/native.js';
 
 type FaultKind = 'cut' | 'half-close' | 'hold';
 
@@ -214,6 +216,50 @@ test('a silent connection is replaced although the clock is set back', { timeout
   proxy.injectFault('hold');
   isHeld = true;
   await new Promise<void>((done) => client.onConnect(done));
+});
+
+test('connect() neither waits for the backoff nor for a stalled attempt', { timeout: 30_000 }, async (t) => {
+  const hour = 3_600_000;
+  const options = { url: proxy.url, authProvider: auth, reconnectDelayMs: hour, maxReconnectDelayMs: hour };
+  const client = createClient({ ...options, logLevel: 5 });
+  t.after(() => client.disconnect());
+  await client.connect();
+  proxy.injectFault('cut');
+  await eventually(() => assert.ok(client.isReconnecting()));
+  await client.connect();
+
+  proxy.injectFault('cut');
+  await eventually(() => assert.ok(client.isReconnecting()));
+  const lost = t.mock.method(WebSocket.prototype, 'send', () => undefined, { times: 1 });
+  const errors: unknown[] = [];
+  client.onError((error) => errors.push(error));
+  const stalled = client.connect();
+  await eventually(() => assert.equal(lost.mock.callCount(), 1));
+  const { now } = Date;
+  t.mock.method(Date, 'now', () => now() + 3000);
+  await Promise.all([stalled, client.connect()]);
+  assert.deepEqual(errors, []);
+});
+
+test("connect() ends the queue's backoff", { timeout: 30_000 }, async (t) => {
+  await writer.query('CREATE TABLE sdk.queued (id INT PRIMARY KEY)');
+  const storage = await openAsyncStorage(createItems(new Map()));
+  const client = createClient({ url: server.url, authProvider: auth, queue: createQueue(), storage });
+  t.after(() => client.disconnect());
+  const network = t.mock.method(globalThis, 'fetch', () => Promise.reject(new TypeError('offline')));
+  const { setTimeout } = globalThis;
+  const firstBackoffMs = 250;
+  const isWaiting = new Promise<void>((done) => {
+    // The backoff never ends by itself.
+    t.mock.method(globalThis, 'setTimeout', (...call: Parameters<typeof setTimeout>) =>
+      call[1] === firstBackoffMs ? done() : setTimeout(...call),
+    );
+  });
+
+  const write = client.insert('sdk.queued', { id: 1 });
+  await isWaiting;
+  network.mock.restore();
+  await Promise.all([client.connect(), write]);
 });
 
 test('authentication timeouts are retried like lost connections', async (t) => {

@@ -75,7 +75,7 @@ export interface AttachedQueue extends Device {
   run: Core['run'];
   /** Deletes a user's queued writes and cached rows. The default is the most recent user. */
   clear(user?: string): Promise<void>;
-  /** Resumes sending after a login or logout. */
+  /** Resumes sending without a backoff, after a login, a logout or `connect()`. */
   resume(): void;
 }
 
@@ -256,7 +256,11 @@ function attachQueue(
     },
     save: async (queryKey, cached) => void (cacheRows && (await rows.save(queryKey, cached))),
 
-    resume: () => void loaded.then(uid).then(sendAll, () => undefined),
+    resume: () =>
+      void loaded.then(uid).then(
+        () => sendAll(true),
+        () => undefined,
+      ),
 
     async clear(named) {
       await loaded;

@@ -143,7 +143,7 @@ export function createSender(
   database: Database,
   { nameOf }: Writes,
   onConflict: QueueOptions['onConflict'],
-): () => Promise<void> {
+): (skipsBackoff?: boolean) => Promise<void> {
   const { callers } = outbox;
   const me = newKey();
   let isSending = false;
@@ -316,7 +316,10 @@ export function createSender(
     return true;
   }
 
-  return async () => {
+  return async (skipsBackoff) => {
+    if (skipsBackoff) {
+      wake();
+    }
     isNew = true;
     if (isSending) {
       return;

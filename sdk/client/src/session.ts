@@ -20,7 +20,8 @@ export interface SessionCalls {
   initialize(): Promise<void>;
   /**
    * Opens the connection for live queries, and resolves when it is open. This is optional, because the first live query
-   * also opens it.
+   * also opens it. If the connection or the offline queue is waiting to retry, it tries at once. Call this when the
+   * application becomes active or its network returns.
    */
   connect(): Promise<void>;
   /** Ends all live queries and closes the connection. The next call invokes `authProvider` and connects again. */
@@ -36,7 +37,7 @@ export interface SessionCalls {
 
   isConnected(): boolean;
   isReconnecting(): boolean;
-  /** Returns the number of connection attempts since the connection was lost. */
+  /** Returns the number of connection attempts since the connection was lost, or since `connect()`. */
   getReconnectAttempts(): number;
   setAutoReconnect(enabled: boolean): void;
   /**
@@ -75,7 +76,11 @@ export function createSessionCalls({ tokens, live, ...core }: Core, options: Ses
     getAuthType: () => tokens.type,
 
     initialize: async () => void (options.wsLazyConnect === false && (await live.connect())),
-    connect: live.connect,
+    connect() {
+      socket.retry();
+      core.device?.resume();
+      return live.connect();
+    },
     disconnect,
     logout: core.logout,
     shutdown: disconnect,

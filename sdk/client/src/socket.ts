@@ -85,9 +85,11 @@ export type SocketFactory = (servers: Servers, options: SocketOptions, tokens: T
 
 export interface Socket {
   readonly state: SocketState;
-  /** The number of connection attempts since the socket was last open. */
+  /** The number of connection attempts since the socket was last open, or since `retry`. */
   readonly attempts: number;
   open(): void;
+  /** Restarts the backoff, and replaces a connection that is lost or seems dead at once. Does nothing if idle. */
+  retry(): void;
   close(): void;
   /** Sends a message. The state must be `open`. */
   send(message: ClientMessage): void;
@@ -95,6 +97,7 @@ export interface Socket {
 
 const MAX_MISSED_PINGS = 6; // ping intervals without a response before the connection is considered lost
 const JOIN_MS = 15_000; // timeout for connecting and authenticating
+const STALLED_MS = 2000; // retry() replaces a connection attempt that has taken longer
 const MINUTE = 60_000;
 
 export function createSocket(servers: Servers, options: SocketOptions, tokens: Tokens, events: SocketEvents): Socket {
@@ -368,6 +371,22 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
       void open();
     }
   }
+
+  function retry(): void {
+    attempts = Math.min(attempts, 1);
+    if (state === 'joining' && sinceDial() > STALLED_MS) {
+      drop(); // the attempt may have begun on the previous network
+      enter('waiting');
+    }
+    if (state === 'open') {
+      pingLimit = 1; // until the next response, because the connection may have died with the previous network
+    }
+    // Without pings, a healthy connection is silent too.
+    if (state !== 'open' || options.pingIntervalMs !== 0) {
+      wake();
+    }
+  }
+
   const onVisible = () => void (document.visibilityState === 'visible' && wake());
   function watchPage(on: boolean): void {
     const change = on ? 'addEventListener' : 'removeEventListener';
@@ -383,6 +402,7 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
       return state === 'open' ? 0 : attempts;
     },
     open: () => void (state === 'idle' && open()),
+    retry,
     close,
     send,
   };

@@ -224,6 +224,7 @@ export const tabs =
         return relay?.socket.attempts ?? 0;
       },
       open: () => void (state === 'idle' && open()),
+      retry: () => relay?.socket.retry(),
       close,
       send: (message) => (relay ? relay.carry(me, message) : channel?.postMessage({ from: me, carry: message })),
     };
