@@ -99,3 +99,41 @@ test('if the shared connection is silent, the waiting requests of every tab end'
     assert.match(String(message), /lost its connection; the request may have run/);
   }
 });
+
+test('a tab takes over from a suspended leader, which then follows it and repeats nothing', async (t) => {
+  const cay = await server.createUser('cay', 'dba');
+  await cay.all("TRUNCATE sdk.notes; INSERT INTO sdk.notes VALUES (1, 'x')");
+  const context = await browser.newContext();
+  t.after(() => context.close());
+  const pages = [await context.newPage(), await context.newPage(), await context.newPage()];
+  for (const page of pages) {
+    // Pings are counted, so a short interval only makes the test faster.
+    await page.addInitScript('{ const real = setInterval; setInterval = (run, ms) => real(run, ms / 4); }');
+    await page.goto(`${site.url}/#${server.url},${cay.token}`);
+    await shows([page], '1');
+    await page.evaluate(`window.ids = [];
+      client.subscribeWithSql('SELECT id FROM sdk.notes', ({ type, rows = [] }) => ids.push(...rows.map(({ id }) => +id)))
+        .then(() => undefined)`);
+  }
+  const received = (ids: number[], by: Page[]) =>
+    eventually(() => Promise.all(by.map(async (page) => assert.deepEqual(await page.evaluate('ids'), ids))), 35_000);
+  await received([1], pages);
+
+  const [older, ...others] = pages;
+  const tools = await context.newCDPSession(older);
+  await tools.send('Debugger.enable');
+  const paused = new Promise((done) => tools.once('Debugger.paused', done));
+  const resumed = older.evaluate('debugger');
+  await paused;
+  await cay.ok("INSERT INTO sdk.notes VALUES (2, 'x')");
+  await received([1, 2], others);
+
+  await tools.send('Debugger.resume');
+  await resumed;
+  await cay.ok("INSERT INTO sdk.notes VALUES (3, 'x')");
+  await received([1, 2, 3], pages);
+  await eventually(async () => assert.equal(await connections(), 1));
+  await cay.ok("INSERT INTO sdk.notes VALUES (4, 'x')");
+  await received([1, 2, 3, 4], pages);
+  await eventually(async () => assert.equal((await cay.rows('SELECT live_id FROM system.live')).length, 6));
+});

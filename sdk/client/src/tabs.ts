@@ -1,9 +1,15 @@
 // `@kalamdb/client/tabs`: shares one connection among all tabs that have the same user and the same server.
 //
 // The tabs queue for a Web Lock, and the tab that holds it is the leader. The leader owns the socket and relays the
-// messages of the other tabs, which reach it through a BroadcastChannel. When the leader closes, the next tab gets the
-// lock and connects, and the subscriptions of every tab resume from their last `_seq`. Each tab also holds a lock of
-// its own while it is open, through which the leader detects that it has closed.
+// messages of the other tabs, its followers, which reach it through a BroadcastChannel. When the leader closes, the next
+// tab gets the lock and connects, and the subscriptions of every tab resume from their last `_seq`.
+//
+// A suspended leader retains its lock. Followers therefore ping it, and steal the lock if it does not respond. When it
+// wakes, it can act as a leader for a moment, until the browser reports the loss. Two rules make that harmless:
+//
+// - A follower uses one connection of one leader at a time. Messages in both directions name that connection.
+// - A follower takes a new id before it uses a connection, so it receives nothing that it has requested earlier. It
+//   holds a lock with that id, through which the leader detects that it has closed or has taken another id.
 import { claims } from './auth.js';
 import { KalamError } from './errors.js';
 import type { ClientMessage, ServerMessage } from './messages.js';
@@ -17,13 +23,34 @@ type RelayEvent =
   | { is: 'lost' }
   | { is: 'failed'; code: string; text: string };
 
+/** A message to the follower `to`, or to all. A `pong` has the `user` if the leader's socket is open. */
+interface LeaderMessage {
+  event: RelayEvent | { is: 'elected' } | { is: 'pong'; user?: string };
+  connection: string;
+  to?: string;
+}
+
+/** A message for the server, a request for `Socket.retry`, or else a ping. */
+interface FollowerMessage {
+  from: string;
+  connection?: string;
+  carry?: ClientMessage;
+  retry?: boolean;
+}
+
+type TabMessage = LeaderMessage | FollowerMessage;
+
 /**
- * A message on the channel. A message from the leader has `told`, an event for the tab `to` or for all tabs. A message
- * from another tab may have `carry`, which the leader should send to the server. If `carry` is absent, the leader
- * replies with `opened` if it is connected. Tabs can run different versions of the SDK, so the field names must not
- * change.
+ * A part of the names of the channel and the locks. Tabs can run different versions of the SDK, so an incompatible
+ * change of the messages needs a new number. The tabs of each protocol then share a connection of their own.
  */
-type TabMessage = { told: RelayEvent; to?: string } | { from: string; carry?: ClientMessage };
+const PROTOCOL = 2;
+const PING_MS = 2000;
+const MAX_MISSED_PINGS = 3; // pings are counted, because a clock would also advance while this tab is suspended
+/** The id of the leader's own tab in its relay. */
+const SELF = 'self';
+
+const newId = () => Math.random().toString(36).slice(2);
 
 interface Relay {
   readonly socket: Socket;
@@ -90,8 +117,33 @@ function createRelay(create: (events: SocketEvents) => Socket, emit: (event: Rel
         socket.send({ ...message, id: count });
       }
     },
-    forget: (tab) => [...subscriptions].filter((id) => id.startsWith(`${tab} `)).forEach(end),
+    forget(tab) {
+      if (socket.state === 'open') {
+        [...subscriptions].filter((id) => id.startsWith(`${tab} `)).forEach(end);
+      }
+    },
   };
+}
+
+/**
+ * Requests a Web Lock, and returns a function that releases it or cancels the request. `onStolen` is called if another
+ * tab steals the lock after `onGranted`. Neither is called after the release.
+ */
+function holdLock(name: string, onGranted: () => void, onStolen?: () => void, steal?: boolean): () => void {
+  const request = new AbortController();
+  const { signal } = request;
+  let isGranted = false;
+  navigator.locks
+    .request(name, steal ? { steal } : { signal }, async () => {
+      if (!signal.aborted) {
+        const released = new Promise((done) => signal.addEventListener('abort', done));
+        isGranted = true;
+        onGranted();
+        await released;
+      }
+    })
+    .catch(() => isGranted && !signal.aborted && onStolen?.());
+  return () => request.abort();
 }
 
 /**
@@ -105,115 +157,202 @@ function createRelay(create: (events: SocketEvents) => Socket, emit: (event: Rel
 export const tabs =
   (create: SocketFactory): SocketFactory =>
   (servers, options, tokens, events) => {
-    const locks = globalThis.navigator?.locks;
-    if (!locks || typeof BroadcastChannel !== 'function') {
+    if (!globalThis.navigator?.locks || typeof BroadcastChannel !== 'function') {
       return create(servers, options, tokens, events);
     }
-    const me = Math.random().toString(36).slice(2);
     let state: SocketState = 'idle';
+    let generation = 0; // counts the calls of close(), so that a token that arrives after one is ignored
+    let user: string | undefined;
+    let name = '';
     let channel: BroadcastChannel | undefined;
     let relay: Relay | undefined; // set while this tab is the leader
-    let leave = () => {};
+    let connection = ''; // the id of the connection that this tab relays or uses, if any
+    let me = ''; // this follower's id, once it holds the lock of that id
+    let missedPings = 0;
+    let timer: ReturnType<typeof setInterval> | undefined;
+    let releaseId = () => {};
+    let releaseLeadership = () => {};
 
-    function receive(event: RelayEvent): void {
-      if (event.is === 'opened' && state !== 'idle') {
+    const post = (message: TabMessage) => channel?.postMessage(message);
+
+    /** Passes an event to this tab's client. Callers do this last, because a listener may close the socket. */
+    function deliver(event: RelayEvent): void {
+      if (event.is === 'opened') {
         state = 'open';
         events.opened(event.user);
-      } else if (event.is === 'message' && state === 'open') {
+      } else if (event.is === 'message') {
         events.message(event.message);
       } else if (event.is === 'silent') {
         events.silent();
       } else if (event.is === 'lost' && state === 'open') {
         state = 'joining';
         events.lost();
-      } else if (event.is === 'failed' && state !== 'idle') {
+      } else if (event.is === 'failed') {
         close();
         events.failed(new KalamError(event.code, event.text));
       }
     }
 
-    function emit(event: RelayEvent, to?: string): void {
-      if (to !== me) {
-        channel?.postMessage({ told: event, to } satisfies TabMessage);
-      }
-      if (!to || to === me) {
-        receive(event);
+    // ---- as a follower ----
+
+    function request(message?: Omit<FollowerMessage, 'from'>): void {
+      if (me) {
+        post({ ...message, from: me, connection });
       }
     }
 
-    function becomeLeader(name: string, user?: string): void {
-      const known = new Set([me]);
-      emit({ is: 'lost' }); // notify all tabs that the previous leader tab's connection is gone
-      relay = createRelay(
-        (relayed) =>
-          create(servers, options, tokens, {
-            ...relayed,
-            opened(now) {
-              if (now !== (user ??= now)) {
-                leave(); // the user has changed, so leave the channel: the other tabs must not see this user's rows
-              }
-              relayed.opened(now);
-            },
-          }),
-        emit,
-      );
-      channel!.onmessage = ({ data }: MessageEvent<TabMessage>) => {
-        if ('from' in data) {
-          if (!known.has(data.from)) {
-            known.add(data.from);
-            void locks!.request(`${name} ${data.from}`, () => relay?.forget(data.from));
-          }
-          if (data.carry) {
-            relay!.carry(data.from, data.carry);
-          } else if (relay!.socket.state === 'open') {
-            emit({ is: 'opened', user: user! }, data.from);
-          }
+    function dropId(): void {
+      releaseId();
+      me = connection = '';
+      missedPings = 0;
+    }
+
+    /** Takes a new id, and pings the leader, whose response names its connection. */
+    function join(): void {
+      dropId();
+      const id = newId();
+      releaseId = holdLock(`${name} ${id}`, () => {
+        me = id;
+        request();
+      });
+    }
+
+    /** Becomes a follower that queues for the leadership, or steals it. */
+    function follow(steal?: boolean): void {
+      resign();
+      join();
+      timer = setInterval(ping, PING_MS);
+      releaseLeadership = holdLock(name, lead, follow, steal);
+      deliver({ is: 'lost' });
+    }
+
+    function ping(): void {
+      if (missedPings++ < MAX_MISSED_PINGS) {
+        request();
+      } else {
+        follow(true);
+      }
+    }
+
+    function onLeaderMessage({ event, connection: used, to = me }: LeaderMessage): void {
+      if (to !== me || (connection && used !== connection && event.is !== 'elected')) {
+        return;
+      }
+      missedPings = 0;
+      if (event.is === 'pong') {
+        if (!connection && event.user !== undefined) {
+          connection = used;
+          deliver({ is: 'opened', user: event.user });
         }
-      };
+      } else if (event.is === 'opened') {
+        join(); // the state remains `open` if the leader has moved to another server
+      } else if (event.is === 'elected' || event.is === 'lost') {
+        join();
+        deliver({ is: 'lost' });
+      } else {
+        deliver(event);
+      }
+    }
+
+    // ---- as the leader ----
+
+    const followers = new Set<string>();
+
+    function emit(event: RelayEvent, to?: string): void {
+      if (event.is === 'opened' && event.user !== (user ??= event.user)) {
+        leave(); // the user has changed, and the other tabs must not see this user's rows
+      }
+      if (to !== SELF) {
+        post({ event, connection, to });
+      }
+      if (event.is === 'opened') {
+        connection = newId();
+      }
+      if (!to || to === SELF) {
+        deliver(event);
+      }
+    }
+
+    function lead(): void {
+      clearInterval(timer);
+      dropId();
+      connection = newId();
+      relay = createRelay((relayed) => create(servers, options, tokens, relayed), emit);
       relay.socket.open();
+      post({ event: { is: 'elected' }, connection });
+      deliver({ is: 'lost' });
+    }
+
+    function onFollowerMessage({ socket, carry }: Relay, message: FollowerMessage): void {
+      const { from } = message;
+      if (!followers.has(from)) {
+        followers.add(from);
+        void navigator.locks.request(`${name} ${from}`, () => {
+          followers.delete(from);
+          relay?.forget(from);
+        });
+      }
+      if (message.retry) {
+        socket.retry();
+      } else if (!message.carry) {
+        post({ event: { is: 'pong', user: socket.state === 'open' ? user : undefined }, connection, to: from });
+      } else if (message.connection === connection) {
+        carry(from, message.carry);
+      }
+    }
+
+    /** Stops leading or queuing for the leadership, and closes the leader's socket. */
+    function resign(): void {
+      withdraw();
+      relay?.socket.close();
+      relay = undefined;
+    }
+
+    // ---- in both roles ----
+
+    /** Releases the leader's lock or cancels its request. A leader notifies its followers. */
+    function withdraw(): void {
+      if (relay) {
+        post({ event: { is: 'lost' }, connection });
+      }
+      clearInterval(timer);
+      releaseLeadership();
+    }
+
+    /** Stops sharing. A leader continues to use its socket. */
+    function leave(): void {
+      withdraw();
+      dropId();
+      channel?.close();
+      channel = undefined;
     }
 
     async function open(): Promise<void> {
       state = 'joining';
-      const left = new Promise<void>((done) => (leave = done));
-      const mayLeave = leave;
-      // If no token is available, use this tab's id instead, so that the tab does not share a channel with other tabs.
-      const token = await tokens.renew().catch(() => me);
-      if (leave !== mayLeave) {
-        return; // the socket was closed in the meantime
+      const mine = generation;
+      // If no token is available, use a random name instead, so that the tab does not share a channel with other tabs.
+      const token = await tokens.renew().catch(newId);
+      if (mine !== generation) {
+        return;
       }
-      const user = claims(token).sub;
-      const name = `kalamdb ${servers.name} ${user ?? token}`;
-      const mine = (channel = new BroadcastChannel(name));
-      const queue = new AbortController();
-      void left.then(() => {
-        queue.abort();
-        mine.close();
-        channel = channel === mine ? undefined : channel;
-      });
-      mine.onmessage = ({ data }: MessageEvent<TabMessage>) => {
-        if ('told' in data && (data.to ?? me) === me) {
-          receive(data.told);
+      user = claims(token).sub;
+      name = `kalamdb ${servers.name} ${user ?? token} v${PROTOCOL}`;
+      channel = new BroadcastChannel(name);
+      channel.onmessage = ({ data }: MessageEvent<TabMessage>) => {
+        if (relay && 'from' in data) {
+          onFollowerMessage(relay, data);
+        } else if (!relay && 'event' in data) {
+          onLeaderMessage(data);
         }
       };
-      void locks!.request(`${name} ${me}`, () => {
-        mine.postMessage({ from: me } satisfies TabMessage);
-        return left;
-      });
-      await locks!
-        .request(name, { signal: queue.signal }, () => {
-          becomeLeader(name, user);
-          return left;
-        })
-        .catch(() => undefined);
+      follow();
     }
 
     function close(): void {
       state = 'idle';
+      generation++;
       leave();
-      leave = () => {};
-      relay?.socket.close();
-      relay = undefined;
+      resign();
     }
 
     return {
@@ -224,8 +363,8 @@ export const tabs =
         return relay?.socket.attempts ?? 0;
       },
       open: () => void (state === 'idle' && open()),
-      retry: () => relay?.socket.retry(),
+      retry: () => (relay ? relay.socket.retry() : request({ retry: true })),
       close,
-      send: (message) => (relay ? relay.carry(me, message) : channel?.postMessage({ from: me, carry: message })),
+      send: (carry) => (relay ? relay.carry(SELF, carry) : request({ carry })),
     };
   };
