@@ -1,4 +1,4 @@
-/* Removal of the records of sessions and tokens that have expired. The engine's due list calls these functions.
+/* The lifetime of sessions, and the removal of expired sessions and tokens, which the engine's due list requests.
  *
  * Each kl_*_expiry function accepts any record of the meta column family. If the record will need a call of the
  * matching kl_*_expire function, it returns the time of that call and sets *ret_subject to a part of the key. Otherwise
@@ -8,6 +8,9 @@
 #define KL_AUTH_EXPIRY_H
 
 #include "auth/auth.h"
+
+/* Sets the lifetime of refresh tokens with the role user. Call it before `t` is shared. */
+void kl_tokens_set_session_days(struct kl_tokens *t, uint32_t days);
 
 /* Returns the time from which a session can no longer be refreshed. The subject is: user, 0, session. */
 int64_t kl_login_expiry(struct kl_slice key, struct kl_slice record, struct kl_slice *ret_subject);

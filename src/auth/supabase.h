@@ -4,8 +4,8 @@
 
 #include "auth/auth.h"
 
-/* Records the API's URL, and sets the lifetime of refresh tokens with the role user. Call it before `t` is shared. */
-void kl_tokens_enable_supabase(struct kl_tokens *t, const char *url, uint32_t session_days);
+/* Records the API's URL. Call it before `t` is shared. */
+void kl_tokens_enable_supabase(struct kl_tokens *t, const char *url);
 /* Returns the URL of /auth/v1, without a trailing slash, or NULL if the API is disabled. Accepts NULL. */
 const char *kl_tokens_supabase_url(const struct kl_tokens *t);
 /* Appends an access token that is equivalent to the one with `claims`, and also describes its user. */

@@ -20,6 +20,7 @@
  * the user's tokens are first invalidated.
  *
  * All functions may be called from any thread, because each call works on a copy of the keyed MAC context. */
+#include "auth/expiry.h"
 #include "auth/internal.h"
 #include "auth/password_account.h"
 #include "auth/supabase.h"
@@ -106,10 +107,11 @@ enum kl_rc kl_tokens_new(
     return KL_OK;
 }
 
-void kl_tokens_enable_supabase(struct kl_tokens *t, const char *url, uint32_t session_days) {
+void kl_tokens_set_session_days(struct kl_tokens *t, uint32_t days) { t->user_refresh_s = (int64_t)days * 86400; }
+
+void kl_tokens_enable_supabase(struct kl_tokens *t, const char *url) {
     size_t len = strlen(url);
     t->supabase_url = kl_xprintf("%.*s/auth/v1", (int)len - (len > 0 && url[len - 1] == '/'), url);
-    t->user_refresh_s = (int64_t)session_days * 86400;
 }
 
 const char *kl_tokens_supabase_url(const struct kl_tokens *t) { return t != NULL ? t->supabase_url : NULL; }

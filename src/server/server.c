@@ -12,6 +12,7 @@
  * this. */
 #include "server/server.h"
 #include "admin/check_files.h"
+#include "auth/expiry.h"
 #include "auth/identity.h"
 #include "auth/mail_code.h"
 #include "auth/supabase.h"
@@ -202,6 +203,7 @@ static enum kl_rc open_store(struct kl_server *s, bool follows, struct kl_err *e
     return kl_catalog_open(s->store, &s->catalog, err);
 }
 
+/* Creates s->tokens with the configured secrets and lifetimes. */
 static enum kl_rc open_tokens(struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
     struct kl_tokens_options o = {
@@ -211,8 +213,13 @@ static enum kl_rc open_tokens(struct kl_server *s, struct kl_err *err) {
         .access_hours = (uint32_t)c->auth_jwt_expiry_hours,
     };
     KL_TRY(kl_tokens_new(s->store, &o, &s->tokens, err));
+    if (c->auth_session_days > 0) {
+        kl_tokens_set_session_days(s->tokens, (uint32_t)c->auth_session_days);
+    } else if (c->supabase_enabled) {
+        kl_tokens_set_session_days(s->tokens, (uint32_t)c->supabase_session_days);
+    }
     if (c->supabase_enabled) {
-        kl_tokens_enable_supabase(s->tokens, c->supabase_url, (uint32_t)c->supabase_session_days);
+        kl_tokens_enable_supabase(s->tokens, c->supabase_url);
         kl_mail_codes_enable(s->tokens, c->supabase_numeric_codes ? (unsigned)c->supabase_numeric_code_digits : 0);
     }
     return KL_OK;

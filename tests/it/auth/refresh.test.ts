@@ -61,3 +61,20 @@ test('the use of an access token in another group counts', { tier: 'slow' }, asy
     assert.equal((await refresh(other, first)).status, 401);
   }, 20_000);
 });
+
+test('auth.session_days sets the lifetime of the unused sessions of the role user', {
+  singleGroup: 'clock jump',
+}, async (t) => {
+  const server = await Server.start({ ...options, config: { ...options.config, 'auth.session_days': 20 } });
+  t.after(() => server.stop());
+  const password = 'Long-Enough-7!';
+  await server.root().ok(`CREATE USER dora WITH PASSWORD '${password}' ROLE 'dba'`);
+  const administrator = await authOk(server, 'login', { user: 'dora', password });
+  const [used, unused] = [await authOk(server, 'anonymous', {}), await authOk(server, 'anonymous', {})];
+  advance(8 * 24);
+  assert.equal((await refresh(server, administrator)).status, 401);
+  advance(11 * 24);
+  const renewed = await refresh(server, used);
+  advance(2 * 24);
+  assert.deepEqual([(await refresh(server, renewed)).status, (await refresh(server, unused)).status], [200, 401]);
+});

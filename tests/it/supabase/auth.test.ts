@@ -218,6 +218,19 @@ test('enabling the API fills auth.users, and sessions last for session_days', as
   assert.equal(await refreshStatus(server, unused.refresh_token), 400);
 });
 
+test('auth.session_days takes precedence over supabase.session_days', async (t) => {
+  const clock = adjustableClock();
+  const days = { 'auth.session_days': 40, 'supabase.session_days': 30 };
+  const server = await Server.start({ env: clock.env, config: { ...config, ...days } });
+  t.after(() => server.stop());
+  const createGuest = async () => (await ok(connect(server).auth.signInAnonymously())).session!.refresh_token;
+  const [early, late] = [await createGuest(), await createGuest()];
+  clock.set(39 * 24);
+  assert.equal(await refreshStatus(server, early), 200);
+  clock.set(41 * 24);
+  assert.equal(await refreshStatus(server, late), 400);
+});
+
 test('a rate limit or a missing leader makes a refresh return 503', { tier: 'slow' }, async (t) => {
   const nodes = await deployments['a follower']({ ...config, 'rate_limit.max_auth_requests_per_ip_per_sec': 2 });
   t.after(() => Promise.all(nodes.map((node) => node.kill())));
