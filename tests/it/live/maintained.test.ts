@@ -223,7 +223,8 @@ test("maintained state counts toward its user's memory, and only toward that use
   assert.deepEqual(await reasons('ben'), [null]);
 
   // Maintenance resumes without a change to the rows, and the problem ends with the last query that lacks memory.
-  const problems = () => admin.rows("SELECT message FROM system.problems WHERE problem = 'live_over_budget'");
+  const overBudget = "SELECT message FROM system.problems WHERE problem = 'live_over_budget'";
+  const problems = async () => (await Promise.all(small.nodes.map((node) => node.root().rows(overBudget)))).flat();
   assert.match(String(await problems()), /^5 live queries run completely/);
   const ids = await admin.rows(
     "SELECT live_id FROM system.live WHERE user_id = 'amy' ORDER BY fallback_reason NULLS FIRST",

@@ -59,7 +59,9 @@ test('appending to a value takes linear memory, and the table stays cached', asy
   await assertPieces(db, 401);
 });
 
-test('a snapshot keeps its version, even after newer readers have cached columns without it', async () => {
+test('a snapshot keeps its version, even after newer readers have cached columns without it', {
+  pausesMoves: true,
+}, async () => {
   const reader = await connect();
   await append(49);
   await reader.rows('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT id FROM messages WHERE id = 2');

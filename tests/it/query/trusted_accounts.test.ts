@@ -65,7 +65,8 @@ async function start(t: TestContext, config = {}): Promise<Callers> {
   return { server, root, ann: await server.createUser('ann'), backend: await server.createUser('backend', 'service') };
 }
 
-const hasDuckDb = (server: Server) => readFileSync(`/proc/${server.pid}/maps`, 'utf8').includes('libduckdb');
+const hasDuckDb = (server: Server) =>
+  server.nodes.some(({ pid }) => readFileSync(`/proc/${pid}/maps`, 'utf8').includes('libduckdb'));
 
 /** Runs the statements in one PostgreSQL session, and asserts that they succeed. */
 async function overWire(server: Server, user: string, ...statements: (string | Buffer)[]): Promise<void> {

@@ -26,6 +26,15 @@ function assertIndexed(plan: string): void {
   assert.ok(Number(/Rows read: (\d+)/.exec(plan)![1]) < 100, plan);
 }
 
+/** Waits until the indexes contain nearly all rows. Each group has its own indexes, and builds them at its own pace. */
+async function untilIndexed(): Promise<void> {
+  for (const node of server.nodes) {
+    for (const sql of [WORDS, NEAREST]) {
+      await eventually(async () => assertIndexed((await node.root().rows(`EXPLAIN ANALYZE ${sql}`)).join('\n')));
+    }
+  }
+}
+
 /** Compares both kinds of search with a scan, as the administrator and as a user who is subject to the policy. */
 async function compare(): Promise<void> {
   for (const as of [(sql: string) => sql, (sql: string) => `EXECUTE AS USER 'ann' (${sql})`]) {
@@ -65,11 +74,7 @@ before(async () => {
   ]) {
     await admin.rows(sql);
   }
-  for (const node of server.nodes) {
-    for (const sql of [WORDS, NEAREST]) {
-      await eventually(async () => assertIndexed((await node.root().rows(`EXPLAIN ANALYZE ${sql}`)).join('\n')));
-    }
-  }
+  await untilIndexed();
 });
 after(() => server.stop());
 
@@ -153,8 +158,8 @@ test('a snapshot keeps the rows that were deleted before the indexes reached the
   await admin.rows('BEGIN ISOLATION LEVEL REPEATABLE READ');
   assertIndexed(await analyze(NEAREST)); // takes the snapshot
   await other.rows(`DELETE FROM x.t WHERE id = 0; ${insert(5001, 5600)}`);
+  await untilIndexed();
   for (const sql of [WORDS, NEAREST]) {
-    await eventually(async () => assertIndexed((await other.rows(`EXPLAIN ANALYZE ${sql}`)).join('\n')));
     assert.equal(await admin.value(sql), '0');
   }
   assert.match(await analyze(NEAREST), /Not chosen: vector index/);

@@ -4,7 +4,7 @@ import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { eventually, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
-import { test } from '../lib/test.js';
+import { hasMovingShards, type Options, test } from '../lib/test.js';
 import { unzip } from '../lib/zip.js';
 
 let server: Server;
@@ -12,6 +12,9 @@ let ada: Client;
 let ben: Client;
 const root = (sql: string) => server.root().all(sql);
 const lastChange = async (user: Client) => (await user.rows('SELECT max(change_id) FROM system.changes'))[0][0];
+
+// With several groups, a user cannot choose the id of a document if SHARED and USER tables both have some.
+const choosesIds: Options = { singleGroup: 'rejected statement' };
 
 function frames(page: Buffer): string[] {
   const end = page.length > 0 ? 4 + page.readUInt32BE() : 0;
@@ -215,7 +218,7 @@ test('UNDO removes a document only if it is empty', async () => {
   assert.deepEqual(await doc.read(), ['work']);
 });
 
-test('erasure removes the documents that their owner had deleted, and no others', async () => {
+test('erasure removes the documents that their owner had deleted, and no others', choosesIds, async () => {
   const lee = await server.createUser('lee');
   await root("INSERT INTO d.team (id, owner) VALUES (10, 'lee'), (11, 'lee'), (12, 'ada')");
   await Promise.all([lee, lee, ada].map((user, i) => open(user, 'd.team', 10 + i).append('a')));
@@ -294,6 +297,9 @@ test('archiving, crashes, backups, exports and erasure cover documents', async (
     ],
   );
 
+  if (hasMovingShards) {
+    return; // The rest chooses the ids of documents.
+  }
   // An id is accepted in a new row only if its content no longer exists.
   const [[ownId]] = await kim.rows('SELECT content FROM d.own');
   await runJob("DROP USER 'kim' IMMEDIATELY");

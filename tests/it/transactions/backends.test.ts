@@ -27,7 +27,7 @@ test('backends share one key space, and other accounts have their own', async ()
   assert.deepEqual(granted, ['t', 'f', 'f', 't', 't', 't']);
 });
 
-test('a notification reaches the backends that may read its rows', async () => {
+test('a notification reaches the backends that may read its rows', { pausesMoves: true }, async () => {
   await admin.rows(`CREATE TABLE notes (body TEXT) WITH (TYPE = 'USER');
     CREATE FUNCTION wake() RETURNS trigger LANGUAGE plpgsql AS
       $$ BEGIN PERFORM pg_notify('c', NEW.body); RETURN NEW; END $$;

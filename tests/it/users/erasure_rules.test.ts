@@ -152,7 +152,7 @@ describe('an erasure of SHARED rows', { concurrency: true }, () => {
     assert.doesNotMatch(server.log(), /diagnosis/);
   });
 
-  test('is not blocked by a check constraint that reads tables', async () => {
+  test('is not blocked by a check constraint that reads tables', { singleGroup: 'wide transaction' }, async () => {
     const { ann } = await setUp(
       'desk',
       `CREATE USER TABLE muted (word TEXT);
