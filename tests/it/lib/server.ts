@@ -139,6 +139,7 @@ export function cleanEnv(dir: string, more: Record<string, string> = {}): NodeJS
     TMPDIR: tmpdir(),
     ...(process.env.KL_IT_FEW_DELETED && fewDeletedKeys),
     ...(process.env.KL_IT_LAGGING_MATCHER && laggingMatcher),
+    ...(process.env.KL_IT_CORES && { KALAMDB_CPU_COUNT: process.env.KL_IT_CORES }),
   };
   const sanitizers = ['ASAN_OPTIONS', 'UBSAN_OPTIONS', 'TSAN_OPTIONS', 'LSAN_OPTIONS'];
   for (const name of [...sanitizers, 'LD_LIBRARY_PATH', 'KALAMDB_DUCKDB_LIBRARY', 'KALAMDB_KAFKA_LIBRARY']) {
