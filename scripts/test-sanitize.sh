@@ -7,10 +7,6 @@
 # SANITIZERS=fuzz uses the build of the fuzzers, which also has ASan and UBSan.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-export ASAN_OPTIONS=${ASAN_OPTIONS:-detect_leaks=1:detect_stack_use_after_return=1:strict_string_checks=1}
-export UBSAN_OPTIONS=${UBSAN_OPTIONS:-print_stacktrace=1:halt_on_error=1}
-tsan=halt_on_error=1:second_deadlock_stack=1:suppressions=$PWD/scripts/tsan-suppressions.txt
-export TSAN_OPTIONS=${TSAN_OPTIONS:-$tsan}
 
 if [ $# -eq 0 ]; then
     share=${SHARE:-$(($(git rev-list --count HEAD) % 12 + 1))/12}
@@ -20,6 +16,7 @@ fi
 status=0
 for preset in ${SANITIZERS:-asan tsan}; do
     scripts/build.sh "$preset"
-    KALAMDB_BUILD=build/$preset scripts/test.sh --jobs "$(nproc)" --timeout 1800 "$@" || status=1
+    KALAMDB_BUILD=build/$preset scripts/with-sanitizer-options.sh \
+        scripts/test.sh --jobs "$(nproc)" --timeout 1800 "$@" || status=1
 done
 exit "$status"
