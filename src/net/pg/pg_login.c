@@ -195,6 +195,24 @@ void kl_net__pg_find_account(void *ctx, struct kl_slice user) {
 
 /* ---- passwords ---- */
 
+/* Compares the connection's new login with the current account, which may have changed since the password was checked.
+ * No statement has used the claims yet, so the login adopts the current ones. */
+static enum kl_rc confirm_login(struct kl_net__pg *c, struct kl_err *err) {
+    struct kl_net__login *renewed;
+    const enum kl_net__login_state state = kl_net__login_check(c->loop, c->login, &renewed);
+    if (state == KL_NET__LOGIN_UNVERIFIED) {
+        return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "this server cannot verify the account at the moment");
+    }
+    if (state != KL_NET__LOGIN_VALID) {
+        return KL_E_INVALID_CREDENTIALS;
+    }
+    if (renewed != NULL) {
+        free(c->login);
+        c->login = renewed;
+    }
+    return KL_OK;
+}
+
 /* Completes a password login. The connection's login state is created from the account as it was when the password was
  * checked, and is then compared with the current account. */
 static void on_checked(struct kl_auth_op *op) {
@@ -214,7 +232,7 @@ static void on_checked(struct kl_auth_op *op) {
     }
     if (rc == KL_OK) {
         c->login = kl_net__login_of(&identity, 0);
-        rc = kl_net__pg_login_problem(c->loop, c->login) == NULL ? KL_OK : KL_E_INVALID_CREDENTIALS;
+        rc = confirm_login(c, &op->err);
     }
 
     if (rc == KL_OK) {

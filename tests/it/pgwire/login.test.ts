@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { createHmac } from 'node:crypto';
+import { once } from 'node:events';
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
@@ -271,6 +272,22 @@ test('a session ends on DROP USER, a password change, logout or token expiry', a
   assert.equal(await stays.value('SELECT 1'), '1');
   stays.close();
   assert.equal(await visit({ user: 'changed', password: 'Another-One-8!' }), 'changed by SCRAM');
+});
+
+test('a login adopts the claims that change during its SCRAM exchange, but fails if the password does', async () => {
+  await server.createUser('busy');
+  const logInDuring = async (change: string) => {
+    const wire = await Wire.open(server);
+    wire.send(startup({ user: 'busy' }));
+    await once(wire.socket, 'data'); // The server has read the account, and sent its challenge.
+    await server.root().ok(`ALTER USER 'busy' SET ${change}`);
+    await wire.authenticate({ user: 'busy' });
+    return wire;
+  };
+  const wire = await logInDuring("EMAIL 'busy@example.org'");
+  assert.equal(await wire.value("SELECT auth.jwt() ->> 'email'"), 'busy@example.org');
+  wire.close();
+  await assert.rejects(logInDuring("PASSWORD 'Another-One-8!'"), /28P01/);
 });
 
 test('a user has a limited number of connections', async () => {
