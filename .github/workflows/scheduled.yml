@@ -18,7 +18,7 @@ jobs:
           - make fuzz FUZZ_SECONDS=180
           - make test-long ONLY=suite
           - make test-long ONLY=scenarios
-          - make test-long ONLY=sharding
+          - make test-long ONLY='sharding mixed'
           - make test-long ONLY='regress simulator models'
           - make test-long ONLY=checkers
           - make test-long ONLY='fresh packages'

@@ -18,6 +18,8 @@ export interface Job {
   /** The job's name, such as `it/backup/basics`. The arguments of scripts/test.sh select jobs by this name. */
   name: string;
   command: string[];
+  /** The job whose tests this one runs in another configuration. */
+  repeats?: string;
   /** The TypeScript program that must be compiled first. */
   source?: string;
   /** True if no other job may run concurrently. */
@@ -137,6 +139,7 @@ function shardedJobs(bundles: string): Job[] {
     .map((job) => ({
       ...job,
       name: job.name.replace('sql/', 'sharded/'),
+      repeats: job.name,
       command: [...job.command.slice(0, -1), '--groups', ...job.command.slice(-1)],
     }));
 }
@@ -151,21 +154,29 @@ function encryptedJobs(bundles: string, long: boolean): Job[] {
     .filter((job) => !/^encrypted\/backup\/(lost_machine|copies)$/.test(job.name)) // they choose the encryption themselves
     .map((job) => ({
       ...job,
+      repeats: job.name.replace('encrypted/', 'it/'),
       slow: job.name !== 'encrypted/backup/verify',
       command: ['env', 'KL_IT_ENCRYPT=1', ...job.command],
     }));
 }
 
+const FEATURES =
+  'agents archive auth files history live pgwire policies query schema search streams topics transactions users';
+const EXAMPLES = 'assistant chat chat_restarts dashboard templates yjs';
+
+/** Matches the names of the feature tests, which the long run repeats in other configurations. */
+export const FEATURE_TESTS = new RegExp(
+  `^(it/(${FEATURES.replaceAll(' ', '|')})/|sdk/(${EXAMPLES.replaceAll(' ', '|')})$)`,
+);
+
 /** Returns jobs such as `moving/live/basics`, which repeat the feature tests on two groups whose shards keep moving. */
 function movingJobs(bundles: string): Job[] {
-  const features =
-    'agents archive auth files history live pgwire policies query schema search streams topics transactions users';
-  const examples = 'assistant chat chat_restarts dashboard templates yjs';
-  const repeated = new RegExp(`^moving/((${features.replaceAll(' ', '|')})/|sdk/(${examples.replaceAll(' ', '|')})$)`);
-  return [...nodeJobs(bundles, 'moving', 'tests/it', false), ...nodeJobs(bundles, 'moving/sdk', 'sdk/test', false)]
-    .filter((job) => repeated.test(job.name) && !job.singleGroup)
+  return [...nodeJobs(bundles, 'it', 'tests/it', false), ...nodeJobs(bundles, 'sdk', 'sdk/test', false)]
+    .filter((job) => FEATURE_TESTS.test(job.name) && !job.singleGroup)
     .map((job) => ({
       ...job,
+      name: job.name.replace(/^(it\/)?/, 'moving/'),
+      repeats: job.name,
       command: ['env', '-u', 'KL_IT_SCALE', '-u', 'KL_IT_SEED', 'KL_IT_GROUPS=2', ...job.command],
     }));
 }
@@ -198,10 +209,10 @@ export function matching<T extends Job>(all: T[], patterns: string[]): T[] {
 
 let durations: Record<string, number> | undefined;
 
-/** Returns the duration of a job in `make test ONLY=.`. */
-export function usualSeconds(name: string): number {
+/** Returns the duration of a job in `make test ONLY=.`, or else that of the job that it repeats. */
+export function usualSeconds({ name, repeats = name }: Job): number {
   durations ??= JSON.parse(readFileSync(DURATIONS, 'utf8')) as Record<string, number>;
-  return durations[name] ?? UNKNOWN_SECONDS;
+  return durations[name] ?? durations[repeats] ?? UNKNOWN_SECONDS;
 }
 
 /** Compiles the programs of `jobs`, and sets the environment variables that all jobs inherit. */

@@ -3,22 +3,24 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { findJobs, matching, prepareJobs } from './jobs.js';
-import { isDirty, previousReleaseMs, RECORD, readRecord } from './record.js';
+import { isDirty, RECORD, readRecord } from './record.js';
 import { Report } from './report.js';
 import {
   dueJobs,
-  estimateSeconds,
   estimateTotalSeconds,
   type LongJob,
+  owedJobs,
   runRecorded,
   unqualifiedJobs,
+  withMeasuredSeconds,
 } from './schedule.js';
 import { longJobs, qualifyingJobs } from './stages.js';
 
 const USAGE = `usage: scripts/test-long.sh [OPTION...] [PATTERN...]
 
-Runs the jobs that make test omits, and writes their results to ${RECORD}. Failed jobs run first, and then those
-that passed least recently. A pattern is a regular expression for the beginning of a name, such as the stage clients.
+Runs the jobs that make test omits, and writes their results to ${RECORD}. Failed jobs run first, then those that
+the next release owes a pass, and then those that passed least recently. A pattern is a regular expression for the
+beginning of a name, such as the stage clients.
 
   --minutes N      start no job that would probably end after N minutes
   --qualify        run the jobs that qualify a release, except those whose results still apply
@@ -43,7 +45,7 @@ function exitWith(message: string): never {
 function printJobs(heading: string, jobs: LongJob[]): void {
   const runs = readRecord();
   if (jobs.length > 0) {
-    console.log(`${heading}: ${jobs.length} jobs, about ${Math.ceil(estimateTotalSeconds(jobs, runs) / 60)} minutes`);
+    console.log(`${heading}: ${jobs.length} jobs, about ${Math.ceil(estimateTotalSeconds(jobs) / 60)} minutes`);
   }
   for (const job of jobs) {
     const run = runs.get(job.name);
@@ -52,19 +54,9 @@ function printJobs(heading: string, jobs: LongJob[]): void {
       job.needsQuiet && 'needs a quiet machine',
       job.needsRoot && 'needs root',
     ];
-    const seconds = String(estimateSeconds(job, run)).padStart(5);
+    const seconds = String(job.seconds).padStart(5);
     console.log(`  ${job.name.padEnd(48)} ${seconds} s  ${notes.filter(Boolean).join(', ')}`);
   }
-}
-
-/** Returns the long jobs outside `qualifying` whose latest run is not a pass since the previous release. */
-function overdueJobs(all: LongJob[], qualifying: LongJob[]): LongJob[] {
-  const [runs, releaseMs] = [readRecord(), previousReleaseMs()];
-  return all.filter(({ name }) => {
-    const run = runs.get(name);
-    const isRecent = run?.result === 'passed' && Date.parse(run.date) > releaseMs;
-    return !isRecent && !qualifying.some((job) => job.name === name);
-  });
 }
 
 if (options.help) {
@@ -85,10 +77,10 @@ for (const name of Object.keys(process.env).filter((key) => /^(KL_(?!IT_KEEP)|MA
 }
 const build = resolve('build/release');
 const found = findJobs(build, true);
-const [long, qualifying] = [longJobs(found), qualifyingJobs(found)];
-const selected = matching(options.qualify ? qualifying : long, patterns);
 const runs = readRecord();
-const isTooLong = (job: LongJob) => estimateSeconds(job, runs.get(job.name)) + (job.setup?.seconds ?? 0) > limitSeconds;
+const [long, qualifying] = [longJobs(found), qualifyingJobs(found)].map((all) => withMeasuredSeconds(all, runs));
+const selected = matching(options.qualify ? qualifying : long, patterns);
+const isTooLong = (job: LongJob) => job.seconds + (job.setup?.seconds ?? 0) > limitSeconds;
 const short = selected.filter((job) => !isTooLong(job));
 const jobs = (options.qualify ? unqualifiedJobs : dueJobs)(short, runs);
 
@@ -101,7 +93,8 @@ if (!options.list) {
 
 printJobs(`Too long for ${options.minutes} minutes`, selected.filter(isTooLong));
 if (options.qualify) {
-  printJobs('Other long jobs without a pass since the previous release', overdueJobs(long, qualifying));
+  const others = long.filter(({ name }) => !qualifying.some((job) => job.name === name));
+  printJobs('Other owed jobs without a pass since the previous release', owedJobs(others, runs));
   const remaining = unqualifiedJobs(selected, readRecord());
   const passed = selected.filter((job) => !remaining.includes(job));
   printJobs('Qualified', passed);

@@ -76,7 +76,7 @@ const settings = {
   timeoutSeconds: Number(options.timeout ?? (options.long ? 14_400 : 600)),
 };
 // The jobs that run alone are last, so that the others need not finish before each of them.
-jobs.sort((a, b) => Number(a.alone ?? false) - Number(b.alone ?? false) || usualSeconds(b.name) - usualSeconds(a.name));
+jobs.sort((a, b) => Number(a.alone ?? false) - Number(b.alone ?? false) || usualSeconds(b) - usualSeconds(a));
 
 const report = new Report(jobs.length);
 const durations = JSON.parse(readFileSync(DURATIONS, 'utf8')) as Record<string, number>;

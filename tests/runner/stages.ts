@@ -2,7 +2,7 @@
 // begins with its stage, because several stages run the same file with different settings.
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { countExitStatus, countSummaryLine, type Job, usualSeconds } from './jobs.js';
+import { countExitStatus, countSummaryLine, FEATURE_TESTS, type Job, usualSeconds } from './jobs.js';
 import { CODE } from './record.js';
 import type { LongJob, Setup } from './schedule.js';
 import { shorten } from './short.js';
@@ -13,10 +13,43 @@ const SCENARIOS: Setup = {
   seconds: 30,
 };
 const FUZZ_BUILD: Setup = { command: 'scripts/setup.sh fuzz && scripts/build.sh fuzz', seconds: 480 };
+const TSAN_BUILD: Setup = { command: 'scripts/build.sh tsan test-server kalamdb-server kalam', seconds: 240 };
 // Builds the files of a release, unless the job fresh/debian12 has left those of the current code in this clone.
 const RELEASE = `scripts/setup.sh test package containers &&
   { git diff --quiet "$(cat build/dist/.commit)" -- ${CODE.map((path) => `'${path}'`).join(' ')} || make release; }`;
 const RELEASE_SECONDS = 1500;
+
+// The scenarios that take more than about two minutes, with their durations in seconds.
+const SCENARIO_SECONDS: Record<string, number> = {
+  chaos: 960,
+  crash_points: 340,
+  deploy: 840,
+  generator: 610,
+  isolation: 300,
+  neighbors: 300,
+  partial_failures: 750,
+  releases: 520,
+  soak: 410,
+  sqlsmith: 420,
+};
+
+// The jobs in which the threads of a server interact most. They cover each queue between two kinds of threads.
+const CONCURRENT = [
+  'live/(basics|control|oracle|order|resume|sync|transitions)',
+  'transactions/(concurrency|concurrent_calls|dml_concurrent|idempotency|open_transactions|row_locks|table_locks)',
+  'policies/live',
+  'schema/(alter_concurrent|index_build)',
+  'search/search_concurrent',
+  'archive/(basics|model)',
+  'streams/durable_streams',
+  'topics/push',
+  'files/model',
+  'pgwire/listen',
+  'history/erasure',
+  'backup/user_data',
+  'cluster/(handovers|multiplex|read_barrier)',
+  'groups/(busy_moves|feed)',
+];
 
 // Matches the source of a test that depends on the seed, the scale or the tier. A false match only keeps a job.
 const VARIATION =
@@ -62,7 +95,7 @@ function repeat(stage: string, jobs: Job[], pattern: RegExp, { env, slowdown = 1
   }
   return selected.map((job) => ({
     ...job,
-    seconds: slowdown * Math.max(1, usualSeconds(job.name)),
+    seconds: slowdown * Math.max(1, usualSeconds(job)),
     ...options,
     name: `${stage}/${job.name}`,
     command: ['env', ...(env?.split(' ') ?? []), ...job.command],
@@ -74,17 +107,33 @@ function script(name: string, command: string, seconds: number, options: Partial
   return { name, command: ['sh', '-c', command], count: countExitStatus, seconds, ...options };
 }
 
-function fuzzJobs(stage: string, seconds: number): LongJob[] {
+function fuzzJobs(stage: string, seconds: number, options: Partial<LongJob> = {}): LongJob[] {
   return readdirSync('tests/fuzz')
     .flatMap((file) => /^fuzz_(\w+)\.c$/.exec(file)?.[1] ?? [])
     .map((name) =>
       script(`${stage}/${name}`, `FUZZ=${name} FUZZ_SECONDS=${seconds} scripts/fuzz.sh`, seconds + 3, {
         setup: FUZZ_BUILD,
+        ...options,
       }),
     );
 }
 
 const regressJob = () => script('regress', 'scripts/test-regress.sh', 120, { setup: SCENARIOS });
+
+/** Returns `jobs` with the durations of those that are scenarios. */
+const withScenarioSeconds = (jobs: LongJob[]): LongJob[] =>
+  jobs.map((job) => ({ ...job, seconds: SCENARIO_SECONDS[job.name.split('/long/')[1]] ?? job.seconds }));
+
+const shardingJobs = (all: Job[]) =>
+  repeat('sharding', all, /(sharded|moving)\//, { env: 'KL_IT_SCALE=10', slowdown: 2 });
+
+/** Returns the jobs that run under ThreadSanitizer. The server has two writers, as on eight cores. */
+function tsanJobs(all: Job[]): LongJob[] {
+  const env = 'KL_IT_CORES=8 KL_IT_QUICK=1 KALAMDB_BUILD=build/tsan';
+  return CONCURRENT.flatMap((names) =>
+    repeat('qualify/tsan', all, new RegExp(`it/${names}$`), { env, setup: TSAN_BUILD, slowdown: 4 }),
+  ).map((job) => ({ ...job, command: ['scripts/with-sanitizer-options.sh', ...job.command] }));
+}
 
 /** Returns the jobs that need new machines. They test the exact files of a release, so any change invalidates them. */
 function releaseJobs(setupSeconds: number): LongJob[] {
@@ -103,25 +152,29 @@ export function longJobs(all: Job[]): LongJob[] {
   const short = new Set(shorten(all).map(({ name }) => name));
   const varying = all.filter((job) => differsInLongRun(job, short));
   const env = 'KL_IT_SCALE=10';
-  const onCluster = { env: `${env} KL_IT_NODES=3`, setup: SCENARIOS, seconds: 900 };
+  const onCluster = { env: `${env} KL_IT_NODES=3`, setup: SCENARIOS, slowdown: 40 };
   const checkers = /(it\/transactions\/(races|list_append|schedules)|long\/(isolation|sqlsmith))$/;
+  const fullSize = { env: 'KL_IT_SCALE=100', alone: true, slowdown: 100, isRepetition: true };
   const nested = { alone: true, count: countSummaryLine };
   return [
-    ...repeat('scenarios', all, /long\//, { env, setup: SCENARIOS, seconds: 960 }),
+    ...withScenarioSeconds(repeat('scenarios', all, /long\/(?!mixed_load)/, { env, setup: SCENARIOS, seconds: 120 })),
+    ...['server', 'cluster', 'groups'].flatMap((topology) =>
+      repeat(`mixed/${topology}`, all, /long\/mixed_load/, { env: `KL_IT_TOPOLOGY=${topology}`, seconds: 330 }),
+    ),
     regressJob(),
     script('simulator', 'build/release/tests/sim/sim --seconds 300', 320),
-    ...repeat('suite', varying, /(sql|it|encrypted|sdk|ui|unit|sim)\//, { env }),
-    ...repeat('sharding', all, /(sharded|moving)\//, { env }),
+    ...repeat('suite', varying, /(sql|it|encrypted|sdk|ui|unit|sim)\//, { env, isRepetition: true }),
+    ...shardingJobs(all),
     ...repeat('clients', all, /clients\//, { env, setup: CLIENTS, seconds: 240 }),
     ...repeat('models', all, /it\/(policies\/(postgres|canary)|history\/(model|undo))$/, onCluster),
-    ...repeat('checkers', all, checkers, onCluster),
-    ...fuzzJobs('fuzz', 60),
+    ...withScenarioSeconds(repeat('checkers', all, checkers, onCluster)),
+    ...fuzzJobs('fuzz', 60, { isRepetition: true }),
     ...['asan', 'tsan'].map((name) =>
       script(`sanitize/${name}`, `SANITIZERS=${name} make test-sanitize`, 1800, nested),
     ),
     ...releaseJobs(RELEASE_SECONDS),
     script('chart', 'scripts/test-chart.sh', 300, { alone: true, needsRoot: true }),
-    ...repeat('cluster', all, /it\/cluster\/|sdk\/cluster_/, { env: 'KL_IT_SCALE=100', alone: true, slowdown: 100 }),
+    ...repeat('cluster', all, /it\/cluster\/|sdk\/cluster_/, fullSize),
   ];
 }
 
@@ -138,6 +191,10 @@ export function qualifyingJobs(all: Job[]): LongJob[] {
 
     script('qualify/asan/unit', 'SANITIZERS=fuzz scripts/test-sanitize.sh unit/', 180, underAsan),
     ...fuzzJobs('qualify/asan/fuzz', 10),
+
+    ...shardingJobs(all),
+    ...tsanJobs(all),
+    ...repeat('qualify/cores', all, FEATURE_TESTS, { env: 'KL_IT_CORES=16', slowdown: 1 }),
 
     ...scenario('faults', 'chaos', 'KL_IT_CHAOS_SECONDS=120', 180),
     ...scenario('faults', 'crash_points', 'KL_IT_POINTS=group.1$', 300),

@@ -8,12 +8,19 @@ import { beforeEach, mock, test } from 'node:test';
 import { countExitStatus, countSummaryLine } from '../../runner/jobs.js';
 import { currentCommit, RECORD, readRecord, recordRun, type Run } from '../../runner/record.js';
 import { Report } from '../../runner/report.js';
-import { dueJobs, type LongJob, runRecorded, unqualifiedJobs } from '../../runner/schedule.js';
+import {
+  dueJobs,
+  type LongJob,
+  owedJobs,
+  runRecorded,
+  unqualifiedJobs,
+  withMeasuredSeconds,
+} from '../../runner/schedule.js';
 
 const scratch = mkdtempSync(join(tmpdir(), 'runs-'));
 const started = join(scratch, 'started');
-const git = (...args: string[]) =>
-  execFileSync('git', ['-c', 'user.name=t', '-c', 'user.email=t@example.com', ...args]);
+const IDENTITY = ['-c', 'user.name=t', '-c', 'user.email=t@example.com'];
+const git = (...args: string[]) => execFileSync('git', [...IDENTITY, ...args]);
 const namesOf = (jobs: LongJob[]) => jobs.map(({ name }) => name);
 const results = () => Object.fromEntries([...readRecord()].map(([name, run]) => [name, run.result]));
 
@@ -26,7 +33,8 @@ function job(name: string, command = 'true', options: Partial<LongJob> = {}): Lo
 async function run(jobs: LongJob[], limitSeconds = Infinity): Promise<string[]> {
   writeFileSync(started, '');
   const settings = { logs: scratch, scratch, timeoutSeconds: 60 };
-  await runRecorded(dueJobs(jobs, readRecord()), limitSeconds, settings, new Report(jobs.length));
+  const due = dueJobs(withMeasuredSeconds(jobs, readRecord()), readRecord());
+  await runRecorded(due, limitSeconds, settings, new Report(jobs.length));
   return readFileSync(started, 'utf8').split('\n').filter(Boolean);
 }
 
@@ -69,6 +77,33 @@ test('failed jobs run first, then new ones, then those that passed least recentl
   commit('src/sql/a.c');
   const jobs = ['recent', 'old', 'new', 'failed'].map((name) => job(name));
   assert.deepEqual(await run(jobs), ['failed', 'new', 'old', 'recent']);
+});
+
+test('owed jobs run before repetitions, and a pass settles a job until the next release', async () => {
+  record('before_release', 'passed', 2001);
+  record('after_release', 'passed', 2021);
+  record('failed_repetition', 'failed', 2021);
+  const in2020 = { ...process.env, GIT_COMMITTER_DATE: '2020-01-01T00:00:00Z' };
+  execFileSync('git', [...IDENTITY, 'tag', '--message', 'release', 'v1.0.0'], { env: in2020 });
+  commit('src/sql/a.c');
+  const jobs = ['repetition', 'after_release', 'before_release', 'new', 'failed_repetition'].map((name) =>
+    job(name, 'true', { isRepetition: name.endsWith('repetition') }),
+  );
+  assert.deepEqual(namesOf(owedJobs(jobs, readRecord())), ['before_release', 'new', 'failed_repetition']);
+  assert.deepEqual(await run(jobs), ['failed_repetition', 'new', 'before_release', 'repetition', 'after_release']);
+  assert.deepEqual(owedJobs(jobs, readRecord()), []);
+});
+
+test('an unknown duration comes from the measurements of similar jobs', () => {
+  record('stage/kind/a', 'passed', 2021, 10);
+  record('stage/kind/more/b', 'passed', 2021, 30);
+  record('stage/kind/failed', 'failed', 2021, 70);
+  const names = ['stage/kind/a', 'stage/kind/more/b', 'stage/kind/new', 'stage/kind/failed', 'stage/other/new'];
+  const jobs = names.map((name) => job(name, 'true', { seconds: 100 }));
+  assert.deepEqual(
+    withMeasuredSeconds(jobs, readRecord()).map(({ seconds }) => seconds),
+    [10, 30, 20, 70, 100],
+  );
 });
 
 test('a failed job keeps its result and its seed until it passes', async () => {
