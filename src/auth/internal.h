@@ -113,5 +113,7 @@ enum kl_rc kl_auth__revoked_apply_replicated(
     struct kl_tokens *t, struct kl_slice id, struct kl_slice value, struct kl_err *err);
 /* Returns true if the session with this hex id has been revoked. May be called from any thread. */
 bool kl_auth__is_revoked(struct kl_tokens *t, struct kl_slice session);
+/* Works like kl_grant_check, but ignores the revocation list. */
+enum kl_grant_state kl_auth__grant_check_account(struct kl_kv *s, struct kl_slice user, const struct kl_grant *g);
 
 #endif
