@@ -592,7 +592,7 @@ static void retry_statement(struct kl__run *r) {
         }
     }
 
-    kl__run_check_query_access(r);
+    kl__run_recheck_access(r);
     if (kl__user_deactivate_jobs(r, await_groups)) {
         return;
     }

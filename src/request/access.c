@@ -1,5 +1,6 @@
 /* The protocol checks the login (kl_exec.check_caller), and the user whom a statement acts as is checked here. */
 #include "request/access.h"
+#include "auth/changes.h"
 #include "auth/claims.h"
 #include "modules/users/users.h"
 #include "request/function_call.h"
@@ -53,11 +54,20 @@ enum kl_rc kl__run_check_access(struct kl__run *r) {
     return KL_OK;
 }
 
-void kl__run_check_query_access(struct kl__run *r) {
-    /* The query may have waited for its snapshot, and then have read rows that were written after a revocation. */
-    const struct kl__stmt *s = &r->stmts[r->current];
-    if (r->rc == KL_OK && s->is_bound && s->bound.plan->kind == KL_PLAN_SELECT && !kl_plan_is_write(s->bound.plan) &&
-        !kl__is_function_call(s)) {
+bool kl__run_account_has_changed(const struct kl__run *r) {
+    const struct kl_tokens *tokens = r->engine->options.tokens;
+    return kl_tokens_changed_at(tokens, r->request->session.actor) > r->access_generation ||
+           kl_tokens_changed_at(tokens, r->ctx.session->user) > r->access_generation;
+}
+
+static bool only_reads(const struct kl__stmt *s) {
+    return s->is_bound && s->bound.plan->kind == KL_PLAN_SELECT && !kl_plan_is_write(s->bound.plan) &&
+           !kl__is_function_call(s);
+}
+
+void kl__run_recheck_access(struct kl__run *r) {
+    /* The statement may have waited for its snapshot, and then have used rows that were written after a revocation. */
+    if (r->rc == KL_OK && (only_reads(&r->stmts[r->current]) || (r->open != NULL && kl__run_account_has_changed(r)))) {
         r->rc = kl__run_check_access(r);
     }
 }

@@ -12,8 +12,11 @@ struct kl_sequence_calls;
 enum kl_rc kl__run_renew_access(struct kl__run *r);
 /* Checks the caller of a statement that has begun. Also fails if the claims of its user now give other access. */
 enum kl_rc kl__run_check_access(struct kl__run *r);
-/* Does the same after a query has succeeded, and stores the result in r->rc. */
-void kl__run_check_query_access(struct kl__run *r);
+/* Returns true if the account of the caller, or of the user whom the statement acts as, may have changed since the
+ * request began. Any thread that owns the run. */
+bool kl__run_account_has_changed(const struct kl__run *r);
+/* Calls kl__run_check_access after a statement has succeeded, unless it has committed. Stores the result in r->rc. */
+void kl__run_recheck_access(struct kl__run *r);
 /* Applies the check of SET ROLE for set_config(). Runs on the thread that evaluates the call. */
 enum kl_rc kl__check_role(struct kl_sequence_calls *calls, struct kl_slice role, struct kl_err *err);
 

@@ -65,6 +65,7 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->engine = l->engine;
     r->resume = resume;
     r->thread = KL_THREAD_BACKGROUND;
+    r->access_generation = kl_tokens_generation(r->engine->options.tokens);
     r->mark = x->is_translated ? KL__MARK_NONE : find_mark(x);
 
     r->query.session = &x->session;

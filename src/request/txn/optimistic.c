@@ -9,6 +9,7 @@
  *
  * After HOLD_AFTER conflicts, the write closes its partitions to other commits (txn/hold.c) until it ends or
  * execution.transaction_timeout_ms has passed. For an untrusted account, that time is at most KL__LOCK_CONTENDED_MS. */
+#include "request/access.h"
 #include "request/lock_tables.h"
 #include "request/run.h"
 #include "storage/writer/locks/locks.h"
@@ -57,14 +58,19 @@ static void on_hold_acquired(void *run) {
     start_attempt(r);
 }
 
-static void retry_after_wait(struct kl__run *r) {
-    if (r->rc == KL_OK) {
-        start_attempt(r);
-        return;
-    }
+/* Ends the write with the error in r->rc, without another attempt. */
+static void abort_write(struct kl__run *r) {
     r->optimistic->rc = r->rc;
     r->optimistic->err = *r->err;
     r->optimistic->done(r);
+}
+
+static void retry_after_wait(struct kl__run *r) {
+    if (r->rc == KL_OK) {
+        start_attempt(r);
+    } else {
+        abort_write(r);
+    }
 }
 
 /* Retries after a conflict or a wait for a row lock, or else reports the result through the `done` callback. Called on
@@ -179,8 +185,19 @@ static void commit_after_counters(struct kl__run *r) {
     }
 }
 
-/* Commits the sequences that the write has advanced before its rows, so that a crash cannot reissue their values. */
-static void store_counters(struct kl__run *r) { kl__run_store_counters(r, commit_after_counters); }
+/* Does the steps before the commit that need the event loop. */
+static void prepare_commit(struct kl__run *r) {
+    /* The attempt may have waited in the pool's queue, and taken its snapshot after a revocation. It is not repeated,
+     * because its plan has the old claims. */
+    r->rc = kl__run_account_has_changed(r) ? kl__run_check_access(r) : KL_OK;
+    if (r->rc != KL_OK) {
+        abort_write(r);
+    } else if (r->counters.n > 0) { /* these are committed first, so that a crash cannot reissue their values */
+        kl__run_store_counters(r, commit_after_counters);
+    } else {
+        commit_after_counters(r);
+    }
+}
 
 /* ---- in the query pool ---- */
 
@@ -218,8 +235,8 @@ static void run_in_pool(struct kl__run *r) {
     b->ws = kl__workspace_new(r->engine, &b->charge);
 
     enum kl_rc rc = run_write(r, &b->err);
-    if (rc == KL_OK && r->counters.n > 0) {
-        kl__run_to_loop(r, store_counters);
+    if (rc == KL_OK && (r->counters.n > 0 || kl__run_account_has_changed(r))) {
+        kl__run_to_loop(r, prepare_commit);
         return;
     }
     if (rc == KL_OK) {
