@@ -225,6 +225,9 @@ static void advance(struct kl__run *r) {
     if (block->needs_arguments) {
         pass_arguments(r, block);
     }
+    if (block->awaits_result && r->rc == KL_OK) { /* after its last statement, the block would commit unchecked */
+        r->rc = kl_deadline_check(&r->ctx.until, r->err);
+    }
     if (block->awaits_result && r->rc == KL_OK) {
         r->rc = kl_routine_step(&block->frame, &block->result, &ev, r->err);
     }
