@@ -5,6 +5,7 @@
  * cleanup if the caller times out.
  *
  * Steps run on the cluster thread, and the public functions on the caller's thread. */
+#include "base/fault.h"
 #include "raft/members.h"
 #include "raft/node.h"
 
@@ -121,7 +122,8 @@ static enum kl_rc step_transfer_leadership(struct change *x, int64_t now_ms) {
     }
     KL_TRY(choose_leader(s, x->node, &to, x->err));
     kl__node_request_pause(c, now_ms);
-    if (c->proposals.first == NULL || now_ms - x->since_ms > QUIET_MS) {
+    bool may_begin = c->proposals.first == NULL || now_ms - x->since_ms > QUIET_MS;
+    if (may_begin && !kl_fault("transfer.request")) {
         x->begun = kl__core_transfer_leadership(c->core, now_ms, to->id) ||
                    /* Keep `begun` set, because a repeated transfer request fails while the first one is in progress. */
                    x->begun;

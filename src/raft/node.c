@@ -53,10 +53,16 @@ static uint64_t commit_to_send(const struct kl_raft *c, uint64_t commit_index) {
     return c->delivery.engine_term ? KL_MIN(commit_index, atomic_load(&c->shared.applied)) : commit_index;
 }
 
+/* Returns true if a fault point drops the message, which stalls a leadership transfer or an election. */
+static bool is_dropped(const struct raft_message *m) {
+    return (m->type == RAFT_TIMEOUT_NOW && kl_fault("transfer.offer")) ||
+           (m->type == RAFT_REQUEST_VOTE && kl_fault("transfer.campaign"));
+}
+
 /* Sends a message of the core to another node, or drops it. */
 static void core_send(void *ctx, const struct kl__message *m) {
     struct kl_raft *c = ctx;
-    if (c->halted) {
+    if (c->halted || is_dropped(&m->raft)) {
         return;
     }
 

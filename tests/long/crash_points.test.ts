@@ -1,10 +1,10 @@
 // Kills nodes at each fault point of a shard move, a snapshot installation and a change of leader, once for each of two
 // groups. The points are read from the source. KL_IT_POINTS is a regular expression that selects some of the tests.
 import assert from 'node:assert/strict';
-import { readdirSync, readFileSync } from 'node:fs';
-import { join, resolve } from 'node:path';
+import { readFileSync } from 'node:fs';
 import { findLeader } from '../it/lib/cluster.js';
 import { arm, CrashCluster, TIMEOUT_MS } from '../it/lib/crashes.js';
+import { pointsOf } from '../it/lib/faults.js';
 import { nodeId } from '../it/lib/groups.js';
 import { Links } from '../it/lib/links.js';
 import { eventually, seeded } from '../it/lib/random.js';
@@ -15,15 +15,8 @@ const ATTEMPTS = 8; // the points that an election reaches depend on timing
 const random = seeded('crash points');
 const selection = new RegExp(process.env.KL_IT_POINTS ?? '');
 
-function pointsOf(prefix: string): string[] {
-  const src = resolve(import.meta.dirname, '../../src');
-  const files = readdirSync(src, { recursive: true, encoding: 'utf8' }).filter((file) => file.endsWith('.c'));
-  const literal = new RegExp(`(?<=")${prefix}\\.\\w+(?=")`, 'g');
-  const points = new Set(files.flatMap((file) => readFileSync(join(src, file), 'utf8').match(literal) ?? []));
-  points.delete('move.verify'); // enables a check
-  assert.ok(points.size > 0, `no fault point begins with "${prefix}"`);
-  return [...points].sort();
-}
+/** Omits the point `move.verify`, which only enables a check. */
+const crashPointsOf = (prefix: string) => pointsOf(prefix).filter((point) => point !== 'move.verify');
 
 /** Arms a point, and starts the operation. Returns once a node has died, or the operation has ended. */
 type Scenario = (c: CrashCluster, group: number, point: string) => Promise<void>;
@@ -117,7 +110,7 @@ for (const [prefix, scenario] of Object.entries({ move: moveShard, fill: install
   test(`no write is lost or repeated after a crash at ${prefix}.*`, async (t) => {
     let c: CrashCluster | undefined;
     t.after(() => c?.stop());
-    const crashes = pointsOf(prefix).flatMap((point) =>
+    const crashes = crashPointsOf(prefix).flatMap((point) =>
       [1, 0].map((group) => ({ point, group, name: `${point}, group ${group}` })),
     );
     for (const { point, group, name } of crashes.filter((crash) => selection.test(crash.name))) {

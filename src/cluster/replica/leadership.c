@@ -337,6 +337,7 @@ static void run_role(struct kl_task *t) {
     struct cluster_event *x = KL_CONTAINER_OF(t, struct cluster_event, task);
     KL_ASSERT_ON_WRITER(&x->engine->writers[0]);
     struct kl_engine *e = x->engine;
+    (void)kl_fault("transfer.role");
     kl__writer_flush(&e->writers[0]);
     kl__writer_refresh(&e->writers[0]);
 

@@ -7,6 +7,7 @@
  * sent, so a leadership transfer loses nothing.
  *
  * The writer thread and topic consumers add records, and the cluster's threads remove them. The lock is a leaf lock. */
+#include "base/fault.h"
 #include "raft/bulk.h"
 #include "raft/members.h"
 #include "storage/rpc/routing.h"
@@ -332,6 +333,7 @@ enum kl_rc kl__relay_await_copies(struct kl_engine *e, uint16_t target, struct k
 
 enum kl_rc kl__relay_transfer_leadership(struct kl_engine *e, uint16_t target, uint16_t *ret, struct kl_err *err) {
     e->replication.transfers++;
+    (void)kl_fault("transfer.copies");
     enum kl_rc rc = kl__relay_await_copies(e, target, err);
     if (rc == KL_OK) {
         rc = kl_raft_transfer_leadership(e->cluster, target, ret, err);

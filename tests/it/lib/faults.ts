@@ -1,7 +1,7 @@
 // Changes the fault points of running servers, and holds their threads at a point. See src/base/fault.h for the syntax.
 import assert from 'node:assert/strict';
-import { readFileSync, renameSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
 import { eventually } from './random.js';
 import type { Server } from './server.js';
 
@@ -10,16 +10,31 @@ const FAULT_FILE = 'faults'; // relative to each server's directory
 /** The environment of a test server whose fault points can be replaced while it runs. */
 export const replaceableFaults = { KALAMDB_FAULT_FILE: FAULT_FILE };
 
+/** Returns the sorted names of the fault points in the server's source that begin with `prefix` and a period. */
+export function pointsOf(prefix: string): string[] {
+  const src = resolve(import.meta.dirname, '../../../src');
+  const files = readdirSync(src, { recursive: true, encoding: 'utf8' }).filter((file) => file.endsWith('.c'));
+  const literal = new RegExp(`(?<=")${prefix}\\.\\w+(?=")`, 'g');
+  const points = new Set(files.flatMap((file) => readFileSync(join(src, file), 'utf8').match(literal) ?? []));
+  assert.ok(points.size > 0, `no fault point begins with "${prefix}"`);
+  return [...points].sort();
+}
+
 /** Replaces the armed fault points, and waits until the running nodes have read them. They apply after restarts too. */
 export async function armRunning(nodes: Server[], faults: string[]): Promise<void> {
   const list = faults.join();
   const pathOf = (node: Server, suffix = '') => join(node.dir, FAULT_FILE + suffix);
+  const armedAt = (node: Server) =>
+    existsSync(pathOf(node, '.armed')) ? readFileSync(pathOf(node, '.armed'), 'utf8') : '';
   for (const node of nodes) {
     writeFileSync(pathOf(node, '.new'), list);
     renameSync(pathOf(node, '.new'), pathOf(node));
+    if (!node.alive()) {
+      rmSync(pathOf(node, '.armed'), { force: true }); // a server starts with no points
+    }
   }
   for (const node of nodes) {
-    await eventually(() => node.alive() && assert.equal(readFileSync(pathOf(node, '.armed'), 'utf8'), list));
+    await eventually(() => node.alive() && assert.equal(armedAt(node), list));
   }
 }
 
