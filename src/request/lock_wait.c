@@ -4,6 +4,7 @@
  * Two tasks continue the wait: `granted`, which the lock manager posts from any thread, and a timer. Both run on the
  * request's loop, and each withdraws the other before it calls check_wait, so the request continues exactly once. */
 #include "request/lock_wait.h"
+#include "base/fault.h"
 #include "request/access.h"
 #include "storage/writer/locks/locks.h"
 
@@ -49,9 +50,34 @@ static enum kl_rc check_limits(struct kl__run *r) {
     return is_forwarded_statement(r) ? check_forwarded(r, waited_ms) : KL_OK;
 }
 
+static void on_postponed(struct kl_task *t) {
+    struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, lock_wait.timer.task);
+    r->step(r);
+}
+
+/* Schedules `step` again, and returns true, if a fault point holds it. Blocking would stall the whole event loop. */
+static bool is_postponed(struct kl__run *r, const char *point, void (*step)(struct kl__run *r)) {
+    if (!kl_fault(point)) {
+        return false;
+    }
+    if (kl_loop_is_current(r->engine_loop->loop)) {
+        r->step = step;
+        r->lock_wait.timer.task.run = on_postponed;
+        kl_loop_post_later(r->engine_loop->loop, &r->lock_wait.timer, POLL_MS);
+    } else {
+        kl__run_to_loop(r, step);
+    }
+    return true;
+}
+
+static void on_timer(struct kl_task *t);
+
 /* Continues the request if the lock has been granted or a time limit has passed, and otherwise waits again. */
 static void check_wait(struct kl__run *r) {
     struct kl__lock_wait *w = &r->lock_wait;
+    if (is_postponed(r, "lock.check", check_wait)) {
+        return;
+    }
 
     /* A wait that is about to fail registers no task, because the request may be gone before that task would run. */
     r->rc = check_limits(r);
@@ -59,6 +85,7 @@ static void check_wait(struct kl__run *r) {
         r->rc = r->rc == KL_E_LOCK_PENDING ? KL_OK : r->rc; /* the limits of the client still apply */
     } else if (r->rc == KL_OK) {
         r->query.waits = true;
+        w->timer.task.run = on_timer;
         kl_loop_post_later(r->engine_loop->loop, &w->timer, POLL_MS);
         return;
     }
@@ -82,15 +109,19 @@ static void on_timer(struct kl_task *t) {
 }
 
 void kl__run_resume_lock_wait(struct kl__run *r, void (*then)(struct kl__run *r)) {
-    r->lock_wait = (struct kl__lock_wait){
-        .granted.run = on_granted, .timer.task.run = on_timer, .since_ms = kl_clock_mono_ms(), .then = then};
+    r->lock_wait = (struct kl__lock_wait){.granted.run = on_granted, .since_ms = kl_clock_mono_ms(), .then = then};
     kl_err_clear(r->err);
 
     /* The caller may be a pool thread, but the timer belongs to the request's loop. */
     kl__run_to_loop(r, check_wait);
 }
 
-void kl__run_wait_for_lock(struct kl__run *r, void (*then)(struct kl__run *r)) {
+/* Joins the queue of the lock, and starts the wait. */
+static void enqueue(struct kl__run *r) {
+    if (is_postponed(r, "lock.enqueue", enqueue)) {
+        return;
+    }
+
     /* The start time of a statement that is sent again includes its earlier waits. */
     bool was_resent = is_forwarded_statement(r) && r->open == NULL && r->request->block.started_us != 0;
     int64_t waited_ms = was_resent ? (kl_clock_wall_us() - r->request->block.started_us) / 1000 : 0;
@@ -98,8 +129,13 @@ void kl__run_wait_for_lock(struct kl__run *r, void (*then)(struct kl__run *r)) {
     /* The holder may have released the lock since the statement failed. The first poll can then grant it. */
     r->rc = kl__lock_enqueue(r->ctx.locker, KL_MAX(waited_ms, 0), r->err);
     if (r->rc == KL_OK) {
-        kl__run_resume_lock_wait(r, then);
+        kl__run_resume_lock_wait(r, r->lock_wait.then);
     } else {
-        kl__run_to_loop(r, then);
+        kl__run_to_loop(r, r->lock_wait.then);
     }
+}
+
+void kl__run_wait_for_lock(struct kl__run *r, void (*then)(struct kl__run *r)) {
+    r->lock_wait = (struct kl__lock_wait){.then = then};
+    enqueue(r);
 }

@@ -1,5 +1,6 @@
 /* Moves a run between its event loop and the query pool. Any file of this directory may call these functions. */
 #include "request/steps.h"
+#include "base/fault.h"
 #include "os/pool_limits.h"
 #include "raft/api.h"
 
@@ -34,6 +35,7 @@ static void send_in_pool(struct kl__run *r) {
 static void run_step_in_pool(struct kl_task *t) {
     struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
     if (r->step != send_in_pool) { /* that statement may have committed */
+        (void)(r->lock_wait.then != NULL && kl_fault("lock.retry"));
         kl_pool_allow_preemption(&r->request->cancelled);
     }
     run_step(t);

@@ -1,0 +1,422 @@
+// Holds the wait for a row lock or a table lock at each of its asynchronous steps, and crosses it with each action, for
+// each kind of statement that can wait. Each cell has its own table and users.
+//
+// The table has one row of the waiter. The holder of a row lock adds 10 to it, and the waiter adds 1 with an upsert,
+// which would also insert the row into an erased partition.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { after, before } from 'node:test';
+import { untilErased } from '../lib/erasure.js';
+import { armRunning, hold, pointsOf, replaceableFaults } from '../lib/faults.js';
+import { addGroup, groupOf, stopGroups } from '../lib/groups.js';
+import type { Client, Reply } from '../lib/http.js';
+import { shardOf, startEightShards } from '../lib/moves.js';
+import { eventually, sleep } from '../lib/random.js';
+import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
+import { Wire, WireError } from '../lib/wire.js';
+
+const PATIENCE_MS = 60_000;
+/** The time before the release for an action that may have to wait for the lock. No result depends on it. */
+const HEAD_START_MS = 100;
+const config = {
+  'server.workers': 4,
+  'execution.query_threads': 4, // one of them is held
+  'execution.writers': 4,
+  'execution.row_lock_idle_ms': 600_000,
+  'execution.statement_timeout_ms': PATIENCE_MS,
+  'execution.transaction_timeout_ms': PATIENCE_MS,
+};
+
+/** The outcome of a statement is one of these, or the SQLSTATE of its error. */
+const [SUCCESS, CLOSED] = ['success', 'closed'];
+
+let nodes: Server[];
+let root: Client;
+let cells = 0;
+
+/** Returns the rows of a system table that has only those of one group. */
+const rowsOfAllNodes = async (sql: string) => (await Promise.all(nodes.map((node) => node.root().rows(sql)))).flat();
+const connect = (user: Client) => Wire.connect(nodes[0], { user: 'token', password: user.token });
+
+/** The table, the users and the connections of one test. */
+class Cell {
+  readonly table = `t${++cells}`;
+  readonly aborted = new AbortController();
+  waiter!: Client;
+  holder!: Client;
+  holding!: Wire;
+  /** The amount that the holder has added, or will add if it commits. */
+  holderAdds = 0;
+  private hasHolderEnded = false;
+  /** The outcome of the waiter's transaction. */
+  outcome!: Promise<string>;
+
+  constructor(
+    readonly lock: 'row' | 'table',
+    readonly statement: Statement,
+  ) {}
+
+  asWaiter = (sql: string) => `EXECUTE AS USER '${this.waiter.user}' (${sql})`;
+  upsert = (source = 'VALUES (1, 1)') =>
+    `INSERT INTO ${this.table} (id, n) ${source} ON CONFLICT (id) DO UPDATE SET n = ${this.table}.n + 1`;
+
+  async open(): Promise<void> {
+    const { table } = this;
+    this.waiter = await nodes[0].createUser(randomUUID());
+    this.holder = await nodes[0].createUser(`${table}_holder`, 'dba');
+    await root.all(`CREATE USER TABLE ${table} (id INT PRIMARY KEY, unused TEXT, n INT);
+      CREATE POLICY allowed ON ${table} AS RESTRICTIVE USING (auth.jwt() -> 'app_metadata' ->> 'banned' IS NULL)`);
+    await this.waiter.ok(`INSERT INTO ${table} VALUES (1, 'text', 0)`);
+
+    this.holding = await connect(this.holder);
+    this.holderAdds = this.lock === 'row' ? 10 : 0;
+    await this.holding.rows('BEGIN');
+    await this.holding.rows(this.lock === 'row' ? this.asWaiter(`UPDATE ${table} SET n = n + 10`) : `LOCK ${table}`);
+  }
+
+  start(): void {
+    this.outcome = this.statement.run(this);
+  }
+
+  async untilWaiting(isWaiting = true): Promise<void> {
+    const sql = `SELECT 1 FROM system.lock_waits WHERE waiting_user = '${this.waiter.user}'`;
+    await eventually(async () => assert.equal((await rowsOfAllNodes(sql)).length > 0, isWaiting), PATIENCE_MS);
+  }
+
+  /** Ends the holder's transaction, unless that has been done. */
+  async commitHolder(): Promise<void> {
+    if (!this.hasHolderEnded) {
+      this.hasHolderEnded = true;
+      await this.holding.rows('COMMIT');
+    }
+  }
+
+  /** Records that an action has ended the holder's transaction. */
+  loseHolder(): void {
+    this.hasHolderEnded = true;
+    this.holderAdds = 0;
+  }
+
+  /** Sends a request of the waiter over HTTP. */
+  async post(body: object): Promise<{ outcome: string; id?: string }> {
+    try {
+      const response = await this.waiter.post('/v1/api/sql', body, {}, this.aborted.signal);
+      const { error, transaction_id } = (await response.json()) as Reply & { transaction_id?: string };
+      if (error && transaction_id !== undefined) {
+        await this.waiter.post('/v1/api/sql', { sql: 'ROLLBACK', transaction_id });
+      }
+      return { outcome: error?.sqlstate ?? SUCCESS, id: transaction_id };
+    } catch (error) {
+      assert.ok(this.aborted.signal.aborted, error as Error);
+      return { outcome: CLOSED };
+    }
+  }
+
+  /** Checks that no statement or lock remains. A failed transaction does, if its login can no longer end it. */
+  async checkNothingRemains(): Promise<void> {
+    const users = `('${this.waiter.user}', '${this.holder.user}')`;
+    const remains = `SELECT 'wait' FROM system.lock_waits
+      UNION ALL SELECT state FROM system.transactions WHERE state <> 'failed'
+      UNION ALL SELECT sql FROM system.queries WHERE user_id IN ${users}`;
+    await eventually(async () => assert.deepEqual(await rowsOfAllNodes(remains), []));
+    await root.all(`BEGIN; LOCK ${this.table} NOWAIT; COMMIT`);
+  }
+
+  close(): void {
+    this.aborted.abort();
+    this.holding?.close();
+  }
+}
+
+// ---- the statements ----
+
+interface Statement {
+  run(cell: Cell): Promise<string>;
+  /** True if the attempt after the wait runs in the query pool. */
+  usesPool?: boolean;
+  /** True if the server runs it again with new claims, so that it may wait again before a policy rejects it. */
+  restarts?: boolean;
+  /** True if only COMMIT waits for a row lock, and conflicts if the holder has changed the row. */
+  waitsAtCommit?: boolean;
+  /** True if only the idle timeout ends its transaction after the client has gone. */
+  outlivesConnection?: boolean;
+}
+
+const overHttp = (sqlOf: (cell: Cell) => string) => async (cell: Cell) =>
+  (await cell.post({ sql: sqlOf(cell) })).outcome;
+
+/** Runs the statement in a READ COMMITTED transaction of a PostgreSQL session. */
+const inSession = (sqlOf: (cell: Cell) => string) => async (cell: Cell) => {
+  const wire = await connect(cell.waiter);
+  cell.aborted.signal.addEventListener('abort', () => wire.close());
+  try {
+    for (const sql of ['BEGIN', sqlOf(cell), 'COMMIT']) {
+      await wire.rows(sql);
+    }
+    return SUCCESS;
+  } catch (error) {
+    assert.ok(error instanceof WireError, error as Error);
+    return cell.aborted.signal.aborted ? CLOSED : error.fields.C;
+  } finally {
+    wire.close();
+  }
+};
+
+const QUERY = 'SELECT i, 1 FROM generate_series(1, 1) i';
+
+const statements: Record<string, Statement> = {
+  'a write': { run: overHttp((cell) => cell.upsert()) },
+  'a write with a query': { run: overHttp((cell) => cell.upsert(QUERY)), usesPool: true },
+  'a short transaction': { run: overHttp((cell) => `BEGIN; ${cell.upsert()}; COMMIT`) },
+  'a DO block': { run: overHttp((cell) => `DO $$ BEGIN ${cell.upsert()}; END $$`), usesPool: true, restarts: true },
+  'LOCK TABLE': { run: overHttp((cell) => `BEGIN; LOCK ${cell.table}; ${cell.upsert()}; COMMIT`), usesPool: true },
+  'a serializable transaction': {
+    waitsAtCommit: true,
+    outlivesConnection: true,
+    async run(cell) {
+      const { outcome, id } = await cell.post({ sql: `BEGIN; ${cell.upsert()}`, keep_transaction: true });
+      return outcome === SUCCESS ? (await cell.post({ sql: 'COMMIT', transaction_id: id })).outcome : outcome;
+    },
+  },
+  'a write in a session': { run: inSession((cell) => cell.upsert()) },
+  'a WITH query in a session': {
+    run: inSession((cell) => `WITH w AS (${cell.upsert()} RETURNING n) SELECT n FROM w`),
+    usesPool: true,
+  },
+};
+
+// ---- the steps ----
+
+interface Step {
+  point?: string;
+  /** Starts the waiter, and returns once it is held. */
+  reach(cell: Cell): Promise<unknown>;
+  isLocked?: boolean; // the holder still has its lock
+  needsPool?: boolean;
+}
+
+async function holdBeforeQueue(cell: Cell): Promise<void> {
+  const held = await hold(nodes, 'lock.enqueue', '+');
+  cell.start();
+  await held.reached();
+}
+
+async function startWaiting(cell: Cell): Promise<void> {
+  cell.start();
+  await cell.untilWaiting();
+}
+
+const steps: Record<string, Step> = {
+  'before the queue': { point: 'lock.enqueue', reach: holdBeforeQueue, isLocked: true },
+  'before the queue of a released lock': {
+    point: 'lock.enqueue',
+    reach: (cell) => holdBeforeQueue(cell).then(() => cell.commitHolder()),
+  },
+  'in the queue': { reach: startWaiting, isLocked: true },
+  'after the grant': {
+    point: 'lock.check',
+    async reach(cell) {
+      await startWaiting(cell);
+      await (await hold(nodes, 'lock.check', '+')).reached();
+      await cell.commitHolder();
+    },
+  },
+  'before the retry in the pool': {
+    point: 'lock.retry',
+    needsPool: true,
+    async reach(cell) {
+      await startWaiting(cell);
+      const held = await hold(nodes, 'lock.retry');
+      await cell.commitHolder();
+      await held.reached();
+    },
+  },
+};
+
+// ---- the actions ----
+
+interface Action {
+  /** Returns once the action has taken effect. */
+  run(cell: Cell): Promise<unknown>;
+  /** The possible outcomes of the waiter's transaction. If success is not among them, the action ends the wait. */
+  outcomes: string[];
+  /** Runs after `run`, and may have to wait for the waiter or the holder. */
+  finish?(cell: Cell): Promise<unknown>;
+  /** Lets the waiter's account write again. */
+  undo?(cell: Cell): Promise<unknown>;
+  needsHolder?: boolean;
+  erasesWaiter?: boolean;
+}
+
+const nothing = async () => undefined;
+const ddl = (change: string): Action => ({
+  run: nothing,
+  finish: ({ table }) => root.ok(`ALTER TABLE ${table} ${change}`),
+  outcomes: [SUCCESS],
+});
+const setClaims = ({ waiter }: Cell, json: string) =>
+  root.ok(`UPDATE auth.users SET raw_app_meta_data = '${json}' WHERE id = '${waiter.user}'`);
+const kill = async (kind: string, idQuery: string) =>
+  root.ok(`KILL ${kind} '${await root.value(`SELECT ${idQuery}`)}'`);
+const endHolder = (end: (cell: Cell) => unknown): Action => ({
+  run: async (cell) => {
+    await end(cell);
+    cell.loseHolder();
+  },
+  outcomes: [SUCCESS],
+  needsHolder: true,
+});
+/** The errors of a request, and of a PostgreSQL session, whose login has ended. */
+const LOGIN_ENDED = ['28P01', '28000'];
+
+const actions: Record<string, Action> = {
+  'new claims': {
+    run: (cell) => setClaims(cell, '{"banned": true}'),
+    undo: (cell) => setClaims(cell, '{}'),
+    outcomes: ['40001', '42501', '28000'],
+  },
+  'ADD COLUMN': ddl('ADD COLUMN more INT DEFAULT 7'),
+  'DROP COLUMN': ddl('DROP COLUMN unused'),
+  'an erasure of the waiter': {
+    run: ({ waiter }) => root.ok(`DROP USER '${waiter.user}' IMMEDIATELY`),
+    finish: ({ waiter }) => untilErased(root, waiter.user),
+    outcomes: [...LOGIN_ENDED, '57014'],
+    undo: ({ waiter }) => nodes[0].recreateUser(waiter.user),
+    erasesWaiter: true,
+  },
+  'an erasure of the holder': {
+    ...endHolder(({ holder }) => root.ok(`DROP USER '${holder.user}' IMMEDIATELY`)),
+    finish: ({ holder }) => untilErased(root, holder.user),
+  },
+  'KILL QUERY': {
+    run: ({ waiter }) => kill('QUERY', `query_id FROM system.queries WHERE user_id = '${waiter.user}'`),
+    outcomes: ['57014'],
+  },
+  'KILL SESSION': {
+    run: ({ waiter }) => kill('SESSION', `session_id FROM system.sessions WHERE user_id = '${waiter.user}'`),
+    outcomes: LOGIN_ENDED,
+  },
+  'KILL TRANSACTION': endHolder(({ holder }) =>
+    kill('TRANSACTION', `transaction_id FROM system.transactions WHERE owner_id = '${holder.user}'`),
+  ),
+  "the end of the waiter's connection": { run: async (cell) => cell.aborted.abort(), outcomes: [CLOSED] },
+  "the end of the holder's connection": endHolder((cell) => cell.holding.close()),
+};
+
+const moveShard: Action = {
+  run: nothing,
+  async finish({ waiter }) {
+    const [shard, group] = [await shardOf(root, waiter.user), await groupOf(root, waiter.user)];
+    await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${1 - group}`);
+  },
+  outcomes: [SUCCESS, '40001'],
+};
+
+// ---- the cells ----
+
+async function cross(cell: Cell, step: Step, action: Action): Promise<void> {
+  await cell.open();
+  await step.reach(cell);
+
+  await action.run(cell);
+  const finished = action.finish?.(cell);
+  await Promise.race([finished, sleep(HEAD_START_MS)]);
+  await armRunning(nodes, []);
+  const mayWaitAgain = cell.statement.restarts && action.outcomes.includes('42501');
+  if (step.isLocked && !action.outcomes.includes(SUCCESS) && !mayWaitAgain) {
+    await cell.outcome;
+    await cell.untilWaiting(false);
+  }
+  await cell.commitHolder().catch((error) => {
+    assert.ok(action.erasesWaiter || action === moveShard, error);
+    assert.equal(error.fields.C, '40001', error);
+    cell.loseHolder();
+  });
+  const outcome = await cell.outcome;
+  await finished;
+  const mustConflict = cell.statement.waitsAtCommit && cell.holderAdds > 0;
+  const outcomes = action.outcomes.map((expected) => (expected === SUCCESS && mustConflict ? '40001' : expected));
+  assert.ok(outcomes.includes(outcome), `the waiter's outcome is ${outcome}`);
+  await cell.checkNothingRemains();
+
+  // A later writer finds the changes of exactly those transactions that have committed.
+  await action.undo?.(cell);
+  const later = await nodes[0].login(cell.waiter.user);
+  const [[n]] = await later.rows(`${cell.upsert()} RETURNING n - 1`);
+  if (action.erasesWaiter) {
+    assert.deepEqual([n, await later.value(`SELECT count(*)::int FROM ${cell.table}`)], [0, 1]);
+  } else if (outcome === CLOSED && step.point !== undefined) {
+    assert.ok([0, 1].includes(Number(n) - cell.holderAdds), `n is ${n}`); // the server may not have noticed in time
+  } else {
+    assert.equal(n, cell.holderAdds + Number(outcome === SUCCESS));
+  }
+}
+
+/** The cells that `make test` runs. */
+const SAMPLE = [
+  'a write, row lock, before the queue, new claims',
+  'a write with a query, row lock, before the retry in the pool, new claims',
+  'a WITH query in a session, table lock, before the retry in the pool, KILL SESSION',
+  'a DO block, row lock, before the retry in the pool, KILL QUERY',
+  'a short transaction, table lock, before the queue of a released lock, DROP COLUMN',
+  'a write, row lock, after the grant, an erasure of the waiter',
+  "LOCK TABLE, table lock, in the queue, the end of the holder's connection",
+];
+
+function isPossible(statement: Statement, step: Step, action: Action): boolean {
+  if ((step.needsPool && !statement.usesPool) || (action.needsHolder && !step.isLocked)) {
+    return false;
+  }
+  return !(statement.outlivesConnection && action.outcomes.includes(CLOSED));
+}
+
+/** Declares the cells of an action. Besides SAMPLE, the tier `slow` has one cell for each step. */
+function testCells(actionName: string, action: Action, offset: number): void {
+  for (const [s, [stepName, step]] of Object.entries(steps).entries()) {
+    const variants = Object.entries(statements)
+      .filter(([, statement]) => isPossible(statement, step, action))
+      .flatMap((statement) => (['row', 'table'] as const).map((lock) => [lock, ...statement] as const));
+    for (const [v, [lock, statementName, statement]] of variants.entries()) {
+      const name = `${statementName}, ${lock} lock, ${stepName}, ${actionName}`;
+      const otherTier = v === (3 * offset + 2 * s) % variants.length ? 'slow' : 'long';
+      const tier = SAMPLE.includes(name) ? undefined : otherTier;
+      test(name, { tier, pausesMoves: true, timeout: 2 * PATIENCE_MS }, async (t) => {
+        const cell = new Cell(lock, statement);
+        t.after(() => armRunning(nodes, []).finally(() => cell.close()));
+        await cross(cell, step, action);
+      });
+    }
+  }
+}
+
+test('the table has every fault point of a lock wait', () => {
+  const held = new Set(Object.values(steps).flatMap(({ point }) => point ?? []));
+  assert.deepEqual([...held].sort(), pointsOf('lock'));
+});
+
+describe('a lock wait', () => {
+  before(async () => {
+    const server = await Server.start({ config, env: replaceableFaults });
+    [nodes, root] = [server.nodes, server.root()];
+    await root.ok('CREATE SHARED TABLE profiles (id UUID REFERENCES auth.users)'); // creates auth.users
+    await eventually(() => root.ok('SELECT * FROM auth.users'));
+  });
+  after(() => nodes[0].stop());
+
+  for (const [a, [name, action]] of Object.entries(actions).entries()) {
+    testCells(name, action, a);
+  }
+});
+
+describe('a lock wait on two groups', { tier: 'slow' }, () => {
+  before(async () => {
+    const cluster = await startEightShards(config, replaceableFaults);
+    await addGroup(cluster, 1, { env: replaceableFaults });
+    nodes = cluster.groups.flat();
+    root = nodes[0].root();
+  });
+  after(() => stopGroups({ groups: [nodes], config }));
+
+  testCells('a shard move', moveShard, 0);
+});
