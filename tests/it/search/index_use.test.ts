@@ -78,7 +78,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-test('the plan cache keeps the literals that select an index', async () => {
+test('the plan cache keeps the literals that select an index', { singleGroup: 'server internals' }, async () => {
   const cpuNs = () => server.nodes.reduce((sum, node) => sum + node.threadCpuNs(), 0);
   const cost = async (sql: string) => {
     let least = Infinity;
