@@ -7,7 +7,7 @@
 import { aborted, KalamError } from './errors.js';
 import { livenessOf } from './liveness.js';
 import type { Servers } from './servers.js';
-import { unref } from './timers.js';
+import { stopwatch, unref } from './timers.js';
 
 export interface Attempt<T> {
   /** The size of the request's body. */
@@ -47,7 +47,7 @@ export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: str
   let suspectTimer: typeof timer;
   let connectTimer: typeof timer;
   let hasHeaders = false;
-  const startedAt = Date.now();
+  const age = stopwatch();
 
   return new Promise<T>((done, fail) => {
     function end(): void {
@@ -69,7 +69,7 @@ export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: str
 
     /** Abandons the request, but first gives Node the time to report that an unsafe one has never connected. */
     function abandonSilent(reason: string): void {
-      const leftMs = Math.min(CONNECT_TIMEOUT_MS, startedAt + CONNECT_TIMEOUT_MS - Date.now());
+      const leftMs = CONNECT_TIMEOUT_MS - age();
       if (attempt.isUnsafe && !hasHeaders && leftMs > 0 && isNode()) {
         connectTimer ??= setTimeout(() => abandon(reason), leftMs);
       } else {
@@ -82,7 +82,7 @@ export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: str
 
     // After a network change, the probes succeed on new connections, while this request waits on an old one.
     function suspect(): void {
-      const leftMs = startedAt + SUSPECT_MS + waitMs + bytes / BYTES_PER_MS - Date.now();
+      const leftMs = SUSPECT_MS + waitMs + bytes / BYTES_PER_MS - age();
       suspectTimer ??= setTimeout(
         () => abandonSilent('lost its connection'),
         Math.min(MAX_TIMER_MS, Math.max(0, leftMs)),

@@ -76,7 +76,7 @@ export function createServers(urls: string | readonly string[], directRouting = 
       }
       if (group === nodeGroup(headers)) {
         servers.prefix = `/g/${group}`;
-      } else if (group !== searchedGroup || Date.now() - searchedAt > SEARCH_MS) {
+      } else if (group !== searchedGroup || Math.abs(Date.now() - searchedAt) > SEARCH_MS) {
         servers.prefix = `/g/${group}`;
         searchedGroup = group;
         searchedAt = Date.now();

@@ -188,12 +188,12 @@ async function sendThroughOutage({ request }: Core, route: string, sent: StreamR
     return new Response(JSON.stringify({ id: response.headers.get('stream-id') }));
   };
 
-  const deadline = Date.now() + OUTAGE_MS;
+  const deadline = performance.now() + OUTAGE_MS;
   for (;;) {
     try {
       return (await request<{ id: string }>(route, {}, { fetch: exchange, repeatable: true, signal })).id;
     } catch (error) {
-      if (!isUnavailable(error as KalamError) || Date.now() > deadline) {
+      if (!isUnavailable(error as KalamError) || performance.now() > deadline) {
         throw error;
       }
     }
