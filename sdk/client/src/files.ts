@@ -2,6 +2,7 @@
 import type { Core } from './core.js';
 import type { RequestOptions } from './http.js';
 import type { Reply } from './queries.js';
+import { sizeOfFile, type NativeFile } from './uploads.js';
 
 export interface UploadProgress {
   /** The zero-based index of the file that is being uploaded. */
@@ -13,9 +14,9 @@ export interface UploadProgress {
   percent: number;
 }
 
-function progressOf(files: [string, Blob | Uint8Array][], sent: number): UploadProgress {
+function progressOf(files: [string, Blob | Uint8Array | NativeFile][], sent: number): UploadProgress {
   let total = 0;
-  const ends = files.map(([, file]) => (total += 'size' in file ? file.size : file.byteLength));
+  const ends = files.map(([, file]) => (total += sizeOfFile(file)));
   const index = ends.filter((end) => end <= sent && end < total).length;
   const arrived = Math.min(sent, total); // `sent` can exceed the file sizes, because it includes multipart overhead
   return {
@@ -58,12 +59,12 @@ export interface FileCalls {
    *
    *     await client.queryWithFiles(`INSERT INTO app.docs (id, scan) VALUES ($1, FILE('scan'))`, { scan: file }, [1]);
    *
-   * A file is a `Blob` or a `Uint8Array`, such as the result of Node's `readFile`. `onProgress` is called only in
-   * browsers. Rejects with a `KalamError`.
+   * A file is a `Blob` or a `Uint8Array`, such as the result of Node's `readFile`. In React Native, it is
+   * `{ uri, name, type }`. `onProgress` reports sizes only in browsers. Rejects with a `KalamError`.
    */
   queryWithFiles(
     sql: string,
-    files: Record<string, Blob | Uint8Array>,
+    files: Record<string, Blob | Uint8Array | NativeFile>,
     params?: readonly unknown[],
     onProgress?: (progress: UploadProgress) => void,
     options?: RequestOptions,

@@ -4,6 +4,7 @@ import { aborted, KalamError } from './errors.js';
 import { parseJson } from './json.js';
 import type { ErrorResponse, SqlFailure, SqlRequest, SqlResponse, SqlStatement } from './messages.js';
 import type { Servers } from './servers.js';
+import type { NativeFile } from './uploads.js';
 import { PENDING } from './values/columns.js';
 import type { RowWrite } from './writes.js';
 
@@ -30,7 +31,7 @@ export interface RequestOptions {
   /** True for a function call, which is treated as a write. @internal */
   isCall?: boolean;
   /** The files that the statement uploads. @internal */
-  files?: Readonly<Record<string, Blob | Uint8Array>>;
+  files?: Readonly<Record<string, Blob | Uint8Array | NativeFile>>;
   /** Replaces the global fetch(). @internal */
   fetch?: typeof fetch;
 }

@@ -47,3 +47,4 @@ export type * from './storage.js';
 export type { TransactionOptions } from './transaction.js';
 export type * from './watch.js';
 export { SeqId as VersionId } from './values/seq.js';
+export type { NativeFile } from './uploads.js';

@@ -14,7 +14,7 @@ import { createSender, MAX_QUEUED } from './sender.js';
 import { namesOf } from './statements.js';
 import type { DeviceStorage } from './storage.js';
 import type { Device } from './store.js';
-import { fileColumnsOf, sizeOfFiles, toStoredFile, withValues, type StoredFile, type WithFiles } from './uploads.js';
+import { fileColumnsOf, sizeOfFiles, toStoredFile, withValues, type NativeFile, type StoredFile, type WithFiles } from './uploads.js';
 import { createWrites, rowRequest, type RowWrite } from './writes.js';
 
 export { openAsyncStorage, type AsyncItems } from './async_storage.js';
@@ -32,7 +32,7 @@ export interface QueuedWrite {
   /** The table and the values, if the request writes a single row. */
   readonly row?: RowWrite;
   /** The files of `queryWithFiles`. */
-  readonly files?: Readonly<Record<string, StoredFile>>;
+  readonly files?: Readonly<Record<string, StoredFile | NativeFile>>;
   readonly createdAt: Date;
 }
 
@@ -96,7 +96,7 @@ async function toStored(
   );
   const converted = await withParams({ ...statements, params: values });
   const request = JSON.parse(encode({ namespace_id: namespace, ...converted })) as SqlRequest;
-  const stored: Record<string, StoredFile> = {};
+  const stored: Record<string, StoredFile | NativeFile> = {};
   for (const [name, file] of Object.entries(files ?? {})) {
     stored[name] = await toStoredFile(file);
   }

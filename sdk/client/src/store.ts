@@ -13,6 +13,7 @@ import { createPages, type Pages } from './pages.js';
 import { batchOf, createRows, idOf, keysOf, type Rows } from './rows.js';
 import { filterOf, selects, type Select } from './statements.js';
 import { unref } from './timers.js';
+import type { NativeFile } from './uploads.js';
 import { isPendingFile, rowOfPendingFile, toColumnValues, wrapper } from './values/cell.js';
 import { PENDING } from './values/columns.js';
 import type { FileRef } from './values/file.js';
@@ -45,8 +46,8 @@ export type Snapshot<T> = { readonly rows: readonly Watched<T>[]; readonly hasMo
 /** Identifies a row to write: a row of the watch, or its key. */
 export type Target = string | number | { readonly $key: string };
 
-/** The values of a write. A FILE column also accepts a `Blob`. */
-type Values<T> = { [Name in keyof T]?: T[Name] | (FileRef extends T[Name] ? Blob : never) };
+/** The values of a write. A FILE column also accepts a `Blob` or a `NativeFile`. */
+type Values<T> = { [Name in keyof T]?: T[Name] | (FileRef extends T[Name] ? Blob | NativeFile : never) };
 
 export interface Watch<T, New = Values<T>> {
   /** The table that `insert`, `update` and `remove` write to, if it is known. */

@@ -1,7 +1,8 @@
 // Builds the body of an SQL request that may have files, and converts files for the offline queue.
 //
 // A `Blob` in a single-row write is uploaded if its column has the type FILE, and is a BYTES parameter otherwise. The
-// types are looked up when the write is sent, because it may have been made offline.
+// types are looked up when the write is sent, because it may have been made offline. The same lookup distinguishes a
+// `NativeFile` from a JSON value with the same keys.
 import { KalamError } from './errors.js';
 import { encode, withParams } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
@@ -17,7 +18,17 @@ export interface StoredFile {
   readonly type: string;
   readonly size: number;
 }
-export type Upload = StoredFile | (Blob & { readonly name?: string });
+
+/** A file on the device, in React Native. The offline queue stores only this reference, not the content. */
+export interface NativeFile {
+  /** The location of the file, such as a `file://` URI. */
+  readonly uri: string;
+  readonly name: string;
+  /** The media type, such as `image/jpeg`. */
+  readonly type: string;
+}
+
+export type Upload = StoredFile | NativeFile | (Blob & { readonly name?: string });
 
 /** The files of a request: the entries that its `FILE('name')` calls refer to, or the values of its row. */
 export interface WithFiles {
@@ -31,11 +42,22 @@ const CHUNK_BYTES = 3 << 12; // a multiple of 3, so that the base64 of the chunk
 export const isStoredFile = (value: unknown): value is StoredFile =>
   typeof (value as StoredFile)?.$kalamFile === 'string';
 
-export const isUpload = (value: unknown): value is Upload => value instanceof Blob || isStoredFile(value);
+/** Returns false outside React Native, so that untrusted JSON cannot make a backend read a file or a URL. */
+const isNativeFile = (value: unknown): value is NativeFile =>
+  ['uri', 'name', 'type'].every((key) => typeof (value as Record<string, unknown>)?.[key] === 'string') &&
+  'getParts' in FormData.prototype;
+
+const isOriginal = (value: unknown) => value instanceof Blob || isNativeFile(value);
+
+export const isUpload = (value: unknown): value is Upload => isOriginal(value) || isStoredFile(value);
+
+/** Returns the size of a file in bytes, or 0 for a `NativeFile`. */
+export const sizeOfFile = (file: Upload | Uint8Array): number =>
+  (file as Blob).size ?? (file as Uint8Array).byteLength ?? 0;
 
 /** Returns the columns of a row whose values are files. `params` starts with those values. */
 export const fileColumnsOf = (row?: RowWrite, params: readonly unknown[] = valuesOf(row?.values)) =>
-  namesOf(row?.values).filter((name, i) => params[i] instanceof Blob || row!.fileColumns?.includes(name));
+  namesOf(row?.values).filter((name, i) => isOriginal(params[i]) || row!.fileColumns?.includes(name));
 
 /** Returns a copy of a queued row in which some values are replaced. */
 export function withValues(row: RowWrite, changes: Pick<RowWrite, 'values' | 'fileColumns'>): RowWrite {
@@ -51,10 +73,10 @@ export const sizeOfFiles = (requests: readonly WithFiles[]) =>
       ...Object.values(files),
       ...fileColumnsOf(row).map((name) => row!.values[name] as Upload),
     ])
-    .reduce((sum, file) => sum + ('size' in file ? file.size : file.byteLength), 0);
+    .reduce((sum, file) => sum + sizeOfFile(file), 0);
 
-export async function toStoredFile(file: Upload | Uint8Array): Promise<StoredFile> {
-  if (isStoredFile(file)) {
+export async function toStoredFile(file: Upload | Uint8Array): Promise<StoredFile | NativeFile> {
+  if (isStoredFile(file) || isNativeFile(file)) {
     return file;
   }
   const bytes = new Uint8Array(await new Response(file as Blob).arrayBuffer());
@@ -68,18 +90,37 @@ export async function toStoredFile(file: Upload | Uint8Array): Promise<StoredFil
 
 const contentOf = (file: unknown) => (isStoredFile(file) ? toBytes(file.$kalamFile) : file);
 
-function toForm({ sql, params = [], namespace_id, reason, json_strings }: SqlRequest, files: object): FormData {
+/**
+ * Reads a file, and returns its part of a form. Throws `INVALID_INPUT` if it is unreadable, which React Native would
+ * report as a network error during the upload.
+ */
+async function toNativePart({ uri, name, type }: NativeFile): Promise<Blob> {
+  const content = await fetch(uri)
+    .then((response) => (response.ok ? response.arrayBuffer() : Promise.reject()))
+    .catch((cause) => {
+      throw new KalamError('INVALID_INPUT', `cannot read the file ${uri}`, { cause });
+    });
+  // React Native passes the part's own properties to native code, which reads `uri`. Expo's fetch calls `bytes`.
+  const forExpo = { size: content.byteLength, bytes: () => new Uint8Array(content) };
+  return Object.assign(Object.create(forExpo), { uri, name, type });
+}
+
+async function toForm(request: SqlRequest, files: object): Promise<FormData> {
+  const { sql, params = [], namespace_id, reason, json_strings } = request;
   const form = new FormData();
-  if (!form.set) {
-    throw new KalamError('UNSUPPORTED', 'this platform cannot upload files', { status: 400 });
-  }
   for (const [name, value] of Object.entries({ sql, params: encode(params), namespace_id, reason, json_strings })) {
     if (value) {
-      form.set(name, String(value));
+      form.append(name, String(value));
     }
   }
   for (const [name, file] of Object.entries(files as Record<string, Upload>)) {
-    form.set(`file:${name}`, new Blob([contentOf(file) as Blob], { type: file.type }), file.name ?? name);
+    if (isNativeFile(file)) {
+      form.append(`file:${name}`, await toNativePart(file));
+    } else if ('set' in (form as object)) {
+      form.set(`file:${name}`, new Blob([contentOf(file) as Blob], { type: file.type }), file.name ?? name);
+    } else {
+      throw new KalamError('UNSUPPORTED', 'this platform can upload only { uri, name, type }', { status: 400 });
+    }
   }
   return form;
 }

@@ -1,7 +1,7 @@
 // Predicts the cell that the server will send for a written value, so that a pending row can be displayed and sorted.
 import { encode } from '../http.js';
 import type { Cell, DataType } from '../messages.js';
-import { isStoredFile, isUpload } from '../uploads.js';
+import { isStoredFile, isUpload, sizeOfFile } from '../uploads.js';
 import { elementOf, isInfinite, toBigInt, toDate, toDay, toNumber, toTime } from './convert.js';
 
 const ifMatches = (text: string, pattern: RegExp) => (pattern.test(text) ? text : undefined);
@@ -61,7 +61,7 @@ export function toCell(input: unknown, type?: DataType, jsonStrings?: boolean): 
       return ifMatches(String(value).toLowerCase(), /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/);
     case 'File':
       return isUpload(value)
-        ? encode({ id: '', sub: '', name: value.name ?? '', size: value.size, mime: value.type, sha256: '' })
+        ? encode({ id: '', sub: '', name: value.name ?? '', size: sizeOfFile(value), mime: value.type, sha256: '' })
         : value;
     default:
       if (type === 'Bytes' && isStoredFile(value)) {
