@@ -345,7 +345,7 @@ test('writes to a STREAM table are sent or dropped, but never queued', async () 
   await context.close();
 });
 
-test('if storage is full, a write is sent directly, or fails with NOT_STORED when offline', {
+test('if storage is full, writes wait in memory, and the queue reports that', {
   tier: 'slow',
 }, async () => {
   for (const fault of ['open', 'add']) {
@@ -359,15 +359,15 @@ test('if storage is full, a write is sent directly, or fails with NOT_STORED whe
     const page = await open(context);
     assert.equal(await page.evaluate((body) => insert(body), `without ${fault}`), 'done');
     await goOffline(page);
-    const lost = await page.evaluate(() =>
-      insert('lost').catch(({ code, message }: KalamError) => `${code} ${message}`),
-    );
-    assert.match(lost, /^NOT_STORED .*The disk is full/);
+    const waiting = page.evaluate((body) => insert(body), `without ${fault}, offline`);
+    await page.waitForFunction(() => queue.pending === 1 && !queue.persistent);
+    await context.setOffline(false);
+    assert.equal(await waiting, 'done');
     await context.close();
   }
   assert.deepEqual(
-    (await bodies()).filter((body) => /^without|lost/.test(body)),
-    ['without open', 'without add'],
+    (await bodies()).filter((body) => /^without/.test(body)),
+    ['without open', 'without open, offline', 'without add', 'without add, offline'],
   );
 });
 

@@ -168,17 +168,19 @@ test('an insert with an unknown outcome is refused, even if its row was deleted 
   const drafts = first.tab.watch('drafts', { orderBy: 'id' });
   t.after(drafts.subscribe(() => undefined));
   await drafts.ready();
-  const { mock } = t.mock.method(globalThis, 'fetch', () => new Promise<Response>(() => {}));
+  const { fetch } = globalThis;
+  const { mock } = t.mock.method(globalThis, 'fetch', (url: string, init: RequestInit) =>
+    init.body ? new Promise<Response>(() => {}) : fetch(url, init),
+  );
   drafts.insert({ body: 'lost' }).catch(() => undefined);
-  await eventually(() => assert.equal(mock.callCount(), 1));
+  await eventually(() => assert.ok(mock.calls.some((call) => call.arguments[1]!.body)));
   mock.restore();
   assert.equal(drafts.getSnapshot().rows.length, 1);
   drafts.remove(drafts.getSnapshot().rows[0]).catch(() => undefined);
   await eventually(() => assert.match([...disk.values()].join(), /"after"/));
 
-  const now = Date.now;
-  t.mock.method(Date, 'now', () => now() + 23.5 * 3_600_000);
-  const { queue } = await openTab(createItems(new Map(disk)));
+  const backdate = (text: string) => text.replace(/(?<="serverSentAt":)\d+/, (ms) => `${+ms - 23.5 * 3_600_000}`);
+  const { queue } = await openTab(createItems(new Map([...disk].map(([name, text]) => [name, backdate(text)]))));
   await eventually(() => assert.equal(queue.refused[0]?.error.code, 'OUTCOME_UNKNOWN'));
   assert.deepEqual([queue.pending, queue.refused[0].row!.values], [0, { body: 'lost' }]);
 });

@@ -7,6 +7,10 @@ import { eventually } from '../../tests/it/lib/random.js';
 import { bundle } from './lib/browser.js';
 import { application, checkRestarts, createItems } from './lib/native.js';
 
+/** Makes the queue's probes succeed, without the header `Date`, and passes the other requests to `send`. */
+const withProbes = (send: (url: string, init: RequestInit) => Promise<Response>) => (url: string, init: RequestInit) =>
+  url.endsWith('/auth/me') ? Promise.resolve(Response.json({})) : send(url, init);
+
 test('a queue without storage, and a storage that was not opened, are rejected', () => {
   const url = 'http://127.0.0.1:1';
   const items = createItems(new Map());
@@ -64,7 +68,8 @@ test('an unreadable row cache is discarded, and the session and the queue remain
 });
 
 test('a corrupt write is reported, and later writes are sent', async (t) => {
-  const send = t.mock.method(globalThis, 'fetch', (..._: unknown[]) => new Promise<Response>(() => {}));
+  const send = t.mock.fn((..._: unknown[]) => new Promise<Response>(() => {}));
+  t.mock.method(globalThis, 'fetch', withProbes(send));
   async function start(disk: Map<string, string>) {
     const queue = createQueue();
     const auth = Auth.jwt(`x.${btoa('{"sub":"u1"}')}.x`);
@@ -99,14 +104,15 @@ test('a write is not sent again after its key has expired, unless it has never r
     const [disk, sent] = [new Map<string, string>(), [] as string[]];
     let copy: Map<string, string> | undefined;
     let isWaiting = false; // the first client has stopped retrying
-    const send = t.mock.method(globalThis, 'fetch', async (_: unknown, init: { body?: string; headers?: object }) => {
+    const send = t.mock.fn(async (_: string, init: RequestInit) => {
       if (!JSON.stringify(init.headers ?? {}).includes('restarted')) {
         isWaiting = !!copy || outcome === lost;
         return copy ? lost() : outcome();
       }
-      sent.push(...(init.body?.match(/first|second/) ?? []));
+      sent.push(...(String(init.body).match(/first|second/) ?? []));
       return Response.json({ status: 'success', results: [{ row_count: 1 }] });
     });
+    const { mock } = t.mock.method(globalThis, 'fetch', withProbes(send));
     async function start(items: Map<string, string>, signature: string) {
       const queue = createQueue();
       const auth = Auth.jwt(`x.${btoa('{"sub":"u1"}')}.${signature}`);
@@ -127,7 +133,7 @@ test('a write is not sent again after its key has expired, unless it has never r
     hours += delayHours;
     const { queue } = await start(copy!, 'restarted');
     await eventually(() => assert.ok(isWaiting && sent.includes('second')));
-    send.mock.restore();
+    mock.restore();
     return [sent, queue.refused.map(({ request, error }) => [request.params, error.code])];
   }
   assert.deepEqual(await restartAfter(22, lost), [['first', 'second'], []]);

@@ -478,7 +478,9 @@ test('the first write to a STREAM table is one request, and is not repeated if i
   let isLost = false;
   t.mock.method(globalThis, 'fetch', async (url: string, init: RequestInit) => {
     const response = await send(url, init);
-    return statuses.push(response.status) === 1 && isLost ? Promise.reject(new TypeError('lost')) : response;
+    return init.body && statuses.push(response.status) === 1 && isLost
+      ? Promise.reject(new TypeError('lost'))
+      : response;
   });
   for (const n of [0, 1, 2, 3]) {
     const device = n % 2 === 1 && { queue: createQueue(), storage: await openAsyncStorage(createItems(new Map())) };
@@ -515,6 +517,9 @@ test("a device's first write to a STREAM table is never retained or sent late", 
   const statuses: number[] = [];
   let isOffline = true;
   t.mock.method(globalThis, 'fetch', async (url: string, init: RequestInit) => {
+    if (!init.body) {
+      return send(url, init); // a probe
+    }
     if (isOffline) {
       isOffline = false;
       throw new TypeError('fetch failed');

@@ -6,9 +6,10 @@
 //
 // A transaction writes new chunks, commits by replacing the index, and then removes the chunks that it has replaced.
 // A crash therefore leaves only unreferenced chunks, which the next start removes. Operations run one at a time, and
-// only one process may use the items.
+// only one process may use the items. A write that hangs therefore blocks all later operations, which it could
+// otherwise overwrite. A read that hangs is abandoned.
 import { KalamError } from './errors.js';
-import type { DeviceStorage, RecordKey, Records } from './storage.js';
+import { unconfirmed, withDeadline, type DeviceStorage, type RecordKey, type Records } from './storage.js';
 
 /** The methods of `@react-native-async-storage/async-storage` that the client uses. */
 export interface AsyncItems {
@@ -36,8 +37,10 @@ const MAX_CACHED_CHARS = 1 << 20;
 const chunkName = (store: string, chunk: number) => `${CHUNK}${store}:${chunk}`;
 const chunksOf = ({ records }: Index) => records.flatMap(([, chunks]) => chunks);
 
+const read = (items: AsyncItems, name: string) => withDeadline(items.getItem(name));
+
 async function readIndex(items: AsyncItems, store: string): Promise<Index> {
-  const text = await items.getItem(INDEX + store);
+  const text = await read(items, INDEX + store);
   return text ? (JSON.parse(text) as Index) : { counter: 0, records: [] };
 }
 
@@ -70,7 +73,7 @@ async function transact<T>(items: AsyncItems, store: string, work: (records: Rec
     return key;
   }
   async function get(key: RecordKey): Promise<unknown> {
-    const parts = records.get(JSON.stringify(key))?.map((n) => added.get(n) ?? items.getItem(chunkName(store, n)));
+    const parts = records.get(JSON.stringify(key))?.map((n) => added.get(n) ?? read(items, chunkName(store, n)));
     return parts && parseRecord(await Promise.all(parts));
   }
   const remove = (chunks: number[]) => Promise.allSettled(chunks.map((n) => items.removeItem(chunkName(store, n))));
@@ -88,14 +91,17 @@ async function transact<T>(items: AsyncItems, store: string, work: (records: Rec
   }
 
   const after: Index = { counter, records: [...records] };
+  let mayHaveCommitted = false;
   try {
     for (const [n, text] of added) {
       await items.setItem(chunkName(store, n), text);
     }
+    mayHaveCommitted = true;
     await items.setItem(INDEX + store, JSON.stringify(after));
   } catch (error) {
     // A failed write may have taken effect. If the index is unreadable too, the next start removes the unused chunks.
-    if ((await items.getItem(INDEX + store)) !== JSON.stringify(after)) {
+    const index = mayHaveCommitted && (await read(items, INDEX + store).catch(() => Promise.reject(unconfirmed())));
+    if (index !== JSON.stringify(after)) {
       await remove([...added.keys()]);
       throw error;
     }
@@ -108,12 +114,12 @@ async function transact<T>(items: AsyncItems, store: string, work: (records: Rec
 
 /** Removes the chunks that a crash has left and any unreadable row cache, and returns the stored sessions. */
 async function recover(items: AsyncItems): Promise<Map<string, string | null>> {
-  const names = await items.getAllKeys();
+  const names = await withDeadline(items.getAllKeys());
   const unused = new Set(names.filter((name) => name.startsWith(CHUNK)));
   const sessions = new Map<string, string | null>();
   for (const name of names) {
     if (name.startsWith(SESSION)) {
-      sessions.set(name.slice(SESSION.length), await items.getItem(name));
+      sessions.set(name.slice(SESSION.length), await read(items, name));
     } else if (name.startsWith(INDEX)) {
       const store = name.slice(INDEX.length);
       try {
@@ -160,6 +166,7 @@ function createStorage(items: AsyncItems, sessions: Map<string, string | null>):
     getItem: (key) => sessions.get(key) ?? null,
     setItem,
     removeItem: (key) => setItem(key, null),
+    flush: () => inOrder(saveSessions),
     openDatabase: (name) => ({
       isShared: false,
       maxCachedChars: MAX_CACHED_CHARS,

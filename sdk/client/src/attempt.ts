@@ -23,6 +23,9 @@ export interface Attempt<T> {
   isUnsafe: boolean;
 }
 
+/** The longest delay of a request with an idempotency key. A device that has slept for longer must not send it. */
+export const MAX_LATE_MS = 600_000;
+
 const COPY_AFTER_MS = [8000, 16_000, 32_000];
 const SUSPECT_MS = 8000; // the time that a request gets, from its start, if the client's WebSocket has died
 const CONNECT_TIMEOUT_MS = 15_000; // Node's fetch reports a missing connection after 10 seconds, or later under load
@@ -124,7 +127,7 @@ export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: str
         if (nextMs >= ((timeoutMs ?? (isBalanced ? BALANCED_TIMEOUT_MS : TIMEOUT_MS)) || Infinity)) {
           return abandon(`did not respond within ${nextMs / 1000} seconds`);
         }
-        if (isBalanced && copies !== 'none' && COPY_AFTER_MS.includes(nextMs)) {
+        if (isBalanced && copies !== 'none' && COPY_AFTER_MS.includes(nextMs) && age() < MAX_LATE_MS) {
           start(true);
         }
         schedule(nextMs, 0);

@@ -1,15 +1,46 @@
 // The contents of the device's database. The store `writes` holds queued writes in order. The store `rows` holds the
-// last results of watches, keyed by `RowsKey`, and metadata, keyed by name.
+// last results of watches, keyed by `RowsKey`, and metadata, keyed by name. If the database fails, the attempts of
+// queued writes are recorded beside the session instead, in one item each.
 import type { Tokens } from './auth.js';
+import { KalamError } from './errors.js';
 import { openIndexedDb } from './indexed_db.js';
-import type { DeviceDatabase, DeviceStorage, Records } from './storage.js';
+import { withDeadline, type DeviceDatabase, type DeviceStorage, type Records } from './storage.js';
 import type { CachedRows } from './store.js';
 
+/** The time of the first attempt of a write that may have reached the server, in milliseconds since 1970. */
+export interface FirstAttempt {
+  /** The time by the device's clock. It is absent if there was no attempt. */
+  sentAt?: number;
+  /** The time by the server's clock. It is absent if that was unknown, or if version 0.1.0 made the attempt. */
+  serverSentAt?: number;
+}
+
 export interface Database extends DeviceDatabase {
+  /**
+   * Adds a deadline to `DeviceDatabase.change`. A late transaction on `writes` is rolled back. If it was already
+   * committing, the error's code is `OUTCOME_UNKNOWN`, and it precedes all later transactions.
+   */
+  change<T>(
+    store: 'writes' | 'rows',
+    work: (records: Records) => Promise<T>,
+    durability?: 'strict',
+    deadlineMs?: number,
+  ): Promise<T>;
+  /** Returns the attempt that is recorded beside the session for a write's key. Throws if it is unreadable. */
+  readAttempt(key: string): FirstAttempt | undefined;
+  /** Records an attempt beside the session. Rejects unless it is stored. */
+  writeAttempt(key: string, attempt: FirstAttempt): Promise<void>;
+  /** Removes such a record if possible. */
+  removeAttempt(key: string): void;
   /** Reads a metadata entry: `user` is the last user on this device, and `streams` lists the known STREAM tables. */
   read(entry: 'user' | 'streams'): Promise<unknown>;
   write(entry: 'user' | 'streams', value: unknown): Promise<void>;
 }
+
+const notStored = (cause: unknown) =>
+  new KalamError('NOT_STORED', `cannot use the storage of this device: ${(cause as Error)?.message || cause}`, {
+    cause,
+  });
 
 /** Opens the database of `storage`, or else IndexedDB. Throws a `TypeError` if neither exists. */
 export function createDatabase(name: string, storage?: DeviceStorage | null): Database {
@@ -17,13 +48,54 @@ export function createDatabase(name: string, storage?: DeviceStorage | null): Da
     throw new TypeError('`queue` needs IndexedDB, or the option `storage: await openAsyncStorage(AsyncStorage)`');
   }
   const database = storage?.openDatabase?.(name) ?? openIndexedDb(name);
+  const itemName = (key: string) => `${name} sent ${key}`;
+  // Every user of the database must see the attempts, which would not be so if `storage` were `sessionStorage`.
+  let items = storage;
+  try {
+    items = (!storage?.openDatabase && globalThis.document && localStorage) || storage;
+  } catch {
+    // The browser denies access to `localStorage`.
+  }
+
+  const change: Database['change'] = async (store, work, durability, deadlineMs) => {
+    let state: 'working' | 'committing' | 'abandoned' = 'working';
+    async function workInTime(records: Records) {
+      const result = await work(records);
+      if (state === 'abandoned' && store === 'writes') {
+        throw new Error(state);
+      }
+      state = 'committing';
+      return result;
+    }
+    return withDeadline(database.change(store, workInTime, durability), deadlineMs).catch((cause) => {
+      if (state === 'committing') {
+        throw cause;
+      }
+      state = 'abandoned';
+      throw notStored(cause);
+    });
+  };
   return {
     isShared: database.isShared,
     maxCachedChars: database.maxCachedChars,
-    change: database.change.bind(database),
-    read: (entry) => database.change('rows', (all) => all.get(entry)),
+    change,
+    read: (entry) => change('rows', (all) => all.get(entry)),
     async write(entry, value) {
-      await database.change('rows', (all) => (value === undefined ? all.delete(entry) : all.put(entry, value)));
+      await change('rows', (all) => (value === undefined ? all.delete(entry) : all.put(entry, value)));
+    },
+    readAttempt: (key) => JSON.parse(items?.getItem(itemName(key)) ?? 'null') ?? undefined,
+    async writeAttempt(key, { sentAt, serverSentAt }) {
+      items!.setItem(itemName(key), JSON.stringify({ sentAt, serverSentAt }));
+      await (items!.flush && withDeadline(items!.flush()));
+    },
+    removeAttempt(key) {
+      try {
+        if (items?.getItem(itemName(key))) {
+          items.removeItem(itemName(key));
+        }
+      } catch {
+        // A remaining record can only prevent an attempt.
+      }
     },
   };
 }

@@ -4,6 +4,7 @@ import { aborted, KalamError } from './errors.js';
 import { parseJson } from './json.js';
 import type { ErrorResponse, SqlFailure, SqlRequest, SqlResponse, SqlStatement } from './messages.js';
 import type { Servers } from './servers.js';
+import { stopwatch } from './timers.js';
 import type { NativeFile } from './uploads.js';
 import { PENDING } from './values/columns.js';
 import type { RowWrite } from './writes.js';
@@ -216,7 +217,7 @@ export async function post<T>(servers: Servers, path: string, body: unknown, opt
       const sent = isCopy
         ? toContent(copies === 'read_only' ? { ...(body as SqlRequest), read_only: true } : body)
         : original;
-      return send<T>(target, sent, { ...options, signal }, { onHeaders, onSuccess });
+      return send<T>(servers, target, sent, { ...options, signal }, { onHeaders, onSuccess });
     };
     try {
       const { signal, waitMs } = options;
@@ -252,6 +253,7 @@ export async function post<T>(servers: Servers, path: string, body: unknown, opt
 }
 
 async function send<T>(
+  servers: Servers,
   url: string,
   content: Content,
   options: PostOptions,
@@ -264,6 +266,7 @@ async function send<T>(
     ...(token && { authorization: `Bearer ${token}` }),
     ...(idempotencyKey && { 'idempotency-key': idempotencyKey }),
   };
+  const age = stopwatch();
   let response: Response;
   let text: string;
   try {
@@ -281,6 +284,7 @@ async function send<T>(
   let result: unknown;
   try {
     result = parseJson(text);
+    servers.contact = { date: Date.parse(response.headers.get('date')!) || undefined, age };
   } catch {
     // The response is a proxy's page.
   }

@@ -1,9 +1,9 @@
 // `@kalamdb/client/offline`: a write queue that survives lost connections and page reloads, and a cache of the last
 // rows of watches.
 //
-// A write is stored on the device before the page displays it (outbox.ts), and writes are sent in order (sender.ts). A
-// write that the server rejects is retained until the application retries or discards it. A write is only ever sent or
-// shown as the user who made it. Passwords and tokens are not stored.
+// Unless the storage fails, a write is stored on the device before the page displays it (outbox.ts). Writes are sent in
+// order (sender.ts). A write that the server rejects is retained until the application retries or discards it. A write
+// is only ever sent or shown as the user who made it. Passwords and tokens are not stored.
 import type { Core } from './core.js';
 import { createDatabase, createRowCache } from './database.js';
 import { aborted, KalamError, notify } from './errors.js';
@@ -14,7 +14,16 @@ import { createSender, MAX_QUEUED } from './sender.js';
 import { namesOf } from './statements.js';
 import type { DeviceStorage } from './storage.js';
 import type { Device } from './store.js';
-import { fileColumnsOf, sizeOfFiles, toStoredFile, withValues, type NativeFile, type StoredFile, type WithFiles } from './uploads.js';
+import { stopwatch } from './timers.js';
+import {
+  fileColumnsOf,
+  sizeOfFiles,
+  toStoredFile,
+  withValues,
+  type NativeFile,
+  type StoredFile,
+  type WithFiles,
+} from './uploads.js';
 import { createWrites, rowRequest, type RowWrite } from './writes.js';
 
 export { openAsyncStorage, type AsyncItems } from './async_storage.js';
@@ -58,14 +67,19 @@ export interface WriteQueue {
    * changes.
    */
   readonly refused: readonly RefusedWrite[];
-  /** Calls `listener` whenever `pending` or `refused` changes. Returns a function that removes the listener. */
+  /** False while the device's storage fails. New writes are then held in memory, and are lost if the page closes. */
+  readonly persistent: boolean;
+  /** Calls `listener` whenever one of these properties changes. Returns a function that removes the listener. */
   subscribe(listener: () => void): () => void;
   /**
    * Adds a rejected write to the end of the queue again. For a single-row write, `changes` replaces some of the written
    * values. Passing `changes` for any other write causes an `INVALID_INPUT` error.
    */
   retry(write: RefusedWrite, changes?: object): Promise<void>;
-  /** Removes a write from the queue. If its promise is still pending, it rejects with the code `DISCARDED`. */
+  /**
+   * Removes a write from the queue. If its promise is still pending, it rejects with the code `DISCARDED`. Like
+   * `retry`, it rejects if the write is stored and the storage fails.
+   */
   discard(write: QueuedWrite): Promise<void>;
   /** Connects the queue to a client. Only `createClient` calls this. */
   attach(core: Host): AttachedQueue;
@@ -137,6 +151,14 @@ function attachQueue(
   const { callers, uid } = outbox;
   const rows = createRowCache(database, tokens, uid);
   const sendAll = createSender(core, outbox, database, writes, onConflict);
+  outbox.onWork = () => {
+    if (outbox.all().length > 0) {
+      void uid().then(
+        () => sendAll(true),
+        (error: KalamError) => void (error.retryable && sendAll()),
+      );
+    }
+  };
   const loaded = outbox.load().then(
     () => void sendAll(),
     () => undefined,
@@ -152,11 +174,14 @@ function attachQueue(
     if (outbox.waiting().length >= MAX_QUEUED) {
       throw new KalamError('QUEUE_FULL', `${MAX_QUEUED} writes are queued`);
     }
-    await outbox.change([...(rejected ? [{ key: rejected.key }] : []), { key, write }], 'strict');
+    await outbox.change([...(rejected ? [{ key: rejected.key }] : []), { key, write }], {
+      durability: 'strict',
+      mustPersist: !!rejected,
+    });
   }
 
   /**
-   * Sends a write directly if it could not be stored in the queue. Throws `NOT_STORED` if the write would overtake
+   * Sends a write directly if its files are too large or unreadable. Throws `NOT_STORED` if the write would overtake
    * queued writes, or if the server is unreachable.
    */
   async function sendUnstored(cause: unknown, send: () => Promise<SqlResponse>): Promise<SqlResponse> {
@@ -176,7 +201,11 @@ function attachQueue(
     });
   }
 
-  const awaitResponse = (key: string, { signal, fetch, repeatable, idempotencyKey }: RequestOptions) =>
+  const awaitResponse = (
+    key: string,
+    age: () => number,
+    { signal, fetch, repeatable, idempotencyKey }: RequestOptions,
+  ) =>
     new Promise<SqlResponse>((done, fail) => {
       const stop = () => {
         if (callers.delete(key)) {
@@ -184,7 +213,7 @@ function attachQueue(
         }
         fail(aborted(signal!));
       };
-      callers.set(key, { done, fail, fetch, isRepeatable: repeatable && !idempotencyKey });
+      callers.set(key, { done, fail, age, fetch, isRepeatable: repeatable && !idempotencyKey });
       signal?.addEventListener('abort', stop, { once: true });
       if (signal?.aborted) {
         stop();
@@ -218,6 +247,7 @@ function attachQueue(
       const sending = () => run(statements, { signal, row, files, fetch, ...more });
       return row ? writes.during(row, sending) : sending();
     };
+    const age = stopwatch();
     const adding = added.then(async () => {
       const isStream = tables.some((table) => outbox.streams.includes(table));
       if (!isStream) {
@@ -237,7 +267,7 @@ function attachQueue(
       }
       return sendUnstored(cause, () => sendNow({ idempotencyKey: key }));
     }
-    return awaitResponse(key, options);
+    return awaitResponse(key, age, options);
   }
 
   return {
@@ -269,20 +299,29 @@ function attachQueue(
       if (user === undefined) {
         return;
       }
-      const mine = outbox.all().filter((write) => write.user === user);
-      await rows.clear(user);
-      await database.write('user', undefined);
+      // Each step runs even if the storage fails for another. The reloads find unread writes, and report a failure.
+      const reload = async () => (outbox.isPersistent ? undefined : outbox.reload());
+      const erasing = Promise.all([rows.clear(user), database.write('user', undefined)]);
+      erasing.catch(() => undefined);
+      const mine = await outbox.exclusively(async () => {
+        await reload().catch(() => undefined);
+        return outbox.all().filter((write) => write.user === user);
+      });
       const error = new KalamError('DISCARDED', 'the user has logged out');
       await outbox.change(
         mine.map(({ key, id }) => ({ key, id, error: packed(error) })),
-        'strict',
+        { durability: 'strict' },
       );
       mine.filter((write) => !write.error).forEach((write) => notify(onConflict, write, error));
       outbox.user = outbox.user === user ? undefined : outbox.user;
+      await erasing;
+      await outbox.exclusively(reload);
     },
 
     discard: ({ key }) =>
-      outbox.change([{ key, error: packed(new KalamError('DISCARDED', 'the write was discarded')) }]),
+      outbox.change([{ key, error: packed(new KalamError('DISCARDED', 'the write was discarded')) }], {
+        mustPersist: true,
+      }),
 
     async retry(write, changes) {
       const rejected = outbox.refused().find(({ key }) => key === write.key);
@@ -318,17 +357,20 @@ function attachQueue(
  *     const client = createClient({ url, authProvider, queue });
  *
  * Every INSERT, UPDATE and DELETE of that client then resolves when the server has committed it, however long that
- * takes. A write fails with `QUEUE_FULL` if 1,000 are already waiting, and with `NOT_STORED` if it can be neither
- * stored nor sent. `createClient` throws a `TypeError` if there is neither IndexedDB nor a `storage` with a database.
+ * takes. A write fails with `QUEUE_FULL` if 1,000 are already waiting, and with `NOT_STORED` if its files can be
+ * neither queued nor sent. `createClient` throws a `TypeError` if there is neither IndexedDB nor a `storage` with a
+ * database.
  */
 export function createQueue(options: QueueOptions = {}): WriteQueue {
   const listeners = new Set<() => void>();
   let pending = 0;
+  let persistent = true;
   let refused: readonly RefusedWrite[] = [];
   let attached: Attached | undefined;
 
   function changed(outbox: Outbox): void {
     pending = outbox.waiting().length;
+    persistent = outbox.isPersistent;
     const found = outbox.refused();
     if (found.length !== refused.length || found.some(({ key }, i) => key !== refused[i]!.key)) {
       refused = found.map((write) => ({ ...write, error: unpacked(write.error!) }));
@@ -340,6 +382,9 @@ export function createQueue(options: QueueOptions = {}): WriteQueue {
   return {
     get pending() {
       return pending;
+    },
+    get persistent() {
+      return persistent;
     },
     get refused() {
       return refused;

@@ -1,7 +1,11 @@
 // The writes on this device that are waiting for the server or were rejected. All tabs see the same writes, because
 // every change is stored on the device and then announced to this tab and the others.
+//
+// If the storage fails, the outbox stops being persistent. Changes then apply in memory without waiting for it,
+// and new writes stay private to this tab. Every few seconds, `reload` tries to store those changes and to read the
+// writes that this tab has missed. claims.ts describes when a write may be sent meanwhile.
 import type { Tokens } from './auth.js';
-import type { Database } from './database.js';
+import type { Database, FirstAttempt } from './database.js';
 import { KalamError } from './errors.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
 import type { QueuedWrite } from './offline.js';
@@ -9,18 +13,23 @@ import type { RecordKey, Records } from './storage.js';
 import { unref } from './timers.js';
 import { writtenRow, type Writes } from './writes.js';
 
-export interface Stored extends QueuedWrite {
-  /** The generated key of the record, which determines the order of the writes. */
+const RETRY_MS = 5000;
+const RELOAD_DEADLINE_MS = 30_000; // a reload may read and write 100 MB
+/** An attempt whose key has long expired, so that its write is never sent again. */
+const EXPIRED: FirstAttempt = { sentAt: 1, serverSentAt: 1 };
+
+export interface Stored extends QueuedWrite, FirstAttempt {
+  /** The generated key of the record, which determines the order of the writes. It is absent until it is stored. */
   id?: RecordKey;
   error?: KalamError;
   claimedBy?: string;
   claimedUntil?: number;
-  /** The time of the first attempt that may have reached the server. It is stored before that attempt. */
-  sentAt?: number;
 }
 
 /** Thrown if a write was removed, or changed by another tab, while this tab was sending it. */
 export class Superseded extends Error {}
+
+const isInDoubt = (error?: KalamError) => error?.code === 'OUTCOME_UNKNOWN';
 
 const versionOf = (write?: Stored) => String([write?.key, write?.error?.code]);
 
@@ -37,13 +46,27 @@ export interface Update {
 interface Caller {
   done(answer: SqlResponse): void;
   fail(error: unknown): void;
+  /** Returns the milliseconds since the write was made. */
+  age(): number;
   /** Reports the progress of an upload. */
   fetch?: typeof fetch;
   /** True if the caller has declared that the write needs no idempotency key. */
   isRepeatable?: boolean;
 }
 
+interface ChangeOptions {
+  durability?: 'strict';
+  /** Makes the change throw `Superseded` if the outbox no longer holds this write. */
+  expected?: Stored;
+  /** Makes the change throw if it affects a stored write and the storage fails, instead of applying in memory. */
+  mustPersist?: boolean;
+}
+
 export interface Outbox {
+  /** False from a failure of the storage until all changes since then are stored. */
+  isPersistent: boolean;
+  /** Called if there may be writes to send that no other tab is sending. */
+  onWork?: () => void;
   /** The current user. When offline, this is the last user who used the device. */
   user: string | undefined;
   /** Returns the writes of all users, in order. */
@@ -63,10 +86,18 @@ export interface Outbox {
   uid(): Promise<string>;
   /** Loads the writes and metadata that earlier pages have stored. */
   load(): Promise<void>;
-  /** Stores and announces the updates. Throws `Superseded` instead if the device no longer holds `expected`. */
-  change(updates: readonly Update[], durability?: 'strict', expected?: Stored): Promise<void>;
-  /** Announces changes that are already stored to this tab and the others. */
-  emit(updates: readonly Update[]): void;
+  /** Stores the updates if possible, and announces them to this tab and the others. */
+  change(updates: readonly Update[], options?: ChangeOptions): Promise<void>;
+  /** Returns true unless it is certain that a write exists only in this tab's memory. */
+  mayBeStored(write: Stored): boolean;
+  /** Runs a task while nothing else changes the outbox in this tab. Only such a task may call the following methods. */
+  exclusively<T>(task: () => Promise<T>): Promise<T>;
+  /** Runs a transaction on the stored writes. If it rejects, the outbox is no longer persistent. */
+  transact<T>(work: (records: Records) => Promise<T>, durability?: 'strict', deadlineMs?: number): Promise<T>;
+  /** Stores the changes that exist only in memory, and reads all writes. Rejects like `transact`. */
+  reload(deadlineMs?: number): Promise<void>;
+  /** Replaces this tab's copy of a write. */
+  remember(write: Stored): void;
 }
 
 /** Converts an error to a plain object, because storage and messages between tabs do not preserve its class. */
@@ -93,18 +124,32 @@ export const tablesOf = ({ sql = '', statements = [{ sql }] }: SqlRequest) =>
 export const UNKNOWN_USER = '?';
 
 /**
- * Reads an existing write, whose date the storage may have converted to a string. If the record is corrupt, returns
- * its copy from `loaded`, or else an empty rejected write.
+ * Reads a write, whose date the storage may have converted to a string. If the record is corrupt, returns its copy from
+ * `loaded`, or else an empty rejected write.
  */
-export async function readWrite(records: Records, id: RecordKey, loaded: Stored[] = []): Promise<Stored> {
+export async function readWrite(records: Records, id: RecordKey, loaded: Stored[]): Promise<Stored | undefined> {
   const write = (await records.get(id).catch((error: KalamError) => {
     if (error.code !== 'CORRUPT') {
       throw error;
     }
     const empty = { key: `corrupt ${id}`, user: UNKNOWN_USER, request: {}, createdAt: 0, error: packed(error) };
     return loaded.find((one) => one.id === id) ?? empty;
-  })) as Stored;
-  return { ...write, id, createdAt: new Date(write.createdAt) };
+  })) as Stored | undefined;
+  return write && { ...write, id, createdAt: new Date(write.createdAt) };
+}
+
+/**
+ * Replaces the record `before` with `write`, and returns the write as it is stored. Either may be absent. A write that
+ * another tab has removed is not stored again, and a recorded attempt is retained.
+ */
+async function save(records: Records, before?: Stored, write?: Stored): Promise<Stored | undefined> {
+  if (!before) {
+    return write && { ...write, id: write.id ?? (await records.add(write)) };
+  }
+  const { id, sentAt, serverSentAt, claimedBy, error } = before;
+  const after = write && { ...write, id, ...(sentAt && !error && { sentAt, serverSentAt, claimedBy }) };
+  await (after ? records.put(id!, after) : records.delete(id!));
+  return after;
 }
 
 /** Creates the outbox. `changed` is called with it after every change. */
@@ -117,6 +162,11 @@ export function createOutbox(
 ): Outbox {
   const known = new Map<string, Stored>();
   const callers = new Map<string, Caller>();
+  const unsaved = new Set<string>(); // the keys of the writes that were added, changed or removed only in memory
+  const inDoubt = new Set<string>(); // those of them that were part of a transaction with an unknown outcome
+  let hasLoaded = false;
+  let last: Promise<unknown> = Promise.resolve();
+  let willResume = false;
   const channel = database.isShared && typeof BroadcastChannel === 'function' ? new BroadcastChannel(name) : undefined;
   unref(channel);
   const isWaiting = (write?: Stored) => write && !write.error && write.user === outbox.user;
@@ -134,22 +184,117 @@ export function createOutbox(
     } else if (row && isWaiting(before) && !isWaiting(write)) {
       writes.ended(row, answer ? writtenRow(answer) : null);
     }
-    changed(outbox);
     const caller = callers.get(key);
     if (caller && (answer || error)) {
       callers.delete(key);
       answer ? caller.done(answer) : caller.fail(unpacked(error!));
     }
   }
+
+  function applyAll(updates: readonly Update[]): void {
+    updates.forEach(apply);
+    changed(outbox);
+  }
+
+  function announce(updates: readonly Update[]): void {
+    channel?.postMessage(updates.filter(({ write }) => !write || write.id));
+    applyAll(updates);
+  }
+
+  /** Announces stored changes. A write that will not be sent again needs no record of its attempt. */
+  function announceStored(updates: readonly Update[]): void {
+    updates.forEach(({ key, write }) => (!write || write.error) && database.removeAttempt(key));
+    announce(updates);
+  }
+
+  /** Applies changes that could not be stored. A later page must not send a write that has failed or was removed. */
+  function announceUnsaved(updates: readonly Update[]): void {
+    for (const { key, write, answer } of updates) {
+      unsaved.add(key);
+      const before = known.get(key);
+      if (!answer && (!write || write.error) && before && outbox.mayBeStored(before)) {
+        database.writeAttempt(key, EXPIRED).catch(() => undefined);
+      }
+    }
+    announce(updates);
+  }
+
+  /** After a delay, tries the storage again if it has failed, and resumes sending. */
+  function resumeLater(): void {
+    if (!willResume) {
+      willResume = true;
+      unref(setTimeout(resume, RETRY_MS));
+    }
+  }
+
+  async function resume(): Promise<void> {
+    if (!outbox.isPersistent) {
+      // The first transaction only tests the storage, so that writes do not wait if it still hangs.
+      await database
+        .change('writes', (records) => records.keys())
+        .then(() => outbox.exclusively(() => outbox.reload(RELOAD_DEADLINE_MS)))
+        .catch(() => undefined);
+    }
+    willResume = false;
+    if (!outbox.isPersistent) {
+      resumeLater();
+    }
+    outbox.onWork?.();
+  }
+
   if (channel) {
-    channel.onmessage = ({ data }: MessageEvent<Update[]>) => data.forEach(apply);
+    channel.onmessage = ({ data }: MessageEvent<Update[]>) =>
+      outbox.exclusively(async () => {
+        // Without the stored writes, this tab could send a new write of another tab before its earlier ones.
+        applyAll(data.filter(({ key, write }) => hasLoaded || !write || known.has(key)));
+        if (outbox.waiting().length > 0) {
+          resumeLater(); // the other tab may close before it has sent its writes
+        }
+      });
+  }
+
+  /** Stores updates in one transaction and returns them with their ids, or returns undefined if `expected` is gone. */
+  async function store(records: Records, updates: readonly Update[], expected?: Stored) {
+    const loaded = outbox.all();
+    const stored: Update[] = [];
+    const found = await Promise.all(updates.map(({ id }) => (id ? readWrite(records, id, loaded) : undefined)));
+    if (expected && !found.some((write) => versionOf(write) === versionOf(expected))) {
+      return undefined;
+    }
+    for (const [i, update] of updates.entries()) {
+      // If the browser has evicted the database, an id may now belong to another write.
+      const before = found[i]?.key === update.key ? found[i] : undefined;
+      stored.push({ ...update, write: await save(records, before, update.write) });
+    }
+    return stored;
+  }
+
+  /** Stores the changes that exist only in memory, and returns all stored writes by key. */
+  async function storeUnsaved(records: Records): Promise<Map<string, Stored | undefined>> {
+    const loaded = outbox.all();
+    const found = await Promise.all((await records.keys()).map((id) => readWrite(records, id, loaded)));
+    const stored = new Map(found.map((write) => [write!.key, write]));
+    for (const key of unsaved) {
+      const before = stored.get(key);
+      let write = known.get(key);
+      if (write && !before && inDoubt.has(key) && database.isShared) {
+        write = { ...write, sentAt: write.sentAt ?? +write.createdAt }; // another tab may have sent and removed it
+      }
+      const isRejectedElsewhere = write && before?.error;
+      const isRemovedElsewhere = write?.id && !before;
+      if (!isRejectedElsewhere && !isRemovedElsewhere) {
+        stored.set(key, await save(records, before, write));
+      }
+    }
+    return stored;
   }
 
   const outbox: Outbox = {
+    isPersistent: true,
     user: undefined,
     callers,
     streams: [],
-    all: () => [...known.values()],
+    all: () => [...known.values()].sort((a, b) => Number(a.id ?? Infinity) - Number(b.id ?? Infinity)),
     waiting: () => outbox.all().filter(isWaiting),
     refused: () => outbox.all().filter((write) => write.error && [outbox.user, UNKNOWN_USER].includes(write.user)),
 
@@ -175,51 +320,87 @@ export function createOutbox(
     },
 
     async load() {
-      const found = await database.change('writes', async (all) =>
-        Promise.all((await all.keys()).map((id) => readWrite(all, id))),
+      const [user, streams] = await Promise.all(
+        [database.read('user'), database.read('streams'), outbox.exclusively(outbox.reload)].map((reading) =>
+          reading.catch(() => undefined),
+        ),
       );
-      found.forEach((write) => known.has(write.key) || known.set(write.key, write));
-      outbox.user ??= (await database.read('user')) as string | undefined;
-      outbox.streams = ((await database.read('streams')) as string[] | undefined) ?? [];
+      outbox.user ??= user as string | undefined;
+      outbox.streams = (streams as string[] | undefined) ?? [];
       if (known.size > 0) {
         await outbox.uid();
         changed(outbox);
       }
     },
 
-    async change(updates, durability, expected) {
-      const ids = await database.change(
-        'writes',
-        async (all) => {
-          // A corrupt record is replaced.
-          if (
-            expected &&
-            versionOf((await all.get(expected.id!).catch(() => expected)) as Stored) !== versionOf(expected)
-          ) {
-            return undefined;
-          }
-          return Promise.all(
-            updates.map(async ({ key, write, id = write?.id ?? known.get(key)?.id }) => {
-              if (!id) {
-                return write && all.add(write);
+    change: (changes, { durability, expected, mustPersist } = {}) =>
+      outbox.exclusively(async () => {
+        const isRequired =
+          mustPersist && changes.some(({ key }) => known.has(key) && outbox.mayBeStored(known.get(key)!));
+        if (isRequired && !outbox.isPersistent) {
+          await outbox.reload();
+        }
+        const updates = changes.map((update) => {
+          const id = known.get(update.key)?.id ?? update.id;
+          return { ...update, id, write: update.write && { ...update.write, id } };
+        });
+
+        const stored =
+          outbox.isPersistent &&
+          (await outbox
+            .transact((records) => store(records, updates, expected), durability)
+            .catch((error: KalamError) => {
+              if (isInDoubt(error)) {
+                updates.forEach(({ key }) => inDoubt.add(key));
+              } else if (isRequired) {
+                throw error;
               }
-              await (write ? all.put(id, write) : all.delete(id));
-              return id;
-            }),
-          );
-        },
-        durability,
-      );
-      if (!ids) {
-        throw new Superseded();
-      }
-      outbox.emit(updates.map((one, i) => (one.write ? { ...one, write: { ...one.write, id: ids[i] } } : one)));
+            }));
+        if (stored) {
+          announceStored(stored);
+        } else if (outbox.isPersistent || (expected && versionOf(known.get(expected.key)) !== versionOf(expected))) {
+          throw new Superseded();
+        } else {
+          announceUnsaved(updates);
+        }
+      }),
+
+    mayBeStored: ({ id, key }) => !!id || inDoubt.has(key),
+
+    exclusively(task) {
+      const result = last.then(() => task());
+      last = result.catch(() => undefined);
+      return result;
     },
 
-    emit(updates) {
-      channel?.postMessage(updates);
-      updates.forEach(apply);
+    transact: (work, durability, deadlineMs) =>
+      database.change('writes', work, durability, deadlineMs).catch((error) => {
+        outbox.isPersistent = false;
+        changed(outbox);
+        resumeLater();
+        throw error;
+      }),
+
+    async reload(deadlineMs) {
+      const stored = await outbox.transact(storeUnsaved, 'strict', deadlineMs).catch((error: KalamError) => {
+        unsaved.forEach((key) => isInDoubt(error) && inDoubt.add(key));
+        throw error;
+      });
+      const updateOf = (key: string): Update => ({ key, write: stored.get(key) });
+      // If another tab has removed a write whose caller is waiting here, the write remains until its response is known.
+      const keys = [...new Set([...known.keys(), ...stored.keys()])].filter(
+        (key) => stored.has(key) || !callers.has(key),
+      );
+      const saved = [...unsaved].filter((key) => stored.has(key));
+      hasLoaded = outbox.isPersistent = true;
+      unsaved.clear();
+      inDoubt.clear();
+      keys.map(updateOf).forEach(apply);
+      announceStored(saved.map(updateOf));
     },
+
+    remember: (write) =>
+      known.has(write.key) ? void known.set(write.key, write) : applyAll([{ key: write.key, write }]),
   };
   return outbox;
 }

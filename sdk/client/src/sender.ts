@@ -1,35 +1,35 @@
 // Sends the writes of the outbox one at a time, in the order in which they were made, across all rows and tabs. Each
-// write has an idempotency key or is declared `repeatable`, so sending it twice is harmless. A tab claims the first
-// write for a limited time. If that tab closes, the claim expires and another tab continues.
+// write has an idempotency key or is declared `repeatable`. claims.ts selects the write, and explains why it is applied
+// at most once.
 //
-// The server forgets a key after one day. A write that may have reached it that long ago is reported instead of sent.
+// An attempt is recorded only if the server has just responded. Otherwise, a write that was made offline would count as
+// attempted, and could not be sent a day later.
+import { MAX_LATE_MS } from './attempt.js';
 import { claims } from './auth.js';
+import { createClaims, hasExpired, type Claim } from './claims.js';
 import type { Core } from './core.js';
 import type { Database } from './database.js';
 import { KalamError, notify } from './errors.js';
-import { isKeyless, isUnsent, mayHaveRun, newKey, pause, post } from './http.js';
-import type { SqlResponse } from './messages.js';
+import { encode, isKeyless, isUnsent, mayHaveRun, pause, post, type PostOptions } from './http.js';
+import type { SqlRequest, SqlResponse } from './messages.js';
 import type { QueueOptions } from './offline.js';
-import { packed, readWrite, Superseded, tablesOf, type Outbox, type Stored } from './outbox.js';
+import { packed, tablesOf, type Outbox, type Stored } from './outbox.js';
 import { keysOf } from './rows.js';
-import type { Records } from './storage.js';
+import type { Contact } from './servers.js';
+import { stopwatch } from './timers.js';
 import { toBody, withValues } from './uploads.js';
 import { rowRequest, rowResult, writtenRow, type RowWrite, type Writes } from './writes.js';
 
 /** The maximum number of waiting writes per user, and of rejected writes that are retained. */
 export const MAX_QUEUED = 1000;
-const CLAIM_MS = 5000; // how long a tab's claim on a write lasts; it is safe for two tabs to send the same write
+const RECENT_MS = 5000; // the age up to which a response replaces a probe, and a write to a STREAM table is sent
 const MAX_DELAY_MS = 5000;
-const KEY_LIFETIME_MS = 23 * 3_600_000; // leaves an hour for delays and for changes of the clocks
 
-interface Claim {
-  write: Stored;
-  token: string;
-  /** True if the write is no longer stored, and is sent only to obtain its response. */
-  isRemoved?: boolean;
-  /** True if this claim has set `write.sentAt`. */
-  isFirst?: boolean;
-}
+const outcomeUnknown = (reason: string) =>
+  new KalamError('OUTCOME_UNKNOWN', `the write may have been applied, and ${reason}`, {
+    status: 409,
+    hint: 'Check the data, and then retry or discard the write.',
+  });
 
 /** Returns the columns that identify the row in a response. */
 function keyColumns(response: SqlResponse): string[] {
@@ -127,8 +127,7 @@ async function markRejected(
       { key, id, error: rejected.error, ...(!isRemoved && { write: rejected }) },
       ...dropped.map((other) => ({ key: other.key, error: rejected.error })),
     ],
-    undefined,
-    write,
+    { expected: write },
   );
   return rejected;
 }
@@ -145,81 +144,30 @@ export function createSender(
   onConflict: QueueOptions['onConflict'],
 ): (skipsBackoff?: boolean) => Promise<void> {
   const { callers } = outbox;
-  const me = newKey();
+  const { next, markUnsent } = createClaims(outbox, database);
   let isSending = false;
   let isNew = false; // a write was queued since this tab last tried to claim one for sending
   let uncertain: { key: string; error: KalamError } | undefined; // the last write that may have run although it has failed
   let wake = () => {};
   globalThis.addEventListener?.('online', () => wake());
 
-  const claimed = (write: Stored): Stored =>
-    database.isShared ? { ...write, claimedBy: me, claimedUntil: Date.now() + CLAIM_MS } : write;
-
-  /**
-   * Claims the next write for this tab to send. Returns `busy` if another tab holds the claim, or undefined if there is
-   * no write.
-   */
-  async function claim(): Promise<Claim | 'busy' | undefined> {
-    if (callers.size === 0 && !outbox.all().some((write) => !write.error)) {
-      return undefined; // nothing to send, so do not request credentials
+  /** Returns a recent response of the server, after a probe if necessary. Rejects if the server is unreachable. */
+  async function reach(token: string): Promise<Contact> {
+    const before = servers.contact;
+    if (before && before.age() < RECENT_MS && globalThis.navigator?.onLine !== false) {
+      return before;
     }
-    const token = await tokens.current();
-    const owner = claims(token).sub ?? '';
-    const take = async (all: Records, mayArrive: boolean): Promise<Claim | 'busy' | undefined> => {
-      for (const id of await all.keys()) {
-        const write = await readWrite(all, id, outbox.all());
-        if (write.user === owner && !write.error) {
-          if (write.claimedBy !== me && write.claimedUntil! > Date.now()) {
-            return 'busy';
-          }
-          const isFirst = mayArrive && !write.sentAt;
-          if (isFirst) {
-            write.sentAt = Date.now();
-          }
-          if (isFirst || database.isShared) {
-            await all.put(id, claimed(write));
-          }
-          return { write, token, isFirst };
-        }
-      }
-      // Another tab may have sent one of this tab's writes without announcing the response. Send the write again: its
-      // idempotency key makes the server return the stored response.
-      const write = outbox.all().find((one) => callers.has(one.key) && one.user === owner && !one.error);
-      return write && { write: { sentAt: write.createdAt.getTime(), ...write }, token, isRemoved: true };
-    };
-    // If the storage is too full to record the time, the queue must still drain.
-    return database
-      .change('writes', (all) => take(all, globalThis.navigator?.onLine !== false), 'strict')
-      .catch(() => database.change('writes', (all) => take(all, false)));
-  }
-
-  /** Removes `sentAt` after a first attempt that has certainly not run, unless another tab has made one too. */
-  const markUnsent = ({ id }: Stored) =>
-    database.change('writes', async (all) => {
-      const stored = (await all.get(id!)) as Stored | undefined;
-      if (stored && (stored.claimedBy ?? me) === me) {
-        await all.put(id!, { ...stored, sentAt: undefined });
-      }
-    });
-
-  /** Throws `OUTCOME_UNKNOWN` if the server may have applied the write, and then forgotten its key. */
-  async function checkKey({ key, sentAt }: Stored, token: string): Promise<void> {
-    if (!sentAt || Date.now() - sentAt < KEY_LIFETIME_MS || callers.get(key)?.isRepeatable) {
-      return;
-    }
-    // Wait until the server is reachable, or else each later write would be attempted and expire in turn.
-    await post(servers, '/v1/api/sql', { sql: 'SELECT 1' }, { token }).catch(
-      (error) => isPermanent(error) || Promise.reject(error),
+    const age = stopwatch();
+    servers.contact = undefined;
+    // Unlike a statement, this request is always allowed. A proxy that rejects its path must not stop the queue.
+    await post(servers, '/v1/api/auth/me', undefined, { token, method: 'GET', isIdempotent: true }).catch(
+      (error: KalamError) => isPermanent(error) || [403, 404, 405].includes(error.status) || Promise.reject(error),
     );
-    throw new KalamError('OUTCOME_UNKNOWN', 'the write may have been applied, and its idempotency key has expired', {
-      status: 409,
-      hint: 'Check the data, and then retry or discard the write.',
-    });
+    return servers.contact ?? { age };
   }
 
   /** Returns true if a write may be sent to a STREAM table, whose rows are transient and must not be repeated. */
-  const isRecent = ({ key, createdAt }: Stored) =>
-    callers.has(key) && key !== uncertain?.key && Date.now() - createdAt.getTime() <= CLAIM_MS;
+  const isRecent = ({ key }: Stored) => key !== uncertain?.key && (callers.get(key)?.age() ?? Infinity) <= RECENT_MS;
 
   /** Records the request's table as a stream. If it has several tables, some of them may be ordinary ones. */
   function rememberStream({ request }: Stored): void {
@@ -239,81 +187,133 @@ export function createSender(
   async function dequeue(write: Stored, error?: KalamError): Promise<void> {
     const { key, id, request, row } = write;
     rememberStream(write);
-    await database.change('writes', (all) => all.delete(id!));
     const reason =
       key === uncertain?.key
         ? uncertain.error
         : (error ?? new KalamError('DROPPED', 'the queued write to a STREAM table has expired'));
     const sending = !error && isRecent(write) ? run(request, { row }) : Promise.reject(reason);
-    outbox.emit([
+    await outbox.change([
       await sending.then(
-        (answer) => ({ key, answer }),
-        (cause) => ({ key, error: packed(cause) }),
+        (answer) => ({ key, id, answer }),
+        (cause) => ({ key, id, error: packed(cause) }),
       ),
     ]);
   }
 
-  /** Sends a write so that it takes effect once. A renewed token is not used, because its user could differ. */
-  async function sendIdempotent(write: Stored, token: string): Promise<SqlResponse> {
-    const request: Core['request'] = (path, body, more) =>
-      post(servers, path, body, { ...more, token, repeatable: false });
-    const body = await toBody(write.request, write, (lookup) => request('/v1/api/sql', lookup, { isIdempotent: true }));
+  /** Posts a statement. A renewed token is not used, because its user could differ. */
+  const request = (body: unknown, token: string, options: PostOptions) =>
+    post<SqlResponse>(servers, '/v1/api/sql', body, { ...options, token, repeatable: false });
+
+  /** Builds the body of a write. Any exception, except that of a lookup, would recur, and becomes a rejection. */
+  async function build({ write, isFirst }: Claim, token: string): Promise<SqlRequest | FormData> {
+    let lookupError: unknown;
+    const lookUp = (query: SqlRequest) =>
+      request(query, token, { isIdempotent: true }).catch((error) => {
+        lookupError = error;
+        throw error;
+      });
+    try {
+      const body = await toBody(write.request, write, lookUp);
+      if (write.row?.fileColumns?.length && !(body instanceof FormData)) {
+        encode(body); // a file can be too large for JSON
+      }
+      return body;
+    } catch (cause) {
+      if (cause === lookupError) {
+        throw cause;
+      }
+      const reason = `its request cannot be built: ${(cause as Error)?.message}`;
+      const code = cause instanceof KalamError ? cause.code : 'INVALID_INPUT';
+      throw isFirst
+        ? new KalamError(code, `the write was not sent, because ${reason}`, { status: 400 })
+        : outcomeUnknown(reason);
+    }
+  }
+
+  /** Sends a write so that it takes effect once. */
+  async function sendIdempotent(write: Stored, body: SqlRequest | FormData, token: string): Promise<SqlResponse> {
     const { fetch, isRepeatable } = callers.get(write.key) ?? {};
     const isKeyOptional = isRecent(write);
     const content = body instanceof FormData || isKeyOptional ? body : { ...body, skip_streams: true };
     // A late write always has its key, because only then does the server skip a STREAM table.
     const idempotencyKey = isRepeatable && isKeyOptional ? undefined : write.key;
     const options = { idempotencyKey, isKeyOptional, isIdempotent: isRepeatable, fetch };
-    const response = await request<SqlResponse>('/v1/api/sql', content, options);
+    const response = await request(content, token, options);
     if (response.key_ignored) {
       rememberStream(write);
     }
     return response;
   }
 
-  /** Sends one write. Returns true if the outcome is final. Otherwise returns false or throws, and must be retried. */
-  async function send({ write, token, isRemoved, isFirst }: Claim): Promise<boolean> {
-    let hasResponse = false;
+  /** Sends one write. Rejects if its outcome is not final. */
+  async function send(claim: Claim, token: string, contact: Contact): Promise<void> {
+    const { write, isFirst, isRemoved } = claim;
+    let stage: 'unsent' | 'sent' | 'responded' = 'unsent';
     try {
+      if (!isFirst && hasExpired(write, contact.date) && !callers.get(write.key)?.isRepeatable) {
+        throw outcomeUnknown('its idempotency key has expired');
+      }
       if (write.row?.after) {
         throw new KalamError('NOT_FOUND', 'the write depends on a queued insert that returned no row', { status: 404 });
       }
-      await checkKey(write, token);
       await keys?.verify(write.request);
-      const response = await sendIdempotent(write, token);
-      hasResponse = true;
+      const body = await build(claim, token);
+      if (contact.age() > MAX_LATE_MS) {
+        throw new KalamError('TIMEOUT', 'the device has slept since the key was checked');
+      }
+      stage = 'sent';
+      const response = await sendIdempotent(write, body, token);
+      stage = 'responded';
       if (response.skipped) {
-        await dequeue(write);
-        return true;
+        return await dequeue(write);
       }
       await keys?.confirm(write.request);
       await finish(outbox, write, response);
     } catch (cause) {
-      if (cause instanceof Superseded && !isRemoved) {
-        return false;
-      }
-      const error =
-        cause instanceof Superseded
-          ? new KalamError('DISCARDED', 'another tab has removed the write', { status: 409 })
-          : (cause as KalamError);
+      const error = cause as KalamError;
       if (isKeyless(error)) {
         await dequeue(write);
       } else if ((error as { key_ignored?: boolean }).key_ignored || (isPermanent(error) && isForStream(write))) {
         await dequeue(write, error);
       } else if (isPermanent(error) && isRemoved) {
-        outbox.emit([{ key: write.key, error: packed(error) }]);
+        await outbox.change([{ key: write.key, error: packed(error) }]);
       } else if (isPermanent(error)) {
         notify(onConflict, await markRejected(outbox, write, error, nameOf), error);
       } else {
-        uncertain = mayHaveRun(error) ? { key: write.key, error } : uncertain;
-        if (isFirst && !hasResponse && (isUnsent(error) || [401, 429].includes(error.status))) {
+        uncertain = stage !== 'unsent' && mayHaveRun(error) ? { key: write.key, error } : uncertain;
+        const hasNotRun =
+          stage === 'unsent' || (stage === 'sent' && (isUnsent(error) || [401, 429].includes(error.status)));
+        if (isFirst && hasNotRun) {
           await markUnsent(write).catch(() => undefined);
         }
-        await (error.status === 401 && tokens.renew(token));
-        return false;
+        throw error;
       }
     }
-    return true;
+  }
+
+  /** Tries to send the current user's next write. Rejects if it must be tried again. */
+  async function sendNext(): Promise<'sent' | 'wait' | 'idle'> {
+    const waiting = () => outbox.all().filter((write) => !write.error);
+    if (waiting().length === 0) {
+      return 'idle'; // do not request credentials
+    }
+    const token = await tokens.current();
+    const owner = claims(token).sub ?? '';
+    if (!waiting().some((write) => write.user === owner)) {
+      return 'idle';
+    }
+    try {
+      const contact = await reach(token);
+      const claim = await next(owner, contact.date);
+      if (typeof claim !== 'object') {
+        return claim ?? 'idle';
+      }
+      await send(claim, token, contact);
+      return 'sent';
+    } catch (error) {
+      await ((error as KalamError).status === 401 && tokens.renew(token));
+      throw error;
+    }
   }
 
   return async (skipsBackoff) => {
@@ -325,13 +325,13 @@ export function createSender(
       return;
     }
     isSending = true;
-    let next: Awaited<ReturnType<typeof claim>>;
-    for (let delayMs = 250; isNew || next; ) {
+    let outcome = 'idle';
+    for (let delayMs = 250; isNew || outcome !== 'idle'; ) {
       isNew = false;
-      next = await claim().catch(() => 'busy' as const); // without credentials nothing can be sent, so retry later
-      if (typeof next === 'object' && (await send(next).catch(() => false))) {
+      outcome = await sendNext().catch(() => 'wait');
+      if (outcome === 'sent') {
         delayMs = 250;
-      } else if (next) {
+      } else if (outcome === 'wait') {
         await Promise.race([pause(delayMs), new Promise<void>((done) => (wake = done))]);
         delayMs = Math.min(MAX_DELAY_MS, 2 * delayMs);
       }

@@ -3,6 +3,14 @@
 // In a sharded cluster, the client also looks for a direct route to its user's group: a URL of that group, or the path
 // prefix with which a load balancer selects it. Both are only hints, because every server forwards requests.
 
+/** A response of the server. */
+export interface Contact {
+  /** The server's time in milliseconds since 1970. It is absent if the page may not read the header `Date`. */
+  date?: number;
+  /** Returns the milliseconds since the request was sent. */
+  age(): number;
+}
+
 export interface Servers {
   /** The URL that is currently in use. */
   readonly url: string;
@@ -17,6 +25,8 @@ export interface Servers {
    * the request.
    */
   query: string;
+  /** The latest response, unless a server has been unavailable since then. */
+  contact?: Contact;
   /** Reports that `url` has failed, and switches to the next URL unless another request has already done so. */
   leave(url: string): void;
   /** Has a function for each running HTTP request, to be called if the client's connections may have died. */
@@ -68,6 +78,7 @@ export function createServers(urls: string | readonly string[], directRouting = 
     leave(url) {
       position += Number(url === servers.url);
       servers.prefix = '';
+      servers.contact = undefined;
     },
     learn(used, headers) {
       const group = directRouting && headers.get('x-kalam-group');

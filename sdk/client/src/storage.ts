@@ -1,11 +1,14 @@
 // The interface through which a client keeps its session, queued writes and cached rows on the device. indexed_db.ts
 // implements the records for browsers, and async_storage.ts implements everything for React Native.
+import { KalamError } from './errors.js';
 
 /** The `storage` option of a client. The three methods hold the session, and are synchronous as in `localStorage`. */
 export interface DeviceStorage {
   getItem(key: string): string | null;
   setItem(key: string, value: string): void;
   removeItem(key: string): void;
+  /** Resolves when the items are stored, or rejects. It is required if `setItem` stores them in the background. */
+  flush?(): Promise<void>;
   /** Opens the database for the offline queue and the row cache. Without this method, they use IndexedDB. */
   openDatabase?(name: string): DeviceDatabase;
 }
@@ -18,6 +21,7 @@ export interface DeviceDatabase {
   /**
    * Runs `work` in an atomic, serializable transaction on one store, and resolves to its result after the commit.
    * `work` awaits only the methods of `records`. With `strict`, the commit should also survive a power failure.
+   * A rejection means that nothing has changed, unless the error's `code` is `OUTCOME_UNKNOWN`.
    */
   change<T>(store: 'writes' | 'rows', work: (records: Records) => Promise<T>, durability?: 'strict'): Promise<T>;
 }
@@ -35,3 +39,13 @@ export interface Records {
   put(key: RecordKey, value: unknown): Promise<unknown>;
   delete(key: RecordKey): Promise<unknown>;
 }
+
+/** Returns the error of an operation on the storage that may have taken effect, or may still do so. */
+export const unconfirmed = () => new KalamError('OUTCOME_UNKNOWN', 'the storage of this device is not responding');
+
+/** Returns the result of an operation on the storage, or rejects with `OUTCOME_UNKNOWN` at the deadline. */
+export const withDeadline = <T>(operation: Promise<T>, ms = 5000) =>
+  new Promise<T>((done, fail) => {
+    const timer = setTimeout(() => fail(unconfirmed()), ms);
+    void operation.then(done, fail).then(() => clearTimeout(timer));
+  });

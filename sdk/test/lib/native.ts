@@ -76,7 +76,7 @@ export async function checkRestarts(t: TestContext, script: string): Promise<voi
   let hasCommitted = false;
   const second = await launch(t, script, server.url, disk, async (to, init) => {
     const response = await fetch(to, init);
-    hasCommitted = response.ok;
+    hasCommitted = response.ok && init?.method === 'POST';
     return hasCommitted ? new Promise(() => undefined) : response;
   });
   assert.equal(second.client.currentUser()?.id, 'ada');

@@ -1,0 +1,386 @@
+// Tests the offline queue on a device whose storage fails, whose clock moves, or whose files cannot be sent.
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, test, type TestContext } from 'node:test';
+import { Auth, type ClientOptions, createClient, type DeviceStorage, type FileRef, LogLevel } from '@kalamdb/client';
+import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
+import { eventually } from '../../tests/it/lib/random.js';
+import { Server } from '../../tests/it/lib/server.js';
+import { createItems } from './lib/native.js';
+
+const server = await Server.start();
+after(() => server.stop());
+const ann = await server.createUser('ann');
+await server.root().ok('CREATE USER TABLE notes (id SERIAL PRIMARY KEY, body TEXT, photo FILE, doc JSON)');
+const bodies = async () => (await ann.rows('SELECT body FROM notes ORDER BY id')).flat();
+
+const HOUR = 3_600_000;
+const never = () => new Promise<never>(() => {});
+const ignore = () => undefined;
+
+/**
+ * Replaces the network, and shortens the timers of the queue. `serverMs` shifts the time that the server reports. While
+ * `fault` is `lose`, writes commit and their pages never receive a response.
+ */
+async function setUp(t: TestContext) {
+  await ann.ok('DELETE FROM notes WHERE TRUE');
+  const net = { fault: '' as '' | 'offline' | 'lose', serverMs: 0, nFailed: 0, sent: [] as string[] };
+  const { fetch, setTimeout } = globalThis;
+  t.mock.method(globalThis, 'setTimeout', (run: () => void, ms: number) => setTimeout(run, ms === 5000 ? 300 : ms));
+  t.mock.method(globalThis, 'fetch', async (url: string, init?: RequestInit) => {
+    const { fault } = net;
+    if (fault === 'offline') {
+      net.nFailed++;
+      throw new TypeError('Network request failed');
+    }
+    const response = await fetch(url, init);
+    if (new Headers(init?.headers).has('idempotency-key')) {
+      const text = (init!.body as FormData).get?.('params') ?? init!.body;
+      net.sent.push(/\["(\w+)"/.exec(String(text))?.[1] ?? '');
+      await (fault === 'lose' && never());
+    }
+    const date = new Date(Date.parse(response.headers.get('date')!) + net.serverMs).toUTCString();
+    return new Response(response.body, { status: response.status, headers: { date } });
+  });
+  return net;
+}
+
+/** Opens a page on a copy of a device. Its database fails as `fault` specifies, and its items if `areItemsFull`. */
+async function open(
+  t: TestContext,
+  from?: { disk: Map<string, string>; items?: Map<string, string> },
+  more?: Partial<ClientOptions>,
+) {
+  const device = {
+    disk: new Map(from?.disk),
+    items: new Map(from?.items),
+    fault: '' as '' | 'fail' | 'hang' | 'commit late',
+    areItemsFull: false,
+  };
+  const { openDatabase } = await openAsyncStorage(createItems(device.disk));
+  const storage: DeviceStorage = {
+    getItem: (key) => device.items.get(key) ?? null,
+    setItem(key, value) {
+      assert.ok(!device.areItemsFull);
+      device.items.set(key, value);
+    },
+    removeItem: (key) => void device.items.delete(key),
+    openDatabase: (name) => ({
+      isShared: true,
+      maxCachedChars: 1 << 20,
+      async change(store, work) {
+        await null; // lets a test set a fault before the page loads
+        const { fault } = device;
+        assert.notEqual(fault, 'fail');
+        await (fault === 'hang' && never());
+        const result = await openDatabase!(name).change(store, work);
+        return fault === 'commit late' ? never() : result;
+      },
+    }),
+  };
+  // The pages are on different devices, so they must not exchange messages.
+  const { BroadcastChannel } = globalThis;
+  Object.assign(globalThis, { BroadcastChannel: undefined });
+  const queue = createQueue();
+  const client = createClient({
+    url: server.url,
+    auth: Auth.jwt(ann.token!),
+    storage,
+    queue,
+    logLevel: LogLevel.None,
+    ...more,
+  });
+  Object.assign(globalThis, { BroadcastChannel });
+  t.after(() => client.disconnect());
+  const write = (body: string, more?: object) => client.insert('notes', { body, ...more });
+  const refused = () => queue.refused.map(({ row, error }) => `${row!.values.body} ${error.code}`);
+  return Object.assign(device, { client, queue, write, refused });
+}
+
+type Page = Awaited<ReturnType<typeof open>>;
+
+/** Returns the page's device as it is now, but without claims, as if the page had been closed a while ago. */
+const afterClosing = ({ disk, items }: Page) => ({
+  disk: new Map([...disk].map(([name, text]) => [name, text.replace(/(?<="claimedUntil":)\d+/, '0')])),
+  items: new Map(items),
+});
+
+/** Returns a device with a stored write that was never attempted. Its page has stopped, and the network is down. */
+async function queueOffline(t: TestContext, net: Awaited<ReturnType<typeof setUp>>, body: string, more?: object) {
+  net.fault = 'offline';
+  const { nFailed } = net;
+  const key = crypto.randomUUID();
+  const page = await open(t);
+  page.client.insert('notes', { body, ...more }, { idempotencyKey: key }).catch(ignore);
+  await eventually(() => assert.ok(net.nFailed > nFailed && page.queue.pending === 1));
+  const device = afterClosing(page);
+  await page.queue.discard({ key } as never);
+  return device;
+}
+
+function moveClock(t: TestContext, ms: number) {
+  const { now } = Date;
+  t.mock.method(Date, 'now', () => now() + ms);
+}
+
+// ---- clocks ----
+
+test('a write that was made offline is sent at any age', async (t) => {
+  const net = await setUp(t);
+  const device = await queueOffline(t, net, 'old');
+  moveClock(t, 48 * HOUR);
+  Object.assign(net, { fault: '', serverMs: 48 * HOUR });
+  const page = await open(t, device);
+  await page.write('new');
+  assert.deepEqual([await bodies(), page.refused()], [['old', 'new'], []]);
+});
+
+for (const [deviceHours, serverHours, isRepeated] of [
+  [48, 22, true],
+  [0, 24, false],
+] as const) {
+  test(`an attempt expires by the server's clock: ${serverHours} hours, ${deviceHours} on the device`, async (t) => {
+    const net = await setUp(t);
+    const first = await open(t);
+    net.fault = 'lose';
+    void first.write('lost');
+    await eventually(() => assert.equal(net.sent.length, 1));
+
+    moveClock(t, deviceHours * HOUR);
+    Object.assign(net, { fault: '', serverMs: serverHours * HOUR, sent: [] });
+    const second = await open(t, afterClosing(first));
+    await second.write('next');
+    assert.deepEqual(net.sent, isRepeated ? ['lost', 'next'] : ['next']);
+    assert.deepEqual(
+      [await bodies(), second.refused()],
+      [['lost', 'next'], isRepeated ? [] : ['lost OUTCOME_UNKNOWN']],
+    );
+  });
+}
+
+test('the claim of a closed page does not last longer if the clock is set back', { timeout: 30_000 }, async (t) => {
+  const net = await setUp(t);
+  const first = await open(t);
+  net.fault = 'lose';
+  void first.write('one');
+  await eventually(() => assert.equal(net.sent.length, 1));
+  moveClock(t, -HOUR);
+  net.fault = '';
+  await (await open(t, first)).write('two');
+  assert.deepEqual(await bodies(), ['one', 'two']);
+});
+
+// ---- storage ----
+
+for (const fault of ['fail', 'hang', 'commit late'] as const) {
+  test(`writes are sent from memory if transactions ${fault}, and not again a day later`, async (t) => {
+    const net = await setUp(t);
+    const page = await open(t);
+    net.fault = 'offline';
+    const writes = [page.write('one')];
+    await eventually(() => assert.equal(page.queue.pending, 1));
+    page.fault = fault;
+    writes.push(page.write('two'), page.write('three'));
+    await eventually(() => assert.deepEqual([page.queue.pending, page.queue.persistent], [3, false]));
+    net.fault = '';
+    await Promise.all(writes);
+    assert.deepEqual(await bodies(), ['one', 'two', 'three']);
+
+    Object.assign(net, { serverMs: 24 * HOUR, sent: [] });
+    const later = await open(t, afterClosing(page));
+    await later.write('four');
+    assert.deepEqual(net.sent, ['four']);
+    const stored = fault === 'commit late' ? ['one', 'two'] : ['one'];
+    assert.deepEqual(
+      later.refused(),
+      stored.map((body) => `${body} OUTCOME_UNKNOWN`),
+    );
+
+    page.fault = '';
+    await eventually(() => assert.ok(page.queue.persistent));
+    assert.doesNotMatch([...page.disk.values()].join(), /INSERT/);
+    assert.deepEqual([page.items.size, net.sent], [0, ['four']]);
+  });
+}
+
+test('a stored write waits while its attempt cannot be recorded, and later writes are stored in order', async (t) => {
+  const net = await setUp(t);
+  const page = await open(t);
+  net.fault = 'offline';
+  const writes = [page.write('one')];
+  await eventually(() => assert.equal(page.queue.pending, 1));
+  Object.assign(page, { fault: 'fail', areItemsFull: true });
+  net.fault = '';
+  await eventually(() => assert.ok(!page.queue.persistent));
+  writes.push(page.write('two'));
+  await assert.rejects(page.queue.discard({ key: /"key":"(\w+)"/.exec([...page.disk.values()].join())![1] } as never), {
+    code: 'NOT_STORED',
+  });
+  assert.deepEqual(net.sent, []);
+
+  net.fault = 'offline';
+  page.fault = '';
+  await eventually(() => assert.ok(page.queue.persistent));
+  assert.match([...page.disk.values()].join(), /"two"/);
+  net.fault = '';
+  await Promise.all(writes); // the queue now sends in the order of the stored records
+  assert.deepEqual(net.sent, ['one', 'two']);
+});
+
+test('a tab without storage does not send an old write, which another tab may have sent', async (t) => {
+  const net = await setUp(t);
+  const page = await open(t);
+  net.fault = 'offline';
+  const writing = page.write('old');
+  await eventually(() => assert.equal(page.queue.pending, 1));
+  page.fault = 'fail';
+  moveClock(t, 48 * HOUR);
+  Object.assign(net, { fault: '', serverMs: 48 * HOUR });
+  await eventually(() => assert.ok(!page.queue.persistent));
+  assert.deepEqual([net.sent, page.items.size], [[], 0]);
+  page.fault = '';
+  await writing;
+  assert.deepEqual(await bodies(), ['old']);
+});
+
+test('a page sends new writes although it cannot read the stored ones, and sends those later', async (t) => {
+  const net = await setUp(t);
+  const device = await queueOffline(t, net, 'unread');
+  net.fault = '';
+  const page = await open(t, device);
+  Object.assign(page, { fault: 'fail', areItemsFull: true });
+  await page.write('new');
+  page.fault = '';
+  await eventually(async () => assert.deepEqual(await bodies(), ['new', 'unread']));
+});
+
+test('a queue and a cache of version 0.1.0 still work', async (t) => {
+  await setUp(t);
+  await server.root().ok('CREATE USER TABLE old (id SERIAL PRIMARY KEY, body TEXT, photo FILE)');
+  // That version wrote these items: a cached row, a rejected write, an attempted write, and a write with a file.
+  const items = readFileSync(join(import.meta.dirname, 'lib/stored_by_0_1_0.json'), 'utf8')
+    .replaceAll('kalamdb URL', `kalamdb ${server.url}`)
+    .replace(/17990731\d{5}/g, String(Date.now()));
+  let isOffline = true;
+  const authProvider = () => (isOffline ? Promise.reject(new Error('offline')) : Auth.jwt(ann.token!));
+  const page = await open(t, { disk: new Map(Object.entries<string>(JSON.parse(items))) }, { authProvider });
+  const watch = page.client.watch<{ body: string }>('old', { orderBy: 'id' });
+  const shown: string[] = [];
+  t.after(watch.subscribe(({ rows }) => shown.push(rows.map(({ body }) => body).join())));
+  await eventually(() => assert.equal(shown.at(-1), 'cached,attempted,waiting'));
+
+  isOffline = false;
+  await eventually(() => assert.equal(page.queue.pending, 0));
+  const rows = await page.client.sql<{ body: string; photo: FileRef | null }>`SELECT * FROM old ORDER BY id`;
+  assert.deepEqual(
+    rows.flatMap(({ body, photo }) => [body, photo?.size]),
+    ['attempted', undefined, 'waiting', 4],
+  );
+  assert.deepEqual(
+    page.queue.refused.map(({ error }) => error.sqlstate),
+    ['23502'],
+  );
+});
+
+// ---- files ----
+
+/** Imitates the forms of React Native, and with `isExpo` the fetch of Expo. `files` has the contents by URI. */
+function imitateNative(t: TestContext, files: Map<string, string>, isExpo: boolean): void {
+  type Part = string | { uri: string; name: string; type: string; bytes(): Uint8Array<ArrayBuffer> };
+  class NativeForm {
+    private parts: [string, Part][] = [];
+    append(name: string, part: Part) {
+      this.parts.push([name, part]);
+    }
+    getParts() {
+      return this.parts;
+    }
+  }
+  const { fetch, FormData } = globalThis;
+  t.after(() => Object.assign(globalThis, { FormData }));
+  Object.assign(globalThis, { FormData: NativeForm });
+  // The mock of `setUp` restores the global when the test ends.
+  globalThis.fetch = async (url, init) => {
+    if (String(url).startsWith('file:')) {
+      return files.has(String(url)) ? new Response(files.get(String(url))) : Promise.reject(new TypeError('failed'));
+    }
+    if (!(init?.body instanceof NativeForm)) {
+      return fetch(url, init);
+    }
+    const body = new FormData();
+    for (const [name, part] of init.body.getParts()) {
+      if (typeof part === 'string') {
+        body.set(name, part);
+      } else {
+        body.set(name, new File([isExpo ? part.bytes() : files.get({ ...part }.uri)!], part.name, part));
+      }
+    }
+    return fetch(url, { ...init, body });
+  };
+}
+
+const photo = { uri: 'file:///cat.txt', name: 'cat.txt', type: 'text/plain' };
+
+for (const isExpo of [false, true]) {
+  test(`native files are uploaded directly and after a restart, ${isExpo ? 'with' : 'without'} Expo`, async (t) => {
+    const net = await setUp(t);
+    imitateNative(t, new Map([[photo.uri, 'meow']]), isExpo);
+    const device = await queueOffline(t, net, 'queued', { photo, doc: photo });
+    net.fault = '';
+    const direct = createClient({ url: server.url, auth: Auth.jwt(ann.token!) });
+    for (const client of [(await open(t, device)).client, direct]) {
+      await client.queryWithFiles("INSERT INTO notes (photo, doc) VALUES (FILE('f'), $1)", { f: photo }, [photo]);
+    }
+    await direct.insert('notes', { photo, doc: photo });
+    await assert.rejects(direct.insert('notes', { photo: { ...photo, uri: 'file:///gone' } }), /cannot read the file/);
+
+    const rows = await direct.sql<{ photo: FileRef; doc: unknown }>`SELECT * FROM notes`;
+    assert.deepEqual(
+      rows.map((row) => [row.photo.name, row.photo.mime, row.photo.size, row.doc]),
+      Array(4).fill([photo.name, photo.type, 4, photo]),
+    );
+  });
+}
+
+test('outside React Native, a value with a URI is not read', async (t) => {
+  await setUp(t);
+  const client = createClient({ url: server.url, auth: Auth.jwt(ann.token!) });
+  await assert.rejects(client.insert('notes', { photo: { ...photo, uri: `${server.url}/health` } }), { status: 400 });
+});
+
+test('an unreadable file refuses its write, whose outcome is unknown after an attempt', async (t) => {
+  const net = await setUp(t);
+  const files = new Map([[photo.uri, 'meow']]);
+  imitateNative(t, files, false);
+  const first = await open(t);
+  net.fault = 'lose';
+  void first.write('attempted', { photo });
+  void first.write('unsent', { photo });
+  await eventually(() => assert.deepEqual([net.sent.length, first.queue.pending], [1, 2]));
+
+  files.clear();
+  net.fault = '';
+  const second = await open(t, afterClosing(first));
+  await second.write('next');
+  assert.deepEqual(second.refused(), ['attempted OUTCOME_UNKNOWN', 'unsent INVALID_INPUT']);
+  assert.deepEqual(await bodies(), ['attempted', 'next']);
+});
+
+test('an exception from building the body refuses the write, but a failed lookup is retried', async (t) => {
+  const net = await setUp(t);
+  const page = await open(t);
+  const file = new File(['meow'], 'cat.txt');
+  const { mock } = t.mock.method(FormData.prototype, 'set', () => {
+    throw new Error('binary parts are not supported');
+  });
+  await Promise.all([assert.rejects(page.write('photo', { photo: file }), /binary parts/), page.write('text')]);
+  assert.deepEqual(page.refused(), ['photo INVALID_INPUT']);
+  mock.restore();
+
+  net.fault = 'offline';
+  await page.queue.retry(page.queue.refused[0]);
+  await eventually(() => assert.ok(net.nFailed > 0));
+  net.fault = '';
+  await eventually(async () => assert.deepEqual([await bodies(), page.refused()], [['text', 'photo'], []]));
+});
