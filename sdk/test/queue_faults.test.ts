@@ -255,6 +255,19 @@ test('a page sends new writes although it cannot read the stored ones, and sends
   await eventually(async () => assert.deepEqual(await bodies(), ['new', 'unread']));
 });
 
+test('a write that waits for the storage is not sent as the next user', async (t) => {
+  const net = await setUp(t);
+  const bob = await server.createUser('bob');
+  let user = ann;
+  const page = await open(t, undefined, { authProvider: () => Auth.jwt(user.token!) });
+  page.fault = 'hang';
+  const writing = page.write('private');
+  user = bob;
+  await page.client.disconnect();
+  await assert.rejects(writing, { code: 'DISCARDED' });
+  assert.deepEqual(net.sent, []);
+});
+
 test('a queue and a cache of version 0.1.0 still work', async (t) => {
   await setUp(t);
   await server.root().ok('CREATE USER TABLE old (id SERIAL PRIMARY KEY, body TEXT, photo FILE)');

@@ -165,12 +165,21 @@ function attachQueue(
   );
 
   /** Stores a write at the end of the queue. If `rejected` is set, removes that write in the same transaction. */
-  async function add(statements: SqlRequest, key: string, parts: WithFiles, rejected?: Stored): Promise<void> {
+  async function add(
+    user: string,
+    statements: SqlRequest,
+    key: string,
+    parts: WithFiles,
+    rejected?: Stored,
+  ): Promise<void> {
     const others = outbox.all().filter((other) => other !== rejected);
     if (sizeOfFiles([parts]) > 0 && sizeOfFiles([parts, ...others]) > MAX_FILES_MB << 20) {
       throw new RangeError(`the queued files exceed the limit of ${MAX_FILES_MB} MB`);
     }
-    const write = await toStored(await uid(), key, statements, parts, namespace);
+    const write = await toStored(user, key, statements, parts, namespace);
+    if (user !== (await uid())) {
+      throw new KalamError('DISCARDED', 'the user has changed');
+    }
     if (outbox.waiting().length >= MAX_QUEUED) {
       throw new KalamError('QUEUE_FULL', `${MAX_QUEUED} writes are queued`);
     }
@@ -248,11 +257,17 @@ function attachQueue(
       return row ? writes.during(row, sending) : sending();
     };
     const age = stopwatch();
+    // The user may change while the write waits for the storage. Without credentials, the storage has the last user.
+    const { session } = tokens;
+    const user = uid().catch((error) =>
+      loaded.then(() => (session === tokens.session ? uid() : Promise.reject(error))),
+    );
+    user.catch(() => undefined);
     const adding = added.then(async () => {
       const isStream = tables.some((table) => outbox.streams.includes(table));
       if (!isStream) {
         sendBeforeClose(statements, options);
-        await add(statements, key, options);
+        await add(await user, statements, key, options);
       }
       return isStream;
     });
@@ -340,6 +355,7 @@ function attachQueue(
       const revised = isResealed && core.keys ? await core.keys.revise(old, changes ?? {}) : changes;
       const row = old && { ...withValues(old, { values: { ...revised } }), id: key, at: Date.now() };
       await add(
+        rejected.user,
         row ? rowRequest(row, request.sql!.endsWith('RETURNING *')) : request,
         key,
         { row, files: rejected.files },
