@@ -58,6 +58,8 @@ static void add_cors(struct kl_net__request *r) {
     if (!any && cors->credentials) {
         add_header_str(r, "access-control-allow-credentials", "true");
     }
+    /* The SDK's offline queue needs the server's time to know whether an idempotency key has expired. */
+    add_header_str(r, "access-control-expose-headers", "Date");
     if (cors->expose && *cors->expose) {
         add_header_str(r, "access-control-expose-headers", cors->expose);
     }

@@ -430,6 +430,7 @@ describe('routes', () => {
       const fromOrigin = async (origin: string) => (await fetch(s.url + '/health', { headers: { origin } })).headers;
       assert.equal((await fromOrigin('https://a.example')).get('access-control-allow-origin'), 'https://a.example');
       assert.equal((await fromOrigin('https://a.example')).get('access-control-allow-credentials'), 'true');
+      assert.match((await fromOrigin('https://a.example')).get('access-control-expose-headers')!, /\bDate\b/);
       assert.equal((await fromOrigin('https://b.example')).get('access-control-allow-origin'), null);
       assert.equal((await fromOrigin('https://a.example.b.example')).get('access-control-allow-origin'), null);
       assert.equal((await fromOrigin('null')).get('access-control-allow-origin'), null);
