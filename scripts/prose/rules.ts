@@ -1,4 +1,5 @@
 // The rules for comments, error messages and documents. CONTRIBUTING.md explains the style that they enforce.
+import { readFileSync } from 'node:fs';
 import { endOf, findFunctions, type Token, tokenizeC, tokenizeTypeScript } from './tokens.js';
 
 export interface Finding {
@@ -21,6 +22,19 @@ const MATCHES_ERROR_TEXT = new RegExp(
     .join('|'),
   'g',
 );
+
+const ADVISES_RETRY = /([;,] |^")(try again|retry|subscribe again)\b/i;
+// The functions that report an error to a subscriber without the flag `retryable`.
+const NEVER_RETRYABLE = /^(kl_live__sub_end|kl_live__batch_error|kl_live_client_error|kl_net__ws_error)$/;
+const PERMANENT_CODES = new Set(
+  [
+    ...readFileSync(new URL('../../api/errors.def', import.meta.url), 'utf8').matchAll(
+      /^KL_ERROR\((\w+), "\w+", \d+, 0,/gm,
+    ),
+  ].map(([, name]) => `KL_E_${name}`),
+);
+// These limits last until a reset, and their errors state how long the caller must wait.
+const WAITS_FOR_RESET = /^KL_E_(QUOTA|BUDGET)$/;
 
 const LONG_FUNCTION_LINES = 15;
 const MAX_PAGE_LINES = 400;
@@ -78,6 +92,32 @@ function checkErrors(source: string, tokens: Token[], exempt: Set<string>): Find
   return findings;
 }
 
+/** Reports the errors in a C file whose message or hint advises to try again, although they are not retryable. */
+function checkRetryAdvice(tokens: Token[]): Finding[] {
+  const findings: Finding[] = [];
+  let isPermanent = false; // applies to the latest error, until the end of its block or a return statement
+  let isInError = false;
+  tokens.forEach(({ kind, text, start }, i) => {
+    if (/^kl_fail(_state)?(_at)?$/.test(text)) {
+      const rest = tokens.slice(i + 1, i + 40).map((token) => token.text);
+      const code = rest[rest.indexOf(',') + 1]!;
+      isPermanent = PERMANENT_CODES.has(code) && !WAITS_FOR_RESET.test(code);
+      isInError = true;
+    } else if (NEVER_RETRYABLE.test(text)) {
+      isPermanent = isInError = true;
+    } else if (text === 'kl_err_hint') {
+      isInError = true;
+    } else if (text === ';') {
+      isInError = false;
+    } else if (text === '}' || text === 'return') {
+      isPermanent = false;
+    } else if (kind === 'string' && isInError && isPermanent && ADVISES_RETRY.test(text.replace(/"\s*"/g, ''))) {
+      findings.push({ at: start, problem: 'an error that advises to try again must be retryable' });
+    }
+  });
+  return findings;
+}
+
 /** Applies the length limits of the pages in docs/. */
 function checkPage(source: string): Finding[] {
   const findings: Finding[] = [];
@@ -107,7 +147,8 @@ export function checkFile(path: string, source: string, exempt: Set<string>): Fi
   const isProduct = /^(src|ui\/src|sdk\/\w+\/src)\//.test(path);
   if (/\.[ch]$/.test(path)) {
     const tokens = tokenizeC(source);
-    return [...(isProduct ? checkErrors(source, tokens, exempt) : []), ...checkFunctionComments(path, source, tokens)];
+    const errors = isProduct ? [...checkErrors(source, tokens, exempt), ...checkRetryAdvice(tokens)] : [];
+    return [...errors, ...checkFunctionComments(path, source, tokens)];
   }
   if (isProduct && /\.tsx?$/.test(path)) {
     return checkErrors(source, tokenizeTypeScript(source, path.endsWith('x')), exempt);

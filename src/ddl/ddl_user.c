@@ -133,7 +133,7 @@ static enum kl_rc record_proof(const struct user_stmt *u, struct kl_user *user, 
 
 /* Reports that the user record has changed since hash_password read it. */
 static enum kl_rc fail_concurrent_change(const struct kl_plan_user *p, struct kl_err *err) {
-    return kl_fail(err, KL_E_EXEC, "user \"%.*s\" was changed concurrently; try again", KL_FMT(p->id));
+    return kl_fail(err, KL_E_CONFLICT, "user \"%.*s\" was changed concurrently; try again", KL_FMT(p->id));
 }
 
 /* Checks the result of looking up the user that CREATE USER is about to create. Fails if the user exists, unless IF NOT

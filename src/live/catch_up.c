@@ -234,11 +234,11 @@ static bool rebind_query(struct kl_live__sub *s) {
         return true;
     } else if (rc != KL_OK) {
         kl_err_prefix(&err, "the table was altered");
-        kl_live__sub_end(s, rc == KL_E_PERMISSION_DENIED ? "UNAUTHORIZED" : "SCHEMA_CHANGED", kl_slice_str(err.msg));
+        err.rc = rc;
+        kl_live__sub_fail_as(s, rc == KL_E_PERMISSION_DENIED ? "UNAUTHORIZED" : "SCHEMA_CHANGED", &err);
     } else if (kl_live__query_is_rerun(q) != kl_live__query_is_rerun(old)) {
-        kl_live_client_retryable_error(c, kl_live__sub_id(s), "SCHEMA_CHANGED",
-            KL_S("a view or policy has changed how the query is maintained; subscribe again"));
-        kl_live__sub_end(s, NULL, KL_SLICE_NONE);
+        kl_live__sub_end_retryable(
+            s, "SCHEMA_CHANGED", KL_S("a view or policy has changed how the query is maintained; subscribe again"));
     } else {
         if (s->flags & KL_LIVE__SUB_STARTED && !kl_live__query_is_rerun(q) && !is_same_result(old->plan, q->plan)) {
             s->flags |= KL_LIVE__SUB_NEW_COLUMNS;
@@ -251,7 +251,7 @@ static bool rebind_query(struct kl_live__sub *s) {
 }
 
 void kl_live__sub_table_altered(struct kl_live__sub *s, int64_t seq) {
-    /* If the subscription is not a member yet, a pending sync point is for the old group, and its reply is discarded. */
+    /* If the subscription is not a member yet, the reply to its pending sync point will be discarded. */
     if (s->flags & KL_LIVE__SUB_MEMBER) {
         kl_live__group_leave(s->group, s);
     }
@@ -290,9 +290,7 @@ void kl_live__sub_update_claims(struct kl_live__sub *s, struct kl_slice claims, 
     const int64_t now_ns = kl_clock_cpu_ns();
     *until_ns = *until_ns != 0 ? *until_ns : now_ns + CLAIMS_NS;
     if (now_ns > *until_ns) {
-        kl_live_client_retryable_error(s->client, kl_live__sub_id(s), "SUBSCRIPTION_FAILED",
-            KL_S("the user's claims have changed; subscribe again"));
-        kl_live__sub_end(s, NULL, KL_SLICE_NONE);
+        kl_live__sub_end_retryable(s, "SUBSCRIPTION_FAILED", KL_S("the user's claims have changed; subscribe again"));
         return;
     }
     if (s->flags & KL_LIVE__SUB_STARTED && !kl_live__query_is_rerun(s->group->query)) {
@@ -488,8 +486,8 @@ static void retry_sync_point(struct kl_live__sub *s, const struct kl_live__sync_
             pause_sub(s, KL_LIVE__FROZEN_POLL_MS);
         }
     } else if (!is_rebound && ++s->tries > TRIES_MAX) {
-        kl_live__sub_end(s, "SUBSCRIPTION_FAILED",
-            KL_S("Subscription registration failed: the table's schema keeps changing; try again"));
+        kl_live__sub_end_retryable(
+            s, "SUBSCRIPTION_FAILED", KL_S("the table's schema keeps changing; subscribe again"));
     } else if (is_rebound || rebind_query(s)) {
         kl_live__sub_continue(s);
     }

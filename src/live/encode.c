@@ -499,15 +499,6 @@ const char *kl_live_sqlstate(const char *code) {
     return "08P01"; /* SQLSTATE for protocol_violation */
 }
 
-void kl_live__encode_error(
-    struct kl_buf *out, struct kl_slice id, const char *code, struct kl_slice message, int group) {
-    kl_msg_put_live_error(out, &(struct kl_msg_live_error){.subscription_id = id,
-                                   .code = kl_slice_str(code),
-                                   .sqlstate = kl_slice_str(kl_live_sqlstate(code)),
-                                   .message = message,
-                                   .group = {.value = KL_MAX(group, 0), .present = group >= 0}});
-}
-
 const char *kl_live__error_code(enum kl_rc rc) {
     switch (rc) {
     case KL_E_PERMISSION_DENIED:

@@ -233,10 +233,6 @@ static inline struct kl_live__ack kl_live__ack_of(const struct kl_plan *p) {
 }
 /* Appends a subscription_ack message for subscription `id`. */
 void kl_live__encode_ack(struct kl_buf *out, struct kl_slice id, const struct kl_live__ack *ack);
-/* Appends an error message for subscription `id`, including the SQLSTATE that corresponds to `code`.
- * `group` is -1 unless the code is WRONG_GROUP. */
-void kl_live__encode_error(
-    struct kl_buf *out, struct kl_slice id, const char *code, struct kl_slice message, int group);
 /* Appends the selected columns of a row as a JSON object. */
 void kl_live__encode_row(struct kl_buf *out, const struct kl_plan *p, const struct kl_live__row *row);
 struct kl_live__batch {
@@ -371,8 +367,6 @@ static inline struct kl_session kl_live__client_session(const struct kl_live_cli
  * client is disconnected. Frames with `is_response` set may exceed the queue's limit, up to a higher limit at which the
  * client is disconnected. */
 void kl_live__output_append(struct kl_live_client *c, struct kl_frame *f, bool is_response);
-/* Queues the error message for `err`. */
-void kl_live__output_failure(struct kl_live_client *c, struct kl_slice subscription_id, const struct kl_err *err);
 /* Makes the connection close, so that the client resumes in the group that serves its shard. */
 void kl_live__output_set_moved(struct kl_live_client *c);
 /* Discards all queued frames of a client that is closing. */
@@ -519,6 +513,10 @@ void kl_live__sub_watch_flushes(struct kl_live__sub *s);
 /* Ends the subscription, which may free it. Sends an error with `code` and `text` to the client, unless `code` is
  * NULL. */
 void kl_live__sub_end(struct kl_live__sub *s, const char *code, struct kl_slice text);
+/* Ends the subscription with a retryable error. */
+void kl_live__sub_end_retryable(struct kl_live__sub *s, const char *code, struct kl_slice text);
+/* Ends the subscription, and reports `err` with the protocol's error code `code`; see kl_live_client_failure. */
+void kl_live__sub_fail_as(struct kl_live__sub *s, const char *code, const struct kl_err *err);
 /* Ends the subscription and reports `err` to the client. Internal errors are also logged. */
 void kl_live__sub_fail(struct kl_live__sub *s, const struct kl_err *err);
 /* Releases a task's reference to the subscription. Frees the subscription if it has ended and this was the last

@@ -41,9 +41,8 @@ static bool needs_group0(const struct kl_live__sub *s) {
 }
 
 static void end_isolated(struct kl_live__sub *s) {
-    kl_live_client_retryable_error(s->client, kl_live__sub_id(s), "CLUSTER_UNAVAILABLE",
+    kl_live__sub_end_retryable(s, "CLUSTER_UNAVAILABLE",
         KL_S("cannot get the current rows of SHARED tables from group 0; subscribe again later"));
-    kl_live__sub_end(s, NULL, KL_SLICE_NONE);
 }
 
 /* Ends all subscriptions of the event loop that need group 0. */

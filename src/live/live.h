@@ -124,6 +124,8 @@ void kl_live_client_error(
 /* Works like kl_live_client_error, but marks the error as one after which the client should subscribe again. */
 void kl_live_client_retryable_error(
     struct kl_live_client *c, struct kl_slice id, const char *code, struct kl_slice message);
+/* Works like kl_live_client_error for the message of `err`, whose result code decides whether it is retryable. */
+void kl_live_client_failure(struct kl_live_client *c, struct kl_slice id, const char *code, const struct kl_err *err);
 
 struct kl_live_subscribe {
     struct kl_slice id, sql;

@@ -114,35 +114,38 @@ size_t kl_live_client_unsent(const struct kl_live_client *c) { return c->bytes; 
 
 void kl_live_client_set_overrun(struct kl_live_client *c) { kl_live__output_append(c, NULL, true); }
 
-static void queue_error(
-    struct kl_live_client *c, struct kl_slice subscription_id, const char *code, struct kl_slice message, int group) {
-    struct kl_buf b;
-    kl_buf_init(&b, 0);
-    kl_live__encode_error(&b, subscription_id, code, message, group);
-    kl_live__output_append(c, kl_live__frame_of(&b), true);
-    kl_buf_deinit(&b);
-}
-
-void kl_live_client_error(
-    struct kl_live_client *c, struct kl_slice subscription_id, const char *code, struct kl_slice message) {
-    queue_error(c, subscription_id, code, message, -1);
-}
-
-void kl_live_client_retryable_error(
-    struct kl_live_client *c, struct kl_slice id, const char *code, struct kl_slice message) {
-    const struct kl_msg_live_error error = {.subscription_id = id,
-        .code = kl_slice_str(code),
-        .sqlstate = kl_slice_str(kl_live_sqlstate(code)),
-        .message = message,
-        .retryable = true};
+/* Queues an error message. The caller has set its optional fields in `error`. */
+static void queue_error(struct kl_live_client *c, struct kl_slice id, const char *code, struct kl_slice message,
+    struct kl_msg_live_error error) {
+    error.subscription_id = id;
+    error.code = kl_slice_str(code);
+    error.sqlstate = kl_slice_str(kl_live_sqlstate(code));
+    error.message = message;
     kl_auto_buf text = {0};
     kl_msg_put_live_error(&text, &error);
     kl_live__output_append(c, kl_live__frame_of(&text), true);
 }
 
-void kl_live__output_failure(struct kl_live_client *c, struct kl_slice subscription_id, const struct kl_err *err) {
-    int group = err->rc == KL_E_WRONG_GROUP ? (int)err->argument : -1;
-    queue_error(c, subscription_id, kl_live__error_code(err->rc), kl_slice_str(err->msg), group);
+void kl_live_client_error(
+    struct kl_live_client *c, struct kl_slice subscription_id, const char *code, struct kl_slice message) {
+    queue_error(c, subscription_id, code, message, (struct kl_msg_live_error){0});
+}
+
+void kl_live_client_retryable_error(
+    struct kl_live_client *c, struct kl_slice id, const char *code, struct kl_slice message) {
+    queue_error(c, id, code, message, (struct kl_msg_live_error){.retryable = true});
+}
+
+/* Returns true if the client should subscribe again. Clients do so without reporting the error, so a query that is too
+ * slow would run forever. A timeout is therefore retryable only if other work caused it, and it then has a hint. */
+static bool is_retryable(const struct kl_err *err) {
+    return kl_rc_retryable(err->rc) && (err->rc != KL_E_TIMEOUT || err->hint[0] != '\0');
+}
+
+void kl_live_client_failure(struct kl_live_client *c, struct kl_slice id, const char *code, const struct kl_err *err) {
+    queue_error(c, id, code, kl_slice_str(err->msg),
+        (struct kl_msg_live_error){
+            .group = {.value = err->argument, .present = err->rc == KL_E_WRONG_GROUP}, .retryable = is_retryable(err)});
 }
 
 void kl_live__output_set_moved(struct kl_live_client *c) {

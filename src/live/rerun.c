@@ -482,10 +482,10 @@ static void notify_subscribers(struct kl_live__rerun *r) {
     }
 }
 
-static void end_subscribers(struct kl_live__rerun *r, const char *code, const char *text) {
+static void end_subscribers(struct kl_live__rerun *r, const char *code, const struct kl_err *err) {
     struct kl_live__group *g = r->group;
     while (g->n_subs > 0) {
-        kl_live__sub_end(kl_live__group_sub(g, g->n_subs - 1), code, kl_slice_str(text));
+        kl_live__sub_fail_as(kl_live__group_sub(g, g->n_subs - 1), code, err);
     }
 }
 
@@ -518,7 +518,8 @@ static void rebind_query(struct kl_live__rerun *r) {
         } else if (rc == KL_E_NOT_FOUND) {
             code = "NOT_FOUND";
         }
-        end_subscribers(r, code, err.msg);
+        err.rc = rc;
+        end_subscribers(r, code, &err);
         return;
     }
     /* The subscribers must move to other groups if the query is no longer a re-run query or reads other partitions.
@@ -680,7 +681,8 @@ static void handle_failed_run(struct kl_live__rerun *r) {
         }
     } else {
         kl_log_if_internal("live", "rerun", r->run.rc, &r->run.err);
-        end_subscribers(r, kl_live__error_code(r->run.rc), r->run.err.msg);
+        r->run.err.rc = r->run.rc;
+        end_subscribers(r, kl_live__error_code(r->run.rc), &r->run.err);
     }
 }
 

@@ -126,7 +126,7 @@ static bool check_options(struct kl_live__sub *s, const struct kl_live__query *q
 /* Reports a failure of bind_sub to the client and to the engine's request log. */
 static void report_failure(struct kl_live_client *c, const struct kl_live_subscribe *req, const struct kl_err *err) {
     kl_log_if_internal("live", "subscribe", err->rc, err);
-    kl_live__output_failure(c, req->id, err);
+    kl_live_client_failure(c, req->id, kl_live__error_code(err->rc), err);
     const struct kl_request_end end = {.user = kl_live__client_user(c),
         .address = req->client_ip,
         .path = KL_S("/v1/ws"),

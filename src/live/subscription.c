@@ -209,13 +209,22 @@ void kl_live__sub_end(struct kl_live__sub *s, const char *code, struct kl_slice 
     kl_live__sub_release(s);
 }
 
+void kl_live__sub_end_retryable(struct kl_live__sub *s, const char *code, struct kl_slice text) {
+    kl_live_client_retryable_error(s->client, kl_live__sub_id(s), code, text);
+    kl_live__sub_end(s, NULL, KL_SLICE_NONE);
+}
+
+void kl_live__sub_fail_as(struct kl_live__sub *s, const char *code, const struct kl_err *err) {
+    kl_live_client_failure(s->client, kl_live__sub_id(s), code, err);
+    kl_live__sub_end(s, NULL, KL_SLICE_NONE);
+}
+
 void kl_live__sub_fail(struct kl_live__sub *s, const struct kl_err *err) {
     if (err->rc == KL_E_WRONG_GROUP && s->as_len == 0) {
         kl_live__output_set_moved(s->client);
     }
     kl_log_if_internal("live", "subscription", err->rc, err);
-    kl_live__output_failure(s->client, kl_live__sub_id(s), err);
-    kl_live__sub_end(s, NULL, KL_SLICE_NONE);
+    kl_live__sub_fail_as(s, kl_live__error_code(err->rc), err);
 }
 
 struct kl_live__sub *kl_live__sub_find(const struct kl_live_client *c, struct kl_slice id) {

@@ -369,8 +369,8 @@ static enum kl_rc process_message(struct watch *w, struct kl_slice message) {
     }
     if (kl_mcp__is(type, "error")) {
         struct kl_slice text = kl_json_text(message, "message", w->call->request->arena);
-        struct kl_slice code = kl_mcp__member(message, "code");
-        bool is_unavailable = kl_mcp__is(code, "WRONG_GROUP") || kl_mcp__is(code, "CLUSTER_UNAVAILABLE");
+        bool is_unavailable = kl_mcp__is(kl_mcp__member(message, "code"), "CLUSTER_UNAVAILABLE") ||
+                              kl_slice_eq(kl_mcp__member(message, "retryable"), KL_S("true"));
         return kl_fail(&w->call->err, is_unavailable ? KL_E_CLUSTER_UNAVAILABLE : KL_E_EXEC, "%.*s", KL_FMT(text));
     }
     if (kl_mcp__is(type, "synced")) {

@@ -1147,8 +1147,8 @@ export interface LiveError {
   /** With the code `WRONG_GROUP`, the Raft group that owns the data. Subscribe again at `/g/N/v1/ws`. */
   group?: number;
   /**
-   * True if the client should subscribe again, for example because a restore may have closed the table temporarily, or
-   * a view or policy has changed how the query is maintained.
+   * True if the client should subscribe again after a delay, for example because the server is overloaded or a restore
+   * has closed the table temporarily.
    */
   retryable?: boolean;
 }

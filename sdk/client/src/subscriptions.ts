@@ -44,7 +44,9 @@ interface Shared {
   user?: string;
   /** The number of `WRONG_GROUP` errors since the last acknowledgement. */
   redirects: number;
-  /** The number of `CLUSTER_UNAVAILABLE` errors since the last acknowledgement. */
+  /** The number of attempts without backoff after other retryable errors, since the last acknowledgement. */
+  retries: number;
+  /** The number of attempts with backoff since the last acknowledgement. */
   outages: number;
 }
 
@@ -62,6 +64,11 @@ const REDIRECT_MS = 100;
 const CLOSED_MS = 1000;
 const MAX_OUTAGE_MS = 8000;
 const MAX_REDIRECTS = 100;
+const MAX_RETRIES = 30;
+
+/** Returns true if retryable errors have lasted so long that they count as an outage. */
+const keepsFailing = (shared: Shared, error: { retryable?: boolean }) =>
+  error.retryable && shared.retries >= MAX_RETRIES;
 
 type DataEvent = SubscriptionAck | InitialDataBatch | Change;
 
@@ -228,12 +235,13 @@ export function createConnection(
     }
     if (message.type === 'error' && message.code === 'WRONG_GROUP' && shared.redirects++ < MAX_REDIRECTS) {
       redirecting = redirect(shared, message.group);
-    } else if (message.type === 'error' && message.code === 'CLUSTER_UNAVAILABLE') {
+    } else if (message.type === 'error' && (message.code === 'CLUSTER_UNAVAILABLE' || keepsFailing(shared, message))) {
       shared.redirects = 0; // each retry may be redirected, and an outage has no time limit
       const backoffMs = Math.min(MAX_OUTAGE_MS, CLOSED_MS * 2 ** shared.outages++);
       void redirect(shared, undefined, backoffMs * (0.5 + Math.random() / 2));
     } else if (message.type === 'error' && message.retryable) {
-      redirecting = redirect(shared, undefined, CLOSED_MS); // the server does not set the flag indefinitely
+      shared.retries++;
+      redirecting = redirect(shared, undefined, CLOSED_MS);
     } else if (message.type === 'error') {
       end(shared, new KalamError(message.code, message.message, { sqlstate: message.sqlstate }));
     } else if (message.type === 'subscription_ack') {
@@ -247,7 +255,7 @@ export function createConnection(
     // If there was no position to resume from, the server sends all rows again.
     const resync = message.resync || (shared.ack && !shared.lastSeq);
     shared.ack = message;
-    shared.redirects = shared.outages = 0;
+    shared.redirects = shared.retries = shared.outages = 0;
     if (resync) {
       shared.lastSeq = undefined;
     }
@@ -392,7 +400,7 @@ export function createConnection(
 
   function begin(id: string, key: string, query: LiveQuery): Shared {
     const rows = query.from || query.lastRows === 0 ? undefined : createRows();
-    const shared: Shared = { id, key, query, listeners: new Set(), rows, redirects: 0, outages: 0 };
+    const shared: Shared = { id, key, query, listeners: new Set(), rows, redirects: 0, retries: 0, outages: 0 };
     all.set(id, shared);
     attach(shared, main);
     return shared;

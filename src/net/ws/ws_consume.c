@@ -204,7 +204,8 @@ static void on_messages(struct kl_topic_request *x) {
         kl_buf_deinit(&c->out); /* nothing was delivered; the next CONSUME request goes to the new leader */
     } else if (c->ws != NULL) {
         kl_log_if_internal("net", "consume", x->rc, &x->err);
-        kl_live_client_error(ws->client, c->id, error_code(x->rc), kl_slice_str(x->err.msg));
+        x->err.rc = x->rc;
+        kl_live_client_failure(ws->client, c->id, error_code(x->rc), &x->err);
         end_consumer(c);
     }
     if (c->ws != NULL) {
