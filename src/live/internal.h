@@ -678,6 +678,10 @@ void kl_live__sync_point_post(struct kl_live__sub *s, bool snapshot, void (*done
 /* Posts a call that a writer thread runs between two batches. Returns false if the engine has stopped, in which case
  * the call never runs. */
 bool kl_live__post(struct kl_live *l, struct kl_shard_call *call);
+/* Works like kl_live__post on the hub's event loop, with the `capture` of kl__matcher_call, which may be NULL. While
+ * the fault point `point` triggers, the call is postponed, as if the writer thread were busy. */
+bool kl_live__post_step(
+    struct kl_live__hub *h, const char *point, struct kl_shard_call *call, void (*capture)(struct kl_task *t));
 
 /* ---- policy sets (sets.c) ---- */
 /* Evaluates the policy subqueries on the snapshot of `p` in the query pool. `done` runs on the event loop and receives

@@ -14,6 +14,7 @@
  *
  * load_rows.c decides what is read. */
 #include "live/load.h"
+#include "base/fault.h"
 #include "os/pool_limits.h"
 
 #include <stdlib.h>
@@ -48,6 +49,7 @@ static void on_page_read(struct kl_task *t);
 /* Reads one page of messages in the query pool, and posts the load back to its event loop. */
 static void run_load(struct kl_task *t) {
     struct kl_live__load *ld = KL_CONTAINER_OF(t, struct kl_live__load, task);
+    (void)kl_fault("live.load");
     int64_t began_ns = kl_clock_mono_ns();
     const struct kl_session session = kl_live__query_session(ld->group->query);
     if (!kl_auth_bypasses_policies(&session)) { /* a page can scan any number of rows that do not match */
@@ -68,6 +70,8 @@ static void run_load(struct kl_task *t) {
         kl_snapshot_release(ld->live->store, ld->snap);
         ld->snap = NULL;
     }
+
+    (void)kl_fault("live.page");
 
     /* The post hands the load to the event loop, which may free it at once, so it must be the last access. */
     ld->run_us = (uint64_t)(kl_clock_mono_ns() - began_ns) / 1000;

@@ -561,7 +561,9 @@ static bool start_run(struct kl_live__turn *t) {
 }
 
 static void run_query(struct kl_live__turn *t) {
+    (void)kl_fault("live.run");
     kl_live__refresh(&KL_CONTAINER_OF(t, struct kl_live__rerun, turn)->run);
+    (void)kl_fault("live.result");
 }
 
 static void schedule_eviction(struct kl_live__hub *h);

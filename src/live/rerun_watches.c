@@ -81,7 +81,7 @@ uint32_t kl_live__watches_post(struct kl_live__watches *x, void (*replied)(struc
         g->holds++;
         w->call.run = run_task;
         w->reply.run = replied;
-        if (!kl_live__post(g->hub->live, &w->call)) {
+        if (!kl_live__post_step(g->hub, "live.watch", &w->call, NULL)) {
             /* the engine has stopped; kl_live__reruns_free frees the group */
             g->holds--;
         }

@@ -11,6 +11,7 @@
  *
  * If memberships keep changing, every second attempt loads with the sets of its own snapshot and then starts again, so
  * that the client still receives updates. */
+#include "base/fault.h"
 #include "live/internal.h"
 #include "os/pool_limits.h"
 
@@ -51,6 +52,7 @@ static void on_read_done(struct kl_task *t) {
 static void run_read(struct kl_task *t) {
     struct reading *r = KL_CONTAINER_OF(t, struct reading, task);
     struct kl_live__sync_point *p = &r->point;
+    (void)kl_fault("live.sets");
     /* pass the snapshot as a read view, so that an index scan detects that its index has been dropped */
     const struct kl__read_view view = {.snap = p->snap};
     struct kl_live__evaluation x;

@@ -1,5 +1,6 @@
 /* Handles subscribe and unsubscribe requests, including the checks before a subscription starts. Everything here runs
  * on the client's event loop. */
+#include "base/fault.h"
 #include "live/internal.h"
 #include "request/groups/home.h"
 #include "request/user_statements.h"
@@ -202,7 +203,8 @@ uint32_t kl_live_max_per_connection(const struct kl_live *l) { return l->options
 bool kl_live_must_wait(struct kl_live_client *c, struct kl_slice sql, int64_t since_ms) {
     const struct kl_exec_part part = {.sql = sql};
     const struct kl_exec x = {.session = kl_live__client_session(c), .parts = &part, .n_parts = 1};
-    return !c->by_backend_agent && kl_user_statements_must_wait(c->hub->live->engine, &x, since_ms);
+    return kl_fault("live.bind") ||
+           (!c->by_backend_agent && kl_user_statements_must_wait(c->hub->live->engine, &x, since_ms));
 }
 
 void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe *req) { kl_live_observe(c, req, NULL); }

@@ -14,6 +14,7 @@
  * another request of the event loop has recently reached them, but it waits for its own subscriptions as usual. */
 #include "live/internal.h"
 
+#include "base/fault.h"
 #include "cluster/sharding/sharding.h"
 #include "messages/messages.h"
 #include "storage/writer/shard_map.h"
@@ -137,7 +138,7 @@ static void run_reply(struct kl_task *t) {
         h->group0_reached_ns = KL_MAX(h->group0_reached_ns, y->arrived_ns);
     }
 
-    if (reads_frozen_shard(y->client)) {
+    if (reads_frozen_shard(y->client) || kl_fault("live.sync")) {
         y->retry.task.run = retry_reply;
         kl_loop_post_later(y->loop, &y->retry, KL_LIVE__FROZEN_POLL_MS);
         return;

@@ -8,6 +8,7 @@
  *
  * The writer thread counts the members of a group. When the last hold on the event loop is released, the loop reports
  * how many members have left. It frees the group once the writer thread confirms that no new member is in transit. */
+#include "base/fault.h"
 #include "live/load.h"
 #include "live/registry.h"
 #include "storage/writer/matcher.h"
@@ -16,9 +17,39 @@
 
 #include <stdlib.h>
 
+#define POSTPONE_MS 5
+
 bool kl_live__post(struct kl_live *l, struct kl_shard_call *call) {
     /* The number of calls is limited, because each subscription, group or sync request has at most one call. */
     return !l->stopped && kl__matcher_call(l->engine, call, NULL);
+}
+
+struct postponed_call {
+    struct kl_delayed timer;
+    struct kl_live__hub *hub;
+    const char *point;
+    struct kl_shard_call *call;
+    void (*capture)(struct kl_task *t);
+};
+
+static void post_again(struct kl_task *t) {
+    struct postponed_call *x = KL_CONTAINER_OF(t, struct postponed_call, timer.task);
+    (void)kl_live__post_step(x->hub, x->point, x->call, x->capture);
+    free(x);
+}
+
+bool kl_live__post_step(
+    struct kl_live__hub *h, const char *point, struct kl_shard_call *call, void (*capture)(struct kl_task *t)) {
+    if (h->live->stopped) {
+        return false;
+    }
+    if (!kl_fault(point)) {
+        return kl__matcher_call(h->live->engine, call, capture);
+    }
+    struct postponed_call *x = kl_xmalloc(sizeof(*x));
+    *x = (struct postponed_call){{.task.run = post_again}, h, point, call, capture};
+    kl_loop_post_later(h->loop, &x->timer, POSTPONE_MS);
+    return true;
 }
 
 /* ---- unregistering a group ---- */
@@ -73,8 +104,8 @@ static void leave_writer(struct kl_live__group *g) {
     c->left = g->left;
     g->left = 0;
     g->leaving = true;
-    if (!kl_live__post(g->hub->live, &c->call)) { /* the engine has stopped; the registry frees the group */
-        free(c);
+    if (!kl_live__post_step(g->hub, "live.leave", &c->call, NULL)) {
+        free(c); /* the engine has stopped; the registry frees the group */
     }
 }
 
@@ -204,7 +235,7 @@ void kl_live__sync_point_post(struct kl_live__sub *s, bool snapshot, void (*done
      * alive. */
     kl_live__group_hold(p->group);
     s->tasks++;
-    if (h->live->stopped || !kl__matcher_call(h->live->engine, &p->call, capture_position)) {
+    if (!kl_live__post_step(h, "live.sync_point", &p->call, capture_position)) {
         /* the engine has stopped, so the subscription waits until its client is closed */
         s->tasks--;
         kl_live__group_unhold(p->group);

@@ -6,6 +6,7 @@
  *
  * The live client exists while the login is valid. It is closed when the user's role or password changes, and the
  * connection then waits for a new token of the same user. */
+#include "base/fault.h"
 #include "base/json.h"
 #include "cluster/sharding/sharding.h"
 #include "net/core/routing.h"
@@ -781,6 +782,7 @@ static void handle_covered(struct kl_net__ws_queue *q) {
 static void on_barrier_done(struct kl_task *t) {
     struct kl_net__ws_queue *q = KL_CONTAINER_OF(t, struct kl_net__ws_queue, barrier);
     struct kl_net__ws *ws = q->ws;
+    q->caught_up = q->caught_up && !kl_fault("live.barrier");
     if (ws && q->caught_up && !ws->closing && q->covered_len > 0) {
         handle_covered(q);
     }
