@@ -49,13 +49,13 @@ static void on_page_read(struct kl_task *t);
 /* Reads one page of messages in the query pool, and posts the load back to its event loop. */
 static void run_load(struct kl_task *t) {
     struct kl_live__load *ld = KL_CONTAINER_OF(t, struct kl_live__load, task);
-    (void)kl_fault("live.load");
+    ld->rc = kl_fault_check("live.load", &ld->err);
     int64_t began_ns = kl_clock_mono_ns();
     const struct kl_session session = kl_live__query_session(ld->group->query);
     if (!kl_auth_bypasses_policies(&session)) { /* a page can scan any number of rows that do not match */
         kl_pool_allow_preemption(&ld->cancelled);
     }
-    if (ld->phase == KL_LIVE__PREPARE) {
+    if (ld->phase == KL_LIVE__PREPARE && ld->rc == KL_OK) {
         ld->rc = kl_live__load_read(ld);
     }
     while (ld->phase != KL_LIVE__DONE && ld->rc == KL_OK) {
