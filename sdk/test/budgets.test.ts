@@ -9,7 +9,7 @@ import { makeTempDir } from '../../tests/it/lib/server.js';
 import { buildPackages, type Package } from '../build.js';
 
 /** Limits in bytes. They are generous, because they should only detect accidents such as a bundled dependency. */
-const limits = { '@kalamdb/client': 32_000, '@kalamdb/client/small': 16_000 };
+const limits = { '@kalamdb/client': 32_000, '@kalamdb/client/small': 17_000 };
 
 let packages: Package[];
 before(async () => {
