@@ -136,15 +136,18 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
 
   /**
    * Renews the session. Several tabs may do this concurrently, because the server accepts a used refresh token for a
-   * few more seconds.
+   * few more seconds. Later, it takes that token for a stolen one and ends the session, so a retry is never sent once
+   * another tab has replaced the token.
    */
   async function refresh({ refresh_token: token, user: { id } }: LoginResponse): Promise<void> {
-    const next = await postAuth('refresh', undefined, { token, repeatable: true }).catch((error: KalamError) => {
-      if (!isUnauthorized(error)) {
+    const isObsolete = () => current()?.refresh_token !== token;
+    const options = { token, repeatable: true, isObsolete };
+    const next = await postAuth('refresh', undefined, options).catch((error: KalamError) => {
+      if (!isUnauthorized(error) && !isObsolete()) {
         throw error;
       }
     });
-    if (current()?.refresh_token === token) {
+    if (!isObsolete()) {
       // If the token has expired, the server may fall back to a cookie, which can belong to a different user.
       persist(next?.user.id === id ? next : null);
     }

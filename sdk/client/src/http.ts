@@ -42,6 +42,8 @@ export const newKey = () => [1, 2, 3].map(() => Math.random().toString(36).slice
 
 export interface PostOptions extends RequestOptions {
   token?: string;
+  /** Is called before each attempt and each copy. If it returns true, the request fails with `ABORTED` instead. */
+  isObsolete?(): boolean;
   /** Replaces POST for a request without a body. */
   method?: 'GET';
   /**
@@ -260,6 +262,9 @@ async function send<T>(
   { onHeaders, onSuccess }: { onHeaders?(): void; onSuccess(headers: Headers): void },
 ): Promise<T> {
   const { signal, token, idempotencyKey, method = 'POST', fetch = globalThis.fetch } = options;
+  if (options.isObsolete?.()) {
+    throw new KalamError('ABORTED', 'the request is obsolete');
+  }
   const isForm = content instanceof FormData;
   const headers = {
     ...(!isForm && { 'content-type': 'application/json' }),
