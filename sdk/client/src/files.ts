@@ -30,11 +30,10 @@ function progressOf(files: [string, Blob | Uint8Array | NativeFile][], sent: num
 }
 
 // Returns a replacement for fetch() that reports upload progress. It uses XMLHttpRequest, because fetch() cannot do
-// this.
+// this. The signal must not be aborted yet, which `runAttempt` ensures.
 function fetchWithProgress(onSent: (bytes: number) => void): typeof fetch {
   return (url, init = {}) =>
     new Promise((done, fail) => {
-      init.signal?.throwIfAborted();
       const request = new XMLHttpRequest();
       request.open('POST', String(url));
       new Headers(init.headers).forEach((value, name) => request.setRequestHeader(name, value));
