@@ -10,7 +10,7 @@ import { blocks } from './documents.js';
 
 /** The application's source. AsyncStorage is a global, because its package needs a native module. */
 export const application = `${blocks('docs/guides/react-native.md', 'js').replace(/import AsyncStorage.*/, '')}
-globalThis.connect = connect;`;
+globalThis.openClient = openClient;`;
 
 /** Returns an AsyncStorage that stores UTF-8 in `disk`, and awaits `beforeWrite` before each change. */
 export const createItems = (disk: Map<string, string>, beforeWrite = async () => {}): AsyncItems => ({
@@ -39,7 +39,7 @@ async function launch(t: TestContext, script: string, url: string, disk: Map<str
   runInContext('delete this.FinalizationRegistry; delete this.WebAssembly; window = self = global = this', context);
   runInContext(script, context);
 
-  const { client, queue } = (await context.connect(url)) as { client: Client; queue: WriteQueue };
+  const { client, queue } = (await context.openClient(url)) as { client: Client; queue: WriteQueue };
   const kill = () => {
     isAlive = false;
     return client.disconnect();
