@@ -52,6 +52,10 @@ static void on_done(struct kl_exec *x) {
     s->rc = x->rc;
     s->sqlstate = x->rc != KL_OK && s->request.sqlstate[0] != '\0' ? s->request.sqlstate : NULL;
     s->charge.refused = 0;
+    /* If another node ran the statement, it had to keep all earlier changes of settings, because it does not know the
+     * savepoints. */
+    const struct kl_pgwire__savepoint *newest = s->transaction.savepoints;
+    kl_settings_limit_marks(s->connection.settings, newest != NULL ? newest->settings : 0);
     kl_pgwire__put_notices(s, x->notices);
     if (result != NULL) {
         result->request = NULL;

@@ -365,6 +365,18 @@ enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err) {
 
 /* ---- transactions ---- */
 
+/* Removes the changes that those from `position` onward have replaced. The caller holds the lock. */
+static void compact_from(struct kl_settings *s, size_t position) {
+    for (size_t i = position; i < s->n; i++) {
+        if (s->changes[i].n_marks > 0) {
+            return; /* removing a change would move this mark */
+        }
+    }
+    for (size_t i = position; i < s->n; i++) {
+        i -= forget_replaced(s, i, kl_slice_str(s->changes[i].name), s->changes[i].scope);
+    }
+}
+
 size_t kl_settings_mark(struct kl_settings *s) {
     pthread_mutex_lock(&s->lock);
     size_t mark = s->n - s->n_committed;
@@ -380,15 +392,7 @@ void kl_settings_release(struct kl_settings *s, size_t mark) {
     const size_t position = s->n_committed + mark;
     if (mark > 0 && position <= s->n && s->changes[position - 1].n_marks > 0) {
         s->changes[position - 1].n_marks--;
-
-        /* Removing a change would move any later mark. */
-        bool is_newest = true;
-        for (size_t i = position - 1; i < s->n; i++) {
-            is_newest &= s->changes[i].n_marks == 0;
-        }
-        for (size_t i = position; is_newest && i < s->n; i++) {
-            i -= forget_replaced(s, i, kl_slice_str(s->changes[i].name), s->changes[i].scope);
-        }
+        compact_from(s, position);
     }
     pthread_mutex_unlock(&s->lock);
 }
@@ -505,6 +509,9 @@ bool kl_settings_decode(struct kl_settings *s, struct kl_slice bytes) {
 
 void kl_settings_limit_marks(struct kl_settings *s, size_t mark) {
     pthread_mutex_lock(&s->lock);
-    s->n_pinned = KL_MIN(s->n_pinned, s->n_committed + mark);
+    if (s->n_committed + mark < s->n_pinned) {
+        s->n_pinned = s->n_committed + mark;
+        compact_from(s, s->n_pinned);
+    }
     pthread_mutex_unlock(&s->lock);
 }

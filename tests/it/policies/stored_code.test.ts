@@ -1,8 +1,9 @@
 // Tests the privileges of sequences, and the rights of defaults, check constraints and routines that set parameters.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
 let server: Server, root: Client, ann: Client;
@@ -155,6 +156,8 @@ test('a parameter can change in any number of blocks, statements and savepoints'
   for (let i = 0; i < 11; i++) {
     await wire.rows('INSERT INTO many VALUES (1);'.repeat(100));
   }
+  await wire.rows('ROLLBACK TO a');
+  assert.equal(await wire.value('SHOW app.f'), 'first');
   wire.close();
 });
 
@@ -169,7 +172,9 @@ test('ALTER TABLE reports a function that it cannot call for existing rows', asy
   }
 });
 
-test('a new column of a USER table can use a sequence in an expression', async () => {
+test('a new column of a USER table can use a sequence in an expression', {
+  singleGroup: 'rejected statement',
+}, async () => {
   await root.all('CREATE USER TABLE bills (id INT); CREATE SEQUENCE bill_numbers PER USER');
   await ann.ok('INSERT INTO bills VALUES (1), (2)');
   await root.all("INSERT INTO bills VALUES (1); ALTER TABLE bills ADD n TEXT DEFAULT 'I-' || nextval('bill_numbers')");
