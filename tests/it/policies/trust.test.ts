@@ -1,12 +1,13 @@
 // Tests the inputs that policies trust (settings and claims), FORCE ROW LEVEL SECURITY, and the limits of agents' DDL.
 import assert from 'node:assert/strict';
 import { createHmac } from 'node:crypto';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { Copy } from '../lib/copy.js';
 import { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { PASSWORD, query as simpleQuery, Wire } from '../lib/wire.js';
 
 const SECRET = 'a secret that has more than thirty-two bytes';
@@ -310,7 +311,9 @@ test('a bound service account cannot lock a table that it may not write', async 
   }
 });
 
-test('writers do not queue behind a migration that waits for a bound service account', async () => {
+test('writers do not queue behind a migration that waits for a bound service account', {
+  singleGroup: 'routing',
+}, async () => {
   await root.ok('CREATE USER TABLE t.busy (id INT PRIMARY KEY)');
   const [tenant, migration] = await Promise.all(['tenant', 'backend'].map((user) => Wire.connect(server, { user })));
   await tenant.rows('BEGIN; INSERT INTO t.busy VALUES (1)');

@@ -10,6 +10,7 @@ import { test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
 const PIECE = 200;
+const CACHED_BYTES = "SELECT metric_value FROM system.stats WHERE metric_name = 'resident_bytes'";
 const READS = [
   "SELECT body FROM messages WHERE body LIKE 'x%'",
   'SELECT max(body) FROM messages',
@@ -20,8 +21,12 @@ const READS = [
 let server: Server;
 let db: Wire;
 const connect = () => Wire.connect(server, { user: 'admin' });
-const cachedBytes = async () =>
-  Number(await db.value("SELECT metric_value FROM system.stats WHERE metric_name = 'resident_bytes'"));
+
+/** Returns the size of the caches of all groups, because a transaction's snapshot may be in either. */
+async function cachedBytes(): Promise<number> {
+  const sizes = await Promise.all(server.nodes.map((node) => node.root().value(CACHED_BYTES)));
+  return sizes.map(Number).reduce((a, b) => a + b);
+}
 
 async function append(times: number): Promise<void> {
   for (let i = 0; i < times; i++) {
@@ -59,9 +64,7 @@ test('appending to a value takes linear memory, and the table stays cached', asy
   await assertPieces(db, 401);
 });
 
-test('a snapshot keeps its version, even after newer readers have cached columns without it', {
-  pausesMoves: true,
-}, async () => {
+test('a snapshot keeps its version, even after newer readers have cached columns without it', async () => {
   const reader = await connect();
   await append(49);
   await reader.rows('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT id FROM messages WHERE id = 2');

@@ -421,7 +421,8 @@ for (const [name, script, write] of [
     'UPDATE t SET old = NULL WHERE true',
   ],
 ]) {
-  test(`a write over all users cannot destroy the source through ${name}`, async (t) => {
+  const singleGroup = script.includes('GENERATED') ? 'rejected statement' : undefined;
+  test(`a write over all users cannot destroy the source through ${name}`, { singleGroup }, async (t) => {
     await setUpParent(t);
     await root.all(script);
     await isBlocked(`EXECUTE AS ALL USERS (${write})`);

@@ -112,8 +112,8 @@ class Model {
 
 let server: Server;
 let shared: Model;
-const files = () => {
-  const dir = join(server.dataDir, 'vectors');
+const files = (node = server) => {
+  const dir = join(node.dataDir, 'vectors');
   return existsSync(dir) ? readdirSync(dir) : [];
 };
 before(async () => {
@@ -243,7 +243,7 @@ test('the index survives a restart, a crash, and a corrupt or missing file', { t
   await shared.assertRecall();
 });
 
-test('a USER table has a graph for each user who has many rows', async () => {
+test('a USER table has a graph for each user who has many rows', { pausesMoves: true }, async () => {
   const [ann, bob] = [await server.createUser('ann', 'dba'), await server.createUser('bob')];
   const mine = new Model(ann, 'v.own'),
     few = new Model(bob, 'v.own');
@@ -257,9 +257,10 @@ test('a USER table has a graph for each user who has many rows', async () => {
   await mine.assertRecall();
   assert.equal(await few.recall(), 1);
   assert.equal((await server.root().rows('SELECT id FROM v.own ORDER BY e <=> $1 LIMIT 5', [vector()])).length, 0);
-  const before = files().length;
+  const countFiles = () => server.nodes.flatMap((node) => files(node)).length;
+  const before = countFiles();
   await server.root().ok("DROP USER 'ann' IMMEDIATELY");
-  await eventually(() => assert.equal(files().length, before - 1), 30_000);
+  await eventually(() => assert.equal(countFiles(), before - 1), 30_000);
 });
 
 test('an index build that outlasts the statement timeout finishes in the background', { tier: 'slow' }, async () => {

@@ -106,7 +106,7 @@ describe('streams of users and agents', () => {
     }
   });
 
-  test('events contain whole characters, and long streams are paginated', async () => {
+  test('events contain whole characters, and long streams are paginated', { pausesMoves: true }, async () => {
     const globe = Buffer.from('a 🌍');
     await ann.create('bytes', globe.subarray(0, 4));
     const reader = await ann.follow('bytes');

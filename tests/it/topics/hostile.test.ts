@@ -60,7 +60,7 @@ test('a row that is too large as JSON does not block consumer groups', { singleG
   );
 });
 
-test('messages that are too large for one response are delivered separately', async () => {
+test('messages that are too large for one response are delivered separately', { pausesMoves: true }, async () => {
   await root.message("ALTER TOPIC h.log SET GROUP 'large' LATEST");
   await ann.ok("INSERT INTO h.own VALUES (10, repeat(chr(1), 1200000)), (11, repeat(chr(1), 3500000)), (12, 'small')");
   assert.deepEqual(keys(await consume(root, 'large')), ['10']);

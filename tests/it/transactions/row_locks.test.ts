@@ -5,7 +5,7 @@ import { flush } from '../lib/cold.js';
 import { Agent } from '../lib/mcp.js';
 import { eventually, scaled } from '../lib/random.js';
 import { Server } from '../lib/server.js';
-import { describe, test } from '../lib/test.js';
+import { describe, hasMovingShards, test } from '../lib/test.js';
 import { OpenTransaction } from '../lib/transaction.js';
 import { Wire } from '../lib/wire.js';
 
@@ -22,7 +22,10 @@ const isLocked = async (sql: string) => (await c.exec(`${sql} NOWAIT`)).includes
 
 /** Returns once `n` statements are waiting. The pending results are wrapped, so that they are not awaited. */
 async function waiting<T>(result: Promise<T>, n = 1): Promise<{ result: Promise<T> }> {
-  const count = "SELECT count(*) FROM system.queries WHERE state = 'waiting' AND age_ms >= 5";
+  // system.queries may omit a statement that waits in another group.
+  const count = hasMovingShards
+    ? 'SELECT count(DISTINCT waiting_id) FROM system.lock_waits WHERE waited_ms >= 5'
+    : "SELECT count(*) FROM system.queries WHERE state = 'waiting' AND age_ms >= 5";
   await eventually(async () => assert.deepEqual(await server.root().rows(count), [[`${n}`]]));
   return { result };
 }
