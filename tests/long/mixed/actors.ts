@@ -1,9 +1,8 @@
 // The clients of the mixed load. Each actor repeats one kind of work, with random pauses.
-import assert from 'node:assert/strict';
 import { rm } from 'node:fs/promises';
 import { awaitJob } from '../../it/lib/cold.js';
 import type { Client } from '../../it/lib/http.js';
-import { eventually, sleep } from '../../it/lib/random.js';
+import { sleep } from '../../it/lib/random.js';
 import { makeStorageDir } from '../../it/lib/server.js';
 import type { Chat } from './chat.js';
 import type { Cause, Excuses } from './ledger.js';
@@ -217,17 +216,20 @@ export function operatorActors(chat: Chat, messages: Messages): Record<string, A
     const [cause, kind, query] = random.pick(victims);
     const [id, subject] = random.pick((await chat.request(root, query)) ?? []) ?? [];
     if (id !== undefined) {
-      // The victim may have ended by itself meanwhile.
       const { error } = await ledger.during(cause, String(subject), () => root.sql(`KILL ${kind} '${id}'`));
-      ledger.count(error ? `missed KILL ${kind}: ${error.sqlstate}` : cause);
+      const hasEndedMeanwhile = error?.sqlstate === '42704';
+      if (!error) {
+        ledger.count(cause);
+      } else if (!hasEndedMeanwhile) {
+        ledger.operatorFailed(`KILL ${kind}`, error);
+      }
     }
   };
   const backUp = async () => {
     const directory = makeStorageDir();
     const { results, error } = await root.sql(`BACKUP DATABASE TO '${directory}/backup'`);
     if (error) {
-      const isRetryable = error.retryable === true || error.sqlstate === '40003';
-      ledger.failed('backup', 0, { code: error.sqlstate, message: error.message, isRetryable });
+      ledger.operatorFailed('backup', error);
       return;
     }
     await awaitJob(root, /BK-\w+/.exec(results[0].message!)![0], JOB_MS);
@@ -245,17 +247,13 @@ export function operatorActors(chat: Chat, messages: Messages): Record<string, A
     await Promise.all([
       chat.repeat(root, `DROP USER IF EXISTS '${guest.user}' IMMEDIATELY`),
       messages.send(guest, chat.rooms[0]),
-      chat.request(guest, 'INSERT INTO team.notes (n) VALUES (1)'),
+      chat.request(guest, random.pick(['INSERT INTO team.notes (n) VALUES (1)', 'EXPORT USER DATA'])),
     ]);
     socket.drop();
   };
-  // A user has one export at a time, so each member waits for the end of the previous one.
-  const exportData = async () => {
-    const member = random.pick(chat.members);
-    await chat.request(member, 'EXPORT USER DATA');
-    const unfinished = "SELECT status FROM system.exports WHERE status IN ('queued', 'running')";
-    await eventually(async () => assert.deepEqual(await root.rows(unfinished), []), JOB_MS);
-  };
+  // A user has one export per day.
+  const exporters = [...chat.members];
+  const exportData = async () => exporters.length > 0 && (await chat.request(exporters.pop()!, 'EXPORT USER DATA'));
   const archive = () =>
     chat.request(root, `STORAGE ${random.chance(0.8) ? 'FLUSH' : 'COMPACT'} TABLE team.${random.pick(TABLES)}`);
   const changeClaims = () => {
@@ -268,7 +266,7 @@ export function operatorActors(chat: Chat, messages: Messages): Record<string, A
     inspect: { pauseMs: 2000, step: () => chat.request(root, 'SELECT * FROM system.lock_waits') },
     archive: { pauseMs: 900, step: archive },
     backUp: { pauseMs: 8000, step: backUp },
-    exportData: { pauseMs: 8000, step: exportData },
+    exportData: { pauseMs: 20_000, step: exportData },
     eraseGuest: { pauseMs: 1500, step: eraseGuest },
     migrate: { pauseMs: 1500, step: () => chat.repeat(root, MIGRATIONS[migrations++ % MIGRATIONS.length]) },
     changeClaims: { pauseMs: 400, step: changeClaims },

@@ -1,7 +1,8 @@
 // Collects the errors that the clients of the mixed load receive, and decides which of them are defects.
 //
-// A retryable error is always acceptable. A permanent one needs a cause: an action of the load, such as a KILL or an
-// erasure, that concerned the same subject while the failed request was in progress.
+// A retryable error is acceptable, unless it reports a timeout or an internal error. A permanent one needs a cause: an
+// action of the load, such as a KILL or an erasure, that concerned the same subject while the request was in progress.
+import type { SqlError } from '../../it/lib/http.js';
 
 /** An action that makes the requests of other clients fail. */
 export type Cause =
@@ -14,7 +15,7 @@ export interface Failure {
   isRetryable: boolean;
 }
 
-/** The result of a failed request, and the only errors that it may have: by code, the cause and its subject. */
+/** The permanent errors that a request may have. Each entry has their codes, their cause and its subject. */
 export type Excuses = [code: RegExp, cause: Cause, subject: string][];
 
 interface Period {
@@ -45,6 +46,11 @@ export class Ledger {
     return period;
   }
 
+  /** Records the error of an operator's statement, which nothing excuses. */
+  operatorFailed(what: string, { sqlstate, message, retryable }: SqlError): void {
+    this.failed(what, 0, { code: sqlstate, message, isRetryable: retryable === true || sqlstate === '40003' });
+  }
+
   /** Records the failure of a request that began at `began`, a time of performance.now(). */
   failed(what: string, began: number, { code, message, isRetryable }: Failure, excuses: Excuses = []): void {
     const excuse = excuses.find(
@@ -52,7 +58,8 @@ export class Ledger {
         codes.test(code) && this.periods.get(`${cause} ${subject}`)?.some(({ to }) => to >= began),
     );
     const verdict = isRetryable ? 'retryable' : excuse?.[1];
-    if (verdict === undefined || /^XX|^INTERNAL/.test(code)) {
+    const isTimeout = isRetryable && code === '57014';
+    if (verdict === undefined || isTimeout || /^XX|^INTERNAL/.test(code)) {
       this.problems.push(`${what}: ${code} ${message}`);
     }
     this.count(`${what}: ${code} ${message.replace(/[\da-f-]{8,}|\d+/g, 'N').slice(0, 120)} (${verdict})`);
@@ -62,13 +69,11 @@ export class Ledger {
     this.counts.set(event, (this.counts.get(event) ?? 0) + 1);
   }
 
-  countOf(event: string): number {
-    return this.counts.get(event) ?? 0;
-  }
-
   /** Returns one line for each kind of event, with its count. */
   summary(): string {
-    const lines = [...this.counts.keys()].sort().map((event) => `${String(this.countOf(event)).padStart(7)} ${event}`);
+    const lines = [...this.counts.keys()]
+      .sort()
+      .map((event) => `${String(this.counts.get(event)).padStart(7)} ${event}`);
     return lines.join('\n');
   }
 }
