@@ -404,7 +404,7 @@ enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct 
 enum kl_rc kl_tokens_verify(
     struct kl_tokens *t, struct kl_slice jwt, struct kl_arena *arena, struct kl_token_claims *ret, struct kl_err *err);
 /* Revokes the token's session, and with it all tokens of that session. The revocation is added to the batch and takes
- * effect in memory immediately. Also purges expired entries from the revocation list. */
+ * effect with kl_tokens_committed (committed.h). Also purges expired entries from the revocation list. */
 void kl_tokens_revoke(struct kl_tokens *t, struct kl_batch *b, const struct kl_token_claims *claims);
 /* Returns a counter that every revocation and every change of a user increments. A cache reads it before it verifies
  * a credential, and later compares it with kl_tokens_changed_at (changes.h). */

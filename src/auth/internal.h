@@ -107,13 +107,10 @@ void kl_auth__agent_save_use(struct kl_batch *b, struct kl_slice user, struct kl
 /* ---- revoked.c ---- */
 /* Loads the revoked sessions from the store into memory. Called while `t` is being created. */
 enum kl_rc kl_auth__revoked_load(struct kl_tokens *t, struct kl_err *err);
-/* Applies a revocation record that another node has written, or deleted if value.ptr is NULL, to the in-memory lists.
+/* Applies a committed revocation record, or its deletion if value.ptr is NULL, to the in-memory list.
  * Returns KL_E_CORRUPT if the record is malformed. */
-enum kl_rc kl_auth__revoked_apply_replicated(
-    struct kl_tokens *t, struct kl_slice id, struct kl_slice value, struct kl_err *err);
+enum kl_rc kl_auth__revoked_apply(struct kl_tokens *t, struct kl_slice id, struct kl_slice value, struct kl_err *err);
 /* Returns true if the session with this hex id has been revoked. May be called from any thread. */
 bool kl_auth__is_revoked(struct kl_tokens *t, struct kl_slice session);
-/* Works like kl_grant_check, but ignores the revocation list. */
-enum kl_grant_state kl_auth__grant_check_account(struct kl_kv *s, struct kl_slice user, const struct kl_grant *g);
 
 #endif

@@ -157,11 +157,8 @@ static int64_t used_us(const struct kl_map *in_use, const struct kl_login *l) {
 enum kl_rc kl_login_read(
     struct kl_tokens *t, struct kl_slice key, struct kl_slice record, struct kl_login *ret, struct kl_err *err) {
     KL_TRY(decode(key, record, ret, err));
-
-    /* A revocation deletes the record. If its commit has failed, only this node's memory has it, and the session must
-     * remain listed so that a retry can end it. */
     if (ret->expires_us <= kl_clock_wall_us() ||
-        kl_auth__grant_check_account(t->store, ret->user, &ret->grant) != KL_GRANT_VALID) {
+        kl_grant_check(t, t->store, ret->user, &ret->grant) != KL_GRANT_VALID) {
         return KL_E_NOT_FOUND;
     }
     pthread_mutex_lock(&t->lock);

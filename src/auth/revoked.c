@@ -15,7 +15,11 @@
  * response may have been lost. The new tokens then have the same ids, but later times. Any other reuse means that the
  * token was copied. The server cannot tell the legitimate client from the attacker, so it revokes the session.
  *
+ * A revocation enters memory only when it is committed. Otherwise a failed commit would leave a session that this node
+ * alone rejects, including the retry of its logout.
+ *
  * Only the owner of the batch may revoke or use a token; the other functions may be called from any thread. */
+#include "auth/committed.h"
 #include "auth/expiry.h"
 #include "auth/internal.h"
 #include "auth/single_use.h"
@@ -106,8 +110,7 @@ enum kl_rc kl_auth__revoked_load(struct kl_tokens *t, struct kl_err *err) {
     return kl_iter_end(it, rc, err);
 }
 
-enum kl_rc kl_auth__revoked_apply_replicated(
-    struct kl_tokens *t, struct kl_slice id, struct kl_slice value, struct kl_err *err) {
+enum kl_rc kl_auth__revoked_apply(struct kl_tokens *t, struct kl_slice id, struct kl_slice value, struct kl_err *err) {
     struct record rec = {0};
     if (value.ptr) {
         KL_TRY(decode(id, value, &rec, err));
@@ -122,6 +125,25 @@ enum kl_rc kl_auth__revoked_apply_replicated(
     return KL_OK;
 }
 
+void kl_tokens_committed(struct kl_tokens *t, const struct kl_batch *b) {
+    for (size_t i = 0, n = kl_batch_count(b); i < n; i++) {
+        struct kl_op op;
+        kl_batch_op(b, i, &op);
+        if (op.cf != KL_CF_META || op.key.len == 0) {
+            continue;
+        }
+
+        /* Only the session's record names the user. kl_tokens_revoke deletes it after it has added the revocation. */
+        struct kl_slice rest = kl_slice_from(op.key, 1);
+        if (op.key.ptr[0] == KL_META_REVOKED) {
+            struct kl_slice record = op.kind == KL_OP_PUT ? op.value : KL_SLICE_NONE;
+            (void)kl_auth__revoked_apply(t, rest, record, NULL); /* this node has encoded the record, so it is valid */
+        } else if (op.key.ptr[0] == KL_META_LOGIN && op.kind == KL_OP_DELETE) {
+            kl_tokens_touch_user(t, kl_slice(rest.ptr, strnlen(rest.ptr, rest.len)));
+        }
+    }
+}
+
 bool kl_auth__is_revoked(struct kl_tokens *t, struct kl_slice session) {
     if (atomic_load_explicit(&t->n_revoked, memory_order_acquire) == 0) {
         return false;
@@ -132,44 +154,37 @@ bool kl_auth__is_revoked(struct kl_tokens *t, struct kl_slice session) {
     return found;
 }
 
-bool kl_session_is_revoked(struct kl_tokens *t, struct kl_slice id) {
+/* Returns true if the batch or the store has a revocation for the session with this hex id, or cannot be read. */
+static bool is_revoked_in_batch(struct kl_batch *b, struct kl_slice session) {
+    kl_auto_buf record = {0};
+    struct kl_auth__key key;
+    kl_auth__key(&key, KL_META_REVOKED, session);
+    return kl_batch_get(b, KL_CF_META, kl_auth__key_view(&key), &record, NULL) != KL_E_NOT_FOUND;
+}
+
+bool kl_session_is_revoked(struct kl_batch *b, struct kl_slice id) {
     char storage[ID_BYTES + 1];
     struct kl_buf hex = kl_buf_on(storage, sizeof(storage));
     kl_hex_encode(&hex, id);
-    return kl_auth__is_revoked(t, kl_buf_view(&hex));
+    return id.len > 0 && is_revoked_in_batch(b, kl_buf_view(&hex));
 }
 
-/* Removes expired entries from the map and deletes their records in the batch. The caller holds the lock. The ids are
- * collected first, because the map must not change during iteration. */
-static void purge_map(struct kl_map *m, struct kl_batch *b, int64_t now) {
-    struct kl_buf past = {0};
-    struct kl_map_entry *e;
-    for (size_t it = 0; (e = kl_map_next(m, &it));) {
-        if (is_expired((int64_t)(intptr_t)e->value, now)) {
-            kl_buf_append(&past, e->key, 32);
-        }
-    }
-    for (size_t at = 0; at + 32 <= past.len; at += 32) {
-        struct kl_slice id = kl_slice(past.data + at, 32);
-        kl_map_del(m, id);
-        struct kl_auth__key key;
-        kl_auth__key(&key, KL_META_REVOKED, id);
-        kl_batch_del(b, KL_CF_META, kl_auth__key_view(&key));
-    }
-    kl_buf_deinit(&past);
-}
-
-static void add(struct kl_tokens *t, struct kl_batch *b, struct kl_slice id, const struct record *rec) {
+/* Deletes the records of expired revocations in the batch, at most once a minute. */
+static void purge_expired(struct kl_tokens *t, struct kl_batch *b) {
     int64_t now = now_s();
-    KL_ASSERT(is_token_id(id)); /* kl_tokens_verify and kl_tokens_issue give every token an id of 32 hex digits */
     pthread_mutex_lock(&t->lock);
     if (now >= t->next_purge_s) {
         t->next_purge_s = now + PURGE_EVERY_S;
-        purge_map(&t->revoked, b, now);
+        const struct kl_map_entry *e;
+        for (size_t it = 0; (e = kl_map_next(&t->revoked, &it)) != NULL;) {
+            if (is_expired((int64_t)(intptr_t)e->value, now)) {
+                struct kl_auth__key key;
+                kl_auth__key(&key, KL_META_REVOKED, kl_slice(e->key, ID_BYTES));
+                kl_batch_del(b, KL_CF_META, kl_auth__key_view(&key));
+            }
+        }
     }
-    remember(t, id, rec->expires_s);
     pthread_mutex_unlock(&t->lock);
-    put_record(b, id, rec);
 }
 
 void kl_tokens_revoke(struct kl_tokens *t, struct kl_batch *b, const struct kl_token_claims *claims) {
@@ -181,9 +196,12 @@ void kl_tokens_revoke(struct kl_tokens *t, struct kl_batch *b, const struct kl_t
     if (kl_login_get(t->store, claims->subject, &grant, &login, NULL) == KL_OK) { /* the lifetime may have shrunk */
         rec.expires_s = KL_MAX(rec.expires_s, login.expires_us / KL_US_PER_SEC);
     }
-    add(t, b, kl_slice_str(claims->session), &rec);
+
+    /* kl_tokens_verify and kl_tokens_issue give every token an id of 32 hex digits. */
+    KL_ASSERT(is_token_id(kl_slice_str(claims->session)));
+    purge_expired(t, b);
+    put_record(b, kl_slice_str(claims->session), &rec);
     kl_auth__login_remove(b, claims->subject, claims->session);
-    kl_tokens_touch_user(t, claims->subject);
 }
 
 enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct kl_token_claims *claims,
@@ -191,7 +209,7 @@ enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct 
     kl_auto_buf bytes = {0};
     const struct kl_slice id = kl_slice_str(claims->id);
     const int64_t now = now_s();
-    if (kl_auth__is_revoked(t, kl_slice_str(claims->session))) {
+    if (is_revoked_in_batch(b, kl_slice_str(claims->session))) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
     }
 

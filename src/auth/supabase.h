@@ -16,8 +16,8 @@ enum kl_rc kl_tokens_add_profile(
 enum kl_rc kl_claims_of_session(
     struct kl_slice claims, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err);
 
-/* Returns true if the session with this binary id has been revoked, and false for an empty id. */
-bool kl_session_is_revoked(struct kl_tokens *t, struct kl_slice id);
+/* Returns true if the batch or the store revokes the session with this binary id, and false for an empty id. */
+bool kl_session_is_revoked(struct kl_batch *b, struct kl_slice id);
 /* Reads a session's record, without its strings. Returns KL_E_NOT_FOUND if there is none. */
 enum kl_rc kl_login_get(
     struct kl_kv *s, struct kl_slice user, const struct kl_grant *g, struct kl_login *ret, struct kl_err *err);

@@ -22,7 +22,6 @@
  * All functions may be called from any thread, because each call works on a copy of the keyed MAC context. */
 #include "auth/expiry.h"
 #include "auth/internal.h"
-#include "auth/logout.h"
 #include "auth/password_account.h"
 #include "auth/supabase.h"
 #include "base/json.h"
@@ -161,7 +160,7 @@ enum kl_rc kl_tokens_apply_replicated(
     if (key.ptr[0] == KL_META_REVOKED) {
         /* A revocation does not name its user. The same commit deletes the session's record, which does, and the
          * caller then calls kl_tokens_touch_user. */
-        return kl_auth__revoked_apply_replicated(t, kl_slice_from(key, 1), value, err);
+        return kl_auth__revoked_apply(t, kl_slice_from(key, 1), value, err);
     }
     if (value.ptr && !t->configured) {
         rc = replace_secret(t, value, err);
@@ -493,8 +492,7 @@ static enum kl_rc check_signature(struct kl_tokens *t, const struct parts *p, st
     return invalid(err);
 }
 
-/* Checks everything about a token except the revocation list. */
-static enum kl_rc read_token(
+enum kl_rc kl_tokens_verify(
     struct kl_tokens *t, struct kl_slice jwt, struct kl_arena *arena, struct kl_token_claims *ret, struct kl_err *err) {
     struct parts p;
     if (jwt.len == 0 || jwt.len > KL_AUTH_TOKEN_MAX || !split(jwt, &p) || p.mac.len != MAC_TEXT) {
@@ -504,35 +502,13 @@ static enum kl_rc read_token(
     if (!header_valid(p.header, arena)) {
         return invalid(err);
     }
-    return read_claims(t, &p, arena, ret, err);
-}
-
-enum kl_rc kl_tokens_verify(
-    struct kl_tokens *t, struct kl_slice jwt, struct kl_arena *arena, struct kl_token_claims *ret, struct kl_err *err) {
     struct kl_token_claims claims;
-    KL_TRY(read_token(t, jwt, arena, &claims, err));
+    KL_TRY(read_claims(t, &p, arena, &claims, err));
     if (kl_auth__is_revoked(t, kl_slice_str(claims.session))) {
         return invalid(err);
     }
     *ret = claims;
     return KL_OK;
-}
-
-bool kl_tokens_need_logout(
-    struct kl_tokens *t, struct kl_slice jwt, struct kl_arena *arena, struct kl_token_claims *ret) {
-    struct kl_token_claims claims;
-    if (read_token(t, jwt, arena, &claims, NULL) != KL_OK) {
-        return false;
-    }
-
-    kl_auto_buf record = {0};
-    struct kl_auth__key key;
-    kl_auth__key(&key, KL_META_REVOKED, kl_slice_str(claims.session));
-    if (kl_auth__get(t->store, NULL, kl_auth__key_view(&key), &record, NULL) == KL_OK) {
-        return false;
-    }
-    *ret = claims;
-    return true;
 }
 
 enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_kv *s, struct kl_slice jwt, enum kl_token_kind kind,
@@ -577,12 +553,11 @@ struct kl_grant kl_grant_of(const struct kl_token_claims *claims) {
 enum kl_grant_state kl_grant_check(
     struct kl_tokens *t, struct kl_kv *s, struct kl_slice user, const struct kl_grant *g) {
     char id[33];
-    hex_id(g->session, id);
-    return kl_auth__is_revoked(t, kl_slice_str(id)) ? KL_GRANT_ENDED : kl_auth__grant_check_account(s, user, g);
-}
-
-enum kl_grant_state kl_auth__grant_check_account(struct kl_kv *s, struct kl_slice user, const struct kl_grant *g) {
     struct kl_user now;
+    hex_id(g->session, id);
+    if (kl_auth__is_revoked(t, kl_slice_str(id))) {
+        return KL_GRANT_ENDED;
+    }
     kl_auto_arena arena;
     kl_arena_init(&arena, 0);
     enum kl_rc rc = kl_user_get(s, user, &arena, &now, NULL);

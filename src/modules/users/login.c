@@ -5,7 +5,6 @@
  * same response as a wrong password. Wrong passwords delay further attempts from the same address. */
 #include "auth/agent.h"
 #include "auth/directory.h"
-#include "auth/logout.h"
 #include "catalog/account_table.h"
 #include "catalog/bucket_tables.h"
 #include "crypto/hmac.h"
@@ -554,7 +553,8 @@ static enum kl_rc start_logout(struct op_run *r) {
         r->claims[r->n_claims++] = *op->verified;
     }
     for (size_t i = r->n_claims; i < KL_LEN(tokens); i++) {
-        if (kl_tokens_need_logout(r->engine->options.tokens, tokens[i], op->arena, &r->claims[r->n_claims])) {
+        if (tokens[i].len > 0 &&
+            kl_tokens_verify(r->engine->options.tokens, tokens[i], op->arena, &r->claims[r->n_claims], NULL) == KL_OK) {
             r->n_claims++;
         }
     }

@@ -553,7 +553,7 @@ static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct 
     enum kl_rc rc = kl_user_get_in_batch(s->batch, t->user, &w->scratch, &u, &x->change.cmd.err);
     KL_TRY(rc == KL_E_NOT_FOUND ? kl__signup_reject_token(x) : rc);
     if (u.token_epoch != t->token_epoch || u.role != KL_ROLE_USER || !kl_user_can_login(&u) ||
-        kl_session_is_revoked(w->engine->options.tokens, l.link.details.session)) {
+        kl_session_is_revoked(s->batch, l.link.details.session)) {
         return kl__signup_reject_token(x);
     }
     if (t->purpose == KL_MAIL_CHANGE && !is_applied) {
@@ -607,7 +607,7 @@ static enum kl_rc apply_update(struct kl__signup *x, struct kl__writer *w, struc
     if (u.deleted_us != 0 || u.role != KL_ROLE_USER) {
         return kl__signup_reject(x, KL_E_PERMISSION_DENIED, "forbidden", "the account was deleted or has another role");
     }
-    if (kl_session_is_revoked(w->engine->options.tokens, kl__signup_session_of(op)) ||
+    if (kl_session_is_revoked(s->batch, kl__signup_session_of(op)) ||
         (op->session != NULL && !kl_user_accepts_grant(&u, op->session))) {
         return reject_ended_session(x);
     }

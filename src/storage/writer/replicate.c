@@ -10,6 +10,7 @@
  *
  * With storage.durability = "async", a standalone server does not wait for the sync. */
 #include "storage/writer/replicate.h"
+#include "auth/committed.h"
 #include "auth/user_keys.h"
 #include "kv/corruption.h"
 #include "raft/proposal.h"
@@ -166,18 +167,28 @@ int64_t kl_engine_cursor(struct kl_engine *e, enum kl_table_type type) {
     return type == KL_TABLE_STREAM ? KL_MAX((int64_t)e->streams.seq, 1) : e->replication.last_seq;
 }
 
+/* Updates the state in memory that depends on whether this node's own batches were committed. */
+static void after_commit(struct kl_engine *e, const struct kl_commit *commits, size_t n, bool is_committed) {
+    kl__due_after_commit(e, commits, n, is_committed);
+    for (size_t i = 0; i < n; i++) {
+        if (is_committed && commits[i].shard == KL_SHARD_META && e->options.tokens != NULL) {
+            kl_tokens_committed(e->options.tokens, commits[i].batch);
+        }
+    }
+}
+
 enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     if (e->cluster == NULL) {
         KL__ACTIVITY(KL__WRITING_TO_STORE);
         enum kl_rc rc = kl_commit_log_commit(e->log, commits, n, err);
-        kl__due_after_commit(e, commits, n, rc == KL_OK);
+        after_commit(e, commits, n, rc == KL_OK);
         return rc == KL_OK ? kl__shard_map_update(e, commits, n, err) : rc;
     }
 
     /* While this node leads, it announces a commit only after kl_raft_applied, so no follower shows a row earlier. */
     enum kl_rc rc = kl_fault("cluster.store") ? kl_fail(err, KL_E_IO, "fault point cluster.store")
                                               : kl__apply_commits(e, commits, n, err);
-    kl__due_after_commit(e, commits, n, rc == KL_OK);
+    after_commit(e, commits, n, rc == KL_OK);
     if (rc == KL_OK) {
         kl_raft_applied(e->cluster, e->replication.applied);
         return KL_OK;

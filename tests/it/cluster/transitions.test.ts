@@ -11,6 +11,7 @@ import { type Client, isNetworkError, type Reply } from '../lib/http.js';
 import { shardOf } from '../lib/moves.js';
 import { eventually, sleep } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
+import { publishableKey, supabaseConfig } from '../lib/supabase.js';
 import { describe, type Options, test } from '../lib/test.js';
 import { OpenTransaction } from '../lib/transaction.js';
 import { Socket } from '../lib/ws.js';
@@ -18,7 +19,7 @@ import { Socket } from '../lib/ws.js';
 const PATIENCE_MS = 60_000;
 /** The time before the release for an action that may have to wait for the transfer. No result depends on it. */
 const HEAD_START_MS = 150;
-const config = { 'cluster.replication_timeout_ms': PATIENCE_MS };
+const config = { ...supabaseConfig, 'supabase.user_sql': true, 'cluster.replication_timeout_ms': PATIENCE_MS };
 
 type Role = 'leader' | 'target';
 interface Step {
@@ -268,6 +269,13 @@ const actions: Record<string, Action> = {
   },
   'a crash of the leader': { prepare: (cell) => killNode(cell, 'leader'), kills: true, mayLoseRecentRows: true },
   'a crash of the target': { prepare: (cell) => killNode(cell, 'target'), kills: true },
+  'signOut()': endSession((cell, login) =>
+    eventually(async () => {
+      const headers = { apikey: publishableKey, authorization: `Bearer ${login.token}` };
+      const response = await fetch(`${cell.leader.url}/auth/v1/logout?scope=local`, { method: 'POST', headers });
+      assert.ok(response.status < 500, await response.text()); // like the client, accepts that the session has ended
+    }, PATIENCE_MS),
+  ),
 };
 
 /** Moves the user's shard to the other group. With `returns`, that is the group whose leader changes. */
@@ -296,6 +304,7 @@ const moveShard = (returns: boolean): Action => ({
 const SAMPLE = [
   'the offer to the target, KILL SESSION',
   'the offer to the target, a logout',
+  'the offer to the target, signOut()',
   "the leader's demotion, new claims",
 ];
 

@@ -1,4 +1,5 @@
 /* Tests issuing, verifying and revoking JWTs: valid tokens are accepted, and everything else is rejected. */
+#include "auth/committed.h"
 #include "helper.h"
 #include <openssl/hmac.h>
 #include <time.h>
@@ -259,7 +260,13 @@ static size_t count_revoked(void) {
     return n;
 }
 
-/* Checks that revocations take effect immediately, survive a restart, and are deleted after the tokens expire. */
+static void commit_revocations(struct kl_tokens *t) {
+    OK(kl_kv_commit(world.store, &world.batch, 1, false, &world.err));
+    kl_tokens_committed(t, world.batch);
+    kl_batch_clear(world.batch);
+}
+
+/* Checks that revocations take effect with their commit, survive a restart, and are deleted after the tokens expire. */
 static void revocation(void **state) {
     struct kl_tokens *t = open_tokens(SECRET);
     struct kl_token_claims a, b, foreign;
@@ -270,13 +277,18 @@ static void revocation(void **state) {
     assert_int_equal(strlen(foreign.id), 32);
     uint64_t generation = kl_tokens_generation(t);
     kl_tokens_revoke(t, world.batch, &a);
-    /* A revoked token is rejected even before the revocation is committed. */
+    kl_batch_clear(world.batch); /* as after a failed commit */
+    assert_int_equal(verify(t, jwt_a), KL_OK);
+    kl_tokens_revoke(t, world.batch, &a);
+    int64_t used_s;
+    assert_int_equal(kl_refresh_use(t, world.batch, &a, &used_s, &world.err), KL_E_INVALID_CREDENTIALS);
+    commit_revocations(t);
     assert_int_equal(verify(t, jwt_a), KL_E_INVALID_CREDENTIALS);
     assert_int_equal(verify(t, jwt_b), KL_OK);
     assert_true(kl_tokens_generation(t) > generation);
     kl_tokens_revoke(t, world.batch, &foreign);
+    commit_revocations(t);
     assert_int_equal(verify(t, jwt_f), KL_E_INVALID_CREDENTIALS);
-    commit();
     kl_tokens_free(t);
     world_close();
     world_open();
@@ -289,12 +301,12 @@ static void revocation(void **state) {
     assert_int_equal(count_revoked(), 2);
     world.now_us += 6 * 24 * 3600 * 1000000LL;
     kl_tokens_revoke(t, world.batch, &b);
-    commit();
+    commit_revocations(t);
     assert_int_equal(count_revoked(), 3);
     assert_int_equal(verify(t, jwt_b), KL_E_INVALID_CREDENTIALS);
     world.now_us += 2 * 24 * 3600 * 1000000LL;
     kl_tokens_revoke(t, world.batch, &b);
-    commit();
+    commit_revocations(t);
     assert_int_equal(count_revoked(), 1);
     kl_tokens_free(t);
     /* Expired revocation records from before a restart are deleted too. */
@@ -302,14 +314,14 @@ static void revocation(void **state) {
     t = open_tokens(SECRET);
     issue(t, "alice", KL_ROLE_USER, KL_TOKEN_REFRESH, 0, &a);
     kl_tokens_revoke(t, world.batch, &a);
-    commit();
+    commit_revocations(t);
     assert_int_equal(count_revoked(), 1);
     kl_tokens_free(t);
 }
 
 static enum kl_rc use(struct kl_tokens *t, const struct kl_token_claims *c, int64_t *ret_used_s) {
     enum kl_rc rc = kl_refresh_use(t, world.batch, c, ret_used_s, &world.err);
-    commit();
+    commit_revocations(t);
     return rc;
 }
 
@@ -473,6 +485,7 @@ static void grants(void **state) {
     assert_int_equal(kl_grant_check(t, world.store, KL_S("alice"), &ga), KL_GRANT_VALID);
     assert_int_equal(kl_grant_check(t, world.store, KL_S("bob"), &ga), KL_GRANT_ENDED);
     kl_tokens_revoke(t, world.batch, &a);
+    commit_revocations(t);
     assert_int_equal(kl_grant_check(t, world.store, KL_S("alice"), &ga), KL_GRANT_ENDED);
     assert_int_equal(kl_grant_check(t, world.store, KL_S("alice"), &gb), KL_GRANT_VALID);
     put_user("alice", KL_ROLE_USER, 4, 0);
