@@ -181,6 +181,7 @@ void kl__node_connected(void *ctx, const struct kl__hello *peer) {
         if (c->peers.all[i].node == peer->node) {
             c->peers.seen[i] = (struct kl__identity){peer->id, peer->incarnation};
             c->peers.seen_data[i] = peer->has_data;
+            c->peers.copies[i] = (struct kl__relay_copy){0}; /* the peer may have restarted */
         }
     }
     /* Send the next KL__FRAME_RETAIN immediately. Only the leader sends that frame, so the new peer learns from it
@@ -270,6 +271,7 @@ void kl__node_publish_state(struct kl_raft *c) {
     }
     kl__mark_blocked_apis(&s);
     kl__mark_slow_disks(&s);
+    kl__mark_lacking_copies(c, &s);
     note_leader(c, &c->published.state, &s);
     pthread_mutex_lock(&c->published.lock);
     c->published.state = s;

@@ -85,11 +85,12 @@ static enum kl_rc fail_unknown(uint16_t node, struct kl_err *err) {
 /* Selects the target of a leadership transfer, which must be a responsive, caught-up voter. If `node` is 0, picks the
  * node with the lowest kl__unfitness, and among equals the one with the longest log. */
 static enum kl_rc choose_leader(
-    const struct kl_raft_state *s, uint16_t node, const struct kl_raft_member **ret, struct kl_err *err) {
+    const struct kl_raft *c, uint16_t node, const struct kl_raft_member **ret, struct kl_err *err) {
+    const struct kl_raft_state *s = &c->published.state;
     const struct kl_raft_member *m = kl_raft_find(s, node);
     for (size_t i = 1; node == 0 && i < s->n_members; i++) {
         const struct kl_raft_member *x = &s->members[i];
-        int fitter = m ? kl__unfitness(m) - kl__unfitness(x) : 1;
+        int fitter = m ? kl__unfitness(c, m) - kl__unfitness(c, x) : 1;
         m = kl_raft_is_active(s, x) && (fitter > 0 || (fitter == 0 && x->last_index > m->last_index)) ? x : m;
     }
     if (!m) {
@@ -120,7 +121,7 @@ static enum kl_rc step_transfer_leadership(struct change *x, int64_t now_ms) {
                    ? kl_fail(x->err, KL_E_AGAIN, "the leader stepped down and no new leader was elected")
                    : kl__node_not_leader(c, x->err);
     }
-    KL_TRY(choose_leader(s, x->node, &to, x->err));
+    KL_TRY(choose_leader(c, x->node, &to, x->err));
     kl__node_request_pause(c, now_ms);
     bool may_begin = c->proposals.first == NULL || now_ms - x->since_ms > QUIET_MS;
     if (may_begin && !kl_fault("transfer.request")) {

@@ -73,6 +73,10 @@ const struct kl_raft_member *kl_raft_find(const struct kl_raft_state *s, uint16_
 bool kl_raft_is_responsive(const struct kl_raft_member *m);
 /* Sets the nodes whose api_addr this node cannot reach, for its reports. Unused elements are 0. */
 void kl_raft_set_unreachable_apis(struct kl_raft *c, const uint16_t nodes[8]);
+/* Records that this node has a complete copy of the state that the leader of `term` replicates outside the log
+ * (storage/writer/relay.h). The copy was current at the kl_clock_mono_ms time `at_ms`, which is INT64_MAX while this
+ * node is that leader. Nodes with such a copy are preferred as leader. */
+void kl_raft_set_relay_copy(struct kl_raft *c, uint64_t term, int64_t at_ms);
 /* Returns true if `from` is responsive, and reports that it cannot forward requests to `node`. */
 bool kl_raft_cannot_forward(const struct kl_raft_member *from, uint16_t node);
 /* Returns true if the node's status is "active": it is responsive, caught up and a voter. */

@@ -116,6 +116,13 @@ struct kl__node_config {
     size_t n_settings;
 };
 
+/* A node's copy of the state that leaders replicate outside the log; see kl_raft_set_relay_copy. */
+struct kl__relay_copy {
+    bool is_known;  /* false before the node's first report, and for a node of version 0.1.0 */
+    uint64_t term;  /* 0 if the node has no copy */
+    int64_t age_ms; /* time since the copy was last current */
+};
+
 /* The other nodes (peers.c). The arrays are parallel: element i of each describes the node of all[i]. */
 struct kl__node_peers {
     struct kl_raft_peer all[KL__PEERS_MAX]; /* those from cluster.peers first; addresses may be empty */
@@ -126,6 +133,7 @@ struct kl__node_peers {
     struct kl_raft_report reports[KL__PEERS_MAX]; /* latest status metrics (report.c) */
     uint32_t differing_settings[KL__PEERS_MAX];   /* bit k is set if config.settings[k] differs (report.c) */
     bool reaches_disk_quorum[KL__PEERS_MAX];      /* the peer's kl__reaches_disk_quorum (report.c) */
+    struct kl__relay_copy copies[KL__PEERS_MAX];  /* from the peer's latest report (report.c) */
     int64_t reported_ms; /* when this node last sent its own status metrics; 0 sends them at the next tick */
     int64_t list_sent_ms;
     uint16_t invited; /* node that CLUSTER JOIN is currently adding */
@@ -178,6 +186,7 @@ struct kl__node_preference {
     uint64_t successor;  /* on the leader, a member that is better suited to be leader; 0 if none */
     int64_t follower_ms; /* last time at which this node was not the leader */
     int64_t yielded_ms;
+    bool lacks_copy[KL__PEERS_MAX + 1]; /* by slot: a responsive voter has a newer copy of the relayed state */
 };
 
 /* The role and the entries that the cluster thread has delivered to the writer thread (node.c). */
@@ -257,6 +266,8 @@ struct kl__node_published {
     struct kl_err log_error;                  /* error from the log thread */
     struct kl_raft_report report;             /* status metrics set by kl_raft_set_report */
     uint16_t unreachable_apis[KL__PEERS_MAX]; /* set by kl_raft_set_unreachable_apis */
+    uint64_t copy_term;                       /* this and the next field are set by kl_raft_set_relay_copy */
+    int64_t copy_ms;
 
     char rejections[KL__PEERS_MAX][KL__PROBLEM_MAX + 1]; /* for each peer; see rejection.h */
 };
@@ -357,6 +368,8 @@ static inline enum kl_store_state kl__node_store_state(const struct kl_raft *c) 
 }
 /* Returns this node's current status metrics, with the lag computed against `commit_index`. */
 struct kl_raft_report kl__node_own_report(struct kl_raft *c, uint64_t commit_index);
+/* Returns this node's copy of the relayed state. */
+struct kl__relay_copy kl__node_own_copy(struct kl_raft *c);
 /* Sends this node's status metrics to all peers if they are due. Call periodically. */
 void kl__node_report(struct kl_raft *c, int64_t now_ms);
 /* Derives is_api_blocked of each member from the reports. */
@@ -387,7 +400,9 @@ void kl__node_check_clocks(struct kl_raft *c);
 void kl__node_check_fitness(struct kl_raft *c, int64_t now_ms);
 /* Returns a penalty for the faults of a node. Nodes with a lower penalty are preferred as leader; 0 is
  * best. */
-int kl__unfitness(const struct kl_raft_member *m);
+int kl__unfitness(const struct kl_raft *c, const struct kl_raft_member *m);
+/* Compares the members' copies of the relayed state, and sets c->preference.lacks_copy. */
+void kl__mark_lacking_copies(struct kl_raft *c, const struct kl_raft_state *s);
 /* On the leader, returns the Raft id of the best successor, or 0 if no node could take over now. */
 uint64_t kl__node_fittest_other(const struct kl_raft *c);
 /* Transfers leadership to c->preference.successor, if there is one and no transfer was attempted recently. */

@@ -3,7 +3,8 @@
  *
  *     report   n u8 | n metrics, i64 each, in the order of KL_RAFT_METRICS | hostname, version, os, arch, each
  *              with a varint length | n u8 | n settings: name with a varint length, digest u64 |
- *              8 ids of nodes whose api_addr is unreachable, u16 each | reaches a quorum of responsive disks u8
+ *              8 ids of nodes whose api_addr is unreachable, u16 each | reaches a quorum of responsive disks u8 |
+ *              term u64 and age i64 of the copy of the relayed state, which version 0.1.0 omits and ignores
  *
  * A node of a different version may send more or fewer metrics. Runs on the cluster thread. */
 #include "raft/members.h"
@@ -30,6 +31,22 @@ void kl_raft_set_unreachable_apis(struct kl_raft *c, const uint16_t nodes[8]) {
     pthread_mutex_lock(&c->published.lock);
     memcpy(c->published.unreachable_apis, nodes, sizeof(c->published.unreachable_apis));
     pthread_mutex_unlock(&c->published.lock);
+}
+
+void kl_raft_set_relay_copy(struct kl_raft *c, uint64_t term, int64_t at_ms) {
+    pthread_mutex_lock(&c->published.lock);
+    c->published.copy_term = term;
+    c->published.copy_ms = at_ms;
+    pthread_mutex_unlock(&c->published.lock);
+}
+
+struct kl__relay_copy kl__node_own_copy(struct kl_raft *c) {
+    struct kl__relay_copy copy = {.is_known = true};
+    pthread_mutex_lock(&c->published.lock);
+    copy.term = c->published.copy_term;
+    copy.age_ms = KL_MAX(kl_clock_mono_ms() - c->published.copy_ms, 0);
+    pthread_mutex_unlock(&c->published.lock);
+    return copy;
 }
 
 static void encode_report(struct kl_raft_report *r, struct kl_buf *b) {
@@ -140,6 +157,9 @@ void kl__node_report(struct kl_raft *c, int64_t now_ms) {
         kl_buf_le16(&b, own.unreachable_apis[i]);
     }
     kl_buf_u8(&b, kl__reaches_disk_quorum(&c->published.state));
+    const struct kl__relay_copy copy = kl__node_own_copy(c);
+    kl_buf_le64(&b, copy.term);
+    kl_buf_le64(&b, (uint64_t)copy.age_ms);
     for (size_t i = 0; i < c->peers.n; i++) {
         kl__links_frame(c->links, c->peers.seen[i].id, KL__FRAME_REPORT, kl_buf_view(&b));
     }
@@ -157,6 +177,9 @@ void kl__node_on_report(struct kl_raft *c, uint64_t from, struct kl_slice body) 
                 r.unreachable_apis[k] = kl_read_le16(&in);
             }
             c->peers.reaches_disk_quorum[i] = kl_read_u8(&in) != 0;
+            c->peers.copies[i].term = kl_read_le64(&in);
+            c->peers.copies[i].age_ms = (int64_t)kl_read_le64(&in);
+            c->peers.copies[i].is_known = !in.failed;
             c->peers.reports[i] = r;
         }
     }

@@ -101,6 +101,9 @@ static void apply_bytes(struct session *s) {
             s->in->number = r.number;
         }
     }
+    if (s->rc == KL_OK && s->copy_done && !s->lacks_log) {
+        kl_raft_set_relay_copy(s->in->cluster, s->in->number >> KL__RELAY_TERM_SHIFT, kl_clock_mono_ms());
+    }
     kl__writer_end_batch(kl__writer_current());
     if (left.len < s->bytes.len) {
         memmove(s->bytes.data, left.ptr, left.len);

@@ -27,7 +27,6 @@
 #define COPIES_MS 3000
 #define COPIES_POLL_US 2000
 #define DRAIN_MS 500
-#define TERM_SHIFT 40 /* a record number has the term in its high bits and a counter in its low bits */
 
 struct session {
     uint64_t id; /* session id, or 0 if the slot is unused */
@@ -266,7 +265,8 @@ void kl__relay_set_term(struct kl_engine *e, uint64_t term) {
     struct kl__relay_out *o = e->replication.relay_out;
     pthread_mutex_lock(&o->lock);
     o->leads = term != 0;
-    o->number = KL_MAX(o->number + 1, term << TERM_SHIFT);
+    o->number = KL_MAX(o->number + 1, term << KL__RELAY_TERM_SHIFT);
+    uint64_t copy_term = o->number >> KL__RELAY_TERM_SHIFT;
     kl_raft_set_relay_seq(o->cluster, o->leads ? o->number : 0);
     for (struct session *s = o->sessions; s < o->sessions + SESSIONS; s++) {
         if (o->leads || s->copied < e->n_shards || kl_clock_mono_ms() - s->last_request_ms > ACTIVE_MS) {
@@ -275,6 +275,7 @@ void kl__relay_set_term(struct kl_engine *e, uint64_t term) {
     }
     pthread_mutex_unlock(&o->lock);
     pthread_cond_broadcast(&o->changed);
+    kl_raft_set_relay_copy(o->cluster, copy_term, term != 0 ? INT64_MAX : kl_clock_mono_ms());
     kl__streams_set_leader(e, term != 0);
     kl__relay_restart(e);
 }

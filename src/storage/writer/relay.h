@@ -21,7 +21,8 @@
 #define KL__RELAY_HEAD 25 /* size of a record header in bytes */
 /* bytes that may be queued for a follower, in addition to a full copy of the STREAM rows */
 #define KL__RELAY_BACKLOG ((size_t)64 << 20)
-#define KL__RELAY_POLL_MS 500 /* how long the leader holds a request open when there are no new records */
+#define KL__RELAY_POLL_MS 500   /* how long the leader holds a request open when there are no new records */
+#define KL__RELAY_TERM_SHIFT 40 /* a record number has the term in its high bits and a counter in its low bits */
 
 /* The state of a follower's replication session, as reported by the follower. */
 enum kl__relay_stage { KL__RELAY_COPYING, KL__RELAY_FIRST, KL__RELAY_FOLLOWING };

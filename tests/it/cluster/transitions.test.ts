@@ -385,6 +385,31 @@ describe('a leadership transfer', () => {
     await cell.verify();
   });
 
+  for (const role of ['leader', 'target'] as const) {
+    const name = `keeps the STREAM rows if the ${role} restarts and wins the next election`;
+    testCell(name, role === 'leader' ? undefined : 'slow', async (cell) => {
+      await cell.open();
+      const { leader, bystander } = cell;
+      const restarted = cell[role];
+      const term = await termOf(leader);
+
+      // Only the requests for votes of the restarted node arrive, and it has had no chance to copy the rows.
+      await armRunning(nodes, ['transfer.campaign:1+']);
+      await Promise.all([...new Set([leader, restarted])].map((node) => node.kill()));
+      await armRunning([restarted], []);
+      await restarted.start();
+      await eventually(async () => assert.ok((await termOf(bystander)) > term), PATIENCE_MS);
+
+      await armRunning(nodes, []);
+      await cell.run(`DELETE FROM ${cell.ns}.teams WHERE id = 'new'`);
+      if (!leader.alive()) {
+        await leader.start();
+      }
+      await untilHealthy(nodes);
+      await cell.verify();
+    });
+  }
+
   // Besides SAMPLE, the tier `slow` crosses each action with one step.
   for (const [a, [actionName, action]] of Object.entries(actions).entries()) {
     for (const [s, [stepName, step]] of Object.entries(steps).entries()) {
