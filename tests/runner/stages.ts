@@ -19,6 +19,9 @@ const RELEASE = `scripts/setup.sh test package containers &&
   { git diff --quiet "$(cat build/dist/.commit)" -- ${CODE.map((path) => `'${path}'`).join(' ')} || make release; }`;
 const RELEASE_SECONDS = 1500;
 
+// At the usual scale, a test checks no durations, so it can share the machine.
+const UNTIMED = { alone: false, needsQuiet: false };
+
 // The scenarios that take more than about two minutes, with their durations in seconds.
 const SCENARIO_SECONDS: Record<string, number> = {
   chaos: 960,
@@ -131,7 +134,7 @@ const shardingJobs = (all: Job[]) =>
 function tsanJobs(all: Job[]): LongJob[] {
   const env = 'KL_IT_CORES=8 KL_IT_QUICK=1 KALAMDB_BUILD=build/tsan';
   return CONCURRENT.flatMap((names) =>
-    repeat('qualify/tsan', all, new RegExp(`it/${names}$`), { env, setup: TSAN_BUILD, slowdown: 4 }),
+    repeat('qualify/tsan', all, new RegExp(`it/${names}$`), { ...UNTIMED, env, setup: TSAN_BUILD, slowdown: 4 }),
   ).map((job) => ({ ...job, command: ['scripts/with-sanitizer-options.sh', ...job.command] }));
 }
 
@@ -194,7 +197,7 @@ export function qualifyingJobs(all: Job[]): LongJob[] {
 
     ...shardingJobs(all),
     ...tsanJobs(all),
-    ...repeat('qualify/cores', all, FEATURE_TESTS, { env: 'KL_IT_CORES=16', slowdown: 1 }),
+    ...repeat('qualify/cores', all, FEATURE_TESTS, { ...UNTIMED, env: 'KL_IT_CORES=16', slowdown: 1 }),
 
     ...scenario('faults', 'chaos', 'KL_IT_CHAOS_SECONDS=120', 180),
     ...scenario('faults', 'crash_points', 'KL_IT_POINTS=group.1$', 300),
