@@ -218,6 +218,13 @@ test('user names with non-ASCII characters are decoded from the token', async ()
   assert.equal(await tokens.user(), 'Jürgen 😀');
 });
 
+test('the user stays known while a rejected token cannot be replaced', async () => {
+  const valid = [token('ann', 600)];
+  const tokens = createTokens(createServers(server.url), () => Auth.jwt(valid.pop() ?? assert.fail('no token')));
+  await assert.rejects(tokens.renew(await tokens.current()));
+  assert.equal(tokens.me, 'ann');
+});
+
 test('an aborted call rejects, and the server cancels the query', async () => {
   const client = createClient({ url: server.url, authProvider: () => Auth.jwt(server.rootToken()) });
   const slow = 'SELECT COUNT(*) FROM generate_series(1, 100000) a(i), generate_series(1, 100000) b(j) WHERE i + j < 0';

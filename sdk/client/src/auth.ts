@@ -88,7 +88,7 @@ export interface Tokens {
   readonly session: number;
   /** The type of the most recent credentials, or null if none were requested yet. */
   readonly type: AuthCredentials['type'] | null;
-  /** The user id in the current token. */
+  /** The user id in the most recent token, even if the server has rejected that token. */
   readonly me: string | undefined;
   /** Makes the next request call the provider again, because a different user may have logged in. */
   forget(): void;
@@ -117,6 +117,7 @@ export type Credentials = (rejected?: string, needsUserOnly?: boolean) => Return
 export function createTokens(servers: Servers, provider: Credentials, retry?: AuthProviderRetryOptions): Tokens {
   let type: Tokens['type'] = null;
   let token = '';
+  let me: string | undefined;
   let lastRejected: string | undefined;
   let owner = ''; // the credentials that `token` was obtained with, as JSON
   /**
@@ -131,6 +132,7 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
 
   function setToken(next: string, by = owner): void {
     token = next;
+    me = claims(next).sub;
     owner = by;
     session.isKnown = true;
   }
@@ -196,7 +198,7 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
       return type;
     },
     get me() {
-      return claims(token).sub;
+      return me;
     },
     async user() {
       const found: AuthCredentials = token && session.isKnown ? { type: 'jwt', token } : await credentials(true);
@@ -208,6 +210,7 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
     async logout() {
       const ended = token;
       token = owner = '';
+      me = undefined;
       forget();
       await post(servers, '/v1/api/auth/logout', undefined, { token: ended, repeatable: true });
     },

@@ -288,6 +288,7 @@ function attachQueue(
   return {
     run: runQueued,
     writes,
+    user: () => outbox.user,
 
     async waiting() {
       await loaded;

@@ -94,6 +94,8 @@ export interface Preloaded {
 
 /** The offline queue and row cache on this device. `offline.ts` implements it. */
 export interface Device {
+  /** Returns the user whose writes are shown. Unlike `Tokens.me`, it is known before the client has a token. */
+  user(): string | undefined;
   readonly writes: Writes;
   /** Returns the single-row writes that are waiting for the server, in order. */
   waiting(): Promise<readonly RowWrite[]>;
@@ -194,7 +196,7 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
   let pages: Pages<Watched<T>> | undefined;
   let rows = newRows();
   const query = { name, limit: spec.limit, filter: spec.filter ?? filterOf(spec, table ?? '') };
-  const newOverlay = () => createOverlay(rows, query, () => tokens.me, pages?.visible);
+  const newOverlay = () => createOverlay(rows, query, () => device?.user() ?? tokens.me, pages?.visible);
   let overlay = newOverlay();
   const take = (event: LiveEvent) => rows.apply(reverse && event.type === 'subscription_ack' ? reversed(event) : event);
   if (initial) {
