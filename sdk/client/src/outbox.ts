@@ -171,7 +171,7 @@ export function createOutbox(
   unref(channel);
   const isWaiting = (write?: Stored) => write && !write.error && write.user === outbox.user;
 
-  function apply({ key, write, answer, error = write?.error }: Update): void {
+  function apply({ key, write, answer, error = write?.error }: Update, isLoaded?: boolean): void {
     const before = known.get(key);
     if (write) {
       known.set(key, write); // an existing write retains its position in the map
@@ -180,7 +180,7 @@ export function createOutbox(
     }
     const { row } = write ?? before ?? {};
     if (row && isWaiting(write) && !isWaiting(before)) {
-      writes.began(row);
+      writes.began(row, isLoaded || !!write!.sentAt);
     } else if (row && isWaiting(before) && !isWaiting(write)) {
       writes.ended(row, answer ? writtenRow(answer) : null);
     }
@@ -192,7 +192,7 @@ export function createOutbox(
   }
 
   function applyAll(updates: readonly Update[]): void {
-    updates.forEach(apply);
+    updates.forEach((update) => apply(update));
     changed(outbox);
   }
 
@@ -395,7 +395,7 @@ export function createOutbox(
       hasLoaded = outbox.isPersistent = true;
       unsaved.clear();
       inDoubt.clear();
-      keys.map(updateOf).forEach(apply);
+      keys.forEach((key) => apply(updateOf(key), true));
       announceStored(saved.map(updateOf));
     },
 

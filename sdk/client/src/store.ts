@@ -348,7 +348,7 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
       refresh('reconnecting');
     }
     const queued = waiting.filter((write) => table && writes.nameOf(write.table) === writes.nameOf(table));
-    queued.forEach((write) => overlay.begin(write, (asOf ?? new Date()).getTime()));
+    queued.forEach((write) => overlay.begin(write, currentUntil()));
     refresh();
   }
 
@@ -394,8 +394,11 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
 
   // ---- optimistic writes ----
 
-  function began(write: RowWrite): void {
-    overlay.begin(write);
+  /** Returns the time up to which the rows reflect writes. Live rows may reflect any, even if the clock was set back. */
+  const currentUntil = () => asOf?.getTime() ?? Infinity;
+
+  function began(write: RowWrite, isOld?: boolean): void {
+    overlay.begin(write, isOld ? currentUntil() : 0);
     refresh();
   }
 

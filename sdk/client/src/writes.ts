@@ -29,7 +29,8 @@ export interface RowWrite {
 }
 
 export interface WriteListener {
-  began(write: RowWrite): void;
+  /** Called when a write begins, or with `isOld` when this tab learns of one that may already have been applied. */
+  began(write: RowWrite, isOld?: boolean): void;
   /**
    * Called when a write has finished. `row` is the stored row, null if nothing was written, or undefined if the
    * response has no row data.
@@ -81,7 +82,8 @@ export function createWrites(namespace = 'default'): Writes {
     }
   }
   const listenersOf = (table: string) => [...listeners].filter(([, name]) => name === nameOf(table));
-  const began: Writes['began'] = (write) => listenersOf(write.table).forEach(([listener]) => listener.began(write));
+  const began: Writes['began'] = (write, isOld) =>
+    listenersOf(write.table).forEach(([listener]) => listener.began(write, isOld));
   const ended: Writes['ended'] = (write, row) =>
     listenersOf(write.table).forEach(([listener]) => listener.ended(write, row));
   return {

@@ -135,12 +135,12 @@ const wrapDevice =
         const inOrder = createSequence();
         let isFollowing = true;
         const unfollow = device.writes.follow(name, {
-          began(write) {
+          began(write, isOld) {
             const { session } = tokens;
             inOrder(async () => {
               const opened = await openWrite(write);
               if (isFollowing && session === tokens.session) {
-                listener.began(opened);
+                listener.began(opened, isOld);
               }
             });
           },
