@@ -128,9 +128,9 @@ async function startProxy(server: Server) {
   };
 }
 
-export async function startAssistant(language: keyof typeof TOOLS) {
+export async function startAssistant(language: keyof typeof TOOLS, serverEnv?: Record<string, string>) {
   const config = { 'security.user_statements': 'listed', 'durable_streams.max_user_streams': MAX_STREAMS };
-  const server = await Server.start({ config });
+  const server = await Server.start({ config, env: serverEnv });
   const [model, proxy] = await Promise.all([startModel(), startProxy(server)]);
   const dir = makeTempDir();
   const env = cleanEnv(dir, { KALAMDB_URL: server.url, KALAMDB_TOKEN: server.rootToken() });
@@ -235,5 +235,5 @@ export async function startAssistant(language: keyof typeof TOOLS) {
     model.stop();
     await server.stop();
   }
-  return { server, model, hold: proxy.hold, spawnWorker, startWorker, killWorker, createUser, stop };
+  return { server, dir, model, hold: proxy.hold, spawnWorker, startWorker, killWorker, createUser, stop };
 }

@@ -1,6 +1,6 @@
 // Starts a headless Chromium, and serves test pages with a strict Content-Security-Policy.
-import { existsSync } from 'node:fs';
-import { createServer, type Server as HttpServer } from 'node:http';
+import { existsSync, readFileSync } from 'node:fs';
+import { createServer, type RequestListener, type Server as HttpServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join, resolve } from 'node:path';
 import { build, type BuildOptions } from 'esbuild';
@@ -46,6 +46,29 @@ export async function bundle(code: string, options: BuildOptions = {}): Promise<
     ...options,
   });
   return outputFiles![0]!.text;
+}
+
+/** Bundles the page of a template's project with the SDK's sources, and returns a handler that serves it. */
+export async function buildPage(dir: string, { env = {}, packages = root } = {}): Promise<RequestListener> {
+  const { outputFiles } = await build({
+    entryPoints: ['main.tsx', 'style.css'].map((name) => join(dir, 'web/src', name)),
+    bundle: true,
+    tsconfig: join(root, 'tsconfig.json'),
+    nodePaths: [join(packages, 'node_modules')],
+    alias: { react: join(packages, 'node_modules/react') }, // the page and the SDK must use the same copy
+    define: { 'import.meta.env': JSON.stringify(env) },
+    jsx: 'automatic',
+    outdir: dir,
+    write: false,
+  });
+  const files: Record<string, string[]> = {
+    '/src/main.tsx': ['text/javascript', outputFiles[0].text],
+    '/src/style.css': ['text/css', outputFiles[1].text],
+  };
+  return (request, response) => {
+    const [type, text] = files[request.url!] ?? ['text/html', readFileSync(join(dir, 'web/index.html'), 'utf8')];
+    response.writeHead(200, { 'content-type': type }).end(text);
+  };
 }
 
 const types: Record<string, string> = { html: 'text/html', js: 'text/javascript', css: 'text/css' };

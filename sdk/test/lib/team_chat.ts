@@ -6,12 +6,12 @@ import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join, resolve } from 'node:path';
-import type { TestContext } from 'node:test';
 import { gunzipSync } from 'node:zlib';
 import { build } from 'esbuild';
 import type { Browser, BrowserContextOptions } from 'playwright-core';
 import { eventually } from '../../../tests/it/lib/random.js';
 import { cleanEnv, cliBinary, makeTempDir, type Server } from '../../../tests/it/lib/server.js';
+import { buildPage } from './browser.js';
 
 const root = resolve(import.meta.dirname, '../../..');
 const bundling = { bundle: true, tsconfig: join(root, 'tsconfig.json'), nodePaths: [join(root, 'node_modules')] };
@@ -19,7 +19,7 @@ const WAIT_MS = 40_000;
 export const password = 'Long-Enough-7!';
 
 /** Creates a project, and applies its migration to the server. */
-export async function createChat(t: TestContext, server: Server) {
+export async function createChat(t: { after(cleanup: () => unknown): void }, server: Server) {
   const dir = makeTempDir();
   const read = (path: string) => readFileSync(join(dir, path), 'utf8');
   const env = cleanEnv(dir, { KALAMDB_URL: server.url, KALAMDB_TOKEN: server.rootToken() });
@@ -40,22 +40,8 @@ export async function createChat(t: TestContext, server: Server) {
 
   /** Serves a page that connects to `node`, and returns its URL. */
   async function serve(node = server): Promise<string> {
-    const { outputFiles } = await build({
-      ...bundling,
-      entryPoints: ['main.tsx', 'style.css'].map((name) => join(dir, 'web/src', name)),
-      define: { 'import.meta.env': JSON.stringify({ KALAMDB_URL: node.url }) },
-      jsx: 'automatic',
-      outdir: dir,
-      write: false,
-    });
-    const files: Record<string, string[]> = {
-      '/src/main.tsx': ['text/javascript', outputFiles[0].text],
-      '/src/style.css': ['text/css', outputFiles[1].text],
-    };
-    const http = createServer((request, response) => {
-      const [type, text] = files[request.url!] ?? ['text/html', read('web/index.html')];
-      response.writeHead(200, { 'content-type': type }).end(text);
-    }).listen(0, '127.0.0.1');
+    const respond = await buildPage(dir, { env: { KALAMDB_URL: node.url } });
+    const http = createServer(respond).listen(0, '127.0.0.1');
     await once(http, 'listening');
     t.after(() => http.close().closeAllConnections());
     return `http://127.0.0.1:${(http.address() as AddressInfo).port}/`;
