@@ -46,7 +46,7 @@ const CONCURRENT = [
   'archive/(basics|model)',
   'streams/durable_streams',
   'topics/push',
-  'files/model',
+  'files/basics',
   'pgwire/listen',
   'history/erasure',
   'backup/user_data',
