@@ -6,11 +6,14 @@
 #include "request/function_call.h"
 #include "txn/open.h"
 
-/* Checks the caller, and returns the claims with which the statement would be bound now. */
+static enum kl_rc check_caller(struct kl__run *r) {
+    return r->request->check_caller != NULL ? r->request->check_caller(r->request) : KL_OK;
+}
+
+/* Returns the claims with which the statement would be bound now. check_caller renews those of the caller. */
 static enum kl_rc current_claims(
     struct kl__run *r, const struct kl__stmt *s, struct kl_arena *arena, struct kl_slice *ret) {
     struct kl_exec *x = r->request;
-    KL_TRY(x->check_caller != NULL ? x->check_caller(x) : KL_OK);
 
     /* The server's own work has no caller, and a dump continues with the users of its snapshot. */
     bool is_dump = r->open != NULL && r->open->is_pinned && kl_role_is_admin(x->session.role);
@@ -28,8 +31,18 @@ static enum kl_rc current_claims(
     return KL_OK;
 }
 
-enum kl_rc kl__run_renew_access(struct kl__run *r) {
-    struct kl__stmt *s = &r->stmts[r->current];
+static bool has_changed(const struct kl__run *r, struct kl_slice user) {
+    return kl_tokens_changed_at(r->engine->options.tokens, user) > r->access_generation;
+}
+
+/* Returns true if the account of the caller, or of the user whom the statement acts as, may have changed. */
+static bool may_be_outdated(const struct kl__run *r, const struct kl__stmt *s) {
+    return has_changed(r, r->request->session.actor) || has_changed(r, s->session.user);
+}
+
+/* ---- before a statement begins ---- */
+
+static enum kl_rc bind_if_claims_differ(struct kl__run *r, struct kl__stmt *s) {
     struct kl_slice claims;
     kl_auto_arena arena;
     kl_arena_init(&arena, 0);
@@ -37,13 +50,19 @@ enum kl_rc kl__run_renew_access(struct kl__run *r) {
     return kl_claims_same(claims, s->session.claims) ? KL_OK : kl__run_bind(r, s, r->engine_loop->cache);
 }
 
-enum kl_rc kl__run_check_access(struct kl__run *r) {
-    if (r->n_stmts == 0) {
-        return r->request->check_caller != NULL ? r->request->check_caller(r->request) : KL_OK;
-    }
+enum kl_rc kl__run_renew_access(struct kl__run *r) {
+    KL_TRY(check_caller(r));
+    return bind_if_claims_differ(r, &r->stmts[r->current]);
+}
 
-    /* A commit can wait for a lock after the last statement. */
-    const struct kl__stmt *s = &r->stmts[KL_MIN(r->current, r->n_stmts - 1)];
+enum kl_rc kl__run_renew_claims(struct kl__run *r, struct kl__stmt *s) {
+    return may_be_outdated(r, s) ? bind_if_claims_differ(r, s) : KL_OK;
+}
+
+/* ---- after a statement has begun ---- */
+
+/* Fails if the claims of the statement's user now give other access than those with which it was bound. */
+static enum kl_rc check_claims(struct kl__run *r, const struct kl__stmt *s) {
     struct kl_slice claims;
     kl_auto_arena arena;
     kl_arena_init(&arena, 0);
@@ -54,10 +73,29 @@ enum kl_rc kl__run_check_access(struct kl__run *r) {
     return KL_OK;
 }
 
+enum kl_rc kl__run_check_access(struct kl__run *r) {
+    KL_TRY(check_caller(r));
+    if (r->n_stmts == 0) {
+        return KL_OK;
+    }
+
+    /* Each statement of a transaction can act as another user, and all of them use the same snapshot. */
+    for (size_t i = r->unit_from; i < r->unit_to; i++) {
+        KL_TRY(may_be_outdated(r, &r->stmts[i]) ? check_claims(r, &r->stmts[i]) : KL_OK);
+    }
+
+    /* A commit can wait for a lock after the last statement. */
+    size_t end = r->unit_to > 0 ? r->unit_to : r->n_stmts;
+    return check_claims(r, &r->stmts[KL_MIN(r->current, end - 1)]);
+}
+
 bool kl__run_account_has_changed(const struct kl__run *r) {
-    const struct kl_tokens *tokens = r->engine->options.tokens;
-    return kl_tokens_changed_at(tokens, r->request->session.actor) > r->access_generation ||
-           kl_tokens_changed_at(tokens, r->ctx.session->user) > r->access_generation;
+    for (size_t i = r->unit_from; i < r->unit_to; i++) {
+        if (has_changed(r, r->stmts[i].session.user)) {
+            return true;
+        }
+    }
+    return has_changed(r, r->request->session.actor) || has_changed(r, r->ctx.session->user);
 }
 
 static bool only_reads(const struct kl__stmt *s) {

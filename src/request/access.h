@@ -6,11 +6,16 @@
 #include "request/request.h"
 
 struct kl__run;
+struct kl__stmt;
 struct kl_sequence_calls;
 
 /* Checks the caller before statement r->current begins, and binds it again if its user's claims have changed. */
 enum kl_rc kl__run_renew_access(struct kl__run *r);
-/* Checks the caller of a statement that has begun. Also fails if the claims of its user now give other access. */
+/* Binds a statement of a transaction again if its user's claims have changed. kl__run_renew_access has checked the
+ * caller at the transaction's first statement. */
+enum kl_rc kl__run_renew_claims(struct kl__run *r, struct kl__stmt *s);
+/* Checks the caller of a statement that has begun. Also fails if the claims of its user now give other access. If a
+ * transaction runs its statements as one unit, this and the next function cover all of them. */
 enum kl_rc kl__run_check_access(struct kl__run *r);
 /* Returns true if the account of the caller, or of the user whom the statement acts as, may have changed since the
  * request began. Any thread that owns the run. */

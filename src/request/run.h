@@ -161,6 +161,9 @@ struct kl__run {
     struct kl__analysis *analysis;     /* execution statistics for EXPLAIN ANALYZE; otherwise NULL */
     struct kl__copy *copy;             /* state of a running COPY .. FROM STDIN */
     struct kl__optimistic *optimistic; /* state of a running optimistic execution, or NULL */
+    /* While a transaction runs its statements as one unit, their indexes are unit_from <= i < unit_to. Otherwise both
+     * are 0. */
+    size_t unit_from, unit_to;
     union {
         struct kl__write write;
         struct kl__ddl *ddl;

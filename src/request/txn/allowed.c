@@ -1,5 +1,6 @@
 /* Checks which statements and tables a transaction may contain, and collects its shards. Runs on the event loop before
  * the transaction begins. */
+#include "request/access.h"
 #include "request/account_request.h"
 #include "request/connector_hook.h"
 #include "request/do_block.h"
@@ -227,6 +228,7 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
 static enum kl_rc bind_and_check(struct kl__txn *x, struct kl__stmt *s) {
     struct kl__run *r = x->run;
     KL_TRY(kl__run_bind_if_stale(r, s, r->engine_loop->cache));
+    KL_TRY(kl__run_renew_claims(r, s));
     KL_TRY(check_statement(x, s, r->err));
     KL_TRY(kl__footprint_add_statement(x, s, r->err));
     if (s->bound.plan->kind == KL_PLAN_USE) {

@@ -9,6 +9,7 @@
  *
  * After HOLD_AFTER conflicts, the write closes its partitions to other commits (txn/hold.c) until it ends or
  * execution.transaction_timeout_ms has passed. For an untrusted account, that time is at most KL__LOCK_CONTENDED_MS. */
+#include "base/fault.h"
 #include "request/access.h"
 #include "request/lock_tables.h"
 #include "request/run.h"
@@ -205,6 +206,7 @@ static void prepare_commit(struct kl__run *r) {
 static enum kl_rc run_write(struct kl__run *r, struct kl_err *err) {
     struct kl__optimistic *b = r->optimistic;
     KL_TRY(kl__settle_locks(r));
+    (void)(r->unit_to > 0 && kl_fault("txn.snapshot"));
     KL_TRY(kl__workspace_begin(b->ws, err));
     r->snap = kl__workspace_snapshot(b->ws);
     enum kl_rc rc = b->write(r, b->ws, kl_pool_thread_state(), err);

@@ -22,6 +22,8 @@
  * A failing statement rolls all shards back to the command's savepoints. ROLLBACK does the same without an error.
  * txn/README.md explains why each stage is isolated. */
 #include "request/txn/stages.h"
+#include "base/fault.h"
+#include "request/access.h"
 #include "request/attempt.h"
 #include "request/do_block.h"
 #include "request/function_call.h"
@@ -165,6 +167,7 @@ static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
 
 static void run_reads(struct kl__run *r) {
     struct kl__txn *x = r->txn;
+    (void)kl_fault("txn.snapshot");
     r->snap = kl_snapshot_take(r->engine->options.store);
     /* The catalog is acquired after the snapshot, so that no row in the snapshot has a newer schema. */
     struct kl_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
@@ -390,6 +393,12 @@ static void release_transaction(struct kl__run *r) {
     r->resume(r);
 }
 
+/* Returns true if the transaction has succeeded, and nothing of it has been committed. */
+static bool ends_without_commit(const struct kl__txn *x) {
+    enum kl_rc rc = x->run->rc;
+    return (rc == KL_E_END && x->undo_pass == 0) || (rc == KL_OK && !x->writes);
+}
+
 /* Ends the transaction with the result in r->rc, sends its results if it succeeded, and continues with the request's
  * next statement. */
 static void end_transaction(struct kl__run *r) {
@@ -399,8 +408,15 @@ static void end_transaction(struct kl__run *r) {
         return;
     }
 
+    /* Its results may have rows that were written after a revocation. A commit has its own check (optimistic.c). */
+    if (ends_without_commit(x) && kl__run_account_has_changed(r)) {
+        enum kl_rc rc = kl__run_check_access(r);
+        r->rc = rc != KL_OK ? rc : r->rc;
+    }
+
     bool rolled_back = r->rc == KL_E_END;
     enter_stage(x, KL__STAGE_ENDED);
+    r->unit_from = r->unit_to = 0;
     if (r->open != NULL) {
         kl__open_committed(r);
     }
@@ -481,6 +497,8 @@ static void fail_without_memory(struct kl__run *r) { fail_here(r, kl_fail_memory
 static void begin_transaction(struct kl__txn *x, size_t at) {
     struct kl__run *r = x->run;
     r->current = at;
+    r->unit_from = x->from;
+    r->unit_to = x->to;
     for (size_t i = x->from; i < x->to && r->retries == 0; i++) {
         kl__run_audit(r, &r->stmts[i]);
     }
@@ -497,6 +515,7 @@ static void begin_transaction(struct kl__txn *x, size_t at) {
     enter_stage(x, x->writes ? KL__STAGE_SHORT : KL__STAGE_READING);
     enum kl_rc rc = x->writes ? post_short(x) : kl__run_to_pool(r, run_reads);
     if (rc != KL_OK) {
+        r->unit_from = r->unit_to = 0;
         kl__running_leave(r->engine->activity.txns, &x->entry.running);
         fail_here(r, rc);
     }

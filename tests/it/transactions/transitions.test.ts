@@ -379,9 +379,9 @@ function testCells(actionName: string, action: Action, offset: number): void {
       .flatMap((statement) => (['row', 'table'] as const).map((lock) => [lock, ...statement] as const));
     for (const [v, [lock, statementName, statement]] of variants.entries()) {
       const name = `${statementName}, ${lock} lock, ${stepName}, ${actionName}`;
-      const otherTier = v === (3 * offset + 2 * s) % variants.length ? 'slow' : 'long';
-      const tier = SAMPLE.includes(name) ? undefined : otherTier;
-      test(name, { tier, pausesMoves: true, timeout: 2 * PATIENCE_MS }, async (t) => {
+      const tier = v === (3 * offset + 2 * s) % variants.length ? 'slow' : 'long';
+      const options = { pausesMoves: true, timeout: 2 * PATIENCE_MS };
+      test(name, { ...options, tier: SAMPLE.includes(name) ? undefined : tier }, async (t) => {
         const cell = new Cell(lock, statement);
         t.after(() => armRunning(nodes, []).finally(() => cell.close()));
         await cross(cell, step, action);
@@ -395,6 +395,67 @@ test('the table has every fault point of a lock wait', () => {
   assert.deepEqual([...held].sort(), pointsOf('lock'));
 });
 
+// ---- transactions of several statements ----
+
+/** Transactions that run in the query pool. The statement that is passed to `wrap` uses the user's row. */
+const transactions: Record<string, (wrap: (sql: string) => string, cell: Cell) => string> = {
+  'a transaction that commits': (wrap, cell) => `BEGIN; ${wrap(cell.upsert(QUERY))}; SELECT 1; COMMIT`,
+  'a transaction that rolls back': (wrap, cell) => `BEGIN; ${wrap(`${cell.upsert(QUERY)} RETURNING n`)}; ROLLBACK`,
+  'a transaction that only reads': (wrap, { table }) => `BEGIN; ${wrap(`SELECT n FROM ${table}`)}; SELECT 1; COMMIT`,
+};
+
+/** Runs `body` with a cell whose holder has no lock, and asserts that the waiter's row is unchanged afterward. */
+function testTransaction(name: string, body: (cell: Cell) => Promise<void>): void {
+  test(name, { pausesMoves: true, timeout: 2 * PATIENCE_MS }, async (t) => {
+    const cell = new Cell('table', statements['a write']);
+    t.after(() => armRunning(nodes, []).finally(() => cell.close()));
+    await cell.open();
+    await cell.commitHolder();
+    await body(cell);
+    await setClaims(cell, '{}');
+    assert.equal(await root.value(cell.asWaiter(`SELECT n FROM ${cell.table}`)), 0);
+  });
+}
+
+/** Bans the waiter while the transaction is held at a point, and returns the transaction's SQLSTATE. */
+async function banDuring(cell: Cell, point: string, send: () => Promise<Reply>): Promise<string | undefined> {
+  const held = await hold(nodes, point);
+  const reply = send();
+  await held.reached();
+  await setClaims(cell, '{"banned": true}');
+  await held.release();
+  return (await reply).error?.sqlstate;
+}
+
+/** Declares the cells in which new claims concern another statement of a transaction than its last one. */
+function testTransactions(): void {
+  for (const [name, sqlOf] of Object.entries(transactions)) {
+    testTransaction(`${name}, before its snapshot, new claims of its caller`, async (cell) => {
+      const sql = sqlOf((statement) => statement, cell);
+      assert.equal(await banDuring(cell, 'txn.snapshot', () => cell.waiter.sql(sql)), '40001');
+    });
+    testTransaction(`${name}, before its snapshot, new claims of the user whom it acts as`, async (cell) => {
+      assert.equal(await banDuring(cell, 'txn.snapshot', () => cell.holder.sql(sqlOf(cell.asWaiter, cell))), '40001');
+    });
+  }
+
+  testTransaction('a commit, in the queue of a lock, new claims of the user whom it acts as', async (cell) => {
+    await cell.holding.rows('BEGIN');
+    await cell.holding.rows(cell.asWaiter(`UPDATE ${cell.table} SET n = n + 10`));
+    const reply = root.sql(`BEGIN; ${cell.asWaiter(cell.upsert(QUERY))}; COMMIT`);
+    await eventually(async () => assert.equal((await rowsOfAllNodes('SELECT 1 FROM system.lock_waits')).length, 1));
+    await setClaims(cell, '{"banned": true}');
+    assert.equal((await reply).error?.sqlstate, '40001');
+    await cell.holding.rows('ROLLBACK');
+  });
+
+  testTransaction('a transaction has the claims that an earlier statement of its request has set', async (cell) => {
+    const ban = `UPDATE auth.users SET raw_app_meta_data = '{"banned": true}' WHERE id = '${cell.waiter.user}'`;
+    const reply = await root.sql(`${ban}; BEGIN; ${cell.asWaiter(cell.upsert())}; COMMIT`);
+    assert.equal(reply.error?.sqlstate, '42501');
+  });
+}
+
 describe('a lock wait', () => {
   before(async () => {
     const server = await Server.start({ config, env: replaceableFaults });
@@ -407,6 +468,7 @@ describe('a lock wait', () => {
   for (const [a, [name, action]] of Object.entries(actions).entries()) {
     testCells(name, action, a);
   }
+  testTransactions();
 });
 
 describe('a lock wait on two groups', { tier: 'slow' }, () => {
