@@ -57,7 +57,7 @@ const CONCURRENT = [
 // Matches the source of a test that depends on the seed, the scale or the tier. A false match only keeps a job.
 const VARIATION =
   /\b(seeded|scaled?|long|full|quick|pace|assertTiming)\b[^}]*\} from '[^']*random\.js'|\btier\b|\bslow_|KL_IT_S/;
-const LONG_TIER = /\btier\b.*'long'|^\s*\[.*'long'\],$/m;
+const LONG_TIER = /[tT]ier\b.*'long'|^\s*\[.*'long'\],$/m;
 // These files implement the variations, and nearly every test imports them.
 const FRAMEWORK = ['tests/it/lib/random.ts', 'tests/it/lib/test.ts'];
 
