@@ -27,13 +27,15 @@ interface Step {
   mode: '=' | '+';
   at: Role;
   acceptsWrites?: boolean;
+  /** True if the point also stays armed at the bystander, which could otherwise win an election meanwhile. */
+  holdsBystander?: boolean;
 }
 
 const steps: Record<string, Step> = {
   'the wait for the copies': { point: 'transfer.copies', mode: '=', at: 'leader', acceptsWrites: true },
   'the request to Raft': { point: 'transfer.request', mode: '+', at: 'leader', acceptsWrites: true },
   'the offer to the target': { point: 'transfer.offer', mode: '+', at: 'leader' },
-  'the election': { point: 'transfer.campaign', mode: '+', at: 'target' },
+  'the election': { point: 'transfer.campaign', mode: '+', at: 'target', holdsBystander: true },
   "the leader's demotion": { point: 'transfer.role', mode: '=', at: 'leader' },
   "the target's wait for the last rows": { point: 'transfer.role', mode: '=', at: 'target' },
   "the target's first commits": { point: 'election.won', mode: '=', at: 'target' },
@@ -311,6 +313,7 @@ const SAMPLE = [
 async function cross(cell: Cell, step: Step, action: Action): Promise<void> {
   await cell.open();
   const crossing = await action.prepare(cell);
+  await armRunning([cell.bystander], step.holdsBystander ? [`${step.point}:1${step.mode}`] : []);
   const held = await hold([cell[step.at]], step.point, step.mode);
   cell.startWriters();
   const transfer = cell.transfer();
@@ -319,6 +322,9 @@ async function cross(cell: Cell, step: Step, action: Action): Promise<void> {
   const crossed = crossing.cross();
   await (step.acceptsWrites || action.kills ? crossed : Promise.race([crossed, sleep(HEAD_START_MS)]));
   await held.release();
+  if (action.kills) {
+    await armRunning([cell.bystander], []); // it may be the only node that can win
+  }
   await crossed;
   const error = await transfer;
   if (!action.kills) {
