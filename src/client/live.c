@@ -1,5 +1,5 @@
-/* A live query over a WebSocket connection. If the connection is lost, the query subscribes again, at the next address
- * if the client has several.
+/* A live query over a WebSocket connection. If the connection is lost, or the server reports a retryable error, the
+ * query subscribes again, at the next address if the client has several.
  *
  * `seen` is the highest _seq returned to the caller, or the position that the server reported at the end of the initial
  * load if that is higher. Each new subscription requests the changes after `seen`. If nothing has been seen yet, the
@@ -215,7 +215,22 @@ static enum kl_rc handle_change(struct kl_watch *live, struct kl_watch_event *re
     return KL_OK;
 }
 
-static enum kl_rc handle_error(struct kl_watch *live, struct kl_err *err) {
+static void handle_disconnect(struct kl_watch *live, struct kl_watch_event *ret) {
+    kl_ws_free(live->ws);
+    live->ws = NULL;
+    kl_client__fail_over(live->client);
+    live->retry_at_ms = kl_clock_mono_ms() + live->retry_ms;
+    live->retry_ms = KL_MIN(live->retry_ms * 2, RETRY_LAST_MS);
+    *ret = (struct kl_watch_event){.kind = KL_WATCH_LOST, .message = live->lost.msg};
+}
+
+/* Returns true if a new subscription may succeed after an error message. It cannot if the error names another group,
+ * because this client does not connect to a specific group. */
+static bool is_retryable(const json_t *message) {
+    return json_is_true(json_object_get(message, "retryable")) && json_object_get(message, "group") == NULL;
+}
+
+static enum kl_rc read_error(struct kl_watch *live, struct kl_err *err) {
     const char *code = json_string_value(json_object_get(live->message, "code"));
     const char *message = json_string_value(json_object_get(live->message, "message"));
     return kl_fail(err, KL_E_EXEC, "%s: %s", code ? code : "error", message ? message : "no reason given");
@@ -232,8 +247,14 @@ static enum kl_rc handle_message(
     if (type == NULL) {
         return bad_message(err);
     }
+    if (strcmp(type, "error") == 0 && is_retryable(live->message)) {
+        (void)read_error(live, &live->lost);
+        handle_disconnect(live, ret);
+        *ret_event = true;
+        return KL_OK;
+    }
     if (strcmp(type, "error") == 0) {
-        return handle_error(live, err);
+        return read_error(live, err);
     }
     if (id == NULL || strcmp(id, live->id) != 0) {
         return KL_OK;
@@ -251,15 +272,6 @@ static enum kl_rc handle_message(
     }
     *ret_event = false; /* ignore message types from newer servers */
     return KL_OK;
-}
-
-static void handle_disconnect(struct kl_watch *live, struct kl_watch_event *ret) {
-    kl_ws_free(live->ws);
-    live->ws = NULL;
-    kl_client__fail_over(live->client);
-    live->retry_at_ms = kl_clock_mono_ms() + live->retry_ms;
-    live->retry_ms = KL_MIN(live->retry_ms * 2, RETRY_LAST_MS);
-    *ret = (struct kl_watch_event){.kind = KL_WATCH_LOST, .message = live->lost.msg};
 }
 
 /* Sleeps until the monotonic time `until`. Returns KL_E_CANCELLED early if the cancel descriptor becomes readable. */

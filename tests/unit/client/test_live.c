@@ -294,6 +294,41 @@ static void silence_is_a_timeout(void **state) {
     fake_stop(&server);
 }
 
+/* Rejects the first subscription with a retryable error, and the second with one that names another group. */
+static bool busy_server(int fd, const char *request, const char *body) {
+    static int connections;
+    char text[4096];
+    if (!accept_ws(fd, request) || read_frame(fd, text, sizeof(text)) != KL_WS_TEXT) {
+        return false;
+    }
+    if (++connections == 1) {
+        send_text(fd, "{\"type\":\"error\",\"code\":\"CLUSTER_UNAVAILABLE\",\"message\":\"busy\",\"retryable\":true}");
+    } else {
+        send_text(fd, ACK);
+        send_text(fd, "{\"type\":\"error\",\"code\":\"WRONG_GROUP\",\"group\":1,\"retryable\":true}");
+    }
+    while (read_frame(fd, text, sizeof(text)) >= 0) {
+    }
+    return false;
+}
+
+/* Checks that the client subscribes again after a retryable error, unless it would need another group. */
+static void a_retryable_error_is_retried(void **state) {
+    struct fake_server server = fake_start(busy_server);
+    struct kl_client *client = client_for(&server, "good");
+    struct kl_watch_options options = {.id = "s1", .sql = "SELECT 1"};
+    struct kl_watch *live = NULL;
+    struct kl_watch_event e;
+    assert_int_equal(kl_watch_start(client, &options, &live, NULL), KL_OK);
+    expect(live, KL_WATCH_LOST, &e);
+    assert_string_equal(e.message, "CLUSTER_UNAVAILABLE: busy");
+    expect(live, KL_WATCH_ACK, &e);
+    assert_int_equal(kl_watch_next(live, 5000, &e, NULL), KL_E_EXEC);
+    kl_watch_free(live);
+    kl_client_free(client);
+    fake_stop(&server);
+}
+
 static bool hang_up(int fd, const char *request, const char *body) { return false; }
 
 /* Checks that a subscription fails over to the second address if the first server drops the connection. */
@@ -320,6 +355,7 @@ int main(void) {
         cmocka_unit_test(a_wrong_token_fails_the_subscription),
         cmocka_unit_test(hostile_messages_are_errors),
         cmocka_unit_test(silence_is_a_timeout),
+        cmocka_unit_test(a_retryable_error_is_retried),
         cmocka_unit_test(the_next_address_is_used),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
