@@ -2,6 +2,7 @@
 
 #include "base/clock.h"
 #include "base/preemption.h"
+#include "base/timeout_cause.h"
 
 #include <stdatomic.h>
 
@@ -40,6 +41,7 @@ enum kl_rc kl_deadline_fail(enum kl_rc rc, struct kl_err *err) {
     if (is_set(preemption.flag)) {
         kl_fail(err, rc, "canceling long statement because other users are waiting for a query thread");
         kl_err_hint(err, "Retry later, and run fewer long statements at the same time.");
+        kl_err_mark_delayed(err);
         return rc;
     }
     return kl_fail(err, rc, "canceling statement due to statement timeout");

@@ -7,13 +7,15 @@
 #include "base/err_custom.h"
 #include "base/internal.h"
 #include "base/text.h"
+#include "base/timeout_cause.h"
 
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
 
 #define CUSTOM_SQLSTATE ((enum kl_err_field)'C')
-#define RAISED ((enum kl_err_field)'!') /* tag of the field that kl_err_mark_raised adds */
+#define RAISED ((enum kl_err_field)'!')  /* tag of the field that kl_err_mark_raised adds */
+#define DELAYED ((enum kl_err_field)'~') /* tag of the field that kl_err_mark_delayed adds */
 
 struct rc_info {
     const char *name, *wire;
@@ -253,6 +255,10 @@ void kl_err_mark_raised(struct kl_err *err) { add_field(err, RAISED, "t"); }
 bool kl_err_is_raised(const struct kl_err *err) {
     return err->state == KL_STATE_RAISE_EXCEPTION || kl_err_field(err, RAISED).len > 0;
 }
+
+void kl_err_mark_delayed(struct kl_err *err) { add_field(err, DELAYED, "t"); }
+
+bool kl_err_is_delayed(const struct kl_err *err) { return kl_err_field(err, DELAYED).len > 0; }
 
 void kl_err_set_constraint(struct kl_err *err, const char *ns, const char *table, const char *constraint) {
     add_field(err, KL_ERR_NAMESPACE, ns);

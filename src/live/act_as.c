@@ -40,8 +40,10 @@ static void check_sub(struct kl_live__sub *s, int64_t *until_ns) {
     kl_err_clear(&err);
     kl_auto_arena arena;
     kl_arena_init(&arena, 0);
-    if (kl_engine_act_as(s->client->hub->live->engine, &session, kl_live__sub_as(s), &arena, &err) != KL_OK) {
-        kl_live__sub_end(s, "UNAUTHORIZED", kl_slice_str(err.msg));
+    enum kl_rc rc = kl_engine_act_as(s->client->hub->live->engine, &session, kl_live__sub_as(s), &arena, &err);
+    if (rc != KL_OK) {
+        err.rc = rc;
+        kl_live__sub_fail_as(s, "UNAUTHORIZED", &err);
     } else {
         kl_live__sub_update_claims(s, session.claims, until_ns);
     }

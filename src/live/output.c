@@ -7,6 +7,7 @@
  *
  * Producers wait for the limits in account.c. Responses to requests may exceed those, but a client that sends requests
  * without reading is disconnected at a higher limit. */
+#include "base/timeout_cause.h"
 #include "live/internal.h"
 #include "messages/messages.h"
 
@@ -114,12 +115,12 @@ size_t kl_live_client_unsent(const struct kl_live_client *c) { return c->bytes; 
 
 void kl_live_client_set_overrun(struct kl_live_client *c) { kl_live__output_append(c, NULL, true); }
 
-/* Queues an error message. The caller has set its optional fields in `error`. */
+/* Queues an error message. The caller has set its optional fields in `error`, and may have set its SQLSTATE. */
 static void queue_error(struct kl_live_client *c, struct kl_slice id, const char *code, struct kl_slice message,
     struct kl_msg_live_error error) {
     error.subscription_id = id;
     error.code = kl_slice_str(code);
-    error.sqlstate = kl_slice_str(kl_live_sqlstate(code));
+    error.sqlstate = error.sqlstate.len > 0 ? error.sqlstate : kl_slice_str(kl_live_sqlstate(code));
     error.message = message;
     kl_auto_buf text = {0};
     kl_msg_put_live_error(&text, &error);
@@ -137,15 +138,26 @@ void kl_live_client_retryable_error(
 }
 
 /* Returns true if the client should subscribe again. Clients do so without reporting the error, so a query that is too
- * slow would run forever. A timeout is therefore retryable only if other work caused it, and it then has a hint. */
+ * slow would run forever. A timeout is therefore retryable only if the query did not cause it. */
 static bool is_retryable(const struct kl_err *err) {
-    return kl_rc_retryable(err->rc) && (err->rc != KL_E_TIMEOUT || err->hint[0] != '\0');
+    return err->rc == KL_E_TIMEOUT ? kl_err_is_delayed(err) : kl_rc_retryable(err->rc);
+}
+
+/* Returns true if the server itself cannot serve the request at present, as after an overload or an I/O error. */
+static bool is_unavailable(const struct kl_err *err) {
+    bool is_server_fault = err->rc == KL_E_TIMEOUT || kl_rc_http_status(err->rc) >= 500;
+    return is_retryable(err) && is_server_fault && err->rc != KL_E_WRONG_GROUP;
 }
 
 void kl_live_client_failure(struct kl_live_client *c, struct kl_slice id, const char *code, const struct kl_err *err) {
-    queue_error(c, id, code, kl_slice_str(err->msg),
-        (struct kl_msg_live_error){
-            .group = {.value = err->argument, .present = err->rc == KL_E_WRONG_GROUP}, .retryable = is_retryable(err)});
+    struct kl_msg_live_error error = {
+        .group = {.value = err->argument, .present = err->rc == KL_E_WRONG_GROUP}, .retryable = is_retryable(err)};
+    if (is_unavailable(err)) {
+        /* The cause can last, and the SDK of 0.1.0 backs off only after this code. The SQLSTATE names the cause. */
+        code = "CLUSTER_UNAVAILABLE";
+        error.sqlstate = kl_slice_str(kl_err_sqlstate(err, err->rc));
+    }
+    queue_error(c, id, code, kl_slice_str(err->msg), error);
 }
 
 void kl_live__output_set_moved(struct kl_live_client *c) {

@@ -1,6 +1,7 @@
 /* Authorizes EXECUTE AS USER and switches the session to the target user, for both requests and live queries. */
 #include "modules/users/act_as.h"
 #include "auth/agent.h"
+#include "base/fault.h"
 #include "modules/users/audit.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/replicate.h"
@@ -21,6 +22,7 @@ enum kl_rc kl__act_as_since(struct kl_engine *e, struct kl_session *s, struct kl
     struct kl_slice acts_for;
     KL_TRY(kl_agent_reject(s, "EXECUTE AS USER", err));
     KL_TRY(kl_user_id_check(target, err));
+    KL_TRY(kl_fault_check("act_as.read", err));
     KL_TRY(kl_acts_for(e->options.store, s, arena, &acts_for, err));
     enum kl_rc rc = kl_user_get(e->options.store, target, arena, &u, err);
     bool dropped = rc == KL_OK && u.deleted_us != 0 && (u.deleted_us <= since_us || kl__is_erased(e, target));

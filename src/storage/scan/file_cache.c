@@ -11,6 +11,7 @@
  * these functions. A caller whose deadline has expired still gets a file that is on this disk, but neither starts a
  * download nor waits for one. */
 #include "storage/scan/file_cache.h"
+#include "base/timeout_cause.h"
 #include "kv/key.h"
 #include "object_store/silence.h"
 #include "storage/scan/replicas.h"
@@ -450,6 +451,9 @@ enum kl_rc kl__segment_file(struct kl_engine *e, const struct kl_segment *s, con
     }
     u->users++;
     enum kl_rc rc = get_copy(e, u, s, until, path, err);
+    if (rc == KL_E_TIMEOUT) { /* the time was spent on a download, possibly that of another query */
+        kl_err_mark_delayed(err);
+    }
     if (rc != KL_OK) {
         release_copy(c, u);
     }

@@ -14,6 +14,7 @@ import { eventually, long } from '../lib/random.js';
 import { makeTempDir, Server, type Config } from '../lib/server.js';
 import { FaultyStore } from '../lib/faultystore.js';
 import { describe, slowIf, test } from '../lib/test.js';
+import { Socket } from '../lib/ws.js';
 
 const env = { KALAMDB_STORAGE_CREDENTIALS_SECRET: 'a-secret-of-at-least-32-bytes-for-tests' };
 const quote = (value: unknown) =>
@@ -338,6 +339,37 @@ test("reads of a silent bucket do not block their account's other queries", { si
   const errors = (await Promise.all(reads)).flatMap(({ error }) => error?.message ?? []);
   errors.forEach((message) => assert.match(message, /storage "far".*is not responding/));
   assert.ok(errors.length <= 26, 'the reads that kept waiting succeed');
+});
+
+test('a live query retries only the timeouts of downloads', { tier: 'slow', singleGroup: 'routing' }, async (t) => {
+  const backend = await remote(startGcs);
+  const server = await Server.start({ env, config: fromFiles });
+  t.after(() => server.stop().then(backend.stop));
+  await server.root().all(`CREATE STORAGE far ${backend.create};
+    CREATE SHARED TABLE t (id INT PRIMARY KEY, v TEXT) WITH (STORAGE_ID = 'far');
+    INSERT INTO t SELECT i, 'v' || i FROM generate_series(1, 3000) i;
+    CREATE SHARED TABLE hot (id INT PRIMARY KEY); INSERT INTO hot VALUES (1)`);
+  await flush(server.root(), 'default.t');
+  await server.stop();
+  emptyCache(server);
+  server.configure({ 'execution.statement_timeout_ms': 2000 });
+  await server.start();
+
+  // One query downloads the file, and the other waits for it.
+  await backend.proxy!.inject({ kind: 'stall' });
+  const socket = await Socket.open(server.root());
+  const ids = ['min', 'max'];
+  ids.forEach((id) => socket.subscribe(id, `SELECT ${id}(v) FROM t`, {}));
+  for (const id of ids) {
+    const { code, sqlstate, retryable } = await socket.find((m) => m.type === 'error' && m.subscription_id === id);
+    assert.deepEqual([code, sqlstate, retryable], ['CLUSTER_UNAVAILABLE', '57014', true]);
+  }
+
+  const numbers = 'generate_series(1, 100000)';
+  socket.subscribe('slow', `SELECT count(*) FROM hot, ${numbers} a, ${numbers} b WHERE a + b < id`, {});
+  const slow = await socket.find((m) => m.type === 'error' && m.subscription_id === 'slow');
+  assert.match(String(slow.message), /statement timeout/);
+  assert.deepEqual([slow.code, slow.retryable], ['SUBSCRIPTION_FAILED', undefined]);
 });
 
 describe('cached copies of remote files', { tier: 'slow', concurrency: false }, () => {
