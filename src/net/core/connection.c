@@ -114,9 +114,7 @@ static void destroy(struct kl_net__conn *c) {
 }
 
 void kl_net__conn_hand_over(struct kl_net__conn *c, struct kl_net__transport *to, struct kl_buf *unread) {
-    if (unread != NULL) {
-        kl_buf_slice(unread, kl_slice_from(kl_buf_view(&c->unread), c->unread_at));
-    }
+    kl_buf_slice(unread, kl_slice_from(kl_buf_view(&c->unread), c->unread_at));
     kl_net__transport_move(to, &c->transport);
     conn_free(c);
 }

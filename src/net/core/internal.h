@@ -562,7 +562,7 @@ void kl_net__conns_evict(struct kl_net__loop *l);
 struct kl_net__conn *kl_net__conn_open(
     struct kl_net__loop *l, int fd, const struct kl_ip *ip, _Atomic uint32_t *same_address);
 /* Moves the connection to another protocol's transport, and frees `c` with its request. Appends the input that has not
- * been consumed to `unread`, unless that is NULL. Must be called from `on_sent` or from the `postgres` handler. */
+ * been consumed to `unread`. Must be called from `on_sent` or from the `postgres` handler. */
 void kl_net__conn_hand_over(struct kl_net__conn *c, struct kl_net__transport *to, struct kl_buf *unread);
 /* Writes the parts, which must stay valid until then. Afterward, ends the request if `is_last` is true, and calls its
  * on_sent otherwise. Only one write may be in progress. */

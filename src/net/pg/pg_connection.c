@@ -343,8 +343,9 @@ static struct kl_pgwire *new_session(struct kl_net__pg *c) {
         .statement_timeout_ms = o->postgres.statement_timeout_ms});
 }
 
-/* Creates a connection with a new session, and frees `from`. */
-static struct kl_net__pg *take_over(struct kl_net__conn *from) {
+/* Creates a connection with a new session, and frees `from`. The session receives the input that `from` has already
+ * read, but does not run yet. `websocket` may be NULL; the connection takes ownership of it. */
+static struct kl_net__pg *take_over(struct kl_net__conn *from, struct kl_net__pg_websocket *websocket) {
     static const struct kl_net__transport_ops ops = {
         .input = on_input, .writable = on_writable, .gone = on_gone, .request_response = true};
     struct kl_net__loop *l = from->loop;
@@ -352,6 +353,7 @@ static struct kl_net__pg *take_over(struct kl_net__conn *from) {
     struct kl_net__pg *c = kl_xmalloc(sizeof *c);
     *c = (struct kl_net__pg){.transport = {.loop = l, .ops = &ops},
         .loop = l,
+        .websocket = websocket,
         .ip = from->ip,
         .local = from->loopback,
         .opened_ms = kl_clock_mono_ms(),
@@ -359,7 +361,8 @@ static struct kl_net__pg *take_over(struct kl_net__conn *from) {
     memcpy(c->ip_text, from->ip_text, sizeof c->ip_text);
     c->same_address = from->same_address;
     from->same_address = NULL;
-    kl_net__conn_hand_over(from, &c->transport, NULL);
+    kl_auto_buf unread = {0};
+    kl_net__conn_hand_over(from, &c->transport, &unread);
     c->session = new_session(c);
     kl_net__list_add(&l->pgs, &c->link);
     atomic_fetch_add_explicit(&n->n_postgres, 1, memory_order_relaxed);
@@ -368,20 +371,26 @@ static struct kl_net__pg *take_over(struct kl_net__conn *from) {
         l->pg_tick.task.run = tick;
         kl_loop_post_later(l->loop, &l->pg_tick, TICK_MS);
     }
+
+    if (unread.failed || !kl_net__pg_input(c, kl_buf_view(&unread))) {
+        close_transport(c);
+    }
     return c;
 }
 
-/* Takes over the connection of an upgraded request. Its client sends nothing before it has received the response. */
-static struct kl_net__pg *take_over_request(struct kl_net__request *r, struct kl_net__login *login) {
+/* Takes over the connection of an upgraded request. The client may have reacted to the response before `on_sent` runs,
+ * so the caller must advance the connection. */
+static struct kl_net__pg *take_over_request(
+    struct kl_net__request *r, struct kl_net__login *login, struct kl_net__pg_websocket *websocket) {
     r->conn->ip = r->ip;
     r->conn->loopback = r->local;
     memcpy(r->conn->ip_text, r->ip_text, sizeof r->ip_text);
-    struct kl_net__pg *c = take_over(r->conn);
+    struct kl_net__pg *c = take_over(r->conn, websocket);
     c->login = login;
     return c;
 }
 
-static void on_upgraded(struct kl_net__request *r) { take_over_request(r, kl_net__pg_proxy_login(r)); }
+static void on_upgraded(struct kl_net__request *r) { advance(take_over_request(r, kl_net__pg_proxy_login(r), NULL)); }
 
 void kl_net__pg_upgrade(struct kl_net__request *r) {
     kl_autofree struct kl_net__login *login = kl_net__pg_proxy_login(r);
@@ -403,14 +412,12 @@ static void start_migration(struct kl_net__request *r) {
     const struct kl_slice token = kl_auth_scheme(r->headers.authorization, "Bearer");
     enum kl_rc rc = kl_net__login_new(r->loop, token, r->local, &login, &err);
 
-    struct kl_net__pg *c = take_over_request(r, login);
-    c->websocket = kl_net__pg_websocket_new();
+    struct kl_net__pg *c = take_over_request(r, login, kl_net__pg_websocket_new());
     kl_connection_mark_migration(kl_pgwire_activity(c->session)->connection);
     if (rc != KL_OK) { /* the token has expired since the request was authenticated, or is not a bearer token */
         kl_pgwire_end(c->session, "28000", err.msg);
-        c->has_turn = true;
-        kl_loop_post(c->loop->loop, &c->turn);
     }
+    advance(c);
 }
 
 static void accept_migration(struct kl_net__request *r) {
@@ -443,7 +450,7 @@ static void on_adopted(struct kl_task *t) {
         free(a->login);
         return;
     }
-    struct kl_net__pg *c = take_over(from);
+    struct kl_net__pg *c = take_over(from, NULL);
     c->login = a->login;
     kl_pgwire_activity(c->session)->connection->id = a->connection_id;
 }
@@ -465,7 +472,7 @@ void kl_net_adopt_postgres(struct kl_net *n, int fd, int32_t connection_id, cons
 }
 
 void kl_net__pg_open(struct kl_net__conn *from, struct kl_slice input) {
-    struct kl_net__pg *c = take_over(from);
+    struct kl_net__pg *c = take_over(from, NULL);
     const struct kl_net *n = c->loop->net;
     if (n->options.connection_protection && !c->local &&
         !kl_limiter_take(n->requests, kl_ip_limit_key(&c->ip), kl_clock_mono_ns())) {

@@ -10,6 +10,7 @@ import type { TLSSocket } from 'node:tls';
 import { createCertificate } from '../lib/certificate.js';
 import { adjustableClock } from '../lib/clock.js';
 import { SECRET } from '../lib/cluster.js';
+import { encode, op, Raw, upgradeRequest } from '../lib/frames.js';
 import { pgBin } from '../lib/pg.js';
 import { eventually } from '../lib/random.js';
 import { Server, makeTempDir } from '../lib/server.js';
@@ -322,4 +323,14 @@ test('TLS can be required, and the PostgreSQL protocol can be disabled', remote,
   wire.send(startup({ user: 'alice' }));
   assert.equal(String(await wire.bytes(5)), 'HTTP/');
   wire.close();
+});
+
+// The relay between groups takes over its connection in the same way, and its startup message can arrive as early.
+test('a startup message that arrives before an upgrade has completed is not lost', async (t) => {
+  const request = upgradeRequest('/v1/ws/migration', { Authorization: `Bearer ${server.root().token}` });
+  const raw = await Raw.request(server.port, request, encode(op.binary, startup({ user: 'root' })));
+  t.after(() => raw.end());
+  assert.equal(raw.status, 101);
+  const output = () => Buffer.concat(raw.frames.map(({ payload }) => payload));
+  await eventually(() => assert.ok(output().includes(message('Z', Buffer.from('I')))));
 });
