@@ -326,6 +326,8 @@ for (const executor of ['native', 'duckdb']) {
       await root.ok(`UPDATE auth.users SET raw_user_meta_data = '{"name": "Ann"}' WHERE true`);
       const wire = await Wire.connect(server, { user: ANN });
       assert.equal(await text(wire, `SELECT ${level}, auth.jwt() #>> '{user_metadata,name}'`), '4,Ann');
+      await root.ok(`UPDATE auth.users SET raw_user_meta_data = '{"name": "Anna"}' WHERE true`);
+      assert.equal(await text(wire, "SELECT auth.jwt() #>> '{user_metadata,name}'"), 'Ann');
       await root.ok(set('5'));
       await assert.rejects(wire.rows('SELECT 1'), /app_metadata was changed/);
       socket.drop();
