@@ -190,6 +190,16 @@ void kl_tokens_touch_user(struct kl_tokens *t, struct kl_slice user) {
     record_change(t, &t->changed_at[kl_user_slot(user)]);
 }
 
+void kl_tokens_touch_account(struct kl_tokens *t, struct kl_slice user, struct kl_account_cursors at) {
+    t->user_cursor[kl_user_slot(user)] = at.user_tables;
+    t->shared_cursor[kl_user_slot(user)] = at.shared_tables;
+    kl_tokens_touch_user(t, user);
+}
+
+struct kl_account_cursors kl_tokens_account_cursors(const struct kl_tokens *t, struct kl_slice user) {
+    return (struct kl_account_cursors){t->user_cursor[kl_user_slot(user)], t->shared_cursor[kl_user_slot(user)]};
+}
+
 uint64_t kl_tokens_slot_changed_at(const struct kl_tokens *t, size_t slot) {
     uint64_t all = t->all_changed_at, own = t->changed_at[slot];
     return KL_MAX(all, own);

@@ -1,6 +1,5 @@
 /* CREATE, ALTER, DROP and RESTORE USER. Passwords are hashed on dedicated threads, and the metadata writer then changes
  * the user record, together with its row in auth.users (account_change.h). */
-#include "auth/changes.h"
 #include "auth/imported_hash.h"
 #include "auth/password_account.h"
 #include "auth/self_deleted.h"
@@ -16,6 +15,7 @@
 #include "modules/users/users.h"
 #include "request/steps.h"
 #include "sql/plan/plan_account.h"
+#include "storage/writer/account_metadata.h"
 #include "storage/writer/erased.h"
 #include "txn/open.h"
 
@@ -493,7 +493,7 @@ static void user_done(struct kl_task *t) {
             kl__erasure_reread(r->engine, u->erasure.user);
         }
     } else {
-        kl_tokens_touch_user(r->engine->options.tokens, u->stmt->bound.plan->user->id);
+        kl__account_changed(r->engine, u->stmt->bound.plan->user->id);
         if (u->was_admin != u->is_admin) {
             kl__admins_changed(r->engine);
         }

@@ -14,13 +14,16 @@
  *   - a commit is too large to be matched row by row         KL_LIVE__LOST, from match_changes.c
  *   - a follower lacks the old version of an archived row    KL_LIVE__LOST, from match_changes.c
  *   - the table is altered                                   kl_live__sub_table_altered
+ *   - the user's claims change                               kl_live__sub_update_claims
  *
  * To catch up, a subscription acquires a load slot on its event loop, requests a sync point from the writer thread, and
  * then starts the load. It holds no snapshot while it waits for a slot.
  *
  * README.md explains why these steps neither skip nor repeat a change. */
+#include "auth/changes.h"
 #include "live/load.h"
 #include "storage/writer/closed_tables.h"
+#include "storage/writer/state.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -118,11 +121,13 @@ void kl_live__sub_fall_behind(struct kl_live__sub *s, int64_t seq) {
         kl_live__sub_set_state(s, KL_LIVE__BEHIND);
         kl_count(&s->client->hub->to_catch_up, 1);
         kl_live__sub_continue(s);
+    } else if (s->has_old_claims) {
+        s->new_claims_seq = KL_MIN(s->new_claims_seq, seq);
     }
 }
 
 bool kl_live__sub_accepts(struct kl_live__sub *s, size_t bytes, int64_t seq) {
-    if (s->state == KL_LIVE__LIVE && kl_live__output_is_full(s->client, bytes)) {
+    if (s->state == KL_LIVE__BEHIND || (s->state == KL_LIVE__LIVE && kl_live__output_is_full(s->client, bytes))) {
         kl_live__sub_fall_behind(s, seq - 1);
     } else if (s->state == KL_LIVE__LOADING) {
         return kl_live__load_accepts(s->load, bytes);
@@ -131,12 +136,14 @@ bool kl_live__sub_accepts(struct kl_live__sub *s, size_t bytes, int64_t seq) {
     return s->state == KL_LIVE__LIVE;
 }
 
-void kl_live__sub_deliver(struct kl_live__sub *s, struct kl_frame *f) {
+void kl_live__sub_deliver(struct kl_live__sub *s, struct kl_frame *f, int64_t seq) {
     kl_frame_ref(f);
     if (s->state == KL_LIVE__LOADING) {
         kl_live__frames_add(&s->load->buffered, f, false);
+        s->load->buffered_seq = seq;
     } else {
         kl_live__sub_send(s, f);
+        s->cursor = KL_MAX(s->cursor, seq);
     }
 }
 
@@ -268,6 +275,9 @@ void kl_live__sub_table_altered(struct kl_live__sub *s, int64_t seq) {
 
     if (s->state == KL_LIVE__LIVE) {
         set_cursor(s, KL_MAX(seq, s->cursor)); /* on a follower, the cursor may already be past `seq` */
+    } else if (s->has_old_claims) {
+        set_cursor(s, KL_MAX(KL_MIN(seq, s->new_claims_seq), s->cursor));
+        s->has_old_claims = false;
     }
     kl_live__sub_set_state(s, KL_LIVE__JOINING);
     kl_live__sub_continue(s);
@@ -281,7 +291,28 @@ static bool has_other_claims(const struct kl_live__query *q, struct kl_slice cla
     return q != NULL && kl_live__query_uses_session(q) && !kl_claims_same(kl_live__query_session(q).claims, claims);
 }
 
+/* Returns true if the subscription is sending only the changes of a stored table, which no resync can replace. */
+static bool is_sending_only_changes(const struct kl_live__sub *s) {
+    const struct kl_live__query *q = s->group->query;
+    return s->state == KL_LIVE__LIVE && !s->snapshot && s->observer == NULL && !kl_live__query_is_rerun(q) &&
+           kl_table_is_stored(q->plan->table);
+}
+
+/* Returns the _seq after which the new claims of a LIVE subscription apply. An idle event loop notices a changed
+ * account late, so this is the position of that change. If there was none, the claims come from a new token. */
+static int64_t claims_changed_seq(const struct kl_live__sub *s) {
+    struct kl_engine *e = s->client->hub->live->engine;
+    const enum kl_table_type type = s->group->query->plan->table->type;
+    const struct kl_account_cursors at =
+        kl_tokens_account_cursors(e->options.tokens, kl_live__query_user(s->group->query));
+    const int64_t seq = type == KL_TABLE_SHARED ? at.shared_tables : at.user_tables;
+    return seq >= s->cursor ? seq : kl_engine_cursor(e, type);
+}
+
 void kl_live__sub_update_claims(struct kl_live__sub *s, struct kl_slice claims, int64_t *until_ns) {
+    if (s->has_old_claims) { /* it will be bound with the latest claims */
+        return;
+    }
     if (!has_other_claims(s->viewer != NULL ? s->viewer->query : s->group->query, claims) &&
         !has_other_claims(s->next_query, claims)) {
         return;
@@ -295,6 +326,18 @@ void kl_live__sub_update_claims(struct kl_live__sub *s, struct kl_slice claims, 
     }
     if (s->flags & KL_LIVE__SUB_STARTED && !kl_live__query_is_rerun(s->group->query)) {
         s->flags |= KL_LIVE__SUB_NEW_COLUMNS;
+    }
+
+    /* Earlier changes may still be on their way to this event loop. The subscription stays in its group until a sync
+     * point, without sending anything, to find the first of them. */
+    if (is_sending_only_changes(s)) {
+        s->has_old_claims = true;
+        s->new_claims_seq = claims_changed_seq(s);
+        kl_live__sub_fall_behind(s, s->cursor);
+        return;
+    }
+    if (s->snapshot) {
+        s->cursor = 0; /* a sync request must wait for the resync */
     }
     kl_live__sub_table_altered(s, s->cursor);
 }
@@ -340,6 +383,7 @@ static void finish_load(struct kl_live__sub *s, struct kl_live__load *ld) {
     }
     set_cursor(s, ld->upto);
     if (!ld->lost) {
+        s->cursor = KL_MAX(s->cursor, ld->buffered_seq);
         kl_live__sub_set_state(s, KL_LIVE__LIVE);
     }
 }
@@ -420,8 +464,8 @@ static void start_sending(struct kl_live__sub *s, struct kl_live__sync_point *p)
         kl_live__hub_free_slot(p->hub, p->sub);
         if (s->group->policy_sets != NULL) {
             replace_sets(&s->group->policy_sets->sent, p->sets);
-            set_cursor(s, p->upto);
         }
+        set_cursor(s, p->upto);
         return;
     }
 
@@ -507,6 +551,11 @@ static void handle_sync_point(struct kl_live__sub *s, struct kl_live__sync_point
         kl_live__sub_set_group(s, p->joined);
     }
     s->tries = 0;
+    if (s->has_old_claims) { /* all earlier changes of the old query have arrived */
+        kl_live__hub_free_slot(p->hub, p->sub);
+        kl_live__sub_table_altered(s, s->new_claims_seq);
+        return;
+    }
 
     /* The writer thread cannot match changes without current results of the policy subqueries, and does not evaluate
      * them itself. They are read from this snapshot in the query pool. */

@@ -43,7 +43,7 @@ static void deliver_change(struct kl_live__hub *h, const struct kl_live__event *
         }
         struct kl_frame *f = address_change(h, cache, s, event);
         if (f != NULL) {
-            kl_live__sub_deliver(s, f);
+            kl_live__sub_deliver(s, f, e->seq);
         } else {
             /* Without memory for the message, the subscription reads the change from storage. */
             kl_live__sub_fall_behind(s, e->seq - 1);

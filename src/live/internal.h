@@ -442,8 +442,9 @@ struct kl_live__sub {
     struct kl_live__load_remainder *remainder;
     struct kl_live__sub_options *options; /* NULL if the client specified no options; owned */
     /* The client has every change up to this _seq, unless an interrupted read is recorded in `remainder`. In state
-     * LIVE, the cursor advances only for re-run queries. */
+     * LIVE, changes that do not match the query do not advance it. */
     int64_t cursor;
+    int64_t new_claims_seq; /* with has_old_claims: the _seq after which it will continue; a missed change lowers it */
     _Atomic uint64_t changes; /* number of change messages sent */
     _Atomic uint64_t rows;    /* number of rows sent in batches, at the start and at every resync */
     /* query pool time used to read the subscription's rows, plus its share of the query's re-runs */
@@ -465,6 +466,7 @@ struct kl_live__sub {
     uint8_t lane;
     bool snapshot;       /* the client requested the initial rows; never modified */
     bool has_older_form; /* as in struct kl_live_subscribe; never modified */
+    bool has_old_claims; /* the subscription is BEHIND, and must be bound again at its next sync point */
     char id[];           /* the subscription id, followed by the user named in EXECUTE AS USER */
 };
 enum {
@@ -534,7 +536,7 @@ void kl_live__sub_continue(struct kl_live__sub *s);
  * change from storage later. */
 bool kl_live__sub_accepts(struct kl_live__sub *s, size_t bytes, int64_t seq);
 /* Sends or buffers a change that the subscription has accepted. The caller keeps its reference to `f`. */
-void kl_live__sub_deliver(struct kl_live__sub *s, struct kl_frame *f);
+void kl_live__sub_deliver(struct kl_live__sub *s, struct kl_frame *f, int64_t seq);
 /* Handles a change that could not be sent or buffered. The subscription will read the changes after `seq` from
  * storage. */
 void kl_live__sub_fall_behind(struct kl_live__sub *s, int64_t seq);

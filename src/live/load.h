@@ -92,6 +92,7 @@ struct kl_live__load {
     struct kl_live__frames pending;
     /* The following fields belong to the event loop. */
     struct kl_live__frames buffered; /* changes that have arrived during the load */
+    int64_t buffered_seq;            /* _seq of the last of them */
     bool lost;                       /* changes were dropped, so the subscription must catch up after the load */
     bool waits;    /* the load is waiting for its client to read, and is listed in hub->waiting_loads */
     bool has_slot; /* the load counts against its event loop's limit on concurrent loads */

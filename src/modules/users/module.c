@@ -1,6 +1,5 @@
 /* The module descriptor of accounts and sessions, and of their export and erasure. */
 #include "storage/writer/module.h"
-#include "auth/changes.h"
 #include "auth/self_deleted.h"
 #include "kv/scrub.h"
 #include "modules/state.h"
@@ -11,6 +10,7 @@
 #include "modules/users/signup.h"
 #include "modules/users/users.h"
 #include "storage/quota/quota.h"
+#include "storage/writer/account_metadata.h"
 #include "storage/writer/shard_map.h"
 
 #define LOGINS_MS 2000
@@ -151,7 +151,7 @@ static enum kl_rc update_sessions(struct kl_engine *e, const struct kl_map *pend
     for (size_t it = 0; (en = kl_map_next(pending, &it)) != NULL;) {
         admins_changed |= ((uintptr_t)en->value & ADMIN_CHANGED) != 0;
         if ((uintptr_t)en->value & CACHE_INVALID) {
-            kl_tokens_touch_user(e->options.tokens, kl_slice(en->key, en->key_len));
+            kl__account_changed(e, kl_slice(en->key, en->key_len));
         }
     }
     if (admins_changed) {

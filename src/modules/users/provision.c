@@ -5,7 +5,6 @@
  *
  * The same request may arrive twice, or from several nodes concurrently. The metadata writer thread serializes them. */
 #include "modules/users/provision.h"
-#include "auth/changes.h"
 #include "auth/identity.h"
 #include "base/json.h"
 #include "modules/users/account_change.h"
@@ -13,6 +12,7 @@
 #include "modules/users/erasure/erasure.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/rpc/routing.h"
+#include "storage/writer/account_metadata.h"
 #include "storage/writer/replicate.h"
 
 struct provision {
@@ -106,7 +106,7 @@ static enum kl_rc handle_provision(
     KL_TRY(commit_provision(e, &p, err));
     if (p.updated) {
         /* Invalidate cached sessions, because their claims include the old email address. */
-        kl_tokens_touch_user(e->options.tokens, p.user.id);
+        kl__account_changed(e, p.user.id);
     }
     if (kl__has_other_groups(e)) {
         kl_buf_le64(response, e->sharding->feed_position);

@@ -13,10 +13,10 @@
  *
  * Supabase's clients request links instead, which log in and set the password of the sign-up (ADR 089). They
  * can also request a magic link, which logs in to the address's account, or creates one without a password. */
-#include "auth/changes.h"
 #include "auth/mail_details.h"
 #include "modules/state.h"
 #include "modules/users/signup_apply.h"
+#include "storage/writer/account_metadata.h"
 #include "storage/writer/pool.h"
 #include "txn/open.h"
 
@@ -92,7 +92,7 @@ static void finish_signup(struct kl_task *task) {
     op->rc = x->change.cmd.rc;
     op->err = x->change.cmd.err;
     if (op->rc == KL_OK && x->changes_user) {
-        kl_tokens_touch_user(e->options.tokens, x->user);
+        kl__account_changed(e, x->user);
     }
     if (op->rc == KL_OK && x->ends_sessions) {
         kl__open_end_user(e, x->user, false);

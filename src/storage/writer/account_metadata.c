@@ -62,11 +62,16 @@ enum kl_rc kl__account_metadata_copy(struct kl__writer *w, size_t first, struct 
     return KL_OK;
 }
 
+void kl__account_changed(struct kl_engine *e, struct kl_slice user) {
+    const struct kl_account_cursors now = {kl_engine_cursor(e, KL_TABLE_USER), kl_engine_cursor(e, KL_TABLE_SHARED)};
+    kl_tokens_touch_account(e->options.tokens, user, now);
+}
+
 void kl__account_metadata_committed(const struct kl__writer *w) {
     for (size_t i = 0; i < w->n_changes; i++) {
         struct account_row row;
         if (read_change(&w->changes[i], &row)) {
-            kl_tokens_touch_user(w->engine->options.tokens, kl_slice_str(row.id));
+            kl__account_changed(w->engine, kl_slice_str(row.id));
         }
     }
 }

@@ -212,3 +212,11 @@ export class Socket {
     this.ws.terminate();
   }
 }
+
+/** Summarizes the rows and resyncs in the messages of a subscription that selects `id`, as in "insert 7". */
+export function eventsOf(messages: Message[]): string[] {
+  return messages.flatMap((message) => {
+    const rows = (message.rows ?? message.old_values ?? []) as Row[];
+    return message.resync ? ['resync'] : rows.map(({ id }) => `${message.change_type ?? 'row'} ${id}`);
+  });
+}

@@ -1,7 +1,7 @@
 // Holds each asynchronous step of a subscription at a fault point, and changes the subscription's user, table or shard
 // meanwhile. Rows are written before and after that event. Once the step has continued, each subscriber must either
 // equal a new SELECT, or have ended with the error that belongs to the event. It must never have received a row twice,
-// or a row that was written after it lost access.
+// or a row that was written after it lost access. A subscriber to changes only must receive exactly the later writes.
 //
 // Options: { singleGroup: 'server internals' }
 import assert from 'node:assert/strict';
@@ -18,14 +18,17 @@ import { shardOf, startEightShards } from '../lib/moves.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { describe, type Options, slowIf, test } from '../lib/test.js';
-import { Socket } from '../lib/ws.js';
+import { eventsOf, type Message, Socket } from '../lib/ws.js';
 
 const CONFIG = { 'execution.query_threads': 12, 'live.reevaluate_min_interval_ms': 1 }; // held steps occupy threads
 const LOAD_SLOTS = 24; // of one user on one event loop
 const ORG = "(auth.jwt() -> 'app_metadata' ->> 'org')";
-const TABLES = ['notes', 'messages', 'drafts'];
+const TABLES = ['notes', 'messages', 'drafts', 'log'];
 
-/** The policy of `notes` reads the claims, that of `messages` also a table, and `drafts` is a USER table. */
+/**
+ * The policy of `notes` reads the claims, that of `messages` also a table, and `drafts` is a USER table. The policy of
+ * `log` reads the claims too, but hides no row.
+ */
 const schema = (ns: string) => `CREATE NAMESPACE ${ns};
   CREATE SHARED TABLE ${ns}.members (user_id UUID REFERENCES auth.users ON DELETE CASCADE, room INT, PRIMARY KEY (user_id, room));
   CREATE POLICY see ON ${ns}.members FOR SELECT USING (user_id = auth.uid());
@@ -34,6 +37,8 @@ const schema = (ns: string) => `CREATE NAMESPACE ${ns};
   CREATE SHARED TABLE ${ns}.messages (id INT PRIMARY KEY, org TEXT, room INT, body TEXT);
   CREATE POLICY see ON ${ns}.messages FOR SELECT
     USING (room IN (SELECT room FROM ${ns}.members WHERE user_id = auth.uid()) AND ${ORG} <> 'c');
+  CREATE SHARED TABLE ${ns}.log (id INT PRIMARY KEY, org TEXT DEFAULT 'all', room INT, body TEXT);
+  CREATE POLICY see ON ${ns}.log FOR SELECT USING (org = 'all' OR org = ${ORG});
   CREATE USER TABLE ${ns}.drafts (id INT PRIMARY KEY, org TEXT, room INT, body TEXT)`;
 
 /** One query for each way to keep a result current. All of them depend on the claims. */
@@ -49,6 +54,15 @@ const queries = (ns: string) => ({
 /** Identifies a version of a row, because each write uses another body. */
 const versionOf = ({ id, body }: Row) => `${id} ${body}`;
 
+/** A subscription to the changes of `log`. Its positions are indexes of Scene.logged. */
+interface Listener {
+  id: string;
+  socket: Socket;
+  messages: Message[];
+  subscribedAt: number;
+  acknowledgedAt?: number;
+}
+
 /** A new user and new tables, with one connection that subscribes to all queries. */
 class Scene {
   private static count = 0;
@@ -58,6 +72,9 @@ class Scene {
   user!: Client;
   socket!: Socket;
   copies: Copy[] = [];
+  readonly listeners: Listener[] = [];
+  /** The events of all writes to `log` that have begun. */
+  readonly logged: string[] = [];
   step?: Hold;
   /** The subscriptions that an administrator has killed. */
   readonly killed = new Set<unknown>();
@@ -74,6 +91,7 @@ class Scene {
     this.user = await this.nodes[0].createUser(this.userId);
     await this.root.all(schema(this.ns));
     await this.root.ok(`INSERT INTO ${this.ns}.members VALUES ('${this.userId}', 0)`);
+    await this.root.ok(`INSERT INTO ${this.ns}.log (id) SELECT generate_series(1, 20)`);
     await this.setOrg('a');
     await this.write('initial');
     this.copies = Object.entries(queries(this.ns)).map(([id, sql]) =>
@@ -89,6 +107,15 @@ class Scene {
 
   subscribe(): void {
     this.copies.forEach((copy) => copy.attach(this.socket));
+
+    const { socket, logged, listeners } = this;
+    const listener: Listener = { id: `changes${listeners.length}`, socket, messages: [], subscribedAt: logged.length };
+    listeners.push(listener);
+    socket.handlers.set(listener.id, (message) => {
+      listener.acknowledgedAt ??= logged.length;
+      listener.messages.push(message);
+    });
+    socket.subscribe(listener.id, `SELECT id, body FROM ${this.ns}.log`, null);
   }
 
   /** Waits until the server has responded to everything so far. Subscribes again after retryable errors. */
@@ -127,16 +154,29 @@ class Scene {
   async write(label: string, tables = TABLES): Promise<void> {
     const first = 6 * ++this.writes;
     const rows = [0, 1, 2, 3, 4, 5].map((i) => `(${first + i}, '${'abc'[i % 3]}', ${i % 2}, '${label} ${first + i}')`);
-    const statements = tables.flatMap((table) =>
-      [
-        `INSERT INTO ${this.ns}.${table} (id, org, room, body) VALUES ${rows}`,
-        `UPDATE ${this.ns}.${table} SET body = '${label} update ${first}' WHERE id = ${first - 6}`,
-        `DELETE FROM ${this.ns}.${table} WHERE id IN (${first - 3}, ${first - 2})`,
-      ].map((sql) => (table === 'drafts' ? `EXECUTE AS USER '${this.userId}' (${sql})` : sql)),
-    );
+    const statements = tables
+      .filter((table) => table !== 'log')
+      .flatMap((table) =>
+        [
+          `INSERT INTO ${this.ns}.${table} (id, org, room, body) VALUES ${rows}`,
+          `UPDATE ${this.ns}.${table} SET body = '${label} update ${first}' WHERE id = ${first - 6}`,
+          `DELETE FROM ${this.ns}.${table} WHERE id IN (${first - 3}, ${first - 2})`,
+        ].map((sql) => (table === 'drafts' ? `EXECUTE AS USER '${this.userId}' (${sql})` : sql)),
+      );
     for (const sql of [statements.slice(0, 6), statements.slice(6)].filter((part) => part.length > 0)) {
       await this.root.all(sql.join(';')); // the SHARED tables and the USER table may be in different groups
     }
+    if (tables.includes('log')) {
+      await this.writeLog();
+    }
+  }
+
+  /** Changes three rows of `log`. No row changes twice, because a catch-up would combine its events. */
+  private async writeLog(): Promise<void> {
+    const [inserted, updated, deleted] = [100 + this.writes, this.writes, 10 + this.writes];
+    this.logged.push(`insert ${inserted}`, `update ${updated}`, `delete ${deleted}`);
+    await this.root.all(`INSERT INTO ${this.ns}.log (id) VALUES (${inserted});
+      UPDATE ${this.ns}.log SET body = 'new' WHERE id = ${updated}; DELETE FROM ${this.ns}.log WHERE id = ${deleted}`);
   }
 
   async moveShard(group: number): Promise<void> {
@@ -237,7 +277,7 @@ interface Event {
   /** The tables that can still be written afterwards. The default is all. */
   tables?: string[];
   /** Returns the code of the permanent error with which a subscription must end, or undefined if it continues. */
-  error?: (scene: Scene, copy: Copy) => string | undefined;
+  error?: (scene: Scene, subscriber: { id: string; sql: string }) => string | undefined;
   /** The connection ends. If the user's login is still valid, the client resumes on a new one. */
   ends?: 'connection' | 'login';
 }
@@ -262,7 +302,7 @@ const EVENTS = {
   },
   REVOKE: {
     run: (scene) => scene.each((table) => `REVOKE SELECT ON ${table} FROM authenticated`, ['notes', 'messages']),
-    error: (_, { sql }) => (sql.includes('drafts') ? undefined : 'UNAUTHORIZED'),
+    error: (_, { sql }) => (/notes|messages/.test(sql) ? 'UNAUTHORIZED' : undefined),
   },
   'DROP TABLE': { run: (scene) => scene.each((table) => `DROP TABLE ${table}`), tables: [], error: () => 'NOT_FOUND' },
   'an erasure': {
@@ -327,6 +367,24 @@ async function checkSubscriber(scene: Scene, copy: Copy, error: string | undefin
   assert.deepEqual(anomalies, [], context);
 }
 
+/** Checks that each subscriber to changes has received every write since its start exactly once, and in order. */
+function checkListeners(scene: Scene, event: Event): void {
+  for (const { id, socket, messages, subscribedAt, acknowledgedAt } of scene.listeners) {
+    const context = `${id}: ${JSON.stringify(messages)}`;
+    const events = eventsOf(messages);
+    const error = messages.find(({ type }) => type === 'error');
+    const start = events.length > 0 ? scene.logged.indexOf(events[0]) : scene.logged.length;
+    assert.ok(start >= subscribedAt, context);
+    if (socket === scene.socket && event.ends !== 'login') {
+      assert.equal(error?.code, event.error?.(scene, { id, sql: 'log' }), context);
+    }
+
+    const hasEnded = error !== undefined || socket !== scene.socket || event.ends === 'login';
+    assert.deepEqual(events, scene.logged.slice(start, hasEnded ? start + events.length : undefined), context);
+    assert.ok((hasEnded && events.length === 0) || start <= acknowledgedAt!, context);
+  }
+}
+
 /** Checks that the connection of an ended login has closed, and has received nothing that was written later. */
 async function checkLoggedOut({ socket, copies }: Scene): Promise<void> {
   socket.send({ type: 'sync', id: 1001 }); // an idle connection would notice it only at its next periodic check
@@ -353,7 +411,8 @@ async function cross(scene: Scene, point: string, phase: Phase, event: Event): P
   await scene.step.release();
 
   if (event.ends === 'login') {
-    return await checkLoggedOut(scene);
+    await checkLoggedOut(scene);
+    return checkListeners(scene, event);
   }
   if (event.ends === 'connection') {
     await scene.socket.waitClosed();
@@ -377,6 +436,7 @@ async function cross(scene: Scene, point: string, phase: Phase, event: Event): P
     assert.deepEqual([...copy.rows.values()].map(versionOf).sort(), visible, copy.id);
     receivedVersions(copy);
   }
+  checkListeners(scene, event);
 }
 
 /** Closes the connection, checks that no subscription remains, and restores the initial state of the servers. */
@@ -437,6 +497,7 @@ describe('one server', () => {
     await becomeLive(scene);
     const sql = "SELECT concat_ws(' ', subscription_id, maintenance, shared::text) FROM system.live ORDER BY 1";
     assert.deepEqual((await scene.root.rows(sql)).flat(), [
+      'changes0 filter false',
       'filter filter false',
       'maintained rows false',
       'own filter false',
