@@ -213,6 +213,11 @@ static enum kl_rc check_numbers(struct kl_config_loader *l) {
         return FAIL(l, auth_min_password_length, NULL, "%lld is above auth.max_password_length (%lld)",
             (long long)c->auth_min_password_length, (long long)c->auth_max_password_length);
     }
+    /* A client renews its session only shortly before its access token expires, so the session must last longer. */
+    if (c->auth_session_days > 0 && c->auth_session_days * 24 <= c->auth_jwt_expiry_hours) {
+        return FAIL(l, auth_session_days, NULL, "%lld must be longer than auth.jwt_expiry_hours (%lld hours)",
+            (long long)c->auth_session_days, (long long)c->auth_jwt_expiry_hours);
+    }
     return KL_OK;
 }
 

@@ -251,6 +251,7 @@ static void test_validation(void **state) {
     expect_error("[websocket]\nheartbeat_interval_secs = 120", NULL, ":2: websocket.heartbeat_interval_secs", "below");
     expect_error(
         "[auth]\nmin_password_length = 20\nmax_password_length = 10", NULL, "auth.min_password_length", "above");
+    expect_error("[auth]\nsession_days = 1", NULL, "auth.session_days", "longer than auth.jwt_expiry_hours");
     expect_error("[server]\npublic_origin = 'example.com'", NULL, "server.public_origin = example.com", "http(s)://");
     expect_error("[server]\npublic_origin = 'ftp://example.com'", NULL, "server.public_origin", "http(s)://");
     expect_error("[server]\npublic_origin = 'https://example.com/x'", NULL, "server.public_origin", "without a path");
