@@ -46,7 +46,8 @@ indexedDB.open = (name, version) => {
 
 Object.defineProperty(IDBTransaction.prototype, 'oncomplete', {
   set(this: IDBTransaction, listener: () => void) {
-    const report = () => (faults().storage === 'finishes late' ? setTimeout(report, 100) : listener());
+    const isLate = () => faults().storage === 'finishes late';
+    const report = () => (isLate() ? setTimeout(report, 100) : listener()); // polls until the fault ends
     this.addEventListener('complete', report);
   },
 });
