@@ -22,7 +22,7 @@ let server: Server;
 let db: Wire;
 const connect = () => Wire.connect(server, { user: 'admin' });
 
-/** Returns the size of the caches of all groups, because a transaction's snapshot may be in either. */
+/** Returns the size of the caches of all groups, because the reads run in the one that has their user. */
 async function cachedBytes(): Promise<number> {
   const sizes = await Promise.all(server.nodes.map((node) => node.root().value(CACHED_BYTES)));
   return sizes.map(Number).reduce((a, b) => a + b);
@@ -64,7 +64,10 @@ test('appending to a value takes linear memory, and the table stays cached', asy
   await assertPieces(db, 401);
 });
 
-test('a snapshot keeps its version, even after newer readers have cached columns without it', async () => {
+// After a move, the reads run in a group that has not cached the table, so the snapshot pins nothing.
+test('a snapshot keeps its version, even after newer readers have cached columns without it', {
+  singleGroup: 'server internals',
+}, async () => {
   const reader = await connect();
   await append(49);
   await reader.rows('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT id FROM messages WHERE id = 2');

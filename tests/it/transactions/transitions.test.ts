@@ -471,7 +471,7 @@ describe('a lock wait', () => {
   testTransactions();
 });
 
-describe('a lock wait on two groups', { tier: 'slow' }, () => {
+describe('a lock wait on two groups', { tier: 'slow', singleGroup: 'server internals' }, () => {
   before(async () => {
     const cluster = await startEightShards(config, replaceableFaults);
     await addGroup(cluster, 1, { env: replaceableFaults });
