@@ -327,8 +327,7 @@ static enum kl_rc check_before_statement(struct kl__run *r, const struct kl__stm
     if (r->request->cancelled) {
         return KL_E_CANCELLED;
     }
-    bool is_later = r->current > 0 || r->do_block != NULL || r->retries > 0;
-    return is_later && s->piece == 0 && s->step_index == 0 ? kl__run_renew_access(r) : KL_OK;
+    return s->piece == 0 && s->step_index == 0 ? kl__run_renew_access(r) : KL_OK;
 }
 
 /* Returns false for the statements that may read the rows of all users without keeping a transaction open. */
@@ -570,6 +569,7 @@ static void resume_statement(struct kl__run *r) {
 static void retry_statement(struct kl__run *r) {
     bool has_committed_ddl = r->defined.own != NULL;
     kl_catalog_state_release(&r->defined);
+    kl__run_recheck_access(r); /* before a restart, which could fail and leave the notices of this attempt */
 
     if (r->rc == KL_E_CONFLICT && kl__compound_restart(r)) {
         run_statements(r);
@@ -592,7 +592,6 @@ static void retry_statement(struct kl__run *r) {
         }
     }
 
-    kl__run_recheck_access(r);
     if (kl__user_deactivate_jobs(r, await_groups)) {
         return;
     }

@@ -4,10 +4,17 @@
 #include "auth/claims.h"
 #include "modules/users/users.h"
 #include "request/function_call.h"
+#include "sql/exec/notices.h"
 #include "txn/open.h"
 
 static enum kl_rc check_caller(struct kl__run *r) {
     return r->request->check_caller != NULL ? r->request->check_caller(r->request) : KL_OK;
+}
+
+/* Returns false if the statement runs as the caller. The pointers also differ if callers act as themselves, which
+ * replaces the claims of a token. */
+static bool acts_as_user(const struct kl__run *r, const struct kl__stmt *s) {
+    return s->session.user.ptr != r->request->session.user.ptr;
 }
 
 /* Returns the claims with which the statement would be bound now. check_caller renews those of the caller. */
@@ -22,9 +29,8 @@ static enum kl_rc current_claims(
         return KL_OK;
     }
 
-    /* The pointers also differ if callers act as themselves, which replaces the claims of a token. */
     struct kl_session now = x->session;
-    if (s->session.user.ptr != now.user.ptr) {
+    if (acts_as_user(r, s)) {
         KL_TRY(kl_engine_act_as(r->engine, &now, s->session.user, arena, r->err));
     }
     *ret = now.claims;
@@ -51,8 +57,14 @@ static enum kl_rc bind_if_claims_differ(struct kl__run *r, struct kl__stmt *s) {
 }
 
 enum kl_rc kl__run_renew_access(struct kl__run *r) {
+    /* Even the first statement may have waited, for example to be bound in the query pool. */
+    struct kl__stmt *s = &r->stmts[r->current];
+    bool is_first = r->current == 0 && r->do_block == NULL && r->retries == 0;
+    if (is_first && !may_be_outdated(r, s)) {
+        return KL_OK;
+    }
     KL_TRY(check_caller(r));
-    return bind_if_claims_differ(r, &r->stmts[r->current]);
+    return bind_if_claims_differ(r, s);
 }
 
 enum kl_rc kl__run_renew_claims(struct kl__run *r, struct kl__stmt *s) {
@@ -98,15 +110,41 @@ bool kl__run_account_has_changed(const struct kl__run *r) {
     return has_changed(r, r->request->session.actor) || has_changed(r, r->ctx.session->user);
 }
 
+/* ---- before a result leaves the server ---- */
+
+/* Returns true, after replacing r->rc and r->err, if the access has been revoked. */
+static bool withhold_if_revoked(struct kl__run *r) {
+    /* The check overwrites r->err even if it succeeds. Successes are frequent, and need no copy. */
+    struct kl_err original;
+    if (r->rc != KL_OK) {
+        original = *r->err;
+    }
+
+    enum kl_rc rc = kl__run_check_access(r);
+    if (rc != KL_OK) {
+        r->rc = rc;
+        kl_buf_clear(&r->request->notices->entries);
+    } else if (r->rc != KL_OK) {
+        *r->err = original;
+    }
+    return rc != KL_OK;
+}
+
+bool kl__run_withhold_if_revoked(struct kl__run *r) {
+    /* Any other error would imply that nothing has been committed. */
+    return r->rc != KL_E_COMMIT_UNKNOWN && kl__run_account_has_changed(r) && withhold_if_revoked(r);
+}
+
 static bool only_reads(const struct kl__stmt *s) {
     return s->is_bound && s->bound.plan->kind == KL_PLAN_SELECT && !kl_plan_is_write(s->bound.plan) &&
            !kl__is_function_call(s);
 }
 
 void kl__run_recheck_access(struct kl__run *r) {
-    /* The statement may have waited for its snapshot, and then have used rows that were written after a revocation. */
-    if (r->rc == KL_OK && (only_reads(&r->stmts[r->current]) || (r->open != NULL && kl__run_account_has_changed(r)))) {
-        r->rc = kl__run_check_access(r);
+    if (r->rc == KL_OK && only_reads(&r->stmts[r->current])) {
+        withhold_if_revoked(r); /* this also finds a token that has expired */
+    } else if (r->open != NULL || (r->rc != KL_OK && r->is_repeatable)) {
+        kl__run_withhold_if_revoked(r);
     }
 }
 

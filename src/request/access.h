@@ -1,5 +1,9 @@
 /* Checks, while a request runs, that its caller still has the access with which it began. Runs on the request's event
- * loop. */
+ * loop.
+ *
+ * A statement can wait or restart, and then read rows that were written after a revocation with its old plan. Its rows,
+ * its error and its notices can all reveal them. Every outcome therefore passes kl__run_withhold_if_revoked, either
+ * before its commit or, if there is none, before it is sent. */
 #ifndef KL_REQUEST_ACCESS_H
 #define KL_REQUEST_ACCESS_H
 
@@ -20,7 +24,11 @@ enum kl_rc kl__run_check_access(struct kl__run *r);
 /* Returns true if the account of the caller, or of the user whom the statement acts as, may have changed since the
  * request began. Any thread that owns the run. */
 bool kl__run_account_has_changed(const struct kl__run *r);
-/* Calls kl__run_check_access after a statement has succeeded, unless it has committed. Stores the result in r->rc. */
+/* Checks the access after an attempt that has committed nothing, and whose result is in r->rc and r->err. If the access
+ * has been revoked, replaces both, discards the request's notices, and returns true. Protocols discard the rows of a
+ * request that fails. */
+bool kl__run_withhold_if_revoked(struct kl__run *r);
+/* Works like kl__run_withhold_if_revoked for statement r->current, which has ended, unless it may have committed. */
 void kl__run_recheck_access(struct kl__run *r);
 /* Applies the check of SET ROLE for set_config(). Runs on the thread that evaluates the call. */
 enum kl_rc kl__check_role(struct kl_sequence_calls *calls, struct kl_slice role, struct kl_err *err);

@@ -36,6 +36,7 @@ static void run_step_in_pool(struct kl_task *t) {
     struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
     if (r->step != send_in_pool) { /* that statement may have committed */
         (void)(r->lock_wait.then != NULL && kl_fault("lock.retry"));
+        (void)(r->request->session.actor_role == KL_ROLE_USER && kl_fault("request.user_step"));
         kl_pool_allow_preemption(&r->request->cancelled);
     }
     run_step(t);

@@ -9,6 +9,7 @@
  * Rows of STREAM tables are stored in the writer thread's own memory, so no other thread can write them. For such a
  * table, the nested query runs in the query pool and its rows are passed to the writer. Policy subqueries that the
  * writer cannot evaluate immediately, and the slow filter of a DELETE, are also evaluated in the pool. */
+#include "request/access.h"
 #include "request/attempt.h"
 #include "request/groups/cross_shard.h"
 #include "request/lock_tables.h"
@@ -276,6 +277,35 @@ static enum kl_rc choose_stream_rows(struct kl__run *r, struct kl_policy_state *
     return rc;
 }
 
+/* Posts the writer command. The writer thread then owns the request's state. */
+static void post_command(struct kl__run *r) {
+    enum kl_rc rc = kl__cmd_post(&r->write.cmd);
+    if (rc != KL_OK) {
+        fail_write(r, rc);
+    }
+}
+
+static void post_unless_revoked(struct kl__run *r) {
+    r->rc = KL_OK;
+    if (kl__run_withhold_if_revoked(r)) {
+        end_write(r);
+    } else {
+        post_command(r);
+    }
+}
+
+/* Continues after the query pool has prepared the command with the result rc. It may have read rows that were written
+ * after a revocation, which only the event loop can check. */
+static void post_prepared(struct kl__run *r, enum kl_rc rc) {
+    if (rc != KL_OK) {
+        fail_write(r, rc);
+    } else if (kl__run_account_has_changed(r)) {
+        kl__run_to_loop(r, post_unless_revoked);
+    } else {
+        post_command(r);
+    }
+}
+
 /* Does the slow parts of a write to a STREAM table in the query pool, and posts the command again. The writer thread
  * then owns the request's state. */
 static void prepare_stream_write(struct kl__run *r) {
@@ -312,12 +342,7 @@ static void prepare_stream_write(struct kl__run *r) {
     kl_snapshot_release(r->engine->options.store, view.snap);
 
     kl_err_clear(&r->write.cmd.err);
-    if (rc == KL_OK) {
-        rc = kl__cmd_post(&r->write.cmd);
-    }
-    if (rc != KL_OK) {
-        fail_write(r, rc);
-    }
+    post_prepared(r, rc);
 }
 
 static void repost_after_wait(struct kl__run *r) {
@@ -388,12 +413,7 @@ static void prepare_and_post(struct kl__run *r) {
     if (rc == KL_OK && kl_write_runs_queries(r->write.bound->plan)) {
         rc = kl__write_query(r, &r->write, kl_pool_thread_state(), r->request->arena, r->err);
     }
-    if (rc == KL_OK) {
-        rc = kl__cmd_post(&r->write.cmd);
-    }
-    if (rc != KL_OK) {
-        fail_write(r, rc);
-    }
+    post_prepared(r, rc);
 }
 
 void kl__write_start(struct kl__run *r) {

@@ -5,6 +5,8 @@
  *                      \-----> RESPONDING -> freed
  *
  * If the stream is lost, the statement is canceled, and is freed as soon as no other thread works on it. */
+#include "auth/changes.h"
+#include "auth/claims.h"
 #include "base/err_codec.h"
 #include "cluster/sharding/sharding.h"
 #include "net/pg/pg.h"
@@ -25,6 +27,7 @@ struct statement {
     struct kl_pgwire_relayed *relayed;
     bool checks_grant;
     struct kl_grant grant;
+    uint64_t generation; /* kl_tokens_generation when the statement began */
     size_t next_block;
     struct kl_buf output;
     struct iovec unsent; /* points into `output` */
@@ -129,14 +132,37 @@ static void on_executed(struct kl_exec *x) {
     continue_result(s);
 }
 
+/* Fails if the user's account has changed since the statement began, and gives other access than the session's claims.
+ * The forwarding node ends such a session, but only at its next statement. */
+static enum kl_rc check_claims(const struct statement *s, struct kl_exec *x) {
+    const struct kl_net_options *o = &s->stream.loop->net->options;
+    if (x->session.role != KL_ROLE_USER || kl_tokens_changed_at(o->tokens, x->session.user) <= s->generation) {
+        return KL_OK;
+    }
+
+    struct kl_user account;
+    struct kl_slice claims;
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    KL_TRY(kl_user_get(o->store, x->session.user, &arena, &account, &x->err));
+    KL_TRY(kl_user_claims(&account, &arena, &claims, &x->err));
+    if (!kl_claims_same_access(claims, x->session.claims)) {
+        return kl_fail(&x->err, KL_E_CONFLICT, "the user's claims changed while the statement was running");
+    }
+    return KL_OK;
+}
+
 /* Checks the login again, because the forwarding node may not know yet that it was revoked. */
 static enum kl_rc check_login(struct kl_exec *x) {
     const struct statement *s = x->ctx;
     const struct kl_net_options *o = &s->stream.loop->net->options;
-    if (s->checks_grant && kl_grant_check(o->tokens, o->store, x->session.user, &s->grant) != KL_GRANT_VALID) {
+    if (!s->checks_grant) {
+        return KL_OK;
+    }
+    if (kl_grant_check(o->tokens, o->store, x->session.user, &s->grant) != KL_GRANT_VALID) {
         return kl_fail(&x->err, KL_E_MISSING_AUTHORIZATION, "the login of this connection is no longer valid");
     }
-    return KL_OK;
+    return check_claims(s, x);
 }
 
 /* Runs the statement. A node without the lease may have old accounts, for example while it replays its log after a
@@ -147,6 +173,7 @@ static void execute(struct kl_task *t) {
     struct kl_net__loop *l = s->stream.loop;
     struct kl_exec *x = exec_of(s);
     bool is_current = kl_net__loop_is_caught_up(l);
+    s->generation = kl_tokens_generation(l->net->options.tokens);
     x->has_caller_session = true;
     x->check_caller = check_login;
     x->done = on_executed;

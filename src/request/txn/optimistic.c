@@ -83,6 +83,15 @@ static void finish_attempt(struct kl__run *r) {
         kl__workspace_release_snapshots(b->ws); /* the request may now wait for a lock or for its client */
     }
 
+    /* Another attempt would have the old claims too. */
+    if (b->rc != KL_OK) {
+        r->rc = b->rc;
+        if (kl__run_withhold_if_revoked(r)) {
+            abort_write(r);
+            return;
+        }
+    }
+
     /* After a conflict, the workspace is uncommitted and no result has been sent, so the attempt can be repeated. */
     if (b->rc == KL_E_CONFLICT &&
         (++b->conflicts <= CONFLICTS_MAX || (b->retries_longer && kl__call_may_retry(&b->call_retries)))) {
@@ -190,8 +199,8 @@ static void commit_after_counters(struct kl__run *r) {
 static void prepare_commit(struct kl__run *r) {
     /* The attempt may have waited in the pool's queue, and taken its snapshot after a revocation. It is not repeated,
      * because its plan has the old claims. */
-    r->rc = kl__run_account_has_changed(r) ? kl__run_check_access(r) : KL_OK;
-    if (r->rc != KL_OK) {
+    r->rc = KL_OK;
+    if (kl__run_withhold_if_revoked(r)) {
         abort_write(r);
     } else if (r->counters.n > 0) { /* these are committed first, so that a crash cannot reissue their values */
         kl__run_store_counters(r, commit_after_counters);

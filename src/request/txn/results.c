@@ -253,6 +253,7 @@ struct kl_steps *kl__steps_after_commit(struct kl__run *r) {
 }
 
 void kl__explain_unsent_results(struct kl__run *r) {
+    r->is_repeatable = false;
     if (r->rc == KL_E_TIMEOUT) { /* that code would imply a rollback */
         kl_err_clear(r->err);
         r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "encoding them exceeds the statement timeout");

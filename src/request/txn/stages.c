@@ -393,10 +393,9 @@ static void release_transaction(struct kl__run *r) {
     r->resume(r);
 }
 
-/* Returns true if the transaction has succeeded, and nothing of it has been committed. */
+/* Returns true if no part of the transaction is known to have been committed. */
 static bool ends_without_commit(const struct kl__txn *x) {
-    enum kl_rc rc = x->run->rc;
-    return (rc == KL_E_END && x->undo_pass == 0) || (rc == KL_OK && !x->writes);
+    return x->undo_pass == 0 && (x->run->rc != KL_OK || !x->writes);
 }
 
 /* Ends the transaction with the result in r->rc, sends its results if it succeeded, and continues with the request's
@@ -408,10 +407,8 @@ static void end_transaction(struct kl__run *r) {
         return;
     }
 
-    /* Its results may have rows that were written after a revocation. A commit has its own check (optimistic.c). */
-    if (ends_without_commit(x) && kl__run_account_has_changed(r)) {
-        enum kl_rc rc = kl__run_check_access(r);
-        r->rc = rc != KL_OK ? rc : r->rc;
+    if (ends_without_commit(x)) {
+        kl__run_withhold_if_revoked(r);
     }
 
     bool rolled_back = r->rc == KL_E_END;

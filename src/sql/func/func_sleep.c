@@ -3,6 +3,7 @@
  * A sleep occupies a spare thread of the query pool. On an event loop or a writer thread, it fails like any expensive
  * expression, so that the statement runs again in the pool. The number of sleeps is below the number of spare threads
  * (KL__POOL_SPARE), so sleeps alone cannot occupy all of them. */
+#include "base/fault.h"
 #include "os/os.h"
 #include "sql/func/family.h"
 
@@ -78,6 +79,7 @@ enum kl_rc kl_func__sleep(KL_FUNC_ARGS) {
     }
 
     kl_pool_wait_begin();
+    (void)kl_fault("sql.sleep");
     enum kl_rc rc =
         wait_until(kl_clock_mono_ns() + (int64_t)(KL_MIN(seconds, SECONDS_MAX) * 1e9), &ev->steps->until, err);
     kl_pool_wait_end();
