@@ -418,6 +418,7 @@ static void show_stats_in_pool(struct kl__run *r) {
 
 /* Starts a statement inside the open transaction. */
 static void start_in_open_txn(struct kl__run *r, struct kl__stmt *s) {
+    kl__run_record_access(r, s);
     bool is_call = kl__is_block_call(r, s) && r->open->state == KL__OPEN;
     if (!is_call && !kl__open_accepts_ddl(r, s)) {
         kl__open_run(r);

@@ -71,6 +71,62 @@ enum kl_rc kl__run_renew_claims(struct kl__run *r, struct kl__stmt *s) {
     return may_be_outdated(r, s) ? bind_if_claims_differ(r, s) : KL_OK;
 }
 
+/* ---- open transactions ---- */
+
+void kl__run_record_access(struct kl__run *r, const struct kl__stmt *s) {
+    struct kl__open_access *access = &r->open->access;
+    if (r->request->check_caller == NULL || r->open->read_only || r->request->block.read_only) {
+        return;
+    }
+    if (access->claims.count == 0) {
+        access->actor_role = r->request->session.actor_role;
+        access->generation = r->access_generation;
+    }
+    access->is_mixed |= access->actor_role != r->request->session.actor_role;
+
+    const struct kl_slice user = acts_as_user(r, s) ? s->session.user : KL_S("");
+    const char *earlier = kl_map_get(&access->claims, user);
+    if (earlier != NULL) {
+        access->is_mixed |= !kl_claims_same_access(kl_slice_str(earlier), s->session.claims);
+    } else {
+        const struct kl_slice claims = s->session.claims.len > 0 ? s->session.claims : KL_S("");
+        kl_map_put(&access->claims, user, kl_xprintf("%.*s", KL_FMT(claims)));
+    }
+}
+
+/* Returns true if a statement would now have the access of `claims`. `user` is a key of kl__open_access.claims. */
+static bool still_has_access(struct kl__run *r, struct kl_slice user, struct kl_slice claims) {
+    struct kl_session now = r->request->session;
+    if (user.len == 0) {
+        return kl_claims_same_access(now.claims, claims);
+    }
+
+    const struct kl_tokens *tokens = r->engine->options.tokens;
+    uint64_t changed_at = KL_MAX(kl_tokens_changed_at(tokens, now.actor), kl_tokens_changed_at(tokens, user));
+    if (changed_at <= r->open->access.generation) {
+        return true;
+    }
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    return kl_engine_act_as(r->engine, &now, user, &arena, r->err) == KL_OK &&
+           kl_claims_same_access(now.claims, claims);
+}
+
+enum kl_rc kl__run_check_recorded_access(struct kl__run *r) {
+    const struct kl__open_access *access = &r->open->access;
+    bool is_same = !access->is_mixed;
+    const struct kl_map_entry *user;
+    for (size_t it = 0; is_same && (user = kl_map_next(&access->claims, &it)) != NULL;) {
+        is_same = still_has_access(r, kl_slice(user->key, user->key_len), kl_slice_str(user->value));
+    }
+    if (is_same) {
+        return KL_OK;
+    }
+    kl_err_clear(r->err);
+    return kl_fail(
+        r->err, KL_E_CONFLICT, "a user's claims or role changed while the transaction was open; retry the transaction");
+}
+
 /* ---- after a statement has begun ---- */
 
 /* Fails if the claims of the statement's user now give other access than those with which it was bound. */
@@ -89,6 +145,10 @@ enum kl_rc kl__run_check_access(struct kl__run *r) {
     KL_TRY(check_caller(r));
     if (r->n_stmts == 0) {
         return KL_OK;
+    }
+
+    if (r->open != NULL && r->open->entry.state == KL__TXN_COMMITTING) {
+        KL_TRY(kl__run_check_recorded_access(r));
     }
 
     /* Each statement of a transaction can act as another user, and all of them use the same snapshot. */

@@ -30,6 +30,10 @@ bool kl__run_account_has_changed(const struct kl__run *r);
 bool kl__run_withhold_if_revoked(struct kl__run *r);
 /* Works like kl__run_withhold_if_revoked for statement r->current, which has ended, unless it may have committed. */
 void kl__run_recheck_access(struct kl__run *r);
+/* Records in r->open the access with which a statement is about to run. */
+void kl__run_record_access(struct kl__run *r, const struct kl__stmt *s);
+/* Returns KL_E_CONFLICT unless all statements of r->open would still have the access with which they ran. */
+enum kl_rc kl__run_check_recorded_access(struct kl__run *r);
 /* Applies the check of SET ROLE for set_config(). Runs on the thread that evaluates the call. */
 enum kl_rc kl__check_role(struct kl_sequence_calls *calls, struct kl_slice role, struct kl_err *err);
 

@@ -41,7 +41,17 @@ static void drop_savepoints(struct kl__open_txn *t, const struct kl__open_savepo
     }
 }
 
+static void drop_access(struct kl__open_access *access) {
+    struct kl_map_entry *user;
+    for (size_t it = 0; (user = kl_map_next(&access->claims, &it)) != NULL;) {
+        free(user->value);
+    }
+    kl_map_deinit(&access->claims);
+    *access = (struct kl__open_access){0};
+}
+
 static void drop_workspace(struct kl__open_txn *t) {
+    drop_access(&t->access);
     for (struct kl__open_savepoint *s = t->savepoints; s != NULL; s = s->below) {
         kl__workspace_forget(t->ws, &s->at);
     }

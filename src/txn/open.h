@@ -19,6 +19,7 @@
 #ifndef KL_TXN_OPEN_H
 #define KL_TXN_OPEN_H
 
+#include "base/map.h"
 #include "storage/jobs/running.h"
 #include "txn/txn.h"
 
@@ -45,6 +46,16 @@ struct kl__table_use {
 struct kl__table_uses {
     struct kl__table_use *list; /* heap-allocated array that this struct owns */
     size_t n, cap;
+};
+
+/* The access with which the statements of a transaction have run. Its commit requires the same (request/access.h). */
+struct kl__open_access {
+    /* Maps each user whom a statement has acted as, and the empty string for the caller, to its claims as an owned C
+     * string. The other fields are valid only if the map has an entry. */
+    struct kl_map claims;
+    enum kl_role actor_role;
+    uint64_t generation; /* kl_tokens_generation before the first statement was bound */
+    bool is_mixed;       /* true if two statements of one user had different access */
 };
 
 struct kl__open_savepoint {
@@ -102,6 +113,7 @@ struct kl__open_txn {
     uint32_t dropped[32];       /* IDs of the tables that were created with ON COMMIT DROP */
     size_t n_dropped;
     struct kl__table_uses uses;
+    struct kl__open_access access;
     struct kl__open_mark mark;
     /* Without a connection: the encoded settings at the end of the last request, or else at a valid `mark`. */
     struct kl_buf settings;

@@ -16,6 +16,7 @@
  * An error rolls back only the statement that failed. The transaction then accepts only ROLLBACK TO a savepoint, or a
  * statement that ends it. */
 #include "base/steps_scope.h"
+#include "request/access.h"
 #include "request/attempt.h"
 #include "request/do_block.h"
 #include "request/function_call.h"
@@ -556,6 +557,12 @@ void kl__open_commit(struct kl__run *r) {
 
     /* A transaction that has only locked rows is validated too, because some writes do not wait for locks. */
     if (kl__workspace_writes(t->ws) || (t->read_committed && kl__workspace_has_locked_rows(t->ws))) {
+        r->rc = kl__run_check_recorded_access(r);
+        if (r->rc != KL_OK) {
+            kl__run_end_open(r);
+            kl__run_resume(r);
+            return;
+        }
         t->entry.state = KL__TXN_COMMITTING;
         if (kl__workspace_has_ddl(t->ws)) {
             r->defined = kl_catalog_save(kl__workspace_catalog(t->ws));

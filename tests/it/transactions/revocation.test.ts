@@ -7,7 +7,7 @@ import { randomUUID } from 'node:crypto';
 import { after, before } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { hold, replaceableFaults } from '../lib/faults.js';
-import type { Client } from '../lib/http.js';
+import type { Client, Reply } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
@@ -46,6 +46,7 @@ const setAccount = ({ user }: Client, assignment: string) =>
   root.ok(`UPDATE auth.users SET ${assignment} WHERE id = '${user}'`);
 const ban = (user: Client) => setAccount(user, `raw_app_meta_data = '{"banned": true}'`);
 const rename = (user: Client) => setAccount(user, `raw_user_meta_data = '{"name": "Ada"}'`);
+const noteOf = ({ user }: Client) => root.value(`SELECT body FROM notes WHERE id = '${user}'`);
 
 // ---- a statement that is running ----
 
@@ -126,6 +127,77 @@ function testStatement(protocol: string, send: Send, statement: Statement, sampl
   });
 }
 
+// ---- a transaction of several requests ----
+
+const WRITE = "UPDATE notes SET body = '2' WHERE id = auth.uid()";
+
+async function post(client: Client, sql: string, transaction_id?: string) {
+  const response = await client.post('/v1/api/sql', { sql, transaction_id, keep_transaction: true });
+  return (await response.json()) as Reply & { transaction_id: string };
+}
+
+/** Runs a statement in a new transaction, and returns the transaction's id. */
+async function begin(client: Client, sql: string): Promise<string> {
+  const { error, transaction_id } = await post(client, `BEGIN; ${sql}`);
+  assert.ifError(error);
+  return transaction_id;
+}
+
+const commit = async (client: Client, id: string) => (await post(client, 'COMMIT', id)).error?.sqlstate ?? 'committed';
+
+function testCommits(): void {
+  const options = { pausesMoves: true };
+  test('COMMIT fails after new claims of the caller', options, async () => {
+    const user = await newUser();
+    const id = await begin(user, WRITE);
+    await ban(user);
+    assert.deepEqual([await commit(user, id), await noteOf(user)], ['40001', '1']);
+  });
+
+  test('COMMIT fails after new claims of a user whom a statement has acted as', options, async () => {
+    const user = await newUser();
+    const id = await begin(root, `EXECUTE AS USER '${user.user}' (${WRITE})`);
+    await ban(user);
+    assert.deepEqual([await commit(root, id), await noteOf(user)], ['40001', '1']);
+  });
+
+  test('COMMIT fails if only a later statement had claims that were revoked', options, async () => {
+    const user = await newUser();
+    await ban(user);
+    const id = await begin(user, 'SELECT body FROM notes');
+    await setAccount(user, `raw_app_meta_data = '{}'`);
+    assert.ifError((await post(user, WRITE, id)).error);
+    await ban(user);
+    assert.deepEqual([await commit(user, id), await noteOf(user)], ['40001', '1']);
+  });
+
+  test('COMMIT fails for a new login with another role', options, async () => {
+    const [admin, user] = [await newUser('dba'), await newUser()];
+    const id = await begin(admin, `UPDATE notes SET body = '2' WHERE id = '${user.user}'`);
+    await root.ok(`ALTER USER '${admin.user}' SET ROLE user`);
+    // Group 0 ends the transaction at once.
+    assert.match(await commit(await server.login(admin.user), id), /25P01|40001/);
+    assert.equal(await noteOf(user), '1');
+  });
+
+  test('COMMIT succeeds after a new display name, with a new token', options, async () => {
+    const [user, other] = [await newUser(), await newUser()];
+    const [own, actingAs] = [await begin(user, WRITE), await begin(root, `EXECUTE AS USER '${other.user}' (${WRITE})`)];
+    await rename(user);
+    await rename(other);
+    assert.deepEqual([await commit(await server.login(user.user), own), await noteOf(user)], ['committed', '2']);
+    assert.deepEqual([await commit(root, actingAs), await noteOf(other)], ['committed', '2']);
+  });
+
+  test('a transaction that only reads continues with new claims', options, async () => {
+    const user = await newUser();
+    const id = await begin(user, 'SELECT body FROM notes');
+    await ban(user);
+    assert.deepEqual((await post(user, 'SELECT body FROM notes', id)).results[0].rows ?? [], []);
+    assert.equal(await commit(user, id), 'committed');
+  });
+}
+
 describe('a revocation', () => {
   before(async () => {
     server = await Server.start({ config, env: replaceableFaults });
@@ -140,6 +212,7 @@ describe('a revocation', () => {
   for (const [i, statement] of httpStatements.entries()) {
     testStatement('HTTP', overHttp, statement, i);
   }
+  testCommits();
 });
 
 describe('a revocation in a cluster', { tier: 'slow' }, () => {

@@ -247,6 +247,8 @@ interface Action {
   undo?(cell: Cell): Promise<unknown>;
   needsHolder?: boolean;
   erasesWaiter?: boolean;
+  /** True if a holder that has acted as the waiter can no longer commit. */
+  revokesWaiter?: boolean;
 }
 
 const nothing = async () => undefined;
@@ -275,6 +277,7 @@ const actions: Record<string, Action> = {
     run: (cell) => setClaims(cell, '{"banned": true}'),
     undo: (cell) => setClaims(cell, '{}'),
     outcomes: ['40001', '42501', '28000'],
+    revokesWaiter: true,
   },
   'ADD COLUMN': ddl('ADD COLUMN more INT DEFAULT 7'),
   'DROP COLUMN': ddl('DROP COLUMN unused'),
@@ -329,7 +332,7 @@ async function cross(cell: Cell, step: Step, action: Action): Promise<void> {
     await cell.untilWaiting(false);
   }
   await cell.commitHolder().catch((error) => {
-    assert.ok(action.erasesWaiter || action === moveShard, error);
+    assert.ok(action.erasesWaiter || action.revokesWaiter || action === moveShard, error);
     assert.equal(error.fields.C, '40001', error);
     cell.loseHolder();
   });
