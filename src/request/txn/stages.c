@@ -407,8 +407,8 @@ static void end_transaction(struct kl__run *r) {
         return;
     }
 
-    if (ends_without_commit(x)) {
-        kl__run_withhold_if_revoked(r);
+    if (ends_without_commit(x) && kl__run_withhold_if_revoked(r)) {
+        r->current = x->to; /* even the position of an error depends on the rows */
     }
 
     bool rolled_back = r->rc == KL_E_END;

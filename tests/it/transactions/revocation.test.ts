@@ -89,6 +89,7 @@ const statements: Statement[] = [
   ['the error of a transaction with a savepoint', QUEUED, `BEGIN; SAVEPOINT s; ${FAILING_WRITE}; COMMIT`],
   ['the notice of a DO block', QUEUED, `DO $$ BEGIN RAISE NOTICE '%', ${NOTE}; END $$`],
   ['the exception of a DO block', QUEUED, `DO $$ BEGIN RAISE EXCEPTION '%', ${NOTE}; END $$`],
+  ['the fields of an exception', QUEUED, `DO $$ BEGIN RAISE 'x' USING DETAIL = ${NOTE}, HINT = ${NOTE}; END $$`],
 ];
 /** A PostgreSQL session would run these without a restart, or without the pool. */
 const httpStatements: Statement[] = [
@@ -212,6 +213,10 @@ describe('a revocation', () => {
   for (const [i, statement] of httpStatements.entries()) {
     testStatement('HTTP', overHttp, statement, i);
   }
+  test('the error does not reveal which statement of a transaction has failed', { pausesMoves: true }, async () => {
+    const sql = `BEGIN; SELECT ${NOTE}::int; SELECT 1; COMMIT`;
+    assert.match(await receivedAfter(ban, overHttp, ['', QUEUED, sql]), /Statement 4 failed/);
+  });
   testCommits();
 });
 
