@@ -35,13 +35,6 @@ static struct kl_operation_request operation_of(const struct request *r) {
         .may_call = r->may_call};
 }
 
-bool kl_user_statements_apply(const struct kl_engine *e, const struct kl_session *session) {
-    if (e->options.user_statements.mode == KL_USER_STATEMENTS_ANY) {
-        return false;
-    }
-    return session->agent != NULL ? !session->agent->is_from_backend : session->actor_role <= KL_ROLE_USER;
-}
-
 bool kl_user_statements_restrict(const struct kl_engine *e, const struct kl_session *session) {
     return e->options.user_statements.mode != KL_USER_STATEMENTS_LOG && kl_user_statements_apply(e, session);
 }

@@ -6,11 +6,10 @@
 #define KL_REQUEST_USER_STATEMENTS_H
 
 #include "request/request.h"
+#include "txn/dml/hidden_values.h"
 
 struct kl__run;
 
-/* Returns true if the session's requests are compared with the allowed statements. */
-bool kl_user_statements_apply(const struct kl_engine *e, const struct kl_session *session);
 /* Returns true if the session's unlisted requests are rejected. Its errors must then not reveal which tables exist. */
 bool kl_user_statements_restrict(const struct kl_engine *e, const struct kl_session *session);
 /* Records the request if it is unlisted, and then fails with KL_E_PERMISSION_DENIED in the mode `listed`. */

@@ -12,6 +12,7 @@
 #include "sql/exec/trigger_session.h"
 #include "storage/writer/exclusive.h"
 #include "txn/dml/erasure_hooks.h"
+#include "txn/dml/hidden_values.h"
 #include "txn/dml/read_tracker.h"
 #include "txn/dml/trigger_limit.h"
 #include "txn/dml/trigger_queue.h"
@@ -79,12 +80,6 @@ static struct kl_val *copy_values(struct kl_arena *arena, const struct kl_val *v
     return copy;
 }
 
-/* Returns true if errors must not reveal the table's values to the caller. */
-static bool is_hidden(const struct kl__dml *d, const struct kl_table *t) {
-    const struct kl_session *s = d->cmd->ctx->session;
-    return s->in_definer || kl_auth_has_policy_filter(s, t) || kl_auth_may_read_all(s, t, NULL) != KL_OK;
-}
-
 static enum kl_rc fail_violation(
     const struct kl_reference *r, const struct kl__key_value *v, bool hidden, struct kl_err *err) {
     const struct kl_val *vals = hidden ? NULL : v->vals;
@@ -95,7 +90,7 @@ static enum kl_rc fail_violation(
 }
 
 static bool hides_value(const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
-    return is_hidden(d, v->from_child ? r->child : r->parent);
+    return kl__dml_hides_values(d, v->from_child ? r->child : r->parent);
 }
 
 /* Returns the error `rc` that a value has caused. An erasure is notified instead, and its statement fails at the
@@ -543,7 +538,7 @@ static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r
         .first_seq = d->first_seq,
         .bytes = d->bytes,
         .keys = d->keys,
-        .hides_values = is_hidden(d, r->child),
+        .hides_values = kl__dml_hides_values(d, r->child),
         .err = d->err};
     a.child.ev.serials = &a.child.serials;
     KL_TRY(bind_triggers(&a, values));
@@ -680,7 +675,7 @@ static enum kl_rc found_orphan(void *ctx, const struct kl__key_value *v, int64_t
     if (!v->from_child && seq < KL_PROVISIONAL_SEQ) {
         KL_TRY(lock_child(c->dml, c->reference->child, seq));
     }
-    bool hidden = c->dml->hides_values || hides_value(c->dml, c->reference, v);
+    bool hidden = hides_value(c->dml, c->reference, v);
     return fail_value(c->dml, v, fail_violation(c->reference, v, hidden, c->dml->err));
 }
 

@@ -4,9 +4,9 @@
  * Writers maintain all indexes of a table, including one that is being built. The builder (index_build.c) adds entries
  * for the existing rows, and may find identical entries that a writer has already added. An entry contains the row's
  * _seq, so every update rewrites it, even if the indexed columns are unchanged. */
-#include "auth/privilege.h"
 #include "sql/bind/table_expressions.h"
 #include "txn/dml/dml.h"
+#include "txn/dml/hidden_values.h"
 #include "txn/dml/read_tracker.h"
 
 #define SEQ_BYTES 8
@@ -95,10 +95,7 @@ enum kl_rc kl__dml_fail_unique(struct kl__dml *d, const struct kl_index *ix, con
     const char *constraint = ix != NULL ? ix->name : d->table->pk_name;
     struct kl_val key[KL_INDEX_COLS_MAX];
     struct kl_buf names, values;
-    if (d->policy_state != NULL || d->hides_values || d->cmd->ctx->session->in_definer ||
-        !kl_auth_has_privilege(d->cmd->ctx->session, d->table, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE)) {
-        /* Omit the key values from the error, because an UPDATE or a SECURITY DEFINER function may write values
-         * that the caller is not allowed to read. */
+    if (kl__dml_hides_values(d, d->table)) {
         return fail_unique(d->table, constraint, d->err);
     }
     if (ix != NULL) {

@@ -213,3 +213,29 @@ test('unlisted requests and subscriptions can wait for their entry', { tier: 'sl
   assert.match(JSON.stringify(await other.find((m) => m.subscription_id === 'a')), UNLISTED);
   await Promise.all([socket.close(), other.close()]);
 });
+
+test('the error of a constraint has no stored value', async () => {
+  await root.all(`CREATE USER TABLE app.choices (answer TEXT, choice TEXT, PRIMARY KEY (answer, choice));
+    CREATE USER TABLE app.quiz (id INT PRIMARY KEY, answer TEXT, choice TEXT, UNIQUE (answer, choice),
+      FOREIGN KEY (answer, choice) REFERENCES app.choices);
+    CREATE USER TABLE app.hints (answer TEXT, choice TEXT,
+      FOREIGN KEY (answer, choice) REFERENCES app.quiz (answer, choice) DEFERRABLE INITIALLY DEFERRED);
+    ALLOW UPDATE (choice), DELETE ON app.quiz`);
+  const asAnn = (sql: string, params?: unknown[]) => root.sql(`EXECUTE AS USER 'ann' (${sql})`, params);
+  await asAnn("INSERT INTO app.choices VALUES ('secret', 'a')");
+  await asAnn("INSERT INTO app.quiz VALUES (1, 'secret', 'a'), (2, 'secret', NULL)");
+  await asAnn("INSERT INTO app.hints VALUES ('secret', 'a')");
+
+  const update = 'UPDATE app.quiz SET choice = $1 WHERE id = $2';
+  const violations: [string, unknown[], string][] = [
+    [update, ['a', 2], '23505'],
+    [update, ['b', 2], '23503'],
+    ['DELETE FROM app.quiz WHERE id = $1', [1], '23503'],
+  ];
+  for (const [sql, params, sqlstate] of violations) {
+    const { error } = await ann.sql(sql, params);
+    assert.equal(error?.sqlstate, sqlstate, JSON.stringify(error));
+    assert.doesNotMatch(JSON.stringify(error), /secret/);
+    assert.match((await asAnn(sql, params)).error!.detail!, /secret/, 'an administrator still gets the key');
+  }
+});
