@@ -23,11 +23,13 @@ const ignore = () => undefined;
  * Replaces the network, and shortens the timers of the queue. `serverMs` shifts the time that the server reports. While
  * `fault` is `lose`, writes commit and their pages never receive a response.
  */
-async function setUp(t: TestContext) {
+async function setUp(t: TestContext, shortMs: Record<number, number> = { 5000: 300 }) {
   await ann.ok('DELETE FROM notes WHERE TRUE');
   const net = { fault: '' as '' | 'offline' | 'lose', serverMs: 0, nFailed: 0, sent: [] as string[] };
   const { fetch, setTimeout } = globalThis;
-  t.mock.method(globalThis, 'setTimeout', (run: () => void, ms: number) => setTimeout(run, ms === 5000 ? 300 : ms));
+  t.mock.method(globalThis, 'setTimeout', (run: () => void, ms: number, ...values: []) =>
+    setTimeout(run, shortMs[ms] ?? ms, ...values),
+  );
   t.mock.method(globalThis, 'fetch', async (url: string, init?: RequestInit) => {
     const { fault } = net;
     if (fault === 'offline') {
@@ -119,9 +121,12 @@ async function queueOffline(t: TestContext, net: Awaited<ReturnType<typeof setUp
   return device;
 }
 
+const { now } = Date;
+
+/** Sets the device's clock `ms` ahead of the true time. */
 function moveClock(t: TestContext, ms: number) {
-  const { now } = Date;
-  t.mock.method(Date, 'now', () => now() + ms);
+  t.after(() => Object.assign(Date, { now }));
+  Date.now = () => now() + ms;
 }
 
 // ---- clocks ----
@@ -242,6 +247,55 @@ test('a tab without storage does not send an old write, which another tab may ha
   page.fault = '';
   await writing;
   assert.deepEqual(await bodies(), ['old']);
+});
+
+for (const [deviceHours, serverHours, sent] of [
+  [22, 25, []],
+  [30, 0, ['second']],
+] as const) {
+  test(`a tab without storage uses the server's clock: ${serverHours} hours, ${deviceHours} on the device`, async (t) => {
+    const net = await setUp(t);
+    const page = await open(t);
+    await page.write('first');
+    Object.assign(net, { fault: 'offline', sent: [] });
+    moveClock(t, 60_000); // the response is no longer recent, so the queue probes before an attempt
+    const writing = page.write('second');
+    await eventually(() => assert.ok(net.nFailed > 0));
+    page.fault = 'fail';
+    moveClock(t, deviceHours * HOUR);
+    Object.assign(net, { fault: '', serverMs: serverHours * HOUR });
+    await eventually(() => assert.ok(!page.queue.persistent));
+    await eventually(() => assert.deepEqual([net.sent, page.items.size], [sent, sent.length]));
+    page.fault = '';
+    await writing;
+    assert.deepEqual(await bodies(), ['first', 'second']);
+  });
+}
+
+test('a tab without storage sends a new write although the last response is days old', async (t) => {
+  const net = await setUp(t);
+  const page = await open(t);
+  await page.write('first');
+  moveClock(t, 48 * HOUR);
+  net.serverMs = 48 * HOUR;
+  page.fault = 'commit late';
+  await page.write('second');
+  assert.deepEqual(await bodies(), ['first', 'second']);
+});
+
+test("if the record of an attempt is unreadable, the server's clock measures the age of the write", async (t) => {
+  const net = await setUp(t);
+  const first = await open(t);
+  await first.write('first');
+  net.fault = 'lose';
+  first.client.insert('notes', { body: 'lost' }, { idempotencyKey: 'unreadable' }).catch(ignore);
+  await eventually(() => assert.equal(net.sent.length, 2));
+
+  Object.assign(net, { fault: '', serverMs: 25 * HOUR, sent: [] });
+  const items = new Map([[`kalamdb ${server.url} sent unreadable`, '{']]);
+  const second = await open(t, { ...afterClosing(first), items });
+  await second.write('next');
+  assert.deepEqual([net.sent, second.refused()], [['next'], ['lost OUTCOME_UNKNOWN']]);
 });
 
 test('a page sends new writes although it cannot read the stored ones, and sends those later', async (t) => {

@@ -4,19 +4,20 @@
 // several tabs, if no attempt starts over 23 hours after the first one. The server's clock measures that time. Every
 // page that could send the write must learn the time of the first attempt, so it is recorded before that attempt:
 //
-//     state of the write                      the first attempt is recorded
-//     stored, and the storage works           in the write's record
-//     may be stored, and the storage fails    beside the session; if that fails too, the write waits
-//     only in this tab's memory               in memory, and it is stored together with the write
-//     removed by another tab, without notice  nowhere: this tab sends it only to obtain the response
+//     state                                                the first attempt is recorded
+//     stored      the storage works                        in the write's record
+//     unreadable  it may be stored, and the storage fails  beside the session; if that fails too, the write waits
+//     private     it is only in this tab's memory          in memory, and it is stored together with the write
+//     removed     by another tab, without notice           nowhere: this tab sends it only to obtain the response
 //
-// In the second and the last state, another tab may have made an attempt that this tab cannot read. The earliest time
+// If a write is unreadable or removed, another tab may have made an attempt that this tab cannot read. The earliest time
 // of such an attempt then counts as the first one. Version 0.1.0 reads only `sentAt` in the write's record.
 //
 // A tab claims a stored write for a few seconds. That only avoids redundant requests, so any doubtful claim is ignored.
+import { MAX_LATE_MS } from './attempt.js';
 import type { Database, FirstAttempt } from './database.js';
 import { newKey } from './http.js';
-import { readWrite, type Outbox, type Stored } from './outbox.js';
+import { earliestAttempt, readWrite, type Outbox, type Stored } from './outbox.js';
 import type { Records } from './storage.js';
 import { stopwatch } from './timers.js';
 
@@ -60,6 +61,9 @@ export function createClaims(outbox: Outbox, database: Database): Claims {
   const claimed = (write: Stored): Stored =>
     database.isShared ? { ...write, claimedBy: me, claimedUntil: Date.now() + CLAIM_MS } : write;
 
+  /** Claims a write, and sets its first attempt unless it has one. */
+  const attempted = (write: Stored, attempt: FirstAttempt) => claimed(write.sentAt ? write : { ...write, ...attempt });
+
   /** Returns true if another tab holds a claim. However the wall clock moves, a claim lasts at most CLAIM_MS. */
   function isTaken(write: Stored): boolean {
     const { claimedUntil = 0 } = write;
@@ -76,7 +80,7 @@ export function createClaims(outbox: Outbox, database: Database): Claims {
       const attempt = database.readAttempt(write.key);
       return attempt ? { ...write, serverSentAt: undefined, ...attempt } : write;
     } catch {
-      return { ...write, sentAt: +write.createdAt, serverSentAt: undefined };
+      return { ...write, ...earliestAttempt(write) };
     }
   }
 
@@ -90,40 +94,62 @@ export function createClaims(outbox: Outbox, database: Database): Claims {
           return 'wait';
         }
         const before = withRecordedAttempt(stored);
-        const isFirst = !before.sentAt;
-        const write = claimed({ ...before, ...(isFirst && attemptAt(date)) });
+        const write = attempted(before, attemptAt(date));
         if (write.sentAt !== stored.sentAt || database.isShared) {
           await records.put(id, write);
         }
-        return { write, isFirst };
+        return { write, isFirst: !before.sentAt };
       }
     }
     return undefined;
   }
 
+  /**
+   * Returns the earliest attempt that another tab can have made unnoticed. The device's clock is trusted only for a few
+   * minutes, or if `notBefore` is unknown. That time is safe, but it may be days older than a new write.
+   */
+  function unseenAttempt(write: Stored, date?: number): FirstAttempt {
+    const unseenMs = (outbox.callers.get(write.key)?.age ?? sinceOpened)();
+    return write.notBefore && unseenMs > MAX_LATE_MS ? earliestAttempt(write) : attemptAt(date, unseenMs);
+  }
+
+  /** Claims an unreadable write, and records its attempt beside the session. */
+  async function claimUnreadable(known: Stored, date?: number): Promise<Next> {
+    const before = withRecordedAttempt(known);
+    const write = attempted(before, database.isShared ? unseenAttempt(known, date) : attemptAt(date));
+    if (known.sentAt && isMine(known)) {
+      return { write }; // this tab has recorded the attempt, whereas another tab could still withdraw its record
+    }
+    if (!before.sentAt && hasExpired(write, date)) {
+      return 'wait'; // only the storage can show that the write was never attempted
+    }
+    await database.writeAttempt(write.key, write).catch((error) => {
+      if (!before.sentAt) {
+        database.removeAttempt(write.key);
+      }
+      throw error;
+    });
+    return { write, isFirst: !before.sentAt && !database.isShared };
+  }
+
+  /** Returns the state of a write that `claimStored` did not return. */
+  function stateOf(write: Stored): 'unreadable' | 'private' | 'removed' {
+    if (outbox.isPersistent) {
+      return 'removed';
+    }
+    return outbox.mayBeStored(write) ? 'unreadable' : 'private';
+  }
+
   /** Claims a write without the database, which has failed or no longer has the write. */
   async function claimInMemory(known: Stored, date?: number): Promise<Next> {
-    const isRemoved = outbox.isPersistent;
-    const mayBeStored = outbox.mayBeStored(known);
-    const othersMaySend = mayBeStored && database.isShared;
-    const before = mayBeStored ? withRecordedAttempt(known) : known;
-    const unseenMs = othersMaySend ? (outbox.callers.get(known.key)?.age ?? sinceOpened)() : 0;
-    const write = claimed({ ...before, ...(!before.sentAt && attemptAt(date, unseenMs)) });
-
-    // Another tab may still withdraw an attempt that it has recorded.
-    const isRecorded = known.sentAt && isMine(known);
-    if (mayBeStored && !isRemoved && !isRecorded) {
-      if (!before.sentAt && hasExpired(write, date)) {
-        return 'wait'; // only the storage can show that the write was never attempted
-      }
-      await database.writeAttempt(write.key, write).catch((error) => {
-        if (!before.sentAt) {
-          database.removeAttempt(write.key);
-        }
-        throw error;
-      });
+    switch (stateOf(known)) {
+      case 'unreadable':
+        return claimUnreadable(known, date);
+      case 'private':
+        return { write: attempted(known, attemptAt(date)), isFirst: !known.sentAt };
+      case 'removed':
+        return { write: attempted(withRecordedAttempt(known), unseenAttempt(known, date)), isRemoved: true };
     }
-    return { write, isRemoved, isFirst: !before.sentAt && !othersMaySend };
   }
 
   async function next(user: string, date?: number): Promise<Next> {

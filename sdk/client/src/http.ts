@@ -289,7 +289,8 @@ async function send<T>(
   let result: unknown;
   try {
     result = parseJson(text);
-    servers.contact = { date: Date.parse(response.headers.get('date')!) || undefined, age };
+    servers.date = Date.parse(response.headers.get('date')!) || undefined;
+    servers.contact = { date: servers.date, age };
   } catch {
     // The response is a proxy's page.
   }

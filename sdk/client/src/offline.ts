@@ -176,7 +176,7 @@ function attachQueue(
     if (sizeOfFiles([parts]) > 0 && sizeOfFiles([parts, ...others]) > MAX_FILES_MB << 20) {
       throw new RangeError(`the queued files exceed the limit of ${MAX_FILES_MB} MB`);
     }
-    const write = await toStored(user, key, statements, parts, namespace);
+    const write = { ...(await toStored(user, key, statements, parts, namespace)), notBefore: servers.date };
     if (user !== (await uid())) {
       throw new KalamError('DISCARDED', 'the user has changed');
     }

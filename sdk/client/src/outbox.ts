@@ -24,10 +24,17 @@ export interface Stored extends QueuedWrite, FirstAttempt {
   error?: KalamError;
   claimedBy?: string;
   claimedUntil?: number;
+  /** The server's time in the last response before the write was made, if its tab had received one. */
+  notBefore?: number;
 }
 
-/** Thrown if a write was removed, or changed by another tab, while this tab was sending it. */
-export class Superseded extends Error {}
+/** Returns the earliest time at which any tab can have attempted a write. */
+export const earliestAttempt = ({ createdAt, notBefore }: Stored): FirstAttempt => ({
+  sentAt: +createdAt,
+  serverSentAt: notBefore,
+});
+
+const superseded = () => new Error('the write was changed or removed meanwhile');
 
 const isInDoubt = (error?: KalamError) => error?.code === 'OUTCOME_UNKNOWN';
 
@@ -56,7 +63,7 @@ interface Caller {
 
 interface ChangeOptions {
   durability?: 'strict';
-  /** Makes the change throw `Superseded` if the outbox no longer holds this write. */
+  /** Makes the change throw if the outbox no longer holds this write. */
   expected?: Stored;
   /** Makes the change throw if it affects a stored write and the storage fails, instead of applying in memory. */
   mustPersist?: boolean;
@@ -277,8 +284,8 @@ export function createOutbox(
     for (const key of unsaved) {
       const before = stored.get(key);
       let write = known.get(key);
-      if (write && !before && inDoubt.has(key) && database.isShared) {
-        write = { ...write, sentAt: write.sentAt ?? +write.createdAt }; // another tab may have sent and removed it
+      if (write && !write.sentAt && !before && inDoubt.has(key) && database.isShared) {
+        write = { ...write, ...earliestAttempt(write) }; // another tab may have sent and removed it
       }
       const isRejectedElsewhere = write && before?.error;
       const isRemovedElsewhere = write?.id && !before;
@@ -345,24 +352,31 @@ export function createOutbox(
           return { ...update, id, write: update.write && { ...update.write, id } };
         });
 
-        const stored =
-          outbox.isPersistent &&
-          (await outbox
-            .transact((records) => store(records, updates, expected), durability)
-            .catch((error: KalamError) => {
-              if (isInDoubt(error)) {
-                updates.forEach(({ key }) => inDoubt.add(key));
-              } else if (isRequired) {
-                throw error;
-              }
-            }));
-        if (stored) {
-          announceStored(stored);
-        } else if (outbox.isPersistent || (expected && versionOf(known.get(expected.key)) !== versionOf(expected))) {
-          throw new Superseded();
-        } else {
+        function applyInMemory(): void {
+          if (expected && versionOf(known.get(expected.key)) !== versionOf(expected)) {
+            throw superseded();
+          }
           announceUnsaved(updates);
         }
+
+        if (!outbox.isPersistent) {
+          return applyInMemory();
+        }
+        let stored: Update[] | undefined;
+        try {
+          stored = await outbox.transact((records) => store(records, updates, expected), durability);
+        } catch (error) {
+          if (isInDoubt(error as KalamError)) {
+            updates.forEach(({ key }) => inDoubt.add(key));
+          } else if (isRequired) {
+            throw error;
+          }
+          return applyInMemory();
+        }
+        if (!stored) {
+          throw superseded();
+        }
+        announceStored(stored);
       }),
 
     mayBeStored: ({ id, key }) => !!id || inDoubt.has(key),

@@ -27,6 +27,8 @@ export interface Servers {
   query: string;
   /** The latest response, unless a server has been unavailable since then. */
   contact?: Contact;
+  /** The `date` of the latest response, however old it is. */
+  date?: number;
   /** Reports that `url` has failed, and switches to the next URL unless another request has already done so. */
   leave(url: string): void;
   /** Has a function for each running HTTP request, to be called if the client's connections may have died. */
