@@ -171,6 +171,32 @@ test('a write with a replaced key is rejected, and a queued one can be retried w
   await eventually(async () => assert.deepEqual(await bodies(phone.client), ['late']));
 });
 
+test('a replaced key after an attempt leaves the outcome unknown, and a retry uses the new key', async (t) => {
+  const user = await server.createUser('rosa');
+  const queue = createQueue();
+  const { client, keys } = device(user, { queue, storage: await openAsyncStorage(createItems(new Map())) });
+  await keys.setUp();
+  const { fetch } = globalThis;
+  let isUnlocked = false;
+  let reset: Promise<{ recoveryCode: string }> | undefined;
+  t.mock.method(globalThis, 'fetch', async (url: string, init?: RequestInit) => {
+    if (!isUnlocked && /INSERT INTO \S*notes/.test(String(init?.body))) {
+      await (reset ??= device(user).keys.reset());
+      throw new TypeError('the connection was lost');
+    }
+    return fetch(url, init);
+  });
+  await assert.rejects(client.insert('talk.notes', { id: crypto.randomUUID(), body: 'late' }), {
+    code: 'OUTCOME_UNKNOWN',
+    detail: 'LOCKED',
+  });
+
+  await keys.unlock({ code: (await reset!).recoveryCode });
+  isUnlocked = true;
+  await queue.retry(queue.refused[0]);
+  await eventually(async () => assert.deepEqual(await bodies(client), ['late']));
+});
+
 test('the retry of a rejected insert includes the changes that were queued after it', async (t) => {
   const user = await server.createUser('saul');
   const queue = createQueue();

@@ -434,6 +434,25 @@ test('an unreadable file refuses its write, whose outcome is unknown after an at
   assert.deepEqual(await bodies(), ['attempted', 'next']);
 });
 
+test('if a lookup is rejected after an attempt, the outcome is unknown', async (t) => {
+  const net = await setUp(t);
+  const first = await open(t);
+  const file = new File(['meow'], 'cat.txt');
+  net.fault = 'lose';
+  void first.write('attempted', { photo: file });
+  void first.write('unsent', { photo: file });
+  await eventually(() => assert.deepEqual([net.sent.length, first.queue.pending], [1, 2]));
+
+  await server.root().ok('ALTER TABLE notes RENAME COLUMN photo TO picture');
+  t.after(() => server.root().ok('ALTER TABLE notes RENAME COLUMN picture TO photo'));
+  net.fault = '';
+  const second = await open(t, afterClosing(first));
+  await second.write('next');
+  const [attempted, unsent] = second.queue.refused;
+  assert.deepEqual([attempted.error.code, unsent.error.sqlstate], ['OUTCOME_UNKNOWN', '42703']);
+  assert.deepEqual(await bodies(), ['attempted', 'next']);
+});
+
 test('an exception from building the body refuses the write, but a failed lookup is retried', async (t) => {
   const net = await setUp(t);
   const page = await open(t);

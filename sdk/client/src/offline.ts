@@ -352,7 +352,8 @@ function attachQueue(
       }
       const key = newKey();
       const { row: old, request } = rejected;
-      const isResealed = old && (changes || rejected.error!.code === 'LOCKED');
+      const { code, detail } = rejected.error!; // the reason for an unknown outcome is in `detail`
+      const isResealed = old && (changes || [code, detail].includes('LOCKED'));
       const revised = isResealed && core.keys ? await core.keys.revise(old, changes ?? {}) : changes;
       const row = old && { ...withValues(old, { values: { ...revised } }), id: key, at: Date.now() };
       await add(

@@ -25,9 +25,11 @@ export const MAX_QUEUED = 1000;
 const RECENT_MS = 5000; // the age up to which a response replaces a probe, and a write to a STREAM table is sent
 const MAX_DELAY_MS = 5000;
 
-const outcomeUnknown = (reason: string) =>
-  new KalamError('OUTCOME_UNKNOWN', `the write may have been applied, and ${reason}`, {
+/** Converts the reason for not repeating a write, because an earlier attempt may have been applied. */
+const outcomeUnknown = ({ code, message }: KalamError) =>
+  new KalamError('OUTCOME_UNKNOWN', `the write may have been applied, and cannot be repeated: ${message}`, {
     status: 409,
+    detail: code,
     hint: 'Check the data, and then retry or discard the write.',
   });
 
@@ -205,7 +207,7 @@ export function createSender(
     post<SqlResponse>(servers, '/v1/api/sql', body, { ...options, token, repeatable: false });
 
   /** Builds the body of a write. Any exception, except that of a lookup, would recur, and becomes a rejection. */
-  async function build({ write, isFirst }: Claim, token: string): Promise<SqlRequest | FormData> {
+  async function build(write: Stored, token: string): Promise<SqlRequest | FormData> {
     let lookupError: unknown;
     const lookUp = (query: SqlRequest) =>
       request(query, token, { isIdempotent: true }).catch((error) => {
@@ -222,11 +224,8 @@ export function createSender(
       if (cause === lookupError) {
         throw cause;
       }
-      const reason = `its request cannot be built: ${(cause as Error)?.message}`;
       const code = cause instanceof KalamError ? cause.code : 'INVALID_INPUT';
-      throw isFirst
-        ? new KalamError(code, `the write was not sent, because ${reason}`, { status: 400 })
-        : outcomeUnknown(reason);
+      throw new KalamError(code, `cannot build the request: ${(cause as Error)?.message}`, { status: 400 });
     }
   }
 
@@ -246,18 +245,17 @@ export function createSender(
   }
 
   /** Sends one write. Rejects if its outcome is not final. */
-  async function send(claim: Claim, token: string, contact: Contact): Promise<void> {
-    const { write, isFirst, isRemoved } = claim;
+  async function send({ write, isFirst, isRemoved }: Claim, token: string, contact: Contact): Promise<void> {
     let stage: 'unsent' | 'sent' | 'responded' = 'unsent';
     try {
       if (!isFirst && hasExpired(write, contact.date) && !callers.get(write.key)?.isRepeatable) {
-        throw outcomeUnknown('its idempotency key has expired');
+        throw new KalamError('TIMEOUT', 'the idempotency key has expired', { status: 409 });
       }
       if (write.row?.after) {
         throw new KalamError('NOT_FOUND', 'the write depends on a queued insert that returned no row', { status: 404 });
       }
       await keys?.verify(write.request);
-      const body = await build(claim, token);
+      const body = await build(write, token);
       if (contact.age() > MAX_LATE_MS) {
         throw new KalamError('TIMEOUT', 'the device has slept since the key was checked');
       }
@@ -270,7 +268,10 @@ export function createSender(
       await keys?.confirm(write.request);
       await finish(outbox, write, response);
     } catch (cause) {
-      const error = cause as KalamError;
+      let error = cause as KalamError;
+      if (stage === 'unsent' && !isFirst && isPermanent(error)) {
+        error = outcomeUnknown(error);
+      }
       if (isKeyless(error)) {
         await dequeue(write);
       } else if ((error as { key_ignored?: boolean }).key_ignored || (isPermanent(error) && isForStream(write))) {
