@@ -434,6 +434,16 @@ test('an unreadable file refuses its write, whose outcome is unknown after an at
   assert.deepEqual(await bodies(), ['attempted', 'next']);
 });
 
+test('a file that is never read refuses its write, and the queue continues', { timeout: 20_000 }, async (t) => {
+  await setUp(t, { 60000: 1 });
+  imitateNative(t, new Map(), false);
+  const { fetch } = globalThis;
+  globalThis.fetch = (url, init) => (url === photo.uri ? never() : fetch(url, init));
+  const page = await open(t);
+  await Promise.all([assert.rejects(page.write('photo', { photo }), /cannot read the file/), page.write('text')]);
+  assert.deepEqual([await bodies(), page.refused()], [['text'], ['photo INVALID_INPUT']]);
+});
+
 test('if a lookup is rejected after an attempt, the outcome is unknown', async (t) => {
   const net = await setUp(t);
   const first = await open(t);

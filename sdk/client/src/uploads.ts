@@ -7,6 +7,7 @@ import { KalamError } from './errors.js';
 import { encode, withParams } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
 import { namesOf, quote, quoteTable, valuesOf } from './statements.js';
+import { withDeadline } from './storage.js';
 import { toBytes } from './values/convert.js';
 import type { RowWrite } from './writes.js';
 
@@ -36,6 +37,7 @@ export interface WithFiles {
   readonly row?: RowWrite;
 }
 
+const READ_DEADLINE_MS = 60_000;
 const CHUNK_BYTES = 3 << 12; // a multiple of 3, so that the base64 of the chunks can be joined
 
 /** The value must be known to be binary, because a JSON value can have the same keys. */
@@ -92,14 +94,13 @@ const contentOf = (file: unknown) => (isStoredFile(file) ? toBytes(file.$kalamFi
 
 /**
  * Reads a file, and returns its part of a form. Throws `INVALID_INPUT` if it is unreadable, which React Native would
- * report as a network error during the upload.
+ * report as a network error during the upload. A read that hangs also fails, because later queued writes wait for it.
  */
 async function toNativePart({ uri, name, type }: NativeFile): Promise<Blob> {
-  const content = await fetch(uri)
-    .then((response) => (response.ok ? response.arrayBuffer() : Promise.reject()))
-    .catch((cause) => {
-      throw new KalamError('INVALID_INPUT', `cannot read the file ${uri}`, { cause });
-    });
+  const reading = fetch(uri).then((response) => (response.ok ? response.arrayBuffer() : Promise.reject()));
+  const content = await withDeadline(reading, READ_DEADLINE_MS).catch((cause) => {
+    throw new KalamError('INVALID_INPUT', `cannot read the file ${uri}`, { cause });
+  });
   // React Native passes the part's own properties to native code, which reads `uri`. Expo's fetch calls `bytes`.
   const forExpo = { size: content.byteLength, bytes: () => new Uint8Array(content) };
   return Object.assign(Object.create(forExpo), { uri, name, type });
