@@ -46,7 +46,7 @@ const CACHING_MS = 3000;
 
 const LOGOUT_CODES = ['DISCARDED', 'DISCONNECTED', 'NOT_LOGGED_IN'];
 /** The errors after which a write may nevertheless have been applied. */
-const UNCERTAIN_CODES = [...LOGOUT_CODES, 'OUTCOME_UNKNOWN', 'NOT_STORED'];
+const UNCERTAIN_CODES = [...LOGOUT_CODES, 'OUTCOME_UNKNOWN'];
 
 const ownerOf = (label: string) => label.split('#')[0];
 
@@ -260,11 +260,10 @@ export class Checker {
     const hasUnstoredEnd =
       write.metStorageFault && (write.metLogout || this.browser.network.attempted.has(write.label));
     const hasCause =
-      write.kind === 'unbuildable' ||
+      (write.kind === 'unbuildable' && ['INVALID_INPUT', 'OUTCOME_UNKNOWN'].includes(error.code)) ||
       (write.kind === 'invalid' && error.sqlstate === '23514') ||
       (write.metLogout && LOGOUT_CODES.includes(error.code)) ||
-      ((write.mayHaveExpired || hasUnstoredEnd) && error.code === 'OUTCOME_UNKNOWN') ||
-      (write.metStorageFault && error.code === 'NOT_STORED');
+      ((write.mayHaveExpired || hasUnstoredEnd) && error.code === 'OUTCOME_UNKNOWN');
     if (!hasCause) {
       this.scheduler.fail(`refusal with ${error.code} without a cause`, `${write.label}: ${error.message}`);
     }
