@@ -63,7 +63,7 @@ test('a token is renewed on the open connection before it expires', async () => 
 });
 
 test('the renewal of a token is not delayed if the clock is set back', async (t) => {
-  const tokens = [token('ann', 4), token('ann', 3600)];
+  const tokens = [token('ann', 60), token('ann', 3600)];
   const { client, seen } = await follow(() => Auth.jwt(tokens.length > 1 ? tokens.shift()! : tokens[0]));
   t.after(() => client.disconnect());
   const { now } = Date;
