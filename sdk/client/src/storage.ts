@@ -7,7 +7,7 @@ export interface DeviceStorage {
   getItem(key: string): string | null;
   setItem(key: string, value: string): void;
   removeItem(key: string): void;
-  /** Resolves when the items are stored, or rejects. It is required if `setItem` stores them in the background. */
+  /** Resolves when the items are stored, or rejects. Without it, an item counts as stored when `setItem` returns. */
   flush?(): Promise<void>;
   /** Opens the database for the offline queue and the row cache. Without this method, they use IndexedDB. */
   openDatabase?(name: string): DeviceDatabase;
