@@ -23,6 +23,7 @@
 #define RECOVERY_ID UINT64_MAX /* the lock of kl__advisory_check_recovery */
 
 #define BIT(mode) (1u << KL_LOCK_##mode)
+#define ALL_MODES (~0u)
 #define ANY_UPDATE (BIT(UPDATE) | BIT(WRITE_KEY))
 #define ANY_NO_KEY_UPDATE (BIT(NO_KEY_UPDATE) | BIT(WRITE_ROW))
 #define ABOVE_SHARE (BIT(SHARE_ROW_EXCLUSIVE) | BIT(EXCLUSIVE))
@@ -140,6 +141,13 @@ static bool is_advisory(const struct kl__lock *lock) { return lock->mode >= KL_L
 
 static bool is_row_lock(const struct kl__lock *lock) { return lock->mode < KL_LOCK_ROW_SHARE; }
 
+/* A set of modes has one bit for each. */
+static unsigned mode_bit(enum kl_lock_mode mode) { return 1u << mode; }
+
+static bool has_mode(unsigned modes, enum kl_lock_mode mode) { return (modes & mode_bit(mode)) != 0; }
+
+static bool modes_conflict(enum kl_lock_mode a, enum kl_lock_mode b) { return has_mode(conflicting_modes[a], b); }
+
 /* ---- queues; the mutex must be held ---- */
 
 static struct kl_slice id_of(const struct kl__lock *lock) { return kl_slice(&lock->id, sizeof(lock->id)); }
@@ -238,7 +246,7 @@ static bool has_lapsed(const struct kl__lock_request *q, const struct kl__locker
     }
 
     /* Users get an exclusive lock in turn, but overlapping holders of a shared lock could keep it forever. */
-    bool is_shared = !(conflicting_modes[q->lock.mode] >> q->lock.mode & 1);
+    bool is_shared = !modes_conflict(q->lock.mode, q->lock.mode);
     bool has_total_limit = !waiter->is_limited || !waiter->is_open || is_shared;
     return has_lasted(other->contended_since_ns, KL__LOCK_CONTENDED_MS) ||
            has_lasted(q->contended_since_ns, KL__LOCK_CONTENDED_MS) ||
@@ -252,8 +260,18 @@ static bool is_own(const struct kl__lock_request *q, const struct kl__locker *me
 
 /* Returns true if request q and a request of `me` for `lock` cannot both be granted. */
 static bool conflicts(const struct kl__lock_request *q, const struct kl__locker *me, const struct kl__lock *lock) {
-    return !is_own(q, me) && q->state != LOST && !(q->lock.for_commit && lock->for_commit) &&
-           conflicting_modes[q->lock.mode] >> lock->mode & 1;
+    if (is_own(q, me) || q->state == LOST) {
+        return false;
+    }
+    if (q->lock.for_commit && lock->for_commit) {
+        return false; /* the writer thread orders these writes */
+    }
+    return modes_conflict(q->lock.mode, lock->mode);
+}
+
+/* Returns true if request q conflicts with a request of `me` for `lock`, and has not lapsed. */
+static bool is_obstacle(const struct kl__lock_request *q, const struct kl__locker *me, const struct kl__lock *lock) {
+    return conflicts(q, me, lock) && !has_lapsed(q, me);
 }
 
 static bool is_granted_to(const struct kl__lock_request *q, const struct kl__locker *me, const struct kl__lock *lock) {
@@ -262,19 +280,24 @@ static bool is_granted_to(const struct kl__lock_request *q, const struct kl__loc
 
 /* Returns the request through which `me` holds the lock in the same mode, or NULL. */
 static struct kl__lock_request *find_held(
-    struct kl__lock_request *q, const struct kl__locker *me, const struct kl__lock *lock) {
-    while (q != NULL &&
-           !(is_granted_to(q, me, lock) && q->lock.mode == lock->mode && (lock->is_optional || !q->lock.is_optional))) {
-        q = q->next;
+    struct kl__lock_request *queue, const struct kl__locker *me, const struct kl__lock *lock) {
+    for (struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        /* The loss of an optional lock goes unnoticed, so it cannot replace a required one. */
+        bool is_as_reliable = lock->is_optional || !q->lock.is_optional;
+        if (is_granted_to(q, me, lock) && q->lock.mode == lock->mode && is_as_reliable) {
+            return q;
+        }
     }
-    return q;
+    return NULL;
 }
 
 /* Returns true if the modes in which `me` holds the lock already exclude every write that this mode would. */
 static bool is_covered(const struct kl__lock_request *queue, const struct kl__locker *me, const struct kl__lock *lock) {
     unsigned excluded = BIT(DUPLICATE);
     for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
-        excluded |= is_granted_to(q, me, lock) ? conflicting_modes[q->lock.mode] : 0;
+        if (is_granted_to(q, me, lock)) {
+            excluded |= conflicting_modes[q->lock.mode];
+        }
     }
     return (conflicting_modes[lock->mode] & ~excluded) == 0;
 }
@@ -283,11 +306,19 @@ static bool is_covered(const struct kl__lock_request *queue, const struct kl__lo
  * because they may be waiting for it. A restartable one passes only those that are, or else any newcomer could pass the
  * oldest statement by checking a foreign key first. */
 static unsigned passed_modes(const struct kl__lock_request *queue, const struct kl__locker *me) {
-    unsigned modes = me->awaited != NULL && me->awaited->overtakes ? ~0u : 0;
+    if (me->awaited != NULL && me->awaited->overtakes) {
+        return ALL_MODES;
+    }
+
+    unsigned modes = 0;
     for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
-        if (is_own(q, me) && q->state == GRANTED) {
-            modes |= is_restartable(me) && is_row_lock(&q->lock) ? conflicting_modes[q->lock.mode] : ~0u;
+        if (!is_own(q, me) || q->state != GRANTED) {
+            continue;
         }
+        if (!is_restartable(me) || !is_row_lock(&q->lock)) {
+            return ALL_MODES;
+        }
+        modes |= conflicting_modes[q->lock.mode];
     }
     return modes;
 }
@@ -297,24 +328,35 @@ static bool must_wait(const struct kl__lock_request *queue, const struct kl__loc
     if (lock->id == RECOVERY_ID) {
         return kl_clock_mono_ms() < me->locks->recovered_ms;
     }
-    bool is_earlier = true;
-    unsigned earlier_modes = 0;
+
+    /* A holder counts wherever it is in the queue, but a waiter only if it is ahead of `me`. */
+    bool is_ahead = true;
+    unsigned modes_ahead = 0;
     for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
-        is_earlier &= q != me->awaited;
-        if (conflicts(q, me, lock) && !has_lapsed(q, me)) {
-            if (q->state == GRANTED) {
-                return true;
-            }
-            earlier_modes |= (unsigned)is_earlier << q->lock.mode;
+        if (q == me->awaited) {
+            is_ahead = false;
+        }
+        if (!is_obstacle(q, me, lock)) {
+            continue;
+        }
+        if (q->state == GRANTED) {
+            return true;
+        }
+        if (is_ahead) {
+            modes_ahead |= mode_bit(q->lock.mode);
         }
     }
-    return earlier_modes != 0 && (earlier_modes & ~passed_modes(queue, me)) != 0;
+
+    if (modes_ahead == 0) {
+        return false;
+    }
+    return (modes_ahead & ~passed_modes(queue, me)) != 0;
 }
 
 /* Returns true if a holder keeps the waiting request r from being granted. */
 static bool waits_for_holder(const struct kl__lock_request *queue, const struct kl__lock_request *r) {
     for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
-        if (q->state == GRANTED && conflicts(q, r->owner, &r->lock) && !has_lapsed(q, r->owner)) {
+        if (q->state == GRANTED && is_obstacle(q, r->owner, &r->lock)) {
             return true;
         }
     }
@@ -463,8 +505,13 @@ static void remove_request(struct kl__lock_request **link) {
     grant_waiters(queue);
 }
 
-/* ---- deadlock detection; the mutex must be held ---- */
+/* ---- deadlock detection; the mutex must be held ----
+ *
+ * The lockers form a graph. A waiter has a hard edge to each holder of a conflicting mode, and a soft edge to each
+ * conflicting waiter ahead of it. A cycle with a soft edge is broken by letting the later waiter overtake. Otherwise a
+ * holder must lose its lock, or the new waiter must fail. */
 
+/* A depth-first search for a cycle through one waiter. */
 struct search {
     const struct kl__locker *target;
     bool follows_all_queues;            /* true if the order of waiters also counts for table and advisory locks */
@@ -473,48 +520,119 @@ struct search {
     struct kl__lock_request *untrusted; /* a lock in the cycle that an untrusted account holds, or NULL */
 };
 
-/* Returns true if `from` waits for s->target, directly or through other lockers. */
+/* Returns the modes of the waiters to which `from` has no soft edge. The queue of a table or advisory lock is reordered
+ * only after YIELD_MS (may_overtake), so other searches follow only its holders. */
+static unsigned modes_without_edge(
+    const struct search *s, const struct kl__lock_request *queue, const struct kl__locker *from) {
+    if (is_row_lock(&from->awaited->lock) || s->follows_all_queues) {
+        return passed_modes(queue, from);
+    }
+    return ALL_MODES;
+}
+
+/* Returns the waiter that must continue before `owner` can, or NULL if `owner` is not blocked. A locker that is not
+ * waiting itself is still blocked if another locker of its connection is. */
+static struct kl__locker *waiter_for(struct kl__locker *owner) {
+    if (owner->awaited != NULL) {
+        return owner;
+    }
+    return kl_map_get(&owner->locks->waiters, connection_of(owner));
+}
+
+/* Returns true if the owner of q can give up that request without failing. */
+static bool can_yield(const struct kl__lock_request *q) {
+    if (q->owner->awaited == NULL) {
+        return false; /* another locker of its connection is waiting, so it has no statement to run again */
+    }
+    return q->state == WAITING || is_restartable(q->owner) || is_leftover(q);
+}
+
+/* Records that the edge from the waiter `from` to request q is part of the cycle. */
+static void note_cycle_edge(struct search *s, const struct kl__locker *from, struct kl__lock_request *q) {
+    if (can_yield(q) && (s->victim == NULL || is_younger(q->owner, s->victim->owner))) {
+        s->victim = q;
+        s->blocked = from->awaited;
+    }
+    if (q->owner->is_limited && q->state == GRANTED) {
+        s->untrusted = q;
+    }
+}
+
+static bool leads_to(const struct kl__locker *from, struct search *s, unsigned depth);
+
+/* Returns true if an edge to request q continues to s->target. */
+static bool edge_leads_to(const struct kl__lock_request *q, struct search *s, unsigned depth) {
+    struct kl__locker *next = waiter_for(q->owner);
+    uint64_t this_search = q->owner->locks->n_searches;
+
+    /* A locker that is not blocked ends the path, and a second visit would find nothing new. */
+    if (next == NULL || next->search == this_search) {
+        return false;
+    }
+    next->search = this_search;
+
+    if (next == s->target) {
+        return true;
+    }
+    return depth < SEARCH_DEPTH_MAX && leads_to(next, s, depth + 1);
+}
+
+/* Returns true if the waiter `from` waits for s->target, directly or through other lockers. */
 static bool leads_to(const struct kl__locker *from, struct search *s, unsigned depth) {
-    struct kl__locks *l = from->locks;
     const struct kl__lock *lock = &from->awaited->lock;
-    struct kl__lock_request *queue = queue_of(l, lock);
-    unsigned skipped_modes = is_row_lock(lock) || s->follows_all_queues ? passed_modes(queue, from) : ~0u;
+    struct kl__lock_request *queue = queue_of(from->locks, lock);
+    unsigned skipped_modes = modes_without_edge(s, queue, from);
+
     for (struct kl__lock_request *q = queue; q != NULL; q = q->next) {
-        struct kl__locker *holder = q->owner;
+        /* The remaining waiters are behind `from`, but holders can still follow. */
         if (q == from->awaited) {
-            skipped_modes = ~0u;
+            skipped_modes = ALL_MODES;
         }
-        bool is_skipped = q->state == WAITING && skipped_modes >> q->lock.mode & 1;
-        if (is_skipped || !conflicts(q, from, lock)) {
+        if (!conflicts(q, from, lock)) {
             continue;
         }
 
-        /* Following every waiter would take quadratic time. If a cycle includes only a later one of this mode,
-         * kl__lock_poll finds it once that one is the first. */
+        /* Only the first waiter of each mode is followed, because following all would take quadratic time. If a cycle
+         * includes only a later one, kl__lock_poll finds it once that one is the first. */
         if (q->state == WAITING) {
-            skipped_modes |= 1u << q->lock.mode;
+            if (has_mode(skipped_modes, q->lock.mode)) {
+                continue;
+            }
+            skipped_modes |= mode_bit(q->lock.mode);
         }
 
-        /* A holder that is not waiting itself is still blocked if another locker of its connection is. */
-        struct kl__locker *next = holder->awaited != NULL ? holder : kl_map_get(&l->waiters, connection_of(holder));
-        if (next == NULL || next->search == l->n_searches) {
-            continue;
-        }
-
-        next->search = l->n_searches;
-        if (next == s->target || (depth < SEARCH_DEPTH_MAX && leads_to(next, s, depth + 1))) {
-            bool can_yield = next == holder && (q->state == WAITING || is_restartable(holder) || is_leftover(q));
-            if (can_yield && (s->victim == NULL || is_younger(holder, s->victim->owner))) {
-                s->victim = q;
-                s->blocked = from->awaited;
-            }
-            if (holder->is_limited && q->state == GRANTED) {
-                s->untrusted = q;
-            }
+        if (edge_leads_to(q, s, depth)) {
+            note_cycle_edge(s, from, q);
             return true;
         }
     }
     return false;
+}
+
+/* Returns true if s->target is part of a cycle, and then sets the results in `s`. */
+static bool find_cycle(struct search *s) {
+    s->target->locks->n_searches++;
+    return leads_to(s->target, s, 0);
+}
+
+/* Breaks the cycle that a search has found at the edge to its victim. */
+static void make_victim_yield(const struct search *s) {
+    struct kl__lock_request *q = s->victim;
+    if (q->state == WAITING) {
+        s->blocked->overtakes = true;
+    } else {
+        /* An open transaction must restart if one of its earlier statements has taken the lock. */
+        q->state = LOST;
+        q->prevents_commit = q->owner->is_open && !is_leftover(q);
+        q->owner->n_lost += q->prevents_commit;
+    }
+    grant_waiters(queue_of(q->owner->locks, &q->lock));
+}
+
+/* Returns true if `me` takes an untrusted account's lock instead of failing in a deadlock. That lock would expire
+ * anyway, and no locker in the cycle could continue until then. */
+static bool prevails_over_untrusted(const struct kl__locker *me) {
+    return !me->is_limited && !is_advisory(&me->blocked);
 }
 
 /* Breaks the cycles through the waiter `me`. In each, one locker yields its position in a queue, or a lock of work that
@@ -523,47 +641,39 @@ static bool break_cycles(struct kl__locker *me) {
     /* Several cycles may pass through `me`, so the search is repeated until none is left or its lock is granted. */
     while (me->awaited != NULL) {
         struct search s = {.target = me};
-        me->locks->n_searches++;
-        bool has_cycle = leads_to(me, &s, 0);
+        if (!find_cycle(&s)) {
+            return true;
+        }
 
-        /* Unless it waits for an advisory lock, a trusted locker does not fail because of an untrusted account. That
-         * account's lock would expire anyway, and nobody in the cycle could continue until then. */
-        if (s.victim == NULL && s.untrusted != NULL && !me->is_limited && !is_advisory(&me->blocked)) {
+        if (s.victim != NULL) {
+            make_victim_yield(&s);
+        } else if (s.untrusted != NULL && prevails_over_untrusted(me)) {
             revoke_lock(s.untrusted);
             grant_waiters(queue_of(me->locks, &s.untrusted->lock));
-            continue;
-        }
-        if (s.victim == NULL) {
-            return !has_cycle;
-        }
-
-        if (s.victim->state == WAITING) {
-            s.blocked->overtakes = true;
         } else {
-            /* An open transaction must restart if one of its earlier statements has taken the lock. */
-            struct kl__locker *holder = s.victim->owner;
-            s.victim->state = LOST;
-            s.victim->prevents_commit = holder->is_open && !is_leftover(s.victim);
-            holder->n_lost += s.victim->prevents_commit;
+            return false;
         }
-        grant_waiters(queue_of(me->locks, &s.victim->lock));
     }
     return true;
+}
+
+static bool has_untrusted_holder(const struct kl__lock_request *queue) {
+    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        if (q->state == GRANTED && q->owner->is_limited) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* Returns true if a request that has waited for YIELD_MS, and that no holder blocks, need not wait for its turn.
  * Overlapping writers would starve a migration, so a table or advisory lock is passed only if the queue order causes a
  * cycle, or if the role `user` holds up the queue. */
 static bool may_overtake(const struct kl__lock_request *queue, const struct kl__lock_request *r) {
-    if (is_row_lock(&r->lock)) {
+    if (is_row_lock(&r->lock) || has_untrusted_holder(queue)) {
         return true;
     }
-    bool has_user = false;
-    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
-        has_user |= q->state == GRANTED && q->owner->is_limited;
-    }
-    r->owner->locks->n_searches++;
-    return has_user || leads_to(r->owner, &(struct search){.target = r->owner, .follows_all_queues = true}, 0);
+    return find_cycle(&(struct search){.target = r->owner, .follows_all_queues = true});
 }
 
 /* ---- acquiring and releasing ---- */
