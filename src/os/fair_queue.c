@@ -1,5 +1,5 @@
 /* The fair queue is a ring of the lanes (per-owner task queues) that have tasks. The lane at the front yields its
- * oldest task and moves to the back. */
+ * oldest urgent task, or else its oldest task, and moves to the back. */
 #include "os/internal.h"
 
 #include <stdlib.h>
@@ -9,6 +9,13 @@
 struct kl_os__slow_owner {
     uint64_t owner;
     int64_t until_ns;
+};
+
+/* A queued task that can become urgent. */
+struct kl_os__candidate {
+    struct kl_os__candidate *next;
+    struct kl_task *task;
+    const _Atomic bool *is_urgent;
 };
 
 void kl_os__fair_queue_init(struct kl_os__fair_queue *q, unsigned share, unsigned extra) {
@@ -52,8 +59,27 @@ void kl_os__fair_queue_stall(struct kl_os__lane *l) {
     }
 }
 
-void kl_os__fair_queue_done(struct kl_os__fair_queue *q, struct kl_os__lane *l, bool was_stalled) {
-    for (struct kl_os__lane *parent; l != NULL; l = parent) {
+/* Charges an untrusted owner for a task that has exceeded its share. The repayment begins when a task ends whose thread
+ * the owner could use again, because only then does leaving that thread unused cost it anything. */
+static void settle_debt(const struct kl_os__fair_queue *q, struct kl_os__turn turn, int64_t now_ns) {
+    struct kl_os__lane *l = turn.lane;
+    if (l->key.kind != KL_OS__UNTRUSTED_LANE) {
+        return;
+    }
+    if (turn.borrowed_since_ns != 0) {
+        l->debt_ns += now_ns - turn.borrowed_since_ns;
+    }
+    if (l->debt_ns > 0 && l->running - l->stalled <= q->share) {
+        l->rests_until_ns = KL_MAX(l->rests_until_ns, now_ns) + l->debt_ns;
+        l->debt_ns = 0;
+    }
+}
+
+void kl_os__fair_queue_done(struct kl_os__fair_queue *q, struct kl_os__turn turn, bool was_stalled, int64_t now_ns) {
+    turn.lane->urgent -= turn.is_urgent;
+    settle_debt(q, turn, now_ns);
+
+    for (struct kl_os__lane *l = turn.lane, *parent; l != NULL; l = parent) {
         KL_ASSERT(l->running > 0);
         l->running--;
         l->stalled -= was_stalled;
@@ -95,8 +121,28 @@ bool kl_os__fair_queue_has_share(const struct kl_os__fair_queue *q, const struct
         return true;
     }
     const struct kl_os__lane *parent = l->parent;
-    return l->running - l->stalled < q->share &&
-           (parent == NULL || parent->running - parent->stalled < q->parent_share);
+    if (parent != NULL && parent->running - parent->stalled >= q->parent_share) {
+        return false;
+    }
+    unsigned resting = l->rests_until_ns != 0;
+    return l->running - l->stalled + resting < q->share;
+}
+
+/* Returns the oldest urgent task of a lane, or NULL if it has none or already runs a whole share of them. */
+static struct kl_task *find_urgent(const struct kl_os__fair_queue *q, const struct kl_os__lane *l) {
+    if (l->urgent >= q->share) {
+        return NULL;
+    }
+    for (const struct kl_os__candidate *c = l->first_candidate; c != NULL; c = c->next) {
+        if (*c->is_urgent) {
+            return c->task;
+        }
+    }
+    return NULL;
+}
+
+bool kl_os__fair_queue_may_start(const struct kl_os__fair_queue *q, const struct kl_os__lane *l) {
+    return kl_os__fair_queue_has_share(q, l) || find_urgent(q, l) != NULL;
 }
 
 bool kl_os__fair_queue_waits_for_share(const struct kl_os__fair_queue *q, const struct kl_os__lane *l) {
@@ -121,11 +167,51 @@ static void to_back(struct kl_os__fair_queue *q, struct kl_os__lane *l) {
     q->last = l;
 }
 
+static void add_candidate(struct kl_os__lane *l, struct kl_task *t, const _Atomic bool *is_urgent) {
+    struct kl_os__candidate *c = kl_xmalloc(sizeof *c);
+    *c = (struct kl_os__candidate){.task = t, .is_urgent = is_urgent};
+    if (l->last_candidate != NULL) {
+        l->last_candidate->next = c;
+    } else {
+        l->first_candidate = c;
+    }
+    l->last_candidate = c;
+}
+
+/* Removes a task from its lane, and from the lane's candidates if it is one. */
+static void unlink_task(struct kl_os__lane *l, struct kl_task *t) {
+    struct kl_task **link = &l->head, *task_before = NULL;
+    struct kl_os__candidate **candidate = &l->first_candidate, *candidate_before = NULL;
+
+    /* Both lists have the same order, so one pass finds the position in each. */
+    for (; *link != t; link = &task_before->next) {
+        task_before = *link;
+        if (*candidate != NULL && (*candidate)->task == task_before) {
+            candidate_before = *candidate;
+            candidate = &candidate_before->next;
+        }
+    }
+
+    *link = t->next;
+    if (l->tail == t) {
+        l->tail = task_before;
+    }
+
+    struct kl_os__candidate *c = *candidate;
+    if (c != NULL && c->task == t) {
+        *candidate = c->next;
+        if (l->last_candidate == c) {
+            l->last_candidate = candidate_before;
+        }
+        free(c);
+    }
+}
+
 void kl_os__fair_queue_put(
-    struct kl_os__fair_queue *q, struct kl_task *t, const struct kl_fair_task *fair, const uint64_t *user) {
+    struct kl_os__fair_queue *q, struct kl_task *t, const struct kl_fair_task *fair, struct kl_pool_terms terms) {
     struct kl_os__lane *l = &q->unowned;
-    if (user != NULL) {
-        l = open_lane(q, (struct kl_os__lane_key){KL_OS__CHILD_LANE, fair->owner, *user});
+    if (terms.is_trusted) {
+        l = open_lane(q, (struct kl_os__lane_key){KL_OS__CHILD_LANE, fair->owner, terms.user});
     } else if (fair != NULL) {
         l = open_lane(q, (struct kl_os__lane_key){KL_OS__UNTRUSTED_LANE, fair->owner, 0});
     }
@@ -138,13 +224,16 @@ void kl_os__fair_queue_put(
     }
     l->tail = t;
     q->count++;
+    if (terms.is_urgent != NULL) {
+        add_candidate(l, t, terms.is_urgent);
+    }
 }
 
-/* Removes and returns the oldest task of a lane (a per-owner queue), and moves the lane to the back of the ring if it
- * has more. `before` is the lane's predecessor in the ring, or NULL. */
-static struct kl_task *take_from(struct kl_os__fair_queue *q, struct kl_os__lane *l, struct kl_os__lane *before) {
-    struct kl_task *t = l->head;
-    l->head = t->next;
+/* Removes and returns a task of a lane, and moves the lane to the back of the ring if it has more. `before` is the
+ * lane's predecessor in the ring, or NULL. */
+static struct kl_task *take_from(
+    struct kl_os__fair_queue *q, struct kl_os__lane *l, struct kl_os__lane *before, struct kl_task *t) {
+    unlink_task(l, t);
     l->running++;
     if (l->parent != NULL) {
         l->parent->running++;
@@ -165,19 +254,33 @@ static struct kl_task *take_from(struct kl_os__fair_queue *q, struct kl_os__lane
 }
 
 struct kl_task *kl_os__fair_queue_take(
-    struct kl_os__fair_queue *q, enum kl_os__owner_class admitted, int64_t now_ns, struct kl_os__lane **ret_lane) {
+    struct kl_os__fair_queue *q, enum kl_os__owner_class admitted, int64_t now_ns, struct kl_os__turn *ret_turn) {
     struct kl_os__lane *before = NULL;
     for (struct kl_os__lane *l = q->first; l; before = l, l = l->next) {
-        if (kl_os__fair_queue_has_share(q, l) && kl_os__fair_queue_class(q, l, now_ns) <= admitted) {
-            *ret_lane = l;
-            return take_from(q, l, before);
+        if (l->rests_until_ns <= now_ns) {
+            l->rests_until_ns = 0;
+        }
+        if (kl_os__fair_queue_class(q, l, now_ns) > admitted) {
+            continue;
+        }
+
+        bool has_share = kl_os__fair_queue_has_share(q, l);
+        struct kl_task *urgent = find_urgent(q, l);
+        if (urgent != NULL) {
+            l->urgent++;
+            *ret_turn = (struct kl_os__turn){.lane = l, .is_urgent = true, .borrowed_since_ns = has_share ? 0 : now_ns};
+            return take_from(q, l, before, urgent);
+        }
+        if (has_share) {
+            *ret_turn = (struct kl_os__turn){.lane = l};
+            return take_from(q, l, before, l->head);
         }
     }
     return NULL;
 }
 
 struct kl_task *kl_os__fair_queue_take_expired(
-    struct kl_os__fair_queue *q, int64_t now_ns, struct kl_os__lane **ret_lane) {
+    struct kl_os__fair_queue *q, int64_t now_ns, struct kl_os__turn *ret_turn) {
     struct kl_os__lane *before = NULL;
     for (struct kl_os__lane *l = q->first; l; before = l, l = l->next) {
         if (l == &q->unowned) {
@@ -185,8 +288,8 @@ struct kl_task *kl_os__fair_queue_take_expired(
         }
         int64_t due_ns = KL_CONTAINER_OF(l->head, struct kl_fair_task, task)->deadline_ns;
         if (due_ns > 0 && due_ns <= now_ns) {
-            *ret_lane = l;
-            return take_from(q, l, before);
+            *ret_turn = (struct kl_os__turn){.lane = l};
+            return take_from(q, l, before, l->head);
         }
     }
     return NULL;

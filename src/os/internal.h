@@ -3,7 +3,7 @@
 #define KL_OS_INTERNAL_H
 
 #include "base/map.h"
-#include "os/os.h"
+#include "os/pool_limits.h"
 
 /* Starts a thread like kl_thread_start, but with the default stack size, for threads that run no statements. */
 int kl_os__thread_start(pthread_t *ret_thread, void *(*main)(void *), void *arg);
@@ -43,6 +43,17 @@ struct kl_os__lane {
     struct kl_os__lane_key key;
     struct kl_os__lane *parent; /* NULL except in a child */
     unsigned n_children;
+    /* The queued tasks that can become urgent, in the same order as in `head`. The lane owns the list. */
+    struct kl_os__candidate *first_candidate, *last_candidate;
+    unsigned urgent;        /* number of running tasks that were urgent when they started */
+    int64_t debt_ns;        /* time for which tasks have exceeded the share, and whose repayment has not begun */
+    int64_t rests_until_ns; /* time until which one thread of the share stays unused as a repayment, or 0 */
+};
+/* A task that was dequeued, as kl_os__fair_queue_done needs it. */
+struct kl_os__turn {
+    struct kl_os__lane *lane;
+    bool is_urgent;
+    int64_t borrowed_since_ns; /* when the task started, if it exceeded the share; otherwise 0 */
 };
 struct kl_os__fair_queue {
     struct kl_map lanes;            /* maps a key to its lane */
@@ -58,10 +69,9 @@ struct kl_os__fair_queue {
 void kl_os__fair_queue_init(struct kl_os__fair_queue *q, unsigned share, unsigned extra);
 /* Frees the lanes of the queue. Queued tasks are not run. */
 void kl_os__fair_queue_deinit(struct kl_os__fair_queue *q);
-/* Enqueues a task. `fair` is the struct that contains `t`, or NULL if the task has no owner. `user` is NULL unless the
- * owner is trusted, and then points to the hash of the user for whom it acts. */
+/* Enqueues a task. `fair` is the struct that contains `t`, or NULL if the task has no owner. */
 void kl_os__fair_queue_put(
-    struct kl_os__fair_queue *q, struct kl_task *t, const struct kl_fair_task *fair, const uint64_t *user);
+    struct kl_os__fair_queue *q, struct kl_task *t, const struct kl_fair_task *fair, struct kl_pool_terms terms);
 /* Returns the class of a lane's owner. */
 enum kl_os__owner_class kl_os__fair_queue_class(
     const struct kl_os__fair_queue *q, const struct kl_os__lane *l, int64_t now_ns);
@@ -71,17 +81,19 @@ void kl_os__fair_queue_mark_slow(struct kl_os__fair_queue *q, const struct kl_os
 bool kl_os__fair_queue_has_share(const struct kl_os__fair_queue *q, const struct kl_os__lane *l);
 /* Returns true if a task of the lane's owner waits because of a limit toward which the lane's running tasks count. */
 bool kl_os__fair_queue_waits_for_share(const struct kl_os__fair_queue *q, const struct kl_os__lane *l);
-/* Dequeues the next task of an owner that is below its concurrency limit and whose class is at most `admitted`, or
- * returns NULL. When the task has finished, pass *ret_lane to kl_os__fair_queue_done. */
+/* Returns true if a lane has a task that its owner's limits allow to start. */
+bool kl_os__fair_queue_may_start(const struct kl_os__fair_queue *q, const struct kl_os__lane *l);
+/* Dequeues the next task that may start and whose owner's class is at most `admitted`, or returns NULL. When the task
+ * has finished, pass *ret_turn to kl_os__fair_queue_done. */
 struct kl_task *kl_os__fair_queue_take(
-    struct kl_os__fair_queue *q, enum kl_os__owner_class admitted, int64_t now_ns, struct kl_os__lane **ret_lane);
+    struct kl_os__fair_queue *q, enum kl_os__owner_class admitted, int64_t now_ns, struct kl_os__turn *ret_turn);
 /* Dequeues a task that is first in its owner's queue and past its deadline, ignoring the concurrency limit. Returns
  * NULL if there is none. */
 struct kl_task *kl_os__fair_queue_take_expired(
-    struct kl_os__fair_queue *q, int64_t now_ns, struct kl_os__lane **ret_lane);
+    struct kl_os__fair_queue *q, int64_t now_ns, struct kl_os__turn *ret_turn);
 /* Records that a running task of this lane no longer counts toward the share. */
 void kl_os__fair_queue_stall(struct kl_os__lane *l);
-/* Records that a task that was dequeued from this lane has finished, which may free the lane. */
-void kl_os__fair_queue_done(struct kl_os__fair_queue *q, struct kl_os__lane *l, bool was_stalled);
+/* Records that a dequeued task has finished, which may free its lane. */
+void kl_os__fair_queue_done(struct kl_os__fair_queue *q, struct kl_os__turn turn, bool was_stalled, int64_t now_ns);
 
 #endif

@@ -138,18 +138,18 @@ static enum kl_os__owner_class admitted_class(const struct kl_pool *p, int64_t n
 }
 
 /* Dequeues a task that may start now, or else one whose deadline has expired. Returns NULL if there is neither. */
-static struct kl_task *next_task(struct worker *w, struct kl_os__lane **ret_lane) {
+static struct kl_task *next_task(struct worker *w, struct kl_os__turn *ret_turn) {
     struct kl_pool *p = w->pool;
     const struct kl_pool_options *o = &p->options;
     struct kl_task *t = NULL;
     if (p->tasks.count > 0 && p->slots_used < o->threads && has_free_thread(p)) {
         int64_t now = now_ns();
-        t = kl_os__fair_queue_take(&p->tasks, admitted_class(p, now), now, ret_lane);
+        t = kl_os__fair_queue_take(&p->tasks, admitted_class(p, now), now, ret_turn);
     }
     if (t) {
         acquire_slot(w);
     } else if (p->tasks.count > 0 && o->spare > 0) {
-        t = kl_os__fair_queue_take_expired(&p->tasks, kl_clock_mono_ns(), ret_lane);
+        t = kl_os__fair_queue_take_expired(&p->tasks, kl_clock_mono_ns(), ret_turn);
     }
     return t;
 }
@@ -189,14 +189,14 @@ static void wake_all_workers(struct kl_pool *p) {
 /* ---- worker threads ---- */
 
 /* Runs a task with the lock released, and then releases the worker's concurrency slot. The caller holds the lock. */
-static void run_task(struct worker *w, struct kl_task *t, struct kl_os__lane *lane) {
+static void run_task(struct worker *w, struct kl_task *t, struct kl_os__turn turn) {
     struct kl_pool *p = w->pool;
     if (t == p->sampled) {
         kl_pacing_note_wait(KL_QUEUE_POOL, p->sampled_ns);
         p->sampled = NULL;
     }
     p->busy++;
-    w->lane = lane;
+    w->lane = turn.lane;
     w->started_ns = p->last_started_ns = now_ns();
     w->cpu_ns = 0;
     if (p->pace == ASLEEP) {
@@ -211,7 +211,7 @@ static void run_task(struct worker *w, struct kl_task *t, struct kl_os__lane *la
     pthread_mutex_lock(&p->lock);
     p->busy--;
     p->stalled -= w->is_stalled;
-    kl_os__fair_queue_done(&p->tasks, lane, w->is_stalled);
+    kl_os__fair_queue_done(&p->tasks, turn, w->is_stalled, now_ns());
     w->is_stalled = false;
     w->lane = NULL;
     w->is_preemptible = w->is_preempted = false;
@@ -221,13 +221,13 @@ static void run_task(struct worker *w, struct kl_task *t, struct kl_os__lane *la
 /* Runs tasks until the pool is closed and empty, or until this thread's priority has been lowered. */
 static void work(struct worker *w) {
     struct kl_pool *p = w->pool;
-    struct kl_os__lane *lane;
+    struct kl_os__turn turn;
     pthread_mutex_lock(&p->lock);
     w->id = kl_os__thread_id();
     while (!w->lowered && (!p->closed || p->tasks.count > 0)) {
-        struct kl_task *t = next_task(w, &lane);
+        struct kl_task *t = next_task(w, &turn);
         if (t) {
-            run_task(w, t, lane);
+            run_task(w, t, turn);
         } else {
             if (p->tasks.count > 0) {
                 wake_monitor(p); /* it must end a time slice */
@@ -373,7 +373,7 @@ static void preempt_if_needed(struct kl_pool *p, int64_t now) {
     int needed = 0;
     for (const struct kl_os__lane *l = p->tasks.first; l != NULL; l = l->next) {
         enum kl_os__owner_class class = kl_os__fair_queue_class(&p->tasks, l, now);
-        bool lacks_thread = kl_os__fair_queue_has_share(&p->tasks, l) && (!has_free_thread(p) || class > admitted);
+        bool lacks_thread = kl_os__fair_queue_may_start(&p->tasks, l) && (!has_free_thread(p) || class > admitted);
         bool has_claim = l->running + 1 < victim->lane->running || (class != KL_OS__SLOW && l->running == 0);
         needed += lacks_thread && has_claim;
     }
@@ -505,6 +505,8 @@ void kl_pool_free(struct kl_pool *p) {
 
 /* ---- posting ---- */
 
+#define ORDINARY ((struct kl_pool_terms){0})
+
 /* Starts the workers if there are none yet. Returns true if at least one exists. The caller holds the lock. */
 static bool ensure_threads(struct kl_pool *p) {
     if (p->started == 0) {
@@ -515,15 +517,20 @@ static bool ensure_threads(struct kl_pool *p) {
 }
 
 /* Queues a task. Only clients have tasks with an owner, and with spare threads, those wait only for the CPU. */
-static void put_task(struct kl_pool *p, struct kl_task *t, const struct kl_fair_task *fair, const uint64_t *user) {
-    kl_os__fair_queue_put(&p->tasks, t, fair, user);
+static void put_task(
+    struct kl_pool *p, struct kl_task *t, const struct kl_fair_task *fair, struct kl_pool_terms terms) {
+    if (!p->has_monitor) {
+        terms.is_urgent = NULL; /* no thread would notice the flag, or the end of a repayment */
+    }
+    kl_os__fair_queue_put(&p->tasks, t, fair, terms);
     if (fair != NULL && p->options.spare > 0 && p->sampled == NULL) {
         p->sampled = t;
         p->sampled_ns = kl_pacing_wait_start();
     }
 }
 
-static enum kl_rc post(struct kl_pool *p, struct kl_task *t, const struct kl_fair_task *fair, const uint64_t *user) {
+static enum kl_rc post(
+    struct kl_pool *p, struct kl_task *t, const struct kl_fair_task *fair, struct kl_pool_terms terms) {
     enum kl_rc rc = KL_OK;
     pthread_mutex_lock(&p->lock);
     if (p->closed) {
@@ -531,7 +538,7 @@ static enum kl_rc post(struct kl_pool *p, struct kl_task *t, const struct kl_fai
     } else if (p->tasks.count >= p->options.capacity || !ensure_threads(p)) {
         rc = KL_E_OVERLOADED;
     } else {
-        put_task(p, t, fair, user);
+        put_task(p, t, fair, terms);
         wake_for_task(p);
     }
     pthread_mutex_unlock(&p->lock);
@@ -550,23 +557,23 @@ static void post_always(struct kl_pool *p, struct kl_task *first, bool is_fair) 
     }
     for (struct kl_task *t = first, *next; t != NULL; t = next) {
         next = t->next;
-        put_task(p, t, is_fair ? KL_CONTAINER_OF(t, struct kl_fair_task, task) : NULL, NULL);
+        put_task(p, t, is_fair ? KL_CONTAINER_OF(t, struct kl_fair_task, task) : NULL, ORDINARY);
     }
     wake_for_task(p);
     pthread_mutex_unlock(&p->lock);
 }
 
-enum kl_rc kl_pool_post(struct kl_pool *p, struct kl_task *t) { return post(p, t, NULL, NULL); }
+enum kl_rc kl_pool_post(struct kl_pool *p, struct kl_task *t) { return post(p, t, NULL, ORDINARY); }
 
 void kl_pool_post_always(struct kl_pool *p, struct kl_task *t) {
     t->next = NULL;
     post_always(p, t, false);
 }
 
-enum kl_rc kl_pool_post_fair(struct kl_pool *p, struct kl_fair_task *t) { return post(p, &t->task, t, NULL); }
+enum kl_rc kl_pool_post_fair(struct kl_pool *p, struct kl_fair_task *t) { return post(p, &t->task, t, ORDINARY); }
 
-enum kl_rc kl_pool_post_trusted(struct kl_pool *p, struct kl_fair_task *t, uint64_t user) {
-    return post(p, &t->task, t, &user);
+enum kl_rc kl_pool_post_with(struct kl_pool *p, struct kl_fair_task *t, struct kl_pool_terms terms) {
+    return post(p, &t->task, t, terms);
 }
 
 void kl_pool_post_fair_always(struct kl_pool *p, struct kl_fair_task *t) {

@@ -10,14 +10,27 @@
  * A task that waits for a silent service is *stalled*, and does not count toward its owner's share. Stalled tasks get
  * half of the spare threads, and those of one owner a quarter. Further ones must fail if they delay other tasks.
  *
+ * A task is *urgent* if other owners wait for it, for example because it holds a lock. It takes its owner's next turn,
+ * and starts even if the owner's other tasks use the whole share. Urgency gains an owner no larger share: the urgent
+ * tasks that run at once are limited to one share, and they count toward the limit for the others. An untrusted owner
+ * also repays the time for which a task has exceeded its share, by leaving one of its threads unused for as long.
+ *
  * Slow owners with equal shares do not preempt each other, because an overloaded pool would then finish nothing. */
 #ifndef KL_OS_POOL_LIMITS_H
 #define KL_OS_POOL_LIMITS_H
 
 #include "os/os.h"
 
-/* Works like kl_pool_post_fair for a trusted owner. `user` is the hash of the user for whom it acts, or its own. */
-enum kl_rc kl_pool_post_trusted(struct kl_pool *p, struct kl_fair_task *t, uint64_t user) KL_MUST_CHECK;
+/* How a task is scheduled. With all fields zero, it is an ordinary task of an untrusted owner. */
+struct kl_pool_terms {
+    bool is_trusted;
+    uint64_t user; /* for a trusted owner, the hash of the user for whom it acts, or its own */
+    /* Optional flag that any thread may set to make the task urgent. It must stay valid until the task starts. Only a
+     * pool with spare threads reads it, every few milliseconds. */
+    const _Atomic bool *is_urgent;
+};
+/* Works like kl_pool_post_fair, with the given terms. */
+enum kl_rc kl_pool_post_with(struct kl_pool *p, struct kl_fair_task *t, struct kl_pool_terms terms) KL_MUST_CHECK;
 /* Works like kl_pool_post_fair_always for a list that task.next links, and wakes the workers only once. */
 void kl_pool_post_fair_list(struct kl_pool *p, struct kl_fair_task *first);
 /* Allows the pool to preempt the calling task, unless its owner is trusted. The deadlines whose cancellation flag is

@@ -275,6 +275,11 @@ static bool is_client_work(const struct kl_plan *p) {
     return kl_plan_is_dml(p) || (p->kind == KL_PLAN_SELECT && (p->table == NULL || p->table->type != KL_TABLE_SYSTEM));
 }
 
+/* Sets the account for which a locker holds and awaits locks. A backend has one for each user as whom it acts. */
+static void assign_account(struct kl__locker *locker, const struct kl_session *s) {
+    locker->account = 31 * kl_slice_hash(s->actor) + kl_slice_hash(s->user);
+}
+
 void kl__run_begin_statement(struct kl__run *r, size_t i) {
     const struct kl__stmt *s = &r->stmts[i];
     KL_ASSERT(i < r->n_stmts && s->is_bound);
@@ -282,6 +287,7 @@ void kl__run_begin_statement(struct kl__run *r, size_t i) {
     r->fallback_cost = 0;
     r->ctx.session = &s->session;
     r->ctx.locker = r->open != NULL ? &r->open->locker : &r->locker;
+    assign_account(r->ctx.locker, &s->session);
     if (s->step_index == 0 && s->piece == 0 && r->do_block == NULL) {
         /* If a statement was split into several internal statements, all of them use the timestamp of the first. */
         r->ctx.statement_us = kl_clock_wall_us();

@@ -3,6 +3,7 @@
 #include "base/fault.h"
 #include "os/pool_limits.h"
 #include "raft/api.h"
+#include "txn/open.h"
 
 static void run_step(struct kl_task *t) {
     struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
@@ -42,6 +43,16 @@ static void run_step_in_pool(struct kl_task *t) {
     run_step(t);
 }
 
+/* Returns the flag that is set once another account waits for the run, or NULL if that cannot happen while it is in the
+ * pool's queue. */
+static const _Atomic bool *urgency_of(const struct kl__run *r) {
+    const struct kl__locker *locker = r->open != NULL ? &r->open->locker : &r->locker;
+    if (locker->n_locks == 0 && !locker->delays_others) {
+        return NULL;
+    }
+    return &locker->delays_others;
+}
+
 enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
     r->step = step;
     r->query.waits = true;
@@ -51,10 +62,13 @@ enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
     if (r->engine->stopping) {
         return KL_E_SHUTTING_DOWN;
     }
+
+    struct kl_pool_terms terms = {.is_urgent = urgency_of(r)};
     if (kl__may_block_others(&r->request->session)) {
-        return kl_pool_post_trusted(r->engine->pool, &r->turn, kl_slice_hash(r->ctx.session->user));
+        terms.is_trusted = true;
+        terms.user = kl_slice_hash(r->ctx.session->user);
     }
-    return kl_pool_post_fair(r->engine->pool, &r->turn);
+    return kl_pool_post_with(r->engine->pool, &r->turn, terms);
 }
 
 bool kl__start_in_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {

@@ -38,6 +38,7 @@ static void on_hold_acquired(void *run) {
     struct kl__run *r = run;
     struct kl__optimistic *b = r->optimistic;
     KL_ASSERT(b->hold != NULL);
+    r->locker.delays_others = true;
 
     /* An erasure must complete, and cannot be divided by its caller, so only its statement timeout applies. */
     int64_t limit_ms = r->ctx.erasure == NULL ? r->engine->options.transaction_timeout_ms : 0;

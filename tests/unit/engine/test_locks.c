@@ -133,6 +133,19 @@ static void a_failed_block_keeps_an_awaited_lock_until_the_statement_ends(void *
     assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
 }
 
+static void only_a_wait_of_another_account_makes_holders_urgent(void **state) {
+    a.account = b.account = 1;
+    c.account = 2;
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE) && acquires(&b, 2, KL_LOCK_UPDATE));
+    wait_for(&b, 1, KL_LOCK_UPDATE);
+    assert_false(a.delays_others);
+    wait_for(&c, 2, KL_LOCK_UPDATE);
+    assert_false(is_granted(&b));
+    assert_true(a.delays_others && b.delays_others && !c.delays_others);
+    kl__locks_release(&a);
+    assert_false(a.delays_others);
+}
+
 static void a_table_lock_is_overtaken_only_in_a_cycle(void **state) {
     assert_true(acquires(&a, 1, KL_LOCK_ROW_EXCLUSIVE));
     assert_true(acquires(&c, 2, KL_LOCK_UPDATE));
@@ -366,6 +379,7 @@ int main(void) {
         TEST(a_statement_that_is_sent_again_keeps_its_priority),
         TEST(a_weak_lock_does_not_let_a_statement_pass_the_queue),
         TEST(a_failed_block_keeps_an_awaited_lock_until_the_statement_ends),
+        TEST(only_a_wait_of_another_account_makes_holders_urgent),
         TEST(a_table_lock_is_overtaken_only_in_a_cycle),
         TEST(a_deadlock_fails_the_transaction_that_completes_it),
         TEST(a_statement_outside_a_transaction_yields_in_a_deadlock),

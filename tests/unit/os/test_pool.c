@@ -7,7 +7,7 @@
 #include <cmocka.h>
 
 #include "../wait.h"
-#include "os/pool_limits.h"
+#include "os/internal.h"
 
 #include <sched.h>
 #include <stdlib.h>
@@ -214,6 +214,42 @@ static void long_tasks_do_not_block_other_owners(void **state) {
     kl_pool_free(p);
 }
 
+static struct kl_task *take_at(struct kl_os__fair_queue *q, int64_t now_ns, struct kl_os__turn *ret_turn) {
+    return kl_os__fair_queue_take(q, KL_OS__SLOW, now_ns, ret_turn);
+}
+
+/* Checks that a task that becomes urgent passes its owner's queued and running tasks, and that the owner repays. */
+static void urgent_tasks_borrow_from_the_share(void **state) {
+    struct kl_os__fair_queue q;
+    struct kl_fair_task tasks[5] = {0};
+    _Atomic bool is_urgent[5] = {0};
+    struct kl_os__turn first, second, none;
+    kl_os__fair_queue_init(&q, 1, 0);
+    for (size_t i = 0; i < KL_LEN(tasks); i++) {
+        struct kl_pool_terms terms = {.is_urgent = i >= 2 ? &is_urgent[i] : NULL};
+        kl_os__fair_queue_put(&q, &tasks[i].task, &tasks[i], terms);
+    }
+    assert_ptr_equal(take_at(&q, 100, &first), &tasks[0]);
+    assert_null(take_at(&q, 100, &none));
+
+    is_urgent[3] = is_urgent[4] = true;
+    assert_ptr_equal(take_at(&q, 100, &second), &tasks[3]);
+    assert_null(take_at(&q, 100, &none));
+    kl_os__fair_queue_done(&q, second, false, 110);
+    assert_ptr_equal(take_at(&q, 110, &second), &tasks[4]);
+    kl_os__fair_queue_done(&q, second, false, 130);
+
+    /* The 30 ns are repaid only after the first task has ended. */
+    kl_os__fair_queue_done(&q, first, false, 200);
+    assert_null(take_at(&q, 229, &none));
+    assert_ptr_equal(take_at(&q, 230, &first), &tasks[1]);
+    kl_os__fair_queue_done(&q, first, false, 240);
+    assert_ptr_equal(take_at(&q, 240, &first), &tasks[2]);
+    kl_os__fair_queue_done(&q, first, false, 250);
+    assert_int_equal(q.lanes.count, 0);
+    kl_os__fair_queue_deinit(&q);
+}
+
 static atomic_int n_stalled, n_failed;
 
 static void wait_for_silent_service(struct kl_task *t) {
@@ -365,6 +401,7 @@ int main(void) {
         cmocka_unit_test_setup(waits_nest, reset),
         cmocka_unit_test_setup(owners_take_turns, reset),
         cmocka_unit_test_setup(long_tasks_do_not_block_other_owners, reset),
+        cmocka_unit_test(urgent_tasks_borrow_from_the_share),
         cmocka_unit_test_setup(stalled_tasks_leave_the_share, reset),
         cmocka_unit_test_setup(task_posted_while_last_thread_exits, reset),
         cmocka_unit_test_setup(task_posted_after_slow_exit, reset),

@@ -35,6 +35,10 @@ struct kl__locker {
     /* Monotonic time that determines the priority; see locks.h. The owner sets it together with can_restart. Otherwise
      * it is when the current statement first waited, or 0. */
     int64_t priority_ns;
+    /* Hash of the account and of the user as whom its current statement runs, or 0. The owner sets it. */
+    _Atomic uint64_t account;
+    /* True if another account has had to wait for this locker, directly or through others. Any thread may read it. */
+    _Atomic bool delays_others;
     /* The remaining fields are private to locks.c. */
     struct kl__lock_request *newest;
     uint64_t attempt, first_attempt; /* the latest attempt to run the current statement, and the first one */

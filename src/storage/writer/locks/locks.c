@@ -378,6 +378,22 @@ static void note_contention(struct kl__lock_request *queue, const struct kl__loc
     }
 }
 
+/* Sets delays_others for the holders and the earlier waiters that keep the waiter `me` from its lock. Each waiter does
+ * this whenever it polls, which passes the flag along a chain of waits within one account. */
+static void mark_obstacles(const struct kl__lock_request *queue, const struct kl__locker *me) {
+    bool is_ahead = true;
+    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        if (q == me->awaited) {
+            is_ahead = false;
+        }
+        bool precedes = is_ahead || q->state == GRANTED;
+        bool affects_others = q->owner->account != me->account || me->delays_others;
+        if (precedes && affects_others && conflicts(q, me, &me->awaited->lock)) {
+            q->owner->delays_others = true;
+        }
+    }
+}
+
 /* Returns contended_since_ns for a new holder, so that overlapping holders cannot starve pg_try_advisory_lock(). */
 static int64_t inherited_contention(const struct kl__lock_request *q, const struct kl__lock *lock) {
     for (; lock->mode == KL_LOCK_ADVISORY_SHARE && q != NULL; q = q->next) {
@@ -863,6 +879,7 @@ void kl__locks_release(struct kl__locker *me) {
     kl__locks_release_after(me, 0);
     KL_ASSERT(me->newest == NULL && me->awaited == NULL && me->n_lost == 0);
     me->contended_since_ns = 0;
+    me->delays_others = false;
     me->batch = NULL;
 
     /* The interests are withdrawn last, because writer threads must check the queues as long as a lock is held. */
@@ -1001,6 +1018,7 @@ bool kl__lock_poll(struct kl__locker *me, struct kl_loop *loop, struct kl_task *
     bool is_granted = me->awaited == NULL || try_grant(queue, r);
     if (!is_granted) {
         note_contention(queue, me, &r->lock);
+        mark_obstacles(queue, me);
     }
 
     /* The task is registered under the same mutex as the check above, so a grant cannot be missed. */

@@ -24,7 +24,12 @@
  * Each wait ends, because no cycle persists, and a holder that yields queues behind it. A locked row causes no further
  * conflict in validation, so the oldest finishes, and every locker eventually becomes the oldest.
  *
- * That argument has four limits:
+ * A wait also lasts as long as the holders need to run. If a waiter of another account depends on a holder, directly or
+ * through other waiters, the holder gets delays_others. Its steps in the query pool are then urgent (os/pool_limits.h):
+ * they wait for the turns of other accounts, but not for the other statements of their own, whether those are queued or
+ * running. The length of a wait therefore depends on the work that is done under the lock, and not on any backlog.
+ *
+ * That argument has five limits:
  *
  *   - A wait of over a second can cost a statement its other locks, so that a slow or idle holder does not stall
  *     unrelated rows (has_waited_long). That time grows with the statement's age, and eventually exceeds any attempt of
@@ -34,6 +39,7 @@
  *   - A client's open transaction cannot restart, so even the oldest yields to it in a cycle.
  *   - Locks do not cover the ranges that a serializable statement searches. Its conflicts there mean that others have
  *     committed, and their number is limited (request/txn/optimistic.c).
+ *   - An account's urgent steps wait for each other if there are more of them than its share of threads.
  *
  * A holder can also lose a lock to a waiter. It then cannot commit, because the application may rely on the lock to
  * protect other rows. A lock can be lost:
