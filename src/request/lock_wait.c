@@ -83,6 +83,9 @@ static void check_wait(struct kl__run *r) {
     r->rc = check_limits(r);
     if (kl__lock_poll(r->ctx.locker, r->engine_loop->loop, r->rc == KL_OK ? &w->granted : NULL)) {
         r->rc = r->rc == KL_E_LOCK_PENDING ? KL_OK : r->rc; /* the limits of the client still apply */
+        if (r->rc == KL_OK) {
+            r->rc = kl__lock_check_granted(r->ctx.locker, r->err);
+        }
     } else if (r->rc == KL_OK) {
         r->query.waits = true;
         w->timer.task.run = on_timer;

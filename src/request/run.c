@@ -278,6 +278,7 @@ static bool is_client_work(const struct kl_plan *p) {
 /* Sets the account for which a locker holds and awaits locks. A backend has one for each user as whom it acts. */
 static void assign_account(struct kl__locker *locker, const struct kl_session *s) {
     locker->account = 31 * kl_slice_hash(s->actor) + kl_slice_hash(s->user);
+    locker->takes_turns = locker->is_limited || !kl_slice_eq(s->actor, s->user);
 }
 
 void kl__run_begin_statement(struct kl__run *r, size_t i) {

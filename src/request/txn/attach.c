@@ -122,7 +122,8 @@ enum kl_rc kl__run_detach_open(struct kl__run *r, enum kl_rc rc) {
          * sent again. */
         kl__open_fail(t);
     }
-    if (rc == KL_E_CONFLICT && r->err->state != KL_STATE_DEADLOCK_DETECTED) {
+    bool is_failed_wait = r->err->state == KL_STATE_DEADLOCK_DETECTED || r->err->state == KL_STATE_LOCK_NOT_AVAILABLE;
+    if (rc == KL_E_CONFLICT && !is_failed_wait) {
         /* The read set has changed, so no savepoint can recover the transaction. */
         kl__open_drop_changes(t);
     }

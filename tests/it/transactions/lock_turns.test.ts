@@ -24,7 +24,7 @@ before(async () => {
   await root.all(`CREATE SHARED TABLE rooms (id INT PRIMARY KEY, n INT); CREATE POLICY everyone ON rooms USING (true)`);
   gate = await Wire.connect(server, { user: 'admin' });
 });
-beforeEach(() => root.all('DELETE FROM rooms; INSERT INTO rooms VALUES (1, 0)'));
+beforeEach(() => root.all('DELETE FROM rooms WHERE TRUE; INSERT INTO rooms VALUES (1, 0)'));
 after(async () => {
   gate.close();
   await server.stop();
@@ -33,7 +33,8 @@ after(async () => {
 /** The subquery makes this statement run in the query pool. It returns its position among the edits. */
 const EDIT = 'UPDATE rooms SET n = n + (SELECT count(*) FROM generate_series(1, 1)) WHERE id = 1 RETURNING n';
 const lockRoom = () => gate.rows('BEGIN; SELECT FROM rooms WHERE id = 1 FOR UPDATE');
-const untilCount = (query: string, n: number) => eventually(async () => assert.equal(Number(await root.value(query)), n));
+const untilCount = (query: string, n: number) =>
+  eventually(async () => assert.equal(Number(await root.value(query)), n));
 const untilWaiters = (n: number) => untilCount('SELECT count(DISTINCT waiting_id) FROM system.lock_waits', n);
 
 test('the holder of a contended lock passes the running and queued statements of its account', async () => {
@@ -54,4 +55,33 @@ test('the holder of a contended lock passes the running and queued statements of
   assert.equal(ids.length, backlog.length);
   for (const [id] of ids) await root.ok(`KILL QUERY '${id}'`);
   await Promise.all(backlog);
+});
+
+test('a newcomer gets the lock in the first round, and a full queue rejects the account with the most', async () => {
+  const WAITERS_MAX = 256;
+  const counts = [WAITERS_MAX - 100, 50, 50];
+  await lockRoom();
+  const edits = attackers.map((attacker, i) => Array.from({ length: counts[i] }, () => attacker.sql(EDIT)));
+  await untilWaiters(WAITERS_MAX);
+
+  const position = ann.value(EDIT);
+  const { error } = await Promise.race(edits[0]);
+  assert.match(error!.message, /256 statements are already waiting/);
+  assert.equal(error!.retryable, true);
+
+  await gate.rows('COMMIT');
+  assert.equal(Number(await position), attackers.length + 1);
+  assert.equal((await Promise.all(edits.flat())).filter((reply) => reply.error).length, 1);
+});
+
+test('a backend has a turn for each user as whom it acts', async () => {
+  const backend = await server.createUser('backend', 'service');
+  await lockRoom();
+  const edits = Array.from({ length: 10 }, () => backend.ok(`EXECUTE AS USER 'eve' (${EDIT})`));
+  await untilWaiters(edits.length);
+  const position = backend.value(`EXECUTE AS USER 'ann' (${EDIT})`);
+  await untilWaiters(edits.length + 1);
+  await gate.rows('COMMIT');
+  assert.equal(Number(await position), 2);
+  await Promise.all(edits);
 });

@@ -270,9 +270,107 @@ static void users_cannot_join_a_full_queue(void **state) {
     }
     b.is_limited = true;
     assert_false(acquires(&b, 1, KL_LOCK_UPDATE));
-    assert_int_equal(kl__lock_enqueue(&b, 0, &err), KL_E_EXEC);
-    assert_string_equal(kl_err_sqlstate(&err, KL_E_EXEC), "55P03");
+    assert_int_equal(kl__lock_enqueue(&b, 0, &err), KL_E_CONFLICT);
+    assert_string_equal(kl_err_sqlstate(&err, KL_E_CONFLICT), "55P03");
     wait_for(&c, 1, KL_LOCK_UPDATE);
+    for (size_t i = 0; i < KL_LEN(waiters); i++) {
+        kl__locks_release(&waiters[i]);
+    }
+}
+
+/* Returns a statement of an account. An uppercase name is that of a trusted one. */
+static struct kl__locker statement_of(char account) {
+    bool is_user = account >= 'a';
+    return (struct kl__locker){.locks = locks, .account = account, .is_limited = is_user, .takes_turns = is_user};
+}
+
+/* Returns the index of the only one of n statements that holds a lock. */
+static size_t find_holder(struct kl__locker *statements, size_t n) {
+    size_t holder = n;
+    for (size_t i = 0; i < n; i++) {
+        if (statements[i].n_locks > 0 && is_granted(&statements[i])) {
+            assert_int_equal(holder, n);
+            holder = i;
+        }
+    }
+    assert_true(holder < n);
+    return holder;
+}
+
+/* Queues a statement for each letter of `arrivals`, and checks the order in which the accounts get the lock. */
+static void check_turns(const char *arrivals, const char *expected) {
+    struct kl__locker statements[16];
+    size_t n = strlen(arrivals);
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
+    for (size_t i = 0; i < n; i++, now_ms++) {
+        statements[i] = statement_of(arrivals[i]);
+        wait_for(&statements[i], 1, KL_LOCK_UPDATE);
+    }
+    kl__locks_release(&a);
+    for (size_t i = 0; i < n; i++) {
+        size_t holder = find_holder(statements, n);
+        assert_int_equal(arrivals[holder], expected[i]);
+        kl__locks_release(&statements[holder]);
+    }
+}
+
+static void accounts_take_turns(void **state) {
+    check_turns("eeeemmma", "emaememe");
+    check_turns("TTTaa", "TTTaa");
+    check_turns("eeeTTa", "eTTaee");
+}
+
+/* Each holder joins the queue again. The second statement of `e` must still get its turn in the second round. */
+static void returning_accounts_do_not_starve_a_backlog(void **state) {
+    struct kl__locker statements[] = {
+        statement_of('e'), statement_of('e'), statement_of('a'), statement_of('b'), statement_of('c')};
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
+    for (size_t i = 0; i < KL_LEN(statements); i++, now_ms++) {
+        wait_for(&statements[i], 1, KL_LOCK_UPDATE);
+    }
+    kl__locks_release(&a);
+    for (const char *expected = "eabceabeca"; *expected != '\0'; expected++, now_ms++) {
+        struct kl__locker *holder = &statements[find_holder(statements, KL_LEN(statements))];
+        assert_int_equal(holder->account, *expected);
+        kl__locks_release(holder);
+        wait_for(holder, 1, KL_LOCK_UPDATE);
+    }
+    for (size_t i = 0; i < KL_LEN(statements); i++) {
+        kl__locks_release(&statements[i]);
+    }
+}
+
+static void an_older_statement_passes_only_its_own_account(void **state) {
+    struct kl__locker statements[] = {statement_of('e'), statement_of('e'), statement_of('a'), statement_of('e')};
+    const size_t expected[] = {3, 2, 0, 1};
+    statements[3].priority_ns = mono_ns(NULL) - 1;
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
+    for (size_t i = 0; i < KL_LEN(statements); i++, now_ms++) {
+        wait_for(&statements[i], 1, KL_LOCK_UPDATE);
+    }
+    kl__locks_release(&a);
+    for (size_t i = 0; i < KL_LEN(expected); i++) {
+        assert_int_equal(find_holder(statements, KL_LEN(statements)), expected[i]);
+        kl__locks_release(&statements[expected[i]]);
+    }
+}
+
+/* The rejected waiter is the newest of its account, although another account has filled the queue. */
+static void a_full_queue_rejects_the_account_with_the_most_waiters(void **state) {
+    static struct kl__locker waiters[KL__LOCK_WAITERS_MAX];
+    const size_t n_eve = 200;
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
+    for (size_t i = 0; i < KL_LEN(waiters); i++, now_ms++) {
+        waiters[i] = statement_of(i < n_eve ? 'e' : 'm');
+        wait_for(&waiters[i], 1, KL_LOCK_UPDATE);
+    }
+    b = statement_of('a');
+    wait_for(&b, 1, KL_LOCK_UPDATE);
+    for (size_t i = 0; i < KL_LEN(waiters); i++) {
+        assert_int_equal(kl__lock_is_waiting(&waiters[i]), i != n_eve - 1);
+    }
+    assert_int_equal(kl__lock_check_granted(&waiters[n_eve - 1], NULL), KL_E_CONFLICT);
+    assert_false(acquires(&waiters[n_eve - 1], 1, KL_LOCK_UPDATE));
     for (size_t i = 0; i < KL_LEN(waiters); i++) {
         kl__locks_release(&waiters[i]);
     }
@@ -390,6 +488,10 @@ int main(void) {
         TEST(users_cannot_pass_a_shared_lock_around),
         TEST(a_user_cannot_make_another_role_the_victim_of_a_deadlock),
         TEST(users_cannot_join_a_full_queue),
+        TEST(accounts_take_turns),
+        TEST(returning_accounts_do_not_starve_a_backlog),
+        TEST(an_older_statement_passes_only_its_own_account),
+        TEST(a_full_queue_rejects_the_account_with_the_most_waiters),
         TEST(a_transaction_waits_for_a_batch_that_took_no_locks),
         TEST(writes_outside_transactions_share_a_lock),
         TEST(a_locker_at_its_limit_still_respects_other_locks),

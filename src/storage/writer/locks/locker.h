@@ -37,6 +37,8 @@ struct kl__locker {
     int64_t priority_ns;
     /* Hash of the account and of the user as whom its current statement runs, or 0. The owner sets it. */
     _Atomic uint64_t account;
+    /* True if `account` gets one turn in each round of a queue; see locks.h. The owner sets it. */
+    bool takes_turns;
     /* True if another account has had to wait for this locker, directly or through others. Any thread may read it. */
     _Atomic bool delays_others;
     /* The remaining fields are private to locks.c. */

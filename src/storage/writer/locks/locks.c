@@ -55,7 +55,9 @@ struct kl__lock_request {
     uint64_t attempt;           /* the owner's latest attempt that needed the lock */
     uint64_t use;               /* the owner's n_uses when that attempt first needed it */
     int64_t contended_since_ns; /* when a shared advisory lock first blocked another locker, or 0 */
+    uint64_t round;             /* the round of its turn, or 0 if it has not waited; ascending among the waiters */
     enum { WAITING, GRANTED, LOST } state;
+    bool was_rejected;    /* true if the request is LOST because it had to leave a full queue */
     bool overtakes;       /* true if the request waits only for holders */
     bool was_awaited;     /* true if the request was added by kl__lock_enqueue */
     bool prevents_commit; /* true if the request counts in its owner's n_lost */
@@ -420,15 +422,20 @@ static void revoke_lapsed(struct kl__lock_request *queue, const struct kl__locke
     }
 }
 
-/* Appends a waiting request of `me` to the lock's queue. */
-static struct kl__lock_request *add_request(
-    struct kl__lock_request *queue, struct kl__locker *me, const struct kl__lock *lock) {
+/* Returns a new waiting request of `me`, which the caller must add to the lock's queue. */
+static struct kl__lock_request *new_request(struct kl__locker *me, const struct kl__lock *lock) {
     struct kl__lock_request *r = kl_xmalloc(sizeof(*r));
     *r = (struct kl__lock_request){
         .older = me->newest, .owner = me, .lock = *lock, .attempt = me->attempt, .use = ++me->n_uses, .state = WAITING};
     me->newest = r;
     me->n_locks++;
+    return r;
+}
 
+/* Appends a waiting request of `me` to the lock's queue. */
+static struct kl__lock_request *add_request(
+    struct kl__lock_request *queue, struct kl__locker *me, const struct kl__lock *lock) {
+    struct kl__lock_request *r = new_request(me, lock);
     if (queue == NULL) {
         kl_map_put(&me->locks->queues, id_of(lock), r);
         return r;
@@ -439,28 +446,14 @@ static struct kl__lock_request *add_request(
     return queue->next = r;
 }
 
-/* Moves r, which is last in its queue, ahead of the younger restartable waiters that directly precede it. */
-static void advance_by_age(struct kl__lock_request *r) {
-    struct kl__locks *l = r->owner->locks;
-    struct kl__lock_request *queue = queue_of(l, &r->lock), **link = &queue, **position = NULL;
-    KL_ASSERT(r->next == NULL);
-    for (; *link != r; link = &(*link)->next) {
-        const struct kl__lock_request *q = *link;
-        if (q->state != WAITING) {
-            continue;
-        }
-        if (!is_restartable(q->owner) || !is_younger(q->owner, r->owner)) {
-            position = NULL;
-        } else if (position == NULL) {
-            position = link;
-        }
-    }
+/* Ends the wait of a locker, and wakes it. */
+static void end_wait(struct kl__locker *owner) {
+    set_awaited(owner, NULL);
 
-    if (position != NULL) {
-        *link = NULL;
-        r->next = *position;
-        *position = r;
-        kl_map_put(&l->queues, id_of(&r->lock), queue);
+    /* Clearing `wake` lets kl__lock_withdraw_wake know that the task has been posted. */
+    if (owner->wake != NULL) {
+        kl_loop_post(owner->loop, owner->wake);
+        owner->wake = NULL;
     }
 }
 
@@ -474,13 +467,7 @@ static bool try_grant(struct kl__lock_request *queue, struct kl__lock_request *r
 
     revoke_lapsed(queue, owner, &r->lock);
     r->state = GRANTED;
-    set_awaited(owner, NULL);
-
-    /* Clearing `wake` lets kl__lock_withdraw_wake know that the task has been posted. */
-    if (owner->wake != NULL) {
-        kl_loop_post(owner->loop, owner->wake);
-        owner->wake = NULL;
-    }
+    end_wait(owner);
     return true;
 }
 
@@ -519,6 +506,123 @@ static void remove_request(struct kl__lock_request **link) {
     me->n_lost -= r->prevents_commit;
     free(r);
     grant_waiters(queue);
+}
+
+/* ---- turns; the mutex must be held ---- */
+
+static bool is_waiter_of(const struct kl__lock_request *q, uint64_t account) {
+    return q->state == WAITING && q->owner->account == account;
+}
+
+/* Returns the first round of a queue that has not begun. */
+static uint64_t open_round(const struct kl__lock_request *queue) {
+    const struct kl__lock_request *first_waiter = NULL;
+    uint64_t begun = 0;
+    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        if (q->state == GRANTED) {
+            begun = KL_MAX(begun, q->round);
+        } else if (q->state == WAITING && first_waiter == NULL) {
+            first_waiter = q;
+        }
+    }
+
+    if (first_waiter == NULL) {
+        return begun + 1;
+    }
+
+    /* Only the first waiter's round counts, because a request of any later round may have overtaken it. */
+    if (begun >= first_waiter->round) {
+        return first_waiter->round + 1;
+    }
+    return first_waiter->round;
+}
+
+/* Returns the round in which a new waiter adds a turn for its account. */
+static uint64_t next_round(const struct kl__lock_request *queue, const struct kl__locker *me) {
+    uint64_t round = open_round(queue);
+    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        if (is_waiter_of(q, me->account)) {
+            round = KL_MAX(round, q->round + me->takes_turns);
+        }
+    }
+    return round;
+}
+
+/* Returns the first of the waiters that `me` passes because of its age, or NULL. These are the last waiters of its
+ * account, as far as they are restartable and younger. */
+static const struct kl__lock_request *first_passed(const struct kl__lock_request *queue, const struct kl__locker *me) {
+    if (!is_restartable(me) || !is_row_lock(&me->blocked)) {
+        return NULL;
+    }
+
+    const struct kl__lock_request *first = NULL;
+    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        if (!is_waiter_of(q, me->account)) {
+            continue;
+        }
+        if (!is_restartable(q->owner) || !is_younger(q->owner, me)) {
+            first = NULL;
+        } else if (first == NULL) {
+            first = q;
+        }
+    }
+    return first;
+}
+
+/* Makes `me` wait for me->blocked. Its account gets one more turn, and the turns of other accounts do not move. */
+static void join_queue(struct kl__locker *me) {
+    struct kl__lock_request *queue = queue_of(me->locks, &me->blocked);
+    const struct kl__lock_request *passed = first_passed(queue, me);
+    uint64_t round = next_round(queue, me);
+    struct kl__lock_request *r = new_request(me, &me->blocked);
+    r->was_awaited = true;
+    set_awaited(me, r);
+
+    /* The new turn is the last of its round, and follows all others of the account. On the way there, `me` takes the
+     * turn of the first waiter that it passes, and each of those takes the turn of the next. */
+    struct kl__lock_request **link = &queue, *unplaced = r;
+    for (; *link != NULL; link = &(*link)->next) {
+        struct kl__lock_request *q = *link;
+        if (q->state == WAITING && q->round > round) {
+            break;
+        }
+        if (q == passed || (unplaced != r && is_waiter_of(q, me->account))) {
+            unplaced->round = q->round;
+            unplaced->next = q->next;
+            *link = unplaced;
+            unplaced = q;
+        }
+    }
+    unplaced->round = round;
+    unplaced->next = *link;
+    *link = unplaced;
+    kl_map_put(&me->locks->queues, id_of(&r->lock), queue);
+}
+
+static size_t max_waiters(const struct kl__lock *lock) {
+    return is_row_lock(lock) ? KL__LOCK_WAITERS_MAX : KL__TABLE_LOCK_WAITERS_MAX;
+}
+
+/* Rejects the last untrusted waiter of a queue that has too many waiters. An account has one turn in each round, so
+ * that waiter belongs to the account with the most. The queue must have an untrusted waiter. */
+static void reject_excess_waiter(struct kl__lock_request *queue) {
+    struct kl__lock_request *last = NULL;
+    size_t n_waiters = 0;
+    for (struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        n_waiters += q->state == WAITING;
+        if (q->state == WAITING && q->owner->is_limited) {
+            last = q;
+        }
+    }
+    KL_ASSERT(last != NULL);
+    if (n_waiters <= max_waiters(&last->lock)) {
+        return;
+    }
+
+    /* Only the owner frees its requests. The waiters behind this one notice the change when they poll. */
+    last->state = LOST;
+    last->was_rejected = true;
+    end_wait(last->owner);
 }
 
 /* ---- deadlock detection; the mutex must be held ----
@@ -952,13 +1056,24 @@ void kl__batch_unlock(struct kl__batch_locks *b) {
 
 /* ---- waiting ---- */
 
-/* Returns the number of requests that are waiting in a queue. The mutex must be held. */
-static size_t count_waiters(const struct kl__lock_request *queue) {
-    size_t n = 0;
-    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
-        n += q->state == WAITING;
+/* Records when a wait begins, and the statement's age if this is its first one. The mutex must be held. */
+static void start_wait_clocks(struct kl__locker *me, int64_t waited_ms) {
+    me->awaited_since_ns = kl_clock_mono_ns();
+    if (me->stalled_since_ns == 0) {
+        me->stalled_since_ns = me->awaited_since_ns - KL_MIN(waited_ms, KL__LOCK_CONTENDED_MS) * 1000000;
     }
-    return n;
+    if (me->priority_ns == 0) {
+        me->priority_ns = me->awaited_since_ns - KL_MIN(waited_ms, (me->awaited_since_ns - 1) / 1000000) * 1000000;
+    }
+}
+
+enum kl_rc kl__lock_check_granted(const struct kl__locker *me, struct kl_err *err) {
+    const struct kl__lock_request *r = me->newest;
+    if (r == NULL || !r->was_rejected) {
+        return KL_OK;
+    }
+    return kl_fail_state(err, KL_E_CONFLICT, KL_STATE_LOCK_NOT_AVAILABLE,
+        "could not obtain a lock, because %zu statements are already waiting for it", max_waiters(&r->lock));
 }
 
 enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_err *err) {
@@ -967,41 +1082,23 @@ enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_
     pthread_mutex_lock(&l->mutex);
     KL_ASSERT(me->awaited == NULL);
 
-    struct kl__lock_request *queue = queue_of(l, &me->blocked);
-    size_t max_waiters = is_row_lock(&me->blocked) ? KL__LOCK_WAITERS_MAX : KL__TABLE_LOCK_WAITERS_MAX;
-    bool is_full = me->is_limited && count_waiters(queue) >= max_waiters;
-    if (!is_full) {
-        set_awaited(me, add_request(queue, me, &me->blocked));
-        me->awaited_since_ns = kl_clock_mono_ns();
-        if (me->stalled_since_ns == 0) {
-            me->stalled_since_ns = me->awaited_since_ns - KL_MIN(waited_ms, KL__LOCK_CONTENDED_MS) * 1000000;
-        }
-        if (me->priority_ns == 0) {
-            me->priority_ns = me->awaited_since_ns - KL_MIN(waited_ms, (me->awaited_since_ns - 1) / 1000000) * 1000000;
-        }
-        me->awaited->was_awaited = true;
-        if (is_restartable(me) && is_row_lock(&me->blocked)) {
-            advance_by_age(me->awaited);
-        }
+    start_wait_clocks(me, waited_ms);
+    join_queue(me);
+    if (me->is_limited) {
+        reject_excess_waiter(queue_of(l, &me->blocked));
     }
+    enum kl_rc rc = kl__lock_check_granted(me, err);
 
-    /* The new wait may have closed a cycle. If that cannot be broken, `me` is the victim, and withdraws the request
-     * that it has just added. */
-    bool is_deadlock = !break_cycles(me);
-    if (is_deadlock) {
+    /* The new wait may have closed a cycle. If that cannot be broken, `me` is the victim. */
+    if (rc == KL_OK && !break_cycles(me)) {
+        rc = kl_fail_state(err, KL_E_CONFLICT, KL_STATE_DEADLOCK_DETECTED,
+            "deadlock detected: transactions are waiting for each other's locks");
+    }
+    if (rc != KL_OK) {
         remove_request(&me->newest);
     }
     pthread_mutex_unlock(&l->mutex);
-
-    if (is_deadlock) {
-        return kl_fail_state(err, KL_E_CONFLICT, KL_STATE_DEADLOCK_DETECTED,
-            "deadlock detected: transactions are waiting for each other's locks");
-    }
-    if (is_full) {
-        return kl_fail_state(err, KL_E_EXEC, KL_STATE_LOCK_NOT_AVAILABLE,
-            "could not obtain a lock, because %zu statements are already waiting for it", max_waiters);
-    }
-    return KL_OK;
+    return rc;
 }
 
 bool kl__lock_poll(struct kl__locker *me, struct kl_loop *loop, struct kl_task *wake) {
@@ -1015,17 +1112,17 @@ bool kl__lock_poll(struct kl__locker *me, struct kl_loop *loop, struct kl_task *
             break_cycles(me); /* only kl__lock_enqueue reports a deadlock */
         }
     }
-    bool is_granted = me->awaited == NULL || try_grant(queue, r);
-    if (!is_granted) {
+    bool has_ended = me->awaited == NULL || try_grant(queue, r);
+    if (!has_ended) {
         note_contention(queue, me, &r->lock);
         mark_obstacles(queue, me);
     }
 
     /* The task is registered under the same mutex as the check above, so a grant cannot be missed. */
     me->loop = loop;
-    me->wake = is_granted ? NULL : wake;
+    me->wake = has_ended ? NULL : wake;
     pthread_mutex_unlock(&me->locks->mutex);
-    return is_granted;
+    return has_ended;
 }
 
 bool kl__lock_withdraw_wake(struct kl__locker *me) {

@@ -13,23 +13,29 @@
  * A row lock is a leftover if an earlier attempt of the current statement took it, and the latest one has not. It keeps
  * the statement from starving, but is released when the statement ends or the lock would cause a deadlock.
  *
+ * Turns. A queue serves its waiters in rounds, in which each account has one turn. A backend counts as one account for
+ * each user as whom it acts. A new waiter joins the first round that has not begun and in which its account has no turn
+ * yet. A turn is used up when the lock is granted, even if the work is then rejected or rolled back. Trusted work that
+ * acts for no user (without takes_turns) has any number of turns in a round, so later arrivals do not pass it.
+ *
  * Progress. A locker is restartable if the server can run all of its work again: a request outside a transaction, or
  * one with can_restart. Its age (priority_ns) stays the same in all attempts, on any thread.
  *
- *   1. In the queue of a row lock, it waits ahead of younger restartable lockers.
+ *   1. In the queue of a row lock, it gets the turns of its account before that account's younger restartable lockers.
  *   2. It keeps a row lock that it has waited for in its later attempts, even if an EXCEPTION block rolls back.
  *   3. A cycle of waits, for holders or for earlier waiters, is broken by its youngest locker that can yield.
  *
  * Among restartable lockers, the oldest therefore loses no lock in a cycle, and waits once for each lock that it needs.
- * Each wait ends, because no cycle persists, and a holder that yields queues behind it. A locked row causes no further
- * conflict in validation, so the oldest finishes, and every locker eventually becomes the oldest.
+ * Each wait ends, because no cycle persists, a round that has begun admits no further waiters, and a holder that yields
+ * needs a new turn. A locked row causes no further conflict in validation, so the oldest finishes, and every locker
+ * eventually becomes the oldest.
  *
  * A wait also lasts as long as the holders need to run. If a waiter of another account depends on a holder, directly or
  * through other waiters, the holder gets delays_others. Its steps in the query pool are then urgent (os/pool_limits.h):
  * they wait for the turns of other accounts, but not for the other statements of their own, whether those are queued or
  * running. The length of a wait therefore depends on the work that is done under the lock, and not on any backlog.
  *
- * That argument has five limits:
+ * That argument has six limits:
  *
  *   - A wait of over a second can cost a statement its other locks, so that a slow or idle holder does not stall
  *     unrelated rows (has_waited_long). That time grows with the statement's age, and eventually exceeds any attempt of
@@ -40,6 +46,7 @@
  *   - Locks do not cover the ranges that a serializable statement searches. Its conflicts there mean that others have
  *     committed, and their number is limited (request/txn/optimistic.c).
  *   - An account's urgent steps wait for each other if there are more of them than its share of threads.
+ *   - A full queue rejects its last untrusted waiter, which is the oldest only if its account has no other one there.
  *
  * A holder can also lose a lock to a waiter. It then cannot commit, because the application may rely on the lock to
  * protect other rows. A lock can be lost:
@@ -63,7 +70,7 @@
 #define KL__ADVISORY_RECOVERY_MS 7000 /* time in which connections report their advisory locks to a new leader */
 /* Maximum number of locks that one locker holds. Beyond it, a locker still waits for the locks of others. */
 #define KL__LOCKS_MAX 100000
-/* Maximum length of a queue that untrusted accounts may join. The work for each waiter grows with that length. */
+/* Length beyond which a queue rejects untrusted waiters. The work for each waiter grows with that length. */
 #define KL__LOCK_WAITERS_MAX 256
 #define KL__TABLE_LOCK_WAITERS_MAX 4096
 #define KL__LOCK_EVERY_SHARD UINT16_MAX /* the `shard` of a table lock */
@@ -132,15 +139,17 @@ void kl__batch_unlock(struct kl__batch_locks *b);
 
 /* ---- waiting ---- */
 /* Joins the queue of me->blocked. Returns KL_E_CONFLICT instead if that would cause a deadlock that running a statement
- * again cannot resolve, and KL_E_EXEC if the queue is full. waited_ms is the time for which the statement has waited in
- * earlier requests. */
+ * again cannot resolve, or if the queue is full and no other account has more waiters in it. waited_ms is the time for
+ * which the statement has waited in earlier requests. */
 enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_err *err);
 /* Returns true if `me` is in the queue of a lock. */
 static inline bool kl__lock_is_waiting(const struct kl__locker *me) { return me->awaited != NULL; }
-/* Returns true if the awaited lock has been granted. Otherwise, if `wake` is not NULL, arranges for that task to be
- * posted to `loop` when it is. The caller must also poll periodically, because only this function notices that a holder
- * has exceeded its time limit. */
+/* Returns true if the wait has ended. Otherwise, if `wake` is not NULL, arranges for that task to be posted to `loop`
+ * when it ends. The caller must also poll periodically, because only this function notices that a holder has exceeded
+ * its time limit. After the wait, it must call kl__lock_check_granted, or else acquire the lock again. */
 bool kl__lock_poll(struct kl__locker *me, struct kl_loop *loop, struct kl_task *wake);
+/* Returns KL_E_CONFLICT if the wait whose end kl__lock_poll has just reported was rejected by a full queue. */
+enum kl_rc kl__lock_check_granted(const struct kl__locker *me, struct kl_err *err);
 /* Withdraws the task that was passed to kl__lock_poll. Returns false if it has already been posted. */
 bool kl__lock_withdraw_wake(struct kl__locker *me);
 /* Records that the current statement is about to run again, which makes its row locks leftovers. */
