@@ -154,7 +154,7 @@ const sections: [string, string, string[]][] = [
   [
     'Internals',
     'internals',
-    ['architecture', 'threads', 'formats', 'recipes', 'dependencies', 'release', 'adr/README'],
+    ['architecture', 'threads', 'fairness', 'formats', 'recipes', 'dependencies', 'release', 'adr/README'],
   ],
 ];
 
