@@ -17,6 +17,7 @@ import {
   phoenix,
   post,
   postToRoom,
+  receive,
   SECRET,
   statements,
   type Target,
@@ -97,21 +98,6 @@ async function deploy(t: TestContext, isSupabase: boolean) {
     await eventually(() => server.root().ok('SELECT * FROM dba.realtime_presences'));
   }
   return { server, users, sharers };
-}
-
-/** Waits for a message that contains `text`. Fails after an error, a closed connection or ten seconds. */
-function receive(ws: WebSocket, text: string): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const finish = (problem?: string) => {
-      clearTimeout(timer);
-      ws.off('message', onMessage).off('close', onClose);
-      return problem === undefined ? resolve() : reject(new Error(problem));
-    };
-    const onClose = (code: number, reason: Buffer) => finish(`closed with ${code} ${reason}`);
-    const onMessage = (data: Buffer) => (data.includes('error"') ? finish(`${data}`) : data.includes(text) && finish());
-    const timer = setTimeout(finish, 10_000, 'timed out');
-    ws.setMaxListeners(0).on('message', onMessage).on('close', onClose);
-  });
 }
 
 async function subscribe(target: Target, caller: Caller): Promise<WebSocket> {

@@ -29,6 +29,7 @@ const SCENARIO_SECONDS: Record<string, number> = {
   deploy: 840,
   generator: 610,
   isolation: 300,
+  listed_attacks: 330,
   neighbors: 300,
   partial_failures: 750,
   releases: 520,

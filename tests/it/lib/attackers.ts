@@ -58,6 +58,22 @@ export async function open(target: Target, { address, token }: Caller, query = '
   return ws;
 }
 
+/** Waits for a message that contains `text`. Fails after an error, a closed connection or the timeout. */
+export function receive(ws: WebSocket, text: string, timeoutMs = 10_000): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const finish = (problem?: string) => {
+      clearTimeout(timer);
+      ws.off('message', onMessage).off('close', onClose);
+      return problem === undefined ? resolve() : reject(new Error(problem));
+    };
+    const onClose = (code: number, reason: Buffer) => finish(`closed with ${code} ${reason}`);
+    const isError = (data: Buffer) => /"(type|status|event)":"\w*error"/.test(`${data}`);
+    const onMessage = (data: Buffer) => (isError(data) ? finish(`${data}`) : data.includes(text) && finish());
+    const timer = setTimeout(finish, timeoutMs, 'timed out');
+    ws.setMaxListeners(0).on('message', onMessage).on('close', onClose);
+  });
+}
+
 export const phoenix = (topic: string, event: string, payload: object) =>
   JSON.stringify({ topic: `realtime:${topic}`, event, payload, ref: '1' });
 export const binding = (table: string, filter?: string) => ({ event: '*', schema: 'public', table, filter });
