@@ -198,12 +198,22 @@ void kl_charge_sub(struct kl_charge *c, size_t bytes) {
     }
 }
 
-bool kl_charge_resize(struct kl_charge *c, size_t bytes, bool is_optional) {
+bool kl_charge_resize(struct kl_charge *c, size_t bytes) {
     size_t want = steps_for((int64_t)bytes, SMALL_STEP_BYTES);
     if (c->taken > want) {
         release(c, c->taken - want);
     }
-    return grow_to(c, (int64_t)bytes, SMALL_STEP_BYTES, is_optional);
+    return grow_to(c, (int64_t)bytes, SMALL_STEP_BYTES, false);
+}
+
+void kl_charge_set_exact(struct kl_charge *c, size_t bytes) {
+    c->bytes = (int64_t)bytes;
+    c->forced = true;
+    if (bytes < c->taken) {
+        release(c, c->taken - bytes);
+    } else if (bytes > c->taken && c->budget != NULL) {
+        (void)take(c, bytes - c->taken); /* a forced charge is never rejected */
+    }
 }
 
 /* ---- unsent output ---- */

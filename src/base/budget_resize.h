@@ -1,4 +1,4 @@
-/* Charges for memory that is retained for a long time and changes rarely, such as a live query's result.
+/* Charges for memory that is retained for a long time and changes rarely, such as the queue of an observer.
  *
  * Many such charges exist at once, so they take memory from the budget in small steps, and keep no spare step. */
 #ifndef KL_BASE_BUDGET_RESIZE_H
@@ -6,8 +6,10 @@
 
 #include "base/budget.h"
 
-/* Sets the size of a charge. If it cannot grow, returns false and changes nothing. The limits are those of
- * kl_charge_add_optional if `is_optional` is set, and otherwise those of kl_charge_add. */
-bool kl_charge_resize(struct kl_charge *c, size_t bytes, bool is_optional);
+/* Sets the size of a charge. If that exceeds the limits of kl_charge_add, returns false and changes nothing. */
+bool kl_charge_resize(struct kl_charge *c, size_t bytes);
+/* Sets the size of a charge to exactly `bytes`, with no uncounted part. The caller has checked the limits, and uses no
+ * other function to change this charge. */
+void kl_charge_set_exact(struct kl_charge *c, size_t bytes);
 
 #endif

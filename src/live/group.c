@@ -3,7 +3,7 @@
  * A group stays alive while a subscription, a sync point or a load holds it, or while a writer thread refers to it
  * through its registry or through a watch. When the last hold on the loop is released, `on_unused` is called to
  * unregister the group from the writer threads. */
-#include "live/internal.h"
+#include "live/memory.h"
 
 #include <stdlib.h>
 
@@ -69,9 +69,20 @@ void kl_live__group_enter(struct kl_live__group *g, struct kl_live__sub *s) {
     s->flags |= KL_LIVE__SUB_MEMBER;
 }
 
+void kl_live__group_set_first(struct kl_live__group *g, struct kl_live__sub *s) {
+    struct kl_live__sub *first = kl_live__group_sub(g, 0);
+    if (first != s) {
+        first->link.tag = s->link.tag;
+        g->subs.many[first->link.tag] = first;
+        s->link.tag = 0;
+        g->subs.many[0] = s;
+    }
+}
+
 void kl_live__group_leave(struct kl_live__group *g, struct kl_live__sub *s) {
     struct kl_live__sub *last = kl_live__group_sub(g, g->n_subs - 1);
     KL_ASSERT(kl_live__group_sub(g, s->link.tag) == s);
+    kl_live__memory_pass_result(s, last != s ? last : NULL);
     if (g->n_subs > 1) {
         g->subs.many[s->link.tag] = last;
         last->link.tag = s->link.tag;

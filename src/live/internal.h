@@ -43,7 +43,7 @@
  *     subscription                             policies, edit_sets, watch
  *     load, load_rows, load_sets, reader       change_batch, change_queue, commit_copy, registry, versions
  *     group, query, output, result             intervals, hash_map, encode, frame
- *     account, hub */
+ *     account, hub, memory */
 #ifndef KL_LIVE_INTERNAL_H
 #define KL_LIVE_INTERNAL_H
 
@@ -130,8 +130,7 @@ enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *
 enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_live__query *q,
     const struct kl_session *session, struct kl_live__query **ret, struct kl_err *err);
 void kl_live__query_free(struct kl_live__query *q); /* Frees a query. Accepts NULL. */
-/* Returns an estimate of the memory that a subscription holds for the query. Returns 0 for a small query, because the
- * limit on the number of subscriptions already bounds that memory. */
+/* Returns the memory of the query's values and of their index entries, without that of its plan. */
 size_t kl_live__query_bytes(const struct kl_live__query *q);
 /* Returns a session in the default namespace with the given identity. The session borrows `user` and `claims`. */
 struct kl_session kl_live__session_of(
@@ -427,6 +426,17 @@ struct kl_live__viewer {
     struct kl_admission *admission; /* NULL unless the policies admitted the user in the latest run; owned */
     bool was_admitted;              /* they have done so in any run */
 };
+/* The charges of a subscription. They belong to memory.c, and are modified under its lock. */
+struct kl_live__sub_memory {
+    struct kl_live__tenant *tenant;
+    LIST_ENTRY(kl_live__sub) link; /* entry in the tenant's subscriptions, or in hub->evicted */
+    struct kl_live__plan_use *plan;
+    TAILQ_ENTRY(kl_live__sub) plan_link;
+    size_t result_bytes;       /* of the result or the policy sets, if this subscription is charged for them */
+    size_t first_result_bytes; /* their size after its first run or read, from which growth is measured */
+    uint32_t query_bytes;      /* includes the plan if this subscription is charged for it */
+    bool is_evicted;
+};
 struct kl_live__sub {
     /* entry in client->subs; link.tag is the subscription's index in its group's member array */
     struct kl_live__map_link link;
@@ -441,6 +451,7 @@ struct kl_live__sub {
     /* state of an interrupted storage read until the next one ends, or NULL; owned */
     struct kl_live__load_remainder *remainder;
     struct kl_live__sub_options *options; /* NULL if the client specified no options; owned */
+    struct kl_live__sub_memory memory;
     /* The client has every change up to this _seq, unless an interrupted read is recorded in `remainder`. In state
      * LIVE, changes that do not match the query do not advance it. */
     int64_t cursor;
@@ -453,7 +464,6 @@ struct kl_live__sub {
     _Atomic uint32_t updated_cs;
     _Atomic uint32_t runs; /* number of times that the query has been re-run since the subscription joined its group */
     _Atomic uint32_t complete_runs; /* number of those runs that have read the whole result */
-    uint32_t held_kb;               /* memory in KiB that counts against the user's limit */
     _Atomic uint8_t state;          /* an enum kl_live__state; modified only by kl_live__sub_set_state */
     uint8_t flags;                  /* KL_LIVE__SUB_* flags */
     /* number of pending tasks that refer to the subscription: writer thread calls, storage reads and waits to start
@@ -507,9 +517,8 @@ void kl_live__sub_send_ack(struct kl_live__sub *s, const struct kl_live__ack *ac
 void kl_live__sub_set_group(struct kl_live__sub *s, struct kl_live__group *g);
 /* Counts the subscription against its user's limit. Returns false if the user has reached the limit. */
 bool kl_live__sub_count(struct kl_live__sub *s);
-/* Records the memory used by the subscription's query and cached policy subquery results. Returns KL_E_TOO_LARGE if the
- * user's subscriptions would use too much together. */
-enum kl_rc kl_live__sub_count_bytes(struct kl_live__sub *s, size_t bytes, struct kl_err *err);
+/* Ends the evicted subscriptions of the hub whose task `end_evicted` is `t`; see memory.h. */
+void kl_live__subs_end_evicted(struct kl_task *t);
 /* Registers the subscription for an event whenever rows are flushed to a storage (flush_events.c). */
 void kl_live__sub_watch_flushes(struct kl_live__sub *s);
 /* Ends the subscription, which may free it. Sends an error with `code` and `text` to the client, unless `code` is
@@ -633,7 +642,9 @@ void kl_live__group_hold(struct kl_live__group *g);
 void kl_live__group_unhold(struct kl_live__group *g);
 /* Adds a subscription to the members of the group. */
 void kl_live__group_enter(struct kl_live__group *g, struct kl_live__sub *s);
-/* Removes a member from the group. The last member takes its index. */
+/* Makes a member the first one, which is charged for the group's result. The caller moves that charge. */
+void kl_live__group_set_first(struct kl_live__group *g, struct kl_live__sub *s);
+/* Removes a member from the group. The last member takes its index, and its charge for the result. */
 void kl_live__group_leave(struct kl_live__group *g, struct kl_live__sub *s);
 /* Returns the member at index `i`. */
 static inline struct kl_live__sub *kl_live__group_sub(const struct kl_live__group *g, uint32_t i) {
@@ -701,6 +712,9 @@ void kl_live__rerun_join(struct kl_live__sub *s, void (*altered)(struct kl_live_
 void kl_live__rerun_replace(struct kl_live__sub *s, struct kl_live__query *q);
 /* Sends the whole result to a subscription in state BEHIND, if its output queue has space and no run is in progress. */
 void kl_live__rerun_catch_up(struct kl_live__sub *s);
+/* Frees the result of a group whose last member has left, because no user is charged for it any more. The caller holds
+ * the group. Called through live->abandon_rerun. */
+void kl_live__rerun_abandon(struct kl_live__group *g);
 /* Schedules a run because data that the query reads has changed. */
 void kl_live__rerun_invalidate(struct kl_live__group *g);
 /* Returns how a group's result was last updated, or NULL before its first run. Sets *ret_reason to the reason for
@@ -797,9 +811,9 @@ struct kl_live__hub {
     struct kl_delayed isolation; /* timer that checks the contact with group 0 (isolation.c) */
     bool checks_isolation;       /* the `isolation` timer is set */
     struct kl_live__map reruns;  /* subscription groups whose query is executed again after changes */
-    /* timer that ends re-run subscriptions whose user must release memory; see kl_charge_is_evicted */
-    struct kl_delayed evict;
-    bool evicting; /* the `evict` timer is set */
+    struct kl_delayed resume;    /* timer that maintains results again if there is memory for their state */
+    bool is_resuming;            /* the `resume` timer is set */
+    struct kl_map plan_uses;     /* address of a plan -> the subscriptions that use it (memory.c) */
     struct kl_live__scheduler scheduler;
     struct kl_live__acting *acting; /* subscriptions that act as a user (act_as.c); NULL until there is one */
     /* checks them before each task; NULL until there is one */
@@ -807,6 +821,10 @@ struct kl_live__hub {
     struct kl_live__sub **flush_subs; /* subscriptions that requested flush events */
     size_t n_flush_subs, cap_flush_subs;
     struct kl_buf text;
+    /* The lock of memory.c protects the next three fields. */
+    LIST_HEAD(, kl_live__sub) evicted; /* subscriptions that this event loop must end */
+    struct kl_task end_evicted;
+    bool ends_evicted; /* that task has been posted */
     /* Protects modifications of the client list and of each client's subscriptions. The event loop reads them without
      * the lock. */
     pthread_mutex_t lock;
@@ -908,6 +926,7 @@ struct kl_live {
     void (*deliver)(struct kl_task *t); /* handles a change batch on its event loop */
     void (*respond_to_syncs)(struct kl_live_client *c);
     void (*continue_sub)(struct kl_live__sub *s);
+    void (*abandon_rerun)(struct kl_live__group *g);
     int64_t started_us, started_ns; /* start time according to the wall clock and to the monotonic clock */
     bool stopped;                   /* the engine and the event loops have stopped */
     _Atomic uint64_t next_client, n_subs, n_subs_peak, n_flush_subs;
@@ -920,9 +939,8 @@ struct kl_live {
     pthread_mutex_t lock;
     /* list of per-loop states, newest first; entries are added under `lock` and never removed */
     struct kl_live__hub *_Atomic hubs;
-    struct kl_map per_user; /* the counters of kl_live_count; protected by `lock` */
-    /* user -> KiB used by the user's queries and cached policy subquery results; protected by `lock` */
-    struct kl_map held_kb;
+    struct kl_map per_user;         /* the counters of kl_live_count; protected by `lock` */
+    struct kl_live__memory *memory; /* owned; see memory.h */
 };
 /* Returns the time since startup in hundredths of a second. */
 static inline uint32_t kl_live__now_cs(const struct kl_live *l) {

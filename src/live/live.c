@@ -1,5 +1,6 @@
 /* Creates the live query service, connects it to the engine, collects its statistics and frees it. */
 #include "cluster/sharding/moves.h"
+#include "live/memory.h"
 #include "live/registry.h"
 
 struct kl_live *kl_live_new(const struct kl_live_options *o) {
@@ -15,11 +16,12 @@ struct kl_live *kl_live_new(const struct kl_live_options *o) {
     l->deliver = kl_live__deliver;
     l->respond_to_syncs = kl_live__syncs_respond;
     l->continue_sub = kl_live__sub_continue;
+    l->abandon_rerun = kl_live__rerun_abandon;
     l->started_us = kl_clock_wall_us();
     l->started_ns = kl_clock_mono_ns();
     pthread_mutex_init(&l->lock, NULL);
     kl_map_init(&l->per_user);
-    kl_map_init(&l->held_kb);
+    l->memory = kl_live__memory_new(o->budget, kl_live__subs_end_evicted);
     if (o->engine != NULL) {
         kl_live_attach(l, o->engine);
     }
@@ -76,6 +78,7 @@ static void free_hub(struct kl_live__hub *h) {
     }
     kl_live__reruns_free(h);
     kl_live__accounts_free(h);
+    kl_map_deinit(&h->plan_uses);
     kl_live__hub_free(h);
 }
 
@@ -96,7 +99,7 @@ void kl_live_free(struct kl_live *l) {
     }
     free(l->registries);
     kl_map_deinit(&l->per_user);
-    kl_map_deinit(&l->held_kb);
+    kl_live__memory_free(l->memory);
     pthread_mutex_destroy(&l->lock);
     free(l);
 }

@@ -51,7 +51,7 @@ struct kl_live_options {
     /* minimum time between two runs of a query that is executed again after changes; 0 means 50 */
     int64_t reevaluate_min_interval_ms;
     size_t max_result_bytes;  /* maximum size of a re-run query's result; 0 means 4 MiB */
-    struct kl_budget *budget; /* is charged for unsent output and the results of re-run queries; may be NULL */
+    struct kl_budget *budget; /* is charged for unsent output, queries and their results; may be NULL */
 };
 /* Creates the live query service. At startup, call kl_live_new, then kl_engine_start with kl_live_listener in its
  * options, and then kl_live_attach. */

@@ -57,7 +57,7 @@ static size_t memory_of(const struct events *list) { return list->bytes + list->
 
 /* Charges the payer for the events. Returns false if they have grown beyond the payer's budget. */
 static bool charge_events(struct kl_live_observer *o) {
-    return kl_charge_resize(&o->charge, memory_of(&o->waiting) + memory_of(&o->tested), false);
+    return kl_charge_resize(&o->charge, memory_of(&o->waiting) + memory_of(&o->tested));
 }
 
 static void free_observer(struct kl_live_observer *o) {

@@ -6,7 +6,6 @@
 #include "live/registry.h"
 #include "request/user_statements.h"
 #include "sql/expr/node.h"
-#include "sql/plan/plan_cache.h"
 #include "sql/sql.h"
 #include "storage/writer/closed_tables.h"
 #include "system/statements.h"
@@ -16,8 +15,7 @@
 
 #define BIND_BYTES ((size_t)4 << 20)
 #define INDEX_BYTES ((size_t)128) /* estimated size of one value's entry in the writer thread's index */
-#define SMALL_BYTES ((size_t)32 << 10)
-#define FILTER_STEPS 400000 /* CPU budget for filtering one row; see base/steps.h */
+#define FILTER_STEPS 400000       /* CPU budget for filtering one row; see base/steps.h */
 
 _Static_assert(KL_USER_ID_MAX <= UINT8_MAX, "a query stores the length of a user ID in one byte");
 
@@ -134,9 +132,12 @@ static const char *end_of_values(const struct kl_live__query *q) {
     return (const char *)q->vals + kl_vals_packed_bytes(q->vals, q->n_vals);
 }
 
+static size_t allocated_bytes(const struct kl_live__query *q) {
+    return (size_t)(end_of_values(q) - (const char *)q) + q->user_len + q->claims_len + q->ns_len + q->delegate_len;
+}
+
 struct kl_live__query *kl_live__query_copy(const struct kl_live__query *q) {
-    size_t bytes =
-        (size_t)(end_of_values(q) - (const char *)q) + q->user_len + q->claims_len + q->ns_len + q->delegate_len;
+    size_t bytes = allocated_bytes(q);
     struct kl_live__query *copy = memcpy(kl_xmalloc(bytes), q, bytes);
     kl_vals_pack(q->vals, q->n_vals, copy->vals);
     kl_plan_ref(copy->plan);
@@ -162,8 +163,9 @@ enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_liv
 /* ---- properties ---- */
 
 size_t kl_live__query_bytes(const struct kl_live__query *q) {
-    size_t bytes = kl_plan_bytes(q->plan) + (size_t)(end_of_values(q) - (const char *)q) + q->n_vals * INDEX_BYTES;
-    return bytes > SMALL_BYTES ? bytes : 0;
+    /* One index entry belongs to the fixed size of a subscription. */
+    size_t n_further_vals = q->n_vals > 0 ? q->n_vals - 1u : 0;
+    return allocated_bytes(q) + n_further_vals * INDEX_BYTES;
 }
 
 struct kl_slice kl_live__query_user(const struct kl_live__query *q) {

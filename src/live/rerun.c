@@ -33,17 +33,16 @@
  * the subscription is BEHIND, and the runs continue for the others.
  *
  * Each pending timer, queue entry, run and writer reply has a hold on the group. */
-#include "base/budget_resize.h"
 #include "base/fault.h"
+#include "live/memory.h"
 #include "live/refresh.h"
 #include "storage/writer/closed_tables.h"
 
-/* interval between checks for results that must be freed because their user is evicted from the memory budget */
 #define ENCODED_SHARES 3 /* an encoded result may use a third of its user's memory limit */
-#define EVICT_MS 500
+#define RESUME_MS 500    /* interval between attempts to maintain the results that have lacked memory */
 #define CLOCK_MS 1000
 /* Maximum delay of the timer that reruns a time-dependent query. Predicted times are inexact because months differ in
- * length, and a query without subscribers is not freed until its timer fires. */
+ * length. */
 #define CLOCK_MAX_MS (60 * 1000)
 /* Maximum size of a result that an event loop copies for a viewer. Above it, the viewer receives a resync instead. */
 #define COPY_BYTES_MAX ((size_t)256 << 10)
@@ -74,8 +73,6 @@ struct kl_live__rerun {
     struct kl_live__turn turn; /* entry in the fair queue, while the state is QUEUED or RUNNING */
     /* the query bound to a newer catalog, which runs in place of group->query; may be NULL */
     struct kl_live__query *rebound;
-    struct kl_charge charge;              /* the memory of the result is charged to one of the subscribers */
-    char *payer;                          /* name of the user who is charged */
     size_t wanted_bytes;                  /* size with the maintained state, if the budget has rejected that; or 0 */
     uint32_t next_payer;                  /* position of the subscriber that is asked next to pay for wanted_bytes */
     struct kl_live__viewer *viewers;      /* newest first; owned. During a run, the list only grows at its head. */
@@ -85,7 +82,7 @@ struct kl_live__rerun {
 };
 
 static void schedule_run(struct kl_live__rerun *r);
-static void begin_rerun(struct kl_live__group *g, struct kl_slice payer);
+static void begin_rerun(struct kl_live__group *g);
 static void start_sharing(struct kl_live__rerun *r);
 static void set_clock(struct kl_live__rerun *r);
 
@@ -195,86 +192,61 @@ void kl_live__rerun_catch_up(struct kl_live__sub *s) {
 
 /* ---- memory ---- */
 
-/* Releases the result's memory charge, and makes `user` the one who is charged from now on. */
-static void set_payer(struct kl_live__rerun *r, struct kl_slice user) {
-    kl_charge_end(&r->charge);
-    free(r->payer);
-    r->payer = kl_xprintf("%.*s", KL_FMT(user));
-    kl_charge_begin(&r->charge, r->group->hub->live->options.budget, kl_slice_str(r->payer));
+static size_t retained_bytes(const struct kl_live__rerun *r) {
+    return sizeof(*r) + r->run.watches.n * sizeof(*r->run.watches.at) + kl_live__refresh_bytes(&r->run);
 }
 
-static bool belongs_to_payer(const struct kl_live__rerun *r, const struct kl_live__sub *s) {
-    return kl_slice_eq_str(kl_live__client_user(s->client), r->payer);
-}
-
-static bool payer_is_subscribed(const struct kl_live__rerun *r) {
-    for (uint32_t i = 0; i < r->group->n_subs; i++) {
-        if (belongs_to_payer(r, kl_live__group_sub(r->group, i))) {
-            return true;
-        }
-    }
-    return false;
-}
-
-/* Charges the memory of the result and its read set to the user r->payer. Returns false if the memory budget rejects
- * it. */
-static bool charge_payer(struct kl_live__rerun *r) {
+/* Charges the result to `payer`, and discards its maintained state if there is no ample space for that. */
+static enum kl_rc charge_payer(struct kl_live__rerun *r, struct kl_live__sub *payer, struct kl_err *err) {
     /* Long column names can make the encoded result much larger than the stored one, and it is queued as a whole. */
     size_t json_bytes = ENCODED_SHARES * kl_live__result_json_bytes(r->run.result);
-    if (r->charge.budget != NULL && json_bytes > kl_charge_limit(&r->charge)) {
-        r->charge.refused = json_bytes;
-        return false;
-    }
+    KL_TRY(kl_live__memory_check_size(r->group->hub->live, json_bytes, err));
 
-    size_t bytes = kl_live__refresh_bytes(&r->run);
-    if (r->run.maintained != NULL && !kl_charge_resize(&r->charge, bytes, true)) {
+    size_t bytes = retained_bytes(r);
+    if (r->run.maintained != NULL && kl_live__memory_try_result(payer, bytes)) {
+        r->wanted_bytes = 0;
+        return KL_OK;
+    }
+    if (r->run.maintained != NULL) {
         kl_live__refresh_pause(&r->run, over_budget);
         r->wanted_bytes = bytes;
-        bytes = kl_live__refresh_bytes(&r->run); /* the result alone may fit */
     } else if (r->run.fallback_reason != over_budget) {
         r->wanted_bytes = 0;
     }
-    return kl_charge_resize(&r->charge, bytes, false);
+    return kl_live__memory_charge_result(payer, retained_bytes(r), err);
 }
 
-/* Charges the result's memory to the user r->payer, or to another subscriber if that user has left or has no memory
- * available. A subscription ends only if the memory budget rejects its own user, so that one user cannot end those of
- * others. */
+/* Charges the result's memory to the group's first member. If that fails, only this subscription ends and the next one
+ * takes its place, so that one user cannot end the subscriptions of others. */
 static void charge_result(struct kl_live__rerun *r) {
-    struct kl_live__group *g = r->group;
-    if (payer_is_subscribed(r) && charge_payer(r)) {
-        return;
-    }
-    while (g->n_subs > 0) {
-        struct kl_live__sub *s = kl_live__group_sub(g, g->n_subs - 1);
-        struct kl_err err = {0};
-        set_payer(r, kl_live__client_user(s->client));
-        if (charge_payer(r)) {
+    while (r->group->n_subs > 0) {
+        struct kl_live__sub *payer = kl_live__group_sub(r->group, 0);
+        struct kl_err err;
+        kl_err_clear(&err);
+        if (charge_payer(r, payer, &err) == KL_OK) {
             return;
         }
-        kl_charge_error(&r->charge, &err);
-        kl_live__sub_fail(s, &err);
+        kl_live__memory_pass_result(payer, NULL);
+        kl_live__sub_fail(payer, &err);
     }
 }
 
 /* Charges the result to the next subscriber in turn, if that user has space for its maintained state. Otherwise, one
  * user without memory would slow down all others. */
 static bool change_payer(struct kl_live__rerun *r) {
-    const struct kl_live__group *g = r->group;
+    struct kl_live__group *g = r->group;
+    struct kl_live__sub *payer = kl_live__group_sub(g, 0);
     for (uint32_t i = 0; i < g->n_subs; i++) {
-        const struct kl_live__sub *s = kl_live__group_sub(g, r->next_payer++ % g->n_subs);
-        if (belongs_to_payer(r, s)) {
+        struct kl_live__sub *s = kl_live__group_sub(g, r->next_payer++ % g->n_subs);
+        if (s->memory.tenant == payer->memory.tenant) {
             continue;
         }
-
-        struct kl_charge trial = {0};
-        kl_charge_begin(&trial, g->hub->live->options.budget, kl_live__client_user(s->client));
-        bool fits = kl_charge_resize(&trial, r->wanted_bytes, true);
-        kl_charge_end(&trial);
-        if (fits) {
-            set_payer(r, kl_live__client_user(s->client));
+        if (!kl_live__memory_try_result(s, r->wanted_bytes)) {
+            return false;
         }
-        return fits;
+        kl_live__memory_pass_result(payer, NULL);
+        kl_live__group_set_first(g, s);
+        return true;
     }
     return false;
 }
@@ -282,38 +254,13 @@ static bool change_payer(struct kl_live__rerun *r) {
 /* Maintains a result again if the budget now has space for its state. The space is reserved before the run, so that
  * the waiting results do not all compete for it. */
 static void resume_maintenance(struct kl_live__rerun *r) {
-    if (r->wanted_bytes == 0) {
+    if (!kl_live__memory_try_result(kl_live__group_sub(r->group, 0), r->wanted_bytes) && !change_payer(r)) {
         return;
-    }
-    if (!kl_charge_resize(&r->charge, r->wanted_bytes, true)) {
-        if (!change_payer(r)) {
-            return;
-        }
-        (void)kl_charge_resize(&r->charge, r->wanted_bytes, true); /* after a failure, the run charges the result */
     }
     r->wanted_bytes = 0;
     r->run.n_paused_runs = 0;
     r->dirty = true;
     schedule_run(r);
-}
-
-static bool needs_memory_checks(const struct kl_live__rerun *r) { return r->charge.taken > 0 || r->wanted_bytes > 0; }
-
-/* Ends the subscriptions of the user who is charged for the result and must release memory (kl_charge_is_evicted).
- * Charges the result to a remaining subscriber. */
-static void evict_payer(struct kl_live__rerun *r) {
-    struct kl_live__group *g = r->group;
-    kl_live__group_hold(g);
-    for (uint32_t i = g->n_subs; i > 0; i--) {
-        /* iterate backward, because the last subscriber moves into a freed position */
-        struct kl_live__sub *s = kl_live__group_sub(g, i - 1);
-        if (belongs_to_payer(r, s)) {
-            kl_live__sub_end(s, "SUBSCRIPTION_FAILED", KL_S(KL_BUDGET_EVICTED));
-        }
-    }
-    charge_result(r);
-    r->closed |= g->n_subs == 0;
-    kl_live__group_unhold(g);
 }
 
 /* ---- viewers ---- */
@@ -340,22 +287,24 @@ static void separate_sub(struct kl_live__rerun *r, struct kl_live__sub *s, const
     size_t max_bytes = s->next_query != NULL ? REPLACE_BYTES_MAX : COPY_BYTES_MAX;
     s->next_query = NULL;
     q->has_viewers = false;
+
+    /* The copy comes first, because the group frees its result when its last member leaves. */
+    struct kl_live__result *copy = NULL;
+    if (s->state == KL_LIVE__LIVE && visible != NULL && kl_live__result_bytes(visible) <= max_bytes) {
+        copy = kl_live__result_copy(visible);
+    }
     kl_live__group_leave(r->group, s);
     kl_live__sub_set_group(s, kl_live__group_new(s, q));
-    begin_rerun(s->group, kl_live__client_user(s->client));
+    begin_rerun(s->group);
     kl_live__group_enter(s->group, s);
     s->flags &= (uint8_t)~KL_LIVE__SUB_NEXT_RUN;
 
     struct kl_live__rerun *own = s->group->rerun;
-    struct kl_live__result *copy = NULL;
-    size_t bytes = s->state == KL_LIVE__LIVE && visible != NULL ? kl_live__result_bytes(visible) : SIZE_MAX;
-    if (bytes <= max_bytes && kl_charge_resize(&own->charge, bytes, false)) {
-        copy = kl_live__result_copy(visible);
-    }
-    if (copy != NULL) {
+    if (copy != NULL && kl_live__memory_try_result(s, kl_live__result_bytes(copy))) {
         kl_live__result_free(own->run.result);
         own->run.result = copy;
     } else {
+        kl_live__result_free(copy);
         kl_live__sub_set_state(s, KL_LIVE__JOINING);
     }
     own->altered = r->altered;
@@ -566,49 +515,32 @@ static void run_query(struct kl_live__turn *t) {
     (void)kl_fault("live.result");
 }
 
-static void schedule_eviction(struct kl_live__hub *h);
+static void schedule_resume(struct kl_live__hub *h);
 
-/* Finds one result whose charged user must release memory, ends that user's subscriptions to it, and returns true. The
- * caller repeats the call, because an eviction may free groups and invalidate the iteration. If there is nothing to
- * evict, returns false and sets *ret_any to whether the check must be repeated later. Also resumes maintenance. */
-static bool evict_one(struct kl_live__hub *h, bool *ret_any) {
-    *ret_any = false;
-    for (struct kl_live__map_link *at = kl_live__map_next(&h->reruns, NULL); at != NULL;
-         at = kl_live__map_next(&h->reruns, at)) {
-        struct kl_live__group *g = KL_CONTAINER_OF(at, struct kl_live__group, link);
-        struct kl_live__rerun *r = g->rerun;
-        /* A running query can be skipped, because the end of its run restarts the eviction timer. */
-        if (r->state == RUNNING || g->n_subs == 0) {
+/* Tries to maintain the results that have lacked the memory for it. */
+static void run_resume(struct kl_task *t) {
+    struct kl_live__hub *h = KL_CONTAINER_OF(t, struct kl_live__hub, resume.task);
+    kl_live__hub_begin(h);
+    h->is_resuming = false;
+    for (struct kl_live__map_link *at = NULL; (at = kl_live__map_next(&h->reruns, at)) != NULL;) {
+        struct kl_live__rerun *r = KL_CONTAINER_OF(at, struct kl_live__group, link)->rerun;
+        /* A running query can be skipped, because the end of its run sets the timer again. */
+        if (r->wanted_bytes == 0 || r->state == RUNNING || r->group->n_subs == 0) {
             continue;
         }
         resume_maintenance(r);
-        *ret_any |= needs_memory_checks(r);
-        if (kl_charge_is_evicted(&r->charge)) {
-            evict_payer(r);
-            return true;
+        if (r->wanted_bytes > 0) {
+            schedule_resume(h);
         }
-    }
-    return false;
-}
-
-static void run_eviction(struct kl_task *t) {
-    struct kl_live__hub *h = KL_CONTAINER_OF(t, struct kl_live__hub, evict.task);
-    bool any;
-    kl_live__hub_begin(h);
-    h->evicting = false;
-    while (evict_one(h, &any)) {
-    }
-    if (any) {
-        schedule_eviction(h);
     }
     kl_live__hub_end(h);
 }
 
-static void schedule_eviction(struct kl_live__hub *h) {
-    if (!h->evicting) {
-        h->evicting = true;
-        h->evict.task.run = run_eviction;
-        kl_loop_post_later(h->loop, &h->evict, EVICT_MS);
+static void schedule_resume(struct kl_live__hub *h) {
+    if (!h->is_resuming) {
+        h->is_resuming = true;
+        h->resume.task.run = run_resume;
+        kl_loop_post_later(h->loop, &h->resume, RESUME_MS);
     }
 }
 
@@ -719,8 +651,8 @@ static void finish_run(struct kl_live__turn *t) {
         replace_queries(r, NULL); /* first, because an error of the old parameters must not end the subscription */
         handle_failed_run(r);
     }
-    if (needs_memory_checks(r)) {
-        schedule_eviction(h);
+    if (r->wanted_bytes > 0) {
+        schedule_resume(h);
     }
     kl_live__frames_clear(&r->run.changes);
     kl_live__result_free(r->run.previous);
@@ -791,6 +723,24 @@ bool kl_live__rerun_is_current(const struct kl_live__group *g) {
 
 /* ---- lifecycle ---- */
 
+void kl_live__rerun_abandon(struct kl_live__group *g) {
+    struct kl_live__rerun *r = g->rerun;
+    r->closed = true;
+    if (r->ticking) {
+        r->ticking = false;
+        kl_loop_cancel(g->hub->loop, &r->clock);
+        kl_live__group_unhold(g);
+    }
+
+    /* A queued run can hold the group for long. During a run, the query pool owns the result, and its end frees it. */
+    if (r->state != RUNNING) {
+        kl_maintained_free(r->run.maintained);
+        r->run.maintained = NULL;
+        kl_live__result_free(r->run.result);
+        r->run.result = kl_live__result_new(g->hub->live->options.max_result_bytes);
+    }
+}
+
 static void free_rerun(struct kl_live__group *g) {
     struct kl_live__rerun *r = g->rerun;
     kl_live__map_remove(&g->hub->reruns, &g->link);
@@ -798,8 +748,6 @@ static void free_rerun(struct kl_live__group *g) {
     remove_former_viewers(r);
     kl_live__refresh_deinit(&r->run);
     kl_live__query_free(r->rebound);
-    kl_charge_end(&r->charge);
-    free(r->payer);
     free(r->unshared_reason);
     free(r);
     g->rerun = NULL;
@@ -838,7 +786,7 @@ static struct kl_live__group *find_equal(struct kl_live__hub *h, const struct kl
 }
 
 /* Creates the state of a new group, and starts to watch its partitions. */
-static void begin_rerun(struct kl_live__group *g, struct kl_slice payer) {
+static void begin_rerun(struct kl_live__group *g) {
     struct kl_live__hub *h = g->hub;
     struct kl_live__rerun *r = kl_xcalloc(1, sizeof(*r));
     if (!g->query->has_viewers && g->query->user_len > 0) {
@@ -851,7 +799,6 @@ static void begin_rerun(struct kl_live__group *g, struct kl_slice payer) {
     r->run.live = h->live;
     r->group = g;
     r->turn = (struct kl_live__turn){.start = start_run, .run = run_query, .finish = finish_run};
-    set_payer(r, payer);
     r->run.result = kl_live__result_new(h->live->options.max_result_bytes);
     g->on_unused = stop_watching;
     g->link.hash = kl_live__query_hash(g->query);
@@ -913,7 +860,7 @@ void kl_live__rerun_join(struct kl_live__sub *s, void (*altered)(struct kl_live_
     if (equal != NULL) {
         kl_live__sub_set_group(s, equal);
     } else {
-        begin_rerun(s->group, kl_live__client_user(s->client));
+        begin_rerun(s->group);
         s->group->rerun->run.admits_only = q->has_viewers;
     }
     s->group->rerun->altered = altered;

@@ -12,7 +12,7 @@
  * If memberships keep changing, every second attempt loads with the sets of its own snapshot and then starts again, so
  * that the client still receives updates. */
 #include "base/fault.h"
-#include "live/internal.h"
+#include "live/memory.h"
 #include "os/pool_limits.h"
 
 #define ARENA_BYTES ((size_t)256 << 20)
@@ -34,9 +34,8 @@ static void on_read_done(struct kl_task *t) {
     struct reading *r = KL_CONTAINER_OF(t, struct reading, task);
     struct kl_live__sync_point *p = &r->point;
     kl_live__hub_begin(p->hub);
-    if (p->rc == KL_OK && p->sub->state != KL_LIVE__ENDED) {
-        p->rc = kl_live__sub_count_bytes(
-            p->sub, kl_live__query_bytes(p->group->query) + kl_sets_reserved_bytes(p->sets), &r->err);
+    if (p->rc == KL_OK && p->sub->state != KL_LIVE__ENDED && p->sub->group == p->group) {
+        p->rc = kl_live__memory_charge_result(p->sub, kl_sets_reserved_bytes(p->sets), &r->err);
     }
     r->done(p, &r->err);
     kl_live__sub_release(p->sub);

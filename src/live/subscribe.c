@@ -1,7 +1,7 @@
 /* Handles subscribe and unsubscribe requests, including the checks before a subscription starts. Everything here runs
  * on the client's event loop. */
 #include "base/fault.h"
-#include "live/internal.h"
+#include "live/memory.h"
 #include "request/groups/home.h"
 #include "request/user_statements.h"
 #include "storage/writer/closed_tables.h"
@@ -227,7 +227,7 @@ void kl_live_observe(struct kl_live_client *c, const struct kl_live_subscribe *r
     }
     struct kl_live__sub *old = kl_live__sub_find(c, req->id);
     if (rc == KL_OK && req->keeps_rows && can_keep_rows(old, s, q) &&
-        kl_live__sub_count_bytes(old, kl_live__query_bytes(q), NULL) == KL_OK) {
+        kl_live__memory_admit_query(old, q, NULL) == KL_OK) {
         kl_live__sub_free(s);
         kl_live__rerun_replace(old, q);
         return;
@@ -255,7 +255,7 @@ void kl_live_observe(struct kl_live_client *c, const struct kl_live_subscribe *r
     kl_live__sub_set_group(s, kl_live__group_new(s, q));
     add_to_client(s);
     kl_err_clear(&err);
-    if (kl_live__sub_count_bytes(s, kl_live__query_bytes(q), &err) != KL_OK) {
+    if (kl_live__memory_admit_query(s, q, &err) != KL_OK) {
         kl_live__sub_fail(s, &err);
         return;
     }

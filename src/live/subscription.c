@@ -13,10 +13,9 @@
 #include "auth/api_key.h"
 #include "live/acting.h"
 #include "live/load.h"
+#include "live/memory.h"
 
 #include <stdlib.h>
-
-#define USER_HELD_MB 128
 
 /* ---- states ---- */
 
@@ -69,6 +68,14 @@ void kl_live__sub_send_ack(struct kl_live__sub *s, const struct kl_live__ack *ac
 
 /* ---- groups, per-user limits and the list for flush events ---- */
 
+/* Releases the hold of a subscription on a group of which it is no longer a member. */
+static void release_group(struct kl_live__group *g) {
+    if (g->rerun != NULL && g->n_subs == 0 && !g->hub->live->stopped) {
+        g->hub->live->abandon_rerun(g);
+    }
+    kl_live__group_unhold(g);
+}
+
 void kl_live__sub_set_group(struct kl_live__sub *s, struct kl_live__group *g) {
     struct kl_live__hub *h = s->client->hub;
     struct kl_live__group *old = s->group;
@@ -78,7 +85,8 @@ void kl_live__sub_set_group(struct kl_live__sub *s, struct kl_live__group *g) {
     s->group = g;
     pthread_mutex_unlock(&h->lock);
     if (old != NULL) {
-        kl_live__group_unhold(old);
+        kl_live__memory_set_query(s, g->query);
+        release_group(old);
     }
 }
 
@@ -108,35 +116,8 @@ bool kl_live__sub_count(struct kl_live__sub *s) {
     return true;
 }
 
-enum kl_rc kl_live__sub_count_bytes(struct kl_live__sub *s, size_t bytes, struct kl_err *err) {
-    struct kl_live *l = s->client->hub->live;
-    struct kl_slice user = s->as_len > 0 ? kl_live__sub_as(s) : kl_live__client_payer(s->client);
-    uintptr_t kb = bytes >> 10;
-    if (kb == s->held_kb) {
-        return KL_OK;
-    }
-    pthread_mutex_lock(&l->lock);
-    uintptr_t all = (uintptr_t)kl_map_get(&l->held_kb, user) - s->held_kb + kb;
-    bool fits = all <= USER_HELD_MB << 10;
-    if (all == 0) {
-        kl_map_del(&l->held_kb, user);
-    } else if (fits) {
-        kl_map_put(&l->held_kb, user, (void *)all);
-    }
-    pthread_mutex_unlock(&l->lock);
-    if (fits) {
-        s->held_kb = (uint32_t)kb;
-        return KL_OK;
-    }
-    return kl_fail(err, KL_E_TOO_LARGE,
-        "the queries and policy subqueries of this user's subscriptions exceed the memory limit of %d MB; end some "
-        "subscriptions",
-        USER_HELD_MB);
-}
-
-/* Removes the subscription from its user's memory total and subscription count. */
+/* Removes the subscription from its user's subscription count. */
 static void uncount_sub(struct kl_live__sub *s) {
-    (void)kl_live__sub_count_bytes(s, 0, NULL);
     if (s->flags & KL_LIVE__SUB_COUNTED) {
         kl_live_count(s->client->hub->live, kl_live__client_payer(s->client), -1, 0);
     }
@@ -200,7 +181,8 @@ void kl_live__sub_end(struct kl_live__sub *s, const char *code, struct kl_slice 
     if (s->flags & KL_LIVE__SUB_MEMBER) {
         kl_live__group_leave(s->group, s);
     }
-    kl_live__group_unhold(s->group);
+    kl_live__memory_release(s);
+    release_group(s->group);
     s->group = NULL;
     s->tasks++; /* keeps the subscription alive until this function returns */
     if (s->load != NULL) {
@@ -225,6 +207,16 @@ void kl_live__sub_fail(struct kl_live__sub *s, const struct kl_err *err) {
     }
     kl_log_if_internal("live", "subscription", err->rc, err);
     kl_live__sub_fail_as(s, kl_live__error_code(err->rc), err);
+}
+
+void kl_live__subs_end_evicted(struct kl_task *t) {
+    struct kl_live__hub *h = KL_CONTAINER_OF(t, struct kl_live__hub, end_evicted);
+    struct kl_err err = {0};
+    kl_live__hub_begin(h);
+    for (struct kl_live__sub *s; (s = kl_live__memory_next_evicted(h, &err)) != NULL;) {
+        kl_live__sub_fail(s, &err);
+    }
+    kl_live__hub_end(h);
 }
 
 struct kl_live__sub *kl_live__sub_find(const struct kl_live_client *c, struct kl_slice id) {

@@ -110,7 +110,7 @@ void kl_net__ws_put_relayed(struct kl_net__ws *ws, enum kl_ws_opcode opcode, str
     size_t n = kl_ws_header(head, opcode, payload.len);
     o->relayed.budget = ws->transport.loop->net->options.budget;
     o->relayed.user = kl_net__login_user(ws->login);
-    bool fits = kl_charge_resize(&o->relayed, own->len + n + payload.len, false);
+    bool fits = kl_charge_resize(&o->relayed, own->len + n + payload.len);
     o->relayed.user = KL_SLICE_NONE; /* the name ends with the login */
     if (!fits) {
         ws->dead = true;

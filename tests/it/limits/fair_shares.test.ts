@@ -94,7 +94,7 @@ test("the queries of one user's subscriptions have a memory limit", { tier: 'slo
     assert.ok(i < 200, 'no subscription was rejected');
     socket.subscribe(`l${i}`, `SELECT id FROM listed WHERE id IN (${i}${',3'.repeat(6000)})`);
     const reply = await socket.find((m) => m.subscription_id === `l${i}`);
-    rejected = JSON.stringify(reply).includes('exceed the memory limit of 128 MB');
+    rejected = JSON.stringify(reply).includes('exceed 75% of the per-user memory limit');
   }
   socket.drop();
   await eventually(async () => assert.equal(await metric('live_subscriptions'), 0));

@@ -11,7 +11,7 @@ import { test } from '../lib/test.js';
 import { Socket, type Change, type SubscribeOptions } from '../lib/ws.js';
 
 const names = ['alice', 'bob', 'carol'];
-const config = { 'storage.durability': 'async' };
+const config = { 'storage.durability': 'async', 'limits.memory_bytes': 1 << 30, 'limits.user_memory_bytes': 192 << 20 };
 let server: Server;
 let users: Client[];
 let serial = 0; // makes values and subscription ids unique
@@ -220,7 +220,7 @@ test("the policy sets of one user's subscriptions share a memory limit", async (
   for (const id of ['a', 'b', 'c', 'd']) {
     assert.match(await subscribe(socket, id), /subscription_ack/);
   }
-  assert.match(await subscribe(socket, 'e'), /memory limit of 128 MB/);
+  assert.match(await subscribe(socket, 'e'), /exceed 75% of the per-user memory limit/);
   assert.match(await subscribe(other, 'e'), /subscription_ack/);
   socket.unsubscribe('a');
   assert.match(await subscribe(socket, 'f'), /subscription_ack/);

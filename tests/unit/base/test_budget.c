@@ -106,13 +106,13 @@ static void a_resized_charge_takes_small_steps(void **state) {
     struct kl_charge c = begin(b, "ana");
     const size_t sizes[] = {65537, 86000, 300000, 70000, 8 * MIB};
     for (size_t i = 0; i < KL_LEN(sizes); i++) {
-        assert_true(kl_charge_resize(&c, sizes[i], true));
+        assert_true(kl_charge_resize(&c, sizes[i]));
         assert_in_range(held(b), sizes[i], sizes[i] + sizes[i] / 4);
     }
-    assert_false(kl_charge_resize(&c, 9 * MIB, true));
+    assert_false(kl_charge_resize(&c, 17 * MIB));
     assert_int_equal(held(b), 8 * MIB);
-    assert_true(kl_charge_resize(&c, 9 * MIB, false));
-    assert_true(kl_charge_resize(&c, 1000, true));
+    assert_true(kl_charge_resize(&c, 9 * MIB));
+    assert_true(kl_charge_resize(&c, 1000));
     assert_int_equal(held(b), 0);
     kl_charge_end(&c);
     kl_budget_free(b);
