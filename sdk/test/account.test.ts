@@ -233,7 +233,14 @@ test("a proxy's page with the status 401 ends neither the session nor a watch", 
   await client.login(ann);
   let page = '';
   const proxy = t.mock.method(globalThis, 'fetch', async () => new Response(page, { status: 401 }));
-  for (page of ['<h1>Log in</h1>', 'null', '{"error":"unauthorized"}', '{"error":"Unauthorized","message":"Log in"}']) {
+  const common = ['{"error":"Unauthorized","message":"Log in"}', '{"error":{"code":"TOKEN_EXPIRED"}}'];
+  for (page of [
+    '<h1>Log in</h1>',
+    'null',
+    ...common,
+    '{"error":"unauthorized"}',
+    '{"error":"unauthorized","message":"Log in"}',
+  ]) {
     const once = connect(t, { storage, authProviderMaxAttempts: 1 });
     await assert.rejects(me(once), { code: 'HTTP_ERROR', status: 401, retryable: true });
     assert.equal(once.currentUser()?.id, 'ann');
@@ -247,6 +254,30 @@ test("a proxy's page with the status 401 ends neither the session nor a watch", 
   await eventually(() => assert.equal(watch.getSnapshot().status, 'live'));
   assert.equal(await me(client), 'ann');
   await client.logout();
+});
+
+test("a portal's JSON with the status 200 does not replace the session", async (t) => {
+  const client = connect(t, { storage: createStorage() });
+  await client.login(ann);
+  t.mock.method(globalThis, 'fetch', async () => Response.json({ status: 'maintenance' }), { times: 1 });
+  await assert.rejects(client.login(ben), { code: 'HTTP_ERROR', status: 200 });
+  assert.equal(await me(client), 'ann');
+});
+
+test("the server's rejection ends a session even if a proxy removes X-Request-ID", async (t) => {
+  const storage = createStorage();
+  const first = connect(t, { storage });
+  await first.login(ann);
+  const saved = [...storage.items];
+  await first.logout();
+  saved.forEach((item) => storage.setItem(...item));
+
+  const { fetch } = globalThis;
+  t.mock.method(globalThis, 'fetch', async (...call: Parameters<typeof fetch>) => {
+    const { body, status } = await fetch(...call);
+    return new Response(body, { status });
+  });
+  await assert.rejects(me(connect(t, { storage })), { code: 'NOT_LOGGED_IN' });
 });
 
 test('a write of one user is not retried with the credentials of the next user', async (t) => {

@@ -322,6 +322,22 @@ test('a write that waits for the storage is not sent as the next user', async (t
   assert.deepEqual(net.sent, []);
 });
 
+for (const [status, body, headers] of [
+  [500, { message: 'Internal server error' }, { 'x-request-id': 'gateway' }],
+  [500, { error: { code: 500, message: 'Internal server error' } }, { 'x-request-id': 'gateway' }],
+  [403, { error: 'forbidden', message: 'Sign in to the VPN' }, {}],
+  [200, { status: 'maintenance' }, { 'x-request-id': 'gateway' }],
+] as const) {
+  test(`a gateway's response ${status} ${JSON.stringify(body)} neither refuses nor completes a write`, async (t) => {
+    await ann.ok('DELETE FROM notes WHERE TRUE');
+    const page = await open(t);
+    await page.write('first');
+    t.mock.method(globalThis, 'fetch', async () => Response.json(body, { status, headers }), { times: 1 });
+    await page.client.sql`INSERT INTO notes (body) VALUES ('second')`;
+    assert.deepEqual(await bodies(), ['first', 'second']);
+  });
+}
+
 test('a queue and a cache of version 0.1.0 still work', async (t) => {
   await setUp(t);
   await server.root().ok('CREATE USER TABLE old (id SERIAL PRIMARY KEY, body TEXT, photo FILE)');

@@ -120,7 +120,11 @@ async function scripted(responses: [status: number, body: unknown, headers?: Rec
   return { url, calls, close: () => listener.close(), client: createClient({ url, auth: Auth.jwt('t'), logLevel: 5 }) };
 }
 
-const overloaded = { status: 'error', error: { code: 'OVERLOADED', message: 'Try again', retryable: true } };
+const overloaded = {
+  status: 'error',
+  results: [],
+  error: { code: 'OVERLOADED', message: 'Try again', retryable: true },
+};
 
 test('reads and writes with an idempotency key are retried after a 503, but other writes are not', async () => {
   const again = { 'retry-after': '1' };
@@ -143,7 +147,11 @@ test('reads and writes with an idempotency key are retried after a 503, but othe
 });
 
 test('a function call is retried only as a read, and fails with its first error if it can write', async (t) => {
-  const writes = { status: 'error', error: { code: 'SQL_EXECUTION_ERROR', sqlstate: '25006', message: 'It writes' } };
+  const writes = {
+    status: 'error',
+    results: [],
+    error: { code: 'SQL_EXECUTION_ERROR', sqlstate: '25006', message: 'It writes' },
+  };
   const { calls, client, close } = await scripted([
     [503, overloaded],
     [400, writes],
@@ -189,7 +197,7 @@ test('after disconnect(), neither the old token nor a pending token request is r
 });
 
 test('a rejected token is not reused, even by a caller that was already waiting for a token', async () => {
-  const login = (access_token: string): [number, unknown] => [200, { access_token }];
+  const login = (access_token: string): [number, unknown] => [200, { access_token, user: { role: 'user' } }];
   const { url, close } = await scripted([login('first'), login('second')]);
   const tokens = createTokens(createServers(url), async () => Auth.basic('ann', password));
   assert.equal(await tokens.renew(), 'first');

@@ -2,7 +2,7 @@
 import { runAttempt, type Attempt } from './attempt.js';
 import { aborted, KalamError } from './errors.js';
 import { parseJson } from './json.js';
-import type { ErrorResponse, SqlFailure, SqlRequest, SqlResponse, SqlStatement } from './messages.js';
+import type { ErrorResponse, LoginResponse, SqlFailure, SqlRequest, SqlResponse, SqlStatement } from './messages.js';
 import type { Servers } from './servers.js';
 import { stopwatch } from './timers.js';
 import type { NativeFile } from './uploads.js';
@@ -62,7 +62,8 @@ export interface PostOptions extends RequestOptions {
 }
 
 const QUERY = /^\s*(select|with)\b[^;]*;?\s*$/i;
-const AUTH_CODES = /^(MISSING_AUTHORIZATION|INVALID_CREDENTIALS|TOKEN_EXPIRED|SETUP_REQUIRED)$/;
+/** Matches the routes whose successful responses have `results` or a `user`. */
+const KNOWN_ROUTES = /\/api\/(sql|auth\/(login|refresh|anonymous|confirm|reset|password|me))(\?|$)/;
 const RETRIES = 3;
 const MAX_WAIT_MS = 30_000;
 const UNKNOWN_FORM_BYTES = 10 << 20; // assumed in React Native, where a form does not list its parts
@@ -163,7 +164,8 @@ export function isUnsent({ cause }: KalamError): boolean {
 }
 
 /** Returns true if a failed request may nevertheless have run. */
-export const mayHaveRun = (error: KalamError): boolean => isUnavailable(error) && !isUnsent(error);
+export const mayHaveRun = (error: KalamError): boolean =>
+  (isUnavailable(error) && !isUnsent(error)) || (error.code === 'HTTP_ERROR' && error.status >= 500);
 
 type Content = FormData | string | undefined;
 
@@ -289,15 +291,16 @@ async function send<T>(
   let result: unknown;
   try {
     result = parseJson(text);
-    servers.date = Date.parse(response.headers.get('date')!) || undefined;
-    servers.contact = { date: servers.date, age };
   } catch {
     // The response is a proxy's page.
   }
-  if (result === undefined || (response.status === 401 && !isOwnRejection(result))) {
+  if (result && isFromServer(servers, url, response, result)) {
+    servers.date = Date.parse(response.headers.get('date')!) || undefined;
+    servers.contact = { date: servers.date, age };
+  } else {
     result = { error: 'http_error', message: `${response.status} ${text.slice(0, 200) || response.statusText}` };
   }
-  const { committed, message } = (result as Partial<SqlFailure> | null)?.error ?? {};
+  const { committed, message } = (result as Partial<SqlFailure>).error ?? {};
   if (committed) {
     // Only the response is lost. An error would invite the caller to repeat the write with a new key.
     return { status: 'success', results: [{ row_count: 0, message }], lost: true } as T;
@@ -316,10 +319,25 @@ async function send<T>(
   return result as T;
 }
 
-/** Returns true if the body of a 401 has one of the server's two formats. Some proxies also respond with JSON. */
-function isOwnRejection(body: unknown): boolean {
-  const { error, message } = Object(body);
-  return error === 'unauthorized' ? !!message : AUTH_CODES.test(error?.code);
+/**
+ * Returns true if the server has sent this JSON, and not a gateway or a captive portal.
+ *
+ * The server always sends `X-Request-ID`, but so do some gateways, and a proxy or the CORS settings can hide it. The
+ * body therefore decides. The common format `{ error, message }` also needs the header, unless the server's other
+ * responses lack it, or there were none yet and the page has another origin.
+ */
+function isFromServer(servers: Servers, url: string, { ok, status, headers, type }: Response, body: object): boolean {
+  const { error, message, results, user } = body as Partial<ErrorResponse & SqlResponse & LoginResponse>;
+  const hasId = headers.has('x-request-id');
+  if (typeof error === 'string') {
+    const isPlausible = status !== 401 || (error === 'unauthorized' && !!message);
+    return isPlausible && (hasId || (servers.hidesId ?? type === 'cors'));
+  }
+  if ((ok || error) && (Array.isArray(results) || user?.role)) {
+    servers.hidesId = !hasId;
+    return true;
+  }
+  return ok && !error && !KNOWN_ROUTES.test(url);
 }
 
 function toError({ status, headers }: Response, body: SqlFailure | ErrorResponse): KalamError {

@@ -29,6 +29,8 @@ export interface Servers {
   contact?: Contact;
   /** The `date` of the latest response, however old it is. */
   date?: number;
+  /** True if the server's responses arrive without `X-Request-ID`. It is absent until one has been recognized. */
+  hidesId?: boolean;
   /** Reports that `url` has failed, and switches to the next URL unless another request has already done so. */
   leave(url: string): void;
   /** Has a function for each running HTTP request, to be called if the client's connections may have died. */
