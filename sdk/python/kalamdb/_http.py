@@ -279,7 +279,9 @@ class Servers:
                 response = Response(received.status, received.headers, await received.read())
         except NETWORK_ERRORS as cause:
             raise network_error(url, cause) from cause
-        if response.status >= 300:
+        # A gateway's maintenance page can be JSON with the status 200.
+        is_foreign = request.path.endswith("/v1/api/sql") and b'"results"' not in response.body
+        if response.status >= 300 or is_foreign:
             raise from_response(*response)
         return response
 

@@ -276,6 +276,17 @@ async def test_status_401_of_a_proxy_does_not_reject_the_token(page: str) -> Non
             await anext(current_user(Request({"type": "http", "app": app, "headers": []}), bearer))
 
 
+async def test_json_of_a_gateway_does_not_commit_a_batch() -> None:
+    async def respond(_: web.BaseRequest) -> web.Response:
+        return web.json_response({"status": "maintenance"})
+
+    async with RawTestServer(respond) as proxy, AsyncKalam(f"http://127.0.0.1:{proxy.port}", token="token") as db:
+        with pytest.raises(KalamError) as raised:
+            async with db.batch() as batch:
+                await batch.execute("DELETE FROM notes WHERE TRUE")
+        assert (raised.value.code, raised.value.status) == ("HTTP_ERROR", 200)
+
+
 def test_metadata_is_set_at_sign_up_and_merged_later() -> None:
     with Kalam() as db, Kalam(token="") as guest:
         db.execute("GRANT SELECT ON auth.users TO service_role")
