@@ -3,7 +3,15 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, test, type TestContext } from 'node:test';
-import { Auth, type ClientOptions, createClient, type DeviceStorage, type FileRef, LogLevel } from '@kalamdb/client';
+import {
+  Auth,
+  type ClientOptions,
+  core,
+  createClient,
+  type DeviceStorage,
+  type FileRef,
+  LogLevel,
+} from '@kalamdb/client';
 import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
@@ -337,6 +345,27 @@ for (const [status, body, headers] of [
     assert.deepEqual(await bodies(), ['first', 'second']);
   });
 }
+
+test("the last user's data appears if the provider is offline, but not if it denies the login", async (t) => {
+  await setUp(t);
+  const first = await open(t);
+  await first.write('cached');
+  await assert.rejects(first.write('refused', { missing: 1 }));
+  await first.client[core].device!.save('query', { rows: [], at: Date.now() } as never);
+  const start = (error: Error) =>
+    open(t, first, { authProvider: () => Promise.reject(error), authProviderMaxAttempts: 1 });
+
+  const offline = await start(new TypeError('Load failed')); // Safari's message
+  assert.ok(await offline.client[core].device!.load('query'));
+  assert.equal(offline.queue.refused.length, 1);
+
+  const denied = await start(new Error('not signed in'));
+  await assert.rejects(denied.client[core].device!.load('query'), { code: 'AUTH_PROVIDER' });
+  await assert.rejects(denied.write('of a stranger'), { code: 'AUTH_PROVIDER' });
+  assert.deepEqual([denied.queue.pending, denied.refused()], [0, []]);
+  await denied.client.logout().catch(ignore);
+  assert.doesNotMatch([...denied.disk.values()].join(), /refused|query/);
+});
 
 test('a queue and a cache of version 0.1.0 still work', async (t) => {
   await setUp(t);

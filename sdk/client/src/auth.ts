@@ -40,7 +40,9 @@ export function isLikelyTransientAuthProviderError(error: unknown): boolean {
     return error.retryable;
   }
   const { name, message } = Object(error) as Partial<Error>;
-  return /time.?out|network|socket|connection|unreachable|fetch|\b(429|50[234])\b/i.test(`${name} ${message ?? error}`);
+  return /time.?out|network|socket|connection|unreachable|offline|fetch|\b(load failed|429|50[234])\b/i.test(
+    `${name} ${message ?? error}`,
+  );
 }
 
 /**

@@ -311,7 +311,7 @@ function attachQueue(
     async clear(named) {
       await loaded;
       // Read the user before the cleanup, because another user may log in while it runs.
-      const user = named ?? outbox.user;
+      const user = named ?? outbox.lastUser;
       if (user === undefined) {
         return;
       }
@@ -329,7 +329,9 @@ function attachQueue(
         { durability: 'strict' },
       );
       mine.filter((write) => !write.error).forEach((write) => notify(onConflict, write, error));
-      outbox.user = outbox.user === user ? undefined : outbox.user;
+      if (outbox.lastUser === user) {
+        outbox.user = outbox.lastUser = undefined;
+      }
       await erasing;
       await outbox.exclusively(reload);
     },

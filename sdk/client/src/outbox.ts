@@ -76,6 +76,8 @@ export interface Outbox {
   onWork?: () => void;
   /** The current user. When offline, this is the last user who used the device. */
   user: string | undefined;
+  /** The device's last user, even while the credentials are pending or denied. */
+  lastUser?: string;
   /** Returns the writes of all users, in order. */
   all(): Stored[];
   /** The pending promises of this tab, by the idempotency key of their write. */
@@ -87,8 +89,8 @@ export interface Outbox {
   /** Returns the current user's writes that the server has rejected. */
   refused(): Stored[];
   /**
-   * Returns the current user according to the credentials. If they are unavailable, falls back to the device's last
-   * user, and rejects if there is none.
+   * Returns the current user according to the credentials. If they are temporarily unavailable, falls back to the
+   * device's last user. Otherwise, it rejects.
    */
   uid(): Promise<string>;
   /** Loads the writes and metadata that earlier pages have stored. */
@@ -309,17 +311,18 @@ export function createOutbox(
       try {
         const found = await tokens.user();
         if (found !== outbox.user) {
-          outbox.user = found;
+          outbox.user = outbox.lastUser = found;
           database.write('user', found).catch(() => undefined);
           changed(outbox);
         }
       } catch (error) {
-        if ((error as KalamError).code === 'NOT_LOGGED_IN') {
-          // the user has logged out, as opposed to being offline
-          outbox.user = undefined;
+        const { retryable } = error as KalamError; // the device is offline, as opposed to logged out
+        const mayAssume = retryable && tokens.session === 0;
+        if (mayAssume || !retryable) {
+          outbox.user = mayAssume ? outbox.lastUser : undefined;
           changed(outbox);
         }
-        if (outbox.user === undefined || tokens.session > 0) {
+        if (!mayAssume || outbox.user === undefined) {
           throw error;
         }
       }
@@ -332,7 +335,7 @@ export function createOutbox(
           reading.catch(() => undefined),
         ),
       );
-      outbox.user ??= user as string | undefined;
+      outbox.lastUser ??= user as string | undefined;
       outbox.streams = (streams as string[] | undefined) ?? [];
       if (known.size > 0) {
         await outbox.uid();

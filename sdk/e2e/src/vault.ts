@@ -81,7 +81,9 @@ export function createVault({ servers, tokens }: KeysHost): Vault {
     }
   }
 
-  /** Returns the current user. Like the offline queue, assumes the last user if a page starts without credentials. */
+  const storedUser = () => access<string>(name, (all) => all.get(LAST_USER)).catch(() => undefined);
+
+  /** Returns the current user. Like the offline queue, assumes the last user if a page starts offline. */
   async function currentUser(): Promise<string | undefined> {
     const { session } = tokens;
     try {
@@ -92,10 +94,7 @@ export function createVault({ servers, tokens }: KeysHost): Vault {
       }
       return user;
     } catch (error) {
-      if (session > 0 || (error as KalamError).code === 'NOT_LOGGED_IN') {
-        return undefined;
-      }
-      return access<string>(name, (all) => all.get(LAST_USER)).catch(() => undefined);
+      return session === 0 && (error as KalamError).retryable ? storedUser() : undefined;
     }
   }
 
@@ -125,7 +124,7 @@ export function createVault({ servers, tokens }: KeysHost): Vault {
       }).catch(() => undefined);
     },
     async clear(named) {
-      const user = named ?? tokens.me ?? lastUser ?? (await currentUser());
+      const user = named ?? tokens.me ?? lastUser ?? (await currentUser()) ?? (await storedUser());
       if (user !== undefined) {
         adopt(user);
         channel?.postMessage({ user });
