@@ -200,6 +200,20 @@ test('if a session cannot be stored, it remains in memory and the previous one i
   await client.logout();
 });
 
+test("a guest's account survives a failure to store its renewal, or to read the storage", async (t) => {
+  const storage = createStorage();
+  const client = connect(t, { storage });
+  const { user, refresh_token } = await client.loginAnonymously();
+  const full = t.mock.method(storage, 'setItem', () => assert.fail('the storage is full'));
+  const renewed = await client.refreshToken(refresh_token);
+  assert.equal(connect(t, { storage }).currentUser()?.id, user.id);
+  full.mock.restore();
+  await eventually(() => assert.deepEqual([...storage.items.values()], [JSON.stringify(renewed)]));
+
+  t.mock.method(storage, 'getItem', () => assert.fail('the storage is broken'));
+  assert.equal((await client.loginAnonymously()).user.id, user.id);
+});
+
 test('cached rows do not wait for the renewal of a token, and disappear if it is rejected', async (t) => {
   async function start(disk: Map<string, string>) {
     const client = connect(t, { storage: await openAsyncStorage(createItems(disk)), queue: createQueue() });

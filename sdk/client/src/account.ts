@@ -15,6 +15,7 @@ import type {
   SignupResponse,
   User,
 } from './messages.js';
+import { unref } from './timers.js';
 
 /**
  * Account methods. They require a client that was created without `auth` and `authProvider`, and otherwise throw a
@@ -68,6 +69,7 @@ export interface Account {
 
 // Tokens are refreshed this long before they expire. The core requests a new one a minute before expiry.
 const RENEW_MS = 120_000;
+const RETRY_MS = 1000; // the interval between attempts to store a session
 
 /** Returns a string that changes whenever the user's id, role, email or anonymous flag does. */
 const identity = (user?: User | null) => JSON.stringify([user?.id, user?.role, user?.email, user?.is_anonymous]);
@@ -82,13 +84,14 @@ function attempt<T>(work: () => T): T | undefined {
 }
 
 export function createAccount({ servers, tokens, live, device, keys, request }: Core, options: CoreOptions): Account {
-  let { storage = globalThis.document && attempt(() => localStorage) } = options;
+  const { storage = globalThis.document && attempt(() => localStorage) } = options;
   const key = `kalamdb ${servers.name}`;
   if (attempt(() => storage instanceof Promise || 'then' in Object(storage!.getItem(key)))) {
     throw new TypeError('`storage` is asynchronous: pass `await openAsyncStorage(AsyncStorage)`');
   }
   const listeners = new Set<(user: User | null) => void>();
-  const load = () => attempt(() => JSON.parse(storage!.getItem(key)!) as LoginResponse | null) ?? null;
+  const read = () => attempt(() => storage!.getItem(key) ?? null);
+  const parse = (text?: string | null) => attempt(() => JSON.parse(text!) as LoginResponse | null) ?? null;
   const postAuth = <T = LoginResponse>(route: string, body?: object, more?: PostOptions) =>
     post<T>(servers, `/v1/api/auth/${route}`, body, more);
   /**
@@ -97,7 +100,10 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
    */
   const postAsGuest = <T>(route: string, body: object) =>
     current()?.user.is_anonymous ? request<T>(`/v1/api/auth/${route}`, body) : postAuth<T>(route, body);
-  let session = load();
+  let stored = read(); // the item as this tab last read or wrote it, or undefined if it is unknown
+  let isSaved = true; // false while `session` is newer than the item
+  let retryTimer: ReturnType<typeof setTimeout> | undefined;
+  let session = parse(stored);
   let user = session?.user ?? null;
   let anonymousLogin: Promise<LoginResponse> | undefined;
 
@@ -117,21 +123,44 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
   }
 
   /** Replaces the stored session in one step, because another tab would take a missing one for a logout. */
-  function persist(next: LoginResponse | null): void {
-    const isStored = next && attempt(() => [storage!.setItem(key, JSON.stringify(next))]);
-    if (!isStored) {
-      attempt(() => storage!.removeItem(key)); // the next page must not find the previous session
+  function write(next: LoginResponse | null): boolean {
+    const text = next && JSON.stringify(next);
+    try {
+      text ? storage?.setItem(key, text) : storage?.removeItem(key);
+      stored = text;
+      return true;
+    } catch {
+      return false;
     }
-    if (next && !isStored) {
-      storage = null; // storage is not writable, so the session lasts only until the page closes
+  }
+
+  /** Adopts a session and stores it. After a failure, `current` tries again, because the stored token is obsolete. */
+  function persist(next: LoginResponse | null): void {
+    isSaved = write(next);
+    clearTimeout(retryTimer);
+    if (!isSaved) {
+      retryTimer = unref(setTimeout(current, RETRY_MS));
+      if (next && parse(stored)?.user.id !== next.user.id) {
+        write(null); // the next page must not find the previous user
+      }
     }
     adopt(next);
   }
 
+  /** Returns the session, after adopting any change by another tab. An unreadable storage changes nothing. */
   function current(): LoginResponse | null {
-    adopt(storage ? load() : session);
+    const text = read();
+    const mayBeNewer = isSaved || stored !== undefined;
+    if (text !== undefined && text !== stored && mayBeNewer) {
+      stored = text;
+      isSaved = true;
+      adopt(parse(text));
+    } else if (!isSaved) {
+      persist(session);
+    }
     return session;
   }
+  globalThis.addEventListener?.('pagehide', () => current());
   globalThis.addEventListener?.('storage', () => current());
 
   /**
