@@ -214,6 +214,27 @@ test("a guest's account survives a failure to store its renewal, or to read the 
   assert.equal((await client.loginAnonymously()).user.id, user.id);
 });
 
+test('a logout fails while the storage retains the session', async (t) => {
+  const disk = new Map<string, string>();
+  const items = createItems(disk);
+  const local = createStorage();
+  t.mock.method(console, 'warn', () => undefined);
+  for (const [storage, backend, stored] of [
+    [await openAsyncStorage(items), items, disk],
+    [local, local, local.items],
+  ] as const) {
+    const client = connect(t, { storage });
+    await client.login(ann);
+    await eventually(() => assert.equal(stored.size, 1));
+    const broken = t.mock.method(backend, 'removeItem', () => assert.fail('the storage is broken'));
+    await assert.rejects(client.logout(), { code: 'NOT_STORED' });
+    await assert.rejects(me(client), { code: 'NOT_LOGGED_IN' });
+    broken.mock.restore();
+    await client.logout();
+    assert.equal(stored.size, 0);
+  }
+});
+
 test('cached rows do not wait for the renewal of a token, and disappear if it is rejected', async (t) => {
   async function start(disk: Map<string, string>) {
     const client = connect(t, { storage: await openAsyncStorage(createItems(disk)), queue: createQueue() });

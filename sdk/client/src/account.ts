@@ -15,6 +15,7 @@ import type {
   SignupResponse,
   User,
 } from './messages.js';
+import { withDeadline } from './storage.js';
 import { unref } from './timers.js';
 
 /**
@@ -217,15 +218,25 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
     return next;
   }
 
+  /** Rejects if the next start could still find the session that was just removed. */
+  async function confirmRemoval(): Promise<void> {
+    const isRemoved = isSaved || !stored;
+    try {
+      await (isRemoved ? storage?.flush && withDeadline(storage.flush()) : Promise.reject());
+    } catch (cause) {
+      throw new KalamError('NOT_STORED', 'cannot remove the session from this device', { cause });
+    }
+  }
+
   async function logout(): Promise<void> {
     const before = current();
     persist(null);
-    await (before &&
-      Promise.all([
-        device?.clear(before.user.id),
-        keys?.clear(before.user.id),
-        postAuth('logout', undefined, { token: before.refresh_token, repeatable: true }),
-      ]));
+    await Promise.all([
+      confirmRemoval(),
+      before && device?.clear(before.user.id),
+      before && keys?.clear(before.user.id),
+      before && postAuth('logout', undefined, { token: before.refresh_token, repeatable: true }),
+    ]);
   }
 
   /** Changes the account, and reloads the user. */
