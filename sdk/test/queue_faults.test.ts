@@ -367,6 +367,19 @@ test("the last user's data appears if the provider is offline, but not if it den
   assert.doesNotMatch([...denied.disk.values()].join(), /refused|query/);
 });
 
+test("refused writes disappear when the provider returns another user's credentials", async (t) => {
+  const cy = await server.createUser('cy');
+  let user = ann;
+  const page = await open(t, undefined, { authProvider: () => Auth.jwt(user.token!) });
+  await assert.rejects(page.write('private', { missing: 1 }));
+  for (const next of [cy, ann]) {
+    user = next;
+    await page.client.disconnect();
+    await page.client.sql`SELECT 1`;
+    assert.equal(page.queue.refused.length, user === ann ? 1 : 0);
+  }
+});
+
 test('a queue and a cache of version 0.1.0 still work', async (t) => {
   await setUp(t);
   await server.root().ok('CREATE USER TABLE old (id SERIAL PRIMARY KEY, body TEXT, photo FILE)');

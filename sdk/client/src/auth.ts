@@ -92,6 +92,8 @@ export interface Tokens {
   readonly type: AuthCredentials['type'] | null;
   /** The user id in the most recent token, even if the server has rejected that token. */
   readonly me: string | undefined;
+  /** Is called when a token arrives. `isOther` is true if its user differs from that of the previous one. */
+  onToken?(isOther: boolean): void;
   /** Makes the next request call the provider again, because a different user may have logged in. */
   forget(): void;
   /** Discards the tokens and ends their session on the server, which also deletes the login cookies. */
@@ -133,10 +135,12 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
   const isValid = () => token !== '' && Math.abs(timeLeft(token)) > MINUTE;
 
   function setToken(next: string, by = owner): void {
+    const before = me;
     token = next;
     me = claims(next).sub;
     owner = by;
     session.isKnown = true;
+    tokens.onToken?.(me !== before);
   }
 
   async function credentials(needsUserOnly?: boolean): Promise<AuthCredentials> {
@@ -192,7 +196,7 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
 
   const forget = () => void (session = { id: session.id + 1 });
 
-  return {
+  const tokens: Tokens = {
     get session() {
       return session.id;
     },
@@ -231,4 +235,5 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
       return response;
     },
   };
+  return tokens;
 }

@@ -159,6 +159,11 @@ function attachQueue(
       );
     }
   };
+  tokens.onToken = (isOther) =>
+    void uid().then(
+      () => isOther && outbox.onWork!(),
+      () => undefined,
+    );
   const loaded = outbox.load().then(
     () => void sendAll(),
     () => undefined,
