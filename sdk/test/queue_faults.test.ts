@@ -380,6 +380,23 @@ test("refused writes disappear when the provider returns another user's credenti
   }
 });
 
+test('writes that precede a login with an email address are shown, and sent in order', async (t) => {
+  const net = await setUp(t);
+  await server.root().ok("CREATE USER dee WITH PASSWORD 'Long-Enough-7!' EMAIL 'dee@example.org'");
+  net.fault = 'offline';
+  const page = await open(t, undefined, { auth: Auth.basic('dee@example.org', 'Long-Enough-7!') });
+  page.write('refused', { missing: 1 }).catch(ignore);
+  page.write('early').catch(ignore);
+  await eventually(() => assert.equal(page.queue.pending, 2));
+  net.fault = '';
+  await page.client.accessToken();
+  await page.write('late');
+  assert.deepEqual(net.sent, ['refused', 'early', 'late']);
+  assert.deepEqual(page.refused(), ['refused SQL_EXECUTION_ERROR']);
+  await page.client.logout();
+  assert.doesNotMatch([...page.disk.values()].join(), /refused/);
+});
+
 test('a queue and a cache of version 0.1.0 still work', async (t) => {
   await setUp(t);
   await server.root().ok('CREATE USER TABLE old (id SERIAL PRIMARY KEY, body TEXT, photo FILE)');

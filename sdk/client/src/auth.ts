@@ -98,8 +98,10 @@ export interface Tokens {
   forget(): void;
   /** Discards the tokens and ends their session on the server, which also deletes the login cookies. */
   logout(): Promise<void>;
-  /** Returns the user that the credentials name, without a request to the server. */
+  /** Returns the user that the credentials name, without a request. Before a login, this may be an email address. */
   user(): Promise<string>;
+  /** Returns true if two results of `user` are equal, or if a login has shown that they name the same user. */
+  isSameUser(a?: string, b?: string): boolean;
   /** Returns the current token, or obtains a new one if there is none or it is about to expire. */
   current(): Promise<string>;
   /**
@@ -123,6 +125,7 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
   let token = '';
   let me: string | undefined;
   let lastRejected: string | undefined;
+  const ids = new Map<string | undefined, string>(); // the user id of each name that has logged in
   let owner = ''; // the credentials that `token` was obtained with, as JSON
   /**
    * The state of the current login. forget() replaces this object because the user may have changed. A token that
@@ -158,13 +161,12 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
     }
   }
 
-  const logIn = ({ user, password }: BasicAuthCredentials) =>
-    post<LoginResponse>(
-      servers,
-      '/v1/api/auth/login',
-      { user, password },
-      { repeatable: servers.others > 0, isIdempotent: true },
-    );
+  async function logIn({ user, password }: BasicAuthCredentials): Promise<LoginResponse> {
+    const options = { repeatable: servers.others > 0, isIdempotent: true };
+    const response = await post<LoginResponse>(servers, '/v1/api/auth/login', { user, password }, options);
+    ids.set(user, response.user.id);
+    return response;
+  }
 
   // Calls the provider and returns a token. A valid token for the same password is reused, because password checks are
   // slow and all clients reconnect at once after a server restart.
@@ -210,6 +212,7 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
       const found: AuthCredentials = token && session.isKnown ? { type: 'jwt', token } : await credentials(true);
       return found.type === 'basic' ? found.user : (claims(found.token).sub ?? '');
     },
+    isSameUser: (a, b) => (ids.get(a) ?? a) === (ids.get(b) ?? b),
     renew,
     current: async () => (isValid() && session.isKnown ? token : renew()),
     forget,

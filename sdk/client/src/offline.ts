@@ -182,7 +182,7 @@ function attachQueue(
       throw new RangeError(`the queued files exceed the limit of ${MAX_FILES_MB} MB`);
     }
     const write = { ...(await toStored(user, key, statements, parts, namespace)), notBefore: servers.date };
-    if (user !== (await uid())) {
+    if (!tokens.isSameUser(user, await uid())) {
       throw new KalamError('DISCARDED', 'the user has changed');
     }
     if (outbox.waiting().length >= MAX_QUEUED) {
@@ -326,7 +326,7 @@ function attachQueue(
       erasing.catch(() => undefined);
       const mine = await outbox.exclusively(async () => {
         await reload().catch(() => undefined);
-        return outbox.all().filter((write) => write.user === user);
+        return outbox.all().filter((write) => tokens.isSameUser(write.user, user));
       });
       const error = new KalamError('DISCARDED', 'the user has logged out');
       await outbox.change(

@@ -178,7 +178,7 @@ export function createOutbox(
   let willResume = false;
   const channel = database.isShared && typeof BroadcastChannel === 'function' ? new BroadcastChannel(name) : undefined;
   unref(channel);
-  const isWaiting = (write?: Stored) => write && !write.error && write.user === outbox.user;
+  const isWaiting = (write?: Stored) => write && !write.error && tokens.isSameUser(write.user, outbox.user);
 
   function apply({ key, write, answer, error = write?.error }: Update, isLoaded?: boolean): void {
     const before = known.get(key);
@@ -305,7 +305,10 @@ export function createOutbox(
     streams: [],
     all: () => [...known.values()].sort((a, b) => Number(a.id ?? Infinity) - Number(b.id ?? Infinity)),
     waiting: () => outbox.all().filter(isWaiting),
-    refused: () => outbox.all().filter((write) => write.error && [outbox.user, UNKNOWN_USER].includes(write.user)),
+    refused: () =>
+      outbox
+        .all()
+        .filter((write) => write.error && (write.user === UNKNOWN_USER || tokens.isSameUser(write.user, outbox.user))),
 
     async uid() {
       try {

@@ -299,8 +299,9 @@ export function createSender(
       return 'idle'; // do not request credentials
     }
     const token = await tokens.current();
-    const owner = claims(token).sub ?? '';
-    if (!waiting().some((write) => write.user === owner)) {
+    const { sub = '' } = claims(token);
+    const owner = waiting().find((write) => tokens.isSameUser(write.user, sub))?.user;
+    if (owner === undefined) {
       return 'idle';
     }
     try {
