@@ -397,6 +397,20 @@ test('writes that precede a login with an email address are shown, and sent in o
   assert.doesNotMatch([...page.disk.values()].join(), /refused/);
 });
 
+test('an idempotency key that no header can hold is rejected at once, or refused if it is stored', async (t) => {
+  const net = await setUp(t);
+  const { disk } = await queueOffline(t, net, 'stored');
+  const page = await open(t, {
+    disk: new Map([...disk].map(([name, text]) => [name, text.replace('"key":"', '"key":"ключ')])),
+  });
+  for (const idempotencyKey of ['ключ', 'a\nb']) {
+    await assert.rejects(page.client.insert('notes', { body: 'bad' }, { idempotencyKey }), { code: 'INVALID_INPUT' });
+  }
+  net.fault = '';
+  await page.write('good');
+  assert.deepEqual([await bodies(), page.refused()], [['good'], ['stored INVALID_INPUT']]);
+});
+
 test('a queue and a cache of version 0.1.0 still work', async (t) => {
   await setUp(t);
   await server.root().ok('CREATE USER TABLE old (id SERIAL PRIMARY KEY, body TEXT, photo FILE)');

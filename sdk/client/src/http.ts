@@ -13,7 +13,7 @@ import type { RowWrite } from './writes.js';
 export interface RequestOptions {
   /** Aborts the request, which also cancels it on the server. The call rejects with the code `ABORTED`. */
   signal?: AbortSignal;
-  /** A unique key for a write. If the write is sent again with the same key, the server applies it only once. */
+  /** A unique key for a write, in Latin-1. The server applies a write only once, however often it receives the key. */
   idempotencyKey?: string;
   /**
    * Declares that it is harmless to apply a write again, even after later writes. It is then retried without an
@@ -39,6 +39,13 @@ export interface RequestOptions {
 
 /** Returns a random idempotency key. crypto.randomUUID is not used because pages without HTTPS lack it. */
 export const newKey = () => [1, 2, 3].map(() => Math.random().toString(36).slice(2)).join('');
+
+/** Throws if a key cannot be sent in a header. The error of fetch() would look like a network failure. */
+export function checkKey(key = ''): void {
+  if (/[^ -~\x80-\xff]/.test(key)) {
+    throw new KalamError('INVALID_INPUT', 'an idempotency key must be printable Latin-1', { status: 400 });
+  }
+}
 
 export interface PostOptions extends RequestOptions {
   token?: string;
@@ -202,6 +209,7 @@ function copiesOf({
  * unreachable or unavailable, the client switches to the next one, and retries the request if that is safe.
  */
 export async function post<T>(servers: Servers, path: string, body: unknown, options: PostOptions = {}): Promise<T> {
+  checkKey(options.idempotencyKey);
   const { readRetry } = options;
   const isKeyOptional = options.isKeyOptional && options.idempotencyKey && !(body instanceof FormData);
   const copies = copiesOf(options);

@@ -7,7 +7,7 @@
 import type { Core } from './core.js';
 import { createDatabase, createRowCache } from './database.js';
 import { aborted, KalamError, notify } from './errors.js';
-import { encode, newKey, withParams, type RequestOptions } from './http.js';
+import { checkKey, encode, newKey, withParams, type RequestOptions } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
 import { createOutbox, packed, tablesOf, UNKNOWN_USER, unpacked, type Outbox, type Stored } from './outbox.js';
 import { createSender, MAX_QUEUED } from './sender.js';
@@ -253,6 +253,7 @@ function attachQueue(
   let added: Promise<unknown> = loaded; // settles when the previous write has been stored, which preserves the order
   async function runQueued(statements: SqlRequest, options: RequestOptions = {}): Promise<SqlResponse> {
     const { signal, row, files, fetch, idempotencyKey: key = row?.id ?? newKey() } = options;
+    checkKey(key);
     const tables = tablesOf(statements);
     if (tables.includes('') && !options.isCall) {
       return run(statements, options);
