@@ -7,7 +7,7 @@ import {
   type Credentials,
   type Tokens,
 } from './auth.js';
-import type { KalamError } from './errors.js';
+import { userChanged, type KalamError } from './errors.js';
 import { encode, isKeyless, newKey, post, type PostOptions, type RequestOptions } from './http.js';
 import type { KeyHooks, KeyProvider } from './keys.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
@@ -122,22 +122,31 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
 
   async function request<T>(path: string, body: unknown, more?: PostOptions): Promise<T> {
     const token = await tokens.current();
+    const { sub } = claims(token);
+    const owner = more?.owner ?? {};
+    const mayChangeUser = authProvider && !owner.user;
+    if (owner.user && !tokens.isSameUser(owner.user, sub)) {
+      throw userChanged();
+    }
+    owner.user = sub;
     try {
       return await post<T>(servers, path, body, { ...more, token });
     } catch (error) {
       const next = (error as KalamError).status === 401 ? await tokens.renew(token) : token;
-      if (next === token || (!authProvider && claims(next).sub !== claims(token).sub)) {
+      if (next === token || (!mayChangeUser && claims(next).sub !== sub)) {
         throw error; // Do not retry if there is no new token, or if the new token belongs to a different user.
       }
+      owner.user = claims(next).sub;
       return post<T>(servers, path, body, { ...more, token: next });
     }
   }
 
   async function run(statements: SqlRequest, more?: RequestOptions): Promise<SqlResponse> {
     const { sql = '' } = statements;
+    const { signal, owner = {} } = more ?? {}; // another user may log in during a lookup, or before a retry
     const params = statements.params && (await Promise.all(statements.params));
     const values = { namespace_id: namespace, max_staleness_ms: more?.maxStalenessMs, ...statements, params };
-    const body = await toBody(values, more ?? {}, (lookup) => run(lookup, { signal: more?.signal }));
+    const body = await toBody(values, more ?? {}, (lookup) => run(lookup, { signal, owner }));
     const isForm = body instanceof FormData;
     await keys?.verify(isForm ? values : body);
     const repeatable = more?.repeatable || undefined; // false would also prevent a retry with a key
@@ -149,7 +158,7 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     const send = async (idempotencyKey?: string) => {
       // The server decides whether a statement can be repeated. It would certainly reject a batch or a plain write.
       const readRetry: PostOptions['readRetry'] = sql && !isForm && !WRITES.test(sql) ? {} : undefined;
-      const sending = { ...more, repeatable, idempotencyKey, readRetry, isKeyOptional: true };
+      const sending = { ...more, owner, repeatable, idempotencyKey, readRetry, isKeyOptional: true };
       const response = await request<SqlResponse>('/v1/api/sql', body, sending).catch((error: KalamError) => {
         // The failure of a retry reveals nothing about the outcome of the first attempt.
         throw error.code === 'ABORTED' ? error : (readRetry?.after ?? error);

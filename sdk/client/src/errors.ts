@@ -72,3 +72,6 @@ export function notify<A extends unknown[]>(callback: ((...args: A) => void) | u
     });
   }
 }
+
+/** Returns the error of a request that is not sent because its user is no longer logged in. */
+export const userChanged = () => new KalamError('DISCARDED', 'the user has changed');

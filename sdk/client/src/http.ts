@@ -31,6 +31,11 @@ export interface RequestOptions {
   row?: RowWrite;
   /** True for a function call, which is treated as a write. @internal */
   isCall?: boolean;
+  /**
+   * The user of all requests that share this object. The first one sets `user` if it is absent. A request fails with
+   * `DISCARDED` instead of being sent as another user. @internal
+   */
+  owner?: { user?: string };
   /** The files that the statement uploads. @internal */
   files?: Readonly<Record<string, Blob | Uint8Array | NativeFile>>;
   /** Replaces the global fetch(). @internal */

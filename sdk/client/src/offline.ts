@@ -6,7 +6,7 @@
 // is only ever sent or shown as the user who made it. Passwords and tokens are not stored.
 import type { Core } from './core.js';
 import { createDatabase, createRowCache } from './database.js';
-import { aborted, KalamError, notify } from './errors.js';
+import { aborted, KalamError, notify, userChanged } from './errors.js';
 import { checkKey, encode, newKey, withParams, type RequestOptions } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
 import { createOutbox, packed, tablesOf, UNKNOWN_USER, unpacked, type Outbox, type Stored } from './outbox.js';
@@ -183,7 +183,7 @@ function attachQueue(
     }
     const write = { ...(await toStored(user, key, statements, parts, namespace)), notBefore: servers.date };
     if (!tokens.isSameUser(user, await uid())) {
-      throw new KalamError('DISCARDED', 'the user has changed');
+      throw userChanged();
     }
     if (outbox.waiting().length >= MAX_QUEUED) {
       throw new KalamError('QUEUE_FULL', `${MAX_QUEUED} writes are queued`);
@@ -242,11 +242,12 @@ function attachQueue(
   function sendBeforeClose(
     statements: SqlRequest,
     { repeatable, idempotencyKey, files, signal }: RequestOptions,
+    user: string,
   ): void {
     const isHarmless = repeatable && !idempotencyKey && outbox.waiting().length === 0;
     if (isHarmless && !files && globalThis.document?.hidden) {
       const lasting: typeof fetch = (url, init) => fetch(url, { ...init, keepalive: true });
-      run(statements, { repeatable, signal, fetch: lasting }).catch(() => undefined);
+      run(statements, { repeatable, signal, owner: { user }, fetch: lasting }).catch(() => undefined);
     }
   }
 
@@ -258,10 +259,6 @@ function attachQueue(
     if (tables.includes('') && !options.isCall) {
       return run(statements, options);
     }
-    const sendNow = (more?: RequestOptions) => {
-      const sending = () => run(statements, { signal, row, files, fetch, ...more });
-      return row ? writes.during(row, sending) : sending();
-    };
     const age = stopwatch();
     // The user may change while the write waits for the storage. Without credentials, the storage has the last user.
     const { session } = tokens;
@@ -269,10 +266,18 @@ function attachQueue(
       loaded.then(() => (session === tokens.session ? uid() : Promise.reject(error))),
     );
     user.catch(() => undefined);
+    const sendNow = async (more?: RequestOptions) => {
+      const owner = { user: await user };
+      if (!tokens.isSameUser(owner.user, await uid())) {
+        throw userChanged(); // the next user's watches must not show the row either
+      }
+      const sending = () => run(statements, { signal, row, files, fetch, owner, ...more });
+      return row ? writes.during(row, sending) : sending();
+    };
     const adding = added.then(async () => {
       const isStream = tables.some((table) => outbox.streams.includes(table));
       if (!isStream) {
-        sendBeforeClose(statements, options);
+        sendBeforeClose(statements, options, await user);
         await add(await user, statements, key, options);
       }
       return isStream;

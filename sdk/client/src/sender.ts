@@ -187,13 +187,13 @@ export function createSender(
    * sends it if it is recent.
    */
   async function dequeue(write: Stored, error?: KalamError): Promise<void> {
-    const { key, id, request, row } = write;
+    const { key, id, request, row, user } = write;
     rememberStream(write);
     const reason =
       key === uncertain?.key
         ? uncertain.error
         : (error ?? new KalamError('DROPPED', 'the queued write to a STREAM table has expired'));
-    const sending = !error && isRecent(write) ? run(request, { row }) : Promise.reject(reason);
+    const sending = !error && isRecent(write) ? run(request, { row, owner: { user } }) : Promise.reject(reason);
     await outbox.change([
       await sending.then(
         (answer) => ({ key, id, answer }),

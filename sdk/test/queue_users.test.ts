@@ -1,0 +1,94 @@
+// Tests that the offline queue never confuses two users, or two writes with the same idempotency key.
+import assert from 'node:assert/strict';
+import { after, test, type TestContext } from 'node:test';
+import { Auth, type ClientOptions, createClient, LogLevel } from '@kalamdb/client';
+import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
+import { eventually } from '../../tests/it/lib/random.js';
+import { Server } from '../../tests/it/lib/server.js';
+import { createItems } from './lib/native.js';
+
+const server = await Server.start();
+after(() => server.stop());
+const root = server.root();
+const password = 'Long-Enough-7!';
+await root.all(`CREATE USER ann WITH PASSWORD '${password}'; CREATE USER ben WITH PASSWORD '${password}';
+  CREATE USER TABLE notes (id SERIAL PRIMARY KEY, body TEXT, photo FILE);
+  CREATE TABLE typing (body TEXT PRIMARY KEY) WITH (TYPE = 'STREAM', TTL_SECONDS = 600)`);
+
+const ignore = () => undefined;
+const bodies = async (user: string, table = 'notes') =>
+  (await root.rows(`EXECUTE AS USER '${user}' (SELECT body FROM ${table} ORDER BY body)`)).flat();
+
+/** Opens a page with an empty device, and logs in. Writes to the storage wait for `page.storing`. */
+async function open(t: TestContext, user: string, more?: Partial<ClientOptions>) {
+  await root.all(['ann', 'ben'].map((name) => `EXECUTE AS USER '${name}' (DELETE FROM notes WHERE TRUE)`).join(';'));
+  const page = {
+    disk: new Map<string, string>(),
+    storing: Promise.resolve(),
+    isOffline: false,
+    /** Runs between the response to a statement and its delivery. */
+    onResponse: async (_body: string): Promise<unknown> => undefined,
+  };
+  const { fetch } = globalThis;
+  t.mock.method(globalThis, 'fetch', async (url: string, init?: RequestInit) => {
+    if (page.isOffline) {
+      throw new TypeError('Network request failed');
+    }
+    const response = await fetch(url, init);
+    await page.onResponse(String(init?.body));
+    return response;
+  });
+  const queue = createQueue();
+  const storage = await openAsyncStorage(createItems(page.disk, () => page.storing));
+  const client = createClient({ url: server.url, storage, queue, logLevel: LogLevel.None, ...more });
+  t.after(() => client.disconnect());
+  const login = (name: string) => client.login({ user: name, password });
+  await (more?.authProvider ?? login(user));
+  return Object.assign(page, { client, queue, login });
+}
+
+type Page = Awaited<ReturnType<typeof open>>;
+
+// ---- a change of the user ----
+
+/** Exceeds the limit of the queue, but not that of the server. */
+const video = new Blob(['abc']);
+Object.defineProperty(video, 'size', {
+  get: (() => {
+    let nCalls = 0;
+    return () => (nCalls++ < 2 ? 101 << 20 : 3);
+  })(),
+});
+
+const directWrites: Record<string, (page: Page) => Promise<unknown>> = {
+  'to a STREAM table': ({ client }) => client.insert('typing', { body: 'private' }),
+  'that is too large for the queue': ({ client }) => client.insert('notes', { body: 'private', photo: video }),
+  'from a hidden page': ({ client }) =>
+    client.query("INSERT INTO notes (body) VALUES ('private')", [], { repeatable: true }),
+};
+
+for (const [name, write] of Object.entries(directWrites)) {
+  test(`a write ${name} is not sent as a user who logs in while it waits for the storage`, async (t) => {
+    const page = await open(t, 'ann');
+    await page.client.insert('typing', { body: name }); // the queue learns the table's type
+    Object.assign(globalThis, { document: { hidden: true } });
+    t.after(() => Reflect.deleteProperty(globalThis, 'document'));
+    let release!: () => void;
+    page.storing = new Promise((done) => (release = done));
+    page.client.insert('notes', { body: 'first' }).catch(ignore);
+    const writing = assert.rejects(write(page), { code: 'DISCARDED' });
+    const entering = page.login('ben');
+    await eventually(() => assert.equal(page.client.currentUser()?.id, 'ben'));
+    release();
+    await Promise.all([writing, entering]);
+    await page.client.insert('notes', { body: 'own' });
+    assert.deepEqual([await bodies('ben'), await bodies('ben', 'typing')], [['own'], []]);
+  });
+}
+
+test('without a queue, a write is not sent as a user who logs in during the lookup of its columns', async (t) => {
+  const page = await open(t, 'ann', { queue: undefined });
+  page.onResponse = async (body) => body.includes('LIMIT 0') && page.login('ben');
+  await assert.rejects(page.client.insert('notes', { photo: new Blob(['abc']) }), { code: 'DISCARDED' });
+  assert.deepEqual(await bodies('ben'), []);
+});
