@@ -241,6 +241,53 @@ test('a stored write waits while its attempt cannot be recorded, and later write
   assert.deepEqual(net.sent, ['one', 'two']);
 });
 
+/** Queues writes offline until they fill AsyncStorage exactly, and then three more. Returns a promise for each. */
+async function fillStorage(t: TestContext, net: Awaited<ReturnType<typeof setUp>>, nStored: number) {
+  const disk = new Map<string, string>();
+  const items = createItems(disk);
+  let maxChars = 0;
+  let mayGrow = true;
+  async function setItem(name: string, text: string) {
+    const nChars = [...new Map(disk).set(name, text)].join().length;
+    assert.ok(mayGrow || nChars <= maxChars, 'the disk is full');
+    maxChars = Math.max(maxChars, nChars);
+    await items.setItem(name, text);
+  }
+  net.fault = 'offline';
+  const { client, queue } = await open(t, undefined, { storage: await openAsyncStorage({ ...items, setItem }) });
+  // Long keys make the records of a few attempts as large as those of many.
+  const write = (body: string) => client.insert('notes', { body }, { idempotencyKey: crypto.randomUUID().repeat(7) });
+  const writes = Array.from({ length: nStored }, (_, i) => write(`m${i}`));
+  await eventually(() => assert.equal(queue.pending, nStored));
+  mayGrow = false;
+  writes.push(...[1, 2, 3].map(() => write('x'.repeat(20_000))));
+  await eventually(() => assert.deepEqual([queue.pending, queue.persistent], [nStored + 3, false]));
+  return { disk, queue, writes };
+}
+
+test('a queue that has filled AsyncStorage is sent completely', { timeout: 30_000 }, async (t) => {
+  const net = await setUp(t);
+  const { disk, queue, writes } = await fillStorage(t, net, 30);
+  net.fault = '';
+  await Promise.all(writes);
+  assert.deepEqual(
+    (await bodies()).slice(0, -3),
+    [...Array(30).keys()].map((i) => `m${i}`),
+  );
+  await eventually(() => assert.ok(queue.persistent));
+  assert.doesNotMatch([...disk].join(), /INSERT| sent /);
+});
+
+test('a write can be discarded from a full AsyncStorage', async (t) => {
+  const net = await setUp(t);
+  const { disk, queue, writes } = await fillStorage(t, net, 1);
+  const discarded = assert.rejects(writes[0], { code: 'DISCARDED' });
+  await queue.discard({ key: /"key":"([\w-]+)"/.exec([...disk.values()].join())![1] } as never);
+  assert.doesNotMatch([...disk.values()].join(), /m0/);
+  net.fault = '';
+  await Promise.all([discarded, ...writes.slice(1)]);
+});
+
 test('a tab without storage does not send an old write, which another tab may have sent', async (t) => {
   const net = await setUp(t);
   const page = await open(t);

@@ -22,7 +22,7 @@ test('a queue without storage, and a storage that was not opened, are rejected',
 test('a transaction is atomic and leaves no garbage, at whichever write the storage fails', async () => {
   const open = async (items: AsyncItems) => (await openAsyncStorage(items)).openDatabase!('test');
   const long = '😀'.repeat(200_000);
-  for (let limit = 0; limit < 7; limit++) {
+  for (let limit = 0; limit < 9; limit++) {
     const disk = new Map<string, string>();
     let remaining = Infinity;
     const database = await open(createItems(disk, async () => assert.ok(remaining-- > 0, 'the disk has failed')));
@@ -37,7 +37,7 @@ test('a transaction is atomic and leaves no garbage, at whichever write the stor
 
     const reopened = await open(createItems(disk));
     const values = await reopened.change('writes', async (all) => Promise.all((await all.keys()).map(all.get)));
-    assert.equal(hasCommitted, limit >= 4);
+    assert.equal(hasCommitted, limit >= 5);
     assert.deepEqual([disk.size, ...values], hasCommitted ? [4, long, 'c'] : [3, 'a', 'b']);
   }
 });

@@ -33,6 +33,8 @@ const CHUNK = 'kalamdb:chunk:';
 const CHUNK_CHARS = 1 << 18;
 /** Android limits all items to 6 MB by default, and the cache must leave space for the queue. */
 const MAX_CACHED_CHARS = 1 << 20;
+/** The space that a transaction leaves free. A full queue can be sent only if its attempts can be recorded. */
+const SPARE_CHARS = 1 << 13;
 
 const chunkName = (store: string, chunk: number) => `${CHUNK}${store}:${chunk}`;
 const chunksOf = ({ records }: Index) => records.flatMap(([, chunks]) => chunks);
@@ -90,6 +92,9 @@ async function transact<T>(items: AsyncItems, store: string, work: (records: Rec
     return result;
   }
 
+  if (added.size > 0) {
+    added.set(++counter, ' '.repeat(SPARE_CHARS)); // no record uses this chunk, so it is removed after the commit
+  }
   const after: Index = { counter, records: [...records] };
   let mayHaveCommitted = false;
   try {

@@ -236,12 +236,21 @@ export function createOutbox(
     }
   }
 
+  /** Stores only the removals. If the storage is full, they free the space that the other changes and attempts need. */
+  async function storeRemovals(): Promise<void> {
+    const removed = [...unsaved].filter((key) => !known.has(key));
+    if (removed.length > 0) {
+      await outbox.transact((records) => storeUnsaved(records, removed), 'strict');
+      removed.forEach((key) => database.removeAttempt(key));
+    }
+  }
+
   async function resume(): Promise<void> {
     if (!outbox.isPersistent) {
       // The first transaction only tests the storage, so that writes do not wait if it still hangs.
       await database
         .change('writes', (records) => records.keys())
-        .then(() => outbox.exclusively(() => outbox.reload(RELOAD_DEADLINE_MS)))
+        .then(() => outbox.exclusively(() => outbox.reload(RELOAD_DEADLINE_MS).catch(storeRemovals)))
         .catch(() => undefined);
     }
     willResume = false;
@@ -279,11 +288,14 @@ export function createOutbox(
   }
 
   /** Stores the changes that exist only in memory, and returns all stored writes by key. */
-  async function storeUnsaved(records: Records): Promise<Map<string, Stored | undefined>> {
+  async function storeUnsaved(
+    records: Records,
+    keys: Iterable<string> = unsaved,
+  ): Promise<Map<string, Stored | undefined>> {
     const loaded = outbox.all();
     const found = await Promise.all((await records.keys()).map((id) => readWrite(records, id, loaded)));
     const stored = new Map(found.map((write) => [write!.key, write]));
-    for (const key of unsaved) {
+    for (const key of keys) {
       const before = stored.get(key);
       let write = known.get(key);
       if (write && !write.sentAt && !before && inDoubt.has(key) && database.isShared) {
@@ -350,7 +362,9 @@ export function createOutbox(
       outbox.exclusively(async () => {
         const isRequired =
           mustPersist && changes.some(({ key }) => known.has(key) && outbox.mayBeStored(known.get(key)!));
-        if (isRequired && !outbox.isPersistent) {
+        // A removal does not wait for the unsaved changes, which may not fit into the storage.
+        const isRemoval = changes.every(({ key, write }) => !write && known.get(key)?.id);
+        if (isRequired && !outbox.isPersistent && !isRemoval) {
           await outbox.reload();
         }
         const updates = changes.map((update) => {
@@ -365,7 +379,7 @@ export function createOutbox(
           announceUnsaved(updates);
         }
 
-        if (!outbox.isPersistent) {
+        if (!outbox.isPersistent && !isRequired) {
           return applyInMemory();
         }
         let stored: Update[] | undefined;
