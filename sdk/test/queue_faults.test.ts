@@ -172,6 +172,28 @@ for (const [deviceHours, serverHours, isRepeated] of [
   });
 }
 
+test('a cached response to the probe does not hide that a key has expired', async (t) => {
+  const net = await setUp(t);
+  const { fetch } = globalThis;
+  const cache = new Map<unknown, Response>();
+  globalThis.fetch = async (url, init) =>
+    init?.method === 'GET'
+      ? cache
+          .set(url, cache.get(url) ?? (await fetch(url, init)))
+          .get(url)!
+          .clone()
+      : fetch(url, init);
+  const first = await open(t);
+  net.fault = 'lose';
+  void first.write('lost');
+  await eventually(() => assert.equal(net.sent.length, 1));
+
+  Object.assign(net, { fault: '', serverMs: 48 * HOUR, sent: [] });
+  const second = await open(t, afterClosing(first));
+  await second.write('next');
+  assert.deepEqual([net.sent, second.refused()], [['next'], ['lost OUTCOME_UNKNOWN']]);
+});
+
 test('the claim of a closed page does not last longer if the clock is set back', { timeout: 30_000 }, async (t) => {
   const net = await setUp(t);
   const first = await open(t);

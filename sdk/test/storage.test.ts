@@ -9,7 +9,7 @@ import { application, checkRestarts, createItems } from './lib/native.js';
 
 /** Makes the queue's probes succeed, without the header `Date`, and passes the other requests to `send`. */
 const withProbes = (send: (url: string, init: RequestInit) => Promise<Response>) => (url: string, init: RequestInit) =>
-  url.endsWith('/auth/me') ? Promise.resolve(Response.json({ user: { role: 'user' } })) : send(url, init);
+  url.includes('/auth/me') ? Promise.resolve(Response.json({ user: { role: 'user' } })) : send(url, init);
 
 test('a queue without storage, and a storage that was not opened, are rejected', () => {
   const url = 'http://127.0.0.1:1';

@@ -227,7 +227,9 @@ export async function post<T>(servers: Servers, path: string, body: unknown, opt
     const content = flags ? { ...(body as SqlRequest), ...flags } : body;
     const { url, others, prefix } = servers;
     const isRouted = path === '/v1/api/sql';
-    const target = url + (isRouted ? prefix : '') + path + servers.query;
+    // A unique URL bypasses every cache. The queue would take the `Date` of a cached response for the server's time.
+    const query = options.method ? `${servers.query || '?'}&_=${newKey()}` : servers.query;
+    const target = url + (isRouted ? prefix : '') + path + query;
     const onSuccess = (headers: Headers) => isRouted && servers.learn(prefix, headers);
     const original = toContent(content);
     const sendOnce = (signal?: AbortSignal, isCopy?: boolean, onHeaders?: () => void) => {
