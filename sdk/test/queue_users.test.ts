@@ -1,6 +1,6 @@
 // Tests that the offline queue never confuses two users, or two writes with the same idempotency key.
 import assert from 'node:assert/strict';
-import { after, test, type TestContext } from 'node:test';
+import { after, beforeEach, test, type TestContext } from 'node:test';
 import { Auth, type ClientOptions, createClient, LogLevel } from '@kalamdb/client';
 import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
 import { eventually } from '../../tests/it/lib/random.js';
@@ -19,25 +19,30 @@ const ignore = () => undefined;
 const bodies = async (user: string, table = 'notes') =>
   (await root.rows(`EXECUTE AS USER '${user}' (SELECT body FROM ${table} ORDER BY body)`)).flat();
 
+let net: {
+  /** Matches the URLs that are unreachable. */
+  failing?: RegExp;
+  /** Runs before the response to a request with this body is delivered. */
+  onResponse?(body: string): unknown;
+} = {};
+beforeEach(() => void (net = {}));
+const { fetch } = globalThis;
+globalThis.fetch = async (url, init) => {
+  if (net.failing?.test(String(url))) {
+    throw new TypeError('Network request failed');
+  }
+  const response = await fetch(url, init);
+  await net.onResponse?.(String(init?.body));
+  return response;
+};
+
 /** Opens a page with an empty device, and logs in. Writes to the storage wait for `page.storing`. */
 async function open(t: TestContext, user: string, more?: Partial<ClientOptions>) {
   await root.all(['ann', 'ben'].map((name) => `EXECUTE AS USER '${name}' (DELETE FROM notes WHERE TRUE)`).join(';'));
   const page = {
     disk: new Map<string, string>(),
     storing: Promise.resolve(),
-    isOffline: false,
-    /** Runs between the response to a statement and its delivery. */
-    onResponse: async (_body: string): Promise<unknown> => undefined,
   };
-  const { fetch } = globalThis;
-  t.mock.method(globalThis, 'fetch', async (url: string, init?: RequestInit) => {
-    if (page.isOffline) {
-      throw new TypeError('Network request failed');
-    }
-    const response = await fetch(url, init);
-    await page.onResponse(String(init?.body));
-    return response;
-  });
   const queue = createQueue();
   const storage = await openAsyncStorage(createItems(page.disk, () => page.storing));
   const client = createClient({ url: server.url, storage, queue, logLevel: LogLevel.None, ...more });
@@ -88,7 +93,55 @@ for (const [name, write] of Object.entries(directWrites)) {
 
 test('without a queue, a write is not sent as a user who logs in during the lookup of its columns', async (t) => {
   const page = await open(t, 'ann', { queue: undefined });
-  page.onResponse = async (body) => body.includes('LIMIT 0') && page.login('ben');
+  net.onResponse = async (body) => body.includes('LIMIT 0') && page.login('ben');
   await assert.rejects(page.client.insert('notes', { photo: new Blob(['abc']) }), { code: 'DISCARDED' });
   assert.deepEqual(await bodies('ben'), []);
+});
+
+// ---- a reused key ----
+
+test('writes with the same key share one outcome, and a different request does not replace the first', async (t) => {
+  const page = await open(t, 'ann');
+  const write = (body: string) => page.client.insert('notes', { body }, { idempotencyKey: 'same' });
+  net.failing = /sql|auth\/me/;
+  const writes = [write('first'), write('first')];
+  await assert.rejects(write('other'), { code: 'IDEMPOTENCY_KEY_REUSED', status: 422 });
+  assert.equal(page.queue.pending, 1);
+  net.failing = undefined;
+  const [one, two] = await Promise.all(writes);
+  assert.deepEqual([one, await bodies('ann')], [two, ['first']]);
+});
+
+test('aborting one of two writes with the same key rejects both', async (t) => {
+  const page = await open(t, 'ann');
+  const aborting = new AbortController();
+  net.failing = /sql|auth\/me/;
+  const writes = [aborting.signal, undefined].map((signal) =>
+    assert.rejects(page.client.insert('notes', { body: 'a' }, { idempotencyKey: 'aborted', signal }), {
+      code: 'ABORTED',
+    }),
+  );
+  page.client.insert('notes', { body: 'b' }).catch(ignore);
+  await eventually(() => assert.equal(page.queue.pending, 2));
+  aborting.abort();
+  await Promise.all(writes);
+  await page.client.logout();
+});
+
+test("a write does not replace another user's write with the same key", async (t) => {
+  let user = 'ann';
+  const page = await open(t, user, { authProvider: () => Auth.basic(user, password) });
+  const write = () => page.client.insert('notes', { body: user }, { idempotencyKey: 'welcome' });
+  net.failing = /sql|auth\/me/;
+  const writing = write();
+  await eventually(() => assert.equal(page.queue.pending, 1));
+  user = 'ben';
+  await page.client.disconnect();
+  net.failing = undefined;
+  await write();
+  user = 'ann';
+  await page.client.disconnect();
+  await page.client.connect();
+  await writing;
+  assert.deepEqual([await bodies('ann'), await bodies('ben')], [['ann'], ['ben']]);
 });

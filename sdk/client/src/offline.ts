@@ -135,6 +135,8 @@ async function toStored(
   };
 }
 
+const contentOf = ({ request, files }: Stored) => JSON.stringify([request, files]);
+
 type Host = Pick<Core, 'servers' | 'namespace' | 'tokens' | 'run' | 'keys'> & { storage?: DeviceStorage | null };
 type Attached = AttachedQueue & Pick<WriteQueue, 'retry' | 'discard'>;
 
@@ -169,14 +171,17 @@ function attachQueue(
     () => undefined,
   );
 
-  /** Stores a write at the end of the queue. If `rejected` is set, removes that write in the same transaction. */
-  async function add(
+  /**
+   * Converts a new write, which replaces `rejected` if that is set. Throws a `KalamError` if the write must not be
+   * sent, and another error if it only cannot be queued.
+   */
+  async function prepare(
     user: string,
     statements: SqlRequest,
     key: string,
     parts: WithFiles,
     rejected?: Stored,
-  ): Promise<void> {
+  ): Promise<Stored> {
     const others = outbox.all().filter((other) => other !== rejected);
     if (sizeOfFiles([parts]) > 0 && sizeOfFiles([parts, ...others]) > MAX_FILES_MB << 20) {
       throw new RangeError(`the queued files exceed the limit of ${MAX_FILES_MB} MB`);
@@ -185,18 +190,40 @@ function attachQueue(
     if (!tokens.isSameUser(user, await uid())) {
       throw userChanged();
     }
+    return write;
+  }
+
+  /** Returns the waiting write that `write` repeats, if any. Throws like `prepare` if a different one has its key. */
+  function findOriginal(write: Stored): Stored | undefined {
+    const other = outbox.all().find(({ key }) => key === write.key);
+    if (other && !tokens.isSameUser(other.user, write.user)) {
+      throw new Error("another user's queued write has the same idempotency key");
+    }
+    if (!other || other.error) {
+      return undefined;
+    }
+    if (contentOf(other) !== contentOf(write)) {
+      throw new KalamError('IDEMPOTENCY_KEY_REUSED', 'a different queued write has this idempotency key', {
+        status: 422,
+      });
+    }
+    return other;
+  }
+
+  /** Stores a write at the end of the queue. If `rejected` is set, removes that write in the same transaction. */
+  async function add(write: Stored, rejected?: Stored): Promise<void> {
     if (outbox.waiting().length >= MAX_QUEUED) {
       throw new KalamError('QUEUE_FULL', `${MAX_QUEUED} writes are queued`);
     }
-    await outbox.change([...(rejected ? [{ key: rejected.key }] : []), { key, write }], {
+    await outbox.change([...(rejected ? [{ key: rejected.key }] : []), { key: write.key, write }], {
       durability: 'strict',
       mustPersist: !!rejected,
     });
   }
 
   /**
-   * Sends a write directly if its files are too large or unreadable. Throws `NOT_STORED` if the write would overtake
-   * queued writes, or if the server is unreachable.
+   * Sends a write directly if it cannot be queued, as when its files are too large. Throws `NOT_STORED` if it would
+   * overtake queued writes, or if the server is unreachable.
    */
   async function sendUnstored(cause: unknown, send: () => Promise<SqlResponse>): Promise<SqlResponse> {
     const response =
@@ -222,12 +249,21 @@ function attachQueue(
   ) =>
     new Promise<SqlResponse>((done, fail) => {
       const stop = () => {
+        callers.get(key)?.fail(aborted(signal!));
         if (callers.delete(key)) {
           outbox.change([{ key }]).catch(() => undefined);
         }
         fail(aborted(signal!));
       };
-      callers.set(key, { done, fail, age, fetch, isRepeatable: repeatable && !idempotencyKey });
+      const earlier = callers.get(key); // has made the same write
+      callers.set(key, {
+        age,
+        fetch,
+        isRepeatable: repeatable && !idempotencyKey,
+        ...earlier,
+        done: (response) => [earlier?.done(response), done(response)],
+        fail: (error) => [earlier?.fail(error), fail(error)],
+      });
       signal?.addEventListener('abort', stop, { once: true });
       if (signal?.aborted) {
         stop();
@@ -274,26 +310,29 @@ function attachQueue(
       const sending = () => run(statements, { signal, row, files, fetch, owner, ...more });
       return row ? writes.during(row, sending) : sending();
     };
+    // The response is wrapped in an object, because the next write must not wait for it.
     const adding = added.then(async () => {
-      const isStream = tables.some((table) => outbox.streams.includes(table));
-      if (!isStream) {
-        sendBeforeClose(statements, options, await user);
-        await add(await user, statements, key, options);
+      if (tables.some((table) => outbox.streams.includes(table))) {
+        return { response: sendNow() };
       }
-      return isStream;
+      sendBeforeClose(statements, options, await user);
+      const write = await prepare(await user, statements, key, options);
+      const original = findOriginal(write);
+      if (original) {
+        const earlierMs = Math.abs(+write.createdAt - +original.createdAt);
+        return { response: awaitResponse(key, () => age() + earlierMs, options) };
+      }
+      await add(write);
+      return { response: awaitResponse(key, age, options) };
     });
     added = adding.catch(() => undefined);
-    try {
-      if (await adding) {
-        return await sendNow();
-      }
-    } catch (cause) {
-      if (cause instanceof KalamError) {
-        throw cause;
-      }
-      return sendUnstored(cause, () => sendNow({ idempotencyKey: key }));
-    }
-    return awaitResponse(key, age, options);
+    return adding.then(
+      ({ response }) => response,
+      (cause) =>
+        cause instanceof KalamError
+          ? Promise.reject(cause)
+          : sendUnstored(cause, () => sendNow({ idempotencyKey: key })),
+    );
   }
 
   return {
@@ -369,13 +408,8 @@ function attachQueue(
       const isResealed = old && (changes || [code, detail].includes('LOCKED'));
       const revised = isResealed && core.keys ? await core.keys.revise(old, changes ?? {}) : changes;
       const row = old && { ...withValues(old, { values: { ...revised } }), id: key, at: Date.now() };
-      await add(
-        rejected.user,
-        row ? rowRequest(row, request.sql!.endsWith('RETURNING *')) : request,
-        key,
-        { row, files: rejected.files },
-        rejected,
-      );
+      const statements = row ? rowRequest(row, request.sql!.endsWith('RETURNING *')) : request;
+      await add(await prepare(rejected.user, statements, key, { row, files: rejected.files }, rejected), rejected);
       void sendAll();
     },
   };
