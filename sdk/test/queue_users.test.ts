@@ -98,6 +98,55 @@ test('without a queue, a write is not sent as a user who logs in during the look
   assert.deepEqual(await bodies('ben'), []);
 });
 
+// ---- a reused name ----
+
+test('a user who reuses the name of an erased one inherits neither the cache nor the queue', async (t) => {
+  const create = `CREATE USER eve WITH PASSWORD '${password}' REUSE NAME`;
+  await root.ok(create);
+  const pages = [await open(t, 'eve'), await open(t, 'eve')];
+  const stored = ({ disk }: Page) => [...disk.values()].join();
+  await pages[0].client.insert('notes', { body: 'cached' });
+  const stops = pages.map(({ client }) => client.watch('notes').subscribe(ignore));
+  await eventually(() => pages.forEach((page) => assert.match(stored(page), /subscription_ack.*cached/)));
+  stops.forEach((stop) => stop());
+  net.failing = /sql|auth\/(me|refresh)/;
+  const writes = pages.map(({ client }) =>
+    assert.rejects(client.insert('notes', { body: 'queued' }), { code: 'DISCARDED' }),
+  );
+  await eventually(() => pages.forEach((page) => assert.match(stored(page), /queued/)));
+  await root.ok('DROP USER eve IMMEDIATELY');
+  await eventually(() => root.ok(create));
+
+  // The first page still has the erased user's session, whereas the server has rejected that of the second.
+  assert.equal(pages[0].client.currentUser()?.id, 'eve');
+  await pages[0].login('eve');
+  net.failing = undefined;
+  await pages[1].client.sql('SELECT 1').catch(ignore);
+  assert.equal(pages[1].client.currentUser(), null);
+  await pages[1].login('eve');
+  for (const page of pages) {
+    assert.doesNotMatch(stored(page), /cached|queued/);
+    await page.client.insert('notes', { body: 'own' });
+  }
+  await Promise.all(writes);
+  assert.deepEqual(await bodies('eve'), ['own', 'own']);
+});
+
+test('a user whose session was rejected retains the queue after the next login', async (t) => {
+  const page = await open(t, 'ann');
+  net.failing = /sql|auth\/me/;
+  const writing = page.client.insert('notes', { body: 'queued' });
+  await eventually(() => assert.equal(page.queue.pending, 1));
+  const headers = { authorization: `Bearer ${await page.client.accessToken()}` };
+  await fetch(`${server.url}/v1/api/auth/logout`, { method: 'POST', headers });
+  net.failing = undefined;
+  await page.client.sql('SELECT 1').catch(ignore);
+  assert.equal(page.client.currentUser(), null);
+  await page.login('ann');
+  await writing;
+  assert.deepEqual(await bodies('ann'), ['queued']);
+});
+
 // ---- a reused key ----
 
 test('writes with the same key share one outcome, and a different request does not replace the first', async (t) => {

@@ -72,8 +72,11 @@ export interface Account {
 const RENEW_MS = 120_000;
 const RETRY_MS = 1000; // the interval between attempts to store a session
 
-/** Returns a string that changes whenever the user's id, role, email or anonymous flag does. */
-const identity = (user?: User | null) => JSON.stringify([user?.id, user?.role, user?.email, user?.is_anonymous]);
+/** Identifies an account. The id is not sufficient, because a new user can get the name of an erased one. */
+const accountOf = (user?: User | null) => String([user?.id, user?.created_at]);
+
+/** Returns a string that changes whenever the user's account, role, email or anonymous flag does. */
+const identity = (user?: User | null) => JSON.stringify([accountOf(user), user?.role, user?.email, user?.is_anonymous]);
 
 /** Runs `work` and returns undefined if it throws. A browser can deny a page access to its storage. */
 function attempt<T>(work: () => T): T | undefined {
@@ -106,10 +109,11 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
   let retryTimer: ReturnType<typeof setTimeout> | undefined;
   let session = parse(stored);
   let user = session?.user ?? null;
+  const ownerKey = (id: string) => `${key} owner ${id}`;
   let anonymousLogin: Promise<LoginResponse> | undefined;
 
   function adopt(next: LoginResponse | null): void {
-    const isOther = next?.user.id !== user?.id;
+    const isOther = accountOf(next?.user) !== accountOf(user);
     session = next;
     if (identity(next?.user) === identity(user)) {
       return;
@@ -148,6 +152,12 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
     adopt(next);
   }
 
+  /** Removes a session without a logout. Its data remains on the device, so this records the account that owns it. */
+  function end(owner: User): void {
+    attempt(() => (device ?? keys) && storage!.setItem(ownerKey(owner.id), accountOf(owner)));
+    persist(null);
+  }
+
   /** Returns the session, after adopting any change by another tab. An unreadable storage changes nothing. */
   function current(): LoginResponse | null {
     const text = read();
@@ -169,7 +179,7 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
    * few more seconds. Later, it takes that token for a stolen one and ends the session, so a retry is never sent once
    * another tab has replaced the token.
    */
-  async function refresh({ refresh_token: token, user: { id } }: LoginResponse): Promise<void> {
+  async function refresh({ refresh_token: token, user: owner }: LoginResponse): Promise<void> {
     const isObsolete = () => current()?.refresh_token !== token;
     const options = { token, repeatable: true, isObsolete };
     const next = await postAuth('refresh', undefined, options).catch((error: KalamError) => {
@@ -179,7 +189,7 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
     });
     if (!isObsolete()) {
       // If the token has expired, the server may fall back to a cookie, which can belong to a different user.
-      persist(next?.user.id === id ? next : null);
+      next && accountOf(next.user) === accountOf(owner) ? persist(next) : end(owner);
     }
   }
 
@@ -203,11 +213,26 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
     return { type: 'jwt', token: session.access_token };
   }
 
+  /** Deletes the data of an erased account whose name `heir` has. Rejects if that data may remain on the device. */
+  async function clearErased(heir: User): Promise<void> {
+    const { id } = heir;
+    const last = current()?.user;
+    const owner = last?.id === id ? accountOf(last) : attempt(() => storage!.getItem(ownerKey(id)));
+    if (owner && owner !== accountOf(heir)) {
+      if (last?.id === id) {
+        end(last);
+      }
+      await Promise.all([device?.clear(id), keys?.clear(id)]);
+    }
+    attempt(() => owner && storage!.removeItem(ownerKey(id)));
+  }
+
   /**
    * Switches to a new session. If a different user was logged in, ends that user's session and deletes that user's data
    * from the device. The logout request omits cookies, because they already belong to the new user.
    */
   async function enter(next: LoginResponse): Promise<LoginResponse> {
+    await clearErased(next.user);
     const before = current();
     persist(next);
     if (before && before.user.id !== next.user.id) {
