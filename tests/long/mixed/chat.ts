@@ -173,8 +173,8 @@ export class Chat {
   async connect(page: Page): Promise<void> {
     const closed = page.socket?.closed;
     if (closed !== undefined) {
-      // These codes tell a client to reconnect, because its shard has moved or its server is behind.
-      const isRetryable = [1001, 1013].includes(closed.code) && this.nodes.length > 1;
+      // The code 1013 means that the server is busy or behind, and 1001 that the user's shard has moved.
+      const isRetryable = closed.code === 1013 || (closed.code === 1001 && this.nodes.length > 1);
       this.ledger.failed('socket', page.connectedAt, { code: `${closed.code}`, message: closed.reason, isRetryable });
     }
     page.socket?.drop();
