@@ -37,7 +37,8 @@ const SCENARIO_SECONDS: Record<string, number> = {
   sqlsmith: 420,
 };
 
-// The jobs in which the threads of a server interact most. They cover each queue between two kinds of threads.
+// The jobs in which the threads of a server interact most. A server that opens its store twice, as one that joins
+// a cluster with its data does, causes false reports, because RocksDB then reuses its threads.
 const CONCURRENT = [
   'live/(basics|control|oracle|order|resume|sync|transitions)',
   'transactions/(concurrency|concurrent_calls|dml_concurrent|idempotency|open_transactions|row_locks|table_locks)',
@@ -52,7 +53,7 @@ const CONCURRENT = [
   'history/erasure',
   'backup/user_data',
   'cluster/(handovers|multiplex|read_barrier)',
-  'groups/(busy_moves|feed)',
+  'groups/(feed|routing)',
 ];
 
 // Matches the source of a test that depends on the seed, the scale or the tier. A false match only keeps a job.
