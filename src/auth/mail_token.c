@@ -16,17 +16,23 @@
  *
  *   's' | u8 slot below ANONYMOUS_MAILS                the latest email that has used this slot
  *
- * If links are enabled, a request for a sign-up, recovery or magic link writes up to two of these keys. The value of
- * 'n' has no secret, and a count in place of the token epoch. That of 'w' has no secret, and a flow's id as its
- * metadata.
+ * If links are enabled, a request for a sign-up, recovery or magic link writes up to two of these keys:
  *
  *   'f' | first 16 bytes of SHA-256 of account, flow   the latest email of this flow (kl_mail_token_put_for_flow)
- *   'n'                                                the emails that were sent despite the pause, until it expires
+ *   'n'                                                the emails that were sent despite the pause (struct extra_mails)
  *   'w' | first 16 bytes of SHA-256 of a client        the client's latest flow that got no email because of 'n'
+ *                                                      (struct waiting_flow)
  *
- * If links are enabled, the purpose KL_MAIL_CONFIRM has one more key, whose value has no secret or password:
+ * If links are enabled, the purpose KL_MAIL_CONFIRM has one more key:
  *
- *   'c'                                                the claim on the address (kl_address_claim)
+ *   'c'                                                the claim on the address (struct claim)
+ *
+ * The value of 'f' is a token. The other three have their own fields, which are padded to the layout of a token, so
+ * that the sweep finds the account and the expiry of every record in the same place. Padding is zero or empty:
+ *
+ *   'n'   u8 format 1 | 32 bytes | s | s | s | u32 count | u8 | i64 time of the first email | i64 expires
+ *   'w'   the dropped request as a token, with padding for the secret and without optional fields | s id of the flow
+ *   'c'   u8 format 1 | 32 bytes | s email | s user | s | u32 | u8 | i64 | i64 expires | s metadata | 4 x s | u8
  *
  * A token's account is the existing account that it is bound to, together with the token epoch, or none. A request is
  * therefore dropped only if an equivalent token has just been sent, and a request never invalidates a token. Using a
@@ -47,6 +53,8 @@
 #define ANONYMOUS_MAILS 5 /* maximum sign-up emails for anonymous users to one address within KL_MAIL_PAUSE_S */
 #define HOUR_US (3600 * KL_US_PER_SEC)
 #define RESEND_US (86400 * KL_US_PER_SEC) /* a sign-up stays pending for this long after its link has expired */
+
+/* ---- keys ---- */
 
 /* Builds the prefix of the keys of one purpose and address. */
 static void address_key(enum kl_mail_purpose purpose, const char digest[KL_AUTH_EMAIL_DIGEST], struct kl_auth__key *k) {
@@ -86,15 +94,75 @@ static struct kl_auth__key request_key(const struct kl_mail_token *t) {
     return with_suffix(address_key_of(t), 'r', hash);
 }
 
-/* Appends the record of a token whose secret has the SHA-256 `hash`. */
-static void encode_token(const struct kl_mail_token *t, const void *hash, struct kl_buf *record) {
+/* ---- the fields that all records have ---- */
+
+/* The first fields of every record. */
+struct head {
+    struct kl_slice secret_hash; /* empty on input if the record has no secret */
+    struct kl_slice email, user; /* an erasure of this account deletes the record */
+    struct kl_slice password_hash;
+};
+
+static void encode_head(struct head h, struct kl_buf *record) {
+    static const char no_secret[SHA256_DIGEST_LENGTH];
     kl_buf_u8(record, KL_AUTH_RECORD_FORMAT);
-    kl_buf_append(record, hash, SHA256_DIGEST_LENGTH);
+    kl_buf_slice(record, h.secret_hash.len > 0 ? h.secret_hash : kl_slice(no_secret, sizeof(no_secret)));
     /* If the email address has no account, the record omits the address; only its digest is stored, as part of the
      * key. */
-    kl_buf_lstr(record, t->user.len > 0 ? t->email : KL_SLICE_NONE);
-    kl_buf_lstr(record, t->user);
-    kl_buf_lstr(record, t->password_hash);
+    kl_buf_lstr(record, h.user.len > 0 ? h.email : KL_SLICE_NONE);
+    kl_buf_lstr(record, h.user);
+    kl_buf_lstr(record, h.password_hash);
+}
+
+/* Starts to read a record. Marks the reader as failed if the head is invalid. */
+static struct head decode_head(struct kl_slice record, struct kl_reader *ret_reader) {
+    struct head h;
+    kl_reader_init(ret_reader, record);
+    uint8_t format = kl_read_u8(ret_reader);
+    h.secret_hash = kl_read_bytes(ret_reader, SHA256_DIGEST_LENGTH);
+    h.email = kl_read_lstr(ret_reader);
+    h.user = kl_read_lstr(ret_reader);
+    h.password_hash = kl_read_lstr(ret_reader);
+    bool has_valid_user = h.user.len == 0 || kl_user_id_check(h.user, NULL) == KL_OK;
+    if (format != KL_AUTH_RECORD_FORMAT || h.email.len > KL_EMAIL_MAX || !has_valid_user) {
+        ret_reader->failed = true;
+    }
+    return h;
+}
+
+static bool has_more(const struct kl_reader *r) { return !r->failed && r->ptr != r->end; }
+
+/* Returns KL_E_CORRUPT unless the reader has consumed exactly its record. */
+static enum kl_rc check_end(const struct kl_reader *r, struct kl_err *err) {
+    if (r->failed || has_more(r)) {
+        return kl_fail(err, KL_E_CORRUPT, "the record of an email token is corrupt");
+    }
+    return KL_OK;
+}
+
+/* Copies the record under `key` into the arena. Returns KL_E_NOT_FOUND if there is none. */
+static enum kl_rc read_record(struct kl_kv *s, struct kl_batch *b, struct kl_slice key, struct kl_arena *arena,
+    struct kl_slice *ret, struct kl_err *err) {
+    kl_auto_buf record = {0};
+    KL_TRY(kl_auth__get(s, b, key, &record, err));
+    *ret = kl_arena_dup(arena, kl_buf_view(&record));
+    return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+}
+
+static void put_record(struct kl_batch *b, const struct kl_auth__key *key, const struct kl_buf *record) {
+    KL_ASSERT(!record->failed); /* every field has a small size limit */
+    kl_batch_put(b, KL_CF_META, kl_auth__key_view(key), kl_buf_view(record));
+}
+
+/* ---- the records of tokens ---- */
+
+/* Appends the record of a token whose secret has the SHA-256 `hash`, which is NULL if there is no secret. */
+static void encode_token(const struct kl_mail_token *t, const void *hash, struct kl_buf *record) {
+    encode_head((struct head){.secret_hash = kl_slice(hash, hash != NULL ? SHA256_DIGEST_LENGTH : 0),
+                    .email = t->email,
+                    .user = t->user,
+                    .password_hash = t->password_hash},
+        record);
     kl_buf_le32(record, t->token_epoch);
     kl_buf_u8(record, t->user_exists);
     kl_buf_le64(record, (uint64_t)t->sent_us);
@@ -127,45 +195,50 @@ static int64_t end_us(const struct kl_mail_token *t, const struct details *d) {
     return t->expires_us + (d->mail.is_link ? RESEND_US : 0);
 }
 
+/* Decodes the fields that encode_token has written after the head. */
+static void decode_token_fields(struct kl_reader *r, struct head h, struct kl_mail_token *ret) {
+    ret->email = h.email;
+    ret->user = h.user;
+    ret->password_hash = h.password_hash;
+    ret->token_epoch = kl_read_le32(r);
+    ret->user_exists = kl_read_u8(r) != 0;
+    ret->sent_us = (int64_t)kl_read_le64(r);
+    ret->expires_us = (int64_t)kl_read_le64(r);
+}
+
+static struct kl_slice read_optional(struct kl_reader *r) { return has_more(r) ? kl_read_lstr(r) : KL_SLICE_NONE; }
+
 /* Decodes a token record. The results point into `record`. */
 static enum kl_rc decode_token(
     struct kl_slice record, struct kl_mail_token *ret, struct details *ret_details, struct kl_err *err) {
     struct kl_reader r;
-    kl_reader_init(&r, record);
-    uint8_t format = kl_read_u8(&r);
-    ret_details->hash = kl_read_bytes(&r, SHA256_DIGEST_LENGTH);
-    ret->email = kl_read_lstr(&r);
-    ret->user = kl_read_lstr(&r);
-    ret->password_hash = kl_read_lstr(&r);
-    ret->token_epoch = kl_read_le32(&r);
-    ret->user_exists = kl_read_u8(&r) != 0;
-    ret->sent_us = (int64_t)kl_read_le64(&r);
-    ret->expires_us = (int64_t)kl_read_le64(&r);
-    ret_details->mail.metadata = r.ptr != r.end ? kl_read_lstr(&r) : KL_SLICE_NONE;
-    ret_details->mail.is_link = r.ptr != r.end;
-    ret_details->mail.challenge = r.ptr != r.end ? kl_read_lstr(&r) : KL_SLICE_NONE;
-    ret_details->mail.session = ret_details->mail.is_link ? kl_read_lstr(&r) : KL_SLICE_NONE;
-    ret_details->mail.requester = r.ptr != r.end ? kl_read_lstr(&r) : KL_SLICE_NONE;
-    ret_details->mail.own_password_hash = r.ptr != r.end ? kl_read_lstr(&r) : KL_SLICE_NONE;
-    ret_details->mail.is_applied = r.ptr != r.end && kl_read_u8(&r) != 0;
-    if (r.failed || r.ptr != r.end || format != KL_AUTH_RECORD_FORMAT || ret->email.len > KL_EMAIL_MAX ||
-        (ret->user.len > 0 && kl_user_id_check(ret->user, NULL) != KL_OK)) {
-        return kl_fail(err, KL_E_CORRUPT, "the record of an email token is corrupt");
+    const struct head h = decode_head(record, &r);
+    decode_token_fields(&r, h, ret);
+    *ret_details = (struct details){.hash = h.secret_hash};
+
+    struct kl_mail_details *mail = &ret_details->mail;
+    mail->metadata = read_optional(&r);
+    mail->is_link = has_more(&r);
+    if (mail->is_link) {
+        mail->challenge = kl_read_lstr(&r);
+        mail->session = kl_read_lstr(&r);
+        mail->requester = read_optional(&r);
+        mail->own_password_hash = read_optional(&r);
+        mail->is_applied = has_more(&r) && kl_read_u8(&r) != 0;
     }
-    return KL_OK;
+    return check_end(&r, err);
 }
 
 /* Reads and decodes the token record under `key`, allocating its strings in the arena. Returns KL_E_NOT_FOUND if there
  * is none. */
 static enum kl_rc read_token(struct kl_kv *s, struct kl_batch *b, struct kl_slice key, struct kl_arena *arena,
     struct kl_mail_token *ret, struct details *ret_details, struct kl_err *err) {
-    struct kl_buf record = {0};
-    enum kl_rc rc = kl_auth__get(s, b, key, &record, err);
-    struct kl_slice copy = rc == KL_OK ? kl_arena_dup(arena, kl_buf_view(&record)) : KL_SLICE_NONE;
-    kl_buf_deinit(&record);
-    KL_TRY(rc);
-    return copy.ptr != NULL ? decode_token(copy, ret, ret_details, err) : kl_fail(err, KL_E_NOMEM, "out of memory");
+    struct kl_slice record;
+    KL_TRY(read_record(s, b, key, arena, &record, err));
+    return decode_token(record, ret, ret_details, err);
 }
+
+/* ---- limits on emails ---- */
 
 /* Returns KL_E_RATE_LIMIT if the record under `key` is less than KL_MAIL_PAUSE_S older than `now_us`. */
 static enum kl_rc check_pause(
@@ -239,28 +312,76 @@ static enum kl_rc check_flow_pause(struct kl_batch *b, const struct kl_auth__key
     return check_pause(b, &token_key, t->sent_us, arena, err);
 }
 
+/* The emails that an address has received despite the pause, in the hour that began with the first one. */
+struct extra_mails {
+    uint32_t count;
+    int64_t first_us, expires_us;
+};
+
+static void encode_extra_mails(const struct extra_mails *m, struct kl_buf *record) {
+    encode_head((struct head){0}, record);
+    kl_buf_le32(record, m->count);
+    kl_buf_u8(record, 0);
+    kl_buf_le64(record, (uint64_t)m->first_us);
+    kl_buf_le64(record, (uint64_t)m->expires_us);
+}
+
+static enum kl_rc decode_extra_mails(struct kl_slice record, struct extra_mails *ret, struct kl_err *err) {
+    struct kl_reader r;
+    (void)decode_head(record, &r);
+    ret->count = kl_read_le32(&r);
+    (void)kl_read_u8(&r);
+    ret->first_us = (int64_t)kl_read_le64(&r);
+    ret->expires_us = (int64_t)kl_read_le64(&r);
+    return check_end(&r, err);
+}
+
 /* Counts an email that is sent despite the pause, whether or not its address has an account. Returns KL_E_RATE_LIMIT
  * instead if there have been `max` in the hour that began with the first one. */
 static enum kl_rc count_extra_mail(
     struct kl_batch *b, const struct kl_mail_token *t, uint32_t max, struct kl_arena *arena, struct kl_err *err) {
     struct kl_auth__key key = address_key_of(t);
     key.data[key.len++] = 'n';
-    struct kl_mail_token counter;
-    struct details details;
-    enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(&key), arena, &counter, &details, err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
-    if (rc != KL_OK || t->sent_us < counter.sent_us || t->sent_us >= counter.expires_us) {
-        counter = (struct kl_mail_token){.sent_us = t->sent_us, .expires_us = t->sent_us + HOUR_US};
+    struct extra_mails mails = {0};
+    struct kl_slice stored;
+    enum kl_rc rc = read_record(NULL, b, kl_auth__key_view(&key), arena, &stored, err);
+    if (rc == KL_OK) {
+        KL_TRY(decode_extra_mails(stored, &mails, err));
+    } else if (rc != KL_E_NOT_FOUND) {
+        return rc;
     }
-    if (max > 0 && counter.token_epoch >= max) {
+    if (t->sent_us < mails.first_us || t->sent_us >= mails.expires_us) {
+        mails = (struct extra_mails){.first_us = t->sent_us, .expires_us = t->sent_us + HOUR_US};
+    }
+    if (max > 0 && mails.count >= max) {
         return kl_fail(err, KL_E_RATE_LIMIT, "too many emails were sent to this address; try again later");
     }
 
-    counter.token_epoch++;
+    mails.count++;
     kl_auto_buf record = {0};
-    encode_token(&counter, (char[SHA256_DIGEST_LENGTH]){0}, &record);
-    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
+    encode_extra_mails(&mails, &record);
+    put_record(b, &key, &record);
     return KL_OK;
+}
+
+/* ---- waiting flows ---- */
+
+struct waiting_flow {
+    struct kl_mail_token request; /* the request that got no email; the flow expires with it */
+    struct kl_slice id;           /* kl_mail_flow.id, which is not empty */
+};
+
+static void encode_waiting_flow(const struct waiting_flow *f, struct kl_buf *record) {
+    encode_token(&f->request, NULL, record);
+    kl_buf_lstr(record, f->id);
+}
+
+static enum kl_rc decode_waiting_flow(struct kl_slice record, struct waiting_flow *ret, struct kl_err *err) {
+    struct kl_reader r;
+    const struct head h = decode_head(record, &r);
+    decode_token_fields(&r, h, &ret->request);
+    ret->id = kl_read_lstr(&r);
+    return check_end(&r, err);
 }
 
 static struct kl_auth__key waiting_key(const struct kl_mail_token *t, struct kl_slice client) {
@@ -272,21 +393,21 @@ static struct kl_auth__key waiting_key(const struct kl_mail_token *t, struct kl_
 static void put_waiting_flow(struct kl_batch *b, const struct kl_mail_token *t, struct kl_mail_flow flow) {
     const struct kl_auth__key key = waiting_key(t, flow.client);
     kl_auto_buf record = {0};
-    encode_token(t, (char[SHA256_DIGEST_LENGTH]){0}, &record);
-    encode_details(&(struct kl_mail_details){.metadata = flow.id}, &record);
-    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
+    encode_waiting_flow(&(struct waiting_flow){.request = *t, .id = flow.id}, &record);
+    put_record(b, &key, &record);
 }
 
 enum kl_rc kl_waiting_flow_get(struct kl_batch *b, const struct kl_mail_token *t, struct kl_slice client,
     struct kl_arena *arena, struct kl_slice *ret_id, struct kl_err *err) {
     const struct kl_auth__key key = waiting_key(t, client);
-    struct kl_mail_token found;
-    struct details details;
-    KL_TRY(read_token(NULL, b, kl_auth__key_view(&key), arena, &found, &details, err));
-    if (kl_clock_wall_us() >= found.expires_us) {
+    struct kl_slice record;
+    struct waiting_flow flow;
+    KL_TRY(read_record(NULL, b, kl_auth__key_view(&key), arena, &record, err));
+    KL_TRY(decode_waiting_flow(record, &flow, err));
+    if (kl_clock_wall_us() >= flow.request.expires_us) {
         return KL_E_NOT_FOUND;
     }
-    *ret_id = details.mail.metadata;
+    *ret_id = flow.id;
     return KL_OK;
 }
 
@@ -294,6 +415,8 @@ void kl_waiting_flow_remove(struct kl_batch *b, const struct kl_mail_token *t, s
     const struct kl_auth__key key = waiting_key(t, client);
     kl_batch_del(b, KL_CF_META, kl_auth__key_view(&key));
 }
+
+/* ---- tokens and links ---- */
 
 enum kl_rc kl_mail_token_put(
     struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err) {
@@ -461,6 +584,46 @@ enum kl_rc kl_magic_link_is_pending(
     return KL_OK;
 }
 
+/* ---- claims ---- */
+
+/* The stored form of kl_address_claim. */
+struct claim {
+    struct kl_slice email, user, metadata;
+    int64_t expires_us; /* of the latest request's token; the claim lasts for RESEND_US longer, like a sign-up */
+};
+
+#define CLAIM_PADDING_BYTES 13  /* between the head and the expiry */
+#define CLAIM_PADDING_STRINGS 4 /* after the metadata; they make the sweep keep the claim for as long as a link */
+
+static void encode_claim(const struct claim *c, struct kl_buf *record) {
+    encode_head((struct head){.email = c->email, .user = c->user}, record);
+    kl_buf_append(record, (char[CLAIM_PADDING_BYTES]){0}, CLAIM_PADDING_BYTES);
+    kl_buf_le64(record, (uint64_t)c->expires_us);
+    kl_buf_lstr(record, c->metadata);
+    for (int i = 0; i < CLAIM_PADDING_STRINGS; i++) {
+        kl_buf_lstr(record, KL_SLICE_NONE);
+    }
+    kl_buf_u8(record, 0);
+}
+
+/* Decodes a claim. The result points into `record`. */
+static enum kl_rc decode_claim(struct kl_slice record, struct claim *ret, struct kl_err *err) {
+    struct kl_reader r;
+    const struct head h = decode_head(record, &r);
+    ret->email = h.email;
+    ret->user = h.user;
+    (void)kl_read_bytes(&r, CLAIM_PADDING_BYTES);
+    ret->expires_us = (int64_t)kl_read_le64(&r);
+    ret->metadata = kl_read_lstr(&r);
+    for (int i = 0; i < CLAIM_PADDING_STRINGS; i++) {
+        (void)read_optional(&r);
+    }
+    if (has_more(&r)) {
+        (void)kl_read_u8(&r);
+    }
+    return check_end(&r, err);
+}
+
 static struct kl_auth__key claim_key(struct kl_slice email) {
     struct kl_auth__key key = address_key_of(&(struct kl_mail_token){.purpose = KL_MAIL_CONFIRM, .email = email});
     key.data[key.len++] = 'c';
@@ -470,14 +633,15 @@ static struct kl_auth__key claim_key(struct kl_slice email) {
 enum kl_rc kl_address_claim_get(struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
     struct kl_address_claim *ret, struct kl_err *err) {
     const struct kl_auth__key key = claim_key(email);
-    struct kl_mail_token t;
-    struct details details;
+    struct kl_slice record;
+    struct claim claim;
     *ret = (struct kl_address_claim){0};
-    KL_TRY(read_token(NULL, b, kl_auth__key_view(&key), arena, &t, &details, err));
-    if (kl_clock_wall_us() >= end_us(&t, &details)) {
+    KL_TRY(read_record(NULL, b, kl_auth__key_view(&key), arena, &record, err));
+    KL_TRY(decode_claim(record, &claim, err));
+    if (kl_clock_wall_us() >= claim.expires_us + RESEND_US) {
         return KL_E_NOT_FOUND;
     }
-    *ret = (struct kl_address_claim){t.user, details.mail.metadata};
+    *ret = (struct kl_address_claim){claim.user, claim.metadata};
     return KL_OK;
 }
 
@@ -488,17 +652,19 @@ enum kl_rc kl_address_claim_add(struct kl_batch *b, const struct kl_mail_token *
     KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
     bool same_user = rc != KL_OK || kl_slice_eq(before.user, t->user);
     bool same_metadata = rc != KL_OK || (same_user && kl_slice_eq(before.metadata, metadata));
-    const struct kl_mail_token claim = {
-        .email = t->email, .user = same_user ? t->user : KL_SLICE_NONE, .expires_us = t->expires_us};
-    const struct kl_mail_details details = {.metadata = same_metadata ? metadata : KL_SLICE_NONE, .is_link = true};
+    const struct claim claim = {.email = t->email,
+        .user = same_user ? t->user : KL_SLICE_NONE,
+        .metadata = same_metadata ? metadata : KL_SLICE_NONE,
+        .expires_us = t->expires_us};
 
     const struct kl_auth__key key = claim_key(t->email);
     kl_auto_buf record = {0};
-    encode_token(&claim, (char[SHA256_DIGEST_LENGTH]){0}, &record);
-    encode_details(&details, &record);
-    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
+    encode_claim(&claim, &record);
+    put_record(b, &key, &record);
     return KL_OK;
 }
+
+/* ---- completion and removal ---- */
 
 enum kl_rc kl_mail_token_requested(
     struct kl_kv *s, struct kl_batch *b, struct kl_mail_token *t, struct kl_arena *arena, struct kl_err *err) {
