@@ -27,6 +27,8 @@ set_source_files_properties(routes/welcome.c PROPERTIES COMPILE_DEFINITIONS KL_W
     OBJECT_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/routes/welcome.html)
 set_source_files_properties(routes/oauth_consent.c PROPERTIES COMPILE_DEFINITIONS KL_CONSENT_PAGE="${CMAKE_CURRENT_SOURCE_DIR}/routes/consent.html"
     OBJECT_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/routes/consent.html)
+set_source_files_properties(supabase/auth_confirm.c PROPERTIES COMPILE_DEFINITIONS KL_CONFIRM_PAGE="${CMAKE_CURRENT_SOURCE_DIR}/supabase/auth_confirm.html"
+    OBJECT_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/supabase/auth_confirm.html)
 set_source_files_properties(routes/openapi.c PROPERTIES COMPILE_DEFINITIONS KL_OPENAPI="${CMAKE_SOURCE_DIR}/api/openapi.json"
     OBJECT_DEPENDS ${CMAKE_SOURCE_DIR}/api/openapi.json)
 target_include_directories(kl_net PUBLIC ${CMAKE_SOURCE_DIR}/src)

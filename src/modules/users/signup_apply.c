@@ -237,18 +237,30 @@ static enum kl_rc audit_change(
     return KL_OK;
 }
 
+/* Replaces the password of `u` with `hash`, which may be empty, and invalidates its sessions, agent tokens and email
+ * tokens. Every link that removes credentials does so here, and fails if a mail scanner may have opened it. */
+static enum kl_rc replace_credentials(struct kl__signup *x, struct kl_slice hash, struct kl_user *u) {
+    struct kl_signup_op *op = x->op;
+    if (op->kind == KL_SIGNUP_OPEN_LINK && !op->link.is_confirmed) {
+        op->link.needs_confirmation = true;
+        return kl_fail(&x->change.cmd.err, KL_E_INVALID_INPUT, "the link needs a confirmation");
+    }
+    u->password_hash = hash;
+    u->token_epoch++;
+    x->changes_user = x->ends_sessions = true;
+    return KL_OK;
+}
+
 /* Gives the account to the owner of its mailbox: sets the password to x->hash, which may be empty, and invalidates the
  * account's sessions, agent tokens and email tokens. If the address is unproved, also invalidates its signed URLs
  * and removes its linked identities. */
 static enum kl_rc reset_credentials(
     struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_user *u) {
+    KL_TRY(replace_credentials(x, kl_slice_str(x->hash), u));
     KL_TRY(audit_change(x, w, s, "RESET_PASSWORD", u->id));
     if (!kl_user_email_is_proved(u)) {
         KL_TRY(kl_user_record_expulsion(u, &w->scratch, &x->change.cmd.err));
     }
-    u->password_hash = kl_slice_str(x->hash);
-    u->token_epoch++;
-    x->changes_user = x->ends_sessions = true;
     KL_TRY(record_proof(x, w, u));
     return save_user(x, w, u);
 }
@@ -478,9 +490,7 @@ static enum kl_rc apply_change_link(
     remove_link(x, s, l);
     u->password_hash = u->auth_type == KL_AUTH_ANONYMOUS ? t->password_hash : u->password_hash;
     if (is_disputed) { /* the account may be an attacker's, so only this link and recovery may open it */
-        u->password_hash = KL_SLICE_NONE;
-        u->token_epoch++;
-        x->ends_sessions = true;
+        KL_TRY(replace_credentials(x, KL_SLICE_NONE, u));
     } else {
         x->is_unproved = !proves_address(x, l);
     }

@@ -89,6 +89,11 @@ void kl_net__account_otp(struct kl_net__request *r);       /* Handles POST /otp.
 void kl_net__account_resend(struct kl_net__request *r);    /* Handles POST /resend. */
 void kl_net__account_open_link(struct kl_net__request *r); /* Handles GET /verify. */
 void kl_net__account_verify(struct kl_net__request *r);    /* Handles POST /verify. */
+void kl_net__account_confirm(struct kl_net__request *r);   /* Handles POST /confirm, from the confirmation page. */
+
+/* ==== auth_confirm.c ==== */
+/* Responds with the confirmation page for an operation that has failed with link.needs_confirmation. */
+void kl_net__account_ask_to_confirm(struct kl_net__request *r, const struct kl_signup_op *op);
 
 /* ==== auth_provider.c ==== */
 /* Returns true if the name is in a list whose separators are spaces or commas. */

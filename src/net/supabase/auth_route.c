@@ -39,6 +39,7 @@ static const struct kl_net__account_endpoint {
     {"POST", "resend", VISITOR, kl_net__account_resend, "email,type" PKCE, NULL},
     {"POST", "verify", VISITOR, kl_net__account_verify, "type,token_hash,token,email", NULL},
     {"GET", "verify", BROWSER, kl_net__account_open_link, "", NULL},
+    {"POST", "confirm", BROWSER, kl_net__account_confirm, "", NULL},
     {"GET", "authorize", BROWSER, kl_net__account_authorize, "", NULL},
     {"GET", "callback", BROWSER, kl_net__account_callback, "", NULL},
     {"POST", "callback", BROWSER, kl_net__account_callback, "", NULL},

@@ -8,6 +8,7 @@
 
 #define FIRST_LOGIN_US (10 * KL_US_PER_SEC) /* from an account's creation to the session that its sign-up returns */
 #define RECENT_LOGIN_US (86400 * KL_US_PER_SEC)
+#define FORM_MAX 4096
 
 struct kl_slice kl_net__account_metadata(const struct kl_net__request *r, const char *name) {
     const struct kl_slice json = kl_json_member(kl_net__account(r)->body, kl_slice_str(name));
@@ -173,17 +174,16 @@ static bool is_signup_token(struct kl_net__request *r, struct kl_slice token) {
            kl_mail_link_get(r->loop->net->options.store, NULL, &id, &r->arena, &link, NULL) == KL_OK;
 }
 
-/* Submits a link's token. `email` is optional. */
-static void use_link(struct kl_net__request *r, enum kl_signup_kind kind, struct kl_slice type, struct kl_slice token,
-    struct kl_slice email) {
+/* Submits an operation that has a link's token, with the purpose that `type` selects. */
+static void use_link(struct kl_net__request *r, struct kl_slice type, struct kl_signup_op op) {
     unsigned purposes = read_purposes(r, type);
     if (purposes == 0) {
         return;
     }
-    struct kl_signup_op op = {.kind = kind, .email = email, .token = token, .done = kl_net__account_link_used};
+    op.done = kl_net__account_link_used;
     op.link.purpose = (enum kl_mail_purpose)__builtin_ctz(purposes);
     if ((purposes & 1u << KL_MAIL_LOGIN) != 0 && op.link.purpose == KL_MAIL_CONFIRM &&
-        kl_net__engine(r)->options.signup.confirm_email && !is_signup_token(r, token)) {
+        kl_net__engine(r)->options.signup.confirm_email && !is_signup_token(r, op.token)) {
         op.link.purpose = KL_MAIL_LOGIN;
     }
     kl_net__submit_signup(r, &op);
@@ -221,12 +221,38 @@ static void use_code(struct kl_net__request *r, struct kl_slice type, struct kl_
     }
 }
 
-void kl_net__account_open_link(struct kl_net__request *r) {
-    const struct kl_slice requested = kl_net__form_value(r, r->query, "redirect_to");
+/* Opens the link whose parameters are in the URL-encoded `form`. See kl_signup_link.is_confirmed. */
+static void follow_link(struct kl_net__request *r, struct kl_slice form, bool is_confirmed) {
+    const struct kl_slice requested = kl_net__form_value(r, form, "redirect_to");
+    const struct kl_signup_op op = {
+        .kind = KL_SIGNUP_OPEN_LINK, .token = kl_net__form_value(r, form, "token"), .link.is_confirmed = is_confirmed};
     if (kl_net__account_select_target(r, requested, &kl_net__account(r)->redirect_to)) {
-        use_link(r, KL_SIGNUP_OPEN_LINK, kl_net__form_value(r, r->query, "type"),
-            kl_net__form_value(r, r->query, "token"), KL_SLICE_NONE);
+        use_link(r, kl_net__form_value(r, form, "type"), op);
     }
+}
+
+void kl_net__account_open_link(struct kl_net__request *r) { follow_link(r, r->query, false); }
+
+/* Returns true if a browser reports that another site has sent the request. Origin cannot show that, because the page's
+ * referrer policy makes it "null". */
+static bool is_from_other_site(struct kl_net__request *r) {
+    const struct kl_slice site = kl_net__header(r, "sec-fetch-site");
+    return site.len > 0 && !kl_slice_eq_str(site, "same-origin");
+}
+
+void kl_net__account_confirm(struct kl_net__request *r) {
+    struct kl_slice form;
+    if (!kl_net__account_check(r, kl_net__body(r, FORM_MAX, &form, &r->exec.err))) {
+        return;
+    }
+
+    /* Only the button adds this field, so a script that submits every form does not confirm. */
+    bool has_pressed_button = kl_slice_eq_str(kl_net__form_value(r, form, "confirm"), "yes");
+    if (!has_pressed_button || is_from_other_site(r)) {
+        kl_net__account_reject(r, 400, "validation_failed", "open the link in the email, and confirm on its page");
+        return;
+    }
+    follow_link(r, form, true);
 }
 
 void kl_net__account_verify(struct kl_net__request *r) {
@@ -235,6 +261,7 @@ void kl_net__account_verify(struct kl_net__request *r) {
     if (token.len > 0 && token.len <= KL_MAIL_CODE_DIGITS_MAX) {
         use_code(r, type, token, email);
     } else {
-        use_link(r, KL_SIGNUP_USE_LINK, type, token.len > 0 ? token : kl_net__account_text(r, "token_hash"), email);
+        const struct kl_slice link_token = token.len > 0 ? token : kl_net__account_text(r, "token_hash");
+        use_link(r, type, (struct kl_signup_op){.kind = KL_SIGNUP_USE_LINK, .email = email, .token = link_token});
     }
 }

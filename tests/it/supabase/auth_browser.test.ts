@@ -1,7 +1,9 @@
 // Tests confirmation, recovery, a magic link and a provider's login in Chromium, with PKCE and with emails sent by SMTP.
 // Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
+import { createServer as createHttpServer } from 'node:http';
 import { createServer } from 'node:tls';
 import { bundle, openBrowser, Site } from '../../../sdk/test/lib/browser.js';
 import { createCertificate } from '../lib/certificate.js';
@@ -10,8 +12,8 @@ import { CLIENT_SECRET, startProvider } from '../lib/providers.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { received, serveSmtp } from '../lib/smtp.js';
-import { publishableKey } from '../lib/supabase.js';
-import { authConfig, newPassword, password } from '../lib/supabase_auth.js';
+import { connect, publishableKey } from '../lib/supabase.js';
+import { authConfig, newPassword, ok, password } from '../lib/supabase_auth.js';
 import { test } from '../lib/test.js';
 
 test('a page confirms, recovers and logs in with a magic link and a provider', async (t) => {
@@ -83,4 +85,27 @@ test('a page confirms, recovers and logs in with a magic link and a provider', a
   await page.getByRole('button').click();
   await page.getByText('SIGNED_IN ben@example.org').waitFor();
   assert.deepEqual(site.errors, []);
+
+  // A link without PKCE to an unproved account waits on its page, which another site can neither frame nor submit.
+  const eve = { email: 'eve@example.org', password };
+  await server.root().ok(`CREATE USER '${randomUUID()}' PASSWORD '${password}' EMAIL '${eve.email}' EMAIL UNPROVED`);
+  await ok(connect(server).auth.signInWithOtp({ email: eve.email }));
+  const link = await eventually(() => /^http\S+/m.exec(received[4].text)![0], 30_000);
+  const visitor = await browser.newPage();
+  const fields = [...new URL(link).searchParams, ['confirm', 'yes']];
+  const trap = `<iframe src="${link}"></iframe><form method="post" action="${url}/auth/v1/confirm">
+    ${fields.map(([name, value]) => `<input name="${name}" value="${value}">`).join('')}<button>Win</button></form>`;
+  const otherSite = createHttpServer((_, reply) => reply.setHeader('content-type', 'text/html').end(trap));
+  t.after(() => void otherSite.close());
+  const blockedFrame = visitor.waitForEvent('requestfailed');
+  await visitor.goto(`http://127.0.0.1:${await listen(otherSite)}`);
+  assert.equal((await blockedFrame).failure()?.errorText, 'net::ERR_BLOCKED_BY_RESPONSE');
+  await visitor.getByRole('button').click();
+  await visitor.getByText('validation_failed').waitFor();
+  await visitor.goto(link);
+  await ok(connect(server).auth.signInWithPassword(eve));
+  const redirect = visitor.waitForResponse(`${url}/auth/v1/confirm`);
+  await visitor.getByRole('button', { name: 'Remove them and log in' }).click();
+  assert.match((await redirect).headers().location, /#access_token=/);
+  assert.equal((await connect(server).auth.signInWithPassword(eve)).error?.code, 'invalid_credentials');
 });

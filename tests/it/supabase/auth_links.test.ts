@@ -8,7 +8,18 @@ import { Server } from '../lib/server.js';
 import { authOk, lastToken, mailsTo } from '../lib/signup.js';
 import { connect, publishableKey } from '../lib/supabase.js';
 import { deployments, fails, lastLink, newPassword, ok, password } from '../lib/supabase_auth.js';
-import { api, codeOf, config, fragment, open, openMail, site, withCookies } from '../lib/supabase_links.js';
+import {
+  api,
+  codeOf,
+  config,
+  confirm,
+  confirmMail,
+  fragment,
+  open,
+  openMail,
+  site,
+  withCookies,
+} from '../lib/supabase_links.js';
 import { describe, slowIf, test } from '../lib/test.js';
 
 for (const [name, start] of Object.entries(deployments)) {
@@ -157,7 +168,7 @@ for (const [name, start] of Object.entries(deployments)) {
         assert.ifError((await attack(email)).error);
         const link = await lastLink(server, email);
         await ok(victim.updateUser({ email, password: newPassword }));
-        const { access_token } = fragment(await open(server, link));
+        const { access_token } = fragment(await (kind === 'change' ? confirm : open)(server, link));
         assert.deepEqual((await ok(victim.getUser(access_token))).user.user_metadata, {});
         await fails(connect(server).auth.signInWithPassword({ email, password }), 400, 'invalid_credentials');
 
@@ -248,7 +259,7 @@ for (const [name, start] of Object.entries(deployments)) {
         const code = await obtainCode(person);
         if (person === 'expelled') {
           await ok(connect(server).auth.signInWithOtp({ email }));
-          await openMail(server, email);
+          await confirmMail(server, email);
         } else {
           await root.ok(`ALTER USER '${id}' ${person === 'promoted' ? 'ROLE dba' : `DROP ${identity}`}`);
         }

@@ -10,7 +10,20 @@ import { Server } from '../lib/server.js';
 import { authFails, authOk, bearer, callAuth, clientOf, lastToken, mailsTo } from '../lib/signup.js';
 import { connect, dataOf, publishableKey, secretKey } from '../lib/supabase.js';
 import { deployments, fails, lastLink, newPassword, ok, password } from '../lib/supabase_auth.js';
-import { codeOf, config, fragment, from, open, openMail, site, withCookies } from '../lib/supabase_links.js';
+import {
+  codeOf,
+  config,
+  confirm,
+  confirmMail,
+  fragment,
+  from,
+  open,
+  openMail,
+  openPage,
+  site,
+  submit,
+  withCookies,
+} from '../lib/supabase_links.js';
 import { describe, slowIf, test } from '../lib/test.js';
 import { type Message, Socket } from '../lib/ws.js';
 
@@ -60,7 +73,7 @@ async function create(server: Server, email: string, role = 'user', id: string =
 async function credentials(server: Server, email: string) {
   const session = await authOk(server, 'login', { email, password });
   const client = clientOf(server, session);
-  const [{ secret }] = await client.objects("CREATE TOKEN 'helper' WITH (SCOPE = 'read')");
+  const [{ secret }] = await client.objects(`CREATE TOKEN 'helper-${randomUUID()}' WITH (SCOPE = 'read')`);
   const agentStatus = async () => {
     const headers = { ...bearer(secret as string), 'content-type': 'application/json' };
     const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'tools/list' });
@@ -256,8 +269,60 @@ for (const [name, start] of Object.entries(deployments)) {
       await squat(email);
       const attacker = await credentials(server, email);
       await ok(authOf(server).resetPasswordForEmail(email));
-      await ok(authOf(server).getUser(fragment(await openMail(server, email)).access_token));
+      await ok(authOf(server).getUser(fragment(await confirmMail(server, email)).access_token));
       await attacker.assertDiscarded();
+    });
+
+    test('a link removes credentials only after its page is confirmed', async () => {
+      for (const path of ['otp', 'recover']) {
+        const email = `scanned-${path}@example.org`;
+        await squat(email);
+        const holder = await credentials(server, email);
+        const target = `${site}?a="><b>&c`;
+        await send(server, `POST ${path}?redirect_to=${encodeURIComponent(target)}`, { email });
+        const link = await lastLink(server, email);
+        const forms = await Promise.all(nodes.map((node) => openPage(node, link)));
+        const [form] = forms;
+        const withoutButton = new URLSearchParams([...form].filter(([field]) => field !== 'confirm'));
+        const rejected = [
+          await submit(server, new URLSearchParams()),
+          await submit(server, withoutButton),
+          await submit(server, form, { 'sec-fetch-site': 'cross-site' }),
+          await submit(server, form, { 'sec-fetch-site': 'same-site' }),
+          await fetch(`${server.url}/auth/v1/confirm?${form}`),
+          await fetch(`${server.url}/auth/v1/confirm?${form}`, { method: 'POST' }),
+        ];
+        assert.deepEqual(
+          rejected.map(({ status }) => status),
+          Array(6).fill(400),
+        );
+        await openPage(server, new URL(`${link.origin}${link.pathname}?${form}`));
+        await holder.assertKept();
+
+        const again = await credentials(server, email);
+        const { access_token } = fragment(await confirm(nodes.at(-1)!, link));
+        await again.assertDiscarded();
+        assert.equal((await ok(authOf(server).getUser(access_token))).user.id, holder.id);
+        assert.match((await submit(server, form)).headers.get('location')!, /error_code=otp_expired/);
+      }
+    });
+
+    test('a disputed change of address also waits for the confirmation', async () => {
+      const [email, wanted] = ['mover@example.org', 'wanted@example.org'];
+      await create(server, email);
+      const [mover, stranger] = [authOf(server), authOf(server)];
+      await ok(mover.signInWithPassword({ email, password }));
+      await ok(mover.updateUser({ email: wanted }));
+      const link = await lastLink(server, wanted);
+      await ok(stranger.signInAnonymously());
+      await ok(stranger.updateUser({ email: wanted }));
+
+      await openPage(server, link);
+      assert.equal((await ok(mover.getUser())).user.email, email);
+      await ok(authOf(server).signInWithPassword({ email, password }));
+      const { access_token } = fragment(await confirm(server, link));
+      assert.equal((await ok(authOf(server).getUser(access_token))).user.email, wanted);
+      await passwordFails(server, wanted);
     });
 
     test('the holder of an unproved account can neither invalidate the link nor move the account away', async () => {
