@@ -11,8 +11,9 @@
  *     u8 format 1 | i64 expires | for each hour with guesses: i64 time of its last guess | u32 count
  *
  * A MAC has 32 bytes, covers the address's digest, and has a key that is derived from the signing secret. A code works
- * only while its link does. A guess counts until a day after the last guess of its hour, so no period of a day has more
- * than the limit. The guesses name no account, and outlast its erasure, which would otherwise reset the limit. */
+ * only while the link that it refers to does. A guess counts until a day after the last guess of its hour, so no
+ * period of a day has more than the limit. The guesses name no account, and outlast its erasure, which would otherwise
+ * reset the limit. */
 #include "auth/mail_code.h"
 #include "auth/internal.h"
 #include "crypto/hmac.h"
@@ -127,6 +128,18 @@ static enum kl_rc read_slot(struct kl_batch *b, struct kl_slice email, char n, s
     return KL_OK;
 }
 
+static void write_slot(struct kl_batch *b, const struct slot *slot) {
+    kl_auto_buf record = {0};
+    kl_buf_u8(&record, KL_AUTH_RECORD_FORMAT);
+    kl_buf_le64(&record, (uint64_t)slot->expires_us);
+    kl_buf_u8(&record, (uint8_t)slot->purpose);
+    kl_buf_append(&record, slot->link.secret_hash, sizeof(slot->link.secret_hash));
+    kl_buf_append(&record, slot->code_mac, MAC_BYTES);
+    kl_buf_append(&record, slot->client_mac, MAC_BYTES);
+    KL_ASSERT(!record.failed);
+    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&slot->key), kl_buf_view(&record));
+}
+
 static bool has_mac(const uint8_t stored[MAC_BYTES], uint8_t macs[2][MAC_BYTES]) {
     return CRYPTO_memcmp(stored, macs[0], MAC_BYTES) == 0 || CRYPTO_memcmp(stored, macs[1], MAC_BYTES) == 0;
 }
@@ -169,15 +182,13 @@ enum kl_rc kl_mail_code_put(struct kl_tokens *t, struct kl_batch *b, struct kl_s
 
     generate_digits(t->code_digits, code->text);
     compute_macs(t, "numeric code", code->email, kl_slice_str(code->text), code_macs);
-    kl_auto_buf record = {0};
-    kl_buf_u8(&record, KL_AUTH_RECORD_FORMAT);
-    kl_buf_le64(&record, (uint64_t)(now_us + KL_MAIL_CODE_MINUTES * 60 * KL_US_PER_SEC));
-    kl_buf_u8(&record, (uint8_t)code->purpose);
-    kl_buf_append(&record, code->link.secret_hash, sizeof(code->link.secret_hash));
-    kl_buf_append(&record, code_macs[0], MAC_BYTES);
-    kl_buf_append(&record, client_macs[0], MAC_BYTES);
-    KL_ASSERT(!record.failed);
-    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
+    struct slot slot = {.key = key,
+        .expires_us = now_us + KL_MAIL_CODE_MINUTES * 60 * KL_US_PER_SEC,
+        .purpose = code->purpose,
+        .link = code->link};
+    memcpy(slot.code_mac, code_macs[0], MAC_BYTES);
+    memcpy(slot.client_mac, client_macs[0], MAC_BYTES);
+    write_slot(b, &slot);
     return KL_OK;
 }
 
@@ -197,6 +208,21 @@ enum kl_rc kl_mail_code_find(
         }
     }
     return rc;
+}
+
+enum kl_rc kl_mail_code_move(
+    struct kl_batch *b, const struct kl_mail_token *from, const struct kl_mail_token *to, struct kl_err *err) {
+    for (char n = 0; n < CODES_MAX; n++) {
+        struct slot slot;
+        KL_TRY(read_slot(b, from->email, n, &slot, err));
+        bool is_of_link = memcmp(slot.link.secret_hash, from->secret_hash, sizeof(from->secret_hash)) == 0;
+        if (is_of_link && kl_clock_wall_us() < slot.expires_us) {
+            memcpy(slot.link.secret_hash, to->secret_hash, sizeof(to->secret_hash));
+            write_slot(b, &slot);
+            return KL_OK;
+        }
+    }
+    return KL_E_NOT_FOUND;
 }
 
 /* ---- guesses ---- */

@@ -27,6 +27,10 @@ enum kl_rc kl_mail_code_put(struct kl_tokens *t, struct kl_batch *b, struct kl_s
  * the other fields, or returns KL_E_NOT_FOUND without a message. The caller must first have committed the guess. */
 enum kl_rc kl_mail_code_find(
     struct kl_tokens *t, struct kl_batch *b, unsigned purposes, struct kl_mail_code *code, struct kl_err *err);
+/* Makes the unexpired code of the link `from` refer to the link `to`, which has the same address and purpose. Returns
+ * KL_E_NOT_FOUND without a message if there is no such code. */
+enum kl_rc kl_mail_code_move(
+    struct kl_batch *b, const struct kl_mail_token *from, const struct kl_mail_token *to, struct kl_err *err);
 
 /* Counts a guess as wrong. Returns KL_E_RATE_LIMIT instead if the address or the database has reached its limit. */
 enum kl_rc kl_mail_guess_count(

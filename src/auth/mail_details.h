@@ -30,8 +30,8 @@ bool kl_mail_link_id_of(struct kl_slice token, struct kl_mail_link_id *ret);
 /* Works like kl_mail_token_check, but finds only links, including those that are applied. */
 enum kl_rc kl_mail_link_get(struct kl_kv *s, struct kl_batch *b, const struct kl_mail_link_id *id,
     struct kl_arena *arena, struct kl_mail_link *ret, struct kl_err *err);
-/* Stores a link that kl_mail_link_get has returned again, as an applied link for the account `u`. */
-void kl_mail_link_keep(struct kl_batch *b, const struct kl_mail_link *link, const struct kl_user *u);
+/* Stores a link under the hash in link->token.secret_hash, without counting an email. */
+void kl_mail_link_put(struct kl_batch *b, const struct kl_mail_link *link);
 
 /* Decides if a link is sent although its address has received another within KL_MAIL_PAUSE_S. */
 struct kl_mail_flow {

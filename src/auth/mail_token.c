@@ -37,7 +37,8 @@
  * A token's account is the existing account that it is bound to, together with the token epoch, or none. A request is
  * therefore dropped only if an equivalent token has just been sent, and a request never invalidates a token. Using a
  * token removes the first two records. A dropped request still updates the password hash of the latest request. A PKCE
- * link that has taken effect before the exchange of its code keeps the first record, which is then marked as applied.
+ * link that has taken effect before the exchange of its code keeps the first record, which is then marked as applied. A
+ * link that is opened before its numeric code is used leaves a copy of that record, under a hash that has no secret.
  *
  * The keys with the purpose 0 belong to mail_code.c.
  *
@@ -514,22 +515,13 @@ enum kl_rc kl_mail_link_get(struct kl_kv *s, struct kl_batch *b, const struct kl
     return ret->details.is_link ? KL_OK : KL_E_NOT_FOUND;
 }
 
-void kl_mail_link_keep(struct kl_batch *b, const struct kl_mail_link *link, const struct kl_user *u) {
-    struct kl_mail_token t = link->token;
-    t.user = u->id;
-    t.token_epoch = u->token_epoch;
-    t.password_hash = KL_SLICE_NONE;
-    const struct kl_mail_details details = {.is_link = true,
-        .is_applied = true,
-        .challenge = link->details.challenge,
-        .session = link->details.session,
-        .requester = link->details.requester};
-
+void kl_mail_link_put(struct kl_batch *b, const struct kl_mail_link *link) {
+    const struct kl_mail_token *t = &link->token;
+    const struct kl_auth__key key = with_suffix(address_key_of(t), 't', t->secret_hash);
     kl_auto_buf record = {0};
-    encode_token(&t, t.secret_hash, &record);
-    encode_details(&details, &record);
-    const struct kl_auth__key key = with_suffix(address_key_of(&t), 't', t.secret_hash);
-    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
+    encode_token(t, t->secret_hash, &record);
+    encode_details(&link->details, &record);
+    put_record(b, &key, &record);
 }
 
 enum kl_rc kl_mail_token_add_details(struct kl_batch *b, enum kl_mail_purpose purpose, struct kl_slice token,

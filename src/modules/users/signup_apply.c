@@ -427,19 +427,56 @@ static bool proves_address(const struct kl__signup *x, const struct link_use *l)
     return requester.len > 0 && (l->is_by_requester || is_same_client);
 }
 
+/* Returns what remains of a link that has just taken effect: a link that only logs in to the resulting account, and
+ * ends with that account's token epoch. */
+static enum kl_rc describe_used_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s,
+    const struct link_use *l, struct kl_mail_link *ret) {
+    struct kl_user u;
+    KL_TRY(kl_user_get_in_batch(s->batch, x->user, &w->scratch, &u, &x->change.cmd.err));
+    ret->token = l->link.token;
+    ret->token.user = u.id;
+    ret->token.token_epoch = u.token_epoch;
+    ret->token.password_hash = KL_SLICE_NONE;
+    if (ret->token.purpose == KL_MAIL_LOGIN) {
+        ret->token.user_exists = true; /* it must not create or open another account */
+    }
+
+    /* A magic link or recovery link is never marked as applied, so each use checks again if the address is proved. */
+    ret->details = (struct kl_mail_details){.is_link = true,
+        .is_applied = ret->token.purpose == KL_MAIL_CONFIRM || ret->token.purpose == KL_MAIL_CHANGE,
+        .challenge = x->op->link.challenge,
+        .session = l->link.details.session};
+    bool is_own_flow = kl_slice_eq(l->link.details.challenge, x->op->link.challenge);
+    if (is_own_flow) { /* a waiting flow has not chosen the password */
+        ret->details.requester = l->link.details.requester;
+    }
+    return KL_OK;
+}
+
 /* Keeps a link that has just taken effect, if it awaits the exchange of a code. */
 static enum kl_rc keep_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const struct link_use *l) {
     if (!l->awaits_exchange || x->is_postponed) {
         return KL_OK;
     }
-    struct kl_user u;
-    KL_TRY(kl_user_get_in_batch(s->batch, x->user, &w->scratch, &u, &x->change.cmd.err));
-    struct kl_mail_link kept = l->link;
-    if (!kl_slice_eq(kept.details.challenge, x->op->link.challenge)) { /* a waiting flow has not chosen the password */
-        kept.details.challenge = x->op->link.challenge;
-        kept.details.requester = KL_SLICE_NONE;
+    struct kl_mail_link kept;
+    KL_TRY(describe_used_link(x, w, s, l, &kept));
+    kl_mail_link_put(s->batch, &kept);
+    return KL_OK;
+}
+
+/* Keeps the numeric code of a link that was just opened and used up, possibly by a mail scanner. The code gets a copy
+ * of the link under a random hash. No token has that hash, so the link itself still works only once. */
+static enum kl_rc keep_numeric_code(
+    struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const struct link_use *l) {
+    struct kl_mail_link copy;
+    KL_TRY(describe_used_link(x, w, s, l, &copy));
+    kl_random_bytes(copy.token.secret_hash, sizeof(copy.token.secret_hash));
+    enum kl_rc rc = kl_mail_code_move(s->batch, &l->link.token, &copy.token, &x->change.cmd.err);
+    if (rc == KL_E_NOT_FOUND) {
+        return KL_OK;
     }
-    kl_mail_link_keep(s->batch, &kept, &u);
+    KL_TRY(rc);
+    kl_mail_link_put(s->batch, &copy);
     return KL_OK;
 }
 
@@ -547,32 +584,38 @@ static enum kl_rc find_link(struct kl__signup *x, struct kl__writer *w, struct k
 }
 
 /* Uses a link, and returns its account after confirming the sign-up or the new address, if any. */
-static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
-    struct link_use l;
-    KL_TRY(find_link(x, w, s, &l));
-    const struct kl_mail_token *t = &l.link.token;
-    bool is_applied = l.link.details.is_applied;
+static enum kl_rc use_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const struct link_use *l) {
+    const struct kl_mail_token *t = &l->link.token;
+    bool is_applied = l->link.details.is_applied;
     if (t->purpose == KL_MAIL_LOGIN) {
-        return apply_magic_link(x, w, s, &l);
+        return apply_magic_link(x, w, s, l);
     }
     if (t->purpose == KL_MAIL_CONFIRM && !is_applied) {
-        return apply_signup_link(x, w, s, &l);
+        return apply_signup_link(x, w, s, l);
     }
 
     struct kl_user u;
     enum kl_rc rc = kl_user_get_in_batch(s->batch, t->user, &w->scratch, &u, &x->change.cmd.err);
     KL_TRY(rc == KL_E_NOT_FOUND ? kl__signup_reject_token(x) : rc);
     if (u.token_epoch != t->token_epoch || u.role != KL_ROLE_USER || !kl_user_can_login(&u) ||
-        kl_session_is_revoked(s->batch, l.link.details.session)) {
+        kl_session_is_revoked(s->batch, l->link.details.session)) {
         return kl__signup_reject_token(x);
     }
     if (t->purpose == KL_MAIL_CHANGE && !is_applied) {
-        return apply_change_link(x, w, s, &l, &u);
+        return apply_change_link(x, w, s, l, &u);
     }
     if (!kl__signup_may_open(&u) || !kl_slice_ieq(u.email, t->email)) {
         return kl__signup_reject_token(x);
     }
-    return is_applied ? finish_applied_link(x, w, s, &l, &u) : open_account(x, w, s, &l, &u);
+    return is_applied ? finish_applied_link(x, w, s, l, &u) : open_account(x, w, s, l, &u);
+}
+
+static enum kl_rc apply_link(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
+    struct link_use l;
+    KL_TRY(find_link(x, w, s, &l));
+    KL_TRY(use_link(x, w, s, &l));
+    bool is_used_up_by_opening = x->op->kind == KL_SIGNUP_OPEN_LINK && !l.awaits_exchange && !x->is_postponed;
+    return is_used_up_by_opening ? keep_numeric_code(x, w, s, &l) : KL_OK;
 }
 
 /* Uses the link of a numeric code. The first run only counts the guess, in a commit of its own, because a failed

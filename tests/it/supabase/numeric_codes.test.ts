@@ -8,12 +8,21 @@ import { runJob } from '../lib/jobs.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { authOk, mailsTo } from '../lib/signup.js';
-import { connect } from '../lib/supabase.js';
-import { deployments, fails, newPassword, ok, password } from '../lib/supabase_auth.js';
-import { codeOf, config as linkConfig, fragment, openMail, withCookies } from '../lib/supabase_links.js';
+import { connect, publishableKey } from '../lib/supabase.js';
+import { deployments, fails, lastLink, newPassword, ok, password } from '../lib/supabase_auth.js';
+import {
+  codeOf,
+  config as linkConfig,
+  fragment,
+  from,
+  openPage,
+  openMail,
+  withCookies,
+} from '../lib/supabase_links.js';
 import { describe, slowIf, test } from '../lib/test.js';
 
 const config = { ...linkConfig, 'supabase.numeric_codes': true, 'security.trusted_proxy_ranges': ['127.0.0.1/32'] };
+const scanner = '203.0.113.99';
 const lastCode = async (server: Server, email: string) => (await mailsTo(server, email)).at(-1)!.code!;
 const guess = (server: Server, email: string, token: string, type = 'email') =>
   connect(server).auth.verifyOtp({ type, email, token });
@@ -44,7 +53,7 @@ for (const [name, start] of Object.entries(deployments)) {
     });
     after(() => Promise.all(nodes.map((node) => node.stop())));
 
-    test('a code works once, for its own address and type, and ends with its link', async () => {
+    test('a code works once, for its own address and type, and ends its link', async () => {
       const email = 'ann@example.org';
       await ok(withCookies(server).signUp({ email, password, options: { data: { name: 'Ann' } } }));
       const code = await lastCode(server, email);
@@ -67,9 +76,65 @@ for (const [name, start] of Object.entries(deployments)) {
       const scanned = await request(server, email);
       codeOf(await openMail(server, email));
       await ok(guess(server, email, scanned, 'magiclink'));
-      await ok(connect(server).auth.signInWithOtp({ email }));
-      await openMail(server, email);
-      await isWrong(server, email, await lastCode(server, email));
+    });
+
+    test('opening a link leaves its code valid, and both still work only once', async () => {
+      const { auth } = connect(server);
+      const [created, signedUp] = ['scanned-otp@example.org', 'scanned-signup@example.org'];
+      for (const [email, type, send] of [
+        [created, 'email', () => auth.signInWithOtp({ email: created })],
+        [created, 'magiclink', () => auth.signInWithOtp({ email: created })],
+        [created, 'recovery', () => auth.resetPasswordForEmail(created)],
+        [signedUp, 'signup', () => auth.signUp({ email: signedUp, password })],
+      ] as const) {
+        assert.ifError((await send()).error);
+        const { code, token } = (await mailsTo(server, email)).at(-1)!;
+        const scanned = await ok(auth.getUser(fragment(await openMail(server, email, scanner)).access_token));
+        assert.equal(fragment(await openMail(server, email)).error_code, 'otp_expired');
+        await fails(auth.verifyOtp({ type, token_hash: token }), 403, 'otp_expired');
+        assert.equal((await ok(guess(nodes.at(-1)!, email, code!, type))).user!.id, scanned.user.id);
+        await isWrong(server, email, code!, type);
+      }
+
+      // The code came from the client of the sign-up, so it has proved the address, unlike the scanner.
+      await ok(guess(server, signedUp, await request(server, signedUp)));
+      await ok(logIn(server, signedUp));
+    });
+
+    test('whatever else ends a link also ends its code', async () => {
+      const { auth } = connect(server);
+      const changes = ['SET ROLE dba', 'NOLOGIN', `SET PASSWORD '${newPassword}'`, "SET EMAIL 'moved@example.org'"];
+      for (const [i, change] of changes.entries()) {
+        const email = `opened-${i}@example.org`;
+        await ok(auth.signInWithOtp({ email }));
+        const { user } = await ok(auth.getUser(fragment(await openMail(server, email, scanner)).access_token));
+        const code = await lastCode(server, email);
+        await server.root().ok(`ALTER USER '${user.id}' ${change}`);
+        await isWrong(server, email, code);
+      }
+
+      const email = 'verified@example.org';
+      await ok(auth.signInWithOtp({ email }));
+      const [{ code, token }] = await mailsTo(server, email);
+      await ok(auth.verifyOtp({ type: 'email', token_hash: token }));
+      await isWrong(server, email, code!);
+    });
+
+    test("after a scanner has opened its link, a code still removes a stranger's password", async () => {
+      for (const used of ['signup', 'magiclink']) {
+        const email = `prepared-${used}@example.org`;
+        const body = JSON.stringify({ email, password });
+        const headers = { apikey: publishableKey, ...from('203.0.113.1') };
+        assert.ok((await fetch(`${server.url}/auth/v1/signup`, { method: 'POST', headers, body })).ok);
+        await openMail(server, email, scanner);
+        await ok(connect(server).auth.signInWithOtp({ email })); // This request disputes the sign-up.
+        await openPage(server, await lastLink(server, email));
+        await ok(logIn(server, email));
+
+        const [signup, magiclink] = await mailsTo(server, email);
+        await ok(guess(server, email, (used === 'signup' ? signup : magiclink).code!, used));
+        await fails(logIn(server, email), 400, 'invalid_credentials');
+      }
     });
 
     test('other emails have no code', async () => {
