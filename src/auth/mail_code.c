@@ -6,6 +6,7 @@
  *     u8 format 1 | i64 expires | u8 purpose | SHA-256 of the link's secret | MAC of the code | MAC of the client
  *
  *   'g' | digest of the address                               the wrong guesses for an address
+ *   'g' | first 16 bytes of the MAC of a client address       those from a client; a new secret resets them
  *   'g'                                                       those for all addresses
  *
  *     u8 format 1 | i64 expires | for each hour with guesses: i64 time of its last guess | u32 count
@@ -24,6 +25,7 @@
 #define ADDRESS_GUESSES_MAX 10
 #define DATABASE_GUESSES_MIN 1000
 #define CODES_PER_GUESS 10000 /* the database's limit is this fraction of the possible codes */
+#define CLIENT_SHARES 50      /* a client's limit is this fraction of the database's */
 #define MAC_BYTES 32
 #define HOUR_US (3600 * KL_US_PER_SEC)
 #define DAY_US (24 * HOUR_US)
@@ -240,9 +242,9 @@ struct guesses {
 /* Reads the guesses of the last day from `b`, or from `s` if `b` is NULL. Also omits those that a wrong clock has put
  * more than a day into the future. */
 static enum kl_rc read_guesses(
-    struct kl_kv *s, struct kl_batch *b, struct kl_slice email, struct guesses *ret, struct kl_err *err) {
+    struct kl_kv *s, struct kl_batch *b, struct kl_auth__key key, struct guesses *ret, struct kl_err *err) {
     kl_auto_buf record = {0};
-    *ret = (struct guesses){.key = key_of('g', email)};
+    *ret = (struct guesses){.key = key};
     enum kl_rc rc = kl_auth__get(s, b, kl_auth__key_view(&ret->key), &record, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
@@ -297,33 +299,64 @@ static uint64_t database_limit(const struct kl_tokens *t) {
     return KL_MAX(count_possible_codes(t) / CODES_PER_GUESS, (uint64_t)DATABASE_GUESSES_MIN);
 }
 
+/* One of the limits that a guess counts toward. */
+struct limit {
+    struct kl_auth__key key;
+    uint64_t max;
+    const char *subject; /* for the error message */
+};
+#define LIMITS_MAX 3
+
+/* Returns the key of a client's guesses. It has a MAC, because a plain hash would reveal an IPv4 address. */
+static struct kl_auth__key client_key(struct kl_tokens *t, struct kl_slice client) {
+    uint8_t macs[2][MAC_BYTES];
+    compute_macs(t, "numeric code guesses", KL_S(""), client, macs);
+    struct kl_auth__key key = key_of('g', KL_SLICE_NONE);
+    memcpy(key.data + key.len, macs[0], KL_AUTH_EMAIL_DIGEST);
+    key.len += KL_AUTH_EMAIL_DIGEST;
+    return key;
+}
+
+/* Lists the limits that apply to a guess, and returns their number. */
+static size_t list_limits(struct kl_tokens *t, const struct kl_mail_guess *guess, struct limit ret[LIMITS_MAX]) {
+    KL_ASSERT(guess->email.len > 0);
+    size_t n = 0;
+    ret[n++] = (struct limit){key_of('g', KL_SLICE_NONE), database_limit(t), "this server"};
+    ret[n++] = (struct limit){key_of('g', guess->email), ADDRESS_GUESSES_MAX, "this address"};
+    if (guess->client.len > 0) {
+        ret[n++] = (struct limit){client_key(t, guess->client), database_limit(t) / CLIENT_SHARES, "your network"};
+    }
+    return n;
+}
+
 enum kl_rc kl_mail_guess_count(
-    struct kl_tokens *t, struct kl_batch *b, struct kl_slice email, int64_t now_us, struct kl_err *err) {
-    KL_ASSERT(email.len > 0);
-    struct guesses address, database;
-    KL_TRY(read_guesses(NULL, b, email, &address, err));
-    KL_TRY(read_guesses(NULL, b, KL_SLICE_NONE, &database, err));
-    if (database.total >= database_limit(t)) {
-        return kl_fail(
-            err, KL_E_RATE_LIMIT, "this server has received too many wrong codes; open the link in the email");
+    struct kl_tokens *t, struct kl_batch *b, const struct kl_mail_guess *guess, struct kl_err *err) {
+    struct limit limits[LIMITS_MAX];
+    struct guesses counts[LIMITS_MAX];
+    size_t n = list_limits(t, guess, limits);
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(read_guesses(NULL, b, limits[i].key, &counts[i], err));
+        if (counts[i].total >= limits[i].max) {
+            return kl_fail(err, KL_E_RATE_LIMIT,
+                "%s has reached the limit of %llu wrong codes a day; open the link in the email", limits[i].subject,
+                (unsigned long long)limits[i].max);
+        }
     }
-    if (address.total >= ADDRESS_GUESSES_MAX) {
-        return kl_fail(err, KL_E_RATE_LIMIT,
-            "this address has reached the limit of %d wrong codes a day; open the link in the email",
-            ADDRESS_GUESSES_MAX);
+    for (size_t i = 0; i < n; i++) {
+        add_guess(b, &counts[i], guess->time_us);
     }
-    add_guess(b, &address, now_us);
-    add_guess(b, &database, now_us);
     return KL_OK;
 }
 
-enum kl_rc kl_mail_guess_refund(struct kl_batch *b, struct kl_slice email, int64_t counted_us, struct kl_err *err) {
-    const struct kl_slice subjects[] = {email, KL_SLICE_NONE};
-    for (size_t i = 0; i < KL_LEN(subjects); i++) {
+enum kl_rc kl_mail_guess_refund(
+    struct kl_tokens *t, struct kl_batch *b, const struct kl_mail_guess *guess, struct kl_err *err) {
+    struct limit limits[LIMITS_MAX];
+    size_t n = list_limits(t, guess, limits);
+    for (size_t i = 0; i < n; i++) {
         struct guesses g;
-        KL_TRY(read_guesses(NULL, b, subjects[i], &g, err));
+        KL_TRY(read_guesses(NULL, b, limits[i].key, &g, err));
         for (size_t hour = 0; hour < g.n_hours; hour++) {
-            if (g.hours[hour].last_us >= counted_us) {
+            if (g.hours[hour].last_us >= guess->time_us) {
                 g.hours[hour].count--;
                 g.total--;
                 write_guesses(b, &g);
@@ -337,6 +370,6 @@ enum kl_rc kl_mail_guess_refund(struct kl_batch *b, struct kl_slice email, int64
 bool kl_mail_codes_are_blocked(struct kl_tokens *t) {
     struct guesses database;
     return kl_mail_code_digits(t) > 0 &&
-           read_guesses(t->store, NULL, KL_SLICE_NONE, &database, &(struct kl_err){0}) == KL_OK &&
+           read_guesses(t->store, NULL, key_of('g', KL_SLICE_NONE), &database, &(struct kl_err){0}) == KL_OK &&
            database.total >= database_limit(t);
 }

@@ -32,11 +32,18 @@ enum kl_rc kl_mail_code_find(
 enum kl_rc kl_mail_code_move(
     struct kl_batch *b, const struct kl_mail_token *from, const struct kl_mail_token *to, struct kl_err *err);
 
-/* Counts a guess as wrong. Returns KL_E_RATE_LIMIT instead if the address or the database has reached its limit. */
+struct kl_mail_guess {
+    struct kl_slice email;
+    struct kl_slice client; /* the client address (kl_ip_limit_key); empty if the client has no limit of its own */
+    int64_t time_us;
+};
+/* Counts a guess as wrong. Returns KL_E_RATE_LIMIT instead, and counts nothing, if the email address, the client or the
+ * database has reached its limit. */
 enum kl_rc kl_mail_guess_count(
-    struct kl_tokens *t, struct kl_batch *b, struct kl_slice email, int64_t now_us, struct kl_err *err);
-/* Removes a guess from the counts, because it was right. `counted_us` is the time that was passed to count it. */
-enum kl_rc kl_mail_guess_refund(struct kl_batch *b, struct kl_slice email, int64_t counted_us, struct kl_err *err);
+    struct kl_tokens *t, struct kl_batch *b, const struct kl_mail_guess *guess, struct kl_err *err);
+/* Removes a guess that was counted, because it was right. */
+enum kl_rc kl_mail_guess_refund(
+    struct kl_tokens *t, struct kl_batch *b, const struct kl_mail_guess *guess, struct kl_err *err);
 /* Returns true if codes are enabled, and the database has reached its limit of wrong guesses. Any thread. */
 bool kl_mail_codes_are_blocked(struct kl_tokens *t);
 

@@ -62,6 +62,7 @@ struct kl_signup_op {
     struct kl_slice user;
     struct kl_slice address;            /* client address, for fair hashing and to recognize a link's requester */
     struct kl_slice client_ip;          /* client IP address for the audit log */
+    bool is_local;                      /* the client is on this machine, and may be a backend that serves many users */
     const _Atomic bool *cancelled;      /* set when the client has disconnected */
     uint32_t max_client_mails_per_hour; /* the limit of each client address; 0 means no limit */
     struct kl_arena *arena;

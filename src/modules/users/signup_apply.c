@@ -624,8 +624,10 @@ static enum kl_rc apply_guess(struct kl__signup *x, struct kl__writer *w, struct
     struct kl_signup_op *op = x->op;
     struct kl_tokens *tokens = w->engine->options.tokens;
     struct kl_err *err = &x->change.cmd.err;
+    const struct kl_mail_guess guess = {
+        .email = op->email, .client = op->is_local ? KL_SLICE_NONE : op->address, .time_us = x->now_us};
     if (!x->is_guess_counted) {
-        return kl_mail_guess_count(tokens, s->batch, op->email, x->now_us, err);
+        return kl_mail_guess_count(tokens, s->batch, &guess, err);
     }
 
     struct kl_mail_code code = {.email = op->email};
@@ -636,7 +638,7 @@ static enum kl_rc apply_guess(struct kl__signup *x, struct kl__writer *w, struct
     op->link.purpose = code.purpose;
     op->link.id = code.link;
     KL_TRY(apply_link(x, w, s));
-    return x->is_postponed ? KL_OK : kl_mail_guess_refund(s->batch, op->email, x->now_us, err);
+    return x->is_postponed ? KL_OK : kl_mail_guess_refund(tokens, s->batch, &guess, err);
 }
 
 /* ---- other changes ---- */

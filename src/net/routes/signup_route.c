@@ -120,6 +120,7 @@ void kl_net__submit_signup(struct kl_net__request *r, const struct kl_signup_op 
     *op = *request;
     op->address = kl_ip_limit_key(&r->ip);
     op->client_ip = kl_slice_str(r->ip_text);
+    op->is_local = r->local;
     op->max_client_mails_per_hour = r->loop->net->options.max_signups_per_ip_per_hour;
     op->cancelled = &r->exec.cancelled;
     op->arena = &r->arena;

@@ -284,6 +284,31 @@ test('a backup has no codes, and a restore neither revives one nor resets the gu
   await isWrong(copy, guessed, codes[1]);
 });
 
+test("each client gets a fiftieth of the database's guesses", async (t) => {
+  const clock = adjustableClock();
+  const server = await Server.start({ config: { ...config, 'supabase.numeric_code_digits': 6 }, env: clock.env });
+  t.after(() => server.stop());
+  const guessFrom = (ip: string, email: string, token = '000000') =>
+    withCookies(server, undefined, ip).verifyOtp({ type: 'email', email, token });
+  const email = 'ann@example.org';
+  const attackers = [(_: number) => '198.51.100.1', (_: number) => '198.51.100.2', (i: number) => `2001:db8::${i + 1}`];
+  for (const [n, ip] of attackers.entries()) {
+    await ok(guessFrom(ip(0), email, await request(server, email))); // A right guess does not count.
+    const results = await Promise.all(Array.from({ length: 25 }, (_, i) => guessFrom(ip(i), `u${n}-${i}@example.org`)));
+    assert.deepEqual(results.map(({ error }) => error!.status).sort(), [...Array(20).fill(403), ...Array(5).fill(429)]);
+  }
+
+  // The count is stored, and rejected guesses do not count toward the victim's limit.
+  await server.restart();
+  const code = await request(server, email);
+  for (let i = 0; i < 10; i++) {
+    await fails(guessFrom('198.51.100.1', email, code), 429, 'over_request_rate_limit');
+  }
+  await ok(guessFrom('192.0.2.1', email, code));
+  clock.set(24.1);
+  await ok(guessFrom('198.51.100.1', email, await request(server, email)));
+});
+
 test('the database rejects all codes at its limit, and reports that', { tier: 'slow' }, async (t) => {
   const clock = adjustableClock();
   const settings = { ...config, 'supabase.numeric_code_digits': 6 };
