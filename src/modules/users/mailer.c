@@ -49,6 +49,10 @@ static const struct mail_type {
     {"login", NULL, "Your login link", NULL, "To log in, open this link:"},
 };
 
+static const char reset_warning[] = "Your address has not been verified yet. To protect you, logging in with this\r\n"
+                                    "email removes the account's password and linked logins, and logs out its other\r\n"
+                                    "devices. Your data is kept, and you can set a new password afterward.\r\n\r\n";
+
 static const char *member(struct kl__mailer *m, const char *name) {
     const char *text = kl_arena_dup(&m->arena, kl_json_text(m->message.payload, name, &m->arena)).ptr;
     return text != NULL ? text : "";
@@ -103,15 +107,16 @@ static enum kl_rc compose(struct kl__mailer *m, struct kl_curl_mail *mail, struc
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
 
+    bool resets = kl_json_kind(kl_json_member(m->message.payload, KL_S("resets_credentials"))) == KL_JSON_TRUE;
     char date[40];
     const time_t written_s = m->message.timestamp_ms / 1000;
     strftime(date, sizeof(date), "%a, %d %b %Y %H:%M:%S +0000", gmtime_r(&written_s, &(struct tm){0}));
     mail->message = kl_slice_str(kl_arena_printf(&m->arena,
         "From: %s\r\nTo: %s\r\nSubject: %s\r\nDate: %s\r\nMessage-ID: <%lld.%llu%s>\r\n"
         "Auto-Submitted: auto-generated\r\n\r\n"
-        "%s\r\n\r\n%s\r\n\r\nIf you did not request this, you can ignore this email.\r\n",
+        "%s%s\r\n\r\n%s\r\n\r\nIf you did not request this, you can ignore this email.\r\n",
         mail->from, mail->to, type->subject, date, (long long)m->message.timestamp_ms,
-        (unsigned long long)m->message.offset, strchr(mail->from, '@'), text, link));
+        (unsigned long long)m->message.offset, strchr(mail->from, '@'), resets ? reset_warning : "", text, link));
     return mail->message.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 

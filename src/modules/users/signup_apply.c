@@ -385,17 +385,17 @@ static enum kl_rc return_user(struct kl__signup *x, const struct kl_user *u) {
     return x->user.ptr != NULL ? KL_OK : kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
 }
 
-/* Lets a magic link or recovery link log in. If the address was never proved, another person may have registered it,
- * and must lose access. Without auth.confirm_email no address is proved, so a recovery link then changes nothing,
- * unless the account has linked identities, which a new password would not remove. */
+/* Lets a magic link or recovery link log in, after expelling any other person who may hold the account. */
 static enum kl_rc open_account(
     struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const struct link_use *l, struct kl_user *u) {
     if (l->awaits_exchange) {
         return KL_OK;
     }
     remove_link(x, s, l);
-    bool resets_unproved = w->engine->options.signup.confirm_email || kl_user_identities_json(u).len > 0;
-    return resets_unproved && !kl_user_email_is_proved(u) ? reset_credentials(x, w, s, u) : return_user(x, u);
+    if (kl__signup_link_resets(w, u)) {
+        return reset_credentials(x, w, s, u);
+    }
+    return return_user(x, u);
 }
 
 /* Uses a magic link. A link for a new address also opens an account that has been created since, because the recipient
@@ -717,7 +717,7 @@ enum kl_rc kl__signup_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__
     struct kl_user anonymous = new_user(x, kl_slice_str(x->new_id));
     x->metadata = x->op->metadata;
     x->requester = x->op->address;
-    x->is_unproved = false;
+    x->is_unproved = x->mail_resets = false;
     if (x->metadata.len > 0 || x->change.app_metadata.len > 0) {
         KL_TRY(check_has_row(x, w));
     }

@@ -23,6 +23,7 @@ struct kl__signup {
     bool ends_sessions;        /* true if it has incremented the account's token epoch */
     bool must_compare;         /* the command has done nothing, because signup_hashes[0] is outdated */
     bool is_unproved;          /* a link sets the address, but another person may hold the account's credentials */
+    bool mail_resets;          /* the link in the operation's email would discard the account's credentials */
     bool is_guess_counted;     /* for GUESS, an earlier run of the command has committed the guess */
     struct kl_slice requester; /* for kl_mail_details.requester */
     int64_t now_us;

@@ -1,7 +1,9 @@
 /* Each request stores a token even if it sends no email, so that its timing does not reveal whether the address has an
  * account. */
 #include "modules/users/signup_mail.h"
+#include "auth/identity.h"
 #include "auth/mail_code.h"
+#include "auth/password_account.h"
 #include "auth/supabase.h"
 #include "modules/topics/topics.h"
 #include "txn/topic_ops.h"
@@ -35,6 +37,9 @@ static void describe_mail(const struct kl__signup *x, const char *type, const st
     kl_json_str(out, t->email);
     kl_buf_puts(out, ",\"user_id\":");
     kl_json_str(out, t->user);
+    if (x->mail_resets) {
+        kl_buf_puts(out, ",\"resets_credentials\":true");
+    }
     kl_buf_printf(out, ",\"token\":\"%.*s\",\"expires_at\":\"", KL_FMT(token));
     kl_rfc3339(out, t->expires_us);
     if (x->op->link.is_requested) {
@@ -147,12 +152,18 @@ bool kl__signup_may_reset(const struct kl_user *u) {
 
 bool kl__signup_may_open(const struct kl_user *u) { return kl__signup_may_reset(u) && kl_account_id_is_uuid(u->id); }
 
+bool kl__signup_link_resets(const struct kl__writer *w, const struct kl_user *u) {
+    bool resets_unproved = w->engine->options.signup.confirm_email || kl_user_identities_json(u).len > 0;
+    return resets_unproved && !kl_user_email_is_proved(u);
+}
+
 enum kl_rc kl__signup_send_reset(
     struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const char *type, const struct kl_user *holder) {
     struct kl_mail_token t = {.purpose = KL_MAIL_RESET, .email = x->op->email};
     if (holder != NULL && kl__signup_may_reset(holder)) {
         t.user = holder->id;
         t.token_epoch = holder->token_epoch;
+        x->mail_resets = x->op->link.is_requested && kl__signup_link_resets(w, holder);
     }
     return kl__signup_send_mail(x, w, s, type, &t);
 }
@@ -222,6 +233,7 @@ enum kl_rc kl__signup_send_magic_link(struct kl__signup *x, struct kl__writer *w
         t.user = holder.id;
         t.user_exists = true;
         t.token_epoch = holder.token_epoch;
+        x->mail_resets = kl__signup_link_resets(w, &holder);
     } else if (rc != KL_OK && may_create) {
         t.user = kl_slice_str(x->new_id);
     }

@@ -24,6 +24,11 @@ enum kl_rc kl__signup_select_flow(struct kl__signup *x, struct kl__writer *w, st
 bool kl__signup_may_reset(const struct kl_user *u);
 /* Returns true if a link may log in to the account, which /auth/v1 must also be able to describe. */
 bool kl__signup_may_open(const struct kl_user *u);
+/* Returns true if a magic link or recovery link discards the account's credentials. If the address was never proved,
+ * another person may have registered it, and must lose access. Without auth.confirm_email no address is proved, so a
+ * recovery link then changes nothing, unless the account has linked identities, which a new password would not
+ * remove. */
+bool kl__signup_link_resets(const struct kl__writer *w, const struct kl_user *u);
 /* Stores a password reset token and requests its email. `holder` is the account that has the address, or NULL. No email
  * is sent if there is no account or it may not be reset. */
 enum kl_rc kl__signup_send_reset(

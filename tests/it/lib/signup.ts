@@ -23,6 +23,7 @@ export interface Mail {
   expires_at: string;
   link?: string;
   code?: string;
+  resets_credentials?: true;
 }
 
 export async function callAuth(

@@ -91,6 +91,10 @@ test('a page confirms, recovers and logs in with a magic link and a provider', a
   await server.root().ok(`CREATE USER '${randomUUID()}' PASSWORD '${password}' EMAIL '${eve.email}' EMAIL UNPROVED`);
   await ok(connect(server).auth.signInWithOtp({ email: eve.email }));
   const link = await eventually(() => /^http\S+/m.exec(received[4].text)![0], 30_000);
+  assert.deepEqual(
+    received.map(({ text }) => text.includes("removes the account's password")),
+    [false, false, false, false, true],
+  );
   const visitor = await browser.newPage();
   const fields = [...new URL(link).searchParams, ['confirm', 'yes']];
   const trap = `<iframe src="${link}"></iframe><form method="post" action="${url}/auth/v1/confirm">

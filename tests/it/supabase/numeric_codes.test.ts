@@ -167,6 +167,20 @@ for (const [name, start] of Object.entries(deployments)) {
       await fails(logIn(server, squatted), 400, 'invalid_credentials');
     });
 
+    test('an email is marked if its code will remove the password', async () => {
+      const email = 'traveler@example.org';
+      await ok(withCookies(server, undefined, '203.0.113.7').signUp({ email, password }));
+      await ok(guess(server, email, await lastCode(server, email)));
+      await ok(withCookies(server, undefined, '203.0.113.8').resetPasswordForEmail(email));
+      await ok(guess(server, email, await request(server, email)));
+      await fails(logIn(server, email), 400, 'invalid_credentials');
+      await request(server, email);
+      assert.deepEqual(
+        (await mailsTo(server, email)).map((mail) => mail.resets_credentials),
+        [undefined, true, true, undefined],
+      );
+    });
+
     test('a code never opens an account that has changed or become privileged', async () => {
       for (const [i, change] of [
         'SET ROLE dba',
