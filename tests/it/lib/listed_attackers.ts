@@ -79,7 +79,7 @@ class Attacker {
     const response = await postText(`${this.plan.url}/v1/api/sql`, headers, body).catch(() => undefined);
     if (response === undefined) {
       count(entry, `${kind} disconnected`);
-      return sleep(50);
+      return sleep(50); // Avoid a busy loop while the server rejects connections.
     }
     // Parsing large results would saturate this process.
     const text = await response.text();
@@ -111,7 +111,7 @@ class Attacker {
   async repeatRequests(): Promise<void> {
     for (;;) {
       const entry = this.random.chance(0.7) ? wave[0] : wave[1];
-      await (this.reserve(entry) ? this.request(entry) : sleep(20));
+      await (this.reserve(entry) ? this.request(entry) : sleep(20)); // Without quota, avoid a busy loop.
     }
   }
 
@@ -150,12 +150,12 @@ class Attacker {
       ws.send(`{"type":"subscribe","subscriptions":[${subscriptions}]}`);
       ws.send(JSON.stringify({ type: 'sync', id: n }));
       await new Promise<void>((resolve) => (resume = resolve));
-      await sleep(20);
+      await sleep(20); // Pace the batches.
     }
   }
 
   async repeatSubscriptions(): Promise<void> {
-    for (; ; await sleep(100)) {
+    for (; ; await sleep(100) /* Pace the reconnections. */) {
       const caller = { address: this.pickAddress(), token: this.account.token };
       const ws = await open({ url: this.plan.url, isSupabase: false }, caller).catch(() => undefined);
       if (ws !== undefined) {
