@@ -8,7 +8,7 @@
  *
  * The wake callback also runs outside the lock, once per transition from empty to non-empty, so a woken consumer must
  * take all tasks. Timeouts use the system's monotonic clock, not the clock that tests can replace. */
-#include "os/os.h"
+#include "os/mailbox_requeue.h"
 
 #include <errno.h>
 #include <sched.h>
@@ -86,6 +86,17 @@ void kl_mailbox_post_list(struct kl_mailbox *m, struct kl_task *first, struct kl
         pthread_mutex_lock(&m->lock);
         append_and_unlock(m, first, last, n);
     }
+}
+
+void kl_mailbox_requeue(struct kl_mailbox *m, struct kl_task *first, struct kl_task *last, size_t n) {
+    pthread_mutex_lock(&m->lock);
+    if (m->head == NULL) {
+        m->tail = last;
+    }
+    last->next = m->head;
+    m->head = first;
+    m->count += n;
+    pthread_mutex_unlock(&m->lock);
 }
 
 /* Removes up to `max` tasks and returns them as a list, or NULL. The caller holds the lock. */

@@ -1,8 +1,10 @@
-/* Moves a run between its event loop and the query pool. Any file of this directory may call these functions. */
+/* Moves a run between its event loop, the query pool and the writers. Any file of this directory may call these. */
 #include "request/steps.h"
 #include "base/fault.h"
 #include "os/pool_limits.h"
 #include "raft/api.h"
+#include "storage/writer/turns.h"
+#include "txn/command_turn.h"
 #include "txn/open.h"
 
 static void run_step(struct kl_task *t) {
@@ -69,6 +71,32 @@ enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
         terms.user = kl_slice_hash(r->ctx.session->user);
     }
     return kl_pool_post_with(r->engine->pool, &r->turn, terms);
+}
+
+/* Returns the account whose turn on a writer thread the run takes. */
+static uint64_t turn_of(const struct kl__run *r) {
+    const struct kl__locker *locker = r->open != NULL ? &r->open->locker : &r->locker;
+    if (!locker->takes_turns) {
+        return KL__EVERY_TURN;
+    }
+    return locker->account;
+}
+
+/* The writes of an erasure are barriers, because they must follow all writes of the user that were accepted earlier. */
+static bool is_barrier(const struct kl__run *r) { return r->ctx.erasure != NULL; }
+
+enum kl_rc kl__run_post_write(struct kl__run *r) {
+    if (is_barrier(r)) {
+        return kl__cmd_post(&r->write.cmd);
+    }
+    return kl__cmd_post_in_turn(&r->write.cmd, turn_of(r));
+}
+
+enum kl_rc kl__run_post_commit(struct kl__run *r, struct kl__txn_command *c) {
+    if (is_barrier(r)) {
+        return kl__txn_command_post(c);
+    }
+    return kl__txn_command_post_in_turn(c, turn_of(r));
 }
 
 bool kl__start_in_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {

@@ -17,6 +17,7 @@
 #include "request/migration/migration.h"
 #include "request/notices.h"
 #include "request/routine_host.h"
+#include "request/steps.h"
 #include "request/txn/execute.h"
 #include "request/txn/results.h"
 #include "sql/expr/node.h"
@@ -279,7 +280,7 @@ static enum kl_rc choose_stream_rows(struct kl__run *r, struct kl_policy_state *
 
 /* Posts the writer command. The writer thread then owns the request's state. */
 static void post_command(struct kl__run *r) {
-    enum kl_rc rc = kl__cmd_post(&r->write.cmd);
+    enum kl_rc rc = kl__run_post_write(r);
     if (rc != KL_OK) {
         fail_write(r, rc);
     }
@@ -349,7 +350,7 @@ static void repost_after_wait(struct kl__run *r) {
     kl__run_reset_notices(r);
     enum kl_rc rc = r->rc;
     if (rc == KL_OK) {
-        rc = kl__cmd_post(&r->write.cmd);
+        rc = kl__run_post_write(r);
     }
     if (rc != KL_OK) {
         r->rc = rc;
@@ -439,7 +440,7 @@ void kl__write_start(struct kl__run *r) {
 
     /* After a successful post, another thread owns the run. */
     bool needs_pool = has_query || kl__backfill_may_be_partial(r, b->plan);
-    enum kl_rc rc = needs_pool ? kl__run_to_pool(r, prepare_and_post) : kl__cmd_post(&r->write.cmd);
+    enum kl_rc rc = needs_pool ? kl__run_to_pool(r, prepare_and_post) : kl__run_post_write(r);
     if (rc != KL_OK) {
         fail_write(r, rc);
     }

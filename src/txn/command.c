@@ -12,8 +12,9 @@
 #include "storage/writer/exclusive.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
+#include "storage/writer/turns.h"
 #include "topic_log/topic_log.h"
-#include "txn/txn.h"
+#include "txn/command_turn.h"
 
 static void begin_shards(const struct kl__txn_command *c) {
     for (size_t i = 0; i < c->n_shards; i++) {
@@ -236,7 +237,8 @@ static void collect(struct kl_task *t) {
     w->last_spanning = &c->cmd;
 }
 
-enum kl_rc kl__txn_command_post(struct kl__txn_command *c) {
+/* Posts a command, in a turn of *account if that is not NULL. */
+static enum kl_rc post_command(struct kl__txn_command *c, const uint64_t *account) {
     struct kl_engine *e = c->cmd.engine;
     uint16_t first = c->n_shards > 0 ? c->shards[0].shard->id : KL_SHARD_META;
     if (first == KL_SHARD_SHARED && !kl__owns_global_data(e)) {
@@ -262,5 +264,14 @@ enum kl_rc kl__txn_command_post(struct kl__txn_command *c) {
         c->cmd.task.run = collect;
         return kl_mailbox_post(&e->writers[0].box, &c->cmd.task);
     }
+    if (account != NULL) {
+        return kl__cmd_post_in_turn(&c->cmd, *account);
+    }
     return kl__cmd_post(&c->cmd);
+}
+
+enum kl_rc kl__txn_command_post(struct kl__txn_command *c) { return post_command(c, NULL); }
+
+enum kl_rc kl__txn_command_post_in_turn(struct kl__txn_command *c, uint64_t account) {
+    return post_command(c, &account);
 }

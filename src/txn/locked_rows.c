@@ -3,6 +3,7 @@
  * A lock stops only the writes that come after it. A statement finds a row in its snapshot and locks it afterwards, so
  * kl__workspace_check_outdated must look for a write in between. */
 #include "storage/writer/locks/locks.h"
+#include "storage/writer/turns.h"
 #include "txn/dml/read_tracker.h"
 #include "txn/internal.h"
 #include "txn/validate.h"
@@ -40,7 +41,7 @@ static void await_pending_batch(struct kl_engine *e, uint16_t shard) {
     /* The empty command joins the pending batch or a later one, and finishes only after that batch has ended. */
     kl_pool_wait_begin();
     kl__awaited_init(&a, e, shard, apply_nothing);
-    enum kl_rc posted = kl__cmd_post(&a.cmd);
+    enum kl_rc posted = kl__cmd_post_in_turn(&a.cmd, KL__EVERY_TURN);
     if (posted == KL_E_OVERLOADED) { /* without the wait, the lock would not exclude that batch */
         kl__cmd_post_always(&a.cmd);
         posted = KL_OK;

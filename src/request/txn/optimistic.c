@@ -13,6 +13,7 @@
 #include "request/access.h"
 #include "request/lock_tables.h"
 #include "request/run.h"
+#include "request/steps.h"
 #include "storage/writer/locks/locks.h"
 #include "txn/state.h"
 #include "txn/validate.h"
@@ -180,7 +181,7 @@ static enum kl_rc post_commit(struct kl__run *r) {
             .alone = kl__workspace_is_large(b->ws),
             .run = run_commit,
             .closed = is_closed};
-    return kl__txn_command_post(&b->command);
+    return kl__run_post_commit(r, &b->command);
 }
 
 static void commit_after_counters(struct kl__run *r) {

@@ -31,6 +31,7 @@
 #include "request/groups/inbox.h"
 #include "request/groups/validation.h"
 #include "request/idempotency.h"
+#include "request/steps.h"
 #include "request/txn/on_commit.h"
 #include "request/write_reach.h"
 #include "storage/history/history.h"
@@ -302,7 +303,7 @@ static void repost_after_wait(struct kl__run *r) {
     kl_err_clear(&r->txn->command.cmd.err);
     enum kl_rc rc = r->rc;
     if (rc == KL_OK) {
-        rc = kl__txn_command_post(&r->txn->command);
+        rc = kl__run_post_commit(r, &r->txn->command);
     }
     if (rc != KL_OK) { /* access the request only on failure, because on success the writer thread now owns it */
         r->rc = rc;
@@ -362,7 +363,7 @@ static enum kl_rc post_short(struct kl__txn *x) {
         .n_shards = x->n_shards,
         .run = run_short,
         .closed = is_closed};
-    return kl__txn_command_post(&x->command);
+    return kl__run_post_commit(x->run, &x->command);
 }
 
 /* Sends the buffered results. The transaction has already ended, so the memory limit is lifted, and if sending still
@@ -584,7 +585,7 @@ static void post_open(struct kl__run *r, enum kl_rc rc) {
             .run = run_short,
             .closed = open_is_closed};
     if (rc == KL_OK) {
-        rc = kl__txn_command_post(&x->command);
+        rc = kl__run_post_commit(r, &x->command);
     }
     if (rc != KL_OK) { /* access the request only on failure, because on success the writer thread now owns it */
         r->rc = rc;

@@ -4,6 +4,7 @@
  * completed, so the writer thread owns the listener's state whenever the ring is empty. */
 #include "storage/writer/matcher.h"
 #include "base/fault.h"
+#include "storage/writer/turns.h"
 #include "storage/writer/watchdog.h"
 
 #include <stdio.h>
@@ -331,7 +332,7 @@ static void run_wakeup(struct kl_task *t) { free(t); }
 static bool wake_writer(struct kl__writer *w, bool always) {
     struct kl_task *t = kl_xcalloc(1, sizeof(*t));
     t->run = run_wakeup;
-    enum kl_rc rc = kl_mailbox_post(&w->box, t);
+    enum kl_rc rc = kl__post_in_turn(&w->box, t, KL__EVERY_TURN);
     if (rc == KL_E_SHUTTING_DOWN && !always) {
         free(t);
         return false;

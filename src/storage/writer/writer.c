@@ -8,7 +8,7 @@
  *                  that command
  *   kl_shard_call  a barrier if posted with kl_engine_call; the writer's pending commands are committed first
  *
- * batch_commit.c commits a batch and finishes its commands.
+ * turns.h describes how accounts share a writer. batch_commit.c commits a batch and finishes its commands.
  *
  * A catalog change runs on writer 0. If it affects other writers, as ALTER TABLE does, they are paused between batches.
  * This orders the schema change before the first row written under it on every writer, and keeps a check such as "the
@@ -28,6 +28,7 @@
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
 #include "storage/writer/stream/rows.h"
+#include "storage/writer/turns.h"
 #include "storage/writer/watch.h"
 #include "storage/writer/watchdog.h"
 #include "topic_log/topic_log.h"
@@ -124,6 +125,11 @@ static void run_cmd(struct kl_task *t) {
 enum kl_rc kl__cmd_post(struct kl__cmd *c) {
     c->task.run = run_cmd;
     return kl_mailbox_post(&writer_of(c->engine, c->shard)->box, &c->task);
+}
+
+enum kl_rc kl__cmd_post_in_turn(struct kl__cmd *c, uint64_t account) {
+    c->task.run = run_cmd;
+    return kl__post_in_turn(&writer_of(c->engine, c->shard)->box, &c->task, account);
 }
 
 void kl__cmd_post_always(struct kl__cmd *c) {
@@ -506,6 +512,8 @@ static void *writer_main(void *arg) {
     pthread_mutex_lock(&w->busy);
     kl__writer_refresh(w);
     const void *last_task = NULL;
+    struct kl__round round;
+    bool has_backlog = false;
     for (;;) {
         if (!kl__pipeline_is_empty(w)) {
             kl__watchdog_progress(watchdog, "ending commits", last_task);
@@ -518,7 +526,8 @@ static void *writer_main(void *arg) {
         KL_ASSERT(w->first == NULL);
         pthread_mutex_unlock(&w->busy);
         kl__watchdog_progress(watchdog, NULL, NULL);
-        struct kl_task *list = kl_mailbox_wait(&w->box, KL__DRAIN_MAX, kl__pipeline_is_empty(w) ? timeout : 0);
+        size_t max_tasks = has_backlog ? SIZE_MAX : KL__DRAIN_MAX;
+        struct kl_task *list = kl_mailbox_wait(&w->box, max_tasks, kl__pipeline_is_empty(w) ? timeout : 0);
         kl__watchdog_dequeued(watchdog, list);
         pthread_mutex_lock(&w->busy);
         kl__watchdog_progress(watchdog, "refreshing the catalog", NULL);
@@ -536,14 +545,18 @@ static void *writer_main(void *arg) {
         /* The dequeued commands share one commit (group commit), unless a barrier or KL__BATCH_BYTES divides them. */
         int64_t dequeued_ns = kl_pacing_wait_start(); /* excludes the sync of the previous commit */
         uint64_t n = 0;
-        for (struct kl_task *next; list != NULL; list = next, n++) {
-            next = list->next;
-            if (next == NULL) {
+        kl__round_begin(&round, list);
+        for (struct kl_task *t; (t = kl__round_next(&round)) != NULL; n++) {
+            if (kl__round_is_drained(&round)) {
                 kl_pacing_note_wait(KL_QUEUE_WRITER, dequeued_ns);
             }
-            last_task = function_of(list);
+            last_task = function_of(t);
             kl__watchdog_progress(watchdog, "running a task", last_task);
-            list->run(list);
+            t->run(t);
+        }
+        has_backlog = kl__round_end(&round, &w->box);
+        if (has_backlog) {
+            kl_pacing_note_wait(KL_QUEUE_WRITER, dequeued_ns);
         }
         if (n > w->engine->stats.batch_max) {
             w->engine->stats.batch_max = n;

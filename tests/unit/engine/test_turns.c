@@ -1,0 +1,82 @@
+/* Tests the order in which the rounds of a writer thread serve accounts. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <cmocka.h>
+
+#include "storage/writer/turns.h"
+
+#define BARRIER '#'
+#define TRUSTED 'T'
+
+static int64_t now_ms = 1000;
+
+static int64_t mono_ns(void *ctx) { return now_ms * 1000000; }
+
+/* Posts a task for each character of `accounts`, and returns their order of service, with a space after each round.
+ * Checks that the tasks of each account keep their order. The caller frees the result. */
+static struct kl_buf serve(const char *accounts, int64_t task_ms) {
+    static struct kl_task tasks[2 * KL__DRAIN_MAX];
+    const struct kl_task *latest[128] = {0};
+    struct kl_mailbox box;
+    kl_mailbox_init(&box, KL_LEN(tasks));
+    for (size_t i = 0; accounts[i] != '\0'; i++) {
+        uint64_t account = accounts[i] == TRUSTED ? KL__EVERY_TURN : (uint64_t)accounts[i];
+        if (account == BARRIER) {
+            assert_int_equal(kl_mailbox_post(&box, &tasks[i]), KL_OK);
+        } else {
+            assert_int_equal(kl__post_in_turn(&box, &tasks[i], account), KL_OK);
+        }
+    }
+
+    struct kl_buf order = {0};
+    struct kl__round round;
+    do {
+        kl__round_begin(&round, kl_mailbox_take(&box, SIZE_MAX));
+        for (const struct kl_task *t; (t = kl__round_next(&round)) != NULL; now_ms += task_ms) {
+            uint8_t account = (uint8_t)accounts[t - tasks];
+            assert_true(latest[account] == NULL || latest[account] < t);
+            latest[account] = t;
+            kl_buf_append(&order, &account, 1);
+        }
+        kl_buf_append(&order, " ", 1);
+    } while (kl__round_end(&round, &box));
+    kl_mailbox_deinit(&box);
+    return order;
+}
+
+static void check_order(const char *accounts, int64_t task_ms, const char *expected) {
+    kl_auto_buf order = serve(accounts, task_ms);
+    kl_buf_append(&order, "", 1);
+    assert_string_equal(kl_buf_view(&order).ptr, expected);
+}
+
+static void cheap_writes_share_a_round(void **state) { check_order("eeee#eea", 1, "eeee#eea "); }
+
+static void accounts_take_turns_once_a_round_is_late(void **state) {
+    check_order("eeeeemmmttta", KL__ROUND_MS / 2, "eemta eemt emt ");
+}
+
+static void trusted_writes_are_never_postponed(void **state) { check_order("eeTeTT", KL__ROUND_MS, "eTTT e e "); }
+
+static void no_write_passes_a_barrier(void **state) { check_order("eeem#aT", KL__ROUND_MS, "em e e#aT "); }
+
+static void a_round_has_a_maximum_size(void **state) {
+    char accounts[KL__DRAIN_MAX + 2] = {0};
+    memset(accounts, TRUSTED, KL__DRAIN_MAX + 1);
+    kl_auto_buf order = serve(accounts, 0);
+    assert_true(kl_slice_eq_str(kl_slice_from(kl_buf_view(&order), KL__DRAIN_MAX), " T "));
+}
+
+int main(void) {
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(cheap_writes_share_a_round),
+        cmocka_unit_test(accounts_take_turns_once_a_round_is_late),
+        cmocka_unit_test(trusted_writes_are_never_postponed),
+        cmocka_unit_test(no_write_passes_a_barrier),
+        cmocka_unit_test(a_round_has_a_maximum_size),
+    };
+    kl_clock_set_ops(&(struct kl_clock_ops){.mono_ns = mono_ns});
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
