@@ -31,6 +31,8 @@
 #include <unistd.h>
 
 #define TEXT_BYTES ((size_t)64 << 20)
+#define FORMER_LEADER_WAIT_MS 60000
+#define FORMER_LEADER_POLL_MS 20
 
 struct job {
     struct kl__backup_run run;
@@ -427,6 +429,18 @@ static enum kl_rc write_all(struct job *j, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Waits until the directory is unlocked. If the nodes share it, a former leader may still be running this job, and
+ * will either complete the backup or remove its files. After the timeout, the lock makes this run fail. */
+static void wait_for_former_leader(const struct job *j) {
+    if (j->run.engine->cluster == NULL || kl__backup_is_remote(j->subject.path)) {
+        return;
+    }
+    const int64_t until_ms = kl_clock_mono_ms() + FORMER_LEADER_WAIT_MS;
+    while (kl_backup_is_being_written(j->rules, j->subject.path) && !*j->run.stop && kl_clock_mono_ms() < until_ms) {
+        usleep(FORMER_LEADER_POLL_MS * 1000);
+    }
+}
+
 /* Returns true if an earlier run of this job completed the backup, but the server stopped before recording that. */
 static bool was_completed(const struct job *j, const struct kl_backup_rules *rules) {
     struct kl__backup_summary summary;
@@ -510,6 +524,7 @@ static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl
     __attribute__((cleanup(job_deinit))) struct job j;
     job_init(&j, e, job, &location.rules);
     KL_TRY(kl__backup_location(e, &location, err));
+    wait_for_former_leader(&j);
     if (was_completed(&j, j.rules)) {
         return KL_OK;
     }

@@ -128,6 +128,20 @@ static enum kl_rc open_dir(
     return kl_backup__open_dir(r, b->path, create, &b->dir_fd, err);
 }
 
+bool kl_backup_is_being_written(const struct kl_backup_rules *r, const char *path) {
+    struct kl_backup *b = backup_new();
+    bool is_locked = false;
+    if (open_dir(b, r, path, false, &(struct kl_err){0}) == KL_OK) {
+        const int fd = openat(b->dir_fd, KL_BACKUP__PARTIAL, O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
+        if (fd >= 0) {
+            is_locked = flock(fd, LOCK_SH | LOCK_NB) != 0 && errno == EWOULDBLOCK;
+            close(fd);
+        }
+    }
+    kl_backup_close(b);
+    return is_locked;
+}
+
 enum kl_rc kl_backup_create(
     const struct kl_backup_rules *r, const char *path, struct kl_backup **ret, struct kl_err *err) {
     struct kl_backup *b = backup_new();

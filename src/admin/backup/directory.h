@@ -72,6 +72,8 @@ struct kl_backup_info {
     int64_t begun_us;           /* no part's snapshot is older; equals taken_us in an opened backup without parts */
 };
 struct kl_backup;
+/* Returns true if a process is writing a backup to the directory. */
+bool kl_backup_is_being_written(const struct kl_backup_rules *r, const char *path);
 /* Starts a new backup in an empty directory, which is created with its parents if necessary. Leftovers of an
  * interrupted backup are removed first. Returns KL_E_EXISTS if the directory contains anything else. The caller closes
  * *ret with kl_backup_close. */

@@ -3,6 +3,8 @@
 //
 // Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
 import { cpSync, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { after, before } from 'node:test';
@@ -12,7 +14,7 @@ import { awaitJob, flush, jobOf } from '../lib/cold.js';
 import { download, filesBelow, storedName, uploadOk, type Reference } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
-import { Server } from '../lib/server.js';
+import { makeStorageDir, Server } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
 
 describe('cluster backups', { concurrency: false }, () => {
@@ -80,6 +82,18 @@ describe('cluster backups', { concurrency: false }, () => {
     assert.equal(await state(), expected);
     await assertSameData(nodes);
     assert.deepEqual(filesBelow(join(nodes[2].dataDir, 'tmp')), []);
+  });
+
+  test('wait until a former leader has left a directory that the nodes share', async () => {
+    const directory = makeStorageDir();
+    // This lock stands in for the former leader's run of the job, and ends when its input is closed.
+    const holder = spawn('flock', [join(directory, 'backup.json.partial'), 'sh', '-c', 'echo locked; cat']);
+    await once(holder.stdout, 'data');
+    const completed = run(`BACKUP DATABASE TO '${directory}'`);
+    const running = "SELECT count(*) FROM system.jobs WHERE job_type = 'backup' AND status = 'running'";
+    await eventually(async () => assert.equal(await root().value(running), '1'));
+    holder.stdin.end();
+    await completed;
   });
 
   test('are reported as possibly stored on a node that is down', async () => {
