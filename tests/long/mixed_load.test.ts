@@ -42,7 +42,14 @@ async function moveShard(chat: Chat): Promise<void> {
   const placement = `SELECT shard_id, group_id FROM system.users JOIN system.shards USING (shard_id)
     WHERE user_id = '${user}'`;
   const [[shard, group]] = await chat.repeat(chat.root, placement);
-  await chat.request(chat.root, `CLUSTER MOVE SHARD ${shard} TO GROUP ${1 - Number(group)}`);
+  const move = `SET statement_timeout = 5000; CLUSTER MOVE SHARD ${shard} TO GROUP ${1 - Number(group)}`;
+  const { error } = await chat.root.sql(move);
+  if (!error) {
+    chat.ledger.count('completed move');
+  } else if (!/statement timeout|was aborted \d+ times/.test(error.message)) {
+    // Those two errors are expected, because erasures, flushes and index builds postpone or abort a move.
+    chat.ledger.operatorFailed('move', error);
+  }
 }
 
 const TOPOLOGIES: Record<string, Topology> = {
@@ -61,14 +68,14 @@ const TOPOLOGIES: Record<string, Topology> = {
     }),
   },
   groups: {
-    start: async () => (await startGroups([1, 1], { ...clusterConfig, 'storage.user_shards': 8 })).groups.flat(),
+    start: async () => (await startGroups([1, 1], clusterConfig)).groups.flat(),
     actors: (chat) => ({ move: { pauseMs: 1500, step: () => moveShard(chat) } }),
   },
 };
 
 // Each query returns the rows that violate an invariant. It may do so until the background work has ended.
 const VIOLATIONS = {
-  'unfinished or failed jobs': `SELECT job_id, job_type, status, message FROM system.jobs
+  'unfinished or failed jobs': `SELECT job_id, job_type, status, exception_trace FROM system.jobs
     WHERE status IN ('queued', 'running', 'failed')`,
   'repeated numbers': 'SELECT room, number FROM team.messages GROUP BY 1, 2 HAVING count(*) > 1',
   'outdated previews': `SELECT * FROM team.counters c LEFT JOIN team.latest l USING (room)
@@ -153,6 +160,9 @@ for (const name of process.env.KL_IT_TOPOLOGY?.split(',') ?? Object.keys(TOPOLOG
     assert.deepEqual(chat.ledger.problems, []);
     if (name === 'cluster') {
       await assertSameData(nodes);
+    }
+    if (name === 'groups') {
+      assert.ok(chat.ledger.countOf('completed move') >= SECONDS / 100, 'too few shards have moved');
     }
   });
 }

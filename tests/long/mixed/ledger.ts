@@ -66,7 +66,11 @@ export class Ledger {
   }
 
   count(event: string): void {
-    this.counts.set(event, (this.counts.get(event) ?? 0) + 1);
+    this.counts.set(event, this.countOf(event) + 1);
+  }
+
+  countOf(event: string): number {
+    return this.counts.get(event) ?? 0;
   }
 
   /** Returns one line for each kind of event, with its count. */
