@@ -410,3 +410,20 @@ test('all tabs share one user, and logout removes the data of that user from the
   assert.doesNotMatch(await stored(), /ben/);
   assert.equal(await one.evaluate(() => localStorage.length), 0);
 });
+
+test("a gateway's JSON with the status 200 does not complete a change of the account", async (t) => {
+  const client = connect(t);
+  await client.loginAnonymously();
+  const { mock } = t.mock.method(globalThis, 'fetch');
+  const cases = [
+    [() => client.deleteAccount(), { message: 'Back soon' }, {}],
+    [() => client.deleteAccount(), { status: 'maintenance' }, { 'x-request-id': 'gateway' }],
+    [() => client.updateUser({ data: { theme: 'dark' } }), { status: 'maintenance' }, {}],
+  ] as const;
+  for (const [change, body, headers] of cases) {
+    mock.mockImplementationOnce(async () => Response.json(body, { headers }));
+    await assert.rejects(change, { code: 'HTTP_ERROR', status: 200 });
+  }
+  await client.deleteAccount();
+  assert.equal(client.currentUser(), null);
+});

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import { setTimeout } from 'node:timers/promises';
-import { Auth, createClient } from '@kalamdb/client';
-import { streamOptions, writeStream } from '@kalamdb/client/streams';
+import { Auth, core, createClient } from '@kalamdb/client';
+import { readStream, streamOptions, writeStream } from '@kalamdb/client/streams';
 import { Server } from '../../tests/it/lib/server.js';
 
 const server = await Server.start();
@@ -56,6 +56,37 @@ test('a large write waits for the server, and lost responses duplicate nothing',
   });
   await out.write('€'.repeat(100_000));
   assert.equal(await textOf('large'), '€'.repeat(100_000));
+});
+
+test("a proxy's page with the status 200 completes no request of a stream writer", async (t) => {
+  const { mock } = t.mock.method(globalThis, 'fetch');
+  const intercept = () =>
+    mock.mockImplementationOnce(async () => new Response('Sign in', { headers: { 'x-request-id': 'gateway' } }));
+  await backend.sql`SELECT 1`;
+  intercept();
+  const out = await writeStream(backend, 'portal', options);
+  intercept();
+  await out.write('text');
+  await out.flush();
+  assert.equal(await textOf('portal'), 'text');
+  intercept();
+  await out.delete();
+  assert.equal((await read('portal')).status, 404);
+});
+
+test("a proxy's page with the status 200 is not read as the text of a stream", async (t) => {
+  const out = await writeStream(ann, 'polled');
+  await out.write('text');
+  await out.close();
+  await ann.sql`SELECT 1`;
+  t.after(() => ann.disconnect());
+  const page = { status: 200, headers: {}, data: btoa('Sign in') };
+  t.mock.method(ann[core].live, 'read', async () => [page], { times: 1 });
+  const texts: string[] = [];
+  for await (const text of readStream(ann, 'polled')) {
+    texts.push(text);
+  }
+  assert.deepEqual(texts, ['text']);
 });
 
 test('a restart fences the earlier writer, and a deletion discards unsent text', async () => {

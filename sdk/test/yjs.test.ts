@@ -67,6 +67,15 @@ after(async () => {
   await server.stop();
 });
 
+test("a proxy's page with the status 200 does not complete an append", async (t) => {
+  const editor = open(0);
+  await type(editor, 'a');
+  const { mock } = t.mock.method(globalThis, 'fetch');
+  mock.mockImplementationOnce(async () => new Response('Sign in'));
+  await type(editor, 'b');
+  assert.equal(await storedText(), 'ab');
+});
+
 test('three clients converge after random edits, disconnections, reloads and compactions', async () => {
   const editors = [open(0), open(1), open(2)];
   const expected = new Set<string>();

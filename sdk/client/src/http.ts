@@ -76,6 +76,8 @@ export interface PostOptions extends RequestOptions {
 const QUERY = /^\s*(select|with)\b[^;]*;?\s*$/i;
 /** Matches the routes whose successful responses have `results` or a `user`. */
 const KNOWN_ROUTES = /\/api\/(sql|auth\/(login|refresh|anonymous|confirm|reset|password|me))(\?|$)/;
+/** Matches the routes whose successful responses have a `message`. */
+const MESSAGE_ROUTES = /\/api\/auth\/(logout|signup|recover|email|delete)/;
 const RETRIES = 3;
 const MAX_WAIT_MS = 30_000;
 const UNKNOWN_FORM_BYTES = 10 << 20; // assumed in React Native, where a form does not list its parts
@@ -339,7 +341,8 @@ async function send<T>(
  *
  * The server always sends `X-Request-ID`, but so do some gateways, and a proxy or the CORS settings can hide it. The
  * body therefore decides. The common format `{ error, message }` also needs the header, unless the server's other
- * responses lack it, or there were none yet and the page has another origin.
+ * responses lack it, or there were none yet and the page has another origin. A success without `results` or a `user`
+ * needs the header if the server's other responses have it.
  */
 function isFromServer(servers: Servers, url: string, { ok, status, headers, type }: Response, body: object): boolean {
   const { error, message, results, user } = body as Partial<ErrorResponse & SqlResponse & LoginResponse>;
@@ -352,7 +355,8 @@ function isFromServer(servers: Servers, url: string, { ok, status, headers, type
     servers.hidesId = !hasId;
     return true;
   }
-  return ok && !error && !KNOWN_ROUTES.test(url);
+  const lacksField = KNOWN_ROUTES.test(url) || (message === undefined && MESSAGE_ROUTES.test(url));
+  return ok && !error && !lacksField && (hasId || servers.hidesId !== false);
 }
 
 function toError({ status, headers }: Response, body: SqlFailure | ErrorResponse): KalamError {

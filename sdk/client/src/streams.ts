@@ -78,6 +78,16 @@ export async function fetchOverSocket(
   return new Response(text ? body : null, { status, headers });
 }
 
+/**
+ * Throws if a successful response is a proxy's, which makes `request` report a network error. The server's has the
+ * stream's offset, or the status 204 after a deletion.
+ */
+function checkSender({ headers, status }: Response, method?: string): void {
+  if (method === 'DELETE' ? status !== 204 : !headers.has('stream-next-offset')) {
+    throw new Error(`a proxy has responded with status ${status}`);
+  }
+}
+
 export interface ReadStreamOptions {
   /** Ends the iteration with the error `ABORTED`. */
   signal?: AbortSignal;
@@ -114,6 +124,7 @@ export async function* readStream(
     if (!page.ok) {
       return page;
     }
+    checkSender(page);
     text += decoder.decode(await page.arrayBuffer(), { stream: true });
     offset = page.headers.get('stream-next-offset')!;
     isClosed = page.headers.has('stream-closed');
@@ -185,7 +196,8 @@ async function sendThroughOutage({ request }: Core, route: string, sent: StreamR
       return response;
     }
     await response.text();
-    return new Response(JSON.stringify({ id: response.headers.get('stream-id') }));
+    checkSender(response, method);
+    return new Response(JSON.stringify({ id: response.headers.get('stream-id') }), { headers: response.headers });
   };
 
   const deadline = performance.now() + OUTAGE_MS;

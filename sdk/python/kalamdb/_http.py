@@ -43,6 +43,7 @@ _TICK_SECONDS = 2.0
 _SILENT_TICKS = 4  # Ticks are counted, because a clock would also advance while the event loop is blocked.
 _COPY_TICKS = (4, 8, 16)
 _STANDALONE = b'"is_cluster_mode":false'
+_SUCCESS_FIELDS = (("/v1/api/sql", b'"results"'), ("/v1/api/topics/publish", b'"offset"'))
 _BYTES_PER_TICK = 32_000  # The slowest upload that is not copied.
 
 _all_pools: WeakSet[aiohttp.ClientSession] = WeakSet()
@@ -280,7 +281,7 @@ class Servers:
         except NETWORK_ERRORS as cause:
             raise network_error(url, cause) from cause
         # A gateway's maintenance page can be JSON with the status 200.
-        is_foreign = request.path.endswith("/v1/api/sql") and b'"results"' not in response.body
+        is_foreign = any(request.path.endswith(path) and name not in response.body for path, name in _SUCCESS_FIELDS)
         if response.status >= 300 or is_foreign:
             raise from_response(*response)
         return response

@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from urllib.parse import quote, urlencode
 
 from ._errors import KalamError
-from ._http import Login, Request, Response, through_outage
+from ._http import Login, Request, Response, network_error, through_outage
 
 _CONTENT_TYPE = "text/plain"
 _MAX_APPEND_BYTES = 256 << 10
@@ -26,8 +26,14 @@ def stream_url(path: str, **query: str | None) -> str:
 
 
 async def _send(login: Login, request: Request) -> Response:
+    async def attempt() -> Response:
+        response = await login.send(request)
+        if "Stream-Next-Offset" not in response.headers:
+            raise network_error(request.path, f"a proxy has responded with status {response.status}")
+        return response
+
     request.repeatable = True
-    return await through_outage(lambda: login.send(request))
+    return await through_outage(attempt)
 
 
 class AsyncStreamWriter:

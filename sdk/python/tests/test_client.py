@@ -276,7 +276,7 @@ async def test_status_401_of_a_proxy_does_not_reject_the_token(page: str) -> Non
             await anext(current_user(Request({"type": "http", "app": app, "headers": []}), bearer))
 
 
-async def test_json_of_a_gateway_does_not_commit_a_batch() -> None:
+async def test_json_of_a_gateway_completes_no_batch_or_publication() -> None:
     async def respond(_: web.BaseRequest) -> web.Response:
         return web.json_response({"status": "maintenance"})
 
@@ -285,6 +285,8 @@ async def test_json_of_a_gateway_does_not_commit_a_batch() -> None:
             async with db.batch() as batch:
                 await batch.execute("DELETE FROM notes WHERE TRUE")
         assert (raised.value.code, raised.value.status) == ("HTTP_ERROR", 200)
+        with pytest.raises(KalamError, match="HTTP_ERROR"):
+            await db.publish("app.events", {"n": 1})
 
 
 def test_metadata_is_set_at_sign_up_and_merged_later() -> None:

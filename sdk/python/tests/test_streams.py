@@ -4,6 +4,8 @@ import asyncio
 import time
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 from conftest import Proxy, crash_server, eventually
 
 from kalamdb import AsyncKalam, Kalam, KalamError
@@ -21,6 +23,24 @@ async def test_pieces_are_batched_and_never_repeated(proxy: Proxy) -> None:
             assert proxy.sent.count(b"Producer-Seq") == 2
             proxy.lose_response_to = b"Stream-Closed"
         assert [text async for text in ann.read_stream("answers/a b?")] == [out.text]
+
+
+async def test_a_page_of_a_proxy_does_not_complete_an_append() -> None:
+    bodies: list[bytes] = []
+
+    async def respond(request: web.BaseRequest) -> web.Response:
+        bodies.append(await request.read())
+        if len(bodies) == 2:
+            return web.Response(text="Sign in")
+        return web.Response(headers={"Stream-Id": "1", "Stream-Next-Offset": "0"})
+
+    async with (
+        RawTestServer(respond) as proxy,
+        AsyncKalam(f"http://127.0.0.1:{proxy.port}", token="token") as db,
+        db.stream("answers/1") as out,
+    ):
+        await out.write("text")
+    assert bodies == [b"", b"text", b"text", b""]
 
 
 async def test_a_restart_resets_readers_and_fences_the_old_writer(db: AsyncKalam) -> None:

@@ -186,6 +186,11 @@ export class DocumentStream {
     if (!response.ok) {
       throw toError(response.status, content);
     }
+    if (method !== 'GET' && response.status !== 204) {
+      // The server confirms every write with 204, so this is a proxy's page.
+      const { status } = response;
+      throw new KalamError('HTTP_ERROR', `a proxy has responded with status ${status}`, { status, retryable: true });
+    }
     return { headers: response.headers, content };
   }
 }
