@@ -161,6 +161,25 @@ test('writes with the same key share one outcome, and a different request does n
   assert.deepEqual([one, await bodies('ann')], [two, ['first']]);
 });
 
+test('a different write fails if another tab has stored its key, but has not announced it yet', async (t) => {
+  const storage = await openAsyncStorage(createItems(new Map()));
+  const database = storage.openDatabase!;
+  let shared: ReturnType<typeof database>;
+  storage.openDatabase = (...call) => (shared ??= database(...call));
+  const tabs = [await open(t, 'ann', { storage }), await open(t, 'ann', { storage })];
+  const write = (tab: number, body: string) => tabs[tab].client.insert('notes', { body }, { idempotencyKey: 'tabs' });
+  net.failing = /sql|auth\/me/;
+  const first = write(0, 'first');
+  await eventually(() => assert.equal(tabs[0].queue.pending, 1));
+  let outcome: unknown;
+  write(1, 'other').catch(({ code }) => (outcome = code));
+  await eventually(() => assert.equal(outcome, 'IDEMPOTENCY_KEY_REUSED'));
+  assert.equal(tabs[1].queue.persistent, true);
+  net.failing = undefined;
+  await first;
+  assert.deepEqual(await bodies('ann'), ['first']);
+});
+
 test('aborting one of two writes with the same key rejects both', async (t) => {
   const page = await open(t, 'ann');
   const aborting = new AbortController();

@@ -137,6 +137,9 @@ async function toStored(
 
 const contentOf = ({ request, files }: Stored) => JSON.stringify([request, files]);
 
+const keyReused = () =>
+  new KalamError('IDEMPOTENCY_KEY_REUSED', 'a different queued write has this idempotency key', { status: 422 });
+
 type Host = Pick<Core, 'servers' | 'namespace' | 'tokens' | 'run' | 'keys'> & { storage?: DeviceStorage | null };
 type Attached = AttachedQueue & Pick<WriteQueue, 'retry' | 'discard'>;
 
@@ -203,22 +206,28 @@ function attachQueue(
       return undefined;
     }
     if (contentOf(other) !== contentOf(write)) {
-      throw new KalamError('IDEMPOTENCY_KEY_REUSED', 'a different queued write has this idempotency key', {
-        status: 422,
-      });
+      throw keyReused();
     }
     return other;
   }
 
-  /** Stores a write at the end of the queue. If `rejected` is set, removes that write in the same transaction. */
-  async function add(write: Stored, rejected?: Stored): Promise<void> {
+  /**
+   * Stores a write at the end of the queue. If `rejected` is set, removes that write in the same transaction. If the
+   * application has chosen the key, throws if another tab has just stored a different write with that key.
+   */
+  async function add(write: Stored, rejected?: Stored, hasChosenKey?: boolean): Promise<void> {
     if (outbox.waiting().length >= MAX_QUEUED) {
       throw new KalamError('QUEUE_FULL', `${MAX_QUEUED} writes are queued`);
     }
-    await outbox.change([...(rejected ? [{ key: rejected.key }] : []), { key: write.key, write }], {
+    const reusesKey = (other: Stored) =>
+      other.key === write.key && !other.error && contentOf(other) !== contentOf(write);
+    const storing = outbox.change([...(rejected ? [{ key: rejected.key }] : []), { key: write.key, write }], {
       durability: 'strict',
       mustPersist: !!rejected,
+      conflictsWith: hasChosenKey ? reusesKey : undefined,
     });
+    // Without `mustPersist`, only a conflict makes the change fail.
+    await storing.catch((error) => Promise.reject(rejected ? error : keyReused()));
   }
 
   /**
@@ -322,7 +331,7 @@ function attachQueue(
         const earlierMs = Math.abs(+write.createdAt - +original.createdAt);
         return { response: awaitResponse(key, () => age() + earlierMs, options) };
       }
-      await add(write);
+      await add(write, undefined, !!options.idempotencyKey);
       return { response: awaitResponse(key, age, options) };
     });
     added = adding.catch(() => undefined);

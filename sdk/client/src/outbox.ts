@@ -65,6 +65,8 @@ interface ChangeOptions {
   durability?: 'strict';
   /** Makes the change throw if the outbox no longer holds this write. */
   expected?: Stored;
+  /** Makes the change throw if it matches a stored write, including one that another tab has not announced yet. */
+  conflictsWith?(other: Stored): boolean;
   /** Makes the change throw if it affects a stored write and the storage fails, instead of applying in memory. */
   mustPersist?: boolean;
 }
@@ -271,9 +273,16 @@ export function createOutbox(
       });
   }
 
-  /** Stores updates in one transaction and returns them with their ids, or returns undefined if `expected` is gone. */
-  async function store(records: Records, updates: readonly Update[], expected?: Stored) {
+  /** Stores updates in one transaction and returns them with their ids, or returns undefined if a condition fails. */
+  async function store(records: Records, updates: readonly Update[], { expected, conflictsWith }: ChangeOptions) {
     const loaded = outbox.all();
+    if (conflictsWith) {
+      const byId = new Map(loaded.map((write) => [write.id, write]));
+      const all = await Promise.all((await records.keys()).map((id) => byId.get(id) ?? readWrite(records, id, loaded)));
+      if (all.some((write) => conflictsWith(write!))) {
+        return undefined;
+      }
+    }
     const stored: Update[] = [];
     const found = await Promise.all(updates.map(({ id }) => (id ? readWrite(records, id, loaded) : undefined)));
     if (expected && !found.some((write) => versionOf(write) === versionOf(expected))) {
@@ -358,7 +367,7 @@ export function createOutbox(
       }
     },
 
-    change: (changes, { durability, expected, mustPersist } = {}) =>
+    change: (changes, { durability, expected, conflictsWith, mustPersist } = {}) =>
       outbox.exclusively(async () => {
         const isRequired =
           mustPersist && changes.some(({ key }) => known.has(key) && outbox.mayBeStored(known.get(key)!));
@@ -384,7 +393,7 @@ export function createOutbox(
         }
         let stored: Update[] | undefined;
         try {
-          stored = await outbox.transact((records) => store(records, updates, expected), durability);
+          stored = await outbox.transact((records) => store(records, updates, { expected, conflictsWith }), durability);
         } catch (error) {
           if (isInDoubt(error as KalamError)) {
             updates.forEach(({ key }) => inDoubt.add(key));
