@@ -222,7 +222,7 @@ describe('the screen of the React Native guide', { skip: missing('react-native')
       t.after(() => app.kill());
       const { client }: { client: Client } = await app.context.harness.openClient(GUIDE_URL);
       await client.login({ user: 'ada', password: 'SecureKey123!' });
-      const photo = takePhoto('Café 1.jpg');
+      const photo = takePhoto(`Café "1"; it's 100%25.jpg`);
       const outcomes: unknown[] = [];
       const record = (write: Promise<unknown>) =>
         write
@@ -239,7 +239,7 @@ describe('the screen of the React Native guide', { skip: missing('react-native')
       assert.deepEqual(outcomes, [runtime === 'React Native' ? 'UNSUPPORTED' : 'INVALID_INPUT', 'stored']);
       const [{ link }] = await client.sql<{ link: string }>`SELECT FILE_URL(photo, 60) AS link FROM app.messages`;
       await assertContent(GUIDE_URL + link, photo);
-      assert.deepEqual(await stored(), ['Caf%C3%A9%201.jpg']); // React Native encodes the name, as the guide states
+      assert.deepEqual(await stored(), [photo.name]);
     });
   }
 });

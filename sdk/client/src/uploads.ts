@@ -106,6 +106,15 @@ async function toNativePart({ uri, name, type }: NativeFile): Promise<Blob> {
   return Object.assign(Object.create(forExpo), { uri, name, type });
 }
 
+/**
+ * Returns the name of a file's field. React Native and Expo percent-encode a file name in `filename`, which the server
+ * does not decode. They do not escape the name of a field, so it can add `filename*`, which the server prefers.
+ */
+function fieldOf(name: string, fileName = name): string {
+  const encoded = 'getParts' in FormData.prototype ? encodeURIComponent(fileName) : fileName;
+  return encoded === fileName ? `file:${name}` : `file:${name}"; filename*="UTF-8''${encoded}`;
+}
+
 async function toForm(request: SqlRequest, files: object): Promise<FormData> {
   const { sql, params = [], namespace_id, reason, json_strings } = request;
   const form = new FormData();
@@ -115,10 +124,11 @@ async function toForm(request: SqlRequest, files: object): Promise<FormData> {
     }
   }
   for (const [name, file] of Object.entries(files as Record<string, Upload>)) {
+    const field = fieldOf(name, file.name);
     if (isNativeFile(file)) {
-      form.append(`file:${name}`, await toNativePart(file));
+      form.append(field, await toNativePart(file));
     } else if ('set' in (form as object)) {
-      form.set(`file:${name}`, new Blob([contentOf(file) as Blob], { type: file.type }), file.name ?? name);
+      form.set(field, new Blob([contentOf(file) as Blob], { type: file.type }), file.name ?? name);
     } else {
       throw new KalamError('UNSUPPORTED', 'this platform can upload only { uri, name, type }', { status: 400 });
     }
