@@ -206,7 +206,7 @@ describe('the screen of the React Native guide', { skip: missing('react-native')
       rmSync(photo.path);
       phone.isOnline = true;
       const second = launch(t, phone);
-      const reason = `the write was not sent, because its request cannot be built: cannot read the file ${photo.uri}`;
+      const reason = `cannot build the request: cannot read the file ${photo.uri}`;
       await second.shows('first', 'later', `Failed: ${reason}`);
       assert.deepEqual(await stored(), ['first', 'later']);
 
