@@ -58,8 +58,8 @@ struct kl_err {
     enum kl_sqlstate state;
     enum kl_err_mark mark;
     int position; /* 1-based byte offset in the statement text, 0 when unknown */
-    /* KL_E_SCOPE: the missing enum kl_agent_scope; KL_E_QUOTA: seconds until the reset; KL_E_WRONG_GROUP: the group
-     * that owns the data; otherwise 0 */
+    /* KL_E_SCOPE: the missing enum kl_agent_scope; KL_E_QUOTA and KL_E_RATE_LIMIT: seconds until the reset, if known;
+     * KL_E_WRONG_GROUP: the group that owns the data; otherwise 0 */
     unsigned argument;
     uint32_t statement;  /* 1-based number of the failed statement in a request that has several; otherwise 0 */
     uint16_t label_len;  /* length of the prefix of msg that kl_err_label added */

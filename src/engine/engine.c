@@ -23,6 +23,7 @@
 #include "system/state.h"
 #include "txn/dml/allowance.h"
 #include "txn/group_locks.h"
+#include "txn/key_usage.h"
 #include "txn/open.h"
 #include "txn/state.h"
 
@@ -121,6 +122,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->txn->open = kl__open_list_new();
     e->txn->group_locks = kl__group_locks_new(e);
     e->txn->long_writes = kl_budget_new(KL__LONG_WRITES_BYTES, KL__LONG_WRITES_BYTES);
+    e->txn->key_usage = kl__key_usage_new();
     kl_kv_poll_disk(o->store); /* reserves disk space that the next startup may need */
     kl__pools_start(e);
     kl__modules_init(e);
@@ -240,6 +242,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl__running_list_free(e->activity.queries);
     kl__connections_free(e->activity.connections);
     kl_budget_free(e->txn->long_writes);
+    kl__key_usage_free(e->txn->key_usage);
     kl__shard_map_free(e);
     free(e->txn);
     free(e->modules);

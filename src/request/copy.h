@@ -76,7 +76,8 @@ bool kl__copy_columns_same(const struct kl_copy_columns *columns, const struct k
 
 /* ---- progress of an import (import_position.c) ---- */
 struct kl__import_position {
-    bool is_stored; /* true if the import's progress is stored, which requires an Idempotency-Key */
+    bool is_stored;            /* true if the import's progress is stored, which requires an Idempotency-Key */
+    const struct kl__run *run; /* set if is_stored */
     struct kl_key key;
     uint8_t request_digest[32];
     uint64_t end;  /* number of the last input row that has been processed */

@@ -50,9 +50,13 @@
  * If a call's key is rejected, the client sends the call in another way, while an earlier attempt may still be in
  * transit. The key is therefore closed first, with a reservation in both shards, so that no attempt can commit.
  *
+ * The records of an untrusted caller have a limit. It rejects only a key that no lookup has found, before the request
+ * runs, so requests that are already running can exceed it. No record is removed early.
+ *
  *   Key, in KL_CF_DEAD: scope | KL_IDEMPOTENCY_ID u32 | first 16 bytes of the SHA-256 of the caller and Idempotency-Key
  *   Value: see modules/users/erasure/responses.h, and response_packing.h for the response in it */
 #include "request/idempotency.h"
+#include "auth/api_key.h"
 #include "base/steps_scope.h"
 #include "modules/users/erasure/responses.h"
 #include "request/function_call.h"
@@ -70,6 +74,8 @@
 #include "storage/writer/due/due.h"
 #include "storage/writer/released_names.h"
 #include "storage/writer/writer.h"
+#include "txn/key_usage.h"
+#include "txn/state.h"
 
 #include <openssl/evp.h>
 
@@ -81,6 +87,7 @@
 #define ROWS_MAX (64 * RESPONSE_MAX)
 #define RESPONSE_STEPS ((int64_t)20 * KL_BRIEF_STEPS) /* enough to print RESPONSE_MAX bytes of ordinary floats */
 #define LOST "!"                                      /* no JSON text starts with it */
+#define EMPTY_RECORD_BYTES 100                        /* approximate size of a claim or a reservation, with its key */
 #define SWEEP_BATCH 512
 #define REUSED "this Idempotency-Key was already used for a different request"
 
@@ -209,6 +216,34 @@ static void set_place(const struct kl__run *r, bool is_shared, struct record *re
     const struct kl__idempotency *o = r->idempotency;
     set_record_key(scope_in(r->engine, is_shared, o->user), o->name, response);
     set_record_key(scope_in(r->engine, is_shared, r->request->session.user), o->name, claim);
+}
+
+/* ---- the limit of an untrusted caller ---- */
+
+static bool is_limited(const struct kl__run *r) {
+    return r->engine->options.user_idempotency_bytes > 0 && kl_session_obeys_quotas(&r->request->session);
+}
+
+void kl__idempotency_count(const struct kl__run *r, size_t bytes) {
+    if (is_limited(r)) {
+        kl__key_usage_add(r->engine->txn->key_usage, r->request->session.user, bytes);
+    }
+}
+
+enum kl_rc kl__idempotency_check_limit(const struct kl__run *r, struct kl_err *err) {
+    const uint64_t limit = r->engine->options.user_idempotency_bytes;
+    unsigned wait_s =
+        is_limited(r) ? kl__key_usage_wait_s(r->engine->txn->key_usage, r->request->session.user, limit) : 0;
+    if (wait_s == 0) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_RATE_LIMIT,
+        "the responses that this user has stored under idempotency keys exceed the limit of %llu bytes a day "
+        "(limits.user_idempotency_bytes)",
+        (unsigned long long)limit);
+    kl_err_hint(err, "Retry later. Writes that return less data use less of the limit.");
+    err->argument = wait_s;
+    return KL_E_RATE_LIMIT;
 }
 
 /* ---- looking up records ---- */
@@ -496,6 +531,9 @@ static enum kl_rc fetch_record(struct kl__run *r, uint16_t shard, bool reserves,
     kl_buf_append(&request, o->response.digest, sizeof(o->response.digest));
     kl_buf_lstr(&request, o->user);
 
+    if (reserves) {
+        kl__idempotency_count(r, EMPTY_RECORD_BYTES);
+    }
     if (r->engine->cluster == NULL) {
         KL_TRY(serve_fetch(r->engine, 0, "", kl_buf_view(&request), &record, err));
     } else {
@@ -558,11 +596,15 @@ enum kl_rc kl__idempotency_close(struct kl__run *r, struct kl_err *err) {
     return fetch_record(r, kl__user_scope(r->engine, r->idempotency->user).shard, true, err);
 }
 
-/* Sets r->rc to KL_E_UNCHANGED if an earlier attempt has committed in any group. Called in the query pool; blocks. */
+/* Sets r->rc to KL_E_UNCHANGED if an earlier attempt has committed in any group, and otherwise checks the limit.
+ * Called in the query pool; blocks. */
 static void search(struct kl__run *r) {
     r->rc = fetch_record(r, KL_SHARD_META, false, r->err);
     if (r->rc == KL_OK) {
         r->rc = fetch_record(r, kl__user_scope(r->engine, r->idempotency->user).shard, false, r->err);
+    }
+    if (r->rc == KL_OK) {
+        r->rc = kl__idempotency_check_limit(r, r->err);
     }
 }
 
@@ -656,7 +698,8 @@ enum kl_rc kl__idempotency_begin(struct kl__run *r) {
             return kl_fail(r->err, KL_E_INVALID_INPUT,
                 "in an open transaction, a request with an Idempotency-Key must contain only COMMIT");
         }
-        return r->rc;
+        KL_TRY(r->rc);
+        return kl__idempotency_check_limit(r, r->err); /* the transaction is still open, so the key is new */
     }
     if (r->n_stmts == 0 || only_reads(r)) {
         return r->rc;
@@ -668,7 +711,17 @@ enum kl_rc kl__idempotency_begin(struct kl__run *r) {
     for (size_t i = 0; kl__is_sharded(r->engine) && i < r->n_stmts; i++) {
         KL_TRY(r->stmts[i].is_bound ? note_other_groups(r, &r->stmts[i]) : KL_OK);
     }
-    return check_statements(r);
+    KL_TRY(check_statements(r));
+
+    /* If another group may have the key, only the search can reject it as a new one. */
+    struct kl__idempotency *o = r->idempotency;
+    if (o->needs_arbitration && kl__idempotency_check_limit(r, &(struct kl_err){0}) != KL_OK) {
+        o->needs_search = true;
+    }
+    if (o->needs_arbitration || o->needs_search) {
+        return KL_OK;
+    }
+    return kl__idempotency_check_limit(r, r->err);
 }
 
 static void add_source(struct kl__idempotency *o, uint32_t source) {
@@ -729,6 +782,7 @@ static void put_record(struct kl__run *r, const struct record *as, struct kl_sli
         kl_buf_be64(&rec, (uint64_t)change);
     }
     kl_batch_put(kl__shard(r->engine, as->shard)->batch, KL_CF_DEAD, kl_key_view(&as->key), kl_buf_view(&rec));
+    kl__idempotency_count(r, as->key.len + rec.len);
     kl_buf_deinit(&rec);
 }
 
@@ -848,6 +902,7 @@ enum kl_rc kl__idempotency_claim(const struct kl__run *r, struct kl_slice user, 
     KL_TRY(find_record(r, &c.record, false, &tmp, &response, err));
 
     set_record_key(scope, name, &c.record);
+    kl__idempotency_count(r, EMPTY_RECORD_BYTES);
     kl__awaited_init(&c.awaited, r->engine, c.record.shard, apply_claim);
     c.awaited.cmd.reads_batch = true;
     return kl__awaited_end(&c.awaited, kl__cmd_post(&c.awaited.cmd), err);

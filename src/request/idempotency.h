@@ -64,6 +64,10 @@ void kl__idempotency_encode_marker(int64_t keep_us, struct kl_buf *out);
 /* Decodes a record into its request digest and response, which point into `rec`. Returns false if the record is
  * malformed or has expired. */
 bool kl__idempotency_decode(struct kl_slice rec, struct kl_slice *ret_digest, struct kl_slice *ret_response);
+/* Returns KL_E_RATE_LIMIT if the caller may not store a record under a new key at present. Any thread. */
+enum kl_rc kl__idempotency_check_limit(const struct kl__run *r, struct kl_err *err);
+/* Counts `bytes` of records toward the limit of the request's caller. Any thread. */
+void kl__idempotency_count(const struct kl__run *r, size_t bytes);
 /* Claims the Idempotency-Key for an import into the rows of `user`, before the first row is written. Returns
  * KL_E_KEY_REUSED if a different request has the key. Waits for a commit, so it must be called in the query pool. */
 enum kl_rc kl__idempotency_claim(const struct kl__run *r, struct kl_slice user, struct kl_err *err);

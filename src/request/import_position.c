@@ -63,10 +63,12 @@ enum kl_rc kl__import_position_read(struct kl__import_position *p, struct kl__ru
     memcpy(name + KL__KEY_DIGEST_BYTES, &t->id, sizeof(t->id));
     kl_key_pk(&p->key, &scope, KL_IDEMPOTENCY_ID, kl_slice(name, KL__KEY_DIGEST_BYTES + sizeof(t->id)));
     p->is_stored = true;
+    p->run = r;
     enum kl_rc rc = kl_kv_get(r->engine->options.store, NULL, KL_CF_DEAD, kl_key_view(&p->key), &rec, err);
-    if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    if (rc == KL_E_NOT_FOUND) {
+        return kl__idempotency_check_limit(r, err);
     }
+    KL_TRY(rc);
     rc = decode_position(p, rec.value, err);
     kl_pinned_release(&rec);
     return rc;
@@ -116,6 +118,10 @@ enum kl_rc kl__import_position_advance(const struct kl__import_position *p, uint
     kl__idempotency_encode(p->request_digest, kl_buf_view(&payload), &rec);
     kl_buf_deinit(&payload);
     kl_batch_put(s->batch, KL_CF_DEAD, kl_key_view(&p->key), kl_buf_view(&rec));
+
+    /* Only the growth counts, because the record replaces the one that check_position has read. */
+    size_t bytes = p->key.len + rec.len, replaced = was_end > 0 ? p->key.len + w->value.len : 0;
+    kl__idempotency_count(p->run, bytes - KL_MIN(bytes, replaced));
     kl_buf_deinit(&rec);
     return KL_OK;
 }

@@ -369,6 +369,7 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .resident_bytes = (size_t)c->storage_resident_bytes,
         .vector_index_bytes = (size_t)c->storage_vector_index_bytes,
         .max_sql_bytes = (size_t)c->limits_max_sql_bytes,
+        .user_idempotency_bytes = (uint64_t)c->limits_user_idempotency_bytes,
         .max_params = (uint32_t)c->execution_max_parameters,
         .max_param_bytes = (size_t)c->execution_max_parameter_size_bytes,
         .files = {.max_bytes = (uint64_t)c->files_max_size_bytes,

@@ -10,6 +10,7 @@ struct kl__txn_layer {
     struct kl__open_list *open;          /* transactions that span several requests (txn/open.h) */
     struct kl_budget *long_writes;       /* memory budget shared by all optimistic writes */
     struct kl__group_locks *group_locks; /* table locks in and of other Raft groups (txn/group_locks.h) */
+    struct kl__key_usage *key_usage;     /* bytes stored under idempotency keys (txn/key_usage.h) */
     /* transactions that sharding would reject, and the monotonic time from which the next one is logged */
     _Atomic uint64_t n_cross_shard;
     _Atomic int64_t cross_shard_log_ms;

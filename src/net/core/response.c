@@ -375,10 +375,10 @@ void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const str
     if (!err.msg[0]) {
         kl_fail(&err, rc, "%s", kl_rc_name(rc));
     }
-    if (status == 503 || rc == KL_E_RATE_LIMIT) {
-        kl_net__add_retry(r);
-    } else if (rc == KL_E_QUOTA && err.argument > 0) {
+    if ((rc == KL_E_QUOTA || rc == KL_E_RATE_LIMIT) && err.argument > 0) {
         r->response.retry_s = err.argument;
+        kl_net__add_retry(r);
+    } else if (status == 503 || rc == KL_E_RATE_LIMIT) {
         kl_net__add_retry(r);
     } else if (rc == KL_E_CONTENT_ENCODING) {
         kl_net__add_header(r, "accept-encoding", KL_S("gzip"));

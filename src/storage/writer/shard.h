@@ -174,6 +174,7 @@ struct kl_engine_options {
     size_t max_sql_bytes;
     uint32_t max_params;
     size_t max_param_bytes;
+    uint64_t user_idempotency_bytes; /* limit on an untrusted account's stored responses; 0 disables it */
     struct kl_password_policy passwords;
     struct kl_signup_options signup;
     struct kl_quota_options quotas;
