@@ -22,8 +22,10 @@ static inline size_t kl_user_slot(struct kl_slice user) { return kl_slice_hash(u
 void kl_tokens_touch_user(struct kl_tokens *t, struct kl_slice user);
 /* Does the same for a change that may affect the user's claims, and records its cursors. */
 void kl_tokens_touch_account(struct kl_tokens *t, struct kl_slice user, struct kl_account_cursors at);
-/* Returns the cursors that were last recorded in the user's slot, or zeros. */
-struct kl_account_cursors kl_tokens_account_cursors(const struct kl_tokens *t, struct kl_slice user);
+/* Returns the cursors that were last recorded in the user's slot, and sets *ret_previous to those before them. Either
+ * is zero if there were none. After a concurrent change, *ret_previous can be newer than stated, but never older. */
+struct kl_account_cursors kl_tokens_account_cursors(
+    const struct kl_tokens *t, struct kl_slice user, struct kl_account_cursors *ret_previous);
 /* Returns the generation of the latest change that may affect the users of a slot. It is at least 1. */
 uint64_t kl_tokens_slot_changed_at(const struct kl_tokens *t, size_t slot);
 /* Returns the generation of the latest change that may affect `user`. Results from earlier generations are stale. */

@@ -26,7 +26,9 @@ struct kl_tokens {
     unsigned code_digits; /* see kl_mail_code_digits; constant */
     /* the current generation, and those of the latest change to all users and to each slot; written under lock */
     _Atomic uint64_t generation, all_changed_at, changed_at[KL_USER_SLOTS];
-    _Atomic int64_t user_cursor[KL_USER_SLOTS], shared_cursor[KL_USER_SLOTS]; /* see kl_account_cursors */
+    struct kl_auth__slot_cursors {
+        _Atomic int64_t user_tables, shared_tables;
+    } latest[KL_USER_SLOTS], previous[KL_USER_SLOTS]; /* see kl_tokens_account_cursors */
     _Atomic size_t n_revoked; /* number of revoked sessions; lets verification skip the lock while there are none */
     pthread_mutex_t lock;     /* leaf lock: no other lock is acquired while it is held */
     struct kl_map revoked; /* maps the id of a revoked session to its expiration time in seconds; protected by lock */

@@ -191,13 +191,24 @@ void kl_tokens_touch_user(struct kl_tokens *t, struct kl_slice user) {
 }
 
 void kl_tokens_touch_account(struct kl_tokens *t, struct kl_slice user, struct kl_account_cursors at) {
-    t->user_cursor[kl_user_slot(user)] = at.user_tables;
-    t->shared_cursor[kl_user_slot(user)] = at.shared_tables;
+    struct kl_auth__slot_cursors *latest = &t->latest[kl_user_slot(user)], *previous = &t->previous[kl_user_slot(user)];
+
+    /* A reader loads `latest` first, so it cannot find the new cursors together with outdated previous ones. */
+    pthread_mutex_lock(&t->lock);
+    previous->user_tables = latest->user_tables;
+    previous->shared_tables = latest->shared_tables;
+    latest->user_tables = at.user_tables;
+    latest->shared_tables = at.shared_tables;
+    pthread_mutex_unlock(&t->lock);
     kl_tokens_touch_user(t, user);
 }
 
-struct kl_account_cursors kl_tokens_account_cursors(const struct kl_tokens *t, struct kl_slice user) {
-    return (struct kl_account_cursors){t->user_cursor[kl_user_slot(user)], t->shared_cursor[kl_user_slot(user)]};
+struct kl_account_cursors kl_tokens_account_cursors(
+    const struct kl_tokens *t, struct kl_slice user, struct kl_account_cursors *ret_previous) {
+    const size_t slot = kl_user_slot(user);
+    const struct kl_account_cursors latest = {t->latest[slot].user_tables, t->latest[slot].shared_tables};
+    *ret_previous = (struct kl_account_cursors){t->previous[slot].user_tables, t->previous[slot].shared_tables};
+    return latest;
 }
 
 uint64_t kl_tokens_slot_changed_at(const struct kl_tokens *t, size_t slot) {

@@ -298,14 +298,25 @@ static bool is_sending_only_changes(const struct kl_live__sub *s) {
            kl_table_is_stored(q->plan->table);
 }
 
+static int64_t cursor_for(struct kl_account_cursors at, enum kl_table_type type) {
+    return type == KL_TABLE_SHARED ? at.shared_tables : at.user_tables;
+}
+
 /* Returns the _seq after which the new claims of a LIVE subscription apply. An idle event loop notices a changed
  * account late, so this is the position of that change. If there was none, the claims come from a new token. */
 static int64_t claims_changed_seq(const struct kl_live__sub *s) {
     struct kl_engine *e = s->client->hub->live->engine;
     const enum kl_table_type type = s->group->query->plan->table->type;
-    const struct kl_account_cursors at =
-        kl_tokens_account_cursors(e->options.tokens, kl_live__query_user(s->group->query));
-    const int64_t seq = type == KL_TABLE_SHARED ? at.shared_tables : at.user_tables;
+    struct kl_account_cursors previous;
+    const struct kl_account_cursors latest =
+        kl_tokens_account_cursors(e->options.tokens, kl_live__query_user(s->group->query), &previous);
+
+    /* After several changes, the position of the first is unknown. Continuing from the cursor skips nothing, and
+     * repeats nothing, because no later change has been sent. */
+    if (cursor_for(previous, type) >= s->cursor) {
+        return s->cursor;
+    }
+    const int64_t seq = cursor_for(latest, type);
     return seq >= s->cursor ? seq : kl_engine_cursor(e, type);
 }
 

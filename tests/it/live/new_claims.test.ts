@@ -84,6 +84,17 @@ for (const type of ['SHARED', 'USER']) {
     await write(`INSERT INTO ${table} (id, org) VALUES (7, 'a')`);
     assert.deepEqual(await events(), ['insert 6']);
   });
+
+  test(`a change of a ${type} table between two changes of claims is not skipped`, async (t) => {
+    const { table, setOrg, rename, write, subscribe, events } = await setup(t, type);
+    await subscribe(null);
+    await setOrg('b');
+    await write(`INSERT INTO ${table} (id, org) VALUES (4, 'b')`);
+    await rename();
+    await write(`INSERT INTO ${table} (id, org) VALUES (5, 'b')`);
+    await rename();
+    assert.deepEqual(await events(), ['insert 4', 'insert 5']);
+  });
 }
 
 test('changes that are concurrent with new claims arrive once', async (t) => {
