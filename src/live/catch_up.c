@@ -197,6 +197,12 @@ static bool is_same_result(const struct kl_plan *a, const struct kl_plan *b) {
  * pending take effect here, so that the session with which they were bound is never installed later. */
 static enum kl_rc bind_again(struct kl_live__sub *s, struct kl_live__query **ret, struct kl_err *err) {
     struct kl_live__hub *h = s->client->hub;
+    if (s->has_old_claims && s->next_query != NULL && !kl_live__plan_is_stale(h->live, s->next_query->plan)) {
+        *ret = s->next_query; /* see bind_in_advance */
+        s->next_query = NULL;
+        return KL_OK;
+    }
+
     struct kl_session session = kl_live__client_session(s->client);
     kl_auto_arena arena;
     kl_arena_init(&arena, 0);
@@ -320,12 +326,27 @@ static int64_t claims_changed_seq(const struct kl_live__sub *s) {
     return seq >= s->cursor ? seq : kl_engine_cursor(e, type);
 }
 
-void kl_live__sub_update_claims(struct kl_live__sub *s, struct kl_slice claims, int64_t *until_ns) {
-    if (s->has_old_claims) { /* it will be bound with the latest claims */
-        return;
+/* Binds the query with the new claims now, although it replaces the old one only at the next sync point. The budgets
+ * for planning apply only here. If binding fails, it is repeated at that point, and then ends the subscription. */
+static void bind_in_advance(struct kl_live__sub *s) {
+    struct kl_live__query *q;
+    kl_live__query_free(s->next_query);
+    s->next_query = NULL;
+    if (bind_again(s, &q, &(struct kl_err){0}) == KL_OK) {
+        s->next_query = q;
     }
-    if (!has_other_claims(s->viewer != NULL ? s->viewer->query : s->group->query, claims) &&
-        !has_other_claims(s->next_query, claims)) {
+}
+
+/* Returns true if the subscription uses, or is about to use, a query that was bound with other claims. */
+static bool needs_new_claims(const struct kl_live__sub *s, struct kl_slice claims) {
+    if (has_other_claims(s->next_query, claims)) {
+        return true;
+    }
+    return !s->has_old_claims && has_other_claims(s->viewer != NULL ? s->viewer->query : s->group->query, claims);
+}
+
+void kl_live__sub_update_claims(struct kl_live__sub *s, struct kl_slice claims, int64_t *until_ns) {
+    if (!needs_new_claims(s, claims)) {
         return;
     }
 
@@ -341,7 +362,12 @@ void kl_live__sub_update_claims(struct kl_live__sub *s, struct kl_slice claims, 
 
     /* Earlier changes may still be on their way to this event loop. The subscription stays in its group until a sync
      * point, without sending anything, to find the first of them. */
+    if (s->has_old_claims) {
+        bind_in_advance(s);
+        return;
+    }
     if (is_sending_only_changes(s)) {
+        bind_in_advance(s);
         s->has_old_claims = true;
         s->new_claims_seq = claims_changed_seq(s);
         kl_live__sub_fall_behind(s, s->cursor);

@@ -446,7 +446,8 @@ struct kl_live__sub {
     struct kl_live__viewer *viewer;    /* set while the subscription is a member of a group with viewers */
     struct kl_live_observer *observer; /* receives the events instead of the client, or NULL; borrowed */
     struct kl_live__query *policies;   /* with an observer: the user's query for the whole table; owned */
-    /* re-run query that replaces that of the group when the current run ends, or NULL; owned */
+    /* query that replaces that of the group when the current re-run ends or, with has_old_claims, at the next sync
+     * point; or NULL; owned */
     struct kl_live__query *next_query;
     /* state of an interrupted storage read until the next one ends, or NULL; owned */
     struct kl_live__load_remainder *remainder;
