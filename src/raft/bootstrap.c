@@ -181,7 +181,8 @@ void kl__node_connected(void *ctx, const struct kl__hello *peer) {
         if (c->peers.all[i].node == peer->node) {
             c->peers.seen[i] = (struct kl__identity){peer->id, peer->incarnation};
             c->peers.seen_data[i] = peer->has_data;
-            c->peers.copies[i] = (struct kl__relay_copy){0}; /* the peer may have restarted */
+            /* The peer may have restarted, so it has no copy until its next report. */
+            c->peers.copies[i] = (struct kl__relay_copy){.is_known = true};
         }
     }
     /* Send the next KL__FRAME_RETAIN immediately. Only the leader sends that frame, so the new peer learns from it
