@@ -319,7 +319,7 @@ static enum kl_rc check_total_size(struct check *c, const struct kl_scope *scope
     kl_file_column_key_bytes(&k, scope, c->table->id);
     enum kl_rc rc = kl_kv_get(c->engine.options.store, NULL, KL_CF_IDX, kl_key_view(&k), &value, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     kl_reader_init(&r, value.value);
     uint64_t known = kl_read_le64(&r);

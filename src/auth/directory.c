@@ -180,10 +180,10 @@ void kl_auth__directory_update(struct kl_batch *b, struct kl_slice id, const str
     kl_arena_init(&arena, 0);
     enum kl_rc rc = kl_user_get_in_batch(b, id, &arena, &old, NULL);
     kl_auth__identities_update(b, rc == KL_OK ? &old : NULL, user);
-    if (rc == KL_OK || rc == KL_E_NOT_FOUND) {
+    if (kl_ignore_missing(rc) == KL_OK) {
         rc = apply_change(b, rc == KL_OK ? &old : NULL, user);
     }
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+    if (kl_ignore_missing(rc) != KL_OK) {
         /* Mark the directory as incomplete, so that the next startup builds it again. */
         kl_batch_del(b, KL_CF_META, count_key());
     }

@@ -122,7 +122,7 @@ static enum kl_rc find_holder(
     struct kl_user holder;
     enum kl_rc rc = kl_user_by_email(NULL, b, email, arena, &holder, err);
     *ret = rc == KL_OK ? holder.id : KL_SLICE_NONE;
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 enum kl_rc kl_user_change(struct kl_batch *b, const struct kl_user *u, enum kl_email_conflict conflict,
@@ -131,9 +131,7 @@ enum kl_rc kl_user_change(struct kl_batch *b, const struct kl_user *u, enum kl_e
     struct kl_user old;
     struct kl_slice holder, old_holder;
     enum kl_rc rc = kl_user_get_in_batch(b, u->id, arena, &old, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     struct kl_slice old_email = rc == KL_OK ? login_email(&old) : KL_SLICE_NONE, new_email = login_email(u);
     bool unchanged = kl_slice_ieq(old_email, new_email);
     KL_TRY(find_holder(b, old_email, arena, &old_holder, err));

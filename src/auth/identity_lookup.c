@@ -39,7 +39,7 @@ enum kl_rc kl_user_find_taken_identity(struct kl_batch *b, const struct kl_user 
             *ret = list.items[i];
             return KL_OK;
         }
-        KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+        KL_TRY(kl_ignore_missing(rc));
     }
     return KL_E_NOT_FOUND;
 }

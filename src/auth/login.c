@@ -95,7 +95,7 @@ enum kl_rc kl_login_put(struct kl_tokens *t, struct kl_batch *b, const struct kl
         l.grant.rotation = KL_MAX(l.grant.rotation, old.grant.rotation);
     }
     l.expires_us = l.used_us + kl_auth__refresh_s(t, (enum kl_role)l.grant.role) * 1000000;
-    if (rc == KL_OK || rc == KL_E_NOT_FOUND) {
+    if (kl_ignore_missing(rc) == KL_OK) {
         put(b, view(&key), &l);
         rc = KL_OK;
     }
@@ -178,9 +178,8 @@ enum kl_rc kl_login_each(struct kl_tokens *t, struct kl_slice user,
         rc = kl_login_read(t, kl_iter_key(it), kl_iter_value(it), &l, err);
         if (rc == KL_OK) {
             rc = visit(ctx, &l);
-        } else if (rc == KL_E_NOT_FOUND) {
-            rc = KL_OK;
-        }
+        } else
+            rc = kl_ignore_missing(rc);
     }
     return kl_iter_end(it, rc, err);
 }
@@ -281,7 +280,7 @@ enum kl_rc kl_login_expire(
         rc = decode(view(&key), kl_buf_view(&bytes), &l, err);
     }
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
 
     if (end_s(&l) > kl_clock_wall_us() / KL_US_PER_SEC &&

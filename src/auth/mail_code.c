@@ -110,7 +110,7 @@ static enum kl_rc read_slot(struct kl_batch *b, struct kl_slice email, char n, s
     ret->key.data[ret->key.len++] = n;
     enum kl_rc rc = kl_auth__get(NULL, b, kl_auth__key_view(&ret->key), &record, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
 
     struct kl_reader r;
@@ -175,7 +175,7 @@ enum kl_rc kl_mail_code_put(struct kl_tokens *t, struct kl_batch *b, struct kl_s
         struct kl_mail_link link = {.token.purpose = slot.purpose};
         enum kl_rc rc =
             now_us < slot.expires_us ? kl_mail_link_get(NULL, b, &slot.link, arena, &link, err) : KL_E_NOT_FOUND;
-        KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+        KL_TRY(kl_ignore_missing(rc));
         key = rc == KL_E_NOT_FOUND ? slot.key : key;
     }
     if (key.len == 0) {
@@ -247,7 +247,7 @@ static enum kl_rc read_guesses(
     *ret = (struct guesses){.key = key};
     enum kl_rc rc = kl_auth__get(s, b, kl_auth__key_view(&ret->key), &record, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
 
     int64_t now_us = kl_clock_wall_us();

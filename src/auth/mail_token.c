@@ -251,7 +251,7 @@ static enum kl_rc check_pause(
         return kl_fail(
             err, KL_E_RATE_LIMIT, "an email of the same kind was sent to this address too recently; try again later");
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Stores the record of an anonymous user's sign-up under one of the ANONYMOUS_MAILS keys that limit such emails per
@@ -281,7 +281,7 @@ static enum kl_rc merge_request(struct kl_batch *b, const struct kl_auth__key *k
     struct kl_buf record = {0};
     enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(key), arena, &before, &details, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     if (t->user_exists && kl_slice_eq(before.user, t->user) && t->sent_us < before.expires_us) {
         before.password_hash = t->password_hash.len > 0 ? t->password_hash : before.password_hash;
@@ -307,7 +307,7 @@ static enum kl_rc check_flow_pause(struct kl_batch *b, const struct kl_auth__key
     struct details details;
     enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(key), arena, &before, &details, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     const struct kl_auth__key token_key = with_suffix(address_key_of(t), 't', (const unsigned char *)details.hash.ptr);
     return check_pause(b, &token_key, t->sent_us, arena, err);
@@ -558,7 +558,7 @@ enum kl_rc kl_pending_signup_get(struct kl_kv *s, struct kl_batch *b, struct kl_
     enum kl_rc rc = read_token(s, b, kl_auth__key_view(&key), arena, &t, &details, err);
     bool is_pending = rc == KL_OK && kl_clock_wall_us() < end_us(&t, &details);
     *ret = is_pending ? (struct kl_mail_link){t, details.mail} : (struct kl_mail_link){0};
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 enum kl_rc kl_magic_link_is_pending(
@@ -570,7 +570,7 @@ enum kl_rc kl_magic_link_is_pending(
         const struct kl_auth__key key = request_key(&t);
         struct details details;
         enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(&key), arena, &t, &details, err);
-        KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+        KL_TRY(kl_ignore_missing(rc));
         *ret |= rc == KL_OK && kl_clock_wall_us() < t.expires_us;
     }
     return KL_OK;
@@ -641,7 +641,7 @@ enum kl_rc kl_address_claim_add(struct kl_batch *b, const struct kl_mail_token *
     struct kl_arena *arena, struct kl_err *err) {
     struct kl_address_claim before;
     enum kl_rc rc = kl_address_claim_get(b, t->email, arena, &before, err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    KL_TRY(kl_ignore_missing(rc));
     bool same_user = rc != KL_OK || kl_slice_eq(before.user, t->user);
     bool same_metadata = rc != KL_OK || (same_user && kl_slice_eq(before.metadata, metadata));
     const struct claim claim = {.email = t->email,

@@ -226,7 +226,7 @@ enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct 
 
     bool is_superseded = rc == KL_OK; /* assumed for a used token whose session has no record */
     rc = kl_auth__login_is_superseded(t, b, claims, &is_superseded, err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    KL_TRY(kl_ignore_missing(rc));
     if (is_superseded) {
         kl_tokens_revoke(t, b, claims);
         return kl_fail(err, KL_E_INVALID_CREDENTIALS,
@@ -272,5 +272,5 @@ enum kl_rc kl_used_token_expire(struct kl_batch *b, struct kl_slice key, int64_t
         kl_batch_del(b, KL_CF_META, key);
     }
     kl_buf_deinit(&bytes);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }

@@ -42,9 +42,7 @@ enum kl_rc kl_self_deleted_add(struct kl_batch *b, const struct kl_user *u, stru
     struct kl_auth__key address, user;
     kl_auto_buf value = {0};
     enum kl_rc rc = read_entry(b, address_key(u->email, &address), &value, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     struct kl_reader r;
     kl_reader_init(&r, kl_buf_view(&value));
     if (rc == KL_OK && (int64_t)kl_read_le64(&r) > u->deleted_us) {
@@ -71,7 +69,7 @@ enum kl_rc kl_self_deleted_remove(struct kl_batch *b, struct kl_slice id, struct
     if (rc == KL_OK && kl_slice_eq(kl_slice_from(kl_buf_view(&value), TIME_BYTES), id)) {
         kl_batch_del(b, KL_CF_META, kl_buf_view(&address));
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 enum kl_rc kl_self_deleted_find(

@@ -349,7 +349,7 @@ static enum kl_rc zero_keys(
     KL_ASSERT(user.len > 0);
     enum kl_rc rc = get(k, b, name_of(OWNER, user, &owner), &ids, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     for (kl_reader_init(&r, kl_buf_view(&ids)); r.ptr != r.end;) {
         struct kl_crypto_key_id id = read_id(&r);
@@ -463,7 +463,7 @@ enum kl_rc kl_encryption_state_get(
     *ret = (struct kl_encryption_state){.conversions = kl_keyset_status(kl_kv_keys(k->store)).accepts_plaintext};
     enum kl_rc rc = get(k, b, name_of(STATE, KL_S(""), &name), &record, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     kl_reader_init(&r, kl_buf_view(&record));
     ret->conversions = kl_read_be64(&r);
@@ -506,9 +506,7 @@ static enum kl_rc get_old_root(
 enum kl_rc kl_root_keys_load(struct kl_user_keys *k, struct kl_err *err) {
     struct kl_crypto_key root;
     enum kl_rc rc = get_old_root(k, NULL, &root, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     return get_current_root(k, NULL, &root, err);
 }
 
@@ -574,7 +572,7 @@ enum kl_rc kl_keyring_locations_get(struct kl_user_keys *k, struct kl_keyring_lo
     memset(ret, 0, sizeof(*ret));
     enum kl_rc rc = get(k, NULL, name_of(KEYRING, KL_S(""), &name), &record, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     kl_reader_init(&r, kl_buf_view(&record));
     struct kl_slice current = kl_read_lstr(&r), previous = kl_read_lstr(&r);

@@ -127,6 +127,9 @@ struct kl_slice kl_err_field(const struct kl_err *err, enum kl_err_field field);
 /* Returns the message without its label and its appended detail. The result is borrowed from err. */
 struct kl_slice kl_err_primary_message(const struct kl_err *err);
 
+/* Returns rc, or KL_OK if rc is KL_E_NOT_FOUND. Use it where a missing item is not an error. */
+static inline enum kl_rc kl_ignore_missing(enum kl_rc rc) { return rc == KL_E_NOT_FOUND ? KL_OK : rc; }
+
 /* Evaluates expr, and returns its result code from the enclosing function unless it is KL_OK. */
 #define KL_TRY(expr)                                                                                                   \
     do {                                                                                                               \

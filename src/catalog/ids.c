@@ -24,7 +24,7 @@ static enum kl_rc read_counter(struct kl_batch *batch, uint64_t *ret, struct kl_
         }
     }
     kl_buf_deinit(&value);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 enum kl_rc kl_catalog_id_limit(struct kl_kv *s, uint64_t *ret, struct kl_err *err) {

@@ -245,7 +245,7 @@ enum kl_rc kl_commit_log_applied_seq(struct kl_kv *s, struct kl_snapshot *snap, 
         rc = decode_applied(p.value, &at, ret, err);
         kl_pinned_release(&p);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* ---- recovery at startup ---- */
@@ -254,9 +254,7 @@ enum kl_rc kl_commit_log_recover(struct kl_commit_log *l, uint16_t shard, int64_
     KL_ASSERT(shard < MAX_SHARDS);
     struct kl_position at;
     enum kl_rc rc = read_applied(l->store, false, &at, &l->applied_seq, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
 
     /* Nothing is replayed here, because kl_kv_open has recovered the store. A store that has applied a log keeps its
      * last _seq in the APPLIED record instead of the shard's, so either may be the higher one. */

@@ -32,9 +32,7 @@ enum kl_rc kl_format_get(struct kl_kv *s, unsigned *ret, struct kl_err *err) {
 enum kl_rc kl_format_load(struct kl_kv *s, bool clustered, struct kl_err *err) {
     unsigned format = KL_FORMAT_BASELINE;
     enum kl_rc rc = kl_format_get(s, &format, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     kl_format_use(clustered ? format : kl_format_newest());
     return KL_OK;
 }

@@ -33,7 +33,7 @@ static enum kl_rc check_unused(
         kl_err_hint(err, "Remove that link with ALTER USER ... DROP IDENTITY, or erase that user.");
         return KL_E_EXISTS;
     }
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    KL_TRY(kl_ignore_missing(rc));
 
     const struct kl_oidc *providers = kl_tokens_providers(w->engine->options.tokens);
     rc = kl_oidc_own_account(providers, batch, identity, &w->scratch, &holder, err);
@@ -42,7 +42,7 @@ static enum kl_rc check_unused(
         kl_err_hint(err, "To link it, erase that account with DROP USER ... IMMEDIATELY, and wait for the erasure.");
         return KL_E_EXISTS;
     }
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    KL_TRY(kl_ignore_missing(rc));
     kl_err_clear(err);
     return KL_OK;
 }

@@ -565,9 +565,7 @@ static enum kl_rc hash_password(struct user_stmt *u, struct kl_err *err) {
     unsigned wait_s;
     bool creates = u->stmt->bound.plan->kind == KL_PLAN_CREATE_USER;
     enum kl_rc rc = kl_user_get(e->options.store, p->id, u->run->request->arena, &now, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     if ((rc == KL_OK) == creates) {
         /* The user already exists (CREATE) or does not exist (ALTER); the writer thread reports that error. */
         return KL_OK;

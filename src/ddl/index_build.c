@@ -181,7 +181,7 @@ static enum kl_rc is_live(const struct applying *a, const struct kl__built_entry
     if (rc == KL_OK) {
         return KL_E_NOT_FOUND;
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 static const struct kl_key *entry_key(const struct kl__built_entry *en, struct kl_key *out) {
@@ -203,7 +203,7 @@ static enum kl_rc check_entry(void *ctx, const struct kl__built_entry *en, struc
     if (rc == KL_OK && owner != seq_of(en)) {
         return kl__index_fail_duplicate(a->build->t, a->build->ix, err);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Adds the sorted run to the shard's batch, or else each entry whose row still exists. */

@@ -361,9 +361,7 @@ static enum kl_rc verify_batch(struct kl__account_hook *hook, struct kl__writer 
     for (size_t i = f->n_rows; i-- > 0;) {
         struct kl_user u;
         enum kl_rc rc = kl_user_get_in_batch(batch, kl_slice_str(f->rows[i]->id), &w->scratch, &u, err);
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+        KL_TRY(kl_ignore_missing(rc));
         kl_autofree struct kl__account_row *old = f->rows[i];
         if (rc == KL_OK && !kl__is_erased(w->engine, u.id)) {
             f->rows[i] = row_for_fill(&u);

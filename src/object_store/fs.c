@@ -435,10 +435,10 @@ static enum kl_rc fs_remove(
         }
         close(parent);
     }
-    if (rc == KL_OK || rc == KL_E_NOT_FOUND) {
+    if (kl_ignore_missing(rc) == KL_OK) {
         prune(b, path);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* ---- listing ---- */
@@ -507,7 +507,7 @@ static enum kl_rc walk_prefix(struct walk *w, const char *prefix, struct kl_err 
     const char *name;
     enum kl_rc rc = open_parent(w->blob, prefix, TO_REMOVE, &fd, &name, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     kl_buf_puts(&w->path, prefix);
     rc = walk_dir(w, fd, err);
@@ -534,7 +534,7 @@ enum kl_rc kl_object_store__fs_directories(struct kl_object_store *b, const char
     const char *name;
     enum kl_rc rc = open_parent(b, "", TO_REMOVE, &fd, &name, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
 
     kl_auto_buf names = {0};

@@ -213,7 +213,7 @@ enum kl_rc kl_oidc_own_account(const struct kl_oidc *o, struct kl_batch *b, stru
         if (rc == KL_OK && belongs_to(ret, identity.issuer, arena)) {
             return KL_OK;
         }
-        KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+        KL_TRY(kl_ignore_missing(rc));
     }
     return KL_E_NOT_FOUND;
 }

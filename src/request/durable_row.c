@@ -47,9 +47,7 @@ static enum kl_rc record_content(struct kl_durable_row *row, struct kl__writer *
     SHA256((const unsigned char *)row->write->body.ptr, row->write->body.len, digest);
 
     enum kl_rc rc = kl_batch_get(batch, KL_CF_DEAD, kl_key_view(&key), &w->value, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     if (rc == KL_OK && kl__idempotency_decode(kl_buf_view(&w->value), &stored_digest, &stored_appends) &&
         kl_slice_cmp(stored_appends, kl_key_view(&appends)) >= 0) {
         /* A record in the pending batch is not proof, because that commit may still fail. */
@@ -89,9 +87,7 @@ static enum kl_rc apply_reserve(struct kl__cmd *c, struct kl__writer *w, struct 
     struct kl_durable_stream existing;
     in.batch = s->batch;
     enum kl_rc rc = kl__durable_get(&in, x->path, &existing, &c->err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     bool exists = rc == KL_OK && !kl__durable_has_ended(&existing, kl_clock_wall_us());
     if ((exists && !x->restart) || kl__is_erased_since(w->engine, x->session->user, x->begun_ns)) {
         return kl_fail(&c->err, KL_E_UNCHANGED, "the stream or its user has changed concurrently");
@@ -100,9 +96,7 @@ static enum kl_rc apply_reserve(struct kl__cmd *c, struct kl__writer *w, struct 
     struct kl_key key;
     struct kl_slice digest, id;
     rc = find_reservation(x, w, s, &key, &c->err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     if (rc == KL_OK && kl__idempotency_decode(kl_buf_view(&w->value), &digest, &id) &&
         kl_slice_eq(digest, kl_slice(row->digest, sizeof(row->digest))) && kl_parse_u64(id, &row->read.id)) {
         return KL_OK;

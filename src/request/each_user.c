@@ -171,7 +171,7 @@ static enum kl_rc visit_account(struct each_user *x, struct kl_iter *it, struct 
     if (x->plan->kind != KL_PLAN_INSERT) {
         enum kl_rc rc = find_partition(x, user.id, err);
         if (rc != KL_OK) {
-            return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+            return kl_ignore_missing(rc);
         }
     }
     if (!may_write) {

@@ -269,7 +269,7 @@ static enum kl_rc find_record(const struct kl__run *r, const struct record *of, 
                              : kl_kv_get(r->engine->options.store, NULL, KL_CF_DEAD, key, &stored, err);
     *ret_response = KL_SLICE_NONE;
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     if (!in_batch) {
         kl_buf_clear(tmp);
@@ -455,9 +455,7 @@ static enum kl_rc apply_fetch(struct kl__cmd *c, struct kl__writer *w, struct kl
     struct kl_slice key = kl_key_view(&f->record.key), digest, response;
     KL_TRY(kl__fence_shard(c->engine, f->record.shard, NULL, NULL, &c->err));
     enum kl_rc rc = kl_batch_get(s->batch, KL_CF_DEAD, key, &w->value, &c->err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
 
     bool exists = rc == KL_OK && kl__idempotency_decode(kl_buf_view(&w->value), &digest, &response);
     if (exists && !kl_slice_eq(digest, kl_slice(f->record.digest, KL__DIGEST_BYTES))) {
@@ -868,9 +866,7 @@ static enum kl_rc apply_claim(struct kl__cmd *c, struct kl__writer *w, struct kl
     struct kl_buf rec = {0};
     struct kl_slice digest, response;
     enum kl_rc rc = kl_batch_get(s->batch, KL_CF_DEAD, kl_key_view(&of->key), &w->value, &c->err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     if (rc == KL_OK && kl__idempotency_decode(kl_buf_view(&w->value), &digest, &response) &&
         !kl_slice_eq(digest, kl_slice((const char *)of->digest, KL__DIGEST_BYTES))) {
         return kl_fail(&c->err, KL_E_KEY_REUSED, REUSED);
@@ -928,9 +924,7 @@ static enum kl_rc remove_old(struct kl__cmd *c, struct kl__writer *w, struct kl_
         if (rc == KL_OK && !kl__idempotency_decode(kl_buf_view(&w->value), &digest, &response)) {
             kl_batch_del(s->batch, KL_CF_DEAD, key);
         }
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+        KL_TRY(kl_ignore_missing(rc));
     }
     return KL_OK;
 }

@@ -81,9 +81,7 @@ static enum kl_rc check_position(const struct kl__import_position *p, uint64_t w
     struct kl__import_position now = {0};
     struct kl_slice key = kl_key_view(&p->key);
     enum kl_rc rc = kl_batch_get(s->batch, KL_CF_DEAD, key, &w->value, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     struct kl_slice stored = rc == KL_OK ? kl_buf_view(&w->value) : KL_SLICE_NONE;
     KL_TRY(kl__writer_track_read(w, s, KL_CF_DEAD, key, stored, err));
     memcpy(now.request_digest, p->request_digest, sizeof(now.request_digest));

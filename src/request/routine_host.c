@@ -693,7 +693,7 @@ static enum kl_rc user_exists(
     if (rc == KL_E_NOT_FOUND) {
         kl_err_clear(err);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x) {

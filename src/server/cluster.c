@@ -217,9 +217,7 @@ enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_kv
 enum kl_rc kl_server_check_store(const struct kl_server *s, struct kl_err *err) {
     struct kl_position at;
     enum kl_rc rc = kl_commit_log_applied(s->store, &at, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     if (!kl_server_is_clustered(s->config) && (rc == KL_OK || data_dir_has(s->config, "raft/base"))) {
         return kl_fail(err, KL_E_INVALID_INPUT,
             "the data directory %s belongs to a cluster node; restore the previous value of cluster.peers",

@@ -707,7 +707,7 @@ static enum kl_rc print_digest(struct kl_kv *store, struct kl_err *err) {
         printf("digest %.*s at log index %llu\n", KL_FMT(kl_buf_view(&digest)), (unsigned long long)at.index);
     }
     kl_buf_deinit(&digest);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Opens the data directory, and returns the options that a check needs. */

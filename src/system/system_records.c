@@ -211,7 +211,7 @@ static enum kl_rc put_listed_user(struct kl__sys *r, struct kl_slice entry, stru
         rc = kl__sys_user(r, kl_buf_view(&key), record.value, err);
         kl_pinned_release(&record);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Returns the current record's next row, or reads records until one of them has a row. */

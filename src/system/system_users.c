@@ -42,7 +42,7 @@ enum kl_rc kl__sys_session(struct kl__sys *r, struct kl_slice key, struct kl_sli
     struct kl_login login;
     enum kl_rc rc = kl_login_read(r->engine->options.tokens, key, value, &login, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     return session_row(r, &login);
 }

@@ -412,7 +412,7 @@ static enum kl_rc skip_removed(struct merge_scan *l, struct span *s, uint64_t of
     } else {
         s->from = rc == KL_OK ? m.offset : s->to;
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Reads the timestamp of a partition's next message, skipping erased and unreadable messages. */

@@ -302,7 +302,7 @@ enum kl_rc kl_topic_add_coverage(
     struct kl_progress *p;
     enum kl_rc rc = kl_topic__lock_group(ts, op, &s, &p, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     bool covers_message = kl_progress_last_held(p, op->consumer, op->offset) != UINT64_MAX;
     bool names_message = op->offset < KL_MAX(p->next, p->untracked_end);

@@ -161,7 +161,7 @@ static enum kl_rc read_log_record(
     enum kl_rc rc = kl_kv_get(ts->store, NULL, KL_CF_META, kl_buf_view(&key), &p, err);
     kl_buf_deinit(&key);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     bool bad = !kl_topic__log_decode(p.value, l);
     kl_pinned_release(&p);

@@ -45,9 +45,7 @@ static enum kl_rc find_first(struct kl_topic_log *ts, const struct kl_topic *t, 
         struct kl_topic__stored m;
         enum kl_rc rc = kl_topic__find_stored(
             ts, t->id, (struct kl_delivery){.offset = mid, .partition = partition}, false, &m, err);
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+        KL_TRY(kl_ignore_missing(rc));
         /* Treat a corrupt message as within the bounds, because retaining too much is safer. */
         if (rc == KL_OK &&
             (m.is_corrupt || (m.head.timestamp_ms >= bounds.since_ms && m.head.at >= bounds.bytes_before))) {

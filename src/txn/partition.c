@@ -154,9 +154,7 @@ static enum kl_rc add_entry(struct kl__workspace *ws, const struct kl__txn_parti
     const struct kl_key *key, struct kl_err *err) {
     kl_auto_pinned stored = {0};
     enum kl_rc rc = kl_kv_get(ws->engine->options.store, ws->snap, cf, kl_key_view(key), &stored, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     return kl__writer_add_read(&ws->writer, kl__writer_shard(&ws->writer, p->scope.shard), cf, kl_key_view(key),
         rc == KL_OK ? stored.value : KL_SLICE_NONE, err);
 }

@@ -12,9 +12,7 @@ static enum kl_rc add_for_each_partition(
     enum kl_rc all = KL_E_NOT_FOUND;
     for (op.partition = 0; op.partition < op.topic->options.partitions; op.partition++) {
         enum kl_rc rc = kl__topic_add(w, &op, err);
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+        KL_TRY(kl_ignore_missing(rc));
         all = rc == KL_OK ? KL_OK : all;
     }
     return all;

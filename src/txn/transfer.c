@@ -185,9 +185,7 @@ static enum kl_rc read_keys(struct kl__workspace *ws, struct kl_reader *in, stru
 
         struct kl_pinned stored = {0};
         enum kl_rc rc = kl_kv_get(ws->engine->options.store, ws->snap, cf, key, &stored, err);
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+        KL_TRY(kl_ignore_missing(rc));
         bool is_same = rc == KL_OK ? existed && kl_slice_eq(stored.value, value) : !existed;
         kl_pinned_release(&stored);
         if (!is_same) {

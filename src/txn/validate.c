@@ -403,9 +403,7 @@ static enum kl_rc validate_keys(struct validation *l, struct kl_snapshot *snap, 
         kl_auto_pinned stored = {0};
         enum kl_rc rc = snap == NULL ? kl_batch_get(kl__shard(e, k->shard)->batch, k->cf, k->key, &l->tmp, err)
                                      : kl_kv_get(e->options.store, snap, k->cf, k->key, &stored, err);
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+        KL_TRY(kl_ignore_missing(rc));
 
         /* A primary key entry contains its row's _seq, so it changes with every update of the row. */
         struct kl_slice value = snap == NULL ? kl_buf_view(&l->tmp) : stored.value;

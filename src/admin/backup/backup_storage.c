@@ -156,7 +156,7 @@ static enum kl_rc object_exists(struct remote *r, const char *name, bool *ret, s
     uint64_t bytes;
     enum kl_rc rc = kl_object_store_size(r->blob, object_of(r, name, object), &bytes, &r->until, err);
     *ret = rc == KL_OK;
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 static enum kl_rc on_first_object(void *ctx, const struct kl_object_store_item *item, struct kl_err *err) {

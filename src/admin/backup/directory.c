@@ -352,7 +352,7 @@ enum kl_rc kl_backup_remove(const struct kl_backup_rules *r, const char *path, s
     if (rc == KL_OK) {
         rmdir(full_path);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 enum kl_rc kl_backup_remove_if_created_by(

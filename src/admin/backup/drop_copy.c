@@ -69,7 +69,7 @@ static enum kl_rc check_no_mark(struct kl_engine *e, struct kl_slice key, const 
     kl_auto_pinned mark = {0};
     enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, key, &mark, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE, "%s", message);
     kl_err_hint(err, "If no server needs the files, stop this one, and delete its directory in each storage.");

@@ -214,7 +214,7 @@ enum kl_rc kl__backup_add_owner(const struct kl__backup_run *run, struct kl_slic
     kl_secret struct kl_buf id = {0};
     enum kl_rc rc = kl__backup_owner_id(run->engine, run->snap, name, &id, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     kl_map_put(&x->owners, name, x);
     return put_key_record(x, KL__KEY_OF_OWNER, name, &id, err);

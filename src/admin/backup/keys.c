@@ -96,9 +96,7 @@ enum kl_rc kl__backup_keys_get(
     if (page == NULL) {
         kl_secret struct kl_buf stored = {0};
         enum kl_rc rc = k->store != NULL ? kl_key_page_get(k->store, id.page, &stored, err) : KL_E_NOT_FOUND;
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+        KL_TRY(kl_ignore_missing(rc));
         if (rc != KL_OK && copy == NULL) {
             return kl__backup_fail_page(id.page, err);
         }

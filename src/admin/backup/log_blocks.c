@@ -207,7 +207,7 @@ static enum kl_rc put_owner(struct writing *w, struct kl_slice name, struct kl_e
     if (rc == KL_OK) {
         append_key_record(w, NULL, KL__KEY_OF_OWNER, name, &id);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Appends the current operation if it changes a definition that restore/replay.c restores. */

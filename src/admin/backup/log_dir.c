@@ -178,7 +178,7 @@ enum kl_rc kl__log_files(
     const struct kl_object_store_visitor visitor = {add_file, &l};
     enum kl_rc rc = f->peer.node != 0 ? kl__peer_list_log(&f->peer, &visitor, err)
                                       : kl_object_store_list(f->blob, f->prefix, &visitor, &f->until, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+    if (kl_ignore_missing(rc) != KL_OK) {
         free(l.all);
         return rc;
     }
@@ -282,7 +282,7 @@ enum kl_rc kl__log_save_file(struct kl__log_dir *f, const struct kl_file_column_
     uint64_t bytes;
     enum kl_rc rc = kl_object_store_size(f->blob, log_path, &bytes, &f->until, err);
     rc = rc == KL_E_NOT_FOUND ? copy_content(f, file, false, err) : rc;
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 enum kl_rc kl__log_restore_file(struct kl__log_dir *f, const struct kl_file_column_record *file, struct kl_err *err) {
@@ -293,7 +293,7 @@ enum kl_rc kl__log_verify_file(const char *backup, const struct kl_file_column_r
     kl_autofree char *prefix = kl_xprintf("%s/data/" KL_BACKUP__LOG "/", backup);
     kl_autofree char *path = path_of_content(prefix, file);
     enum kl_rc rc = verify_content(file, path, err);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* ---- records ---- */

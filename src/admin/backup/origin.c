@@ -197,7 +197,7 @@ static enum kl_rc pause_shared_schedules(struct kl__restore_run *run, struct kl_
     for (size_t i = 0; i < run->shared_schedules.n; i++) {
         struct kl_backup_schedule s;
         enum kl_rc rc = kl_backup_schedule_get(batch, run->shared_schedules.items[i].name, &run->arena, &s, err);
-        KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+        KL_TRY(kl_ignore_missing(rc));
         if (rc == KL_OK && kl__schedule_origin(&h, &s) == 0) {
             s.paused = true;
             kl_backup_schedule_put(batch, &s);

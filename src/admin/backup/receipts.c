@@ -70,7 +70,7 @@ static enum kl_rc next_unknown(struct kl_engine *e, struct kl_reader *r, struct 
         struct kl_pinned own;
         enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, *ret_key, &own, err);
         if (rc != KL_OK) {
-            return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+            return kl_ignore_missing(rc);
         }
         kl_pinned_release(&own);
     }
@@ -106,7 +106,7 @@ static enum kl_rc write_file(const struct update *u, const struct kl_backup_sche
     kl__auto_schedule_files f = {.engine = e};
     enum kl_rc rc = kl__schedule_files_open(&f, &u->location.rules, backup, SUFFIX, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc; /* the first backup there causes another update */
+        return kl_ignore_missing(rc); /* the first backup there causes another update */
     }
 
     const struct kl_deadline until = {kl__deadline_in(WRITE_MS), &e->stopping};

@@ -200,7 +200,7 @@ enum kl_rc kl__schedule_each_backup(struct kl_engine *e, const struct kl_backup_
         kl_autofree char *dir = kl_xprintf("%.*s", (int)(x.prefix.len - s->name.len - 1), f.path);
         rc = kl_object_store_list(f.blob, dir, &(struct kl_object_store_visitor){visit_manifest, &x}, until, err);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Inserts the backup of the time c->now_us into the list, which has space for one more. */

@@ -524,9 +524,7 @@ static enum kl_rc open_cluster(struct kl_engine *e, struct kl_raft_options *opti
 
     /* A crash may have taken the store back to an earlier position. Raft delivers the later entries again. */
     enum kl_rc rc = kl_commit_log_applied(e->options.store, &e->replication.applied, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     options->has_data = rc == KL_E_NOT_FOUND;
     options->applied = e->replication.applied;
     options->ops = &ops;

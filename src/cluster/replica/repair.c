@@ -140,7 +140,7 @@ static enum kl_rc fetch_referenced_file(
     struct kl_pinned record;
     enum kl_rc rc = kl_kv_get(e->options.store, snap, cf, key, &record, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     const struct kl__file_reference n = kl__file_of_record(cf, key, record.value, &r->arena);
     kl_pinned_release(&record);

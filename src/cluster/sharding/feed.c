@@ -24,8 +24,7 @@
 
 enum kl_rc kl__feed_current(struct kl_engine *e, struct kl__feed_position *ret, struct kl_err *err) {
     *ret = (struct kl__feed_position){0};
-    enum kl_rc rc = kl__feed_position_at(e, NULL, ret, err);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(kl__feed_position_at(e, NULL, ret, err));
 }
 
 enum kl_rc kl__feed_contains(struct kl_engine *e, struct kl__feed_position at, bool *ret, struct kl_err *err) {

@@ -55,7 +55,7 @@ static enum kl_rc read_catalog(
         kl_batch_put(out, KL_CF_META, NEXT_KEY_RECORD, next.value);
         kl_pinned_release(&next);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Responds with the next page of a pull, or with the catalog if `pull` is NULL. */

@@ -33,7 +33,7 @@ static enum kl_rc get_receipt(struct kl_engine *e, struct kl_slice key, uint64_t
     *ret = 0;
     enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, key, &stored, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     kl_reader_init(&r, stored.value);
     *ret = kl_read_le64(&r);

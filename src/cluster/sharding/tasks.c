@@ -129,7 +129,7 @@ static enum kl_rc put_record(struct kl_engine *e, struct kl_batch *b, void *ctx,
     } else if (rc == KL_OK &&
                kl_slice_eq(kl_slice_from(pin.value, NUMBER_END), kl_slice_from(kl_buf_view(&value), NUMBER_END))) {
         x->number = old.number;
-    } else if (rc == KL_OK || rc == KL_E_NOT_FOUND) {
+    } else if (kl_ignore_missing(rc) == KL_OK) {
         rc = KL_OK;
         kl_batch_put(b, KL_CF_META, record_key(kl_slice_str(q->job->id), &key), kl_buf_view(&value));
         for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {

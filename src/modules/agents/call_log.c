@@ -109,7 +109,7 @@ static enum kl_rc get_numbers(struct log *l, struct kl_slice key, uint64_t *numb
     struct kl_reader r;
     enum kl_rc rc = kl_batch_get(l->batch, KL_CF_DEAD, key, l->tmp, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     kl_reader_init(&r, kl_buf_view(l->tmp));
     bool known = kl_read_u8(&r) == FORMAT;
@@ -304,7 +304,7 @@ enum kl_rc kl__call_restore(
         put_call(&l, &c);
         close_log(&l);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* ---- reading ---- */

@@ -229,7 +229,7 @@ enum kl_rc kl_connector__status_get(
     enum kl_rc rc =
         kl_kv_get(store, NULL, KL_CF_META, key_of(KL_META_CONNECTOR_STATUS, kl_slice_str(name), key), &record, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     kl_reader_init(&r, record.value);
     uint8_t format = kl_read_u8(&r);
@@ -263,9 +263,7 @@ static enum kl_rc read_for_commit(const struct kl_connector *c, struct kl_batch 
         rc = decode_stored(name, kl_buf_view(&record), arena, ret, err);
     }
     kl_buf_deinit(&record);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     if (rc == KL_E_NOT_FOUND || ret->id != c->id ||
         (c->direction != KL_CONNECTOR_OUTGOING &&
             (ret->version != c->version || !kl_slice_eq_str(kl_slice_str(ret->position), c->position)))) {

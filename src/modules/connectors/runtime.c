@@ -220,7 +220,7 @@ static enum kl_rc start_runner(void *ctx, const struct kl_connector *c, struct k
     }
     if (rc != KL_OK || run->connector.state != KL_CONNECTOR_RUNNING) {
         runner_free(r);
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     kl_map_put(&all->runners, name, r);
     run->pending.status.held = 0; /* each run tries these messages again */

@@ -165,9 +165,7 @@ static enum kl_rc remove_expired(struct kl__cmd *c, struct kl__writer *w, struct
     in.batch = shard->batch;
     for (size_t i = 0; i < x->n && !kl__is_erased(w->engine, in.scope.user); i++) {
         enum kl_rc rc = kl__durable_get(&in, x->paths[i], &s, &c->err);
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+        KL_TRY(kl_ignore_missing(rc));
         if (rc == KL_OK && kl__durable_has_ended(&s, kl_clock_wall_us())) {
             KL_TRY(kl__durable_remove(&in, x->paths[i], &s, &c->err));
         }

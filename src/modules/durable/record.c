@@ -270,7 +270,7 @@ enum kl_rc kl__durable_get_usage(
     kl_key_pk(&key, &in->scope, KL_STREAMS_ID, KL_S("u"));
     *ret = (struct kl__durable_usage){0};
     enum kl_rc rc = get_pair(in, &key, &ret->streams, &ret->bytes, err);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 enum kl_rc kl__durable_bytes(

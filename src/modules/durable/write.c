@@ -278,9 +278,7 @@ static enum kl_rc create_stream(struct write_state *w) {
     struct kl_durable_write *x = w->write;
     struct kl_durable_stream *s = w->stream;
     enum kl_rc rc = kl__durable_get(&w->in, x->path, s, w->err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     bool is_live = rc == KL_OK && !kl__durable_has_ended(s, w->now_us);
     if (is_live && !x->restart) {
         KL_TRY(check_delegation(w));
@@ -330,9 +328,7 @@ static enum kl_rc check_producer(struct write_state *w, bool *ret_is_new) {
     x->producer_state = (struct kl_durable_producer){.id = p->id, .epoch = p->epoch};
     enum kl_rc rc = kl__durable_get_producer(&w->in, w->stream->id, &x->producer_state, w->err);
     *ret_is_new = rc == KL_E_NOT_FOUND;
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     if (p->epoch < x->producer_state.epoch) {
         return REFUSE(w, STALE_EPOCH, "stale Producer-Epoch: the producer's current epoch is %llu",
             (unsigned long long)x->producer_state.epoch);

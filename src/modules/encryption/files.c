@@ -261,7 +261,7 @@ static enum kl_rc switch_segment(
     scoped_buf stored = {0}, record = {0};
     enum kl_rc rc = kl_batch_get(s->batch, KL_CF_SEG, item->key, &stored, err);
     if (rc != KL_OK || !kl_slice_eq(kl_buf_view(&stored), item->record)) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     struct kl_segment segment = item->segment;
     segment.path = item->path;
@@ -287,7 +287,7 @@ static enum kl_rc switch_upload(
     kl_file_column_key(&key, &item->scope, item->table->id, id);
     enum kl_rc rc = kl_batch_get(s->batch, KL_CF_IDX, kl_key_view(&key), &stored, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     KL_TRY(kl_file_column_decode(kl_buf_view(&stored), id, &f, err));
     if (!kl_slice_eq_str(f.path, item->old.path) || !kl_slice_eq_str(f.storage_id, item->old.storage_id)) {

@@ -494,9 +494,7 @@ enum kl_rc kl__encryption_status(struct kl_engine *e, struct kl__encryption_stat
     }
     KL_TRY(kl_encryption_state_get(e->options.user_keys, NULL, &state, err));
     enum kl_rc rc = kl_root_key_export(e->options.user_keys, &(uint64_t){0}, &root, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
 
     const struct kl_keyset_status store = kl_keyset_status(kl_kv_keys(e->options.store));
     const struct kl_keyset_status log = kl_keyset_status(e->cluster != NULL ? kl_raft_keys(e->cluster) : NULL);

@@ -336,7 +336,7 @@ enum kl_rc kl__file_open_content(struct kl_engine *e, struct kl_open_file *f, st
         f->about.storage_id.ptr, f->about.path.ptr, kl_file_column_stored_size(&f->about), f->about.checksum};
     f->engine = e;
     enum kl_rc rc = kl__replica_ensure(e, &file, NULL, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) { /* a missing file is reported when it is read */
+    if (kl_ignore_missing(rc) != KL_OK) { /* a missing file is reported when it is read */
         return note_corruption(f, rc, err);
     }
     KL_TRY(kl__archive_open(e, f->about.storage_id.ptr, &f->storage, err));

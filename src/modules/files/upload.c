@@ -207,7 +207,7 @@ static enum kl_rc choose_dir(const struct kl__writer *w, struct kl__shard *s, st
     kl_buf_deinit(&value);
     f->sub = kl_slice_str(
         kl_arena_printf(x->arena, "f%04llu", (unsigned long long)n / w->engine->options.files.files_per_dir + 1));
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Sets the file's storage and builds its path from the partition's directory, the file's subdirectory and its stored

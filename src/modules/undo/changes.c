@@ -68,15 +68,13 @@ static enum kl_rc each_by_token(struct kl__undo *u, struct kl__history_reader *h
         KL_TRY(kl__undo_check_stop(u));
         enum kl_rc rc = kl__change_next(h, after, u->scratch, &c, u->err);
         if (rc != KL_OK) {
-            return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+            return kl_ignore_missing(rc);
         }
         bool matches = is_by_token(u, &h->scope, &c);
         *found |= matches;
         if (matches && c.undone_by != 0) {
             rc = kl__change_find(h, c.undone_by, u->scratch, &undo, u->err);
-            if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-                return rc;
-            }
+            KL_TRY(kl_ignore_missing(rc));
             matches = rc == KL_OK && is_by_token(u, &h->scope, &undo);
         }
         if (matches) {
@@ -93,7 +91,7 @@ static enum kl_rc visit_by_id(struct kl__undo *u, struct kl__history_reader *h, 
     struct kl__change_record c;
     enum kl_rc rc = kl__change_find(h, u->call->plan->change, &u->arena, &c, u->err);
     if (rc != KL_OK || !kl__change_is_visible(s, &h->scope, &c)) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     if (u->ws != NULL && !is_own_token(s, &c)) {
         return kl_fail(u->err, KL_E_PERMISSION_DENIED,

@@ -263,7 +263,7 @@ static enum kl_rc read_current(struct kl__undo *u, struct kl__undo_row *r) {
         rc = KL_E_NOT_FOUND;
     }
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
 
     rc = kl__dml_get_row(d, current.seq, &current.bytes);

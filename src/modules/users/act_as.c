@@ -27,9 +27,7 @@ enum kl_rc kl__act_as_since(struct kl_engine *e, struct kl_session *s, struct kl
     enum kl_rc rc = kl_user_get(e->options.store, target, arena, &u, err);
     bool dropped = rc == KL_OK && u.deleted_us != 0 && (u.deleted_us <= since_us || kl__is_erased(e, target));
     bool exists = rc == KL_OK && !dropped;
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     kl_err_clear(err);
     /* An unauthorized actor gets the same error for an unknown name as for an account with the role `user`. */
     rc = kl_auth_may_act_as(s->user, s->role, acts_for, target, exists ? u.role : KL_ROLE_USER, err);

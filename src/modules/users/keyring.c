@@ -129,8 +129,7 @@ static void dir_close(struct dir *d) {
 /* Reads a file into an unused buffer, which stays empty if the file does not exist. */
 static enum kl_rc dir_get(struct dir *d, uint64_t id, const char *suffix, struct kl_buf *out, struct kl_err *err) {
     kl_buf_init(out, FILE_BYTES);
-    enum kl_rc rc = kl_object_store_get(d->blob, path_of(d, id, suffix), NULL, out, next_deadline(d), err);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(kl_object_store_get(d->blob, path_of(d, id, suffix), NULL, out, next_deadline(d), err));
 }
 
 /* Fails if another node may be the leader, because that node may have destroyed keys that this one still has. */

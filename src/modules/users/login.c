@@ -385,7 +385,7 @@ static enum kl_rc check_login(struct op_run *r) {
     struct kl_err err;
     bool is_root = kl_slice_eq_str(op->user, "root");
     enum kl_rc rc = kl_user_get(r->engine->options.store, op->user, op->arena, u, &op->err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+    if (kl_ignore_missing(rc) != KL_OK) {
         return internal_error(op, rc);
     }
     bool exists = rc == KL_OK && u->deleted_us == 0;
@@ -491,7 +491,7 @@ static enum kl_rc find_by_email(struct op_run *r) {
     if (rc == KL_E_NOT_FOUND) {
         rc = kl_user_by_email(r->engine->options.store, NULL, op->email, op->arena, &op->record, &op->err);
     }
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+    if (kl_ignore_missing(rc) != KL_OK) {
         return internal_error(op, rc);
     }
     kl_err_clear(&op->err);

@@ -37,7 +37,7 @@ static enum kl_rc init_root_password(struct kl_engine *e, struct kl_err *err) {
     enum kl_rc rc = kl_commit_log_applied(e->options.store, &applied, err);
     if (rc != KL_OK || applied.index > 0) {
         /* a store without an applied log position holds the data of a former standalone server */
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
 
     char hash[KL_PASSWORD_HASH_MAX];
@@ -108,9 +108,7 @@ static enum kl_rc apply_user(struct kl__replicated *r, const struct kl_op *op, s
     struct kl_slice id = kl_slice_from(op->key, 1);
     struct kl_user old, now = {0};
     enum kl_rc rc = kl_user_get(r->engine->options.store, id, r->scratch, &old, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     if (op->value.ptr != NULL) {
         KL_TRY(kl_user_decode(id, op->value, &now, err));
     }

@@ -222,7 +222,7 @@ static enum kl_rc check_signup(struct kl__signup *x) {
             x->signup_hashes[0] = t.password_hash;
             rc = kl_mail_token_requested(o->store, NULL, &t, op->arena, &x->change.cmd.err);
             x->signup_hashes[1] = kl_slice_eq(t.password_hash, x->signup_hashes[0]) ? KL_SLICE_NONE : t.password_hash;
-            return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+            return kl_ignore_missing(rc);
         }
     }
     return KL_OK;

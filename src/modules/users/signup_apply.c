@@ -175,7 +175,7 @@ static enum kl_rc erase_predecessor(
     enum kl_rc rc = kl_self_deleted_find(s->batch, email, &w->scratch, &old, &x->change.cmd.err);
     x->has_predecessor = rc == KL_OK;
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     if (kl__is_erased(w->engine, old.id)) {
         x->is_postponed = kl_cat_account_table(w->cat) != NULL && x->polls < ERASURE_POLLS_MAX;
@@ -491,7 +491,7 @@ static enum kl_rc apply_signup_link(
         enum kl_rc rc =
             kl_user_by_email(NULL, s->batch, t->email, &w->scratch, &(struct kl_user){0}, &x->change.cmd.err);
         KL_TRY(rc == KL_OK ? kl__signup_reject_token(x) : KL_OK);
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
 
     struct kl_slice hash = t->password_hash, metadata = details->metadata;
@@ -580,7 +580,7 @@ static enum kl_rc find_link(struct kl__signup *x, struct kl__writer *w, struct k
     KL_TRY(kl_pending_signup_get(NULL, s->batch, t->email, &w->scratch, &ret->pending, err));
     rc = kl_address_claim_get(s->batch, t->email, &w->scratch, &ret->claim, err);
     ret->has_claim = rc == KL_OK;
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Uses a link, and returns its account after confirming the sign-up or the new address, if any. */

@@ -125,7 +125,7 @@ enum kl_rc kl__signup_select_flow(struct kl__signup *x, struct kl__writer *w, st
     enum kl_rc rc = details->is_applied || kl_slice_eq(details->requester, op->address)
                         ? KL_E_NOT_FOUND
                         : kl_waiting_flow_get(s->batch, t, op->address, &w->scratch, &flow_id, &x->change.cmd.err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    KL_TRY(kl_ignore_missing(rc));
     if (rc == KL_OK) {
         struct kl_reader r;
         kl_reader_init(&r, flow_id);
@@ -193,7 +193,7 @@ enum kl_rc kl__signup_send_signup_link(struct kl__signup *x, struct kl__writer *
 
     struct kl_user holder;
     enum kl_rc rc = kl_user_by_email(NULL, s->batch, op->email, &w->scratch, &holder, &x->change.cmd.err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    KL_TRY(kl_ignore_missing(rc));
     KL_TRY(kl__signup_send_mail(x, w, s, rc == KL_OK ? NULL : "confirm", &t));
     return rc == KL_OK && op->kind == KL_SIGNUP_EMAIL ? kl__signup_send_reset(x, w, s, "exists", &holder) : KL_OK;
 }
@@ -201,9 +201,7 @@ enum kl_rc kl__signup_send_signup_link(struct kl__signup *x, struct kl__writer *
 enum kl_rc kl__signup_send_recovery(struct kl__signup *x, struct kl__writer *w, struct kl__shard *s) {
     struct kl_user holder;
     enum kl_rc rc = kl_user_by_email(NULL, s->batch, x->op->email, &w->scratch, &holder, &x->change.cmd.err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     return kl__signup_send_reset(x, w, s, "reset", rc == KL_OK ? &holder : NULL);
 }
 
@@ -211,9 +209,7 @@ enum kl_rc kl__signup_send_change(
     struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const struct kl_user *u) {
     struct kl_user holder;
     enum kl_rc rc = kl_user_by_email(NULL, s->batch, x->op->email, &w->scratch, &holder, &x->change.cmd.err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     struct kl_mail_token t = {.purpose = KL_MAIL_CHANGE,
         .email = x->op->email,
         .user = rc == KL_OK ? KL_SLICE_NONE : u->id,
@@ -228,7 +224,7 @@ enum kl_rc kl__signup_send_magic_link(struct kl__signup *x, struct kl__writer *w
     struct kl_user holder;
     bool may_create = x->op->link.may_create && w->engine->options.signup.allow_signup;
     enum kl_rc rc = kl_user_by_email(NULL, s->batch, t.email, &w->scratch, &holder, &x->change.cmd.err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    KL_TRY(kl_ignore_missing(rc));
     if (rc == KL_OK && kl__signup_may_open(&holder)) {
         t.user = holder.id;
         t.user_exists = true;

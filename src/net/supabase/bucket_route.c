@@ -290,7 +290,7 @@ static enum kl_rc find_incarnation(
     }
     enum kl_rc rc = kl_user_get(o->store, q->user, &r->arena, ret_account, err);
     q->incarnation = rc == KL_OK ? kl_user_incarnation(ret_account) : -1;
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Replaces the visitor's session with that of a signed URL's creator, who must still have access to this API. */

@@ -71,7 +71,7 @@ static enum kl_rc has_dead_rows(const struct kl__partition *p, bool *ret, struct
     struct kl_iter_options o = {.cf = KL_CF_DEAD, .prefix = kl_key_view(&prefix), .snap = p->snap};
     enum kl_rc rc = kl_kv_has(p->engine->options.store, &o, err);
     *ret = rc == KL_OK;
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 enum kl_rc kl__archived_rows(const struct kl__partition *p, uint64_t *ret, struct kl_err *err) {

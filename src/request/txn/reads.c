@@ -48,7 +48,7 @@ static void note_key(struct kl__txn *x, const struct kl_bound *b) {
     if (rc == KL_OK && !none) {
         rc = kl__workspace_reads_key(x->ws, p->table, user, key, &ignored);
     }
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+    if (kl_ignore_missing(rc) != KL_OK) {
         kl__workspace_reads(x->ws, p->table, user);
     }
     kl_arena_rewind(scratch, mark);

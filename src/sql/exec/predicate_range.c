@@ -66,9 +66,7 @@ static enum kl_rc eval_list(struct range_context *w, const struct kl_predicate_r
     }
     for (size_t i = 0; i < d->n_in; i++) {
         enum kl_rc rc = column_value(w, d->in[i], &ret->in[ret->n_in], &exact);
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+        KL_TRY(kl_ignore_missing(rc));
         ret->n_in += rc == KL_OK && !ret->in[ret->n_in].null;
     }
     if (ret->n_in == 0) {

@@ -50,7 +50,7 @@ enum kl_rc kl__indexed_from(struct kl_engine *e, struct kl_snapshot *snap, int64
     enum kl_rc rc = kl_kv_get(e->options.store, snap, KL_CF_DEAD, kl_key_view(&key), &stored, err);
     if (rc != KL_OK) {
         *ret_id = INT64_MAX;
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     rc = decode_indexed_from(stored.value, ret_id, err);
     kl_pinned_release(&stored);
@@ -91,9 +91,7 @@ static enum kl_rc apply_backfill(struct kl__cmd *c, struct kl__writer *w, struct
     if (rc == KL_OK) {
         rc = decode_indexed_from(kl_buf_view(&w->value), &before, &c->err);
     }
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
 
     kl_auto_batch *keys = kl_batch_new(w->engine->options.store); /* a batch cannot be written while it is iterated */
     int64_t from = before;
@@ -116,5 +114,5 @@ enum kl_rc kl__by_user_backfill(struct kl_engine *e, struct kl_err *err) {
         kl__awaited_init(&step, e, KL_SHARD_SHARED, apply_backfill);
         rc = kl__awaited_end(&step, kl__cmd_post(&step.cmd), err);
     }
-    return rc == KL_E_END || rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return rc == KL_E_END || kl_ignore_missing(rc);
 }

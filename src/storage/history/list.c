@@ -27,7 +27,7 @@ static enum kl_rc advance_side(const struct kl__change_list *l, struct side *s, 
         }
     } while (rc == KL_OK && !kl__change_is_visible(l->session, &s->reader.scope, &s->next));
     s->next.id = rc == KL_OK ? s->next.id : INT64_MAX;
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Emits one row of system.changes. `parts` contains the commit's change record from each scope. */
@@ -124,9 +124,7 @@ static enum kl_rc verify_table(struct kl__history_reader *h, struct kl__change_r
         return rc;
     }
     rc = kl__history_start(h->engine, NULL, c.tables->id, &start_us, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     return c.at_us > start_us
                ? kl_fail(err, KL_E_CORRUPT, "rows of change %lld are missing from the history", (long long)c.id)
                : KL_OK;
@@ -147,7 +145,7 @@ static enum kl_rc verify_records(struct kl__history_reader *h, struct kl_arena *
             KL_TRY(verify_table(h, c, i, err));
         }
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 enum kl_rc kl__history_verify(

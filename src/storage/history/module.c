@@ -42,7 +42,7 @@ static enum kl_rc observe_scope(void *ctx, const struct kl_scope *scope, struct 
     int64_t id;
     enum kl_rc rc = kl__record_before(&h, KL_PROVISIONAL_SEQ, &id, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     KL_TRY(kl__record_decode(kl_iter_value(h.records), id, NULL, &last, err));
     int64_t known_us = e->last_change_us;
@@ -57,7 +57,7 @@ static enum kl_rc observe_table(struct kl_engine *e, uint32_t table, struct kl_e
     enum kl_rc rc = kl__history_start(e, NULL, table, &start_us, err);
     known_us = KL_MAX(known_us, start_us);
     e->last_change_us = KL_MAX(known_us, rewritten_us);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Sets the floor of a standalone server's timestamps. The ids are a safe floor, but can be ahead of a correct clock.

@@ -61,7 +61,7 @@ static enum kl_rc read_mark(struct kl__history_reader *h, int64_t id, int64_t *r
     enum kl_rc rc = kl_kv_get(h->engine->options.store, h->snap, KL_CF_DEAD, kl_key_view(&key), &mark, err);
     *ret = 0;
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     *ret = mark.value.len == sizeof(id) ? kl_key_row_seq(mark.value) : 0;
     kl_pinned_release(&mark);
@@ -182,9 +182,7 @@ enum kl_rc kl__changes_until(struct kl__history_reader *h, int64_t timestamp_us,
             *ret_seq = rc == KL_OK ? id - 1 : *ret_seq;
             if (tries_neighbor && low < high) {
                 rc = kl__record_before(h, high, &from, err);
-                if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-                    return rc;
-                }
+                KL_TRY(kl_ignore_missing(rc));
                 high = rc == KL_OK && from >= low && from < high ? from + 1 : low;
             }
         }

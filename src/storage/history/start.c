@@ -90,7 +90,7 @@ enum kl_rc kl__history_partition_start(struct kl_engine *e, struct kl_snapshot *
     kl__hold_key(&key, scope, table, 0);
     *ret_us = 0;
     enum kl_rc rc = read_time(e, snap, &key, ret_us, err);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 enum kl_rc kl__history_rewritten_at(
@@ -99,7 +99,7 @@ enum kl_rc kl__history_rewritten_at(
     kl__rewrite_key(&key, table);
     *ret_us = 0;
     enum kl_rc rc = read_time(e, snap, &key, ret_us, err);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Returns true if the new definition adds a NOT NULL constraint or changes the primary key. The history must then

@@ -127,7 +127,7 @@ static enum kl_rc apply_raise(struct kl__cmd *c, struct kl__writer *w, struct kl
     if (rc == KL_OK && start_us < r->start_us) {
         kl__history_put_start(shard->batch, r->table, r->start_us);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Advances the start of the table's history to its retention limit, so that queries reject earlier timestamps. Call
@@ -137,7 +137,7 @@ static enum kl_rc raise_start(struct sweep *s, const struct kl_table *t, struct 
     int64_t start_us;
     enum kl_rc rc = kl__history_start(s->engine, NULL, t->id, &start_us, err);
     if (rc != KL_OK || start_us >= r.start_us || !kl__owns_global_data(s->engine)) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     kl__awaited_init(&r.awaited, s->engine, KL_SHARD_META, apply_raise);
     return kl__awaited_end(&r.awaited, kl__cmd_post(&r.awaited.cmd), err);
@@ -191,7 +191,7 @@ static enum kl_rc find_expired(struct sweep *s, struct kl__history_reader *h, co
         }
         *ret_upto = has_entries ? c.last_seq : *ret_upto;
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Returns KL_OK if a table that is not in the catalog has a cleanup record, which means that a restore is loading it or
@@ -266,7 +266,7 @@ static enum kl_rc sweep_records(struct sweep *s, struct kl__history_reader *h, i
     int64_t id;
     enum kl_rc rc = kl__record_before(h, first == INT64_MAX ? first : first + 1, &id, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     int64_t end = first == INT64_MAX ? id + 1 : id;
     kl__record_key(&from, &h->scope, 0);
@@ -454,7 +454,7 @@ enum kl_rc kl__history_erase_actors(
         rc = erase_record(&s, h.records, id, users, err);
     }
     kl__history_reader_deinit(&h);
-    rc = rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    rc = kl_ignore_missing(rc);
     const struct kl_map_entry *en;
     for (size_t it = 0; rc == KL_OK && (en = kl_map_next(users, &it)) != NULL;) {
         rc = erase_index_keys(&s, kl_slice(en->key, en->key_len), err);

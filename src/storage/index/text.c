@@ -78,7 +78,7 @@ enum kl_rc kl__text_read_state(
     *ret = (struct kl__text_state){0};
     if (rc != KL_OK) {
         kl_buf_deinit(&copy);
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
 
     kl_reader_init(&r, p->batch != NULL ? kl_buf_view(&copy) : value.value);
@@ -346,9 +346,7 @@ enum kl_rc kl__text_open(struct kl_engine *e, const struct kl_scan *scan, const 
         if (rc == KL_OK && found->upto > 0) {
             return kl__scan_ranges_or_found(e, scan, path, ev, found, ret, err);
         }
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+        KL_TRY(kl_ignore_missing(rc));
         return kl__open_path(e, scan, path, ev, NULL, ret, err);
     }
 

@@ -113,7 +113,7 @@ static enum kl_rc count_exact(struct search *s, uint64_t *ret, struct kl_err *er
         enum kl_rc rc = kl__text_find(s->engine, &s->scan, exact->search, &s->ev, &s->words, err);
         s->words.upto = rc == KL_OK ? s->words.upto : 0;
         *ret = s->words.upto > 0 ? s->words.n : UINT64_MAX;
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     return count_entries(s, KL_NEAREST_MIN_BATCH, ret, err);
 }

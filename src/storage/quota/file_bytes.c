@@ -35,9 +35,7 @@ static enum kl_rc count_uploaded(
     struct kl__shard *s, const struct kl_key *k, uint64_t size, int sign, struct kl_err *err) {
     uint64_t sum;
     enum kl_rc rc = read_sum(s, k, &sum, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     sum = adjust_sum(sum, size, sign);
     if (sum > 0) {
         put_sum(s, k, sum);
@@ -55,7 +53,7 @@ static enum kl_rc update_totals(struct kl__shard *s, const struct kl_scope *scop
     kl_file_column_key_bytes(&k, scope, table);
     enum kl_rc rc = read_sum(s, &k, &sum, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     put_sum(s, &k, adjust_sum(sum, f->size, sign));
     if (f->uploader.len == 0) {
@@ -114,7 +112,7 @@ static enum kl_rc bytes_in(struct kl__shard *s, const struct kl_scope *scope, ui
         kl_file_column_key_uploaded(&k, scope, table, user);
     }
     rc = read_sum(s, &k, ret, err);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 enum kl_rc kl__files_bytes(

@@ -28,7 +28,7 @@ static enum kl_rc is_shared(struct kl__writer *w, struct kl__shard *s, const str
     for (kl_iter_seek_first(it); rc == KL_OK && !*ret && kl_iter_valid(it); kl_iter_next(it)) {
         rc = read_record(w, s, scope, table, kl_file_column_key_last(kl_iter_key(it)), &other, err);
         *ret = rc == KL_OK && kl_slice_eq(other.path, f->path);
-        rc = rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        rc = kl_ignore_missing(rc);
     }
     return kl_iter_end(it, rc, err);
 }
@@ -58,7 +58,7 @@ enum kl_rc kl__file_forget(struct kl__writer *w, struct kl__shard *s, const stru
     }
     enum kl_rc rc = read_record(w, s, scope, table, id, &f, err);
     if (rc != KL_OK || (only_new && !f.is_new)) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     kl_file_column_key_content(&k, scope, table, f.sha256, id);
     kl_batch_del(s->batch, KL_CF_IDX, kl_key_view(&k));
@@ -136,7 +136,7 @@ static enum kl_rc disown_file(
     }
     enum kl_rc rc = read_record(w, s, x->scope, x->table, id, &f, err);
     if (rc != KL_OK || kl_map_get(x->users, f.uploader) == NULL) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     KL_TRY(kl__files_count(s, x->scope, x->table, &f, -1, err));
     f.uploader = KL_SLICE_NONE;

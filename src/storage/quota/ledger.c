@@ -274,7 +274,7 @@ enum kl_rc kl__ledger_read(struct kl__ledger *l, const struct kl__writer *w, str
             kl_pinned_release(&record);
         }
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 void kl__ledger_write(const struct kl__ledger *l) {

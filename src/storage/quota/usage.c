@@ -229,7 +229,7 @@ static enum kl_rc measure_history(struct kl__ledger *found, const struct kl_dead
     kl_arena_deinit(&arena);
     kl__history_reader_deinit(&h);
     kl_snapshot_release(e->options.store, h.snap);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Returns true if a measurement of all tables replaces entries like this one. Deleted rows and writes are not measured,

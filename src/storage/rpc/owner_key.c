@@ -60,7 +60,7 @@ enum kl_rc kl__owner_aliases(struct kl_engine *e, struct kl_slice user, struct k
     struct kl_user_keys *keys = e->options.user_keys;
     enum kl_rc rc = keys != NULL ? kl_user_key_ids(keys, NULL, user, &ids, err) : KL_E_NOT_FOUND;
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     struct kl_reader r;
     kl_reader_init(&r, kl_buf_view(&ids));
@@ -85,5 +85,5 @@ enum kl_rc kl__owner_alias(
     if (rc == KL_OK) {
         format_alias(id, ret);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }

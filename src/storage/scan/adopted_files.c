@@ -52,9 +52,8 @@ static enum kl_rc sweep_partitions(
     int len = slash != NULL ? (int)(slash + 1 - pattern.data) : 0;
     kl_autofree char *prefix = kl_xprintf("%s%.*s", x.inherited->name, len, pattern.data);
     x.pattern = pattern.data;
-    enum kl_rc rc =
-        kl_object_store_list(x.blob, prefix, &(struct kl_object_store_visitor){delete_if_matching, &x}, x.until, err);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(
+        kl_object_store_list(x.blob, prefix, &(struct kl_object_store_visitor){delete_if_matching, &x}, x.until, err));
 }
 
 /* Deletes the users' exports from one location. */

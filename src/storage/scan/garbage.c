@@ -258,7 +258,7 @@ static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct k
     }
     enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, f->key, &record, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     kl_pinned_release(&record);
 
@@ -280,7 +280,7 @@ static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct k
     if (rc == KL_E_TIMEOUT) {
         return KL_E_IO; /* to the callers, KL_E_TIMEOUT means that a reader still uses the file */
     }
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+    if (kl_ignore_missing(rc) != KL_OK) {
         /* KL_E_NOT_FOUND means that the storage was dropped, so its files cannot be removed */
         return rc;
     }

@@ -210,9 +210,7 @@ static enum kl_rc add_bounded(struct builder *b, size_t n_cols, size_t n_bounds)
     for (size_t i = 0; i < n_bounds; i++) {
         const struct kl_access_bound *x = &b->arm->bounds[i];
         enum kl_rc rc = x->op == KL_BOUND_NOT_NULL ? KL_OK : apply_bound(b, n_cols, x, &r.keys);
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+        KL_TRY(kl_ignore_missing(rc));
         b->entries->exact &= rc == KL_OK;
         narrowed |= rc == KL_OK && (x->op != KL_BOUND_NOT_NULL || b->index);
     }

@@ -41,7 +41,7 @@ enum kl_rc kl__database_id(struct kl_engine *e, uint64_t *ret, struct kl_err *er
     *ret = 0;
     enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, KL__DATABASE_ID_KEY, &found, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     rc = decode_id(found.value, ret, err);
     kl_pinned_release(&found);
@@ -92,7 +92,7 @@ static enum kl_rc check_not_dropped(struct kl_engine *e, struct kl_err *err) {
     struct kl_pinned found;
     enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, kl_slice(fate_key, sizeof(fate_key)), &found, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     rc = check_fate(found.value, KL__FATE_SUCCESSOR, err);
     kl_pinned_release(&found);

@@ -444,7 +444,7 @@ enum kl_rc kl__visit_row_at(
         return rc;
     }
     if (rc != KL_E_NOT_FOUND || !kl__may_have_segments(p->engine, p->table->id)) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
 
     rc = kl__cold_is_dead(p, seq, err);
@@ -456,7 +456,7 @@ enum kl_rc kl__visit_row_at(
         rc = visit(ctx, bytes, seq, err);
         kl_block_release(block);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 struct count {

@@ -262,7 +262,7 @@ enum kl_rc kl__scan_point(struct kl_engine *e, const struct kl_scan *scan, const
     s->base.source.fill = s->needs_row ? s->base.source.fill : NULL;
 
     enum kl_rc rc = key != NULL ? find_row(e, scan, key, cache, s, err) : KL_OK;
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+    if (kl_ignore_missing(rc) != KL_OK) {
         point_close(&s->base.source);
         return rc;
     }
@@ -292,7 +292,7 @@ static enum kl_rc find_for_rescan(struct point_scan *s, const struct kl_val *key
     }
     enum kl_rc rc = kl__entries_find(r->entries, kl_buf_view(&pk), &entry, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
 
     if (s->needs_row && entry.row.ptr == NULL) {

@@ -275,7 +275,7 @@ static enum kl_rc includes_user(const struct users_scan *s, struct kl_slice id, 
     enum kl_role role;
     enum kl_rc rc = kl_user_role_at(s->partition.engine->options.store, s->partition.snap, id, &role, err);
     *ret = rc == KL_OK && kl_auth_may_act_as(reader->account, reader->role, reader->acts_for, id, role, NULL) == KL_OK;
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Moves to the next partition that has hot or archived rows and is included. Returns KL_E_END if there is none. */

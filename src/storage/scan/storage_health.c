@@ -105,10 +105,10 @@ static enum kl_rc probe_and_list(
     KL_TRY(kl__archive_open(e, s->id, &open, err));
     enum kl_rc rc = kl_object_store_size(kl__archive_blob(open), "kalamdb-is-it-there", &bytes, &until, err);
     kl__archive_close(e, open);
-    if (rc == KL_OK || rc == KL_E_NOT_FOUND) { /* a slow listing does not make the storage unreachable */
+    if (kl_ignore_missing(rc) == KL_OK) { /* a slow listing does not make the storage unreachable */
         *ret_searched = kl__restored_copies_refresh(e, s, &until, &(struct kl_err){0}) == KL_OK;
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Probes a storage, and records whether the search for restored copies has succeeded. */

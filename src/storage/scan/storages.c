@@ -311,9 +311,7 @@ enum kl_rc kl__archive_storage(struct kl_engine *e, const struct kl_table *t, st
     struct kl_user u = {.storage_id = KL_SLICE_NONE};
     if (t->options.use_user_storage) {
         enum kl_rc rc = kl_user_get(e->options.store, user, arena, &u, err);
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+        KL_TRY(kl_ignore_missing(rc));
     }
     const char *id = u.storage_id.len > 0 ? u.storage_id.ptr : t->options.storage_id;
     *ret = kl_arena_printf(arena, "%s", kl_tag_storage_of_user(user, id));

@@ -214,9 +214,7 @@ enum kl_rc kl__audience_restrict(
     struct kl__audience *a, struct kl_engine *e, struct kl_slice user, struct kl_err *err) {
     enum kl_role role = KL_ROLE_USER; /* a backend may act for a user that has no account */
     enum kl_rc rc = kl_user_role_at(e->options.store, NULL, user, &role, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
 
     /* These are the rules of kl_auth_may_act_as. A service account may act for users and for itself. */
     if (role > KL_ROLE_USER && !kl_slice_eq(a->owner, user)) {

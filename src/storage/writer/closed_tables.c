@@ -119,7 +119,7 @@ enum kl_rc kl__table_reopen(struct kl_engine *e, struct kl_batch *batch, struct 
         if (rc == KL_E_NOT_FOUND) {
             rc = delete_unless_reopened(e, batch, kl_table_key(KL_META_RESTORED, t->id, key), err);
         }
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
 
     kl_auto_buf record = {0};

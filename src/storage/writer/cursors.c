@@ -59,7 +59,7 @@ static enum kl_rc read_floor(struct kl_engine *e, struct kl_snapshot *snap, enum
     kl_auto_pinned p = {0};
     enum kl_rc rc = kl_kv_get(e->options.store, snap, KL_CF_META, record_key(record, table, key), &p, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
 
     struct kl_reader r;
@@ -176,7 +176,7 @@ static enum kl_rc read_history(struct kl_engine *e, int64_t *ret_seq, int64_t *r
     *ret_seq = *ret_log_id = 0;
     enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, record_key(GLOBAL, 0, key), &p, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
 
     struct kl_reader r;
@@ -238,7 +238,7 @@ static enum kl_rc read_gaps(struct kl_engine *e, struct kl_snapshot *snap, struc
     *ret = (struct gaps){.open_after = NO_GAP};
     enum kl_rc rc = kl_kv_get(e->options.store, snap, KL_CF_META, record_key(GAPS, 0, key), &p, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
 
     struct kl_reader r;
@@ -269,7 +269,7 @@ static enum kl_rc mark_copied_id(struct kl_batch *batch, struct kl_err *err) {
     if (rc == KL_OK) {
         kl_batch_put(batch, KL_CF_META, KL__COPIED_ID_KEY, KL__IDENTITY_MARK);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Commits the gaps with a sync, which also makes all earlier commits durable. The ids of later runs exceed `seq`. */

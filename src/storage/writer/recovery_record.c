@@ -59,5 +59,5 @@ enum kl_rc kl__recovery_record_get(const struct kl_engine *e, struct kl__recover
         rc = kl__recovery_record_decode(stored.value, ret, err);
         kl_pinned_release(&stored);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }

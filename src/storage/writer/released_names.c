@@ -39,7 +39,7 @@ enum kl_rc kl__name_changed_type_at(struct kl_engine *e, const struct kl_table *
     *ret = 0;
     enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, kl_slice(key.bytes, sizeof(key.bytes)), &stored, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
 
     struct kl_reader r;

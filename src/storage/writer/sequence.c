@@ -121,9 +121,7 @@ static enum kl_rc load(struct kl_engine *e, struct kl__counter *c, const struct 
     struct kl_pinned record;
     int64_t first_id = e->first_id;
     enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_IDX, key_of(c), &record, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     c->at = (struct kl__counter_position){.value = s->first};
     if (rc == KL_OK) {
         read_record(c, record.value, &c->at);

@@ -340,7 +340,7 @@ enum kl_rc kl__tag_map_read(struct kl_kv *s, struct kl_snapshot *snap, struct kl
     struct kl_pinned record;
     enum kl_rc rc = kl_kv_get(s, snap, KL_CF_META, kl_slice(tag_map_key, sizeof(tag_map_key)), &record, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     kl_buf_slice(out, record.value);
     kl_pinned_release(&record);

@@ -39,7 +39,7 @@ static enum kl_rc load_position(struct kl__walk *walk, struct kl_err *err) {
     enum kl_rc rc = kl_kv_get(
         walk->engine->options.store, NULL, KL_CF_META, position_key(walk->kind, walk->number, &key), &record, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     walk->is_saved = true;
     kl_reader_init(&r, record.value);

@@ -77,9 +77,7 @@ static void put_connector(struct kl__dump *d, const struct kl_connector *c) {
 static enum kl_rc add_topic(struct kl__dump *d, const struct kl_topic *t, struct kl_err *err) {
     struct kl_connector c;
     enum kl_rc rc = kl_connector_get(d->rows->catalog->engine->options.store, t->qualified, &d->rows->arena, &c, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     kl_err_clear(err);
 
     const struct kl_table *table = rc == KL_OK ? source_table(d->cat, &c) : NULL;

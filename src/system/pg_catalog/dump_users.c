@@ -126,7 +126,7 @@ static enum kl_rc add_job(void *ctx, const struct kl__cron_job *job, struct kl_e
     enum kl_role role;
     enum kl_rc rc = kl_user_role_at(d->rows->catalog->engine->options.store, NULL, job->user, &role, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc; /* a dump omits dropped users */
+        return kl_ignore_missing(rc); /* a dump omits dropped users */
     }
 
     kl_buf_puts(d->text, "SELECT cron.alter_job(cron.schedule(");

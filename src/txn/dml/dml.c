@@ -473,7 +473,7 @@ static enum kl_rc delete_for_new_key(struct kl__dml *d, struct kl_slice old_byte
     if (rc == KL_OK) {
         return kl__dml_fail_duplicate_key(d, key, vals);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const struct kl_row_view *old,

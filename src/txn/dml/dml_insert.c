@@ -269,9 +269,7 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
     /* The lookup reads through the batch, so it also finds keys that are not committed yet. In a workspace, it misses
      * those that others commit after the snapshot, which validation detects. */
     enum kl_rc rc = d->table->n_pk > 0 ? find_key(in, &by_key) : KL_E_NOT_FOUND;
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
 
     /* A duplicate primary key remains an error if ON CONFLICT names another index that has no match. */
     if (c != NULL && (rc = find_conflict(in, by_key, &seq)) != KL_E_NOT_FOUND) {

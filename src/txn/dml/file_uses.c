@@ -26,7 +26,7 @@ static enum kl_rc find_file(struct kl__dml *d, int64_t id, struct kl_file_column
     struct kl_key k;
     kl_file_column_key(&k, &d->scope, d->table->id, id);
     enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_IDX, kl_key_view(&k), &d->writer->idx, d->err);
-    if (rc == KL_OK || rc == KL_E_NOT_FOUND) {
+    if (kl_ignore_missing(rc) == KL_OK) {
         /* add the file's record to the read set, because an unreferenced file may be deleted at any time */
         KL_TRY(kl__writer_track_read(d->writer, d->shard, KL_CF_IDX, kl_key_view(&k),
             rc == KL_OK ? kl_buf_view(&d->writer->idx) : KL_SLICE_NONE, d->err));
@@ -85,7 +85,7 @@ static enum kl_rc check_file_access(
         struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
         KL_TRY(next_use(d, f->id, &use));
         enum kl_rc rc = is_visible(d, i, kl_file_column_key_last(kl_key_view(&use)), &seen);
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        if (kl_ignore_missing(rc) != KL_OK) {
             /* KL_E_NOT_FOUND is not an error here: the entry that records a dropped column's use of the file can
              * outlive its row. */
             return rc;
@@ -308,7 +308,7 @@ static enum kl_rc share_content(struct kl__dml *d, struct kl_file_column_record 
     }
     kl_file_column_key_content(&own, &d->scope, d->table->id, f->sha256, f->id);
     kl_batch_put(d->shard->batch, KL_CF_IDX, kl_key_view(&own), KL_SLICE_NONE);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Marks a new file as referenced when the first row references it, so that the next startup does not delete it. */
@@ -352,9 +352,7 @@ enum kl_rc kl__files_row_added(struct kl__dml *d, const struct kl_val *vals, int
             kl_batch_put_seq(d->shard->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE, KL_SEQ_IN_KEY);
             rc = is_file && f.is_new ? mark_referenced(d, &f) : KL_OK;
         }
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+        KL_TRY(kl_ignore_missing(rc));
     }
     return KL_OK;
 }

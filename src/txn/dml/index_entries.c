@@ -195,9 +195,7 @@ static enum kl_rc move_entry(struct kl__dml *d, const struct kl_index *ix, const
             KL_TRY(kl__dml_lock_existing(d, KL_CF_IDX, &is.key, KL_LOCK_DUPLICATE));
             return kl__dml_fail_unique(d, ix, vals);
         }
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+        KL_TRY(kl_ignore_missing(rc));
     }
     if (is.sole && !same) {
         KL_TRY(kl__dml_lock(d, d->table, KL_CF_IDX, &is.key, KL_LOCK_UPDATE));

@@ -98,7 +98,7 @@ static enum kl_rc check_referenced(struct kl__row_filter *f, struct row *row, st
         KL_TRY(kl_cat_reference(f->ownership.cat, by.child, by.key, &r, err));
         if (by.child->id != f->target->id && build_key(f, row, &r, r.parent_cols, &entry)) {
             enum kl_rc rc = kl__parent_find(f->erasure.engine->options.store, NULL, NULL, &entry, err);
-            KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+            KL_TRY(kl_ignore_missing(rc));
             row->may_be_kept |= rc == KL_OK;
         }
     }

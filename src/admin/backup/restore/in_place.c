@@ -145,9 +145,7 @@ static enum kl_rc bind_plans(struct replace *r, struct kl_cat *cat, struct kl_er
 static enum kl_rc track_key(struct replace *r, const struct kl_key *k, struct kl_err *err) {
     struct kl_slice key = kl_key_view(k);
     enum kl_rc rc = kl_batch_get(r->shard->batch, KL_CF_IDX, key, &r->writer->idx, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     struct kl_slice value = rc == KL_OK ? kl_buf_view(&r->writer->idx) : KL_SLICE_NONE;
     return kl__writer_track_read(r->writer, r->shard, KL_CF_IDX, key, value, err);
 }

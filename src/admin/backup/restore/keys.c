@@ -27,9 +27,7 @@ enum kl_rc kl__restore_key_record(
     }
     for (kl_reader_init(&r, ids); r.ptr != r.end;) {
         enum kl_rc rc = kl__backup_keys_get(&run->keys, kl__key_id_read(&r), &(struct kl_crypto_key){0}, err);
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+        KL_TRY(kl_ignore_missing(rc));
         is_destroyed &= rc != KL_OK;
     }
 

@@ -174,7 +174,7 @@ static enum kl_rc copy_mark(
     } else if (rc == KL_E_NOT_FOUND && (rc = kl_batch_get(b, KL_CF_DEAD, kl_key_view(&key), &w->value, err)) == KL_OK) {
         kl_batch_del(b, KL_CF_DEAD, kl_key_view(&key));
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 static bool is_erased(const struct kl__restore_run *run, struct kl_slice user, int64_t at_us) {

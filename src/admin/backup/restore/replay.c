@@ -364,9 +364,7 @@ static enum kl_rc commit_all(struct kl__replay *r, struct kl_err *err) {
     for (size_t i = 0; i < r->n_due; i++) {
         enum kl_rc rc = kl__log_restore_file(r->log_dir, &r->files_due[i], err);
         r->lost += rc == KL_E_NOT_FOUND;
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+        KL_TRY(kl_ignore_missing(rc));
     }
     r->n_due = 0;
     kl_arena_reset(&r->due);
@@ -431,7 +429,7 @@ static enum kl_rc put_file(struct kl__replay *r, const struct target *x, const s
         kl_pinned_release(&known);
     }
     if (rc != KL_E_NOT_FOUND || f.is_new) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     if (r->n_due == FILES_AT_ONCE) {
         KL_TRY(commit_all(r, err));

@@ -206,7 +206,7 @@ static enum kl_rc take_identities(struct job *j, struct kl_batch *batch, const s
         kl_user_put(batch, &holder);
         KL_TRY(kl__restore_list_add(&j->run, &j->changed, holder.id, KL_S(""), err));
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Gives the restored account `u` its current address and credentials if the owner of that address has expelled a
@@ -229,9 +229,7 @@ static enum kl_rc put_user(
     struct kl_user u, old, holder;
     KL_TRY(kl_user_decode(x->name, x->record, &u, err));
     enum kl_rc rc = kl_user_get_in_batch(batch, x->name, &j->run.arena, &old, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
+    KL_TRY(kl_ignore_missing(rc));
     if (rc == KL_E_NOT_FOUND || old.created_us != u.created_us) {
         kl__restore_new_account(&j->run, &u);
     } else {
@@ -258,7 +256,7 @@ static enum kl_rc put_user(
     if (rc == KL_OK && !kl_slice_eq(holder.id, u.id)) {
         rc = kl__restore_list_add(&j->run, &j->displaced, holder.id, KL_S(""), err);
     }
-    if (rc == KL_OK || rc == KL_E_NOT_FOUND) {
+    if (kl_ignore_missing(rc) == KL_OK) {
         rc = kl_user_change(batch, &u, KL_EMAIL_REASSIGN, &scratch, err);
     }
     kl_arena_deinit(&scratch);
@@ -274,7 +272,7 @@ static enum kl_rc remove_duplicate_address(
     KL_TRY(kl_user_get_in_batch(batch, user, &j->run.arena, &u, err));
     enum kl_rc rc = kl_user_by_email(NULL, batch, u.email, &j->run.arena, &holder, err);
     if (rc != KL_OK || kl_slice_eq(holder.id, user) || u.deleted_us != 0 || u.auth_type == KL_AUTH_OAUTH) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     kl_log_warn("backup", "the restore moves the email address of user \"%.*s\" to user \"%.*s\"", KL_FMT(user),
         KL_FMT(holder.id));
@@ -308,7 +306,7 @@ static enum kl_rc revoke_token(
         kl_agent_token_remove(batch, &existing);
         return kl__restore_list_add(&j->run, &j->changed, existing.user, KL_S(""), err);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 /* Drops an account or token that the log has removed, but that an earlier restore of the backup has created here. */
@@ -326,7 +324,7 @@ static enum kl_rc revoke_login(void *ctx, const struct kl__backup_definition *d,
     KL_TRY(kl_user_decode(d->name, d->base, &before, err));
     enum kl_rc rc = kl_user_get_in_batch(c->batch, d->name, &j->run.arena, &u, err);
     if (rc != KL_OK || u.created_us != before.created_us || u.deleted_us != 0) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
 
     u.deleted_us = u.updated_us = kl_clock_wall_us();

@@ -150,7 +150,7 @@ enum kl_rc kl__restore_was_done(
         kl_pinned_release(&found);
         kl__job_set_message(run->job, "Restore completed before the server stopped");
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 void kl__restore_mark_activity(const struct kl__restore_run *run, struct kl_batch *batch, size_t position) {
@@ -171,7 +171,7 @@ enum kl_rc kl__restore_read_activity_mark(struct kl__restore_run *run, struct kl
         run->activity_done = kl_read_le64(&r);
         kl_pinned_release(&found);
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 struct kl_slice kl__restore_topic_part(uint32_t topic, char ret[KL__TOPIC_PART_BYTES]) {

@@ -361,7 +361,7 @@ static enum kl_rc apply_strip_account(struct kl__cmd *c, struct kl__writer *w, s
     struct kl_user old;
     enum kl_rc rc = kl_user_get_in_batch(s->batch, x->scope.user, &w->scratch, &old, &c->err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     const struct kl_user stripped = {.id = old.id,
         .role = KL_ROLE_ANONYMOUS,

@@ -337,7 +337,7 @@ static enum kl_rc apply_expiry(struct kl__cmd *c, struct kl__writer *w, struct k
     struct kl_user u;
     enum kl_rc rc = kl_user_get_in_batch(s->batch, x->work->key.subject, &w->scratch, &u, &c->err);
     if (rc != KL_OK || u.deleted_us == 0 || kl__is_erased(w->engine, u.id)) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
     if (grace_end_s(w->engine, &u) > x->work->now_s) {
         x->work->next_s = grace_end_s(w->engine, &u);

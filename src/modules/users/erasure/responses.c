@@ -53,9 +53,7 @@ static enum kl_rc apply_erasure(struct kl__cmd *c, struct kl__writer *w, struct 
     for (kl_reader_init(&keys, kl_buf_view(&x->keys)); keys.ptr != keys.end;) {
         const struct kl_slice key = kl_read_lstr(&keys);
         enum kl_rc rc = kl_batch_get(s->batch, KL_CF_DEAD, key, &w->value, &c->err);
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+        KL_TRY(kl_ignore_missing(rc));
         if (rc == KL_OK && is_affected(x, kl_buf_view(&w->value))) {
             char erased[KL__RESPONSE_HEAD_BYTES + 1] = {KL__RESPONSE_ERASED};
             memcpy(erased + 1, w->value.data + 1, KL__RESPONSE_HEAD_BYTES - 1);

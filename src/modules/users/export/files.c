@@ -417,7 +417,7 @@ static enum kl_rc encrypt_export(void *ctx, const struct kl__export_file *f) {
         rc = kl_crypto_open_file(f->path, NULL, KL_SLICE_NONE, &reader, c->err);
     }
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        return kl_ignore_missing(rc);
     }
 
     kl_autofree char *file = kl_xprintf("%s/export-XXXXXX", e->options.temp_dir), *installed = NULL;
@@ -434,7 +434,7 @@ static enum kl_rc encrypt_export(void *ctx, const struct kl__export_file *f) {
         unlink(file);
     }
     kl_crypto_reader_free(reader);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(rc);
 }
 
 static enum kl_rc encrypt_dir(void *ctx, const char *name) {

@@ -135,7 +135,7 @@ static enum kl_rc fetch_listed(struct kl_engine *e, uint16_t node, struct kl_sli
         struct kl_slice one = kl_read_lstr(&r);
         kl_autofree char *rest = kl_xprintf("%.*s", (int)KL_MIN(one.len, KL_PEER_NAME_MAX - sizeof(KIND)), one.ptr);
         rc = fetch_export(e, node, rest, err);
-        rc = rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        rc = kl_ignore_missing(rc);
     }
     kl_buf_deinit(&list);
     return rc;

@@ -45,9 +45,8 @@ static char *object_of(const struct remote *r, const char *path, const char *suf
 
 static enum kl_rc list_objects(struct remote *r, const char *prefix,
     enum kl_rc (*each)(void *ctx, const struct kl_object_store_item *item, struct kl_err *err), struct kl_err *err) {
-    enum kl_rc rc = kl_object_store_list(
-        kl__archive_blob(r->storage), prefix, &(struct kl_object_store_visitor){each, r}, &r->until, err);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_ignore_missing(kl_object_store_list(
+        kl__archive_blob(r->storage), prefix, &(struct kl_object_store_visitor){each, r}, &r->until, err));
 }
 
 enum kl_rc kl__export_upload(
