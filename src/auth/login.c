@@ -130,7 +130,7 @@ enum kl_rc kl_auth__login_is_superseded(
 void kl_auth__login_remove(struct kl_batch *b, struct kl_slice user, const char session[33]) {
     struct key key;
     struct kl_buf id = kl_buf_on((char[SESSION_BYTES + 1]){0}, SESSION_BYTES + 1);
-    KL_ASSERT(kl_hex_decode(&id, kl_slice(session, 32)) && id.len == SESSION_BYTES);
+    KL_MUST(kl_hex_decode(&id, kl_slice(session, 32)) && id.len == SESSION_BYTES);
     make_key(&key, user, (const uint8_t *)id.data);
     kl_batch_del(b, KL_CF_META, view(&key));
 }

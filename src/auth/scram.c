@@ -42,8 +42,8 @@ static void derive_keys(struct kl_scram *v, struct kl_slice password) {
     char buffer[PREPARED_MAX];
     uint8_t salted[32], client_key[32];
     password = prepare_password(password, buffer);
-    KL_ASSERT(PKCS5_PBKDF2_HMAC(password.ptr ? password.ptr : "", (int)password.len, v->salt, sizeof v->salt,
-                  KL_SCRAM_ITERATIONS, EVP_sha256(), sizeof salted, salted) == 1);
+    KL_MUST(PKCS5_PBKDF2_HMAC(password.ptr ? password.ptr : "", (int)password.len, v->salt, sizeof v->salt,
+                KL_SCRAM_ITERATIONS, EVP_sha256(), sizeof salted, salted) == 1);
     hmac(salted, KL_S("Client Key"), client_key);
     SHA256(client_key, sizeof client_key, v->stored_key);
     hmac(salted, KL_S("Server Key"), v->server_key);

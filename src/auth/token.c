@@ -353,8 +353,8 @@ enum kl_rc kl_tokens_add_profile(
 /* Derives a key as the HMAC of the purpose string `use`. That string never equals the signed text of a token, so a
  * derived key is never a valid token signature. */
 void kl_tokens_derive(struct kl_tokens *t, const char *use, uint8_t ret[32], uint8_t ret_previous[32]) {
-    KL_ASSERT(compute_mac(t->mac, kl_slice_str(use), ret));
-    KL_ASSERT(compute_mac(t->previous_mac ? t->previous_mac : t->mac, kl_slice_str(use), ret_previous));
+    KL_MUST(compute_mac(t->mac, kl_slice_str(use), ret));
+    KL_MUST(compute_mac(t->previous_mac ? t->previous_mac : t->mac, kl_slice_str(use), ret_previous));
 }
 
 /* ---- verification ---- */
@@ -566,7 +566,7 @@ struct kl_grant kl_grant_of(const struct kl_token_claims *claims) {
     struct kl_grant g = {.rotation = claims->rotation, .epoch = claims->epoch, .role = (uint8_t)claims->role};
     char buffer[sizeof g.session + 1];
     struct kl_buf id = kl_buf_on(buffer, sizeof buffer);
-    KL_ASSERT(kl_hex_decode(&id, kl_slice_str(claims->session)) && id.len == sizeof g.session);
+    KL_MUST(kl_hex_decode(&id, kl_slice_str(claims->session)) && id.len == sizeof g.session);
     memcpy(g.session, buffer, sizeof g.session);
     return g;
 }

@@ -10,7 +10,11 @@
 /* Prints the source location and a message to standard error, and aborts the process. Any thread. */
 _Noreturn void kl_panic(const char *file, int line, const char *message);
 
+/* Aborts the process unless the condition holds. The condition only reads, so the program is the same without it. */
 #define KL_ASSERT(cond) ((cond) ? (void)0 : kl_panic(__FILE__, __LINE__, #cond))
+/* Makes a call whose effect the program needs, and aborts the process unless `succeeded`, which tests its result, is
+ * true. Use it only if neither an input nor a peer can make the call fail. */
+#define KL_MUST(succeeded) ((succeeded) ? (void)0 : kl_panic(__FILE__, __LINE__, #succeeded))
 #define KL_UNREACHABLE() kl_panic(__FILE__, __LINE__, "unreachable")
 #define KL_LEN(array) (sizeof(array) / sizeof((array)[0]))
 #define KL_MIN(a, b) ((a) < (b) ? (a) : (b))

@@ -56,7 +56,7 @@ struct kl_budget *kl_budget_new(size_t bytes, size_t user_bytes) {
     struct kl_budget *b = kl_xcalloc(1, sizeof *b);
     b->limit = bytes;
     b->user_limit = KL_MIN(user_bytes, bytes);
-    KL_ASSERT(pthread_mutex_init(&b->lock, NULL) == 0);
+    KL_MUST(pthread_mutex_init(&b->lock, NULL) == 0);
     kl_map_init(&b->holders);
     return b;
 }

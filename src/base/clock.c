@@ -10,7 +10,7 @@ static _Atomic(const struct kl_clock_ops *) current_ops;
 
 static int64_t system_ns(clockid_t id) {
     struct timespec ts;
-    KL_ASSERT(clock_gettime(id, &ts) == 0);
+    KL_MUST(clock_gettime(id, &ts) == 0);
     return (int64_t)ts.tv_sec * 1000000000 + ts.tv_nsec;
 }
 

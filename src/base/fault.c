@@ -35,7 +35,7 @@ static void parse_point(struct kl_slice text, struct point *ret) {
     char last = number.len ? number.ptr[number.len - 1] : 0;
     number.len -= last == '+' || last == '!' || last == '=';
     uint64_t failing_pass;
-    KL_ASSERT(kl_parse_u64(number, &failing_pass) && failing_pass > 0);
+    KL_MUST(kl_parse_u64(number, &failing_pass) && failing_pass > 0);
     *ret = (struct point){.failing_pass = failing_pass, .kills = last == '!', .holds = last == '='};
     ret->and_later = last == '+' || ret->holds;
     memcpy(ret->name, text.ptr, name_len);

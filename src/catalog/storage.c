@@ -262,7 +262,7 @@ void kl_catalog__add_local_storage(struct kl_cat *cat, int64_t created_us) {
     struct kl_buf rec = {0};
     struct kl_catalog__storage *decoded;
     kl_catalog__storage_encode(&rec, &s);
-    KL_ASSERT(kl_catalog__storage_decode(KL_S(KL_CATALOG_STORAGE), kl_buf_view(&rec), &decoded, NULL) == KL_OK);
+    KL_MUST(kl_catalog__storage_decode(KL_S(KL_CATALOG_STORAGE), kl_buf_view(&rec), &decoded, NULL) == KL_OK);
     kl_buf_deinit(&rec);
     kl_catalog__cat_put_storage(cat, decoded);
 }

@@ -66,7 +66,7 @@ static struct kl_table *build_system_table(enum kl_sys_table index, int64_t crea
     struct kl_table *t;
     /* System relations are encoded and decoded like any other table. The input is constant, so this can fail only if
      * system_tables.def is invalid. */
-    KL_ASSERT(kl_catalog__table_build(&spec, &rec, &t, NULL) == KL_OK);
+    KL_MUST(kl_catalog__table_build(&spec, &rec, &t, NULL) == KL_OK);
     kl_buf_deinit(&rec);
     return t;
 }

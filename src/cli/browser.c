@@ -114,7 +114,7 @@ void kl_cli__open_browser(const char *address, int done_fd) {
     if (listener < 0) {
         return;
     }
-    KL_ASSERT(getsockname(listener, (struct sockaddr *)&own, &len) == 0);
+    KL_MUST(getsockname(listener, (struct sockaddr *)&own, &len) == 0);
     struct pollfd wait[] = {{.fd = listener, .events = POLLIN}, {.fd = done_fd, .events = POLLIN},
         {.fd = kl_cli__interrupt_fd(), .events = POLLIN}};
     int64_t end = kl_clock_mono_ms() + BROWSER_TIMEOUT_MS;

@@ -211,7 +211,7 @@ static bool start_call(struct bridge *b, struct kl_slice message) {
     build_headers(c);
     c->busy = true;
     c->cancelled = c->responded = false;
-    KL_ASSERT(!c->message.failed && !c->headers.failed && pthread_create(&c->thread, NULL, run_call, c) == 0);
+    KL_MUST(!c->message.failed && !c->headers.failed && pthread_create(&c->thread, NULL, run_call, c) == 0);
     return true;
 }
 

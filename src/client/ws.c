@@ -105,7 +105,7 @@ static enum kl_rc check_upgrade(const struct kl_http *http, const char *key, str
             err, KL_E_IO, "the server returned HTTP status %d instead of upgrading to WebSocket", http->status);
     }
     char want[29];
-    KL_ASSERT(kl_ws_accept_key(kl_slice_str(key), want));
+    KL_MUST(kl_ws_accept_key(kl_slice_str(key), want));
     if (!kl_slice_ieq_str(kl_http_header(http, "upgrade"), "websocket") ||
         !kl_slice_eq_str(kl_http_header(http, "sec-websocket-accept"), want)) {
         return kl_fail(err, KL_E_CORRUPT, "the server sent an invalid WebSocket handshake response");
@@ -277,7 +277,7 @@ static enum kl_rc parse_frames(struct kl_ws *ws, bool *ret_done, struct kl_slice
 static enum kl_rc read_more(struct kl_ws *ws, int64_t deadline, struct kl_err *err) {
     kl_buf_clear(&ws->in);
     ws->used = 0;
-    KL_ASSERT(kl_buf_reserve(&ws->in, READ_BYTES));
+    KL_MUST(kl_buf_reserve(&ws->in, READ_BYTES));
     KL_TRY(kl_conn__read(&ws->conn, ws->in.data, READ_BYTES, deadline, &ws->in.len, err));
     ws->last_in_ms = kl_clock_mono_ms();
     return KL_OK;

@@ -45,7 +45,7 @@ enum kl_rc kl_commit_digest(struct kl_kv *s, struct kl_snapshot *snap, const str
     XXH3_state_t *h = XXH3_createState();
     XXH128_canonical_t digest;
     enum kl_rc rc = KL_OK;
-    KL_ASSERT(h != NULL && XXH3_128bits_reset(h) == XXH_OK);
+    KL_MUST(h != NULL && XXH3_128bits_reset(h) == XXH_OK);
     for (enum kl_cf cf = 0; rc == KL_OK && cf < KL_CF_COUNT; cf++) {
         struct kl_iter *it = kl_iter_new(s, &(struct kl_iter_options){.cf = cf, .snap = snap});
         rc = kl_iter_end(it, hash_family(h, it, cf, until, err), err);

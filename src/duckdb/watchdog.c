@@ -94,7 +94,7 @@ void kl_duckdb_watchdog_start(void) {
             watchdog.clock_ready = true;
         }
         watchdog.stop = false;
-        KL_ASSERT(pthread_create(&watchdog.thread, NULL, watchdog_main, NULL) == 0);
+        KL_MUST(pthread_create(&watchdog.thread, NULL, watchdog_main, NULL) == 0);
     }
     pthread_mutex_unlock(&watchdog.lifecycle);
 }

@@ -30,7 +30,7 @@ static struct kl_client *begin_call(kalam *db) {
     pthread_mutex_unlock(&db->lock);
     if (idle.client == NULL) {
         struct kl_client_options options = {.cancel_fd = -1, .connect = connect_to_server, .connect_ctx = db};
-        KL_ASSERT(kl_url_parse(KL_S("http://localhost"), &options.url, NULL) == KL_OK);
+        KL_MUST(kl_url_parse(KL_S("http://localhost"), &options.url, NULL) == KL_OK);
         return kl_client_new(&options);
     }
     if (!is_open || kl_clock_mono_ms() - idle.since_ms > REUSE_MS) {

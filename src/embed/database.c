@@ -84,7 +84,7 @@ static enum kl_rc start(kalam *db, const char *dir, struct kl_err *err) {
     pthread_mutex_unlock(&db->lock);
 
     /* RocksDB's threads also outlive a failed start. */
-    KL_ASSERT(on_exit(exit_if_forked, (void *)(intptr_t)getpid()) == 0);
+    KL_MUST(on_exit(exit_if_forked, (void *)(intptr_t)getpid()) == 0);
     if (db->state == KL_EMBED__FAILED) {
         pthread_join(db->thread, NULL);
         *err = db->start_err;
@@ -98,7 +98,7 @@ static void free_database(kalam *db) {
     for (size_t i = 0; i < db->n_idle; i++) {
         kl_client_free(db->idle[i].client);
     }
-    KL_ASSERT(kl_log_configure(&(struct kl_log_config){0}, NULL) == KL_OK); /* closes the log file */
+    KL_MUST(kl_log_configure(&(struct kl_log_config){0}, NULL) == KL_OK); /* closes the log file */
     kl_config_deinit(&db->served);
     kl_config_deinit(&db->config);
     pthread_cond_destroy(&db->changed);

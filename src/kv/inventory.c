@@ -219,7 +219,7 @@ static enum kl_rc read_contents(const char *path, uint64_t limit, struct content
     }
     kl_autofree char *step = kl_xmalloc(READ_BYTES);
     XXH3_state_t *hash = XXH3_createState();
-    KL_ASSERT(XXH3_64bits_reset(hash) == XXH_OK);
+    KL_MUST(XXH3_64bits_reset(hash) == XXH_OK);
 
     struct contents c = {0};
     ssize_t n;

@@ -159,7 +159,7 @@ static void set_counted(struct kl_live__backlog *b, size_t bytes) {
     size_t before = b->counted;
     b->counted = bytes;
     if (bytes > before) {
-        KL_ASSERT(kl_charge_add(&b->account->charge, bytes - before));
+        KL_MUST(kl_charge_add(&b->account->charge, bytes - before));
     } else if (bytes < before) {
         kl_charge_sub(&b->account->charge, before - bytes);
         schedule_turn(b->account);
@@ -379,7 +379,7 @@ static void serve_account(struct kl_live__account *a) {
         if (b != NULL) {
             stop_waiting(b, WAIT_TO_COMPRESS);
             if (b->client->head != NULL) {
-                KL_ASSERT(compress_frame(b->client, b->client->head->frame));
+                KL_MUST(compress_frame(b->client, b->client->head->frame));
             }
             kl_live__hub_wake(a->hub, b->client);
         } else if (can_produce(a)) {
@@ -421,7 +421,7 @@ static void evict_account(struct kl_live__account *a) {
     size_t bytes = (size_t)a->charge.bytes, payer_len = a->charge.user.len;
     kl_charge_end(&a->charge);
     begin_charge(a, payer_len);
-    KL_ASSERT(kl_charge_add(&a->charge, bytes));
+    KL_MUST(kl_charge_add(&a->charge, bytes));
 }
 
 /* Frees what the account no longer needs, and handles the memory that other threads have freed or are waiting for. */

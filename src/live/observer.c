@@ -438,7 +438,7 @@ void kl_live__observer_attach(struct kl_live__sub *s) {
     o->payer = kl_xprintf("%.*s", KL_FMT(kl_live__client_payer(s->client)));
     kl_charge_begin(&o->charge, s->client->hub->live->options.budget, kl_slice_str(o->payer));
     o->charge.forced = true;
-    KL_ASSERT(charge_events(o));
+    KL_MUST(charge_events(o));
     o->charge.forced = false;
 }
 

@@ -230,7 +230,7 @@ void kl_net__route(struct kl_net__request *r) {
         return;
     }
     if (r->forwarded && r->conn->tunnel == NULL) {
-        KL_ASSERT(kl_net__holder_set(&r->conn->transport, KL_NET__TRUSTED, NULL) == KL_OK);
+        KL_MUST(kl_net__holder_set(&r->conn->transport, KL_NET__TRUSTED, NULL) == KL_OK);
     } else if (!r->local && !r->conn->has_caller && r->conn->tunnel == NULL && !r->conn->in_process) {
         /* A local proxy's client that never authenticates must be evictable, like one that connects directly. */
         kl_net__holder_reset(&r->conn->transport, &r->ip);

@@ -141,7 +141,7 @@ struct handover {
 static void on_handover(struct kl_task *t) {
     struct handover *h = KL_CONTAINER_OF(t, struct handover, task);
     struct kl_ip loopback;
-    KL_ASSERT(kl_ip_parse(KL_S("127.0.0.1"), &loopback));
+    KL_MUST(kl_ip_parse(KL_S("127.0.0.1"), &loopback));
     struct kl_net__conn *c = kl_net__conn_open(h->loop, h->fd, &loopback, NULL);
     if (c != NULL) {
         c->in_process = true;
@@ -418,7 +418,7 @@ void kl_net_run(struct kl_net *n) {
     n->mcp = kl_mcp_new(n->options.engine, n->options.live);
     kl_net__probes_start(n);
     for (unsigned i = 0; i < n->n_loops; i++) {
-        KL_ASSERT(kl_loop_start(n->loops[i].loop) == KL_OK);
+        KL_MUST(kl_loop_start(n->loops[i].loop) == KL_OK);
     }
     for (unsigned i = 0; i < n->n_loops; i++) {
         kl_loop_join(n->loops[i].loop);

@@ -155,7 +155,7 @@ void kl_loop_free(struct kl_loop *l) {
     }
     uv_walk(&l->uv, close_left_open, NULL);
     uv_run(&l->uv, UV_RUN_DEFAULT);
-    KL_ASSERT(uv_loop_close(&l->uv) == 0);
+    KL_MUST(uv_loop_close(&l->uv) == 0);
     close(l->wake_fd);
     kl_mailbox_deinit(&l->box);
     free(l);

@@ -17,11 +17,11 @@
 
 void kl_mailbox_init(struct kl_mailbox *m, size_t capacity) {
     *m = (struct kl_mailbox){.capacity = capacity};
-    KL_ASSERT(pthread_mutex_init(&m->lock, NULL) == 0);
+    KL_MUST(pthread_mutex_init(&m->lock, NULL) == 0);
     pthread_condattr_t attr;
-    KL_ASSERT(pthread_condattr_init(&attr) == 0);
-    KL_ASSERT(pthread_condattr_setclock(&attr, CLOCK_MONOTONIC) == 0);
-    KL_ASSERT(pthread_cond_init(&m->ready, &attr) == 0);
+    KL_MUST(pthread_condattr_init(&attr) == 0);
+    KL_MUST(pthread_condattr_setclock(&attr, CLOCK_MONOTONIC) == 0);
+    KL_MUST(pthread_cond_init(&m->ready, &attr) == 0);
     pthread_condattr_destroy(&attr);
 }
 
@@ -132,7 +132,7 @@ struct kl_task *kl_mailbox_take(struct kl_mailbox *m, size_t max) {
 static struct timespec deadline_after(int64_t timeout_ms) {
     timeout_ms = KL_MIN(timeout_ms, (int64_t)24 * 3600 * 1000);
     struct timespec ts;
-    KL_ASSERT(clock_gettime(CLOCK_MONOTONIC, &ts) == 0);
+    KL_MUST(clock_gettime(CLOCK_MONOTONIC, &ts) == 0);
     int64_t ns = ts.tv_nsec + timeout_ms % 1000 * 1000000;
     ts.tv_sec += timeout_ms / 1000 + ns / 1000000000;
     ts.tv_nsec = ns % 1000000000;

@@ -47,7 +47,7 @@ static void *trimmer_main(void *arg) {
     uint64_t least = kl_process_rss_bytes();
     unsigned frequent_checks = 0;
     kl_thread_name("memory");
-    KL_ASSERT(clock_gettime(CLOCK_MONOTONIC, &at) == 0);
+    KL_MUST(clock_gettime(CLOCK_MONOTONIC, &at) == 0);
     at.tv_sec += CHECK_INTERVAL_S;
     pthread_mutex_lock(&t->lock);
     while (wait_until(t, &at)) {
@@ -68,10 +68,10 @@ static void *trimmer_main(void *arg) {
 struct kl_memory_trimmer *kl_memory_trimmer_new(void) {
     struct kl_memory_trimmer *t = kl_xcalloc(1, sizeof *t);
     pthread_condattr_t attr;
-    KL_ASSERT(pthread_mutex_init(&t->lock, NULL) == 0);
-    KL_ASSERT(pthread_condattr_init(&attr) == 0);
-    KL_ASSERT(pthread_condattr_setclock(&attr, CLOCK_MONOTONIC) == 0);
-    KL_ASSERT(pthread_cond_init(&t->stop, &attr) == 0);
+    KL_MUST(pthread_mutex_init(&t->lock, NULL) == 0);
+    KL_MUST(pthread_condattr_init(&attr) == 0);
+    KL_MUST(pthread_condattr_setclock(&attr, CLOCK_MONOTONIC) == 0);
+    KL_MUST(pthread_cond_init(&t->stop, &attr) == 0);
     pthread_condattr_destroy(&attr);
     /* if this fails, the process merely retains more memory */
     t->runs = kl_os__thread_start(&t->thread, trimmer_main, t) == 0;
@@ -87,7 +87,7 @@ void kl_memory_trimmer_free(struct kl_memory_trimmer *t) {
     pthread_cond_signal(&t->stop);
     pthread_mutex_unlock(&t->lock);
     if (t->runs) {
-        KL_ASSERT(pthread_join(t->thread, NULL) == 0);
+        KL_MUST(pthread_join(t->thread, NULL) == 0);
     }
     pthread_cond_destroy(&t->stop);
     pthread_mutex_destroy(&t->lock);

@@ -38,7 +38,7 @@ static _Thread_local struct {
 
 static int64_t read_clock(clockid_t clock) {
     struct timespec t;
-    KL_ASSERT(clock_gettime(clock, &t) == 0);
+    KL_MUST(clock_gettime(clock, &t) == 0);
     return t.tv_sec * 1000 * MS + t.tv_nsec;
 }
 

@@ -97,7 +97,7 @@ static unsigned max_threads(const struct kl_pool_options *o) { return o->threads
 
 static int64_t now_ns(void) { /* uses the system clock, because timed waits are based on it */
     struct timespec ts;
-    KL_ASSERT(clock_gettime(CLOCK_MONOTONIC, &ts) == 0);
+    KL_MUST(clock_gettime(CLOCK_MONOTONIC, &ts) == 0);
     return ts.tv_sec * 1000000000LL + ts.tv_nsec;
 }
 
@@ -445,15 +445,15 @@ struct kl_pool *kl_pool_new(const struct kl_pool_options *options) {
     p->options.name = p->name;
     p->workers = kl_xcalloc(max_threads(options), sizeof *p->workers);
     kl_os__fair_queue_init(&p->tasks, options->share, options->spare / 4);
-    KL_ASSERT(pthread_mutex_init(&p->lock, NULL) == 0);
+    KL_MUST(pthread_mutex_init(&p->lock, NULL) == 0);
     pthread_condattr_t attr;
-    KL_ASSERT(pthread_condattr_init(&attr) == 0);
-    KL_ASSERT(pthread_condattr_setclock(&attr, CLOCK_MONOTONIC) == 0);
-    KL_ASSERT(pthread_cond_init(&p->monitor_wakeup, &attr) == 0);
+    KL_MUST(pthread_condattr_init(&attr) == 0);
+    KL_MUST(pthread_condattr_setclock(&attr, CLOCK_MONOTONIC) == 0);
+    KL_MUST(pthread_cond_init(&p->monitor_wakeup, &attr) == 0);
     pthread_condattr_destroy(&attr);
     for (unsigned i = 0; i < max_threads(options); i++) {
         p->workers[i] = (struct worker){.pool = p, .index = i};
-        KL_ASSERT(pthread_cond_init(&p->workers[i].wakeup, NULL) == 0);
+        KL_MUST(pthread_cond_init(&p->workers[i].wakeup, NULL) == 0);
     }
     /* If the monitor cannot be started, the pool works without spare threads. */
     p->has_monitor = options->spare > 0 && kl_os__thread_start(&p->monitor, monitor_main, p) == 0;
@@ -480,7 +480,7 @@ void kl_pool_stop(struct kl_pool *p) {
     pthread_cond_signal(&p->monitor_wakeup);
     pthread_mutex_unlock(&p->lock);
     if (p->has_monitor) {
-        KL_ASSERT(pthread_join(p->monitor, NULL) == 0);
+        KL_MUST(pthread_join(p->monitor, NULL) == 0);
         p->has_monitor = false;
     }
     for (unsigned i = 0; i < max_threads(&p->options); i++) { /* the monitor has exited, so no new worker can start */

@@ -65,8 +65,8 @@ void kl_thread_set_stack_size(size_t bytes) { stack_bytes = bytes; }
 /* Starts a thread with a stack of the given size, or of the default size if that is 0. */
 static int start_sized(pthread_t *ret_thread, size_t bytes, void *(*main)(void *), void *arg) {
     pthread_attr_t attr;
-    KL_ASSERT(pthread_attr_init(&attr) == 0);
-    KL_ASSERT(bytes == 0 || pthread_attr_setstacksize(&attr, bytes) == 0);
+    KL_MUST(pthread_attr_init(&attr) == 0);
+    KL_MUST(bytes == 0 || pthread_attr_setstacksize(&attr, bytes) == 0);
     int rc = start(ret_thread, &attr, main, arg);
     pthread_attr_destroy(&attr);
     return rc;
@@ -111,8 +111,8 @@ int kl_os__thread_start_on_stack(pthread_t *ret_thread, void **ret_stack, void *
         return EAGAIN;
     }
     pthread_attr_t attr;
-    KL_ASSERT(pthread_attr_init(&attr) == 0);
-    KL_ASSERT(pthread_attr_setstack(&attr, stack, stack_bytes) == 0);
+    KL_MUST(pthread_attr_init(&attr) == 0);
+    KL_MUST(pthread_attr_setstack(&attr, stack, stack_bytes) == 0);
     int rc = start(ret_thread, &attr, main, arg);
     pthread_attr_destroy(&attr);
     if (rc != 0) {
@@ -124,7 +124,7 @@ int kl_os__thread_start_on_stack(pthread_t *ret_thread, void **ret_stack, void *
 }
 
 void kl_os__thread_join(pthread_t thread, void *stack) {
-    KL_ASSERT(pthread_join(thread, NULL) == 0);
+    KL_MUST(pthread_join(thread, NULL) == 0);
     if (stack != NULL) {
         unmap_stack(stack);
     }

@@ -87,7 +87,7 @@ static pthread_key_t decompressor_key;
 
 static void free_decompressor(void *context) { ZSTD_freeDCtx(context); }
 
-static void create_key(void) { KL_ASSERT(pthread_key_create(&decompressor_key, free_decompressor) == 0); }
+static void create_key(void) { KL_MUST(pthread_key_create(&decompressor_key, free_decompressor) == 0); }
 
 ZSTD_DCtx *kl_parquet__decompressor(void) {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
@@ -95,7 +95,7 @@ ZSTD_DCtx *kl_parquet__decompressor(void) {
     ZSTD_DCtx *context = pthread_getspecific(decompressor_key);
     if (context == NULL) {
         context = ZSTD_createDCtx();
-        KL_ASSERT(context != NULL && pthread_setspecific(decompressor_key, context) == 0);
+        KL_MUST(context != NULL && pthread_setspecific(decompressor_key, context) == 0);
     }
     return context;
 }

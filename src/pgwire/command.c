@@ -58,7 +58,7 @@ const struct kl_pgwire__command *kl_pgwire__command_of(struct kl_pgwire *s, stru
 static struct kl_pgwire__parser parser_after_keywords(struct kl_pgwire *s, const struct kl_pgwire__text *text) {
     struct kl_pgwire__parser w;
     kl_pgwire__parser_init(&w, s, text->sql);
-    KL_ASSERT(kl_pgwire__accept_words(&w, text->command->words));
+    KL_MUST(kl_pgwire__accept_words(&w, text->command->words));
     return w;
 }
 

@@ -102,7 +102,7 @@ void kl_pgwire__statement_add(struct kl_pgwire *s, struct kl_pgwire__statement *
     s->text = (struct kl_pgwire__text){0};
     if (st->name.len > 0) {
         pack_statement(st);
-        KL_ASSERT(kl_map_put(&s->statements, st->name, st) == NULL);
+        KL_MUST(kl_map_put(&s->statements, st->name, st) == NULL);
     } else {
         kl_pgwire__statement_unref(s->unnamed_statement);
         s->unnamed_statement = st;

@@ -8,7 +8,7 @@
  * exhaust that arena. */
 static struct kl_slice value_of(struct kl_pgwire *s, const char *name) {
     struct kl_slice value;
-    KL_ASSERT(kl_settings_get(s->connection.settings, kl_slice_str(name), &s->current.arena, &value, NULL) == KL_OK);
+    KL_MUST(kl_settings_get(s->connection.settings, kl_slice_str(name), &s->current.arena, &value, NULL) == KL_OK);
     return value;
 }
 

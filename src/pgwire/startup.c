@@ -342,7 +342,7 @@ static void apply_options(struct kl_pgwire *s, struct kl_slice options, unsigned
 }
 
 static void set_by_server(struct kl_pgwire *s, const char *name, struct kl_slice value) {
-    KL_ASSERT(kl_settings_set(s->connection.settings, kl_slice_str(name), value, KL_SETTING_SERVER, NULL) == KL_OK);
+    KL_MUST(kl_settings_set(s->connection.settings, kl_slice_str(name), value, KL_SETTING_SERVER, NULL) == KL_OK);
 }
 
 /* Initializes the settings that the server controls, and then applies those from the StartupMessage. */

@@ -104,7 +104,7 @@ enum kl_rc kl__channel_send(struct kl__channel *ch, struct kl_slice message, str
 enum kl_rc kl__channel_receive(struct kl__channel *ch, struct kl_buf *ret, struct kl_err *err) {
     struct kl_reader r;
     kl_buf_clear(ret);
-    KL_ASSERT(kl_buf_reserve(ret, MESSAGE_HEAD));
+    KL_MUST(kl_buf_reserve(ret, MESSAGE_HEAD));
     KL_TRY(read_all(ch, ret, MESSAGE_HEAD, err));
     kl_reader_init(&r, kl_buf_view(ret));
     uint32_t len = kl_read_le32(&r);
@@ -129,7 +129,7 @@ static enum kl_rc send_frame(struct kl__channel *ch, uint8_t type, struct kl_sli
 static enum kl_rc read_frame(struct kl__channel *ch, uint8_t *ret_type, struct kl_buf *body, struct kl_err *err) {
     struct kl_reader r;
     kl_buf_clear(body);
-    KL_ASSERT(kl_buf_reserve(body, KL__FRAME_HEAD));
+    KL_MUST(kl_buf_reserve(body, KL__FRAME_HEAD));
     KL_TRY(read_all(ch, body, KL__FRAME_HEAD, err));
     kl_reader_init(&r, kl_buf_view(body));
     uint32_t len = kl_read_le32(&r);
@@ -161,7 +161,7 @@ static enum kl_rc wait_until_accepted(struct kl__channel *ch, struct kl_err *err
 static enum kl_rc connect_to(struct kl__channel *ch, const char *address, struct kl_err *err) {
     char host[KL__ADDRESS_MAX + 1], port[8];
     struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV}, *list = NULL;
-    KL_ASSERT(kl__split_address(address, host, port));
+    KL_MUST(kl__split_address(address, host, port));
     int problem = getaddrinfo(host, port, &hints, &list), one = 1;
     if (problem != 0) {
         return kl_fail(err, KL_E_IO, "%s: %s", host, gai_strerror(problem));

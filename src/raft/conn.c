@@ -238,7 +238,7 @@ static enum kl_rc dispatch_frames(struct kl__conn *c, struct kl_err *err) {
 static enum kl_rc read_some(struct kl__conn *c, struct kl_err *err) {
     bool writable = false;
     for (int i = 0; i == 0 || SSL_has_pending(c->ssl); i++) {
-        KL_ASSERT(kl_buf_reserve(&c->in, READ_BYTES)); /* the buffer's limit allows one frame plus one read */
+        KL_MUST(kl_buf_reserve(&c->in, READ_BYTES)); /* the buffer's limit allows one frame plus one read */
         SSL_set_read_ahead(c->ssl, c->state == OPEN && i < READS_AT_ONCE);
         clear_errors();
         int n = SSL_read(c->ssl, c->in.data + c->in.len, READ_BYTES);
@@ -316,7 +316,7 @@ static enum kl_rc greet(struct kl__conn *c, struct kl_err *err) {
 static enum kl_rc read_greeting(struct kl__conn *c, struct kl_err *err) {
     size_t wanted = c->dialed ? KL__GREETING_REPLY_BYTES : KL__GREETING_BYTES;
     const struct kl__key *key;
-    KL_ASSERT(kl_buf_reserve(&c->in, wanted));
+    KL_MUST(kl_buf_reserve(&c->in, wanted));
     ssize_t n = recv(c->fd, c->in.data + c->in.len, wanted - c->in.len, 0);
     if (n <= 0) {
         if (n == 0) {

@@ -288,7 +288,7 @@ static void copy_members(const struct raft_configuration *from, struct raft_conf
     raft_configuration_init(to);
     for (unsigned i = 0; i < from->n; i++) {
         const struct raft_server *s = &from->servers[i];
-        KL_ASSERT(raft_configuration_add(to, s->id, s->address, s->role) == 0);
+        KL_MUST(raft_configuration_add(to, s->id, s->address, s->role) == 0);
     }
 }
 
@@ -365,7 +365,7 @@ void kl__core_timeout(struct kl__core *c, int64_t now_ms) {
         c->raft.leader_state.transferee = 0;
         c->raft.leader_state.transferring = false;
     }
-    KL_ASSERT(kl__core_process_event(c, &(struct raft_event){.type = RAFT_TIMEOUT}, NULL, 0, NULL) == KL_OK);
+    KL_MUST(kl__core_process_event(c, &(struct raft_event){.type = RAFT_TIMEOUT}, NULL, 0, NULL) == KL_OK);
 }
 
 void kl__core_hold_back(struct kl__core *c, bool holds_back) { c->holds_back = holds_back; }
@@ -409,7 +409,7 @@ void kl__core_persisted(struct kl__core *c, int64_t now_ms, uint64_t number) {
 
     if (last > c->raft.last_stored) {
         struct raft_event event = {.type = RAFT_PERSISTED_ENTRIES, .persisted_entries.index = last};
-        KL_ASSERT(kl__core_process_event(c, &event, NULL, 0, NULL) == KL_OK);
+        KL_MUST(kl__core_process_event(c, &event, NULL, 0, NULL) == KL_OK);
     }
 }
 

@@ -165,6 +165,6 @@ bool kl__core_compact(struct kl__core *c, int64_t now_ms, const struct kl__raft_
     }
     KL_ASSERT(first <= base->at.index + 1 && base->at.term == kl__core_term_of(c, base->at.index));
     struct raft_buffer bytes = {base->members.data, base->members.len};
-    KL_ASSERT(raft_configuration_decode(&bytes, &event.snapshot.metadata.configuration) == 0);
+    KL_MUST(raft_configuration_decode(&bytes, &event.snapshot.metadata.configuration) == 0);
     return kl__core_process_event(c, &event, NULL, 0, NULL) == KL_OK;
 }

@@ -10,7 +10,7 @@ struct kl__core *kl__core_new(const struct kl__core_options *o) {
     struct kl__member members[KL__MAX_MEMBERS];
     size_t n;
     KL_ASSERT(o->id != 0 && o->heartbeat_ms > 0 && o->election_ms > o->heartbeat_ms && o->election_ms <= INT_MAX / 2);
-    KL_ASSERT(raft_init(&c->raft, NULL, NULL, o->id, "") == 0);
+    KL_MUST(raft_init(&c->raft, NULL, NULL, o->id, "") == 0);
     /* the default tracer formats messages into static memory that all cores in a process share */
     c->raft.tracer = NULL;
     raft_seed(&c->raft, o->seed);
@@ -31,8 +31,8 @@ struct kl__core *kl__core_new(const struct kl__core_options *o) {
     kl__window_init(&c->window, 1);
     c->base = (struct raft_snapshot_metadata){o->base.index, o->base.term, {0}, o->members_index};
     if (o->base.index && kl__members_decode(o->members, members, &n)) {
-        KL_ASSERT(raft_configuration_decode(
-                      &(struct raft_buffer){(void *)o->members.ptr, o->members.len}, &c->base.configuration) == 0);
+        KL_MUST(raft_configuration_decode(
+                    &(struct raft_buffer){(void *)o->members.ptr, o->members.len}, &c->base.configuration) == 0);
     }
     return c;
 }
@@ -96,7 +96,7 @@ static void raise_base(struct kl__core *c) {
         uint64_t index = c->recovered_first + i;
         if (e->type == RAFT_CHANGE && index > c->base.configuration_index) {
             raft_configuration_close(&c->base.configuration);
-            KL_ASSERT(raft_configuration_decode(&e->buf, &c->base.configuration) == 0);
+            KL_MUST(raft_configuration_decode(&e->buf, &c->base.configuration) == 0);
             c->base.configuration_index = index;
         }
         if (index > c->base.index) {
@@ -115,7 +115,7 @@ static void begin_term(struct kl__core *c) {
     for (uint64_t i = c->n_recovered; i-- > 0;) {
         const struct raft_buffer *change = &c->raft_entries[i].buf;
         if (change->base && c->recovered_first + i > c->base.configuration_index) {
-            KL_ASSERT(kl__members_decode(kl_slice(change->base, change->len), members, &n));
+            KL_MUST(kl__members_decode(kl_slice(change->base, change->len), members, &n));
             break;
         }
     }

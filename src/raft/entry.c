@@ -40,9 +40,9 @@ void kl__members_encode(const struct kl__member *members, size_t n, struct kl_bu
         } else if (members[i].is_voter) {
             role = RAFT_VOTER;
         }
-        KL_ASSERT(raft_configuration_add(&list, members[i].id, name, role) == 0);
+        KL_MUST(raft_configuration_add(&list, members[i].id, name, role) == 0);
     }
-    KL_ASSERT(raft_configuration_encode(&list, &bytes) == 0);
+    KL_MUST(raft_configuration_encode(&list, &bytes) == 0);
     kl_buf_append(out, bytes.base, bytes.len);
     raft_free(bytes.base);
     raft_configuration_close(&list);

@@ -423,7 +423,7 @@ bool kl__split_address(const char *text, char host[KL__ADDRESS_MAX + 1], char po
 static void look_up(struct kl__peer *p) {
     char host[KL__ADDRESS_MAX + 1], port[8];
     struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICHOST | AI_NUMERICSERV}, *list = NULL;
-    KL_ASSERT(kl__split_address(p->rpc_addr, host, port));
+    KL_MUST(kl__split_address(p->rpc_addr, host, port));
     if (getaddrinfo(host, port, &hints, &list) == 0) {
         store_addresses(p, 0, "", list);
         freeaddrinfo(list);
@@ -645,7 +645,7 @@ enum kl_rc kl__links_new(const struct kl__links_options *o, struct kl__links **r
 }
 
 void kl__links_start(struct kl__links *l) {
-    KL_ASSERT(uv_poll_init(kl_loop_uv(l->options.loop), &l->listen, l->listen_fd) == 0);
+    KL_MUST(uv_poll_init(kl_loop_uv(l->options.loop), &l->listen, l->listen_fd) == 0);
     l->listen.data = l;
     uv_poll_start(&l->listen, UV_READABLE, on_connection);
     l->tick.task.run = on_tick;

@@ -139,7 +139,7 @@ enum kl_rc kl__raft_log_replay(struct kl__raft_log *l, kl__raft_log_each *each, 
         KL_TRY(end_last_segment(l, err));
     }
 
-    KL_ASSERT(kl_thread_start(&l->thread, kl__raft_log_run, l) == 0);
+    KL_MUST(kl_thread_start(&l->thread, kl__raft_log_run, l) == 0);
     l->runs = true;
     return KL_OK;
 }

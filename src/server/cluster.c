@@ -258,11 +258,13 @@ static uint64_t digest_value(const struct kl_config *c, const struct kl_config_k
 
 static struct kl_raft_setting digest_setting(const struct kl_config *c, const char *name) {
     size_t n;
-    const struct kl_config_key *key = kl_config_keys(&n);
-    for (; strcmp(key->key, name) != 0; key++) {
-        KL_ASSERT(--n > 0);
+    const struct kl_config_key *keys = kl_config_keys(&n);
+    for (size_t i = 0; i < n; i++) {
+        if (strcmp(keys[i].key, name) == 0) {
+            return (struct kl_raft_setting){.name = name, .digest = digest_value(c, &keys[i])};
+        }
     }
-    return (struct kl_raft_setting){.name = name, .digest = digest_value(c, key)};
+    KL_UNREACHABLE();
 }
 
 /* Returns one digest for the settings of all identity providers. It is the sum of the digests of the individual

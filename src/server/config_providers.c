@@ -78,7 +78,7 @@ static enum kl_rc find_key(struct kl_config_loader *l, struct kl_slice path, cha
         if (path.len > len && path.ptr[path.len - len - 1] == separator &&
             kl_slice_eq_str(kl_slice_from(path, path.len - len), provider_keys[i].key)) {
             KL_TRY(find_provider(l, kl_slice(path.ptr, path.len - len - 1), origin, &provider));
-            KL_ASSERT(kl_config_provider_key(l->config, provider * KL_LEN(provider_keys) + i, name, ret));
+            KL_MUST(kl_config_provider_key(l->config, provider * KL_LEN(provider_keys) + i, name, ret));
             return KL_OK;
         }
     }

@@ -264,7 +264,7 @@ int main(int argc, char **argv) {
         return 0;
     }
     kl_memory_init();
-    KL_ASSERT(atexit(kl_log_flush) == 0);
+    KL_MUST(atexit(kl_log_flush) == 0);
     kl_thread_set_stack_size(KL_SQL_STACK_BYTES);
     signal(SIGPIPE, SIG_IGN);
     if (args.keyring != NULL) {

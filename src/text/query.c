@@ -280,7 +280,7 @@ static void drop_all(void *p) {
     free(all);
 }
 
-static void create_key(void) { KL_ASSERT(pthread_key_create(&cache_key, drop_all) == 0); }
+static void create_key(void) { KL_MUST(pthread_key_create(&cache_key, drop_all) == 0); }
 
 static struct query_cache *thread_cache(void) {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
@@ -288,7 +288,7 @@ static struct query_cache *thread_cache(void) {
     struct query_cache *all = pthread_getspecific(cache_key);
     if (!all) {
         all = kl_xcalloc(1, sizeof(*all));
-        KL_ASSERT(pthread_setspecific(cache_key, all) == 0);
+        KL_MUST(pthread_setspecific(cache_key, all) == 0);
     }
     return all;
 }

@@ -42,7 +42,7 @@ static void free_cache(void *p) {
 }
 
 static void init_languages(void) {
-    KL_ASSERT(pthread_key_create(&cache_key, free_cache) == 0);
+    KL_MUST(pthread_key_create(&cache_key, free_cache) == 0);
     for (const char **name = sb_stemmer_list(); *name; name++) {
         KL_ASSERT(n_languages < MAX_LANGUAGES);
         english = strcmp(*name, "english") == 0 ? n_languages : english;
@@ -85,7 +85,7 @@ static struct stem_cache *thread_cache(void) {
     struct stem_cache *k = pthread_getspecific(cache_key);
     if (!k) {
         k = kl_xcalloc(1, sizeof(*k));
-        KL_ASSERT(pthread_setspecific(cache_key, k) == 0);
+        KL_MUST(pthread_setspecific(cache_key, k) == 0);
     }
     return k;
 }

@@ -94,7 +94,7 @@ static enum kl_rc parse(
 
 void kl_inet_host(const struct kl_inet *a, struct kl_buf *out) {
     char text[INET6_ADDRSTRLEN];
-    KL_ASSERT(inet_ntop(a->size == 4 ? AF_INET : AF_INET6, a->address, text, sizeof(text)));
+    KL_MUST(inet_ntop(a->size == 4 ? AF_INET : AF_INET6, a->address, text, sizeof(text)));
     kl_buf_puts(out, text);
 }
 

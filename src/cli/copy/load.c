@@ -212,7 +212,7 @@ struct kl_load *kl_load_start(const struct kl_load_options *options) {
     l->filling = &l->parts[0];
     l->part_bytes = FIRST_PART;
     l->client = kl_client_clone(options->cli->client, renew, l);
-    KL_ASSERT(pthread_create(&l->thread, NULL, run_sender, l) == 0);
+    KL_MUST(pthread_create(&l->thread, NULL, run_sender, l) == 0);
     return l;
 }
 

@@ -80,7 +80,7 @@ enum kl_rc kl_copy__download(const char *url, int *ret_fd, struct kl_copy_downlo
     struct kl_copy_download *d = kl_xcalloc(1, sizeof(*d));
     d->url = kl_xstrdup(url);
     d->to = ends[1];
-    KL_ASSERT(pthread_create(&d->thread, NULL, run_download, d) == 0);
+    KL_MUST(pthread_create(&d->thread, NULL, run_download, d) == 0);
     *ret_fd = ends[0];
     *ret = d;
     return KL_OK;

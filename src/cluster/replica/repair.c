@@ -501,7 +501,7 @@ struct kl__repair *kl__repair_start(struct kl_engine *e) {
     pthread_condattr_destroy(&monotonic);
     kl__peers_serve(e);
     kl__replicas_serve(e);
-    KL_ASSERT(kl_thread_start(&r->thread, run_repair, r) == 0);
+    KL_MUST(kl_thread_start(&r->thread, run_repair, r) == 0);
     return r;
 }
 

@@ -142,7 +142,7 @@ void kl__sharding_start_threads(struct kl_engine *e) {
     }
     pthread_mutex_lock(&e->sharding->lock);
     for (; !e->stopping && mains[g->n_threads] != NULL; g->n_threads++) {
-        KL_ASSERT(kl_thread_start(&g->threads[g->n_threads], mains[g->n_threads], e) == 0);
+        KL_MUST(kl_thread_start(&g->threads[g->n_threads], mains[g->n_threads], e) == 0);
     }
     pthread_mutex_unlock(&e->sharding->lock);
 }

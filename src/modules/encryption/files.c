@@ -131,7 +131,7 @@ static enum kl_rc collect_items(struct batch *b, struct kl_err *err) {
             kl_key_append(&pass->from, KL_S("\0"));
         } else if (table == NULL || kl_slice_cmp(kl_iter_key(it), kl_key_view(&pass->from)) >= 0) {
             kl_key_partition(&pass->from, &scope, id);
-            KL_ASSERT(kl_key_next_prefix(&pass->from));
+            KL_MUST(kl_key_next_prefix(&pass->from));
         }
         kl_iter_seek(it, kl_key_view(&pass->from));
     }

@@ -527,7 +527,7 @@ static void on_upgraded(struct kl_net__request *r) {
     m->is_open = true;
     kl_net__conn_hand_over(r->conn, &m->transport, &m->input);
     kl_net__transport_limit_unsent(&m->transport, OUTPUT_BYTES);
-    KL_ASSERT(RAND_bytes(m->challenge, sizeof m->challenge) == 1);
+    KL_MUST(RAND_bytes(m->challenge, sizeof m->challenge) == 1);
     put_head(m, FRAME_CHALLENGE, 0, kl_net__own_node(r->loop->net), sizeof m->challenge);
     kl_buf_append(&m->output, m->challenge, sizeof m->challenge);
     start_ticks(m);

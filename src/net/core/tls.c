@@ -57,12 +57,12 @@ static struct kl_net *net_of(const SSL *ssl) { return SSL_CTX_get_app_data(SSL_g
 /* Creates a context with the options that transport.c relies on. */
 static SSL_CTX *context_new(struct kl_net *n, const SSL_METHOD *method) {
     SSL_CTX *ctx = SSL_CTX_new(method);
-    KL_ASSERT(ctx != NULL && SSL_CTX_set_app_data(ctx, n) == 1);
+    KL_MUST(ctx != NULL && SSL_CTX_set_app_data(ctx, n) == 1);
     SSL_CTX_set_min_proto_version(ctx, TLS1_2_VERSION);
-    KL_ASSERT(SSL_CTX_set_cipher_list(ctx, "ECDHE+AESGCM:ECDHE+CHACHA20") == 1); /* applies to TLS 1.2 */
+    KL_MUST(SSL_CTX_set_cipher_list(ctx, "ECDHE+AESGCM:ECDHE+CHACHA20") == 1); /* applies to TLS 1.2 */
 #if !OPENSSL_VERSION_PREREQ(3, 5)
     /* Older defaults include ffdhe8192, with which one handshake occupies the event loop for over 100 ms. */
-    KL_ASSERT(SSL_CTX_set1_groups_list(ctx, "X25519:P-256:P-384") == 1);
+    KL_MUST(SSL_CTX_set1_groups_list(ctx, "X25519:P-256:P-384") == 1);
 #endif
     /* A missing close_notify is not an error, because the protocols delimit their own messages. */
     SSL_CTX_set_options(ctx, SSL_OP_NO_RENEGOTIATION | SSL_OP_CIPHER_SERVER_PREFERENCE | SSL_OP_IGNORE_UNEXPECTED_EOF);
@@ -83,9 +83,9 @@ static void derive(const uint8_t key[32], const char *purpose, uint8_t ret[32]) 
 
 static SSL_SESSION *session_of(SSL *ssl, const struct shared_key *key) {
     SSL_SESSION *session = SSL_SESSION_new();
-    KL_ASSERT(session != NULL && SSL_SESSION_set1_master_key(session, key->bytes, sizeof key->bytes) == 1 &&
-              SSL_SESSION_set_cipher(session, SSL_CIPHER_find(ssl, (const uint8_t *)NODE_CIPHER_ID)) == 1 &&
-              SSL_SESSION_set_protocol_version(session, TLS1_3_VERSION) == 1);
+    KL_MUST(session != NULL && SSL_SESSION_set1_master_key(session, key->bytes, sizeof key->bytes) == 1 &&
+            SSL_SESSION_set_cipher(session, SSL_CIPHER_find(ssl, (const uint8_t *)NODE_CIPHER_ID)) == 1 &&
+            SSL_SESSION_set_protocol_version(session, TLS1_3_VERSION) == 1);
     return session;
 }
 
@@ -117,8 +117,7 @@ static void init_client(struct kl_net *n) {
         derive(n->member_keys[i], "TLS key", t->keys[i].bytes);
     }
     t->client = context_new(n, TLS_client_method());
-    KL_ASSERT(
-        SSL_CTX_set_default_verify_paths(t->client) == 1 && SSL_CTX_set_ciphersuites(t->client, NODE_CIPHER) == 1);
+    KL_MUST(SSL_CTX_set_default_verify_paths(t->client) == 1 && SSL_CTX_set_ciphersuites(t->client, NODE_CIPHER) == 1);
     SSL_CTX_set_verify(t->client, SSL_VERIFY_PEER, NULL);
     SSL_CTX_set_psk_use_session_callback(t->client, offer_key);
 }
@@ -133,7 +132,7 @@ SSL *kl_net__tls_connect(struct kl_net *n, const struct kl_url *url) {
         SSL_set_min_proto_version(ssl, TLS1_3_VERSION);
         SSL_set_verify(ssl, SSL_VERIFY_PEER, reject_certificate);
     } else if (X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(ssl), url->host) != 1) {
-        KL_ASSERT(SSL_set1_host(ssl, url->host) == 1 && SSL_set_tlsext_host_name(ssl, url->host) == 1);
+        KL_MUST(SSL_set1_host(ssl, url->host) == 1 && SSL_set_tlsext_host_name(ssl, url->host) == 1);
     }
     return ssl;
 }
@@ -202,7 +201,7 @@ static bool get_ticket_key(struct kl_net__tls *t, const uint8_t *name, struct ti
     int64_t period = time(NULL) / TICKET_LIFETIME_S;
     struct ticket_key *current = &t->ticket_keys[period & 1], *previous = &t->ticket_keys[~period & 1];
     if (current->period != period || current->name[0] == 0) {
-        KL_ASSERT(RAND_priv_bytes((uint8_t *)current, sizeof *current) == 1);
+        KL_MUST(RAND_priv_bytes((uint8_t *)current, sizeof *current) == 1);
         current->period = period;
         current->name[0] |= 1; /* distinguishes a key from an unused slot */
     }
@@ -222,13 +221,13 @@ static int init_ticket(SSL *ssl, uint8_t *name, uint8_t *iv, EVP_CIPHER_CTX *cip
     if (has_key) {
         if (is_new) {
             memcpy(name, key.name, sizeof key.name);
-            KL_ASSERT(RAND_bytes(iv, EVP_CIPHER_get_iv_length(EVP_aes_256_cbc())) == 1);
+            KL_MUST(RAND_bytes(iv, EVP_CIPHER_get_iv_length(EVP_aes_256_cbc())) == 1);
         }
         char digest[] = "SHA256";
         const OSSL_PARAM params[] = {
             OSSL_PARAM_construct_utf8_string(OSSL_MAC_PARAM_DIGEST, digest, 0), OSSL_PARAM_END};
-        KL_ASSERT(EVP_CipherInit_ex(cipher, EVP_aes_256_cbc(), NULL, key.cipher_key, iv, is_new) == 1 &&
-                  EVP_MAC_init(mac, key.mac_key, sizeof key.mac_key, params) == 1);
+        KL_MUST(EVP_CipherInit_ex(cipher, EVP_aes_256_cbc(), NULL, key.cipher_key, iv, is_new) == 1 &&
+                EVP_MAC_init(mac, key.mac_key, sizeof key.mac_key, params) == 1);
     }
     OPENSSL_cleanse(&key, sizeof key);
 
@@ -246,8 +245,8 @@ static int init_ticket(SSL *ssl, uint8_t *name, uint8_t *iv, EVP_CIPHER_CTX *cip
 static void enable_tickets(struct kl_net__tls *t, SSL_CTX *ctx) {
     /* A ticket names its context, and OpenSSL ignores it in any other. No session thus outlives its certificate. */
     t->loads++;
-    KL_ASSERT(SSL_CTX_set_session_id_context(ctx, (const uint8_t *)&t->loads, sizeof t->loads) == 1 &&
-              SSL_CTX_set_tlsext_ticket_key_evp_cb(ctx, init_ticket) == 1);
+    KL_MUST(SSL_CTX_set_session_id_context(ctx, (const uint8_t *)&t->loads, sizeof t->loads) == 1 &&
+            SSL_CTX_set_tlsext_ticket_key_evp_cb(ctx, init_ticket) == 1);
     SSL_CTX_set_timeout(ctx, TICKET_LIFETIME_S);
     SSL_CTX_set_num_tickets(ctx, 1);
     SSL_CTX_set_max_early_data(ctx, 0);

@@ -99,7 +99,7 @@ static void accept_tls(struct kl_net__transport *w, bool is_postgres) {
     KL_ASSERT(w->tls == NULL);
     w->tls = kl_net__tls_accept(w->loop->net, is_postgres);
     w->state = KL_TRANSPORT_HANDSHAKE_READ;
-    KL_ASSERT(SSL_set_fd(w->tls, w->fd) == 1 && watch(w, EPOLL_CTL_MOD));
+    KL_MUST(SSL_set_fd(w->tls, w->fd) == 1 && watch(w, EPOLL_CTL_MOD));
 }
 
 void kl_net__transport_start_tls(struct kl_net__transport *w) { accept_tls(w, true); }
@@ -128,7 +128,7 @@ static void continue_handshake(struct kl_net__transport *w) {
     } else {
         w->state = KL_TRANSPORT_OPEN;
     }
-    KL_ASSERT(watch(w, EPOLL_CTL_MOD));
+    KL_MUST(watch(w, EPOLL_CTL_MOD));
 
     if (error == SSL_ERROR_NONE) {
         /* The last message of a client's handshake gets no response that could carry its acknowledgment. */
@@ -305,7 +305,7 @@ void kl_net__transport_move(struct kl_net__transport *to, struct kl_net__transpo
     to->incoming = from->incoming;
     drop_events(from);
     watch_peer(to->fd, CLIENT_TIMEOUT_S);
-    KL_ASSERT(watch(to, EPOLL_CTL_MOD));
+    KL_MUST(watch(to, EPOLL_CTL_MOD));
 }
 
 bool kl_net__transport_end(struct kl_net__transport *w) {
@@ -332,7 +332,7 @@ void kl_net__transport_close(struct kl_net__transport *w) {
 void kl_net__transport_read(struct kl_net__transport *w, bool read) {
     if (w->paused == read) {
         w->paused = !read;
-        KL_ASSERT(watch(w, EPOLL_CTL_MOD));
+        KL_MUST(watch(w, EPOLL_CTL_MOD));
     }
 }
 
@@ -368,7 +368,7 @@ void kl_net__transport_limit_unsent(struct kl_net__transport *w, size_t bytes) {
 void kl_net__transport_wait(struct kl_net__transport *w, bool wait) {
     if (w->waiting != wait) {
         w->waiting = wait;
-        KL_ASSERT(watch(w, EPOLL_CTL_MOD));
+        KL_MUST(watch(w, EPOLL_CTL_MOD));
     }
 }
 

@@ -467,7 +467,7 @@ void kl_net_adopt_postgres(struct kl_net *n, int fd, int32_t connection_id, cons
         .fd = fd,
         .connection_id = connection_id,
         .login = kl_net__login_of(&identity, 0)};
-    KL_ASSERT(kl_ip_parse(caller->client_ip, &a->ip));
+    KL_MUST(kl_ip_parse(caller->client_ip, &a->ip));
     kl_loop_post(a->loop->loop, &a->task);
 }
 

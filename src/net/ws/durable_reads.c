@@ -72,7 +72,7 @@ static int64_t convert_head(struct kl_slice head, struct kl_buf *out) {
     struct kl_slice name, value;
     const char *separator = "";
     int64_t status = 0;
-    KL_ASSERT(kl_parse_i64(kl_slice(head.ptr + strlen("HTTP/1.1 "), 3), &status));
+    KL_MUST(kl_parse_i64(kl_slice(head.ptr + strlen("HTTP/1.1 "), 3), &status));
     kl_buf_putc(out, '{');
     while (kl_http_next_header(&head, &name, &value)) {
         if (is_relayed_header(name) && kl_utf8_valid(value)) {

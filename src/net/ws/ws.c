@@ -383,7 +383,7 @@ void kl_net__ws_start(struct kl_net__ws *ws, struct kl_net__request *r) {
     kl_net__conn_hand_over(r->conn, &ws->transport, &early_frames);
     ws->dead = early_frames.failed;
     if (ws->has_protocol && ((struct kl_net__protocol_ws *)ws)->is_admitted) {
-        KL_ASSERT(kl_net__holder_set(&ws->transport, KL_NET__TRUSTED, NULL) == KL_OK);
+        KL_MUST(kl_net__holder_set(&ws->transport, KL_NET__TRUSTED, NULL) == KL_OK);
     } else {
         kl_net__holder_reset(&ws->transport, &ws->ip);
     }

@@ -70,7 +70,7 @@ static void disown_frames(struct kl_net__ws *ws) {
     o->disowned = true;
     kl_charge_begin(&o->charge, ws->transport.loop->net->options.budget, kl_live_client_payer(ws->client));
     o->charge.forced = true;
-    KL_ASSERT(kl_charge_add(&o->charge, bytes));
+    KL_MUST(kl_charge_add(&o->charge, bytes));
     o->charge.user = KL_SLICE_NONE; /* the name ends with the client, and the charge does not grow again */
 }
 

@@ -54,7 +54,7 @@ static void evict_to_limit(struct pattern_cache *cache) {
     }
 }
 
-static void create_key(void) { KL_ASSERT(pthread_key_create(&cache_key, drop_patterns) == 0); }
+static void create_key(void) { KL_MUST(pthread_key_create(&cache_key, drop_patterns) == 0); }
 
 static struct pattern_cache *thread_cache(void) {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
@@ -62,7 +62,7 @@ static struct pattern_cache *thread_cache(void) {
     struct pattern_cache *cache = pthread_getspecific(cache_key);
     if (!cache) {
         cache = kl_xcalloc(1, sizeof(*cache));
-        KL_ASSERT(pthread_setspecific(cache_key, cache) == 0);
+        KL_MUST(pthread_setspecific(cache_key, cache) == 0);
     }
     return cache;
 }

@@ -99,7 +99,7 @@ bool kl_session_is_dump(const struct kl_session *session) {
 }
 
 void kl_connection_mark_migration(const struct kl_connection *c) {
-    KL_ASSERT(kl_settings_set(c->settings, KL_S("kalam.migration"), KL_S("on"), KL_SETTING_SERVER, NULL) == KL_OK);
+    KL_MUST(kl_settings_set(c->settings, KL_S("kalam.migration"), KL_S("on"), KL_SETTING_SERVER, NULL) == KL_OK);
 }
 
 bool kl_session_is_migration(const struct kl_session *session) {

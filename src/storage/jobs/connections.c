@@ -68,7 +68,7 @@ enum kl_rc kl_engine_connect(struct kl_engine *e, struct kl_activity *a, uint32_
 void kl_engine_disconnect(struct kl_engine *e, struct kl_activity *a) {
     struct kl__connections *c = e->activity.connections;
     pthread_mutex_lock(&c->lock);
-    KL_ASSERT(kl_map_del(&c->by_id, key_of(&a->connection->id)) == a);
+    KL_MUST(kl_map_del(&c->by_id, key_of(&a->connection->id)) == a);
     uintptr_t n = (uintptr_t)kl_map_del(&c->by_user, a->user);
     if (n > 1) {
         kl_map_put(&c->by_user, a->user, (void *)(n - 1));

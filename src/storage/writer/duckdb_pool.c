@@ -107,7 +107,7 @@ void kl__duckdb_pool_prepare(struct kl__duckdb_pool *p) {
 /* Returns the time of the clock that timed waits use, which tests cannot replace. */
 static int64_t monotonic_ms(void) {
     struct timespec now;
-    KL_ASSERT(clock_gettime(CLOCK_MONOTONIC, &now) == 0);
+    KL_MUST(clock_gettime(CLOCK_MONOTONIC, &now) == 0);
     return now.tv_sec * 1000 + now.tv_nsec / 1000000;
 }
 

@@ -162,7 +162,7 @@ static void watch(struct kl_task *t) {
 struct kl__watchdog *kl__watchdog_start(struct kl__writer *w) {
     struct kl__watchdog *d = kl_xmalloc(sizeof(*d));
     *d = (struct kl__watchdog){.writer = w, .thread_id = gettid(), .task.run = watch};
-    KL_ASSERT(pthread_getcpuclockid(pthread_self(), &d->cpu_clock) == 0);
+    KL_MUST(pthread_getcpuclockid(pthread_self(), &d->cpu_clock) == 0);
     kl_mailbox_init(&d->stop, 1);
     d->pool = kl_pool_new(&(struct kl_pool_options){.name = "watchdog", .threads = 1, .capacity = 1});
     if (kl_pool_post(d->pool, &d->task) != KL_OK) {

@@ -72,7 +72,7 @@ static enum kl_rc fill_views(struct kl__pg_rows *r, struct kl_err *err) {
 /* Sets the precision and the fields of an interval column that has a modifier. */
 static void set_interval_type(struct kl__pg_rows *r, int32_t pg_modifier) {
     struct kl_type type = KL_TYPE(INTERVAL);
-    KL_ASSERT(kl_interval_modifier_from_pg(pg_modifier, &type.modifier));
+    KL_MUST(kl_interval_modifier_from_pg(pg_modifier, &type.modifier));
     SET(r, COL(datetime_precision, (int32_t)kl_type_seconds_digits(type)));
     if (type.modifier > KL_SECONDS_MODIFIER_MASK) {
         struct kl_buf text = kl_buf_on((char[32]){0}, 32);
