@@ -9,9 +9,11 @@
  *   - every file in the storage `local` is an upload or a segment, or is scheduled for deletion */
 #include "admin/check_files.h"
 #include "modules/users/erasure/erasure.h"
+#include "storage/files/adopted_files.h"
+#include "storage/files/garbage.h"
+#include "storage/files/storages.h"
 #include "storage/rpc/owner_key.h"
-#include "storage/scan/adopted_files.h"
-#include "storage/scan/storages.h"
+#include "storage/scan/tiers.h"
 #include "storage/writer/module.h"
 #include "storage/writer/shard_map.h"
 #include "txn/dml/dml.h"

@@ -3,8 +3,9 @@
  * A single listing provides the path and size of every object. Files in a filesystem storage are also read and compared
  * with their checksums. A snapshot is taken before the listing, so every file that it references was written before the
  * listing and cannot be removed until the snapshot is released. */
-#include "storage/scan/corrupt_files.h"
-#include "storage/scan/storages.h"
+#include "storage/files/corrupt_files.h"
+#include "storage/files/storages.h"
+#include "storage/scan/tiers.h"
 
 #include <stdio.h>
 

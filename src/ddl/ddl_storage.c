@@ -16,9 +16,11 @@
 #include "modules/state.h"
 #include "modules/users/keyring.h"
 #include "request/groups/validation.h"
+#include "storage/files/garbage.h"
+#include "storage/files/origins.h"
+#include "storage/files/storages.h"
 #include "storage/rpc/group_requests.h"
-#include "storage/scan/origins.h"
-#include "storage/scan/storages.h"
+#include "storage/scan/tiers.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/pool.h"
 

@@ -2,7 +2,7 @@
  * page all show these results.
  *
  * Problems are computed on demand from records and metrics that the server maintains anyway. The exceptions are the
- * storages and the disk, which other threads probe in advance (scan/storage_health.c and disk_probe.c). */
+ * storages and the disk, which other threads probe in advance (files/storage_health.c and disk_probe.c). */
 #include "auth/mail_code.h"
 #include "base/json.h"
 #include "base/log_queue.h"
@@ -17,12 +17,12 @@
 #include "raft/rejection.h"
 #include "raft/repair.h"
 #include "sql/settings/created_database.h"
+#include "storage/files/corrupt_files.h"
+#include "storage/files/origins.h"
+#include "storage/files/restored_copies.h"
+#include "storage/files/storages.h"
 #include "storage/jobs/jobs.h"
 #include "storage/rpc/group_requests.h"
-#include "storage/scan/corrupt_files.h"
-#include "storage/scan/origins.h"
-#include "storage/scan/restored_copies.h"
-#include "storage/scan/storages.h"
 #include "storage/writer/closed_tables.h"
 #include "system/allow_log.h"
 #include "system/disk_probe.h"

@@ -9,7 +9,7 @@
 #include "sql/bind/table_expressions.h"
 #include "sql/command/show_create.h"
 #include "storage/archive/archive.h"
-#include "storage/scan/storages.h"
+#include "storage/files/storages.h"
 #include "system/system_internal.h"
 
 /* Counts the tables of a namespace that the session may query. */

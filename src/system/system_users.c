@@ -5,9 +5,9 @@
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/erasure/notes.h"
 #include "modules/users/export/files.h"
+#include "storage/files/origins.h"
+#include "storage/files/restored_copies.h"
 #include "storage/quota/quota.h"
-#include "storage/scan/origins.h"
-#include "storage/scan/restored_copies.h"
 #include "system/erasure_scan.h"
 #include "system/system_internal.h"
 

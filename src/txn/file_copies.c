@@ -1,6 +1,7 @@
 #include "txn/file_copies.h"
 
-#include "storage/scan/pinned_paths.h"
+#include "storage/files/garbage.h"
+#include "storage/files/pinned_paths.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/pool.h"
 #include "txn/internal.h"

@@ -1,4 +1,4 @@
-/* ALTER ORIGINAL, which declares whether the database of a restored backup still runs (storage/scan/origins.h), and the
+/* ALTER ORIGINAL, which declares whether a restored backup's database still runs (storage/files/origins.h), and the
  * job that adopts the locations of one that is gone.
  *
  * The statement commits the state ADOPTING before it starts the job. Every erasure that begins later therefore handles
@@ -10,7 +10,7 @@
 #include "modules/state.h"
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/keyring.h"
-#include "storage/scan/adopted_files.h"
+#include "storage/files/adopted_files.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -43,8 +43,8 @@
 #include "admin/backup/directory.h"
 #include "auth/agent.h"
 #include "request/run.h"
+#include "storage/files/storages.h"
 #include "storage/jobs/jobs.h"
-#include "storage/scan/storages.h"
 
 enum kl__backup_kind {
     KL__BACKUP_NAMESPACE = 'n',

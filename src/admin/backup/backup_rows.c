@@ -1,7 +1,8 @@
 /* Writes the rows of a table at a snapshot to a file of a backup. backup.h describes the format. */
 #include "admin/backup/encrypt.h"
 #include "os/pacing.h"
-#include "storage/scan/replicas.h"
+#include "storage/files/replicas.h"
+#include "storage/scan/tiers.h"
 
 #include <stdlib.h>
 

@@ -10,7 +10,7 @@
 #include "ddl/ddl.h"
 #include "modules/users/audit.h"
 #include "sql/settings/created_database.h"
-#include "storage/scan/storages.h"
+#include "storage/files/storages.h"
 #include "storage/writer/identity_keys.h"
 
 #include <inttypes.h>

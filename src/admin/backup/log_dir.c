@@ -4,7 +4,7 @@
 #include "admin/backup/log_blocks.h"
 #include "admin/backup/peer.h"
 #include "crypto/crypto.h"
-#include "storage/scan/replicas.h"
+#include "storage/files/replicas.h"
 
 #include <errno.h>
 #include <inttypes.h>

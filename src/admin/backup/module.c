@@ -8,7 +8,7 @@
 #include "admin/backup/restore/groups.h"
 #include "admin/backup/schedule.h"
 #include "admin/state.h"
-#include "storage/scan/origins.h"
+#include "storage/files/origins.h"
 
 #include <stdlib.h>
 

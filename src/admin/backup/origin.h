@@ -1,10 +1,10 @@
 /* How a backup describes the locations of its database, and how a restore on another database inherits them.
- * storage/scan/origins.h has the records, and adoption.c implements ALTER ORIGINAL. */
+ * storage/files/origins.h has the records, and adoption.c implements ALTER ORIGINAL. */
 #ifndef KL_ADMIN_BACKUP_ORIGIN_H
 #define KL_ADMIN_BACKUP_ORIGIN_H
 
 #include "admin/backup/restore/restore.h"
-#include "storage/scan/origins.h"
+#include "storage/files/origins.h"
 
 /* Receives a record of origins.h, whose key lacks its first byte. */
 typedef enum kl_rc kl__visit_origin_record(void *ctx, struct kl_slice key, struct kl_slice value, struct kl_err *err);

@@ -7,8 +7,8 @@
 #include "admin/backup/schedule.h"
 #include "admin/state.h"
 #include "modules/state.h"
+#include "storage/files/origins.h"
 #include "storage/rpc/peers.h"
-#include "storage/scan/origins.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/shard_map.h"
 

@@ -7,7 +7,7 @@
 #include "admin/backup/parts.h"
 #include "commit/commit.h"
 #include "modules/connectors/connector.h"
-#include "storage/scan/origins.h"
+#include "storage/files/origins.h"
 #include "storage/writer/module.h"
 
 #include <errno.h>

@@ -1,4 +1,4 @@
-/* Fetches the files that this node is missing (scan/replicas.h).
+/* Fetches the files that this node is missing (files/replicas.h).
  *
  * The repair thread works through a queue of records that reference a file: segments, and uploads in FILE columns. Log
  * entries add records to the queue as they are applied. A full scan of the store adds the records that the log did not
@@ -16,8 +16,9 @@
 
 #include "modules/users/export/files.h"
 #include "storage/archive/segment_writer.h"
-#include "storage/scan/corrupt_files.h"
-#include "storage/scan/replicas.h"
+#include "storage/files/corrupt_files.h"
+#include "storage/files/garbage.h"
+#include "storage/files/replicas.h"
 #include "storage/writer/shard_map.h"
 
 #include <stdlib.h>

@@ -3,7 +3,7 @@
  *     groups/probe     storage id | path      fails unless the receiver sees the file; both have a length prefix
  *     group-readers/   feed position u64 | timeout in milliseconds u32     see kl__group_wait_for_readers */
 #include "cluster/sharding/internal.h"
-#include "storage/scan/replicas.h"
+#include "storage/files/replicas.h"
 
 #include <stdlib.h>
 

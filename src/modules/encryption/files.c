@@ -7,7 +7,8 @@
 #include "crypto/object.h"
 #include "kv/key.h"
 #include "modules/encryption/internal.h"
-#include "storage/scan/replicas.h"
+#include "storage/files/garbage.h"
+#include "storage/files/replicas.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/exclusive.h"
 

@@ -6,6 +6,7 @@
 #include "modules/state.h"
 #include "modules/users/keyring.h"
 #include "modules/users/scrub_groups.h"
+#include "storage/files/garbage.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/erased.h"

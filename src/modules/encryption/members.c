@@ -6,7 +6,7 @@
 #include "kv/rewrite.h"
 #include "modules/encryption/internal.h"
 #include "modules/users/export/files.h"
-#include "storage/scan/file_cache.h"
+#include "storage/files/file_cache.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

@@ -6,9 +6,10 @@
  *      garbage sweep from removing the original meanwhile.
  *   3  The transaction removes the path from the list, and writes a record like that of a new upload. */
 #include "modules/files/internal.h"
+#include "storage/files/garbage.h"
+#include "storage/files/replicas.h"
 #include "storage/quota/file_records.h"
 #include "storage/rpc/owner_key.h"
-#include "storage/scan/replicas.h"
 #include "storage/writer/pool.h"
 #include "txn/file_copies.h"
 

@@ -11,8 +11,9 @@
 #include "storage/quota/file_records.h"
 #include "storage/writer/pool.h"
 
+#include "storage/files/garbage.h"
+#include "storage/files/storages.h"
 #include "storage/history/files.h"
-#include "storage/scan/storages.h"
 #include "storage/writer/due/due.h"
 #include "storage/writer/shard_map.h"
 #include "txn/dml/dml.h"

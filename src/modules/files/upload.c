@@ -11,9 +11,10 @@
 #include "storage/writer/pool.h"
 
 #include "modules/users/users.h"
+#include "storage/files/garbage.h"
+#include "storage/files/replicas.h"
 #include "storage/quota/quota.h"
 #include "storage/rpc/owner_key.h"
-#include "storage/scan/replicas.h"
 #include "storage/scan/user_records.h"
 #include "txn/dml/dml.h"
 

@@ -2,9 +2,9 @@
 #include "modules/users/keyring.h"
 #include "modules/state.h"
 #include "raft/members.h"
+#include "storage/files/storages.h"
 #include "storage/rpc/owner_key.h"
 #include "storage/rpc/peers.h"
-#include "storage/scan/storages.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
 

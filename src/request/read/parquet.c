@@ -16,10 +16,10 @@
 
 #include "crypto/object.h"
 #include "sql/plan/plan.h"
+#include "storage/files/corrupt_files.h"
+#include "storage/files/storages.h"
 #include "storage/index/vector.h"
 #include "storage/rpc/owner_key.h"
-#include "storage/scan/corrupt_files.h"
-#include "storage/scan/storages.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -57,4 +57,10 @@ void kl__flush_policy_init(struct kl_engine *e);
 /* Frees the state of the flush checks. */
 void kl__flush_policy_free(struct kl_engine *e);
 
+/* ---- marker files in storage directories (storage_marks.c) ---- */
+/* Creates the marker file, whose absence reveals an unmounted disk, for each filesystem storage that has never had one,
+ * if its directory can be verified as the right one. Waits for a commit, so it must not run on an event loop or a
+ * writer thread. */
+void kl__storages_mark(struct kl_engine *e);
+
 #endif

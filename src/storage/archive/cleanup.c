@@ -8,6 +8,7 @@
 #include "base/fault.h"
 #include "kv/key.h"
 #include "storage/archive/archive.h"
+#include "storage/files/garbage.h"
 #include "storage/history/history.h"
 #include "storage/index/vector.h"
 #include "storage/jobs/tasks.h"

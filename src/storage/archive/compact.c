@@ -17,6 +17,7 @@
  * lock exclusively. A flush holds it in shared mode, and merges on the only thread that flushes the partition. */
 #include "storage/archive/archive.h"
 #include "storage/archive/segment_writer.h"
+#include "storage/files/garbage.h"
 #include "storage/jobs/tasks.h"
 
 #include <stdlib.h>

@@ -21,7 +21,7 @@
  * is stored, in a cluster on a quorum of nodes or in a remote storage (store_and_commit in segment_writer.c).
  *
  *   before the commit   all rows are still hot. The file got a garbage record before it was moved to the storage, so
- *                       scan/garbage.c deletes it. The delete marks refer to versions that no later flush can read.
+ *                       files/garbage.c deletes it. The delete marks refer to versions that no later flush can read.
  *   after the commit    hot copies remain, which the partition's next flush deletes first.
  *
  * Only one flush job runs for a table at a time (kl__table_job), and it gives each partition to one thread. Several
@@ -31,6 +31,7 @@
 #include "os/pacing.h"
 #include "storage/archive/archive.h"
 #include "storage/archive/segment_writer.h"
+#include "storage/files/garbage.h"
 #include "storage/jobs/tasks.h"
 
 #include <stdlib.h>

@@ -12,7 +12,8 @@
  * archived. Without one, a restart postpones the check until the partition's next write. */
 #include "catalog/account_table.h"
 #include "storage/archive/archive.h"
-#include "storage/scan/storages.h"
+#include "storage/files/garbage.h"
+#include "storage/files/storages.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/due/due.h"
 

@@ -1,9 +1,10 @@
 /* The module descriptor of archived rows, their storages, and the removal of old rows. */
 #include "storage/writer/module.h"
 #include "storage/archive/archive.h"
+#include "storage/files/corrupt_files.h"
+#include "storage/files/garbage.h"
+#include "storage/files/storages.h"
 #include "storage/index/vector.h"
-#include "storage/scan/corrupt_files.h"
-#include "storage/scan/storages.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/cursors.h"
 

@@ -1,7 +1,8 @@
 /* Segment building, shared by flush and compaction. See segment_writer.h. */
 #include "storage/archive/segment_writer.h"
+#include "storage/files/garbage.h"
+#include "storage/files/replicas.h"
 #include "storage/rpc/owner_key.h"
-#include "storage/scan/replicas.h"
 #include "storage/writer/shard_map.h"
 
 #include <stdio.h>

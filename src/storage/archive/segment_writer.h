@@ -3,8 +3,8 @@
 #ifndef KL_STORAGE_ARCHIVE_SEGMENT_WRITER_H
 #define KL_STORAGE_ARCHIVE_SEGMENT_WRITER_H
 
+#include "storage/files/storages.h"
 #include "storage/scan/scan_internal.h"
-#include "storage/scan/storages.h"
 
 #define KL__SEGMENT_ROWS 1000000 /* maximum number of rows in one segment */
 

@@ -1,5 +1,6 @@
 /* Deletes file records, and marks their content as garbage unless it is shared. Runs on the shard's writer. See
  * file_column/file_column.h for the formats. */
+#include "storage/files/garbage.h"
 #include "storage/history/files.h"
 #include "storage/quota/documents.h"
 #include "storage/quota/file_records.h"

@@ -1,11 +1,11 @@
 /* Finds a partition's segment records in the KL_CF_SEG column family, and reads the segments' blocks. */
 #include "kv/recent.h"
+#include "storage/files/corrupt_files.h"
+#include "storage/files/replicas.h"
+#include "storage/files/storages.h"
 #include "storage/rpc/owner_key.h"
-#include "storage/scan/corrupt_files.h"
 #include "storage/scan/projection.h"
-#include "storage/scan/replicas.h"
 #include "storage/scan/scan_internal.h"
-#include "storage/scan/storages.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -148,6 +148,12 @@ bool kl__segment_may_match(const struct kl__partition *p, const struct kl_segmen
 }
 
 /* ---- blocks ---- */
+
+void kl__note_corrupt_segment(const struct kl__partition *p, const struct kl_segment *s, const struct kl_err *cause) {
+    struct kl_key key;
+    kl_key_row(&key, &p->scope, p->table->id, s->last_seq);
+    kl__note_corrupt_file(p->engine, KL_CF_SEG, kl_key_view(&key), s->path, cause);
+}
 
 enum kl_rc kl__segment_missing(const struct kl_table *t, const struct kl_segment *s, struct kl_err *err) {
     return kl_fail(err, KL_E_CORRUPT, "an archived file of table \"%s\" is missing: \"%s\" in storage \"%s\"",

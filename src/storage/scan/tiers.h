@@ -23,53 +23,8 @@
 #ifndef KL_STORAGE_SCAN_TIERS_H
 #define KL_STORAGE_SCAN_TIERS_H
 
-#include "parquet/parquet.h"
+#include "storage/files/cold.h"
 #include "storage/scan/scan.h"
-#include "storage/writer/writer.h"
-
-#define KL__SEGMENT_PATH_BYTES 4096
-#define KL__COLD_KEY_BYTES (KL_TABLE_KEY_BYTES + 2)
-
-#define KL__COLD_TABLE_BITS 4096
-/* Number of locks that guard moving rows between tiers and segments; ThreadSanitizer tracks at most 64 held locks
- * per thread. */
-#define KL__COLD_MOVE_LOCKS 32
-
-struct kl__archive;
-struct kl__file_cache;
-struct kl__cold {                      /* an engine's state for archived rows */
-    struct kl_parquet *files;          /* segment reader, which also caches blocks in memory */
-    struct kl__archive *archive;       /* registry of open storages */
-    struct kl__file_cache *file_cache; /* disk cache for files of storages other than `local` */
-    /* Bitmap of the tables that may have segments, indexed by table id modulo its size. A collision only causes
-     * unnecessary segment lookups. */
-    _Atomic uint64_t tables[KL__COLD_TABLE_BITS / 64];
-    /* locks that guard moving rows between tiers and segments, indexed by table id modulo KL__COLD_MOVE_LOCKS */
-    pthread_rwlock_t move_locks[KL__COLD_MOVE_LOCKS];
-    const char *dirs[3]; /* directories from which archived files may be read */
-    size_t n_dirs;
-    int64_t started_ns;
-    pthread_mutex_t removed_lock; /* leaf lock: no other lock is acquired while it is held */
-    /* for each file that awaits deletion, maps its garbage record's key to the nodes that have removed it; protected by
-     * removed_lock */
-    struct kl_map removed;
-    /* for each file that a snapshot may still read, maps its garbage record's key to the store position at which a
-     * sweep first listed it; protected by removed_lock, like the next field */
-    struct kl_map listed;
-    int64_t listed_first_id; /* the engine's first_id when `listed` was filled, which changes with each leadership */
-};
-/* Creates e->archive.cold and loads the set of tables that have segments. Called when the engine starts. */
-enum kl_rc kl__cold_start(struct kl_engine *e, struct kl_err *err);
-/* Frees e->archive.cold, if it was created. */
-void kl__cold_free(struct kl_engine *e);
-/* Returns true if the table may have segments. This is one atomic read, and may be called from any thread. */
-bool kl__may_have_segments(const struct kl_engine *e, uint32_t table);
-/* Records in memory that the table is about to have segments. May be called from any thread. */
-void kl__cold_register_table(struct kl_engine *e, uint32_t table);
-/* Builds in `key`, and returns, the key of the record that states that a shard has segments of the table. */
-struct kl_slice kl__cold_table_key(uint32_t table, uint16_t shard, char key[KL__COLD_KEY_BYTES]);
-/* Returns the directories from which archived files may be read. The engine owns the array. */
-const char *const *kl__cold_dirs(const struct kl_engine *e, size_t *ret_n);
 
 /* A partition, together with the snapshot and the options for reading it. */
 struct kl__partition {
@@ -110,9 +65,6 @@ void kl__index_missed(const struct kl__partition *p, uint32_t index, uint64_t co
 void kl__load_cache(struct kl_task *task);
 
 /* ---- segments (segments.c) ---- */
-/* Placeholder segment record for a _seq range that has no rows left, which preserves the partition's last archived
- * _seq. It decodes as a segment without rows, row groups or a file. */
-#define KL__NO_SEGMENT KL_S("\x00")
 /* Sets *ret to the last _seq of the partition's newest segment, or to 0 if it has no segments. */
 enum kl_rc kl__watermark(const struct kl__partition *p, int64_t *ret, struct kl_err *err);
 /* Reads the record of the segment that covers `seq`, allocating in the arena. Returns KL_E_NOT_FOUND if there is
@@ -140,24 +92,14 @@ enum kl_rc kl__cold_count(
 bool kl__segment_may_match(const struct kl__partition *p, const struct kl_segment *s);
 /* Returns the index of the first row group that ends at or after `seq`, or n_groups if there is none. */
 size_t kl__segment_group(const struct kl_segment *s, int64_t seq);
-/* Writes to `path` the local path of the segment's file, downloading the file first if necessary. The file can be read
- * until kl__segment_file_done is called. May block until the deadline `until`, or until the engine stops if `until` is
- * NULL. */
-enum kl_rc kl__segment_file(struct kl_engine *e, const struct kl_segment *s, const struct kl_deadline *until,
-    char path[KL__SEGMENT_PATH_BYTES], struct kl_err *err);
-/* Releases a path from kl__segment_file or kl__segment_file_verified, which allows the file cache to evict the file. */
-void kl__segment_file_done(struct kl_engine *e, const char *path);
-/* Returns a local path like kl__segment_file, and verifies the file's checksum once per process. Intended for readers
- * that do not verify the content themselves. Returns KL_E_CORRUPT on a mismatch, and KL_E_NOT_FOUND if the file is
- * missing. */
-enum kl_rc kl__segment_file_verified(struct kl_engine *e, const struct kl_segment *s, const struct kl_deadline *until,
-    char path[KL__SEGMENT_PATH_BYTES], struct kl_err *err);
 /* Returns one row group as a block, from memory or disk. The caller releases the block. Returns KL_E_ARCHIVED if the
  * block is not cached and the calling thread must not wait. */
 enum kl_rc kl__segment_block(
     const struct kl__partition *p, const struct kl_segment *s, size_t group, struct kl_block **ret, struct kl_err *err);
 /* Sets `err` to report that the segment's file is missing, and returns KL_E_CORRUPT. */
 enum kl_rc kl__segment_missing(const struct kl_table *t, const struct kl_segment *s, struct kl_err *err);
+/* Adds the segment's file to the list of corrupt files (files/corrupt_files.h). */
+void kl__note_corrupt_segment(const struct kl__partition *p, const struct kl_segment *s, const struct kl_err *cause);
 /* Reads the archived row with this _seq, without checking whether it is live. *ret points into *ret_block, which the
  * caller releases. Returns KL_E_NOT_FOUND if no segment contains the row. */
 enum kl_rc kl__cold_row(
@@ -178,60 +120,6 @@ enum kl_rc kl__each_archived_change(
     const struct kl__partition *p, int64_t after, int64_t upto, kl__visit_row *visit, void *ctx, struct kl_err *err);
 /* Opens a source over the partition's live rows, both archived and hot, in _seq order. The caller closes it. */
 enum kl_rc kl__scan_tiers(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err);
-
-/* ---- unreferenced files (garbage.c) ---- */
-/* Adds a garbage record, which schedules a file for deletion, to the shard's batch. Call it on the shard's writer
- * thread, either in the commit that removes the last reference to the file, or before the file is written. */
-void kl__garbage_put(struct kl__writer *w, struct kl__shard *s, const char *storage_id, const char *path);
-/* Deletes a file's garbage record, so that the file is kept. Call it on the shard's writer thread, in the commit that
- * references the file. */
-void kl__garbage_drop(struct kl__writer *w, struct kl__shard *s, const char *storage_id, const char *path);
-/* Describes the segments that a commit removes from one scope. */
-struct kl__garbage_segments {
-    struct kl_scope scope;
-    /* id of a table whose stored segments all count as removed; 0 if the batch already deletes the segments */
-    uint32_t dropped_table;
-    const struct kl_segment *list;
-    size_t n;
-};
-/* Adds garbage records for the files of removed segments. Also adds one for each directory's manifest, unless a
- * remaining segment uses that directory, as happens when a dropped table is created again under the same name. Call it
- * on the shard's writer thread, in the commit that removes the segments. */
-void kl__garbage_segments(struct kl__writer *w, struct kl__shard *s, const struct kl__garbage_segments *g);
-/* Returns true if the files of both segments are in the same directory of the same storage. */
-bool kl__segments_share_dir(const struct kl_segment *a, const struct kl_segment *b);
-typedef void kl__visit_file(void *ctx, const char *storage_id, const char *path);
-/* Calls `visit` for every file that a garbage record schedules for deletion. */
-enum kl_rc kl__garbage_each(struct kl_engine *e, kl__visit_file *visit, void *ctx, struct kl_err *err);
-/* Calls `visit` for every file that a garbage record in the snapshot `snap` schedules for deletion. */
-enum kl_rc kl__garbage_each_at(
-    struct kl_engine *e, struct kl_snapshot *snap, kl__visit_file *visit, void *ctx, struct kl_err *err);
-/* Calls `visit` for the files of dropped tables and unfinished restores that the cleanup has not yet processed
- * (cleanup.c). */
-enum kl_rc kl__cleanup_each_file(struct kl_engine *e, kl__visit_file *visit, void *ctx, struct kl_err *err);
-/* Removes the garbage files that no snapshot can read, waiting up to timeout_ms for older snapshots to be released.
- * Files that cannot be removed now are retried in a later sweep. Runs on background threads. */
-void kl__garbage_sweep(struct kl_engine *e, int64_t timeout_ms);
-/* Runs kl__garbage_sweep without waiting for snapshots. Called by a timer. */
-void kl__garbage_tick(struct kl_engine *e);
-/* Removes the garbage files of one storage, and returns KL_OK if all listed files were removed. Returns KL_E_TIMEOUT if
- * some may still be read, and KL_E_CLUSTER_UNAVAILABLE if another node has yet to remove its replicas. */
-enum kl_rc kl__garbage_clear(struct kl_engine *e, const char *storage_id, int64_t timeout_ms, struct kl_err *err);
-
-/* ---- row movement locks (tiers.c) ---- */
-/* Acquires the table's row movement lock exclusively. Rows move between tiers and segments only under this lock, so
- * readers that must distinguish a moved row from a deleted one also take it. Only background threads may call this, and
- * each holds one such lock at a time. */
-void kl__cold_lock_exclusive(struct kl_engine *e, uint32_t table);
-/* Acquires in shared mode the table's lock for moving rows between tiers and segments, to move the rows of one
- * partition. Other threads may move the rows of other partitions concurrently. */
-void kl__cold_lock_shared(struct kl_engine *e, uint32_t table);
-/* Releases the table's row movement lock, whether it is held in shared or exclusive mode. */
-void kl__cold_unlock(struct kl_engine *e, uint32_t table);
-/* Acquires exclusively the locks of all tables for moving rows between tiers and segments. */
-void kl__cold_lock_all(struct kl_engine *e);
-/* Releases the locks that kl__cold_lock_all acquired. */
-void kl__cold_unlock_all(struct kl_engine *e);
 
 /* ---- delete markers (delete_marks.c); called on the shard's writer thread ---- */
 /* Registers a flush of the partition, and returns the highest _seq that the flush will archive. */

@@ -1,4 +1,4 @@
-/* The keys of this database's id (scan/origins.h), and of the permanent marks that forbid DROP RESTORED COPY. */
+/* The keys of this database's id (files/origins.h), and of the permanent marks that forbid DROP RESTORED COPY. */
 #ifndef KL_STORAGE_WRITER_IDENTITY_KEYS_H
 #define KL_STORAGE_WRITER_IDENTITY_KEYS_H
 

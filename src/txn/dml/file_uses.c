@@ -11,6 +11,7 @@
 #include "catalog/redaction.h"
 #include "sql/exec/exec.h"
 #include "sql/expr/node.h"
+#include "storage/files/garbage.h"
 #include "storage/quota/documents.h"
 #include "storage/quota/file_records.h"
 #include "storage/scan/tiers.h"

@@ -3,6 +3,7 @@
 #include "admin/backup/directory_internal.h"
 #include "catalog/topic_copy.h"
 #include "commit/filter.h"
+#include "storage/scan/tiers.h"
 
 #include <stdlib.h>
 

@@ -3,7 +3,7 @@
  * The table is not visible yet, so the order and size of the commits do not matter (out.c). A segment's record
  * is committed before its file is written, so that cleanup can find the file however the restore ends. */
 #include "admin/backup/restore/restore.h"
-#include "storage/scan/replicas.h"
+#include "storage/files/replicas.h"
 
 #include <stdio.h>
 #include <stdlib.h>

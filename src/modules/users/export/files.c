@@ -3,10 +3,10 @@
 #include "crypto/keyset.h"
 #include "crypto/object.h"
 #include "modules/users/users.h"
+#include "storage/files/storages.h"
 #include "storage/rpc/owner_key.h"
 #include "storage/rpc/peers.h"
 #include "storage/rpc/routing.h"
-#include "storage/scan/storages.h"
 #include "storage/writer/erased.h"
 
 #include <dirent.h>

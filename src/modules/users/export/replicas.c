@@ -7,7 +7,7 @@
  *                          "<user>/<name>" for each export.
  *
  * A file name never contains '/', so "<user>/<name>" is split at the last slash. */
-#include "storage/scan/replicas.h"
+#include "storage/files/replicas.h"
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/export/files.h"
 #include "storage/rpc/peers.h"

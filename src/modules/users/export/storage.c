@@ -2,9 +2,9 @@
  * object exports/<directory>/<name> is a copy of the file with that path in the export directory. Only a group with the
  * placement's tag downloads it. All functions block. */
 #include "modules/users/export/files.h"
+#include "storage/files/origins.h"
+#include "storage/files/storages.h"
 #include "storage/rpc/peers.h"
-#include "storage/scan/origins.h"
-#include "storage/scan/storages.h"
 #include "storage/writer/shard_map.h"
 
 #include <unistd.h>

@@ -1,6 +1,6 @@
 /* Maintenance of the disk cache of archived files. storages.h has the interface for readers. */
-#ifndef KL_STORAGE_SCAN_FILE_CACHE_H
-#define KL_STORAGE_SCAN_FILE_CACHE_H
+#ifndef KL_STORAGE_FILES_FILE_CACHE_H
+#define KL_STORAGE_FILES_FILE_CACHE_H
 
 #include "storage/writer/state.h"
 

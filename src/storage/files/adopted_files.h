@@ -3,11 +3,11 @@
  * The restore has made its own copies, so nothing reads those files. However, this database has no records of them, and
  * recognizes them by the origin's path templates and by their names. It deletes no other object, because a storage may
  * also hold backups. The functions block. */
-#ifndef KL_STORAGE_SCAN_ADOPTED_FILES_H
-#define KL_STORAGE_SCAN_ADOPTED_FILES_H
+#ifndef KL_STORAGE_FILES_ADOPTED_FILES_H
+#define KL_STORAGE_FILES_ADOPTED_FILES_H
 
-#include "storage/scan/origins.h"
-#include "storage/scan/storages.h"
+#include "storage/files/origins.h"
+#include "storage/files/storages.h"
 
 /* Returns true if a path relative to a partition's directory is that of a segment, a manifest or an upload. */
 bool kl__is_partition_file(const char *path);

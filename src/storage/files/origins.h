@@ -16,8 +16,8 @@
  * that it no longer uses for new files. A backup describes them, so that its successor can erase users there.
  *
  * The functions read the store, and may be called on any thread unless they say otherwise. */
-#ifndef KL_STORAGE_SCAN_ORIGINS_H
-#define KL_STORAGE_SCAN_ORIGINS_H
+#ifndef KL_STORAGE_FILES_ORIGINS_H
+#define KL_STORAGE_FILES_ORIGINS_H
 
 #include "commit/commit.h"
 

@@ -1,8 +1,8 @@
 /* Tracks unreachable storages for system.problems. The background thread probes the storages in periodic rounds. */
 #include "catalog/tag_map.h"
-#include "storage/scan/corrupt_files.h"
-#include "storage/scan/restored_copies.h"
-#include "storage/scan/storages.h"
+#include "storage/files/corrupt_files.h"
+#include "storage/files/restored_copies.h"
+#include "storage/files/storages.h"
 
 #include <errno.h>
 #include <limits.h>

@@ -1,6 +1,6 @@
-/* Engine-wide state for archived rows: the set of tables that may have segments, the segment reader, and the locks that
- * guard moving rows between tiers and segments. */
-#include "storage/scan/storages.h"
+/* Implements cold.h. */
+#include "storage/files/cold.h"
+#include "storage/files/storages.h"
 
 #include <stdlib.h>
 

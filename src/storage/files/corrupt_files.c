@@ -5,10 +5,10 @@
  *     column family u8 | s key of the record | s path | s error | time of the detection i64
  *
  * Only the list's own thread removes entries, so it can use an entry without the lock. */
-#include "storage/scan/corrupt_files.h"
+#include "storage/files/corrupt_files.h"
 #include "crypto/keyset.h"
-#include "storage/scan/file_cache.h"
-#include "storage/scan/replicas.h"
+#include "storage/files/file_cache.h"
+#include "storage/files/replicas.h"
 
 #include <stdlib.h>
 #include <unistd.h>
@@ -78,12 +78,6 @@ void kl__note_corrupt_file(
     if (c != NULL && add_file(c, cf, key, kl_slice_str(path), error, kl_clock_wall_us())) {
         kl__corrupt_files_recheck(e, false);
     }
-}
-
-void kl__note_corrupt_segment(const struct kl__partition *p, const struct kl_segment *s, const struct kl_err *cause) {
-    struct kl_key key;
-    kl_key_row(&key, &p->scope, p->table->id, s->last_seq);
-    kl__note_corrupt_file(p->engine, KL_CF_SEG, kl_key_view(&key), s->path, cause);
 }
 
 void kl__corrupt_files_each(struct kl_engine *e, kl__visit_corrupt_file *visit, void *ctx) {

@@ -8,11 +8,11 @@
  *
  * All functions may block. Outside a cluster, and for the replicas of remote storages, they do nothing and return
  * KL_OK. */
-#ifndef KL_STORAGE_SCAN_REPLICAS_H
-#define KL_STORAGE_SCAN_REPLICAS_H
+#ifndef KL_STORAGE_FILES_REPLICAS_H
+#define KL_STORAGE_FILES_REPLICAS_H
 
+#include "storage/files/storages.h"
 #include "storage/rpc/peers.h"
-#include "storage/scan/storages.h"
 
 /* Registers the handlers for the requests that the functions below send. Call it once. */
 void kl__replicas_serve(struct kl_engine *e);

@@ -9,7 +9,7 @@
  *
  * A fetch continues if its requester stops waiting, and a repeated request waits for the same fetch. The leader uses
  * this to turn from a slow node to the next one and back, until any quorum has the file. */
-#include "storage/scan/replicas.h"
+#include "storage/files/replicas.h"
 #include "file_column/file_column.h"
 #include "os/pool_limits.h"
 #include "storage/writer/replicate.h"

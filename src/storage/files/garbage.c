@@ -14,11 +14,11 @@
  *
  *   Key:    KL_META_GARBAGE u8 | shard u16 be | hash of the value u64
  *   Value:  version u8 (1) | storage id, 0 | path, 0 */
-#include "storage/scan/garbage.h"
+#include "storage/files/garbage.h"
 #include "kv/scrub.h"
+#include "storage/files/pinned_paths.h"
+#include "storage/files/replicas.h"
 #include "storage/rpc/group_requests.h"
-#include "storage/scan/pinned_paths.h"
-#include "storage/scan/replicas.h"
 #include "storage/writer/feed.h"
 #include "storage/writer/replicate.h"
 

@@ -1,6 +1,6 @@
-#include "storage/scan/restored_copies.h"
+#include "storage/files/restored_copies.h"
 #include "object_store/directories.h"
-#include "storage/scan/origins.h"
+#include "storage/files/origins.h"
 
 #include <stdlib.h>
 

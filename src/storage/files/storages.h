@@ -1,10 +1,10 @@
 /* Access to the storages that hold segment files: opening a storage, choosing paths, and transferring files. Every
  * function may block, so call them only from pool threads and jobs. */
-#ifndef KL_STORAGE_SCAN_STORAGES_H
-#define KL_STORAGE_SCAN_STORAGES_H
+#ifndef KL_STORAGE_FILES_STORAGES_H
+#define KL_STORAGE_FILES_STORAGES_H
 
 #include "object_store/object_store.h"
-#include "storage/scan/tiers.h"
+#include "storage/files/cold.h"
 
 /* Creates an engine's registry of open storages and of the paths that threads are writing or removing. Free it with
  * kl__archive_free. */
@@ -25,11 +25,7 @@ bool kl__archive_is_filesystem(const struct kl__open_storage *s);
 /* Releases a handle from kl__archive_open. Accepts NULL. */
 void kl__archive_close(struct kl_engine *e, struct kl__open_storage *s);
 
-/* ---- marker files in storage directories (storage_marks.c) ---- */
-/* Creates the marker file, whose absence reveals an unmounted disk, for each filesystem storage that has never had one,
- * if its directory can be verified as the right one. Waits for a commit, so it must not run on an event loop or a
- * writer thread. */
-void kl__storages_mark(struct kl_engine *e);
+/* ---- marker files in storage directories (archive/storage_marks.c) ---- */
 /* Records in the write batch that the storage has a marker file, or deletes that record when the storage is dropped.
  * Use the batch that commits the corresponding change. */
 void kl__storage_set_marked(struct kl_batch *b, struct kl_slice id, bool is_marked);

@@ -5,9 +5,11 @@
  * its files is found in the directory, or if it has no known files. This happens only once, because a record in the
  * store lists each marked storage.
  *
- * In a cluster, each node also marks its own directory when it opens the storage (storages.c), unless several Raft
- * groups share the directory. */
-#include "storage/scan/storages.h"
+ * In a cluster, each node also marks its own directory when it opens the storage (files/storages.c), unless several
+ * Raft groups share the directory. */
+#include "storage/archive/archive.h"
+#include "storage/files/storages.h"
+#include "storage/scan/tiers.h"
 #include "storage/writer/shard_map.h"
 
 #define TARGET "storage"

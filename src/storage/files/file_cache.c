@@ -10,11 +10,11 @@
  * least recently used files are evicted first, but never a file that is in use. Any thread that may block can call
  * these functions. A caller whose deadline has expired still gets a file that is on this disk, but neither starts a
  * download nor waits for one. */
-#include "storage/scan/file_cache.h"
+#include "storage/files/file_cache.h"
 #include "base/timeout_cause.h"
 #include "kv/key.h"
 #include "object_store/silence.h"
-#include "storage/scan/replicas.h"
+#include "storage/files/replicas.h"
 
 #include <dirent.h>
 #include <errno.h>

@@ -1,9 +1,9 @@
 /* Reads the plaintext of an encrypted upload from its storage. The functions block. */
-#ifndef KL_STORAGE_SCAN_ENCRYPTED_UPLOAD_H
-#define KL_STORAGE_SCAN_ENCRYPTED_UPLOAD_H
+#ifndef KL_STORAGE_FILES_ENCRYPTED_UPLOAD_H
+#define KL_STORAGE_FILES_ENCRYPTED_UPLOAD_H
 
 #include "crypto/crypto.h"
-#include "storage/scan/replicas.h"
+#include "storage/files/replicas.h"
 
 struct kl__upload_reader;
 /* Creates a reader, which borrows the storage and the file's header. */

@@ -1,4 +1,4 @@
-#include "storage/scan/encrypted_upload.h"
+#include "storage/files/encrypted_upload.h"
 #include "crypto/object.h"
 #include "storage/rpc/owner_key.h"
 

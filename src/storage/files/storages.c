@@ -1,10 +1,10 @@
 /* Manages open storages, computes the paths of a partition's files, and serializes writes and removals of each path. */
-#include "storage/scan/storages.h"
+#include "storage/files/storages.h"
 #include "catalog/tag_map.h"
+#include "storage/files/lost_files.h"
+#include "storage/files/origins.h"
+#include "storage/files/pinned_paths.h"
 #include "storage/rpc/owner_key.h"
-#include "storage/scan/lost_files.h"
-#include "storage/scan/origins.h"
-#include "storage/scan/pinned_paths.h"
 #include "storage/writer/shard_map.h"
 
 #include <fnmatch.h>

@@ -1,6 +1,6 @@
 /* Encodes and reads the records of origins.h. */
-#include "storage/scan/origins.h"
-#include "storage/scan/storages.h"
+#include "storage/files/origins.h"
+#include "storage/files/storages.h"
 #include "storage/writer/identity_keys.h"
 #include "storage/writer/state.h"
 

@@ -1,10 +1,10 @@
 /* The archived and uploaded files that reads have found corrupt or missing, for system.problems. A file stays in the
  * list, also across restarts, until it is intact or its record is deleted. In a cluster, a dedicated thread replaces it
  * with the copy of another node. The functions can be called from any thread, unless noted otherwise. */
-#ifndef KL_STORAGE_SCAN_CORRUPT_FILES_H
-#define KL_STORAGE_SCAN_CORRUPT_FILES_H
+#ifndef KL_STORAGE_FILES_CORRUPT_FILES_H
+#define KL_STORAGE_FILES_CORRUPT_FILES_H
 
-#include "storage/scan/tiers.h"
+#include "storage/files/cold.h"
 
 struct kl__corrupt_files;
 /* Creates the list, and loads what the previous process has saved. Blocks. */
@@ -19,8 +19,6 @@ struct kl__corrupt_files *kl__corrupt_files_of(struct kl_engine *e);
 /* Adds the file at `path`, which the record with this key references. */
 void kl__note_corrupt_file(
     struct kl_engine *e, enum kl_cf cf, struct kl_slice key, const char *path, const struct kl_err *cause);
-/* Adds the file of one of the partition's segments. */
-void kl__note_corrupt_segment(const struct kl__partition *p, const struct kl_segment *s, const struct kl_err *cause);
 /* Starts verifying the listed files that are due, or all of them. Does not wait for the result. */
 void kl__corrupt_files_recheck(struct kl_engine *e, bool checks_all);
 

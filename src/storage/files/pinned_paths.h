@@ -1,7 +1,7 @@
 /* Paths that the garbage sweep skips, because an uncommitted transaction has stored a file there. Unlike a claim
  * (storages.h), a pin makes no thread wait, so it may last as long as a transaction. Any thread. */
-#ifndef KL_STORAGE_SCAN_PINNED_PATHS_H
-#define KL_STORAGE_SCAN_PINNED_PATHS_H
+#ifndef KL_STORAGE_FILES_PINNED_PATHS_H
+#define KL_STORAGE_FILES_PINNED_PATHS_H
 
 #include "storage/writer/state.h"
 

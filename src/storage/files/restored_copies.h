@@ -2,10 +2,10 @@
  *
  * They may have files of erased users, so system.problems and system.erasures name them. They are never deleted from
  * here, because the other database may be in production. Each node keeps its latest listings in memory. Any thread. */
-#ifndef KL_STORAGE_SCAN_RESTORED_COPIES_H
-#define KL_STORAGE_SCAN_RESTORED_COPIES_H
+#ifndef KL_STORAGE_FILES_RESTORED_COPIES_H
+#define KL_STORAGE_FILES_RESTORED_COPIES_H
 
-#include "storage/scan/storages.h"
+#include "storage/files/storages.h"
 
 /* Creates an empty set of listings. Free it with kl__restored_copies_free. */
 struct kl__restored_copies *kl__restored_copies_new(void);

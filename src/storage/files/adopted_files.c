@@ -1,4 +1,4 @@
-#include "storage/scan/adopted_files.h"
+#include "storage/files/adopted_files.h"
 #include "storage/rpc/owner_key.h"
 
 #include <fnmatch.h>

@@ -1,8 +1,8 @@
 /* The files of lost shards. No record lists them, so an erasure can find them only by their paths. */
-#ifndef KL_STORAGE_SCAN_LOST_FILES_H
-#define KL_STORAGE_SCAN_LOST_FILES_H
+#ifndef KL_STORAGE_FILES_LOST_FILES_H
+#define KL_STORAGE_FILES_LOST_FILES_H
 
-#include "storage/scan/storages.h"
+#include "storage/files/storages.h"
 
 /* Returns true if kl__archive_remove_user may have missed files of dropped and renamed tables, because the storage has
  * no single directory for the user. Lists the storage if the user's shard may once have been lost. A matching path can
