@@ -42,9 +42,14 @@ struct kl_signup_link {
     bool may_create;   /* for KL_SIGNUP_MAGIC_LINK, an address without an account gets a link too */
     struct kl_mail_link_id id;
     struct kl_slice opener; /* for KL_SIGNUP_EXCHANGE, the client address that has obtained the code */
-    /* Unless a person has confirmed it, KL_SIGNUP_OPEN_LINK removes no credentials. If the link would, the operation
-     * changes nothing, fails, and sets needs_confirmation. */
-    bool is_confirmed, needs_confirmation;
+    /* Unless a person has confirmed it, KL_SIGNUP_OPEN_LINK removes neither credentials nor data. If the link would,
+     * the operation changes nothing, fails, and sets unconfirmed_loss. */
+    bool is_confirmed;
+    enum kl_link_loss {
+        KL_LINK_LOSS_NONE,
+        KL_LINK_LOSS_CREDENTIALS,
+        KL_LINK_LOSS_DELETED_ACCOUNT, /* the data of a deleted account, which an administrator could still restore */
+    } unconfirmed_loss;
 };
 struct kl_signup_op {
     enum kl_signup_kind kind;

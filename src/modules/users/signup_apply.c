@@ -34,6 +34,16 @@ static bool is_by_admin(const struct kl_signup_op *op) {
     return op->kind == KL_SIGNUP_CREATE || (op->kind == KL_SIGNUP_UPDATE && op->session == NULL);
 }
 
+/* Fails if a mail scanner may have caused the operation. Every link calls this before it removes anything. */
+static enum kl_rc check_confirmed(struct kl__signup *x, enum kl_link_loss loss) {
+    struct kl_signup_op *op = x->op;
+    if (op->kind == KL_SIGNUP_OPEN_LINK && !op->link.is_confirmed) {
+        op->link.unconfirmed_loss = loss;
+        return kl_fail(&x->change.cmd.err, KL_E_INVALID_INPUT, "the link needs a confirmation");
+    }
+    return KL_OK;
+}
+
 /* ---- accounts ---- */
 
 static struct kl_user new_user(const struct kl__signup *x, struct kl_slice id) {
@@ -182,6 +192,7 @@ static enum kl_rc erase_predecessor(
         return KL_OK;
     }
 
+    KL_TRY(check_confirmed(x, KL_LINK_LOSS_DELETED_ACCOUNT));
     const struct kl_slice id = kl_arena_dup(x->op->arena, old.id);
     if (id.ptr == NULL) {
         return kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
@@ -238,13 +249,9 @@ static enum kl_rc audit_change(
 }
 
 /* Replaces the password of `u` with `hash`, which may be empty, and invalidates its sessions, agent tokens and email
- * tokens. Every link that removes credentials does so here, and fails if a mail scanner may have opened it. */
+ * tokens. Every link that removes credentials does so here. */
 static enum kl_rc replace_credentials(struct kl__signup *x, struct kl_slice hash, struct kl_user *u) {
-    struct kl_signup_op *op = x->op;
-    if (op->kind == KL_SIGNUP_OPEN_LINK && !op->link.is_confirmed) {
-        op->link.needs_confirmation = true;
-        return kl_fail(&x->change.cmd.err, KL_E_INVALID_INPUT, "the link needs a confirmation");
-    }
+    KL_TRY(check_confirmed(x, KL_LINK_LOSS_CREDENTIALS));
     u->password_hash = hash;
     u->token_epoch++;
     x->changes_user = x->ends_sessions = true;

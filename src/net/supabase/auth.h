@@ -92,7 +92,7 @@ void kl_net__account_verify(struct kl_net__request *r);    /* Handles POST /veri
 void kl_net__account_confirm(struct kl_net__request *r);   /* Handles POST /confirm, from the confirmation page. */
 
 /* ==== auth_confirm.c ==== */
-/* Responds with the confirmation page for an operation that has failed with link.needs_confirmation. */
+/* Responds with the confirmation page for an operation that has failed with link.unconfirmed_loss. */
 void kl_net__account_ask_to_confirm(struct kl_net__request *r, const struct kl_signup_op *op);
 
 /* ==== auth_provider.c ==== */

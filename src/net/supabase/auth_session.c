@@ -132,7 +132,7 @@ static void log_in_by_link(struct kl_net__request *r) { kl_net__account_log_in(r
 
 void kl_net__account_link_used(struct kl_signup_op *op) {
     struct kl_net__request *r = op->ctx;
-    if (op->link.needs_confirmation) {
+    if (op->link.unconfirmed_loss != KL_LINK_LOSS_NONE) {
         if (kl_net__request_release(r)) {
             kl_net__account_ask_to_confirm(r, op);
         }

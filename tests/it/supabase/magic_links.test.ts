@@ -525,6 +525,33 @@ for (const [name, start] of Object.entries(deployments)) {
       assert.notEqual((await logIn(server, email)).id, id);
     });
 
+    test('a link erases a deleted account only after its page is confirmed', async () => {
+      const requests = [
+        ['otp', {}],
+        ['signup', { password }],
+        ['signup', { password, ...pkce }],
+      ] as const;
+      for (const [i, [path, body]] of requests.entries()) {
+        const email = `deleted-${i}@example.org`;
+        const id = await create(server, email);
+        const deleteAccount = async () => {
+          const { access_token } = await authOk(server, 'login', { email, password });
+          await authOk(server, 'delete', { password }, bearer(access_token));
+        };
+        await deleteAccount();
+        await send(server, `POST ${path}`, { email, ...body });
+        const link = await lastLink(server, email);
+        await openPage(server, link);
+        await server.root().ok(`RESTORE USER '${id}'`);
+        await deleteAccount();
+
+        const target = await confirm(server, link);
+        const { access_token } = 'code_challenge' in body ? await exchange(server, target) : fragment(target);
+        assert.notEqual((await ok(authOf(server).getUser(access_token))).user.id, id);
+        await assert.rejects(server.root().ok(`RESTORE USER '${id}'`));
+      }
+    });
+
     test('a change of the account invalidates its links', async () => {
       const changes = ['NOLOGIN', 'SET ROLE dba', `SET PASSWORD '${newPassword}'`, "SET EMAIL 'moved@example.org'"];
       for (const [i, change] of changes.entries()) {
