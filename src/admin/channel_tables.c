@@ -73,7 +73,8 @@ static enum kl_rc resume(struct kl_engine *e, struct kl_err *err) {
 
 static enum kl_rc start_timers(struct kl_engine *e, struct kl_err *err) {
     if (kl_tokens_supabase_url(e->options.tokens) != NULL) {
-        kl__timer_add(e, ensure_channel_tables, ENSURE_MS, ENSURE_MS, KL__ON_LEADER);
+        kl__timer_add(e, (struct kl__timer_spec){"channel tables", ensure_channel_tables, ENSURE_MS, ENSURE_MS,
+                             KL__ON_LEADER, KL__BACKGROUND_THREAD});
     }
     return KL_OK;
 }

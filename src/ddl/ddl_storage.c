@@ -22,7 +22,7 @@
 #include "storage/rpc/group_requests.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/erased.h"
-#include "storage/writer/pool.h"
+#include "storage/writer/timers.h"
 
 #include <stdio.h>
 #include <time.h>

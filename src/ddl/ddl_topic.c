@@ -3,7 +3,7 @@
 #include "ddl/ddl_internal.h"
 #include "modules/topics/route.h"
 #include "modules/topics/topics.h"
-#include "storage/writer/pool.h"
+#include "storage/writer/timers.h"
 
 static struct kl_topic *find_topic(struct kl__ddl *d) {
     const struct kl_plan_topic *t = d->stmt->bound.plan->topic;

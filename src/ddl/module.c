@@ -20,8 +20,8 @@ const struct kl__module kl__ddl_module = {
         &kl__foreign_rows_task},
     .timers =
         {
-            {kl__temporary_sweep, TEMPORARY_MS, TEMPORARY_MS, KL__ON_LEADER},
-            {kl__index_retry_builds, INDEXES_MS, INDEXES_MS, KL__ON_LEADER},
+            {"temporary tables", kl__temporary_sweep, TEMPORARY_MS, TEMPORARY_MS, KL__ON_LEADER, KL__OWN_THREAD},
+            {"index builds", kl__index_retry_builds, INDEXES_MS, INDEXES_MS, KL__ON_LEADER, KL__BACKGROUND_THREAD},
         },
     .services = {&kl__cluster_requests, &kl__temporary_requests},
     .resume = resume,

@@ -20,6 +20,7 @@
 #include "storage/writer/relay.h"
 #include "storage/writer/sequence.h"
 #include "storage/writer/stream/rows.h"
+#include "storage/writer/timers.h"
 #include "system/state.h"
 #include "txn/dml/allowance.h"
 #include "txn/group_locks.h"
@@ -125,6 +126,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->txn->key_usage = kl__key_usage_new();
     kl_kv_poll_disk(o->store); /* reserves disk space that the next startup may need */
     kl__pools_start(e);
+    kl__timers_init(e);
     kl__modules_init(e);
     enum kl_rc rc = start_components(e, err);
     if (rc != KL_OK) {
@@ -153,11 +155,11 @@ enum kl_rc kl_engine_check(const struct kl_engine_options *o, struct kl_check_re
 
 void kl_engine_stop(struct kl_engine *e) {
     e->stopping = true;
-    kl__jobs_stop(e->jobs); /* jobs and the background thread wait for writer threads, so they stop first */
+    kl__jobs_stop(e->jobs); /* jobs and timers wait for writer threads, so they stop first */
     KL__EACH_MODULE (m, e, stop_producers) {
         m->stop_producers(e);
     }
-    kl_pool_stop(e->background.thread);
+    kl__timers_stop(e);
     kl_pool_stop(e->indexes.builder);
     kl_pool_stop(e->pool);
     kl_pool_stop(e->cache.loader);
@@ -214,7 +216,7 @@ void kl_engine_free(struct kl_engine *e) {
     for (size_t i = 0; i < e->table_log.n; i++) {
         kl_table_unref(e->table_log.changes[i].table);
     }
-    kl_pool_free(e->background.thread);
+    kl__timers_free(e);
     kl_pool_free(e->indexes.builder);
     kl_pool_free(e->pool);
     kl__duckdb_pool_free(e->duck_pool);

@@ -9,7 +9,8 @@ extern const struct kl__module kl__account_rows_module, kl__agents_module, kl__a
     kl__mailer_module, kl__quotas_module, kl__replica_module, kl__scheduler_module, kl__search_module,
     kl__system_module, kl__topics_module, kl__users_module;
 
-/* Callbacks, and timers that are due together, run in this order. The comments state where it matters. */
+/* Callbacks, and timers that share a thread and are due together, run in this order. The comments state where it
+ * matters. */
 static const struct kl__module *const modules[] = {
     &kl__catalog_module,
     /* Prepares the keys that the writes of other modules need. */
@@ -64,8 +65,7 @@ void kl__modules_init(struct kl_engine *e) {
             kl__job_register(e->jobs, m->jobs[k]);
         }
         for (size_t k = 0; k < KL_LEN(m->timers) && m->timers[k].run != NULL; k++) {
-            const struct kl__timer_spec *t = &m->timers[k];
-            kl__timer_add(e, t->run, t->first_ms, t->interval_ms, t->everywhere);
+            kl__timer_add(e, m->timers[k]);
         }
     }
 }

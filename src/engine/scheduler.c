@@ -49,7 +49,7 @@ struct kl__scheduler {
     pthread_mutex_t lock;        /* a leaf lock */
     struct task *tasks;          /* queued and running tasks; protected by lock */
 
-    /* The state of the timer, which only the background thread uses. */
+    /* Only the timer uses the following fields. */
     uint32_t table; /* id of cron.job, or 0 */
     int64_t version, earliest_us, polled_us;
 };
@@ -457,7 +457,7 @@ static void deinit(struct kl_engine *e) {
 
 const struct kl__module kl__scheduler_module = {
     .name = "scheduler",
-    .timers = {{poll_jobs, POLL_MS, POLL_MS, KL__ON_LEADER}},
+    .timers = {{"scheduled jobs", poll_jobs, POLL_MS, POLL_MS, KL__ON_LEADER, KL__OWN_THREAD}},
     .services = {&command_service},
     .init = init,
     .stop_producers = stop,

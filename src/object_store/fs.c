@@ -12,7 +12,7 @@
  * the base detects that case. If the marker is missing, writes fail, and a missing object is reported as an I/O error
  * instead of "not found". */
 #include "object_store/internal.h"
-#include "os/os.h"
+#include "os/waits.h"
 #include "os/writeback.h"
 
 #include <dirent.h>
@@ -94,7 +94,7 @@ static enum kl_rc open_base(const struct kl_object_store *b, int *ret, struct kl
 }
 
 enum kl_rc kl_object_store_create_marker(struct kl_object_store *b, const char *mark, struct kl_err *err) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     static const char text[] = "Objects are written to this folder only while this file is in it.\n";
     char name[PART_BYTES];
     int base;

@@ -3,7 +3,7 @@
 #include "object_store/copy.h"
 #include "object_store/directories.h"
 #include "object_store/internal.h"
-#include "os/os.h"
+#include "os/waits.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -171,7 +171,7 @@ static enum kl_rc put(struct kl_object_store *b, const char *path, struct kl_obj
 
 enum kl_rc kl_object_store_put(struct kl_object_store *b, const char *path, struct kl_slice content,
     const struct kl_deadline *until, struct kl_err *err) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     struct kl_object_store__source s = {.memory = content, .fd = -1, .size = content.len};
     return put(b, path, s, until, err);
 }
@@ -196,19 +196,19 @@ static enum kl_rc put_file(struct kl_object_store *b, const char *path, const ch
 
 enum kl_rc kl_object_store_put_file(struct kl_object_store *b, const char *path, const char *file,
     const struct kl_deadline *until, struct kl_err *err) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     return put_file(b, path, file, false, until, err);
 }
 
 enum kl_rc kl_object_store_move_file(struct kl_object_store *b, const char *path, const char *file,
     const struct kl_deadline *until, struct kl_err *err) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     return put_file(b, path, file, true, until, err);
 }
 
 enum kl_rc kl_object_store_copy(struct kl_object_store *b, const char *from, const char *to, uint64_t bytes,
     const struct kl_deadline *until, struct kl_err *err) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     uint64_t copied = 0;
     if (b->ops->copy == NULL) {
         return kl_fail(err, KL_E_UNSUPPORTED, "a local directory does not support server-side copies");
@@ -239,14 +239,14 @@ static enum kl_rc get(struct kl_object_store *b, const char *path, const struct 
 
 enum kl_rc kl_object_store_get(struct kl_object_store *b, const char *path, const struct kl_object_store_range *range,
     struct kl_buf *out, const struct kl_deadline *until, struct kl_err *err) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     struct kl_object_store__sink to = {.buf = out, .fd = -1, .start = out->len};
     return get(b, path, range, &to, until, err);
 }
 
 enum kl_rc kl_object_store_get_file(struct kl_object_store *b, const char *path,
     const struct kl_object_store_range *range, const char *file, const struct kl_deadline *until, struct kl_err *err) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     struct kl_object_store__sink to = {.fd = open(file, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600)};
     if (to.fd < 0) {
         return kl_fail(err, errno == EEXIST ? KL_E_EXISTS : KL_E_IO, "cannot create \"%s\": %s", file, strerror(errno));
@@ -266,7 +266,7 @@ enum kl_rc kl_object_store_get_file(struct kl_object_store *b, const char *path,
 }
 
 enum kl_rc kl_object_store_open_file(struct kl_object_store *b, const char *path, int *ret_fd, struct kl_err *err) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     if (!b->ops->open) {
         return KL_E_DECLINED;
     }
@@ -279,7 +279,7 @@ enum kl_rc kl_object_store_open_file(struct kl_object_store *b, const char *path
 
 enum kl_rc kl_object_store_size(struct kl_object_store *b, const char *path, uint64_t *ret_bytes,
     const struct kl_deadline *until, struct kl_err *err) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     enum kl_rc rc = check_path(path, false, err);
     if (rc == KL_OK) {
         rc = b->ops->size(b, path, ret_bytes, until, err);
@@ -289,7 +289,7 @@ enum kl_rc kl_object_store_size(struct kl_object_store *b, const char *path, uin
 
 enum kl_rc kl_object_store_list(struct kl_object_store *b, const char *prefix, const struct kl_object_store_visitor *v,
     const struct kl_deadline *until, struct kl_err *err) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     enum kl_rc rc = check_path(prefix, true, err);
     if (rc == KL_OK) {
         rc = b->ops->list(b, prefix, v, until, err);
@@ -299,7 +299,7 @@ enum kl_rc kl_object_store_list(struct kl_object_store *b, const char *prefix, c
 
 enum kl_rc kl_object_store_list_directories(struct kl_object_store *b, const char *stem,
     const struct kl_object_store_visitor *v, const struct kl_deadline *until, struct kl_err *err) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     KL_ASSERT(stem[0] != '\0' && strchr(stem, '/') == NULL);
     enum kl_rc rc = b->config.type == KL_OBJECT_STORE_FILESYSTEM
                         ? kl_object_store__fs_directories(b, stem, v, until, err)
@@ -311,7 +311,7 @@ enum kl_rc kl_object_store_list_directories(struct kl_object_store *b, const cha
 
 enum kl_rc kl_object_store_delete(
     struct kl_object_store *b, const char *path, const struct kl_deadline *until, struct kl_err *err) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     enum kl_rc rc = check_path(path, false, err);
     if (rc == KL_OK) {
         rc = b->ops->remove(b, path, until, err);
@@ -335,7 +335,7 @@ static enum kl_rc remove_item(void *ctx, const struct kl_object_store_item *item
 
 enum kl_rc kl_object_store_delete_prefix(struct kl_object_store *b, const char *prefix, uint64_t *ret_deleted,
     const struct kl_deadline *until, struct kl_err *err) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     struct removal r = {.blob = b, .until = until};
     const struct kl_object_store_visitor v = {remove_item, &r};
     enum kl_rc rc =

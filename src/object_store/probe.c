@@ -1,7 +1,7 @@
 /* Tests whether a store is usable by writing, reading, listing and deleting a small object. Each step is reported
  * separately. */
 #include "object_store/internal.h"
-#include "os/os.h"
+#include "os/waits.h"
 
 #include <sys/statvfs.h>
 
@@ -82,7 +82,7 @@ static void try_steps(struct kl_object_store *b, const struct kl_deadline *until
 
 void kl_object_store_run_probe(
     struct kl_object_store *b, const struct kl_deadline *until, struct kl_object_store_probe *ret) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     struct statvfs fs;
     int64_t start_ns = kl_clock_mono_ns();
     *ret = (struct kl_object_store_probe){0};

@@ -1,12 +1,14 @@
 /* Reports the violations of KL_ASSERT_MAY_BLOCK and of the other assertions about threads. Any thread. */
 #include "base/log.h"
-#include "os/os.h"
+#include "os/waits.h"
 
 #if defined(__SANITIZE_ADDRESS__) || defined(__SANITIZE_THREAD__)
 bool kl_thread_violation_aborts = true;
 #else
 bool kl_thread_violation_aborts = false;
 #endif
+
+_Thread_local enum kl_wait_limit kl_thread_wait_limit;
 
 static _Atomic uint64_t n_violations;
 

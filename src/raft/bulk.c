@@ -11,6 +11,7 @@
  * Outgoing calls run on the caller's thread, and incoming ones on a pool. */
 #include "raft/bulk.h"
 #include "base/err_codec.h"
+#include "os/waits.h"
 #include "raft/channel.h"
 #include "raft/members.h"
 #include "raft/node.h"
@@ -385,6 +386,7 @@ static bool keep_idle(struct kl__bulk *b, uint16_t node, const struct kl__channe
 
 enum kl_rc kl_peer_call(
     struct kl_raft *c, const struct kl_peer_request *q, struct kl_buf *response, struct kl_err *err) {
+    KL_ASSERT_MAY_CALL_REMOTE();
     struct kl__channel ch;
     struct kl_buf request, in;
     struct kl_slice text;
@@ -524,6 +526,7 @@ static enum kl_rc fetch_all(struct fetch *x, struct kl_err *err) {
 }
 
 enum kl_rc kl_peer_fetch(struct kl_raft *c, const struct kl_peer_fetch *f, struct kl_err *err) {
+    KL_ASSERT_MAY_CALL_REMOTE();
     kl_autofree char *part = kl_xprintf("%s.part", f->path);
     struct fetch x = {.fetch = f, .bulk = c->bulk, .fd = open(part, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600)};
     if (x.fd < 0) {

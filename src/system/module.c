@@ -58,9 +58,10 @@ const struct kl__module kl__system_module = {
     .records = {{.id = KL_META_DIGEST, .apply = apply_digest}},
     .timers =
         {
-            {kl__stats_history_sample, KL__STARTED_MS, KL__STATS_HISTORY_MS, KL__ON_ALL_NODES},
-            {kl__digests_sweep, DIGESTS_MS, DIGESTS_MS, KL__ON_ALL_NODES},
-            {kl__publish_node_report, 1, REPORT_MS, KL__ON_ALL_NODES},
+            {"metrics history", kl__stats_history_sample, KL__STARTED_MS, KL__STATS_HISTORY_MS, KL__ON_ALL_NODES,
+                KL__BACKGROUND_THREAD},
+            {"digest snapshots", kl__digests_sweep, DIGESTS_MS, DIGESTS_MS, KL__ON_ALL_NODES, KL__TIMER_THREAD},
+            {"node report", kl__publish_node_report, 1, REPORT_MS, KL__ON_ALL_NODES, KL__TIMER_THREAD},
         },
     .services = {&kl__digest_requests, &kl__list_requests, &kl__kill_requests},
     .init = init,

@@ -24,6 +24,7 @@
 #include "storage/jobs/jobs.h"
 #include "storage/rpc/group_requests.h"
 #include "storage/writer/closed_tables.h"
+#include "storage/writer/timers.h"
 #include "system/allow_log.h"
 #include "system/disk_probe.h"
 #include "system/state.h"
@@ -48,6 +49,7 @@
  * sooner. */
 #define UNREACHABLE_MS 5000
 #define DISK_STALLED_MS 3000
+#define TIMER_LATE_MS 60000
 #define BEHIND_MESSAGES 10000 /* lag of a consumer group, summed over its partitions, that is reported as a problem */
 #define HIDDEN_CLIENT_US (10 * MINUTE_US) /* how long a request without its client's address is reported */
 #define LOG_LATE_US (90 * KL_US_PER_SEC)  /* the log of a backup is written once a minute */
@@ -170,6 +172,9 @@ static const struct {
         "directory, and erase users there too."},
     [KL_PROBLEM_COPY_DROPPED] = {"copy_dropped", true,
         "Repeat DROP RESTORED COPY if it was interrupted. Then delete the data directory of this server."},
+    [KL_PROBLEM_TIMER_LATE] = {"timer_late", false,
+        "Check for a slow storage or disk, an unreachable server, and a busy CPU. The timer runs as soon as the work "
+        "that delays it has ended."},
 };
 
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
@@ -309,6 +314,21 @@ static void check_log(struct checker *l) {
         kl_buf_puts(&l->sql, "SELECT name, value FROM system.settings WHERE name LIKE 'logging.%'");
         report(l, KL_PROBLEM_LOG_BLOCKED, kl_slice_str(s.name), 0);
     }
+}
+
+/* Reports only the timer that is delayed most, because one cause usually delays many. */
+static void check_timers(struct checker *l) {
+    const struct kl__timer_delay delay = kl__timers_longest_delay(l->engine);
+    if (delay.ms < TIMER_LATE_MS) {
+        return;
+    }
+    kl_buf_printf(&l->message, "The timer \"%s\" is %lld s late", delay.name, (long long)delay.ms / 1000);
+    if (delay.blocker != NULL) {
+        kl_buf_printf(&l->message, ", because a run of \"%s\" has not ended", delay.blocker);
+    }
+    kl_buf_puts(&l->page, "logs");
+    kl_buf_puts(&l->sql, RECENT_ERRORS_SQL);
+    report(l, KL_PROBLEM_TIMER_LATE, kl_slice_str(delay.name), l->now_us - delay.ms * 1000);
 }
 
 /* ---- consumer groups ---- */
@@ -1074,6 +1094,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
     check_store(&l);
     check_disk(&l);
     check_log(&l);
+    check_timers(&l);
     kl__storage_failures_each(e, report_storage, &l);
     check_topics(&l);
     (void)kl_connectors_report(e->connectors, check_connector, &l, &(struct kl_err){0});

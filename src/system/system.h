@@ -107,6 +107,7 @@ enum kl_problem_kind {
     KL_PROBLEM_LOG_BLOCKED,
     KL_PROBLEM_RESTORED_COPY,
     KL_PROBLEM_COPY_DROPPED,
+    KL_PROBLEM_TIMER_LATE,
     KL_PROBLEM_KINDS
 };
 /* Returns the static name of a problem kind, such as "disk_full". */
@@ -139,7 +140,7 @@ enum kl_rc kl__partition_measure(
     struct kl_engine *e, struct kl_table *t, struct kl_slice user, struct kl__partition_size *ret, struct kl_err *err);
 
 /* Publishes this node's status, such as memory and disk usage, to the other nodes. Does nothing on a standalone server.
- * Runs on the background thread. */
+ * Called by a timer. */
 void kl__publish_node_report(struct kl_engine *e);
 
 /* Creates the set of store snapshots that system.digests hashes to compare the nodes (digests.c). */

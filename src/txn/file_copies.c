@@ -3,7 +3,7 @@
 #include "storage/files/garbage.h"
 #include "storage/files/pinned_paths.h"
 #include "storage/writer/erased.h"
-#include "storage/writer/pool.h"
+#include "storage/writer/timers.h"
 #include "txn/internal.h"
 
 #define COPIES_MAX 10000 /* limits the work of a commit on the writer thread */

@@ -48,11 +48,11 @@ const struct kl__module kl__backups_module = {
     .tasks = {&kl__backup_snapshot_task, &kl__backup_part_task, &kl__restore_task, &kl__restore_release_task},
     .timers =
         {
-            {kl__schedules_poll, POLL_MS, POLL_MS, KL__ON_LEADER},
-            {kl__log_readers_poll, POLL_MS, POLL_MS, KL__ON_LEADER},
-            {kl__scrub_poll, POLL_MS, POLL_MS, KL__ON_LEADER},
-            {kl__receipts_poll, POLL_MS, POLL_MS, KL__ON_ALL_NODES},
-            {kl__backup_snapshot_expire, EXPIRE_MS, EXPIRE_MS, KL__ON_ALL_NODES},
+            {"backup schedules", kl__schedules_poll, POLL_MS, POLL_MS, KL__ON_LEADER, KL__OWN_THREAD},
+            {"backup logs", kl__log_readers_poll, POLL_MS, POLL_MS, KL__ON_LEADER, KL__TIMER_THREAD},
+            {"restored erasures", kl__scrub_poll, POLL_MS, POLL_MS, KL__ON_LEADER, KL__BACKGROUND_THREAD},
+            {"erasure receipts", kl__receipts_poll, POLL_MS, POLL_MS, KL__ON_ALL_NODES, KL__BACKGROUND_THREAD},
+            {"backup snapshot", kl__backup_snapshot_expire, EXPIRE_MS, EXPIRE_MS, KL__ON_ALL_NODES, KL__TIMER_THREAD},
         },
     .services = {&kl__backup_requests, &kl__backup_log_service},
     .init = init,

@@ -1,4 +1,4 @@
-/* Runs backup schedules on the background thread, and implements the job that removes their old backups. See
+/* Runs backup schedules from a timer, and implements the job that removes their old backups. See
  * schedule.h. */
 #include "admin/backup/schedule.h"
 #include "admin/backup/directory_internal.h"

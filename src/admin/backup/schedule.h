@@ -5,7 +5,7 @@
  *   3. If the job fails, a new run with a new start time begins after a delay. If it succeeds, the backup is
  *      recorded, a `backup_cleanup` job removes the oldest ones, and the schedule waits for its next regular time.
  *
- * Once a second, the background thread compares the schedule records with the list of jobs, so each step is repeated or
+ * Once a second, a timer compares the schedule records with the list of jobs, so each step is repeated or
  * resumed after a crash or restart. If runs were missed in the meantime, one backup is made, and later runs return to
  * the original times.
  *
@@ -16,8 +16,8 @@
 
 #include "admin/backup/backup.h"
 
-/* Starts the scheduled backups that are due, and records the results of finished ones. Called once a second on the
- * background thread. */
+/* Starts the scheduled backups that are due, and records the results of finished ones. Called once a second by a
+ * timer. */
 void kl__schedules_poll(struct kl_engine *e);
 extern const struct kl__job_kind kl__backup_cleanup_kind;
 /* Returns the schedule's first regular run time after `us`. */
@@ -66,7 +66,7 @@ enum kl_rc kl__schedule_adopt_backups(
 struct kl__log_readers *kl__log_readers_new(struct kl_engine *e);
 void kl__log_readers_free(struct kl__log_readers *all); /* Frees all log readers. Call before the store is closed. */
 /* Schedules a pass of the log reader thread, which copies new commits to the backups, unless a pass is already pending.
- * Called once a second on the background thread. */
+ * Called once a second by a timer. */
 void kl__log_readers_poll(struct kl_engine *e);
 /* Writes all commits so far to the logs of the backups, and waits for that pass. Errors are only logged. Call on a job
  * thread. */

@@ -595,8 +595,8 @@ const struct kl__module kl__replica_module = {
         },
     .timers =
         {
-            {report_durable, POLL_MS, POLL_MS, KL__ON_ALL_NODES},
-            {retry_leadership, POLL_MS, POLL_MS, KL__ON_ALL_NODES},
+            {"durable position", report_durable, POLL_MS, POLL_MS, KL__ON_ALL_NODES, KL__TIMER_THREAD},
+            {"leadership", retry_leadership, POLL_MS, POLL_MS, KL__ON_ALL_NODES, KL__TIMER_THREAD},
         },
     .stop_producers = stop_repair,
     .deinit = free_repair,

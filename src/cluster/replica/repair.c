@@ -12,7 +12,6 @@
  * for them. */
 #include "cluster/replica/repair.h"
 #include "os/pacing.h"
-#include "storage/writer/pool.h"
 
 #include "modules/users/export/files.h"
 #include "storage/archive/segment_writer.h"
@@ -20,6 +19,7 @@
 #include "storage/files/garbage.h"
 #include "storage/files/replicas.h"
 #include "storage/writer/shard_map.h"
+#include "storage/writer/timers.h"
 
 #include <stdlib.h>
 #include <sys/stat.h>

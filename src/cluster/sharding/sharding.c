@@ -176,11 +176,14 @@ static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
         return kl_fail(err, KL_E_INVALID_INPUT, "storage.local_url must be set in a cluster with several groups");
     }
     if (e->options.sharding.enable) {
-        kl__timer_add(e, kl__sharding_apply_setting, POLL_MS, POLL_MS, KL__ON_LEADER);
+        kl__timer_add(e, (struct kl__timer_spec){"sharding setting", kl__sharding_apply_setting, POLL_MS, POLL_MS,
+                             KL__ON_LEADER, KL__BACKGROUND_THREAD});
     }
     if (e->options.follows) {
-        kl__timer_add(e, kl__sharding_start_threads, POLL_MS, POLL_MS, KL__ON_ALL_NODES);
-        kl__timer_add(e, expire_abandoned, POLL_MS, POLL_MS, KL__ON_ALL_NODES);
+        kl__timer_add(e, (struct kl__timer_spec){"sharding threads", kl__sharding_start_threads, POLL_MS, POLL_MS,
+                             KL__ON_ALL_NODES, KL__BACKGROUND_THREAD});
+        kl__timer_add(e, (struct kl__timer_spec){
+                             "abandoned locks", expire_abandoned, POLL_MS, POLL_MS, KL__ON_ALL_NODES, KL__OWN_THREAD});
     }
     return KL_OK;
 }

@@ -1,7 +1,7 @@
 /* Classifies addresses and URLs, to protect against server-side request forgery. Any thread. */
 #include "http/curl/internal.h"
 #include "http/curl/post.h"
-#include "os/os.h"
+#include "os/waits.h"
 
 #include <arpa/inet.h>
 
@@ -91,7 +91,7 @@ static enum kl_rc check_host(char *host, bool allow_private, struct kl_err *err)
 }
 
 enum kl_rc kl_curl_check_url(const char *url, bool allow_private, struct kl_err *err) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     if (strncasecmp(url, "https://", 8) != 0 && !(allow_private && strncasecmp(url, "http://", 7) == 0)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "the URL must start with https://, or with http:// if private = true");
     }

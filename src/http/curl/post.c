@@ -4,7 +4,7 @@
  * before a request is sent, because a request that allows private addresses may have opened the connection. */
 #include "http/curl/post.h"
 #include "http/curl/internal.h"
-#include "os/os.h"
+#include "os/waits.h"
 
 #include <netdb.h>
 #include <poll.h>
@@ -163,7 +163,7 @@ static void report(struct kl_curl_transfer *t, CURLcode code) {
 }
 
 void kl_curl_multi_wait(struct kl_curl_multi *m, int fd, int timeout_ms) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     if (m->count == 0) {
         poll(&(struct pollfd){.fd = fd, .events = POLLIN}, 1, timeout_ms);
         return;

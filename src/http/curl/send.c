@@ -5,7 +5,7 @@
  * cancellation and for the stall timeout. */
 #include "http/curl/internal.h"
 #include "http/curl/mail.h"
-#include "os/os.h"
+#include "os/waits.h"
 
 #include <pthread.h>
 #include <stdlib.h>
@@ -286,7 +286,7 @@ static enum kl_rc convert_error(struct exchange *x, CURLcode code, struct kl_err
 }
 
 enum kl_rc kl_curl_send(struct kl_curl *w, const struct kl_curl_request *r, int *ret_status, struct kl_err *err) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     *ret_status = 0;
     KL_TRY(kl_curl__load_curl(err));
     struct connection *l = acquire_connection(w);
@@ -357,7 +357,7 @@ static void set_up_mail(CURL *e, struct exchange *x, const struct kl_curl_mail *
 }
 
 enum kl_rc kl_curl_send_mail(struct kl_curl *w, const struct kl_curl_mail *m, struct kl_err *err) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_CALL_REMOTE();
     KL_TRY(kl_curl__load_curl(err));
     struct kl_slice message = m->message;
     const struct kl_deadline until = {.cancelled = m->cancelled};

@@ -9,7 +9,8 @@
 
 static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
     if (e->options.user_keys != NULL) {
-        kl__timer_add(e, kl__encryption_poll, POLL_MS, POLL_MS, KL__ON_LEADER);
+        kl__timer_add(e, (struct kl__timer_spec){
+                             "encryption", kl__encryption_poll, POLL_MS, POLL_MS, KL__ON_LEADER, KL__OWN_THREAD});
     }
     return KL_OK;
 }

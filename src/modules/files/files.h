@@ -83,7 +83,7 @@ enum kl_rc kl_engine_file_read(struct kl_open_file *f, uint64_t offset, size_t l
 void kl_engine_file_close(struct kl_engine *e, struct kl_open_file *f);
 
 /* ---- removing unused files (unused.c) ---- */
-/* Deletes the contents of removed files from their storages. Runs on the background thread. */
+/* Deletes the contents of removed files from their storages. Called by a timer. */
 void kl__files_collect_garbage(struct kl_engine *e);
 /* Removes all files of dropped columns from the SHARED tables in which the users can own rows, because those rows no
  * longer show who owned a file. Blocks. */

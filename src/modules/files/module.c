@@ -10,7 +10,8 @@ const struct kl__module kl__files_module = {
     .name = "files",
     .copy_file = kl__file_copy,
     .services = {&kl__file_usage_service, &kl__file_position_service, &kl__file_forget_service},
-    .timers = {{kl__files_collect_garbage, KL__STARTED_MS, KL__SWEEP_MS, KL__ON_LEADER}},
+    .timers = {{"unused uploads", kl__files_collect_garbage, KL__STARTED_MS, KL__SWEEP_MS, KL__ON_LEADER,
+        KL__OWN_THREAD}},
     .erase_users = kl__files_erase_users,
     .due = {[KL__DUE_FILE_COLUMNS] = &kl__file_columns_task, [KL__DUE_FILES] = &kl__files_task},
 };

@@ -9,13 +9,13 @@
 #include "modules/files/files.h"
 #include "modules/users/ownership.h"
 #include "storage/quota/file_records.h"
-#include "storage/writer/pool.h"
 
 #include "storage/files/garbage.h"
 #include "storage/files/storages.h"
 #include "storage/history/files.h"
 #include "storage/writer/due/due.h"
 #include "storage/writer/shard_map.h"
+#include "storage/writer/timers.h"
 #include "txn/dml/dml.h"
 
 #include <stdlib.h>

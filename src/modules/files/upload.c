@@ -8,7 +8,6 @@
 #include "storage/rpc/peer_requests.h"
 #include "storage/rpc/routing.h"
 #include "storage/writer/erased.h"
-#include "storage/writer/pool.h"
 
 #include "modules/users/users.h"
 #include "storage/files/garbage.h"
@@ -16,6 +15,7 @@
 #include "storage/quota/quota.h"
 #include "storage/rpc/owner_key.h"
 #include "storage/scan/user_records.h"
+#include "storage/writer/timers.h"
 #include "txn/dml/dml.h"
 
 /* ---- the statement ---- */

@@ -65,8 +65,9 @@ const struct kl__module kl__topics_module = {
         },
     .timers =
         {
-            {kl__topics_sweep, EXPIRY_MS, EXPIRY_MS, KL__ON_LEADER},
-            {kl__topics_dead_letter_exhausted, DEAD_LETTER_MS, DEAD_LETTER_MS, KL__ON_LEADER},
+            {"topic retention", kl__topics_sweep, EXPIRY_MS, EXPIRY_MS, KL__ON_LEADER, KL__OWN_THREAD},
+            {"dead letters", kl__topics_dead_letter_exhausted, DEAD_LETTER_MS, DEAD_LETTER_MS, KL__ON_LEADER,
+                KL__OWN_THREAD},
         },
     .services = {&kl__consumer_requests, &kl__partition_requests},
     .init = kl__topics_open,

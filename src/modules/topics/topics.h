@@ -8,11 +8,11 @@
 
 void kl__topics_open(struct kl_engine *e); /* Opens the engine's topics. Call after the commit log has been opened. */
 
-/* Removes messages that are past their retention or belong to dropped topics. Runs on the background thread. */
+/* Removes messages that are past their retention or belong to dropped topics. Called by a timer. */
 void kl__topics_sweep(struct kl_engine *e);
 
 /* Removes messages that have reached max_deliveries from their groups, and sends them to the dead-letter topic if there
- * is one. Otherwise this would happen only when a consumer polls. Runs on the background thread. */
+ * is one. Otherwise this would happen only when a consumer polls. Called by a timer. */
 void kl__topics_dead_letter_exhausted(struct kl_engine *e);
 
 /* Returns the id of a lease holder, which is an account or one of its named consumers. The id is never 0. */

@@ -515,7 +515,7 @@ static enum kl_rc erase_users(
 const struct kl__module kl__audit_module = {
     .name = "audit",
     .records = {{.id = KL_META_AUDIT}},
-    .timers = {{kl__audit_sweep, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER}},
+    .timers = {{"audit log", kl__audit_sweep, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER, KL__BACKGROUND_THREAD}},
     .services = {&kl__audit_peer_source},
     .erase_users = erase_users,
 };

@@ -11,7 +11,8 @@ static void init(struct kl_engine *e) { e->modules->keyring = kl__keyring_new(e)
 
 static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
     if (e->options.user_keys != NULL && kl__owns_global_data(e)) {
-        kl__timer_add(e, kl__keyring_poll, POLL_MS, POLL_MS, KL__ON_LEADER);
+        kl__timer_add(e, (struct kl__timer_spec){
+                             "keyring", kl__keyring_poll, POLL_MS, POLL_MS, KL__ON_LEADER, KL__BACKGROUND_THREAD});
     }
     return KL_OK;
 }

@@ -63,7 +63,8 @@ static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
             KL_TRY(init_root_password(e, err));
         }
         KL_TRY(kl__erasures_start(e, err));
-        kl__timer_add(e, kl__logins_report_used, LOGINS_MS, LOGINS_MS, KL__ON_ALL_NODES);
+        kl__timer_add(e, (struct kl__timer_spec){"used sessions", kl__logins_report_used, LOGINS_MS, LOGINS_MS,
+                             KL__ON_ALL_NODES, KL__TIMER_THREAD});
     }
     kl__admins_changed(e);
     return KL_OK;
@@ -214,11 +215,13 @@ const struct kl__module kl__users_module = {
     .tasks = {&kl__erasure_owner_task, &kl__erasure_pass_task},
     .timers =
         {
-            {kl__erasures_retry, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER},
-            {kl__logins_save, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER},
-            {kl__mail_tokens_sweep, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER},
-            {kl__exports_sweep, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_ALL_NODES},
-            {kl__erasures_retry_waiting, MEMBERS_MS, MEMBERS_MS, KL__ON_LEADER},
+            {"unfinished erasures", kl__erasures_retry, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER,
+                KL__BACKGROUND_THREAD},
+            {"session times", kl__logins_save, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER, KL__BACKGROUND_THREAD},
+            {"email tokens", kl__mail_tokens_sweep, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER, KL__BACKGROUND_THREAD},
+            {"old exports", kl__exports_sweep, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_ALL_NODES, KL__OWN_THREAD},
+            {"waiting erasures", kl__erasures_retry_waiting, MEMBERS_MS, MEMBERS_MS, KL__ON_LEADER,
+                KL__BACKGROUND_THREAD},
         },
     .due = {[KL__DUE_SESSION] = &kl__session_task,
         [KL__DUE_AGENT_TOKENS] = &kl__agent_tokens_task,

@@ -78,7 +78,7 @@ enum kl_rc kl_engine_export_open(struct kl_engine *e, struct kl_slice user, stru
 
 /* Stores the times at which sessions and agent tokens were last used. Runs on the background thread. */
 void kl__logins_save(struct kl_engine *e);
-/* Reports the sessions used on this follower to the leader. Runs on the background thread. */
+/* Reports the sessions used on this follower to the leader. Called by a timer. */
 void kl__logins_report_used(struct kl_engine *e);
 extern const struct kl_peer_source kl__login_peer_source;
 

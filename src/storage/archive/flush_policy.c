@@ -16,6 +16,7 @@
 #include "storage/files/storages.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/due/due.h"
+#include "storage/writer/timers.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -239,7 +240,7 @@ void kl__flush_check(struct kl_engine *e) {
     kl_map_deinit(&candidates);
     kl_map_deinit(&tables);
     kl_cat_release(cat);
-    kl__garbage_sweep(e, 0);
+    kl__timer_run_now(e, kl__garbage_tick);
 }
 
 enum kl_rc kl__flush_each_due(

@@ -23,7 +23,8 @@ static void init(struct kl_engine *e) {
 
 static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
     if (e->options.flush_check_ms > 0) {
-        kl__timer_add(e, kl__flush_check, e->options.flush_check_ms, e->options.flush_check_ms, KL__ON_LEADER);
+        kl__timer_add(e, (struct kl__timer_spec){"flush policies", kl__flush_check, e->options.flush_check_ms,
+                             e->options.flush_check_ms, KL__ON_LEADER, KL__BACKGROUND_THREAD});
     }
     KL_TRY(kl__cursors_start(e, err));
     return kl__retention_load(e, err);
@@ -75,10 +76,10 @@ const struct kl__module kl__archive_module = {
     .jobs = {&kl__cleanup_kind, &kl__flush_kind, &kl__compact_kind},
     .timers =
         {
-            {kl__retention_advance, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER},
-            {kl__garbage_tick, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER},
-            {kl__storages_mark, STORAGES_MS, STORAGES_MS, KL__ON_LEADER},
-            {kl__storage_health_check, KL__STARTED_MS, HEALTH_MS, KL__ON_ALL_NODES},
+            {"row retention", kl__retention_advance, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER, KL__BACKGROUND_THREAD},
+            {"obsolete files", kl__garbage_tick, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER, KL__OWN_THREAD},
+            {"storage markers", kl__storages_mark, STORAGES_MS, STORAGES_MS, KL__ON_LEADER, KL__OWN_THREAD},
+            {"storage probes", kl__storage_health_check, KL__STARTED_MS, HEALTH_MS, KL__ON_ALL_NODES, KL__OWN_THREAD},
         },
     .due = {[KL__DUE_FLUSH] = &kl__flush_task, [KL__DUE_TOMBSTONES] = &kl__tombstones_task},
     .init = init,

@@ -1,4 +1,4 @@
-/* Tracks unreachable storages for system.problems. The background thread probes the storages in periodic rounds. */
+/* Tracks unreachable storages for system.problems. A timer probes the storages in periodic rounds. */
 #include "catalog/tag_map.h"
 #include "storage/files/corrupt_files.h"
 #include "storage/files/restored_copies.h"
@@ -22,8 +22,8 @@ struct failing {
 };
 struct kl__storage_health {
     pthread_mutex_t lock;
-    struct failing *first; /* list of failing storages; protected by lock and modified only by the background thread */
-    unsigned rounds;       /* number of periodic checks so far; used only by the background thread */
+    struct failing *first; /* list of failing storages; protected by lock and modified only by the timer */
+    unsigned rounds;       /* number of periodic checks so far; used only by the timer */
     struct kl__corrupt_files *corrupt_files;
     struct kl__restored_copies *restored_copies;
 };

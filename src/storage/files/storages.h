@@ -35,7 +35,7 @@ bool kl__storage_was_marked(struct kl_engine *e, const char *id);
 /* Creates an empty list of unreachable storages (storage_health.c). Free it with kl__storage_health_free. */
 struct kl__storage_health *kl__storage_health_new(struct kl_engine *e);
 void kl__storage_health_free(struct kl__storage_health *h); /* Frees the list of unreachable storages. Accepts NULL. */
-/* Probes the storages and updates the list of unreachable ones. Runs on the background thread. */
+/* Probes the storages and updates the list of unreachable ones. Called by a timer. */
 void kl__storage_health_check(struct kl_engine *e);
 struct kl__storage_failure {
     const char *id, *error;

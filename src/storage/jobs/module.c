@@ -14,7 +14,7 @@ const struct kl__module kl__jobs_module = {
     .tasks = {&kl__backfills_task},
     .timers =
         {
-            {kl__jobs_sweep, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER},
-            {kl__all_users_sweep, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER},
+            {"old jobs", kl__jobs_sweep, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER, KL__BACKGROUND_THREAD},
+            {"old job progress", kl__all_users_sweep, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER, KL__BACKGROUND_THREAD},
         },
 };

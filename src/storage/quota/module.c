@@ -26,7 +26,8 @@ static enum kl_rc erase_usage(struct kl__writer *w, struct kl__shard *s, struct 
 const struct kl__module kl__quotas_module = {
     .name = "quotas",
     .records = {{.id = KL_USAGE_ID, .is_unexported = true, .erase = erase_usage}},
-    .timers = {{kl__unused_ids_sweep, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_ALL_NODES}},
+    .timers = {{"unused ids", kl__unused_ids_sweep, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_ALL_NODES,
+        KL__BACKGROUND_THREAD}},
     .init = init,
     .deinit = deinit,
 };

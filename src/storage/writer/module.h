@@ -9,6 +9,7 @@
 #include "raft/bulk.h"
 #include "storage/writer/due/due.h"
 #include "storage/writer/pool.h"
+#include "storage/writer/timers.h"
 
 #define KL__MODULES_MAX 32
 #define KL__SWEEP_MS (600 * 1000) /* interval of periodic work that is not urgent */
@@ -88,15 +89,6 @@ struct kl__record_kind {
 };
 
 /* ---- the descriptor ---- */
-
-/* The arguments of kl__timer_add. A timer must not visit all users: work for a single user belongs on the due list. */
-struct kl__timer_spec {
-    void (*run)(struct kl_engine *e);
-    int32_t first_ms, interval_ms;
-    bool everywhere;
-};
-#define KL__ON_LEADER false /* also on a standalone server */
-#define KL__ON_ALL_NODES true
 
 struct kl__dml;
 struct kl__module {

@@ -1,5 +1,5 @@
-/* The engine's threads other than the writers: the query pool and the background thread with its timers. Also manages
- * the private state of each event loop and query thread. */
+/* The engine's query pool, and its threads for index builds and for the partition cache. Also manages the private state
+ * of each event loop and query thread. */
 #include "storage/writer/pool.h"
 #include "sql/plan/plan.h"
 #include "storage/writer/duckdb_pool.h"
@@ -56,10 +56,8 @@ void kl__pools_start(struct kl_engine *e) {
         .thread_init = worker_init,
         .thread_deinit = worker_deinit,
         .ctx = e};
-    struct kl_pool_options background = {.name = "background", .threads = 1, .capacity = KL__POOL_BOX};
     e->pool = kl_pool_new(&query);
     struct kl_pool_options building = {.name = "indexes", .threads = 1, .capacity = KL__POOL_BOX};
-    e->background.thread = kl_pool_new(&background);
     e->indexes.builder = kl_pool_new(&building);
     struct kl_pool_options loading = {.name = "cache", .threads = 1, .capacity = KL__POOL_BOX};
     e->cache.loader = kl_pool_new(&loading);
@@ -72,55 +70,6 @@ enum kl_rc kl_engine_pool_post(struct kl_engine *e, struct kl_task *t) {
 void kl_engine_pool_post_for(struct kl_engine *e, struct kl_fair_task *t, struct kl_slice user) {
     t->owner = kl_slice_hash(user);
     kl_pool_post_fair_always(e->pool, t);
-}
-
-/* ---- periodic work ---- */
-
-static void run_timer(struct kl_task *task) {
-    struct kl__timer *t = KL_CONTAINER_OF(task, struct kl__timer, task);
-    t->posted = false; /* cleared first, so that a kl__timer_run_now during this run triggers another */
-    t->run(t->engine);
-}
-
-static void post_timer(struct kl__timer *t) {
-    if (t->engine->follows && !t->everywhere) {
-        return;
-    }
-    if (!atomic_exchange(&t->posted, true) && kl_pool_post(t->engine->background.thread, &t->task) != KL_OK) {
-        t->posted = false;
-    }
-}
-
-void kl__timer_add(
-    struct kl_engine *e, void (*run)(struct kl_engine *e), int64_t first_ms, int64_t interval_ms, bool everywhere) {
-    KL_ASSERT(e->background.n_timers < KL_LEN(e->background.timers) && e->writers == NULL);
-    e->background.timers[e->background.n_timers++] = (struct kl__timer){.task.run = run_timer,
-        .engine = e,
-        .run = run,
-        .everywhere = everywhere,
-        .interval_ns = interval_ms * 1000000,
-        .due_ns = kl_clock_mono_ns() + first_ms * 1000000};
-}
-
-void kl__timer_run_now(struct kl_engine *e, void (*run)(struct kl_engine *e)) {
-    for (size_t i = 0; i < e->background.n_timers; i++) {
-        if (e->background.timers[i].run == run) {
-            post_timer(&e->background.timers[i]);
-        }
-    }
-}
-
-int64_t kl__timers_tick(struct kl_engine *e, int64_t now_ns) {
-    int64_t next = INT64_MAX;
-    for (size_t i = 0; i < e->background.n_timers; i++) {
-        struct kl__timer *t = &e->background.timers[i];
-        if (now_ns >= t->due_ns) {
-            post_timer(t);
-            t->due_ns = now_ns + t->interval_ns;
-        }
-        next = KL_MIN(next, t->due_ns);
-    }
-    return next;
 }
 
 /* ---- event loop state ---- */

@@ -1,4 +1,4 @@
-/* The engine's state on event loops and query threads, and its timers. */
+/* The engine's state on event loops and query threads. */
 #ifndef KL_STORAGE_WRITER_POOL_H
 #define KL_STORAGE_WRITER_POOL_H
 
@@ -26,15 +26,7 @@ struct kl__worker {
     struct kl_plan_cache *cache;
     struct kl_arena scratch;
 };
-/* Registers a timer that calls `run` on the background thread after first_ms, and then every interval_ms. Timers do not
- * run on followers unless `everywhere` is true. Must be called before the writer threads start. */
-void kl__timer_add(
-    struct kl_engine *e, void (*run)(struct kl_engine *e), int64_t first_ms, int64_t interval_ms, bool everywhere);
-/* Runs the timer with the callback `run` as soon as possible, regardless of its schedule. Any thread. */
-void kl__timer_run_now(struct kl_engine *e, void (*run)(struct kl_engine *e));
-/* Posts the timers that are due, and returns the time at which the next one is due. Writer 0 only. */
-int64_t kl__timers_tick(struct kl_engine *e, int64_t now_ns);
-/* Starts the query pool and the single-threaded pools for background work. */
+/* Starts the query pool and the single-threaded pools for index builds and for the partition cache. */
 void kl__pools_start(struct kl_engine *e);
 /* Creates the state for a thread that runs queries. Free it with kl__worker_free. */
 struct kl__worker *kl__worker_new(struct kl_engine *e);

@@ -8,17 +8,6 @@
 
 struct kl_raft;
 
-/* Periodic work on the background thread. */
-struct kl__timer {
-    struct kl_task task;
-    struct kl_engine *engine;
-    void (*run)(struct kl_engine *e);
-    bool everywhere;     /* the timer runs on followers as well as on the leader */
-    _Atomic bool posted; /* the task is queued and has not started yet */
-    int64_t interval_ns;
-    int64_t due_ns; /* time of the next run; accessed only by writer 0 */
-};
-
 struct kl__table_change {
     uint32_t table_id;
     struct kl_table *table; /* new version of the table, holding a reference; NULL if it was dropped */
@@ -124,11 +113,10 @@ struct kl__engine_activity {
 
 /* Periodic work. */
 struct kl__engine_background {
-    struct kl_pool *thread;
-    struct kl__timer timers[56];
-    size_t n_timers;
-    bool disk_is_full;   /* result of the last periodic disk space check; used only by that timer */
-    struct kl__due *due; /* state of the due list (due/due.h) */
+    struct kl__timers *timers; /* see timers.h */
+    struct kl_pool *thread;    /* the background thread, which `timers` owns */
+    bool disk_is_full;         /* result of the last periodic disk space check; used only by that timer */
+    struct kl__due *due;       /* state of the due list (due/due.h) */
 };
 
 /* Metrics since startup. */

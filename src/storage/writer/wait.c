@@ -1,5 +1,5 @@
 /* Lets one thread wait for a signal from another; see struct kl__wait in writer.h. */
-#include "os/os.h"
+#include "os/waits.h"
 #include "storage/writer/writer.h"
 
 void kl__wait_init(struct kl__wait *w) {
@@ -16,7 +16,7 @@ void kl__wait_done(struct kl__wait *w) {
 }
 
 void kl__wait_for(struct kl__wait *w) {
-    KL_ASSERT_MAY_BLOCK();
+    KL_ASSERT_MAY_WAIT();
     pthread_mutex_lock(&w->lock);
     while (!w->done) {
         pthread_cond_wait(&w->cond, &w->lock);

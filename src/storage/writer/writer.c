@@ -28,6 +28,7 @@
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
 #include "storage/writer/stream/rows.h"
+#include "storage/writer/timers.h"
 #include "storage/writer/turns.h"
 #include "storage/writer/watch.h"
 #include "storage/writer/watchdog.h"

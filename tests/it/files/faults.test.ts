@@ -4,11 +4,13 @@ import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { checkData } from '../lib/cold.js';
+import { hold, replaceableFaults } from '../lib/faults.js';
 import { download, filesBelow, uploadFails, storedName, upload, uploadOk, type Reference } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { eventually, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { describe, slowIf, test } from '../lib/test.js';
+import { OpenTransaction } from '../lib/transaction.js';
 
 const points = [
   'store.commit',
@@ -98,6 +100,24 @@ describe('files with fault injection', { concurrency: 2 }, () => {
     await setUp(server.root());
     await uploadFails('DISK_FULL', /No space left on device/, server.root(), insert, { a: 'x' }, [1]);
     await uploadOk(server.root(), insert, { a: '1 x' }, [1]);
+    await assertConsistent(server, new Set([1]));
+    await server.stop();
+  });
+
+  test('a slow deletion does not delay KILL TRANSACTION', { singleGroup: 'server internals' }, async () => {
+    const server = await Server.start({ env: replaceableFaults });
+    const root = server.root();
+    await setUp(root);
+    await uploadOk(root, insert, { a: '1 x' }, [1]);
+    const deletion = await hold([server], 'garbage.remove');
+    assert.equal((await upload(root, insert, { a: 'a duplicate key' }, [1])).status, 'error');
+    await deletion.reached();
+
+    const holder = await OpenTransaction.begin(root, 'BEGIN; SELECT * FROM f.docs FOR UPDATE');
+    await root.ok(`KILL TRANSACTION '${holder.id}'`);
+    await eventually(() => root.ok('SELECT * FROM f.docs FOR UPDATE NOWAIT'));
+
+    await deletion.release();
     await assertConsistent(server, new Set([1]));
     await server.stop();
   });

@@ -7,7 +7,7 @@
 #include "../wait.h"
 #include "admin/backup/schedule.h"
 #include "harness.h"
-#include "storage/writer/pool.h"
+#include "storage/writer/timers.h"
 
 #include <dirent.h>
 #include <string.h>

@@ -16,7 +16,7 @@
 #include "storage/files/garbage.h"
 #include "storage/files/storages.h"
 #include "storage/writer/due/due.h"
-#include "storage/writer/pool.h"
+#include "storage/writer/timers.h"
 #include "txn/open.h"
 #include "txn/state.h"
 

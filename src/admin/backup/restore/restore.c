@@ -22,7 +22,7 @@
 #include "modules/users/users.h"
 #include "storage/scan/scan.h"
 #include "storage/writer/cursors.h"
-#include "storage/writer/pool.h"
+#include "storage/writer/timers.h"
 
 #include <stdlib.h>
 

@@ -72,7 +72,7 @@ struct kl__due_task {
     /* Sets key->at_s if the record causes work. The subject is preset to the record's user, and the id to its table if
      * the task has `needs_table`. Runs on writer threads for every record, so it must not read the store. */
     void (*schedule)(const struct kl__due_record *record, struct kl__due_key *key);
-    /* Optional. Does the work on the background thread, and may wait for commits. */
+    /* Optional. Does the work on the background thread, and may wait for commits, but makes no remote call. */
     enum kl_rc (*run)(struct kl__due_work *work, struct kl_err *err);
     /* Optional. Does a small amount of work on the writer thread, in the commit that deletes the key. */
     enum kl_rc (*apply)(struct kl__due_work *work, struct kl_batch *batch, struct kl_err *err);

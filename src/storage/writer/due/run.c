@@ -6,9 +6,9 @@
  *
  * A crash before the last step repeats the group. */
 #include "storage/writer/due/internal.h"
-#include "storage/writer/pool.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
+#include "storage/writer/timers.h"
 
 #include <stdlib.h>
 

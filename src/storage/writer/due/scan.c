@@ -11,8 +11,8 @@
 #include "storage/writer/due/groups.h"
 #include "storage/writer/due/internal.h"
 #include "storage/writer/erased.h"
-#include "storage/writer/pool.h"
 #include "storage/writer/shard_map.h"
+#include "storage/writer/timers.h"
 
 #define STEP_RECORDS 4096
 
