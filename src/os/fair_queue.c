@@ -207,14 +207,26 @@ static void unlink_task(struct kl_os__lane *l, struct kl_task *t) {
     }
 }
 
+static struct kl_os__lane_key key_of(const struct kl_fair_task *fair, struct kl_pool_terms terms) {
+    if (terms.is_trusted) {
+        return (struct kl_os__lane_key){KL_OS__CHILD_LANE, fair->owner, terms.user};
+    }
+    return (struct kl_os__lane_key){KL_OS__UNTRUSTED_LANE, fair->owner, 0};
+}
+
+size_t kl_os__fair_queue_count_own(
+    const struct kl_os__fair_queue *q, const struct kl_fair_task *fair, struct kl_pool_terms terms) {
+    if (fair == NULL) {
+        return q->unowned.queued;
+    }
+    const struct kl_os__lane_key key = key_of(fair, terms);
+    const struct kl_os__lane *l = kl_map_get(&q->lanes, bytes_of(&key));
+    return l != NULL ? l->queued : 0;
+}
+
 void kl_os__fair_queue_put(
     struct kl_os__fair_queue *q, struct kl_task *t, const struct kl_fair_task *fair, struct kl_pool_terms terms) {
-    struct kl_os__lane *l = &q->unowned;
-    if (terms.is_trusted) {
-        l = open_lane(q, (struct kl_os__lane_key){KL_OS__CHILD_LANE, fair->owner, terms.user});
-    } else if (fair != NULL) {
-        l = open_lane(q, (struct kl_os__lane_key){KL_OS__UNTRUSTED_LANE, fair->owner, 0});
-    }
+    struct kl_os__lane *l = fair != NULL ? open_lane(q, key_of(fair, terms)) : &q->unowned;
     t->next = NULL;
     if (l->head) {
         l->tail->next = t;
@@ -223,6 +235,7 @@ void kl_os__fair_queue_put(
         to_back(q, l);
     }
     l->tail = t;
+    l->queued++;
     q->count++;
     if (terms.is_urgent != NULL) {
         add_candidate(l, t, terms.is_urgent);
@@ -238,6 +251,7 @@ static struct kl_task *take_from(
     if (l->parent != NULL) {
         l->parent->running++;
     }
+    l->queued--;
     q->count--;
     if (before) {
         before->next = l->next;

@@ -38,6 +38,7 @@ struct kl_os__lane_key {
 struct kl_os__lane {
     struct kl_task *head, *tail;
     struct kl_os__lane *next; /* next lane that has queued tasks */
+    size_t queued;            /* number of tasks in `head` */
     unsigned running;         /* number of this lane's tasks that were dequeued and have not finished */
     unsigned stalled;         /* number of those that do not count toward the share; see kl_pool_stall */
     struct kl_os__lane_key key;
@@ -72,6 +73,9 @@ void kl_os__fair_queue_deinit(struct kl_os__fair_queue *q);
 /* Enqueues a task. `fair` is the struct that contains `t`, or NULL if the task has no owner. */
 void kl_os__fair_queue_put(
     struct kl_os__fair_queue *q, struct kl_task *t, const struct kl_fair_task *fair, struct kl_pool_terms terms);
+/* Returns the number of tasks in the lane to which kl_os__fair_queue_put would add a task with these arguments. */
+size_t kl_os__fair_queue_count_own(
+    const struct kl_os__fair_queue *q, const struct kl_fair_task *fair, struct kl_pool_terms terms);
 /* Returns the class of a lane's owner. */
 enum kl_os__owner_class kl_os__fair_queue_class(
     const struct kl_os__fair_queue *q, const struct kl_os__lane *l, int64_t now_ns);

@@ -17,10 +17,12 @@
  * Waking the monitor costs as much as a short task. It therefore checks rarely if it finds no task, and sleeps if none
  * has started recently. It is woken when a task cannot start or a worker exits, and by the first task after its sleep.
  *
- * pool_limits.h describes how the threads are divided once nearly all of them are busy.
+ * pool_limits.h describes how the threads are divided once nearly all of them are busy. admission.h describes which
+ * tasks a full queue still accepts. In a pool whose tasks have no owners, it accepts none.
  *
  * A pool must not be freed by one of its own tasks. */
 #include "base/preemption.h"
+#include "os/admission.h"
 #include "os/internal.h"
 #include "os/pacing.h"
 #include "os/pool_limits.h"
@@ -529,13 +531,15 @@ static void put_task(
     }
 }
 
+/* Queues a task, unless the pool is closed, has no thread, or has no space for the task's owner. */
 static enum kl_rc post(
     struct kl_pool *p, struct kl_task *t, const struct kl_fair_task *fair, struct kl_pool_terms terms) {
     enum kl_rc rc = KL_OK;
     pthread_mutex_lock(&p->lock);
+    size_t n_own = kl_os__fair_queue_count_own(&p->tasks, fair, terms);
     if (p->closed) {
         rc = KL_E_SHUTTING_DOWN;
-    } else if (p->tasks.count >= p->options.capacity || !ensure_threads(p)) {
+    } else if (!kl_queue_admits(p->options.capacity, p->tasks.count, n_own) || !ensure_threads(p)) {
         rc = KL_E_OVERLOADED;
     } else {
         put_task(p, t, fair, terms);

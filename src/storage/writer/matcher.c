@@ -332,7 +332,7 @@ static void run_wakeup(struct kl_task *t) { free(t); }
 static bool wake_writer(struct kl__writer *w, bool always) {
     struct kl_task *t = kl_xcalloc(1, sizeof(*t));
     t->run = run_wakeup;
-    enum kl_rc rc = kl__post_in_turn(&w->box, t, KL__EVERY_TURN);
+    enum kl_rc rc = kl__post_in_turn(&w->box, w->turn_counts, t, KL__EVERY_TURN);
     if (rc == KL_E_SHUTTING_DOWN && !always) {
         free(t);
         return false;

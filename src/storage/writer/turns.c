@@ -1,5 +1,6 @@
 /* The rounds of a writer thread; see turns.h. */
 #include "storage/writer/turns.h"
+#include "os/admission.h"
 #include "os/mailbox_requeue.h"
 
 #include <stdlib.h>
@@ -8,18 +9,37 @@
 struct turn {
     struct kl_task entry;
     struct kl_task *task;
+    struct kl__turn_counts *counts;
     uint64_t account;
 };
 
 /* Identifies an entry as a struct turn. */
 static void run_turn(struct kl_task *t) { KL_ASSERT(!"a round runs the task of a turn instead"); }
 
-enum kl_rc kl__post_in_turn(struct kl_mailbox *box, struct kl_task *t, uint64_t account) {
+static _Atomic uint16_t *count_of(const struct turn *turn) {
+    return &turn->counts->by_account[turn->account % KL_LEN(turn->counts->by_account)];
+}
+
+static void free_turn(struct turn *turn) {
+    turn->counts->total--;
+    (*count_of(turn))--;
+    free(turn);
+}
+
+enum kl_rc kl__post_in_turn(
+    struct kl_mailbox *box, struct kl__turn_counts *counts, struct kl_task *t, uint64_t account) {
     struct turn *turn = kl_xmalloc(sizeof(*turn));
-    *turn = (struct turn){.entry.run = run_turn, .task = t, .account = account};
-    enum kl_rc rc = kl_mailbox_post(box, &turn->entry);
+    *turn = (struct turn){.entry.run = run_turn, .task = t, .counts = counts, .account = account};
+
+    /* The task is counted before the check, so that concurrent senders cannot exceed the limit together. */
+    size_t n_queued = counts->total++;
+    size_t n_own = (*count_of(turn))++;
+    enum kl_rc rc = KL_E_OVERLOADED;
+    if (kl_queue_admits(KL__WRITER_BOX, n_queued, n_own)) {
+        rc = kl_mailbox_post(box, &turn->entry);
+    }
     if (rc != KL_OK) {
-        free(turn);
+        free_turn(turn);
     }
     return rc;
 }
@@ -93,7 +113,7 @@ struct kl_task *kl__round_next(struct kl__round *r) {
         if (has_turn(r, turn->account)) {
             admit_first(r, turn->account);
             t = turn->task;
-            free(turn);
+            free_turn(turn);
             return t;
         }
         postpone_first(r);

@@ -6,7 +6,10 @@
  * writes another account has queued. The writes of one account keep their order, and use a turn even if they fail.
  *
  * A task that was posted without a turn, such as DDL or a step of an erasure or a move, is a barrier. It runs after all
- * earlier tasks and before all later ones, so the writes behind it do wait for the whole backlog. */
+ * earlier tasks and before all later ones, so the writes behind it do wait for the whole backlog.
+ *
+ * Tasks with a turn are admitted by the rule of os/admission.h. They are counted until they start, because the mailbox
+ * does not contain them during a round. The mailbox has further space, so that they cannot displace the barriers. */
 #ifndef KL_STORAGE_WRITER_TURNS_H
 #define KL_STORAGE_WRITER_TURNS_H
 
@@ -14,9 +17,17 @@
 
 #define KL__ROUND_MS 10
 #define KL__EVERY_TURN 0 /* the account of a task that is never postponed, but may pass those that are */
+#define KL__WRITER_TASKS_MAX (3 * KL__WRITER_BOX) /* capacity of a writer's mailbox */
+
+/* The numbers of a writer's tasks that have a turn and have not started. They are initially zero. Any thread. */
+struct kl__turn_counts {
+    _Atomic unsigned total;
+    _Atomic uint16_t by_account[8192]; /* indexed by the hash, so two accounts may share a count */
+};
 
 /* Works like kl_mailbox_post for a writer's mailbox. `account` is a hash or KL__EVERY_TURN. Any thread. */
-enum kl_rc kl__post_in_turn(struct kl_mailbox *box, struct kl_task *t, uint64_t account) KL_MUST_CHECK;
+enum kl_rc kl__post_in_turn(
+    struct kl_mailbox *box, struct kl__turn_counts *counts, struct kl_task *t, uint64_t account) KL_MUST_CHECK;
 /* Works like kl__cmd_post, for a command that takes a turn of `account`. Any thread. */
 enum kl_rc kl__cmd_post_in_turn(struct kl__cmd *c, uint64_t account) KL_MUST_CHECK;
 

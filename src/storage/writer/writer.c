@@ -130,7 +130,8 @@ enum kl_rc kl__cmd_post(struct kl__cmd *c) {
 
 enum kl_rc kl__cmd_post_in_turn(struct kl__cmd *c, uint64_t account) {
     c->task.run = run_cmd;
-    return kl__post_in_turn(&writer_of(c->engine, c->shard)->box, &c->task, account);
+    struct kl__writer *w = writer_of(c->engine, c->shard);
+    return kl__post_in_turn(&w->box, w->turn_counts, &c->task, account);
 }
 
 void kl__cmd_post_always(struct kl__cmd *c) {
@@ -604,7 +605,8 @@ static enum kl_rc writer_start(struct kl_engine *e, unsigned index, struct kl_er
     w->engine = e;
     w->thread = KL_THREAD_WRITER;
     w->index = index;
-    kl_mailbox_init(&w->box, KL__WRITER_BOX);
+    kl_mailbox_init(&w->box, KL__WRITER_TASKS_MAX);
+    w->turn_counts = kl_xcalloc(1, sizeof(*w->turn_counts));
     pthread_mutex_init(&w->busy, NULL);
     kl__writer_buffers_init(w);
     kl__matcher_init(w, kl__finish_commands);
@@ -656,6 +658,7 @@ void kl__writers_free(struct kl_engine *e) {
         }
         kl__matcher_deinit(w);
         kl_mailbox_deinit(&w->box);
+        free(w->turn_counts);
         pthread_mutex_destroy(&w->busy);
         kl__writer_buffers_deinit(w);
         free(w->commits);

@@ -13,7 +13,7 @@ struct kl_subquery;
 
 #define KL__DRAIN_MAX 512                  /* maximum number of commands in one batch */
 #define KL__BATCH_BYTES ((size_t)16 << 20) /* larger pending batches are committed before the next command */
-#define KL__WRITER_BOX 8192                /* capacity of a writer thread's mailbox */
+#define KL__WRITER_BOX 8192                /* number of writes that fill a writer's queue; see turns.h */
 #define KL__POOL_BOX 4096                  /* capacity of the query pool's queue */
 #define KL__POOL_SPARE 16 /* extra query threads that run while others wait for object storage or run long queries */
 #define KL__LONG_WRITES_BYTES ((size_t)2 << 30) /* total memory for uncommitted optimistic writes */
@@ -138,8 +138,9 @@ struct kl__writer {
     unsigned index;
     pthread_t pthread;
     struct kl_mailbox box;
-    _Atomic int64_t store_wait_ms; /* how long the current commit has waited for the store; set by the watchdog */
-    struct kl_cat *cat;            /* latest catalog snapshot that this writer has acquired */
+    struct kl__turn_counts *turn_counts; /* see turns.h */
+    _Atomic int64_t store_wait_ms;       /* how long the current commit has waited for the store; set by the watchdog */
+    struct kl_cat *cat;                  /* latest catalog snapshot that this writer has acquired */
     /* number of table changes in engine->table_log.changes that this writer has processed; protected by
      * table_log.lock */
     size_t changes_seen;

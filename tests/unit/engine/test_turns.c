@@ -11,6 +11,7 @@
 #define TRUSTED 'T'
 
 static int64_t now_ms = 1000;
+static struct kl__turn_counts counts;
 
 static int64_t mono_ns(void *ctx) { return now_ms * 1000000; }
 
@@ -26,7 +27,7 @@ static struct kl_buf serve(const char *accounts, int64_t task_ms) {
         if (account == BARRIER) {
             assert_int_equal(kl_mailbox_post(&box, &tasks[i]), KL_OK);
         } else {
-            assert_int_equal(kl__post_in_turn(&box, &tasks[i], account), KL_OK);
+            assert_int_equal(kl__post_in_turn(&box, &counts, &tasks[i], account), KL_OK);
         }
     }
 
@@ -69,6 +70,47 @@ static void a_round_has_a_maximum_size(void **state) {
     assert_true(kl_slice_eq_str(kl_slice_from(kl_buf_view(&order), KL__DRAIN_MAX), " T "));
 }
 
+/* Posts tasks of an account until one is rejected, and returns the number of accepted ones. */
+static size_t post_until_full(struct kl_mailbox *box, uint64_t account) {
+    static struct kl_task task; /* each turn has its own link */
+    size_t n = 0;
+    enum kl_rc rc;
+    while ((rc = kl__post_in_turn(box, &counts, &task, account)) == KL_OK) {
+        n++;
+    }
+    assert_int_equal(rc, KL_E_OVERLOADED);
+    return n;
+}
+
+/* Checks that a full writer rejects the account that has filled it before others, and that it stays bounded. */
+static void a_full_writer_accepts_other_accounts(void **state) {
+    struct kl_mailbox box;
+    struct kl__round round;
+    struct kl_task barrier = {0};
+    kl_mailbox_init(&box, KL__WRITER_TASKS_MAX);
+    assert_int_equal(post_until_full(&box, 1), KL__WRITER_BOX);
+
+    /* The limit also holds while a round has dequeued the backlog. */
+    kl__round_begin(&round, kl_mailbox_take(&box, SIZE_MAX));
+    assert_int_equal(post_until_full(&box, 1), 0);
+    assert_true(kl__round_end(&round, &box));
+
+    for (uint64_t account = 2; account < 1000; account++) {
+        size_t n = post_until_full(&box, account);
+        assert_in_range(n, account < 300, KL__WRITER_BOX / 64);
+    }
+    assert_int_equal(kl_mailbox_count(&box), 2 * KL__WRITER_BOX);
+    assert_int_equal(kl_mailbox_post(&box, &barrier), KL_OK);
+
+    do {
+        kl__round_begin(&round, kl_mailbox_take(&box, SIZE_MAX));
+        while (kl__round_next(&round) != NULL) {
+        }
+    } while (kl__round_end(&round, &box));
+    assert_memory_equal(&counts, &(struct kl__turn_counts){0}, sizeof(counts));
+    kl_mailbox_deinit(&box);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(cheap_writes_share_a_round),
@@ -76,6 +118,7 @@ int main(void) {
         cmocka_unit_test(trusted_writes_are_never_postponed),
         cmocka_unit_test(no_write_passes_a_barrier),
         cmocka_unit_test(a_round_has_a_maximum_size),
+        cmocka_unit_test(a_full_writer_accepts_other_accounts),
     };
     kl_clock_set_ops(&(struct kl_clock_ops){.mono_ns = mono_ns});
     return cmocka_run_group_tests(tests, NULL, NULL);

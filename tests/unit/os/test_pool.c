@@ -188,6 +188,38 @@ static void wait_and_leave(struct kl_task *t) {
     }
 }
 
+/* Checks that a full queue rejects the owner that has filled it before others, and that it stays bounded. */
+static void full_pool_accepts_other_owners(void **state) {
+    enum { CAPACITY = 4096 };
+    static struct kl_fair_task tasks[2 * CAPACITY + 1];
+    struct kl_pool *p = kl_pool_new(&(struct kl_pool_options){.name = "p", .threads = 1, .capacity = CAPACITY});
+    struct kl_task gate = {.run = wait_for_gate};
+    assert_int_equal(kl_pool_post(p, &gate), KL_OK);
+    WAIT_FOR(kl_pool_queued(p) == 0);
+
+    size_t n = 0;
+    for (uint64_t owner = 1; owner < 1000; owner++) {
+        const size_t before = n;
+        enum kl_rc rc;
+        do {
+            assert_true(n < KL_LEN(tasks));
+            tasks[n] = (struct kl_fair_task){.task.run = only_count, .owner = owner};
+            rc = kl_pool_post_with(p, &tasks[n], (struct kl_pool_terms){.is_trusted = owner % 2 == 0});
+            n += rc == KL_OK;
+        } while (rc == KL_OK);
+        assert_int_equal(rc, KL_E_OVERLOADED);
+        if (owner == 1) {
+            assert_int_equal(n, CAPACITY);
+        } else {
+            assert_in_range(n - before, owner < 250, CAPACITY / 64);
+        }
+    }
+    assert_int_equal(kl_pool_queued(p), 2 * CAPACITY);
+    atomic_store(&gate_open, true);
+    kl_pool_free(p);
+    assert_int_equal(ran, 1 + 2 * CAPACITY);
+}
+
 /* Checks that the tasks of other owners still run, including one whose deadline has expired, while long tasks occupy
  * all threads. */
 static void long_tasks_do_not_block_other_owners(void **state) {
@@ -397,6 +429,7 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup(starts_lazily_and_runs_all_tasks, reset),
         cmocka_unit_test_setup(full_pool_reports_overload, reset),
+        cmocka_unit_test_setup(full_pool_accepts_other_owners, reset),
         cmocka_unit_test_setup(other_tasks_run_while_one_waits, reset),
         cmocka_unit_test_setup(waits_nest, reset),
         cmocka_unit_test_setup(owners_take_turns, reset),
