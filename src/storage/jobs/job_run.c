@@ -1,9 +1,9 @@
 /* The threads that run background jobs, and the functions that a job uses to report its progress.
  *
  * There are a few job threads (engine option job_threads), separate from the engine's background thread. Each picks the
- * oldest runnable job: its kind is registered and below its concurrency limit, and its retry delay has passed. A job
- * that was running during CRASHES_MAX consecutive crashes is failed, because it might otherwise crash the server
- * forever. */
+ * oldest runnable job: its kind is registered and below its concurrency limit, and its retry delay has passed. Jobs
+ * for users alternate with the others. A job that was running during CRASHES_MAX consecutive crashes is failed, because
+ * it might otherwise crash the server forever. */
 #include "os/pacing.h"
 #include "storage/jobs/jobs_internal.h"
 
@@ -14,10 +14,10 @@
 #define CRASHES_MAX 5
 #define RETRY_DELAY_MAX_MS 3600000ll
 
-/* Returns the oldest job that can run now, or NULL. *ret_due_ns receives the time at which the next delayed job is due,
- * or INT64_MAX. */
+/* Returns the oldest job that can run now, or NULL. After a job for users, prefers the oldest other job. *ret_due_ns
+ * receives the time at which the next delayed job is due, or INT64_MAX. */
 static struct kl__job *pick_job(struct kl__jobs *j, int64_t *ret_due_ns) {
-    struct kl__job *found = NULL;
+    struct kl__job *oldest = NULL, *oldest_other = NULL;
     int64_t now_ns = kl_clock_mono_ns();
     *ret_due_ns = INT64_MAX;
     for (struct kl__job *job = j->started ? j->newest : NULL; job != NULL; job = job->next) {
@@ -25,13 +25,16 @@ static struct kl__job *pick_job(struct kl__jobs *j, int64_t *ret_due_ns) {
         if (k == NULL || (k->kind->max_concurrent > 0 && k->running >= k->kind->max_concurrent)) {
             continue;
         }
-        if (job->due_ns <= now_ns) {
-            found = job;
-        } else {
+        if (job->due_ns > now_ns) {
             *ret_due_ns = KL_MIN(*ret_due_ns, job->due_ns);
+            continue;
+        }
+        oldest = job;
+        if (!k->kind->is_for_users) {
+            oldest_other = job;
         }
     }
-    return found;
+    return j->was_users_turn && oldest_other != NULL ? oldest_other : oldest;
 }
 
 static enum kl__job_status final_status(enum kl_rc rc) {
@@ -132,6 +135,7 @@ static void run_job(struct kl__jobs *j, struct kl__job *job) {
     enum kl_rc rc = KL_OK;
     kl_err_clear(&err);
     known->running++;
+    j->was_users_turn = k->is_for_users;
     job->busy = true;
     job->is_deferred = false;
     job->status = KL__JOB_RUNNING;

@@ -60,6 +60,11 @@ static void drop_job(struct kl__jobs *j, struct kl__job *job) {
     kl__job_free(job);
 }
 
+/* Returns the number of unfinished jobs at which a new job of this kind is rejected. Accepts NULL. */
+static size_t queue_limit(const struct kl__known_kind *k) {
+    return k != NULL && k->kind->is_for_users ? KL__JOBS_WAITING_MAX / 4 * 3 : KL__JOBS_WAITING_MAX;
+}
+
 static size_t count_unfinished(const struct kl__jobs *j) {
     size_t n = 0;
     for (const struct kl__job *job = j->newest; job != NULL; job = job->next) {
@@ -227,9 +232,10 @@ static enum kl_rc create_job(
     if (j->stopping) {
         return kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down");
     }
-    if (count_unfinished(j) >= KL__JOBS_WAITING_MAX) {
+    size_t n_unfinished = count_unfinished(j);
+    if (n_unfinished >= queue_limit(k)) {
         return kl_fail(
-            err, KL_E_OVERLOADED, "the job queue is full (%d jobs are waiting); try again later", KL__JOBS_WAITING_MAX);
+            err, KL_E_OVERLOADED, "the job queue is full (%zu jobs are waiting); try again later", n_unfinished);
     }
     const struct kl__job *same = r->key.len > 0 ? find_active(j, r->key, r->kind, r->table) : NULL;
     if (same != NULL) {
@@ -283,7 +289,7 @@ enum kl_rc kl__table_job(struct kl_engine *e, const char *kind, const struct kl_
 bool kl__job_adopt(struct kl__jobs *j, const char *id, const struct kl__job_request *r) {
     pthread_mutex_lock(&j->lock);
     struct kl__job *job = find_job(j, kl_slice_str(id));
-    bool has_space = job != NULL || r->ignores_limit || count_unfinished(j) < KL__JOBS_WAITING_MAX;
+    bool has_space = job != NULL || r->ignores_limit || count_unfinished(j) < queue_limit(kind_of(j, r->kind));
     if (job == NULL && has_space) {
         job = kl__job_new(id, r);
         add_job(j, job);

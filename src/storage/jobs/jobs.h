@@ -45,6 +45,9 @@ struct kl__job_kind {
     /* Optional, for kinds whose jobs are recreated after a restart from a record of their own. Deletes that record in
      * the commit that marks the job as completed. */
     void (*forget)(struct kl_engine *e, struct kl_batch *batch, const struct kl__job_end *job);
+    /* Untrusted accounts can request these jobs. Such jobs alternate with the others, and leave them a quarter of the
+     * queue, so that their backlog does not stop flushes and backups. */
+    bool is_for_users;
 };
 /* Registers a job kind, so that its jobs can run, including those from before a restart. *k must remain valid. Any
  * thread. */

@@ -57,6 +57,7 @@ struct kl__jobs {
     struct kl__known_kind kinds[KL__JOB_KINDS_MAX];
     size_t n_kinds;
     unsigned n_started;             /* number of runners that have been started */
+    bool was_users_turn;            /* the job that started last has is_for_users */
     bool loaded, started, stopping; /* loaded: the job records have been read; started: jobs run on this node */
 };
 

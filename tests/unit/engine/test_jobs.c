@@ -56,6 +56,7 @@ static enum kl_rc run_kind(struct kl_engine *e, struct kl__job *job, struct kl_e
 
 static const struct kl__job_kind kind = {"test", "TE", 0, true, run_kind, NULL};
 static const struct kl__job_kind single = {"single", "SI", 1, false, run_kind, NULL};
+static const struct kl__job_kind for_users = {"for_users", "FU", 0, false, run_kind, .is_for_users = true};
 
 static void start(void) {
     struct kl_err err;
@@ -65,6 +66,7 @@ static void start(void) {
 static void register_kinds(void) {
     kl__job_register(h.engine->jobs, &kind);
     kl__job_register(h.engine->jobs, &single);
+    kl__job_register(h.engine->jobs, &for_users);
 }
 
 static int setup(void **state) {
@@ -389,11 +391,30 @@ static void flush_many(void **state) {
         "Statement 2 failed: namespace \"e\" has no USER or SHARED tables");
 }
 
+/* Checks that a backlog of users' jobs neither fills the queue, nor runs before a later job of another kind. */
+static void users_backlog(void **state) {
+    const struct kl__job_request r = {.kind = "for_users", .subject = KL_S("wait"), .parameters = KL_S("{}")};
+    char first[KL__JOB_ID_BYTES], id[KL__JOB_ID_BYTES], text[80];
+    assert_int_equal(submit("for_users", "wait", "", first), KL_OK);
+    size_t n = 0;
+    do {
+        snprintf(id, sizeof(id), "FU-%012zx", ++n);
+    } while (kl__job_adopt(h.engine->jobs, id, &r));
+    assert_int_equal(n, KL__JOBS_WAITING_MAX / 4 * 3);
+    assert_int_equal(submit("for_users", "wait", "", id), KL_E_OVERLOADED);
+    WAIT_FOR(n_waiting == 2);
+
+    assert_int_equal(submit("test", "flush", "", id), KL_OK);
+    snprintf(text, sizeof(text), "KILL JOB '%s'", first);
+    sql(text);
+    expect(id, "completed|at flush|NULL|0|true\n");
+}
+
 #define TEST(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
 
 int main(void) {
     const struct CMUnitTest tests[] = {TEST(states), TEST(limits), TEST(cancelling), TEST(restarts), TEST(retention),
-        TEST(crashes), TEST(flushes), TEST(flush_many)};
+        TEST(crashes), TEST(flushes), TEST(flush_many), TEST(users_backlog)};
     kl_clock_set_ops(&(struct kl_clock_ops){.wall_us = wall_us});
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -567,4 +567,5 @@ static enum kl_rc run_erasure(struct kl_engine *e, struct kl__job *job, struct k
     return rc;
 }
 
-const struct kl__job_kind kl__erasure_kind = {"user_cleanup", "UC", 1, true, run_erasure, kl__erasure_complete};
+const struct kl__job_kind kl__erasure_kind = {
+    "user_cleanup", "UC", 1, true, run_erasure, kl__erasure_complete, .is_for_users = true};
