@@ -429,7 +429,7 @@ static enum kl_rc parse_envelope(struct kl_connector__rows *rows, const struct k
     if (rc == KL_OK && (!kl_slice_eq(old.key, change->key) || !kl_slice_eq(old.user, change->user))) {
         add_change(rows, &old);
     }
-    return rc == KL_E_TYPE || kl_ignore_missing(rc); /* the old row is optional */
+    return rc == KL_E_TYPE ? KL_OK : kl_ignore_missing(rc); /* the old row is optional */
 }
 
 enum kl_rc kl_connector__rows_add(struct kl_connector__rows *rows, const struct kl_connector__message *message,

@@ -50,5 +50,5 @@ enum kl_rc kl__read_document(struct kl_routine_host *base, struct kl_document_ca
         .table = t->id,
         .document = call->id};
     enum kl_rc rc = kl__document_content(&in, take_range, call, err);
-    return rc == KL_E_END || kl_ignore_missing(rc);
+    return rc == KL_E_END ? KL_OK : kl_ignore_missing(rc);
 }

@@ -114,5 +114,5 @@ enum kl_rc kl__by_user_backfill(struct kl_engine *e, struct kl_err *err) {
         kl__awaited_init(&step, e, KL_SHARD_SHARED, apply_backfill);
         rc = kl__awaited_end(&step, kl__cmd_post(&step.cmd), err);
     }
-    return rc == KL_E_END || kl_ignore_missing(rc);
+    return rc == KL_E_END ? KL_OK : kl_ignore_missing(rc);
 }
