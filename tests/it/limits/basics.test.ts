@@ -412,7 +412,7 @@ describe('size limits', { concurrency: false }, () => {
     // Loads DuckDB, so that the memory usage measured next includes it.
     await ben.ok('SELECT sum(i) FROM l.numbers');
     const used = Number(/VmData:\s+(\d+)/.exec(readFileSync(`/proc/${scarce.pid}/status`, 'utf8'))![1]) * 1024;
-    assert.equal(limit(`${Math.round(used * 1.3)}:`).status, 0);
+    assert.equal(limit(`${used + 56 * 2 ** 20}:`).status, 0); // the query needs about 64 MiB
     const { error, http } = await ben.sql(costly);
     assert.deepEqual([http, error?.sqlstate, error?.retryable], [503, '53200', true], JSON.stringify(error));
     for (let i = 0; i < 20; i++) {
