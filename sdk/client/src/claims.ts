@@ -43,9 +43,12 @@ export interface Claims {
   markUnsent(write: Stored): Promise<void>;
 }
 
-/** Returns true if the server may have forgotten the key. Uses the device's clock if a server time is unknown. */
-export const hasExpired = ({ sentAt, serverSentAt }: FirstAttempt, date?: number) =>
-  (date && serverSentAt ? date - serverSentAt : Math.abs(Date.now() - sentAt!)) >= KEY_LIFETIME_MS;
+/** Returns the milliseconds since a first attempt. Uses the device's clock if a server time is unknown. */
+export const ageOf = ({ sentAt, serverSentAt }: FirstAttempt, date?: number) =>
+  Math.abs(date && serverSentAt ? date - serverSentAt : Date.now() - sentAt!);
+
+/** Returns true if the server may have forgotten the key. */
+export const hasExpired = (attempt: FirstAttempt, date?: number) => ageOf(attempt, date) >= KEY_LIFETIME_MS;
 
 const attemptAt = (date?: number, agoMs = 0): FirstAttempt => ({
   sentAt: Date.now() - agoMs,

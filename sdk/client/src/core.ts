@@ -17,6 +17,7 @@ import type { SocketOptions } from './socket.js';
 import { tableParts } from './statements.js';
 import type { DeviceStorage } from './storage.js';
 import { createConnection, type Connection } from './subscriptions.js';
+import { stopwatch } from './timers.js';
 import { toBody } from './uploads.js';
 import { rowRequest } from './writes.js';
 
@@ -129,15 +130,16 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
       throw userChanged();
     }
     owner.user = sub;
+    const sending = { ...more, keyAge: stopwatch() };
     try {
-      return await post<T>(servers, path, body, { ...more, token });
+      return await post<T>(servers, path, body, { ...sending, token });
     } catch (error) {
       const next = (error as KalamError).status === 401 ? await tokens.renew(token) : token;
       if (next === token || (!mayChangeUser && claims(next).sub !== sub)) {
         throw error; // Do not retry if there is no new token, or if the new token belongs to a different user.
       }
       owner.user = claims(next).sub;
-      return post<T>(servers, path, body, { ...more, token: next });
+      return post<T>(servers, path, body, { ...sending, token: next });
     }
   }
 

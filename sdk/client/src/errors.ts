@@ -75,3 +75,11 @@ export function notify<A extends unknown[]>(callback: ((...args: A) => void) | u
 
 /** Returns the error of a request that is not sent because its user is no longer logged in. */
 export const userChanged = () => new KalamError('DISCARDED', 'the user has changed');
+
+/** Converts the reason for not repeating a write, because an earlier attempt may have been applied. */
+export const outcomeUnknown = ({ code, message }: KalamError) =>
+  new KalamError('OUTCOME_UNKNOWN', `the write may have been applied, and cannot be repeated: ${message}`, {
+    status: 409,
+    detail: code,
+    hint: 'Check the data, and then retry or discard the write.',
+  });

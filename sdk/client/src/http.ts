@@ -1,6 +1,6 @@
 // HTTP requests: JSON encoding, retries, failover between servers, and conversion of errors.
 import { runAttempt, type Attempt } from './attempt.js';
-import { aborted, KalamError } from './errors.js';
+import { aborted, KalamError, outcomeUnknown } from './errors.js';
 import { parseJson } from './json.js';
 import type { ErrorResponse, LoginResponse, SqlFailure, SqlRequest, SqlResponse, SqlStatement } from './messages.js';
 import type { Servers } from './servers.js';
@@ -65,6 +65,8 @@ export interface PostOptions extends RequestOptions {
   readRetry?: { after?: KalamError };
   /** Lets an SQL request for a STREAM table run without its key, unless it may already have run. @internal */
   isKeyOptional?: boolean;
+  /** Returns the milliseconds since the idempotency key may first have been sent. @internal */
+  keyAge?(): number;
   /** Allows a copy of a request that seems lost, even if it is not `repeatable`. @internal */
   isIdempotent?: boolean;
   /** The time for which the server may delay its response on purpose. It extends the deadline. @internal */
@@ -223,6 +225,7 @@ export async function post<T>(servers: Servers, path: string, body: unknown, opt
   // A query is sent again as `read_only` without delay, although it could call a function that writes.
   const isQuery = readRetry && QUERY.test((body as SqlRequest).sql ?? '');
   const isSafe = options.repeatable || options.idempotencyKey || options.isIdempotent || isQuery;
+  const keyAgeS = () => options.idempotencyKey && Math.floor((options.keyAge?.() ?? 0) / 1000);
   let uncertain: KalamError | undefined;
   for (let repeat = 0; ; repeat++) {
     const flags = readRetry?.after ? { read_only: true } : isKeyOptional && !uncertain && { key_optional: true };
@@ -230,14 +233,17 @@ export async function post<T>(servers: Servers, path: string, body: unknown, opt
     const { url, others, prefix } = servers;
     const isRouted = path === '/v1/api/sql';
     // A unique URL bypasses every cache. The queue would take the `Date` of a cached response for the server's time.
-    const query = options.method ? `${servers.query || '?'}&_=${newKey()}` : servers.query;
-    const target = url + (isRouted ? prefix : '') + path + query;
+    const unique = options.method ? `&_=${newKey()}` : '';
     const onSuccess = (headers: Headers) => isRouted && servers.learn(prefix, headers);
     const original = toContent(content);
     const sendOnce = (signal?: AbortSignal, isCopy?: boolean, onHeaders?: () => void) => {
       const sent = isCopy
         ? toContent(copies === 'read_only' ? { ...(body as SqlRequest), read_only: true } : body)
         : original;
+      // Unlike a new header, a parameter needs no permission from the CORS settings of an older server.
+      const added = keyAgeS() ? `&key_age_s=${keyAgeS()}` : unique;
+      const query = added ? (servers.query || '?') + added : servers.query;
+      const target = url + (isRouted ? prefix : '') + path + query;
       return send<T>(servers, target, sent, { ...options, signal }, { onHeaders, onSuccess });
     };
     try {
@@ -250,6 +256,9 @@ export async function post<T>(servers: Servers, path: string, body: unknown, opt
       const error = cause as KalamError;
       if (isKeyOptional && uncertain && isKeyless(error)) {
         throw uncertain;
+      }
+      if (error.sqlstate === '25006' && error.status === 400 && keyAgeS()) {
+        throw outcomeUnknown(error); // the server has made the retry read-only, because a restore may have lost its key
       }
       uncertain ??= mayHaveRun(error) ? error : undefined;
       const { retryable, retryAfterMs = 250 * 2 ** repeat * (1 + Math.random()) } = error;

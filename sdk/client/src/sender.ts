@@ -6,10 +6,10 @@
 // attempted, and could not be sent a day later.
 import { MAX_LATE_MS } from './attempt.js';
 import { claims } from './auth.js';
-import { createClaims, hasExpired, type Claim } from './claims.js';
+import { ageOf, createClaims, hasExpired, type Claim } from './claims.js';
 import type { Core } from './core.js';
 import type { Database } from './database.js';
-import { KalamError, notify } from './errors.js';
+import { KalamError, notify, outcomeUnknown } from './errors.js';
 import { encode, isKeyless, isUnsent, mayHaveRun, pause, post, type PostOptions } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
 import type { QueueOptions } from './offline.js';
@@ -24,14 +24,7 @@ import { rowRequest, rowResult, writtenRow, type RowWrite, type Writes } from '.
 export const MAX_QUEUED = 1000;
 const RECENT_MS = 5000; // the age up to which a response replaces a probe, and a write to a STREAM table is sent
 const MAX_DELAY_MS = 5000;
-
-/** Converts the reason for not repeating a write, because an earlier attempt may have been applied. */
-const outcomeUnknown = ({ code, message }: KalamError) =>
-  new KalamError('OUTCOME_UNKNOWN', `the write may have been applied, and cannot be repeated: ${message}`, {
-    status: 409,
-    detail: code,
-    hint: 'Check the data, and then retry or discard the write.',
-  });
+const DATE_PRECISION_MS = 1000; // the header `Date` has whole seconds
 
 /** Returns the columns that identify the row in a response. */
 function keyColumns(response: SqlResponse): string[] {
@@ -230,13 +223,26 @@ export function createSender(
   }
 
   /** Sends a write so that it takes effect once. */
-  async function sendIdempotent(write: Stored, body: SqlRequest | FormData, token: string): Promise<SqlResponse> {
+  async function sendIdempotent(
+    { write, isFirst }: Claim,
+    body: SqlRequest | FormData,
+    token: string,
+    contact: Contact,
+  ): Promise<SqlResponse> {
     const { fetch, isRepeatable } = callers.get(write.key) ?? {};
     const isKeyOptional = isRecent(write);
     const content = body instanceof FormData || isKeyOptional ? body : { ...body, skip_streams: true };
     // A late write always has its key, because only then does the server skip a STREAM table.
     const idempotencyKey = isRepeatable && isKeyOptional ? undefined : write.key;
-    const options = { idempotencyKey, isKeyOptional, isIdempotent: isRepeatable, fetch };
+    const retryAge = () => ageOf(write, contact.date) + contact.age() + DATE_PRECISION_MS;
+    const keyAge = isFirst ? stopwatch() : retryAge;
+    const options = {
+      idempotencyKey,
+      isKeyOptional,
+      isIdempotent: isRepeatable,
+      fetch,
+      ...(!isRepeatable && { keyAge }),
+    };
     const response = await request(content, token, options);
     if (response.key_ignored) {
       rememberStream(write);
@@ -245,7 +251,8 @@ export function createSender(
   }
 
   /** Sends one write. Rejects if its outcome is not final. */
-  async function send({ write, isFirst, isRemoved }: Claim, token: string, contact: Contact): Promise<void> {
+  async function send(claim: Claim, token: string, contact: Contact): Promise<void> {
+    const { write, isFirst, isRemoved } = claim;
     let stage: 'unsent' | 'sent' | 'responded' = 'unsent';
     try {
       if (!isFirst && hasExpired(write, contact.date) && !callers.get(write.key)?.isRepeatable) {
@@ -260,7 +267,7 @@ export function createSender(
         throw new KalamError('TIMEOUT', 'the device has slept since the key was checked');
       }
       stage = 'sent';
-      const response = await sendIdempotent(write, body, token);
+      const response = await sendIdempotent(claim, body, token, contact);
       stage = 'responded';
       if (response.skipped) {
         return await dequeue(write);

@@ -107,6 +107,12 @@ class Request:
     """The seconds for which the server may delay its response on purpose."""
     safe_body: Json | None = None
     """A body with which the request may be sent again, although it is not repeatable."""
+    created_at: float = field(default_factory=time.monotonic)
+    """The time before the first attempt."""
+
+    def key_age(self) -> int:
+        """Returns the whole seconds since the idempotency key may first have been sent, or 0 without a key."""
+        return int(time.monotonic() - self.created_at) if "Idempotency-Key" in self.headers else 0
 
     def copy(self) -> "Request | None":
         """Returns a request that may run at the same time as this one, if there is any."""
@@ -266,10 +272,11 @@ class Servers:
 
     async def _exchange(self, url: str, request: Request, has_headers: asyncio.Event) -> Response:
         body = request.body() if callable(request.body) else request.body
+        key_age = request.key_age()
         try:
             async with self.pool().request(
                 request.method,
-                self.locate(url, request.path),
+                self.locate(url, f"{request.path}?key_age_s={key_age}" if key_age else request.path),
                 data=io.BytesIO(body) if isinstance(body, bytes) and len(body) > _STREAM_BYTES else body,
                 headers=request.headers,
                 allow_redirects=False,
@@ -283,7 +290,12 @@ class Servers:
         # A gateway's maintenance page can be JSON with the status 200.
         is_foreign = any(request.path.endswith(path) and name not in response.body for path, name in _SUCCESS_FIELDS)
         if response.status >= 300 or is_foreign:
-            raise from_response(*response)
+            error = from_response(*response)
+            if key_age and error.status == 400 and error.sqlstate == "25006":
+                # The server has made the retry read-only, because a restore may have lost its key.
+                message = f"the write may have been applied, and cannot be repeated: {error.message}"
+                raise KalamError("OUTCOME_UNKNOWN", message, status=409, hint=error.hint)
+            raise error
         return response
 
 

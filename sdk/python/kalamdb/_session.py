@@ -49,8 +49,10 @@ class AsyncSession(AsyncQueries):
         except KalamError as error:
             if not error.retryable or error.sqlstate == "40001":
                 raise
+            retry = json_request(SQL_PATH, body, key=key)
+            retry.created_at = first.created_at
             try:
-                return await self._login.post(SQL_PATH, body, key=key)
+                return await self._login.fetch_json(retry)
             except KalamError as later:
                 raise (error if later.key_unsupported else later) from None
 

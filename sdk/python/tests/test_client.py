@@ -289,6 +289,21 @@ async def test_json_of_a_gateway_completes_no_batch_or_publication() -> None:
             await db.publish("app.events", {"n": 1})
 
 
+async def test_a_retry_states_the_age_of_its_key_and_reports_an_unknown_outcome() -> None:
+    async def respond(request: web.BaseRequest) -> web.Response:
+        if int(request.query.get("key_age_s", 0)) < 1:
+            return web.Response(status=503, headers={"Retry-After": "1"})
+        error = {"code": "SQL_EXECUTION_ERROR", "sqlstate": "25006", "message": "the database was restored"}
+        return web.json_response({"results": [], "error": error}, status=400)
+
+    async with (
+        RawTestServer(respond) as server,
+        AsyncKalam(f"http://127.0.0.1:{server.port}", token="token", repeat_writes=True) as db,
+    ):
+        with pytest.raises(KalamError, match="OUTCOME_UNKNOWN"):
+            await db.execute("DELETE FROM notes WHERE TRUE")
+
+
 def test_metadata_is_set_at_sign_up_and_merged_later() -> None:
     with Kalam() as db, Kalam(token="") as guest:
         db.execute("GRANT SELECT ON auth.users TO service_role")

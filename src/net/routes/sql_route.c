@@ -4,6 +4,7 @@
  * even after the connection has closed. */
 #include "net/core/routing.h"
 #include "net/routes/routes.h"
+#include "storage/files/origins.h"
 
 #include <stdlib.h>
 
@@ -16,7 +17,8 @@ struct sql_state {
     struct kl_slice text; /* the JSON of which `body` is the parsed form */
     struct kl_msg_sql_request body;
     struct kl_net__results results;
-    bool is_follower; /* this node can forward the request to the leader of the only Raft group */
+    bool is_follower;  /* this node can forward the request to the leader of the only Raft group */
+    bool may_lack_key; /* the key is older than a restore, so the request may only receive a stored response */
 };
 
 static struct sql_state *state_of(const struct kl_net__request *r) { return r->state; }
@@ -70,6 +72,14 @@ static enum kl_rc put_description(struct kl_exec *x) {
     return KL_OK;
 }
 
+/* Replaces the error of a retry that has found no stored response, although an earlier attempt may have committed. */
+static enum kl_rc fail_lost_key(struct kl_err *err) {
+    kl_fail_state(err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
+        "the database was restored from a backup after the first attempt with this Idempotency-Key");
+    kl_err_hint(err, "The backup may contain the write. Check the data before you send it with a new key.");
+    return KL_E_EXEC;
+}
+
 void kl_net__sql_done(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
     struct sql_state *s = state_of(r);
@@ -83,6 +93,9 @@ void kl_net__sql_done(struct kl_exec *x) {
     if (x->rc == KL_E_NOT_LEADER && can_forward(r)) {
         kl_net__forward(r);
         return;
+    }
+    if (s->may_lack_key && kl_rc_http_status(x->rc) == 400) {
+        x->rc = fail_lost_key(&x->err);
     }
     bool is_skipped = is_for_stream(r) && s->body.skip_streams;
     if (is_skipped) {
@@ -241,6 +254,29 @@ static void replay_results(struct kl_exec *x, struct kl_slice results) {
     kl_buf_slice(&r->out, results);
 }
 
+/* Makes a retry read-only if its first attempt may have committed in another database, whose backup was restored here
+ * without the keys. A stored response is still returned. The node that would commit the request always runs this check,
+ * because a forwarded request keeps its query string. A restore of this database's own backup removes no key. */
+static enum kl_rc check_key_age(struct kl_net__request *r, struct kl_err *err) {
+    const struct kl_slice text = kl_query_get(r->query, "key_age_s");
+    int64_t age_s, restored_us;
+    if (text.ptr == NULL) {
+        return KL_OK;
+    }
+    if (!kl_parse_i64(text, &age_s) || age_s < 0) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "key_age_s must be a whole number of seconds");
+    }
+    KL_TRY(kl__last_foreign_restore(kl_net__engine(r), &restored_us, err));
+
+    /* Both ages are rounded down, and refer to the request's arrival, because an upload can take minutes. */
+    const int64_t arrived_us = kl_clock_wall_us() - (kl_clock_mono_ns() - r->start_ns) / 1000;
+    if (restored_us != 0 && age_s >= (arrived_us - restored_us) / KL_US_PER_SEC) {
+        state_of(r)->may_lack_key = true;
+        r->exec.must_be_repeatable = true;
+    }
+    return KL_OK;
+}
+
 /* Sets up idempotency if the request has an Idempotency-Key. An empty key is an error, because the client would wrongly
  * assume that retries are safe. */
 static enum kl_rc set_key(struct kl_net__request *r, struct kl_err *err) {
@@ -251,6 +287,7 @@ static enum kl_rc set_key(struct kl_net__request *r, struct kl_err *err) {
     if (!key.len || key.len > KEY_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Idempotency-Key must have 1 to %d bytes", KEY_MAX);
     }
+    KL_TRY(check_key_age(r, err));
     r->exec.idempotency_key = kl_arena_dup(&r->arena, key);
     r->exec.get_response = get_results;
     r->exec.set_response = replay_results;

@@ -174,9 +174,14 @@ void kl__origin_put(struct kl_batch *batch, const struct kl__origin *o, bool rep
     kl_buf_u8(&key, KL_META_ORIGIN);
     kl__origin_encode(o, &key, &value);
     kl_auto_buf old = {0};
-    if (replace || kl_batch_get(batch, KL_CF_META, kl_buf_view(&key), &old, NULL) == KL_E_NOT_FOUND) {
-        kl_batch_put(batch, KL_CF_META, kl_buf_view(&key), kl_buf_view(&value));
+    struct kl__inherited known;
+    if (!replace && kl_batch_get(batch, KL_CF_META, kl_buf_view(&key), &old, NULL) == KL_OK &&
+        kl__inherited_decode(kl_slice_from(kl_buf_view(&key), 1), kl_buf_view(&old), &known, NULL) == KL_OK) {
+        known.origin.since_us = KL_MAX(known.origin.since_us, o->since_us);
+        kl__origin_put(batch, &known.origin, true);
+        return;
     }
+    kl_batch_put(batch, KL_CF_META, kl_buf_view(&key), kl_buf_view(&value));
 }
 
 void kl__inherited_put(struct kl_batch *batch, const struct kl__inherited *x) {
@@ -223,6 +228,21 @@ enum kl_rc kl__inheritance_read(struct kl_engine *e, struct kl__inheritance *ret
         ret->all[ret->n++] = x;
     }
     return kl_iter_status(it, err);
+}
+
+enum kl_rc kl__last_foreign_restore(struct kl_engine *e, int64_t *ret_us, struct kl_err *err) {
+    int64_t last_us = 0;
+    kl_auto_iter *it = seek(e, 'o');
+    for (; kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl__inherited x;
+        KL_TRY(kl__inherited_decode(kl_slice_from(kl_iter_key(it), 1), kl_iter_value(it), &x, err));
+        if (x.kind == 0) {
+            last_us = KL_MAX(last_us, x.origin.since_us);
+        }
+    }
+    KL_TRY(kl_iter_status(it, err));
+    *ret_us = last_us;
+    return KL_OK;
 }
 
 void kl__inheritance_deinit(struct kl__inheritance *h) {

@@ -8,7 +8,7 @@
  *
  *   'd'                                        -> id u64 le of this database
  *   'f'                                        -> fate u8 of this database
- *   'o' | id u64 be                            -> state u8 | time of the first restore i64 le | has a directory u8
+ *   'o' | id u64 be                            -> state u8 | time of the last restore i64 le | has a directory u8
  *   'o' | id u64 be | kind u8 | fields         an inherited location; each field ends with a NUL byte
  *   'u' | alias                                an erased user's name in encrypted storages (rpc/owner_key.h)
  *
@@ -89,6 +89,9 @@ enum kl__origin_state kl__schedule_origin(const struct kl__inheritance *h, const
  * A nonzero `id` selects one origin. */
 void kl__inheritance_put_pending(const struct kl__inheritance *h, uint64_t id, struct kl_buf *out);
 
+/* Sets *ret_us to the time at which the last restore of another database's backup began, or to 0 if there was none. */
+enum kl_rc kl__last_foreign_restore(struct kl_engine *e, int64_t *ret_us, struct kl_err *err);
+
 /* Sets *ret to the id of this database, or to 0 if it has neither made nor restored a backup. */
 enum kl_rc kl__database_id(struct kl_engine *e, uint64_t *ret, struct kl_err *err);
 /* Works like kl__database_id, but adds a new id to the metadata shard's batch if there is none. */
@@ -119,7 +122,7 @@ void kl__inherited_encode(const struct kl__inherited *x, struct kl_buf *key, str
  * strings point into `key`. Returns KL_E_CORRUPT for an invalid record. */
 enum kl_rc kl__inherited_decode(
     struct kl_slice key, struct kl_slice value, struct kl__inherited *ret, struct kl_err *err);
-/* Adds an origin's record to the metadata shard's batch. Unless `replace` is set, an existing one remains. */
+/* Adds an origin's record to the metadata shard's batch. Unless `replace` is set, an existing one keeps its state. */
 void kl__origin_put(struct kl_batch *batch, const struct kl__origin *o, bool replace);
 /* Adds a location to the metadata shard's batch. */
 void kl__inherited_put(struct kl_batch *batch, const struct kl__inherited *x);

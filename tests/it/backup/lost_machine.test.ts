@@ -67,6 +67,38 @@ test('TO LATEST replays the whole log, and a restore reports a log that is unuse
   assert.equal(await count(), 2);
 });
 
+test('a retry whose first attempt precedes a restore on another server is not applied again', async (t) => {
+  const dir = makeTempDir();
+  const clock = adjustableClock();
+  const server = await Server.start({ env: clock.env });
+  t.after(() => server.kill());
+  const [source, target] = [(await start(t)).root(), server.root()];
+  async function insert(root: Client, key: string, age: number | string) {
+    const body = { sql: 'INSERT INTO notes VALUES ($1)', params: [key] };
+    const reply = await root.post(`/v1/api/sql?key_age_s=${age}`, body, { 'idempotency-key': key });
+    return (await reply.json()).error?.sqlstate ?? reply.status;
+  }
+  await source.ok('CREATE SHARED TABLE notes (body TEXT)');
+  assert.equal(await insert(source, 'lost', 60), 200);
+  await run(source, `BACKUP DATABASE TO '${dir}/backup'`);
+
+  // A restore in place retains the keys.
+  await run(source, `RESTORE DATABASE FROM '${dir}/backup'`);
+  assert.deepEqual([await insert(source, 'lost', 60), await insert(source, 'delayed', 60)], [200, 200]);
+  assert.equal(await source.value('SELECT count(*)::INT FROM notes'), 2);
+
+  // A second restore from the same database also counts.
+  for (const round of [1, 2]) {
+    await run(target, `RESTORE DATABASE FROM '${dir}/backup'`);
+    await clock.advanceTo(round, server);
+    assert.equal(await insert(target, 'lost', 5400), '25006');
+    assert.equal(await insert(target, `new ${round}`, 1800), 200);
+    assert.equal(await insert(target, `new ${round}`, 5400), 200); // the response is stored
+    assert.deepEqual(await target.rows('SELECT body FROM notes ORDER BY body'), [['lost'], [`new ${round}`]]);
+  }
+  assert.equal(await insert(target, 'invalid', '-1'), '22023');
+});
+
 test('a restore on another server applies the receipts beside the backup', async (t) => {
   const dir = makeTempDir();
   const [source, target] = (await Promise.all([start(t), start(t)])).map((server) => server.root());
