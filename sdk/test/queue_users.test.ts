@@ -1,7 +1,7 @@
 // Tests that the offline queue never confuses two users, or two writes with the same idempotency key.
 import assert from 'node:assert/strict';
 import { after, beforeEach, test, type TestContext } from 'node:test';
-import { Auth, type ClientOptions, createClient, LogLevel } from '@kalamdb/client';
+import { Auth, type ClientOptions, core, createClient, LogLevel } from '@kalamdb/client';
 import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
@@ -130,6 +130,42 @@ test('a user who reuses the name of an erased one inherits neither the cache nor
   }
   await Promise.all(writes);
   assert.deepEqual(await bodies('eve'), ['own', 'own']);
+});
+
+test('a token distinguishes an account from an erased one with its name, but not after a new password', async (t) => {
+  const create = `CREATE USER fay WITH PASSWORD '${password}' REUSE NAME`;
+  const disk = new Map<string, string>();
+  /** Opens a page on a copy of the device, whose requests fail until `net.failing` is cleared. */
+  async function start(secret: string | undefined, items = new Map(disk)) {
+    const token =
+      secret && (await createClient({ url: server.url }).login({ user: 'fay', password: secret })).access_token;
+    net.failing = /sql|auth\/me/;
+    const authProvider = () => (token ? Auth.jwt(token) : Promise.reject(new Error('offline')));
+    const storage = await openAsyncStorage(createItems(items));
+    const { client, queue } = await open(t, 'fay', { storage, authProvider, authProviderMaxAttempts: 1 });
+    t.after(() => client[core].device!.clear());
+    const cached = await client[core].device!.load('query');
+    return { client, queue, sees: [!!cached, queue.pending, queue.refused.length] };
+  }
+  await root.ok(create);
+  const first = await start(password, disk);
+  net.failing = undefined;
+  await assert.rejects(first.client.insert('notes', { missing: 1 }));
+  await first.client[core].device!.save('query', { rows: [], at: Date.now() } as never);
+  const offline = await start(undefined, disk);
+  offline.client.insert('notes', { body: 'queued' }).catch(ignore);
+  await eventually(() => assert.equal(offline.queue.pending, 1));
+
+  await root.ok(`ALTER USER fay SET PASSWORD '${password}2'`);
+  assert.deepEqual((await start(`${password}2`)).sees, [true, 1, 1]);
+
+  await root.ok('DROP USER fay IMMEDIATELY');
+  await eventually(() => root.ok(create));
+  const heir = await start(password);
+  assert.deepEqual(heir.sees, [false, 0, 0]);
+  net.failing = undefined;
+  await heir.client.insert('notes', { body: 'own' });
+  assert.deepEqual(await bodies('fay'), ['own']);
 });
 
 test('a user whose session was rejected retains the queue after the next login', async (t) => {

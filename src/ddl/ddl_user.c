@@ -197,7 +197,7 @@ static enum kl_rc create_user(
             return KL_E_EXISTS;
         }
         /* tokens must match the user's token_epoch, so a random one keeps the tokens of an erased user with the same ID
-         * invalid */
+         * invalid. The SDK also distinguishes the two accounts by it (sdk/client/src/owner.ts). */
         n.token_epoch = (uint32_t)kl_random_u64() | 1;
     }
     KL_TRY(record_proof(u, &n, err));

@@ -65,11 +65,18 @@ export async function resolveAuthProviderWithRetry(
   }
 }
 
-/**
- * Decodes a JWT's claims without verifying them: the user (`sub`) and the expiry in seconds since 1970 (`exp`). Returns
- * an empty object if the token is malformed.
- */
-export function claims(token: string): { sub?: string; exp?: number } {
+export interface TokenClaims {
+  /** The user. */
+  sub?: string;
+  /** The expiry in seconds since 1970. */
+  exp?: number;
+  iss?: string;
+  /** In the server's own tokens, a counter that is incremented whenever the account's sessions are ended. */
+  epoch?: number;
+}
+
+/** Decodes a JWT's claims without verifying them. Returns an empty object if the token is malformed. */
+export function claims(token: string): TokenClaims {
   try {
     const bytes = atob(token.split('.')[1]!.replace(/-/g, '+').replace(/_/g, '/'));
     // React Native lacks TextDecoder, so the UTF-8 is decoded by way of percent-encoding.
@@ -100,6 +107,8 @@ export interface Tokens {
   logout(): Promise<void>;
   /** Returns the user that the credentials name, without a request. Before a login, this may be an email address. */
   user(): Promise<string>;
+  /** Works like `user`, but returns all claims. Before a login with a password, there is only `sub`. */
+  identify(): Promise<TokenClaims>;
   /** Returns true if two results of `user` are equal, or if a login has shown that they name the same user. */
   isSameUser(a?: string, b?: string): boolean;
   /** Returns the current token, or obtains a new one if there is none or it is about to expire. */
@@ -208,9 +217,10 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
     get me() {
       return me;
     },
-    async user() {
+    user: async () => (await tokens.identify()).sub ?? '',
+    async identify() {
       const found: AuthCredentials = token && session.isKnown ? { type: 'jwt', token } : await credentials(true);
-      return found.type === 'basic' ? found.user : (claims(found.token).sub ?? '');
+      return found.type === 'basic' ? { sub: found.user } : claims(found.token);
     },
     isSameUser: (a, b) => (ids.get(a) ?? a) === (ids.get(b) ?? b),
     renew,

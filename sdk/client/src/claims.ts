@@ -36,9 +36,12 @@ export interface Claim {
 /** A write to send, `wait` if the next write cannot be sent yet, or undefined if there is none. */
 type Next = Claim | 'wait' | undefined;
 
+/** Returns true for the writes of the user whose token is sent. */
+type Filter = (write: Stored) => boolean;
+
 export interface Claims {
   /** Claims the user's next write and records its attempt. `date` is the server's time. Rejects if that fails. */
-  next(user: string, date?: number): Promise<Next>;
+  next(isOwn: Filter, date?: number): Promise<Next>;
   /** Removes the record of a first attempt that has certainly not run, unless another tab has made one too. */
   markUnsent(write: Stored): Promise<void>;
 }
@@ -88,11 +91,11 @@ export function createClaims(outbox: Outbox, database: Database): Claims {
   }
 
   /** Claims the user's first stored write. */
-  async function claimStored(records: Records, user: string, date?: number): Promise<Next> {
+  async function claimStored(records: Records, isOwn: Filter, date?: number): Promise<Next> {
     const loaded = outbox.all();
     for (const id of await records.keys()) {
       const stored = (await readWrite(records, id, loaded))!;
-      if (stored.user === user && !stored.error) {
+      if (isOwn(stored) && !stored.error) {
         if (isTaken(stored)) {
           return 'wait';
         }
@@ -155,8 +158,8 @@ export function createClaims(outbox: Outbox, database: Database): Claims {
     }
   }
 
-  async function next(user: string, date?: number): Promise<Next> {
-    const first = () => outbox.all().find((write) => write.user === user && !write.error);
+  async function next(isOwn: Filter, date?: number): Promise<Next> {
+    const first = () => outbox.all().find((write) => isOwn(write) && !write.error);
     const step = (claim: () => Promise<Next>) =>
       outbox.exclusively(async () => {
         const found = await claim();
@@ -167,7 +170,7 @@ export function createClaims(outbox: Outbox, database: Database): Claims {
       });
     const fromStorage = async () =>
       outbox.isPersistent
-        ? outbox.transact((records) => claimStored(records, user, date), 'strict').catch(() => undefined)
+        ? outbox.transact((records) => claimStored(records, isOwn, date), 'strict').catch(() => undefined)
         : undefined;
 
     async function fromMemory(): Promise<Next> {

@@ -4,6 +4,7 @@
 import type { Tokens } from './auth.js';
 import { KalamError } from './errors.js';
 import { openIndexedDb } from './indexed_db.js';
+import { isSameOwner, type Owner } from './owner.js';
 import { withDeadline, type DeviceDatabase, type DeviceStorage, type Records } from './storage.js';
 import type { CachedRows } from './store.js';
 
@@ -14,6 +15,12 @@ export interface FirstAttempt {
   /** The time by the server's clock. It is absent if that was unknown, or if version 0.1.0 made the attempt. */
   serverSentAt?: number;
 }
+
+/**
+ * The name of a metadata entry. `user` is the last user on this device, `account` is that user as an `Owner`, and
+ * `streams` lists the known STREAM tables.
+ */
+type Metadata = 'user' | 'account' | 'streams';
 
 export interface Database extends DeviceDatabase {
   /**
@@ -32,9 +39,8 @@ export interface Database extends DeviceDatabase {
   writeAttempt(key: string, attempt: FirstAttempt): Promise<void>;
   /** Removes such a record if possible. */
   removeAttempt(key: string): void;
-  /** Reads a metadata entry: `user` is the last user on this device, and `streams` lists the known STREAM tables. */
-  read(entry: 'user' | 'streams'): Promise<unknown>;
-  write(entry: 'user' | 'streams', value: unknown): Promise<void>;
+  read(entry: Metadata): Promise<unknown>;
+  write(entry: Metadata, value: unknown): Promise<void>;
 }
 
 const notStored = (cause: unknown) =>
@@ -116,24 +122,28 @@ export interface RowCache {
 
 export function createRowCache(
   { change, maxCachedChars }: Database,
-  tokens: Pick<Tokens, 'session'>,
-  getUser: () => Promise<string>,
+  tokens: Pick<Tokens, 'session' | 'isSameUser'>,
+  getOwner: () => Promise<Owner & { user: string }>,
 ): RowCache {
   const keysOf = async (all: Records) => ((await all.keys()) as RowsKey[]).filter(Array.isArray);
   return {
     async load(queryKey) {
-      const user = await getUser();
+      const owner = await getOwner();
       return change('rows', async (all) => {
         const key = (await keysOf(all)).find(
-          ([of, query, at]) => of === user && query === queryKey && at > Date.now() - MAX_AGE_MS,
+          ([of, query, at]) => of === owner.user && query === queryKey && at > Date.now() - MAX_AGE_MS,
         );
-        return key && (JSON.parse((await all.get(key)) as string) as CachedRows);
+        if (!key) {
+          return undefined;
+        }
+        const { epoch, ...cached } = JSON.parse((await all.get(key)) as string) as CachedRows & Pick<Owner, 'epoch'>;
+        return isSameOwner(tokens, { user: owner.user, epoch }, owner) ? cached : undefined;
       });
     },
     async save(queryKey, cached) {
       const { session } = tokens;
-      const user = await getUser();
-      const text = JSON.stringify(cached ?? '');
+      const { user, epoch } = await getOwner();
+      const text = JSON.stringify(cached ? { ...cached, epoch } : '');
       await change('rows', async (all) => {
         const keys = (await keysOf(all)).sort((a, b) => b[2] - a[2]);
         if (session !== tokens.session) {

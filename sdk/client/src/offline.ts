@@ -10,6 +10,7 @@ import { aborted, KalamError, notify, userChanged } from './errors.js';
 import { checkKey, encode, newKey, withParams, type RequestOptions } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
 import { createOutbox, packed, tablesOf, UNKNOWN_USER, unpacked, type Outbox, type Stored } from './outbox.js';
+import { isSameOwner } from './owner.js';
 import { createSender, MAX_QUEUED } from './sender.js';
 import { namesOf } from './statements.js';
 import type { DeviceStorage } from './storage.js';
@@ -154,7 +155,7 @@ function attachQueue(
   const writes = createWrites(namespace);
   const outbox = createOutbox(name, tokens, database, writes, changed);
   const { callers, uid } = outbox;
-  const rows = createRowCache(database, tokens, uid);
+  const rows = createRowCache(database, tokens, async () => ({ user: await uid(), epoch: outbox.epoch }));
   const sendAll = createSender(core, outbox, database, writes, onConflict);
   outbox.onWork = () => {
     if (outbox.all().length > 0) {
@@ -193,13 +194,13 @@ function attachQueue(
     if (!tokens.isSameUser(user, await uid())) {
       throw userChanged();
     }
-    return write;
+    return { ...write, epoch: outbox.epoch };
   }
 
   /** Returns the waiting write that `write` repeats, if any. Throws like `prepare` if a different one has its key. */
   function findOriginal(write: Stored): Stored | undefined {
     const other = outbox.all().find(({ key }) => key === write.key);
-    if (other && !tokens.isSameUser(other.user, write.user)) {
+    if (other && !isSameOwner(tokens, other, write)) {
       throw new Error("another user's queued write has the same idempotency key");
     }
     if (!other || other.error) {
@@ -376,7 +377,11 @@ function attachQueue(
       }
       // Each step runs even if the storage fails for another. The reloads find unread writes, and report a failure.
       const reload = async () => (outbox.isPersistent ? undefined : outbox.reload());
-      const erasing = Promise.all([rows.clear(user), database.write('user', undefined)]);
+      const erasing = Promise.all([
+        rows.clear(user),
+        database.write('user', undefined),
+        database.write('account', undefined),
+      ]);
       erasing.catch(() => undefined);
       const mine = await outbox.exclusively(async () => {
         await reload().catch(() => undefined);

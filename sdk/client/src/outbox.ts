@@ -9,6 +9,7 @@ import type { Database, FirstAttempt } from './database.js';
 import { KalamError } from './errors.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
 import type { QueuedWrite } from './offline.js';
+import { isSameOwner, ownerOf, type Owner } from './owner.js';
 import type { RecordKey, Records } from './storage.js';
 import { unref } from './timers.js';
 import { writtenRow, type Writes } from './writes.js';
@@ -22,6 +23,8 @@ export interface Stored extends QueuedWrite, FirstAttempt {
   /** The generated key of the record, which determines the order of the writes. It is absent until it is stored. */
   id?: RecordKey;
   error?: KalamError;
+  /** The token epoch of the user; see owner.ts. */
+  epoch?: number;
   claimedBy?: string;
   claimedUntil?: number;
   /** The server's time in the last response before the write was made, if its tab had received one. */
@@ -78,6 +81,8 @@ export interface Outbox {
   onWork?: () => void;
   /** The current user. When offline, this is the last user who used the device. */
   user: string | undefined;
+  /** The token epoch of `user`, if it is known. */
+  epoch?: number;
   /** The device's last user, even while the credentials are pending or denied. */
   lastUser?: string;
   /** Returns the writes of all users, in order. */
@@ -178,9 +183,10 @@ export function createOutbox(
   let hasLoaded = false;
   let last: Promise<unknown> = Promise.resolve();
   let willResume = false;
+  let lastAccount: Owner | undefined; // may differ from `lastUser`, because version 0.1.0 does not update it
   const channel = database.isShared && typeof BroadcastChannel === 'function' ? new BroadcastChannel(name) : undefined;
   unref(channel);
-  const isWaiting = (write?: Stored) => write && !write.error && tokens.isSameUser(write.user, outbox.user);
+  const isWaiting = (write?: Stored) => write && !write.error && isSameOwner(tokens, write, outbox);
 
   function apply({ key, write, answer, error = write?.error }: Update, isLoaded?: boolean): void {
     const before = known.get(key);
@@ -319,6 +325,22 @@ export function createOutbox(
     return stored;
   }
 
+  /** Switches to the account that the credentials name. */
+  function adoptOwner(owner: Owner): void {
+    const before = outbox.waiting();
+    const isNewUser = owner.user !== outbox.user;
+    outbox.user = outbox.lastUser = owner.user;
+    outbox.epoch = owner.epoch;
+    lastAccount = owner;
+    database.write('account', owner).catch(() => undefined);
+    if (isNewUser) {
+      database.write('user', owner.user).catch(() => undefined);
+    }
+    // Watches that were started before a login may show the writes of an erased account with the same name.
+    before.forEach((write) => write.row && !isWaiting(write) && writes.ended(write.row, null));
+    changed(outbox);
+  }
+
   const outbox: Outbox = {
     isPersistent: true,
     user: undefined,
@@ -329,21 +351,21 @@ export function createOutbox(
     refused: () =>
       outbox
         .all()
-        .filter((write) => write.error && (write.user === UNKNOWN_USER || tokens.isSameUser(write.user, outbox.user))),
+        .filter((write) => write.error && (write.user === UNKNOWN_USER || isSameOwner(tokens, write, outbox))),
 
     async uid() {
       try {
-        const found = await tokens.user();
-        if (found !== outbox.user) {
-          outbox.user = outbox.lastUser = found;
-          database.write('user', found).catch(() => undefined);
-          changed(outbox);
+        const found = ownerOf(await tokens.identify());
+        // A password has no epoch, so the one from an earlier login with that name still applies.
+        if (found.user !== outbox.user || (found.epoch ?? outbox.epoch) !== outbox.epoch) {
+          adoptOwner(found);
         }
       } catch (error) {
         const { retryable } = error as KalamError; // the device is offline, as opposed to logged out
         const mayAssume = retryable && tokens.session === 0;
         if (mayAssume || !retryable) {
           outbox.user = mayAssume ? outbox.lastUser : undefined;
+          outbox.epoch = lastAccount?.user === outbox.user ? lastAccount?.epoch : undefined;
           changed(outbox);
         }
         if (!mayAssume || outbox.user === undefined) {
@@ -354,11 +376,11 @@ export function createOutbox(
     },
 
     async load() {
-      const [user, streams] = await Promise.all(
-        [database.read('user'), database.read('streams'), outbox.exclusively(outbox.reload)].map((reading) =>
-          reading.catch(() => undefined),
-        ),
+      const entries = (['user', 'account', 'streams'] as const).map(database.read);
+      const [user, account, streams] = await Promise.all(
+        [...entries, outbox.exclusively(outbox.reload)].map((reading) => reading.catch(() => undefined)),
       );
+      lastAccount ??= account as Owner | undefined;
       outbox.lastUser ??= user as string | undefined;
       outbox.streams = (streams as string[] | undefined) ?? [];
       if (known.size > 0) {

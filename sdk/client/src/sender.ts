@@ -14,6 +14,7 @@ import { encode, isKeyless, isUnsent, mayHaveRun, pause, post, type PostOptions 
 import type { SqlRequest, SqlResponse } from './messages.js';
 import type { QueueOptions } from './offline.js';
 import { packed, tablesOf, type Outbox, type Stored } from './outbox.js';
+import { isReplaced, isSameOwner, ownerOf } from './owner.js';
 import { keysOf } from './rows.js';
 import type { Contact } from './servers.js';
 import { stopwatch } from './timers.js';
@@ -86,8 +87,10 @@ function hasKeyOf(insert: RowWrite | undefined, change: RowWrite, nameOf: Writes
 }
 
 /** Returns the waiting changes to the row that a write inserts, until another write inserts the same key. */
-function changesTo({ key, user, row: insert }: Stored, outbox: Outbox, nameOf: Writes['nameOf']): Stored[] {
-  const waiting = outbox.all().filter((other) => other.user === user && other.key !== key && other.row && !other.error);
+function changesTo(write: Stored, outbox: Outbox, nameOf: Writes['nameOf']): Stored[] {
+  const { key, user, row: insert } = write;
+  const own = outbox.all().filter((other) => other.user === user && !isReplaced(other, write));
+  const waiting = own.filter((other) => other.key !== key && other.row && !other.error);
   return waiting.filter(({ row }, i) =>
     row!.after
       ? row!.after === insert!.id
@@ -306,14 +309,14 @@ export function createSender(
       return 'idle'; // do not request credentials
     }
     const token = await tokens.current();
-    const { sub = '' } = claims(token);
-    const owner = waiting().find((write) => tokens.isSameUser(write.user, sub))?.user;
-    if (owner === undefined) {
+    const owner = ownerOf(claims(token));
+    const isOwn = (write: Stored) => isSameOwner(tokens, write, owner);
+    if (!waiting().some(isOwn)) {
       return 'idle';
     }
     try {
       const contact = await reach(token);
-      const claim = await next(owner, contact.date);
+      const claim = await next(isOwn, contact.date);
       if (typeof claim !== 'object') {
         return claim ?? 'idle';
       }
