@@ -2,7 +2,7 @@
 // in the browser when the user changes.
 import assert from 'node:assert/strict';
 import { after, before, type TestContext } from 'node:test';
-import { Auth, createClient, type Client, type ClientOptions, type User, type Watch } from '@kalamdb/client';
+import { Auth, core, createClient, type Client, type ClientOptions, type User, type Watch } from '@kalamdb/client';
 import { createQueue, openAsyncStorage, type WriteQueue } from '@kalamdb/client/offline';
 import type { Page } from 'playwright-core';
 import { eventually, sleep } from '../../tests/it/lib/random.js';
@@ -419,6 +419,8 @@ test("a gateway's JSON with the status 200 does not complete a change of the acc
     [() => client.deleteAccount(), { message: 'Back soon' }, {}],
     [() => client.deleteAccount(), { status: 'maintenance' }, { 'x-request-id': 'gateway' }],
     [() => client.updateUser({ data: { theme: 'dark' } }), { status: 'maintenance' }, {}],
+    [() => client.updateUser({ data: { theme: 'dark' } }), { status: 'maintenance' }, { 'x-request-id': 'gateway' }],
+    [() => client[core].request('/v1/api/topics/ack', {}), { status: 'maintenance' }, { 'x-request-id': 'gateway' }],
   ] as const;
   for (const [change, body, headers] of cases) {
     mock.mockImplementationOnce(async () => Response.json(body, { headers }));
@@ -426,4 +428,16 @@ test("a gateway's JSON with the status 200 does not complete a change of the acc
   }
   await client.deleteAccount();
   assert.equal(client.currentUser(), null);
+});
+
+test("a gateway's JSON neither deletes an account nor ends a session as a page's first response", async (t) => {
+  const storage = createStorage();
+  await connect(t, { storage }).login(ann);
+  let respond = () => Response.json({ message: 'Back soon' });
+  t.mock.method(globalThis, 'fetch', async () => Object.defineProperty(respond(), 'type', { value: 'cors' }));
+  const client = connect(t, { storage });
+  await assert.rejects(client.deleteAccount(), { code: 'HTTP_ERROR' });
+  respond = () => Response.json({ error: 'unauthorized', message: 'Sign in to the VPN' }, { status: 401 });
+  await assert.rejects(me(client), { code: 'HTTP_ERROR' });
+  assert.ok(client.currentUser());
 });

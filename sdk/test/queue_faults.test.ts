@@ -404,11 +404,13 @@ for (const [status, body, headers] of [
   [500, { error: { code: 500, message: 'Internal server error' } }, { 'x-request-id': 'gateway' }],
   [403, { error: 'forbidden', message: 'Sign in to the VPN' }, {}],
   [200, { status: 'maintenance' }, { 'x-request-id': 'gateway' }],
+  [403, { error: 'forbidden', message: 'A proxy also hides the request id' }, { hides: 'id' }],
 ] as const) {
   test(`a gateway's response ${status} ${JSON.stringify(body)} neither refuses nor completes a write`, async (t) => {
     await ann.ok('DELETE FROM notes WHERE TRUE');
     const page = await open(t);
     await page.write('first');
+    page.client[core].servers.hidesId = 'hides' in headers;
     t.mock.method(globalThis, 'fetch', async () => Response.json(body, { status, headers }), { times: 1 });
     await page.client.sql`INSERT INTO notes (body) VALUES ('second')`;
     assert.deepEqual(await bodies(), ['first', 'second']);

@@ -76,10 +76,16 @@ export interface PostOptions extends RequestOptions {
 }
 
 const QUERY = /^\s*(select|with)\b[^;]*;?\s*$/i;
-/** Matches the routes whose successful responses have `results` or a `user`. */
-const KNOWN_ROUTES = /\/api\/(sql|auth\/(login|refresh|anonymous|confirm|reset|password|me))(\?|$)/;
-/** Matches the routes whose successful responses have a `message`. */
-const MESSAGE_ROUTES = /\/api\/auth\/(logout|signup|recover|email|delete)/;
+/** The routes by a field that their successful responses always have. */
+const ROUTES = {
+  results: /\/api\/sql/,
+  user: /\/api\/auth\/(login|refresh|anonymous|confirm|reset|password|me\b)/,
+  message: /\/api\/auth\/(logout|signup|recover|email|delete)/,
+  data: /\/api\/auth\/metadata/,
+  messages: /\/api\/topics\/consume/,
+  success: /\/api\/topics\/n?ack/,
+  lost: /\/api\/topics\/renew/,
+};
 const RETRIES = 3;
 const MAX_WAIT_MS = 30_000;
 const UNKNOWN_FORM_BYTES = 10 << 20; // assumed in React Native, where a form does not list its parts
@@ -348,24 +354,25 @@ async function send<T>(
 /**
  * Returns true if the server has sent this JSON, and not a gateway or a captive portal.
  *
- * The server always sends `X-Request-ID`, but so do some gateways, and a proxy or the CORS settings can hide it. The
- * body therefore decides. The common format `{ error, message }` also needs the header, unless the server's other
- * responses lack it, or there were none yet and the page has another origin. A success without `results` or a `user`
- * needs the header if the server's other responses have it.
+ * The server always sends `X-Request-ID`, but a proxy or the CORS settings of version 0.1.0 can hide it. Only a body with
+ * `results` or a `user` is distinctive enough to reveal that. Any other must have the fields of its route, and also the
+ * header if the server's responses have it. Gateways use `message` too, so it needs the header even if that is unknown.
  */
-function isFromServer(servers: Servers, url: string, { ok, status, headers, type }: Response, body: object): boolean {
+function isFromServer(servers: Servers, url: string, { ok, status, headers }: Response, body: object): boolean {
   const { error, message, results, user } = body as Partial<ErrorResponse & SqlResponse & LoginResponse>;
   const hasId = headers.has('x-request-id');
   if (typeof error === 'string') {
     const isPlausible = status !== 401 || (error === 'unauthorized' && !!message);
-    return isPlausible && (hasId || (servers.hidesId ?? type === 'cors'));
+    // Without the header, this format never rejects a statement, because the queue would refuse its write.
+    return isPlausible && (hasId || (!!servers.hidesId && !ROUTES.results.test(url)));
   }
   if ((ok || error) && (Array.isArray(results) || user?.role)) {
     servers.hidesId = !hasId;
     return true;
   }
-  const lacksField = KNOWN_ROUTES.test(url) || (message === undefined && MESSAGE_ROUTES.test(url));
-  return ok && !error && !lacksField && (hasId || servers.hidesId !== false);
+  const [field] = Object.entries(ROUTES).find(([, route]) => route.test(url)) ?? [];
+  const hasField = !field || (field !== 'results' && field !== 'user' && field in Object(body));
+  return ok && !error && hasField && (hasId || (servers.hidesId ?? field !== 'message'));
 }
 
 function toError({ status, headers }: Response, body: SqlFailure | ErrorResponse): KalamError {

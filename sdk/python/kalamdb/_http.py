@@ -43,7 +43,15 @@ _TICK_SECONDS = 2.0
 _SILENT_TICKS = 4  # Ticks are counted, because a clock would also advance while the event loop is blocked.
 _COPY_TICKS = (4, 8, 16)
 _STANDALONE = b'"is_cluster_mode":false'
-_SUCCESS_FIELDS = (("/v1/api/sql", b'"results"'), ("/v1/api/topics/publish", b'"offset"'))
+_SUCCESS_FIELDS = (
+    ("/v1/api/sql", b'"results"'),
+    ("/v1/api/auth/metadata", b'"data"'),
+    ("/v1/api/topics/publish", b'"offset"'),
+    ("/v1/api/topics/consume", b'"messages"'),
+    ("/v1/api/topics/ack", b'"acknowledged_offset"'),
+    ("/v1/api/topics/nack", b'"success"'),
+    ("/v1/api/topics/renew", b'"lost"'),
+)
 _BYTES_PER_TICK = 32_000  # The slowest upload that is not copied.
 
 _all_pools: WeakSet[aiohttp.ClientSession] = WeakSet()

@@ -287,6 +287,8 @@ async def test_json_of_a_gateway_completes_no_batch_or_publication() -> None:
         assert (raised.value.code, raised.value.status) == ("HTTP_ERROR", 200)
         with pytest.raises(KalamError, match="HTTP_ERROR"):
             await db.publish("app.events", {"n": 1})
+        with pytest.raises(KalamError, match="HTTP_ERROR"):
+            await db._login.post("/v1/api/topics/ack", {})
 
 
 async def test_a_retry_states_the_age_of_its_key_and_reports_an_unknown_outcome() -> None:

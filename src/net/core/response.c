@@ -58,8 +58,9 @@ static void add_cors(struct kl_net__request *r) {
     if (!any && cors->credentials) {
         add_header_str(r, "access-control-allow-credentials", "true");
     }
-    /* The SDK's offline queue needs the server's time to know whether an idempotency key has expired. */
-    add_header_str(r, "access-control-expose-headers", "Date");
+    /* The SDK's offline queue needs the server's time to know whether an idempotency key has expired. The
+     * request id distinguishes the server's responses from those of a gateway. */
+    add_header_str(r, "access-control-expose-headers", "Date,X-Request-ID");
     if (cors->expose && *cors->expose) {
         add_header_str(r, "access-control-expose-headers", cors->expose);
     }

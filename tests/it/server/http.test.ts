@@ -424,13 +424,20 @@ describe('routes', () => {
   });
   test('CORS: only the configured origins are allowed', async () => {
     const s = await Server.start({
-      config: { 'security.cors.allowed_origins': ['https://a.example'], 'security.cors.allow_credentials': true },
+      config: {
+        'security.cors.allowed_origins': ['https://a.example'],
+        'security.cors.allow_credentials': true,
+        'security.cors.expose_headers': ['ETag'],
+      },
     });
     try {
       const fromOrigin = async (origin: string) => (await fetch(s.url + '/health', { headers: { origin } })).headers;
       assert.equal((await fromOrigin('https://a.example')).get('access-control-allow-origin'), 'https://a.example');
       assert.equal((await fromOrigin('https://a.example')).get('access-control-allow-credentials'), 'true');
-      assert.match((await fromOrigin('https://a.example')).get('access-control-expose-headers')!, /\bDate\b/);
+      assert.match(
+        (await fromOrigin('https://a.example')).get('access-control-expose-headers')!,
+        /\bDate,X-Request-ID\b/,
+      );
       assert.equal((await fromOrigin('https://b.example')).get('access-control-allow-origin'), null);
       assert.equal((await fromOrigin('https://a.example.b.example')).get('access-control-allow-origin'), null);
       assert.equal((await fromOrigin('null')).get('access-control-allow-origin'), null);
