@@ -216,6 +216,46 @@ test('a different write fails if another tab has stored its key, but has not ann
   assert.deepEqual(await bodies('ann'), ['first']);
 });
 
+for (const recovers of [false, true]) {
+  test(`of two tabs with one key, one fails if its storage ${recovers ? 'had failed' : 'fails'}`, async (t) => {
+    const database = (await openAsyncStorage(createItems(new Map()))).openDatabase!('shared');
+    const { setTimeout } = globalThis;
+    t.mock.method(globalThis, 'setTimeout', (run: () => void, ms: number) => setTimeout(run, ms === 5000 ? 300 : ms));
+    async function openTab() {
+      const tab = { fails: false };
+      const storage = await openAsyncStorage(createItems(new Map()));
+      storage.openDatabase = () => ({
+        ...database,
+        isShared: true,
+        change: (...call) => (tab.fails ? Promise.reject(new Error('broken')) : database.change(...call)),
+      });
+      const page = await open(t, 'ann', { storage });
+      t.after(() => {
+        tab.fails = false;
+        return page.client.logout();
+      });
+      const write = (body: string) =>
+        page.client.insert('notes', { body }, { idempotencyKey: `recovers ${recovers}` }).then(
+          () => body,
+          ({ code }) => code,
+        );
+      return Object.assign(tab, { queue: page.queue, write });
+    }
+    const [one, two] = [await openTab(), await openTab()];
+    net.failing = /sql|auth\/me/;
+    two.fails = true;
+    const writes = [two.write('second')];
+    await eventually(() => assert.equal(two.queue.pending, 1));
+    writes.push(one.write('first'));
+    await eventually(() => assert.equal(one.queue.pending, 1));
+    two.fails = !recovers;
+    await eventually(() => assert.equal(two.queue.persistent, recovers));
+    net.failing = undefined;
+    const outcomes = await Promise.all(writes);
+    assert.deepEqual(outcomes.sort(), ['IDEMPOTENCY_KEY_REUSED', ...(await bodies('ann'))]);
+  });
+}
+
 test('aborting one of two writes with the same key rejects both', async (t) => {
   const page = await open(t, 'ann');
   const aborting = new AbortController();

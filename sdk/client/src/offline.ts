@@ -9,7 +9,16 @@ import { createDatabase, createRowCache } from './database.js';
 import { aborted, KalamError, notify, userChanged } from './errors.js';
 import { checkKey, encode, newKey, withParams, type RequestOptions } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
-import { createOutbox, packed, tablesOf, UNKNOWN_USER, unpacked, type Outbox, type Stored } from './outbox.js';
+import {
+  createOutbox,
+  keyReused,
+  packed,
+  tablesOf,
+  UNKNOWN_USER,
+  unpacked,
+  type Outbox,
+  type Stored,
+} from './outbox.js';
 import { isSameOwner } from './owner.js';
 import { createSender, MAX_QUEUED } from './sender.js';
 import { namesOf } from './statements.js';
@@ -138,8 +147,15 @@ async function toStored(
 
 const contentOf = ({ request, files }: Stored) => JSON.stringify([request, files]);
 
-const keyReused = () =>
-  new KalamError('IDEMPOTENCY_KEY_REUSED', 'a different queued write has this idempotency key', { status: 422 });
+/** Returns the 32-bit FNV-1a hash of a write's content. */
+function digestOf(write: Stored): number {
+  const content = contentOf(write);
+  let hash = 0x811c9dc5;
+  for (let i = 0; i < content.length; i++) {
+    hash = Math.imul(hash ^ content.charCodeAt(i), 0x01000193);
+  }
+  return hash;
+}
 
 type Host = Pick<Core, 'servers' | 'namespace' | 'tokens' | 'run' | 'keys'> & { storage?: DeviceStorage | null };
 type Attached = AttachedQueue & Pick<WriteQueue, 'retry' | 'discard'>;
@@ -216,7 +232,7 @@ function attachQueue(
    * Stores a write at the end of the queue. If `rejected` is set, removes that write in the same transaction. If the
    * application has chosen the key, throws if another tab has just stored a different write with that key.
    */
-  async function add(write: Stored, rejected?: Stored, hasChosenKey?: boolean): Promise<void> {
+  async function add(write: Stored, rejected?: Stored): Promise<void> {
     if (outbox.waiting().length >= MAX_QUEUED) {
       throw new KalamError('QUEUE_FULL', `${MAX_QUEUED} writes are queued`);
     }
@@ -225,7 +241,7 @@ function attachQueue(
     const storing = outbox.change([...(rejected ? [{ key: rejected.key }] : []), { key: write.key, write }], {
       durability: 'strict',
       mustPersist: !!rejected,
-      conflictsWith: hasChosenKey ? reusesKey : undefined,
+      conflictsWith: write.digest === undefined ? undefined : reusesKey,
     });
     // Without `mustPersist`, only a conflict makes the change fail.
     await storing.catch((error) => Promise.reject(rejected ? error : keyReused()));
@@ -253,7 +269,7 @@ function attachQueue(
   }
 
   const awaitResponse = (
-    key: string,
+    { key, digest }: Stored,
     age: () => number,
     { signal, fetch, repeatable, idempotencyKey }: RequestOptions,
   ) =>
@@ -268,6 +284,7 @@ function attachQueue(
       const earlier = callers.get(key); // has made the same write
       callers.set(key, {
         age,
+        digest,
         fetch,
         isRepeatable: repeatable && !idempotencyKey,
         ...earlier,
@@ -327,13 +344,14 @@ function attachQueue(
       }
       sendBeforeClose(statements, options, await user);
       const write = await prepare(await user, statements, key, options);
+      write.digest = options.idempotencyKey ? digestOf(write) : undefined;
       const original = findOriginal(write);
       if (original) {
         const earlierMs = Math.abs(+write.createdAt - +original.createdAt);
-        return { response: awaitResponse(key, () => age() + earlierMs, options) };
+        return { response: awaitResponse(write, () => age() + earlierMs, options) };
       }
-      await add(write, undefined, !!options.idempotencyKey);
-      return { response: awaitResponse(key, age, options) };
+      await add(write);
+      return { response: awaitResponse(write, age, options) };
     });
     added = adding.catch(() => undefined);
     return adding.then(

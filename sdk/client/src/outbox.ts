@@ -25,6 +25,8 @@ export interface Stored extends QueuedWrite, FirstAttempt {
   error?: KalamError;
   /** The token epoch of the user; see owner.ts. */
   epoch?: number;
+  /** A hash of the request, if the application has chosen the key, which another tab could then use too. */
+  digest?: number;
   claimedBy?: string;
   claimedUntil?: number;
   /** The server's time in the last response before the write was made, if its tab had received one. */
@@ -39,6 +41,12 @@ export const earliestAttempt = ({ createdAt, notBefore }: Stored): FirstAttempt 
 
 const superseded = () => new Error('the write was changed or removed meanwhile');
 
+export const keyReused = () =>
+  new KalamError('IDEMPOTENCY_KEY_REUSED', 'a different queued write has this idempotency key', { status: 422 });
+
+/** Returns true if two digests for the same key belong to different requests. */
+const differ = (a?: number, b?: number) => a !== undefined && b !== undefined && a !== b;
+
 const isInDoubt = (error?: KalamError) => error?.code === 'OUTCOME_UNKNOWN';
 
 const versionOf = (write?: Stored) => String([write?.key, write?.error?.code]);
@@ -48,6 +56,8 @@ export interface Update {
   key: string;
   /** The record key of a removed write, in case this tab has not loaded that write. */
   id?: RecordKey;
+  /** The digest of the write that has received `answer`. */
+  digest?: number;
   write?: Stored;
   answer?: SqlResponse;
   error?: KalamError;
@@ -58,6 +68,8 @@ interface Caller {
   fail(error: unknown): void;
   /** Returns the milliseconds since the write was made. */
   age(): number;
+  /** The digest of the caller's write. The outbox may hold another tab's write under the same key. */
+  digest?: number;
   /** Reports the progress of an upload. */
   fetch?: typeof fetch;
   /** True if the caller has declared that the write needs no idempotency key. */
@@ -188,7 +200,7 @@ export function createOutbox(
   unref(channel);
   const isWaiting = (write?: Stored) => write && !write.error && isSameOwner(tokens, write, outbox);
 
-  function apply({ key, write, answer, error = write?.error }: Update, isLoaded?: boolean): void {
+  function apply({ key, digest, write, answer, error = write?.error }: Update, isLoaded?: boolean): void {
     const before = known.get(key);
     if (write) {
       known.set(key, write); // an existing write retains its position in the map
@@ -204,7 +216,13 @@ export function createOutbox(
     const caller = callers.get(key);
     if (caller && (answer || error)) {
       callers.delete(key);
-      answer ? caller.done(answer) : caller.fail(unpacked(error!));
+      if (!answer) {
+        caller.fail(unpacked(error!));
+      } else if (differ(caller.digest, digest)) {
+        caller.fail(keyReused());
+      } else {
+        caller.done(answer);
+      }
     }
   }
 
@@ -271,8 +289,12 @@ export function createOutbox(
   if (channel) {
     channel.onmessage = ({ data }: MessageEvent<Update[]>) =>
       outbox.exclusively(async () => {
+        // If this tab has a different write with the same key, it still sends that, and the server rejects one of them.
+        const related = data.filter(
+          ({ key, write, digest = write?.digest }) => !differ(known.get(key)?.digest, digest),
+        );
         // Without the stored writes, this tab could send a new write of another tab before its earlier ones.
-        applyAll(data.filter(({ key, write }) => hasLoaded || !write || known.has(key)));
+        applyAll(related.filter(({ key, write }) => hasLoaded || !write || known.has(key)));
         if (outbox.waiting().length > 0) {
           resumeLater(); // the other tab may close before it has sent its writes
         }
@@ -318,7 +340,8 @@ export function createOutbox(
       }
       const isRejectedElsewhere = write && before?.error;
       const isRemovedElsewhere = write?.id && !before;
-      if (!isRejectedElsewhere && !isRemovedElsewhere) {
+      const isKeyTaken = differ(write?.digest, before?.digest);
+      if (!isRejectedElsewhere && !isRemovedElsewhere && !isKeyTaken) {
         stored.set(key, await save(records, before, write));
       }
     }

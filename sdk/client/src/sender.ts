@@ -58,7 +58,7 @@ const withRow = (write: Stored, row: RowWrite): Stored => ({
  * response. This is needed if the server generated the key, or if rows are identified by `_seq`, which every write
  * changes.
  */
-async function finish(outbox: Outbox, { key, id, row }: Stored, answer: SqlResponse): Promise<void> {
+async function finish(outbox: Outbox, { key, id, digest, row }: Stored, answer: SqlResponse): Promise<void> {
   const written = row && writtenRow(answer);
   const follows = ({ row: other }: Stored) =>
     other !== undefined &&
@@ -66,7 +66,7 @@ async function finish(outbox: Outbox, { key, id, row }: Stored, answer: SqlRespo
       ('_seq' in other.keys && other.table === row!.table && other.keys._seq === row!.keys._seq));
   const later = written ? outbox.all().filter((write) => write.key !== key && follows(write)) : [];
   await outbox.change([
-    { key, id, answer },
+    { key, id, digest, answer },
     ...later.map((write) => {
       const keys = Object.fromEntries(keyColumns(answer).map((name) => [name, written![name]]));
       return { key: write.key, write: withRow(write, { ...write.row!, keys, after: undefined }) };
@@ -183,7 +183,7 @@ export function createSender(
    * sends it if it is recent.
    */
   async function dequeue(write: Stored, error?: KalamError): Promise<void> {
-    const { key, id, request, row, user } = write;
+    const { key, id, digest, request, row, user } = write;
     rememberStream(write);
     const reason =
       key === uncertain?.key
@@ -192,7 +192,7 @@ export function createSender(
     const sending = !error && isRecent(write) ? run(request, { row, owner: { user } }) : Promise.reject(reason);
     await outbox.change([
       await sending.then(
-        (answer) => ({ key, id, answer }),
+        (answer) => ({ key, id, digest, answer }),
         (cause) => ({ key, id, error: packed(cause) }),
       ),
     ]);
