@@ -349,6 +349,41 @@ for (const [deviceHours, serverHours, sent] of [
   });
 }
 
+test("a tab without storage does not trust the device's clock for a write that precedes all responses", async (t) => {
+  const net = await setUp(t);
+  net.fault = 'offline';
+  const page = await open(t);
+  const writing = page.write('old');
+  await eventually(() => assert.ok(net.nFailed > 0));
+  page.fault = 'fail';
+  moveClock(t, HOUR); // the device has slept for 25 hours, and its clock was then set back by a day
+  Object.assign(net, { fault: '', serverMs: 25 * HOUR });
+  await eventually(() => assert.ok(!page.queue.persistent));
+  assert.deepEqual([net.sent, page.items.size], [[], 0]);
+  page.fault = '';
+  await writing;
+  assert.deepEqual(await bodies(), ['old']);
+});
+
+test('a tab without storage does not send a stored write while a tab of version 0.1.0 is open', async (t) => {
+  const net = await setUp(t);
+  const held = [`kalamdb ${server.url} ann v2`, `kalamdb ${server.url} ann`].map((name) => ({ name }));
+  const query = t.mock.fn(async () => ({ held }));
+  Object.defineProperty(navigator, 'locks', { value: { query }, configurable: true });
+  t.after(() => Reflect.deleteProperty(navigator, 'locks'));
+  net.fault = 'offline';
+  const page = await open(t);
+  const writing = page.write('stored');
+  await eventually(() => assert.ok(net.nFailed > 0));
+  page.fault = 'fail';
+  net.fault = '';
+  await eventually(() => assert.ok(query.mock.callCount() > 1));
+  assert.deepEqual(net.sent, []);
+  held.pop();
+  await writing;
+  assert.deepEqual(await bodies(), ['stored']);
+});
+
 test('a tab without storage sends a new write although the last response is days old', async (t) => {
   const net = await setUp(t);
   const page = await open(t);

@@ -17,7 +17,7 @@
 import { MAX_LATE_MS } from './attempt.js';
 import type { Database, FirstAttempt } from './database.js';
 import { newKey } from './http.js';
-import { earliestAttempt, readWrite, type Outbox, type Stored } from './outbox.js';
+import { readWrite, type Outbox, type Stored } from './outbox.js';
 import type { Records } from './storage.js';
 import { stopwatch } from './timers.js';
 
@@ -58,9 +58,17 @@ const attemptAt = (date?: number, agoMs = 0): FirstAttempt => ({
   serverSentAt: date && date - agoMs,
 });
 
-export function createClaims(outbox: Outbox, database: Database): Claims {
+/**
+ * Returns true if a tab of version 0.1.0 holds a lock of tabs.ts, whose names have since got a protocol number. That tab
+ * would ignore an attempt that is recorded beside the session. A tab that does not share its connection is undetectable.
+ */
+async function hasOldTab(database: string): Promise<boolean> {
+  const { held = [] } = (await globalThis.navigator?.locks?.query().catch(() => undefined)) ?? {};
+  return held.some(({ name = '' }) => name.startsWith(`kalamdb ${database} `) && !/ v\d+( |$)/.test(name));
+}
+
+export function createClaims(name: string, outbox: Outbox, database: Database): Claims {
   const me = newKey();
-  const sinceOpened = stopwatch();
   let seen: { claimedUntil: number; age(): number } | undefined; // the last claim of another tab
 
   const isMine = ({ claimedBy = me }: Stored) => claimedBy === me;
@@ -86,7 +94,7 @@ export function createClaims(outbox: Outbox, database: Database): Claims {
       const attempt = database.readAttempt(write.key);
       return attempt ? { ...write, serverSentAt: undefined, ...attempt } : write;
     } catch {
-      return { ...write, ...earliestAttempt(write) };
+      return { ...write, ...outbox.earliestAttempt(write) };
     }
   }
 
@@ -112,11 +120,11 @@ export function createClaims(outbox: Outbox, database: Database): Claims {
 
   /**
    * Returns the earliest attempt that another tab can have made unnoticed. The device's clock is trusted only for a few
-   * minutes, or if `notBefore` is unknown. That time is safe, but it may be days older than a new write.
+   * minutes. `notBefore` is safe, but it may be days older than a new write.
    */
   function unseenAttempt(write: Stored, date?: number): FirstAttempt {
-    const unseenMs = (outbox.callers.get(write.key)?.age ?? sinceOpened)();
-    return write.notBefore && unseenMs > MAX_LATE_MS ? earliestAttempt(write) : attemptAt(date, unseenMs);
+    const unseenMs = outbox.ageOf(write);
+    return unseenMs > MAX_LATE_MS ? outbox.earliestAttempt(write) : attemptAt(date, unseenMs);
   }
 
   /** Claims an unreadable write, and records its attempt beside the session. */
@@ -128,6 +136,9 @@ export function createClaims(outbox: Outbox, database: Database): Claims {
     }
     if (!before.sentAt && hasExpired(write, date)) {
       return 'wait'; // only the storage can show that the write was never attempted
+    }
+    if (database.isShared && (await hasOldTab(name))) {
+      return 'wait';
     }
     await database.writeAttempt(write.key, write).catch((error) => {
       if (!before.sentAt) {

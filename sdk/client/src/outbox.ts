@@ -4,6 +4,7 @@
 // If the storage fails, the outbox stops being persistent. Changes then apply in memory without waiting for it,
 // and new writes stay private to this tab. Every few seconds, `reload` tries to store those changes and to read the
 // writes that this tab has missed. claims.ts describes when a write may be sent meanwhile.
+import { MAX_LATE_MS } from './attempt.js';
 import type { Tokens } from './auth.js';
 import type { Database, FirstAttempt } from './database.js';
 import { KalamError } from './errors.js';
@@ -11,7 +12,7 @@ import type { SqlRequest, SqlResponse } from './messages.js';
 import type { QueuedWrite } from './offline.js';
 import { isSameOwner, ownerOf, type Owner } from './owner.js';
 import type { RecordKey, Records } from './storage.js';
-import { unref } from './timers.js';
+import { stopwatch, unref } from './timers.js';
 import { writtenRow, type Writes } from './writes.js';
 
 const RETRY_MS = 5000;
@@ -32,12 +33,6 @@ export interface Stored extends QueuedWrite, FirstAttempt {
   /** The server's time in the last response before the write was made, if its tab had received one. */
   notBefore?: number;
 }
-
-/** Returns the earliest time at which any tab can have attempted a write. */
-export const earliestAttempt = ({ createdAt, notBefore }: Stored): FirstAttempt => ({
-  sentAt: +createdAt,
-  serverSentAt: notBefore,
-});
 
 const superseded = () => new Error('the write was changed or removed meanwhile');
 
@@ -116,6 +111,10 @@ export interface Outbox {
   load(): Promise<void>;
   /** Stores the updates if possible, and announces them to this tab and the others. */
   change(updates: readonly Update[], options?: ChangeOptions): Promise<void>;
+  /** Returns the milliseconds since this tab has made a write, or else since it was opened. */
+  ageOf(write: Stored): number;
+  /** Returns the earliest time at which any tab can have attempted a write. */
+  earliestAttempt(write: Stored): FirstAttempt;
   /** Returns true unless it is certain that a write exists only in this tab's memory. */
   mayBeStored(write: Stored): boolean;
   /** Runs a task while nothing else changes the outbox in this tab. Only such a task may call the following methods. */
@@ -192,6 +191,7 @@ export function createOutbox(
   const callers = new Map<string, Caller>();
   const unsaved = new Set<string>(); // the keys of the writes that were added, changed or removed only in memory
   const inDoubt = new Set<string>(); // those of them that were part of a transaction with an unknown outcome
+  const sinceOpened = stopwatch();
   let hasLoaded = false;
   let last: Promise<unknown> = Promise.resolve();
   let willResume = false;
@@ -336,7 +336,7 @@ export function createOutbox(
       const before = stored.get(key);
       let write = known.get(key);
       if (write && !write.sentAt && !before && inDoubt.has(key) && database.isShared) {
-        write = { ...write, ...earliestAttempt(write) }; // another tab may have sent and removed it
+        write = { ...write, ...outbox.earliestAttempt(write) }; // another tab may have sent and removed it
       }
       const isRejectedElsewhere = write && before?.error;
       const isRemovedElsewhere = write?.id && !before;
@@ -452,6 +452,14 @@ export function createOutbox(
         }
         announceStored(stored);
       }),
+
+    ageOf: ({ key }) => (callers.get(key)?.age ?? sinceOpened)(),
+
+    earliestAttempt(write) {
+      // Without a time of the server, only the device's clock remains, which is trusted only for a few minutes.
+      const isBounded = write.notBefore || (callers.has(write.key) && outbox.ageOf(write) <= MAX_LATE_MS);
+      return isBounded ? { sentAt: +write.createdAt, serverSentAt: write.notBefore } : EXPIRED;
+    },
 
     mayBeStored: ({ id, key }) => !!id || inDoubt.has(key),
 
