@@ -459,3 +459,28 @@ test('two browser profiles share notes, including one written offline, and no pl
   await phone.evaluate(() => client.logout());
   assert.doesNotMatch(await phone.evaluate(() => stored()), /deviceKey|x01/);
 });
+
+test('a logout before the login with an email address deletes the stored key', { tier: 'slow' }, async (t) => {
+  await server.root().ok("CREATE USER gil WITH PASSWORD 'Long-Enough-7!' EMAIL 'gil@example.org'");
+  const browser = await openBrowser();
+  t.after(() => browser.close());
+  const script = PAGE.replace('Auth.jwt(token)', "Auth.basic('gil@example.org', 'Long-Enough-7!')").replace(
+    /notes\.subscribe.*/,
+    '', // a live query would log in
+  );
+  const site = await Site.start(
+    {
+      'index.html': '<!doctype html><title></title><script type="module" src="page.js"></script>',
+      'page.js': await bundle(script, { external: ['age-encryption'] }),
+      'worker.js': await bundle("import { serveKeys } from '@kalamdb/e2e/worker'; serveKeys();"),
+    },
+    server.url,
+  );
+  t.after(() => site.stop());
+  const page = await site.open(browser, `#${server.url}`);
+  await page.evaluate(async () => void (await keys.setUp()));
+  await page.reload();
+  assert.match(await page.evaluate(() => stored()), /deviceKey/);
+  await page.evaluate(() => client.logout().catch(() => undefined));
+  assert.doesNotMatch(await page.evaluate(() => stored()), /deviceKey/);
+});

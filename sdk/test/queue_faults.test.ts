@@ -503,6 +503,21 @@ test('writes that precede a login with an email address are shown, and sent in o
   assert.doesNotMatch([...page.disk.values()].join(), /refused/);
 });
 
+test('a logout before the login with an email address deletes the data of earlier pages', async (t) => {
+  const net = await setUp(t);
+  await server.root().ok("CREATE USER eli WITH PASSWORD 'Long-Enough-7!' EMAIL 'eli@example.org'");
+  const auth = Auth.basic('eli@example.org', 'Long-Enough-7!');
+  const first = await open(t, undefined, { auth });
+  await first.client.accessToken();
+  await assert.rejects(first.write('refused', { missing: 1 }));
+  await first.client[core].device!.save('query', { rows: [], at: Date.now() } as never);
+  net.fault = 'offline';
+  const second = await open(t, first, { auth });
+  assert.equal(await second.client[core].device!.load('query'), undefined);
+  await second.client.logout().catch(ignore);
+  assert.doesNotMatch([...second.disk].join(), /refused|query|eli/);
+});
+
 test('an idempotency key that no header can hold is rejected at once, or refused if it is stored', async (t) => {
   const net = await setUp(t);
   const { disk } = await queueOffline(t, net, 'stored');

@@ -99,6 +99,8 @@ export interface Tokens {
   readonly type: AuthCredentials['type'] | null;
   /** The user id in the most recent token, even if the server has rejected that token. */
   readonly me: string | undefined;
+  /** The user id of each name or email address that has logged in with a password. */
+  readonly ids: ReadonlyMap<string | undefined, string>;
   /** Is called when a token arrives. `isOther` is true if its user differs from that of the previous one. */
   onToken?(isOther: boolean): void;
   /** Makes the next request call the provider again, because a different user may have logged in. */
@@ -134,7 +136,7 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
   let token = '';
   let me: string | undefined;
   let lastRejected: string | undefined;
-  const ids = new Map<string | undefined, string>(); // the user id of each name that has logged in
+  const ids = new Map<string | undefined, string>();
   let owner = ''; // the credentials that `token` was obtained with, as JSON
   /**
    * The state of the current login. forget() replaces this object because the user may have changed. A token that
@@ -223,6 +225,7 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
       return found.type === 'basic' ? { sub: found.user } : claims(found.token);
     },
     isSameUser: (a, b) => (ids.get(a) ?? a) === (ids.get(b) ?? b),
+    ids,
     renew,
     current: async () => (isValid() && session.isKnown ? token : renew()),
     forget,

@@ -17,10 +17,10 @@ export interface FirstAttempt {
 }
 
 /**
- * The name of a metadata entry. `user` is the last user on this device, `account` is that user as an `Owner`, and
- * `streams` lists the known STREAM tables.
+ * The name of a metadata entry. `user` is the last user on this device, `account` is that user as an `Owner`,
+ * `logins` has pairs of an email address and its user's id, and `streams` lists the known STREAM tables.
  */
-type Metadata = 'user' | 'account' | 'streams';
+type Metadata = 'user' | 'account' | 'logins' | 'streams';
 
 export interface Database extends DeviceDatabase {
   /**

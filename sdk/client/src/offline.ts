@@ -181,15 +181,34 @@ function attachQueue(
       );
     }
   };
-  tokens.onToken = (isOther) =>
-    void uid().then(
+  tokens.onToken = (isOther) => {
+    loaded.then(recordLogins).catch(() => undefined);
+    uid().then(
       () => isOther && outbox.onWork!(),
       () => undefined,
     );
+  };
   const loaded = outbox.load().then(
     () => void sendAll(),
     () => undefined,
   );
+
+  /** Stores the current user's email address, which is all that a later page knows before it has logged in. */
+  async function recordLogins(): Promise<void> {
+    for (const [login, id] of tokens.ids) {
+      if (id === tokens.me && login !== id && outbox.logins.get(login) !== id) {
+        await database.write('logins', [...outbox.logins.set(login, id)]);
+      }
+    }
+  }
+
+  /** Returns all names under which a user's data may be stored, and forgets that they belong together. */
+  function takeNames(user: string): string[] {
+    const id = outbox.logins.get(user) ?? user;
+    const addresses = [...outbox.logins.keys()].filter((login) => outbox.logins.get(login) === id) as string[];
+    addresses.forEach((login) => outbox.logins.delete(login));
+    return [id, ...addresses];
+  }
 
   /**
    * Converts a new write, which replaces `rejected` if that is set. Throws a `KalamError` if the write must not be
@@ -395,15 +414,17 @@ function attachQueue(
       }
       // Each step runs even if the storage fails for another. The reloads find unread writes, and report a failure.
       const reload = async () => (outbox.isPersistent ? undefined : outbox.reload());
+      const names = takeNames(user);
       const erasing = Promise.all([
-        rows.clear(user),
+        ...names.map(rows.clear),
         database.write('user', undefined),
         database.write('account', undefined),
+        names.length > 1 && database.write('logins', [...outbox.logins]),
       ]);
       erasing.catch(() => undefined);
       const mine = await outbox.exclusively(async () => {
         await reload().catch(() => undefined);
-        return outbox.all().filter((write) => tokens.isSameUser(write.user, user));
+        return outbox.all().filter((write) => names.some((name) => tokens.isSameUser(write.user, name)));
       });
       const error = new KalamError('DISCARDED', 'the user has logged out');
       await outbox.change(

@@ -92,6 +92,11 @@ export interface Outbox {
   epoch?: number;
   /** The device's last user, even while the credentials are pending or denied. */
   lastUser?: string;
+  /**
+   * The id of each email address that has logged in on this device. It serves only to delete data, because an address
+   * can pass to another user.
+   */
+  logins: Map<string | undefined, string>;
   /** Returns the writes of all users, in order. */
   all(): Stored[];
   /** The pending promises of this tab, by the idempotency key of their write. */
@@ -369,6 +374,7 @@ export function createOutbox(
     user: undefined,
     callers,
     streams: [],
+    logins: new Map(),
     all: () => [...known.values()].sort((a, b) => Number(a.id ?? Infinity) - Number(b.id ?? Infinity)),
     waiting: () => outbox.all().filter(isWaiting),
     refused: () =>
@@ -399,10 +405,11 @@ export function createOutbox(
     },
 
     async load() {
-      const entries = (['user', 'account', 'streams'] as const).map(database.read);
-      const [user, account, streams] = await Promise.all(
+      const entries = (['user', 'account', 'logins', 'streams'] as const).map(database.read);
+      const [user, account, logins, streams] = await Promise.all(
         [...entries, outbox.exclusively(outbox.reload)].map((reading) => reading.catch(() => undefined)),
       );
+      outbox.logins = new Map(logins as [string, string][] | undefined);
       lastAccount ??= account as Owner | undefined;
       outbox.lastUser ??= user as string | undefined;
       outbox.streams = (streams as string[] | undefined) ?? [];

@@ -81,6 +81,18 @@ export function createVault({ servers, tokens }: KeysHost): Vault {
     }
   }
 
+  /** Records the most recent user, and that user's email address, by which a later page may log out before a login. */
+  function putUser(all: IDBObjectStore, user: string): IDBRequest {
+    tokens.ids.forEach((id, login) => id === user && login !== id && all.put(id, [login!]));
+    return all.put(user, LAST_USER);
+  }
+
+  async function remove(user: string): Promise<void> {
+    adopt(user);
+    channel?.postMessage({ user });
+    await access(name, (all) => all.delete(user));
+  }
+
   const storedUser = () => access<string>(name, (all) => all.get(LAST_USER)).catch(() => undefined);
 
   /** Returns the current user. Like the offline queue, assumes the last user if a page starts offline. */
@@ -90,7 +102,7 @@ export function createVault({ servers, tokens }: KeysHost): Vault {
       const user = await tokens.user();
       if (user !== lastUser) {
         lastUser = user;
-        access(name, (all) => all.put(user, LAST_USER)).catch(() => undefined);
+        access(name, (all) => putUser(all, user)).catch(() => undefined);
       }
       return user;
     } catch (error) {
@@ -119,16 +131,19 @@ export function createVault({ servers, tokens }: KeysHost): Vault {
       channel?.postMessage({ user, key });
       // If storage is full, the key lasts until the page closes. An error here would lose a new recovery code.
       await access(name, (all) => {
-        all.put(user, LAST_USER);
+        putUser(all, user);
         return all.put(key, user);
       }).catch(() => undefined);
     },
     async clear(named) {
       const user = named ?? tokens.me ?? lastUser ?? (await currentUser()) ?? (await storedUser());
-      if (user !== undefined) {
-        adopt(user);
-        channel?.postMessage({ user });
-        await access(name, (all) => all.delete(user));
+      if (user === undefined) {
+        return;
+      }
+      await remove(user);
+      const id = await access<string | undefined>(name, (all) => all.get([user]));
+      if (id !== undefined) {
+        await remove(id);
       }
     },
   };
