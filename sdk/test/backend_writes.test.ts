@@ -134,3 +134,14 @@ test('only a JSON column accepts U+0000', async () => {
   }
   await assert.rejects(backend.sql`SELECT ${parts}::json, ${'a\0'}`, { sqlstate: '22P05' });
 });
+
+test("reading a stream over the WebSocket retains the server's time, which the offline queue needs", async (t) => {
+  t.after(() => ann.disconnect());
+  const out = await writeStream(ann, 'dated');
+  await out.write('text');
+  await out.close();
+  for await (const text of readStream(ann, 'dated')) {
+    assert.equal(text, 'text');
+  }
+  assert.ok(ann[core].servers.date && ann[core].servers.contact?.date);
+});

@@ -326,11 +326,12 @@ async function send<T>(
   } catch {
     // The response is a proxy's page.
   }
-  if (result && isFromServer(servers, url, response, result)) {
+  if (!result || !isFromServer(servers, url, response, result)) {
+    result = { error: 'http_error', message: `${response.status} ${text.slice(0, 200) || response.statusText}` };
+  } else if (!options.usesSocket) {
+    // A response on the WebSocket has no `Date`, so the queue would fall back to the device's clock.
     servers.date = Date.parse(response.headers.get('date')!) || undefined;
     servers.contact = { date: servers.date, age };
-  } else {
-    result = { error: 'http_error', message: `${response.status} ${text.slice(0, 200) || response.statusText}` };
   }
   const { committed, message } = (result as Partial<SqlFailure>).error ?? {};
   if (committed) {
