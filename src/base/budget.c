@@ -1,9 +1,21 @@
 /* The memory budget: a counter for each user who holds memory, and the sum of these counters, all under one lock.
  *
  * A charge takes memory from the budget in large steps, and keeps one spare step when it shrinks. A scan that allocates
- * and frees a little for each row therefore does not take the lock each time. */
+ * and frees a little for each row therefore does not take the lock each time.
+ *
+ * An allocation is granted if it is within the user's limit, and one of two rules allows it:
+ *
+ * 1. The budget keeps as much free as the user then holds, so the shares shrink as the budget fills.
+ * 2. It is *ordinary use*: the user's requested memory stays within `ordinary_limit`.
+ *
+ * The first rule alone cannot protect a newcomer, because forced charges can fill the budget, and because a running
+ * request cannot be deprived of its memory. The second rule therefore ignores what others hold beyond their own
+ * ordinary use. If that overdraws the budget, the first rule rejects all larger users, and idle memory is evicted,
+ * until the budget is met again. The ordinary use of all users is limited to half of the budget, which bounds the
+ * overdraft. */
 #include "base/budget.h"
 #include "base/budget_output.h"
+#include "base/budget_pressure.h"
 #include "base/budget_resize.h"
 #include "base/clock.h"
 #include "base/map.h"
@@ -14,20 +26,29 @@
 
 #define FREE_BYTES ((int64_t)KL_UNCOUNTED_MAX)
 #define STEP_BYTES ((size_t)256 << 10)
+#define FIRST_STEP_BYTES ((size_t)32 << 10) /* for a charge below STEP_BYTES */
 #define SMALL_STEP_BYTES ((size_t)16 << 10) /* for kl_charge_resize */
 #define UNCOUNTED_MIN ((size_t)8 << 20)     /* see budget_output.h */
 #define MINIMUM_PARTS 32                    /* each user is guaranteed 1/MINIMUM_PARTS of the memory budget */
 /* 1/RESERVE_PARTS of the budget is reserved for users who hold no more than their guaranteed minimum */
 #define RESERVE_PARTS 8
+#define ORDINARY_PARTS 512 /* ordinary use is at most this fraction of the budget, or ORDINARY_MIN */
+#define ORDINARY_MIN ((size_t)512 << 10)
 #define HELD_MS 1000 /* memory that has been held for less than this is never evicted */
 /* For this many milliseconds after an allocation is rejected, the idle memory of other users can be evicted to make
  * space for it. This is also the length of the intervals over which each user's idle memory is summed. */
 #define RECENT_MS 2000
 #define SEARCH_MS 100 /* minimum time between two searches for the user with the most idle memory */
 
+/* One of the two parts of a user's memory. */
 struct kl_holder {
+    struct user *user;
     size_t bytes;
-    unsigned charges;
+};
+
+struct user {
+    struct kl_holder requested; /* the charges that have needed a grant, and the connections with unread output */
+    struct kl_holder forced;    /* the charges that have only been forced, whose owners have their own limits */
     LIST_HEAD(, kl_unread) unread;
     size_t uncounted; /* sum over `unread` */
     /* last interval of RECENT_MS in which this user held idle memory, that is, memory kept between requests */
@@ -40,24 +61,27 @@ struct kl_holder {
 
 struct kl_budget {
     size_t limit, user_limit; /* total and per-user limits in bytes; constant */
+    size_t ordinary_limit;    /* the requested memory of a user with ordinary use; constant */
     pthread_mutex_t lock;     /* protects the following fields */
     size_t bytes;
-    size_t evicted_bytes; /* bytes that their owners have been ordered to release, but have not released yet */
+    size_t ordinary_bytes; /* the requested memory of all users, counting at most `ordinary_limit` for each */
+    size_t evicted_bytes;  /* bytes that their owners have been ordered to release, but have not released yet */
     size_t wanted; /* total bytes needed by the last user whose allocation failed because other users held the memory */
     int64_t wanted_until_ms;
     /* idle bytes (kept between requests) of the user who has the most, and of all users together */
     size_t largest_idle, all_idle;
     int64_t search_ms; /* time of the next search for the user with the most idle memory */
     uint64_t refused;
-    struct kl_map holders; /* maps user names to struct kl_holder */
+    struct kl_map users; /* maps user names to struct user */
 };
 
 struct kl_budget *kl_budget_new(size_t bytes, size_t user_bytes) {
     struct kl_budget *b = kl_xcalloc(1, sizeof *b);
     b->limit = bytes;
     b->user_limit = KL_MIN(user_bytes, bytes);
+    b->ordinary_limit = KL_MAX(bytes / ORDINARY_PARTS, ORDINARY_MIN);
     KL_MUST(pthread_mutex_init(&b->lock, NULL) == 0);
-    kl_map_init(&b->holders);
+    kl_map_init(&b->users);
     return b;
 }
 
@@ -66,10 +90,10 @@ void kl_budget_free(struct kl_budget *b) {
         return;
     }
     struct kl_map_entry *e;
-    for (size_t at = 0; (e = kl_map_next(&b->holders, &at));) {
+    for (size_t at = 0; (e = kl_map_next(&b->users, &at));) {
         free(e->value);
     }
-    kl_map_deinit(&b->holders);
+    kl_map_deinit(&b->users);
     pthread_mutex_destroy(&b->lock);
     free(b);
 }
@@ -80,25 +104,38 @@ void kl_charge_begin(struct kl_charge *c, struct kl_budget *b, struct kl_slice u
 }
 
 /* Returns the struct that counts a user's memory, creating it if necessary. The caller holds the lock. */
-static struct kl_holder *get_holder(struct kl_budget *b, struct kl_slice user) {
-    struct kl_holder *h = kl_map_get(&b->holders, user);
-    if (!h) {
-        h = kl_xcalloc(1, sizeof *h + user.len);
-        h->name_len = user.len;
-        if (user.len) {
-            memcpy(h->name, user.ptr, user.len);
+static struct user *get_user(struct kl_budget *b, struct kl_slice name) {
+    struct user *user = kl_map_get(&b->users, name);
+    if (user == NULL) {
+        user = kl_xcalloc(1, sizeof *user + name.len);
+        user->requested.user = user->forced.user = user;
+        user->name_len = name.len;
+        if (name.len > 0) {
+            memcpy(user->name, name.ptr, name.len);
         }
-        kl_map_put(&b->holders, user, h);
+        kl_map_put(&b->users, name, user);
     }
-    return h;
+    return user;
 }
 
+static size_t held_by(const struct user *user) { return user != NULL ? user->requested.bytes + user->forced.bytes : 0; }
+
 /* Removes and frees a user's memory counters if the user holds no memory. The caller holds the lock. */
-static void free_if_unused(struct kl_budget *b, struct kl_holder *h) {
-    if (h->charges == 0 && LIST_EMPTY(&h->unread)) {
-        kl_map_del(&b->holders, kl_slice(h->name, h->name_len));
-        free(h);
+static void free_if_unused(struct kl_budget *b, struct user *user) {
+    if (held_by(user) == 0 && LIST_EMPTY(&user->unread)) {
+        kl_map_del(&b->users, kl_slice(user->name, user->name_len));
+        free(user);
     }
+}
+
+/* Sets the size of a part of a user's memory, and updates the sums. The caller holds the lock. */
+static void set_held(struct kl_budget *b, struct kl_holder *h, size_t bytes) {
+    if (h == &h->user->requested) {
+        b->ordinary_bytes -= KL_MIN(h->bytes, b->ordinary_limit);
+        b->ordinary_bytes += KL_MIN(bytes, b->ordinary_limit);
+    }
+    b->bytes = b->bytes - h->bytes + bytes;
+    h->bytes = bytes;
 }
 
 /* Returns how many bytes of the budget must stay free if a user holds `bytes`. */
@@ -106,22 +143,39 @@ static size_t headroom_for(const struct kl_budget *b, size_t bytes) {
     return bytes <= b->limit / MINIMUM_PARTS ? bytes : KL_MAX(bytes, b->limit / RESERVE_PARTS);
 }
 
+/* Returns true if the rules at the top of this file allow a charge to take `bytes` more. The caller holds the lock. */
+static bool is_granted(const struct kl_charge *c, const struct user *user, size_t bytes) {
+    const struct kl_budget *b = c->budget;
+    size_t after = held_by(user) + bytes;
+    if (after > b->user_limit) {
+        return false;
+    }
+    if (b->bytes + bytes + headroom_for(b, after) <= b->limit) {
+        return true;
+    }
+    size_t requested = c->holder == &user->forced ? c->taken + bytes : bytes;
+    return user->requested.bytes + requested <= b->ordinary_limit && b->ordinary_bytes + requested <= b->limit / 2;
+}
+
 /* Takes `bytes` more from the budget for a charge. Returns false if that exceeds the user's share. */
 static bool take(struct kl_charge *c, size_t bytes) {
     struct kl_budget *b = c->budget;
     pthread_mutex_lock(&b->lock);
-    struct kl_holder *h = c->holder ? c->holder : get_holder(b, c->user);
-    size_t after = h->bytes + bytes;
-    bool fits = c->forced || (after <= b->user_limit && b->bytes + bytes + headroom_for(b, after) <= b->limit);
+    struct user *user = c->holder != NULL ? c->holder->user : get_user(b, c->user);
+    bool fits = c->forced || is_granted(c, user, bytes);
     if (fits) {
-        h->charges += !c->holder;
-        h->bytes += bytes;
-        b->bytes += bytes;
+        /* From its first grant on, the whole charge counts as requested. */
+        struct kl_holder *h = c->forced && c->holder != &user->requested ? &user->forced : &user->requested;
+        if (c->holder != NULL) {
+            set_held(b, c->holder, c->holder->bytes - c->taken);
+        }
+        set_held(b, h, h->bytes + c->taken + bytes);
         b->evicted_bytes += c->is_evicted ? bytes : 0;
         c->taken_ms = c->taken == 0 ? kl_clock_mono_ms() : c->taken_ms;
         c->taken += bytes;
         c->holder = h;
     } else {
+        size_t after = held_by(user) + bytes;
         b->refused++;
         c->refused = c->taken + bytes;
         c->by_others = after <= b->user_limit && after + headroom_for(b, after) <= b->limit;
@@ -129,7 +183,7 @@ static bool take(struct kl_charge *c, size_t bytes) {
             b->wanted = after;
             b->wanted_until_ms = kl_clock_mono_ms() + RECENT_MS;
         }
-        free_if_unused(b, h);
+        free_if_unused(b, user);
     }
     pthread_mutex_unlock(&b->lock);
     return fits;
@@ -138,13 +192,11 @@ static bool take(struct kl_charge *c, size_t bytes) {
 static void release(struct kl_charge *c, size_t bytes) {
     struct kl_budget *b = c->budget;
     pthread_mutex_lock(&b->lock);
-    c->holder->bytes -= bytes;
-    b->bytes -= bytes;
+    set_held(b, c->holder, c->holder->bytes - bytes);
     b->evicted_bytes -= c->is_evicted ? bytes : 0;
     c->taken -= bytes;
     if (c->taken == 0) {
-        c->holder->charges--;
-        free_if_unused(b, c->holder);
+        free_if_unused(b, c->holder->user);
         c->holder = NULL;
     }
     pthread_mutex_unlock(&b->lock);
@@ -158,15 +210,20 @@ void kl_charge_end(struct kl_charge *c) {
 }
 
 static size_t steps_for(int64_t bytes, size_t step) {
-    return bytes <= FREE_BYTES ? 0 : ((size_t)bytes + step - 1) / step * step;
+    if (bytes <= FREE_BYTES) {
+        return 0;
+    }
+    if ((size_t)bytes < STEP_BYTES) { /* a few requests of moderate size must remain ordinary use */
+        step = KL_MIN(step, FIRST_STEP_BYTES);
+    }
+    return ((size_t)bytes + step - 1) / step * step;
 }
 
 /* Returns true if taking `more` bytes leaves half of the user's share and of the budget. */
 static bool leaves_half(const struct kl_charge *c, size_t more) {
     struct kl_budget *b = c->budget;
     pthread_mutex_lock(&b->lock);
-    const struct kl_holder *h = kl_map_get(&b->holders, c->user);
-    bool fits = (h != NULL ? h->bytes : 0) + more <= b->user_limit / 2 && b->bytes + more <= b->limit / 2;
+    bool fits = held_by(kl_map_get(&b->users, c->user)) + more <= b->user_limit / 2 && b->bytes + more <= b->limit / 2;
     pthread_mutex_unlock(&b->lock);
     return fits;
 }
@@ -219,8 +276,7 @@ void kl_charge_set_exact(struct kl_charge *c, size_t bytes) {
 /* ---- unsent output ---- */
 
 static size_t user_bytes(const struct kl_charge *c) {
-    const struct kl_holder *h = c->holder != NULL ? c->holder : kl_map_get(&c->budget->holders, c->user);
-    return h != NULL ? h->bytes : 0;
+    return held_by(c->holder != NULL ? c->holder->user : kl_map_get(&c->budget->users, c->user));
 }
 
 bool kl_charge_fits(const struct kl_charge *c, size_t bytes, unsigned percent) {
@@ -246,14 +302,15 @@ size_t kl_charge_user_bytes(const struct kl_charge *c) {
 }
 
 static void set_uncounted(struct kl_unread *u, size_t bytes) {
-    u->holder->uncounted = u->holder->uncounted - u->uncounted + bytes;
+    struct user *user = u->holder->user;
+    user->uncounted = user->uncounted - u->uncounted + bytes;
     u->uncounted = bytes;
 }
 
 /* Orders the closing of the slowest connection that has uncounted output. The caller holds the lock. */
-static void displace_slowest(struct kl_holder *h) {
+static void displace_slowest(struct user *user) {
     struct kl_unread *slowest = NULL;
-    for (struct kl_unread *u = LIST_FIRST(&h->unread); u != NULL; u = LIST_NEXT(u, link)) {
+    for (struct kl_unread *u = LIST_FIRST(&user->unread); u != NULL; u = LIST_NEXT(u, link)) {
         if (u->uncounted > 0 && (slowest == NULL || u->read_ms <= slowest->read_ms)) {
             slowest = u;
         }
@@ -271,14 +328,14 @@ bool kl_unread_update(
     pthread_mutex_lock(&b->lock);
     if (u->holder == NULL) {
         u->budget = b;
-        u->holder = get_holder(b, user);
-        LIST_INSERT_HEAD(&u->holder->unread, u, link);
+        u->holder = &get_user(b, user)->requested;
+        LIST_INSERT_HEAD(&u->holder->user->unread, u, link);
     }
     u->must_close &= read_ms == u->read_ms;
     u->read_ms = read_ms;
     set_uncounted(u, u->is_displaced ? 0 : uncounted);
-    while (u->holder->uncounted > KL_MAX(b->user_limit / 2, UNCOUNTED_MIN)) {
-        displace_slowest(u->holder);
+    while (u->holder->user->uncounted > KL_MAX(b->user_limit / 2, UNCOUNTED_MIN)) {
+        displace_slowest(u->holder->user);
     }
     bool must_close = u->must_close || u->is_displaced;
     pthread_mutex_unlock(&b->lock);
@@ -290,7 +347,7 @@ void kl_unread_end(struct kl_unread *u) {
         pthread_mutex_lock(&u->budget->lock);
         set_uncounted(u, 0);
         LIST_REMOVE(u, link);
-        free_if_unused(u->budget, u->holder);
+        free_if_unused(u->budget, u->holder->user);
         pthread_mutex_unlock(&u->budget->lock);
         *u = (struct kl_unread){0};
     }
@@ -302,7 +359,7 @@ void kl_charge_close_slowest(const struct kl_charge *c, int64_t since_ms) {
     }
     pthread_mutex_lock(&c->budget->lock);
     struct kl_unread *slowest = NULL;
-    for (struct kl_unread *u = LIST_FIRST(&c->holder->unread); u != NULL; u = LIST_NEXT(u, link)) {
+    for (struct kl_unread *u = LIST_FIRST(&c->holder->user->unread); u != NULL; u = LIST_NEXT(u, link)) {
         if (!u->must_close && u->read_ms <= (slowest != NULL ? slowest->read_ms : since_ms)) {
             slowest = u;
         }
@@ -315,21 +372,21 @@ void kl_charge_close_slowest(const struct kl_charge *c, int64_t since_ms) {
 
 /* ---- eviction (the static functions require the lock) ---- */
 
-static size_t idle_bytes(const struct kl_holder *h, int64_t period) {
-    if (h->period < period - 1) {
+static size_t idle_bytes(const struct user *user, int64_t period) {
+    if (user->period < period - 1) {
         return 0;
     }
-    return KL_MIN(h->bytes, h->period == period ? KL_MAX(h->idle, h->idle_before) : h->idle);
+    return KL_MIN(held_by(user), user->period == period ? KL_MAX(user->idle, user->idle_before) : user->idle);
 }
 
 static void count_idle(struct kl_charge *c, int64_t period) {
-    struct kl_holder *h = c->holder;
-    if (h->period != period) {
-        h->idle_before = h->period == period - 1 ? h->idle : 0;
-        h->idle = 0;
-        h->period = period;
+    struct user *user = c->holder->user;
+    if (user->period != period) {
+        user->idle_before = user->period == period - 1 ? user->idle : 0;
+        user->idle = 0;
+        user->period = period;
     }
-    h->idle += c->idle_period != period ? c->taken : 0;
+    user->idle += c->idle_period != period ? c->taken : 0;
     c->idle_period = period;
 }
 
@@ -351,7 +408,7 @@ static bool is_largest(struct kl_budget *b, size_t idle, int64_t now_ms) {
     if (now_ms >= b->search_ms) {
         b->search_ms = now_ms + SEARCH_MS;
         b->largest_idle = b->all_idle = 0;
-        for (size_t at = 0; (e = kl_map_next(&b->holders, &at));) {
+        for (size_t at = 0; (e = kl_map_next(&b->users, &at));) {
             size_t bytes = idle_bytes(e->value, now_ms / RECENT_MS);
             b->largest_idle = KL_MAX(b->largest_idle, bytes);
             b->all_idle += bytes;
@@ -368,7 +425,7 @@ bool kl_charge_is_evicted(struct kl_charge *c) {
     int64_t now_ms = kl_clock_mono_ms();
     pthread_mutex_lock(&b->lock);
     count_idle(c, now_ms / RECENT_MS);
-    size_t idle = idle_bytes(c->holder, now_ms / RECENT_MS);
+    size_t idle = idle_bytes(c->holder->user, now_ms / RECENT_MS);
     c->is_evicted = now_ms - c->taken_ms >= HELD_MS && is_short(b, idle, now_ms) && is_largest(b, idle, now_ms);
     b->evicted_bytes += c->is_evicted ? c->taken : 0;
     pthread_mutex_unlock(&b->lock);
@@ -402,12 +459,19 @@ enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err) {
         user_limit);
 }
 
+bool kl_budget_is_under_pressure(struct kl_budget *b) {
+    pthread_mutex_lock(&b->lock);
+    size_t bytes = b->bytes;
+    pthread_mutex_unlock(&b->lock);
+    return bytes > b->limit / 4 * 3;
+}
+
 void kl_budget_stats(struct kl_budget *b, struct kl_budget_stats *ret) {
     struct kl_map_entry *e;
     pthread_mutex_lock(&b->lock);
     *ret = (struct kl_budget_stats){.bytes = b->bytes, .max_bytes = b->limit, .refused = b->refused};
-    for (size_t at = 0; (e = kl_map_next(&b->holders, &at));) {
-        ret->user_bytes = KL_MAX(ret->user_bytes, ((struct kl_holder *)e->value)->bytes);
+    for (size_t at = 0; (e = kl_map_next(&b->users, &at));) {
+        ret->user_bytes = KL_MAX(ret->user_bytes, held_by(e->value));
     }
     pthread_mutex_unlock(&b->lock);
 }

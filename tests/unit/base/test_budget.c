@@ -68,6 +68,53 @@ static void a_small_allocation_always_succeeds(void **state) {
     kl_budget_free(b);
 }
 
+/* Checks that a user with ordinary use is served although forced charges, including its own, have filled the budget. */
+static void ordinary_use_is_granted_from_a_full_budget(void **state) {
+    struct kl_budget *b = kl_budget_new(64 * MIB, 16 * MIB);
+    struct kl_charge others = begin(b, "eve"), own = begin(b, "ana"), first = begin(b, "ana"), second = begin(b, "ana");
+    kl_charge_set_exact(&others, 70 * MIB);
+    kl_charge_set_exact(&own, 2 * MIB);
+    assert_true(kl_charge_add(&first, MIB / 2));
+    assert_false(kl_charge_add(&second, 100 << 10));
+    kl_charge_end(&first);
+
+    /* A charge that was forced at first gains nothing from that. */
+    first = begin(b, "ana");
+    first.forced = true;
+    assert_true(kl_charge_add(&first, MIB));
+    first.forced = false;
+    assert_false(kl_charge_add(&first, 100 << 10));
+    assert_true(kl_charge_add(&second, 100 << 10));
+
+    kl_charge_end(&first);
+    kl_charge_end(&second);
+    kl_charge_end(&own);
+    kl_charge_end(&others);
+    assert_int_equal(held(b), 0);
+    kl_budget_free(b);
+}
+
+/* Checks that the ordinary use of many users has a common limit, within which released memory is available again. */
+static void ordinary_use_overdraws_the_budget_by_at_most_half(void **state) {
+    enum { FITTING = 64 };
+    struct kl_budget *b = kl_budget_new(64 * MIB, 16 * MIB);
+    struct kl_charge full = begin(b, "eve"), crowd[FITTING + 1];
+    char names[FITTING + 1][8];
+    kl_charge_set_exact(&full, 64 * MIB);
+    for (int i = 0; i <= FITTING; i++) {
+        snprintf(names[i], sizeof names[i], "u%d", i);
+        crowd[i] = begin(b, names[i]);
+        assert_int_equal(kl_charge_add(&crowd[i], MIB / 2), i < FITTING);
+    }
+    kl_charge_end(&crowd[0]);
+    assert_true(kl_charge_add(&crowd[FITTING], MIB / 2));
+    for (int i = 0; i <= FITTING; i++) {
+        kl_charge_end(&crowd[i]);
+    }
+    kl_charge_end(&full);
+    kl_budget_free(b);
+}
+
 /* Checks that buffers and arenas charge the budget as they grow, fail at the limit, and release their charge. */
 static void buffers_and_arenas_charge_their_memory(void **state) {
     struct kl_budget *b = kl_budget_new(64 * MIB, 8 * MIB);
@@ -152,6 +199,8 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_per_user_limit_affects_only_that_user),
         cmocka_unit_test(a_small_allocation_always_succeeds),
+        cmocka_unit_test(ordinary_use_is_granted_from_a_full_budget),
+        cmocka_unit_test(ordinary_use_overdraws_the_budget_by_at_most_half),
         cmocka_unit_test(a_resized_charge_takes_small_steps),
         cmocka_unit_test(small_unread_responses_have_a_limit_for_each_user),
         cmocka_unit_test(buffers_and_arenas_charge_their_memory),
