@@ -3,8 +3,14 @@
  * By default, the allocator raises its mmap threshold whenever a large block is freed, and creates a heap for every few
  * threads. The memory of a large result then stays with the process. To prevent this, large blocks are always mapped
  * and unmapped directly, the number of heaps is limited, and free pages within the heaps are periodically returned to
- * the system. */
+ * the system.
+ *
+ * Blocks below that threshold still fragment the heaps, which can then be half as large again as the memory in use.
+ * While the users' budget is under pressure, a *tight mode* therefore maps smaller blocks too, and trims more often. It
+ * costs system calls and page faults, so it does not apply otherwise. */
+#include "base/budget_pressure.h"
 #include "os/internal.h"
+#include "os/memory_pressure.h"
 
 #include <malloc.h>
 #include <stdlib.h>
@@ -12,57 +18,92 @@
 
 #define LARGE_BYTES (2 << 20) /* mmap threshold; larger than arena chunks, which are reused constantly */
 #define TOP_BYTES (16 << 20)  /* free space at the top of a heap above which the heap is trimmed */
-#define CHECK_INTERVAL_S 10
-#define FREQUENT_CHECKS 30 /* checks at intervals of one second after a trim, because the load is likely to continue */
+#define CHECK_MS 1000
 /* minimum growth of the resident size before malloc_trim, which takes a few milliseconds, is called again */
 #define GROWN_BYTES ((uint64_t)32 << 20)
+
+#define TIGHT_LARGE_BYTES (128 << 10)
+#define TIGHT_TOP_BYTES (2 << 20)
+#define TIGHT_CHECK_MS 200
+#define TIGHT_GROWN_BYTES ((uint64_t)8 << 20)
+#define TIGHT_CHECKS                                                                                                   \
+    100 /* the mode outlasts the pressure by this many checks, because the pressure is likely to return */
+#define MAPPINGS_MAX 8192 /* for the whole budget; Linux allows a process 65,530 by default */
 
 struct kl_memory_trimmer {
     pthread_t thread;
     bool runs;
     pthread_mutex_t lock;
     pthread_cond_t stop;
-    bool stopping; /* protected by lock */
+    bool stopping;            /* protected by lock */
+    struct kl_budget *budget; /* protected by lock; borrowed; may be NULL */
 };
 
-void kl_memory_init(void) {
+static void set_ordinary_thresholds(void) {
     mallopt(M_MMAP_THRESHOLD, LARGE_BYTES);
     mallopt(M_TRIM_THRESHOLD, TOP_BYTES);
+}
+
+void kl_memory_init(void) {
+    set_ordinary_thresholds();
     mallopt(M_TOP_PAD, 0); /* calloc clears the padding, which makes the unused part of a large table resident */
     mallopt(M_ARENA_MAX, (int)KL_MAX(4u, kl_cpu_count()));
 }
 
-/* Waits until the time `at`. Returns false if the trimmer must stop. The caller holds the lock. */
-static bool wait_until(struct kl_memory_trimmer *t, const struct timespec *at) {
-    while (!t->stopping && pthread_cond_timedwait(&t->stop, &t->lock, at) == 0) {
+/* Waits for `ms` milliseconds. Returns false if the trimmer must stop. The caller holds the lock. */
+static bool wait_for(struct kl_memory_trimmer *t, int64_t ms) {
+    struct timespec at;
+    KL_ASSERT(clock_gettime(CLOCK_MONOTONIC, &at) == 0);
+    int64_t ns = at.tv_nsec + ms * 1000000;
+    at = (struct timespec){.tv_sec = at.tv_sec + ns / 1000000000, .tv_nsec = ns % 1000000000};
+    while (!t->stopping && pthread_cond_timedwait(&t->stop, &t->lock, &at) == 0) {
     }
     return !t->stopping;
 }
 
-/* Runs the trimmer thread, which periodically calls malloc_trim if the resident size has grown by more than
- * GROWN_BYTES. */
+/* Returns the mmap threshold for a budget under pressure. */
+static int tight_large_bytes(struct kl_budget *budget) {
+    struct kl_budget_stats stats;
+    kl_budget_stats(budget, &stats);
+    return (int)KL_MIN(KL_MAX(stats.max_bytes / MAPPINGS_MAX, (uint64_t)TIGHT_LARGE_BYTES), (uint64_t)LARGE_BYTES);
+}
+
+/* Runs the trimmer thread, which selects the mode, and calls malloc_trim whenever the resident size has grown. */
 static void *trimmer_main(void *arg) {
     struct kl_memory_trimmer *t = arg;
-    struct timespec at;
     uint64_t least = kl_process_rss_bytes();
-    unsigned frequent_checks = 0;
+    unsigned tight_checks = 0; /* the number of checks for which the tight mode still lasts */
     kl_thread_name("memory");
-    KL_MUST(clock_gettime(CLOCK_MONOTONIC, &at) == 0);
-    at.tv_sec += CHECK_INTERVAL_S;
     pthread_mutex_lock(&t->lock);
-    while (wait_until(t, &at)) {
+    while (wait_for(t, tight_checks > 0 ? TIGHT_CHECK_MS : CHECK_MS)) {
+        if (t->budget != NULL && kl_budget_is_under_pressure(t->budget)) {
+            if (tight_checks == 0) {
+                mallopt(M_MMAP_THRESHOLD, tight_large_bytes(t->budget));
+                mallopt(M_TRIM_THRESHOLD, TIGHT_TOP_BYTES);
+            }
+            tight_checks = TIGHT_CHECKS;
+        } else if (tight_checks > 0 && --tight_checks == 0) {
+            set_ordinary_thresholds();
+        }
+
         uint64_t now = kl_process_rss_bytes();
-        if (now > least + GROWN_BYTES) {
+        if (now > least + (tight_checks > 0 ? TIGHT_GROWN_BYTES : GROWN_BYTES)) {
             malloc_trim(0);
             least = kl_process_rss_bytes();
-            frequent_checks = FREQUENT_CHECKS;
         }
         least = KL_MIN(least, now);
-        at.tv_sec += frequent_checks > 0 ? 1 : CHECK_INTERVAL_S;
-        frequent_checks -= frequent_checks > 0;
+    }
+    if (tight_checks > 0) {
+        set_ordinary_thresholds();
     }
     pthread_mutex_unlock(&t->lock);
     return NULL;
+}
+
+void kl_memory_trimmer_watch(struct kl_memory_trimmer *t, struct kl_budget *budget) {
+    pthread_mutex_lock(&t->lock);
+    t->budget = budget;
+    pthread_mutex_unlock(&t->lock);
 }
 
 struct kl_memory_trimmer *kl_memory_trimmer_new(void) {

@@ -23,6 +23,7 @@
 #include "kv/log_loss.h"
 #include "oidc/oidc.h"
 #include "os/copy_marker.h"
+#include "os/memory_pressure.h"
 #include "request/read/temp_file.h"
 #include "server/child.h"
 #include "server/databases.h"
@@ -611,6 +612,7 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
     KL_TRY(start_oidc(s, err));
     s->trimmer = kl_memory_trimmer_new();
     create_budget(s);
+    kl_memory_trimmer_watch(s->trimmer, s->budget);
     create_live(s);
     start_file_links(s);
     if (s->mode == KL_SERVER_PROGRAM && !kl_server_is_clustered(c)) {
@@ -934,8 +936,8 @@ void kl_server_free(struct kl_server *s) {
     kl_user_keys_free(s->user_keys);
     kl_kv_close(s->store);
     kl_master_key_free(s->master_key);
-    kl_budget_free(s->budget);
     kl_memory_trimmer_free(s->trimmer);
+    kl_budget_free(s->budget);
     if (s->lock_fd >= 0) {
         kl_file_unlock(s->lock_fd);
     }
