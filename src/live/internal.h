@@ -735,7 +735,7 @@ void kl_live__reruns_free(struct kl_live__hub *h);
 struct kl_live__turn {
     /* Called on the event loop before the run. Returns false to skip it, and may then free the turn. */
     bool (*start)(struct kl_live__turn *t);
-    void (*run)(struct kl_live__turn *t);    /* called in the query pool */
+    size_t (*run)(struct kl_live__turn *t);  /* called in the query pool; returns the memory that `finish` inherits */
     void (*finish)(struct kl_live__turn *t); /* called on the event loop, between kl_live__hub_begin and its end */
 
     /* The other fields belong to the scheduler. */
@@ -743,6 +743,8 @@ struct kl_live__turn {
     struct kl_live__hub *hub;
     struct kl_live__run_queue *queue; /* of the user on whose behalf the query is queued or running */
     struct kl_live__turn *next;
+    size_t bytes; /* the result of `run` */
+    bool has_run; /* false if the pool has postponed the run */
 };
 /* The scheduler of an event loop, which owns all fields that are not atomic. A zeroed struct is empty. */
 struct kl_live__scheduler {
@@ -750,6 +752,7 @@ struct kl_live__scheduler {
     struct kl_live__run_queue *first, *last; /* queues with waiting runs, in round-robin order */
     unsigned n_waiting, n_running;
     struct kl_live__turn *_Atomic finished; /* runs that the pool has returned, newest first */
+    _Atomic size_t finished_bytes;          /* their sum, until each has been delivered */
     struct kl_task dispatch;
     _Atomic bool is_posted; /* `dispatch` is in the loop's mailbox */
     bool is_dispatching;

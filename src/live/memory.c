@@ -371,6 +371,42 @@ enum kl_rc kl_live__memory_charge_result(struct kl_live__sub *s, size_t bytes, s
     return rc;
 }
 
+size_t kl_live__memory_result_limit(const struct kl_live__group *g) {
+    struct kl_live__memory *m = g->hub->live->memory;
+    size_t target = percent_of(m->limit, TARGET_PERCENT);
+    size_t low = m->ordinary_bytes, high = m->user_limit;
+    pthread_mutex_lock(&m->lock);
+    if (m->kept + high <= target) {
+        pthread_mutex_unlock(&m->lock);
+        return SIZE_MAX;
+    }
+
+    /* The result could displace all other subscriptions of its account, so the largest account has the most space. */
+    size_t own = 0;
+    for (uint32_t i = 0; i < g->n_subs; i++) {
+        own = KL_MAX(own, kl_live__group_sub(g, i)->memory.tenant->kept);
+    }
+
+    /* Finds the level that would apply if that account grew without limit. */
+    while (low < high) {
+        size_t middle = high - (high - low) / 2;
+        if (kept_at(m, middle) - KL_MIN(own, middle) + middle <= target) {
+            low = middle;
+        } else {
+            high = middle - 1;
+        }
+    }
+    pthread_mutex_unlock(&m->lock);
+    return low < m->user_limit ? low : SIZE_MAX;
+}
+
+void kl_live__memory_charge_pending(struct kl_live__sub *s, size_t bytes) {
+    struct kl_live__memory *m = memory_of(s);
+    pthread_mutex_lock(&m->lock);
+    set_bytes(m, s, s->memory.query_bytes, bytes);
+    pthread_mutex_unlock(&m->lock);
+}
+
 bool kl_live__memory_try_result(struct kl_live__sub *s, size_t bytes) {
     struct kl_live__memory *m = memory_of(s);
     pthread_mutex_lock(&m->lock);

@@ -23,6 +23,11 @@ void kl_live__memory_set_query(struct kl_live__sub *s, const struct kl_live__que
 enum kl_rc kl_live__memory_charge_result(struct kl_live__sub *s, size_t bytes, struct kl_err *err);
 /* Does the same for memory that only saves time. Returns false and changes nothing unless there is ample space. */
 bool kl_live__memory_try_result(struct kl_live__sub *s, size_t bytes);
+/* Returns the size above which no member of a group could keep its result at present, or SIZE_MAX if only the limit of
+ * each user applies. A run stops at that size, because its memory is not charged until it ends. */
+size_t kl_live__memory_result_limit(const struct kl_live__group *g);
+/* Charges for the state of a query that waits for its first run. This never fails, but may evict subscriptions. */
+void kl_live__memory_charge_pending(struct kl_live__sub *s, size_t bytes);
 /* Stops charging `s` for a result. Unless `heir` is NULL, it is charged instead. */
 void kl_live__memory_pass_result(struct kl_live__sub *s, struct kl_live__sub *heir);
 /* Returns KL_E_TOO_LARGE if `bytes` exceed the memory limit of a user. */

@@ -312,7 +312,7 @@ static enum kl_rc decide(
 }
 
 /* Moves events from o->tested to o->visible until the turn ends. */
-static void run_tests(struct kl_live__turn *t) {
+static size_t run_tests(struct kl_live__turn *t) {
     struct kl_live_observer *o = KL_CONTAINER_OF(t, struct kl_live_observer, turn);
     struct kl_live *l = t->hub->live;
     const struct kl_plan *plan = policy_plan(o->policies);
@@ -338,6 +338,7 @@ static void run_tests(struct kl_live__turn *t) {
             o->next_operation = 0;
         }
     }
+    return 0; /* the observer's own charge covers its events */
 }
 
 /* ---- turns ---- */

@@ -196,7 +196,7 @@ static void start_maintaining(struct kl_live__refresh *f) {
         f->n_paused_runs--;
         return;
     }
-    size_t max_bytes = STATE_PER_RESULT_BYTE * f->live->options.max_result_bytes;
+    size_t max_bytes = KL_MIN(STATE_PER_RESULT_BYTE * f->live->options.max_result_bytes, f->max_bytes);
     f->maintained = kl_maintained_new(f->query->plan->query, max_bytes, &f->fallback_reason);
     f->n_paused_runs = f->maintained == NULL ? UINT64_MAX : 0;
 }
@@ -259,7 +259,8 @@ static enum kl_rc compute_result(struct run *r) {
             take_changes(r);
         }
         enum kl_rc rc = compute_rows(r, f->result, update_result);
-        if (rc == KL_OK || rc == KL_E_STALE_PLAN || rc == KL_E_WRONG_GROUP || rc == KL_E_TIMEOUT) {
+        if (rc == KL_OK || rc == KL_E_STALE_PLAN || rc == KL_E_WRONG_GROUP || rc == KL_E_TIMEOUT ||
+            rc == KL_E_OVERLOADED) {
             return rc;
         }
         kl_live__refresh_pause(f, failure_reason(rc));
@@ -317,6 +318,7 @@ void kl_live__refresh(struct kl_live__refresh *f) {
     KL_ASSERT(seq >= f->seq);
     f->seq = seq;
     f->until_change_us = INT64_MAX;
+    kl_live__result_set_space(f->result, f->max_bytes);
 
     f->rc = compute_result(&r);
     if (f->rc == KL_OK) {

@@ -12,6 +12,7 @@ struct kl_live__refresh {
     struct kl_live *live;
     const struct kl_live__query *query; /* borrowed */
     struct kl_live__viewer *viewers;    /* borrowed list of those who share the result; NULL if it is not shared */
+    size_t max_bytes;                   /* see kl_live__memory_result_limit */
     bool has_late_watch;                /* a watch has reported `missed` since the previous run */
     bool admits_only;                   /* the run tests its only viewer, and computes no result */
 

@@ -305,6 +305,7 @@ static void separate_sub(struct kl_live__rerun *r, struct kl_live__sub *s, const
         own->run.result = copy;
     } else {
         kl_live__result_free(copy);
+        kl_live__memory_charge_pending(s, retained_bytes(own));
         kl_live__sub_set_state(s, KL_LIVE__JOINING);
     }
     own->altered = r->altered;
@@ -504,15 +505,25 @@ static bool start_run(struct kl_live__turn *t) {
     r->dirty = false;
     remove_former_viewers(r);
     r->run.query = query_of(r);
+    /* A maintained result has had ample space, and its updates must be cheap. */
+    r->run.max_bytes = r->run.maintained == NULL ? kl_live__memory_result_limit(r->group) : SIZE_MAX;
     r->ran_ms = kl_clock_mono_ms();
     r->repaid_ms = KL_MAX(r->repaid_ms, r->ran_ms) + r->group->hub->live->options.reevaluate_min_interval_ms;
     return true;
 }
 
-static void run_query(struct kl_live__turn *t) {
+static size_t rows_bytes(const struct kl_live__refresh *f) {
+    return kl_live__result_bytes(f->result) + kl_maintained_bytes(f->maintained) + f->changes.bytes;
+}
+
+static size_t run_query(struct kl_live__turn *t) {
+    struct kl_live__refresh *f = &KL_CONTAINER_OF(t, struct kl_live__rerun, turn)->run;
+    size_t before = rows_bytes(f);
     (void)kl_fault("live.run");
-    kl_live__refresh(&KL_CONTAINER_OF(t, struct kl_live__rerun, turn)->run);
+    kl_live__refresh(f);
     (void)kl_fault("live.result");
+    size_t after = rows_bytes(f);
+    return after - KL_MIN(after, before);
 }
 
 static void schedule_resume(struct kl_live__hub *h);
@@ -862,6 +873,7 @@ void kl_live__rerun_join(struct kl_live__sub *s, void (*altered)(struct kl_live_
     } else {
         begin_rerun(s->group);
         s->group->rerun->run.admits_only = q->has_viewers;
+        kl_live__memory_charge_pending(s, retained_bytes(s->group->rerun));
     }
     s->group->rerun->altered = altered;
     enter_group(s, own);

@@ -6,16 +6,22 @@
  *
  * A message makes the results of all members of a room stale, and switching threads costs about as much as updating one
  * of them. Runs are therefore posted in batches, and only the last one of a batch wakes the loop. Each is still a task
- * of its own, and a timer limits how long a slow one delays the delivery of the others. */
+ * of its own, and a timer limits how long a slow one delays the delivery of the others.
+ *
+ * A result is charged only when the loop receives it, and a busy loop could leave a whole batch of large ones waiting.
+ * If the waiting results exceed a limit, the pool therefore returns further runs unexecuted, and the loop posts them
+ * again. That happens only while a result waits, so the runs make progress. */
 #include "live/internal.h"
 
+#include "base/fault.h"
 #include "os/pool_limits.h"
 #include "storage/writer/state.h"
 
 #define RUNS_MAX 4 /* maximum number of concurrent runs per event loop */
 /* maximum number of concurrent runs per event loop when starting one for a user who has no active run */
 #define FIRST_RUNS_MAX 32
-#define BATCH_MS 2 /* maximum time for which a finished run waits for the rest of its batch */
+#define BATCH_MS 2        /* maximum time for which a finished run waits for the rest of its batch */
+#define FINISHED_PARTS 16 /* the results that wait for a loop may use this fraction of the per-user memory limit */
 
 struct kl_live__run_queue {
     struct kl_live__run_queue *next; /* next queue in the hub's list of queues with waiting runs */
@@ -96,10 +102,16 @@ static void run_timer(struct kl_task *task) {
     dispatch(h);
 }
 
+/* Performs or postpones a run in the query pool, and returns it to its event loop. */
 static void run_turn(struct kl_task *task) {
     struct kl_live__turn *t = KL_CONTAINER_OF(task, struct kl_live__turn, pool_task.task);
     struct kl_live__hub *h = t->hub;
-    t->run(t);
+    size_t user_limit = kl_charge_limit(&(struct kl_charge){.budget = h->live->options.budget});
+    t->has_run = h->scheduler.finished_bytes <= user_limit / FINISHED_PARTS;
+    if (t->has_run) {
+        t->bytes = t->run(t);
+        h->scheduler.finished_bytes += t->bytes;
+    }
 
     t->next = h->scheduler.finished;
     while (!atomic_compare_exchange_weak(&h->scheduler.finished, &t->next, t)) {
@@ -109,20 +121,29 @@ static void run_turn(struct kl_task *task) {
     }
 }
 
-/* Posts all runs that may start now to the query pool. */
-static void start_batch(struct kl_live__hub *h) {
+/* Appends a run to a list of tasks, and returns the new end of the list. */
+static struct kl_task **append_task(struct kl_task **end, struct kl_live__turn *t) {
+    t->pool_task = (struct kl_fair_task){.task.run = run_turn, .owner = kl_slice_hash(user_of(t->queue))};
+    *end = &t->pool_task.task;
+    return &t->pool_task.task.next;
+}
+
+/* Posts the list of postponed runs, and then all runs that may start now, to the query pool. */
+static void start_batch(struct kl_live__hub *h, struct kl_live__turn *postponed) {
     struct kl_live__scheduler *s = &h->scheduler;
     struct kl_task *first = NULL, **end = &first;
     int64_t n = 0;
+    for (struct kl_live__turn *t = postponed; t != NULL; t = t->next) {
+        end = append_task(end, t);
+        n++;
+    }
     for (struct kl_live__turn *t; (t = next_turn(s)) != NULL;) {
         struct kl_live__run_queue *q = t->queue;
         if (!t->start(t)) {
             end_turn(s, q);
             continue;
         }
-        t->pool_task = (struct kl_fair_task){.task.run = run_turn, .owner = kl_slice_hash(user_of(q))};
-        *end = &t->pool_task.task;
-        end = &(*end)->next;
+        end = append_task(end, t);
         n++;
     }
 
@@ -147,16 +168,26 @@ static void dispatch(struct kl_live__hub *h) {
         kl_loop_cancel(h->loop, &s->timer);
     }
 
+    (void)kl_fault("rerun.delivery");
+
     /* The runs are taken first, so that the check for new claims in kl_live__hub_begin follows all their snapshots. */
     struct kl_live__turn *finished = atomic_exchange(&s->finished, NULL);
     kl_live__hub_begin(h);
     s->is_dispatching = true;
+    struct kl_live__turn *postponed = NULL; /* oldest first */
     for (struct kl_live__turn *t = finished, *next; t != NULL; t = next) {
         next = t->next;
+        if (!t->has_run) {
+            t->next = postponed;
+            postponed = t;
+            continue;
+        }
+        size_t bytes = t->bytes;
         end_turn(s, t->queue);
         t->finish(t);
+        s->finished_bytes -= bytes;
     }
-    start_batch(h);
+    start_batch(h, postponed);
     s->is_dispatching = false;
     kl_live__hub_end(h);
 }

@@ -21,6 +21,7 @@
 struct kl_live__result {
     struct kl_sink sink;
     size_t max_bytes;
+    size_t space; /* see kl_live__result_set_space */
     /* The arguments of kl_live__result_configure, which are valid only until the run has begun. */
     const struct kl_live_layout *next_layout;
     const struct kl_live_order *next_order;
@@ -205,17 +206,26 @@ static enum kl_rc begin_run(struct kl_sink *s, const struct kl_sink_col *cols, s
 /* Returns the number of rows of a run that has not become the current result yet. */
 static size_t pending_rows(const struct kl_live__result *r) { return r->origins.len / sizeof(uint32_t); }
 
-/* Counts one row of a run. Returns KL_E_TOO_LARGE if the rows exceed max_bytes. */
+void kl_live__result_set_space(struct kl_live__result *r, size_t bytes) { r->space = bytes; }
+
+/* Counts one row of a run. Returns an error if the rows exceed `max_bytes` or `space`. */
 static enum kl_rc add_origin(struct kl_live__result *r, uint32_t origin, struct kl_err *err) {
     kl_buf_append(&r->origins, &origin, sizeof(origin));
     size_t bytes = r->text.len + r->kept_bytes + pending_rows(r) * sizeof(*r->last.rows);
-    if (r->text.failed || r->rows.failed || r->origins.failed || bytes > r->max_bytes) {
-        kl_buf_deinit(&r->text); /* nothing is charged for a failed run, which may wait to be freed */
-        kl_buf_deinit(&r->rows);
+    bool is_too_large = r->text.failed || r->rows.failed || r->origins.failed || bytes > r->max_bytes;
+    if (!is_too_large && bytes <= r->space) {
+        return KL_OK;
+    }
+
+    kl_buf_deinit(&r->text); /* nothing is charged for a failed run, which may wait to be freed */
+    kl_buf_deinit(&r->rows);
+    if (is_too_large) {
         return kl_fail(err, KL_E_TOO_LARGE,
             "live query result exceeds the limit of %zu bytes; add a condition or a LIMIT", r->max_bytes);
     }
-    return KL_OK;
+    return kl_fail(err, KL_E_OVERLOADED,
+        "no memory is left for a live query result of more than %zu bytes (limits.memory_bytes); subscribe again later",
+        r->space);
 }
 
 enum kl_rc kl_live__result_keep(struct kl_live__result *r, size_t i, struct kl_err *err) {
@@ -275,6 +285,7 @@ struct kl_live__result *kl_live__result_new(size_t max_bytes) {
     KL_ASSERT(max_bytes > 0 && max_bytes <= UINT32_MAX / 2);
     r->sink = (struct kl_sink){.begin = begin_run, .row = add_row, .end = end_run};
     r->max_bytes = max_bytes;
+    r->space = SIZE_MAX;
     kl_buf_init(&r->labels, NAMES_BYTES / 2);
     kl_buf_init(&r->text, max_bytes);
     kl_buf_init(&r->rows, max_bytes);

@@ -19,6 +19,8 @@ struct kl_live__result;
 /* Creates an empty result. `max_bytes` limits the size of the rows of one run. */
 struct kl_live__result *kl_live__result_new(size_t max_bytes);
 void kl_live__result_free(struct kl_live__result *r); /* Frees a result. Accepts NULL. */
+/* Makes later runs fail with the retryable KL_E_OVERLOADED if their rows exceed `bytes`. */
+void kl_live__result_set_space(struct kl_live__result *r, size_t bytes);
 /* Describes the next run, and must precede each one. `layout` and `order` are borrowed until its rows have been
  * received. With `uses_deltas`, kl_live__result_diff encodes updates as deltas (docs/reference/websocket.md). */
 void kl_live__result_configure(struct kl_live__result *r, const struct kl_live_layout *layout,
