@@ -11,6 +11,9 @@
 
 #define IDLE_MAX 256
 #define KEEP_OUT_BYTES (64u << 10)
+/* Inherited buffers are charged to no user. A loop with more waiting requests than this keeps only smaller ones. */
+#define FEW_REQUESTS 128
+#define KEEP_MANY_BYTES (16u << 10)
 #define KEEP_SMALL_BYTES (4u << 10)
 #define ARENA_MIN (64u << 20)
 
@@ -48,12 +51,16 @@ void kl_net__recycle(struct kl_net__request *r) {
     }
     free(r->login);
     kl_http_parser_reset(r->parser);
+    bool has_many = l->n_requests > FEW_REQUESTS;
     kl_arena_reset(&r->arena);
+    if (has_many && r->arena.used > KEEP_MANY_BYTES) {
+        kl_arena_deinit(&r->arena);
+    }
     kl_buf_deinit(&r->whole);
     empty_buffer(&r->short_body, KEEP_SMALL_BYTES);
     empty_buffer(&r->response_headers, KEEP_SMALL_BYTES);
     empty_buffer(&r->framing, KEEP_SMALL_BYTES);
-    empty_buffer(&r->out, KEEP_OUT_BYTES);
+    empty_buffer(&r->out, has_many ? KEEP_MANY_BYTES : KEEP_OUT_BYTES);
     kl_charge_end(&r->charge);
 
     if (l->n_idle >= IDLE_MAX) {

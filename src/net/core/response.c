@@ -222,13 +222,21 @@ void kl_net__respond(struct kl_net__request *r, int status, const char *content_
     kl_net__send(r, body, true);
 }
 
-/* Frees the part of a body that an error replaces. The error may wait for a slow client, and must not keep the memory
- * whose shortage may have caused it. */
-static void discard_body(struct kl_net__request *r) { kl_buf_deinit(&r->out); }
+/* Prepares r->out for an error, which the memory budget cannot reject. Frees the part of a body that the error
+ * replaces, because the error may wait for a slow client, and must not keep the memory whose shortage may have caused
+ * it. */
+static void begin_error(struct kl_net__request *r) {
+    kl_buf_deinit(&r->out);
+    r->charge.forced = true;
+}
 
 void kl_net__respond_json(struct kl_net__request *r, int status) {
+    if (r->out.failed && r->charge.refused > 0 && !r->charge.forced) {
+        kl_net__respond_failure(r, KL_E_NOMEM, &(struct kl_err){0});
+        return;
+    }
     if (r->out.failed) {
-        discard_body(r);
+        begin_error(r);
         kl_msg_put_error_response(&r->out,
             &(struct kl_msg_error_response){.error = KL_S("internal_error"), .message = KL_S("out of memory")});
         status = 500;
@@ -284,7 +292,7 @@ void kl_net__log_request(struct kl_net__request *r, int status, const char *code
 
 /* Responds with an error in the format of the endpoint's protocol. */
 static void respond_translated(struct kl_net__request *r, int status, const char *code, const struct kl_err *err) {
-    discard_body(r);
+    begin_error(r);
     status = r->endpoint->put_error(r, status, err);
     kl_net__log_request(r, status, code, err->msg);
     kl_net__respond_json(r, status);
@@ -298,7 +306,7 @@ void kl_net__respond_error(struct kl_net__request *r, int status, const char *co
         return;
     }
     kl_net__log_request(r, status, code, message);
-    discard_body(r);
+    begin_error(r);
     kl_msg_put_error_response(
         &r->out, &(struct kl_msg_error_response){.error = kl_slice_str(code), .message = kl_slice_str(message)});
     kl_net__respond_json(r, status);
@@ -406,7 +414,7 @@ void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const str
         kl_net__respond_error(r, status, code, err.msg);
         return;
     }
-    discard_body(r);
+    begin_error(r);
     put_failure(r, rc, &err);
     kl_net__log_request(r, status, kl_rc_wire(rc), err.msg);
     kl_net__respond_json(r, status);
@@ -421,6 +429,7 @@ void kl_net__respond_body_too_large(struct kl_net__request *r, size_t max_bytes)
         kl_net__respond_error(r, 413, "BODY_TOO_LARGE", "request body is too large");
         return;
     }
+    begin_error(r);
     kl_msg_put_error_response(&r->out, &(struct kl_msg_error_response){.error = KL_S("BODY_TOO_LARGE"),
                                            .message = KL_S("request body is too large"),
                                            .max_bytes = (int64_t)max_bytes,

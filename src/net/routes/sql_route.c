@@ -11,6 +11,8 @@
 #define NS_MAX 64
 #define KEY_MAX 255                    /* maximum length of an Idempotency-Key */
 #define SPARE_BYTES ((size_t)64 << 10) /* unused capacity that a response buffer may keep while it is sent */
+/* A body of up to this size is parsed before the request is charged. */
+#define UNCHARGED_BODY_BYTES 4096
 
 /* The state of a request. `body` stays empty for COPY and for a multipart request. */
 struct sql_state {
@@ -23,8 +25,13 @@ struct sql_state {
 
 static struct sql_state *state_of(const struct kl_net__request *r) { return r->state; }
 
-static void respond_too_large(struct kl_net__request *r) {
+/* Responds to a request whose results did not fit into r->out. */
+static void respond_incomplete(struct kl_net__request *r) {
     struct kl_err err = {0};
+    if (r->exec.repeated && r->charge.refused > 0) { /* the stored response remains available for a retry */
+        kl_net__respond_failure(r, KL_E_NOMEM, &err);
+        return;
+    }
     kl_fail(&err, KL_E_TOO_LARGE, "the result exceeds the limit of %zu bytes (limits.max_result_bytes)",
         r->loop->net->options.max_result_bytes);
     kl_net__respond_failure(r, KL_E_TOO_LARGE, &err);
@@ -124,10 +131,11 @@ void kl_net__sql_done(struct kl_exec *x) {
         kl_buf_i64(&change, x->change);
         response.change_id = kl_buf_view(&change);
     }
+    r->charge.forced = true; /* the statements have succeeded, so the memory budget must not reject the last bytes */
     kl_msg_put_sql_response_after_results(&r->out, &response);
     if (r->out.failed) {
         return_messages(r);
-        respond_too_large(r);
+        respond_incomplete(r);
         return;
     }
     kl_net__log_request(r, 200, "", "");
@@ -202,6 +210,9 @@ static enum kl_rc set_sql_text(struct kl_net__request *r, struct kl_slice body, 
 static void parse_body(struct kl_net__request *r) {
     struct sql_state *s = state_of(r);
     r->exec.rc = kl_msg_read_sql_request((char *)s->text.ptr, s->text.len, &r->arena, &s->body, &r->exec.err);
+    if (r->exec.rc != KL_OK && r->charge.refused > 0) { /* the parser cannot tell that the body may be valid */
+        r->exec.rc = kl_charge_error(&r->charge, &r->exec.err);
+    }
     s->body.key_optional &= r->headers.idempotency_key.ptr != NULL; /* an absent key is not reported as ignored */
 }
 
@@ -421,6 +432,9 @@ static void run(struct kl_net__request *r) {
         r->forward_body = kl_arena_dup(&r->arena, body);
     }
 
+    if (body.len > UNCHARGED_BODY_BYTES) {
+        kl_net__charge(r);
+    }
     rc = set_sql_text(r, body, &x->err);
     if (rc != KL_OK) {
         kl_net__respond_failure(r, rc, &x->err);
