@@ -92,6 +92,9 @@ enum kl_rc kl__workspace_error(const struct kl__workspace *ws, enum kl_rc rc, st
     if (rc == KL_OK || rc == KL_E_CANCELLED || c == NULL || c->refused == 0) {
         return rc;
     }
+    if (c->budget == ws->engine->options.budget) {
+        return kl_charge_error(c, err);
+    }
     return kl_fail(err, KL_E_TOO_LARGE,
         "the statement's changes exceed the memory available for uncommitted changes; change fewer rows at a time");
 }

@@ -234,6 +234,14 @@ static enum kl_rc run_write(struct kl__run *r, struct kl_err *err) {
     return kl__workspace_error(b->ws, rc, err);
 }
 
+/* Returns the budget for the values that a write computes. A trusted account may need more than a user's share. */
+static struct kl_budget *choose_budget(const struct kl__run *r) {
+    if (r->locker.is_limited && r->engine->options.budget != NULL) {
+        return r->engine->options.budget;
+    }
+    return r->engine->txn->long_writes;
+}
+
 /* Runs one attempt of the write in a new workspace, and starts its commit. */
 static void run_in_pool(struct kl__run *r) {
     struct kl__optimistic *b = r->optimistic;
@@ -244,10 +252,11 @@ static void run_in_pool(struct kl__run *r) {
     kl__locks_begin_attempt(&r->locker);
     kl__workspace_free(b->ws);
     kl_charge_end(&b->charge);
-    kl_charge_begin(&b->charge, r->engine->txn->long_writes, r->request->session.actor);
+    kl_charge_begin(&b->charge, choose_budget(r), r->request->session.actor);
     b->ws = kl__workspace_new(r->engine, &b->charge);
 
     enum kl_rc rc = run_write(r, &b->err);
+    b->charge.forced = true; /* a prepared commit needs little more, and must not fail because of other requests */
     if (rc == KL_OK && (r->counters.n > 0 || kl__run_account_has_changed(r))) {
         kl__run_to_loop(r, prepare_commit);
         return;

@@ -44,7 +44,9 @@ const stored = new Set<string>();
 async function read(sample: Sample, bytes: number): Promise<string> {
   const sql = `(SELECT v FROM s_${sample.name} WHERE n = ${bytes})`;
   if (!stored.has(sql)) {
-    await wire.rows(`INSERT INTO s_${sample.name} VALUES (${bytes}, ${sample.sql.replace(/\bn\b/g, `${bytes}`)})`);
+    // Computing a large sample can need more memory than Eve may use.
+    const insert = `INSERT INTO s_${sample.name} VALUES (${bytes}, ${sample.sql.replace(/\bn\b/g, `${bytes}`)})`;
+    await server.root().ok(`EXECUTE AS USER 'eve' (${insert})`);
     stored.add(sql);
   }
   return sql;

@@ -108,3 +108,13 @@ test('the parameters of a short body are charged', async () => {
     assert.deepEqual([http, error?.sqlstate, error?.retryable], [503, '53300', true]);
   });
 });
+
+test('the values that a write computes are charged', async () => {
+  await eve.ok("INSERT INTO notes VALUES (1, 'x')");
+  const sql = `UPDATE notes SET body = left(repeat(body, ${4 * MIB}), 1) WHERE id = 1`;
+  await withoutMemory(async () => {
+    const { http, error } = await eve.sql(sql);
+    assert.deepEqual([http, error?.sqlstate, error?.retryable], [503, '53300', true]);
+  });
+  await eve.ok(sql);
+});
