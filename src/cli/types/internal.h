@@ -35,6 +35,7 @@ struct kl_types_query {
     unsigned line;
     unsigned uses;      /* enum kl_types_use; 0 for a constant without a known use */
     bool is_computed;   /* `sql` is only a piece of the query, or its line has the comment "kalam: ignore" */
+    bool is_listed;     /* the page may send it as a request */
     bool is_marked;     /* it follows the comment "kalam: allow" */
     bool is_on_server;  /* its file's name or first statement declares that it never runs in a browser */
     bool has_other_use; /* its constant is also used outside the SDK's calls, for example by a wrapper */

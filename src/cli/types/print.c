@@ -234,6 +234,30 @@ static void put_functions(const struct kl_types *t, struct kl_buf *out) {
     }
 }
 
+/* Appends the member of KalamPage with the union of the listed transactions, or of the listed single queries. */
+static void put_listed(const struct kl_types *t, bool of_transactions, struct kl_buf *out) {
+    const struct kl_types_query *previous = NULL;
+    kl_buf_puts(out, of_transactions ? "    transactions:" : "    queries:");
+    for (const struct kl_types_query *q = t->queries.all; q < t->queries.all + t->queries.n; q++) {
+        if (!q->is_listed || (q->statements != NULL) != of_transactions) {
+            continue;
+        }
+        if (of_transactions) {
+            kl_buf_puts(out, "\n      | readonly [");
+            for (size_t i = 0; i < json_array_size(q->statements); i++) {
+                kl_buf_puts(out, i > 0 ? ", " : "");
+                put_quoted(out, json_string_value(json_array_get(q->statements, i)));
+            }
+            kl_buf_putc(out, ']');
+        } else if (previous == NULL || strcmp(previous->sql, q->sql) != 0) {
+            kl_buf_puts(out, "\n      | ");
+            put_quoted(out, q->sql);
+        }
+        previous = q;
+    }
+    kl_buf_puts(out, previous == NULL ? " never;\n" : ";\n");
+}
+
 /* Appends the interface Schema. */
 static void put_schema(const struct kl_types *t, struct kl_buf *out) {
     kl_buf_puts(out, "/** The row type and the insert type of each table. */\nexport interface Schema {\n");
@@ -250,8 +274,11 @@ static void put_schema(const struct kl_types *t, struct kl_buf *out) {
         kl_buf_printf(out,
             "/** The schema for a backend, whose statements need no ALLOW. */\n"
             "export type %s = { [Name in keyof Schema]: Omit<Schema[Name], 'allowed'> };\n"
-            "declare global {\n  interface KalamPage { schema: Schema }\n}\n",
+            "declare global {\n  interface KalamPage {\n    schema: Schema;\n",
             t->backend_type);
+        put_listed(t, false, out);
+        put_listed(t, true, out);
+        kl_buf_puts(out, "  }\n}\n");
     }
 }
 

@@ -358,6 +358,7 @@ static int by_text(const void *a, const void *b) {
     const struct kl_types_query *x = a, *y = b;
     int order = strcmp(x->sql, y->sql);
     order = order != 0 ? order : (x->statements != NULL) - (y->statements != NULL);
+    order = order != 0 ? order : y->is_listed - x->is_listed;
     if (order != 0) {
         return order;
     }
@@ -381,6 +382,17 @@ static enum kl_rc read_queries(struct work *w, struct kl_err *err) {
         KL_TRY(kl_types__each_file(w->cli->options.types.queries[i], kl_types__read_file, queries, err));
     }
     kl_types__resolve(queries);
+    for (size_t i = 0, n = queries->n; i < n; i++) { /* the statements of a transaction have types of their own */
+        queries->all[i].is_listed = true;
+        for (size_t k = 0; k < json_array_size(queries->all[i].statements); k++) {
+            queries->all = kl_xrealloc(queries->all, (queries->n + 1) * sizeof(*queries->all));
+            const struct kl_types_query *q = &queries->all[i];
+            queries->all[queries->n++] = (struct kl_types_query){.sql = copy_text(json_array_get(q->statements, k)),
+                .path = kl_xstrdup(q->path),
+                .line = q->line,
+                .is_computed = q->is_computed};
+        }
+    }
     struct kl_types_query *all = queries->all;
     for (size_t i = 0; i < queries->n; i++) {
         if (all[i].type != NULL && is_table_type(&w->types, all[i].type)) {

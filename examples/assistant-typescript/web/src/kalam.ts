@@ -148,7 +148,21 @@ export interface Schema {
 /** The schema for a backend, whose statements need no ALLOW. */
 export type BackendSchema = { [Name in keyof Schema]: Omit<Schema[Name], 'allowed'> };
 declare global {
-  interface KalamPage { schema: Schema }
+  interface KalamPage {
+    schema: Schema;
+    queries:
+      | '\n    SELECT * FROM app.memories WHERE body @@ question_to_tsquery(\'english\', $1) ORDER BY RANK() DESC LIMIT 20'
+      | 'INSERT INTO app.passages (note, body, model, embedding)\n        VALUES ($1, $2, $3, $4::vector)'
+      | 'SELECT * FROM app.conversations ORDER BY updated_at DESC'
+      | 'SELECT * FROM app.memories ORDER BY id DESC'
+      | 'SELECT app.expire($1)'
+      | 'SELECT change_id, undone_by FROM system.changes WHERE actor = $1 AND reason = $2'
+      | 'SELECT n.id, n.name, count(p.id)::int AS passages, count(p.model)::int AS vectors\n  FROM app.notes n LEFT JOIN app.passages p ON p.note = n.id GROUP BY n.id, n.name ORDER BY n.id DESC'
+      | 'SELECT p.id, p.position, p.parts, FILE_URL(p.image, 86400) AS link,\n    r.id AS reply, r.parts::text AS reply_parts, r.status, r.step, r.approved, r.error\n  FROM app.prompts p LEFT JOIN app.replies r ON r.prompt = p.id WHERE p.conversation = $1 ORDER BY p.position'
+      | 'SELECT used_writes::int AS used, limit_writes::int AS allowed FROM system.quotas\n  WHERE table_name = \'prompts\' AND period = \'day\''
+      | 'UNDO $1';
+    transactions: never;
+  }
 }
 
 /** The types of each query in the program, by its text. They are `never` if it is invalid. */

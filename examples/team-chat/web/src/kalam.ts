@@ -201,7 +201,37 @@ export interface Schema {
 /** The schema for a backend, whose statements need no ALLOW. */
 export type BackendSchema = { [Name in keyof Schema]: Omit<Schema[Name], 'allowed'> };
 declare global {
-  interface KalamPage { schema: Schema }
+  interface KalamPage {
+    schema: Schema;
+    queries:
+      | '\n    SELECT CASE WHEN m.sender = CURRENT_USER() THEN \'assistant\' ELSE \'user\' END AS role,\n      concat(p.name || \': \', m.body) AS content\n    FROM team.messages m LEFT JOIN team.people p ON p.id = m.sender AND p.id <> CURRENT_USER()\n    WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT 20'
+      | '\n  DELETE FROM team.mentions WHERE user_id = CURRENT_USER() AND room = $1 AND message <= $2'
+      | '\n  DELETE FROM team.reactions WHERE room = $1 AND message = $2 AND emoji = $3 AND sender = CURRENT_USER()'
+      | '\n  INSERT INTO team.marks VALUES ($1, $2)\n  ON CONFLICT (room) DO UPDATE SET seen = excluded.seen WHERE marks.seen < excluded.seen'
+      | '\n  INSERT INTO team.presence (room) SELECT room FROM team.members WHERE user_id = CURRENT_USER() AND status = \'open\''
+      | '\n  SELECT id, sender, sent_at, HIGHLIGHT(body) AS html FROM team.messages\n  WHERE room = $1 AND body @@ $2 ORDER BY id DESC LIMIT 50'
+      | '\n  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,\n    left(coalesce(nullif(q.body, \'\'), q.attachment ->> \'name\'), 120) AS quote,\n    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions\n      WHERE room = m.room AND message = m.id) AS reactions\n  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room\n  WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT 50'
+      | '\n  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,\n    left(coalesce(nullif(q.body, \'\'), q.attachment ->> \'name\'), 120) AS quote,\n    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions\n      WHERE room = m.room AND message = m.id) AS reactions\n  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room\n  WHERE m.room = $1 ORDER BY m.id DESC LIMIT 50'
+      | '\n  SELECT m.sender, p.name, left(m.body, 200) AS body\n  FROM team.messages m LEFT JOIN team.members p ON p.user_id = m.sender AND p.room = m.room WHERE m.id = $1'
+      | '\n  SELECT max(id) AS id FROM (SELECT id FROM team.messages WHERE room = $1 AND id >= $2 ORDER BY id LIMIT 25) later'
+      | '\n  SELECT r.id, coalesce(r.name, p.name, \'Former member\') AS name, r.invitation, me.peer, me.since, me.start, me.status\n  FROM team.members me JOIN team.rooms r ON r.id = me.room\n    LEFT JOIN team.members p ON p.user_id = me.peer AND p.room = me.room\n  WHERE me.user_id = CURRENT_USER() AND me.status <> \'left\''
+      | 'DELETE FROM team.blocks WHERE user_id = CURRENT_USER() AND person = $1'
+      | 'INSERT INTO team.messages (room, reply_to, body)\n      SELECT room, id, left($1, 8000) FROM team.messages WHERE id = $2'
+      | 'INSERT INTO team.reactions (room, message, emoji) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING'
+      | 'INSERT INTO team.typing (room, draft) VALUES ($1, $2)'
+      | 'SELECT FILE_URL(attachment, 86400) AS link FROM team.messages WHERE id = $1'
+      | 'SELECT id, name FROM team.people WHERE id = CURRENT_USER()'
+      | 'SELECT room, number, message, sender, preview FROM team.latest'
+      | 'SELECT room, seen FROM team.marks'
+      | 'SELECT room, sender, typed_at, draft FROM team.typing WHERE room = $1'
+      | 'SELECT room, user_id FROM team.presence WHERE room = $1'
+      | 'SELECT team.find_admin($1) AS id'
+      | 'SELECT team.find_room($1) AS name'
+      | 'SELECT user_id, person FROM team.blocks WHERE user_id = CURRENT_USER()'
+      | 'SELECT user_id, room, message FROM team.mentions WHERE user_id = CURRENT_USER()'
+      | 'SELECT user_id, room, name, since FROM team.members WHERE room = $1 ORDER BY since';
+    transactions: never;
+  }
 }
 
 /** The types of each query in the program, by its text. They are `never` if it is invalid. */
