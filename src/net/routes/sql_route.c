@@ -5,10 +5,13 @@
 #include "net/core/routing.h"
 #include "net/routes/routes.h"
 #include "storage/files/origins.h"
+#include "storage/writer/cursors.h"
+#include "storage/writer/shard_map.h"
 
 #include <stdlib.h>
 
 #define NS_MAX 64
+#define KEY_AGE_ERROR_S 2              /* the most by which a client overestimates the age of a key */
 #define KEY_MAX 255                    /* maximum length of an Idempotency-Key */
 #define SPARE_BYTES ((size_t)64 << 10) /* unused capacity that a response buffer may keep while it is sent */
 /* A body of up to this size is parsed before the request is charged. */
@@ -82,8 +85,8 @@ static enum kl_rc put_description(struct kl_exec *x) {
 /* Replaces the error of a retry that has found no stored response, although an earlier attempt may have committed. */
 static enum kl_rc fail_lost_key(struct kl_err *err) {
     kl_fail_state(err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
-        "the database was restored from a backup after the first attempt with this Idempotency-Key");
-    kl_err_hint(err, "The backup may contain the write. Check the data before you send it with a new key.");
+        "the database was restored or loaded after the first attempt with this Idempotency-Key");
+    kl_err_hint(err, "The restored data may contain the write. Check the data before you send it with a new key.");
     return KL_E_EXEC;
 }
 
@@ -265,23 +268,47 @@ static void replay_results(struct kl_exec *x, struct kl_slice results) {
     kl_buf_slice(&r->out, results);
 }
 
-/* Makes a retry read-only if its first attempt may have committed in another database, whose backup was restored here
- * without the keys. A stored response is still returned. The node that would commit the request always runs this check,
- * because a forwarded request keeps its query string. A restore of this database's own backup removes no key. */
+/* Sets *ret_us to the time before which the database may have a write of the caller without its key, or to 0. Neither a
+ * backup nor a dump contains keys. A restore in place of an unsharded database removes none. */
+static enum kl_rc find_key_horizon(struct kl_net__request *r, int64_t *ret_us, struct kl_err *err) {
+    struct kl_engine *e = kl_net__engine(r);
+    KL_TRY(kl__last_foreign_restore(e, ret_us, err));
+
+    /* RESTORE SHARDS begins a new history. So does a recovery, which cannot be distinguished from it. */
+    int64_t history = 0;
+    if (e->sharding->is_enabled) {
+        KL_TRY(kl__cursors_history_start(e, &history, err));
+    }
+    if (history != 0) {
+        *ret_us = KL_MAX(*ret_us, kl_snowflake_ms(history) * 1000);
+    }
+
+    /* A dump creates the accounts again. The margin keeps the first write of a new account retryable. */
+    struct kl_user account;
+    enum kl_rc rc = kl_user_get(e->options.store, r->session.actor, &r->arena, &account, err);
+    if (rc == KL_OK) {
+        *ret_us = KL_MAX(*ret_us, account.created_us - KEY_AGE_ERROR_S * KL_US_PER_SEC);
+    }
+    return kl_ignore_missing(rc);
+}
+
+/* Makes a retry read-only if its first attempt may have committed without leaving its key. A stored response is still
+ * returned. The node that would commit the request always runs this check, because a forwarded request keeps its query
+ * string. */
 static enum kl_rc check_key_age(struct kl_net__request *r, struct kl_err *err) {
     const struct kl_slice text = kl_query_get(r->query, "key_age_s");
-    int64_t age_s, restored_us;
+    int64_t age_s, horizon_us;
     if (text.ptr == NULL) {
         return KL_OK;
     }
     if (!kl_parse_i64(text, &age_s) || age_s < 0) {
         return kl_fail(err, KL_E_INVALID_INPUT, "key_age_s must be a whole number of seconds");
     }
-    KL_TRY(kl__last_foreign_restore(kl_net__engine(r), &restored_us, err));
+    KL_TRY(find_key_horizon(r, &horizon_us, err));
 
     /* Both ages are rounded down, and refer to the request's arrival, because an upload can take minutes. */
     const int64_t arrived_us = kl_clock_wall_us() - (kl_clock_mono_ns() - r->start_ns) / 1000;
-    if (restored_us != 0 && age_s >= (arrived_us - restored_us) / KL_US_PER_SEC) {
+    if (horizon_us != 0 && age_s >= (arrived_us - horizon_us) / KL_US_PER_SEC) {
         state_of(r)->may_lack_key = true;
         r->exec.must_be_repeatable = true;
     }

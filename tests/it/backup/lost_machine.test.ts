@@ -70,16 +70,21 @@ test('TO LATEST replays the whole log, and a restore reports a log that is unuse
 test('a retry whose first attempt precedes a restore on another server is not applied again', async (t) => {
   const dir = makeTempDir();
   const clock = adjustableClock();
-  const server = await Server.start({ env: clock.env });
-  t.after(() => server.kill());
-  const [source, target] = [(await start(t)).root(), server.root()];
+  const [server, original] = await Promise.all([Server.start({ env: clock.env }), Server.start({ env: clock.env })]);
+  t.after(() => Promise.all([server.kill(), original.kill()]));
+  const [source, target] = [original.root(), server.root()];
   async function insert(root: Client, key: string, age: number | string) {
     const body = { sql: 'INSERT INTO notes VALUES ($1)', params: [key] };
     const reply = await root.post(`/v1/api/sql?key_age_s=${age}`, body, { 'idempotency-key': key });
     return (await reply.json()).error?.sqlstate ?? reply.status;
   }
   await source.ok('CREATE SHARED TABLE notes (body TEXT)');
-  assert.equal(await insert(source, 'lost', 60), 200);
+  assert.equal(await insert(source, 'lost', 0), 200);
+
+  // An attempt that is older than its account was made in another database, whose dump may have been loaded.
+  assert.equal(await insert(source, 'dumped', 600), '25006');
+  assert.equal(await insert(source, 'lost', 600), 200);
+  await clock.advanceTo(0.25, original);
   await run(source, `BACKUP DATABASE TO '${dir}/backup'`);
 
   // A restore in place retains the keys.

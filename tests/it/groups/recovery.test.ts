@@ -131,8 +131,14 @@ test('a shard is lost if the recovery has lost its part of a restore', { tier: '
   await rollBack();
   await soon(() => ann.fail5xx(READ, LOST));
   await soon(async () => assert.ok(await root.value("SELECT 1 FROM system.shards WHERE state = 'lost'")));
+  const attemptedAt = Date.now();
   assert.equal((await runJob(root, `RESTORE SHARDS FROM '${backup}'`)).status, 'completed');
   await untilIds(ann, [1]);
+
+  // The restored shard has lost its idempotency keys.
+  const path = `/v1/api/sql?key_age_s=${Math.floor((Date.now() - attemptedAt) / 1000)}`;
+  const retry = await ann.post(path, { sql: 'INSERT INTO a.t VALUES (3, 3)' }, { 'idempotency-key': 'earlier' });
+  assert.equal((await retry.json()).error?.sqlstate, '25006');
 });
 
 test("a recovery that has lost the rows of CREATE TABLE AS keeps the user's other rows", {
