@@ -14,7 +14,7 @@ import { createItems } from './lib/native.js';
 type Project = ReturnType<typeof createProject>;
 
 const GUIDE = 'docs/guides/allowed-statements.md';
-const NOTES = 'SELECT id FROM app.notes ORDER BY id LIMIT 5';
+const NOTES = 'SELECT id FROM app.notes ORDER BY id';
 const CONFIG = `[server.auth]
 bcrypt_cost = 4
 allow_anonymous = true
@@ -73,7 +73,7 @@ test('kalam dev enforces the list of the saved source, and prints each rejection
   await client.sql`SELECT body FROM app.notes WHERE n = ${1}`;
   assert.deepEqual(listed(p), ['SELECT body FROM app.notes WHERE n = $1']);
   const rejected = [
-    client.preload(NOTES),
+    client.sql(NOTES),
     client.insert('app.notes', { body: 'a' }),
     client.insert('app.notes', { body: 'b' }),
   ];
@@ -166,8 +166,8 @@ test('the list has the browser queries and the marked ones, and is equal everywh
   });
   await p.run('kalam allow');
   const text = p.read('migrations/allowed.sql');
-  assert.deepEqual(listed(p).sort(), ['SELECT 3', 'SELECT 5', NOTES.replace('5', '$1'), NOTES]);
-  assert.deepEqual(text.match(/auto_[a-z]+/g), ['auto_delete', 'auto_notes', 'auto_notes', 'auto_own', 'auto_select']);
+  assert.deepEqual(listed(p).sort(), ['SELECT 3', 'SELECT 5', NOTES]);
+  assert.deepEqual(text.match(/auto_[a-z]+/g), ['auto_delete', 'auto_notes', 'auto_own', 'auto_select']);
 
   // Neither paths nor line endings matter.
   await p.run(`mv src/a.ts src/z.ts && sed -i 's/\\r//' src/z.ts && sed -i 's/$/\\r/' migrations/allowed.sql`);

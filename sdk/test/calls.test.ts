@@ -32,6 +32,20 @@ test('a transaction applies all of its statements or none', async () => {
   assert.deepEqual(await client.sql`SELECT id FROM sdk.t`, [{ id: 1 }]);
 });
 
+test('a transaction of strings takes one list of parameters for each, and then its options', async () => {
+  await client.query('CREATE TABLE sdk.moves (id INT PRIMARY KEY)');
+  const MOVE = ['INSERT INTO sdk.moves VALUES ($1)', 'DELETE FROM sdk.moves WHERE id = $1 RETURNING id'] as const;
+  const options = { idempotencyKey: 'move' };
+  await client.transaction(MOVE, [[1], [0]]);
+  for (const attempt of ['first', 'repeated']) {
+    assert.deepEqual((await client.transaction(MOVE, [[2], [1]], options))[1]!.named_rows, [{ id: 1 }], attempt);
+  }
+  await assert.rejects(client.transaction(MOVE, [[3], ['not a number']]), { name: 'KalamError' });
+  await assert.rejects(client.transaction(MOVE, [[3]] as never), /needs parameters for each statement/);
+  await assert.rejects(client.transaction(MOVE as never), /needs parameters for each statement/);
+  assert.deepEqual(await client.sql`SELECT id FROM sdk.moves`, [{ id: 2 }]);
+});
+
 test("call() passes a string for a JSON argument as a JSON string, and SQL's parameters stay JSON text", async () => {
   await client.query(`CREATE FUNCTION sdk.kind(doc JSONB) RETURNS TEXT LANGUAGE sql AS 'SELECT jsonb_typeof(doc)';
     CREATE FUNCTION sdk.echo(doc JSON) RETURNS JSON LANGUAGE plpgsql AS 'BEGIN RETURN doc; END'`);

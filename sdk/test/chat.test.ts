@@ -14,6 +14,7 @@ import {
   MARK_READ_MS,
   MESSAGES,
   type MessageRow,
+  PAGE,
   ROOMS,
   UNBLOCK,
 } from '../../examples/team-chat/web/src/queries.js';
@@ -540,7 +541,7 @@ test('control characters are rejected, and paging passes the largest messages', 
     SELECT ${room}, repeat('😀', 8000) FROM generate_series(1, 200)`);
 
   const seen = new Set<string>();
-  let list = ada.watch<MessageRow>(MESSAGES, [room]);
+  let list = ada.watch<MessageRow>(MESSAGES, [room, PAGE]);
   let stop = list.subscribe(() => {});
   let contexts = 0;
   for (let hasMore = true; hasMore; ) {
@@ -551,7 +552,7 @@ test('control characters are rejected, and paging passes the largest messages', 
     const context = await loadOlder(ada, { rows: snapshot.rows, loadMore: list.loadMore });
     if (context) {
       stop();
-      list = ada.watch<MessageRow>(CONTEXT, [room, context.end]);
+      list = ada.watch<MessageRow>(CONTEXT, [room, context.end, PAGE]);
       stop = list.subscribe(() => {});
       assert.ok(++contexts < 10);
     }

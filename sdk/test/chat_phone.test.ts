@@ -27,7 +27,8 @@ function openPage({ url, token }: Client, room: string) {
   const onDisconnect = (reason: unknown) => failures.push(reason);
   const client = createClient({ url, auth: Auth.jwt(token!), logLevel: LogLevel.None, onDisconnect });
   const watches = [
-    ...[page.MESSAGES, page.MEMBERS, page.TYPING, page.PRESENCE].map((sql) => ({ sql, params: [room] })),
+    { sql: page.MESSAGES, params: [room, page.PAGE] },
+    ...[page.MEMBERS, page.TYPING, page.PRESENCE].map((sql) => ({ sql, params: [room] })),
     ...[page.PROFILE, page.ROOMS, page.INBOX, page.MARKS, page.MENTIONS].map((sql) => ({ sql, params: [] })),
   ].map((query) => ({ ...query, live: client.watch<Record<string, unknown>>(query.sql as string, query.params) }));
   const stops = watches.map(({ live }) =>

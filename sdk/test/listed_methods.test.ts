@@ -113,6 +113,7 @@ const PROBES: { [Name in keyof Client]?: (client: Client) => Promise<unknown> } 
   },
   async transaction(c) {
     await c.transaction([{ sql: 'SELECT 2' }]);
+    await c.transaction(['SELECT 2'], [[]]);
     await assert.rejects(
       c.transaction((tx) => tx.insert('items', {})),
       UNLISTED,

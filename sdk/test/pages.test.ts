@@ -4,7 +4,6 @@ import { after, before, test, type TestContext } from 'node:test';
 import { core, createClient, type Client, type Watch } from '@kalamdb/client';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
-import { selectOf } from '../client/src/statements.js';
 
 interface Message {
   id: number;
@@ -35,8 +34,8 @@ const shows = (watch: Watch<Message>, expected: number[]) => eventually(() => as
 const newest = (client: Client) => client.watch<Message>('p.messages', { where: { room: 1 }, orderBy: 'id', last: 10 });
 const joined = (client: Client) =>
   client.watch<Message>(
-    'SELECT m.*, member FROM p.messages m JOIN p.rooms r ON r.id = room WHERE room = $1 ORDER BY m.id DESC LIMIT 10',
-    [1],
+    'SELECT m.*, member FROM p.messages m JOIN p.rooms r ON r.id = room WHERE room = $1 ORDER BY m.id DESC LIMIT $2',
+    [1, 10],
   );
 
 /** Starts a watch of 100 messages. `received.rows` counts the rows that the server sends. */
@@ -46,17 +45,20 @@ async function open(t: TestContext, create: typeof newest) {
   const client = createClient({ url: server.url, auth: { type: 'jwt', token } });
   t.after(() => client.disconnect());
   const received = { rows: 0, acks: 0 };
+  const sent: unknown[][] = [];
   const { subscribe } = client[core].live;
-  client[core].live.subscribe = (query, listener) =>
-    subscribe(query, (event) => {
+  client[core].live.subscribe = (query, listener) => {
+    sent.push([query.sql, ...query.params!]);
+    return subscribe(query, (event) => {
       received.rows += 'rows' in event ? event.rows.length : 0;
       received.acks += Number(event.type === 'subscription_ack');
       listener(event);
     });
+  };
   const watch = create(client);
   watch.subscribe(() => undefined);
   await watch.ready();
-  return { watch, received };
+  return { watch, received, sent };
 }
 
 for (const [name, create] of Object.entries({ table: newest, join: joined })) {
@@ -125,27 +127,31 @@ test('tied rows are loaded one page at a time', async (t) => {
   assert.equal(new Set(ids(watch)).size, 20);
 });
 
-test('the limit becomes a parameter of its own', () => {
-  const sent = (sql: string, ...values: number[]) => [selectOf(sql, values).sql, ...selectOf(sql, values).params];
-  assert.deepEqual(sent('ORDER BY a LIMIT 5;'), ['ORDER BY a LIMIT $1', 6]);
-  assert.deepEqual(sent('$2 ORDER BY a LIMIT $1', 5, 0), ['$2 ORDER BY a LIMIT $1', 6, 0]);
-  assert.deepEqual(sent('$1 ORDER BY a LIMIT $1', 5), ['$1 ORDER BY a LIMIT $2', 5, 6]);
-  assert.deepEqual(sent('ORDER BY a -- LIMIT 5'), ['ORDER BY a -- LIMIT 5']);
-});
+for (const [sql, ...params] of [
+  ['SELECT id FROM p.messages ORDER BY id LIMIT 3;'],
+  ['SELECT id FROM p.messages WHERE id <= $1 + 5 ORDER BY id LIMIT $1', 3],
+  ['SELECT id FROM p.messages WHERE id <= $1 ORDER BY id -- LIMIT $1', 3],
+  ['SELECT id, row_number() OVER (ORDER BY id) FROM p.messages LIMIT $1', 3],
+] as const) {
+  test(`a query is sent as written, and has its rows but no pages: ${sql}`, async (t) => {
+    const { watch, sent } = await open(t, (client) => client.watch<Message>(sql, params));
+    assert.deepEqual([sent, ids(watch), watch.getSnapshot().hasMore], [[[sql, ...params]], range(1, 3), false]);
+    await assert.rejects(watch.loadMore(), /loadMore requires ORDER BY and LIMIT \$n, not a literal/);
+  });
+}
 
-test('a query without ORDER BY has its rows when it is ready, but no pages', async (t) => {
-  const sql = 'SELECT id, row_number() OVER (ORDER BY id) FROM p.messages LIMIT 3';
-  const { watch } = await open(t, (client) => client.watch<Message>(sql));
-  assert.deepEqual(ids(watch), range(1, 3));
-  await assert.rejects(watch.loadMore(), /loadMore requires/);
+test('a query with pages is sent as written, and requests a spare row', async (t) => {
+  const sql = 'SELECT id FROM p.messages WHERE room = $2 ORDER BY id LIMIT $1;\n';
+  const { watch, sent } = await open(t, (client) => client.watch<Message>(sql, [3, 1]));
+  assert.deepEqual([sent, ids(watch), watch.getSnapshot().hasMore], [[[sql, 4, 1]], range(1, 3), true]);
 });
 
 for (const sql of [
-  'SELECT DISTINCT ON (id + 1) id FROM p.messages ORDER BY id + 1 LIMIT 3',
-  'SELECT id FROM p.messages ORDER BY ARRAY[id] LIMIT 3',
+  'SELECT DISTINCT ON (id + 1) id FROM p.messages ORDER BY id + 1 LIMIT $1',
+  'SELECT id FROM p.messages ORDER BY ARRAY[id] LIMIT $1',
 ]) {
   test(`hidden sort keys and positions have pages: ${sql}`, async (t) => {
-    const { watch } = await open(t, (client) => client.watch<Message>(sql));
+    const { watch } = await open(t, (client) => client.watch<Message>(sql, [3]));
     assert.deepEqual(ids(watch), range(1, 3));
     await watch.loadMore();
     assert.deepEqual(ids(watch), range(1, 6));
@@ -157,7 +163,7 @@ test('loadMore waits for the first page, and the pages survive changes to all so
   t.after(() => client.disconnect());
   await server.root().all(`CREATE TABLE p.scores (id INT PRIMARY KEY, body INT DEFAULT 5);
     INSERT INTO p.scores (id) SELECT generate_series(1, 200)`);
-  const watch = client.watch<Message>('SELECT id, body FROM p.scores ORDER BY body, id LIMIT 5');
+  const watch = client.watch<Message>('SELECT id, body FROM p.scores ORDER BY body, id LIMIT $1', [5]);
   watch.subscribe(() => undefined);
   await watch.loadMore();
   assert.deepEqual(ids(watch), range(1, 10));
@@ -169,5 +175,5 @@ test('loadMore waits for the first page, and the pages survive changes to all so
     await eventually(() => assert.equal(watch.getSnapshot().rows[0].body, body));
     assert.deepEqual(ids(watch), range(1, 10));
   }
-  await assert.rejects(client.watch('SELECT id FROM p.missing ORDER BY id LIMIT 5').loadMore(), /missing/);
+  await assert.rejects(client.watch('SELECT id FROM p.missing ORDER BY id LIMIT $1', [5]).loadMore(), /missing/);
 });

@@ -132,7 +132,7 @@ class Page {
     private readonly room: unknown,
   ) {
     this.client = createClient({ ...options, auth: Auth.basic(name, password), queue: createQueue(), logLevel: 5 });
-    this.messages = this.client.watch<{ id: string; body: string }>(MESSAGES, [room], { table: 'team.messages' });
+    this.messages = this.client.watch<{ id: string; body: string }>(MESSAGES, [room, 50], { table: 'team.messages' });
     this.messages.subscribe(() => undefined);
   }
 

@@ -1,4 +1,4 @@
-// The pages of a watch whose query has an order and a limit.
+// The pages of a watch whose query has an order, and a parameter as its limit.
 //
 // All pages are one subscription, whose LIMIT is a parameter, so they always come from one snapshot. When the limit is
 // raised, the server sends only the additional rows. The limit exceeds the number of visible rows, and a spare row

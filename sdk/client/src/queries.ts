@@ -14,6 +14,7 @@ import type {
   RowOf,
   TableName,
   Tables,
+  TransactionParams,
 } from './schema.js';
 import { namesOf, quote, quoteTable, tableParts, valuesOf } from './statements.js';
 import { inTransaction, type TransactionOptions } from './transaction.js';
@@ -149,6 +150,18 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
    *     });
    */
   transaction<T>(work: (tx: Transaction<S>) => T, options?: TransactionOptions): Promise<Awaited<T>>;
+  /**
+   * Runs an array of SQL strings in one request and one transaction, with one list of parameters for each. Rejects with
+   * a `TypeError` if the number of lists differs.
+   *
+   *     const BUY = ['UPDATE shop.stock SET n = n - 1 WHERE id = $1', 'INSERT INTO shop.orders VALUES ($1)'] as const;
+   *     await client.transaction(BUY, [[id], [id]]);
+   */
+  transaction<const Texts extends readonly string[]>(
+    texts: Texts,
+    params: TransactionParams<Texts>,
+    options?: RequestOptions,
+  ): Promise<Results>;
 }
 
 /** The statement methods of a client, bound to one transaction. */
@@ -288,11 +301,18 @@ export function createQueryCalls<S extends Tables<S>>(
     update: async (table, id, changes, more) => write('update', table, changes as object, { id }, more),
     delete: async (table, id, more) => void (await write('remove', table, {}, { id }, more)),
 
-    async transaction<T>(input: readonly Statement[] | ((tx: Transaction<S>) => T), more?: RequestOptions) {
+    async transaction<T>(input: readonly (Statement | string)[] | ((tx: Transaction<S>) => T), ...rest: unknown[]) {
+      const lists = (Array.isArray(rest[0]) ? rest.shift() : undefined) as Params[] | undefined;
+      const more = rest[0] as RequestOptions | undefined;
       if (typeof input === 'function') {
         return inTransaction(core, (run) => input(bindTransaction(core.keys?.run(run) ?? run)), more) as never;
       }
-      const statements = input.map(({ sql, params, parameters = params }) => ({ sql, params: parameters?.slice() }));
+      if (typeof input[0] === 'string' && lists?.length !== input.length) {
+        throw new TypeError('transaction() needs parameters for each statement');
+      }
+      const statements = input
+        .map((one, i): Statement => (typeof one === 'string' ? { sql: one, params: lists![i] } : one))
+        .map(({ sql, params, parameters = params }) => ({ sql, params: parameters?.slice() }));
       return (await send({ transaction: true, statements }, more)).results as never;
     },
   };

@@ -59,3 +59,12 @@ export type QueryArguments<Text, Params, Options> = Text extends keyof KalamQuer
       : [params: Readonly<Known>, options?: Options]
     : never
   : [params?: Params, options?: Options];
+
+type ParamsOf<Text> = Text extends keyof KalamQueries
+  ? KalamQueries[Text] extends { params: infer Known }
+    ? Readonly<Known>
+    : never
+  : readonly unknown[];
+
+/** The parameters of a transaction: one list for each of its statements. */
+export type TransactionParams<Texts> = { readonly [Index in keyof Texts]: ParamsOf<Texts[Index]> };

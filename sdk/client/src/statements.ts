@@ -96,7 +96,7 @@ export function selectFrom(table: string, { where = {}, orderBy, limit, last }: 
     (conditions.length > 0 ? ` WHERE ${conditions.join(' AND ')}` : '') +
     (order ? ` ORDER BY ${orderTerms(order, reverse)}` : '') +
     (maxRows === undefined ? '' : ` LIMIT $${params.push(maxRows)}`);
-  return { ...selectOf(sql, params), filter: { where, isWhole: true }, reverse };
+  return { ...limitOf(sql, params), filter: { where, isWhole: true }, reverse };
 }
 
 /** Replaces strings, comments and the contents of parentheses with spaces. */
@@ -108,24 +108,22 @@ function outermost(sql: string): string {
   });
 }
 
-/** Describes a SELECT. If it ends in ORDER BY and LIMIT, the limit gets its own parameter, which paging can change. */
-export function selectOf(sql: string, params: readonly unknown[]): Select {
+/**
+ * Returns the limit of a SELECT, and its position if the query has pages. Paging changes the limit, so it must be a
+ * parameter that has no other use. The text is never changed, because it must match an allowed statement.
+ */
+export function limitOf(sql: string, params: readonly unknown[]): Select {
   const [, head = '', mark, digits] = /^([^]*\blimit\s+)(\$?)(\d+)[\s;]*$/i.exec(sql) ?? [];
-  const limit = Number((mark ? params[Number(digits) - 1] : digits) ?? NaN);
+  const limitAt = Number(digits) - 1;
+  const limit = Number((mark ? params[limitAt] : digits) ?? NaN);
   const isInComment = /--.*$/.test(head.replace(/'[^'\n]*'|"[^"\n]*"/g, ''));
   if (!Number.isSafeInteger(limit) || limit < 0 || isInComment) {
     return { sql, params };
   }
-  if (limit === 0 || !/\border\s+by\b/i.test(outermost(head))) {
+  if (!mark || !limit || new RegExp(`\\$${digits}\\b`).test(head) || !/\border\s+by\b/i.test(outermost(head))) {
     return { sql, params, limit };
   }
-  const limitAt = mark && !new RegExp(`\\$${digits}\\b`).test(head) ? Number(digits) - 1 : params.length;
-  return {
-    sql: `${head}$${limitAt + 1}`,
-    params: Object.assign([...params], { [limitAt]: limit + 1 }),
-    limit,
-    limitAt,
-  };
+  return { sql, params: Object.assign([...params], { [limitAt]: limit + 1 }), limit, limitAt };
 }
 
 /**

@@ -69,6 +69,8 @@ export interface Watch<T, New = Values<T>> {
    * Adds the next `count` rows to a query that has an order and a limit. The default is that limit. From then on, new
    * rows extend the list instead of displacing others. Resolves when the rows are in the snapshot, which waits for a
    * connection. Calls during a load share that load. Rejects with a `KalamError`.
+   *
+   * SQL must end in `LIMIT $n`, with a parameter that it uses nowhere else.
    */
   loadMore(count?: number): Promise<void>;
 
@@ -527,7 +529,7 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
     },
     async loadMore(count) {
       if (!pages) {
-        throw new KalamError('INVALID_INPUT', 'loadMore requires a query that ends in ORDER BY and LIMIT');
+        throw new KalamError('INVALID_INPUT', 'loadMore requires ORDER BY and LIMIT $n, not a literal limit');
       }
       const end = subscribe(() => undefined); // starts the subscription if necessary, and keeps it running
       try {

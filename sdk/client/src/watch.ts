@@ -5,7 +5,7 @@ import { encode } from './http.js';
 import type { SubscriptionAck } from './messages.js';
 import { createRows } from './rows.js';
 import type { AnyTables, QueryArguments, RowOf, SqlText, TableName, Tables } from './schema.js';
-import { selectFrom, selectOf, type TableQuery } from './statements.js';
+import { limitOf, selectFrom, type TableQuery } from './statements.js';
 import { createWrites } from './writes.js';
 import { createWatch, type Preloaded, type WatchSpec, type Snapshot, type Watch, type WatchSource } from './store.js';
 
@@ -78,7 +78,7 @@ function toSpec(source: string, query: WatchQuery = [], table?: string): WatchSp
     throw new TypeError('SQL parameters must be an array');
   }
   const [only, more] = source.matchAll(/\b(?:from|join)\s+((?:"[^"]+"|[\p{L}\d_$.])+)/giu);
-  return { ...selectOf(source, query), table: table ?? (more ? undefined : only?.[1]) };
+  return { ...limitOf(source, query), table: table ?? (more ? undefined : only?.[1]) };
 }
 
 export function createWatches<S extends Tables<S> = AnyTables>(

@@ -187,7 +187,7 @@ test('the viewers of a room share the message list of the template team-chat', a
   const [[code]] = await users[0].rows('SELECT invitation FROM team.rooms');
   for (const user of users) await user.ok('SELECT team.join_room($1)', [code]);
 
-  const watchers = await watch([MESSAGES.replace('$1', String(room))]);
+  const watchers = await watch([MESSAGES.replace('$1', String(room)).replace('$2', '50')]);
   const [[id]] = await users[0].rows(`INSERT INTO team.messages (room, body) VALUES (${room}, 'hi') RETURNING id`);
   await users[1].all(`INSERT INTO team.messages (room, body, reply_to) VALUES (${room}, 'hello', ${id});
     INSERT INTO team.reactions (room, message, emoji) VALUES (${room}, ${id}, '👍')`);

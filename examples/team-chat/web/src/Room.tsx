@@ -12,7 +12,8 @@ import { ASSISTANT, Draft, Message } from './Message';
 import { dismiss } from './mentions';
 import { Closed, Members, Search } from './Panels';
 import { Online } from './presence';
-import { CONTEXT, findContext, type InboxRow, loadOlder, MEMBERS, MESSAGES, type MessageRow, TYPING } from './queries';
+import { CONTEXT, findContext, loadOlder, MEMBERS, MESSAGES, PAGE, TYPING } from './queries';
+import type { InboxRow, MessageRow } from './queries';
 import { save, Unsaved } from './Unsaved';
 import { Alert, useAction } from './ui';
 import { sendMarks, type useInbox } from './useInbox';
@@ -22,8 +23,8 @@ const WRITABLE = { table: 'team.messages' } as const;
 export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbox: ReturnType<typeof useInbox> }) {
   // For a search result or a distant page, the messages around it replace the newest ones.
   const [context, setContext] = useState<{ target: string; end: string }>();
-  const newest = useLiveQuery(MESSAGES, [room.id], WRITABLE);
-  const around = useLiveQuery(context ? CONTEXT : null, [room.id, context?.end ?? null], WRITABLE);
+  const newest = useLiveQuery(MESSAGES, [room.id, PAGE], WRITABLE);
+  const around = useLiveQuery(context ? CONTEXT : null, [room.id, context?.end ?? null, PAGE], WRITABLE);
   const messages = context ? around : newest;
   const { rows: members, error: membersError } = useLiveQuery(MEMBERS, [room.id]);
   const indicators = useLiveQuery(TYPING, [room.id]).rows;

@@ -210,8 +210,8 @@ declare global {
       | '\n  INSERT INTO team.marks VALUES ($1, $2)\n  ON CONFLICT (room) DO UPDATE SET seen = excluded.seen WHERE marks.seen < excluded.seen'
       | '\n  INSERT INTO team.presence (room) SELECT room FROM team.members WHERE user_id = CURRENT_USER() AND status = \'open\''
       | '\n  SELECT id, sender, sent_at, HIGHLIGHT(body) AS html FROM team.messages\n  WHERE room = $1 AND body @@ $2 ORDER BY id DESC LIMIT 50'
-      | '\n  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,\n    left(coalesce(nullif(q.body, \'\'), q.attachment ->> \'name\'), 120) AS quote,\n    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions\n      WHERE room = m.room AND message = m.id) AS reactions\n  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room\n  WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT 50'
-      | '\n  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,\n    left(coalesce(nullif(q.body, \'\'), q.attachment ->> \'name\'), 120) AS quote,\n    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions\n      WHERE room = m.room AND message = m.id) AS reactions\n  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room\n  WHERE m.room = $1 ORDER BY m.id DESC LIMIT 50'
+      | '\n  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,\n    left(coalesce(nullif(q.body, \'\'), q.attachment ->> \'name\'), 120) AS quote,\n    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions\n      WHERE room = m.room AND message = m.id) AS reactions\n  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room\n  WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT $3'
+      | '\n  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,\n    left(coalesce(nullif(q.body, \'\'), q.attachment ->> \'name\'), 120) AS quote,\n    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions\n      WHERE room = m.room AND message = m.id) AS reactions\n  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room\n  WHERE m.room = $1 ORDER BY m.id DESC LIMIT $2'
       | '\n  SELECT m.sender, p.name, left(m.body, 200) AS body\n  FROM team.messages m LEFT JOIN team.members p ON p.user_id = m.sender AND p.room = m.room WHERE m.id = $1'
       | '\n  SELECT max(id) AS id FROM (SELECT id FROM team.messages WHERE room = $1 AND id >= $2 ORDER BY id LIMIT 25) later'
       | '\n  SELECT r.id, coalesce(r.name, p.name, \'Former member\') AS name, r.invitation, me.peer, me.since, me.start, me.status\n  FROM team.members me JOIN team.rooms r ON r.id = me.room\n    LEFT JOIN team.members p ON p.user_id = me.peer AND p.room = me.room\n  WHERE me.user_id = CURRENT_USER() AND me.status <> \'left\''
@@ -269,8 +269,8 @@ export interface Queries {
     };
     table: 'team.messages';
   };
-  '\n  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,\n    left(coalesce(nullif(q.body, \'\'), q.attachment ->> \'name\'), 120) AS quote,\n    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions\n      WHERE room = m.room AND message = m.id) AS reactions\n  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room\n  WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT 50': {
-    params: [string | number | bigint | null, string | number | bigint | null];
+  '\n  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,\n    left(coalesce(nullif(q.body, \'\'), q.attachment ->> \'name\'), 120) AS quote,\n    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions\n      WHERE room = m.room AND message = m.id) AS reactions\n  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room\n  WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT $3': {
+    params: [string | number | bigint | null, string | number | bigint | null, string | number | bigint | null];
     row: {
       id: string;
       room: string;
@@ -284,8 +284,8 @@ export interface Queries {
       reactions: unknown | null;
     };
   };
-  '\n  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,\n    left(coalesce(nullif(q.body, \'\'), q.attachment ->> \'name\'), 120) AS quote,\n    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions\n      WHERE room = m.room AND message = m.id) AS reactions\n  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room\n  WHERE m.room = $1 ORDER BY m.id DESC LIMIT 50': {
-    params: [string | number | bigint | null];
+  '\n  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment,\n    left(coalesce(nullif(q.body, \'\'), q.attachment ->> \'name\'), 120) AS quote,\n    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions\n      WHERE room = m.room AND message = m.id) AS reactions\n  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room\n  WHERE m.room = $1 ORDER BY m.id DESC LIMIT $2': {
+    params: [string | number | bigint | null, string | number | bigint | null];
     row: {
       id: string;
       room: string;

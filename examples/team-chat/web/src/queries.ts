@@ -39,6 +39,9 @@ export const MARK_READ = `
   INSERT INTO team.marks VALUES ($1, $2)
   ON CONFLICT (room) DO UPDATE SET seen = excluded.seen WHERE marks.seen < excluded.seen`;
 
+/** The limit of MESSAGES and CONTEXT. It is a parameter, so that `loadMore` can raise it. */
+export const PAGE = 50;
+
 /** `quote` and `reactions` are null while a message is pending. */
 export type MessageRow = RowOf<typeof MESSAGES>;
 /** Nothing here depends on the user, so the server computes one result for all viewers of a room. */
@@ -48,7 +51,7 @@ export const MESSAGES = `
     (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions
       WHERE room = m.room AND message = m.id) AS reactions
   FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room
-  WHERE m.room = $1 ORDER BY m.id DESC LIMIT 50`;
+  WHERE m.room = $1 ORDER BY m.id DESC LIMIT $2`;
 
 /** Works like MESSAGES, but ends with the message $2. CONTEXT_END chooses one that is half a page after a result. */
 export const CONTEXT = `
@@ -57,7 +60,7 @@ export const CONTEXT = `
     (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions
       WHERE room = m.room AND message = m.id) AS reactions
   FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room
-  WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT 50`;
+  WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT $3`;
 export const CONTEXT_END = `
   SELECT max(id) AS id FROM (SELECT id FROM team.messages WHERE room = $1 AND id >= $2 ORDER BY id LIMIT 25) later`;
 
