@@ -22,6 +22,7 @@
  * README.md explains why these steps neither skip nor repeat a change. */
 #include "auth/changes.h"
 #include "live/load.h"
+#include "live/rerun.h"
 #include "storage/writer/closed_tables.h"
 #include "storage/writer/state.h"
 
@@ -90,7 +91,7 @@ void kl_live__sub_continue(struct kl_live__sub *s) {
         if (!rerun) {
             request_sync_point(s);
         } else if (!(s->flags & KL_LIVE__SUB_MEMBER)) {
-            kl_live__rerun_join(s, kl_live__sub_table_altered);
+            kl_live__rerun_join(s);
         }
         break;
     case KL_LIVE__BEHIND:
@@ -193,8 +194,7 @@ static bool is_same_result(const struct kl_plan *a, const struct kl_plan *b) {
     return same;
 }
 
-/* Binds the query again, with the session that the subscription would get if it started now. New parameters that are
- * pending take effect here, so that the session with which they were bound is never installed later. */
+/* Binds the query again, with the session that the subscription would get if it started now. */
 static enum kl_rc bind_again(struct kl_live__sub *s, struct kl_live__query **ret, struct kl_err *err) {
     struct kl_live__hub *h = s->client->hub;
     if (s->has_old_claims && s->next_query != NULL && !kl_live__plan_is_stale(h->live, s->next_query->plan)) {
@@ -209,7 +209,7 @@ static enum kl_rc bind_again(struct kl_live__sub *s, struct kl_live__query **ret
     if (s->as_len > 0) {
         KL_TRY(kl_engine_act_as(h->live->engine, &session, kl_live__sub_as(s), &arena, err));
     }
-    KL_TRY(kl_live__query_bind_again(h, s->next_query != NULL ? s->next_query : s->group->query, &session, ret, err));
+    KL_TRY(kl_live__query_bind_again(h, s->group->query, &session, ret, err));
     kl_live__query_free(s->next_query);
     s->next_query = NULL;
     return KL_OK;
@@ -342,7 +342,7 @@ static bool needs_new_claims(const struct kl_live__sub *s, struct kl_slice claim
     if (has_other_claims(s->next_query, claims)) {
         return true;
     }
-    return !s->has_old_claims && has_other_claims(s->viewer != NULL ? s->viewer->query : s->group->query, claims);
+    return !s->has_old_claims && has_other_claims(s->group->query, claims);
 }
 
 void kl_live__sub_update_claims(struct kl_live__sub *s, struct kl_slice claims, int64_t *until_ns) {

@@ -8,9 +8,8 @@
 #include "live/commit_copy.h"
 #include "storage/writer/stream/shared.h"
 
-/* Appends an event to the batch for its group's event loop, creating or growing the batch as needed. */
-static void add_event(struct kl_live__registry *r, const struct kl_live__event *e) {
-    struct kl_live__hub *h = e->group->hub;
+/* Appends an event to the batch for a hub, creating or growing the batch as needed. */
+static void add_to_batch(struct kl_live__registry *r, struct kl_live__hub *h, const struct kl_live__event *e) {
     if (h->index >= r->n_batches) {
         size_t n = (size_t)h->index + 1;
         r->batches = kl_xrealloc(r->batches, n * sizeof(*r->batches));
@@ -30,6 +29,10 @@ static void add_event(struct kl_live__registry *r, const struct kl_live__event *
     }
     b->bytes += sizeof(*e) + (e->text != NULL ? kl_frame_json(e->text).len : 0);
     b->events[b->n++] = *e;
+}
+
+static void add_event(struct kl_live__registry *r, const struct kl_live__event *e) {
+    add_to_batch(r, e->group->hub, e);
 }
 
 /* Returns the bytes of events that an event loop has not processed yet, including the batch that is being collected. */
@@ -75,8 +78,8 @@ void kl_live__batch_change(struct kl_live__registry *r, const struct kl_live__ev
     }
 }
 
-void kl_live__batch_invalidate(struct kl_live__registry *r, struct kl_live__group *g) {
-    add_event(r, &(struct kl_live__event){.kind = KL_LIVE__INVALIDATED, .group = g});
+void kl_live__batch_invalidate(struct kl_live__registry *r, const struct kl_live__watch *w) {
+    add_to_batch(r, w->hub, &(struct kl_live__event){.kind = KL_LIVE__INVALIDATED, .rerun = w->rerun});
 }
 
 void kl_live__batch_table_altered(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq) {

@@ -2,7 +2,7 @@
  *
  * A batch holds no reference to its groups. A group that matches changes is freed only after the loop has learned that
  * the writer thread has unregistered it, and that message follows all earlier events for the group. */
-#include "live/internal.h"
+#include "live/rerun.h"
 
 /* A cached change message for one subscription id. Subscriptions with equal ids share the frame, which is common
  * because clients generate their ids in the same manner. */
@@ -105,7 +105,7 @@ static void deliver_event(struct kl_live__hub *h, const struct kl_live__event *e
         }
         break;
     case KL_LIVE__INVALIDATED:
-        kl_live__rerun_invalidate(e->group);
+        kl_live__rerun_invalidate(e->rerun);
         break;
     case KL_LIVE__ALTERED:
     case KL_LIVE__GROUP_ENDED:

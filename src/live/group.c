@@ -1,8 +1,9 @@
 /* A group is one query together with its subscriptions on one event loop. Everything here runs on that loop.
  *
  * A group stays alive while a subscription, a sync point or a load holds it, or while a writer thread refers to it
- * through its registry or through a watch. When the last hold on the loop is released, `on_unused` is called to
+ * through its registry. When the last hold on the loop is released, `on_unused` is called to
  * unregister the group from the writer threads. */
+#include "live/member.h"
 #include "live/memory.h"
 
 #include <stdlib.h>
@@ -26,7 +27,7 @@ struct kl_live__group *kl_live__group_new(const struct kl_live__sub *s, struct k
 }
 
 void kl_live__group_free(struct kl_live__group *g) {
-    KL_ASSERT(g->n_subs == 0 && g->rerun == NULL);
+    KL_ASSERT(g->n_subs == 0);
     if (g->policy_sets != NULL) {
         kl_sets_unref(g->policy_sets->active);
         kl_sets_unref(g->policy_sets->read);
@@ -69,20 +70,10 @@ void kl_live__group_enter(struct kl_live__group *g, struct kl_live__sub *s) {
     s->flags |= KL_LIVE__SUB_MEMBER;
 }
 
-void kl_live__group_set_first(struct kl_live__group *g, struct kl_live__sub *s) {
-    struct kl_live__sub *first = kl_live__group_sub(g, 0);
-    if (first != s) {
-        first->link.tag = s->link.tag;
-        g->subs.many[first->link.tag] = first;
-        s->link.tag = 0;
-        g->subs.many[0] = s;
-    }
-}
-
 void kl_live__group_leave(struct kl_live__group *g, struct kl_live__sub *s) {
     struct kl_live__sub *last = kl_live__group_sub(g, g->n_subs - 1);
     KL_ASSERT(kl_live__group_sub(g, s->link.tag) == s);
-    kl_live__memory_pass_result(s, last != s ? last : NULL);
+    kl_live__memory_drop_state(s);
     if (g->n_subs > 1) {
         g->subs.many[s->link.tag] = last;
         last->link.tag = s->link.tag;
@@ -92,9 +83,8 @@ void kl_live__group_leave(struct kl_live__group *g, struct kl_live__sub *s) {
         g->subs.one = many[0];
         free(many);
     }
-    if (s->viewer != NULL) {
-        s->viewer->is_subscribed = false;
-        s->viewer = NULL;
+    if (s->member != NULL) {
+        kl_live__member_leave(s);
     }
     g->left++;
     s->flags &= (uint8_t)~KL_LIVE__SUB_MEMBER;

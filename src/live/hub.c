@@ -167,6 +167,7 @@ struct kl_live__hub *kl_live__hub_of(struct kl_live *l, struct kl_loop *loop) {
     kl_map_init(&h->accounts_by_payer);
     TAILQ_INIT(&h->turns);
     pthread_mutex_init(&h->lock, NULL);
+    pthread_mutex_init(&h->inbox.lock, NULL);
 
     /* The lock orders the insertions of different loops. Readers take no lock, so the hub is published last. */
     pthread_mutex_lock(&l->lock);
@@ -189,5 +190,6 @@ void kl_live__hub_free(struct kl_live__hub *h) {
     kl_buf_deinit(&h->text);
     kl_map_deinit(&h->accounts_by_payer);
     pthread_mutex_destroy(&h->lock);
+    pthread_mutex_destroy(&h->inbox.lock);
     free(h);
 }

@@ -6,7 +6,11 @@
  *     client: output queue             partition
  *       subscription  --sync point-->    group                        load: rows for a subscription
  *     group: its subscriptions  <------- change batch
- *     re-run query: last result                                       run of a re-run query
+ *     inbox  <--+                        watch
+ *               | notices                  | invalidations
+ *   result loop |                          |
+ *   ----------- |                          |
+ *     result of a re-run query  <----------+                          run of a re-run query
  *
  * - A *subscription* belongs to the event loop of its connection, and only that loop modifies it.
  * - A *group* is one query together with its subscriptions on one event loop. The writer thread matches changes against
@@ -18,7 +22,8 @@
  * - A *load* reads rows from that snapshot in the query pool, for a subscription that starts, resumes or catches up.
  * - A *re-run query* is one whose changes a filter cannot decide (aggregates, joins, LIMIT). It runs after a commit
  *   changes rows that it has read, and a *watch* on each partition detects such commits. If its result is *maintained*,
- *   a run evaluates only what those rows affect (sql/maintain).
+ *   a run evaluates only what those rows affect (sql/maintain). A *result loop* has one result for all equal queries
+ *   (rerun.h). Each subscription is a *member* of it (member.h), and has a group of its own.
  * - A query has a *policy filter* if row-level policies decide which rows it sees. The results of the policies'
  *   subqueries are held in memory as *policy sets*. A subscription with policy sets has a group of its own (sets.c,
  *   policies.c).
@@ -36,13 +41,15 @@
  *     client, subscribe, deliver
  *     act_as, system_live, sync
  *     catch_up
- *     rerun, flush_events, sets, observer      match_changes, table_changed
+ *     rerun_delivery, flush_events, sets, observer      match_changes, table_changed
+ *     rerun
  *     refresh
  *     rerun_watches, rerun_scheduler
  *     sync_point
  *     subscription                             policies, edit_sets, watch
  *     load, load_rows, load_sets, reader       change_batch, change_queue, commit_copy, registry, versions
  *     group, query, output, result             intervals, hash_map, encode, frame
+ *     member, rows
  *     account, hub, memory */
 #ifndef KL_LIVE_INTERNAL_H
 #define KL_LIVE_INTERNAL_H
@@ -59,6 +66,7 @@
 #define KL_LIVE__LANES 256
 /* Maximum size of a subscription's SQL in bytes. The limit is low because the event loop parses the SQL. */
 #define KL_LIVE__QUERY_MAX 65536
+#define KL_LIVE__DEFAULT_INTERVAL_MS 50 /* of reevaluate_min_interval_ms */
 /* A batch of initial rows ends at this size, even if it has fewer rows than the client requested. */
 #define KL_LIVE__BATCH_BYTES ((size_t)512 << 10)
 
@@ -68,9 +76,11 @@ struct kl_live__change_batch;
 struct kl_live__commit;
 struct kl_live__hub;
 struct kl_live__load;
+struct kl_live__member;
 struct kl_live__partition;
 struct kl_live__registry;
 struct kl_live__rerun;
+struct kl_live__result_loop;
 struct kl_live__sub;
 struct kl_live__sync;
 struct kl_live__watch;
@@ -103,8 +113,10 @@ void kl_live__map_deinit(struct kl_live__map *m); /* Frees the array of chains, 
 
 /* ---- queries (query.c): a bound SELECT, which is immutable and may be read by any thread ---- */
 struct kl_live__query {
-    struct kl_plan *plan; /* reference-counted; shared by queries that differ only in their literals */
+    _Atomic uint32_t refs;
     uint16_t n_vals, claims_len;
+    struct kl_plan *plan; /* reference-counted; shared by queries that differ only in their literals */
+    uint64_t plan_key[2]; /* equal for interchangeable plans; for a re-run query, also for those of other event loops */
     uint8_t user_len, delegate_len; /* see kl_session_delegate */
     uint8_t ns_len;                 /* length of the namespace for unqualified names; 0 means `default` */
     uint8_t role : 4;
@@ -129,7 +141,8 @@ enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *
 /* Binds the SQL text of `q` to the current catalog. The caller owns the new query in *ret. */
 enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_live__query *q,
     const struct kl_session *session, struct kl_live__query **ret, struct kl_err *err);
-void kl_live__query_free(struct kl_live__query *q); /* Frees a query. Accepts NULL. */
+struct kl_live__query *kl_live__query_ref(struct kl_live__query *q); /* Adds a reference, and returns `q`. */
+void kl_live__query_free(struct kl_live__query *q);                  /* Releases a reference. Accepts NULL. */
 /* Returns the memory of the query's values and of their index entries, without that of its plan. */
 size_t kl_live__query_bytes(const struct kl_live__query *q);
 /* Returns a session in the default namespace with the given identity. The session borrows `user` and `claims`. */
@@ -147,7 +160,7 @@ struct kl_slice kl_live__query_owner(const struct kl_live__query *q);
 uint16_t kl_live__query_shard(const struct kl_live *l, const struct kl_live__query *q);
 /* Returns a copy of a query, which the caller owns. */
 struct kl_live__query *kl_live__query_copy(const struct kl_live__query *q);
-/* Returns true if both queries have the same plan, parameter values, user, claims and agent flag, so that their
+/* Returns true if both queries have the same plan key, parameter values, user, claims and agent flag, so that their
  * subscriptions can share one query. If both have `has_viewers` set, their users and claims may differ. */
 bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__query *b);
 /* Returns a hash that is consistent with kl_live__query_equal. */
@@ -417,15 +430,6 @@ struct kl_live__load_remainder {
     int64_t upto;
     uint32_t batch_num;
 };
-/* A subscriber to a re-run query whose result several users share under policies. The query's group owns it. */
-struct kl_live__viewer {
-    struct kl_live__viewer *next;
-    struct kl_live__query *query; /* the subscriber's own query, which provides its session; owned */
-    bool is_subscribed;           /* event loop only */
-    /* The following fields belong to the query pool during a run that includes the viewer. */
-    struct kl_admission *admission; /* NULL unless the policies admitted the user in the latest run; owned */
-    bool was_admitted;              /* they have done so in any run */
-};
 /* The charges of a subscription. They belong to memory.c, and are modified under its lock. */
 struct kl_live__sub_memory {
     struct kl_live__tenant *tenant;
@@ -443,11 +447,10 @@ struct kl_live__sub {
     struct kl_live_client *client;
     struct kl_live__group *group;      /* group of subscriptions to the same query; counted in group->holds */
     struct kl_live__load *load;        /* read of rows from storage that is in progress, or NULL */
-    struct kl_live__viewer *viewer;    /* set while the subscription is a member of a group with viewers */
+    struct kl_live__member *member;    /* set while it has joined a re-run query; modified under hub->lock */
     struct kl_live_observer *observer; /* receives the events instead of the client, or NULL; borrowed */
     struct kl_live__query *policies;   /* with an observer: the user's query for the whole table; owned */
-    /* query that replaces that of the group when the current re-run ends or, with has_old_claims, at the next sync
-     * point; or NULL; owned */
+    /* with has_old_claims: the query that replaces that of the group at the next sync point, or NULL; owned */
     struct kl_live__query *next_query;
     /* state of an interrupted storage read until the next one ends, or NULL; owned */
     struct kl_live__load_remainder *remainder;
@@ -459,14 +462,13 @@ struct kl_live__sub {
     int64_t new_claims_seq; /* with has_old_claims: the _seq after which it will continue; a missed change lowers it */
     _Atomic uint64_t changes; /* number of change messages sent */
     _Atomic uint64_t rows;    /* number of rows sent in batches, at the start and at every resync */
-    /* query pool time used to read the subscription's rows, plus its share of the query's re-runs */
+    /* query pool time used to read the subscription's rows, plus the run_us of its former members */
     _Atomic uint64_t run_us;
     uint32_t created_cs; /* creation time; like updated_cs, in hundredths of a second since live->started_us */
     _Atomic uint32_t updated_cs;
-    _Atomic uint32_t runs; /* number of times that the query has been re-run since the subscription joined its group */
-    _Atomic uint32_t complete_runs; /* number of those runs that have read the whole result */
-    _Atomic uint8_t state;          /* an enum kl_live__state; modified only by kl_live__sub_set_state */
-    uint8_t flags;                  /* KL_LIVE__SUB_* flags */
+    uint32_t runs, complete_runs; /* the sums over its former members; modified under hub->lock */
+    _Atomic uint8_t state;        /* an enum kl_live__state; modified only by kl_live__sub_set_state */
+    uint8_t flags;                /* KL_LIVE__SUB_* flags */
     /* number of pending tasks that refer to the subscription: writer thread calls, storage reads and waits to start
      * one */
     uint8_t tasks;
@@ -485,8 +487,6 @@ enum {
     /* the subscription is waiting for the writer thread so that it can join or catch up, or for its turn to read from
      * storage */
     KL_LIVE__SUB_SYNCING = 2,
-    /* joined while its re-run query was running, and must wait for a run that starts later */
-    KL_LIVE__SUB_NEXT_RUN = 4,
     KL_LIVE__SUB_NEW_COLUMNS = 8, /* the result's columns have changed, and the client has not been notified yet */
     KL_LIVE__SUB_COUNTED = 16,    /* counted against the user's subscription limit */
     KL_LIVE__SUB_STARTED = 32,    /* the acknowledgement has been sent, or is about to be sent with the initial rows */
@@ -577,13 +577,11 @@ void kl_live__acting_add(struct kl_live__sub *s);
 /* ---- subscription groups (group.c) ---- */
 struct kl_live__group {
     /* Entry in the writer thread's registry; link.tag is the number of the last row change whose lookup returned this
-     * group. For a re-run query, this is the entry in hub->reruns instead. */
+     * group. */
     struct kl_live__map_link link;
     struct kl_live__query *query;    /* query that the group's subscriptions share; owned and never modified */
     struct kl_live__hub *hub;        /* state of the event loop that the group belongs to; never modified */
     struct kl_live__partition *part; /* writer thread: partition at which the group is registered, or NULL */
-    /* set under hub->lock: state of the re-run query; NULL for other queries and before it has started */
-    struct kl_live__rerun *rerun;
     union {
         struct kl_live__sub *one, **many;
     } subs;          /* event loop: the subscriptions that belong to this group */
@@ -634,7 +632,7 @@ struct kl_live__policy_sets {
 /* Creates a subscription group for `s`, with a reference count of 0 and no members. The group takes ownership of
  * `q`. */
 struct kl_live__group *kl_live__group_new(const struct kl_live__sub *s, struct kl_live__query *q);
-/* Frees a group and its query. The group must have no members and no re-run state. */
+/* Frees a group and its query. The group must have no members. */
 void kl_live__group_free(struct kl_live__group *g);
 /* Increments the group's reference count, which keeps the group alive. */
 void kl_live__group_hold(struct kl_live__group *g);
@@ -643,9 +641,7 @@ void kl_live__group_hold(struct kl_live__group *g);
 void kl_live__group_unhold(struct kl_live__group *g);
 /* Adds a subscription to the members of the group. */
 void kl_live__group_enter(struct kl_live__group *g, struct kl_live__sub *s);
-/* Makes a member the first one, which is charged for the group's result. The caller moves that charge. */
-void kl_live__group_set_first(struct kl_live__group *g, struct kl_live__sub *s);
-/* Removes a member from the group. The last member takes its index, and its charge for the result. */
+/* Removes a member from the group. The last member takes its index. */
 void kl_live__group_leave(struct kl_live__group *g, struct kl_live__sub *s);
 /* Returns the member at index `i`. */
 static inline struct kl_live__sub *kl_live__group_sub(const struct kl_live__group *g, uint32_t i) {
@@ -704,39 +700,12 @@ bool kl_live__post_step(
 void kl_live__sets_read(
     struct kl_live__sync_point *p, void (*done)(struct kl_live__sync_point *p, const struct kl_err *err));
 
-/* ---- re-run queries (rerun.c); on the event loop ---- */
-/* Adds a subscription with a re-run query to an equal group, or starts its own group, and schedules a run. `altered` is
- * called if, after a schema change, the query reads other partitions or is no longer a re-run query. */
-void kl_live__rerun_join(struct kl_live__sub *s, void (*altered)(struct kl_live__sub *s, int64_t seq));
-/* Replaces the query of a LIVE subscription with `q`, which has other parameters, and takes ownership of `q`. The
- * client receives the differences between the two results. */
-void kl_live__rerun_replace(struct kl_live__sub *s, struct kl_live__query *q);
-/* Sends the whole result to a subscription in state BEHIND, if its output queue has space and no run is in progress. */
-void kl_live__rerun_catch_up(struct kl_live__sub *s);
-/* Frees the result of a group whose last member has left, because no user is charged for it any more. The caller holds
- * the group. Called through live->abandon_rerun. */
-void kl_live__rerun_abandon(struct kl_live__group *g);
-/* Schedules a run because data that the query reads has changed. */
-void kl_live__rerun_invalidate(struct kl_live__group *g);
-/* Returns how a group's result was last updated, or NULL before its first run. Sets *ret_reason to the reason for
- * complete runs, or to NULL. Both strings are static. Any thread that holds the hub's lock may call it. */
-const char *kl_live__rerun_method(const struct kl_live__group *g, const char **ret_reason);
-/* Returns why other users cannot share a group, or NULL if they can. The same threads may call it, and borrow the
- * string while they hold the lock. */
-const char *kl_live__unshared_reason(const struct kl_live__group *g);
-/* Returns true if nothing that the query reads has changed since its last completed run. */
-bool kl_live__rerun_is_current(const struct kl_live__group *g);
-/* Returns the monotonic time at which the last completed run began. */
-int64_t kl_live__rerun_began_ns(const struct kl_live__group *g);
-/* Frees all re-run queries of the hub. Called at shutdown, after all threads have stopped. */
-void kl_live__reruns_free(struct kl_live__hub *h);
-
-/* ---- fair scheduling of re-run queries (rerun_scheduler.c); on the event loop ---- */
+/* ---- fair scheduling of runs (rerun_scheduler.c); on the loop of a hub ---- */
 struct kl_live__turn {
-    /* Called on the event loop before the run. Returns false to skip it, and may then free the turn. */
+    /* Called on the loop before the run. Returns false to skip it, and may then free the turn. */
     bool (*start)(struct kl_live__turn *t);
     size_t (*run)(struct kl_live__turn *t);  /* called in the query pool; returns the memory that `finish` inherits */
-    void (*finish)(struct kl_live__turn *t); /* called on the event loop, between kl_live__hub_begin and its end */
+    void (*finish)(struct kl_live__turn *t); /* called on the loop, between kl_live__hub_begin and its end */
 
     /* The other fields belong to the scheduler. */
     struct kl_fair_task pool_task;
@@ -746,7 +715,16 @@ struct kl_live__turn {
     size_t bytes; /* the result of `run` */
     bool has_run; /* false if the pool has postponed the run */
 };
-/* The scheduler of an event loop, which owns all fields that are not atomic. A zeroed struct is empty. */
+/* The runs of one user on one hub. It exists while the user has members or runs. */
+struct kl_live__run_queue {
+    struct kl_live__run_queue *next; /* next queue in the scheduler's list of queues with waiting runs */
+    struct kl_live__turn *first, *last;
+    size_t n_waiting, n_running, n_members;
+    int64_t paid_until_ns; /* monotonic time up to which the user's early runs have used their budget (rerun.c) */
+    size_t user_len;
+    char user[];
+};
+/* The scheduler of a hub, whose loop owns all fields that are not atomic. A zeroed struct is empty. */
 struct kl_live__scheduler {
     struct kl_map queues;                    /* user -> struct kl_live__run_queue, owned */
     struct kl_live__run_queue *first, *last; /* queues with waiting runs, in round-robin order */
@@ -760,11 +738,14 @@ struct kl_live__scheduler {
     struct kl_delayed timer;  /* set whenever n_silent is positive */
     bool has_timer;
 };
-/* Returns the number of a user's re-run queries that are queued or running. */
-size_t kl_live__turns_count(const struct kl_live__hub *h, struct kl_slice user);
-/* Returns true if the event loop's queued and active runs already fill a batch, so that another one would wait. */
+
+/* Returns the queue of a user, and counts one more member for it. */
+struct kl_live__run_queue *kl_live__run_queue_join(struct kl_live__hub *h, struct kl_slice user);
+/* Counts one member less, which may free the queue. */
+void kl_live__run_queue_leave(struct kl_live__hub *h, struct kl_live__run_queue *q);
+/* Returns true if the queued and active runs already fill a batch, so that another one would wait. */
 bool kl_live__turns_have_backlog(const struct kl_live__hub *h);
-/* Appends a run of a re-run query to the queue of a user. */
+/* Appends a run to the queue of a user. */
 void kl_live__turn_wait(struct kl_live__hub *h, struct kl_live__turn *t, struct kl_slice user);
 /* Frees the per-user queues. Called at shutdown, after all threads have stopped. */
 void kl_live__turns_free(struct kl_live__hub *h);
@@ -779,6 +760,16 @@ struct kl_live__lane {
     /* queue of subscriptions waiting to start a storage read; the entries are owned */
     struct kl_live__slot_waiter *first, *last;
     unsigned n_loads;
+};
+/* The notices that the result loops have for the members of one event loop; see member.h. */
+struct kl_live__inbox {
+    pthread_mutex_t lock;                 /* protects the next two fields, and the members' pending notices */
+    LIST_HEAD(, kl_live__member) pending; /* members with a pending notice */
+    size_t diff_bytes;                    /* sum over their notices */
+    _Atomic bool has_pending;             /* modified under the lock */
+    _Atomic bool is_posted;               /* `delivery` is in the loop's mailbox */
+    struct kl_delayed delivery;
+    LIST_HEAD(, kl_live__member) taken; /* event loop: members whose notices it is delivering */
 };
 struct kl_live__hub {
     struct kl_live *live;
@@ -814,9 +805,6 @@ struct kl_live__hub {
     int64_t writers_reached_ns, group0_reached_ns;
     struct kl_delayed isolation; /* timer that checks the contact with group 0 (isolation.c) */
     bool checks_isolation;       /* the `isolation` timer is set */
-    struct kl_live__map reruns;  /* subscription groups whose query is executed again after changes */
-    struct kl_delayed resume;    /* timer that maintains results again if there is memory for their state */
-    bool is_resuming;            /* the `resume` timer is set */
     struct kl_map plan_uses;     /* address of a plan -> the subscriptions that use it (memory.c) */
     struct kl_live__scheduler scheduler;
     struct kl_live__acting *acting; /* subscriptions that act as a user (act_as.c); NULL until there is one */
@@ -825,6 +813,7 @@ struct kl_live__hub {
     struct kl_live__sub **flush_subs; /* subscriptions that requested flush events */
     size_t n_flush_subs, cap_flush_subs;
     struct kl_buf text;
+    struct kl_live__inbox inbox;
     /* The lock of memory.c protects the next three fields. */
     LIST_HEAD(, kl_live__sub) evicted; /* subscriptions that this event loop must end */
     struct kl_task end_evicted;
@@ -839,9 +828,9 @@ struct kl_live__hub {
         n_stalled;             /* statistics counters; written only by the event loop */
     struct kl_histogram event; /* latency from a commit until its events are handed to the sockets */
 };
-/* Returns the hub of an event loop, and creates it on first use. Must be called on that loop. */
+/* Returns the hub of an event loop, and creates it on first use. Must be called on that loop, or before it starts. */
 struct kl_live__hub *kl_live__hub_of(struct kl_live *l, struct kl_loop *loop);
-/* Frees a hub after its clients and re-run queries have been freed. */
+/* Frees a hub after its clients have been freed. */
 void kl_live__hub_free(struct kl_live__hub *h);
 /* Begins the handling of a task that was posted to the event loop. Connections are not notified of output until
  * kl_live__hub_end. Calls must not be nested. */
@@ -871,7 +860,10 @@ enum kl_live__event_kind {
     KL_LIVE__GROUP_ENDED, /* the writer thread has unregistered the group because of an error; see `code` and `text` */
 };
 struct kl_live__event {
-    struct kl_live__group *group;
+    union {
+        struct kl_live__group *group;
+        struct kl_live__rerun *rerun; /* for KL_LIVE__INVALIDATED */
+    };
     struct kl_frame *text; /* encoded message of the event, with a reference held; may be NULL */
     /* For observers, instead of `text`: a commit whose changes from `seq` on they must test. A counted reference. */
     struct kl_live__commit *undecided;
@@ -901,8 +893,8 @@ void kl_live__batch_table_altered(struct kl_live__registry *r, struct kl_live__g
 /* Removes the group from the registry, and adds an event that ends its subscriptions with an error. `code` must be a
  * static string; `text` is copied. */
 void kl_live__batch_error(struct kl_live__registry *r, struct kl_live__group *g, const char *code, const char *text);
-/* Adds an event that makes the group's re-run query run again. */
-void kl_live__batch_invalidate(struct kl_live__registry *r, struct kl_live__group *g);
+/* Adds an event that makes the watch's re-run query run again. */
+void kl_live__batch_invalidate(struct kl_live__registry *r, const struct kl_live__watch *w);
 /* Starts collecting the events of one commit or schema change. */
 void kl_live__batches_begin(struct kl_live__registry *r);
 /* Posts each collected batch to its event loop. */
@@ -930,7 +922,9 @@ struct kl_live {
     void (*deliver)(struct kl_task *t); /* handles a change batch on its event loop */
     void (*respond_to_syncs)(struct kl_live_client *c);
     void (*continue_sub)(struct kl_live__sub *s);
-    void (*abandon_rerun)(struct kl_live__group *g);
+    void (*rebind_sub)(struct kl_live__sub *s, int64_t seq);
+    struct kl_live__result_loop *result_loops; /* set by kl_live_attach; owned */
+    unsigned n_result_loops;
     int64_t started_us, started_ns; /* start time according to the wall clock and to the monotonic clock */
     bool stopped;                   /* the engine and the event loops have stopped */
     _Atomic uint64_t next_client, n_subs, n_subs_peak, n_flush_subs;

@@ -37,7 +37,6 @@ struct kl_slice kl_frame_gzip(struct kl_frame *f);
 
 struct kl_live;
 struct kl_live_options {
-    struct kl_engine *engine;
     /* If one of the next three limits is exceeded, the subscription falls behind and reads the missed changes from
      * storage. */
     size_t max_output_bytes; /* limit on the output queued for one connection; 0 means 1 MiB */
@@ -58,9 +57,13 @@ struct kl_live_options {
 struct kl_live *kl_live_new(const struct kl_live_options *o);
 /* Returns the callbacks through which the engine reports commits, schema changes and user changes to `l`. */
 struct kl_engine_listener kl_live_listener(struct kl_live *l);
-/* Connects `l` to the started engine, and creates an index of subscribed queries for each writer thread. */
-void kl_live_attach(struct kl_live *l, struct kl_engine *e);
-/* Frees the service and its remaining clients. Call it after the engine has stopped. Accepts NULL. */
+/* Connects `l` to the started engine: creates an index of subscribed queries for each writer thread, and starts the
+ * threads that maintain results. Returns KL_E_NOMEM if a thread cannot be started. */
+enum kl_rc kl_live_attach(struct kl_live *l, struct kl_engine *e, struct kl_err *err);
+/* Joins those threads. Call it after the engine has stopped, and before the clients' event loops are freed. It may be
+ * repeated, and accepts NULL. */
+void kl_live_stop(struct kl_live *l);
+/* Stops the service, and frees it with its remaining clients. Call it after the engine has stopped. Accepts NULL. */
 void kl_live_free(struct kl_live *l);
 
 /* ---- clients: the live query state of one connection ---- */

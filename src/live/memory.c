@@ -1,7 +1,7 @@
 /* Charges the memory of subscriptions to the users as whom they run, and evicts subscriptions if it is exhausted.
  *
  * Parameters, plans, results and policy sets count with their exact bytes. Shared memory counts once: a result for the
- * first member of its group, and a plan for one of the subscriptions that use it. When that subscription leaves,
+ * first of its members, and a plan for one of the subscriptions that use it. When that subscription leaves,
  * another one inherits the charge. The fixed size of a subscription is bounded by the limit on their number instead.
  *
  * An account is *ordinary* while it keeps at most `ordinary_bytes`, and otherwise *heavy*. If all accounts together
@@ -13,11 +13,12 @@
  * account first loses the results that have grown most, which restores its earlier size at no cost to its other
  * subscriptions. Only if growth fills the entire budget with ordinary use is the growing subscription itself evicted.
  *
- * Any event loop may evict a subscription, but only its own loop can end it. In between, its memory is still charged to
+ * Any loop may evict a subscription, but only its own loop can end it. In between, its memory is still charged to
  * the budget, but no longer counts as *kept*. One lock protects the accounts and the charges of all subscriptions. */
 #include "live/memory.h"
 #include "base/budget_output.h"
 #include "base/budget_resize.h"
+#include "live/member.h"
 #include "sql/plan/plan_cache.h"
 
 #define ORDINARY_PARTS 512 /* an ordinary account keeps at most this fraction of the budget, or ORDINARY_MIN */
@@ -343,36 +344,99 @@ void kl_live__memory_set_query(struct kl_live__sub *s, const struct kl_live__que
     pthread_mutex_unlock(&m->lock);
 }
 
-/* ---- results ---- */
+/* ---- policy sets and results (the static functions require the lock) ---- */
 
-static bool is_starting(const struct kl_live__sub *s) { return !(s->flags & KL_LIVE__SUB_STARTED); }
-
-/* The caller holds the lock. */
-static void set_result(struct kl_live__memory *m, struct kl_live__sub *s, size_t bytes) {
-    if (is_starting(s) || s->memory.first_result_bytes == 0) {
+/* `is_starting` is true if the subscription has sent no rows yet. */
+static void set_state(struct kl_live__memory *m, struct kl_live__sub *s, size_t bytes, bool is_starting) {
+    if (is_starting || s->memory.first_result_bytes == 0) {
         s->memory.first_result_bytes = bytes;
     }
     set_bytes(m, s, s->memory.query_bytes, bytes);
 }
 
-enum kl_rc kl_live__memory_charge_result(struct kl_live__sub *s, size_t bytes, struct kl_err *err) {
+static enum kl_rc charge_state(
+    struct kl_live__memory *m, struct kl_live__sub *s, size_t bytes, bool is_starting, struct kl_err *err) {
+    if (is_starting && bytes > s->memory.result_bytes) {
+        KL_TRY(admit(m, s->memory.tenant, bytes - s->memory.result_bytes, err));
+    }
+    set_state(m, s, bytes, is_starting);
+    return s->memory.is_evicted ? fail_evicted(err) : KL_OK;
+}
+
+static bool try_state(struct kl_live__memory *m, struct kl_live__sub *s, size_t bytes, bool is_starting) {
+    bool fits = bytes <= s->memory.result_bytes || has_ample_space(m, s->memory.tenant, bytes - s->memory.result_bytes);
+    if (fits) {
+        set_state(m, s, bytes, is_starting);
+    }
+    return fits;
+}
+
+static void drop_state(struct kl_live__memory *m, struct kl_live__sub *s) {
+    set_bytes(m, s, s->memory.query_bytes, 0);
+    s->memory.first_result_bytes = 0;
+}
+
+enum kl_rc kl_live__memory_charge_sets(struct kl_live__sub *s, size_t bytes, struct kl_err *err) {
     struct kl_live__memory *m = memory_of(s);
     KL_TRY(kl_live__memory_check_size(s->client->hub->live, bytes, err));
     pthread_mutex_lock(&m->lock);
-    enum kl_rc rc = KL_OK;
-    if (is_starting(s) && bytes > s->memory.result_bytes) {
-        rc = admit(m, s->memory.tenant, bytes - s->memory.result_bytes, err);
+    enum kl_rc rc = charge_state(m, s, bytes, !(s->flags & KL_LIVE__SUB_STARTED), err);
+    pthread_mutex_unlock(&m->lock);
+    return rc;
+}
+
+bool kl_live__memory_try_rows(struct kl_live__sub *s, size_t bytes) {
+    struct kl_live__memory *m = memory_of(s);
+    pthread_mutex_lock(&m->lock);
+    bool fits = try_state(m, s, bytes, false);
+    pthread_mutex_unlock(&m->lock);
+    return fits;
+}
+
+void kl_live__memory_drop_state(struct kl_live__sub *s) {
+    struct kl_live__memory *m = memory_of(s);
+    pthread_mutex_lock(&m->lock);
+    drop_state(m, s);
+    if (s->member != NULL) {
+        s->member->sub = NULL;
     }
-    if (rc == KL_OK) {
-        set_result(m, s, bytes);
-        rc = s->memory.is_evicted ? fail_evicted(err) : KL_OK;
+    pthread_mutex_unlock(&m->lock);
+}
+
+static bool is_starting(const struct kl_live__member *member) { return !member->was_started && !member->has_result; }
+
+enum kl_rc kl_live__memory_charge_result(struct kl_live__member *payer, size_t bytes, struct kl_err *err) {
+    struct kl_live__memory *m = payer->hub->live->memory;
+    KL_TRY(kl_live__memory_check_size(payer->hub->live, bytes, err));
+    enum kl_rc rc = KL_OK;
+    pthread_mutex_lock(&m->lock);
+    if (payer->sub != NULL) {
+        rc = charge_state(m, payer->sub, bytes, is_starting(payer), err);
     }
     pthread_mutex_unlock(&m->lock);
     return rc;
 }
 
-size_t kl_live__memory_result_limit(const struct kl_live__group *g) {
-    struct kl_live__memory *m = g->hub->live->memory;
+bool kl_live__memory_try_result(struct kl_live__member *payer, size_t bytes) {
+    struct kl_live__memory *m = payer->hub->live->memory;
+    pthread_mutex_lock(&m->lock);
+    bool fits = payer->sub == NULL || try_state(m, payer->sub, bytes, is_starting(payer));
+    pthread_mutex_unlock(&m->lock);
+    return fits;
+}
+
+void kl_live__memory_set_result(struct kl_live__member *payer, size_t bytes) {
+    struct kl_live__memory *m = payer->hub->live->memory;
+    pthread_mutex_lock(&m->lock);
+    if (payer->sub != NULL) {
+        drop_state(m, payer->sub);
+        set_bytes(m, payer->sub, payer->sub->memory.query_bytes, bytes);
+    }
+    pthread_mutex_unlock(&m->lock);
+}
+
+size_t kl_live__memory_result_limit(const struct kl_live__member *first) {
+    struct kl_live__memory *m = first->hub->live->memory;
     size_t target = percent_of(m->limit, TARGET_PERCENT);
     size_t low = m->ordinary_bytes, high = m->user_limit;
     pthread_mutex_lock(&m->lock);
@@ -383,8 +447,10 @@ size_t kl_live__memory_result_limit(const struct kl_live__group *g) {
 
     /* The result could displace all other subscriptions of its account, so the largest account has the most space. */
     size_t own = 0;
-    for (uint32_t i = 0; i < g->n_subs; i++) {
-        own = KL_MAX(own, kl_live__group_sub(g, i)->memory.tenant->kept);
+    for (const struct kl_live__member *member = first; member != NULL; member = TAILQ_NEXT(member, rerun_link)) {
+        if (member->sub != NULL) {
+            own = KL_MAX(own, member->sub->memory.tenant->kept);
+        }
     }
 
     /* Finds the level that would apply if that account grew without limit. */
@@ -398,39 +464,6 @@ size_t kl_live__memory_result_limit(const struct kl_live__group *g) {
     }
     pthread_mutex_unlock(&m->lock);
     return low < m->user_limit ? low : SIZE_MAX;
-}
-
-void kl_live__memory_charge_pending(struct kl_live__sub *s, size_t bytes) {
-    struct kl_live__memory *m = memory_of(s);
-    pthread_mutex_lock(&m->lock);
-    set_bytes(m, s, s->memory.query_bytes, bytes);
-    pthread_mutex_unlock(&m->lock);
-}
-
-bool kl_live__memory_try_result(struct kl_live__sub *s, size_t bytes) {
-    struct kl_live__memory *m = memory_of(s);
-    pthread_mutex_lock(&m->lock);
-    bool fits = bytes <= s->memory.result_bytes || has_ample_space(m, s->memory.tenant, bytes - s->memory.result_bytes);
-    if (fits) {
-        set_result(m, s, bytes);
-    }
-    pthread_mutex_unlock(&m->lock);
-    return fits;
-}
-
-void kl_live__memory_pass_result(struct kl_live__sub *s, struct kl_live__sub *heir) {
-    struct kl_live__memory *m = memory_of(s);
-    size_t bytes = s->memory.result_bytes; /* only this event loop modifies it */
-    if (bytes == 0) {
-        return;
-    }
-    pthread_mutex_lock(&m->lock);
-    set_bytes(m, s, s->memory.query_bytes, 0);
-    s->memory.first_result_bytes = 0;
-    if (heir != NULL) {
-        set_bytes(m, heir, heir->memory.query_bytes, bytes);
-    }
-    pthread_mutex_unlock(&m->lock);
 }
 
 /* ---- ending subscriptions ---- */

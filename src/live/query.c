@@ -11,6 +11,7 @@
 #include "system/statements.h"
 #include "types/packed.h"
 
+#include <openssl/sha.h>
 #include <stdlib.h>
 
 #define BIND_BYTES ((size_t)4 << 20)
@@ -46,6 +47,18 @@ char *kl_live__query_sharing_obstacle(const struct kl_live__query *q) {
                                                              : obstacle;
 }
 
+/* Each event loop has its own plans. Those with the same cache key and catalog version are interchangeable, because one
+ * cache would return the same plan for them. The digest is cryptographic, because users choose the text. */
+static void set_plan_key(struct kl_live__query *q, struct kl_slice cache_key) {
+    if (!kl_live__query_is_rerun(q) || cache_key.len == 0) {
+        q->plan_key[0] = q->plan->id;
+        return;
+    }
+    uint8_t digest[SHA256_DIGEST_LENGTH];
+    SHA256((const uint8_t *)cache_key.ptr, cache_key.len, digest);
+    memcpy(q->plan_key, digest, sizeof(q->plan_key));
+}
+
 /* Creates a query in a single allocation, with a reference to the plan and copies of the values and of the session
  * fields that it needs. */
 static struct kl_live__query *create_query(const struct kl_bound *b, const struct kl_session *session) {
@@ -74,7 +87,9 @@ static struct kl_live__query *create_query(const struct kl_bound *b, const struc
     q->user_len = (uint8_t)user.len;
     q->claims_len = (uint16_t)claims.len;
     q->plan = b->plan;
+    q->refs = 1;
     kl_plan_ref(q->plan);
+    set_plan_key(q, b->cache_key);
     q->n_vals = (uint16_t)b->n_vals;
     q->role = session->role & 0xf;
     if (kl_live__query_is_rerun(q) && q->plan->query->uses & KL_USES_POLICY_SESSION) {
@@ -86,8 +101,13 @@ static struct kl_live__query *create_query(const struct kl_bound *b, const struc
     return q;
 }
 
+struct kl_live__query *kl_live__query_ref(struct kl_live__query *q) {
+    q->refs++;
+    return q;
+}
+
 void kl_live__query_free(struct kl_live__query *q) {
-    if (q != NULL) {
+    if (q != NULL && --q->refs == 0) {
         kl_plan_unref(q->plan);
         free(q);
     }
@@ -137,8 +157,11 @@ static size_t allocated_bytes(const struct kl_live__query *q) {
 }
 
 struct kl_live__query *kl_live__query_copy(const struct kl_live__query *q) {
-    size_t bytes = allocated_bytes(q);
-    struct kl_live__query *copy = memcpy(kl_xmalloc(bytes), q, bytes);
+    /* Other threads may be modifying the reference count, so it is skipped. */
+    const size_t bytes = allocated_bytes(q), start = offsetof(struct kl_live__query, n_vals);
+    struct kl_live__query *copy = kl_xmalloc(bytes);
+    memcpy((char *)copy + start, (const char *)q + start, bytes - start);
+    copy->refs = 1;
     kl_vals_pack(q->vals, q->n_vals, copy->vals);
     kl_plan_ref(copy->plan);
     return copy;
@@ -196,7 +219,7 @@ void kl_live__query_text(const struct kl_live__query *q, struct kl_buf *out) {
 }
 
 uint32_t kl_live__query_hash(const struct kl_live__query *q) {
-    uint64_t hash = q->plan->id;
+    uint64_t hash = q->plan_key[0] * 0x9E3779B97F4A7C15u;
     for (size_t i = 0; i < q->n_vals; i++) {
         hash = (hash ^ (q->vals[i].null ? 0 : kl_val_hash(&q->vals[i]))) * 0x9E3779B97F4A7C15u;
     }
@@ -204,8 +227,13 @@ uint32_t kl_live__query_hash(const struct kl_live__query *q) {
     return (uint32_t)(hash >> 32);
 }
 
+static bool have_same_plan(const struct kl_live__query *a, const struct kl_live__query *b) {
+    return memcmp(a->plan_key, b->plan_key, sizeof(a->plan_key)) == 0 &&
+           a->plan->catalog_version == b->plan->catalog_version;
+}
+
 bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__query *b) {
-    if (a->plan != b->plan || a->n_vals != b->n_vals || a->has_viewers != b->has_viewers ||
+    if (!have_same_plan(a, b) || a->n_vals != b->n_vals || a->has_viewers != b->has_viewers ||
         a->sends_deltas != b->sends_deltas || a->by_agent != b->by_agent || a->operations != b->operations ||
         a->omits_policies != b->omits_policies || a->is_unindexed != b->is_unindexed ||
         !kl_slice_eq(query_delegate(a), query_delegate(b))) {

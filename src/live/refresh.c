@@ -165,10 +165,6 @@ static enum kl_rc admit_viewers(struct run *r) {
         if (v->admission == NULL || !kl_admission_renew(v->admission, &r->delta)) {
             KL_TRY(admit_viewer(r, v, &spent));
         }
-        if (v->admission == NULL && v->was_admitted && f->previous == NULL) {
-            f->previous = kl_live__result_copy(f->result);
-        }
-        v->was_admitted |= v->admission != NULL;
         newest = newest == NULL && v->admission != NULL ? v : newest;
     }
 
@@ -228,10 +224,11 @@ static const char *failure_reason(enum kl_rc rc) {
 /* Asserts that a complete run has the same rows as the maintained result. */
 static void check_result(struct run *r) {
     struct kl_live__refresh *f = r->refresh;
-    struct kl_live__result *expected = kl_live__result_new(f->live->options.max_result_bytes);
+    struct kl_live__result *expected = kl_live__result_new(f->live->options.max_result_bytes, NULL);
     if (compute_rows(r, expected, NULL) == KL_OK) {
         kl_live__result_adopt(expected);
-        KL_ASSERT(kl_live__result_digest(expected) == kl_live__result_digest(f->result));
+        uint64_t digest = kl_live__rows_digest(kl_live__result_rows(f->result));
+        KL_ASSERT(kl_live__rows_digest(kl_live__result_rows(expected)) == digest);
     }
     kl_live__result_free(expected);
 }
@@ -340,7 +337,8 @@ void kl_live__refresh(struct kl_live__refresh *f) {
     kl_reads_deinit(&r.reads);
     f->run_us = (kl_clock_mono_ns() - f->began_ns) / 1000;
     if (f->rc != KL_E_END && f->rc != KL_E_STALE_PLAN) {
-        kl_live__query_record(f->live, f->query, f->run_us, kl_live__result_count(f->result), f->rc);
+        const struct kl_live__rows *rows = kl_live__result_rows(f->result);
+        kl_live__query_record(f->live, f->query, f->run_us, rows != NULL ? rows->n : 0, f->rc);
     }
 }
 
@@ -356,6 +354,5 @@ void kl_live__refresh_deinit(struct kl_live__refresh *f) {
     kl_maintained_free(f->maintained);
     kl_live__frames_deinit(&f->changes);
     kl_live__result_free(f->result);
-    kl_live__result_free(f->previous);
     kl_live__watches_free(&f->watches);
 }

@@ -1,11 +1,21 @@
-/* Brings the result of a re-run query up to date. rerun.c schedules that, and delivers the outcome.
+/* Brings the result of a re-run query up to date. rerun.c schedules that, and sends the outcome to its members.
  *
- * The struct belongs to the query pool during kl_live__refresh, and to the query's event loop otherwise. */
+ * The struct belongs to the query pool during kl_live__refresh, and to the query's result loop otherwise. */
 #ifndef KL_LIVE_REFRESH_H
 #define KL_LIVE_REFRESH_H
 
 #include "live/registry.h"
 #include "live/result.h"
+
+/* A member of a result that several users share under policies. The result owns it. */
+struct kl_live__viewer {
+    struct kl_live__viewer *next;
+    struct kl_live__query *query; /* the member's own query, which provides its session; counted reference */
+    bool is_subscribed;           /* result loop only */
+    /* NULL unless the policies admitted the user in the latest run; owned. It belongs to the query pool during a run
+     * that includes the viewer. */
+    struct kl_admission *admission;
+};
 
 struct kl_live__refresh {
     /* Input. */
@@ -32,8 +42,6 @@ struct kl_live__refresh {
     bool renewed;                   /* no differences are available, so all subscribers receive the whole result */
     bool was_complete;              /* the whole result was read from storage */
     const char *fallback_reason;    /* static; set if `maintained` is NULL */
-    /* The previous result if a viewer has lost its admission, and otherwise NULL. The caller frees it. */
-    struct kl_live__result *previous;
     int64_t seq, began_ns, run_us;
     int64_t until_change_us; /* microseconds until the passage of time changes the result; see struct kl_eval */
 };

@@ -134,12 +134,13 @@ struct kl_live__reads {
 struct kl_live__watch {
     struct kl_shard_call call; /* request to the writer thread to begin, update or end the watch */
     struct kl_task reply;
-    struct kl_live__group *group;
+    struct kl_live__hub *hub; /* of the result loop */
+    struct kl_live__rerun *rerun;
     uint32_t table_id;
     struct kl_slice user;
     struct kl_live__partition *part;     /* writer thread: the watched partition */
     struct kl_live__watch *next, **link; /* writer thread: links in part->watches */
-    uint64_t commit_no;                  /* writer thread: latest commit of which the event loop was notified */
+    uint64_t commit_no;                  /* writer thread: latest commit of which the result loop was notified */
     uint64_t closed_no;                  /* writer thread: latest commit during which `queue` was closed */
     struct kl_live__change_queue queue;
     struct kl_live__reads reads;  /* key ranges that are currently watched */
@@ -161,22 +162,22 @@ void kl_live__watches_columns(const struct kl_live__partition *p, uint32_t versi
 /* Invalidates all re-run queries that watch the partition, and closes their queues. */
 void kl_live__watches_notify_all(struct kl_live__registry *r, struct kl_live__partition *p);
 
-/* ---- the watches of one re-run query (rerun_watches.c); used by the event loop, or by the query pool during a run
- * ---- */
+/* ---- the watches of one re-run query (rerun_watches.c); on the result loop, or in the pool during a run ---- */
 struct kl_live__watches {
     struct kl_live__watch *at; /* one watch for each partition that the query may read */
     uint32_t n;
 };
-/* Creates a watch on the whole of each partition that the group's query may read. Like the next two functions, this
- * only prepares a request, which kl_live__watches_post sends to the writer threads. */
-void kl_live__watches_begin(struct kl_live__watches *x, struct kl_live__group *g);
+/* Creates a watch on the whole of each partition that `q` may read. The watches borrow `q`. Like the next two
+ * functions, this only prepares a request, which kl_live__watches_post sends to the writer threads. */
+void kl_live__watches_begin(
+    struct kl_live__watches *x, struct kl_live__hub *h, struct kl_live__rerun *r, const struct kl_live__query *q);
 /* Prepares the watches to cover `reads`, the read set of a run that started at `began_ns`. Calls kl_reads_finish on
  * `reads`. */
 void kl_live__watches_update(struct kl_live__watches *x, struct kl_reads *reads, int64_t began_ns);
 /* Prepares the removal of all watches. */
 void kl_live__watches_end(struct kl_live__watches *x);
-/* Sends the prepared watch requests to the writer threads and returns their number. Runs on the event loop. Each
- * request holds a reference to the subscription group, which `replied` must release. */
+/* Sends the prepared watch requests to the writer threads and returns their number. `replied` runs on the result
+ * loop once for each, unless the engine has stopped. */
 uint32_t kl_live__watches_post(struct kl_live__watches *x, void (*replied)(struct kl_task *reply));
 /* Returns true if `q` reads exactly the partitions that `x` watches. */
 bool kl_live__watches_same_partitions(

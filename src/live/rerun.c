@@ -1,95 +1,94 @@
-/* Schedules the runs of re-run queries, such as those with LIMIT, aggregates or joins, and delivers their results.
- * refresh.c performs a run.
+/* Maintains the results of re-run queries, such as those with LIMIT, aggregates or joins. Everything here runs on a
+ * result loop (rerun.h), except run_query. refresh.c performs a run, and rerun_delivery.c sends its outcome.
  *
- * The query runs again after a commit changes rows that it has read, at most once every reevaluate_min_interval_ms. Its
- * subscribers receive the differences from the previous result. Equal queries on one event loop share a group, its runs
- * and its result, even across users if the result does not depend on the user.
+ * The query runs again after a commit changes rows that it has read. Its members receive the differences from the
+ * previous result. Equal queries share one result on all event loops, even across users if it does not depend on the
+ * user. It lasts until its last member has left.
  *
- * A cheap update of a maintained result may run early, so that a quick reply is not delayed. It borrows a later
- * interval, so continuous writes cause no additional runs.
- *
- * Users also share a group if policies only admit or exclude each of them. A new subscriber is first tested in a group
- * of its own, so that an outsider neither causes nor waits for the members' runs. A subscriber that is not admitted
- * moves to an unshared group, with a copy of the last result that it was allowed to see. All subscribers move if a run
- * fails, because the error may quote a row of the user in whose session it ran.
+ * Users also share a result if policies only admit or exclude each of them. A new viewer is first tested alone, so that
+ * an outsider neither causes nor waits for the others' runs. A viewer that a run does not admit is excluded before the
+ * update of that run is sent. All viewers are excluded if a run fails, because the error may quote a row of the user in
+ * whose session it ran.
  *
  * Whole partitions are watched until the first run has ended. After each run, the read set is sent to the writer
  * threads if it has changed (rerun_watches.c), and the next run waits for their replies.
  *
  *     IDLE --invalidated--> DELAYED (too soon) --> QUEUED (rerun_scheduler) --> RUNNING in the query pool
  *       ^                                                                       |
- *       +------ differences to LIVE subscribers, the whole result to others <---+
+ *       +----------------------- an update to each member <---------------------+
  *
  * A writer thread reports a commit after it has become visible, and a run takes its snapshot after it has started. A
  * run that starts after the notification therefore includes the change, so `dirty` is cleared when a run starts. A
- * subscription that joins during a run waits for the next one, because the current run may lack a change whose commit
- * its client has already seen.
+ * member that joins during a run waits for the next one, because the current run may lack a change whose commit its
+ * client has already seen.
+ *
+ * Runs are reevaluate_min_interval_ms apart, unless spare time permits an early one; see reserve_early_run.
  *
  * A query that reads the clock also runs when time may have changed its result. If time can only remove rows, it runs
- * when the first row expires; otherwise it runs every second. A query also runs to renew the links of file_url().
- *
- * A result has no history. A subscriber whose output queue was full, or that resumes with `from`, receives the whole
- * result again ("resync"). A whole result is encoded only when its subscriber has space for it (account.c). Until then,
- * the subscription is BEHIND, and the runs continue for the others.
- *
- * Each pending timer, queue entry, run and writer reply has a hold on the group. */
+ * when the first row expires; otherwise it runs every second. A query also runs to renew the links of file_url(). */
+#include "live/rerun.h"
 #include "base/fault.h"
+#include "live/member.h"
 #include "live/memory.h"
 #include "live/refresh.h"
 #include "storage/writer/closed_tables.h"
 
+#define NS_PER_MS INT64_C(1000000)
 #define ENCODED_SHARES 3 /* an encoded result may use a third of its user's memory limit */
 #define RESUME_MS 500    /* interval between attempts to maintain the results that have lacked memory */
 #define CLOCK_MS 1000
 /* Maximum delay of the timer that reruns a time-dependent query. Predicted times are inexact because months differ in
  * length. */
 #define CLOCK_MAX_MS (60 * 1000)
-/* Maximum size of a result that an event loop copies for a viewer. Above it, the viewer receives a resync instead. */
-#define COPY_BYTES_MAX ((size_t)256 << 10)
-/* The same limit for new parameters. It is higher, because a subscription makes only one copy per run. */
-#define REPLACE_BYTES_MAX ((size_t)8 << 20)
-#define EARLY_RUNS_MAX 4 /* number of intervals that a result may borrow */
-#define CHEAP_US 1000    /* an update is cheap if computing and delivering it takes less time */
-#define DELIVERY_US 10   /* estimated time to write an update to one subscriber's socket */
+#define EARLY_PARTS 4             /* the early runs of a result, and those of a user, get this fraction of a core */
+#define BURST_NS (20 * NS_PER_MS) /* idle time that they can save up */
+#define DELIVERY_NS 10000         /* estimated time to write an update to one socket, besides a nanosecond per byte */
 
 /* The fallback reason of a result whose maintained state the memory budget has rejected. It is compared by address. */
 static const char over_budget[] = "exceeds the memory budget";
 
 enum run_state { IDLE, DELAYED, QUEUED, RUNNING };
 struct kl_live__rerun {
-    struct kl_live__group *group;
-    void (*altered)(struct kl_live__sub *s, int64_t seq);
-    uint32_t n_pending;    /* number of watch requests to which a writer thread has not replied yet */
-    enum run_state state;  /* modified only by set_run_state */
-    bool dirty;            /* data that the query reads has changed since the last run started */
-    bool closed;           /* the group accepts no new subscribers */
-    int64_t sent_began_ns; /* start time (began_ns) of the last completed run of the query */
-    int64_t ran_ms;        /* monotonic time at which the last run started */
-    int64_t repaid_ms;     /* monotonic time at which one interval will have elapsed for every run */
-    bool is_cheap;         /* the last run suggests that the next one is a cheap update */
+    struct kl_live__map_link link; /* entry in host->reruns */
+    struct kl_live__result_loop *host;
+    struct kl_live__query *query; /* that of the first member, by which equal ones find the result; counted reference */
+    struct kl_live__query *rebound; /* the query bound to a newer catalog, which runs in its place; may be NULL */
+    TAILQ_HEAD(member_list, kl_live__member) members; /* the first one is charged for the result */
+    size_t n_members;
+    struct kl_live__viewer *viewers; /* newest first; owned. During a run, the list only grows at its head. */
+    uint32_t holds;                  /* one for each member, timer, queue entry, run and pending watch request */
+    uint32_t n_pending;              /* number of watch requests to which a writer thread has not replied yet */
+    enum run_state state;            /* modified only by set_run_state */
+    bool dirty;                      /* data that the query reads has changed since the last run started */
+    bool is_closed;                  /* it accepts no new members */
+    bool is_unwatching;              /* it is unused, and waits for the writer threads to remove its watches */
+    bool is_over_budget;             /* it is counted in hub->n_over_budget */
+
+    int64_t due_ns;        /* monotonic time at which the minimum interval ends, or 0 */
+    int64_t paid_until_ns; /* monotonic time up to which its early runs have used their budget */
+    int64_t cost_ns;       /* CPU time to compute and deliver the last update; the query pool sets it during a run */
     struct kl_delayed timer;
     struct kl_delayed clock;   /* timer that fires when the passage of time may have changed the query's result */
     bool ticking;              /* the `clock` timer is set */
     struct kl_live__turn turn; /* entry in the fair queue, while the state is QUEUED or RUNNING */
-    /* the query bound to a newer catalog, which runs in place of group->query; may be NULL */
-    struct kl_live__query *rebound;
-    size_t wanted_bytes;                  /* size with the maintained state, if the budget has rejected that; or 0 */
-    uint32_t next_payer;                  /* position of the subscriber that is asked next to pay for wanted_bytes */
-    struct kl_live__viewer *viewers;      /* newest first; owned. During a run, the list only grows at its head. */
-    const char *method, *fallback_reason; /* for system.live; modified under hub->lock */
-    char *unshared_reason;                /* for system.live; owned and constant; may be NULL */
+
+    struct kl_live__update *update; /* the last one that was sent; counted reference, or NULL */
+    int64_t sent_began_ns;          /* start time of the last run that has succeeded */
+    size_t charged_bytes;           /* the first member's charge */
+    size_t wanted_bytes;            /* size with the maintained state, if the budget has rejected that; or 0 */
+    size_t next_payer;              /* position of the member that is asked next to pay for wanted_bytes */
     struct kl_live__refresh run;
 };
 
 static void schedule_run(struct kl_live__rerun *r);
-static void begin_rerun(struct kl_live__group *g);
 static void start_sharing(struct kl_live__rerun *r);
 static void set_clock(struct kl_live__rerun *r);
+static void release(struct kl_live__rerun *r);
 
 static void set_run_state(struct kl_live__rerun *r, enum run_state to) {
     static const uint8_t allowed[] = {
         [IDLE] = 1 << DELAYED | 1 << QUEUED,
-        [DELAYED] = 1 << IDLE,
+        [DELAYED] = 1 << IDLE | 1 << QUEUED,
         [QUEUED] = 1 << IDLE | 1 << RUNNING,
         [RUNNING] = 1 << IDLE,
     };
@@ -98,95 +97,111 @@ static void set_run_state(struct kl_live__rerun *r, enum run_state to) {
 }
 
 static const struct kl_live__query *query_of(const struct kl_live__rerun *r) {
-    return r->rebound != NULL ? r->rebound : r->group->query;
+    return r->rebound != NULL ? r->rebound : r->query;
 }
 
-/* ---- sending the whole result ---- */
+static struct kl_loop *loop_of(const struct kl_live__rerun *r) { return r->host->hub->loop; }
 
-static void send_ack(struct kl_live__rerun *r, struct kl_live__sub *s, struct kl_live__ack ack) {
-    ack.plan = query_of(r)->plan;
-    ack.cols = kl_live__result_cols(r->run.result, &ack.n_cols);
-    ack.order = kl_live__result_order(r->run.result, &ack.n_order);
-    kl_live__sub_send_ack(s, &ack);
-}
+/* ---- members ---- */
 
-/* Sends the contents of `rows` as a batch and empties the buffer. The first batch is preceded by an acknowledgement
- * with the same status. If rows follow, the acknowledgement has no _seq, because the client cannot resume from it
- * yet. */
-static void send_batch(
-    struct kl_live__rerun *r, struct kl_live__sub *s, bool resync, struct kl_buf *rows, struct kl_live__batch *b) {
-    struct kl_buf *text = &r->group->hub->text;
-    if (b->num == 0) {
-        send_ack(r, s,
-            (struct kl_live__ack){
-                .loading = b->has_more, .resync = resync, .last_seq = rows->len > 0 ? 0 : b->last_seq});
+/* Frees the memory of a result without members, because no user is charged for it any longer, and a queued run can
+ * hold it for long. During a run, the query pool owns that memory, and the end of the run releases the last hold. */
+static void abandon(struct kl_live__rerun *r) {
+    r->is_closed = true;
+    if (r->ticking) {
+        r->ticking = false;
+        kl_loop_cancel(loop_of(r), &r->clock);
+        release(r);
     }
-    kl_buf_clear(text);
-    kl_live__encode_batch(text, kl_live__sub_id(s), kl_buf_view(rows), b);
-    kl_live__output_append(s->client, rows->failed ? NULL : kl_live__frame_of(text), false);
-    kl_live__output_count_work(s->client, text->len);
-    kl_buf_clear(rows);
-    b->num++;
+    kl_live__update_unref(r->update);
+    r->update = NULL;
+    if (r->state != RUNNING) {
+        kl_maintained_free(r->run.maintained);
+        r->run.maintained = NULL;
+        kl_live__result_free(r->run.result);
+        r->run.result = NULL;
+    }
 }
 
-/* Sends the rows of the result to a subscriber in batches. The last_rows option applies only to the initial result, not
- * to a resync. */
-static void send_rows(struct kl_live__rerun *r, struct kl_live__sub *s, bool resync) {
-    size_t n = kl_live__result_count(r->run.result), max_rows = (size_t)kl_live__sub_batch_size(s), in_batch = 0;
-    struct kl_live__batch b = {.has_more = true, .last_seq = r->run.seq};
-    struct kl_buf rows;
-    int64_t first_seq = 0;
-    size_t n_sent = 0;
-    if (!resync && s->options != NULL && s->options->from < 0 && s->options->last_rows >= 0) {
-        first_seq = kl_live__result_newest_from(r->run.result, (size_t)s->options->last_rows);
+/* Removes a member, and passes its charge to the next one. This may free the result, unless the caller holds it. */
+static void remove_member(struct kl_live__rerun *r, struct kl_live__member *m) {
+    bool was_charged = TAILQ_FIRST(&r->members) == m;
+    TAILQ_REMOVE(&r->members, m, rerun_link);
+    r->n_members--;
+    m->rerun = NULL;
+    if (m->viewer != NULL) {
+        m->viewer->is_subscribed = false;
+        m->viewer = NULL;
     }
-    kl_buf_init(&rows, 0);
-    for (size_t i = 0; i < n; i++) {
-        if (first_seq > 0 && kl_live__result_seq(r->run.result, i) < first_seq) {
+
+    if (was_charged) {
+        kl_live__memory_set_result(m, 0);
+    }
+    if (r->n_members == 0) {
+        abandon(r);
+    } else if (was_charged) {
+        kl_live__memory_set_result(TAILQ_FIRST(&r->members), r->charged_bytes);
+    }
+    release(r);
+}
+
+/* Removes a member, and reports the outcome to it. The caller holds the result. */
+static void end_member(struct kl_live__member *m, enum kl_live__outcome outcome, const char *code, struct kl_err *err) {
+    remove_member(m->rerun, m);
+    kl_live__member_end(m, outcome, code, err);
+}
+
+/* Does the same for all members. It starts with the last one, so that the charge is never passed on. */
+static void end_members(struct kl_live__rerun *r, enum kl_live__outcome outcome, const char *code, struct kl_err *err) {
+    while (r->n_members > 0) {
+        end_member(TAILQ_LAST(&r->members, member_list), outcome, code, err);
+    }
+}
+
+/* Frees the viewers whose members have left. A run reads the list, so none may be in progress. */
+static void remove_former_viewers(struct kl_live__rerun *r) {
+    for (struct kl_live__viewer **link = &r->viewers, *v; (v = *link) != NULL;) {
+        if (v->is_subscribed) {
+            link = &v->next;
             continue;
         }
-        if (in_batch == max_rows || rows.len >= KL_LIVE__BATCH_BYTES) {
-            send_batch(r, s, resync, &rows, &b);
-            in_batch = 0;
+        if (r->run.runner == v) {
+            r->run.runner = NULL;
         }
-        kl_buf_puts(&rows, in_batch++ > 0 ? "," : "");
-        kl_live__result_row(r->run.result, i, &rows);
-        n_sent++;
+        *link = v->next;
+        kl_admission_free(v->admission);
+        kl_live__query_free(v->query);
+        free(v);
     }
-    b.has_more = false;
-    send_batch(r, s, resync, &rows, &b);
-    kl_count(&s->rows, n_sent);
-    kl_buf_deinit(&rows);
+    r->run.viewers = r->viewers;
 }
 
-/* Sends the whole result and makes the subscription LIVE, or leaves it BEHIND if the result must wait for space. */
-static void send_result(struct kl_live__rerun *r, struct kl_live__sub *s) {
-    bool started = s->flags & KL_LIVE__SUB_STARTED, has_rows = s->snapshot || started;
-    bool resync = started || (s->options != NULL && s->options->from > 0);
-    if (has_rows && !kl_live__output_await(s->client, kl_live__result_json_bytes(r->run.result))) {
-        if (s->state != KL_LIVE__BEHIND) {
-            kl_live__sub_set_state(s, KL_LIVE__BEHIND);
+/* Excludes the viewers that the latest run has tested, but not admitted. */
+static void exclude_viewers(struct kl_live__rerun *r) {
+    for (struct kl_live__member *m = TAILQ_FIRST(&r->members), *next; m != NULL; m = next) {
+        next = TAILQ_NEXT(m, rerun_link);
+        if (m->viewer != NULL && !m->awaits_next_run && m->viewer->admission == NULL) {
+            end_member(m, KL_LIVE__EXCLUDED, NULL, NULL);
         }
+    }
+}
+
+/* Responds to the member's request for a confirmation if nothing is left to send: either no change is waiting for a
+ * run, or the last run began after the request. */
+static void confirm_if_current(const struct kl_live__rerun *r, struct kl_live__member *m) {
+    if (!m->awaits_confirmation || !m->has_result) {
         return;
     }
-
-    if (has_rows) {
-        send_rows(r, s, resync);
-    } else {
-        send_ack(r, s, (struct kl_live__ack){.resync = resync, .last_seq = r->run.seq});
+    bool is_current = !r->dirty && r->state == IDLE && r->n_pending == 0;
+    if (is_current || r->sent_began_ns > m->asked_ns) {
+        m->awaits_confirmation = false;
+        kl_live__member_confirm(m);
     }
-    if (resync) {
-        kl_count(&r->group->hub->resyncs, 1);
-    }
-    s->flags |= KL_LIVE__SUB_STARTED;
-    s->cursor = r->run.seq;
-    kl_live__sub_set_state(s, KL_LIVE__LIVE);
 }
 
-void kl_live__rerun_catch_up(struct kl_live__sub *s) {
-    struct kl_live__rerun *r = s->group->rerun;
-    if (r->state != RUNNING) { /* while the query is running, the result is sent when the run ends */
-        send_result(r, s);
+static void confirm_members(const struct kl_live__rerun *r) {
+    for (struct kl_live__member *m = TAILQ_FIRST(&r->members); m != NULL; m = TAILQ_NEXT(m, rerun_link)) {
+        confirm_if_current(r, m);
     }
 }
 
@@ -197,13 +212,14 @@ static size_t retained_bytes(const struct kl_live__rerun *r) {
 }
 
 /* Charges the result to `payer`, and discards its maintained state if there is no ample space for that. */
-static enum kl_rc charge_payer(struct kl_live__rerun *r, struct kl_live__sub *payer, struct kl_err *err) {
+static enum kl_rc charge_payer(struct kl_live__rerun *r, struct kl_live__member *payer, struct kl_err *err) {
     /* Long column names can make the encoded result much larger than the stored one, and it is queued as a whole. */
-    size_t json_bytes = ENCODED_SHARES * kl_live__result_json_bytes(r->run.result);
-    KL_TRY(kl_live__memory_check_size(r->group->hub->live, json_bytes, err));
+    size_t json_bytes = ENCODED_SHARES * kl_live__rows_json_bytes(kl_live__result_rows(r->run.result));
+    KL_TRY(kl_live__memory_check_size(r->run.live, json_bytes, err));
 
     size_t bytes = retained_bytes(r);
     if (r->run.maintained != NULL && kl_live__memory_try_result(payer, bytes)) {
+        r->charged_bytes = bytes;
         r->wanted_bytes = 0;
         return KL_OK;
     }
@@ -213,346 +229,105 @@ static enum kl_rc charge_payer(struct kl_live__rerun *r, struct kl_live__sub *pa
     } else if (r->run.fallback_reason != over_budget) {
         r->wanted_bytes = 0;
     }
-    return kl_live__memory_charge_result(payer, retained_bytes(r), err);
+
+    bytes = retained_bytes(r);
+    KL_TRY(kl_live__memory_charge_result(payer, bytes, err));
+    r->charged_bytes = bytes;
+    return KL_OK;
 }
 
-/* Charges the result's memory to the group's first member. If that fails, only this subscription ends and the next one
- * takes its place, so that one user cannot end the subscriptions of others. */
+/* Charges the result's memory to the first member. If that fails, only this subscription ends and the next one takes
+ * its place, so that one user cannot end the subscriptions of others. */
 static void charge_result(struct kl_live__rerun *r) {
-    while (r->group->n_subs > 0) {
-        struct kl_live__sub *payer = kl_live__group_sub(r->group, 0);
+    while (r->n_members > 0) {
+        struct kl_live__member *payer = TAILQ_FIRST(&r->members);
         struct kl_err err;
         kl_err_clear(&err);
         if (charge_payer(r, payer, &err) == KL_OK) {
             return;
         }
-        kl_live__memory_pass_result(payer, NULL);
-        kl_live__sub_fail(payer, &err);
+        r->charged_bytes = 0; /* the next member is tested before it is charged */
+        end_member(payer, KL_LIVE__FAILED, kl_live__error_code(err.rc), &err);
     }
 }
 
-/* Charges the result to the next subscriber in turn, if that user has space for its maintained state. Otherwise, one
+/* Charges the result to another user's member in turn, if that user has space for its maintained state. Otherwise, one
  * user without memory would slow down all others. */
 static bool change_payer(struct kl_live__rerun *r) {
-    struct kl_live__group *g = r->group;
-    struct kl_live__sub *payer = kl_live__group_sub(g, 0);
-    for (uint32_t i = 0; i < g->n_subs; i++) {
-        struct kl_live__sub *s = kl_live__group_sub(g, r->next_payer++ % g->n_subs);
-        if (s->memory.tenant == payer->memory.tenant) {
-            continue;
-        }
-        if (!kl_live__memory_try_result(s, r->wanted_bytes)) {
-            return false;
-        }
-        kl_live__memory_pass_result(payer, NULL);
-        kl_live__group_set_first(g, s);
-        return true;
+    struct kl_live__member *payer = TAILQ_FIRST(&r->members), *m = payer;
+    size_t position = 0;
+    while (m != NULL && (position < r->next_payer || m->queue == payer->queue)) {
+        m = TAILQ_NEXT(m, rerun_link);
+        position++;
     }
-    return false;
+    r->next_payer = m != NULL ? position + 1 : 0;
+    if (m == NULL || !kl_live__memory_try_result(m, r->wanted_bytes)) {
+        return false;
+    }
+
+    kl_live__memory_set_result(payer, 0);
+    TAILQ_REMOVE(&r->members, m, rerun_link);
+    TAILQ_INSERT_HEAD(&r->members, m, rerun_link);
+    return true;
 }
 
 /* Maintains a result again if the budget now has space for its state. The space is reserved before the run, so that
  * the waiting results do not all compete for it. */
 static void resume_maintenance(struct kl_live__rerun *r) {
-    if (!kl_live__memory_try_result(kl_live__group_sub(r->group, 0), r->wanted_bytes) && !change_payer(r)) {
+    if (!kl_live__memory_try_result(TAILQ_FIRST(&r->members), r->wanted_bytes) && !change_payer(r)) {
         return;
     }
+    r->charged_bytes = r->wanted_bytes;
     r->wanted_bytes = 0;
     r->run.n_paused_runs = 0;
-    r->dirty = true;
-    schedule_run(r);
+    kl_live__rerun_invalidate(r);
 }
 
-/* ---- viewers ---- */
-
-static void remove_former_viewers(struct kl_live__rerun *r) {
-    for (struct kl_live__viewer **link = &r->viewers, *v; (v = *link) != NULL;) {
-        if (v->is_subscribed) {
-            link = &v->next;
-            continue;
-        }
-        r->run.runner = r->run.runner == v ? NULL : r->run.runner;
-        *link = v->next;
-        kl_admission_free(v->admission);
-        kl_live__query_free(v->query);
-        free(v);
-    }
-    r->run.viewers = r->viewers;
-}
-
-/* Moves a viewer's subscription, or one with a next_query, to a new group that it does not share. `visible` is the last
- * result for which it was admitted, or NULL. */
-static void separate_sub(struct kl_live__rerun *r, struct kl_live__sub *s, const struct kl_live__result *visible) {
-    struct kl_live__query *q = s->next_query != NULL ? s->next_query : kl_live__query_copy(s->viewer->query);
-    size_t max_bytes = s->next_query != NULL ? REPLACE_BYTES_MAX : COPY_BYTES_MAX;
-    s->next_query = NULL;
-    q->has_viewers = false;
-
-    /* The copy comes first, because the group frees its result when its last member leaves. */
-    struct kl_live__result *copy = NULL;
-    if (s->state == KL_LIVE__LIVE && visible != NULL && kl_live__result_bytes(visible) <= max_bytes) {
-        copy = kl_live__result_copy(visible);
-    }
-    kl_live__group_leave(r->group, s);
-    kl_live__sub_set_group(s, kl_live__group_new(s, q));
-    begin_rerun(s->group);
-    kl_live__group_enter(s->group, s);
-    s->flags &= (uint8_t)~KL_LIVE__SUB_NEXT_RUN;
-
-    struct kl_live__rerun *own = s->group->rerun;
-    if (copy != NULL && kl_live__memory_try_result(s, kl_live__result_bytes(copy))) {
-        kl_live__result_free(own->run.result);
-        own->run.result = copy;
-    } else {
-        kl_live__result_free(copy);
-        kl_live__memory_charge_pending(s, retained_bytes(own));
-        kl_live__sub_set_state(s, KL_LIVE__JOINING);
-    }
-    own->altered = r->altered;
-    own->dirty = true;
-    schedule_run(own);
-}
-
-/* Separates the viewers that the latest run has not admitted, or all viewers if `all` is set after a failed run. */
-static void separate_viewers(struct kl_live__rerun *r, bool all) {
-    for (uint32_t i = r->group->n_subs; i > 0; i--) {
-        struct kl_live__sub *s = kl_live__group_sub(r->group, i - 1);
-        if (s->viewer != NULL && (all || (s->viewer->admission == NULL && !(s->flags & KL_LIVE__SUB_NEXT_RUN)))) {
-            separate_sub(r, s, all ? r->run.result : r->run.previous);
-        }
-    }
-}
-
-/* ---- new parameters ---- */
-
-void kl_live__rerun_replace(struct kl_live__sub *s, struct kl_live__query *q) {
-    struct kl_live__group *g = s->group;
-    kl_live__query_free(s->next_query);
-    s->next_query = q;
-
-    /* During a run, the query pool owns the result. Waiting for the group's first run coalesces a burst of requests,
-     * each of which would otherwise copy the result on the event loop. Like any new query, the replacement does not
-     * wait for the minimum interval. */
-    if (g->rerun->state != RUNNING && g->rerun->sent_began_ns != 0) {
-        kl_live__group_hold(g);
-        separate_sub(g->rerun, s, g->rerun->run.result);
-        kl_live__group_unhold(g);
-    }
-}
-
-/* Performs the replacements that have waited for the end of a run. `visible` is the result that the subscribers have
- * received, or NULL if they need a resync. */
-static void replace_queries(struct kl_live__rerun *r, const struct kl_live__result *visible) {
-    for (uint32_t i = r->group->n_subs; i > 0; i--) {
-        struct kl_live__sub *s = kl_live__group_sub(r->group, i - 1);
-        if (s->next_query != NULL) {
-            separate_sub(r, s, visible);
-        }
-    }
-}
-
-/* ---- after a run ---- */
-
-static void publish_method(struct kl_live__rerun *r) {
-    const char *method = r->run.maintained != NULL ? kl_maintained_method(r->run.maintained) : "complete";
-    if (method != r->method || r->run.fallback_reason != r->fallback_reason) {
-        int change = (r->run.fallback_reason == over_budget) - (r->fallback_reason == over_budget);
-        kl_count(&r->group->hub->n_over_budget, (uint64_t)change);
-        pthread_mutex_lock(&r->group->hub->lock);
-        r->method = method;
-        r->fallback_reason = r->run.fallback_reason;
-        pthread_mutex_unlock(&r->group->hub->lock);
-    }
-}
-
-const char *kl_live__rerun_method(const struct kl_live__group *g, const char **ret_reason) {
-    *ret_reason = g->rerun != NULL ? g->rerun->fallback_reason : NULL;
-    return g->rerun != NULL ? g->rerun->method : NULL;
-}
-
-const char *kl_live__unshared_reason(const struct kl_live__group *g) {
-    if (!kl_live__query_is_rerun(g->query)) {
-        return g->query->user_len > 0 || g->policy_sets != NULL ? "is a filter that depends on the user" : NULL;
-    }
-    return g->rerun != NULL ? g->rerun->unshared_reason : NULL;
-}
-
-/* Sends the differences of the latest run to a subscriber. If its output queue fills up, the subscription falls
- * behind. */
-static void send_changes(struct kl_live__rerun *r, struct kl_live__sub *s) {
-    struct kl_live__hub *h = r->group->hub;
-    for (size_t i = 0; i < r->run.changes.n; i++) {
-        const struct kl_slice id = kl_live__sub_id(s), event = kl_frame_json(r->run.changes.at[i].frame);
-        struct kl_frame *f = NULL;
-        if (!kl_live__output_is_full(s->client, kl_live__change_bytes(id, event))) {
-            kl_buf_clear(&h->text);
-            kl_live__encode_change(&h->text, s, event, i + 1 < r->run.changes.n);
-            kl_live__output_count_work(s->client, h->text.len);
-            f = kl_live__frame_of(&h->text);
-        }
-        if (f == NULL) {
-            kl_live__sub_set_state(s, KL_LIVE__BEHIND);
-            kl_count(&h->to_catch_up, 1);
-            return;
-        }
-        kl_live__sub_send(s, f);
-    }
-    s->cursor = r->run.seq;
-    if (s->client->syncs != NULL) {
-        kl_live__hub_wake(h, s->client);
-    }
-}
-
-/* Delivers a completed run. LIVE subscribers receive the differences, and new or lagging subscribers receive the whole
- * result. */
-static void notify_subscribers(struct kl_live__rerun *r) {
-    struct kl_live__group *g = r->group;
-    r->sent_began_ns = r->run.began_ns;
-    for (uint32_t i = 0; i < g->n_subs; i++) {
-        struct kl_live__sub *s = kl_live__group_sub(g, i);
-        kl_count(&s->run_us, (uint64_t)r->run.run_us / g->n_subs);
-        s->runs++;
-        s->complete_runs += r->run.was_complete;
-        if (s->flags & KL_LIVE__SUB_NEXT_RUN) {
-            s->flags &= (uint8_t)~KL_LIVE__SUB_NEXT_RUN;
-            r->dirty = true;
-        } else if (s->state == KL_LIVE__JOINING) {
-            send_result(r, s);
-        } else if (s->state == KL_LIVE__LIVE && r->run.renewed) {
-            kl_live__sub_set_state(s, KL_LIVE__BEHIND);
-        } else if (s->state == KL_LIVE__LIVE) {
-            send_changes(r, s);
-        }
-    }
-    for (uint32_t i = 0; i < g->n_subs; i++) {
-        struct kl_live__sub *s = kl_live__group_sub(g, i);
-        if (s->state == KL_LIVE__BEHIND) {
-            kl_live__rerun_catch_up(s);
-        }
-    }
-}
-
-static void end_subscribers(struct kl_live__rerun *r, const char *code, const struct kl_err *err) {
-    struct kl_live__group *g = r->group;
-    while (g->n_subs > 0) {
-        kl_live__sub_fail_as(kl_live__group_sub(g, g->n_subs - 1), code, err);
-    }
-}
-
-/* Binds the query again after the catalog has changed, and marks it for another run. If it now reads other partitions,
- * its subscribers move to another group. If binding fails, they end with an error. */
-static void rebind_query(struct kl_live__rerun *r) {
-    struct kl_live__group *g = r->group;
-    struct kl_live__query *q;
-    struct kl_err err;
-    kl_err_clear(&err);
-    const struct kl_session session = kl_live__query_session(g->query);
-    kl_auto_cat *cat = kl_catalog_acquire(kl_engine_catalog(g->hub->live->engine));
-    enum kl_rc rc = kl_live__query_bind_again(g->hub, g->query, &session, &q, &err);
-    if (kl__awaits_reopening(g->hub->live->engine, cat, rc)) {
-        r->dirty = true;
-        r->ran_ms = kl_clock_mono_ms() + KL__CLOSED_POLL_MS;
-        return;
-    }
-    if (g->query->has_viewers && (rc != KL_OK || !q->has_viewers)) {
-        kl_live__query_free(rc == KL_OK ? q : NULL);
-        r->closed = true;
-        separate_viewers(r, true);
-        return;
-    }
-    if (rc != KL_OK) {
-        kl_err_prefix(&err, "a table was altered or dropped");
-        const char *code = "SCHEMA_CHANGED";
-        if (rc == KL_E_PERMISSION_DENIED) {
-            code = "UNAUTHORIZED";
-        } else if (rc == KL_E_NOT_FOUND) {
-            code = "NOT_FOUND";
-        }
-        err.rc = rc;
-        end_subscribers(r, code, &err);
-        return;
-    }
-    /* The subscribers must move to other groups if the query is no longer a re-run query or reads other partitions.
-     * They must also move if its dependence on the session has changed, because their sessions may differ. */
-    if (!kl_live__query_is_rerun(q) || kl_live__query_uses_session(q) != kl_live__query_uses_session(g->query) ||
-        !kl_live__watches_same_partitions(&r->run.watches, g->hub->live, q)) {
-        kl_live__query_free(q);
-        r->closed = true;
-        while (g->n_subs > 0) {
-            r->altered(kl_live__group_sub(g, g->n_subs - 1), r->run.seq);
-        }
-        return;
-    }
-    kl_live__query_free(r->rebound);
-    r->rebound = q;
-    r->dirty = true;
-    /* Allow an immediate re-run: the stale plan was not executed, so the minimum interval between runs does not
-     * apply. */
-    r->ran_ms = 0;
-}
-
-/* ---- scheduling ---- */
-
-/* A run keeps the hold on its subscription group that it acquired when it was queued. */
-static bool start_run(struct kl_live__turn *t) {
-    struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, turn);
-    if (r->group->n_subs == 0) {
-        set_run_state(r, IDLE);
-        kl_live__group_unhold(r->group);
-        return false;
-    }
-    set_run_state(r, RUNNING);
-    r->dirty = false;
-    remove_former_viewers(r);
-    r->run.query = query_of(r);
-    /* A maintained result has had ample space, and its updates must be cheap. */
-    r->run.max_bytes = r->run.maintained == NULL ? kl_live__memory_result_limit(r->group) : SIZE_MAX;
-    r->ran_ms = kl_clock_mono_ms();
-    r->repaid_ms = KL_MAX(r->repaid_ms, r->ran_ms) + r->group->hub->live->options.reevaluate_min_interval_ms;
-    return true;
-}
-
-static size_t rows_bytes(const struct kl_live__refresh *f) {
-    return kl_live__result_bytes(f->result) + kl_maintained_bytes(f->maintained) + f->changes.bytes;
-}
-
-static size_t run_query(struct kl_live__turn *t) {
-    struct kl_live__refresh *f = &KL_CONTAINER_OF(t, struct kl_live__rerun, turn)->run;
-    size_t before = rows_bytes(f);
-    (void)kl_fault("live.run");
-    kl_live__refresh(f);
-    (void)kl_fault("live.result");
-    size_t after = rows_bytes(f);
-    return after - KL_MIN(after, before);
-}
-
-static void schedule_resume(struct kl_live__hub *h);
+static void schedule_resume(struct kl_live__result_loop *host);
 
 /* Tries to maintain the results that have lacked the memory for it. */
 static void run_resume(struct kl_task *t) {
-    struct kl_live__hub *h = KL_CONTAINER_OF(t, struct kl_live__hub, resume.task);
-    kl_live__hub_begin(h);
-    h->is_resuming = false;
-    for (struct kl_live__map_link *at = NULL; (at = kl_live__map_next(&h->reruns, at)) != NULL;) {
-        struct kl_live__rerun *r = KL_CONTAINER_OF(at, struct kl_live__group, link)->rerun;
+    struct kl_live__result_loop *host = KL_CONTAINER_OF(t, struct kl_live__result_loop, resume.task);
+    host->is_resuming = false;
+    for (struct kl_live__map_link *at = NULL; (at = kl_live__map_next(&host->reruns, at)) != NULL;) {
+        struct kl_live__rerun *r = KL_CONTAINER_OF(at, struct kl_live__rerun, link);
         /* A running query can be skipped, because the end of its run sets the timer again. */
-        if (r->wanted_bytes == 0 || r->state == RUNNING || r->group->n_subs == 0) {
+        if (r->wanted_bytes == 0 || r->state == RUNNING || r->n_members == 0) {
             continue;
         }
         resume_maintenance(r);
         if (r->wanted_bytes > 0) {
-            schedule_resume(h);
+            schedule_resume(host);
         }
     }
-    kl_live__hub_end(h);
 }
 
-static void schedule_resume(struct kl_live__hub *h) {
-    if (!h->is_resuming) {
-        h->is_resuming = true;
-        h->resume.task.run = run_resume;
-        kl_loop_post_later(h->loop, &h->resume, RESUME_MS);
+static void schedule_resume(struct kl_live__result_loop *host) {
+    if (!host->is_resuming) {
+        host->is_resuming = true;
+        host->resume.task.run = run_resume;
+        kl_loop_post_later(host->hub->loop, &host->resume, RESUME_MS);
     }
+}
+
+/* ---- watches and the clock ---- */
+
+static void on_watch_reply(struct kl_task *t) {
+    struct kl_live__watch *w = KL_CONTAINER_OF(t, struct kl_live__watch, reply);
+    struct kl_live__rerun *r = w->rerun;
+    r->n_pending--;
+    r->dirty |= w->missed;
+    r->run.has_late_watch |= w->missed;
+    confirm_members(r);
+    kl_live__inboxes_wake(r->run.live);
+    schedule_run(r);
+    release(r);
+}
+
+static void post_watches(struct kl_live__rerun *r) {
+    uint32_t n = kl_live__watches_post(&r->run.watches, on_watch_reply);
+    r->n_pending += n;
+    r->holds += n;
 }
 
 static void run_clock(struct kl_task *t) {
@@ -561,10 +336,9 @@ static void run_clock(struct kl_task *t) {
     if (r->state == IDLE && !(query_of(r)->plan->uses & KL_USES_CLOCK) && kl_clock_wall_us() < r->run.links_due_us) {
         set_clock(r);
     } else {
-        r->dirty = true;
-        schedule_run(r);
+        kl_live__rerun_invalidate(r);
     }
-    kl_live__group_unhold(r->group);
+    release(r);
 }
 
 /* Sets the timer that runs a time-dependent query again, replacing any pending one. */
@@ -578,303 +352,463 @@ static void set_clock(struct kl_live__rerun *r) {
         int64_t left_us = KL_MAX(r->run.links_due_us - kl_clock_wall_us(), (int64_t)0);
         delay_ms = KL_MIN(delay_ms, left_us / 1000 + 1);
     }
-    if (delay_ms == INT64_MAX || r->group->n_subs == 0) {
+    if (delay_ms == INT64_MAX || r->n_members == 0) {
         return;
     }
 
     if (r->ticking) {
-        kl_loop_cancel(r->group->hub->loop, &r->clock);
+        kl_loop_cancel(loop_of(r), &r->clock);
     } else {
-        kl_live__group_hold(r->group);
+        r->holds++;
     }
     r->ticking = true;
     r->clock.task.run = run_clock;
-    kl_loop_post_later(r->group->hub->loop, &r->clock, KL_MIN(delay_ms, (int64_t)CLOCK_MAX_MS));
+    kl_loop_post_later(loop_of(r), &r->clock, KL_MIN(delay_ms, (int64_t)CLOCK_MAX_MS));
 }
 
-static void on_watch_reply(struct kl_task *t) {
-    struct kl_live__watch *w = KL_CONTAINER_OF(t, struct kl_live__watch, reply);
-    struct kl_live__group *g = w->group;
-    g->rerun->n_pending--;
-    g->rerun->dirty |= w->missed;
-    g->rerun->run.has_late_watch |= w->missed;
-    for (uint32_t i = 0; i < g->n_subs; i++) {
-        struct kl_live_client *c = kl_live__group_sub(g, i)->client;
-        if (c->syncs != NULL) {
-            kl_live__hub_wake(g->hub, c);
+/* ---- after a run ---- */
+
+static void set_over_budget(struct kl_live__rerun *r, bool is_over_budget) {
+    kl_count(&r->host->hub->n_over_budget, (uint64_t)(is_over_budget - r->is_over_budget));
+    r->is_over_budget = is_over_budget;
+}
+
+/* Records the latest run in each member's row of system.live. */
+static void publish_statistics(struct kl_live__rerun *r) {
+    const char *method = r->run.maintained != NULL ? kl_maintained_method(r->run.maintained) : "complete";
+    set_over_budget(r, r->run.fallback_reason == over_budget);
+    for (struct kl_live__member *m = TAILQ_FIRST(&r->members); m != NULL; m = TAILQ_NEXT(m, rerun_link)) {
+        kl_count(&m->run_us, (uint64_t)r->run.run_us / r->n_members);
+        kl_count(&m->runs, 1);
+        kl_count(&m->complete_runs, r->run.was_complete);
+        atomic_store_explicit(&m->method, method, memory_order_relaxed);
+        atomic_store_explicit(&m->fallback_reason, r->run.fallback_reason, memory_order_relaxed);
+    }
+}
+
+/* Makes the latest run r->update. Returns false if it has the rows and the plan of the previous one. */
+static bool replace_update(struct kl_live__rerun *r) {
+    struct kl_live__update *u = kl_xmalloc(sizeof(*u));
+    *u = (struct kl_live__update){.refs = 1,
+        .rows = kl_live__rows_ref(kl_live__result_rows(r->run.result)),
+        .plan = query_of(r)->plan,
+        .seq = r->run.seq,
+        .began_ns = r->run.began_ns};
+    kl_plan_ref(u->plan);
+
+    bool has_changed = r->update == NULL || r->update->rows != u->rows || r->update->plan != u->plan;
+    kl_live__update_unref(r->update);
+    r->update = u;
+    return has_changed;
+}
+
+/* Sends the result of the latest run to each member that it covers. */
+static void send_update(struct kl_live__rerun *r) {
+    const bool has_changed = replace_update(r);
+    struct kl_live__diff *diff = NULL;
+    if (!r->run.renewed) {
+        diff = kl_xmalloc(sizeof(*diff));
+        *diff = (struct kl_live__diff){.refs = 1, .changes = r->run.changes};
+        r->run.changes = (struct kl_live__frames){0};
+        r->cost_ns += (int64_t)(r->n_members * (DELIVERY_NS + diff->changes.bytes));
+    }
+
+    r->sent_began_ns = r->run.began_ns;
+    for (struct kl_live__member *m = TAILQ_FIRST(&r->members); m != NULL; m = TAILQ_NEXT(m, rerun_link)) {
+        if (!m->awaits_next_run && (has_changed || !m->has_result)) {
+            KL_ASSERT(m->viewer == NULL || m->viewer->admission != NULL);
+            kl_live__member_send(m, r->update, diff);
+            m->has_result = true;
         }
     }
-    schedule_run(g->rerun);
-    kl_live__group_unhold(g);
+    kl_live__diff_unref(diff);
 }
 
-static void post_watches(struct kl_live__rerun *r) {
-    r->n_pending += kl_live__watches_post(&r->run.watches, on_watch_reply);
+/* Handles a run that has produced a result. The first two steps may remove members, and so abandon the result. */
+static void handle_result(struct kl_live__rerun *r) {
+    exclude_viewers(r);
+    charge_result(r);
+    if (r->n_members == 0) {
+        return;
+    }
+
+    publish_statistics(r);
+    post_watches(r);
+    send_update(r);
+    confirm_members(r);
+    set_clock(r);
+    if (r->wanted_bytes > 0) {
+        schedule_resume(r->host);
+    }
+}
+
+static const char *rebind_error_code(enum kl_rc rc) {
+    switch (rc) {
+    case KL_E_PERMISSION_DENIED:
+        return "UNAUTHORIZED";
+    case KL_E_NOT_FOUND:
+        return "NOT_FOUND";
+    default:
+        return "SCHEMA_CHANGED";
+    }
+}
+
+/* Returns true if the members can continue to share this result with `q`, its query bound to a newer catalog. They
+ * cannot if its dependence on the session has changed, because their sessions may differ. */
+static bool can_continue_with(const struct kl_live__rerun *r, const struct kl_live__query *q) {
+    return kl_live__query_is_rerun(q) && kl_live__query_uses_session(q) == kl_live__query_uses_session(r->query) &&
+           kl_live__watches_same_partitions(&r->run.watches, r->run.live, q);
+}
+
+/* Binds the query again after the catalog has changed, and marks it for another run. Ends the members instead if they
+ * need other results, or if binding fails. */
+static void rebind_query(struct kl_live__rerun *r) {
+    struct kl_engine *e = r->run.live->engine;
+    const struct kl_session session = kl_live__query_session(r->query);
+    struct kl_live__query *q = NULL;
+    struct kl_err err;
+    kl_err_clear(&err);
+    kl_auto_cat *cat = kl_catalog_acquire(kl_engine_catalog(e));
+    enum kl_rc rc = kl_live__query_bind_again(r->host->hub, r->query, &session, &q, &err);
+
+    if (kl__awaits_reopening(e, cat, rc)) {
+        r->dirty = true;
+        r->due_ns += KL__CLOSED_POLL_MS * NS_PER_MS;
+    } else if (r->query->has_viewers && (rc != KL_OK || !q->has_viewers)) {
+        end_members(r, KL_LIVE__EXCLUDED, NULL, NULL);
+    } else if (rc != KL_OK) {
+        kl_err_prefix(&err, "a table was altered or dropped");
+        err.rc = rc;
+        end_members(r, KL_LIVE__FAILED, rebind_error_code(rc), &err);
+    } else if (!can_continue_with(r, q)) {
+        end_members(r, KL_LIVE__OUTDATED, NULL, NULL);
+    } else {
+        kl_live__query_free(r->rebound);
+        r->rebound = kl_live__query_ref(q);
+        r->dirty = true;
+        r->due_ns = 0; /* the stale plan was not executed, so the minimum interval does not apply */
+    }
+    kl_live__query_free(q);
 }
 
 /* Handles a run that has produced no result: prepares another attempt if possible, and otherwise reports the error. */
-static void handle_failed_run(struct kl_live__rerun *r) {
+static void handle_failure(struct kl_live__rerun *r) {
     if (r->run.admits_only && r->run.rc == KL_E_END) {
         start_sharing(r);
     } else if (r->run.rc == KL_E_STALE_PLAN) {
         rebind_query(r);
-    } else if (r->group->query->has_viewers) {
-        separate_viewers(r, true);
+    } else if (r->query->has_viewers) {
+        end_members(r, KL_LIVE__EXCLUDED, NULL, NULL);
     } else if (r->run.rc == KL_E_WRONG_GROUP) {
-        for (uint32_t i = r->group->n_subs; i > 0; i--) {
-            r->dirty |= kl_live__sub_await_shard(kl_live__group_sub(r->group, i - 1));
+        /* The members leave if the shard does not return to this group. Until then, the run is repeated. */
+        for (struct kl_live__member *m = TAILQ_FIRST(&r->members); m != NULL; m = TAILQ_NEXT(m, rerun_link)) {
+            kl_live__member_report_move(m);
         }
+        r->dirty = true;
     } else {
         kl_log_if_internal("live", "rerun", r->run.rc, &r->run.err);
         r->run.err.rc = r->run.rc;
-        end_subscribers(r, kl_live__error_code(r->run.rc), &r->run.err);
+        end_members(r, KL_LIVE__FAILED, kl_live__error_code(r->run.rc), &r->run.err);
     }
 }
 
-/* Returns true if the run that has just ended was cheap, and the next one can be expected to read only the changes. The
- * first run is always complete, so only its duration counts. A fault point makes tests independent of that duration. */
-static bool predicts_cheap_update(const struct kl_live__rerun *r) {
-    bool is_first = r->sent_began_ns == 0;
-    if (r->run.maintained == NULL || (r->run.was_complete && !is_first)) {
+/* ---- a run ---- */
+
+/* A run keeps the hold that it acquired when it was scheduled. */
+static bool start_run(struct kl_live__turn *t) {
+    struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, turn);
+    if (r->n_members == 0 || r->run.live->stopped) {
+        set_run_state(r, IDLE);
+        release(r);
         return false;
     }
-    int64_t run_us = kl_fault("live.instant_run") ? 0 : r->run.run_us;
-    return run_us + (int64_t)r->group->n_subs * DELIVERY_US < CHEAP_US;
+
+    set_run_state(r, RUNNING);
+    r->dirty = false;
+    for (struct kl_live__member *m = TAILQ_FIRST(&r->members); m != NULL; m = TAILQ_NEXT(m, rerun_link)) {
+        m->awaits_next_run = false;
+    }
+    remove_former_viewers(r);
+    r->run.query = query_of(r);
+    r->run.max_bytes = SIZE_MAX; /* a maintained result has had ample space, and its updates must be cheap */
+    if (r->run.maintained == NULL) {
+        r->run.max_bytes = kl_live__memory_result_limit(TAILQ_FIRST(&r->members));
+    }
+    r->due_ns = kl_clock_mono_ns() + r->run.live->options.reevaluate_min_interval_ms * NS_PER_MS;
+    return true;
 }
 
-/* Handles the end of a run on the event loop, and schedules further runs. */
+static size_t rows_bytes(const struct kl_live__refresh *f) {
+    return kl_live__result_bytes(f->result) + kl_maintained_bytes(f->maintained) + f->changes.bytes;
+}
+
+/* Runs in the query pool, and returns the memory that the run has added. */
+static size_t run_query(struct kl_live__turn *t) {
+    struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, turn);
+    const size_t before = rows_bytes(&r->run);
+    (void)kl_fault("live.run");
+    const int64_t start_ns = kl_clock_cpu_ns();
+    kl_live__refresh(&r->run);
+    r->cost_ns = kl_clock_cpu_ns() - start_ns;
+    (void)kl_fault("live.result");
+    const size_t after = rows_bytes(&r->run);
+    return after - KL_MIN(after, before);
+}
+
 static void finish_run(struct kl_live__turn *t) {
     struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, turn);
-    struct kl_live__hub *h = r->group->hub;
-    kl_count(&h->runs, 1);
+    kl_count(&r->host->hub->runs, 1);
     set_run_state(r, IDLE);
-    r->is_cheap = false;
-    if (r->run.rc == KL_OK) {
-        separate_viewers(r, false);
-        charge_result(r); /* may discard the maintained state */
-        r->is_cheap = predicts_cheap_update(r);
-        publish_method(r);
-        post_watches(r);
-        notify_subscribers(r);
-        replace_queries(r, r->run.result); /* only now do the subscribers have this result */
-        set_clock(r);
-    } else {
-        replace_queries(r, NULL); /* first, because an error of the old parameters must not end the subscription */
-        handle_failed_run(r);
+    if (r->n_members > 0 && r->run.rc == KL_OK) {
+        handle_result(r);
+    } else if (r->n_members > 0) {
+        handle_failure(r);
     }
-    if (r->wanted_bytes > 0) {
-        schedule_resume(h);
-    }
+
     kl_live__frames_clear(&r->run.changes);
-    kl_live__result_free(r->run.previous);
-    r->run.previous = NULL;
     schedule_run(r);
-    kl_live__group_unhold(r->group);
+    release(r);
 }
 
-static void run_timer(struct kl_task *t) {
-    struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, timer.task);
-    set_run_state(r, IDLE);
-    schedule_run(r);
-    kl_live__group_unhold(r->group);
-}
+/* ---- scheduling ---- */
 
-/* Returns the user in whose queue the query runs. If several users share the query, chooses the one with the fewest
- * runs, so that no subscriber can delay it for the others. */
-static struct kl_slice choose_user(const struct kl_live__group *g) {
-    struct kl_slice best = g->query->has_viewers ? KL_SLICE_NONE : kl_live__query_user(g->query);
-    size_t fewest = best.len > 0 ? 0 : SIZE_MAX;
-    for (uint32_t i = 0; fewest > 0 && i < g->n_subs; i++) {
-        struct kl_slice user = kl_live__client_user(kl_live__group_sub(g, i)->client);
-        size_t n = kl_live__turns_count(g->hub, user);
+/* Returns the queue in which the query runs. If several users share it, chooses the one with the fewest runs, so that
+ * no subscriber can delay it for the others. */
+static struct kl_live__run_queue *choose_queue(const struct kl_live__rerun *r) {
+    struct kl_live__run_queue *best = NULL;
+    size_t fewest = SIZE_MAX;
+    for (struct kl_live__member *m = TAILQ_FIRST(&r->members); m != NULL && fewest > 0; m = TAILQ_NEXT(m, rerun_link)) {
+        size_t n = m->queue->n_waiting + m->queue->n_running;
         if (n < fewest) {
             fewest = n;
-            best = user;
+            best = m->queue;
         }
     }
     return best;
 }
 
-static bool may_run_early(const struct kl_live__rerun *r, int64_t now_ms) {
-    const struct kl_live__hub *h = r->group->hub;
-    return r->is_cheap && !kl_live__turns_have_backlog(h) &&
-           r->repaid_ms - now_ms <= EARLY_RUNS_MAX * h->live->options.reevaluate_min_interval_ms;
+/* Returns the queue of the user who pays for an early run: the one with most budget among those whose clients keep up.
+ * Returns NULL if no client does, because fewer and larger updates then serve them better. */
+static struct kl_live__run_queue *choose_early_payer(const struct kl_live__rerun *r, int64_t now_ns) {
+    struct kl_live__run_queue *best = NULL;
+    for (struct kl_live__member *m = TAILQ_FIRST(&r->members); m != NULL; m = TAILQ_NEXT(m, rerun_link)) {
+        if (m->has_unsent_output) {
+            continue;
+        }
+        if (m->queue->paid_until_ns <= now_ns - BURST_NS) {
+            return m->queue;
+        }
+        if (best == NULL || m->queue->paid_until_ns < best->paid_until_ns) {
+            best = m->queue;
+        }
+    }
+    return best;
 }
 
-/* Queues a run if the result is out of date and no run or watch request is pending. Sets a timer instead if the minimum
- * interval applies and has not elapsed. */
+/* Returns the time at which the next run may start, which is r->due_ns unless the run can use spare time.
+ *
+ * The result and one of its users each pay EARLY_PARTS times the cost of the last update, in elapsed time, before an
+ * early run starts. This is the generic cell rate algorithm (ITU-T I.371). The result's budget bounds an update with
+ * many viewers, and the user's budget bounds an account with many results. */
+static int64_t reserve_early_run(struct kl_live__rerun *r, int64_t now_ns) {
+    bool has_long_interval = r->run.live->options.reevaluate_min_interval_ms > KL_LIVE__DEFAULT_INTERVAL_MS;
+    if (has_long_interval || r->run.maintained == NULL || kl_live__turns_have_backlog(r->host->hub)) {
+        return r->due_ns;
+    }
+    struct kl_live__run_queue *payer = choose_early_payer(r, now_ns);
+    if (payer == NULL) {
+        return r->due_ns;
+    }
+
+    const int64_t price_ns = EARLY_PARTS * r->cost_ns;
+    const int64_t result_ns = KL_MAX(r->paid_until_ns, now_ns - BURST_NS) + price_ns;
+    const int64_t user_ns = KL_MAX(payer->paid_until_ns, now_ns - BURST_NS) + price_ns;
+    const int64_t start_ns = KL_MAX(result_ns, user_ns);
+    if (start_ns >= r->due_ns) {
+        return r->due_ns;
+    }
+    r->paid_until_ns = result_ns;
+    payer->paid_until_ns = user_ns;
+    return start_ns;
+}
+
+/* Passes the caller's hold to the scheduler. */
+static void queue_run(struct kl_live__rerun *r) {
+    set_run_state(r, QUEUED);
+    const struct kl_live__run_queue *q = choose_queue(r);
+    kl_live__turn_wait(r->host->hub, &r->turn, kl_slice(q->user, q->user_len));
+}
+
+static void run_timer(struct kl_task *t) {
+    struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, timer.task);
+    if (r->n_members > 0) {
+        queue_run(r);
+    } else {
+        set_run_state(r, IDLE);
+        release(r);
+    }
+}
+
+/* Queues a run if the result is out of date and no run or watch request is pending. Sets a timer instead if the run
+ * must not start yet. */
 static void schedule_run(struct kl_live__rerun *r) {
-    struct kl_live__hub *h = r->group->hub;
-    int64_t now = kl_clock_mono_ms(), due = r->ran_ms > 0 ? r->ran_ms + h->live->options.reevaluate_min_interval_ms : 0;
-    if (!r->dirty || r->state != IDLE || r->n_pending > 0 || r->group->n_subs == 0) {
+    if (!r->dirty || r->state != IDLE || r->n_pending > 0 || r->n_members == 0) {
         return;
     }
-    if (due > now && !may_run_early(r, now)) {
-        kl_live__group_hold(r->group);
-        set_run_state(r, DELAYED);
-        r->timer.task.run = run_timer;
-        kl_loop_post_later(h->loop, &r->timer, due - now);
-    } else {
-        kl_live__group_hold(r->group);
-        set_run_state(r, QUEUED);
-        kl_live__turn_wait(h, &r->turn, choose_user(r->group));
+    const int64_t now_ns = kl_clock_mono_ns();
+    int64_t start_ns = r->due_ns;
+    if (start_ns > now_ns) {
+        start_ns = reserve_early_run(r, now_ns);
     }
+
+    r->holds++;
+    if (start_ns <= now_ns) {
+        queue_run(r);
+        return;
+    }
+    set_run_state(r, DELAYED);
+    r->timer.task.run = run_timer;
+    kl_loop_post_later(loop_of(r), &r->timer, (start_ns - now_ns) / NS_PER_MS + 1);
 }
 
-void kl_live__rerun_invalidate(struct kl_live__group *g) {
-    g->rerun->dirty = true;
-    schedule_run(g->rerun);
-}
-
-int64_t kl_live__rerun_began_ns(const struct kl_live__group *g) { return g->rerun->sent_began_ns; }
-
-bool kl_live__rerun_is_current(const struct kl_live__group *g) {
-    return !g->rerun->dirty && g->rerun->state == IDLE && g->rerun->n_pending == 0;
+void kl_live__rerun_invalidate(struct kl_live__rerun *r) {
+    r->dirty = true;
+    schedule_run(r);
 }
 
 /* ---- lifecycle ---- */
 
-void kl_live__rerun_abandon(struct kl_live__group *g) {
-    struct kl_live__rerun *r = g->rerun;
-    r->closed = true;
-    if (r->ticking) {
-        r->ticking = false;
-        kl_loop_cancel(g->hub->loop, &r->clock);
-        kl_live__group_unhold(g);
-    }
-
-    /* A queued run can hold the group for long. During a run, the query pool owns the result, and its end frees it. */
-    if (r->state != RUNNING) {
-        kl_maintained_free(r->run.maintained);
-        r->run.maintained = NULL;
-        kl_live__result_free(r->run.result);
-        r->run.result = kl_live__result_new(g->hub->live->options.max_result_bytes);
-    }
-}
-
-static void free_rerun(struct kl_live__group *g) {
-    struct kl_live__rerun *r = g->rerun;
-    kl_live__map_remove(&g->hub->reruns, &g->link);
-    kl_count(&g->hub->n_over_budget, (uint64_t) - (r->fallback_reason == over_budget));
+static void free_rerun(struct kl_live__rerun *r) {
+    KL_ASSERT(r->n_members == 0 && r->update == NULL);
+    kl_live__map_remove(&r->host->reruns, &r->link);
+    set_over_budget(r, false);
     remove_former_viewers(r);
     kl_live__refresh_deinit(&r->run);
     kl_live__query_free(r->rebound);
-    free(r->unshared_reason);
+    kl_live__query_free(r->query);
     free(r);
-    g->rerun = NULL;
-    kl_live__group_free(g);
 }
 
-/* Handles the release of the last reference to the subscription group: unregisters the query from the writer threads,
- * and frees the group once they have replied. */
-static void stop_watching(struct kl_live__group *g) {
-    g->rerun->closed = true;
-    g->on_unused = free_rerun;
-    if (g->rerun->run.watches.n > 0) {
-        kl_live__watches_end(&g->rerun->run.watches);
-        post_watches(g->rerun);
-    } else {
-        free_rerun(g);
+/* Releases a hold. After the last one, removes the watches, and frees the result once the writer threads have replied.
+ * Their replies follow all their invalidations, so no change batch refers to it by then. */
+static void release(struct kl_live__rerun *r) {
+    KL_ASSERT(r->holds > 0);
+    if (--r->holds == 0 && !r->is_unwatching) {
+        r->is_unwatching = true;
+        kl_live__watches_end(&r->run.watches);
+        post_watches(r);
+    }
+    if (r->holds == 0) {
+        free_rerun(r);
     }
 }
 
-void kl_live__reruns_free(struct kl_live__hub *h) {
-    for (struct kl_live__map_link *at; (at = kl_live__map_next(&h->reruns, NULL)) != NULL;) {
-        free_rerun(KL_CONTAINER_OF(at, struct kl_live__group, link));
+void kl_live__reruns_free(struct kl_live__result_loop *host) {
+    for (struct kl_live__map_link *at; (at = kl_live__map_next(&host->reruns, NULL)) != NULL;) {
+        free_rerun(KL_CONTAINER_OF(at, struct kl_live__rerun, link));
     }
-    kl_live__turns_free(h);
+    kl_live__map_deinit(&host->reruns);
 }
 
-static struct kl_live__group *find_equal(struct kl_live__hub *h, const struct kl_live__query *q) {
-    for (struct kl_live__map_link *at = kl_live__map_first(&h->reruns, kl_live__query_hash(q)); at != NULL;
-         at = at->next) {
-        struct kl_live__group *g = KL_CONTAINER_OF(at, struct kl_live__group, link);
-        if (!g->rerun->closed && !g->rerun->run.admits_only && kl_live__query_equal(g->query, q)) {
-            return g;
+static struct kl_live__rerun *find_equal(struct kl_live__result_loop *host, const struct kl_live__query *q) {
+    struct kl_live__map_link *at = kl_live__map_first(&host->reruns, kl_live__query_hash(q));
+    for (; at != NULL; at = at->next) {
+        struct kl_live__rerun *r = KL_CONTAINER_OF(at, struct kl_live__rerun, link);
+        if (!r->is_closed && !r->run.admits_only && kl_live__query_equal(r->query, q)) {
+            return r;
         }
     }
     return NULL;
 }
 
-/* Creates the state of a new group, and starts to watch its partitions. */
-static void begin_rerun(struct kl_live__group *g) {
-    struct kl_live__hub *h = g->hub;
+/* Creates a result for the query of a member, charges it to that member, and starts to watch its partitions. */
+static struct kl_live__rerun *create_rerun(struct kl_live__member *m) {
+    struct kl_live *l = m->hub->live;
     struct kl_live__rerun *r = kl_xcalloc(1, sizeof(*r));
-    if (!g->query->has_viewers && g->query->user_len > 0) {
-        char *obstacle = kl_live__query_sharing_obstacle(g->query);
-        r->unshared_reason = obstacle != NULL ? obstacle : kl_xprintf("is excluded from the shared result");
-    }
-    pthread_mutex_lock(&h->lock);
-    g->rerun = r;
-    pthread_mutex_unlock(&h->lock);
-    r->run.live = h->live;
-    r->group = g;
+    r->host = m->host;
+    r->query = kl_live__query_ref(m->query);
+    TAILQ_INIT(&r->members);
     r->turn = (struct kl_live__turn){.start = start_run, .run = run_query, .finish = finish_run};
-    r->run.result = kl_live__result_new(h->live->options.max_result_bytes);
-    g->on_unused = stop_watching;
-    g->link.hash = kl_live__query_hash(g->query);
-    kl_live__map_add(&h->reruns, &g->link);
-    kl_live__watches_begin(&r->run.watches, g);
+    r->run.live = l;
+    r->run.admits_only = r->query->has_viewers;
+    r->run.result = kl_live__result_new(l->options.max_result_bytes, m->base);
+    m->base = NULL;
+
+    r->link.hash = kl_live__query_hash(r->query);
+    kl_live__map_add(&r->host->reruns, &r->link);
+    kl_live__watches_begin(&r->run.watches, r->host->hub, r, r->query);
+    r->charged_bytes = retained_bytes(r);
+    kl_live__memory_set_result(m, r->charged_bytes);
     post_watches(r);
+    return r;
 }
 
-/* Makes a subscription a member of s->group, and schedules its first result. Takes ownership of `own`, which is the
- * query with the subscriber's session if the group has viewers, and otherwise NULL. */
-static void enter_group(struct kl_live__sub *s, struct kl_live__query *own) {
-    struct kl_live__group *g = s->group;
-    if (own != NULL) {
-        s->viewer = kl_xmalloc(sizeof(*s->viewer));
-        *s->viewer = (struct kl_live__viewer){.next = g->rerun->viewers, .query = own, .is_subscribed = true};
-        g->rerun->viewers = s->viewer;
-    }
-    kl_live__group_enter(g, s);
-    s->flags |= g->rerun->state == RUNNING ? KL_LIVE__SUB_NEXT_RUN : 0;
-    g->rerun->dirty = true;
+/* Adds a member, and schedules its first update. */
+static void add_member(struct kl_live__rerun *r, struct kl_live__member *m) {
+    m->rerun = r;
+    m->awaits_next_run = r->state == RUNNING;
+    TAILQ_INSERT_TAIL(&r->members, m, rerun_link);
+    r->n_members++;
+    r->holds++;
 
-    /* Opening a busy room must not wait for the minimum interval, which another user's run has started. */
-    if (own != NULL) {
-        g->rerun->ran_ms = 0;
+    if (m->query->has_viewers) {
+        m->viewer = kl_xmalloc(sizeof(*m->viewer));
+        *m->viewer = (struct kl_live__viewer){r->viewers, kl_live__query_ref(m->query), .is_subscribed = true};
+        r->viewers = m->viewer;
+
+        /* Opening a busy room must not wait for the minimum interval, which another user's run has started. */
+        r->due_ns = 0;
+        if (r->state == DELAYED) {
+            kl_loop_cancel(loop_of(r), &r->timer);
+            queue_run(r);
+        }
     }
-    if (own != NULL && g->rerun->state == DELAYED) {
-        kl_loop_cancel(g->hub->loop, &g->rerun->timer);
-        run_timer(&g->rerun->timer.task);
-    }
-    schedule_run(g->rerun);
+    kl_live__rerun_invalidate(r);
 }
 
-/* Moves the subscriber that a run with admits_only has admitted to an equal group, or opens its group to others. The
- * next run tests it again, at the snapshot of the rows that it receives. */
+/* Moves the viewer that a run with admits_only has admitted to an equal result, or opens its result to others. The next
+ * run tests it again, at the snapshot of the rows that it receives. */
 static void start_sharing(struct kl_live__rerun *r) {
-    if (r->group->n_subs == 0) {
-        return;
-    }
-    struct kl_live__group *shared = find_equal(r->group->hub, r->group->query);
+    KL_ASSERT(r->n_members == 1);
+    struct kl_live__rerun *shared = find_equal(r->host, r->query);
     if (shared == NULL) {
         r->run.admits_only = false;
         r->dirty = true;
-        r->ran_ms = 0;
+        r->due_ns = 0;
         return;
     }
-
-    KL_ASSERT(r->group->n_subs == 1);
-    struct kl_live__sub *s = kl_live__group_sub(r->group, 0);
-    struct kl_live__query *own = kl_live__query_copy(s->viewer->query);
-    kl_live__group_leave(r->group, s);
-    kl_live__sub_set_group(s, shared);
-    enter_group(s, own);
+    struct kl_live__member *m = TAILQ_FIRST(&r->members);
+    remove_member(r, m);
+    add_member(shared, m);
 }
 
-void kl_live__rerun_join(struct kl_live__sub *s, void (*altered)(struct kl_live__sub *s, int64_t seq)) {
-    const struct kl_live__query *q = s->group->query;
-    struct kl_live__query *own = q->has_viewers ? kl_live__query_copy(q) : NULL;
-    struct kl_live__group *equal = q->has_viewers ? NULL : find_equal(s->client->hub, q);
-    if (equal != NULL) {
-        kl_live__sub_set_group(s, equal);
-    } else {
-        begin_rerun(s->group);
-        s->group->rerun->run.admits_only = q->has_viewers;
-        kl_live__memory_charge_pending(s, retained_bytes(s->group->rerun));
+void kl_live__rerun_on_join(struct kl_task *t) {
+    struct kl_live__member *m = KL_CONTAINER_OF(t, struct kl_live__member, join);
+    m->queue = kl_live__run_queue_join(m->host->hub, kl_slice(m->user, m->user_len));
+    struct kl_live__rerun *r = NULL;
+    if (!m->query->has_viewers && m->base == NULL) {
+        r = find_equal(m->host, m->query);
     }
-    s->group->rerun->altered = altered;
-    enter_group(s, own);
+    if (r == NULL) {
+        r = create_rerun(m);
+    }
+    add_member(r, m);
+}
+
+void kl_live__rerun_on_confirm(struct kl_task *t) {
+    struct kl_live__member *m = KL_CONTAINER_OF(t, struct kl_live__member, confirm);
+    if (m->rerun != NULL) { /* otherwise, its outcome wakes the client */
+        m->awaits_confirmation = true;
+        confirm_if_current(m->rerun, m);
+        kl_live__inboxes_wake(m->hub->live);
+    }
+}
+
+void kl_live__rerun_on_leave(struct kl_task *t) {
+    struct kl_live__member *m = KL_CONTAINER_OF(t, struct kl_live__member, leave);
+    if (m->rerun != NULL) {
+        remove_member(m->rerun, m);
+    }
+    kl_live__run_queue_leave(m->host->hub, m->queue);
+    kl_live__member_free(m);
 }

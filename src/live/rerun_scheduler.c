@@ -1,4 +1,5 @@
-/* Decides which re-run query of an event loop is sent to the query pool next. Only run_turn runs in that pool.
+/* Decides which work of a hub is sent to the query pool next: the runs of re-run queries on a result loop, and the
+ * tests of observers on other loops. Only run_turn runs in that pool.
  *
  * Each user has a queue, and the queues are served in round-robin order. Only a few runs are in the pool at a time, so
  * that other statements do not wait for thousands of them. A user with no active run may start one beyond that limit,
@@ -11,25 +12,16 @@
  * A result is charged only when the loop receives it, and a busy loop could leave a whole batch of large ones waiting.
  * If the waiting results exceed a limit, the pool therefore returns further runs unexecuted, and the loop posts them
  * again. That happens only while a result waits, so the runs make progress. */
-#include "live/internal.h"
-
 #include "base/fault.h"
+#include "live/member.h"
 #include "os/pool_limits.h"
 #include "storage/writer/state.h"
 
-#define RUNS_MAX 4 /* maximum number of concurrent runs per event loop */
-/* maximum number of concurrent runs per event loop when starting one for a user who has no active run */
+#define RUNS_MAX 4 /* maximum number of concurrent runs per hub */
+/* maximum number of concurrent runs per hub when starting one for a user who has no active run */
 #define FIRST_RUNS_MAX 32
 #define BATCH_MS 2        /* maximum time for which a finished run waits for the rest of its batch */
 #define FINISHED_PARTS 16 /* the results that wait for a loop may use this fraction of the per-user memory limit */
-
-struct kl_live__run_queue {
-    struct kl_live__run_queue *next; /* next queue in the hub's list of queues with waiting runs */
-    struct kl_live__turn *first, *last;
-    size_t n_waiting, n_running;
-    size_t user_len;
-    char user[];
-};
 
 static void dispatch(struct kl_live__hub *h);
 
@@ -71,11 +63,16 @@ static struct kl_live__turn *next_turn(struct kl_live__scheduler *s) {
     return t;
 }
 
-static void end_turn(struct kl_live__scheduler *s, struct kl_live__run_queue *q) {
-    s->n_running--;
-    if (--q->n_running == 0 && q->n_waiting == 0) {
+static void free_if_unused(struct kl_live__scheduler *s, struct kl_live__run_queue *q) {
+    if (q->n_running == 0 && q->n_waiting == 0 && q->n_members == 0) {
         free(kl_map_del(&s->queues, user_of(q)));
     }
+}
+
+static void end_turn(struct kl_live__scheduler *s, struct kl_live__run_queue *q) {
+    s->n_running--;
+    q->n_running--;
+    free_if_unused(s, q);
 }
 
 /* ---- batches ---- */
@@ -86,7 +83,7 @@ static void run_dispatch(struct kl_task *task) {
     dispatch(h);
 }
 
-/* Makes the event loop call dispatch after the tasks that it already has. Any thread. */
+/* Makes the loop call dispatch after the tasks that it already has. Any thread. */
 static void request_dispatch(struct kl_live__hub *h) {
     if (!atomic_exchange(&h->scheduler.is_posted, true)) {
         h->scheduler.dispatch.run = run_dispatch;
@@ -187,6 +184,7 @@ static void dispatch(struct kl_live__hub *h) {
         t->finish(t);
         s->finished_bytes -= bytes;
     }
+    kl_live__inboxes_wake(h->live);
     start_batch(h, postponed);
     s->is_dispatching = false;
     kl_live__hub_end(h);
@@ -194,9 +192,27 @@ static void dispatch(struct kl_live__hub *h) {
 
 /* ---- interface ---- */
 
-size_t kl_live__turns_count(const struct kl_live__hub *h, struct kl_slice user) {
-    const struct kl_live__run_queue *q = kl_map_get(&h->scheduler.queues, user);
-    return q != NULL ? q->n_waiting + q->n_running : 0;
+static struct kl_live__run_queue *queue_of(struct kl_live__hub *h, struct kl_slice user) {
+    struct kl_live__run_queue *q = kl_map_get(&h->scheduler.queues, user);
+    if (q == NULL) {
+        q = kl_xcalloc(1, sizeof(*q) + user.len);
+        q->user_len = user.len;
+        memcpy(q->user, user.ptr, user.len);
+        kl_map_put(&h->scheduler.queues, user, q);
+    }
+    return q;
+}
+
+struct kl_live__run_queue *kl_live__run_queue_join(struct kl_live__hub *h, struct kl_slice user) {
+    struct kl_live__run_queue *q = queue_of(h, user);
+    q->n_members++;
+    return q;
+}
+
+void kl_live__run_queue_leave(struct kl_live__hub *h, struct kl_live__run_queue *q) {
+    KL_ASSERT(q->n_members > 0);
+    q->n_members--;
+    free_if_unused(&h->scheduler, q);
 }
 
 bool kl_live__turns_have_backlog(const struct kl_live__hub *h) {
@@ -205,13 +221,7 @@ bool kl_live__turns_have_backlog(const struct kl_live__hub *h) {
 
 void kl_live__turn_wait(struct kl_live__hub *h, struct kl_live__turn *t, struct kl_slice user) {
     struct kl_live__scheduler *s = &h->scheduler;
-    struct kl_live__run_queue *q = kl_map_get(&s->queues, user);
-    if (q == NULL) {
-        q = kl_xcalloc(1, sizeof(*q) + user.len);
-        q->user_len = user.len;
-        memcpy(q->user, user.ptr, user.len);
-        kl_map_put(&s->queues, user, q);
-    }
+    struct kl_live__run_queue *q = queue_of(h, user);
     t->hub = h;
     t->queue = q;
     t->next = NULL;

@@ -22,14 +22,15 @@ static void set_task(struct kl_live__watch *w, enum kl_live__watch_task task, co
     w->unwatched_ns = 0;
 }
 
-void kl_live__watches_begin(struct kl_live__watches *x, struct kl_live__group *g) {
+void kl_live__watches_begin(
+    struct kl_live__watches *x, struct kl_live__hub *h, struct kl_live__rerun *r, const struct kl_live__query *q) {
     struct kl_partition parts[KL_QUERY_PARTITIONS_MAX];
-    size_t n = kl_engine_query_reads(g->hub->live->engine, g->query->plan->query, kl_live__query_user(g->query), parts);
+    size_t n = kl_engine_query_reads(h->live->engine, q->plan->query, kl_live__query_user(q), parts);
     *x = (struct kl_live__watches){kl_xcalloc(n, sizeof(*x->at)), (uint32_t)n};
     for (size_t i = 0; i < n; i++) {
         const struct kl_read whole = kl_reads_whole_table(parts[i].table->id);
         x->at[i] = (struct kl_live__watch){
-            .call.shard = parts[i].shard, .group = g, .table_id = parts[i].table->id, .user = parts[i].user};
+            .call.shard = parts[i].shard, .hub = h, .rerun = r, .table_id = parts[i].table->id, .user = parts[i].user};
         pthread_mutex_init(&x->at[i].queue.lock, NULL);
         set_task(&x->at[i], KL_LIVE__BEGIN, &whole, 1);
     }
@@ -58,7 +59,7 @@ void kl_live__watches_end(struct kl_live__watches *x) {
 /* Executes a watch's pending request on the writer thread, and posts the reply. */
 static void run_task(struct kl_shard_call *call) {
     struct kl_live__watch *w = KL_CONTAINER_OF(call, struct kl_live__watch, call);
-    struct kl_live__registry *registry = kl_live__registry_of(w->group->hub->live, call->shard);
+    struct kl_live__registry *registry = kl_live__registry_of(w->hub->live, call->shard);
     if (w->task == KL_LIVE__BEGIN) {
         kl_live__registry_watch(registry, w);
     }
@@ -67,24 +68,19 @@ static void run_task(struct kl_shard_call *call) {
         kl_live__registry_unwatch(registry, w);
     }
     w->task = KL_LIVE__STAY;
-    kl_loop_post(w->group->hub->loop, &w->reply);
+    kl_loop_post(w->hub->loop, &w->reply);
 }
 
 uint32_t kl_live__watches_post(struct kl_live__watches *x, void (*replied)(struct kl_task *reply)) {
     uint32_t n_posted = 0;
     for (struct kl_live__watch *w = x->at; w < x->at + x->n; w++) {
-        struct kl_live__group *g = w->group;
         if (w->task == KL_LIVE__STAY) {
             continue;
         }
-        n_posted++;
-        g->holds++;
         w->call.run = run_task;
         w->reply.run = replied;
-        if (!kl_live__post_step(g->hub, "live.watch", &w->call, NULL)) {
-            /* the engine has stopped; kl_live__reruns_free frees the group */
-            g->holds--;
-        }
+        (void)kl_live__post_step(w->hub, "live.watch", &w->call, NULL);
+        n_posted++;
     }
     return n_posted;
 }

@@ -1,6 +1,6 @@
-/* Each row is stored with a hash as the JSON text of its cells, without column names, and all rows share one block. The
- * rows that a run sends to the sink are compared with those that it has not kept, and their text is then appended to
- * the block. The block is compacted when a third of it is unused.
+/* The rows that a run sends to the sink are compared with those that it has not kept, and their text is then appended
+ * to the block of the current version. If it does not fit, or a third of the block would be unused, the new version
+ * gets a new block. An update therefore copies a bounded multiple of the text that it adds, on average.
  *
  * A position is not part of a row's text, so that a row which has only moved still equals its earlier version. */
 #include "live/result.h"
@@ -15,6 +15,7 @@
 #define NAMES_BYTES ((size_t)4 << 20) /* space for the column names of the two rows in a message */
 #define SUFFIX_BYTES 12               /* space for the suffix of a duplicate name (_2 to _4294967295) and a NUL */
 #define NEW_ROW UINT32_MAX
+#define SPARE_PARTS 4            /* a block that replaces another one has this fraction of free space */
 #define SHORT_CELL_BYTES 64      /* without a row key, cells up to this size identify the old row of a delta */
 #define COMPARED_ROWS_MAX 100000 /* maximum number of rows that one run compares to show that they do */
 
@@ -26,34 +27,30 @@ struct kl_live__result {
     const struct kl_live_layout *next_layout;
     const struct kl_live_order *next_order;
     size_t n_next_order;
-    /* The columns that clients receive, in a single allocation that also contains their names. */
-    struct kl_sink_col *cols;
-    size_t n_cols;
-    size_t n_cells;              /* number of columns in a row's text: all except the position */
-    uint16_t *row_key;           /* the columns that have KL_COL_PK; owned */
-    struct kl_live_order *order; /* owned */
-    size_t n_row_key, n_order;
-    bool renewed; /* the columns or the sort keys have changed since the rows in `last` were stored */
-    /* JSON label of each column (its quoted name and a colon), each followed by KL_LIVE__CELL_END. */
-    struct kl_buf labels;
-    struct kl_buf text, rows; /* text and row descriptors of the rows that the sink has received */
-    int seq_column;           /* the output column with the row's _seq, or -1 */
-    struct kl_buf origins;    /* for each row of the run, its position in `last` (uint32_t), or NEW_ROW */
-    size_t kept_bytes;        /* size of the text of the kept rows */
-    size_t last_bytes;        /* size of last.text */
+    struct kl_live__schema *schema; /* of the latest run; counted reference, or NULL */
+    struct kl_buf text, rows;       /* text and row descriptors of the rows that the sink has received */
+    int seq_column;                 /* the output column with the row's _seq, or -1 */
+    struct kl_buf origins;          /* for each row of the run, its position in `last` (uint32_t), or NEW_ROW */
+    size_t kept_bytes;              /* size of the text of the kept rows */
     bool ended, uses_deltas;
-    struct kl_live__text_rows last; /* rows of the current result, with which the next run is compared; owned */
+    struct kl_live__rows *current;  /* counted reference; NULL until a run with `schema` has been adopted */
+    struct kl_live__text_rows last; /* the rows of `current`, with which the next run is compared */
+    size_t free_bytes;              /* space at the end of its block; 0 if another result has created the block */
 };
 
 static enum kl_rc no_memory(struct kl_err *err) {
     return kl_fail(err, KL_E_NOMEM, "out of memory for the result of a live query");
 }
 
-static void free_last(struct kl_live__result *r) {
-    free((void *)r->last.rows);
-    free((void *)r->last.text);
+/* Takes over a reference to `v`, which may be NULL. */
+static void set_current(struct kl_live__result *r, struct kl_live__rows *v, size_t free_bytes) {
+    kl_live__rows_unref(r->current);
+    r->current = v;
+    r->free_bytes = free_bytes;
     r->last = (struct kl_live__text_rows){0};
-    r->last_bytes = 0;
+    if (v != NULL) {
+        r->last = (struct kl_live__text_rows){v->at, v->block->text, v->n};
+    }
 }
 
 /* ---- columns ---- */
@@ -109,62 +106,55 @@ static struct kl_sink_col *client_cols(const struct kl_live_layout *layout, cons
     return copy_cols(cols, layout->n_sent + layout->has_positions);
 }
 
-/* Returns true if the next run has the columns and the sort keys of the current result. */
+/* Returns true if the next run has the columns and the sort keys of the previous one. */
 static bool has_same_schema(const struct kl_live__result *r, const struct kl_sink_col *cols, size_t n) {
-    bool same = r->cols && n == r->n_cols && r->next_layout->n_sent == r->n_cells && r->n_next_order == r->n_order;
-    for (size_t i = 0; same && i < n; i++) {
-        struct kl_type a = r->cols[i].type, b = cols[i].type;
-        same = kl_slice_eq(r->cols[i].name, cols[i].name) && kl_type_same(a, b) && r->cols[i].flags == cols[i].flags;
+    const struct kl_live__schema *s = r->schema;
+    if (s == NULL || n != s->n_cols || r->n_next_order != s->n_order) {
+        return false;
     }
-    for (size_t i = 0; same && i < r->n_order; i++) {
-        const struct kl_live_order *a = &r->order[i], *b = &r->next_order[i];
+    bool same = r->next_layout->n_sent == s->n_cells && r->next_layout->has_row_seq == s->has_seq;
+    for (size_t i = 0; same && i < n; i++) {
+        struct kl_type a = s->cols[i].type, b = cols[i].type;
+        same = kl_slice_eq(s->cols[i].name, cols[i].name) && kl_type_same(a, b) && s->cols[i].flags == cols[i].flags;
+    }
+    for (size_t i = 0; same && i < s->n_order; i++) {
+        const struct kl_live_order *a = &s->order[i], *b = &r->next_order[i];
         same = a->column == b->column && a->descending == b->descending && a->nulls_first == b->nulls_first;
     }
     return same;
 }
 
-/* Takes ownership of new columns, of which the first n_cells are stored. Discards the previous rows and sets `renewed`,
- * so that all rows are sent again. Returns false if out of memory. */
-static bool set_cols(struct kl_live__result *r, struct kl_sink_col *cols, size_t n, size_t n_cells) {
-    free_last(r);
-    free(r->cols);
-    r->cols = cols;
-    r->n_cols = n;
-    r->n_cells = n_cells;
-    r->renewed = true;
-
-    r->row_key = kl_xrealloc(r->row_key, (n + 1) * sizeof(*r->row_key));
-    r->n_row_key = 0;
-    kl_buf_clear(&r->labels);
+/* Creates the schema of the next run, which takes ownership of `cols`. Returns NULL if out of memory. */
+static struct kl_live__schema *new_schema(const struct kl_live__result *r, struct kl_sink_col *cols, size_t n) {
+    struct kl_live__schema *s = kl_xmalloc(sizeof(*s));
+    *s = (struct kl_live__schema){.refs = 1,
+        .cols = cols,
+        .n_cols = n,
+        .n_cells = r->next_layout->n_sent,
+        .row_key = kl_xmalloc((n + 1) * sizeof(*s->row_key)),
+        .order = copy_memory(r->next_order, r->n_next_order * sizeof(*s->order)),
+        .n_order = r->n_next_order,
+        .has_seq = r->next_layout->has_row_seq};
+    kl_buf_init(&s->labels, NAMES_BYTES / 2);
     for (size_t i = 0; i < n; i++) {
         if (cols[i].flags & KL_COL_PK) {
-            r->row_key[r->n_row_key++] = (uint16_t)i;
+            s->row_key[s->n_row_key++] = (uint16_t)i;
         }
-        kl_json_str(&r->labels, cols[i].name);
-        kl_buf_putc(&r->labels, ':');
-        kl_buf_putc(&r->labels, KL_LIVE__CELL_END);
+        kl_json_str(&s->labels, cols[i].name);
+        kl_buf_putc(&s->labels, ':');
+        kl_buf_putc(&s->labels, KL_LIVE__CELL_END);
     }
-    return !r->labels.failed;
+    if (s->labels.failed) {
+        kl_live__schema_unref(s);
+        return NULL;
+    }
+    return s;
 }
 
-static void set_order(struct kl_live__result *r, const struct kl_live_order *order, size_t n) {
-    free(r->order);
-    r->order = copy_memory(order, n * sizeof(*order));
-    r->n_order = n;
-}
+bool kl_live__result_renewed(const struct kl_live__result *r) { return r->current == NULL; }
 
-static bool has_positions(const struct kl_live__result *r) { return r->n_cols > r->n_cells; }
-
-const struct kl_live_order *kl_live__result_order(const struct kl_live__result *r, size_t *ret_n) {
-    *ret_n = r->n_order;
-    return r->order;
-}
-
-bool kl_live__result_renewed(const struct kl_live__result *r) { return r->renewed; }
-
-const struct kl_sink_col *kl_live__result_cols(const struct kl_live__result *r, size_t *ret_n) {
-    *ret_n = r->n_cols;
-    return r->cols;
+struct kl_live__rows *kl_live__result_rows(const struct kl_live__result *r) {
+    return r->current;
 }
 
 /* ---- the sink that receives a run ---- */
@@ -199,8 +189,10 @@ static enum kl_rc begin_run(struct kl_sink *s, const struct kl_sink_col *cols, s
         free(sent);
         return KL_OK;
     }
-    set_order(r, r->next_order, r->n_next_order);
-    return set_cols(r, sent, n_cols, layout->n_sent) ? KL_OK : no_memory(err);
+    set_current(r, NULL, 0);
+    kl_live__schema_unref(r->schema);
+    r->schema = new_schema(r, sent, n_cols);
+    return r->schema != NULL ? KL_OK : no_memory(err);
 }
 
 /* Returns the number of rows of a run that has not become the current result yet. */
@@ -238,7 +230,7 @@ enum kl_rc kl_live__result_keep(struct kl_live__result *r, size_t i, struct kl_e
 static enum kl_rc add_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct kl_live__result *r = KL_CONTAINER_OF(s, struct kl_live__result, sink);
     struct kl_live__text_row row = {.at = (uint32_t)r->text.len, .seq = r->seq_column >= 0 ? vals[r->seq_column].i : 0};
-    for (size_t i = 0; i < r->n_cells; i++) {
+    for (size_t i = 0; i < r->schema->n_cells; i++) {
         if (i > 0) {
             kl_buf_putc(&r->text, KL_LIVE__CELL_END);
         }
@@ -259,69 +251,34 @@ struct kl_sink *kl_live__result_sink(struct kl_live__result *r) {
     return &r->sink;
 }
 
-int64_t kl_live__result_seq(const struct kl_live__result *r, size_t i) { return r->last.rows[i].seq; }
-
-static int compare_descending(const void *a, const void *b) {
-    int64_t x = *(const int64_t *)a, y = *(const int64_t *)b;
-    return (x < y) - (x > y);
-}
-
-int64_t kl_live__result_newest_from(const struct kl_live__result *r, size_t n) {
-    if (r->seq_column < 0 || n >= r->last.n) {
-        return 0;
-    }
-    kl_autofree int64_t *sorted = kl_xmalloc(r->last.n * sizeof(*sorted));
-    for (size_t i = 0; i < r->last.n; i++) {
-        sorted[i] = r->last.rows[i].seq;
-    }
-    qsort(sorted, r->last.n, sizeof(*sorted), compare_descending);
-    return sorted[n] + 1;
-}
-
 /* ---- lifecycle ---- */
 
-struct kl_live__result *kl_live__result_new(size_t max_bytes) {
+struct kl_live__result *kl_live__result_new(size_t max_bytes, struct kl_live__rows *base) {
     struct kl_live__result *r = kl_xcalloc(1, sizeof(*r));
     KL_ASSERT(max_bytes > 0 && max_bytes <= UINT32_MAX / 2);
     r->sink = (struct kl_sink){.begin = begin_run, .row = add_row, .end = end_run};
     r->max_bytes = max_bytes;
     r->space = SIZE_MAX;
-    kl_buf_init(&r->labels, NAMES_BYTES / 2);
     kl_buf_init(&r->text, max_bytes);
     kl_buf_init(&r->rows, max_bytes);
     kl_buf_init(&r->origins, max_bytes);
+    if (base != NULL) {
+        r->schema = base->schema;
+        r->schema->refs++;
+        set_current(r, base, 0);
+    }
     return r;
 }
 
 void kl_live__result_free(struct kl_live__result *r) {
     if (r) {
-        free_last(r);
+        kl_live__rows_unref(r->current);
+        kl_live__schema_unref(r->schema);
         kl_buf_deinit(&r->text);
         kl_buf_deinit(&r->rows);
         kl_buf_deinit(&r->origins);
-        kl_buf_deinit(&r->labels);
-        free(r->cols);
-        free(r->row_key);
-        free(r->order);
         free(r);
     }
-}
-
-struct kl_live__result *kl_live__result_copy(const struct kl_live__result *r) {
-    struct kl_live__result *copy = kl_live__result_new(r->max_bytes);
-    struct kl_sink_col *cols = r->cols != NULL && !r->renewed ? copy_cols(r->cols, r->n_cols) : NULL;
-    if (cols == NULL || !set_cols(copy, cols, r->n_cols, r->n_cells)) {
-        kl_live__result_free(copy);
-        return NULL;
-    }
-    set_order(copy, r->order, r->n_order);
-    copy->renewed = false;
-    copy->seq_column = r->seq_column;
-    copy->last_bytes = r->last_bytes;
-    copy->last = (struct kl_live__text_rows){.rows = copy_memory(r->last.rows, r->last.n * sizeof(*r->last.rows)),
-        .text = copy_memory(r->last.text, r->last_bytes),
-        .n = r->last.n};
-    return copy;
 }
 
 static struct kl_live__text_rows new_rows(const struct kl_live__result *r) {
@@ -336,41 +293,70 @@ static void release_buffer(struct kl_buf *b) {
     kl_buf_init(b, limit);
 }
 
-/* Makes the rows of the latest run the current result, with these positions unless they are NULL. */
+/* Returns true if the next version can use the block of the current one. */
+static bool can_append(const struct kl_live__result *r) {
+    if (r->current == NULL || r->text.len > r->free_bytes) {
+        return false;
+    }
+    return 3 * (r->kept_bytes + r->text.len) > 2 * r->current->block->capacity;
+}
+
+/* Creates a block for `bytes` of text. Many results never change, so the first one has no free space. */
+static struct kl_live__text_block *new_block(const struct kl_live__result *r, size_t bytes) {
+    size_t capacity = r->kept_bytes > 0 ? bytes + bytes / SPARE_PARTS : bytes;
+    struct kl_live__text_block *block = kl_xmalloc(sizeof(*block) + capacity);
+    *block = (struct kl_live__text_block){.capacity = capacity};
+    return block;
+}
+
+/* Makes the rows of the latest run the current version, with these positions unless they are NULL. */
 static void adopt_rows(struct kl_live__result *r, const int64_t *positions) {
     KL_ASSERT(r->ended);
+    const size_t n = pending_rows(r);
+    struct kl_live__rows *v = kl_xmalloc(sizeof(*v) + n * sizeof(*v->at));
+    *v = (struct kl_live__rows){.refs = 1, .schema = r->schema, .n = n, .text_bytes = r->kept_bytes + r->text.len};
+    v->schema->refs++;
+
+    /* Other threads may be reading earlier versions, but none of those refers to the free space. */
+    const bool appends = can_append(r);
+    size_t end = 0;
+    if (appends) {
+        v->block = r->current->block;
+        end = v->block->capacity - r->free_bytes;
+    } else {
+        v->block = new_block(r, v->text_bytes);
+    }
+    v->block->refs++;
+
     const struct kl_live__text_rows added = new_rows(r);
     const uint32_t *origins = (const uint32_t *)r->origins.data;
-    size_t n = pending_rows(r), n_added = 0;
-    struct kl_live__text_row *rows = kl_xmalloc((n + 1) * sizeof(*rows));
-    bool compacts = 3 * r->kept_bytes <= 2 * r->last_bytes;
-    size_t end = compacts ? 0 : r->last_bytes, bytes = (compacts ? r->kept_bytes : end) + r->text.len;
-    char *text = kl_xrealloc(compacts ? NULL : (char *)r->last.text, bytes + 1);
-    r->last.text = compacts ? r->last.text : NULL;
-    for (size_t i = 0; i < n; i++) {
-        bool is_new = origins[i] == NEW_ROW;
-        rows[i] = is_new ? added.rows[n_added++] : r->last.rows[origins[i]];
-        rows[i].position = positions != NULL ? positions[i] : 0;
-        if ((is_new || compacts) && rows[i].len > 0) {
-            memcpy(text + end, (is_new ? added.text : r->last.text) + rows[i].at, rows[i].len);
-            rows[i].at = (uint32_t)end;
-            end += rows[i].len;
+    for (size_t i = 0, n_added = 0; i < n; i++) {
+        const bool is_new = origins[i] == NEW_ROW;
+        const struct kl_live__text_rows *source = is_new ? &added : &r->last;
+        struct kl_live__text_row row = source->rows[is_new ? n_added++ : origins[i]];
+        row.position = positions != NULL ? positions[i] : 0;
+        if (is_new || !appends) {
+            if (row.len > 0) {
+                memcpy(v->block->text + end, source->text + row.at, row.len);
+            }
+            row.at = (uint32_t)end;
+            end += row.len;
         }
+        v->at[i] = row;
     }
-    KL_ASSERT(end == bytes);
+    KL_ASSERT(end <= v->block->capacity);
 
-    free_last(r);
-    r->last = (struct kl_live__text_rows){rows, text, n};
-    r->last_bytes = bytes;
+    set_current(r, v, v->block->capacity - end);
     release_buffer(&r->text);
     release_buffer(&r->rows);
     release_buffer(&r->origins);
-    r->ended = r->renewed = false;
+    r->ended = false;
 }
 
 void kl_live__result_adopt(struct kl_live__result *r) {
     size_t n = pending_rows(r);
-    kl_autofree int64_t *positions = has_positions(r) ? kl_xmalloc((n + 1) * sizeof(*positions)) : NULL;
+    kl_autofree int64_t *positions =
+        kl_live__has_positions(r->schema) ? kl_xmalloc((n + 1) * sizeof(*positions)) : NULL;
     if (positions != NULL) {
         for (size_t i = 0; i < n; i++) {
             positions[i] = KL_LIVE__NO_POSITION;
@@ -381,76 +367,8 @@ void kl_live__result_adopt(struct kl_live__result *r) {
 }
 
 size_t kl_live__result_bytes(const struct kl_live__result *r) {
-    return sizeof(*r) + r->last.n * sizeof(*r->last.rows) + r->last_bytes + r->rows.cap + r->text.cap + r->origins.cap +
-           r->labels.cap + r->n_cols * sizeof(*r->cols);
-}
-
-size_t kl_live__result_json_bytes(const struct kl_live__result *r) { return r->last_bytes + r->last.n * r->labels.len; }
-
-uint64_t kl_live__result_digest(const struct kl_live__result *r) {
-    uint64_t sum = 0;
-    for (size_t i = 0; i < r->last.n; i++) {
-        sum += r->last.rows[i].hash;
-    }
-    return sum;
-}
-
-/* ---- rows as JSON ---- */
-
-/* Returns the first cell of *left, and advances *left past it. */
-static struct kl_slice next_cell(struct kl_slice *left) {
-    const char *stop = memchr(left->ptr, KL_LIVE__CELL_END, left->len);
-    struct kl_slice cell = kl_slice(left->ptr, stop ? (size_t)(stop - left->ptr) : left->len);
-    *left = kl_slice_from(*left, cell.len + (stop ? 1 : 0));
-    return cell;
-}
-
-/* Adds a member to an object of which `out` ends with the brace or a member. */
-static void put_member(struct kl_buf *out, struct kl_slice label, const char *prefix, struct kl_slice value) {
-    kl_buf_puts(out, out->len > 0 && out->data[out->len - 1] != '{' ? "," : "");
-    kl_buf_slice(out, label);
-    kl_buf_puts(out, prefix);
-    kl_buf_slice(out, value);
-}
-
-/* Adds the position to a row's object if the result has positions. `labels` are those after the stored cells. */
-static void put_position(
-    const struct kl_live__result *r, struct kl_slice labels, int64_t position, struct kl_buf *out) {
-    if (has_positions(r)) {
-        put_member(out, next_cell(&labels), "", KL_S(""));
-        kl_buf_i64(out, r->order[r->n_order - 1].descending ? -position : position);
-    }
-}
-
-/* One version of a row. */
-struct version {
-    struct kl_slice text;
-    int64_t position;
-};
-
-static struct version current_row(const struct kl_live__result *r, size_t i) {
-    return (struct version){kl_live__row_text(&r->last, i), r->last.rows[i].position};
-}
-
-static void put_row(const struct kl_live__result *r, struct version row, struct kl_buf *out) {
-    struct kl_slice labels = kl_buf_view(&r->labels);
-    kl_buf_putc(out, '{');
-    for (size_t c = 0; c < r->n_cells; c++) {
-        if (c > 0) {
-            kl_buf_putc(out, ',');
-        }
-        kl_buf_slice(out, next_cell(&labels));
-        kl_buf_slice(out, next_cell(&row.text));
-    }
-    put_position(r, labels, row.position, out);
-    kl_buf_putc(out, '}');
-}
-
-size_t kl_live__result_count(const struct kl_live__result *r) { return r->last.n; }
-
-void kl_live__result_row(const struct kl_live__result *r, size_t i, struct kl_buf *out) {
-    KL_ASSERT(i < r->last.n);
-    put_row(r, current_row(r, i), out);
+    size_t bytes = sizeof(*r) + r->rows.cap + r->text.cap + r->origins.cap;
+    return r->current != NULL ? bytes + kl_live__rows_bytes(r->current) : bytes;
 }
 
 /* ---- differences ---- */
@@ -473,7 +391,7 @@ struct differ {
 static bool is_similar(struct kl_slice row, struct kl_slice other) {
     bool similar = true;
     while (similar && row.len > 0) {
-        struct kl_slice cell = next_cell(&row), other_cell = next_cell(&other);
+        struct kl_slice cell = kl_live__next_cell(&row), other_cell = kl_live__next_cell(&other);
         similar = cell.len > SHORT_CELL_BYTES || kl_slice_eq(cell, other_cell);
     }
     return similar;
@@ -491,7 +409,7 @@ static size_t count_similar(const struct kl_live__text_rows *t, struct kl_slice 
  * the other changes. */
 static bool can_send_delta(struct differ *t, struct kl_slice old, struct kl_slice new_) {
     const struct kl_live__result *r = t->result;
-    if (!r->uses_deltas || r->n_row_key > 0) {
+    if (!r->uses_deltas || r->schema->n_row_key > 0) {
         return r->uses_deltas;
     }
     if (old.len <= SHORT_CELL_BYTES || (t->n_compared += r->last.n + t->added.n) > COMPARED_ROWS_MAX) {
@@ -503,29 +421,30 @@ static bool can_send_delta(struct differ *t, struct kl_slice old, struct kl_slic
 }
 
 /* Encodes an update as a delta. A JSON string without its closing quote is a prefix of any longer version. */
-static void put_delta(struct differ *t, struct version old, struct version new_) {
+static void put_delta(struct differ *t, struct kl_live__cells old, struct kl_live__cells new_) {
     const struct kl_live__result *r = t->result;
-    struct kl_slice labels = kl_buf_view(&r->labels);
+    struct kl_slice labels = kl_buf_view(&r->schema->labels);
     kl_auto_buf identity = {.limit = t->out.limit}, appended = {.limit = t->out.limit};
     kl_msg_put_update_event(&t->out, NULL);
     kl_buf_putc(&t->out, '{');
     kl_buf_putc(&identity, '{');
     kl_buf_putc(&appended, '{');
-    for (size_t c = 0; c < r->n_cells; c++) {
-        struct kl_slice label = next_cell(&labels), was = next_cell(&old.text), is = next_cell(&new_.text);
-        bool is_key = r->cols[c].flags & KL_COL_PK;
-        if (is_key || (r->n_row_key == 0 && was.len <= SHORT_CELL_BYTES)) {
-            put_member(&identity, label, "", was);
+    for (size_t c = 0; c < r->schema->n_cells; c++) {
+        struct kl_slice label = kl_live__next_cell(&labels), was = kl_live__next_cell(&old.text),
+                        is = kl_live__next_cell(&new_.text);
+        bool is_key = r->schema->cols[c].flags & KL_COL_PK;
+        if (is_key || (r->schema->n_row_key == 0 && was.len <= SHORT_CELL_BYTES)) {
+            kl_live__put_member(&identity, label, "", was);
         }
-        if (r->cols[c].type.id == KL_T_TEXT && was.ptr[0] == '"' && is.len > was.len &&
+        if (r->schema->cols[c].type.id == KL_T_TEXT && was.ptr[0] == '"' && is.len > was.len &&
             memcmp(was.ptr, is.ptr, was.len - 1) == 0) {
-            put_member(&appended, label, "\"", kl_slice_from(is, was.len - 1));
+            kl_live__put_member(&appended, label, "\"", kl_slice_from(is, was.len - 1));
         } else if (is_key || !kl_slice_eq(was, is)) {
-            put_member(&t->out, label, "", is);
+            kl_live__put_member(&t->out, label, "", is);
         }
     }
-    put_position(r, labels, new_.position, &t->out);
-    put_position(r, labels, old.position, &identity);
+    kl_live__put_position(r->schema, labels, new_.position, &t->out);
+    kl_live__put_position(r->schema, labels, old.position, &identity);
 
     kl_buf_putc(&t->out, '}');
     kl_msg_put_update_event_after_rows(&t->out, NULL);
@@ -539,23 +458,23 @@ static void put_delta(struct differ *t, struct version old, struct version new_)
 
 /* Encodes one insert, update or delete and passes it to the callback. NULL means that the row does not exist in that
  * run. */
-static void emit_change(struct differ *t, const struct version *old, const struct version *new_) {
+static void emit_change(struct differ *t, const struct kl_live__cells *old, const struct kl_live__cells *new_) {
     kl_buf_clear(&t->out);
     if (new_ == NULL) {
         kl_msg_put_delete_event(&t->out, NULL);
-        put_row(t->result, *old, &t->out);
+        kl_live__put_row(t->result->schema, *old, &t->out);
         kl_msg_put_delete_event_after_old_values(&t->out, NULL);
     } else if (old == NULL) {
         kl_msg_put_insert_event(&t->out, NULL);
-        put_row(t->result, *new_, &t->out);
+        kl_live__put_row(t->result->schema, *new_, &t->out);
         kl_msg_put_insert_event_after_rows(&t->out, NULL);
     } else if (can_send_delta(t, old->text, new_->text)) {
         put_delta(t, *old, *new_);
     } else {
         kl_msg_put_update_event(&t->out, NULL);
-        put_row(t->result, *new_, &t->out);
+        kl_live__put_row(t->result->schema, *new_, &t->out);
         kl_msg_put_update_event_after_rows(&t->out, NULL);
-        put_row(t->result, *old, &t->out);
+        kl_live__put_row(t->result->schema, *old, &t->out);
         kl_msg_put_update_event_after_old_values(&t->out, &(struct kl_msg_update_event){0});
     }
     t->failed = t->failed || t->out.failed;
@@ -570,13 +489,13 @@ static void emit_rows(struct differ *t, bool inserts) {
     const uint32_t *origins = (const uint32_t *)r->origins.data;
     for (size_t i = 0, n = pending_rows(r), n_added = 0; i < n; i++) {
         bool is_kept = origins[i] != NEW_ROW;
-        const struct version row = {
+        const struct kl_live__cells row = {
             is_kept ? kl_live__row_text(&r->last, origins[i]) : kl_live__row_text(&t->added, n_added++),
             t->positions != NULL ? t->positions[i] : 0};
         if (inserts && t->previous[i] == NEW_ROW) {
             emit_change(t, NULL, &row);
         } else if (!inserts && t->previous[i] != NEW_ROW) {
-            const struct version old = current_row(r, t->previous[i]);
+            const struct kl_live__cells old = kl_live__rows_get(r->current, t->previous[i]);
             if (old.position != row.position || !(is_kept || kl_slice_eq(old.text, row.text))) {
                 emit_change(t, &old, &row);
             }
@@ -588,7 +507,7 @@ static void emit_rows(struct differ *t, bool inserts) {
 static void emit_changes(struct differ *t) {
     for (size_t i = 0; i < t->result->last.n; i++) {
         if (!t->continues[i]) {
-            const struct version old = current_row(t->result, i);
+            const struct kl_live__cells old = kl_live__rows_get(t->result->current, i);
             emit_change(t, &old, NULL);
         }
     }
@@ -621,7 +540,8 @@ static bool pair_rows(struct differ *t) {
 
     const struct kl_live__text_rows replaced = {rows, r->last.text, n_replaced};
     struct kl_live__row_match m;
-    bool ok = kl_live__row_match_init(&m, &replaced, &t->added, r->row_key, r->n_row_key, r->n_cells);
+    bool ok =
+        kl_live__row_match_init(&m, &replaced, &t->added, r->schema->row_key, r->schema->n_row_key, r->schema->n_cells);
     for (size_t i = 0, n_added = 0; ok && i < n; i++) {
         t->previous[i] = origins[i];
         size_t paired = origins[i] == NEW_ROW ? kl_live__row_match_old(&m, n_added++) : 0;
@@ -647,7 +567,7 @@ static bool place_rows(struct differ *t) {
 
 enum kl_rc kl_live__result_diff(
     struct kl_live__result *r, kl_live__result_change_fn *on_change, void *ctx, struct kl_err *err) {
-    KL_ASSERT(r->ended && !r->renewed);
+    KL_ASSERT(r->ended && r->current != NULL);
     struct differ t = {.result = r,
         .added = new_rows(r),
         .previous = kl_xmalloc((pending_rows(r) + 1) * sizeof(*t.previous)),
@@ -655,7 +575,7 @@ enum kl_rc kl_live__result_diff(
         .on_change = on_change,
         .ctx = ctx};
     kl_buf_init(&t.out, 2 * r->max_bytes + NAMES_BYTES);
-    bool ok = pair_rows(&t) && !kl_fault("live.diff") && (!has_positions(r) || place_rows(&t));
+    bool ok = pair_rows(&t) && !kl_fault("live.diff") && (!kl_live__has_positions(r->schema) || place_rows(&t));
 
     /* The latest run becomes the current result even after a failure, because the caller then sends all rows again. */
     if (ok) {

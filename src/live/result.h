@@ -1,7 +1,7 @@
 /* Stores the result of a re-run query, and computes the differences between two runs.
  *
  * The caller runs the query into kl_live__result_sink. If kl_live__result_renewed is then true, it calls
- * kl_live__result_adopt and sends all rows to the clients (kl_live__result_cols, kl_live__result_row). Otherwise
+ * kl_live__result_adopt and sends all rows to the clients (kl_live__result_rows). Otherwise
  * kl_live__result_diff produces the changes that bring a client's copy up to date.
  *
  * Applied in order, the changes turn the old rows into exactly the new ones. Except for deltas, they carry complete
@@ -13,11 +13,12 @@
 #ifndef KL_LIVE_RESULT_H
 #define KL_LIVE_RESULT_H
 
-#include "sql/plan/plan.h"
+#include "live/rows.h"
 
 struct kl_live__result;
-/* Creates an empty result. `max_bytes` limits the size of the rows of one run. */
-struct kl_live__result *kl_live__result_new(size_t max_bytes);
+/* Creates a result. `max_bytes` limits the size of the rows of one run. The first run is compared with `base`, of which
+ * the result takes over a reference. It may be NULL. */
+struct kl_live__result *kl_live__result_new(size_t max_bytes, struct kl_live__rows *base);
 void kl_live__result_free(struct kl_live__result *r); /* Frees a result. Accepts NULL. */
 /* Makes later runs fail with the retryable KL_E_OVERLOADED if their rows exceed `bytes`. */
 void kl_live__result_set_space(struct kl_live__result *r, size_t bytes);
@@ -25,9 +26,6 @@ void kl_live__result_set_space(struct kl_live__result *r, size_t bytes);
  * received. With `uses_deltas`, kl_live__result_diff encodes updates as deltas (docs/reference/websocket.md). */
 void kl_live__result_configure(struct kl_live__result *r, const struct kl_live_layout *layout,
     const struct kl_live_order *order, size_t n_order, bool uses_deltas);
-
-/* Returns a copy of the current result, which the caller owns, or NULL if there is none or memory has run out. */
-struct kl_live__result *kl_live__result_copy(const struct kl_live__result *r);
 
 /* Returns the sink that receives the rows of a run; the sink is part of the result. Starting a new run discards an
  * unfinished one. The sink returns KL_E_TOO_LARGE if the rows exceed the limit. */
@@ -37,17 +35,6 @@ struct kl_sink *kl_live__result_sink(struct kl_live__result *r);
  * nor compared again. Rows must be kept in ascending order. Fails as the sink does. */
 enum kl_rc kl_live__result_keep(struct kl_live__result *r, size_t i, struct kl_err *err);
 
-/* Returns the _seq of row i after a successful run, or 0 if the run returned no _seq column. */
-int64_t kl_live__result_seq(const struct kl_live__result *r, size_t i);
-/* Returns a threshold such that exactly the newest `n` rows have a _seq at or above it. Returns 0 if all rows qualify
- * or the rows have no _seq. */
-int64_t kl_live__result_newest_from(const struct kl_live__result *r, size_t n);
-
-/* Returns the columns, which are known once a run has started. Duplicate names get a suffix ("id", "id_2"), because
- * they are used as keys in JSON rows. */
-const struct kl_sink_col *kl_live__result_cols(const struct kl_live__result *r, size_t *ret_n);
-/* Returns the sort keys, which refer to those columns. */
-const struct kl_live_order *kl_live__result_order(const struct kl_live__result *r, size_t *ret_n);
 /* Returns true if all rows must be sent instead of differences: no run has become the current result yet, or the
  * columns, the key or the sort keys have changed since then. */
 bool kl_live__result_renewed(const struct kl_live__result *r);
@@ -62,37 +49,12 @@ typedef void kl_live__result_change_fn(void *ctx, struct kl_slice event);
 enum kl_rc kl_live__result_diff(
     struct kl_live__result *r, kl_live__result_change_fn *on_change, void *ctx, struct kl_err *err);
 
-/* Returns the number of rows in the current result. */
-size_t kl_live__result_count(const struct kl_live__result *r);
-/* Returns a hash of the rows of the current result that does not depend on their order. */
-uint64_t kl_live__result_digest(const struct kl_live__result *r);
-/* Appends row `i`, counted in the query's order, as a JSON object. */
-void kl_live__result_row(const struct kl_live__result *r, size_t i, struct kl_buf *out);
+/* Returns the current version, which is borrowed until the next run begins. Returns NULL if there is none, because
+ * kl_live__result_renewed is true. */
+struct kl_live__rows *kl_live__result_rows(const struct kl_live__result *r);
 size_t kl_live__result_bytes(const struct kl_live__result *r); /* Returns the memory that the result uses, in bytes. */
 
-/* Returns the approximate size of all rows as JSON objects. */
-size_t kl_live__result_json_bytes(const struct kl_live__result *r);
-
 /* ---- matching the rows of two runs (result_diff.c) ---- */
-
-#define KL_LIVE__CELL_END '\n' /* separates the cells of a row; encoded JSON values never contain this character */
-
-/* The location and the hash of one row's text. */
-struct kl_live__text_row {
-    uint64_t hash;
-    uint32_t at, len; /* offset and length within the text of all rows */
-    int64_t seq;      /* the row's _seq, or 0 */
-    int64_t position; /* increases with the row's index if the result has positions; otherwise 0 */
-};
-struct kl_live__text_rows {
-    const struct kl_live__text_row *rows;
-    const char *text;
-    size_t n;
-};
-/* Returns the text of row `i`. */
-static inline struct kl_slice kl_live__row_text(const struct kl_live__text_rows *t, size_t i) {
-    return kl_slice(t->text + t->rows[i].at, t->rows[i].len);
-}
 
 /* Returns true if row `i` of `a` has the same text as row `j` of `b`. */
 static inline bool kl_live__row_equal(

@@ -35,7 +35,7 @@ static void on_read_done(struct kl_task *t) {
     struct kl_live__sync_point *p = &r->point;
     kl_live__hub_begin(p->hub);
     if (p->rc == KL_OK && p->sub->state != KL_LIVE__ENDED && p->sub->group == p->group) {
-        p->rc = kl_live__memory_charge_result(p->sub, kl_sets_reserved_bytes(p->sets), &r->err);
+        p->rc = kl_live__memory_charge_sets(p->sub, kl_sets_reserved_bytes(p->sets), &r->err);
     }
     r->done(p, &r->err);
     kl_live__sub_release(p->sub);

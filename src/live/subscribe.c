@@ -2,6 +2,7 @@
  * on the client's event loop. */
 #include "base/fault.h"
 #include "live/memory.h"
+#include "live/rerun.h"
 #include "request/groups/home.h"
 #include "request/user_statements.h"
 #include "storage/writer/closed_tables.h"
@@ -191,7 +192,7 @@ static void add_to_client(struct kl_live__sub *s) {
 /* Returns true if the running subscription `old` can continue with the query `q` of the new subscription `s`. */
 static bool can_keep_rows(
     const struct kl_live__sub *old, const struct kl_live__sub *s, const struct kl_live__query *q) {
-    return old != NULL && old->state == KL_LIVE__LIVE && old->group->rerun != NULL && kl_live__query_is_rerun(q) &&
+    return old != NULL && old->state == KL_LIVE__LIVE && old->member != NULL && kl_live__query_is_rerun(q) &&
            old->has_older_form == s->has_older_form && kl_slice_eq(kl_live__sub_as(old), kl_live__sub_as(s)) &&
            kl_slice_eq(old->group->query->plan->text, q->plan->text);
 }

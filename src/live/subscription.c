@@ -68,14 +68,6 @@ void kl_live__sub_send_ack(struct kl_live__sub *s, const struct kl_live__ack *ac
 
 /* ---- groups, per-user limits and the list for flush events ---- */
 
-/* Releases the hold of a subscription on a group of which it is no longer a member. */
-static void release_group(struct kl_live__group *g) {
-    if (g->rerun != NULL && g->n_subs == 0 && !g->hub->live->stopped) {
-        g->hub->live->abandon_rerun(g);
-    }
-    kl_live__group_unhold(g);
-}
-
 void kl_live__sub_set_group(struct kl_live__sub *s, struct kl_live__group *g) {
     struct kl_live__hub *h = s->client->hub;
     struct kl_live__group *old = s->group;
@@ -86,7 +78,7 @@ void kl_live__sub_set_group(struct kl_live__sub *s, struct kl_live__group *g) {
     pthread_mutex_unlock(&h->lock);
     if (old != NULL) {
         kl_live__memory_set_query(s, g->query);
-        release_group(old);
+        kl_live__group_unhold(old);
     }
 }
 
@@ -182,7 +174,7 @@ void kl_live__sub_end(struct kl_live__sub *s, const char *code, struct kl_slice 
         kl_live__group_leave(s->group, s);
     }
     kl_live__memory_release(s);
-    release_group(s->group);
+    kl_live__group_unhold(s->group);
     s->group = NULL;
     s->tasks++; /* keeps the subscription alive until this function returns */
     if (s->load != NULL) {

@@ -4,15 +4,15 @@
  *     event loop: take a _seq --> each writer: finish its commits --> event loop: wait for subscriptions --> "synced"
  *
  * A writer thread's change batches reach the loop's mailbox before its reply does. After all replies, a LIVE
- * subscription has sent those changes, and any other subscription has sent them once its cursor reaches the _seq. A
- * re-run query has sent them if it does not need to run again, or has run since the replies.
+ * subscription has sent those changes, and any other subscription has sent them once its cursor reaches the _seq. The
+ * result loop of a re-run query confirms that it has sent them.
  *
  * Every event that may bring a subscription to that point wakes its client (kl_live__hub_wake). The hub then checks the
  * pending requests before it notifies the connection.
  *
  * The id 0 is a ping, which only needs to detect a stuck server. It does not call the writer threads or group 0 if
  * another request of the event loop has recently reached them, but it waits for its own subscriptions as usual. */
-#include "live/internal.h"
+#include "live/rerun.h"
 
 #include "base/fault.h"
 #include "cluster/sharding/sharding.h"
@@ -52,11 +52,10 @@ struct kl_live__sync {
 };
 
 /* Returns true if the subscription has sent everything that was committed before the request `y`. */
-static bool has_sent(const struct kl_live__sub *s, const struct kl_live__sync *y) {
+static bool has_sent(struct kl_live__sub *s, const struct kl_live__sync *y) {
     const struct kl_live__group *g = s->group;
     if (kl_live__query_is_rerun(g->query)) {
-        return s->state == KL_LIVE__LIVE && s->next_query == NULL &&
-               (kl_live__rerun_began_ns(g) > y->replied_ns || kl_live__rerun_is_current(g));
+        return kl_live__rerun_has_sent(s, y->replied_ns);
     }
     int64_t seq = kl_table_is_stored(g->query->plan->table) ? y->seq : y->stream_seq;
     if (g->query->plan->table->type == KL_TABLE_SHARED) {
@@ -70,10 +69,16 @@ static bool has_sent(const struct kl_live__sub *s, const struct kl_live__sync *y
 /* Returns true if all writer threads have replied and every subscription of the client has sent its changes. */
 static bool is_done(const struct kl_live__sync *y) {
     const struct kl_live__map *subs = &y->client->subs;
-    struct kl_live__map_link *s = NULL;
-    while (y->replied && (s = kl_live__map_next(subs, s)) != NULL && has_sent(kl_live__sub_of(s), y)) {
+    if (!y->replied) {
+        return false;
     }
-    return y->replied && s == NULL;
+
+    /* Every subscription is tested, so that those with re-run queries request their confirmations together. */
+    bool have_all_sent = true;
+    for (struct kl_live__map_link *s = NULL; (s = kl_live__map_next(subs, s)) != NULL;) {
+        have_all_sent &= has_sent(kl_live__sub_of(s), y);
+    }
+    return have_all_sent;
 }
 
 void kl_live__syncs_respond(struct kl_live_client *c) {

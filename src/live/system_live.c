@@ -4,7 +4,7 @@
  * An event loop modifies its lists of clients and subscriptions under its hub's lock, so any thread that holds the lock
  * may read them. A listing holds the lock for a few hundred subscriptions at a time. Only the event loop ends a
  * subscription; other threads post a request. */
-#include "live/internal.h"
+#include "live/member.h"
 #include "sql/sql.h"
 
 #include <stdio.h>
@@ -53,6 +53,35 @@ static const struct kl_table *first_table(const struct kl_plan *p) {
 
 static int64_t wall_us(const struct kl_live_client *c, uint32_t cs) { return c->hub->live->started_us + cs * 10000LL; }
 
+/* How the result of a subscription is updated. Each string may be NULL. */
+struct maintenance {
+    const char *method, *fallback_reason, *unshared_reason;
+    uint64_t run_us, runs, complete_runs;
+};
+
+/* Collects those fields of a subscription. The caller holds the hub's lock. */
+static struct maintenance describe_maintenance(const struct kl_live__sub *s) {
+    const struct kl_live__member *m = s->member;
+    struct maintenance x = {.run_us = s->run_us, .runs = s->runs, .complete_runs = s->complete_runs};
+    if (m != NULL) {
+        x.method = m->method;
+        x.fallback_reason = m->fallback_reason;
+        x.unshared_reason = m->unshared_reason;
+        x.run_us += m->run_us;
+        x.runs += m->runs;
+        x.complete_runs += m->complete_runs;
+    } else if (!kl_live__query_is_rerun(s->group->query)) {
+        bool depends_on_user = s->group->query->user_len > 0 || s->group->policy_sets != NULL;
+        x.method = "filter";
+        x.unshared_reason = depends_on_user ? "is a filter that depends on the user" : NULL;
+    }
+    return x;
+}
+
+static struct kl_val text_or_null(const char *text) {
+    return text != NULL ? kl_val_text(kl_slice_str(text)) : kl_val_null(KL_T_TEXT);
+}
+
 /* Builds the system.live row for a subscription and passes it to the visitor. The caller holds the hub's lock. */
 static enum kl_rc visit_sub(struct visitor *v, const struct kl_live__sub *s) {
     const struct kl_live_client *c = s->client;
@@ -76,9 +105,7 @@ static enum kl_rc visit_sub(struct visitor *v, const struct kl_live__sub *s) {
         kl_hex_encode(&session_id, kl_slice(c->session, sizeof(c->session)));
     }
     const struct kl_live__query *q = s->group->query;
-    const char *reason = NULL,
-               *method = kl_live__query_is_rerun(q) ? kl_live__rerun_method(s->group, &reason) : "filter";
-    const char *unshared = kl_live__unshared_reason(s->group);
+    const struct maintenance maintenance = describe_maintenance(s);
     struct kl_val vals[] = {
         kl_val_text(kl_buf_view(&v->id)),
         kl_val_text(kl_slice_str(connection)),
@@ -97,14 +124,14 @@ static enum kl_rc visit_sub(struct visitor *v, const struct kl_live__sub *s) {
         kl_val_text(kl_live__query_is_rerun(s->group->query) ? KL_S("result") : KL_S("rows")),
         session_id.len > 0 ? kl_val_text(kl_buf_view(&session_id)) : kl_val_null(KL_T_TEXT),
         kl_val_i64((int64_t)atomic_load(&s->rows)),
-        kl_val_i64((int64_t)atomic_load(&s->run_us)),
+        kl_val_i64((int64_t)maintenance.run_us),
         kl_val_i64((int64_t)atomic_load(&c->bytes)),
-        kl_val_i64(atomic_load(&s->runs)),
-        kl_val_i64(atomic_load(&s->complete_runs)),
-        method != NULL ? kl_val_text(kl_slice_str(method)) : kl_val_null(KL_T_TEXT),
-        reason != NULL ? kl_val_text(kl_slice_str(reason)) : kl_val_null(KL_T_TEXT),
+        kl_val_i64((int64_t)maintenance.runs),
+        kl_val_i64((int64_t)maintenance.complete_runs),
+        text_or_null(maintenance.method),
+        text_or_null(maintenance.fallback_reason),
         kl_val_bool(q->has_viewers || (q->user_len == 0 && s->group->policy_sets == NULL)),
-        unshared != NULL ? kl_val_text(kl_slice_str(unshared)) : kl_val_null(KL_T_TEXT),
+        text_or_null(maintenance.unshared_reason),
     };
     return v->visit(v->ctx, vals);
 }

@@ -160,7 +160,7 @@ static void notify_watch(void *ctx, void *watch) {
     n->n_visits++;
     if (w->commit_no != r->commit_no) {
         w->commit_no = r->commit_no;
-        kl_live__batch_invalidate(r, w->group);
+        kl_live__batch_invalidate(r, w);
     }
     if (w->closed_no != r->commit_no &&
         (!w->queue.is_open || !kl_live__queue_push(&w->queue, change_to_queue(n, w->part)))) {

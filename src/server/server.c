@@ -433,7 +433,7 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .user_bytes = (uint64_t)c->limits_user_temp_bytes,
         .min_user_bytes = (uint64_t)c->limits_max_result_bytes,
         .engine = s->engine});
-    kl_live_attach(s->live, s->engine);
+    KL_TRY(kl_live_attach(s->live, s->engine, err));
     return kl_server_is_clustered(c) ? kl_server_join(s, err) : KL_OK;
 }
 
@@ -921,6 +921,7 @@ void kl_server_free(struct kl_server *s) {
     if (s->has_root_token) {
         kl_root_token_remove(s->port);
     }
+    kl_live_stop(s->live);
     kl_net_free(s->net);
     kl_temp_space_free(s->temp_space);
     if (s->live) {

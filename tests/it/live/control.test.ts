@@ -9,8 +9,6 @@ import { Server } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
 import { Socket, type Batch, type Change, type Message } from '../lib/ws.js';
 
-const EARLY_RUNS = 4;
-
 let server: Server;
 let root: Client;
 let alice: Client;
@@ -221,51 +219,12 @@ test('a materialized result is reevaluated once per live.reevaluate_min_interval
       await owner.ok(`INSERT INTO x.t VALUES (${i})`);
     }
     await equal(copy);
-    const most = Math.ceil((performance.now() - start) / 400) + EARLY_RUNS;
+    const most = Math.ceil((performance.now() - start) / 400) + 1;
     assert.ok(copy.changes <= most, `${copy.changes} changes, expected at most ${most}`);
     copy.disconnect();
   } finally {
     await throttled.stop();
   }
-});
-
-test('only a burst of cheap updates skips the interval', { singleGroup: 'server internals' }, async (t) => {
-  const hourly = await Server.start({
-    config: { 'live.reevaluate_min_interval_ms': 3_600_000 },
-    env: { KALAMDB_FAULT: 'live.instant_run:1+' },
-  });
-  t.after(() => hourly.stop());
-  const owner = hourly.root();
-  await owner.all('CREATE NAMESPACE x; CREATE TABLE x.t (id INT PRIMARY KEY); CREATE TABLE x.u (id INT PRIMARY KEY)');
-  const socket = await Socket.open(owner);
-  t.after(() => socket.drop());
-  let count = 0;
-  async function watch(sql: string): Promise<Copy> {
-    const copy = new Copy(owner, `q${count++}`, sql, 'auto');
-    await copy.connect(socket);
-    return copy;
-  }
-  // A new query enters the user's queue after all runs that the earlier commits have caused.
-  const drainQueue = () => watch(`SELECT count(*) + ${count} AS n FROM x.t`);
-
-  const maintained = await watch('SELECT id FROM x.t ORDER BY id DESC LIMIT 50');
-  const complete = await watch('SELECT id, rank() OVER (ORDER BY id) FROM x.t');
-  for (let i = 1; i <= EARLY_RUNS; i++) {
-    await owner.ok('INSERT INTO x.t VALUES ($1)', [i]);
-    await equal(maintained);
-  }
-  await owner.ok('INSERT INTO x.t VALUES (0)');
-  await drainQueue();
-  assert.equal(maintained.changes, EARLY_RUNS);
-  assert.equal(complete.changes, 0);
-
-  // One commit invalidates more results than fit in a batch, so the others wait.
-  const many: Copy[] = [];
-  for (let i = 1; i <= 80; i++) many.push(await watch(`SELECT id FROM x.u ORDER BY id LIMIT ${i}`));
-  await owner.ok('INSERT INTO x.u VALUES (1)');
-  await eventually(() => assert.ok(many.some(({ changes }) => changes > 0)));
-  await drainQueue();
-  assert.ok(many.filter(({ changes }) => changes > 0).length < 70);
 });
 
 describe('a subscription that the server ends receives the reason', { concurrency: false }, () => {

@@ -19,7 +19,7 @@ let server: Server;
 let root: Client;
 let users: Client[];
 before(async () => {
-  server = await Server.start({ config: { ...config, 'execution.writers': 3, 'server.workers': 1 } });
+  server = await Server.start({ config: { ...config, 'execution.writers': 3, 'server.workers': 4 } });
   root = server.root();
   users = await Promise.all(NAMES.map((name) => server.createUser(name)));
 });
@@ -247,7 +247,7 @@ test("maintained state counts toward its user's memory, and only toward that use
 
 test('a shared result stays maintained although its first subscriber has no memory left', async (t) => {
   const small = await Server.start({
-    config: { ...config, 'limits.user_memory_bytes': 16 << 20, 'server.workers': 1 },
+    config: { ...config, 'limits.user_memory_bytes': 16 << 20, 'server.workers': 4 },
   });
   t.after(() => small.stop());
   const admin = small.root();
@@ -301,7 +301,7 @@ test("an outsider's subscriptions cause no run of the members' result", async ()
   await Promise.all([member.socket.close(), outsider.socket.close()]);
 });
 
-test('a removed member gets a resync instead of a copy of a large shared result', async () => {
+test('a removed member of a large shared result receives only deletions', async () => {
   await createChat(root);
   await root.ok("UPDATE c.messages SET body = repeat('x', 60000) WHERE room = 1 AND id > 270");
   const watchers = await Promise.all(users.map((user) => Watcher.open(user, [NEWEST])));
@@ -309,7 +309,7 @@ test('a removed member gets a resync instead of a copy of a large shared result'
   for (const watcher of watchers) await watcher.check('a removal');
   assert.deepEqual(
     watchers.map(({ copies }) => copies[0].resyncs),
-    [0, 0, 1],
+    [0, 0, 0],
   );
   await Promise.all(watchers.map(({ socket }) => socket.close()));
 });

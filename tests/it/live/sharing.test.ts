@@ -19,7 +19,7 @@ before(async () => {
       'live.reevaluate_min_interval_ms': 1,
       'rate_limit.max_subscriptions_per_user': 0,
       'rate_limit.max_queries_per_sec': 0,
-      'server.workers': 1,
+      'server.workers': 4,
     },
   });
   root = server.root();

@@ -263,12 +263,13 @@ const POINTS: Record<string, Point> = {
   'live.leave': { mode: '+', phases: ['unregistration'] },
   'live.watch': { mode: '+', phases: ['start', 'binding after new claims', 'unregistration'] },
   'live.run': { mode: '=', phases: ['start', 'refresh', ...BINDINGS] }, // before a run takes its snapshot
-  'live.result': { mode: '=', phases: ['start', 'refresh', 'binding after DDL'] }, // before its result is delivered
+  'live.result': { mode: '=', phases: ['start', 'refresh', 'binding after DDL'] }, // before its result is published
+  'live.notice': { mode: '+', phases: ['start', 'refresh', ...BINDINGS] }, // a result waits for its event loop
   'live.sync': { mode: '+', phases: ['sync request'] },
 };
 
 /** The fault points that change the outcome of a step instead of holding it. */
-const OTHER_POINTS = ['live.diff', 'live.instant_run'];
+const OTHER_POINTS = ['live.diff'];
 
 // ---- events ----
 

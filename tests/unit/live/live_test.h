@@ -31,7 +31,7 @@ static inline void world_open(const char *name, unsigned writers, const struct k
     if (h_open(&W.h, &err) != KL_OK) {
         fail_msg("could not start the engine: %s", err.msg);
     }
-    kl_live_attach(W.live, W.h.engine);
+    assert_int_equal(kl_live_attach(W.live, W.h.engine, &err), KL_OK);
 }
 
 /* Stops and frees the global engine `W`, and deletes its directory. */

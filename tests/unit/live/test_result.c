@@ -27,9 +27,13 @@ static const char *const names[MAX_COLS] = {"a", "b", "c", "d", "e", "f"};
 /* The layout of the result that new_result has returned last. */
 static struct kl_live_layout layout;
 
+static void put_row(const struct kl_live__rows *v, size_t i, struct kl_buf *out) {
+    kl_live__put_row(v->schema, kl_live__rows_get(v, i), out);
+}
+
 static struct kl_live__result *new_result(const uint16_t *key, size_t n_key, size_t max_bytes) {
     layout = (struct kl_live_layout){.key = key, .n_key = n_key};
-    return kl_live__result_new(max_bytes);
+    return kl_live__result_new(max_bytes, NULL);
 }
 
 /* Starts a run that selects all of its columns. */
@@ -39,6 +43,13 @@ static enum kl_rc begin(struct kl_live__result *r, const struct kl_sink_col *col
     layout.n_selected = layout.n_sent = n;
     kl_live__result_configure(r, &layout, &by_position, layout.has_positions, false);
     return s->begin(s, cols, n, err);
+}
+
+/* Ends a run without rows, and returns its columns. */
+static const struct kl_live__schema *adopt_schema(struct kl_live__result *r) {
+    kl_live__result_sink(r)->end(kl_live__result_sink(r), 0);
+    kl_live__result_adopt(r);
+    return kl_live__result_rows(r)->schema;
 }
 
 /* Sends the rows of `t` to the sink of `r` as one run of the query. Returns the sink's first error, or KL_OK. */
@@ -174,14 +185,14 @@ static void columns(void **state) {
     struct kl_live__result *r = new_result(NULL, 0, BYTES);
     struct kl_sink_col cols[5] = {0};
     struct kl_err err;
-    size_t n;
     (void)state;
     for (size_t i = 0; i < 5; i++) {
         cols[i] = (struct kl_sink_col){.name = kl_slice_str(input[i]), .type = KL_TYPE(INT), .flags = KL_COL_NOT_NULL};
     }
     assert_int_equal(begin(r, cols, 5, &err), KL_OK);
-    const struct kl_sink_col *stored = kl_live__result_cols(r, &n);
-    assert_int_equal(n, 5);
+    const struct kl_live__schema *schema = adopt_schema(r);
+    const struct kl_sink_col *stored = schema->cols;
+    assert_int_equal(schema->n_cols, 5);
     for (size_t i = 0; i < 5; i++) {
         assert_true(kl_slice_eq_str(stored[i].name, want[i]));
         assert_int_equal(stored[i].type.id, KL_T_INT);
@@ -195,12 +206,11 @@ static void columns(void **state) {
 static void many_equal_names(void **state) {
     static struct kl_sink_col cols[30000];
     struct kl_live__result *r = new_result(NULL, 0, BYTES);
-    size_t n;
     for (size_t i = 0; i < KL_LEN(cols); i++) {
         cols[i] = (struct kl_sink_col){.name = KL_S("x"), .type = KL_TYPE(INT)};
     }
     assert_int_equal(begin(r, cols, KL_LEN(cols), NULL), KL_OK);
-    assert_true(kl_slice_eq_str(kl_live__result_cols(r, &n)[KL_LEN(cols) - 1].name, "x_30000"));
+    assert_true(kl_slice_eq_str(adopt_schema(r)->cols[KL_LEN(cols) - 1].name, "x_30000"));
     kl_live__result_free(r);
 }
 
@@ -220,13 +230,58 @@ static void columns_change(void **state) {
     assert_int_equal(n_changes, 1);
     store_run(r, table("x 1 -;y 3 -"));
     assert_true(kl_live__result_renewed(r));
-    assert_int_equal(kl_live__result_count(r), 0);
+    assert_null(kl_live__result_rows(r));
     /* All rows must be sent again, because the previous run was never adopted as the current result. */
     store_run(r, table("x 1 -"));
     assert_true(kl_live__result_renewed(r));
     kl_live__result_adopt(r);
-    assert_int_equal(kl_live__result_count(r), 1);
+    assert_int_equal(kl_live__result_rows(r)->n, 1);
     kl_live__result_free(r);
+}
+
+static void assert_rows(const struct kl_live__rows *v, const char *expected) {
+    kl_auto_buf out = {0};
+    for (size_t i = 0; i < v->n; i++) {
+        put_row(v, i, &out);
+    }
+    assert_true(kl_slice_eq_str(kl_buf_view(&out), expected));
+}
+
+/* Runs a query that keeps all rows, and adds one. */
+static void append_row(struct kl_live__result *r, const char *text) {
+    const struct kl_sink_col col = {.name = KL_S("a"), .type = KL_TYPE(TEXT)};
+    const struct kl_val value = kl_val_text(kl_slice_str(text));
+    struct kl_sink *s = kl_live__result_sink(r);
+    size_t n_changes = 0;
+    assert_int_equal(begin(r, &col, 1, NULL), KL_OK);
+    for (size_t i = 0; i < kl_live__result_rows(r)->n; i++) {
+        assert_int_equal(kl_live__result_keep(r, i, NULL), KL_OK);
+    }
+    assert_int_equal(s->row(s, &value, NULL), KL_OK);
+    s->end(s, 0);
+    assert_int_equal(kl_live__result_diff(r, ignore, &n_changes, NULL), KL_OK);
+    assert_int_equal(n_changes, 1);
+}
+
+/* Checks that a version never changes, even if two results continue from it while its block has free space. */
+static void versions_are_immutable(void **state) {
+    struct kl_live__result *r = new_result(NULL, 0, BYTES);
+    store_run(r, table("abcdefghijklmnopqrstuvwxyz"));
+    kl_live__result_adopt(r);
+    append_row(r, "x");
+    struct kl_live__rows *base = kl_live__rows_ref(kl_live__result_rows(r));
+    struct kl_live__result *other = kl_live__result_new(BYTES, kl_live__rows_ref(base));
+
+    append_row(r, "y");
+    append_row(other, "z");
+    assert_ptr_equal(kl_live__result_rows(r)->block, base->block);
+#define BASE "{\"a\":\"abcdefghijklmnopqrstuvwxyz\"}{\"a\":\"x\"}"
+    assert_rows(kl_live__result_rows(r), BASE "{\"a\":\"y\"}");
+    assert_rows(kl_live__result_rows(other), BASE "{\"a\":\"z\"}");
+    kl_live__result_free(r);
+    kl_live__result_free(other);
+    assert_rows(base, BASE);
+    kl_live__rows_unref(base);
 }
 
 /* Checks that a run that exceeds the memory limit fails without affecting the current result. */
@@ -241,11 +296,11 @@ static void limits(void **state) {
     assert_int_equal(feed(r, table("a b;c d;e f;g h;i j;k l;m n;o p;q r;s t;u v;w x"), &err), KL_E_TOO_LARGE);
     assert_non_null(strstr(err.msg, "exceeds the limit of 200 bytes; add a condition or a LIMIT"));
     /* the previous result is intact, and the next run is compared with it */
-    assert_int_equal(kl_live__result_count(r), 2);
+    assert_int_equal(kl_live__result_rows(r)->n, 2);
     store_run(r, table("x 1;y 3"));
     assert_int_equal(kl_live__result_diff(r, ignore, &n_changes, &err), KL_OK);
     assert_int_equal(n_changes, 1);
-    kl_live__result_row(r, 1, &out);
+    put_row(kl_live__result_rows(r), 1, &out);
     assert_true(kl_slice_eq_str(kl_buf_view(&out), "{\"a\":\"y\",\"b\":3}"));
     assert_true(kl_live__result_bytes(r) < 1000);
     kl_buf_deinit(&out);
@@ -330,10 +385,10 @@ static int by_text(const void *a, const void *b) { return strcmp(*(char *const *
 static void check_copy(struct copy *c, const struct kl_live__result *r) {
     struct copy expected = {0};
     struct kl_buf out = {0};
-    assert_int_equal(c->n, kl_live__result_count(r));
+    assert_int_equal(c->n, kl_live__result_rows(r)->n);
     for (size_t i = 0; i < c->n; i++) {
         kl_buf_clear(&out);
-        kl_live__result_row(r, i, &out);
+        put_row(kl_live__result_rows(r), i, &out);
         copy_add(&expected, kl_buf_view(&out));
     }
     qsort(c->rows, c->n, sizeof(*c->rows), by_text);
@@ -575,8 +630,8 @@ static void failed_diff_adopts_run(void **state) {
     enum kl_rc rc = kl_live__result_diff(r, to_text, &out, &err);
     kl_fault_set(NULL);
     assert_int_equal(rc, KL_E_NOMEM);
-    assert_int_equal(kl_live__result_count(r), 1);
-    kl_live__result_row(r, 0, &out);
+    assert_int_equal(kl_live__result_rows(r)->n, 1);
+    put_row(kl_live__result_rows(r), 0, &out);
     kl_buf_u8(&out, 0);
     assert_string_equal(out.data, "{\"a\":3,\"b\":\"z\"}");
     kl_buf_deinit(&out);
@@ -589,6 +644,7 @@ int main(void) {
         cmocka_unit_test(columns),
         cmocka_unit_test(many_equal_names),
         cmocka_unit_test(columns_change),
+        cmocka_unit_test(versions_are_immutable),
         cmocka_unit_test(limits),
         cmocka_unit_test(moves),
         cmocka_unit_test(crowded_positions),

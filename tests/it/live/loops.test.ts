@@ -1,0 +1,207 @@
+// Tests results that the viewers on many event loops share, and the early updates of maintained results.
+// Options: { singleGroup: 'server internals' }
+import assert from 'node:assert/strict';
+import { after, before, type TestContext } from 'node:test';
+import { Copy, canonical } from '../lib/copy.js';
+import { armRunning, hold, replaceableFaults } from '../lib/faults.js';
+import type { Client } from '../lib/http.js';
+import { assertTiming, eventually } from '../lib/random.js';
+import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
+import { Socket } from '../lib/ws.js';
+
+const VIEWERS = 12;
+const INTERVAL_MS = 50;
+const config = { 'server.workers': 16, 'rate_limit.max_queries_per_sec': 0, 'rate_limit.max_messages_per_sec': 0 };
+
+let server: Server;
+let root: Client;
+let users: Client[];
+let rooms = 0;
+before(async () => {
+  server = await Server.start({ config, env: replaceableFaults });
+  root = server.root();
+  users = await Promise.all(Array.from({ length: VIEWERS }, (_, i) => server.createUser(`user${i}`)));
+  await root.all(`
+    CREATE TABLE members (room INT, user_id TEXT, PRIMARY KEY (room, user_id));
+    CREATE TABLE messages (id SERIAL PRIMARY KEY, room INT, body TEXT);
+    CREATE INDEX ON messages (room, id);
+    CREATE POLICY see ON members FOR SELECT USING (user_id = CURRENT_USER());
+    CREATE POLICY see ON messages FOR SELECT USING (room IN (SELECT room FROM members WHERE user_id = CURRENT_USER()))`);
+});
+after(() => server.stop());
+
+async function countRuns(): Promise<number> {
+  const response = await fetch(`${server.url}/metrics`, { headers: { authorization: `Bearer ${root.token}` } });
+  return Number(/^kalamdb_live_runs_total\S* (\d+)/m.exec(await response.text())![1]);
+}
+
+/** Creates a room of all users, with one message. */
+async function createRoom(t: TestContext) {
+  const id = ++rooms;
+  const sql = `SELECT id, body FROM messages WHERE room = ${id} ORDER BY id DESC LIMIT 5`;
+  const send = (body: string) => root.ok('INSERT INTO messages (room, body) VALUES ($1, $2)', [id, body]);
+  await root.ok(`INSERT INTO members SELECT ${id}, 'user' || i FROM generate_series(0, ${VIEWERS - 1}) i`);
+  await send('first');
+  t.after(() => armRunning([server], []));
+
+  /** Subscribes on a new connection, which the kernel assigns to any event loop. */
+  async function subscribe(user: Client, query = sql): Promise<Copy> {
+    const copy = new Copy(user, 'list', query, 'auto');
+    copy.attach(await Socket.open(user));
+    t.after(() => copy.socket?.drop());
+    return copy;
+  }
+  async function view(user: Client, query = sql): Promise<Copy> {
+    const copy = await subscribe(user, query);
+    await copy.untilReady();
+    return copy;
+  }
+  return { id, sql, send, subscribe, view };
+}
+
+async function assertCurrent(copies: Copy[]): Promise<void> {
+  for (const copy of copies) {
+    await copy.socket!.sync();
+    assert.deepEqual([copy.error, copy.anomalies], [undefined, []]);
+    assert.deepEqual(copy.snapshot(), canonical(await copy.client.objects(copy.sql)));
+  }
+}
+const hasReceived = (copy: Copy, text: string) => JSON.stringify(copy.socket!.messages).includes(text);
+
+test('one run serves all event loops, also after the first viewers have left', async (t) => {
+  const room = await createRoom(t);
+  const copies: Copy[] = [];
+  for (const user of users) copies.push(await room.view(user));
+  await assertCurrent(copies);
+
+  while (copies.length > 0) {
+    const runs = await countRuns();
+    await room.send(`for ${copies.length}`);
+    await assertCurrent(copies);
+    assert.ok((await countRuns()) - runs <= 2, 'a message causes a run, and at most one more for new watches');
+    const leaving = copies.shift()!;
+    assert.equal(leaving.resyncs, 0);
+    await leaving.socket!.close();
+  }
+});
+
+test('a viewer who joins during a run receives the rows of a later one', async (t) => {
+  for (const point of ['live.run', 'live.result']) {
+    const { sql, send, subscribe, view } = await createRoom(t);
+    const first = await view(root);
+    const step = await hold([server], point);
+    await send('second');
+    await step.reached();
+    await send('third');
+    const late = await subscribe(root);
+    await eventually(async () => {
+      assert.equal(await root.value('SELECT count(*)::INT FROM system.live WHERE query = $1', [sql]), 2);
+    });
+    await step.release();
+    await late.untilReady();
+    assert.match(JSON.stringify(late.socket!.messages.find(({ type }) => type === 'initial_data_batch')), /third/);
+    await assertCurrent([first, late]);
+  }
+});
+
+test('waiting updates arrive in order, and end at the removal of a viewer', async (t) => {
+  const room = await createRoom(t);
+  const copies = await Promise.all(users.map((user) => room.view(user)));
+  await assertCurrent(copies);
+  const runAfter = async (write: () => Promise<unknown>) => {
+    const runs = await countRuns();
+    await write();
+    await eventually(async () => assert.ok((await countRuns()) > runs));
+  };
+
+  const step = await hold([server], 'live.notice', '+');
+  for (let i = 0; i < 6; i++) await runAfter(() => room.send(`public ${i}`));
+  await runAfter(() => root.ok(`DELETE FROM members WHERE room = ${room.id} AND user_id = 'user0'`));
+  await runAfter(() => room.send('secret'));
+  assert.ok(!copies.some((copy) => hasReceived(copy, 'public')));
+  await step.release();
+
+  await assertCurrent(copies);
+  assert.deepEqual(
+    copies.map((copy) => [hasReceived(copy, 'secret'), copy.resyncs]),
+    copies.map((_, i) => [i > 0, 0]),
+  );
+});
+
+test('an event loop that is far behind receives the newest rows instead of all differences', async (t) => {
+  const room = await createRoom(t);
+  const copy = await room.view(users[0]);
+  const step = await hold([server], 'live.notice', '+');
+  for (let i = 0; i < 8; i++) {
+    const runs = await countRuns();
+    await room.send(`large ${i} `.padEnd(200_000, 'x'));
+    await eventually(async () => assert.ok((await countRuns()) > runs));
+  }
+  await step.release();
+  await assertCurrent([copy]);
+  assert.deepEqual([copy.resyncs, hasReceived(copy, 'large 0')], [1, false]);
+});
+
+test("a blocked event loop delays no other loop's viewers of a result that it has created", async (t) => {
+  const [room, other] = [await createRoom(t), await createRoom(t)];
+  const creator = await room.view(users[0]);
+  const copies = await Promise.all(users.map((user) => room.view(user)));
+  await assertCurrent([creator, ...copies]);
+
+  // The creator's loop blocks at its next notice. The second list keeps it there, but lets the other loops pass.
+  const step = await hold([server], 'live.notice');
+  creator.socket!.subscribe('other', other.sql, {});
+  await step.reached();
+  await armRunning([server], ['live.notice:1000000=']);
+
+  // Some of these requests can be assigned to the blocked loop.
+  const insert = `INSERT INTO messages VALUES (-1, ${room.id}, 'meanwhile') ON CONFLICT DO NOTHING`;
+  const inserts = Array.from({ length: 16 }, () => root.ok(insert));
+  await eventually(() => assert.ok(copies.filter((copy) => hasReceived(copy, 'meanwhile')).length >= VIEWERS / 3));
+  assert.ok(!hasReceived(creator, 'meanwhile'));
+  await step.release();
+  await Promise.all(inserts);
+  await assertCurrent([creator, ...copies]);
+});
+
+test('cheap updates skip the interval, and complete runs do not', async (t) => {
+  const room = await createRoom(t);
+  const maintained = await room.view(users[0]);
+  const complete = await room.view(
+    root,
+    `SELECT max(body) FROM messages WHERE room = ${room.id} HAVING stddev(id) > 0`,
+  );
+  const times = [performance.now()];
+  for (let i = 100; i < 200; i++) {
+    await room.send(`quick ${i}`);
+    await maintained.socket!.sync();
+    times.push(performance.now());
+  }
+  await assertCurrent([maintained, complete]);
+
+  const fastestMs = Math.min(...times.slice(10).map((time, i) => time - times[i]));
+  assertTiming(fastestMs < 5 * INTERVAL_MS, `ten updates in a row took ${fastestMs} ms`);
+  assert.ok(complete.changes <= 2 * ((performance.now() - times[0]) / INTERVAL_MS + 1), `${complete.changes} changes`);
+});
+
+test('the results of one account share one budget for early updates', async (t) => {
+  const results = 24; // fewer than fill a batch, so no backlog stops their early updates
+  const room = await createRoom(t);
+  const socket = await Socket.open(users[0]);
+  t.after(() => socket.drop());
+  // Each update of these results encodes about 100 KB, so it costs at least 100 µs.
+  for (let i = 1; i <= results; i++) {
+    const body = `repeat(body, ${10_000 + i})`;
+    socket.subscribe(`q${i}`, `SELECT id, ${body} FROM messages WHERE room = ${room.id} ORDER BY id DESC LIMIT 1`, {});
+  }
+  await socket.sync();
+
+  const [runs, start] = [await countRuns(), performance.now()];
+  for (let i = 0; i < 200; i++) await room.send('ten bytes!');
+  await socket.sync();
+  const count = (await countRuns()) - runs;
+  const elapsedMs = performance.now() - start + INTERVAL_MS;
+  const most = (results * elapsedMs) / INTERVAL_MS + elapsedMs / (4 * 0.1);
+  assert.ok(count <= most, `${count} runs in ${elapsedMs} ms`);
+});
