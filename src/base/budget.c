@@ -286,9 +286,12 @@ bool kl_charge_fits(const struct kl_charge *c, size_t bytes, unsigned percent) {
     }
     pthread_mutex_lock(&b->lock);
     size_t after = user_bytes(c) + bytes;
-    bool fits = after <= b->user_limit / 100 * percent && b->bytes + bytes + headroom_for(b, after) <= b->limit;
+    bool leaves_headroom = b->bytes + bytes + headroom_for(b, after) <= b->limit;
+
+    /* The caller may force this charge, so all of the user's memory must be ordinary, and not only the requests. */
+    bool is_ordinary = after <= b->ordinary_limit && b->bytes + bytes <= b->limit + b->limit / 2;
     pthread_mutex_unlock(&b->lock);
-    return fits;
+    return after <= b->user_limit / 100 * percent && (leaves_headroom || is_ordinary);
 }
 
 size_t kl_charge_user_bytes(const struct kl_charge *c) {

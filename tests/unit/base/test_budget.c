@@ -76,6 +76,12 @@ static void ordinary_use_is_granted_from_a_full_budget(void **state) {
     kl_charge_set_exact(&own, 2 * MIB);
     assert_true(kl_charge_add(&first, MIB / 2));
     assert_false(kl_charge_add(&second, 100 << 10));
+
+    /* So is the output of a user who holds little. */
+    const struct kl_charge output = begin(b, "ben");
+    assert_true(kl_charge_fits(&output, 100 << 10, 50));
+    assert_false(kl_charge_fits(&output, MIB, 50));
+    assert_false(kl_charge_fits(&others, 100 << 10, 100));
     kl_charge_end(&first);
 
     /* A charge that was forced at first gains nothing from that. */
