@@ -76,7 +76,7 @@ void kl__open_restart(struct kl__open_txn *t) {
     t->uses.n = t->n_dropped = 0;
     t->entry.writes = 0;
 
-    kl_charge_begin(&t->charge, t->engine->txn->long_writes, kl_slice_str(t->actor));
+    kl_charge_begin(&t->charge, kl__workspace_budget(t->engine, t->locker.is_limited), kl_slice_str(t->actor));
     t->ws = kl__workspace_new(t->engine, &t->charge);
 }
 
@@ -213,7 +213,7 @@ static enum kl_rc begin(struct kl_engine *e, const struct kl_session *session, b
     if (id.len > 0) {
         snprintf(t->id, sizeof(t->id), "%.*s", KL_FMT(id));
     }
-    kl_charge_begin(&t->charge, e->txn->long_writes, kl_slice_str(t->actor));
+    kl_charge_begin(&t->charge, kl__workspace_budget(e, t->locker.is_limited), kl_slice_str(t->actor));
     t->ws = kl__workspace_new(e, &t->charge);
     t->locker.name = kl_slice_str(t->id);
     t->locker.user = kl_slice_str(t->actor);
@@ -380,9 +380,7 @@ enum kl_rc kl__open_charge(struct kl__open_txn *t, struct kl_err *err) {
     KL_ASSERT(t->in_use && t->ws != NULL);
     size_t written = kl__workspace_bytes(t->ws), now = written + t->locker.n_locks * KL__LOCK_BYTES;
     if (now > t->batch_bytes && !kl_charge_add(&t->charge, now - t->batch_bytes)) {
-        kl_fail(err, KL_E_TOO_LARGE, "the transaction's changes exceed the memory available for uncommitted changes");
-        kl_err_hint(err, "Change fewer rows in one transaction.");
-        return KL_E_TOO_LARGE;
+        return kl__workspace_error(t->ws, KL_E_TOO_LARGE, err);
     }
     if (now < t->batch_bytes) {
         kl_charge_sub(&t->charge, t->batch_bytes - now);

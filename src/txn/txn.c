@@ -5,6 +5,7 @@
 #include "topic_log/topic_log.h"
 #include "txn/file_copies.h"
 #include "txn/internal.h"
+#include "txn/state.h"
 #include "txn/validate.h"
 
 #include <stdlib.h>
@@ -87,16 +88,22 @@ void kl__workspace_free(struct kl__workspace *ws) {
     free_workspace(ws);
 }
 
+struct kl_budget *kl__workspace_budget(const struct kl_engine *e, bool is_limited) {
+    return is_limited && e->options.budget != NULL ? e->options.budget : e->txn->long_writes;
+}
+
 enum kl_rc kl__workspace_error(const struct kl__workspace *ws, enum kl_rc rc, struct kl_err *err) {
     const struct kl_charge *c = ws->writer.drain.charge;
     if (rc == KL_OK || rc == KL_E_CANCELLED || c == NULL || c->refused == 0) {
         return rc;
     }
     if (c->budget == ws->engine->options.budget) {
-        return kl_charge_error(c, err);
+        rc = kl_charge_error(c, err);
+        kl_err_hint(err, "Change fewer rows in one transaction.");
+        return rc;
     }
     return kl_fail(err, KL_E_TOO_LARGE,
-        "the statement's changes exceed the memory available for uncommitted changes; change fewer rows at a time");
+        "the transaction's changes exceed the memory available for uncommitted changes; change fewer rows at a time");
 }
 
 /* ---- snapshots ---- */

@@ -31,9 +31,11 @@
 #include "txn/dml/dml.h"
 
 struct kl__workspace;
+/* Returns the memory budget for a transaction. One of a trusted account, which is not `is_limited`, may need more than a
+ * user's share. */
+struct kl_budget *kl__workspace_budget(const struct kl_engine *e, bool is_limited);
 /* Creates a workspace, which holds a transaction's snapshot, uncommitted changes and read set. It starts empty and
- * without a snapshot. Its memory is accounted to `charge`, which the caller begins on the budget
- * e->txn->long_writes. */
+ * without a snapshot. Its memory is accounted to `charge`, which the caller begins on kl__workspace_budget. */
 struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *charge);
 /* Frees a transaction's workspace. Accepts NULL. Afterwards, the caller must end the memory charge that it passed to
  * kl__workspace_new. */

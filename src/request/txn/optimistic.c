@@ -234,14 +234,6 @@ static enum kl_rc run_write(struct kl__run *r, struct kl_err *err) {
     return kl__workspace_error(b->ws, rc, err);
 }
 
-/* Returns the budget for the values that a write computes. A trusted account may need more than a user's share. */
-static struct kl_budget *choose_budget(const struct kl__run *r) {
-    if (r->locker.is_limited && r->engine->options.budget != NULL) {
-        return r->engine->options.budget;
-    }
-    return r->engine->txn->long_writes;
-}
-
 /* Runs one attempt of the write in a new workspace, and starts its commit. */
 static void run_in_pool(struct kl__run *r) {
     struct kl__optimistic *b = r->optimistic;
@@ -252,7 +244,7 @@ static void run_in_pool(struct kl__run *r) {
     kl__locks_begin_attempt(&r->locker);
     kl__workspace_free(b->ws);
     kl_charge_end(&b->charge);
-    kl_charge_begin(&b->charge, choose_budget(r), r->request->session.actor);
+    kl_charge_begin(&b->charge, kl__workspace_budget(r->engine, r->locker.is_limited), r->request->session.actor);
     b->ws = kl__workspace_new(r->engine, &b->charge);
 
     enum kl_rc rc = run_write(r, &b->err);

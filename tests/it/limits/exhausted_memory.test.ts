@@ -113,8 +113,10 @@ test('the values that a write computes are charged', async () => {
   await eve.ok("INSERT INTO notes VALUES (1, 'x')");
   const sql = `UPDATE notes SET body = left(repeat(body, ${4 * MIB}), 1) WHERE id = 1`;
   await withoutMemory(async () => {
-    const { http, error } = await eve.sql(sql);
-    assert.deepEqual([http, error?.sqlstate, error?.retryable], [503, '53300', true]);
+    for (const request of [sql, `DO $$ BEGIN ${sql}; END $$`, `BEGIN; ${sql}; SAVEPOINT s; COMMIT`]) {
+      const { http, error } = await eve.sql(request);
+      assert.deepEqual([http, error?.sqlstate, error?.retryable], [503, '53300', true], request);
+    }
   });
   await eve.ok(sql);
 });
