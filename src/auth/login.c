@@ -178,8 +178,9 @@ enum kl_rc kl_login_each(struct kl_tokens *t, struct kl_slice user,
         rc = kl_login_read(t, kl_iter_key(it), kl_iter_value(it), &l, err);
         if (rc == KL_OK) {
             rc = visit(ctx, &l);
-        } else
+        } else {
             rc = kl_ignore_missing(rc);
+        }
     }
     return kl_iter_end(it, rc, err);
 }

@@ -53,7 +53,7 @@ void kl_memory_init(void) {
 /* Waits for `ms` milliseconds. Returns false if the trimmer must stop. The caller holds the lock. */
 static bool wait_for(struct kl_memory_trimmer *t, int64_t ms) {
     struct timespec at;
-    KL_ASSERT(clock_gettime(CLOCK_MONOTONIC, &at) == 0);
+    KL_MUST(clock_gettime(CLOCK_MONOTONIC, &at) == 0);
     int64_t ns = at.tv_nsec + ms * 1000000;
     at = (struct timespec){.tv_sec = at.tv_sec + ns / 1000000000, .tv_nsec = ns % 1000000000};
     while (!t->stopping && pthread_cond_timedwait(&t->stop, &t->lock, &at) == 0) {
