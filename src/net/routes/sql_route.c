@@ -11,7 +11,7 @@
 #include <stdlib.h>
 
 #define NS_MAX 64
-#define KEY_AGE_ERROR_S 2              /* the most by which a client overestimates the age of a key */
+#define KEY_AGE_ERROR_S 3              /* a client overestimates the age of a key by less than this */
 #define KEY_MAX 255                    /* maximum length of an Idempotency-Key */
 #define SPARE_BYTES ((size_t)64 << 10) /* unused capacity that a response buffer may keep while it is sent */
 /* A body of up to this size is parsed before the request is charged. */
@@ -268,10 +268,9 @@ static void replay_results(struct kl_exec *x, struct kl_slice results) {
     kl_buf_slice(&r->out, results);
 }
 
-/* Sets *ret_us to the time before which the database may have a write of the caller without its key, or to 0. Neither a
- * backup nor a dump contains keys. A restore in place of an unsharded database removes none. */
-static enum kl_rc find_key_horizon(struct kl_net__request *r, int64_t *ret_us, struct kl_err *err) {
-    struct kl_engine *e = kl_net__engine(r);
+/* Sets *ret_us to the time of the last restore that has brought back writes without their keys, or to 0. A restore in
+ * place of an unsharded database removes no key. */
+static enum kl_rc find_last_restore(struct kl_engine *e, int64_t *ret_us, struct kl_err *err) {
     KL_TRY(kl__last_foreign_restore(e, ret_us, err));
 
     /* RESTORE SHARDS begins a new history. So does a recovery, which cannot be distinguished from it. */
@@ -282,14 +281,35 @@ static enum kl_rc find_key_horizon(struct kl_net__request *r, int64_t *ret_us, s
     if (history != 0) {
         *ret_us = KL_MAX(*ret_us, kl_snowflake_ms(history) * 1000);
     }
+    return KL_OK;
+}
 
-    /* A dump creates the accounts again. The margin keeps the first write of a new account retryable. */
+/* Returns true if the database has tables, and all of them were created after `time_us`. */
+static bool precedes_all_tables(struct kl_engine *e, int64_t time_us) {
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    bool has_tables = false;
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        if (kl_table_is_stored(t) && t->created_us <= time_us) {
+            return false;
+        }
+        has_tables |= kl_table_is_stored(t);
+    }
+    return has_tables;
+}
+
+/* Sets *ret to true if an attempt before `time_us` can only have written to another database, whose dump may have been
+ * loaded here. A dump leaves no record, but it creates the tables and the accounts again. */
+static enum kl_rc precedes_dump(struct kl_net__request *r, int64_t time_us, bool *ret, struct kl_err *err) {
+    struct kl_engine *e = kl_net__engine(r);
     struct kl_user account;
     enum kl_rc rc = kl_user_get(e->options.store, r->session.actor, &r->arena, &account, err);
-    if (rc == KL_OK) {
-        *ret_us = KL_MAX(*ret_us, account.created_us - KEY_AGE_ERROR_S * KL_US_PER_SEC);
-    }
-    return kl_ignore_missing(rc);
+    KL_TRY(kl_ignore_missing(rc));
+
+    /* The account of an identity provider's user is created by a request, which may be this retry. */
+    bool precedes_account = rc == KL_OK && account.auth_type != KL_AUTH_OAUTH && account.created_us > time_us;
+    *ret = precedes_account || precedes_all_tables(e, time_us);
+    return KL_OK;
 }
 
 /* Makes a retry read-only if its first attempt may have committed without leaving its key. A stored response is still
@@ -297,18 +317,24 @@ static enum kl_rc find_key_horizon(struct kl_net__request *r, int64_t *ret_us, s
  * string. */
 static enum kl_rc check_key_age(struct kl_net__request *r, struct kl_err *err) {
     const struct kl_slice text = kl_query_get(r->query, "key_age_s");
-    int64_t age_s, horizon_us;
+    int64_t age_s;
     if (text.ptr == NULL) {
         return KL_OK;
     }
-    if (!kl_parse_i64(text, &age_s) || age_s < 0) {
+    if (!kl_parse_i64(text, &age_s) || age_s < 0 || age_s > UINT32_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT, "key_age_s must be a whole number of seconds");
     }
-    KL_TRY(find_key_horizon(r, &horizon_us, err));
 
-    /* Both ages are rounded down, and refer to the request's arrival, because an upload can take minutes. */
+    /* The age is rounded down, and refers to the request's arrival, because an upload can take minutes. */
     const int64_t arrived_us = kl_clock_wall_us() - (kl_clock_mono_ns() - r->start_ns) / 1000;
-    if (horizon_us != 0 && age_s >= (arrived_us - horizon_us) / KL_US_PER_SEC) {
+    const int64_t earliest_us = arrived_us - (age_s + 1) * KL_US_PER_SEC;
+    const int64_t latest_us = arrived_us - (age_s - KEY_AGE_ERROR_S) * KL_US_PER_SEC;
+
+    int64_t restored_us;
+    bool may_be_dumped;
+    KL_TRY(find_last_restore(kl_net__engine(r), &restored_us, err));
+    KL_TRY(precedes_dump(r, latest_us, &may_be_dumped, err));
+    if (may_be_dumped || (restored_us != 0 && earliest_us < restored_us)) {
         state_of(r)->may_lack_key = true;
         r->exec.must_be_repeatable = true;
     }

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import type { TestContext } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { awaitJob, checkData, jobOf } from '../lib/cold.js';
+import { copyByDump } from '../lib/copies.js';
 import { filesWith, masterKey } from '../lib/encryption.js';
 import type { Client } from '../lib/http.js';
 import { startS3 } from '../lib/objectstores.js';
@@ -102,6 +103,22 @@ test('a retry whose first attempt precedes a restore on another server is not ap
     assert.deepEqual(await target.rows('SELECT body FROM notes ORDER BY body'), [['lost'], [`new ${round}`]]);
   }
   assert.equal(await insert(target, 'invalid', '-1'), '22023');
+});
+
+test('a retry whose first attempt precedes the load of a dump is not applied again', async (t) => {
+  const clock = adjustableClock();
+  const [source, target] = await Promise.all([start(t), Server.start({ env: clock.env })]);
+  t.after(() => target.kill());
+  await source.root().all("CREATE SHARED TABLE notes (body TEXT); INSERT INTO notes VALUES ('lost')");
+  await clock.advanceTo(1, target); // its account root is older than the write
+  await copyByDump(source, target, []);
+
+  const retry = (age: number) =>
+    target
+      .root()
+      .post(`/v1/api/sql?key_age_s=${age}`, { sql: "INSERT INTO notes VALUES ('x')" }, { 'idempotency-key': 'k' });
+  assert.equal((await (await retry(600)).json()).error?.sqlstate, '25006');
+  assert.equal((await retry(1)).status, 200);
 });
 
 test('a restore on another server applies the receipts beside the backup', async (t) => {
