@@ -146,7 +146,8 @@ static enum kl_rc run_adoption(struct kl_engine *e, struct kl__job *job, struct 
     return KL_OK;
 }
 
-const struct kl__job_kind kl__adoption_kind = {"adoption", "AD", 1, true, run_adoption, NULL};
+const struct kl__job_kind kl__adoption_kind = {
+    .name = "adoption", .prefix = "AD", .max_concurrent = 1, .retried = true, .run = run_adoption};
 
 /* ---- the statement ---- */
 

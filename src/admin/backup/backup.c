@@ -544,7 +544,7 @@ static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl
     return write_all(&j, err);
 }
 
-const struct kl__job_kind kl__backup_kind = {"backup", "BK", 1, false, run_backup, NULL};
+const struct kl__job_kind kl__backup_kind = {.name = "backup", .prefix = "BK", .max_concurrent = 1, .run = run_backup};
 
 /* ---- the part of another group ---- */
 

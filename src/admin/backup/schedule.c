@@ -514,4 +514,5 @@ static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct k
     return rc;
 }
 
-const struct kl__job_kind kl__backup_cleanup_kind = {"backup_cleanup", "BC", 1, true, run_cleanup, NULL};
+const struct kl__job_kind kl__backup_cleanup_kind = {
+    .name = "backup_cleanup", .prefix = "BC", .max_concurrent = 1, .retried = true, .run = run_cleanup};

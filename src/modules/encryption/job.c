@@ -382,7 +382,8 @@ static enum kl_rc run_job(struct kl_engine *e, struct kl__job *job, struct kl_er
     return rc;
 }
 
-const struct kl__job_kind kl__encryption_kind = {KIND, "EN", 1, true, run_job, NULL};
+const struct kl__job_kind kl__encryption_kind = {
+    .name = KIND, .prefix = "EN", .max_concurrent = 1, .retried = true, .run = run_job};
 
 /* Runs a step in a group other than 0. */
 static enum kl_rc run_task(struct kl__task *t, struct kl_err *err) {

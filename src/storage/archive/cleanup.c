@@ -181,7 +181,12 @@ static void forget_cleanup(struct kl_engine *e, struct kl_batch *batch, const st
     kl__walk_forget(batch, KL__WALK_INDEX, job->table); /* an index may be dropped while it is being built */
 }
 
-const struct kl__job_kind kl__cleanup_kind = {"cleanup", "CL", 1, true, run_cleanup, forget_cleanup};
+const struct kl__job_kind kl__cleanup_kind = {.name = "cleanup",
+    .prefix = "CL",
+    .max_concurrent = 1,
+    .retried = true,
+    .run = run_cleanup,
+    .forget = forget_cleanup};
 
 void kl__cleanup_job_id(uint32_t table, char out[KL__JOB_ID_BYTES]) {
     snprintf(out, KL__JOB_ID_BYTES, "CL-%012x", table);

@@ -374,4 +374,5 @@ static enum kl_rc run_compaction(struct kl_engine *e, struct kl__job *job, struc
     return rc;
 }
 
-const struct kl__job_kind kl__compact_kind = {"compact", "CO", 1, true, run_compaction, NULL};
+const struct kl__job_kind kl__compact_kind = {
+    .name = "compact", .prefix = "CO", .max_concurrent = 1, .retried = true, .run = run_compaction};

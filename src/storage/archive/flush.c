@@ -493,4 +493,4 @@ static enum kl_rc run_flush(struct kl_engine *e, struct kl__job *job, struct kl_
     return all.files > 0 ? KL_OK : KL_E_UNCHANGED;
 }
 
-const struct kl__job_kind kl__flush_kind = {"flush", "FL", 0, true, run_flush, NULL};
+const struct kl__job_kind kl__flush_kind = {.name = "flush", .prefix = "FL", .retried = true, .run = run_flush};

@@ -361,7 +361,7 @@ static enum kl_rc run_scrub(struct kl_engine *e, struct kl__job *job, struct kl_
     return KL_OK;
 }
 
-const struct kl__job_kind kl__scrub_kind = {"scrub", "SC", 1, false, run_scrub, NULL};
+const struct kl__job_kind kl__scrub_kind = {.name = "scrub", .prefix = "SC", .max_concurrent = 1, .run = run_scrub};
 
 enum kl_rc kl__scrub_submit(struct kl_engine *e, struct kl_err *err) {
     char id[KL__JOB_ID_BYTES];

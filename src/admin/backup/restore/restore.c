@@ -616,4 +616,5 @@ static enum kl_rc run_restore(struct kl_engine *e, struct kl__job *job, struct k
     return rc;
 }
 
-const struct kl__job_kind kl__restore_kind = {"restore", "RS", 1, false, run_restore, NULL};
+const struct kl__job_kind kl__restore_kind = {
+    .name = "restore", .prefix = "RS", .max_concurrent = 1, .run = run_restore};

@@ -290,4 +290,5 @@ static enum kl_rc run_restore_table(struct kl_engine *e, struct kl__job *job, st
     return kl__restore_job(e, job, &j.run, restore_table, err);
 }
 
-const struct kl__job_kind kl__restore_table_kind = {"restore_table", "RT", 1, false, run_restore_table, NULL};
+const struct kl__job_kind kl__restore_table_kind = {
+    .name = "restore_table", .prefix = "RT", .max_concurrent = 1, .run = run_restore_table};

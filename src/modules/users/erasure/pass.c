@@ -567,5 +567,10 @@ static enum kl_rc run_erasure(struct kl_engine *e, struct kl__job *job, struct k
     return rc;
 }
 
-const struct kl__job_kind kl__erasure_kind = {
-    "user_cleanup", "UC", 1, true, run_erasure, kl__erasure_complete, .is_for_users = true};
+const struct kl__job_kind kl__erasure_kind = {.name = "user_cleanup",
+    .prefix = "UC",
+    .max_concurrent = 1,
+    .retried = true,
+    .run = run_erasure,
+    .forget = kl__erasure_complete,
+    .is_for_users = true};

@@ -806,4 +806,9 @@ static enum kl_rc run_export(struct kl_engine *e, struct kl__job *job, struct kl
     return rc;
 }
 
-const struct kl__job_kind kl__export_kind = {"user_export", "UE", 1, true, run_export, .is_for_users = true};
+const struct kl__job_kind kl__export_kind = {.name = "user_export",
+    .prefix = "UE",
+    .max_concurrent = 1,
+    .retried = true,
+    .run = run_export,
+    .is_for_users = true};
