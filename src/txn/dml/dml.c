@@ -20,6 +20,7 @@
 #include "topic_log/topic_log.h"
 #include "txn/dml/erasure_hooks.h"
 #include "txn/dml/foreign_keys.h"
+#include "txn/dml/hidden_values.h"
 #include "txn/dml/proposal.h"
 #include "txn/dml/read_tracker.h"
 #include "txn/dml/work_limit.h"
@@ -281,12 +282,13 @@ static enum kl_rc generate_columns(struct kl__dml *d, struct kl_val *vals) {
 enum kl_rc kl__dml_check_constraints(struct kl__dml *d, struct kl_eval *ev) {
     const struct kl__context *ctx = d->cmd->ctx;
     bool is_erasure = ctx->erasure != NULL && (ctx->routines == NULL || ctx->routines->depth == 0);
-    return kl_sql_check_row(d->cmd->bound, is_erasure ? kl_sql_has_statement_call : NULL, ev, d->err);
+    enum kl_rc rc = kl_sql_check_row(d->cmd->bound, is_erasure ? kl_sql_has_statement_call : NULL, ev, d->err);
+    return kl__dml_hide_operands(d, rc);
 }
 
 enum kl_rc kl__dml_finish_row(struct kl__dml *d, const struct kl_policy_filter *policy_filter, struct kl_val *vals) {
     if (d->table->has_generated) {
-        KL_TRY(generate_columns(d, vals));
+        KL_TRY(kl__dml_hide_operands(d, generate_columns(d, vals)));
     }
     if (policy_filter == NULL && d->cmd->bound->plan->write->n_checks == 0) {
         return KL_OK;

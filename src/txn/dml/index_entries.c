@@ -65,7 +65,7 @@ static enum kl_rc entry_of_values(
     const struct kl__indexer in = {
         .table = d->table, .scope = &d->scope, .arena = &d->writer->scratch, .tmp = &d->writer->idx};
     struct kl_eval ev = {.row = vals, .arena = in.arena, .steps = d->ev.steps};
-    return compute_entry(&in, ix, &ev, seq, ret, d->err);
+    return kl__dml_hide_operands(d, compute_entry(&in, ix, &ev, seq, ret, d->err));
 }
 
 void kl__index_put(struct kl_batch *b, const struct kl_key *k, bool sole, int64_t seq) {

@@ -239,3 +239,24 @@ test('the error of a constraint has no stored value', async () => {
     assert.match((await asAnn(sql, params)).error!.detail!, /secret/, 'an administrator still gets the key');
   }
 });
+
+test('an expression of a table that fails does not print a stored value', async () => {
+  const definitions = [
+    'ALTER TABLE % ADD CHECK ((answer || choice)::INT > 0)',
+    'ALTER TABLE % ADD COLUMN n INT GENERATED ALWAYS AS ((answer || choice)::INT) STORED',
+    'CREATE INDEX ON % (((answer || choice)::INT))',
+  ];
+  for (const [i, definition] of definitions.entries()) {
+    const table = `app.riddles${i}`;
+    await root.all(`CREATE USER TABLE ${table} (id INT PRIMARY KEY, answer TEXT, choice TEXT);
+      ${definition.replace('%', table)}; ALLOW UPDATE (choice) ON ${table}`);
+    await root.ok(`EXECUTE AS USER 'ann' (INSERT INTO ${table} (id, answer) VALUES (1, 'secret'))`);
+
+    const update = `UPDATE ${table} SET choice = $1 WHERE id = $2`;
+    const { error } = await ann.sql(update, ['a', 1]);
+    assert.equal(error?.sqlstate, '22P02', JSON.stringify(error));
+    assert.doesNotMatch(JSON.stringify(error), /secret/);
+    const forRoot = await root.sql(`EXECUTE AS USER 'ann' (${update})`, ['a', 1]);
+    assert.match(forRoot.error!.message, /secret/, 'an administrator still gets the value');
+  }
+});
