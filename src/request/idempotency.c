@@ -587,24 +587,28 @@ bool kl__idempotency_must_close(const struct kl__run *r) {
     return r->idempotency != NULL && r->idempotency->needs_arbitration && r->err->mark == KL_MARK_KEY_REJECTED;
 }
 
+/* Returns KL_E_UNCHANGED if an earlier attempt has committed in any group, and otherwise checks the limit. Called in
+ * the query pool; blocks. */
+static enum kl_rc find_or_check_limit(struct kl__run *r, struct kl_err *err) {
+    KL_TRY(fetch_record(r, KL_SHARD_META, false, err));
+    KL_TRY(fetch_record(r, kl__user_scope(r->engine, r->idempotency->user).shard, false, err));
+    return kl__idempotency_check_limit(r, err);
+}
+
 enum kl_rc kl__idempotency_close(struct kl__run *r, struct kl_err *err) {
     r->idempotency->needs_arbitration = false;
+
+    /* The limit covers reservations. Its error does not make the client send the call in another way. */
+    if (kl__idempotency_check_limit(r, &(struct kl_err){0}) != KL_OK) {
+        KL_TRY(find_or_check_limit(r, err));
+    }
+
     /* The metadata shard is first, because the other reservation alone would fail a retry permanently. */
     KL_TRY(fetch_record(r, KL_SHARD_META, true, err));
     return fetch_record(r, kl__user_scope(r->engine, r->idempotency->user).shard, true, err);
 }
 
-/* Sets r->rc to KL_E_UNCHANGED if an earlier attempt has committed in any group, and otherwise checks the limit.
- * Called in the query pool; blocks. */
-static void search(struct kl__run *r) {
-    r->rc = fetch_record(r, KL_SHARD_META, false, r->err);
-    if (r->rc == KL_OK) {
-        r->rc = fetch_record(r, kl__user_scope(r->engine, r->idempotency->user).shard, false, r->err);
-    }
-    if (r->rc == KL_OK) {
-        r->rc = kl__idempotency_check_limit(r, r->err);
-    }
-}
+static void search(struct kl__run *r) { r->rc = find_or_check_limit(r, r->err); }
 
 bool kl__idempotency_search(struct kl__run *r, void (*then)(struct kl__run *r)) {
     if (r->rc != KL_OK || r->idempotency == NULL || !r->idempotency->needs_search) {

@@ -172,3 +172,17 @@ test('a late attempt of a call cannot commit after its key was rejected', async 
   }
   assert.deepEqual(await root.rows('SELECT id FROM s UNION ALL SELECT id FROM u'), []);
 });
+
+test('an account at its limit of stored responses cannot close further keys', async (t) => {
+  const server = await Server.start({ config: { 'cluster.sharding': true, 'limits.user_idempotency_bytes': 1000 } });
+  t.after(() => server.stop());
+  await server.root().all(`CREATE USER TABLE u (id INT);
+    CREATE FUNCTION f() RETURNS INT LANGUAGE sql AS $$ INSERT INTO u VALUES (1) RETURNING id $$`);
+  const eve = await server.createUser('eve');
+  const statuses: number[] = [];
+  for (let i = 0; i < 7; i++) {
+    const response = await eve.post('/v1/api/sql', { sql: 'SELECT f(); BEGIN' }, { 'idempotency-key': `k${i}` });
+    statuses.push(response.status);
+  }
+  assert.deepEqual(statuses, [400, 400, 400, 400, 400, 429, 429]); // each key has two reservations of 100 bytes
+});
