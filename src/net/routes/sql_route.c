@@ -12,6 +12,8 @@
 
 #define NS_MAX 64
 #define KEY_AGE_ERROR_S 3              /* a client overestimates the age of a key by less than this */
+#define KEY_LIFE_S 86400               /* how long a response is stored under its key */
+#define KEY_LOOKUP_S 1800              /* allowance for the time from a request's arrival to the lookup of its key */
 #define KEY_MAX 255                    /* maximum length of an Idempotency-Key */
 #define SPARE_BYTES ((size_t)64 << 10) /* unused capacity that a response buffer may keep while it is sent */
 /* A body of up to this size is parsed before the request is charged. */
@@ -85,8 +87,8 @@ static enum kl_rc put_description(struct kl_exec *x) {
 /* Replaces the error of a retry that has found no stored response, although an earlier attempt may have committed. */
 static enum kl_rc fail_lost_key(struct kl_err *err) {
     kl_fail_state(err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
-        "the database was restored or loaded after the first attempt with this Idempotency-Key");
-    kl_err_hint(err, "The restored data may contain the write. Check the data before you send it with a new key.");
+        "this Idempotency-Key has expired, or the database was restored or loaded after its first attempt");
+    kl_err_hint(err, "The write may have been applied. Check the data before you send it with a new key.");
     return KL_E_EXEC;
 }
 
@@ -334,7 +336,8 @@ static enum kl_rc check_key_age(struct kl_net__request *r, struct kl_err *err) {
     bool may_be_dumped;
     KL_TRY(find_last_restore(kl_net__engine(r), &restored_us, err));
     KL_TRY(precedes_dump(r, latest_us, &may_be_dumped, err));
-    if (may_be_dumped || (restored_us != 0 && earliest_us < restored_us)) {
+    const bool may_have_expired = age_s >= KEY_LIFE_S - KEY_LOOKUP_S;
+    if (may_have_expired || may_be_dumped || (restored_us != 0 && earliest_us < restored_us)) {
         state_of(r)->may_lack_key = true;
         r->exec.must_be_repeatable = true;
     }

@@ -90,3 +90,17 @@ test('Retry-After names the time at which enough responses have expired', async 
   await clock.advanceTo(waitS / HOUR_S + 0.01, server);
   assert.equal(await outcomeOf(ben, 'new', LARGE), 'ran');
 });
+
+test('a retry with key_age_s does not run again after its stored response has expired', async () => {
+  const cara = await server.createUser('cara');
+  async function insert(key: string, ageS: number) {
+    const body = { sql: "INSERT INTO notes (body) VALUES ('once')" };
+    const reply = await cara.post(`/v1/api/sql?key_age_s=${ageS}`, body, { 'idempotency-key': key });
+    return (await reply.json()).error?.sqlstate ?? reply.status;
+  }
+  assert.equal(await insert('applied', 0), 200);
+  await clock.advanceTo(51, server);
+  assert.equal(await insert('applied', 25 * HOUR_S), '25006');
+  assert.equal(await insert('delayed', 23 * HOUR_S), 200);
+  assert.equal(await count(cara), 2);
+});
