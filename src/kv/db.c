@@ -1,5 +1,7 @@
 /* Point reads and statistics. The functions can be called from any thread. */
+#include "base/self_check.h"
 #include "kv/internal.h"
+#include "kv/value_cache.h"
 #include "os/os.h"
 #include <dirent.h>
 #include <stdlib.h>
@@ -7,6 +9,7 @@
 #include <sys/statvfs.h>
 
 #define PERSISTED_TIER 2 /* RocksDB read tier that ignores data that exists only in memory */
+#define CACHED_BIT 1     /* added to kl_pinned.handle if it is a kl_cached_value instead of a slice of RocksDB */
 
 enum kl_rc kl_kv__error(char *rocks_error, const char *doing, struct kl_err *err) {
     enum kl_rc rc = KL_E_IO;
@@ -40,10 +43,10 @@ static rocksdb_pinnableslice_t *get_latest(struct kl_kv *s, enum kl_cf cf, struc
     }
 }
 
-enum kl_rc kl_kv_get(struct kl_kv *s, struct kl_snapshot *snap, enum kl_cf cf, struct kl_slice key,
+/* Works like kl_kv_get, but bypasses the cache of values. */
+static enum kl_rc get_stored(struct kl_kv *s, struct kl_snapshot *snap, enum kl_cf cf, struct kl_slice key,
     struct kl_pinned *ret, struct kl_err *err) {
     kl_kv__disable_counters();
-    atomic_fetch_add_explicit(&s->keys_visited, 1, memory_order_relaxed);
     char *error = NULL;
     rocksdb_pinnableslice_t *pin = snap ? rocksdb_get_pinned_cf(s->db, snap->read, s->cf[cf], key.ptr, key.len, &error)
                                         : get_latest(s, cf, key, &error);
@@ -58,18 +61,52 @@ enum kl_rc kl_kv_get(struct kl_kv *s, struct kl_snapshot *snap, enum kl_cf cf, s
     return KL_OK;
 }
 
+/* Asserts that the store has the cached value, unless a commit has replaced that value in the meantime. */
+static enum kl_rc verify_cached(struct kl_kv *s, struct kl_snapshot *snap, const struct kl_value_lookup *lookup,
+    const struct kl_cached_value *cached, struct kl_err *err) {
+    kl_auto_pinned stored = {0};
+    enum kl_rc rc = get_stored(s, snap, lookup->cf, lookup->key, &stored, err);
+    KL_TRY(kl_ignore_missing(rc));
+    struct kl_cached_value *current = kl_value_cache__get(s->values, lookup);
+    KL_ASSERT(current != cached || (rc == KL_OK && kl_slice_eq(stored.value, kl_cached_value__view(cached))));
+    kl_cached_value__unref(current);
+    return KL_OK;
+}
+
+enum kl_rc kl_kv_get(struct kl_kv *s, struct kl_snapshot *snap, enum kl_cf cf, struct kl_slice key,
+    struct kl_pinned *ret, struct kl_err *err) {
+    atomic_fetch_add_explicit(&s->keys_visited, 1, memory_order_relaxed);
+    const struct kl_value_lookup lookup = {cf, key, .seen = snap != NULL ? snap->commit : s->finished_commit};
+    struct kl_cached_value *cached = kl_value_cache__get(s->values, &lookup);
+    if (cached == NULL) {
+        KL_TRY(get_stored(s, snap, cf, key, ret, err));
+        kl_value_cache__add(s->values, &lookup, ret->value);
+        return KL_OK;
+    }
+
+    enum kl_rc rc = kl_self_checks ? verify_cached(s, snap, &lookup, cached, err) : KL_OK;
+    if (rc != KL_OK) {
+        kl_cached_value__unref(cached);
+        return rc;
+    }
+    *ret = (struct kl_pinned){.value = kl_cached_value__view(cached), .handle = (char *)cached + CACHED_BIT};
+    return KL_OK;
+}
+
 enum kl_rc kl_kv_get_durable(
     struct kl_kv *s, enum kl_cf cf, struct kl_slice key, struct kl_pinned *ret, struct kl_err *err) {
     rocksdb_readoptions_t *read = rocksdb_readoptions_create();
     struct kl_snapshot latest = {.read = read};
     rocksdb_readoptions_set_read_tier(read, PERSISTED_TIER);
-    enum kl_rc rc = kl_kv_get(s, &latest, cf, key, ret, err);
+    enum kl_rc rc = get_stored(s, &latest, cf, key, ret, err);
     rocksdb_readoptions_destroy(read);
     return rc;
 }
 
 void kl_pinned_release(struct kl_pinned *p) {
-    if (p->handle) {
+    if ((uintptr_t)p->handle & CACHED_BIT) {
+        kl_cached_value__unref((struct kl_cached_value *)((char *)p->handle - CACHED_BIT));
+    } else if (p->handle) {
         rocksdb_pinnableslice_destroy(p->handle);
     }
     *p = (struct kl_pinned){0};
@@ -159,7 +196,7 @@ void kl_kv_stats(struct kl_kv *s, struct kl_kv_stats *ret) {
     *ret = (struct kl_kv_stats){
         .disk_bytes = directory_bytes(s->path),
         .memtable_bytes = kl_kv__property(s, s->cf_default, "rocksdb.size-all-mem-tables"),
-        .cache_bytes = rocksdb_cache_get_usage(s->cache),
+        .cache_bytes = rocksdb_cache_get_usage(s->cache) + kl_value_cache__bytes(s->values),
     };
     kl_kv_disk(s, &ret->disk_free_bytes, &ret->disk_total_bytes);
     for (int i = 0; i < KL_CF_COUNT; i++) {

@@ -93,6 +93,7 @@ struct kl_kv {
     struct kl_commit_watch *watches; /* see ingest.h; protected by watches_lock */
     struct kl_kv__recent *recent;
     struct kl_gaps *gaps;
+    struct kl_value_cache *values;
     _Atomic uint64_t started_commit;  /* the number of the latest commit; written under the lock of `recent` */
     _Atomic uint64_t finished_commit; /* all commits up to this number (recent.h) have finished */
 };

@@ -5,9 +5,11 @@
  * steps can be repeated if the server crashes again. */
 #include "kv/internal.h"
 #include "kv/monitor.h"
+#include "kv/value_cache.h"
 #include "os/os.h"
 #include <stdlib.h>
 
+#define VALUE_CACHE_BYTES_MAX ((size_t)16 << 20) /* a range deletion visits the whole cache of point reads */
 #define DEFAULT_CACHE_BYTES ((size_t)32 << 20)
 #define DEFAULT_BULK_OPS 20000 /* smaller batches commit just as fast without ingesting table files */
 /* Amount by which the priority of RocksDB's threads is lowered in favor of writer threads and event loops, which
@@ -148,7 +150,10 @@ enum kl_rc kl_kv_open(const struct kl_kv_options *options, struct kl_kv **ret, s
     init_commit_lock(&s->commits);
     s->no_log = options->no_log;
     s->reclaimer = kl_pool_new(&(struct kl_pool_options){.name = "reclaim", .threads = 1, .capacity = 1});
-    s->cache = create_cache(options->block_cache_bytes ? options->block_cache_bytes : DEFAULT_CACHE_BYTES);
+    size_t cache_bytes = options->block_cache_bytes ? options->block_cache_bytes : DEFAULT_CACHE_BYTES;
+    size_t value_bytes = KL_MIN(cache_bytes / 8, VALUE_CACHE_BYTES_MAX);
+    s->values = kl_value_cache__new(value_bytes);
+    s->cache = create_cache(cache_bytes - value_bytes);
 
     /* The store is returned only after recovery, so no reader sees part of a large commit, and no commit can be
      * overwritten by its replay. */
@@ -222,6 +227,7 @@ void kl_kv_close(struct kl_kv *s) {
     pthread_mutex_destroy(&s->before_lock);
     kl_kv__recent_free(s->recent);
     kl_gaps__free(s->gaps);
+    kl_value_cache__free(s->values);
     pthread_mutex_destroy(&s->keys_lock);
     pthread_mutex_destroy(&s->retained_lock);
     pthread_mutex_destroy(&s->watches_lock);

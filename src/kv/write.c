@@ -13,6 +13,7 @@
  * and raft/README.md that of a cluster. The functions can be called from any thread. */
 #include "kv/ingest.h"
 #include "kv/internal.h"
+#include "kv/value_cache.h"
 #include "os/os.h"
 #include <stdlib.h>
 
@@ -288,6 +289,10 @@ enum kl_rc kl_kv_commit(struct kl_kv *s, struct kl_batch *const *batches, size_t
         cut_gaps(s, batches[i]);
     }
 
+    /* After recovery, no other function changes the keys that kl_kv_get can read. */
+    struct kl_value_commit values = {batches, n, .number = recorded.number, .finished = s->finished_commit};
+    kl_value_cache__apply(s->values, &values);
+
     /* Ordinary commits do not exclude each other. RocksDB orders them, and lets concurrent ones share a sync. */
     if (large) {
         pthread_rwlock_wrlock(&s->commits);
@@ -306,6 +311,10 @@ enum kl_rc kl_kv_commit(struct kl_kv *s, struct kl_batch *const *batches, size_t
     }
     pthread_rwlock_unlock(&s->commits);
 
+    if (rc != KL_OK) {
+        values.has_failed = true;
+        kl_value_cache__apply(s->values, &values);
+    }
     kl_kv__commit_end(s, &recorded, rc == KL_OK);
     if (rc == KL_OK) {
         notify_watches(s, batches, n);
