@@ -52,13 +52,26 @@ static uint8_t find_phrase(struct kl_slice text) {
 }
 
 void kl__response_pack(struct kl_slice text, struct kl_buf *out) {
-    while (text.len > 0) {
-        const uint8_t code = find_phrase(text), byte = (uint8_t)text.ptr[0];
-        if (byte == ESCAPE || is_code(byte)) {
-            kl_buf_u8(out, ESCAPE);
+    size_t copied = 0; /* the bytes from here to i need no change, and are appended together */
+    for (size_t i = 0; i < text.len;) {
+        const uint8_t code = find_phrase(kl_slice_from(text, i)), byte = (uint8_t)text.ptr[i];
+        if (code == 0 && byte != ESCAPE && !is_code(byte)) {
+            i++;
+            continue;
         }
-        kl_buf_u8(out, code != 0 ? code : byte);
-        text = kl_slice_from(text, code != 0 ? phrases[code].len : 1);
+
+        kl_buf_append(out, text.ptr + copied, i - copied);
+        if (code != 0) {
+            kl_buf_u8(out, code);
+            i += phrases[code].len;
+            copied = i;
+        } else {
+            kl_buf_u8(out, ESCAPE);
+            copied = i++;
+        }
+    }
+    if (copied < text.len) {
+        kl_buf_slice(out, kl_slice_from(text, copied));
     }
 }
 
