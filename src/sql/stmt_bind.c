@@ -7,6 +7,7 @@
  * text could, the cache marks the fingerprint as unusable and stores the plain plan under the text itself. */
 #include "auth/api_key.h"
 #include "sql/bind/search_path.h"
+#include "sql/plan/fingerprint_cache.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/settings/settings.h"
 #include "sql/stmt.h"
@@ -239,7 +240,7 @@ static enum kl_rc bind_by_fingerprint(struct binding *b, struct kl_slice prefix)
         .numbered = b->ctx->live ? &numbered : NULL};
     struct kl_fingerprint fingerprint;
     bool is_new_fingerprint = false;
-    KL_TRY(kl_sql__fingerprint(&in, &fingerprint, b->err));
+    KL_TRY(kl_sql__cached_fingerprint(kl_sql__fingerprints_of(b->ctx->cache), &in, &fingerprint, b->err));
     if (fingerprint.usable && !numbered.failed) {
         enum kl_rc rc = bind_fingerprint(b, &fingerprint, kl_buf_view(&numbered), &is_new_fingerprint);
         if (rc != KL_E_DECLINED) {

@@ -7,18 +7,13 @@
  * The types are cached by fingerprint, so that statements which differ in their literals or in the number of their
  * VALUES rows share them. They are therefore indexed by the fingerprint's values rather than by the parameters. */
 #include "sql/expr/charged.h"
+#include "sql/plan/fingerprint_cache.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/settings/settings.h"
 #include "sql/stmt.h"
 #include "types/pg_type.h"
 
 /* ---- inferring types ---- */
-
-/* Returns the untyped NULL that stands for a parameter during inference. It holds the parameter's number, so that the
- * parameter can be found among the values of a fingerprint. */
-static struct kl_val placeholder(size_t number) { return (struct kl_val){.null = true, .i = (int64_t)number}; }
-
-static size_t placeholder_number(const struct kl_val *v) { return v->null && v->type == KL_T_NULL ? (size_t)v->i : 0; }
 
 /* Binds a statement only to infer the types of its values, and caches them under `key`. An invalid statement is not an
  * error here, because the types of the JSON values may make it valid. If it was a fingerprint, ret->n is then 0. */
@@ -66,7 +61,7 @@ static enum kl_rc infer_by_fingerprint(struct kl_typing *t, struct kl_params unt
     const struct kl_fingerprint_input in = {
         .stmt = t->stmt, .prefix = t->prefix, .params = untyped.vals, .n_params = untyped.n, .arena = t->arena};
     struct kl_fingerprint fingerprint;
-    KL_TRY(kl_sql__fingerprint(&in, &fingerprint, t->err));
+    KL_TRY(kl_sql__cached_fingerprint(kl_sql__fingerprints_of(t->ctx->cache), &in, &fingerprint, t->err));
     if (!fingerprint.usable) {
         return KL_E_DECLINED;
     }
@@ -89,7 +84,7 @@ static enum kl_rc infer_by_fingerprint(struct kl_typing *t, struct kl_params unt
 
     KL_ASSERT(inference.n == fingerprint.n_values);
     for (size_t i = 0; i < fingerprint.n_vals; i++) {
-        size_t number = placeholder_number(&fingerprint.vals[i]);
+        size_t number = kl_sql__placeholder_number(&fingerprint.vals[i]);
         if (number > 0 && types[number - 1].type.id == KL_T_NULL) {
             types[number - 1] = inference.types[i % inference.n];
         } else if (number > 0) { /* in VALUES, each occurrence of a parameter is a value of its own */
@@ -198,7 +193,7 @@ enum kl_rc kl_sql__type_params(struct kl_typing *t, struct kl_params params, str
     }
 
     for (size_t i = 0; i < params.n; i++) {
-        vals[i] = params.vals[i].flags & KL_VAL_FROM_JSON ? placeholder(i + 1) : params.vals[i];
+        vals[i] = params.vals[i].flags & KL_VAL_FROM_JSON ? kl_sql__placeholder(i + 1) : params.vals[i];
     }
     const struct kl_params untyped = {vals, params.n};
     enum kl_rc rc = infer_by_fingerprint(t, untyped, types);

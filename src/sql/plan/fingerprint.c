@@ -48,7 +48,7 @@ struct fingerprinter {
     enum prev prev;
     enum kl_fingerprint_keyword prev_word;
     bool prev_string;
-    bool names_caller; /* a word may refer to the caller's role; see bind/policy/role_tests.h */
+    bool names_caller, depends_on_values; /* see struct kl_fingerprint */
     uint8_t type_next; /* position in a type name: 1 after :: or AS, 2 after a word of the name, otherwise 0 */
     /* State of parsing the VALUES list of an INSERT. */
     enum { ROWS_NO, ROWS_WAIT, ROWS_OPEN, ROWS_IN, ROWS_AFTER, ROWS_TAIL } rows;
@@ -208,6 +208,12 @@ struct kl_type kl_sql__param_type(const struct kl_val *v) {
         t.dim = (uint16_t)(v->len / sizeof(float));
     }
     return t;
+}
+
+uint32_t kl_sql__param_signature(const struct kl_val *v) {
+    bool is_untyped = v->flags & KL_VAL_UNKNOWN, is_null_embedding = v->null && v->type == KL_T_EMBEDDING;
+    uint32_t precision = v->type == KL_T_DECIMAL ? kl_sql__param_type(v).precision : 0;
+    return precision << 24 | (uint32_t)(v->scale << 16 | v->type << 8 | is_untyped << 1 | is_null_embedding);
 }
 
 /* ---- words ---- */
@@ -521,6 +527,7 @@ static bool any_array(
         return false;
     }
     kl_sql__scan(scan, &t);
+    s->depends_on_values |= t.kind == KL_TOK_PARAM;
     if (t.kind == KL_TOK_STRING && kl_sql__string(&t, s->in->arena, &text) == KL_OK) {
         /* The array is a string literal, which is now in `text`. */
     } else if (t.kind == KL_TOK_PARAM && param_value(s, t.text, &n) == KL_OK &&
@@ -867,7 +874,7 @@ static bool copy_tail_to_rows(struct fingerprinter *s) {
 }
 
 /* Returns true if the statement may compare the caller with a role name or claim, which must stay a literal. */
-static bool may_test_role(const struct fingerprinter *s) {
+static bool may_test_role(const struct kl_fingerprint *s) {
     for (size_t i = 0; s->names_caller && i < s->n_vals; i++) {
         if (s->vals[i].type != KL_T_TEXT || s->vals[i].null) {
             continue;
@@ -880,6 +887,10 @@ static bool may_test_role(const struct fingerprinter *s) {
         }
     }
     return false;
+}
+
+bool kl_sql__fingerprint_is_usable(const struct kl_fingerprint *f) {
+    return f->key.len <= KL_FINGERPRINT_MAX_KEY && !may_test_role(f);
 }
 
 enum kl_rc kl_sql__fingerprint(const struct kl_fingerprint_input *in, struct kl_fingerprint *ret, struct kl_err *err) {
@@ -897,7 +908,9 @@ enum kl_rc kl_sql__fingerprint(const struct kl_fingerprint_input *in, struct kl_
     if (o == FAILED) {
         return s.rc == KL_E_INVALID_PARAMETER ? s.rc : kl_fail(err, s.rc, "statement is too large");
     }
-    if (o != DONE || s.len > KL_FINGERPRINT_MAX_KEY || may_test_role(&s)) {
+    const struct kl_fingerprint scanned = {
+        .key = kl_slice(s.key, s.len), .vals = s.vals, .n_vals = s.n_vals, .names_caller = s.names_caller};
+    if (o != DONE || !kl_sql__fingerprint_is_usable(&scanned)) {
         return KL_OK;
     }
     if (in->numbered != NULL) {
@@ -914,6 +927,8 @@ enum kl_rc kl_sql__fingerprint(const struct kl_fingerprint_input *in, struct kl_
         .n_vals = s.n_vals,
         .spare = s.vals_cap - s.n_vals,
         .n_rows = collapsed ? s.n_rows : 0,
+        .names_caller = s.names_caller,
+        .depends_on_values = s.depends_on_values,
         .n_values = (unsigned)(collapsed ? s.first_row_vals : s.n_vals)};
     return KL_OK;
 }

@@ -38,7 +38,9 @@ struct kl_fingerprint {
     struct kl_val *vals;
     size_t n_vals, spare;
     unsigned n_values;
-    size_t n_rows; /* number of rows in the collapsed VALUES list, or 0 if the statement has none */
+    size_t n_rows;          /* number of rows in the collapsed VALUES list, or 0 if the statement has none */
+    bool names_caller;      /* a word may refer to the caller's role; see bind/policy/role_tests.h */
+    bool depends_on_values; /* other parameters with the same signatures could yield another key */
 };
 struct kl_fingerprint_input {
     struct kl_slice stmt, prefix;
@@ -51,6 +53,9 @@ struct kl_fingerprint_input {
 /* Computes the fingerprint of a statement and extracts its values. Returns KL_E_INVALID_PARAMETER if a $n has no value,
  * or KL_E_TOO_LARGE if the arena is full. */
 enum kl_rc kl_sql__fingerprint(const struct kl_fingerprint_input *in, struct kl_fingerprint *ret, struct kl_err *err);
+/* Returns false if the key is too long, or if the statement may compare the caller with a role name or claim, which
+ * must stay a literal. kl_sql__fingerprint has already applied this test to its result. */
+bool kl_sql__fingerprint_is_usable(const struct kl_fingerprint *f);
 /* Converts a fingerprint to NUL-terminated SQL for PostgreSQL's parser, with $1, $2, ... in place of the markers. Also
  * returns the parameter types, where KL_T_NULL means untyped. Both are allocated from the arena. */
 enum kl_rc kl_sql__fingerprint_text(const struct kl_fingerprint *s, struct kl_arena *arena, char **ret_text,
@@ -64,6 +69,16 @@ enum kl_rc kl_sql__plain_text(struct kl_slice stmt, struct kl_arena *arena, char
 int kl_sql__original_position(struct kl_slice stmt, int position);
 /* Returns the type with which a parameter that has this value is bound. */
 struct kl_type kl_sql__param_type(const struct kl_val *v);
+/* Returns a number that encodes all properties of a parameter that determine its marker. */
+uint32_t kl_sql__param_signature(const struct kl_val *v);
+/* Returns an untyped NULL that holds a parameter's number, by which it can be found among a fingerprint's values. */
+static inline struct kl_val kl_sql__placeholder(size_t number) {
+    return (struct kl_val){.null = true, .i = (int64_t)number};
+}
+/* Returns the number that a placeholder holds, or 0 for a literal. */
+static inline size_t kl_sql__placeholder_number(const struct kl_val *v) {
+    return v->null && v->type == KL_T_NULL ? (size_t)v->i : 0;
+}
 
 /* ---- fingerprint_keyword.c: keywords that start a clause or may precede a literal ---- */
 enum kl_fingerprint_keyword {

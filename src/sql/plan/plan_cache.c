@@ -7,6 +7,7 @@
  * another table of the same name. */
 #include "sql/plan/plan_cache.h"
 #include "catalog/compare.h"
+#include "sql/plan/fingerprint_cache.h"
 #include "sql/plan/policy_filter.h"
 #include <ctype.h>
 #include <stdlib.h>
@@ -24,6 +25,7 @@ struct entry {
 };
 struct kl_plan_cache {
     struct kl_map by_key;
+    struct kl_fingerprint_cache *fingerprints;
     struct entry *newest, *oldest;
     size_t max, bytes, max_bytes;
     uint64_t version;
@@ -34,6 +36,7 @@ struct kl_plan_cache {
 struct kl_plan_cache *kl_plan_cache_new(size_t max_plans) {
     struct kl_plan_cache *c = kl_xcalloc(1, sizeof(*c));
     kl_map_init(&c->by_key);
+    c->fingerprints = kl_fingerprint_cache_new();
     c->max = max_plans;
     c->max_bytes = KL_MAX(max_plans * ENTRY_BYTES, MIN_BYTES);
     return c;
@@ -67,9 +70,14 @@ void kl_plan_cache_free(struct kl_plan_cache *c) {
             evict(c, c->oldest);
         }
         kl_cat_release(c->cat);
+        kl_fingerprint_cache_free(c->fingerprints);
         kl_map_deinit(&c->by_key);
         free(c);
     }
+}
+
+struct kl_fingerprint_cache *kl_sql__fingerprints_of(struct kl_plan_cache *plans) {
+    return plans != NULL ? plans->fingerprints : NULL;
 }
 
 size_t kl_plan_cache_size(const struct kl_plan_cache *c) { return c->by_key.count; }

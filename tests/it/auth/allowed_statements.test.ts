@@ -70,6 +70,25 @@ test('only lists of parameters repeat, and only with REPEAT', async () => {
   }
 });
 
+test('a repeated statement follows its caller, the catalog and the list', async () => {
+  const sql = 'SELECT * FROM repeated WHERE id = $1';
+  const expectRows = async (user: Client, rows: unknown[][]) => {
+    for (let i = 0; i < 5; i++) {
+      const withoutSystemColumns = (await user.rows(sql, [1])).map((row) => row.slice(0, -2));
+      assert.deepEqual(withoutSystemColumns, rows);
+    }
+  };
+  await root.all(`CREATE SHARED TABLE repeated (id INT PRIMARY KEY); INSERT INTO repeated VALUES (1);
+    CREATE POLICY see ON repeated FOR SELECT USING (id > 1); ALLOW STATEMENT repeated AS '${sql}'`);
+  await expectRows(root, [[1]]);
+  await expectRows(ann, []);
+  await root.all('ALTER TABLE repeated ADD n INT DEFAULT 2; CREATE POLICY everyone ON repeated USING (true)');
+  await expectRows(ann, [[1, 2]]);
+  await root.all('DROP ALLOWED STATEMENT repeated');
+  await assertMatches(false, { sql, params: [1] });
+  await root.all('DROP TABLE repeated');
+});
+
 test('the list is transactional and durable', async () => {
   await root.all("BEGIN; ALLOW STATEMENT a AS 'SELECT 10'; ROLLBACK");
   await root.all(

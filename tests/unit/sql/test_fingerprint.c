@@ -8,7 +8,7 @@
 #include <stdlib.h>
 #include <cmocka.h>
 
-#include "sql/plan/fingerprint.h"
+#include "sql/plan/fingerprint_cache.h"
 
 static struct kl_arena arena;
 static struct kl_err err;
@@ -265,6 +265,58 @@ static void speed(void **state) {
     kl_buf_deinit(&sql);
 }
 
+/* Asserts that the cache yields the result of a scan, with each of two prefixes. */
+static void expect_same_as_scan(struct kl_fingerprint_cache *cache, const char *sql, const struct kl_val values[2]) {
+    for (int i = 0; i < 2; i++) {
+        const struct kl_fingerprint_input in = {.stmt = kl_slice_str(sql),
+            .prefix = kl_slice_str(i == 0 ? "user" : "administrator"),
+            .params = values,
+            .n_params = 2,
+            .arena = &arena};
+        struct kl_fingerprint want, got;
+        assert_int_equal(kl_sql__fingerprint(&in, &want, &err), KL_OK);
+        assert_int_equal(kl_sql__cached_fingerprint(cache, &in, &got, &err), KL_OK);
+        assert_int_equal(got.usable, want.usable);
+        assert_true(kl_slice_eq(got.key, want.key));
+        assert_int_equal(got.prefix_len, want.prefix_len);
+        assert_int_equal(got.n_rows, want.n_rows);
+        assert_int_equal(got.n_values, want.n_values);
+        assert_int_equal(got.n_vals, want.n_vals);
+        for (size_t k = 0; k < want.n_vals; k++) {
+            assert_true(kl_val_same(&got.vals[k], &want.vals[k]) && got.vals[k].flags == want.vals[k].flags);
+        }
+    }
+}
+
+/* Runs statements with all pairs of values, so that an entry meets other types, role names and array lengths. */
+static void cached(void **state) {
+    static const char *const statements[] = {
+        "SELECT 'it''s', $2, x'ff', 1.50 FROM t WHERE a = $1 AND b = $2 AND c = ANY ('{1,2,3}')",
+        "SELECT * FROM t WHERE a = ANY ($1) AND b = $2",
+        "SELECT * FROM t WHERE CURRENT_USER = $1 GROUP BY 1, $2",
+        "INSERT INTO t VALUES ($1, NULL, 'a'), ($2, $1, -1) ON CONFLICT (a) DO UPDATE SET b = $2 + 1",
+        "INSERT INTO t VALUES ($1 + 1), ($2 + 1)",
+    };
+    struct kl_val untyped = kl_val_text(KL_S("{1,2,3}"));
+    untyped.flags = KL_VAL_UNKNOWN;
+    const struct kl_val values[] = {kl_val_text(KL_S("ann")), kl_val_text(KL_S("authenticated")),
+        kl_val_text(KL_S("{1}")), kl_val_text(KL_S("{1,2}")), kl_val_null(KL_T_TEXT), untyped, kl_val_null(KL_T_NULL),
+        kl_val_int(KL_T_INT, 1), kl_val_int(KL_T_INT, 2), kl_val_int(KL_T_BIGINT, 1), kl_val_decimal(15, 1),
+        kl_val_decimal(15, 2), kl_val_decimal((__int128)1 << 80, 2), kl_val_null(KL_T_EMBEDDING),
+        kl_val_str(KL_T_EMBEDDING, KL_S("abcd"))};
+    struct kl_fingerprint_cache *cache = kl_fingerprint_cache_new();
+    for (size_t i = 0; i < KL_LEN(statements); i++) {
+        uint64_t hits = kl_fingerprint_cache_hits(cache);
+        for (size_t a = 0; a < KL_LEN(values); a++) {
+            for (size_t b = 0; b < KL_LEN(values); b++) {
+                expect_same_as_scan(cache, statements[i], (struct kl_val[]){values[a], values[b]});
+            }
+        }
+        assert_int_equal(kl_fingerprint_cache_hits(cache) > hits, strstr(statements[i], "ANY ($1)") == NULL);
+    }
+    kl_fingerprint_cache_free(cache);
+}
+
 static int setup(void **state) {
     kl_arena_init(&arena, 0);
     return 0;
@@ -276,6 +328,7 @@ static int teardown(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {cmocka_unit_test(values), cmocka_unit_test(preserved_literals),
-        cmocka_unit_test(rows), cmocka_unit_test(user_params), cmocka_unit_test(as_text), cmocka_unit_test(speed)};
+        cmocka_unit_test(rows), cmocka_unit_test(user_params), cmocka_unit_test(as_text), cmocka_unit_test(speed),
+        cmocka_unit_test(cached)};
     return cmocka_run_group_tests(tests, setup, teardown);
 }
