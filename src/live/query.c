@@ -278,15 +278,16 @@ struct kl_session kl_live__query_session(const struct kl_live__query *q) {
     return session;
 }
 
+static void print_query(const void *q, struct kl_buf *out) { kl_live__query_text(q, out); }
+
 void kl_live__query_record(
     struct kl_live *l, const struct kl_live__query *q, int64_t took_us, uint64_t rows, enum kl_rc rc) {
     struct kl_session session = kl_live__query_session(q);
-    kl_auto_buf text = {0};
     session.ns = q->ns_len > 0 ? query_ns(q) : session.ns;
     session.user = session.user.len > 0 ? session.user : KL_S("(shared)");
-    kl_live__query_text(q, &text);
     const struct kl_execution x = {.session = &session,
-        .sql = kl_buf_view(&text),
+        .print_sql = print_query,
+        .source = q,
         .fingerprint = q->plan->text,
         .took_ns = took_us * 1000,
         .rows = rows,

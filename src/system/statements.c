@@ -64,6 +64,16 @@ void kl__statement_stats_free(struct kl__statement_stats *stats) {
     free(stats);
 }
 
+static void print_redacted(const struct kl_execution *x, struct kl_buf *out) {
+    if (x->print_sql == NULL) {
+        kl_sql_redact(x->sql, SQL_BYTES, out);
+        return;
+    }
+    kl_auto_buf sql = {0};
+    x->print_sql(x->source, &sql);
+    kl_sql_redact(kl_buf_view(&sql), SQL_BYTES, out);
+}
+
 void kl_statements_log_if_slow(struct kl_engine *e, const struct kl_execution *x) {
     int64_t limit_ms = e->options.slow_statement_ms, took_ms = x->took_ns / 1000000;
     if (limit_ms <= 0 || took_ms < limit_ms) {
@@ -73,7 +83,7 @@ void kl_statements_log_if_slow(struct kl_engine *e, const struct kl_execution *x
     /* The text cannot forge additional log lines, because kl_log escapes line breaks. */
     kl_auto_buf text = {0};
     const struct kl_slice request = x->is_live ? KL_S("live") : x->session->request_id;
-    kl_sql_redact(x->sql, SQL_BYTES, &text);
+    print_redacted(x, &text);
     e->stats.slow++;
     kl_log_warn("slow", "statement took %lld ms: user %.*s, rows %llu, request %.*s, %s%s: %.*s", (long long)took_ms,
         KL_FMT(x->session->user), (unsigned long long)(x->rc == KL_OK ? x->rows : 0), KL_FMT(request),
@@ -125,7 +135,7 @@ void kl_statements_add(struct kl_engine *e, const struct kl_execution *x) {
     }
 
     kl_auto_buf sql = {0};
-    kl_sql_redact(x->sql, SQL_BYTES, &sql);
+    print_redacted(x, &sql);
     if (sql.len > 0) {
         *cached = (struct cached_id){fingerprint, hash_of(x, kl_buf_view(&sql))};
         add_to_entry(e, x, cached->id, &sql);

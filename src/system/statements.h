@@ -12,6 +12,9 @@ struct kl__sys;
 struct kl_execution {
     const struct kl_session *session;
     struct kl_slice sql;
+    /* If not NULL, replaces `sql`, and is called only if the text is needed. It requires a fingerprint. */
+    void (*print_sql)(const void *source, struct kl_buf *out);
+    const void *source;
     struct kl_slice fingerprint; /* equal only for statements that differ in their literals; may be empty */
     int64_t took_ns;
     int64_t earlier_ns; /* time that was already added for this execution, as before its retry or its commit */
